@@ -28,6 +28,8 @@ pub enum Leg {
     /// Three nodes with kernels of different series and different processors. The home of most programs has the oldest
     /// kernel, and only the processor of n2 has protection keys.
     Mixed,
+    /// Two nodes with applications that the other machines lack: databases, tmux, an editor.
+    Apps,
     /// Three nodes with systemd, which runs ssid as a service.
     Systemd,
     /// Two machines as Debian installs them, on which the tests install Unum.
@@ -53,6 +55,7 @@ impl Leg {
             Leg::Checkers => "checkers",
             Leg::Apart => "apart",
             Leg::Mixed => "mixed",
+            Leg::Apps => "apps",
             Leg::Systemd => "systemd",
             Leg::Installed => "installed",
             Leg::Forming => "forming",
@@ -71,6 +74,7 @@ impl Leg {
             Leg::Checkers => (3, &["--checkers", "--overlay", "--mem", "1024"]),
             Leg::Apart => (3, &[]),
             Leg::Mixed => (3, &["--mixed"]),
+            Leg::Apps => (2, &["--template", "--apps", "--mem", "768"]),
             Leg::Systemd => (3, &["--systemd"]),
             Leg::Installed => (2, &["--stock"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
