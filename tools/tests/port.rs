@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::{Child, Command, Output, Stdio};
@@ -58,8 +58,8 @@ impl Node {
     fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
-        let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [nodes, programs] = free.map(|f| f.local_addr().unwrap());
+        let free = |()| SocketAddr::from(([127, 0, 0, 1], unum_api::testing::reserve_port()));
+        let [nodes, programs] = [(); 2].map(free);
         let ports = Ports {
             nodes: nodes.port(),
             programs: programs.port(),

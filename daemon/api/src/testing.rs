@@ -3,6 +3,7 @@
 //! For tests: what users' programs may rely on because a release had it, and examples of all messages.
 
 mod filled;
+mod ports;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 pub use self::filled::{filled, variants};
+pub use self::ports::reserve_port;
 use crate::{account, admin, lock, port, value};
 
 /// The interface of the releases. The file explains itself.

@@ -4,6 +4,7 @@
 
 use super::*;
 use crate::frontend;
+use unum_api::testing::reserve_port;
 
 thread_local! {
     /// Whether nodes lie in this test. If not, no node may accuse another.
@@ -145,11 +146,7 @@ pub(super) struct Machines {
 
 impl Machines {
     pub(super) fn new(count: usize) -> Self {
-        // These ports are free now, and most likely still are when the daemons start.
-        let free = (0..3 * count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
-        let free: Vec<_> = free.collect();
-        let ports = free.iter().map(|f| f.local_addr().unwrap().port());
-        let mut ports: Vec<u16> = ports.collect();
+        let mut ports: Vec<u16> = (0..3 * count).map(|_| reserve_port()).collect();
         let others = ports.split_off(count);
         let message_ports = others.chunks(2).map(|pair| config::Ports {
             nodes: pair[0],
