@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+pub mod dsm;
 mod formats;
 pub mod image;
 pub mod linux;

@@ -1,0 +1,547 @@
+// SPDX-License-Identifier: GPL-2.0-only OR MIT
+
+//! The formats of the frames about segments. shim/segment.h has the same layouts for those that C uses, too.
+
+use super::nodes::Nodes;
+use super::page::Message;
+use super::recovery::{Content, Holding, Placement};
+use crate::formats::{numbered, unaligned};
+use crate::proto::id::NodeId;
+use crate::proto::wire::{split, Error};
+use zerocopy::little_endian::{I32, I64, U16, U32, U64};
+
+/// Size of a page.
+pub const PAGE_BYTES: usize = 4096;
+/// The ID of the top directory, which is no segment.
+pub const ROOT: u64 = 1;
+/// The bits that an ID can have. In the key of a futex, the others show that it lies in a segment.
+pub const ID_BITS: u64 = (1 << 56) - 1;
+/// Maximum number of names of a segment.
+pub const MAX_NAMES: usize = 16;
+/// Maximum size of a segment.
+pub const MAX_BYTES: u64 = 1 << 46;
+/// The type of the file system, for mount(2).
+pub const FILE_SYSTEM: &str = "ssi_shm";
+/// Where ssid mounts it.
+pub const MOUNT_POINT: &str = "/run/ssi_shm";
+/// The extended attribute of a segment that has the [`Figures`] of its members.
+pub const FIGURES: &str = "user.ssi.figures";
+/// Number of pages in [`Figures`].
+pub const HOT_PAGES: usize = 8;
+
+numbered! {
+    /// What a [`Call`] asks for. From [`Op::Join`] on, the node asks others before it answers.
+    pub enum Op: u32 {
+        /// A [`Name`]. Answer: its [`Attributes`]; `EBUSY` while the node gives this name to a segment.
+        Lookup = 1,
+        /// A [`Name`]. Answer: the next names of its directory, as [`Listed`].
+        List = 2,
+        /// Answer: the [`Description`] and the names of the segment.
+        Find = 3,
+        /// Answer: the [`Figures`] of the segment on this node.
+        Figures = 4,
+        /// Whether the thread [`Call::first`] runs on this node; otherwise `ENOENT`.
+        Lives = 5,
+        /// Stop the protocol for a round. [`Call::first`] is the caller's epoch. Answer: [`Frozen`], [`Description`], names.
+        Freeze = 6,
+        /// Answer: the next [`Reported`] pages from [`Call::first`] on.
+        Report = 7,
+        /// [`Assigned`] pages.
+        Assign = 8,
+        /// [`Description`] and names from now on.
+        Install = 9,
+        /// All members have installed the result of the round: programs go on.
+        Go = 10,
+        /// [`Description`] and names after a change.
+        Update = 11,
+        /// The caller has dropped the segment without a round.
+        Dropped = 12,
+        /// Whether the segment, a directory, has no entry on this node; otherwise `ENOTEMPTY`, or `EBUSY` while one is added.
+        IsEmpty = 13,
+        /// To the leader: make the caller a member.
+        Join = 32,
+        /// To the leader: no program of the caller uses the segment.
+        Leave = 33,
+        /// From the leader: lead the segment, if programs of this node use it.
+        Lead = 34,
+        /// To the node that began the last round: the caller needs another one.
+        Repair = 35,
+        /// To the leader: a [`Change`], the name to add, and the name to remove. Answer: [`Changed`].
+        Change = 36,
+    }
+}
+
+unaligned! {
+    /// Start of [`Kind::SegmentCall`](crate::proto::wire::Kind).
+    #[derive(Default)]
+    pub struct Call {
+        /// The answer has this number, too.
+        pub number: U64,
+        /// The ID of the segment.
+        pub segment: U64,
+        /// The round to which the call belongs: see [`next_ballot`].
+        pub ballot: U64,
+        /// Depends on the operation.
+        pub first: U64,
+        /// An [`Op`].
+        pub op: U32,
+    }
+
+    /// Start of [`Kind::SegmentAnswer`](crate::proto::wire::Kind).
+    pub struct Answer {
+        /// [`Call::number`].
+        pub number: U64,
+        /// 0, or a negative errno. `ENOENT`: the node does not know the segment or the name.
+        pub error: I32,
+    }
+
+    /// A name in a directory.
+    #[derive(PartialOrd, Ord)]
+    pub struct Name {
+        /// The ID of the directory.
+        pub directory: U64,
+        /// The name, followed by zeros.
+        pub text: [u8; 256],
+    }
+
+    /// An entry of a directory.
+    #[derive(PartialOrd, Ord)]
+    pub struct Listed {
+        /// Its name.
+        pub name: Name,
+        /// The ID of its segment.
+        pub id: U64,
+        /// The bits of its mode that tell the type of a file.
+        pub kind: U64,
+    }
+
+    /// What stat(2) shows of a segment.
+    #[derive(Default)]
+    pub struct Attributes {
+        /// Its ID, which is its inode number on all nodes.
+        pub id: U64,
+        /// Grows with each change.
+        pub serial: U64,
+        /// Its size, bytes.
+        pub size: U64,
+        /// Time of the last access, ns since 1970.
+        pub atime_ns: I64,
+        /// Time of the last change of its contents.
+        pub mtime_ns: I64,
+        /// Time of the last change of these attributes.
+        pub ctime_ns: I64,
+        /// Its type and its permissions.
+        pub mode: U32,
+        /// Its owner.
+        pub uid: U32,
+        /// Its group.
+        pub gid: U32,
+        /// Number of its names.
+        pub links: U32,
+    }
+
+    /// What all members know of a segment. Its names follow.
+    #[derive(Default)]
+    pub struct Description {
+        /// Its attributes.
+        pub attributes: Attributes,
+        /// The ballot of the round that has chosen these members; 0 on a node that is no member yet.
+        pub epoch: U64,
+        /// Pages below this one are lost unless a member has heard of them: a leader has died, who may have written to them.
+        pub lost_below: U64,
+        /// The first page and the end of those that this round has removed. If it has failed half way, the next one repeats that.
+        pub cut: [U64; 2],
+        /// The end of the bytes that the leader has reserved for appending.
+        pub reserved_end: U64,
+        /// The [`Nodes`] that may have pages.
+        pub members: U32,
+        /// The member that changes this description, and owns the pages that no node has touched.
+        pub leader: U16,
+        /// 1 if a member has ever died. Its threads may have held locks.
+        pub has_lost_member: U16,
+    }
+
+    /// Start of the answer to [`Op::Freeze`].
+    pub struct Frozen {
+        /// The round in which the node takes part now. It is not the caller's if the node has refused.
+        pub ballot: U64,
+        /// 1 if programs of the node use the segment.
+        pub is_used: U32,
+    }
+
+    /// A change of a segment.
+    #[derive(Default)]
+    pub struct Change {
+        /// Bits like [`Change::MODE`].
+        pub what: U32,
+        /// The new permissions.
+        pub mode: U32,
+        /// The new owner.
+        pub uid: U32,
+        /// The new group.
+        pub gid: U32,
+        /// The start of a hole, bytes.
+        pub start: U64,
+        /// The end of a hole, a size, or a length.
+        pub end: U64,
+        /// The new time of the last access.
+        pub atime_ns: I64,
+        /// The new time of the last change of the contents.
+        pub mtime_ns: I64,
+        /// The time now.
+        pub now_ns: I64,
+    }
+
+    /// The result of a [`Change`].
+    #[derive(Default)]
+    pub struct Changed {
+        /// The attributes afterwards.
+        pub attributes: Attributes,
+        /// For [`Change::APPEND`]: where the data belongs.
+        pub offset: U64,
+    }
+
+    /// A [`Holding`].
+    pub struct Reported {
+        /// The number of the page.
+        pub page: U64,
+        version: U64,
+        /// 0 for [`Content::None`], the number of a node for [`Content::GivenTo`], anything else for [`Content::Valid`].
+        content: U16,
+    }
+
+    /// A [`Placement`].
+    pub struct Assigned {
+        /// The number of the page.
+        pub page: U64,
+        version: U64,
+        sharers: U32,
+        owner: U16,
+    }
+
+    /// Start of [`Kind::SegmentPages`](crate::proto::wire::Kind). [`Record`]s follow.
+    pub struct Pages {
+        /// The ID of the segment.
+        pub segment: U64,
+        /// The epoch of the sender. Frames of other epochs are dropped.
+        pub epoch: U64,
+    }
+
+    /// A [`Message`]. The contents of the page follow if it has data, unless they are all zero.
+    #[derive(Default)]
+    pub struct Record {
+        page: U64,
+        version: U64,
+        sharers: U32,
+        writers: U32,
+        node: U16,
+        kind: u8,
+        is_followed_by_page: u8,
+    }
+
+    /// [`Kind::SegmentWake`](crate::proto::wire::Kind): wake threads that wait for a futex.
+    pub struct Wake {
+        /// The ID of the segment.
+        pub segment: U64,
+        /// Where the futex lies in it, bytes.
+        pub offset: U64,
+        /// Maximum number of threads.
+        pub count: U32,
+        /// As for `FUTEX_WAKE_BITSET`.
+        pub bitset: U32,
+    }
+
+    /// A page that has often come to a node.
+    #[derive(Default)]
+    pub struct HotPage {
+        /// Its number.
+        pub page: U64,
+        /// How often programs of the node have waited for it.
+        pub waits: U64,
+    }
+
+    /// What a segment costs a node since that became a member.
+    #[derive(Default)]
+    pub struct Figures {
+        /// The node.
+        pub node: U16,
+        /// 1 if it leads the segment.
+        pub is_leader: U16,
+        /// Number of its open files.
+        pub users: U32,
+        /// Number of pages that its programs may only read.
+        pub shared: U64,
+        /// Number of pages that its programs may write to.
+        pub modified: U64,
+        /// Number of pages of which it knows that they are lost.
+        pub lost: U64,
+        /// How often its programs have needed a page from another node, or the right to write.
+        pub faults: U64,
+        /// Number of pages that it has received.
+        pub received: U64,
+        /// Number of pages that it has sent.
+        pub sent: U64,
+        /// The pages that its programs have waited for most often, in that order.
+        pub hot: [HotPage; HOT_PAGES],
+    }
+}
+const _: () = assert!(size_of::<Attributes>() == 64 && size_of::<Change>() == 56);
+const _: () = assert!(size_of::<Name>() == 264 && size_of::<Listed>() == 280);
+
+impl Change {
+    /// Sets the permissions.
+    pub const MODE: u32 = 1;
+    /// Sets the owner.
+    pub const UID: u32 = 1 << 1;
+    /// Sets the group.
+    pub const GID: u32 = 1 << 2;
+    /// Sets the time of the last access.
+    pub const ATIME: u32 = 1 << 3;
+    /// Sets the time of the last change of the contents.
+    pub const MTIME: u32 = 1 << 4;
+    /// Sets the size to `end`.
+    pub const RESIZE: u32 = 1 << 5;
+    /// Sets the size to `end` if it is smaller.
+    pub const EXTEND: u32 = 1 << 6;
+    /// Reserves `end` bytes behind all that was written or reserved.
+    pub const APPEND: u32 = 1 << 7;
+    /// Removes the whole pages between `start` and `end`.
+    pub const PUNCH: u32 = 1 << 8;
+    /// Adds the first name that follows.
+    pub const LINK: u32 = 1 << 9;
+    /// Removes the last name that follows.
+    pub const UNLINK: u32 = 1 << 10;
+    /// Of the bytes that were reserved up to `start`, only those up to `end` were written.
+    pub const UNRESERVE: u32 = 1 << 11;
+
+    /// Whether it has one of these bits.
+    pub fn has(&self, bits: u32) -> bool {
+        self.what.get() & bits != 0
+    }
+}
+
+impl Attributes {
+    /// The bits of a mode that tell the type of a file.
+    pub const KIND: u32 = 0o170_000;
+    /// These bits for a directory.
+    pub const DIRECTORY: u32 = 0o040_000;
+
+    /// Number of pages that lie below the end.
+    pub fn pages(&self) -> u64 {
+        self.size.get().div_ceil(PAGE_BYTES as u64)
+    }
+
+    /// Whether this is a directory, which is a segment without pages.
+    pub fn is_directory(&self) -> bool {
+        self.mode.get() & Self::KIND == Self::DIRECTORY
+    }
+
+    /// Carries out a change, but for its names. Returns the pages that are removed, as the first one and the end.
+    pub fn apply(&mut self, c: &Change) -> (u64, u64) {
+        let (old_pages, end) = (self.pages(), c.end.get().min(MAX_BYTES));
+        if c.has(Change::MODE) {
+            self.mode
+                .set(self.mode.get() & Self::KIND | c.mode.get() & !Self::KIND);
+        }
+        if c.has(Change::UID) {
+            self.uid = c.uid;
+        }
+        if c.has(Change::GID) {
+            self.gid = c.gid;
+        }
+        if c.has(Change::ATIME) {
+            self.atime_ns = c.atime_ns;
+        }
+        if c.has(Change::MTIME) {
+            self.mtime_ns = c.mtime_ns;
+        }
+        if c.has(Change::RESIZE) || c.has(Change::EXTEND) && end > self.size.get() {
+            self.size.set(end);
+        }
+        self.ctime_ns = c.now_ns;
+        self.serial.set(self.serial.get().saturating_add(1));
+        match c.has(Change::PUNCH) {
+            true => (
+                c.start.get().div_ceil(PAGE_BYTES as u64),
+                end / PAGE_BYTES as u64,
+            ),
+            false if self.pages() < old_pages => (self.pages(), u64::MAX),
+            false => (0, 0),
+        }
+    }
+}
+
+impl Description {
+    /// Like [`Attributes::apply`], which includes what was reserved and what is lost.
+    pub fn apply(&mut self, c: &Change) -> (u64, u64) {
+        if c.has(Change::RESIZE) {
+            self.reserved_end.set(0);
+        }
+        if c.has(Change::UNRESERVE) && self.reserved_end == c.start {
+            self.reserved_end = c.end;
+        }
+        let (first, end) = self.attributes.apply(c);
+        // Pages that are removed contain zeros, and are not lost any more. That can be noted only for the last ones.
+        if first < end && end >= self.lost_below.get() {
+            self.lost_below.set(self.lost_below.get().min(first));
+        }
+        (first, end)
+    }
+
+    /// Reserves bytes behind all that was written or reserved. Returns their offset.
+    pub fn reserve(&mut self, bytes: u64) -> u64 {
+        let offset = self.reserved_end.get().max(self.attributes.size.get());
+        self.reserved_end.set(offset.saturating_add(bytes));
+        offset
+    }
+
+    /// The members.
+    pub fn members(&self) -> Nodes {
+        Nodes::from_bits(self.members.get())
+    }
+
+    /// The leader; none on a node that is no member yet.
+    pub fn leader(&self) -> Option<NodeId> {
+        NodeId::new(self.leader.get())
+    }
+}
+
+/// The ballot with which `node` begins a round after `ballot`. No two nodes have the same, and the higher one wins.
+pub fn next_ballot(ballot: u64, node: NodeId) -> u64 {
+    (ballot | 31).saturating_add(1) | u64::from(node.get())
+}
+
+/// The node that has begun the round with this ballot.
+pub fn coordinator(ballot: u64) -> Option<NodeId> {
+    NodeId::new((ballot & 31) as u16)
+}
+
+impl Reported {
+    /// The report about a page.
+    pub fn new(page: u64, holding: Holding) -> Self {
+        let content = match holding.content {
+            Content::None => 0,
+            Content::GivenTo(node) => node.get(),
+            Content::Valid => u16::MAX,
+        };
+        Self {
+            page: page.into(),
+            version: holding.version.into(),
+            content: content.into(),
+        }
+    }
+
+    /// What it says.
+    pub fn holding(&self) -> Holding {
+        let content = match self.content.get() {
+            0 => Content::None,
+            node => NodeId::new(node).map_or(Content::Valid, Content::GivenTo),
+        };
+        let version = self.version.get();
+        Holding { version, content }
+    }
+}
+
+impl Assigned {
+    /// The result for a page.
+    pub fn new(page: u64, placement: Placement) -> Self {
+        Self {
+            page: page.into(),
+            version: placement.version.into(),
+            sharers: placement.sharers.bits().into(),
+            owner: placement.owner.map_or(0, NodeId::get).into(),
+        }
+    }
+
+    /// What it says.
+    pub fn placement(&self) -> Placement {
+        Placement {
+            version: self.version.get(),
+            owner: NodeId::new(self.owner.get()),
+            sharers: Nodes::from_bits(self.sharers.get()),
+        }
+    }
+}
+
+/// A message in a frame.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Received<'a> {
+    /// The number of its page.
+    pub page: u64,
+    /// The message.
+    pub message: Message,
+    /// The contents of the page. A message that has data without them stands for zeros.
+    pub data: Option<&'a [u8]>,
+}
+
+impl Record {
+    /// The record of a message.
+    pub fn new(page: u64, message: Message, is_followed_by_page: bool) -> Self {
+        let mut r = Self {
+            page: page.into(),
+            is_followed_by_page: is_followed_by_page.into(),
+            ..Self::default()
+        };
+        let (kind, version) = match message {
+            Message::Request { node, writes } => {
+                r.node.set(node.get());
+                (1 + u8::from(writes), 0)
+            }
+            Message::Copy { version } => (3, version),
+            Message::Grant {
+                version,
+                sharers,
+                writers,
+                has_data,
+            } => {
+                r.sharers.set(sharers.bits());
+                r.writers.set(writers.bits());
+                (4 + u8::from(has_data), version)
+            }
+            Message::Invalidate { version } => (6, version),
+            Message::Invalidated => (7, 0),
+            Message::Lost => (8, 0),
+        };
+        r.kind = kind;
+        r.version.set(version);
+        r
+    }
+
+    /// Takes the first message off these bytes.
+    ///
+    /// # Errors
+    /// [`Error::Length`], [`Error::Kind`], [`Error::Value`].
+    pub fn take<'a>(bytes: &mut &'a [u8]) -> Result<Received<'a>, Error> {
+        let (r, rest) = split::<Self>(bytes)?;
+        let (page, version) = (r.page.get(), r.version.get());
+        let message = match r.kind {
+            1 | 2 => Message::Request {
+                node: NodeId::new(r.node.get()).ok_or(Error::Value)?,
+                writes: r.kind == 2,
+            },
+            3 => Message::Copy { version },
+            4 | 5 => Message::Grant {
+                version,
+                sharers: Nodes::from_bits(r.sharers.get()),
+                writers: Nodes::from_bits(r.writers.get()),
+                has_data: r.kind == 5,
+            },
+            6 => Message::Invalidate { version },
+            7 => Message::Invalidated,
+            8 => Message::Lost,
+            _ => return Err(Error::Kind),
+        };
+        let has_page = r.is_followed_by_page != 0;
+        if page >= MAX_BYTES / PAGE_BYTES as u64 || has_page && !message.has_data() {
+            return Err(Error::Value);
+        }
+        let length = if has_page { PAGE_BYTES } else { 0 };
+        let (data, rest) = rest.split_at_checked(length).ok_or(Error::Length)?;
+        *bytes = rest;
+        Ok(Received {
+            page,
+            message,
+            data: has_page.then_some(data),
+        })
+    }
+}
