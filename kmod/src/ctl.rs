@@ -11,6 +11,7 @@ use crate::base::events::{Attributes, SMALL_BYTES};
 use crate::base::params::spoken;
 use crate::base::stat;
 use crate::capture::{self, Children, Refusal};
+use crate::dsm::nodes::Nodes;
 use crate::migration;
 use crate::process::detach;
 use crate::process::numbers::Range;
@@ -22,7 +23,7 @@ use crate::proto::wire::Class;
 use crate::sys::genl::{self, Registration, Request};
 use crate::sys::prelude::*;
 use crate::sys::slot::Slot;
-use crate::{dispatch, link, process};
+use crate::{dispatch, link, process, segments};
 use kernel::sync::{new_mutex, Arc, Mutex};
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -169,6 +170,9 @@ pub fn handle(req: &Request<'_>) -> Result {
             req.answer(&[])
         }
         Cmd::Lease => {
+            if let (Ok(alive), Ok(since)) = (a.u32(Attr::Alive), a.u64(Attr::AliveSince)) {
+                segments::set_alive(Nodes::from_bits(alive), since);
+            }
             link::lease::renew(Lease::renewed, lease(&a)?)?;
             req.answer(&[])
         }
@@ -197,7 +201,10 @@ pub fn handle(req: &Request<'_>) -> Result {
             detach::unkeep(a.u32(Attr::Pid)?, a.get(Attr::Peer).is_none())?;
             req.answer(&[])
         }
-        Cmd::Stat => answer(req, |w| w.bytes(Attr::Stats, stat::all().as_bytes())),
+        Cmd::Stat => answer(req, |w| {
+            w.bytes(Attr::Stats, stat::all().as_bytes())?;
+            w.u32(Attr::LeavingSegments, segments::leaving() as u32)
+        }),
         Cmd::Hello | Cmd::LinkDown | Cmd::Migrated | Cmd::Filled | Cmd::Renew | Cmd::Arrived => {
             Err(EOPNOTSUPP)
         }

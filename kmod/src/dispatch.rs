@@ -11,7 +11,7 @@ use crate::sys::alarm::Alarm;
 use crate::sys::prelude::*;
 use crate::sys::work::{self, Queue};
 use crate::syscalls::{remote, serve};
-use crate::{files, migration, process, puppet, view};
+use crate::{files, migration, process, puppet, segments, view};
 
 /// How soon to look again for ends of tasks that were missed, ms.
 const AGAIN_MS: u32 = 500;
@@ -30,8 +30,11 @@ fn memory_frame(peer: NodeId, class: Class, kind: Kind, payload: &[u8]) {
     let r = match kind {
         Kind::PageRequest | Kind::PagesAll => source::frame(peer, kind, payload),
         Kind::Pages | Kind::PagesEnd => pager::frame(peer, class, kind, payload),
+        Kind::SegmentPages | Kind::SegmentWake => segments::frame(peer, kind, payload),
         Kind::Hello
         | Kind::Ack
+        | Kind::SegmentCall
+        | Kind::SegmentAnswer
         | Kind::Image
         | Kind::ImageMore
         | Kind::Ready
@@ -75,6 +78,7 @@ fn control_frame(peer: NodeId, kind: Kind, payload: &mut KVVec<u8>) {
         }
         Kind::Call | Kind::Answer | Kind::Gone => remote::frame(peer, kind, payload),
         Kind::ViewAsk | Kind::View | Kind::Machine => view::frame(peer, kind, payload),
+        Kind::SegmentCall | Kind::SegmentAnswer => segments::frame(peer, kind, payload),
         // Its host has a terminal of its own for it.
         Kind::Signal if files::relay::is_new_size(payload) => Ok(()),
         Kind::Ended => {
@@ -87,6 +91,8 @@ fn control_frame(peer: NodeId, kind: Kind, payload: &mut KVVec<u8>) {
         }
         Kind::Hello
         | Kind::Ack
+        | Kind::SegmentPages
+        | Kind::SegmentWake
         | Kind::PageRequest
         | Kind::Pages
         | Kind::PagesEnd
@@ -127,6 +133,7 @@ pub fn describe(buffer: &mut [u8]) -> usize {
     migration::describe(&mut text);
     files::describe(&mut text);
     puppet::describe(&mut text);
+    segments::describe(&mut text);
     text.finish().len()
 }
 
@@ -160,6 +167,7 @@ fn peer_dead(peer: NodeId) {
         "session with n{} ended: ending everything shared with it\n",
         peer.get()
     );
+    segments::peer_dead(peer);
     migration::peer_dead(peer);
     files::peer_dead(peer);
     process::peer_dead(peer);

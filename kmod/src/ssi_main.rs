@@ -11,6 +11,8 @@ use sys::handlers::{Handlers, Pointee, ViewHandlers};
 
 // Also compiled for user space.
 #[forbid(unsafe_code)]
+pub mod dsm;
+#[forbid(unsafe_code)]
 mod formats;
 #[forbid(unsafe_code)]
 pub mod image;
@@ -36,6 +38,7 @@ pub mod memory;
 pub mod migration;
 pub mod process;
 pub mod puppet;
+pub mod segments;
 pub mod syscalls;
 pub mod view;
 
@@ -88,10 +91,12 @@ static SSI_HANDLERS: Handlers = Handlers {
         show: syscalls::state::show,
         show_machine: view::show_machine,
     },
+    segments: segments::HANDLERS,
 };
 
 struct Ssi {
     // Fields are dropped in this order: first the sources of new work stop, then the work in progress ends.
+    _segments: segments::Service,
     _service: ctl::Service,
     _remote: syscalls::remote::Service,
     _exits: sys::task::ExitWatch,
@@ -130,8 +135,10 @@ impl kernel::Module for Ssi {
         let _files = files::Service::new()?;
         let _view = view::Service::new()?;
         let _remote = syscalls::remote::Service::new()?;
+        let _segments = segments::Service::new()?;
         let _service = ctl::Service::start()?;
         Ok(Ssi {
+            _segments,
             _service,
             _remote,
             _view,

@@ -221,7 +221,12 @@ impl OwnFiles {
     /// # Errors
     /// `EBADMSG` when the images do not describe it.
     pub(super) fn map(&self, number: u32) -> Result<FileRef> {
-        let can = |e: &&End| matches!(e.kind, OwnKind::Memory | OwnKind::Path | OwnKind::Segment);
+        let can = |e: &&End| {
+            matches!(
+                e.kind,
+                OwnKind::Memory | OwnKind::Path | OwnKind::Segment | OwnKind::ClusterMemory
+            )
+        };
         let end = self.ends.get(&number).filter(can);
         end.ok_or(EBADMSG)?.file.to_map()
     }

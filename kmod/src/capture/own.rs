@@ -130,11 +130,18 @@ impl Default for OwnFiles {
 }
 
 impl OwnFiles {
-    /// Whether this is a shared mapping of a file that the target opens by its path. Nobody else may write to it through a
-    /// mapping: the nodes would see that late or never.
+    /// Whether this is a shared mapping of a file that the target opens, too. Unless that is a segment, nobody else may write
+    /// to it through a mapping: the nodes would see that late or never.
     pub(super) fn is_path(&self, v: &Vma) -> bool {
-        let is_it = |o: &Open| o.own.key == v.file_key && o.kind == OwnKind::Path;
-        !self.is_written_by_others(v) && self.open.iter().any(is_it)
+        match self
+            .open
+            .iter()
+            .find(|o| o.own.key == v.file_key)
+            .map(|o| o.kind)
+        {
+            Some(OwnKind::Path) => !self.is_written_by_others(v),
+            kind => kind == Some(OwnKind::ClusterMemory),
+        }
     }
 
     /// Whether other processes, too, have mappings through which they may write to the file of this shared mapping.

@@ -33,6 +33,8 @@ numbered! {
         Proc = 12,
         /// System V shared memory: shmget(2).
         Segment = 13,
+        /// A segment whose pages all nodes share: see [`crate::dsm`].
+        ClusterMemory = 20,
     }
 }
 
@@ -51,6 +53,7 @@ impl OwnKind {
             Self::Terminal => "terminal",
             Self::Path | Self::Proc => "file",
             Self::Again => "memory",
+            Self::ClusterMemory => "memory that nodes share",
             Self::Segment => "System V shared memory",
         }
     }
@@ -178,6 +181,17 @@ aligned! {
         pub bytes: u64,
         /// When its contents were changed last, ns since 1970.
         pub changed_ns: i64,
+        /// The flags with which it was opened.
+        pub flags: u32,
+        /// Zero.
+        pub reserved: u32,
+    }
+
+    /// State of [`OwnKind::ClusterMemory`]; the path follows.
+    #[derive(Default)]
+    pub struct ClusterMemoryState {
+        /// Its ID.
+        pub id: u64,
         /// The flags with which it was opened.
         pub flags: u32,
         /// Zero.

@@ -287,6 +287,7 @@ fn every_kind_of_file_is_documented() {
                 "opened there",
             ),
             OwnKind::Segment => ("System V shared memory (`shmget`) that is mapped", "moves"),
+            OwnKind::ClusterMemory => ("file of the common `/dev/shm`", "opened there"),
             OwnKind::Proc => ("file of `/proc` about one of the processes", "opened there"),
         };
         has(file, what);

@@ -40,6 +40,11 @@ pub fn is_strangers(pid: u32, uid: u32) -> bool {
     home.is_some_and(|home| with(home, |known| is_stranger(known, uid)))
 }
 
+/// Whether a user ID belongs to somebody else on `peer` than here.
+pub fn is_other_user(peer: NodeId, uid: u32) -> bool {
+    with(peer, |known| is_stranger(known, uid))
+}
+
 /// The call of a user of `peer`, with the user IDs that count here.
 pub fn here(peer: NodeId, call: &Call) -> Call {
     with(peer, |known| call.seen_here(known))

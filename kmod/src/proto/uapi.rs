@@ -63,7 +63,7 @@ numbered! {
         Ps = 7,
         /// Cancel the migration [`Attr::Token`], which this node was preparing to receive: its stub ends.
         Cancel = 8,
-        /// Counters of the module: answer [`Attr::Stats`].
+        /// Counters of the module: answer [`Attr::Stats`], [`Attr::LeavingSegments`].
         Stat = 9,
         /// Expect the process [`Attr::Pid`] from [`Attr::Peer`] with [`Attr::Token`]. [`Attr::Uids`]: the user IDs that
         /// it may have; [`Attr::Groups`]: the supplementary groups that count here, or all without it; [`Attr::Marks`]:
@@ -72,6 +72,7 @@ numbered! {
         Expect = 10,
         /// Keep what this node shares with others until [`Attr::LeaseEnd`]. Without another such command before that
         /// time, the module ends all sessions, as if all other nodes were dead. [`Attr::HostsEndMs`].
+        /// [`Attr::Alive`] and [`Attr::AliveSince`]: what the majority says, without which no segment survives a node.
         Lease = 11,
         /// [`Attr::Uids`]: the user IDs that belong to other people on [`Attr::Peer`] than here, in ascending order, at
         /// most [`MAX_STRANGERS`]. Such a user of that node owns no process here. Replaces the earlier list. Before the
@@ -164,6 +165,12 @@ pub enum Attr {
     /// Array of [`Device`]. In [`Cmd::Migrate`]: the file systems that the target has mounted in the same places. In
     /// [`Cmd::Why`]: those that other nodes may have mounted.
     Devices = 26,
+    /// `u32`: bit N is set if node N counts as alive.
+    Alive = 40,
+    /// `u64`: names the time in which this node counts as alive, without a break; 0 if it was declared dead.
+    AliveSince = 41,
+    /// `u32`: the number of segments that no program of this node uses, and that other nodes still share with it.
+    LeavingSegments = 42,
 }
 
 /// Maximum number of [`ProcRecord`]s in one answer to [`Cmd::Ps`].

@@ -68,6 +68,8 @@ pub mod since {
     pub const NEW_SOCKETS: u16 = 6;
     /// Processes do without their home.
     pub const DETACHED: u16 = 6;
+    /// Nodes share segments, and processes move with them.
+    pub const SEGMENTS: u16 = 6;
 }
 
 impl Versions {
@@ -207,6 +209,14 @@ numbered! {
         PagesTaken = 51,
         /// [`super::process::Notice`]: send all pages now, without a request for each.
         PagesAll = 52,
+        /// [`crate::dsm::wire::Call`]: a question about names or segments, or a step of a round.
+        SegmentCall = 64,
+        /// [`crate::dsm::wire::Answer`]: the answer to such a call.
+        SegmentAnswer = 65,
+        /// [`crate::dsm::wire::Pages`]: messages of the coherence protocol, in the memory class.
+        SegmentPages = 66,
+        /// [`crate::dsm::wire::Wake`]: wake threads that wait for a futex, in the memory class.
+        SegmentWake = 67,
     }
 }
 
@@ -219,7 +229,7 @@ impl Kind {
     /// Whether a user can cause any number of such frames without waiting for the other node, for example with `kill` in
     /// a loop.
     pub fn is_unlimited(self) -> bool {
-        matches!(self, Kind::Signal | Kind::Stopped)
+        matches!(self, Kind::Signal | Kind::Stopped | Kind::SegmentWake)
     }
 }
 

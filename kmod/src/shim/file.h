@@ -60,6 +60,7 @@ struct ssi_own {
 #define SSI_OWN_PROCESS 8
 #define SSI_OWN_TERMINAL 9
 #define SSI_OWN_PATH 10
+#define SSI_OWN_CLUSTER_MEMORY 20
 /* 11: decided in capture/own/numbers.rs */
 #define SSI_OWN_PROC 12
 #define SSI_OWN_SEGMENT 13

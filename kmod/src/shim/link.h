@@ -60,6 +60,7 @@ void ssi_work_init(struct work_struct *work, work_func_t f);
 void ssi_work_queue(struct workqueue_struct *wq, struct work_struct *work);
 unsigned int ssi_noio_save(void);
 void ssi_noio_restore(unsigned int flags);
+void ssi_sleep_us(u32 us);
 int ssi_thread_stopping(void);
 void ssi_thread_interruptible(void);
 void ssi_thread_interrupt(struct task_struct *t);

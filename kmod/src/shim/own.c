@@ -16,6 +16,7 @@
 #include <linux/uio.h>
 #include "file.h"
 #include "remote.h"
+#include "segment.h"
 
 static_assert(sizeof(struct ssi_own) == 64);
 
@@ -59,6 +60,9 @@ u32 ssi_uses(struct file *f)
 {
 	bool shared = has_shared_name(f);
 
+	/* Other nodes have users of their own. */
+	if (ssi_is_cluster_memory(file_inode(f)))
+		return 0;
 	return shared || is_nameless(f) ? file_count(f) + files_of(f, shared) - 1 + shared : 0;
 }
 
@@ -151,6 +155,9 @@ void ssi_own_look(struct file *f, struct ssi_own *o)
 		o->files = pipe->files;
 		o->bytes = (u64)pipe->max_usage * PAGE_SIZE;
 		o->end = !!(f->f_mode & FMODE_WRITE);
+	} else if (ssi_is_cluster_memory(inode) && !(f->f_mode & FMODE_PATH)) {
+		o->kind = SSI_OWN_CLUSTER_MEMORY;
+		o->files = 1;
 	} else if (is_segment(f)) {
 		o->kind = SSI_OWN_SEGMENT;
 		/* The segment itself has one. */

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /* Wrappers for workqueues, threads and allocation scopes. */
+#include <linux/delay.h>
 #include <linux/kthread.h>
 #include <linux/module.h>
 #include <linux/rcupdate.h>
@@ -40,6 +41,11 @@ void ssi_noio_restore(unsigned int flags)
 int ssi_thread_stopping(void)
 {
 	return (current->flags & PF_KTHREAD) && kthread_should_stop();
+}
+
+void ssi_sleep_us(u32 us)
+{
+	usleep_range_idle(us, us + us / 8);
 }
 
 /* ---- Threads of the module whose waits can be interrupted. ---- */

@@ -10,6 +10,7 @@ use super::file::Forwarded;
 use super::genl;
 use super::mm::Parked;
 use super::remote::Named;
+use super::segment::SegmentHandlers;
 use super::view::Place;
 use crate::proto::view::{Hiding, Record};
 use crate::sys::prelude::*;
@@ -60,6 +61,8 @@ pub struct Handlers {
     pub alarm: fn(Alarm),
     /// What the mounts of ssi_proc.ko show.
     pub view: ViewHandlers,
+    /// The file system of segments.
+    pub segments: SegmentHandlers,
 }
 
 /// What the mounts of ssi_proc.ko show. `show` and `show_machine` print to their last argument. Like `refresh`, they

@@ -24,6 +24,7 @@ pub mod pids;
 pub mod prelude;
 pub mod remote;
 pub mod running;
+pub mod segment;
 pub mod shared_name;
 pub mod single;
 pub mod slot;

@@ -65,6 +65,7 @@ unsafe extern "C" {
     fn ssi_noio_save() -> c_uint;
     fn ssi_noio_restore(flags: c_uint);
     fn ssi_thread_stopping() -> c_int;
+    fn ssi_sleep_us(us: u32);
     fn ssi_thread_interruptible();
     fn ssi_thread_interrupt(t: *mut bindings::task_struct);
     fn ssi_thread_settle();
@@ -277,6 +278,12 @@ pub fn sleep(ms: u32) {
     let jiffies = kernel::time::msecs_to_jiffies(ms) as c_long;
     // SAFETY: May be called wherever sleeping is allowed.
     unsafe { bindings::schedule_timeout_idle(jiffies) };
+}
+
+/// Like [`sleep`], for times that may be shorter than a tick.
+pub fn sleep_us(us: u32) {
+    // SAFETY: May be called wherever sleeping is allowed.
+    unsafe { ssi_sleep_us(us) }
 }
 
 /// A random number other than 0.

@@ -14,6 +14,7 @@ use crate::sys::file::{self, Held};
 use crate::sys::mm::Memory;
 use crate::sys::own::{Inode, Own};
 use crate::sys::prelude::*;
+use crate::sys::segment;
 use crate::sys::task::TaskRef;
 use crate::sys::terminal::terminal_of;
 use kernel::rbtree::RBTree;
@@ -176,6 +177,8 @@ impl OwnFiles {
                 may_take && is_memory && is_alone && has_all && look.bytes <= MAX_BYTES as u64
             }
             OwnKind::Pipe => is_alone,
+            // Others that share the open file would share its offset, too. With a mapped file, that is given up.
+            OwnKind::ClusterMemory => is_alone || self.areas.number_of(shared).is_some(),
             OwnKind::Path => is_alone && together.has_mounted(f.file.inode().device()),
             // It has nothing that several could share.
             OwnKind::Signals => true,
@@ -284,7 +287,8 @@ impl OwnFiles {
             let has_path = v.file_refs == 0
                 && v.special == 0
                 && v.flags & VM_MAYSHARE != 0
-                && together.has_mounted((v.major, v.minor));
+                && (together.has_mounted((v.major, v.minor))
+                    || segment::is_device((v.major, v.minor)));
             if !has_path && (v.flags & VM_SHARED == 0 || v.file_refs == 0) {
                 continue;
             }

@@ -17,7 +17,7 @@ use zerocopy::little_endian::{U32, U64};
 const PART_BYTES: usize = 256 * 1024;
 
 /// What `/proc` appends to the path of a file that has no name any more.
-const DELETED: &[u8] = b" (deleted)";
+pub(super) const DELETED: &[u8] = b" (deleted)";
 
 pub(super) struct Memory;
 

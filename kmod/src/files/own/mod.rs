@@ -3,6 +3,7 @@
 //! Files that only the processes use that move together. The target of the migration creates them anew, once for all of
 //! them. Each kind has a file here.
 
+mod cluster_memory;
 mod epoll;
 mod event;
 mod memory;
@@ -104,6 +105,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
         OwnKind::Terminal => &terminal::Terminal,
         OwnKind::Path => &path::Path,
         OwnKind::Again => &memory::Again,
+        OwnKind::ClusterMemory => &cluster_memory::ClusterMemory,
         OwnKind::Proc => &proc::Proc,
         OwnKind::Segment => &segment::Segment,
     }
@@ -112,6 +114,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
 /// The path by which the target opens a file of this kind with this state. It is empty for a file that is created.
 pub fn path_in(kind: u32, state: &[u8]) -> &[u8] {
     match OwnKind::from_u32(kind) {
+        Some(OwnKind::ClusterMemory) => cluster_memory::name_in(state),
         Some(OwnKind::Path) => path::name_in(state),
         Some(OwnKind::Memory) => memory::shared_name_in(state).unwrap_or_default(),
         _ => &[],

@@ -5,6 +5,7 @@
 
 mod files;
 mod memory;
+mod segments;
 mod view;
 
 use super::alarm::Alarm;

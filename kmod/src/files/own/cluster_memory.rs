@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Segments: files whose pages all nodes share. The target opens the same segment, also if it has no name any more, and its
+//! pages follow when they are used.
+
+use super::{bytes_of, only, state_in, Creator, Ends, Kind};
+use crate::dsm::wire::{ID_BITS, MOUNT_POINT, ROOT};
+use crate::image::ClusterMemoryState;
+use crate::proto::file::{flag, MAX_PATH_BYTES};
+use crate::puppet::Puppet;
+use crate::sys::file::Held;
+use crate::sys::prelude::*;
+use crate::sys::{segment, task};
+use kernel::sync::Arc;
+
+pub(super) struct ClusterMemory;
+
+/// The path in the state of a segment.
+pub(super) fn name_in(state: &[u8]) -> &[u8] {
+    state
+        .get(size_of::<ClusterMemoryState>()..)
+        .unwrap_or_default()
+}
+
+impl Kind for ClusterMemory {
+    fn state(&self, [end, _]: Ends<'_>, _puppet: &Arc<Puppet>) -> Result<KVec<u8>> {
+        let file = end.ok_or(EINVAL)?;
+        let mut path = KVec::from_elem(0u8, MAX_PATH_BYTES + 1, GFP_KERNEL)?;
+        let (_, n) = file.look(None, &mut path)?;
+        let path = path.get(..n).unwrap_or_default();
+        let mut state = bytes_of(&ClusterMemoryState {
+            id: file.inode().ino,
+            flags: file.flags() & flag::CARRIED,
+            reserved: 0,
+        })?;
+        let path = path.strip_suffix(super::memory::DELETED).unwrap_or(path);
+        state.extend_from_slice(path, GFP_KERNEL)?;
+        Ok(state)
+    }
+
+    fn create(&self, by: &Creator<'_>, _bytes: u64, state: &[u8]) -> Result<KVec<Held>> {
+        let s: ClusterMemoryState = state_in(state)?;
+        let name = name_in(state);
+        if !(ROOT + 1..=ID_BITS).contains(&s.id) || name.len() > MAX_PATH_BYTES || name.contains(&0)
+        {
+            return Err(EBADMSG);
+        }
+        let (mut path, mut groups) = (KVec::new(), KVec::new());
+        path.extend_from_slice(name, GFP_KERNEL)?;
+        groups.extend_from_slice(by.groups, GFP_KERNEL)?;
+        let creds = by.creds;
+        only(by.puppet.ask(move || {
+            let flags = s.flags & flag::CARRIED & !flag::PATH;
+            let open = || segment::reopen(s.id, &path, MOUNT_POINT, flags);
+            match creds {
+                Some(c) => task::acting_as(&c, &groups, open)?,
+                None => open(),
+            }
+        })?)
+    }
+}

@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Futexes in segments: wake-ups for other nodes, and robust mutexes whose owners have died with their nodes.
+//! shim/segment_futex.c knows the threads of this node that wait.
+
+use super::calls;
+use super::pages;
+use super::segment::{segments, Phase, Segment, MOUNT};
+use crate::dsm::nodes::Nodes;
+use crate::dsm::wire::{Call, Op, Wake, PAGE_BYTES};
+use crate::link;
+use crate::proto::wire::{self, Class, Kind};
+use crate::sys::prelude::*;
+use crate::sys::segment::{next_robust_mutex, wake_futex, Need};
+use crate::sys::task::{thread_ending, Ending};
+use crate::sys::wait::Until;
+use core::sync::atomic::Ordering::SeqCst;
+use kernel::sync::atomic::Release;
+
+/// The bits of a robust mutex; see futex(2).
+const WAITERS: u32 = 1 << 31;
+const OWNER_DIED: u32 = 1 << 30;
+const OWNER: u32 = OWNER_DIED - 1;
+/// How long to wait for the page of such a mutex, ms.
+const PAGE_MS: u32 = 200;
+
+/// Has each other member wake at most `count` threads. Together that may be more, but programs have to expect that.
+pub(super) fn wake(id: u64, offset: u64, count: u32, bitset: u32) {
+    let Some(segment) = segments::get(id) else {
+        return;
+    };
+    let wake = Wake {
+        segment: id.into(),
+        offset: offset.into(),
+        count: count.into(),
+        bitset: bitset.into(),
+    };
+    let others = segment.state.lock().others();
+    for node in others.iter() {
+        let say = || link::say(node, Class::Memory, Kind::SegmentWake, wire::bytes(&wake));
+        if say()
+            .or_else(|_| link::wait_room(node, Class::Memory).and_then(|()| say()))
+            .is_err()
+        {
+            // After a round, all threads that wait read their words again.
+            segment.doubt(&mut segment.state.lock());
+        }
+    }
+}
+
+/// A wake-up could not even be noted. Does not sleep.
+pub(super) fn wake_missed() {
+    if let Some(mount) = MOUNT.get() {
+        mount.has_missed_wake.store(true, Release);
+        mount.upkeep.ring();
+    }
+}
+
+/// Handles the wake-up of another node.
+pub(super) fn frame(payload: &[u8]) -> Result {
+    let (w, _) = wire::split::<Wake>(payload)?;
+    wake_futex(
+        w.segment.get(),
+        w.offset.get(),
+        w.count.get(),
+        w.bitset.get(),
+    );
+    Ok(())
+}
+
+/// Replaces the word at this offset, if `f` returns a new value for it. Returns the old one.
+fn update_word(segment: &Segment, offset: u64, f: impl Fn(u32) -> Option<u32>) -> Result<u32> {
+    let index = offset / PAGE_BYTES as u64;
+    let folio = segment.inode.allocate(index)?;
+    loop {
+        let seen = segment.changed.rings();
+        // The page cannot leave while this lock is held.
+        let mut state = segment.state.lock();
+        match pages::obtain(segment, &mut state, index, Need::WRITE) {
+            Ok(()) => {
+                return Ok(folio
+                    .word(offset)
+                    .fetch_update(SeqCst, SeqCst, f)
+                    .unwrap_or_else(|old| old))
+            }
+            Err(e) if e == EAGAIN && state.phase == Phase::Running => drop(state),
+            Err(e) => return Err(e),
+        }
+        segment.changed.wait(seen, Until::Signal, PAGE_MS);
+        if segment.changed.rings() == seen {
+            return Err(EAGAIN);
+        }
+    }
+}
+
+/// Whether a thread runs on this node or on one of these. A thread that moves exists on its target before it ends at its
+/// source, so it cannot be missed twice.
+fn lives(tid: u32, nodes: Nodes) -> Result<bool> {
+    let call = Call {
+        first: u64::from(tid).into(),
+        ..calls::call(Op::Lives, 0)
+    };
+    for _ in 0..2 {
+        let elsewhere = calls::ask_all(nodes, &call, &[], |_, answer| match answer {
+            Err(e) if e == ENOENT => Ok(None),
+            answer => answer.map(Some),
+        })?;
+        if elsewhere.is_some() || thread_ending(tid) != Ending::Over {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Does what the kernel of a dead node would have done when its threads ended, for the mutexes that somebody waits for.
+pub(super) fn release_orphans(segment: &Segment) {
+    let mut from = 0;
+    while let Some(offset) = next_robust_mutex(segment.id, from) {
+        from = offset + 1;
+        let owner = update_word(segment, offset, |_| None).map_or(0, |word| word & OWNER);
+        // Its owner has the segment mapped, so it runs on a member.
+        let others = segment.state.lock().others();
+        if owner == 0
+            || lives(owner, others) != Ok(false)
+            || segment.state.lock().others() != others
+        {
+            continue;
+        }
+        let orphaned = |word: u32| (word & OWNER == owner).then_some(word & WAITERS | OWNER_DIED);
+        if update_word(segment, offset, orphaned).is_ok() {
+            wake_futex(segment.id, offset, u32::MAX, u32::MAX);
+            wake(segment.id, offset, u32::MAX, u32::MAX);
+        }
+    }
+}

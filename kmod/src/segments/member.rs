@@ -1,0 +1,186 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The calls that a node answers by itself: questions about names and segments, and its part in a round.
+
+use super::calls::{joined, Data};
+use super::pages::entry_of;
+use super::segment::{segments, Meta, Mount, Phase, Segment, State, MOUNT, MS};
+use crate::dsm::nodes::Nodes;
+use crate::dsm::page::Access;
+use crate::dsm::wire::{Assigned, Attributes, Call, Figures, Frozen, HotPage, Name, Op, Reported};
+use crate::proto::id::NodeId;
+use crate::proto::wire;
+use crate::sys::prelude::*;
+use crate::sys::segment::recheck_futexes;
+use crate::sys::task::{now_ns, thread_ending, Ending};
+use zerocopy::{FromBytes, IntoBytes};
+
+/// Maximum number of pages in one call or answer of a round.
+pub(super) const PAGES_AT_ONCE: usize = 8192;
+/// Maximum number of names in one answer.
+pub(super) const NAMES_AT_ONCE: usize = 128;
+/// How long a round may take before a member asks whether it still goes on.
+const ROUND_NS: u64 = 2_000 * MS;
+
+/// Answers a call of `from`, which may be this node.
+pub(super) fn answer(from: NodeId, op: Op, call: &Call, data: &[u8]) -> Result<Data> {
+    let mount = MOUNT.get().ok_or(ENOENT);
+    let name = || wire::split::<Name>(data).map(|found| found.0);
+    match op {
+        Op::Lives => match thread_ending(call.first.get() as u32) {
+            Ending::Over => Err(ENOENT),
+            Ending::No | Ending::Soon => Ok(Data::new()),
+        },
+        Op::Lookup => {
+            let mount = mount?;
+            // In this order: a claim ends when the name is there.
+            if mount.names.lock().is_claimed(name()?) {
+                return Err(EBUSY);
+            }
+            joined(&[named(&mount, name()?).ok_or(ENOENT)?.as_bytes()])
+        }
+        Op::List => {
+            let count = NAMES_AT_ONCE.min(call.first.get() as usize);
+            let found = mount?.names.lock().after(name()?, count)?;
+            joined(&[found.as_slice().as_bytes()])
+        }
+        Op::IsEmpty => mount?
+            .names
+            .lock()
+            .must_be_empty(call.segment.get())
+            .map(|()| Data::new()),
+        _ => {
+            let segment = segments::get(call.segment.get()).ok_or(ENOENT)?;
+            about(&segment, from, op, call, data)
+        }
+    }
+}
+
+/// The attributes of the segment with this name, if this node is a member of it.
+pub(super) fn named(mount: &Mount, name: &Name) -> Option<Attributes> {
+    let id = mount.names.lock().find(name)?;
+    let attributes = segments::get(id)?.state.lock().meta.description.attributes;
+    Some(attributes)
+}
+
+fn about(segment: &Segment, from: NodeId, op: Op, call: &Call, data: &[u8]) -> Result<Data> {
+    let mut state = segment.state.lock();
+    let is_in = |phase| state.phase == phase && state.ballot == call.ballot.get();
+    match op {
+        _ if state.phase == Phase::Gone => return Err(ENOENT),
+        Op::Freeze if state.is_cutting => return Err(EAGAIN),
+        Op::Freeze => return freeze(segment, &mut state, call),
+        Op::Report if is_in(Phase::Frozen) => return report(&state, call.first.get()),
+        Op::Assign if is_in(Phase::Frozen) => {
+            for one in <[Assigned]>::ref_from_bytes(data).map_err(|_| EPROTO)? {
+                let entry = entry_of(&mut state, one.page.get())?;
+                entry.page.assign(segment.mount.me, one.placement());
+            }
+        }
+        Op::Install if is_in(Phase::Frozen) => {
+            let meta = Meta::read(segment.id, data)?;
+            let [first, end] = meta.description.cut.map(|page| page.get());
+            if !meta.description.members().has(segment.mount.me) {
+                // Until it is forgotten, it takes part in no other round.
+                state.is_cutting = true;
+                drop(state);
+                segment.forget();
+                return Ok(Data::new());
+            }
+            segment.set_meta(&mut state, meta)?;
+            state.forget_pages(first, end);
+            state.pages.values_mut().for_each(|entry| entry.page.thaw());
+            state.enter(Phase::Installed);
+            state.is_cutting = true;
+            drop(state);
+            segment.inode.cut(first, end);
+            segment.state.lock().is_cutting = false;
+        }
+        Op::Go if is_in(Phase::Installed) => {
+            state.enter(Phase::Running);
+            state.due_ns = 0;
+            segment.changed.ring();
+            recheck_futexes(segment.id);
+        }
+        Op::Report | Op::Assign | Op::Install | Op::Go => return Err(EAGAIN),
+        _ if !state.is_member() => return Err(ENOENT),
+        Op::Find => return state.meta.write(&[]),
+        Op::Figures => return joined(&[figures(segment, &state).as_bytes()]),
+        Op::Update => {
+            let meta = Meta::read(segment.id, data)?;
+            let (old, new) = (&state.meta.description, &meta.description);
+            if new.epoch != old.epoch || new.members != old.members || new.leader != old.leader {
+                return Err(EAGAIN);
+            }
+            segment.set_meta(&mut state, meta)?;
+        }
+        Op::Dropped if state.members().has(from) => segment.doubt(&mut state),
+        Op::Dropped => {}
+        _ => return Err(EOPNOTSUPP),
+    }
+    Ok(Data::new())
+}
+
+/// Takes part in a round, unless there is a later one, or the caller has missed one that has left it out.
+fn freeze(segment: &Segment, state: &mut State, call: &Call) -> Result<Data> {
+    let ballot = call.ballot.get();
+    let is_in = crate::dsm::wire::coordinator(ballot).is_some_and(|node| state.members().has(node));
+    let is_left_out = !is_in && call.first.get() < state.meta.description.epoch.get();
+    if ballot > state.ballot && !is_left_out {
+        state.ballot = ballot;
+        state.enter(Phase::Frozen);
+        state.leavers = (Nodes::NONE, 0);
+        state
+            .pages
+            .values_mut()
+            .for_each(|entry| entry.page.freeze());
+        state.due_ns = now_ns() + ROUND_NS;
+        segment.needs_upkeep();
+    }
+    let frozen = Frozen {
+        ballot: state.ballot.into(),
+        is_used: u32::from(state.users != 0).into(),
+    };
+    state.meta.write(frozen.as_bytes())
+}
+
+fn report(state: &State, mut next: u64) -> Result<Data> {
+    let mut all = Data::new();
+    while let Some((index, page)) = state.page_from(next) {
+        if all.len() == PAGES_AT_ONCE * size_of::<Reported>() {
+            break;
+        }
+        if let Some(holding) = page.holding() {
+            all.extend_from_slice(Reported::new(index, holding).as_bytes(), GFP_KERNEL)?;
+        }
+        let Some(after) = index.checked_add(1) else {
+            break;
+        };
+        next = after;
+    }
+    Ok(all)
+}
+
+fn figures(segment: &Segment, state: &State) -> Figures {
+    let mut f = Figures {
+        node: segment.mount.me.get().into(),
+        is_leader: u16::from(state.is_leader()).into(),
+        users: state.users.into(),
+        ..*state.figures
+    };
+    for (index, entry) in &state.pages {
+        f.shared += u64::from(entry.page.access() == Access::Shared);
+        f.modified += u64::from(entry.page.access() == Access::Modified);
+        f.lost += u64::from(entry.page.is_lost());
+        let mut page = HotPage {
+            page: (*index).into(),
+            waits: u64::from(entry.waits).into(),
+        };
+        for hot in &mut f.hot {
+            if hot.waits.get() < page.waits.get() {
+                core::mem::swap(hot, &mut page);
+            }
+        }
+    }
+    f
+}

@@ -1,0 +1,204 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Segments: files of the file system `ssi_shm`, whose pages all nodes share. [`crate::dsm`] has the protocol for a page.
+//!
+//! A segment has no fixed home. It exists on its *members*: the nodes whose programs have it open, and those that still
+//! have pages of it. One of them is its *leader*, which changes its attributes and names. Members come and go in a
+//! *round*, which is also how a segment recovers when a member has died.
+//!
+//! | file | job |
+//! |---|---|
+//! | `segment` | what this node knows of a segment |
+//! | `names` | the names of these segments |
+//! | `calls` | questions to other nodes |
+//! | `alive` | which nodes may be given up |
+//! | `pages`, `outbox` | page faults, and the messages about pages |
+//! | `member` | the answers for which a node asks nobody else |
+//! | `round` | a round, at the node that has begun it |
+//! | `leader` | requests to the leader, on both sides |
+//! | `files` | the operations of the file system |
+//! | `futex` | wake-ups between nodes, and mutexes whose owners have died with their nodes |
+//! | `upkeep` | the thread that repairs segments, and lets this node leave those that it does not use |
+//!
+//! # Lock order
+//!
+//! `Segment::leading` > the lock of a page > `Segment::state` > `Mount::names`, `Mount::turns`, and the locks of links.
+//! Only `leading` is held while waiting for another node. Under `state`, the lock of a page is only tried.
+
+mod alive;
+pub mod calls;
+mod files;
+mod futex;
+mod leader;
+mod member;
+mod names;
+mod outbox;
+mod pages;
+mod round;
+pub mod segment;
+mod upkeep;
+
+use crate::dsm::nodes::Nodes;
+use crate::dsm::wire::{Call, Op};
+use crate::link;
+use crate::procfs::text::Text;
+use crate::proto::id::NodeId;
+use crate::proto::wire::{self, Kind};
+use crate::sys::prelude::*;
+use crate::sys::segment::{Mounted, Registration, SegmentHandlers};
+use crate::sys::slot::Slot;
+use crate::sys::work::Thread;
+use calls::Places;
+use kernel::sync::Arc;
+use segment::{segments, Mount, MOUNT};
+
+pub use upkeep::leaving;
+
+/// The functions that the file system calls.
+pub const HANDLERS: SegmentHandlers = SegmentHandlers {
+    mount,
+    unmount,
+    lookup: files::lookup,
+    list: files::list,
+    create: files::create,
+    rename: files::rename,
+    change: files::change,
+    figures: files::figures,
+    open: files::open,
+    wake: futex::wake,
+    wake_missed: futex::wake_missed,
+};
+
+/// The threads that run while the file system is mounted.
+static THREADS: Slot<[Thread; 2]> = Slot::new();
+
+/// The file system can be mounted until this is dropped.
+pub struct Service {
+    _registration: Registration,
+}
+
+impl Service {
+    /// Registers the file system.
+    ///
+    /// # Errors
+    /// `EBUSY` when its name is taken.
+    pub fn new() -> Result<Self> {
+        segments::init();
+        segment::due::init();
+        calls::waiting::init();
+        let _registration = Registration::new()?;
+        Ok(Self { _registration })
+    }
+}
+
+/// The file system is mounted for the first time. That fails with `ENXIO` until this machine is a node.
+fn mount(mounted: Mounted) -> Result {
+    let mount = Mount::new(link::me().ok_or(ENXIO)?, mounted)?;
+    let (of_turns, of_upkeep) = (mount.clone(), mount.clone());
+    let threads = [
+        Thread::start(c"ssi-shm-turns", move |_| pages::end_turns(&of_turns))?,
+        Thread::start_busy(c"ssi-shm-upkeep", move |_| upkeep::run(&of_upkeep))?,
+    ];
+    THREADS.put(Arc::new(threads, GFP_KERNEL)?)?;
+    MOUNT.put(mount)
+}
+
+/// The last mount is gone. As with a tmpfs, what only this node has is lost.
+fn unmount() {
+    let mount = MOUNT.take();
+    drop(THREADS.take());
+    for (_, s) in segments::all() {
+        s.abandon();
+    }
+    if let Some(mount) = mount {
+        mount.close();
+    }
+}
+
+/// Handles a frame about segments.
+///
+/// # Errors
+/// When the frame is invalid.
+pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
+    match kind {
+        Kind::SegmentPages => pages::frame(peer, payload),
+        Kind::SegmentWake => futex::frame(payload),
+        Kind::SegmentAnswer => calls::answered(peer, payload),
+        _ => {
+            let (call, data) = wire::split::<Call>(payload)?;
+            match Op::from_u32(call.op.get()) {
+                Some(op) => serve(peer, op, call, data),
+                None => calls::reply(peer, call, Err(EOPNOTSUPP)),
+            }
+        }
+    }
+}
+
+/// Answers a call. The thread of the link does that only if it takes no time for each page, and waits for nothing.
+fn serve(peer: NodeId, op: Op, call: &Call, data: &[u8]) -> Result {
+    // Requests wait for steps of rounds, so these have places of their own.
+    static STEPS: Places = Places::new();
+    static REQUESTS: Places = Places::new();
+    let answer = move |call: &Call, data: &[u8]| member::answer(peer, op, call, data);
+    match op {
+        Op::Lookup
+        | Op::List
+        | Op::IsEmpty
+        | Op::Find
+        | Op::Lives
+        | Op::Go
+        | Op::Update
+        | Op::Dropped => calls::reply(peer, call, answer(call, data)),
+        Op::Freeze | Op::Report | Op::Assign | Op::Install => STEPS.serve(peer, call, data, answer),
+        Op::Figures => REQUESTS.serve(peer, call, data, answer),
+        Op::Join | Op::Leave | Op::Lead | Op::Repair | Op::Change => {
+            REQUESTS.serve(peer, call, data, move |call, data| {
+                leader::serve(peer, op, call.segment.get(), data)
+            })
+        }
+    }
+}
+
+/// The session with a node has ended. Programs stop using the segments that it is a member of until a round has found out
+/// which copies are still current: this node may be the one that is cut off.
+pub fn peer_dead(peer: NodeId) {
+    calls::peer_dead(peer);
+    for (_, s) in segments::all() {
+        let mut state = s.state.lock();
+        if state.members().has(peer) {
+            s.doubt(&mut state);
+            drop(state);
+            s.inode.unmap();
+        }
+    }
+}
+
+/// Notes which nodes the majority counts as alive, and since which epoch this one; 0 if it does not.
+pub fn set_alive(nodes: Nodes, since: u64) {
+    if !alive::set(nodes, since) {
+        return;
+    }
+    // The others may have gone on without this node.
+    for (id, s) in segments::all() {
+        if !s.state.lock().others().is_empty() {
+            pr_warn!("segment {id}: lost on this node, which was declared dead\n");
+            s.abandon();
+        }
+    }
+}
+
+/// Describes the segments of which this node is a member.
+pub fn describe(text: &mut Text<'_>) {
+    for (id, s) in segments::all() {
+        let state = s.state.lock();
+        text.line(format_args!(
+            "segment {id}: {:?}, ballot {}, members {:#x}, leader n{}, {} users, {} names",
+            state.phase,
+            state.ballot,
+            state.members().bits(),
+            state.meta.description.leader,
+            state.users,
+            state.meta.names.len(),
+        ));
+    }
+}

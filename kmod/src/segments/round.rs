@@ -1,0 +1,281 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! A round, at the node that has begun it. This node leads the segment afterwards.
+//!
+//! 1. `Freeze`: all members stop the protocol. Each answers with the members that it knows, which may be more.
+//! 2. `Report`: they say which pages they have. [`crate::dsm::recovery`] finds the owners.
+//! 3. `Assign`: the owners and the leader learn that.
+//! 4. `Install`: all learn the new members. Nodes that no longer use the segment drop it, unless they have the only copy
+//!    of a page.
+//! 5. `Go`: programs go on.
+//!
+//! A round may fail at any step, and two nodes may begin one at the same time. The segment then stays stopped until a
+//! round with a higher ballot succeeds.
+
+use super::alive::is_given_up;
+use super::calls::{self, Data};
+use super::member::{self, PAGES_AT_ONCE};
+use super::segment::{Meta, Segment};
+use crate::dsm::nodes::Nodes;
+use crate::dsm::recovery::Tally;
+use crate::dsm::wire::{next_ballot, Assigned, Call, Change, Frozen, Op, Reported};
+use crate::link;
+use crate::proto::id::{NodeId, MAX_NODE};
+use crate::proto::wire;
+use crate::sys::prelude::*;
+use core::cmp::Ordering;
+use kernel::rbtree::RBTree;
+use zerocopy::{FromBytes, IntoBytes};
+
+/// By how much a round raises the serial of the attributes. A leader that has died may have shown later ones to somebody.
+const SERIAL_STEP: u64 = 1 << 10;
+
+struct Round<'a> {
+    segment: &'a Segment,
+    me: NodeId,
+    ballot: u64,
+    /// The latest members, attributes and names that any node has.
+    meta: Meta,
+    /// The nodes that take part.
+    frozen: Nodes,
+    /// Those of them that are members, and still have what they had.
+    survivors: Nodes,
+    /// Those of them whose programs use the segment.
+    users: Nodes,
+    /// The epochs of the survivors, by their numbers.
+    epochs: [u64; MAX_NODE as usize + 1],
+}
+
+/// Carries out a round. `joiners` may become members. `change` is applied; it must begin while the segment runs. The caller holds `leading`.
+///
+/// # Errors
+/// `ENOTCONN` while a member neither answers nor may be given up; `EAGAIN` when another round has come in between; the
+/// errors of calls.
+pub(super) fn run(segment: &Segment, joiners: Nodes, change: Option<&Change>) -> Result {
+    let me = segment.mount.me;
+    let mut round = {
+        let state = segment.state.lock();
+        let is_unclear = |node: NodeId| !link::is_up(node) && !is_given_up(node);
+        if !state.is_member() || (state.others() | joiners).iter().any(is_unclear) {
+            return Err(ENOTCONN);
+        }
+        Round {
+            segment,
+            me,
+            ballot: next_ballot(state.ballot, me),
+            meta: Meta::new(state.meta.description, &state.meta.names)?,
+            frozen: Nodes::NONE,
+            survivors: Nodes::NONE,
+            users: Nodes::NONE,
+            epochs: Default::default(),
+        }
+    };
+    let result = round.freeze(joiners).and_then(|()| round.complete(change));
+    result.map_err(|e| {
+        segment.doubt(&mut segment.state.lock());
+        // These would say that this node does not know the segment.
+        if e == ENOENT || e == EINTR {
+            EAGAIN
+        } else {
+            e
+        }
+    })
+}
+
+impl Round<'_> {
+    fn ask(&self, node: NodeId, op: Op, first: u64, data: &[u8]) -> Result<Data> {
+        let call = Call {
+            ballot: self.ballot.into(),
+            first: first.into(),
+            ..calls::call(op, self.segment.id)
+        };
+        match node == self.me {
+            true => member::answer(node, op, &call, data),
+            false => calls::ask(node, &call, data),
+        }
+    }
+
+    /// This node first, then the others of these.
+    fn in_order(&self, nodes: Nodes) -> impl Iterator<Item = NodeId> {
+        [Nodes::of(self.me), nodes.without(self.me)]
+            .into_iter()
+            .flat_map(Nodes::iter)
+    }
+
+    fn freeze(&mut self, joiners: Nodes) -> Result {
+        let mut asked = Nodes::NONE;
+        loop {
+            let all = self.meta.description.members() | joiners;
+            let Some(node) = self.in_order(all).find(|node| !asked.has(*node)) else {
+                // These have missed the round that left them out. Nobody has kept track of their copies since.
+                let left_out = self.survivors - self.meta.description.members();
+                self.survivors = self.survivors - left_out;
+                self.users = self.users - left_out;
+                return Ok(());
+            };
+            asked = asked.with(node);
+            match self.ask(node, Op::Freeze, self.meta.description.epoch.get(), &[]) {
+                Err(e)
+                    if node != self.me && (e == ENOENT || e == ENOTCONN && is_given_up(node)) => {}
+                answer => self.take_frozen(node, &answer?)?,
+            }
+        }
+    }
+
+    fn take_frozen(&mut self, node: NodeId, answer: &[u8]) -> Result {
+        let (frozen, rest) = wire::split::<Frozen>(answer)?;
+        let Meta {
+            description: theirs,
+            names,
+        } = Meta::read(self.segment.id, rest)?;
+        let mine = &mut self.meta.description;
+        if theirs.members().has(node) {
+            self.survivors = self.survivors.with(node);
+            self.epochs[usize::from(node.get())] = theirs.epoch.get();
+            // Only the leader reserves, without a change of the serial.
+            let reserved_end = match theirs
+                .attributes
+                .serial
+                .get()
+                .cmp(&mine.attributes.serial.get())
+            {
+                Ordering::Less => mine.reserved_end,
+                Ordering::Equal => mine.reserved_end.max(theirs.reserved_end),
+                Ordering::Greater => theirs.reserved_end,
+            };
+            if theirs.attributes.serial.get() > mine.attributes.serial.get() {
+                mine.attributes = theirs.attributes;
+                self.meta.names = names;
+            }
+            if theirs.epoch.get() > mine.epoch.get() {
+                let attributes = mine.attributes;
+                *mine = theirs;
+                mine.attributes = attributes;
+            }
+            mine.reserved_end = reserved_end;
+        }
+        if !mine.members().has(self.me) {
+            self.segment.forget();
+            return Err(EAGAIN);
+        }
+        if frozen.ballot.get() != self.ballot {
+            let mut state = self.segment.state.lock();
+            state.ballot = state.ballot.max(frozen.ballot.get());
+            return Err(EAGAIN);
+        }
+        self.frozen = self.frozen.with(node);
+        if frozen.is_used.get() != 0 {
+            self.users = self.users.with(node);
+        }
+        Ok(())
+    }
+
+    fn complete(&mut self, change: Option<&Change>) -> Result {
+        let d = &mut self.meta.description;
+        let dead = d.members() - self.survivors;
+        if d.leader().is_some_and(|leader| dead.has(leader)) {
+            d.lost_below
+                .set(d.lost_below.get().max(d.attributes.pages()));
+        }
+        d.has_lost_member |= u16::from(!dead.is_empty());
+        // If a member lacks the result of the last round, no program has gone on since.
+        let is_behind =
+            |node: NodeId| self.epochs.get(usize::from(node.get())) < Some(&d.epoch.get());
+        let undone = self
+            .survivors
+            .iter()
+            .any(is_behind)
+            .then(|| (d.cut[0].get(), d.cut[1].get()));
+        let cut = undone
+            .or_else(|| change.map(|change| d.apply(change)))
+            .unwrap_or_default();
+        d.cut = [cut.0.into(), cut.1.into()];
+        d.attributes
+            .serial
+            .set(d.attributes.serial.get().saturating_add(SERIAL_STEP));
+
+        let is_needed = !self.users.is_empty() || !self.meta.names.is_empty();
+        let stay = self.users.with(self.me);
+        let members = match is_needed {
+            true => stay | self.place_pages(stay, cut, dead)?,
+            false => Nodes::NONE,
+        };
+        let d = &mut self.meta.description;
+        (d.epoch, d.members, d.leader) = (
+            self.ballot.into(),
+            members.bits().into(),
+            self.me.get().into(),
+        );
+        let meta = self.meta.write(&[])?;
+        for node in self.in_order(self.frozen) {
+            self.ask(node, Op::Install, 0, &meta)?;
+        }
+        for node in self.in_order(members).filter(|_| is_needed) {
+            self.ask(node, Op::Go, 0, &[])?;
+        }
+        self.segment.state.lock().leavers = (members - stay, 0);
+        self.segment.needs_upkeep();
+        Ok(())
+    }
+
+    /// The reports of all survivors.
+    fn tallies(&self) -> Result<RBTree<u64, Tally>> {
+        let mut tallies = RBTree::<u64, Tally>::new();
+        for node in self.survivors.iter() {
+            let mut next = Some(0);
+            while let Some(first) = next {
+                let answer = self.ask(node, Op::Report, first, &[])?;
+                let all = <[Reported]>::ref_from_bytes(&answer).map_err(|_| EPROTO)?;
+                for one in all {
+                    let mut tally = tallies.get(&one.page.get()).copied().unwrap_or_default();
+                    tally.add(node, one.holding());
+                    tallies.try_create_and_insert(one.page.get(), tally, GFP_KERNEL)?;
+                }
+                let last = all.get(PAGES_AT_ONCE - 1).map(|last| last.page.get());
+                next = last
+                    .filter(|last| *last >= first)
+                    .and_then(|last| last.checked_add(1));
+            }
+        }
+        Ok(tallies)
+    }
+
+    /// Finds an owner for each page outside `cut`, and tells it. Returns the owners.
+    fn place_pages(&self, stay: Nodes, cut: (u64, u64), dead: Nodes) -> Result<Nodes> {
+        let tallies = self.tallies()?;
+        let placements = || {
+            let kept = tallies
+                .iter()
+                .filter(|(page, _)| !(cut.0..cut.1).contains(*page));
+            kept.map(|(page, tally)| (*page, tally.placement(self.survivors, stay)))
+        };
+        let owners: Nodes = placements().filter_map(|(_, p)| p.owner).collect();
+        let mut batch = KVVec::new();
+        for node in self.in_order(owners) {
+            let mut theirs = placements().filter(|(_, p)| node == self.me || p.owner == Some(node));
+            loop {
+                batch.clear();
+                for (page, mut placement) in theirs.by_ref().take(PAGES_AT_ONCE) {
+                    placement.sharers = placement.sharers & (stay | owners);
+                    batch.push(Assigned::new(page, placement), GFP_KERNEL)?;
+                }
+                if batch.is_empty() {
+                    break;
+                }
+                self.ask(node, Op::Assign, 0, batch.as_slice().as_bytes())?;
+            }
+        }
+        if let Some(node) = dead.first() {
+            let lost = placements().filter(|(_, p)| p.owner.is_none()).count();
+            let more = match self.meta.description.lost_below.get() {
+                0 => "",
+                _ => ", and so are those that no other node has touched",
+            };
+            pr_warn!(
+                "segment {}: goes on without {node}; {lost} pages that only a dead node had are lost{more}\n",
+                self.segment.id
+            );
+        }
+        Ok(owners)
+    }
+}

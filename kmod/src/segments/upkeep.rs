@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The thread that has segments repaired, and lets this node leave those that its programs no longer use.
+//!
+//! A segment follows its users: so a node whose programs have moved away can go down without harm. A member that leaves
+//! waits until the leader has a copy of each page that only it has. A leader first finds another one. The last member
+//! keeps a segment that has a name.
+
+use super::alive::is_given_up;
+use super::calls;
+use super::futex;
+use super::leader;
+use super::pages;
+use super::round;
+use super::segment::{due, segments, Mount, Phase, Segment, MS};
+use crate::dsm::habits::MAX_AHEAD;
+use crate::dsm::nodes::Nodes;
+use crate::dsm::page::Access;
+use crate::dsm::wire::{coordinator, Op};
+use crate::sys::prelude::*;
+use crate::sys::task::now_ns;
+use crate::sys::wait::Until;
+use crate::sys::work::{self, Thread};
+use kernel::sync::atomic::Full;
+
+/// How long a node stays a member after its last user has gone. Programs often open a file several times in a row.
+const LINGER_NS: u64 = 2_000 * MS;
+/// The shortest pause before a repair is tried again. A random one is added.
+const REPAIR_NS: u64 = 100 * MS;
+/// The shortest and the longest pause before a node asks again whether it may leave.
+const LEAVE_NS: (u64, u64) = (100 * MS, 30_000 * MS);
+/// How often to look for mutexes of dead threads.
+const ORPHANS_NS: u64 = 1_000 * MS;
+/// How often the leader looks whether the pages of a member that leaves have arrived.
+const COLLECT_NS: u64 = 5 * MS;
+/// The longest sleep while any segment is due.
+const LOOK_NS: u64 = 100 * MS;
+
+/// Number of segments that no program of this node uses, and that other nodes would lose pages of if it went down.
+pub fn leaving() -> usize {
+    let is_leaving = |s: &Segment| {
+        let state = s.state.lock();
+        state.users == 0 && !state.others().is_empty()
+    };
+    segments::all().filter(|(_, s)| is_leaving(s)).count()
+}
+
+/// The thread.
+pub(super) fn run(mount: &Mount) {
+    while !Thread::should_stop() {
+        let seen = mount.upkeep.rings();
+        if mount.has_missed.xchg(false, Full) {
+            segments::all().for_each(|(_, s)| s.needs_upkeep());
+        }
+        if mount.has_missed_wake.xchg(false, Full) {
+            segments::all().for_each(|(_, s)| s.doubt(&mut s.state.lock()));
+        }
+        let mut next_ns = None;
+        for (id, segment) in due::all().take_while(|_| !Thread::should_stop()) {
+            let mut pause_ns = segment.state.lock().due_ns.saturating_sub(now_ns());
+            if pause_ns == 0 {
+                // From now on, what happens to it makes it due again.
+                due::remove_exact(id, &segment);
+                let Some(again_ns) = tend(&segment) else {
+                    continue;
+                };
+                segment.state.lock().due_ns = now_ns() + again_ns;
+                segment.needs_upkeep();
+                pause_ns = again_ns;
+            }
+            next_ns = Some(next_ns.unwrap_or(LOOK_NS).min(pause_ns));
+        }
+        match next_ns {
+            Some(next_ns) => work::sleep((next_ns / MS) as u32 + 1),
+            None => drop(mount.upkeep.wait(seen, Until::Signal, u32::MAX)),
+        }
+    }
+}
+
+/// Does what a segment needs now. Returns after what time to look at it again.
+fn tend(segment: &Segment) -> Option<u64> {
+    let state = segment.state.lock();
+    let unused_ns = now_ns().saturating_sub(state.unused_ns);
+    let (is_member, is_used, ballot) = (state.is_member(), state.users != 0, state.ballot);
+    let (is_leader, others) = (state.is_leader(), state.others());
+    let has_orphans = state.meta.description.has_lost_member.get() != 0;
+    let (phase, has_leavers) = (state.phase, !state.leavers.0.is_empty());
+    let has_name = !state.meta.names.is_empty();
+    drop(state);
+    match phase {
+        Phase::Gone => None,
+        // Its users ask the leader themselves.
+        _ if !is_member && is_used => None,
+        _ if is_member && phase != Phase::Running => {
+            // An error means that it is too early.
+            let _ = repair(segment, ballot);
+            Some(REPAIR_NS + work::random_nonzero() % (2 * REPAIR_NS))
+        }
+        _ if has_leavers => Some(collect(segment)),
+        _ if is_used => has_orphans.then(|| {
+            futex::release_orphans(segment);
+            ORPHANS_NS
+        }),
+        _ if others.is_empty() && has_name => None,
+        _ if others.is_empty() => {
+            if let Some(_leading) = segment.leading.try_lock() {
+                leader::release(segment);
+            }
+            Some(LINGER_NS)
+        }
+        _ if unused_ns < LINGER_NS => Some(LINGER_NS - unused_ns),
+        _ => {
+            // If it fails, it is tried again.
+            let _ = leave(segment, is_leader, others);
+            Some((unused_ns / 8).clamp(LEAVE_NS.0, LEAVE_NS.1))
+        }
+    }
+}
+
+fn begin_round(segment: &Segment) -> Result {
+    let _leading = segment.leading.try_lock().ok_or(EAGAIN)?;
+    round::run(segment, Nodes::NONE, None)
+}
+
+/// Has a round carried out: by the node that has begun the last one if it still can, so that two seldom hinder each other.
+fn repair(segment: &Segment, ballot: u64) -> Result {
+    let other = coordinator(ballot).filter(|node| *node != segment.mount.me && !is_given_up(*node));
+    match other.map(|node| calls::ask(node, &calls::call(Op::Repair, segment.id), &[])) {
+        Some(answer) if answer.as_ref().err() != Some(&ENOENT) => answer.map(drop),
+        _ => begin_round(segment),
+    }
+}
+
+fn leave(segment: &Segment, is_leader: bool, others: Nodes) -> Result {
+    if !is_leader {
+        return leader::request(&segment.mount, segment.id, Op::Leave, &[]).map(drop);
+    }
+    let lead = calls::call(Op::Lead, segment.id);
+    match others
+        .iter()
+        .any(|node| calls::ask(node, &lead, &[]).is_ok())
+    {
+        true => Ok(()),
+        false => begin_round(segment),
+    }
+}
+
+/// At the leader: asks for the next pages of the members that wait to leave, once the last ones are here.
+fn collect(segment: &Segment) -> u64 {
+    let mut batch = KVec::new();
+    let mut state = segment.state.lock();
+    let (leavers, mut next) = state.leavers;
+    while let Some((index, page)) = state
+        .page_from(next)
+        .filter(|_| batch.len() < MAX_AHEAD.into())
+    {
+        let is_theirs = page.access() == Access::Invalid
+            && page.owner().is_some_and(|owner| leavers.has(owner));
+        if is_theirs && batch.push(index, GFP_KERNEL).is_err() {
+            return REPAIR_NS;
+        }
+        next = index.saturating_add(1);
+    }
+    // They stay in front until they have arrived.
+    state.leavers = batch
+        .first()
+        .map_or((Nodes::NONE, 0), |first| (leavers, *first));
+    drop(state);
+    if !pages::fetch_all(segment, batch.iter().copied(), Access::Shared) {
+        // They stay members, and ask again later.
+        segment.state.lock().leavers = (Nodes::NONE, 0);
+    }
+    COLLECT_NS
+}

@@ -1,0 +1,127 @@
+/* SPDX-License-Identifier: GPL-2.0-only */
+/* The file system of segments, whose pages all nodes share. dsm/wire.rs describes these structs. */
+#ifndef SSI_SEGMENT_H
+#define SSI_SEGMENT_H
+
+#include <linux/fs.h>
+
+#define SSI_SEGMENT_MAGIC 0x7373686d
+#define SSI_SEGMENT_ROOT 1
+#define SSI_SEGMENT_MAX_BYTES (1LL << 46)
+#define SSI_SEGMENT_ID_BITS 56
+/* The bits above the ID in the key of a futex. The kernel numbers other inodes from 1 on. */
+#define SSI_SEGMENT_FUTEX_MARK 0xf7ULL
+
+struct ssi_segment_name {
+	u64 directory;
+	char text[NAME_MAX + 1];
+};
+
+struct ssi_segment_listed {
+	struct ssi_segment_name name;
+	u64 id, kind;
+};
+
+struct ssi_segment_attributes {
+	u64 id, serial, size;
+	s64 atime_ns, mtime_ns, ctime_ns;
+	u32 mode, uid, gid, links;
+};
+
+struct ssi_segment_change {
+	u32 what, mode, uid, gid;
+	u64 start, end;
+	s64 atime_ns, mtime_ns, now_ns;
+};
+
+enum {
+	SSI_CHANGE_MODE = 1 << 0,
+	SSI_CHANGE_UID = 1 << 1,
+	SSI_CHANGE_GID = 1 << 2,
+	SSI_CHANGE_ATIME = 1 << 3,
+	SSI_CHANGE_MTIME = 1 << 4,
+	SSI_CHANGE_RESIZE = 1 << 5,
+	SSI_CHANGE_EXTEND = 1 << 6,
+	SSI_CHANGE_APPEND = 1 << 7,
+	SSI_CHANGE_PUNCH = 1 << 8,
+	SSI_CHANGE_UNRESERVE = 1 << 11,
+};
+
+/* How a page is needed: Need in sys/segment.rs. */
+enum {
+	SSI_NEED_WRITE = 1 << 0,
+	SSI_NEED_BEYOND_END = 1 << 1,
+	SSI_NEED_INTERRUPTIBLE = 1 << 2,
+	SSI_NEED_AHEAD = 1 << 3,
+};
+
+/* Implemented in sys/entry/segments.rs. All return 0 or an errno. `use` stands for an open file. */
+int ssi_rs_segment_mount(void);
+void ssi_rs_segment_unmount(void);
+int ssi_rs_segment_lookup(const struct ssi_segment_name *name, struct ssi_segment_attributes *found);
+int ssi_rs_segment_list(const struct ssi_segment_name *after, struct ssi_segment_listed *to, u32 *count);
+int ssi_rs_segment_create(const struct ssi_segment_name *name, struct ssi_segment_attributes *attributes);
+int ssi_rs_segment_rename(u64 id, const struct ssi_segment_name *from, const struct ssi_segment_name *to,
+			  u64 replaced, bool is_directory);
+int ssi_rs_segment_change(u64 id, const struct ssi_segment_change *change, u64 *offset);
+int ssi_rs_segment_figures(u64 id, void *to, size_t *bytes);
+int ssi_rs_segment_open(u64 id, void **use);
+void ssi_rs_segment_close(void *use);
+int ssi_rs_segment_try(void *use, u64 page, u32 need);
+void ssi_rs_segment_read_ahead(void *use, u64 page, u32 need);
+int ssi_rs_segment_wait(void *use, u64 page, u32 need);
+void ssi_rs_segment_wake(u64 id, u64 offset, u32 count, u32 bitset);
+void ssi_rs_segment_wake_missed(void);
+
+/* segment_mount.c */
+extern struct super_block *ssi_segment_sb;
+bool ssi_segment_charge(void);
+void ssi_segment_uncharge(void);
+u64 ssi_segment_limit_bytes(void);
+
+/* segment_names.c */
+extern const struct inode_operations ssi_segment_dir_iops;
+extern const struct file_operations ssi_segment_dir_fops;
+extern const struct dentry_operations ssi_segment_dops;
+struct inode *ssi_segment_iget(const struct ssi_segment_attributes *a);
+void ssi_segment_update(struct inode *inode, const struct ssi_segment_attributes *a);
+
+/* segment_file.c */
+extern const struct inode_operations ssi_segment_file_iops;
+extern const struct file_operations ssi_segment_file_fops;
+extern const struct xattr_handler *const ssi_segment_xattrs[];
+int ssi_segment_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct iattr *ia);
+
+/* segment_pages.c */
+extern const struct address_space_operations ssi_segment_aops;
+extern const struct vm_operations_struct ssi_segment_vm_ops;
+struct folio *ssi_segment_lock_page(struct inode *inode, void *use, pgoff_t index, u32 need);
+
+/* segment_futex.c */
+void ssi_segment_futex_init(void);
+int ssi_segment_futex_start(void);
+void ssi_segment_futex_stop(void);
+
+/* For sys/segment.rs. */
+int ssi_segment_register(void);
+void ssi_segment_unregister(void);
+struct file *ssi_segment_reopen(u64 id, const char *name, const char *top, int flags);
+int ssi_segment_is_device(u32 major, u32 minor);
+s64 ssi_segment_now_ns(void);
+struct folio *ssi_segment_find_page(struct inode *inode, u64 index);
+struct folio *ssi_segment_get_page(struct inode *inode, u64 index);
+void ssi_segment_put_page(struct folio *folio);
+void *ssi_segment_page_address(struct folio *folio);
+int ssi_segment_restrict(struct inode *inode, struct folio *folio, int may_read, int minds_pins);
+void ssi_segment_unmap(struct inode *inode);
+void ssi_segment_cut(struct inode *inode, u64 first, u64 end);
+u32 ssi_segment_futex_wake(u64 segment, u64 offset, u32 count, u32 bitset);
+void ssi_segment_futex_recheck(u64 segment);
+u64 ssi_segment_futex_next_robust(u64 segment, u64 from);
+
+static inline bool ssi_is_cluster_memory(const struct inode *inode)
+{
+	return inode->i_sb == READ_ONCE(ssi_segment_sb) && S_ISREG(inode->i_mode);
+}
+
+#endif

@@ -1,0 +1,224 @@
+// SPDX-License-Identifier: GPL-2.0-only
+/* The file system of segments: its one superblock on this node, and its size limit. */
+#include <linux/fs_context.h>
+#include <linux/fs_parser.h>
+#include <linux/mm.h>
+#include <linux/module.h>
+#include <linux/namei.h>
+#include <linux/seq_file.h>
+#include <linux/statfs.h>
+#include "segment.h"
+
+/* Not NULL while it is mounted. */
+struct super_block *ssi_segment_sb;
+static dev_t device;
+static atomic_long_t used_pages;
+static unsigned long limit_pages;
+
+/* Counts a page against the limit of this node, unless that is reached. */
+bool ssi_segment_charge(void)
+{
+	if (atomic_long_inc_return(&used_pages) <= READ_ONCE(limit_pages))
+		return true;
+	ssi_segment_uncharge();
+	return false;
+}
+
+void ssi_segment_uncharge(void)
+{
+	atomic_long_dec(&used_pages);
+}
+
+u64 ssi_segment_limit_bytes(void)
+{
+	return (u64)READ_ONCE(limit_pages) << PAGE_SHIFT;
+}
+
+/* Whether this is the device of the file system. */
+int ssi_segment_is_device(u32 major, u32 minor)
+{
+	return MKDEV(major, minor) && MKDEV(major, minor) == READ_ONCE(device);
+}
+
+static int statfs(struct dentry *dentry, struct kstatfs *s)
+{
+	simple_statfs(dentry, s);
+	s->f_blocks = READ_ONCE(limit_pages);
+	s->f_bfree = s->f_blocks - min_t(u64, s->f_blocks, atomic_long_read(&used_pages));
+	s->f_bavail = s->f_bfree;
+	return 0;
+}
+
+static int show_options(struct seq_file *m, struct dentry *root)
+{
+	seq_printf(m, ",size=%lluk", ssi_segment_limit_bytes() >> 10);
+	return 0;
+}
+
+static const struct super_operations super_ops = {
+	.statfs = statfs,
+	.show_options = show_options,
+	.drop_inode = inode_just_drop,
+};
+
+/* The option `size`, in pages, is kept in place of a pointer. */
+static int parse_param(struct fs_context *fc, struct fs_parameter *param)
+{
+	unsigned long long bytes;
+	char *rest;
+
+	if (strcmp(param->key, "size"))
+		return -ENOPARAM;
+	if (param->type != fs_value_is_string)
+		return invalfc(fc, "size needs a value, such as 2G");
+	bytes = memparse(param->string, &rest);
+	if (*rest || !bytes || bytes > SSI_SEGMENT_MAX_BYTES)
+		return invalfc(fc, "bad size: %s", param->string);
+	fc->fs_private = (void *)(unsigned long)DIV_ROUND_UP(bytes, PAGE_SIZE);
+	return 0;
+}
+
+static int reconfigure(struct fs_context *fc)
+{
+	if (fc->fs_private)
+		WRITE_ONCE(limit_pages, (unsigned long)fc->fs_private);
+	return 0;
+}
+
+static int fill_super(struct super_block *sb, struct fs_context *fc)
+{
+	const s64 now_ns = ktime_get_real_ns();
+	const struct ssi_segment_attributes root = {
+		.id = SSI_SEGMENT_ROOT,
+		.mode = S_IFDIR | S_ISVTX | 0777,
+		.links = 1,
+		.atime_ns = now_ns,
+		.mtime_ns = now_ns,
+		.ctime_ns = now_ns,
+	};
+	struct inode *inode;
+	int r;
+
+	sb->s_maxbytes = SSI_SEGMENT_MAX_BYTES;
+	sb->s_blocksize = PAGE_SIZE;
+	sb->s_blocksize_bits = PAGE_SHIFT;
+	sb->s_magic = SSI_SEGMENT_MAGIC;
+	sb->s_time_gran = 1;
+	sb->s_op = &super_ops;
+	sb->s_xattr = ssi_segment_xattrs;
+	sb->s_flags |= SB_NOATIME;
+	sb->s_iflags |= SB_I_NODEV;
+	/* Other nodes change the names, so none is worth remembering. */
+	sb->s_d_flags |= DCACHE_DONTCACHE;
+	set_default_d_op(sb, &ssi_segment_dops);
+	limit_pages = totalram_pages() / 2;
+	reconfigure(fc);
+	WRITE_ONCE(ssi_segment_sb, sb);
+	WRITE_ONCE(device, sb->s_dev);
+	inode = ssi_segment_iget(&root);
+	if (IS_ERR(inode))
+		return PTR_ERR(inode);
+	sb->s_root = d_make_root(inode);
+	if (!sb->s_root)
+		return -ENOMEM;
+	r = ssi_segment_futex_start();
+	return r ?: ssi_rs_segment_mount();
+}
+
+static int get_tree(struct fs_context *fc)
+{
+	return get_tree_single(fc, fill_super);
+}
+
+static const struct fs_context_operations context_ops = {
+	.parse_param = parse_param,
+	.get_tree = get_tree,
+	.reconfigure = reconfigure,
+};
+
+static int init_context(struct fs_context *fc)
+{
+	fc->ops = &context_ops;
+	return 0;
+}
+
+/* Also called if fill_super() has failed. */
+static void kill_sb(struct super_block *sb)
+{
+	ssi_rs_segment_unmount();
+	ssi_segment_futex_stop();
+	WRITE_ONCE(ssi_segment_sb, NULL);
+	WRITE_ONCE(device, 0);
+	kill_anon_super(sb);
+}
+
+static struct file_system_type segment_fs = {
+	.owner = THIS_MODULE,
+	.name = "ssi_shm",
+	.init_fs_context = init_context,
+	.kill_sb = kill_sb,
+};
+
+int ssi_segment_register(void)
+{
+	ssi_segment_futex_init();
+	return register_filesystem(&segment_fs);
+}
+
+void ssi_segment_unregister(void)
+{
+	unregister_filesystem(&segment_fs);
+}
+
+/* Looks a path up, if it leads into this file system. */
+static int find(const char *name, struct path *path)
+{
+	int r = kern_path(name, 0, path);
+
+	if (r || path->dentry->d_sb == READ_ONCE(ssi_segment_sb))
+		return r;
+	path_put(path);
+	return -ENODEV;
+}
+
+/*
+ * Opens the segment `id` for a process that had it open on another node, under the path `name`. If that leads elsewhere,
+ * it becomes a deleted file below `top`, where the file system must be mounted. Checks no permission.
+ */
+struct file *ssi_segment_reopen(u64 id, const char *name, const char *top, int flags)
+{
+	const struct ssi_segment_attributes unknown = { .id = id, .mode = S_IFREG };
+	struct dentry *deleted;
+	struct inode *inode;
+	struct path path;
+	struct file *f;
+	int r;
+
+	r = find(name, &path);
+	if (!r && d_inode(path.dentry)->i_ino != id) {
+		path_put(&path);
+		r = -ESTALE;
+	}
+	if (r) {
+		r = find(top, &path);
+		if (r)
+			return ERR_PTR(r);
+		inode = ssi_segment_iget(&unknown);
+		if (IS_ERR(inode)) {
+			path_put(&path);
+			return ERR_CAST(inode);
+		}
+		deleted = S_ISREG(inode->i_mode) ? d_alloc_name(path.dentry, kbasename(name)) : NULL;
+		if (!deleted) {
+			iput(inode);
+			path_put(&path);
+			return ERR_PTR(-ENOMEM);
+		}
+		d_instantiate(deleted, inode);
+		dput(path.dentry);
+		path.dentry = deleted;
+	}
+	f = dentry_open(&path, flags, current_cred());
+	path_put(&path);
+	return f;
+}

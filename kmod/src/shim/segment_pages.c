@@ -1,0 +1,229 @@
+// SPDX-License-Identifier: GPL-2.0-only
+/*
+ * The pages of segments, and faults on them.
+ *
+ * A page stays in the page cache while its node is a member, also if its contents are outdated: futexes need that.
+ * Only segments/pages.rs knows what programs may do with it. Whoever maps, reads or writes it holds its lock from
+ * that question on. To take access away needs the lock, too. Nobody holds it while waiting for another node.
+ */
+#include <linux/file.h>
+#include <linux/highmem.h>
+#include <linux/mm.h>
+#include <linux/pagemap.h>
+#include <linux/rmap.h>
+#include "segment.h"
+
+static void free_folio(struct folio *folio)
+{
+	ssi_segment_uncharge();
+}
+
+const struct address_space_operations ssi_segment_aops = {
+	.dirty_folio = noop_dirty_folio,
+	.free_folio = free_folio,
+};
+
+/* The page, if this node has one, with a reference. It is not locked. */
+struct folio *ssi_segment_find_page(struct inode *inode, u64 index)
+{
+	struct folio *folio = filemap_get_folio(inode->i_mapping, index);
+
+	return IS_ERR(folio) ? NULL : folio;
+}
+
+/* The same, but a missing page is added, full of zeros. It counts towards the caller's cgroup. */
+struct folio *ssi_segment_get_page(struct inode *inode, u64 index)
+{
+	const gfp_t gfp = mapping_gfp_mask(inode->i_mapping);
+	struct folio *folio;
+	int r;
+
+	do {
+		folio = ssi_segment_find_page(inode, index);
+		if (folio)
+			return folio;
+		if (!ssi_segment_charge())
+			return ERR_PTR(-ENOSPC);
+		folio = folio_alloc(gfp | __GFP_ZERO, 0);
+		r = -ENOMEM;
+		if (folio) {
+			__folio_mark_uptodate(folio);
+			r = filemap_add_folio(inode->i_mapping, folio, index, gfp);
+		}
+		if (!r) {
+			/* The kernel would drop a clean page. */
+			folio_mark_dirty(folio);
+			folio_unlock(folio);
+			return folio;
+		}
+		if (folio)
+			folio_put(folio);
+		ssi_segment_uncharge();
+	} while (r == -EEXIST);
+	return ERR_PTR(r);
+}
+
+void ssi_segment_put_page(struct folio *folio)
+{
+	folio_put(folio);
+}
+
+void *ssi_segment_page_address(struct folio *folio)
+{
+	return folio_address(folio);
+}
+
+/*
+ * Takes the right to write from all mappings of a page, or all rights. Does not wait: returns 0 if the page is locked,
+ * or if a device or a system call may still write to it and `minds_pins` is set.
+ */
+int ssi_segment_restrict(struct inode *inode, struct folio *folio, int may_read, int minds_pins)
+{
+	int done;
+
+	if (!folio_trylock(folio))
+		return 0;
+	if (folio->mapping && folio_mapped(folio)) {
+		/* The entries must become clean, too: mprotect(2) makes dirty ones writable without a fault. */
+		if (may_read)
+			folio_mkclean(folio);
+		else
+			unmap_mapping_pages(inode->i_mapping, folio->index, 1, false);
+	}
+	done = !minds_pins || !folio_maybe_dma_pinned(folio);
+	folio_unlock(folio);
+	return done;
+}
+
+/* Removes all pages from all mappings. The caller has made sure that no fault succeeds any more. */
+void ssi_segment_unmap(struct inode *inode)
+{
+	struct folio_batch batch;
+	pgoff_t next = 0;
+	unsigned int i;
+
+	folio_batch_init(&batch);
+	while (filemap_get_folios(inode->i_mapping, &next, ULONG_MAX - 1, &batch)) {
+		/* A fault that has succeeded just before holds the lock until it has mapped the page. */
+		for (i = 0; i < folio_batch_count(&batch); i++)
+			folio_wait_locked(batch.folios[i]);
+		folio_batch_release(&batch);
+		cond_resched();
+	}
+	unmap_mapping_range(inode->i_mapping, 0, 0, 0);
+}
+
+/* Frees the pages from `first` up to `end`. Private copies behind a new end go, too. */
+void ssi_segment_cut(struct inode *inode, u64 first, u64 end)
+{
+	const u64 most = SSI_SEGMENT_MAX_BYTES >> PAGE_SHIFT;
+
+	if (first >= min(end, most))
+		return;
+	if (end > most)
+		unmap_mapping_range(inode->i_mapping, first << PAGE_SHIFT, 0, 1);
+	truncate_inode_pages_range(inode->i_mapping, first << PAGE_SHIFT, (min(end, most) << PAGE_SHIFT) - 1);
+}
+
+/* A locked page with which programs may do what `need` says; EAGAIN if another node has to answer first. */
+static struct folio *try_page(struct inode *inode, void *use, pgoff_t index, u32 need)
+{
+	struct folio *folio;
+	int r;
+
+	for (need |= SSI_NEED_AHEAD;; need &= ~SSI_NEED_AHEAD) {
+		folio = ssi_segment_get_page(inode, index);
+		if (IS_ERR(folio))
+			return folio;
+		folio_lock(folio);
+		r = folio->mapping ? ssi_rs_segment_try(use, index, need) : -ESTALE;
+		if (!r)
+			return folio;
+		folio_unlock(folio);
+		folio_put(folio);
+		/* Not under the lock: the cgroup of the caller may delay each allocation. */
+		if (r == -EINPROGRESS)
+			ssi_rs_segment_read_ahead(use, index, need);
+		else if (r != -ESTALE)
+			return ERR_PTR(r);
+	}
+}
+
+/* The same, but waits. ENXIO: the page lies behind the end. EIO: it is lost. */
+struct folio *ssi_segment_lock_page(struct inode *inode, void *use, pgoff_t index, u32 need)
+{
+	struct folio *folio;
+	int r;
+
+	for (;;) {
+		folio = try_page(inode, use, index, need);
+		if (folio != ERR_PTR(-EAGAIN))
+			return folio;
+		r = ssi_rs_segment_wait(use, index, need);
+		if (r)
+			return ERR_PTR(r);
+	}
+}
+
+/* Waits without the lock of the memory, so that the other threads go on. The fault is repeated afterwards. */
+static vm_fault_t wait_unlocked(struct vm_fault *vmf, u32 need)
+{
+	const pgoff_t index = vmf->pgoff;
+	struct file *f;
+
+	if (vmf->flags & FAULT_FLAG_RETRY_NOWAIT)
+		return VM_FAULT_RETRY;
+	/* Signals end a fault only in user mode. In a system call, the kernel would repeat it at once. */
+	if ((vmf->flags & FAULT_FLAG_INTERRUPTIBLE) && (vmf->flags & FAULT_FLAG_USER))
+		need |= SSI_NEED_INTERRUPTIBLE;
+	f = get_file(vmf->vma->vm_file);
+	release_fault_lock(vmf);
+	/* The repeated fault finds any error again. */
+	ssi_rs_segment_wait(f->private_data, index, need);
+	fput(f);
+	return VM_FAULT_RETRY;
+}
+
+static vm_fault_t fault(struct vm_fault *vmf)
+{
+	struct file *f = vmf->vma->vm_file;
+	/* A write to a private mapping only reads the segment. */
+	const bool writes = (vmf->flags & FAULT_FLAG_WRITE) && (vmf->vma->vm_flags & VM_SHARED);
+	const u32 need = writes ? SSI_NEED_WRITE : 0;
+	struct folio *folio;
+
+	if (vmf->pgoff >= DIV_ROUND_UP(i_size_read(file_inode(f)), PAGE_SIZE))
+		return VM_FAULT_SIGBUS;
+	if (vmf->flags & FAULT_FLAG_ALLOW_RETRY)
+		folio = try_page(file_inode(f), f->private_data, vmf->pgoff, need);
+	else
+		folio = ssi_segment_lock_page(file_inode(f), f->private_data, vmf->pgoff, need);
+	if (folio == ERR_PTR(-EAGAIN))
+		return wait_unlocked(vmf, need);
+	if (IS_ERR(folio))
+		return vmf_error(PTR_ERR(folio));
+	vmf->page = folio_page(folio, 0);
+	return VM_FAULT_LOCKED;
+}
+
+/* This cannot release the lock of the memory. So it does not wait, but unmaps the page: fault() waits then. */
+static vm_fault_t page_mkwrite(struct vm_fault *vmf)
+{
+	struct folio *folio = page_folio(vmf->page);
+	struct file *f = vmf->vma->vm_file;
+
+	folio_lock(folio);
+	if (folio->mapping) {
+		if (!ssi_rs_segment_try(f->private_data, folio->index, SSI_NEED_WRITE))
+			return VM_FAULT_LOCKED;
+		unmap_mapping_pages(f->f_mapping, folio->index, 1, false);
+	}
+	folio_unlock(folio);
+	return VM_FAULT_NOPAGE;
+}
+
+/* No .map_pages: it would map neighbours whose contents are outdated. */
+const struct vm_operations_struct ssi_segment_vm_ops = {
+	.fault = fault,
+	.page_mkwrite = page_mkwrite,
+};

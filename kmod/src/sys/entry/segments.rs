@@ -1,0 +1,137 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Calls from the file system of segments. shim/segment.h declares them. The C side passes valid pointers, which the
+//! references in these signatures stand for.
+
+use super::errno;
+use crate::dsm::wire::{Attributes, Change, Listed, Name};
+use crate::sys::handlers::handlers;
+use crate::sys::prelude::*;
+use crate::sys::segment::{Mounted, Need, OpenSegment, SegmentHandlers};
+use kernel::sync::Arc;
+use zerocopy::IntoBytes;
+
+/// What an open file has.
+type Open = Arc<dyn OpenSegment>;
+
+fn segments() -> &'static SegmentHandlers {
+    &handlers().segments
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_segment_mount() -> c_int {
+    // SAFETY: The C side has set the superblock up, and calls the next function before it frees it.
+    errno(unsafe { Mounted::new() }.and_then(segments().mount))
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_segment_unmount() {
+    (segments().unmount)();
+    Mounted::wait_for_all();
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_segment_lookup(name: &Name, found: &mut Attributes) -> c_int {
+    errno((segments().lookup)(name).map(|attributes| *found = attributes))
+}
+
+/// # Safety
+/// `to` has room for `count` entries.
+#[no_mangle]
+unsafe extern "C" fn ssi_rs_segment_list(after: &Name, to: *mut Listed, count: &mut u32) -> c_int {
+    errno((segments().list)(after, *count as usize).map(|all| {
+        *count = (*count).min(all.len() as u32);
+        // SAFETY: Both have that many.
+        unsafe { to.copy_from_nonoverlapping(all.as_ptr(), *count as usize) }
+    }))
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_segment_create(name: Option<&Name>, attributes: &mut Attributes) -> c_int {
+    errno((segments().create)(name, *attributes).map(|created| *attributes = created))
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_segment_rename(
+    id: u64,
+    from: Option<&Name>,
+    to: Option<&Name>,
+    replaced: u64,
+    is_directory: bool,
+) -> c_int {
+    errno((segments().rename)(id, from, to, replaced, is_directory))
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_segment_change(id: u64, change: &Change, offset: &mut u64) -> c_int {
+    errno((segments().change)(id, change).map(|reserved| *offset = reserved))
+}
+
+/// Without room, only says how much is needed.
+///
+/// # Safety
+/// `to` has room for `bytes`.
+#[no_mangle]
+unsafe extern "C" fn ssi_rs_segment_figures(id: u64, to: *mut u8, bytes: &mut usize) -> c_int {
+    errno((segments().figures)(id).and_then(|figures| {
+        let all = figures.as_slice().as_bytes();
+        match core::mem::replace(bytes, all.len()) {
+            0 => {}
+            room if room < all.len() => return Err(ERANGE),
+            // SAFETY: The caller guarantees the room.
+            _ => unsafe { to.copy_from_nonoverlapping(all.as_ptr(), all.len()) },
+        }
+        Ok(())
+    }))
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_segment_open(id: u64, to: &mut *mut c_void) -> c_int {
+    errno((segments().open)(id).and_then(|open| {
+        *to = KBox::into_raw(KBox::new(open, GFP_KERNEL)?).cast();
+        Ok(())
+    }))
+}
+
+/// # Safety
+/// `open` is from [`ssi_rs_segment_open`], and is not used again.
+#[no_mangle]
+unsafe extern "C" fn ssi_rs_segment_close(open: *mut c_void) {
+    // SAFETY: The caller guarantees this.
+    drop(unsafe { KBox::<Open>::from_raw(open.cast()) });
+}
+
+/// # Safety
+/// `open` is from [`ssi_rs_segment_open`].
+#[no_mangle]
+unsafe extern "C" fn ssi_rs_segment_try(open: *mut c_void, page: u64, need: u32) -> c_int {
+    // SAFETY: The caller guarantees this.
+    errno(unsafe { &*open.cast::<Open>() }.try_page(page, Need(need)))
+}
+
+/// # Safety
+/// `open` is from [`ssi_rs_segment_open`].
+#[no_mangle]
+unsafe extern "C" fn ssi_rs_segment_wait(open: *mut c_void, page: u64, need: u32) -> c_int {
+    // SAFETY: The caller guarantees this.
+    errno(unsafe { &*open.cast::<Open>() }.wait(page, Need(need)))
+}
+
+/// # Safety
+/// `open` is from [`ssi_rs_segment_open`].
+#[no_mangle]
+unsafe extern "C" fn ssi_rs_segment_read_ahead(open: *mut c_void, page: u64, need: u32) {
+    // SAFETY: The caller guarantees this.
+    unsafe { &*open.cast::<Open>() }.read_ahead(page, Need(need));
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_segment_wake(id: u64, offset: u64, count: u32, bitset: u32) {
+    (segments().wake)(id, offset, count, bitset);
+}
+
+/// Called in a probe, which must not sleep.
+#[no_mangle]
+extern "C" fn ssi_rs_segment_wake_missed() {
+    (segments().wake_missed)();
+}
