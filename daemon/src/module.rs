@@ -542,5 +542,6 @@ pub fn failure(pid: u32, e: Error) -> Failure {
 mod events;
 mod lease;
 pub mod netlink;
+pub mod segments;
 #[cfg(test)]
 mod tests;

@@ -149,7 +149,7 @@ async fn serve(
         dead_after_ms: u64::try_from(config.peer_dead_after.as_millis()).unwrap_or(u64::MAX),
         ..facts
     };
-    systemd::set_common_tmp(&config);
+    systemd::set_common_directories(&config);
     let stubs = Stubs::new(ssi::proto::uapi::DEVICE).map_err(|source| Error::System {
         what: "cannot load the stub program into memory",
         source,
@@ -169,7 +169,13 @@ async fn serve(
                 Ok(Facts { wire, ..facts })
             })
         }),
-        open_module: Box::new(move |node| Box::pin(Kmod::open(node, Lease::first(fence_after)))),
+        open_module: Box::new(move |node| {
+            Box::pin(async move {
+                let opened = Kmod::open(node, Lease::first(fence_after)).await?;
+                crate::module::segments::apply();
+                Ok(opened)
+            })
+        }),
         timing,
         sockets: Mutex::new(sockets),
     };

@@ -22,6 +22,7 @@ use crate::pages::{Completions, Man};
 use crate::port::PortCommand;
 use crate::run::Run;
 use crate::shell::{Logins, Session};
+use crate::shm::ShmCommand;
 use crate::top::Top;
 
 const EXIT_CODES: &str = "\
@@ -106,6 +107,9 @@ pub(crate) enum Command {
     /// Let programs on different nodes talk by name
     #[command(subcommand)]
     Port(PortCommand),
+    /// Show the memory that programs on different nodes share
+    #[command(subcommand)]
+    Shm(ShmCommand),
     /// Check the audit log of this node
     #[command(subcommand)]
     Audit(AuditCommand),
@@ -136,6 +140,7 @@ impl Command {
             },
             Command::Kv(command) => command.output(),
             Command::Port(command) => command.output(),
+            Command::Shm(command) => command.output(),
             Command::User(command) => command.output(),
             Command::Group(command) => command.output(),
             Command::Audit(AuditCommand::Verify(a)) => a.output,

@@ -23,6 +23,7 @@ mod password;
 mod port;
 mod run;
 mod shell;
+mod shm;
 mod show;
 mod ties;
 mod top;
@@ -73,6 +74,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         },
         Command::Kv(command) => kv::run(socket, &command),
         Command::Port(command) => port::run(socket, &command),
+        Command::Shm(command) => shm::run(&command),
         Command::Migrate(a) => migrate::migrate(socket, &a),
         Command::Why(a) => migrate::why(socket, &a),
         Command::Ps(a) => show::ps(socket, a.output),

@@ -13,7 +13,7 @@ use std::process::{Command, ExitCode};
 
 use clap::{Args, ValueEnum};
 
-use unum_api::session::{COMMON_TMP, SESSION, SOURCE};
+use unum_api::session::{COMMON_TMP, SESSION, SOURCE, has_common_shm};
 
 use crate::fail::Fail;
 use crate::out;
@@ -135,9 +135,9 @@ pub(crate) fn is_session() -> bool {
     source == Some(SOURCE)
 }
 
-/// Whether programs get the `/tmp` that all nodes share, but only in a session.
+/// Whether programs get the `/tmp` or the `/dev/shm` that all nodes share, but only in a session.
 pub(crate) fn has_other_tmp() -> bool {
-    fs::read_link(COMMON_TMP).is_ok() && !is_session()
+    (fs::read_link(COMMON_TMP).is_ok() || has_common_shm()) && !is_session()
 }
 
 /// Executes this program again with the same arguments in a session. Returns only if that fails.

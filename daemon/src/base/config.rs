@@ -90,6 +90,7 @@ struct File {
     guests: Guests,
     ports: Ports,
     common_tmp: Option<PathBuf>,
+    common_shm: bool,
     plain_links: bool,
 }
 
@@ -108,6 +109,7 @@ impl Default for File {
             guests: Guests::default(),
             ports: Ports::default(),
             common_tmp: None,
+            common_shm: false,
             plain_links: false,
         }
     }
@@ -200,6 +202,8 @@ pub struct Config {
     pub ports: Ports,
     /// A directory that all nodes share, in which cluster sessions have their `/tmp` and `/var/tmp`.
     pub common_tmp: Option<PathBuf>,
+    /// Whether cluster sessions have one `/dev/shm` on all nodes.
+    pub common_shm: bool,
     /// Whether the links between the modules go without TLS. Only possible in builds for measurements.
     pub plain_links: bool,
     /// Directory for the records of the cluster's accounts. The file does not set it.
@@ -293,6 +297,7 @@ impl Config {
             guests: file.guests.policy()?,
             ports: file.ports,
             common_tmp: file.common_tmp.map(absolute).transpose()?,
+            common_shm: file.common_shm,
             plain_links: file.plain_links,
             user_records: record_list::DIR.into(),
             ssh: ssh::DIR.into(),

@@ -238,7 +238,27 @@ impl Cluster {
                 let _ = to.send(Ok(stays(program, why).into())).await;
             }
         }
-        self.wait_for_memory().await
+        self.wait_for_memory().await?;
+        self.wait_for_segments().await
+    }
+
+    /// Waits until the memory that programs share between nodes has followed them.
+    async fn wait_for_segments(&self) -> Result<(), Failure> {
+        let until = Instant::now() + MEMORY_IN;
+        while let left @ 1.. = self
+            .module
+            .leaving_segments()
+            .await
+            .map_err(|e| failure(0, e))?
+        {
+            if Instant::now() >= until {
+                let text =
+                    format!("{left} files in /dev/shm still have pages here that other nodes need");
+                return Err(Failure::Unavailable(text));
+            }
+            sleep(PAUSE).await;
+        }
+        Ok(())
     }
 
     /// Detaches the processes that had moved before. Those for which a program waits that stays are reported.

@@ -58,14 +58,15 @@ impl Membership {
         // A member can claim any time, but no honest one has a longer one.
         let longest = Duration::from_millis(longest.unwrap_or_default());
         let longest = longest.min(Duration::from_secs(MAX_DEAD_AFTER_S));
-        control.renew_lease(Lease::new(
-            asked,
-            self.times.fence_after,
-            self.times
-                .raft
-                .fence_after(longest)
-                .max(self.times.fence_after),
-        ));
+        let slowest = self
+            .times
+            .raft
+            .fence_after(longest)
+            .max(self.times.fence_after);
+        let since = |node| state.nodes.get(node)?.liveness_epoch.current();
+        let alive = state.nodes.keys().filter(|node| since(node).is_some());
+        let lease = Lease::new(asked, self.times.fence_after, slowest);
+        control.renew_lease(lease.with_alive(alive.copied().collect(), since(&self.own)));
     }
 
     /// Brings this node back whenever the cluster has declared it dead.

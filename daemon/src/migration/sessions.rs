@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Cluster sessions of guests. A process of a cluster session sees all nodes in `/proc`, and may share `/tmp` and `/var/tmp`
-//! with all nodes. Both remain so wherever it runs: a guest gets the mounts of a session of its host.
+//! Cluster sessions of guests. A process of a cluster session sees all nodes in `/proc`, and may share `/tmp`, `/var/tmp`
+//! and `/dev/shm` with all nodes. Both remain so wherever it runs: a guest gets the mounts of a session of its host.
 //!
 //! Sessions have a common `/tmp` if the configuration names a directory for it. The program that creates sessions finds it by
 //! a link, which exists while that is so.
@@ -15,7 +15,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use unum_api::session::{COMMON_DIRECTORIES, COMMON_TMP, SESSION, SOURCE};
+use ssi::dsm::wire::FILE_SYSTEM;
+use unum_api::session::{COMMON_DIRECTORIES, COMMON_TMP, SESSION, SOURCE, has_common_shm};
 
 use crate::base::files::remove;
 use crate::migration::shared_mounts;
@@ -31,17 +32,19 @@ const WAIT: &str = "echo $$; exec cat";
 /// common `/tmp` counts. Blocks, for long if a file server does not answer.
 pub fn of(pids: &[u32]) -> Option<messages::Session> {
     let all = pids.iter().filter_map(|pid| of_process(*pid));
-    all.max_by_key(|session| session.tmp.is_some())
+    all.max_by_key(|session| (session.tmp.is_some(), session.common_shm))
 }
 
 fn of_process(pid: u32) -> Option<messages::Session> {
     let all = mounts::of(pid);
     let on_proc = all.iter().rfind(|m| m.path == b"/proc")?;
+    let on_shm = all.iter().rfind(|m| m.path == b"/dev/shm");
     let has = |option: &str| on_proc.options.split(',').any(|o| o == option);
     (on_proc.source == SOURCE.as_bytes()).then(|| messages::Session {
         kernel_threads: has("kthreads"),
         sums: has("sums"),
         tmp: common_tmp(pid, &all),
+        common_shm: on_shm.is_some_and(|m| m.fs_type == FILE_SYSTEM),
     })
 }
 
@@ -77,6 +80,7 @@ struct Mounts {
 struct Kind {
     kernel_threads: bool,
     sums: bool,
+    common_shm: bool,
     /// The directory with its `/tmp`.
     common: Option<PathBuf>,
     /// The options of the machine's `/proc`. They tell which processes users see.
@@ -123,10 +127,16 @@ impl Sessions {
         let common = common
             .transpose()
             .map_err(|_| "its sessions have no common /tmp (common_tmp in ssid.toml)".to_owned())?;
+        if session.common_shm && !has_common_shm() {
+            return Err(
+                "its sessions have no common /dev/shm (common_shm in ssid.toml)".to_owned(),
+            );
+        }
         let on_proc = mounts::of(1).into_iter().rfind(|m| m.path == b"/proc");
         let kind = Kind {
             kernel_threads: session.kernel_threads,
             sums: session.sums,
+            common_shm: session.common_shm,
             common: common.clone(),
             options: on_proc.map(|m| m.options).unwrap_or_default(),
         };
@@ -164,6 +174,7 @@ fn create(session: &messages::Session, has_common_tmp: bool) -> io::Result<Mount
         (session.kernel_threads, "--kernel-threads"),
         (session.sums, "--sums"),
         (!has_common_tmp, "--own-tmp"),
+        (!session.common_shm, "--own-shm"),
     ] {
         if is_wanted {
             command.arg(option);

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use ssi::dsm::nodes::Nodes;
 use ssi::proto::uapi::{self, Attr, Cmd, Writer};
 use unum_raft::boot_clock;
 use unum_raft::self_fencing::surely_ended_after_ms;
@@ -17,6 +18,8 @@ pub struct Lease {
     until_ns: u64,
     /// Time after which any node that no longer answers has ended what it ran for others.
     hosts_end_ms: u32,
+    /// The nodes that count as alive, and since which epoch this one does.
+    alive: Option<(Nodes, u64)>,
 }
 
 impl Lease {
@@ -28,7 +31,15 @@ impl Lease {
         Self {
             until_ns: u64::try_from((from + fence_after).as_nanos()).unwrap_or(u64::MAX),
             hosts_end_ms: u32::try_from(hosts_end_ms).unwrap_or(u32::MAX),
+            alive: None,
         }
+    }
+
+    /// Adds the nodes that the majority counts as alive, and the epoch since which this node is one of them.
+    pub fn with_alive(self, nodes: Nodes, since: Option<u64>) -> Self {
+        // The first node is alive since the epoch 0.
+        let alive = Some((nodes, since.map_or(0, |since| since.saturating_add(1))));
+        Self { alive, ..self }
     }
 
     /// The first lease of a daemon that starts, before it knows the other nodes.
@@ -37,6 +48,10 @@ impl Lease {
     }
 
     pub(super) fn write(self, w: &mut Writer<'_>) -> Result<(), uapi::Error> {
+        if let Some((nodes, since)) = self.alive {
+            w.u32(Attr::Alive, nodes.bits())?;
+            w.u64(Attr::AliveSince, since)?;
+        }
         w.u64(Attr::LeaseEnd, self.until_ns)?;
         w.u32(Attr::HostsEndMs, self.hosts_end_ms)
     }

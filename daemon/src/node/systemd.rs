@@ -15,6 +15,7 @@ use crate::base::audit::{DONE, Event};
 use crate::base::config::Config;
 use crate::cluster::lifecycle::Lifecycle;
 use crate::migration::sessions;
+use crate::module::segments;
 
 /// Pause between checks whether the status text has changed.
 const STATUS_EVERY: Duration = Duration::from_secs(2);
@@ -92,8 +93,9 @@ pub async fn watchdog() {
     }
 }
 
-/// Tells the sessions of this machine where they have their `/tmp`.
-pub fn set_common_tmp(config: &Config) {
+/// Tells the sessions of this machine where they have their `/tmp` and `/dev/shm`.
+pub fn set_common_directories(config: &Config) {
+    segments::set_wanted(config.common_shm);
     if let Err(e) = sessions::set_common_tmp(config.common_tmp.as_deref()) {
         tracing::error!("cannot change {COMMON_TMP}: {e}");
     }
@@ -121,7 +123,7 @@ impl Reload {
         let new = Config::load(&self.path).map_err(|e| in_full(&e))?;
         (self.set_log)(&new.log)?;
         lifecycle.set_policy(new.guests.clone());
-        set_common_tmp(&new);
+        set_common_directories(&new);
         for key in lifecycle.config().fixed_changes(&new) {
             tracing::warn!("the new value of {key} needs a restart of ssid");
         }

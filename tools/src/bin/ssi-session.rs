@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
 //! Runs a command for which `/proc` shows the processes of the whole cluster. If `ssid` knows a directory for it, all nodes
-//! also have the same `/tmp` and `/var/tmp`. Nothing else changes for the command.
+//! also have the same `/tmp` and `/var/tmp`, and if it has mounted segments, the same `/dev/shm`. Nothing else changes for the command.
 //!
 //! The view is a mount in a mount namespace of the command's own, which only root can create. So this program is
 //! installed set-user-ID root. It has no option that a user could use against others, and gives up its rights before it
@@ -27,13 +27,14 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Uid, alarm, getgid, getuid, setresgid, setresuid};
-use unum_api::session::{COMMON_DIRECTORIES, COMMON_TMP, SOURCE};
+use ssi::dsm::wire::MOUNT_POINT;
+use unum_api::session::{COMMON_DIRECTORIES, COMMON_TMP, SOURCE, has_common_shm};
 
 const USAGE: &str = "\
-usage: ssi-session [--kernel-threads] [--sums] [--own-tmp] -- COMMAND [ARGUMENT]...
+usage: ssi-session [--kernel-threads] [--sums] [--own-tmp] [--own-shm] -- COMMAND [ARGUMENT]...
        ssi-session --mount
 Runs a command in a cluster session: /proc shows the processes of all nodes. Normally `ssictl shell` starts it.
---own-tmp keeps the /tmp of this machine where sessions have a common one.
+--own-tmp keeps the /tmp of this machine where sessions have a common one. --own-shm keeps its /dev/shm.
 --mount mounts this view of /proc in the present mount namespace. Only root can use it, as pam_namespace does.";
 
 /// Exit status if this program fails before it runs the command, as with `env`.
@@ -48,13 +49,14 @@ const SHARED_MODE: u32 = 0o1777;
 fn main() -> ExitCode {
     let mut words = env::args_os().skip(1);
     let mut wanted = Vec::new();
-    let mut common_tmp = true;
+    let (mut common_tmp, mut common_shm) = (true, true);
     loop {
         let word = words.next();
         match word.as_ref().and_then(|w| w.to_str()) {
             Some("--kernel-threads") => wanted.push("kthreads"),
             Some("--sums") => wanted.push("sums"),
             Some("--own-tmp") => common_tmp = false,
+            Some("--own-shm") => common_shm = false,
             Some("--mount") if getuid().is_root() => {
                 let wanted: &[_] = if has_own_directories() {
                     &["nomove"]
@@ -66,6 +68,7 @@ fn main() -> ExitCode {
                         // Where users have a `/tmp` of their own, it stays theirs.
                         if wanted.is_empty() {
                             mount_common_tmp();
+                            mount_common_shm();
                         }
                         ExitCode::SUCCESS
                     }
@@ -81,7 +84,7 @@ fn main() -> ExitCode {
     let Some((program, arguments)) = command.split_first() else {
         return fail(FAILED, USAGE);
     };
-    if let Err(e) = enter(&wanted, common_tmp) {
+    if let Err(e) = enter(&wanted, common_tmp, common_shm) {
         return fail(FAILED, e);
     }
     let error = Command::new(program).args(arguments).exec();
@@ -99,7 +102,7 @@ fn fail(status: u8, why: impl Display) -> ExitCode {
 
 /// Creates the view with the options `wanted`, unless this is a session already. Then gives up all rights that the
 /// caller does not have.
-fn enter(wanted: &[&str], common_tmp: bool) -> Result<(), String> {
+fn enter(wanted: &[&str], common_tmp: bool, common_shm: bool) -> Result<(), String> {
     let (user, group) = (getuid(), getgid());
     if !Uid::effective().is_root() {
         return Err(
@@ -118,7 +121,8 @@ fn enter(wanted: &[&str], common_tmp: bool) -> Result<(), String> {
     }
     // The whole machine may have the view.
     let needs_tmp = common_tmp && !is_apart && fs::read_link(COMMON_TMP).is_ok();
-    if !wanted.is_empty() || has_own || needs_tmp {
+    let needs_shm = common_shm && !is_apart && has_common_shm();
+    if !wanted.is_empty() || has_own || needs_tmp || needs_shm {
         unshare(CloneFlags::CLONE_NEWNS)
             .map_err(|e| format!("cannot create a mount namespace: {e}"))?;
     }
@@ -127,6 +131,9 @@ fn enter(wanted: &[&str], common_tmp: bool) -> Result<(), String> {
     }
     if needs_tmp {
         mount_common_tmp();
+    }
+    if needs_shm {
+        mount_common_shm();
     }
     // The group comes first, because after the change of the user there is no right to set it.
     setresgid(group, group, group).map_err(|e| format!("setresgid: {e}"))?;
@@ -257,16 +264,30 @@ fn mount_common(directory: &Path, place: &Path) -> Result<(), String> {
     if !found.is_dir() || found.mode() & SHARED_MODE != SHARED_MODE || found.uid() != 0 {
         return Err(wrong(&"not a directory of root with mode 1777"));
     }
+    bind(directory, place).map_err(|e| wrong(&e))
+}
+
+/// Mounts the memory that all nodes share, if this one takes part.
+fn mount_common_shm() {
+    if has_common_shm()
+        && let Err(e) = bind(Path::new(MOUNT_POINT), Path::new("/dev/shm"))
+    {
+        eprintln!("ssi-session: /dev/shm stays that of this node: {e}");
+    }
+}
+
+/// Mounts a directory in this session only.
+fn bind(directory: &Path, place: &Path) -> Result<(), Errno> {
     let none = None::<&str>;
     // What is mounted here must not appear on the whole machine. The mount that contains the place decides that.
     for above in place.ancestors() {
         match mount(none, above, none, MsFlags::MS_SLAVE, none) {
             Ok(()) => break,
             Err(Errno::EINVAL) => {}
-            Err(e) => return Err(wrong(&e)),
+            Err(e) => return Err(e),
         }
     }
-    mount(Some(directory), place, none, MsFlags::MS_BIND, none).map_err(|e| wrong(&e))
+    mount(Some(directory), place, none, MsFlags::MS_BIND, none)
 }
 
 /// The mounts below `/proc`, with open descriptors, because the view is about to cover them.

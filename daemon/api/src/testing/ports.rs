@@ -26,7 +26,10 @@ static RESERVED: Mutex<(Range<u16>, Vec<UnixDatagram>)> = Mutex::new((0..0, Vec:
 pub fn reserve_port() -> u16 {
     let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
-        if let Some(port) = reserved.0.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()) {
+        if let Some(port) = reserved
+            .0
+            .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
+        {
             return port;
         }
         let block = PORTS.step_by(BLOCK.into()).find_map(|first| {

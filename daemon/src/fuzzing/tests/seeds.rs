@@ -148,6 +148,7 @@ fn messages() -> Vec<Seed> {
             ino: 2,
         }],
         session: Some(Box::new(Session {
+            common_shm: false,
             kernel_threads: true,
             ..Session::default()
         })),

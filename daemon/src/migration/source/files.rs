@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ssi::proto::uapi::FileId;
 
 use crate::migration::file_hashes::{FileHashes, Reading};
+use crate::module::segments;
 use crate::process::proc::{self, Mapped};
 use crate::transport::messages;
 
@@ -28,7 +29,10 @@ pub(super) async fn mapped_files(
             let files = proc::mapped_files(pid).unwrap_or_default();
             files.into_iter().map(move |mapped| (pid, mapped))
         });
+        // Segments are the same everywhere, and reading one would fetch all its pages.
+        let segments = segments::device();
         for (pid, mapped) in mapped
+            .filter(|(_, m)| segments != Some((m.id.major.get().into(), m.id.minor.get().into())))
             .filter(|(_, Mapped { id, .. })| {
                 known.insert((id.major.get(), id.minor.get(), id.ino.get()))
             })

@@ -100,6 +100,9 @@ pub struct Session {
     /// What all nodes have on `/tmp`.
     #[prost(message, optional, tag = "3")]
     pub tmp: Option<Mount>,
+    /// Whether all nodes have the same `/dev/shm`.
+    #[prost(bool, tag = "4")]
+    pub common_shm: bool,
 }
 
 /// A mounted file system.
