@@ -107,6 +107,10 @@ demo: ## show a program that moves between three nodes while it runs
 	@vm/prepare
 	@tests/demo
 
+demo-memory: ## show two programs on two nodes that count in one variable
+	@vm/prepare
+	@tests/demo-memory
+
 # Rust files that cargo does not know are formatted from the root file of their crate.
 fmt: ## format all Rust code
 	@$(CARGO) fmt --all
@@ -117,4 +121,4 @@ fmt: ## format all Rust code
 clean: ## remove what was built in the tree, but keep the cache
 	@rm -rf build target
 
-.PHONY: help all kmod ebpf user programs deb man vm check host-test test test-all soak soak-sim soak-vm fuzz bench demo fmt clean
+.PHONY: help all kmod ebpf user programs deb man vm check host-test test test-all soak soak-sim soak-vm fuzz bench demo demo-memory fmt clean

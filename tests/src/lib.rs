@@ -47,6 +47,7 @@ pub mod rights;
 pub mod rounds;
 pub mod runner;
 pub mod scarce;
+pub mod segments;
 pub mod service;
 pub mod session;
 pub mod silent;
@@ -171,6 +172,7 @@ pub fn all() -> Vec<Test> {
         .chain(unmoved())
         .chain(others())
         .chain(again(Leg::Lazy, &LAZY))
+        .chain(segments::tests())
         .chain(pressure::tests())
         .chain(again(Leg::Checkers, &CHECKED))
         .chain(again(Leg::Apart, &APART))

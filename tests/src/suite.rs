@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use crate::cluster::{Cluster, Shape};
+use crate::segments::set_common_shm;
 use crate::update;
 
 /// The environment that a test needs. The tests of one leg share a cluster. Legs run in this order.
@@ -21,6 +22,8 @@ pub enum Leg {
     Lazy,
     /// Like `Lazy`, with little memory.
     Small,
+    /// Three nodes whose sessions have a common `/dev/shm`.
+    Shm,
     /// Three nodes whose kernels check themselves and panic at the first problem. Their root file system is an overlay.
     Checkers,
     /// Three nodes that were booted separately, at different times.
@@ -52,6 +55,7 @@ impl Leg {
             Leg::Main => "main",
             Leg::Lazy => "lazy",
             Leg::Small => "small",
+            Leg::Shm => "shm",
             Leg::Checkers => "checkers",
             Leg::Apart => "apart",
             Leg::Mixed => "mixed",
@@ -68,7 +72,7 @@ impl Leg {
     pub(crate) fn shape(self) -> Shape {
         let (nodes, options): (u16, &[&'static str]) = match self {
             Leg::Plain => (1, &["--no-ssi"]),
-            Leg::Main | Leg::Lazy => (3, &["--template"]),
+            Leg::Main | Leg::Lazy | Leg::Shm => (3, &["--template"]),
             Leg::Small => (3, &["--template", "--mem", "320"]),
             // Slabs with checks need several times their normal size.
             Leg::Checkers => (3, &["--checkers", "--overlay", "--mem", "1024"]),
@@ -99,6 +103,9 @@ impl Leg {
     pub(crate) fn prepare(self, cluster: &Cluster) -> Result<()> {
         match self {
             Leg::Lazy | Leg::Small => cluster.make_lazy(),
+            Leg::Shm => cluster
+                .on_all(&cluster.nodes(), |node| set_common_shm(cluster, node, true))
+                .map(drop),
             Leg::Apart => {
                 // The nodes are booted one by one, so that they have nothing in common because of a common start.
                 for node in cluster.nodes() {

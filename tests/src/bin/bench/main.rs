@@ -4,7 +4,7 @@
 //! two are measured alternately.
 //!
 //! `tests/bench [NAME...]` runs all benchmarks, or those named: `fault`, `stream`, `touch`, `downtime`, `family`,
-//! `compute`, `everyday`, `sockets`, `lock`, `idle`, `view`, `load`. The environment variable `ROUNDS` sets the number of rounds (default 9).
+//! `compute`, `everyday`, `sockets`, `shm`, `lock`, `idle`, `view`, `load`. The environment variable `ROUNDS` sets the number of rounds (default 9).
 //! `Documentation/figures.md` describes the results.
 
 #![forbid(unsafe_code)]
@@ -14,6 +14,7 @@ mod downtime;
 mod idle;
 mod load;
 mod lock;
+mod shm;
 mod sockets;
 mod touch;
 mod view;
@@ -114,8 +115,17 @@ fn run() -> Result<ExitCode> {
     let name = std::env::var("CLUSTER").unwrap_or_else(|_| format!("bench{}", std::process::id()));
     let up = |nodes, build| Bench::up(&name, nodes, build, rounds);
     let agreed = ["lock", "idle", "view", "load"];
-    if words.is_empty() || words.iter().any(|word| !agreed.contains(&word.as_str())) {
+    if words.is_empty()
+        || words
+            .iter()
+            .any(|word| word != "shm" && !agreed.contains(&word.as_str()))
+    {
         processes(&up(2, &["--bench"])?, wanted)?;
+    }
+    if wanted("shm") {
+        let bench = up(2, &[])?;
+        report("shm", bench.shm());
+        bench.cluster.check()?;
     }
     // Benchmarks of consensus need three nodes, and an ordinary build of the module.
     if agreed.into_iter().any(&wanted) {

@@ -1,0 +1,367 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+/*
+ * segment KIND NAME RANK COUNT: one of COUNT programs that share the memory NAME of shm_open(3). Each may run on another
+ * machine. That with the rank 0 creates the memory, and removes its name when all have it.
+ */
+#include "guest.h"
+
+#include <linux/futex.h>
+#include <pthread.h>
+#include <semaphore.h>
+#include <setjmp.h>
+#include <signal.h>
+#include <stdatomic.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/uio.h>
+
+#define PAGE 4096
+#define MOST 4
+#define DATA_PAGES 1024
+#define OWN_PAGE __attribute__((aligned(PAGE)))
+
+static struct {
+	atomic_int is_ready;
+	pthread_barrier_t barrier;
+	OWN_PAGE pthread_mutex_t mutex;
+	pthread_cond_t changed;
+	pthread_rwlock_t rwlock;
+	sem_t turns[MOST];
+	long turn;
+	OWN_PAGE pthread_mutex_t robust;
+	OWN_PAGE atomic_long sum;
+	OWN_PAGE long shares[MOST];
+	OWN_PAGE volatile long x;
+	OWN_PAGE volatile long y;
+	OWN_PAGE volatile long data[DATA_PAGES][PAGE / sizeof(long)];
+} *m;
+static int rank, count, fd;
+
+static double seconds(void)
+{
+	struct timespec t;
+
+	clock_gettime(CLOCK_MONOTONIC, &t);
+	return t.tv_sec + t.tv_nsec / 1e9;
+}
+
+static void meet(void)
+{
+	int r = pthread_barrier_wait(&m->barrier);
+
+	must(r == 0 || r == PTHREAD_BARRIER_SERIAL_THREAD);
+}
+
+static void set_up(void)
+{
+	pthread_barrierattr_t barrier;
+	pthread_rwlockattr_t rwlock;
+	pthread_mutexattr_t mutex;
+	pthread_condattr_t cond;
+
+	must(!pthread_barrierattr_init(&barrier) && !pthread_barrierattr_setpshared(&barrier, PTHREAD_PROCESS_SHARED));
+	must(!pthread_rwlockattr_init(&rwlock) && !pthread_rwlockattr_setpshared(&rwlock, PTHREAD_PROCESS_SHARED));
+	must(!pthread_mutexattr_init(&mutex) && !pthread_mutexattr_setpshared(&mutex, PTHREAD_PROCESS_SHARED));
+	must(!pthread_condattr_init(&cond) && !pthread_condattr_setpshared(&cond, PTHREAD_PROCESS_SHARED));
+	must(!pthread_barrier_init(&m->barrier, &barrier, count) && !pthread_rwlock_init(&m->rwlock, &rwlock));
+	must(!pthread_mutex_init(&m->mutex, &mutex) && !pthread_cond_init(&m->changed, &cond));
+	must(!pthread_mutexattr_setrobust(&mutex, PTHREAD_MUTEX_ROBUST) && !pthread_mutex_init(&m->robust, &mutex));
+	for (int i = 0; i < count; i++)
+		must(!sem_init(&m->turns[i], 1, i == 0));
+	m->is_ready = 1;
+}
+
+static void attach(const char *name)
+{
+	const double until = seconds() + 120;
+	struct stat s = {};
+
+	if (rank == 0)
+		must((fd = shm_open(name, O_RDWR | O_CREAT | O_EXCL, 0600)) >= 0 && !ftruncate(fd, sizeof(*m)));
+	else
+		while ((fd = shm_open(name, O_RDWR, 0)) < 0)
+			must(errno == ENOENT && seconds() < until && !usleep(50000));
+	while (s.st_size != sizeof(*m))
+		must(!fstat(fd, &s) && seconds() < until && !usleep(1000));
+	must((m = mmap(NULL, sizeof(*m), PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0)) != MAP_FAILED);
+	if (rank == 0)
+		set_up();
+	while (!m->is_ready)
+		must(seconds() < until && !usleep(10000));
+	meet();
+	must(rank || !shm_unlink(name));
+}
+
+/* All add to one word as fast as they can. */
+static void add(void)
+{
+	const double until = seconds() + 2;
+	long mine = 0, all = 0;
+
+	do {
+		for (int i = 0; i < 1000; i++)
+			m->sum++;
+		mine += 1000;
+	} while (seconds() < until);
+	m->shares[rank] = mine;
+	meet();
+	for (int i = 0; i < count; i++)
+		all += m->shares[i];
+	same(m->sum, all);
+	say("%ld of %ld", mine, all);
+}
+
+/* Each kind of lock guards data in another page. */
+static void locks(void)
+{
+	const int rounds = 16;
+
+	for (int i = 0; i < rounds; i++) {
+		must(!pthread_mutex_lock(&m->mutex));
+		m->x = m->x + 1;
+		while (m->turn % count != rank)
+			must(!pthread_cond_wait(&m->changed, &m->mutex));
+		m->turn++;
+		must(!pthread_cond_broadcast(&m->changed) && !pthread_mutex_unlock(&m->mutex));
+	}
+	meet();
+	same(m->x, rounds * count);
+	for (int i = 0; i < rounds; i++) {
+		must(!sem_wait(&m->turns[rank]));
+		same(m->y++, i * count + rank);
+		must(!sem_post(&m->turns[(rank + 1) % count]));
+	}
+	meet();
+	for (int i = 0; i < rounds; i++) {
+		must(!(i % 2 ? pthread_rwlock_wrlock : pthread_rwlock_rdlock)(&m->rwlock));
+		same(m->x, m->y);
+		if (i % 2) {
+			m->x = m->x + 1;
+			m->y = m->y + 1;
+		}
+		must(!pthread_rwlock_unlock(&m->rwlock));
+	}
+	meet();
+	same(m->x, rounds * count * 3 / 2);
+	/* A wake-up needs no change of the word. */
+	if (rank == 0) {
+		same(syscall(SYS_futex, &m->sum, FUTEX_WAIT, 0, NULL), 0);
+		m->shares[0] = 1;
+	}
+	while (rank == 1 && !((volatile long *)m->shares)[0])
+		must(syscall(SYS_futex, &m->sum, FUTEX_WAKE, 1) >= 0 && !usleep(20000));
+}
+
+/* Writes to two pages are seen in their order, by all. */
+static void order(void)
+{
+	const long last = 150;
+
+	for (long i = 1; rank == 0 && i <= last; i++) {
+		m->x = i;
+		m->y = i;
+		usleep(i % 8 * 500);
+	}
+	for (long y = 0, before = 0; rank != 0 && y < last; before = y) {
+		y = m->y;
+		must(m->x >= y && y >= before);
+		usleep(200);
+	}
+	/* Of two that write and then read the other's word, at least one sees the write. */
+	for (long i = last + 1; i <= last + 12; i++) {
+		meet();
+		if (rank < 2) {
+			*(rank ? &m->x : &m->y) = i;
+			atomic_thread_fence(memory_order_seq_cst);
+			m->shares[rank] = *(rank ? &m->y : &m->x);
+		}
+		meet();
+		must(m->shares[0] == i || m->shares[1] == i);
+	}
+}
+
+static void write_all(long value)
+{
+	for (int page = 0; page < DATA_PAGES; page++)
+		m->data[page][page % 512] = value + page;
+}
+
+static void check_all(long value)
+{
+	for (int page = 0; page < DATA_PAGES; page++)
+		same(m->data[page][page % 512], value + page);
+}
+
+/* Each writes all pages in its turn, and all read them. */
+static void stream(void)
+{
+	for (int writer = 0; writer < count; writer++) {
+		if (rank == writer)
+			write_all(writer * 10000L);
+		meet();
+		check_all(writer * 10000L);
+		meet();
+	}
+}
+
+/* The kernel, too, finds what the other has written. The ranks take turns. */
+static void kernel(void)
+{
+	long *page = (long *)m->data[0], got = 0, *copy, *moved;
+	struct iovec here = { &got, sizeof(got) }, there = { page, sizeof(got) };
+	const off_t at = (char *)page - (char *)m;
+	int pipes[2], memory;
+
+	must(!pipe(pipes) && (memory = open("/proc/self/mem", O_RDWR)) >= 0);
+	for (long way = 1; way <= 8; way++) {
+		if (rank == 0)
+			*page = way;
+		meet();
+		if (rank == 1) {
+			off_t from = at;
+
+			switch (way) {
+			case 1:
+				must(pread(fd, &got, 8, at) == 8);
+				must(pwrite(fd, &(long){ -got }, 8, at) == 8);
+				break;
+			case 2:
+				must(splice(fd, &from, pipes[1], NULL, 8, 0) == 8 && read(pipes[0], &got, 8) == 8);
+				must(write(pipes[1], &(long){ -got }, 8) == 8 && read(pipes[0], page, 8) == 8);
+				break;
+			case 3:
+				must(process_vm_readv(getpid(), &here, 1, &there, 1, 0) == 8);
+				here.iov_base = &(long){ -got };
+				must(process_vm_writev(getpid(), &here, 1, &there, 1, 0) == 8);
+				break;
+			case 4:
+				must(pread(memory, &got, 8, (off_t)page) == 8);
+				must(pwrite(memory, &(long){ -got }, 8, (off_t)page) == 8);
+				break;
+			case 5:
+				must((copy = mmap(NULL, PAGE, PROT_READ | PROT_WRITE, MAP_PRIVATE, fd, at)) != MAP_FAILED);
+				copy[1] = 99;
+				same(page[1], 0);
+				*page = -(got = *copy);
+				break;
+			case 6:
+				got = *page;
+				must(!mprotect(page, PAGE, PROT_READ) && !mprotect(page, PAGE, PROT_READ | PROT_WRITE));
+				*page = -got;
+				break;
+			case 7:
+				must((moved = mremap(page, 0, PAGE, MREMAP_MAYMOVE)) != MAP_FAILED);
+				*moved = -(got = *moved);
+				must(!madvise(moved, PAGE, MADV_DONTNEED) && !madvise(page, PAGE, MADV_DONTNEED));
+				break;
+			default:
+				must(!mlock(page, PAGE) && !msync(page, PAGE, MS_SYNC));
+				*page = -(got = *page);
+			}
+			same(got, way);
+		}
+		meet();
+		same(*page, -way);
+		meet();
+	}
+	must(rank != 1 || !madvise((void *)m->data[1], PAGE, MADV_REMOVE));
+	if (rank == 0)
+		m->data[2][0] = m->data[3][0] = 5;
+	meet();
+	must(rank != 1 || !madvise((void *)m->data[2], PAGE, MADV_REMOVE));
+	meet();
+	must(m->data[2][0] == 0 && m->data[3][0] == 5);
+}
+
+/* Counts under a mutex until it is told, and so can be moved meanwhile. Each has pages that only it has touched. */
+static void steady(void)
+{
+	long mine = 0, all = 0;
+
+	for (int page = rank; page < 300; page += count)
+		m->data[page][0] = page;
+	ready();
+	for (; !told(); mine++) {
+		must(!pthread_mutex_lock(&m->mutex));
+		m->x = m->x + 1;
+		must(!pthread_mutex_unlock(&m->mutex));
+		usleep(20000);
+	}
+	m->shares[rank] = mine;
+	meet();
+	for (int i = 0; i < count; i++)
+		all += m->shares[i];
+	same(m->x, all);
+	for (int page = 0; page < 300; page++)
+		same(m->data[page][0], page);
+}
+
+static sigjmp_buf after_fault;
+
+static void on_fault(int signal)
+{
+	siglongjmp(after_fault, signal);
+}
+
+/* Whether the word can be read. */
+static bool reads(volatile long *word, long *value)
+{
+	signal(SIGBUS, on_fault);
+	if (sigsetjmp(after_fault, 1))
+		return false;
+	*value = *word;
+	return true;
+}
+
+/* The first has written three pages, and holds a mutex. Its machine is lost while the others wait for that. */
+static void orphan(void)
+{
+	long value;
+	int r;
+
+	if (rank == 0) {
+		must(!pthread_mutex_lock(&m->robust));
+		m->x = m->y = m->data[0][0] = 1;
+	}
+	meet();
+	same(m->x, 1);
+	m->data[rank + 1][0] = rank;
+	/* Not by the barrier, whose page the first might have last. */
+	ready();
+	if (rank == 0) {
+		/* If its machine is only cut off, it must not go on reading its copy when another has written. */
+		while (reads(&m->x, &value)) {
+			say("read %ld", value);
+			usleep(200000);
+		}
+		return;
+	}
+	r = pthread_mutex_lock(&m->robust);
+	must(r == 0 ? m->x > 1 : r == EOWNERDEAD && m->x == 1 && !pthread_mutex_consistent(&m->robust));
+	m->x = m->x + 1;
+	say("wrote");
+	must(!pthread_mutex_unlock(&m->robust));
+	must(!reads(&m->y, &value) && pread(fd, &value, 8, (char *)m->data - (char *)m) == -1 && errno == EIO);
+	for (int i = 1; i < count; i++)
+		same(m->data[i + 1][0], i);
+	/* The pages of a program that has ended follow the others. */
+	while (m->x != count)
+		usleep(100000);
+}
+
+int main(int argc, char **argv)
+{
+	static const struct kind kinds[] = {
+		{ "add", add },	      { "locks", locks },   { "order", order },   { "stream", stream },
+		{ "kernel", kernel }, { "steady", steady }, { "orphan", orphan }, {},
+	};
+
+	must(argc == 5);
+	rank = atoi(argv[3]);
+	count = atoi(argv[4]);
+	must(0 <= rank && rank < count && count <= MOST);
+	attach(argv[2]);
+	run_kind(2, argv, kinds);
+	fail("no such kind");
+}

@@ -1,0 +1,396 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Programs on different nodes share memory: the files in `/dev/shm` of cluster sessions.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::cluster::{AS_USER, Cluster, Kind, N1, N2, N3, Node};
+use crate::failures::bring_back;
+use crate::host::eventually;
+use crate::proc::{End, PASSED, Proc, Start};
+use crate::ssictl::{migrate, must_refuse, try_migrate};
+use crate::suite::{Leg, Test};
+
+const SESSION: &str = "/usr/libexec/ssi-session";
+/// Longest time of a program that waits for no dead node.
+const RUNS: Duration = Duration::from_secs(180);
+/// Longest time until a segment goes on without a node.
+const RECOVERS: Duration = Duration::from_secs(150);
+
+/// The tests.
+pub fn tests() -> Vec<Test> {
+    let together = |kind: &'static str, nodes: &'static [Node]| {
+        Test::new(kind, move |cluster| {
+            must_pass(&mut start(cluster, kind, nodes)?)
+        })
+    };
+    let all = [
+        together("add", &[N1, N2, N3]),
+        together("locks", &[N1, N2, N3, N2]),
+        together("order", &[N1, N2, N3]),
+        together("stream", &[N2, N3, N1]),
+        together("kernel", &[N1, N2]),
+        Test::new("files", files),
+        Test::new("names", names),
+        Test::new("limit", limit),
+        Test::new("figures", figures),
+        Test::new("pool", pool),
+        Test::new("moves", moves),
+        Test::new("off", off),
+        Test::new("drain", drain),
+        Test::new("power-cut", power_cut),
+        Test::new("cut-off", cut_off),
+    ];
+    all.into_iter().map(|test| test.on(Leg::Shm)).collect()
+}
+
+/// Sets `common_shm` on a node, as its administrator would.
+pub fn set_common_shm(cluster: &Cluster, node: Node, is_on: bool) -> Result<()> {
+    let wanted = if is_on { "until" } else { "while" };
+    let script = format!(
+        "sed -i -e '/^common_shm/d' /etc/ssid/ssid.toml; sed -i '1i common_shm = {is_on}' /etc/ssid/ssid.toml
+        pkill -HUP -x ssid; {wanted} mountpoint -q /run/ssi_shm; do sleep 0.2; done"
+    );
+    cluster.sh(node, &script).map(drop)
+}
+
+/// Starts `segment KIND` on each of these nodes, in a session.
+fn start<'c>(cluster: &'c Cluster, kind: &str, nodes: &[Node]) -> Result<Vec<Proc<'c>>> {
+    let program = cluster.program(Kind::Dynamic, "segment", &cluster.nodes())?;
+    let (name, count) = (format!("/{kind}"), nodes.len().to_string());
+    let one = |(rank, node): (usize, &Node)| {
+        let rank = rank.to_string();
+        let words = [SESSION, "--", &program, kind, &name, &rank, &count];
+        Proc::start(cluster, &Start::system(&words).home(*node))
+    };
+    nodes.iter().enumerate().map(one).collect()
+}
+
+fn must_pass(all: &mut [Proc<'_>]) -> Result<()> {
+    all.iter_mut().try_for_each(|proc| must_exit(proc, PASSED))
+}
+
+fn must_exit(proc: &mut Proc<'_>, status: i32) -> Result<()> {
+    proc.wait_end(RUNS)?;
+    proc.must_end(End::Exit(status))
+}
+
+/// Runs a script as the ordinary user, in `/dev/shm` of a session. Returns its output and its errors.
+fn run(cluster: &Cluster, node: Node, script: &str) -> Result<String> {
+    let script = format!("exec 2>&1; cd /dev/shm; {script}");
+    let output = cluster.exec_as_user(node, &[SESSION, "--", "bash", "-c", &script], RUNS)?;
+    Ok(output.text().trim_end().to_owned())
+}
+
+/// Runs scripts one after the other, each on its node. Each must print what stands beside it.
+fn must_print(cluster: &Cluster, steps: &[(Node, &str, &str)]) -> Result<()> {
+    for (node, script, wanted) in steps {
+        let printed = run(cluster, *node, script)?;
+        ensure!(
+            printed == *wanted,
+            "on {node}: {script}\nprinted: {printed}\nwanted: {wanted}"
+        );
+    }
+    Ok(())
+}
+
+/// Waits until a node is no member of any segment.
+fn must_have_none(cluster: &Cluster, node: Node) -> Result<()> {
+    eventually(RUNS, || {
+        let left = cluster.sh(
+            node,
+            "grep ^segment /dev/ssi; df --output=used /run/ssi_shm | tail -1",
+        )?;
+        Ok((left.trim() != "0").then(|| format!("{node} still has {left}")))
+    })
+}
+
+fn must_all_have_none(cluster: &Cluster) -> Result<()> {
+    cluster
+        .nodes()
+        .into_iter()
+        .try_for_each(|node| must_have_none(cluster, node))
+}
+
+/// Ordinary commands find the same files on all nodes. Nothing is left of those that are removed.
+fn files(cluster: &Cluster) -> Result<()> {
+    must_print(
+        cluster,
+        &[
+            (
+                N1,
+                "echo one >a; seq 100000 >long; umask 77; echo mine >private",
+                "",
+            ),
+            (N2, "cat a; echo two >>a; seq 100000 | cmp - long", "one"),
+            (
+                N3,
+                "cat a; stat -c '%s %a %U %h' a; ls",
+                "one\ntwo\n8 644 user 1\na\nlong\nprivate",
+            ),
+            (
+                N2,
+                "truncate -s 5 long; truncate -s 5000 long; ln a b; mv a c; chmod 640 b",
+                "",
+            ),
+            (
+                N1,
+                "tr -d '\\0' <long; stat -c '%a %h' c; ls",
+                "1\n2\n3640 2\nb\nc\nlong\nprivate",
+            ),
+            (
+                N3,
+                "echo new >d; mv d b; mkdir e; mv c e/f; rmdir e",
+                "rmdir: failed to remove 'e': Directory not empty",
+            ),
+            (
+                N1,
+                "cat b e/f; exec 3<b; rm -r b e long; cat <&3; ls",
+                "new\none\ntwo\nnew\nprivate",
+            ),
+            (
+                N1,
+                "echo a >>log; python3 -c 'import ctypes; ctypes.CDLL(None).write(1, 8, 100)' >>log",
+                "",
+            ),
+            (N3, "echo b >>log; cat log; rm log", "a\nb"),
+            (
+                N2,
+                "flock private true",
+                "flock: private: No locks available",
+            ),
+        ],
+    )?;
+    let script = format!(
+        "{AS_USER} {SESSION} -- sh -c 'cat /dev/shm/private; rm -f /dev/shm/private' 2>&1; ls /dev/shm"
+    );
+    let refused = cluster.sh(N2, &script)?;
+    let lines: Vec<&str> = refused.lines().collect();
+    ensure!(
+        matches!(lines[..], [read, remove] if read.ends_with("denied") && remove.ends_with("not permitted")),
+        "{refused}"
+    );
+    must_print(cluster, &[(N3, "rm private; ls", "")])?;
+    must_all_have_none(cluster)
+}
+
+/// Of several nodes that create a name at the same time, one succeeds. Lines that they append all arrive.
+fn names(cluster: &Cluster) -> Result<()> {
+    let script = "touch $HOSTNAME; until [ -e n1 -a -e n2 -a -e n3 ]; do :; done; set -C
+        for i in {1..130}; do { : >name$i; } 2>/dev/null && echo $i; done
+        for i in {1..20}; do echo $HOSTNAME $i >>log; done";
+    let won = cluster.on_all(&cluster.nodes(), |node| run(cluster, node, script))?;
+    let won = won.iter().flat_map(|text| text.lines()).map(str::parse);
+    let mut won: Vec<u32> = won.collect::<Result<_, _>>()?;
+    won.sort_unstable();
+    ensure!(won.iter().copied().eq(1..=130), "{won:?}");
+    must_print(
+        cluster,
+        &[(N2, "sort -u log | wc -l; ls | wc -l; rm *; ls", "60\n134")],
+    )?;
+    must_all_have_none(cluster)
+}
+
+/// A node has no more pages than its limit allows, also none of other nodes.
+fn limit(cluster: &Cluster) -> Result<()> {
+    let size = cluster.sh(
+        N2,
+        "df --output=size /run/ssi_shm | tail -1; mount -o remount,size=1M /run/ssi_shm",
+    )?;
+    let full = "No space left on device";
+    let result = must_print(
+        cluster,
+        &[
+            (
+                N2,
+                "head -c 2M /dev/zero >big; stat -c %s big; rm big",
+                &format!("head: error writing 'standard output': {full}\n1048576"),
+            ),
+            (N1, "head -c 2M /dev/zero >big", ""),
+            (
+                N2,
+                "cat big >/dev/null; rm big",
+                &format!("cat: big: {full}"),
+            ),
+        ],
+    );
+    cluster.sh(
+        N2,
+        &format!("mount -o remount,size={}k /run/ssi_shm", size.trim()),
+    )?;
+    result.and_then(|()| must_all_have_none(cluster))
+}
+
+/// `ssictl shm` names the page that two nodes fight for.
+fn figures(cluster: &Cluster) -> Result<()> {
+    let fight =
+        "import mmap, time\nm = mmap.mmap(3, 0)\nwhile m[0] == 0: m[8192] = 1; time.sleep(0.01)";
+    must_print(cluster, &[(N1, "truncate -s 16k fought", "")])?;
+    let script = format!("exec python3 -c '{fight}' 3<>/dev/shm/fought");
+    let words = [SESSION, "--", "bash", "-c", &script];
+    let fighters = [N1, N2].map(|node| Proc::start(cluster, &Start::system(&words).home(node)));
+    eventually(RUNS, || {
+        let top = cluster.ssictl_json(N3, &["shm", "top", "-n", "1", "-d", "1"])?;
+        let first = &top["segments"][0];
+        let is_seen =
+            first["hottest_offset"] == 8192 && first["hottest_nodes"] == serde_json::json!([1, 2]);
+        Ok((!is_seen || first["transfers_per_s"] == 0).then(|| top.to_string()))
+    })?;
+    let shown = run(
+        cluster,
+        N3,
+        "ssictl shm ls; ssictl shm stat /dev/shm/fought; ssictl shm stat /etc/passwd",
+    )?;
+    for wanted in [
+        "16384  n1,n2",
+        "(leader)",
+        "waits for the page at 0x2000: n1",
+        "/etc/passwd is no segment",
+    ] {
+        ensure!(shown.contains(wanted), "no `{wanted}` in {shown}");
+    }
+    must_print(cluster, &[(N3, "echo 1<>fought; rm fought", "")])?;
+    fighters
+        .into_iter()
+        .try_for_each(|proc| must_exit(&mut proc?, 0))
+}
+
+/// Python's workers compute the same on three nodes as on one.
+fn pool(cluster: &Cluster) -> Result<()> {
+    let script = cluster.program(Kind::Script, "spread.py", &cluster.nodes())?;
+    let alone = cluster
+        .exec_as_user(N1, &["python3", &script], RUNS)?
+        .text();
+    let result = alone
+        .strip_prefix("on n1 n1 n1\nresult 330 506 ")
+        .with_context(|| alone.clone())?;
+    let wanted = format!("on n1 n2 n3\nresult 330 506 {}", result.trim_end());
+    must_print(
+        cluster,
+        &[(N1, &format!("python3 {script} n2 n3"), &wanted)],
+    )?;
+    must_all_have_none(cluster)
+}
+
+fn steady<'c>(cluster: &'c Cluster, nodes: &[Node]) -> Result<Vec<Proc<'c>>> {
+    let all = start(cluster, "steady", nodes)?;
+    all.iter().try_for_each(Proc::ready)?;
+    Ok(all)
+}
+
+/// Programs that share memory move apart and together. The memory leaves a node with the last of them.
+fn moves(cluster: &Cluster) -> Result<()> {
+    let mut all = steady(cluster, &[N1, N1])?;
+    for (which, to) in [(0, N2), (1, N3), (0, N3), (1, N1), (1, N2)] {
+        migrate(cluster, N1, all[which].pid(), to)?;
+    }
+    must_have_none(cluster, N1)?;
+    all.iter_mut().try_for_each(Proc::tell)?;
+    must_pass(&mut all)?;
+    must_all_have_none(cluster)
+}
+
+/// A program does not go where its `/dev/shm` would be another one.
+fn off(cluster: &Cluster) -> Result<()> {
+    let mut all = steady(cluster, &[N1])?;
+    set_common_shm(cluster, N3, false)?;
+    let refused = try_migrate(cluster, N1, all[0].pid(), N3);
+    let told = cluster.ssictl(N3, &["shm", "ls"]);
+    set_common_shm(cluster, N3, true)?;
+    for said in [&refused, &told] {
+        let said = said.as_ref().map_err(|e| anyhow::anyhow!("{e}"))?;
+        ensure!(
+            said.evidence().contains("common_shm"),
+            "{}",
+            said.evidence()
+        );
+    }
+    must_refuse(&refused?, "target-refused")?;
+    all[0].must_pass()
+}
+
+/// The node that has created a segment is drained and loses power. Its programs lose nothing.
+fn drain(cluster: &Cluster) -> Result<()> {
+    let program = cluster.program(Kind::Dynamic, "segment", &cluster.nodes())?;
+    let start = format!(
+        "cd /home/user; GO=/home/user/drained setsid -f {program} steady /steady 0 2 </dev/null >drained.log 2>&1"
+    );
+    must_print(cluster, &[(N3, &start, "")])?;
+    let words = [SESSION, "--", &program, "steady", "/steady", "1", "2"];
+    let mut other = Proc::start(cluster, &Start::system(&words))?;
+    other.ready()?;
+    let drained = cluster.ssictl_within(N1, &["drain", "n3"], RUNS)?;
+    ensure!(
+        drained.text().contains("safe to reboot"),
+        "{}",
+        drained.evidence()
+    );
+    cluster.kill(N3)?;
+    cluster.sh(N1, "touch /home/user/drained.1")?;
+    other.tell_on(&[N1])?;
+    must_exit(&mut other, PASSED)?;
+    eventually(RUNS, || {
+        let log = cluster.sh(N1, "cat /home/user/drained.log")?;
+        Ok((!log.ends_with("PASSED")).then_some(log))
+    })?;
+    boot(cluster, N3)?;
+    cluster.sh(N1, "ssictl node uncordon n3").map(drop)
+}
+
+fn boot(cluster: &Cluster, node: Node) -> Result<()> {
+    bring_back(cluster, node)?;
+    set_common_shm(cluster, node, true)
+}
+
+/// Starts `segment orphan`, whose first program runs on n3, and waits until the others sleep at its mutex.
+fn orphans(cluster: &Cluster) -> Result<Vec<Proc<'_>>> {
+    let all = start(cluster, "orphan", &[N3, N1, N2])?;
+    for proc in &all[1..] {
+        proc.ready()?;
+        let script = format!(
+            "until grep -q futex /proc/{}/wchan; do sleep 0.1; done",
+            proc.pid()
+        );
+        cluster.sh(proc.home(), &script)?;
+    }
+    all[0].wait_line("read 1", RUNS)?;
+    Ok(all)
+}
+
+/// The leader of a segment dies. Its mutex is free again, and only the pages are lost that no other node had.
+fn power_cut(cluster: &Cluster) -> Result<()> {
+    let mut all = orphans(cluster)?;
+    cluster.kill(N3)?;
+    all[0].lost();
+    all[1].wait_line("wrote", RECOVERS)?;
+    must_pass(&mut all[1..])?;
+    let log = cluster.console(N1)? + &cluster.console(N2)?;
+    ensure!(
+        log.contains("goes on without n3"),
+        "no log says why pages are lost"
+    );
+    boot(cluster, N3)?;
+    must_all_have_none(cluster)
+}
+
+/// A node that is cut off has stopped reading its copy before another one writes. It gets an error when it is back.
+fn cut_off(cluster: &Cluster) -> Result<()> {
+    let mut all = orphans(cluster)?;
+    let pairs = [(N3, N1), (N3, N2)];
+    cluster.cut_all(&pairs)?;
+    let wrote = all[1].wait_line("wrote", RECOVERS);
+    let reads = all[0].lines().len();
+    let passed = wrote.and_then(|_| must_pass(&mut all[1..]));
+    cluster.heal_all(&pairs)?;
+    passed?;
+    must_exit(&mut all[0], PASSED)?;
+    let later = &all[0].lines()[reads..];
+    ensure!(
+        later.iter().all(|(_, line)| !line.starts_with("read")),
+        "{later:?}"
+    );
+    cluster.wait_linked(&cluster.nodes())?;
+    must_all_have_none(cluster)
+}
