@@ -131,7 +131,11 @@ pub fn handle(req: &Request<'_>) -> Result {
             };
             let devices = devices(&a)?;
             let (pid, to) = (a.u32(Attr::Pid)?, a.node(Attr::Peer)?);
-            let known = migration::AtTarget { files, devices };
+            let known = migration::AtTarget {
+                files,
+                devices,
+                for_good: a.get(Attr::ForGood).is_some(),
+            };
             verdict(
                 req,
                 migration::migrate(pid, to, a.u64(Attr::Token)?, known, children(&a))?,

@@ -192,6 +192,10 @@ impl OwnFiles {
                 self.sockets.push((number, end), GFP_KERNEL)?;
             }
         }
+        if first.kind == OwnKind::Listener {
+            let (options, _) = fixed::<SocketEnd>(state).map_err(bad)?;
+            self.sockets.push((number, options), GFP_KERNEL)?;
+        }
         if first.kind == OwnKind::Memory && !state.is_empty() {
             let (state, _) = fixed::<MemoryState>(state).map_err(bad)?;
             if state.mode & MemoryState::ONLY_READ != 0 {

@@ -35,6 +35,8 @@ numbered! {
         Segment = 13,
         /// A segment whose pages all nodes share: see [`crate::dsm`].
         ClusterMemory = 20,
+        /// A listening unix socket of processes that leave a node for good.
+        Listener = 14,
     }
 }
 
@@ -48,7 +50,7 @@ impl OwnKind {
             Self::Timer => "timerfd",
             Self::Signals => "signalfd",
             Self::Epoll => "epoll",
-            Self::Socket => "unix socket",
+            Self::Socket | Self::Listener => "unix socket",
             Self::Process => "pidfd",
             Self::Terminal => "terminal",
             Self::Path | Self::Proc => "file",
@@ -172,6 +174,20 @@ aligned! {
         pub reserved: u32,
     }
 
+    /// State of [`OwnKind::Listener`], behind a [`SocketEnd`] with its options.
+    pub struct ListenerState {
+        /// How many connections may wait.
+        pub backlog: u32,
+        /// The permissions of its file.
+        pub mode: u32,
+        /// Those of the directory of that file.
+        pub directory_mode: u32,
+        /// Length of its name.
+        pub name_bytes: u32,
+        /// The path of its file, or an abstract name, which begins with a zero. Padded with zeros.
+        pub name: [u8; 112],
+    }
+
     /// State of [`OwnKind::Path`]; the path follows.
     #[derive(Default)]
     pub struct PathState {
@@ -247,4 +263,4 @@ impl MemoryState {
 }
 const _: () = assert!(size_of::<OwnFile>() == 16 && size_of::<OwnData>() == 16);
 const _: () = assert!(size_of::<TimerState>() == 32 && size_of::<SocketEnd>() == 64);
-const _: () = assert!(size_of::<EpollEntry>() == 32);
+const _: () = assert!(size_of::<EpollEntry>() == 32 && size_of::<ListenerState>() == 128);

@@ -277,6 +277,10 @@ fn every_kind_of_file_is_documented() {
             OwnKind::Signals => ("`signalfd`", "moves"),
             OwnKind::Epoll => ("`epoll`", "moves"),
             OwnKind::Socket => ("`socketpair`", "moves"),
+            OwnKind::Listener => (
+                "listening unix socket, in a drain or on the way back from one",
+                "moves",
+            ),
             OwnKind::Process => (
                 "`pidfd` of one of the processes, or of one that has ended",
                 "moves",

@@ -16,6 +16,8 @@ pub struct Target {
     pub version: u16,
     /// Its machine, if that is known.
     pub machine: Option<Machine>,
+    /// Whether the process is to stay there when this node is gone.
+    pub for_good: bool,
 }
 
 impl Target {
@@ -25,6 +27,7 @@ impl Target {
             node,
             version: node.map_or(spoken().newest, super::version),
             machine: node.and_then(super::machine),
+            for_good: false,
         }
     }
 

@@ -49,6 +49,8 @@ pub struct AtTarget<'a> {
     pub files: &'a [FileId],
     /// File systems that are mounted there in the same places.
     pub devices: &'a [Device],
+    /// Whether the process is to stay there when this node is gone.
+    pub for_good: bool,
 }
 
 /// Starts to move `pid` to `to`, or returns the reason why that is impossible. Events report what follows.
@@ -69,7 +71,10 @@ pub fn migrate(
     if !link::is_up(to) {
         return Ok(Some(Refusal::new(Reason::NoLink)));
     }
-    let target = Target::new(Some(to));
+    let target = Target {
+        for_good: there.for_good,
+        ..Target::new(Some(to))
+    };
     let (leader, known, home) = match check(pid, here, children, &target) {
         Ok(v) => v,
         Err(r) => {
@@ -401,6 +406,11 @@ fn refused(errno: u32, step: u64, path: &[u8]) -> Refusal {
     }
     if is(&EEXIST) && !path.is_empty() {
         let text = CString::try_from_fmt(fmt!("it has /{} already", BStr::from_bytes(path)));
+        let text = text.as_ref().map_or(path, |text| text.to_bytes());
+        return Refusal::named(Reason::TargetRefused, errno.into(), text);
+    }
+    if is(&EADDRNOTAVAIL) {
+        let text = CString::try_from_fmt(fmt!("it cannot listen on {}", BStr::from_bytes(path)));
         let text = text.as_ref().map_or(path, |text| text.to_bytes());
         return Refusal::named(Reason::TargetRefused, errno.into(), text);
     }

@@ -15,7 +15,7 @@ use crate::memory::source::Source;
 use crate::process::{processes, returned, started_on, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::migration::MAX_IMAGE_BYTES;
-use crate::proto::uapi::{Device, FileId, Reason};
+use crate::proto::uapi::{FileId, Reason};
 use crate::proto::wire::since;
 use crate::sys::family::family;
 use crate::sys::mm::Memory;
@@ -270,7 +270,7 @@ impl Movers {
         let puppet = threads.first().ok_or(Refusal::new(Reason::Ending))?.clone();
         let target_can = m.there.has(since::OWN_FILES);
         let terminal = SessionTerminal::of(&root.leader, &puppet, target_can)?;
-        let mut own = self.own_files(target_can, &m.devices)?;
+        let mut own = self.own_files(target_can, m)?;
         own.terminal = terminal;
         let names = own.names()?;
         for one in &self.all {
@@ -318,7 +318,7 @@ impl Movers {
     }
 
     /// The files that only these processes use. A target that cannot create them gets none.
-    fn own_files(&self, target_can: bool, devices: &[Device]) -> Judged<OwnFiles> {
+    fn own_files(&self, target_can: bool, m: &Leaving) -> Judged<OwnFiles> {
         if !target_can {
             return Ok(OwnFiles::default());
         }
@@ -331,7 +331,8 @@ impl Movers {
             processes: &processes,
             has: &has,
             stand_still: true,
-            devices,
+            devices: &m.devices,
+            for_good: m.there.for_good,
         })
     }
 

@@ -171,6 +171,9 @@ pub enum Attr {
     AliveSince = 41,
     /// `u32`: the number of segments that no program of this node uses, and that other nodes still share with it.
     LeavingSegments = 42,
+    /// No value. In [`Cmd::Migrate`]: the process leaves this node for good, so its listening unix sockets are bound again at the
+    /// target. If that fails, the reason is [`Reason::TargetRefused`], with `EADDRNOTAVAIL` as its detail.
+    ForGood = 27,
 }
 
 /// Maximum number of [`ProcRecord`]s in one answer to [`Cmd::Ps`].

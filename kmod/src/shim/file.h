@@ -46,7 +46,7 @@ struct ssi_own {
 	u32 watches;		/* whether it has watches of inotify */
 	u32 segment;		/* for System V shared memory: its ID */
 	u32 owner;		/* the user who owns the file */
-	u32 reserved;
+	u32 writers;		/* for a file with a path: how often it is open for writing */
 };
 
 /* image::OwnKind */
@@ -64,6 +64,7 @@ struct ssi_own {
 /* 11: decided in capture/own/numbers.rs */
 #define SSI_OWN_PROC 12
 #define SSI_OWN_SEGMENT 13
+#define SSI_OWN_LISTENER 14
 
 /* image::SocketEnd */
 struct ssi_socket_end {
@@ -107,6 +108,15 @@ int ssi_socket_bytes(struct file *f);
 int ssi_socket_peek(struct file *f, u8 *to, int max);
 int ssi_socket_peek_from(struct file *f, s32 offset);
 int ssi_socket_send(struct file *f, const u8 *data, int n);
+
+/* listener.c, and image::ListenerState */
+struct ssi_listener {
+	u32 backlog, mode, directory_mode, name_bytes;
+	char name[112];
+};
+
+bool ssi_listener_get(struct file *f, struct ssi_listener *l);
+struct file *ssi_listener_new(int type, const struct ssi_listener *l);
 
 /* image::Terminal */
 struct ssi_terminal {

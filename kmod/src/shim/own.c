@@ -116,7 +116,7 @@ void ssi_idle_stop(struct task_struct *t)
 	kthread_stop(t);
 }
 
-/* Whether another node can open the file by its path as well, and nobody else changes it. */
+/* Whether another node can open the file by its path as well. */
 static bool is_reopenable(struct file *f)
 {
 	struct inode *inode = file_inode(f);
@@ -131,8 +131,7 @@ static bool is_reopenable(struct file *f)
 		return !d_unlinked(f->f_path.dentry);
 	if (!S_ISREG(inode->i_mode))
 		return false;
-	return (inode->i_mode & needed) == needed && atomic_read(&inode->i_writecount) <= writes &&
-	       !vfs_inode_has_locks(inode);
+	return (inode->i_mode & needed) == needed && !vfs_inode_has_locks(inode);
 }
 
 /* The properties that decide whether a family can own a file. */
@@ -191,6 +190,7 @@ void ssi_own_look(struct file *f, struct ssi_own *o)
 		o->files = 1;
 	} else if ((S_ISREG(inode->i_mode) || S_ISLNK(inode->i_mode)) && is_reopenable(f)) {
 		o->kind = SSI_OWN_PATH;
+		o->writers = f->f_mode & FMODE_PATH ? 0 : max(atomic_read(&inode->i_writecount), 0);
 		o->files = 1;
 	}
 }

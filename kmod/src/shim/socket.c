@@ -36,8 +36,14 @@ void ssi_socket_look(struct file *f, struct ssi_own *o)
 {
 	struct socket *s = sock_from_file(f);
 	struct sock *sk = s ? s->sk : NULL;
+	struct ssi_listener listener;
 	struct sock *peer;
 
+	if (ssi_listener_get(f, &listener)) {
+		o->kind = SSI_OWN_LISTENER;
+		o->files = 1;
+		return;
+	}
 	if (!sk || !is_plain(sk))
 		return;
 	unix_state_lock(sk);

@@ -15,6 +15,7 @@ pub mod file_lock;
 pub mod genl;
 pub mod handlers;
 pub mod later;
+pub mod listener;
 pub mod lock;
 pub mod mm;
 pub mod net;

@@ -4,7 +4,7 @@
 
 use super::file::{length, zero_ended, Held, RawFile};
 use super::mm::FileRef;
-use crate::image::SocketEnd;
+use crate::image::{OwnKind, SocketEnd};
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::bindings;
@@ -20,7 +20,7 @@ pub struct Own {
     pub pair: u64,
     /// Size of a file in memory, capacity of a pipe.
     pub bytes: u64,
-    /// An [`OwnKind`](crate::image::OwnKind); 0 if a family cannot own it.
+    /// An [`OwnKind`]; 0 if a family cannot own it.
     pub kind: u32,
     /// Number of references to it.
     pub uses: u32,
@@ -38,8 +38,8 @@ pub struct Own {
     pub segment: u32,
     /// The user who owns the file.
     pub owner: u32,
-    #[allow(missing_docs)]
-    pub reserved: u32,
+    /// For a file that is opened by its path: how often it is open for writing on this node.
+    pub writers: u32,
 }
 const _: () = assert!(size_of::<Own>() == 64);
 
@@ -276,7 +276,7 @@ impl Drop for Idle {
     }
 }
 
-/// A socket of a pair.
+/// A unix socket of a pair, or one that listens.
 pub struct Socket<'a>(&'a Held);
 
 impl<'a> Socket<'a> {
@@ -285,7 +285,8 @@ impl<'a> Socket<'a> {
     /// # Errors
     /// `EINVAL` for another file.
     pub fn of(file: &'a Held) -> Result<Self> {
-        let is_socket = file.own().kind == crate::image::OwnKind::Socket as u32;
+        let kind = OwnKind::from_u32(file.own().kind);
+        let is_socket = matches!(kind, Some(OwnKind::Socket | OwnKind::Listener));
         is_socket.then_some(Self(file)).ok_or(EINVAL)
     }
 

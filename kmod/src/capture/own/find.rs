@@ -34,6 +34,8 @@ pub struct Together<'a> {
     pub stand_still: bool,
     /// The file systems that the target has mounted in the same places.
     pub devices: &'a [Device],
+    /// Whether they leave this node for good, so that their listening unix sockets go along.
+    pub for_good: bool,
 }
 
 /// Whether the target needs more of a mapped file than its contents.
@@ -77,6 +79,15 @@ struct Found {
     fd: u32,
 }
 
+/// How often the processes have opened each file for writing.
+fn writers_among(found: &[Found]) -> Result<RBTree<Inode, u32>> {
+    let mut writers = RBTree::new();
+    for f in found.iter().filter(|f| f.file.flags() & flag::ACCMODE != 0) {
+        add(&mut writers, f.file.inode(), 1)?;
+    }
+    Ok(writers)
+}
+
 impl OwnFiles {
     /// Finds the files that only these processes use.
     ///
@@ -90,6 +101,7 @@ impl OwnFiles {
         let found = own.find_open(together)?;
         // Open files that stay here, by device and inode. All others of the same file stay, too.
         let mut staying = RBTree::<((u32, u32), u64), ()>::new();
+        let writers = writers_among(&found)?;
         for f in found {
             let look = f.file.own();
             let inode = f.file.inode();
@@ -106,7 +118,9 @@ impl OwnFiles {
                 OwnKind::Process if look.process == 0 => Shared::Inode(inode.device(), inode.ino),
                 _ => Shared::File(look.key),
             };
-            let is_own = own.is_own(&f, &look, kind, shared, together)?;
+            // Others must not change a file that the target opens by its path.
+            let has_all_writers = look.writers <= writers.get(&inode).copied().unwrap_or(0);
+            let is_own = has_all_writers && own.is_own(&f, &look, kind, shared, together)?;
             if !is_own {
                 staying.try_create_and_insert((inode.device(), inode.ino), (), GFP_KERNEL)?;
                 continue;
@@ -179,6 +193,7 @@ impl OwnFiles {
             OwnKind::Pipe => is_alone,
             // Others that share the open file would share its offset, too. With a mapped file, that is given up.
             OwnKind::ClusterMemory => is_alone || self.areas.number_of(shared).is_some(),
+            OwnKind::Listener => is_alone && together.for_good,
             OwnKind::Path => is_alone && together.has_mounted(f.file.inode().device()),
             // It has nothing that several could share.
             OwnKind::Signals => true,

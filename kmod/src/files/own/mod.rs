@@ -6,6 +6,7 @@
 mod cluster_memory;
 mod epoll;
 mod event;
+mod listener;
 mod memory;
 mod path;
 mod pipe;
@@ -101,6 +102,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
         OwnKind::Signals => &signals::Signals,
         OwnKind::Epoll => &epoll::Epoll,
         OwnKind::Socket => &socket::Socket,
+        OwnKind::Listener => &listener::Listener,
         OwnKind::Process => &process::Process,
         OwnKind::Terminal => &terminal::Terminal,
         OwnKind::Path => &path::Path,
@@ -116,6 +118,7 @@ pub fn path_in(kind: u32, state: &[u8]) -> &[u8] {
     match OwnKind::from_u32(kind) {
         Some(OwnKind::ClusterMemory) => cluster_memory::name_in(state),
         Some(OwnKind::Path) => path::name_in(state),
+        Some(OwnKind::Listener) => listener::name_in(state),
         Some(OwnKind::Memory) => memory::shared_name_in(state).unwrap_or_default(),
         _ => &[],
     }
