@@ -296,8 +296,8 @@ impl Kmod {
             .map(drop)
     }
 
-    /// Starts a migration. Its end is reported as [`Event::Migrated`]. With `leave_children`, the process leaves its
-    /// home without its children. `files` have the same contents at the target, and `devices` are mounted there, too.
+    /// Starts a migration. Its end is reported as [`Event::Migrated`]. `manner` are attributes without a value,
+    /// such as [`Attr::LeaveChildren`]. `files` have the same contents at the target, and `devices` are mounted there, too.
     ///
     /// # Errors
     /// [`Error::Refused`] and the rest of [`Error`].
@@ -308,12 +308,12 @@ impl Kmod {
         token: u64,
         files: &[FileId],
         devices: &[Device],
-        leave_children: bool,
+        manner: &[Attr],
     ) -> Result<(), Error> {
         let answer = self
             .call(Cmd::Migrate, &|w| {
-                if leave_children {
-                    w.bytes(Attr::LeaveChildren, &[])?;
+                for attr in manner {
+                    w.bytes(*attr, &[])?;
                 }
                 w.u32(Attr::Pid, pid)?;
                 w.u32(Attr::Peer, u32::from(to.get()))?;

@@ -3,9 +3,13 @@
 //! `ssictl drain`.
 
 use std::path::Path;
+use std::{io, thread};
 
 use clap::Args;
 use serde::Serialize;
+use signal_hook::consts::SIGINT;
+use signal_hook::iterator::Signals;
+use signal_hook::low_level::emulate_default_handler;
 use unum_api::INTERFACE;
 use unum_api::admin::{BringBackParameters, DrainParameters, DrainReply, DrainedProgram};
 use unum_api::varlink::Client;
@@ -13,6 +17,11 @@ use unum_api::varlink::Client;
 use crate::fail::Fail;
 use crate::out;
 use crate::out::Output;
+
+/// What an estimate counts for the comparison of a program's files with those of the target, and for its image.
+const MS_FOR_A_PROGRAM: u64 = 250;
+/// What it expects of a network of 1 Gbit/s.
+const BYTES_IN_A_MS: u64 = 100_000;
 
 /// `ssictl drain`.
 #[derive(Args, Debug)]
@@ -23,7 +32,7 @@ pub(crate) struct Drain {
     /// Drain this node
     #[arg(long = "self")]
     pub(crate) this: bool,
-    /// Say which programs would move, and why the others would not. Nothing moves
+    /// Say which programs would move, how long that would take, and why the others would not. Nothing moves
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Begin no other move after this many seconds
@@ -46,8 +55,13 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
         spare: Some(std::process::id()),
         until_boot: a.until_boot.then_some(true),
     };
-    let (mut moved, mut stay) = (0, 0);
+    let node = a.node.as_deref().unwrap_or("this node");
+    if !a.dry_run {
+        explain_interruption(a.node.as_deref().unwrap_or("NODE")).map_err(|e| Fail::other(&e))?;
+    }
+    let (mut moved, mut stay, mut bytes) = (0, 0, 0u64);
     each_program(socket, "Drain", &parameters, |program| {
+        bytes = bytes.saturating_add(program.memory_bytes.unwrap_or(0));
         match program.to {
             Some(_) => moved += 1,
             None => stay += 1,
@@ -57,11 +71,13 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
             Output::Text => describe(&program, a.dry_run),
         });
     })?;
-    let node = a.node.as_deref().unwrap_or("this node");
     match (a.dry_run, stay) {
         (true, _) => {
             if a.output == Output::Text {
                 out::line(&format!("{moved} would move, {stay} would stay"))?;
+                if moved > 0 {
+                    out::line(&estimate(moved, bytes))?;
+                }
             }
             Ok(())
         }
@@ -74,6 +90,29 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
             "`ssictl node uncordon` lets programs come back",
         )),
     }
+}
+
+/// On Ctrl-C, says that the drain goes on and how to stop it, and ends this process by that signal.
+fn explain_interruption(node: &str) -> io::Result<()> {
+    let mut signals = Signals::new([SIGINT])?;
+    let text = format!("the drain goes on; `ssictl node uncordon {node}` stops it");
+    thread::Builder::new().spawn(move || {
+        if signals.forever().next().is_some() {
+            eprintln!("\n{text}");
+            let _ = emulate_default_handler(SIGINT);
+        }
+    })?;
+    Ok(())
+}
+
+/// How long it takes to move so many programs with this much memory.
+fn estimate(programs: u64, bytes: u64) -> String {
+    let ms = programs * MS_FOR_A_PROGRAM + bytes / BYTES_IN_A_MS;
+    format!(
+        "with {} MiB of memory, that takes about {} s on a network of 1 Gbit/s",
+        bytes.div_ceil(1 << 20),
+        ms.div_ceil(1000)
+    )
 }
 
 /// Moves the programs back to a node that live on without it.
@@ -140,6 +179,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_estimate_counts_programs_and_memory() {
+        assert_eq!(
+            estimate(20, 2 << 30),
+            "with 2048 MiB of memory, that takes about 27 s on a network of 1 Gbit/s"
+        );
+    }
+
+    #[test]
     fn a_program_is_a_line() {
         let mut program = DrainedProgram {
             pid: 163_841,
@@ -148,6 +195,7 @@ mod tests {
             to: Some(2),
             stopped_us: 52_007,
             why: None,
+            memory_bytes: None,
         };
         assert_eq!(
             describe(&program, false),

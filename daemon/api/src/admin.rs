@@ -192,6 +192,9 @@ pub struct DrainedProgram {
     /// Why it stays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+    /// In a dry run: how much memory would move with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
 }
 
 /// Parameters of `Cordon`.

@@ -10,7 +10,7 @@ use ssi::proto::uapi::{HOME_DEPUTIES, ProcRecord, STATE_GUEST};
 use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
-use super::drain::{Reports, ToCaller, ancestors, answer_with, move_each, reporting};
+use super::drain::{Reports, ToCaller, answer_with, move_each, reporting};
 use super::{About, Cluster, blocking};
 use crate::base::user::User;
 use crate::module::failure;
@@ -103,8 +103,8 @@ impl Cluster {
                     ..Drained::default()
                 };
                 let about = About::new(pid, user, false);
-                match cluster.migrate(about, home, false, &|_| {}).await {
-                    Ok(moved) => Some(Drained {
+                match cluster.move_for_good(about, &[home], false).await {
+                    Ok((_, moved)) => Some(Drained {
                         to: home.get().into(),
                         stopped_us: moved.committed_us,
                         ..report
@@ -126,7 +126,7 @@ impl Cluster {
 /// Those of these processes that have none of the others as an ancestor. The others move with them.
 fn tops(pids: &BTreeSet<u32>) -> Vec<u32> {
     let is_top = |pid: &&u32| {
-        let above = ancestors(**pid);
+        let above = proc::ancestors(**pid);
         above.iter().all(|a| a == *pid || !pids.contains(a))
     };
     pids.iter().filter(is_top).copied().collect()

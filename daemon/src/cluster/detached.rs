@@ -5,6 +5,7 @@
 //! No other process may get their numbers, not even after this node has booted. So their numbers are stored, and keepers
 //! have them: see [`Stubs::keep`]. After a boot the keepers start before the module gives out the first number.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use tokio::sync::{Mutex, Notify, RwLock};
 use tokio::time::{Instant, sleep, timeout};
 use unum_api::failure::{Failure, in_full};
 
-use super::Cluster;
+use super::{Cluster, blocking};
 use crate::membership::local_state::{Detached, Store};
 use crate::migration::stub::{Error, Stubs};
 use crate::module::failure;
@@ -162,8 +163,15 @@ impl Cluster {
     /// # Errors
     /// Returns the reason if one of them still needs this node.
     pub async fn detach(&self, pids: &[u32]) -> Result<(), Failure> {
+        // Children come before their parents. When the deputy of a shell ends, the kernel sends SIGHUP to those of its stopped jobs,
+        // which would pass it on.
+        let mut pids = pids.to_vec();
+        let sort = move || {
+            pids.sort_by_cached_key(|pid| Reverse(proc::ancestors(*pid).len()));
+            pids
+        };
         let mut all = Vec::new();
-        for &pid in pids {
+        for pid in blocking(sort).await? {
             let record = self.module.process(pid).await;
             let record = record.map_err(|e| failure(pid, e))?;
             // Others have ended meanwhile, or are at home.

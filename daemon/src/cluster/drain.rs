@@ -2,12 +2,12 @@
 
 //! Drains a node: the programs of users move to other nodes and live on there without it, so that it can be rebooted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ssi::proto::id::NodeId;
-use ssi::proto::uapi::{HOME_DEPUTIES, STATE_AWAY};
+use ssi::proto::uapi::{HOME_DEPUTIES, Reason, STATE_AWAY};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -22,13 +22,18 @@ use crate::module::failure;
 use crate::process::proc;
 use crate::process::programs::{self, Program};
 use crate::transport::liveness::State;
-use crate::transport::messages::{Answer, Done, Drain, Drained, Process, Progress, Request};
+use crate::transport::messages::ties::TieKind;
+use crate::transport::messages::{
+    Answer, Done, Drain, Drained, Migrated, Process, Progress, Request,
+};
 use crate::transport::peer::Replies;
 
 /// Programs that move at the same time.
 const AT_ONCE: usize = 4;
 /// Reports that can wait to be sent.
 const MAX_REPORTS: usize = 64;
+/// Files that one warning names.
+const MAX_NAMED: usize = 5;
 /// Longest wait for the next report of another node. A program with much memory takes this long.
 const REPORT_IN: Duration = Duration::from_secs(900);
 /// How long the cluster may take to do without the vote of a node.
@@ -36,16 +41,6 @@ const VOTE_IN: Duration = Duration::from_secs(30);
 /// Longest wait for memory that is on its way.
 const MEMORY_IN: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(200);
-
-/// A process and its ancestors.
-pub(super) fn ancestors(pid: u32) -> BTreeSet<u32> {
-    let mut all = BTreeSet::new();
-    let mut at = Some(pid);
-    while let Some(pid) = at.filter(|pid| *pid > 1 && all.insert(*pid)) {
-        at = proc::parent(pid);
-    }
-    all
-}
 
 /// How a node is to be drained.
 #[derive(Clone, Copy, Debug, Default)]
@@ -109,6 +104,34 @@ where
         });
     }
     while moves.join_next().await.is_some() {}
+}
+
+/// The report about a program that does not move.
+fn stays(program: Program, why: &str) -> Drained {
+    Drained {
+        pid: program.pid,
+        comm: program.comm,
+        uid: program.uid,
+        why: why.to_owned(),
+        ..Drained::default()
+    }
+}
+
+fn warns(warning: String) -> Progress {
+    Progress {
+        warning,
+        ..Progress::default()
+    }
+}
+
+fn no_other_node() -> Failure {
+    Failure::Unavailable("no other node takes programs".to_owned())
+}
+
+/// Whether a move has failed because the target cannot bind a listening socket.
+fn cannot_listen(failure: &Failure) -> bool {
+    let errno = u64::from(libc::EADDRNOTAVAIL.unsigned_abs());
+    matches!(failure, Failure::Refused(r) if r.reason == Reason::TargetRefused && r.detail == errno)
 }
 
 impl Cluster {
@@ -187,11 +210,7 @@ impl Cluster {
             let warning = format!(
                 "{own} boots Linux {release} next, which has no module ssi: it will be no node until it has"
             );
-            let progress = Progress {
-                warning,
-                ..Progress::default()
-            };
-            let _ = to.send(Ok(progress)).await;
+            let _ = to.send(Ok(warns(warning))).await;
         }
         if !plan.dry_run {
             let membership = self.membership()?;
@@ -207,30 +226,27 @@ impl Cluster {
             membership
                 .propose(Command::Cordon { node: self.own() })
                 .await?;
+            // From here on, this node knows that it is cordoned.
+            membership.read().await?;
             self.hand_over_vote().await?;
         }
         let (programs, spared) = self.programs(plan.spare).await?;
         let known: BTreeSet<u32> = programs.iter().map(|p| p.pid).collect();
-        let dry_run = plan.dry_run;
-        let move_one = move |program: Program| {
-            let cluster = Arc::clone(self);
-            async move { Some(cluster.drain_one(user, &program, dry_run, until).await) }
-        };
-        move_each(programs, to, move_one).await;
-        let stays = |program: Program, why: &str| Drained {
-            pid: program.pid,
-            comm: program.comm,
-            uid: program.uid,
-            why: why.to_owned(),
-            ..Drained::default()
-        };
         for program in spared {
             let why = "the command that drains the node runs in it";
             let _ = to.send(Ok(stays(program, why).into())).await;
         }
+        let programs = self.movable(user, programs, to).await;
+        let dry_run = plan.dry_run;
+        let move_one = move |program: Program| {
+            let (cluster, to) = (Arc::clone(self), to.clone());
+            async move { cluster.drain_one(user, program, dry_run, until, &to).await }
+        };
+        move_each(programs, to, move_one).await;
         if plan.dry_run {
             return Ok(());
         }
+        self.must_be_cordoned()?;
         self.detach_rest(to).await?;
         for program in self.programs(plan.spare).await?.0 {
             if !known.contains(&program.pid) {
@@ -313,73 +329,155 @@ impl Cluster {
             let all = programs::of_users(&away).into_iter();
             let is_spared = |p: &Program| spare != 0 && proc::family(p.pid).contains(&spare);
             let (mut spared, others): (Vec<_>, Vec<_>) = all.partition(is_spared);
-            let callers = ancestors(spare);
+            let callers = proc::ancestors(spare);
             spared.retain(|p| proc::family(p.pid).iter().any(|pid| !callers.contains(pid)));
             (others, spared)
         };
         blocking(find).await
     }
 
+    /// Reports the programs that can move to no node at all, before any other moves. Returns the others.
+    async fn movable(&self, user: User, programs: Vec<Program>, to: &ToCaller) -> Vec<Program> {
+        let mut movable = Vec::new();
+        for program in programs {
+            match self.why(About::new(program.pid, user, false), None).await {
+                Ok(_) => movable.push(program),
+                // It has ended meanwhile.
+                Err(Failure::NoProcess(_)) => {}
+                Err(f) => drop(to.send(Ok(stays(program, &f.to_string()).into())).await),
+            }
+        }
+        movable
+    }
+
+    /// Moves a program away, or says where it would go. Returns nothing for one that has ended.
     async fn drain_one(
         &self,
         user: User,
-        program: &Program,
+        program: Program,
         dry_run: bool,
         until: Option<Instant>,
-    ) -> Drained {
-        let report = Drained {
-            pid: program.pid,
-            comm: program.comm.clone(),
-            uid: program.uid,
-            ..Drained::default()
+        to: &ToCaller,
+    ) -> Option<Drained> {
+        let about = About::new(program.pid, user, false);
+        let done = match dry_run {
+            true => self.would_move(about).await,
+            false => self.move_away(about, until).await,
         };
-        match self.move_away(user, program.pid, dry_run, until).await {
-            Ok((to, stopped_us)) => Drained {
-                to: to.get().into(),
-                stopped_us,
-                ..report
-            },
-            Err(f) => Drained {
-                why: f.to_string(),
-                ..report
-            },
+        match done {
+            Ok(report) => {
+                if !dry_run && let Some(warning) = self.losses(about, &program.comm).await {
+                    let _ = to.send(Ok(warns(warning))).await;
+                }
+                Some(Drained {
+                    pid: program.pid,
+                    comm: program.comm,
+                    uid: program.uid,
+                    ..report
+                })
+            }
+            Err(Failure::NoProcess(_)) => None,
+            Err(f) => Some(stays(program, &f.to_string())),
         }
     }
 
-    /// Moves a program to the best other node. Returns that node, and how long the program stood still, in microseconds.
-    async fn move_away(
-        &self,
-        user: User,
-        pid: u32,
-        dry_run: bool,
-        until: Option<Instant>,
-    ) -> Result<(NodeId, u64), Failure> {
-        if until.is_some_and(|until| Instant::now() >= until) {
-            return Err(Failure::Unavailable("no time was left for it".to_owned()));
-        }
-        let about = About::new(pid, user, false);
-        let nodes = self.choose(user, Some(about), Policy::default()).await?;
-        let others = nodes.iter().map(|c| c.node).filter(|n| *n != self.own());
-        let mut refused = Failure::Unavailable("no other node takes programs".to_owned());
-        for node in others {
-            if dry_run {
-                match self.why(about, Some(node)).await {
-                    Ok(_) => return Ok((node, 0)),
-                    Err(f) => refused = f,
-                }
-                continue;
-            }
-            let family = blocking(move || proc::family(pid)).await?;
-            match self.migrate(about, node, true, &|_| {}).await {
-                Ok(moved) => {
-                    let own = family.into_iter().filter(|pid| self.own().allocates(*pid));
-                    self.detach(&own.collect::<Vec<_>>()).await?;
-                    return Ok((node, moved.committed_us));
+    /// The other nodes that may take a program, the best first.
+    async fn others_for(&self, about: About) -> Result<Vec<NodeId>, Failure> {
+        let nodes = self
+            .choose(about.user, Some(about), Policy::default())
+            .await?;
+        Ok(nodes
+            .iter()
+            .map(|c| c.node)
+            .filter(|n| *n != self.own())
+            .collect())
+    }
+
+    /// Where a program would move, and with how much memory.
+    async fn would_move(&self, about: About) -> Result<Drained, Failure> {
+        let mut refused = no_other_node();
+        for node in self.others_for(about).await? {
+            match self.why(about, Some(node)).await {
+                Ok(_) => {
+                    return Ok(Drained {
+                        to: node.get().into(),
+                        memory_bytes: blocking(move || programs::memory_bytes(about.pid)).await?,
+                        ..Drained::default()
+                    });
                 }
                 Err(f) => refused = f,
             }
         }
         Err(refused)
+    }
+
+    /// Moves a program to the best other node, and detaches it. Returns that node, and how long the program stood still.
+    async fn move_away(&self, about: About, until: Option<Instant>) -> Result<Drained, Failure> {
+        if until.is_some_and(|until| Instant::now() >= until) {
+            return Err(Failure::Unavailable("no time was left for it".to_owned()));
+        }
+        self.must_be_cordoned()?;
+        let others = self.others_for(about).await?;
+        let family = blocking(move || proc::family(about.pid)).await?;
+        let (node, moved) = self.move_for_good(about, &others, true).await?;
+        let own = family.into_iter().filter(|pid| self.own().allocates(*pid));
+        self.detach(&own.collect::<Vec<_>>()).await?;
+        Ok(Drained {
+            to: node.get().into(),
+            stopped_us: moved.committed_us,
+            ..Drained::default()
+        })
+    }
+
+    /// Moves a program that runs here to the first of these nodes that takes it with its listening unix sockets. If there is none,
+    /// these stay here: it is better to lose them than the program.
+    pub(super) async fn move_for_good(
+        &self,
+        about: About,
+        nodes: &[NodeId],
+        wait: bool,
+    ) -> Result<(NodeId, Migrated), Failure> {
+        let with_sockets = About {
+            for_good: true,
+            ..about
+        };
+        let mut attempts: VecDeque<_> = nodes.iter().map(|node| (*node, with_sockets)).collect();
+        let mut refused = no_other_node();
+        while let Some((node, attempt)) = attempts.pop_front() {
+            match self.migrate(attempt, node, wait, &|_| {}).await {
+                Ok(moved) => return Ok((node, moved)),
+                Err(f) => refused = f,
+            }
+            if attempt.for_good && cannot_listen(&refused) {
+                attempts.push_back((node, about));
+            }
+        }
+        Err(refused)
+    }
+
+    /// A warning about the files of this node that a program still uses after its move, if there are some.
+    async fn losses(&self, about: About, comm: &str) -> Option<String> {
+        let own = self.own();
+        let ties = self.ties(about).await.ok()?.ties.into_iter();
+        let here = ties.filter(|t| t.node == u32::from(own.get()) && t.kind() == TieKind::File);
+        let names: BTreeSet<String> = here.map(|t| t.name.escape_debug().to_string()).collect();
+        let mut named: Vec<&str> = names.iter().map(String::as_str).take(MAX_NAMED).collect();
+        if names.len() > MAX_NAMED {
+            named.push("and more");
+        }
+        let (pid, comm, named) = (about.pid, comm.escape_debug(), named.join(", "));
+        (!names.is_empty()).then(|| format!("when {own} goes down, {pid} {comm} loses {named}"))
+    }
+
+    /// A drain ends when somebody uncordons the node.
+    fn must_be_cordoned(&self) -> Result<(), Failure> {
+        let (state, own) = (self.membership()?.state(), self.own());
+        match state.nodes.get(&own).is_some_and(|n| n.cordoned) {
+            true => Ok(()),
+            false => Err(Failure::Unavailable(format!(
+                "{own} was uncordoned meanwhile"
+            ))),
+        }
     }
 
     /// Waits until the other nodes can decide without this one. The leader takes the vote from a cordoned node if another node

@@ -43,6 +43,8 @@ pub struct About {
     pub forwards_left: u32,
     /// Whether the process may leave its home node although it has children there.
     pub leave_children: bool,
+    /// Whether the process leaves this node for good, and takes its listening unix sockets along. Other nodes are not told.
+    pub for_good: bool,
 }
 
 impl About {
@@ -53,6 +55,7 @@ impl About {
             user,
             forwards_left: MAX_FORWARDS,
             leave_children,
+            for_good: false,
         }
     }
 
@@ -77,6 +80,7 @@ impl About {
             user,
             forwards_left: m.forwards_left.min(MAX_FORWARDS),
             leave_children: m.leave_children,
+            for_good: false,
         }
     }
 }
@@ -216,6 +220,7 @@ impl Cluster {
             to,
             series: self.series(pid).await?,
             leave_children: about.leave_children,
+            for_good: about.for_good,
             limited: (!about.user.is_admin).then_some(about.user.uid),
             wait,
         };

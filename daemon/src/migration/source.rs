@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ssi::proto::id::NodeId;
-use ssi::proto::uapi::{Device, FileId, Reason, Report, STATE_AWAY, STATE_GUEST};
+use ssi::proto::uapi::{Attr, Device, FileId, Reason, Report, STATE_AWAY, STATE_GUEST};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use unum_api::failure::{Failure, Refusal};
@@ -68,6 +68,8 @@ pub struct Order {
     pub series: u32,
     /// Whether the process may leave its home node although it has children there.
     pub leave_children: bool,
+    /// Whether the process leaves this node for good, and takes its listening unix sockets along.
+    pub for_good: bool,
     /// The user who requested the migration, if the limit per user applies.
     pub limited: Option<u32>,
     /// Whether the request ends only when all memory has reached the target.
@@ -75,6 +77,13 @@ pub struct Order {
 }
 
 impl Order {
+    /// How the module is to move the process.
+    fn manner(self) -> Vec<Attr> {
+        let children = self.leave_children.then_some(Attr::LeaveChildren);
+        let for_good = self.for_good.then_some(Attr::ForGood);
+        children.into_iter().chain(for_good).collect()
+    }
+
     /// The processes that move: the process itself, and its descendants unless they stay.
     async fn processes(self) -> Vec<u32> {
         let found = spawn_blocking(move || proc::moving(self.pid, self.leave_children)).await;
@@ -335,10 +344,8 @@ impl OutgoingMigrations {
         let until = Instant::now() + LINK_IN;
         loop {
             let (files, devices) = (&known.files, &known.devices);
-            let (pid, to, leave_children) = (order.pid, order.to, order.leave_children);
-            let begun = self
-                .module
-                .migrate(pid, to, token, files, devices, leave_children);
+            let (pid, to, manner) = (order.pid, order.to, order.manner());
+            let begun = self.module.migrate(pid, to, token, files, devices, &manner);
             match begun.await {
                 Ok(()) => return Input::Begun(Ok(())),
                 Err(module::Error::Timeout(_)) => return Input::Doubt(false),

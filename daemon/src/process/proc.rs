@@ -3,7 +3,7 @@
 //! Reads information about processes from `/proc` of this node. A process may end at any time; the functions then
 //! return empty values or `None`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::ffi::OsString;
 use std::fs;
 use std::io;
@@ -62,6 +62,16 @@ pub fn belongs_to(pid: u32, uid: u32) -> bool {
 /// The parent of the process.
 pub fn parent(pid: u32) -> Option<u32> {
     field(&status(pid), "PPid:")?.trim().parse().ok()
+}
+
+/// A process and its ancestors.
+pub fn ancestors(pid: u32) -> BTreeSet<u32> {
+    let mut all = BTreeSet::new();
+    let mut at = Some(pid);
+    while let Some(pid) = at.filter(|pid| *pid > 1 && all.insert(*pid)) {
+        at = parent(pid);
+    }
+    all
 }
 
 /// The process and its descendants, at most [`MAX_MEMBERS`]. Some may be missing if they start others meanwhile.

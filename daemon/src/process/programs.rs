@@ -82,6 +82,23 @@ pub fn awaited_here(pids: &BTreeSet<u32>) -> BTreeSet<u32> {
     pids.iter().filter(is_awaited).copied().collect()
 }
 
+/// How much memory moves with a program, at most: what its processes share counts for each of them.
+pub fn memory_bytes(pid: u32) -> u64 {
+    let of_process = |pid| {
+        let status = fs::read_to_string(proc::directory(pid).join("status"));
+        moving_kib(&status.unwrap_or_default())
+    };
+    proc::family(pid).into_iter().map(of_process).sum::<u64>() * 1024
+}
+
+/// The memory in the text of `/proc/PID/status` that is in no file.
+fn moving_kib(status: &str) -> u64 {
+    let fields = status.lines().filter_map(|line| line.split_once(':'));
+    let moving = fields.filter(|(name, _)| ["RssAnon", "RssShmem", "VmSwap"].contains(name));
+    let kib = moving.filter_map(|(_, value)| value.split_whitespace().next()?.parse::<u64>().ok());
+    kib.sum()
+}
+
 /// Whether a process is the parent of those whose own parent has ended, and does not care for them: the service manager of the
 /// machine, or that of a user.
 pub fn adopts(pid: u32) -> bool {
@@ -135,6 +152,12 @@ mod tests {
             comm: comm.to_owned(),
             cgroup: cgroup.to_owned(),
         }
+    }
+
+    #[test]
+    fn memory_in_files_does_not_move() {
+        let status = "VmRSS:\t 700 kB\nRssAnon:\t 100 kB\nRssFile:\t 580 kB\nRssShmem:\t 20 kB\nVmSwap:\t 3 kB\n";
+        assert_eq!(moving_kib(status), 123);
     }
 
     #[test]

@@ -99,5 +99,6 @@ fn from_message(p: Drained) -> DrainedProgram {
         to: (p.to != 0).then_some(p.to),
         stopped_us: p.stopped_us,
         why: (!p.why.is_empty()).then_some(p.why),
+        memory_bytes: (p.memory_bytes != 0).then_some(p.memory_bytes),
     }
 }

@@ -209,6 +209,9 @@ pub struct Drained {
     /// Why it stays.
     #[prost(string, tag = "6")]
     pub why: String,
+    /// In a dry run: how much memory would move with it.
+    #[prost(uint64, tag = "7")]
+    pub memory_bytes: u64,
 }
 
 /// A migration has entered a new phase, or a node that is being drained has done with a program.
