@@ -17,8 +17,9 @@ const LOGIN: Duration = Duration::from_secs(60);
 const TAKEN_OVER: Duration = Duration::from_secs(150);
 const PASSWORD: &str = "correct horse";
 /// Makes new host keys, and keeps the old ones.
-const NEW_KEYS: &str = "mkdir /root/keys && mv /etc/ssh/ssh_host_* /root/keys && ssh-keygen -A -q && systemctl restart ssh";
-const OLD_KEYS: &str = "mv /root/keys/* /etc/ssh && rmdir /root/keys && systemctl restart ssh";
+pub(crate) const NEW_KEYS: &str = "mkdir /root/keys && mv /etc/ssh/ssh_host_* /root/keys && ssh-keygen -A -q && systemctl restart ssh";
+pub(crate) const OLD_KEYS: &str =
+    "mv /root/keys/* /etc/ssh && rmdir /root/keys && systemctl restart ssh";
 
 /// The tests.
 pub fn tests() -> Vec<Test> {

@@ -210,6 +210,7 @@ impl Cluster {
             .chain(words)
             .map(|word| word.as_bytes())
             .collect();
+        let limit = host::stretched(limit);
         match self.client.request(node.0, &all, input, limit) {
             Ok(answer) => Ok(Output {
                 status: answer.status.into(),
@@ -250,7 +251,9 @@ impl Cluster {
     /// Reads a file on a node; `None` if it does not exist. No process is started there.
     pub fn read(&self, node: Node, path: &str) -> Result<Option<String>> {
         let words = [b"read", path.as_bytes()];
-        let answer = self.client.request(node.0, &words, b"", COMMAND);
+        let answer = self
+            .client
+            .request(node.0, &words, b"", host::stretched(COMMAND));
         let answer = answer.with_context(|| format!("{path} on {node}"))?;
         Ok((answer.status == 0).then(|| String::from_utf8_lossy(&answer.stdout).into_owned()))
     }
@@ -259,7 +262,9 @@ impl Cluster {
     pub fn write(&self, node: Node, path: &str, mode: u32, bytes: &[u8]) -> Result<()> {
         let mode = format!("{mode:o}");
         let words = [b"push", mode.as_bytes(), path.as_bytes()];
-        let answer = self.client.request(node.0, &words, bytes, COMMAND);
+        let answer = self
+            .client
+            .request(node.0, &words, bytes, host::stretched(COMMAND));
         let answer = answer.with_context(|| format!("{path} on {node}"))?;
         let said = String::from_utf8_lossy(&answer.stderr);
         ensure!(answer.status == 0, "{path} on {node}: {said}");
@@ -357,7 +362,13 @@ impl Cluster {
         );
         let to = format!("{place}/{}/{name}", kind.folder());
         let common = place == AT_HOME;
-        let nodes = if common { &[N1] } else { nodes };
+        // Root may write to a file server's directories only there.
+        let server = if self.has_one_of(&["--stock"]) {
+            N3
+        } else {
+            N1
+        };
+        let nodes = if common { &[server] } else { nodes };
         self.on_all(nodes, |node| self.push(node, &from, &to))?;
         Ok(to)
     }
@@ -422,7 +433,12 @@ impl Cluster {
 
     /// Checks that no node has recorded an offence of another one. All nodes are honest.
     pub fn offences(&self) -> Result<()> {
-        for node in self.nodes() {
+        self.offences_on(&self.nodes())
+    }
+
+    /// Like [`Cluster::offences`], on some of the machines.
+    pub fn offences_on(&self, nodes: &[Node]) -> Result<()> {
+        for &node in nodes {
             let look = "grep -hE '\"event\":\"(started|offence|accused|quarantined)\"' /var/lib/ssid/audit/*.jsonl";
             let output = self.exec(node, &["bash", "-c", look])?;
             // A node without power cannot answer.

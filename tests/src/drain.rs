@@ -7,13 +7,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, Kind, N1, N2, Node};
+use crate::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node};
 use crate::failures::{DEAD_WITHIN, bring_back};
 use crate::host::eventually;
-use crate::members::whole;
+use crate::members::{SOON, ok, whole};
 use crate::moves::hop;
 use crate::place::{Doing, task};
-use crate::proc::{Proc, Start};
+use crate::proc::{End, Io, Proc, Start};
 use crate::suite::{Leg, Test};
 
 /// Longest duration of a shutdown, or of the return of programs after a boot, on a busy host.
@@ -33,6 +33,9 @@ pub fn tests() -> Vec<Test> {
     vec![
         Test::new("drain-reboot", reboot),
         Test::new("drain-dry-run", dry_run),
+        Test::new("drain-sockets", sockets),
+        Test::new("drain-jobs", jobs),
+        Test::new("drain-stop", stop),
         Test::new("drain-left", left).calm(),
         Test::new("shutdown", shutdown).on(Leg::Systemd),
     ]
@@ -214,12 +217,147 @@ fn dry_run(cluster: &Cluster) -> Result<()> {
     let counter = Counter::start(cluster, N1, "stays")?;
     let programs = drain(cluster, &["--dry-run"])?;
     let would = find(&programs, counter.pid)?;
-    ensure!(would["to"].is_u64(), "{would}");
+    let bytes = would["memory_bytes"].as_u64();
+    ensure!(would["to"].is_u64() && bytes > Some(1 << 20), "{would}");
     let here = task(cluster, N1, counter.pid)?.map(|task| task.comm);
     ensure!(here.as_deref() == Some("python3"), "on n1 is {here:?}");
     let list = cluster.sh(N1, "ssictl node ls")?;
     ensure!(!list.contains("cordoned"), "{list}");
     cluster.sh(N1, "pkill -f stays").map(drop)
+}
+
+/// Programs take their listening unix sockets along, also on their way back. One whose name is in use on all other nodes moves without
+/// its socket, and the administrator is told.
+fn sockets(cluster: &Cluster) -> Result<()> {
+    const NAMES: &str = "/tmp/listens/socket @listens";
+    const TAKEN: &str = "/tmp/listens-taken";
+    let script = cluster.program(Kind::Script, "listens.py", &cluster.nodes())?;
+    let as_user = |on, line: &str| ok(cluster.exec_as_user(on, &["sh", "-c", line], COMMAND)?);
+    let answers = |on, names: &str, pid: &str| {
+        eventually(SOON, || {
+            let ask =
+                format!("for name in {names}; do python3 {script} --ask $name 2>&1; done; true");
+            let said = as_user(on, &ask)?;
+            Ok(said
+                .split('\n')
+                .any(|line| line != pid)
+                .then(|| format!("{names} on {on}: {said}")))
+        })
+    };
+    let start = |on, names: &str| {
+        let line = format!(
+            "umask 027; cd /; setsid python3 {script} {names} </dev/null >/dev/null 2>&1 & echo $!"
+        );
+        let pid = as_user(on, &line)?;
+        answers(on, names, &pid).map(|()| pid)
+    };
+    as_user(N1, "mkdir -m 700 /tmp/listens")?;
+    let moves = start(N1, NAMES)?;
+    let others = cluster.on_all(&cluster.nodes(), |on| start(on, TAKEN))?;
+
+    let output = cluster.ssictl_within(N1, &["drain", "--self"], SHUT_DOWN)?;
+    let warning = format!("when n1 goes down, {} python3 loses socket:", others[0]);
+    let warned = output.errors();
+    ensure!(
+        output.status == 0 && warned.contains(&warning) && !warned.contains(&format!(" {moves} ")),
+        "{}",
+        output.evidence()
+    );
+    let is_on_n2 = output
+        .text()
+        .contains(&format!("{moves} python3 (user 1000) moved to n2"));
+    let host = if is_on_n2 { N2 } else { N3 };
+    answers(host, NAMES, &moves)?;
+    let modes = cluster.sh(host, "stat -c '%U %a' /tmp/listens /tmp/listens/socket")?;
+    ensure!(modes == "user 700\nuser 750", "{modes}");
+    for (on, pid) in cluster.nodes().into_iter().zip(&others) {
+        answers(on, TAKEN, pid)?;
+    }
+
+    // The file of the first socket is still there.
+    ok(cluster.ssictl_within(N1, &["node", "uncordon", "n1", "--bring-back"], SHUT_DOWN)?)?;
+    answers(N1, NAMES, &moves)?;
+    answers(N1, TAKEN, &others[0])?;
+    cluster.on_all(&cluster.nodes(), |on| {
+        cluster.sh(on, "pkill -f '[l]istens.py'; rm -r /tmp/listens*")
+    })?;
+    Ok(())
+}
+
+/// A shell has a job that is stopped, and two jobs that write to a common file which it reads. None of them needs the drained node.
+fn jobs(cluster: &Cluster) -> Result<()> {
+    const LOG: &str = "/home/user/jobs.log";
+    let shell = format!(
+        "set -m; sleep 2001 >>{LOG} & sleep 2002 >>{LOG} & sleep 2003 &
+        until [ $(ps -o comm= $!) = sleep ]; do :; done; kill -STOP $!; exec 3<{LOG}; while :; do wait -f %1; done"
+    );
+    let start = "cd /; touch $1; setsid bash -c \"$0\" </dev/null >/dev/null 2>&1 & echo $!";
+    let pid = ok(cluster.exec_as_user(N1, &["sh", "-c", start, &shell, LOG], COMMAND)?)?;
+    let has_jobs = |on| {
+        eventually(SOON, || {
+            let jobs = cluster.sh(on, &format!("ps -o s=,args= --ppid {pid} | sort"))?;
+            Ok((jobs != "S sleep 2001\nS sleep 2002\nT sleep 2003")
+                .then(|| format!("{on} has {jobs}")))
+        })
+    };
+    has_jobs(N1)?;
+    let pid: u32 = pid.parse()?;
+    let programs = drain(cluster, &[])?;
+    let host = if find(&programs, pid)?["to"] == 2 {
+        N2
+    } else {
+        N3
+    };
+    let left = ties(cluster, pid)?;
+    ensure!(left.is_empty(), "it still needs {left:?}");
+    has_jobs(host)?;
+    ok(cluster.ssictl_within(N1, &["node", "uncordon", "n1", "--bring-back"], SHUT_DOWN)?)?;
+    has_jobs(N1)?;
+    cluster
+        .sh(N1, &format!("pkill -KILL -s {pid}; rm {LOG}"))
+        .map(drop)
+}
+
+/// No other move begins after a deadline, nor after the node was uncordoned. Ctrl-C ends only the command.
+fn stop(cluster: &Cluster) -> Result<()> {
+    const PROGRAMS: usize = 60;
+    let start = format!(
+        "cd /; for i in $(seq {PROGRAMS}); do setsid sleep 3000 </dev/null >/dev/null 2>&1 & done"
+    );
+    ok(cluster.exec_as_user(N1, &["sh", "-c", &start], COMMAND)?)?;
+    let output = cluster.ssictl_within(N2, &["drain", "n1", "--deadline", "1"], SHUT_DOWN)?;
+    let is_late = output.text().contains("stays: no time was left for it");
+    ensure!(output.status == 1 && is_late, "{}", output.evidence());
+
+    let start = Start::system(&["ssictl", "drain", "n1"])
+        .root()
+        .io(Io::Terminal);
+    let mut command = Proc::start(cluster, &start)?;
+    command.wait_line("moved to", SHUT_DOWN)?;
+    cluster.sh(N1, "ssictl node uncordon n1")?;
+    command.wait_line("stays: n1 was uncordoned meanwhile", SHUT_DOWN)?;
+    let end = command.wait_end(SHUT_DOWN)?;
+    ensure!(end != End::Exit(0), "{}", command.evidence());
+
+    let mut command = Proc::start(cluster, &start)?;
+    command.wait_line("moved to", SHUT_DOWN)?;
+    command.input(b"\x03")?;
+    command.wait_line(
+        "the drain goes on; `ssictl node uncordon n1` stops it",
+        SOON,
+    )?;
+    command.must_end(End::Signal(2))?;
+    eventually(SHUT_DOWN, || {
+        let here = cluster.sh(N1, "pgrep -fx 'sleep 3000' || true")?;
+        Ok((!here.is_empty()).then(|| format!("n1 still has {here}")))
+    })?;
+    let back = ["node", "uncordon", "n1", "--bring-back"];
+    let said = ok(cluster.ssictl_within(N1, &back, SHUT_DOWN)?)?;
+    ensure!(
+        said.ends_with(&format!("{PROGRAMS} came back to n1")),
+        "{said}"
+    );
+    cluster.sh(N1, "pkill -fx 'sleep 3000'").map(drop)
 }
 
 /// A machine shuts down, and has the unit for that. The program of a user who has logged in goes on elsewhere, and is back after the

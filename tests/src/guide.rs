@@ -128,7 +128,7 @@ mod tests {
             .collect();
         let known = [
             ("### Build", 1),
-            // `installed-boot`, and `installed-upgrade` again.
+            // All of `installed-*` but `installed-by-hand`.
             ("### Install the packages", 1),
             ("### The kernel", 1),
             ("### One account for all nodes", 2),

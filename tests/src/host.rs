@@ -2,6 +2,7 @@
 
 //! Runs commands on this host, always with a time limit.
 
+use std::fs;
 use std::io::{Read, Write};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
@@ -9,6 +10,27 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+
+/// Shorter limits than this are promises of the product. The others only end the wait for something that never comes.
+const GENEROUS: Duration = Duration::from_secs(30);
+/// The factor by which such a limit grows at most.
+const MOST_STRETCHED: f64 = 5.0;
+
+/// A time limit for an idle host, made as much longer as more tasks want to run now than there are processors.
+pub fn stretched(limit: Duration) -> Duration {
+    let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    let load = text.split(' ').next().and_then(|word| word.parse().ok());
+    let processors = thread::available_parallelism().map_or(1, usize::from);
+    let processors = f64::from(u32::try_from(processors).unwrap_or(u32::MAX));
+    stretched_by(limit, load.unwrap_or(0.0) / processors)
+}
+
+fn stretched_by(limit: Duration, tasks_for_each_processor: f64) -> Duration {
+    if limit < GENEROUS {
+        return limit;
+    }
+    limit.mul_f64(tasks_for_each_processor.clamp(1.0, MOST_STRETCHED))
+}
 
 /// The result of a command.
 #[derive(Debug, Clone)]
@@ -77,8 +99,9 @@ pub fn wait_until(child: &mut Child, end: Instant) -> Result<Option<ExitStatus>>
     }
 }
 
-/// Runs a command with `input`, for at most `limit`.
+/// Runs a command with `input`, for at most `limit`, which is [`stretched`].
 pub fn run(mut command: Command, input: &[u8], limit: Duration) -> Result<Output> {
+    let limit = stretched(limit);
     let end = Instant::now() + limit;
     let what = format!("{command:?}");
     let mut child = command
@@ -131,14 +154,14 @@ fn collect(mut from: impl Read + Send + 'static) -> mpsc::Receiver<Vec<u8>> {
     all
 }
 
-/// Calls `ask` every 100 ms until it returns `None`, for at most `limit`. `ask` returns the reason why the condition is
-/// not met yet.
+/// Calls `ask` every 100 ms until it returns `None`, for at most `limit`, which is [`stretched`]. `ask` returns the reason
+/// why the condition is not met yet.
 pub fn eventually(limit: Duration, mut ask: impl FnMut() -> Result<Option<String>>) -> Result<()> {
-    let end = Instant::now() + limit;
+    let began = Instant::now();
     loop {
         let Some(why_not) = ask()? else { return Ok(()) };
-        if Instant::now() >= end {
-            bail!("not within {} s: {why_not}", limit.as_secs());
+        if began.elapsed() >= stretched(limit) {
+            bail!("not within {} s: {why_not}", began.elapsed().as_secs());
         }
         thread::sleep(Duration::from_millis(100));
     }
@@ -179,6 +202,13 @@ mod tests {
         )
         .unwrap_err();
         assert!(error.to_string().contains("here"), "{error}");
+    }
+
+    #[test]
+    fn only_generous_limits_grow_with_the_load() {
+        let seconds = |limit, load| stretched_by(Duration::from_secs(limit), load).as_secs();
+        let found = [(60, 0.2), (60, 3.0), (60, 40.0), (5, 3.0)].map(|(s, load)| seconds(s, load));
+        assert_eq!(found, [60, 180, 300, 5]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
 //! The packages of `make deb`, on test machines. These reach no archive of Debian, and need only one package from there
-//! that they lack: the kernel. They run it already, because the VM was started with it.
+//! that they lack: the kernel. The VM is started with it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,13 +16,13 @@ use crate::host;
 /// Longest duration of one step, on a busy host.
 const LONGEST: Duration = Duration::from_secs(300);
 
-/// Makes a directory that apt takes for the archive, with a package of the kernel. That one has the name which the
+/// Makes a directory that apt takes for the archive, with a package of the kernel that is named. It has the name which the
 /// packages of Unum depend on, and the file that every package of a kernel has beside its modules. So these tests show
 /// that apt finds and installs all that is needed. They do not show what Debian's package of a kernel does.
 const ARCHIVE: &str = "set -e
     # Manual pages are installed, as on machines of users.
     rm -f /etc/dpkg/dpkg.cfg.d/99mmdebstrap
-    release=$(uname -r) suite=/srv/debian/dists/trixie-backports list=main/binary-amd64/Packages
+    release=$0 suite=/srv/debian/dists/trixie-backports list=main/binary-amd64/Packages
     mkdir -p $suite/main/binary-amd64 /srv/kernel/DEBIAN /srv/kernel/usr/lib/modules/$release
     cd /srv
     touch kernel/usr/lib/modules/$release/modules.order
@@ -34,6 +34,8 @@ const ARCHIVE: &str = "set -e
     { dpkg-deb -f debian/kernel.deb
       printf '%s\\n' 'Filename: kernel.deb' \"Size: $(stat -c %s debian/kernel.deb)\" \"SHA256: $(sum debian/kernel.deb)\"
     } >$suite/$list
+    # Otherwise apt may keep the list that it has.
+    rm -f /var/lib/apt/lists/*srv_debian*
     printf '%s\\n' 'Suite: trixie-backports' 'Components: main' 'Architectures: amd64' 'SHA256:' \\
         \" $(sum $suite/$list) $(stat -c %s $suite/$list) $list\" >$suite/Release
     printf '%s\\n' 'APT::Get::Assume-Yes \"true\";' 'Dir::Etc::sourcelist \"/dev/null\";' >/srv/apt.conf";
@@ -51,9 +53,34 @@ const RAISE: &str = "set -e
         rm -r next
     done";
 
-/// The packages for the first kernel.
-fn built() -> Result<Vec<PathBuf>> {
-    packages_in(&top()?.join("build/deb")).context("`make deb` builds them")
+/// The releases of the first kernel and of the last one, which is the oldest.
+pub(crate) fn releases() -> Result<[&'static str; 2]> {
+    let mut all = include_str!("../../vm/release").lines();
+    let both = all.next().zip(all.next_back());
+    Ok(both
+        .context("vm/release names less than two kernels")?
+        .into())
+}
+
+/// `7.3` for the release `7.3.4+deb13-amd64`.
+pub(crate) fn series(release: &str) -> &str {
+    let end = release.match_indices('.').nth(1);
+    end.map_or(release, |(at, _)| &release[..at])
+}
+
+/// The packages for a kernel.
+fn built(release: &str) -> Result<Vec<PathBuf>> {
+    let directory = top()?.join("build/deb");
+    let mut packages = packages_in(&directory).context("`make deb` builds them")?;
+    if release != releases()?[0] {
+        packages.retain(|path| !path.to_string_lossy().contains("/unum-modules-"));
+        packages.extend(packages_in(&directory.join(series(release)))?);
+    }
+    ensure!(
+        packages.len() == 2,
+        "not two packages for {release}: {packages:?}"
+    );
+    Ok(packages)
 }
 
 fn packages_in(directory: &Path) -> Result<Vec<PathBuf>> {
@@ -64,8 +91,6 @@ fn packages_in(directory: &Path) -> Result<Vec<PathBuf>> {
             packages.push(path);
         }
     }
-    let count = packages.len();
-    ensure!(count == 2, "{} has {count} packages", directory.display());
     Ok(packages)
 }
 
@@ -80,11 +105,11 @@ fn copy(cluster: &Cluster, node: Node, packages: &[PathBuf], directory: &str) ->
     Ok(())
 }
 
-/// Copies the packages into a directory of a machine, and makes what stands for Debian's archive.
-pub(crate) fn bring(cluster: &Cluster, node: Node, directory: &str) -> Result<()> {
-    let made = cluster.exec_with(node, &["bash", "-c", ARCHIVE], b"", LONGEST)?;
+/// Copies the packages for a kernel into a directory of a machine, and makes what stands for Debian's archive.
+pub(crate) fn bring(cluster: &Cluster, node: Node, directory: &str, release: &str) -> Result<()> {
+    let made = cluster.exec_with(node, &["bash", "-c", ARCHIVE, release], b"", LONGEST)?;
     ensure!(made.status == 0, "on {node}: {}", made.evidence());
-    copy(cluster, node, &built()?, directory)
+    copy(cluster, node, &built(release)?, directory)
 }
 
 /// Gives a machine a key of its own for modules, in the files that the guide names.
@@ -119,18 +144,18 @@ pub(crate) fn with_archive(script: &str) -> String {
     format!("{ANSWERS}\n{script}")
 }
 
-/// Copies packages of a later release into a directory of each machine.
-pub(crate) fn bring_next(cluster: &Cluster, directory: &str) -> Result<()> {
+/// Copies packages of a later release into a directory of these machines.
+pub(crate) fn bring_next(cluster: &Cluster, nodes: &[Node], directory: &str) -> Result<()> {
     let here = env::temp_dir().join(format!("unum-packages-{}", std::process::id()));
     fs::create_dir_all(&here)?;
     let bring = || {
         let mut command = Command::new("bash");
         command.args(["-c", RAISE, "raise"]).arg(&here);
-        command.args(built()?);
+        command.args(built(releases()?[0])?);
         let made = host::run(command, b"", LONGEST)?;
         ensure!(made.status == 0, "{}", made.evidence());
         let next = packages_in(&here)?;
-        cluster.on_all(&cluster.nodes(), |on| copy(cluster, on, &next, directory))
+        cluster.on_all(nodes, |on| copy(cluster, on, &next, directory))
     };
     let result = bring();
     fs::remove_dir_all(&here)?;

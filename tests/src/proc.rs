@@ -278,6 +278,7 @@ impl<'c> Proc<'c> {
         limit: Duration,
         mut found: impl FnMut(&Streams) -> Option<T>,
     ) -> Result<T> {
+        let limit = crate::host::stretched(limit);
         let end = Instant::now() + limit;
         let mut streams = self.shared.lock();
         loop {

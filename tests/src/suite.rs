@@ -35,7 +35,7 @@ pub enum Leg {
     Apps,
     /// Three nodes with systemd, which runs ssid as a service.
     Systemd,
-    /// Two machines as Debian installs them, on which the tests install Unum.
+    /// Three machines as Debian installs them: two on which the tests install Unum, and a file server.
     Installed,
     /// Four machines that are in no cluster.
     Forming,
@@ -80,7 +80,7 @@ impl Leg {
             Leg::Mixed => (3, &["--mixed"]),
             Leg::Apps => (2, &["--template", "--apps", "--mem", "768"]),
             Leg::Systemd => (3, &["--systemd"]),
-            Leg::Installed => (2, &["--stock"]),
+            Leg::Installed => (3, &["--stock"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
             Leg::Update => (3, &["--template", "--released", update::LAST]),
             Leg::Broken => (3, &["--template", "--bench"]),

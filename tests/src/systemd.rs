@@ -35,6 +35,9 @@ const MODPROBE: &str = "/etc/modprobe.d/unum.conf";
 /// The unit that moves programs away when a machine shuts down.
 const DRAIN: &str = include_str!("../../daemon/ssid-drain.service");
 
+/// The one that does so on a notice.
+const NOTICE: &str = include_str!("../../daemon/ssid-notice.service");
+
 /// The tests.
 pub fn tests() -> Vec<Test> {
     let tests = vec![
@@ -131,9 +134,11 @@ fn type_in(cluster: &Cluster, node: Node, section: &str, block: usize) -> Result
 fn unit(cluster: &Cluster) -> Result<()> {
     let drain = "/run/ssid-drain.service";
     cluster.write(N1, drain, 0o644, DRAIN.as_bytes())?;
+    let notice = "/run/ssid-notice.service";
+    cluster.write(N1, notice, 0o644, NOTICE.as_bytes())?;
     // The nodes have no manual pages.
     let verify = format!(
-        "systemd-analyze verify --man=no /etc/systemd/system/ssid.service {drain} 2>&1; rm {drain}"
+        "systemd-analyze verify --man=no /etc/systemd/system/ssid.service {drain} {notice} 2>&1; rm {drain} {notice}"
     );
     let said = cluster.sh(N1, &verify)?;
     ensure!(said.is_empty(), "systemd-analyze verify: {said}");

@@ -25,7 +25,7 @@ usage: vm/cluster VERB ...
   console NODE            print the path of the node's console log
   kill NODE               power cut
   start NODE [SERIES]     boot a node again, with another kernel if one is named
-  reboot NODE             let a node of `up --stock` shut down and boot again; it keeps its disk
+  reboot NODE [SERIES]    let a node of `up --stock` shut down and boot again; it keeps its disk
   freeze NODE             stop a node's processors
   thaw NODE               let them go on
   cut A B [A B ...]       drop all frames between two nodes, silently
@@ -211,11 +211,12 @@ def verb_start(args):
 
 
 def verb_reboot(args: list[str]) -> None:
-    (node,) = take(args, 1, "reboot NODE")
-    node_directory(node)
+    if len(args) not in (1, 2):
+        raise Usage("reboot NODE [SERIES]")
+    node_directory(args[0])
     import reboot
 
-    reboot.reboot(cluster(), node_number(node))
+    reboot.reboot(cluster(), node_number(args[0]), *args[1:])
 
 
 def on_node(method):

@@ -10,6 +10,8 @@ Everything about it is in one directory:
   home/               /home of all nodes
   nK/                 node K: its disk, console.log, qemu.log, pid, qmp (QEMU's control socket), eP (its session ports),
                       kernel (the series it boots), programs (what is installed on it)
+
+What nodes of `up --stock` change on their root disks is too large for that directory, and lies in the cache.
 """
 
 import concurrent.futures
@@ -27,6 +29,7 @@ import time
 
 import accel
 import channel
+import patience
 import qmp
 import ssi
 from failure import Failure
@@ -66,7 +69,8 @@ TEMPLATE_KEPT_S = 3 * 24 * 3600
 CHECKERS = "slab_debug=FZPU page_poison=1 kfence.sample_interval=50 panic_on_warn=1 hung_task_panic=1"
 
 SYSTEMD = "unum.systemd systemd.show_status=no"
-STOCK = "unum.stock"
+STOCK = "unum.stock systemd.show_status=yes"
+"""If a shutdown hangs, the console says what systemd waits for."""
 
 
 def say(text):
@@ -101,6 +105,10 @@ class Cluster:
     def path(self, node, *names):
         """A path in a node's directory."""
         return os.path.join(self.state, f"n{node}", *names)
+
+    def root_disks(self):
+        """The directory with what nodes of `up --stock` have changed on their root disks."""
+        return os.path.join(accel.CACHE, f"disks-{os.path.basename(self.state)}")
 
     def pid(self, name):
         """The PID in a file of the directory, if that process still runs and belongs to this cluster."""
@@ -193,6 +201,8 @@ class Cluster:
             say(f"note: {programs} lacks the module, ssid or ssictl (make all): the nodes only boot")
 
         os.makedirs(os.path.join(self.state, "net"), mode=0o700)
+        # A cluster that ran when this machine went down has left them.
+        shutil.rmtree(self.root_disks(), ignore_errors=True)
         home = os.path.join(self.state, "home/user")
         os.makedirs(home)
         os.chown(home, USER, USER)
@@ -284,6 +294,10 @@ class Cluster:
             append += " " + SYSTEMD
         if config["stock"]:
             append += " " + STOCK
+            root = f"file={self.root_disks()}/n{node},format=qcow2,cache=unsafe"
+        else:
+            # QEMU keeps the node's changes in a temporary file.
+            root = f"file={config['root']},format=raw,snapshot=on,file.locking=off"
         if config["overlay"]:
             append += " unum.overlay"
         accelerator, processor = config["accel"][:-1], config["accel"][-1]
@@ -296,8 +310,7 @@ class Cluster:
             "-chardev", f"file,id=console,path={self.path(node, 'console.log')},append=on",
             "-serial", "chardev:console",
             "-qmp", f"unix:{self.path(node, 'qmp')},server=on,wait=off",
-            # QEMU keeps the node's changes in a temporary file.
-            "-drive", f"file={config['root']},if=none,id=root,format=raw,snapshot=on,file.locking=off",
+            "-drive", f"{root},if=none,id=root",
             "-device", "virtio-blk-pci,drive=root",
             "-drive", f"file={self.path(node, 'disk')},if=none,id=disk,format=raw",
             "-device", "virtio-blk-pci,drive=disk",
@@ -316,9 +329,6 @@ class Cluster:
                 "-chardev", f"socket,id=e{port},path={self.path(node, f'e{port}')},server=on,wait=off",
                 "-device", f"virtserialport,bus=ports.0,nr={port + 1},chardev=e{port},name=ssi.exec.{port}",
             ]
-        if config["stock"]:
-            # When the node has shut down, QEMU waits for reboot.py, and the disk keeps its content.
-            line += ["-no-shutdown"]
         if self.is_copy(node):
             line += ["-incoming", f"exec:cat {config['template']}"]
         return line
@@ -355,13 +365,16 @@ class Cluster:
 
     def power_on(self, node):
         """Starts a node's VM and waits until QEMU answers. The kernel in it has not booted yet."""
-        disk = self.path(node, "disk")
-        if not os.path.exists(disk):
-            done = subprocess.run(
-                ["mkfs.ext4", "-q", disk, DISK], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
-            )
-            if done.returncode != 0:
-                raise Failure(f"no disk for n{node}: {done.stderr.strip()}")
+        disk, root = self.path(node, "disk"), f"{self.root_disks()}/n{node}"
+        makers = {disk: ["mkfs.ext4", "-q", disk, DISK]}
+        if self.config["stock"]:
+            os.makedirs(self.root_disks(), exist_ok=True)
+            makers[root] = ["qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", self.config["root"], root]
+        for path, line in makers.items():
+            if not os.path.exists(path):
+                done = subprocess.run(line, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+                if done.returncode != 0:
+                    raise Failure(f"no disk for n{node}: {done.stderr.strip()}")
         ssi.pack(self, node)
         with open(self.path(node, "qemu.log"), "ab") as log:
             process = subprocess.Popen(
@@ -418,7 +431,7 @@ class Cluster:
             qmp.command(control, "cont")
             command = ["/usr/lib/unum/boot", str(node)]
         try:
-            status, _, said = channel.capture(self.path(node), command, timeout=timeout)
+            status, _, said = channel.capture(self.path(node), command, timeout=patience.stretched(timeout))
         except channel.Gone as error:
             raise Failure(f"{error} while it booted: {self.tail(f'n{node}/console.log')}") from None
         if status:
@@ -435,7 +448,7 @@ class Cluster:
         path = self.path(node)
         first = self.uptime(path)
         deadline = time.monotonic() + CLOCK_SEEN_S
-        status, _, said = channel.capture(path, ["/usr/lib/unum/agent", "clock"], timeout=START_TIMEOUT_S)
+        status, _, said = channel.capture(path, ["/usr/lib/unum/agent", "clock"], timeout=patience.stretched(START_TIMEOUT_S))
         if status:
             raise Failure(f"n{node}: its clock cannot be set: {said}")
         time.sleep(max(0, deadline - time.monotonic()))
@@ -448,7 +461,7 @@ class Cluster:
     def uptime(path):
         """A node's uptime by its own clock, between the host's times before and after the question."""
         before = time.monotonic()
-        _, text, _ = channel.capture(path, ["cat", "/proc/uptime"], timeout=START_TIMEOUT_S)
+        _, text, _ = channel.capture(path, ["cat", "/proc/uptime"], timeout=patience.stretched(START_TIMEOUT_S))
         return before, float(text.split()[0]), time.monotonic()
 
     def note_registers(self, node):
@@ -465,6 +478,7 @@ class Cluster:
         if not os.path.isdir(self.state):
             return
         self.end(self.pids())
+        shutil.rmtree(self.root_disks(), ignore_errors=True)
         last = f"{self.state}.last"
         base = os.path.dirname(last)
         for name in os.listdir(base):

@@ -6,56 +6,53 @@ import time
 import typing
 
 import channel
-import qmp
+import patience
 from failure import Failure
 
 if typing.TYPE_CHECKING:
     from cluster import Cluster
 
-SHUTDOWN_TIMEOUT_S = 80
-"""systemd waits 90 s for a service that does not stop. Such a service is a fault."""
+IDLE_MOST_S = 80
+"""For how long a node that shuts down may do nothing. It then waits for a process that does not end, which is a
+fault. The time in which the node works, or waits for a processor of the host, does not count."""
 
-RESET_TIMEOUT_S = 30
+SHUTDOWN_MOST_S = 900
+"""A node that works for so long is in a loop."""
 
-ATTEMPTS = 3
-"""Rarely, an emulated machine hangs in the first second, or measures a wrong speed of its clock."""
+LOOK_EVERY_S = 0.5
 
 
-def reboot(cluster: "Cluster", node: int) -> None:
-    """Lets a node shut down and boot again, and waits until it is usable."""
+def reboot(cluster: "Cluster", node: int, series: str | None = None) -> None:
+    """Lets a node shut down and boot again, with its previous kernel or one of another series. Waits until it is usable."""
     if not cluster.config["stock"]:
         raise Failure("only nodes of `vm/cluster up --stock` keep their disks: use kill and start")
-    control, console = cluster.path(node, "qmp"), f"n{node}/console.log"
+    pid = cluster.pid(f"n{node}/pid")
+    if pid is None:
+        raise Failure(f"n{node} does not run")
+    if series:
+        cluster.set_kernel(node, series)
     try:
-        channel.capture(cluster.path(node), ["systemctl", "reboot"], timeout=SHUTDOWN_TIMEOUT_S)
-    except channel.Silent:
+        channel.capture(cluster.path(node), ["systemctl", "reboot"], timeout=patience.stretched(60))
+    except (channel.Silent, channel.Gone):
         # The node may stop before its answer is sent.
         pass
-    if not reaches(control, "shutdown", SHUTDOWN_TIMEOUT_S):
-        raise Failure(f"n{node} does not shut down: {cluster.tail(console)}")
-    # Otherwise QEMU takes a reset for the end of the machine. The BIOS makes one, too, if it ran before.
-    qmp.command(control, "set-action", reboot="reset")
-    for _ in range(ATTEMPTS):
-        qmp.command(control, "system_reset")
-        if not reaches(control, "prelaunch", RESET_TIMEOUT_S):
-            raise Failure(f"QEMU does not reset n{node}")
-        qmp.command(control, "cont")
-        try:
-            cluster.wait_for_agent(node)
-        except channel.Silent as error:
-            print(f"{error}: it is reset", flush=True)
-            qmp.command(control, "stop")
-            continue
-        qmp.command(control, "set-action", reboot="shutdown")
-        return
-    raise Failure(f"n{node} does not boot: {cluster.tail(console)}")
+    wait_until_down(cluster, node, pid)
+    cluster.start(node)
 
 
-def reaches(control: str, status: str, limit_s: float) -> bool:
-    """Waits until QEMU has this status. Returns whether it came within the limit."""
-    deadline = time.monotonic() + limit_s
-    while qmp.command(control, "query-status")["status"] != status:
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.1)
-    return True
+def wait_until_down(cluster: "Cluster", node: int, pid: int) -> None:
+    """Waits until QEMU has ended, which it does when the node resets itself."""
+    began = looked = time.monotonic()
+    busy, idle = patience.busy_s(pid), 0.0
+    while cluster.alive(node):
+        time.sleep(LOOK_EVERY_S)
+        now, now_busy = time.monotonic(), patience.busy_s(pid)
+        if now_busy >= busy:
+            idle += max(0, (now - looked) - (now_busy - busy))
+        looked, busy = now, now_busy
+        if idle > IDLE_MOST_S or now - began > SHUTDOWN_MOST_S:
+            raise Failure(
+                f"n{node} has not shut down after {now - began:.0f} s, in which it was idle for {idle:.0f} s: "
+                f"{cluster.tail(f'n{node}/console.log')}"
+            )
+    print(f"n{node} has shut down after {looked - began:.0f} s, in which it was idle for {idle:.0f} s", flush=True)

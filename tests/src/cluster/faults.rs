@@ -26,10 +26,12 @@ impl Cluster {
         self.plain_verb(&["kill", &node.to_string()]).map(drop)
     }
 
-    /// Reboots a node that keeps its disk, as its administrator would.
-    pub fn reboot(&self, node: Node) -> Result<()> {
+    /// Reboots a node that keeps its disk, as its administrator would: with its previous kernel, or one of another series.
+    pub fn reboot(&self, node: Node, series: Option<&str>) -> Result<()> {
         locked(&self.pushed).retain(|(at, _)| *at != node);
-        let output = self.verb(&["reboot", &node.to_string()], UP)?;
+        let name = node.to_string();
+        let words: Vec<&str> = ["reboot", &name].into_iter().chain(series).collect();
+        let output = self.verb(&words, UP)?;
         ensure!(
             output.status == 0,
             "vm/cluster reboot {node}: {}",

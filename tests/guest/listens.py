@@ -1,0 +1,33 @@
+# SPDX-License-Identifier: MIT OR Apache-2.0
+#
+# listens.py NAME...: answers each connection to these unix sockets with its PID. `@` begins an abstract name.
+# listens.py --ask NAME: prints that answer.
+
+import os
+import select
+import socket
+import sys
+
+
+def address(name):
+    return name.replace("@", "\0")
+
+
+if sys.argv[1] == "--ask":
+    with socket.socket(socket.AF_UNIX) as link:
+        link.connect(address(sys.argv[2]))
+        print(link.recv(100).decode())
+    sys.exit()
+
+listeners = {}
+watched = select.epoll()
+for name in sys.argv[1:]:
+    listener = socket.socket(socket.AF_UNIX)
+    listener.bind(address(name))
+    listener.listen()
+    listeners[listener.fileno()] = listener
+    watched.register(listener, select.EPOLLIN)
+while True:
+    for descriptor, _ in watched.poll():
+        with listeners[descriptor].accept()[0] as link:
+            link.sendall(str(os.getpid()).encode())
