@@ -12,7 +12,6 @@
 // memory mapped PATH  files mapped: private with changes of its own, private of a file without a name, shared read-only
 // memory halves       neighbours that differ in nothing that is carried, of which one was never touched
 // memory beside       a file mapped whose pages the kernel keeps in large folios, some changed: looks at the others first
-// memory wide         a mapping of 6 GiB, of which some pages are used: sizes that need more than 32 bits
 // memory locked       all of it locked, and all that will be mapped
 // memory guard        guard pages in the middle and at the end of what is used
 // memory lost PATH    a mapped file, of which one page cannot be read
@@ -448,25 +447,6 @@ static void beside(void)
 			fail("page %zu is not as it was changed", page / PAGE);
 }
 
-static void wide(void)
-{
-	const size_t length = 6ul << 30, step = 64 << 20;
-	unsigned char *at = mmap(NULL, length, PROT_READ | PROT_WRITE,
-				 MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
-
-	must(at != MAP_FAILED && madvise(at, length, MADV_NOHUGEPAGE) == 0);
-	for (size_t i = 0; i < length; i += step)
-		fill(at + i, PAGE, i / step);
-	fill(at + length - PAGE, PAGE, 200);
-	ready();
-	work_until_told();
-	for (size_t i = 0; i < length; i += step) {
-		check_fill("a page of a wide mapping", at + i, PAGE, i / step);
-		check_zero("the page after it", at + i + PAGE, PAGE);
-	}
-	check_fill("its last page", at + length - PAGE, PAGE, 200);
-}
-
 static void locked(void)
 {
 	const size_t length = 1 << 20;
@@ -589,8 +569,6 @@ int main(int argc, char **argv)
 		halves();
 	else if (strcmp(what, "beside") == 0)
 		beside();
-	else if (strcmp(what, "wide") == 0)
-		wide();
 	else if (strcmp(what, "locked") == 0)
 		locked();
 	else if (strcmp(what, "guard") == 0)

@@ -29,7 +29,7 @@ const COMPUTING: [(&str, &str); 31] = [
     ("memory-mapped", "memory mapped /tmp/mapped"),
     ("memory-loop", "memory loop 16"),
     ("memory-halves", "memory halves"),
-    ("memory-wide", "memory wide"),
+    ("memory-wide", "wide"),
     ("memory-locked", "memory locked"),
     ("memory-guard", "memory guard"),
     ("shared", "shared"),
