@@ -120,6 +120,10 @@ pub fn tests() -> Vec<Test> {
             held(cluster, "rare terminal")
         }),
         Test::new("held-common", |cluster| held(cluster, "kept /home/user")),
+        Test::new("held-sendfile", |cluster| held(cluster, "reads sendfile")),
+        Test::new("held-directories", |cluster| {
+            held(cluster, "reads directories")
+        }),
         Test::new("held-network", network),
         Test::new("held-server", server),
         Test::new("held-rights", rights),

@@ -9,6 +9,7 @@
 struct cred;
 struct file;
 struct iov_iter;
+struct pipe_inode_info;
 struct sock;
 struct task_struct;
 struct termios2;
@@ -17,6 +18,12 @@ struct winsize;
 
 /* The position of every proxy file, which no real file reaches. */
 #define SSI_POSITION 0x3fffffffffffffffLL
+
+/* Whether this is that position. After a copy that has ended early, the kernel has added the number of bytes to it. */
+static inline bool ssi_is_own_position(loff_t pos)
+{
+	return pos >= SSI_POSITION;
+}
 
 /* proto::file::can */
 #define SSI_CAN_READ 1
@@ -233,6 +240,9 @@ int ssi_caller_text(char *to, u64 from, int n);
 struct file *ssi_caller_file(u32 fd);
 void ssi_raise(int sig);
 int ssi_tty_signals(void);
+
+/* proxy_splice.c */
+ssize_t ssi_proxy_splice_read(struct file *f, loff_t *pos, struct pipe_inode_info *pipe, size_t len, unsigned int flags);
 
 /* operation.c */
 #define SSI_ATTR_BITS 8

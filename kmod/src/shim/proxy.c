@@ -29,10 +29,18 @@ static int how_of(const struct kiocb *k)
 	       (k->ki_flags & IOCB_SYNC ? SSI_HOW_SYNC : 0);
 }
 
+/* Where a read or write begins at home; -1 for the position of the file. */
+static s64 start_of(struct kiocb *k)
+{
+	if (!ssi_is_own_position(k->ki_pos))
+		return k->ki_pos;
+	k->ki_pos = HERE;
+	return -1;
+}
+
 static ssize_t proxy_read_iter(struct kiocb *k, struct iov_iter *to)
 {
-	ssize_t r = ssi_rs_file_read(k->ki_filp->private_data, k->ki_filp,
-				     k->ki_pos == HERE ? -1 : k->ki_pos, to);
+	ssize_t r = ssi_rs_file_read(k->ki_filp->private_data, k->ki_filp, start_of(k), to);
 
 	if (r > 0 && k->ki_pos != HERE)
 		k->ki_pos += r;
@@ -41,8 +49,7 @@ static ssize_t proxy_read_iter(struct kiocb *k, struct iov_iter *to)
 
 static ssize_t proxy_write_iter(struct kiocb *k, struct iov_iter *from)
 {
-	ssize_t r = ssi_rs_file_write(k->ki_filp->private_data, k->ki_filp,
-				      k->ki_pos == HERE ? -1 : k->ki_pos, how_of(k), from);
+	ssize_t r = ssi_rs_file_write(k->ki_filp->private_data, k->ki_filp, start_of(k), how_of(k), from);
 
 	if (r > 0 && k->ki_pos != HERE)
 		k->ki_pos += r;
@@ -242,7 +249,7 @@ static const struct file_operations regular_fops = {
 	.flock = proxy_lock,
 	.flush = proxy_flush,
 	.mmap = proxy_mmap,
-	.splice_read = copy_splice_read,
+	.splice_read = ssi_proxy_splice_read,
 	.splice_write = iter_file_splice_write,
 	.release = proxy_release,
 	.show_fdinfo = proxy_fdinfo,
