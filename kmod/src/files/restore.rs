@@ -68,7 +68,9 @@ pub fn passed(records: &[u8], here: NodeId, pid: u32) -> Result<KVVec<Held>> {
     let mut back = KVVec::<Arc<entry::Entry>>::new();
     let files = open_all(&parsed, here, pid, &Nothing, &|_| {}, &mut back).inspect_err(|_| {
         // Nobody else would close those that are not open yet.
-        for (f, _) in parsed.files().filter(|(f, _)| f.home.get() != here.get()) {
+        let is_lent = |f: &File| f.file_kind().is_some_and(|k| k.way() == Way::Forward);
+        let is_far = |f: &File| f.home.get() != here.get() && is_lent(f);
+        for (f, _) in parsed.files().filter(|(f, _)| is_far(f)) {
             if let Some(home) = NodeId::new(f.home.get()).filter(|_| f.id.get() != 0) {
                 guest::close(home, f.id.get());
             }

@@ -286,7 +286,11 @@ impl Captured {
                     }
                     let name = path.get(..len).unwrap_or(&[]);
                     let own = own(&d.file);
-                    let noted = self.note(&d.file, &f, kind, name, here, to, own)?;
+                    let mut noted = self.note(&d.file, &f, kind, name, here, to, own)?;
+                    let is_being_read = kind.number() == FileKind::Directory && f.pos != 0;
+                    if is_being_read && target.has(since::DIRECTORIES) {
+                        noted.file.id = U64::new(d.file.next_names().map_or(0, |hash| hash + 1));
+                    }
                     self.files.push(noted, GFP_KERNEL)?;
                     known.try_create_and_insert(d.file.identity(), n, GFP_KERNEL)?;
                     n

@@ -404,6 +404,11 @@ fn refused(errno: u32, step: u64, path: &[u8]) -> Refusal {
     if is(&EACCES) {
         return Refusal::named(Reason::Forbidden, 0, path);
     }
+    if is(&ESTALE) && !path.is_empty() {
+        let text = CString::try_from_fmt(fmt!("{} differs there", BStr::from_bytes(path)));
+        let text = text.as_ref().map_or(path, |text| text.to_bytes());
+        return Refusal::named(Reason::TargetRefused, errno.into(), text);
+    }
     if is(&EEXIST) && !path.is_empty() {
         let text = CString::try_from_fmt(fmt!("it has /{} already", BStr::from_bytes(path)));
         let text = text.as_ref().map_or(path, |text| text.to_bytes());

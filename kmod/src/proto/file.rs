@@ -117,7 +117,8 @@ unaligned! {
     /// One open file; its path or name follows.
     pub struct File {
         /// ID of the file in the table of `home`; 0 for a file that the target opens again. For a file that it creates, the
-        /// number of the [`OwnFile`](crate::image::OwnFile).
+        /// number of the [`OwnFile`](crate::image::OwnFile). For a directory that is being read, 1 more than a hash of the names
+        /// that come next, or 0.
         pub id: U64,
         /// Position, for a file that the target opens again.
         pub pos: U64,
@@ -168,7 +169,10 @@ impl File {
                     let id = self.id.get();
                     (id == 0 || node_of_id(id).is_some()) && !path.is_empty()
                 }
-                Way::Reopen => self.id.get() == 0 && path.first() == Some(&b'/'),
+                Way::Reopen => {
+                    let may_have_id = kind == FileKind::Directory && self.pos.get() != 0;
+                    (may_have_id || self.id.get() == 0) && path.first() == Some(&b'/')
+                }
                 Way::Create => (1..1 << 32).contains(&self.id.get()),
             };
         if sound {
