@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //
-// kept KIND    checks a state of the process: stopped, clocks, choices, relatives, locks
+// kept KIND    checks a state of the process: stopped, clocks, use, choices, relatives, locks
 // kept DIR     uses files in a directory that all machines have
 
 #include "guest.h"
 #include <poll.h>
+#include <pthread.h>
 #include <sched.h>
 #include <signal.h>
 #include <sys/file.h>
@@ -261,11 +262,81 @@ static void common(const char *dir)
 	must(unlink(path) == 0);
 }
 
+static volatile sig_atomic_t uses[2];
+
+static void count_use(int signal, siginfo_t *info, void *context)
+{
+	(void)signal, (void)context;
+	uses[info->si_value.sival_int]++;
+}
+
+static timer_t use_timer(clockid_t clock, int value, struct itimerspec times)
+{
+	struct sigevent event = { .sigev_notify = SIGEV_SIGNAL, .sigev_signo = SIGRTMIN, .sigev_value.sival_int = value };
+	timer_t timer;
+
+	must(timer_create(clock, &event, &timer) == 0 && timer_settime(timer, 0, &times, NULL) == 0);
+	return timer;
+}
+
+static int64_t left_ms(timer_t timer)
+{
+	struct itimerspec rest;
+
+	must(timer_gettime(timer, &rest) == 0);
+	return rest.it_value.tv_sec * 1000 + rest.it_value.tv_nsec / 1000000;
+}
+
+static void *sleep_with_timer(void *timer)
+{
+	sigset_t all;
+
+	must(sigfillset(&all) == 0 && pthread_sigmask(SIG_BLOCK, &all, NULL) == 0);
+	*(volatile timer_t *)timer = use_timer(CLOCK_THREAD_CPUTIME_ID, 1, (struct itimerspec){ .it_value.tv_sec = 100 });
+	for (;;)
+		pause();
+	return NULL;
+}
+
+/* Timers that count the processor time of the process, of this thread, and of one that sleeps. */
+static void use(void)
+{
+	const struct itimerspec often = { { 0, 50000000 }, { 0, 50000000 } }, long_time = { .it_value.tv_sec = 1000 };
+	struct sigaction action = { .sa_sigaction = count_use, .sa_flags = SA_SIGINFO | SA_RESTART };
+	static volatile timer_t of_sleeper;
+	timer_t of_all, of_this;
+	int64_t start, used, sleeper;
+	pthread_t thread;
+
+	must(sigaction(SIGRTMIN, &action, NULL) == 0);
+	use_timer(CLOCK_PROCESS_CPUTIME_ID, 0, often);
+	of_all = use_timer(CLOCK_PROCESS_CPUTIME_ID, 1, long_time);
+	of_this = use_timer(CLOCK_THREAD_CPUTIME_ID, 1, long_time);
+	start = now_ms(CLOCK_PROCESS_CPUTIME_ID);
+	must(pthread_create(&thread, NULL, sleep_with_timer, (void *)&of_sleeper) == 0);
+	while (!of_sleeper)
+		nap(10);
+	ready();
+	work_until_told();
+	sleeper = left_ms(of_sleeper);
+	for (uses[0] = 0, used = now_ms(CLOCK_PROCESS_CPUTIME_ID); uses[0] < 10; work())
+		must(now_ms(CLOCK_PROCESS_CPUTIME_ID) < used + 20000);
+	must(now_ms(CLOCK_PROCESS_CPUTIME_ID) > used + 300);
+	/* A thread that sleeps uses time only when it is moved. */
+	must(sleeper > 50000 && sleeper - left_ms(of_sleeper) < 100);
+	/* The clock of the process may also count what it took to move it. */
+	used = now_ms(CLOCK_PROCESS_CPUTIME_ID) - start;
+	must(1000000 - left_ms(of_all) > used / 4 && 1000000 - left_ms(of_all) < used + 2000);
+	must(1000000 - left_ms(of_this) > used / 4 && 1000000 - left_ms(of_this) < used + 2000);
+	same(uses[1], 0);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "stopped", stopped },
 		{ "clocks", clocks },
+		{ "use", use },
 		{ "choices", choices },
 		{ "relatives", relatives },
 		{ "locks", locks },

@@ -107,6 +107,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("held-stopped", |cluster| held(cluster, "kept stopped")),
         Test::new("held-stopped-alone", stopped),
         Test::new("held-clocks", |cluster| held(cluster, "kept clocks")),
+        Test::new("held-processor-time", |cluster| held(cluster, "kept use")),
         Test::new("held-choices", |cluster| held(cluster, "kept choices")),
         Test::new("held-relatives", |cluster| held(cluster, "kept relatives")),
         Test::new("held-locks", |cluster| held(cluster, "kept locks")),

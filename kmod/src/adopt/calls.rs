@@ -144,7 +144,8 @@ pub(super) fn of_timers(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall>
         push(create.with(s, event))?;
         if t.is_armed != 0 {
             let times = [t.interval_ns, t.expires_ns].map(|ns| [ns / NS, ns % NS]);
-            let set = Syscall::new(nr::TIMER_SETTIME, &[t.id.into(), ABSOLUTE, s, 0]);
+            let how = if t.counts_use() { 0 } else { ABSOLUTE };
+            let set = Syscall::new(nr::TIMER_SETTIME, &[t.id.into(), how, s, 0]);
             push(set.with(s, bytes_of(&[times.as_bytes()])?))?;
         }
     }

@@ -41,13 +41,20 @@ aligned! {
         pub tid: u32,
         /// Whether it was running.
         pub is_armed: u32,
-        /// When it expires next, as its clock shows the time to the process, ns.
+        /// When it expires next, as its clock shows the time to the process, ns. For processor time: how much is left.
         pub expires_ns: u64,
         /// Its period, ns; 0 if it expires once.
         pub interval_ns: u64,
     }
 }
 const _: () = assert!(size_of::<Later>() == 56 && size_of::<PosixTimer>() == 48);
+
+impl PosixTimer {
+    /// Whether it counts the processor time of the process or of a thread. The numbers of such clocks are negative.
+    pub fn counts_use(&self) -> bool {
+        (self.clock as i32) < 0
+    }
+}
 
 /// Maximum number of timers of a process.
 pub const MAX_TIMERS: usize = 4096;

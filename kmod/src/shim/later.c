@@ -170,11 +170,22 @@ void ssi_later_set(const struct ssi_later *l)
 #endif
 }
 
-/* The caller's process runs elsewhere from now on, and so do its timers of processor time. */
+/* Whether a timer of timer_create() counts processor time. */
+static bool counts_use(const struct k_itimer *t)
+{
+	return t->it_clock < 0;
+}
+
+/* The caller's process runs elsewhere from now on, and so do its timers of processor time. Its other threads stand still. */
 void ssi_cpu_timers_stop(void)
 {
+	struct k_itimer *t;
+
 	spin_lock_irq(&current->sighand->siglock);
 	memset(current->signal->it, 0, sizeof(current->signal->it));
+	hlist_for_each_entry(t, &current->signal->posix_timers, list)
+		if (counts_use(t))
+			cpu_timer_dequeue(&t->it.cpu);
 	spin_unlock_irq(&current->sighand->siglock);
 }
 
@@ -183,6 +194,67 @@ void ssi_cpu_timers_stop(void)
 static bool has_hrtimer(const struct k_itimer *t)
 {
 	return t->it_clock == CLOCK_REALTIME || t->it_clock == CLOCK_MONOTONIC || t->it_clock == CLOCK_BOOTTIME;
+}
+
+/* The thread of the caller's process whose time a timer counts, or its main thread if it counts that of all. NULL for another one. */
+static struct task_struct *counted_by(const struct k_itimer *t)
+{
+	struct task_struct *p;
+
+	guard(rcu)();
+	p = pid_task(t->it.cpu.pid, PIDTYPE_PID);
+	return p && same_thread_group(p, current) ? p : NULL;
+}
+
+/* The time on the clock of such a timer, as kernel/time/posix-cpu-timers.c reads it. */
+static u64 use_so_far(const struct k_itimer *t, const struct task_struct *p)
+{
+	const struct task_cputime_atomic *sum = &current->signal->cputimer.cputime_atomic;
+	struct ssi_usage u = { .utime_ns = p->utime, .stime_ns = p->stime, .runtime_ns = p->se.sum_exec_runtime };
+
+	if (CPUCLOCK_PERTHREAD(t->it_clock)) {
+		/* That of the thread. */
+	} else if (READ_ONCE(current->signal->posix_cputimers.timers_active)) {
+		u.utime_ns = atomic64_read(&sum->utime);
+		u.stime_ns = atomic64_read(&sum->stime);
+		u.runtime_ns = atomic64_read(&sum->sum_exec_runtime);
+	} else {
+		ssi_usage_get(&u);
+	}
+	switch (CPUCLOCK_WHICH(t->it_clock)) {
+	case CPUCLOCK_PROF:
+		return u.utime_ns + u.stime_ns;
+	case CPUCLOCK_VIRT:
+		return u.utime_ns;
+	default:
+		return u.runtime_ns;
+	}
+}
+
+/*
+ * Describes a timer of processor time by the time that is left. It need not be stopped: only a thread that returns to user mode
+ * lets it expire.
+ */
+static void describe_use(struct k_itimer *t, struct ssi_timer *s)
+{
+	u64 expires = cpu_timer_getexpires(&t->it.cpu), now;
+	struct task_struct *p;
+
+	guard(rcu)();
+	p = counted_by(t);
+	if (!p)
+		return;
+	/* Without a number it would be the clock of the thread that creates the timer. */
+	if (CPUCLOCK_PERTHREAD(t->it_clock))
+		s->clock = make_thread_cpuclock(p->pid, CPUCLOCK_WHICH(t->it_clock));
+	now = use_so_far(t, p);
+	if (expires > now)
+		s->expires_ns = expires - now;
+	else if (cpu_timer_queued(&t->it.cpu))
+		s->expires_ns = 1;
+	else if (expires && s->interval_ns)
+		s->expires_ns = s->interval_ns - (now - expires) % s->interval_ns;
+	s->is_armed = s->expires_ns != 0;
 }
 
 /*
@@ -195,7 +267,7 @@ int ssi_timers_pause(struct ssi_timer *v, int max)
 	int n = 0;
 
 	hlist_for_each_entry(t, &current->signal->posix_timers, list) {
-		if (!has_hrtimer(t))
+		if (counts_use(t) ? !counted_by(t) : !has_hrtimer(t))
 			return -EOPNOTSUPP;
 		if (n++ >= max)
 			return -E2BIG;
@@ -216,6 +288,10 @@ int ssi_timers_pause(struct ssi_timer *v, int max)
 			.tid = t->it_sigev_notify & SIGEV_THREAD_ID ? pid_nr(t->it_pid) : 0,
 			.interval_ns = ktime_to_ns(t->it_interval),
 		};
+		if (counts_use(t)) {
+			describe_use(t, s);
+			continue;
+		}
 		/* It may expire just now. */
 		s->is_armed = hrtimer_cancel(timer);
 		rest = ktime_to_ns(ktime_sub(hrtimer_get_expires(timer), hrtimer_cb_get_time(timer)));
@@ -241,7 +317,7 @@ void ssi_timers_resume(const struct ssi_timer *v, int n)
 	hlist_for_each_entry(t, &current->signal->posix_timers, list) {
 		if (i >= n || v[i].id != t->it_id)
 			return;
-		if (v[i++].is_armed && t->it_sigev_notify != SIGEV_NONE)
+		if (v[i++].is_armed && has_hrtimer(t) && t->it_sigev_notify != SIGEV_NONE)
 			hrtimer_start_expires(&t->it.real.timer, HRTIMER_MODE_ABS);
 	}
 }
