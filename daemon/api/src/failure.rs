@@ -151,7 +151,9 @@ pub fn hint(reason: Reason) -> &'static str {
         Reason::TargetLost => {
             "`ssictl node ls` shows the state of the nodes; it is safe to try again"
         }
-        Reason::SharedFiles => "it shares its table of files with another process",
+        Reason::SharedFiles => {
+            "move the processes that share its table of files or its directory with it"
+        },
         Reason::NoMajority => {
             "`ssictl cluster status` shows which nodes are missing; it is safe to try again when they are back"
         }

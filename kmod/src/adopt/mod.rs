@@ -20,6 +20,7 @@ mod rights;
 mod root;
 mod steps;
 mod stub;
+mod tables;
 mod terminal;
 mod tree;
 mod vdso;
@@ -37,6 +38,7 @@ use self::homecoming::Homecoming;
 use self::parse::Parsed;
 use self::release::LastStep;
 use self::steps::{carry_out, Made, Site};
+use self::tables::Sharing;
 use crate::image::{Creds, Machine};
 use crate::memory::pager::Pager;
 use crate::process::groups::Groups;
@@ -151,6 +153,8 @@ impl Expected {
 
 /// A process that is complete, but does not run yet.
 pub struct Adopted {
+    /// Its PID.
+    pub pid: u32,
     threads: KVec<Arc<Puppet>>,
     /// Its pager, if pages will follow.
     pub pager: Option<Arc<Pager>>,
@@ -165,6 +169,7 @@ pub struct Adopted {
     /// Whether it may have locks on files that are on other nodes.
     pub has_locks: bool,
     last: LastStep,
+    sharing: Option<Sharing>,
     home: Option<Homecoming>,
 }
 
@@ -276,6 +281,7 @@ pub fn adopt(
             threads,
             last,
             groups,
+            sharing,
         }) => {
             let comm = p
                 .threads
@@ -285,6 +291,8 @@ pub fn adopt(
             let started_on = p.process.started_on;
             let hops = p.process.hops;
             Ok(Adopted {
+                pid,
+                sharing,
                 threads,
                 pager,
                 comm,

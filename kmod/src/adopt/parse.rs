@@ -4,7 +4,7 @@
 
 use crate::base::params::spoken;
 use crate::image::{
-    self, fixed, Kind, Later, Mapping, PosixTimer, ProcessRecord, Records, Thread, MAX_TIMERS,
+    self, fixed, Kind, Later, Mapping, PosixTimer, ProcessRecord, Records, SharedTables, Thread, MAX_TIMERS,
 };
 use crate::sys::mm::{self, PAGE64};
 use crate::sys::prelude::*;
@@ -26,6 +26,7 @@ pub(super) struct Parsed<'a> {
     pub(super) pages: KVVec<(u64, &'a [u8])>,
     pub(super) later: Later,
     pub(super) timers: &'a [PosixTimer],
+    pub(super) tables: SharedTables,
     /// The processors on which threads may run, by thread ID.
     pub(super) affinity: KVVec<(u64, &'a [u8])>,
 }
@@ -90,6 +91,7 @@ impl<'a> Parsed<'a> {
                 pages: KVVec::new(),
                 later: Later::default(),
                 timers: &[],
+                tables: SharedTables::default(),
                 affinity: KVVec::new(),
             },
             GFP_KERNEL,
@@ -174,6 +176,7 @@ impl<'a> Parsed<'a> {
                     p.pages.push((a, data), GFP_KERNEL)?;
                 }
                 Kind::Later => p.later = fixed::<Later>(body).map_err(bad)?.0,
+                Kind::SharedTables => p.tables = fixed(body).map_err(bad)?.0,
                 Kind::Timers => {
                     p.timers = <[PosixTimer]>::ref_from_bytes(body).map_err(bad)?;
                     if p.timers.len() > MAX_TIMERS {

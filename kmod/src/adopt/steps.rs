@@ -11,6 +11,7 @@ use super::progress::Progress;
 use super::release::LastStep;
 use super::rights;
 use super::stub::Stub;
+use super::tables::{separate, Sharing};
 use super::vdso::{self, Native};
 use super::{Expected, Image};
 use crate::files;
@@ -49,6 +50,7 @@ pub(super) struct Site<'a> {
 pub(super) struct Made {
     pub(super) threads: KVec<Arc<Puppet>>,
     pub(super) last: LastStep,
+    pub(super) sharing: Option<Sharing>,
     /// Its supplementary groups, if some of them do not count on this node.
     pub(super) groups: Option<Arc<Groups>>,
 }
@@ -71,6 +73,9 @@ pub(super) fn carry_out(
     mut homecoming: Option<&mut Homecoming>,
 ) -> Result<Made> {
     site.progress.begin(Step::Memory);
+    if let Some(deputies) = site.deputies {
+        separate(site.p, site.leader, deputies)?;
+    }
     let mut threads = gather(site, homecoming.as_deref_mut())?;
     let native = match native {
         Some(native) => native,
@@ -90,6 +95,7 @@ pub(super) fn carry_out(
     Ok(Made {
         threads: present,
         last,
+        sharing: Sharing::of(site.p, site.leader)?,
         groups,
     })
 }

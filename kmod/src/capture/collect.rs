@@ -10,7 +10,7 @@ use super::refusal::{Judged, Refusal};
 use super::stop::Standstill;
 use super::write::{write_image, Contents};
 use crate::files;
-use crate::image::{self, Mapping};
+use crate::image::{self, Mapping, SharedTables};
 use crate::link::Target;
 use crate::memory::source::Range;
 use crate::process::{processes, signals};
@@ -25,6 +25,7 @@ use crate::sys::file::user_read;
 use crate::sys::later::{later, pause_timers};
 use crate::sys::mm::{Memory, PAGE64};
 use crate::sys::prelude::*;
+use crate::sys::tables::Table;
 use crate::sys::task::{self, GroupList, Queue, SigInfo, TaskRef};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 
@@ -91,13 +92,14 @@ impl Snapshot {
         here: NodeId,
         target: &Target,
         own: Option<Arc<Names>>,
+        tables: SharedTables,
     ) -> Judged<()> {
         let puppets = self.threads()?;
         let leader = puppets.first().ok_or(Refusal::new(Reason::Ending))?.clone();
         let slots = puppets.len() as u64;
         let (me, target) = (self.clone(), *target);
         leader.act_stopped(move |_| {
-            if let Err(r) = me.note_process(slots, here, &target, own) {
+            if let Err(r) = me.note_process(slots, here, &target, own, tables) {
                 me.threads.refuse(r);
             }
             Ok(Next::Stay)
@@ -119,6 +121,7 @@ impl Snapshot {
         here: NodeId,
         target: &Target,
         own: Option<Arc<Names>>,
+        tables: SharedTables,
     ) -> Judged<()> {
         if self.state.lock().is_over {
             return Err(Refusal::new(Reason::Unreachable));
@@ -141,12 +144,16 @@ impl Snapshot {
         copied?;
         let mut collected = collect(itimer)?;
         collected.timers = copy;
+        collected.tables = tables;
         {
             let mut s = self.state.lock();
             s.was_stopped = collected.later.stopped != 0;
             s.collected = Some(collected);
         }
-        let files = files::capture(here, target, &|f| own.as_ref()?.find(f))?;
+        let files = match tables.has_no_files() {
+            true => files::Captured::default(),
+            false => files::capture(here, target, &|f| own.as_ref()?.find(f))?,
+        };
         let process = processes::get(pid.into());
         if let Some(p) = process.as_ref().filter(|_| files.has_locks) {
             p.note_locks();
@@ -155,6 +162,11 @@ impl Snapshot {
             if !target.has(since::FILE_LOCKS) {
                 files.release();
                 return Err(Refusal::new(Reason::FileLock));
+            }
+            // The locks belong to the table of its deputy, which may get another one when it comes home.
+            if TaskRef::find(task::tid()).is_some_and(|t| t.tables().is_shared(Table::Files)) {
+                files.release();
+                return Err(Refusal::named(Reason::SharedFiles, 0, b"with locks"));
             }
             if let Some(c) = &mut self.state.lock().collected {
                 c.later.has_locks = 1;
@@ -318,6 +330,7 @@ fn collect(itimer: [u64; 2]) -> Result<KBox<Collected>> {
         vdso: read_vdso(&me)?,
         later: later(),
         timers: KVVec::new(),
+        tables: SharedTables::default(),
     };
     Ok(KBox::new(c, GFP_KERNEL)?)
 }

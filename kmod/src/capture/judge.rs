@@ -5,6 +5,7 @@
 use super::mappings::judge_memory;
 use super::own::{OwnFiles, Together};
 use super::refusal::{Judged, Refusal};
+use super::tables::judge_tables;
 use crate::image::family::Member;
 use crate::image::Misfit;
 use crate::link::{self, Target};
@@ -97,9 +98,6 @@ pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
     if f.mm_users > f.threads {
         return no(Reason::SharedMemory);
     }
-    if f.files_shared > f.threads || f.fs_shared > f.threads {
-        return no(Reason::SharedFiles);
-    }
     if f.sem_undo != 0 || f.shm_attached != 0 && !target.has(since::OWN_FILES) {
         return no(Reason::SysvIpc);
     }
@@ -138,7 +136,7 @@ fn find_task(pid: u32) -> Judged<TaskRef> {
 }
 
 /// The facts that decide whether `t`, the main thread of `pid`, may move. A reader of `/proc/PID/mem` counts as a user
-/// of the memory for a moment, and a thread uses memory and files before it counts as a thread, so this waits for both. A
+/// of the memory for a moment, and a thread uses the memory before it counts as a thread, so this waits for both. A
 /// pager of the module uses the memory too, but is not waited for.
 pub fn settled(t: &TaskRef, pid: u32) -> Facts {
     let look = || {
@@ -150,8 +148,7 @@ pub fn settled(t: &TaskRef, pid: u32) -> Facts {
         }
         f
     };
-    let is_settled =
-        |f: &Facts| f.files_shared.max(f.fs_shared).max(f.mm_users) <= f.threads || f.kthread != 0;
+    let is_settled = |f: &Facts| f.mm_users <= f.threads || f.kthread != 0;
     let mut f = look();
     for _ in 0..SETTLE_TRIES {
         if is_settled(&f) {
@@ -252,7 +249,11 @@ pub fn check(
             return Err(Refusal::named(Reason::Parent, 0, b"it has ended"));
         }
     }
-    judge(&settled(&t, pid), at_home(children, home == here), target)?;
+    let facts = settled(&t, pid);
+    judge(&facts, at_home(children, home == here), target)?;
+    if children != Children::Move || facts.children == 0 {
+        judge_tables(&[(pid, &t)])?;
+    }
     if known.is_none() && !here.allocates(pid) {
         return Err(Refusal::new(Reason::TooOld));
     }
@@ -348,6 +349,7 @@ fn look_at_family(root: u32, here: NodeId, target: &Target, devices: &[Device]) 
     for (pid, t) in &members {
         processes.push((*pid, t), GFP_KERNEL)?;
     }
+    judge_tables(&processes)?;
     let own = own_files(&processes, target, devices)?;
     for (pid, t) in &members {
         match look(t, *pid, &own, target) {

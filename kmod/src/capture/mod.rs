@@ -15,6 +15,7 @@ mod notes;
 mod own;
 mod refusal;
 mod stop;
+mod tables;
 mod terminal;
 mod write;
 
@@ -25,4 +26,5 @@ pub use judge::{
 pub use notes::Sent;
 pub use own::{Names, OwnFiles, Together};
 pub use refusal::{Judged, Refusal};
+pub use tables::{judge_tables, shared_tables};
 pub use terminal::SessionTerminal;

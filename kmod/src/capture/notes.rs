@@ -2,7 +2,7 @@
 
 //! What a stopped process has recorded about itself.
 
-use crate::image::{Creds, Later, PosixTimer, ProcessState};
+use crate::image::{Creds, Later, PosixTimer, ProcessState, SharedTables};
 use crate::puppet::Puppet;
 use crate::sys::prelude::*;
 use crate::sys::task::{Action, GroupList, SigInfo, ThreadState};
@@ -34,6 +34,7 @@ pub(super) struct Collected {
     pub(super) vdso: KVVec<u8>,
     pub(super) later: Later,
     pub(super) timers: KVVec<PosixTimer>,
+    pub(super) tables: SharedTables,
 }
 
 /// Signals that are in the image, and are still pending at the source.

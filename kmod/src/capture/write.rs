@@ -148,6 +148,10 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     if c.target.has(since::TIMERS) && !shared.timers.is_empty() {
         out.record(image::Kind::Timers, &[shared.timers.as_bytes()])?;
     }
+    // Only a member of a family has this.
+    if shared.tables != image::SharedTables::default() {
+        out.record(image::Kind::SharedTables, &[shared.tables.as_bytes()])?;
+    }
     out.record(image::Kind::Auxv, &[shared.auxv.as_bytes()])?;
     let (exe, id) = c.memory.exe()?;
     if is_equal(c.equal, id) {

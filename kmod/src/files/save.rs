@@ -93,6 +93,7 @@ struct Noted {
 }
 
 /// The open files of a process, ready to move.
+#[derive(Default)]
 pub struct Captured {
     /// Whether there are locks on them, which stay here.
     pub has_locks: bool,
@@ -237,13 +238,7 @@ pub fn pass(files: KVVec<Held>, here: NodeId, to: NodeId) -> Judged<Captured> {
 
 impl Captured {
     fn of(open: KVVec<OpenFd>, here: NodeId, target: &Target, own: Find<'_>) -> Judged<Self> {
-        let mut c = Self {
-            has_locks: false,
-            files: KVVec::new(),
-            fds: KVVec::new(),
-            made: KVVec::new(),
-            granted: KVVec::new(),
-        };
+        let mut c = Self::default();
         match c.collect(&open, here, target, own) {
             Ok(()) => Ok(c),
             Err(r) => {

@@ -24,6 +24,14 @@ aligned! {
         pub login_session: u32,
     }
 
+    /// Body of [`super::Kind::SharedTables`].
+    #[derive(Default)]
+    pub struct SharedTables {
+        /// The member of the family whose table of open files the process uses, and the one whose working directory and umask it
+        /// uses; 0 if it has its own.
+        pub with: [u32; 2],
+    }
+
     /// A timer of timer_create(2): struct ssi_timer of the C side. [`super::Kind::Timers`] consists of these.
     #[derive(Default)]
     pub struct PosixTimer {
@@ -48,6 +56,13 @@ aligned! {
     }
 }
 const _: () = assert!(size_of::<Later>() == 56 && size_of::<PosixTimer>() == 48);
+
+impl SharedTables {
+    /// Whether the open files are in the image of another process.
+    pub fn has_no_files(&self) -> bool {
+        self.with[0] != 0
+    }
+}
 
 impl PosixTimer {
     /// Whether it counts the processor time of the process or of a thread. The numbers of such clocks are negative.

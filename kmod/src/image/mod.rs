@@ -112,6 +112,8 @@ numbered! {
         Timers = 19,
         /// The thread ID (`u64`), then the processors on which it may run, one bit for each.
         Affinity = 20,
+        /// [`SharedTables`].
+        SharedTables = 21,
     }
 }
 

@@ -15,6 +15,7 @@ use crate::proto::id::NodeId;
 use crate::proto::migration::Step;
 use crate::proto::process::Notice;
 use crate::proto::wire::{self, Kind};
+use crate::puppet::Puppet;
 use crate::sys::prelude::*;
 use crate::sys::task;
 use crate::sys::work::{self, Queue};
@@ -133,6 +134,9 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     stat::add(Counter::MigrationsIn, 1);
     let v = Notice::new(a.token, pid);
     let _ = link::report(from, Kind::Committed, wire::bytes(&v));
+    for one in &all {
+        one.adopted.share_tables(|pid| Some(leader_of(&all, pid)?.tid));
+    }
     all.iter().for_each(|one| one.adopted.watch_parent());
     if let Some(terminal) = terminal {
         terminal.begin();
@@ -143,13 +147,15 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     Ok(())
 }
 
+/// The task that has built one of the processes.
+fn leader_of(all: &[Arrived], pid: u32) -> Option<Arc<Puppet>> {
+    let one = all.iter().find(|one| one.adopted.pid == pid);
+    one.map(|one| one.leader.clone())
+}
+
 /// Connects the processes with the files that only they use.
 fn connected(own_files: &OwnFiles, all: KVec<Arrived>) -> Result<KVec<Arrived>> {
-    let leader = |pid| {
-        let one = all.iter().find(|one| one.leader.tid == pid);
-        one.map(|one| one.leader.clone())
-    };
-    match own_files.connect(leader) {
+    match own_files.connect(|pid| leader_of(&all, pid)) {
         Ok(()) => Ok(all),
         Err(e) => {
             undo(all);

@@ -4,7 +4,7 @@
 
 use super::outgoing::Leaving;
 use crate::capture::{
-    is_away, judge, judge_machine, judge_state, settled, Children, Judged, OwnFiles, Refusal,
+    is_away, judge, judge_machine, judge_state, judge_tables, settled, shared_tables, Children, Judged, OwnFiles, Refusal,
     SessionTerminal, Snapshot, Together,
 };
 use crate::image::family::Member;
@@ -156,7 +156,17 @@ impl Movers {
                 _ => r.of_member(one.process.pid),
             })?;
         }
+        judge_tables(&movers.processes()?)?;
         Ok(movers)
+    }
+
+    /// The PID and a thread of each process.
+    fn processes(&self) -> Result<KVec<(u32, &TaskRef)>> {
+        let mut processes = KVec::with_capacity(self.all.len(), GFP_KERNEL)?;
+        for one in &self.all {
+            processes.push((one.process.pid, &one.leader), GFP_KERNEL)?;
+        }
+        Ok(processes)
     }
 
     fn finish(&self, from: usize) -> Judged<()> {
@@ -273,12 +283,15 @@ impl Movers {
         let mut own = self.own_files(target_can, m)?;
         own.terminal = terminal;
         let names = own.names()?;
+        let processes = self.processes()?;
         for one in &self.all {
+            let tables = shared_tables(&processes, one.process.pid, &one.leader);
             let collected = one
                 .snapshot
-                .collect(self.here, &m.there, Some(names.clone()));
+                .collect(self.here, &m.there, Some(names.clone()), tables);
             collected.map_err(|r| self.blame(one.process.pid, r))?;
         }
+        drop(processes);
         own.note_states(&puppet)?;
         if self.members.is_empty() {
             let root = self.all.first_mut().ok_or(Refusal::new(Reason::Ending))?;
@@ -322,10 +335,7 @@ impl Movers {
         if !target_can {
             return Ok(OwnFiles::default());
         }
-        let mut processes = KVec::with_capacity(self.all.len(), GFP_KERNEL)?;
-        for one in &self.all {
-            processes.push((one.process.pid, &one.leader), GFP_KERNEL)?;
-        }
+        let processes = self.processes()?;
         let has = |pid| self.find(pid).is_some() || self.members.iter().any(|m| m.pid == pid);
         OwnFiles::of(&Together {
             processes: &processes,

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /* The facts that decide whether a process may move. */
 #include <linux/cred.h>
-#include <linux/fdtable.h>
 #include <linux/fs_struct.h>
 #include <linux/mm.h>
 #include <linux/nsproxy.h>
@@ -20,7 +19,7 @@
 #include "task.h"
 #include "view.h"
 
-static_assert(sizeof(struct ssi_facts) == 120);
+static_assert(sizeof(struct ssi_facts) == 112);
 
 /*
  * This is a copy of the struct in ipc/sem.c. The threads of a process share one from the beginning, mostly an empty
@@ -201,10 +200,6 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 	other_mounts = ns && ns->mnt_ns != init_task.nsproxy->mnt_ns;
 	if (task_active_pid_ns(t) != &init_pid_ns)
 		f->ns_other = 1;
-	if (t->files)
-		f->files_shared = atomic_read(&t->files->count);
-	if (t->fs)
-		f->fs_shared = t->fs->users;
 	if (t->mm) {
 		f->mm_users = atomic_read(&t->mm->mm_users);
 		f->aio = !!rcu_access_pointer(t->mm->ioctx_table);

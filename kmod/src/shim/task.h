@@ -9,12 +9,19 @@
 struct ssi_facts {
 	u32 kthread, exiting, threads, mm_users;
 	u32 ptraced, seccomp, ns_other, compat;	/* seccomp: 1 filter, 2 syscall user dispatch */
-	u32 vfork_child, children, files_shared, fs_shared;
+	u32 vfork_child, children;
 	u32 sem_undo, shm_attached, io_uring, aio;
 	u32 posix_timers, policy, shstk, frozen;	/* frozen: 1 by its cgroup, 2 by a signal */
 	u32 uid, tracing_others, cpu_timers, real_parent;
 	u32 confined, mixed_rights;	/* by a security module; its threads have different credentials */
 	u8 comm[16];
+};
+
+/* What tasks can share: first the table of open files, then the working directory and the umask. */
+struct ssi_tables {
+	u64 key[2];		/* only to distinguish them */
+	u32 users[2];		/* tasks of all processes */
+	u32 threads, differ;	/* of this process; whether some of them have others */
 };
 
 struct ssi_creds {
@@ -218,6 +225,10 @@ void ssi_exit_probe_remove(void);
 int ssi_family(u32 root, struct ssi_member *v, int max);
 void ssi_exit_signal_set(int sig);
 void ssi_parent_death_signal_set(int sig);
+
+/* The functions that sys/tables.rs calls. */
+void ssi_tables_get(struct task_struct *t, struct ssi_tables *r);
+int ssi_tables_share(struct task_struct *t, struct task_struct *from, u32 which);
 
 /* Takes the lock of a task's signals. Returns NULL when the task has ended. */
 struct sighand_struct *ssi_signals_lock(struct task_struct *t, unsigned long *flags);

@@ -32,6 +32,7 @@ pub mod single;
 pub mod slot;
 pub mod socket;
 pub mod table;
+pub mod tables;
 pub mod task;
 pub mod terminal;
 pub mod trace;

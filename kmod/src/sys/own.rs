@@ -249,7 +249,12 @@ impl Held {
 }
 
 /// A task that does nothing, and ends when this is dropped.
-pub struct Idle(NonNull<bindings::task_struct>);
+pub struct Idle(pub(super) NonNull<bindings::task_struct>);
+
+// SAFETY: Any task may stop it, and that needs the only reference.
+unsafe impl Send for Idle {}
+// SAFETY: As above.
+unsafe impl Sync for Idle {}
 
 impl Idle {
     /// Starts it.

@@ -5,9 +5,7 @@
 use super::{add, Judged, OwnFiles, Refusal, Together};
 use crate::files::own::{entries_of, Descriptors};
 use crate::image::OwnKind;
-use crate::proto::file::MAX_FDS;
 use crate::proto::uapi::Reason;
-use crate::sys::file;
 use crate::sys::prelude::*;
 use kernel::rbtree::RBTree;
 
@@ -19,7 +17,7 @@ impl OwnFiles {
         }
         let mut all = RBTree::new();
         for (pid, t) in together.processes {
-            for d in file::descriptors(Some(t), MAX_FDS)? {
+            for d in together.descriptors(*pid, t)? {
                 all.try_create_and_insert((*pid, d.fd), d.file, GFP_KERNEL)?;
             }
         }

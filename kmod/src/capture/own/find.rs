@@ -3,6 +3,7 @@
 //! Finds the files that only the processes use that move together.
 
 use super::super::flags::{VM_MAYSHARE, VM_SHARED};
+use super::super::tables::shared_tables;
 use super::areas::Shared;
 use super::{add, Judged, Open, OwnFiles, Refusal};
 use crate::files::own::{for_each_segment, process_of, MAX_BYTES};
@@ -10,7 +11,7 @@ use crate::image::fdinfo::watched_devices;
 use crate::image::{OwnKind, Session, MAX_THREADS};
 use crate::proto::file::{flag, MAX_FDS, MAX_PATH_BYTES};
 use crate::proto::uapi::{Device, Reason};
-use crate::sys::file::{self, Held};
+use crate::sys::file::{self, Held, OpenFd};
 use crate::sys::mm::Memory;
 use crate::sys::own::{Inode, Own};
 use crate::sys::prelude::*;
@@ -47,6 +48,14 @@ impl Together<'_> {
     /// The root, or the only process.
     fn first(&self) -> u32 {
         self.processes.first().map_or(0, |p| p.0)
+    }
+
+    /// The descriptors of one of them. A table that several share counts for the first one.
+    pub(super) fn descriptors(&self, pid: u32, t: &TaskRef) -> Result<KVVec<OpenFd>> {
+        match shared_tables(self.processes, pid, t).has_no_files() {
+            true => Ok(KVVec::new()),
+            false => file::descriptors(Some(t), MAX_FDS),
+        }
     }
 
     /// The user to whom they belong.
@@ -233,7 +242,7 @@ impl OwnFiles {
         let mut known = RBTree::<usize, usize>::new();
         // The mapped files without names.
         let mut nameless = RBTree::<u64, Shared>::new();
-        for (_, t) in together.processes {
+        for (pid, t) in together.processes {
             if let Some(memory) = Memory::of(t) {
                 for file in self.note_areas(&memory, together, &mut nameless)? {
                     if known.get(&file.identity()).is_some() {
@@ -249,7 +258,7 @@ impl OwnFiles {
                     found.push(one, GFP_KERNEL)?;
                 }
             }
-            for d in file::descriptors(Some(t), MAX_FDS)? {
+            for d in together.descriptors(*pid, t)? {
                 let identity = d.file.identity();
                 let place = known.get(&identity).copied();
                 if let Some(f) = place.and_then(|k| found.get_mut(k)) {

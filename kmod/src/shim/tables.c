@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: GPL-2.0-only
+/* The table of open files of a task, and its working directory and umask. clone(2) lets processes share either. */
+#include <linux/fdtable.h>
+#include <linux/fs_struct.h>
+#include <linux/hash.h>
+#include <linux/sched/signal.h>
+#include <linux/sched/task.h>
+#include <linux/version.h>
+#include "task.h"
+
+static_assert(sizeof(struct ssi_tables) == 32);
+
+void ssi_tables_get(struct task_struct *t, struct ssi_tables *r)
+{
+	struct task_struct *p;
+
+	memset(r, 0, sizeof(*r));
+	guard(rcu)();
+	task_lock(t);
+	if (t->files && t->fs) {
+		r->key[0] = hash_ptr(t->files, 64);
+		r->key[1] = hash_ptr(t->fs, 64);
+		r->users[0] = atomic_read(&t->files->count);
+		r->users[1] = t->fs->users;
+		for_each_thread(t, p) {
+			const void *files = READ_ONCE(p->files), *fs = READ_ONCE(p->fs);
+
+			r->threads += files || fs;
+			r->differ |= (files && files != t->files) || (fs && fs != t->fs);
+		}
+	}
+	task_unlock(t);
+}
+
+/* The caller holds the task's lock, and somebody else uses its present table. */
+static void set_files(struct task_struct *t, struct files_struct *files)
+{
+	atomic_dec(&t->files->count);
+	t->files = files;
+}
+
+static void count_fs(struct fs_struct *fs, int more)
+{
+	read_seqlock_excl(&fs->seq);
+	fs->users += more;
+	read_sequnlock_excl(&fs->seq);
+}
+
+static void set_fs(struct task_struct *t, struct fs_struct *fs)
+{
+	count_fs(t->fs, -1);
+	t->fs = fs;
+#if LINUX_VERSION_CODE >= KERNEL_VERSION(7, 3, 0)
+	t->real_fs = fs;
+#endif
+}
+
+/*
+ * Lets `t` use what `from` uses: 0 for the open files, 1 for the directory. `t` is the caller, or a task that uses neither. Modules
+ * cannot free what it had before, so another task must go on using that until this returns. Returns 0 or ESRCH.
+ */
+int ssi_tables_share(struct task_struct *t, struct task_struct *from, u32 which)
+{
+	struct files_struct *files;
+	struct fs_struct *fs;
+
+	task_lock(from);
+	files = which == 0 ? from->files : NULL;
+	fs = which == 1 ? from->fs : NULL;
+	if (files)
+		atomic_inc(&files->count);
+	if (fs)
+		count_fs(fs, 1);
+	task_unlock(from);
+
+	task_lock(t);
+	if (files)
+		set_files(t, files);
+	if (fs)
+		set_fs(t, fs);
+	task_unlock(t);
+	return files || fs ? 0 : -ESRCH;
+}

@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The table of open files of a task, and its working directory and umask. clone(2) lets processes share either.
+
+use super::own::Idle;
+use super::task::{self, TaskRef};
+use crate::sys::prelude::*;
+use kernel::bindings::task_struct;
+use kernel::error::to_result;
+
+/// One of the two.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Table {
+    /// What `CLONE_FILES` shares.
+    Files = 0,
+    /// What `CLONE_FS` shares.
+    Directory = 1,
+}
+
+impl Table {
+    /// Both, in the order in which images have them.
+    pub const ALL: [Self; 2] = [Self::Files, Self::Directory];
+}
+
+/// Who uses those of a task: struct ssi_tables of the C side. All zeros if the task is ending.
+#[repr(C)]
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Tables {
+    key: [u64; 2],
+    users: [u32; 2],
+    /// Number of the threads of its process.
+    pub threads: u32,
+    /// Whether some of these have others.
+    pub differ: u32,
+}
+const _: () = assert!(size_of::<Tables>() == 32);
+
+impl Tables {
+    /// A number that is the same for all tasks that share it.
+    pub fn key(&self, which: Table) -> u64 {
+        self.key[which as usize]
+    }
+
+    /// The number of these tasks.
+    pub fn users(&self, which: Table) -> u32 {
+        self.users[which as usize]
+    }
+
+    /// Whether another process uses it, too.
+    pub fn is_shared(&self, which: Table) -> bool {
+        self.users(which) > self.threads
+    }
+}
+
+#[allow(
+    improper_ctypes,
+    reason = "only pointers to them cross, and their layout is bindgen's"
+)]
+unsafe extern "C" {
+    fn ssi_tables_get(t: *mut task_struct, r: *mut Tables);
+    fn ssi_tables_share(t: *mut task_struct, from: *mut task_struct, which: u32) -> c_int;
+}
+
+impl TaskRef {
+    /// Who uses its tables.
+    pub fn tables(&self) -> Tables {
+        let mut r = Tables::default();
+        // SAFETY: The task is referenced.
+        unsafe { ssi_tables_get(self.as_ptr(), &mut r) };
+        r
+    }
+}
+
+/// The tables of a task, which exist until this is dropped. Only the end of a task frees them, so one that does nothing has them.
+pub struct OldTables {
+    _task: Idle,
+    keys: Tables,
+}
+
+impl OldTables {
+    /// Keeps those of `t`, which stands still.
+    ///
+    /// # Errors
+    /// `ESRCH` when it is ending; `ENOMEM`.
+    pub fn of(t: &TaskRef) -> Result<Self> {
+        let task = Idle::start()?;
+        for which in Table::ALL {
+            // SAFETY: Both tasks are there. The idle one uses no tables, and shares its own with the kernel's other threads.
+            to_result(unsafe { ssi_tables_share(task.0.as_ptr(), t.as_ptr(), which as u32) })?;
+        }
+        let mut keys = Tables::default();
+        // SAFETY: The task is there.
+        unsafe { ssi_tables_get(task.0.as_ptr(), &mut keys) };
+        Ok(Self { _task: task, keys })
+    }
+
+    /// The caller gives up one of these tables, and uses that of `from`.
+    ///
+    /// # Errors
+    /// `EINVAL` when the caller has another one; `ESRCH` when `from` is ending.
+    pub fn replace(&self, which: Table, from: &TaskRef) -> Result {
+        let me = TaskRef::find(task::tid()).ok_or(ESRCH)?;
+        if me.tables().key(which) != self.keys.key(which) {
+            return Err(EINVAL);
+        }
+        // SAFETY: Both tasks are referenced, and the idle task goes on using the old table.
+        to_result(unsafe { ssi_tables_share(me.as_ptr(), from.as_ptr(), which as u32) })
+    }
+}
