@@ -41,6 +41,8 @@ fn memory_frame(peer: NodeId, class: Class, kind: Kind, payload: &[u8]) {
         | Kind::Commit
         | Kind::Committed
         | Kind::Abort
+        | Kind::ContentsAsk
+        | Kind::Contents
         | Kind::PagesTaken
         | Kind::Ended
         | Kind::Signal
@@ -71,6 +73,8 @@ fn control_frame(peer: NodeId, kind: Kind, payload: &mut KVVec<u8>) {
         | Kind::Commit
         | Kind::Committed
         | Kind::Abort
+        | Kind::ContentsAsk
+        | Kind::Contents
         | Kind::PagesTaken => migration::frame(peer, kind, payload),
         Kind::FileOp | Kind::FileReply | Kind::FileCancel => {
             files::frame(peer, kind, core::mem::take(payload));

@@ -2,12 +2,14 @@
 //
 // together KIND    a parent and its child use the same thing, and each finds what the other has done to it
 //
-// Kinds: tables
+// Kinds: tables large
 
 #include "guest.h"
 #include <pthread.h>
 #include <sched.h>
 #include <signal.h>
+#include <sys/mman.h>
+#include <sys/shm.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
@@ -62,10 +64,69 @@ static void tables(void)
 	same(umask(022), 0123);
 }
 
+#define MIB (1ul << 20)
+
+static unsigned char *map_shared(int fd, size_t bytes)
+{
+	void *at = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_NORESERVE | (fd < 0 ? MAP_ANONYMOUS : 0), fd, 0);
+
+	must(at != MAP_FAILED);
+	return at;
+}
+
+/* Shared memory of each kind that is larger than an image: one that is full, and others with data here and there. */
+static void large(void)
+{
+	const size_t sizes[] = { 5000 * MIB, 200 * MIB, 100 * MIB + 100 }, full_bytes = 36 * MIB, part = 300000;
+	int memfd = memfd_create("large", 0), named, segment = shmget(IPC_PRIVATE, sizes[2], 0600), go[2];
+	unsigned char *all[3];
+	uint64_t *full = (uint64_t *)map_shared(-1, full_bytes);
+	struct stat about;
+	char name[32], byte;
+	pid_t child;
+
+	snprintf(name, sizeof(name), "/large.%d", getpid());
+	named = shm_open(name, O_RDWR | O_CREAT | O_EXCL, 0600);
+	must(ftruncate(memfd, sizes[0]) == 0 && ftruncate(named, sizes[1]) == 0 && lseek(memfd, 77, SEEK_SET) == 77);
+	all[0] = map_shared(memfd, sizes[0]);
+	all[1] = map_shared(named, sizes[1]);
+	must((all[2] = shmat(segment, NULL, 0)) != (void *)-1 && shmctl(segment, IPC_RMID, NULL) == 0);
+	for (size_t i = 0; i < full_bytes / 8; i += 64)
+		full[i] = i + 1;
+	for (int i = 0; i < 3; i++) {
+		fill(all[i] + sizes[i] / 2, part, i);
+		fill(all[i] + sizes[i] - part, part, 10 + i);
+	}
+	must(pipe(go) == 0);
+	if ((child = fork()) == 0) {
+		must(read(go[0], &byte, 1) == 1);
+		full[1] = all[0][0] = all[1][0] = all[2][0] = 9;
+		_exit(PASSED);
+	}
+	ready();
+	work_until_told();
+	must(write(go[1], "x", 1) == 1);
+	reap(child);
+	same(full[1], 9);
+	for (size_t i = 0; i < full_bytes / 8; i += 64)
+		same(full[i], i + 1);
+	for (int i = 0; i < 3; i++) {
+		same(all[i][0], 9);
+		check_zero("a hole", all[i] + sizes[i] / 4, 4096);
+		check_fill("the middle", all[i] + sizes[i] / 2, part, i);
+		check_fill("the end", all[i] + sizes[i] - part, part, 10 + i);
+	}
+	must(fstat(memfd, &about) == 0 && about.st_blocks * 512ul < 16 * MIB);
+	same(about.st_size, sizes[0]);
+	same(lseek(memfd, 0, SEEK_CUR), 77);
+	must(shm_unlink(name) == 0);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "tables", tables },
+		{ "large", large },
 		{},
 	};
 

@@ -122,6 +122,7 @@ pub fn tests() -> Vec<Test> {
         }),
         Test::new("held-common", |cluster| held(cluster, "kept /home/user")),
         Test::new("held-tables", |cluster| held(cluster, "together tables")),
+        Test::new("held-large", |cluster| held(cluster, "together large")),
         Test::new("held-sendfile", |cluster| held(cluster, "reads sendfile")),
         Test::new("held-directories", |cluster| {
             held(cluster, "reads directories")

@@ -9,6 +9,7 @@
 
 mod awake;
 mod calls;
+mod contents;
 mod homecoming;
 mod memory;
 mod names;
@@ -26,6 +27,7 @@ mod tree;
 mod vdso;
 
 pub use self::awake::Awake;
+pub use self::contents::Requests;
 pub use self::names::Findable;
 pub use self::own::OwnFiles;
 pub use self::progress::Progress;

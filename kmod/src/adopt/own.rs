@@ -3,6 +3,7 @@
 //! Files that only the arriving processes use. They are created before the first process needs them, and all get the same.
 
 use super::calls::bytes_of;
+use super::contents::Requests;
 use super::names::Findable;
 use super::parse::bad;
 use super::root::Root;
@@ -66,10 +67,12 @@ impl OwnFiles {
     /// find some of them, which are deleted unless they are kept.
     ///
     /// # Errors
-    /// `EBADMSG` when the image is invalid; `EPERM` when the user may not have a pipe of that size; `ENOMEM`.
+    /// `EBADMSG` when the image is invalid; `EPERM` when the user may not have a pipe of that size; `ENOMEM`; the errors of
+    /// `requests`, by which large contents are fetched.
     pub fn create(
         images: &[u8],
         root: &Root,
+        requests: &Requests,
         terminal: Option<Arc<SessionTerminal>>,
     ) -> Result<(Arc<Self>, Findable)> {
         let mut own = Self {
@@ -114,7 +117,10 @@ impl OwnFiles {
                 }
                 Kind::OwnData => {
                     let (head, data) = fixed::<OwnData>(body).map_err(bad)?;
-                    own.fill(&head, data)?;
+                    match head.follows {
+                        0 => own.fill(&head, data)?,
+                        _ => own.fetch(head.number, root, requests)?,
+                    }
                 }
                 Kind::Session if own.sessions.len() < MAX_MEMBERS => {
                     let (s, _) = fixed::<Session>(body).map_err(bad)?;
@@ -174,6 +180,17 @@ impl OwnFiles {
         let other = end.other.and_then(|n| self.ends.get(&n));
         let other = other.map(|other| &other.file);
         kinds::of(end.kind).fill(&end.file, other, head.offset, data)
+    }
+
+    /// Fills a file in memory whose contents are not in the image.
+    fn fetch(&self, number: u32, root: &Root, requests: &Requests) -> Result {
+        let can = |e: &&End| matches!(e.kind, OwnKind::Memory | OwnKind::Segment);
+        let end = self.ends.get(&number).filter(can).ok_or(EBADMSG)?;
+        requests.fetch(number, end.file.own().bytes, |offset, data| {
+            let (kind, file) = (kinds::of(end.kind), end.file.clone());
+            // The pages count against the limits of the task that writes them.
+            root.puppet.ask(move || kind.fill(&file, None, offset, &data))
+        })
     }
 
     fn complete(&mut self, number: u32, state: &[u8]) -> Result {

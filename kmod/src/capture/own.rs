@@ -32,6 +32,18 @@ use zerocopy::IntoBytes;
 /// Number of entries of an epoll file in one record.
 const EPOLL_ENTRIES: usize = 8192;
 
+/// A file in memory that is larger is not in the image: the target asks for its contents.
+const IN_IMAGE_BYTES: u64 = 4 << 20;
+
+/// Says that the target must ask for the contents of a file.
+fn follows(number: u32) -> OwnData {
+    OwnData {
+        number,
+        follows: 1,
+        offset: 0,
+    }
+}
+
 /// An open file that only these processes use.
 struct Open {
     file: Held,
@@ -55,6 +67,11 @@ impl Open {
     /// Whether programs use it as their terminal, and not as the end that shows what they print.
     fn is_terminal(&self) -> bool {
         self.kind == OwnKind::Terminal && self.own.end != 0
+    }
+
+    /// Whether its contents follow the image.
+    fn is_large(&self) -> bool {
+        matches!(self.kind, OwnKind::Memory | OwnKind::Segment) && self.own.bytes > IN_IMAGE_BYTES
     }
 
     /// Why it cannot move.
@@ -262,8 +279,8 @@ impl OwnFiles {
         &self.sessions
     }
 
-    /// Passes the records of all files, with their states, to `file`, and their contents to `data`. The contents of a file that
-    /// is only mapped are in the images of the processes.
+    /// Passes the records of all files, with their states, to `file`, and their contents to `data`. The contents of a small file
+    /// that is only mapped are in the images of the processes.
     pub(super) fn write(
         &mut self,
         mut file: impl FnMut(&OwnFile, &[u8]) -> Result,
@@ -284,6 +301,10 @@ impl OwnFiles {
                     a.set_written(o.own.bytes / PAGE as u64)?
                 }
                 Some(_) => a.set_written(u64::MAX)?,
+                None if record.bytes > IN_IMAGE_BYTES && matches!(a.shared, Shared::Inode(..)) => {
+                    data(&follows(k), &[])?;
+                    a.set_written(u64::MAX)?;
+                }
                 None => {}
             }
         }
@@ -304,10 +325,14 @@ impl OwnFiles {
             if o.is_terminal() && self.open.iter().take(k).any(is_same) {
                 continue;
             }
+            if o.is_large() {
+                data(&follows(o.number), &[])?;
+                continue;
+            }
             let mut part = |offset: u64, bytes: &[u8]| {
                 let head = OwnData {
                     number: o.number,
-                    reserved: 0,
+                    follows: 0,
                     offset,
                 };
                 data(&head, bytes)
@@ -319,6 +344,18 @@ impl OwnFiles {
             }
         }
         Ok(())
+    }
+
+    /// Reads the next data of a file whose contents follow the image; see [`kinds::next_data`].
+    ///
+    /// # Errors
+    /// `EINVAL` when there is no such file; the errors of reading it.
+    pub fn next_data(&self, number: u32, offset: u64, to: &mut [u8]) -> Result<(u64, usize)> {
+        let file = match self.open.iter().find(|o| o.number == number) {
+            Some(o) => o.is_large().then(|| o.file.clone()),
+            None => self.areas.0.get((number as usize).wrapping_sub(1)).and_then(|a| a.file()),
+        };
+        kinds::next_data(&file.ok_or(EINVAL)?, offset, to)
     }
 
     /// Calls `f` with the addresses of those parts of a mapping whose contents no image has yet.

@@ -79,8 +79,8 @@ aligned! {
     pub struct OwnData {
         /// The number of the file in which the data waits to be read.
         pub number: u32,
-        /// Zero.
-        pub reserved: u32,
+        /// 1 if the target must ask for the contents of the file, which are too large for an image; otherwise 0.
+        pub follows: u32,
         /// Where the data belongs in memory. Other files get their data in the order of the records.
         pub offset: u64,
     }

@@ -110,7 +110,7 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
             (Some(tree), all, names)
         }
         None => {
-            let (own_files, names) = OwnFiles::create(&image, &creator, terminal.clone())?;
+            let (own_files, names) = OwnFiles::create(&image, &creator, &a.requests, terminal.clone())?;
             let image = Arc::new(Image::new(image.clone()), GFP_KERNEL)?;
             let mut all = KVec::with_capacity(1, GFP_KERNEL)?;
             let one = adopt_one(a, image, home, tasks, &own_files, a.token)?;
@@ -230,7 +230,7 @@ fn adopt_family(
         expected: a.expected.clone(),
         progress: a.progress.clone(),
     };
-    let (own_files, names) = OwnFiles::create(images, &creator, terminal)?;
+    let (own_files, names) = OwnFiles::create(images, &creator, &a.requests, terminal)?;
     let mut adopt = || -> Result {
         for m in members.iter().filter(|m| m.is_alive()) {
             let (first, rest) = family::first(images).map_err(|_| EBADMSG)?;

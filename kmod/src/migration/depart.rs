@@ -12,13 +12,13 @@ use super::outgoing::{leaving, Leaving, Stage};
 use super::report::tell_moved;
 use crate::base::params::push;
 use crate::base::stat::{self, Counter};
-use crate::capture::{at_home, check, Children, Judged, Refusal, Snapshot};
+use crate::capture::{at_home, check, Children, Judged, OwnFiles, Refusal, Snapshot};
 use crate::files::own::removal;
 use crate::link::{self, Target, Urgency};
 use crate::linux::{SIGKILL, WALL, WNOHANG};
 use crate::process::{lost, Role};
 use crate::proto::id::NodeId;
-use crate::proto::migration::{Begin, Step, CHUNK_BYTES};
+use crate::proto::migration::{Begin, Contents, Step, CHUNK_BYTES};
 use crate::proto::process::Notice;
 use crate::proto::uapi::{Device, FileId, Reason};
 use crate::proto::wire::{self, Class, Kind};
@@ -184,12 +184,15 @@ impl<'a> Written<'a> {
         }
         drop(image);
         m.timing.took(|r, us| r.sent_us = us);
-        match m.wait_not(Stage::Sent, READY_MS) {
-            Stage::Ready => {}
-            Stage::Failed(e, step) if e != ETIMEDOUT.to_errno().unsigned_abs() => {
-                return Err(refused(e, step, &m.take_path()))
+        loop {
+            match m.wait_not(Stage::Sent, READY_MS) {
+                Stage::Ready => break,
+                Stage::Asks(number, offset) => send_contents(m, &movers.own, number, offset)?,
+                Stage::Failed(e, step) if e != ETIMEDOUT.to_errno().unsigned_abs() => {
+                    return Err(refused(e, step, &m.take_path()))
+                }
+                _ => return Err(Refusal::new(Reason::TargetLost)),
             }
-            _ => return Err(Refusal::new(Reason::TargetLost)),
         }
         m.timing.took(|r, us| r.ready_us = us);
         let is_gone = |one: &Mover| {
@@ -426,6 +429,20 @@ fn refused(errno: u32, step: u64, path: &[u8]) -> Refusal {
 /// Ends a process at the target.
 fn end_there(m: &Leaving, pid: u32) {
     let _ = link::report_soon(m.target, Kind::Kill, Notice::new(0, pid));
+}
+
+/// Answers a request for the data of a large file in memory that comes at or after `offset`.
+fn send_contents(m: &Leaving, own: &OwnFiles, number: u32, offset: u64) -> Judged<()> {
+    const HEAD_BYTES: usize = size_of::<Contents>();
+    let mut frame = KVVec::from_elem(0u8, HEAD_BYTES + CHUNK_BYTES, GFP_KERNEL)?;
+    let (head, data) = frame.split_at_mut(HEAD_BYTES);
+    let (found, bytes) = own.next_data(number, offset, data)?;
+    head.copy_from_slice(wire::bytes(&Contents::new(m.token, number, found)));
+    frame.truncate(HEAD_BYTES + bytes);
+    // Before the answer, which the next request follows at once.
+    m.replace(Stage::Asks(number, offset), Stage::Sent);
+    link::send(m.target, Class::Control, Kind::Contents, frame, Urgency::Now)
+        .map_err(|_| Refusal::new(Reason::TargetLost))
 }
 
 fn send_image(m: &Leaving, image: &[u8]) -> Result {

@@ -2,12 +2,12 @@
 
 //! Migrations to this node: what ssid, the stub and the source have told about each of them.
 
-use crate::adopt::{self, Expected, Progress, Stub};
+use crate::adopt::{self, Expected, Progress, Requests, Stub};
 use crate::base::events;
 use crate::link;
 use crate::procfs::text::Text;
 use crate::proto::id::NodeId;
-use crate::proto::migration::{Begin, MAX_IMAGE_BYTES};
+use crate::proto::migration::{Begin, Contents, MAX_IMAGE_BYTES};
 use crate::proto::process::{Notice, Signal};
 use crate::proto::uapi::{Attr, Cmd};
 use crate::proto::wire::{self, Class, Kind};
@@ -40,6 +40,7 @@ pub struct Arriving {
     pub(super) token: u64,
     pub(super) expected: Arc<Expected>,
     pub(super) progress: Arc<Progress>,
+    pub(super) requests: Arc<Requests>,
     #[pin]
     state: SpinLock<Arrival>,
     #[pin]
@@ -171,11 +172,13 @@ impl Arriving {
 pub fn expect(token: u64, expected: Expected) -> Result {
     let expected = Arc::new(expected, GFP_KERNEL)?;
     let progress = Progress::new()?;
+    let requests = Requests::new(token, expected.from)?;
     let a = Arc::pin_init(
         pin_init!(Arriving {
             token,
             expected,
             progress,
+            requests,
             state <- new_spinlock!(Arrival {
                 stub: None,
                 prepared: None,
@@ -289,6 +292,7 @@ fn give_up(a: &Arc<Arriving>) -> bool {
         (s.whole, is_accepted)
     };
     a.changed.wake();
+    a.requests.cancel();
     if !whole {
         drop_arrival(a);
     }
@@ -349,6 +353,14 @@ pub(super) fn image_frame(
             refuse(&a, e);
             Err(e)
         }
+    }
+}
+
+/// Handles a part of a large file in memory.
+pub(super) fn contents(peer: NodeId, head: &Contents, data: &[u8]) -> Result {
+    match from(peer, head.token.get()) {
+        Some(a) => a.requests.answered(head, data),
+        None => Ok(()),
     }
 }
 

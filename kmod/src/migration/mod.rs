@@ -6,6 +6,8 @@
 //! source                                   target
 //!   stop all threads                         a stub (or the deputies) waits
 //!   write the image        -- Image -->      adopt
+//!                          <-- ContentsAsk  for each part of a large file in memory
+//!                          -- Contents -->
 //!                          <-- Ready --
 //!   (the source cannot take the process back on its own)
 //!                          -- Commit -->     from here on the guest is the process
@@ -56,6 +58,13 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
             let (v, path) = migration::abort(payload).map_err(|_| EINVAL)?;
             outgoing::answered(peer, kind, v, path);
             incoming::aborted(peer, v.token.get());
+        }
+        Kind::ContentsAsk | Kind::Contents => {
+            let (head, data) = wire::split(payload).map_err(|_| EINVAL)?;
+            if kind == Kind::Contents {
+                return incoming::contents(peer, head, data);
+            }
+            outgoing::asked(peer, head);
         }
         Kind::PagesTaken => {
             let v = notice().map_err(|_| EINVAL)?;

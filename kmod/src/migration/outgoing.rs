@@ -8,6 +8,7 @@ use crate::link::Target;
 use crate::process::Process;
 use crate::procfs::text::Text;
 use crate::proto::id::NodeId;
+use crate::proto::migration::Contents;
 use crate::proto::process::Notice;
 use crate::proto::uapi::Device;
 use crate::proto::wire::Kind;
@@ -26,6 +27,8 @@ table! {
 pub(super) enum Stage {
     /// Nothing yet.
     Sent,
+    /// It waits for the data at an offset of the file in memory with this number.
+    Asks(u32, u64),
     /// The process is complete there, but does not run.
     Ready,
     /// The process runs there.
@@ -112,6 +115,16 @@ impl Leaving {
         self.changed.wake();
     }
 
+    /// Changes the stage, unless the target has reported something else than `from` meanwhile.
+    pub(super) fn replace(&self, from: Stage, to: Stage) {
+        let mut now = self.reported.lock();
+        if now.stage == from {
+            now.stage = to;
+        }
+        drop(now);
+        self.changed.wake();
+    }
+
     /// Waits until the target has reported something else than `s`.
     pub(super) fn wait_not(&self, s: Stage, timeout_ms: u32) -> Stage {
         if self
@@ -152,6 +165,16 @@ pub(super) fn answered(peer: NodeId, kind: Kind, v: &Notice, path: &[u8]) {
     // Without memory, the user is not told the path.
     let _ = copy.extend_from_slice(path, GFP_KERNEL);
     m.set(stage, copy);
+}
+
+/// Handles a request of the target for a part of a large file in memory.
+pub(super) fn asked(peer: NodeId, head: &Contents) {
+    if let Some(m) = leaving::get(head.token.get()).filter(|m| m.target == peer) {
+        m.replace(
+            Stage::Sent,
+            Stage::Asks(head.number.get(), head.offset.get()),
+        );
+    }
 }
 
 /// Describes the migrations away from this node.

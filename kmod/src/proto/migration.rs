@@ -36,6 +36,33 @@ impl Begin {
     pub const DETACHED: u16 = 1;
 }
 
+unaligned! {
+    /// [`super::wire::Kind::ContentsAsk`], and the start of [`super::wire::Kind::Contents`].
+    pub struct Contents {
+        /// Identifies the migration.
+        pub token: U64,
+        /// Where in the file to look for data; in the answer, where the data was found.
+        pub offset: U64,
+        /// The number of the [`OwnFile`](crate::image::OwnFile).
+        pub number: U32,
+        /// Zero.
+        pub reserved: U32,
+    }
+}
+const _: () = assert!(size_of::<Contents>() == 24);
+
+impl Contents {
+    /// About the place `offset` of the file `number` in the migration `token`.
+    pub fn new(token: u64, number: u32, offset: u64) -> Self {
+        Self {
+            token: U64::new(token),
+            offset: U64::new(offset),
+            number: U32::new(number),
+            reserved: U32::new(0),
+        }
+    }
+}
+
 numbered! {
     /// What a target does for a process that arrives. If it fails, the [`Notice`] in
     /// [`super::wire::Kind::Abort`] has this number.

@@ -168,6 +168,10 @@ numbered! {
         Committed = 20,
         /// [`super::process::Notice`]: cancel this migration. A target that could not open a file adds the path.
         Abort = 21,
+        /// [`super::migration::Contents`]: the target asks for the next data of a large file in memory.
+        ContentsAsk = 40,
+        /// [`super::migration::Contents`], then that data; none at the end of the file.
+        Contents = 41,
         /// [`super::process::Ended`]: a guest has ended.
         Ended = 22,
         /// [`super::process::Signal`]: a signal for a guest.

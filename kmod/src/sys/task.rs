@@ -169,6 +169,12 @@ impl TaskRef {
         self.0.as_ptr()
     }
 
+    /// Its thread ID.
+    pub fn tid(&self) -> u32 {
+        // SAFETY: The task is referenced.
+        unsafe { (*self.as_ptr()).pid as u32 }
+    }
+
     /// The PID of its process.
     pub fn tgid(&self) -> u32 {
         // SAFETY: The task is referenced.

@@ -3,8 +3,10 @@
 //! The shared mappings of files that only the processes use that move together.
 
 use super::super::flags::VM_SHARED;
-use crate::sys::mm::{Vma, PAGE};
+use crate::sys::file::Held;
+use crate::sys::mm::{Memory, Vma, PAGE};
 use crate::sys::prelude::*;
+use crate::sys::task::TaskRef;
 
 /// Maximum number of files that are mapped shared. Each mapping is compared with all of them.
 const MAX_AREAS: usize = 4096;
@@ -32,6 +34,8 @@ pub(super) struct Area {
     pub(super) shared: Shared,
     /// Number of pages up to the last one that is mapped.
     pub(super) pages: u64,
+    /// A thread that has it mapped, and an address at which it has.
+    mapped: (u32, u64),
     /// The ranges of its pages that are in an image.
     written: KVVec<(u64, u64)>,
     /// How many mappings of these processes may write to it, and how many there are in all.
@@ -43,6 +47,11 @@ impl Area {
     /// Whether other processes, too, have mappings through which they may write to the file.
     pub(super) fn is_written_by_others(&self) -> bool {
         self.all_writers > self.writers
+    }
+
+    /// The file, which is not held: the references to it tell whether others use it.
+    pub(super) fn file(&self) -> Option<Held> {
+        Memory::of(&TaskRef::find(self.mapped.0)?)?.file_at(self.mapped.1)
     }
 
     /// The first `pages` are in an image already.
@@ -75,11 +84,11 @@ impl Area {
 pub(super) struct Areas(pub(super) KVVec<Area>);
 
 impl Areas {
-    /// Notes a mapping. Returns whether it is the first one of its file.
+    /// Notes a mapping of the thread `tid`. Returns whether it is the first one of its file.
     ///
     /// # Errors
     /// `E2BIG` when there are too many files.
-    pub(super) fn note(&mut self, v: &Vma) -> Result<bool> {
+    pub(super) fn note(&mut self, tid: u32, v: &Vma) -> Result<bool> {
         let shared = Shared::of(v);
         let pages = v.pgoff.saturating_add((v.end - v.start) / PAGE as u64);
         let writes = u32::from(v.flags & VM_SHARED != 0);
@@ -94,6 +103,7 @@ impl Areas {
         let area = Area {
             shared,
             pages,
+            mapped: (tid, v.start),
             written: KVVec::new(),
             writers: writes,
             all_writers: v.writers,

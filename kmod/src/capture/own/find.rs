@@ -6,7 +6,7 @@ use super::super::flags::{VM_MAYSHARE, VM_SHARED};
 use super::super::tables::shared_tables;
 use super::areas::Shared;
 use super::{add, Judged, Open, OwnFiles, Refusal};
-use crate::files::own::{for_each_segment, process_of, MAX_BYTES};
+use crate::files::own::{for_each_segment, process_of};
 use crate::image::fdinfo::watched_devices;
 use crate::image::{OwnKind, Session, MAX_THREADS};
 use crate::proto::file::{flag, MAX_FDS, MAX_PATH_BYTES};
@@ -197,7 +197,7 @@ impl OwnFiles {
                 let may_take = kind != OwnKind::Memory
                     || !f.file.has_shared_name()
                     || look.owner == together.user() && self.areas.number_of(shared).is_some();
-                may_take && is_memory && is_alone && has_all && look.bytes <= MAX_BYTES as u64
+                may_take && is_memory && is_alone && has_all
             }
             OwnKind::Pipe => is_alone,
             // Others that share the open file would share its offset, too. With a mapped file, that is given up.
@@ -244,7 +244,7 @@ impl OwnFiles {
         let mut nameless = RBTree::<u64, Shared>::new();
         for (pid, t) in together.processes {
             if let Some(memory) = Memory::of(t) {
-                for file in self.note_areas(&memory, together, &mut nameless)? {
+                for file in self.note_areas(t.tid(), &memory, together, &mut nameless)? {
                     if known.get(&file.identity()).is_some() {
                         continue;
                     }
@@ -296,6 +296,7 @@ impl OwnFiles {
     /// that have names at the target, each once.
     fn note_areas(
         &mut self,
+        tid: u32,
         memory: &Memory,
         together: &Together<'_>,
         nameless: &mut RBTree<u64, Shared>,
@@ -316,7 +317,7 @@ impl OwnFiles {
             if !has_path && (v.flags & VM_SHARED == 0 || v.file_refs == 0) {
                 continue;
             }
-            if !self.areas.note(v)? {
+            if !self.areas.note(tid, v)? {
                 continue;
             }
             // Also if it was closed after it was mapped.

@@ -100,6 +100,24 @@ impl Kind for Memory {
     }
 }
 
+/// Reads from the first place at or after `offset` at which a file in memory, or a deleted one, has no hole. Returns that place and
+/// the number of bytes, which is 0 at the end.
+///
+/// # Errors
+/// The errors of opening and reading it.
+pub fn next_data(file: &Held, offset: u64, to: &mut [u8]) -> Result<(u64, usize)> {
+    const SEEK_DATA: i32 = 3;
+    let from = i64::try_from(offset).map_err(|_| EINVAL)?;
+    // The position of the file itself is that of the process.
+    let twin = file.again(flag::LARGE)?;
+    let found = match twin.seek(from, SEEK_DATA) {
+        Err(e) if e == ENXIO => Ok((offset, 0)),
+        at => at.and_then(|at| Ok((at as u64, twin.read(to, at)?))),
+    };
+    twin.put_now();
+    found
+}
+
 /// The path of a file whose name moves with it, from its state.
 pub fn shared_name_in(state: &[u8]) -> Option<&[u8]> {
     let s: MemoryState = state_in(state).ok()?;

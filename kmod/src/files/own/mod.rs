@@ -19,7 +19,7 @@ mod terminal;
 mod timer;
 
 pub use epoll::{entries_of, Descriptors};
-pub use memory::shared_name_in;
+pub use memory::{next_data, shared_name_in};
 pub use proc::process_of;
 pub use segment::{for_each_segment, removal};
 pub use socket::states_in as sockets_in;
@@ -30,7 +30,7 @@ use crate::sys::file::Held;
 use crate::sys::prelude::*;
 use kernel::sync::Arc;
 
-/// Maximum number of bytes in one such file. They are in the image, and the processes stand still until it has arrived.
+/// Maximum number of bytes that wait in a socket. They are in the image.
 pub const MAX_BYTES: usize = 32 << 20;
 
 /// The ends of a file, without those that were closed. Most files have only the first.

@@ -5,6 +5,7 @@
 use super::memory::Memory;
 use super::{bytes_of, only, state_in, Creator, Ends, Kind, Part};
 use crate::image::{ipc, SegmentState};
+use crate::proto::file::flag;
 use crate::puppet::{Puppet, Syscall};
 use crate::sys::file::Held;
 use crate::sys::prelude::*;
@@ -113,7 +114,7 @@ fn describe(puppet: &Arc<Puppet>, s: &SegmentState) -> Result<Held> {
 
 /// Calls `f` with the memory of a segment as an ordinary file, which counts as a user of it until it is closed.
 fn opened(segment: &Held, flags: u32, f: impl FnOnce(&Held) -> Result) -> Result {
-    let file = segment.again(flags)?;
+    let file = segment.again(flags | flag::LARGE)?;
     let result = f(&file);
     file.put_now();
     result
