@@ -224,15 +224,24 @@ int main(int argc, char **argv)
 		struct sembuf up = { 0, 1, SEM_UNDO };
 
 		must(id >= 0 && semop(id, &up, 1) == 0);
+		share(0);
 		until_told();
+		stop_helper();
 		same(semctl(id, 0, GETVAL), 1);
 		must(semctl(id, 0, IPC_RMID) == 0);
 	} else if (strcmp(kind, "sysv-semaphore") == 0) {
+		// Another program has used one of the set.
 		int id = semget(IPC_PRIVATE, 3, 0600);
 		struct sembuf up = { 2, 1, 0 };
 
-		must(id >= 0 && semop(id, &up, 1) == 0);
+		must(id >= 0 && semop(id, &up, 1) == 0 && (helper = vfork()) >= 0);
+		if (helper == 0) {
+			semop(id, &(struct sembuf){ 0, 1, 0 }, 1);
+			execlp("sleep", "sleep", "1000", NULL);
+			_exit(FAILED);
+		}
 		until_told();
+		stop_helper();
 		same(semctl(id, 2, GETVAL), 1);
 		must(semctl(id, 0, IPC_RMID) == 0);
 	} else if (strcmp(kind, "sysv-queue") == 0) {
@@ -243,7 +252,9 @@ int main(int argc, char **argv)
 		} message = { 5, "letter" }, got;
 
 		must(id >= 0 && msgsnd(id, &message, sizeof(message.text), 0) == 0);
+		share(0);
 		until_told();
+		stop_helper();
 		same(msgrcv(id, &got, sizeof(got.text), 5, IPC_NOWAIT), (int)sizeof(got.text));
 		must(msgctl(id, IPC_RMID, NULL) == 0);
 	} else if (strcmp(kind, "sysv-inherited") == 0) {

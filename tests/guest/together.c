@@ -2,13 +2,15 @@
 //
 // together KIND    a parent and its child use the same thing, and each finds what the other has done to it
 //
-// Kinds: tables large
+// Kinds: tables large semaphores queue
 
 #include "guest.h"
 #include <pthread.h>
 #include <sched.h>
 #include <signal.h>
 #include <sys/mman.h>
+#include <sys/msg.h>
+#include <sys/sem.h>
 #include <sys/shm.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -122,11 +124,80 @@ static void large(void)
 	must(shm_unlink(name) == 0);
 }
 
+/* The child has taken one semaphore until it ends, and waits for another one. */
+static void semaphores(void)
+{
+	key_t key = 0x5e000000 | getpid();
+	int id = semget(key, 3, IPC_CREAT | IPC_EXCL | 0640);
+	unsigned short values[3] = { 5, 0, 32767 };
+	struct semid_ds about;
+	pid_t child;
+
+	must(id >= 0 && semctl(id, 0, SETALL, values) == 0);
+	must(semop(id, &(struct sembuf){ 2, -7, 0 }, 1) == 0);
+	if ((child = fork()) == 0) {
+		must(semop(id, (struct sembuf[]){ { 0, -2, SEM_UNDO }, { 2, 3, SEM_UNDO } }, 2) == 0);
+		must(semop(id, &(struct sembuf){ 1, -1, 0 }, 1) == 0);
+		_exit(PASSED);
+	}
+	while (semctl(id, 1, GETNCNT) != 1)
+		nap(10);
+	ready();
+	work_until_told();
+	same(semget(key, 0, 0), id);
+	must(semctl(id, 0, IPC_STAT, &about) == 0 && about.sem_perm.mode == 0640 && about.sem_perm.cuid == geteuid());
+	must(semctl(id, 0, GETALL, values) == 0 && values[0] == 3 && values[1] == 0 && values[2] == 32763);
+	same(semctl(id, 0, GETPID), child);
+	same(semctl(id, 1, GETNCNT), 1);
+	must(semop(id, &(struct sembuf){ 1, 1, 0 }, 1) == 0);
+	reap(child);
+	must(semctl(id, 0, GETALL, values) == 0 && values[0] == 5 && values[1] == 0 && values[2] == 32760);
+	must(semctl(id, 0, IPC_RMID) == 0);
+}
+
+/* One queue has messages in it. The child waits for another one that nobody has used yet. */
+static void queue(void)
+{
+	static const size_t sizes[] = { 8192, 0, 5, 4500 };
+	static struct {
+		long type;
+		char text[8192];
+	} message;
+	int full = msgget(IPC_PRIVATE, 0600), empty = msgget(IPC_PRIVATE, 0600);
+	struct msqid_ds about;
+	pid_t child;
+
+	for (int i = 0; i < 4; i++) {
+		message.type = 9 - i;
+		fill(message.text, sizes[i], i);
+		must(msgsnd(full, &message, sizes[i], 0) == 0);
+	}
+	if ((child = fork()) == 0) {
+		same(msgrcv(empty, &message, 10, 77, 0), 3);
+		_exit(PASSED);
+	}
+	nap(200);
+	ready();
+	work_until_told();
+	must(msgctl(full, IPC_STAT, &about) == 0 && about.msg_qnum == 4 && about.msg_lspid == getpid());
+	for (int i = 0; i < 4; i++) {
+		same(msgrcv(full, &message, sizeof(message.text), 0, IPC_NOWAIT), sizes[i]);
+		same(message.type, 9 - i);
+		check_fill("a message", message.text, sizes[i], i);
+	}
+	message.type = 77;
+	must(msgsnd(empty, &message, 3, 0) == 0);
+	reap(child);
+	must(msgctl(full, IPC_RMID, NULL) == 0 && msgctl(empty, IPC_RMID, NULL) == 0);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "tables", tables },
 		{ "large", large },
+		{ "semaphores", semaphores },
+		{ "queue", queue },
 		{},
 	};
 

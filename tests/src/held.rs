@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use crate::cluster::{Cluster, Kind, N1, N2, N3};
 use crate::host::eventually;
@@ -132,7 +132,15 @@ pub fn tests() -> Vec<Test> {
         Test::new("held-rights", rights),
         Test::new("held-names", names),
     ];
-    tests.into_iter().map(Test::calm).collect()
+    let mut tests: Vec<Test> = tests.into_iter().map(Test::calm).collect();
+    // The IDs of other tests would be in their way.
+    tests.push(Test::new("held-semaphores", |cluster| {
+        system_v(cluster, "together semaphores", "sem")
+    }));
+    tests.push(Test::new("held-queue", |cluster| {
+        system_v(cluster, "together queue", "msg")
+    }));
+    tests
 }
 
 fn held(cluster: &Cluster, line: &str) -> Result<()> {
@@ -142,6 +150,17 @@ fn held(cluster: &Cluster, line: &str) -> Result<()> {
         Doing::Computing,
         &[N2, N1, N2, N3],
     )
+}
+
+/// Semaphores and queues go with their processes, and none is left where these have been. `table` is their file in `/proc/sysvipc`.
+fn system_v(cluster: &Cluster, line: &str, table: &str) -> Result<()> {
+    let look = format!("tail -n +2 /proc/sysvipc/{table}");
+    let all = || cluster.on_all(&cluster.nodes(), |node| cluster.sh(node, &look));
+    let before = all()?;
+    held(cluster, line)?;
+    let after = all()?;
+    ensure!(after == before, "{before:?} has become {after:?}");
+    Ok(())
 }
 
 /// A process that the user has stopped moves, stays stopped, and goes on when he continues it at home.

@@ -136,7 +136,7 @@ pub fn hint(reason: Reason) -> &'static str {
         Reason::Frozen => "thaw its cgroup, or let it continue",
         Reason::Unreachable => "it is inside a system call that cannot be interrupted; try again",
         Reason::SysvIpc => {
-            "System V semaphores and message queues cannot move yet, nor shared memory that is not attached"
+            "System V objects move only with all their users, and shared memory only if it is attached; `ipcs` lists them"
         }
         Reason::AsyncIo => "asynchronous I/O and io_uring cannot move yet",
         Reason::TooLarge => "it has more threads, mappings or files than can be moved",
@@ -153,7 +153,7 @@ pub fn hint(reason: Reason) -> &'static str {
         }
         Reason::SharedFiles => {
             "move the processes that share its table of files or its directory with it"
-        },
+        }
         Reason::NoMajority => {
             "`ssictl cluster status` shows which nodes are missing; it is safe to try again when they are back"
         }

@@ -353,12 +353,17 @@ impl Cluster {
     }
 }
 
-/// Checks whether the processes that would move use System V queues or semaphores, which stay here. What a process got from its
-/// parent, it may use later.
+/// Checks whether the processes that would move may share System V queues or semaphores with relatives that stay: what a process
+/// got from its parent, it may use later. If none stays, the module takes along what only they use.
 async fn uses_ipc(about: About) -> Result<(), Failure> {
     let look = move || {
         let mut users = proc::moving(about.pid, about.leave_children);
-        users.extend(proc::copies(about.pid));
+        let mut copies = proc::copies(about.pid);
+        copies.retain(|copy| !users.contains(copy));
+        if copies.is_empty() {
+            return None;
+        }
+        users.extend(copies);
         ipc::used_by(&users)
     };
     match blocking(look).await {

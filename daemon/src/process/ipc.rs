@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! System V message queues and semaphores. They belong to a node and not to a process, which would not find them after a move.
+//! System V message queues and semaphores. They belong to a node and not to a process, and stay if one of their users does.
 //! The kernel remembers only who used one last.
 
 use std::fs;

@@ -11,6 +11,7 @@ mod awake;
 mod calls;
 mod contents;
 mod homecoming;
+mod ipc;
 mod memory;
 mod names;
 mod own;
@@ -28,6 +29,7 @@ mod vdso;
 
 pub use self::awake::Awake;
 pub use self::contents::Requests;
+pub use self::ipc::create_ipc;
 pub use self::names::Findable;
 pub use self::own::OwnFiles;
 pub use self::progress::Progress;

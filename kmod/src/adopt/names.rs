@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! What others can find of that which arrives with the processes: files in `/dev/shm`, and System V shared memory.
+//! What others can find of that which arrives with the processes: files in `/dev/shm`, and System V objects.
 
 use super::root::Root;
-use crate::files::own::{removal, shared_name_in};
+use crate::files::own::{shared_name_in, Object};
 use crate::image::{fixed, OwnKind, SegmentState};
 use crate::puppet::{Expect, Puppet};
 use crate::sys::file::Held;
@@ -11,10 +11,10 @@ use crate::sys::prelude::*;
 use crate::sys::shared_name::NewNames;
 use kernel::sync::Arc;
 
-/// System V shared memory that a puppet has created.
-struct Segment {
+/// A System V object that a puppet has created.
+struct Created {
     puppet: Arc<Puppet>,
-    id: u32,
+    object: Object,
     is_doomed: bool,
     /// Whether the puppet is a deputy. Its user may have frozen it, so nobody waits for it.
     is_deputy: bool,
@@ -24,7 +24,7 @@ struct Segment {
 #[derive(Default)]
 pub struct Findable {
     files: NewNames,
-    segments: KVec<Segment>,
+    objects: KVec<Created>,
 }
 
 impl Findable {
@@ -37,29 +37,41 @@ impl Findable {
             OwnKind::Memory if shared_name_in(state).is_some() => self.files.add(file),
             OwnKind::Segment => {
                 let (s, _) = fixed::<SegmentState>(state).map_err(|_| EBADMSG)?;
-                let one = Segment {
-                    puppet: by.puppet.clone(),
-                    id: s.id,
-                    is_doomed: s.mode & SegmentState::DOOMED != 0,
-                    is_deputy: by.at_home,
-                };
-                Ok(self.segments.push(one, GFP_KERNEL)?)
+                self.add_object(
+                    Object::Segment(s.id),
+                    s.mode & SegmentState::DOOMED != 0,
+                    by,
+                )
             }
             _ => Ok(()),
         }
     }
 
+    /// Adds a System V object that `by` has created. `is_doomed`: it is removed even if the processes arrive.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub(super) fn add_object(&mut self, object: Object, is_doomed: bool, by: &Root) -> Result {
+        let one = Created {
+            puppet: by.puppet.clone(),
+            object,
+            is_doomed,
+            is_deputy: by.at_home,
+        };
+        Ok(self.objects.push(one, GFP_KERNEL)?)
+    }
+
     /// From now on, it belongs to the processes, which have it mapped.
     pub fn keep(mut self) {
         core::mem::take(&mut self.files).keep();
-        self.segments.retain(|s| s.is_doomed);
+        self.objects.retain(|s| s.is_doomed);
     }
 }
 
 impl Drop for Findable {
     fn drop(&mut self) {
-        for s in &self.segments {
-            let removal = removal(s.id);
+        for s in &self.objects {
+            let removal = s.object.removal();
             let removed = match s.is_deputy {
                 true => s
                     .puppet
@@ -68,7 +80,7 @@ impl Drop for Findable {
                 false => s.puppet.call(removal).map(drop),
             };
             if let Err(e) = removed {
-                pr_warn!("shared memory {} is left over: {:?}\n", s.id, e);
+                pr_warn!("{:?} is left over: {:?}\n", s.object, e);
             }
         }
     }

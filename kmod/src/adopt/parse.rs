@@ -192,6 +192,8 @@ impl<'a> Parsed<'a> {
                 }
                 // These were created before.
                 Kind::OwnFile | Kind::OwnData | Kind::Terminal | Kind::Session => {}
+                // These are created for all processes together.
+                Kind::Ipc => {}
                 // The migration has taken the images of a family apart.
                 Kind::Family => return Err(EBADMSG),
                 Kind::End => ended = true,

@@ -3,6 +3,7 @@
 //! Collection: a stopped process records the state that its threads share, and an image is written from that.
 
 use super::changes::Changes;
+use super::ipc::IpcId;
 use super::judge::judge_registers;
 use super::notes::{Collected, Sent};
 use super::own::{Names, OwnFiles};
@@ -81,6 +82,14 @@ impl Snapshot {
     /// `ENOMEM`.
     pub fn threads(&self) -> Result<KVec<Arc<Puppet>>> {
         self.threads.puppets()
+    }
+
+    /// Adds the System V semaphores and queues for which the threads have waited.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn awaited(&self, all: &mut KVec<IpcId>) -> Result {
+        self.threads.awaited(all)
     }
 
     /// Has the leader record the state that the threads share, and create a park area for all of them.

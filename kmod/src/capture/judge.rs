@@ -2,6 +2,7 @@
 
 //! Judgement: whether a process can move, and what prevents it.
 
+use super::ipc::OwnIpc;
 use super::mappings::judge_memory;
 use super::own::{OwnFiles, Together};
 use super::refusal::{Judged, Refusal};
@@ -98,7 +99,7 @@ pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
     if f.mm_users > f.threads {
         return no(Reason::SharedMemory);
     }
-    if f.sem_undo != 0 || f.shm_attached != 0 && !target.has(since::OWN_FILES) {
+    if f.shm_attached != 0 && !target.has(since::OWN_FILES) {
         return no(Reason::SysvIpc);
     }
     if f.io_uring != 0 || f.aio != 0 {
@@ -298,6 +299,7 @@ fn own_files(
     target: &Target,
     devices: &[Device],
 ) -> Judged<OwnFiles> {
+    OwnIpc::of(processes, None, target)?;
     if !target.has(since::OWN_FILES) {
         return Ok(OwnFiles::default());
     }

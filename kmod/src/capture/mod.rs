@@ -9,6 +9,7 @@
 mod changes;
 mod collect;
 mod flags;
+mod ipc;
 mod judge;
 mod mappings;
 mod notes;
@@ -20,6 +21,7 @@ mod terminal;
 mod write;
 
 pub use collect::Snapshot;
+pub use ipc::{IpcId, OwnIpc};
 pub use judge::{
     at_home, check, is_away, judge, judge_machine, judge_state, settled, why, Children,
 };

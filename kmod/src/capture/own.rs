@@ -14,12 +14,13 @@ mod numbers;
 pub use self::find::Together;
 
 use self::areas::{Areas, Shared};
+use super::ipc::OwnIpc;
 use super::refusal::{Judged, Refusal};
 use super::terminal::SessionTerminal;
-use crate::files::own::{self as kinds, Ends};
+use crate::files::own::{self as kinds, Ends, Object};
 use crate::image::{EpollEntry, OwnData, OwnFile, OwnKind, Session};
 use crate::proto::uapi::Reason;
-use crate::puppet::Puppet;
+use crate::puppet::{Expect, Puppet, Syscall};
 use crate::sys::file::Held;
 use crate::sys::mm::{Vma, PAGE};
 use crate::sys::own::Own;
@@ -106,6 +107,8 @@ impl Names {
 pub struct OwnFiles {
     /// The terminal of their session.
     pub terminal: Option<SessionTerminal>,
+    /// Their System V semaphores and message queues.
+    pub ipc: OwnIpc,
     areas: Areas,
     open: KVVec<Open>,
     /// How many references to open files the processes have, by [`Vma::file_key`].
@@ -135,6 +138,7 @@ impl Default for OwnFiles {
     fn default() -> Self {
         Self {
             terminal: None,
+            ipc: OwnIpc::default(),
             areas: Areas(KVVec::new()),
             open: KVVec::new(),
             known: RBTree::new(),
@@ -183,8 +187,8 @@ impl OwnFiles {
         Ok(())
     }
 
-    /// The processes have left. Returns the IDs of their System V shared memory, which still exists here.
-    pub fn leave(mut self) -> KVec<u32> {
+    /// The processes have left. Returns the system calls that remove their System V objects, which still exist here.
+    pub fn leave(mut self) -> KVec<Syscall> {
         for o in self.open.iter().filter(|o| o.kind == OwnKind::Terminal) {
             o.file.forget_session();
         }
@@ -193,9 +197,12 @@ impl OwnFiles {
         }
         self.names.delete();
         let mut left = KVec::new();
-        for o in self.open.iter().filter(|o| o.kind == OwnKind::Segment) {
-            if left.push(o.own.segment, GFP_KERNEL).is_err() {
-                pr_warn!("shared memory {} is left over\n", o.own.segment);
+        let segments = self.open.iter().filter(|o| o.kind == OwnKind::Segment);
+        let segments = segments.map(|o| Object::Segment(o.own.segment));
+        for object in Iterator::chain(segments, self.ipc.ids().map(Object::from)) {
+            let removal = object.removal().expecting(Expect::Anything);
+            if left.push(removal, GFP_KERNEL).is_err() {
+                pr_warn!("{object:?} is left over\n");
             }
         }
         left

@@ -6,6 +6,7 @@
 //! Before the commit, it can be released as if nothing had happened. After the commit, it becomes a deputy.
 
 use super::changes::Changes;
+use super::ipc::{awaited_by, IpcId};
 use super::notes::Noted;
 use super::refusal::{Judged, Refusal};
 use crate::image::Cut;
@@ -311,6 +312,18 @@ impl Standstill {
     pub(super) fn check(&self) -> Judged<()> {
         let refused = self.inner.lock().refused.take();
         refused.map_or(Ok(()), Err)
+    }
+
+    /// Adds the System V objects for which the threads have waited.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub(super) fn awaited(&self, all: &mut KVec<IpcId>) -> Result {
+        let i = self.inner.lock();
+        for id in i.noted.iter().filter_map(|n| awaited_by(&n.state)) {
+            all.push(id, GFP_ATOMIC)?;
+        }
+        Ok(())
     }
 
     /// Takes what the threads have recorded.

@@ -176,6 +176,9 @@ fn write_own(out: &mut Out, own: &mut OwnFiles) -> Judged<()> {
             (*records.borrow_mut()).record(image::Kind::OwnData, &parts)
         },
     )?;
+    for object in own.ipc.records() {
+        out.record(image::Kind::Ipc, &[object])?;
+    }
     if let Some((state, typed)) = own.terminal.as_ref().map(|t| t.record()) {
         out.record(image::Kind::Terminal, &[state.as_bytes(), typed])?;
     }

@@ -1,8 +1,102 @@
 // SPDX-License-Identifier: GPL-2.0-only OR MIT
 
-//! What `/proc/sysvipc/shm` says about System V shared memory.
+//! System V IPC: semaphores and message queues in an image, and what `/proc/sysvipc/shm` says about shared memory.
 
-use super::SegmentState;
+use super::{fixed, Error, SegmentState};
+use crate::formats::{aligned, numbered};
+use zerocopy::FromBytes;
+
+/// Maximum number of sets of semaphores and of queues in an image.
+pub const MAX_OBJECTS: usize = 1024;
+/// Maximum size of a message. The kernel allows this unless an administrator has changed it.
+pub const MAX_MESSAGE_BYTES: usize = 8192;
+
+numbered! {
+    /// The kind of an [`IpcObject`].
+    pub enum IpcKind: u32 {
+        /// A set of semaphores: semget(2).
+        Set = 0,
+        /// A message queue: msgget(2).
+        Queue = 1,
+    }
+}
+
+aligned! {
+    /// Start of the body of [`super::Kind::Ipc`]: struct ssi_ipc of the C side. It belongs to the user of the first process.
+    ///
+    /// For a set, a [`Semaphore`] with the value of each follows, and then one for each adjustment that the end of a process makes
+    /// (`SEM_UNDO`). For a queue, each message follows: its size (`u64`), its type (`i64`) and its data.
+    #[derive(Default)]
+    pub struct IpcObject {
+        /// An [`IpcKind`].
+        pub kind: u32,
+        /// Its ID, which the processes use.
+        pub id: u32,
+        /// The key by which others find it, a signed number.
+        pub key: u32,
+        /// Its permissions.
+        pub mode: u32,
+        /// Its group.
+        pub gid: u32,
+        /// The group of its creator.
+        pub creator_gid: u32,
+        /// The number of its semaphores or messages.
+        pub count: u32,
+        /// Zero.
+        pub reserved: u32,
+        /// How many bytes a queue holds.
+        pub room: u64,
+        /// When it was created or set last, s since 1970.
+        pub changed: i64,
+        /// The time of the last operation on a set; of the last sending and receiving for a queue.
+        pub used: [i64; 2],
+        /// The processes that have sent and received last; 0 for one that has ended.
+        pub users: [u32; 2],
+    }
+
+    /// The value of a semaphore, or an adjustment of it: struct ssi_semaphore of the C side.
+    #[derive(Default)]
+    pub struct Semaphore {
+        /// Its place in the set.
+        pub index: u32,
+        /// The value, or the adjustment.
+        pub value: i32,
+        /// The process that has changed the value last, or whose end makes the adjustment.
+        pub pid: u32,
+    }
+}
+const _: () = assert!(size_of::<IpcObject>() == 72 && size_of::<Semaphore>() == 12);
+
+impl IpcObject {
+    /// The values and the adjustments of a set, from the bytes that follow it.
+    ///
+    /// # Errors
+    /// [`Error::Length`]; [`Error::Value`] when an adjustment is invalid.
+    pub fn semaphores<'a>(&self, rest: &'a [u8]) -> Result<[&'a [Semaphore]; 2], Error> {
+        let all = <[Semaphore]>::ref_from_bytes(rest).map_err(|_| Error::Length)?;
+        let (values, adjustments) = all
+            .split_at_checked(self.count as usize)
+            .ok_or(Error::Length)?;
+        let is_sound = |s: &Semaphore| s.index < self.count && s.value.unsigned_abs() <= 32_767;
+        match adjustments.iter().all(is_sound) {
+            true => Ok([values, adjustments]),
+            false => Err(Error::Value),
+        }
+    }
+}
+
+/// Splits the first message from those of a queue. Returns its type and data, as msgsnd(2) takes them, and the other messages.
+///
+/// # Errors
+/// [`Error::Length`], also when it is larger than [`MAX_MESSAGE_BYTES`].
+pub fn first_message(messages: &[u8]) -> Result<(&[u8], &[u8]), Error> {
+    let (bytes, rest) = fixed::<u64>(messages)?;
+    if bytes > MAX_MESSAGE_BYTES as u64 {
+        return Err(Error::Length);
+    }
+    rest.split_at_checked(size_of::<i64>() + bytes as usize)
+        .ok_or(Error::Length)
+}
 
 /// The segments, one for each line but the first, which names the columns.
 pub fn segments(text: &[u8]) -> impl Iterator<Item = SegmentState> + '_ {
@@ -34,6 +128,43 @@ fn segment(line: &[u8]) -> Option<SegmentState> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn messages_have_their_sizes() {
+        let message = |bytes: u64, data: &[u8]| [&bytes.to_le_bytes(), &[7; 8], data].concat();
+        let two = [message(2, b"hi"), message(0, b"")].concat();
+        let (first, rest) = first_message(&two).unwrap();
+        assert_eq!(&first[8..], b"hi");
+        assert_eq!(first_message(rest), Ok((&[7; 8][..], &[][..])));
+        assert_eq!(first_message(&message(3, b"hi")), Err(Error::Length));
+        assert_eq!(first_message(&message(u64::MAX, b"")), Err(Error::Length));
+    }
+
+    #[test]
+    fn adjustments_name_semaphores_of_their_set() {
+        use zerocopy::IntoBytes;
+        let set = IpcObject {
+            count: 2,
+            ..IpcObject::default()
+        };
+        let of = |index, value| Semaphore {
+            index,
+            value,
+            pid: 5,
+        };
+        let good = [of(0, 4), of(1, 0), of(1, -3)];
+        assert_eq!(
+            set.semaphores(good.as_bytes()),
+            Ok([&good[..2], &good[2..]])
+        );
+        assert_eq!(set.semaphores(good[..1].as_bytes()), Err(Error::Length));
+        for bad in [of(2, 1), of(0, i32::MIN)] {
+            assert_eq!(
+                set.semaphores([good[0], good[1], bad].as_bytes()),
+                Err(Error::Value)
+            );
+        }
+    }
 
     #[test]
     fn segments_are_understood() {

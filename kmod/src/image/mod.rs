@@ -114,6 +114,8 @@ numbered! {
         Affinity = 20,
         /// [`SharedTables`].
         SharedTables = 21,
+        /// [`ipc::IpcObject`], then what is in it.
+        Ipc = 22,
     }
 }
 

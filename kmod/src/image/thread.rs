@@ -132,6 +132,7 @@ pub mod reg {
     pub const R11: usize = 6;
     pub const AX: usize = 10;
     pub const CX: usize = 11;
+    pub const DI: usize = 14;
     pub const ORIG_AX: usize = 15;
     pub const IP: usize = 16;
     pub const FLAGS: usize = 18;

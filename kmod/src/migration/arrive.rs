@@ -5,7 +5,7 @@
 use super::incoming::{self, drop_arrival, Arriving, Whole};
 use super::take_over::{take_over, Arrived};
 use crate::adopt::{
-    self, Awake, Findable, Image, OwnFiles, Place, Root, SessionTerminal, Tasks, Tree,
+    self, create_ipc, Awake, Findable, Image, OwnFiles, Place, Root, SessionTerminal, Tasks, Tree,
 };
 use crate::base::stat::{self, Counter};
 use crate::image::family::{self, Member};
@@ -102,7 +102,7 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     let image = Arc::new(image, GFP_KERNEL)?;
     let creator = tasks.creator(&a.expected, &a.progress)?;
     let terminal = SessionTerminal::prepare(&image, &creator)?;
-    let (tree, mut all, names) = match family::members(&image).map_err(|_| EBADMSG)? {
+    let (tree, mut all, mut names) = match family::members(&image).map_err(|_| EBADMSG)? {
         Some((members, images)) => {
             let terminal = terminal.clone();
             let (tree, all, names) =
@@ -118,8 +118,13 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
             (None, connected(&own_files, all)?, names)
         }
     };
-    a.progress.begin(Step::Commit);
-    if let Err(e) = take_over(a, &mut all, from, pid, here) {
+    a.progress.begin(Step::Files);
+    let created = create_ipc(&image, &creator, &mut names, |pid| leader_of(&all, pid));
+    let taken = created.and_then(|()| {
+        a.progress.begin(Step::Commit);
+        take_over(a, &mut all, from, pid, here)
+    });
+    if let Err(e) = taken {
         // Refuses a commit that may still be on its way, because nothing of the processes has run.
         undo(all);
         return Err(e);

@@ -13,7 +13,6 @@ use super::report::tell_moved;
 use crate::base::params::push;
 use crate::base::stat::{self, Counter};
 use crate::capture::{at_home, check, Children, Judged, OwnFiles, Refusal, Snapshot};
-use crate::files::own::removal;
 use crate::link::{self, Target, Urgency};
 use crate::linux::{SIGKILL, WALL, WNOHANG};
 use crate::process::{lost, Role};
@@ -217,7 +216,7 @@ impl<'a> Ready<'a> {
     /// them, or until the target is dead.
     fn commit(self) -> Judged<Committed<'a>> {
         let Self { m, mut movers } = self;
-        movers.own.must_be_alone()?;
+        movers.must_be_alone()?;
         let root = movers.all.first().ok_or(Refusal::new(Reason::Ending))?;
         if send_commit(m, &root.snapshot).is_err() {
             return Err(Refusal::new(Reason::TargetLost));
@@ -237,11 +236,11 @@ impl<'a> Ready<'a> {
             }
         }
         movers.committed = true;
-        let segments = core::mem::take(&mut movers.own).leave();
+        let removals = core::mem::take(&mut movers.own).leave();
         Ok(Committed {
             m,
             movers,
-            segments,
+            removals,
         })
     }
 }
@@ -250,18 +249,18 @@ impl<'a> Ready<'a> {
 struct Committed<'a> {
     m: &'a Leaving,
     movers: Movers,
-    /// The System V shared memory that has left with them.
-    segments: KVec<u32>,
+    /// The system calls that remove the System V objects which have left with them.
+    removals: KVec<Syscall>,
 }
 
 impl Committed<'_> {
-    fn settle(self) {
+    fn settle(mut self) {
         // First, because a deputy that is stopped or ended afterwards does nothing more. The shared memory exists until the last
         // process has given it up.
-        for id in &self.segments {
-            if let Some(root) = puppets::get(self.m.process.pid.into()) {
-                let _ = root.post_call(removal(*id).expecting(Expect::Anything), 0);
-            }
+        let removals = core::mem::take(&mut self.removals);
+        if let Some(root) = self.movers.all.first().filter(|_| !removals.is_empty()) {
+            let deputy = puppets::get(root.leader.tid().into());
+            let _ = deputy.map(|deputy| deputy.post_calls(removals, 0));
         }
         for one in &self.movers.all {
             self.settle_one(one);
@@ -413,7 +412,9 @@ fn refused(errno: u32, step: u64, path: &[u8]) -> Refusal {
         return Refusal::named(Reason::TargetRefused, errno.into(), text);
     }
     if is(&EEXIST) && !path.is_empty() {
-        let text = CString::try_from_fmt(fmt!("it has /{} already", BStr::from_bytes(path)));
+        // That of a file in `/dev/shm` comes without its first character. A System V object has no path.
+        let top = if path.starts_with(b"dev/") { "/" } else { "" };
+        let text = CString::try_from_fmt(fmt!("it has {top}{} already", BStr::from_bytes(path)));
         let text = text.as_ref().map_or(path, |text| text.to_bytes());
         return Refusal::named(Reason::TargetRefused, errno.into(), text);
     }

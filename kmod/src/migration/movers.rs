@@ -4,7 +4,7 @@
 
 use super::outgoing::Leaving;
 use crate::capture::{
-    is_away, judge, judge_machine, judge_state, judge_tables, settled, shared_tables, Children, Judged, OwnFiles, Refusal,
+    is_away, judge, judge_machine, judge_state, judge_tables, settled, shared_tables, Children, Judged, OwnFiles, OwnIpc, Refusal,
     SessionTerminal, Snapshot, Together,
 };
 use crate::image::family::Member;
@@ -282,6 +282,7 @@ impl Movers {
         let terminal = SessionTerminal::of(&root.leader, &puppet, target_can)?;
         let mut own = self.own_files(target_can, m)?;
         own.terminal = terminal;
+        own.ipc = self.own_ipc(m)?;
         let names = own.names()?;
         let processes = self.processes()?;
         for one in &self.all {
@@ -344,6 +345,21 @@ impl Movers {
             devices: &m.devices,
             for_good: m.there.for_good,
         })
+    }
+
+    /// The System V semaphores and queues that only these processes use.
+    fn own_ipc(&self, m: &Leaving) -> Judged<OwnIpc> {
+        let mut awaited = KVec::new();
+        for one in &self.all {
+            one.snapshot.awaited(&mut awaited)?;
+        }
+        OwnIpc::of(&self.processes()?, Some(&awaited), &m.there)
+    }
+
+    /// Checks that no other process has begun to use their System V objects since the image was written.
+    pub(super) fn must_be_alone(&self) -> Judged<()> {
+        self.own.must_be_alone()?;
+        self.own.ipc.must_be_unchanged(&self.processes()?)
     }
 
     /// Names the process that is the reason, unless it is the root.

@@ -68,6 +68,8 @@ pub mod since {
     pub const NEW_SOCKETS: u16 = 6;
     /// Images say what is left to read of a directory.
     pub const DIRECTORIES: u16 = 6;
+    /// System V semaphores and message queues.
+    pub const IPC: u16 = 6;
     /// Processes do without their home.
     pub const DETACHED: u16 = 6;
     /// Nodes share segments, and processes move with them.

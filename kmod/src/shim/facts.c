@@ -9,9 +9,7 @@
 #include <linux/sched/jobctl.h>
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
-#include <linux/sem.h>
 #include <linux/slab.h>
-#include <linux/uaccess.h>
 #include <linux/user_namespace.h>
 #include <asm/cpufeature.h>
 #include <asm/cpuid/api.h>
@@ -19,28 +17,7 @@
 #include "task.h"
 #include "view.h"
 
-static_assert(sizeof(struct ssi_facts) == 112);
-
-/*
- * This is a copy of the struct in ipc/sem.c. The threads of a process share one from the beginning, mostly an empty
- * one. While the process runs, its list may be freed during the read. The result is meaningless then, but the read does
- * no harm. It is repeated when all threads are stopped.
- */
-struct sem_undo_list {
-	refcount_t refcnt;
-	spinlock_t lock;
-	struct list_head list_proc;
-};
-
-static int has_semaphore_undo(struct task_struct *t)
-{
-	const struct sem_undo_list *l = READ_ONCE(t->sysvsem.undo_list);
-	const struct list_head *first;
-
-	if (!l || copy_from_kernel_nofault(&first, &l->list_proc.next, sizeof(first)))
-		return 0;
-	return first != &l->list_proc;
-}
+static_assert(sizeof(struct ssi_facts) == 108);
 
 /* Whether two threads have the same credentials. The caller holds the RCU read lock. */
 static bool same_rights(struct task_struct *a, struct task_struct *b)
@@ -150,7 +127,6 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 	f->ptraced = !!t->ptrace;
 	f->io_uring = !!t->io_uring;
 	f->vfork_child = !!t->vfork_done;
-	f->sem_undo = has_semaphore_undo(t);
 	f->shm_attached = !list_empty(&t->sysvshm.shm_clist);
 	f->compat = !!test_tsk_thread_flag(t, TIF_ADDR32);
 	f->posix_timers = !hlist_empty(&sig->posix_timers);

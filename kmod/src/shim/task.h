@@ -10,7 +10,7 @@ struct ssi_facts {
 	u32 kthread, exiting, threads, mm_users;
 	u32 ptraced, seccomp, ns_other, compat;	/* seccomp: 1 filter, 2 syscall user dispatch */
 	u32 vfork_child, children;
-	u32 sem_undo, shm_attached, io_uring, aio;
+	u32 shm_attached, io_uring, aio;
 	u32 posix_timers, policy, shstk, frozen;	/* frozen: 1 by its cgroup, 2 by a signal */
 	u32 uid, tracing_others, cpu_timers, real_parent;
 	u32 confined, mixed_rights;	/* by a security module; its threads have different credentials */

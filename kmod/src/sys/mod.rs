@@ -15,6 +15,7 @@ pub mod file;
 pub mod file_lock;
 pub mod genl;
 pub mod handlers;
+pub mod ipc;
 pub mod later;
 pub mod listener;
 pub mod lock;

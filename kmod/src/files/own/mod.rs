@@ -8,6 +8,7 @@ mod epoll;
 mod event;
 mod listener;
 mod memory;
+mod object;
 mod path;
 mod pipe;
 mod proc;
@@ -20,8 +21,9 @@ mod timer;
 
 pub use epoll::{entries_of, Descriptors};
 pub use memory::{next_data, shared_name_in};
+pub use object::Object;
 pub use proc::process_of;
-pub use segment::{for_each_segment, removal};
+pub use segment::for_each_segment;
 pub use socket::states_in as sockets_in;
 
 use crate::image::{Creds, OwnKind};

@@ -3,6 +3,7 @@
 //! System V shared memory: shmget(2). The processes know its ID, so it gets the same one at the target.
 
 use super::memory::Memory;
+use super::object::Object;
 use super::{bytes_of, only, state_in, Creator, Ends, Kind, Part};
 use crate::image::{ipc, SegmentState};
 use crate::proto::file::flag;
@@ -10,20 +11,12 @@ use crate::puppet::{Puppet, Syscall};
 use crate::sys::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::{mm, nr, task};
-use kernel::str::CString;
-use kernel::sync::atomic::{Atomic, Full, Release};
 use kernel::sync::Arc;
 
-/// Where the kernel is told the ID of the next segment.
-const NEXT_ID: &[u8] = b"/proc/sys/kernel/shm_next_id";
 /// Longest description of all segments, of some 30,000 segments.
 const MAX_BYTES: usize = 8 << 20;
 const READ: u32 = 0;
-const WRITE: u32 = 1;
 const READ_WRITE: u32 = 2;
-/// `IPC_CREAT | IPC_EXCL`.
-const NEW: u64 = 0o3000;
-const REMOVE: u64 = 0;
 const SET: u64 = 1;
 /// Size of struct shmid64_ds, of which only the first fields are set.
 const DESCRIPTION_BYTES: usize = 112;
@@ -40,54 +33,6 @@ pub fn for_each_segment(mut f: impl FnMut(&SegmentState)) -> Result {
         f(&s);
     }
     Ok(())
-}
-
-/// The system call that removes a segment as soon as nobody has it attached.
-pub fn removal(id: u32) -> Syscall {
-    Syscall::new(nr::SHMCTL, &[id.into(), REMOVE, 0])
-}
-
-/// Longest wait for another arrival that creates a segment, ms.
-const TURN_MS: u32 = 5000;
-
-/// The right to say which ID the next segment gets. There is one such number for the whole machine.
-struct Turn(());
-
-static TAKEN: Atomic<bool> = Atomic::new(false);
-
-impl Turn {
-    fn take() -> Result<Self> {
-        for _ in 0..TURN_MS {
-            if !TAKEN.xchg(true, Full) {
-                return Ok(Self(()));
-            }
-            task::sleep_ms(1);
-        }
-        Err(EBUSY)
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        TAKEN.store(false, Release);
-    }
-}
-
-/// Has the puppet create a segment, which gets this ID unless another segment has it. Returns the ID.
-fn create(puppet: &Arc<Puppet>, s: &SegmentState) -> Result<u32> {
-    let key = i64::from(s.key as i32) as u64;
-    let found = || puppet.call(Syscall::new(nr::SHMGET, &[key, 0, 0]));
-    if s.key != 0 && found().is_ok() {
-        return Err(EEXIST);
-    }
-    let mut id = KVec::new();
-    id.extend_from_slice(
-        CString::try_from_fmt(fmt!("{}", s.id))?.to_bytes(),
-        GFP_KERNEL,
-    )?;
-    let _turn = Turn::take()?;
-    Held::open_here(NEXT_ID, WRITE)?.write(&id, 0, 0)?;
-    Ok(puppet.call(Syscall::new(nr::SHMGET, &[key, s.bytes, NEW | 0o600]))? as u32)
 }
 
 /// Has the puppet describe a new segment, and returns its file.
@@ -139,13 +84,11 @@ impl Kind for Segment {
 
     fn create(&self, by: &Creator<'_>, _bytes: u64, state: &[u8]) -> Result<KVec<Held>> {
         let s: SegmentState = state_in(state)?;
-        let id = create(by.puppet, &s)?;
-        let file = match id == s.id {
-            true => describe(by.puppet, &s),
-            false => Err(EEXIST),
-        };
+        let segment = Object::Segment(s.id);
+        segment.create(by.puppet, s.key, s.bytes)?;
+        let file = describe(by.puppet, &s);
         if file.is_err() {
-            let _ = by.puppet.call(removal(id));
+            let _ = by.puppet.call(segment.removal());
         }
         only(file?)
     }

@@ -22,7 +22,6 @@ pub struct Facts {
     pub compat: u32,
     pub vfork_child: u32,
     pub children: u32,
-    pub sem_undo: u32,
     pub shm_attached: u32,
     pub io_uring: u32,
     pub aio: u32,
@@ -41,7 +40,7 @@ pub struct Facts {
     pub mixed_rights: u32,
     pub comm: [u8; 16],
 }
-const _: () = assert!(size_of::<Facts>() == 112);
+const _: () = assert!(size_of::<Facts>() == 108);
 
 type RawTask = bindings::task_struct;
 

@@ -1,0 +1,123 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! System V semaphores and message queues that only the processes use that move together.
+//!
+//! The kernel does not know who has the ID of one. It knows who has used it last, who waits for it, and whose end changes it. An object
+//! moves if all of these that live are among the processes, and if these may have created it.
+
+use super::refusal::{Judged, Refusal};
+use crate::image::ipc::{first_message, IpcKind, IpcObject, MAX_OBJECTS};
+use crate::image::{reg, ThreadState};
+use crate::link::Target;
+use crate::proto::uapi::Reason;
+use crate::proto::wire::since;
+use crate::sys::ipc::Users;
+use crate::sys::nr;
+use crate::sys::prelude::*;
+use crate::sys::task::TaskRef;
+use kernel::str::CString;
+
+/// The kind and the ID of an object.
+pub type IpcId = (IpcKind, u32);
+
+/// The object for which a thread has waited when it was stopped.
+pub(super) fn awaited_by(thread: &ThreadState) -> Option<IpcId> {
+    // `ERESTARTSYS` and the others, which programs never see.
+    let is_interrupted = (-516..=-512).contains(&(thread.regs[reg::AX] as i64));
+    let kind = match thread.regs[reg::ORIG_AX] {
+        nr::SEMOP | nr::SEMTIMEDOP => IpcKind::Set,
+        nr::MSGSND | nr::MSGRCV => IpcKind::Queue,
+        _ => return None,
+    };
+    is_interrupted.then_some((kind, thread.regs[reg::DI] as u32))
+}
+
+fn refusal((kind, id): IpcId, why: &str) -> Refusal {
+    let what = match kind {
+        IpcKind::Set => "semaphores",
+        IpcKind::Queue => "message queue",
+    };
+    match CString::try_from_fmt(fmt!("{what} {id}{why}")) {
+        Ok(text) => Refusal::named(Reason::SysvIpc, 0, text.to_bytes()),
+        Err(e) => e.into(),
+    }
+}
+
+/// The objects of some processes, and their records for an image.
+#[derive(Default)]
+pub struct OwnIpc(KVVec<(IpcId, KVVec<u8>)>);
+
+impl OwnIpc {
+    /// Finds those of these processes, whose root comes first. `awaited` are those for which they have waited when they were
+    /// stopped; `None` if they run.
+    ///
+    /// # Errors
+    /// [`Reason::SysvIpc`] when they use one that cannot move; [`Reason::TooLarge`].
+    pub fn of(
+        processes: &[(u32, &TaskRef)],
+        awaited: Option<&[IpcId]>,
+        target: &Target,
+    ) -> Judged<Self> {
+        let users = Users::new(processes.iter().map(|p| p.1))?;
+        let mut own = Self::default();
+        for kind in IpcKind::ALL {
+            for found in users.uses(kind) {
+                let id = (kind, found.id);
+                if found.theirs == 0 && !awaited.is_some_and(|all| all.contains(&id)) {
+                    continue;
+                }
+                // Those that stand still have left their waits.
+                let others_wait = found.waits != 0 && awaited.is_some();
+                if found.others != 0 || others_wait || found.may_be_made == 0 {
+                    return Err(refusal(id, ", which others use or have created"));
+                }
+                if !target.has(since::IPC) {
+                    return Err(refusal(id, ""));
+                }
+                if own.0.len() >= MAX_OBJECTS {
+                    return Err(E2BIG.into());
+                }
+                let record = users.describe(kind, found.id)?;
+                if kind == IpcKind::Queue && !has_small_messages(&record) {
+                    return Err(refusal(id, ", which has a message of more than 8 KiB"));
+                }
+                own.0.push((id, record), GFP_KERNEL)?;
+            }
+        }
+        Ok(own)
+    }
+
+    /// Checks that no other process has used one of them since they were found. Nothing can keep it from that.
+    ///
+    /// # Errors
+    /// [`Reason::SysvIpc`].
+    pub fn must_be_unchanged(&self, processes: &[(u32, &TaskRef)]) -> Judged<()> {
+        let users = Users::new(processes.iter().map(|p| p.1))?;
+        for (id, record) in &self.0 {
+            let is_awaited = users.uses(id.0).any(|u| u.id == id.1 && u.waits != 0);
+            if is_awaited || !users.describe(id.0, id.1).is_ok_and(|now| *now == **record) {
+                return Err(refusal(*id, ", which another process has just used"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The bodies of their records.
+    pub(super) fn records(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().map(|one| &*one.1)
+    }
+
+    /// Their kinds and IDs.
+    pub(super) fn ids(&self) -> impl Iterator<Item = IpcId> + '_ {
+        self.0.iter().map(|one| one.0)
+    }
+}
+
+/// Whether the target can send all messages of a queue.
+fn has_small_messages(record: &[u8]) -> bool {
+    let mut messages = record.get(size_of::<IpcObject>()..).unwrap_or_default();
+    while let Ok((_, rest)) = first_message(messages) {
+        messages = rest;
+    }
+    messages.is_empty()
+}

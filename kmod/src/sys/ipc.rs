@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! System V semaphores and message queues of this node.
+
+use super::file::length;
+use super::task::TaskRef;
+use crate::image::ipc::{IpcKind, IpcObject, Semaphore};
+use crate::image::MAX_RECORD_BYTES;
+use crate::sys::prelude::*;
+use core::marker::PhantomData;
+use kernel::bindings::task_struct;
+use kernel::error::to_result;
+
+/// What some processes have to do with an object: struct ssi_ipc_use of the C side. All but the ID are 0 or 1.
+#[repr(C)]
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Use {
+    /// Its ID.
+    pub id: u32,
+    /// Whether one of them has used it last, or has to adjust it when it ends.
+    pub theirs: u32,
+    /// The same for another process that lives.
+    pub others: u32,
+    /// Whether some process waits for it.
+    pub waits: u32,
+    /// Whether they may have created it: it belongs to their user, and is not older than the first of them.
+    pub may_be_made: u32,
+}
+const _: () = assert!(size_of::<Use>() == 20);
+
+type Tasks = *const *mut task_struct;
+
+#[allow(
+    improper_ctypes,
+    reason = "only pointers to them cross, and their layout is bindgen's"
+)]
+unsafe extern "C" {
+    fn ssi_ipc_next(kind: u32, index: c_int, tasks: Tasks, n: c_int, found: *mut Use) -> c_int;
+    fn ssi_ipc_describe(
+        kind: u32,
+        id: u32,
+        tasks: Tasks,
+        n: c_int,
+        to: *mut u8,
+        max: c_int,
+    ) -> c_int;
+    fn ssi_ipc_restore(o: *const IpcObject, values: *const Semaphore) -> c_int;
+}
+
+/// Processes, of which there is at least one.
+pub struct Users<'a>(KVVec<*mut task_struct>, PhantomData<&'a TaskRef>);
+
+impl<'a> Users<'a> {
+    /// The processes of these threads, their root first.
+    ///
+    /// # Errors
+    /// `ESRCH` when there is none; `ENOMEM`.
+    pub fn new(threads: impl Iterator<Item = &'a TaskRef>) -> Result<Self> {
+        let mut tasks = KVVec::new();
+        for t in threads {
+            tasks.push(t.as_ptr(), GFP_KERNEL)?;
+        }
+        match tasks.is_empty() {
+            true => Err(ESRCH),
+            false => Ok(Self(tasks, PhantomData)),
+        }
+    }
+
+    /// What they have to do with each object of a kind.
+    pub fn uses(&self, kind: IpcKind) -> impl Iterator<Item = Use> + '_ {
+        let mut index = 0;
+        core::iter::from_fn(move || {
+            let (mut found, n) = (Use::default(), self.0.len() as c_int);
+            // SAFETY: There are as many tasks, which are referenced.
+            let at = unsafe { ssi_ipc_next(kind as u32, index, self.0.as_ptr(), n, &mut found) };
+            index = at + 1;
+            (at >= 0).then_some(found)
+        })
+    }
+
+    /// The record of an object for an image.
+    ///
+    /// # Errors
+    /// `EIDRM`; `E2BIG`; `ENOMEM`.
+    pub fn describe(&self, kind: IpcKind, id: u32) -> Result<KVVec<u8>> {
+        let mut room = KVVec::from_elem(0u8, MAX_RECORD_BYTES, GFP_KERNEL)?;
+        let (tasks, n) = (self.0.as_ptr(), self.0.len() as c_int);
+        // SAFETY: As above; the buffer has that size.
+        let bytes = unsafe {
+            ssi_ipc_describe(
+                kind as u32,
+                id,
+                tasks,
+                n,
+                room.as_mut_ptr(),
+                MAX_RECORD_BYTES as c_int,
+            )
+        };
+        let mut record = KVVec::new();
+        record.extend_from_slice(
+            room.get(..length(bytes as isize)?).ok_or(E2BIG)?,
+            GFP_KERNEL,
+        )?;
+        Ok(record)
+    }
+}
+
+/// Gives an object that the caller has created what no system call can give it. A set gets these values.
+///
+/// # Errors
+/// `EIDRM` when there is no such object of the caller; `EBADMSG`.
+pub fn restore(o: &IpcObject, values: &[Semaphore]) -> Result {
+    let kind = IpcKind::from_u32(o.kind).ok_or(EBADMSG)?;
+    if kind == IpcKind::Set && values.len() != o.count as usize {
+        return Err(EBADMSG);
+    }
+    // SAFETY: The kind is known, and there are as many values as a set is said to have.
+    to_result(unsafe { ssi_ipc_restore(o, values.as_ptr()) })
+}
