@@ -2,7 +2,7 @@
 //
 // together KIND    a parent and its child use the same thing, and each finds what the other has done to it
 //
-// Kinds: tables large semaphores queue
+// Kinds: tables large semaphores queue leaders
 
 #include "guest.h"
 #include <pthread.h>
@@ -191,6 +191,49 @@ static void queue(void)
 	must(msgctl(full, IPC_RMID, NULL) == 0 && msgctl(empty, IPC_RMID, NULL) == 0);
 }
 
+static pthread_t main_thread;
+static int to_child[2];
+static pid_t leaderless;
+
+static void *wait_in_child(void *unused)
+{
+	char byte;
+
+	(void)unused;
+	must(pthread_join(main_thread, NULL) == 0 && read(to_child[0], &byte, 1) == 1);
+	_exit(PASSED);
+}
+
+static void *go_on_in_parent(void *unused)
+{
+	char path[64], text[256] = "";
+
+	(void)unused;
+	must(pthread_join(main_thread, NULL) == 0);
+	say("ENDED");
+	work_until_told();
+	snprintf(path, sizeof(path), "/proc/%d/stat", getpid());
+	must(read(open(path, O_RDONLY), text, sizeof(text) - 1) > 0 && strstr(text, "(together) Z"));
+	must(write(to_child[1], "x", 1) == 1);
+	reap(leaderless);
+	passed();
+}
+
+/* The main thread of the child ends at once, and that of the parent when it is told. */
+static void leaders(void)
+{
+	pthread_t thread;
+
+	main_thread = pthread_self();
+	must(pipe(to_child) == 0 && (leaderless = fork()) >= 0);
+	if (leaderless) {
+		ready();
+		work_until_told();
+	}
+	must(pthread_create(&thread, NULL, leaderless ? go_on_in_parent : wait_in_child, NULL) == 0);
+	pthread_exit(NULL);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
@@ -198,6 +241,7 @@ int main(int argc, char **argv)
 		{ "large", large },
 		{ "semaphores", semaphores },
 		{ "queue", queue },
+		{ "leaders", leaders },
 		{},
 	};
 

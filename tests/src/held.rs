@@ -123,6 +123,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("held-common", |cluster| held(cluster, "kept /home/user")),
         Test::new("held-tables", |cluster| held(cluster, "together tables")),
         Test::new("held-large", |cluster| held(cluster, "together large")),
+        Test::new("held-leaders", leaders),
         Test::new("held-sendfile", |cluster| held(cluster, "reads sendfile")),
         Test::new("held-directories", |cluster| {
             held(cluster, "reads directories")
@@ -161,6 +162,17 @@ fn system_v(cluster: &Cluster, line: &str, table: &str) -> Result<()> {
     let after = all()?;
     ensure!(after == before, "{before:?} has become {after:?}");
     Ok(())
+}
+
+/// The main thread of a child has ended at home, and that of its parent ends on a host.
+fn leaders(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("together leaders"))?;
+    proc.ready()?;
+    hop(&proc, "together", Doing::Computing, N2)?;
+    proc.tell()?;
+    proc.wait_line("ENDED", Duration::from_secs(60))?;
+    travel(&proc, "together", Doing::Computing, &[N3, N1, N2, N1])?;
+    proc.must_pass()
 }
 
 /// A process that the user has stopped moves, stays stopped, and goes on when he continues it at home.

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::cluster::{Cluster, N1, N2, N3, Node};
 use crate::host::eventually;
-use crate::moves::{comm, hop};
+use crate::moves::hop;
 use crate::place::{Doing, prove_runs};
 use crate::proc::{End, PASSED, Proc, Start};
 use crate::ssictl::{must_refuse, try_migrate, try_migrate_with};
@@ -68,9 +68,6 @@ pub fn tests() -> Vec<Test> {
     tests.push(Test::new("refuse-kernel-thread", kernel_thread));
     tests.push(Test::new("refuse-no-process", |cluster| {
         no_process(cluster)
-    }));
-    tests.push(Test::new("threads-leader", |cluster| {
-        stays(cluster, "threads leader", "ending")
     }));
     tests.push(Test::new("refuse-already-there", already_there));
     tests.push(Test::new("refuse-shared-name", shared_name));
@@ -171,16 +168,6 @@ fn home_cut_off(cluster: &Cluster) -> Result<()> {
     cluster.wait_linked(&cluster.nodes())?;
     prove_runs(cluster, proc.pid(), "spin", N1, N2, Doing::Computing)?;
     hop(&proc, "spin", Doing::Computing, N3)?;
-    proc.must_pass()
-}
-
-/// A program of another test is refused, and continues at home.
-fn stays(cluster: &Cluster, line: &str, reason: &str) -> Result<()> {
-    let start = Start::guest(line);
-    let mut proc = Proc::start(cluster, &start)?;
-    proc.ready()?;
-    both(cluster, proc.pid(), N2, reason)?;
-    prove_runs(cluster, proc.pid(), comm(&start), N1, N1, Doing::Computing)?;
     proc.must_pass()
 }
 

@@ -15,7 +15,7 @@ use crate::proc::{End, Io, PASSED, Proc, Start};
 use crate::suite::Test;
 
 /// Programs that compute until they are told to check: names of the tests, and command lines.
-const COMPUTING: [(&str, &str); 31] = [
+const COMPUTING: [(&str, &str); 32] = [
     ("regs", "regs"),
     ("handler", "handler"),
     ("memory-hold", "memory hold 16"),
@@ -47,6 +47,7 @@ const COMPUTING: [(&str, &str); 31] = [
     ("threads-mixed", "threads mixed"),
     ("threads-churn", "threads churn"),
     ("memory-paths", "paths"),
+    ("threads-leader", "threads leader"),
 ];
 
 /// Programs of this table that are also tested without a C library. These tests come first, before programs with one

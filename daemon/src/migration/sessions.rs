@@ -21,6 +21,7 @@ use unum_api::session::{COMMON_DIRECTORIES, COMMON_TMP, SESSION, SOURCE, has_com
 use crate::base::files::remove;
 use crate::migration::shared_mounts;
 use crate::process::mounts;
+use crate::process::proc;
 use crate::transport::messages;
 
 /// Longest time in which a session is created.
@@ -51,7 +52,7 @@ fn of_process(pid: u32) -> Option<messages::Session> {
 /// What is mounted on `/tmp`, if all nodes can have that.
 fn common_tmp(pid: u32, all: &[mounts::Mounted]) -> Option<messages::Mount> {
     let on_tmp = all.iter().rfind(|m| m.path == b"/tmp")?;
-    let top = fs::metadata(format!("/proc/{pid}/root/tmp")).ok()?;
+    let top = fs::metadata(proc::living(pid).join("root/tmp")).ok()?;
     shared_mounts::is_shared(on_tmp).then(|| shared_mounts::described(on_tmp, top.ino()))
 }
 

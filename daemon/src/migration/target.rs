@@ -127,7 +127,7 @@ impl IncomingMigrations {
         let record = records.iter().find(|r| r.pid.get() == pid);
         let stub = self.admit(pid, home, record)?;
         // Deputies that wait here have their mounts.
-        let own_root = (!stub && is_apart(pid)).then(|| format!("/proc/{pid}/root"));
+        let own_root = (!stub && is_apart(pid)).then(|| proc::living(pid).join("root"));
         let guest_mounts = match stub {
             true => self.mounts_of(session).await?,
             false => None,
@@ -141,7 +141,9 @@ impl IncomingMigrations {
             .job(move |reading| {
                 let marks = sys::opening_as(&user, || {
                     let place = |path: &[u8]| match (&own_root, &seen) {
-                        (Some(root), _) => proc::path(&[root.as_bytes(), path].concat()),
+                        (Some(root), _) => {
+                            proc::path(&[root.as_os_str().as_encoded_bytes(), path].concat())
+                        }
                         (None, Some(mounts)) => mounts.on_machine(&proc::path(path)),
                         (None, None) => proc::path(path),
                     };

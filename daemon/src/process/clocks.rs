@@ -50,7 +50,8 @@ impl Clocks {
 
 /// The clocks as a process of this node sees them. A guest sees the clocks of its home node.
 pub fn of(pid: u32) -> Clocks {
-    let text = fs::read_to_string(format!("/proc/{pid}/timens_offsets")).unwrap_or_default();
+    let text =
+        fs::read_to_string(super::proc::living(pid).join("timens_offsets")).unwrap_or_default();
     let mut clocks = Clocks::now();
     for line in text.lines() {
         let mut words = line.split_whitespace();

@@ -27,7 +27,7 @@ pub struct Mounted {
 
 /// The file systems that a process sees, in the order in which they were mounted. There are none if it has ended.
 pub fn of(pid: u32) -> Vec<Mounted> {
-    parse(&fs::read(format!("/proc/{pid}/mountinfo")).unwrap_or_default())
+    parse(&fs::read(super::proc::living(pid).join("mountinfo")).unwrap_or_default())
 }
 
 /// Parses the lines of `mountinfo`. Leaves out those that it does not understand.

@@ -49,6 +49,23 @@ pub(super) fn directory(pid: u32) -> PathBuf {
     PathBuf::from(format!("/proc/{pid}"))
 }
 
+/// The directory in `/proc` that shows the memory, files and namespaces of a process: that of another thread, if its main thread has
+/// ended.
+pub fn living(pid: u32) -> PathBuf {
+    let lives = |directory: &PathBuf| fs::read_link(directory.join("root")).is_ok();
+    let own = directory(pid);
+    if lives(&own) {
+        return own;
+    }
+    let threads = fs::read_dir(own.join("task"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    // Only there does a thread have all files that a process has.
+    let mut others = threads.map(|thread| Path::new("/proc").join(thread.file_name()));
+    others.find(lives).unwrap_or(own)
+}
+
 /// Whether this kernel has a process with this number.
 pub fn exists(pid: u32) -> bool {
     pid != 0 && directory(pid).exists()
@@ -99,7 +116,7 @@ pub fn family(pid: u32) -> Vec<u32> {
 
 /// The process, and those relatives that were created by `fork` without another program: they may share what no process owns.
 pub fn copies(pid: u32) -> Vec<u32> {
-    let program = |pid: u32| fs::read_link(directory(pid).join("exe")).ok();
+    let program = |pid: u32| fs::read_link(living(pid).join("exe")).ok();
     let own = program(pid);
     let is_copy = |other: &u32| own.is_some() && program(*other) == own;
     let mut first = pid;
@@ -243,7 +260,7 @@ pub fn cgroup(pid: u32) -> String {
 
 /// The working directory of a process, if it was not deleted.
 pub fn working_directory(pid: u32) -> Option<Vec<u8>> {
-    let path = fs::read_link(directory(pid).join("cwd"))
+    let path = fs::read_link(living(pid).join("cwd"))
         .ok()?
         .into_os_string()
         .into_vec();
@@ -255,7 +272,7 @@ pub fn working_directory(pid: u32) -> Option<Vec<u8>> {
 /// # Errors
 /// When its mappings cannot be read.
 pub fn mapped_files(pid: u32) -> io::Result<Vec<Mapped>> {
-    Ok(parse_maps(&fs::read(directory(pid).join("maps"))?))
+    Ok(parse_maps(&fs::read(living(pid).join("maps"))?))
 }
 
 /// The terminal that controls a process, if that is a pseudo-terminal.
@@ -284,7 +301,7 @@ pub fn moving(pid: u32, leave_children: bool) -> Vec<u32> {
 
 /// Names the set of mounts that a process sees. `None` if it has ended.
 pub fn mount_namespace(pid: u32) -> Option<PathBuf> {
-    fs::read_link(directory(pid).join("ns/mnt")).ok()
+    fs::read_link(living(pid).join("ns/mnt")).ok()
 }
 
 /// Where a process has files open, and where it watches some.
@@ -300,7 +317,7 @@ impl OpenOn {
     /// Does not touch the files.
     pub fn of(pid: u32) -> Self {
         let mut on = Self::default();
-        let entries = fs::read_dir(directory(pid).join("fdinfo"));
+        let entries = fs::read_dir(living(pid).join("fdinfo"));
         for entry in entries.into_iter().flatten().flatten() {
             if let Ok(text) = fs::read_to_string(entry.path()) {
                 on.add(&text);
@@ -327,7 +344,7 @@ impl OpenOn {
 
 /// A path at which the file that is mapped at `range` can be opened, even if it was renamed.
 pub fn mapping(pid: u32, range: &str) -> PathBuf {
-    directory(pid).join("map_files").join(range)
+    living(pid).join("map_files").join(range)
 }
 
 /// The path that a link in `/proc` points to, if it is the path of a file that was not deleted.
@@ -413,9 +430,9 @@ fn parse_stat(stat: &[u8]) -> Option<Local> {
         .ok()?;
     let comm = String::from_utf8_lossy(stat.get(open + 1..close)?).into_owned();
     // The flags are field 9, the number of threads is field 20.
-    let ended = matches!(*fields.first()?, "Z" | "X");
     let flags: u64 = fields.get(6)?.parse().ok()?;
-    let threads = fields.get(17)?.parse().ok()?;
+    let threads: u32 = fields.get(17)?.parse().ok()?;
+    let ended = matches!(*fields.first()?, "Z" | "X") && threads <= 1;
     (!ended && flags & KERNEL_THREAD == 0).then_some(Local { pid, comm, threads })
 }
 

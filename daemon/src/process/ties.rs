@@ -24,7 +24,7 @@ pub struct FarFile {
 
 /// The files of a process that are open on other nodes.
 pub fn far_files(pid: u32) -> Vec<FarFile> {
-    let directory = proc::directory(pid);
+    let directory = proc::living(pid);
     let entries = fs::read_dir(directory.join("fdinfo"));
     let numbers = entries.into_iter().flatten().flatten();
     let numbers = numbers.filter_map(|e| e.file_name().to_str()?.parse::<u32>().ok());

@@ -242,6 +242,12 @@ pub(super) fn set_priorities(t: &Thread) -> Result {
     Ok(())
 }
 
+/// The call that gives a thread its name.
+pub(super) fn of_name(name: &[u8; 16], q: &Puppet) -> Result<Syscall> {
+    let s = q.scratch();
+    Ok(Syscall::new(nr::PRCTL, &[pr::SET_NAME, s]).with(s, bytes_of(&[name])?))
+}
+
 /// The calls that set the state of one thread. The extended registers come last, through a signal frame.
 pub(super) fn of_thread(
     t: &Thread,
@@ -265,7 +271,7 @@ pub(super) fn of_thread(
     push(
         Syscall::new(nr::SET_TID_ADDRESS, &[st.ctid]).expecting(Expect::Exactly(u64::from(t.tid))),
     )?;
-    push(Syscall::new(nr::PRCTL, &[pr::SET_NAME, s]).with(s, bytes_of(&[&st.comm])?))?;
+    push(of_name(&st.comm, q)?)?;
     push(Syscall::new(nr::PRCTL, &[pr::SET_TIMERSLACK, st.slack_ns]))?;
     push(Syscall::new(nr::PRCTL, &[pr::SET_TSC, u64::from(st.tsc)]))?;
     if let Some(mask) = affinity {

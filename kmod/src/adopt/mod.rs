@@ -53,6 +53,7 @@ use crate::puppet::Puppet;
 use crate::sys::facts;
 use crate::sys::mm::{FileMark, FileRef};
 use crate::sys::prelude::*;
+use crate::sys::task::TaskRef;
 use kernel::sync::Arc;
 
 /// The place of an arriving process among those that arrive with it.
@@ -160,6 +161,8 @@ pub struct Adopted {
     /// Its PID.
     pub pid: u32,
     threads: KVec<Arc<Puppet>>,
+    /// The task that has built it, if that is none of its threads: the thread with that ID has ended.
+    builder: Option<Arc<Puppet>>,
     /// Its pager, if pages will follow.
     pub pager: Option<Arc<Pager>>,
     /// Name of its main thread.
@@ -188,7 +191,7 @@ pub enum Tasks<'a> {
 }
 
 impl Tasks<'_> {
-    /// The task that becomes the main thread.
+    /// The task that builds the process. It becomes the main thread, unless that has ended.
     ///
     /// # Errors
     /// `ESRCH` when the deputies have ended.
@@ -244,8 +247,12 @@ pub fn adopt(
     };
     let p = Parsed::new(image.bytes())?;
     let pid = p.process.pid;
-    if pid != leader.tid {
+    if TaskRef::find(leader.tid).ok_or(ESRCH)?.tgid() != pid {
         return Err(EBADMSG);
+    }
+    if pid != leader.tid && p.has_thread(pid) {
+        // It has left without its main thread, and has got one by exec. Its deputies cannot get one.
+        return Err(ENOEXEC);
     }
     if let Some(misfit) = p.process.started_on.misfit(&facts::machine()) {
         pr_info!("process {pid}: {here} {misfit}\n");
@@ -291,10 +298,11 @@ pub fn adopt(
                 .threads
                 .iter()
                 .find(|t| t.0.tid == pid)
-                .map_or([0; 16], |t| t.0.state.comm);
+                .map_or(p.ended_main.unwrap_or_default(), |t| t.0.state.comm);
             let started_on = p.process.started_on;
             let hops = p.process.hops;
             Ok(Adopted {
+                builder: (!p.has_thread(leader.tid)).then(|| leader.clone()),
                 pid,
                 sharing,
                 threads,

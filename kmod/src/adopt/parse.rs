@@ -25,6 +25,8 @@ pub(super) struct Parsed<'a> {
     pub(super) signals: KVVec<(u32, &'a [u8])>,
     pub(super) pages: KVVec<(u64, &'a [u8])>,
     pub(super) later: Later,
+    /// The name of the main thread, if that has ended.
+    pub(super) ended_main: Option<[u8; 16]>,
     pub(super) timers: &'a [PosixTimer],
     pub(super) tables: SharedTables,
     /// The processors on which threads may run, by thread ID.
@@ -90,6 +92,7 @@ impl<'a> Parsed<'a> {
                 signals: KVVec::new(),
                 pages: KVVec::new(),
                 later: Later::default(),
+                ended_main: None,
                 timers: &[],
                 tables: SharedTables::default(),
                 affinity: KVVec::new(),
@@ -177,6 +180,7 @@ impl<'a> Parsed<'a> {
                 }
                 Kind::Later => p.later = fixed::<Later>(body).map_err(bad)?.0,
                 Kind::SharedTables => p.tables = fixed(body).map_err(bad)?.0,
+                Kind::EndedMain => p.ended_main = Some(fixed(body).map_err(bad)?.0),
                 Kind::Timers => {
                     p.timers = <[PosixTimer]>::ref_from_bytes(body).map_err(bad)?;
                     if p.timers.len() > MAX_TIMERS {
@@ -202,11 +206,16 @@ impl<'a> Parsed<'a> {
         let pid = p.process.pid;
         if !ended
             || p.process.threads as usize != p.threads.len()
-            || !p.threads.iter().any(|t| t.0.tid == pid)
+            || p.threads.is_empty()
+            || p.has_thread(pid) == p.ended_main.is_some()
         {
             return Err(EBADMSG);
         }
         Ok(p)
+    }
+
+    pub(super) fn has_thread(&self, tid: u32) -> bool {
+        self.threads.iter().any(|t| t.0.tid == tid)
     }
 
     pub(super) fn mapping_at(&self, a: u64) -> Option<&(Mapping, &'a [u8])> {

@@ -8,15 +8,19 @@ use super::{Adopted, Place};
 use crate::base::params::{drops, Carried};
 use crate::image::{reg, Thread};
 use crate::proto::process::Signal;
-use crate::puppet::{act_of, Next, Order, Puppet};
+use crate::puppet::{act_of, Next, Order, Puppet, Syscall};
 use crate::sys::caller::Caller;
 use crate::sys::family::set_parent_death_signal;
 use crate::sys::later::{set_later, stop_again};
 use crate::sys::mm::Memory;
+use crate::sys::nr;
 use crate::sys::prelude::*;
-use crate::sys::task::{self, Queue, SigInfo};
+use crate::sys::task::{self, Ending, Queue, SigInfo};
 use core::sync::atomic::{AtomicU32, Ordering};
 use kernel::sync::Arc;
+
+/// How often to look whether a thread has ended, with a pause of 1 ms.
+const END_TRIES: u32 = 2000;
 
 /// The last step of an adoption. All its memory is allocated before the commit, while the migration can still fail.
 pub(super) struct LastStep {
@@ -46,7 +50,7 @@ impl LastStep {
         place: Place,
     ) -> Result<Self> {
         let memory = if p.needs_pager() {
-            let leader = task::TaskRef::find(p.process.pid).ok_or(ESRCH)?;
+            let leader = task::TaskRef::first_of(p.process.pid).ok_or(ESRCH)?;
             Some(Arc::new(Memory::of(&leader).ok_or(ESRCH)?, GFP_KERNEL)?)
         } else {
             None
@@ -135,9 +139,26 @@ impl Adopted {
         }
     }
 
-    /// Whether `tid` is one of its threads.
+    /// Whether `tid` is one of its threads, or the task that has built it.
     pub fn has(&self, tid: u32) -> bool {
-        self.threads.iter().any(|t| t.tid == tid)
+        Iterator::chain(self.threads.iter(), &self.builder).any(|t| t.tid == tid)
+    }
+
+    /// Ends the task that has built the process, if that is none of its threads. Children that it has forked go to another thread,
+    /// so they must not watch their parent yet.
+    pub fn end_builder(&self) {
+        let Some(builder) = &self.builder else { return };
+        let ended = builder.post_call(Syscall::new(nr::EXIT, &[0]), 0);
+        if let Err(e) = ended.and_then(|_| builder.wait_gone()) {
+            pr_info!("thread {}: has not ended: {:?}\n", builder.tid, e);
+        }
+        // It leaves its children, and the park area, only after that.
+        for _ in 0..END_TRIES {
+            if task::thread_ending(builder.tid) == Ending::Over {
+                return;
+            }
+            task::sleep_ms(1);
+        }
     }
 
     /// Gives the process up: its deputies are deputies again. The caller must end a stub.

@@ -49,7 +49,8 @@ pub(super) fn of_deputies(p: &Parsed<'_>, deputies: &Arc<Process>) -> Result {
         }
     }
     for q in deputies.threads()? {
-        if p.threads.iter().any(|t| t.0.tid == q.tid) {
+        // New threads get the credentials of the leader.
+        if p.has_thread(q.tid) || q.tid == leader.tid {
             become_user(p, p.groups, &q)?;
         }
     }

@@ -2,7 +2,7 @@
 
 //! The steps that turn puppets into the process of an image.
 
-use super::calls::{learn_restarts, of_process, of_thread, set_priorities, start_thread};
+use super::calls::{learn_restarts, of_name, of_process, of_thread, set_priorities, start_thread};
 use super::homecoming::Homecoming;
 use super::memory::{build, name_program, place_area};
 use super::own::OwnFiles;
@@ -84,13 +84,16 @@ pub(super) fn carry_out(
     restore_process(site, native)?;
     site.progress.begin(Step::Threads);
     create_threads(site, &mut threads, homecoming)?;
-    let Threads { present, area, .. } = threads;
+    let Threads {
+        mut present, area, ..
+    } = threads;
     restore_threads(site, &present)?;
     let groups = if site.at_home {
         None
     } else {
         rights::of_guest(site.p, site.expected, &present)?
     };
+    present.retain(|q| site.p.has_thread(q.tid));
     let last = LastStep::new(site.p, &present, area, site.image.place)?;
     Ok(Made {
         threads: present,
@@ -120,11 +123,11 @@ fn gather(site: &Site<'_>, mut homecoming: Option<&mut Homecoming>) -> Result<Th
     // Deputies of threads that have ended meanwhile are not needed, but must end properly.
     let mut surplus = KVec::new();
     for t in &old {
-        if !p.threads.iter().any(|n| n.0.tid == t.tid) {
+        if !p.has_thread(t.tid) && t.tid != leader.tid {
             surplus.push(t.clone(), GFP_KERNEL)?;
         }
     }
-    let slots = (p.threads.len() + surplus.len()) as u64;
+    let slots = (present.len() + missing.len() + surplus.len()) as u64;
     let ready = match site.at_home {
         true => None,
         false => Stub::area_for(p, slots),
@@ -256,7 +259,10 @@ fn create_threads(
 fn restore_threads(site: &Site<'_>, threads: &[Arc<Puppet>]) -> Result {
     let p = site.p;
     let mut orders = KVec::with_capacity(threads.len(), GFP_KERNEL)?;
-    for q in threads {
+    if let Some(name) = p.ended_main.filter(|_| site.leader.tid == p.process.pid) {
+        site.leader.call(of_name(&name, site.leader)?)?;
+    }
+    for q in threads.iter().filter(|q| p.has_thread(q.tid)) {
         let (t, x) = p.threads.iter().find(|t| t.0.tid == q.tid).ok_or(EBADMSG)?;
         let affinity = p.affinity.iter().find(|a| a.0 == q.tid.into());
         let calls = of_thread(t, x, q, affinity.map(|a| a.1))?;

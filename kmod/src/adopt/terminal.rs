@@ -118,7 +118,7 @@ impl SessionTerminal {
             slave.set_terminal_owner(&state)?;
             tty.resize(&state);
         }
-        let (leader, user) = (root.puppet.tid, creds.uid);
+        let (leader, user) = (root.expected.pid, creds.uid);
         let terminal = Arc::pin_init(
             pin_init!(Self {
                 leader,

@@ -71,7 +71,7 @@ impl Tree {
         here: NodeId,
         from: NodeId,
     ) -> Result<Self> {
-        let mut tree = Self::new(root, here, from)?;
+        let mut tree = Self::new(root.tid, root, here, from)?;
         let steps = order(members, &|_| None)?;
         for m in members {
             tree.replace_deputies(m.pid)?;
@@ -96,7 +96,7 @@ impl Tree {
         from: NodeId,
     ) -> Result<Self> {
         let leader = root.leader().ok_or(ESRCH)?;
-        let mut tree = Self::new(&leader, here, from)?;
+        let mut tree = Self::new(root.pid, &leader, here, from)?;
         let mut deputies = settled(root.pid)?;
         let is_deputy = |m: &Member| {
             let process = processes::get(m.pid.into());
@@ -167,9 +167,9 @@ impl Tree {
         })
     }
 
-    fn new(root: &Arc<Puppet>, here: NodeId, from: NodeId) -> Result<Self> {
+    fn new(pid: u32, root: &Arc<Puppet>, here: NodeId, from: NodeId) -> Result<Self> {
         let mut puppets = KVec::new();
-        puppets.push((root.tid, root.clone()), GFP_KERNEL)?;
+        puppets.push((pid, root.clone()), GFP_KERNEL)?;
         Ok(Self {
             here,
             from,
@@ -205,7 +205,7 @@ impl Tree {
         let Some(p) = known.filter(is_deputy) else {
             return Ok(());
         };
-        if TaskRef::find(pid).is_some_and(|deputy| deputy.has_locks()) {
+        if TaskRef::first_of(pid).is_some_and(|deputy| deputy.has_locks()) {
             // They would end with the deputies.
             return Err(ENOLCK);
         }

@@ -7,7 +7,6 @@ use super::mappings::judge_memory;
 use super::own::{OwnFiles, Together};
 use super::refusal::{Judged, Refusal};
 use super::tables::judge_tables;
-use crate::image::family::Member;
 use crate::image::Misfit;
 use crate::link::{self, Target};
 use crate::memory::pager;
@@ -128,15 +127,7 @@ pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
     Ok(())
 }
 
-fn find_task(pid: u32) -> Judged<TaskRef> {
-    let t = TaskRef::find(pid).ok_or(Refusal::new(Reason::NoProcess))?;
-    if t.tgid() != pid {
-        return Err(Refusal::new(Reason::NoProcess));
-    }
-    Ok(t)
-}
-
-/// The facts that decide whether `t`, the main thread of `pid`, may move. A reader of `/proc/PID/mem` counts as a user
+/// The facts that decide whether `t`, the first thread of `pid`, may move. A reader of `/proc/PID/mem` counts as a user
 /// of the memory for a moment, and a thread uses the memory before it counts as a thread, so this waits for both. A
 /// pager of the module uses the memory too, but is not waited for.
 pub fn settled(t: &TaskRef, pid: u32) -> Facts {
@@ -230,7 +221,14 @@ pub fn check(
     children: Children,
     target: &Target,
 ) -> Judged<(TaskRef, Option<Arc<Process>>, NodeId)> {
-    let t = find_task(pid)?;
+    let t = TaskRef::first_of(pid).ok_or(Refusal::new(Reason::NoProcess))?;
+    if t.tid() != pid && !target.has(since::ENDED_MAIN) {
+        return Err(Refusal::named(
+            Reason::Ending,
+            0,
+            b"its main thread has ended",
+        ));
+    }
     let known = processes::get(u64::from(pid));
     if let Some(p) = &known {
         match p.role() {
@@ -327,15 +325,14 @@ fn look(t: &TaskRef, pid: u32, own: &OwnFiles, target: &Target) -> Judged<()> {
 fn look_at_family(root: u32, here: NodeId, target: &Target, devices: &[Device]) -> Judged<()> {
     let mut members = KVec::new();
     for m in &family(root)? {
-        judge_state(m).map_err(|r| r.of_member(m.pid))?;
         if !m.is_alive() {
             continue;
         }
-        let Some(t) = TaskRef::find(m.pid) else {
+        let Some(t) = TaskRef::first_of(m.pid) else {
             continue;
         };
         if m.pid != root {
-            if Some(t.facts().uid) != TaskRef::find(root).map(|root| root.facts().uid) {
+            if Some(t.facts().uid) != TaskRef::first_of(root).map(|root| root.facts().uid) {
                 let why = Refusal::named(Reason::Rights, 0, b"it belongs to another user");
                 return Err(why.of_member(m.pid));
             }
@@ -360,21 +357,6 @@ fn look_at_family(root: u32, here: NodeId, target: &Target, devices: &[Device]) 
             Err(r) if r.reason == Reason::Ending => {}
             r => r.map_err(|r| r.of_member(*pid))?,
         }
-    }
-    Ok(())
-}
-
-/// A process whose main thread has ended cannot move, and no later look would find it otherwise.
-///
-/// # Errors
-/// [`Reason::Ending`].
-pub fn judge_state(m: &Member) -> Judged<()> {
-    if m.state == Member::HEADLESS {
-        return Err(Refusal::named(
-            Reason::Ending,
-            0,
-            b"its main thread has ended",
-        ));
     }
     Ok(())
 }

@@ -335,7 +335,7 @@ impl Standstill {
         Ok(core::mem::take(&mut self.inner.lock().noted))
     }
 
-    /// The threads, the main thread first.
+    /// The threads, the main thread first if it has not ended.
     pub(super) fn puppets(&self) -> Result<KVec<Arc<Puppet>>> {
         let mut v = KVec::new();
         let n = self.inner.lock().puppets.len();
@@ -356,7 +356,7 @@ impl Standstill {
         drop(old);
     }
 
-    /// Lets all threads continue as if nothing had happened. The main thread undoes these changes before.
+    /// Lets all threads continue as if nothing had happened. The first thread undoes these changes before.
     pub(super) fn let_go(&self, changes: Changes) {
         let puppets = {
             let mut i = self.inner.lock();
@@ -364,8 +364,9 @@ impl Standstill {
             core::mem::take(&mut i.puppets)
         };
         let mut changes = Some(changes);
+        let has_main = puppets.iter().any(|p| p.tid == self.pid);
         for p in &puppets {
-            let leads = p.tid == self.pid;
+            let leads = p.tid == self.pid || !has_main;
             let changes = if leads { changes.take() } else { None };
             let act = act_of(move |p: &Arc<Puppet>| {
                 if let Some(changes) = changes {

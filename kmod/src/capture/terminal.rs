@@ -49,14 +49,14 @@ impl SessionTerminal {
             return Ok(None);
         };
         let mut terminal = Self {
-            leader: puppet.tid,
+            leader: leader.tgid(),
             state: tty.state(),
             tty,
             relay: None,
             typed: KVVec::new(),
             has_left: false,
         };
-        let Some(relay) = relay::relays::get(puppet.tid.into()) else {
+        let Some(relay) = relay::relays::get(leader.tgid().into()) else {
             return Ok(Some(terminal).filter(|_| target_can));
         };
         if !target_can {

@@ -274,6 +274,13 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
 /// Writes the state of each thread.
 #[inline(never)]
 fn write_threads(out: &mut Out, c: &Contents<'_>) -> Judged<()> {
+    if c.threads.iter().all(|n| n.puppet.tid != c.pid) {
+        if !c.target.has(since::ENDED_MAIN) {
+            return Err(Refusal::new(Reason::Ending));
+        }
+        let name = task::TaskRef::find(c.pid).ok_or(ESRCH)?.comm();
+        out.record(image::Kind::EndedMain, &[&name])?;
+    }
     for n in c.threads {
         let t = Thread {
             tid: n.puppet.tid,

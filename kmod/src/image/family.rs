@@ -37,15 +37,13 @@ pub struct Member {
 const _: () = assert!(size_of::<Member>() == 40);
 
 impl Member {
-    /// In [`Member::state`]: it runs, or could run.
+    /// In [`Member::state`]: it runs, or could run, perhaps without its main thread.
     pub const ALIVE: u32 = 0;
     /// In [`Member::state`]: it is ending, or its parent waits in vfork(2) until it has memory of its own. Never in an
     /// image.
     pub const ENDING: u32 = 1;
     /// In [`Member::state`]: it has ended, and its parent has not waited for it.
     pub const ZOMBIE: u32 = 2;
-    /// In [`Member::state`]: its main thread has ended, and others run. Never in an image.
-    pub const HEADLESS: u32 = 3;
 
     /// Whether it is alive.
     pub fn is_alive(&self) -> bool {

@@ -116,6 +116,8 @@ numbered! {
         SharedTables = 21,
         /// [`ipc::IpcObject`], then what is in it.
         Ipc = 22,
+        /// The name of the process (16 bytes), if its main thread has ended. The image has only the other threads.
+        EndedMain = 23,
     }
 }
 

@@ -142,6 +142,7 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     for one in &all {
         one.adopted.share_tables(|pid| Some(leader_of(&all, pid)?.tid));
     }
+    all.iter().for_each(|one| one.adopted.end_builder());
     all.iter().for_each(|one| one.adopted.watch_parent());
     if let Some(terminal) = terminal {
         terminal.begin();

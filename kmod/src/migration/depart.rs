@@ -15,7 +15,7 @@ use crate::base::stat::{self, Counter};
 use crate::capture::{at_home, check, Children, Judged, OwnFiles, Refusal, Snapshot};
 use crate::link::{self, Target, Urgency};
 use crate::linux::{SIGKILL, WALL, WNOHANG};
-use crate::process::{lost, Role};
+use crate::process::{lost, processes, Role};
 use crate::proto::id::NodeId;
 use crate::proto::migration::{Begin, Contents, Step, CHUNK_BYTES};
 use crate::proto::process::Notice;
@@ -170,7 +170,7 @@ impl<'a> Written<'a> {
                 written => return written,
             }
             task::sleep_ms(PASSING_MS);
-            leader = TaskRef::find(m.process.pid).ok_or(Refusal::new(Reason::Ending))?;
+            leader = TaskRef::first_of(m.process.pid).ok_or(Refusal::new(Reason::Ending))?;
         }
         Movers::stop(m, leader).and_then(|movers| Stopped { m, movers }.write(equal))
     }
@@ -366,7 +366,8 @@ impl Committed<'_> {
 
 /// Has the deputy of a parent wait for a child that has ended. The zombie has left with the family.
 fn reap(parent: u32, child: u32) -> Result {
-    let parent = puppets::get(parent.into()).ok_or(ESRCH)?;
+    let parent = processes::get(parent.into()).and_then(|p| p.leader());
+    let parent = parent.ok_or(ESRCH)?;
     let wait = Syscall::new(nr::WAIT4, &[child.into(), 0, WNOHANG | WALL, 0]);
     parent
         .post_call(wait.expecting(Expect::Anything), 0)
@@ -442,8 +443,14 @@ fn send_contents(m: &Leaving, own: &OwnFiles, number: u32, offset: u64) -> Judge
     frame.truncate(HEAD_BYTES + bytes);
     // Before the answer, which the next request follows at once.
     m.replace(Stage::Asks(number, offset), Stage::Sent);
-    link::send(m.target, Class::Control, Kind::Contents, frame, Urgency::Now)
-        .map_err(|_| Refusal::new(Reason::TargetLost))
+    link::send(
+        m.target,
+        Class::Control,
+        Kind::Contents,
+        frame,
+        Urgency::Now,
+    )
+    .map_err(|_| Refusal::new(Reason::TargetLost))
 }
 
 fn send_image(m: &Leaving, image: &[u8]) -> Result {

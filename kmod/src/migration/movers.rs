@@ -4,7 +4,7 @@
 
 use super::outgoing::Leaving;
 use crate::capture::{
-    is_away, judge, judge_machine, judge_state, judge_tables, settled, shared_tables, Children, Judged, OwnFiles, OwnIpc, Refusal,
+    is_away, judge, judge_machine, judge_tables, settled, shared_tables, Children, Judged, OwnFiles, OwnIpc, Refusal,
     SessionTerminal, Snapshot, Together,
 };
 use crate::image::family::Member;
@@ -87,13 +87,22 @@ pub(super) fn stay(p: &Arc<Process>, here: NodeId) {
 pub(super) fn enter(pid: u32, here: NodeId, leader: &TaskRef) -> Result<Arc<Process>> {
     let before = returned::of(pid);
     let (from, hops) = before.map_or((None, 0), |r| (Some(r.from), r.hops));
-    let (comm, started_on) = (leader.comm(), started_on(pid));
+    let comm = TaskRef::find(pid).map_or_else(|| leader.comm(), |main| main.comm());
+    let started_on = started_on(pid);
     let p = Process::new(pid, here, comm, Role::Leaving, from, hops, started_on)?;
     processes::insert(u64::from(pid), p.clone())?;
     Ok(p)
 }
 
 impl Mover {
+    /// Waits until all threads have stopped. Without a main thread, the first one may have ended meanwhile.
+    fn finish(&mut self) -> Judged<()> {
+        self.snapshot.finish(&self.leader)?;
+        let first = self.snapshot.threads()?.first().and_then(|p| TaskRef::find(p.tid));
+        self.leader = first.ok_or(Refusal::new(Reason::Ending))?;
+        Ok(())
+    }
+
     fn let_go(&self) {
         if let Some(s) = &self.source {
             s.cancel();
@@ -169,9 +178,9 @@ impl Movers {
         Ok(processes)
     }
 
-    fn finish(&self, from: usize) -> Judged<()> {
-        for one in self.all.iter().skip(from) {
-            match one.snapshot.finish(&one.leader) {
+    fn finish(&mut self, from: usize) -> Judged<()> {
+        for one in self.all.iter_mut().skip(from) {
+            match one.finish() {
                 // The next look at the family finds out what became of it.
                 Err(r) if from > 0 && r.reason == Reason::Ending => {}
                 r => r?,
@@ -192,7 +201,6 @@ impl Movers {
             let known = self.all.len();
             let mut unsettled = false;
             for one in members.iter().skip(1) {
-                judge_state(one).map_err(|r| r.of_member(one.pid))?;
                 match one.state {
                     Member::ALIVE if self.find(one.pid).is_none() => {
                         self.add(m, one.pid).map_err(|r| r.of_member(one.pid))?;
@@ -224,7 +232,7 @@ impl Movers {
     }
 
     fn add(&mut self, m: &Leaving, pid: u32) -> Judged<()> {
-        let Some(leader) = TaskRef::find(pid) else {
+        let Some(leader) = TaskRef::first_of(pid) else {
             return Ok(());
         };
         if leader.facts().exiting != 0 {

@@ -48,7 +48,7 @@ pub(super) fn take_over(
         match settle(a, one, root_home, from, here) {
             // It was killed at the last moment, or cannot live here. The others go on.
             Err(e) if k > 0 => {
-                pr_info!("process {}: {:?}\n", one.leader.tid, e);
+                pr_info!("process {}: {:?}\n", one.adopted.pid, e);
                 give_up_member(a, one);
             }
             r => r?,
@@ -60,7 +60,7 @@ pub(super) fn take_over(
 
 /// Ends a member that has no entry here, and tells its home that it was killed.
 fn give_up_member(a: &Arriving, one: &Arrived) {
-    let pid = one.leader.tid;
+    let pid = one.adopted.pid;
     task::kill(pid);
     let moved = Notice::new(a.token, pid).with_hops(one.adopted.hops);
     let ended = Ended {
@@ -80,7 +80,7 @@ fn settle(a: &Arriving, one: &Arrived, root_home: NodeId, from: NodeId, here: No
         home,
         adopted,
     } = one;
-    let pid = leader.tid;
+    let pid = adopted.pid;
     if leader.is_gone() {
         return Err(ECANCELED);
     }

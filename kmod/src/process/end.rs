@@ -31,7 +31,7 @@ const KILL_TRIES: u32 = 12_000;
 const KILL_PAUSE_MS: u32 = 5;
 const RLIMIT_CORE: u32 = 4;
 
-/// Has the main thread of a process end the process with this wait status, which is not that of SIGKILL.
+/// Has a thread of a process end the process with this wait status, which is not that of SIGKILL.
 ///
 /// # Errors
 /// `ESRCH` when it has ended; `ENOMEM`.
@@ -48,8 +48,8 @@ pub fn end_as(leader: &Puppet, status: i32) -> Result {
         task::set_rlimit(RLIMIT_CORE, [0, 0]);
         Ok(Next::Stay)
     })?)?;
-    let me = u64::from(leader.tid);
-    let kill = Syscall::new(nr::TGKILL, &[me, me, signal as u64]);
+    let pid = TaskRef::find(leader.tid).ok_or(ESRCH)?.tgid();
+    let kill = Syscall::new(nr::TGKILL, &[pid.into(), leader.tid.into(), signal as u64]);
     leader.post_call(kill, 1u64.wrapping_shl(signal as u32 - 1))?;
     Ok(())
 }

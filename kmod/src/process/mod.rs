@@ -218,9 +218,12 @@ impl Process {
         drop(old);
     }
 
-    /// The puppet of its main thread.
+    /// The puppet of its main thread, or of the first other one if that has ended.
     pub fn leader(&self) -> Option<Arc<Puppet>> {
-        puppets::get(u64::from(self.pid))
+        puppets::get(u64::from(self.pid)).or_else(|| {
+            let threads = self.threads().ok()?;
+            threads.into_iter().find(|t| !t.is_gone())
+        })
     }
 
     /// Sets the size of its park area.

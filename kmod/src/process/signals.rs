@@ -137,8 +137,10 @@ impl Process {
             task::set_default_action(Some(signo));
             Ok(Next::Stay)
         })?)?;
-        let me = u64::from(self.pid);
-        let kill = Syscall::new(nr::TGKILL, &[me, me, signo as u64]);
+        let kill = Syscall::new(
+            nr::TGKILL,
+            &[self.pid.into(), leader.tid.into(), signo as u64],
+        );
         leader.post_call(kill, 1u64.wrapping_shl(signo as u32 - 1))?;
         leader.post(act_of(move |p: &Arc<Puppet>| {
             p.catch_signals();

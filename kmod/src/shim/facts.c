@@ -122,7 +122,6 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 	memset(f, 0, sizeof(*f));
 	f->kthread = !!(t->flags & PF_KTHREAD);
 	f->exiting = !!(t->flags & PF_EXITING) || t->exit_state;
-	f->threads = get_nr_threads(t);
 	f->policy = t->policy;
 	f->ptraced = !!t->ptrace;
 	f->io_uring = !!t->io_uring;
@@ -133,6 +132,10 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 	f->cpu_timers = sig->it[0].expires || sig->it[1].expires;
 	rcu_read_lock();
 	for_each_thread(t, p) {
+		/* A main thread that has ended stays in the list. */
+		if (READ_ONCE(p->exit_state))
+			continue;
+		f->threads++;
 		if (p->seccomp.mode)
 			f->seccomp |= 1;
 		if (test_task_syscall_work(p, SYSCALL_USER_DISPATCH))

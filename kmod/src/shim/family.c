@@ -16,8 +16,8 @@ static u32 state_of(struct task_struct *t)
 {
 	if (t->exit_state == EXIT_ZOMBIE && !thread_group_empty(t)) {
 		/* Only its main thread has ended, or the others are about to. */
-		return t->signal->flags & SIGNAL_GROUP_EXIT || t->signal->group_exec_task ?
-			       SSI_MEMBER_ENDING : SSI_MEMBER_HEADLESS;
+		return t->signal->flags & SIGNAL_GROUP_EXIT || t->signal->group_exec_task ||
+		       !atomic_read(&t->signal->live) ? SSI_MEMBER_ENDING : SSI_MEMBER_ALIVE;
 	}
 	if (t->exit_state == EXIT_ZOMBIE)
 		return SSI_MEMBER_ZOMBIE;
@@ -69,8 +69,8 @@ void ssi_parent_death_signal_set(int sig)
 	current->pdeath_signal = sig;
 }
 
-/* Sets the signal that the parent of the caller gets when the caller ends. There is no system call for that. */
+/* Sets the signal that the parent of the caller gets when its process ends. There is no system call for that. */
 void ssi_exit_signal_set(int sig)
 {
-	current->exit_signal = sig;
+	current->group_leader->exit_signal = sig;
 }

@@ -26,6 +26,22 @@ struct task_struct *ssi_task_find(u32 tid)
 	return t;
 }
 
+/* The main thread of a process, or the oldest other one if only the main thread has ended. NULL if `pid` is no process. */
+struct task_struct *ssi_process_find(u32 pid)
+{
+	struct task_struct *leader, *t;
+
+	guard(rcu)();
+	leader = pid_task(find_pid_ns(pid, &init_pid_ns), PIDTYPE_TGID);
+	if (!leader)
+		return NULL;
+	if (READ_ONCE(leader->exit_state))
+		for_each_thread(leader, t)
+			if (!(t->flags & PF_EXITING))
+				return get_task_struct(t);
+	return get_task_struct(leader);
+}
+
 void ssi_task_put(struct task_struct *t)
 {
 	put_task_struct(t);

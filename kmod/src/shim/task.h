@@ -79,7 +79,6 @@ struct ssi_member {
 #define SSI_MEMBER_ALIVE 0
 #define SSI_MEMBER_ENDING 1
 #define SSI_MEMBER_ZOMBIE 2
-#define SSI_MEMBER_HEADLESS 3
 #define SSI_MAX_MEMBERS 1024
 
 struct ssi_action {
@@ -143,6 +142,7 @@ struct cred;
 struct group_info;
 struct sighand_struct;
 struct task_struct *ssi_task_find(u32 tid);
+struct task_struct *ssi_process_find(u32 pid);
 void ssi_task_put(struct task_struct *t);
 u32 ssi_task_tgid(struct task_struct *t);
 void ssi_usage_get(struct ssi_usage *u);

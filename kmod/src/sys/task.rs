@@ -33,6 +33,7 @@ type RawTask = bindings::task_struct;
 )]
 unsafe extern "C" {
     fn ssi_task_find(tid: u32) -> *mut RawTask;
+    fn ssi_process_find(pid: u32) -> *mut RawTask;
     fn ssi_task_put(t: *mut RawTask);
     fn ssi_task_tgid(t: *mut RawTask) -> u32;
     fn ssi_current_tid() -> u32;
@@ -155,6 +156,12 @@ impl TaskRef {
     pub fn find(tid: u32) -> Option<Self> {
         // SAFETY: Any number is fine; the reference is ours.
         NonNull::new(unsafe { ssi_task_find(tid) }).map(Self)
+    }
+
+    /// The first thread of a process: its main thread, unless that has ended before the others.
+    pub fn first_of(pid: u32) -> Option<Self> {
+        // SAFETY: Any number is fine; the reference is ours.
+        NonNull::new(unsafe { ssi_process_find(pid) }).map(Self)
     }
 
     /// Takes over a reference to a task.

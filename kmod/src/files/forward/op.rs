@@ -266,10 +266,10 @@ impl Operation {
             return None;
         }
         let (pid, tid) = (self.head.pid.get(), self.head.tid.get());
-        processes::get(u64::from(pid)).filter(|p| p.may_run_on(self.peer))?;
+        let process = processes::get(u64::from(pid)).filter(|p| p.may_run_on(self.peer))?;
         let own = puppets::get(u64::from(tid))
             .filter(|_| TaskRef::find(tid).is_some_and(|t| t.tgid() == pid));
-        own.or_else(|| puppets::get(u64::from(pid)))
+        own.or_else(|| process.leader())
     }
 
     /// Has a thread of the pool carry out the operation.

@@ -8,7 +8,7 @@ use super::request::OnSignal;
 use crate::process::processes;
 use crate::proto::file::{FileKind, Op, What};
 use crate::proto::id::NodeId;
-use crate::puppet::{puppets, Syscall};
+use crate::puppet::Syscall;
 use crate::sys::file::Held;
 use crate::sys::nr;
 use crate::sys::prelude::*;
@@ -23,8 +23,8 @@ use zerocopy::little_endian::{I64, U32, U64};
 pub fn change(peer: NodeId, o: &Op, file: &Held, path: &[u8]) -> Result<i64> {
     let pid = u64::from(o.pid.get());
     let process = processes::get(pid);
-    process.filter(|p| p.may_run_on(peer)).ok_or(ESRCH)?;
-    let puppet = puppets::get(pid).ok_or(ESRCH)?;
+    let process = process.filter(|p| p.may_run_on(peer)).ok_or(ESRCH)?;
+    let puppet = process.leader().ok_or(ESRCH)?;
     if !path.is_empty() {
         // The process may have given up rights since it left its deputy.
         let (has, _) = puppet.ask(task::creds)?;
