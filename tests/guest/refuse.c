@@ -4,7 +4,7 @@
 // told, and what it has still works then.
 //
 // Kinds: filter seccomp dispatch traced shared-mapping shared-memory shared-files vfork-child vfork-parent io-uring
-// aio landlock lease scheduling sysv-memory sysv-undo sysv-semaphore sysv-queue sysv-inherited mount-space uts-space
+// aio landlock async scheduling sysv-memory sysv-undo sysv-semaphore sysv-queue sysv-inherited mount-space uts-space
 // missing-directory missing-opened watches guard-pages
 
 #include "guest.h"
@@ -176,12 +176,13 @@ int main(int argc, char **argv)
 		must(syscall(SYS_io_setup, 4, &context) == 0);
 		until_told();
 		must(syscall(SYS_io_destroy, context) == 0);
-	} else if (strcmp(kind, "lease") == 0) {
-		int fd = open("/tmp/leased", O_RDWR | O_CREAT, 0600);
+	} else if (strcmp(kind, "async") == 0) {
+		// A socket that stays at home.
+		int fd = socket(AF_INET, SOCK_DGRAM, 0);
 
-		must(fd >= 0 && fcntl(fd, F_SETLEASE, F_WRLCK) == 0);
+		must(fd >= 0 && fcntl(fd, F_SETFL, O_ASYNC) == 0);
 		until_told();
-		must(fcntl(fd, F_GETLEASE) == F_WRLCK);
+		must(fcntl(fd, F_GETFL) & O_ASYNC);
 	} else if (strcmp(kind, "scheduling") == 0) {
 		struct sched_param param = { .sched_priority = 1 };
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::cluster::{Cluster, Kind, N1, N2, N3};
 use crate::host::eventually;
@@ -124,6 +124,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("held-tables", |cluster| held(cluster, "together tables")),
         Test::new("held-large", |cluster| held(cluster, "together large")),
         Test::new("held-leaders", leaders),
+        Test::new("held-async", |cluster| held(cluster, "sigio async")),
+        Test::new("held-lease", lease),
         Test::new("held-sendfile", |cluster| held(cluster, "reads sendfile")),
         Test::new("held-directories", |cluster| {
             held(cluster, "reads directories")
@@ -173,6 +175,25 @@ fn leaders(cluster: &Cluster) -> Result<()> {
     proc.wait_line("ENDED", Duration::from_secs(60))?;
     travel(&proc, "together", Doing::Computing, &[N3, N1, N2, N1])?;
     proc.must_pass()
+}
+
+/// A process on another node hears when somebody wants the file on which it has a lease, and takes a new lease there.
+fn lease(cluster: &Cluster) -> Result<()> {
+    const PATH: &str = "/var/tmp/leased";
+    let line = format!("sigio lease {PATH}");
+    let mut proc = Proc::start(cluster, &Start::guest(&line))?;
+    proc.ready()?;
+    travel(&proc, "sigio", Doing::Computing, &[N2, N1, N2, N3])?;
+    proc.tell()?;
+    proc.wait_line("WAITING", Duration::from_secs(60))?;
+    // Without an answer of the process, the kernel would let each of them wait for 45 s.
+    let open = format!("timeout 30 cat {PATH} && timeout 30 dd of={PATH} conv=nocreat count=0");
+    cluster.sh(N1, &open).with_context(|| proc.evidence())?;
+    proc.tell()?;
+    proc.wait_line("TAKEN", Duration::from_secs(60))?;
+    hop(&proc, "sigio", Doing::Computing, N1)?;
+    proc.must_pass()?;
+    cluster.sh(N1, &format!("rm {PATH}")).map(drop)
 }
 
 /// A process that the user has stopped moves, stays stopped, and goes on when he continues it at home.

@@ -29,7 +29,7 @@ const KINDS: [(&str, &str); 24] = [
     ("vfork-parent", "shared-memory"),
     ("io-uring", "async-io"),
     ("aio", "async-io"),
-    ("lease", "file-lock"),
+    ("async", "file-lock"),
     ("scheduling", "scheduling"),
     ("sysv-unattached", "sysv-ipc"),
     ("sysv-undo", "sysv-ipc"),

@@ -12,16 +12,18 @@ use crate::files::own::{self as kinds, Creator};
 use crate::files::Common;
 use crate::image::family::MAX_MEMBERS;
 use crate::image::{
-    fixed, EpollEntry, Kind, MemoryState, OwnData, OwnFile, OwnKind, ProcessRecord, Records,
-    Session, SocketEnd, Terminal,
+    fixed, EpollEntry, FileSignals, Kind, MemoryState, OwnData, OwnFile, OwnKind, ProcessRecord,
+    Records, Session, SocketEnd, Terminal,
 };
 use crate::proto::file::File;
 use crate::puppet::{Next, Puppet, Syscall};
+use crate::sys::caller::Caller;
 use crate::sys::file::Held;
 use crate::sys::mm::FileRef;
 use crate::sys::nr;
 use crate::sys::own::Socket;
 use crate::sys::prelude::*;
+use crate::sys::task;
 use crate::sys::terminal::Tty;
 use kernel::rbtree::RBTree;
 use kernel::sync::Arc;
@@ -52,6 +54,7 @@ pub struct OwnFiles {
     ends: RBTree<u32, End>,
     epoll_entries: KVVec<EpollEntry>,
     sessions: KVVec<Session>,
+    signals: KVVec<FileSignals>,
     /// The states of the terminals, by their numbers.
     terminals: KVVec<(u32, Terminal)>,
     /// The states of sockets, by their numbers.
@@ -80,6 +83,7 @@ impl OwnFiles {
             ends: RBTree::new(),
             epoll_entries: KVVec::new(),
             sessions: KVVec::new(),
+            signals: KVVec::new(),
             terminals: KVVec::new(),
             sockets: KVVec::new(),
             seals: KVVec::new(),
@@ -125,6 +129,10 @@ impl OwnFiles {
                 Kind::Session if own.sessions.len() < MAX_MEMBERS => {
                     let (s, _) = fixed::<Session>(body).map_err(bad)?;
                     own.sessions.push(s, GFP_KERNEL)?;
+                }
+                Kind::FileSignals => {
+                    let (s, _) = fixed::<FileSignals>(body).map_err(bad)?;
+                    own.signals.push(s, GFP_KERNEL)?;
                 }
                 _ => {}
             }
@@ -189,7 +197,8 @@ impl OwnFiles {
         requests.fetch(number, end.file.own().bytes, |offset, data| {
             let (kind, file) = (kinds::of(end.kind), end.file.clone());
             // The pages count against the limits of the task that writes them.
-            root.puppet.ask(move || kind.fill(&file, None, offset, &data))
+            let fill = move || kind.fill(&file, None, offset, &data);
+            root.puppet.ask(move || of_any_size(fill))
         })
     }
 
@@ -286,6 +295,9 @@ impl OwnFiles {
         for (number, seals) in &self.seals {
             self.ends.get(number).ok_or(EBADMSG)?.file.seal(*seals);
         }
+        for s in &self.signals {
+            send_signals(&*puppet_of(s.pid).ok_or(EBADMSG)?, s)?;
+        }
         self.enter_watched(puppet_of)
     }
 
@@ -315,6 +327,45 @@ impl OwnFiles {
         }
         Ok(())
     }
+}
+
+/// Runs `write` without the caller's limit for the size of files. A deputy has that of its process, whose memory it does not limit.
+fn of_any_size(write: impl FnOnce() -> Result) -> Result {
+    const RLIMIT_FSIZE: usize = 1;
+    let limit = Caller::new()?.process_state().rlim[RLIMIT_FSIZE];
+    task::set_rlimit(RLIMIT_FSIZE as u32, [u64::MAX; 2]);
+    let written = write();
+    task::set_rlimit(RLIMIT_FSIZE as u32, limit);
+    written
+}
+
+/// Has an open file of the puppet send signals. The kernel sends them with the rights that the puppet has now.
+fn send_signals(puppet: &Puppet, wanted: &FileSignals) -> Result {
+    const SET_SIGNAL: u64 = 10;
+    const SET_OWNER: u64 = 15;
+    const FIOASYNC: u64 = 0x5452;
+    let (fd, s) = (u64::from(wanted.fd), puppet.scratch());
+    let mut calls = KVec::with_capacity(3, GFP_KERNEL)?;
+    let signal = Syscall::new(nr::FCNTL, &[fd, SET_SIGNAL, wanted.signal.into()]);
+    calls.push(signal, GFP_KERNEL)?;
+    if wanted.owner != 0 {
+        let owner = bytes_of(&[
+            &wanted.owner_type.to_le_bytes(),
+            &wanted.owner.to_le_bytes(),
+        ])?;
+        calls.push(
+            Syscall::new(nr::FCNTL, &[fd, SET_OWNER, s]).with(s, owner),
+            GFP_KERNEL,
+        )?;
+    }
+    if wanted.is_async != 0 {
+        let on = bytes_of(&[&1u32.to_le_bytes()])?;
+        calls.push(
+            Syscall::new(nr::IOCTL, &[fd, FIOASYNC, s]).with(s, on),
+            GFP_KERNEL,
+        )?;
+    }
+    puppet.calls(calls).map(drop)
 }
 
 /// Carries out `add` for a file that was entered with a descriptor that the process has closed. The descriptor may have another

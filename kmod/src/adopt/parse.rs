@@ -4,7 +4,8 @@
 
 use crate::base::params::spoken;
 use crate::image::{
-    self, fixed, Kind, Later, Mapping, PosixTimer, ProcessRecord, Records, SharedTables, Thread, MAX_TIMERS,
+    self, fixed, Kind, Later, Mapping, PosixTimer, ProcessRecord, Records, SharedTables, Thread,
+    MAX_TIMERS,
 };
 use crate::sys::mm::{self, PAGE64};
 use crate::sys::prelude::*;
@@ -197,7 +198,7 @@ impl<'a> Parsed<'a> {
                 // These were created before.
                 Kind::OwnFile | Kind::OwnData | Kind::Terminal | Kind::Session => {}
                 // These are created for all processes together.
-                Kind::Ipc => {}
+                Kind::Ipc | Kind::FileSignals => {}
                 // The migration has taken the images of a family apart.
                 Kind::Family => return Err(EBADMSG),
                 Kind::End => ended = true,

@@ -10,6 +10,7 @@ mod areas;
 mod epoll;
 mod find;
 mod numbers;
+mod signals;
 
 pub use self::find::Together;
 
@@ -18,7 +19,7 @@ use super::ipc::OwnIpc;
 use super::refusal::{Judged, Refusal};
 use super::terminal::SessionTerminal;
 use crate::files::own::{self as kinds, Ends, Object};
-use crate::image::{EpollEntry, OwnData, OwnFile, OwnKind, Session};
+use crate::image::{EpollEntry, FileSignals, OwnData, OwnFile, OwnKind, Session};
 use crate::proto::uapi::Reason;
 use crate::puppet::{Expect, Puppet, Syscall};
 use crate::sys::file::Held;
@@ -117,6 +118,8 @@ pub struct OwnFiles {
     sharers: RBTree<Shared, u32>,
     /// The processes whose terminals are among these files.
     sessions: KVVec<Session>,
+    /// The signals that the open files send, also those that stay, by [`Held::identity`].
+    signals: KVVec<(usize, FileSignals)>,
     /// How many further references system calls may have that are under way.
     busy: u32,
     /// Those that others could find, if the processes stand still.
@@ -144,6 +147,7 @@ impl Default for OwnFiles {
             known: RBTree::new(),
             sharers: RBTree::new(),
             sessions: KVVec::new(),
+            signals: KVVec::new(),
             busy: 0,
             names: HiddenNames::default(),
         }
@@ -192,6 +196,8 @@ impl OwnFiles {
         for o in self.open.iter().filter(|o| o.kind == OwnKind::Terminal) {
             o.file.forget_session();
         }
+        // The deputies close them, and would pass the signals about that on.
+        self.open.iter().for_each(|o| o.file.end_signals());
         if let Some(terminal) = self.terminal.take() {
             terminal.leave();
         }
@@ -286,6 +292,11 @@ impl OwnFiles {
         &self.sessions
     }
 
+    /// The signals that the open files of the processes send.
+    pub(super) fn signals(&self) -> impl Iterator<Item = &FileSignals> {
+        self.signals.iter().map(|s| &s.1)
+    }
+
     /// Passes the records of all files, with their states, to `file`, and their contents to `data`. The contents of a small file
     /// that is only mapped are in the images of the processes.
     pub(super) fn write(
@@ -356,13 +367,17 @@ impl OwnFiles {
     /// Reads the next data of a file whose contents follow the image; see [`kinds::next_data`].
     ///
     /// # Errors
-    /// `EINVAL` when there is no such file; the errors of reading it.
+    /// `ESRCH` when the processes have no such file any more; the errors of reading it.
     pub fn next_data(&self, number: u32, offset: u64, to: &mut [u8]) -> Result<(u64, usize)> {
         let file = match self.open.iter().find(|o| o.number == number) {
             Some(o) => o.is_large().then(|| o.file.clone()),
-            None => self.areas.0.get((number as usize).wrapping_sub(1)).and_then(|a| a.file()),
+            None => self
+                .areas
+                .0
+                .get((number as usize).wrapping_sub(1))
+                .and_then(|a| a.file()),
         };
-        kinds::next_data(&file.ok_or(EINVAL)?, offset, to)
+        kinds::next_data(&file.ok_or(ESRCH)?, offset, to)
     }
 
     /// Calls `f` with the addresses of those parts of a mapping whose contents no image has yet.

@@ -176,6 +176,9 @@ fn write_own(out: &mut Out, own: &mut OwnFiles) -> Judged<()> {
             (*records.borrow_mut()).record(image::Kind::OwnData, &parts)
         },
     )?;
+    for one in own.signals() {
+        out.record(image::Kind::FileSignals, &[one.as_bytes()])?;
+    }
     for object in own.ipc.records() {
         out.record(image::Kind::Ipc, &[object])?;
     }

@@ -18,7 +18,7 @@ use crate::proto::id::NodeId;
 use crate::proto::uapi::Reason;
 use crate::proto::wire::{self, since};
 use crate::sys::file::{self, Facts, Held, OpenFd};
-use crate::sys::file_lock::{BY_FILE, BY_PROCESS};
+use crate::sys::file_lock::{ASYNC, BY_FILE, BY_PROCESS, LEASE};
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 use kernel::rbtree::RBTree;
@@ -122,7 +122,7 @@ fn judge(
     own: Find<'_>,
     leaves: Option<u32>,
 ) -> Judged<(Facts, usize, &'static dyn Kind)> {
-    let (f, n) = match d.file.look(task, path) {
+    let (mut f, n) = match d.file.look(task, path) {
         Ok(v) => v,
         Err(_) => {
             return Err(FileRefusal::new(
@@ -147,6 +147,8 @@ fn judge(
     }
     if own(&d.file).is_some() {
         let kind = kinds::of(FileKind::Own);
+        // The target sets it again.
+        f.locked &= !ASYNC;
         return match kind.look(&f) {
             Ok(()) => Ok((f, n, kind)),
             Err(reason) => Err(FileRefusal::new(reason, d.fd, b"", name)),
@@ -174,6 +176,10 @@ fn judge(
     if kind.number() == FileKind::Watches && !keeps_deputy {
         let why = b"inotify of another node than its home";
         return Err(FileRefusal::new(Reason::FileKind, d.fd, why, name));
+    }
+    if keeps_deputy && kind.keeps_locks() {
+        // The deputy gets the signal when another process wants the file.
+        f.locked &= !LEASE;
     }
     let mut judged = f;
     if let Some(locks) = leaves.filter(|_| kind.keeps_locks()) {

@@ -118,6 +118,8 @@ numbered! {
         Ipc = 22,
         /// The name of the process (16 bytes), if its main thread has ended. The image has only the other threads.
         EndedMain = 23,
+        /// [`FileSignals`].
+        FileSignals = 24,
     }
 }
 

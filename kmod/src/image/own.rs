@@ -227,6 +227,23 @@ aligned! {
         pub reserved: u32,
     }
 
+    /// Body of [`super::Kind::FileSignals`]: struct ssi_file_signals of the C side. Who gets which signal from an open file.
+    #[derive(Default)]
+    pub struct FileSignals {
+        /// A process that has the file open.
+        pub pid: u32,
+        /// Its descriptor.
+        pub fd: u32,
+        /// What `owner` is, as for `F_SETOWN_EX`: 0 a thread, 1 a process, 2 a process group.
+        pub owner_type: u32,
+        /// Who gets the signals; 0 to leave that as it is.
+        pub owner: u32,
+        /// The value of `F_GETSIG`.
+        pub signal: u32,
+        /// 1 if the target must set `O_ASYNC`.
+        pub is_async: u32,
+    }
+
     /// One entry of [`OwnKind::Epoll`]. Its [`OwnData`] consists of these.
     #[derive(Default)]
     pub struct EpollEntry {
@@ -264,3 +281,4 @@ impl MemoryState {
 const _: () = assert!(size_of::<OwnFile>() == 16 && size_of::<OwnData>() == 16);
 const _: () = assert!(size_of::<TimerState>() == 32 && size_of::<SocketEnd>() == 64);
 const _: () = assert!(size_of::<EpollEntry>() == 32 && size_of::<ListenerState>() == 128);
+const _: () = assert!(size_of::<FileSignals>() == 24);

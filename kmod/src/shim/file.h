@@ -8,6 +8,7 @@
 
 struct cred;
 struct file;
+struct file_lease;
 struct iov_iter;
 struct pipe_inode_info;
 struct sock;
@@ -192,8 +193,13 @@ struct ssi_lock {
 	u32 cmd, type, owner, pid;
 };
 
-enum { SSI_LOCK_OF_PROCESS, SSI_LOCK_OF_OPEN_FILE, SSI_LOCK_OF_WHOLE_FILE, SSI_LOCK_LISTED };
-enum { SSI_LOCKED_BY_FILE = 1, SSI_LOCKED_BY_PROCESS = 2, SSI_LOCKED_OTHERWISE = 4 };
+enum { SSI_LOCK_OF_PROCESS, SSI_LOCK_OF_OPEN_FILE, SSI_LOCK_OF_WHOLE_FILE, SSI_LOCK_LISTED, SSI_LOCK_LEASE };
+enum { SSI_LOCKED_BY_FILE = 1, SSI_LOCKED_BY_PROCESS = 2, SSI_LOCKED_ASYNC = 4, SSI_LOCKED_LEASE = 8 };
+
+/* image::FileSignals */
+struct ssi_file_signals {
+	u32 pid, fd, owner_type, owner, signal, is_async;
+};
 
 /* file.c */
 int ssi_fds_get(struct task_struct *t, struct ssi_fd *v, int max);
@@ -214,6 +220,7 @@ u32 ssi_file_user(struct file *f);
 u32 ssi_file_set_flags(struct file *f, u32 value, u32 mask);
 
 /* directory.c */
+int ssi_directory_seek(struct file *f, s64 pos);
 s64 ssi_directory_rest(struct file *f);
 int ssi_directory_finish(struct file *f);
 
@@ -225,6 +232,13 @@ int ssi_fd_keep(struct file *f);
 void ssi_fd_closed(struct file *f, int last);
 void ssi_fds_close_unlocked(void);
 int ssi_task_has_locks(struct task_struct *t);
+
+/* file_signals.c */
+void ssi_file_signals_get(struct file *f, struct ssi_file_signals *r);
+void ssi_file_signals_end(struct file *f);
+int ssi_proxy_setlease(struct file *f, int type, struct file_lease **lease, void **priv);
+int ssi_leases_probe(void);
+void ssi_leases_unprobe(void);
 
 /* proxy.c */
 void *ssi_file_proxy(struct file *f);

@@ -18,7 +18,7 @@ u32 ssi_locks_of(struct file *f, fl_owner_t owner)
 {
 	struct file_lock_context *ctx = locks_inode_context(file_inode(f));
 	struct file_lock_core *c;
-	u32 r = f->f_flags & FASYNC ? SSI_LOCKED_OTHERWISE : 0;
+	u32 r = f->f_flags & FASYNC ? SSI_LOCKED_ASYNC : 0;
 
 	if (!ctx)
 		return r;
@@ -33,8 +33,9 @@ u32 ssi_locks_of(struct file *f, fl_owner_t owner)
 			r |= SSI_LOCKED_BY_PROCESS;
 	}
 	list_for_each_entry(c, &ctx->flc_lease, flc_list)
+		/* A lease sets that flag, too. */
 		if (c->flc_file == f)
-			r |= SSI_LOCKED_OTHERWISE;
+			r = (r & ~SSI_LOCKED_ASYNC) | SSI_LOCKED_LEASE;
 	spin_unlock(&ctx->flc_lock);
 	return r;
 }

@@ -131,7 +131,7 @@ static bool is_reopenable(struct file *f)
 		return !d_unlinked(f->f_path.dentry);
 	if (!S_ISREG(inode->i_mode))
 		return false;
-	return (inode->i_mode & needed) == needed && !vfs_inode_has_locks(inode);
+	return (inode->i_mode & needed) == needed && !vfs_inode_has_locks(inode) && !ssi_locks_of(f, NULL);
 }
 
 /* The properties that decide whether a family can own a file. */

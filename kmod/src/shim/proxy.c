@@ -248,6 +248,7 @@ static const struct file_operations regular_fops = {
 	.lock = proxy_lock,
 	.flock = proxy_lock,
 	.flush = proxy_flush,
+	.setlease = ssi_proxy_setlease,
 	.mmap = proxy_mmap,
 	.splice_read = ssi_proxy_splice_read,
 	.splice_write = iter_file_splice_write,

@@ -28,6 +28,7 @@
 #include <linux/uaccess.h>
 #include <asm/syscall.h>
 #include <asm/unistd.h>
+#include "file.h"
 #include "remote.h"
 #include "task.h"
 #include "view.h"
@@ -248,12 +249,14 @@ int ssi_remote_open(void)
 		if (IS_ENABLED(CONFIG_IA32_EMULATION) && calls[i].compat_number >= 0)
 			names[n++] = calls[i].compat;
 	}
-	r = register_fprobe_syms(&owner_probe, &owner, 1);
+	r = ssi_leases_probe();
 	if (r)
 		return r;
-	r = register_fprobe_syms(&probe, names, n);
-	if (r)
+	r = register_fprobe_syms(&owner_probe, &owner, 1);
+	if (!r && (r = register_fprobe_syms(&probe, names, n)))
 		unregister_fprobe(&owner_probe);
+	if (r)
+		ssi_leases_unprobe();
 	return r;
 }
 
@@ -261,6 +264,7 @@ void ssi_remote_close(void)
 {
 	unregister_fprobe(&probe);
 	unregister_fprobe(&owner_probe);
+	ssi_leases_unprobe();
 }
 
 /* The number of the process group, or of the session, of a process; 0 if there is no such process. */

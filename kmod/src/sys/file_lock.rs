@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Locks of flock(2) and fcntl(2) on files of this node.
+//! Locks of flock(2) and fcntl(2) on files of this node, and the signals that such files send.
 
 use super::file::{Held, RawFile};
 use super::task::TaskRef;
+use crate::image::FileSignals;
 use crate::proto::file::Lock;
 use crate::sys::prelude::*;
 use kernel::bindings;
@@ -13,6 +14,10 @@ use kernel::error::to_result;
 pub const BY_FILE: u32 = 1;
 /// In [`super::file::Facts::locked`]: the process has locks on the file.
 pub const BY_PROCESS: u32 = 2;
+/// In [`super::file::Facts::locked`]: the open file has the flag `O_ASYNC`.
+pub const ASYNC: u32 = 4;
+/// In [`super::file::Facts::locked`]: the open file has a lease.
+pub const LEASE: u32 = 8;
 
 #[allow(
     improper_ctypes,
@@ -20,6 +25,8 @@ pub const BY_PROCESS: u32 = 2;
 )]
 unsafe extern "C" {
     fn ssi_file_lock(f: *mut RawFile, l: *mut Lock) -> c_int;
+    fn ssi_file_signals_get(f: *mut RawFile, r: *mut FileSignals);
+    fn ssi_file_signals_end(f: *mut RawFile);
     fn ssi_fd_exists(f: *mut RawFile) -> c_int;
     fn ssi_fd_keep(f: *mut RawFile) -> c_int;
     fn ssi_fd_closed(f: *mut RawFile, last: c_int);
@@ -36,6 +43,20 @@ impl TaskRef {
 }
 
 impl Held {
+    /// Who gets which signal from the file. The process and the descriptor are 0.
+    pub fn signals(&self) -> FileSignals {
+        let mut r = FileSignals::default();
+        // SAFETY: The file is referenced.
+        unsafe { ssi_file_signals_get(self.raw(), &mut r) };
+        r
+    }
+
+    /// From now on, nobody gets signals from the file.
+    pub fn end_signals(&self) {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_file_signals_end(self.raw()) }
+    }
+
     /// Sets, removes or looks for a lock. A lock of a process belongs to the caller's.
     pub fn lock(&self, lock: &mut Lock) -> Result {
         // SAFETY: The file is referenced, and the values are checked.

@@ -164,6 +164,7 @@ impl OwnFiles {
         own.pair_up()?;
         own.number()?;
         own.judge_segments(together)?;
+        own.judge_signals(together)?;
         if together.stand_still {
             own.hide_names()?;
             own.note_epoll_entries(together)?;
@@ -266,6 +267,7 @@ impl OwnFiles {
                     continue;
                 }
                 known.try_create_and_insert(identity, found.len(), GFP_KERNEL)?;
+                self.note_signals(&d.file, *pid, d.fd)?;
                 let one = Found {
                     file: d.file,
                     descriptors: 1,

@@ -5,7 +5,7 @@
 use super::guest::{proxies, tell_closed, Proxy};
 use super::polls::with_question;
 use super::request::{again, exchange, frame, new_req, OnSignal, OP_BYTES};
-use super::socket;
+use super::{lease, socket};
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP};
 use crate::process::{count_forwarded, processes};
@@ -230,6 +230,9 @@ impl Forwarded for Proxy {
     fn lock(&self, file: &Held, lock: &mut Lock) -> Result {
         if lock.owner.get() == Lock::LISTED {
             return self.list_lock(lock);
+        }
+        if lock.owner.get() == Lock::LEASE {
+            return lease::ask(self, lock);
         }
         if link::version(self.home) < since::FILE_LOCKS {
             return match lock.kind.get() {

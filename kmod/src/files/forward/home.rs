@@ -11,7 +11,7 @@ use super::deputy;
 use super::entry::close_soon;
 use super::op::{self, answer, Outcome};
 use super::pool::{self, Place};
-use super::{socket, watch};
+use super::{lease, socket, watch};
 use crate::base::count::Counts;
 use crate::base::stat::{self, Counter};
 use crate::link;
@@ -66,12 +66,15 @@ pub fn arrived(peer: NodeId, payload: KVVec<u8>) -> Result {
     let Some(entry) = entries::get(id).filter(|e| e.host == peer) else {
         return refuse(EBADF);
     };
-    if what == What::Watch {
+    if matches!(what, What::Watch | What::Lease) {
         // The user may have frozen the deputy that does it.
         pool::push(Place::Blocked(entry.user), move |thread| {
             let watched = thread.and_then(|_| {
                 let (_, _, data) = wire_file::op(&payload).map_err(|_| EBADMSG)?;
-                watch::change(peer, &head, &entry.file, data)
+                match what {
+                    What::Lease => lease::change(peer, &head, &entry.file),
+                    _ => watch::change(peer, &head, &entry.file, data),
+                }
             });
             release(entry);
             answer(peer, req, watched.and_then(Outcome::number), 0, 0);

@@ -514,6 +514,7 @@ impl Operation {
             | What::Revoke
             | What::NewSocket
             | What::Watch
+            | What::Lease
             | What::Open => Err(EINVAL),
         }
     }

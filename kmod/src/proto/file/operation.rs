@@ -55,6 +55,9 @@ numbered! {
         Watch = 17,
         /// Open the file once more, with the flags in `arg`, for the user in `len`. Reply: its ID. Only for nodes whose families move.
         Open = 18,
+        /// `fcntl` with the command `arg` for a lease, whose type is in `len`. The signal about it and the descriptor of the caller are
+        /// in the upper and the lower half of `offset`. Reply: its result. Only for nodes whose families move.
+        Lease = 24,
     }
 }
 
@@ -265,6 +268,8 @@ impl Lock {
     /// In [`Lock::owner`], for [`Lock::GET`]: the lock of the open file that has the index `start`. The answer says who owns it, or
     /// has [`Lock::UNLOCK`] if there are not as many.
     pub const LISTED: u32 = 3;
+    /// In [`Lock::owner`], never in a frame: a lease. `start` is the descriptor of the caller, and `end` the signal about it.
+    pub const LEASE: u32 = 4;
 
     /// Whether all values are valid.
     pub fn is_valid(&self) -> bool {

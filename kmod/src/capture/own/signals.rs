@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The signals that open files send to the processes that move together: those of `O_ASYNC`, and those about leases.
+
+use super::{Judged, OwnFiles, Refusal, Together};
+use crate::image::FileSignals;
+use crate::proto::uapi::Reason;
+use crate::sys::file::Held;
+use crate::sys::prelude::*;
+use crate::sys::remote::leader_of;
+use crate::sys::task::TaskRef;
+
+const THREAD: u32 = 0;
+const GROUP: u32 = 2;
+
+/// Whether the owner of a file moves with it.
+fn owner_moves(s: &FileSignals, together: &Together<'_>) -> bool {
+    match s.owner_type {
+        THREAD => TaskRef::find(s.owner).is_some_and(|t| (together.has)(t.tgid())),
+        GROUP => (together.has)(s.owner) && leader_of(s.owner as i32, false) == Some(s.owner),
+        _ => (together.has)(s.owner),
+    }
+}
+
+impl OwnFiles {
+    /// Notes the signals of a file that the process `pid` has open as `fd`, if it sends any.
+    pub(super) fn note_signals(&mut self, file: &Held, pid: u32, fd: u32) -> Result {
+        let s = file.signals();
+        if s.owner != 0 || s.signal != 0 || s.is_async != 0 {
+            let one = (file.identity(), FileSignals { pid, fd, ..s });
+            self.signals.push(one, GFP_KERNEL)?;
+        }
+        Ok(())
+    }
+
+    /// A file that stays goes on sending its signals. One that moves can send them only to those that move, too.
+    ///
+    /// # Errors
+    /// [`Reason::FileLock`].
+    pub(super) fn judge_signals(&mut self, together: &Together<'_>) -> Judged<()> {
+        for (identity, s) in &mut self.signals {
+            let moves = self.open.iter().any(|o| o.file.identity() == *identity);
+            if s.owner != 0 && !owner_moves(s, together) {
+                if moves && s.is_async != 0 {
+                    let why = b"O_ASYNC for a process that stays";
+                    return Err(Refusal::named(Reason::FileLock, s.fd.into(), why));
+                }
+                s.owner = 0;
+            }
+            s.is_async &= u32::from(moves);
+        }
+        Ok(())
+    }
+}
