@@ -181,16 +181,16 @@ pub struct Adopted {
 }
 
 /// The tasks that become a process.
-pub enum Tasks<'a> {
+pub enum Tasks {
     /// A stub, on a host.
     Stub(Stub),
     /// The deputies of the process, at its home.
-    Deputies(&'a Arc<Process>),
+    Deputies(Arc<Process>),
     /// A process that a deputy has forked, at the home of the family.
     Child(Arc<Puppet>),
 }
 
-impl Tasks<'_> {
+impl Tasks {
     /// The task that builds the process. It becomes the main thread, unless that has ended.
     ///
     /// # Errors
@@ -233,7 +233,7 @@ pub fn adopt(
     image: Arc<Image>,
     expected: &Arc<Expected>,
     own_files: &Arc<OwnFiles>,
-    tasks: Tasks<'_>,
+    tasks: Tasks,
     token: u64,
     here: NodeId,
     progress: &Arc<Progress>,
@@ -245,6 +245,7 @@ pub fn adopt(
         Tasks::Deputies(d) => (d.leader().ok_or(ESRCH)?, None, Some(d)),
         Tasks::Child(puppet) => (puppet, None, None),
     };
+    let deputies = deputies.as_ref();
     let p = Parsed::new(image.bytes())?;
     let pid = p.process.pid;
     if TaskRef::find(leader.tid).ok_or(ESRCH)?.tgid() != pid {

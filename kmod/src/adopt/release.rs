@@ -223,6 +223,17 @@ impl Adopted {
         }
     }
 
+    /// Has the first thread begin with what [`Self::release`] waits for. So the members of a family do that at the same time.
+    pub fn begin_release(&self) {
+        let Some(first) = self.threads.first() else {
+            return;
+        };
+        for order in Iterator::chain([&self.last.common].into_iter(), &self.last.timers) {
+            // It has room for these. If it has ended, the wait for them says so.
+            let _ = first.give(order.clone());
+        }
+    }
+
     /// Lets the process run, because the commit was accepted. From here on nothing fails; problems are only logged.
     pub fn release(self) {
         let LastStep {
@@ -233,11 +244,11 @@ impl Adopted {
             ..
         } = self.last;
         if let Some(l) = self.threads.first() {
-            if let Err(e) = l.give(common.clone()).and_then(|()| l.outcome(&common)) {
+            if let Err(e) = l.outcome(&common) {
                 pr_err!("process {}: its state is not complete: {:?}\n", l.tid, e);
             }
             if let Some(timers) = timers {
-                if let Err(e) = l.give(timers.clone()).and_then(|()| l.outcome(&timers)) {
+                if let Err(e) = l.outcome(&timers) {
                     pr_err!("process {}: its timers do not run: {:?}\n", l.tid, e);
                 }
             }

@@ -20,7 +20,7 @@ use crate::proto::migration::MAX_LATE;
 use crate::proto::process::Signal;
 use crate::proto::uapi::{FileId, Reason};
 use crate::proto::wire::since;
-use crate::puppet::{Next, Puppet, SLOT_BYTES};
+use crate::puppet::{act_of, Next, Order, Puppet, SLOT_BYTES};
 use crate::sys::caller::Caller;
 use crate::sys::file::user_read;
 use crate::sys::later::{later, pause_timers};
@@ -92,7 +92,8 @@ impl Snapshot {
         self.threads.awaited(all)
     }
 
-    /// Has the leader record the state that the threads share, and create a park area for all of them.
+    /// Has the leader record the state that the threads share, and create a park area for all of them. Returns the order, for
+    /// which [`Self::collected`] waits.
     ///
     /// # Errors
     /// The reason why the process cannot move.
@@ -102,17 +103,30 @@ impl Snapshot {
         target: &Target,
         own: Option<Arc<Names>>,
         tables: SharedTables,
-    ) -> Judged<()> {
+    ) -> Judged<Arc<Order>> {
         let puppets = self.threads()?;
         let leader = puppets.first().ok_or(Refusal::new(Reason::Ending))?.clone();
         let slots = puppets.len() as u64;
         let (me, target) = (self.clone(), *target);
-        leader.act_stopped(move |_| {
+        let note = act_of(move |_| {
             if let Err(r) = me.note_process(slots, here, &target, own, tables) {
                 me.threads.refuse(r);
             }
             Ok(Next::Stay)
         })?;
+        Ok(leader.post_stopped(note)?)
+    }
+
+    /// Waits until the leader has done that.
+    ///
+    /// # Errors
+    /// The reason why the process cannot move.
+    pub fn collected(&self, order: &Order) -> Judged<()> {
+        let puppets = self.threads()?;
+        puppets
+            .first()
+            .ok_or(Refusal::new(Reason::Ending))?
+            .outcome(order)?;
         self.threads.check()?;
         let area = self.state.lock().changes.area;
         let (base, _) = area.ok_or(Refusal::new(Reason::Unreachable))?;

@@ -356,7 +356,13 @@ fn write_pages(out: &mut Out, c: &Contents<'_>, layout: &Layout) -> Judged<()> {
     }
     // Small mappings are mostly variables of the program and its libraries, which it needs next. To request them takes
     // longer than to send them now.
-    let mut room = MAX_SMALL_PAGES;
+    // But most members of a family need nothing for a while, and would hold up those that do.
+    let is_idle = |n: &Noted| n.state.is_idle(c.shared.state.monotonic_ns);
+    let mut room = if c.threads.iter().all(is_idle) {
+        0
+    } else {
+        MAX_SMALL_PAGES
+    };
     for r in &layout.paged {
         let pages = (r.end - r.start) / PAGE64;
         if pages > SMALL_PAGES.min(room) {

@@ -72,6 +72,20 @@ impl Shift {
 }
 
 impl ThreadState {
+    /// Whether the thread waits for a child or a signal, or sleeps for more than a second. Its monotonic clock shows `now_ns`.
+    pub fn is_idle(&self, now_ns: u64) -> bool {
+        /// pause(2), wait4(2), rt_sigsuspend(2) and waitid(2).
+        const WAITS: [u64; 4] = [34, 61, 130, 247];
+        const RESTART_BLOCK: i64 = -516;
+        match self.regs[reg::AX] as i64 {
+            RESTART_BLOCK => {
+                self.restart_kind == 1 && self.restart[3].saturating_sub(now_ns) > 1_000_000_000
+            }
+            -514..=-512 => WAITS.contains(&self.regs[reg::ORIG_AX]),
+            _ => false,
+        }
+    }
+
     /// Converts the deadline of the interrupted system call to clocks that are ahead by `by`.
     pub fn shift_restart(&mut self, by: Shift) {
         let (when, ns) = match self.restart_kind {

@@ -3,9 +3,11 @@
 //! Arrival: a migration at its target, from the complete image until the process runs.
 
 use super::incoming::{self, drop_arrival, Arriving, Whole};
+use super::side_by_side::side_by_side;
 use super::take_over::{take_over, Arrived};
 use crate::adopt::{
-    self, create_ipc, Awake, Findable, Image, OwnFiles, Place, Root, SessionTerminal, Tasks, Tree,
+    self, create_ipc, Awake, Findable, Image, OwnFiles, Place, Progress, Root, SessionTerminal,
+    Tasks, Tree,
 };
 use crate::base::stat::{self, Counter};
 use crate::image::family::{self, Member};
@@ -92,7 +94,7 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
         } else {
             wait_for_release(d)?;
             awake = Some(Awake::new(pid, from)?);
-            Tasks::Deputies(d)
+            Tasks::Deputies(d.clone())
         }
     } else if deputies.is_some() {
         return Err(EEXIST);
@@ -110,10 +112,11 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
             (Some(tree), all, names)
         }
         None => {
-            let (own_files, names) = OwnFiles::create(&image, &creator, &a.requests, terminal.clone())?;
+            let (own_files, names) =
+                OwnFiles::create(&image, &creator, &a.requests, terminal.clone())?;
             let image = Arc::new(Image::new(image.clone()), GFP_KERNEL)?;
             let mut all = KVec::with_capacity(1, GFP_KERNEL)?;
-            let one = adopt_one(a, image, home, tasks, &own_files, a.token)?;
+            let one = adopt_one(a, image, home, tasks, &own_files, a.token, &a.progress)?;
             all.push(one, GFP_KERNEL)?;
             (None, connected(&own_files, all)?, names)
         }
@@ -140,13 +143,15 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     let v = Notice::new(a.token, pid);
     let _ = link::report(from, Kind::Committed, wire::bytes(&v));
     for one in &all {
-        one.adopted.share_tables(|pid| Some(leader_of(&all, pid)?.tid));
+        one.adopted
+            .share_tables(|pid| Some(leader_of(&all, pid)?.tid));
     }
     all.iter().for_each(|one| one.adopted.end_builder());
     all.iter().for_each(|one| one.adopted.watch_parent());
     if let Some(terminal) = terminal {
         terminal.begin();
     }
+    all.iter().for_each(|one| one.adopted.begin_release());
     for one in all {
         one.adopted.release();
     }
@@ -180,21 +185,14 @@ fn adopt_one(
     a: &Arriving,
     image: Arc<Image>,
     home: NodeId,
-    tasks: Tasks<'_>,
+    tasks: Tasks,
     own_files: &Arc<OwnFiles>,
     token: u64,
+    progress: &Arc<Progress>,
 ) -> Result<Arrived> {
     let here = link::me().ok_or(ENOTCONN)?;
     let leader = tasks.leader()?;
-    let adopted = adopt::adopt(
-        image,
-        &a.expected,
-        own_files,
-        tasks,
-        token,
-        here,
-        &a.progress,
-    )?;
+    let adopted = adopt::adopt(image, &a.expected, own_files, tasks, token, here, progress)?;
     Ok(Arrived {
         leader,
         home,
@@ -202,12 +200,33 @@ fn adopt_one(
     })
 }
 
+/// Adds the members that were adopted to `all`, which has room for them. If one has failed, the others are given up. Not inlined,
+/// because of the size of its stack frame.
+#[inline(never)]
+fn all_or_none(
+    results: impl Iterator<Item = Result<Arrived>>,
+    mut all: KVec<Arrived>,
+) -> Result<KVec<Arrived>> {
+    let mut outcome = Ok(());
+    for one in results {
+        match one {
+            Ok(one) => all.push(one, GFP_KERNEL)?,
+            Err(e) => outcome = outcome.and(Err(e)),
+        }
+    }
+    if let Err(e) = outcome {
+        undo(all);
+        return Err(e);
+    }
+    Ok(all)
+}
+
 /// Creates the processes of a family below the tasks of its root, and turns them into its members.
 fn adopt_family(
-    a: &Arriving,
+    a: &Arc<Arriving>,
     image: &Arc<KVVec<u8>>,
     (members, mut images): (&[Member], &[u8]),
-    root: Tasks<'_>,
+    root: Tasks,
     from: NodeId,
     terminal: Option<Arc<SessionTerminal>>,
 ) -> Result<(Tree, KVec<Arrived>, Findable)> {
@@ -223,13 +242,13 @@ fn adopt_family(
     for m in members.iter().skip(1).filter(|m| m.is_alive()) {
         let one = match (&root, tree.deputies(m.pid)) {
             (Tasks::Stub(stub), _) => Tasks::Stub(stub.child(tree.puppet(m.pid)?)?),
-            (_, Some(deputies)) => Tasks::Deputies(deputies),
+            (_, Some(deputies)) => Tasks::Deputies(deputies.clone()),
             (_, None) => Tasks::Child(tree.puppet(m.pid)?),
         };
         tasks.push(one, GFP_KERNEL)?;
     }
     let mut tasks = Iterator::chain(core::iter::once(root), tasks);
-    let mut all = KVec::with_capacity(members.len(), GFP_KERNEL)?;
+    let all = KVec::with_capacity(members.len(), GFP_KERNEL)?;
     let creator = Root {
         puppet: tree.puppet(a.expected.pid)?,
         at_home,
@@ -237,31 +256,26 @@ fn adopt_family(
         progress: a.progress.clone(),
     };
     let (own_files, names) = OwnFiles::create(images, &creator, &a.requests, terminal)?;
-    let mut adopt = || -> Result {
-        for m in members.iter().filter(|m| m.is_alive()) {
-            let (first, rest) = family::first(images).map_err(|_| EBADMSG)?;
-            images = rest;
-            let home = NodeId::of_pid(m.pid).ok_or(EBADMSG)?;
-            let place = if all.is_empty() {
-                Place::Root
-            } else {
-                Place::Below
-            };
-            let part = Arc::new(Image::part(image, first, place), GFP_KERNEL)?;
-            let one = tasks.next().ok_or(EBADMSG)?;
-            let token = if all.is_empty() { a.token } else { m.token };
-            all.push(
-                adopt_one(a, part, home, one, &own_files, token)?,
-                GFP_KERNEL,
-            )?;
-        }
-        Ok(())
-    };
-    if let Err(e) = adopt() {
-        drop(tasks);
-        undo(all);
-        return Err(e);
+    let mut jobs = KVec::with_capacity(members.len(), GFP_KERNEL)?;
+    for m in members.iter().filter(|m| m.is_alive()) {
+        let (first, rest) = family::first(images).map_err(|_| EBADMSG)?;
+        images = rest;
+        let home = NodeId::of_pid(m.pid).ok_or(EBADMSG)?;
+        let (place, token) = match jobs.is_empty() {
+            true => (Place::Root, a.token),
+            false => (Place::Below, m.token),
+        };
+        let part = Arc::new(Image::part(image, first, place), GFP_KERNEL)?;
+        let one = tasks.next().ok_or(EBADMSG)?;
+        let (a, own_files, progress) = (a.clone(), own_files.clone(), Progress::new()?);
+        let job = move || {
+            adopt_one(&a, part, home, one, &own_files, token, &progress).inspect_err(|_| {
+                a.progress.begin(progress.step());
+                a.progress.blame(&progress.take_path());
+            })
+        };
+        jobs.push(Some(job), GFP_KERNEL)?;
     }
-    drop(tasks);
+    let all = all_or_none(side_by_side(jobs)?, all)?;
     Ok((tree, connected(&own_files, all)?, names))
 }

@@ -29,6 +29,7 @@ pub mod incoming;
 mod movers;
 pub mod outgoing;
 mod report;
+mod side_by_side;
 mod take_over;
 
 pub use depart::{migrate, AtTarget};

@@ -4,8 +4,8 @@
 
 use super::outgoing::Leaving;
 use crate::capture::{
-    is_away, judge, judge_machine, judge_tables, settled, shared_tables, Children, Judged, OwnFiles, OwnIpc, Refusal,
-    SessionTerminal, Snapshot, Together,
+    is_away, judge, judge_machine, judge_tables, settled, shared_tables, Children, Judged, Names,
+    OwnFiles, OwnIpc, Refusal, SessionTerminal, Snapshot, Together,
 };
 use crate::image::family::Member;
 use crate::image::{self, Head};
@@ -98,7 +98,11 @@ impl Mover {
     /// Waits until all threads have stopped. Without a main thread, the first one may have ended meanwhile.
     fn finish(&mut self) -> Judged<()> {
         self.snapshot.finish(&self.leader)?;
-        let first = self.snapshot.threads()?.first().and_then(|p| TaskRef::find(p.tid));
+        let first = self
+            .snapshot
+            .threads()?
+            .first()
+            .and_then(|p| TaskRef::find(p.tid));
         self.leader = first.ok_or(Refusal::new(Reason::Ending))?;
         Ok(())
     }
@@ -291,16 +295,7 @@ impl Movers {
         let mut own = self.own_files(target_can, m)?;
         own.terminal = terminal;
         own.ipc = self.own_ipc(m)?;
-        let names = own.names()?;
-        let processes = self.processes()?;
-        for one in &self.all {
-            let tables = shared_tables(&processes, one.process.pid, &one.leader);
-            let collected = one
-                .snapshot
-                .collect(self.here, &m.there, Some(names.clone()), tables);
-            collected.map_err(|r| self.blame(one.process.pid, r))?;
-        }
-        drop(processes);
+        self.collect(m, own.names()?)?;
         own.note_states(&puppet)?;
         if self.members.is_empty() {
             let root = self.all.first_mut().ok_or(Refusal::new(Reason::Ending))?;
@@ -337,6 +332,26 @@ impl Movers {
             }
         }
         Ok(all)
+    }
+
+    /// Has all processes record their state, at the same time.
+    fn collect(&self, m: &Leaving, names: Arc<Names>) -> Judged<()> {
+        let processes = self.processes()?;
+        let mut orders = KVec::with_capacity(self.all.len(), GFP_KERNEL)?;
+        for one in &self.all {
+            let tables = shared_tables(&processes, one.process.pid, &one.leader);
+            let order = one
+                .snapshot
+                .collect(self.here, &m.there, Some(names.clone()), tables);
+            orders.push(order, GFP_KERNEL)?;
+        }
+        // Also after a refusal: what a process changes can be undone only when it has done so.
+        let mut outcome = Ok(());
+        for (one, order) in self.all.iter().zip(orders) {
+            let collected = order.and_then(|order| one.snapshot.collected(&order));
+            outcome = outcome.and(collected.map_err(|r| self.blame(one.process.pid, r)));
+        }
+        outcome
     }
 
     /// The files that only these processes use. A target that cannot create them gets none.

@@ -71,5 +71,6 @@ int ssi_module_get(void);
 void ssi_module_put(void);
 void ssi_text_left(void);
 u32 ssi_linux_series(void);
+unsigned int ssi_processors(void);
 
 #endif

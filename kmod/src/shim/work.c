@@ -111,3 +111,8 @@ void ssi_text_left(void)
 	synchronize_rcu_tasks();
 	rcu_barrier();
 }
+
+unsigned int ssi_processors(void)
+{
+	return num_online_cpus();
+}

@@ -74,6 +74,13 @@ unsafe extern "C" {
     fn ssi_module_put();
     fn ssi_text_left();
     fn ssi_linux_series() -> u32;
+    fn ssi_processors() -> c_uint;
+}
+
+/// The number of processors that run tasks now.
+pub fn processors() -> usize {
+    // SAFETY: No preconditions.
+    unsafe { ssi_processors() as usize }
 }
 
 /// Keeps the module loaded. A `Hold` is needed wherever a task may run code of the module, or return to it, without
