@@ -131,7 +131,15 @@ static inline void run_kind(int argc, char **argv, const struct kind *kinds)
 	}
 }
 
-/* Whether the next word was given. Each true answer uses one up. */
+static inline void nap(long ms)
+{
+	struct timespec left = { ms / 1000, ms % 1000 * 1000 * 1000 };
+
+	while (nanosleep(&left, &left) != 0)
+		must(errno == EINTR);
+}
+
+/* Whether the next word was given. Each true answer uses one up. With NAP_MS in the environment, a false one takes that long. */
 static inline bool told(void)
 {
 	static int words;
@@ -141,8 +149,11 @@ static inline bool told(void)
 	if (!go)
 		return true;
 	snprintf(path, sizeof(path), "%s.%d", go, words + 1);
-	if (access(path, F_OK) != 0)
+	if (access(path, F_OK) != 0) {
+		if (getenv("NAP_MS"))
+			nap(atol(getenv("NAP_MS")));
 		return false;
+	}
 	words++;
 	return true;
 }
@@ -160,14 +171,6 @@ static inline void work(void)
 	}
 	if (x != 0x652cf958c2958ad6u)
 		fail("work() computed %#llx", (unsigned long long)x);
-}
-
-static inline void nap(long ms)
-{
-	struct timespec left = { 0, ms * 1000 * 1000 };
-
-	while (nanosleep(&left, &left) != 0)
-		must(errno == EINTR);
 }
 
 /*

@@ -14,11 +14,13 @@ use crate::ssictl::{must_refuse, try_migrate};
 use crate::suite::Test;
 
 /// Keeps a pool of workers, shared memory and locks busy until told.
-pub(crate) const POOL: &str = "import multiprocessing as m, os
+pub(crate) const POOL: &str = "import multiprocessing as m, os, time
+def nap(): time.sleep(int(os.environ.get('NAP_MS', 0)) / 1000)
 def square(x): return x * x
 def add(sum, go):
     while not os.path.exists(go):
         with sum.get_lock(): sum.value += 1
+        nap()
 if __name__ == '__main__':
     m.set_start_method('fork')
     go, sum = os.environ['GO'] + '.1', m.Value('L', 0)
@@ -30,6 +32,7 @@ if __name__ == '__main__':
         while not os.path.exists(go) or not rounds:
             assert pool.map(square, range(50)) == [x * x for x in range(50)]
             rounds += 1
+            nap()
     for a in adders: a.join()
     assert [a.exitcode for a in adders] == [0, 0] and sum.value > 0
     raise SystemExit(33)";
@@ -40,6 +43,7 @@ until [ -e $GO.1 ]; do
     [ $(seq 200 | sort -rn | tail -n 1) = 1 ] || exit 1
     (exit 7) & wait $!; [ $? = 7 ] || exit 2
     [ \"$(seq 12 | xargs -P 3 -n 4 | tr ' ' '\\n' | wc -l)\" = 12 ] || exit 3
+    [ -z \"$NAP_MS\" ] || sleep $((NAP_MS * 3))e-3
 done
 exit 33";
 

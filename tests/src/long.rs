@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-use crate::cluster::{Cluster, N1, N2, N3, Node};
+use crate::cluster::{Cluster, Kind, N1, N2, N3, Node};
 use crate::drain::Counter;
 use crate::families::{POOL, SHELL};
 use crate::host::eventually;
@@ -23,6 +23,19 @@ use crate::suite::Test;
 const ROUNDS: usize = 50;
 /// Programs that move at the same time.
 const PROGRAMS: usize = 20;
+/// Those of `tests/guest` among them. The one that counts fastest has a terminal.
+const GUESTS: [&str; 8] = [
+    "spin",
+    "regs",
+    "memory loop 4",
+    "memory discard",
+    "count 20",
+    "count 10",
+    "relatives pipes",
+    "held epoll",
+];
+/// They sleep between their rounds. Otherwise emulated nodes get so little time that they give each other up.
+const NAP: &str = "NAP_MS=2000";
 /// Moves in each round. They are made by as many threads.
 const MOVES: usize = 4;
 /// Moves before the memory is measured for the first time. The first ones fill caches of the kernel.
@@ -43,26 +56,34 @@ pub fn tests() -> Vec<Test> {
 
 /// Starts the programs, each on another node than the last one.
 fn programs(cluster: &Cluster) -> Result<Vec<Proc<'_>>> {
-    let python = ["python3", "-c", POOL];
-    let shell = ["bash", "-c", SHELL];
-    let kinds = [
-        Start::guest("spin"),
-        Start::guest("regs"),
-        Start::guest("memory loop 4"),
-        Start::guest("memory discard"),
-        Start::guest("count 20"),
-        Start::guest("count 10").io(Io::Terminal),
-        Start::guest("relatives pipes"),
-        Start::guest("held epoll"),
-        Start::system(&python),
-        Start::system(&shell),
+    let nodes = cluster.nodes();
+    let mut paths = Vec::new();
+    for line in GUESTS {
+        let name = line.split(' ').next().unwrap_or_default();
+        paths.push(cluster.program(Kind::Dynamic, name, &nodes)?);
+    }
+    let napping = |words: &[_]| Start::system(&[&["env", NAP], words].concat());
+    let mut kinds = vec![
+        napping(&["python3", "-c", POOL]),
+        napping(&["bash", "-c", SHELL]),
     ];
-    let homes = cluster.nodes();
+    for (line, path) in GUESTS.into_iter().zip(&paths) {
+        let words: Vec<&str> = [path.as_str()]
+            .into_iter()
+            .chain(line.split(' ').skip(1))
+            .collect();
+        let io = if line == "count 10" {
+            Io::Terminal
+        } else {
+            Io::Pipe
+        };
+        kinds.push(napping(&words).io(io));
+    }
     let mut all = Vec::new();
     for (start, home) in kinds
         .iter()
         .cycle()
-        .zip(homes.iter().cycle())
+        .zip(nodes.iter().cycle())
         .take(PROGRAMS)
     {
         let proc = Proc::start(cluster, &start.clone().home(*home))?;
