@@ -2,7 +2,7 @@
 //
 // together KIND    a parent and its child use the same thing, and each finds what the other has done to it
 //
-// Kinds: tables large semaphores queue leaders
+// Kinds: tables large semaphores queue leaders brood
 
 #include "guest.h"
 #include <pthread.h>
@@ -10,6 +10,7 @@
 #include <signal.h>
 #include <sys/mman.h>
 #include <sys/msg.h>
+#include <sys/resource.h>
 #include <sys/sem.h>
 #include <sys/shm.h>
 #include <sys/stat.h>
@@ -76,13 +77,13 @@ static unsigned char *map_shared(int fd, size_t bytes)
 	return at;
 }
 
-/* Shared memory of each kind that is larger than an image: one that is full, and others with data here and there. */
+/* Shared memory of each kind that is larger than an image: one that begins with data, and others with data here and there. */
 static void large(void)
 {
-	const size_t sizes[] = { 5000 * MIB, 200 * MIB, 100 * MIB + 100 }, full_bytes = 36 * MIB, part = 300000;
+	const size_t sizes[] = { 5000 * MIB, 200 * MIB, 100 * MIB + 100 }, full_bytes = 6 * MIB, part = 300000;
 	int memfd = memfd_create("large", 0), named, segment = shmget(IPC_PRIVATE, sizes[2], 0600), go[2];
 	unsigned char *all[3];
-	uint64_t *full = (uint64_t *)map_shared(-1, full_bytes);
+	uint64_t *full = (uint64_t *)map_shared(-1, 120 * MIB);
 	struct stat about;
 	char name[32], byte;
 	pid_t child;
@@ -99,7 +100,8 @@ static void large(void)
 		fill(all[i] + sizes[i] / 2, part, i);
 		fill(all[i] + sizes[i] - part, part, 10 + i);
 	}
-	must(pipe(go) == 0);
+	/* This limit is not for memory. */
+	must(setrlimit(RLIMIT_FSIZE, &(struct rlimit){ MIB, MIB }) == 0 && pipe(go) == 0);
 	if ((child = fork()) == 0) {
 		must(read(go[0], &byte, 1) == 1);
 		full[1] = all[0][0] = all[1][0] = all[2][0] = 9;
@@ -234,6 +236,62 @@ static void leaders(void)
 	pthread_exit(NULL);
 }
 
+/* Ends as a child has, if that was killed: its memory was lost with a node. */
+static void share_fate(pid_t child)
+{
+	int status;
+
+	must(waitpid(child, &status, 0) == child);
+	if (status == SIGKILL)
+		raise(SIGKILL);
+	same(status, PASSED << 8);
+}
+
+/* Two children with memory of their own pass a number on that the parent sends round. A third one has ended. */
+static void brood(void)
+{
+	unsigned char *own = malloc(2 * MIB), *shared = map_shared(-1, 5 * MIB);
+	int ring[3][2];
+	pid_t children[3];
+	long number = 0;
+
+	signal(SIGPIPE, SIG_IGN);
+	must(own && pipe(ring[0]) == 0 && pipe(ring[1]) == 0 && pipe(ring[2]) == 0);
+	memset(shared, 7, 5 * MIB);
+	for (int k = 0; k < 3; k++) {
+		must((children[k] = fork()) >= 0);
+		if (children[k])
+			continue;
+		if (k == 2)
+			_exit(PASSED);
+		memset(own, k + 1, 2 * MIB);
+		for (int i = 0; i < 3; i++)
+			must(i == k + 1 || close(ring[i][1]) == 0);
+		while (read(ring[k][0], &number, sizeof(number)) == sizeof(number)) {
+			number++;
+			if (write(ring[k + 1][1], &number, sizeof(number)) < 0)
+				break;
+		}
+		for (size_t i = 0; i < 2 * MIB; i += 512)
+			same(own[i], k + 1);
+		_exit(PASSED);
+	}
+	must(close(ring[1][1]) == 0 && close(ring[2][1]) == 0);
+	say("MEMBERS %d %d %d", children[0], children[1], children[2]);
+	ready();
+	for (long sent = 0; !told(); sent = number) {
+		if (write(ring[0][1], &number, sizeof(number)) < 0 || read(ring[2][0], &number, sizeof(number)) <= 0)
+			break;
+		same(number, sent + 2);
+		nap(300);
+	}
+	must(close(ring[0][1]) == 0);
+	for (int k = 0; k < 3; k++)
+		share_fate(children[k]);
+	for (size_t i = 0; i < 5 * MIB; i += 512)
+		same(shared[i], 7);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
@@ -242,6 +300,7 @@ int main(int argc, char **argv)
 		{ "semaphores", semaphores },
 		{ "queue", queue },
 		{ "leaders", leaders },
+		{ "brood", brood },
 		{},
 	};
 

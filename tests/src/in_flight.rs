@@ -162,9 +162,22 @@ pub(crate) fn in_flight<'c>(
     cluster: &'c Cluster,
     disturb: impl FnOnce() -> Result<()>,
 ) -> Result<Vec<Moving<'c>>> {
+    in_flight_between(cluster, &Start::guest("memory loop 12"), [N1, N2], disturb)
+}
+
+/// The same for any program, and for its moves from one node to another. n1 is asked for them.
+pub(crate) fn in_flight_between<'c>(
+    cluster: &'c Cluster,
+    program: &Start<'_>,
+    [from, to]: [Node; 2],
+    disturb: impl FnOnce() -> Result<()>,
+) -> Result<Vec<Moving<'c>>> {
     let start = || -> Result<Proc<'c>> {
-        let proc = Proc::start(cluster, &Start::guest("memory loop 12"))?;
+        let proc = Proc::start(cluster, program)?;
         proc.ready()?;
+        if from != proc.home() {
+            migrate(cluster, N1, proc.pid(), from)?;
+        }
         Ok(proc)
     };
     let mut procs = Vec::new();
@@ -174,9 +187,9 @@ pub(crate) fn in_flight<'c>(
     // One more shows how long a migration takes here.
     let mut measured = start()?;
     let begin = Instant::now();
-    migrate(cluster, N1, measured.pid(), N2)?;
+    migrate(cluster, N1, measured.pid(), to)?;
     let usual = begin.elapsed();
-    cluster.sh(N1, &format!("kill -9 {}", measured.pid()))?;
+    cluster.sh(measured.home(), &format!("kill -9 {}", measured.pid()))?;
     measured.must_end(KILLED)?;
 
     let first = usual.mul_f64(BEGUN_BEFORE.into_iter().fold(0.0, f64::max));
@@ -187,7 +200,7 @@ pub(crate) fn in_flight<'c>(
                 let begun_before = usual.mul_f64(part);
                 scope.spawn(move || {
                     thread::sleep(first - begun_before);
-                    let answer = try_migrate(cluster, N1, proc.pid(), N2);
+                    let answer = try_migrate(cluster, N1, proc.pid(), to);
                     Moving {
                         proc,
                         begun_before,

@@ -18,6 +18,7 @@ pub mod controls;
 pub mod drain;
 pub mod failures;
 pub mod families;
+pub mod family_faults;
 pub mod forming;
 pub mod garbage;
 mod guide;
@@ -155,6 +156,7 @@ pub fn all() -> Vec<Test> {
             families::tests(),
             held::tests(),
             in_flight::tests(),
+            family_faults::tests(),
             silent::tests(),
             long::tests(),
         ];
