@@ -16,6 +16,7 @@ pub mod attacks;
 pub mod cluster;
 pub mod controls;
 pub mod drain;
+pub mod everyday;
 pub mod failures;
 pub mod families;
 pub mod family_faults;
@@ -180,6 +181,7 @@ pub fn all() -> Vec<Test> {
         .chain(again(Leg::Apart, &APART))
         .chain(again(Leg::Mixed, &MIXED))
         .chain(mixed::tests())
+        .chain(everyday::tests())
         .chain(forming::tests())
         .chain(voters::tests())
         .chain(rounds::tests())
