@@ -305,9 +305,10 @@ static void idle(int count)
 {
 	pthread_t thread;
 
+	// First: when there are too many readers, a write to a pipe of the same node fails as well.
+	ready();
 	while (count-- > 0)
 		must(pthread_create(&thread, NULL, read_one, NULL) == 0);
-	ready();
 	work_until_told();
 }
 
