@@ -109,6 +109,8 @@ static void places(void)
 			must(setpgid(0, gone) == 0);
 			stay(10 + k);
 		}
+		// On a busy machine the child may come too late, when the group has ended.
+		must(setpgid(all[n - 1], gone) == 0);
 	}
 	nap(200);
 	reap(gone, 0);
