@@ -2,11 +2,13 @@
 """Opens sockets, and uses them and new ones when it is told: all have the addresses of the machine on which it was started."""
 
 import array
+import fcntl
 import os
 import socket
 import struct
 import sys
 import tempfile
+import termios
 
 GO = os.environ.get("GO")
 TCP = ("127.0.0.1", 0)
@@ -38,6 +40,17 @@ def talk(one, other):
         got += other.recv(1 << 16)
     assert got == data
     one.setblocking(True)
+
+
+def take_all(server):
+    """One call gets all that waits, also if that is much."""
+    server.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 200_000)
+    one, other = connected(server)
+    data = os.urandom(140_000)
+    one.sendall(data)
+    while struct.unpack("i", fcntl.ioctl(other, termios.FIONREAD, bytes(4)))[0] < len(data):
+        pass
+    assert other.recv(1 << 20) == data
 
 
 def options(plain, local):
@@ -118,6 +131,7 @@ def main():
     sender = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     sender.sendto(b"datagram", datagrams.getsockname())
     assert datagrams.recvfrom(100)[0] == b"datagram"
+    take_all(socket.create_server(TCP))
     errors()
     child = os.fork()
     if child == 0:

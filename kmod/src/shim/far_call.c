@@ -94,7 +94,7 @@ struct ssi_socket_call *ssi_far_call_new(u32 data, u32 control)
 
 	if (!c)
 		return NULL;
-	c->data = kvzalloc(data + control + 1, GFP_KERNEL);
+	c->data = kvzalloc(max(data + control, 1), GFP_KERNEL);
 	if (!c->data) {
 		kfree(c);
 		return NULL;

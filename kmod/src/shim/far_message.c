@@ -95,6 +95,7 @@ int ssi_far_recvmsg(struct socket *s, struct msghdr *m, size_t length, int flags
 	long timeout = sock_rcvtimeo(s->sk, flags & MSG_DONTWAIT);
 	struct ssi_socket_call *c;
 	size_t done = 0;
+	bool has_more;
 	long r;
 
 	c = ssi_far_call_new(min_t(size_t, length, SSI_SOCKET_DATA), min_t(size_t, m->msg_controllen, SSI_SOCKET_CONTROL));
@@ -113,7 +114,13 @@ int ssi_far_recvmsg(struct socket *s, struct msghdr *m, size_t length, int flags
 			r = done ? 0 : sock_error(s->sk);
 			break;
 		}
-		if (r == -EAGAIN && timeout && waits) {
+		if (done && r < 0 && r != -EAGAIN) {
+			/* The next call gets it. */
+			if (r == -ECONNRESET || r == -ETIMEDOUT)
+				WRITE_ONCE(s->sk->sk_err, -r);
+			break;
+		}
+		if (r == -EAGAIN && timeout && waits && (all || !done)) {
 			r = ssi_far_wait(s, EPOLLIN | EPOLLRDHUP, &timeout);
 			if (!r)
 				continue;
@@ -132,7 +139,9 @@ int ssi_far_recvmsg(struct socket *s, struct msghdr *m, size_t length, int flags
 		give_control(m, c, c->file_count && !ssi_passed_give(c, flags & MSG_CMSG_CLOEXEC));
 		ssi_passed_put(c);
 		done += r;
-		if (!all || !r || done >= length)
+		/* Who gets less than he has asked for may believe that there is no more, and wait for an edge. */
+		has_more = stream && r == SSI_SOCKET_DATA && !c->control_bytes && !(flags & (MSG_PEEK | MSG_ERRQUEUE));
+		if (!(all || has_more) || !r || done >= length)
 			break;
 	}
 	ssi_far_call_free(c);

@@ -505,9 +505,9 @@ impl Operation {
             }
             What::Socket => {
                 let scratch = puppet.map(|p| p.scratch());
-                let (result, data) =
-                    socket::perform(self.peer, h.pid.get(), f, self.data(), scratch)?;
-                Outcome::with(result, &data)
+                let (result, frame) =
+                    socket::perform(self.peer, h.pid.get(), f, self.data(), scratch, REPLY_BYTES)?;
+                Ok(Outcome { result, frame })
             }
             What::Close
             | What::Grant

@@ -10,7 +10,6 @@ use crate::link;
 use crate::process::processes;
 use crate::proto::file::{
     self as wire_file, socket_answer, socket_call, FileKind, Op, Parts, SocketOp, What,
-    MAX_SOCKET_BYTES,
 };
 use crate::proto::id::NodeId;
 use crate::proto::wire;
@@ -110,7 +109,7 @@ pub fn new_socket(home: NodeId, owner: u32, family: u32, kind: u32, protocol: u3
 }
 
 /// Carries out a call of `peer` on a socket of this node. `scratch` is memory of the deputy of the caller, if that carries it out.
-/// Returns the result, or a negative errno, and the data of the reply.
+/// Returns the result, or a negative errno, and the reply, which begins with `head` bytes of zeros.
 ///
 /// # Errors
 /// `ENOMEM`; `EINVAL` when the call is invalid.
@@ -120,6 +119,7 @@ pub fn perform(
     file: &Held,
     data: &[u8],
     scratch: Option<u64>,
+    head: usize,
 ) -> Result<(i64, KVVec<u8>)> {
     let (call, _, parts) = socket_call(data).map_err(|_| EINVAL)?;
     // Directories are opened by their paths.
@@ -138,7 +138,9 @@ pub fn perform(
         }
     }
     let (a, parts) = carried.answer(id, &records);
-    let mut reply = KVVec::with_capacity(MAX_SOCKET_BYTES.min(4096), GFP_KERNEL)?;
+    let bytes: usize = parts.iter().map(|p| p.len()).sum();
+    let mut reply = KVVec::with_capacity(head + size_of_val(&a) + bytes, GFP_KERNEL)?;
+    reply.resize(head, 0, GFP_KERNEL)?;
     reply.extend_from_slice(wire::bytes(&a), GFP_KERNEL)?;
     for part in parts {
         reply.extend_from_slice(part, GFP_KERNEL)?;

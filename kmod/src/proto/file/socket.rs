@@ -4,20 +4,22 @@
 //! control messages, data and the files to which descriptors in the control messages lead, as in an image. The reply has a
 //! [`SocketAnswer`] in front of the same.
 
-use super::MAX_DATA_BYTES;
 use crate::formats::{numbered, unaligned};
 use crate::proto::wire::{split, Error};
 use zerocopy::little_endian::{I32, I64, U32, U64};
 
 /// Maximum length of the name of a socket.
 pub const MAX_NAME_BYTES: usize = 128;
+/// Maximum size of the data of one call. With what comes before it, it fits into 128 KiB: the kernel would round a little more up
+/// to twice as much, and clear all of that.
+pub const MAX_MESSAGE_BYTES: usize = 120 * 1024;
 /// Maximum size of the control messages of one call, and of a socket option.
 pub const MAX_CONTROL_BYTES: usize = 4096;
 /// Maximum size of the records of files that one message carries: 253 with short paths.
 pub const MAX_PASSED_BYTES: usize = 64 * 1024;
 /// Maximum size of all that a call or an answer has.
 pub const MAX_SOCKET_BYTES: usize =
-    512 + MAX_NAME_BYTES + MAX_CONTROL_BYTES + MAX_DATA_BYTES + MAX_PASSED_BYTES;
+    512 + MAX_NAME_BYTES + MAX_CONTROL_BYTES + MAX_MESSAGE_BYTES + MAX_PASSED_BYTES;
 
 numbered! {
     /// A call on a socket. None of them waits.
@@ -145,7 +147,7 @@ pub type Parts<'a> = [&'a [u8]; 4];
 fn parts(rest: &[u8], lengths: [U32; 4]) -> Result<Parts<'_>, Error> {
     let [name, control, data, files] = lengths.map(|n| n.get() as usize);
     let fits = name <= MAX_NAME_BYTES && control <= MAX_CONTROL_BYTES;
-    if !fits || data > MAX_DATA_BYTES || files > MAX_PASSED_BYTES {
+    if !fits || data > MAX_MESSAGE_BYTES || files > MAX_PASSED_BYTES {
         return Err(Error::Length);
     }
     let (name, rest) = rest.split_at_checked(name).ok_or(Error::Length)?;
@@ -168,7 +170,7 @@ pub fn socket_call(data: &[u8]) -> Result<(&SocketCall, SocketOp, Parts<'_>), Er
         [c.name_bytes, c.control_bytes, c.data_bytes, c.files_bytes],
     )?;
     let rooms = (c.control_room.get() as usize, c.data_room.get() as usize);
-    if rooms.0 > MAX_CONTROL_BYTES || rooms.1 > MAX_DATA_BYTES {
+    if rooms.0 > MAX_CONTROL_BYTES || rooms.1 > MAX_MESSAGE_BYTES {
         return Err(Error::Length);
     }
     Ok((c, op, parts))
