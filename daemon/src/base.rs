@@ -3,6 +3,7 @@
 //! Services that all parts of the daemon use: configuration, logs, clocks, random numbers and limits.
 
 pub mod accounts;
+pub mod address_pool;
 pub mod audit;
 pub mod clock;
 pub mod command;

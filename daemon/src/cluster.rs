@@ -4,6 +4,7 @@
 //! the node that can.
 
 mod accounts;
+mod addresses;
 mod after_boot;
 mod bring_back;
 mod choose;
@@ -21,6 +22,7 @@ mod serve;
 pub mod sessions;
 mod ties;
 
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -103,6 +105,8 @@ pub struct Cluster {
     used: SingleFlight<Usages>,
     /// Questions whether a process can move, by user.
     questions: Quota<u32>,
+    /// Addresses that this node is about to give to programs.
+    claimed: Quota<Ipv4Addr>,
     chosen: Chosen,
     /// Taken while the module renews the lease.
     renewing: Arc<Semaphore>,
@@ -141,6 +145,7 @@ impl Cluster {
             listed: SingleFlight::default(),
             used: SingleFlight::default(),
             questions: Quota::new(QUESTIONS_OF_USER, usize::MAX),
+            claimed: Quota::new(1, usize::MAX),
             chosen: Chosen::default(),
             renewing: Arc::new(Semaphore::new(1)),
             accounts: accounts::Compared::default(),

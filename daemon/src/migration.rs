@@ -4,6 +4,7 @@
 
 pub mod expected;
 pub mod file_hashes;
+pub mod network;
 pub mod route;
 pub mod sessions;
 pub mod shared_mounts;

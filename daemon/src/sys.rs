@@ -148,6 +148,17 @@ pub fn pidfd(pid: u32) -> io::Result<Pidfd> {
     Ok(unsafe { AsyncFd::register_with_interest(fd, Interest::READABLE) }?)
 }
 
+/// Opens the file that the process of `pidfd` has with the descriptor `fd`.
+///
+/// # Errors
+/// Errors of `pidfd_getfd`.
+pub fn file_of(pidfd: &Pidfd, fd: u32) -> io::Result<OwnedFd> {
+    // SAFETY: the call takes three numbers and accesses no memory of this process.
+    let new = check(unsafe { libc::syscall(libc::SYS_pidfd_getfd, pidfd.as_raw_fd(), fd, 0) })?;
+    // SAFETY: the kernel has just created the descriptor, and nothing else uses it.
+    Ok(unsafe { OwnedFd::from_raw_fd(RawFd::try_from(new).map_err(io::Error::other)?) })
+}
+
 /// EAX to EDX as CPUID fills them for a leaf and a subleaf, without features that the kernel has not enabled.
 pub fn cpuid(leaf: u32, subleaf: u32) -> [u32; 4] {
     let r = std::arch::x86_64::__cpuid_count(leaf, subleaf);
@@ -267,6 +278,8 @@ pub struct Within<'a> {
     pub cgroup: Option<BorrowedFd<'a>>,
     /// The namespace with its mounts.
     pub mounts: Option<BorrowedFd<'a>>,
+    /// The namespace with its network.
+    pub network: Option<BorrowedFd<'a>>,
 }
 
 /// Starts a program as process `pid`. `exe` is a memfd with the program, `device` its only open file, with descriptor
@@ -317,6 +330,7 @@ pub fn spawn_as(
         envp: envp.as_ptr(),
         clocks: clocks.as_bytes(),
         mounts: within.mounts.map_or(NO_FILE, |m| m.as_raw_fd()),
+        network: within.network.map_or(NO_FILE, |n| n.as_raw_fd()),
     };
     let result: i64;
     // SAFETY: this works like vfork. The child shares the memory of this process, but has its own
@@ -359,6 +373,7 @@ struct Child<'a> {
     envp: *const *const libc::c_char,
     clocks: &'a [u8],
     mounts: RawFd,
+    network: RawFd,
 }
 
 /// Runs in the child of [`spawn_as`] until it calls exec.
@@ -373,6 +388,7 @@ unsafe extern "C" fn become_stub(child: &Child<'_>) -> ! {
         envp,
         clocks,
         mounts,
+        network,
     } = *child;
     let nothing: u64 = 0;
     // SAFETY: these are plain system calls with numbers and with memory of `child`. `close_range`
@@ -398,13 +414,14 @@ unsafe extern "C" fn become_stub(child: &Child<'_>) -> ! {
             0,
             size_of::<u64>(),
         );
-        let mounted =
-            mounts == NO_FILE || libc::syscall(libc::SYS_setns, mounts, libc::CLONE_NEWNS) == 0;
+        let enter =
+            |fd: RawFd, kind: c_int| fd == NO_FILE || libc::syscall(libc::SYS_setns, fd, kind) == 0;
+        let entered = enter(mounts, libc::CLONE_NEWNS) && enter(network, libc::CLONE_NEWNET);
         libc::syscall(libc::SYS_chdir, c"/".as_ptr());
         // With the session keyring of the daemon, guests could read each other's keys.
         libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, 0);
         if timed
-            && mounted
+            && entered
             && libc::syscall(libc::SYS_dup2, device, 0) == 0
             && libc::syscall(
                 libc::SYS_close_range,

@@ -5,8 +5,11 @@
 //! This process moves to the other node while it is still very small, and executes the program there. So the program
 //! has the same process ID, terminal, input, output, signals and parent as if it had been started here. Its parent
 //! receives its exit status.
+//!
+//! With an address of its own, the process enters the network of that address first, and takes it along.
 
 use std::ffi::OsString;
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::{env, io};
@@ -15,7 +18,9 @@ use std::os::unix::process::CommandExt;
 
 use clap::Args;
 use serde_json::{Value, json};
-use unum_api::{ChooseParameters, NodesReply};
+use unum_api::address::TakeAddressParameters;
+use unum_api::session::SESSION;
+use unum_api::{ChooseParameters, MigrateParameters, NodesReply};
 
 use crate::ask;
 use crate::fail::Fail;
@@ -28,6 +33,12 @@ pub(crate) struct Run {
     /// Node: `2`, `n2` or its name, or `best` for the most suitable one
     #[arg(long, value_name = "NODE", default_value = BEST)]
     pub(crate) on: String,
+    /// Give the program this IPv4 address, which moves with it and its connections. The administrator names the addresses
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) address: Option<Ipv4Addr>,
+    /// This process has got its address already
+    #[arg(long, hide = true, conflicts_with = "address")]
+    pub(crate) has_address: bool,
     #[command(flatten)]
     pub(crate) choice: Choice,
     /// The command and its arguments. It is searched for on that node
@@ -43,11 +54,45 @@ pub(crate) fn run(socket: &Path, a: &Run) -> Result<ExitCode, Fail> {
     if shell::has_other_tmp() {
         return Err(shell::again_in_session());
     }
-    if let Some(node) = target(socket, a)? {
-        move_to(socket, &node)?;
+    match (a.address, target(socket, a)?) {
+        (Some(address), node) => return Err(with_address(socket, address, node, &a.run)),
+        (None, Some(node)) if a.has_address => move_alone(socket, node)?,
+        (None, Some(node)) => move_to(socket, &node)?,
+        (None, None) => {}
     }
     let error = Command::new(program).args(arguments).exec();
     Err(Fail::unrunnable(&program.to_string_lossy(), &error))
+}
+
+/// Gets an address, and executes the command with it, on `node` if that is given. Returns only if that fails.
+fn with_address(socket: &Path, address: Ipv4Addr, node: Option<String>, run: &[OsString]) -> Fail {
+    let mut command = shell::in_session(["--address"].into_iter());
+    if let Some(node) = node {
+        match env::current_exe() {
+            Ok(own) => command.arg(own).arg("--socket").arg(socket),
+            Err(e) => return Fail::other(&e),
+        };
+        command.args(["run", "--has-address", "--on", &node, "--"]);
+    }
+    let parameters = TakeAddressParameters {
+        address: address.to_string(),
+        pid: std::process::id(),
+    };
+    match ask::order(socket, "TakeAddress", &parameters) {
+        Ok(()) => Fail::unrunnable(SESSION, &command.args(run).exec()),
+        Err(fail) => fail,
+    }
+}
+
+/// Moves this process without the help of another one, which would have the same address and could not stay.
+fn move_alone(socket: &Path, node: String) -> Result<(), Fail> {
+    let parameters = MigrateParameters {
+        pid: std::process::id(),
+        to: node,
+        wait: None,
+        leave_children: None,
+    };
+    ask::order(socket, "Migrate", &parameters)
 }
 
 /// The node on which the program has to run, unless it is this one.

@@ -95,7 +95,7 @@ pub(crate) fn shell(a: &Session) -> Result<ExitCode, Fail> {
 ///
 /// The program that creates the session is set-user-ID. So it loses some variables, and the limit for its stack, which `env` and
 /// `prlimit` set again.
-fn in_session(options: impl Iterator<Item = &'static str>) -> Command {
+pub(crate) fn in_session(options: impl Iterator<Item = &'static str>) -> Command {
     let mut command = Command::new(SESSION);
     command.args(options).arg("--");
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();

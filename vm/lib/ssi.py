@@ -25,6 +25,9 @@ DEAD_AFTER_S = 10
 DEAD_AFTER_SYSTEMD_S = 20
 """systemd restarts a daemon within this time, which takes seconds on a busy host."""
 
+ADDRESSES = "10.77.0.100-10.77.0.199"
+"""What programs may have as addresses of their own."""
+
 WATCHDOG = """mkdir -p /etc/systemd/system/ssid.service.d
 printf '[Service]\\nWatchdogSec=6\\n' >/etc/systemd/system/ssid.service.d/emulated.conf"""
 """This is also twice the time in the unit."""
@@ -106,6 +109,8 @@ def start_ssi(cluster, node):
     in_node(cluster, node, "sh", "-c", " && ".join(f"insmod {path}" for path in modules))
     dead_after_s = DEAD_AFTER_SYSTEMD_S if cluster.config["systemd"] else DEAD_AFTER_S
     config = [f"peer_dead_after_s = {dead_after_s}"]
+    if not cluster.config["released"]:
+        config.append(f'addresses = ["{ADDRESSES}"]')
     if cluster.config["plain"]:
         config.append("plain_links = true")
     lines = "\n".join(config)

@@ -129,7 +129,9 @@ pub fn hint(reason: Reason) -> &'static str {
         Reason::FileLock => "release the lock on that file",
         Reason::Traced => "detach the debugger",
         Reason::Seccomp => "programs whose system calls are filtered or redirected cannot move yet",
-        Reason::Namespace => "programs in containers cannot move yet",
+        Reason::Namespace => {
+            "programs in containers cannot move yet; processes that have the same address move only together"
+        }
         Reason::Compat => "32-bit programs cannot move yet",
         Reason::Timer => "timers of that kind cannot move yet",
         Reason::ProcessorFeature => "the target's processor or kernel lacks what it uses",

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod account;
+pub mod address;
 pub mod admin;
 pub mod audit;
 pub mod boot_clock;

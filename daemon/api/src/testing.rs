@@ -180,6 +180,7 @@ pub fn examples() -> BTreeMap<&'static str, Example> {
         "DeleteValue" value::DeleteValueParameters => value::RevisionReply,
         "ListValues" value::ListValuesParameters => value::ListValuesReply,
         "WatchValues" value::WatchValuesParameters => value::WatchValuesReply,
+        "TakeAddress" crate::address::TakeAddressParameters => Nothing,
         "PortAccess" Nothing => port::PortAccessReply,
         "Ports" Nothing => port::PortsReply,
         "Accounts" Nothing => account::AccountsReply,

@@ -12,6 +12,7 @@ use serde::Deserialize;
 use unum_api::DEFAULT_SOCKET;
 use unum_api::session::COMMON_DIRECTORIES;
 
+use crate::base::address_pool::AddressPool;
 use crate::base::guest_policy::{self, Policy};
 use crate::base::record_list;
 use crate::base::release::OwnRelease;
@@ -88,6 +89,7 @@ struct File {
     audit: PathBuf,
     metrics: String,
     guests: Guests,
+    addresses: Vec<String>,
     ports: Ports,
     common_tmp: Option<PathBuf>,
     common_shm: bool,
@@ -107,6 +109,7 @@ impl Default for File {
             audit: unum_api::audit::DEFAULT_DIR.into(),
             metrics: DEFAULT_METRICS.to_owned(),
             guests: Guests::default(),
+            addresses: Vec::new(),
             ports: Ports::default(),
             common_tmp: None,
             common_shm: false,
@@ -153,7 +156,7 @@ impl Default for Guests {
 }
 
 impl Guests {
-    fn policy(self) -> Result<Policy, String> {
+    fn policy(self, addresses: AddressPool) -> Result<Policy, String> {
         let uids = match self.uids {
             None => Vec::new(),
             Some(list) if list.is_empty() => {
@@ -170,6 +173,7 @@ impl Guests {
             host: self.host,
             root: self.root,
             uids,
+            addresses,
         })
     }
 }
@@ -294,7 +298,7 @@ impl Config {
             log: file.log,
             audit: file.audit,
             metrics: listen(&file.metrics)?,
-            guests: file.guests.policy()?,
+            guests: file.guests.policy(AddressPool::parse(&file.addresses)?)?,
             ports: file.ports,
             common_tmp: file.common_tmp.map(absolute).transpose()?,
             common_shm: file.common_shm,

@@ -4,6 +4,8 @@
 
 use std::ops::RangeInclusive;
 
+use crate::base::address_pool::AddressPool;
+
 /// Rules for processes from other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
@@ -14,6 +16,8 @@ pub struct Policy {
     /// Accepted user IDs. All user IDs of a process must be in these ranges. If the list is empty, all users are
     /// accepted.
     pub uids: Vec<RangeInclusive<u32>>,
+    /// The addresses that processes may bring along, or get when they start here.
+    pub addresses: AddressPool,
 }
 
 impl Default for Policy {
@@ -22,6 +26,7 @@ impl Default for Policy {
             host: true,
             root: true,
             uids: Vec::new(),
+            addresses: AddressPool::default(),
         }
     }
 }
@@ -71,6 +76,7 @@ mod tests {
             host,
             root,
             uids: uids.iter().map(|t| range(t).unwrap()).collect(),
+            ..Policy::default()
         }
     }
 

@@ -143,6 +143,10 @@ impl Cluster {
                 self.drain_for(user, plan, &replies).await
             }
             Request::MeetPorts(p) => Ok(Answer::PortServer(self.met_ports(from, &p))),
+            Request::IsAddressFree(a) => {
+                let free = self.is_free_here(a.into());
+                free.map(|()| Answer::Done(Done {}))
+            }
             Request::SendHome(s) => self.send_home_for(s, &replies).await,
             Request::AskTies(a) => self.tell_ties(from, a).await.map(Answer::Ties),
             Request::List(_) => self.list_own().await.map(Answer::Processes),

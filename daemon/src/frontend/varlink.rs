@@ -3,6 +3,7 @@
 //! The Varlink server on the daemon's socket.
 
 mod account;
+mod address;
 mod admin;
 mod drain;
 mod events;
@@ -248,6 +249,10 @@ impl Connection {
             },
             (INTERFACE, "Choose") => match from_value(parameters) {
                 Ok(p) => self.choose(p).await.unwrap_or_else(Outcome::from),
+                Err(e) => invalid(&e),
+            },
+            (INTERFACE, "TakeAddress") => match from_value(parameters) {
+                Ok(p) => self.take_address(p).await.unwrap_or_else(Outcome::from),
                 Err(e) => invalid(&e),
             },
             (INTERFACE, "Loads") => self.loads().unwrap_or_else(Outcome::from),

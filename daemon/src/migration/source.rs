@@ -6,6 +6,7 @@ mod files;
 mod under_way;
 
 use std::collections::VecDeque;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use self::files::mapped_files;
 use self::under_way::UnderWay;
 use crate::base::accounts::Owner;
 use crate::migration::file_hashes::FileHashes;
+use crate::migration::network;
 use crate::migration::sessions;
 use crate::migration::shared_mounts;
 use crate::migration::steps::{Input, Migration, Output, Phase, Place};
@@ -106,6 +108,8 @@ struct Surroundings {
     /// The shared file systems that it uses.
     mounts: Vec<(Device, messages::Mount)>,
     session: Option<messages::Session>,
+    /// Its own address.
+    address: Option<Ipv4Addr>,
 }
 
 impl Surroundings {
@@ -114,6 +118,7 @@ impl Surroundings {
         Self {
             mounts: shared_mounts::used_by(pids),
             session: sessions::of(pids),
+            address: pids.first().and_then(|pid| network::address_of(*pid)),
         }
     }
 }
@@ -325,6 +330,7 @@ impl OutgoingMigrations {
             owner: Some(Box::new(owner.into())),
             mounts: around.mounts.iter().map(|m| m.1.clone()).collect(),
             session: around.session.clone().map(Box::new),
+            address: around.address.map(Into::into),
         };
         match target.ask_once(Request::Prepare(request), PREPARE_IN).await {
             Ok(Answer::Prepared(p)) if p.equal.len() == ids.len() => {

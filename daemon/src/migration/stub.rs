@@ -85,6 +85,8 @@ pub struct NewStub {
     pub clocks: String,
     /// The mounts of its cluster session.
     pub mounts: Option<GuestMounts>,
+    /// The network namespace with its own address.
+    pub network: Option<Arc<OwnedFd>>,
 }
 
 /// Starts stubs, and keeps track of those that have not been reaped.
@@ -175,6 +177,7 @@ impl Stubs {
             token: KEEPER,
             clocks: "monotonic 0 0\n".to_owned(),
             mounts: None,
+            network: None,
         };
         self.start_in(None, &keeper).await.map(drop)
     }
@@ -236,6 +239,7 @@ impl Stubs {
             Within {
                 cgroup: cgroup.as_ref().map(AsFd::as_fd),
                 mounts: new.mounts.as_ref().map(|m| m.namespace().as_fd()),
+                network: new.network.as_ref().map(AsFd::as_fd),
             },
         );
         let Err(source) = started else {
@@ -323,6 +327,7 @@ mod tests {
             token: 1,
             clocks: String::new(),
             mounts: None,
+            network: None,
         };
         let e = stubs.spawn(None, &new).unwrap_err();
         assert_eq!(e.to_string(), "cannot open /nonexistent/ssi");

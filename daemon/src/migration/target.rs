@@ -2,6 +2,8 @@
 
 //! Migrations at their target node: prepares for processes, and forgets those that do not arrive.
 
+use std::net::Ipv4Addr;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -19,6 +21,7 @@ use crate::base::accounts;
 use crate::base::guest_policy::Policy;
 use crate::migration::expected::{Arrival, Expected};
 use crate::migration::file_hashes::{FileHashes, Reading};
+use crate::migration::network::{self, Begin};
 use crate::migration::sessions::{GuestMounts, Sessions};
 use crate::migration::shared_mounts;
 use crate::migration::stub::{self, NewStub, Stubs};
@@ -102,6 +105,7 @@ impl IncomingMigrations {
             owner,
             mounts,
             session,
+            address,
         } = request;
         // Computed first: the clocks of the process lag by any time that passes before this line.
         let clocks = Clocks {
@@ -131,6 +135,10 @@ impl IncomingMigrations {
         let guest_mounts = match stub {
             true => self.mounts_of(session).await?,
             false => None,
+        };
+        let network = match address.filter(|_| stub) {
+            Some(address) => Some(self.network_with(address.into()).await?),
+            None => None,
         };
 
         let seen = guest_mounts.clone();
@@ -186,6 +194,7 @@ impl IncomingMigrations {
                     token,
                     clocks: offsets,
                     mounts: guest_mounts,
+                    network,
                 }),
             )
             .await
@@ -218,6 +227,25 @@ impl IncomingMigrations {
         found
             .map(Some)
             .map_err(|why| Failure::refused(Reason::TargetRefused, format!("{}: {why}", self.own)))
+    }
+
+    /// The network for a guest that brings this address along.
+    async fn network_with(&self, address: Ipv4Addr) -> Result<Arc<OwnedFd>, Failure> {
+        let refused = |why| Failure::refused(Reason::TargetRefused, format!("{}: {why}", self.own));
+        self.allows_address(address).map_err(refused)?;
+        let made = tokio::task::spawn_blocking(move || network::create(address, Begin::Silent));
+        let made = made.await.unwrap_or_else(|e| Err(e.into()));
+        made.map(Arc::new)
+            .map_err(|e| refused(format!("cannot take {address}: {e}")))
+    }
+
+    /// Whether programs may have this address on this node.
+    ///
+    /// # Errors
+    /// Says which addresses they may have.
+    pub fn allows_address(&self, address: Ipv4Addr) -> Result<(), String> {
+        let policy = self.policy.read().unwrap_or_else(PoisonError::into_inner);
+        policy.addresses.check(address)
     }
 
     /// Whether a process with this home node and these user IDs may run on this node.
@@ -511,87 +539,4 @@ fn equal_to(reading: &mut Reading<'_>, file: &messages::File, path: &Path) -> Op
 }
 
 #[cfg(test)]
-mod tests {
-    use ssi::proto::uapi::Cmd;
-
-    use super::*;
-
-    fn file(path: &str, content: &[u8]) -> messages::File {
-        let sha256 = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, content)
-            .as_ref()
-            .to_vec();
-        messages::File {
-            path: path.as_bytes().to_vec(),
-            sha256,
-            size: content.len() as u64,
-        }
-    }
-
-    #[test]
-    fn equality_is_of_content() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("f");
-        std::fs::write(&path, "same").unwrap();
-        let path = path.to_str().unwrap();
-        let file_hashes = FileHashes::default();
-        let equal = |file: &messages::File| {
-            equal_to(&mut file_hashes.reading(), file, &proc::path(&file.path))
-        };
-        assert!(equal(&file(path, b"same")).is_some());
-        assert!(equal(&file(path, b"lame")).is_none());
-        assert!(equal(&file(path, b"longer")).is_none());
-        assert!(equal(&file("/nonexistent", b"same")).is_none());
-        let none = messages::File {
-            sha256: Vec::new(),
-            ..file(path, b"same")
-        };
-        assert!(equal(&none).is_none());
-        assert!(equal(&file("/dev/null", b"")).is_none());
-    }
-
-    /// Another process arrives while this node is still preparing for the first one.
-    #[tokio::test]
-    async fn arrival_is_kept_until_its_stub_has_started() {
-        #[derive(Debug)]
-        struct Empty;
-        impl crate::module::Channel for Empty {
-            fn request(
-                &self,
-                _: Cmd,
-                _: Vec<u8>,
-            ) -> Result<Vec<u8>, crate::module::netlink::Error> {
-                Ok(Vec::new())
-            }
-        }
-        let (own, from) = (NodeId::new(2).unwrap(), NodeId::new(1).unwrap());
-        let stubs = Arc::new(Stubs::new("/dev/null").unwrap());
-        let module = Kmod::with(Arc::new(Empty));
-        let incoming = IncomingMigrations::new(own, module, Arc::default(), stubs);
-        let pid = from.first_pid();
-        let arrival = Arrival {
-            uid: 0,
-            pid,
-            from,
-            stub: true,
-            started: false,
-        };
-        incoming.expected().add(7, arrival).unwrap();
-        incoming.tidy(pid + 1, &[]).await;
-        assert_eq!(incoming.expected().tokens(|_| true), [7]);
-        incoming.expected().set_started(7);
-        incoming.tidy(pid + 1, &[]).await;
-        assert!(incoming.expected().tokens(|_| true).is_empty());
-    }
-
-    #[test]
-    fn requests_of_peers_are_checked() {
-        let pid = NodeId::new(3).unwrap().first_pid();
-        assert!(check(pid, 3, &[], &[]).is_ok());
-        assert!(check(pid, 2, &[], &[]).is_err());
-        assert!(check(pid, 0, &[], &[]).is_err());
-        assert!(check(17, 3, &[], &[]).is_err());
-        assert!(check(pid, 3, &[file("relative", b"")], &[]).is_err());
-        assert!(check(pid, 3, &[], &[b"/a\0b".to_vec()]).is_err());
-        assert!(check(pid, 3, &vec![file("/a", b""); messages::MAX_FILES + 1], &[]).is_err());
-    }
-}
+mod tests;

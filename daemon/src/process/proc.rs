@@ -45,7 +45,8 @@ pub struct Local {
     pub threads: u32,
 }
 
-pub(super) fn directory(pid: u32) -> PathBuf {
+/// The directory of a process in `/proc`.
+pub fn directory(pid: u32) -> PathBuf {
     PathBuf::from(format!("/proc/{pid}"))
 }
 

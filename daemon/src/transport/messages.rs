@@ -26,8 +26,8 @@ use crate::transport::messages::load::Load;
 
 pub use crate::module::MAX_PROCESSES;
 pub use crate::transport::messages::migration::{
-    Cancel, Drain, Drained, File, Host, List, MAX_DIRS, MAX_FILES, Migrate, Migrated, Mount,
-    Movable, Place, Prepare, Prepared, Process, Processes, Progress, Session,
+    Address, Cancel, Drain, Drained, File, Host, List, MAX_DIRS, MAX_FILES, Migrate, Migrated,
+    Mount, Movable, Place, Prepare, Prepared, Process, Processes, Progress, Session,
 };
 pub use failed::{Failed, FailedKind};
 
@@ -205,7 +205,7 @@ pub struct Call {
     /// The content.
     #[prost(
         oneof = "Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25"
     )]
     pub request: Option<Request>,
 }
@@ -273,6 +273,9 @@ pub enum Request {
     /// Connect the message servers of the two nodes. The caller starts its own.
     #[prost(message, tag = "21")]
     MeetPorts(PortServer),
+    /// Check that no program of the node has this address.
+    #[prost(message, tag = "25")]
+    IsAddressFree(Address),
 }
 
 /// Asks for the processes that use the processors of a node most.

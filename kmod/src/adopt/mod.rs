@@ -14,6 +14,7 @@ mod homecoming;
 mod ipc;
 mod memory;
 mod names;
+mod network;
 mod own;
 mod parse;
 mod progress;

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! What others can find of that which arrives with the processes: files in `/dev/shm`, and System V objects.
+//! What others can find of that which arrives with the processes: files in `/dev/shm`, System V objects, and their address.
 
 use super::root::Root;
 use crate::files::own::{shared_name_in, Object};
 use crate::image::{fixed, OwnKind, SegmentState};
 use crate::puppet::{Expect, Puppet};
 use crate::sys::file::Held;
+use crate::sys::network::Stopped;
 use crate::sys::prelude::*;
 use crate::sys::shared_name::NewNames;
 use kernel::sync::Arc;
@@ -23,6 +24,8 @@ struct Created {
 /// All of this. It is deleted when this is dropped, unless it is kept.
 #[derive(Default)]
 pub struct Findable {
+    /// The network of their own address.
+    pub(super) network: Option<Stopped>,
     files: NewNames,
     objects: KVec<Created>,
 }
@@ -63,6 +66,9 @@ impl Findable {
 
     /// From now on, it belongs to the processes, which have it mapped.
     pub fn keep(mut self) {
+        if let Some(network) = self.network.take() {
+            network.end(true);
+        }
         core::mem::take(&mut self.files).keep();
         self.objects.retain(|s| s.is_doomed);
     }

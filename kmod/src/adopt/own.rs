@@ -5,6 +5,7 @@
 use super::calls::bytes_of;
 use super::contents::Requests;
 use super::names::Findable;
+use super::network::Described;
 use super::parse::bad;
 use super::root::Root;
 use super::terminal::SessionTerminal;
@@ -91,6 +92,7 @@ impl OwnFiles {
         };
         let mut states = KVVec::<(u32, &[u8])>::new();
         let mut names = Findable::default();
+        let mut network = Described::default();
         let groups = root.groups(images)?;
         let mut by = Creator {
             puppet: &root.puppet,
@@ -117,8 +119,12 @@ impl OwnFiles {
                         .inspect_err(|_| root.progress.blame(kinds::path_in(f.kind, state)))?;
                     let end = own.ends.get(&f.number).ok_or(EBADMSG)?;
                     names.add(end.kind, &end.file, state, root)?;
+                    if end.kind == OwnKind::Inet {
+                        network.sockets.push(end.file.clone(), GFP_KERNEL)?;
+                    }
                     states.push((f.number, state), GFP_KERNEL)?;
                 }
+                Kind::Network => network.add(body)?,
                 Kind::OwnData => {
                     let (head, data) = fixed::<OwnData>(body).map_err(bad)?;
                     match head.follows {
@@ -140,6 +146,7 @@ impl OwnFiles {
         for (number, state) in &states {
             own.complete(*number, state)?;
         }
+        names.network = network.restore(root)?;
         Ok((Arc::new(own, GFP_KERNEL)?, names))
     }
 

@@ -196,6 +196,7 @@ impl<'a> Parsed<'a> {
                     p.affinity.push((tid, mask), GFP_KERNEL)?;
                 }
                 // These were created before.
+                Kind::Network => {}
                 Kind::OwnFile | Kind::OwnData | Kind::Terminal | Kind::Session => {}
                 // These are created for all processes together.
                 Kind::Ipc | Kind::FileSignals => {}

@@ -9,6 +9,7 @@
 mod areas;
 mod epoll;
 mod find;
+mod network;
 mod numbers;
 mod signals;
 
@@ -24,6 +25,7 @@ use crate::proto::uapi::Reason;
 use crate::puppet::{Expect, Puppet, Syscall};
 use crate::sys::file::Held;
 use crate::sys::mm::{Vma, PAGE};
+use crate::sys::network::Stopped;
 use crate::sys::own::Own;
 use crate::sys::prelude::*;
 use crate::sys::shared_name::HiddenNames;
@@ -110,6 +112,8 @@ pub struct OwnFiles {
     pub terminal: Option<SessionTerminal>,
     /// Their System V semaphores and message queues.
     pub ipc: OwnIpc,
+    /// Their own address and its network, if they stand still.
+    network: Option<(u32, Stopped)>,
     areas: Areas,
     open: KVVec<Open>,
     /// How many references to open files the processes have, by [`Vma::file_key`].
@@ -142,6 +146,7 @@ impl Default for OwnFiles {
         Self {
             terminal: None,
             ipc: OwnIpc::default(),
+            network: None,
             areas: Areas(KVVec::new()),
             open: KVVec::new(),
             known: RBTree::new(),
@@ -200,6 +205,9 @@ impl OwnFiles {
         self.open.iter().for_each(|o| o.file.end_signals());
         if let Some(terminal) = self.terminal.take() {
             terminal.leave();
+        }
+        if let Some((_, network)) = self.network.take() {
+            network.end(false);
         }
         self.names.delete();
         let mut left = KVec::new();

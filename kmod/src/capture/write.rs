@@ -182,6 +182,7 @@ fn write_own(out: &mut Out, own: &mut OwnFiles) -> Judged<()> {
     for object in own.ipc.records() {
         out.record(image::Kind::Ipc, &[object])?;
     }
+    own.write_network(|head, part| out.record(image::Kind::Network, &[head.as_bytes(), part]))?;
     if let Some((state, typed)) = own.terminal.as_ref().map(|t| t.record()) {
         out.record(image::Kind::Terminal, &[state.as_bytes(), typed])?;
     }

@@ -102,6 +102,8 @@ numbered! {
         OwnFile = 14,
         /// [`OwnData`], then a part of the contents of such a file.
         OwnData = 15,
+        /// [`NetworkPart`]: the processes have an address of their own.
+        Network = 30,
         /// [`Terminal`]: the terminal of the session that the root of a family leads, then text.
         Terminal = 16,
         /// [`Session`]: a process whose terminal only the family uses.

@@ -21,6 +21,8 @@ numbered! {
         Epoll = 6,
         /// Two connected unix sockets: socketpair(2).
         Socket = 7,
+        /// A TCP or UDP socket of processes that have an address of their own.
+        Inet = 21,
         /// A process: pidfd_open(2).
         Process = 8,
         /// A terminal and the end that shows it: openpty(3).
@@ -51,6 +53,7 @@ impl OwnKind {
             Self::Signals => "signalfd",
             Self::Epoll => "epoll",
             Self::Socket | Self::Listener => "unix socket",
+            Self::Inet => "socket",
             Self::Process => "pidfd",
             Self::Terminal => "terminal",
             Self::Path | Self::Proc => "file",
@@ -186,6 +189,25 @@ aligned! {
         pub name_bytes: u32,
         /// The path of its file, or an abstract name, which begins with a zero. Padded with zeros.
         pub name: [u8; 112],
+    }
+
+    /// State of [`OwnKind::Inet`], as far as socket(2) needs it.
+    #[derive(Default)]
+    pub struct InetSocket {
+        /// Its family, like `AF_INET`.
+        pub family: u32,
+        /// Its type, like `SOCK_STREAM`.
+        pub kind: u32,
+    }
+
+    /// Start of the body of [`super::Kind::Network`]. The rest of all these bodies, put together, are the states of the sockets:
+    /// struct ssi_inet of the C side.
+    #[derive(Default)]
+    pub struct NetworkPart {
+        /// The IPv4 address of the processes, in the byte order of the network.
+        pub address: u32,
+        /// Zero.
+        pub reserved: u32,
     }
 
     /// State of [`OwnKind::Path`]; the path follows.

@@ -281,6 +281,10 @@ fn every_kind_of_file_is_documented() {
                 "listening unix socket, in a drain or on the way back from one",
                 "moves",
             ),
+            OwnKind::Inet => (
+                "socket of TCP or UDP of a program with an address of its own",
+                "moves",
+            ),
             OwnKind::Process => (
                 "`pidfd` of one of the processes, or of one that has ended",
                 "moves",

@@ -218,6 +218,7 @@ impl<'a> Ready<'a> {
         let Self { m, mut movers } = self;
         movers.must_be_alone()?;
         let root = movers.all.first().ok_or(Refusal::new(Reason::Ending))?;
+        movers.own.release_address();
         if send_commit(m, &root.snapshot).is_err() {
             return Err(Refusal::new(Reason::TargetLost));
         }

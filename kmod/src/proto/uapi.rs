@@ -28,6 +28,12 @@ pub const VERSION: u8 = 6;
 /// The control device of the module, through which stubs become guests.
 pub const DEVICE: &str = "/dev/ssi";
 
+/// The interface that connects the network namespace of a program with an address of its own to the wire. The module knows such a
+/// namespace by it, and turns its ARP on when the address arrives.
+pub const WIRE_INTERFACE: &str = "unum0";
+/// The interface that connects that namespace to its node. It is up while the address is there.
+pub const HOST_INTERFACE: &str = "unum1";
+
 /// `ioctl(fd, BECOME, token)`: the caller, a stub started by ssid, waits for the process of the migration `token` and
 /// becomes its guest. The call never returns to the caller's own code. `_IO(0xb5, 1)`.
 pub const BECOME: u32 = 0xb501;

@@ -14,6 +14,7 @@
 #include <asm/cpufeature.h>
 #include <asm/cpuid/api.h>
 #include <asm/fpu/xcr.h>
+#include "network.h"
 #include "task.h"
 #include "view.h"
 
@@ -173,7 +174,7 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 	task_lock(t);
 	ns = t->nsproxy;
 	if (!ns || ns->uts_ns != init_task.nsproxy->uts_ns || ns->ipc_ns != init_task.nsproxy->ipc_ns ||
-	    ns->net_ns != init_task.nsproxy->net_ns ||
+	    (ns->net_ns != init_task.nsproxy->net_ns && !ssi_network_is_own(ns->net_ns)) ||
 	    ns->pid_ns_for_children != init_task.nsproxy->pid_ns_for_children)
 		f->ns_other = 1;
 	other_mounts = ns && ns->mnt_ns != init_task.nsproxy->mnt_ns;

@@ -65,6 +65,7 @@ struct ssi_own {
 #define SSI_OWN_SIGNALS 5
 #define SSI_OWN_EPOLL 6
 #define SSI_OWN_SOCKET 7
+#define SSI_OWN_INET 21
 #define SSI_OWN_PROCESS 8
 #define SSI_OWN_TERMINAL 9
 #define SSI_OWN_PATH 10

@@ -7,6 +7,7 @@
 #include <linux/security.h>
 #include <net/af_unix.h>
 #include "file.h"
+#include "network.h"
 #include "task.h"
 #include "timeout.h"
 
@@ -41,6 +42,11 @@ void ssi_socket_look(struct file *f, struct ssi_own *o)
 
 	if (ssi_listener_get(f, &listener)) {
 		o->kind = SSI_OWN_LISTENER;
+		o->files = 1;
+		return;
+	}
+	if (sk && sk_is_inet(sk) && ssi_network_is_own(sock_net(sk))) {
+		o->kind = SSI_OWN_INET;
 		o->files = 1;
 		return;
 	}

@@ -21,6 +21,7 @@ pub mod listener;
 pub mod lock;
 pub mod mm;
 pub mod net;
+pub mod network;
 pub mod nr;
 pub mod own;
 pub mod pids;

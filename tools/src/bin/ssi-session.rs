@@ -3,6 +3,8 @@
 //! Runs a command for which `/proc` shows the processes of the whole cluster. If `ssid` knows a directory for it, all nodes
 //! also have the same `/tmp` and `/var/tmp`, and if it has mounted segments, the same `/dev/shm`. Nothing else changes for the command.
 //!
+//! With `--address`, it runs the command in the network that `ssid` has offered to this process instead.
+//!
 //! The view is a mount in a mount namespace of the command's own, which only root can create. So this program is
 //! installed set-user-ID root. It has no option that a user could use against others, and gives up its rights before it
 //! runs the command. The view shows the user no more than the machine's own `/proc`: it has the same `hidepid`.
@@ -24,17 +26,20 @@ use std::process::{Command, ExitCode};
 use nix::errno::Errno;
 use nix::libc::O_PATH;
 use nix::mount::{MsFlags, mount};
-use nix::sched::{CloneFlags, unshare};
+use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Uid, alarm, getgid, getuid, setresgid, setresuid};
 use ssi::dsm::wire::MOUNT_POINT;
+use unum_api::address::offer;
 use unum_api::session::{COMMON_DIRECTORIES, COMMON_TMP, SOURCE, has_common_shm};
 
 const USAGE: &str = "\
 usage: ssi-session [--kernel-threads] [--sums] [--own-tmp] [--own-shm] -- COMMAND [ARGUMENT]...
+       ssi-session --address -- COMMAND [ARGUMENT]...
        ssi-session --mount
 Runs a command in a cluster session: /proc shows the processes of all nodes. Normally `ssictl shell` starts it.
 --own-tmp keeps the /tmp of this machine where sessions have a common one. --own-shm keeps its /dev/shm.
+--address only enters the network that ssid has offered to this process, for `ssictl run --address`.
 --mount mounts this view of /proc in the present mount namespace. Only root can use it, as pam_namespace does.";
 
 /// Exit status if this program fails before it runs the command, as with `env`.
@@ -50,6 +55,7 @@ fn main() -> ExitCode {
     let mut words = env::args_os().skip(1);
     let mut wanted = Vec::new();
     let (mut common_tmp, mut common_shm) = (true, true);
+    let mut has_address = false;
     loop {
         let word = words.next();
         match word.as_ref().and_then(|w| w.to_str()) {
@@ -57,6 +63,7 @@ fn main() -> ExitCode {
             Some("--sums") => wanted.push("sums"),
             Some("--own-tmp") => common_tmp = false,
             Some("--own-shm") => common_shm = false,
+            Some("--address") => has_address = true,
             Some("--mount") if getuid().is_root() => {
                 let wanted: &[_] = if has_own_directories() {
                     &["nomove"]
@@ -84,7 +91,11 @@ fn main() -> ExitCode {
     let Some((program, arguments)) = command.split_first() else {
         return fail(FAILED, USAGE);
     };
-    if let Err(e) = enter(&wanted, common_tmp, common_shm) {
+    let entered = has_rights().and_then(|()| match has_address {
+        true => enter_network(),
+        false => enter(&wanted, common_tmp, common_shm),
+    });
+    if let Err(e) = entered.and_then(|()| give_up_rights()) {
         return fail(FAILED, e);
     }
     let error = Command::new(program).args(arguments).exec();
@@ -100,16 +111,31 @@ fn fail(status: u8, why: impl Display) -> ExitCode {
     ExitCode::from(status)
 }
 
-/// Creates the view with the options `wanted`, unless this is a session already. Then gives up all rights that the
-/// caller does not have.
-fn enter(wanted: &[&str], common_tmp: bool, common_shm: bool) -> Result<(), String> {
-    let (user, group) = (getuid(), getgid());
+fn has_rights() -> Result<(), String> {
     if !Uid::effective().is_root() {
         return Err(
             "this program is not installed set-user-ID root, or processes cannot gain privileges here"
                 .to_owned(),
         );
     }
+    Ok(())
+}
+
+/// Enters the network namespace that `ssid` has offered to this process of this user.
+fn enter_network() -> Result<(), String> {
+    // A process that was shut out of the network stays so.
+    if fs::read_link("/proc/self/ns/net").ok() != fs::read_link("/proc/1/ns/net").ok() {
+        return Err("this process has a network of its own already".to_owned());
+    }
+    let link = offer(getuid().as_raw(), std::process::id());
+    let namespace = File::open(&link)
+        .map_err(|e| format!("ssid on this node has offered no address to this process: {e}"))?;
+    fs::remove_file(&link).map_err(|e| format!("{}: {e}", link.display()))?;
+    setns(namespace, CloneFlags::CLONE_NEWNET).map_err(|e| format!("cannot enter the network: {e}"))
+}
+
+/// Creates the view with the options `wanted`, unless this is a session already.
+fn enter(wanted: &[&str], common_tmp: bool, common_shm: bool) -> Result<(), String> {
     let has_own = !is_session()?;
     let is_apart = mounts_of("self") != mounts_of("1");
     if has_own && is_apart {
@@ -135,6 +161,12 @@ fn enter(wanted: &[&str], common_tmp: bool, common_shm: bool) -> Result<(), Stri
     if needs_shm {
         mount_common_shm();
     }
+    Ok(())
+}
+
+/// Gives up all rights that the caller does not have.
+fn give_up_rights() -> Result<(), String> {
+    let (user, group) = (getuid(), getgid());
     // The group comes first, because after the change of the user there is no right to set it.
     setresgid(group, group, group).map_err(|e| format!("setresgid: {e}"))?;
     setresuid(user, user, user).map_err(|e| format!("setresuid: {e}"))

@@ -121,6 +121,7 @@ fn advice(code: &str) -> Option<&'static str> {
             "`ssictl cluster token create` on a node of the cluster creates another"
         }
         "held" | "lock-timeout" => "`ssictl lock ls` shows who holds it",
+        "address-in-use" => "take another address, or end the program that has this one",
         "deadlock" => "release your locks, and start again",
         "value-differs" => "`ssictl kv get` shows its revision",
         "compacted" => "`ssictl kv ls` shows all values, and the revision from which to watch",

@@ -140,6 +140,7 @@ fn messages() -> Vec<Seed> {
         fsgid: 1000,
         groups: vec![27, 1000],
         owner: Some(Box::new(owner)),
+        address: None,
         mounts: vec![Mount {
             path: b"/home".to_vec(),
             fs_type: "nfs4".to_owned(),

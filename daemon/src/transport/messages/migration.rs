@@ -2,6 +2,8 @@
 
 //! Messages about processes and their migration.
 
+use std::net::Ipv4Addr;
+
 use super::accounts::Owner;
 
 /// Maximum number of files in a [`Prepare`].
@@ -86,6 +88,31 @@ pub struct Prepare {
     /// The cluster session in which it was started.
     #[prost(message, optional, boxed, tag = "16")]
     pub session: Option<Box<Session>>,
+    /// Its own address.
+    #[prost(message, optional, tag = "20")]
+    pub address: Option<Address>,
+}
+
+/// The own address of a program.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Address {
+    /// The address as a number: [`Ipv4Addr::to_bits`].
+    #[prost(fixed32, tag = "1")]
+    pub ipv4: u32,
+}
+
+impl From<Ipv4Addr> for Address {
+    fn from(address: Ipv4Addr) -> Self {
+        Self {
+            ipv4: address.to_bits(),
+        }
+    }
+}
+
+impl From<Address> for Ipv4Addr {
+    fn from(address: Address) -> Self {
+        Self::from_bits(address.ipv4)
+    }
 }
 
 /// A cluster session.

@@ -117,6 +117,7 @@ fn requests() -> Vec<Request> {
             owner: None,
             mounts: Vec::new(),
             session: None,
+            address: None,
         }),
         Request::Cancel(Cancel { token: 9 }),
         Request::List(List {}),
@@ -160,6 +161,7 @@ fn requests() -> Vec<Request> {
             only_of_home: true,
         }),
         Request::SendHome(ties::SendHome { uid: 0, home: 1 }),
+        Request::IsAddressFree(Address { ipv4: 0x0a4d_0064 }),
         Request::MeetPorts(port_server()),
     ]
 }

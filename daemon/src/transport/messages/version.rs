@@ -83,6 +83,7 @@ impl Request {
             Request::Drain(_)
             | Request::AskTies(_)
             | Request::SendHome(_)
+            | Request::IsAddressFree(_)
             | Request::MeetPorts(_) => 13,
         }
     }

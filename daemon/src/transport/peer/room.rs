@@ -44,6 +44,7 @@ impl Kind {
             | Request::AskTies(_)
             | Request::Recent(_)
             | Request::Host(_)
+            | Request::IsAddressFree(_)
             | Request::MeetPorts(_)
             | Request::Uses(_) => Kind::Question,
         }

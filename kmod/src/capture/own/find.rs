@@ -5,7 +5,7 @@
 use super::super::flags::{VM_MAYSHARE, VM_SHARED};
 use super::super::tables::shared_tables;
 use super::areas::Shared;
-use super::{add, Judged, Open, OwnFiles, Refusal};
+use super::{add, network, Judged, Open, OwnFiles, Refusal};
 use crate::files::own::{for_each_segment, process_of};
 use crate::image::fdinfo::watched_devices;
 use crate::image::{OwnKind, Session, MAX_THREADS};
@@ -107,6 +107,7 @@ impl OwnFiles {
         if !together.stand_still {
             own.busy = MAX_THREADS as u32;
         }
+        let network = network::of(together.processes, together.stand_still)?;
         let found = own.find_open(together)?;
         // Open files that stay here, by device and inode. All others of the same file stay, too.
         let mut staying = RBTree::<((u32, u32), u64), ()>::new();
@@ -129,7 +130,14 @@ impl OwnFiles {
             };
             // Others must not change a file that the target opens by its path.
             let has_all_writers = look.writers <= writers.get(&inode).copied().unwrap_or(0);
-            let is_own = has_all_writers && own.is_own(&f, &look, kind, shared, together)?;
+            let mut is_own = has_all_writers && own.is_own(&f, &look, kind, shared, together)?;
+            if kind == OwnKind::Inet {
+                let is_shared = !is_own;
+                is_own = network.as_ref().is_some_and(|n| n.has(&f.file));
+                if is_own {
+                    network::judge(&f.file, f.fd, is_shared)?;
+                }
+            }
             if !is_own {
                 staying.try_create_and_insert((inode.device(), inode.ino), (), GFP_KERNEL)?;
                 continue;
@@ -169,6 +177,9 @@ impl OwnFiles {
             own.hide_names()?;
             own.note_epoll_entries(together)?;
             own.note_sessions(together)?;
+            if let Some(network) = network {
+                own.network = Some((network.address(), network.stop(true)?));
+            }
         }
         Ok(own)
     }
@@ -233,6 +244,7 @@ impl OwnFiles {
             | OwnKind::Timer
             | OwnKind::Epoll
             | OwnKind::Socket
+            | OwnKind::Inet
             | OwnKind::Terminal => is_alone || !together.stand_still,
         })
     }

@@ -6,6 +6,7 @@
 mod cluster_memory;
 mod epoll;
 mod event;
+mod inet;
 mod listener;
 mod memory;
 mod object;
@@ -105,6 +106,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
         OwnKind::Epoll => &epoll::Epoll,
         OwnKind::Socket => &socket::Socket,
         OwnKind::Listener => &listener::Listener,
+        OwnKind::Inet => &inet::Inet,
         OwnKind::Process => &process::Process,
         OwnKind::Terminal => &terminal::Terminal,
         OwnKind::Path => &path::Path,

@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The method for programs that have an address of their own.
+
+use unum_api::address::TakeAddressParameters;
+use unum_api::failure::Failure;
+
+use super::{Connection, Nothing, Outcome};
+
+impl Connection {
+    pub(super) async fn take_address(&self, p: TakeAddressParameters) -> Result<Outcome, Failure> {
+        let cluster = self.lifecycle.cluster()?;
+        cluster.take_address(&p.address, p.pid, self.user).await?;
+        Ok(Outcome::done(&Nothing {}))
+    }
+}

@@ -1,0 +1,96 @@
+/* SPDX-License-Identifier: GPL-2.0-only */
+/*
+ * The network of a program that has an address of its own: a namespace that ssid has created. Its TCP and UDP sockets move with the
+ * program.
+ */
+#ifndef SSI_NETWORK_H
+#define SSI_NETWORK_H
+
+#include <linux/in6.h>
+#include <linux/types.h>
+
+struct file;
+struct net;
+struct sock;
+struct ssi_gate;
+struct task_struct;
+
+/* Closed connections that still send, at most. */
+#define SSI_INET_ORPHANS 8192
+
+/* Flags of inet_sock that stand for options. */
+#define SSI_INET_FLAGS (IP_CMSG_ALL | BIT(INET_FLAGS_RECVERR) | BIT(INET_FLAGS_FREEBIND) | BIT(INET_FLAGS_MC_LOOP) | \
+			BIT(INET_FLAGS_MC_ALL) | BIT(INET_FLAGS_BIND_ADDRESS_NO_PORT) | BIT(INET_FLAGS_MC6_LOOP) | \
+			BIT(INET_FLAGS_MC6_ALL) | BIT(INET_FLAGS_DONTFRAG) | BIT(INET_FLAGS_RECVERR6))
+
+/*
+ * Options that are plain numbers, as fields of the socket `sk`. TIME marks those in jiffies, which the image has in ms. The order
+ * is that of the image: append new ones.
+ */
+#define SSI_INET_OPTIONS(PLAIN) \
+	PLAIN(sk->sk_reuseport) PLAIN(sk->sk_ipv6only) PLAIN(sk->sk_rcvlowat) PLAIN(sk->sk_priority) PLAIN(sk->sk_mark) \
+	PLAIN(sk->sk_peek_off) PLAIN(sk->sk_no_check_tx) PLAIN(inet_sk(sk)->tos) PLAIN(inet_sk(sk)->uc_ttl) \
+	PLAIN(inet_sk(sk)->min_ttl) PLAIN(inet_sk(sk)->mc_ttl) PLAIN(inet_sk(sk)->pmtudisc)
+#define SSI_INET6_OPTIONS(PLAIN) \
+	PLAIN(inet6_sk(sk)->rxopt.all) PLAIN(inet6_sk(sk)->hop_limit) PLAIN(inet6_sk(sk)->tclass) PLAIN(inet6_sk(sk)->pmtudisc)
+#define SSI_TCP_OPTIONS(PLAIN, TIME) \
+	PLAIN(tcp_sk(sk)->nonagle) TIME(tcp_sk(sk)->keepalive_time) TIME(tcp_sk(sk)->keepalive_intvl) \
+	PLAIN(tcp_sk(sk)->keepalive_probes) PLAIN(tcp_sk(sk)->notsent_lowat) PLAIN(tcp_sk(sk)->rx_opt.user_mss) \
+	PLAIN(tcp_sk(sk)->recvmsg_inq) PLAIN(inet_csk(sk)->icsk_user_timeout) PLAIN(inet_csk(sk)->icsk_syn_retries) \
+	PLAIN(inet_csk(sk)->icsk_accept_queue.rskq_defer_accept)
+
+/*
+ * A socket in an image. The bytes that it has received follow, and then those that it has to send. The sockets of the open files come
+ * first, in the order of their records; each listener is followed by the connections in its queue. The rest are connections that
+ * were closed, and still send.
+ */
+struct ssi_inet {
+	u64 flags, inet_flags;
+	s64 rcvtimeo_ms, sndtimeo_ms;		/* negative for none */
+	u32 family, type, state;
+	u32 file_state;				/* SS_CONNECTED and its kin */
+	struct in6_addr local, peer;		/* for IPv4, in the first word */
+	__be16 local_port, peer_port;
+	u32 reuse, locks, sndbuf, rcvbuf, linger_s, shutdown, error;
+	u32 is_done;				/* whether the peer has ended its stream */
+	u32 backlog, queued;			/* of a listener */
+	u32 segment_bytes;			/* UDP_SEGMENT */
+	u32 options[16], options6[8], tcp_options[16];
+	char congestion[16];			/* empty unless the program has chosen it */
+	/* Only for TCP connections. */
+	u32 receive_seq, receive_bytes;
+	u32 send_seq, send_bytes;
+	u32 sent;				/* how much of that has left, where a FIN counts as one more */
+	u32 mss, snd_wscale, rcv_wscale, has_sack, has_stamps, stamp;
+	u32 snd_wl1, snd_wnd, max_window, rcv_wnd, rcv_wup, window_clamp, rcv_ssthresh;
+	u32 srtt_us, mdev_us, rttvar_us, rto_ms;
+};
+
+/* States in which the peer has sent its FIN, and those in which the own FIN is not acknowledged. */
+#define SSI_GOT_FIN (TCPF_CLOSE_WAIT | TCPF_CLOSING | TCPF_LAST_ACK)
+#define SSI_OWES_FIN (TCPF_FIN_WAIT1 | TCPF_CLOSING | TCPF_LAST_ACK)
+
+/* network.c */
+bool ssi_network_is_own(struct net *net);
+struct net *ssi_network_of(struct task_struct *t);
+void ssi_network_put(struct net *net);
+u32 ssi_network_address(struct net *net);
+bool ssi_network_has(struct net *net, struct file *f);
+u32 ssi_network_stranger(struct net *net, u32 root, bool alone);
+int ssi_network_collect(struct net *net, u32 states, bool orphans, struct sock **found, int max);
+struct ssi_gate *ssi_gate_close(struct net *net);
+void ssi_gate_open(struct ssi_gate *gate);
+void ssi_network_answer(struct net *net, bool answers);
+void ssi_network_resume(struct net *net);
+void ssi_network_clear(struct net *net);
+
+/* inet_save.c */
+const char *ssi_inet_obstacle(struct file *f);
+void ssi_inet_kind(struct file *f, u32 *family, u32 *type);
+long ssi_inet_save(struct net *net, struct file **files, u32 count, u8 *to, size_t room);
+
+/* inet_restore.c */
+struct file *ssi_inet_create(u32 family, u32 type);
+int ssi_inet_restore(struct net *net, struct file **files, u32 count, const u8 *from, size_t bytes);
+
+#endif
