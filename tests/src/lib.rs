@@ -14,6 +14,7 @@
 pub mod accounts;
 pub mod attacks;
 pub mod cluster;
+pub mod connections;
 pub mod controls;
 pub mod drain;
 pub mod everyday;
@@ -50,6 +51,7 @@ pub mod rounds;
 pub mod runner;
 pub mod scarce;
 pub mod segments;
+pub mod servers;
 pub mod service;
 pub mod session;
 pub mod silent;
@@ -156,6 +158,7 @@ pub fn all() -> Vec<Test> {
             drain::tests(),
             families::tests(),
             held::tests(),
+            connections::tests(),
             in_flight::tests(),
             family_faults::tests(),
             silent::tests(),
@@ -182,6 +185,7 @@ pub fn all() -> Vec<Test> {
         .chain(again(Leg::Mixed, &MIXED))
         .chain(mixed::tests())
         .chain(everyday::tests())
+        .chain(servers::tests())
         .chain(forming::tests())
         .chain(voters::tests())
         .chain(rounds::tests())
