@@ -15,13 +15,14 @@ use std::env;
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::iter;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::libc::O_PATH;
@@ -48,6 +49,8 @@ const NOT_RUNNABLE: u8 = 126;
 const NOT_FOUND: u8 = 127;
 /// Longest wait for the file server of the common directories, in seconds.
 const ANSWERS_IN_S: u32 = 5;
+/// No offer of a network is valid for longer.
+const OFFERED_FOR: Duration = Duration::from_secs(60);
 /// The mode of the common directories for temporary files: everybody may create files there, and remove his own.
 const SHARED_MODE: u32 = 0o1777;
 
@@ -128,10 +131,27 @@ fn enter_network() -> Result<(), String> {
         return Err("this process has a network of its own already".to_owned());
     }
     let link = offer(getuid().as_raw(), std::process::id());
-    let namespace = File::open(&link)
+    let namespace = open_offer(&link)
         .map_err(|e| format!("ssid on this node has offered no address to this process: {e}"))?;
     fs::remove_file(&link).map_err(|e| format!("{}: {e}", link.display()))?;
     setns(namespace, CloneFlags::CLONE_NEWNET).map_err(|e| format!("cannot enter the network: {e}"))
+}
+
+/// Opens what a link to `/proc/PID/fd/N` offers. If `ssid` has ended since, a user may have its PID, and choose that file.
+fn open_offer(link: &Path) -> io::Result<File> {
+    let target = fs::read_link(link)?;
+    let stale = || io::Error::other("the offer is out of date");
+    let process = target.ancestors().nth(2).ok_or_else(stale)?;
+    let file = target.strip_prefix(process).map_err(|_| stale())?;
+    // This stands for one process, also when another gets its PID.
+    let process = File::open(process)?;
+    let process = PathBuf::from(format!("/proc/self/fd/{}", process.as_raw_fd()));
+    let status = fs::read_to_string(process.join("status"))?;
+    let age = link.symlink_metadata()?.modified()?.elapsed();
+    if !status.contains("\nUid:\t0\t0\t0\t0\n") || age.is_ok_and(|age| age > OFFERED_FOR) {
+        return Err(stale());
+    }
+    File::open(process.join(file))
 }
 
 /// Creates the view with the options `wanted`, unless this is a session already.
