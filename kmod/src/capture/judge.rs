@@ -19,6 +19,7 @@ use crate::proto::wire::SPOKEN;
 use crate::sys::facts;
 use crate::sys::family::family;
 use crate::sys::mm::Memory;
+use crate::sys::network::Network;
 use crate::sys::prelude::*;
 use crate::sys::task::{self, Facts, TaskRef};
 use crate::{files, image};
@@ -256,8 +257,21 @@ pub fn check(
     if known.is_none() && !here.allocates(pid) {
         return Err(Refusal::new(Reason::TooOld));
     }
+    judge_address(&t, target)?;
     judge_machine(pid, target)?;
     Ok((t, known, home))
+}
+
+/// Checks whether the target can take the address of a process, if that has one.
+///
+/// # Errors
+/// [`Reason::OlderModule`].
+pub fn judge_address(t: &TaskRef, target: &Target) -> Judged<()> {
+    if Network::of(t).is_some() && !target.has(since::OWN_FILES) {
+        let what = b"a program with an address of its own";
+        return Err(Refusal::named(Reason::OlderModule, 0, what));
+    }
+    Ok(())
 }
 
 /// What happens to the children of a process that moves, if only its home allows that they stay.

@@ -206,9 +206,7 @@ impl OwnFiles {
         if let Some(terminal) = self.terminal.take() {
             terminal.leave();
         }
-        if let Some((_, network)) = self.network.take() {
-            network.end(false);
-        }
+        self.give_up_address();
         self.names.delete();
         let mut left = KVec::new();
         let segments = self.open.iter().filter(|o| o.kind == OwnKind::Segment);

@@ -228,6 +228,7 @@ impl<'a> Ready<'a> {
             _ => {
                 // The processes may run on that node, and end with it.
                 movers.committed = true;
+                movers.own.give_up_address();
                 lost::wait_until_ended();
                 movers.all.iter().for_each(|one| kill(&one.leader));
                 // The migration itself does this for the root.

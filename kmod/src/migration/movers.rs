@@ -4,7 +4,7 @@
 
 use super::outgoing::Leaving;
 use crate::capture::{
-    is_away, judge, judge_machine, judge_tables, settled, shared_tables, Children, Judged, Names,
+    is_away, judge, judge_address, judge_machine, judge_tables, settled, shared_tables, Children, Judged, Names,
     OwnFiles, OwnIpc, Refusal, SessionTerminal, Snapshot, Together,
 };
 use crate::image::family::Member;
@@ -119,6 +119,7 @@ impl Mover {
     fn judge(&self, m: &Leaving) -> Judged<()> {
         let pid = self.process.pid;
         judge(&settled(&self.leader, pid), m.children, &m.there)?;
+        judge_address(&self.leader, &m.there)?;
         judge_machine(pid, &m.there)
     }
 }

@@ -258,14 +258,18 @@ static int save_orphans(struct net *net, struct out *out)
 long ssi_inet_save(struct net *net, struct file **files, u32 count, u8 *to, size_t room)
 {
 	struct out out = { .to = to, .room = room };
+	u32 i, connections = 0;
 	int r = 0;
-	u32 i;
 
 	for (i = 0; i < count && !r; i++) {
 		struct sock *sk = sock_from_file(files[i])->sk;
 
+		connections += sk_is_tcp(sk) && !(BIT(sk->sk_state) & (TCPF_CLOSE | TCPF_LISTEN));
 		r = sk_is_tcp(sk) && sk->sk_state == TCP_LISTEN ? save_listener(sk, &out) : save(sk, 0, &out);
 	}
+	/* Others were passed to processes that stay, and would end with the move. */
+	if (!r && ssi_network_open_connections(net) > connections)
+		r = -EOPNOTSUPP;
 	r = r ?: save_orphans(net, &out);
 	return r ?: (long)out.bytes;
 }

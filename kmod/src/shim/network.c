@@ -155,6 +155,21 @@ int ssi_network_collect(struct net *net, u32 states, bool orphans, struct sock *
 	return c.count;
 }
 
+static bool count_open(struct sock *sk, void *data)
+{
+	*(u32 *)data += !!READ_ONCE(sk->sk_socket);
+	return true;
+}
+
+/* The number of TCP connections that have a file. */
+u32 ssi_network_open_connections(struct net *net)
+{
+	u32 n = 0, at = 0;
+
+	scan(net, ~(TCPF_CLOSE | TCPF_TIME_WAIT | TCPF_NEW_SYN_RECV), &at, count_open, &n);
+	return n;
+}
+
 /* While it exists, no IP packet enters or leaves the namespace, not even through its loopback interface. */
 struct ssi_gate {
 	struct net *net;
@@ -183,16 +198,24 @@ static unsigned int filter(void *data, struct sk_buff *skb, const struct nf_hook
 	return state->pf == NFPROTO_IPV4 && state->hook == NF_INET_LOCAL_IN && begins_connection(skb) ? NF_DROP : NF_ACCEPT;
 }
 
-/* A peer that has got the answer to its SYN believes in a connection that no image could contain yet. */
-static void finish_handshakes(struct net *net)
+/*
+ * A peer that has got the answer to its SYN believes in a connection that no image could contain yet. Returns false if that
+ * has to wait until the program accepts another one.
+ */
+static bool finish_handshakes(struct net *net)
 {
 	const unsigned long end = jiffies + msecs_to_jiffies(HANDSHAKE_MS);
 	struct sock *one;
 
 	while (time_before(jiffies, end) && ssi_network_collect(net, TCPF_NEW_SYN_RECV, false, &one, 1)) {
+		const bool is_full = sk_acceptq_is_full(inet_reqsk(one)->rsk_listener);
+
 		sock_gen_put(one);
+		if (is_full)
+			return false;
 		msleep(LOOK_MS);
 	}
+	return true;
 }
 
 /* Stops all traffic. Peers send again what is dropped meanwhile. */
@@ -218,7 +241,10 @@ struct ssi_gate *ssi_gate_close(struct net *net)
 		kfree(gate);
 		return ERR_PTR(r);
 	}
-	finish_handshakes(net);
+	if (!finish_handshakes(net)) {
+		ssi_gate_open(gate);
+		return ERR_PTR(-EBUSY);
+	}
 	WRITE_ONCE(gate->is_shut, true);
 	synchronize_rcu_expedited();
 	return gate;

@@ -78,6 +78,7 @@ u32 ssi_network_address(struct net *net);
 bool ssi_network_has(struct net *net, struct file *f);
 u32 ssi_network_stranger(struct net *net, u32 root, bool alone);
 int ssi_network_collect(struct net *net, u32 states, bool orphans, struct sock **found, int max);
+u32 ssi_network_open_connections(struct net *net);
 struct ssi_gate *ssi_gate_close(struct net *net);
 void ssi_gate_open(struct ssi_gate *gate);
 void ssi_network_answer(struct net *net, bool answers);

@@ -83,7 +83,7 @@ impl Network {
     /// Stops its traffic. `is_here` says whether the address belongs to this node.
     ///
     /// # Errors
-    /// `ENOMEM`.
+    /// `EBUSY` when a handshake cannot end because the queue of its listener is full; `ENOMEM`.
     pub fn stop(self, is_here: bool) -> Result<Stopped> {
         // SAFETY: The namespace is referenced for as long as the gate exists.
         let gate = from_err_ptr(unsafe { ssi_gate_close(self.raw()) })?;

@@ -177,9 +177,7 @@ impl OwnFiles {
             own.hide_names()?;
             own.note_epoll_entries(together)?;
             own.note_sessions(together)?;
-            if let Some(network) = network {
-                own.network = Some((network.address(), network.stop(true)?));
-            }
+            own.network = network.map(network::stop).transpose()?;
         }
         Ok(own)
     }

@@ -6,7 +6,7 @@ use super::{Judged, OwnFiles, Refusal};
 use crate::image::{NetworkPart, OwnKind, MAX_RECORD_BYTES};
 use crate::proto::uapi::Reason;
 use crate::sys::file::Held;
-use crate::sys::network::{Inet, Network};
+use crate::sys::network::{Inet, Network, Stopped};
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 use kernel::str::CString;
@@ -39,6 +39,21 @@ pub(super) fn of(processes: &[(u32, &TaskRef)], stand_still: bool) -> Judged<Opt
     }
 }
 
+/// Stops the traffic of that network. Returns its address, too.
+///
+/// # Errors
+/// [`Reason::FileKind`] while clients wait for room in the queue of a listener; `ENOMEM`.
+pub(super) fn stop(network: Network) -> Judged<(u32, Stopped)> {
+    let address = network.address();
+    match network.stop(true) {
+        Err(e) if e == EBUSY => Err(Refusal {
+            is_passing: true,
+            ..Refusal::named(Reason::FileKind, 0, b"listener whose queue overflows")
+        }),
+        stopped => Ok((address, stopped?)),
+    }
+}
+
 /// Checks a socket of that network, which has the descriptor `fd`. `is_shared` says whether others use it, too.
 ///
 /// # Errors
@@ -66,7 +81,7 @@ impl OwnFiles {
         }
         let states = stopped.save(&sockets, MAX_BYTES).map_err(|e| match e {
             e if e == EOPNOTSUPP => {
-                let why = b"connection in a state that cannot move";
+                let why = b"connection that another process has, or in a state that cannot move";
                 Refusal::named(Reason::FileKind, 0, why)
             }
             e => e.into(),
@@ -81,6 +96,13 @@ impl OwnFiles {
             part(&head, some)?;
         }
         Ok(())
+    }
+
+    /// The address is not here any more. Its connections end here, and no peer hears of that.
+    pub fn give_up_address(&mut self) {
+        if let Some((_, stopped)) = self.network.take() {
+            stopped.end(false);
+        }
     }
 
     /// The target may take the address at any moment from now on.
