@@ -80,7 +80,7 @@ static unsigned char *map_shared(int fd, size_t bytes)
 /* Shared memory of each kind that is larger than an image: one that begins with data, and others with data here and there. */
 static void large(void)
 {
-	const size_t sizes[] = { 5000 * MIB, 200 * MIB, 100 * MIB + 100 }, full_bytes = 6 * MIB, part = 300000;
+	const size_t sizes[] = { 5000 * MIB, 34 * MIB, 100 * MIB + 100 }, full_bytes = 6 * MIB, part = 300000;
 	int memfd = memfd_create("large", 0), named, segment = shmget(IPC_PRIVATE, sizes[2], 0600), go[2];
 	unsigned char *all[3];
 	uint64_t *full = (uint64_t *)map_shared(-1, 120 * MIB);
