@@ -73,6 +73,7 @@ impl OwnFiles {
     /// # Errors
     /// `EBADMSG` when the image is invalid; `EPERM` when the user may not have a pipe of that size; `ENOMEM`; the errors of
     /// `requests`, by which large contents are fetched.
+    #[inline(never)]
     pub fn create(
         images: &[u8],
         root: &Root,

@@ -65,6 +65,7 @@ impl Tree {
     /// # Errors
     /// `EPROTOTYPE` when no order is known in which they can be created; `EEXIST` when one of their PIDs is taken; the
     /// errors of clone(2); `ENOMEM`.
+    #[inline(never)]
     pub fn on_host(
         root: &Arc<Puppet>,
         members: &[Member],
@@ -89,6 +90,7 @@ impl Tree {
     ///
     /// # Errors
     /// The errors of [`Self::on_host`].
+    #[inline(never)]
     pub fn at_home(
         root: &Arc<Process>,
         members: &[Member],

@@ -165,6 +165,7 @@ fn leader_of(all: &[Arrived], pid: u32) -> Option<Arc<Puppet>> {
 }
 
 /// Connects the processes with the files that only they use.
+#[inline(never)]
 fn connected(own_files: &OwnFiles, all: KVec<Arrived>) -> Result<KVec<Arrived>> {
     match own_files.connect(|pid| leader_of(&all, pid)) {
         Ok(()) => Ok(all),

@@ -176,6 +176,7 @@ impl<'a> Written<'a> {
     }
 
     /// Sends the image, and waits until the target has created the processes from it.
+    #[inline(never)]
     fn send(self) -> Judged<Ready<'a>> {
         let Self { m, movers, image } = self;
         if send_image(m, &image).is_err() {
@@ -214,6 +215,7 @@ struct Ready<'a> {
 impl<'a> Ready<'a> {
     /// Gives the processes away. From here on they stay stopped until the target reports that it has them or never had
     /// them, or until the target is dead.
+    #[inline(never)]
     fn commit(self) -> Judged<Committed<'a>> {
         let Self { m, mut movers } = self;
         movers.must_be_alone()?;
@@ -256,6 +258,7 @@ struct Committed<'a> {
 }
 
 impl Committed<'_> {
+    #[inline(never)]
     fn settle(mut self) {
         // First, because a deputy that is stopped or ended afterwards does nothing more. The shared memory exists until the last
         // process has given it up.
