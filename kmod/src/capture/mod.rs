@@ -22,7 +22,9 @@ mod write;
 
 pub use collect::Snapshot;
 pub use ipc::{IpcId, OwnIpc};
-pub use judge::{at_home, check, is_away, judge, judge_address, judge_machine, settled, why, Children};
+pub use judge::{
+    at_home, check, is_away, judge, judge_address, judge_machine, settled, why, Children,
+};
 pub use notes::Sent;
 pub use own::{Names, OwnFiles, Together};
 pub use refusal::{Judged, Refusal};

@@ -4,8 +4,8 @@
 
 use super::outgoing::Leaving;
 use crate::capture::{
-    is_away, judge, judge_address, judge_machine, judge_tables, settled, shared_tables, Children, Judged, Names,
-    OwnFiles, OwnIpc, Refusal, SessionTerminal, Snapshot, Together,
+    is_away, judge, judge_address, judge_machine, judge_tables, settled, shared_tables, Children,
+    Judged, Names, OwnFiles, OwnIpc, Refusal, SessionTerminal, Snapshot, Together,
 };
 use crate::image::family::Member;
 use crate::image::{self, Head};
