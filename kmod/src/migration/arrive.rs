@@ -226,7 +226,7 @@ fn all_or_none(
 fn adopt_family(
     a: &Arc<Arriving>,
     image: &Arc<KVVec<u8>>,
-    (members, mut images): (&[Member], &[u8]),
+    (members, images): (&[Member], &[u8]),
     root: Tasks,
     from: NodeId,
     terminal: Option<Arc<SessionTerminal>>,
@@ -239,16 +239,7 @@ fn adopt_family(
     };
     let at_home = !matches!(root, Tasks::Stub(_));
     // Prepared first, because the root gives up its own state when it is adopted.
-    let mut tasks = KVec::with_capacity(members.len(), GFP_KERNEL)?;
-    for m in members.iter().skip(1).filter(|m| m.is_alive()) {
-        let one = match (&root, tree.deputies(m.pid)) {
-            (Tasks::Stub(stub), _) => Tasks::Stub(stub.child(tree.puppet(m.pid)?)?),
-            (_, Some(deputies)) => Tasks::Deputies(deputies.clone()),
-            (_, None) => Tasks::Child(tree.puppet(m.pid)?),
-        };
-        tasks.push(one, GFP_KERNEL)?;
-    }
-    let mut tasks = Iterator::chain(core::iter::once(root), tasks);
+    let tasks = tasks_of(members, root, &tree)?;
     let all = KVec::with_capacity(members.len(), GFP_KERNEL)?;
     let creator = Root {
         puppet: tree.puppet(a.expected.pid)?,
@@ -257,6 +248,37 @@ fn adopt_family(
         progress: a.progress.clone(),
     };
     let (own_files, names) = OwnFiles::create(images, &creator, &a.requests, terminal)?;
+    let jobs = jobs_for(a, image, (members, images), tasks, &own_files)?;
+    let all = all_or_none(side_by_side(jobs)?, all)?;
+    Ok((tree, connected(&own_files, all)?, names))
+}
+
+/// The tasks that become the living members, in their order.
+#[inline(never)]
+fn tasks_of(members: &[Member], root: Tasks, tree: &Tree) -> Result<KVec<Tasks>> {
+    let mut tasks = KVec::with_capacity(members.len().max(1), GFP_KERNEL)?;
+    for m in members.iter().skip(1).filter(|m| m.is_alive()) {
+        let one = match (&root, tree.deputies(m.pid)) {
+            (Tasks::Stub(stub), _) => Tasks::Stub(stub.child(tree.puppet(m.pid)?)?),
+            (_, Some(deputies)) => Tasks::Deputies(deputies.clone()),
+            (_, None) => Tasks::Child(tree.puppet(m.pid)?),
+        };
+        tasks.push(one, GFP_KERNEL)?;
+    }
+    tasks.insert_within_capacity(0, root).map_err(|_| ENOMEM)?;
+    Ok(tasks)
+}
+
+/// For each living member, the job that makes it of its tasks.
+#[inline(never)]
+fn jobs_for(
+    a: &Arc<Arriving>,
+    image: &Arc<KVVec<u8>>,
+    (members, mut images): (&[Member], &[u8]),
+    tasks: KVec<Tasks>,
+    own_files: &Arc<OwnFiles>,
+) -> Result<KVec<Option<impl FnOnce() -> Result<Arrived> + Send + 'static>>> {
+    let mut tasks = tasks.into_iter();
     let mut jobs = KVec::with_capacity(members.len(), GFP_KERNEL)?;
     for m in members.iter().filter(|m| m.is_alive()) {
         let (first, rest) = family::first(images).map_err(|_| EBADMSG)?;
@@ -277,6 +299,5 @@ fn adopt_family(
         };
         jobs.push(Some(job), GFP_KERNEL)?;
     }
-    let all = all_or_none(side_by_side(jobs)?, all)?;
-    Ok((tree, connected(&own_files, all)?, names))
+    Ok(jobs)
 }
