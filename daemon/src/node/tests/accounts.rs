@@ -47,6 +47,10 @@ fn a_user_gets_the_same_records_on_all_nodes() {
     let all: AccountsReply = one.call("Accounts", json!({})).unwrap();
     assert!(all.users[0].has_password);
     assert_eq!(all.groups[0].members, ["anna"]);
+    // The audit log is written a moment after the answer.
+    wait_for("the audit logs", || {
+        one.records().contains("anna") && two.records().contains("anna")
+    });
     for said in [format!("{all:?}"), one.records(), two.records()] {
         assert!(said.contains("anna") && !said.contains("$y$"), "{said}");
     }
