@@ -5,6 +5,7 @@
 
 pub mod config;
 pub mod engine;
+pub mod other;
 pub mod signer;
 pub mod survey;
 pub mod trust;

@@ -27,6 +27,7 @@ use crate::base::user::User;
 use crate::pki::certificate;
 use crate::ports::config::{Server, Settings};
 use crate::ports::engine::{Engine, Error, Process};
+use crate::ports::other::Other;
 use crate::ports::signer::Signer;
 use crate::ports::survey::{Survey, address};
 use crate::ports::trust;
@@ -52,15 +53,6 @@ const MEET_EVERY: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_secs(1);
 /// Longest certificate.
 const MAX_CERTIFICATE_BYTES: usize = 2048;
-
-/// What another node has said about its message server.
-#[derive(Clone, Debug)]
-struct Other {
-    /// None if the node has no message server.
-    server: Option<Server>,
-    /// Whether it has told this since it was heard last, and knows the message server of this node.
-    has_met: bool,
-}
 
 /// The message server of this node while it is needed.
 #[derive(Clone, Debug)]
@@ -276,19 +268,23 @@ impl Cluster {
             port: own.server.addr.port().into(),
             certificate: own.server.certificate.clone(),
         });
+        let before = self.ports.servers();
         let mut asked = JoinSet::new();
         for peer in self.strangers() {
             let request = request.clone();
             asked.spawn(async move { (peer.node, peer.ask_once(request, MEET_IN).await) });
         }
         while let Some(Ok((node, answer))) = asked.join_next().await {
-            match answer {
-                Ok(Answer::PortServer(theirs)) => self.note_ports(node, &theirs, true),
+            let theirs = match answer {
+                Ok(Answer::PortServer(theirs)) => theirs,
                 Err(Failure::Declined { code, .. }) if code == OLDER_RELEASE => {
-                    self.note_ports(node, &PortServer::default(), true);
+                    PortServer::default()
                 }
-                _ => {}
-            }
+                _ => continue,
+            };
+            self.note_ports(node, &theirs, |now, answered| {
+                Other::after_answer(before.get(&node), now, answered)
+            });
         }
     }
 
@@ -306,8 +302,13 @@ impl Cluster {
         membership.is_ok_and(|m| is_shut_out(&m.state(), node))
     }
 
-    /// Notes what a node says about its message server, and whether it knows that of this node.
-    fn note_ports(&self, node: NodeId, theirs: &PortServer, has_met: bool) {
+    /// Notes what a node says about its message server. `merge` gets the server that is known, and the one that it names.
+    fn note_ports(
+        &self,
+        node: NodeId,
+        theirs: &PortServer,
+        merge: impl FnOnce(Option<Server>, Option<Server>) -> Other,
+    ) {
         if self.is_shut_out(node) {
             return;
         }
@@ -319,13 +320,16 @@ impl Cluster {
             addr: addr.into(),
             certificate: theirs.certificate.clone(),
         });
-        lock(&self.ports.others).insert(node, Other { server, has_met });
+        let mut others = lock(&self.ports.others);
+        let known = others.remove(&node).and_then(|other| other.server);
+        others.insert(node, merge(known, server));
     }
 
     /// Answers a node that starts its message server.
     pub(super) fn met_ports(&self, from: NodeId, theirs: &PortServer) -> PortServer {
         let own = self.ports.own();
-        self.note_ports(from, theirs, own.is_some());
+        let has_met = own.is_some();
+        self.note_ports(from, theirs, |_, server| Other { server, has_met });
         self.ports.changed.notify_one();
         own.map_or_else(PortServer::default, |own| PortServer {
             port: own.server.addr.port().into(),
