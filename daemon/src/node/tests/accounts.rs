@@ -47,7 +47,7 @@ fn a_user_gets_the_same_records_on_all_nodes() {
     let all: AccountsReply = one.call("Accounts", json!({})).unwrap();
     assert!(all.users[0].has_password);
     assert_eq!(all.groups[0].members, ["anna"]);
-    // The audit log is written a moment after the answer.
+    // A node records a change a moment after it has applied it.
     wait_for("the audit logs", || {
         one.records().contains("anna") && two.records().contains("anna")
     });

@@ -2,6 +2,8 @@
 
 //! Simulated machines, their daemons and their kernel modules.
 
+use unum_state::hlc::Stamp;
+
 use super::*;
 use crate::frontend;
 use unum_api::testing::reserve_port;
@@ -117,6 +119,7 @@ pub(super) struct Running {
     pub(super) lifecycle: Arc<Lifecycle>,
     pub(super) notes: Arc<Notes>,
     pub(super) socket: PathBuf,
+    pub(super) audit: Arc<Audit>,
 }
 
 /// No honest node may accuse another, whatever happened in the test.
@@ -125,7 +128,7 @@ impl Drop for Running {
         if std::thread::panicking() || THERE_ARE_LIARS.get() {
             return;
         }
-        let records = self.records();
+        let records = self.written();
         for event in ["offence", "accused", "quarantined"] {
             assert!(
                 !records.contains(&format!("\"event\":\"{event}\"")),
@@ -219,14 +222,15 @@ impl Machines {
         let notes = Arc::new(Notes::default());
         let socket = config.socket.clone();
         let of_module = Arc::clone(&notes);
+        let store = Store::open(&config.state).unwrap();
+        let audit = Arc::new(Audit::open(&config.audit, 0).unwrap());
         let lifecycle = runtime.block_on(async {
-            let store = Store::open(&config.state).unwrap();
             let listener =
                 frontend::varlink::listen(&config.socket, &mut Sockets::default()).unwrap();
             let environment = Environment {
                 runtime: None,
                 stubs: Arc::new(Stubs::new("/dev/null").unwrap()),
-                audit: Arc::new(Audit::open(&config.audit, 0).unwrap()),
+                audit: Arc::clone(&audit),
                 facts: Box::new(move || Box::pin(std::future::ready(Ok(facts.clone())))),
                 open_module: Box::new(move |_| {
                     let (sender, events) = mpsc::channel(16);
@@ -247,6 +251,7 @@ impl Machines {
             lifecycle,
             notes,
             socket,
+            audit,
         }
     }
 
@@ -324,8 +329,16 @@ impl Running {
         Arc::clone(self.cluster().membership().unwrap())
     }
 
-    /// The whole audit log.
+    /// The whole audit log, with all that was recorded before this call. A thread of its own writes it.
     pub(super) fn records(&self) -> String {
+        if let Some((last, _)) = self.audit.recent(Stamp::default()).pop() {
+            let stamp = format!("\"{last}\"");
+            wait_for("the log is written", || self.written().contains(&stamp));
+        }
+        self.written()
+    }
+
+    fn written(&self) -> String {
         let dir = self.socket.with_file_name("audit");
         let files = std::fs::read_dir(dir).unwrap();
         let read =
