@@ -67,12 +67,12 @@ fn vim(cluster: &Cluster) -> Result<()> {
         prove_runs(cluster, vim.pid(), "vim", N1, to, Doing::Sleeping)?;
         // It has moved in insert mode. Except the first time, that insertion is undone.
         let undo = if round == 0 { "" } else { "u" };
-        let keys = format!(" more\x03{undo}Goline {round}\x03:w\r:echo 'sa'.'ved{round}'\rGowrong");
+        let keys = format!(" more\x1b{undo}Goline {round}\x1b:w\r:echo 'sa'.'ved{round}'\rGowrong");
         vim.input(keys.as_bytes())?;
         shows(&vim, &format!("saved{round}"))?;
         wanted += &format!("{}\nline {round}", if round == 0 { " more" } else { "" });
     }
-    vim.input(b"\x03u:wq\r")?;
+    vim.input(b"\x1bu:wq\r")?;
     vim.must_end(End::Exit(0))?;
     let text = cluster.sh(N1, &format!("cat {PATH}; rm {PATH}"))?;
     ensure!(text == wanted, "the file has {text:?}, not {wanted:?}");
