@@ -301,7 +301,7 @@ fn ps(req: &Request<'_>, after: u32, most: usize) -> Result {
     if bytes.is_empty() {
         return req.answer(&[]);
     }
-    let mut buf = KVVec::from_elem(0u8, bytes.len() + SMALL_BYTES, GFP_KERNEL)?;
+    let mut buf = KVVec::of_zeros(bytes.len() + SMALL_BYTES)?;
     let mut w = Writer::new(&mut buf);
     w.bytes(Attr::Procs, bytes)?;
     req.answer(w.finish())

@@ -93,7 +93,7 @@ pub(super) fn build(
             return Err(e);
         }
     }
-    let mut page = KVVec::from_elem(0u8, PAGE, GFP_KERNEL)?;
+    let mut page = KVVec::of_zeros(PAGE)?;
     for (a, data) in &p.pages {
         let (m, _) = p.mapping_at(*a).ok_or(EBADMSG)?;
         match Way::from_u32(m.way) {

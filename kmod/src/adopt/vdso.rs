@@ -163,7 +163,7 @@ fn map_at(start: u64) -> Syscall {
 /// Reads the caller's memory.
 fn read(start: u64, end: u64) -> Result<KVVec<u8>> {
     let len = end.saturating_sub(start).min(MAX_BYTES);
-    let mut bytes = KVVec::from_elem(0u8, len as usize, GFP_KERNEL)?;
+    let mut bytes = KVVec::of_zeros(len as usize)?;
     user_read(&mut bytes, start)?;
     Ok(bytes)
 }

@@ -365,7 +365,7 @@ fn read_vdso(me: &Caller) -> Result<KVVec<u8>> {
     let Some(v) = vmas.iter().find(|v| v.special == Mapping::VDSO) else {
         return Ok(KVVec::new());
     };
-    let mut bytes = KVVec::from_elem(0u8, (v.end - v.start) as usize, GFP_KERNEL)?;
+    let mut bytes = KVVec::of_zeros((v.end - v.start) as usize)?;
     user_read(&mut bytes, v.start)?;
     Ok(bytes)
 }

@@ -263,7 +263,7 @@ impl Relay {
     /// Copies what programs print, until no program has the terminal any more.
     fn print(&self, me: &Worker) -> Result {
         self.wait_raw();
-        let mut buffer = KVec::from_elem(0u8, BUFFER_BYTES, GFP_KERNEL)?;
+        let mut buffer = KVec::of_zeros(BUFFER_BYTES)?;
         loop {
             let printed = self.print_some(&mut buffer);
             self.is_printing.store(false, Ordering::SeqCst);
@@ -307,7 +307,7 @@ impl Relay {
 
     /// Writes all that is left to the terminal at home, which may not take it: its user may not look.
     fn show_rest(&self) -> Result {
-        let mut buffer = KVec::from_elem(0u8, BUFFER_BYTES, GFP_KERNEL)?;
+        let mut buffer = KVec::of_zeros(BUFFER_BYTES)?;
         let end_ns = task::now_ns() + u64::from(PRINT_MS) * 1_000_000;
         loop {
             let text = core::mem::replace(&mut *self.printed.lock(), KVec::new());
@@ -336,7 +336,7 @@ impl Relay {
             let rest = rest.get(done..).unwrap_or_default();
             self.typed.lock().extend_from_slice(rest, GFP_ATOMIC)?;
         }
-        let mut buffer = KVec::from_elem(0u8, BUFFER_BYTES, GFP_KERNEL)?;
+        let mut buffer = KVec::of_zeros(BUFFER_BYTES)?;
         while !self.is_paused() {
             match self.home.read(&mut buffer, -1) {
                 Ok(0) => break,

@@ -209,7 +209,7 @@ fn staying_locks(pid: u32, target: &Target) -> Option<u32> {
 pub fn check(task: &TaskRef, own: Find<'_>, target: &Target) -> Judged<()> {
     let leaves = staying_locks(task.tgid(), target);
     let fds = file::descriptors(Some(task), MAX_FDS)?;
-    let mut path = KVec::from_elem(0u8, MAX_PATH_BYTES + 1, GFP_KERNEL)?;
+    let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
     for d in &fds {
         judge(Some(task), d, &mut path, own, leaves)?;
     }
@@ -264,7 +264,7 @@ impl Captured {
         // Files can only be lent to a node.
         let to = target.node.ok_or(EINVAL)?;
         let leaves = staying_locks(file::tgid(), target);
-        let mut path = KVec::from_elem(0u8, MAX_PATH_BYTES + 1, GFP_KERNEL)?;
+        let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
         // Duplicates of a descriptor refer to the same file.
         let mut known = RBTree::<usize, u16>::new();
         let mut ours = KVVec::<(usize, NodeId, u64)>::new();

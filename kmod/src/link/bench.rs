@@ -52,7 +52,7 @@ fn bulk(peer: NodeId, class: Class, n: u32, len: usize) -> Result {
         return Err(EINVAL);
     }
     for i in 0..n {
-        let mut v = KVVec::from_elem(0u8, len, GFP_KERNEL)?;
+        let mut v = KVVec::of_zeros(len)?;
         v[..4].copy_from_slice(&i.to_le_bytes());
         wait_room(peer, class)?;
         send(peer, class, Kind::Pages, v, Urgency::Bulk)?;

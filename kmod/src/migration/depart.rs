@@ -441,7 +441,7 @@ fn end_there(m: &Leaving, pid: u32) {
 /// Answers a request for the data of a large file in memory that comes at or after `offset`.
 fn send_contents(m: &Leaving, own: &OwnFiles, number: u32, offset: u64) -> Judged<()> {
     const HEAD_BYTES: usize = size_of::<Contents>();
-    let mut frame = KVVec::from_elem(0u8, HEAD_BYTES + CHUNK_BYTES, GFP_KERNEL)?;
+    let mut frame = KVVec::of_zeros(HEAD_BYTES + CHUNK_BYTES)?;
     let (head, data) = frame.split_at_mut(HEAD_BYTES);
     let (found, bytes) = own.next_data(number, offset, data)?;
     head.copy_from_slice(wire::bytes(&Contents::new(m.token, number, found)));

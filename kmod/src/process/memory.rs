@@ -42,7 +42,7 @@ impl Process {
         let Some(deputy) = TaskRef::find(self.pid) else {
             return Ok(());
         };
-        let mut buffer = KVec::from_elem(0u8, MAX_CMDLINE_BYTES, GFP_KERNEL)?;
+        let mut buffer = KVec::of_zeros(MAX_CMDLINE_BYTES)?;
         let mut arguments = KVec::new();
         arguments.extend_from_slice(deputy.cmdline(&mut buffer), GFP_KERNEL)?;
         let old = core::mem::replace(&mut self.state.lock().arguments, arguments);

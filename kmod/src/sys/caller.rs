@@ -224,7 +224,7 @@ impl Caller {
         r?;
         #[cfg(SSI_BENCH)]
         if super::task::broken() & 16 != 0 {
-            v.resize(v.len() + 8192, 0, GFP_KERNEL)?;
+            v.pad_to(v.len() + 8192)?;
         }
         if xstate_features(&v) & AMX_DATA != 0 {
             return Err(EBUSY);

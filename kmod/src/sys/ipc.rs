@@ -83,7 +83,7 @@ impl<'a> Users<'a> {
     /// # Errors
     /// `EIDRM`; `E2BIG`; `ENOMEM`.
     pub fn describe(&self, kind: IpcKind, id: u32) -> Result<KVVec<u8>> {
-        let mut room = KVVec::from_elem(0u8, MAX_RECORD_BYTES, GFP_KERNEL)?;
+        let mut room = KVVec::of_zeros(MAX_RECORD_BYTES)?;
         let (tasks, n) = (self.0.as_ptr(), self.0.len() as c_int);
         // SAFETY: As above; the buffer has that size.
         let bytes = unsafe {

@@ -101,7 +101,7 @@ pub fn resume_timers(timers: &[PosixTimer]) {
 
 /// The processors on which the caller may run, one bit for each. Empty if that was never restricted.
 pub fn affinity() -> Result<KVec<u8>> {
-    let mut v = KVec::from_elem(0u8, MAX_MASK_BYTES, GFP_KERNEL)?;
+    let mut v = KVec::of_zeros(MAX_MASK_BYTES)?;
     // SAFETY: The buffer has that many bytes.
     let n = unsafe { ssi_own_affinity(v.as_mut_ptr(), MAX_MASK_BYTES as c_int) };
     v.truncate(n as usize);

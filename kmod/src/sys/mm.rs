@@ -166,7 +166,7 @@ impl Memory {
 
     fn vmas_up_to(&self, max: usize) -> Result<(KVVec<Vma>, KVVec<u8>)> {
         let mut v = KVVec::from_elem(Vma::default(), max, GFP_KERNEL)?;
-        let mut paths = KVVec::from_elem(0u8, max * 128, GFP_KERNEL)?;
+        let mut paths = KVVec::of_zeros(max * 128)?;
         // SAFETY: The buffers have the sizes given.
         let n = unsafe {
             ssi_vmas(
@@ -191,7 +191,7 @@ impl Memory {
 
     /// Path and identity (major, minor, inode) of the program's file.
     pub fn exe(&self) -> Result<(KVec<u8>, (u32, u32, u64))> {
-        let mut buf = KVec::from_elem(0u8, PAGE, GFP_KERNEL)?;
+        let mut buf = KVec::of_zeros(PAGE)?;
         let mut id = (0, 0, 0);
         // SAFETY: The buffer has PAGE bytes.
         let n = unsafe {

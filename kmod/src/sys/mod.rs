@@ -41,3 +41,4 @@ pub mod trace;
 pub mod view;
 pub mod wait;
 pub mod work;
+mod zeros;

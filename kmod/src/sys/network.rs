@@ -153,7 +153,7 @@ impl Stopped {
         if bytes > max {
             return Err(E2BIG);
         }
-        let mut v = KVVec::from_elem(0u8, bytes, GFP_KERNEL)?;
+        let mut v = KVVec::of_zeros(bytes)?;
         // A timer may have ended a connection since.
         let bytes = Some(write(&mut v)?).filter(|now| *now <= bytes);
         v.truncate(bytes.ok_or(E2BIG)?);

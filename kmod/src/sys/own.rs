@@ -105,7 +105,7 @@ impl Held {
     /// `ENOMEM`; `E2BIG` when somebody fills the pipe.
     pub fn peek(&self) -> Result<KVVec<u8>> {
         let room = self.pipe_bytes()?;
-        let mut v = KVVec::from_elem(0u8, room as usize, GFP_KERNEL)?;
+        let mut v = KVVec::of_zeros(room as usize)?;
         // SAFETY: The file is a pipe, because it has a number of bytes; the buffer has the length given.
         let n = unsafe { ssi_pipe_peek(self.raw(), v.as_mut_ptr(), room as c_int) };
         v.truncate(length(n as isize)?);
@@ -119,7 +119,7 @@ impl Held {
     pub fn text(&self, max: usize) -> Result<KVVec<u8>> {
         let mut room = 4096;
         loop {
-            let mut v = KVVec::from_elem(0u8, room, GFP_KERNEL)?;
+            let mut v = KVVec::of_zeros(room)?;
             // SAFETY: The file is referenced; the buffer has the length given.
             let n = unsafe { ssi_file_text(self.raw(), v.as_mut_ptr(), room as c_int) };
             match length(n as isize) {
@@ -139,7 +139,7 @@ impl Held {
     pub fn segments(max: usize) -> Result<KVVec<u8>> {
         const PART_BYTES: usize = 64 * 1024;
         let file = Self::open_here(b"/proc/sysvipc/shm", 0)?;
-        let (mut text, mut part) = (KVVec::new(), KVVec::from_elem(0u8, PART_BYTES, GFP_KERNEL)?);
+        let (mut text, mut part) = (KVVec::new(), KVVec::of_zeros(PART_BYTES)?);
         loop {
             let (to, room) = (part.as_mut_ptr(), part.len() as c_int);
             // SAFETY: The kernel describes it line by line; the buffer has the length given.
@@ -346,7 +346,7 @@ impl<'a> Socket<'a> {
         if bytes > max {
             return Err(E2BIG);
         }
-        let mut buffer = KVVec::from_elem(0u8, bytes + 1, GFP_KERNEL)?;
+        let mut buffer = KVVec::of_zeros(bytes + 1)?;
         // SAFETY: The file is a socket.
         let before = unsafe { ssi_socket_peek_from(self.0.raw(), 0) };
         let mut all = || loop {

@@ -25,7 +25,7 @@ impl Held {
     /// # Errors
     /// `ENOMEM`.
     pub fn shared_name(&self) -> Result<Option<KVec<u8>>> {
-        let mut path = KVec::from_elem(0u8, MAX_BYTES, GFP_KERNEL)?;
+        let mut path = KVec::of_zeros(MAX_BYTES)?;
         // SAFETY: The file is referenced; the buffer has the length given.
         let n = unsafe { ssi_shared_name(self.raw(), path.as_mut_ptr(), MAX_BYTES as c_int) };
         path.truncate(n as usize);

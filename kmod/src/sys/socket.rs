@@ -302,7 +302,7 @@ impl Held {
         let buffer = |given: &[u8], room: U32| -> Result<KVVec<u8>> {
             let mut v = KVVec::with_capacity(given.len().max(room.get() as usize), GFP_KERNEL)?;
             v.extend_from_slice(given, GFP_KERNEL)?;
-            v.resize(given.len().max(room.get() as usize), 0, GFP_KERNEL)?;
+            v.pad_to(given.len().max(room.get() as usize))?;
             Ok(v)
         };
         let mut carried = Carried {

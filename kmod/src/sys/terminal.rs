@@ -176,7 +176,7 @@ impl Held {
     /// `ENOTTY`; `ENOMEM`; the errors of reading it.
     pub fn take_input(&self, max: usize) -> Result<KVVec<u8>> {
         self.terminal_key().ok_or(ENOTTY)?;
-        let mut v = KVVec::from_elem(0u8, max, GFP_KERNEL)?;
+        let mut v = KVVec::of_zeros(max)?;
         // SAFETY: The file is a terminal; the buffer has the length given.
         let n = unsafe { ssi_terminal_take(self.raw(), v.as_mut_ptr(), max as c_int) };
         v.truncate(length(n as isize)?);

@@ -150,7 +150,7 @@ pub fn read_machine(file: File, buffer: &mut [u8]) -> Result<&[u8]> {
     if file != File::Stat {
         return read(file, buffer);
     }
-    let mut stat = KVVec::from_elem(0u8, MAX_STAT_BYTES, GFP_KERNEL)?;
+    let mut stat = KVVec::of_zeros(MAX_STAT_BYTES)?;
     Ok(condense(read(file, &mut stat)?, buffer))
 }
 

@@ -114,7 +114,7 @@ pub(super) fn attributes(to: NodeId, c: Call, [_, into, size, flags]: [u64; 4]) 
     let size = size as u32 as usize;
     let known = size.min(size_of::<Scheduling>());
     s.size = known as u32;
-    let mut all = KVec::from_elem(0u8, size, GFP_KERNEL)?;
+    let mut all = KVec::of_zeros(size)?;
     for (to, from) in all.iter_mut().zip(s.as_bytes()) {
         *to = *from;
     }
@@ -137,7 +137,7 @@ pub fn show(pid: u32, tid: u32, file: u32, write: &mut dyn FnMut(&[u8])) -> Resu
     // Everybody who may enter the directory may read this file.
     c.rights = U32::new(CAN_LIMIT);
     let limits: Limits = get(to, c, Op::GetLimits)?;
-    let mut buffer = KVec::from_elem(0u8, MAX_TEXT_BYTES, GFP_KERNEL)?;
+    let mut buffer = KVec::of_zeros(MAX_TEXT_BYTES)?;
     let mut text = Text::new(&mut buffer);
     listing::limits(&limits, &mut text).map_err(|_| EINVAL)?;
     write(text.finish());

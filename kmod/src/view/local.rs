@@ -164,7 +164,7 @@ impl Local {
 
 /// The files of this machine that other nodes add up.
 fn machine() -> Result<KVec<u8>> {
-    let mut text = KVec::from_elem(0u8, MAX_FILE_BYTES, GFP_KERNEL)?;
+    let mut text = KVec::of_zeros(MAX_FILE_BYTES)?;
     let mut head = Machine {
         lengths: [U32::new(0); File::ALL.len()],
     };
@@ -228,7 +228,7 @@ impl Collection {
             me,
             serial: self.serial,
             record: KBox::new(no_record(), GFP_KERNEL)?,
-            text: KVec::from_elem(0, MAX_CMDLINE_BYTES, GFP_KERNEL)?,
+            text: KVec::of_zeros(MAX_CMDLINE_BYTES)?,
             strings: KVec::new(),
         };
         let mut from = 1;

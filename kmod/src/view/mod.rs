@@ -220,7 +220,7 @@ pub fn show(pid: u32, tid: u32, file: u32, write: &mut dyn FnMut(&[u8])) -> Resu
                 let home = NodeId::of_pid(pid);
                 if home == link::me() {
                     // The deputy has this memory until the process has all of it.
-                    let mut buffer = KVec::from_elem(0u8, MAX_CMDLINE_BYTES, GFP_KERNEL)?;
+                    let mut buffer = KVec::of_zeros(MAX_CMDLINE_BYTES)?;
                     let there = TaskRef::find(pid).ok_or(ESRCH)?.cmdline(&mut buffer).len();
                     match processes::get(pid.into()).filter(|_| there == 0) {
                         Some(p) => write(p.arguments(&mut buffer)),
@@ -255,7 +255,7 @@ pub fn show(pid: u32, tid: u32, file: u32, write: &mut dyn FnMut(&[u8])) -> Resu
     let mut record = KBox::new(no_record(), GFP_KERNEL)?;
     with_record(pid, tid, &mut |r, _| *record = *r).ok_or(ESRCH)?;
     relate(pid, &mut record);
-    let mut buffer = KVec::from_elem(0u8, MAX_TEXT_BYTES, GFP_KERNEL)?;
+    let mut buffer = KVec::of_zeros(MAX_TEXT_BYTES)?;
     let mut text = Text::new(&mut buffer);
     let r = match file {
         file::STAT => listing::stat(&record, &mut text),
@@ -286,15 +286,11 @@ pub fn show(pid: u32, tid: u32, file: u32, write: &mut dyn FnMut(&[u8])) -> Resu
 pub fn show_machine(file: u32, write: &mut dyn FnMut(&[u8])) -> Result {
     let file = File::from_u32(file).ok_or(ENOENT)?;
     others::refresh(wanted::MACHINE);
-    let mut buffer = KVec::from_elem(0u8, MAX_FILE_BYTES, GFP_KERNEL)?;
+    let mut buffer = KVec::of_zeros(MAX_FILE_BYTES)?;
     let own = read_machine(file, &mut buffer)?;
     let others = others::machines()?;
     let others = others.iter().filter_map(|m| machine(m).ok());
-    let mut sum = KVVec::from_elem(
-        0u8,
-        (2 + others.clone().count()) * MAX_FILE_BYTES,
-        GFP_KERNEL,
-    )?;
+    let mut sum = KVVec::of_zeros((2 + others.clone().count()) * MAX_FILE_BYTES)?;
     let mut text = Text::new(&mut sum);
     let theirs = others.filter_map(|m| m.get(file as usize).copied());
     sums::add(file, own, theirs, &mut text).map_err(|_| EINVAL)?;

@@ -229,7 +229,7 @@ impl OwnFiles {
                 true
             }
             OwnKind::Proc => {
-                let mut path = KVec::from_elem(0u8, MAX_PATH_BYTES + 1, GFP_KERNEL)?;
+                let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
                 let looked = f.file.look(None, &mut path);
                 let path = looked.ok().and_then(|(_, n)| path.get(..n));
                 let is_for_reading = f.file.flags() & flag::ACCMODE == 0;

@@ -434,7 +434,7 @@ impl Operation {
         match self.what {
             What::Read => {
                 let len = (h.len.get() as usize).min(self.kind.max_read_bytes());
-                let mut frame = KVVec::from_elem(0u8, REPLY_BYTES + len, GFP_KERNEL)?;
+                let mut frame = KVVec::of_zeros(REPLY_BYTES + len)?;
                 let to = frame.get_mut(REPLY_BYTES..).ok_or(EINVAL)?;
                 let scratch = puppet.map(|p| p.scratch());
                 let n = self.kind.read(f, to, offset, scratch)?;

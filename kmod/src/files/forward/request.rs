@@ -124,7 +124,7 @@ pub fn new_req() -> u64 {
 pub fn frame(o: &Op, room: usize) -> Result<KVVec<u8>> {
     let mut v = KVVec::with_capacity(OP_BYTES + room, GFP_KERNEL)?;
     v.extend_from_slice(wire::bytes(o), GFP_KERNEL)?;
-    v.resize(OP_BYTES + room, 0, GFP_KERNEL)?;
+    v.pad_to(OP_BYTES + room)?;
     Ok(v)
 }
 

@@ -180,7 +180,7 @@ fn answer_with(answer: &mut [u8], data: &[u8]) -> Result<i64> {
 fn reopen(saved: &File, path: &[u8], kind: FileKind, flags: u32) -> Result<(Held, Facts)> {
     let carried = saved.flags.get() & flag::CARRIED & !flag::NOFOLLOW;
     let held = Held::open(path, carried | flags)?;
-    let mut text = KVec::from_elem(0u8, MAX_PATH_BYTES + 1, GFP_KERNEL)?;
+    let mut text = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
     let (found, _) = held.look(None, &mut text)?;
     if !kind.admits(found.mode) {
         return Err(ENOENT);

@@ -25,7 +25,7 @@ pub(super) fn name_in(state: &[u8]) -> &[u8] {
 impl Kind for ClusterMemory {
     fn state(&self, [end, _]: Ends<'_>, _puppet: &Arc<Puppet>) -> Result<KVec<u8>> {
         let file = end.ok_or(EINVAL)?;
-        let mut path = KVec::from_elem(0u8, MAX_PATH_BYTES + 1, GFP_KERNEL)?;
+        let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
         let (_, n) = file.look(None, &mut path)?;
         let path = path.get(..n).unwrap_or_default();
         let mut state = bytes_of(&ClusterMemoryState {

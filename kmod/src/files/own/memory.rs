@@ -24,7 +24,7 @@ pub(super) struct Memory;
 impl Kind for Memory {
     fn state(&self, [end, _]: Ends<'_>, _puppet: &Arc<Puppet>) -> Result<KVec<u8>> {
         let file = end.ok_or(EINVAL)?;
-        let mut path = KVec::from_elem(0u8, MAX_PATH_BYTES + 1, GFP_KERNEL)?;
+        let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
         let (facts, n) = file.look(None, &mut path)?;
         let path = path.get(..n).unwrap_or_default();
         let path = path.strip_suffix(DELETED).unwrap_or(path);
@@ -51,7 +51,7 @@ impl Kind for Memory {
 
     /// Parts that contain only zeros are left out.
     fn contents(&self, end: &Held, bytes: u64, part: Part<'_>) -> Result {
-        let mut buffer = KVVec::from_elem(0u8, PART_BYTES, GFP_KERNEL)?;
+        let mut buffer = KVVec::of_zeros(PART_BYTES)?;
         let mut at = 0;
         while at < bytes {
             let n = end.read(&mut buffer, at as i64)?;
@@ -147,7 +147,7 @@ fn with_name(by: &Creator<'_>, path: &[u8], s: &MemoryState, bytes: u64) -> Resu
         }
     })?;
     // It belongs to the user already, but perhaps to another group. Who may not have the right one cannot give rights to it.
-    let mut path = KVec::from_elem(0u8, MAX_PATH_BYTES + 1, GFP_KERNEL)?;
+    let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
     let (facts, _) = file.look(None, &mut path)?;
     let is_in = facts.gid == s.gid || by.groups.contains(&s.gid);
     let lost = if is_in { 0 } else { OF_GROUP };

@@ -34,7 +34,7 @@ pub(super) fn name_in(state: &[u8]) -> &[u8] {
 impl Kind for Path {
     fn state(&self, [end, _]: Ends<'_>, _puppet: &Arc<Puppet>) -> Result<KVec<u8>> {
         let file = end.ok_or(EINVAL)?;
-        let mut path = KVec::from_elem(0u8, MAX_PATH_BYTES + 1, GFP_KERNEL)?;
+        let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
         let (_, n) = file.look(None, &mut path)?;
         if file.flags() & flag::ACCMODE != 0 && file.flags() & flag::PATH == 0 {
             // The target must see what was written.

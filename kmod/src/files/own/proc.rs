@@ -40,7 +40,7 @@ pub(super) struct Proc;
 impl Kind for Proc {
     fn state(&self, [end, _]: Ends<'_>, _puppet: &Arc<Puppet>) -> Result<KVec<u8>> {
         let file = end.ok_or(EINVAL)?;
-        let mut path = KVec::from_elem(0u8, MAX_PATH_BYTES + 1, GFP_KERNEL)?;
+        let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
         let (_, n) = file.look(None, &mut path)?;
         path.truncate(n);
         Ok(path)

@@ -37,7 +37,7 @@ pub fn for_each_segment(mut f: impl FnMut(&SegmentState)) -> Result {
 
 /// Has the puppet describe a new segment, and returns its file.
 fn describe(puppet: &Arc<Puppet>, s: &SegmentState) -> Result<Held> {
-    let mut description = KVec::from_elem(0u8, DESCRIPTION_BYTES, GFP_KERNEL)?;
+    let mut description = KVec::of_zeros(DESCRIPTION_BYTES)?;
     for (at, n) in [(4, s.uid), (8, s.gid), (20, s.mode & 0o777)] {
         let field = description.get_mut(at..at + 4).ok_or(EINVAL)?;
         field.copy_from_slice(&n.to_le_bytes());

@@ -130,7 +130,7 @@ pub fn tty_signals() -> u16 {
 /// # Errors
 /// `ENAMETOOLONG`, `EFAULT`, `ENOMEM`.
 pub fn user_text(from: u64, max: usize) -> Result<KVec<u8>> {
-    let mut text = KVec::from_elem(0u8, max + 1, GFP_KERNEL)?;
+    let mut text = KVec::of_zeros(max + 1)?;
     // SAFETY: The buffer has the length given; the copy checks the address.
     let n = unsafe { ssi_caller_text(text.as_mut_ptr(), from, max as c_int + 1) };
     let n = usize::try_from(n).map_err(|_| EFAULT)?;

@@ -89,7 +89,7 @@ pub fn set_oom_score_adj(adj: i32) {
 
 /// Path of the caller's working directory.
 pub fn cwd() -> Result<KVec<u8>> {
-    let mut buf = KVec::from_elem(0u8, 4096, GFP_KERNEL)?;
+    let mut buf = KVec::of_zeros(4096)?;
     // SAFETY: The buffer has that many bytes.
     let n = unsafe { ssi_cwd(buf.as_mut_ptr(), 4096) };
     if n < 0 {

@@ -59,7 +59,7 @@ pub fn xstate_for_frame(image: &[u8]) -> Result<KVec<u8>> {
     for (to, from) in xstate_parts(features, place) {
         end = from.end;
         let part = image.get(from).ok_or(EBADMSG)?;
-        x.resize(to.end.max(x.len()), 0, GFP_KERNEL)?;
+        x.pad_to(to.end)?;
         x.get_mut(to).ok_or(EBADMSG)?.copy_from_slice(part);
     }
     if end != image.len() {
