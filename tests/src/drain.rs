@@ -329,7 +329,7 @@ fn stop(cluster: &Cluster) -> Result<()> {
     let is_late = output.text().contains("stays: no time was left for it");
     ensure!(output.status == 1 && is_late, "{}", output.evidence());
 
-    let start = Start::system(&["ssictl", "drain", "n1"])
+    let start = Start::system(&["ssictl", "drain", "--self"])
         .root()
         .io(Io::Terminal);
     let mut command = Proc::start(cluster, &start)?;

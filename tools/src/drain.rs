@@ -7,16 +7,17 @@ use std::{io, thread};
 
 use clap::Args;
 use serde::Serialize;
+use serde_json::json;
 use signal_hook::consts::SIGINT;
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
-use unum_api::INTERFACE;
 use unum_api::admin::{BringBackParameters, DrainParameters, DrainReply, DrainedProgram};
 use unum_api::varlink::Client;
+use unum_api::{INTERFACE, NodesReply};
 
 use crate::fail::Fail;
-use crate::out;
 use crate::out::Output;
+use crate::{ask, out};
 
 /// What an estimate counts for the comparison of a program's files with those of the target, and for its image.
 const MS_FOR_A_PROGRAM: u64 = 250;
@@ -57,7 +58,11 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
     };
     let node = a.node.as_deref().unwrap_or("this node");
     if !a.dry_run {
-        explain_interruption(a.node.as_deref().unwrap_or("NODE")).map_err(|e| Fail::other(&e))?;
+        let name = match &a.node {
+            Some(name) => Some(name.clone()),
+            None => own_name(ask::once(socket, "Nodes", &json!({}))?),
+        };
+        explain_interruption(name.as_deref()).map_err(|e| Fail::other(&e))?;
     }
     let (mut moved, mut stay, mut bytes) = (0, 0, 0u64);
     each_program(socket, "Drain", &parameters, |program| {
@@ -92,10 +97,19 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
     }
 }
 
+/// The name of the node that has answered. One that is in quarantine does not tell which one it is.
+fn own_name(reply: NodesReply) -> Option<String> {
+    let own = reply.nodes.into_iter().find(|n| n.state == "self");
+    own.map(|n| n.name)
+}
+
 /// On Ctrl-C, says that the drain goes on and how to stop it, and ends this process by that signal.
-fn explain_interruption(node: &str) -> io::Result<()> {
+fn explain_interruption(node: Option<&str>) -> io::Result<()> {
     let mut signals = Signals::new([SIGINT])?;
-    let text = format!("the drain goes on; `ssictl node uncordon {node}` stops it");
+    let text = match node {
+        Some(node) => format!("the drain goes on; `ssictl node uncordon {node}` stops it"),
+        None => "the drain goes on until this node is uncordoned".to_owned(),
+    };
     thread::Builder::new().spawn(move || {
         if signals.forever().next().is_some() {
             eprintln!("\n{text}");
@@ -184,6 +198,20 @@ mod tests {
             estimate(20, 2 << 30),
             "with 2048 MiB of memory, that takes about 27 s on a network of 1 Gbit/s"
         );
+    }
+
+    #[test]
+    fn this_node_is_found_among_the_others() {
+        let node = |name: &str, state: &str| unum_api::Node {
+            id: 1,
+            name: name.to_owned(),
+            addr: String::new(),
+            state: state.to_owned(),
+            role: String::new(),
+            cordoned: false,
+        };
+        let nodes = vec![node("n1", "up"), node("attic", "self")];
+        assert_eq!(own_name(NodesReply { nodes }).as_deref(), Some("attic"));
     }
 
     #[test]
