@@ -9,6 +9,7 @@ mod after_boot;
 mod bring_back;
 mod choose;
 mod control;
+mod cordon;
 pub mod detached;
 mod drain;
 pub mod health;

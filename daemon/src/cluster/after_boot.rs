@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use unum_api::failure::{Failure, in_full};
-use unum_state::Command;
 
 use super::{Cluster, blocking};
 use crate::base::machine;
@@ -60,16 +59,6 @@ impl Cluster {
         if let Ok(Err(e)) = blocking(move || store.remove_drained()).await {
             tracing::warn!("{}", in_full(&e));
         }
-    }
-
-    /// Lets programs move to this node again.
-    async fn uncordon_this(&self) -> Result<(), Failure> {
-        let (membership, node) = (self.membership()?, self.own());
-        let state = membership.read().await?;
-        if state.nodes.get(&node).is_some_and(|n| n.cordoned) {
-            membership.propose(Command::Uncordon { node }).await?;
-        }
-        Ok(())
     }
 
     /// Brings programs back. Returns whether none is left elsewhere, as far as the other nodes say.

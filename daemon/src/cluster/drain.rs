@@ -13,7 +13,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use unum_api::choice::Policy;
 use unum_api::failure::Failure;
-use unum_state::Command;
 
 use super::{About, Cluster, blocking};
 use crate::base::next_kernel;
@@ -21,7 +20,6 @@ use crate::base::user::User;
 use crate::module::failure;
 use crate::process::proc;
 use crate::process::programs::{self, Program};
-use crate::transport::liveness::State;
 use crate::transport::messages::ties::TieKind;
 use crate::transport::messages::{
     Answer, Done, Drain, Drained, Migrated, Process, Progress, Request,
@@ -36,8 +34,6 @@ const MAX_REPORTS: usize = 64;
 const MAX_NAMED: usize = 5;
 /// Longest wait for the next report of another node. A program with much memory takes this long.
 const REPORT_IN: Duration = Duration::from_secs(900);
-/// How long the cluster may take to do without the vote of a node.
-const VOTE_IN: Duration = Duration::from_secs(30);
 /// Longest wait for memory that is on its way.
 const MEMORY_IN: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -213,22 +209,7 @@ impl Cluster {
             let _ = to.send(Ok(warns(warning))).await;
         }
         if !plan.dry_run {
-            let membership = self.membership()?;
-            let is_cordoned = membership
-                .state()
-                .nodes
-                .get(&self.own())
-                .is_some_and(|n| n.cordoned);
-            // Who has cordoned it before may want that to last.
-            if plan.until_boot && !is_cordoned {
-                self.note_drain_until_boot().await?;
-            }
-            membership
-                .propose(Command::Cordon { node: self.own() })
-                .await?;
-            // From here on, this node knows that it is cordoned.
-            membership.read().await?;
-            self.hand_over_vote().await?;
+            self.cordon_for_drain(plan).await?;
         }
         let (programs, spared) = self.programs(plan.spare).await?;
         let known: BTreeSet<u32> = programs.iter().map(|p| p.pid).collect();
@@ -467,48 +448,5 @@ impl Cluster {
         }
         let (pid, comm, named) = (about.pid, comm.escape_debug(), named.join(", "));
         (!names.is_empty()).then(|| format!("when {own} goes down, {pid} {comm} loses {named}"))
-    }
-
-    /// A drain ends when somebody uncordons the node.
-    fn must_be_cordoned(&self) -> Result<(), Failure> {
-        let (state, own) = (self.membership()?.state(), self.own());
-        match state.nodes.get(&own).is_some_and(|n| n.cordoned) {
-            true => Ok(()),
-            false => Err(Failure::Unavailable(format!(
-                "{own} was uncordoned meanwhile"
-            ))),
-        }
-    }
-
-    /// Waits until the other nodes can decide without this one. The leader takes the vote from a cordoned node if another node
-    /// can have it.
-    async fn hand_over_vote(&self) -> Result<(), Failure> {
-        let membership = self.membership()?;
-        if self.peer_table().peers().is_empty() {
-            return Err(Failure::declined(
-                "no-majority",
-                "the cluster has no other node",
-            ));
-        }
-        let until = Instant::now() + VOTE_IN;
-        loop {
-            let voters = membership.status().voters;
-            let up = voters.iter().filter(|node| {
-                let peer = self.peer_table().peer(**node);
-                peer.is_some_and(|p| p.state() == State::Up)
-            });
-            if 2 * up.count() > voters.len() {
-                membership.hand_over().await;
-                return Ok(());
-            }
-            if Instant::now() >= until {
-                let text = format!(
-                    "without {} the others have no majority: see `ssictl node ls`",
-                    self.own()
-                );
-                return Err(Failure::declined("no-majority", text));
-            }
-            sleep(PAUSE).await;
-        }
     }
 }

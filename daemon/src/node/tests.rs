@@ -10,6 +10,7 @@ mod addresses;
 mod certificates;
 mod crowds;
 mod deaths;
+mod drain;
 mod hostile;
 mod idle;
 mod interface;

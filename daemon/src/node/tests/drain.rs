@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Drains that are refused.
+
+use super::*;
+
+/// The code with which a drain is refused, and whether the node is cordoned afterwards.
+fn refusal(node: &Running, parameters: serde_json::Value) -> (String, bool) {
+    let code = reason(node.call::<serde_json::Value>("Drain", parameters));
+    let runtime = Runtime::new().unwrap();
+    let state = runtime.block_on(node.membership().read()).unwrap();
+    (code, state.nodes[&id(1)].cordoned)
+}
+
+/// The only node of a cluster.
+fn alone(machines: &Machines) -> Running {
+    let node = machines.start(1);
+    machines.found(&node, 1);
+    wait_for("a majority", || node.membership().status().has_majority);
+    node
+}
+
+#[test]
+fn a_refused_drain_leaves_the_node_as_it_was() {
+    let machines = Machines::new(1);
+    let node = alone(&machines);
+    let refused = refusal(&node, json!({ "until_boot": true }));
+    assert_eq!(refused, ("no-majority".to_owned(), false));
+    let store = Store::open(&machines.config(1).state).unwrap();
+    assert_eq!(store.drained().unwrap(), None);
+
+    let cordon = json!({ "node": "1", "cordoned": true });
+    let _: serde_json::Value = node.call("Cordon", cordon).unwrap();
+    assert_eq!(refusal(&node, json!({})), ("no-majority".to_owned(), true));
+}
