@@ -15,6 +15,7 @@ mod drain;
 pub mod health;
 pub mod lifecycle;
 mod load;
+mod losses;
 mod moves;
 mod new_accounts;
 mod ports;

@@ -33,6 +33,7 @@ pub fn tests() -> Vec<Test> {
     vec![
         Test::new("drain-reboot", reboot),
         Test::new("drain-dry-run", dry_run),
+        Test::new("drain-losses", losses),
         Test::new("drain-sockets", sockets),
         Test::new("drain-jobs", jobs),
         Test::new("drain-stop", stop),
@@ -224,6 +225,25 @@ fn dry_run(cluster: &Cluster) -> Result<()> {
     let list = cluster.sh(N1, "ssictl node ls")?;
     ensure!(!list.contains("cordoned"), "{list}");
     cluster.sh(N1, "pkill -f stays").map(drop)
+}
+
+/// A dry run names what a program would lose, and what one loses that is away already.
+fn losses(cluster: &Cluster) -> Result<()> {
+    let mut away = Proc::start(cluster, &Start::guest("count 20"))?;
+    away.ready()?;
+    hop(&away, "count", Doing::Sleeping, N2)?;
+    let start = Start::system(&["sleep", "1000"]).io(Io::Terminal);
+    let mut here = Proc::start(cluster, &start)?;
+    let output = cluster.ssictl_within(N2, &["drain", "n1", "--dry-run"], SHUT_DOWN)?;
+    let warnings = [
+        format!("when n1 goes down, {} count loses ", away.pid()),
+        format!("when n1 goes down, {} sleep may lose /dev/pts/", here.pid()),
+    ];
+    let are_named = warnings.iter().all(|w| output.errors().contains(w));
+    ensure!(output.status == 0 && are_named, "{}", output.evidence());
+    here.input(b"\x03")?;
+    here.must_end(End::Signal(2))?;
+    away.must_pass()
 }
 
 /// Programs take their listening unix sockets along, also on their way back. One whose name is in use on all other nodes moves without

@@ -14,7 +14,7 @@ use super::drain::{Reports, ToCaller, answer_with, move_each, reporting};
 use super::{About, Cluster, blocking};
 use crate::base::user::User;
 use crate::module::failure;
-use crate::process::proc;
+use crate::process::{proc, programs};
 use crate::transport::liveness::State;
 use crate::transport::messages::ties::SendHome;
 use crate::transport::messages::version::OLDER_RELEASE;
@@ -92,7 +92,7 @@ impl Cluster {
         };
         let guests = records.iter().filter(is_meant);
         let guests: BTreeSet<u32> = guests.map(|r| r.pid.get()).collect();
-        let tops = blocking(move || tops(&guests)).await?;
+        let tops = blocking(move || programs::tops_among(&guests)).await?;
         let move_one = move |pid: u32| {
             let cluster = Arc::clone(self);
             async move {
@@ -121,13 +121,4 @@ impl Cluster {
         move_each(tops, to, move_one).await;
         Ok(())
     }
-}
-
-/// Those of these processes that have none of the others as an ancestor. The others move with them.
-fn tops(pids: &BTreeSet<u32>) -> Vec<u32> {
-    let is_top = |pid: &&u32| {
-        let above = proc::ancestors(**pid);
-        above.iter().all(|a| a == *pid || !pids.contains(a))
-    };
-    pids.iter().filter(is_top).copied().collect()
 }

@@ -20,7 +20,6 @@ use crate::base::user::User;
 use crate::module::failure;
 use crate::process::proc;
 use crate::process::programs::{self, Program};
-use crate::transport::messages::ties::TieKind;
 use crate::transport::messages::{
     Answer, Done, Drain, Drained, Migrated, Process, Progress, Request,
 };
@@ -30,8 +29,6 @@ use crate::transport::peer::Replies;
 const AT_ONCE: usize = 4;
 /// Reports that can wait to be sent.
 const MAX_REPORTS: usize = 64;
-/// Files that one warning names.
-const MAX_NAMED: usize = 5;
 /// Longest wait for the next report of another node. A program with much memory takes this long.
 const REPORT_IN: Duration = Duration::from_secs(900);
 /// Longest wait for memory that is on its way.
@@ -217,6 +214,13 @@ impl Cluster {
             let why = "the command that drains the node runs in it";
             let _ = to.send(Ok(stays(program, why).into())).await;
         }
+        let away = self.deputies().await?;
+        for pid in blocking(move || programs::tops_among(&away)).await? {
+            let about = About::new(pid, user, false);
+            if let Some(warning) = self.losses(about, &proc::comm(pid)).await {
+                let _ = to.send(Ok(warns(warning))).await;
+            }
+        }
         let programs = self.movable(user, programs, to).await;
         let dry_run = plan.dry_run;
         let move_one = move |program: Program| {
@@ -258,13 +262,18 @@ impl Cluster {
         Ok(())
     }
 
-    /// Detaches the processes that had moved before. Those for which a program waits that stays are reported.
-    async fn detach_rest(&self, to: &ToCaller) -> Result<(), Failure> {
+    /// The processes of this node that run on others, and would end with it.
+    async fn deputies(&self) -> Result<BTreeSet<u32>, Failure> {
         let records = self.module.processes().await.map_err(|e| failure(0, e))?;
         let away = records
             .iter()
             .filter(|r| r.state.get() == STATE_AWAY && r.at_home.get() == HOME_DEPUTIES);
-        let away: BTreeSet<u32> = away.map(|r| r.pid.get()).collect();
+        Ok(away.map(|r| r.pid.get()).collect())
+    }
+
+    /// Detaches the processes that had moved before. Those for which a program waits that stays are reported.
+    async fn detach_rest(&self, to: &ToCaller) -> Result<(), Failure> {
+        let away = self.deputies().await?;
         let all = away.clone();
         let awaited = blocking(move || programs::awaited_here(&all)).await?;
         for pid in &awaited {
@@ -347,7 +356,11 @@ impl Cluster {
         };
         match done {
             Ok(report) => {
-                if !dry_run && let Some(warning) = self.losses(about, &program.comm).await {
+                let warning = match dry_run {
+                    true => self.likely_losses(program.pid).await,
+                    false => self.losses(about, &program.comm).await,
+                };
+                if let Some(warning) = warning {
                     let _ = to.send(Ok(warns(warning))).await;
                 }
                 Some(Drained {
@@ -436,17 +449,5 @@ impl Cluster {
         Err(refused)
     }
 
-    /// A warning about the files of this node that a program still uses after its move, if there are some.
-    async fn losses(&self, about: About, comm: &str) -> Option<String> {
-        let own = self.own();
-        let ties = self.ties(about).await.ok()?.ties.into_iter();
-        let here = ties.filter(|t| t.node == u32::from(own.get()) && t.kind() == TieKind::File);
-        let names: BTreeSet<String> = here.map(|t| t.name.escape_debug().to_string()).collect();
-        let mut named: Vec<&str> = names.iter().map(String::as_str).take(MAX_NAMED).collect();
-        if names.len() > MAX_NAMED {
-            named.push("and more");
-        }
-        let (pid, comm, named) = (about.pid, comm.escape_debug(), named.join(", "));
-        (!names.is_empty()).then(|| format!("when {own} goes down, {pid} {comm} loses {named}"))
-    }
+
 }

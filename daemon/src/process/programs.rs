@@ -82,6 +82,15 @@ pub fn awaited_here(pids: &BTreeSet<u32>) -> BTreeSet<u32> {
     pids.iter().filter(is_awaited).copied().collect()
 }
 
+/// Those of these processes that have none of the others as an ancestor. The others move with them.
+pub fn tops_among(pids: &BTreeSet<u32>) -> Vec<u32> {
+    let is_top = |pid: &&u32| {
+        let above = proc::ancestors(**pid);
+        above.iter().all(|a| a == *pid || !pids.contains(a))
+    };
+    pids.iter().filter(is_top).copied().collect()
+}
+
 /// How much memory moves with a program, at most: what its processes share counts for each of them.
 pub fn memory_bytes(pid: u32) -> u64 {
     let of_process = |pid| {

@@ -1,16 +1,19 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Finds out which files processes of this machine use that are open on other nodes.
+//! Finds out which files processes of this machine use that are open on other nodes, or would stay open here if they moved.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
 use nix::sys::socket::{
     AddressFamily, SockType, SockaddrLike, SockaddrStorage, getpeername, getsockname, getsockopt,
     sockopt,
 };
+use nix::sys::stat::makedev;
+use ssi::proto::uapi::Device;
 
 use super::proc;
 use crate::sys;
@@ -20,6 +23,9 @@ const NODE: &str = "ssi-node:";
 
 /// Sockets of one process whose ends are named, at most. Each takes two requests to its node.
 const MAX_NAMED: usize = 256;
+
+/// How the name of the end of a terminal ends that shows it. A terminal moves with the processes that have this end.
+const TERMINAL_MASTER: &str = "/ptmx";
 
 /// A file of a process that is open on another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,12 +41,9 @@ pub struct FarFile {
 /// The files of a process that are open on other nodes.
 pub fn far_files(pid: u32) -> Vec<FarFile> {
     let directory = proc::living(pid);
-    let entries = fs::read_dir(directory.join("fdinfo"));
-    let numbers = entries.into_iter().flatten().flatten();
-    let numbers = numbers.filter_map(|e| e.file_name().to_str()?.parse::<u32>().ok());
     let mut files: BTreeMap<(u32, String), Vec<u32>> = BTreeMap::new();
     let mut named = 0..MAX_NAMED;
-    for fd in numbers {
+    for fd in descriptors(&directory) {
         let Some(node) = node_of(&directory.join("fdinfo").join(fd.to_string())) else {
             continue;
         };
@@ -62,6 +65,59 @@ pub fn far_files(pid: u32) -> Vec<FarFile> {
         }
     };
     files.into_iter().map(file).collect()
+}
+
+/// The names of what is likely to stay on this node if a family moves: its terminal, its connections, and the files that it
+/// writes, unless they are on one of the `shared` file systems.
+pub fn likely_to_stay(family: &[u32], shared: &[Device]) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    let mut shows_terminals = false;
+    for &pid in family {
+        let directory = proc::living(pid);
+        for fd in descriptors(&directory) {
+            let link = directory.join("fd").join(fd.to_string());
+            let is_far = node_of(&directory.join("fdinfo").join(fd.to_string())).is_some();
+            let Some(file) = (!is_far).then(|| fs::metadata(&link).ok()).flatten() else {
+                continue;
+            };
+            let name = proc::name_of(&link).map(|name| String::from_utf8_lossy(&name).into_owned());
+            shows_terminals |= name.as_ref().is_some_and(|n| n.ends_with(TERMINAL_MASTER));
+            let is_on =
+                |d: &Device| makedev(d.major.get().into(), d.minor.get().into()) == file.dev();
+            if file.file_type().is_socket() {
+                names.extend(connection(pid, fd).filter(|text| leads_outside(text)));
+            } else if file.is_file() && is_written(&link) && !shared.iter().any(is_on) {
+                names.extend(name);
+            }
+        }
+    }
+    // The terminal of the first process was there before the family.
+    let with_terminal = if shows_terminals { 1 } else { family.len() };
+    names.extend(
+        family
+            .iter()
+            .take(with_terminal)
+            .filter_map(|pid| proc::terminal(*pid)),
+    );
+    names
+}
+
+/// Whether a socket with this description stays. Unix sockets that listen move, and so do pairs, whose ends have no names.
+fn leads_outside(description: &str) -> bool {
+    !description.starts_with("unix ") || description.contains(" to ")
+}
+
+/// Whether a descriptor is open for writing. Its link in `/proc/PID/fd` has that permission then.
+fn is_written(link: &Path) -> bool {
+    fs::symlink_metadata(link).is_ok_and(|link| link.mode() & libc::S_IWUSR != 0)
+}
+
+/// The descriptors of the process with this directory in `/proc`.
+fn descriptors(directory: &Path) -> Vec<u32> {
+    let entries = fs::read_dir(directory.join("fdinfo"));
+    let entries = entries.into_iter().flatten().flatten();
+    let numbers = entries.filter_map(|e| e.file_name().to_str()?.parse().ok());
+    numbers.collect()
 }
 
 /// Describes a socket of a process, like `TCP socket 10.0.0.1:80 to 10.0.0.9:4711`.
@@ -109,6 +165,27 @@ fn node_in(fdinfo: &str) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_that_is_written_stays_unless_its_file_system_is_shared() {
+        use nix::sys::stat::{major, minor};
+
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name| dir.path().canonicalize().unwrap().join(name);
+        let written = fs::File::create(path("written")).unwrap();
+        fs::write(path("read"), "").unwrap();
+        let _read = fs::File::open(path("read")).unwrap();
+        let stays = |name, shared: &[Device]| {
+            likely_to_stay(&[std::process::id()], shared).contains(path(name).to_str().unwrap())
+        };
+        assert!(stays("written", &[]) && !stays("read", &[]));
+        let device = written.metadata().unwrap().dev();
+        let device = Device {
+            major: u32::try_from(major(device)).unwrap().into(),
+            minor: u32::try_from(minor(device)).unwrap().into(),
+        };
+        assert!(!stays("written", &[device]));
+    }
 
     #[test]
     fn only_files_of_other_nodes_name_one() {
