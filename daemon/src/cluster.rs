@@ -10,6 +10,7 @@ mod bring_back;
 mod choose;
 mod control;
 mod cordon;
+mod detach_rest;
 pub mod detached;
 mod drain;
 pub mod health;
@@ -21,6 +22,7 @@ mod new_accounts;
 mod ports;
 mod processes;
 mod serve;
+mod services;
 pub mod sessions;
 mod ties;
 
@@ -30,7 +32,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ssi::proto::id::NodeId;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use unum_api::failure::Failure;
 use unum_state::facts::Facts;
 use unum_state::misbehaviour::Offence;
@@ -115,6 +117,8 @@ pub struct Cluster {
     accounts: accounts::Compared,
     sessions: Arc<Sessions>,
     detached: DetachedProcesses,
+    /// Notified when a service has left in a drain.
+    service_held: Notify,
     ports: Ports,
     membership: OnceLock<Arc<Membership>>,
 }
@@ -153,6 +157,7 @@ impl Cluster {
             accounts: accounts::Compared::default(),
             sessions,
             detached,
+            service_held: Notify::new(),
             membership: OnceLock::new(),
         })
     }

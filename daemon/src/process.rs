@@ -3,10 +3,12 @@
 //! Lists the processes of this node and of the whole cluster, and the programs of users among them.
 
 pub mod clocks;
+pub mod hold;
 pub mod ipc;
 pub mod limits;
 pub mod list;
 pub mod mounts;
 pub mod proc;
 pub mod programs;
+pub mod service;
 pub mod ties;

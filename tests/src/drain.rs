@@ -2,6 +2,8 @@
 
 //! A node is drained: the programs of users move away from it, and live on when it goes down.
 
+mod services;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -39,6 +41,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-stop", stop),
         Test::new("drain-left", left).calm(),
         Test::new("shutdown", shutdown).on(Leg::Systemd),
+        Test::new("drain-services", services::services).on(Leg::Systemd),
     ]
 }
 

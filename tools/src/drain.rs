@@ -42,6 +42,9 @@ pub(crate) struct Drain {
     /// When the node has booted, it takes programs again, and gets back those that left
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) until_boot: bool,
+    /// Move this service of the machine, too. May be repeated. The services of users always move
+    #[arg(long = "service", value_name = "UNIT")]
+    pub(crate) services: Vec<String>,
     /// Output format. JSON has one object for each program
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: Output,
@@ -55,6 +58,7 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
         seconds: a.deadline,
         spare: Some(std::process::id()),
         until_boot: a.until_boot.then_some(true),
+        services: (!a.services.is_empty()).then(|| a.services.clone()),
     };
     let node = a.node.as_deref().unwrap_or("this node");
     if !a.dry_run {

@@ -154,6 +154,9 @@ pub struct DrainParameters {
     /// Whether the node takes programs again, and gets these back, when it has booted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_boot: Option<bool>,
+    /// Services of the machine that move, too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub services: Option<Vec<String>>,
 }
 
 /// Parameters of `BringBack`.

@@ -17,7 +17,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 impl Cluster {
     /// Cordons this node, and hands its vote over. If that fails, the node is cordoned only if it was before.
-    pub(super) async fn cordon_for_drain(&self, plan: Plan) -> Result<(), Failure> {
+    pub(super) async fn cordon_for_drain(&self, plan: &Plan) -> Result<(), Failure> {
         // This fails without a majority. A proposal would stay in the log then, and might take effect later.
         let (state, own) = (self.membership()?.read().await?, self.own());
         if state.nodes.get(&own).is_some_and(|n| n.cordoned) {

@@ -95,6 +95,11 @@ impl DetachedProcesses {
         self.changed.notify_one();
     }
 
+    /// Whether the process with this number is one of them.
+    pub(super) async fn has(&self, pid: u32) -> bool {
+        self.known.lock().await.contains_key(&pid)
+    }
+
     /// Where that is stored.
     pub(super) fn store(&self) -> Store {
         self.store.clone()

@@ -20,6 +20,7 @@ use crate::base::user::User;
 use crate::module::failure;
 use crate::process::proc;
 use crate::process::programs::{self, Program};
+use crate::process::service::Service;
 use crate::transport::messages::{
     Answer, Done, Drain, Drained, Migrated, Process, Progress, Request,
 };
@@ -36,7 +37,7 @@ const MEMORY_IN: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// How a node is to be drained.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Plan {
     /// Only say which programs would move.
     pub dry_run: bool,
@@ -46,6 +47,8 @@ pub struct Plan {
     pub within: Option<Duration>,
     /// Whether the node takes programs again, and gets these back, when it has booted.
     pub until_boot: bool,
+    /// Names of the services of the machine that move, too.
+    pub services: Vec<String>,
 }
 
 /// The programs of a node that is being drained, as soon as it has done with each. At last the reason if that failed.
@@ -163,6 +166,7 @@ impl Cluster {
             spare: plan.spare,
             until_boot: plan.until_boot,
             seconds: u32::try_from(seconds).unwrap_or(u32::MAX),
+            services: plan.services,
         };
         self.relay_reports(node, Request::Drain(request), to).await
     }
@@ -198,6 +202,7 @@ impl Cluster {
         to: &ToCaller,
     ) -> Result<(), Failure> {
         let until = plan.within.map(|within| Instant::now() + within);
+        let named = self.named_services(&plan.services).await?;
         if let Ok(Some(release)) = blocking(next_kernel::without_module).await {
             let own = self.own();
             let warning = format!(
@@ -206,9 +211,9 @@ impl Cluster {
             let _ = to.send(Ok(warns(warning))).await;
         }
         if !plan.dry_run {
-            self.cordon_for_drain(plan).await?;
+            self.cordon_for_drain(&plan).await?;
         }
-        let (programs, spared) = self.programs(plan.spare).await?;
+        let (programs, spared) = self.programs(plan.spare, &named).await?;
         let known: BTreeSet<u32> = programs.iter().map(|p| p.pid).collect();
         for program in spared {
             let why = "the command that drains the node runs in it";
@@ -232,9 +237,11 @@ impl Cluster {
             return Ok(());
         }
         self.must_be_cordoned()?;
-        self.detach_rest(to).await?;
-        for program in self.programs(plan.spare).await?.0 {
-            if !known.contains(&program.pid) {
+        let left = self.detach_rest(&named, to).await?;
+        for program in self.programs(plan.spare, &named).await?.0 {
+            // systemd runs commands in a service that it believes to have ended.
+            let is_epilogue = program.service.as_ref().is_some_and(|s| left.contains(s));
+            if !known.contains(&program.pid) && !is_epilogue {
                 let why = "it was started meanwhile: drain the node again";
                 let _ = to.send(Ok(stays(program, why).into())).await;
             }
@@ -263,32 +270,12 @@ impl Cluster {
     }
 
     /// The processes of this node that run on others, and would end with it.
-    async fn deputies(&self) -> Result<BTreeSet<u32>, Failure> {
+    pub(super) async fn deputies(&self) -> Result<BTreeSet<u32>, Failure> {
         let records = self.module.processes().await.map_err(|e| failure(0, e))?;
         let away = records
             .iter()
             .filter(|r| r.state.get() == STATE_AWAY && r.at_home.get() == HOME_DEPUTIES);
         Ok(away.map(|r| r.pid.get()).collect())
-    }
-
-    /// Detaches the processes that had moved before. Those for which a program waits that stays are reported.
-    async fn detach_rest(&self, to: &ToCaller) -> Result<(), Failure> {
-        let away = self.deputies().await?;
-        let all = away.clone();
-        let awaited = blocking(move || programs::awaited_here(&all)).await?;
-        for pid in &awaited {
-            let report = Drained {
-                pid: *pid,
-                comm: proc::comm(*pid),
-                uid: proc::uids(*pid).first().copied().unwrap_or_default(),
-                why: "it runs on another node, but a program waits for it that stays here"
-                    .to_owned(),
-                ..Drained::default()
-            };
-            let _ = to.send(Ok(report.into())).await;
-        }
-        let rest: Vec<u32> = away.difference(&awaited).copied().collect();
-        self.detach(&rest).await
     }
 
     /// Waits until no process on another node lacks memory that is still here, also of guests that have left.
@@ -311,12 +298,17 @@ impl Cluster {
     }
 
     /// The programs that users run here, and the one to which the process `spare` belongs, unless it has only started that.
-    async fn programs(&self, spare: u32) -> Result<(Vec<Program>, Vec<Program>), Failure> {
+    async fn programs(
+        &self,
+        spare: u32,
+        named: &[Service],
+    ) -> Result<(Vec<Program>, Vec<Program>), Failure> {
         let records = self.module.processes().await.map_err(|e| failure(0, e))?;
         let away = records.iter().filter(|r| r.state.get() == STATE_AWAY);
         let away: BTreeSet<u32> = away.map(|r| r.pid.get()).collect();
+        let named = named.to_vec();
         let find = move || {
-            let all = programs::of_users(&away).into_iter();
+            let all = programs::of_users(&away, &named).into_iter();
             let is_spared = |p: &Program| spare != 0 && proc::family(p.pid).contains(&spare);
             let (mut spared, others): (Vec<_>, Vec<_>) = all.partition(is_spared);
             let callers = proc::ancestors(spare);
@@ -352,7 +344,7 @@ impl Cluster {
         let about = About::new(program.pid, user, false);
         let done = match dry_run {
             true => self.would_move(about).await,
-            false => self.move_away(about, until).await,
+            false => self.move_away(&program, about, until).await,
         };
         match done {
             Ok(report) => {
@@ -405,8 +397,14 @@ impl Cluster {
         Err(refused)
     }
 
-    /// Moves a program to the best other node, and detaches it. Returns that node, and how long the program stood still.
-    async fn move_away(&self, about: About, until: Option<Instant>) -> Result<Drained, Failure> {
+    /// Moves a program to the best other node, and detaches it unless it is a service. Returns that node, and how long the
+    /// program stood still.
+    async fn move_away(
+        &self,
+        program: &Program,
+        about: About,
+        until: Option<Instant>,
+    ) -> Result<Drained, Failure> {
         if until.is_some_and(|until| Instant::now() >= until) {
             return Err(Failure::Unavailable("no time was left for it".to_owned()));
         }
@@ -414,8 +412,11 @@ impl Cluster {
         let others = self.others_for(about).await?;
         let family = blocking(move || proc::family(about.pid)).await?;
         let (node, moved) = self.move_for_good(about, &others, true).await?;
-        let own = family.into_iter().filter(|pid| self.own().allocates(*pid));
-        self.detach(&own.collect::<Vec<_>>()).await?;
+        // A service may have several programs, and is detached as a whole.
+        if program.service.is_none() {
+            let own = family.into_iter().filter(|pid| self.own().allocates(*pid));
+            self.detach(&own.collect::<Vec<_>>()).await?;
+        }
         Ok(Drained {
             to: node.get().into(),
             stopped_us: moved.committed_us,
@@ -448,6 +449,4 @@ impl Cluster {
         }
         Err(refused)
     }
-
-
 }

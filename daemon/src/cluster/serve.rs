@@ -138,6 +138,7 @@ impl Cluster {
                     dry_run: d.dry_run,
                     spare: d.spare,
                     until_boot: d.until_boot,
+                    services: d.services,
                     within: (d.seconds > 0).then(|| Duration::from_secs(d.seconds.into())),
                 };
                 self.drain_for(user, plan, &replies).await

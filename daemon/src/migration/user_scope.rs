@@ -50,6 +50,11 @@ pub fn users_are_limited() -> bool {
     NEEDED.iter().all(|path| Path::new(path).exists())
 }
 
+/// Whether this is the cgroup of a scope for programs that have returned.
+pub fn is_for_returned(cgroup: &str) -> bool {
+    cgroup.contains(".slice/unum-returned-")
+}
+
 /// The scope for the guests of one user, or for his programs that have returned. It may not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UserScope {
@@ -241,6 +246,11 @@ mod tests {
     fn the_cgroup_follows_from_the_user() {
         let path = "/user.slice/user-1000.slice/unum-guests-1000.scope";
         assert_eq!(SCOPE.cgroup(), path);
+        let at_home = UserScope {
+            is_home: true,
+            ..SCOPE
+        };
+        assert!(is_for_returned(&at_home.cgroup()) && !is_for_returned(path));
         assert_eq!(SCOPE.directory(), Path::new(CGROUPS).join(&path[1..]));
     }
 

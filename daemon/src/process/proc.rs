@@ -72,6 +72,11 @@ pub fn exists(pid: u32) -> bool {
     pid != 0 && directory(pid).exists()
 }
 
+/// Whether it is a user process that has not ended. One that has ended exists until its parent has waited for it.
+pub fn is_alive(pid: u32) -> bool {
+    fs::read(directory(pid).join("stat")).is_ok_and(|stat| parse_stat(&stat).is_some())
+}
+
 /// Whether all user IDs of the process are `uid`.
 pub fn belongs_to(pid: u32, uid: u32) -> bool {
     uids(pid) == [uid; 4]

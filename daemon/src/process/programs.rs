@@ -1,20 +1,21 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The programs that users run on this machine: those of their sessions, and their jobs. Services are none, also those of a
-//! user's service manager: they start again with the machine.
+//! The programs that users run on this machine: those of their sessions, their services, and their jobs. A service of the machine
+//! counts only if it is among those that are `named`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use super::proc;
+use super::service::Service;
 
 /// User IDs from here on belong to people, except [`NOBODY`].
 const FIRST_OF_PEOPLE: u32 = 1000;
 const NOBODY: u32 = 65_534;
 /// Where systemd has the sessions, service managers and guests of users.
 const OF_USERS: &str = "/user.slice/";
-/// How the control groups of their services end.
-const SERVICE: &str = ".service";
+/// How the control group ends in which a service manager runs, with its helpers.
+const OF_MANAGER: &str = "/init.scope";
 /// Where systemd has the services of the machine, some of which run as ordinary users.
 const OF_SYSTEM: &str = "/system.slice/";
 /// Those of them that run jobs of users, or guests.
@@ -40,6 +41,8 @@ pub struct Program {
     pub uid: u32,
     /// Name of that process.
     pub comm: String,
+    /// The service to which that process belongs, if that is drained.
+    pub service: Option<Service>,
 }
 
 /// What is known about a process of this machine.
@@ -52,10 +55,12 @@ struct Seen {
 }
 
 impl Seen {
-    fn is_program(&self) -> bool {
+    fn is_program(&self, named: &[Service]) -> bool {
         let is_of_person = self.uid >= FIRST_OF_PEOPLE && self.uid != NOBODY;
-        let is_meant = if self.cgroup.starts_with(OF_USERS) {
-            !self.cgroup.ends_with(SERVICE)
+        let is_meant = if drained_service(&self.cgroup, named).is_some() {
+            true
+        } else if self.cgroup.starts_with(OF_USERS) {
+            Service::of_cgroup(&self.cgroup).is_none() && !self.cgroup.ends_with(OF_MANAGER)
         } else if let Some(unit) = self.cgroup.strip_prefix(OF_SYSTEM) {
             is_of_person && WITH_PROGRAMS.contains(&unit)
         } else {
@@ -65,19 +70,45 @@ impl Seen {
     }
 }
 
+/// The service that has this control group, if its processes are programs.
+pub fn drained_service(cgroup: &str, named: &[Service]) -> Option<Service> {
+    Service::of_cgroup(cgroup).filter(|service| match service.user {
+        Some(_) => !service.serves_sessions(cgroup),
+        None => named.contains(service),
+    })
+}
+
+/// Whether a service of the machine has processes, or their deputies, that are programs if it is named.
+pub fn runs(service: &Service) -> bool {
+    let named = std::slice::from_ref(service);
+    let is_of_it = |seen: &Seen| Service::of_cgroup(&seen.cgroup).as_ref() == Some(service);
+    let all = seen(&BTreeSet::new());
+    all.values()
+        .any(|seen| is_of_it(seen) && seen.is_program(named))
+}
+
+/// The drained services that have other processes here than `away`, the deputies.
+pub fn services_here(away: &BTreeSet<u32>, named: &[Service]) -> BTreeSet<Service> {
+    let here = seen(away)
+        .into_iter()
+        .filter(|(pid, _)| proc::is_alive(*pid));
+    here.filter_map(|(_, seen)| drained_service(&seen.cgroup, named))
+        .collect()
+}
+
 /// The programs that users run on this machine, in the order of their numbers. `away` are the deputies of processes that run
 /// on other nodes.
-pub fn of_users(away: &BTreeSet<u32>) -> Vec<Program> {
-    tops(&seen(away))
+pub fn of_users(away: &BTreeSet<u32>, named: &[Service]) -> Vec<Program> {
+    tops(&seen(away), named)
 }
 
 /// Those of `pids`, the deputies of processes that run on other nodes, for which a program waits that runs here. It would see that
 /// they have ended.
-pub fn awaited_here(pids: &BTreeSet<u32>) -> BTreeSet<u32> {
+pub fn awaited_here(pids: &BTreeSet<u32>, named: &[Service]) -> BTreeSet<u32> {
     let here = seen(pids);
     let is_awaited = |pid: &&u32| {
         let parent = proc::parent(**pid);
-        parent.is_some_and(|parent| here.get(&parent).is_some_and(Seen::is_program))
+        parent.is_some_and(|parent| here.get(&parent).is_some_and(|seen| seen.is_program(named)))
     };
     pids.iter().filter(is_awaited).copied().collect()
 }
@@ -132,10 +163,10 @@ fn seen(away: &BTreeSet<u32>) -> BTreeMap<u32, Seen> {
 }
 
 /// Those programs that no other program has started.
-fn tops(all: &BTreeMap<u32, Seen>) -> Vec<Program> {
+fn tops(all: &BTreeMap<u32, Seen>, named: &[Service]) -> Vec<Program> {
     let programs: BTreeSet<u32> = all
         .iter()
-        .filter(|(_, seen)| seen.is_program())
+        .filter(|(_, seen)| seen.is_program(named))
         .map(|(pid, _)| *pid)
         .collect();
     let is_top = |pid: &&u32| !programs.contains(&all[*pid].parent);
@@ -146,6 +177,7 @@ fn tops(all: &BTreeMap<u32, Seen>) -> Vec<Program> {
             pid: *pid,
             uid: all[pid].uid,
             comm: all[pid].comm.clone(),
+            service: drained_service(&all[pid].cgroup, named),
         })
         .collect()
 }
@@ -200,8 +232,30 @@ mod tests {
                     &service.replace("sync.service", "run-7.scope"),
                 ),
             ),
+            (
+                24,
+                seen(14, 1000, "dbus-daemon", &service.replace("sync", "dbus")),
+            ),
+            (
+                25,
+                seen(14, 1000, "pipewire", &service.replace("app", "session")),
+            ),
+            (26, seen(14, 1000, "generator", manager)),
         ]);
-        let found: Vec<u32> = tops(&all).iter().map(|p| p.pid).collect();
-        assert_eq!(found, [12, 19, 21, 22, 23]);
+        let found = |named: &[Service]| -> Vec<(u32, bool)> {
+            let programs = tops(&all, named).into_iter();
+            programs.map(|p| (p.pid, p.service.is_some())).collect()
+        };
+        let mut expected = vec![
+            (12, false),
+            (16, true),
+            (19, false),
+            (21, false),
+            (22, false),
+            (23, false),
+        ];
+        assert_eq!(found(&[]), expected);
+        expected.insert(2, (17, true));
+        assert_eq!(found(&[Service::named("gitea").unwrap()]), expected);
     }
 }

@@ -160,6 +160,7 @@ async fn start(
     tasks.spawn(dispatch(callers, Arc::clone(&cluster)));
     tasks.spawn(Arc::clone(&cluster).compare_loads());
     tasks.spawn(Arc::clone(&cluster).tend_detached());
+    tasks.spawn(Arc::clone(&cluster).tend_services());
     tasks.spawn(Arc::clone(&cluster).return_after_boot());
     tasks.spawn(Arc::clone(&cluster).tend_ports());
     let on_event = Arc::clone(&cluster);

@@ -36,10 +36,11 @@ impl Connection {
             spare: p.spare.unwrap_or(0),
             until_boot: p.until_boot.unwrap_or(false),
             within: p.seconds.map(|s| Duration::from_secs(s.into())),
+            services: p.services.unwrap_or_default(),
         };
+        let subject = format!("{node}{}", if plan.dry_run { " dry run" } else { "" });
         let reports = cluster.drain(self.user, node, plan);
         let done = self.pass_on(reports, more).await?;
-        let subject = format!("{node}{}", if plan.dry_run { " dry run" } else { "" });
         Ok(self.done("Drain", subject, done))
     }
 

@@ -133,6 +133,9 @@ fn advice(code: &str) -> Option<&'static str> {
         "no-message-server" => {
             "run `apt install nats-server`, then `systemctl disable --now nats-server`: ssid starts it when it is needed"
         }
+        "no-service" => {
+            "`systemctl --type=service --state=running` on that node lists its services"
+        }
         "last-node" => "`ssictl node leave --force` dissolves the cluster",
         "rotation-underway" => {
             "`ssictl node show` shows which node has no certificate of the new CA yet"

@@ -33,3 +33,13 @@ fn a_refused_drain_leaves_the_node_as_it_was() {
     let _: serde_json::Value = node.call("Cordon", cordon).unwrap();
     assert_eq!(refusal(&node, json!({})), ("no-majority".to_owned(), true));
 }
+
+#[test]
+fn a_service_that_cannot_be_meant_is_refused_before_anything_happens() {
+    let machines = Machines::new(1);
+    let node = alone(&machines);
+    for name in ["no-such-unit", "../x", "ssid"] {
+        let refused = refusal(&node, json!({ "services": [name] }));
+        assert_eq!(refused, ("no-service".to_owned(), false), "{name}");
+    }
+}

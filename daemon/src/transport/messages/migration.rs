@@ -196,7 +196,7 @@ pub struct Cancel {
 pub struct List {}
 
 /// Asks a node to move the programs of users to other nodes, and to have them live on without it.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, prost::Message)]
 pub struct Drain {
     /// ID of the user who made the request. An administrator's node has checked that he is one.
     #[prost(uint32, tag = "1")]
@@ -213,6 +213,9 @@ pub struct Drain {
     /// Whether the node takes programs again, and gets these back, when it has booted.
     #[prost(bool, tag = "5")]
     pub until_boot: bool,
+    /// Names of the services of the machine that move, too.
+    #[prost(string, repeated, tag = "6")]
+    pub services: Vec<String>,
 }
 
 /// What a node that is being drained has done with a program.

@@ -155,6 +155,7 @@ fn requests() -> Vec<Request> {
             seconds: 60,
             spare: 4711,
             until_boot: true,
+            services: vec!["gitea.service".to_owned()],
         }),
         Request::AskTies(ties::AskTies {
             about: Some(migrate),

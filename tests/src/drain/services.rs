@@ -1,0 +1,164 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Services leave in a drain, and systemd starts no second copy of them.
+
+use anyhow::{Context, Result, ensure};
+
+use super::{Counter, SHUT_DOWN, drain, find};
+use crate::cluster::{Cluster, Kind, N1, N2};
+use crate::failures::bring_back;
+use crate::host::eventually;
+use crate::members::{SOON, ok, whole};
+
+/// A service manager on n1.
+#[derive(Clone, Copy)]
+enum Manager {
+    System,
+    User,
+}
+
+impl Manager {
+    fn name(self) -> &'static str {
+        match self {
+            Self::System => "system",
+            Self::User => "user",
+        }
+    }
+
+    fn systemctl(self, cluster: &Cluster, words: &str) -> Result<String> {
+        let of_user = "XDG_RUNTIME_DIR=/run/user/1000 systemctl --user";
+        let output = match self {
+            Self::System => {
+                let line = format!("systemctl {words}");
+                cluster.exec_with(N1, &["sh", "-c", &line], b"", SHUT_DOWN)?
+            }
+            Self::User => {
+                let line = format!("{of_user} {words}");
+                cluster.exec_as_user(N1, &["sh", "-c", &line], SHUT_DOWN)?
+            }
+        };
+        ok(output).with_context(|| format!("systemctl --{} {words}", self.name()))
+    }
+
+    /// The main process of a service; 0 if it has none.
+    fn main_pid(self, cluster: &Cluster, unit: &str) -> Result<u32> {
+        let shown = self.systemctl(cluster, &format!("show -P MainPID {unit}"))?;
+        Ok(shown.trim().parse()?)
+    }
+
+    /// Starts a service with these settings. Returns its main process.
+    fn start(self, cluster: &Cluster, unit: &str, settings: &str) -> Result<u32> {
+        let path = format!("/etc/systemd/{}/{unit}.service", self.name());
+        let text = format!("[Service]\nType=exec\n{settings}\n");
+        cluster.write(N1, &path, 0o644, text.as_bytes())?;
+        self.systemctl(cluster, "daemon-reload")?;
+        self.systemctl(cluster, &format!("start {unit}"))?;
+        self.main_pid(cluster, unit)
+    }
+
+    /// Starts the service `counts`, which systemd is to restart whenever it ends.
+    fn start_counter(self, cluster: &Cluster, settings: &str) -> Result<Counter> {
+        let script = cluster.program(Kind::Script, "counter.py", &[N1])?;
+        let path = format!("/home/user/counts-{}", self.name());
+        let settings = format!("Restart=always\nExecStart=python3 {script} {path}\n{settings}");
+        let pid = self.start(cluster, "counts", &settings)?;
+        let counter = Counter { pid, path };
+        counter.must_count(cluster, N1)?;
+        Ok(counter)
+    }
+}
+
+/// A service of a user and a named one of the machine move, and outlive a reboot as the only copies. When they have ended, systemd
+/// has them again.
+pub(super) fn services(cluster: &Cluster) -> Result<()> {
+    let start_manager = "loginctl enable-linger user && systemctl start user@1000";
+    cluster.sh(N1, start_manager)?;
+    let of_user = Manager::User.start_counter(cluster, "")?;
+    let enabled = "User=user\n[Install]\nWantedBy=multi-user.target";
+    let of_system = Manager::System.start_counter(cluster, enabled)?;
+    Manager::System.systemctl(cluster, "enable counts")?;
+    let counters = [&of_user, &of_system];
+
+    only_named_ones_would_move(cluster, &of_user, &of_system)?;
+    one_that_cannot_move_is_listed(cluster, &of_user)?;
+    let programs = drain(cluster, &["--service", "counts"])?;
+    ensure!(
+        find(&programs, of_system.pid)?["to"].is_u64(),
+        "{programs:?}"
+    );
+    are_the_only_copies(cluster, counters)?;
+
+    cluster.sh(N1, "sync")?;
+    cluster.kill(N1)?;
+    eventually(SHUT_DOWN, || {
+        let list = cluster.sh(N2, "ssictl node ls")?;
+        Ok((!list.contains("dead")).then_some(list))
+    })?;
+    bring_back(cluster, N1)?;
+    whole(cluster, N1, &["n1", "n2", "n3"])?;
+    cluster.sh(N1, start_manager)?;
+    are_the_only_copies(cluster, counters).context("after the boot")?;
+    let back = ["node", "uncordon", "n1", "--bring-back"];
+    ok(cluster.ssictl_within(N1, &back, SHUT_DOWN)?)?;
+    are_the_only_copies(cluster, counters).context("at home")?;
+
+    cluster.sh(N1, "pkill -f '/home/user/[c]ounts-'")?;
+    eventually(SOON, || {
+        let holds = cluster.sh(N1, "find /etc/systemd -name 'ssid-moved-*'")?;
+        let main = Manager::System.main_pid(cluster, "counts")?;
+        Ok((!holds.is_empty() || main == 0).then(|| format!("main process {main}, held: {holds}")))
+    })?;
+    Manager::System.systemctl(cluster, "disable --now counts")?;
+    let clean = "loginctl disable-linger user; systemctl stop user@1000
+        rm -f /etc/systemd/*/counts.service /etc/systemd/user/filtered.service /home/user/counts-*
+        systemctl daemon-reload";
+    cluster.sh(N1, clean).map(drop)
+}
+
+fn only_named_ones_would_move(
+    cluster: &Cluster,
+    of_user: &Counter,
+    of_system: &Counter,
+) -> Result<()> {
+    let programs = drain(cluster, &["--dry-run"])?;
+    let would_move = find(&programs, of_user.pid)?["to"].is_u64();
+    ensure!(
+        would_move && find(&programs, of_system.pid).is_err(),
+        "{programs:?}"
+    );
+    let output = cluster.ssictl(N2, &["drain", "n1", "--service", "no-such-unit"])?;
+    let is_named = output
+        .errors()
+        .contains("n1 runs no service \"no-such-unit\"");
+    ensure!(output.status != 0 && is_named, "{}", output.evidence());
+    Ok(())
+}
+
+/// It comes first, and the node is not called safe. The service `moves` leaves nevertheless.
+fn one_that_cannot_move_is_listed(cluster: &Cluster, moves: &Counter) -> Result<()> {
+    let settings = "SystemCallFilter=~@reboot\nExecStart=sleep 4000";
+    let filtered = Manager::User.start(cluster, "filtered", settings)?;
+    let output = cluster.ssictl_within(N2, &["drain", "n1"], SHUT_DOWN)?;
+    let said = output.text();
+    let stays = said.find(&format!("{filtered} sleep (user 1000) stays"));
+    let moved = said.find(&format!("{} python3 (user 1000) moved", moves.pid));
+    let is_first = stays.is_some() && stays < moved;
+    ensure!(
+        output.status == 1 && is_first && !said.contains("safe"),
+        "{}",
+        output.evidence()
+    );
+    Manager::User.systemctl(cluster, "stop filtered").map(drop)
+}
+
+/// The counters go on, and their services do not start, not even on request.
+fn are_the_only_copies(cluster: &Cluster, counters: [&Counter; 2]) -> Result<()> {
+    for manager in [Manager::User, Manager::System] {
+        manager.systemctl(cluster, "start counts || true")?;
+        let main = manager.main_pid(cluster, "counts")?;
+        ensure!(main == 0, "the {} service runs as {main}", manager.name());
+    }
+    counters
+        .iter()
+        .try_for_each(|counter| counter.must_count(cluster, N2))
+}
