@@ -10,7 +10,7 @@ use ssi_tests::cluster::{N1, N2, Node};
 use ssi_tests::proc::{End, PASSED, Proc, Start};
 use ssi_tests::ssictl::migrate;
 
-use super::{Aim, Bench, Figure, LONG, PEER, PORT, median, numbers};
+use super::{Aim, Bench, Figure, LONG, PEER, PORT, divide, median, numbers};
 
 impl Bench {
     /// `beat` as one of a family of so many processes, or alone. The others sleep.
@@ -159,7 +159,6 @@ s = socket.create_server((\"\", 7997)); c, _ = s.accept(); c.sendfile(open(\"/tm
             }
         }
         let ms = |values: &[f64]| format!("{:.1} ms", median(values) / 1000.0);
-        let divide = |a: &[f64], b: &[f64]| a.iter().zip(b).map(|(a, b)| a / b).collect::<Vec<_>>();
         let mut figures = vec![
             Figure {
                 name: "largest gap at 1 MiB / F".into(),

@@ -4,13 +4,15 @@
 //! two are measured alternately.
 //!
 //! `tests/bench [NAME...]` runs all benchmarks, or those named: `fault`, `stream`, `touch`, `downtime`, `family`,
-//! `compute`, `everyday`, `sockets`, `shm`, `lock`, `idle`, `view`, `load`. The environment variable `ROUNDS` sets the number of rounds (default 9).
-//! `Documentation/figures.md` describes the results.
+//! `compute`, `everyday`, `sockets`, `address`, `drain`, `shm`, `lock`, `idle`, `view`, `load`. The environment variable
+//! `ROUNDS` sets the number of rounds (default 9). `Documentation/figures.md` describes the results.
 
 #![forbid(unsafe_code)]
 
+mod address;
 mod compute;
 mod downtime;
+mod drain;
 mod idle;
 mod load;
 mod lock;
@@ -69,6 +71,12 @@ fn median(values: &[f64]) -> f64 {
     }
 }
 
+/// The ratio of each round.
+fn divide(values: &[f64], units: &[f64]) -> Vec<f64> {
+    let pairs = values.iter().zip(units);
+    pairs.map(|(value, unit)| value / unit).collect()
+}
+
 impl Figure {
     fn print(&self) {
         let middle = median(&self.ratios);
@@ -113,14 +121,16 @@ fn run() -> Result<ExitCode> {
         .context("ROUNDS")?;
     let wanted = |name: &str| words.is_empty() || words.iter().any(|word| word == name);
     let name = std::env::var("CLUSTER").unwrap_or_else(|_| format!("bench{}", std::process::id()));
-    let up = |nodes, build| Bench::up(&name, nodes, build, rounds);
+    let up = |nodes, options| Bench::up(&name, nodes, options, rounds);
     let agreed = ["lock", "idle", "view", "load"];
-    if words.is_empty()
-        || words
-            .iter()
-            .any(|word| word != "shm" && !agreed.contains(&word.as_str()))
-    {
+    let has_own_cluster = |name: &str| ["drain", "shm"].contains(&name) || agreed.contains(&name);
+    if words.is_empty() || words.iter().any(|word| !has_own_cluster(word)) {
         processes(&up(2, &["--bench"])?, wanted)?;
+    }
+    if wanted("drain") {
+        let bench = up(2, &drain::MEMORY)?;
+        report("drain", bench.drain());
+        bench.cluster.check()?;
     }
     if wanted("shm") {
         let bench = up(2, &[])?;
@@ -171,6 +181,9 @@ fn processes(bench: &Bench, wanted: impl Fn(&str) -> bool) -> Result<()> {
     if wanted("sockets") {
         report("sockets", bench.sockets());
     }
+    if wanted("address") {
+        report("address", bench.address());
+    }
     if wanted("compute") {
         report("compute", bench.compute());
     }
@@ -186,9 +199,9 @@ struct Bench {
 }
 
 impl Bench {
-    /// Starts a cluster of `nodes` nodes with one processor each.
-    fn up(name: &str, nodes: u16, build: &[&'static str], rounds: usize) -> Result<Self> {
-        let options = [build, &["--cpus", "1", "--mem", "1024"]].concat();
+    /// Starts a cluster of `nodes` nodes with one processor each. Each has 1 GiB of memory, unless `options` say otherwise.
+    fn up(name: &str, nodes: u16, options: &[&'static str], rounds: usize) -> Result<Self> {
+        let options = [&["--cpus", "1", "--mem", "1024"], options].concat();
         let shape = Shape { nodes, options };
         let cluster = Cluster::up(name, shape)?;
         let bench = Self { cluster, rounds };

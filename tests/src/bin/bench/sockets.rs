@@ -10,15 +10,15 @@ use ssi_tests::proc::{Proc, Start};
 
 use super::{Aim, Bench, Figure, median};
 
-/// Port of the server that moves, on n1.
-const OWN_PORT: &str = "7995";
+/// Port of the server that moves.
+pub(super) const OWN_PORT: &str = "7995";
 const HERE: &str = "127.0.0.1";
 
 impl Bench {
     /// The time of a request of 64 bytes in nanoseconds, and the KiB per second of a stream of 64 MiB, both from a client on n1.
-    fn served(&self) -> Result<(f64, f64)> {
-        let request = self.numbers(N1, &["net", "ping", HERE, OWN_PORT, "64", "64", "300"])?[0];
-        let stream = self.numbers(N1, &["net", "stream", HERE, OWN_PORT, "64"])?[0];
+    pub(super) fn served(&self, address: &str) -> Result<(f64, f64)> {
+        let request = self.numbers(N1, &["net", "ping", address, OWN_PORT, "64", "64", "300"])?[0];
+        let stream = self.numbers(N1, &["net", "stream", address, OWN_PORT, "64"])?[0];
         Ok((request, stream))
     }
 
@@ -32,9 +32,9 @@ impl Bench {
             server.ready()?;
             let trip = self.ping("64", "64")?;
             let raw = self.raw_stream(true, "64")?;
-            let (at_home, home_rate) = self.served()?;
+            let (at_home, home_rate) = self.served(HERE)?;
             hop(&server, "net", Doing::Sleeping, N2)?;
-            let (moved, rate) = self.served()?;
+            let (moved, rate) = self.served(HERE)?;
             requests.push((moved - at_home) / trip);
             streams.push(rate / raw.min(home_rate));
             trips.push(trip);
