@@ -103,7 +103,7 @@ bench: all vm ## measure the figures given in Documentation/
 	@tests/bench
 	@vm/rust cargo test --release -p ssid --locked --lib -- --ignored --nocapture figure_
 
-demo: ## show a program that moves between three nodes while it runs
+demo: ## show programs that move between three nodes, and a tmux that outlives a reboot
 	@vm/prepare
 	@tests/demo
 
