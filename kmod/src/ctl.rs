@@ -15,7 +15,7 @@ use crate::dsm::nodes::Nodes;
 use crate::migration;
 use crate::process::detach;
 use crate::process::numbers::Range;
-use crate::process::strangers;
+use crate::process::{strangers, untied};
 use crate::proto::id::NodeId;
 use crate::proto::lease::Lease;
 use crate::proto::uapi::{self, Attr, Attrs, Cmd, Device, FileId, Writer};
@@ -23,8 +23,10 @@ use crate::proto::wire::Class;
 use crate::sys::genl::{self, Registration, Request};
 use crate::sys::prelude::*;
 use crate::sys::slot::Slot;
+use crate::syscalls::serve;
 use crate::{dispatch, link, process, segments};
 use kernel::sync::{new_mutex, Arc, Mutex};
+use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, IntoBytes};
 
 #[pin_data]
@@ -190,6 +192,11 @@ pub fn handle(req: &Request<'_>) -> Result {
         }
         Cmd::Detach => {
             detach::detach(a.u32(Attr::Pid)?)?;
+            req.answer(&[])
+        }
+        Cmd::DetachUntied => {
+            let members = <[U32]>::ref_from_bytes(a.bytes(Attr::Members)?);
+            untied::detach(members.map_err(|_| EINVAL)?, serve::is_watched)?;
             req.answer(&[])
         }
         Cmd::Keep => {

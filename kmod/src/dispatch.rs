@@ -51,6 +51,8 @@ fn memory_frame(peer: NodeId, class: Class, kind: Kind, payload: &[u8]) {
         | Kind::Kill
         | Kind::Detach
         | Kind::Detached
+        | Kind::DetachUntied
+        | Kind::DetachedUntied
         | Kind::ViewAsk
         | Kind::View
         | Kind::Machine
@@ -93,6 +95,7 @@ fn control_frame(peer: NodeId, kind: Kind, payload: &mut KVVec<u8>) {
         Kind::Signal | Kind::Stopped | Kind::Moved | Kind::Kill | Kind::Detach | Kind::Detached => {
             process::frame(peer, kind, payload)
         }
+        Kind::DetachUntied | Kind::DetachedUntied => process::frame(peer, kind, payload),
         Kind::Hello
         | Kind::Ack
         | Kind::SegmentPages

@@ -89,6 +89,10 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
         let is_it = |d: &&Arc<Process>| d.role() == Role::Away(from) || d.is_detached();
         let d = deputies.as_ref().filter(is_it);
         let d = d.ok_or(ESRCH)?;
+        if d.is_asked_of(from) {
+            // The answer may still end its deputies.
+            return Err(EBUSY);
+        }
         if d.is_detached() {
             Tasks::Stub(a.wait_for_stub()?)
         } else {

@@ -22,3 +22,9 @@ pub fn with_deputy(mut pid: u32) -> Option<(u32, NodeId)> {
     }
     None
 }
+
+/// A process and its ancestors on this node, the nearest first.
+pub(super) fn lineage(pid: u32) -> impl Iterator<Item = u32> {
+    let above = |pid: &u32| parent_of(*pid).filter(|parent| *parent > 1);
+    core::iter::successors(Some(pid), above).take(GENERATIONS as usize)
+}

@@ -172,20 +172,33 @@ impl Process {
 
     /// Ends the deputies of a process that does without them.
     pub(super) fn end_for_good(self: &Arc<Self>) -> Result {
+        if self.become_record() {
+            self.mute_deputies()?;
+            task::kill(self.pid);
+        }
+        Ok(())
+    }
+
+    /// From now on, this node only knows where the process is. Returns whether it has deputies, which must end.
+    pub(super) fn become_record(&self) -> bool {
         if !matches!(self.role(), Role::Away(_)) {
-            return Ok(());
+            return false;
         }
         self.set_free_of_home();
         if self.is_record.swap(true, Ordering::Relaxed) {
-            return Ok(());
+            return false;
         }
         stat::add(Counter::Deputies, -1);
+        true
+    }
+
+    /// Its deputies, which are about to end, forward no more signals.
+    pub(super) fn mute_deputies(&self) -> Result {
         for t in self.threads()? {
             // A signal that arrives at the last moment is not for the process.
             t.set_owner(None);
         }
         self.set_threads(KVec::new(), 0);
-        task::kill(self.pid);
         Ok(())
     }
 }

@@ -20,6 +20,7 @@ mod role;
 pub mod signals;
 mod start;
 pub mod strangers;
+pub mod untied;
 
 pub use ancestor::with_deputy;
 pub use end::{end_as, find_missed_ends, is_ours, task_ended};
@@ -30,6 +31,7 @@ pub use role::Role;
 
 use self::groups::Groups;
 use self::start::Start;
+use self::untied::{Network, Request};
 use crate::image::Machine;
 use crate::link;
 use crate::memory::pager::Pager;
@@ -75,6 +77,10 @@ struct State {
     groups: Option<Arc<Groups>>,
     /// The task that has its PID, if it does without this node, which is its home.
     keeper: Option<TaskRef>,
+    /// At its home: the request to detach its family if that is untied.
+    request: Request,
+    /// On its host: whether it uses the network of its home.
+    network: Network,
 }
 
 /// One process.
@@ -168,6 +174,8 @@ impl Process {
                     arguments: KVec::new(),
                     groups: None,
                     keeper: None,
+                    request: Request::None,
+                    network: Network::Unused,
                 }),
                 forwarding <- new_mutex!(()),
                 forwarded: AtomicU64::new(0),
@@ -353,6 +361,7 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
             let (v, _) = wire::split::<Notice>(payload).map_err(|_| EINVAL)?;
             detach::frame(peer, kind, v)
         }
+        Kind::DetachUntied | Kind::DetachedUntied => untied::frame(peer, kind, payload),
         Kind::Ended => {
             let (e, _) = wire::split::<Ended>(payload).map_err(|_| EINVAL)?;
             let end = End {
@@ -417,7 +426,7 @@ pub fn peer_dead(peer: NodeId) {
         match p.role() {
             // It may live on there, if it does without this node.
             Role::Away(host) if host == peer && p.needs_home() => {
-                if p.is_detaching() {
+                if p.is_detaching() || p.is_asked_of(peer) {
                     let _ = p.end_for_good();
                 } else {
                     p.mark_lost(Some(peer));

@@ -121,3 +121,15 @@ unaligned! {
         pub signo: U32,
     }
 }
+
+unaligned! {
+    /// A family that may not need its home any more. The PIDs of its members follow, that of the root first.
+    pub struct Untied {
+        /// In the answer: 0, or an errno (positive).
+        pub errno: U32,
+        /// The parent of the root at its home.
+        pub parent: U32,
+        /// The session of the root at its home.
+        pub session: U32,
+    }
+}

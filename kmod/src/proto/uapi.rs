@@ -93,6 +93,9 @@ numbered! {
         Keep = 14,
         /// End the keeper of [`Attr::Pid`], because that process comes home. Without [`Attr::Peer`], the process has ended.
         Unkeep = 15,
+        /// Like [`Cmd::Detach`], for the whole family [`Attr::Members`] at once, and only if it does not need this node.
+        /// `EINPROGRESS`: its host was asked, and the command must be repeated. `EBUSY`: it needs this node.
+        DetachUntied = 16,
         /// Event: the socket of [`Attr::Peer`] and [`Attr::Class`] broke ([`Attr::Errno`]); ssid must connect again.
         LinkDown = 32,
         /// Event: the migration [`Attr::Token`] of [`Attr::Pid`] has ended at the source. [`Attr::Errno`] is 0 with an
@@ -111,7 +114,7 @@ numbered! {
 }
 
 /// Number of commands. They have the numbers from 1 on, without gaps. The kernel passes on no others.
-pub const COMMANDS: u8 = Cmd::Unkeep as u8;
+pub const COMMANDS: u8 = Cmd::DetachUntied as u8;
 
 /// Attribute numbers. Each description begins with the type of the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,6 +183,8 @@ pub enum Attr {
     /// No value. In [`Cmd::Migrate`]: the process leaves this node for good, so its listening unix sockets are bound again at the
     /// target. If that fails, the reason is [`Reason::TargetRefused`], with `EADDRNOTAVAIL` as its detail.
     ForGood = 27,
+    /// Array of `u32`, little endian: the PIDs of a family, that of its root first.
+    Members = 28,
 }
 
 /// Maximum number of [`ProcRecord`]s in one answer to [`Cmd::Ps`].

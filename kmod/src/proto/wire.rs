@@ -192,6 +192,10 @@ numbered! {
         Detach = 37,
         /// [`super::process::Notice`]: it does; with an error, it cannot yet.
         Detached = 38,
+        /// [`super::process::Untied`], then PIDs: this family shall do without its home, which is the sender, unless it needs it.
+        DetachUntied = 42,
+        /// The same: it does; with an error, nothing has changed.
+        DetachedUntied = 43,
         /// [`super::view::Ask`]: a request for the receiver's processes.
         ViewAsk = 27,
         /// [`super::view::Part`]: the sender's processes.

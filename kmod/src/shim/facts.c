@@ -7,6 +7,7 @@
 #include <linux/path.h>
 #include <linux/pid_namespace.h>
 #include <linux/sched/jobctl.h>
+#include <linux/sched/mm.h>
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 #include <linux/slab.h>
@@ -14,6 +15,7 @@
 #include <asm/cpufeature.h>
 #include <asm/cpuid/api.h>
 #include <asm/fpu/xcr.h>
+#include "file.h"
 #include "network.h"
 #include "task.h"
 #include "view.h"
@@ -192,6 +194,37 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 	/* In a user namespace there may be mounts whose lookup never ends, so such tasks are not looked up. */
 	if (other_mounts && !f->ns_other && !is_in_session(t))
 		f->ns_other = 1;
+}
+
+/* Whether somebody has a pidfd of the task. All of them share one dentry, which the kernel drops with the last one. */
+bool ssi_task_has_pidfd(struct task_struct *t)
+{
+	struct pid *pid = get_task_pid(t, PIDTYPE_PID);
+	bool has = pid && READ_ONCE(pid->stashed);
+
+	put_pid(pid);
+	return has;
+}
+
+/* Whether the task has mapped a proxy file. Does not wait: if its mappings cannot be read at once, it may have. */
+bool ssi_task_may_map_proxy(struct task_struct *t)
+{
+	struct mm_struct *mm = get_task_mm(t);
+	bool may = true;
+
+	if (!mm)
+		return true;
+	if (mmap_read_trylock(mm)) {
+		struct vm_area_struct *vma;
+		VMA_ITERATOR(vmi, mm, 0);
+
+		may = false;
+		for_each_vma(vmi, vma)
+			may |= vma->vm_file && ssi_file_proxy(vma->vm_file);
+		mmap_read_unlock(mm);
+	}
+	mmput_async(mm);
+	return may;
 }
 
 /* Fills EAX to EDX as programs may rely on them. */

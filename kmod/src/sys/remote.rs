@@ -103,6 +103,12 @@ impl Named {
             _ => false,
         }
     }
+
+    /// Whether the call sends a signal to a PID.
+    pub fn is_signal(self) -> bool {
+        use Named::*;
+        matches!(self, Kill | Tkill | Tgkill | Queue | QueueThread)
+    }
 }
 
 /// While a `CallProbe` exists, [`super::handlers::Handlers::may_be_elsewhere`] is called before these calls.

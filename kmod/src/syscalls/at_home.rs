@@ -5,7 +5,7 @@
 
 use crate::files;
 use crate::link;
-use crate::process::with_deputy;
+use crate::process::{untied, with_deputy};
 use crate::proto::file::MAX_PATH_BYTES;
 use crate::proto::wire::since;
 use crate::sys::file::{user_text, Held};
@@ -36,6 +36,9 @@ pub(super) fn new_socket(pid: u32, [family, kind, protocol, _]: [u64; 4]) {
     }
     if has_other_network() {
         // It has left that of its home, and must not reach it any more.
+        return;
+    }
+    if !untied::note_socket(owner) {
         return;
     }
     let (kind, flags) = (kind & 15, kind & !15);

@@ -13,7 +13,7 @@ use super::route::{is_away, is_detached, is_for_host, node_for, reachable_node_f
 use super::serve::serve;
 use super::{at_home, state};
 use crate::link;
-use crate::process::{may_be_guest, processes, strangers, Process};
+use crate::process::{may_be_guest, processes, strangers, untied, Process};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Gone, Op, CAN_KILL, CAN_LIMIT, CAN_NICE};
 use crate::proto::wire::{self, Kind};
@@ -60,7 +60,8 @@ pub fn may_be_elsewhere(call: Named, pid: i32) -> bool {
         _ => None,
     };
     if let Some(leader) = leader {
-        if processes::peek(leader.into(), |p| p.needs_home()).unwrap_or(false) {
+        let needs_home = processes::peek(leader.into(), |p| p.needs_home()).unwrap_or(false);
+        if needs_home || untied::relations(leader).is_some() {
             return true;
         }
     }
@@ -97,6 +98,14 @@ fn as_own(call: Named) -> Named {
 /// for another one at its home.
 fn finish_own(call: Named, pid: u32) {
     let here = remote::result() as u32;
+    let as_before = match call {
+        Named::OwnParent => untied::relations(pid).map(|r| r.parent),
+        Named::OwnSession => untied::relations(here).map(|r| r.session),
+        _ => None,
+    };
+    if let Some(number) = as_before {
+        return remote::set_result(number.into());
+    }
     let (of, op) = match call {
         Named::OwnParent if guest(here).is_some() => return,
         Named::OwnParent => (pid, Op::GetParent),
@@ -125,7 +134,8 @@ pub fn finish(call: Named, pid: i32, a: [u64; 4]) {
         return finish_own(call, pid.unsigned_abs());
     }
     let here = remote::result();
-    if is_own(as_own(call)) && here > 0 && guest(here as u32).is_some() {
+    let stands_for_another = |pid| guest(pid).is_some() || untied::relations(pid).is_some();
+    if is_own(as_own(call)) && here > 0 && stands_for_another(here as u32) {
         return finish_own(as_own(call), pid.unsigned_abs());
     }
     let nobody = match call {

@@ -100,13 +100,14 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
     let op = Op::from_u32(c.op.get()).ok_or(EINVAL)?;
     let me = link::me().ok_or(ESRCH)?;
     let (pid, tid) = (me.known_here(c.pid.get()), me.known_here(c.tid.get()));
-    if op == Op::SignalGroup {
-        return signal_group(c, pid);
-    }
     // A call about how a thread runs may name any thread.
     let process = processes::get(process_of(pid).into());
     let place = process.as_ref().map(|p| (p.role(), p.home));
     let is_detached = process.as_ref().is_some_and(|p| p.is_detached());
+    // A group whose leader has no deputy is on the host of that.
+    if op == Op::SignalGroup && !is_detached {
+        return signal_group(c, pid);
+    }
     if let (Some((Role::Away(host), _)), true) = (place, op.is_for_host() || is_detached) {
         if host == peer {
             // Each of the two nodes takes the other one for the host, so the process is on its way.

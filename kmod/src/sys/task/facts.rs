@@ -50,6 +50,8 @@ type RawTask = bindings::task_struct;
 )]
 unsafe extern "C" {
     fn ssi_task_facts(t: *mut RawTask, f: *mut Facts);
+    fn ssi_task_has_pidfd(t: *mut RawTask) -> bool;
+    fn ssi_task_may_map_proxy(t: *mut RawTask) -> bool;
 }
 
 impl TaskRef {
@@ -59,5 +61,17 @@ impl TaskRef {
         // SAFETY: The task is referenced.
         unsafe { ssi_task_facts(self.as_ptr(), &mut f) };
         f
+    }
+
+    /// Whether somebody has a pidfd of the task.
+    pub fn has_pidfd(&self) -> bool {
+        // SAFETY: The task is referenced.
+        unsafe { ssi_task_has_pidfd(self.as_ptr()) }
+    }
+
+    /// Whether it has mapped a file that is open on another node. Also true if that cannot be told without waiting.
+    pub fn may_map_far_file(&self) -> bool {
+        // SAFETY: The task is referenced.
+        unsafe { ssi_task_may_map_proxy(self.as_ptr()) }
     }
 }
