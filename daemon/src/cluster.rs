@@ -25,6 +25,7 @@ mod serve;
 mod services;
 pub mod sessions;
 mod ties;
+mod untied;
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -119,6 +120,8 @@ pub struct Cluster {
     detached: DetachedProcesses,
     /// Notified when a service has left in a drain.
     service_held: Notify,
+    /// Notified when a process may have left this node.
+    departed: Notify,
     ports: Ports,
     membership: OnceLock<Arc<Membership>>,
 }
@@ -158,6 +161,7 @@ impl Cluster {
             sessions,
             detached,
             service_held: Notify::new(),
+            departed: Notify::new(),
             membership: OnceLock::new(),
         })
     }
@@ -248,7 +252,10 @@ impl Cluster {
                 tracing::info!(%peer, ?class, "replacing the link: its TLS keys are nearly used up");
                 self.tell(peer, Input::LinkWorn(class));
             }
-            Event::Migrated { token, outcome } => self.outgoing.moved(token, outcome),
+            Event::Migrated { token, outcome } => {
+                self.outgoing.moved(token, outcome);
+                self.departed.notify_one();
+            }
             Event::Filled { token, report } => self.outgoing.filled(token, report),
             Event::Arrived { token } => {
                 if self.incoming.arrived(token) {
@@ -258,6 +265,7 @@ impl Cluster {
             Event::Lost => {
                 tracing::warn!("events of the module were lost");
                 self.outgoing.doubt();
+                self.departed.notify_one();
                 for peer in self.peer_table().peers() {
                     // If the link still works, it is merely replaced.
                     for class in ssi::proto::wire::Class::ALL {

@@ -413,6 +413,22 @@ impl Kmod {
         }
     }
 
+    /// Like [`Kmod::detach`], for a whole family at once, whose root is the first of `members`.
+    ///
+    /// # Errors
+    /// `EBUSY` when the family needs this node; see [`Error`].
+    pub async fn detach_untied(&self, members: &[u32]) -> Result<bool, Error> {
+        let members: Vec<u8> = members.iter().flat_map(|pid| pid.to_le_bytes()).collect();
+        let asked = self
+            .call(Cmd::DetachUntied, &|w| w.bytes(Attr::Members, &members))
+            .await;
+        match asked {
+            Ok(_) => Ok(true),
+            Err(e) if e.errno() == Some(libc::EINPROGRESS) => Ok(false),
+            Err(e) => Err(e),
+        }
+    }
+
     /// Reports that a child of this daemon has the number `pid` of a process that does without this node and runs on `host`.
     ///
     /// # Errors

@@ -8,6 +8,7 @@ pub mod ipc;
 pub mod limits;
 pub mod list;
 pub mod mounts;
+pub mod orphans;
 pub mod proc;
 pub mod programs;
 pub mod service;

@@ -29,6 +29,8 @@ use crate::transport::messages::{self, Place};
 const MAX_DETACHED: usize = 8192;
 /// Longest wait until the memory of a process has left this node.
 const DETACH_IN: Duration = Duration::from_secs(600);
+/// Longest wait until a host says whether a family is untied.
+const UNTIED_IN: Duration = Duration::from_secs(30);
 /// Longest wait for the end of a keeper.
 const REPLACE_IN: Duration = Duration::from_secs(5);
 /// Name of a keeper.
@@ -105,6 +107,11 @@ impl DetachedProcesses {
         self.store.clone()
     }
 
+    /// The stubs of this node, among which the keepers are.
+    pub(super) fn stubs(&self) -> Arc<Stubs> {
+        Arc::clone(&self.stubs)
+    }
+
     /// Changes which processes these are, and stores that.
     async fn change(
         &self,
@@ -175,27 +182,9 @@ impl Cluster {
             pids.sort_by_cached_key(|pid| Reverse(proc::ancestors(*pid).len()));
             pids
         };
-        let mut all = Vec::new();
-        for pid in blocking(sort).await? {
-            let record = self.module.process(pid).await;
-            let record = record.map_err(|e| failure(pid, e))?;
-            // Others have ended meanwhile, or are at home.
-            let Some(away) = record.filter(|r| r.state.get() == STATE_AWAY) else {
-                continue;
-            };
-            let host = NodeId::new(away.node.get()).ok_or(Failure::NoProcess(pid))?;
-            all.push(Detached {
-                pid,
-                host,
-                comm: comm(&away),
-            });
-        }
+        let pids = blocking(sort).await?;
         let _detaching = self.detached.detaching.read().await;
-        // Before the first of them can outlive this node.
-        let new = all.clone();
-        self.detached
-            .change(move |known| known.extend(new.into_iter().map(|p| (p.pid, p))))
-            .await?;
+        let all = self.store_numbers(&pids).await?;
         let until = Instant::now() + DETACH_IN;
         let (mut tied, mut first) = (BTreeSet::new(), None);
         for process in &all {
@@ -213,6 +202,49 @@ impl Cluster {
             forget.await?;
         }
         first.map_or(Ok(()), Err)
+    }
+
+    /// Detaches a whole family at once, whose root is the first of `members`. Returns false if the modules find that it needs this
+    /// node. Then [`Cluster::tend_detached`] forgets its numbers again.
+    pub(super) async fn detach_family(&self, members: &[u32]) -> Result<bool, Failure> {
+        let _detaching = self.detached.detaching.read().await;
+        self.store_numbers(members).await?;
+        let until = Instant::now() + UNTIED_IN;
+        loop {
+            match self.module.detach_untied(members).await {
+                Ok(true) => break,
+                Ok(false) if Instant::now() < until => sleep(PAUSE).await,
+                Ok(false) => return Err(Failure::Unavailable("its host is silent".to_owned())),
+                Err(e) if e.errno() == Some(libc::EBUSY) => return Ok(false),
+                Err(e) => return Err(failure(0, e)),
+            }
+        }
+        self.detached.changed.notify_one();
+        Ok(true)
+    }
+
+    /// Stores the numbers of those processes that are away, before the first of them can outlive this node. Returns them.
+    async fn store_numbers(&self, pids: &[u32]) -> Result<Vec<Detached>, Failure> {
+        let mut all = Vec::new();
+        for &pid in pids {
+            let record = self.module.process(pid).await;
+            let record = record.map_err(|e| failure(pid, e))?;
+            // Others have ended meanwhile, or are at home.
+            let Some(away) = record.filter(|r| r.state.get() == STATE_AWAY) else {
+                continue;
+            };
+            let host = NodeId::new(away.node.get()).ok_or(Failure::NoProcess(pid))?;
+            all.push(Detached {
+                pid,
+                host,
+                comm: comm(&away),
+            });
+        }
+        let new = all.clone();
+        self.detached
+            .change(move |known| known.extend(new.into_iter().map(|p| (p.pid, p))))
+            .await?;
+        Ok(all)
     }
 
     async fn detach_one(&self, pid: u32, until: Instant) -> Result<(), Failure> {

@@ -161,6 +161,7 @@ async fn start(
     tasks.spawn(Arc::clone(&cluster).compare_loads());
     tasks.spawn(Arc::clone(&cluster).tend_detached());
     tasks.spawn(Arc::clone(&cluster).tend_services());
+    tasks.spawn(Arc::clone(&cluster).detach_untied());
     tasks.spawn(Arc::clone(&cluster).return_after_boot());
     tasks.spawn(Arc::clone(&cluster).tend_ports());
     let on_event = Arc::clone(&cluster);

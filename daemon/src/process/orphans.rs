@@ -1,0 +1,182 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Finds out whether anything on this machine would miss the deputies of a family that is away.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use super::proc;
+
+/// Where logind describes each session.
+const SESSIONS: &str = "/run/systemd/sessions";
+/// The line there of a session whose user has logged out.
+const LOGGED_OUT: &str = "STATE=closing";
+
+/// How a process is related to others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Relations {
+    is_stopped: bool,
+    parent: u32,
+    group: u32,
+    has_terminal: bool,
+}
+
+impl Relations {
+    fn of(pid: u32) -> Option<Self> {
+        let stat = fs::read(proc::directory(pid).join("stat")).ok()?;
+        Self::parse(&String::from_utf8_lossy(&stat))
+    }
+
+    /// Parses `/proc/PID/stat`.
+    fn parse(stat: &str) -> Option<Self> {
+        // The name of the program may have spaces and parentheses.
+        let (_, fields) = stat.rsplit_once(')')?;
+        let fields: Vec<&str> = fields.split_whitespace().collect();
+        let [state, parent, group, _session, terminal, ..] = fields[..] else {
+            return None;
+        };
+        Some(Self {
+            is_stopped: matches!(state, "T" | "t"),
+            parent: parent.parse().ok()?,
+            group: group.parse().ok()?,
+            has_terminal: terminal != "0",
+        })
+    }
+}
+
+/// The families of the processes that are `away` whose root has a parent for which `adopts` is true. Each begins with its root.
+pub fn families(away: &BTreeSet<u32>, adopts: impl Fn(u32, u32) -> bool) -> Vec<Vec<u32>> {
+    let parents = away
+        .iter()
+        .filter_map(|pid| Some((*pid, Relations::of(*pid)?.parent)));
+    let parents: BTreeMap<u32, u32> = parents.collect();
+    let mut all = group(&parents);
+    all.retain(|family| adopts(parents[&family[0]], family[0]));
+    all
+}
+
+/// Sorts processes into families by their parents. Each begins with its root.
+fn group(parents: &BTreeMap<u32, u32>) -> Vec<Vec<u32>> {
+    let mut children: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
+    for (pid, parent) in parents {
+        children.entry(*parent).or_default().push(*pid);
+    }
+    let roots = parents.iter().filter(|(_, up)| !parents.contains_key(up));
+    let family_of = |(root, _): (&u32, &u32)| {
+        let (mut family, mut at) = (vec![*root], 0);
+        while let Some(parent) = family.get(at) {
+            let below = children.remove(parent);
+            family.extend(below.into_iter().flatten());
+            at += 1;
+        }
+        family
+    };
+    roots.map(family_of).collect()
+}
+
+/// Whether nothing on this machine but the parent of its root has to do with the deputies of a family.
+pub fn is_alone(family: &[u32]) -> bool {
+    let is_unmanaged = |pid: &u32| is_unmanaged(&proc::cgroup(*pid), has_logged_out);
+    family.iter().all(is_unmanaged) && is_apart(family, &everybody())
+}
+
+/// All processes of this machine.
+fn everybody() -> BTreeMap<u32, Relations> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let numbers = entries.filter_map(|e| e.file_name().to_str()?.parse::<u32>().ok());
+    numbers
+        .filter_map(|pid| Some((pid, Relations::of(pid)?)))
+        .collect()
+}
+
+/// Whether a family has no terminal, no child among the others, and its process groups for itself. A member must lead each group:
+/// signals for a group find a process without deputies only by the number of its leader. A stopped deputy may hold signals.
+fn is_apart(family: &[u32], all: &BTreeMap<u32, Relations>) -> bool {
+    let members: BTreeSet<u32> = family.iter().copied().collect();
+    let fits = |(pid, r): (&u32, &Relations)| match members.contains(pid) {
+        true => members.contains(&r.group) && !r.has_terminal && !r.is_stopped,
+        false => !members.contains(&r.group) && !members.contains(&r.parent),
+    };
+    members.iter().all(|pid| all.contains_key(pid)) && all.iter().all(fits)
+}
+
+/// Whether no manager watches the processes of this control group, or may end them with it. That of a service does, although it
+/// is the parent of all orphans, too. So does logind, until the user has logged out.
+fn is_unmanaged(cgroup: &str, has_logged_out: impl Fn(&str) -> bool) -> bool {
+    let unit = cgroup.rsplit('/').next().unwrap_or_default();
+    match unit.strip_suffix(".scope").and_then(|n| n.split_once('-')) {
+        Some(("session", id)) => has_logged_out(id),
+        // The scopes of this daemon only apply limits.
+        Some(("unum", _)) => true,
+        _ => unit.is_empty(),
+    }
+}
+
+fn has_logged_out(session: &str) -> bool {
+    let text = fs::read_to_string(format!("{SESSIONS}/{session}"));
+    text.is_ok_and(|text| text.lines().any(|line| line == LOGGED_OUT))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn running(parent: u32, group: u32) -> Relations {
+        Relations {
+            is_stopped: false,
+            parent,
+            group,
+            has_terminal: false,
+        }
+    }
+
+    #[test]
+    fn relations_follow_the_name() {
+        let parsed = Relations::parse("7 (a) T (b) S 1 7 5 0 -1 4194304");
+        assert_eq!(parsed, Some(running(1, 7)));
+        let stopped = Relations::parse("7 (a) T 1 7 5 34816 7").unwrap();
+        assert!(stopped.is_stopped && stopped.has_terminal);
+        assert_eq!(Relations::parse("7 (a) S 1"), None);
+    }
+
+    #[test]
+    fn a_family_begins_with_its_root() {
+        let parents = BTreeMap::from([(5, 9), (7, 1), (8, 5), (9, 3)]);
+        assert_eq!(group(&parents), [vec![7], vec![9, 5, 8]]);
+    }
+
+    #[test]
+    fn groups_children_and_terminals_tie_a_family() {
+        let with = |pid, relations| {
+            let mut all = BTreeMap::from([(7, running(1, 7)), (8, running(7, 7))]);
+            all.insert(pid, relations);
+            is_apart(&[7, 8], &all)
+        };
+        assert!(with(9, running(1, 9)));
+        assert!(with(8, running(7, 8)));
+        assert!(!with(9, running(1, 7)), "a stranger in its group");
+        assert!(!with(9, running(8, 9)), "a child that has stayed");
+        assert!(!with(7, running(1, 6)), "the group of a stranger");
+        let mut member = running(7, 7);
+        member.has_terminal = true;
+        assert!(!with(8, member));
+        assert!(!is_apart(&[7], &BTreeMap::new()));
+    }
+
+    #[test]
+    fn services_and_open_sessions_are_managed() {
+        let user = "/user.slice/user-1000.slice";
+        for (cgroup, expected) in [
+            ("/".to_owned(), true),
+            (String::new(), true),
+            (format!("{user}/session-3.scope"), true),
+            (format!("{user}/unum-returned-1000.scope"), true),
+            (format!("{user}/session-4.scope"), false),
+            (format!("{user}/user@1000.service/run-7.scope"), false),
+            ("/system.slice/gitea.service".to_owned(), false),
+            ("/system.slice/gitea.service/workers".to_owned(), false),
+        ] {
+            assert_eq!(is_unmanaged(&cgroup, |id| id == "3"), expected, "{cgroup}");
+        }
+    }
+}
