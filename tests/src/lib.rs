@@ -61,6 +61,7 @@ pub mod suite;
 pub mod systemd;
 pub mod terminal;
 pub mod tool;
+pub mod untied;
 pub mod update;
 pub mod view;
 pub mod voters;
@@ -156,6 +157,7 @@ pub fn all() -> Vec<Test> {
             service::tests(),
             failures::tests(),
             drain::tests(),
+            untied::tests(),
             families::tests(),
             held::tests(),
             connections::tests(),
