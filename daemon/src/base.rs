@@ -4,6 +4,7 @@
 
 pub mod accounts;
 pub mod address_pool;
+pub mod administrators;
 pub mod audit;
 pub mod clock;
 pub mod command;

@@ -91,8 +91,29 @@ fn passwords(cluster: &Cluster) -> Result<()> {
     logs_in(PASSWORD)
 }
 
+/// The group of the administrators counts if only a name service knows it, and no longer when it is gone.
+fn administrators(cluster: &Cluster) -> Result<()> {
+    const RECORD: &str = "/run/userdb/ssi.group";
+    let ends_with = |status: i32| {
+        let ask =
+            "setpriv --reuid 65534 --regid 65534 --groups 4242 ssictl ssh off 2>&1; echo status $?";
+        eventually(SOON, || {
+            let said = cluster.sh(N1, ask)?;
+            Ok((!said.ends_with(&format!("status {status}"))).then_some(said))
+        })
+    };
+    let record = r#"{"groupName":"ssi","gid":4242}"#;
+    let add = format!("mkdir -p /run/userdb && echo '{record}' >{RECORD} && getent group ssi");
+    let group = cluster.sh(N1, &add)?;
+    ensure!(group.contains(":4242:"), "n1 has the group {group}");
+    ends_with(0)?;
+    cluster.sh(N1, &format!("rm {RECORD}"))?;
+    ends_with(4)
+}
+
 /// A user that is added on one node can log in with the password on another one, on which the daemon does not run.
 fn everywhere(cluster: &Cluster) -> Result<()> {
+    administrators(cluster)?;
     let add = format!(
         "ssictl group add lab && ssictl user add anna --group lab --group sudo --no-password \
          --real-name 'Anna Ö.' && echo '{PASSWORD}' | ssictl user passwd anna"

@@ -20,8 +20,9 @@ use unum_state::accounts::Accounts as OfCluster;
 use crate::base::command;
 use crate::base::name_service;
 use crate::base::record_list;
-use crate::base::user::ADMINISTRATORS;
 
+/// Members of this group have the same rights as root.
+pub const ADMINISTRATORS: &str = "ssi";
 /// Accounts of one kind that are compared between nodes. Accounts with higher numbers are left out.
 pub const MAX_ACCOUNTS: usize = 6000;
 /// Longest name that is compared. The tools of Debian allow 32 characters.
@@ -301,6 +302,16 @@ pub fn names(kind: Kind, ids: &[u32]) -> Result<Names, String> {
     Ok(found)
 }
 
+/// Finds the number of a group on this node, also of one of a directory service. This may take seconds.
+///
+/// # Errors
+/// When a directory service does not answer.
+pub fn group_id(name: &str) -> io::Result<Option<u32>> {
+    let answer = look_up(Kind::Group, &[], [name.to_owned()], LOOK_UP_IN);
+    let found = parse(Kind::Group, &answer.map_err(io::Error::other)?);
+    Ok(found.into_keys().next())
+}
+
 /// Asks the name services of this node for accounts with these names or numbers, or only the named services. The daemon is
 /// linked statically, so it cannot load their libraries.
 fn look_up(
@@ -495,5 +506,7 @@ mod tests {
             Ok(names(&[(0, "root")]))
         );
         assert_eq!(super::names(Kind::Group, &[0]), Ok(names(&[(0, "root")])));
+        assert_eq!(group_id("root").unwrap(), Some(0));
+        assert_eq!(group_id("no-such-group").unwrap(), None);
     }
 }

@@ -16,11 +16,10 @@ use serde_json::{Value, json};
 use unum_state::Unique;
 use unum_state::accounts::{Accounts as OfCluster, User};
 
-use crate::base::accounts::{Accounts, Kind};
+use crate::base::accounts::{Accounts, Kind, group_id};
 use crate::base::command;
 use crate::base::files::remove;
 use crate::base::record_list::{self, OWN_FILES, files_of_others, kept_files, own_files};
-use crate::base::user::group_here;
 
 /// Readable for everybody, like passwd(5).
 const PUBLIC: u32 = 0o644;
@@ -136,8 +135,9 @@ pub fn write(dir: &Path, cluster: Unique, accounts: &OfCluster) -> io::Result<Wr
     let (secret, public): (Vec<_>, Vec<_>) = wanted
         .iter()
         .partition(|(_, entry)| matches!(entry, Entry::File { mode: SECRET, .. }));
+    let shadow = group_id(SHADOW)?;
     for (name, entry) in secret.into_iter().chain(public) {
-        replace(dir, name, entry)?;
+        replace(dir, name, entry, shadow)?;
     }
     list_files(dir, cluster, &all, &wanted.keys().cloned().collect())?;
     let is_new = |(_, user): &(&String, &User)| {
@@ -310,11 +310,11 @@ fn list_files(
         return Ok(());
     }
     let text = record_list::text(cluster, wanted);
-    replace(dir, OWN_FILES, &Entry::File { text, mode: PUBLIC })
+    replace(dir, OWN_FILES, &Entry::File { text, mode: PUBLIC }, None)
 }
 
-/// Replaces an entry atomically, unless it is as wanted already.
-fn replace(dir: &Path, name: &str, entry: &Entry) -> io::Result<()> {
+/// Replaces an entry atomically, unless it is as wanted already. `shadow` is the number of [`SHADOW`].
+fn replace(dir: &Path, name: &str, entry: &Entry, shadow: Option<u32>) -> io::Result<()> {
     let (path, next) = (dir.join(name), dir.join(".unum-new"));
     match entry {
         Entry::Link { to } => {
@@ -334,7 +334,7 @@ fn replace(dir: &Path, name: &str, entry: &Entry) -> io::Result<()> {
             let mut file: File = options.open(&next)?;
             // Screen lockers check passwords as a member of this group. Only root can give it a file.
             if *mode == SECRET
-                && let Some(group) = group_here(SHADOW)
+                && let Some(group) = shadow
                 && fchown(&file, None, Some(group)).is_ok()
             {
                 file.set_permissions(Permissions::from_mode(FOR_SHADOW))?;

@@ -34,10 +34,11 @@ use unum_state::State;
 
 use self::lock::LockSession;
 use self::outcome::{Nothing, Outcome, answer, from_value, invalid};
+use crate::base::administrators::Administrators;
 use crate::base::quota::Quota;
 use crate::base::release::OwnRelease;
 use crate::base::sockets::{self, Sockets};
-use crate::base::user::User;
+use crate::base::user::{User, uid_of};
 use crate::cluster::lifecycle::Lifecycle;
 use crate::transport::network::accepted;
 
@@ -101,18 +102,18 @@ pub fn listen(path: &Path, sockets: &mut Sockets) -> Result<UnixListener, Error>
 /// Serves the socket for as long as the daemon runs.
 pub async fn serve(listener: UnixListener, lifecycle: Arc<Lifecycle>) {
     let users = Quota::new(MAX_CONNECTIONS, MAX_CONNECTIONS_OF_ALL);
+    let administrators = Arc::new(Administrators::of_machine());
     loop {
         let Some((stream, _)) = accepted(listener.accept().await).await else {
             continue;
         };
-        let user = match User::of(&stream) {
-            Ok(user) => user,
+        let uid = match uid_of(&stream) {
+            Ok(uid) => uid,
             Err(e) => {
                 tracing::warn!("cannot find out which user connected: {e}");
                 continue;
             }
         };
-        let uid = user.uid;
         let Some(counted) = users.enter(uid, uid == 0) else {
             tracing::warn!(
                 uid,
@@ -120,9 +121,13 @@ pub async fn serve(listener: UnixListener, lifecycle: Arc<Lifecycle>) {
             );
             continue;
         };
-        let lifecycle = Arc::clone(&lifecycle);
+        let (lifecycle, administrators) = (Arc::clone(&lifecycle), Arc::clone(&administrators));
         tokio::spawn(async move {
-            if let Err(e) = converse(stream, lifecycle, user).await {
+            let ended = match User::of(&stream, &administrators).await {
+                Ok(user) => converse(stream, lifecycle, user).await,
+                Err(e) => Err(varlink::Error::Io(e)),
+            };
+            if let Err(e) = ended {
                 tracing::debug!(uid, "connection ended: {:#}", anyhow::Error::from(e));
             }
             drop(counted);

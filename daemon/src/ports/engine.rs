@@ -20,7 +20,7 @@ use nix::unistd::Pid;
 use ssi::proto::id::NodeId;
 
 use crate::base::config::Ports;
-use crate::base::{files, user};
+use crate::base::{accounts, files};
 use crate::pki::{alone, certificate};
 use crate::ports::signer::{SEED_BYTES, Signer};
 use crate::ports::trust;
@@ -141,8 +141,10 @@ impl Engine {
         let is_installed = PATH
             .split(':')
             .any(|dir| Path::new(dir).join(PROGRAM).exists());
-        let group = user::group_here(USER).filter(|_| is_installed);
-        let group = group.ok_or(Error::Missing)?;
+        if !is_installed {
+            return Err(Error::Missing);
+        }
+        let group = accounts::group_id(USER)?.ok_or(Error::Missing)?;
         DirBuilder::new()
             .recursive(true)
             .mode(0o750)
@@ -199,7 +201,7 @@ impl Engine {
             .open(&new)?;
         file.set_permissions(Permissions::from_mode(mode))?;
         if mode & 0o040 != 0 {
-            chown(&new, None, user::group_here(USER))?;
+            chown(&new, None, accounts::group_id(USER)?)?;
         }
         file.write_all(content)?;
         fs::rename(new, path)
