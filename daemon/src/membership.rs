@@ -24,6 +24,7 @@ pub mod recovery;
 mod serve;
 mod services;
 mod ssh;
+mod ssh_certificate;
 mod times;
 
 use std::collections::BTreeMap;
@@ -278,6 +279,7 @@ impl Membership {
         tasks.spawn(Arc::clone(&membership).write_accounts());
         tasks.spawn(accounts::make_homes(homeless));
         tasks.spawn(Arc::clone(&membership).keep_ssh());
+        tasks.spawn(Arc::clone(&membership).keep_host_certificate());
         tasks.spawn(Arc::clone(&membership).watch_majority());
         tasks.spawn(Arc::clone(&membership).watch_own_end());
         tasks.spawn(unum_raft::lock_client::keep_time(

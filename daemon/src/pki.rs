@@ -10,6 +10,7 @@ pub mod alone;
 pub mod authority;
 pub mod certificate;
 pub mod seal;
+pub mod ssh;
 pub mod tls;
 pub mod token;
 

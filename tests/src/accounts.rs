@@ -67,6 +67,28 @@ fn hop(cluster: &Cluster, from: Node) -> Result<Option<String>> {
     Ok(Some(said.join(" ")))
 }
 
+/// A client that knows nothing but the authority of the cluster trusts each node.
+fn certificates(cluster: &Cluster) -> Result<()> {
+    const KNOWN: &str = "/root/authority";
+    cluster.sh(N1, &format!("ssictl ssh authority >{KNOWN}"))?;
+    for to in cluster.nodes() {
+        // sshd punishes an address from which many logins fail.
+        eventually(SOON, || {
+            let files = cluster.sh(to, "ls /etc/ssh/sshd_config.d")?;
+            Ok((!files.contains("unum-certificate.conf")).then(|| format!("{to} has {files}")))
+        })?;
+        let ssh = format!(
+            "ssh -F /dev/null -i /etc/ssh/keys/root -o BatchMode=yes -o StrictHostKeyChecking=yes \
+             -o GlobalKnownHostsFile=/dev/null -o UserKnownHostsFile={KNOWN} {to} true 2>&1; echo status $?"
+        );
+        eventually(SOON, || {
+            let said = cluster.sh(N1, &ssh)?;
+            Ok((!said.ends_with("status 0")).then_some(said))
+        })?;
+    }
+    cluster.sh(N1, &format!("rm {KNOWN}")).map(drop)
+}
+
 /// Anna changes her own password on any node, if she knows the present one, and nobody else's.
 fn passwords(cluster: &Cluster) -> Result<()> {
     const OTHER: &str = "another one";
@@ -135,6 +157,7 @@ anna 700";
     cluster.on_all(&cluster.nodes(), |node| cluster.sh(node, NEW_KEYS))?;
     ensure!(hop(cluster, N3)?.is_none(), "ssh needs no password already");
     cluster.sh(N1, "ssictl ssh on")?;
+    certificates(cluster)?;
     let all = Some("anna@n1 anna@n2 anna@n3".to_owned());
     eventually(SOON, || {
         let said = hop(cluster, N3)?;

@@ -9,7 +9,8 @@ use clap::{Args, Subcommand, ValueEnum};
 use nix::unistd::getuid;
 use unum_api::account::{
     AccountsReply, AddGroupParameters, AddUserParameters, AddedReply, RemoveAccountParameters,
-    SetMemberParameters, SetPasswordParameters, SetSshLoginsParameters, UserChangedReply,
+    SetMemberParameters, SetPasswordParameters, SetSshLoginsParameters, SshAuthorityReply,
+    UserChangedReply,
 };
 
 use crate::fail::Fail;
@@ -124,6 +125,8 @@ pub(crate) enum Ssh {
     On,
     /// They need one, as without a cluster
     Off,
+    /// Print the lines for known_hosts with which another machine trusts all nodes
+    Authority,
 }
 
 impl UserCommand {
@@ -229,10 +232,21 @@ pub(crate) fn group(socket: &Path, command: GroupCommand) -> Result<(), Fail> {
     }
 }
 
-/// Lets users log in by ssh from node to node without a password, or ends that.
+/// Lets users log in by ssh from node to node without a password, ends that, or prints how others know the nodes.
 pub(crate) fn ssh(socket: &Path, ssh: Ssh) -> Result<(), Fail> {
-    let on = ssh == Ssh::On;
-    ask::order(socket, "SetSshLogins", &SetSshLoginsParameters { on })
+    let set = |on| ask::order(socket, "SetSshLogins", &SetSshLoginsParameters { on });
+    match ssh {
+        Ssh::On => set(true),
+        Ssh::Off => set(false),
+        Ssh::Authority => {
+            let reply: SshAuthorityReply =
+                ask::once(socket, "SshAuthority", &serde_json::json!({}))?;
+            reply
+                .known_hosts
+                .iter()
+                .try_for_each(|line| out::line(line))
+        }
+    }
 }
 
 fn add_user(socket: &Path, a: UserAdd) -> Result<(), Fail> {

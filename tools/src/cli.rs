@@ -93,9 +93,9 @@ pub(crate) enum Command {
     Group(GroupCommand),
     /// Let the users of the cluster log in by ssh from node to node without a password
     Ssh {
-        /// on: on all nodes from now on; off: no longer
+        /// on: on all nodes from now on; off: no longer; authority: print lines for known_hosts
         #[arg(value_enum)]
-        logins: Ssh,
+        action: Ssh,
     },
     /// Show the latest events of all nodes
     Events(Events),

@@ -101,7 +101,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         Command::Drain(a) => drain::drain(socket, &a),
         Command::User(command) => account::user(socket, command),
         Command::Group(command) => account::group(socket, command),
-        Command::Ssh { logins } => account::ssh(socket, logins),
+        Command::Ssh { action } => account::ssh(socket, action),
         Command::Events(a) => events::events(socket, &a),
         Command::Audit(AuditCommand::Verify(a)) => audit::verify(&a),
         Command::Version(a) => show::version(socket, a.output),

@@ -128,6 +128,13 @@ pub struct SetSshLoginsParameters {
     pub on: bool,
 }
 
+/// Answer of `SshAuthority`.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct SshAuthorityReply {
+    /// Lines for `known_hosts`: one with `@cert-authority`, then those with `@revoked`.
+    pub known_hosts: Vec<String>,
+}
+
 /// Answer of `Accounts`.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct AccountsReply {

@@ -191,6 +191,7 @@ pub fn examples() -> BTreeMap<&'static str, Example> {
         "RemoveGroup" account::RemoveAccountParameters => Nothing,
         "SetMember" account::SetMemberParameters => Nothing,
         "SetSshLogins" account::SetSshLoginsParameters => Nothing,
+        "SshAuthority" Nothing => account::SshAuthorityReply,
     };
     let addresses = Example {
         parameters: json!({ "addresses": {} }),

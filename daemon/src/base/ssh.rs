@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
 //! The files with which OpenSSH lets users of the cluster log in from node to node without a password. This is its
-//! host-based authentication: a node vouches for its users with its host key.
+//! host-based authentication: a node vouches for its users with its host key. Two further files let sshd present a host
+//! certificate.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -20,6 +21,10 @@ use crate::base::files::remove;
 pub const DIR: &str = "/etc/ssh";
 /// Settings of sshd.
 const SERVER: &str = "sshd_config.d/unum-hosts.conf";
+/// The host certificate. With the usual name, ssh would offer it to other nodes, which believe only the key.
+const CERTIFICATE: &str = "unum-host-cert.pub";
+/// The setting with which sshd presents it.
+const PRESENT: &str = "sshd_config.d/unum-certificate.conf";
 /// Settings of ssh.
 const CLIENT: &str = "ssh_config.d/unum-hosts.conf";
 /// Host keys, which ssh and sshd read after those in `ssh_known_hosts`.
@@ -42,6 +47,10 @@ type Part = String;
 /// The files, in the order in which they are written: those come first with which sshd checks each login, and that for which
 /// it needs a signal comes last.
 const FILES: [&str; 4] = [HOSTS, KEYS, CLIENT, SERVER];
+/// The files for the host certificate. They are written apart from the others, which must not wait for a certificate.
+const CERTIFICATE_FILES: [&str; 2] = [CERTIFICATE, PRESENT];
+/// The files that sshd may have read before a login begins.
+const NEED_RELOAD: [&str; 3] = [SERVER, CERTIFICATE, PRESENT];
 
 /// The parts of [`FILES`] that follow from the replicated state on the node `own`.
 fn parts(state: &State, own: NodeId) -> [Part; 4] {
@@ -63,20 +72,17 @@ fn parts(state: &State, own: NodeId) -> [Part; 4] {
             continue;
         }
         let address = member.addr.ip().to_canonical();
-        let mut names = vec![node.to_string()];
-        if member.name != names[0] {
-            names.push(member.name.clone());
-        }
+        let names = member.ssh_names(*node);
         // Writing to a string does not fail.
         let _ = write!(
             client,
-            "Host {}\n    HostName {address}\nHost {} {address}\n    HostbasedAuthentication yes\n",
-            names.join(" "),
+            "Host {}\n    HostName {address}\nHost {}\n    HostbasedAuthentication yes\n",
+            names[..names.len() - 1].join(" "),
             names.join(" "),
         );
         let own_keys = member.ssh.keys.iter();
         for key in own_keys.filter(|key| !shared.contains(key.as_str())) {
-            let _ = writeln!(keys, "{},{address} {key}", names.join(","));
+            let _ = writeln!(keys, "{} {key}", names.join(","));
         }
         let strangers_there = state.ssh_strangers(member);
         if users.is_subset(&strangers_there) {
@@ -88,6 +94,7 @@ fn parts(state: &State, own: NodeId) -> [Part; 4] {
         }
         let _ = writeln!(hosts, "{address}");
     }
+    keys.extend(revocations(state).into_iter().map(|line| line + "\n"));
     client.push_str("Match all\n");
     let users: Vec<&str> = users.into_iter().collect();
     let _ = write!(
@@ -96,6 +103,12 @@ fn parts(state: &State, own: NodeId) -> [Part; 4] {
         users.join(",")
     );
     all
+}
+
+/// The lines for `known_hosts` that refuse the nodes that are gone, with or without a certificate.
+pub fn revocations(state: &State) -> Vec<String> {
+    let keys = state.revoked_ssh_keys().into_iter();
+    keys.map(|key| format!("@revoked * {key}")).collect()
 }
 
 /// The text of a file with another part of this daemon. The lines of others stay.
@@ -120,7 +133,38 @@ fn with_part(text: &str, part: &str) -> String {
 /// # Errors
 /// When a file cannot be written, or sshd cannot be told. Where a file cannot be written, nobody is trusted.
 pub fn write(dir: &Path, state: &State, own: NodeId, must_reload: &AtomicBool) -> io::Result<()> {
-    let written = write_parts(dir, &parts(state, own), must_reload);
+    apply(dir, FILES.into_iter().zip(parts(state, own)), must_reload)
+}
+
+/// Has sshd present the host certificate in `line`, or none. `must_reload` is as for [`write`].
+///
+/// # Errors
+/// When a file cannot be written, or sshd cannot be told.
+pub fn write_certificate(
+    dir: &Path,
+    line: Option<&str>,
+    must_reload: &AtomicBool,
+) -> io::Result<()> {
+    let setting = format!("HostCertificate {}\n", dir.join(CERTIFICATE).display());
+    let parts = line.map(|line| [format!("{line}\n"), setting]);
+    let parts = CERTIFICATE_FILES.into_iter().zip(parts.unwrap_or_default());
+    apply(dir, parts, must_reload)
+}
+
+/// The line with the host certificate that [`write_certificate`] has written.
+pub fn certificate(dir: &Path) -> Option<String> {
+    let text = fs::read_to_string(dir.join(CERTIFICATE)).ok()?;
+    let line = text.lines().find(|line| !line.starts_with('#'));
+    line.map(str::to_owned)
+}
+
+/// Writes the parts of these files, and tells sshd if it has to know.
+fn apply(
+    dir: &Path,
+    parts: impl Iterator<Item = (&'static str, Part)>,
+    must_reload: &AtomicBool,
+) -> io::Result<()> {
+    let written = write_parts(dir, parts, must_reload);
     // In tests, the directory is not that of sshd.
     if must_reload.load(Ordering::Relaxed) && dir == Path::new(DIR) {
         reload()?;
@@ -129,9 +173,13 @@ pub fn write(dir: &Path, state: &State, own: NodeId, must_reload: &AtomicBool) -
     written
 }
 
+fn all_files() -> impl Iterator<Item = &'static str> {
+    FILES.into_iter().chain(CERTIFICATE_FILES)
+}
+
 /// Whether this daemon has written to any of the files.
 pub fn has_parts(dir: &Path) -> bool {
-    let files = FILES.iter().map(|file| dir.join(file));
+    let files = all_files().map(|file| dir.join(file));
     let mut texts =
         files.flat_map(|path| [fs::read_to_string(aside(&path)), fs::read_to_string(path)]);
     texts.any(|text| text.is_ok_and(|text| text.contains(BEGIN)))
@@ -143,7 +191,11 @@ pub fn has_parts(dir: &Path) -> bool {
 /// When a file cannot be written.
 pub fn clear(dir: &Path) -> io::Result<()> {
     let must_reload = AtomicBool::new(false);
-    let cleared = write_parts(dir, &FILES.map(|_| Part::new()), &must_reload);
+    let cleared = write_parts(
+        dir,
+        all_files().map(|file| (file, Part::new())),
+        &must_reload,
+    );
     // Without the files, the old settings of sshd let nobody in.
     if must_reload.into_inner()
         && dir == Path::new(DIR)
@@ -154,18 +206,22 @@ pub fn clear(dir: &Path) -> io::Result<()> {
     cleared
 }
 
-fn write_parts(dir: &Path, parts: &[Part; 4], must_reload: &AtomicBool) -> io::Result<()> {
+fn write_parts(
+    dir: &Path,
+    parts: impl Iterator<Item = (&'static str, Part)>,
+    must_reload: &AtomicBool,
+) -> io::Result<()> {
     let mut result = Ok(());
-    for (file, part) in FILES.iter().zip(parts) {
+    for (file, part) in parts {
         let path = dir.join(file);
         let was_there = path.exists();
-        let replaced = replace(&path, part);
+        let replaced = replace(&path, &part);
         let has_changed = match &replaced {
             Ok(has_changed) => *has_changed,
             // It may have another name now.
             Err(_) => was_there && !path.exists(),
         };
-        if *file == SERVER && has_changed {
+        if NEED_RELOAD.contains(&file) && has_changed {
             must_reload.store(true, Ordering::Relaxed);
         }
         result = result.and(replaced.map(drop));
@@ -406,6 +462,24 @@ mod tests {
         assert!(hosts.starts_with("other.example\n"), "{hosts}");
         assert!(hosts.contains(&address(&changed, 2)), "{hosts}");
         assert!(!dir.join(HOSTS).with_extension("unum-old").exists());
+    }
+
+    #[test]
+    fn sshd_is_told_of_a_certificate_when_it_changes() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let needs_reload = |line: &str| {
+            let must_reload = AtomicBool::new(false);
+            let parts = [(CERTIFICATE, format!("{line}\n"))];
+            write_parts(dir, parts.into_iter(), &must_reload).unwrap();
+            must_reload.into_inner()
+        };
+        write_certificate(dir, Some("one"), &AtomicBool::new(false)).unwrap();
+        assert_eq!(certificate(dir).as_deref(), Some("one"));
+        assert!(dir.join(PRESENT).exists() && has_parts(dir));
+        assert!(!needs_reload("one") && needs_reload("two"));
+        clear(dir).unwrap();
+        assert!(all_files().all(|file| !dir.join(file).exists()));
     }
 
     #[test]

@@ -105,6 +105,7 @@ impl Cluster {
             Request::Raft(_)
             | Request::Admit(_)
             | Request::Certify(_)
+            | Request::CertifyHost(_)
             | Request::TakeSeal(_)
             | Request::GiveSeal(_)
             | Request::Retire(_)

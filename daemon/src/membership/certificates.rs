@@ -32,7 +32,7 @@ fn authorities(state: &State) -> String {
 
 impl Membership {
     /// The CA with its decrypted private key, and its generation.
-    fn authority(&self, state: &State) -> Result<(Authority, u32), Failure> {
+    pub(super) fn authority(&self, state: &State) -> Result<(Authority, u32), Failure> {
         let unfounded = || Failure::from(Refusal::NotFounded);
         let authority = &state.cluster.as_ref().ok_or_else(unfounded)?.authority;
         let key = self.unseal(&authority.sealed_key)?;

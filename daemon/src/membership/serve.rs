@@ -58,6 +58,7 @@ impl Membership {
                 .certify(from, &certify.request)
                 .await
                 .map(Answer::Certified),
+            Request::CertifyHost(_) => self.certify_host(from).await.map(Answer::HostCertified),
             Request::TakeSeal(take) => {
                 if self.status().leader != Some(from) {
                     return Err(Failure::declined(

@@ -106,15 +106,16 @@ impl Membership {
         cause.keys = self.host_keys().await?;
         let mut present = State::clone(&state);
         let mut news = None;
-        // Until this node has compared its own accounts with those of the cluster, what it said last holds.
-        if let Some(written) = &cause.written
-            && let Some(own) = present.nodes.get_mut(&self.own)
-        {
-            let host = Host {
+        if let Some(own) = present.nodes.get_mut(&self.own) {
+            let mut host = Host {
                 keys: cause.keys.clone(),
-                strangers: written.strangers.clone(),
-                users_added: written.accounts.users_added(),
+                ..own.ssh.clone()
             };
+            // Until this node has compared its own accounts with those of the cluster, what it said of them last holds.
+            if let Some(written) = &cause.written {
+                host.strangers.clone_from(&written.strangers);
+                host.users_added = written.accounts.users_added();
+            }
             if own.ssh != host {
                 own.ssh = host.clone();
                 news = Some((own.epoch, host));

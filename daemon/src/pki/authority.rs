@@ -233,6 +233,11 @@ impl Authority {
         self.issuer.key().serialize_pem()
     }
 
+    /// The private key as PKCS #8.
+    pub(super) fn key_der(&self) -> Vec<u8> {
+        self.issuer.key().serialize_der()
+    }
+
     /// The fingerprint of the CA certificate.
     pub fn fingerprint(&self) -> unum_api::hash::Hash {
         certificate::fingerprint(&self.cert)

@@ -205,7 +205,7 @@ pub struct Call {
     /// The content.
     #[prost(
         oneof = "Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26"
     )]
     pub request: Option<Request>,
 }
@@ -276,6 +276,9 @@ pub enum Request {
     /// Check that no program of the node has this address.
     #[prost(message, tag = "25")]
     IsAddressFree(Address),
+    /// Issue a certificate for the caller's host key of ssh.
+    #[prost(message, tag = "26")]
+    CertifyHost(membership::CertifyHost),
 }
 
 /// Asks for the processes that use the processors of a node most.
@@ -330,7 +333,7 @@ pub struct Reply {
     /// The content. Only an [`Answer::Progress`] is followed by further answers.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
     )]
     pub answer: Option<Answer>,
 }
@@ -386,6 +389,9 @@ pub enum Answer {
     /// The message server of the node.
     #[prost(message, tag = "17")]
     PortServer(PortServer),
+    /// The certificate for the host key.
+    #[prost(message, tag = "18")]
+    HostCertified(membership::HostCertified),
 }
 
 /// The message server of a node, through which programs talk by name.

@@ -126,6 +126,9 @@ pub struct Gone {
     pub why: Why,
     /// [`Candidate::nonce`] of the command by which the node joined.
     pub nonce: Unique,
+    /// Its host keys of ssh, which are revoked. Since format 3.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ssh_keys: Vec<String>,
 }
 
 /// The replicated state.
@@ -479,6 +482,7 @@ impl State {
             since,
             why,
             nonce: member.nonce,
+            ssh_keys: member.ssh.keys.clone(),
         };
         self.forget_revoked(now_ms);
         self.revoke(&gone.fingerprints, MAX_REVOKED)?;

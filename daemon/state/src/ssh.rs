@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use ssi::proto::id::NodeId;
 
 use crate::{Member, Refusal, State};
 
@@ -58,7 +59,28 @@ impl Host {
     }
 }
 
+impl Member {
+    /// The names by which ssh knows this member, which is `node`. The last one is its address.
+    pub fn ssh_names(&self, node: NodeId) -> Vec<String> {
+        let address = self.addr.ip().to_canonical();
+        let mut names = vec![node.to_string(), self.name.clone(), address.to_string()];
+        names.dedup();
+        names
+    }
+}
+
 impl State {
+    /// The host keys of the nodes that are gone. A key that a member has is not among them: the machine has joined again, or
+    /// was a copy of that member.
+    pub fn revoked_ssh_keys(&self) -> BTreeSet<&str> {
+        let of_gone = self.gone.values().flat_map(|gone| &gone.ssh_keys);
+        let mut keys: BTreeSet<&str> = of_gone.map(String::as_str).collect();
+        for key in self.nodes.values().flat_map(|member| &member.ssh.keys) {
+            keys.remove(key.as_str());
+        }
+        keys
+    }
+
     /// The users of the cluster for whom a node does not vouch: those whose names belong to other people there, and those
     /// who were added since it looked for such people.
     pub fn ssh_strangers<'a>(&'a self, member: &'a Member) -> BTreeSet<&'a str> {
@@ -86,8 +108,8 @@ impl State {
 mod tests {
     use super::*;
     use crate::accounts::Command as Change;
-    use crate::testing::{id, of_nodes, user};
-    use crate::{Command, Outcome};
+    use crate::testing::{NOW_MS, id, of_nodes, user};
+    use crate::{Command, Outcome, Why};
 
     const KEY: &str = "ssh-ed25519 AAAAC3Nza+/=";
 
@@ -149,6 +171,23 @@ mod tests {
         add(&mut state, "ben", 20_001);
         assert_eq!(strangers(&state, 1), ["ben"]);
         assert_eq!(strangers(&state, 2), ["anna", "ben"]);
+    }
+
+    #[test]
+    fn the_key_of_a_node_that_is_gone_is_revoked_unless_a_member_has_it() {
+        let mut state = of_nodes(2);
+        assert_eq!(say(&mut state, 2, host(&[], 0)), Outcome::Done);
+        assert!(state.revoked_ssh_keys().is_empty());
+        let remove = Command::Remove {
+            node: id(2),
+            since: state.nodes[&id(2)].epoch,
+            why: Why::Removed,
+            now_ms: NOW_MS,
+        };
+        assert!(matches!(state.apply(&remove), Outcome::Gone { .. }));
+        assert_eq!(state.revoked_ssh_keys(), BTreeSet::from([KEY]));
+        assert_eq!(say(&mut state, 1, host(&[], 0)), Outcome::Done);
+        assert!(state.revoked_ssh_keys().is_empty());
     }
 
     #[test]

@@ -12,6 +12,7 @@ use crate::members::{SOON, ok, whole};
 use crate::packages;
 
 const PASSWORD: &str = "correct horse";
+const CERTIFICATE: &str = "/etc/ssh/unum-host-cert.pub";
 /// Lets ssh take the password from a program, in place of a terminal.
 const ASKS: &str = "/home/user/password";
 
@@ -52,8 +53,11 @@ pub(super) fn everywhere(cluster: &Cluster) -> Result<()> {
     type_script(cluster, N1, &add)?;
     for &on in &nodes {
         eventually(SOON, || {
-            let look = "test -d /home/anna && id anna; cut -sd , -f 1 /etc/ssh/ssh_known_hosts2 | grep '^n' | uniq | wc -l";
-            let said = cluster.sh(on, look)?;
+            let look = format!(
+                "test -d /home/anna -a -e {CERTIFICATE} && id anna
+                cut -sd , -f 1 /etc/ssh/ssh_known_hosts2 | grep '^n' | uniq | wc -l"
+            );
+            let said = cluster.sh(on, &look)?;
             let is_ready = said.contains("(sudo)") && said.ends_with("\n3");
             Ok((!is_ready).then(|| format!("{on} says {said}")))
         })?;
@@ -99,7 +103,16 @@ pub(super) fn everywhere(cluster: &Cluster) -> Result<()> {
         SERVER,
         "ssictl node leave --remove-accounts; rm -r /home/anna",
     )?;
+    cluster.sh(SERVER, &format!("! test -e {CERTIFICATE}"))?;
     purge(cluster, SERVER)?;
-    cluster.on_all(&nodes, |on| cluster.sh(on, OLD_KEYS))?;
-    whole(cluster, N1, &["n1", "n2"])
+    whole(cluster, N1, &["n1", "n2"])?;
+    let known = cluster.sh(N1, "ssictl ssh authority && ssictl ssh off")?;
+    let key = cluster.sh(
+        SERVER,
+        "cut -d ' ' -f 1,2 /etc/ssh/ssh_host_ed25519_key.pub",
+    )?;
+    ensure!(known.contains(&format!("@revoked * {key}")), "{known}");
+    cluster
+        .on_all(&nodes, |on| cluster.sh(on, OLD_KEYS))
+        .map(drop)
 }

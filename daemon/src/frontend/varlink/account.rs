@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use unum_api::account::{
     self, AccountsReply, AddGroupParameters, AddUserParameters, AddedReply,
     RemoveAccountParameters, SetMemberParameters, SetPasswordParameters, SetSshLoginsParameters,
-    UserChangedReply,
+    SshAuthorityReply, UserChangedReply,
 };
 use unum_api::failure::Failure;
 use unum_state::accounts::{Command, PasswordHash, Refusal, User};
@@ -41,6 +41,7 @@ impl Connection {
                         Err(e) => invalid(&e),
                     },)*
                     "Accounts" => answer(self.accounts().await),
+                    "SshAuthority" => answer(self.ssh_authority().await),
                     _ => return None,
                 }
             };
@@ -214,6 +215,12 @@ impl Connection {
             Ok(Nothing {})
         };
         (p.on.to_string(), result.await)
+    }
+
+    async fn ssh_authority(&self) -> Result<SshAuthorityReply, Failure> {
+        let cluster = self.lifecycle.cluster()?;
+        let known_hosts = cluster.membership()?.known_hosts().await?;
+        Ok(SshAuthorityReply { known_hosts })
     }
 
     async fn uid_of(&self, name: &str) -> Result<u32, Failure> {

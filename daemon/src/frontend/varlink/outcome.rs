@@ -151,6 +151,7 @@ fn advice(code: &str) -> Option<&'static str> {
         "number-taken-on-node" => "without --uid or --gid, the cluster chooses a free number",
         "no-user" => "`ssictl user ls` lists the users of the cluster",
         "no-group" => "`ssictl group add` adds it",
+        "ssh-off" => "`ssictl ssh on` gives each node one",
         "older-release" => "`ssictl cluster status` says which nodes are missing",
         "other-cluster" => {
             "`ssictl cluster token create` prints a command with the right address and hash"

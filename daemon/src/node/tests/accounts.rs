@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use unum_api::account::{AccountsReply, AddedReply};
+use unum_api::account::{AccountsReply, AddedReply, SshAuthorityReply};
 
 use super::*;
 
@@ -132,7 +132,8 @@ fn a_node_that_leaves_loses_the_trust_of_sshd_and_keeps_the_accounts() {
     }
     let _: Nothing = two.call("Leave", json!({ "force": true })).unwrap();
     wait_for("the end of its key", || {
-        !file(1, "ssh_known_hosts2").contains("KEY2")
+        let keys = file(1, "ssh_known_hosts2");
+        keys.contains("\n@revoked * ssh-ed25519 KEY2\n") && keys.matches("KEY2").count() == 1
     });
     assert_eq!(file(2, "ssh_known_hosts2") + &file(2, "shosts.equiv"), "");
     assert!(record(&pair, 2, "anna.user").is_some());
@@ -141,4 +142,50 @@ fn a_node_that_leaves_loses_the_trust_of_sshd_and_keeps_the_accounts() {
     let gone = json!({ "force": true, "remove_accounts": true });
     let _: Nothing = one.call("Leave", gone).unwrap();
     assert!(record(&pair, 1, "anna.user").is_none());
+}
+
+#[test]
+fn a_node_has_a_host_certificate_of_the_present_authority_until_it_leaves() {
+    const KEYS: [&str; 2] = [
+        "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAILi7axADMWfOcrne2pEb/aED4KUmFHiGq0U3aICFQHzH",
+        "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAINhW6589+2EZaAmBobkUsBM/PqyAMQJ5wOMs5xFguZ0/",
+    ];
+    let pair = Pair::new();
+    let (one, two) = (pair.start(1), pair.start(2));
+    linked(&one, &two, 1);
+    wait_for("both up", || one.state(2) == "up" && two.state(1) == "up");
+    for (machine, key) in [1, 2].into_iter().zip(KEYS) {
+        fs::create_dir_all(pair.ssh(machine)).unwrap();
+        fs::write(pair.ssh(machine).join("ssh_host_ed25519_key.pub"), key).unwrap();
+    }
+    let certificate = |machine| crate::base::ssh::certificate(&pair.ssh(machine));
+    let known_hosts = || {
+        let reply: SshAuthorityReply = one.call("SshAuthority", json!({})).unwrap();
+        reply.known_hosts
+    };
+    // The second node does not vote, so it has to ask for its certificate.
+    let _: Nothing = one.call("SetSshLogins", json!({ "on": true })).unwrap();
+    wait_for("certificates", || {
+        certificate(1).is_some() && certificate(2).is_some()
+    });
+    let (first, before) = (certificate(2), known_hosts());
+    assert!(
+        before.len() == 1 && before[0].starts_with("@cert-authority n1,"),
+        "{before:?}"
+    );
+
+    let _: Nothing = one.call("RotateAuthority", json!({})).unwrap();
+    wait_for("the next certificate", || certificate(2) != first);
+    assert_ne!(known_hosts(), before);
+    wait_for("the end of the first authority", || {
+        one.membership().state().authorities().count() == 1
+    });
+
+    let _: Nothing = two.call("Leave", json!({ "force": true })).unwrap();
+    assert_eq!(certificate(2), None);
+    let revoked = format!("@revoked * {}", KEYS[1]);
+    wait_for("the end of its key", || known_hosts().contains(&revoked));
+    assert!(!known_hosts()[0].contains(",n2,"));
+    let _: Nothing = one.call("SetSshLogins", json!({ "on": false })).unwrap();
+    wait_for("the end of all", || certificate(1).is_none());
 }

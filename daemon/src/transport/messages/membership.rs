@@ -145,6 +145,18 @@ pub struct Certified {
     pub authorities: String,
 }
 
+/// Asks for a certificate for the calling node's host key of ssh, which is in the replicated state.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct CertifyHost {}
+
+/// A host certificate of a node.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct HostCertified {
+    /// The certificate, in the binary form of OpenSSH.
+    #[prost(bytes = "vec", tag = "1")]
+    pub certificate: Vec<u8>,
+}
+
 /// The key that decrypts the private key of the CA. A node must have it to become a voter.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct TakeSeal {

@@ -164,6 +164,7 @@ fn requests() -> Vec<Request> {
         Request::SendHome(ties::SendHome { uid: 0, home: 1 }),
         Request::IsAddressFree(Address { ipv4: 0x0a4d_0064 }),
         Request::MeetPorts(port_server()),
+        Request::CertifyHost(CertifyHost {}),
     ]
 }
 
@@ -276,6 +277,9 @@ fn answers() -> Vec<Answer> {
             left_out: 1,
         }),
         Answer::PortServer(port_server()),
+        Answer::HostCertified(HostCertified {
+            certificate: vec![0, 3],
+        }),
     ]
 }
 

@@ -84,6 +84,7 @@ impl Request {
             | Request::AskTies(_)
             | Request::SendHome(_)
             | Request::IsAddressFree(_)
+            | Request::CertifyHost(_)
             | Request::MeetPorts(_) => 13,
         }
     }

@@ -33,6 +33,7 @@ impl Kind {
             Request::Cancel(_)
             | Request::Admit(_)
             | Request::Certify(_)
+            | Request::CertifyHost(_)
             | Request::TakeSeal(_)
             | Request::GiveSeal(_)
             | Request::Retire(_)
