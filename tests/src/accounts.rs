@@ -219,8 +219,15 @@ fn import(cluster: &Cluster) -> Result<()> {
         output.evidence()
     );
     cluster.sh(N2, "userdel ben")?;
+    cluster.sh(N1, "groupadd -g 1007 team && usermod -aG team ben")?;
     let said = cluster.sh(N1, "ssictl user import ben")?;
-    ensure!(said.ends_with("but is in sudo only here"), "{said:?}");
+    let end = "but is in sudo only here\ngroup team (1007) exists on all nodes";
+    ensure!(said.ends_with(end), "{said:?}");
+    eventually(SOON, || {
+        let said = cluster.sh(N2, "id ben; true")?;
+        Ok((!said.contains("1007(team)")).then(|| format!("n2 says {said:?}")))
+    })?;
+    cluster.sh(N1, "ssictl group rm team && groupdel team")?;
     cluster.sh(N1, "ssictl group join sudo ben")?;
     let want = "uid=1006(ben) gid=1006(ben) groups=1006(ben),27(sudo)";
     let knows = |node: Node| {

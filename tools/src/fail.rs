@@ -216,7 +216,7 @@ impl Fail {
 
 /// Escapes control characters. Names of files and processes may contain them, and must not send commands to the
 /// terminal.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     let chars = text.chars().map(|c| match c.is_control() {
         true => c.escape_debug().to_string(),
         false => c.to_string(),

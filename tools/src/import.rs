@@ -2,15 +2,17 @@
 
 //! `ssictl user import`: makes the accounts of this machine accounts of the cluster, with their names and numbers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
 
 use clap::Args;
-use unum_api::account::{AccountsReply, AddUserParameters, AddedReply, PasswordHash};
+use unum_api::account::{
+    AccountsReply, AddGroupParameters, AddUserParameters, AddedReply, PasswordHash,
+};
 
-use crate::fail::Fail;
+use crate::fail::{Fail, printable};
 use crate::{ask, out};
 
 /// The numbers that Debian gives to people.
@@ -30,7 +32,7 @@ struct Files<'a> {
     shadow: &'a str,
 }
 
-/// Adds each user to the cluster. Prints what became of them, and what to do about those who were refused.
+/// Adds each user to the cluster, and the groups of people that the user is in. Prints what became of them, and what to do about those who were refused.
 pub(crate) fn import(socket: &Path, a: &UserImport) -> Result<(), Fail> {
     let read = |path: &str| fs::read_to_string(path).map_err(|e| Fail::unreadable(path, &e));
     let (passwd, group) = (read("/etc/passwd")?, read("/etc/group")?);
@@ -47,50 +49,107 @@ pub(crate) fn import(socket: &Path, a: &UserImport) -> Result<(), Fail> {
         return Err(Fail::said(text, ""));
     }
     let mut refused = 0;
+    let mut groups = BTreeSet::new();
     for (name, user) in users {
-        if !a.names.is_empty() && !a.names.contains(&name) {
-            continue;
+        if a.names.is_empty() || a.names.contains(&name) {
+            let added = add_user(socket, &cluster, &name, user);
+            match report(&name, added)? {
+                true => groups.extend(groups_of(&files, &name).0),
+                false => refused += 1,
+            }
         }
-        if let Some(known) = cluster.users.iter().find(|known| known.name == name) {
-            match user {
-                Ok(user) if user.parameters.uid != Some(known.uid) => {
-                    refused += 1;
-                    out::line(&format!(
-                        "{name} stays as it is: the cluster has another user of that name, with the number {}",
-                        known.uid
-                    ))?;
-                }
-                _ => out::line(&format!("{name} is in the cluster already"))?,
-            }
-            continue;
-        }
-        let added = user.and_then(|user| {
-            let reply: AddedReply = ask::once(socket, "AddUser", &user.parameters)?;
-            Ok((reply, user.left_out))
-        });
-        match added {
-            Ok((reply, left_out)) => {
-                let but = match left_out.is_empty() {
-                    true => String::new(),
-                    false => format!(", but is in {} only here", left_out.join(", ")),
-                };
-                let number = reply.number;
-                out::line(&format!("{name} ({number}) exists on all nodes{but}"))?;
-            }
-            Err(fail) if fail.reason().is_some() => {
-                refused += 1;
-                out::line(&format!("{name} stays as it is: {}", fail.advice()))?;
-            }
-            Err(fail) => return Err(fail),
+    }
+    for name in groups {
+        let gid = group_id(&group, &name).and_then(|gid| gid.parse().ok());
+        let added = add_group(socket, &cluster, &name, gid);
+        if !report(&format!("group {name}"), added)? {
+            refused += 1;
         }
     }
     match refused {
         0 => Ok(()),
         n => Err(Fail::said(
-            format!("{n} users were not taken over; nothing about them has changed"),
+            format!("{n} accounts were not taken over; nothing about them has changed"),
             "",
         )),
     }
+}
+
+/// Adds a user unless the cluster has that one. Returns what there is to say about the user.
+fn add_user(
+    socket: &Path,
+    cluster: &AccountsReply,
+    name: &str,
+    user: Result<Found, Fail>,
+) -> Result<String, Fail> {
+    if let Some(known) = cluster.users.iter().find(|known| known.name == name) {
+        let uid = user.map_or(Some(known.uid), |user| user.parameters.uid);
+        return compare("user", known.uid, uid);
+    }
+    let user = user?;
+    let reply: AddedReply = ask::once(socket, "AddUser", &user.parameters)?;
+    let but = match user.left_out.is_empty() {
+        true => String::new(),
+        false => format!(", but is in {} only here", user.left_out.join(", ")),
+    };
+    Ok(format!("({}) exists on all nodes{but}", reply.number))
+}
+
+/// As [`add_user`], for a group.
+fn add_group(
+    socket: &Path,
+    cluster: &AccountsReply,
+    name: &str,
+    gid: Option<u32>,
+) -> Result<String, Fail> {
+    if let Some(known) = cluster.groups.iter().find(|known| known.name == name) {
+        return compare("group", known.gid, gid);
+    }
+    let name = name.to_owned();
+    let reply: AddedReply = ask::once(socket, "AddGroup", &AddGroupParameters { name, gid })?;
+    Ok(format!("({}) exists on all nodes", reply.number))
+}
+
+/// Compares the numbers of two accounts with one name.
+fn compare(kind: &str, in_cluster: u32, here: Option<u32>) -> Result<String, Fail> {
+    if here == Some(in_cluster) {
+        return Ok("is in the cluster already".to_owned());
+    }
+    let text = format!("the cluster has another {kind} of that name, with the number {in_cluster}");
+    Err(Fail::refused("account-exists", text))
+}
+
+/// Prints what became of an account, and returns whether the cluster has it.
+///
+/// # Errors
+/// A failure other than a refusal, after which it is of no use to go on.
+fn report(account: &str, added: Result<String, Fail>) -> Result<bool, Fail> {
+    let fail = match added {
+        Ok(text) => return out::line(&format!("{account} {text}")).map(|()| true),
+        Err(fail) if fail.reason().is_some() => fail,
+        Err(fail) => return Err(fail),
+    };
+    out::line(&format!("{account} stays as it is: {}", advice(&fail)))?;
+    Ok(false)
+}
+
+/// A refusal with the way out. The hints of the daemon are for new accounts, whose names and numbers are free to choose.
+fn advice(fail: &Fail) -> String {
+    let way_out = match fail.reason() {
+        Some("exists-on-node") => {
+            "if that is the same account, give it the number of this one there (`usermod -u`, `groupmod -g`, then `chown` \
+             its files); if not, rename one of them (`usermod -l`, `groupmod -n`)"
+        }
+        Some("account-exists") => {
+            "if that is the same account, give it this number here (`usermod -u`, `groupmod -g`, then `chown` its files); \
+             if not, rename it here (`usermod -l`, `groupmod -n`)"
+        }
+        Some("number-taken-on-node" | "account-number-taken") => {
+            "give it a number here that no node uses (`usermod -u`, `groupmod -g`, then `chown` its files)"
+        }
+        _ => return fail.advice(),
+    };
+    format!("{}; {way_out}", printable(fail.message()))
 }
 
 /// A user who can be taken over.
@@ -234,6 +293,24 @@ mod tests {
         let ben = all.remove("ben").unwrap().unwrap_err();
         assert!(ben.message().contains("groupadd ben"), "{ben:?}");
         assert_eq!(hash_of(files.shadow, "ben"), None);
+    }
+
+    #[test]
+    fn each_collision_has_a_way_out() {
+        assert!(compare("user", 1000, Some(1000)).is_ok());
+        let other = compare("user", 1000, Some(1001)).unwrap_err();
+        assert!(advice(&other).contains("number 1000; if that is the same"));
+        for reason in [
+            "exists-on-node",
+            "number-taken-on-node",
+            "account-number-taken",
+        ] {
+            let said = advice(&Fail::refused(reason, "taken"));
+            assert!(
+                said.starts_with("taken; ") && said.contains("usermod -u"),
+                "{said}"
+            );
+        }
     }
 
     #[test]
