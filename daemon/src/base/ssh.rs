@@ -408,6 +408,26 @@ mod tests {
     }
 
     #[test]
+    fn only_the_key_of_a_node_that_was_removed_is_revoked() {
+        for (why, is_revoked) in [
+            (unum_state::Why::Removed, true),
+            (unum_state::Why::Left, false),
+        ] {
+            let mut state = state();
+            state.apply(&Command::Remove {
+                node: id(2),
+                since: state.nodes[&id(2)].epoch,
+                why,
+                now_ms: 0,
+            });
+            let [_, keys, ..] = parts(&state, id(1));
+            let lines: Vec<&str> = keys.lines().filter(|l| l.contains("KEYn2")).collect();
+            let wanted = is_revoked.then_some("@revoked * ssh-ed25519 KEYn2");
+            assert_eq!(lines, wanted.as_slice());
+        }
+    }
+
+    #[test]
     fn a_key_of_two_nodes_is_not_trusted() {
         let mut state = state();
         let key = state.nodes[&id(1)].ssh.keys[0].clone();

@@ -126,7 +126,7 @@ pub struct Gone {
     pub why: Why,
     /// [`Candidate::nonce`] of the command by which the node joined.
     pub nonce: Unique,
-    /// Its host keys of ssh, which are revoked. Since format 3.
+    /// Its host keys of ssh, which are revoked. None if it has left by itself. Since format 3.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ssh_keys: Vec<String>,
 }
@@ -482,7 +482,11 @@ impl State {
             since,
             why,
             nonce: member.nonce,
-            ssh_keys: member.ssh.keys.clone(),
+            // A machine that leaves by itself deletes its certificate, and people go on to log in to it.
+            ssh_keys: match why {
+                Why::Left => Vec::new(),
+                Why::Removed | Why::Dead => member.ssh.keys.clone(),
+            },
         };
         self.forget_revoked(now_ms);
         self.revoke(&gone.fingerprints, MAX_REVOKED)?;

@@ -107,11 +107,7 @@ pub(super) fn everywhere(cluster: &Cluster) -> Result<()> {
     purge(cluster, SERVER)?;
     whole(cluster, N1, &["n1", "n2"])?;
     let known = cluster.sh(N1, "ssictl ssh authority && ssictl ssh off")?;
-    let key = cluster.sh(
-        SERVER,
-        "cut -d ' ' -f 1,2 /etc/ssh/ssh_host_ed25519_key.pub",
-    )?;
-    ensure!(known.contains(&format!("@revoked * {key}")), "{known}");
+    ensure!(known.contains(",n2,") && !known.contains(",n3,"), "{known}");
     cluster
         .on_all(&nodes, |on| cluster.sh(on, OLD_KEYS))
         .map(drop)

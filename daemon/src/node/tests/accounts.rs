@@ -133,7 +133,7 @@ fn a_node_that_leaves_loses_the_trust_of_sshd_and_keeps_the_accounts() {
     let _: Nothing = two.call("Leave", json!({ "force": true })).unwrap();
     wait_for("the end of its key", || {
         let keys = file(1, "ssh_known_hosts2");
-        keys.contains("\n@revoked * ssh-ed25519 KEY2\n") && keys.matches("KEY2").count() == 1
+        keys.contains("KEY1") && !keys.contains("KEY2")
     });
     assert_eq!(file(2, "ssh_known_hosts2") + &file(2, "shosts.equiv"), "");
     assert!(record(&pair, 2, "anna.user").is_some());
@@ -183,9 +183,8 @@ fn a_node_has_a_host_certificate_of_the_present_authority_until_it_leaves() {
 
     let _: Nothing = two.call("Leave", json!({ "force": true })).unwrap();
     assert_eq!(certificate(2), None);
-    let revoked = format!("@revoked * {}", KEYS[1]);
-    wait_for("the end of its key", || known_hosts().contains(&revoked));
-    assert!(!known_hosts()[0].contains(",n2,"));
+    wait_for("the end of its name", || !known_hosts()[0].contains(",n2,"));
+    assert_eq!(known_hosts().len(), 1, "people may still log in to it");
     let _: Nothing = one.call("SetSshLogins", json!({ "on": false })).unwrap();
     wait_for("the end of all", || certificate(1).is_none());
 }
