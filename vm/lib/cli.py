@@ -38,7 +38,7 @@ NODE is `2` or `n2`. The environment variable CLUSTER names the cluster (default
   --checkers  turns the stock kernel's own checkers on
   --systemd   process 1 is systemd, and ssid a service of it; not with --template
   --overlay   the root file system is a tmpfs over a disk that is only read, and not ext4
-  --apps      takes a larger disk image, with PostgreSQL, Redis, ZeroMQ, curl, tmux, vim and make
+  --apps      takes a larger disk image, with PostgreSQL, Redis, ZeroMQ, curl, vim and make
   --no-ssi    only boots; neither module nor ssid
   --no-form   leaves it at ssid on each: they are in no cluster
   --bench     takes module and programs of build/bench/, which are not for use
