@@ -2,7 +2,7 @@
 
 //! `ssictl user import`: makes the accounts of this machine accounts of the cluster, with their names and numbers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
@@ -10,6 +10,7 @@ use std::time::SystemTime;
 use clap::Args;
 use unum_api::account::{
     AccountsReply, AddGroupParameters, AddUserParameters, AddedReply, PasswordHash,
+    SetMemberParameters,
 };
 
 use crate::fail::{Fail, printable};
@@ -42,28 +43,50 @@ pub(crate) fn import(socket: &Path, a: &UserImport) -> Result<(), Fail> {
         group: &group,
         shadow: &shadow,
     };
-    let users = users(&files, today());
+    take_over(socket, &files, &a.names)
+}
+
+/// As [`import`], for the users in `files` with these names, or for all.
+fn take_over(socket: &Path, files: &Files<'_>, names: &[String]) -> Result<(), Fail> {
+    let users = users(files, today());
     let cluster: AccountsReply = ask::once(socket, "Accounts", &serde_json::json!({}))?;
-    if let Some(name) = a.names.iter().find(|name| !users.contains_key(*name)) {
+    if let Some(name) = names.iter().find(|name| !users.contains_key(*name)) {
         let text = format!("/etc/passwd has no user {name} with a number from 1000 to 59999");
         return Err(Fail::said(text, ""));
     }
     let mut refused = 0;
-    let mut groups = BTreeSet::new();
+    let mut groups = BTreeMap::<String, Vec<String>>::new();
     for (name, user) in users {
-        if a.names.is_empty() || a.names.contains(&name) {
-            let added = add_user(socket, &cluster, &name, user);
-            match report(&name, added)? {
-                true => groups.extend(groups_of(&files, &name).0),
-                false => refused += 1,
-            }
+        if !names.is_empty() && !names.contains(&name) {
+            continue;
+        }
+        let uid = number_of(files.passwd, &name).and_then(|uid| uid.parse().ok());
+        if !report(&name, add_user(socket, &cluster, &name, uid, user))? {
+            refused += 1;
+            continue;
+        }
+        for group in groups_of(files, &name).0 {
+            groups.entry(group).or_default().push(name.clone());
         }
     }
-    for name in groups {
-        let gid = group_id(&group, &name).and_then(|gid| gid.parse().ok());
+    for (name, members) in groups {
+        let gid = number_of(files.group, &name).and_then(|gid| gid.parse().ok());
         let added = add_group(socket, &cluster, &name, gid);
         if !report(&format!("group {name}"), added)? {
+            // A membership goes by name, so it would count for another group of that name.
             refused += 1;
+            continue;
+        }
+        for user in members {
+            let parameters = SetMemberParameters {
+                user,
+                group: name.clone(),
+                member: true,
+            };
+            if let Err(fail) = ask::order(socket, "SetMember", &parameters) {
+                report(&format!("{} in {name}", parameters.user), Err(fail))?;
+                refused += 1;
+            }
         }
     }
     match refused {
@@ -75,15 +98,15 @@ pub(crate) fn import(socket: &Path, a: &UserImport) -> Result<(), Fail> {
     }
 }
 
-/// Adds a user unless the cluster has that one. Returns what there is to say about the user.
+/// Adds a user, without further groups, unless the cluster has that one. Returns what there is to say about the user.
 fn add_user(
     socket: &Path,
     cluster: &AccountsReply,
     name: &str,
+    uid: Option<u32>,
     user: Result<Found, Fail>,
 ) -> Result<String, Fail> {
     if let Some(known) = cluster.users.iter().find(|known| known.name == name) {
-        let uid = user.map_or(Some(known.uid), |user| user.parameters.uid);
         return compare("user", known.uid, uid);
     }
     let user = user?;
@@ -175,7 +198,7 @@ fn users(files: &Files<'_>, today: i64) -> BTreeMap<String, Result<Found, Fail>>
             return None;
         };
         let uid: u32 = uid.parse().ok().filter(|uid| PEOPLE.contains(uid))?;
-        let own_group = group_id(files.group, name);
+        let own_group = number_of(files.group, name);
         if own_group.is_none_or(|own| own != gid) {
             let fail = Fail::refused(
                 "other-group",
@@ -188,7 +211,7 @@ fn users(files: &Files<'_>, today: i64) -> BTreeMap<String, Result<Found, Fail>>
         if let Some(limit) = limit(files.shadow, name, today) {
             return Some((name.to_owned(), Err(Fail::refused("limited", limit))));
         }
-        let (groups, left_out) = groups_of(files, name);
+        let (_, left_out) = groups_of(files, name);
         let parameters = AddUserParameters {
             name: name.to_owned(),
             uid: Some(uid),
@@ -197,7 +220,7 @@ fn users(files: &Files<'_>, today: i64) -> BTreeMap<String, Result<Found, Fail>>
             real_name: real_name.split(',').next().map(str::to_owned),
             home: Some(home.to_owned()),
             shell: Some(shell.to_owned()),
-            groups: Some(groups),
+            groups: None,
             password: hash_of(files.shadow, name),
         };
         let found = Found {
@@ -227,8 +250,9 @@ fn limit(shadow: &str, user: &str, today: i64) -> Option<String> {
         .then(|| format!("{user} has to change the password first, at the next login here"))
 }
 
-fn group_id<'a>(group: &'a str, name: &str) -> Option<&'a str> {
-    let mut lines = group.lines().map(|line| line.split(':'));
+/// The number of an account in passwd(5) or group(5).
+fn number_of<'a>(file: &'a str, name: &str) -> Option<&'a str> {
+    let mut lines = file.lines().map(|line| line.split(':'));
     lines.find_map(|mut fields| (fields.next() == Some(name)).then(|| fields.nth(1))?)
 }
 
@@ -268,7 +292,70 @@ fn hash_of(shadow: &str, user: &str) -> Option<PasswordHash> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::os::unix::net::UnixListener;
+    use std::sync::mpsc;
+    use std::thread;
+
+    use serde_json::{Value, json};
+    use unum_api::INTERFACE;
+    use unum_api::account::User;
+
     use super::*;
+
+    /// Plays a cluster that has the users ben and carol, and a node with another group `lab`. Tells each membership that
+    /// it is asked for.
+    fn daemon(listener: &UnixListener, memberships: &mpsc::Sender<String>) {
+        let users = [("ben", 1001), ("carol", 2000)].map(|(name, uid)| User {
+            name: name.to_owned(),
+            uid,
+            ..User::default()
+        });
+        for stream in listener.incoming() {
+            let mut stream = stream.unwrap();
+            let call = BufReader::new(&stream).split(0).next().unwrap().unwrap();
+            let call: Value = serde_json::from_slice(&call).unwrap();
+            let p = &call["parameters"];
+            let tell = |user: &Value, group: &Value| {
+                let [user, group] = [user, group].map(|name| name.as_str().unwrap());
+                memberships.send(format!("{user} in {group}")).unwrap();
+            };
+            for group in p["groups"].as_array().into_iter().flatten() {
+                tell(&p["name"], group);
+            }
+            let reply = match call["method"].as_str().unwrap().rsplit('.').next() {
+                Some("Accounts") => json!({"parameters": {"users": users, "groups": []}}),
+                Some("SetMember") => {
+                    tell(&p["user"], &p["group"]);
+                    json!({"parameters": {}})
+                }
+                _ if p["name"] == "lab" => json!({
+                    "error": format!("{INTERFACE}.Refused"),
+                    "parameters": {"message": "taken", "reason": "exists-on-node"},
+                }),
+                _ => json!({"parameters": AddedReply::default()}),
+            };
+            write!(stream, "{reply}\0").unwrap();
+        }
+    }
+
+    #[test]
+    fn people_join_only_the_groups_that_were_taken_over() {
+        let files = Files {
+            passwd: "anna:x:1000:1000::/a:/bin/sh\nben:x:1001:1001::/b:/bin/sh\ncarol:x:1002:100::/c:/bin/sh\n",
+            group: "anna:x:1000:\nben:x:1001:\nlab:x:1005:anna,ben\nteam:x:1006:anna,ben,carol\n",
+            shadow: "",
+        };
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("socket");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let (tell, memberships) = mpsc::channel();
+        thread::spawn(move || daemon(&listener, &tell));
+        let fail = take_over(&socket, &files, &[]).unwrap_err();
+        assert!(fail.message().starts_with("2 accounts"), "{fail:?}");
+        let memberships: Vec<String> = memberships.try_iter().collect();
+        assert_eq!(memberships, ["anna in team", "ben in team"]);
+    }
 
     #[test]
     fn people_are_found_with_their_groups_and_passwords() {
@@ -287,7 +374,7 @@ mod tests {
         } = all.remove("anna").unwrap().unwrap();
         assert_eq!((anna.uid, anna.gid), (Some(1000), Some(1001)));
         assert_eq!(anna.real_name.as_deref(), Some("Anna"));
-        assert_eq!(anna.groups, Some(vec!["team".to_owned()]));
+        assert_eq!(groups_of(&files, "anna").0, ["team"]);
         assert_eq!(left_out, ["sudo"]);
         assert_eq!(anna.password, Some(PasswordHash("$y$hash".to_owned())));
         let ben = all.remove("ben").unwrap().unwrap_err();
