@@ -124,7 +124,7 @@ impl Membership {
         let shared = present.shared_ssh_keys();
         if state.ssh_logins && !shared.is_empty() {
             tracing::warn!(
-                "ssh still asks for passwords, because several nodes have the same host keys: give each machine its own"
+                "ssh still asks for passwords, because several machines have the same host keys: give each machine its own"
             );
         }
         let (dir, own, must_reload) = (self.ssh_dir.clone(), self.own, Arc::clone(must_reload));

@@ -129,6 +129,9 @@ pub struct Gone {
     /// Its host keys of ssh, which are revoked. None if it has left by itself. Since format 3.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ssh_keys: Vec<String>,
+    /// Its host keys that another machine had too when it left. They are trusted for no node. Since format 3.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared_ssh_keys: Vec<String>,
 }
 
 /// The replicated state.
@@ -474,6 +477,10 @@ impl State {
         if self.nodes.len() == 1 {
             return Err(Refusal::LastNode);
         }
+        let shared = self.shared_ssh_keys();
+        let keys = member.ssh.keys.iter().cloned();
+        let (shared_ssh_keys, own_keys): (Vec<_>, Vec<_>) =
+            keys.partition(|key| shared.contains(key.as_str()));
         let gone = Gone {
             name: member.name.clone(),
             fingerprints: member.fingerprints(),
@@ -487,11 +494,18 @@ impl State {
                 Why::Left => Vec::new(),
                 Why::Removed | Why::Dead => member.ssh.keys.clone(),
             },
+            shared_ssh_keys,
         };
         self.forget_revoked(now_ms);
         self.revoke(&gone.fingerprints, MAX_REVOKED)?;
         self.epoch = gone.epoch;
         self.nodes.remove(&node);
+        if why == Why::Left {
+            // The machine may have been removed before, and have joined again with the same keys.
+            for earlier in self.gone.values_mut() {
+                earlier.ssh_keys.retain(|key| !own_keys.contains(key));
+            }
+        }
         self.gone.insert(node, gone);
         Arc::make_mut(&mut self.locks).end_of_node(node, since);
         self.forget_accuser(node);

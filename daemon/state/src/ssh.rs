@@ -91,10 +91,11 @@ impl State {
         known.chain(later).collect()
     }
 
-    /// The host keys that more than one node has, because the machines are copies. Such a key does not say which node has
-    /// signed with it.
+    /// The host keys of members that another machine has too, because the machines are copies. Such a key does not say which
+    /// machine has signed with it, also when the other one is no longer a member.
     pub fn shared_ssh_keys(&self) -> BTreeSet<&str> {
-        let mut seen = BTreeSet::new();
+        let of_gone = self.gone.values().flat_map(|gone| &gone.shared_ssh_keys);
+        let mut seen: BTreeSet<&String> = of_gone.collect();
         let nodes = self.nodes.values();
         // A node may have the same key in two files.
         let all = nodes.flat_map(|member| member.ssh.keys.iter().collect::<BTreeSet<_>>());
@@ -117,6 +118,25 @@ mod tests {
         let node = id(node);
         let since = state.nodes[&node].epoch;
         state.apply(&Command::SetSshHost { node, since, host })
+    }
+
+    fn remove(state: &mut State, node: u16, why: Why) {
+        let remove = Command::Remove {
+            node: id(node),
+            since: state.nodes[&id(node)].epoch,
+            why,
+            now_ms: NOW_MS,
+        };
+        assert!(matches!(state.apply(&remove), Outcome::Gone { .. }));
+    }
+
+    /// A cluster in which n2 and n3 have the same key.
+    fn with_copies() -> State {
+        let mut state = of_nodes(3);
+        for node in [2, 3] {
+            assert_eq!(say(&mut state, node, host(&[], 0)), Outcome::Done);
+        }
+        state
     }
 
     fn host(strangers: &[&str], users_added: u64) -> Host {
@@ -178,13 +198,7 @@ mod tests {
         let mut state = of_nodes(2);
         assert_eq!(say(&mut state, 2, host(&[], 0)), Outcome::Done);
         assert!(state.revoked_ssh_keys().is_empty());
-        let remove = Command::Remove {
-            node: id(2),
-            since: state.nodes[&id(2)].epoch,
-            why: Why::Removed,
-            now_ms: NOW_MS,
-        };
-        assert!(matches!(state.apply(&remove), Outcome::Gone { .. }));
+        remove(&mut state, 2, Why::Removed);
         assert_eq!(state.revoked_ssh_keys(), BTreeSet::from([KEY]));
         assert_eq!(say(&mut state, 1, host(&[], 0)), Outcome::Done);
         assert!(state.revoked_ssh_keys().is_empty());
@@ -201,5 +215,35 @@ mod tests {
         assert!(state.shared_ssh_keys().is_empty());
         assert_eq!(say(&mut state, 2, host(&[], 0)), Outcome::Done);
         assert_eq!(state.shared_ssh_keys(), BTreeSet::from([KEY]));
+    }
+
+    #[test]
+    fn a_key_stays_shared_when_the_copy_is_gone() {
+        for why in [Why::Removed, Why::Dead, Why::Left] {
+            let mut state = with_copies();
+            remove(&mut state, 3, why);
+            assert_eq!(state.shared_ssh_keys(), BTreeSet::from([KEY]));
+            assert_eq!(say(&mut state, 2, Host::default()), Outcome::Done);
+            assert!(state.shared_ssh_keys().is_empty(), "no member has it");
+        }
+    }
+
+    #[test]
+    fn a_machine_that_came_back_and_has_left_is_not_revoked() {
+        let mut state = of_nodes(3);
+        for (node, why) in [(2, Why::Removed), (3, Why::Left)] {
+            assert_eq!(say(&mut state, node, host(&[], 0)), Outcome::Done);
+            assert!(state.shared_ssh_keys().is_empty());
+            remove(&mut state, node, why);
+        }
+        assert!(state.revoked_ssh_keys().is_empty());
+    }
+
+    #[test]
+    fn a_machine_stays_revoked_when_its_copy_leaves() {
+        let mut state = with_copies();
+        remove(&mut state, 3, Why::Removed);
+        remove(&mut state, 2, Why::Left);
+        assert_eq!(state.revoked_ssh_keys(), BTreeSet::from([KEY]));
     }
 }
