@@ -4,6 +4,7 @@
 //! that is no longer a member is worth nothing.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use ssi::proto::id::NodeId;
@@ -63,7 +64,10 @@ impl Member {
     /// The names by which ssh knows this member, which is `node`. The last one is its address.
     pub fn ssh_names(&self, node: NodeId) -> Vec<String> {
         let address = self.addr.ip().to_canonical();
-        let mut names = vec![node.to_string(), self.name.clone(), address.to_string()];
+        let mut names = vec![node.to_string(), self.name.clone()];
+        // With a name that is an address, the node could pass for the machine that has it.
+        names.retain(|name| name.parse::<IpAddr>().is_err());
+        names.push(address.to_string());
         names.dedup();
         names
     }
@@ -245,5 +249,13 @@ mod tests {
         remove(&mut state, 3, Why::Removed);
         remove(&mut state, 2, Why::Left);
         assert_eq!(state.revoked_ssh_keys(), BTreeSet::from([KEY]));
+    }
+
+    #[test]
+    fn a_name_that_is_an_address_is_left_out() {
+        let mut member = of_nodes(2).nodes.remove(&id(2)).unwrap();
+        assert_eq!(member.ssh_names(id(2)), ["n2", "host-2", "10.0.0.2"]);
+        member.name = "10.0.0.1".to_owned();
+        assert_eq!(member.ssh_names(id(2)), ["n2", "10.0.0.2"]);
     }
 }
