@@ -305,11 +305,21 @@ pub fn names(kind: Kind, ids: &[u32]) -> Result<Names, String> {
 /// Finds the number of a group on this node, also of one of a directory service. This may take seconds.
 ///
 /// # Errors
-/// When a directory service does not answer.
+/// When a directory service does not answer in time. One that fails at once seems to have no such group.
 pub fn group_id(name: &str) -> io::Result<Option<u32>> {
-    let answer = look_up(Kind::Group, &[], [name.to_owned()], LOOK_UP_IN);
-    let found = parse(Kind::Group, &answer.map_err(io::Error::other)?);
-    Ok(found.into_keys().next())
+    group_id_from(|services| look_up(Kind::Group, services, [name.to_owned()], LOOK_UP_IN))
+}
+
+/// Asks the files first, so that a group of this machine does not depend on a directory service, and then all services.
+fn group_id_from(ask: impl Fn(&[String]) -> Result<String, String>) -> io::Result<Option<u32>> {
+    let find = |services: &[String]| -> io::Result<Option<u32>> {
+        let answer = ask(services).map_err(io::Error::other)?;
+        Ok(parse(Kind::Group, &answer).into_keys().next())
+    };
+    match find(&["files".to_owned()])? {
+        None => find(&[]),
+        found => Ok(found),
+    }
 }
 
 /// Asks the name services of this node for accounts with these names or numbers, or only the named services. The daemon is
@@ -508,5 +518,18 @@ mod tests {
         assert_eq!(super::names(Kind::Group, &[0]), Ok(names(&[(0, "root")])));
         assert_eq!(group_id("root").unwrap(), Some(0));
         assert_eq!(group_id("no-such-group").unwrap(), None);
+    }
+
+    #[test]
+    fn a_group_in_the_files_needs_no_directory() {
+        let find = |files: &str, all: Result<&str, &str>| {
+            group_id_from(|services| match services {
+                [only] if only == "files" => Ok(files.to_owned()),
+                _ => all.map(str::to_owned).map_err(str::to_owned),
+            })
+        };
+        assert_eq!(find("ssi:x:991:\n", Err("silent")).unwrap(), Some(991));
+        assert_eq!(find("", Ok("ssi:x:4242:\n")).unwrap(), Some(4242));
+        assert!(find("", Err("silent")).is_err());
     }
 }
