@@ -237,6 +237,10 @@ fn losses(cluster: &Cluster) -> Result<()> {
     hop(&away, "count", Doing::Sleeping, N2)?;
     let start = Start::system(&["sleep", "1000"]).io(Io::Terminal);
     let mut here = Proc::start(cluster, &start)?;
+    eventually(SOON, || {
+        let name = task(cluster, N1, here.pid())?.map(|task| task.comm);
+        Ok((name.as_deref() != Some("sleep")).then(|| format!("it is still {name:?}")))
+    })?;
     let output = cluster.ssictl_within(N2, &["drain", "n1", "--dry-run"], SHUT_DOWN)?;
     let warnings = [
         format!("when n1 goes down, {} count loses ", away.pid()),
@@ -279,16 +283,22 @@ fn sockets(cluster: &Cluster) -> Result<()> {
     let others = cluster.on_all(&cluster.nodes(), |on| start(on, TAKEN))?;
 
     let output = cluster.ssictl_within(N1, &["drain", "--self"], SHUT_DOWN)?;
-    let warning = format!("when n1 goes down, {} python3 loses socket:", others[0]);
+    let warning = format!(
+        "when n1 goes down, {} python3 loses unix socket {TAKEN}",
+        others[0]
+    );
     let warned = output.errors();
     ensure!(
         output.status == 0 && warned.contains(&warning) && !warned.contains(&format!(" {moves} ")),
         "{}",
         output.evidence()
     );
-    let is_on_n2 = output
-        .text()
-        .contains(&format!("{moves} python3 (user 1000) moved to n2"));
+    let said = output.text();
+    ensure!(
+        said.trim_end().ends_with("n1 is empty: safe to reboot"),
+        "{said}"
+    );
+    let is_on_n2 = said.contains(&format!("{moves} python3 (user 1000) moved to n2"));
     let host = if is_on_n2 { N2 } else { N3 };
     answers(host, NAMES, &moves)?;
     let modes = cluster.sh(host, "stat -c '%U %a' /tmp/listens /tmp/listens/socket")?;

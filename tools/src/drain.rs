@@ -60,12 +60,12 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
         until_boot: a.until_boot.then_some(true),
         services: (!a.services.is_empty()).then(|| a.services.clone()),
     };
-    let node = a.node.as_deref().unwrap_or("this node");
+    let name = match &a.node {
+        Some(name) => Some(name.clone()),
+        None => own_name(ask::once(socket, "Nodes", &json!({}))?),
+    };
+    let node = name.as_deref().unwrap_or("this node");
     if !a.dry_run {
-        let name = match &a.node {
-            Some(name) => Some(name.clone()),
-            None => own_name(ask::once(socket, "Nodes", &json!({}))?),
-        };
         explain_interruption(name.as_deref()).map_err(|e| Fail::other(&e))?;
     }
     let (mut moved, mut stay, mut bytes) = (0, 0, 0u64);
