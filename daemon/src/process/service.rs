@@ -37,8 +37,10 @@ impl Service {
     /// The service with this unit, if a service can have that name.
     pub fn new(user: Option<u32>, unit: &str) -> Option<Self> {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || ":-_.@\\".contains(c);
-        let is_valid =
-            unit.ends_with(SUFFIX) && unit.len() <= MAX_NAME_BYTES && unit.chars().all(is_allowed);
+        let stem = unit.strip_suffix(SUFFIX)?;
+        // A drop-in for a prefix or a template would count for many services.
+        let is_one = !stem.is_empty() && !stem.ends_with(['-', '@']);
+        let is_valid = is_one && unit.len() <= MAX_NAME_BYTES && unit.chars().all(is_allowed);
         let unit = unit.to_owned();
         is_valid.then_some(Self { user, unit })
     }
@@ -103,6 +105,9 @@ mod tests {
             "init.scope",
             "app.slice/tmux.scope/a.service",
             "a b.service",
+            "app-.service",
+            "a@.service",
+            ".service",
             "",
         ] {
             assert_eq!(of_user(rest), None, "{rest}");
