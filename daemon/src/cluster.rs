@@ -28,7 +28,7 @@ mod ties;
 mod untied;
 
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -95,6 +95,8 @@ pub struct Settings<'a> {
     pub ports: config::Ports,
     /// Directory for the files of the message server.
     pub ports_dir: &'a Path,
+    /// Directory with the units of systemd.
+    pub units: &'a Path,
 }
 
 /// The cluster, as this node sees it.
@@ -118,6 +120,8 @@ pub struct Cluster {
     accounts: accounts::Compared,
     sessions: Arc<Sessions>,
     detached: DetachedProcesses,
+    /// Directory with the units of systemd.
+    units: PathBuf,
     /// Notified when a service has left in a drain.
     service_held: Notify,
     /// Notified when a process may have left this node.
@@ -160,6 +164,7 @@ impl Cluster {
             accounts: accounts::Compared::default(),
             sessions,
             detached,
+            units: settings.units.to_owned(),
             service_held: Notify::new(),
             departed: Notify::new(),
             membership: OnceLock::new(),

@@ -27,6 +27,8 @@ pub const DEFAULT_LOG: &str = "info,openraft=error";
 pub const DEFAULT_STATE: &str = "/var/lib/ssid";
 /// Default address for monitoring over HTTP.
 pub const DEFAULT_METRICS: &str = "127.0.0.1:7401";
+/// Where systemd looks for the drop-ins of administrators.
+const UNITS: &str = "/etc/systemd";
 /// Default TCP port of the daemons.
 pub const DEFAULT_PORT: u16 = 7400;
 /// Default TCP port for the message servers of other nodes.
@@ -214,6 +216,8 @@ pub struct Config {
     pub user_records: PathBuf,
     /// Directory with the configuration of OpenSSH. The file does not set it.
     pub ssh: PathBuf,
+    /// Directory with the units of systemd. The file does not set it.
+    pub units: PathBuf,
     /// The release as which this daemon acts. The file does not set it.
     pub release: OwnRelease,
 }
@@ -305,6 +309,7 @@ impl Config {
             plain_links: file.plain_links,
             user_records: record_list::DIR.into(),
             ssh: ssh::DIR.into(),
+            units: UNITS.into(),
             release: OwnRelease::PRESENT,
         })
     }

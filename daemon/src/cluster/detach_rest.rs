@@ -3,7 +3,9 @@
 //! The last step of a drain: services, and the processes that had moved before, do without this node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
 use super::drain::ToCaller;
@@ -13,102 +15,180 @@ use crate::process::service::Service;
 use crate::process::{proc, programs};
 use crate::transport::messages::Drained;
 
-/// The processes of this node that run on others, and what may keep them from doing without it.
+/// A service that has deputies.
+struct Leaving {
+    hold: Hold,
+    /// What is detached with it: its processes, and their descendants that belong to no service.
+    members: BTreeSet<u32>,
+    /// Its programs, for the report if it stays.
+    programs: Vec<Drained>,
+}
+
+/// The processes of this node that run on others, by what they need to do without it.
+#[derive(Default)]
 struct Deputies {
-    /// Those for which a program waits that stays.
-    awaited: BTreeSet<u32>,
-    /// Those of each drained service.
-    of_services: BTreeMap<Service, Vec<u32>>,
-    /// The services of which processes stay.
-    services_here: BTreeSet<Service>,
+    /// Those that cannot, each with the reason.
+    staying: Vec<(Drained, String)>,
+    /// Those that belong to no service.
+    plain: BTreeSet<u32>,
+    /// The services, by the user of their manager.
+    of_managers: BTreeMap<Option<u32>, Vec<Leaving>>,
 }
 
 impl Deputies {
-    fn sort(away: &BTreeSet<u32>, named: &[Service]) -> Self {
-        let mut of_services = BTreeMap::<_, Vec<u32>>::new();
-        for &pid in away {
-            if let Some(service) = programs::drained_service(&proc::cgroup(pid), named) {
-                of_services.entry(service).or_default().push(pid);
+    fn sort(away: &BTreeSet<u32>, mut named: Vec<Service>) -> Self {
+        let cgroups = Vec::from_iter(away.iter().map(|pid| (*pid, proc::cgroup(*pid))));
+        let unnamed = cgroups
+            .iter()
+            .filter_map(|(_, cgroup)| programs::service_of_deputy(cgroup));
+        named.extend(BTreeSet::from_iter(unnamed));
+        let mut sorted = Self::default();
+        let mut of_services = BTreeMap::<_, BTreeSet<u32>>::new();
+        let mut of_none = BTreeSet::new();
+        for (pid, cgroup) in cgroups {
+            match programs::drained_service(&cgroup, &named) {
+                Some(service) => of_services.entry(service).or_default().insert(pid),
+                None => of_none.insert(pid),
+            };
+        }
+        let awaited = programs::awaited_here(away, &named);
+        for &pid in &awaited {
+            let why = "a program waits for it that stays here".to_owned();
+            sorted.staying.push((describe(pid), why));
+        }
+        sorted.plain = &of_none - &awaited;
+        let services_here = programs::services_here(away, &named);
+        for (service, pids) in of_services {
+            let tops = programs::tops_among(&pids);
+            let families = tops.iter().flat_map(|top| proc::family(*top));
+            let below = BTreeSet::from_iter(families.filter(|pid| of_none.contains(pid)));
+            sorted.plain.retain(|pid| !below.contains(pid));
+            let programs = tops
+                .into_iter()
+                .filter(|top| !awaited.contains(top))
+                .map(describe);
+            if services_here.contains(&service) {
+                let why = format!("other processes of {service} stay here");
+                sorted.staying.extend(programs.map(|p| (p, why.clone())));
+                continue;
             }
+            let of_manager = sorted.of_managers.entry(service.user).or_default();
+            of_manager.push(Leaving {
+                members: &(&pids | &below) - &awaited,
+                programs: programs.collect(),
+                hold: Hold {
+                    service,
+                    pids: Vec::from_iter(pids),
+                },
+            });
         }
-        Self {
-            awaited: programs::awaited_here(away, named),
-            of_services,
-            services_here: programs::services_here(away, named),
-        }
+        sorted
     }
 }
 
 impl Cluster {
-    /// Detaches the processes that still have deputies, and reports those that need them. Returns the services that have left.
+    /// Detaches the processes that still have deputies, and reports those that need them. Returns the services that have left, or
+    /// the first failure when all others have been tried.
     pub(super) async fn detach_rest(
-        &self,
+        self: &Arc<Self>,
         named: &[Service],
         to: &ToCaller,
     ) -> Result<BTreeSet<Service>, Failure> {
-        let mut rest = self.deputies().await?;
-        let (away, named) = (rest.clone(), named.to_vec());
-        let deputies = blocking(move || Deputies::sort(&away, &named)).await?;
-        for &pid in &deputies.awaited {
-            report(pid, "a program waits for it that stays here", to).await;
-            rest.remove(&pid);
+        let (away, named) = (self.deputies().await?, named.to_vec());
+        let deputies = blocking(move || Deputies::sort(&away, named)).await?;
+        for (program, why) in deputies.staying {
+            report(program, &why, to).await;
         }
-        let (mut left, mut mains) = (BTreeSet::new(), Vec::new());
-        for (service, pids) in deputies.of_services {
-            let hold = Hold {
-                service: service.clone(),
-                pids: pids.clone(),
-            };
-            let held = match deputies.services_here.contains(&service) {
-                true => Err(format!("other processes of {service} stay here")),
-                false => {
-                    let held = self.hold(hold).await;
-                    held.map_err(|f| format!("{service} might be started a second time: {f}"))
-                }
-            };
-            match held {
-                Ok(main) => {
-                    mains.extend(main.filter(|main| pids.contains(main) && rest.remove(main)));
-                    left.insert(service);
-                }
-                Err(why) => keep(pids, &why, &mut rest, to).await?,
+        let mut first = self.detach(&Vec::from_iter(deputies.plain)).await.err();
+        let mut managers = JoinSet::new();
+        for (user, services) in deputies.of_managers {
+            let (cluster, to) = (Arc::clone(self), to.clone());
+            managers.spawn(async move { cluster.detach_services(user, services, &to).await });
+        }
+        let mut left = BTreeSet::new();
+        while let Some(done) = managers.join_next().await {
+            match done.unwrap_or_else(|e| Err(Failure::Unavailable(e.to_string()))) {
+                Ok(services) => left.extend(services),
+                Err(f) => first = first.or(Some(f)),
             }
         }
-        self.detach(&Vec::from_iter(rest)).await?;
-        // When a main process ends, systemd sends SIGTERM to the others of its service. Their deputies would pass that on.
-        self.detach(&mains).await?;
-        Ok(left)
+        first.map_or(Ok(left), Err)
     }
-}
 
-/// Takes the processes of a service and their descendants out of `rest`, which is to be detached, and reports its programs.
-async fn keep(
-    pids: Vec<u32>,
-    why: &str,
-    rest: &mut BTreeSet<u32>,
-    to: &ToCaller,
-) -> Result<(), Failure> {
-    let families = move || {
-        let tops = programs::tops_among(&pids.into_iter().collect()).into_iter();
-        Vec::from_iter(tops.map(|top| (top, proc::family(top))))
-    };
-    for (top, family) in blocking(families).await? {
-        if rest.contains(&top) {
-            report(top, why, to).await;
+    /// Holds and detaches the services of one manager. Returns those that have left.
+    async fn detach_services(
+        &self,
+        user: Option<u32>,
+        services: Vec<Leaving>,
+        to: &ToCaller,
+    ) -> Result<Vec<Service>, Failure> {
+        let holds = services.iter().map(|s| s.hold.clone()).collect();
+        let begun = self.hold(user, holds).await;
+        let (mut left, mut mains, mut first) = (Vec::new(), Vec::new(), None);
+        for (mut leaving, begun) in services.into_iter().zip(begun) {
+            let main = match main_of(&leaving.hold, begun) {
+                Ok(main) => main.filter(|main| leaving.members.remove(main)),
+                Err(why) => {
+                    for program in leaving.programs {
+                        report(program, &why, to).await;
+                    }
+                    continue;
+                }
+            };
+            // When a main process ends, systemd sends SIGTERM to the others of its service. Their deputies would pass that on.
+            match self.detach(&Vec::from_iter(leaving.members)).await {
+                Ok(()) => {
+                    mains.extend(main);
+                    left.push(leaving.hold.service);
+                }
+                Err(f) => first = first.or(Some(f)),
+            }
         }
-        rest.retain(|pid| !family.contains(pid));
+        let last = self.detach(&mains).await.err();
+        first.or(last).map_or(Ok(left), Err)
     }
-    Ok(())
 }
 
-/// Reports a process that is away, and would still end with this node.
-async fn report(pid: u32, why: &str, to: &ToCaller) {
-    let report = Drained {
+/// The main process of a service whose hold was `begun`, or why the service stays.
+fn main_of(hold: &Hold, begun: Result<Option<u32>, String>) -> Result<Option<u32>, String> {
+    let service = &hold.service;
+    match begun {
+        Ok(Some(main)) if !hold.pids.contains(&main) => {
+            Err(format!("{service} runs here again, as process {main}"))
+        }
+        Ok(main) => Ok(main),
+        Err(why) => Err(format!("{service} might be started a second time: {why}")),
+    }
+}
+
+fn describe(pid: u32) -> Drained {
+    Drained {
         pid,
         comm: proc::comm(pid),
         uid: proc::uids(pid).first().copied().unwrap_or_default(),
-        why: format!("it runs on another node, but {why}"),
         ..Drained::default()
-    };
-    let _ = to.send(Ok(report.into())).await;
+    }
+}
+
+/// Reports a process that is away, and would still end with this node.
+async fn report(process: Drained, why: &str, to: &ToCaller) {
+    let why = format!("it runs on another node, but {why}");
+    let _ = to.send(Ok(Drained { why, ..process }.into())).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_that_has_restarted_before_its_hold_stays() {
+        let hold = Hold {
+            service: Service::named("a").unwrap(),
+            pids: vec![5, 6],
+        };
+        assert_eq!(main_of(&hold, Ok(Some(5))), Ok(Some(5)));
+        assert_eq!(main_of(&hold, Ok(None)), Ok(None));
+        let why = main_of(&hold, Ok(Some(7))).unwrap_err();
+        assert_eq!(why, "a.service runs here again, as process 7");
+    }
 }

@@ -443,8 +443,7 @@ impl Lifecycle {
     pub async fn leave(&self, force: bool) -> Result<(), Failure> {
         let _alone = self.changing.lock().await;
         let cluster = self.cluster()?;
-        let membership = cluster.membership()?;
-        let retired = membership.retire(cluster.own(), Why::Left).await;
+        let retired = cluster.membership()?.retire(cluster.own(), Why::Left).await;
         match retired {
             Err(f) if !force => return Err(f),
             Err(f) => {
@@ -457,6 +456,7 @@ impl Lifecycle {
             }
             Ok(()) => self.dissolve().await,
         }
+        cluster.drop_holds().await;
         // The other nodes vouch for nobody here any more.
         if let Err(e) = ssh::clear(&self.config.ssh) {
             tracing::warn!("the settings of ssh still name nodes of the cluster: {e}");

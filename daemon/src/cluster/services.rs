@@ -2,31 +2,35 @@
 
 //! Services whose processes leave this node in a drain. systemd must not start them again while those live: see [`Hold`].
 
-use std::collections::BTreeSet;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use unum_api::failure::Failure;
 
 use super::{Cluster, blocking};
 use crate::migration::user_scope;
-use crate::process::hold::{Hold, UNITS};
+use crate::process::hold::{Hold, MANAGER_IN, Manager};
 use crate::process::service::Service;
 use crate::process::{proc, programs};
 
 /// The service of this daemon. Keepers run in it, and so do programs that have returned if systemd has made no scope for them.
 const OWN_UNIT: &str = "ssid.service";
-/// Longest wait until a hold has begun or ended. The service manager of a user is his, and may never answer.
-const SYSTEMD_IN: Duration = Duration::from_secs(100);
+/// Longest wait for work with a [`Manager`]. It has its own limit, but a user can keep the output of his systemctl open.
+const SYSTEMD_IN: Duration = MANAGER_IN.saturating_add(Duration::from_secs(10));
+/// Pause before a manager is asked again that has not taken a service back.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// How often the processes of held services are looked for.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// The services of this machine that an administrator has named for a drain.
     pub(super) async fn named_services(&self, names: &[String]) -> Result<Vec<Service>, Failure> {
-        let (own, names) = (self.own(), names.to_vec());
+        let (own, names, units) = (self.own(), names.to_vec(), self.units.clone());
         let find = move |name: &String| {
             let refusal = |text| Failure::declined("no-service", text);
             match Service::named(name) {
@@ -34,7 +38,9 @@ impl Cluster {
                     Err(refusal(format!("{OWN_UNIT} cannot leave its node")))
                 }
                 // An earlier drain may have moved it.
-                Some(service) if programs::runs(&service) || is_held(&service) => Ok(service),
+                Some(service) if programs::runs(&service) || is_held(&units, &service) => {
+                    Ok(service)
+                }
                 _ => Err(refusal(format!(
                     "{own} runs no service {name:?} that a drain could move"
                 ))),
@@ -43,9 +49,14 @@ impl Cluster {
         blocking(move || names.iter().map(find).collect()).await?
     }
 
-    /// Keeps systemd from starting a service as long as one of these processes lives. Returns its main process, if it has one.
-    pub(super) async fn hold(&self, hold: Hold) -> Result<Option<u32>, Failure> {
-        let begun = with_systemd(move || hold.begin()).await;
+    /// Keeps the manager of `user` from starting services as long as one of their processes lives. Returns for each its main
+    /// process, if it has one.
+    pub(super) async fn hold(
+        &self,
+        user: Option<u32>,
+        holds: Vec<Hold>,
+    ) -> Vec<Result<Option<u32>, String>> {
+        let begun = with_systemd(Manager::new(&self.units, user), holds, Manager::begin).await;
         // Also after a failure, the drop-in may be there.
         self.service_held.notify_one();
         begun
@@ -55,63 +66,110 @@ impl Cluster {
     pub async fn tend_services(self: Arc<Self>) {
         // A process that is just leaving or arriving may be missed once.
         let mut missed = BTreeSet::new();
+        // By manager, so that none waits for another.
+        let mut releases = BTreeMap::<Option<u32>, JoinHandle<()>>::new();
         loop {
-            let holds = blocking(|| Hold::all(Path::new(UNITS))).await;
-            let holds = holds.unwrap_or_default();
+            releases.retain(|_, release| !release.is_finished());
+            let units = self.units.clone();
+            let holds = blocking(move || Hold::all(&units))
+                .await
+                .unwrap_or_default();
             let missed_before = std::mem::take(&mut missed);
-            if holds.is_empty() {
+            // A release that fails brings its holds back.
+            if holds.is_empty() && releases.is_empty() {
                 self.service_held.notified().await;
                 continue;
             }
+            let mut ended = BTreeMap::<_, Vec<Hold>>::new();
             for hold in holds {
-                if self.lives(&hold).await {
+                if releases.contains_key(&hold.service.user) || self.lives(&hold).await {
                     continue;
                 }
                 if missed_before.contains(&hold.service) {
-                    release(hold).await;
+                    ended.entry(hold.service.user).or_default().push(hold);
                 } else {
                     missed.insert(hold.service);
                 }
             }
+            for (user, holds) in ended {
+                releases.insert(user, tokio::spawn(release(self.units.clone(), user, holds)));
+            }
             sleep(CHECK_EVERY).await;
+        }
+    }
+
+    /// Ends all holds, because this machine has left the cluster and cannot watch their processes any more. These may still live,
+    /// so no service is started.
+    pub(super) async fn drop_holds(&self) {
+        let units = self.units.clone();
+        let remove = move || {
+            let mut users = BTreeSet::new();
+            for hold in Hold::all(&units) {
+                if let Err(e) = hold.remove(&units) {
+                    tracing::warn!("{} had moved, and still cannot start: {e}", hold.service);
+                }
+                users.insert(hold.service.user);
+            }
+            users
+        };
+        for user in blocking(remove).await.unwrap_or_default() {
+            let manager = Manager::new(&self.units, user);
+            // No user can delay the leave.
+            drop(spawn_blocking(move || manager.reload()));
         }
     }
 
     /// Whether a process of a held service lives, on any node. After a boot, a stranger may have the number of one that has ended.
     async fn lives(&self, hold: &Hold) -> bool {
         for &pid in &hold.pids {
-            let cgroup = proc::cgroup(pid);
-            let is_here = user_scope::is_for_returned(&cgroup)
-                || Service::of_cgroup(&cgroup)
-                    .is_some_and(|s| s == hold.service || s.unit() == OWN_UNIT);
-            if is_here || self.detached.has(pid).await {
+            if self.detached.has(pid).await {
                 return true;
             }
         }
-        false
+        let Hold { service, pids } = hold.clone();
+        let is_here = move |pid| {
+            let cgroup = proc::cgroup(pid);
+            user_scope::is_for_returned(&cgroup)
+                || Service::of_cgroup(&cgroup).is_some_and(|s| s == service || s.unit() == OWN_UNIT)
+        };
+        blocking(move || pids.into_iter().any(is_here))
+            .await
+            .unwrap_or(true)
     }
 }
 
-fn is_held(service: &Service) -> bool {
-    let holds = Hold::all(Path::new(UNITS));
-    holds.iter().any(|hold| hold.service == *service)
+fn is_held(units: &Path, service: &Service) -> bool {
+    Hold::all(units).iter().any(|hold| hold.service == *service)
 }
 
-async fn release(hold: Hold) {
-    let service = hold.service.clone();
-    match with_systemd(move || hold.end()).await {
-        Ok(()) => tracing::info!("{service} had moved and has ended: systemd may start it again"),
-        Err(f) => tracing::warn!("{service} had moved and has ended, but may not start: {f}"),
+/// Ends holds of the manager of `user`.
+async fn release(units: PathBuf, user: Option<u32>, holds: Vec<Hold>) {
+    let ended = with_systemd(Manager::new(&units, user), holds.clone(), Manager::end).await;
+    for (Hold { service, .. }, ended) in holds.iter().zip(&ended) {
+        match ended {
+            Ok(()) => {
+                tracing::info!("{service} had moved and has ended: systemd may start it again")
+            }
+            Err(why) => {
+                tracing::warn!("{service} had moved and has ended, but cannot start yet: {why}")
+            }
+        }
+    }
+    if ended.iter().any(Result::is_err) {
+        sleep(RETRY_AFTER).await;
     }
 }
 
-/// Does work that waits for systemd.
-async fn with_systemd<T: Send + 'static>(
-    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
-) -> Result<T, Failure> {
-    let silent = |_| Failure::Unavailable("systemd does not answer".to_owned());
-    let done = timeout(SYSTEMD_IN, blocking(work))
-        .await
-        .map_err(silent)??;
-    done.map_err(|e| Failure::Unavailable(e.to_string()))
+/// Does work that waits for a manager. Returns a result for each hold.
+async fn with_systemd<T: Clone + Send + 'static>(
+    manager: Manager,
+    holds: Vec<Hold>,
+    work: fn(&Manager, &[Hold]) -> Vec<io::Result<T>>,
+) -> Vec<Result<T, String>> {
+    let count = holds.len();
+    match timeout(SYSTEMD_IN, blocking(move || work(&manager, &holds))).await {
+        Ok(Ok(done)) => Vec::from_iter(done.into_iter().map(|r| r.map_err(|e| e.to_string()))),
+        Ok(Err(f)) => vec![Err(f.to_string()); count],
+        Err(_) => vec![Err("systemd does not answer".to_owned()); count],
+    }
 }

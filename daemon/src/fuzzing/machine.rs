@@ -152,6 +152,7 @@ fn lifecycle(
     let config = Config {
         user_records: dir.join("userdb"),
         ssh: dir.join("ssh"),
+        units: dir.join("systemd"),
         ..config
     };
     let store = Store::open(&dir.join("state")).expect("a directory");

@@ -6,22 +6,24 @@
 //! a timer or a socket, or at the next boot. A *hold* is a drop-in with an `ExecCondition=` that fails, the only condition that also
 //! counts for `Restart=`. It is in `/etc`, because it has to outlast a boot, and is itself the record of whom it waits for.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use super::service::Service;
 use crate::base::{command, files};
 
-/// Where systemd looks for the drop-ins of administrators.
-pub const UNITS: &str = "/etc/systemd";
 /// How the name of a drop-in begins. The ID of the user who runs the service manager follows.
 const PREFIX: &str = "ssid-moved-";
 /// How the line with the processes begins.
 const PROCESSES: &str = "# Processes:";
-/// Longest wait for systemctl, in seconds.
-const SYSTEMCTL_S: &str = "30";
+/// Longest wait for a service manager, for all of its holds together. That of a user is his, and may never answer.
+pub const MANAGER_IN: Duration = Duration::from_secs(60);
+/// Maximum number of holds of one user. Each is a file in `/etc`.
+const MAX_OF_USER: usize = 64;
 
 /// A service that is not started as long as one of some processes lives.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,40 +63,19 @@ impl Hold {
         Some(Self { service, pids })
     }
 
-    /// Puts it in force. Returns the main process of the service, if it has one.
+    /// Removes the drop-in. systemd learns of that only from [`Manager::reload`].
     ///
     /// # Errors
-    /// When the drop-in cannot be written, or systemd does not read it.
-    pub fn begin(&self) -> io::Result<Option<u32>> {
-        let path = self.write(Path::new(UNITS))?;
-        self.systemctl(&["daemon-reload"])?;
-        let unit = self.service.unit();
-        let shown = self.systemctl(&["show", "--property=MainPID,DropInPaths", "--", unit])?;
-        if !shown.contains(&self.file_name()) {
-            let text = format!("systemd has not read {}", path.display());
-            return Err(io::Error::other(text));
-        }
-        let main = shown.lines().find_map(|line| line.strip_prefix("MainPID="));
-        Ok(main
-            .and_then(|pid| pid.parse().ok())
-            .filter(|pid| *pid != 0))
+    /// When it cannot be removed.
+    pub fn remove(&self, units: &Path) -> io::Result<()> {
+        files::remove(&self.path(units))?;
+        // It stays if it has other drop-ins.
+        let _ = fs::remove_dir(self.directory(units));
+        Ok(())
     }
 
-    /// Gives the service back to systemd. One that is enabled is started, since the boot may have passed it over.
-    ///
-    /// # Errors
-    /// When the drop-in cannot be removed, or systemctl cannot be run.
-    pub fn end(&self) -> io::Result<()> {
-        let directory = self.directory(Path::new(UNITS));
-        files::remove(&directory.join(self.file_name()))?;
-        // It stays if it has other drop-ins.
-        let _ = fs::remove_dir(directory);
-        self.systemctl(&["daemon-reload"])?;
-        let unit = self.service.unit();
-        if self.systemctl(&["is-enabled", "--", unit])?.trim() == "enabled" {
-            self.systemctl(&["start", "--no-block", "--", unit])?;
-        }
-        Ok(())
+    fn path(&self, units: &Path) -> PathBuf {
+        self.directory(units).join(self.file_name())
     }
 
     fn directory(&self, units: &Path) -> PathBuf {
@@ -111,40 +92,163 @@ impl Hold {
         format!("{PREFIX}{}.conf", self.uid())
     }
 
-    /// Writes the drop-in, so that it outlasts a loss of power. Returns its path.
-    fn write(&self, units: &Path) -> io::Result<PathBuf> {
+    /// Writes the drop-in, so that it outlasts a loss of power.
+    fn write(&self, units: &Path) -> io::Result<()> {
         let pids: Vec<String> = self.pids.iter().map(u32::to_string).collect();
-        // The managers of all users read it, so the condition asks for the user.
+        // The managers of all users read it, so the condition asks for the user. With `+`, the sandbox of the service
+        // does not apply to it.
         let text = format!(
             "# This service has moved in a drain. ssid removes this file when its processes have ended.\n\
              {PROCESSES} {}\n\
              [Service]\n\
-             ExecCondition=/usr/bin/test %U != {}\n",
+             ExecCondition=+/usr/bin/test %U != {}\n",
             pids.join(" "),
             self.uid()
         );
         let directory = self.directory(units);
         fs::create_dir_all(&directory)?;
-        let path = directory.join(self.file_name());
-        let mut file = File::create(&path)?;
+        let mut file = File::create(self.path(units))?;
         file.write_all(text.as_bytes())?;
         file.set_permissions(Permissions::from_mode(0o644))?;
         file.sync_all()?;
         for above in directory.ancestors().take(2) {
             File::open(above)?.sync_all()?;
         }
-        Ok(path)
+        Ok(())
+    }
+}
+
+/// What a service manager says about the service of a hold.
+#[derive(Debug, PartialEq, Eq)]
+struct Shown {
+    main: Option<u32>,
+    is_held: bool,
+}
+
+impl Shown {
+    /// Reads the output of `systemctl show`. Returns nothing if the manager has not answered.
+    fn parse(text: &str, hold: &Hold) -> Option<Self> {
+        let main = text.lines().find_map(|l| l.strip_prefix("MainPID="))?;
+        Some(Self {
+            main: main.parse().ok().filter(|pid| *pid != 0),
+            is_held: text.contains(&hold.file_name()),
+        })
+    }
+}
+
+/// The service manager of the machine or of a user. It is asked only for [`MANAGER_IN`] after this value was made.
+#[derive(Debug)]
+pub struct Manager {
+    units: PathBuf,
+    user: Option<u32>,
+    until: Instant,
+}
+
+impl Manager {
+    /// The manager of `user`, or that of the machine. Its drop-ins are below the directory `units`.
+    pub fn new(units: &Path, user: Option<u32>) -> Self {
+        Self {
+            units: units.to_owned(),
+            user,
+            until: Instant::now() + MANAGER_IN,
+        }
     }
 
-    /// Runs systemctl for the manager of the service, and returns what it prints. That of a user is reached only as that user.
+    /// Puts holds of its services in force. Returns for each the main process of the service, if it has one.
+    pub fn begin(&self, holds: &[Hold]) -> Vec<io::Result<Option<u32>>> {
+        let written = self.write(holds);
+        self.reload();
+        let confirm = |(hold, written): (&Hold, io::Result<()>)| {
+            written?;
+            let shown = self.show(hold)?;
+            let unread = || format!("systemd has not read {}", hold.path(&self.units).display());
+            match shown.is_held {
+                true => Ok(shown.main),
+                false => Err(io::Error::other(unread())),
+            }
+        };
+        holds.iter().zip(written).map(confirm).collect()
+    }
+
+    /// Gives services back to it. Those that are enabled are started, since the boot may have passed them over. A hold for which
+    /// that fails is still there afterwards.
+    pub fn end(&self, holds: &[Hold]) -> Vec<io::Result<()>> {
+        let removed = Vec::from_iter(holds.iter().map(|hold| hold.remove(&self.units)));
+        if !self.runs() {
+            return removed;
+        }
+        self.reload();
+        let confirm = |(hold, removed): (&Hold, io::Result<()>)| {
+            removed?;
+            let resumed = self.resume(hold);
+            // A drain may have written a newer one meanwhile.
+            if resumed.is_err() && !hold.path(&self.units).exists() {
+                hold.write(&self.units)?;
+            }
+            resumed
+        };
+        holds.iter().zip(removed).map(confirm).collect()
+    }
+
+    /// Asks it to read its drop-ins again. Only what it shows afterwards tells whether it has.
+    pub fn reload(&self) {
+        let _ = self.systemctl(&["daemon-reload"]);
+    }
+
+    /// Writes the drop-ins for which its user has room.
+    fn write(&self, holds: &[Hold]) -> Vec<io::Result<()>> {
+        let all = Hold::all(&self.units).into_iter().map(|hold| hold.service);
+        let mut held: BTreeSet<Service> = all.filter(|s| s.user == self.user).collect();
+        let write = |hold: &Hold| {
+            if self.user.is_some() && held.len() >= MAX_OF_USER && !held.contains(&hold.service) {
+                let text = format!("at most {MAX_OF_USER} services of a user can leave a node");
+                return Err(io::Error::other(text));
+            }
+            held.insert(hold.service.clone());
+            hold.write(&self.units)
+        };
+        holds.iter().map(write).collect()
+    }
+
+    /// Checks that it has forgotten a hold, and starts the service if that is enabled.
+    fn resume(&self, hold: &Hold) -> io::Result<()> {
+        if self.show(hold)?.is_held {
+            return Err(io::Error::other("systemd has not reloaded its units"));
+        }
+        let unit = hold.service.unit();
+        if self.systemctl(&["is-enabled", "--", unit])?.trim() == "enabled" {
+            self.systemctl(&["start", "--no-block", "--", unit])?;
+        }
+        Ok(())
+    }
+
+    fn show(&self, hold: &Hold) -> io::Result<Shown> {
+        let unit = hold.service.unit();
+        let text = self.systemctl(&["show", "--property=MainPID,DropInPaths", "--", unit])?;
+        Shown::parse(&text, hold).ok_or_else(silent)
+    }
+
+    /// That of a user who has logged out does not run. It reads the drop-ins when it starts.
+    fn runs(&self) -> bool {
+        let has_socket = |uid| Path::new(&format!("/run/user/{uid}/systemd/private")).exists();
+        self.user.is_none_or(has_socket)
+    }
+
+    /// Runs systemctl, and returns what it prints. The manager of a user is reached only as that user.
     fn systemctl(&self, arguments: &[&str]) -> io::Result<String> {
-        let systemctl = match self.service.user {
+        let systemctl = match self.user {
             Some(uid) => format!(
                 "setpriv --reuid={uid} --regid=65534 --clear-groups env -i XDG_RUNTIME_DIR=/run/user/{uid} systemctl --user"
             ),
             None => "systemctl".to_owned(),
         };
-        let words = ["--signal=KILL", SYSTEMCTL_S].into_iter();
+        let left = self.until.saturating_duration_since(Instant::now());
+        let left_s = match left.as_secs() {
+            // For timeout(1), that would be no limit.
+            0 => return Err(silent()),
+            seconds => seconds.to_string(),
+        };
+        let words = ["--signal=KILL", &left_s].into_iter();
         let words = words
             .chain(systemctl.split(' '))
             .chain(arguments.iter().copied());
@@ -152,9 +256,56 @@ impl Hold {
     }
 }
 
+fn silent() -> io::Error {
+    io::Error::other("systemd does not answer")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn hold(user: Option<u32>, number: usize) -> Hold {
+        Hold {
+            service: Service::new(user, &format!("s{number}.service")).unwrap(),
+            pids: vec![163_841],
+        }
+    }
+
+    #[test]
+    fn a_user_has_a_limit_that_counts_earlier_holds() {
+        let units = tempfile::tempdir().unwrap();
+        let write = |user, numbers: &[usize]| {
+            let holds = Vec::from_iter(numbers.iter().map(|n| hold(user, *n)));
+            let written = Manager::new(units.path(), user).write(&holds);
+            Vec::from_iter(written.iter().map(Result::is_ok))
+        };
+        assert!(!write(Some(7), &Vec::from_iter(1..MAX_OF_USER)).contains(&false));
+        assert_eq!(write(Some(7), &[0, MAX_OF_USER, 1]), [true, false, true]);
+        assert_eq!(write(Some(8), &[MAX_OF_USER]), [true]);
+    }
+
+    #[test]
+    fn a_hold_stays_if_its_manager_has_had_its_time() {
+        let units = tempfile::tempdir().unwrap();
+        let manager = Manager {
+            until: Instant::now(),
+            ..Manager::new(units.path(), None)
+        };
+        let holds = [hold(None, 1)];
+        assert!(manager.begin(&holds)[0].is_err());
+        assert!(manager.end(&holds)[0].is_err());
+        assert_eq!(Hold::all(units.path()), holds);
+    }
+
+    #[test]
+    fn silence_does_not_say_that_a_hold_has_ended() {
+        let parse = |text| Shown::parse(text, &hold(Some(7), 1)).map(|s| (s.main, s.is_held));
+        assert_eq!(parse(""), None);
+        let of_other = "MainPID=0\nDropInPaths=/a/ssid-moved-77.conf\n";
+        assert_eq!(parse(of_other), Some((None, false)));
+        let own = "MainPID=5\nDropInPaths=/a/ssid-moved-7.conf\n";
+        assert_eq!(parse(own), Some((Some(5), true)));
+    }
 
     #[test]
     fn holds_are_found_again_among_other_drop_ins() {
@@ -164,7 +315,8 @@ mod tests {
             pids: vec![163_841, 163_842],
         });
         for hold in &holds {
-            let path = hold.write(units.path()).unwrap();
+            hold.write(units.path()).unwrap();
+            let path = hold.path(units.path());
             fs::write(path.with_file_name("override.conf"), "[Service]\n").unwrap();
         }
         let mut found = Hold::all(units.path());
@@ -174,6 +326,6 @@ mod tests {
             .path()
             .join("user/sync@a.service.d/ssid-moved-1000.conf");
         let text = fs::read_to_string(path).unwrap();
-        assert!(text.ends_with("\n[Service]\nExecCondition=/usr/bin/test %U != 1000\n"));
+        assert!(text.ends_with("\n[Service]\nExecCondition=+/usr/bin/test %U != 1000\n"));
     }
 }

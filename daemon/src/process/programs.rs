@@ -78,6 +78,11 @@ pub fn drained_service(cgroup: &str, named: &[Service]) -> Option<Service> {
     })
 }
 
+/// The service of the machine that has left with a deputy in this control group, whether or not it was named.
+pub fn service_of_deputy(cgroup: &str) -> Option<Service> {
+    Service::of_cgroup(cgroup).filter(|s| s.user.is_none() && !WITH_PROGRAMS.contains(&s.unit()))
+}
+
 /// Whether a service of the machine has processes, or their deputies, that are programs if it is named.
 pub fn runs(service: &Service) -> bool {
     let named = std::slice::from_ref(service);
@@ -192,6 +197,20 @@ mod tests {
             uid,
             comm: comm.to_owned(),
             cgroup: cgroup.to_owned(),
+        }
+    }
+
+    #[test]
+    fn a_deputy_names_its_service_unless_that_only_runs_programs() {
+        let gitea = service_of_deputy("/system.slice/gitea.service");
+        assert_eq!(gitea, Service::named("gitea"));
+        for cgroup in [
+            "/system.slice/cron.service",
+            "/system.slice/ssid.service",
+            "/user.slice/user-7.slice/session-3.scope",
+            "/user.slice/user-7.slice/user@7.service/session.slice/dbus.service",
+        ] {
+            assert_eq!(service_of_deputy(cgroup), None, "{cgroup}");
         }
     }
 

@@ -134,6 +134,7 @@ async fn start(
         dead_after: config.peer_dead_after,
         ports: config.ports,
         ports_dir: &config.socket.with_file_name("ports"),
+        units: &config.units,
     };
     let cluster = Cluster::new(Arc::clone(&net), &settings, parts);
     cluster.set_policy(config.guests.clone());

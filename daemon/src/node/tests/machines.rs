@@ -184,6 +184,7 @@ impl Machines {
             ports: self.message_ports[usize::from(machine) - 1],
             user_records: self.records(machine),
             ssh: self.ssh(machine),
+            units: self.ssh(machine).with_extension("systemd"),
             ..Config::parse(std::path::Path::new("test"), &text).unwrap()
         }
     }
