@@ -29,8 +29,6 @@ use crate::transport::messages::{self, Place};
 const MAX_DETACHED: usize = 8192;
 /// Longest wait until the memory of a process has left this node.
 const DETACH_IN: Duration = Duration::from_secs(600);
-/// Longest wait until a host says whether a family is untied.
-const UNTIED_IN: Duration = Duration::from_secs(30);
 /// Longest wait for the end of a keeper.
 const REPLACE_IN: Duration = Duration::from_secs(5);
 /// Name of a keeper.
@@ -209,12 +207,11 @@ impl Cluster {
     pub(super) async fn detach_family(&self, members: &[u32]) -> Result<bool, Failure> {
         let _detaching = self.detached.detaching.read().await;
         self.store_numbers(members).await?;
-        let until = Instant::now() + UNTIED_IN;
+        // No time limit: the family may run free already, so its numbers must stay until the host answers or its session ends.
         loop {
             match self.module.detach_untied(members).await {
                 Ok(true) => break,
-                Ok(false) if Instant::now() < until => sleep(PAUSE).await,
-                Ok(false) => return Err(Failure::Unavailable("its host is silent".to_owned())),
+                Ok(false) => sleep(PAUSE).await,
                 Err(e) if e.errno() == Some(libc::EBUSY) => return Ok(false),
                 Err(e) => return Err(failure(0, e)),
             }

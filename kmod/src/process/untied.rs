@@ -27,7 +27,7 @@ use crate::sys::family;
 use crate::sys::prelude::*;
 use crate::sys::remote::{leader_of, parent_of};
 use crate::sys::task::{self, TaskRef};
-use crate::sys::work;
+use crate::sys::work::{self, Queue};
 use kernel::sync::Arc;
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, IntoBytes};
@@ -106,10 +106,11 @@ pub fn detach(members: &[U32], is_watched: impl Fn(u32) -> bool) -> Result {
         parent: U32::new(parent_of(root.pid).unwrap_or(0)),
         session: U32::new(leader_of(root.pid as i32, true).unwrap_or(0)),
     };
+    let request = payload_of(&head, members)?;
     for p in &family {
         p.set_request(Request::Open(host));
     }
-    if let Err(e) = say(host, Kind::DetachUntied, &head, members) {
+    if let Err(e) = link::say(host, Class::Control, Kind::DetachUntied, &request) {
         for p in &family {
             p.set_request(Request::None);
         }
@@ -135,7 +136,14 @@ pub(super) fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
         Ok(()) => 0,
         Err(e) => e.to_errno().unsigned_abs(),
     });
-    say(peer, Kind::DetachedUntied, &answer, members)
+    let answer = payload_of(&answer, members)?;
+    match link::say(peer, Class::Control, Kind::DetachedUntied, &answer) {
+        // The home does not ask again, and this thread must not wait.
+        Err(e) if e == ENOMEM || e == ENOBUFS => work::spawn_in(Queue::Reports, move || {
+            let _ = link::report(peer, Kind::DetachedUntied, &answer);
+        }),
+        r => r,
+    }
 }
 
 /// The guest `owner`, or a process below it, is about to have its home create a socket. Returns false if it is too late for that,
@@ -180,11 +188,11 @@ fn find_all(members: &[U32]) -> Result<KVec<Arc<Process>>> {
     Ok(all)
 }
 
-fn say(to: NodeId, kind: Kind, head: &Untied, members: &[U32]) -> Result {
+fn payload_of(head: &Untied, members: &[U32]) -> Result<KVVec<u8>> {
     let mut payload = KVVec::new();
     payload.extend_from_slice(wire::bytes(head), GFP_KERNEL)?;
     payload.extend_from_slice(members.as_bytes(), GFP_KERNEL)?;
-    link::say(to, Class::Control, kind, &payload)
+    Ok(payload)
 }
 
 /// Lets all of these guests do without their home, or none.
