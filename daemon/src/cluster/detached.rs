@@ -27,6 +27,10 @@ use crate::transport::messages::{self, Place};
 
 /// Maximum number of such processes. Each keeper needs 90 KB.
 const MAX_DETACHED: usize = 8192;
+/// How many of them may be of untied families. The rest is left for drains.
+const MAX_UNTIED: usize = 1024;
+/// The same for one user.
+const MAX_UNTIED_OF_USER: usize = 256;
 /// Longest wait until the memory of a process has left this node.
 const DETACH_IN: Duration = Duration::from_secs(600);
 /// Longest wait for the end of a keeper.
@@ -160,6 +164,13 @@ async fn start_keeper(stubs: &Arc<Stubs>, pid: u32) -> Result<(), Error> {
     }
 }
 
+/// Whether an untied family of the user `uid` with so many members may be added to the `known` processes.
+fn has_room(known: &BTreeMap<u32, Detached>, uid: u32, members: usize) -> bool {
+    let users = || known.values().filter_map(|p| p.untied_of);
+    users().count() + members <= MAX_UNTIED
+        && users().filter(|user| *user == uid).count() + members <= MAX_UNTIED_OF_USER
+}
+
 /// The name of a process, from its record.
 fn comm(record: &ProcRecord) -> String {
     let comm = record.comm.split(|b| *b == 0).next().unwrap_or_default();
@@ -182,7 +193,7 @@ impl Cluster {
         };
         let pids = blocking(sort).await?;
         let _detaching = self.detached.detaching.read().await;
-        let all = self.store_numbers(&pids).await?;
+        let all = self.store_numbers(&pids, None).await?;
         let until = Instant::now() + DETACH_IN;
         let (mut tied, mut first) = (BTreeSet::new(), None);
         for process in &all {
@@ -205,8 +216,15 @@ impl Cluster {
     /// Detaches a whole family at once, whose root is the first of `members`. Returns false if the modules find that it needs this
     /// node. Then [`Cluster::tend_detached`] forgets its numbers again.
     pub(super) async fn detach_family(&self, members: &[u32]) -> Result<bool, Failure> {
+        let root = members.first().copied().unwrap_or_default();
+        let uids = blocking(move || proc::uids(root)).await?;
+        let uid = *uids.first().ok_or(Failure::NoProcess(root))?;
+        if !has_room(&*self.detached.known.lock().await, uid, members.len()) {
+            let text = "too many untied processes do without this node";
+            return Err(Failure::Unavailable(text.to_owned()));
+        }
         let _detaching = self.detached.detaching.read().await;
-        self.store_numbers(members).await?;
+        self.store_numbers(members, Some(uid)).await?;
         // No time limit: the family may run free already, so its numbers must stay until the host answers or its session ends.
         loop {
             match self.module.detach_untied(members).await {
@@ -221,7 +239,11 @@ impl Cluster {
     }
 
     /// Stores the numbers of those processes that are away, before the first of them can outlive this node. Returns them.
-    async fn store_numbers(&self, pids: &[u32]) -> Result<Vec<Detached>, Failure> {
+    async fn store_numbers(
+        &self,
+        pids: &[u32],
+        untied_of: Option<u32>,
+    ) -> Result<Vec<Detached>, Failure> {
         let mut all = Vec::new();
         for &pid in pids {
             let record = self.module.process(pid).await;
@@ -235,12 +257,19 @@ impl Cluster {
                 pid,
                 host,
                 comm: comm(&away),
+                untied_of,
             });
         }
         let new = all.clone();
-        self.detached
-            .change(move |known| known.extend(new.into_iter().map(|p| (p.pid, p))))
-            .await?;
+        let add = move |known: &mut BTreeMap<u32, Detached>| {
+            for mut process in new {
+                // One that is stored again still counts for its user.
+                let before = known.get(&process.pid).and_then(|p| p.untied_of);
+                process.untied_of = process.untied_of.or(before);
+                known.insert(process.pid, process);
+            }
+        };
+        self.detached.change(add).await?;
         Ok(all)
     }
 
@@ -391,5 +420,30 @@ impl Cluster {
             }
         }
         nowhere
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn known(users: impl Iterator<Item = Option<u32>>) -> BTreeMap<u32, Detached> {
+        let process = |(pid, untied_of)| Detached {
+            pid,
+            host: NodeId::new(2).unwrap(),
+            comm: String::new(),
+            untied_of,
+        };
+        (1..).zip(users).map(process).map(|p| (p.pid, p)).collect()
+    }
+
+    #[test]
+    fn untied_families_leave_room_for_other_users_and_for_drains() {
+        let of_one = known(std::iter::repeat_n(Some(7), MAX_UNTIED_OF_USER - 1));
+        assert!(has_room(&of_one, 7, 1) && !has_room(&of_one, 7, 2));
+        assert!(has_room(&of_one, 8, MAX_UNTIED_OF_USER));
+        assert!(!has_room(&known((1..).map(Some).take(MAX_UNTIED)), 0, 1));
+        let drained = known(std::iter::repeat_n(None, MAX_UNTIED));
+        assert!(has_room(&drained, 7, 1));
     }
 }

@@ -159,6 +159,9 @@ pub struct Detached {
     pub host: NodeId,
     /// Its name.
     pub comm: String,
+    /// The user of its family, if that was detached because it is untied, and not by a drain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub untied_of: Option<u32>,
 }
 
 /// What is needed to repeat an attempt to join, which may have succeeded although no answer came.
