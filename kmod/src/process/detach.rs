@@ -173,7 +173,7 @@ impl Process {
     /// Ends the deputies of a process that does without them.
     pub(super) fn end_for_good(self: &Arc<Self>) -> Result {
         if self.become_record() {
-            self.mute_deputies()?;
+            self.mute_deputies();
             task::kill(self.pid);
         }
         Ok(())
@@ -192,13 +192,21 @@ impl Process {
         true
     }
 
-    /// Its deputies, which are about to end, forward no more signals.
-    pub(super) fn mute_deputies(&self) -> Result {
-        for t in self.threads()? {
+    /// Its deputies, which are about to end, forward no more signals, and their end is not that of the process.
+    pub(super) fn mute_deputies(&self) {
+        let threads = {
+            let mut s = self.state.lock();
+            s.area_bytes = 0;
+            core::mem::take(&mut s.threads)
+        };
+        for t in &threads {
             // A signal that arrives at the last moment is not for the process.
             t.set_owner(None);
         }
-        self.set_threads(KVec::new(), 0);
-        Ok(())
+    }
+
+    /// Whether it is detached, but its deputies still stand for it. Does not sleep.
+    pub(super) fn has_last_deputies(&self) -> bool {
+        self.is_detached() && !self.state.lock().threads.is_empty()
     }
 }

@@ -171,8 +171,15 @@ impl Process {
         let mut told = None;
         let mut tries = 0..KILL_TRIES;
         while let Role::Away(host) = self.role() {
-            // It does without its deputies, or has come home.
-            if self.is_record.load(Ordering::Relaxed) || !is_known() {
+            // It has come home.
+            if !is_known() {
+                return;
+            }
+            if self.is_record.load(Ordering::Relaxed) {
+                // The module mutes deputies before it ends them, so somebody else has killed these. No parent waits.
+                if told != Some(host) && self.has_last_deputies() {
+                    self.report(host, Kind::Kill, wire::bytes(&Notice::new(0, self.pid)));
+                }
                 return;
             }
             // If the host is lost, this ends when it has surely ended the process.

@@ -169,8 +169,7 @@ pub fn relations(pid: u32) -> Option<Relations> {
 
 /// Whether this is a detached process of this node whose deputies have not ended yet. Does not sleep.
 pub fn has_last_deputies(pid: u32) -> bool {
-    let has_them = |p: &Process| p.is_detached() && !p.state.lock().threads.is_empty();
-    processes::peek(pid.into(), has_them).unwrap_or(false)
+    processes::peek(pid.into(), |p| p.has_last_deputies()).unwrap_or(false)
 }
 
 fn find(pid: &U32) -> Option<Arc<Process>> {
@@ -232,7 +231,7 @@ fn answered(host: NodeId, has_agreed: bool, members: &[U32]) {
             continue;
         }
         if p.become_record() && last.0.push(p.clone(), GFP_KERNEL).is_err() {
-            let _ = p.mute_deputies();
+            p.mute_deputies();
             task::kill(p.pid);
         }
         p.set_request(Request::None);
@@ -253,7 +252,7 @@ impl Drop for LastDeputies {
     fn drop(&mut self) {
         // All first: the end of one deputy may cause signals for others.
         for p in &self.0 {
-            let _ = p.mute_deputies();
+            p.mute_deputies();
         }
         for p in &self.0 {
             task::kill(p.pid);
