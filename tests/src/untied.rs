@@ -110,6 +110,10 @@ fn by_itself(cluster: &Cluster) -> Result<()> {
         let now = free.note(N2, number)?;
         ensure!(now == format!("{number}: {relations}"), "detached: {now}");
     }
+    // The home passes a signal for the group on to the host.
+    cluster.sh(N3, &format!("kill -USR1 -- -{pid}"))?;
+    let now = free.note(N2, 4)?;
+    ensure!(now == format!("4: {relations}"), "as a group: {now}");
     eventually(SOON, || {
         let events = cluster.sh(N1, "ssictl events")?;
         let words = [" detached ", " host=2", &format!(" pid={pid}")];
@@ -129,8 +133,8 @@ fn by_itself(cluster: &Cluster) -> Result<()> {
     migrate(cluster, N3, pid, N1)?;
     free.must_be(N1, Some("python3"), SOON)?;
     free.signal(N1, "USR1")?;
-    let back = free.note(N1, 4)?;
-    ensure!(back.starts_with("4: "), "at home: {back}");
+    let back = free.note(N1, 5)?;
+    ensure!(back.starts_with("5: "), "at home: {back}");
 
     let all = [reader, client, free];
     for orphan in &all {

@@ -3,10 +3,10 @@
 //! Carries out system calls about processes of this node for callers on other nodes, with the kernel's rules for the
 //! user IDs and capabilities of the caller. The task that does this has all rights, so it must ask these rules first.
 
-use super::ask::{ask_once, DATA_BYTES, DATA_WORDS, TOO_MANY, UNFIT};
+use super::ask::{ask, ask_once, DATA_BYTES, DATA_WORDS, TOO_MANY, UNFIT};
 use super::route::process_of;
 use crate::base::count::{Counted, Counts};
-use crate::process::{processes, Role};
+use crate::process::{processes, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{
     is_io_priority, Answer, Call, Gone, Limit, Op, Scheduling, ASKS_AGAIN, CAN_NICE, KEEP_NICE,
@@ -104,9 +104,13 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
     let process = processes::get(process_of(pid).into());
     let place = process.as_ref().map(|p| (p.role(), p.home));
     let is_detached = process.as_ref().is_some_and(|p| p.is_detached());
-    // A group whose leader has no deputy is on the host of that.
-    if op == Op::SignalGroup && !is_detached {
-        return signal_group(c, pid);
+    if op == Op::SignalGroup {
+        return match place {
+            Some((Role::Away(host), _)) if is_detached && host != peer => {
+                signal_detached_group(peer, c, pid, host)
+            }
+            _ => signal_group(peer, c, pid),
+        };
     }
     if let (Some((Role::Away(host), _)), true) = (place, op.is_for_host() || is_detached) {
         if host == peer {
@@ -276,15 +280,35 @@ fn send(c: &Call, t: &TaskRef, thread: bool) -> Result {
     r.or_else(|e| if e == ESRCH { Ok(()) } else { Err(e) })
 }
 
+/// Signals a process group of this node whose leader runs on `host` without a deputy. Other members may still be here.
+fn signal_detached_group(peer: NodeId, c: &Call, group: u32, host: NodeId) -> Result<i64> {
+    let _counted = count(&PASSED_ON, c)?;
+    let here = signal_group(peer, c, group);
+    let passed_on = Call {
+        id: U64::new(random_nonzero()),
+        ..*c
+    };
+    // If the host has too many calls, this node asks again. The caller's node would signal the members here twice.
+    let there = ask(host, &passed_on, &[]).map(|(value, _)| value);
+    match here {
+        Err(e) if e == ESRCH || there.is_ok() => there,
+        _ => here,
+    }
+}
+
 /// Signals a process group as kill(2) does: succeeds if at least one of its processes could be signalled.
-fn signal_group(c: &Call, group: u32) -> Result<i64> {
+fn signal_group(peer: NodeId, c: &Call, group: u32) -> Result<i64> {
     let me = link::me().ok_or(ESRCH)?;
+    let is_from_home = NodeId::of_pid(group) == Some(peer);
+    // A keeper is no member, and the home of the group has signalled the deputies of its guests.
+    let is_left_out =
+        |p: &Process| p.is_detached() || (is_from_home && p.home == peer && p.needs_home());
     let mut r = KBox::new(no_record(), GFP_KERNEL)?;
     let (mut from, mut all) = (1, Err(ESRCH));
     while let Some(t) = next_process(from) {
         from = t.tgid() + 1;
         t.record(false, &mut r);
-        if r.pgrp != group {
+        if r.pgrp != group || processes::peek(t.tgid().into(), is_left_out) == Some(true) {
             continue;
         }
         let sent = if c.may_signal(r.uid[0], r.uid[2], me.known_elsewhere(r.session)) {
