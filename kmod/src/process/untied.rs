@@ -5,7 +5,7 @@
 //! ```text
 //! home                                   host
 //!   nobody has a pidfd of a member
-//!                  -- DetachUntied -->     no member has had its home create a socket, maps a file of another
+//!                  -- DetachUntied -->     no member has had its home create a socket, uses a file of another
 //!                                          node, or is moving: all do without their home
 //!                  <-- DetachedUntied --
 //!   signals bypass the deputies
@@ -203,8 +203,9 @@ fn agree(home: NodeId, members: &[U32], relations: Relations) -> Result {
     };
     // With those that were born here.
     let all = family::family(root.pid)?;
-    let maps_far_file = |pid| TaskRef::find(pid).is_some_and(|t| t.may_map_far_file());
-    if !family.iter().all(is_ready) || all.iter().any(|m| m.is_alive() && maps_far_file(m.pid)) {
+    let uses_far_file =
+        |pid| TaskRef::find(pid).is_some_and(|t| t.has_far_file() || t.may_map_far_file());
+    if !family.iter().all(is_ready) || all.iter().any(|m| m.is_alive() && uses_far_file(m.pid)) {
         return Err(EBUSY);
     }
     // A family that begins to leave takes this lock first, and then tells its target whether it needs its home.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /* The facts that decide whether a process may move. */
 #include <linux/cred.h>
+#include <linux/fdtable.h>
 #include <linux/fs_struct.h>
 #include <linux/mm.h>
 #include <linux/nsproxy.h>
@@ -225,6 +226,31 @@ bool ssi_task_may_map_proxy(struct task_struct *t)
 	}
 	mmput_async(mm);
 	return may;
+}
+
+static int fd_is_proxy(const void *unused, struct file *f, unsigned int fd)
+{
+	return ssi_file_proxy(f) != NULL;
+}
+
+/* Whether a thread of the task's process has a descriptor of a proxy file. No table changes while it is read. */
+bool ssi_task_has_proxy(struct task_struct *t)
+{
+	struct files_struct *last = NULL;
+	struct task_struct *thread;
+	bool has = false;
+
+	rcu_read_lock();
+	for_each_thread(t, thread) {
+		task_lock(thread);
+		if (!has && thread->files && thread->files != last) {
+			last = thread->files;
+			has = iterate_fd(last, 0, fd_is_proxy, NULL) != 0;
+		}
+		task_unlock(thread);
+	}
+	rcu_read_unlock();
+	return has;
 }
 
 /* Fills EAX to EDX as programs may rely on them. */

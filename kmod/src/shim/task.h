@@ -166,6 +166,7 @@ bool ssi_is_confined(const struct cred *cred);
 void ssi_task_facts(struct task_struct *t, struct ssi_facts *f);
 bool ssi_task_has_pidfd(struct task_struct *t);
 bool ssi_task_may_map_proxy(struct task_struct *t);
+bool ssi_task_has_proxy(struct task_struct *t);
 bool ssi_has_other_paths(void);
 bool ssi_has_other_network(void);
 void ssi_cpuid(u32 leaf, u32 subleaf, u32 *r);

@@ -52,6 +52,7 @@ unsafe extern "C" {
     fn ssi_task_facts(t: *mut RawTask, f: *mut Facts);
     fn ssi_task_has_pidfd(t: *mut RawTask) -> bool;
     fn ssi_task_may_map_proxy(t: *mut RawTask) -> bool;
+    fn ssi_task_has_proxy(t: *mut RawTask) -> bool;
 }
 
 impl TaskRef {
@@ -73,5 +74,11 @@ impl TaskRef {
     pub fn may_map_far_file(&self) -> bool {
         // SAFETY: The task is referenced.
         unsafe { ssi_task_may_map_proxy(self.as_ptr()) }
+    }
+
+    /// Whether a thread of its process has a descriptor of a file or a socket of another node.
+    pub fn has_far_file(&self) -> bool {
+        // SAFETY: The task is referenced.
+        unsafe { ssi_task_has_proxy(self.as_ptr()) }
     }
 }
