@@ -73,6 +73,14 @@ pub fn change<E>(
     if fsgid != want.fsgid {
         step(Step::FsGid(want.fsgid))?;
     }
+    if want.cap_inheritable & !have.cap_inheritable != 0 {
+        // Later, the thread may have lost the right to add to this set.
+        step(Step::Capabilities {
+            effective: have.cap_effective,
+            permitted: have.cap_permitted,
+            inheritable: have.cap_inheritable | want.cap_inheritable,
+        })?;
+    }
     for cap in each(have.cap_bset & !want.cap_bset) {
         step(Step::DropBounding(cap))?;
     }
@@ -210,6 +218,7 @@ mod tests {
                 } => {
                     let may = permitted & !c.cap_permitted == 0
                         && effective & !permitted == 0
+                        && inheritable & !(c.cap_inheritable | c.cap_bset) == 0
                         && (setpcap || inheritable & !(c.cap_inheritable | c.cap_permitted) == 0);
                     c.cap_effective = effective;
                     c.cap_permitted = permitted;
@@ -269,6 +278,16 @@ mod tests {
                 cap_permitted: net,
                 cap_inheritable: net,
                 cap_ambient: net,
+                ..user(1000)
+            },
+            // The services of a user have one such capability: CAP_WAKE_ALARM.
+            Creds {
+                cap_inheritable: net,
+                ..user(1000)
+            },
+            Creds {
+                cap_inheritable: net,
+                cap_bset: 0,
                 ..user(1000)
             },
             Creds {
