@@ -237,14 +237,11 @@ fn losses(cluster: &Cluster) -> Result<()> {
     hop(&away, "count", Doing::Sleeping, N2)?;
     let start = Start::system(&["sleep", "1000"]).io(Io::Terminal);
     let mut here = Proc::start(cluster, &start)?;
-    eventually(SOON, || {
-        let name = task(cluster, N1, here.pid())?.map(|task| task.comm);
-        Ok((name.as_deref() != Some("sleep")).then(|| format!("it is still {name:?}")))
-    })?;
     let output = cluster.ssictl_within(N2, &["drain", "n1", "--dry-run"], SHUT_DOWN)?;
     let warnings = [
         format!("when n1 goes down, {} count loses ", away.pid()),
-        format!("when n1 goes down, {} sleep may lose /dev/pts/", here.pid()),
+        // The program is the leader of the session, which has started `sleep`.
+        "agent may lose /dev/pts/".to_owned(),
     ];
     let are_named = warnings.iter().all(|w| output.errors().contains(w));
     ensure!(output.status == 0 && are_named, "{}", output.evidence());

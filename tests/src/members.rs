@@ -2,6 +2,7 @@
 
 //! The members of a cluster according to `ssictl`, and a cluster that is created with its commands.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -73,9 +74,13 @@ pub(crate) fn members(cluster: &Cluster, on: Node) -> Result<Vec<Member>> {
     let list = nodes(cluster, on)?;
     let member = |row: &Value| {
         let text = |key: &str| row[key].as_str().map(str::to_owned);
-        let machine = text("addr")?.split([':', '.']).nth(3)?.parse().ok()?;
+        // The address of a machine ends with its number.
+        let machine = match text("addr")?.parse().ok()? {
+            SocketAddr::V4(addr) => addr.ip().octets()[3],
+            SocketAddr::V6(addr) => addr.ip().octets()[15],
+        };
         Some(Member {
-            machine: Node(machine),
+            machine: Node(machine.into()),
             name: text("name")?,
             role: text("role")?,
         })
