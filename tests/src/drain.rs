@@ -2,7 +2,7 @@
 
 //! A node is drained: the programs of users move away from it, and live on when it goes down.
 
-mod services;
+pub(crate) mod services;
 
 use std::time::Duration;
 
@@ -41,7 +41,10 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-stop", stop),
         Test::new("drain-left", left).calm(),
         Test::new("shutdown", shutdown).on(Leg::Systemd),
-        Test::new("drain-services", services::services).on(Leg::Systemd),
+        Test::new("drain-services", |cluster| {
+            services::services(cluster, || Ok(()))
+        })
+        .on(Leg::Systemd),
     ]
 }
 

@@ -18,7 +18,7 @@ use self::setup::{
     reboot, type_in, type_script, until_reboot,
 };
 use crate::cluster::{Cluster, N1, N2, Node};
-use crate::drain::Counter;
+use crate::drain::{self, Counter};
 use crate::guide;
 use crate::host::eventually;
 use crate::lines;
@@ -39,6 +39,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("boot", boot),
         Test::new("upgrade", upgrade),
         Test::new("shutdown", shutdown),
+        Test::new("services", services),
         Test::new("account", account::everywhere),
         Test::new("remove", remove),
         Test::new("by-hand", by_hand),
@@ -198,6 +199,15 @@ fn shutdown(cluster: &Cluster) -> Result<()> {
         "systemctl disable --now ssid-drain; pkill -f [o]utlives",
     )?;
     healthy(cluster)
+}
+
+/// Services that a drain has moved are not started again when their node boots.
+fn services(cluster: &Cluster) -> Result<()> {
+    installed(cluster)?;
+    drain::services::services(cluster, || {
+        reboot(cluster, N1)?;
+        whole(cluster, N1, &["n1", "n2"])
+    })
 }
 
 /// Both nodes leave their cluster.

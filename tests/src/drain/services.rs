@@ -6,9 +6,11 @@ use anyhow::{Context, Result, ensure};
 
 use super::{Counter, SHUT_DOWN, drain, find};
 use crate::cluster::{Cluster, Kind, N1, N2};
-use crate::failures::bring_back;
 use crate::host::eventually;
-use crate::members::{SOON, ok, whole};
+use crate::members::{SOON, ok};
+
+/// The program of the services, in a place that outlives a reboot.
+const SCRIPT: &str = "/usr/local/lib/counter.py";
 
 /// A service manager on n1.
 #[derive(Clone, Copy)]
@@ -59,8 +61,9 @@ impl Manager {
     /// Starts the service `counts`, which systemd is to restart whenever it ends.
     fn start_counter(self, cluster: &Cluster, settings: &str) -> Result<Counter> {
         let script = cluster.program(Kind::Script, "counter.py", &[N1])?;
+        cluster.sh(N1, &format!("install -m 644 {script} {SCRIPT}"))?;
         let path = format!("/home/user/counts-{}", self.name());
-        let settings = format!("Restart=always\nExecStart=python3 {script} {path}\n{settings}");
+        let settings = format!("Restart=always\nExecStart=python3 {SCRIPT} {path}\n{settings}");
         let pid = self.start(cluster, "counts", &settings)?;
         let counter = Counter { pid, path };
         counter.must_count(cluster, N1)?;
@@ -68,9 +71,9 @@ impl Manager {
     }
 }
 
-/// A service of a user and a named one of the machine move, and outlive a reboot as the only copies. When they have ended, systemd
-/// has them again.
-pub(super) fn services(cluster: &Cluster) -> Result<()> {
+/// A service of a user and a named one of the machine move, and are the only copies, also after `meanwhile`. That may reboot n1 if
+/// its disk keeps its content. When they have ended, systemd has them again.
+pub(crate) fn services(cluster: &Cluster, meanwhile: impl FnOnce() -> Result<()>) -> Result<()> {
     let start_manager = "loginctl enable-linger user && systemctl start user@1000";
     cluster.sh(N1, start_manager)?;
     let of_user = Manager::User.start_counter(cluster, "")?;
@@ -88,16 +91,9 @@ pub(super) fn services(cluster: &Cluster) -> Result<()> {
     );
     are_the_only_copies(cluster, counters)?;
 
-    cluster.sh(N1, "sync")?;
-    cluster.kill(N1)?;
-    eventually(SHUT_DOWN, || {
-        let list = cluster.sh(N2, "ssictl node ls")?;
-        Ok((!list.contains("dead")).then_some(list))
-    })?;
-    bring_back(cluster, N1)?;
-    whole(cluster, N1, &["n1", "n2", "n3"])?;
+    meanwhile()?;
     cluster.sh(N1, start_manager)?;
-    are_the_only_copies(cluster, counters).context("after the boot")?;
+    are_the_only_copies(cluster, counters).context("before their return")?;
     let back = ["node", "uncordon", "n1", "--bring-back"];
     ok(cluster.ssictl_within(N1, &back, SHUT_DOWN)?)?;
     are_the_only_copies(cluster, counters).context("at home")?;
@@ -109,10 +105,12 @@ pub(super) fn services(cluster: &Cluster) -> Result<()> {
         Ok((!holds.is_empty() || main == 0).then(|| format!("main process {main}, held: {holds}")))
     })?;
     Manager::System.systemctl(cluster, "disable --now counts")?;
-    let clean = "loginctl disable-linger user; systemctl stop user@1000
-        rm -f /etc/systemd/*/counts.service /etc/systemd/user/filtered.service /home/user/counts-*
-        systemctl daemon-reload";
-    cluster.sh(N1, clean).map(drop)
+    let clean = format!(
+        "loginctl disable-linger user; systemctl stop user@1000
+        rm -f /etc/systemd/*/counts.service /etc/systemd/user/filtered.service {SCRIPT}
+        runuser -u user -- sh -c 'rm -f /home/user/counts-*'; systemctl daemon-reload"
+    );
+    cluster.sh(N1, &clean).map(drop)
 }
 
 fn only_named_ones_would_move(
@@ -154,7 +152,7 @@ fn one_that_cannot_move_is_listed(cluster: &Cluster, moves: &Counter) -> Result<
 /// The counters go on, and their services do not start, not even on request.
 fn are_the_only_copies(cluster: &Cluster, counters: [&Counter; 2]) -> Result<()> {
     for manager in [Manager::User, Manager::System] {
-        manager.systemctl(cluster, "start counts || true")?;
+        manager.systemctl(cluster, "start counts")?;
         let main = manager.main_pid(cluster, "counts")?;
         ensure!(main == 0, "the {} service runs as {main}", manager.name());
     }
