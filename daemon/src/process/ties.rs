@@ -166,25 +166,34 @@ fn node_in(fdinfo: &str) -> Option<u32> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_file_that_is_written_stays_unless_its_file_system_is_shared() {
+    #[tokio::test]
+    async fn a_file_that_is_written_stays_unless_its_file_system_is_shared() {
         use nix::sys::stat::{major, minor};
 
         let dir = tempfile::tempdir().unwrap();
         let path = |name| dir.path().canonicalize().unwrap().join(name);
-        let written = fs::File::create(path("written")).unwrap();
         fs::write(path("read"), "").unwrap();
-        let _read = fs::File::open(path("read")).unwrap();
-        let stays = |name, shared: &[Device]| {
-            likely_to_stay(&[std::process::id()], shared).contains(path(name).to_str().unwrap())
-        };
-        assert!(stays("written", &[]) && !stays("read", &[]));
-        let device = written.metadata().unwrap().dev();
+        let mut program = std::process::Command::new("sleep")
+            .arg("60")
+            .stdin(fs::File::open(path("read")).unwrap())
+            .stdout(fs::File::create(path("written")).unwrap())
+            .stderr(std::process::Stdio::null())
+            .spawn()
+            .unwrap();
+        let device = fs::metadata(path("written")).unwrap().dev();
         let device = Device {
             major: u32::try_from(major(device)).unwrap().into(),
             minor: u32::try_from(minor(device)).unwrap().into(),
         };
-        assert!(!stays("written", &[device]));
+        let [alone, shared] = [&[][..], &[device]].map(|d| likely_to_stay(&[program.id()], d));
+        program.kill().unwrap();
+        program.wait().unwrap();
+        let [written, read] = ["written", "read"].map(|name| path(name).display().to_string());
+        assert!(
+            alone.contains(&written) && !alone.contains(&read),
+            "{alone:?}"
+        );
+        assert!(!shared.contains(&written), "{shared:?}");
     }
 
     #[test]
