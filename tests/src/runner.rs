@@ -310,10 +310,10 @@ impl Clusters<'_> {
             ensure!(self.lost != Some(leg), "its cluster did not come up before");
             let start = Instant::now();
             let shape = leg.shape();
-            // After the `forming` tests, machine 1 is no longer the node n1.
-            let same = self
-                .current
-                .take_if(|(before, have)| *before != Leg::Forming && *have.shape() == shape);
+            // After the `forming` tests, machine 1 is no longer the node n1. After the `lazy` ones, no pages are pushed.
+            let same = self.current.take_if(|(before, have)| {
+                !matches!(before, Leg::Forming | Leg::Lazy) && *have.shape() == shape
+            });
             // The old cluster ends first, because there is room for one only.
             self.end()?;
             let made = match same {
