@@ -195,6 +195,7 @@ pub fn all() -> Vec<Test> {
         .chain(session::tests())
         .chain(accounts::tests())
         .chain(limits::tests())
+        .chain([systemd::last_test()])
         .chain(installed::tests())
         .chain(update::tests())
         .chain(controls::tests())

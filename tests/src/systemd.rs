@@ -53,12 +53,16 @@ pub fn tests() -> Vec<Test> {
         Test::new("restore", restore),
         Test::new("upgrade", upgrade),
         Test::new("clock", clock),
-        Test::new("damaged", damaged),
     ];
     tests
         .into_iter()
         .map(|test| test.on(Leg::Systemd))
         .collect()
+}
+
+/// The test that must be the last one of its leg: afterwards machine 3 is no longer the node n3.
+pub fn last_test() -> Test {
+    Test::new("damaged", damaged).on(Leg::Systemd)
 }
 
 /// A property of the systemd unit.
