@@ -65,6 +65,7 @@ pub mod untied;
 pub mod update;
 pub mod view;
 pub mod voters;
+pub mod work;
 pub mod worn;
 
 use suite::{Leg, Test};

@@ -9,7 +9,6 @@
 
 #![forbid(unsafe_code)]
 
-use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write, stdout};
 use std::process::ExitCode;
 use std::thread;
@@ -18,11 +17,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use ssi_tests::cluster::{Cluster, Kind, N1, N2, N3, Node, Shape};
-use ssi_tests::host::eventually;
 use ssi_tests::lines;
 use ssi_tests::place::{Doing, prove_runs, task};
 use ssi_tests::proc::{End, Io, PASSED, Proc, Start};
 use ssi_tests::ssictl::{find, last_json};
+use ssi_tests::work::{PROCESSES, WINDOWS, Work};
 
 /// Steps of the computation between two lines. An emulated processor prints a few lines per second.
 const STEPS: u32 = 50_000;
@@ -30,44 +29,8 @@ const STEPS: u32 = 50_000;
 const REBOOT_STEP: Duration = Duration::from_secs(120);
 /// Time to watch before the next migration.
 const WATCH: Duration = Duration::from_secs(4);
-
-/// A window of the user's tmux.
-struct Window {
-    name: &'static str,
-    /// What the user types there.
-    typed: &'static str,
-    /// What the window shows when that runs.
-    running: &'static str,
-}
-
-const WINDOWS: [Window; 4] = [
-    Window {
-        name: "python",
-        typed: "python3 -q\nimport os, zlib; data = os.urandom(8 << 20); print('has', zlib.crc32(data), os.getpid(), 'ok')",
-        running: " ok\n",
-    },
-    Window {
-        name: "jobs",
-        typed: "sleep 10001 &\nsleep 10002 & sleep 1; kill -STOP $!",
-        running: "[2] ",
-    },
-    Window {
-        name: "pipeline",
-        typed: "while sleep 0.5; do echo $((++step)); done | sed -u 's/^/pipeline /' | tee pipeline.log",
-        running: "pipeline 2\n",
-    },
-    Window {
-        name: "simulation",
-        typed: "python3 simulation.py | tee simulation.log",
-        running: "second-thread 2\n",
-    },
-];
 /// Number of last lines of a window that are printed.
 const WINDOW_LINES: usize = 4;
-/// Those who write numbered steps to the logs: the pipeline, and the six threads of the simulation.
-const WRITERS: usize = 7;
-/// The processes in tmux: four shells, Python, two jobs, three of the pipeline, three of the simulation, and its `tee`.
-const PROCESSES: usize = 14;
 
 fn main() -> ExitCode {
     match demo() {
@@ -204,7 +167,7 @@ fn reboot(cluster: &Cluster) -> Result<()> {
         "\n== A user works in tmux on n1: Python with 8 MiB of random data, two jobs, a pipeline and a simulation.\n",
     );
     let began = Instant::now();
-    let work = Work::begin(cluster)?;
+    let work = ShownWork::begin(cluster)?;
     work.show(N1)?;
 
     say("\n== n1 needs a reboot.\n");
@@ -242,7 +205,7 @@ fn reboot(cluster: &Cluster) -> Result<()> {
         "\n== The work has outlived the reboot, and no log has missed a step. All this took {} s.",
         began.elapsed().as_secs()
     ));
-    tmux(cluster, N1, &["kill-server"]).map(drop)
+    work.work.tmux(N1, &["kill-server"]).map(drop)
 }
 
 /// Runs `ssictl` as root on n1, for all to see. It must succeed. Returns its output.
@@ -255,54 +218,40 @@ fn administer(cluster: &Cluster, words: &[&str]) -> Result<String> {
 }
 
 /// The work of the user in tmux, and how it was when he left it on n1.
-struct Work<'c> {
-    cluster: &'c Cluster,
+struct ShownWork<'c> {
+    work: Work<'c>,
     /// What Python has printed: the checksum of its data, and its PID.
     data: String,
-    /// The result of [`processes`].
+    /// The result of [`Work::processes`].
     processes: String,
 }
 
-impl<'c> Work<'c> {
+impl<'c> ShownWork<'c> {
     /// Starts tmux on n1, and types the commands of each window.
     fn begin(cluster: &'c Cluster) -> Result<Self> {
+        let work = Work {
+            cluster,
+            answers_in: REBOOT_STEP,
+            changes_in: REBOOT_STEP,
+        };
         let simulation = cluster.program(Kind::Script, "simulation.py", &[N1])?;
         cluster.sh(N1, &format!("cp {simulation} /home/user"))?;
         let mut create = "new-session";
-        for window in &WINDOWS {
-            tmux(cluster, N1, &[create, "-d", "-n", window.name])?;
+        for window in WINDOWS {
+            work.tmux(N1, &[create, "-d", "-n", window])?;
             create = "new-window";
         }
-        for window in &WINDOWS {
-            wait_shown(cluster, N1, window.name, "$")?;
-            tmux(
-                cluster,
-                N1,
-                &["send-keys", "-t", window.name, window.typed, "Enter"],
-            )?;
-        }
-        for window in &WINDOWS {
-            wait_shown(cluster, N1, window.name, window.running)?;
-        }
-        eventually(REBOOT_STEP, || {
-            let state = cluster.sh(N1, "ps -o stat= $(pgrep -fx 'sleep 10002') || true")?;
-            Ok((!state.starts_with('T')).then(|| format!("the second job is {state}")))
-        })?;
-        let shown = contents(cluster, N1, "python")?;
-        let mut lines = shown.lines();
-        let said = lines.find_map(|line| line.strip_suffix(" ok")?.split_once("has "));
-        let (_, data) = said.with_context(|| format!("Python shows {shown}"))?;
         Ok(Self {
-            cluster,
-            data: data.to_owned(),
-            processes: processes(cluster, N1)?,
+            data: work.begin("python3 simulation.py | tee simulation.log")?,
+            processes: work.processes(N1)?,
+            work,
         })
     }
 
     /// Prints the last lines of each window, and leaves time to read them.
     fn show(&self, on: Node) -> Result<()> {
-        for Window { name, .. } in WINDOWS {
-            let shown = contents(self.cluster, on, name)?;
+        for name in WINDOWS {
+            let shown = self.work.contents(on, name)?;
             let lines: Vec<&str> = shown.trim_end().lines().collect();
             for line in &lines[lines.len().saturating_sub(WINDOW_LINES)..] {
                 println!("   {on} {name:<10} | {line}");
@@ -315,28 +264,11 @@ impl<'c> Work<'c> {
 
     /// The user attaches to tmux at a terminal, asks Python for its data and the shell for its jobs, and detaches.
     fn attach(&self, on: Node) -> Result<()> {
-        let (cluster, data) = (self.cluster, &self.data);
-        tmux(cluster, on, &["select-window", "-t", "python"])?;
+        self.work.tmux(on, &["select-window", "-t", "python"])?;
         println!("user@{on}$ tmux attach");
         let start = Start::system(&["env", "TERM=vt100", "tmux", "attach"]);
-        let mut terminal = Proc::start(cluster, &start.home(on).io(Io::Terminal))?;
-        wait_drawn(&terminal, &format!("has {data}"))?;
-        let question = format!("print('on', '{on}', zlib.crc32(data), os.getpid())\r");
-        terminal.input(question.as_bytes())?;
-        wait_shown(cluster, on, "python", &format!("on {on} {data}\n"))?;
-        // Ctrl-B, and the number of a window.
-        terminal.input(b"\x021")?;
-        wait_drawn(&terminal, "10001")?;
-        let question = format!(
-            "echo {on} runs $(jobs -r | grep -o 1000.), stopped $(jobs -s | grep -o 1000.)\r"
-        );
-        terminal.input(question.as_bytes())?;
-        wait_shown(
-            cluster,
-            on,
-            "jobs",
-            &format!("{on} runs 10001, stopped 10002\n"),
-        )?;
+        let mut terminal = Proc::start(self.work.cluster, &start.home(on).io(Io::Terminal))?;
+        self.work.must_be_as_left(on, &mut terminal, &self.data)?;
         // Ctrl-B and d detach.
         terminal.input(b"\x02d")?;
         terminal.must_end(End::Exit(0))?;
@@ -348,7 +280,7 @@ impl<'c> Work<'c> {
 
     /// Checks that the kernel of a node has all processes of the work.
     fn must_be_on(&self, on: Node) -> Result<()> {
-        let (before, now) = (&self.processes, processes(self.cluster, on)?);
+        let (before, now) = (&self.processes, self.work.processes(on)?);
         ensure!(now == *before, "n1 had\n{before}\nand {on} has\n{now}");
         say(&format!(
             "== The kernel of {on} has all {PROCESSES} processes, with the same PIDs and parents."
@@ -358,88 +290,12 @@ impl<'c> Work<'c> {
 
     /// Checks that the pipeline and all threads of the simulation write further steps, and prints which.
     fn must_go_on(&self, on: Node) -> Result<()> {
-        let before = last_steps(self.cluster, on)?;
-        let mut now = BTreeMap::new();
-        eventually(REBOOT_STEP, || {
-            now = last_steps(self.cluster, on)?;
-            let has_gone_on = |(writer, step): (&String, &u32)| now.get(writer) > Some(&(step + 3));
-            let all_go_on = before.iter().all(has_gone_on);
-            Ok((!all_go_on).then(|| format!("{before:?} became only {now:?}")))
-        })?;
-        ensure!(before.len() == WRITERS, "only these write: {before:?}");
+        let [before, now] = self.work.must_go_on(on)?;
         for (writer, step) in &before {
             println!("   {writer:<13} from step {step} to {}", now[writer]);
         }
         Ok(())
     }
-}
-
-/// Runs tmux as the user. It must succeed. Returns its output.
-fn tmux(cluster: &Cluster, on: Node, words: &[&str]) -> Result<String> {
-    let output = cluster.exec_as_user(on, &[&["tmux"], words].concat(), REBOOT_STEP)?;
-    ensure!(
-        output.status == 0,
-        "tmux {words:?} on {on}: {}",
-        output.evidence()
-    );
-    Ok(output.text())
-}
-
-/// All lines of a window, also those that have scrolled away.
-fn contents(cluster: &Cluster, on: Node, window: &str) -> Result<String> {
-    let text = tmux(cluster, on, &["capture-pane", "-pJS-", "-t", window])?;
-    let lines = text.lines().map(|line| line.trim_end().to_owned() + "\n");
-    Ok(lines.collect())
-}
-
-/// Waits until a window shows a text.
-fn wait_shown(cluster: &Cluster, on: Node, window: &str, text: &str) -> Result<()> {
-    eventually(REBOOT_STEP, || {
-        let shown = contents(cluster, on, window)?;
-        Ok((!shown.contains(text)).then(|| format!("no {text:?} in the window {window}: {shown}")))
-    })
-}
-
-/// Waits until tmux has drawn a text on a terminal.
-fn wait_drawn(terminal: &Proc<'_>, text: &str) -> Result<()> {
-    let drawn = eventually(REBOOT_STEP, || {
-        ensure!(terminal.end().is_none(), "tmux has ended");
-        Ok((!terminal.output().contains(text)).then(|| format!("no {text:?}")))
-    });
-    drawn.with_context(|| terminal.evidence())
-}
-
-/// The processes in tmux that last, with their PIDs and those of their parents.
-fn processes(cluster: &Cluster, on: Node) -> Result<String> {
-    let list = "ps -u user -o pid=,ppid=,args= | sed -E 's/ +/ /g' |
-        grep -E ' (-bash$|python3 |sleep 1000|sed |tee )' | sort";
-    let mut found = String::new();
-    // For a moment, each child of the pipeline looks like its shell.
-    eventually(REBOOT_STEP, || {
-        found = cluster.sh(on, list)?;
-        Ok((found.lines().count() != PROCESSES).then(|| format!("{on} has {found}")))
-    })?;
-    Ok(found)
-}
-
-/// The last step of each writer in the logs. None may be missing before it.
-fn last_steps(cluster: &Cluster, on: Node) -> Result<BTreeMap<String, u32>> {
-    let mut last = BTreeMap::<String, u32>::new();
-    for log in ["/home/user/pipeline.log", "/home/user/simulation.log"] {
-        let text = cluster.read(on, log)?.unwrap_or_default();
-        // The last line may not be complete yet.
-        let (complete, _) = text.rsplit_once('\n').unwrap_or_default();
-        for line in complete.lines() {
-            let (writer, step) = line.split_once(' ').unwrap_or_default();
-            let expected = last.entry(writer.to_owned()).or_default();
-            *expected += 1;
-            ensure!(
-                step == expected.to_string(),
-                "{log} has {line:?} in place of step {expected}"
-            );
-        }
-    }
-    Ok(last)
 }
 
 /// Shows the processes of all nodes as if they ran on one machine, and controls them.
