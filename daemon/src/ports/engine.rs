@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::net::IpAddr;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, chown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -201,7 +201,8 @@ impl Engine {
             .open(&new)?;
         file.set_permissions(Permissions::from_mode(mode))?;
         if mode & 0o040 != 0 {
-            chown(&new, None, accounts::group_id(USER)?)?;
+            // The directory has the group of the server. To look that up again would take a process.
+            chown(&new, None, Some(fs::metadata(&self.dir)?.gid()))?;
         }
         file.write_all(content)?;
         fs::rename(new, path)
