@@ -227,7 +227,9 @@ mod tests {
                 .arg(file.path())
                 .output()
             {
-                Err(e) if e.kind() == ErrorKind::NotFound => return,
+                Err(e) if e.kind() == ErrorKind::NotFound => {
+                    return crate::skipped("this machine has no ssh-keygen");
+                }
                 listed => listed.unwrap(),
             };
             let text = String::from_utf8_lossy(&listed.stdout);
