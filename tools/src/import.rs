@@ -33,7 +33,8 @@ struct Files<'a> {
     shadow: &'a str,
 }
 
-/// Adds each user to the cluster, and the groups of people that the user is in. Prints what became of them, and what to do about those who were refused.
+/// Adds each user to the cluster, and the groups of people that the user is in. Prints what became of them, and what
+/// to do about those who were refused.
 pub(crate) fn import(socket: &Path, a: &UserImport) -> Result<(), Fail> {
     let read = |path: &str| fs::read_to_string(path).map_err(|e| Fail::unreadable(path, &e));
     let (passwd, group) = (read("/etc/passwd")?, read("/etc/group")?);

@@ -20,6 +20,12 @@ pub struct User {
 }
 
 impl User {
+    /// For what the daemon does without being asked.
+    pub const ROOT: Self = Self {
+        uid: 0,
+        is_admin: true,
+    };
+
     /// The user who made the connection `socket`, with the groups that the user had at that time. For other users than
     /// root, this may take seconds.
     ///

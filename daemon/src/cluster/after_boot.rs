@@ -63,11 +63,7 @@ impl Cluster {
 
     /// Brings programs back. Returns whether none is left elsewhere, as far as the other nodes say.
     async fn all_came_back(self: &Arc<Self>) -> bool {
-        let root = User {
-            uid: 0,
-            is_admin: true,
-        };
-        let mut reports = self.bring_back(root, self.own());
+        let mut reports = self.bring_back(User::ROOT, self.own());
         let mut are_back = true;
         while let Some(report) = reports.recv().await {
             match report.map(|progress| progress.program) {

@@ -141,12 +141,8 @@ impl Cluster {
         if !blocking(move || orphans::is_alone(&members)).await? {
             return Ok(false);
         }
-        let root = User {
-            uid: 0,
-            is_admin: true,
-        };
         let told = self
-            .ties(About::new(family.members[0], root, false))
+            .ties(About::new(family.members[0], User::ROOT, false))
             .await?;
         // The parent was judged here.
         let is_no_tie = |t: &Tie| matches!(t.kind(), TieKind::Home | TieKind::Parent);

@@ -82,9 +82,7 @@ pub fn is_alone(family: &[u32]) -> bool {
 
 /// All processes of this machine.
 fn everybody() -> BTreeMap<u32, Relations> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let numbers = entries.filter_map(|e| e.file_name().to_str()?.parse::<u32>().ok());
-    numbers
+    proc::all()
         .filter_map(|pid| Some((pid, Relations::of(pid)?)))
         .collect()
 }

@@ -72,6 +72,12 @@ pub fn exists(pid: u32) -> bool {
     pid != 0 && directory(pid).exists()
 }
 
+/// The numbers of all processes of this machine.
+pub fn all() -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|e| e.file_name().to_str()?.parse().ok())
+}
+
 /// Whether it is a user process that has not ended. One that has ended exists until its parent has waited for it.
 pub fn is_alive(pid: u32) -> bool {
     fs::read(directory(pid).join("stat")).is_ok_and(|stat| parse_stat(&stat).is_some())
@@ -402,17 +408,9 @@ fn parse_mapping(line: &[u8]) -> Option<Mapped> {
 
 /// The user processes that were created on this machine since it became a node, without guests.
 pub fn local_processes(own: NodeId) -> Vec<Local> {
-    let Ok(entries) = fs::read_dir("/proc") else {
-        return Vec::new();
-    };
-    entries
-        .filter_map(|e| {
-            let pid = e.ok()?.file_name().to_str()?.parse().ok()?;
-            if !own.allocates(pid) {
-                return None;
-            }
-            parse_stat(&fs::read(directory(pid).join("stat")).ok()?)
-        })
+    all()
+        .filter(|pid| own.allocates(*pid))
+        .filter_map(|pid| parse_stat(&fs::read(directory(pid).join("stat")).ok()?))
         .collect()
 }
 

@@ -152,9 +152,7 @@ pub fn adopts(pid: u32) -> bool {
 
 /// All processes of this machine but those that are away.
 fn seen(away: &BTreeSet<u32>) -> BTreeMap<u32, Seen> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let numbers = entries.filter_map(|e| e.file_name().to_str()?.parse::<u32>().ok());
-    let numbers = numbers.filter(|pid| !away.contains(pid));
+    let numbers = proc::all().filter(|pid| !away.contains(pid));
     let seen = numbers.filter_map(|pid| {
         let seen = Seen {
             parent: proc::parent(pid)?,
