@@ -130,7 +130,7 @@ mod tests {
             ("### Build", 1),
             // All of `installed-*` but `installed-by-hand`.
             ("### Install the packages", 1),
-            ("### The kernel", 1),
+            ("### Without packages: the kernel", 1),
             ("### One account for all nodes", 2),
             ("### ssh without a password between nodes", 1),
             // `installed-upgrade`
@@ -146,8 +146,8 @@ mod tests {
     fn a_part_of_a_section_ends_at_the_next_one() {
         let found = whole_script("### Make the cluster", 0).unwrap();
         assert_eq!(found, "set -e\nssictl cluster init");
-        let copy = whole_script("### Install", 0).unwrap();
+        let copy = whole_script("### Without packages: Unum", 0).unwrap();
         assert!(copy.contains("| ssh USER@10.0.0.2 "), "{copy}");
-        assert!(whole_script("### Install", 2).is_err());
+        assert!(whole_script("### Without packages: Unum", 2).is_err());
     }
 }

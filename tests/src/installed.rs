@@ -246,9 +246,9 @@ fn remove(cluster: &Cluster) -> Result<()> {
 fn by_hand(cluster: &Cluster) -> Result<()> {
     prepared(cluster, packages::releases()?[0])?;
     type_script(cluster, N1, "tar -x -f /dev/vdc")?;
-    type_in(cluster, N1, "### Install", 0)?;
+    type_in(cluster, N1, "### Without packages: Unum", 0)?;
     cluster.on_all(&NODES, |on| {
-        type_in(cluster, on, "### Install", 1)?;
+        type_in(cluster, on, "### Without packages: Unum", 1)?;
         type_script(cluster, on, PATIENT)
     })?;
     let said = cluster.sh(N1, "ssictl cluster init --addr fd77::1")?;
