@@ -32,6 +32,8 @@ const NICE: i32 = -10;
 const LASTING: u8 = 78;
 
 /// The node daemon of a Unum cluster.
+///
+/// It runs as root, and needs the kernel module `ssi`, which it does not load.
 #[derive(Debug, Parser)]
 #[command(version, long_version = version())]
 struct Arguments {
