@@ -9,7 +9,7 @@
 #include <linux/sched/signal.h>
 #include "mm.h"
 
-/* Implemented in sys/entry/memory.rs. */
+/* Implemented in sys/entry/memory.rs. Returns a `Parked` of sys/mm.rs: 0 to fault again, 1 to run, 2 for an unknown task. */
 int ssi_rs_park(void);
 
 static struct page *code_page;
