@@ -33,7 +33,7 @@ pub enum Leg {
     Mixed,
     /// Two nodes with applications that the other machines lack: databases, tmux, an editor.
     Apps,
-    /// Three nodes with systemd, which runs ssid as a service.
+    /// Three nodes with systemd as Debian ships it, which runs ssid as a service.
     Systemd,
     /// Three machines as Debian installs them: two on which the tests install Unum, and a file server.
     Installed,

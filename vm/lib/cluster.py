@@ -68,8 +68,9 @@ TEMPLATE_KEPT_S = 3 * 24 * 3600
 
 CHECKERS = "slab_debug=FZPU page_poison=1 kfence.sample_interval=50 panic_on_warn=1 hung_task_panic=1"
 
-SYSTEMD = "unum.systemd systemd.show_status=no"
-STOCK = "unum.stock systemd.show_status=yes"
+SYSTEMD = "unum.systemd systemd.show_status=no systemd.getty_auto=no"
+"""There is no udev, which would double the time of the boot. A login on the serial console would wait for it."""
+STOCK = "unum.stock systemd.show_status=yes systemd.getty_auto=yes"
 """If a shutdown hangs, the console says what systemd waits for."""
 
 
