@@ -131,6 +131,9 @@ const LAZY: [&str; 10] = [
     "shared",
 ];
 
+/// The tests that are repeated with systemd, whose logins have sessions of logind, and whose mounts are shared.
+const WITH_LOGIND: [&str; 2] = ["view-inside", "view-login"];
+
 /// All tests, the simplest first.
 pub fn all() -> Vec<Test> {
     // Tests that also make sense without a migration.
@@ -192,6 +195,7 @@ pub fn all() -> Vec<Test> {
         .chain(forming::tests())
         .chain(voters::tests())
         .chain(rounds::tests())
+        .chain(again(Leg::Systemd, &WITH_LOGIND))
         .chain(systemd::tests())
         .chain(session::tests())
         .chain(accounts::tests())
