@@ -48,6 +48,13 @@ fn run(cluster: &Cluster) -> Result<()> {
     // Without `--on`, the load decides.
     let said = cluster.sh(N1, "ssictl run -- hostname")?;
     ensure!(["n1", "n2", "n3"].contains(&said.as_str()), "{said}");
+    // An open file stays the same, but its path leads to the file of the host.
+    cluster.sh(N2, "echo there >/tmp/same-path")?;
+    let said = cluster.sh(
+        N1,
+        "echo here >/tmp/same-path; ssictl run --on n2 -- cat - /tmp/same-path </tmp/same-path",
+    )?;
+    ensure!(said == "here\nthere", "{said}");
     let said = cluster.sh(
         N1,
         "ssictl run --on n1 -- hostname; ssictl run --on n9 -- true 2>&1; echo $?",
