@@ -3,6 +3,8 @@
 //! ssid as a service of systemd. However the daemon ends and restarts, the processes that it has moved must not be
 //! affected.
 
+mod full_disk;
+
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
@@ -52,6 +54,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("signatures", signatures),
         Test::new("restore", restore),
         Test::new("upgrade", upgrade),
+        Test::new("full-disk", full_disk::full_disk),
         Test::new("clock", clock),
     ];
     tests
