@@ -12,4 +12,5 @@ pub mod orphans;
 pub mod proc;
 pub mod programs;
 pub mod service;
+pub mod stat;
 pub mod ties;

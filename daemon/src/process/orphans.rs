@@ -6,49 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use super::proc;
+use super::stat::Stat;
 
 /// Where logind describes each session.
 const SESSIONS: &str = "/run/systemd/sessions";
 /// The line there of a session whose user has logged out.
 const LOGGED_OUT: &str = "STATE=closing";
 
-/// How a process is related to others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Relations {
-    is_stopped: bool,
-    parent: u32,
-    group: u32,
-    has_terminal: bool,
-}
-
-impl Relations {
-    fn of(pid: u32) -> Option<Self> {
-        let stat = fs::read(proc::directory(pid).join("stat")).ok()?;
-        Self::parse(&String::from_utf8_lossy(&stat))
-    }
-
-    /// Parses `/proc/PID/stat`.
-    fn parse(stat: &str) -> Option<Self> {
-        // The name of the program may have spaces and parentheses.
-        let (_, fields) = stat.rsplit_once(')')?;
-        let fields: Vec<&str> = fields.split_whitespace().collect();
-        let [state, parent, group, _session, terminal, ..] = fields[..] else {
-            return None;
-        };
-        Some(Self {
-            is_stopped: matches!(state, "T" | "t"),
-            parent: parent.parse().ok()?,
-            group: group.parse().ok()?,
-            has_terminal: terminal != "0",
-        })
-    }
-}
-
 /// The families of the processes that are `away` whose root has a parent for which `adopts` is true. Each begins with its root.
 pub fn families(away: &BTreeSet<u32>, adopts: impl Fn(u32, u32) -> bool) -> Vec<Vec<u32>> {
     let parents = away
         .iter()
-        .filter_map(|pid| Some((*pid, Relations::of(*pid)?.parent)));
+        .filter_map(|pid| Some((*pid, Stat::of(*pid)?.parent)));
     let parents: BTreeMap<u32, u32> = parents.collect();
     let mut all = group(&parents);
     all.retain(|family| adopts(parents[&family[0]], family[0]));
@@ -81,18 +50,18 @@ pub fn is_alone(family: &[u32]) -> bool {
 }
 
 /// All processes of this machine.
-fn everybody() -> BTreeMap<u32, Relations> {
+fn everybody() -> BTreeMap<u32, Stat> {
     proc::all()
-        .filter_map(|pid| Some((pid, Relations::of(pid)?)))
+        .filter_map(|pid| Some((pid, Stat::of(pid)?)))
         .collect()
 }
 
 /// Whether a family has no terminal, no child among the others, and its process groups for itself. A member must lead each group:
 /// signals for a group find a process without deputies only by the number of its leader. A stopped deputy may hold signals.
-fn is_apart(family: &[u32], all: &BTreeMap<u32, Relations>) -> bool {
+fn is_apart(family: &[u32], all: &BTreeMap<u32, Stat>) -> bool {
     let members: BTreeSet<u32> = family.iter().copied().collect();
-    let fits = |(pid, r): (&u32, &Relations)| match members.contains(pid) {
-        true => members.contains(&r.group) && !r.has_terminal && !r.is_stopped,
+    let fits = |(pid, r): (&u32, &Stat)| match members.contains(pid) {
+        true => members.contains(&r.group) && r.terminal == 0 && !r.is_stopped,
         false => !members.contains(&r.group) && !members.contains(&r.parent),
     };
     members.iter().all(|pid| all.contains_key(pid)) && all.iter().all(fits)
@@ -119,22 +88,12 @@ fn has_logged_out(session: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn running(parent: u32, group: u32) -> Relations {
-        Relations {
-            is_stopped: false,
+    fn running(parent: u32, group: u32) -> Stat {
+        Stat {
             parent,
             group,
-            has_terminal: false,
+            ..Stat::default()
         }
-    }
-
-    #[test]
-    fn relations_follow_the_name() {
-        let parsed = Relations::parse("7 (a) T (b) S 1 7 5 0 -1 4194304");
-        assert_eq!(parsed, Some(running(1, 7)));
-        let stopped = Relations::parse("7 (a) T 1 7 5 34816 7").unwrap();
-        assert!(stopped.is_stopped && stopped.has_terminal);
-        assert_eq!(Relations::parse("7 (a) S 1"), None);
     }
 
     #[test]
@@ -145,9 +104,9 @@ mod tests {
 
     #[test]
     fn groups_children_and_terminals_tie_a_family() {
-        let with = |pid, relations| {
+        let with = |pid, stat| {
             let mut all = BTreeMap::from([(7, running(1, 7)), (8, running(7, 7))]);
-            all.insert(pid, relations);
+            all.insert(pid, stat);
             is_apart(&[7, 8], &all)
         };
         assert!(with(9, running(1, 9)));
@@ -156,7 +115,7 @@ mod tests {
         assert!(!with(9, running(8, 9)), "a child that has stayed");
         assert!(!with(7, running(1, 6)), "the group of a stranger");
         let mut member = running(7, 7);
-        member.has_terminal = true;
+        member.terminal = 34_816;
         assert!(!with(8, member));
         assert!(!is_apart(&[7], &BTreeMap::new()));
     }

@@ -15,11 +15,10 @@ use ssi::proto::id::NodeId;
 use ssi::proto::uapi::FileId;
 use unum_api::failure::Failure;
 
+use super::stat::Stat;
 use crate::base::accounts::Owner;
 use crate::sys::FileUser;
 
-/// `PF_KTHREAD` in the flags of `/proc/PID/stat`.
-const KERNEL_THREAD: u64 = 0x0020_0000;
 /// Major device number of pseudo-terminals.
 const PSEUDO_TERMINALS: u32 = 136;
 /// The kernel appends this to the path of a file that was deleted.
@@ -80,7 +79,7 @@ pub fn all() -> impl Iterator<Item = u32> {
 
 /// Whether it is a user process that has not ended. One that has ended exists until its parent has waited for it.
 pub fn is_alive(pid: u32) -> bool {
-    fs::read(directory(pid).join("stat")).is_ok_and(|stat| parse_stat(&stat).is_some())
+    Stat::of(pid).is_some_and(|stat| stat.is_alive)
 }
 
 /// Whether all user IDs of the process are `uid`.
@@ -191,9 +190,8 @@ pub struct Mark {
 impl Mark {
     /// The mark of the process `pid` now, if it exists.
     pub fn now(pid: u32) -> Option<Self> {
-        let stat = fs::read(directory(pid).join("stat")).ok()?;
         Some(Self {
-            started: parse_started(&stat)?,
+            started: started(pid)?,
             acts_as: acts_as(pid),
         })
     }
@@ -215,13 +213,7 @@ impl Mark {
 
 /// When the process `pid` started, in clock ticks since the boot.
 pub fn started(pid: u32) -> Option<u64> {
-    parse_started(&fs::read(directory(pid).join("stat")).ok()?)
-}
-
-/// The start time: field 22 in `proc_pid_stat(5)`.
-fn parse_started(stat: &[u8]) -> Option<u64> {
-    let (_, fields) = parse_fields(stat)?;
-    fields.get(19)?.parse().ok()
+    Stat::of(pid).map(|stat| stat.started)
 }
 
 /// The user and groups with which the process opens files. Capabilities are ignored, so the process may have more
@@ -289,11 +281,7 @@ pub fn mapped_files(pid: u32) -> io::Result<Vec<Mapped>> {
 
 /// The terminal that controls a process, if that is a pseudo-terminal.
 pub fn terminal(pid: u32) -> Option<String> {
-    let stat = fs::read_to_string(directory(pid).join("stat")).ok()?;
-    // The name of the program may have spaces and parentheses.
-    let (_, fields) = stat.rsplit_once(')')?;
-    let device: u32 = fields.split_whitespace().nth(4)?.parse().ok()?;
-    terminal_of(device)
+    terminal_of(Stat::of(pid)?.terminal)
 }
 
 /// The name of a pseudo-terminal with this device number, as in `/proc/PID/stat`.
@@ -408,36 +396,12 @@ fn parse_mapping(line: &[u8]) -> Option<Mapped> {
 
 /// The user processes that were created on this machine since it became a node, without guests.
 pub fn local_processes(own: NodeId) -> Vec<Local> {
-    all()
-        .filter(|pid| own.allocates(*pid))
-        .filter_map(|pid| parse_stat(&fs::read(directory(pid).join("stat")).ok()?))
-        .collect()
-}
-
-/// Splits `/proc/PID/stat` after the name of the process. Returns the position of the closing parenthesis, and the
-/// fields that follow, beginning with the state (field 3 in `proc_pid_stat(5)`).
-fn parse_fields(stat: &[u8]) -> Option<(usize, Vec<&str>)> {
-    // The name may contain any bytes, even parentheses. It ends at the last closing parenthesis.
-    let close = stat.iter().rposition(|b| *b == b')')?;
-    let rest = std::str::from_utf8(stat.get(close + 1..)?).ok()?;
-    Some((close, rest.split_whitespace().collect()))
-}
-
-/// Parses `/proc/PID/stat`. Returns `None` for kernel threads and for processes that have ended.
-fn parse_stat(stat: &[u8]) -> Option<Local> {
-    let open = stat.iter().position(|b| *b == b'(')?;
-    let (close, fields) = parse_fields(stat)?;
-    let pid = std::str::from_utf8(stat.get(..open)?)
-        .ok()?
-        .trim()
-        .parse()
-        .ok()?;
-    let comm = String::from_utf8_lossy(stat.get(open + 1..close)?).into_owned();
-    // The flags are field 9, the number of threads is field 20.
-    let flags: u64 = fields.get(6)?.parse().ok()?;
-    let threads: u32 = fields.get(17)?.parse().ok()?;
-    let ended = matches!(*fields.first()?, "Z" | "X") && threads <= 1;
-    (!ended && flags & KERNEL_THREAD == 0).then_some(Local { pid, comm, threads })
+    let local = |pid| {
+        let Stat { comm, threads, .. } = Stat::of(pid).filter(|stat| stat.is_alive)?;
+        Some(Local { pid, comm, threads })
+    };
+    let own = all().filter(|pid| own.allocates(*pid));
+    own.filter_map(local).collect()
 }
 
 #[cfg(test)]
@@ -491,14 +455,6 @@ mod tests {
         let seen = Mark::now(own).unwrap();
         assert_eq!(Mark::now(own).as_ref(), Some(&seen));
         assert!(Mark::now(0).is_none());
-        let line = |started: u64| {
-            let before = (4..22).map(|n| n.to_string()).collect::<Vec<_>>().join(" ");
-            let mut line = b"7 (a) R) \xff 1) S ".to_vec();
-            line.extend(format!("{before} {started} 23 24\n").bytes());
-            line
-        };
-        assert_eq!(parse_started(&line(4711)), Some(4711));
-        assert_eq!(parse_started(b"7 (a) S 1 2"), None);
         // Another process has another start time.
         let mut child = std::process::Command::new("sleep")
             .arg("9")
@@ -552,26 +508,10 @@ mod tests {
         assert!(working_directory(own).is_some());
     }
 
-    #[test]
-    fn stat_with_a_hostile_name() {
-        let stat = b"262200 (a) R (b) S 1 1 1 0 -1 4194304 0 0 0 0 0 0 0 0 20 0 7 0 5 0 0";
-        assert_eq!(
-            parse_stat(stat),
-            Some(Local {
-                pid: 262_200,
-                comm: "a) R (b".to_owned(),
-                threads: 7
-            })
-        );
-        let kernel = b"262201 (kworker) S 2 0 0 0 -1 69238880 0 0 0 0 0 0 0 0 20 0 1 0 5 0 0";
-        assert_eq!(parse_stat(kernel), None);
-    }
-
     proptest! {
         #[test]
         fn garbage_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             parse_maps(&bytes);
-            parse_stat(&bytes);
         }
     }
 }
