@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use super::proc;
+use super::service::Unit;
 use super::stat::Stat;
 
 /// Where logind describes each session.
@@ -70,12 +71,9 @@ fn is_apart(family: &[u32], all: &BTreeMap<u32, Stat>) -> bool {
 /// Whether no manager watches the processes of this control group, or may end them with it. That of a service does, although it
 /// is the parent of all orphans, too. So does logind, until the user has logged out.
 fn is_unmanaged(cgroup: &str, has_logged_out: impl Fn(&str) -> bool) -> bool {
-    let unit = cgroup.rsplit('/').next().unwrap_or_default();
-    match unit.strip_suffix(".scope").and_then(|n| n.split_once('-')) {
-        Some(("session", id)) => has_logged_out(id),
-        // The scopes of this daemon only apply limits.
-        Some(("unum", _)) => true,
-        _ => unit.is_empty(),
+    match Unit::of_cgroup(cgroup) {
+        Unit::Session(id) => has_logged_out(&id),
+        unit => matches!(unit, Unit::None | Unit::Limits),
     }
 }
 
@@ -130,6 +128,10 @@ mod tests {
             (format!("{user}/unum-returned-1000.scope"), true),
             (format!("{user}/session-4.scope"), false),
             (format!("{user}/user@1000.service/run-7.scope"), false),
+            (
+                format!("{user}/user@1000.service/a.service/unum-a.scope"),
+                false,
+            ),
             ("/system.slice/gitea.service".to_owned(), false),
             ("/system.slice/gitea.service/workers".to_owned(), false),
         ] {

@@ -257,7 +257,9 @@ pub fn comm(pid: u32) -> String {
 
 /// The control group of a process, as a path from the top of the hierarchy. Empty if it cannot be read.
 pub fn cgroup(pid: u32) -> String {
-    let text = fs::read_to_string(directory(pid).join("cgroup")).unwrap_or_default();
+    // Its name may contain bytes that are not UTF-8.
+    let text = fs::read(directory(pid).join("cgroup")).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text);
     let path = text.lines().find_map(|line| line.strip_prefix("0::"));
     path.unwrap_or_default().to_owned()
 }

@@ -7,15 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use super::proc;
-use super::service::Service;
+use super::service::{Service, Unit};
 
 /// User IDs from here on belong to people, except [`NOBODY`].
 const FIRST_OF_PEOPLE: u32 = 1000;
 const NOBODY: u32 = 65_534;
 /// Where systemd has the sessions, service managers and guests of users.
 const OF_USERS: &str = "/user.slice/";
-/// How the control group ends in which a service manager runs, with its helpers.
-const OF_MANAGER: &str = "/init.scope";
 /// Where systemd has the services of the machine, some of which run as ordinary users.
 const OF_SYSTEM: &str = "/system.slice/";
 /// Those of them that run jobs of users, or guests.
@@ -60,7 +58,10 @@ impl Seen {
         let is_meant = if drained_service(&self.cgroup, named).is_some() {
             true
         } else if self.cgroup.starts_with(OF_USERS) {
-            Service::of_cgroup(&self.cgroup).is_none() && !self.cgroup.ends_with(OF_MANAGER)
+            !matches!(
+                Unit::of_cgroup(&self.cgroup),
+                Unit::Manager | Unit::ForSessions(_) | Unit::Service(_)
+            )
         } else if let Some(unit) = self.cgroup.strip_prefix(OF_SYSTEM) {
             is_of_person && WITH_PROGRAMS.contains(&unit)
         } else {
@@ -72,10 +73,12 @@ impl Seen {
 
 /// The service that has this control group, if its processes are programs.
 pub fn drained_service(cgroup: &str, named: &[Service]) -> Option<Service> {
-    Service::of_cgroup(cgroup).filter(|service| match service.user {
-        Some(_) => !service.serves_sessions(cgroup),
-        None => named.contains(service),
-    })
+    match Unit::of_cgroup(cgroup) {
+        Unit::Service(service) if service.user.is_some() || named.contains(&service) => {
+            Some(service)
+        }
+        _ => None,
+    }
 }
 
 /// The service of the machine that has left with a deputy in this control group, whether or not it was named.
