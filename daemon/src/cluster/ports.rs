@@ -175,15 +175,18 @@ fn unusable(e: &Error) -> Failure {
 }
 
 impl Cluster {
-    /// The certificate and the key of this node's message server, for its present address.
-    async fn own_message_server(&self) -> Result<Own, Failure> {
+    /// The certificate and the key of this node's message server, for its present address. The directory of one that `runs` is
+    /// there already.
+    async fn own_message_server(&self, runs: bool) -> Result<Own, Failure> {
         let addr = self.peer_table().node(self.own()).map(|node| node.addr);
         let ip = addr
             .ok_or_else(|| Failure::NoNode(self.own().to_string()))?
             .ip();
         let engine = self.ports.engine.clone();
         let made = blocking(move || {
-            engine.prepare()?;
+            if !runs {
+                engine.prepare()?;
+            }
             Ok::<_, Error>((engine.certificate(ip)?, engine.signer()?))
         });
         let (certificate, signer) = made.await?.map_err(|e| unusable(&e))?;
@@ -204,7 +207,7 @@ impl Cluster {
         {
             return Ok(own);
         }
-        let own = self.own_message_server().await?;
+        let own = self.own_message_server(false).await?;
         *lock(&self.ports.own) = Some(own.clone());
         self.meet_ports(&own).await;
         let found = self.ports.engine.find();
@@ -400,7 +403,13 @@ impl Cluster {
 
     /// Starts the message server again if it has ended, and changes its configuration if the cluster has changed.
     async fn adjust_ports(&self, own: Own) -> Result<(), Failure> {
-        let present = self.own_message_server().await?;
+        let runs = self
+            .ports
+            .process
+            .lock()
+            .await
+            .is_some_and(|p| p.is_alive());
+        let present = self.own_message_server(runs).await?;
         if present.server != own.server {
             // The others do not know the certificate for the new address yet.
             for other in lock(&self.ports.others).values_mut() {

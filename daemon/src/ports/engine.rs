@@ -133,7 +133,7 @@ impl Engine {
         Some(process).filter(Process::is_alive)
     }
 
-    /// Makes the directory, which only root and the server can read.
+    /// Makes the directory, which only root and the server can read. It takes a process to look up the group of that.
     ///
     /// # Errors
     /// [`Error::Missing`] if the server is not installed.
