@@ -33,6 +33,8 @@ const MAX_UNTIED: usize = 1024;
 const MAX_UNTIED_OF_USER: usize = 256;
 /// Longest wait until the memory of a process has left this node.
 const DETACH_IN: Duration = Duration::from_secs(600);
+/// Longest wait for a host to say whether it runs an untied family without this node.
+const ANSWER_IN: Duration = Duration::from_secs(5);
 /// Longest wait for the end of a keeper.
 const REPLACE_IN: Duration = Duration::from_secs(5);
 /// Name of a keeper.
@@ -56,6 +58,8 @@ pub struct DetachedProcesses {
     known: Mutex<BTreeMap<u32, Detached>>,
     /// Those from before the last start of this daemon of which the module may not know.
     untold: Mutex<BTreeSet<u32>>,
+    /// Those about which their host has not answered in time. They have deputies, but may do without them already.
+    unanswered: Mutex<BTreeSet<u32>>,
     /// Shared by those who are detaching processes.
     detaching: RwLock<()>,
     changed: Notify,
@@ -89,6 +93,7 @@ impl DetachedProcesses {
             stubs,
             known: Mutex::new(known),
             untold: Mutex::new(untold),
+            unanswered: Mutex::default(),
             detaching: RwLock::default(),
             changed: Notify::new(),
         }
@@ -135,6 +140,10 @@ impl DetachedProcesses {
         saved
             .map_err(|e| Failure::Unavailable(e.to_string()))?
             .map_err(|e| Failure::Unavailable(in_full(&e)))?;
+        self.unanswered
+            .lock()
+            .await
+            .retain(|pid| new.contains_key(pid));
         *known = new;
         drop(known);
         self.changed.notify_one();
@@ -215,7 +224,7 @@ impl Cluster {
 
     /// Detaches a whole family at once, whose root is the first of `members`. Returns false if the modules find that it needs this
     /// node. Then [`Cluster::tend_detached`] forgets its numbers again.
-    pub(super) async fn detach_family(&self, members: &[u32]) -> Result<bool, Failure> {
+    pub(crate) async fn detach_family(&self, members: &[u32]) -> Result<bool, Failure> {
         let root = members.first().copied().unwrap_or_default();
         let uids = blocking(move || proc::uids(root)).await?;
         let uid = *uids.first().ok_or(Failure::NoProcess(root))?;
@@ -225,17 +234,29 @@ impl Cluster {
         }
         let _detaching = self.detached.detaching.read().await;
         self.store_numbers(members, Some(uid)).await?;
-        // No time limit: the family may run free already, so its numbers must stay until the host answers or its session ends.
-        loop {
+        let answer = self.ask_host(members).await;
+        let mut unanswered = self.detached.unanswered.lock().await;
+        match answer {
+            Ok(None) => unanswered.extend(members),
+            _ => unanswered.retain(|pid| !members.contains(pid)),
+        }
+        drop(unanswered);
+        self.detached.changed.notify_one();
+        answer?.ok_or_else(|| Failure::Unavailable("its host does not answer".to_owned()))
+    }
+
+    /// Asks the host of a family to run it without this node. Returns whether it has agreed, or nothing if it is silent.
+    async fn ask_host(&self, members: &[u32]) -> Result<Option<bool>, Failure> {
+        let until = Instant::now() + ANSWER_IN;
+        while Instant::now() < until {
             match self.module.detach_untied(members).await {
-                Ok(true) => break,
+                Ok(true) => return Ok(Some(true)),
                 Ok(false) => sleep(PAUSE).await,
-                Err(e) if e.errno() == Some(libc::EBUSY) => return Ok(false),
+                Err(e) if e.errno() == Some(libc::EBUSY) => return Ok(Some(false)),
                 Err(e) => return Err(failure(0, e)),
             }
         }
-        self.detached.changed.notify_one();
-        Ok(true)
+        Ok(None)
     }
 
     /// Stores the numbers of those processes that are away, before the first of them can outlive this node. Returns them.
@@ -328,8 +349,9 @@ impl Cluster {
             let at_home = record.map(|r| (r.state.get(), r.at_home.get()));
             match at_home {
                 Some((STATE_AWAY, HOME_DEPUTIES)) => {
-                    // An earlier run of the daemon was about to detach it.
+                    // Its host has refused, or an earlier run of the daemon was about to detach it.
                     match self.detached.detaching.try_write() {
+                        Ok(_alone) if self.detached.unanswered.lock().await.contains(&pid) => {}
                         Ok(_) => gone.push(pid),
                         Err(_) => needs_more = true,
                     }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Drains that are refused.
+//! Drains that are refused, and families that cannot be detached.
 
 use super::*;
 
@@ -42,4 +42,25 @@ fn a_service_that_cannot_be_meant_is_refused_before_anything_happens() {
         let refused = refusal(&node, json!({ "services": [name] }));
         assert_eq!(refused, ("no-service".to_owned(), false), "{name}");
     }
+}
+
+#[test]
+fn the_numbers_of_a_family_stay_stored_until_its_host_answers() {
+    let machines = Machines::new(1);
+    let node = alone(&machines);
+    let pid = std::process::id();
+    node.add(pid, 1, 2, STATE_AWAY);
+    let runtime = Runtime::new().unwrap();
+    let detach = |errno| {
+        *node.notes.untied.lock().unwrap() = errno;
+        let asked =
+            async { tokio::time::timeout(PATIENCE, node.cluster().detach_family(&[pid])).await };
+        runtime.block_on(asked).expect("the wait ends")
+    };
+    let store = Store::open(&machines.config(1).state).unwrap();
+    assert!(detach(libc::EINPROGRESS).is_err());
+    std::thread::sleep(Duration::from_secs(1));
+    assert_eq!(store.detached().unwrap().len(), 1);
+    assert!(!detach(libc::EBUSY).unwrap());
+    wait_for("it is forgotten", || store.detached().unwrap().is_empty());
 }

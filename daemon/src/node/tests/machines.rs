@@ -27,6 +27,8 @@ pub(super) struct Notes {
     /// Number of moves that the module still refuses because there is no link.
     pub(super) unlinked: Mutex<u32>,
     pub(super) records: Mutex<Vec<ProcRecord>>,
+    /// The errno with which the module answers requests to detach a family.
+    pub(super) untied: Mutex<i32>,
     /// Commands that the module leaves unanswered.
     pub(super) hangs: Mutex<Vec<Cmd>>,
     /// How often the module was asked for its processes.
@@ -105,7 +107,11 @@ impl Channel for Notes {
                     outcome: Ok(report),
                 });
             }
-            Cmd::Why | Cmd::Strangers => {}
+            Cmd::DetachUntied => {
+                let errno = std::io::Error::from_raw_os_error(*self.untied.lock().unwrap());
+                return Err(netlink::Error::Errno(errno));
+            }
+            Cmd::Why | Cmd::Strangers | Cmd::Unkeep => {}
             other => panic!("{other:?}"),
         }
         Ok(Vec::new())
