@@ -48,6 +48,24 @@ fn what_is_kept_is_found_again_and_private() {
     store.clear().unwrap();
 }
 
+/// If this fails, do not change the recording: nodes have such files.
+#[test]
+fn recorded_detached_processes_are_read_and_written_alike() {
+    const RECORDED: &str = include_str!("recorded/detached.json");
+    let dir = tempfile::tempdir().unwrap();
+    let (store, path) = (
+        Store::open(dir.path()).unwrap(),
+        dir.path().join("detached.json"),
+    );
+    fs::write(&path, RECORDED).unwrap();
+    let read = store.detached().unwrap();
+    let found = Vec::from_iter(read.iter().map(|p| (p.pid, p.host.get(), p.untied_of)));
+    assert_eq!(found, [(163_841, 2, None), (163_870, 3, Some(1000))]);
+    store.save_detached(&read).unwrap();
+    let json = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
+    assert_eq!(json(&fs::read_to_string(path).unwrap()), json(RECORDED));
+}
+
 #[test]
 fn join_attempt_is_kept_until_the_machine_is_a_node() {
     let dir = tempfile::tempdir().unwrap();

@@ -4,8 +4,8 @@
 //! recording:** a node of this release would get another state from the same log than a node of that release, or would
 //! not be able to read it. Make the change depend on [`State::format`] instead.
 //!
-//! `recorded/` has a file for each format. Each line is the history of a cluster: its commands with their outcomes, and
-//! the state at the end.
+//! `recorded/` has a file for each format, and one more for what random commands leave out. Each line is the history of a
+//! cluster: its commands with their outcomes, and the state at the end.
 
 use std::fs;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use unum_api::lock::Mode;
 use super::super::testing::*;
 use super::super::*;
 use super::random::{aim, any_command};
-use crate::kv;
+use crate::{kv, ssh};
 
 /// Number of clusters in a recording.
 const HISTORIES: usize = 12;
@@ -168,6 +168,52 @@ fn history(runner: &mut TestRunner) -> History {
         commands,
         state: json(&state),
     }
+}
+
+/// A cluster of six nodes with host keys of ssh. n2 and n3 have the same key, and so have n4 and n5. n3, n5 and n6 go.
+fn history_with_host_keys() -> History {
+    let mut state = State::default();
+    let mut commands = Vec::new();
+    let mut apply = |command: &dyn Fn(&State) -> Command| {
+        let command = command(&state);
+        commands.push((json(&command), json(&state.apply(&command))));
+    };
+    apply(&|_| found());
+    apply(&|_| token("a", 31, NOW_MS));
+    for n in 2..=6 {
+        apply(&|_| join_with("a", candidate(n, n.into())));
+        apply(&|state| Command::SetSshHost {
+            node: id(n),
+            since: state.nodes[&id(n)].epoch,
+            host: ssh::Host {
+                keys: vec![format!("ssh-ed25519 AAAAC3Nza{}", n / 2)],
+                ..ssh::Host::default()
+            },
+        });
+    }
+    for (n, why) in [(3, Why::Removed), (5, Why::Left), (6, Why::Dead)] {
+        apply(&|state| Command::Remove {
+            node: id(n),
+            since: state.nodes[&id(n)].epoch,
+            why,
+            now_ms: NOW_MS,
+        });
+    }
+    let removed = &state.gone[&id(3)];
+    assert!(!removed.ssh_keys.is_empty() && !removed.shared_ssh_keys.is_empty());
+    History {
+        commands,
+        state: json(&state),
+    }
+}
+
+/// Run this once for each release, at its commit.
+#[test]
+#[ignore = "writes a recording of this release"]
+fn record_host_keys() {
+    let name = format!("format-{}-host-keys.jsonl", Format::NEWEST.number());
+    let line = serde_json::to_string(&history_with_host_keys()).unwrap() + "\n";
+    fs::write(dir().join(name), line).unwrap();
 }
 
 /// Run this once for each release, at its commit.
