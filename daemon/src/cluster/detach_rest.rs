@@ -9,10 +9,12 @@ use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
 use super::drain::ToCaller;
+use super::processes::Roles;
 use super::{Cluster, blocking};
 use crate::process::hold::Hold;
+use crate::process::proc;
+use crate::process::programs;
 use crate::process::service::Service;
-use crate::process::{proc, programs};
 use crate::transport::messages::Drained;
 
 /// A service that has deputies.
@@ -36,7 +38,8 @@ struct Deputies {
 }
 
 impl Deputies {
-    fn sort(away: &BTreeSet<u32>, mut named: Vec<Service>) -> Self {
+    fn sort(roles: &Roles, mut named: Vec<Service>) -> Self {
+        let away = &roles.deputies;
         let cgroups = Vec::from_iter(away.iter().map(|pid| (*pid, proc::cgroup(*pid))));
         let unnamed = cgroups
             .iter()
@@ -51,13 +54,16 @@ impl Deputies {
                 None => of_none.insert(pid),
             };
         }
-        let awaited = programs::awaited_here(away, &named);
+        let here = roles.here(named);
+        // Such a parent would see that they have ended.
+        let is_awaited = |pid: &u32| proc::parent(*pid).is_some_and(|up| here.is_program(up));
+        let awaited = BTreeSet::from_iter(away.iter().copied().filter(is_awaited));
         for &pid in &awaited {
             let why = "a program waits for it that stays here".to_owned();
             sorted.staying.push((describe(pid), why));
         }
         sorted.plain = &of_none - &awaited;
-        let services_here = programs::services_here(away, &named);
+        let services_here = here.services();
         for (service, pids) in of_services {
             let tops = programs::tops_among(&pids);
             let families = tops.iter().flat_map(|top| proc::family(*top));
@@ -94,8 +100,8 @@ impl Cluster {
         named: &[Service],
         to: &ToCaller,
     ) -> Result<BTreeSet<Service>, Failure> {
-        let (away, named) = (self.deputies().await?, named.to_vec());
-        let deputies = blocking(move || Deputies::sort(&away, named)).await?;
+        let (roles, named) = (self.roles().await?, named.to_vec());
+        let deputies = blocking(move || Deputies::sort(&roles, named)).await?;
         for (program, why) in deputies.staying {
             report(program, &why, to).await;
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ssi::proto::id::NodeId;
-use ssi::proto::uapi::{HOME_DEPUTIES, Reason, STATE_AWAY};
+use ssi::proto::uapi::Reason;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -219,7 +219,7 @@ impl Cluster {
             let why = "the command that drains the node runs in it";
             let _ = to.send(Ok(stays(program, why).into())).await;
         }
-        let away = self.deputies().await?;
+        let away = self.roles().await?.deputies;
         for pid in blocking(move || programs::tops_among(&away)).await? {
             let about = About::new(pid, user, false);
             if let Some(warning) = self.losses(about, &proc::comm(pid)).await {
@@ -269,15 +269,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// The processes of this node that run on others, and would end with it.
-    pub(super) async fn deputies(&self) -> Result<BTreeSet<u32>, Failure> {
-        let records = self.module.processes().await.map_err(|e| failure(0, e))?;
-        let away = records
-            .iter()
-            .filter(|r| r.state.get() == STATE_AWAY && r.at_home.get() == HOME_DEPUTIES);
-        Ok(away.map(|r| r.pid.get()).collect())
-    }
-
     /// Waits until no process on another node lacks memory that is still here, also of guests that have left.
     async fn wait_for_memory(&self) -> Result<(), Failure> {
         let until = Instant::now() + MEMORY_IN;
@@ -303,12 +294,9 @@ impl Cluster {
         spare: u32,
         named: &[Service],
     ) -> Result<(Vec<Program>, Vec<Program>), Failure> {
-        let records = self.module.processes().await.map_err(|e| failure(0, e))?;
-        let away = records.iter().filter(|r| r.state.get() == STATE_AWAY);
-        let away: BTreeSet<u32> = away.map(|r| r.pid.get()).collect();
-        let named = named.to_vec();
+        let (roles, named) = (self.roles().await?, named.to_vec());
         let find = move || {
-            let all = programs::of_users(&away, &named).into_iter();
+            let all = roles.here(named).programs().into_iter();
             let is_spared = |p: &Program| spare != 0 && proc::family(p.pid).contains(&spare);
             let (mut spared, others): (Vec<_>, Vec<_>) = all.partition(is_spared);
             let callers = proc::ancestors(spare);

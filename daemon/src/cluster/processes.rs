@@ -2,6 +2,9 @@
 
 //! Lists the processes of this node, and those of the whole cluster.
 
+use std::collections::BTreeSet;
+
+use ssi::proto::uapi::{HOME_DEPUTIES, STATE_AWAY};
 use unum_api::failure::Failure;
 use unum_state::misbehaviour::Offence;
 
@@ -9,10 +12,47 @@ use super::{ASK_IN, Cluster, blocking};
 use crate::module::failure;
 use crate::process::list::{self, Listed};
 use crate::process::proc;
+use crate::process::programs::Here;
+use crate::process::service::Service;
 use crate::transport::messages::{List, Processes, Request};
 use crate::transport::scatter_gather;
 
+/// The processes that have a role on this node, at one moment.
+#[derive(Debug, Default)]
+pub(super) struct Roles {
+    /// Those of this node that run on others.
+    away: BTreeSet<u32>,
+    /// Those among them that would end with this node.
+    pub(super) deputies: BTreeSet<u32>,
+    /// Those of other nodes that run here.
+    guests: BTreeSet<u32>,
+}
+
+impl Roles {
+    /// Looks at the processes that run here. The `named` services of the machine count as programs. Blocks.
+    pub(super) fn here(&self, named: Vec<Service>) -> Here {
+        Here::look(&self.away, &self.guests, named)
+    }
+}
+
 impl Cluster {
+    /// Asks the module which processes have a role on this node.
+    pub(super) async fn roles(&self) -> Result<Roles, Failure> {
+        let mut roles = Roles::default();
+        for record in self.module.processes().await.map_err(|e| failure(0, e))? {
+            let pid = record.pid.get();
+            if record.state.get() == STATE_AWAY {
+                roles.away.insert(pid);
+                if record.at_home.get() == HOME_DEPUTIES {
+                    roles.deputies.insert(pid);
+                }
+            } else if record.home.get() != self.own().get() {
+                roles.guests.insert(pid);
+            }
+        }
+        Ok(roles)
+    }
+
     /// The processes that run on this node or were created on it. Concurrent callers share one answer.
     ///
     /// # Errors

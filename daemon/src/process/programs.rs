@@ -8,6 +8,7 @@ use std::fs;
 
 use super::proc;
 use super::service::{Service, Unit};
+use super::stat::Stat;
 
 /// User IDs from here on belong to people, except [`NOBODY`].
 const FIRST_OF_PEOPLE: u32 = 1000;
@@ -18,17 +19,8 @@ const OF_USERS: &str = "/user.slice/";
 const OF_SYSTEM: &str = "/system.slice/";
 /// Those of them that run jobs of users, or guests.
 const WITH_PROGRAMS: [&str; 3] = ["cron.service", "atd.service", "ssid.service"];
-/// The name of service managers.
-const MANAGER: &str = "systemd";
-/// What belongs to a login or to a user's service manager, and means nothing on another machine.
-const PART_OF_LOGIN: [&str; 6] = [
-    MANAGER,
-    "(sd-pam)",
-    "sshd",
-    "sshd-session",
-    "login",
-    "agetty",
-];
+/// The processes of a login, which mean nothing on another machine. Root runs them, or one that root runs has started them.
+const PART_OF_LOGIN: [&str; 4] = ["sshd", "sshd-session", "login", "agetty"];
 
 /// A program of a user, with all that it has started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,24 +42,95 @@ struct Seen {
     uid: u32,
     comm: String,
     cgroup: String,
+    /// Whether its home is another node.
+    is_guest: bool,
 }
 
 impl Seen {
-    fn is_program(&self, named: &[Service]) -> bool {
+    /// Whether it runs where the programs of users do.
+    fn is_among_programs(&self, named: &[Service]) -> bool {
         let is_of_person = self.uid >= FIRST_OF_PEOPLE && self.uid != NOBODY;
-        let is_meant = if drained_service(&self.cgroup, named).is_some() {
+        if drained_service(&self.cgroup, named).is_some() {
             true
         } else if self.cgroup.starts_with(OF_USERS) {
+            let unit = Unit::of_cgroup(&self.cgroup);
             !matches!(
-                Unit::of_cgroup(&self.cgroup),
+                unit,
                 Unit::Manager | Unit::ForSessions(_) | Unit::Service(_)
             )
         } else if let Some(unit) = self.cgroup.strip_prefix(OF_SYSTEM) {
             is_of_person && WITH_PROGRAMS.contains(&unit)
         } else {
             is_of_person
+        }
+    }
+
+    fn is_named_like_login(&self) -> bool {
+        PART_OF_LOGIN.contains(&self.comm.as_str())
+    }
+}
+
+/// The processes that run on this machine at one moment.
+#[derive(Clone, Debug)]
+pub struct Here {
+    all: BTreeMap<u32, Seen>,
+    named: Vec<Service>,
+}
+
+impl Here {
+    /// Looks at all processes. `away` are the deputies of those that run on other nodes, and `guests` have another home.
+    pub fn look(away: &BTreeSet<u32>, guests: &BTreeSet<u32>, named: Vec<Service>) -> Self {
+        let see = |pid| {
+            let stat = Stat::of(pid).filter(|stat| stat.is_alive)?;
+            let seen = Seen {
+                parent: stat.parent,
+                uid: *proc::uids(pid).first()?,
+                comm: stat.comm,
+                cgroup: proc::cgroup(pid),
+                is_guest: guests.contains(&pid),
+            };
+            Some((pid, seen))
         };
-        is_meant && !PART_OF_LOGIN.contains(&self.comm.as_str())
+        let numbers = proc::all().filter(|pid| !away.contains(pid));
+        let all = numbers.filter_map(see).collect();
+        Self { all, named }
+    }
+
+    /// Whether this process is a program, or a part of one.
+    pub fn is_program(&self, pid: u32) -> bool {
+        let is_meant = |seen: &Seen| seen.is_among_programs(&self.named) && !self.is_login(seen);
+        let seen = self.all.get(&pid);
+        seen.is_some_and(|seen| seen.is_guest || is_meant(seen))
+    }
+
+    fn is_login(&self, seen: &Seen) -> bool {
+        let is_roots = |seen: &Seen| seen.uid == 0 && seen.is_named_like_login();
+        let parent = self.all.get(&seen.parent);
+        is_roots(seen) || seen.is_named_like_login() && parent.is_some_and(is_roots)
+    }
+
+    /// Those programs that no other program has started, in the order of their numbers.
+    pub fn programs(&self) -> Vec<Program> {
+        let all = self.all.iter();
+        all.filter(|(pid, seen)| self.is_program(**pid) && !self.is_program(seen.parent))
+            .map(|(pid, seen)| Program {
+                pid: *pid,
+                uid: seen.uid,
+                comm: seen.comm.clone(),
+                service: drained_service(&seen.cgroup, &self.named),
+            })
+            .collect()
+    }
+
+    /// The drained services that have processes here.
+    pub fn services(&self) -> BTreeSet<Service> {
+        let of = |seen: &Seen| drained_service(&seen.cgroup, &self.named);
+        self.all.values().filter_map(of).collect()
+    }
+
+    /// Leaves out a task that is only what remains of a process.
+    pub fn leave_out(&mut self, pid: u32) {
+        self.all.remove(&pid);
     }
 }
 
@@ -88,37 +151,10 @@ pub fn service_of_deputy(cgroup: &str) -> Option<Service> {
 
 /// Whether a service of the machine has processes, or their deputies, that are programs if it is named.
 pub fn runs(service: &Service) -> bool {
-    let named = std::slice::from_ref(service);
+    let here = Here::look(&BTreeSet::new(), &BTreeSet::new(), vec![service.clone()]);
     let is_of_it = |seen: &Seen| Service::of_cgroup(&seen.cgroup).as_ref() == Some(service);
-    let all = seen(&BTreeSet::new());
-    all.values()
-        .any(|seen| is_of_it(seen) && seen.is_program(named))
-}
-
-/// The drained services that have other processes here than `away`, the deputies.
-pub fn services_here(away: &BTreeSet<u32>, named: &[Service]) -> BTreeSet<Service> {
-    let here = seen(away)
-        .into_iter()
-        .filter(|(pid, _)| proc::is_alive(*pid));
-    here.filter_map(|(_, seen)| drained_service(&seen.cgroup, named))
-        .collect()
-}
-
-/// The programs that users run on this machine, in the order of their numbers. `away` are the deputies of processes that run
-/// on other nodes.
-pub fn of_users(away: &BTreeSet<u32>, named: &[Service]) -> Vec<Program> {
-    tops(&seen(away), named)
-}
-
-/// Those of `pids`, the deputies of processes that run on other nodes, for which a program waits that runs here. It would see that
-/// they have ended.
-pub fn awaited_here(pids: &BTreeSet<u32>, named: &[Service]) -> BTreeSet<u32> {
-    let here = seen(pids);
-    let is_awaited = |pid: &&u32| {
-        let parent = proc::parent(**pid);
-        parent.is_some_and(|parent| here.get(&parent).is_some_and(|seen| seen.is_program(named)))
-    };
-    pids.iter().filter(is_awaited).copied().collect()
+    let mut all = here.all.iter();
+    all.any(|(pid, seen)| is_of_it(seen) && here.is_program(*pid))
 }
 
 /// Those of these processes that have none of the others as an ancestor. The others move with them.
@@ -150,42 +186,7 @@ fn moving_kib(status: &str) -> u64 {
 /// Whether a process is the parent of those whose own parent has ended, and does not care for them: the service manager of the
 /// machine, or that of a user.
 pub fn adopts(pid: u32) -> bool {
-    pid <= 1 || proc::comm(pid) == MANAGER
-}
-
-/// All processes of this machine but those that are away.
-fn seen(away: &BTreeSet<u32>) -> BTreeMap<u32, Seen> {
-    let numbers = proc::all().filter(|pid| !away.contains(pid));
-    let seen = numbers.filter_map(|pid| {
-        let seen = Seen {
-            parent: proc::parent(pid)?,
-            uid: *proc::uids(pid).first()?,
-            comm: proc::comm(pid),
-            cgroup: proc::cgroup(pid),
-        };
-        Some((pid, seen))
-    });
-    seen.collect()
-}
-
-/// Those programs that no other program has started.
-fn tops(all: &BTreeMap<u32, Seen>, named: &[Service]) -> Vec<Program> {
-    let programs: BTreeSet<u32> = all
-        .iter()
-        .filter(|(_, seen)| seen.is_program(named))
-        .map(|(pid, _)| *pid)
-        .collect();
-    let is_top = |pid: &&u32| !programs.contains(&all[*pid].parent);
-    programs
-        .iter()
-        .filter(is_top)
-        .map(|pid| Program {
-            pid: *pid,
-            uid: all[pid].uid,
-            comm: all[pid].comm.clone(),
-            service: drained_service(&all[pid].cgroup, named),
-        })
-        .collect()
+    pid <= 1 || Unit::of_cgroup(&proc::cgroup(pid)) == Unit::Manager
 }
 
 #[cfg(test)]
@@ -198,6 +199,7 @@ mod tests {
             uid,
             comm: comm.to_owned(),
             cgroup: cgroup.to_owned(),
+            is_guest: false,
         }
     }
 
@@ -261,9 +263,19 @@ mod tests {
                 seen(14, 1000, "pipewire", &service.replace("app", "session")),
             ),
             (26, seen(14, 1000, "generator", manager)),
+            (27, seen(1, 1000, "sshd", session)),
+            (28, seen(1, 1000, "systemd", session)),
+            (
+                29,
+                Seen {
+                    is_guest: true,
+                    ..seen(1, 0, "guest", "/")
+                },
+            ),
         ]);
         let found = |named: &[Service]| -> Vec<(u32, bool)> {
-            let programs = tops(&all, named).into_iter();
+            let (all, named) = (all.clone(), named.to_vec());
+            let programs = Here { all, named }.programs().into_iter();
             programs.map(|p| (p.pid, p.service.is_some())).collect()
         };
         let mut expected = vec![
@@ -273,6 +285,9 @@ mod tests {
             (21, false),
             (22, false),
             (23, false),
+            (27, false),
+            (28, false),
+            (29, false),
         ];
         assert_eq!(found(&[]), expected);
         expected.insert(2, (17, true));
