@@ -10,7 +10,7 @@ use ssi::proto::uapi::{HOME_DEPUTIES, ProcRecord, STATE_GUEST};
 use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
-use super::drain::{Reports, ToCaller, answer_with, move_each, reporting};
+use super::reports::{Reports, ToCaller, answer_with, move_each, reporting};
 use super::{About, Cluster, blocking};
 use crate::base::user::User;
 use crate::module::failure;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
-use super::drain::ToCaller;
 use super::processes::Roles;
+use super::reports::ToCaller;
 use super::{Cluster, blocking};
 use crate::process::hold::Hold;
 use crate::process::proc;

@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Work that moves many programs, and reports to its caller what becomes of each.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ssi::proto::id::NodeId;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use unum_api::failure::Failure;
+
+use super::Cluster;
+use crate::process::programs::Program;
+use crate::transport::messages::{Answer, Done, Drained, Progress, Request};
+use crate::transport::peer::Replies;
+
+/// Programs that move at the same time.
+const AT_ONCE: usize = 4;
+/// Reports that can wait to be sent.
+const MAX_REPORTS: usize = 64;
+/// Longest wait for the next report of another node. A program with much memory takes this long.
+const REPORT_IN: Duration = Duration::from_secs(900);
+
+/// The programs of a node that is being drained, as soon as it has done with each. At last the reason if that failed.
+pub type Reports = mpsc::Receiver<Result<Progress, Failure>>;
+
+/// Where the reports go.
+pub(super) type ToCaller = mpsc::Sender<Result<Progress, Failure>>;
+
+/// Begins work that reports what it has done. It continues if nobody receives the reports any more.
+pub(super) fn reporting<F>(work: impl FnOnce(ToCaller) -> F) -> Reports
+where
+    F: Future<Output = Result<(), Failure>> + Send + 'static,
+{
+    let (sender, reports) = mpsc::channel(MAX_REPORTS);
+    let work = work(sender.clone());
+    tokio::spawn(async move {
+        if let Err(f) = work.await {
+            let _ = sender.send(Err(f)).await;
+        }
+    });
+    reports
+}
+
+/// Passes the reports on to the node that has asked for the work.
+pub(super) async fn answer_with(
+    mut reports: Reports,
+    replies: &Replies,
+) -> Result<Answer, Failure> {
+    while let Some(report) = reports.recv().await {
+        replies.report(report?).await;
+    }
+    Ok(Answer::Done(Done {}))
+}
+
+/// Moves programs, several at the same time, and reports what became of each. `move_one` returns nothing for one that has ended.
+pub(super) async fn move_each<T, F>(programs: Vec<T>, to: &ToCaller, move_one: impl Fn(T) -> F)
+where
+    F: Future<Output = Option<Drained>> + Send + 'static,
+{
+    let room = Arc::new(Semaphore::new(AT_ONCE));
+    let mut moves = JoinSet::new();
+    for program in programs {
+        let (room, to, moved) = (Arc::clone(&room), to.clone(), move_one(program));
+        moves.spawn(async move {
+            let _turn = room.acquire().await;
+            if let Some(report) = moved.await {
+                let _ = to.send(Ok(report.into())).await;
+            }
+        });
+    }
+    while moves.join_next().await.is_some() {}
+}
+
+/// The report about a program that does not move.
+pub(super) fn stays(program: Program, why: &str) -> Drained {
+    Drained {
+        pid: program.pid,
+        comm: program.comm,
+        uid: program.uid,
+        why: why.to_owned(),
+        ..Drained::default()
+    }
+}
+
+pub(super) fn warns(warning: String) -> Progress {
+    Progress {
+        warning,
+        ..Progress::default()
+    }
+}
+
+impl Cluster {
+    /// Has another node move programs, and passes its reports on.
+    pub(super) async fn relay_reports(
+        &self,
+        node: NodeId,
+        request: Request,
+        to: &ToCaller,
+    ) -> Result<(), Failure> {
+        let unknown = || Failure::NoNode(node.to_string());
+        let peer = self.peer_table().peer(node).ok_or_else(unknown)?;
+        let mut answers = peer.ask(request).await?;
+        loop {
+            match timeout(REPORT_IN, answers.recv()).await {
+                Ok(Some(Answer::Progress(p))) => drop(to.send(Ok(p)).await),
+                Ok(Some(Answer::Done(_))) => return Ok(()),
+                Ok(Some(Answer::Failed(f))) => return Err(f.into()),
+                _ => {
+                    return Err(Failure::Unavailable(format!(
+                        "lost contact with {node}, which may still move programs"
+                    )));
+                }
+            }
+        }
+    }
+}
