@@ -14,6 +14,7 @@ mod detach_rest;
 pub mod detached;
 mod drain;
 pub mod health;
+mod leftovers;
 pub mod lifecycle;
 mod load;
 mod losses;

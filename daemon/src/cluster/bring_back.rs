@@ -10,11 +10,11 @@ use ssi::proto::uapi::{HOME_DEPUTIES, ProcRecord, STATE_GUEST};
 use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
-use super::reports::{Reports, ToCaller, answer_with, move_each, reporting};
+use super::reports::{Reports, ToCaller, answer_with, describe, move_each, reporting};
 use super::{About, Cluster, blocking};
 use crate::base::user::User;
 use crate::module::failure;
-use crate::process::{proc, programs};
+use crate::process::programs;
 use crate::transport::liveness::State;
 use crate::transport::messages::ties::SendHome;
 use crate::transport::messages::version::OLDER_RELEASE;
@@ -96,12 +96,7 @@ impl Cluster {
         let move_one = move |pid: u32| {
             let cluster = Arc::clone(self);
             async move {
-                let report = Drained {
-                    pid,
-                    comm: proc::comm(pid),
-                    uid: proc::uids(pid).first().copied().unwrap_or_default(),
-                    ..Drained::default()
-                };
+                let report = describe(pid);
                 let about = About::new(pid, user, false);
                 match cluster.move_for_good(about, &[home], false).await {
                     Ok((_, moved)) => Some(Drained {

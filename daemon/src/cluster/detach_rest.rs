@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
 use super::processes::Roles;
-use super::reports::ToCaller;
+use super::reports::{ToCaller, describe};
 use super::{Cluster, blocking};
 use crate::process::hold::Hold;
 use crate::process::proc;
@@ -164,15 +164,6 @@ fn main_of(hold: &Hold, begun: Result<Option<u32>, String>) -> Result<Option<u32
         }
         Ok(main) => Ok(main),
         Err(why) => Err(format!("{service} might be started a second time: {why}")),
-    }
-}
-
-fn describe(pid: u32) -> Drained {
-    Drained {
-        pid,
-        comm: proc::comm(pid),
-        uid: proc::uids(pid).first().copied().unwrap_or_default(),
-        ..Drained::default()
     }
 }
 

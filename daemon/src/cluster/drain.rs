@@ -7,23 +7,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ssi::proto::id::NodeId;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use unum_api::failure::Failure;
 
-use super::reports::{Reports, ToCaller, answer_with, move_each, reporting, stays, warns};
+use super::leftovers::Settled;
+use super::reports::{
+    Reports, ToCaller, answer_with, move_each, noting_who_stays, reporting, stays, warns,
+};
 use super::{About, Cluster, blocking};
 use crate::base::next_kernel;
 use crate::base::user::User;
-use crate::module::failure;
 use crate::process::proc;
 use crate::process::programs::{self, Program};
 use crate::process::service::Service;
-use crate::transport::messages::{Answer, Drain, Process, Request};
+use crate::transport::messages::{Answer, Drain, Request};
 use crate::transport::peer::Replies;
-
-/// Longest wait for memory that is on its way.
-const MEMORY_IN: Duration = Duration::from_secs(600);
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// How a node is to be drained.
 #[derive(Clone, Debug, Default)]
@@ -99,8 +97,38 @@ impl Cluster {
         if !plan.dry_run {
             self.cordon_for_drain(&plan).await?;
         }
-        let (programs, spared) = self.programs(plan.spare, &named).await?;
-        let known: BTreeSet<u32> = programs.iter().map(|p| p.pid).collect();
+        let (plan, services) = (&plan, &named);
+        let work = |to| async move {
+            self.move_programs(user, plan, services, until, &to).await?;
+            if plan.dry_run {
+                return Ok(BTreeSet::new());
+            }
+            self.must_be_cordoned()?;
+            self.detach_rest(services, &to).await
+        };
+        let (left, staying) = noting_who_stays(to, work).await;
+        let settled = Settled {
+            spare: plan.spare,
+            left: left?,
+            named,
+            staying,
+        };
+        match plan.dry_run {
+            true => Ok(()),
+            false => self.report_leftovers(settled, to).await,
+        }
+    }
+
+    /// Moves the programs that run here now, and reports what becomes of each.
+    async fn move_programs(
+        self: &Arc<Self>,
+        user: User,
+        plan: &Plan,
+        named: &[Service],
+        until: Option<Instant>,
+        to: &ToCaller,
+    ) -> Result<(), Failure> {
+        let (programs, spared) = self.programs(plan.spare, named).await?;
         for program in spared {
             let why = "the command that drains the node runs in it";
             let _ = to.send(Ok(stays(program, why).into())).await;
@@ -119,59 +147,7 @@ impl Cluster {
             async move { cluster.drain_one(user, program, dry_run, until, &to).await }
         };
         move_each(programs, to, move_one).await;
-        if plan.dry_run {
-            return Ok(());
-        }
-        self.must_be_cordoned()?;
-        let left = self.detach_rest(&named, to).await?;
-        for program in self.programs(plan.spare, &named).await?.0 {
-            // systemd runs commands in a service that it believes to have ended.
-            let is_epilogue = program.service.as_ref().is_some_and(|s| left.contains(s));
-            if !known.contains(&program.pid) && !is_epilogue {
-                let why = "it was started meanwhile: drain the node again";
-                let _ = to.send(Ok(stays(program, why).into())).await;
-            }
-        }
-        self.wait_for_memory().await?;
-        self.wait_for_segments().await
-    }
-
-    /// Waits until the memory that programs share between nodes has followed them.
-    async fn wait_for_segments(&self) -> Result<(), Failure> {
-        let until = Instant::now() + MEMORY_IN;
-        while let left @ 1.. = self
-            .module
-            .leaving_segments()
-            .await
-            .map_err(|e| failure(0, e))?
-        {
-            if Instant::now() >= until {
-                let text =
-                    format!("{left} files in /dev/shm still have pages here that other nodes need");
-                return Err(Failure::Unavailable(text));
-            }
-            sleep(PAUSE).await;
-        }
         Ok(())
-    }
-
-    /// Waits until no process on another node lacks memory that is still here, also of guests that have left.
-    async fn wait_for_memory(&self) -> Result<(), Failure> {
-        let until = Instant::now() + MEMORY_IN;
-        loop {
-            let all = self.list().await?.processes;
-            let own = u32::from(self.own().get());
-            let is_here = |p: &&Process| p.memory_at == own || p.memory_at == 0;
-            let lacks = |p: &&Process| p.missing_pages > 0 && p.node != own && is_here(p);
-            let Some(one) = all.iter().find(lacks) else {
-                return Ok(());
-            };
-            if Instant::now() >= until {
-                let text = format!("process {} still lacks memory", one.pid);
-                return Err(Failure::Unavailable(text));
-            }
-            sleep(PAUSE).await;
-        }
     }
 
     /// The programs that users run here, and the one to which the process `spare` belongs, unless it has only started that.
@@ -197,9 +173,9 @@ impl Cluster {
         let mut movable = Vec::new();
         for program in programs {
             match self.why(About::new(program.pid, user, false), None).await {
-                Ok(_) => movable.push(program),
-                // It has ended meanwhile.
-                Err(Failure::NoProcess(_)) => {}
+                Ok(node) if node == self.own() => movable.push(program),
+                // It has left or ended meanwhile.
+                Ok(_) | Err(Failure::NoProcess(_)) => {}
                 Err(f) => drop(to.send(Ok(stays(program, &f.to_string()).into())).await),
             }
         }

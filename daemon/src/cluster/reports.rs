@@ -2,6 +2,7 @@
 
 //! Work that moves many programs, and reports to its caller what becomes of each.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use tokio::time::timeout;
 use unum_api::failure::Failure;
 
 use super::Cluster;
+use crate::process::proc;
 use crate::process::programs::Program;
 use crate::transport::messages::{Answer, Done, Drained, Progress, Request};
 use crate::transport::peer::Replies;
@@ -44,6 +46,24 @@ where
     reports
 }
 
+/// Does a part of such work, and passes its reports on. Also returns the programs that it has reported as staying.
+pub(super) async fn noting_who_stays<F: Future>(
+    to: &ToCaller,
+    work: impl FnOnce(ToCaller) -> F,
+) -> (F::Output, BTreeSet<u32>) {
+    let (sender, mut reports): (ToCaller, Reports) = mpsc::channel(MAX_REPORTS);
+    let pass_on = async {
+        let mut staying = BTreeSet::new();
+        while let Some(report) = reports.recv().await {
+            let program = report.as_ref().ok().and_then(|r| r.program.as_ref());
+            staying.extend(program.filter(|p| p.to == 0).map(|p| p.pid));
+            let _ = to.send(report).await;
+        }
+        staying
+    };
+    tokio::join!(work(sender), pass_on)
+}
+
 /// Passes the reports on to the node that has asked for the work.
 pub(super) async fn answer_with(
     mut reports: Reports,
@@ -72,6 +92,16 @@ where
         });
     }
     while moves.join_next().await.is_some() {}
+}
+
+/// The beginning of the report about a process of which this node has a task.
+pub(super) fn describe(pid: u32) -> Drained {
+    Drained {
+        pid,
+        comm: proc::comm(pid),
+        uid: proc::uids(pid).first().copied().unwrap_or_default(),
+        ..Drained::default()
+    }
 }
 
 /// The report about a program that does not move.
