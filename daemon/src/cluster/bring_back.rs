@@ -10,6 +10,7 @@ use ssi::proto::uapi::{HOME_DEPUTIES, ProcRecord, STATE_GUEST};
 use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
+use super::move_away::move_for_good;
 use super::reports::{Reports, ToCaller, answer_with, describe, move_each, reporting};
 use super::{About, Cluster, blocking};
 use crate::base::user::User;
@@ -98,7 +99,8 @@ impl Cluster {
             async move {
                 let report = describe(pid);
                 let about = About::new(pid, user, false);
-                match cluster.move_for_good(about, &[home], false).await {
+                let migrate = |attempt, node| cluster.migrate(attempt, node, false, &|_| {});
+                match move_for_good(about, &[home], migrate).await {
                     Ok((_, moved)) => Some(Drained {
                         to: home.get().into(),
                         stopped_us: moved.committed_us,

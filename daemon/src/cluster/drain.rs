@@ -11,10 +11,11 @@ use tokio::time::Instant;
 use unum_api::failure::Failure;
 
 use super::leftovers::Settled;
+use super::move_away::Moves;
 use super::reports::{
     Reports, ToCaller, answer_with, move_each, noting_who_stays, reporting, stays, warns,
 };
-use super::{About, Cluster, blocking};
+use super::{Cluster, blocking};
 use crate::base::next_kernel;
 use crate::base::user::User;
 use crate::process::proc;
@@ -86,6 +87,7 @@ impl Cluster {
         to: &ToCaller,
     ) -> Result<(), Failure> {
         let until = plan.within.map(|within| Instant::now() + within);
+        let moves = &Arc::new(Moves::new(user, plan.dry_run, until));
         let named = self.named_services(&plan.services).await?;
         if let Ok(Some(release)) = blocking(next_kernel::without_module).await {
             let own = self.own();
@@ -99,7 +101,7 @@ impl Cluster {
         }
         let (plan, services) = (&plan, &named);
         let work = |to| async move {
-            self.move_programs(user, plan, services, until, &to).await?;
+            self.move_programs(moves, plan.spare, services, &to).await?;
             if plan.dry_run {
                 return Ok(BTreeSet::new());
             }
@@ -122,29 +124,26 @@ impl Cluster {
     /// Moves the programs that run here now, and reports what becomes of each.
     async fn move_programs(
         self: &Arc<Self>,
-        user: User,
-        plan: &Plan,
+        moves: &Arc<Moves>,
+        spare: u32,
         named: &[Service],
-        until: Option<Instant>,
         to: &ToCaller,
     ) -> Result<(), Failure> {
-        let (programs, spared) = self.programs(plan.spare, named).await?;
+        let (programs, spared) = self.programs(spare, named).await?;
         for program in spared {
             let why = "the command that drains the node runs in it";
             let _ = to.send(Ok(stays(program, why).into())).await;
         }
         let away = self.roles().await?.deputies;
         for pid in blocking(move || programs::tops_among(&away)).await? {
-            let about = About::new(pid, user, false);
-            if let Some(warning) = self.losses(about, &proc::comm(pid)).await {
+            if let Some(warning) = self.losses(moves.about(pid), &proc::comm(pid)).await {
                 let _ = to.send(Ok(warns(warning))).await;
             }
         }
-        let programs = self.movable(user, programs, to).await;
-        let dry_run = plan.dry_run;
+        let programs = self.movable(moves, programs, to).await;
         let move_one = move |program: Program| {
-            let (cluster, to) = (Arc::clone(self), to.clone());
-            async move { cluster.drain_one(user, program, dry_run, until, &to).await }
+            let (cluster, moves, to) = (Arc::clone(self), Arc::clone(moves), to.clone());
+            async move { cluster.drain_one(&moves, program, &to).await }
         };
         move_each(programs, to, move_one).await;
         Ok(())
@@ -169,10 +168,10 @@ impl Cluster {
     }
 
     /// Reports the programs that can move to no node at all, before any other moves. Returns the others.
-    async fn movable(&self, user: User, programs: Vec<Program>, to: &ToCaller) -> Vec<Program> {
+    async fn movable(&self, moves: &Moves, programs: Vec<Program>, to: &ToCaller) -> Vec<Program> {
         let mut movable = Vec::new();
         for program in programs {
-            match self.why(About::new(program.pid, user, false), None).await {
+            match self.why(moves.about(program.pid), None).await {
                 Ok(node) if node == self.own() => movable.push(program),
                 // It has left or ended meanwhile.
                 Ok(_) | Err(Failure::NoProcess(_)) => {}

@@ -166,21 +166,26 @@ pub fn tops_among(pids: &BTreeSet<u32>) -> Vec<u32> {
     pids.iter().filter(is_top).copied().collect()
 }
 
-/// How much memory moves with a program, at most: what its processes share counts for each of them.
+/// About how much memory a program needs on another node. Pages that its processes share since a fork are copied for each of them.
 pub fn memory_bytes(pid: u32) -> u64 {
-    let of_process = |pid| {
-        let status = fs::read_to_string(proc::directory(pid).join("status"));
-        moving_kib(&status.unwrap_or_default())
-    };
-    proc::family(pid).into_iter().map(of_process).sum::<u64>() * 1024
+    let status = |pid| fs::read(proc::living(pid).join("status")).unwrap_or_default();
+    let all = proc::family(pid).into_iter().map(status);
+    moving_kib(all.map(|status| String::from_utf8_lossy(&status).into_owned())) * 1024
 }
 
-/// The memory in the text of `/proc/PID/status` that is in no file.
-fn moving_kib(status: &str) -> u64 {
-    let fields = status.lines().filter_map(|line| line.split_once(':'));
-    let moving = fields.filter(|(name, _)| ["RssAnon", "RssShmem", "VmSwap"].contains(name));
-    let kib = moving.filter_map(|(_, value)| value.split_whitespace().next()?.parse::<u64>().ok());
-    kib.sum()
+/// The memory that is in no file, in the texts of `/proc/PID/status` of a family. Its shared mappings count once.
+fn moving_kib(statuses: impl Iterator<Item = String>) -> u64 {
+    let (mut private, mut shared) = (0, 0);
+    for status in statuses {
+        let kib = |name: &str| {
+            let value = status.lines().find_map(|line| line.strip_prefix(name));
+            let number = value.and_then(|value| value.split_whitespace().next()?.parse().ok());
+            number.unwrap_or(0_u64)
+        };
+        private += kib("RssAnon:") + kib("VmSwap:");
+        shared = shared.max(kib("RssShmem:"));
+    }
+    private + shared
 }
 
 /// Whether a process is the parent of those whose own parent has ended, and does not care for them: the service manager of the
@@ -218,9 +223,10 @@ mod tests {
     }
 
     #[test]
-    fn memory_in_files_does_not_move() {
+    fn memory_in_files_does_not_move_and_shared_memory_moves_once() {
         let status = "VmRSS:\t 700 kB\nRssAnon:\t 100 kB\nRssFile:\t 580 kB\nRssShmem:\t 20 kB\nVmSwap:\t 3 kB\n";
-        assert_eq!(moving_kib(status), 123);
+        let of = |processes| moving_kib(std::iter::repeat_n(status.to_owned(), processes));
+        assert_eq!((of(1), of(2)), (123, 226));
     }
 
     #[test]
