@@ -13,6 +13,7 @@ mod cordon;
 mod detach_rest;
 pub mod detached;
 mod drain;
+mod gather;
 pub mod health;
 mod leftovers;
 pub mod lifecycle;

@@ -140,12 +140,18 @@ impl Cluster {
                 let _ = to.send(Ok(warns(warning))).await;
             }
         }
-        let programs = self.movable(moves, programs, to).await;
+        let (programs, scattered) = self.movable(moves, programs, to).await;
         let move_one = move |program: Program| {
             let (cluster, moves, to) = (Arc::clone(self), Arc::clone(moves), to.clone());
             async move { cluster.drain_one(&moves, program, &to).await }
         };
         move_each(programs, to, move_one).await;
+        // Now this node has the most room for their parts.
+        for program in scattered {
+            if let Some(report) = self.drain_scattered(moves, program, to).await {
+                let _ = to.send(Ok(report.into())).await;
+            }
+        }
         Ok(())
     }
 
@@ -167,17 +173,24 @@ impl Cluster {
         blocking(find).await
     }
 
-    /// Reports the programs that can move to no node at all, before any other moves. Returns the others.
-    async fn movable(&self, moves: &Moves, programs: Vec<Program>, to: &ToCaller) -> Vec<Program> {
-        let mut movable = Vec::new();
+    /// Reports the programs that can move to no node at all, before any other moves. Returns the others: those that are
+    /// all here, and those that have processes on other nodes.
+    async fn movable(
+        &self,
+        moves: &Moves,
+        programs: Vec<Program>,
+        to: &ToCaller,
+    ) -> (Vec<Program>, Vec<Program>) {
+        let (mut movable, mut scattered) = (Vec::new(), Vec::new());
         for program in programs {
             match self.why(moves.about(program.pid), None).await {
                 Ok(node) if node == self.own() => movable.push(program),
                 // It has left or ended meanwhile.
                 Ok(_) | Err(Failure::NoProcess(_)) => {}
+                Err(f) if self.is_scattered(program.pid, &f).await => scattered.push(program),
                 Err(f) => drop(to.send(Ok(stays(program, &f.to_string()).into())).await),
             }
         }
-        movable
+        (movable, scattered)
     }
 }

@@ -27,7 +27,8 @@ pub(super) struct Moves {
     pub(super) dry_run: bool,
     /// When no other move begins.
     until: Option<Instant>,
-    room: Room,
+    /// The memory that other nodes have left.
+    pub(super) room: Room,
 }
 
 impl Moves {
@@ -46,7 +47,7 @@ impl Moves {
     }
 }
 
-fn no_other_node() -> Failure {
+pub(super) fn no_other_node() -> Failure {
     Failure::Unavailable("no other node takes programs".to_owned())
 }
 
@@ -127,24 +128,30 @@ impl Cluster {
         Ok(nodes.filter(|n| *n != self.own()).collect())
     }
 
-    /// Takes room for a program on a node, which it keeps if `attempt` succeeds. Without room, the kernel there would end programs.
+    /// Takes room for a program on a node. Without room, the kernel there would end programs.
+    pub(super) fn take_room(&self, room: &Room, node: NodeId, bytes: u64) -> Result<(), Failure> {
+        let load = self
+            .loads()
+            .into_iter()
+            .find_map(|(of, load)| load.filter(|_| of == node));
+        if load.is_some_and(|(load, _)| room.take(node, bytes, load.available_bytes)) {
+            return Ok(());
+        }
+        let text = format!(
+            "{node} has no room for its {} MiB of memory",
+            bytes.div_ceil(1 << 20)
+        );
+        Err(Failure::Unavailable(text))
+    }
+
+    /// Takes room, and keeps it if `attempt` succeeds.
     async fn with_room<T>(
         &self,
         room: &Room,
         (node, bytes): (NodeId, u64),
         attempt: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        let load = self
-            .loads()
-            .into_iter()
-            .find_map(|(of, load)| load.filter(|_| of == node));
-        if !load.is_some_and(|(load, _)| room.take(node, bytes, load.available_bytes)) {
-            let text = format!(
-                "{node} has no room for its {} MiB of memory",
-                bytes.div_ceil(1 << 20)
-            );
-            return Err(Failure::Unavailable(text));
-        }
+        self.take_room(room, node, bytes)?;
         attempt.await.inspect_err(|_| room.give_back(node, bytes))
     }
 

@@ -20,10 +20,10 @@ use crate::migration::shared_mounts;
 use crate::migration::source::{Order, owner_of};
 use crate::migration::steps::Phase;
 use crate::module::failure;
-use crate::process::ipc;
 use crate::process::proc::{self, Mark};
+use crate::process::{ipc, programs};
 use crate::transport::liveness::State;
-use crate::transport::messages::{self, Answer, Host, Migrate, Migrated, Place, Request};
+use crate::transport::messages::{self, Answer, Host, Migrate, Migrated, Movable, Place, Request};
 use crate::transport::peer::Peer;
 
 /// Longest wait between two messages of the node that moves a process.
@@ -305,6 +305,23 @@ impl Cluster {
             }
             tokio::time::sleep(QUESTION_PAUSE).await;
         }
+    }
+
+    /// Like [`Cluster::why`], for another node.
+    pub(super) async fn why_for(
+        &self,
+        about: About,
+        to: Option<NodeId>,
+    ) -> Result<Movable, Failure> {
+        let node = self.why(about, to).await?;
+        let memory_bytes = match node == self.own() {
+            true => blocking(move || programs::memory_bytes(about.pid)).await?,
+            false => 0,
+        };
+        Ok(Movable {
+            node: node.get().into(),
+            memory_bytes,
+        })
     }
 
     /// Checks whether a process would move. Returns the node that runs it.

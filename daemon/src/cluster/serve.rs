@@ -18,7 +18,7 @@ use crate::base::audit::{self, Audit};
 use crate::base::user::User;
 use crate::membership::Membership;
 use crate::transport::messages::ties::{AskTies, Ties};
-use crate::transport::messages::{self, Answer, Done, Failed, Movable, Record, Records, Request};
+use crate::transport::messages::{self, Answer, Done, Failed, Record, Records, Request};
 use crate::transport::peer::{Replies, Service};
 
 /// Total size of the audit records in one answer.
@@ -165,13 +165,9 @@ impl Cluster {
             Request::Why(m) => match self.user_from(from, &m) {
                 Err(f) => Err(f),
                 Ok(user) => self
-                    .why(About::passed_on(&m, user), messages::node(m.to))
+                    .why_for(About::passed_on(&m, user), messages::node(m.to))
                     .await
-                    .map(|node| {
-                        Answer::Movable(Movable {
-                            node: node.get().into(),
-                        })
-                    }),
+                    .map(Answer::Movable),
             },
         };
         let answer = answer.unwrap_or_else(|f| Answer::Failed(Failed::from(&f)));

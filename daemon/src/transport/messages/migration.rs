@@ -390,4 +390,7 @@ pub struct Movable {
     /// Number of the node that runs it.
     #[prost(uint32, tag = "1")]
     pub node: u32,
+    /// About how much memory moves with it. 0 if the node that answers does not run it, or has an earlier release.
+    #[prost(uint64, tag = "2")]
+    pub memory_bytes: u64,
 }

@@ -219,7 +219,10 @@ fn answers() -> Vec<Answer> {
             processes: vec![process],
             left_out: 1,
         }),
-        Answer::Movable(Movable { node: 2 }),
+        Answer::Movable(Movable {
+            node: 2,
+            ..Movable::default()
+        }),
         Answer::Failed(Failed {
             kind: FailedKind::Declined.into(),
             reason: 4,

@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Drains a program of which some processes run on other nodes, such as a shell with a job of `ssictl run`. A family moves only as a
+//! whole, so these come home first.
+
+use std::collections::BTreeSet;
+
+use ssi::proto::id::NodeId;
+use ssi::proto::uapi::Reason;
+use unum_api::choice::Policy;
+use unum_api::failure::Failure;
+
+use super::move_away::{Moves, no_other_node};
+use super::reports::{ToCaller, stays, warns};
+use super::{ASK_IN, Cluster, blocking};
+use crate::base::user::User;
+use crate::load::room::Room;
+use crate::migration::route::Route;
+use crate::process::proc;
+use crate::process::programs::{self, Program};
+use crate::transport::messages::{Answer, Drained, Request};
+
+/// A process of a program that has moved without the others, with its descendants.
+#[derive(Clone, Copy, Debug)]
+struct Part {
+    pid: u32,
+    host: NodeId,
+    memory_bytes: u64,
+}
+
+fn cannot_come(pid: u32, why: &Failure) -> Failure {
+    Failure::Unavailable(format!(
+        "its process {pid} runs on another node, and cannot come home to move with it: {why}"
+    ))
+}
+
+impl Cluster {
+    /// Whether a program was refused because some of its processes run on other nodes.
+    pub(super) async fn is_scattered(&self, pid: u32, refusal: &Failure) -> bool {
+        matches!(refusal, Failure::Refused(r) if r.reason == Reason::Moving)
+            && self
+                .away_below(pid)
+                .await
+                .is_ok_and(|away| !away.is_empty())
+    }
+
+    /// Like [`Cluster::drain_one`], for such a program. If it stays, its parts go back to where they were. One such program may be
+    /// drained at a time: this node needs room for it.
+    pub(super) async fn drain_scattered(
+        &self,
+        moves: &Moves,
+        program: Program,
+        to: &ToCaller,
+    ) -> Option<Drained> {
+        let (parts, node, memory_bytes) = match self.plan_gathering(moves, &program).await {
+            Ok(plan) => plan,
+            Err(f) => return Some(stays(program, &f.to_string())),
+        };
+        if moves.dry_run {
+            let (pid, comm) = (program.pid, program.comm.escape_debug());
+            let warning = format!(
+                "{pid} {comm} has processes on other nodes: whether it can move shows only when they have come home"
+            );
+            let _ = to.send(Ok(warns(warning))).await;
+            let to = node.get().into();
+            return Some(Drained {
+                to,
+                memory_bytes,
+                ..stays(program, "")
+            });
+        }
+        // Its move takes room by itself.
+        moves.room.give_back(node, memory_bytes);
+        let mut at_home = Vec::new();
+        let report = match self.gather(moves, &parts, &mut at_home).await {
+            Ok(()) => self.drain_one(moves, program, to).await,
+            Err(f) => Some(stays(program, &f.to_string())),
+        };
+        if report.as_ref().is_none_or(|report| report.to == 0) {
+            for Part { pid, host, .. } in at_home {
+                // If that fails, it stays as a part of its program.
+                let _ = self.migrate(moves.about(pid), host, true, &|_| {}).await;
+            }
+        }
+        report
+    }
+
+    /// The descendants of a process that have moved without their parents.
+    async fn away_below(&self, pid: u32) -> Result<Vec<u32>, Failure> {
+        let deputies = self.roles().await?.deputies;
+        let find =
+            move || programs::tops_among(&(&BTreeSet::from_iter(proc::family(pid)) & &deputies));
+        blocking(find).await
+    }
+
+    /// Checks that the parts of a program can come home, and takes room for all of it on another node. Returns the parts, that node,
+    /// and the bytes.
+    async fn plan_gathering(
+        &self,
+        moves: &Moves,
+        program: &Program,
+    ) -> Result<(Vec<Part>, NodeId, u64), Failure> {
+        let (mut parts, here) = (Vec::new(), Room::default());
+        let root = program.pid;
+        let mut bytes = blocking(move || programs::memory_bytes(root)).await?;
+        for pid in self.away_below(root).await? {
+            match self.part(moves, pid, &here).await {
+                Ok(part) => {
+                    bytes = bytes.saturating_add(part.memory_bytes);
+                    parts.push(part);
+                }
+                // It has ended meanwhile.
+                Err(Failure::NoProcess(_)) => {}
+                Err(f) => return Err(cannot_come(pid, &f)),
+            }
+        }
+        let user = User {
+            uid: program.uid,
+            is_admin: false,
+        };
+        let nodes = self.choose(user, None, Policy::default()).await?;
+        let mut refused = no_other_node();
+        for node in nodes
+            .iter()
+            .map(|c| c.node)
+            .filter(|node| *node != self.own())
+        {
+            match self.take_room(&moves.room, node, bytes) {
+                Ok(()) => return Ok((parts, node, bytes)),
+                Err(f) => refused = f,
+            }
+        }
+        Err(refused)
+    }
+
+    /// Asks the host of a process whether it could come home, and takes room for it `here`.
+    async fn part(&self, moves: &Moves, pid: u32, here: &Room) -> Result<Part, Failure> {
+        let Route::Node(host) = self.route(pid).await? else {
+            return Err(Failure::NoProcess(pid));
+        };
+        let about = moves.about(pid);
+        let request = Request::Why(about.pass_on(Some(self.own()), false));
+        let Answer::Movable(movable) = self.next(about, host)?.ask_once(request, ASK_IN).await?
+        else {
+            return Err(Failure::unreachable(host));
+        };
+        let memory_bytes = movable.memory_bytes;
+        self.take_room(here, self.own(), memory_bytes)?;
+        Ok(Part {
+            pid,
+            host,
+            memory_bytes,
+        })
+    }
+
+    /// Moves these parts home. Adds each that has come to `at_home`.
+    async fn gather(
+        &self,
+        moves: &Moves,
+        parts: &[Part],
+        at_home: &mut Vec<Part>,
+    ) -> Result<(), Failure> {
+        for part in parts {
+            self.may_begin(moves)?;
+            match self
+                .migrate(moves.about(part.pid), self.own(), true, &|_| {})
+                .await
+            {
+                Ok(_) => at_home.push(*part),
+                Err(Failure::NoProcess(_)) => {}
+                Err(f) => return Err(cannot_come(part.pid, &f)),
+            }
+        }
+        Ok(())
+    }
+}
