@@ -2,7 +2,9 @@
 
 //! A node is drained: the programs of users move away from it, and live on when it goes down.
 
+mod empty;
 pub(crate) mod services;
+mod trouble;
 
 use std::time::Duration;
 
@@ -11,15 +13,19 @@ use serde_json::Value;
 
 use crate::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node};
 use crate::failures::{DEAD_WITHIN, bring_back};
-use crate::host::eventually;
+use crate::host::{Output, eventually};
 use crate::members::{SOON, ok, whole};
 use crate::moves::hop;
 use crate::place::{Doing, task};
 use crate::proc::{End, Io, Proc, Start};
+use crate::ssictl::migrate;
 use crate::suite::{Leg, Test};
+use crate::tool::metric;
 
 /// Longest duration of a shutdown, or of the return of programs after a boot, on a busy host.
 const SHUT_DOWN: Duration = Duration::from_secs(240);
+/// The name of the process that has the PID of a detached one at its home.
+pub(crate) const KEEPER: &str = "ssi-keeper";
 /// The unit that drains a machine which shuts down, and what the units need that end after it.
 const UNIT: &str = include_str!("../../daemon/ssid-drain.service");
 const ORDER: &str = include_str!("../../daemon/ssid-drain.conf");
@@ -39,12 +45,16 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-sockets", sockets),
         Test::new("drain-jobs", jobs),
         Test::new("drain-stop", stop),
+        Test::new("drain-empty", empty::nothing_is_left),
+        Test::new("drain-scattered", scattered),
+        Test::new("drain-no-room", no_room),
         Test::new("drain-left", left).calm(),
         Test::new("shutdown", shutdown).on(Leg::Systemd),
         Test::new("drain-services", |cluster| {
             services::services(cluster, || Ok(()))
         })
         .on(Leg::Systemd),
+        Test::new("drain-trouble", trouble::trouble).on(Leg::Systemd),
     ]
 }
 
@@ -120,6 +130,16 @@ impl Counter {
     }
 }
 
+/// Runs a line of the shell as the ordinary user. It must succeed.
+fn as_user(cluster: &Cluster, on: Node, line: &str) -> Result<String> {
+    ok(cluster.exec_as_user(on, &["sh", "-c", line], COMMAND)?)
+}
+
+/// A line of the shell that starts a command for which nobody waits, and prints its PID.
+fn spawn(command: &str) -> String {
+    format!("cd /; setsid {command} </dev/null >/dev/null 2>&1 & echo $!")
+}
+
 /// The programs that `ssictl drain` has reported.
 fn drain(cluster: &Cluster, words: &[&str]) -> Result<Vec<Value>> {
     let words = [&["drain", "n1", "-o", "json"], words].concat();
@@ -160,7 +180,7 @@ fn reboot(cluster: &Cluster) -> Result<()> {
     bring_back(cluster, N1)?;
     let keeper = task(cluster, N1, counter.pid)?.map(|task| task.comm);
     ensure!(
-        keeper.as_deref() == Some("ssi-keeper"),
+        keeper.as_deref() == Some(KEEPER),
         "its number belongs to {keeper:?}"
     );
     counter.must_count(cluster, N1)?;
@@ -259,12 +279,11 @@ fn sockets(cluster: &Cluster) -> Result<()> {
     const NAMES: &str = "/tmp/listens/socket @listens";
     const TAKEN: &str = "/tmp/listens-taken";
     let script = cluster.program(Kind::Script, "listens.py", &cluster.nodes())?;
-    let as_user = |on, line: &str| ok(cluster.exec_as_user(on, &["sh", "-c", line], COMMAND)?);
     let answers = |on, names: &str, pid: &str| {
         eventually(SOON, || {
             let ask =
                 format!("for name in {names}; do python3 {script} --ask $name 2>&1; done; true");
-            let said = as_user(on, &ask)?;
+            let said = as_user(cluster, on, &ask)?;
             Ok(said
                 .split('\n')
                 .any(|line| line != pid)
@@ -275,10 +294,10 @@ fn sockets(cluster: &Cluster) -> Result<()> {
         let line = format!(
             "umask 027; cd /; setsid python3 {script} {names} </dev/null >/dev/null 2>&1 & echo $!"
         );
-        let pid = as_user(on, &line)?;
+        let pid = as_user(cluster, on, &line)?;
         answers(on, names, &pid).map(|()| pid)
     };
-    as_user(N1, "mkdir -m 700 /tmp/listens")?;
+    as_user(cluster, N1, "mkdir -m 700 /tmp/listens")?;
     let moves = start(N1, NAMES)?;
     let others = cluster.on_all(&cluster.nodes(), |on| start(on, TAKEN))?;
 
@@ -348,6 +367,81 @@ fn jobs(cluster: &Cluster) -> Result<()> {
     has_jobs(N1)?;
     cluster
         .sh(N1, &format!("pkill -KILL -s {pid}; rm {LOG}"))
+        .map(drop)
+}
+
+/// A shell has a job on another node. The job comes home and moves with the shell, or goes back if that cannot move.
+fn scattered(cluster: &Cluster) -> Result<()> {
+    const STATUS: &str = "/home/user/scattered";
+    let shell = format!(
+        "bash -c 'sleep 3004 & job=$!; sleep 3005 & wait $job; echo $? >{STATUS}; kill $!'"
+    );
+    let shell: u32 = as_user(cluster, N1, &spawn(&shell))?.parse()?;
+    let child = |seconds| -> Result<u32> {
+        let find = format!("until pgrep -fx 'sleep {seconds}'; do sleep 0.1; done");
+        Ok(cluster.sh(N1, &find)?.parse()?)
+    };
+    let (job, other) = (child(3004)?, child(3005)?);
+    migrate(cluster, N1, job, N2)?;
+    let programs = drain(cluster, &["--dry-run"])?;
+    ensure!(find(&programs, shell)?["to"].is_u64(), "{programs:?}");
+
+    cluster.sh(N1, &format!("chrt --fifo --pid 1 {other}"))?;
+    let arrivals = || metric(cluster, N1, "unum_migrations_in_total");
+    let before = arrivals()?;
+    let output = cluster.ssictl_within(N2, &["drain", "n1"], SHUT_DOWN)?;
+    let is_named = output
+        .text()
+        .contains(&format!("{shell} bash (user 1000) stays"));
+    ensure!(output.status == 1 && is_named, "{}", output.evidence());
+    let (came, there) = (arrivals()? - before, task(cluster, N2, job)?);
+    ensure!(
+        came == 1 && there.is_some(),
+        "{came} came home, and n2 has {there:?}"
+    );
+
+    cluster.sh(N1, &format!("chrt --other --pid 0 {other}"))?;
+    let programs = drain(cluster, &[])?;
+    ensure!(find(&programs, shell)?["to"].is_u64(), "{programs:?}");
+    let left = ties(cluster, shell)?;
+    ensure!(left.is_empty(), "it still needs {left:?}");
+    cluster.sh(N3, &format!("kill {job}"))?;
+    eventually(SOON, || {
+        let status = cluster.read(N3, STATUS)?;
+        Ok((status.as_deref() != Some("143\n")).then(|| format!("the shell saw {status:?}")))
+    })?;
+    cluster
+        .sh(N1, &format!("rm {STATUS}; ssictl node uncordon n1"))
+        .map(drop)
+}
+
+/// A program stays if no other node has room for its memory.
+fn no_room(cluster: &Cluster) -> Result<()> {
+    let fill = "mkdir -p /run/full && mount -t tmpfs -o size=100% full /run/full &&
+        fallocate -l $(awk '/MemAvailable/ { print $2 - 60000 }' /proc/meminfo)K /run/full/file";
+    let large = "python3 -c 'import signal; data = b\"x\" * (120 << 20); signal.pause()'";
+    let pid = as_user(cluster, N1, &spawn(large))?;
+    cluster.on_all(&[N2, N3], |on| cluster.sh(on, fill))?;
+    let is_named = |output: &Output| {
+        let is_it = |line: &str| {
+            line.starts_with(&format!("{pid} ")) && line.contains("has no room for its 12")
+        };
+        output.text().lines().any(is_it)
+    };
+    // The other nodes report their memory a moment later.
+    eventually(SOON, || {
+        let output = cluster.ssictl_within(N1, &["drain", "n1", "--dry-run"], SHUT_DOWN)?;
+        Ok((!is_named(&output)).then(|| output.evidence()))
+    })?;
+    let output = cluster.ssictl_within(N1, &["drain", "n1"], SHUT_DOWN)?;
+    ensure!(
+        output.status == 1 && is_named(&output),
+        "{}",
+        output.evidence()
+    );
+    cluster.on_all(&[N2, N3], |on| cluster.sh(on, "umount /run/full"))?;
+    cluster
+        .sh(N1, &format!("kill {pid}; ssictl node uncordon n1"))
         .map(drop)
 }
 

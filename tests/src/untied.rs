@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use crate::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node};
+use crate::drain::KEEPER;
 use crate::host::eventually;
 use crate::members::{SOON, ok};
 use crate::place::task;
@@ -15,8 +16,6 @@ use crate::suite::Test;
 
 /// Longest wait until a family is detached. Its home examines it less often each time that it finds it tied.
 const DETACHED_IN: Duration = Duration::from_secs(240);
-/// The name of the process that has the PID of a detached one at its home.
-const KEEPER: &str = "ssi-keeper";
 /// A file that only the home has.
 const LOCAL: &str = "/tmp/untied-local";
 

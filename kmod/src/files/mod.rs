@@ -71,8 +71,12 @@ pub fn frame(peer: NodeId, kind: Kind, payload: KVVec<u8>) {
     }
 }
 
-/// Describes the terminals of other nodes, and the operations that wait for another node or are carried out for one.
+/// Describes the files that other nodes use, the terminals of other nodes, and the operations that wait for another node or are
+/// carried out for one.
 pub fn describe(text: &mut Text<'_>) {
+    if let count @ 1.. = home::entries::count() {
+        text.line(format_args!("files that other nodes use: {count}"));
+    }
     relay::describe(text);
     request::describe(text);
     op::describe(text);

@@ -15,7 +15,7 @@ pub fn node<T>(key: u64, value: Arc<T>) -> Result<RBTreeNode<u64, Arc<T>>> {
 }
 
 /// Defines a module `$name` with a table from `u64` to `Arc<$ty>`: `init`, `get`, `peek`, `insert`, `replace`, `remove`,
-/// `remove_exact`, `next`, `all`.
+/// `remove_exact`, `next`, `all`, `count`.
 macro_rules! table {
     ($(#[$meta:meta])* $name:ident: $ty:ty) => {
         $(#[$meta])*
@@ -107,6 +107,11 @@ macro_rules! table {
                 .flatten()
                 .flatten()
                 .is_some()
+            }
+
+            /// The number of objects. Holds the lock of the table while it counts.
+            pub fn count() -> usize {
+                with(|t| t.keys().count()).unwrap_or(0)
             }
 
             /// The first object with a number above `after`.

@@ -14,7 +14,7 @@ const SCRIPT: &str = "/usr/local/lib/counter.py";
 
 /// A service manager on n1.
 #[derive(Clone, Copy)]
-enum Manager {
+pub(super) enum Manager {
     System,
     User,
 }
@@ -49,7 +49,7 @@ impl Manager {
     }
 
     /// Starts a service with these settings. Returns its main process.
-    fn start(self, cluster: &Cluster, unit: &str, settings: &str) -> Result<u32> {
+    pub(super) fn start(self, cluster: &Cluster, unit: &str, settings: &str) -> Result<u32> {
         let path = format!("/etc/systemd/{}/{unit}.service", self.name());
         let text = format!("[Service]\nType=exec\n{settings}\n");
         cluster.write(N1, &path, 0o644, text.as_bytes())?;

@@ -52,13 +52,16 @@ fn attach(work: &Work<'_>, on: Node, data: &str) -> Result<()> {
     login.must_end(End::Exit(0))
 }
 
-/// Nothing of the user is left on the drained node, and its module has only links, and records of processes that are away.
+/// Nothing of the user is left on the drained node, and its module has only links, records of processes that are away, and files
+/// that these use.
 fn is_empty(cluster: &Cluster) -> Result<()> {
     eventually(SOON, || {
         let names = cluster.sh(N1, "ps -u user -o comm= || true")?;
         let module = cluster.sh(N1, "cat /dev/ssi")?;
         let holds = |line: &str| {
-            !line.starts_with("link ") && !line.contains(" 0 puppets, sends pages: false")
+            !line.starts_with("link ")
+                && !line.starts_with("files ")
+                && !line.contains(" 0 puppets, sends pages: false")
         };
         let is_left =
             names.lines().any(|name| !OF_LOGIN.contains(&name)) || module.lines().any(holds);
