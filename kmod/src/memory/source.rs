@@ -17,6 +17,7 @@ use crate::proto::demand::Demand;
 use crate::proto::id::{NodeId, MAX_NODE};
 use crate::proto::pages::{PageKind, PageRequest, Pages, MAX_ASKED, MAX_PAGES};
 use crate::proto::process::Notice;
+use crate::proto::session::BULK_BYTES;
 use crate::proto::uapi::{Attr, Cmd};
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::mm::{Content, Memory, PAGE};
@@ -42,6 +43,8 @@ const BEGINNING_MS: u32 = 100;
 const FEW: usize = 16;
 /// Maximum number of pages that are read for one frame of pushed pages. Most may contain nothing to send.
 const READ_AT_ONCE: usize = 1024;
+/// Maximum number of full frames of pushed pages that the target has not acknowledged.
+const PUSHED_AT_ONCE: usize = BULK_BYTES.div_ceil(MAX_PAGES * PAGE);
 
 /// A range of a source's memory.
 #[derive(Clone, Copy, Debug)]
@@ -80,8 +83,14 @@ pub struct Source {
 struct Frames([Option<Payload>; 8]);
 
 impl Frames {
-    fn take(&mut self) -> Option<Payload> {
-        self.0.iter_mut().find_map(Option::take)
+    /// The oldest frame, unless it is one of the `newest` last ones.
+    fn take(&mut self, newest: usize) -> Option<Payload> {
+        self.0
+            .iter_mut()
+            .rev()
+            .skip(newest)
+            .rev()
+            .find_map(Option::take)
     }
 
     /// Returns the frame for which there was no room.
@@ -219,7 +228,7 @@ impl Source {
     ) -> Result<Option<(Payload, u64)>> {
         let mut heads = [U64::new(0); MAX_PAGES];
         let most = most.min(MAX_PAGES);
-        let mut frame = self.buffer(most)?;
+        let mut frame = self.buffer(most, asked)?;
         let v = &mut *frame;
         let mut n = 0;
         while n < most {
@@ -267,9 +276,11 @@ impl Source {
 
     /// An empty buffer for a frame of so many pages. The kernel would have to zero new memory, so the buffers of frames
     /// that the target has received are used again.
-    fn buffer(&self, count: usize) -> Result<Pin<UniqueArc<KVVec<u8>>>> {
+    fn buffer(&self, count: usize, asked: bool) -> Result<Pin<UniqueArc<KVVec<u8>>>> {
         let room = count * (PAGE + size_of::<U64>()) + size_of::<Pages>();
-        let old = self.state.lock().frames_of(room).take();
+        // A frame that is still on its way would be given up for a new one.
+        let on_their_way = if asked { 0 } else { PUSHED_AT_ONCE };
+        let old = self.state.lock().frames_of(room).take(on_their_way);
         let mut frame = match old.and_then(Arc::into_unique_or_drop) {
             Some(frame) => frame,
             None => UniqueArc::new(KVVec::new(), GFP_KERNEL)?.into(),
