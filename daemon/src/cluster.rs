@@ -29,6 +29,7 @@ mod serve;
 mod services;
 pub mod sessions;
 mod ties;
+mod turns;
 mod untied;
 
 use std::net::Ipv4Addr;
@@ -51,6 +52,7 @@ pub use self::new_accounts::Added;
 use self::ports::Ports;
 pub use self::reports::Reports;
 use self::sessions::Sessions;
+use self::turns::Turns;
 use crate::base::audit::Audit;
 use crate::base::config;
 use crate::base::guest_policy::Policy;
@@ -120,6 +122,7 @@ pub struct Cluster {
     /// Addresses that this node is about to give to programs.
     claimed: Quota<Ipv4Addr>,
     chosen: Chosen,
+    turns: Turns,
     /// Taken while the module renews the lease.
     renewing: Arc<Semaphore>,
     accounts: accounts::Compared,
@@ -165,6 +168,7 @@ impl Cluster {
             questions: Quota::new(QUESTIONS_OF_USER, usize::MAX),
             claimed: Quota::new(1, usize::MAX),
             chosen: Chosen::default(),
+            turns: Turns::default(),
             renewing: Arc::new(Semaphore::new(1)),
             accounts: accounts::Compared::default(),
             sessions,

@@ -41,6 +41,8 @@ const REPLACE_IN: Duration = Duration::from_secs(5);
 const KEEPER: &str = "ssi-keeper";
 /// Pause before the module is asked again.
 const PAUSE: Duration = Duration::from_millis(50);
+/// The first pause of a drain, which doubles. A host answers at once.
+const FIRST_PAUSE: Duration = Duration::from_millis(4);
 /// How often the keepers are checked, if there should be some.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
 /// When that is done first: the other nodes have had time to connect.
@@ -295,10 +297,14 @@ impl Cluster {
     }
 
     async fn detach_one(&self, pid: u32, until: Instant) -> Result<(), Failure> {
+        let mut pause = FIRST_PAUSE;
         loop {
             match self.module.detach(pid).await {
                 Ok(true) => return Ok(()),
-                Ok(false) if Instant::now() < until => sleep(PAUSE).await,
+                Ok(false) if Instant::now() < until => {
+                    sleep(pause).await;
+                    pause = PAUSE.min(pause * 2);
+                }
                 Ok(false) => {
                     let text = format!("memory of process {pid} is still here");
                     return Err(Failure::Unavailable(text));
@@ -315,7 +321,9 @@ impl Cluster {
         let mut suspects = BTreeSet::new();
         let mut look_at = Instant::now() + FIRST_LOOK;
         loop {
+            let turn = self.turns.take().await;
             let (count, needs_more) = self.start_keepers().await;
+            drop(turn);
             if count > 0 && Instant::now() >= look_at {
                 suspects = self.end_keepers(&suspects).await;
                 look_at = Instant::now()

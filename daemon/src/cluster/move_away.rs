@@ -14,6 +14,7 @@ use super::reports::{ToCaller, stays, warns};
 use super::{About, Cluster, blocking};
 use crate::base::user::User;
 use crate::load::room::Room;
+use crate::migration::steps::Phase;
 use crate::process::proc;
 use crate::process::programs::{self, Program};
 use crate::transport::messages::{Drained, Migrated};
@@ -186,18 +187,27 @@ impl Cluster {
     /// Moves a program to the best other node that has room, and detaches it unless it is a service. Returns that node, and how long
     /// the program stood still.
     async fn move_away(&self, moves: &Moves, program: &Program) -> Result<Drained, Failure> {
+        let turn = self.turns.take().await;
+        // The next program can move while the memory of this one follows.
+        let on_phase = |phase: &str| {
+            if phase == Phase::Filling.name() {
+                turn.end();
+            }
+        };
         self.may_begin(moves)?;
         let about = moves.about(program.pid);
         let others = self.others_for(about).await?;
         let look = move || (proc::family(about.pid), programs::memory_bytes(about.pid));
         let (family, bytes) = blocking(look).await?;
         let migrate = |attempt, node| {
-            let migration = self.migrate(attempt, node, true, &|_| {});
+            let migration = self.migrate(attempt, node, true, &on_phase);
             self.with_room(&moves.room, (node, bytes), migration)
         };
         let (node, moved) = move_for_good(about, &others, migrate).await?;
+        turn.end();
         // A service may have several programs, and is detached as a whole.
         if program.service.is_none() {
+            let _turn = self.turns.take().await;
             let own = family.into_iter().filter(|pid| self.own().allocates(*pid));
             self.detach(&own.collect::<Vec<_>>()).await?;
         }

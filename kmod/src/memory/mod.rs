@@ -2,6 +2,7 @@
 
 //! Memory that arrives after its process: [`pager`] receives it, and [`source`] writes it to a [`sink`].
 
+pub mod lull;
 pub mod pager;
 pub mod sink;
 pub mod source;

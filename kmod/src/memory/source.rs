@@ -12,6 +12,7 @@ use crate::base::events;
 use crate::base::stat::{self, Counter};
 use crate::base::timing::Timing;
 use crate::link::{self, Payload, Urgency};
+use crate::memory::lull::Patience;
 use crate::memory::sink::Sink;
 use crate::proto::demand::Demand;
 use crate::proto::id::{NodeId, MAX_NODE};
@@ -414,6 +415,7 @@ impl Source {
     fn push(&self) -> Result {
         self.state.lock().demand.begin(task::now_ns());
         task::sleep_ms(BEGINNING_MS);
+        let mut patience = Patience::from_now();
         // A frame takes pages from as many ranges as it has room for: a program can have thousands of small ones.
         let all = self.ranges.iter();
         let mut pages = all
@@ -439,6 +441,7 @@ impl Source {
             self.state.lock().pushed_bytes += bytes;
             stat::add(Counter::PagesPushed, (bytes / PAGE as u64) as i64);
             self.sink.wait_room()?;
+            patience.give_way();
             self.send(Class::Bulk, frame, Urgency::Bulk)?;
             while self.requests_occasionally() && self.sink.is_busy() {
                 task::sleep_ms(1);

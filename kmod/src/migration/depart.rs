@@ -15,6 +15,7 @@ use crate::base::stat::{self, Counter};
 use crate::capture::{at_home, check, Children, Judged, OwnFiles, Refusal, Snapshot};
 use crate::link::{self, Target, Urgency};
 use crate::linux::{SIGKILL, WALL, WNOHANG};
+use crate::memory::lull::Lull;
 use crate::process::{lost, processes, Role};
 use crate::proto::id::NodeId;
 use crate::proto::migration::{Begin, Contents, Step, CHUNK_BYTES};
@@ -113,6 +114,7 @@ pub fn migrate(
 }
 
 fn leave(m: &Arc<Leaving>, leader: TaskRef, equal: &[FileId]) {
+    let _lull = Lull::begin(m.target);
     let committed = Written::prepare(m, leader, equal)
         .and_then(Written::send)
         .and_then(Ready::commit);

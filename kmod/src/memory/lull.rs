@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! While a process stands still for its move, this node pushes no pages of others. They would take the processors of both nodes, and
+//! the network, and make the pause many times as long. Nobody waits for pushed pages, and requests are still answered.
+
+use crate::link;
+use crate::proto::id::NodeId;
+use crate::proto::session::ACK_BYTES;
+use crate::proto::wire::Class;
+use crate::sys::task;
+use kernel::sync::atomic::{Atomic, Relaxed};
+
+/// How often, and how long each time, a move waits for the pages that are on their way to its target.
+const EBB_TRIES: u32 = 20;
+const EBB_MS: u32 = 4;
+/// Pause before a source looks again whether it may push, ms.
+const LOOK_MS: u32 = 20;
+/// How long a source gives way at most, beyond half of its time, ns.
+const GRACE_NS: u64 = 500_000_000;
+
+/// The number of moves that want a lull.
+static WANTED: Atomic<u32> = Atomic::new(0);
+
+/// No pages are pushed until this is dropped.
+pub struct Lull(());
+
+impl Lull {
+    /// Begins one, and waits a moment until `target` has the pages that were pushed before.
+    pub fn begin(target: NodeId) -> Self {
+        WANTED.add(1, Relaxed);
+        for _ in 0..EBB_TRIES {
+            // Fewer bytes are acknowledged only later.
+            if link::bulk_bytes(target, Class::Bulk) < ACK_BYTES {
+                break;
+            }
+            task::sleep_ms(EBB_MS);
+        }
+        Self(())
+    }
+}
+
+impl Drop for Lull {
+    fn drop(&mut self) {
+        WANTED.fetch_sub(1, Relaxed);
+    }
+}
+
+/// How long a source has given way. It keeps half of its time, because a user can move processes without end.
+pub struct Patience {
+    began_ns: u64,
+    waited_ns: u64,
+}
+
+impl Patience {
+    /// For a source that begins to push.
+    pub fn from_now() -> Self {
+        Self {
+            began_ns: task::now_ns(),
+            waited_ns: 0,
+        }
+    }
+
+    /// Waits until there is no lull, or until the source has waited enough.
+    pub fn give_way(&mut self) {
+        while WANTED.load(Relaxed) != 0 {
+            let now_ns = task::now_ns();
+            if self.waited_ns >= GRACE_NS + now_ns.saturating_sub(self.began_ns) / 2 {
+                return;
+            }
+            task::sleep_ms(LOOK_MS);
+            self.waited_ns += task::now_ns().saturating_sub(now_ns);
+        }
+    }
+}
