@@ -21,6 +21,11 @@ pub const SI_KERNEL: i32 = 0x80;
 pub const POLLERR: u32 = 0x8;
 pub const POLLHUP: u32 = 0x10;
 
+pub const MSG_OOB: u32 = 0x1;
+pub const MSG_PEEK: u32 = 0x2;
+pub const MSG_TRUNC: u32 = 0x20;
+pub const MSG_ERRQUEUE: u32 = 0x2000;
+
 pub const TIOCGWINSZ: u32 = 0x5413;
 pub const TCGETS2: u32 = 0x802c_542a;
 

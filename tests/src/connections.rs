@@ -64,6 +64,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("address-refusals", refusals).calm(),
         Test::new("address-direct", direct),
         Test::new("socket-slow-peer", slow_peer).calm(),
+        Test::new("socket-ahead", ahead).calm(),
         Test::new("socket-home-dies", |cluster| {
             stranded(cluster, || cluster.kill(N1), || bring_back(cluster, N1))
         }),
@@ -233,6 +234,26 @@ fn slow_peer(cluster: &Cluster) -> Result<()> {
     }
     server.must_pass()?;
     peers.must_pass()
+}
+
+/// A reader cannot tell that its home sends pieces of a stream ahead, whatever happens to the socket meanwhile.
+fn ahead(cluster: &Cluster) -> Result<()> {
+    let script = cluster.program(Kind::Script, "ahead.py", &cluster.nodes())?;
+    let start = |role| Proc::start(cluster, &Start::system(&["python3", &script, role]));
+    let mut reader = start("read")?;
+    reader.ready()?;
+    let mut peer = start("serve")?;
+    hop(&reader, "python3", Doing::Sleeping, N2)?;
+    reader.tell()?;
+    reader.wait_line("HOLDS", STEP)?;
+    let state = cluster.sh(N1, "cat /dev/ssi")?;
+    ensure!(state.contains("65408 bytes sent ahead to n2"), "{state}");
+    hop(&reader, "python3", Doing::Sleeping, N3)?;
+    reader.tell()?;
+    let done = reader.wait_line("DONE", STEP * 2);
+    done.with_context(|| peer.evidence())?;
+    reader.must_end(End::Exit(PASSED))?;
+    peer.must_end(End::Exit(PASSED))
 }
 
 /// A program lives on without its home, where its sockets are. When that node is lost, all calls on them fail.

@@ -80,6 +80,7 @@ pub fn describe(text: &mut Text<'_>) {
     relay::describe(text);
     request::describe(text);
     op::describe(text);
+    forward::entry::describe(text);
 }
 
 /// A node is dead.

@@ -90,16 +90,16 @@ long ssi_far_call(struct socket *s, struct ssi_socket_call *c, u32 op)
 
 struct ssi_socket_call *ssi_far_call_new(u32 data, u32 control)
 {
-	struct ssi_socket_call *c = kzalloc(sizeof(*c), GFP_KERNEL);
+	struct ssi_socket_call *c = kzalloc(sizeof(*c) + control, GFP_KERNEL);
 
 	if (!c)
 		return NULL;
-	c->data = kvzalloc(max(data + control, 1), GFP_KERNEL);
+	c->data = kvzalloc(max(data, 1), GFP_KERNEL);
 	if (!c->data) {
 		kfree(c);
 		return NULL;
 	}
-	c->control = c->data + data;
+	c->control = (u8 *)(c + 1);
 	c->data_room = data;
 	c->control_room = control;
 	return c;

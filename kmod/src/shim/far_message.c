@@ -12,11 +12,11 @@ int ssi_far_sendmsg(struct socket *s, struct msghdr *m, size_t length)
 {
 	const bool stream = s->type == SOCK_STREAM;
 	long timeout = sock_sndtimeo(s->sk, m->msg_flags & MSG_DONTWAIT);
-	size_t room = min_t(size_t, length, SSI_SOCKET_DATA), done = 0;
+	size_t room = min_t(size_t, length, SSI_SOCKET_SENT), done = 0;
 	struct ssi_socket_call *c;
 	long r = sock_error(s->sk);
 
-	if (!stream && length > SSI_SOCKET_DATA)
+	if (!stream && length > SSI_SOCKET_SENT)
 		return -EMSGSIZE;
 	if (m->msg_controllen > SSI_SOCKET_CONTROL || (m->msg_controllen && m->msg_control_is_user))
 		return -ENOBUFS;

@@ -19,8 +19,10 @@ enum { SSI_SOCKET_LOOK, SSI_SOCKET_SEND, SSI_SOCKET_RECEIVE, SSI_SOCKET_BIND, SS
        SSI_SOCKET_ACCEPT, SSI_SOCKET_NAME, SSI_SOCKET_SHUTDOWN, SSI_SOCKET_SET, SSI_SOCKET_GET, SSI_SOCKET_IOCTL };
 
 /* The same as MAX_MESSAGE_BYTES and MAX_CONTROL_BYTES there. */
-#define SSI_SOCKET_DATA (120 * 1024)
+#define SSI_SOCKET_DATA (128 * 1024)
 #define SSI_SOCKET_CONTROL 4096
+/* The most that one call sends. Its frame fits into 128 KiB: the kernel would round a little more up to twice as much, and clear it. */
+#define SSI_SOCKET_SENT (120 * 1024)
 
 /* What getsockopt(SOL_SOCKET) reads from the socket here, without asking anybody. */
 struct ssi_socket_facts {
@@ -75,6 +77,8 @@ u32 ssi_socket_family(struct file *f, u32 *type_and_protocol);
 long ssi_socket_carry_out(struct file *f, struct ssi_socket_call *c, u64 scratch, struct file **accepted);
 struct file *ssi_socket_create(u32 pid, int family, int type, int protocol, u32 uid, u32 gid, u64 capabilities);
 const struct cred *ssi_socket_act_as(u32 uid, u32 gid, u64 capabilities);
+u32 ssi_socket_prefetch(struct file *f, u32 bytes);
+u32 ssi_socket_copy_waiting(struct file *f, u8 *to, u32 room);
 void ssi_socket_close_soon(struct file *f);
 
 /* Implemented in sys/entry/files.rs. */

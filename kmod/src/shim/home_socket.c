@@ -10,6 +10,7 @@
 #include <net/inet_connection_sock.h>
 #include <net/mptcp.h>
 #include <net/sock.h>
+#include <net/tcp.h>
 #include "far_socket.h"
 #include "file.h"
 #include "task.h"
@@ -19,6 +20,9 @@ static_assert(sizeof(struct ssi_socket_facts) == 120);
 
 /* The user that owns nothing. */
 #define NOBODY 65534
+
+/* For how many calls a TCP socket has room: one is answered, one is sent ahead, and the peer sends the others meanwhile. */
+#define CALLS_IN_WINDOW 4
 
 /*
  * The family of a socket that another node can use through this one, 0 for any other. Some keep parts of their state in the memory
@@ -326,6 +330,65 @@ long ssi_socket_carry_out(struct file *f, struct ssi_socket_call *c, u64 scratch
 	if (old)
 		ssi_creds_act_as_self(old);
 	return r;
+}
+
+static struct sock *tcp_of(struct file *f)
+{
+	struct socket *s = sock_from_file(f);
+
+	return s && s->sk && sk_is_tcp(s->sk) && !ssi_far_socket_proxy(f) ? s->sk : NULL;
+}
+
+/*
+ * Prepares a TCP socket for a reader that takes `bytes` at a time. Returns how many of them are there; 0 for any other file.
+ *
+ * The kernel fits the buffer to the way from the peer, and knows nothing of the way to the reader. It grows here under the same
+ * conditions as there.
+ */
+u32 ssi_socket_prefetch(struct file *f, u32 bytes)
+{
+	struct sock *sk = tcp_of(f);
+	const struct netns_ipv4 *settings;
+	int buffer, waiting;
+
+	if (!sk)
+		return 0;
+	settings = &sock_net(sk)->ipv4;
+	lock_sock(sk);
+	buffer = min(tcp_space_from_win(sk, CALLS_IN_WINDOW * bytes), READ_ONCE(settings->sysctl_tcp_rmem[2]));
+	if (buffer > sk->sk_rcvbuf && !(sk->sk_userlocks & SOCK_RCVBUF_LOCK) && READ_ONCE(settings->sysctl_tcp_moderate_rcvbuf)) {
+		WRITE_ONCE(sk->sk_rcvbuf, buffer);
+		WRITE_ONCE(tcp_sk(sk)->window_clamp, tcp_win_from_space(sk, buffer));
+	}
+	waiting = tcp_inq(sk);
+	release_sock(sk);
+	return clamp_t(int, waiting, 0, bytes);
+}
+
+/*
+ * Copies the first bytes that wait in a TCP socket. Returns their number. MSG_PEEK would not do: it takes an error away, and moves
+ * the offset of SO_PEEK_OFF.
+ */
+u32 ssi_socket_copy_waiting(struct file *f, u8 *to, u32 room)
+{
+	struct sock *sk = tcp_of(f);
+	struct sk_buff *skb;
+	u32 done = 0;
+
+	if (!sk)
+		return 0;
+	lock_sock(sk);
+	skb_queue_walk(&sk->sk_receive_queue, skb) {
+		const u32 first = TCP_SKB_CB(skb)->seq + !!(TCP_SKB_CB(skb)->tcp_flags & TCPHDR_SYN);
+		const u32 offset = tcp_sk(sk)->copied_seq + done - first;
+		const u32 n = offset < skb->len ? min(skb->len - offset, room - done) : 0;
+
+		if (done == room || (n && skb_copy_bits(skb, offset, to + done, n)))
+			break;
+		done += n;
+	}
+	release_sock(sk);
+	return done;
 }
 
 /*

@@ -4,7 +4,8 @@
 
 use super::file::{Held, RawFile};
 use crate::proto::file::{
-    Parts, SocketAnswer, SocketCall, SocketFacts, SocketOp, MAX_CONTROL_BYTES, MAX_NAME_BYTES,
+    Parts, SocketAnswer, SocketCall, SocketFacts, SocketOp, MAX_CONTROL_BYTES, MAX_MESSAGE_BYTES,
+    MAX_NAME_BYTES,
 };
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
@@ -125,6 +126,8 @@ unsafe extern "C" {
     ) -> *mut RawFile;
     fn ssi_socket_act_as(uid: u32, gid: u32, capabilities: u64) -> *const bindings::cred;
     fn ssi_creds_act_as_self(own: *const bindings::cred);
+    fn ssi_socket_prefetch(f: *mut RawFile, bytes: u32) -> u32;
+    fn ssi_socket_copy_waiting(f: *mut RawFile, to: *mut u8, room: u32) -> u32;
     fn ssi_socket_close_soon(f: *mut RawFile);
     fn ssi_has_other_network() -> bool;
 }
@@ -186,6 +189,7 @@ impl<'a> FarCall<'a> {
             capabilities: U64::new(c.capabilities),
             control_room: U32::new(c.control_room),
             data_room: U32::new(c.data_room),
+            ..SocketCall::default()
         }
     }
 
@@ -211,13 +215,15 @@ impl<'a> FarCall<'a> {
         }
     }
 
-    /// Passes the answer to the caller, with the files to which the descriptors in its control messages lead.
+    /// Passes the answer to the caller, with the files to which the descriptors in its control messages lead. `ahead` comes
+    /// before its data.
     ///
     /// # Errors
     /// `EIO` when there is no room for it; `ENOMEM`.
     pub fn answer(
         &mut self,
         a: &SocketAnswer,
+        ahead: &[u8],
         [name, control, data, _]: Parts<'_>,
         files: KVVec<Held>,
     ) -> Result {
@@ -227,17 +233,19 @@ impl<'a> FarCall<'a> {
             // It may have to send the same again.
             return Ok(());
         }
-        let fits = control.len() <= c.control_room as usize && data.len() <= c.data_room as usize;
+        let bytes = ahead.len() + data.len();
+        let fits = control.len() <= c.control_room as usize && bytes <= c.data_room as usize;
         let to = c.name.get_mut(..name.len()).filter(|_| fits).ok_or(EIO)?;
         to.copy_from_slice(name);
         // SAFETY: There is room; see `from_raw`.
         unsafe {
             core::ptr::copy_nonoverlapping(control.as_ptr(), c.control, control.len());
-            core::ptr::copy_nonoverlapping(data.as_ptr(), c.data, data.len());
+            core::ptr::copy_nonoverlapping(ahead.as_ptr(), c.data, ahead.len());
+            core::ptr::copy_nonoverlapping(data.as_ptr(), c.data.add(ahead.len()), data.len());
         }
         c.name_bytes = name.len() as u32;
         c.control_bytes = control.len() as u32;
-        c.data_bytes = data.len() as u32;
+        c.data_bytes = bytes as u32;
         c.message_flags = a.message_flags.get();
         c.accepted = a.accepted.get();
         // SAFETY: The C side releases the list and its files.
@@ -361,16 +369,32 @@ impl Held {
         carried.files = files?;
         carried.name = raw.name;
         carried.answer = SocketAnswer {
-            accepted: U64::new(0),
             message_flags: U32::new(raw.message_flags),
             name_bytes: U32::new(raw.name_bytes),
             control_bytes: U32::new(raw.control_bytes),
             data_bytes: U32::new(raw.data_bytes),
-            files_bytes: U32::new(0),
-            reserved: U32::new(0),
             facts: raw.facts,
+            ..SocketAnswer::default()
         };
         Ok(carried)
+    }
+
+    /// Lets the buffer of a TCP socket grow for a reader that takes this many bytes at a time. Returns how many of them are there;
+    /// 0 for any other file.
+    pub fn prefetch(&self, bytes: usize) -> usize {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_socket_prefetch(self.raw(), bytes.min(MAX_MESSAGE_BYTES) as u32) as usize }
+    }
+
+    /// Appends the first bytes that wait in a TCP socket, as far as `to` has capacity. The socket does not change.
+    pub fn copy_waiting(&self, to: &mut KVVec<u8>) {
+        let spare = to.spare_capacity_mut();
+        let room = spare.len().min(MAX_MESSAGE_BYTES) as u32;
+        // SAFETY: The file is referenced. The C side writes at most `room` bytes, and returns their number.
+        unsafe {
+            let n = ssi_socket_copy_waiting(self.raw(), spare.as_mut_ptr().cast(), room);
+            to.inc_len(n as usize);
+        }
     }
 
     /// Creates a socket for the user of a process of this node, which has these rights now.

@@ -319,7 +319,7 @@ impl Forwarded for Proxy {
         count_forwarded(file::tgid());
         let mut o = self.op(None, What::Socket);
         o.req = U64::new(new_req());
-        socket::call(self.home, o, call).unwrap_or_else(|e| e.to_errno().into())
+        socket::call(self, o, call).unwrap_or_else(|e| e.to_errno().into())
     }
 
     fn again(&self, flags: u32) -> Result<*mut c_void> {

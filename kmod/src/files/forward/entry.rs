@@ -4,11 +4,13 @@
 //!
 //! Lock order: no other lock is held when an entry's `armed` is taken, and it is held only briefly.
 
+use super::ahead::Sent;
 use super::pool::{self, Place};
 use crate::base::count::{Counted, Counts};
 use crate::files::kinds;
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP};
+use crate::procfs::text::Text;
 use crate::proto::file::{self as wire_file, Reply};
 use crate::proto::id::{NodeId, MAX_NODE};
 use crate::proto::wire::{self, Class, Kind};
@@ -45,6 +47,9 @@ pub struct Entry {
     _granted: Option<Counted>,
     #[pin]
     armed: SpinLock<Armed>,
+    /// What the host was sent ahead of a stream.
+    #[pin]
+    pub(super) ahead: Sent,
 }
 
 struct Armed {
@@ -100,6 +105,7 @@ pub fn add(
                 closes: Atomic::new(false),
                 _granted: granted,
                 armed <- new_spinlock!(Armed { events: 0, watch: None, closed: false }),
+                ahead <- Sent::new(),
             }),
             GFP_KERNEL,
         )?;
@@ -132,6 +138,19 @@ impl Entry {
             }
         }
         Ok(self.file.poll() & (events | POLLERR | POLLHUP))
+    }
+}
+
+/// Describes the sockets of whose streams a piece was sent ahead.
+pub fn describe(text: &mut Text<'_>) {
+    for (id, e) in entries::all() {
+        if let Some(bytes) = e.ahead.bytes() {
+            let host = e.host;
+            text.line(format_args!(
+                "file {id:#x}: {bytes} bytes sent ahead to {host}"
+            ));
+        }
+        release(e);
     }
 }
 

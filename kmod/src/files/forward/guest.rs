@@ -8,6 +8,7 @@
 //! read is never lost, and the caller learns how much was written. That wait ends with the answer, or with the death of
 //! the home or of the caller.
 
+use super::ahead::Received;
 use super::request::{self, again, exchange, frame, new_req, send_now, Answer, OnSignal, OP_BYTES};
 use crate::files::kinds;
 use crate::link;
@@ -50,6 +51,9 @@ pub struct Proxy {
     /// Where tasks wait until they may poll.
     #[pin]
     pub(super) poll_turn: WaitQueue,
+    /// What its home has sent ahead of a stream.
+    #[pin]
+    pub(super) ahead: Received,
 }
 
 table! {
@@ -110,6 +114,7 @@ impl Proxy {
                 poll_head <- PollHead::new(),
                 left_polls <- new_spinlock!(LeftPolls::default()),
                 poll_turn <- WaitQueue::new(),
+                ahead <- Received::new(),
             }),
             GFP_KERNEL,
         )?;
@@ -133,6 +138,7 @@ impl Proxy {
                 poll_head <- PollHead::new(),
                 left_polls <- new_spinlock!(LeftPolls::default()),
                 poll_turn <- WaitQueue::new(),
+                ahead <- Received::new(),
             }),
             GFP_KERNEL,
         )

@@ -5,9 +5,10 @@
 //! The guest's side is [`guest`], which sends its requests with [`request`]; [`calls`] has the system calls that become
 //! requests, and [`polls`] those requests whose callers did not wait. The home's side is [`home`], which has the requests
 //! carried out: [`pool`] has threads, [`entry`] the files, [`op`] the operations on them, and [`deputy`] chooses who
-//! carries out each operation. [`socket`] has what only sockets need, on both sides, [`watch`] what only inotify needs, and
-//! [`lease`] what only leases need.
+//! carries out each operation. [`socket`] has what only sockets need, on both sides, with [`ahead`] for streams,
+//! [`watch`] what only inotify needs, and [`lease`] what only leases need.
 
+mod ahead;
 mod calls;
 pub mod deputy;
 pub mod entry;

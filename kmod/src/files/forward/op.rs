@@ -11,7 +11,7 @@ use super::request::BULK_BYTES;
 use super::socket;
 use crate::base::count::{Counted, Counts};
 use crate::files::kinds::{self, Ioctl};
-use crate::link::{self, Urgency};
+use crate::link::{self, Payload, Urgency};
 use crate::linux::{SIGTTIN, SIGTTOU, SIGXFSZ};
 use crate::process::processes;
 use crate::procfs::text::Text;
@@ -100,6 +100,8 @@ pub struct Outcome {
     pub result: i64,
     /// The frame.
     pub frame: KVVec<u8>,
+    /// A piece of a stream that follows it.
+    ahead: Option<Payload>,
 }
 
 impl Outcome {
@@ -113,7 +115,11 @@ impl Outcome {
         let mut frame = KVVec::with_capacity(REPLY_BYTES + data.len(), GFP_KERNEL)?;
         frame.resize(REPLY_BYTES, 0, GFP_KERNEL)?;
         frame.extend_from_slice(data, GFP_KERNEL)?;
-        Ok(Self { result, frame })
+        Ok(Self {
+            result,
+            frame,
+            ahead: None,
+        })
     }
 }
 
@@ -123,9 +129,9 @@ fn key(peer: NodeId, req: u64) -> u64 {
 
 /// Sends an answer.
 pub fn answer(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32, signal: u32) {
-    let (result, mut frame) = match outcome {
-        Ok(o) => (o.result, o.frame),
-        Err(e) => (e.to_errno().into(), KVVec::new()),
+    let (result, mut frame, ahead) = match outcome {
+        Ok(o) => (o.result, o.frame, o.ahead),
+        Err(e) => (e.to_errno().into(), KVVec::new(), None),
     };
     let r = Reply {
         req: U64::new(req),
@@ -140,14 +146,21 @@ pub fn answer(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32, sign
         pr_err!("files: no memory for an answer: {:?}\n", e);
         return;
     }
+    let sent = Arc::new(frame, GFP_KERNEL).map_err(Error::from);
+    let sent = sent.and_then(|frame| send_reply(peer, frame));
+    match sent.and_then(|()| ahead.map_or(Ok(()), |piece| send_reply(peer, piece))) {
+        Err(e) if e != ENOTCONN => {
+            pr_err!("files: an answer to n{} is lost: {:?}\n", peer.get(), e)
+        }
+        _ => {}
+    }
+}
+
+fn send_reply(peer: NodeId, frame: Payload) -> Result {
     if frame.len() > BULK_BYTES {
         let _ = link::wait_room(peer, Class::Control);
     }
-    if let Err(e) = link::send(peer, Class::Control, Kind::FileReply, frame, Urgency::Now) {
-        if e != ENOTCONN {
-            pr_err!("files: an answer to n{} is lost: {:?}\n", peer.get(), e);
-        }
-    }
+    link::send_shared(peer, Class::Control, Kind::FileReply, frame, Urgency::Now)
 }
 
 /// Accepts an operation on a file that `peer` may use. The caller must pass it on to somebody who carries it out.
@@ -442,6 +455,7 @@ impl Operation {
                 Ok(Outcome {
                     result: n as i64,
                     frame,
+                    ahead: None,
                 })
             }
             What::Write => Outcome::number(f.write(self.data(), offset, how)? as i64),
@@ -505,9 +519,13 @@ impl Operation {
             }
             What::Socket => {
                 let scratch = puppet.map(|p| p.scratch());
-                let (result, frame) =
-                    socket::perform(self.peer, h.pid.get(), f, self.data(), scratch, REPLY_BYTES)?;
-                Ok(Outcome { result, frame })
+                let (result, frame, ahead) =
+                    socket::perform(self.peer, h.pid.get(), e, self.data(), scratch, REPLY_BYTES)?;
+                Ok(Outcome {
+                    result,
+                    frame,
+                    ahead,
+                })
             }
             What::Close
             | What::Grant

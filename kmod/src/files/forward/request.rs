@@ -110,6 +110,61 @@ impl Answer {
     }
 }
 
+/// An answer that a home may send without a request of its own. It is discarded when this is dropped.
+pub struct Expected(Arc<PendingRequest>);
+
+impl Expected {
+    /// Expects an answer of `home` that follows the one to the operation `o`.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn new(home: NodeId, mut o: Op) -> Result<Self> {
+        o.req = U64::new(new_req());
+        register(home, o, Waiting::Yes).map(Self)
+    }
+
+    /// The number of the request that it answers.
+    pub fn req(&self) -> u64 {
+        self.0.op.req.get()
+    }
+
+    /// Waits for the answer, which the home must have promised, and returns its frame. Only once.
+    ///
+    /// # Errors
+    /// `EIO` when the home is dead; `EINTR` when the caller is killed.
+    pub fn wait(&self) -> Result<KVVec<u8>> {
+        let request = &self.0;
+        let answered = || matches!(*request.state.lock(), Waiting::Answered(_));
+        while request.wait.wait(Until::Kill, FOREVER_MS, answered) == Woken::Timeout {}
+        let got = core::mem::replace(&mut *request.state.lock(), Waiting::Yes);
+        match got {
+            Waiting::Answered(frame) => frame,
+            _ => Err(EINTR),
+        }
+    }
+}
+
+impl Drop for Expected {
+    fn drop(&mut self) {
+        requests::remove_exact(self.req(), &self.0);
+    }
+}
+
+/// Adds a request to the table.
+fn register(home: NodeId, op: Op, state: Waiting) -> Result<Arc<PendingRequest>> {
+    let request = Arc::pin_init(
+        pin_init!(PendingRequest {
+            home,
+            op,
+            state <- new_spinlock!(state),
+            wait <- WaitQueue::new(),
+        }),
+        GFP_KERNEL,
+    )?;
+    requests::insert(op.req.get(), request.clone())?;
+    Ok(request)
+}
+
 /// The number of a new request.
 pub fn new_req() -> u64 {
     loop {
@@ -154,16 +209,7 @@ pub fn send_now(home: NodeId, frame: KVVec<u8>) -> Result {
 /// briefly; `ENOBUFS`, `ENOMEM`.
 pub fn exchange(home: NodeId, req: u64, frame: KVVec<u8>, on: &OnSignal) -> Result<Answer> {
     let (op, _) = wire::split::<Op>(&frame).map_err(|_| EINVAL)?;
-    let request = Arc::pin_init(
-        pin_init!(PendingRequest {
-            home,
-            op: *op,
-            state <- new_spinlock!(Waiting::Yes),
-            wait <- WaitQueue::new(),
-        }),
-        GFP_KERNEL,
-    )?;
-    requests::insert(req, request.clone())?;
+    let request = register(home, *op, Waiting::Yes)?;
     let sent = if on.is_brief() {
         send_now(home, frame)
     } else {
@@ -262,16 +308,7 @@ pub fn ask_unattended(home: NodeId, mut o: Op, file: Arc<dyn Polled>) -> Result 
     let req = new_req();
     o.req = U64::new(req);
     let frame = frame(&o, 0)?;
-    let request = Arc::pin_init(
-        pin_init!(PendingRequest {
-            home,
-            op: o,
-            state <- new_spinlock!(Waiting::Left(file)),
-            wait <- WaitQueue::new(),
-        }),
-        GFP_KERNEL,
-    )?;
-    requests::insert(req, request.clone())?;
+    let request = register(home, o, Waiting::Left(file))?;
     match send_now(home, frame) {
         // Otherwise the file has been told meanwhile that its home is dead.
         Err(e) if requests::remove_exact(req, &request) => Err(e),

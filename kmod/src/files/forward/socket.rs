@@ -2,11 +2,11 @@
 
 //! Calls on sockets: the side of the process, and the side of the node that has the socket.
 
-use super::entry::add;
+use super::entry::{add, Entry};
 use super::guest::Proxy;
 use super::request::{exchange, frame, new_req, OnSignal, OP_BYTES};
 use crate::files::{self, kinds};
-use crate::link;
+use crate::link::{self, Payload};
 use crate::process::processes;
 use crate::proto::file::{
     self as wire_file, socket_answer, socket_call, FileKind, Op, Parts, SocketOp, What,
@@ -23,8 +23,9 @@ use zerocopy::little_endian::{I64, U32, U64};
 ///
 /// # Errors
 /// `EIO` when the home is dead; `EINTR` when the caller is killed; `ENOMEM`.
-pub fn call(home: NodeId, mut o: Op, call: &mut FarCall<'_>) -> Result<i64> {
-    let mut head = call.head();
+pub fn call(socket: &Proxy, mut o: Op, call: &mut FarCall<'_>) -> Result<i64> {
+    let (home, mut head) = (socket.home, call.head());
+    let mut offer = socket.ahead.offer(home, &o, &mut head);
     if call.is_personal() {
         o.arg = U64::new(Op::PERSONAL);
     }
@@ -63,7 +64,8 @@ pub fn call(home: NodeId, mut o: Op, call: &mut FarCall<'_>) -> Result<i64> {
         a.facts.peer_pid = U32::new(home.known_elsewhere(a.facts.peer_pid.get()));
         // The caller gets the data even if a file cannot be used here.
         let files = received(parts, o.pid.get()).unwrap_or_else(|_| KVVec::new());
-        call.answer(&a, parts, files)?;
+        call.answer(&a, offer.take(a.piece_bytes.get() as usize)?, parts, files)?;
+        socket.ahead.keep(offer, a.piece.get());
     }
     Ok(answer.result)
 }
@@ -109,22 +111,23 @@ pub fn new_socket(home: NodeId, owner: u32, family: u32, kind: u32, protocol: u3
 }
 
 /// Carries out a call of `peer` on a socket of this node. `scratch` is memory of the deputy of the caller, if that carries it out.
-/// Returns the result, or a negative errno, and the reply, which begins with `head` bytes of zeros.
+/// Returns the result, or a negative errno, the reply, which begins with `head` bytes of zeros, and a piece of the stream that
+/// must follow the reply.
 ///
 /// # Errors
 /// `ENOMEM`; `EINVAL` when the call is invalid.
 pub fn perform(
     peer: NodeId,
     pid: u32,
-    file: &Held,
+    socket: &Entry,
     data: &[u8],
     scratch: Option<u64>,
     head: usize,
-) -> Result<(i64, KVVec<u8>)> {
+) -> Result<(i64, KVVec<u8>, Option<Payload>)> {
     let (call, _, parts) = socket_call(data).map_err(|_| EINVAL)?;
     // Directories are opened by their paths.
     let files = Rights::of(call).acting(|| received(parts, pid))??;
-    let mut carried = file.carry_out(call, parts, files, scratch)?;
+    let mut carried = socket.file.carry_out(call, parts, files, scratch)?;
     let mut id = 0;
     if let Some(new) = &carried.accepted {
         id = lend(new.clone(), peer)?;
@@ -137,7 +140,9 @@ pub fn perform(
             records = passed.encode()?;
         }
     }
-    let (a, parts) = carried.answer(id, &records);
+    let (mut a, [name, control, data, records]) = carried.answer(id, &records);
+    let (data, ahead) = socket.ahead.shorten(&socket.file, call, &mut a, data);
+    let parts = [name, control, data, records];
     let bytes: usize = parts.iter().map(|p| p.len()).sum();
     let mut reply = KVVec::with_capacity(head + size_of_val(&a) + bytes, GFP_KERNEL)?;
     reply.resize(head, 0, GFP_KERNEL)?;
@@ -145,7 +150,7 @@ pub fn perform(
     for part in parts {
         reply.extend_from_slice(part, GFP_KERNEL)?;
     }
-    Ok((carried.result, reply))
+    Ok((carried.result, reply, ahead))
 }
 
 /// Lets `peer` use a new socket, and returns its ID.

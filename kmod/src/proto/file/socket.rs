@@ -10,9 +10,8 @@ use zerocopy::little_endian::{I32, I64, U32, U64};
 
 /// Maximum length of the name of a socket.
 pub const MAX_NAME_BYTES: usize = 128;
-/// Maximum size of the data of one call. With what comes before it, it fits into 128 KiB: the kernel would round a little more up
-/// to twice as much, and clear all of that.
-pub const MAX_MESSAGE_BYTES: usize = 120 * 1024;
+/// Maximum size of the data of one call or answer.
+pub const MAX_MESSAGE_BYTES: usize = 128 * 1024;
 /// Maximum size of the control messages of one call, and of a socket option.
 pub const MAX_CONTROL_BYTES: usize = 4096;
 /// Maximum size of the records of files that one message carries: 253 with short paths.
@@ -79,9 +78,15 @@ unaligned! {
         pub control_room: U32,
         /// How many bytes of data it may have.
         pub data_room: U32,
+        /// The piece of the stream that the caller was sent ahead; 0 if it has none.
+        pub piece: U64,
+        /// How many bytes of that piece it has used.
+        pub piece_used: U32,
+        /// A number for the next piece, which is sent as the reply to the request with this number; 0 if it wants none.
+        pub next_piece: U64,
     }
 }
-const _: () = assert!(size_of::<SocketCall>() == 52);
+const _: () = assert!(size_of::<SocketCall>() == 72);
 
 unaligned! {
     /// What getsockopt(2) finds without asking: struct ssi_socket_facts of the C side.
@@ -133,13 +138,15 @@ unaligned! {
         pub data_bytes: U32,
         /// Length of the records of files after the data.
         pub files_bytes: U32,
-        /// Zero.
-        pub reserved: U32,
+        /// How many bytes of the caller's piece come before the data.
+        pub piece_bytes: U32,
+        /// The piece that the caller must keep for its next call: the one that it has, the next one, or 0.
+        pub piece: U64,
         /// The state of the socket after the call.
         pub facts: SocketFacts,
     }
 }
-const _: () = assert!(size_of::<SocketAnswer>() == 152);
+const _: () = assert!(size_of::<SocketAnswer>() == 160);
 
 /// The name, the control messages, the data and the files of a call or an answer.
 pub type Parts<'a> = [&'a [u8]; 4];
