@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use crate::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node, REFUSED};
 use crate::failures::{DEAD_WITHIN, bring_back};
 use crate::host::{Output, eventually};
-use crate::members::whole;
+use crate::members::{ok, whole};
 use crate::moves::hop;
 use crate::place::{Doing, prove_runs};
 use crate::proc::{End, PASSED, Proc, Start};
@@ -63,6 +63,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("address-moves", moves),
         Test::new("address-refusals", refusals).calm(),
         Test::new("address-direct", direct),
+        Test::new("address-drain", drain),
         Test::new("socket-slow-peer", slow_peer).calm(),
         Test::new("socket-ahead", ahead).calm(),
         Test::new("socket-home-dies", |cluster| {
@@ -171,6 +172,43 @@ fn direct(cluster: &Cluster) -> Result<()> {
         asker.must_pass()
     })();
     route("delete")?;
+    seen
+}
+
+/// A drain, and the way back, bind the unix sockets of a program with an address again. Its abstract names remain its own.
+fn drain(cluster: &Cluster) -> Result<()> {
+    const PATH: &str = "/tmp/addressed/socket";
+    const ABSTRACT: &str = "@addressed";
+    let script = cluster.program(Kind::Script, "listens.py", &cluster.nodes())?;
+    let start = format!(
+        "mkdir /tmp/addressed; cd /; setsid ssictl run --address 10.77.0.130 --on n1 -- \
+        python3 {script} {PATH} {ABSTRACT} </dev/null >/dev/null 2>&1 & echo $!"
+    );
+    let pid = ok(cluster.exec_as_user(N1, &["sh", "-c", &start], COMMAND)?)?;
+    let ask = format!("python3 {script} --ask");
+    let listens = |on: Node| {
+        let all = format!(
+            "{ask} {PATH} 2>&1; nsenter --net --target {pid} {ask} {ABSTRACT} 2>&1
+            {ask} {ABSTRACT} 2>/dev/null || echo hidden"
+        );
+        eventually(STEP, || {
+            let said = cluster.sh(on, &all)?;
+            Ok((said != format!("{pid}\n{pid}\nhidden")).then(|| format!("on {on}: {said}")))
+        })
+    };
+    listens(N1)?;
+    let drained = cluster.ssictl_within(N1, &["drain", "--self"], STEP * 2)?;
+    let has_moved = |to: &Node| {
+        let line = format!("{pid} python3 (user 1000) moved to {to}");
+        drained.text().contains(&line) && !drained.errors().contains("loses unix socket")
+    };
+    let host = [N2, N3].into_iter().find(has_moved);
+    let away = host.with_context(|| drained.evidence()).and_then(listens);
+    let back = ["node", "uncordon", "n1", "--bring-back"];
+    let back = ok(cluster.ssictl_within(N1, &back, STEP * 2)?);
+    let seen = away.and(back).and_then(|_| listens(N1));
+    let end = "pkill -f '[l]istens.py'; rm -rf /tmp/addressed";
+    cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, end))?;
     seen
 }
 

@@ -9,6 +9,7 @@
 #include <linux/un.h>
 #include <net/af_unix.h>
 #include "file.h"
+#include "network.h"
 
 static_assert(sizeof(struct ssi_listener) == 128);
 static_assert(sizeof_field(struct ssi_listener, name) >= UNIX_PATH_MAX);
@@ -27,7 +28,9 @@ bool ssi_listener_get(struct file *f, struct ssi_listener *l)
 	/* A socket that stands for one of another node has the family of that, but other operations. */
 	if (!s || !s->sk || s->ops->family != PF_UNIX || smp_load_acquire(&s->sk->sk_state) != TCP_LISTEN)
 		return false;
-	if (!net_eq(sock_net(s->sk), &init_net) || rcu_access_pointer(s->sk->sk_filter))
+	if (!net_eq(sock_net(s->sk), &init_net) && !ssi_network_is_own(sock_net(s->sk)))
+		return false;
+	if (rcu_access_pointer(s->sk->sk_filter))
 		return false;
 	/* It was bound before it began to listen, and keeps its address until it is closed. */
 	u = unix_sk(s->sk);
@@ -144,7 +147,7 @@ static int bind_again(struct socket *s, const struct ssi_listener *l)
 	return r;
 }
 
-/* Creates a socket that listens under this name, with the rights of the caller. */
+/* Creates a socket that listens under this name, with the rights of the caller and in its network. */
 struct file *ssi_listener_new(int type, const struct ssi_listener *l)
 {
 	const bool is_path = l->name[0];
@@ -158,7 +161,7 @@ struct file *ssi_listener_new(int type, const struct ssi_listener *l)
 	r = sock_create(PF_UNIX, type, 0, &s);
 	if (r)
 		return ERR_PTR(r);
-	r = bind_again(s, l) ?: kernel_listen(s, min_t(u32, l->backlog, READ_ONCE(init_net.core.sysctl_somaxconn)));
+	r = bind_again(s, l) ?: kernel_listen(s, min_t(u32, l->backlog, READ_ONCE(sock_net(s->sk)->core.sysctl_somaxconn)));
 	if (r) {
 		sock_release(s);
 		return ERR_PTR(r);

@@ -67,12 +67,12 @@ u32 ssi_network_address(struct net *net)
 	return (__force u32)address;
 }
 
-/* Whether the file is a socket of this namespace. */
+/* Whether the file is a socket of this namespace; for NULL, of that of the node. */
 bool ssi_network_has(struct net *net, struct file *f)
 {
 	struct socket *s = sock_from_file(f);
 
-	return s && s->sk && net_eq(sock_net(s->sk), net);
+	return s && s->sk && net_eq(sock_net(s->sk), net ?: &init_net);
 }
 
 static bool descends(struct task_struct *p, u32 root)

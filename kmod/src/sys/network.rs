@@ -74,6 +74,12 @@ impl Network {
         unsafe { ssi_network_has(self.raw(), file.raw()) }
     }
 
+    /// Whether the file is a socket of the node's own network.
+    pub fn node_has(file: &Held) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_network_has(core::ptr::null_mut(), file.raw()) }
+    }
+
     /// A process in it that is neither `root` nor, unless that is `alone`, a descendant of it.
     pub fn stranger(&self, root: u32, alone: bool) -> Option<u32> {
         // SAFETY: The namespace is referenced.

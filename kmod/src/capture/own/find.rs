@@ -131,6 +131,7 @@ impl OwnFiles {
             // Others must not change a file that the target opens by its path.
             let has_all_writers = look.writers <= writers.get(&inode).copied().unwrap_or(0);
             let mut is_own = has_all_writers && own.is_own(&f, &look, kind, shared, together)?;
+            is_own &= kind != OwnKind::Listener || network::keeps_name(network.as_ref(), &f.file);
             if kind == OwnKind::Inet {
                 let is_shared = !is_own;
                 is_own = network.as_ref().is_some_and(|n| n.has(&f.file));

@@ -66,6 +66,13 @@ pub(super) fn judge(file: &Held, fd: u32, is_shared: bool) -> Judged<()> {
     }
 }
 
+/// Whether those who find this listening unix socket would find it after it was bound again in the network of its processes. An
+/// abstract name exists only in the network of its socket.
+pub(super) fn keeps_name(network: Option<&Network>, file: &Held) -> bool {
+    let has_path = file.listener().is_some_and(|l| l.name[0] != 0);
+    has_path || network.map_or_else(|| Network::node_has(file), |n| n.has(file))
+}
+
 impl OwnFiles {
     /// Passes the records with the address and the states of the sockets to `part`, if the processes have an address.
     pub(in crate::capture) fn write_network(
