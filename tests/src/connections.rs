@@ -66,6 +66,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("address-drain", drain),
         Test::new("socket-slow-peer", slow_peer).calm(),
         Test::new("socket-ahead", ahead).calm(),
+        Test::new("socket-kinds", kinds).calm(),
         Test::new("socket-home-dies", |cluster| {
             stranded(cluster, || cluster.kill(N1), || bring_back(cluster, N1))
         }),
@@ -292,6 +293,16 @@ fn ahead(cluster: &Cluster) -> Result<()> {
     done.with_context(|| peer.evidence())?;
     reader.must_end(End::Exit(PASSED))?;
     peer.must_end(End::Exit(PASSED))
+}
+
+/// Netlink, ICMP, `EPOLLONESHOT`, `sendfile` and `splice` work with the network of the home.
+fn kinds(cluster: &Cluster) -> Result<()> {
+    let script = cluster.program(Kind::Script, "kinds.py", &cluster.nodes())?;
+    let line = ["python3", &script, "10.77.0.1"];
+    let mut proc = Proc::start(cluster, &Start::system(&line).root())?;
+    proc.ready()?;
+    hop(&proc, "python3", Doing::Sleeping, N2)?;
+    proc.must_pass()
 }
 
 /// A program lives on without its home, where its sockets are. When that node is lost, all calls on them fail.

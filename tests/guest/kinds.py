@@ -1,0 +1,80 @@
+# SPDX-License-Identifier: MIT OR Apache-2.0
+
+"""Uses sockets in rare ways when it is told: those that it had before, and new ones. Needs root. Exits with 33 if all was right.
+
+kinds.py ADDRESS    ADDRESS is that of the node on which it starts
+"""
+
+import os
+import random
+import select
+import socket
+import struct
+import sys
+import threading
+import time
+
+DATA = random.Random(1).randbytes(300_000)
+RTM_GETADDR, NLM_F_REQUEST, NLM_F_DUMP = 22, 0x1, 0x300
+ECHO, ECHO_REPLY = 8, 0
+
+
+def create():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        pair = socket.create_connection(listener.getsockname()), listener.accept()[0]
+    routing = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)
+    icmp = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
+    return pair, routing, icmp
+
+
+def sees_address(routing, address):
+    routing.send(struct.pack("IHHIIB7x", 24, RTM_GETADDR, NLM_F_REQUEST | NLM_F_DUMP, 1, 0, socket.AF_INET))
+    assert socket.inet_aton(address) in routing.recv(65536)
+
+
+def pings(icmp, number):
+    icmp.sendto(struct.pack("!BBHHH", ECHO, 0, 0xFFFF - (ECHO << 8) - number, 0, number), ("127.0.0.1", 0))
+    while struct.unpack_from("!B5xH", icmp.recv(100), 20) != (ECHO_REPLY, number):
+        pass
+
+
+def reports_once(one, other):
+    once = select.EPOLLIN | select.EPOLLONESHOT
+    with select.epoll() as events:
+        events.register(other, once)
+        one.send(b"1")
+        assert events.poll(60)
+        one.send(b"2")
+        assert not events.poll(0.5)
+        events.modify(other, once)
+        assert events.poll(60)
+    assert other.recv(2, socket.MSG_WAITALL) == b"12"
+
+
+def splices(one, other):
+    def send():
+        with open(os.memfd_create("data"), "w+b", buffering=0) as file:
+            file.write(DATA)
+            sent = 0
+            while sent < len(DATA):
+                sent += os.sendfile(one.fileno(), file.fileno(), sent, len(DATA))
+        one.shutdown(socket.SHUT_WR)
+
+    threading.Thread(target=send).start()
+    output, entrance = os.pipe()
+    got = b""
+    while count := os.splice(other.fileno(), entrance, 65536):
+        got += os.read(output, count)
+    assert got == DATA
+
+
+old = create()
+print("READY", flush=True)
+while not os.path.exists(os.environ["GO"] + ".1"):
+    time.sleep(0.1)
+for number, (pair, routing, icmp) in enumerate([old, create()]):
+    sees_address(routing, sys.argv[1])
+    pings(icmp, number)
+    reports_once(*pair)
+    splices(*pair)
+os._exit(33)
