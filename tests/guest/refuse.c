@@ -5,7 +5,7 @@
 //
 // Kinds: filter seccomp dispatch traced shared-mapping shared-memory shared-files vfork-child vfork-parent io-uring
 // aio landlock async scheduling sysv-memory sysv-undo sysv-semaphore sysv-queue sysv-inherited mount-space uts-space
-// missing-directory missing-opened watches guard-pages
+// missing-directory missing-opened watches guard-pages zerocopy tls packet sctp
 
 #include "guest.h"
 #include <linux/aio_abi.h>
@@ -13,6 +13,8 @@
 #include <linux/io_uring.h>
 #include <linux/landlock.h>
 #include <linux/seccomp.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <sched.h>
 #include <signal.h>
 #include <sys/inotify.h>
@@ -92,6 +94,25 @@ int main(int argc, char **argv)
 		must(fd >= 0 && setsockopt(fd, SOL_SOCKET, SO_ATTACH_FILTER, &program, sizeof(program)) == 0);
 		until_told();
 		same(close(fd), 0);
+	} else if (strcmp(kind, "zerocopy") == 0) {
+		must(setsockopt(socket(AF_INET, SOCK_STREAM, 0), SOL_SOCKET, SO_ZEROCOPY, &(int){ 1 }, sizeof(int)) == 0);
+		until_told();
+	} else if (strcmp(kind, "tls") == 0) {
+		struct sockaddr_in name = { .sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK) };
+		int fd = socket(AF_INET, SOCK_STREAM, 0);
+
+		// A connection to itself.
+		must(bind(fd, (struct sockaddr *)&name, sizeof(name)) == 0);
+		must(getsockname(fd, (struct sockaddr *)&name, &(socklen_t){ sizeof(name) }) == 0);
+		must(connect(fd, (struct sockaddr *)&name, sizeof(name)) == 0);
+		must(setsockopt(fd, IPPROTO_TCP, TCP_ULP, "tls", 4) == 0);
+		until_told();
+	} else if (strcmp(kind, "packet") == 0) {
+		must(socket(AF_PACKET, SOCK_RAW, 0) >= 0);
+		until_told();
+	} else if (strcmp(kind, "sctp") == 0) {
+		must(socket(AF_INET, SOCK_STREAM, IPPROTO_SCTP) >= 0);
+		until_told();
 	} else if (strcmp(kind, "seccomp") == 0) {
 		struct sock_filter allow = BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW);
 		struct sock_fprog program = { 1, &allow };

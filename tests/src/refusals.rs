@@ -16,8 +16,12 @@ use crate::suite::Test;
 use crate::tool::first_pid;
 
 /// Kinds of processes in tests/guest/refuse.c, and the reason with which each must be refused.
-const KINDS: [(&str, &str); 24] = [
+const KINDS: [(&str, &str); 28] = [
     ("filter", "file-kind"),
+    ("zerocopy", "file-kind"),
+    ("tls", "file-kind"),
+    ("packet", "file-kind"),
+    ("sctp", "file-kind"),
     ("seccomp", "seccomp"),
     ("dispatch", "seccomp"),
     ("landlock", "confined"),
@@ -107,7 +111,7 @@ fn refuse(cluster: &Cluster, kind: &str, reason: &str) -> Result<()> {
     let line = format!("refuse {kind}");
     let mut start = Start::guest(&line);
     // Only root may do these.
-    if ["scheduling", "mount-space", "uts-space"].contains(&kind) {
+    if ["packet", "scheduling", "mount-space", "uts-space"].contains(&kind) {
         start = start.root();
     }
     let mut proc = Proc::start(cluster, &start)?;

@@ -44,6 +44,8 @@ u32 ssi_socket_family(struct file *f, u32 *type_and_protocol)
 	case PF_INET:
 	case PF_INET6:
 		can = !sk_is_mptcp(sk) && (!sk_is_tcp(sk) || !inet_csk_has_ulp(sk));
+		/* Its options contain addresses in memory, and create descriptors. */
+		can = can && (sk->sk_protocol != IPPROTO_SCTP || sk->sk_type == SOCK_RAW);
 		break;
 	default:
 		can = false;
