@@ -120,6 +120,7 @@ impl kernel::Module for Ssi {
         process::processes::init();
         memory::pager::pagers::init();
         memory::pager::by_pid::init();
+        memory::shared::shared_files::init();
         memory::source::sources::init();
         migration::outgoing::leaving::init();
         migration::incoming::arriving::init();

@@ -21,6 +21,7 @@ pub mod everyday;
 pub mod failures;
 pub mod families;
 pub mod family_faults;
+mod following;
 pub mod forming;
 pub mod garbage;
 mod guide;
@@ -71,7 +72,7 @@ pub mod worn;
 use suite::{Leg, Test};
 
 /// Tests that also run with kernels that check themselves.
-const CHECKED: [&str; 22] = [
+const CHECKED: [&str; 23] = [
     "static",
     "dynamic",
     "regs",
@@ -89,6 +90,7 @@ const CHECKED: [&str; 22] = [
     "held-socket",
     "held-epoll",
     "held-clocks",
+    "following-mappings",
     "family-pool",
     "fail-power-cut",
     "fail-moving-cut",
@@ -118,7 +120,10 @@ const MIXED: [&str; 6] = [
 ];
 
 /// Tests that also run where pages are transferred only on request, one at a time. Each of them has one migration.
-const LAZY: [&str; 10] = [
+const LAZY: [&str; 13] = [
+    "following-mappings",
+    "following-descriptors",
+    "following-needed",
     "memory-hold",
     "memory-grow",
     "memory-discard",
@@ -164,6 +169,7 @@ pub fn all() -> Vec<Test> {
             untied::tests(),
             families::tests(),
             held::tests(),
+            following::tests(),
             connections::tests(),
             in_flight::tests(),
             family_faults::tests(),
@@ -184,6 +190,7 @@ pub fn all() -> Vec<Test> {
         .chain(unmoved())
         .chain(others())
         .chain(again(Leg::Lazy, &LAZY))
+        .chain(following::lazy())
         .chain(segments::tests())
         .chain(pressure::tests())
         .chain(again(Leg::Checkers, &CHECKED))
@@ -222,7 +229,7 @@ mod tests {
         assert_eq!(count(Leg::Checkers), CHECKED.len());
         assert_eq!(count(Leg::Apart), APART.len());
         assert_eq!(count(Leg::Mixed), MIXED.len() + mixed::tests().len());
-        assert_eq!(count(Leg::Lazy), LAZY.len());
+        assert_eq!(count(Leg::Lazy), LAZY.len() + following::lazy().len());
     }
 
     /// `make test` runs the tests of two lists. For all others, a table in README.md says when to run them.

@@ -10,6 +10,7 @@
 mod awake;
 mod calls;
 mod contents;
+mod following;
 mod homecoming;
 mod ipc;
 mod memory;

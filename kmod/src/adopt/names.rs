@@ -2,6 +2,7 @@
 
 //! What others can find of that which arrives with the processes: files in `/dev/shm`, System V objects, and their address.
 
+use super::following::Following;
 use super::root::Root;
 use crate::files::own::{shared_name_in, Object};
 use crate::image::{fixed, OwnKind, SegmentState};
@@ -26,6 +27,8 @@ struct Created {
 pub struct Findable {
     /// The network of their own address.
     pub(super) network: Option<Stopped>,
+    /// The files whose pages follow. Whoever finds one of them waits.
+    pub(super) following: Following,
     files: NewNames,
     objects: KVec<Created>,
 }
@@ -64,12 +67,21 @@ impl Findable {
         Ok(self.objects.push(one, GFP_KERNEL)?)
     }
 
+    /// The processes are built. From now on, they wait for the pages of large files in memory, too.
+    ///
+    /// # Errors
+    /// `EBUSY` when another process has attached one; `EBADMSG`.
+    pub fn guard(&self) -> Result {
+        self.following.guard()
+    }
+
     /// From now on, it belongs to the processes, which have it mapped.
     pub fn keep(mut self) {
         if let Some(network) = self.network.take() {
             network.end(true);
         }
         core::mem::take(&mut self.files).keep();
+        core::mem::take(&mut self.following).keep();
         self.objects.retain(|s| s.is_doomed);
     }
 }

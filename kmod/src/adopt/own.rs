@@ -130,6 +130,8 @@ impl OwnFiles {
                     let (head, data) = fixed::<OwnData>(body).map_err(bad)?;
                     match head.follows {
                         0 => own.fill(&head, data)?,
+                        OwnData::AFTER_COMMIT
+                            if own.await_pages(&head, data, root, &mut names)? => {}
                         _ => own.fetch(head.number, root, requests)?,
                     }
                 }
@@ -196,6 +198,27 @@ impl OwnFiles {
         let other = end.other.and_then(|n| self.ends.get(&n));
         let other = other.map(|other| &other.file);
         kinds::of(end.kind).fill(&end.file, other, head.offset, data)
+    }
+
+    /// Has the pages of a file in memory follow after the commit. Returns false if they cannot.
+    #[inline(never)]
+    fn await_pages(
+        &self,
+        head: &OwnData,
+        data: &[u8],
+        root: &Root,
+        names: &mut Findable,
+    ) -> Result<bool> {
+        let (pages, _) = fixed::<u64>(data).map_err(bad)?;
+        let can = |e: &&End| matches!(e.kind, OwnKind::Memory | OwnKind::Segment);
+        let first = self.ends.get(&head.number).filter(can).ok_or(EBADMSG)?;
+        let inode = first.file.inode();
+        let is_again = |e: &&End| e.kind == OwnKind::Again && e.file.inode() == inode;
+        let mut files = KVVec::new();
+        for end in Iterator::chain([first].into_iter(), self.ends.values().filter(is_again)) {
+            files.push(end.file.clone(), GFP_KERNEL)?;
+        }
+        names.following.add(&files, head.offset, pages, root)
     }
 
     /// Fills a file in memory whose contents are not in the image.

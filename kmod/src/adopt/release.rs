@@ -255,7 +255,7 @@ impl Adopted {
             if let (Some(g), Some(memory)) = (&self.pager, memory) {
                 let task = task::TaskRef::find(l.tid);
                 if task.and_then(|t| Memory::of(&t)).is_some() {
-                    g.set_memory(memory);
+                    g.set_place(memory);
                 } else {
                     // The process was killed, or is killed now. Nobody else ends its pager.
                     task::kill(l.tid);

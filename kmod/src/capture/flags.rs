@@ -14,7 +14,7 @@ pub(super) const VM_PFNMAP: u64 = 0x400;
 pub(super) const VM_IO: u64 = 0x4000;
 const VM_NORESERVE: u64 = 0x20_0000;
 pub(super) const VM_MIXEDMAP: u64 = 0x1000_0000;
-const VM_LOCKED: u64 = 0x2000;
+pub(super) const VM_LOCKED: u64 = 0x2000;
 /// Set only for ranges that consist of guard pages; see `ssi_vmas()`.
 pub(super) const VM_MAYBE_GUARD: u64 = 1 << 11;
 const VM_DONTCOPY: u64 = 1 << 17;

@@ -9,6 +9,7 @@
 mod areas;
 mod epoll;
 mod find;
+mod large;
 mod network;
 mod numbers;
 mod signals;
@@ -16,6 +17,7 @@ mod signals;
 pub use self::find::Together;
 
 use self::areas::{Areas, Shared};
+use self::large::{Large, IN_IMAGE_BYTES};
 use super::ipc::OwnIpc;
 use super::refusal::{Judged, Refusal};
 use super::terminal::SessionTerminal;
@@ -35,18 +37,6 @@ use zerocopy::IntoBytes;
 
 /// Number of entries of an epoll file in one record.
 const EPOLL_ENTRIES: usize = 8192;
-
-/// A file in memory that is larger is not in the image: the target asks for its contents.
-const IN_IMAGE_BYTES: u64 = 4 << 20;
-
-/// Says that the target must ask for the contents of a file.
-fn follows(number: u32) -> OwnData {
-    OwnData {
-        number,
-        follows: 1,
-        offset: 0,
-    }
-}
 
 /// An open file that only these processes use.
 struct Open {
@@ -115,6 +105,7 @@ pub struct OwnFiles {
     /// Their own address and its network, if they stand still.
     network: Option<(u32, Stopped)>,
     areas: Areas,
+    large: Large,
     open: KVVec<Open>,
     /// How many references to open files the processes have, by [`Vma::file_key`].
     known: RBTree<u64, u32>,
@@ -148,6 +139,7 @@ impl Default for OwnFiles {
             ipc: OwnIpc::default(),
             network: None,
             areas: Areas(KVVec::new()),
+            large: Large::new(),
             open: KVVec::new(),
             known: RBTree::new(),
             sharers: RBTree::new(),
@@ -326,7 +318,9 @@ impl OwnFiles {
                 }
                 Some(_) => a.set_written(u64::MAX)?,
                 None if record.bytes > IN_IMAGE_BYTES && matches!(a.shared, Shared::Inode(..)) => {
-                    data(&follows(k), &[])?;
+                    let file = a.file().ok_or(ESRCH)?;
+                    self.large
+                        .announce((k, record.bytes), a.shared, &file, &mut data)?;
                     a.set_written(u64::MAX)?;
                 }
                 None => {}
@@ -350,7 +344,8 @@ impl OwnFiles {
                 continue;
             }
             if o.is_large() {
-                data(&follows(o.number), &[])?;
+                self.large
+                    .announce((o.number, o.own.bytes), o.shared, &o.file, &mut data)?;
                 continue;
             }
             let mut part = |offset: u64, bytes: &[u8]| {
@@ -368,22 +363,6 @@ impl OwnFiles {
             }
         }
         Ok(())
-    }
-
-    /// Reads the next data of a file whose contents follow the image; see [`kinds::next_data`].
-    ///
-    /// # Errors
-    /// `ESRCH` when the processes have no such file any more; the errors of reading it.
-    pub fn next_data(&self, number: u32, offset: u64, to: &mut [u8]) -> Result<(u64, usize)> {
-        let file = match self.open.iter().find(|o| o.number == number) {
-            Some(o) => o.is_large().then(|| o.file.clone()),
-            None => self
-                .areas
-                .0
-                .get((number as usize).wrapping_sub(1))
-                .and_then(|a| a.file()),
-        };
-        kinds::next_data(&file.ok_or(ESRCH)?, offset, to)
     }
 
     /// Calls `f` with the addresses of those parts of a mapping whose contents no image has yet.

@@ -82,7 +82,7 @@ aligned! {
     pub struct OwnData {
         /// The number of the file in which the data waits to be read.
         pub number: u32,
-        /// 1 if the target must ask for the contents of the file, which are too large for an image; otherwise 0.
+        /// [`OwnData::IN_PAUSE`] or [`OwnData::AFTER_COMMIT`] if the contents are too large for an image; otherwise 0.
         pub follows: u32,
         /// Where the data belongs in memory. Other files get their data in the order of the records.
         pub offset: u64,
@@ -285,6 +285,15 @@ aligned! {
         pub data: u64,
     }
 }
+
+impl OwnData {
+    /// In [`OwnData::follows`]: the target must ask for the contents before it reports that it is ready.
+    pub const IN_PAUSE: u32 = 1;
+    /// In [`OwnData::follows`]: it may also request them as pages, by the token in [`OwnData::offset`]. In place of data, the number
+    /// of pages that are no holes follows (`u64`).
+    pub const AFTER_COMMIT: u32 = 2;
+}
+
 impl SegmentState {
     /// In [`SegmentState::mode`]: it exists only until the last process has detached it.
     pub const DOOMED: u32 = 0o1000;

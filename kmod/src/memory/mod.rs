@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Memory that arrives after its process: [`pager`] receives it, and [`source`] writes it to a [`sink`].
+//! Memory that arrives after its process: [`pager`] receives it, and [`source`] writes it to a [`sink`]. Large files in memory
+//! arrive in the same way: [`shared`].
 
 pub mod lull;
+pub mod origin;
 pub mod pager;
+pub mod shared;
 pub mod sink;
 pub mod source;

@@ -11,6 +11,8 @@
 //! A page that arrives is installed in the process's memory at once. Where that would have to wait, the page is kept
 //! until the *installer* does it.
 //!
+//! A large file in memory has a pager of its own, see [`shared`](super::shared). Its offsets serve as addresses.
+//!
 //! The sending side is a [`Source`](crate::memory::source::Source). Answers to requests and pushed pages use different
 //! sockets, so that answers do not wait behind pushed pages. [`Completion`] tells when all pages have arrived.
 //!
@@ -18,23 +20,26 @@
 //! only briefly.
 
 mod installer;
+mod place;
+mod requests;
+
+pub use self::place::Place;
 
 use crate::base::stat::{self, Counter};
 use crate::proto::completion::Completion;
 use crate::proto::id::NodeId;
-use crate::proto::pages::{PageKind, PageRequest, PageRun, PageRuns};
+use crate::proto::pages::{PageKind, PageRun, PageRuns};
 use crate::proto::process::Notice;
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::calls;
-use crate::sys::mm::{Backing, DataPage, Found, Memory, PAGE};
+use crate::sys::mm::{Backing, DataPage, Found, PAGE};
 use crate::sys::prelude::*;
 use crate::sys::table::table;
 use crate::sys::task;
 use crate::sys::wait::{Until, WaitQueue, Woken};
 use crate::sys::work::Hold;
-use kernel::rbtree::{RBTree, RBTreeNode, RBTreeNodeReservation};
+use kernel::rbtree::{RBTree, RBTreeNodeReservation};
 use kernel::sync::{new_mutex, new_spinlock, Arc, Mutex, SpinLock};
-use zerocopy::little_endian::{U32, U64};
 
 table! {
     /// Pagers by the token of their migration.
@@ -112,16 +117,12 @@ impl Inner {
 /// thread that needs such a page earlier maps it itself.
 const INSTALLED: usize = 64;
 
-/// Number of pages requested by a fault that does not follow another one. The pages after it are often needed next, and
-/// all pages must be sent at some time.
-const ALONG: u32 = 8;
-
-/// The receiver of a process's memory.
+/// The receiver of a process's memory, or of a file in memory.
 #[pin_data]
 pub struct Pager {
     /// The token of the migration.
     pub token: u64,
-    /// The process.
+    /// The process; for a file, the first one that has arrived with it.
     pub pid: u32,
     /// The node that has the pages.
     pub source: NodeId,
@@ -133,11 +134,11 @@ pub struct Pager {
     #[pin]
     wait: WaitQueue,
     #[pin]
-    memory: SpinLock<Option<Arc<Memory>>>,
+    memory: SpinLock<Option<Arc<dyn Place>>>,
     #[pin]
     keeper: SpinLock<Option<calls::WaitProbe>>,
-    /// Called when the pager has done its work.
-    filled: fn(u32, &Arc<Self>),
+    /// Called when the pager of a process has done its work. That of a file has none.
+    filled: Option<fn(u32, &Arc<Self>)>,
     /// Keeps the module loaded: page faults run its code, but the mappings hold no reference to it.
     _hold: Hold,
 }
@@ -149,6 +150,24 @@ impl Pager {
         pid: u32,
         source: NodeId,
         filled: fn(u32, &Arc<Self>),
+    ) -> Result<Arc<Self>> {
+        let p = Self::registered(token, pid, source, Some(filled))?;
+        by_pid::replace(pid.into(), p.clone()).inspect_err(|_| {
+            p.unregister();
+        })?;
+        Ok(p)
+    }
+
+    /// The same for a file in memory that arrives with the process `pid`.
+    pub(super) fn of_file(token: u64, pid: u32, source: NodeId) -> Result<Arc<Self>> {
+        Self::registered(token, pid, source, None)
+    }
+
+    fn registered(
+        token: u64,
+        pid: u32,
+        source: NodeId,
+        filled: Option<fn(u32, &Arc<Self>)>,
     ) -> Result<Arc<Self>> {
         let keeper = Some(calls::WaitProbe::new()?);
         let p = Arc::pin_init(
@@ -182,21 +201,18 @@ impl Pager {
             GFP_KERNEL,
         )?;
         pagers::insert(token, p.clone())?;
-        by_pid::replace(pid.into(), p.clone()).inspect_err(|_| {
-            p.unregister();
-        })?;
         Ok(p)
     }
 
     /// Sets the memory that the pages are for. If the source has died meanwhile, the process is killed before it runs.
-    pub fn set_memory(self: &Arc<Self>, m: Arc<Memory>) {
+    pub fn set_place(self: &Arc<Self>, m: Arc<dyn Place>) {
         *self.memory.lock() = Some(m);
         if self.inner.lock().orphan {
             self.cut_off();
         }
     }
 
-    /// The source is dead. Kills the process; if it does not run yet, [`Self::set_memory`] does that later.
+    /// The source is dead. Kills the process; if it does not run yet, [`Self::set_place`] does that later.
     fn orphaned(self: &Arc<Self>) {
         self.inner.lock().orphan = true;
         if self.is_filling() {
@@ -205,8 +221,11 @@ impl Pager {
     }
 
     fn cut_off(self: &Arc<Self>) {
-        // In this order, so that the process ends by this signal and not by a fault on a missing page.
-        task::kill(self.pid);
+        // In this order, so that the process ends by this signal and not by a fault on a missing page. The users of a file are
+        // killed by the thread that watches it.
+        if self.filled.is_some() {
+            task::kill(self.pid);
+        }
         self.abort();
     }
 
@@ -217,60 +236,6 @@ impl Pager {
     pub fn preload(&self, addr: u64, data: &[u8]) -> Result {
         self.store(addr, Slot::Data(DataPage::new(None, data)?))
             .map(|_| ())
-    }
-
-    fn known(&self, addr: u64) -> bool {
-        let i = self.inner.lock();
-        i.dead || i.complete || !matches!(i.slots.get(&addr), None | Some(Slot::Asked))
-    }
-
-    /// Chooses which pages to request for a fault at `addr`, in a mapping that ends at `end`, and marks them as
-    /// requested. As long as faults come in order, it requests more pages each time, and does so before the last ones
-    /// are here. Returns the first page and the number of pages. The number is 0 if the page was requested before and
-    /// that is enough.
-    fn ask(&self, addr: u64, end: u64) -> (u64, u64) {
-        let page = PAGE as u64;
-        let (first, window) = {
-            let mut i = self.inner.lock();
-            let near = i.expected.wrapping_sub(addr) <= u64::from(i.window / 2) * page;
-            let (first, window) = match i.slots.get(&addr) {
-                None if addr == i.expected => (addr, i.window * 2),
-                None => (addr, ALONG),
-                Some(Slot::Asked) if near => (i.expected, i.window * 2),
-                Some(_) => return (addr, 0),
-            };
-            i.window = window.min(crate::base::params::prefetch());
-            (
-                first,
-                u64::from(i.window).min(end.saturating_sub(first) / page),
-            )
-        };
-        let mut n = 0;
-        while n < window {
-            let a = first + n * page;
-            let Ok(node) = RBTreeNode::new(a, Slot::Asked, GFP_KERNEL) else {
-                break;
-            };
-            let mut i = self.inner.lock();
-            if i.slots.get(&a).is_some() {
-                break;
-            }
-            i.slots.insert(node);
-            n += 1;
-        }
-        self.inner.lock().expected = first + n * page;
-        (first, n)
-    }
-
-    /// No answer came: removes the marks, so that the next fault requests the pages again.
-    fn unask(&self, addr: u64, count: u64) {
-        for k in 0..count {
-            let a = addr + k * PAGE as u64;
-            let mut i = self.inner.lock();
-            if matches!(i.slots.get(&a), Some(Slot::Asked)) {
-                i.slots.remove(&a);
-            }
-        }
     }
 
     /// Whether the process runs while pages of it are missing.
@@ -313,7 +278,7 @@ impl Pager {
         let memory = self.memory.lock().clone();
         for run in pages {
             let given = match &memory {
-                Some(m) if run.kind == PageKind::Data => self.install_now(m, &run)?,
+                Some(m) if run.kind == PageKind::Data => self.install_now(&**m, &run)?,
                 _ => 0,
             };
             for k in given..run.count {
@@ -335,7 +300,7 @@ impl Pager {
 
     /// Installs the first pages of a run directly in the process's memory, as long as they are new and this needs no
     /// waiting. Returns their number.
-    fn install_now(&self, memory: &Memory, run: &PageRun<'_>) -> Result<usize> {
+    fn install_now(&self, memory: &dyn Place, run: &PageRun<'_>) -> Result<usize> {
         let at = |k: usize| run.addr + (k * PAGE) as u64;
         let news = {
             let i = self.inner.lock();
@@ -435,6 +400,12 @@ impl Pager {
         }
     }
 
+    /// Waits until the memory is complete, or never will be. Returns false if the time is over before.
+    pub(super) fn wait_over(&self, timeout_ms: u32) -> bool {
+        let is_over = || self.inner.lock().dead || pagers::peek(self.token, |_| ()).is_none();
+        self.wait.wait(Until::Kill, timeout_ms, is_over) == Woken::Ready
+    }
+
     /// Ends the pager of a process that has ended before it had memory for the pages.
     pub fn give_up(self: &Arc<Self>) {
         self.abort();
@@ -451,7 +422,9 @@ impl Pager {
         }
         let v = Notice::new(self.token, self.pid);
         let _ = crate::link::report_soon(self.source, Kind::PagesTaken, v);
-        (self.filled)(self.pid, self);
+        if let Some(filled) = self.filled {
+            filled(self.pid, self);
+        }
         self.wait.wake();
     }
 }
@@ -471,33 +444,11 @@ impl Backing for Pager {
     }
 
     fn fetch(&self, addr: u64, end: u64, _writes: bool, interruptible: bool) {
-        let began_ns = task::now_ns();
-        let (first, count) = self.ask(addr, end);
-        if count > 0 {
-            stat::add(Counter::PagesRequested, count as i64);
-            let waited_ns = core::mem::take(&mut self.inner.lock().waited_ns);
-            let r = PageRequest {
-                token: U64::new(self.token),
-                addr: U64::new(first),
-                count: U32::new(count as u32),
-                waited_us: U32::new(u32::try_from(waited_ns / 1000).unwrap_or(u32::MAX)),
-            };
-            let (class, kind) = (Class::Memory, Kind::PageRequest);
-            if crate::link::say(self.source, class, kind, wire::bytes(&r)).is_err() {
-                self.unask(first, count);
-                task::sleep_ms(10);
-                return;
-            }
-        }
-        let until = if interruptible {
-            Until::Signal
-        } else {
-            Until::Kill
-        };
-        if self.wait.wait(until, 60_000, || self.known(addr)) == Woken::Timeout {
-            self.unask(addr, 1);
-        }
-        self.inner.lock().waited_ns += task::now_ns().saturating_sub(began_ns);
+        self.request(addr, end, interruptible);
+    }
+
+    fn fetch_all(&self) {
+        self.ask_all();
     }
 
     fn forget(&self, start: u64, end: u64) {

@@ -13,6 +13,7 @@ use crate::base::stat::{self, Counter};
 use crate::base::timing::Timing;
 use crate::link::{self, Payload, Urgency};
 use crate::memory::lull::Patience;
+use crate::memory::origin::Origin;
 use crate::memory::sink::Sink;
 use crate::proto::demand::Demand;
 use crate::proto::id::{NodeId, MAX_NODE};
@@ -21,7 +22,7 @@ use crate::proto::process::Notice;
 use crate::proto::session::BULK_BYTES;
 use crate::proto::uapi::{Attr, Cmd};
 use crate::proto::wire::{self, Class, Kind};
-use crate::sys::mm::{Content, Memory, PAGE};
+use crate::sys::mm::{Content, PAGE};
 use crate::sys::prelude::*;
 use crate::sys::table::table;
 use crate::sys::task;
@@ -58,19 +59,19 @@ pub struct Range {
     pub file_known: bool,
 }
 
-/// The sender of a process's memory.
+/// The sender of a process's memory, or of a file in memory.
 #[pin_data]
 pub struct Source {
     /// The token by which the target requests the pages.
     pub token: u64,
     /// The token and the root of the migration to which the process belongs.
     pub migration: (u64, u32),
-    /// The process.
+    /// The process; for a file, the root.
     pub pid: u32,
     /// Its user.
     user: u32,
     sink: KBox<dyn Sink>,
-    memory: Memory,
+    memory: Origin,
     /// In the order of addresses.
     ranges: KVVec<Range>,
     /// Durations of the migration, for the report when the target has all pages.
@@ -142,7 +143,7 @@ impl Source {
         migration: (u64, u32),
         (pid, user): (u32, u32),
         sink: KBox<dyn Sink>,
-        memory: Memory,
+        memory: Origin,
         ranges: KVVec<Range>,
         timing: Arc<Timing>,
     ) -> Result<Arc<Self>> {
@@ -178,6 +179,11 @@ impl Source {
     fn range_of(&self, addr: u64) -> Option<&Range> {
         let next = self.ranges.partition_point(|r| r.end <= addr);
         self.ranges.get(next).filter(|r| r.start <= addr)
+    }
+
+    /// Whether it serves a file, and not the memory of its process.
+    pub fn is_of_file(&self) -> bool {
+        matches!(self.memory, Origin::File(_))
     }
 
     /// Whether it serves this node.
@@ -419,7 +425,7 @@ impl Source {
         // A frame takes pages from as many ranges as it has room for: a program can have thousands of small ones.
         let all = self.ranges.iter();
         let mut pages = all
-            .flat_map(|r| pages_from(r.start).take_while(|a| *a < r.end))
+            .flat_map(|r| self.memory.used_from(r.start).take_while(|a| *a < r.end))
             .peekable();
         while pages.peek().is_some() {
             if self.over() {

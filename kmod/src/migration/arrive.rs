@@ -127,7 +127,7 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     };
     a.progress.begin(Step::Files);
     let created = create_ipc(&image, &creator, &mut names, |pid| leader_of(&all, pid));
-    let taken = created.and_then(|()| {
+    let taken = created.and_then(|()| names.guard()).and_then(|()| {
         a.progress.begin(Step::Commit);
         take_over(a, &mut all, from, pid, here)
     });

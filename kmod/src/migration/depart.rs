@@ -16,6 +16,7 @@ use crate::capture::{at_home, check, Children, Judged, OwnFiles, Refusal, Snapsh
 use crate::link::{self, Target, Urgency};
 use crate::linux::{SIGKILL, WALL, WNOHANG};
 use crate::memory::lull::Lull;
+use crate::memory::source::Source;
 use crate::process::{lost, processes, Role};
 use crate::proto::id::NodeId;
 use crate::proto::migration::{Begin, Contents, Step, CHUNK_BYTES};
@@ -147,6 +148,7 @@ impl<'a> Stopped<'a> {
     fn write(self, equal: &[FileId]) -> Judged<Written<'a>> {
         let Self { m, mut movers } = self;
         let image = movers.write(m, equal)?;
+        movers.serve_files(m)?;
         let bytes = U64::new(image.len() as u64);
         m.timing.took(|r, _| r.image_bytes = bytes);
         Ok(Written { m, movers, image })
@@ -282,7 +284,9 @@ impl Committed<'_> {
         for one in &self.movers.all {
             self.serve_memory(one);
         }
-        if self.movers.all.iter().all(|one| one.source.is_none()) {
+        let files = &self.movers.file_sources;
+        files.iter().for_each(begin_push);
+        if files.is_empty() && self.movers.all.iter().all(|one| one.source.is_none()) {
             self.m.timing.took(|r, us| r.filled_us = us);
         }
     }
@@ -359,15 +363,18 @@ impl Committed<'_> {
             Some(s) if s.over() => {
                 let _ = p.memory_taken();
             }
-            Some(s) => {
-                if push() && s.start_push().is_err() {
-                    pr_warn!("process {}: its pages are sent only on request\n", p.pid);
-                }
-            }
+            Some(s) => begin_push(s),
             None => {
                 let _ = p.memory_taken();
             }
         }
+    }
+}
+
+/// Sends pages without a request from now on.
+fn begin_push(s: &Arc<Source>) {
+    if push() && s.start_push().is_err() {
+        pr_warn!("process {}: its pages are sent only on request\n", s.pid);
     }
 }
 

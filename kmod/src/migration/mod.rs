@@ -6,7 +6,7 @@
 //! source                                   target
 //!   stop all threads                         a stub (or the deputies) waits
 //!   write the image        -- Image -->      adopt
-//!                          <-- ContentsAsk  for each part of a large file in memory
+//!                          <-- ContentsAsk  for each part of a large file in memory whose pages cannot follow
 //!                          -- Contents -->
 //!                          <-- Ready --
 //!   (the source cannot take the process back on its own)

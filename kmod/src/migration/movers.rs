@@ -9,16 +9,17 @@ use crate::capture::{
 };
 use crate::image::family::Member;
 use crate::image::{self, Head};
-use crate::memory::pager;
+use crate::memory::origin::Origin;
 use crate::memory::sink::Link;
-use crate::memory::source::Source;
+use crate::memory::source::{Range, Source};
+use crate::memory::{pager, shared};
 use crate::process::{processes, returned, started_on, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::migration::MAX_IMAGE_BYTES;
 use crate::proto::uapi::{FileId, Reason};
 use crate::proto::wire::since;
 use crate::sys::family::family;
-use crate::sys::mm::Memory;
+use crate::sys::mm::{Backing, Memory, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::task::{self, TaskRef};
 use crate::sys::wait::Until;
@@ -52,12 +53,17 @@ pub(super) struct Movers {
     pub(super) committed: bool,
     /// The files that only these processes use. They exist until the commit.
     pub(super) own: OwnFiles,
+    /// The sources of the large files among these.
+    pub(super) file_sources: KVec<Arc<Source>>,
 }
 
 impl Drop for Movers {
     fn drop(&mut self) {
         if self.committed {
             return;
+        }
+        for source in core::mem::take(&mut self.file_sources) {
+            source.cancel();
         }
         // First, because the processes may change their terminal when they continue.
         drop(core::mem::take(&mut self.own));
@@ -134,6 +140,7 @@ impl Movers {
             members: KVVec::new(),
             committed: false,
             own: OwnFiles::default(),
+            file_sources: KVec::new(),
         };
         let with_family = m.children == Children::Move && leader.facts().children != 0;
         if with_family {
@@ -335,6 +342,25 @@ impl Movers {
         Ok(all)
     }
 
+    /// Serves the pages of the large files in memory from now on. The image is written.
+    #[inline(never)]
+    pub(super) fn serve_files(&mut self, m: &Leaving) -> Result {
+        let root = self.all.first().ok_or(ESRCH)?;
+        for one in self.own.following() {
+            let (one, file) = one?;
+            let all = Range {
+                start: 0,
+                end: one.bytes.next_multiple_of(PAGE64),
+                file_known: false,
+            };
+            let ranges = KVVec::from_elem(all, 1, GFP_KERNEL)?;
+            self.file_sources.reserve(1, GFP_KERNEL)?;
+            let source = root.serve(m, one.token, Origin::File(file), ranges)?;
+            self.file_sources.push(source, GFP_KERNEL)?;
+        }
+        Ok(())
+    }
+
     /// Has all processes record their state, at the same time.
     fn collect(&self, m: &Leaving, names: Arc<Names>) -> Judged<()> {
         let processes = self.processes()?;
@@ -413,40 +439,48 @@ impl Mover {
         own: &mut OwnFiles,
         has_own: bool,
     ) -> Judged<KVVec<u8>> {
-        let pid = self.process.pid;
         let memory = Memory::of(&self.leader).ok_or(Refusal::new(Reason::Ending))?;
         let hops = self.process.hops().saturating_add(1);
         let (image, ranges) = self
             .snapshot
             .image(&m.there, &memory, equal, hops, own, has_own)?;
         if !ranges.is_empty() {
-            let (user, timing) = (self.leader.facts().uid, m.timing.clone());
-            let (token, root) = (self.token, (m.token, m.process.pid));
-            let link = Link {
-                target: m.target,
-                token,
-                pid,
-            };
-            let source = Source::new(
-                token,
-                root,
-                (pid, user),
-                KBox::new(link, GFP_KERNEL)?,
-                memory,
-                ranges,
-                timing,
-            )?;
-            m.timing.fills();
-            self.source = Some(source);
+            self.source = Some(self.serve(m, self.token, Origin::Process(memory), ranges)?);
         }
         Ok(image)
+    }
+
+    /// Serves pages that the target requests by `token`.
+    fn serve(
+        &self,
+        m: &Leaving,
+        token: u64,
+        origin: Origin,
+        ranges: KVVec<Range>,
+    ) -> Result<Arc<Source>> {
+        let pid = self.process.pid;
+        let link = Link {
+            target: m.target,
+            token,
+            pid,
+        };
+        let source = Source::new(
+            token,
+            (m.token, m.process.pid),
+            (pid, self.leader.facts().uid),
+            KBox::new(link, GFP_KERNEL)?,
+            origin,
+            ranges,
+            m.timing.clone(),
+        )?;
+        m.timing.fills();
+        Ok(source)
     }
 }
 
 /// The memory of a process may be on two nodes at most.
 fn wait_for_pages(pid: u32) -> Judged<()> {
-    match pager::of_process(pid) {
-        Some(pager) => Ok(pager.wait_filled(Until::Kill, FILL_MS)?),
-        None => Ok(()),
-    }
+    let pagers = || Iterator::chain(pager::of_process(pid).into_iter(), shared::used_by(pid));
+    pagers().for_each(|pager| pager.fetch_all());
+    Ok(pagers().try_for_each(|pager| pager.wait_filled(Until::Kill, FILL_MS))?)
 }

@@ -163,7 +163,7 @@ impl Process {
 
     /// The guest lives on when the session with its home ends.
     fn do_without_home(&self) -> Result {
-        if self.role() != Role::Guest || self.pager().is_some() {
+        if self.role() != Role::Guest || self.memory_at().is_some() {
             return Err(EBUSY);
         }
         self.set_free_of_home();

@@ -27,7 +27,7 @@ pub fn list(after: u32, most: usize) -> Result<KVec<uapi::ProcRecord>> {
             Role::Leaving => (here, uapi::STATE_MOVING),
             Role::Remnant(_) | Role::Ending => continue,
         };
-        let memory_at = p.pager().map_or(0, |pager| pager.source.get());
+        let memory_at = p.memory_at().map_or(0, NodeId::get);
         let t = TaskRef::find(p.pid);
         let facts = t.as_ref().map(|t| t.facts()).unwrap_or_default();
         let comm = if node == here && facts.threads > 0 {

@@ -5,7 +5,9 @@
 use super::role::Role;
 use super::{processes, Process};
 use crate::memory::pager::Pager;
+use crate::memory::shared;
 use crate::memory::source::Source;
+use crate::proto::id::NodeId;
 use crate::proto::view::MAX_CMDLINE_BYTES;
 use crate::puppet::{act_of, Next, Puppet, Syscall};
 use crate::sys::caller::Caller;
@@ -18,6 +20,12 @@ impl Process {
     /// The pager of its memory, while pages are missing.
     pub fn pager(&self) -> Option<Arc<Pager>> {
         self.state.lock().pager.clone()
+    }
+
+    /// A node on which pages of it still are: its own, or those of a file in memory that it uses.
+    pub fn memory_at(&self) -> Option<NodeId> {
+        let pager = self.pager().or_else(|| shared::used_by(self.pid).next());
+        pager.map(|pager| pager.source)
     }
 
     /// Sets the pager of its memory.

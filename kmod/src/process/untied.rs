@@ -283,6 +283,6 @@ impl Process {
 
     /// Whether it is a guest that has all its memory, and still needs its home.
     fn is_whole_guest(&self) -> bool {
-        self.role() == Role::Guest && self.pager().is_none() && self.needs_home()
+        self.role() == Role::Guest && self.memory_at().is_none() && self.needs_home()
     }
 }

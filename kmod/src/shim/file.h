@@ -83,6 +83,7 @@ struct ssi_socket_end {
 	u32 peer_pid, peer_uid, peer_gid, reserved;
 };
 
+bool ssi_is_attached(struct file *f);
 void ssi_own_look(struct file *f, struct ssi_own *o);
 int ssi_pipe_peek(struct file *f, char *to, int max);
 struct file *ssi_file_in_memory(const char *path, u64 bytes);

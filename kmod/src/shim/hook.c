@@ -11,17 +11,8 @@
 #include <linux/vmstat.h>
 #include "mm.h"
 
-/* What a page contains: Found in sys/mm.rs. */
-enum found { FOUND_ZERO, FOUND_DATA, FOUND_FILE, FOUND_ABSENT, FOUND_REST, FOUND_LOST };
-
-/* Implemented in sys/entry/memory.rs. */
-enum found ssi_rs_backing_lookup(void *backing, u64 addr, int writes, struct page **page);
-void ssi_rs_backing_fetch(void *backing, u64 addr, u64 end, int writes, int interruptible);
-void ssi_rs_backing_forget(void *backing, u64 start, u64 end);
-void ssi_rs_backing_free(void *backing);
-
 /* Maps `page` at the address of the fault, and no page beside it. */
-static vm_fault_t map_alone(struct vm_fault *vmf, struct page *page)
+vm_fault_t ssi_map_alone(struct vm_fault *vmf, struct page *page)
 {
 	int r = vm_insert_page(vmf->vma, vmf->address & PAGE_MASK, page);
 
@@ -43,7 +34,7 @@ vm_fault_t ssi_fault_with(struct vm_fault *vmf, struct page *page)
 		vmf->page = page;
 		return VM_FAULT_LOCKED;
 	}
-	r = map_alone(vmf, page);
+	r = ssi_map_alone(vmf, page);
 	put_page(page);
 	return r;
 }
@@ -129,7 +120,7 @@ static vm_fault_t file_fault(struct vm_fault *vmf, const struct hook *h)
 		return r;
 	if (!(r & VM_FAULT_LOCKED))
 		lock_page(page);
-	r = (r & VM_FAULT_MAJOR) | map_alone(vmf, page);
+	r = (r & VM_FAULT_MAJOR) | ssi_map_alone(vmf, page);
 	unlock_page(page);
 	put_page(page);
 	return r;
@@ -301,23 +292,27 @@ static bool has_free_pages(unsigned long count)
 	return false;
 }
 
-/* Whether the machine and the control groups of `mm` have so much free memory that no page must be reclaimed first. */
-static bool has_plenty(struct mm_struct *mm)
+/* Whether the machine and a control group have so much free memory that no page must be reclaimed first. */
+bool ssi_has_plenty(struct mem_cgroup *group)
 {
 	/* 1 MiB: more than one frame of pages. */
 	const unsigned long some = SZ_1M >> PAGE_SHIFT;
-	struct mem_cgroup *first, *group;
-	bool plenty = true;
+	bool plenty = has_free_pages(some);
 
-	if (!has_free_pages(some))
-		return false;
-	first = get_mem_cgroup_from_mm(mm);
-	for (group = first; group && plenty; group = parent_mem_cgroup(group)) {
+	for (; group && plenty; group = parent_mem_cgroup(group)) {
 		unsigned long most = min(READ_ONCE(group->memory.max), READ_ONCE(group->memory.high));
 
 		plenty = most == PAGE_COUNTER_MAX || page_counter_read(&group->memory) + some < most;
 	}
-	mem_cgroup_put(first);
+	return plenty;
+}
+
+static bool has_plenty(struct mm_struct *mm)
+{
+	struct mem_cgroup *group = get_mem_cgroup_from_mm(mm);
+	bool plenty = ssi_has_plenty(group);
+
+	mem_cgroup_put(group);
 	return plenty;
 }
 

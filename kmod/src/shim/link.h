@@ -52,6 +52,7 @@ void ssi_tracepoint_synchronize(void);
 int ssi_call_is_native(void);
 void ssi_call_skip(struct pt_regs *regs, long ax);
 void ssi_call_again(long number);
+void ssi_call_arguments(u64 *two);
 int ssi_call_flags(struct pt_regs *regs, int indirect, u64 *flags);
 
 /* work.c */

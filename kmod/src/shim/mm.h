@@ -57,7 +57,19 @@ int ssi_mapping_after(u64 at, u64 *start, u64 *end);
 unsigned long ssi_task_size(void);
 int ssi_hugetlb_flag(u64 flags);
 
+/* What a page contains: Found in sys/mm.rs. */
+enum found { FOUND_ZERO, FOUND_DATA, FOUND_FILE, FOUND_ABSENT, FOUND_REST, FOUND_LOST };
+
+/* Implemented in sys/entry/memory.rs. */
+enum found ssi_rs_backing_lookup(void *backing, u64 addr, int writes, struct page **page);
+void ssi_rs_backing_fetch(void *backing, u64 addr, u64 end, int writes, int interruptible);
+void ssi_rs_backing_fetch_all(void *backing);
+void ssi_rs_backing_forget(void *backing, u64 start, u64 end);
+void ssi_rs_backing_free(void *backing);
+
 /* hook.c */
+vm_fault_t ssi_map_alone(struct vm_fault *vmf, struct page *page);
+bool ssi_has_plenty(struct mem_cgroup *group);
 vm_fault_t ssi_fault_with(struct vm_fault *vmf, struct page *page);
 int ssi_hook(u64 start, u64 end, void *backing, const void *owner, int locked);
 int ssi_unhook(struct mm_struct *mm, const void *owner);

@@ -36,7 +36,7 @@ static bool has_shared_name(struct file *f)
  * Whether the file is that of attached System V shared memory. The kernel names these files so, and user space cannot: memfd_create(2)
  * puts a word before each name. Each shmat(2) makes a file with functions of its own.
  */
-static bool is_segment(struct file *f)
+bool ssi_is_attached(struct file *f)
 {
 	return file_inode(f)->i_sb->s_flags & SB_KERNMOUNT && shmem_mapping(f->f_mapping) &&
 	       f->f_op != file_inode(f)->i_fop && strstarts(f->f_path.dentry->d_name.name, "SYSV");
@@ -157,7 +157,7 @@ void ssi_own_look(struct file *f, struct ssi_own *o)
 	} else if (ssi_is_cluster_memory(inode) && !(f->f_mode & FMODE_PATH)) {
 		o->kind = SSI_OWN_CLUSTER_MEMORY;
 		o->files = 1;
-	} else if (is_segment(f)) {
+	} else if (ssi_is_attached(f)) {
 		o->kind = SSI_OWN_SEGMENT;
 		/* The segment itself has one. */
 		o->files = files_of(f, false) - 1;

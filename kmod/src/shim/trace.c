@@ -59,6 +59,12 @@ void ssi_call_again(long number)
 	regs->ip -= 2;
 }
 
+void ssi_call_arguments(u64 *two)
+{
+	two[0] = current_pt_regs()->di;
+	two[1] = current_pt_regs()->si;
+}
+
 /* Reads the first argument of a system call, or the number to which it points. */
 int ssi_call_flags(struct pt_regs *regs, int indirect, u64 *flags)
 {

@@ -14,6 +14,7 @@ use kernel::bindings;
 unsafe extern "C" {
     fn ssi_call_is_native() -> c_int;
     fn ssi_call_skip(regs: *mut bindings::pt_regs, ax: c_long);
+    fn ssi_call_arguments(two: *mut [u64; 2]);
     fn ssi_call_again(number: c_long);
     fn ssi_call_flags(regs: *mut bindings::pt_regs, indirect: c_int, flags: *mut u64) -> c_int;
 }
@@ -67,6 +68,14 @@ impl Drop for WaitProbe {
     }
 }
 
+/// The first two arguments of the system call that the caller begins, or that was delayed.
+pub fn arguments() -> [u64; 2] {
+    let mut two = [0; 2];
+    // SAFETY: There is room for two numbers, and each task has saved registers.
+    unsafe { ssi_call_arguments(&mut two) };
+    two
+}
+
 /// Called before a system call. It may sleep, but must not wait for anything.
 unsafe extern "C" fn entered(_data: *mut c_void, regs: *mut bindings::pt_regs, number: c_long) {
     let flags = |indirect: bool| {
@@ -80,7 +89,7 @@ unsafe extern "C" fn entered(_data: *mut c_void, regs: *mut bindings::pt_regs, n
         return;
     }
     let held = task::job(move || {
-        (handlers().wait_for_call)();
+        (handlers().wait_for_call)(number as u64);
         // SAFETY: The caller returns from the call that was skipped.
         unsafe { ssi_call_again(number) };
     })

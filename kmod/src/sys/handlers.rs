@@ -45,7 +45,7 @@ pub struct Handlers {
     /// [`super::calls::WaitProbe`] exists.
     pub call_waits: fn(u64, &dyn Fn(bool) -> Option<u64>) -> bool,
     /// Waits until the caller may make that system call.
-    pub wait_for_call: fn(),
+    pub wait_for_call: fn(u64),
     /// A task was created with this PID; `true` if its parent chose the PID. Preemption is off.
     pub task_born: fn(u32, bool),
     /// Whether a process, or a process group if the number is negative, may be on another node. Must not sleep.

@@ -150,6 +150,10 @@ impl Memory {
         NonNull::new(unsafe { ssi_mm_of(t.as_ptr()) }).map(Self)
     }
 
+    pub(super) fn raw(&self) -> *mut RawMm {
+        self.0.as_ptr()
+    }
+
     /// All mappings except park areas, and the text to which their paths refer.
     ///
     /// # Errors
@@ -240,22 +244,8 @@ impl Memory {
         if unsafe { ssi_mm_unstable(self.0.as_ptr()) } != 0 {
             return Err(EFAULT);
         }
-        match n {
-            0 => Ok(Content::Zero),
-            // Zeros in the mapping of a known file stay data, because a missing page there stands for the page of the
-            // file.
-            // SAFETY: A page was written there.
-            1 if !file_is_known && unsafe { ssi_page_is_zero(spare.cast()) } != 0 => {
-                Ok(Content::Zero)
-            }
-            1 => {
-                // SAFETY: The capacity has room for a page, and one was written there.
-                unsafe { to.inc_len(PAGE) };
-                Ok(Content::Data)
-            }
-            2 => Ok(Content::File),
-            e => Err(Error::from_errno(e)),
-        }
+        // SAFETY: The result is 1 only if a page was written there.
+        unsafe { appended(to, n, file_is_known) }
     }
 
     /// Installs up to `count` pages of `owner` for good, from `addr` on. Returns their number, or 0 if the mapping is
@@ -284,6 +274,32 @@ impl Memory {
     }
 }
 
+/// What a page contains, by the `result` of reading it. Data becomes a part of `to`.
+///
+/// # Safety
+/// If `result` is 1, a page was written to the spare capacity of `to`.
+pub(super) unsafe fn appended(
+    to: &mut KVVec<u8>,
+    result: c_int,
+    file_is_known: bool,
+) -> Result<Content> {
+    let spare = to.spare_capacity_mut().as_mut_ptr();
+    match result {
+        0 => Ok(Content::Zero),
+        // Zeros in the mapping of a known file stay data, because a missing page there stands for the page of the
+        // file.
+        // SAFETY: A page was written there.
+        1 if !file_is_known && unsafe { ssi_page_is_zero(spare.cast()) } != 0 => Ok(Content::Zero),
+        1 => {
+            // SAFETY: The capacity has room for a page, and one was written there.
+            unsafe { to.inc_len(PAGE) };
+            Ok(Content::Data)
+        }
+        2 => Ok(Content::File),
+        e => Err(Error::from_errno(e)),
+    }
+}
+
 /// The state of a page, as its [`Backing`] knows it.
 pub enum Found {
     /// Zeros.
@@ -308,7 +324,9 @@ pub trait Backing: Send + Sync {
     /// Requests the page at `addr`, in a mapping that ends at `end`. Waits until its state is known, or a signal
     /// arrives.
     fn fetch(&self, addr: u64, end: u64, writes: bool, interruptible: bool);
-    /// Called when the process has unmapped a range.
+    /// Requests all pages, and does not wait.
+    fn fetch_all(&self);
+    /// Called when the pages of a range are not needed any more: they were unmapped, or are in their file.
     fn forget(&self, start: u64, end: u64);
 }
 

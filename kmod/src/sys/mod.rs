@@ -13,6 +13,7 @@ pub mod facts;
 pub mod family;
 pub mod file;
 pub mod file_lock;
+pub mod filling;
 pub mod genl;
 pub mod handlers;
 pub mod ipc;

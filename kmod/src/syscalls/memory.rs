@@ -6,11 +6,15 @@
 //! never arrive in a child made by fork(2). madvise(2), mremap(2) and the like would discard or move pages that are
 //! still on their way, or would fail on the pager's mappings. So a guest that makes such a call requests all of its
 //! memory, and makes the call again when all of it is there. Meanwhile it handles signals, as before any call.
+//!
+//! The pager of a [`shared`] file knows its pages by their offsets, so a fork does not wait for it. The other calls wait if they
+//! concern one of its mappings.
 
-use crate::memory::pager;
-use crate::sys::nr;
-use crate::sys::task;
+use crate::memory::pager::{self, Pager};
+use crate::memory::shared;
 use crate::sys::wait::Until;
+use crate::sys::{calls, nr, task};
+use kernel::sync::Arc;
 
 /// Maximum time of one wait, ms. After that the call is made again, and delayed again.
 const WAIT_MS: u32 = 10_000;
@@ -39,12 +43,41 @@ pub fn holds(number: u64, flags: &dyn Fn(bool) -> Option<u64>) -> bool {
         nr::CLONE3 => flags(true).is_none_or(|f| f & CLONE_VM == 0),
         _ => false,
     };
-    wide && pager::of_process(task::tgid()).is_some_and(|p| p.is_filling())
+    wide && own_pager().is_some() || shared_pager(number).is_some()
 }
 
-/// Waits until the caller's memory is complete, a signal arrives, or the time is over.
-pub fn wait() {
-    if let Some(p) = pager::of_process(task::tgid()) {
+fn own_pager() -> Option<Arc<Pager>> {
+    pager::of_process(task::tgid()).filter(|p| p.is_filling())
+}
+
+/// The pager of a file in memory on whose mappings the caller's system call would fail, or would have no effect.
+fn shared_pager(number: u64) -> Option<Arc<Pager>> {
+    shared::mapped_at(&match number {
+        nr::MREMAP
+        | nr::MINCORE
+        | nr::MADVISE
+        | nr::MLOCK
+        | nr::MLOCK2
+        | nr::REMAP_FILE_PAGES
+        | nr::MBIND
+        | nr::SET_MEMPOLICY_HOME_NODE => {
+            let [start, bytes] = calls::arguments();
+            // With a length of 0, mremap(2) maps the same pages once more.
+            start..start.saturating_add(bytes.max(1))
+        }
+        nr::SHMDT => return shared::attached(),
+        nr::MLOCKALL
+        | nr::MIGRATE_PAGES
+        | nr::MOVE_PAGES
+        | nr::USERFAULTFD
+        | nr::PROCESS_MADVISE => shared::ANYWHERE,
+        _ => return None,
+    })
+}
+
+/// Waits until the memory is complete for which the caller's system call `number` was delayed, a signal arrives, or the time is over.
+pub fn wait(number: u64) {
+    if let Some(p) = shared_pager(number).or_else(own_pager) {
         // In each case the call is made again, and delayed again if necessary.
         let _ = p.wait_filled(Until::Signal, WAIT_MS);
     }

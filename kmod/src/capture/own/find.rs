@@ -318,6 +318,7 @@ impl OwnFiles {
         let (vmas, _) = memory.vmas()?;
         for v in vmas.iter().filter(|v| v.file_key != 0) {
             add(&mut self.known, v.file_key, v.file_vmas)?;
+            self.large.note(v)?;
             let shared = Shared::of(v);
             if v.file_refs != 0 && nameless.get(&v.file_key).is_none() {
                 nameless.try_create_and_insert(v.file_key, shared, GFP_KERNEL)?;

@@ -43,7 +43,7 @@ impl Pager {
             };
             let Some((addr, count)) = run else {
                 if !dead {
-                    memory.unhook(&*self);
+                    memory.complete(&self);
                 }
                 self.finish();
                 return;
@@ -51,7 +51,7 @@ impl Pager {
             let at = |k: usize| addr + (k * PAGE) as u64;
             // The number of pages that need no second try. The kernel kills a process that has reached its memory
             // limit, and the pager then ends with it.
-            let over = match memory.install(addr, count, &*self) {
+            let over = match memory.install(addr, count, &self) {
                 // The mapping is gone.
                 Ok(0) => {
                     let old = self.inner.lock().done(addr);

@@ -72,6 +72,12 @@ extern "C" fn ssi_rs_backing_fetch(
 }
 
 #[no_mangle]
+extern "C" fn ssi_rs_backing_fetch_all(backing: *mut c_void) {
+    // SAFETY: The shim passes what a file has, and keeps it during the call.
+    unsafe { borrow(backing) }.fetch_all();
+}
+
+#[no_mangle]
 extern "C" fn ssi_rs_backing_forget(backing: *mut c_void, start: u64, end: u64) {
     // SAFETY: The shim passes what a mapping has, and keeps it during the call.
     unsafe { borrow(backing) }.forget(start, end);
