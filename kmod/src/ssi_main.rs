@@ -101,6 +101,7 @@ struct Ssi {
     _service: ctl::Service,
     _remote: syscalls::remote::Service,
     _exits: sys::task::ExitWatch,
+    _ipc: sys::ipc::IdWatch,
     _returned: process::returned::Records,
     _files: files::Service,
     _pool: sys::work::Pool,
@@ -134,6 +135,7 @@ impl kernel::Module for Ssi {
         let _sockets = sys::socket::Protocol::new()?;
         let _returned = process::returned::Records::new();
         let _exits = sys::task::ExitWatch::new()?;
+        let _ipc = sys::ipc::IdWatch::new()?;
         let _files = files::Service::new()?;
         let _view = view::Service::new()?;
         let _remote = syscalls::remote::Service::new()?;
@@ -145,6 +147,7 @@ impl kernel::Module for Ssi {
             _remote,
             _view,
             _exits,
+            _ipc,
             _returned,
             _files,
             _pool,

@@ -4,8 +4,8 @@
 // told, and what it has still works then.
 //
 // Kinds: filter seccomp dispatch traced shared-mapping shared-memory shared-files vfork-child vfork-parent io-uring
-// aio landlock async scheduling sysv-memory sysv-undo sysv-semaphore sysv-queue sysv-inherited mount-space uts-space
-// missing-directory missing-opened watches guard-pages zerocopy tls packet sctp
+// aio landlock async scheduling sysv-memory sysv-undo sysv-semaphore sysv-queue sysv-inherited sysv-unused
+// mount-space uts-space missing-directory missing-opened watches guard-pages zerocopy tls packet sctp
 
 #include "guest.h"
 #include <linux/aio_abi.h>
@@ -296,6 +296,20 @@ int main(int argc, char **argv)
 		must(wait(&status) > 0);
 		same(WEXITSTATUS(status), 46);
 		must(msgctl(id, IPC_RMID, NULL) == 0);
+	} else if (strcmp(kind, "sysv-unused") == 0) {
+		// The child has the ID from its parent, and nobody has used it yet.
+		int id = semget(IPC_PRIVATE, 1, 0600);
+
+		if (fork() == 0) {
+			say("CHILD %d", getpid());
+			until_told();
+			must(semop(id, &(struct sembuf){ 0, 1, 0 }, 1) == 0);
+			_exit(46);
+		}
+		must(wait(&status) > 0);
+		same(WEXITSTATUS(status), 46);
+		same(semctl(id, 0, GETVAL), 1);
+		must(semctl(id, 0, IPC_RMID) == 0);
 	} else if (strcmp(kind, "mount-space") == 0) {
 		must(unshare(CLONE_NEWNS) == 0);
 		until_told();

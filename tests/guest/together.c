@@ -2,7 +2,7 @@
 //
 // together KIND    a parent and its child use the same thing, and each finds what the other has done to it
 //
-// Kinds: tables large semaphores queue leaders brood
+// Kinds: tables large semaphores queue unused leaders brood
 
 #include "guest.h"
 #include <pthread.h>
@@ -193,6 +193,24 @@ static void queue(void)
 	must(msgctl(full, IPC_RMID, NULL) == 0 && msgctl(empty, IPC_RMID, NULL) == 0);
 }
 
+/* Nobody has used the semaphores yet, and only a child that has ended has used the queue. */
+static void unused(void)
+{
+	int set = semget(IPC_PRIVATE, 2, 0600), queue = msgget(IPC_PRIVATE, 0600);
+	long message[2] = { 3, 44 };
+	pid_t child;
+
+	if ((child = fork()) == 0)
+		_exit(msgsnd(queue, message, sizeof(long), 0) == 0 ? PASSED : FAILED);
+	reap(child);
+	ready();
+	work_until_told();
+	message[1] = 0;
+	must(msgrcv(queue, message, sizeof(long), 0, IPC_NOWAIT) == sizeof(long) && message[1] == 44);
+	must(semop(set, &(struct sembuf){ 1, 1, 0 }, 1) == 0);
+	must(semctl(set, 0, IPC_RMID) == 0 && msgctl(queue, IPC_RMID, NULL) == 0);
+}
+
 static pthread_t main_thread;
 static int to_child[2];
 static pid_t leaderless;
@@ -299,6 +317,7 @@ int main(int argc, char **argv)
 		{ "large", large },
 		{ "semaphores", semaphores },
 		{ "queue", queue },
+		{ "unused", unused },
 		{ "leaders", leaders },
 		{ "brood", brood },
 		{},

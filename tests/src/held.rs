@@ -143,6 +143,9 @@ pub fn tests() -> Vec<Test> {
     tests.push(Test::new("held-queue", |cluster| {
         system_v(cluster, "together queue", "msg")
     }));
+    tests.push(Test::new("held-unused-ids", |cluster| {
+        system_v(cluster, "together unused", "sem")
+    }));
     tests
 }
 

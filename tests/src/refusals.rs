@@ -16,7 +16,7 @@ use crate::suite::Test;
 use crate::tool::first_pid;
 
 /// Kinds of processes in tests/guest/refuse.c, and the reason with which each must be refused.
-const KINDS: [(&str, &str); 28] = [
+const KINDS: [(&str, &str); 29] = [
     ("filter", "file-kind"),
     ("zerocopy", "file-kind"),
     ("tls", "file-kind"),
@@ -40,6 +40,7 @@ const KINDS: [(&str, &str); 28] = [
     ("sysv-semaphore", "sysv-ipc"),
     ("sysv-queue", "sysv-ipc"),
     ("sysv-inherited", "sysv-ipc"),
+    ("sysv-unused", "sysv-ipc"),
     ("mount-space", "namespace"),
     ("uts-space", "namespace"),
     ("missing-directory", "missing-path"),
@@ -75,6 +76,7 @@ pub fn tests() -> Vec<Test> {
     }));
     tests.push(Test::new("refuse-already-there", already_there));
     tests.push(Test::new("refuse-shared-name", shared_name));
+    tests.push(Test::new("refuse-sysv-left", ids_left));
     let mut tests: Vec<Test> = tests.into_iter().map(Test::calm).collect();
     tests.push(Test::new("refuse-guard-pages", guard_pages));
     tests.push(Test::new("refuse-home-cut-off", home_cut_off));
@@ -134,6 +136,15 @@ fn shared_name(cluster: &Cluster) -> Result<()> {
     proc.ready()?;
     let answer = try_migrate_with(cluster, N1, refused(&proc)?, N2, &[ALONE])?;
     must_refuse(&answer, "shared-mapping")?;
+    proc.must_pass().context("after the refusal")
+}
+
+/// A child that stays has the ID of semaphores that its parent has created, and nobody has used.
+fn ids_left(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("refuse sysv-unused"))?;
+    proc.ready()?;
+    let answer = try_migrate_with(cluster, N1, proc.pid(), N2, &[ALONE])?;
+    must_refuse(&answer, "sysv-ipc")?;
     proc.must_pass().context("after the refusal")
 }
 

@@ -2,8 +2,8 @@
 
 //! System V semaphores and message queues that only the processes use that move together.
 //!
-//! The kernel does not know who has the ID of one. It knows who has used it last, who waits for it, and whose end changes it. An object
-//! moves if all of these that live are among the processes, and if these may have created it.
+//! The module notes who asks for the ID of one. The kernel knows who has used it last, who waits for it, and whose end changes it. An
+//! object moves if all of these that live are among the processes, and if these may have created it.
 
 use super::refusal::{Judged, Refusal};
 use crate::image::ipc::{first_message, IpcKind, IpcObject, MAX_OBJECTS};
@@ -66,9 +66,10 @@ impl OwnIpc {
                 if found.theirs == 0 && !awaited.is_some_and(|all| all.contains(&id)) {
                     continue;
                 }
-                // Those that stand still have left their waits.
-                let others_wait = found.waits != 0 && awaited.is_some();
-                if found.others != 0 || others_wait || found.may_be_made == 0 {
+                // Those that stand still have left their waits, and have no new children.
+                let others_need =
+                    (found.waits != 0 || found.is_inherited != 0) && awaited.is_some();
+                if found.others != 0 || others_need || found.may_be_made == 0 {
                     return Err(refusal(id, ", which others use or have created"));
                 }
                 if !target.has(since::IPC) {

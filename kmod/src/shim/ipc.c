@@ -18,7 +18,7 @@
 #endif
 
 static_assert(sizeof(struct ssi_ipc) == 72);
-static_assert(sizeof(struct ssi_ipc_use) == 20);
+static_assert(sizeof(struct ssi_ipc_use) == 24);
 
 struct sem {
 	int semval;
@@ -105,15 +105,65 @@ static u32 living(struct pid *pid)
 	return t && atomic_read(&t->signal->live) ? t->tgid : 0;
 }
 
+/* Whether `t` descends from a process without an exec in between. Then it has the IDs that this one had when it forked. */
+static bool is_copy_of(const struct task_struct *t, u32 process)
+{
+	const u64 program = t->self_exec_id;
+
+	if (!pid_alive(t))
+		return false;
+	while (t->tgid != process && t->tgid > 1 && t->self_exec_id == program)
+		t = rcu_dereference(t->real_parent);
+	return t->tgid == process && t->self_exec_id == program;
+}
+
+static bool is_among(u32 process, struct task_struct *const *tasks, int n)
+{
+	while (n && tasks[n - 1]->tgid != process)
+		n--;
+	return n;
+}
+
+/* Whether one of these processes has a child that is not among them, and has not called exec. */
+static bool leaves_copy(struct task_struct *const *tasks, int n)
+{
+	struct task_struct *t;
+
+	for_each_process(t) {
+		const struct task_struct *parent = rcu_dereference(t->real_parent);
+
+		if (t->self_exec_id == parent->self_exec_id && atomic_read(&t->signal->live) &&
+		    is_among(parent->tgid, tasks, n) && !is_among(t->tgid, tasks, n))
+			return true;
+	}
+	return false;
+}
+
 static void count_user(struct ssi_ipc_use *use, struct pid *pid, struct task_struct *const *tasks, int n)
 {
 	u32 number = living(pid);
 
 	if (!number)
 		return;
-	while (n && tasks[n - 1]->tgid != number)
-		n--;
-	*(n ? &use->theirs : &use->others) = 1;
+	if (is_among(number, tasks, n)) {
+		use->theirs = 1;
+	} else {
+		use->others = 1;
+		use->theirs |= is_copy_of(tasks[0], number);
+	}
+}
+
+struct askers {
+	struct ssi_ipc_use *use;
+	struct task_struct *const *tasks;
+	int n;
+};
+
+static void count_asker(struct pid *process, void *data)
+{
+	struct askers *a = data;
+
+	count_user(a->use, process, a->tasks, a->n);
 }
 
 /* The one of these tasks whose process alone has these adjustments; NULL if there is none. */
@@ -180,9 +230,11 @@ int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, s
 		count_user(use, QUEUE(p)->q_lspid, tasks, n);
 		count_user(use, QUEUE(p)->q_lrpid, tasks, n);
 	}
+	ssi_ipc_for_each_asker(kind, p->id, count_asker, &(struct askers){ use, tasks, n });
 	use->may_be_made = uid_eq(p->uid, user) && uid_eq(p->cuid, user) &&
 			   (kind == SSI_IPC_SET ? SET(p)->sem_ctime : QUEUE(p)->q_ctime) >= started;
 	spin_unlock(&p->lock);
+	use->is_inherited = use->theirs && leaves_copy(tasks, n);
 	return index;
 }
 

@@ -3,6 +3,7 @@
 //! System V semaphores and message queues of this node.
 
 use super::file::length;
+use super::single::{Claim, Single};
 use super::task::TaskRef;
 use crate::image::ipc::{IpcKind, IpcObject, Semaphore};
 use crate::image::MAX_RECORD_BYTES;
@@ -17,7 +18,7 @@ use kernel::error::to_result;
 pub struct Use {
     /// Its ID.
     pub id: u32,
-    /// Whether one of them has used it last, or has to adjust it when it ends.
+    /// Whether one of them has asked for its ID or may have inherited that, has used it last, or has to adjust it when it ends.
     pub theirs: u32,
     /// The same for another process that lives.
     pub others: u32,
@@ -25,8 +26,10 @@ pub struct Use {
     pub waits: u32,
     /// Whether they may have created it: it belongs to their user, and is not older than the first of them.
     pub may_be_made: u32,
+    /// Whether it is theirs, and another process may have inherited its ID from one of them.
+    pub is_inherited: u32,
 }
-const _: () = assert!(size_of::<Use>() == 20);
+const _: () = assert!(size_of::<Use>() == 24);
 
 type Tasks = *const *mut task_struct;
 
@@ -44,7 +47,36 @@ unsafe extern "C" {
         to: *mut u8,
         max: c_int,
     ) -> c_int;
+    fn ssi_ipc_ids_open() -> c_int;
+    fn ssi_ipc_ids_close();
     fn ssi_ipc_restore(o: *const IpcObject, values: *const Semaphore) -> c_int;
+}
+
+/// While this exists, the module notes which processes ask for the ID of an object.
+pub struct IdWatch {
+    _claim: Claim,
+}
+
+static ID_WATCH: Single = Single::new();
+
+impl IdWatch {
+    /// Begins with that.
+    ///
+    /// # Errors
+    /// `EBUSY` when it exists already; `ENOENT` when this kernel lacks the functions that are watched.
+    pub fn new() -> Result<Self> {
+        let claim = ID_WATCH.claim()?;
+        // SAFETY: The claim proves that the probes are not registered.
+        to_result(unsafe { ssi_ipc_ids_open() })?;
+        Ok(Self { _claim: claim })
+    }
+}
+
+impl Drop for IdWatch {
+    fn drop(&mut self) {
+        // SAFETY: They are registered, and only this function removes them.
+        unsafe { ssi_ipc_ids_close() }
+    }
 }
 
 /// Processes, of which there is at least one.
