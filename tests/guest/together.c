@@ -2,7 +2,7 @@
 //
 // together KIND    a parent and its child use the same thing, and each finds what the other has done to it
 //
-// Kinds: tables large semaphores queue unused leaders brood
+// Kinds: tables large semaphores queue limits unused leaders brood
 
 #include "guest.h"
 #include <pthread.h>
@@ -193,6 +193,55 @@ static void queue(void)
 	must(msgctl(full, IPC_RMID, NULL) == 0 && msgctl(empty, IPC_RMID, NULL) == 0);
 }
 
+static void set_limit(int queue, size_t bytes)
+{
+	struct msqid_ds about;
+
+	must(msgctl(queue, IPC_STAT, &about) == 0);
+	about.msg_qbytes = bytes;
+	must(msgctl(queue, IPC_SET, &about) == 0);
+}
+
+static size_t limit_of(int queue)
+{
+	struct msqid_ds about;
+
+	must(msgctl(queue, IPC_STAT, &about) == 0);
+	return about.msg_qbytes;
+}
+
+/* For root, where messages may have 64 KiB. One queue holds much more than usual, and another one more than its limit. */
+static void limits(void)
+{
+	static struct {
+		long type;
+		char text[65536];
+	} message = { .type = 1 };
+	int raised = msgget(IPC_PRIVATE, 0600), lowered = msgget(IPC_PRIVATE, 0600);
+	const int count = 620, large = 20;
+
+	set_limit(raised, 4 * MIB);
+	for (int i = 0; i < count; i++) {
+		size_t bytes = i < large ? sizeof(message.text) : 10;
+
+		fill(message.text, bytes, i);
+		must(msgsnd(raised, &message, bytes, IPC_NOWAIT) == 0);
+	}
+	must(msgsnd(lowered, &message, 100, IPC_NOWAIT) == 0);
+	set_limit(lowered, 50);
+	ready();
+	work_until_told();
+	must(limit_of(raised) == 4 * MIB && limit_of(lowered) == 50);
+	for (int i = 0; i < count; i++) {
+		size_t bytes = i < large ? sizeof(message.text) : 10;
+
+		same(msgrcv(raised, &message, sizeof(message.text), 0, IPC_NOWAIT), bytes);
+		check_fill("a message", message.text, bytes, i);
+	}
+	must(msgrcv(raised, &message, 100, 0, IPC_NOWAIT) < 0 && msgrcv(lowered, &message, 100, 0, IPC_NOWAIT) == 100);
+	must(msgctl(raised, IPC_RMID, NULL) == 0 && msgctl(lowered, IPC_RMID, NULL) == 0);
+}
+
 /* Nobody has used the semaphores yet, and only a child that has ended has used the queue. */
 static void unused(void)
 {
@@ -317,6 +366,7 @@ int main(int argc, char **argv)
 		{ "large", large },
 		{ "semaphores", semaphores },
 		{ "queue", queue },
+		{ "limits", limits },
 		{ "unused", unused },
 		{ "leaders", leaders },
 		{ "brood", brood },

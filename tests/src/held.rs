@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::cluster::{Cluster, Kind, N1, N2, N3};
+use crate::cluster::{Cluster, Kind, N1, N2, N3, Node};
 use crate::host::eventually;
 use crate::moves::{hop, travel, trip};
 use crate::place::{Doing, prove_runs, task};
@@ -143,6 +143,7 @@ pub fn tests() -> Vec<Test> {
     tests.push(Test::new("held-queue", |cluster| {
         system_v(cluster, "together queue", "msg")
     }));
+    tests.push(Test::new("held-queue-limits", queue_limits));
     tests.push(Test::new("held-unused-ids", |cluster| {
         system_v(cluster, "together unused", "sem")
     }));
@@ -167,6 +168,26 @@ fn system_v(cluster: &Cluster, line: &str, table: &str) -> Result<()> {
     let after = all()?;
     ensure!(after == before, "{before:?} has become {after:?}");
     Ok(())
+}
+
+/// Queues move whose limits were changed. A target that does not allow messages of their size refuses them.
+fn queue_limits(cluster: &Cluster) -> Result<()> {
+    let allow = |nodes: &[Node], bytes: u32| {
+        let set = format!("sysctl -qw kernel.msgmax={bytes}");
+        cluster.on_all(nodes, |node| cluster.sh(node, &set))
+    };
+    allow(&[N1, N2], 65536)?;
+    let moves = || {
+        let mut proc = Proc::start(cluster, &Start::guest("together limits").root())?;
+        proc.ready()?;
+        let answer = ssictl::try_migrate(cluster, N1, proc.pid(), N3)?;
+        ssictl::must_refuse(&answer, "target-refused")?;
+        travel(&proc, "together", Doing::Computing, &[N2, N1])?;
+        proc.must_pass()
+    };
+    let moved = moves();
+    allow(&[N1, N2], 8192)?;
+    moved
 }
 
 /// The main thread of a child has ended at home, and that of its parent ends on a host.

@@ -9,7 +9,7 @@ use super::root::Root;
 use crate::files::own::Object;
 use crate::image::ipc::{first_message, IpcKind, IpcObject, Semaphore, MAX_OBJECTS};
 use crate::image::{fixed, Kind, Records};
-use crate::puppet::{Puppet, Syscall};
+use crate::puppet::{Puppet, Syscall, SCRATCH_BYTES};
 use crate::sys::prelude::*;
 use crate::sys::{ipc, nr};
 use kernel::str::CString;
@@ -18,6 +18,8 @@ use zerocopy::IntoBytes;
 
 const NO_WAIT: i16 = 0o4000;
 const UNDO: i16 = 0x1000;
+/// Number of messages for which the system calls are in one order.
+const CALLS: usize = 256;
 
 /// Creates those of the images, and adds them to `names`. `puppet_of` finds a thread of a process.
 ///
@@ -31,22 +33,28 @@ pub fn create_ipc(
 ) -> Result {
     let mut records = Records::new(images);
     let mut room = 0..MAX_OBJECTS;
+    let mut last = None;
     while let Some((kind, body)) = records.next_record().map_err(bad)? {
         if kind != Kind::Ipc {
             continue;
         }
-        room.next().ok_or(EBADMSG)?;
         let (o, rest) = fixed::<IpcObject>(body).map_err(bad)?;
         let kind = IpcKind::from_u32(o.kind).ok_or(EBADMSG)?;
         let object = Object::from((kind, o.id));
-        object
-            .create(&root.puppet, o.key, o.count.into())
-            .inspect_err(|e| {
-                if *e == EEXIST {
-                    blame(root, kind, o.id);
-                }
-            })?;
-        names.add_object(object, false, root)?;
+        if o.continues == 0 {
+            room.next().ok_or(EBADMSG)?;
+            object
+                .create(&root.puppet, o.key, o.count.into())
+                .inspect_err(|e| {
+                    if *e == EEXIST {
+                        blame(root, kind, o.id);
+                    }
+                })?;
+            names.add_object(object, false, root)?;
+        } else if kind != IpcKind::Queue || last != Some((kind, o.id)) {
+            return Err(EBADMSG);
+        }
+        last = Some((kind, o.id));
         let mut values = KVVec::new();
         match kind {
             IpcKind::Set => {
@@ -57,8 +65,12 @@ pub fn create_ipc(
                 }
             }
             IpcKind::Queue => {
-                // It may have more room than a new one. Its own mode may forbid what is needed here.
-                let roomy = IpcObject { mode: 0o600, ..o };
+                // Its own limit, which may have been lowered, and its mode may forbid what is needed here.
+                let roomy = IpcObject {
+                    mode: 0o600,
+                    room: u64::MAX,
+                    ..o
+                };
                 root.puppet.ask(move || ipc::restore(&roomy, &[]))?;
                 send(&root.puppet, o.id, rest)?;
             }
@@ -95,15 +107,33 @@ fn adjust(puppet: &Puppet, id: u32, by: &Semaphore) -> Result {
         .map(drop)
 }
 
-/// Has the puppet send the messages of an image to a queue.
-fn send(puppet: &Puppet, id: u32, mut messages: &[u8]) -> Result {
-    let s = puppet.scratch();
+/// Has the puppet send the messages of a record to a queue. The kernel refuses those that are larger than this node allows.
+fn send(puppet: &Puppet, id: u32, messages: &[u8]) -> Result {
+    const READ_WRITE: u64 = 3;
+    const PRIVATE_ANONYMOUS: u64 = 0x22;
+    let bytes = messages.len() as u64;
+    if bytes <= SCRATCH_BYTES {
+        return send_from(puppet, puppet.scratch(), id, messages);
+    }
+    let args = [0, bytes, READ_WRITE, PRIVATE_ANONYMOUS, u64::MAX, 0];
+    let at = puppet.call(Syscall::new(nr::MMAP, &args))?;
+    let sent = send_from(puppet, at, id, messages);
+    puppet.call(Syscall::new(nr::MUNMAP, &[at, bytes]))?;
+    sent
+}
+
+/// The same, with room for a message at the address `at`.
+fn send_from(puppet: &Puppet, at: u64, id: u32, mut messages: &[u8]) -> Result {
     while !messages.is_empty() {
-        let (message, rest) = first_message(messages).map_err(bad)?;
-        messages = rest;
-        let bytes = (message.len() - size_of::<i64>()) as u64;
-        let call = Syscall::new(nr::MSGSND, &[id.into(), s, bytes, NO_WAIT as u64]);
-        puppet.call(call.with(s, bytes_of(&[message])?))?;
+        let mut calls = KVec::new();
+        while !messages.is_empty() && calls.len() < CALLS {
+            let (message, rest) = first_message(messages).map_err(bad)?;
+            messages = rest;
+            let bytes = (message.len() - size_of::<i64>()) as u64;
+            let call = Syscall::new(nr::MSGSND, &[id.into(), at, bytes, NO_WAIT as u64]);
+            calls.push(call.with(at, bytes_of(&[message])?), GFP_KERNEL)?;
+        }
+        puppet.calls(calls)?;
     }
     Ok(())
 }

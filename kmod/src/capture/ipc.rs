@@ -6,8 +6,8 @@
 //! object moves if all of these that live are among the processes, and if these may have created it.
 
 use super::refusal::{Judged, Refusal};
-use crate::image::ipc::{first_message, IpcKind, IpcObject, MAX_OBJECTS};
-use crate::image::{reg, ThreadState};
+use crate::image::ipc::{first_message, first_part, IpcKind, IpcObject, MAX_OBJECTS};
+use crate::image::{fixed, reg, ThreadState};
 use crate::link::Target;
 use crate::proto::uapi::Reason;
 use crate::proto::wire::since;
@@ -43,7 +43,7 @@ fn refusal((kind, id): IpcId, why: &str) -> Refusal {
     }
 }
 
-/// The objects of some processes, and their records for an image.
+/// The objects of some processes, and their descriptions.
 #[derive(Default)]
 pub struct OwnIpc(KVVec<(IpcId, KVVec<u8>)>);
 
@@ -80,7 +80,7 @@ impl OwnIpc {
                 }
                 let record = users.describe(kind, found.id)?;
                 if kind == IpcKind::Queue && !has_small_messages(&record) {
-                    return Err(refusal(id, ", which has a message of more than 8 KiB"));
+                    return Err(refusal(id, ", which has a message of more than 512 KiB"));
                 }
                 own.0.push((id, record), GFP_KERNEL)?;
             }
@@ -103,9 +103,20 @@ impl OwnIpc {
         Ok(())
     }
 
-    /// The bodies of their records.
-    pub(super) fn records(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.iter().map(|one| &*one.1)
+    /// Passes their records to `record`. The messages of a queue may need several.
+    pub(super) fn write(&self, mut record: impl FnMut(&IpcObject, &[u8]) -> Result) -> Result {
+        for ((kind, _), described) in &self.0 {
+            let (mut head, mut rest) = fixed::<IpcObject>(described).map_err(|_| EINVAL)?;
+            while head.continues == 0 || !rest.is_empty() {
+                let (part, more) = match kind {
+                    IpcKind::Set => (rest, &[][..]),
+                    IpcKind::Queue => first_part(rest).map_err(|_| EINVAL)?,
+                };
+                record(&head, part)?;
+                (head.continues, rest) = (1, more);
+            }
+        }
+        Ok(())
     }
 
     /// Their kinds and IDs.

@@ -179,9 +179,8 @@ fn write_own(out: &mut Out, own: &mut OwnFiles) -> Judged<()> {
     for one in own.signals() {
         out.record(image::Kind::FileSignals, &[one.as_bytes()])?;
     }
-    for object in own.ipc.records() {
-        out.record(image::Kind::Ipc, &[object])?;
-    }
+    own.ipc
+        .write(|head, part| out.record(image::Kind::Ipc, &[head.as_bytes(), part]))?;
     own.write_network(|head, part| out.record(image::Kind::Network, &[head.as_bytes(), part]))?;
     if let Some((state, typed)) = own.terminal.as_ref().map(|t| t.record()) {
         out.record(image::Kind::Terminal, &[state.as_bytes(), typed])?;

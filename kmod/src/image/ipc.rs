@@ -2,14 +2,18 @@
 
 //! System V IPC: semaphores and message queues in an image, and what `/proc/sysvipc/shm` says about shared memory.
 
-use super::{fixed, Error, SegmentState};
+use super::{fixed, Error, SegmentState, MAX_RECORD_BYTES};
 use crate::formats::{aligned, numbered};
 use zerocopy::FromBytes;
 
 /// Maximum number of sets of semaphores and of queues in an image.
 pub const MAX_OBJECTS: usize = 1024;
-/// Maximum size of a message. The kernel allows this unless an administrator has changed it.
-pub const MAX_MESSAGE_BYTES: usize = 8192;
+/// Maximum size of a message. The kernel allows 8 KiB, unless an administrator has changed that.
+pub const MAX_MESSAGE_BYTES: usize = 512 << 10;
+/// Maximum size of the description of an object, with all its messages.
+pub const MAX_OBJECT_BYTES: usize = 32 << 20;
+/// Maximum size of the messages in one record.
+const PART_BYTES: usize = MAX_RECORD_BYTES - size_of::<IpcObject>();
 
 numbered! {
     /// The kind of an [`IpcObject`].
@@ -42,8 +46,8 @@ aligned! {
         pub creator_gid: u32,
         /// The number of its semaphores or messages.
         pub count: u32,
-        /// Zero.
-        pub reserved: u32,
+        /// 1 if the record only has more messages of the queue in the record before it; otherwise 0.
+        pub continues: u32,
         /// How many bytes a queue holds.
         pub room: u64,
         /// When it was created or set last, s since 1970.
@@ -98,6 +102,22 @@ pub fn first_message(messages: &[u8]) -> Result<(&[u8], &[u8]), Error> {
         .ok_or(Error::Length)
 }
 
+/// Splits as many messages from those of a queue as one record takes. Returns these and the others.
+///
+/// # Errors
+/// Those of [`first_message`].
+pub fn first_part(messages: &[u8]) -> Result<(&[u8], &[u8]), Error> {
+    let mut rest = messages;
+    while !rest.is_empty() {
+        let (_, after) = first_message(rest)?;
+        if messages.len() - after.len() > PART_BYTES {
+            break;
+        }
+        rest = after;
+    }
+    Ok(messages.split_at(messages.len() - rest.len()))
+}
+
 /// The segments, one for each line but the first, which names the columns.
 pub fn segments(text: &[u8]) -> impl Iterator<Item = SegmentState> + '_ {
     text.split(|b| *b == b'\n').skip(1).filter_map(segment)
@@ -138,6 +158,17 @@ mod tests {
         assert_eq!(first_message(rest), Ok((&[7; 8][..], &[][..])));
         assert_eq!(first_message(&message(3, b"hi")), Err(Error::Length));
         assert_eq!(first_message(&message(u64::MAX, b"")), Err(Error::Length));
+    }
+
+    #[test]
+    fn records_have_whole_messages() {
+        let bytes = 400_000;
+        let one = [&(bytes as u64).to_le_bytes()[..], &vec![7; 8 + bytes]].concat();
+        let three = one.repeat(3);
+        let (first, rest) = first_part(&three).unwrap();
+        assert_eq!((first.len(), rest), (2 * one.len(), &one[..]));
+        assert_eq!(first_part(rest), Ok((rest, &[][..])));
+        assert_eq!(first_part(&one[..100]), Err(Error::Length));
     }
 
     #[test]

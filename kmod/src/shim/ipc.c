@@ -238,7 +238,7 @@ int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, s
 	return index;
 }
 
-/* Room for the description of an object. `used` goes on counting when it is full. */
+/* Room for the description of an object. `used` is larger than `bytes` when that was not enough. */
 struct room {
 	char *start;
 	size_t bytes, used;
@@ -293,6 +293,8 @@ static void describe_queue(struct msg_queue *queue, struct ssi_ipc *o, struct ro
 		size_t part = min(m->m_ts, PAGE_SIZE - sizeof(*m)), left = m->m_ts - part;
 		const struct msg_msgseg *more;
 
+		if (r->used > r->bytes)
+			return;
 		put(r, head, sizeof(head));
 		put(r, m + 1, part);
 		for (more = m->next; more; more = more->next, left -= part) {
@@ -302,7 +304,7 @@ static void describe_queue(struct msg_queue *queue, struct ssi_ipc *o, struct ro
 	}
 }
 
-/* Writes the record of an object for an image. Returns its size, or EIDRM or E2BIG. */
+/* Describes an object for an image. Returns its size, or EIDRM or E2BIG. */
 int ssi_ipc_describe(u32 kind, u32 id, struct task_struct *const *tasks, int n, char *to, int max)
 {
 	struct ssi_ipc o = { .kind = kind, .id = id };

@@ -13,7 +13,7 @@ enum { SSI_IPC_SET, SSI_IPC_QUEUE };
 
 /* image::ipc::IpcObject */
 struct ssi_ipc {
-	u32 kind, id, key, mode, gid, creator_gid, count, reserved;
+	u32 kind, id, key, mode, gid, creator_gid, count, continues;
 	u64 room;
 	s64 changed, used[2];
 	u32 users[2];

@@ -5,8 +5,7 @@
 use super::file::length;
 use super::single::{Claim, Single};
 use super::task::TaskRef;
-use crate::image::ipc::{IpcKind, IpcObject, Semaphore};
-use crate::image::MAX_RECORD_BYTES;
+use crate::image::ipc::{IpcKind, IpcObject, Semaphore, MAX_OBJECT_BYTES};
 use crate::sys::prelude::*;
 use core::marker::PhantomData;
 use kernel::bindings::task_struct;
@@ -110,30 +109,26 @@ impl<'a> Users<'a> {
         })
     }
 
-    /// The record of an object for an image.
+    /// An [`IpcObject`], then all that is in it.
     ///
     /// # Errors
     /// `EIDRM`; `E2BIG`; `ENOMEM`.
     pub fn describe(&self, kind: IpcKind, id: u32) -> Result<KVVec<u8>> {
-        let mut room = KVVec::of_zeros(MAX_RECORD_BYTES)?;
         let (tasks, n) = (self.0.as_ptr(), self.0.len() as c_int);
-        // SAFETY: As above; the buffer has that size.
-        let bytes = unsafe {
-            ssi_ipc_describe(
-                kind as u32,
-                id,
-                tasks,
-                n,
-                room.as_mut_ptr(),
-                MAX_RECORD_BYTES as c_int,
-            )
-        };
-        let mut record = KVVec::new();
-        record.extend_from_slice(
-            room.get(..length(bytes as isize)?).ok_or(E2BIG)?,
-            GFP_KERNEL,
-        )?;
-        Ok(record)
+        let mut max = 4096;
+        loop {
+            let mut room = KVVec::of_zeros(max)?;
+            let to = room.as_mut_ptr();
+            // SAFETY: As above; the buffer has that size.
+            let bytes = unsafe { ssi_ipc_describe(kind as u32, id, tasks, n, to, max as c_int) };
+            match length(bytes as isize) {
+                Err(e) if e == E2BIG && max < MAX_OBJECT_BYTES => max *= 2,
+                bytes => {
+                    room.truncate(bytes?);
+                    return Ok(room);
+                }
+            }
+        }
     }
 }
 

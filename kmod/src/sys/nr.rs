@@ -6,6 +6,7 @@
 
 pub const WRITE: u64 = 1;
 pub const POLL: u64 = 7;
+pub const MMAP: u64 = 9;
 pub const MUNMAP: u64 = 11;
 pub const RT_SIGRETURN: u64 = 15;
 pub const IOCTL: u64 = 16;
