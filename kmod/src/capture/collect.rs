@@ -11,7 +11,7 @@ use super::refusal::{Judged, Refusal};
 use super::stop::Standstill;
 use super::write::{write_image, Contents};
 use crate::files;
-use crate::image::{self, Mapping, SharedTables};
+use crate::image::{self, SharedTables};
 use crate::link::Target;
 use crate::memory::source::Range;
 use crate::process::{processes, signals};
@@ -358,14 +358,19 @@ fn collect(itimer: [u64; 2]) -> Result<KBox<Collected>> {
     Ok(KBox::new(c, GFP_KERNEL)?)
 }
 
-/// The vdso that this kernel has mapped into the process, if it is still there. Runs in the process.
+/// The vdso that this kernel has mapped into the process. If the program has unmapped it, the result is not used. Runs in the
+/// process.
 #[inline(never)]
 fn read_vdso(me: &Caller) -> Result<KVVec<u8>> {
-    let (vmas, _) = me.memory().vmas()?;
-    let Some(v) = vmas.iter().find(|v| v.special == Mapping::VDSO) else {
+    const MAX_BYTES: u64 = 16 * PAGE64;
+    let at = me.vdso();
+    let is_it = |m: &(u64, u64)| m.0 == at && m.1 - at <= MAX_BYTES;
+    let Some((_, end)) = me.mapping_after(at)?.filter(is_it) else {
         return Ok(KVVec::new());
     };
-    let mut bytes = KVVec::of_zeros((v.end - v.start) as usize)?;
-    user_read(&mut bytes, v.start)?;
+    let mut bytes = KVVec::of_zeros((end - at) as usize)?;
+    if user_read(&mut bytes, at).is_err() {
+        bytes.clear();
+    }
     Ok(bytes)
 }

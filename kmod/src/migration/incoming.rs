@@ -12,6 +12,7 @@ use crate::proto::process::{Notice, Signal};
 use crate::proto::uapi::{Attr, Cmd};
 use crate::proto::wire::{self, Class, Kind};
 use crate::puppet::{puppets, Puppet};
+use crate::sys::calls::WaitProbe;
 use crate::sys::prelude::*;
 use crate::sys::table::table;
 use crate::sys::task;
@@ -45,6 +46,8 @@ pub struct Arriving {
     state: SpinLock<Arrival>,
     #[pin]
     changed: WaitQueue,
+    /// The pagers need it. To install it changes the code of the kernel, which must not happen while the process stands still.
+    _probe: WaitProbe,
 }
 
 struct Arrival {
@@ -173,6 +176,7 @@ pub fn expect(token: u64, expected: Expected) -> Result {
     let expected = Arc::new(expected, GFP_KERNEL)?;
     let progress = Progress::new()?;
     let requests = Requests::new(token, expected.from)?;
+    let probe = WaitProbe::new()?;
     let a = Arc::pin_init(
         pin_init!(Arriving {
             token,
@@ -194,6 +198,7 @@ pub fn expect(token: u64, expected: Expected) -> Result {
                 late: KVVec::new(),
             }),
             changed <- WaitQueue::new(),
+            _probe: probe,
         }),
         GFP_KERNEL,
     )?;

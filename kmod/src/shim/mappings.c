@@ -97,6 +97,9 @@ struct paths {
 	char *to;
 	u32 size, used;
 	char *tmp;	/* PATH_MAX bytes */
+	/* The file of the last mapping that has one, and its record. Most files have several mappings in a row. */
+	const struct file *last_file;
+	const struct ssi_vma *last;
 };
 
 /*
@@ -121,15 +124,24 @@ static bool vma_get(struct vm_area_struct *vma, struct ssi_vma *r, u64 start, u6
 		return true;
 	/* The file that /proc/PID/maps shows; on overlayfs, not the file below. */
 	inode = file_user_inode(vma->vm_file);
-	path = d_path(file_user_path(vma->vm_file), p->tmp, PATH_MAX);
 	r->major = MAJOR(inode->i_sb->s_dev);
 	r->minor = MINOR(inode->i_sb->s_dev);
 	r->ino = inode->i_ino;
 	r->file_key = hash_ptr(vma->vm_file, 64);
-	r->file_refs = ssi_uses(vma->vm_file);
 	r->file_vmas = start == vma->vm_start;
 	r->writers = max(atomic_read(&vma->vm_file->f_mapping->i_mmap_writable), 0);
 	r->is_written = inode_is_open_for_write(file_inode(vma->vm_file));
+	if (vma->vm_file == p->last_file) {
+		r->file_refs = p->last->file_refs;
+		r->special = p->last->special;
+		r->path_offset = p->last->path_offset;
+		r->path_len = p->last->path_len;
+		return true;
+	}
+	p->last_file = vma->vm_file;
+	p->last = r;
+	r->file_refs = ssi_uses(vma->vm_file);
+	path = d_path(file_user_path(vma->vm_file), p->tmp, PATH_MAX);
 	/* A path that is too long for the kernel has no text. */
 	if (!r->special && (IS_ERR(path) || is_users_own(vma->vm_file)))
 		r->special = 3;

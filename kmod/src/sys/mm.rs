@@ -159,7 +159,7 @@ impl Memory {
     /// # Errors
     /// `E2BIG` when there are more than a migration carries; `ETIMEDOUT`, `ENOMEM`.
     pub fn vmas(&self) -> Result<(KVVec<Vma>, KVVec<u8>)> {
-        let mut max = 256;
+        let mut max = 64;
         loop {
             match self.vmas_up_to(max) {
                 Err(e) if e == E2BIG && max < MAX_MAPPINGS => max = (max * 4).min(MAX_MAPPINGS),
