@@ -165,6 +165,7 @@ struct Written<'a> {
 impl<'a> Written<'a> {
     /// Stops the processes and writes the image. If something prevents that which is probably gone in a moment, they continue
     /// until then.
+    #[inline(never)]
     fn prepare(m: &'a Leaving, mut leader: TaskRef, equal: &[FileId]) -> Judged<Self> {
         for _ in 0..PASSING_TRIES {
             let written =
