@@ -3,6 +3,7 @@
 //! The system calls with which a puppet becomes a thread of the process.
 
 use super::parse::{bad, Parsed};
+use crate::base::bytes::joined;
 use crate::base::params::{drops, Carried};
 use crate::image::{reg, Mapping, Thread, AMX_DATA, MAX_ADVISED};
 use crate::linux::PR_SET_CHILD_SUBREAPER;
@@ -26,11 +27,7 @@ mod pr {
 }
 
 pub(super) fn bytes_of(parts: &[&[u8]]) -> Result<KVec<u8>> {
-    let mut v = KVec::new();
-    for p in parts {
-        v.extend_from_slice(p, GFP_KERNEL)?;
-    }
-    Ok(v)
+    joined(parts)
 }
 
 /// The calls that set the state which all threads share, except for the open files.

@@ -2,6 +2,7 @@
 
 //! Calls to other nodes about names and segments, and their answers.
 
+use crate::base::bytes::joined;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::{Answer, Call, Op};
 use crate::link::{self, Urgency};
@@ -62,15 +63,6 @@ pub(super) fn call(op: Op, segment: u64) -> Call {
         segment: segment.into(),
         ..Call::default()
     }
-}
-
-/// Joins the parts of a frame or an answer.
-pub(super) fn joined(parts: &[&[u8]]) -> Result<Data> {
-    let mut all = Data::with_capacity(parts.iter().map(|p| p.len()).sum(), GFP_KERNEL)?;
-    for part in parts {
-        all.extend_from_slice(part, GFP_KERNEL)?;
-    }
-    Ok(all)
 }
 
 fn send(to: NodeId, call: &Call, data: &[u8]) -> Result {
@@ -198,7 +190,7 @@ impl Places {
         f: impl FnOnce(&Call, &[u8]) -> Result<Data> + Send + 'static,
     ) -> Result {
         let start = || {
-            let (call, data) = (*call, joined(&[data])?);
+            let (call, data): (Call, Data) = (*call, joined(&[data])?);
             work::spawn(move || {
                 let result = f(&call, &data);
                 self.0.add(-1, Relaxed);

@@ -3,12 +3,13 @@
 //! The operations of the file system. The kernel has checked the rights of the caller. Where another node has changed
 //! something since, they fail with `ESTALE`, and the kernel looks the path up again.
 
-use super::calls::{self, joined};
+use super::calls::{self, Data};
 use super::leader::{self, patiently};
 use super::member::{self, NAMES_AT_ONCE};
 use super::names::removal_of;
 use super::pages;
 use super::segment::{segments, Meta, Mount, Phase, Segment};
+use crate::base::bytes::joined;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::{
     next_ballot, Attributes, Call, Change, Changed, Description, Figures, Listed, Name, Op,
@@ -170,7 +171,7 @@ fn request_change(
     names: [Option<&Name>; 2],
 ) -> Result<u64> {
     let [new, old] = names.map(|name| name.map_or(&[][..], |name| name.as_bytes()));
-    let data = joined(&[change.as_bytes(), new, old])?;
+    let data: Data = joined(&[change.as_bytes(), new, old])?;
     let answer = patiently(|| leader::request(mount, id, Op::Change, &data))?;
     let (changed, _) = wire::split::<Changed>(&answer)?;
     if changed.attributes.id.get() != id {

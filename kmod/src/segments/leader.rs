@@ -2,9 +2,10 @@
 
 //! Requests to the leader of a segment: how a node finds it, and what the leader does.
 
-use super::calls::{self, joined, Data};
+use super::calls::{self, Data};
 use super::round;
 use super::segment::{segments, Meta, Mount, Phase, Segment, State, MS};
+use crate::base::bytes::joined;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::{Change, Changed, Description, Name, Op, MAX_NAMES};
 use crate::process::strangers::is_other_user;

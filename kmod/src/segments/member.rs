@@ -2,9 +2,10 @@
 
 //! The calls that a node answers by itself: questions about names and segments, and its part in a round.
 
-use super::calls::{joined, Data};
+use super::calls::Data;
 use super::pages::entry_of;
 use super::segment::{segments, Meta, Mount, Phase, Segment, State, MOUNT, MS};
+use crate::base::bytes::joined;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::page::Access;
 use crate::dsm::wire::{Assigned, Attributes, Call, Figures, Frozen, HotPage, Name, Op, Reported};

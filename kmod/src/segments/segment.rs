@@ -4,6 +4,7 @@
 
 use super::calls::{self, Data};
 use super::names::Names;
+use crate::base::bytes::joined;
 use crate::dsm::habits::Habit;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::page::Page;
@@ -170,7 +171,7 @@ impl Meta {
 
     /// Its bytes for a frame, behind `head`.
     pub(super) fn write(&self, head: &[u8]) -> Result<Data> {
-        calls::joined(&[
+        joined(&[
             head,
             self.description.as_bytes(),
             self.names.as_slice().as_bytes(),
