@@ -214,7 +214,7 @@ pub fn handle(req: &Request<'_>) -> Result {
         }
         Cmd::Stat => answer(req, |w| {
             w.bytes(Attr::Stats, stat::all().as_bytes())?;
-            w.u32(Attr::LeavingSegments, segments::leaving() as u32)
+            w.u32(Attr::LeavingSegments, segments::leaving())
         }),
         Cmd::Hello | Cmd::LinkDown | Cmd::Migrated | Cmd::Filled | Cmd::Renew | Cmd::Arrived => {
             Err(EOPNOTSUPP)

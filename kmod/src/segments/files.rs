@@ -250,7 +250,7 @@ impl Use {
                 }
             })?,
         };
-        segment.state.lock().users += 1;
+        segment.recount(&mut segment.state.lock(), |state| state.users += 1);
         Ok(Self(segment))
     }
 
@@ -270,7 +270,7 @@ impl Use {
 impl Drop for Use {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
-        state.users -= 1;
+        self.0.recount(&mut state, |state| state.users -= 1);
         if state.users != 0 {
             return;
         }

@@ -52,8 +52,6 @@ use calls::Places;
 use kernel::sync::Arc;
 use segment::{segments, Mount, MOUNT};
 
-pub use upkeep::leaving;
-
 /// The functions that the file system calls.
 pub const HANDLERS: SegmentHandlers = SegmentHandlers {
     mount,
@@ -185,6 +183,11 @@ pub fn set_alive(nodes: Nodes, since: u64) {
             s.abandon();
         }
     }
+}
+
+/// Number of segments that no program of this node uses, and that other nodes would lose pages of if it went down.
+pub fn leaving() -> u32 {
+    MOUNT.get().map_or(0, |mount| mount.leaving())
 }
 
 /// Describes the segments of which this node is a member.

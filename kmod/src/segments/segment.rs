@@ -48,6 +48,8 @@ pub struct Mount {
     pub(super) me: NodeId,
     pub(super) mounted: Mounted,
     count: Atomic<u32>,
+    /// Number of segments for which [`State::is_leaving`] holds.
+    leaving: Atomic<i32>,
     #[pin]
     pub(super) names: Mutex<Names>,
     /// The pages for which other nodes wait until programs of this node have had their turn.
@@ -67,16 +69,17 @@ impl Mount {
     pub(super) fn new(me: NodeId, mounted: Mounted) -> Result<Arc<Self>> {
         Arc::pin_init(
             pin_init!(Self {
-                me,
-                mounted,
-                count: Atomic::new(0),
-                names <- new_mutex!(Names::new()),
-                turns <- new_inheriting_mutex!(KVVec::new()),
-                new_turns <- Bell::new(),
-                upkeep <- Bell::new(),
-                has_missed: Atomic::new(false),
-                has_missed_wake: Atomic::new(false),
-            }),
+                           me,
+                           mounted,
+                           count: Atomic::new(0),
+            leaving: Atomic::new(0),
+                           names <- new_mutex!(Names::new()),
+                           turns <- new_inheriting_mutex!(KVVec::new()),
+                           new_turns <- Bell::new(),
+                           upkeep <- Bell::new(),
+                           has_missed: Atomic::new(false),
+                           has_missed_wake: Atomic::new(false),
+                       }),
             GFP_KERNEL,
         )
     }
@@ -84,6 +87,11 @@ impl Mount {
     /// The mount, for an operation of the file system.
     pub(super) fn get() -> Result<Arc<Self>> {
         MOUNT.get().ok_or(ENODEV)
+    }
+
+    /// Number of segments that have other members, and no user on this node.
+    pub(super) fn leaving(&self) -> u32 {
+        self.leaving.load(Relaxed).unsigned_abs()
     }
 
     /// Drops the segments that it keeps, each of which keeps it. All of them must be gone.
@@ -244,6 +252,10 @@ impl State {
         self.meta.description.leader() == Some(self.me)
     }
 
+    fn is_leaving(&self) -> bool {
+        self.users == 0 && !self.others().is_empty()
+    }
+
     /// The first page from `index` on that this node knows anything of.
     pub(super) fn page_from(&self, index: u64) -> Option<(u64, Page)> {
         let cursor = self.pages.cursor_lower_bound(&index)?;
@@ -364,8 +376,17 @@ impl Segment {
             gone.for_each(|entry| names.remove(&entry));
         }
         self.inode.update(&meta.description.attributes);
-        state.meta = meta;
+        self.recount(state, |state| state.meta = meta);
         Ok(())
+    }
+
+    /// Lets `f` change the users or the members, and keeps [`Mount::leaving`] right.
+    pub(super) fn recount(&self, state: &mut State, f: impl FnOnce(&mut State)) {
+        let before = i32::from(state.is_leaving());
+        f(state);
+        self.mount
+            .leaving
+            .add(i32::from(state.is_leaving()) - before, Relaxed);
     }
 
     /// Has the thread of upkeep look at it, as soon as it is due.

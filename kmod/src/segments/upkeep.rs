@@ -36,15 +36,6 @@ const COLLECT_NS: u64 = 5 * MS;
 /// The longest sleep while any segment is due.
 const LOOK_NS: u64 = 100 * MS;
 
-/// Number of segments that no program of this node uses, and that other nodes would lose pages of if it went down.
-pub fn leaving() -> usize {
-    let is_leaving = |s: &Segment| {
-        let state = s.state.lock();
-        state.users == 0 && !state.others().is_empty()
-    };
-    segments::all().filter(|(_, s)| is_leaving(s)).count()
-}
-
 /// The thread.
 pub(super) fn run(mount: &Mount) {
     while !Thread::should_stop() {
