@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR MIT
 
-//! What a node learns from the way in which its programs use a page: what to ask for, how far to read ahead, and how long
-//! to keep the page from other nodes. All of it only saves time; the protocol is right with any answers.
+//! What a node learns from the way in which its programs use a page: what to ask for, and how long to keep the page from
+//! other nodes. All of it only saves time; the protocol is right with any answers.
 
 use super::page::Access;
 
@@ -11,23 +11,12 @@ const SOON_NS: u64 = 100_000_000;
 const UNUSED_NS: u64 = 50_000_000;
 /// The shortest and the longest time for which programs keep a page that they had to wait for.
 const TURN_NS: (u64, u64) = (50_000, 5_000_000);
-/// Number of pages touched in order from which on a node reads ahead. Fewer may be one structure with busy neighbours.
-const SEQUENCE: u16 = 8;
-/// Two pages are touched in order if there are fewer other page faults between them, such as those of other threads. Time
-/// would be no measure: on a slow network, each fault takes long.
-const NEAR: u32 = 32;
-/// Maximum number of pages that are read ahead.
-pub const MAX_AHEAD: u16 = 256;
 
 /// How the programs of a node use a page.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Habit {
     /// When a program touched it last, as far as page faults show that.
     touched_ns: u64,
-    /// The number of that fault.
-    fault: u32,
-    /// Number of pages that were touched in order up to this one.
-    run: u16,
     /// When a program began to wait for it; 0 if none waits.
     asked_ns: u64,
     /// How long programs keep it from their first use on; 0 once that has begun.
@@ -73,25 +62,18 @@ impl Habit {
         }
     }
 
-    /// A program gets this access, by the page fault with this number. `before` is the page before this one.
-    pub fn touch(&mut self, access: Access, before: Option<&Habit>, fault: u32, now_ns: u64) {
+    /// A program gets this access.
+    pub fn touch(&mut self, access: Access, now_ns: u64) {
         if self.turn_ns != 0 {
             self.held_until_ns = now_ns.saturating_add(core::mem::take(&mut self.turn_ns));
         }
         self.is_written |= access == Access::Modified;
-        let run = before
-            .filter(|b| fault.wrapping_sub(b.fault) < NEAR)
-            .map_or(0, |b| b.run);
-        self.run = run.saturating_add(1);
-        (self.fault, self.touched_ns) = (fault, now_ns);
+        self.touched_ns = now_ns;
     }
 
-    /// The number of pages to read ahead.
-    pub fn ahead(&self) -> u16 {
-        match self.run {
-            ..SEQUENCE => 0,
-            run => run.saturating_mul(2).min(MAX_AHEAD),
-        }
+    /// Whether a program waits for the page.
+    pub fn is_awaited(&self) -> bool {
+        self.asked_ns != 0
     }
 
     /// How much longer other nodes have to wait for the page.
@@ -115,36 +97,21 @@ mod tests {
     fn a_page_that_is_read_and_then_written_is_asked_for_once_until_the_writing_ends() {
         let mut h = Habit::default();
         assert_eq!(h.ask(Shared, Invalid, MS), Shared);
-        h.touch(Shared, None, 0, 2 * MS);
+        h.touch(Shared, 2 * MS);
         assert_eq!(h.ask(Modified, Shared, 3 * MS), Modified);
-        h.touch(Modified, None, 0, 4 * MS);
+        h.touch(Modified, 4 * MS);
         assert_eq!(h.ask(Shared, Invalid, 900 * MS), Modified);
-        h.touch(Shared, None, 0, 901 * MS);
+        h.touch(Shared, 901 * MS);
         assert_eq!(h.ask(Shared, Invalid, 902 * MS), Shared);
     }
 
     #[test]
     fn a_page_that_is_written_long_after_it_was_read_stays_shared_by_its_readers() {
         let mut h = Habit::default();
-        h.touch(Shared, None, 0, MS);
+        h.touch(Shared, MS);
         h.ask(Modified, Shared, 500 * MS);
-        h.touch(Modified, None, 0, 501 * MS);
+        h.touch(Modified, 501 * MS);
         assert_eq!(h.ask(Shared, Invalid, 502 * MS), Shared);
-    }
-
-    #[test]
-    fn reading_ahead_begins_after_some_pages_however_slow_they_come_and_has_a_limit() {
-        let mut before = None;
-        let ahead = (1..=1000).map(|n| {
-            let mut h = Habit::default();
-            h.touch(Shared, before.as_ref(), n, u64::from(n) * 1000 * MS);
-            before.insert(h).ahead()
-        });
-        let ahead: Vec<u16> = ahead.collect();
-        assert_eq!((ahead[6], ahead[7], ahead[999]), (0, 16, MAX_AHEAD));
-        let mut late = Habit::default();
-        late.touch(Shared, before.as_ref(), 2000, 0);
-        assert_eq!(late.ahead(), 0);
     }
 
     #[test]
@@ -155,10 +122,10 @@ mod tests {
         h.wait(2 * MS);
         h.arrive(4 * MS);
         assert_eq!(h.held_for_ns(4 * MS), UNUSED_NS);
-        h.touch(Modified, None, 0, 5 * MS);
+        h.touch(Modified, 5 * MS);
         assert_eq!(h.held_for_ns(5 * MS), MS);
         // Further page faults do not make its turn longer.
-        h.touch(Modified, None, 0, 6 * MS);
+        h.touch(Modified, 6 * MS);
         assert_eq!(h.held_for_ns(6 * MS), 0);
     }
 }

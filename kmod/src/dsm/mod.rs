@@ -4,12 +4,13 @@
 //! kernel, so tests on the host run it in every order of events.
 //!
 //! [`page`] is the protocol for one page. [`recovery`] finds the owner of each page again when the members of a segment
-//! change. [`habits`] guesses what programs do next, and [`wire`] has the formats of the messages.
+//! change. [`habits`] and [`streams`] guess what programs do next, and [`wire`] has the formats of the messages.
 
 pub mod habits;
 pub mod nodes;
 pub mod page;
 pub mod recovery;
+pub mod streams;
 #[cfg(test)]
 mod tests;
 pub mod wire;

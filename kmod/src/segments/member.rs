@@ -131,6 +131,8 @@ fn freeze(segment: &Segment, state: &mut State, call: &Call) -> Result<Data> {
         state.ballot = ballot;
         state.enter(Phase::Frozen);
         state.leavers = (Nodes::NONE, 0);
+        // The requests for the pages ahead are dropped.
+        *state.streams = Default::default();
         state
             .pages
             .values_mut()

@@ -11,7 +11,9 @@ use crate::sys::prelude::*;
 use crate::sys::segment::Folio;
 
 /// Size from which on a frame is sent. The receiver can use its pages while the next one is on its way.
-const FRAME_BYTES: usize = 16 * PAGE_BYTES;
+const FRAME_BYTES: usize = 30 * PAGE_BYTES;
+/// Room for a long frame. The kernel rounds it up to a power of two, and fills all of it with zeros.
+const LONG_BYTES: usize = FRAME_BYTES + 2 * PAGE_BYTES;
 
 /// The frame that is being written.
 pub(super) struct Outbox {
@@ -50,9 +52,9 @@ impl Outbox {
         let record = Record::new(page, message, contents.is_some());
         let mut write = || -> Result {
             // A frame with a second page will be a long one. Otherwise it would be copied each time it grows.
-            let is_long = frame.len() > PAGE_BYTES;
+            let is_long = frame.len() > PAGE_BYTES && contents.is_some();
             let room = match is_long {
-                true => (FRAME_BYTES + 2 * PAGE_BYTES).saturating_sub(frame.len()),
+                true => LONG_BYTES.saturating_sub(frame.len()),
                 false => {
                     head.len() + size_of::<Record>() + contents.as_ref().map_or(0, |_| PAGE_BYTES)
                 }

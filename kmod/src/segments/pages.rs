@@ -14,7 +14,6 @@ use crate::sys::segment::{Inode, Need};
 use crate::sys::task::now_ns;
 use crate::sys::wait::{Until, Woken};
 use crate::sys::work::{self, Thread};
-use core::ops::Range;
 
 /// How long programs wait for a segment that is stopped. Afterwards they get errors until it runs again.
 const STOPPED_NS: u64 = 600_000 * MS;
@@ -35,6 +34,8 @@ struct OnPage<'a> {
     index: u64,
     /// The data of the received message; empty for zeros.
     received: &'a [u8],
+    /// Whether programs may map a page that arrives without asking.
+    offers: bool,
     minds_pins: bool,
     has_arrived: bool,
 }
@@ -65,8 +66,14 @@ impl Host for OnPage<'_> {
     /// Whoever has asked for the page has allocated it.
     fn store(&mut self) -> bool {
         self.figures.received += u64::from(!self.received.is_empty());
-        let folio = self.inode.allocate(self.index);
-        folio.map(|folio| folio.fill(self.received)).is_ok()
+        let Ok(folio) = self.inode.allocate(self.index) else {
+            return false;
+        };
+        folio.fill(self.received);
+        if self.offers {
+            folio.offer();
+        }
+        true
     }
 
     fn wake(&mut self) {
@@ -145,6 +152,7 @@ impl Steps<'_> {
             return;
         };
         let busy_ns = self.now_ns.saturating_sub(entry.busy_since_ns);
+        let sent = state.figures.sent.get();
         let mut host = OnPage {
             me,
             leader: state.meta.description.leader().unwrap_or(me),
@@ -153,6 +161,8 @@ impl Steps<'_> {
             figures: &mut state.figures,
             index,
             received,
+            // The turn of a program that waits begins with its own page fault.
+            offers: state.phase == Phase::Running && !entry.habit.is_awaited(),
             minds_pins: entry.busy_since_ns == 0 || busy_ns < PINNED_NS,
             has_arrived: false,
         };
@@ -161,6 +171,7 @@ impl Steps<'_> {
             entry.habit.arrive(self.now_ns);
             self.has_arrived = true;
         }
+        state.lately_sent += state.figures.sent.get() - sent;
     }
 
     /// Gives other nodes what they wait for, if programs have had their turn. Otherwise returns how long that will take.
@@ -256,9 +267,23 @@ pub(super) fn obtain(segment: &Segment, state: &mut State, index: u64, need: Nee
     if !need.may_extend() && index >= state.meta.description.attributes.pages() {
         return Err(ENXIO);
     }
-    with_steps(segment, state, |steps| {
-        steps.obtain(index, access_for(need))
-    })
+    let access = access_for(need);
+    // Most page faults end here, without a step of the protocol.
+    match state.pages.get(&index) {
+        Some(entry) if entry.page.access() >= access => return Ok(()),
+        None if state.is_leader() && index >= state.meta.description.lost_below.get() => {
+            let entry = Entry {
+                page: Page::untouched(segment.mount.me),
+                ..Entry::default()
+            };
+            return state
+                .pages
+                .try_create_and_insert(index, entry, GFP_KERNEL)
+                .map(drop);
+        }
+        _ => {}
+    }
+    with_steps(segment, state, |steps| steps.obtain(index, access))
 }
 
 /// Like [`obtain`], for a program that is about to use the page. The caller holds its lock. `EINPROGRESS`: it is time for
@@ -269,43 +294,36 @@ pub(super) fn try_page(segment: &Segment, index: u64, need: Need) -> Result {
     if state.others().is_empty() {
         return Ok(());
     }
-    let before = index
-        .checked_sub(1)
-        .and_then(|i| state.pages.get(&i))
-        .map(|e| e.habit);
-    let fault = state.touches.wrapping_add(1);
-    state.touches = fault;
-    entry_of(&mut state, index)?
-        .habit
-        .touch(access_for(need), before.as_ref(), fault, now_ns());
-    match need.reads_ahead() && due_ahead(&state, index, access_for(need)).is_some() {
+    let access = access_for(need);
+    if let Some(entry) = state.pages.get_mut(&index) {
+        entry.habit.touch(access, now_ns());
+    }
+    match state.streams.touch(index, access) && need.reads_ahead() {
         true => Err(EINPROGRESS),
         false => Ok(()),
     }
 }
 
-/// The pages to read ahead now. Many are asked for at once, when half of those before are used up.
-fn due_ahead(state: &State, index: u64, access: Access) -> Option<Range<u64>> {
-    let ahead = Some(state.pages.get(&index)?.habit.ahead()).filter(|ahead| *ahead != 0)?;
-    let end = (index + 1 + u64::from(ahead)).min(state.meta.description.attributes.pages());
+/// Asks for the pages that a program will need after this one.
+pub(super) fn read_ahead(segment: &Segment, index: u64, need: Need) {
+    let (mut state, access) = (segment.state.lock(), access_for(need));
+    let Some(due) = state.streams.take_due(index, access) else {
+        return;
+    };
+    let end = due.end.min(state.meta.description.attributes.pages());
     let is_missing = |i: &u64| match state
         .pages
         .get(i)
-        .map(|e| e.page)
+        .map(|e| &e.page)
         .filter(|p| !p.is_unknown())
     {
         Some(page) => page.access() < access && !page.is_requested() && !page.is_lost(),
         None => !state.is_leader(),
     };
-    let half = (index + u64::from(ahead / 2)).min(end.checked_sub(1)?);
-    is_missing(&half).then(|| (index + 1..end).find(is_missing).map(|first| first..end))?
-}
-
-/// Asks for the pages that a program will need after this one.
-pub(super) fn read_ahead(segment: &Segment, index: u64, need: Need) {
-    let due = due_ahead(&segment.state.lock(), index, access_for(need));
-    if let Some(pages) = due {
-        fetch_all(segment, pages, access_for(need));
+    let first = (due.start..end).find(is_missing);
+    drop(state);
+    if let Some(first) = first {
+        fetch_all(segment, first..end, access);
     }
 }
 

@@ -8,6 +8,7 @@ use crate::base::bytes::joined;
 use crate::dsm::habits::Habit;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::page::Page;
+use crate::dsm::streams::Streams;
 use crate::dsm::wire::{
     Attributes, Description, Figures, Listed, Name, Op, ID_BITS, MAX_NAMES, ROOT,
 };
@@ -218,8 +219,9 @@ pub(super) struct State {
     pub(super) pages: RBTree<u64, Entry>,
     /// Number of open files.
     pub(super) users: u32,
-    /// Counts the page faults that have succeeded.
-    pub(super) touches: u32,
+    pub(super) streams: KBox<Streams>,
+    /// Number of pages that were sent since the thread of upkeep has looked at it.
+    pub(super) lately_sent: u64,
     /// When it stopped running; 0 while it runs.
     pub(super) stopped_ns: u64,
     /// When the thread of upkeep may look at it next.
@@ -322,7 +324,8 @@ impl Segment {
             meta,
             pages: RBTree::new(),
             users: 0,
-            touches: 0,
+            streams: KBox::new(Streams::default(), GFP_KERNEL)?,
+            lately_sent: 0,
             stopped_ns: now_ns,
             // Until then, a program has opened it.
             due_ns: now_ns + 10_000 * MS,

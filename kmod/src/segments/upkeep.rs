@@ -13,7 +13,6 @@ use super::leader;
 use super::pages;
 use super::round;
 use super::segment::{due, segments, Mount, Phase, Segment, MS};
-use crate::dsm::habits::MAX_AHEAD;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::page::Access;
 use crate::dsm::wire::{coordinator, Op};
@@ -25,6 +24,10 @@ use kernel::sync::atomic::Full;
 
 /// How long a node stays a member after its last user has gone. Programs often open a file several times in a row.
 const LINGER_NS: u64 = 2_000 * MS;
+/// It stays longer while other nodes fetch so many of its pages in that time, because a round would interrupt them.
+const STREAMING_PAGES: u64 = 256;
+/// But no longer than this.
+const STREAMING_NS: u64 = 20_000 * MS;
 /// The shortest pause before a repair is tried again. A random one is added.
 const REPAIR_NS: u64 = 100 * MS;
 /// The shortest and the longest pause before a node asks again whether it may leave.
@@ -33,6 +36,8 @@ const LEAVE_NS: (u64, u64) = (100 * MS, 30_000 * MS);
 const ORPHANS_NS: u64 = 1_000 * MS;
 /// How often the leader looks whether the pages of a member that leaves have arrived.
 const COLLECT_NS: u64 = 5 * MS;
+/// Number of these pages that it asks for at a time.
+const COLLECTED: usize = 256;
 /// The longest sleep while any segment is due.
 const LOOK_NS: u64 = 100 * MS;
 
@@ -70,7 +75,8 @@ pub(super) fn run(mount: &Mount) {
 
 /// Does what a segment needs now. Returns after what time to look at it again.
 fn tend(segment: &Segment) -> Option<u64> {
-    let state = segment.state.lock();
+    let mut state = segment.state.lock();
+    let sent = core::mem::take(&mut state.lately_sent);
     let unused_ns = now_ns().saturating_sub(state.unused_ns);
     let (is_member, is_used, ballot) = (state.is_member(), state.users != 0, state.ballot);
     let (is_leader, others) = (state.is_leader(), state.others());
@@ -100,6 +106,7 @@ fn tend(segment: &Segment) -> Option<u64> {
             Some(LINGER_NS)
         }
         _ if unused_ns < LINGER_NS => Some(LINGER_NS - unused_ns),
+        _ if sent >= STREAMING_PAGES && unused_ns < STREAMING_NS => Some(LINGER_NS),
         _ => {
             // If it fails, it is tried again.
             let _ = leave(segment, is_leader, others);
@@ -141,10 +148,7 @@ fn collect(segment: &Segment) -> u64 {
     let mut batch = KVec::new();
     let mut state = segment.state.lock();
     let (leavers, mut next) = state.leavers;
-    while let Some((index, page)) = state
-        .page_from(next)
-        .filter(|_| batch.len() < MAX_AHEAD.into())
-    {
+    while let Some((index, page)) = state.page_from(next).filter(|_| batch.len() < COLLECTED) {
         let is_theirs = page.access() == Access::Invalid
             && page.owner().is_some_and(|owner| leavers.has(owner));
         if is_theirs && batch.push(index, GFP_KERNEL).is_err() {

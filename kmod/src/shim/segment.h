@@ -111,6 +111,7 @@ s64 ssi_segment_now_ns(void);
 struct folio *ssi_segment_find_page(struct inode *inode, u64 index);
 struct folio *ssi_segment_get_page(struct inode *inode, u64 index);
 void ssi_segment_put_page(struct folio *folio);
+void ssi_segment_offer_page(struct folio *folio);
 void *ssi_segment_page_address(struct folio *folio);
 int ssi_segment_restrict(struct inode *inode, struct folio *folio, int may_read, int minds_pins);
 void ssi_segment_unmap(struct inode *inode);

@@ -5,6 +5,9 @@
  * A page stays in the page cache while its node is a member, also if its contents are outdated: futexes need that.
  * Only segments/pages.rs knows what programs may do with it. Whoever maps, reads or writes it holds its lock from
  * that question on. To take access away needs the lock, too. Nobody holds it while waiting for another node.
+ *
+ * Two flags of a page remember the answer until access is taken away. `uptodate`: it may be mapped for reading, which
+ * the kernel does for the neighbours of a fault. `checked`: it may be mapped for writing.
  */
 #include <linux/file.h>
 #include <linux/highmem.h>
@@ -45,11 +48,7 @@ struct folio *ssi_segment_get_page(struct inode *inode, u64 index)
 		if (!ssi_segment_charge())
 			return ERR_PTR(-ENOSPC);
 		folio = folio_alloc(gfp | __GFP_ZERO, 0);
-		r = -ENOMEM;
-		if (folio) {
-			__folio_mark_uptodate(folio);
-			r = filemap_add_folio(inode->i_mapping, folio, index, gfp);
-		}
+		r = folio ? filemap_add_folio(inode->i_mapping, folio, index, gfp) : -ENOMEM;
 		if (!r) {
 			/* The kernel would drop a clean page. */
 			folio_mark_dirty(folio);
@@ -68,6 +67,19 @@ void ssi_segment_put_page(struct folio *folio)
 	folio_put(folio);
 }
 
+void ssi_segment_offer_page(struct folio *folio)
+{
+	folio_mark_uptodate(folio);
+}
+
+/* Has the next fault on a locked page ask again: one for writing, or any. */
+static void forget_rights(struct folio *folio, bool may_read)
+{
+	folio_clear_checked(folio);
+	if (!may_read)
+		folio_clear_uptodate(folio);
+}
+
 void *ssi_segment_page_address(struct folio *folio)
 {
 	return folio_address(folio);
@@ -83,6 +95,7 @@ int ssi_segment_restrict(struct inode *inode, struct folio *folio, int may_read,
 
 	if (!folio_trylock(folio))
 		return 0;
+	forget_rights(folio, may_read);
 	if (folio->mapping && folio_mapped(folio)) {
 		/* The entries must become clean, too: mprotect(2) makes dirty ones writable without a fault. */
 		if (may_read)
@@ -105,8 +118,11 @@ void ssi_segment_unmap(struct inode *inode)
 	folio_batch_init(&batch);
 	while (filemap_get_folios(inode->i_mapping, &next, ULONG_MAX - 1, &batch)) {
 		/* A fault that has succeeded just before holds the lock until it has mapped the page. */
-		for (i = 0; i < folio_batch_count(&batch); i++)
-			folio_wait_locked(batch.folios[i]);
+		for (i = 0; i < folio_batch_count(&batch); i++) {
+			folio_lock(batch.folios[i]);
+			forget_rights(batch.folios[i], false);
+			folio_unlock(batch.folios[i]);
+		}
 		folio_batch_release(&batch);
 		cond_resched();
 	}
@@ -202,6 +218,9 @@ static vm_fault_t fault(struct vm_fault *vmf)
 		return wait_unlocked(vmf, need);
 	if (IS_ERR(folio))
 		return vmf_error(PTR_ERR(folio));
+	folio_mark_uptodate(folio);
+	if (writes)
+		folio_set_checked(folio);
 	vmf->page = folio_page(folio, 0);
 	return VM_FAULT_LOCKED;
 }
@@ -214,7 +233,7 @@ static vm_fault_t page_mkwrite(struct vm_fault *vmf)
 
 	folio_lock(folio);
 	if (folio->mapping) {
-		if (!ssi_rs_segment_try(f->private_data, folio->index, SSI_NEED_WRITE))
+		if (folio_test_checked(folio) || !ssi_rs_segment_try(f->private_data, folio->index, SSI_NEED_WRITE))
 			return VM_FAULT_LOCKED;
 		unmap_mapping_pages(f->f_mapping, folio->index, 1, false);
 	}
@@ -222,8 +241,19 @@ static vm_fault_t page_mkwrite(struct vm_fault *vmf)
 	return VM_FAULT_NOPAGE;
 }
 
-/* No .map_pages: it would map neighbours whose contents are outdated. */
+/*
+ * Maps the neighbours of a page that is read. The page itself is left to fault(), which notices streams. Only with this
+ * function does the kernel handle faults without the lock of the whole memory.
+ */
+static vm_fault_t map_pages(struct vm_fault *vmf, pgoff_t first, pgoff_t last)
+{
+	vm_fault_t r = first < vmf->pgoff ? filemap_map_pages(vmf, first, vmf->pgoff - 1) : 0;
+
+	return r ?: vmf->pgoff < last ? filemap_map_pages(vmf, vmf->pgoff + 1, last) : 0;
+}
+
 const struct vm_operations_struct ssi_segment_vm_ops = {
 	.fault = fault,
+	.map_pages = map_pages,
 	.page_mkwrite = page_mkwrite,
 };

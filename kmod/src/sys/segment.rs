@@ -25,6 +25,7 @@ unsafe extern "C" {
     fn ssi_segment_find_page(inode: *mut bindings::inode, index: u64) -> *mut bindings::folio;
     fn ssi_segment_get_page(inode: *mut bindings::inode, index: u64) -> *mut bindings::folio;
     fn ssi_segment_put_page(folio: *mut bindings::folio);
+    fn ssi_segment_offer_page(folio: *mut bindings::folio);
     fn ssi_segment_page_address(folio: *mut bindings::folio) -> *mut u8;
     fn ssi_segment_restrict(
         inode: *mut bindings::inode,
@@ -258,6 +259,12 @@ impl Folio<'_> {
             self.address().copy_from_nonoverlapping(data.as_ptr(), n);
             self.address().add(n).write_bytes(0, PAGE_BYTES - n);
         }
+    }
+
+    /// Lets page faults nearby map it for reading, until [`Folio::restrict`] or [`Inode::unmap`] takes that right away.
+    pub fn offer(&self) {
+        // SAFETY: The folio is referenced.
+        unsafe { ssi_segment_offer_page(self.0.as_ptr()) }
     }
 
     /// The word at this offset in a segment.
