@@ -350,11 +350,60 @@ static void orphan(void)
 		usleep(100000);
 }
 
+/*
+ * The memory has two copies. The first writes to many pages in a circle until its machine is lost. The others find all pages
+ * as they were at one moment, which is no earlier than what they have seen.
+ */
+static void ledger(void)
+{
+	const long pages = 200, word = 511;
+	struct timespec until;
+	long seen = 0, last = 0;
+	int r;
+
+	if (rank == 0)
+		write_all(1000);
+	meet();
+	check_all(1000);
+	meet();
+	if (rank == 0) {
+		must(!pthread_mutex_lock(&m->robust));
+		write_all(2000);
+		must(!msync(m, sizeof(*m), MS_SYNC));
+		for (long step = 1;; step++) {
+			m->data[step % pages][word] = step;
+			m->y = step;
+			usleep(500);
+		}
+	}
+	while (m->y < 2 * pages)
+		usleep(100000);
+	ready();
+	do {
+		must(m->y >= seen);
+		seen = m->y;
+		must(!clock_gettime(CLOCK_REALTIME, &until));
+		until.tv_sec += 2;
+	} while ((r = pthread_mutex_timedlock(&m->robust, &until)) == ETIMEDOUT);
+	must(r == 0 || (r == EOWNERDEAD && !pthread_mutex_consistent(&m->robust)));
+	for (long page = 0; page < pages; page++)
+		last = m->data[page][word] > last ? m->data[page][word] : last;
+	must(m->y >= seen && (m->y == last || m->y == last - 1));
+	for (long step = last; step > last - pages; step--)
+		same(m->data[step % pages][word], step);
+	check_all(2000);
+	/* No node has touched this page. */
+	same(m->sum, 0);
+	must(!pthread_mutex_unlock(&m->robust) && !msync(m, sizeof(*m), MS_SYNC));
+	say("found step %ld, had seen %ld", last, seen);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "add", add },	      { "locks", locks },   { "order", order },   { "stream", stream },
-		{ "kernel", kernel }, { "steady", steady }, { "orphan", orphan }, {},
+		{ "kernel", kernel }, { "steady", steady }, { "orphan", orphan }, { "ledger", ledger },
+		{},
 	};
 
 	must(argc == 5);

@@ -36,11 +36,14 @@ pub fn tests() -> Vec<Test> {
         Test::new("names", names),
         Test::new("limit", limit),
         Test::new("figures", figures),
+        Test::new("copies", copies),
+        Test::new("copies-locks", copies_locks),
         Test::new("pool", pool),
         Test::new("moves", moves),
         Test::new("off", off),
         Test::new("drain", drain),
         Test::new("power-cut", power_cut),
+        Test::new("copies-power-cut", copies_power_cut),
         Test::new("cut-off", cut_off),
     ];
     all.into_iter().map(|test| test.on(Leg::Shm)).collect()
@@ -195,32 +198,26 @@ fn names(cluster: &Cluster) -> Result<()> {
 
 /// A node has no more pages than its limit allows, also none of other nodes.
 fn limit(cluster: &Cluster) -> Result<()> {
-    let size = cluster.sh(
-        N2,
-        "df --output=size /run/ssi_shm | tail -1; mount -o remount,size=1M /run/ssi_shm",
-    )?;
     let full = "No space left on device";
-    let result = must_print(
-        cluster,
-        &[
-            (
-                N2,
-                "head -c 2M /dev/zero >big; stat -c %s big; rm big",
-                &format!("head: error writing 'standard output': {full}\n1048576"),
-            ),
-            (N1, "head -c 2M /dev/zero >big", ""),
-            (
-                N2,
-                "cat big >/dev/null; rm big",
-                &format!("cat: big: {full}"),
-            ),
-        ],
-    );
-    cluster.sh(
-        N2,
-        &format!("mount -o remount,size={}k /run/ssi_shm", size.trim()),
-    )?;
-    result.and_then(|()| must_all_have_none(cluster))
+    with_option(cluster, N2, "size=1M", || {
+        must_print(
+            cluster,
+            &[
+                (
+                    N2,
+                    "head -c 2M /dev/zero >big; stat -c %s big; rm big",
+                    &format!("head: error writing 'standard output': {full}\n1048576"),
+                ),
+                (N1, "head -c 2M /dev/zero >big", ""),
+                (
+                    N2,
+                    "cat big >/dev/null; rm big",
+                    &format!("cat: big: {full}"),
+                ),
+            ],
+        )
+    })?;
+    must_all_have_none(cluster)
 }
 
 /// `ssictl shm` names the page that two nodes fight for.
@@ -255,6 +252,79 @@ fn figures(cluster: &Cluster) -> Result<()> {
     fighters
         .into_iter()
         .try_for_each(|proc| must_exit(&mut proc?, 0))
+}
+
+/// Runs `f` while the file system of a node has this option.
+fn with_option<T>(
+    cluster: &Cluster,
+    node: Node,
+    option: &str,
+    f: impl FnOnce() -> Result<T>,
+) -> Result<T> {
+    let remount =
+        |options: &str| cluster.sh(node, &format!("mount -o remount,{options} /run/ssi_shm"));
+    let before = cluster.sh(node, "findmnt -no FS-OPTIONS /run/ssi_shm")?;
+    remount(option)?;
+    let result = f();
+    remount(before.trim())?;
+    result
+}
+
+/// Only a new segment gets two copies. `sync` waits for the second one, and says if there is no room for it.
+fn copies(cluster: &Cluster) -> Result<()> {
+    let set = |name: &str, value: &str| {
+        format!(
+            "python3 -c 'import os; os.setxattr(\"{name}\", \"user.ssi.copies\", b\"{value}\")' 2>&1 | grep -o 'Errno [0-9]*'"
+        )
+    };
+    let get = "python3 -c 'import os; print(*(os.getxattr(f, \"user.ssi.copies\") for f in (\"safe\", \"plain\")))'";
+    must_print(
+        cluster,
+        &[
+            (
+                N1,
+                "ssictl shm create safe --copies 2; echo data >plain; ssictl shm stat safe | tail -1",
+                "two copies, but only once another node has it open",
+            ),
+            (
+                N2,
+                "ssictl shm create plain --copies 2 2>&1 | grep -o 'File exists'; cat plain",
+                "File exists\ndata",
+            ),
+            (N1, &set("plain", "2"), "Errno 39"),
+            (N1, &set("safe", "3"), "Errno 22"),
+            (N3, get, "b'2' b'1'"),
+        ],
+    )?;
+    let keep = "exec 3</dev/shm/safe; echo READY; while [ -e /dev/shm/safe ]; do sleep 0.5; done";
+    let mut keeper = Proc::start(
+        cluster,
+        &Start::system(&[SESSION, "--", "bash", "-c", keep]).home(N2),
+    )?;
+    keeper.ready()?;
+    let script = "rm plain; exec 3>>safe; head -c 512K /dev/urandom >&3; echo changed 1<>safe; sync safe
+        ssictl shm stat safe | grep copies; head -c 1M /dev/urandom >&3; sync safe; head -1 safe; rm safe";
+    let wanted = "two copies; pages that have only one now: 0\n\
+        sync: error syncing 'safe': No space left on device\nchanged";
+    with_option(cluster, N2, "size=1M", || {
+        must_print(cluster, &[(N1, script, wanted)])
+    })?;
+    must_exit(&mut keeper, 0)?;
+    must_all_have_none(cluster)
+}
+
+/// Programs notice no difference if their memory has two copies.
+fn copies_locks(cluster: &Cluster) -> Result<()> {
+    with_option(cluster, N1, "copies=2", || {
+        ["add", "locks", "kernel"].into_iter().try_for_each(|kind| {
+            let nodes = if kind == "kernel" {
+                &[N1, N2][..]
+            } else {
+                &[N1, N2, N3]
+            };
+            must_pass(&mut start(cluster, kind, nodes)?)
+        })
+    })
 }
 
 /// Python's workers compute the same on three nodes as on one.
@@ -370,6 +440,25 @@ fn power_cut(cluster: &Cluster) -> Result<()> {
     ensure!(
         log.contains("goes on without n3"),
         "no log says why pages are lost"
+    );
+    boot(cluster, N3)?;
+    must_all_have_none(cluster)
+}
+
+/// The leader of a segment with two copies dies while it writes. No page is lost, and all fit together.
+fn copies_power_cut(cluster: &Cluster) -> Result<()> {
+    let mut all = with_option(cluster, N3, "copies=2", || {
+        let all = start(cluster, "ledger", &[N3, N1, N2])?;
+        all[1..].iter().try_for_each(Proc::ready)?;
+        Ok(all)
+    })?;
+    cluster.kill(N3)?;
+    all[0].lost();
+    must_pass(&mut all[1..])?;
+    let log = cluster.console(N1)? + &cluster.console(N2)?;
+    ensure!(
+        log.contains("what it had not saved is undone; 0 pages"),
+        "no log says what has happened"
     );
     boot(cluster, N3)?;
     must_all_have_none(cluster)

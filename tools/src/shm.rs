@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, IsTerminal};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use nix::unistd::{Uid, User};
 use serde::Serialize;
-use ssi::dsm::wire::{FIGURES, Figures, MOUNT_POINT, PAGE_BYTES};
+use ssi::dsm::wire::{COPIES, FIGURES, Figures, MOUNT_POINT, PAGE_BYTES};
 use ssi::proto::id::MAX_NODE;
 use ssi::proto::wire::split;
 use unum_api::session::has_common_shm;
@@ -35,6 +35,18 @@ pub(crate) enum ShmCommand {
     Stat(Stat),
     /// Watch the segments whose pages move most
     Top(Top),
+    /// Create an empty segment, also one that survives the loss of a node
+    Create(Create),
+}
+
+/// `ssictl shm create`.
+#[derive(Args, Debug)]
+pub(crate) struct Create {
+    /// Its name in /dev/shm
+    name: PathBuf,
+    /// With 2, each node that uses it saves what it writes on another such node
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=2))]
+    copies: Option<u8>,
 }
 
 /// `ssictl shm stat`.
@@ -67,6 +79,7 @@ impl ShmCommand {
             Self::Ls(a) => a.output,
             Self::Stat(a) => a.output,
             Self::Top(a) => a.output,
+            Self::Create(_) => Output::Text,
         }
     }
 }
@@ -85,10 +98,12 @@ struct Segment {
 struct Member {
     node: u16,
     leader: bool,
+    copies: u16,
     open_files: u32,
     shared_pages: u64,
     modified_pages: u64,
     lost_pages: u64,
+    unsaved_pages: u64,
     faults: u64,
     pages_received: u64,
     pages_sent: u64,
@@ -126,10 +141,12 @@ impl From<&Figures> for Member {
         Self {
             node: f.node.get(),
             leader: f.is_leader.get() != 0,
+            copies: f.copies.get(),
             open_files: f.users.get(),
             shared_pages: f.shared.get(),
             modified_pages: f.modified.get(),
             lost_pages: f.lost.get(),
+            unsaved_pages: f.unsaved.get(),
             faults: f.faults.get(),
             pages_received: f.received.get(),
             pages_sent: f.sent.get(),
@@ -174,7 +191,34 @@ pub(crate) fn run(command: &ShmCommand) -> Result<(), Fail> {
         ShmCommand::Ls(a) => list(a.output),
         ShmCommand::Stat(a) => stat(a),
         ShmCommand::Top(a) => top(a),
+        ShmCommand::Create(a) => create(a),
     }
+}
+
+/// Outside of a session, /dev/shm is that of the machine.
+fn path_of(name: &Path) -> PathBuf {
+    Path::new(MOUNT_POINT).join(name.strip_prefix("/dev/shm").unwrap_or(name))
+}
+
+fn create(a: &Create) -> Result<(), Fail> {
+    let (path, shown) = (path_of(&a.name), a.name.to_string_lossy());
+    let fail = |e: io::Error, hint| {
+        Fail::said(format!("cannot create {}: {e}", shown.escape_debug()), hint)
+    };
+    if !path.starts_with(MOUNT_POINT) || path.components().any(|part| part == Component::ParentDir)
+    {
+        return Err(fail(io::Error::other("it is not in /dev/shm"), ""));
+    }
+    let file = fs::File::create_new(&path).map_err(|e| fail(e, ""))?;
+    let Some(copies) = a.copies else {
+        return Ok(());
+    };
+    let flags = rustix::fs::XattrFlags::empty();
+    rustix::fs::fsetxattr(&file, COPIES, copies.to_string().as_bytes(), flags).map_err(|e| {
+        // Nobody shall take it for one with that many copies.
+        let _ = fs::remove_file(&path);
+        fail(e.into(), "create it before any program opens it")
+    })
 }
 
 fn members(path: &Path) -> io::Result<Vec<Member>> {
@@ -258,8 +302,7 @@ fn list(output: Output) -> Result<(), Fail> {
 }
 
 fn stat(a: &Stat) -> Result<(), Fail> {
-    // Outside of a session, /dev/shm is that of the machine.
-    let path = Path::new(MOUNT_POINT).join(a.name.strip_prefix("/dev/shm").unwrap_or(&a.name));
+    let path = path_of(&a.name);
     let shown = a.name.to_string_lossy().escape_debug().to_string();
     let s = members(&path)
         .and_then(|nodes| segment(&path, nodes))
@@ -304,6 +347,15 @@ fn stat(a: &Stat) -> Result<(), Fail> {
         );
     }
     out::print(&table)?;
+    if s.nodes.iter().any(|m| m.copies > 1) {
+        out::line(&match s.nodes.len() {
+            1 => "two copies, but only once another node has it open".to_owned(),
+            _ => format!(
+                "two copies; pages that have only one now: {}",
+                s.sum(|m| m.unsaved_pages)
+            ),
+        })?;
+    }
     for (offset, nodes) in s.contended(None).iter().take(ssi::dsm::wire::HOT_PAGES) {
         let waits: Vec<_> = nodes
             .iter()

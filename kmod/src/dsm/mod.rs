@@ -4,8 +4,11 @@
 //! kernel, so tests on the host run it in every order of events.
 //!
 //! [`page`] is the protocol for one page. [`recovery`] finds the owner of each page again when the members of a segment
-//! change. [`habits`] and [`streams`] guess what programs do next, and [`wire`] has the formats of the messages.
+//! change. [`batch`] has the pages that are saved together in a segment with two copies.
+//! [`habits`] and [`streams`] guess what programs do next, and [`wire`] has the formats of the messages.
 
+pub mod batch;
+mod broken;
 pub mod habits;
 pub mod nodes;
 pub mod page;

@@ -19,7 +19,17 @@
 //!
 //! A node gives nothing up when a message arrives, but only at [`Event::Serve`]. So the caller decides how long programs
 //! keep a page.
+//!
+//! In a segment with two copies, the owner *saves* what programs have written before it serves any other node:
+//!
+//! ```text
+//!   owner  --Save----->  keeper    any other member; it keeps the contents, but its programs may not read them
+//!   owner  <--Saved----  keeper
+//! ```
+//!
+//! Each save has a *stamp*, which travels with the contents. So a recovery knows which invalid copy is the latest.
 
+use super::broken::{is_broken, Line};
 use super::nodes::Nodes;
 use super::recovery::{Content, Holding, Placement};
 use crate::proto::id::NodeId;
@@ -36,17 +46,18 @@ pub enum Access {
     Modified,
 }
 
-/// A message about a page. A `version` counts the owners that the page has had.
+/// A message about a page. A `version` counts the owners and the saves that the page has had.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum Message {
     /// `node` wants to read, or also to write. The sender may be another node, which passes the request on.
     Request { node: NodeId, writes: bool },
     /// A copy for reading, from the owner. The data comes with it.
-    Copy { version: u64 },
+    Copy { version: u64, stamp: u64 },
     /// The receiver is the owner now. `sharers` have copies, and `writers` wait for their turns.
     Grant {
         version: u64,
+        stamp: u64,
         sharers: Nodes,
         writers: Nodes,
         has_data: bool,
@@ -57,12 +68,19 @@ pub enum Message {
     Invalidated,
     /// The only copy was on a node that has died.
     Lost,
+    /// The contents, for the case that the owner dies. The version is their stamp.
+    Save { version: u64 },
+    /// The sender has noted the stamp, and has the contents unless it had no memory.
+    Saved { is_kept: bool },
 }
 
 impl Message {
     /// Whether the contents of the page come with it.
     pub fn has_data(self) -> bool {
-        matches!(self, Self::Copy { .. } | Self::Grant { has_data: true, .. })
+        matches!(
+            self,
+            Self::Copy { .. } | Self::Save { .. } | Self::Grant { has_data: true, .. }
+        )
     }
 }
 
@@ -75,6 +93,28 @@ pub enum Event {
     Received(NodeId, Message),
     /// Programs have had their turn: other nodes get what they wait for.
     Serve,
+    /// With two copies: a program is about to write. It may if [`Page::safety`] is [`Safety::Unsaved`] afterwards.
+    Write,
+    /// The page is about to be saved: programs must stop writing.
+    Protect,
+    /// Saves a protected page on this node.
+    Save(NodeId),
+}
+
+/// At the owner of a page with two copies: how far another node has its contents.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub enum Safety {
+    /// Nothing is left to do.
+    #[default]
+    Saved,
+    /// The keeper had no memory. It knows that what it has is outdated.
+    Refused,
+    /// No other node has them, and programs may write.
+    Unsaved,
+    /// Programs cannot write.
+    Protected,
+    /// They are on their way.
+    Sent,
 }
 
 /// The node on which the protocol runs.
@@ -118,6 +158,11 @@ pub struct Page {
     /// The node to which this one has granted the page, as long as it has the contents of that moment.
     given_to: Option<NodeId>,
     is_lost: bool,
+    /// The stamp of the last save that this node has heard of; 0 for the zeros of a new page.
+    stamp: u64,
+    /// Whether it lacks the contents of that save.
+    is_behind: bool,
+    safety: Safety,
 }
 
 impl Page {
@@ -164,7 +209,17 @@ impl Page {
         self.wanted != Access::Invalid
     }
 
-    /// Whether [`Event::Serve`] has something to do.
+    /// How far another node has its contents.
+    pub fn safety(&self) -> Safety {
+        self.safety
+    }
+
+    /// Whether it has to be saved before other nodes get it.
+    pub fn is_unsaved(&self) -> bool {
+        !matches!(self.safety, Safety::Saved | Safety::Refused)
+    }
+
+    /// Whether other nodes wait for [`Event::Serve`].
     pub fn is_demanded(&self) -> bool {
         match self.invalidation {
             // It can overtake the copy that it concerns, which comes from the owner before.
@@ -182,10 +237,25 @@ impl Page {
             Event::Need(access) => self.need(access, host),
             Event::Received(from, message) => return self.receive(from, message, host),
             Event::Serve if !self.is_demanded() => {}
+            Event::Serve if self.is_unsaved() && !is_broken(Line::SavesFirst) => {}
             Event::Serve => match self.invalidation {
                 Some((owner, version)) => self.give_up_copy(owner, version, host),
                 None => self.serve(host),
             },
+            Event::Write if self.access == Access::Modified && self.safety != Safety::Sent => {
+                self.safety = Safety::Unsaved;
+            }
+            Event::Protect if self.safety == Safety::Unsaved => {
+                if is_broken(Line::ProtectsPage) || host.restrict(Access::Shared) {
+                    self.safety = Safety::Protected;
+                }
+            }
+            Event::Save(keeper) if self.safety == Safety::Protected => {
+                let version = self.version.saturating_add(1);
+                (self.version, self.safety) = (version, Safety::Sent);
+                host.send(keeper, Message::Save { version });
+            }
+            Event::Write | Event::Protect | Event::Save(_) => {}
         }
         Ok(())
     }
@@ -222,15 +292,17 @@ impl Page {
                 (true, false) => self.readers = self.readers.with(node),
                 (false, _) => host.send(self.owner.ok_or(Stuck)?, message),
             },
-            Message::Copy { version } => {
+            Message::Copy { version, stamp } => {
                 if self.wanted != Access::Shared || !host.store() {
                     return Err(Stuck);
                 }
                 self.learn(from, version);
+                (self.stamp, self.is_behind) = (stamp, false);
                 self.reach(Access::Shared, host);
             }
             Message::Grant {
                 version,
+                stamp,
                 sharers,
                 writers,
                 has_data,
@@ -243,6 +315,7 @@ impl Page {
                     return Err(Stuck);
                 }
                 self.learn(host.me(), version);
+                (self.stamp, self.is_behind) = (stamp, false);
                 self.access = Access::Shared;
                 self.sharers = sharers.without(host.me());
                 self.writers = writers.without(host.me());
@@ -263,6 +336,23 @@ impl Page {
             Message::Lost => {
                 self.is_lost = true;
                 self.reach(Access::Invalid, host);
+            }
+            Message::Save { .. } if self.access != Access::Invalid => return Err(Stuck),
+            Message::Save { version } => {
+                let is_kept = host.store();
+                self.learn(from, version);
+                (self.stamp, self.is_behind) = (version, !is_kept);
+                host.send(from, Message::Saved { is_kept });
+            }
+            Message::Saved { .. } if self.safety != Safety::Sent => return Err(Stuck),
+            Message::Saved { is_kept } => {
+                self.stamp = self.version;
+                self.safety = if is_kept {
+                    Safety::Saved
+                } else {
+                    Safety::Refused
+                };
+                host.wake();
             }
         }
         Ok(())
@@ -314,16 +404,17 @@ impl Page {
         if self.access > left && !host.restrict(left) {
             return;
         }
-        self.access = left;
-        let version = self.version;
+        (self.access, self.safety) = (left, Safety::Saved);
+        let (version, stamp) = (self.version, self.stamp);
         for reader in self.readers.iter() {
-            host.send(reader, Message::Copy { version });
+            host.send(reader, Message::Copy { version, stamp });
         }
         self.sharers = self.sharers | core::mem::take(&mut self.readers);
         let Some(writer) = writer else { return };
         let sharers = core::mem::take(&mut self.sharers);
         let grant = Message::Grant {
             version: version.saturating_add(1),
+            stamp,
             sharers: sharers.without(writer),
             writers: core::mem::take(&mut self.writers).without(writer),
             has_data: !sharers.has(writer),
@@ -339,8 +430,22 @@ impl Page {
             access: self.access,
             version: self.version,
             given_to: self.given_to,
+            stamp: self.stamp,
+            is_behind: self.is_behind,
+            safety: match self.is_unsaved() {
+                true => Safety::Unsaved,
+                false => Safety::Saved,
+            },
             ..Self::default()
         };
+    }
+
+    /// Has a recovery tell all nodes that their contents are too old to go back to, if the page is not saved.
+    pub fn outdate_saves(&mut self) {
+        if self.is_unsaved() && !is_broken(Line::OutdatesSaves) {
+            self.version = self.version.saturating_add(1);
+            self.stamp = self.version;
+        }
     }
 
     /// What this node reports in a recovery, if it has ever heard of the page.
@@ -349,11 +454,15 @@ impl Page {
             Access::Invalid => self.given_to.map_or(Content::None, Content::GivenTo),
             Access::Shared | Access::Modified => Content::Valid,
         };
-        let version = self.version;
-        (version != 0).then_some(Holding { version, content })
+        (self.version != 0).then_some(Holding {
+            version: self.version,
+            content,
+            stamp: self.stamp,
+            is_behind: self.is_behind,
+        })
     }
 
-    /// Takes over the result of a recovery, at the leader and at the new owner.
+    /// Takes over the result of a recovery, at the leader and at the new owner; with two copies, at all members.
     pub fn assign(&mut self, me: NodeId, placement: Placement) {
         self.owner = placement.owner;
         self.version = placement.version;
@@ -363,29 +472,19 @@ impl Page {
             self.sharers = placement.sharers.without(me);
             self.access = self.access.max(Access::Shared);
         }
+        self.is_behind =
+            self.access == Access::Invalid && (self.is_behind || self.stamp < placement.stamp);
+        self.stamp = placement.stamp;
+        let is_single = self.stamp != 0 && placement.keepers.without(me).is_empty();
+        let is_alone = placement.owner == Some(me) && self.sharers.is_empty();
+        self.safety = match is_alone && (is_single || self.is_unsaved()) {
+            true => Safety::Unsaved,
+            false => Safety::Saved,
+        };
     }
 
     /// Ends a recovery.
     pub fn thaw(&mut self) {
         self.given_to = None;
     }
-}
-
-/// Lines that tests break, to show that the model checker finds it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Line {
-    WaitsForSharers,
-    UnmapsCopy,
-    WakesPrograms,
-    RemembersGrant,
-}
-
-#[cfg(test)]
-thread_local!(pub(super) static BROKEN: core::cell::Cell<Option<Line>> = const { core::cell::Cell::new(None) });
-
-fn is_broken(_line: Line) -> bool {
-    #[cfg(test)]
-    return BROKEN.get() == Some(_line);
-    #[cfg(not(test))]
-    false
 }

@@ -26,6 +26,8 @@ pub const FILE_SYSTEM: &str = "ssi_shm";
 pub const MOUNT_POINT: &str = "/run/ssi_shm";
 /// The extended attribute of a segment that has the [`Figures`] of its members.
 pub const FIGURES: &str = "user.ssi.figures";
+/// The extended attribute of a segment that has the number of its copies, as text.
+pub const COPIES: &str = "user.ssi.copies";
 /// Number of pages in [`Figures`].
 pub const HOT_PAGES: usize = 8;
 
@@ -159,6 +161,8 @@ unaligned! {
         pub leader: U16,
         /// 1 if a member has ever died. Its threads may have held locks.
         pub has_lost_member: U16,
+        /// 1 if members save what they have written on other members.
+        pub has_two_copies: U16,
     }
 
     /// Start of the answer to [`Op::Freeze`].
@@ -208,6 +212,8 @@ unaligned! {
         version: U64,
         /// 0 for [`Content::None`], the number of a node for [`Content::GivenTo`], anything else for [`Content::Valid`].
         content: U16,
+        stamp: U64,
+        is_behind: u8,
     }
 
     /// A [`Placement`].
@@ -217,6 +223,8 @@ unaligned! {
         version: U64,
         sharers: U32,
         owner: U16,
+        stamp: U64,
+        keepers: U32,
     }
 
     /// Start of [`Kind::SegmentPages`](crate::proto::wire::Kind). [`Record`]s follow.
@@ -232,6 +240,7 @@ unaligned! {
     pub struct Record {
         page: U64,
         version: U64,
+        stamp: U64,
         sharers: U32,
         writers: U32,
         node: U16,
@@ -267,6 +276,8 @@ unaligned! {
         pub node: U16,
         /// 1 if it leads the segment.
         pub is_leader: U16,
+        /// Number of copies that the segment has of each page.
+        pub copies: U16,
         /// Number of its open files.
         pub users: U32,
         /// Number of pages that its programs may only read.
@@ -275,6 +286,8 @@ unaligned! {
         pub modified: U64,
         /// Number of pages of which it knows that they are lost.
         pub lost: U64,
+        /// With two copies: number of pages of which no other node has the present contents.
+        pub unsaved: U64,
         /// How often its programs have needed a page from another node, or the right to write.
         pub faults: U64,
         /// Number of pages that it has received.
@@ -313,6 +326,8 @@ impl Change {
     pub const UNLINK: u32 = 1 << 10;
     /// Of the bytes that were reserved up to `start`, only those up to `end` were written.
     pub const UNRESERVE: u32 = 1 << 11;
+    /// Sets the number of copies to `end`.
+    pub const COPIES: u32 = 1 << 12;
 
     /// Whether it has one of these bits.
     pub fn has(&self, bits: u32) -> bool {
@@ -380,6 +395,9 @@ impl Description {
         if c.has(Change::UNRESERVE) && self.reserved_end == c.start {
             self.reserved_end = c.end;
         }
+        if c.has(Change::COPIES) {
+            self.has_two_copies.set((c.end.get() > 1).into());
+        }
         let (first, end) = self.attributes.apply(c);
         // Pages that are removed contain zeros, and are not lost any more. That can be noted only for the last ones.
         if first < end && end >= self.lost_below.get() {
@@ -393,6 +411,11 @@ impl Description {
         let offset = self.reserved_end.get().max(self.attributes.size.get());
         self.reserved_end.set(offset.saturating_add(bytes));
         offset
+    }
+
+    /// Number of copies of each page.
+    pub fn copies(&self) -> u16 {
+        1 + u16::from(self.has_two_copies.get() != 0)
     }
 
     /// The members.
@@ -428,6 +451,8 @@ impl Reported {
             page: page.into(),
             version: holding.version.into(),
             content: content.into(),
+            stamp: holding.stamp.into(),
+            is_behind: holding.is_behind.into(),
         }
     }
 
@@ -437,8 +462,12 @@ impl Reported {
             0 => Content::None,
             node => NodeId::new(node).map_or(Content::Valid, Content::GivenTo),
         };
-        let version = self.version.get();
-        Holding { version, content }
+        Holding {
+            version: self.version.get(),
+            content,
+            stamp: self.stamp.get(),
+            is_behind: self.is_behind != 0,
+        }
     }
 }
 
@@ -450,6 +479,8 @@ impl Assigned {
             version: placement.version.into(),
             sharers: placement.sharers.bits().into(),
             owner: placement.owner.map_or(0, NodeId::get).into(),
+            stamp: placement.stamp.into(),
+            keepers: placement.keepers.bits().into(),
         }
     }
 
@@ -459,6 +490,8 @@ impl Assigned {
             version: self.version.get(),
             owner: NodeId::new(self.owner.get()),
             sharers: Nodes::from_bits(self.sharers.get()),
+            stamp: self.stamp.get(),
+            keepers: Nodes::from_bits(self.keepers.get()),
         }
     }
 }
@@ -487,13 +520,18 @@ impl Record {
                 r.node.set(node.get());
                 (1 + u8::from(writes), 0)
             }
-            Message::Copy { version } => (3, version),
+            Message::Copy { version, stamp } => {
+                r.stamp.set(stamp);
+                (3, version)
+            }
             Message::Grant {
                 version,
+                stamp,
                 sharers,
                 writers,
                 has_data,
             } => {
+                r.stamp.set(stamp);
                 r.sharers.set(sharers.bits());
                 r.writers.set(writers.bits());
                 (4 + u8::from(has_data), version)
@@ -501,6 +539,8 @@ impl Record {
             Message::Invalidate { version } => (6, version),
             Message::Invalidated => (7, 0),
             Message::Lost => (8, 0),
+            Message::Save { version } => (9, version),
+            Message::Saved { is_kept } => (10 + u8::from(is_kept), 0),
         };
         r.kind = kind;
         r.version.set(version);
@@ -513,15 +553,16 @@ impl Record {
     /// [`Error::Length`], [`Error::Kind`], [`Error::Value`].
     pub fn take<'a>(bytes: &mut &'a [u8]) -> Result<Received<'a>, Error> {
         let (r, rest) = split::<Self>(bytes)?;
-        let (page, version) = (r.page.get(), r.version.get());
+        let (page, version, stamp) = (r.page.get(), r.version.get(), r.stamp.get());
         let message = match r.kind {
             1 | 2 => Message::Request {
                 node: NodeId::new(r.node.get()).ok_or(Error::Value)?,
                 writes: r.kind == 2,
             },
-            3 => Message::Copy { version },
+            3 => Message::Copy { version, stamp },
             4 | 5 => Message::Grant {
                 version,
+                stamp,
                 sharers: Nodes::from_bits(r.sharers.get()),
                 writers: Nodes::from_bits(r.writers.get()),
                 has_data: r.kind == 5,
@@ -529,6 +570,10 @@ impl Record {
             6 => Message::Invalidate { version },
             7 => Message::Invalidated,
             8 => Message::Lost,
+            9 => Message::Save { version },
+            10 | 11 => Message::Saved {
+                is_kept: r.kind == 11,
+            },
             _ => return Err(Error::Kind),
         };
         let has_page = r.is_followed_by_page != 0;

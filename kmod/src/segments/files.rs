@@ -17,7 +17,7 @@ use crate::dsm::wire::{
 };
 use crate::proto::wire;
 use crate::sys::prelude::*;
-use crate::sys::segment::{real_time_ns, Inode, Need, OpenSegment};
+use crate::sys::segment::{new_copies, real_time_ns, Inode, Need, OpenSegment};
 use crate::sys::task::now_ns;
 use crate::sys::work;
 use kernel::sync::Arc;
@@ -143,6 +143,7 @@ pub(super) fn create(name: Option<&Name>, mut attributes: Attributes) -> Result<
         epoch: next_ballot(0, mount.me).into(),
         members: Nodes::of(mount.me).bits().into(),
         leader: mount.me.get().into(),
+        has_two_copies: u16::from(new_copies() > 1).into(),
         ..Description::default()
     };
     let add = || {
@@ -170,6 +171,12 @@ fn request_change(
     change: &Change,
     names: [Option<&Name>; 2],
 ) -> Result<u64> {
+    // A new size or name must not outlive the data that was written before.
+    if let Some(segment) = segments::get(id)
+        .filter(|_| change.has(Change::EXTEND | Change::RESIZE | Change::PUNCH | Change::LINK))
+    {
+        pages::save_all(&segment)?;
+    }
     let [new, old] = names.map(|name| name.map_or(&[][..], |name| name.as_bytes()));
     let data: Data = joined(&[change.as_bytes(), new, old])?;
     let answer = patiently(|| leader::request(mount, id, Op::Change, &data))?;
@@ -218,6 +225,11 @@ pub(super) fn rename(
             }),
         }),
     }
+}
+
+/// The number of copies that a segment has of each page.
+pub(super) fn copies(id: u64) -> Result<u16> {
+    Ok(leader::find(&*Mount::get()?, id)?.copies())
 }
 
 /// The figures of all members of a segment.
@@ -294,6 +306,10 @@ impl OpenSegment for Use {
 
     fn wait(&self, page: u64, need: Need) -> Result {
         pages::wait(&self.0, page, need)
+    }
+
+    fn sync(&self) -> Result {
+        pages::sync(&self.0)
     }
 }
 

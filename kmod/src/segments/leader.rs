@@ -151,6 +151,13 @@ fn change(segment: &Segment, data: &[u8]) -> Result<Changed> {
             offset,
         });
     }
+    let is_new = state.others().is_empty() && state.pages.is_empty();
+    if change.has(Change::COPIES)
+        && !is_new
+        && change.end.get() != u64::from(state.meta.description.copies())
+    {
+        return Err(ENOTEMPTY);
+    }
     let mut meta = renamed(&state, change, names)?;
     let cut = meta.description.apply(change);
     let (others, cuts) = (state.others(), cut.0 < cut.1);

@@ -7,7 +7,7 @@ use super::pages::entry_of;
 use super::segment::{segments, Meta, Mount, Phase, Segment, State, MOUNT, MS};
 use crate::base::bytes::joined;
 use crate::dsm::nodes::Nodes;
-use crate::dsm::page::Access;
+use crate::dsm::page::{Access, Safety};
 use crate::dsm::wire::{Assigned, Attributes, Call, Figures, Frozen, HotPage, Name, Op, Reported};
 use crate::proto::id::NodeId;
 use crate::proto::wire;
@@ -91,6 +91,7 @@ fn about(segment: &Segment, from: NodeId, op: Op, call: &Call, data: &[u8]) -> R
             segment.set_meta(&mut state, meta)?;
             state.forget_pages(first, end);
             state.pages.values_mut().for_each(|entry| entry.page.thaw());
+            resume_saving(&mut state);
             state.enter(Phase::Installed);
             state.is_cutting = true;
             drop(state);
@@ -133,10 +134,7 @@ fn freeze(segment: &Segment, state: &mut State, call: &Call) -> Result<Data> {
         state.leavers = (Nodes::NONE, 0);
         // The requests for the pages ahead are dropped.
         *state.streams = Default::default();
-        state
-            .pages
-            .values_mut()
-            .for_each(|entry| entry.page.freeze());
+        freeze_pages(state);
         state.due_ns = now_ns() + ROUND_NS;
         segment.needs_upkeep();
     }
@@ -145,6 +143,37 @@ fn freeze(segment: &Segment, state: &mut State, call: &Call) -> Result<Data> {
         is_used: u32::from(state.users != 0).into(),
     };
     state.meta.write(frozen.as_bytes())
+}
+
+fn freeze_pages(state: &mut State) {
+    if !state.is_member() {
+        // An earlier round, which has failed, may have told it of pages.
+        state.forget_pages(0, u64::MAX);
+    }
+    state.saving.batch.take_back();
+    for (index, entry) in state.pages.iter_mut() {
+        entry.page.freeze();
+        // Programs may have written to it at any time, so its last save does not fit those of the other pages.
+        if entry.page.is_unsaved() && !state.saving.batch.pages().contains(index) {
+            entry.page.outdate_saves();
+        }
+    }
+}
+
+/// Has the pages saved that need it after a round. A node that is alone has no batch.
+fn resume_saving(state: &mut State) {
+    let (has_keeper, pages) = (state.keeper().is_some(), &state.pages);
+    let is_unsaved = |index| {
+        pages
+            .get(&index)
+            .is_some_and(|entry| entry.page.is_unsaved())
+    };
+    state
+        .saving
+        .batch
+        .remove(|index| !has_keeper || !is_unsaved(index));
+    state.saving.next_single = has_keeper.then_some(0);
+    state.saving.has_refused = false;
 }
 
 fn report(state: &State, mut next: u64) -> Result<Data> {
@@ -168,6 +197,7 @@ fn figures(segment: &Segment, state: &State) -> Figures {
     let mut f = Figures {
         node: segment.mount.me.get().into(),
         is_leader: u16::from(state.is_leader()).into(),
+        copies: state.meta.description.copies().into(),
         users: state.users.into(),
         ..*state.figures
     };
@@ -175,6 +205,7 @@ fn figures(segment: &Segment, state: &State) -> Figures {
         f.shared += u64::from(entry.page.access() == Access::Shared);
         f.modified += u64::from(entry.page.access() == Access::Modified);
         f.lost += u64::from(entry.page.is_lost());
+        f.unsaved += u64::from(entry.page.safety() != Safety::Saved);
         let mut page = HotPage {
             page: (*index).into(),
             waits: u64::from(entry.waits).into(),

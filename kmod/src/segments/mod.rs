@@ -12,7 +12,7 @@
 //! | `names` | the names of these segments |
 //! | `calls` | questions to other nodes |
 //! | `alive` | which nodes may be given up |
-//! | `pages`, `outbox` | page faults, and the messages about pages |
+//! | `pages`, `outbox` | page faults, the messages about pages, and their second copies |
 //! | `member` | the answers for which a node asks nobody else |
 //! | `round` | a round, at the node that has begun it |
 //! | `leader` | requests to the leader, on both sides |
@@ -61,6 +61,7 @@ pub const HANDLERS: SegmentHandlers = SegmentHandlers {
     create: files::create,
     rename: files::rename,
     change: files::change,
+    copies: files::copies,
     figures: files::figures,
     open: files::open,
     wake: futex::wake,

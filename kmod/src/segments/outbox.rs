@@ -19,6 +19,8 @@ const LONG_BYTES: usize = FRAME_BYTES + 2 * PAGE_BYTES;
 pub(super) struct Outbox {
     head: Pages,
     frame: Option<(NodeId, KVVec<u8>)>,
+    /// Whether its messages are [`Message::Save`].
+    saves: bool,
     has_failed: bool,
 }
 
@@ -27,6 +29,7 @@ impl Outbox {
         Self {
             head,
             frame: None,
+            saves: false,
             has_failed: false,
         }
     }
@@ -39,8 +42,13 @@ impl Outbox {
         message: Message,
         contents: Option<Folio<'_>>,
     ) {
-        let is_over = |frame: &(NodeId, KVVec<u8>)| frame.0 != to || frame.1.len() >= FRAME_BYTES;
-        if self.frame.as_ref().is_some_and(is_over) {
+        // The pages that are saved together have one frame for themselves, so that all arrive or none.
+        let saves = matches!(message, Message::Save { .. });
+        let is_over =
+            |frame: &(NodeId, KVVec<u8>)| frame.0 != to || !saves && frame.1.len() >= FRAME_BYTES;
+        if core::mem::replace(&mut self.saves, saves) != saves
+            || self.frame.as_ref().is_some_and(is_over)
+        {
             self.flush();
         }
         let (_, frame) = self.frame.get_or_insert((to, KVVec::new()));

@@ -3,6 +3,8 @@
 //! Runs the protocol for the pages of a segment: for page faults, for frames of other nodes, and when programs have had
 //! their turn.
 
+mod saving;
+
 use super::outbox::Outbox;
 use super::segment::{segments, Entry, Mount, Phase, Segment, State, MS};
 use crate::dsm::page::{Access, Event, Host, Message, Page};
@@ -15,6 +17,8 @@ use crate::sys::task::now_ns;
 use crate::sys::wait::{Until, Woken};
 use crate::sys::work::{self, Thread};
 
+pub(super) use saving::{begin_save, save_all, sync};
+
 /// How long programs wait for a segment that is stopped. Afterwards they get errors until it runs again.
 const STOPPED_NS: u64 = 600_000 * MS;
 /// How long a program waits for a page before it has the segment repaired, ms.
@@ -23,6 +27,8 @@ const UNANSWERED_MS: u32 = 60_000;
 const PINNED_NS: u64 = 5_000 * MS;
 /// The shortest and the longest pause before the turns are looked at again, ns.
 const LOOK_NS: (u64, u64) = (MS / 20, 2 * MS);
+/// In the turns, this stands for the pages that are saved together.
+const SAVING: u64 = u64::MAX;
 
 /// One page of this node, as the protocol sees it.
 struct OnPage<'a> {
@@ -63,7 +69,7 @@ impl Host for OnPage<'_> {
         folio.is_none_or(|folio| folio.restrict(to == Access::Shared, self.minds_pins))
     }
 
-    /// Whoever has asked for the page has allocated it.
+    /// Whoever has asked for the page has allocated it. Only the contents that another node saves may find no memory.
     fn store(&mut self) -> bool {
         self.figures.received += u64::from(!self.received.is_empty());
         let Ok(folio) = self.inode.allocate(self.index) else {
@@ -152,6 +158,7 @@ impl Steps<'_> {
             return;
         };
         let busy_ns = self.now_ns.saturating_sub(entry.busy_since_ns);
+        let is_save = matches!(event, Event::Received(_, Message::Save { .. }));
         let sent = state.figures.sent.get();
         let mut host = OnPage {
             me,
@@ -162,7 +169,7 @@ impl Steps<'_> {
             index,
             received,
             // The turn of a program that waits begins with its own page fault.
-            offers: state.phase == Phase::Running && !entry.habit.is_awaited(),
+            offers: state.phase == Phase::Running && !is_save && !entry.habit.is_awaited(),
             minds_pins: entry.busy_since_ns == 0 || busy_ns < PINNED_NS,
             has_arrived: false,
         };
@@ -184,9 +191,20 @@ impl Steps<'_> {
         if let left_ns @ 1.. = entry.habit.held_for_ns(self.now_ns) {
             return Some(left_ns);
         }
+        if entry.page.is_unsaved() {
+            self.state.saving.batch.add(index);
+            self.save_soon();
+            return Some(LOOK_NS.1);
+        }
         self.step(index, Event::Serve, &[]);
+        let is_busy = self.state.pages.get(&index)?.page.is_demanded();
+        self.note_busy(index, is_busy)
+    }
+
+    /// Notes whether a page could not be taken from programs. If so, returns for how long that has been the case.
+    fn note_busy(&mut self, index: u64, is_busy: bool) -> Option<u64> {
         let entry = self.state.pages.get_mut(&index)?;
-        if !entry.page.is_demanded() {
+        if !is_busy {
             entry.busy_since_ns = 0;
             return None;
         }
@@ -196,19 +214,24 @@ impl Steps<'_> {
         Some(self.now_ns.saturating_sub(entry.busy_since_ns))
     }
 
-    /// The same, but what has to wait is left to [`end_turns`].
+    /// Like [`Steps::serve`], but what has to wait is left to [`end_turns`].
     fn serve_soon(&mut self, index: u64) {
-        let waiting = self
-            .serve(index)
-            .and_then(|_| self.state.pages.get_mut(&index));
-        let Some(entry) = waiting.filter(|e| !e.is_in_turns) else {
-            return;
-        };
+        let waiting = self.serve(index).and_then(|_| self.state.pages.get(&index));
+        if waiting.is_some_and(|entry| !entry.is_in_turns) && self.add_turn(index) {
+            if let Some(entry) = self.state.pages.get_mut(&index) {
+                entry.is_in_turns = true;
+            }
+        }
+    }
+
+    /// Has [`end_turns`] look at a page. Returns whether there was memory for that.
+    fn add_turn(&mut self, index: u64) -> bool {
         let mount = &self.segment.mount;
         let add = |segment| mount.turns.lock().push((segment, index), GFP_KERNEL).ok();
-        entry.is_in_turns = self.segment.shared().and_then(add).is_some();
-        self.has_failed |= !entry.is_in_turns;
+        let is_added = self.segment.shared().and_then(add).is_some();
+        self.has_failed |= !is_added;
         mount.new_turns.ring();
+        is_added
     }
 
     /// Asks for a page that nobody waits for, and for which the caller has allocated memory.
@@ -268,6 +291,12 @@ pub(super) fn obtain(segment: &Segment, state: &mut State, index: u64, need: Nee
         return Err(ENXIO);
     }
     let access = access_for(need);
+    if need.writes() && state.has_two_copies() {
+        return with_steps(segment, state, |steps| {
+            steps.obtain(index, access)?;
+            steps.admit_write(index)
+        });
+    }
     // Most page faults end here, without a step of the protocol.
     match state.pages.get(&index) {
         Some(entry) if entry.page.access() >= access => return Ok(()),
@@ -382,6 +411,7 @@ pub(super) fn frame(peer: NodeId, payload: &[u8]) -> Result {
         return Ok(());
     }
     with_steps(&segment, &mut state, |steps| {
+        steps.has_failed = steps.prepare_for_batch(rest).is_err();
         while !rest.is_empty() && !steps.has_failed {
             let taken = Record::take(&mut rest).map_err(Error::from);
             let r = taken.and_then(|r| steps.entry(r.page).map(|_| r));
@@ -391,6 +421,9 @@ pub(super) fn frame(peer: NodeId, payload: &[u8]) -> Result {
                 Event::Received(peer, r.message),
                 r.data.unwrap_or_default(),
             );
+            if matches!(r.message, Message::Saved { .. }) && !steps.has_failed {
+                steps.confirm(peer, r.page);
+            }
             steps.serve_soon(r.page);
         }
         match steps.has_failed {
@@ -403,6 +436,11 @@ pub(super) fn frame(peer: NodeId, payload: &[u8]) -> Result {
 /// Passes a page on if programs have had their turn. Otherwise returns how long that will take.
 fn end_turn(segment: &Segment, index: u64) -> Option<u64> {
     let mut state = segment.state.lock();
+    if index == SAVING {
+        let left_ns = with_steps(segment, &mut state, |steps| steps.save());
+        state.saving.is_in_turns = left_ns.is_some();
+        return left_ns;
+    }
     let left_ns = match state.phase {
         Phase::Running | Phase::Installed => {
             with_steps(segment, &mut state, |steps| steps.serve(index))

@@ -4,7 +4,7 @@
 //!
 //! 1. `Freeze`: all members stop the protocol. Each answers with the members that it knows, which may be more.
 //! 2. `Report`: they say which pages they have. [`crate::dsm::recovery`] finds the owners.
-//! 3. `Assign`: the owners and the leader learn that.
+//! 3. `Assign`: the owners and the leader learn that; all members, if the segment has two copies.
 //! 4. `Install`: all learn the new members. Nodes that no longer use the segment drop it, unless they have the only copy
 //!    of a page.
 //! 5. `Go`: programs go on.
@@ -17,7 +17,7 @@ use super::calls::{self, Data};
 use super::member::{self, PAGES_AT_ONCE};
 use super::segment::{Meta, Segment};
 use crate::dsm::nodes::Nodes;
-use crate::dsm::recovery::Tally;
+use crate::dsm::recovery::{Saves, Tally};
 use crate::dsm::wire::{next_ballot, Assigned, Call, Change, Frozen, Op, Reported};
 use crate::link;
 use crate::proto::id::{NodeId, MAX_NODE};
@@ -173,7 +173,11 @@ impl Round<'_> {
     fn complete(&mut self, change: Option<&Change>) -> Result {
         let d = &mut self.meta.description;
         let dead = d.members() - self.survivors;
-        if d.leader().is_some_and(|leader| dead.has(leader)) {
+        let saves = match d.copies() {
+            1 => Saves::None,
+            _ => Saves::after(dead),
+        };
+        if saves != Saves::Known && d.leader().is_some_and(|leader| dead.has(leader)) {
             d.lost_below
                 .set(d.lost_below.get().max(d.attributes.pages()));
         }
@@ -197,7 +201,7 @@ impl Round<'_> {
         let is_needed = !self.users.is_empty() || !self.meta.names.is_empty();
         let stay = self.users.with(self.me);
         let members = match is_needed {
-            true => stay | self.place_pages(stay, cut, dead)?,
+            true => stay | self.place_pages(stay, cut, dead, saves)?,
             false => Nodes::NONE,
         };
         let d = &mut self.meta.description;
@@ -241,22 +245,34 @@ impl Round<'_> {
     }
 
     /// Finds an owner for each page outside `cut`, and tells it. Returns the owners.
-    fn place_pages(&self, stay: Nodes, cut: (u64, u64), dead: Nodes) -> Result<Nodes> {
+    fn place_pages(
+        &self,
+        stay: Nodes,
+        cut: (u64, u64),
+        dead: Nodes,
+        saves: Saves,
+    ) -> Result<Nodes> {
         let tallies = self.tallies()?;
         let placements = || {
             let kept = tallies
                 .iter()
                 .filter(|(page, _)| !(cut.0..cut.1).contains(*page));
-            kept.map(|(page, tally)| (*page, tally.placement(self.survivors, stay)))
+            kept.map(|(page, tally)| (*page, tally.placement(self.survivors, stay, saves)))
         };
         let owners: Nodes = placements().filter_map(|(_, p)| p.owner).collect();
         let mut batch = KVVec::new();
-        for node in self.in_order(owners) {
-            let mut theirs = placements().filter(|(_, p)| node == self.me || p.owner == Some(node));
+        let hear_all = match saves {
+            Saves::None => Nodes::of(self.me),
+            Saves::Known | Saves::Unknown => stay | owners,
+        };
+        for node in self.in_order(owners | hear_all) {
+            let mut theirs =
+                placements().filter(|(_, p)| hear_all.has(node) || p.owner == Some(node));
             loop {
                 batch.clear();
                 for (page, mut placement) in theirs.by_ref().take(PAGES_AT_ONCE) {
                     placement.sharers = placement.sharers & (stay | owners);
+                    placement.keepers = placement.keepers & (stay | owners);
                     batch.push(Assigned::new(page, placement), GFP_KERNEL)?;
                 }
                 if batch.is_empty() {
@@ -271,8 +287,12 @@ impl Round<'_> {
                 0 => "",
                 _ => ", and so are those that no other node has touched",
             };
+            let undone = match saves {
+                Saves::Known => "what it had not saved is undone; ",
+                Saves::None | Saves::Unknown => "",
+            };
             pr_warn!(
-                "segment {}: goes on without {node}; {lost} pages that only a dead node had are lost{more}\n",
+                "segment {}: goes on without {node}; {undone}{lost} pages that only a dead node had are lost{more}\n",
                 self.segment.id
             );
         }

@@ -5,6 +5,7 @@
 use super::calls::{self, Data};
 use super::names::Names;
 use crate::base::bytes::joined;
+use crate::dsm::batch::Batch;
 use crate::dsm::habits::Habit;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::page::Page;
@@ -210,6 +211,20 @@ pub(super) struct Entry {
     pub(super) is_in_turns: bool,
 }
 
+/// What this node has to save of a segment with two copies.
+#[derive(Default)]
+pub(super) struct Saving {
+    pub(super) batch: Batch,
+    /// When the batch was sent, or the last one was confirmed.
+    pub(super) since_ns: u64,
+    /// From where on to look for pages that the last round has left without a second copy.
+    pub(super) next_single: Option<u64>,
+    /// Whether it is in [`Mount::turns`].
+    pub(super) is_in_turns: bool,
+    /// Whether a keeper had no room for a page since the last round.
+    pub(super) has_refused: bool,
+}
+
 pub(super) struct State {
     me: NodeId,
     pub(super) phase: Phase,
@@ -220,6 +235,7 @@ pub(super) struct State {
     /// Number of open files.
     pub(super) users: u32,
     pub(super) streams: KBox<Streams>,
+    pub(super) saving: KBox<Saving>,
     /// Number of pages that were sent since the thread of upkeep has looked at it.
     pub(super) lately_sent: u64,
     /// When it stopped running; 0 while it runs.
@@ -254,6 +270,17 @@ impl State {
         self.meta.description.leader() == Some(self.me)
     }
 
+    pub(super) fn has_two_copies(&self) -> bool {
+        self.meta.description.copies() > 1
+    }
+
+    /// The member on which this node saves what its programs write, if any.
+    pub(super) fn keeper(&self) -> Option<NodeId> {
+        self.others()
+            .next_after(self.me)
+            .filter(|_| self.has_two_copies())
+    }
+
     fn is_leaving(&self) -> bool {
         self.users == 0 && !self.others().is_empty()
     }
@@ -284,6 +311,12 @@ impl State {
             self.stopped_ns = now_ns();
         }
     }
+}
+
+/// Not inlined, so that large values do not add up on the stack.
+#[inline(never)]
+fn boxed_default<T: Default>() -> Result<KBox<T>> {
+    Ok(KBox::new(T::default(), GFP_KERNEL)?)
 }
 
 /// A segment on this node.
@@ -324,7 +357,8 @@ impl Segment {
             meta,
             pages: RBTree::new(),
             users: 0,
-            streams: KBox::new(Streams::default(), GFP_KERNEL)?,
+            streams: boxed_default()?,
+            saving: boxed_default()?,
             lately_sent: 0,
             stopped_ns: now_ns,
             // Until then, a program has opened it.
@@ -332,7 +366,7 @@ impl Segment {
             unused_ns: now_ns,
             is_cutting: false,
             leavers: (Nodes::NONE, 0),
-            figures: KBox::new(Figures::default(), GFP_KERNEL)?,
+            figures: boxed_default()?,
         };
         let (inode, of_segment) = (Inode::get(&mount.mounted, attributes)?, mount.clone());
         let segment = Arc::pin_init(
@@ -423,6 +457,7 @@ impl Segment {
             state.pages = RBTree::new();
             let mut meta = Meta::default();
             meta.description.attributes = state.meta.description.attributes;
+            meta.description.has_two_copies = state.meta.description.has_two_copies;
             // No name is added, so this needs no memory.
             let _ = self.set_meta(&mut state, meta);
         }

@@ -32,8 +32,8 @@ const STREAMING_NS: u64 = 20_000 * MS;
 const REPAIR_NS: u64 = 100 * MS;
 /// The shortest and the longest pause before a node asks again whether it may leave.
 const LEAVE_NS: (u64, u64) = (100 * MS, 30_000 * MS);
-/// How often to look for mutexes of dead threads.
-const ORPHANS_NS: u64 = 1_000 * MS;
+/// How often to look for mutexes of dead threads, and to save a segment with two copies.
+const USED_NS: u64 = 1_000 * MS;
 /// How often the leader looks whether the pages of a member that leaves have arrived.
 const COLLECT_NS: u64 = 5 * MS;
 /// Number of these pages that it asks for at a time.
@@ -77,6 +77,8 @@ pub(super) fn run(mount: &Mount) {
 fn tend(segment: &Segment) -> Option<u64> {
     let mut state = segment.state.lock();
     let sent = core::mem::take(&mut state.lately_sent);
+    pages::begin_save(segment, &mut state);
+    let has_keeper = state.keeper().is_some();
     let unused_ns = now_ns().saturating_sub(state.unused_ns);
     let (is_member, is_used, ballot) = (state.is_member(), state.users != 0, state.ballot);
     let (is_leader, others) = (state.is_leader(), state.others());
@@ -94,10 +96,12 @@ fn tend(segment: &Segment) -> Option<u64> {
             Some(REPAIR_NS + work::random_nonzero() % (2 * REPAIR_NS))
         }
         _ if has_leavers => Some(collect(segment)),
-        _ if is_used => has_orphans.then(|| {
-            futex::release_orphans(segment);
-            ORPHANS_NS
-        }),
+        _ if is_used => {
+            if has_orphans {
+                futex::release_orphans(segment);
+            }
+            (has_orphans || has_keeper).then_some(USED_NS)
+        }
         _ if others.is_empty() && has_name => None,
         _ if others.is_empty() => {
             if let Some(_leading) = segment.leading.try_lock() {

@@ -45,6 +45,7 @@ enum {
 	SSI_CHANGE_APPEND = 1 << 7,
 	SSI_CHANGE_PUNCH = 1 << 8,
 	SSI_CHANGE_UNRESERVE = 1 << 11,
+	SSI_CHANGE_COPIES = 1 << 12,
 };
 
 /* How a page is needed: Need in sys/segment.rs. */
@@ -64,12 +65,14 @@ int ssi_rs_segment_create(const struct ssi_segment_name *name, struct ssi_segmen
 int ssi_rs_segment_rename(u64 id, const struct ssi_segment_name *from, const struct ssi_segment_name *to,
 			  u64 replaced, bool is_directory);
 int ssi_rs_segment_change(u64 id, const struct ssi_segment_change *change, u64 *offset);
+int ssi_rs_segment_copies(u64 id, u16 *copies);
 int ssi_rs_segment_figures(u64 id, void *to, size_t *bytes);
 int ssi_rs_segment_open(u64 id, void **use);
 void ssi_rs_segment_close(void *use);
 int ssi_rs_segment_try(void *use, u64 page, u32 need);
 void ssi_rs_segment_read_ahead(void *use, u64 page, u32 need);
 int ssi_rs_segment_wait(void *use, u64 page, u32 need);
+int ssi_rs_segment_sync(void *use);
 void ssi_rs_segment_wake(u64 id, u64 offset, u32 count, u32 bitset);
 void ssi_rs_segment_wake_missed(void);
 
@@ -107,6 +110,7 @@ int ssi_segment_register(void);
 void ssi_segment_unregister(void);
 struct file *ssi_segment_reopen(u64 id, const char *name, const char *top, int flags);
 int ssi_segment_is_device(u32 major, u32 minor);
+u32 ssi_segment_new_copies(void);
 s64 ssi_segment_now_ns(void);
 struct folio *ssi_segment_find_page(struct inode *inode, u64 index);
 struct folio *ssi_segment_get_page(struct inode *inode, u64 index);

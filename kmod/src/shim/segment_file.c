@@ -117,7 +117,7 @@ static ssize_t write_iter(struct kiocb *call, struct iov_iter *from)
 	if (n > 0 && (call->ki_pos > i_size_read(inode) || inode_get_mtime_sec(inode) != ktime_get_real_seconds()))
 		c.what |= SSI_CHANGE_EXTEND;
 	c.end = call->ki_pos;
-	return (c.what ? change(inode, &c, NULL) : 0) ?: n;
+	return (c.what ? change(inode, &c, NULL) : 0) ?: n > 0 ? generic_write_sync(call, n) : n;
 }
 
 /* Fills the bytes from `start` up to `end` with zeros. They lie in one page. */
@@ -156,6 +156,12 @@ static long fallocate(struct file *f, int mode, loff_t start, loff_t length)
 	return mode ? 0 : inode_newsize_ok(inode, c.end) ?: change(inode, &c, NULL);
 }
 
+/* Also for msync(2). All pages are saved together, so the range does not matter. */
+static int sync(struct file *f, loff_t start, loff_t end, int only_data)
+{
+	return ssi_rs_segment_sync(f->private_data);
+}
+
 /* Locks would hold on one node only, and programs would not notice. */
 static int no_lock(struct file *f, int command, struct file_lock *lock)
 {
@@ -172,7 +178,7 @@ const struct file_operations ssi_segment_file_fops = {
 	.splice_write = iter_file_splice_write,
 	.llseek = generic_file_llseek,
 	.fallocate = fallocate,
-	.fsync = noop_fsync,
+	.fsync = sync,
 	.lock = no_lock,
 	.flock = no_lock,
 };
@@ -240,4 +246,33 @@ static const struct xattr_handler figures = {
 	.get = get_figures,
 };
 
-const struct xattr_handler *const ssi_segment_xattrs[] = { &figures, NULL };
+static int get_copies(const struct xattr_handler *handler, struct dentry *dentry, struct inode *inode,
+		      const char *name, void *to, size_t bytes)
+{
+	u16 count;
+	int r = S_ISREG(inode->i_mode) ? ssi_rs_segment_copies(inode->i_ino, &count) : -ENODATA;
+
+	if (!r && bytes)
+		*(char *)to = '0' + count;
+	return r ?: 1;
+}
+
+static int set_copies(const struct xattr_handler *handler, struct mnt_idmap *idmap, struct dentry *dentry,
+		      struct inode *inode, const char *name, const void *value, size_t bytes, int flags)
+{
+	struct ssi_segment_change c = { .what = SSI_CHANGE_COPIES };
+	const char *text = value;
+
+	if (!S_ISREG(inode->i_mode) || bytes != 1 || (*text != '1' && *text != '2'))
+		return -EINVAL;
+	c.end = *text - '0';
+	return change(inode, &c, NULL);
+}
+
+static const struct xattr_handler copies = {
+	.name = "user.ssi.copies",
+	.get = get_copies,
+	.set = set_copies,
+};
+
+const struct xattr_handler *const ssi_segment_xattrs[] = { &figures, &copies, NULL };

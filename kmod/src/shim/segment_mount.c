@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
-/* The file system of segments: its one superblock on this node, and its size limit. */
+/* The file system of segments: its one superblock on this node, and its options. */
 #include <linux/fs_context.h>
 #include <linux/fs_parser.h>
 #include <linux/mm.h>
 #include <linux/module.h>
 #include <linux/namei.h>
 #include <linux/seq_file.h>
+#include <linux/slab.h>
 #include <linux/statfs.h>
 #include "segment.h"
 
@@ -14,6 +15,13 @@ struct super_block *ssi_segment_sb;
 static dev_t device;
 static atomic_long_t used_pages;
 static unsigned long limit_pages;
+static u32 new_copies;
+
+/* The options of a call to mount(2); 0 for those that it does not name. */
+struct options {
+	unsigned long pages;
+	u32 copies;
+};
 
 /* Counts a page against the limit of this node, unless that is reached. */
 bool ssi_segment_charge(void)
@@ -34,6 +42,11 @@ u64 ssi_segment_limit_bytes(void)
 	return (u64)READ_ONCE(limit_pages) << PAGE_SHIFT;
 }
 
+u32 ssi_segment_new_copies(void)
+{
+	return READ_ONCE(new_copies);
+}
+
 /* Whether this is the device of the file system. */
 int ssi_segment_is_device(u32 major, u32 minor)
 {
@@ -51,7 +64,7 @@ static int statfs(struct dentry *dentry, struct kstatfs *s)
 
 static int show_options(struct seq_file *m, struct dentry *root)
 {
-	seq_printf(m, ",size=%lluk", ssi_segment_limit_bytes() >> 10);
+	seq_printf(m, ",size=%lluk,copies=%u", ssi_segment_limit_bytes() >> 10, ssi_segment_new_copies());
 	return 0;
 }
 
@@ -61,12 +74,18 @@ static const struct super_operations super_ops = {
 	.drop_inode = inode_just_drop,
 };
 
-/* The option `size`, in pages, is kept in place of a pointer. */
 static int parse_param(struct fs_context *fc, struct fs_parameter *param)
 {
+	struct options *options = fc->fs_private;
 	unsigned long long bytes;
 	char *rest;
 
+	if (!strcmp(param->key, "copies")) {
+		if (param->type != fs_value_is_string || kstrtou32(param->string, 10, &options->copies) ||
+		    options->copies < 1 || options->copies > 2)
+			return invalfc(fc, "copies must be 1 or 2");
+		return 0;
+	}
 	if (strcmp(param->key, "size"))
 		return -ENOPARAM;
 	if (param->type != fs_value_is_string)
@@ -74,14 +93,18 @@ static int parse_param(struct fs_context *fc, struct fs_parameter *param)
 	bytes = memparse(param->string, &rest);
 	if (*rest || !bytes || bytes > SSI_SEGMENT_MAX_BYTES)
 		return invalfc(fc, "bad size: %s", param->string);
-	fc->fs_private = (void *)(unsigned long)DIV_ROUND_UP(bytes, PAGE_SIZE);
+	options->pages = DIV_ROUND_UP(bytes, PAGE_SIZE);
 	return 0;
 }
 
 static int reconfigure(struct fs_context *fc)
 {
-	if (fc->fs_private)
-		WRITE_ONCE(limit_pages, (unsigned long)fc->fs_private);
+	const struct options *options = fc->fs_private;
+
+	if (options->pages)
+		WRITE_ONCE(limit_pages, options->pages);
+	if (options->copies)
+		WRITE_ONCE(new_copies, options->copies);
 	return 0;
 }
 
@@ -112,6 +135,7 @@ static int fill_super(struct super_block *sb, struct fs_context *fc)
 	sb->s_d_flags |= DCACHE_DONTCACHE;
 	set_default_d_op(sb, &ssi_segment_dops);
 	limit_pages = totalram_pages() / 2;
+	new_copies = 1;
 	reconfigure(fc);
 	WRITE_ONCE(ssi_segment_sb, sb);
 	WRITE_ONCE(device, sb->s_dev);
@@ -130,7 +154,13 @@ static int get_tree(struct fs_context *fc)
 	return get_tree_single(fc, fill_super);
 }
 
+static void free_context(struct fs_context *fc)
+{
+	kfree(fc->fs_private);
+}
+
 static const struct fs_context_operations context_ops = {
+	.free = free_context,
 	.parse_param = parse_param,
 	.get_tree = get_tree,
 	.reconfigure = reconfigure,
@@ -139,7 +169,8 @@ static const struct fs_context_operations context_ops = {
 static int init_context(struct fs_context *fc)
 {
 	fc->ops = &context_ops;
-	return 0;
+	fc->fs_private = kzalloc(sizeof(struct options), GFP_KERNEL);
+	return fc->fs_private ? 0 : -ENOMEM;
 }
 
 /* Also called if fill_super() has failed. */

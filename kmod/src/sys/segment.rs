@@ -36,6 +36,7 @@ unsafe extern "C" {
     fn ssi_segment_unmap(inode: *mut bindings::inode);
     fn ssi_segment_cut(inode: *mut bindings::inode, first: u64, end: u64);
     safe fn ssi_segment_is_device(major: u32, minor: u32) -> c_int;
+    safe fn ssi_segment_new_copies() -> u32;
     safe fn ssi_segment_now_ns() -> i64;
     safe fn ssi_segment_futex_wake(segment: u64, offset: u64, count: u32, bitset: u32) -> u32;
     safe fn ssi_segment_futex_recheck(segment: u64);
@@ -84,6 +85,8 @@ pub trait OpenSegment: Send + Sync {
     fn read_ahead(&self, page: u64, need: Need);
     /// Waits for a while, until it is worth trying again.
     fn wait(&self, page: u64, need: Need) -> Result;
+    /// Waits until what was written has its second copy, if the segment has two.
+    fn sync(&self) -> Result;
 }
 
 /// The functions that handle calls from the file system. All but `wake_missed` may sleep.
@@ -99,6 +102,7 @@ pub struct SegmentHandlers {
     pub create: fn(Option<&Name>, Attributes) -> Result<Attributes>,
     pub rename: fn(u64, Option<&Name>, Option<&Name>, u64, bool) -> Result,
     pub change: fn(u64, &Change) -> Result<u64>,
+    pub copies: fn(u64) -> Result<u16>,
     pub figures: fn(u64) -> Result<KVec<Figures>>,
     pub open: fn(u64) -> Result<Arc<dyn OpenSegment>>,
     pub wake: fn(u64, u64, u32, u32),
@@ -312,6 +316,11 @@ pub fn reopen(id: u64, name: &[u8], top: &str, flags: u32) -> Result<Held> {
 /// Whether files of this device are segments.
 pub fn is_device((major, minor): (u32, u32)) -> bool {
     ssi_segment_is_device(major, minor) != 0
+}
+
+/// The number of copies for new segments: the mount option `copies`.
+pub fn new_copies() -> u32 {
+    ssi_segment_new_copies()
 }
 
 /// The time of day, ns since 1970.

@@ -13,18 +13,24 @@ fn node(n: u16) -> NodeId {
 }
 
 fn messages() -> Vec<Message> {
-    let (node, version) = (node(31), 7);
+    let (node, version, stamp) = (node(31), 7, 4);
     let both = [false, true].map(|yes| {
         let grant = Message::Grant {
             version,
+            stamp,
             sharers: Nodes::from_bits(6),
             writers: Nodes::from_bits(24),
             has_data: yes,
         };
-        [Message::Request { node, writes: yes }, grant]
+        [
+            Message::Request { node, writes: yes },
+            grant,
+            Message::Saved { is_kept: yes },
+        ]
     });
     let others = [
-        Message::Copy { version },
+        Message::Copy { version, stamp },
+        Message::Save { version },
         Message::Invalidate { version },
         Message::Invalidated,
         Message::Lost,
@@ -61,6 +67,8 @@ fn messages_are_read_as_they_were_written() {
         let holding = Holding {
             version: 3,
             content,
+            stamp: 2,
+            is_behind: content == Content::None,
         };
         assert_eq!(Reported::new(1, holding).holding(), holding);
     }
@@ -70,6 +78,8 @@ fn messages_are_read_as_they_were_written() {
             version: 3,
             owner,
             sharers,
+            stamp: 2,
+            keepers: Nodes::from_bits(14),
         };
         assert_eq!(Assigned::new(1, placement).placement(), placement);
     }

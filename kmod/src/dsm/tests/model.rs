@@ -2,17 +2,53 @@
 
 //! A model checker. It runs the module's own [`Page`] and [`Tally`] in every order of events: on three nodes, each of which
 //! reads or writes one page twice. Messages keep their order only between two nodes. At any one moment a node may
-//! crash, or a recovery may begin without a crash, as it does when a node joins.
+//! crash, or a recovery may begin without a crash, as it does when a node joins. A segment with two copies may
+//! also be saved at any moment. With one operation on each node, it is checked with two such faults.
 
+use crate::dsm::broken::{Line, BROKEN};
 use crate::dsm::nodes::Nodes;
-use crate::dsm::page::{Access, Event, Host, Line, Message, Page, BROKEN};
-use crate::dsm::recovery::{Placement, Tally};
+use crate::dsm::page::{Access, Event, Host, Message, Page, Safety};
+use crate::dsm::recovery::{Saves, Tally};
 use crate::proto::id::NodeId;
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 const NODES: usize = 3;
-const OPERATIONS: u8 = 2;
+
+#[derive(Clone, Copy, Hash, Debug)]
+struct Rules {
+    has_two_copies: bool,
+    /// Operations of each node.
+    operations: u8,
+    /// Crashes and recoveries without one.
+    faults: u8,
+    /// Whether the leader has written while it was alone, and the others join at the beginning.
+    begins_alone: bool,
+    /// Whether a keeper may be without memory.
+    may_refuse: bool,
+}
+
+const ONE_COPY: Rules = Rules {
+    has_two_copies: false,
+    operations: 2,
+    faults: 1,
+    begins_alone: false,
+    may_refuse: false,
+};
+const TWO_COPIES: Rules = Rules {
+    has_two_copies: true,
+    ..ONE_COPY
+};
+const TWO_FAULTS: Rules = Rules {
+    operations: 1,
+    faults: 2,
+    may_refuse: true,
+    ..TWO_COPIES
+};
+const JOINING: Rules = Rules {
+    begins_alone: true,
+    ..TWO_FAULTS
+};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Violation {
@@ -24,8 +60,10 @@ enum Violation {
     LostWakeUp,
     /// Events can repeat for ever.
     NoProgress,
-    /// A page is lost that no crashed node could write to.
+    /// A page is lost that no crashed node could write to, or that should have had a second copy.
     NeedlessLoss,
+    /// A page goes back behind what another node has seen, or what was saved.
+    LostWrite,
     /// A node gets a message that the protocol does not allow.
     Stuck,
 }
@@ -35,8 +73,10 @@ struct Node {
     page: Page,
     /// What the page tables allow.
     mapped: Access,
-    /// Whether its copy has what was written last.
-    is_current: bool,
+    /// The number of the write whose result its copy has. With one copy, all but the last one have 0.
+    value: u8,
+    /// Whether the page is in its [`Batch`](crate::dsm::batch::Batch).
+    is_in_batch: bool,
     left: u8,
     /// The operation that its program has begun.
     needs: Option<Access>,
@@ -49,20 +89,23 @@ struct Node {
     is_entitled: bool,
 }
 
-#[derive(Clone, Copy, Hash, PartialEq, Eq, Debug)]
-enum Stage {
-    Before,
-    Recovering,
-    After,
-}
-
 #[derive(Clone, Hash, Debug)]
 struct World {
     nodes: [Node; NODES],
-    /// Sender, receiver, message, and whether its data is current. Sorted by sender and receiver.
-    wires: Vec<(usize, usize, Message, bool)>,
+    /// Sender, receiver, message, and its data. Sorted by sender and receiver.
+    wires: Vec<(usize, usize, Message, u8)>,
     leader: usize,
-    stage: Stage,
+    /// With the faults that are left.
+    rules: Rules,
+    is_recovering: bool,
+    /// The nodes that have crashed since the last recovery.
+    crashed: Nodes,
+    /// The value that was written last.
+    latest: u8,
+    /// The last value that another node has got, or that was saved.
+    promised: u8,
+    /// Whether the page may lack a second copy, because a node has joined, has died or had no memory.
+    may_be_single: bool,
 }
 
 fn id(node: usize) -> NodeId {
@@ -73,8 +116,8 @@ fn id(node: usize) -> NodeId {
 struct On<'a> {
     world: &'a mut World,
     node: usize,
-    /// Whether the data of the received message is current.
-    received: bool,
+    /// The data of the received message; none if there is no memory for it.
+    received: Option<u8>,
 }
 
 impl Host for On<'_> {
@@ -94,7 +137,7 @@ impl Host for On<'_> {
             w.nodes[to].is_entitled = true;
         }
         if !w.nodes[to].is_dead && !w.nodes[to].is_frozen {
-            let data = message.has_data() && w.nodes[from].is_current;
+            let data = u8::from(message.has_data()) * w.nodes[from].value;
             let place = w.wires.partition_point(|m| (m.0, m.1) <= (from, to));
             w.wires.insert(place, (from, to, message, data));
         }
@@ -107,8 +150,8 @@ impl Host for On<'_> {
     }
 
     fn store(&mut self) -> bool {
-        self.world.nodes[self.node].is_current = self.received;
-        true
+        let node = &mut self.world.nodes[self.node];
+        self.received.map(|value| node.value = value).is_some()
     }
 
     fn wake(&mut self) {
@@ -120,23 +163,42 @@ impl Host for On<'_> {
 type Checked<T = ()> = Result<T, Violation>;
 
 impl World {
-    fn new() -> Self {
+    fn new(rules: Rules) -> Checked<Self> {
         let mut nodes = [Node {
-            left: OPERATIONS,
+            left: rules.operations,
             ..Node::default()
         }; NODES];
+        let latest = u8::from(!rules.has_two_copies);
         nodes[0].page = Page::untouched(id(0));
-        nodes[0].is_current = true;
+        nodes[0].value = latest;
         nodes[0].is_entitled = true;
-        Self {
+        let mut world = Self {
             nodes,
             wires: Vec::new(),
             leader: 0,
-            stage: Stage::Before,
+            rules,
+            is_recovering: false,
+            crashed: Nodes::NONE,
+            latest,
+            promised: 0,
+            may_be_single: rules.begins_alone,
+        };
+        if rules.begins_alone {
+            world.nodes[0].left += 1;
+            world.run(0, Access::Modified)?;
+            (world.nodes[0].is_in_batch, world.promised) = (false, world.latest);
+            (0..NODES).try_for_each(|n| world.stop(n, false))?;
+            world.recover(0)?;
         }
+        Ok(world)
     }
 
-    fn step(&mut self, node: usize, event: Event, received: bool) -> Checked {
+    /// Whether a recovery has left this node out.
+    fn crashed_before(&self, n: usize) -> bool {
+        self.nodes[n].is_dead && !self.crashed.has(id(n))
+    }
+
+    fn step(&mut self, node: usize, event: Event, received: Option<u8>) -> Checked {
         let mut page = self.nodes[node].page;
         let world = &mut *self;
         let stepped = page.step(
@@ -153,29 +215,53 @@ impl World {
 
     /// The program of a node tries an operation.
     fn run(&mut self, n: usize, needs: Access) -> Checked {
+        let is_noted = self.rules.has_two_copies && needs == Access::Modified;
+        if is_noted && self.nodes[n].mapped < needs {
+            self.step(n, Event::Write, None)?;
+        }
         let node = &mut self.nodes[n];
         node.is_held = false;
-        if node.page.access() >= needs {
+        if node.page.access() >= needs && (!is_noted || node.page.safety() == Safety::Unsaved) {
+            node.is_in_batch |= is_noted && node.mapped < needs;
             node.mapped = node.mapped.max(needs);
         }
         if node.mapped < needs && !node.page.is_lost() {
             (node.needs, node.sleeps) = (Some(needs), true);
-            return self.step(n, Event::Need(needs), false);
+            return self.step(n, Event::Need(needs), None);
         }
         node.needs = None;
         node.left -= 1;
         if node.mapped >= needs && needs == Access::Modified {
-            for other in (0..NODES).filter(|other| *other != n) {
-                self.nodes[other].is_current = false;
+            if is_noted {
+                self.latest += 1;
+            } else {
+                self.nodes.iter_mut().for_each(|node| node.value = 0);
+                self.wires.iter_mut().for_each(|m| m.3 = 0);
             }
-            self.wires.iter_mut().for_each(|m| m.3 = false);
+            self.nodes[n].value = self.latest;
         }
         Ok(())
     }
 
-    fn deliver(&mut self, wire: usize) -> Checked {
+    fn save(&mut self, n: usize, keeper: usize) -> Checked {
+        self.nodes[n].is_in_batch = true;
+        self.step(n, Event::Protect, None)?;
+        self.step(n, Event::Save(id(keeper)), None)
+    }
+
+    fn deliver(&mut self, wire: usize, received: Option<u8>) -> Checked {
         let (from, to, message, data) = self.wires.remove(wire);
-        self.step(to, Event::Received(id(from), message), data)
+        match message {
+            _ if !self.rules.has_two_copies => {}
+            Message::Save { .. } => self.may_be_single |= received.is_none(),
+            Message::Saved { is_kept } => {
+                self.promised = self.promised.max(self.nodes[to].value);
+                self.may_be_single = !is_kept || self.may_be_single && self.is_recovering;
+                self.nodes[to].is_in_batch = false;
+            }
+            _ => self.promised = self.promised.max(data),
+        }
+        self.step(to, Event::Received(id(from), message), received)
     }
 
     /// A node takes no messages any more. Those that it has sent may still arrive.
@@ -186,16 +272,21 @@ impl World {
                 *node = Node {
                     is_dead: true,
                     is_entitled: node.is_entitled,
+                    value: node.value * u8::from(self.rules.has_two_copies),
                     ..Node::default()
-                }
+                };
+                self.crashed = self.crashed.with(id(n));
             }
             false => {
                 node.page.freeze();
+                if !node.is_in_batch {
+                    node.page.outdate_saves();
+                }
                 (node.is_frozen, node.sleeps, node.is_held) = (true, false, false);
             }
         }
         self.wires.retain(|m| m.1 != n);
-        self.stage = Stage::Recovering;
+        self.is_recovering = true;
         Ok(())
     }
 
@@ -208,23 +299,49 @@ impl World {
                 tally.add(id(n), holding);
             }
         }
-        let placement: Placement = tally.placement(survivors, Nodes::of(id(leader)));
+        let saves = match self.rules.has_two_copies {
+            true => Saves::after(self.crashed),
+            false => Saves::None,
+        };
+        let placement = tally.placement(survivors, Nodes::of(id(leader)), saves);
         // A node that crashed just after it had granted the page may have taken the grant with it.
         let may_be_lost =
             |n: &Node| n.is_dead || n.is_entitled && n.page.access() == Access::Invalid;
-        let has_crash = self.nodes.iter().any(|n| n.is_dead);
-        let is_excused = has_crash && self.nodes.iter().any(|n| n.is_entitled && may_be_lost(n));
-        if placement.owner.is_none() && !is_excused {
-            return Err(Violation::NeedlessLoss);
+        let is_excused = self.nodes.iter().any(|n| n.is_dead)
+            && match saves {
+                Saves::None => self.nodes.iter().any(|n| n.is_entitled && may_be_lost(n)),
+                Saves::Known => self.may_be_single,
+                Saves::Unknown => true,
+            };
+        let latest = self.latest;
+        let died_with_latest = |n: &Node| n.is_dead && n.value == latest;
+        match placement
+            .owner
+            .map(|owner| self.nodes[usize::from(owner.get()) - 1].value)
+        {
+            None if !is_excused => return Err(Violation::NeedlessLoss),
+            Some(value) if value < self.promised => return Err(Violation::LostWrite),
+            // Only what a node has written before it crashed may be undone.
+            Some(value) if saves != Saves::None && self.nodes.iter().any(died_with_latest) => {
+                self.latest = value;
+            }
+            _ => {}
         }
         for (n, node) in self.nodes.iter_mut().enumerate() {
-            if n == leader || placement.owner == Some(id(n)) {
+            if node.is_dead {
+                node.value = 0;
+            } else if saves != Saves::None || n == leader || placement.owner == Some(id(n)) {
                 node.page.assign(id(n), placement);
             }
             node.page.thaw();
             node.is_frozen = false;
         }
-        (self.leader, self.stage) = (leader, Stage::After);
+        self.may_be_single |= !core::mem::take(&mut self.crashed).is_empty();
+        (self.leader, self.is_recovering) = (leader, false);
+        if self.rules.faults == 0 {
+            // They only matter for a recovery.
+            (self.promised, self.may_be_single) = (0, false);
+        }
         Ok(())
     }
 
@@ -244,19 +361,28 @@ impl World {
                     add(&|w| w.run(n, needs))?;
                 }
             }
-            if node.page.is_demanded() && !node.is_held {
-                add(&|w| w.step(n, Event::Serve, false))?;
+            let may_serve = !node.page.is_unsaved() || BROKEN.get() == Some(Line::SavesFirst);
+            if node.page.is_demanded() && may_serve && !node.is_held {
+                add(&|w| w.step(n, Event::Serve, None))?;
             }
-            if self.stage == Stage::Recovering {
+            let mut others = (1..NODES).map(|step| (n + step) % NODES);
+            let keeper = others.find(|k| !self.crashed_before(*k));
+            if let Some(keeper) = keeper.filter(|_| node.page.safety() == Safety::Unsaved) {
+                add(&|w| w.save(n, keeper))?;
+            }
+            if self.is_recovering {
                 add(&|w| w.stop(n, false))?;
             }
         }
         for (wire, m) in self.wires.iter().enumerate() {
             if wire == 0 || (self.wires[wire - 1].0, self.wires[wire - 1].1) != (m.0, m.1) {
-                add(&|w| w.deliver(wire))?;
+                add(&|w| w.deliver(wire, Some(m.3)))?;
+                if self.rules.may_refuse && matches!(m.2, Message::Save { .. }) {
+                    add(&|w| w.deliver(wire, None))?;
+                }
             }
         }
-        if self.stage == Stage::Recovering && !self.nodes.iter().any(runs) {
+        if self.is_recovering && !self.nodes.iter().any(runs) {
             for n in (0..NODES).filter(|n| !self.nodes[*n].is_dead) {
                 add(&|w| w.recover(n))?;
             }
@@ -265,10 +391,16 @@ impl World {
         if all.is_empty() && self.nodes.iter().any(|node| node.left > 0) {
             return Err(Violation::LostWakeUp);
         }
-        for fault in (0..2 * NODES).filter(|_| self.stage == Stage::Before) {
-            let mut world = self.clone();
-            world.stop(fault / 2, fault % 2 == 0)?;
-            all.push(world);
+        for n in (0..NODES).filter(|n| self.rules.faults > 0 && !self.nodes[*n].is_dead) {
+            for crashes in [true, false]
+                .into_iter()
+                .filter(|crashes| *crashes || !self.is_recovering)
+            {
+                let mut world = self.clone();
+                world.rules.faults -= 1;
+                world.stop(n, crashes)?;
+                all.push(world);
+            }
         }
         Ok(all)
     }
@@ -282,7 +414,7 @@ impl World {
         match self
             .nodes
             .iter()
-            .any(|node| may(node) >= Access::Shared && !node.is_current)
+            .any(|node| may(node) >= Access::Shared && node.value != self.latest)
         {
             true => Err(Violation::StaleRead),
             false => Ok(()),
@@ -308,12 +440,29 @@ fn explore(world: &World, seen: &mut HashMap<u64, bool>) -> Checked {
     Ok(())
 }
 
+/// The number of states.
+fn explore_all(rules: Rules) -> Checked<usize> {
+    let mut seen = HashMap::new();
+    explore(&World::new(rules)?, &mut seen)?;
+    println!("{} states with {rules:?}", seen.len());
+    Ok(seen.len())
+}
+
 #[test]
 fn no_order_of_events_breaks_the_protocol() {
-    let mut seen = HashMap::new();
-    assert_eq!(explore(&World::new(), &mut seen), Ok(()));
-    println!("{} states", seen.len());
-    assert!(seen.len() > 100_000, "{} states", seen.len());
+    assert!(explore_all(ONE_COPY).unwrap() > 100_000);
+}
+
+#[test]
+fn with_two_copies_no_crash_loses_what_another_node_has_seen() {
+    assert!(explore_all(TWO_COPIES).unwrap() > 100_000);
+}
+
+#[test]
+fn a_page_without_a_second_copy_is_lost_rather_than_outdated() {
+    for rules in [TWO_FAULTS, JOINING] {
+        assert!(explore_all(rules).unwrap() > 10_000);
+    }
 }
 
 #[test]
@@ -325,7 +474,14 @@ fn a_line_that_is_broken_on_purpose_is_found() {
         (Line::RemembersGrant, Violation::NeedlessLoss),
     ] {
         BROKEN.set(Some(line));
-        let found = explore(&World::new(), &mut HashMap::new());
-        assert_eq!(found, Err(violation), "{line:?}");
+        assert_eq!(explore_all(ONE_COPY), Err(violation), "{line:?}");
+    }
+    for (line, rules) in [
+        (Line::SavesFirst, TWO_COPIES),
+        (Line::ProtectsPage, TWO_COPIES),
+        (Line::OutdatesSaves, JOINING),
+    ] {
+        BROKEN.set(Some(line));
+        assert!(explore_all(rules).is_err(), "{line:?}");
     }
 }

@@ -67,6 +67,11 @@ extern "C" fn ssi_rs_segment_change(id: u64, change: &Change, offset: &mut u64) 
     errno((segments().change)(id, change).map(|reserved| *offset = reserved))
 }
 
+#[no_mangle]
+extern "C" fn ssi_rs_segment_copies(id: u64, copies: &mut u16) -> c_int {
+    errno((segments().copies)(id).map(|found| *copies = found))
+}
+
 /// Without room, only says how much is needed.
 ///
 /// # Safety
@@ -123,6 +128,14 @@ unsafe extern "C" fn ssi_rs_segment_wait(open: *mut c_void, page: u64, need: u32
 unsafe extern "C" fn ssi_rs_segment_read_ahead(open: *mut c_void, page: u64, need: u32) {
     // SAFETY: The caller guarantees this.
     unsafe { &*open.cast::<Open>() }.read_ahead(page, Need(need));
+}
+
+/// # Safety
+/// `open` is from [`ssi_rs_segment_open`].
+#[no_mangle]
+unsafe extern "C" fn ssi_rs_segment_sync(open: *mut c_void) -> c_int {
+    // SAFETY: The caller guarantees this.
+    errno(unsafe { &*open.cast::<Open>() }.sync())
 }
 
 #[no_mangle]
