@@ -295,14 +295,16 @@ fn become_thread(t: &Thread) {
     task::set_rseq(s);
     let mut regs = s.regs;
     const ERESTART_RESTARTBLOCK: u64 = -516i64 as u64;
-    if regs[reg::AX] == ERESTART_RESTARTBLOCK && regs[reg::ORIG_AX] as i64 >= 0 {
-        if task::restart_known(s.restart_kind) {
-            let mut here = *s;
-            here.shift_restart(task::clock_offsets().reversed());
-            task::set_restart(s.restart_kind, &here.restart);
-        } else {
-            regs[reg::AX] = -4i64 as u64;
-        }
+    const RESTART_SYSCALL: u64 = 219;
+    let is_interrupted = regs[reg::AX] == ERESTART_RESTARTBLOCK && regs[reg::ORIG_AX] as i64 >= 0;
+    // If it was interrupted a moment before it was stopped, it is about to call restart_syscall(2).
+    let may_restart = is_interrupted || regs[reg::AX] == RESTART_SYSCALL;
+    if may_restart && task::restart_known(s.restart_kind) {
+        let mut here = *s;
+        here.shift_restart(task::clock_offsets().reversed());
+        task::set_restart(s.restart_kind, &here.restart);
+    } else if is_interrupted {
+        regs[reg::AX] = -4i64 as u64;
     }
     let blocked = if drops(Carried::Mask) { 0 } else { s.blocked };
     task::set_mask(blocked, (s.saved_set != 0).then_some(s.saved));
