@@ -137,6 +137,7 @@ pub fn handle(req: &Request<'_>) -> Result {
                 files,
                 devices,
                 for_good: a.get(Attr::ForGood).is_some(),
+                has_segments: a.get(Attr::CommonShm).is_some(),
             };
             verdict(
                 req,

@@ -118,6 +118,7 @@ impl kernel::Module for Ssi {
         sys::calls::init();
         let _text = sys::work::Text::new();
         puppet::puppets::init();
+        capture::converting::init();
         process::processes::init();
         memory::pager::pagers::init();
         memory::pager::by_pid::init();

@@ -122,7 +122,9 @@ pub fn hint(reason: Reason) -> &'static str {
             "another process shares its memory; it can move when that one has ended or called exec"
         }
         Reason::VforkChild => "try again after it has called exec",
-        Reason::SharedMapping => "it shares memory with other processes",
+        Reason::SharedMapping => {
+            "move it with those that share its memory; with `common_shm = true` in ssid.toml of both nodes, processes of one user can part"
+        }
         Reason::SpecialMapping => "it has a device mapped",
         Reason::Pinned => "wait for its direct I/O to end",
         Reason::FileKind => "close that file; `ls -l /proc/PID/fd` shows what it is",

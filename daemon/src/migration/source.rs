@@ -100,6 +100,8 @@ struct AtTarget {
     files: Vec<FileId>,
     /// File systems that are mounted in the same places.
     devices: Vec<Device>,
+    /// Whether the target has the memory that nodes share.
+    common_shm: bool,
 }
 
 /// What a family has around it on this node.
@@ -339,6 +341,7 @@ impl OutgoingMigrations {
                     files: files.filter(|f| f.1).map(|f| *f.0).collect(),
                     // An earlier release does not answer this.
                     devices: shared_mounts::common(&around.mounts, &p.mounted),
+                    common_shm: p.common_shm,
                 })
             }
             Err(f @ Failure::Refused(_)) => Err(Input::Prepared(Err(f))),
@@ -350,7 +353,8 @@ impl OutgoingMigrations {
         let until = Instant::now() + LINK_IN;
         loop {
             let (files, devices) = (&known.files, &known.devices);
-            let (pid, to, manner) = (order.pid, order.to, order.manner());
+            let (pid, to, mut manner) = (order.pid, order.to, order.manner());
+            manner.extend(known.common_shm.then_some(Attr::CommonShm));
             let begun = self.module.migrate(pid, to, token, files, devices, &manner);
             match begun.await {
                 Ok(()) => return Input::Begun(Ok(())),

@@ -16,6 +16,7 @@ use ssi::proto::uapi::{
 
 use tokio::time::Instant;
 use unum_api::failure::Failure;
+use unum_api::session::has_common_shm;
 
 use crate::base::accounts;
 use crate::base::guest_policy::Policy;
@@ -210,7 +211,11 @@ impl IncomingMigrations {
             tokio::time::sleep(ARRIVE_IN).await;
             incoming.settle(token).await;
         });
-        Ok(Prepared { equal, mounted })
+        Ok(Prepared {
+            equal,
+            mounted,
+            common_shm: has_common_shm(),
+        })
     }
 
     /// The mounts for a guest from `session`.

@@ -8,7 +8,7 @@ use super::own::{OwnFiles, Together};
 use super::refusal::{Judged, Refusal};
 use super::tables::judge_tables;
 use crate::image::Misfit;
-use crate::link::{self, Target};
+use crate::link::Target;
 use crate::memory::pager;
 use crate::process::{processes, returned, started_on, Process, Role};
 use crate::proto::id::NodeId;
@@ -18,8 +18,10 @@ use crate::proto::wire::since;
 use crate::proto::wire::SPOKEN;
 use crate::sys::facts;
 use crate::sys::family::family;
+use crate::sys::file::Held;
 use crate::sys::mm::Memory;
 use crate::sys::network::Network;
+use crate::sys::own::Inode;
 use crate::sys::prelude::*;
 use crate::sys::task::{self, Facts, TaskRef};
 use crate::{files, image};
@@ -282,27 +284,22 @@ pub fn at_home(children: Children, home: bool) -> Children {
     }
 }
 
-/// The reason why `pid` cannot move, or cannot move to `to`, if there is one. `devices` are the file systems that other nodes may
-/// have mounted, too.
-///
-/// # Errors
-/// `ENOTCONN` when this machine is no node yet.
-pub fn why(
+/// Checks the files and the memory of a process that runs, and its descendants if they move with it. `devices` are the file systems
+/// that other nodes may have mounted, too. The files in memory with the inodes `converted` count as segments.
+pub(super) fn look_ahead(
     pid: u32,
-    to: Option<NodeId>,
+    here: NodeId,
     children: Children,
+    target: &Target,
     devices: &[Device],
-) -> Result<Option<Refusal>> {
-    let here = link::me().ok_or(ENOTCONN)?;
-    let target = Target::new(to);
-    let looked = check(pid, here, children, &target).and_then(|(t, ..)| {
-        if children == Children::Move && t.facts().children != 0 {
-            return look_at_family(pid, here, &target, devices);
-        }
-        let own = own_files(&[(pid, &t)], &target, devices)?;
-        look(&t, pid, &own, &target)
-    });
-    Ok(looked.err())
+    converted: &[Inode],
+) -> Judged<()> {
+    let t = TaskRef::first_of(pid).ok_or(Refusal::new(Reason::Ending))?;
+    if children == Children::Move && t.facts().children != 0 {
+        return look_at_family(pid, here, target, devices, converted);
+    }
+    let own = own_files(&[(pid, &t)], target, devices)?;
+    look(&t, pid, &own, target, converted)
 }
 
 /// The files that only these processes use, which run.
@@ -325,18 +322,31 @@ fn own_files(
 }
 
 /// Checks the open files and the memory of a process.
-fn look(t: &TaskRef, pid: u32, own: &OwnFiles, target: &Target) -> Judged<()> {
+fn look(t: &TaskRef, pid: u32, own: &OwnFiles, target: &Target, converted: &[Inode]) -> Judged<()> {
     let names = own.names()?;
-    files::check(t, &|f| names.find(f), target)?;
+    // Only an image needs the right number.
+    let find = |f: &Held| {
+        names
+            .find(f)
+            .or(converted.contains(&f.inode()).then_some(0))
+    };
+    files::check(t, &find, target)?;
     if pager::of_process(pid).is_some() {
         // It could move here with these mappings, which are not in their final state yet.
         return Ok(());
     }
-    judge_memory(&Memory::of(t).ok_or(Refusal::new(Reason::Ending))?, own)
+    let memory = Memory::of(t).ok_or(Refusal::new(Reason::Ending))?;
+    judge_memory(&memory, own, converted)
 }
 
 /// Checks a process and its descendants. They run, so some may be missed, or may have ended.
-fn look_at_family(root: u32, here: NodeId, target: &Target, devices: &[Device]) -> Judged<()> {
+fn look_at_family(
+    root: u32,
+    here: NodeId,
+    target: &Target,
+    devices: &[Device],
+    converted: &[Inode],
+) -> Judged<()> {
     let mut members = KVec::new();
     for m in &family(root)? {
         if !m.is_alive() {
@@ -365,7 +375,7 @@ fn look_at_family(root: u32, here: NodeId, target: &Target, devices: &[Device]) 
     judge_tables(&processes)?;
     let own = own_files(&processes, target, devices)?;
     for (pid, t) in &members {
-        match look(t, *pid, &own, target) {
+        match look(t, *pid, &own, target, converted) {
             Err(r) if *pid == root => return Err(r),
             // It is not there any more when the family moves.
             Err(r) if r.reason == Reason::Ending => {}

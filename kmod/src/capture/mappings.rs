@@ -11,6 +11,7 @@ use super::refusal::{Judged, Refusal};
 use crate::image::Way;
 use crate::proto::uapi::{FileId, Reason};
 use crate::sys::mm::{self, Memory, Vma};
+use crate::sys::own::Inode;
 use crate::sys::prelude::*;
 use kernel::rbtree::RBTree;
 
@@ -39,13 +40,19 @@ pub(super) fn path_of<'a>(v: &Vma, paths: &'a [u8]) -> &'a [u8] {
         .unwrap_or(&[])
 }
 
-/// Checks whether every mapping can get to another node.
-pub(super) fn judge_memory(memory: &Memory, own: &OwnFiles) -> Judged<()> {
+/// Checks whether every mapping can get to another node. The files with the inodes `converted` count as segments.
+pub(super) fn judge_memory(memory: &Memory, own: &OwnFiles, converted: &[Inode]) -> Judged<()> {
     let (vmas, paths) = mappings(memory, own)?;
     for v in &vmas {
         // Mappings whose pages are still on their way have special flags for a while.
-        if v.flags & VM_MIXEDMAP == 0 {
-            way_of(v, path_of(v, &paths), false, own)?;
+        if v.flags & VM_MIXEDMAP != 0 {
+            continue;
+        }
+        let is_mapped = |i: &Inode| (i.device(), i.ino) == ((v.major, v.minor), v.ino);
+        match way_of(v, path_of(v, &paths), false, own) {
+            Err(r) if r.reason == Reason::SharedMapping && converted.iter().any(is_mapped) => {}
+            Err(r) => return Err(r),
+            Ok(_) => {}
         }
     }
     Ok(())

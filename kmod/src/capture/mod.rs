@@ -8,6 +8,7 @@
 
 mod changes;
 mod collect;
+mod conversion;
 mod flags;
 mod ipc;
 mod judge;
@@ -15,18 +16,21 @@ mod mappings;
 mod notes;
 mod own;
 mod refusal;
+mod sharers;
 mod stop;
 mod tables;
 mod terminal;
+mod why;
 mod write;
 
 pub use collect::Snapshot;
+pub use conversion::{convert, converting, wait_for_conversion};
 pub use ipc::{IpcId, OwnIpc};
-pub use judge::{
-    at_home, check, is_away, judge, judge_address, judge_machine, settled, why, Children,
-};
+pub use judge::{at_home, check, is_away, judge, judge_address, judge_machine, settled, Children};
 pub use notes::Sent;
 pub use own::{Names, OwnFiles, Together};
 pub use refusal::{Judged, Refusal};
+pub use sharers::Move;
 pub use tables::{judge_tables, shared_tables};
 pub use terminal::SessionTerminal;
+pub use why::why;

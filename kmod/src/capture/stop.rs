@@ -229,7 +229,11 @@ impl Standstill {
                 continue;
             };
             known.reserve(1, GFP_KERNEL)?;
-            let p = Puppet::new(*tid)?;
+            // The conversion of shared memory stops it only for a while.
+            let p = Puppet::new(*tid).map_err(|e| Refusal {
+                is_passing: e == EEXIST,
+                ..Refusal::from(e)
+            })?;
             if let Err(e) = self.inner.lock().puppets.push(p.clone(), GFP_ATOMIC) {
                 p.ended();
                 return Err(e.into());

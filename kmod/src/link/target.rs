@@ -18,6 +18,8 @@ pub struct Target {
     pub machine: Option<Machine>,
     /// Whether the process is to stay there when this node is gone.
     pub for_good: bool,
+    /// Whether it has mounted the file system of segments. That is assumed unless ssid has asked.
+    pub has_segments: bool,
 }
 
 impl Target {
@@ -28,6 +30,7 @@ impl Target {
             version: node.map_or(spoken().newest, super::version),
             machine: node.and_then(super::machine),
             for_good: false,
+            has_segments: true,
         }
     }
 

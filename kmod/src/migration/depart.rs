@@ -12,7 +12,10 @@ use super::outgoing::{leaving, Leaving, Stage};
 use super::report::tell_moved;
 use crate::base::params::push;
 use crate::base::stat::{self, Counter};
-use crate::capture::{at_home, check, Children, Judged, OwnFiles, Refusal, Snapshot};
+use crate::capture::{
+    at_home, check, convert, wait_for_conversion, Children, Judged, Move, OwnFiles, Refusal,
+    Snapshot,
+};
 use crate::link::{self, Target, Urgency};
 use crate::linux::{SIGKILL, WALL, WNOHANG};
 use crate::memory::lull::Lull;
@@ -52,6 +55,8 @@ pub struct AtTarget<'a> {
     pub devices: &'a [Device],
     /// Whether the process is to stay there when this node is gone.
     pub for_good: bool,
+    /// Whether the file system of segments is mounted there.
+    pub has_segments: bool,
 }
 
 /// Starts to move `pid` to `to`, or returns the reason why that is impossible. Events report what follows.
@@ -74,6 +79,7 @@ pub fn migrate(
     }
     let target = Target {
         for_good: there.for_good,
+        has_segments: there.has_segments,
         ..Target::new(Some(to))
     };
     let (leader, known, home) = match check(pid, here, children, &target) {
@@ -117,6 +123,7 @@ pub fn migrate(
 fn leave(m: &Arc<Leaving>, leader: TaskRef, equal: &[FileId]) {
     let _lull = Lull::begin(m.target);
     let committed = Written::prepare(m, leader, equal)
+        .or_else(|refusal| Written::with_segments(m, refusal, equal))
         .and_then(Written::send)
         .and_then(Ready::commit);
     match committed {
@@ -176,8 +183,24 @@ impl<'a> Written<'a> {
             }
             task::sleep_ms(PASSING_MS);
             leader = TaskRef::first_of(m.process.pid).ok_or(Refusal::new(Reason::Ending))?;
+            wait_for_conversion(&leader);
         }
         Movers::stop(m, leader).and_then(|movers| Stopped { m, movers }.write(equal))
+    }
+
+    /// Tries again after a refusal, if the memory that the processes share with others can become segments.
+    #[inline(never)]
+    fn with_segments(m: &'a Leaving, refusal: Refusal, equal: &[FileId]) -> Judged<Self> {
+        let of = Move {
+            pid: m.process.pid,
+            here: m.here,
+            children: m.children,
+            target: &m.there,
+            devices: &m.devices,
+        };
+        convert(&of, refusal)?;
+        let leader = TaskRef::first_of(of.pid).ok_or(Refusal::new(Reason::Ending))?;
+        Self::prepare(m, leader, equal)
     }
 
     /// Sends the image, and waits until the target has created the processes from it.

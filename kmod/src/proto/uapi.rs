@@ -180,6 +180,8 @@ pub enum Attr {
     AliveSince = 41,
     /// `u32`: the number of segments that no program of this node uses, and that other nodes still share with it.
     LeavingSegments = 42,
+    /// No value. In [`Cmd::Migrate`]: the target has segments, so memory that is shared with processes which stay may become some.
+    CommonShm = 44,
     /// No value. In [`Cmd::Migrate`]: the process leaves this node for good, so its listening unix sockets are bound again at the
     /// target. If that fails, the reason is [`Reason::TargetRefused`], with `EADDRNOTAVAIL` as its detail.
     ForGood = 27,

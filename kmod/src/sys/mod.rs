@@ -6,6 +6,7 @@
 pub mod alarm;
 pub mod caller;
 pub mod calls;
+pub mod conversion;
 pub mod directory;
 mod entry;
 pub mod errno;

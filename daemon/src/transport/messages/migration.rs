@@ -320,6 +320,9 @@ pub struct Prepared {
     /// For each mount of the request, whether this node has the same one.
     #[prost(bool, repeated, tag = "2")]
     pub mounted: Vec<bool>,
+    /// Whether this node has the memory that nodes share.
+    #[prost(bool, tag = "3")]
+    pub common_shm: bool,
 }
 
 /// The processes of a node.

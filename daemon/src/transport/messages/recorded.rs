@@ -213,6 +213,7 @@ fn answers() -> Vec<Answer> {
         Answer::Prepared(Prepared {
             equal: vec![true, false],
             mounted: Vec::new(),
+            common_shm: false,
         }),
         Answer::Done(Done {}),
         Answer::Processes(Processes {

@@ -1,0 +1,354 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Sharers: the processes that use memory which a move would tear apart, and whether it can become segments.
+
+use super::judge::{judge, look_ahead, settled, Children};
+use super::refusal::{Judged, Refusal};
+use crate::link::Target;
+use crate::process::processes;
+use crate::proto::file::MAX_PATH_BYTES;
+use crate::proto::id::NodeId;
+use crate::proto::uapi::{Device, Reason};
+use crate::proto::wire::since;
+use crate::sys::conversion::{Search, Segments, Use};
+use crate::sys::family::family;
+use crate::sys::file::Held;
+use crate::sys::pids;
+use crate::sys::prelude::*;
+use crate::sys::tables::Table;
+use crate::sys::task::TaskRef;
+use kernel::fmt::Arguments;
+use kernel::rbtree::RBTree;
+use kernel::str::CString;
+
+/// Maximum number of processes in a conversion, and of their open files of the memory.
+const MAX_SHARERS: usize = 1024;
+const MAX_FILES: usize = 8192;
+/// Number of bytes of a path that a refusal shows.
+const SHOWN_BYTES: usize = 60;
+/// `F_SEAL_SEAL`: the only seal of a file that has no others, and cannot get any.
+const NO_SEALS: u32 = 1;
+const BLOCK_BYTES: u64 = 512;
+
+/// A move that is about to happen, or that somebody asks about.
+#[derive(Clone, Copy)]
+pub struct Move<'a> {
+    /// The process.
+    pub pid: u32,
+    /// This node.
+    pub here: NodeId,
+    /// What happens to its children.
+    pub children: Children,
+    /// Where it goes.
+    pub target: &'a Target,
+    /// The file systems that the target has mounted in the same places.
+    pub devices: &'a [Device],
+}
+
+impl Move<'_> {
+    /// The processes that leave. They may run, so some may be missed.
+    pub(super) fn movers(&self) -> Result<KVVec<u32>> {
+        let mut pids = KVVec::new();
+        pids.push(self.pid, GFP_KERNEL)?;
+        if self.children == Children::Move {
+            for member in family(self.pid)?.iter().filter(|m| m.pid != self.pid) {
+                pids.push(member.pid, GFP_KERNEL)?;
+            }
+        }
+        Ok(pids)
+    }
+
+    /// Whether segments may be a way around this refusal. A memfd is refused as an open file before its mappings are judged.
+    pub(super) fn may_overcome(&self, refusal: &Refusal) -> bool {
+        matches!(refusal.reason, Reason::SharedMapping | Reason::FileKind)
+            && self.target.has(since::SEGMENTS)
+    }
+}
+
+/// A file in memory that a process which leaves has mapped shared.
+struct Object {
+    /// The [`Held::identity`] of that open file, and where it is mapped.
+    file: usize,
+    address: u64,
+    /// A process that uses it and stays; 0 if there is none.
+    stayer: u32,
+}
+
+/// A process that uses such a file.
+pub(super) struct Sharer {
+    pub(super) pid: u32,
+    pub(super) task: TaskRef,
+    stays: bool,
+    /// One of its objects.
+    object: u64,
+}
+
+/// The memory that processes which leave share with others which stay, and all its users.
+pub(super) struct Sharers {
+    /// By [`Use::object`].
+    objects: RBTree<u64, Object>,
+    /// One reference to each open file, by its [`Held::identity`].
+    files: RBTree<usize, Use>,
+    file_count: usize,
+    /// Those that leave come first.
+    pub(super) all: KVVec<Sharer>,
+}
+
+impl Sharers {
+    /// Searches all processes of this node. What this misses shows in the counts of references when the memory is converted.
+    ///
+    /// # Errors
+    /// `E2BIG` when there are too many processes or files; `ENOMEM`.
+    #[inline(never)]
+    pub(super) fn find(of: &Move<'_>) -> Result<Self> {
+        let mut found = Self {
+            objects: RBTree::new(),
+            files: RBTree::new(),
+            file_count: 0,
+            all: KVVec::new(),
+        };
+        let (movers, mut search) = (of.movers()?, Search::new()?);
+        for task in movers.iter().filter_map(|pid| TaskRef::first_of(*pid)) {
+            for one in search.shared_memory(&task)? {
+                found.add_object(one)?;
+            }
+        }
+        let mapped = found.keys()?;
+        if mapped.is_empty() {
+            return Ok(found);
+        }
+        let next = |after: u32| pids::next_used(after + 1).map(|used| used.0);
+        let everybody = core::iter::successors(next(0), |pid| next(*pid));
+        for pid in everybody.filter(|pid| !movers.contains(pid)) {
+            found.look_into(pid, true, &mut search, &mapped)?;
+        }
+        let stayers = core::mem::take(&mut found.all);
+        found.drop_private(&mapped);
+        let shared = found.keys()?;
+        for pid in &movers {
+            found.look_into(*pid, false, &mut search, &shared)?;
+        }
+        for one in stayers {
+            found.all.push(one, GFP_KERNEL)?;
+        }
+        match found.all.len() > MAX_SHARERS {
+            true => Err(E2BIG),
+            false => Ok(found),
+        }
+    }
+
+    fn add_object(&mut self, one: Use) -> Result {
+        let key = one.object;
+        let object = Object {
+            file: one.file.identity(),
+            address: one.address,
+            stayer: 0,
+        };
+        self.add_file(one)?;
+        self.objects
+            .try_create_and_insert(key, object, GFP_KERNEL)
+            .map(drop)
+    }
+
+    fn add_file(&mut self, one: Use) -> Result {
+        let identity = one.file.identity();
+        if self.files.get(&identity).is_some() {
+            return Ok(());
+        }
+        if self.file_count == MAX_FILES {
+            return Err(E2BIG);
+        }
+        self.file_count += 1;
+        self.files
+            .try_create_and_insert(identity, one, GFP_KERNEL)
+            .map(drop)
+    }
+
+    /// The keys of the objects, in ascending order.
+    fn keys(&self) -> Result<KVVec<u64>> {
+        let mut keys = KVVec::new();
+        for key in self.objects.keys() {
+            keys.push(*key, GFP_KERNEL)?;
+        }
+        Ok(keys)
+    }
+
+    /// Adds a process and its files if it uses one of these objects.
+    fn look_into(&mut self, pid: u32, stays: bool, search: &mut Search, keys: &[u64]) -> Result {
+        let Some(task) = TaskRef::first_of(pid) else {
+            return Ok(());
+        };
+        let uses = search.uses(&task, keys)?;
+        let Some(object) = uses.first().map(|one| one.object) else {
+            return Ok(());
+        };
+        for one in uses {
+            if let Some(object) = self.objects.get_mut(&one.object).filter(|_| stays) {
+                object.stayer = pid;
+            }
+            self.add_file(one)?;
+        }
+        let sharer = Sharer {
+            pid,
+            task,
+            stays,
+            object,
+        };
+        Ok(self.all.push(sharer, GFP_KERNEL)?)
+    }
+
+    /// Forgets the objects that only those use who leave.
+    fn drop_private(&mut self, keys: &[u64]) {
+        for key in keys {
+            if self.objects.get(key).is_some_and(|o| o.stayer == 0) {
+                self.objects.remove(key);
+            }
+        }
+        let mut cursor = self.files.cursor_front_mut();
+        while let Some(at) = cursor {
+            cursor = match self.objects.get(&at.current().1.object) {
+                Some(_) => at.move_next(),
+                None => at.remove_current().0,
+            };
+        }
+    }
+
+    /// Whether nothing is shared with a process that stays.
+    pub(super) fn is_empty(&self) -> bool {
+        self.objects.is_empty()
+    }
+
+    /// The open files, each once.
+    pub(super) fn files(&self) -> impl Iterator<Item = &Held> {
+        self.files.values().map(|one| &one.file)
+    }
+
+    /// Releases the files. Those that nobody else has are freed before this returns.
+    pub(super) fn release(mut self) {
+        loop {
+            let first = self.files.keys().next().copied();
+            match first.and_then(|identity| self.files.remove(&identity)) {
+                Some(one) => one.file.put_now(),
+                None => return,
+            }
+        }
+    }
+
+    /// Checks whether the memory can become segments.
+    ///
+    /// # Errors
+    /// [`Reason::SharedMapping`], with a process that stays. [`Reason::Ending`].
+    pub(super) fn judge(&self, of: &Move<'_>, segments: &Segments) -> Judged<()> {
+        let mover = TaskRef::first_of(of.pid).ok_or(ESRCH)?;
+        for one in &self.all {
+            if one.stays && !one.task.has_user_of(&mover) {
+                return Err(self.because_of(one, fmt!("belongs to another user")));
+            }
+            match judge_sharer(one, of.here) {
+                Err(r) if r.reason != Reason::Ending => return Err(self.cannot_stop(one, &r)),
+                _ => {}
+            }
+        }
+        let mut room_bytes = segments.room_bytes();
+        for object in self.objects.values() {
+            let file = &self.files.get(&object.file).ok_or(ENOENT)?.file;
+            let attributes = file.getattr()?;
+            let bytes = attributes.blocks.get().saturating_mul(BLOCK_BYTES);
+            let why = if attributes.nlink.get() != 0 {
+                "has a name on this machine only; a cluster session would have made it a segment"
+            } else if file.seals() != NO_SEALS {
+                "has seals, or can get some"
+            } else if file.is_observed() {
+                "is locked or watched"
+            } else if bytes > room_bytes {
+                "is larger than the room for segments"
+            } else {
+                room_bytes -= bytes;
+                continue;
+            };
+            return Err(self.because_of_file(object.file, why));
+        }
+        Ok(())
+    }
+
+    /// Checks whether nothing else would prevent the move if the memory were segments.
+    ///
+    /// # Errors
+    /// The other reason.
+    pub(super) fn look_beyond(&self, of: &Move<'_>) -> Judged<()> {
+        let mut inodes = KVec::new();
+        for object in self.objects.values() {
+            let one = self.files.get(&object.file).ok_or(ENOENT)?;
+            inodes.push(one.file.inode(), GFP_KERNEL)?;
+        }
+        look_ahead(of.pid, of.here, of.children, of.target, of.devices, &inodes)
+    }
+
+    /// The refusal for a sharer that has this reason against being stopped and changed.
+    pub(super) fn cannot_stop(&self, one: &Sharer, reason: &Refusal) -> Refusal {
+        let code = reason.reason.code();
+        Refusal {
+            is_passing: reason.is_passing,
+            ..self.because_of(one, fmt!("could not move itself: {code}"))
+        }
+    }
+
+    fn because_of(&self, one: &Sharer, why: Arguments<'_>) -> Refusal {
+        let pid = one.pid;
+        let object = self.objects.get(&one.object);
+        self.refusal(object, fmt!("is shared with process {pid}, which {why}"))
+    }
+
+    /// The refusal because of the open file with this identity, or of any file if there is no such one.
+    pub(super) fn because_of_file(&self, identity: usize, why: &str) -> Refusal {
+        let one = self.files.get(&identity);
+        let object = one.and_then(|one| self.objects.get(&one.object));
+        let object = object.or_else(|| self.objects.values().next());
+        let pid = object.map_or(0, |o| o.stayer);
+        self.refusal(object, fmt!("is shared with process {pid}, and {why}"))
+    }
+
+    /// The refusal whose text is the path of an object and these words.
+    fn refusal(&self, object: Option<&Object>, words: Arguments<'_>) -> Refusal {
+        let text = || -> Result<KVec<u8>> {
+            let one = object.and_then(|o| self.files.get(&o.file));
+            let mut text = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
+            let (_, length) = one.ok_or(ENOENT)?.file.look(None, &mut text)?;
+            text.truncate(length.min(SHOWN_BYTES));
+            text.push(b' ', GFP_KERNEL)?;
+            text.extend_from_slice(CString::try_from_fmt(words)?.to_bytes(), GFP_KERNEL)?;
+            Ok(text)
+        };
+        let address = object.map_or(0, |o| o.address);
+        Refusal::named(Reason::SharedMapping, address, &text().unwrap_or_default())
+    }
+}
+
+/// Adds to a refusal that segments would help if `node` had them, unless no memory is shared with a process that stays.
+pub(super) fn without_segments(of: &Move<'_>, mut refusal: Refusal, node: NodeId) -> Refusal {
+    let mut add = || -> Result {
+        let sharers = Sharers::find(of)?;
+        let pid = sharers.objects.values().next().ok_or(ENOENT)?.stayer;
+        let more = CString::try_from_fmt(fmt!(
+            "; process {pid} shares its memory, and common_shm is off on {node}"
+        ))?;
+        Ok(refusal
+            .text
+            .extend_from_slice(more.to_bytes(), GFP_KERNEL)?)
+    };
+    let _ = add();
+    refusal
+}
+
+/// A sharer is stopped as for a move, and its page faults wait for other nodes from then on. So the same rules hold for it.
+fn judge_sharer(one: &Sharer, here: NodeId) -> Judged<()> {
+    let facts = settled(&one.task, one.pid);
+    judge(&facts, Children::Stay, &Target::new(None))?;
+    if one.task.tables().is_shared(Table::Files) {
+        return Err(Refusal::new(Reason::SharedFiles));
+    }
+    if processes::get(one.pid.into()).is_none() && !here.allocates(one.pid) {
+        return Err(Refusal::new(Reason::TooOld));
+    }
+    Ok(())
+}
