@@ -16,6 +16,7 @@ pub mod attacks;
 pub mod cluster;
 pub mod connections;
 pub mod controls;
+pub mod conversion;
 pub mod drain;
 pub mod everyday;
 pub mod failures;
@@ -192,6 +193,7 @@ pub fn all() -> Vec<Test> {
         .chain(again(Leg::Lazy, &LAZY))
         .chain(following::lazy())
         .chain(segments::tests())
+        .chain(conversion::tests())
         .chain(pressure::tests())
         .chain(again(Leg::Checkers, &CHECKED))
         .chain(again(Leg::Apart, &APART))

@@ -110,7 +110,8 @@ fn must_have_none(cluster: &Cluster, node: Node) -> Result<()> {
     })
 }
 
-fn must_all_have_none(cluster: &Cluster) -> Result<()> {
+/// Waits until no node is a member of any segment.
+pub fn must_all_have_none(cluster: &Cluster) -> Result<()> {
     cluster
         .nodes()
         .into_iter()

@@ -1,0 +1,32 @@
+# SPDX-License-Identifier: MIT OR Apache-2.0
+"""parting.py [NODE...]: a pool of three workers, with a queue, a shared number and a lock, all of them without names.
+
+Each worker is moved to one of the nodes before it gets work. The result must not depend on that.
+"""
+
+import multiprocessing as mp
+import os
+import subprocess
+import sys
+
+WORKERS, JOBS = 3, 12
+total, found, all_there = mp.Value("q", 0), mp.Queue(), mp.Barrier(WORKERS)
+
+
+def where(_):
+    all_there.wait()
+    return os.uname().nodename
+
+
+def work(number):
+    with total.get_lock():
+        total.value += number
+    found.put(number * number)
+
+
+with mp.Pool(WORKERS) as pool:
+    for worker, node in zip(mp.active_children(), sys.argv[1:], strict=False):
+        subprocess.run(["ssictl", "migrate", str(worker.pid), "--to", node], check=True, stdout=subprocess.DEVNULL)
+    print("on", *sorted(pool.map(where, range(WORKERS), chunksize=1)))
+    pool.map(work, range(JOBS), chunksize=1)
+    print("result", total.value, sum(found.get() for _ in range(JOBS)))
