@@ -173,19 +173,19 @@ pub fn memory_bytes(pid: u32) -> u64 {
     moving_kib(all.map(|status| String::from_utf8_lossy(&status).into_owned())) * 1024
 }
 
-/// The memory that is in no file, in the texts of `/proc/PID/status` of a family. Its shared mappings count once.
+/// The memory that is in no file, in the texts of `/proc/PID/status` of a family. Shared mappings count for each process: the
+/// texts do not tell whether they are the same.
 fn moving_kib(statuses: impl Iterator<Item = String>) -> u64 {
-    let (mut private, mut shared) = (0, 0);
+    let mut sum = 0;
     for status in statuses {
         let kib = |name: &str| {
             let value = status.lines().find_map(|line| line.strip_prefix(name));
             let number = value.and_then(|value| value.split_whitespace().next()?.parse().ok());
             number.unwrap_or(0_u64)
         };
-        private += kib("RssAnon:") + kib("VmSwap:");
-        shared = shared.max(kib("RssShmem:"));
+        sum += kib("RssAnon:") + kib("VmSwap:") + kib("RssShmem:");
     }
-    private + shared
+    sum
 }
 
 /// Whether a process is the parent of those whose own parent has ended, and does not care for them: the service manager of the
@@ -223,10 +223,10 @@ mod tests {
     }
 
     #[test]
-    fn memory_in_files_does_not_move_and_shared_memory_moves_once() {
+    fn memory_in_files_does_not_move_and_shared_memory_adds_up() {
         let status = "VmRSS:\t 700 kB\nRssAnon:\t 100 kB\nRssFile:\t 580 kB\nRssShmem:\t 20 kB\nVmSwap:\t 3 kB\n";
         let of = |processes| moving_kib(std::iter::repeat_n(status.to_owned(), processes));
-        assert_eq!((of(1), of(2)), (123, 226));
+        assert_eq!((of(1), of(2)), (123, 246));
     }
 
     #[test]
