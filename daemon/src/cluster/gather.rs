@@ -44,8 +44,8 @@ impl Cluster {
                 .is_ok_and(|away| !away.is_empty())
     }
 
-    /// Like [`Cluster::drain_one`], for such a program. If it stays, its parts go back to where they were. One such program may be
-    /// drained at a time: this node needs room for it.
+    /// Like [`Cluster::drain_one`], for such a program. If it stays, its parts go back to where they were, while moves may begin.
+    /// One such program may be drained at a time: this node needs room for it.
     pub(super) async fn drain_scattered(
         &self,
         moves: &Moves,
@@ -78,6 +78,9 @@ impl Cluster {
         };
         if report.as_ref().is_none_or(|report| report.to == 0) {
             for Part { pid, host, .. } in at_home {
+                if self.may_begin(moves).is_err() {
+                    break;
+                }
                 // If that fails, it stays as a part of its program.
                 let _ = self.migrate(moves.about(pid), host, true, &|_| {}).await;
             }
