@@ -23,6 +23,8 @@ use crate::transport::messages::{Drained, Process};
 /// Longest wait for memory that is on its way.
 const MEMORY_IN: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(200);
+/// How often the node is looked at, if its programs change meanwhile.
+const LOOKS: usize = 8;
 
 /// What a drain has dealt with.
 #[derive(Debug)]
@@ -37,6 +39,13 @@ pub(super) struct Settled {
     pub(super) staying: BTreeSet<u32>,
 }
 
+/// The process `spare` and those of its ancestors that have started nothing else. Blocks.
+fn only_callers(spare: u32) -> BTreeSet<u32> {
+    let callers = proc::ancestors(spare);
+    let has_no_other = |pid: &u32| proc::family(*pid).iter().all(|p| callers.contains(p));
+    callers.iter().copied().filter(has_no_other).collect()
+}
+
 impl Cluster {
     /// Waits until no other node needs memory of this one. Then reports what would end with it, and was not reported yet.
     pub(super) async fn report_leftovers(
@@ -44,41 +53,81 @@ impl Cluster {
         settled: Settled,
         to: &ToCaller,
     ) -> Result<(), Failure> {
-        self.wait_for_memory().await?;
-        self.wait_for_segments().await?;
-        let Settled {
-            spare,
-            named,
-            left,
-            staying,
-        } = settled;
-        let (roles, reported) = (self.roles().await?, staying.clone());
-        let look = move || {
-            let mut tied = programs::tops_among(&roles.deputies);
-            tied.retain(|pid| proc::ancestors(*pid).is_disjoint(&reported));
-            let tied = Vec::from_iter(tied.into_iter().map(describe));
-            (roles.here(named), tied, proc::ancestors(spare))
-        };
-        let (here, tied, callers) = blocking(look).await?;
-        let is_new = |program: &Program| {
-            // systemd runs commands in a service that it believes to have ended.
-            let is_epilogue = program.service.as_ref().is_some_and(|s| left.contains(s));
-            !staying.contains(&program.pid) && !callers.contains(&program.pid) && !is_epilogue
-        };
-        for program in self.running(here, is_new).await {
-            let why = "it has started or come here meanwhile: drain the node again";
-            let _ = to.send(Ok(stays(program, why).into())).await;
+        let mut gone = BTreeSet::new();
+        for _ in 0..LOOKS {
+            self.wait_for_memory().await?;
+            self.wait_for_segments().await?;
+            if let Some(leftovers) = self.leftovers(&settled, &mut gone).await? {
+                for leftover in leftovers {
+                    let _ = to.send(Ok(leftover.into())).await;
+                }
+                return self.must_be_cordoned();
+            }
         }
-        for process in tied {
-            let why = "it has left meanwhile, and still needs this node: drain it again".to_owned();
-            let _ = to.send(Ok(Drained { why, ..process }.into())).await;
-        }
-        self.must_be_cordoned()
+        let text = "programs keep starting, ending or moving here: drain the node again";
+        Err(Failure::Unavailable(text.to_owned()))
     }
 
-    /// The programs that are meant, without tasks that only remain of a process which has ended or moved on. Those end soon, unless
-    /// their user has stopped them.
-    async fn running(&self, mut here: Here, is_meant: impl Fn(&Program) -> bool) -> Vec<Program> {
+    /// What would end with this node, and was not reported yet. `None` if this look may have missed something, because a process has
+    /// come home meanwhile, or a program has ended that was not `gone` before.
+    async fn leftovers(
+        &self,
+        settled: &Settled,
+        gone: &mut BTreeSet<u32>,
+    ) -> Result<Option<Vec<Drained>>, Failure> {
+        let before = self.roles().await?;
+        let (away, gone_before) = (before.away.clone(), gone.len());
+        let (spare, named) = (settled.spare, settled.named.clone());
+        let (here, callers) = blocking(move || (before.here(named), only_callers(spare))).await?;
+        let is_new = |program: &Program| {
+            // systemd runs commands in a service that it believes to have ended.
+            let is_epilogue = program
+                .service
+                .as_ref()
+                .is_some_and(|s| settled.left.contains(s));
+            !settled.staying.contains(&program.pid)
+                && !callers.contains(&program.pid)
+                && !is_epilogue
+        };
+        let running = self.running(here, is_new, gone).await;
+        // In this order, a process that moves meanwhile is seen on one side at least.
+        let mut coming = away.clone();
+        coming.retain(|pid| self.incoming.expects(*pid));
+        let after = self.roles().await?;
+        if gone.len() > gone_before || away.difference(&after.away).any(|pid| proc::exists(*pid)) {
+            return Ok(None);
+        }
+        let mut reported = settled.staying.clone();
+        reported.extend(running.iter().map(|program| program.pid));
+        let look = move || {
+            let mut tied = programs::tops_among(&(&after.deputies | &coming));
+            tied.retain(|pid| proc::ancestors(*pid).is_disjoint(&reported));
+            let report = |pid: u32| {
+                let why = match coming.contains(&pid) {
+                    true => "it is on its way here: drain the node again",
+                    false => "it has left meanwhile, and still needs this node: drain it again",
+                };
+                Drained {
+                    why: why.to_owned(),
+                    ..describe(pid)
+                }
+            };
+            Vec::from_iter(tied.into_iter().map(report))
+        };
+        let tied = blocking(look).await?;
+        let why = "it has started or come here meanwhile: drain the node again";
+        let new = running.into_iter().map(|program| stays(program, why));
+        Ok(Some(new.chain(tied).collect()))
+    }
+
+    /// The programs that are meant, without tasks that only remain of a process which has ended or moved on. Those are added to `gone`.
+    /// They end soon, unless their user has stopped them.
+    async fn running(
+        &self,
+        mut here: Here,
+        is_meant: impl Fn(&Program) -> bool,
+        gone: &mut BTreeSet<u32>,
+    ) -> Vec<Program> {
         let (mut running, mut asked) = (Vec::new(), BTreeSet::new());
         loop {
             let mut programs = here.programs();
@@ -90,7 +139,10 @@ impl Cluster {
                 let answer = self.module.why(program.pid, None, false, &[]).await;
                 match answer.map_err(|e| failure(program.pid, e)) {
                     // Its children are programs of their own then.
-                    Err(Failure::NoProcess(_)) => here.leave_out(program.pid),
+                    Err(Failure::NoProcess(_)) => {
+                        here.leave_out(program.pid);
+                        gone.insert(program.pid);
+                    }
                     _ => running.push(program),
                 }
             }
@@ -124,13 +176,13 @@ impl Cluster {
             let own = u32::from(self.own().get());
             let is_here = |p: &&Process| p.memory_at == own || p.memory_at == 0;
             let lacks = |p: &&Process| p.missing_pages > 0 && p.node != own && is_here(p);
-            let is_up = |node: &&NodeId| {
+            let may_live = |node: &&NodeId| {
                 let peer = self.peer_table().peer(**node);
-                peer.is_some_and(|p| p.state() == State::Up)
+                peer.is_some_and(|p| p.state() != State::Dead)
             };
             let text = match (
                 all.processes.iter().find(lacks),
-                all.missing.iter().find(is_up),
+                all.missing.iter().chain(&all.incomplete).find(may_live),
             ) {
                 (Some(one), _) => format!("process {} still lacks memory", one.pid),
                 (None, Some(node)) => {

@@ -21,7 +21,7 @@ use crate::transport::scatter_gather;
 #[derive(Debug, Default)]
 pub(super) struct Roles {
     /// Those of this node that run on others.
-    away: BTreeSet<u32>,
+    pub(super) away: BTreeSet<u32>,
     /// Those among them that would end with this node.
     pub(super) deputies: BTreeSet<u32>,
     /// Those of other nodes that run here.
