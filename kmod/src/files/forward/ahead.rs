@@ -34,6 +34,12 @@ const REPLY_BYTES: usize = size_of::<Reply>();
 static RECEIVED: Counts<1> = Counts::new(256);
 static SENT: Counts<1> = Counts::new(256);
 
+/// Whether a call takes the next bytes of the stream.
+fn reads_stream(call: &SocketCall) -> bool {
+    let is_special = call.flags.get() & (MSG_ERRQUEUE | MSG_OOB | MSG_PEEK | MSG_TRUNC) != 0;
+    call.op.get() == SocketOp::Receive as u32 && !is_special
+}
+
 /// A piece on the node of the reader.
 struct Piece {
     answer: Expected,
@@ -76,8 +82,7 @@ impl Received {
 
     /// Takes the piece for the operation `o`, if that reads the stream, and tells the home of it in `call`.
     pub(super) fn offer(&self, home: NodeId, o: &Op, call: &mut SocketCall) -> Offer {
-        let is_special = call.flags.get() & (MSG_ERRQUEUE | MSG_OOB | MSG_PEEK | MSG_TRUNC) != 0;
-        if call.op.get() != SocketOp::Receive as u32 || is_special {
+        if !reads_stream(call) {
             return Offer::default();
         }
         let present = self.piece.lock().take();
@@ -180,6 +185,12 @@ impl Sent {
         piece.as_ref().map(|piece| piece.frame.len() - REPLY_BYTES)
     }
 
+    /// Drops the piece, so that no later answer relies on it.
+    pub(super) fn forget(&self) {
+        let old = self.piece.lock().take();
+        drop(old);
+    }
+
     /// Leaves out of the answer to a call what the caller has of its `data`. Returns the rest, and the frame of the next piece,
     /// which must be sent after the answer.
     pub(super) fn shorten<'a>(
@@ -190,6 +201,9 @@ impl Sent {
         data: &'a [u8],
     ) -> (&'a [u8], Option<Payload>) {
         if call.piece.get() == 0 && call.next_piece.get() == 0 {
+            if reads_stream(call) {
+                self.forget();
+            }
             return (data, None);
         }
         let old = self.piece.lock().take();

@@ -129,6 +129,11 @@ fn key(peer: NodeId, req: u64) -> u64 {
 
 /// Sends an answer.
 pub fn answer(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32, signal: u32) {
+    try_answer(peer, req, outcome, flags, signal);
+}
+
+/// Sends an answer, and the piece that follows it. Returns false if one of them is lost.
+fn try_answer(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32, signal: u32) -> bool {
     let (result, mut frame, ahead) = match outcome {
         Ok(o) => (o.result, o.frame, o.ahead),
         Err(e) => (e.to_errno().into(), KVVec::new(), None),
@@ -144,15 +149,16 @@ pub fn answer(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32, sign
         head.copy_from_slice(wire::bytes(&r));
     } else if let Err(e) = frame.extend_from_slice(wire::bytes(&r), GFP_KERNEL) {
         pr_err!("files: no memory for an answer: {:?}\n", e);
-        return;
+        return false;
     }
     let sent = Arc::new(frame, GFP_KERNEL).map_err(Error::from);
     let sent = sent.and_then(|frame| send_reply(peer, frame));
     match sent.and_then(|()| ahead.map_or(Ok(()), |piece| send_reply(peer, piece))) {
         Err(e) if e != ENOTCONN => {
-            pr_err!("files: an answer to n{} is lost: {:?}\n", peer.get(), e)
+            pr_err!("files: an answer to n{} is lost: {:?}\n", peer.get(), e);
+            false
         }
-        _ => {}
+        other => other.is_ok(),
     }
 }
 
@@ -365,8 +371,11 @@ impl Operation {
             Err(e) if is_interruption(e) => Err(ERESTARTSYS),
             o => o,
         };
-        answer(self.peer, self.head.req.get(), outcome, flags, signal);
+        let is_sent = try_answer(self.peer, self.head.req.get(), outcome, flags, signal);
         if let Some(e) = entry {
+            if !is_sent {
+                e.ahead.forget();
+            }
             release(e);
         }
     }
