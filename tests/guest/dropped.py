@@ -42,6 +42,11 @@ def open_raw():
     socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
 
 
+def open_sctp():
+    """Nobody gets this from the home, because its options would reach into the deputy."""
+    socket.socket(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_SCTP)
+
+
 def connect_closed():
     socket.socket(socket.AF_UNIX).connect(path)
 
@@ -65,7 +70,7 @@ def drop():
         print("set-group-ID stays for a group that is not its own", flush=True)
         wrong += 1
     unshare(CLONE_NEWUSER)
-    for attempt in (bind_low, open_raw, connect_closed, leave_network):
+    for attempt in (bind_low, open_raw, open_sctp, connect_closed, leave_network):
         try:
             attempt()
             print("could", attempt.__name__, flush=True)

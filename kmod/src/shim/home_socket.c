@@ -8,7 +8,6 @@
 #include <linux/sched/task.h>
 #include <linux/uaccess.h>
 #include <net/inet_connection_sock.h>
-#include <net/mptcp.h>
 #include <net/sock.h>
 #include <net/tcp.h>
 #include "far_socket.h"
@@ -43,7 +42,7 @@ u32 ssi_socket_family(struct file *f, u32 *type_and_protocol)
 		break;
 	case PF_INET:
 	case PF_INET6:
-		can = !sk_is_mptcp(sk) && (!sk_is_tcp(sk) || !inet_csk_has_ulp(sk));
+		can = sk->sk_protocol != IPPROTO_MPTCP && (!sk_is_tcp(sk) || !inet_csk_has_ulp(sk));
 		/* Its options contain addresses in memory, and create descriptors. */
 		can = can && (sk->sk_protocol != IPPROTO_SCTP || sk->sk_type == SOCK_RAW);
 		break;
@@ -418,6 +417,7 @@ struct file *ssi_socket_create(u32 pid, int family, int type, int protocol, u32 
 	const struct cred *creds, *old, *own;
 	struct socket *s;
 	struct file *f;
+	u32 unused;
 	int r;
 
 	put_pid(found);
@@ -434,5 +434,9 @@ struct file *ssi_socket_create(u32 pid, int family, int type, int protocol, u32 
 		ssi_creds_act_as_self(own);
 	revert_creds(old);
 	put_cred(creds);
+	if (!IS_ERR(f) && !ssi_socket_family(f, &unused)) {
+		fput(f);
+		return ERR_PTR(-EPROTONOSUPPORT);
+	}
 	return f;
 }
