@@ -212,6 +212,12 @@ static void deleted(void)
 	parent();
 }
 
+static void linkable(void)
+{
+	map_file(open("/dev/shm", O_TMPFILE | O_RDWR | O_CLOEXEC, 0600));
+	parent();
+}
+
 static void named(void)
 {
 	char name[32];
@@ -286,7 +292,8 @@ int main(int argc, char **argv)
 	static const struct kind kinds[] = {
 		{ "anonymous", anonymous }, { "memfd", memfd }, { "deleted", deleted }, { "sealed", sealed },
 		{ "locked", locked },	    { "named", named }, { "sent", sent },	{ "traced", traced },
-		{ "stranger", stranger },   { "old", old },	{},
+		{ "stranger", stranger },   { "old", old },	{ "linkable", linkable },
+		{},
 	};
 
 	run_kind(argc, argv, kinds);

@@ -19,10 +19,11 @@ const PROGRAM: &str = "sharers";
 const RUNS: Duration = Duration::from_secs(180);
 
 /// Kinds of tests/guest/sharers.c that cannot be converted, and what the refusal says.
-const REFUSED: [(&str, &str); 7] = [
+const REFUSED: [(&str, &str); 8] = [
     ("sealed", "has seals"),
     ("locked", "is locked"),
     ("named", "has a name"),
+    ("linkable", "can still get a name"),
     ("sent", "in a socket"),
     ("traced", "could not move itself: traced"),
     ("stranger", "belongs to another user"),

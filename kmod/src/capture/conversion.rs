@@ -89,12 +89,19 @@ impl Drop for Turn {
 struct Stopped(RBTree<u32, Arc<Standstill>>);
 
 impl Stopped {
-    /// Stops the sharers that still run. Returns false if there were none.
-    fn add(&mut self, sharers: &Sharers) -> Judged<bool> {
+    /// Stops the sharers that still run, and gives up after `end_ns`. Returns false if there were none.
+    fn add(&mut self, sharers: &Sharers, end_ns: u64) -> Judged<bool> {
         let mut new = KVec::new();
         for one in &sharers.all {
-            if self.0.get(&one.pid).is_some() {
-                continue;
+            if let Some(threads) = self.0.get(&one.pid) {
+                if threads.holds(&one.task)? {
+                    continue;
+                }
+                // It was killed, and another process may have its PID by now.
+                return Err(Refusal {
+                    is_passing: true,
+                    ..sharers.because_of_file(0, "keeps getting new users")
+                });
             }
             let threads = Standstill::new(one.pid, &Target::new(None))?;
             self.0
@@ -104,6 +111,7 @@ impl Stopped {
             new.push((one, threads), GFP_KERNEL)?;
         }
         for (one, threads) in &new {
+            sharers.check_time(end_ns)?;
             match threads.finish(&one.task) {
                 Ok(()) => {}
                 // Only its main thread may have ended. Then the next search finds it again.
@@ -146,7 +154,7 @@ pub fn convert(of: &Move<'_>, refusal: Refusal) -> Judged<()> {
         // The move of another sharer may have converted it since the refusal.
         return Ok(());
     }
-    sharers.judge(of, &segments)?;
+    sharers.judge(of, &segments, end_ns)?;
     sharers.look_beyond(of)?;
     drop(sharers);
     let last_try_ns = in_ms(PASSING_MS).min(end_ns);
@@ -167,8 +175,8 @@ fn stop_and_convert(of: &Move<'_>, segments: &Segments, end_ns: u64) -> Judged<(
         if sharers.is_empty() {
             return Ok(());
         }
-        sharers.judge(of, segments)?;
-        if !stopped.add(&sharers)? {
+        sharers.judge(of, segments, end_ns)?;
+        if !stopped.add(&sharers, end_ns)? {
             break sharers;
         }
         if task::now_ns() > end_ns {

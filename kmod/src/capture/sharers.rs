@@ -16,7 +16,7 @@ use crate::sys::file::Held;
 use crate::sys::pids;
 use crate::sys::prelude::*;
 use crate::sys::tables::Table;
-use crate::sys::task::TaskRef;
+use crate::sys::task::{now_ns, TaskRef};
 use kernel::fmt::Arguments;
 use kernel::rbtree::RBTree;
 use kernel::str::CString;
@@ -234,13 +234,22 @@ impl Sharers {
         }
     }
 
-    /// Checks whether the memory can become segments.
+    /// Refuses after `end_ns`. Each sharer can delay a conversion for seconds.
+    pub(super) fn check_time(&self, end_ns: u64) -> Judged<()> {
+        match now_ns() > end_ns {
+            true => Err(self.because_of_file(0, "has users that do not stop in time")),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks whether the memory can become segments, and gives up after `end_ns`.
     ///
     /// # Errors
     /// [`Reason::SharedMapping`], with a process that stays. [`Reason::Ending`].
-    pub(super) fn judge(&self, of: &Move<'_>, segments: &Segments) -> Judged<()> {
+    pub(super) fn judge(&self, of: &Move<'_>, segments: &Segments, end_ns: u64) -> Judged<()> {
         let mover = TaskRef::first_of(of.pid).ok_or(ESRCH)?;
         for one in &self.all {
+            self.check_time(end_ns)?;
             if one.stays && !one.task.has_user_of(&mover) {
                 return Err(self.because_of(one, fmt!("belongs to another user")));
             }
@@ -256,6 +265,8 @@ impl Sharers {
             let bytes = attributes.blocks.get().saturating_mul(BLOCK_BYTES);
             let why = if attributes.nlink.get() != 0 {
                 "has a name on this machine only; a cluster session would have made it a segment"
+            } else if file.is_linkable() {
+                "can still get a name"
             } else if file.seals() != NO_SEALS {
                 "has seals, or can get some"
             } else if file.is_observed() {

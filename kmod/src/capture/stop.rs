@@ -27,7 +27,7 @@ const FREEZE_MS: u32 = 3_000;
 /// How long to wait before a thread is looked at that a signal may have stopped, ms.
 const SIGNAL_MS: u32 = 50;
 
-/// After this time, threads that keep starting new threads are released, ms.
+/// After this time, threads that keep starting new threads, or stop one by one, are released, ms.
 const STOP_MS: u32 = 10_000;
 
 /// A process whose threads are being stopped, or are stopped.
@@ -97,6 +97,16 @@ impl Standstill {
         stopped.inspect_err(|_| self.let_go(Changes::default()))
     }
 
+    /// Whether the process of this task has threads, and all of them stand still here.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub(super) fn holds(&self, t: &TaskRef) -> Result<bool> {
+        let (tids, known) = (t.threads()?, self.puppets()?);
+        let is_held = |tid: &u32| known.iter().any(|p| p.tid == *tid && p.is_parked());
+        Ok(!tids.is_empty() && tids.iter().all(is_held))
+    }
+
     fn stop_all(self: Arc<Self>, leader: &TaskRef) -> Judged<()> {
         let mut known = self.puppets()?;
         let end_ns = task::now_ns().saturating_add(u64::from(STOP_MS) * 1_000_000);
@@ -104,6 +114,9 @@ impl Standstill {
         // that finds no new thread is the last one.
         loop {
             for p in &known {
+                if task::now_ns() > end_ns && !p.is_parked() && !p.is_gone() {
+                    return Err(Refusal::about(Reason::Unreachable, u64::from(p.tid)));
+                }
                 match self.wait_for(p) {
                     Ok(()) => {}
                     // A thread that has ended meanwhile is not in the image.

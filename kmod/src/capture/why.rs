@@ -45,6 +45,6 @@ fn look(of: &Move<'_>) -> Judged<()> {
     if sharers.is_empty() {
         return Err(refusal);
     }
-    sharers.judge(of, &segments)?;
+    sharers.judge(of, &segments, u64::MAX)?;
     sharers.look_beyond(of)
 }

@@ -46,7 +46,7 @@ struct pair {
 
 struct conversion {
 	struct task_struct *const *tasks;
-	/* Their memories while these are locked; NULL for one that has ended. */
+	/* Their memories while these are locked. */
 	struct mm_struct **mms;
 	u32 task_count;
 	/* Those of one inode follow each other. */
@@ -101,8 +101,6 @@ static void unlock_memories(struct conversion *c, u32 count)
 	u32 i;
 
 	for (i = 0; i < count; i++) {
-		if (!c->mms[i])
-			continue;
 		mmap_write_unlock(c->mms[i]);
 		mmput_async(c->mms[i]);
 	}
@@ -116,8 +114,11 @@ static int lock_memories(struct conversion *c)
 
 	for (i = 0; i < c->task_count; i++) {
 		mm = c->mms[i] = get_task_mm(c->tasks[i]);
-		if (!mm)
-			continue;
+		/* A process that has ended may have marked its robust mutexes, and no mapped page shows that any more. */
+		if (!mm) {
+			unlock_memories(c, i);
+			return -EBUSY;
+		}
 		/* This is mmap_write_lock() with a time limit. */
 		while (!down_write_trylock(&mm->mmap_lock)) {
 			if (!left_ms--) {
@@ -161,8 +162,6 @@ static int for_each_mapping(struct conversion *c, int (*f)(struct vm_area_struct
 	int r;
 
 	for (i = 0; i < c->task_count; i++) {
-		if (!c->mms[i])
-			continue;
 		vma_iter_init(&vmi, c->mms[i], 0);
 		for_each_vma(vmi, vma) {
 			p = pair_of(c, vma->vm_file);
@@ -235,7 +234,7 @@ static bool has_pages_in_use(struct address_space *mapping)
 	return has;
 }
 
-/* Unmaps all pages, so that each later access leaves a trace. */
+/* Unmaps all pages, so that a later access shows for as long as its page stays mapped. */
 static int begin_watch(struct pair *first, struct pair *end, void *unused)
 {
 	unmap_mapping_range(first->old->f_mapping, 0, 0, 0);

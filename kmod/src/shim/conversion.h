@@ -16,6 +16,7 @@ struct ssi_use {
 int ssi_memory_uses(struct task_struct *t, const u64 *objects, u32 object_count, struct ssi_use *found, int max,
 		    u32 *patience_ms);
 bool ssi_memory_is_observed(struct file *f);
+bool ssi_memory_is_linkable(struct file *f);
 bool ssi_same_user(struct task_struct *a, struct task_struct *b);
 
 /* conversion.c */

@@ -118,6 +118,12 @@ bool ssi_memory_is_observed(struct file *f)
 	       READ_ONCE(inode->i_fsnotify_mask);
 }
 
+/* Whether linkat(2) can give a file its first name: it was opened with O_TMPFILE, and without O_EXCL. */
+bool ssi_memory_is_linkable(struct file *f)
+{
+	return inode_state_read_once(file_inode(f)) & I_LINKABLE;
+}
+
 /* Whether two tasks have the same real, effective and saved user IDs. */
 bool ssi_same_user(struct task_struct *a, struct task_struct *b)
 {

@@ -40,6 +40,7 @@ unsafe extern "C" {
         patience_ms: *mut u32,
     ) -> c_int;
     fn ssi_memory_is_observed(f: *mut RawFile) -> bool;
+    fn ssi_memory_is_linkable(f: *mut RawFile) -> bool;
     fn ssi_same_user(a: *mut task_struct, b: *mut task_struct) -> bool;
     fn ssi_conversion_room(top: *mut RawFile) -> u64;
     fn ssi_convert(
@@ -137,6 +138,12 @@ impl Held {
         // SAFETY: The file is referenced.
         unsafe { ssi_memory_is_observed(self.raw()) }
     }
+
+    /// Whether linkat(2) can give the file its first name.
+    pub fn is_linkable(&self) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_memory_is_linkable(self.raw()) }
+    }
 }
 
 impl TaskRef {
@@ -170,7 +177,7 @@ impl Segments {
     /// # Errors
     /// Nothing has changed then. `culprit` may be set to the [`Held::identity`] of the file that is the reason.
     /// - `EAGAIN`: something else has a reference to it.
-    /// - `EBUSY`: something else uses its pages.
+    /// - `EBUSY`: something else uses its pages, or one of the processes has ended.
     /// - `EOPNOTSUPP`: a mapping of it is no ordinary one.
     /// - `ENOSPC`, `ENOMEM`: there is no room for the copy. `ETIMEDOUT`: that was not complete at `end_ns`.
     pub fn convert<'a>(
