@@ -81,6 +81,11 @@ impl Batch {
         self.stage == Stage::Open && self.add(page)
     }
 
+    /// Like [`Batch::admits`], but leaves half of the places to [`Batch::add`].
+    pub fn admits_to_half(&mut self, page: u64) -> bool {
+        (self.length < MAX_PAGES / 2 || self.pages().contains(&page)) && self.admits(page)
+    }
+
     /// Admits no more writes, if it has any page.
     pub fn close(&mut self) {
         if self.stage == Stage::Open && self.length != 0 {
@@ -118,6 +123,17 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_busy_writer_leaves_half_of_the_places_to_other_pages() {
+        let mut batch = Batch::default();
+        let (half, all) = (MAX_PAGES as u64 / 2, MAX_PAGES as u64);
+        assert!((0..half).all(|page| batch.admits_to_half(page)));
+        assert!(batch.admits_to_half(0) && !batch.admits_to_half(half));
+        batch.close();
+        assert!(!batch.admits_to_half(0));
+        assert!((half..all).all(|page| batch.add(page)));
+    }
 
     #[test]
     fn no_write_is_admitted_until_the_last_page_is_confirmed_even_if_a_frame_is_lost() {

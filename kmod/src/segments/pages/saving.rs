@@ -47,7 +47,13 @@ fn fill_up(state: &mut State) {
 impl Steps<'_> {
     /// Lets programs write to a page that no other node may read. `EAGAIN`: they have to wait until the batch is saved.
     pub(super) fn admit_write(&mut self, index: u64) -> Result {
-        if self.state.keeper().is_some() && !self.state.saving.batch.admits(index) {
+        let is_admitted = match (self.state.keeper(), self.state.saving.next_single) {
+            (None, _) => true,
+            (Some(_), None) => self.state.saving.batch.admits(index),
+            // Otherwise a busy writer would leave no place to `fill_up`.
+            (Some(_), Some(_)) => self.state.saving.batch.admits_to_half(index),
+        };
+        if !is_admitted {
             self.save_soon();
             return Err(EAGAIN);
         }
