@@ -101,6 +101,8 @@ fn about(segment: &Segment, from: NodeId, op: Op, call: &Call, data: &[u8]) -> R
         Op::Go if is_in(Phase::Installed) => {
             state.enter(Phase::Running);
             state.due_ns = 0;
+            // The thread of upkeep drops a segment that takes long to join.
+            segment.needs_upkeep();
             segment.changed.ring();
             recheck_futexes(segment.id);
         }
