@@ -82,6 +82,10 @@ fn about(segment: &Segment, from: NodeId, op: Op, call: &Call, data: &[u8]) -> R
             let meta = Meta::read(segment.id, data)?;
             let [first, end] = meta.description.cut.map(|page| page.get());
             if !meta.description.members().has(segment.mount.me) {
+                if state.users == 0 {
+                    // It owns no page, so a call that waits for a save has lost nothing.
+                    state.meta.description.has_two_copies.set(0);
+                }
                 // Until it is forgotten, it takes part in no other round.
                 state.is_cutting = true;
                 drop(state);
