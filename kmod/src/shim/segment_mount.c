@@ -79,11 +79,13 @@ static int parse_param(struct fs_context *fc, struct fs_parameter *param)
 	struct options *options = fc->fs_private;
 	unsigned long long bytes;
 	char *rest;
+	u32 copies;
 
 	if (!strcmp(param->key, "copies")) {
-		if (param->type != fs_value_is_string || kstrtou32(param->string, 10, &options->copies) ||
-		    options->copies < 1 || options->copies > 2)
+		if (param->type != fs_value_is_string || kstrtou32(param->string, 10, &copies) ||
+		    copies < 1 || copies > 2)
 			return invalfc(fc, "copies must be 1 or 2");
+		options->copies = copies;
 		return 0;
 	}
 	if (strcmp(param->key, "size"))
