@@ -167,10 +167,11 @@ static void learn_operations(const struct inode *inode)
 	gate_iops.setattr = gate_setattr;
 }
 
-/* Adds it to the list, unless its file has an operation that would not wait. */
+/* Adds it to the list, unless its file is in it already, or has an operation that would not wait. */
 static bool enter(struct ssi_filling *f, struct inode *inode)
 {
 	const struct file_operations *ops = inode->i_fop;
+	struct ssi_filling *other;
 
 	if (!ops->open || !ops->mmap_prepare || !ops->read_iter || ops->read || ops->write || ops->unlocked_ioctl ||
 	    ops->copy_file_range || ops->remap_file_range || ops->splice_write != iter_file_splice_write)
@@ -180,6 +181,9 @@ static bool enter(struct ssi_filling *f, struct inode *inode)
 		learn_operations(inode);
 	if (ops != plain_fops || inode->i_op != plain_iops)
 		return false;
+	list_for_each_entry(other, &fillings, all)
+		if (other->inode == inode)
+			return false;
 	f->inode = inode;
 	list_add(&f->all, &fillings);
 	return true;

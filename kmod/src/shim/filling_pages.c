@@ -180,7 +180,12 @@ static vm_fault_t filling_fault(struct vm_fault *vmf)
 	int r;
 
 	while (offset < f->bytes) {
-		switch (look(f, offset)) {
+		enum found found = look(f, offset);
+
+		/* Afterwards, because the pages that were kept for a lost file are dropped, and then look like placed ones. */
+		if (atomic_read(&f->state) == SSI_LOST)
+			found = FOUND_LOST;
+		switch (found) {
 		case FOUND_ABSENT:
 			if (vmf->flags & FAULT_FLAG_ALLOW_RETRY)
 				return fetch_and_retry(vmf, f, offset);
