@@ -58,6 +58,10 @@ impl SharedFile {
         });
         // The source keeps the pages until the pager ends.
         self.pager.abort();
+        if self.file.is_used() {
+            // It is lost, and the pages that were kept for it count against no limit.
+            self.pager.forget(ANYWHERE.start, ANYWHERE.end);
+        }
         // Its holes must never be read as zeros.
         while self.file.is_used() {
             task::sleep_ms(LOOK_MS);

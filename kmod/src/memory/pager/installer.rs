@@ -10,6 +10,9 @@ use crate::sys::task;
 use crate::sys::work::{self, Queue};
 use kernel::sync::Arc;
 
+/// How long the pages of a file may fail to be installed before it is lost, ns.
+const STUCK_NS: u64 = 10_000_000_000;
+
 impl Pager {
     /// Starts the installer, unless it is running or the process has no memory yet.
     pub fn start_installer(self: &Arc<Self>) {
@@ -29,6 +32,7 @@ impl Pager {
         let Some(memory) = self.memory.lock().clone() else {
             return;
         };
+        let mut failing_since: Option<u64> = None;
         loop {
             let (run, dead) = {
                 let mut i = self.inner.lock();
@@ -75,6 +79,16 @@ impl Pager {
                     0
                 }
             };
+            // A file outlives the processes that the kernel kills, and their end frees none of its pages.
+            if over > 0 {
+                failing_since = None;
+            } else if self.filled.is_none() {
+                let now = task::now_ns();
+                if now.saturating_sub(*failing_since.get_or_insert(now)) > STUCK_NS {
+                    pr_err!("process {}: no room for its shared memory\n", self.pid);
+                    self.abort();
+                }
+            }
             for k in over..count {
                 let _ = self.inner.lock().install.push(at(k), GFP_ATOMIC);
             }
