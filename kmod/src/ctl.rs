@@ -12,6 +12,7 @@ use crate::base::params::spoken;
 use crate::base::stat;
 use crate::capture::{self, Children, Refusal};
 use crate::dsm::nodes::Nodes;
+use crate::memory::source;
 use crate::migration;
 use crate::process::detach;
 use crate::process::numbers::Range;
@@ -215,7 +216,8 @@ pub fn handle(req: &Request<'_>) -> Result {
         }
         Cmd::Stat => answer(req, |w| {
             w.bytes(Attr::Stats, stat::all().as_bytes())?;
-            w.u32(Attr::LeavingSegments, segments::leaving())
+            let leaving = segments::leaving().saturating_add(source::leaving_files());
+            w.u32(Attr::LeavingSegments, leaving)
         }),
         Cmd::Hello | Cmd::LinkDown | Cmd::Migrated | Cmd::Filled | Cmd::Renew | Cmd::Arrived => {
             Err(EOPNOTSUPP)

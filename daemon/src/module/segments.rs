@@ -62,16 +62,18 @@ fn mount_it() -> io::Result<()> {
 
 impl Kmod {
     /// Number of segments that no program of this node uses any more, and whose pages are still on their way to those that do.
+    /// Files in memory whose pages follow a move count, too.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn leaving_segments(&self) -> Result<u32, Error> {
-        if !has_common_shm() {
-            return Ok(0);
-        }
         let command = Cmd::Stat;
         let answer = self.call(command, &|_| Ok(())).await?;
         let count = Attrs::parse(&answer).and_then(|a| a.u32(Attr::LeavingSegments));
+        // An older module does not report the number.
+        if count.is_err() && !has_common_shm() {
+            return Ok(0);
+        }
         count.map_err(|what| Error::Protocol { command, what })
     }
 }

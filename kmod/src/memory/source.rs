@@ -528,6 +528,11 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
     }
 }
 
+/// Number of files in memory of which another node still needs pages. No process has to have them mapped or open there.
+pub fn leaving_files() -> u32 {
+    sources::all().filter(|(_, s)| s.is_of_file()).count() as u32
+}
+
 /// A node is dead, and fetches no more pages.
 pub fn target_dead(peer: NodeId) {
     for (_, s) in sources::all() {

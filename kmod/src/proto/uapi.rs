@@ -179,6 +179,7 @@ pub enum Attr {
     /// `u64`: names the time in which this node counts as alive, without a break; 0 if it was declared dead.
     AliveSince = 41,
     /// `u32`: the number of segments that no program of this node uses, and that other nodes still share with it.
+    /// Files in memory whose pages follow a move away from this node count, too.
     LeavingSegments = 42,
     /// No value. In [`Cmd::Migrate`]: the target has segments, so memory that is shared with processes which stay may become some.
     CommonShm = 44,
