@@ -153,7 +153,29 @@ static void count_user(struct ssi_ipc_use *use, struct pid *pid, struct task_str
 	}
 }
 
+/* Whether a task has any right to an object, with one of the IDs that it may take. */
+static bool may_use(struct task_struct *t, const struct kern_ipc_perm *p)
+{
+	const struct cred *c = __task_cred(t);
+	const kuid_t users[] = { c->uid, c->euid, c->suid };
+	const kgid_t groups[] = { c->gid, c->egid, c->sgid, c->fsgid };
+	bool is_member = false;
+	int i;
+
+	if (c->user_ns == &init_user_ns && cap_raised(c->cap_permitted, CAP_IPC_OWNER))
+		return true;
+	for (i = 0; i < ARRAY_SIZE(users); i++)
+		if (uid_eq(users[i], p->uid) || uid_eq(users[i], p->cuid))
+			return true;
+	for (i = 0; i < ARRAY_SIZE(groups); i++)
+		is_member |= gid_eq(groups[i], p->gid) || gid_eq(groups[i], p->cgid);
+	for (i = 0; i < c->group_info->ngroups; i++)
+		is_member |= gid_eq(c->group_info->gid[i], p->gid) || gid_eq(c->group_info->gid[i], p->cgid);
+	return p->mode & (is_member ? 0066 : 0006);
+}
+
 struct askers {
+	const struct kern_ipc_perm *object;
 	struct ssi_ipc_use *use;
 	struct task_struct *const *tasks;
 	int n;
@@ -161,9 +183,16 @@ struct askers {
 
 static void count_asker(struct pid *process, void *data)
 {
+	struct task_struct *t = pid_task(process, PIDTYPE_PID);
 	struct askers *a = data;
 
-	count_user(a->use, process, a->tasks, a->n);
+	if (!t)
+		return;
+	/* Anybody can get the ID. That alone must not let him keep the processes of others from moving. */
+	if (is_among(t->tgid, a->tasks, a->n) || may_use(t, a->object))
+		count_user(a->use, process, a->tasks, a->n);
+	else
+		a->use->theirs |= is_copy_of(a->tasks[0], t->tgid);
 }
 
 /* The one of these tasks whose process alone has these adjustments; NULL if there is none. */
@@ -230,7 +259,7 @@ int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, s
 		count_user(use, QUEUE(p)->q_lspid, tasks, n);
 		count_user(use, QUEUE(p)->q_lrpid, tasks, n);
 	}
-	ssi_ipc_for_each_asker(kind, p->id, count_asker, &(struct askers){ use, tasks, n });
+	ssi_ipc_for_each_asker(kind, p->id, count_asker, &(struct askers){ p, use, tasks, n });
 	use->may_be_made = uid_eq(p->uid, user) && uid_eq(p->cuid, user) &&
 			   (kind == SSI_IPC_SET ? SET(p)->sem_ctime : QUEUE(p)->q_ctime) >= started;
 	spin_unlock(&p->lock);
