@@ -7,7 +7,7 @@ use super::names::Findable;
 use super::parse::bad;
 use super::root::Root;
 use crate::files::own::Object;
-use crate::image::ipc::{first_message, IpcKind, IpcObject, Semaphore, MAX_OBJECTS};
+use crate::image::ipc::{first_message, room_for, IpcKind, IpcObject, Semaphore, MAX_OBJECTS};
 use crate::image::{fixed, Kind, Records};
 use crate::puppet::{Puppet, Syscall, SCRATCH_BYTES};
 use crate::sys::prelude::*;
@@ -34,6 +34,8 @@ pub fn create_ipc(
     let mut records = Records::new(images);
     let mut room = 0..MAX_OBJECTS;
     let mut last = None;
+    // The room for the messages in the records of the last queue so far.
+    let mut needed: u64 = 0;
     while let Some((kind, body)) = records.next_record().map_err(bad)? {
         if kind != Kind::Ipc {
             continue;
@@ -43,6 +45,7 @@ pub fn create_ipc(
         let object = Object::from((kind, o.id));
         if o.continues == 0 {
             room.next().ok_or(EBADMSG)?;
+            needed = 0;
             object
                 .create(&root.puppet, o.key, o.count.into())
                 .inspect_err(|e| {
@@ -65,10 +68,11 @@ pub fn create_ipc(
                 }
             }
             IpcKind::Queue => {
+                needed += room_for(rest).map_err(bad)?;
                 // Its own limit, which may have been lowered, and its mode may forbid what is needed here.
                 let roomy = IpcObject {
                     mode: 0o600,
-                    room: u64::MAX,
+                    room: o.room.max(needed),
                     ..o
                 };
                 root.puppet.ask(move || ipc::restore(&roomy, &[]))?;

@@ -118,6 +118,20 @@ pub fn first_part(messages: &[u8]) -> Result<(&[u8], &[u8]), Error> {
     Ok(messages.split_at(messages.len() - rest.len()))
 }
 
+/// The limit of a queue that takes these messages. It applies to their bytes and to their number.
+///
+/// # Errors
+/// Those of [`first_message`].
+pub fn room_for(mut messages: &[u8]) -> Result<u64, Error> {
+    let mut room = 0;
+    while !messages.is_empty() {
+        let (message, rest) = first_message(messages)?;
+        room += (message.len() - size_of::<i64>()).max(1) as u64;
+        messages = rest;
+    }
+    Ok(room)
+}
+
 /// The segments, one for each line but the first, which names the columns.
 pub fn segments(text: &[u8]) -> impl Iterator<Item = SegmentState> + '_ {
     text.split(|b| *b == b'\n').skip(1).filter_map(segment)
@@ -153,6 +167,7 @@ mod tests {
     fn messages_have_their_sizes() {
         let message = |bytes: u64, data: &[u8]| [&bytes.to_le_bytes(), &[7; 8], data].concat();
         let two = [message(2, b"hi"), message(0, b"")].concat();
+        assert_eq!(room_for(&two), Ok(3));
         let (first, rest) = first_message(&two).unwrap();
         assert_eq!(&first[8..], b"hi");
         assert_eq!(first_message(rest), Ok((&[7; 8][..], &[][..])));
