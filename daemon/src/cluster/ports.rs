@@ -42,7 +42,9 @@ pub const NO_MESSAGE_SERVER: &str = "no-message-server";
 /// Longest wait for the answer of a node about its message server.
 const MEET_IN: Duration = Duration::from_secs(2);
 /// Longest wait until the server of this node accepts programs.
-const OPEN_IN: Duration = Duration::from_secs(10);
+const OPEN_IN: Duration = Duration::from_secs(30);
+/// Longest wait until it has ended.
+const END_IN: Duration = Duration::from_secs(10);
 /// Longest wait until it is connected to the others.
 const CONNECTED_IN: Duration = Duration::from_secs(3);
 /// Longest wait for what the servers say about themselves.
@@ -156,7 +158,7 @@ fn is_shut_out(state: &unum_state::State, node: NodeId) -> bool {
 /// Ends a message server, and waits until it has ended.
 async fn end(running: Process) -> Result<(), Failure> {
     running.stop();
-    let until = Instant::now() + OPEN_IN;
+    let until = Instant::now() + END_IN;
     while running.is_alive() {
         if Instant::now() > until {
             let text = format!("the message server (PID {}) does not end", running.pid);
