@@ -126,6 +126,13 @@ fn leave(m: &Arc<Leaving>, leader: TaskRef, equal: &[FileId]) {
         .or_else(|refusal| Written::with_segments(m, refusal, equal))
         .and_then(Written::send)
         .and_then(Ready::commit);
+    conclude(m, committed);
+}
+
+/// Settles the processes where they are now, and reports how the migration has ended. Its stack frame is one of its own,
+/// because refusals are large.
+#[inline(never)]
+fn conclude(m: &Arc<Leaving>, committed: Judged<Committed<'_>>) {
     match committed {
         Ok(committed) => {
             committed.settle();
