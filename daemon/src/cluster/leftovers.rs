@@ -55,8 +55,8 @@ impl Cluster {
     ) -> Result<(), Failure> {
         let mut gone = BTreeSet::new();
         for _ in 0..LOOKS {
-            self.wait_for_memory().await?;
-            self.wait_for_segments().await?;
+            wait_for(|| self.memory_needed()).await?;
+            wait_for(|| self.segments_needed()).await?;
             if let Some(leftovers) = self.leftovers(&settled, &mut gone).await? {
                 for leftover in leftovers {
                     let _ = to.send(Ok(leftover.into())).await;
@@ -149,51 +149,44 @@ impl Cluster {
         }
     }
 
-    /// Waits until the memory that programs share between nodes has followed them.
-    async fn wait_for_segments(&self) -> Result<(), Failure> {
-        let until = Instant::now() + MEMORY_IN;
-        while let left @ 1.. = self
-            .module
-            .leaving_segments()
-            .await
-            .map_err(|e| failure(0, e))?
-        {
-            if Instant::now() >= until {
-                let text =
-                    format!("{left} files in /dev/shm still have pages here that other nodes need");
-                return Err(Failure::Unavailable(text));
-            }
-            sleep(PAUSE).await;
-        }
-        Ok(())
+    /// Which shared memory has yet to follow the programs that use it, if any.
+    async fn segments_needed(&self) -> Result<Option<String>, Failure> {
+        let left = self.module.leaving_segments().await;
+        let left = left.map_err(|e| failure(0, e))?;
+        let text = || format!("other nodes still need pages of shared memory ({left} objects)");
+        Ok((left > 0).then(text))
     }
 
-    /// Waits until no process on another node lacks memory that is still here, also of guests that have left.
-    async fn wait_for_memory(&self) -> Result<(), Failure> {
-        let until = Instant::now() + MEMORY_IN;
-        loop {
-            let all = self.list().await?;
-            let own = u32::from(self.own().get());
-            let is_here = |p: &&Process| p.memory_at == own || p.memory_at == 0;
-            let lacks = |p: &&Process| p.missing_pages > 0 && p.node != own && is_here(p);
-            let may_live = |node: &&NodeId| {
-                let peer = self.peer_table().peer(**node);
-                peer.is_some_and(|p| p.state() != State::Dead)
-            };
-            let text = match (
-                all.processes.iter().find(lacks),
-                all.missing.iter().chain(&all.incomplete).find(may_live),
-            ) {
-                (Some(one), _) => format!("process {} still lacks memory", one.pid),
-                (None, Some(node)) => {
-                    format!("{node} does not say whether its guests have all their memory")
-                }
-                (None, None) => return Ok(()),
-            };
-            if Instant::now() >= until {
-                return Err(Failure::Unavailable(text));
-            }
-            sleep(PAUSE).await;
+    /// Which process on another node lacks memory that is still here, if any. Guests that have left count too.
+    async fn memory_needed(&self) -> Result<Option<String>, Failure> {
+        let all = self.list().await?;
+        let own = u32::from(self.own().get());
+        let is_here = |p: &&Process| p.memory_at == own || p.memory_at == 0;
+        let lacks = |p: &&Process| p.missing_pages > 0 && p.node != own && is_here(p);
+        if let Some(one) = all.processes.iter().find(lacks) {
+            return Ok(Some(format!("process {} still lacks memory", one.pid)));
         }
+        let may_live = |node: &&NodeId| {
+            let peer = self.peer_table().peer(**node);
+            peer.is_some_and(|p| p.state() != State::Dead)
+        };
+        let silent = all.missing.iter().chain(&all.incomplete).find(may_live);
+        let text = |node| format!("{node} does not say whether its guests have all their memory");
+        Ok(silent.map(text))
     }
+}
+
+/// Waits until `needed` names no memory any more. If that takes too long, fails with what it has named last.
+async fn wait_for<F>(needed: impl Fn() -> F) -> Result<(), Failure>
+where
+    F: Future<Output = Result<Option<String>, Failure>>,
+{
+    let until = Instant::now() + MEMORY_IN;
+    while let Some(text) = needed().await? {
+        if Instant::now() >= until {
+            return Err(Failure::Unavailable(text));
+        }
+        sleep(PAUSE).await;
+    }
+    Ok(())
 }
