@@ -177,20 +177,21 @@ fn unusable(e: &Error) -> Failure {
 }
 
 impl Cluster {
-    /// The certificate and the key of this node's message server, for its present address. The directory of one that `runs` is
-    /// there already.
-    async fn own_message_server(&self, runs: bool) -> Result<Own, Failure> {
+    /// Creates the directory of the message server. It must exist before a server is started, and for its keys.
+    async fn prepare_message_server(&self) -> Result<(), Failure> {
+        let engine = self.ports.engine.clone();
+        let prepared = blocking(move || engine.prepare()).await?;
+        prepared.map_err(|e| unusable(&e))
+    }
+
+    /// The certificate and the key of this node's message server, for its present address.
+    async fn own_message_server(&self) -> Result<Own, Failure> {
         let addr = self.peer_table().node(self.own()).map(|node| node.addr);
         let ip = addr
             .ok_or_else(|| Failure::NoNode(self.own().to_string()))?
             .ip();
         let engine = self.ports.engine.clone();
-        let made = blocking(move || {
-            if !runs {
-                engine.prepare()?;
-            }
-            Ok::<_, Error>((engine.certificate(ip)?, engine.signer()?))
-        });
+        let made = blocking(move || Ok::<_, Error>((engine.certificate(ip)?, engine.signer()?)));
         let (certificate, signer) = made.await?.map_err(|e| unusable(&e))?;
         Ok(Own {
             server: Server {
@@ -209,7 +210,8 @@ impl Cluster {
         {
             return Ok(own);
         }
-        let own = self.own_message_server(false).await?;
+        self.prepare_message_server().await?;
+        let own = self.own_message_server().await?;
         *lock(&self.ports.own) = Some(own.clone());
         self.meet_ports(&own).await;
         let found = self.ports.engine.find();
@@ -405,13 +407,11 @@ impl Cluster {
 
     /// Starts the message server again if it has ended, and changes its configuration if the cluster has changed.
     async fn adjust_ports(&self, own: Own) -> Result<(), Failure> {
-        let runs = self
-            .ports
-            .process
-            .lock()
-            .await
-            .is_some_and(|p| p.is_alive());
-        let present = self.own_message_server(runs).await?;
+        let process = *self.ports.process.lock().await;
+        if !process.is_some_and(|p| p.is_alive()) {
+            self.prepare_message_server().await?;
+        }
+        let present = self.own_message_server().await?;
         if present.server != own.server {
             // The others do not know the certificate for the new address yet.
             for other in lock(&self.ports.others).values_mut() {
