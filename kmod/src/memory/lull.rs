@@ -22,20 +22,36 @@ const GRACE_NS: u64 = 500_000_000;
 static WANTED: Atomic<u32> = Atomic::new(0);
 
 /// No pages are pushed until this is dropped.
-pub struct Lull(());
+pub struct Lull {
+    target: NodeId,
+}
 
 impl Lull {
     /// Begins one, and waits a moment until `target` has the pages that were pushed before.
     pub fn begin(target: NodeId) -> Self {
         WANTED.add(1, Relaxed);
+        let lull = Self { target };
+        lull.ebb();
+        lull
+    }
+
+    /// Lets pages be pushed during `work`, which may take long.
+    pub fn lifted_for<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        WANTED.fetch_sub(1, Relaxed);
+        let result = work();
+        WANTED.add(1, Relaxed);
+        self.ebb();
+        result
+    }
+
+    fn ebb(&self) {
         for _ in 0..EBB_TRIES {
             // Fewer bytes are acknowledged only later.
-            if link::bulk_bytes(target, Class::Bulk) < ACK_BYTES {
+            if link::bulk_bytes(self.target, Class::Bulk) < ACK_BYTES {
                 break;
             }
             task::sleep_ms(EBB_MS);
         }
-        Self(())
     }
 }
 

@@ -121,9 +121,9 @@ pub fn migrate(
 }
 
 fn leave(m: &Arc<Leaving>, leader: TaskRef, equal: &[FileId]) {
-    let _lull = Lull::begin(m.target);
+    let mut lull = Lull::begin(m.target);
     let committed = Written::prepare(m, leader, equal)
-        .or_else(|refusal| Written::with_segments(m, refusal, equal))
+        .or_else(|refusal| Written::with_segments(m, refusal, equal, &mut lull))
         .and_then(Written::send)
         .and_then(Ready::commit);
     conclude(m, committed);
@@ -197,7 +197,12 @@ impl<'a> Written<'a> {
 
     /// Tries again after a refusal, if the memory that the processes share with others can become segments.
     #[inline(never)]
-    fn with_segments(m: &'a Leaving, refusal: Refusal, equal: &[FileId]) -> Judged<Self> {
+    fn with_segments(
+        m: &'a Leaving,
+        refusal: Refusal,
+        equal: &[FileId],
+        lull: &mut Lull,
+    ) -> Judged<Self> {
         let of = Move {
             pid: m.process.pid,
             here: m.here,
@@ -205,7 +210,7 @@ impl<'a> Written<'a> {
             target: &m.there,
             devices: &m.devices,
         };
-        convert(&of, refusal)?;
+        lull.lifted_for(|| convert(&of, refusal))?;
         let leader = TaskRef::first_of(of.pid).ok_or(Refusal::new(Reason::Ending))?;
         Self::prepare(m, leader, equal)
     }
