@@ -26,10 +26,6 @@ mod pr {
     pub(super) const SET_MM_MAP: u64 = 14;
 }
 
-pub(super) fn bytes_of(parts: &[&[u8]]) -> Result<KVec<u8>> {
-    joined(parts)
-}
-
 /// The calls that set the state which all threads share, except for the open files.
 pub(super) fn of_process(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall>> {
     let s = leader.scratch();
@@ -46,7 +42,7 @@ pub(super) fn of_process(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall
         push(Syscall::new(nr::CLOSE_RANGE, &[0, u64::from(u32::MAX), 0]))?;
     }
     let auxv = s + 512;
-    let map = bytes_of(&[
+    let map = joined(&[
         st.mm.as_bytes(),
         &auxv.to_le_bytes(),
         &(8 * 50u32).to_le_bytes(),
@@ -77,7 +73,7 @@ pub(super) fn of_process(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall
     let processor_time = st.rlim[0];
     if processor_time[0] != u64::MAX {
         // The limit has been set, but only this call makes the kernel look at it.
-        let limit = bytes_of(&[processor_time.as_bytes()])?;
+        let limit = joined(&[processor_time.as_bytes()])?;
         push(Syscall::new(nr::PRLIMIT64, &[0, 0, s, 0]).with(s, limit))?;
     }
     push(Syscall::new(nr::UMASK, &[u64::from(st.umask & 0o777)]))?;
@@ -120,7 +116,7 @@ pub(super) fn of_timers(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall>
             // Less than a microsecond would be never.
             let times = [us(interval_ns), us(rest_ns.max(1000))];
             let call = Syscall::new(nr::SETITIMER, &[which, s, 0]);
-            push(call.with(s, bytes_of(&[times.as_bytes()])?))?;
+            push(call.with(s, joined(&[times.as_bytes()])?))?;
         }
     }
     if p.timers.is_empty() {
@@ -129,7 +125,7 @@ pub(super) fn of_timers(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall>
     push(Syscall::new(nr::PRCTL, &[pr::SET_TIMER_IDS, 1, 0, 0, 0]))?;
     for t in p.timers {
         // struct sigevent, then the number that the timer gets.
-        let event = bytes_of(&[
+        let event = joined(&[
             &t.value.to_le_bytes(),
             &t.signo.to_le_bytes(),
             &t.notify.to_le_bytes(),
@@ -143,7 +139,7 @@ pub(super) fn of_timers(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall>
             let times = [t.interval_ns, t.expires_ns].map(|ns| [ns / NS, ns % NS]);
             let how = if t.counts_use() { 0 } else { ABSOLUTE };
             let set = Syscall::new(nr::TIMER_SETTIME, &[t.id.into(), how, s, 0]);
-            push(set.with(s, bytes_of(&[times.as_bytes()])?))?;
+            push(set.with(s, joined(&[times.as_bytes()])?))?;
         }
     }
     push(Syscall::new(nr::PRCTL, &[pr::SET_TIMER_IDS, 0, 0, 0, 0]))?;
@@ -164,7 +160,7 @@ pub(super) fn learn_restarts(leader: &Arc<Puppet>) -> Result {
             continue;
         }
         // A futex word and a time of 30 s.
-        let data = bytes_of(&[&[0; 16], &30u64.to_le_bytes(), &[0; 8]])?;
+        let data = joined(&[&[0; 16], &30u64.to_le_bytes(), &[0; 8]])?;
         let sleep = Syscall::new(number, &args).with(s, data);
         let o = leader.post_call(sleep.expecting(Expect::Anything), 0)?;
         let (ip, sp) = (leader.park_ip(), leader.stack());
@@ -208,7 +204,7 @@ pub(super) fn start_thread(leader: &Puppet, q: &Puppet, choice: Option<&Choice>)
         1,
         0,
     ];
-    let data = bytes_of(&[args.as_bytes(), &[0; 40], &q.tid.to_le_bytes()])?;
+    let data = joined(&[args.as_bytes(), &[0; 40], &q.tid.to_le_bytes()])?;
     let call = Syscall::new(nr::CLONE3, &[s, 88])
         .with(s, data)
         .expecting(Expect::Exactly(u64::from(q.tid)));
@@ -242,7 +238,7 @@ pub(super) fn set_priorities(t: &Thread) -> Result {
 /// The call that gives a thread its name.
 pub(super) fn of_name(name: &[u8; 16], q: &Puppet) -> Result<Syscall> {
     let s = q.scratch();
-    Ok(Syscall::new(nr::PRCTL, &[pr::SET_NAME, s]).with(s, bytes_of(&[name])?))
+    Ok(Syscall::new(nr::PRCTL, &[pr::SET_NAME, s]).with(s, joined(&[name])?))
 }
 
 /// The calls that set the state of one thread. The extended registers come last, through a signal frame.
@@ -274,7 +270,7 @@ pub(super) fn of_thread(
     if let Some(mask) = affinity {
         let len = mask.len() as u64;
         let set = Syscall::new(nr::SCHED_SETAFFINITY, &[0, len, s]);
-        push(set.with(s, bytes_of(&[mask])?))?;
+        push(set.with(s, joined(&[mask])?))?;
     }
 
     // struct rt_sigframe: return address, ucontext, siginfo; then the extended state.
@@ -310,7 +306,7 @@ pub(super) fn of_thread(
         .map_err(bad)?
         .0;
     let size = x.len() as u32;
-    let sw = bytes_of(&[
+    let sw: KVec<u8> = joined(&[
         &0x4650_5853u32.to_le_bytes(),
         &(size + 4).to_le_bytes(),
         &features.to_le_bytes(),
@@ -319,7 +315,7 @@ pub(super) fn of_thread(
     ])?;
     x.get_mut(464..512).ok_or(EBADMSG)?.copy_from_slice(&sw);
     x.extend_from_slice(&0x4650_5845u32.to_le_bytes(), GFP_KERNEL)?;
-    let all = bytes_of(&[&f, &x])?;
+    let all = joined(&[&f, &x])?;
     let mut call = Syscall::new(nr::RT_SIGRETURN, &[])
         .with(frame, all)
         .expecting(Expect::Exactly(0));

@@ -2,10 +2,10 @@
 
 //! System V semaphores and message queues that arrive with the processes. These create them, when they have their credentials.
 
-use super::calls::bytes_of;
 use super::names::Findable;
 use super::parse::bad;
 use super::root::Root;
+use crate::base::bytes::joined;
 use crate::files::own::Object;
 use crate::image::ipc::{first_message, room_for, IpcKind, IpcObject, Semaphore, MAX_OBJECTS};
 use crate::image::{fixed, Kind, Records};
@@ -107,7 +107,7 @@ fn adjust(puppet: &Puppet, id: u32, by: &Semaphore) -> Result {
     let s = puppet.scratch();
     let call = Syscall::new(nr::SEMOP, &[id.into(), s, 2]);
     puppet
-        .call(call.with(s, bytes_of(&[operations.as_bytes()])?))
+        .call(call.with(s, joined(&[operations.as_bytes()])?))
         .map(drop)
 }
 
@@ -135,7 +135,7 @@ fn send_from(puppet: &Puppet, at: u64, id: u32, mut messages: &[u8]) -> Result {
             messages = rest;
             let bytes = (message.len() - size_of::<i64>()) as u64;
             let call = Syscall::new(nr::MSGSND, &[id.into(), at, bytes, NO_WAIT as u64]);
-            calls.push(call.with(at, bytes_of(&[message])?), GFP_KERNEL)?;
+            calls.push(call.with(at, joined(&[message])?), GFP_KERNEL)?;
         }
         puppet.calls(calls)?;
     }

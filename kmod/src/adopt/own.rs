@@ -2,13 +2,13 @@
 
 //! Files that only the arriving processes use. They are created before the first process needs them, and all get the same.
 
-use super::calls::bytes_of;
 use super::contents::Requests;
 use super::names::Findable;
 use super::network::Described;
 use super::parse::bad;
 use super::root::Root;
 use super::terminal::SessionTerminal;
+use crate::base::bytes::joined;
 use crate::files::own::{self as kinds, Creator};
 use crate::files::Common;
 use crate::image::family::MAX_MEMBERS;
@@ -345,7 +345,7 @@ impl OwnFiles {
             let mut calls = KVec::with_capacity(same.len(), GFP_KERNEL)?;
             for w in same {
                 // struct epoll_event has no padding.
-                let event = bytes_of(&[&w.events.to_le_bytes(), &w.data.to_le_bytes()])?;
+                let event = joined(&[&w.events.to_le_bytes(), &w.data.to_le_bytes()])?;
                 let args = [w.epoll.into(), EPOLL_CTL_ADD, w.fd.into(), s];
                 let add = Syscall::new(nr::EPOLL_CTL, &args).with(s, event);
                 if w.file == w.fd {
@@ -380,7 +380,7 @@ fn send_signals(puppet: &Puppet, wanted: &FileSignals) -> Result {
     let signal = Syscall::new(nr::FCNTL, &[fd, SET_SIGNAL, wanted.signal.into()]);
     calls.push(signal, GFP_KERNEL)?;
     if wanted.owner != 0 {
-        let owner = bytes_of(&[
+        let owner = joined(&[
             &wanted.owner_type.to_le_bytes(),
             &wanted.owner.to_le_bytes(),
         ])?;
@@ -390,7 +390,7 @@ fn send_signals(puppet: &Puppet, wanted: &FileSignals) -> Result {
         )?;
     }
     if wanted.is_async != 0 {
-        let on = bytes_of(&[&1u32.to_le_bytes()])?;
+        let on = joined(&[&1u32.to_le_bytes()])?;
         calls.push(
             Syscall::new(nr::IOCTL, &[fd, FIOASYNC, s]).with(s, on),
             GFP_KERNEL,

@@ -2,9 +2,9 @@
 
 //! The credentials of the threads into which an image is turned.
 
-use super::calls::bytes_of;
 use super::parse::Parsed;
 use super::Expected;
+use crate::base::bytes::joined;
 use crate::image::credentials::{change, Step};
 use crate::image::Creds;
 use crate::process::groups::Groups;
@@ -143,7 +143,7 @@ fn call_of(step: Step, scratch: u64, groups: &[u8]) -> Result<Syscall> {
     let prctl = |args: &[u64]| Syscall::new(nr::PRCTL, args);
     Ok(match step {
         Step::Groups => Syscall::new(nr::SETGROUPS, &[groups.len() as u64 / 4, scratch])
-            .with(scratch, bytes_of(&[groups])?),
+            .with(scratch, joined(&[groups])?),
         Step::Gids(r, e, s) => Syscall::new(nr::SETRESGID, &[id(r), id(e), id(s)]),
         Step::Uids(r, e, s) => Syscall::new(nr::SETRESUID, &[id(r), id(e), id(s)]),
         // These two calls return the old ID, and not whether they have set a new one.

@@ -4,6 +4,7 @@
 //!
 //! At the home of the family, most of its deputies are still there, with the right parents. They become the members again.
 
+use crate::base::bytes::joined;
 use crate::image::births::{
     self, find_usable, is_same, NoOrder, Node, Present, Room, Step, Temporary, ANY,
 };
@@ -21,8 +22,6 @@ use crate::sys::task::{self, Queue, SigInfo, TaskRef};
 use core::sync::atomic::{AtomicU32, Ordering};
 use kernel::sync::Arc;
 use zerocopy::IntoBytes;
-
-use super::calls::bytes_of;
 
 /// How often, and how long each time, to wait for a PID that is still taken. A guest that has left this node keeps its PID
 /// there until its parent ends.
@@ -462,7 +461,7 @@ fn start_child(
 ) -> Result<Arc<Puppet>> {
     let s = parent.scratch();
     let args: [u64; 11] = [0, 0, 0, 0, exit_signal.into(), 0, 0, 0, s + 128, 1, 0];
-    let data = bytes_of(&[args.as_bytes(), &[0; 40], &pid.to_le_bytes()])?;
+    let data = joined(&[args.as_bytes(), &[0; 40], &pid.to_le_bytes()])?;
     let child = Puppet::unborn(pid)?;
     child.place(parent.base(), parent.slot());
     if let Some(c) = choice {

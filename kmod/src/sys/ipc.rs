@@ -59,7 +59,7 @@ pub struct IdWatch {
 static ID_WATCH: Single = Single::new();
 
 impl IdWatch {
-    /// Begins with that.
+    /// Starts to note which processes ask for an ID.
     ///
     /// # Errors
     /// `EBUSY` when it exists already; `ENOENT` when this kernel lacks the functions that are watched.
