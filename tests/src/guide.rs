@@ -7,7 +7,11 @@
 
 use anyhow::{Context, Result};
 
-const GUIDE: &str = include_str!("../../Documentation/admin/cluster.md");
+const GUIDE: &str = concat!(
+    include_str!("../../Documentation/admin/cluster.md"),
+    include_str!("../../Documentation/admin/drain.md"),
+    include_str!("../../Documentation/admin/accounts.md"),
+);
 
 /// The lines below a heading, up to the next one of its rank.
 fn below(heading: &str) -> impl Iterator<Item = &'static str> {
@@ -131,10 +135,10 @@ mod tests {
             // All of `installed-*` but `installed-by-hand`.
             ("### Install the packages", 1),
             ("### Without packages: the kernel", 1),
-            ("### One account for all nodes", 2),
-            ("### ssh without a password between nodes", 1),
             // `installed-upgrade`
             ("### 2. Replace the files", 1),
+            ("### One account for all nodes", 2),
+            ("### ssh without a password between nodes", 1),
         ];
         assert_eq!(some, known);
         // `installed-remove`

@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn every_reason_a_user_sees_is_documented() {
-        let manual = include_str!("../../../Documentation/admin/ssictl.md");
+        let manual = include_str!("../../../Documentation/admin/moving.md");
         for r in Reason::ALL {
             // `ssictl` reports a missing process with an exit status of its own.
             let told = r != Reason::None && r != Reason::NoProcess;

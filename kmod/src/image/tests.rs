@@ -240,7 +240,7 @@ fn a_page_loses_only_the_zeros_around_its_data() {
 /// The administrators' table of open files has a row for each kind.
 #[test]
 fn every_kind_of_file_is_documented() {
-    const TEXT: &str = include_str!("../../../Documentation/admin/ssictl.md");
+    const TEXT: &str = include_str!("../../../Documentation/admin/moving.md");
     let has = |file: &str, what: &str| {
         let row = format!("| {file} | {what} |");
         assert!(TEXT.lines().any(|line| line == row), "no row {row}");
