@@ -45,16 +45,21 @@ fn end(cluster: &Cluster, node: Node, procs: Vec<Proc<'_>>) -> Result<()> {
     Ok(())
 }
 
-/// The number of tasks on a node, as `ssictl top` reports it on another one.
+/// The number of tasks on a node, as `ssictl top` reports it on another one. A daemon that has just started has
+/// not told it yet.
 fn tasks(cluster: &Cluster, node: u64) -> Result<f64> {
-    let output = cluster.exec_as_user(N3, &["ssictl", "top", "-o", "json"], KNOWN)?;
-    ensure!(output.status == 0, "{}", output.evidence());
-    let all = last_json(&output)?;
-    let nodes = all["nodes"].as_array().context("no nodes")?;
-    let found = nodes.iter().find(|n| n["node"] == node);
-    found
-        .and_then(|n| n["demand"].as_f64())
-        .with_context(|| format!("no load of n{node}: {all}"))
+    let mut demand: Option<f64> = None;
+    eventually(KNOWN, || {
+        let output = cluster.exec_as_user(N3, &["ssictl", "top", "-o", "json"], KNOWN)?;
+        ensure!(output.status == 0, "{}", output.evidence());
+        let all = last_json(&output)?;
+        let nodes = all["nodes"].as_array().context("no nodes")?;
+        let found = nodes.iter().find(|n| n["node"] == node);
+        demand = found.and_then(|n| n["demand"].as_f64());
+        let why = || format!("no load of n{node}: {all}");
+        Ok(demand.is_none().then(why))
+    })?;
+    demand.context("no load")
 }
 
 /// The number of these processes on each node.
@@ -156,7 +161,8 @@ fn ebpf(cluster: &Cluster) -> Result<()> {
     noted?;
     ensure!(tasks(cluster, 2)? < 100.0, "it has no load without eBPF");
     cluster.stop_daemon(N2)?;
-    cluster.start_daemon(N2)
+    cluster.start_daemon(N2)?;
+    cluster.wait_linked(&cluster.nodes())
 }
 
 /// Seven busy programs run on one of three nodes. Four of them are moved, one after the other, to the node that the
@@ -231,12 +237,15 @@ fn top(cluster: &Cluster) -> Result<()> {
     })?;
     shown.input(b"q")?;
     shown.must_end(End::Exit(0))?;
-    let json = cluster.exec_as_user(N2, &["ssictl", "top", "--once", "-o", "json"], KNOWN)?;
-    let all: Value = last_json(&json)?;
-    let busiest = &all["processes"][0];
-    ensure!(
-        busiest["node"] == 1 && busiest["user"] == "user" && busiest["cpu"].as_f64() > Some(5.0),
-        "the busiest is {busiest}"
-    );
+    // If the busy node answers late, both measurements have the same records.
+    eventually(KNOWN, || {
+        let json = cluster.exec_as_user(N2, &["ssictl", "top", "--once", "-o", "json"], KNOWN)?;
+        let all: Value = last_json(&json)?;
+        let busiest = &all["processes"][0];
+        let right = busiest["node"] == 1
+            && busiest["user"] == "user"
+            && busiest["cpu"].as_f64() > Some(5.0);
+        Ok((!right).then(|| format!("the busiest is {busiest}")))
+    })?;
     end(cluster, N1, procs)
 }

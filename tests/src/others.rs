@@ -9,7 +9,7 @@ use crate::moves::hop;
 use crate::place::Doing;
 use crate::suite::Test;
 use crate::tool::spin_at;
-use crate::view::look;
+use crate::view::{look, wait_seen};
 
 /// The tests.
 pub fn tests() -> Vec<Test> {
@@ -35,6 +35,7 @@ fn calls(cluster: &Cluster) -> Result<()> {
         real.contains("456") && real.contains("SCHED_BATCH"),
         "{real}"
     );
+    wait_seen(cluster, N1, &[(pid, "spin")])?;
     let seen = look(cluster, N1, &state)?;
     ensure!(seen == real, "on its node:\n{real}\nfrom n1:\n{seen}");
 

@@ -15,6 +15,7 @@ use crate::proc::{Proc, Start};
 use crate::ssictl::{must_refuse, try_migrate};
 use crate::suite::{Leg, Test};
 use crate::tool::{metric, spin_at};
+use crate::view::wait_seen;
 
 /// Longest duration of one command, on a busy host.
 const LOOK: Duration = Duration::from_secs(60);
@@ -45,7 +46,7 @@ fn machine(cluster: &Cluster) -> Result<()> {
         Ok(said.lines().any(|line| line == pid))
     };
     // The machine has other mounts here, so that it keeps its own `/proc`.
-    let mount = "unshare -m sh -c 'mount -t ssi_proc unum /proc && pgrep -x spin'";
+    let mount = "unshare -m sh -c 'mount -t ssi_proc unum /proc && { pgrep -x spin || true; }'";
     eventually(LOOK, || {
         Ok((!sees(mount)?).then(|| format!("{pid} of n2 is not seen")))
     })?;
@@ -154,13 +155,13 @@ print(call('Acquire', name='u1000/guarded', mode='write', ttl_ms=1000), call('Gu
     let (said, pid) = text.trim().rsplit_once(' ').unwrap_or_default();
     ensure!(said == "done NotPermitted done", "{}", output.evidence());
     // The lock outlives the connection, and its lease of a second.
-    let locks = "sleep 4; ssictl lock ls";
-    let held = cluster.sh(N2, locks)?;
+    let held = cluster.sh(N2, "sleep 4; ssictl lock ls")?;
     ensure!(held.contains("u1000/guarded"), "{held}");
     cluster.sh(N1, &format!("kill {pid}"))?;
-    let held = cluster.sh(N2, locks)?;
-    ensure!(!held.contains("u1000/guarded"), "{held}");
-    Ok(())
+    eventually(LOOK, || {
+        let held = cluster.sh(N2, "ssictl lock ls")?;
+        Ok(held.contains("u1000/guarded").then_some(held))
+    })
 }
 
 /// Signals that are refused do not make the process list more expensive: nodes are asked for new records as seldom as
@@ -294,6 +295,9 @@ fn everywhere(cluster: &Cluster) -> Result<()> {
             .map(drop)
     };
     let mut there = spin_at(cluster, N3)?;
+    for on in [N1, N2] {
+        wait_seen(cluster, on, &[(there.pid(), "spin")])?;
+    }
     let script = cluster.program(Kind::Script, "around.py", &nodes)?;
     let body = || -> Result<()> {
         let command = format!("exec python3 {script} {}", there.pid());

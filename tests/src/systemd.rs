@@ -408,7 +408,8 @@ fn install(cluster: &Cluster) -> Result<()> {
     cluster.wait_linked(&cluster.nodes())?;
     let found = cluster.sh(
         N3,
-        "modinfo -n ssi ssi_proc; command -v ssid ssictl; systemctl is-enabled ssid; ssictl shell -c 'pgrep -cx ssid'",
+        "modinfo -n ssi ssi_proc; command -v ssid ssictl; systemctl is-enabled ssid
+        ssictl shell -c 'until [ $(pgrep -cx ssid) -ge 3 ]; do sleep 0.2; done; pgrep -cx ssid'",
     )?;
     let found: Vec<&str> = found.lines().collect();
     ensure!(

@@ -55,6 +55,32 @@ pub(crate) fn look(cluster: &Cluster, on: Node, command: &str) -> Result<String>
     Ok(output.text().trim_end().to_owned())
 }
 
+/// Waits until sessions on a node show these processes with the names of their programs. The records of other nodes may be
+/// two seconds old, and a slow node is not waited for. A later look never finds older records.
+pub(crate) fn wait_seen(cluster: &Cluster, on: Node, all: &[(u32, &str)]) -> Result<()> {
+    let pids: Vec<String> = all.iter().map(|(pid, _)| pid.to_string()).collect();
+    let command = format!("ps -ww -o pid=,comm=,args= -p {} || true", pids.join(","));
+    eventually(LOOK, || {
+        let said = look(cluster, on, &command)?;
+        let is_seen = all.iter().zip(&pids).all(|(&(_, name), pid)| {
+            said.lines().any(|line| {
+                let words: Vec<&str> = line.split_whitespace().collect();
+                words.starts_with(&[pid.as_str(), name])
+                    && words.get(2).is_some_and(|program| program.ends_with(name))
+            })
+        });
+        Ok((!is_seen).then(|| format!("of {all:?}, {on} sees only:\n{said}")))
+    })
+}
+
+/// Waits until a command in a session has this output, whatever its status is.
+fn wait_said(cluster: &Cluster, on: Node, command: &str, want: &str) -> Result<()> {
+    eventually(LOOK, || {
+        let said = look(cluster, on, &format!("{command}; true"))?;
+        Ok((said.trim() != want).then(|| format!("`{command}` on {on} says {said}, not {want}")))
+    })
+}
+
 /// A program of the ordinary user, with a name that no other process has.
 fn named<'c>(cluster: &'c Cluster, name: &str, home: Node) -> Result<Proc<'c>> {
     let path = format!("/home/user/{name}");
@@ -86,7 +112,9 @@ fn list(cluster: &Cluster) -> Result<()> {
         "ls /proc",
         &format!("python3 -c '{PSUTIL}'"),
     ];
+    let listed: Vec<(u32, &str)> = procs.iter().map(|p| (p.pid(), "listed")).collect();
     for on in cluster.nodes() {
+        wait_seen(cluster, on, &listed)?;
         // All tools on one node, and only the first on the others.
         for tool in tools.iter().take(if on == N1 { tools.len() } else { 1 }) {
             let said = look(cluster, on, tool)?;
@@ -112,12 +140,15 @@ fn list(cluster: &Cluster) -> Result<()> {
         );
         // The reader closes the pipe early.
         look(cluster, on, "ps -ef | head -n 1; ls /proc | head -n 1")?;
-        let outside = cluster.sh(on, "ls -d /proc/[0-9]* | wc -l")?;
-        let inside = look(cluster, on, "ls -d /proc/[0-9]* | wc -l")?;
-        ensure!(
-            outside.parse::<u32>()? < inside.parse::<u32>()?,
-            "outside of sessions on {on} there are {outside} processes, inside {inside}"
-        );
+        let outside = cluster.sh(on, "echo /proc/[0-9]*")?;
+        for proc in &procs {
+            let path = format!("/proc/{}", proc.pid());
+            ensure!(
+                outside.split(' ').any(|word| word == path) == (proc.home() == on),
+                "{path} is of {}, and outside of sessions {on} has {outside}",
+                proc.home()
+            );
+        }
     }
     for mut proc in procs {
         look(cluster, N1, &format!("kill {}", proc.pid()))?;
@@ -146,7 +177,7 @@ fn away(cluster: &Cluster) -> Result<()> {
         hop(&proc, "spin", Doing::Computing, to)?;
         for on in cluster.nodes() {
             // A node that does not answer within a second is not waited for, and its records may be old.
-            eventually(Duration::from_secs(5), || {
+            eventually(LOOK, || {
                 let (said, state) = row(on)?;
                 let is_right = said == want && state.starts_with('R');
                 let seen = || format!("at {to}, seen from {on}: {state} {said}; before: {want}");
@@ -213,6 +244,8 @@ fn kill(cluster: &Cluster) -> Result<()> {
         &format!("kill -0 {0} && kill {0}", by_number.pid()),
     )?;
     by_number.must_end(End::Signal(15))?;
+    let others = [(by_name.pid(), "byName"), (by_pattern.pid(), "byPattern")];
+    wait_seen(cluster, N1, &others)?;
     look(cluster, N1, "killall -9 byName")?;
     by_name.must_end(End::Signal(9))?;
     look(cluster, N1, "pkill -INT -x byPattern")?;
@@ -259,11 +292,8 @@ fn priority(cluster: &Cluster) -> Result<()> {
         );
         for from in cluster.nodes() {
             // A change that was made on the host itself is visible on other nodes within a second.
-            eventually(LOOK, || {
-                let said = look(cluster, from, &format!("ps -o ni= -p {pid}"))?;
-                let right = said.trim() == nice.to_string();
-                Ok((!right).then(|| format!("{nice}, seen from {from}: {said}")))
-            })?;
+            let command = format!("ps -o ni= -p {pid}");
+            wait_said(cluster, from, &command, &nice.to_string())?;
         }
     }
     let refused = look(cluster, N3, &format!("renice -n 0 {pid} 2>&1; true"))?;
@@ -303,11 +333,13 @@ fn names(cluster: &Cluster) -> Result<()> {
     let args = look(cluster, N1, &format!("ps -ww -o args= -p {}", wide.pid()))?;
     ensure!(args.ends_with(&long), "ps shows {} bytes of it", args.len());
     let command = format!("ps -o ppid=,stat= -p {}", odd.pid());
-    let (here, there) = (cluster.sh(N2, &command)?, look(cluster, N1, &command)?);
-    ensure!(
-        here.split_whitespace().eq(there.split_whitespace()),
-        "on n2: {here}, from n1: {there}; was its name taken for its state?"
-    );
+    // The record may be from before the program began to sleep.
+    eventually(LOOK, || {
+        let (here, there) = (cluster.sh(N2, &command)?, look(cluster, N1, &command)?);
+        let is_same = here.split_whitespace().eq(there.split_whitespace());
+        let why = || format!("on n2: {here}, from n1: {there}; was its name taken for its state?");
+        Ok((!is_same).then(why))
+    })?;
     for mut proc in [odd, wide] {
         look(cluster, N1, &format!("kill {}", proc.pid()))?;
         proc.must_end(End::Signal(15))?;
@@ -323,6 +355,7 @@ fn threads(cluster: &Cluster) -> Result<()> {
     let mut proc = Proc::start(cluster, &Start::system(&["python3", "-c", script]).home(N2))?;
     proc.ready()?;
     let pid = proc.pid();
+    wait_said(cluster, N1, &format!("ls /proc/{pid}/task | wc -l"), "4")?;
     for tool in [
         format!("ps -L -o lwp= -p {pid}"),
         format!("ls /proc/{pid}/task"),
@@ -362,6 +395,13 @@ fn sums(cluster: &Cluster) -> Result<()> {
     };
     let one = total(&["sh"])?;
     let plain = total(&["ssictl", "shell"])?;
+    // The sum lacks a node until its first answer has come.
+    let free = "free -k | awk '/^Mem:/ { print $2 }'";
+    eventually(LOOK, || {
+        let output = cluster.exec_as_user(N1, &["ssictl", "shell", "--sums", "-c", free], LOOK)?;
+        let sum: f64 = output.text().trim().parse().unwrap_or(0.0);
+        Ok((sum <= one * 2.5).then(|| format!("{one} kB; of all nodes: {}", output.evidence())))
+    })?;
     let all = total(&["ssictl", "shell", "--sums"])?;
     ensure!(
         one == plain && all > one * 2.5,
@@ -374,9 +414,10 @@ fn sums(cluster: &Cluster) -> Result<()> {
         "-c",
         "pgrep -cx kthreadd",
     ];
-    let output = cluster.exec_as_user(N1, &threads, LOOK)?;
-    ensure!(output.text().trim() == "3", "{}", output.evidence());
-    Ok(())
+    eventually(LOOK, || {
+        let output = cluster.exec_as_user(N1, &threads, LOOK)?;
+        Ok((output.text().trim() != "3").then(|| output.evidence()))
+    })
 }
 
 /// Private information about other users' processes is private on other nodes too. Users can read that of their own.
@@ -391,7 +432,7 @@ fn users(cluster: &Cluster) -> Result<()> {
         };
         // Other nodes may learn of a new process a second late.
         for (pid, wanted) in [(own.pid(), "0"), (roots.pid(), "Permission denied\n1")] {
-            eventually(Duration::from_secs(5), || {
+            eventually(LOOK, || {
                 let said = read(pid)?;
                 Ok((!said.ends_with(wanted)).then(|| format!("{file} of {pid}: {said}")))
             })?;
@@ -405,6 +446,7 @@ fn users(cluster: &Cluster) -> Result<()> {
 fn churn(cluster: &Cluster) -> Result<()> {
     let script = "while :; do /bin/true; done";
     let mut proc = Proc::start(cluster, &Start::system(&["sh", "-c", script]).home(N2))?;
+    wait_seen(cluster, N1, &[(proc.pid(), "sh")])?;
     let pid = proc.pid().to_string();
     for _ in 0..5 {
         // Some of the files are gone when they are read: then the status is 1.
@@ -435,6 +477,7 @@ fn login(cluster: &Cluster) -> Result<()> {
     })?;
     shell.input(b"exit\n")?;
     shell.must_end(End::Exit(0))?;
+    wait_seen(cluster, N3, &[(pid, "seenAtLogin")])?;
     for by in ["su - user -c", "ssh n3"] {
         let said = cluster.sh(N1, &format!("{by} 'pgrep -x seenAtLogin'"))?;
         ensure!(said.trim() == pid.to_string(), "by `{by}`: {said}");
@@ -452,22 +495,20 @@ fn many(cluster: &Cluster) -> Result<()> {
     let line = format!("many {COUNT}");
     let mut proc = Proc::start(cluster, &Start::guest(&line).home(N2).root())?;
     proc.wait_line("READY", LOOK * 2)?;
-    let count = |on| look(cluster, on, "ps -e | grep -c many");
-    ensure!(
-        count(N1)? == (COUNT + 1).to_string(),
-        "on n1: {}",
-        count(N1)?
-    );
+    // So many records may need more time than a reader waits.
+    eventually(LOOK * 2, || {
+        let count: usize = look(cluster, N1, "ps -e | grep -c many || true")?.parse()?;
+        ensure!(count <= COUNT + 1, "on n1: {count}");
+        Ok((count <= COUNT).then(|| format!("on n1: {count}")))
+    })?;
     proc.must_pass()?;
-    eventually(LOOK, || {
-        let left = look(cluster, N1, "ps -e | grep -c many || true")?;
-        Ok((left != "0").then(|| format!("{left} are left")))
-    })
+    wait_said(cluster, N1, "ps -e | grep -c many", "0")
 }
 
 /// If `/proc` hides the processes of other users, sessions do too.
 fn hidden(cluster: &Cluster) -> Result<()> {
     let mut own = spin_at(cluster, N2)?;
+    wait_seen(cluster, N1, &[(own.pid(), "spin")])?;
     look(cluster, N1, "ls -d /proc/1 /proc/262145")?;
     cluster.sh(N1, "mount -o remount,hidepid=invisible /proc")?;
     let seen = look(
@@ -480,23 +521,22 @@ fn hidden(cluster: &Cluster) -> Result<()> {
     ensure!(seen == "user\n2", "with hidepid he sees {seen}");
     // What another node hides is hidden here too.
     cluster.sh(N2, "mount -o remount,hidepid=invisible /proc")?;
-    let seen = look(
+    let seen = wait_said(
         cluster,
         N1,
-        "sleep 2; ps -e >/dev/null; ls -d /proc/1 /proc/262145 /proc/393217 2>&1 | sed s/.*cannot/cannot/; pgrep -c spin",
+        "ps -e >/dev/null; ls -d /proc/1 /proc/262145 /proc/393217 2>&1 | sed s/.*cannot/cannot/; pgrep -c spin",
+        "cannot access '/proc/262145': No such file or directory\n/proc/1\n/proc/393217\n1",
     );
     cluster.sh(N2, "mount -o remount,hidepid=off /proc")?;
-    let seen = seen?;
-    let hidden =
-        "cannot access '/proc/262145': No such file or directory\n/proc/1\n/proc/393217\n1";
-    ensure!(seen == hidden, "with hidepid on n2 he sees {seen}");
+    seen.context("with hidepid on n2")?;
     own.must_pass()
 }
 
 /// A frozen node does not block any command. It is declared dead after 10 s.
 fn frozen(cluster: &Cluster) -> Result<()> {
     let mut proc = spin_at(cluster, N2)?;
-    look(cluster, N1, "ps -e")?;
+    // Old records may lack this program, or have one of an earlier test.
+    wait_said(cluster, N1, "pgrep spin", &proc.pid().to_string())?;
     cluster.freeze(N3)?;
     let seen = look(
         cluster,
@@ -505,11 +545,10 @@ fn frozen(cluster: &Cluster) -> Result<()> {
     );
     cluster.thaw(N3)?;
     ensure!(seen? == "1\n1\n1", "with n3 frozen");
+    // On a slow host it was frozen for long enough to be declared dead.
+    cluster.wait_linked(&cluster.nodes())?;
     let mut back = named(cluster, "afterwards", N3)?;
-    eventually(LOOK, || {
-        let seen = look(cluster, N1, "pgrep -x afterwards; true")?;
-        Ok((seen != back.pid().to_string()).then(|| format!("n3 is back, and seen is {seen}")))
-    })?;
+    wait_said(cluster, N1, "pgrep -x afterwards", &back.pid().to_string())?;
     look(cluster, N1, &format!("kill {}", back.pid()))?;
     back.must_end(End::Signal(15))?;
     proc.must_pass()
@@ -521,18 +560,25 @@ fn module(cluster: &Cluster) -> Result<()> {
     let pid = proc.pid();
     let words = ["ssictl", "shell", "-c", "sh"];
     let mut shell = Proc::start(cluster, &Start::system(&words).home(N3))?;
-    let mut asks = |want: &str| {
-        shell.input(b"echo sees $(pgrep -x acrossModules) of $(pgrep -c .)\n")?;
-        shell.wait_line(want, LOOK)
+    // Each answer has a number, so that no earlier one is taken for it. Returns an answer that is wrong.
+    let mut number = 0;
+    let mut asks = |want: &str| -> Result<Option<String>> {
+        number += 1;
+        let ask = format!("echo answer {number} sees $(pgrep -x acrossModules) of $(pgrep -c .)\n");
+        shell.input(ask.as_bytes())?;
+        let said = shell.wait_line(&format!("answer {number} sees"), LOOK)?;
+        Ok((!said.contains(want)).then_some(said))
     };
-    asks(&format!("sees {pid} of"))?;
+    let sees_it = format!("sees {pid} of");
+    eventually(LOOK, || asks(&sees_it))?;
     cluster.stop_daemon(N3)?;
     cluster.unload(N3)?;
-    asks("sees of")?;
+    let wrong = asks("sees of")?;
+    ensure!(wrong.is_none(), "without the module: {wrong:?}");
     cluster.sh(N3, "insmod /ssi/ssi.ko")?;
     cluster.start_daemon(N3)?;
     cluster.wait_linked(&cluster.nodes())?;
-    asks(&format!("sees {pid} of"))?;
+    eventually(LOOK, || asks(&sees_it))?;
     shell.close_input()?;
     shell.must_end(End::Exit(0))?;
     look(cluster, N1, &format!("kill {pid}"))?;
