@@ -95,12 +95,22 @@ static int timer(int clock, int flags, int64_t first_ms, int64_t period_ms)
 	return fd;
 }
 
+/* A timer with a period of 100 ms was set between start and set, and was read between asked and now. */
+static void check_ticks(const char *what, int64_t ticks, int64_t start, int64_t set, int64_t asked)
+{
+	int64_t least = (asked - set) / 100 - 1, most = (now_ms(CLOCK_MONOTONIC) - start) / 100 + 2;
+
+	if (ticks < least || ticks > most)
+		fail("%lld ticks %s, not %lld to %lld", (long long)ticks, what, (long long)least, (long long)most);
+}
+
 static void timers(void)
 {
-	int64_t start = now_ms(CLOCK_MONOTONIC), wall = now_ms(CLOCK_REALTIME), rest, ticks;
+	int64_t start = now_ms(CLOCK_MONOTONIC), wall = now_ms(CLOCK_REALTIME), rest, asked;
 	int often = timer(CLOCK_MONOTONIC, 0, 100, 100), rarely_read = timer(CLOCK_BOOTTIME, 0, 100, 100);
 	int once = timer(CLOCK_MONOTONIC, 0, 1, 0), unset = timerfd_create(CLOCK_MONOTONIC, TFD_NONBLOCK);
 	int day = timer(CLOCK_REALTIME, TFD_TIMER_ABSTIME, wall + 86400000, 0);
+	int64_t set = now_ms(CLOCK_MONOTONIC);
 	struct itimerspec t;
 	uint64_t n, all = 0;
 
@@ -111,16 +121,12 @@ static void timers(void)
 		if (read(often, &n, sizeof(n)) > 0)
 			all += n;
 	}
-	// Within one tick before or after the two readings of the clock.
-	ticks = (now_ms(CLOCK_MONOTONIC) - start) / 100;
-	n = take(rarely_read);
-	if ((int64_t)n < ticks - 1 || (int64_t)n > ticks + 2)
-		fail("%llu ticks, not %lld", (unsigned long long)n, (long long)ticks);
-	ticks = (now_ms(CLOCK_MONOTONIC) - start) / 100;
+	asked = now_ms(CLOCK_MONOTONIC);
+	check_ticks("at once", take(rarely_read), start, set, asked);
+	asked = now_ms(CLOCK_MONOTONIC);
 	if (read(often, &n, sizeof(n)) > 0)
 		all += n;
-	if ((int64_t)all < ticks - 1 || (int64_t)all > ticks + 2)
-		fail("%llu ticks in parts, not %lld", (unsigned long long)all, (long long)ticks);
+	check_ticks("in parts", all, start, set, asked);
 	same(take(once), 1);
 	must(read(once, &n, sizeof(n)) < 0 && errno == EAGAIN);
 	must(read(unset, &n, sizeof(n)) < 0 && errno == EAGAIN);

@@ -74,9 +74,10 @@ static void clocks(void)
 	must(timer_create(CLOCK_BOOTTIME, &event, &slow) == 0);
 	// The numbers of the others stay as they are.
 	must(timer_delete(unset) == 0 && timer_create(CLOCK_REALTIME, &event, &unset) == 0);
+	// The clock is read first: a delay then has the opposite effect of the rounding to seconds below.
+	start = now_ms(CLOCK_MONOTONIC);
 	must(timer_settime(fast, 0, &often, NULL) == 0 && timer_settime(slow, 0, &hour, NULL) == 0);
 	must(setitimer(ITIMER_PROF, &prof, NULL) == 0);
-	start = now_ms(CLOCK_MONOTONIC);
 	ready();
 	work_until_told();
 	values = ticks = 0;

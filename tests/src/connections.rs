@@ -285,8 +285,11 @@ fn ahead(cluster: &Cluster) -> Result<()> {
     hop(&reader, "python3", Doing::Sleeping, N2)?;
     reader.tell()?;
     reader.wait_line("HOLDS", STEP)?;
-    let state = cluster.sh(N1, "cat /dev/ssi")?;
-    ensure!(state.contains("65408 bytes sent ahead to n2"), "{state}");
+    // The reader does not wait for the pieces that are sent ahead.
+    eventually(STEP, || {
+        let state = cluster.sh(N1, "cat /dev/ssi")?;
+        Ok((!state.contains("65408 bytes sent ahead to n2")).then_some(state))
+    })?;
     hop(&reader, "python3", Doing::Sleeping, N3)?;
     reader.tell()?;
     let done = reader.wait_line("DONE", STEP * 2);

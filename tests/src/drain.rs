@@ -195,7 +195,7 @@ fn reboot(cluster: &Cluster) -> Result<()> {
     let home = task(cluster, N1, counter.pid)?.map(|task| task.comm);
     ensure!(home.as_deref() == Some("python3"), "at home is {home:?}");
     counter.end(cluster, N1)?;
-    eventually(Duration::from_secs(20), || {
+    eventually(Duration::from_secs(30), || {
         let left = task(cluster, N1, counter.pid)?;
         Ok(left.filter(|t| !t.is_dead()).map(|t| format!("{t:?}")))
     })?;

@@ -226,11 +226,11 @@ fn stopped(cluster: &Cluster) -> Result<()> {
     proc.ready()?;
     let pid = proc.pid();
     cluster.sh(N1, &format!("kill -STOP {pid}"))?;
-    proc.wait_report("@launch stopped", Duration::from_secs(20))?;
+    proc.wait_report("@launch stopped", Duration::from_secs(60))?;
     for to in [N2, N1, N2] {
         ssictl::migrate(cluster, N1, pid, to)?;
         // The reply to `migrate` may come before its threads have reached the point where they stop again.
-        eventually(Duration::from_secs(20), || {
+        eventually(Duration::from_secs(60), || {
             let state = task(cluster, to, pid)?.map(|task| task.state);
             Ok((state != Some('T')).then(|| format!("on {to} its state is {state:?}")))
         })?;

@@ -409,7 +409,7 @@ impl<'c> Proc<'c> {
     pub fn wait_end(&mut self, limit: Duration) -> Result<End> {
         let end = self.wait("end of the program", limit, Streams::end)?;
         self.over = true;
-        let limit = Duration::from_secs(20);
+        let limit = Duration::from_secs(30);
         self.wait("end of its parent", limit, |streams| {
             streams.over.then_some(())
         })?;

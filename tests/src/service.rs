@@ -195,7 +195,12 @@ fn events(cluster: &Cluster) -> Result<()> {
     cluster.sh(N3, &format!("kill {watcher}; rm -f {watched}"))?;
     told?;
     proc.must_pass()?;
-    let all = parse(&cluster.sh(N2, "ssictl events -o json")?);
+    // The events of a node that answers late are left out.
+    let mut all: Vec<Value> = Vec::new();
+    eventually(SOON, || {
+        all = parse(&cluster.sh(N2, "ssictl events -o json")?);
+        Ok((!all.iter().any(is_ours)).then(|| format!("no move: {all:?}")))
+    })?;
     let at = |wanted: &dyn Fn(&Value) -> bool| all.iter().position(wanted);
     let arrival = at(&|e| e["event"] == "arrival" && e["pid"] == pid).context("no arrival")?;
     let moved = at(&is_ours).context("no move")?;

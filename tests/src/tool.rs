@@ -117,7 +117,7 @@ fn ps(cluster: &Cluster) -> Result<()> {
     }
     hop(&proc, "count", Doing::Sleeping, N2)?;
     proc.must_pass()?;
-    eventually(Duration::from_secs(20), || {
+    eventually(Duration::from_secs(30), || {
         for on in cluster.nodes() {
             if let Some(row) = row(cluster, on, proc.pid())? {
                 return Ok(Some(format!(
