@@ -214,7 +214,7 @@ fn inside(cluster: &Cluster) -> Result<()> {
     let words = ["script", "-qc", "sleep 1001", "/dev/null"];
     let mut other = Proc::start(cluster, &Start::system(&words).home(N2))?;
     let inside = format!("pgrep -P {}", other.pid());
-    let terminal = format!("cut -d ' ' -f 7 /proc/$({inside})/stat");
+    let terminal = format!("pid=$({inside}) && cut -d ' ' -f 7 /proc/$pid/stat || echo 0");
     eventually(LOOK, || {
         let (here, there) = (look(cluster, N2, &terminal)?, look(cluster, N1, &terminal)?);
         Ok((here == "0" || here != there).then(|| format!("{here}, from n1 {there}")))
