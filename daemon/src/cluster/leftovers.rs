@@ -68,8 +68,9 @@ impl Cluster {
         Err(Failure::Unavailable(text.to_owned()))
     }
 
-    /// What would end with this node, and was not reported yet. `None` if this look may have missed something, because a process has
-    /// come home meanwhile, or a program has ended that was not `gone` before.
+    /// What would end with this node, and was not reported yet.
+    ///
+    /// `None` means: look again. A process came home, or a program ended and may have left children that this look missed.
     async fn leftovers(
         &self,
         settled: &Settled,
@@ -90,7 +91,7 @@ impl Cluster {
                 && !is_epilogue
         };
         let running = self.running(here, is_new, gone).await;
-        // In this order, a process that moves meanwhile is seen on one side at least.
+        // Read the expected arrivals before the roles: a process that arrives in between is then in at least one of them.
         let mut coming = away.clone();
         coming.retain(|pid| self.incoming.expects(*pid));
         let after = self.roles().await?;
