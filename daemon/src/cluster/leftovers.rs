@@ -76,6 +76,8 @@ impl Cluster {
         settled: &Settled,
         gone: &mut BTreeSet<u32>,
     ) -> Result<Option<Vec<Drained>>, Failure> {
+        // Read the expected arrivals before the roles: a process that arrives in between is then in at least one of them.
+        let mut coming = self.incoming.arriving();
         let before = self.roles().await?;
         let (away, gone_before) = (before.away.clone(), gone.len());
         let (spare, named) = (settled.spare, settled.named.clone());
@@ -91,9 +93,8 @@ impl Cluster {
                 && !is_epilogue
         };
         let running = self.running(here, is_new, gone).await;
-        // Read the expected arrivals before the roles: a process that arrives in between is then in at least one of them.
-        let mut coming = away.clone();
-        coming.retain(|pid| self.incoming.expects(*pid));
+        // The cordon keeps new guests out, but a process of this node may set out for home at any time.
+        coming.extend(self.incoming.arriving());
         let after = self.roles().await?;
         if gone.len() > gone_before || away.difference(&after.away).any(|pid| proc::exists(*pid)) {
             return Ok(None);

@@ -125,6 +125,11 @@ impl Expected {
         self.incoming.retain(|_, a| wanted(*a));
     }
 
+    /// The processes that are expected.
+    pub fn pids(&self) -> impl Iterator<Item = u32> {
+        self.incoming.values().map(|a| a.pid)
+    }
+
     /// The tokens of the migrations for which `wanted` is true.
     pub fn tokens(&self, wanted: impl Fn(Arrival) -> bool) -> Vec<u64> {
         let of = self.incoming.iter().filter(|(_, a)| wanted(**a));

@@ -2,6 +2,7 @@
 
 //! Migrations at their target node: prepares for processes, and forgets those that do not arrive.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -168,18 +169,14 @@ impl IncomingMigrations {
             .ok_or_else(|| Failure::refused(Reason::TargetRefused, "cannot read files"))??;
 
         let uid = uids.first().copied().unwrap_or(0);
-        self.expected()
-            .add(
-                token,
-                Arrival {
-                    pid,
-                    uid,
-                    from,
-                    stub,
-                    started: false,
-                },
-            )
-            .map_err(|e| Failure::refused(Reason::TargetRefused, e.to_string()))?;
+        let arrival = Arrival {
+            pid,
+            uid,
+            from,
+            stub,
+            started: false,
+        };
+        self.add_arrival(token, arrival, home, &uids)?;
         let equal = marks.iter().map(Option::is_some).collect();
         let marks: Vec<FileMark> = marks.into_iter().flatten().collect();
         if let Err(f) = self
@@ -216,6 +213,21 @@ impl IncomingMigrations {
             mounted,
             common_shm: has_common_shm(),
         })
+    }
+
+    /// Notes that a process is on its way here, if it may still come.
+    fn add_arrival(
+        &self,
+        token: u64,
+        arrival: Arrival,
+        home: NodeId,
+        uids: &[u32],
+    ) -> Result<(), Failure> {
+        // Checked under the lock: a drain that has cordoned this node either sees the arrival, or has it refused.
+        let mut expected = self.expected();
+        self.may_come(home, uids)?;
+        let added = expected.add(token, arrival);
+        added.map_err(|e| Failure::refused(Reason::TargetRefused, e.to_string()))
     }
 
     /// The mounts for a guest from `session`.
@@ -327,6 +339,11 @@ impl IncomingMigrations {
     /// Whether the process `pid` is on its way here.
     pub fn expects(&self, pid: u32) -> bool {
         !self.expected().tokens(|a| a.pid == pid).is_empty()
+    }
+
+    /// The processes that are on their way here.
+    pub fn arriving(&self) -> BTreeSet<u32> {
+        self.expected().pids().collect()
     }
 
     /// Whether a process of this node is on its way here that did without it. Its descendants come with it.

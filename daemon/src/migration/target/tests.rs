@@ -66,6 +66,16 @@ async fn arrival_is_kept_until_its_stub_has_started() {
     incoming.expected().set_started(7);
     incoming.tidy(pid + 1, &[]).await;
     assert!(incoming.expected().tokens(|_| true).is_empty());
+
+    // The node is cordoned while it compares the files of the next guest.
+    incoming.add_arrival(8, arrival, from, &[1000]).unwrap();
+    incoming.set_cordoned(true);
+    let next = Arrival {
+        pid: pid + 1,
+        ..arrival
+    };
+    assert!(incoming.add_arrival(9, next, from, &[1000]).is_err());
+    assert_eq!(incoming.arriving(), BTreeSet::from([pid]));
 }
 
 #[test]
