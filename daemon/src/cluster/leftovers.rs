@@ -168,11 +168,11 @@ impl Cluster {
         if let Some(one) = all.processes.iter().find(lacks) {
             return Ok(Some(format!("process {} still lacks memory", one.pid)));
         }
-        let may_live = |node: &&NodeId| {
-            let peer = self.peer_table().peer(**node);
+        let may_live = |node: &NodeId| {
+            let peer = self.peer_table().peer(*node);
             peer.is_some_and(|p| p.state() != State::Dead)
         };
-        let silent = all.missing.iter().chain(&all.incomplete).find(may_live);
+        let silent = all.with_unlisted_guests().find(may_live);
         let text = |node| format!("{node} does not say whether its guests have all their memory");
         Ok(silent.map(text))
     }

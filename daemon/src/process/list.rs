@@ -25,6 +25,20 @@ pub struct Listed {
     pub incomplete: Vec<NodeId>,
 }
 
+impl Listed {
+    /// The nodes that may have guests which are not listed. A node reports its guests first, so if one of the processes that are at
+    /// home there is listed, no guest was left out.
+    pub fn with_unlisted_guests(&self) -> impl Iterator<Item = NodeId> {
+        let lacks_guests = |node: &&NodeId| {
+            let is_at_home =
+                |p: &Process| p.place() == Place::Home && p.node == u32::from(node.get());
+            !self.processes.iter().any(is_at_home)
+        };
+        let cut = self.incomplete.iter().filter(lacks_guests);
+        self.missing.iter().chain(cut).copied()
+    }
+}
+
 /// Merges the processes of the node `own` with the answers of the other nodes.
 pub fn processes(own: (NodeId, Processes), others: BTreeMap<NodeId, Option<Asked>>) -> Listed {
     let (mut all, mut rows) = (Listed::default(), Vec::new());
@@ -49,7 +63,7 @@ pub fn processes(own: (NodeId, Processes), others: BTreeMap<NodeId, Option<Asked
     all
 }
 
-/// The processes that the node `own` reports: those in the records of its module, and its other `local` ones.
+/// The processes that the node `own` reports: those in the records of its module, and after them its other `local` ones.
 pub fn of_this_node(own: NodeId, records: &[ProcRecord], local: Vec<Local>) -> Processes {
     let known: HashSet<u32> = records.iter().map(|r| r.pid.get()).collect();
     let mut all: Vec<Process> = records.iter().map(from_record).collect();
@@ -181,6 +195,17 @@ mod tests {
         assert!(
             !of(&[7; crate::module::MAX_PROCESSES]) && of(&[7; crate::module::MAX_PROCESSES + 1])
         );
+    }
+
+    #[test]
+    fn a_list_that_is_cut_after_its_guests_has_them_all() {
+        let n = |n| NodeId::new(n).unwrap();
+        let all = Listed {
+            processes: vec![row(1, 2, Place::Home, 0), row(2, 3, Place::Guest, 0)],
+            missing: vec![n(4)],
+            incomplete: vec![n(2), n(3)],
+        };
+        assert_eq!(Vec::from_iter(all.with_unlisted_guests()), [n(4), n(3)]);
     }
 
     #[test]
