@@ -32,6 +32,8 @@ const MAX_REQUESTS: usize = 16;
 /// Maximum number of events in the queue. It is far larger than the number of links and migrations at any time. If the
 /// queue is full, the reader waits, and the kernel reports lost events.
 const MAX_EVENTS: usize = 256;
+/// Maximum number of records that are read from the module: one for each PID of this node, and as many guests.
+const MAX_RECORDS: usize = 1 << 18;
 /// Size of the buffer for the attributes of a request.
 const REQUEST_BYTES: usize = uapi::MAX_VALUE_BYTES + 1024;
 
@@ -78,6 +80,9 @@ pub enum Error {
     /// The module refused the request for this process.
     #[error("{0}")]
     Refused(Refusal),
+    /// The module has more records of processes than a node can have processes.
+    #[error("more than {} processes have moved to or from this node", MAX_RECORDS)]
+    TooMany,
     /// The module did not answer in time.
     #[error("{0:?}: no answer")]
     Timeout(Cmd),
@@ -488,15 +493,15 @@ impl Kmod {
     /// See [`Error`].
     pub async fn processes(&self) -> Result<Vec<ProcRecord>, Error> {
         let mut all: Vec<ProcRecord> = Vec::new();
-        while all.len() < MAX_PROCESSES {
+        while all.len() <= MAX_RECORDS {
             let last = all.last().map_or(0, |r| r.pid.get());
             let more = self.processes_above(last, uapi::MAX_PROCS).await?;
             if more.is_empty() {
-                break;
+                return Ok(all);
             }
             all.extend(more);
         }
-        Ok(all)
+        Err(Error::TooMany)
     }
 
     /// The record of a process if it is away, a guest, or moving.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use netlink_packet_core::NetlinkPayload;
 use ssi::proto::uapi::Cmd;
 
-use crate::module::MAX_PROCESSES;
 use crate::module::netlink;
 use crate::module::{self, Channel, Kmod};
 
@@ -46,8 +45,8 @@ pub fn run(data: &[u8]) {
     runtime.block_on(async {
         let module = Kmod::with(Arc::new(Says(data.to_vec())));
         if let Ok(list) = module.processes().await {
-            // The last answer is used completely, even if that exceeds the limit.
-            assert!(list.len() < MAX_PROCESSES + data.len());
+            // All answers are the same, so only the first one counts.
+            assert!(list.len() <= data.len());
             assert!(list.windows(2).all(|w| w[0].pid.get() < w[1].pid.get()));
         }
         let _ = (

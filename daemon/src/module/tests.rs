@@ -81,6 +81,34 @@ async fn a_list_without_end_ends() {
     assert_eq!(list.len(), 1);
 }
 
+/// Has records for the PIDs from 1 to this one.
+#[derive(Debug)]
+struct UpTo(usize);
+
+impl Channel for UpTo {
+    fn request(&self, _: Cmd, asked: Vec<u8>) -> Result<Vec<u8>, netlink::Error> {
+        let last = Attrs::parse(&asked).unwrap().u32(Attr::Pid).unwrap();
+        let pids = (last + 1..=u32::try_from(self.0).unwrap()).take(uapi::MAX_PROCS);
+        let mut record = ProcRecord::read_from_bytes(&[1; size_of::<ProcRecord>()]).unwrap();
+        let records = Vec::from_iter(pids.map(|pid| {
+            record.pid = pid.into();
+            record
+        }));
+        let mut buffer = vec![0; REQUEST_BYTES];
+        let mut w = Writer::new(&mut buffer);
+        w.bytes(Attr::Procs, records.as_slice().as_bytes()).unwrap();
+        Ok(w.finish().to_vec())
+    }
+}
+
+#[tokio::test]
+async fn a_list_is_complete_or_fails() {
+    let many = Kmod::with(Arc::new(UpTo(2 * MAX_PROCESSES)));
+    assert_eq!(many.processes().await.unwrap().len(), 2 * MAX_PROCESSES);
+    let too_many = Kmod::with(Arc::new(UpTo(MAX_RECORDS + 1)));
+    assert!(matches!(too_many.processes().await, Err(Error::TooMany)));
+}
+
 #[derive(Debug)]
 struct Newer;
 
