@@ -170,22 +170,27 @@ pub fn tops_among(pids: &BTreeSet<u32>) -> Vec<u32> {
 pub fn memory_bytes(pid: u32) -> u64 {
     let status = |pid| fs::read(proc::living(pid).join("status")).unwrap_or_default();
     let all = proc::family(pid).into_iter().map(status);
-    moving_kib(all.map(|status| String::from_utf8_lossy(&status).into_owned())) * 1024
+    let statuses = all.map(|status| String::from_utf8_lossy(&status).into_owned());
+    let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    moving_kib(statuses, &meminfo) * 1024
 }
 
-/// The memory that is in no file, in the texts of `/proc/PID/status` of a family. Shared mappings count for each process: the
-/// texts do not tell whether they are the same.
-fn moving_kib(statuses: impl Iterator<Item = String>) -> u64 {
-    let mut sum = 0;
+/// The memory that is in no file, in the texts of `/proc/PID/status` of a family. These do not tell whether shared mappings are the
+/// same. So those count for each process, but together for no more than the machine has according to `meminfo`.
+fn moving_kib(statuses: impl Iterator<Item = String>, meminfo: &str) -> u64 {
+    let (mut private, mut shared) = (0, 0);
     for status in statuses {
-        let kib = |name: &str| {
-            let value = status.lines().find_map(|line| line.strip_prefix(name));
-            let number = value.and_then(|value| value.split_whitespace().next()?.parse().ok());
-            number.unwrap_or(0_u64)
-        };
-        sum += kib("RssAnon:") + kib("VmSwap:") + kib("RssShmem:");
+        let of = |name: &str| kib(&status, name).unwrap_or(0);
+        private += of("RssAnon:") + of("VmSwap:");
+        shared += of("RssShmem:");
     }
-    sum
+    private + kib(meminfo, "Shmem:").unwrap_or(u64::MAX).min(shared)
+}
+
+/// The number in the line of `text` that begins with `name`.
+fn kib(text: &str, name: &str) -> Option<u64> {
+    let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+    value.split_whitespace().next()?.parse().ok()
 }
 
 /// Whether a process is the parent of those whose own parent has ended, and does not care for them: the service manager of the
@@ -223,10 +228,11 @@ mod tests {
     }
 
     #[test]
-    fn memory_in_files_does_not_move_and_shared_memory_adds_up() {
+    fn memory_in_files_does_not_move_and_shared_memory_adds_up_to_what_there_is() {
         let status = "VmRSS:\t 700 kB\nRssAnon:\t 100 kB\nRssFile:\t 580 kB\nRssShmem:\t 20 kB\nVmSwap:\t 3 kB\n";
-        let of = |processes| moving_kib(std::iter::repeat_n(status.to_owned(), processes));
-        assert_eq!((of(1), of(2)), (123, 246));
+        let meminfo = "Mapped:  900 kB\nShmem:  50 kB\nShmemHugePages:  0 kB\n";
+        let of = |processes| moving_kib(std::iter::repeat_n(status.to_owned(), processes), meminfo);
+        assert_eq!((of(1), of(2), of(10)), (123, 246, 1080));
     }
 
     #[test]
