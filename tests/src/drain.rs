@@ -2,6 +2,7 @@
 
 //! A node is drained: the programs of users move away from it, and live on when it goes down.
 
+mod detach;
 mod empty;
 pub(crate) mod services;
 mod trouble;
@@ -26,15 +27,8 @@ use crate::tool::metric;
 const SHUT_DOWN: Duration = Duration::from_secs(240);
 /// The name of the process that has the PID of a detached one at its home.
 pub(crate) const KEEPER: &str = "ssi-keeper";
-/// The unit that drains a machine which shuts down, and what the units need that end after it.
+/// The unit that drains a machine which shuts down.
 const UNIT: &str = include_str!("../../daemon/ssid-drain.service");
-const ORDER: &str = include_str!("../../daemon/ssid-drain.conf");
-const ORDERED: [&str; 4] = [
-    "session-.scope",
-    "user@.service",
-    "unum-guests-.scope",
-    "unum-returned-.scope",
-];
 
 /// The tests.
 pub fn tests() -> Vec<Test> {
@@ -49,6 +43,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-scattered", scattered),
         Test::new("drain-no-room", no_room),
         Test::new("drain-left", left).calm(),
+        Test::new("drain-detach", detach::by_command),
+        Test::new("detach", detach::by_shutdown).on(Leg::Systemd),
         Test::new("shutdown", shutdown).on(Leg::Systemd),
         Test::new("drain-services", |cluster| {
             services::services(cluster, || Ok(()))
@@ -497,11 +493,6 @@ fn shutdown(cluster: &Cluster) -> Result<()> {
         0o644,
         UNIT.as_bytes(),
     )?;
-    for unit in ORDERED {
-        cluster.sh(N1, &format!("mkdir -p {units}/{unit}.d"))?;
-        let path = format!("{units}/{unit}.d/ssid-drain.conf");
-        cluster.write(N1, &path, 0o644, ORDER.as_bytes())?;
-    }
     cluster.sh(
         N1,
         "systemctl daemon-reload && systemctl enable --now ssid-drain",

@@ -145,7 +145,7 @@ fn unit(cluster: &Cluster) -> Result<()> {
     cluster.write(N1, notice, 0o644, NOTICE.as_bytes())?;
     // The nodes have no manual pages.
     let verify = format!(
-        "systemd-analyze verify --man=no /etc/systemd/system/ssid.service {drain} {notice} 2>&1; rm {drain} {notice}"
+        "systemd-analyze verify --man=no /etc/systemd/system/ssid.service /etc/systemd/system/ssid-detach.service {drain} {notice} 2>&1; rm {drain} {notice}"
     );
     let said = cluster.sh(N1, &verify)?;
     ensure!(said.is_empty(), "systemd-analyze verify: {said}");
@@ -401,6 +401,7 @@ fn install(cluster: &Cluster) -> Result<()> {
     let take_out = format!(
         "set -e; rm -rf {FILES}; mkdir -p {FILES}/build {FILES}/daemon; mv {MODPROBE} /root
         mv /usr/sbin/ssid /usr/bin/ssictl /usr/libexec/ssi-session {FILES}/build; cp /ssi/*.ko {FILES}/build
+        mv /etc/systemd/system/ssid-detach.service /etc/systemd/system/user@.service.d/ssid-drain.conf {FILES}/daemon
         systemctl disable ssid; mv /etc/systemd/system/ssid.service {FILES}/daemon"
     );
     cluster.sh(N3, &take_out)?;

@@ -45,6 +45,9 @@ pub(crate) struct Drain {
     /// Move this service of the machine, too. May be repeated. The services of users always move
     #[arg(long = "service", value_name = "UNIT")]
     pub(crate) services: Vec<String>,
+    /// For a shutdown: move nothing, and only let the programs that run on other nodes outlive this one
+    #[arg(long, conflicts_with_all = ["node", "dry_run", "deadline", "until_boot", "services"])]
+    pub(crate) detach_only: bool,
     /// Output format. JSON has one object for each program
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: Output,
@@ -52,6 +55,9 @@ pub(crate) struct Drain {
 
 /// Moves the programs of users away from a node.
 pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
+    if a.detach_only {
+        return detach(socket, a.output);
+    }
     let parameters = DrainParameters {
         node: a.node.clone(),
         dry_run: a.dry_run.then_some(true),
@@ -97,6 +103,25 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
         (false, _) => Err(Fail::said(
             format!("{stay} stay on {node}, and end when it goes down"),
             "`ssictl node uncordon` lets programs come back",
+        )),
+    }
+}
+
+/// Has the programs of this node that run on others do without it.
+fn detach(socket: &Path, output: Output) -> Result<(), Fail> {
+    let mut stay = 0;
+    each_program(socket, "Detach", &json!({}), |program| {
+        stay += 1;
+        out::line_of_many(&match output {
+            Output::Json => serde_json::to_string(&program).unwrap_or_default(),
+            Output::Text => describe(&program, false),
+        });
+    })?;
+    match stay {
+        0 => Ok(()),
+        _ => Err(Fail::said(
+            format!("{stay} still need this node, and end when it goes down"),
+            "",
         )),
     }
 }

@@ -44,7 +44,17 @@ PROGRAMS = {**MODULES, "ssid": "/usr/sbin/ssid", "ssictl": "/usr/bin/ssictl", "s
 PROGRAMS_BYTES = 64 << 20
 """Size of the disk with these files. It is the same for all nodes, because their templates have such a disk."""
 
-UNIT = os.path.realpath(os.path.join(os.path.dirname(__file__), "../../daemon/ssid.service"))
+DAEMON = os.path.realpath(os.path.join(os.path.dirname(__file__), "../../daemon"))
+
+UNITS = ["ssid.service", "ssid-detach.service", "ssid-drain.conf"]
+"""The files for systemd in that directory."""
+
+ORDER = """set -e; cd /etc/systemd/system
+for unit in session-.scope user@.service unum-guests-.scope unum-returned-.scope; do
+    install -D -m 644 -t $unit.d ssid-drain.conf
+done
+rm ssid-drain.conf"""
+"""Puts the drop-in where the packages have it."""
 
 
 def is_built(directory):
@@ -70,7 +80,7 @@ def in_node(cluster, node, *words, timeout=60):
 def release(cluster: "Cluster", node: int) -> dict[str, str]:
     """The files that an administrator installs, with the names that they have in the tree."""
     files = {here: f"build/{os.path.basename(here)}" for here in built(cluster, node)}
-    return {**files, UNIT: "daemon/ssid.service"}
+    return {**files, **{os.path.join(DAEMON, name): f"daemon/{name}" for name in UNITS}}
 
 
 def pack(cluster, node):
@@ -97,8 +107,10 @@ def install(cluster, node):
         script += " && ssictl logins on"
     in_node(cluster, node, "sh", "-c", script, timeout=READY_TIMEOUT_S)
     if cluster.config["systemd"]:
-        if channel.push(cluster.path(node), UNIT, "/etc/systemd/system/ssid.service") != 0:
-            raise Failure(f"n{node}: the unit cannot be copied")
+        for name in UNITS:
+            if channel.push(cluster.path(node), os.path.join(DAEMON, name), f"/etc/systemd/system/{name}") != 0:
+                raise Failure(f"n{node}: {name} cannot be copied")
+        in_node(cluster, node, "sh", "-c", ORDER)
         in_node(cluster, node, "sh", "-c", WATCHDOG)
         in_node(cluster, node, "systemctl", "enable", "ssid")
 

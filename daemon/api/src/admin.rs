@@ -167,7 +167,7 @@ pub struct BringBackParameters {
     pub node: String,
 }
 
-/// Answer of `Drain` and of `BringBack`. Each answer but the last has one of the fields.
+/// Answer of `Drain`, `Detach` and `BringBack`. Each answer but the last has one of the fields.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct DrainReply {
     /// The program.

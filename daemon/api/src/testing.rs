@@ -163,6 +163,7 @@ pub fn examples() -> BTreeMap<&'static str, Example> {
         "Remove" admin::RemoveParameters => Nothing,
         "Cordon" admin::CordonParameters => Nothing,
         "Drain" admin::DrainParameters => admin::DrainReply,
+        "Detach" Nothing => admin::DrainReply,
         "BringBack" admin::BringBackParameters => admin::DrainReply,
         "Pardon" admin::PardonParameters => Nothing,
         "RotateAuthority" Nothing => Nothing,

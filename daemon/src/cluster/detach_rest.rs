@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The last step of a drain: services, and the processes that had moved before, do without this node.
+//! The last step of a drain, and the only one of a shutdown: services, and the processes that had moved before, do without this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,6 +17,15 @@ use crate::process::programs;
 use crate::process::service::Service;
 use crate::transport::messages::Drained;
 
+/// Why processes are detached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Occasion {
+    /// The programs that are still here go on.
+    Drain,
+    /// They are about to end.
+    Shutdown,
+}
+
 /// A service that has deputies.
 struct Leaving {
     hold: Hold,
@@ -31,38 +40,50 @@ struct Leaving {
 struct Deputies {
     /// Those that cannot, each with the reason.
     staying: Vec<(Drained, String)>,
-    /// Those that belong to no service.
+    /// Those for which no service is held.
     plain: BTreeSet<u32>,
     /// The services, by the user of their manager.
     of_managers: BTreeMap<Option<u32>, Vec<Leaving>>,
 }
 
 impl Deputies {
-    fn sort(roles: &Roles, mut named: Vec<Service>) -> Self {
+    fn sort(roles: &Roles, mut named: Vec<Service>, occasion: Occasion) -> Self {
         let away = &roles.deputies;
         let cgroups = Vec::from_iter(away.iter().map(|pid| (*pid, proc::cgroup(*pid))));
         let unnamed = cgroups
             .iter()
             .filter_map(|(_, cgroup)| programs::service_of_deputy(cgroup));
         named.extend(BTreeSet::from_iter(unnamed));
+        let here = roles.here(named.clone());
+        // Such a parent would see that they have ended.
+        let is_awaited = |pid: &u32| proc::parent(*pid).is_some_and(|up| here.is_program(up));
+        let mut awaited = BTreeSet::from_iter(away.iter().copied().filter(is_awaited));
+        // At a shutdown that does no harm. But a service would start such a process a second time after the boot.
+        let mut orphans = BTreeSet::new();
+        if occasion == Occasion::Shutdown {
+            let is_free =
+                |pid: &u32| programs::drained_service(&proc::cgroup(*pid), &named).is_none();
+            let families = awaited.extract_if(.., is_free).flat_map(proc::family);
+            orphans.extend(families.filter(|pid| away.contains(pid)));
+        }
         let mut sorted = Self::default();
         let mut of_services = BTreeMap::<_, BTreeSet<u32>>::new();
         let mut of_none = BTreeSet::new();
         for (pid, cgroup) in cgroups {
+            if orphans.contains(&pid) {
+                continue;
+            }
             match programs::drained_service(&cgroup, &named) {
                 Some(service) => of_services.entry(service).or_default().insert(pid),
                 None => of_none.insert(pid),
             };
         }
-        let here = roles.here(named);
-        // Such a parent would see that they have ended.
-        let is_awaited = |pid: &u32| proc::parent(*pid).is_some_and(|up| here.is_program(up));
-        let awaited = BTreeSet::from_iter(away.iter().copied().filter(is_awaited));
         for &pid in &awaited {
             let why = "a program waits for it that stays here".to_owned();
             sorted.staying.push((describe(pid), why));
         }
         sorted.plain = &of_none - &awaited;
+        sorted.plain.append(&mut orphans);
         let services_here = here.services();
         for (service, pids) in of_services {
             let tops = programs::tops_among(&pids);
@@ -98,10 +119,11 @@ impl Cluster {
     pub(super) async fn detach_rest(
         self: &Arc<Self>,
         named: &[Service],
+        occasion: Occasion,
         to: &ToCaller,
     ) -> Result<BTreeSet<Service>, Failure> {
         let (roles, named) = (self.roles().await?, named.to_vec());
-        let deputies = blocking(move || Deputies::sort(&roles, named)).await?;
+        let deputies = blocking(move || Deputies::sort(&roles, named, occasion)).await?;
         for (program, why) in deputies.staying {
             report(program, &why, to).await;
         }

@@ -10,6 +10,7 @@ use ssi::proto::id::NodeId;
 use tokio::time::Instant;
 use unum_api::failure::Failure;
 
+use super::detach_rest::Occasion;
 use super::leftovers::Settled;
 use super::move_away::Moves;
 use super::reports::{
@@ -48,6 +49,21 @@ impl Cluster {
                 true => cluster.drain_this(user, plan, &to).await,
                 false => cluster.drain_other(user, node, plan, &to).await,
             }
+        })
+    }
+
+    /// Has the processes that are away do without this node, which is shutting down, and waits for their memory. Reports those that
+    /// end with it nevertheless. Nothing moves, and no majority is needed.
+    pub fn detach_for_shutdown(self: &Arc<Self>) -> Reports {
+        let cluster = Arc::clone(self);
+        reporting(|to| async move {
+            if cluster.roles().await?.away.is_empty() {
+                return Ok(());
+            }
+            // A process is detached only when its host has all its private memory.
+            let detached = cluster.detach_rest(&[], Occasion::Shutdown, &to).await;
+            let followed = cluster.wait_for_segments().await;
+            detached.and(followed)
         })
     }
 
@@ -106,7 +122,7 @@ impl Cluster {
                 return Ok(BTreeSet::new());
             }
             self.must_be_cordoned()?;
-            self.detach_rest(services, &to).await
+            self.detach_rest(services, Occasion::Drain, &to).await
         };
         let (left, staying) = noting_who_stays(to, work).await;
         let settled = Settled {

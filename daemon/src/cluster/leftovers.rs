@@ -56,7 +56,7 @@ impl Cluster {
         let mut gone = BTreeSet::new();
         for _ in 0..LOOKS {
             wait_for(|| self.memory_needed()).await?;
-            wait_for(|| self.segments_needed()).await?;
+            self.wait_for_segments().await?;
             if let Some(leftovers) = self.leftovers(&settled, &mut gone).await? {
                 for leftover in leftovers {
                     let _ = to.send(Ok(leftover.into())).await;
@@ -149,6 +149,11 @@ impl Cluster {
                 }
             }
         }
+    }
+
+    /// Waits until the segments that no program of this node uses have left it.
+    pub(super) async fn wait_for_segments(&self) -> Result<(), Failure> {
+        wait_for(|| self.segments_needed()).await
     }
 
     /// Which shared memory has yet to follow the programs that use it, if any.

@@ -240,6 +240,7 @@ impl Connection {
                 Ok(p) => self.drain(p, more).await?,
                 Err(e) => invalid(&e),
             },
+            (INTERFACE, "Detach") => self.detach(more).await?,
             (INTERFACE, "BringBack") => match from_value(parameters) {
                 Ok(p) => self.bring_back(p, more).await?,
                 Err(e) => invalid(&e),

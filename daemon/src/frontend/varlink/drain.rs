@@ -44,6 +44,15 @@ impl Connection {
         Ok(self.done("Drain", subject, done))
     }
 
+    pub(super) async fn detach(&mut self, more: bool) -> Result<Outcome, varlink::Error> {
+        let found = self.administrator().and_then(|()| self.lifecycle.cluster());
+        let done = match found {
+            Ok(cluster) => self.pass_on(cluster.detach_for_shutdown(), more).await?,
+            Err(f) => Err(f),
+        };
+        Ok(self.done("Detach", String::new(), done))
+    }
+
     pub(super) async fn bring_back(
         &mut self,
         p: BringBackParameters,

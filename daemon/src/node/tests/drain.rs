@@ -35,6 +35,13 @@ fn a_refused_drain_leaves_the_node_as_it_was() {
 }
 
 #[test]
+fn a_shutdown_with_nothing_away_needs_no_other_node() {
+    let machines = Machines::new(1);
+    let node = alone(&machines);
+    let _: serde_json::Value = node.call("Detach", json!({})).unwrap();
+}
+
+#[test]
 fn a_service_that_cannot_be_meant_is_refused_before_anything_happens() {
     let machines = Machines::new(1);
     let node = alone(&machines);
