@@ -216,6 +216,8 @@ pub fn handle(req: &Request<'_>) -> Result {
         }
         Cmd::Stat => answer(req, |w| {
             w.bytes(Attr::Stats, stat::all().as_bytes())?;
+            // First these: a segment whose last user ends meanwhile is then in at least one of the two counts.
+            w.u32(Attr::PinnedSegments, segments::pinned())?;
             let leaving = segments::leaving().saturating_add(source::leaving_files());
             w.u32(Attr::LeavingSegments, leaving)
         }),

@@ -42,6 +42,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("moves", moves),
         Test::new("off", off),
         Test::new("drain", drain),
+        Test::new("drain-pinned", drain_pinned),
         Test::new("power-cut", power_cut),
         Test::new("copies-power-cut", copies_power_cut),
         Test::new("cut-off", cut_off),
@@ -408,6 +409,43 @@ fn drain(cluster: &Cluster) -> Result<()> {
     })?;
     boot(cluster, N3)?;
     cluster.sh(N1, "ssictl node uncordon n3").map(drop)
+}
+
+/// A process of root, which no drain moves, keeps a segment on n3. That does no harm until another node uses the segment, too.
+fn drain_pinned(cluster: &Cluster) -> Result<()> {
+    const FILE: &str = "/run/ssi_shm/pinned";
+    let keep_open = |on| {
+        let script =
+            format!("exec 3<{FILE}; cd /; setsid sleep 3004 </dev/null >/dev/null 2>&1 & echo $!");
+        cluster.sh(on, &script)
+    };
+    let drain = || cluster.ssictl_within(N1, &["drain", "n3"], RUNS);
+    let must_be_safe = || -> Result<()> {
+        let said = drain()?;
+        ensure!(
+            said.text().contains("safe to reboot"),
+            "{}",
+            said.evidence()
+        );
+        Ok(())
+    };
+    cluster.sh(N3, &format!("echo data >{FILE}"))?;
+    let service = keep_open(N3)?;
+    must_be_safe().context("while only n3 has it")?;
+    let worker = keep_open(N2)?;
+    let said = drain()?;
+    ensure!(
+        said.status != 0 && said.errors().contains("ssictl shm ls"),
+        "{}",
+        said.evidence()
+    );
+    cluster.sh(N3, &format!("kill {service}"))?;
+    must_be_safe().context("after n3 has closed it")?;
+    cluster.sh(
+        N2,
+        &format!("kill {worker}; rm {FILE}; ssictl node uncordon n3"),
+    )?;
+    must_all_have_none(cluster)
 }
 
 fn boot(cluster: &Cluster, node: Node) -> Result<()> {

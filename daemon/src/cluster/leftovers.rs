@@ -22,6 +22,8 @@ use crate::transport::messages::{Drained, Process};
 
 /// Longest wait for memory that is on its way.
 const MEMORY_IN: Duration = Duration::from_secs(600);
+/// Longest wait until what remains of the programs that have left has closed their segments.
+const CLOSED_IN: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);
 /// How often the node is looked at, if its programs change meanwhile.
 const LOOKS: usize = 8;
@@ -55,13 +57,16 @@ impl Cluster {
     ) -> Result<(), Failure> {
         let mut gone = BTreeSet::new();
         for _ in 0..LOOKS {
-            wait_for(|| self.memory_needed()).await?;
+            wait_for(MEMORY_IN, || self.memory_needed()).await?;
+            let unpinned = wait_for(CLOSED_IN, || self.segments_pinned()).await;
             self.wait_for_segments().await?;
+            // A segment that was opened meanwhile has stopped leaving.
+            let unpinned = unpinned.and(wait_for(Duration::ZERO, || self.segments_pinned()).await);
             if let Some(leftovers) = self.leftovers(&settled, &mut gone).await? {
                 for leftover in leftovers {
                     let _ = to.send(Ok(leftover.into())).await;
                 }
-                return self.must_be_cordoned();
+                return self.must_be_cordoned().and(unpinned);
             }
         }
         let text = "programs keep starting, ending or moving here: drain the node again";
@@ -153,7 +158,7 @@ impl Cluster {
 
     /// Waits until the segments that no program of this node uses have left it.
     pub(super) async fn wait_for_segments(&self) -> Result<(), Failure> {
-        wait_for(|| self.segments_needed()).await
+        wait_for(MEMORY_IN, || self.segments_needed()).await
     }
 
     /// Which shared memory has yet to follow the programs that use it, if any.
@@ -162,6 +167,18 @@ impl Cluster {
         let left = left.map_err(|e| failure(0, e))?;
         let text = || format!("other nodes still need pages of shared memory ({left} objects)");
         Ok((left > 0).then(text))
+    }
+
+    /// Which shared memory of other nodes cannot leave, because processes that stay here use it, if any.
+    async fn segments_pinned(&self) -> Result<Option<String>, Failure> {
+        let pinned = self.module.pinned_segments().await;
+        let (pinned, own) = (pinned.map_err(|e| failure(0, e))?, self.own());
+        Ok((pinned > 0).then(|| {
+            format!(
+                "other nodes would lose pages of shared memory that processes on {own} keep open ({pinned} objects): \
+                 see `ssictl shm ls`, end these processes, and drain the node again"
+            )
+        }))
     }
 
     /// Which process on another node lacks memory that is still here, if any. Guests that have left count too.
@@ -183,12 +200,12 @@ impl Cluster {
     }
 }
 
-/// Waits until `needed` names no memory any more. If that takes too long, fails with what it has named last.
-async fn wait_for<F>(needed: impl Fn() -> F) -> Result<(), Failure>
+/// Waits until `needed` names no memory any more. If that takes longer than `limit`, fails with what it has named last.
+async fn wait_for<F>(limit: Duration, needed: impl Fn() -> F) -> Result<(), Failure>
 where
     F: Future<Output = Result<Option<String>, Failure>>,
 {
-    let until = Instant::now() + MEMORY_IN;
+    let until = Instant::now() + limit;
     while let Some(text) = needed().await? {
         if Instant::now() >= until {
             return Err(Failure::Unavailable(text));

@@ -76,4 +76,16 @@ impl Kmod {
         }
         count.map_err(|what| Error::Protocol { command, what })
     }
+
+    /// Number of segments that programs of this node use, and that other nodes may lose pages of if it goes down.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn pinned_segments(&self) -> Result<u32, Error> {
+        let command = Cmd::Stat;
+        let answer = self.call(command, &|_| Ok(())).await?;
+        let attrs = Attrs::parse(&answer).map_err(|what| Error::Protocol { command, what })?;
+        // An older module does not report the number.
+        Ok(attrs.u32(Attr::PinnedSegments).unwrap_or(0))
+    }
 }

@@ -69,7 +69,7 @@ numbered! {
         Ps = 7,
         /// Cancel the migration [`Attr::Token`], which this node was preparing to receive: its stub ends.
         Cancel = 8,
-        /// Counters of the module: answer [`Attr::Stats`], [`Attr::LeavingSegments`].
+        /// Counters of the module: answer [`Attr::Stats`], [`Attr::LeavingSegments`], [`Attr::PinnedSegments`].
         Stat = 9,
         /// Expect the process [`Attr::Pid`] from [`Attr::Peer`] with [`Attr::Token`]. [`Attr::Uids`]: the user IDs that
         /// it may have; [`Attr::Groups`]: the supplementary groups that count here, or all without it; [`Attr::Marks`]:
@@ -181,6 +181,8 @@ pub enum Attr {
     /// `u32`: the number of segments that no program of this node uses, and that other nodes still share with it.
     /// Files in memory whose pages follow a move away from this node count, too.
     LeavingSegments = 42,
+    /// `u32`: the number of segments that programs of this node use, and that other nodes may lose pages of if it goes down.
+    PinnedSegments = 45,
     /// No value. In [`Cmd::Migrate`]: the target has segments, so memory that is shared with processes which stay may become some.
     CommonShm = 44,
     /// No value. In [`Cmd::Migrate`]: the process leaves this node for good, so its listening unix sockets are bound again at the

@@ -191,6 +191,15 @@ pub fn leaving() -> u32 {
     MOUNT.get().map_or(0, |mount| mount.leaving())
 }
 
+/// Number of segments that programs of this node use, and that other nodes may lose pages of if it goes down.
+pub fn pinned() -> u32 {
+    let mut count = 0;
+    for (_, s) in segments::all() {
+        count += u32::from(s.state.lock().is_pinned());
+    }
+    count
+}
+
 /// Describes the segments of which this node is a member.
 pub fn describe(text: &mut Text<'_>) {
     for (id, s) in segments::all() {

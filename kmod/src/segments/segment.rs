@@ -285,6 +285,16 @@ impl State {
         self.users == 0 && !self.others().is_empty()
     }
 
+    /// Whether programs keep it on this node, and other members depend on pages that this node owns. The leader owns those that no
+    /// node has touched.
+    pub(super) fn is_pinned(&self) -> bool {
+        let is_own = |entry: &Entry| entry.page.owner() == Some(self.me);
+        self.users != 0
+            && !self.others().is_empty()
+            && !self.has_two_copies()
+            && (self.is_leader() || self.pages.values().any(is_own))
+    }
+
     /// The first page from `index` on that this node knows anything of.
     pub(super) fn page_from(&self, index: u64) -> Option<(u64, Page)> {
         let cursor = self.pages.cursor_lower_bound(&index)?;
