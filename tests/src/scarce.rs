@@ -43,7 +43,8 @@ pub fn tests() -> Vec<Test> {
     ]
 }
 
-/// All who must know of the end of a process learn of it, even if there was no memory to tell them at once.
+/// All who must know of the end of a process learn of it, even if there was no memory to tell them at once. So does a process
+/// that waits for an answer of its home.
 fn memory(cluster: &Cluster) -> Result<()> {
     cluster.reload("no_memory=1")?;
     let mut guest = spin_at(cluster, N1)?;
@@ -71,6 +72,15 @@ fn memory(cluster: &Cluster) -> Result<()> {
     let seen = cluster.exec_as_user(N1, &["python3", "-c", &script], SOON * 2)?;
     ensure!(seen.text().trim() == "1", "{}", seen.evidence());
     watched.must_end(End::Signal(9))?;
+
+    let mut reader = Proc::start(cluster, &Start::system(&["bc"]))?;
+    reader.input(b"6 * 7\n")?;
+    reader.wait_line("42", SOON)?;
+    hop(&reader, "bc", Doing::Sleeping, N2)?;
+    reader.input(b"7 * 8\n")?;
+    reader.wait_line("56", SOON)?;
+    reader.close_input()?;
+    reader.must_end(End::Exit(0))?;
     cluster.reload("no_memory=0")
 }
 

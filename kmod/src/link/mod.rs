@@ -330,8 +330,17 @@ pub fn say(to: NodeId, class: Class, kind: Kind, payload: &[u8]) -> Result {
 /// # Errors
 /// `ENOTCONN` when the peer was never linked or is dead.
 pub fn report(to: NodeId, kind: Kind, payload: &[u8]) -> Result {
+    retry(|| say(to, Class::Control, kind, payload))
+}
+
+/// Repeats `attempt` while it finds no memory, or no room on a link. Not for the receiving thread of a link, which makes
+/// that room.
+///
+/// # Errors
+/// The other errors of `attempt`.
+pub fn retry<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     loop {
-        match say(to, Class::Control, kind, payload) {
+        match attempt() {
             Err(e) if e == ENOMEM || e == ENOBUFS => work::sleep(REPORT_AGAIN_MS),
             r => return r,
         }

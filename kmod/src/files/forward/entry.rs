@@ -13,7 +13,7 @@ use crate::linux::{POLLERR, POLLHUP};
 use crate::procfs::text::Text;
 use crate::proto::file::{self as wire_file, Reply};
 use crate::proto::id::{NodeId, MAX_NODE};
-use crate::proto::wire::{self, Class, Kind};
+use crate::proto::wire::{self, Kind};
 use crate::sys::file::{Held, Watch};
 use crate::sys::prelude::*;
 use crate::sys::table::table;
@@ -240,7 +240,7 @@ fn look_again(id: u64) {
             flags: U32::new(0),
             signal: U32::new(0),
         };
-        if let Err(err) = link::say(e.host, Class::Control, Kind::FileReply, wire::bytes(&r)) {
+        if let Err(err) = link::report(e.host, Kind::FileReply, wire::bytes(&r)) {
             if err != ENOTCONN {
                 pr_err!("files: an event for n{} is lost: {:?}\n", e.host.get(), err);
             }

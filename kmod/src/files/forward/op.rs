@@ -10,6 +10,7 @@ use super::pool::{self, Place};
 use super::request::BULK_BYTES;
 use super::socket;
 use crate::base::count::{Counted, Counts};
+use crate::base::params;
 use crate::files::kinds::{self, Ioctl};
 use crate::link::{self, Payload, Urgency};
 use crate::linux::{SIGTTIN, SIGTTOU, SIGXFSZ};
@@ -28,7 +29,7 @@ use crate::sys::table::table;
 use crate::sys::task::{self, TaskRef};
 use crate::sys::wait::signal_pending;
 use crate::sys::work::{Interrupter, Worker};
-use kernel::sync::{new_spinlock, Arc, SpinLock};
+use kernel::sync::{new_spinlock, Arc, SpinLock, UniqueArc};
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::FromBytes;
 
@@ -127,33 +128,25 @@ fn key(peer: NodeId, req: u64) -> u64 {
     u64::from(peer.get()) << 56 | (req % REQ_END)
 }
 
-/// Sends an answer.
+/// Sends an answer. Waits for memory and room unless it is an error, so the thread of a link may only send errors.
 pub fn answer(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32, signal: u32) {
     try_answer(peer, req, outcome, flags, signal);
 }
 
-/// Sends an answer, and the piece that follows it. Returns false if one of them is lost.
+/// Like [`answer`], but returns false if the answer, or the piece that follows it, is lost.
 fn try_answer(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32, signal: u32) -> bool {
-    let (result, mut frame, ahead) = match outcome {
-        Ok(o) => (o.result, o.frame, o.ahead),
-        Err(e) => (e.to_errno().into(), KVVec::new(), None),
-    };
-    let r = Reply {
+    let head = |result: i64| Reply {
         req: U64::new(req),
         file: U64::new(0),
         result: I64::new(result),
         flags: U32::new(flags),
         signal: U32::new(signal),
     };
-    if let Some(head) = frame.get_mut(..REPLY_BYTES) {
-        head.copy_from_slice(wire::bytes(&r));
-    } else if let Err(e) = frame.extend_from_slice(wire::bytes(&r), GFP_KERNEL) {
-        pr_err!("files: no memory for an answer: {:?}\n", e);
-        return false;
-    }
-    let sent = Arc::new(frame, GFP_KERNEL).map_err(Error::from);
-    let sent = sent.and_then(|frame| send_reply(peer, frame));
-    match sent.and_then(|()| ahead.map_or(Ok(()), |piece| send_reply(peer, piece))) {
+    let sent = match outcome {
+        Ok(o) => send_outcome(peer, &head(o.result), o),
+        Err(e) => link::report_soon(peer, Kind::FileReply, head(e.to_errno().into())),
+    };
+    match sent {
         Err(e) if e != ENOTCONN => {
             pr_err!("files: an answer to n{} is lost: {:?}\n", peer.get(), e);
             false
@@ -162,11 +155,30 @@ fn try_answer(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32, sign
     }
 }
 
-fn send_reply(peer: NodeId, frame: Payload) -> Result {
+fn send_outcome(peer: NodeId, head: &Reply, mut outcome: Outcome) -> Result {
+    let start = outcome.frame.get_mut(..REPLY_BYTES).ok_or(EINVAL)?;
+    start.copy_from_slice(wire::bytes(head));
+    // `Arc::new` would drop the frame if it failed.
+    let room = link::retry(|| UniqueArc::<KVVec<u8>>::new_uninit(GFP_KERNEL).map_err(Error::from))?;
+    send_reply(peer, &Arc::from(room.write(outcome.frame)))?;
+    match &outcome.ahead {
+        Some(piece) => send_reply(peer, piece),
+        None => Ok(()),
+    }
+}
+
+fn send_reply(peer: NodeId, frame: &Payload) -> Result {
     if frame.len() > BULK_BYTES {
         let _ = link::wait_room(peer, Class::Control);
     }
-    link::send_shared(peer, Class::Control, Kind::FileReply, frame, Urgency::Now)
+    let mut fails = params::finds_no_memory();
+    link::retry(|| {
+        if core::mem::take(&mut fails) {
+            return Err(ENOMEM);
+        }
+        let frame = frame.clone();
+        link::send_shared(peer, Class::Control, Kind::FileReply, frame, Urgency::Now)
+    })
 }
 
 /// Accepts an operation on a file that `peer` may use. The caller must pass it on to somebody who carries it out.
