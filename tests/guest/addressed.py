@@ -109,6 +109,11 @@ def serve(address):
         send_all(queued, question.upper())
     assert refused.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == 111
     unbound.connect(listener.getsockname())
+    try:
+        socket.socket(proto=socket.IPPROTO_MPTCP)
+        raise AssertionError("it has got a socket of MPTCP, which cannot move with its address")
+    except OSError:
+        pass
     sender.join()
     inner_sender.join()
 

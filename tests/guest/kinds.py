@@ -5,6 +5,7 @@
 kinds.py ADDRESS    ADDRESS is that of the node on which it starts
 """
 
+import errno
 import os
 import random
 import select
@@ -17,6 +18,7 @@ import time
 DATA = random.Random(1).randbytes(300_000)
 RTM_GETADDR, NLM_F_REQUEST, NLM_F_DUMP = 22, 0x1, 0x300
 ECHO, ECHO_REPLY = 8, 0
+SOL_MPTCP, MPTCP_INFO, MPTCP_FULL_INFO = 284, 1, 4
 
 
 def create():
@@ -68,7 +70,44 @@ def splices(one, other):
     assert got == DATA
 
 
+def fails_with(number, call, *args):
+    try:
+        call(*args)
+    except OSError as error:
+        return error.errno == number
+    return False
+
+
+def connect(listener, protocol):
+    client = socket.socket(listener.family, socket.SOCK_STREAM, protocol)
+    client.connect(listener.getsockname())
+    return client, listener.accept()[0]
+
+
+def create_multipath():
+    """A listener as Go creates it, with a connection of MPTCP and one of a client that knows only TCP."""
+    listener = socket.socket(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_MPTCP)
+    listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    listener.bind(("127.0.0.1", 0))
+    listener.listen()
+    return listener, {protocol: connect(listener, protocol) for protocol in (socket.IPPROTO_MPTCP, socket.IPPROTO_TCP)}
+
+
+def uses_multipath(listener, pairs):
+    for protocol, early in pairs.items():
+        for client, served in early, connect(listener, protocol):
+            assert served.getsockopt(socket.SOL_SOCKET, socket.SO_PROTOCOL) == protocol
+            served.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if protocol == socket.IPPROTO_MPTCP:
+                assert served.getsockopt(SOL_MPTCP, MPTCP_INFO, 16)
+                assert fails_with(errno.EOPNOTSUPP, served.getsockopt, SOL_MPTCP, MPTCP_FULL_INFO, 256)
+            splices(client, served)
+            served.sendall(b"back")
+            assert client.recv(4, socket.MSG_WAITALL) == b"back"
+
+
 old = create()
+old_multipath = create_multipath()
 print("READY", flush=True)
 while not os.path.exists(os.environ["GO"] + ".1"):
     time.sleep(0.1)
@@ -77,4 +116,6 @@ for number, (pair, routing, icmp) in enumerate([old, create()]):
     pings(icmp, number)
     reports_once(*pair)
     splices(*pair)
+uses_multipath(*old_multipath)
+uses_multipath(*create_multipath())
 os._exit(33)

@@ -6,6 +6,7 @@
 #include <linux/tcp.h>
 #include <linux/uaccess.h>
 #include <net/sock.h>
+#include <uapi/linux/mptcp.h>
 #include <asm/ioctls.h>
 #include "far_call.h"
 #include "far_socket.h"
@@ -40,7 +41,10 @@ int ssi_far_getsockopt(struct socket *s, int level, int option, char __user *val
 	int room;
 	long r;
 
-	if (s->sk->sk_family == PF_UNIX || (level == SOL_TCP && option == TCP_ZEROCOPY_RECEIVE))
+	if (s->sk->sk_family == PF_UNIX)
+		return -EOPNOTSUPP;
+	/* These contain addresses in the memory of the process. */
+	if ((level == SOL_TCP && option == TCP_ZEROCOPY_RECEIVE) || (level == SOL_MPTCP && option == MPTCP_FULL_INFO))
 		return -EOPNOTSUPP;
 	if (get_user(room, length))
 		return -EFAULT;

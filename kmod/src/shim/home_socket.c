@@ -3,6 +3,7 @@
 #include <linux/cred.h>
 #include <linux/file.h>
 #include <linux/fs_struct.h>
+#include <linux/module.h>
 #include <linux/net.h>
 #include <linux/pid.h>
 #include <linux/sched/task.h>
@@ -42,7 +43,7 @@ u32 ssi_socket_family(struct file *f, u32 *type_and_protocol)
 		break;
 	case PF_INET:
 	case PF_INET6:
-		can = sk->sk_protocol != IPPROTO_MPTCP && (!sk_is_tcp(sk) || !inet_csk_has_ulp(sk));
+		can = !sk_is_tcp(sk) || !inet_csk_has_ulp(sk);
 		/* Its options contain addresses in memory, and create descriptors. */
 		can = can && (sk->sk_protocol != IPPROTO_SCTP || sk->sk_type == SOCK_RAW);
 		break;
@@ -195,11 +196,31 @@ static long bind(struct socket *s, struct sockaddr_unsized *name, u32 bytes, int
 	return r;
 }
 
+/*
+ * kernel_accept() would not do: it gives the new socket the operations of the listener afterwards. A listener of MPTCP returns a
+ * socket of TCP if the peer knows only that.
+ */
+static int take_connection(struct socket *s, struct socket **new)
+{
+	const struct proto_ops *ops = READ_ONCE(s->ops);
+	struct proto_accept_arg arg = { .flags = O_NONBLOCK };
+	int r = sock_create_lite(s->sk->sk_family, s->sk->sk_type, s->sk->sk_protocol, new);
+
+	if (r)
+		return r;
+	(*new)->ops = ops;
+	__module_get(ops->owner);
+	r = ops->accept(s, *new, &arg);
+	if (r < 0)
+		sock_release(*new);
+	return r;
+}
+
 static long accept(struct socket *s, struct ssi_socket_call *c, struct file **accepted)
 {
 	struct socket *new;
 	struct file *f;
-	long r = kernel_accept(s, &new, O_NONBLOCK);
+	long r = take_connection(s, &new);
 
 	if (r == -EAGAIN && !(c->flags & MSG_DONTWAIT) && (READ_ONCE(s->sk->sk_shutdown) & RCV_SHUTDOWN))
 		return -EINVAL;
@@ -211,6 +232,7 @@ static long accept(struct socket *s, struct ssi_socket_call *c, struct file **ac
 	/* Most callers ask for it at once. */
 	r = new->ops->getname(new, (struct sockaddr *)&c->name, 1);
 	c->name_bytes = max(r, 0l);
+	c->message_flags = new->sk->sk_protocol;
 	note_facts(new->sk, &c->facts);
 	*accepted = f;
 	return 0;
@@ -333,6 +355,7 @@ long ssi_socket_carry_out(struct file *f, struct ssi_socket_call *c, u64 scratch
 	return r;
 }
 
+/* Not MPTCP, which has other queues: nothing of its streams is sent ahead. */
 static struct sock *tcp_of(struct file *f)
 {
 	struct socket *s = sock_from_file(f);
