@@ -106,7 +106,30 @@ def uses_multipath(listener, pairs):
             assert client.recv(4, socket.MSG_WAITALL) == b"back"
 
 
+def create_ipv6():
+    listener = socket.create_server(("::1", 0), family=socket.AF_INET6)
+    datagrams = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
+    datagrams.bind(("::1", 0))
+    events = select.epoll()
+    events.register(listener, select.EPOLLIN | select.EPOLLEXCLUSIVE)
+    return listener, connect(listener, 0), datagrams, events
+
+
+def uses_ipv6(listener, pair, datagrams, events):
+    splices(*pair)
+    client = socket.socket(socket.AF_INET6)
+    threading.Timer(0.3, client.connect, [listener.getsockname()]).start()
+    assert events.poll(60) == [(listener.fileno(), select.EPOLLIN)]
+    assert listener.accept()[1] == client.getsockname()
+    # Only an exclusive entry cannot be changed.
+    assert fails_with(errno.EINVAL, events.modify, listener, select.EPOLLIN)
+    sender = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
+    sender.sendto(b"six", datagrams.getsockname())
+    assert datagrams.recvfrom(100) == (b"six", ("::1", sender.getsockname()[1], 0, 0))
+
+
 old = create()
+old_ipv6 = create_ipv6()
 old_multipath = create_multipath()
 print("READY", flush=True)
 while not os.path.exists(os.environ["GO"] + ".1"):
@@ -116,6 +139,8 @@ for number, (pair, routing, icmp) in enumerate([old, create()]):
     pings(icmp, number)
     reports_once(*pair)
     splices(*pair)
+uses_ipv6(*old_ipv6)
+uses_ipv6(*create_ipv6())
 uses_multipath(*old_multipath)
 uses_multipath(*create_multipath())
 os._exit(33)

@@ -298,7 +298,7 @@ fn ahead(cluster: &Cluster) -> Result<()> {
     peer.must_end(End::Exit(PASSED))
 }
 
-/// Netlink, ICMP, MPTCP, `EPOLLONESHOT`, `sendfile` and `splice` work with the network of the home.
+/// Netlink, ICMP, IPv6, MPTCP, `EPOLLONESHOT`, `EPOLLEXCLUSIVE`, `sendfile` and `splice` work with the network of the home.
 fn kinds(cluster: &Cluster) -> Result<()> {
     let script = cluster.program(Kind::Script, "kinds.py", &cluster.nodes())?;
     let line = ["python3", &script, "10.77.0.1"];
