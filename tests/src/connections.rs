@@ -67,6 +67,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("socket-slow-peer", slow_peer).calm(),
         Test::new("socket-ahead", ahead).calm(),
         Test::new("socket-kinds", kinds).calm(),
+        Test::new("socket-clients", clients).calm(),
         Test::new("socket-home-dies", |cluster| {
             stranded(cluster, || cluster.kill(N1), || bring_back(cluster, N1))
         }),
@@ -306,6 +307,37 @@ fn kinds(cluster: &Cluster) -> Result<()> {
     proc.ready()?;
     hop(&proc, "python3", Doing::Sleeping, N2)?;
     proc.must_pass()
+}
+
+/// Starts a client of `clients.py`, moves it, and has it go on.
+fn moved_client(cluster: &Cluster, role: &str, path: &str) -> Result<()> {
+    let script = cluster.program(Kind::Script, "clients.py", &cluster.nodes())?;
+    let mut client = Proc::start(cluster, &Start::system(&["python3", &script, role, path]))?;
+    client.ready()?;
+    hop(&client, "python3", Doing::Sleeping, N2)?;
+    client.must_pass()
+}
+
+/// A user's program reaches the ssh-agent and the log of its home, and sends pings if its home allows that.
+fn clients(cluster: &Cluster) -> Result<()> {
+    const DIRECTORY: &str = "/tmp/clients";
+    const PING_GROUPS: &str = "/proc/sys/net/ipv4/ping_group_range";
+    let script = cluster.program(Kind::Script, "clients.py", &cluster.nodes())?;
+    cluster.sh(N1, &format!("rm -rf {DIRECTORY}"))?;
+    let line = ["python3", &script, "serve", DIRECTORY];
+    let mut services = Proc::start(cluster, &Start::system(&line))?;
+    services.ready()?;
+    let before = cluster.sh(N1, &format!("cat {PING_GROUPS}"))?;
+    cluster.sh(N1, &format!("echo 0 65535 >{PING_GROUPS}"))?;
+    let used = moved_client(cluster, "use", DIRECTORY);
+    let served = services.must_pass();
+    cluster.sh(N1, &format!("echo '{before}' >{PING_GROUPS}"))?;
+    used.and(served)
+}
+
+/// The system bus of its home knows a moved program and its children. Needs machines with systemd.
+pub fn bus(cluster: &Cluster) -> Result<()> {
+    moved_client(cluster, "bus", "/run/dbus/system_bus_socket")
 }
 
 /// A program lives on without its home, where its sockets are. When that node is lost, all calls on them fail.
