@@ -102,6 +102,11 @@ pub fn tests() -> Vec<Test> {
         Test::new("held-signals", |cluster| held(cluster, "held signals")),
         Test::new("held-epoll", |cluster| held(cluster, "held epoll")),
         Test::new("held-socket", |cluster| held(cluster, "held socket")),
+        Test::new("held-in-flight", |cluster| held(cluster, "inflight moves")),
+        Test::new("held-in-flight-at-home", |cluster| {
+            held(cluster, "inflight stays")
+        }),
+        Test::new("held-in-flight-refused", in_flight_refused),
         Test::new("held-process", |cluster| held(cluster, "held process")),
         Test::new("held-asyncio", asyncio),
         Test::new("held-stopped", |cluster| held(cluster, "kept stopped")),
@@ -157,6 +162,18 @@ fn held(cluster: &Cluster, line: &str) -> Result<()> {
         Doing::Computing,
         &[N2, N1, N2, N3],
     )
+}
+
+/// A socket that has to stay holds an eventfd, which could not be received elsewhere. The program moves once it has received it.
+fn in_flight_refused(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("inflight refused"))?;
+    proc.ready()?;
+    let answer = ssictl::try_migrate(cluster, N1, proc.pid(), N2)?;
+    ssictl::must_refuse(&answer, "file-kind")?;
+    proc.tell()?;
+    proc.wait_line("RECEIVED", Duration::from_secs(60))?;
+    travel(&proc, "inflight", Doing::Computing, &[N2, N1])?;
+    proc.must_pass()
 }
 
 /// Semaphores and queues go with their processes, and none is left where these have been. `table` is their file in `/proc/sysvipc`.

@@ -2,6 +2,8 @@
 
 //! Files that only the arriving processes use. They are created before the first process needs them, and all get the same.
 
+mod queued;
+
 use super::contents::Requests;
 use super::names::Findable;
 use super::network::Described;
@@ -14,7 +16,7 @@ use crate::files::Common;
 use crate::image::family::MAX_MEMBERS;
 use crate::image::{
     fixed, EpollEntry, FileSignals, Kind, MemoryState, OwnData, OwnFile, OwnKind, ProcessRecord,
-    Records, Session, SocketEnd, Terminal,
+    QueuedFile, Records, Session, SocketEnd, Terminal,
 };
 use crate::proto::file::File;
 use crate::puppet::{Next, Puppet, Syscall};
@@ -64,6 +66,8 @@ pub struct OwnFiles {
     seals: KVVec<(u32, u32)>,
     /// The numbers of the files in memory that are open for reading only.
     readers: KVVec<u32>,
+    /// The files that wait in sockets.
+    queued: KVVec<QueuedFile>,
 }
 
 impl OwnFiles {
@@ -90,6 +94,7 @@ impl OwnFiles {
             sockets: KVVec::new(),
             seals: KVVec::new(),
             readers: KVVec::new(),
+            queued: KVVec::new(),
         };
         let mut states = KVVec::<(u32, &[u8])>::new();
         let mut names = Findable::default();
@@ -129,6 +134,7 @@ impl OwnFiles {
                 Kind::OwnData => {
                     let (head, data) = fixed::<OwnData>(body).map_err(bad)?;
                     match head.follows {
+                        0 if own.has_files(&head) => own.queue(&head, data, &by)?,
                         0 => own.fill(&head, data)?,
                         OwnData::AFTER_COMMIT
                             if own.await_pages(&head, data, root, &mut names)? => {}
@@ -319,6 +325,7 @@ impl OwnFiles {
                 socket.set_peer(state);
             }
         }
+        self.set_queued()?;
         // The mappings are there.
         for number in &self.readers {
             self.ends.get(number).ok_or(EBADMSG)?.file.only_read();

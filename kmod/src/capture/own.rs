@@ -12,6 +12,7 @@ mod find;
 mod large;
 mod network;
 mod numbers;
+mod queued;
 mod signals;
 
 pub use self::find::Together;
@@ -37,6 +38,16 @@ use zerocopy::IntoBytes;
 
 /// Number of entries of an epoll file in one record.
 const EPOLL_ENTRIES: usize = 8192;
+
+/// An open file of the processes.
+struct Found {
+    file: Held,
+    /// Number of its descriptors, also of those that wait in sockets.
+    descriptors: u32,
+    /// One of them, or that of the socket, and its process.
+    fd: u32,
+    pid: u32,
+}
 
 /// An open file that only these processes use.
 struct Open {
@@ -356,7 +367,10 @@ impl OwnFiles {
                 };
                 data(&head, bytes)
             };
-            let written = kinds::of(o.kind).contents(&o.file, o.own.bytes, &mut part);
+            let written = match o.file.has_queued_files() {
+                true => self.write_queue(&o.file, &mut part),
+                false => kinds::of(o.kind).contents(&o.file, o.own.bytes, &mut part),
+            };
             written.map_err(|e| o.refusal(e))?;
             for some in o.epoll_entries.chunks(EPOLL_ENTRIES) {
                 part(0, some.as_bytes())?;

@@ -22,7 +22,7 @@ mod save;
 pub use forward::socket::new_socket;
 pub use forward::watch::watch;
 pub use restore::{install, passed, Common};
-pub use save::{capture, check, pass, Captured, FileRefusal, Find};
+pub use save::{can_be_received, capture, check, pass, Captured, FileRefusal, Find};
 
 use self::forward::{deputy, guest, home, op, pool, request};
 use crate::procfs::text::Text;

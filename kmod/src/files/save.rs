@@ -242,6 +242,22 @@ pub fn pass(files: KVVec<Held>, here: NodeId, to: NodeId) -> Judged<Captured> {
     Captured::of(open, here, &Target::new(Some(to)), &|_| None)
 }
 
+/// Whether the process `pid`, once it has left, can receive this file from a socket that stays here.
+///
+/// # Errors
+/// `ENOMEM`.
+pub fn can_be_received(file: Held, pid: u32) -> Result<bool> {
+    // Only a deputy can take descriptors out of a socket.
+    let is_home = processes::get(pid.into()).is_none_or(|p| link::me() == Some(p.home));
+    let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
+    let d = OpenFd {
+        fd: 0,
+        cloexec: false,
+        file,
+    };
+    Ok(is_home && judge(None, &d, &mut path, &|_| None, Some(BY_FILE | BY_PROCESS)).is_ok())
+}
+
 impl Captured {
     fn of(open: KVVec<OpenFd>, here: NodeId, target: &Target, own: Find<'_>) -> Judged<Self> {
         let mut c = Self::default();

@@ -84,8 +84,20 @@ aligned! {
         pub number: u32,
         /// [`OwnData::IN_PAUSE`] or [`OwnData::AFTER_COMMIT`] if the contents are too large for an image; otherwise 0.
         pub follows: u32,
-        /// Where the data belongs in memory. Other files get their data in the order of the records.
+        /// Where the data belongs in memory. Other files get their data in the order of the records. For
+        /// [`OwnKind::Socket`], the number of [`QueuedFile`]s before the data.
         pub offset: u64,
+    }
+
+    /// A file that waits in a unix socket, with the message that follows.
+    #[derive(Default)]
+    pub struct QueuedFile {
+        /// Its number.
+        pub number: u32,
+        /// Its flags of open(2).
+        pub flags: u32,
+        /// Its position.
+        pub pos: u64,
     }
 
     /// State of [`OwnKind::Memory`], unless it is only mapped. Its path follows.

@@ -118,6 +118,9 @@ int ssi_socket_bytes(struct file *f);
 int ssi_socket_peek(struct file *f, u8 *to, int max);
 int ssi_socket_peek_from(struct file *f, s32 offset);
 int ssi_socket_send(struct file *f, const u8 *data, int n);
+bool ssi_socket_has_files(struct file *f);
+int ssi_socket_message(struct file *f, u32 index, u8 *to, int max, struct file **files, u32 *count);
+int ssi_socket_send_files(struct file *f, const u8 *data, int n, const u32 *fds, u32 count);
 
 /* listener.c, and image::ListenerState */
 struct ssi_listener {

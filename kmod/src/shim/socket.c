@@ -6,12 +6,27 @@
 #include <linux/pid.h>
 #include <linux/security.h>
 #include <net/af_unix.h>
+#include <net/scm.h>
+#include "far_socket.h"
 #include "file.h"
 #include "network.h"
 #include "task.h"
 #include "timeout.h"
 
 static_assert(sizeof(struct ssi_socket_end) == 64);
+static_assert(SCM_MAX_FD == SSI_SOCKET_FILES);
+
+/* What a unix socket notes in each message: struct unix_skb_parms of net/unix/af_unix.h, which modules cannot include. */
+struct message_notes {
+	struct pid *pid;
+	kuid_t uid;
+	kgid_t gid;
+	struct scm_fp_list *fp;
+#ifdef CONFIG_SECURITY_NETWORK
+	u32 secid;
+#endif
+	u32 consumed;
+};
 
 /* Sockets that are bound, listen, or hold something that is neither data nor an ordinary option are not copied. */
 static bool is_plain(const struct sock *sk)
@@ -24,13 +39,12 @@ static bool is_plain(const struct sock *sk)
 	       !sock_flag(sk, SOCK_RCVTSTAMP);
 }
 
-/* Whether descriptors or credentials wait in the socket. Then it stays where it is, and so do they. */
-static bool has_more_than_data(struct sock *sk)
+/* Whether credentials wait in the socket. Then it stays where it is, and so do they. */
+static bool has_credentials(struct sock *sk)
 {
 	const bool wants_more = sk->sk_scm_credentials || sk->sk_scm_security || sk->sk_scm_pidfd;
 
-	return atomic_read(&unix_sk(sk)->scm_stat.nr_fds) ||
-	       (wants_more && !skb_queue_empty_lockless(&sk->sk_receive_queue));
+	return wants_more && !skb_queue_empty_lockless(&sk->sk_receive_queue);
 }
 
 void ssi_socket_look(struct file *f, struct ssi_own *o)
@@ -56,7 +70,7 @@ void ssi_socket_look(struct file *f, struct ssi_own *o)
 	peer = unix_peer(sk);
 	/* A datagram socket may be connected to one that is connected elsewhere. */
 	if (peer && peer != sk && (sock_flag(peer, SOCK_DEAD) || unix_peer(peer) == sk) &&
-	    !has_more_than_data(sk) && !has_more_than_data(peer)) {
+	    !has_credentials(sk) && !has_credentials(peer)) {
 		o->kind = SSI_OWN_SOCKET;
 		o->pair = hash_ptr(min(sk, peer), 64);
 		o->end = sk > peer;
@@ -225,4 +239,69 @@ int ssi_socket_send(struct file *f, const u8 *data, int n)
 	struct msghdr m = { .msg_flags = MSG_DONTWAIT | MSG_NOSIGNAL };
 
 	return kernel_sendmsg(sock_from_file(f), &m, &v, 1, n);
+}
+
+/* Whether this is a unix socket of this node in which descriptors wait to be received. */
+bool ssi_socket_has_files(struct file *f)
+{
+	struct socket *s = sock_from_file(f);
+	struct sock *sk = s && !ssi_far_socket_proxy(f) ? s->sk : NULL;
+
+	return sk && sk->sk_family == PF_UNIX && sk->sk_state != TCP_LISTEN && atomic_read(&unix_sk(sk)->scm_stat.nr_fds);
+}
+
+/*
+ * Looks at a message of such a socket, and leaves it there. Copies at most `max` bytes of it, and takes references to its `count`
+ * files, of which there are at most SCM_MAX_FD. Returns its length; ENODATA after the last one; EBUSY while somebody reads.
+ */
+int ssi_socket_message(struct file *f, u32 index, u8 *to, int max, struct file **files, u32 *count)
+{
+	struct sock *sk = sock_from_file(f)->sk;
+	struct sk_buff *skb;
+	int r = -ENODATA;
+
+	*count = 0;
+	/* Then the layout of the notes is not known. */
+	if (IS_ENABLED(CONFIG_RANDSTRUCT))
+		return -EOPNOTSUPP;
+	/* The reader of a stream takes the files of a message that is still in the queue. */
+	if (!mutex_trylock(&unix_sk(sk)->iolock))
+		return -EBUSY;
+	spin_lock(&sk->sk_receive_queue.lock);
+	skb_queue_walk(&sk->sk_receive_queue, skb) {
+		const struct message_notes *notes = (const void *)skb->cb;
+
+		if (index--)
+			continue;
+		r = skb->len - notes->consumed;
+		if (r && max && skb_copy_bits(skb, notes->consumed, to, min(r, max)))
+			r = -EFAULT;
+		for (; r >= 0 && notes->fp && (int)*count < notes->fp->count; ++*count)
+			files[*count] = get_file(notes->fp->fp[*count]);
+		break;
+	}
+	spin_unlock(&sk->sk_receive_queue.lock);
+	mutex_unlock(&unix_sk(sk)->iolock);
+	return r;
+}
+
+/* Like ssi_socket_send(), with `count` descriptors of the caller. */
+int ssi_socket_send_files(struct file *f, const u8 *data, int n, const u32 *fds, u32 count)
+{
+	const size_t bytes = count * sizeof(*fds);
+	struct kvec v = { .iov_base = (void *)data, .iov_len = n };
+	struct msghdr m = { .msg_flags = MSG_DONTWAIT | MSG_NOSIGNAL, .msg_controllen = CMSG_SPACE(bytes) };
+	struct cmsghdr *control = kzalloc(CMSG_SPACE(bytes), GFP_KERNEL);
+	int r;
+
+	if (!control)
+		return -ENOMEM;
+	control->cmsg_len = CMSG_LEN(bytes);
+	control->cmsg_level = SOL_SOCKET;
+	control->cmsg_type = SCM_RIGHTS;
+	memcpy(CMSG_DATA(control), fds, bytes);
+	m.msg_control = control;
+	r = kernel_sendmsg(sock_from_file(f), &m, &v, 1, n);
+	kfree(control);
+	return r;
 }

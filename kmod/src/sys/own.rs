@@ -4,6 +4,7 @@
 
 use super::file::{length, zero_ended, Held, RawFile};
 use super::mm::FileRef;
+use super::socket::MAX_PASSED;
 use crate::image::{OwnKind, SocketEnd};
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
@@ -87,6 +88,22 @@ unsafe extern "C" {
     fn ssi_socket_peek(f: *mut RawFile, to: *mut u8, max: c_int) -> c_int;
     fn ssi_socket_peek_from(f: *mut RawFile, offset: i32) -> c_int;
     fn ssi_socket_send(f: *mut RawFile, data: *const u8, n: c_int) -> c_int;
+    fn ssi_socket_has_files(f: *mut RawFile) -> bool;
+    fn ssi_socket_message(
+        f: *mut RawFile,
+        index: u32,
+        to: *mut u8,
+        max: c_int,
+        files: *mut *mut RawFile,
+        count: *mut u32,
+    ) -> c_int;
+    fn ssi_socket_send_files(
+        f: *mut RawFile,
+        data: *const u8,
+        n: c_int,
+        fds: *const u32,
+        count: u32,
+    ) -> c_int;
     fn ssi_clock_ns(clock: c_int) -> u64;
 }
 
@@ -241,6 +258,50 @@ impl Held {
         Self::take(fd).map(|(file, _)| file).ok_or(EBADF)
     }
 
+    /// Whether it is a unix socket of this node in which descriptors wait to be received.
+    pub fn has_queued_files(&self) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_socket_has_files(self.raw()) }
+    }
+
+    /// The length and the files of a message that waits in such a socket, and stays there. `to` gets its first bytes. `None`
+    /// after the last message, and for any other file.
+    ///
+    /// # Errors
+    /// `EBUSY` while somebody reads; `EOPNOTSUPP` when this kernel does not show it; `ENOMEM`.
+    pub fn queued(&self, index: u32, to: &mut [u8]) -> Result<Option<(usize, KVVec<Held>)>> {
+        if !self.has_queued_files() {
+            return Ok(None);
+        }
+        let mut raw = KVec::from_elem(core::ptr::null_mut::<RawFile>(), MAX_PASSED, GFP_KERNEL)?;
+        let mut files = KVVec::with_capacity(MAX_PASSED, GFP_KERNEL)?;
+        let (max, mut count) = (c_int::try_from(to.len()).map_err(|_| E2BIG)?, 0u32);
+        // SAFETY: The file is a unix socket; the buffer has the length given; there is room for the files of any message.
+        let n = unsafe {
+            ssi_socket_message(
+                self.raw(),
+                index,
+                to.as_mut_ptr(),
+                max,
+                raw.as_mut_ptr(),
+                &mut count,
+            )
+        };
+        for f in raw
+            .iter()
+            .take(count as usize)
+            .copied()
+            .filter_map(NonNull::new)
+        {
+            // SAFETY: The reference is ours.
+            files.push(unsafe { Self::from_raw(f) }, GFP_KERNEL)?;
+        }
+        match length(n as isize) {
+            Err(e) if e == ENODATA => Ok(None),
+            n => Ok(Some((n?, files))),
+        }
+    }
+
     /// The same file for mappings.
     pub fn to_map(&self) -> Result<FileRef> {
         let held = core::mem::ManuallyDrop::new(self.clone());
@@ -367,6 +428,33 @@ impl<'a> Socket<'a> {
         // SAFETY: The file is a socket.
         unsafe { ssi_socket_peek_from(self.0.raw(), before) };
         done
+    }
+
+    /// Sends a message with files. The caller is a user task, which has descriptors of them meanwhile.
+    ///
+    /// # Errors
+    /// `EMFILE`; those of [`Self::send`].
+    pub fn send_with(&self, data: &[u8], files: &[Held]) -> Result {
+        let mut fds = KVec::<u32>::with_capacity(files.len(), GFP_KERNEL)?;
+        let mut send = || -> Result<usize> {
+            for file in files {
+                fds.push(file.clone().install(true)?, GFP_KERNEL)?;
+            }
+            let (n, count) = (data.len() as c_int, fds.len() as u32);
+            // SAFETY: The file is a socket; the data and the descriptors have the lengths given.
+            let sent = unsafe {
+                ssi_socket_send_files(self.0.raw(), data.as_ptr(), n, fds.as_ptr(), count)
+            };
+            length(sent as isize)
+        };
+        let sent = send();
+        for fd in &fds {
+            drop(Held::take(*fd));
+        }
+        match data.get(sent?..) {
+            Some(rest) if !rest.is_empty() => self.send(rest),
+            _ => Ok(()),
+        }
     }
 
     /// Sends a message, which the other end gets.

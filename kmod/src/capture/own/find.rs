@@ -5,7 +5,8 @@
 use super::super::flags::{VM_MAYSHARE, VM_SHARED};
 use super::super::tables::shared_tables;
 use super::areas::Shared;
-use super::{add, network, Judged, Open, OwnFiles, Refusal};
+use super::queued::{Queues, ROUNDS};
+use super::{add, network, Found, Judged, Open, OwnFiles, Refusal};
 use crate::files::own::{for_each_segment, process_of};
 use crate::image::fdinfo::watched_devices;
 use crate::image::{OwnKind, Session, MAX_THREADS};
@@ -80,14 +81,6 @@ impl Together<'_> {
     }
 }
 
-/// An open file of the processes.
-struct Found {
-    file: Held,
-    /// Number of its descriptors, and one of them.
-    descriptors: u32,
-    fd: u32,
-}
-
 /// How often the processes have opened each file for writing.
 fn writers_among(found: &[Found]) -> Result<RBTree<Inode, u32>> {
     let mut writers = RBTree::new();
@@ -101,14 +94,26 @@ impl OwnFiles {
     /// Finds the files that only these processes use.
     ///
     /// # Errors
-    /// [`Reason::FileKind`] when an epoll file cannot be carried; [`Reason::TooLarge`].
+    /// [`Reason::FileKind`] when an epoll file or a file that waits in a socket cannot be carried; [`Reason::TooLarge`].
     pub fn of(together: &Together<'_>) -> Judged<Self> {
+        let mut queues = Queues::default();
+        for _ in 0..ROUNDS {
+            if let Some(own) = Self::attempt(together, &mut queues)? {
+                return Ok(own);
+            }
+        }
+        Err(E2BIG.into())
+    }
+
+    /// `None` if a socket turns out to stay whose queued files were expected to move.
+    #[inline(never)]
+    fn attempt(together: &Together<'_>, queues: &mut Queues) -> Judged<Option<Self>> {
         let mut own = Self::default();
         if !together.stand_still {
             own.busy = MAX_THREADS as u32;
         }
         let network = network::of(together.processes, together.stand_still)?;
-        let found = own.find_open(together)?;
+        let found = own.find_open(together, queues)?;
         // Open files that stay here, by device and inode. All others of the same file stay, too.
         let mut staying = RBTree::<((u32, u32), u64), ()>::new();
         let writers = writers_among(&found)?;
@@ -131,6 +136,7 @@ impl OwnFiles {
             // Others must not change a file that the target opens by its path.
             let has_all_writers = look.writers <= writers.get(&inode).copied().unwrap_or(0);
             let mut is_own = has_all_writers && own.is_own(&f, &look, kind, shared, together)?;
+            is_own &= !queues.stays(&f.file);
             is_own &= kind != OwnKind::Listener || network::keeps_name(network.as_ref(), &f.file);
             if kind == OwnKind::Inet {
                 let is_shared = !is_own;
@@ -171,6 +177,9 @@ impl OwnFiles {
             own.sharers.remove(&Shared::Inode(*device, *ino));
         }
         own.pair_up()?;
+        if !queues.settle(&own.open)? {
+            return Ok(None);
+        }
         own.number()?;
         own.judge_segments(together)?;
         own.judge_signals(together)?;
@@ -180,7 +189,7 @@ impl OwnFiles {
             own.note_sessions(together)?;
             own.network = network.map(network::stop).transpose()?;
         }
-        Ok(own)
+        Ok(Some(own))
     }
 
     /// Whether only these processes use an open file, so that the target can create it.
@@ -249,7 +258,7 @@ impl OwnFiles {
     }
 
     /// The open files of the processes. Also notes the mappings that they share, and all references to files.
-    fn find_open(&mut self, together: &Together<'_>) -> Result<KVVec<Found>> {
+    fn find_open(&mut self, together: &Together<'_>, queues: &mut Queues) -> Judged<KVVec<Found>> {
         let mut found = KVVec::<Found>::new();
         let mut known = RBTree::<usize, usize>::new();
         // The mapped files without names.
@@ -266,6 +275,7 @@ impl OwnFiles {
                         file,
                         descriptors: 0,
                         fd: 0,
+                        pid: *pid,
                     };
                     found.push(one, GFP_KERNEL)?;
                 }
@@ -283,9 +293,13 @@ impl OwnFiles {
                     file: d.file,
                     descriptors: 1,
                     fd: d.fd,
+                    pid: *pid,
                 };
                 found.push(one, GFP_KERNEL)?;
             }
+        }
+        if together.stand_still {
+            queues.find(&mut found, &mut known)?;
         }
         for f in &found {
             let look = f.file.own();

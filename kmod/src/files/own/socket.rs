@@ -12,6 +12,9 @@ use crate::sys::task;
 use kernel::sync::Arc;
 use zerocopy::IntoBytes;
 
+/// `SO_PASSRIGHTS` in [`SocketEnd::accepts`].
+const ACCEPTS_FILES: u32 = 1 << 3;
+
 pub(super) struct Socket;
 
 impl Kind for Socket {
@@ -50,6 +53,8 @@ impl Kind for Socket {
             if state.kind != 0 {
                 let open = SocketEnd {
                     shutdown: 0,
+                    // Files may have been sent before that was forbidden.
+                    accepts: state.accepts | ACCEPTS_FILES,
                     ..state
                 };
                 Pair::of(&end)?.set_state(&open)?;
