@@ -102,6 +102,7 @@ struct Ssi {
     _remote: syscalls::remote::Service,
     _exits: sys::task::ExitWatch,
     _ipc: sys::ipc::IdWatch,
+    _deadlines: sys::task::DeadlineWatch,
     _returned: process::returned::Records,
     _files: files::Service,
     _pool: sys::work::Pool,
@@ -136,6 +137,7 @@ impl kernel::Module for Ssi {
         let _sockets = sys::socket::Protocol::new()?;
         let _returned = process::returned::Records::new();
         let _exits = sys::task::ExitWatch::new()?;
+        let _deadlines = sys::task::DeadlineWatch::new()?;
         let _ipc = sys::ipc::IdWatch::new()?;
         let _files = files::Service::new()?;
         let _view = view::Service::new()?;
@@ -149,6 +151,7 @@ impl kernel::Module for Ssi {
             _view,
             _exits,
             _ipc,
+            _deadlines,
             _returned,
             _files,
             _pool,

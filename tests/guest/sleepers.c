@@ -4,6 +4,7 @@
 // happens meanwhile. Says READY, sleeps once, checks and says how long it was.
 //
 // Kinds: nanosleep clock absolute poll ppoll select pselect futex futex-bitset futex-realtime epoll sigtimedwait
+// semtimedop
 // Without end, until SIGUSR1 comes: pause sigsuspend futex-forever poll-forever
 
 #include "guest.h"
@@ -12,6 +13,7 @@
 #include <signal.h>
 #include <sys/epoll.h>
 #include <sys/select.h>
+#include <sys/sem.h>
 #include <sys/syscall.h>
 
 // A slow machine may wake a sleeper late; a wrong timeout is off by more.
@@ -103,6 +105,12 @@ static bool sleep_once(const char *kind, long ms)
 		must(sigprocmask(SIG_BLOCK, &one, NULL) == 0);
 		return sigtimedwait(&one, NULL, &t) == -1 && errno == EAGAIN;
 	}
+	if (strcmp(kind, "semtimedop") == 0) {
+		int id = semget(IPC_PRIVATE, 1, 0600);
+		bool right = semtimedop(id, &(struct sembuf){ 0, -1, 0 }, 1, &t) == -1 && errno == EAGAIN;
+
+		return semctl(id, 0, IPC_RMID) == 0 && right;
+	}
 	fail("sleepers %s: no such test", kind);
 }
 
@@ -152,10 +160,8 @@ int main(int argc, char **argv)
 		fail("%s ended wrongly after %lld ms, errno %d (%s)", kind, (long long)took, error, strerror(error));
 	// What ends at a moment of the day ends sooner or later where the day began sooner or later.
 	long apart = strcmp(kind, "futex-realtime") == 0 ? 1500 : 0;
-	// Its time starts again with each move. Documentation/status.md says so.
-	long again = strcmp(kind, "sigtimedwait") == 0 ? ms : 0;
 
-	if (argc > 2 && (took < ms - apart || took > ms + again + LATE_MS(ms) + apart))
+	if (argc > 2 && (took < ms - apart || took > ms + LATE_MS(ms) + apart))
 		fail("%s of %ld ms took %lld ms", kind, ms, (long long)took);
 	if (argc <= 2)
 		same(caught, 1);

@@ -99,7 +99,7 @@ pub fn tests() -> Vec<Test> {
             contents(cluster, name)
         }));
     }
-    for kind in ["nanosleep", "poll", "futex", "sigtimedwait"] {
+    for kind in ["nanosleep", "poll", "futex", "sigtimedwait", "semtimedop"] {
         tests.push(Test::new(format!("sleep-{kind}"), move |cluster| {
             let line = format!("sleepers {kind}");
             while_they_wait(cluster, &[&line], 15, &[N2, N3, N1])

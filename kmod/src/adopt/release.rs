@@ -6,7 +6,7 @@ use super::calls::of_timers;
 use super::parse::{signals_in, Parsed};
 use super::{Adopted, Place};
 use crate::base::params::{drops, Carried};
-use crate::image::{reg, Thread};
+use crate::image::{reg, Thread, ThreadState};
 use crate::proto::process::Signal;
 use crate::puppet::{act_of, Next, Order, Puppet, Syscall};
 use crate::sys::caller::Caller;
@@ -299,7 +299,8 @@ fn become_thread(t: &Thread) {
     let is_interrupted = regs[reg::AX] == ERESTART_RESTARTBLOCK && regs[reg::ORIG_AX] as i64 >= 0;
     // If it was interrupted a moment before it was stopped, it is about to call restart_syscall(2).
     let may_restart = is_interrupted || regs[reg::AX] == RESTART_SYSCALL;
-    if may_restart && task::restart_known(s.restart_kind) {
+    let has_deadline = s.restart_kind == ThreadState::TIMED_WAIT;
+    if (may_restart || has_deadline) && task::restart_known(s.restart_kind) {
         let mut here = *s;
         here.shift_restart(task::clock_offsets().reversed());
         task::set_restart(s.restart_kind, &here.restart);

@@ -24,7 +24,7 @@ pub type IpcId = (IpcKind, u32);
 pub(super) fn awaited_by(thread: &ThreadState) -> Option<IpcId> {
     // `ERESTARTSYS` and the others, which programs never see.
     let is_interrupted = (-516..=-512).contains(&(thread.regs[reg::AX] as i64));
-    let kind = match thread.regs[reg::ORIG_AX] {
+    let kind = match thread.call() {
         nr::SEMOP | nr::SEMTIMEDOP => IpcKind::Set,
         nr::MSGSND | nr::MSGRCV => IpcKind::Queue,
         _ => return None,

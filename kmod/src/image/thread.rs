@@ -21,8 +21,8 @@ aligned! {
         pub sas_size: u64,
         pub rseq_ptr: u64,
         pub restart: [u64; 6],
-        /// The interrupted system call: 0 none, 1 nanosleep, 2 poll, 3 futex. Times in `restart` are on the process's
-        /// own clocks.
+        /// The interrupted system call: 0 none, 1 nanosleep, 2 poll, 3 futex, or [`ThreadState::TIMED_WAIT`]. Times in
+        /// `restart` are on the process's own clocks.
         pub restart_kind: u32,
         pub sas_flags: u32,
         pub rseq_len: u32,
@@ -52,6 +52,9 @@ const _: () = assert!(size_of::<ThreadState>() == 400);
 pub(super) const WALL_CLOCK_NS: u64 = 1_000_000_000_000_000_000;
 const CLOCK_BOOTTIME: u64 = 7;
 
+/// Set in the number of a system call that is made again and keeps its deadline. The kernel ignores this bit.
+const RESUMED_CALL: u64 = 1 << 32;
+
 /// How far one set of clocks is ahead of another.
 #[derive(Clone, Copy, Default, Debug, PartialEq, Eq)]
 pub struct Shift {
@@ -72,6 +75,14 @@ impl Shift {
 }
 
 impl ThreadState {
+    /// In `restart_kind`: sigtimedwait(2) or semtimedop(2). These are made again, and need only their deadline.
+    pub const TIMED_WAIT: u32 = 4;
+
+    /// The number of the system call in which the thread was stopped.
+    pub fn call(&self) -> u64 {
+        self.regs[reg::ORIG_AX] & !RESUMED_CALL
+    }
+
     /// Whether the thread waits for a child or a signal, or sleeps for more than a second. Its monotonic clock shows `now_ns`.
     pub fn is_idle(&self, now_ns: u64) -> bool {
         /// pause(2), wait4(2), rt_sigsuspend(2) and waitid(2).
@@ -91,7 +102,7 @@ impl ThreadState {
         let (when, ns) = match self.restart_kind {
             1 if self.restart[0] == CLOCK_BOOTTIME => (3, by.boottime_ns),
             1 | 2 => (3, by.monotonic_ns),
-            3 => (4, by.monotonic_ns),
+            3 | Self::TIMED_WAIT => (4, by.monotonic_ns),
             _ => return,
         };
         if self.restart[when] < WALL_CLOCK_NS {
@@ -196,12 +207,11 @@ impl Thread {
     /// address that user space cannot have.
     pub fn is_sound(&self, task_size: u64) -> bool {
         let s = &self.state;
-        let orig = s.regs[reg::ORIG_AX] as i64;
         s.regs[reg::IP] < task_size
             && s.regs[reg::FS_BASE] < task_size
             && s.regs[reg::GS_BASE] < task_size
-            && (-1..=4096).contains(&orig)
-            && s.restart_kind <= 3
+            && (s.regs[reg::ORIG_AX] == u64::MAX || s.call() <= 4096)
+            && s.restart_kind <= ThreadState::TIMED_WAIT
             && s.rseq_ptr < task_size
             && s.robust < task_size
             && s.ctid < task_size

@@ -1,12 +1,103 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /* Interrupted system calls, which continue through a restart block or are made again. */
+#include <linux/fprobe.h>
+#include <linux/hrtimer.h>
 #include <linux/kallsyms.h>
 #include <linux/ptrace.h>
+#include <linux/random.h>
 #include <linux/sched/signal.h>
+#include <linux/sched/task.h>
 #include <linux/sched/task_stack.h>
 #include <linux/time64.h>
+#include <asm/compat.h>
 #include <asm/unistd.h>
 #include "task.h"
+
+/*
+ * ---- sigtimedwait(2) and semtimedop(2). ----
+ *
+ * These calls have no restart block, and keep their deadline on the kernel stack. So a probe notes it when they go to sleep, and
+ * shortens the sleep of a call that is made again. The note is in the futex fields of the task's unused restart block.
+ */
+
+/* The kind of restart that stands for such a note. */
+#define TIMED_WAIT 4
+
+/* Set in the number of a call that is made again. The kernel ignores the upper half. RESUMED_CALL of image/thread.rs. */
+#define RESUMED_CALL BIT_ULL(32)
+
+/* Tells a note from other contents of the block, and from the notes of a module that was loaded earlier. */
+static u32 note_mark;
+
+static bool is_timed_wait(const struct pt_regs *regs)
+{
+	const u32 call = regs->orig_ax;
+
+	return (call == __NR_rt_sigtimedwait || call == __NR_semtimedop) && !in_ia32_syscall();
+}
+
+static bool has_note(void)
+{
+	const struct restart_block *r = &current->restart_block;
+
+	return r->fn == init_task.restart_block.fn && r->futex.flags == note_mark;
+}
+
+/* The stack pointer tells the call from one that a signal handler makes meanwhile. */
+static void note_deadline(unsigned long sp, ktime_t deadline)
+{
+	struct restart_block *r = &current->restart_block;
+
+	/* do_no_restart_syscall(), which is not exported. restart_syscall(2) must not use the note. */
+	r->fn = init_task.restart_block.fn;
+	r->futex.flags = note_mark;
+	r->futex.uaddr = (u32 __user *)sp;
+	r->futex.time = deadline;
+}
+
+/* schedule_hrtimeout_range(expires, slack, mode). Both calls get here before they can fail with EINTR. */
+static int sleeps(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *fregs, void *data)
+{
+	ktime_t *expires = (ktime_t *)ftrace_regs_get_argument(fregs, 0);
+	const bool is_relative = ftrace_regs_get_argument(fregs, 2) & HRTIMER_MODE_REL;
+	const struct pt_regs *regs = current_pt_regs();
+	struct restart_block *r = &current->restart_block;
+	ktime_t base;
+
+	if (current->flags & (PF_KTHREAD | PF_USER_WORKER) || !is_timed_wait(regs))
+		return 0;
+	/* Another sleep: after the call has returned, or in a driver during a page fault. */
+	if (regs->ax != (unsigned long)-ENOSYS || READ_ONCE(current->__state) & TASK_UNINTERRUPTIBLE)
+		return 0;
+	if (!expires) {
+		if (has_note())
+			r->futex.flags = 0;
+		return 0;
+	}
+	base = is_relative ? ktime_get() : 0;
+	if (regs->orig_ax & RESUMED_CALL && has_note() && (unsigned long)r->futex.uaddr == regs->sp)
+		*expires = min(*expires, max_t(ktime_t, r->futex.time - base, 0));
+	note_deadline(regs->sp, ktime_add_safe(base, *expires));
+	return 0;
+}
+
+static struct fprobe sleep_probe = { .entry_handler = sleeps };
+
+int ssi_deadlines_open(void)
+{
+	const char *name = "schedule_hrtimeout_range";
+
+	/* No other use of the block sets the top bit there. */
+	note_mark = get_random_u32() | BIT(31);
+	return register_fprobe_syms(&sleep_probe, &name, 1);
+}
+
+void ssi_deadlines_close(void)
+{
+	unregister_fprobe(&sleep_probe);
+}
+
+/* ---- Restart blocks. ---- */
 
 /* The functions that restart 1 nanosleep, 2 poll and 3 futex, which ssi_restart_learn() finds; 0 is any other call. */
 static long (*restart_fn[4])(struct restart_block *);
@@ -54,7 +145,7 @@ int ssi_restart_learn(u32 kind)
 
 int ssi_restart_known(u32 kind)
 {
-	return kind >= 1 && kind <= 3 && READ_ONCE(restart_fn[kind]);
+	return kind == TIMED_WAIT || (kind >= 1 && kind <= 3 && READ_ONCE(restart_fn[kind]));
 }
 
 u32 ssi_restart_kind(void)
@@ -64,7 +155,7 @@ u32 ssi_restart_kind(void)
 	for (k = 1; k <= 3; k++)
 		if (current->restart_block.fn == READ_ONCE(restart_fn[k]))
 			return k;
-	return 0;
+	return has_note() ? TIMED_WAIT : 0;
 }
 
 void ssi_restart_get(struct ssi_thread *t)
@@ -93,6 +184,10 @@ void ssi_restart_get(struct ssi_thread *t)
 		t->restart[4] = ktime_to_ns(r->futex.time);
 		t->restart[5] = (unsigned long)r->futex.uaddr2;
 		break;
+	case TIMED_WAIT:
+		t->restart[0] = (unsigned long)r->futex.uaddr;
+		t->restart[4] = ktime_to_ns(r->futex.time);
+		break;
 	}
 }
 
@@ -101,6 +196,10 @@ void ssi_restart_set(u32 kind, const u64 *a)
 {
 	struct restart_block *r = &current->restart_block;
 
+	if (kind == TIMED_WAIT) {
+		note_deadline(a[0], min_t(u64, a[4], KTIME_MAX));
+		return;
+	}
 	r->fn = READ_ONCE(restart_fn[kind]);
 	switch (kind) {
 	case 1:
@@ -131,6 +230,9 @@ void ssi_restart_interrupted(void)
 {
 	struct pt_regs *regs = current_pt_regs();
 
-	if (regs->ax == (unsigned long)-EINTR && (long)regs->orig_ax >= 0 && !task_sigpending(current))
-		regs->ax = -ERESTARTNOINTR;
+	if (regs->ax != (unsigned long)-EINTR || (long)regs->orig_ax < 0 || task_sigpending(current))
+		return;
+	regs->ax = -ERESTARTNOINTR;
+	if (is_timed_wait(regs) && has_note())
+		regs->orig_ax |= RESUMED_CALL;
 }

@@ -193,6 +193,8 @@ int ssi_xstate_get(void **buf);
 void ssi_xstate_place(u32 feature, u32 *offset, u32 *size);
 bool ssi_may_use_amx(void);
 void ssi_kvfree(void *p);
+int ssi_deadlines_open(void);
+void ssi_deadlines_close(void);
 int ssi_restart_learn(u32 kind);
 int ssi_restart_known(u32 kind);
 u32 ssi_restart_kind(void);

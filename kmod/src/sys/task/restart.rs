@@ -3,12 +3,43 @@
 //! Interrupted system calls of the caller, which continue through a restart block or are made again.
 
 use crate::sys::prelude::*;
+use crate::sys::single::{Claim, Single};
+use kernel::error::to_result;
 
 unsafe extern "C" {
     fn ssi_restart_learn(kind: u32) -> c_int;
     fn ssi_restart_known(kind: u32) -> c_int;
     fn ssi_restart_set(kind: u32, a: *const u64);
     fn ssi_restart_interrupted();
+    fn ssi_deadlines_open() -> c_int;
+    fn ssi_deadlines_close();
+}
+
+/// While this exists, sigtimedwait(2) and semtimedop(2) keep their deadlines when the module interrupts them.
+pub struct DeadlineWatch {
+    _claim: Claim,
+}
+
+static DEADLINE_WATCH: Single = Single::new();
+
+impl DeadlineWatch {
+    /// Starts to note the deadlines.
+    ///
+    /// # Errors
+    /// `EBUSY` when it exists already; `ENOENT` when this kernel lacks the function that is watched.
+    pub fn new() -> Result<Self> {
+        let claim = DEADLINE_WATCH.claim()?;
+        // SAFETY: The claim proves that the probe is not registered.
+        to_result(unsafe { ssi_deadlines_open() })?;
+        Ok(Self { _claim: claim })
+    }
+}
+
+impl Drop for DeadlineWatch {
+    fn drop(&mut self) {
+        // SAFETY: It is registered, and only this function removes it.
+        unsafe { ssi_deadlines_close() }
+    }
 }
 
 /// If the caller is about to continue an interrupted system call through its restart block, remembers the function of
@@ -32,7 +63,7 @@ pub fn restart_known(kind: u32) -> bool {
 /// Sets the caller's restart block, if `kind` is known. Times are on this kernel's clocks.
 pub fn set_restart(kind: u32, a: &[u64; 6]) {
     if restart_known(kind) {
-        // SAFETY: There are six numbers, and the kind has a function.
+        // SAFETY: There are six numbers, and the kind is known.
         unsafe { ssi_restart_set(kind, a.as_ptr()) }
     }
 }
