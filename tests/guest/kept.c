@@ -318,7 +318,12 @@ static void use(void)
 	while (!of_sleeper)
 		nap(10);
 	ready();
-	work_until_told();
+	/* The clock of a thread never goes back. */
+	for (int64_t before = 0, now = 0; !told(); before = now) {
+		work();
+		now = now_ms(CLOCK_THREAD_CPUTIME_ID);
+		must(now >= before);
+	}
 	sleeper = left_ms(of_sleeper);
 	for (uses[0] = 0, used = now_ms(CLOCK_PROCESS_CPUTIME_ID); uses[0] < 10; work())
 		must(now_ms(CLOCK_PROCESS_CPUTIME_ID) < used + 20000);

@@ -66,9 +66,13 @@ impl LastStep {
         let later = p.later;
         let mut actions = KVec::new();
         actions.extend_from_slice(&p.actions, GFP_KERNEL)?;
+        let mut times = KVVec::with_capacity(p.threads.len(), GFP_KERNEL)?;
+        for (t, _) in &p.threads {
+            times.push((t.tid, t.state.used_ns), GFP_KERNEL)?;
+        }
         let common = Order::new(act_of(move |_| {
             task::set_actions(&actions);
-            task::continue_usage(process.state.usage);
+            task::continue_usage(process.state.usage, &times);
             task::set_oom_score_adj(process.state.oom_score_adj);
             set_later(&later);
             // Only when all threads have their credentials.

@@ -43,9 +43,11 @@ aligned! {
         pub tsc: u32,
         /// The signal that it gets when its parent ends, if the parent moves with it.
         pub parent_death: u32,
+        /// Its processor time: in user mode, in the kernel, and the exact total.
+        pub used_ns: [u64; 3],
     }
 }
-const _: () = assert!(size_of::<ThreadState>() == 400);
+const _: () = assert!(size_of::<ThreadState>() == 424);
 
 /// Times from this value on are on the wall clock, which is the same on all nodes. The value is in the year 2001, and
 /// no monotonic clock has run for so long.
@@ -176,7 +178,7 @@ aligned! {
         pub state: ThreadState,
     }
 }
-const _: () = assert!(size_of::<Thread>() == 408);
+const _: () = assert!(size_of::<Thread>() == 432);
 
 impl Thread {
     /// Whether the kernel can restart the interrupted system call. The kernel trusts these values as its own, and would

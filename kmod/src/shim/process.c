@@ -137,6 +137,41 @@ void ssi_usage_raise(const struct ssi_usage *u)
 	spin_unlock_irq(&current->sighand->siglock);
 }
 
+/* Raises a time of a thread to `least`. The difference is taken from `rest`, which its process counts for no living thread. */
+static u64 raise_time(u64 *time, u64 *rest, u64 least)
+{
+	const u64 now = READ_ONCE(*time), missing = least > now ? least - now : 0;
+
+	if (missing)
+		WRITE_ONCE(*time, least);
+	*rest -= min(*rest, missing);
+	return missing;
+}
+
+/*
+ * Raises the processor time of a thread of the caller's process to at least `used_ns`. The scheduler's lock is not available to
+ * modules. At worst, one of two updates at the same moment is lost.
+ */
+void ssi_thread_time_raise(u32 tid, const u64 *used_ns)
+{
+	struct signal_struct *sig = current->signal;
+	struct task_struct *t = ssi_task_find(tid);
+
+	if (!t)
+		return;
+	if (same_thread_group(t, current)) {
+		spin_lock_irq(&current->sighand->siglock);
+		write_seqlock(&sig->stats_lock);
+		raise_time(&t->utime, &sig->utime, used_ns[0]);
+		raise_time(&t->stime, &sig->stime, used_ns[1]);
+		/* The difference of these two is the length of its present time slice. */
+		t->se.prev_sum_exec_runtime += raise_time(&t->se.sum_exec_runtime, &sig->sum_sched_runtime, used_ns[2]);
+		write_sequnlock(&sig->stats_lock);
+		spin_unlock_irq(&current->sighand->siglock);
+	}
+	ssi_task_put(t);
+}
+
 /*
  * Makes the timers of processor time count what ssi_usage_raise() has added. Once the process has such a timer or a
  * limit, the kernel keeps a sum of its own for them.

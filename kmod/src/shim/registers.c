@@ -16,7 +16,7 @@
 #include <asm/vdso.h>
 #include "task.h"
 
-static_assert(sizeof(struct ssi_thread) == 400);
+static_assert(sizeof(struct ssi_thread) == 424);
 static_assert(sizeof(struct user_regs_struct) == sizeof(u64) * 27);
 
 static const struct user_regset *regset_of(struct task_struct *t, unsigned int type)
@@ -93,6 +93,9 @@ int ssi_thread_get(struct ssi_thread *t)
 	t->io_priority = current->io_context ? current->io_context->ioprio : 0;
 	t->parent_death = current->pdeath_signal;
 	t->tsc = test_thread_flag(TIF_NOTSC) ? PR_TSC_SIGSEGV : PR_TSC_ENABLE;
+	t->used_ns[0] = current->utime;
+	t->used_ns[1] = current->stime;
+	t->used_ns[2] = current->se.sum_exec_runtime;
 	t->slack_ns = current->timer_slack_ns;
 	t->nice = task_nice(current);
 	t->policy = current->policy | (current->sched_reset_on_fork ? SCHED_RESET_ON_FORK : 0);

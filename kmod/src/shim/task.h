@@ -66,6 +66,7 @@ struct ssi_thread {
 	u8 comm[16];
 	u32 tsc;		/* PR_SET_TSC */
 	u32 parent_death;	/* PR_SET_PDEATHSIG */
+	u64 used_ns[3];		/* processor time: user, system, exact total */
 };
 
 /* A process and its place among its relatives. */
@@ -147,6 +148,7 @@ void ssi_task_put(struct task_struct *t);
 u32 ssi_task_tgid(struct task_struct *t);
 void ssi_usage_get(struct ssi_usage *u);
 void ssi_usage_raise(const struct ssi_usage *u);
+void ssi_thread_time_raise(u32 tid, const u64 *used_ns);
 void ssi_processor_time_count(void);
 void ssi_say_core_dumped(void);
 u32 ssi_current_tid(void);

@@ -9,6 +9,7 @@ use kernel::error::to_result;
 unsafe extern "C" {
     fn ssi_usage_get(u: *mut Usage);
     fn ssi_usage_raise(u: *const Usage);
+    fn ssi_thread_time_raise(tid: u32, used_ns: *const u64);
     fn ssi_processor_time_count();
     fn ssi_say_core_dumped();
     fn ssi_clock_offsets(monotonic_ns: *mut i64, boottime_ns: *mut i64);
@@ -57,7 +58,19 @@ pub fn raise_usage(u: Usage) {
 }
 
 /// Like [`raise_usage`], for a process that goes on: its clock of processor time goes on, too, and so does its limit.
-pub fn continue_usage(u: Usage) {
+/// So do the clocks of `threads`, which are thread IDs with their [`crate::image::ThreadState::used_ns`].
+pub fn continue_usage(u: Usage, threads: &[(u32, [u64; 3])]) {
+    let u = u.bounded();
+    // Together the threads get no more than the process, so no sum overflows.
+    let mut left = [u.utime_ns, u.stime_ns, u.runtime_ns];
+    for &(tid, mut used_ns) in threads {
+        for (used, rest) in used_ns.iter_mut().zip(&mut left) {
+            *used = (*used).min(*rest);
+            *rest -= *used;
+        }
+        // SAFETY: The caller is a user task, and there are three numbers.
+        unsafe { ssi_thread_time_raise(tid, used_ns.as_ptr()) };
+    }
     raise_usage(u);
     // SAFETY: The caller is a user task.
     unsafe { ssi_processor_time_count() };
