@@ -2,7 +2,7 @@
 //
 // together KIND    a parent and its child use the same thing, and each finds what the other has done to it
 //
-// Kinds: tables large semaphores queue limits unused leaders brood
+// Kinds: tables large semaphores queue limits unused greedy leaders brood
 
 #include "guest.h"
 #include <pthread.h>
@@ -260,6 +260,34 @@ static void unused(void)
 	must(semctl(set, 0, IPC_RMID) == 0 && msgctl(queue, IPC_RMID, NULL) == 0);
 }
 
+/* Its processes get more IDs than the module notes for one user. */
+static void greedy(void)
+{
+	enum { KEY = 0x67720000, COUNT = 130 };
+	pid_t children[COUNT];
+	int done[2];
+	char byte;
+
+	must(pipe(done) == 0);
+	for (int i = 0; i < COUNT; i++) {
+		must((children[i] = fork()) >= 0);
+		if (children[i] == 0) {
+			for (int k = 0; k < COUNT; k++)
+				must(semget(KEY + k, 1, IPC_CREAT | 0600) >= 0);
+			must(write(done[1], "", 1) == 1);
+			for (;;)
+				pause();
+		}
+		must(read(done[0], &byte, 1) == 1);
+	}
+	ready();
+	tell_wait();
+	for (int i = 0; i < COUNT; i++) {
+		must(kill(children[i], SIGKILL) == 0 && waitpid(children[i], NULL, 0) == children[i]);
+		must(semctl(semget(KEY + i, 0, 0), 0, IPC_RMID) == 0);
+	}
+}
+
 static pthread_t main_thread;
 static int to_child[2];
 static pid_t leaderless;
@@ -368,6 +396,7 @@ int main(int argc, char **argv)
 		{ "queue", queue },
 		{ "limits", limits },
 		{ "unused", unused },
+		{ "greedy", greedy },
 		{ "leaders", leaders },
 		{ "brood", brood },
 		{},

@@ -149,9 +149,7 @@ pub fn tests() -> Vec<Test> {
         system_v(cluster, "together queue", "msg")
     }));
     tests.push(Test::new("held-queue-limits", queue_limits));
-    tests.push(Test::new("held-unused-ids", |cluster| {
-        system_v(cluster, "together unused", "sem")
-    }));
+    tests.push(Test::new("held-unused-ids", unused_ids));
     tests
 }
 
@@ -185,6 +183,15 @@ fn system_v(cluster: &Cluster, line: &str, table: &str) -> Result<()> {
     let after = all()?;
     ensure!(after == before, "{before:?} has become {after:?}");
     Ok(())
+}
+
+/// Objects move that nobody has used yet, even if another user has asked for very many IDs.
+fn unused_ids(cluster: &Cluster) -> Result<()> {
+    let mut other = Proc::start(cluster, &Start::guest("together greedy").root())?;
+    other.ready()?;
+    let moved = system_v(cluster, "together unused", "sem");
+    other.must_pass()?;
+    moved
 }
 
 /// Queues move whose limits were changed. A target that does not allow messages of their size refuses them.

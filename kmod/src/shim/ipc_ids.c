@@ -3,6 +3,7 @@
  * The processes that have got the ID of semaphores or of a message queue from semget(2) or msgget(2). The kernel does not note them,
  * and a process that has not used the object yet would leave it behind.
  */
+#include <linux/cred.h>
 #include <linux/fprobe.h>
 #include <linux/hashtable.h>
 #include <linux/ipc_namespace.h>
@@ -14,7 +15,10 @@
 #include <linux/task_work.h>
 #include "ipc.h"
 
-/* Maximum number of notes. Beyond it, a process counts as a user of an object only when it has used that. */
+/* Users whose IDs have the same remainder share a limit, as in proto/share.rs. */
+#define USER_GROUPS 32
+
+/* Maximum number of notes of one such group. Beyond it, a process counts as a user of an object only when it has used that. */
 #define MAX_NOTES 16384
 
 struct note {
@@ -23,19 +27,19 @@ struct note {
 		struct hlist_node node;
 	};
 	struct pid *process;
-	u32 kind, id;
+	u32 kind, id, group;
 };
 
 /* By ID. The lock is taken under that of an object. */
 static DEFINE_HASHTABLE(notes, 10);
 static DEFINE_SPINLOCK(notes_lock);
-static unsigned int count;
+static unsigned int count[USER_GROUPS];
 static unsigned long swept_at = INITIAL_JIFFIES;
 
 static void drop(struct note *n)
 {
 	hash_del(&n->node);
-	count--;
+	count[n->group]--;
 	put_pid(n->process);
 	kfree(n);
 }
@@ -73,13 +77,14 @@ static bool add(struct note *new)
 		else if (n->kind == new->kind && n->id == new->id && n->process == task_tgid(current))
 			return false;
 	}
-	if (count == MAX_NOTES)
+	new->group = __kuid_val(current_uid()) % USER_GROUPS;
+	if (count[new->group] == MAX_NOTES)
 		sweep();
-	if (count == MAX_NOTES)
+	if (count[new->group] == MAX_NOTES)
 		return false;
 	new->process = get_pid(task_tgid(current));
 	hash_add(notes, &new->node, new->id);
-	count++;
+	count[new->group]++;
 	return true;
 }
 
