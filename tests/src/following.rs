@@ -24,6 +24,18 @@ with open(sys.argv[1], 'rb') as file:
     file.seek(3 << 20)
     assert file.read(4096) == bytes((i * 7 + 63) & 255 for i in range(4096))";
 
+/// Fills `/dev/shm`, and then takes every block that becomes free.
+const FILLER: &str = "import contextlib, os, tempfile
+file = tempfile.TemporaryFile(dir='/dev/shm', buffering=0)
+with contextlib.suppress(OSError):
+    while True:
+        file.write(bytes(65536))
+print('READY', flush=True)
+while not os.path.exists(os.environ['GO'] + '.1'):
+    with contextlib.suppress(OSError):
+        file.write(bytes(4096))
+os._exit(33)";
+
 /// The tests. Where pages travel only on request, these can be missing when they are first used.
 pub fn tests() -> Vec<Test> {
     vec![
@@ -43,6 +55,7 @@ pub fn lazy() -> Vec<Test> {
     let tests = [
         Test::new("following-outsider", outsider),
         Test::new("following-on", moves_on),
+        Test::new("following-full", full),
     ];
     tests.into_iter().map(|test| test.on(Leg::Lazy)).collect()
 }
@@ -140,6 +153,25 @@ fn no_room(cluster: &Cluster) -> Result<()> {
     hop(&proc, NAME, Doing::Computing, N2)?;
     let_use(&mut proc)?;
     proc.must_pass()
+}
+
+/// The pages find room although another program has filled `/dev/shm` since the commit, and goes on writing.
+fn full(cluster: &Cluster) -> Result<()> {
+    cluster.sh(N2, "mount -o remount,size=24M /dev/shm")?;
+    let arrive = || {
+        let (mut proc, path) = without_pages(cluster)?;
+        let mut filler = Proc::start(cluster, &Start::system(&["python3", "-c", FILLER]).home(N2))?;
+        filler.ready()?;
+        // That waits for all pages. The program itself also touches holes, for which a full tmpfs has no room.
+        let read = cluster.exec(N2, &["cp", &path, "/dev/null"])?;
+        filler.must_pass()?;
+        ensure!(read.status == 0, "{}", read.evidence());
+        let_use(&mut proc)?;
+        proc.must_pass()
+    };
+    let arrived = arrive();
+    cluster.sh(N2, "mount -o remount,size=50% /dev/shm")?;
+    arrived
 }
 
 /// The node that has the pages loses power. The process has come home, and has all its private memory.

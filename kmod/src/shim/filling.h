@@ -23,6 +23,7 @@ struct ssi_filling {
 	bool is_segment;
 	struct mem_cgroup *payer;
 	atomic_long_t reserved;	/* blocks of its file system that are kept for the missing pages */
+	u64 promised;		/* their number at the start */
 	atomic_t state;		/* changes once */
 	wait_queue_head_t changed;
 	const struct vm_operations_struct *vm_ops;	/* those that its mappings have otherwise */

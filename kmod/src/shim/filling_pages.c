@@ -28,8 +28,10 @@ int ssi_filling_reserve(struct ssi_filling *f, u64 pages)
 	if (!fs->max_blocks)
 		return 0;
 	pages = min(pages, f->bytes >> PAGE_SHIFT);
-	if (pages > fs->max_blocks)
+	/* Checked first, too: even a short excess would keep other arriving files from their pages. */
+	if (pages > fs->max_blocks || percpu_counter_compare(&fs->used_blocks, fs->max_blocks - pages) > 0)
 		return -ENOSPC;
+	f->promised = pages;
 	atomic_long_set(&f->reserved, pages);
 	percpu_counter_add(&fs->used_blocks, pages);
 	return percpu_counter_compare(&fs->used_blocks, fs->max_blocks) > 0 ? -ENOSPC : 0;
@@ -51,6 +53,30 @@ void ssi_filling_unreserve(struct ssi_filling *f)
 	unreserve(f, f->inode, LONG_MAX);
 }
 
+/* How often to try for a block of a full file system. */
+#define BLOCK_TRIES 64
+
+/*
+ * Gets a folio in a full file system. Its reserved block must be free for a moment, in which another writer can take it. Then the
+ * file system goes beyond its limit, by about as much as was reserved at most. Returns 0 or an errno.
+ */
+static int get_promised(struct ssi_filling *f, struct inode *inode, pgoff_t index, struct folio **folio)
+{
+	struct shmem_sb_info *fs = file_system(inode);
+	int tries, r = -ENOSPC;
+
+	for (tries = 0; r == -ENOSPC && tries < BLOCK_TRIES; tries++) {
+		const s64 lacking = max_t(s64, percpu_counter_sum(&fs->used_blocks) - (s64)fs->max_blocks + 1, 0);
+
+		if (lacking > f->promised + BLOCK_TRIES)
+			break;
+		percpu_counter_sub(&fs->used_blocks, lacking);
+		r = shmem_get_folio(inode, index, 0, folio, SGP_CACHE);
+		percpu_counter_add(&fs->used_blocks, lacking);
+	}
+	return r;
+}
+
 /* The locked folio at an offset of the file, or an errno. */
 static struct folio *folio_at(struct ssi_filling *f, struct inode *inode, u64 offset)
 {
@@ -58,8 +84,11 @@ static struct folio *folio_at(struct ssi_filling *f, struct inode *inode, u64 of
 	struct folio *folio;
 	int r;
 
-	unreserve(f, inode, 1);
 	r = shmem_get_folio(inode, offset >> PAGE_SHIFT, 0, &folio, SGP_CACHE);
+	if (r == -ENOSPC && f->promised)
+		r = get_promised(f, inode, offset >> PAGE_SHIFT, &folio);
+	if (!r)
+		unreserve(f, inode, 1);
 	set_active_memcg(before);
 	return r ? ERR_PTR(r) : folio;
 }
