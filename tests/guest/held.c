@@ -178,12 +178,21 @@ static void epolls(void)
 {
 	int ep = epoll_create1(0), inner = epoll_create1(EPOLL_CLOEXEC), count = eventfd(0, EFD_NONBLOCK);
 	int again = dup(count), pipes[2], sockets[2], ask = eventfd(0, 0), answer = eventfd(0, 0);
+	int unread = eventfd(1, 0), unasked = epoll_create1(0), closed[2];
 	struct epoll_event e;
 	pid_t child;
 	char c = 'x';
 
 	must(ep >= 0 && inner >= 0 && count >= 0 && again >= 0 && pipe(pipes) == 0);
 	must(socketpair(AF_UNIX, SOCK_STREAM, 0, sockets) == 0);
+	// These two stay ready, and are never reported again.
+	watch(ep, unread, EPOLLIN | EPOLLET, 6);
+	same(next(ep), 6);
+	must(pipe(closed) == 0 && close(closed[1]) == 0);
+	watch(ep, closed[0], EPOLLIN | EPOLLONESHOT, 7);
+	same(next(ep), 7);
+	// This event waits until the end.
+	watch(unasked, unread, EPOLLIN | EPOLLET, 8);
 	watch(ep, count, EPOLLIN | EPOLLET, ~0ull - 1);
 	watch(ep, pipes[0], EPOLLIN, 1ull << 40);
 	watch(ep, inner, EPOLLIN, 3);
@@ -195,11 +204,8 @@ static void epolls(void)
 		same(epoll_wait(ep, &e, 1, 0), 0);
 		give(again, 1);
 		same(next(ep), ~0ull - 1);
-		// It is reported once, although nobody has read it; and once more if the program has just moved.
-		if (epoll_wait(ep, &e, 1, 0) == 1) {
-			same(e.data.u64, ~0ull - 1);
-			same(epoll_wait(ep, &e, 1, 0), 0);
-		}
+		// It is reported once, although nobody has read it.
+		same(epoll_wait(ep, &e, 1, 0), 0);
 		take(count);
 		must(write(pipes[1], &c, 1) == 1);
 		same(next(ep), 1ll << 40);
@@ -214,6 +220,9 @@ static void epolls(void)
 		same(take(answer), 9);
 		work();
 	} while (!told());
+	same(next(unasked), 8);
+	give(unread, 1);
+	same(next(ep), 6);
 	// The entries belong to these descriptors.
 	must(epoll_ctl(ep, EPOLL_CTL_DEL, count, NULL) == 0);
 	must(epoll_ctl(inner, EPOLL_CTL_DEL, sockets[0], NULL) == 0);

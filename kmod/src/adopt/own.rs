@@ -24,7 +24,7 @@ use crate::sys::caller::Caller;
 use crate::sys::file::Held;
 use crate::sys::mm::FileRef;
 use crate::sys::nr;
-use crate::sys::own::Socket;
+use crate::sys::own::{silence, Socket};
 use crate::sys::prelude::*;
 use crate::sys::task;
 use crate::sys::terminal::Tty;
@@ -362,9 +362,25 @@ impl OwnFiles {
                 }
             }
             puppet.calls(calls)?;
+            silence_all(&puppet, same)?;
         }
         Ok(())
     }
+}
+
+/// Keeps new entries of epoll files from repeating what they have reported before the move.
+fn silence_all(puppet: &Puppet, entries: &[EpollEntry]) -> Result {
+    let mut silent = KVec::new();
+    for w in entries.iter().filter(|w| w.is_spent() || w.reported != 0) {
+        silent.push(*w, GFP_KERNEL)?;
+    }
+    if silent.is_empty() {
+        return Ok(());
+    }
+    puppet.act(move |_| {
+        silent.iter().for_each(silence);
+        Ok(Next::Stay)
+    })
 }
 
 /// Runs `write` without the caller's limit for the size of files. A deputy has that of its process, whose memory it does not limit.

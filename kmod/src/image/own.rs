@@ -291,10 +291,27 @@ aligned! {
         pub file: u32,
         /// The events.
         pub events: u32,
-        /// Zero.
-        pub reserved: u32,
+        /// With `EPOLLET`: events that are ready, and must not be reported again.
+        pub reported: u32,
         /// What the program gets with an event.
         pub data: u64,
+    }
+}
+
+impl EpollEntry {
+    const ONESHOT: u32 = 1 << 30;
+    const EDGE: u32 = 1 << 31;
+    /// These two, `EPOLLEXCLUSIVE` and `EPOLLWAKEUP`.
+    const MODES: u32 = 0xf << 28;
+
+    /// Whether it has `EPOLLET`.
+    pub fn is_edge_triggered(&self) -> bool {
+        self.events & Self::EDGE != 0
+    }
+
+    /// Whether it has `EPOLLONESHOT`, and has reported its event.
+    pub fn is_spent(&self) -> bool {
+        self.events & Self::ONESHOT != 0 && self.events & !Self::MODES == 0
     }
 }
 

@@ -5,7 +5,7 @@
 use super::file::{length, zero_ended, Held, RawFile};
 use super::mm::FileRef;
 use super::socket::MAX_PASSED;
-use crate::image::{OwnKind, SocketEnd};
+use crate::image::{EpollEntry, OwnKind, SocketEnd};
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::bindings;
@@ -77,6 +77,8 @@ unsafe extern "C" {
     fn ssi_file_text(f: *mut RawFile, to: *mut u8, max: c_int) -> c_int;
     fn ssi_seq_read(f: *mut RawFile, to: *mut u8, max: c_int, at: u64) -> c_int;
     fn ssi_file_watchers(f: *mut RawFile) -> u32;
+    fn ssi_epoll_reported(epoll: *mut RawFile, f: *mut RawFile, fd: u32) -> u32;
+    fn ssi_epoll_silence(epoll: u32, file: u32, fd: u32, is_spent: bool, reported: u32);
     fn ssi_file_inode(f: *mut RawFile, ino: *mut u64, dev: *mut u32);
     fn ssi_file_only_read(f: *mut RawFile);
     fn ssi_fd_remove(fd: u32, cloexec: *mut c_int) -> *mut RawFile;
@@ -105,6 +107,12 @@ unsafe extern "C" {
         count: u32,
     ) -> c_int;
     fn ssi_clock_ns(clock: c_int) -> u64;
+}
+
+/// Keeps an entry that the caller has just added to an epoll file from repeating what it has reported before the move.
+pub fn silence(w: &EpollEntry) {
+    // SAFETY: The caller is a user task. The C side checks the descriptors.
+    unsafe { ssi_epoll_silence(w.epoll, w.file, w.fd, w.is_spent(), w.reported) }
 }
 
 impl Held {
@@ -176,6 +184,12 @@ impl Held {
     pub fn watchers(&self) -> u32 {
         // SAFETY: The file is referenced.
         unsafe { ssi_file_watchers(self.raw()) }
+    }
+
+    /// The events that are ready, and that its entry with descriptor `fd` in `epoll` will not report.
+    pub fn reported_by(&self, epoll: &Self, fd: u32) -> u32 {
+        // SAFETY: Both files are referenced. The C side checks the kind of the first.
+        unsafe { ssi_epoll_reported(epoll.raw(), self.raw(), fd) }
     }
 
     /// Its inode.

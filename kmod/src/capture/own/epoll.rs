@@ -22,6 +22,13 @@ impl OwnFiles {
             }
         }
         let descriptors = Descriptors::new(all)?;
+        // Only the stopped processes can cause events on these. On other files, a new event could be taken for an old one.
+        let mut still = RBTree::<usize, ()>::new();
+        for o in &self.open {
+            if matches!(o.kind, OwnKind::Pipe | OwnKind::Socket | OwnKind::Event) {
+                still.try_create_and_insert(o.file.identity(), (), GFP_KERNEL)?;
+            }
+        }
         // How many entries of each file were found.
         let mut given = RBTree::<usize, u32>::new();
         for o in self.open.iter_mut().filter(|o| o.kind == OwnKind::Epoll) {
@@ -35,9 +42,12 @@ impl OwnFiles {
             }
             let entries = entries_of(&o.file, &holders, &descriptors);
             o.epoll_entries = entries.map_err(|e| o.refusal(e))?;
-            for w in &o.epoll_entries {
+            for w in o.epoll_entries.iter_mut() {
                 if let Some(file) = descriptors.all.get(&(w.pid, w.file)) {
                     add(&mut given, file.identity(), 1)?;
+                    if w.is_edge_triggered() && still.get(&file.identity()).is_some() {
+                        w.reported = file.reported_by(&o.file, w.fd);
+                    }
                 }
             }
         }

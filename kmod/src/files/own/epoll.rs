@@ -134,7 +134,7 @@ pub fn entries_of(
             fd: w.fd,
             file: fd,
             events: w.events,
-            reserved: 0,
+            reported: 0,
             data: w.data,
         };
         entries.push(entry, GFP_KERNEL)?;
