@@ -34,7 +34,7 @@ pub fn create_ipc(
     let mut records = Records::new(images);
     let mut room = 0..MAX_OBJECTS;
     let mut last = None;
-    // The room for the messages in the records of the last queue so far.
+    // The limit that the current queue needs for all its messages so far. They may span several records.
     let mut needed: u64 = 0;
     while let Some((kind, body)) = records.next_record().map_err(bad)? {
         if kind != Kind::Ipc {
@@ -69,7 +69,7 @@ pub fn create_ipc(
             }
             IpcKind::Queue => {
                 needed += room_for(rest).map_err(bad)?;
-                // Its own limit, which may have been lowered, and its mode may forbid what is needed here.
+                // While the queue is refilled, make it writable and large enough. Its own mode and limit are restored below.
                 let roomy = IpcObject {
                     mode: 0o600,
                     room: o.room.max(needed),

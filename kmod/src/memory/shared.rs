@@ -59,7 +59,7 @@ impl SharedFile {
         // The source keeps the pages until the pager ends.
         self.pager.abort();
         if self.file.is_used() {
-            // It is lost, and the pages that were kept for it count against no limit.
+            // The file is lost but still in use. Free its buffered pages, which are charged to no control group.
             self.pager.forget(ANYWHERE.start, ANYWHERE.end);
         }
         // Its holes must never be read as zeros.

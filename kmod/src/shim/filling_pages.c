@@ -211,7 +211,10 @@ static vm_fault_t filling_fault(struct vm_fault *vmf)
 	while (offset < f->bytes) {
 		enum found found = look(f, offset);
 
-		/* Afterwards, because the pages that were kept for a lost file are dropped, and then look like placed ones. */
+		/*
+		 * Check the state after the lookup: a lost file's buffered pages are dropped, and the lookup then reports them as
+		 * installed.
+		 */
 		if (atomic_read(&f->state) == SSI_LOST)
 			found = FOUND_LOST;
 		switch (found) {

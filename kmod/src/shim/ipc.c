@@ -153,7 +153,7 @@ static void count_user(struct ssi_ipc_use *use, struct pid *pid, struct task_str
 	}
 }
 
-/* Whether a task has any right to an object, with one of the IDs that it may take. */
+/* Whether the task may read or change the object under its real, effective or saved IDs. */
 static bool may_use(struct task_struct *t, const struct kern_ipc_perm *p)
 {
 	const struct cred *c = __task_cred(t);
@@ -188,7 +188,10 @@ static void count_asker(struct pid *process, void *data)
 
 	if (!t)
 		return;
-	/* Anybody can get the ID. That alone must not let him keep the processes of others from moving. */
+	/*
+	 * semget and msgget need no permission, so ignore an outsider without access. An ancestor may still have passed the ID on
+	 * by fork.
+	 */
 	if (is_among(t->tgid, a->tasks, a->n) || may_use(t, a->object))
 		count_user(a->use, process, a->tasks, a->n);
 	else

@@ -79,7 +79,7 @@ impl Pager {
                     0
                 }
             };
-            // A file outlives the processes that the kernel kills, and their end frees none of its pages.
+            // Give up on a file that stays without memory. Killing its users frees none of its pages, so retries would never end.
             if over > 0 {
                 failing_since = None;
             } else if self.filled.is_none() {
