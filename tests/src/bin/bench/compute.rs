@@ -69,14 +69,7 @@ impl Bench {
     /// guest of n2, and a process of n1 is away. Both sleep, so that they do not use the measured processor.
     pub(super) fn everyday(&self) -> Result<Vec<Figure>> {
         let (mut with, mut without) = (Vec::new(), Vec::new());
-        for round in 0..self.rounds {
-            if round > 0 {
-                self.cluster.on_all(&self.cluster.nodes(), |node| {
-                    self.cluster.sh(node, "insmod /ssi/ssi.ko")?;
-                    self.cluster.start_daemon(node)
-                })?;
-                self.cluster.wait_linked(&self.cluster.nodes())?;
-            }
+        for _ in 0..self.rounds {
             let away = Proc::start(&self.cluster, &Start::system(&["sleep", "600"]))?;
             let guest = Proc::start(&self.cluster, &Start::system(&["sleep", "600"]).home(N2))?;
             migrate(&self.cluster, N1, away.pid(), N2)?;
@@ -89,6 +82,11 @@ impl Bench {
                 self.cluster.unload(node)
             })?;
             without.push(self.micro()?);
+            self.cluster.on_all(&self.cluster.nodes(), |node| {
+                self.cluster.sh(node, "insmod /ssi/ssi.ko")?;
+                self.cluster.start_daemon(node)
+            })?;
+            self.cluster.wait_linked(&self.cluster.nodes())?;
         }
         let names: Vec<String> = with
             .first()

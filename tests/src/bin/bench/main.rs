@@ -4,8 +4,8 @@
 //! two are measured alternately.
 //!
 //! `tests/bench [NAME...]` runs all benchmarks, or those named: `fault`, `stream`, `touch`, `downtime`, `family`,
-//! `compute`, `everyday`, `sockets`, `address`, `drain`, `shm`, `lock`, `idle`, `view`, `load`. The environment variable
-//! `ROUNDS` sets the number of rounds (default 9). `Documentation/figures.md` describes the results.
+//! `compute`, `everyday`, `sockets`, `address`, `shm-plain`, `drain`, `shm`, `lock`, `idle`, `view`, `load`. The environment
+//! variable `ROUNDS` sets the number of rounds (default 9). `Documentation/figures.md` describes the results.
 
 #![forbid(unsafe_code)]
 
@@ -189,6 +189,10 @@ fn processes(bench: &Bench, wanted: impl Fn(&str) -> bool) -> Result<()> {
     }
     if wanted("everyday") {
         report("everyday", bench.everyday());
+    }
+    // This comes last, because the module cannot be unloaded afterwards.
+    if wanted("shm-plain") {
+        report("shm-plain", bench.shm_plain());
     }
     bench.cluster.check()
 }

@@ -7,7 +7,7 @@ use ssi_tests::cluster::{N1, N2};
 use ssi_tests::proc::{End, PASSED, Proc, Start};
 use ssi_tests::segments::set_common_shm;
 
-use super::{Aim, Bench, Figure, LONG, PEER, median, numbers};
+use super::{Aim, Bench, Figure, LONG, PEER, divide, median, numbers};
 
 const SEGMENT: &str = "/run/ssi_shm/turns";
 
@@ -43,6 +43,26 @@ impl Bench {
         let found = self.turns(&format!("{kind} {SEGMENT} {PEER}"))?;
         other.must_end(End::Exit(PASSED))?;
         Ok(found)
+    }
+
+    /// The transfer of a page over plain links, which only a build for measurements has.
+    pub(super) fn shm_plain(&self) -> Result<Vec<Figure>> {
+        self.links(false, "")?;
+        for node in self.cluster.nodes() {
+            set_common_shm(&self.cluster, node, true)?;
+        }
+        let (mut stores, mut units) = (Vec::new(), Vec::new());
+        for _ in 0..self.rounds {
+            let found = self.turns_of_two("transfer")?;
+            stores.push(found[0]);
+            units.push(found[1]);
+        }
+        Ok(vec![Figure {
+            name: "store to a page of the other node / P, plain".to_owned(),
+            ratios: divide(&stores, &units),
+            aim: Aim::AtMost(1.5),
+            beside: format!("{:.0} / {:.0}", median(&stores), median(&units)),
+        }])
     }
 
     pub(super) fn shm(&self) -> Result<Vec<Figure>> {
