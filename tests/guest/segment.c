@@ -5,16 +5,22 @@
  */
 #include "guest.h"
 
+#include <glob.h>
 #include <linux/futex.h>
+#include <linux/io_uring.h>
+#include <linux/magic.h>
 #include <pthread.h>
 #include <semaphore.h>
 #include <setjmp.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <sys/mman.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
+#include <sys/wait.h>
 
 #define PAGE 4096
 #define MOST 4
@@ -205,6 +211,53 @@ static void stream(void)
 	}
 }
 
+/* The core file of a child has a page that only the other has touched. Needs a core_pattern without a directory. */
+static void dump_core(void)
+{
+	char directory[] = "/tmp/core-XXXXXX", wanted[PAGE], *core;
+	void *page = (void *)m->data[100];
+	int status, file;
+	struct stat s;
+	glob_t found;
+	pid_t child;
+
+	if (rank == 0)
+		fill(page, PAGE, 1);
+	meet();
+	if (rank != 1)
+		return;
+	must(mkdtemp(directory) && !chdir(directory) && (child = fork()) >= 0);
+	if (child == 0) {
+		must(!setrlimit(RLIMIT_CORE, &(struct rlimit){ 64 << 20, 64 << 20 }));
+		/* Fetching all pages would only take time. */
+		must(!madvise(m, sizeof(*m), MADV_DONTDUMP) && !madvise(page, PAGE, MADV_DODUMP));
+		abort();
+	}
+	must(waitpid(child, &status, 0) == child && WIFSIGNALED(status) && WCOREDUMP(status));
+	must(!glob("*", 0, NULL, &found) && (file = open(found.gl_pathv[0], O_RDONLY)) >= 0 && !fstat(file, &s));
+	must((core = mmap(NULL, s.st_size, PROT_READ, MAP_PRIVATE, file, 0)) != MAP_FAILED);
+	must(!unlink(found.gl_pathv[0]) && !chdir("/") && !rmdir(directory));
+	/* Only now, or the child's own memory would contain it. */
+	fill(wanted, PAGE, 1);
+	must(memmem(core, s.st_size, wanted, PAGE));
+}
+
+/* io_uring pins its buffers for a long time. A page of a segment could not leave its node then, so that is refused. */
+static void pin_long(void)
+{
+	static char private[PAGE];
+	struct iovec shared = { (void *)m->data[101 + rank], PAGE }, own = { private, PAGE };
+	const int ring = syscall(SYS_io_uring_setup, 1, &(struct io_uring_params){});
+	struct statfs s;
+
+	must(ring >= 0 && !fstatfs(fd, &s));
+	/* The kernel has a shortcut for pages that are mapped for writing. */
+	m->data[101 + rank][0] = 1;
+	if (s.f_type != TMPFS_MAGIC)
+		must(syscall(SYS_io_uring_register, ring, IORING_REGISTER_BUFFERS, &shared, 1) == -1 && errno == EFAULT);
+	must(!syscall(SYS_io_uring_register, ring, IORING_REGISTER_BUFFERS, &own, 1));
+}
+
 /* The kernel, too, finds what the other has written. The ranks take turns. */
 static void kernel(void)
 {
@@ -272,6 +325,9 @@ static void kernel(void)
 	must(rank != 1 || !madvise((void *)m->data[2], PAGE, MADV_REMOVE));
 	meet();
 	must(m->data[2][0] == 0 && m->data[3][0] == 5);
+	dump_core();
+	pin_long();
+	meet();
 }
 
 /* Counts under a mutex until it is told, and so can be moved meanwhile. Each has pages that only it has touched. */

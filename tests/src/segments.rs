@@ -178,7 +178,21 @@ fn files(cluster: &Cluster) -> Result<()> {
         "{refused}"
     );
     must_print(cluster, &[(N3, "rm private; ls", "")])?;
+    must_count_towards_maker(cluster)?;
     must_all_have_none(cluster)
+}
+
+/// The pages of a segment count towards the cgroup of the program that has written them, also after its end.
+fn must_count_towards_maker(cluster: &Cluster) -> Result<()> {
+    const BYTES: u64 = 8 << 20;
+    let script = format!(
+        "set -e; cd /sys/fs/cgroup; echo +memory >cgroup.subtree_control; mkdir maker
+        (echo 0 >maker/cgroup.procs; exec head -c {BYTES} /dev/zero >/run/ssi_shm/counted)
+        cat maker/memory.current; rm /run/ssi_shm/counted; rmdir maker"
+    );
+    let counted: u64 = cluster.sh(N2, &script)?.trim().parse()?;
+    ensure!(counted >= BYTES, "the cgroup has only {counted} bytes");
+    Ok(())
 }
 
 /// Of several nodes that create a name at the same time, one succeeds. Lines that they append all arrive.
