@@ -406,6 +406,22 @@ static void orphan(void)
 		usleep(100000);
 }
 
+/* These are more pages than a node saves together. */
+#define PINNED_FROM 300
+#define PINNED_PAGES 64
+
+/* Changes the last word of each of these pages with one call, which pins all of them before it writes. */
+static void write_pinned(long value)
+{
+	static long copy[PINNED_PAGES][PAGE / sizeof(long)];
+	struct iovec here = { copy, sizeof(copy) }, there = { (void *)m->data[PINNED_FROM], sizeof(copy) };
+
+	memcpy(copy, there.iov_base, sizeof(copy));
+	for (int page = 0; page < PINNED_PAGES; page++)
+		copy[page][511] = value;
+	same(process_vm_writev(getpid(), &here, 1, &there, 1, 0), sizeof(copy));
+}
+
 /*
  * The memory has two copies. The first writes to many pages in a circle until its machine is lost. The others find all pages
  * as they were at one moment, which is no earlier than what they have seen.
@@ -425,6 +441,8 @@ static void ledger(void)
 	if (rank == 0) {
 		must(!pthread_mutex_lock(&m->robust));
 		write_all(2000);
+		must(!msync(m, sizeof(*m), MS_SYNC));
+		write_pinned(3000);
 		must(!msync(m, sizeof(*m), MS_SYNC));
 		for (long step = 1;; step++) {
 			m->data[step % pages][word] = step;
@@ -448,6 +466,8 @@ static void ledger(void)
 	for (long step = last; step > last - pages; step--)
 		same(m->data[step % pages][word], step);
 	check_all(2000);
+	for (int page = 0; page < PINNED_PAGES; page++)
+		same(m->data[PINNED_FROM + page][word], 3000);
 	/* No node has touched this page. */
 	same(m->sum, 0);
 	must(!pthread_mutex_unlock(&m->robust) && !msync(m, sizeof(*m), MS_SYNC));

@@ -209,6 +209,8 @@ pub(super) struct Entry {
     pub(super) waits: u32,
     /// Whether it is in [`Mount::turns`].
     pub(super) is_in_turns: bool,
+    /// Whether the batch has stopped waiting for its pins. Then it may still be written to after it was saved.
+    pub(super) is_pinned: bool,
 }
 
 /// What this node has to save of a segment with two copies.
@@ -219,6 +221,8 @@ pub(super) struct Saving {
     pub(super) since_ns: u64,
     /// From where on to look for pages that the last round has left without a second copy.
     pub(super) next_single: Option<u64>,
+    /// The lowest page that was saved while it was pinned, and has to be saved again.
+    pub(super) first_pinned: Option<u64>,
     /// Whether it is in [`Mount::turns`].
     pub(super) is_in_turns: bool,
     /// Whether a keeper had no room for a page since the last round.

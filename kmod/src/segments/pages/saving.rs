@@ -4,8 +4,11 @@
 //!
 //! A [`Batch`](crate::dsm::batch::Batch) is saved when another node waits for one of its pages, when it is full, when a
 //! program asks for that, and by the thread of upkeep. Pages that a round has left without a second copy fill batches up.
+//!
+//! A batch cannot wait for pins for ever: `process_vm_writev` and direct I/O pin many pages before they write to any, so
+//! they may be waiting for the next batch themselves. A page that is saved while it is pinned therefore stays unsaved.
 
-use super::{with_steps, Steps, LOOK_NS, SAVING, STOPPED_NS, UNANSWERED_MS};
+use super::{with_steps, Steps, LOOK_NS, PINNED_NS, SAVING, STOPPED_NS, UNANSWERED_MS};
 use crate::dsm::batch::Stage;
 use crate::dsm::page::{Event, Message, Safety};
 use crate::dsm::wire::Record;
@@ -42,6 +45,17 @@ fn fill_up(state: &mut State) {
         }
         state.saving.next_single = index.checked_add(1);
     }
+}
+
+/// Has `fill_up` find the pages that were saved while they were pinned.
+fn save_pinned_again(state: &mut State) {
+    if let Some(first) = state.saving.first_pinned.take() {
+        state.saving.next_single = lowest(state.saving.next_single, first);
+    }
+}
+
+fn lowest(old: Option<u64>, new: u64) -> Option<u64> {
+    Some(old.unwrap_or(new).min(new))
 }
 
 impl Steps<'_> {
@@ -105,6 +119,10 @@ impl Steps<'_> {
         while let Some(index) = self.page_of_batch(place) {
             self.step(index, Event::Protect, &[]);
             let is_protected = safety(self.state, index) == Some(Safety::Protected);
+            if let Some(entry) = self.state.pages.get_mut(&index) {
+                let busy_ns = self.now_ns.saturating_sub(entry.busy_since_ns);
+                entry.is_pinned |= entry.busy_since_ns != 0 && busy_ns >= PINNED_NS;
+            }
             self.note_busy(index, !is_protected);
             has_all &= is_protected;
             place += 1;
@@ -116,6 +134,9 @@ impl Steps<'_> {
         let mut place = 0;
         while let Some(index) = self.page_of_batch(place) {
             self.step(index, Event::Save(keeper), &[]);
+            if self.state.pages.get(&index).is_some_and(|e| e.is_pinned) {
+                self.state.saving.first_pinned = lowest(self.state.saving.first_pinned, index);
+            }
             place += 1;
         }
         if place != 0 {
@@ -139,6 +160,12 @@ impl Steps<'_> {
     /// The keeper has confirmed a page.
     pub(super) fn confirm(&mut self, keeper: NodeId, index: u64) {
         let is_refused = safety(self.state, index) == Some(Safety::Refused);
+        if let Some(entry) = self.state.pages.get_mut(&index) {
+            // Another node that wants the page has waited long enough.
+            if core::mem::take(&mut entry.is_pinned) && !entry.page.is_demanded() {
+                self.step(index, Event::Write, &[]);
+            }
+        }
         let saving = &mut self.state.saving;
         saving.batch.remove(|page| page == index);
         saving.since_ns = self.now_ns;
@@ -154,6 +181,14 @@ impl Steps<'_> {
 /// Begins to save what programs have written.
 pub(in crate::segments) fn begin_save(segment: &Segment, state: &mut State) {
     if state.keeper().is_some() {
+        // While the pins last, another save would only stop the programs again.
+        let pinned = state
+            .saving
+            .first_pinned
+            .and_then(|index| segment.inode.page(index));
+        if pinned.is_none_or(|folio| folio.restrict(true, true)) {
+            save_pinned_again(state);
+        }
         with_steps(segment, state, |steps| steps.save_soon());
     }
 }
@@ -164,6 +199,7 @@ pub(in crate::segments) fn begin_save(segment: &Segment, state: &mut State) {
 /// `EIO` when this node has lost the segment; `EINTR` when the caller is being killed.
 pub(in crate::segments) fn save_all(segment: &Segment) -> Result {
     let mut last_batch = None;
+    save_pinned_again(&mut segment.state.lock());
     loop {
         let seen = segment.changed.rings();
         let mut state = segment.state.lock();
@@ -179,7 +215,7 @@ pub(in crate::segments) fn save_all(segment: &Segment) -> Result {
                 {
                     return Ok(());
                 }
-                begin_save(segment, &mut state);
+                with_steps(segment, &mut state, |steps| steps.save_soon());
             }
             Phase::Gone => return Err(EIO),
             _ if now_ns().saturating_sub(state.stopped_ns) > STOPPED_NS => return Err(EIO),
