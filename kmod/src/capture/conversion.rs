@@ -100,7 +100,7 @@ impl Stopped {
                 // It was killed, and another process may have its PID by now.
                 return Err(Refusal {
                     is_passing: true,
-                    ..sharers.because_of_file(0, "keeps getting new users")
+                    ..sharers.because_of_file(0, "has users that keep ending")
                 });
             }
             let threads = Standstill::new(one.pid, &Target::new(None))?;

@@ -83,7 +83,8 @@ fn about(segment: &Segment, from: NodeId, op: Op, call: &Call, data: &[u8]) -> R
             let [first, end] = meta.description.cut.map(|page| page.get());
             if !meta.description.members().has(segment.mount.me) {
                 if state.users == 0 {
-                    // It owns no page, so a call that waits for a save has lost nothing.
+                    // This node leaves in good order, and others have all its pages. So `save_all`, in a rename or
+                    // truncate, must succeed rather than fail with EIO.
                     state.meta.description.has_two_copies.set(0);
                 }
                 // Until it is forgotten, it takes part in no other round.
@@ -105,7 +106,7 @@ fn about(segment: &Segment, from: NodeId, op: Op, call: &Call, data: &[u8]) -> R
         Op::Go if is_in(Phase::Installed) => {
             state.enter(Phase::Running);
             state.due_ns = 0;
-            // The thread of upkeep drops a segment that takes long to join.
+            // Upkeep forgets a segment while this node is no member yet. Queue it again, so that it is saved each second.
             segment.needs_upkeep();
             segment.changed.ring();
             recheck_futexes(segment.id);

@@ -114,7 +114,10 @@ static int lock_memories(struct conversion *c)
 
 	for (i = 0; i < c->task_count; i++) {
 		mm = c->mms[i] = get_task_mm(c->tasks[i]);
-		/* A process that has ended may have marked its robust mutexes, and no mapped page shows that any more. */
+		/*
+		 * A process that exits writes to its robust mutexes, perhaps after their page was copied. Its mappings
+		 * are gone, so `end_watch` would miss that: start again.
+		 */
 		if (!mm) {
 			unlock_memories(c, i);
 			return -EBUSY;

@@ -64,7 +64,7 @@ impl Steps<'_> {
         let is_admitted = match (self.state.keeper(), self.state.saving.next_single) {
             (None, _) => true,
             (Some(_), None) => self.state.saving.batch.admits(index),
-            // Otherwise a busy writer would leave no place to `fill_up`.
+            // Keep half of the batch for pages that still lack a second copy, or a busy writer starves them.
             (Some(_), Some(_)) => self.state.saving.batch.admits_to_half(index),
         };
         if !is_admitted {
