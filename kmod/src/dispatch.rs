@@ -87,6 +87,7 @@ fn control_frame(peer: NodeId, kind: Kind, payload: &mut KVVec<u8>) {
         Kind::SegmentCall | Kind::SegmentAnswer => segments::frame(peer, kind, payload),
         // Its host has a terminal of its own for it.
         Kind::Signal if files::relay::is_new_size(payload) => Ok(()),
+        Kind::Signal if files::relay::is_hang_up(peer, payload) => Ok(()),
         Kind::Ended => {
             let r = process::frame(peer, kind, payload);
             view::outdate();

@@ -5,6 +5,7 @@
 
 #![allow(missing_docs)]
 
+pub const SIGHUP: i32 = 1;
 pub const SIGKILL: i32 = 9;
 pub const SIGPIPE: i32 = 13;
 pub const SIGCHLD: i32 = 17;

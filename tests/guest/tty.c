@@ -5,6 +5,7 @@
 // tty show    settings, size, group, name; then echoes lines until "end"
 // tty raw     reads single keys without echo, until 'q'
 // tty spin    computes; the default of every key's signal ends or stops it
+// tty hangup  has a terminal with a session of two processes, and closes the master when told
 
 #include "guest.h"
 #include <poll.h>
@@ -12,6 +13,7 @@
 #include <sys/ioctl.h>
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
+#include <sys/wait.h>
 #include <termios.h>
 
 struct view {
@@ -100,6 +102,72 @@ static void raw(void)
 	must(tcsetattr(0, TCSAFLUSH, &before) == 0);
 }
 
+static volatile sig_atomic_t hangups;
+
+static void count_hangup(int number)
+{
+	(void)number;
+	hangups++;
+}
+
+/* Leads a session at this terminal. It gets SIGHUP once, and its foreground job only when it has ended. */
+__attribute__((noreturn)) static void lead(const char *path)
+{
+	int terminal, again;
+	pid_t job;
+	ssize_t n;
+	char key;
+
+	must(signal(SIGHUP, count_hangup) != SIG_ERR);
+	must(setsid() > 0 && (terminal = open(path, O_RDWR)) >= 0);
+	must((job = fork()) >= 0);
+	if (job == 0) {
+		while (!hangups)
+			nap(20);
+		say("JOB HUNG UP");
+		_exit(0);
+	}
+	say("LEADER %d", getpid());
+	must(read(terminal, &key, 1) == 1);
+	must((again = open("/dev/tty", O_WRONLY)) >= 0 && write(again, "!", 1) == 1);
+	n = read(terminal, &key, 1);
+	must(n == 0 || (n < 0 && errno == EIO));
+	while (!hangups)
+		nap(20);
+	// Time for a second signal.
+	nap(1000);
+	same(hangups, 1);
+	same(waitpid(job, NULL, WNOHANG), 0);
+	same(read(terminal, &key, 1), 0);
+	must(write(terminal, "!", 1) < 0 && errno == EIO);
+	must(open("/dev/tty", O_RDWR) < 0 && errno == ENXIO);
+	_exit(PASSED);
+}
+
+static void hangup(void)
+{
+	int master = posix_openpt(O_RDWR | O_NOCTTY), status;
+	const char *path;
+	pid_t leader;
+	char key;
+
+	must(master >= 0 && unlockpt(master) == 0 && (path = ptsname(master)));
+	must((leader = fork()) >= 0);
+	if (leader == 0) {
+		close(master);
+		lead(path);
+	}
+	tell_wait();
+	must(write(master, "\n", 1) == 1);
+	do
+		must(read(master, &key, 1) == 1);
+	while (key != '!');
+	must(close(master) == 0);
+	must(waitpid(leader, &status, 0) == leader);
+	same(status, PASSED << 8);
+	tell_wait();
+}
+
 int main(int argc, char **argv)
 {
 	const char *what = argc > 1 ? argv[1] : "";
@@ -111,6 +179,8 @@ int main(int argc, char **argv)
 	} else if (strcmp(what, "spin") == 0) {
 		ready();
 		work_until_told();
+	} else if (strcmp(what, "hangup") == 0) {
+		hangup();
 	} else {
 		fail("tty %s: no such test", what);
 	}

@@ -40,6 +40,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("terminal-interrupt", interrupt),
         Test::new("terminal-shell", shell),
         Test::new("terminal-session", session),
+        Test::new("terminal-hangup", hangup),
     ];
     let mut tests: Vec<Test> = tests.into_iter().map(Test::calm).collect();
     tests.push(Test::new("signal-kill-frozen", kill_frozen));
@@ -331,4 +332,19 @@ fn session(cluster: &Cluster) -> Result<()> {
     outer.input(b"exit 3\n")?;
     outer.must_end(End::Exit(3))?;
     gone(cluster, pid)
+}
+
+/// The master of a terminal is closed at home while its session is away. The leader hears of that once, and its job when
+/// the leader has ended.
+fn hangup(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("tty hangup"))?;
+    let leader: u32 = proc.wait_report("LEADER ", SOON)?.parse()?;
+    if cluster.has_ssi() {
+        migrate(cluster, N1, leader, N2).with_context(|| proc.evidence())?;
+        prove_runs(cluster, leader, "tty", N1, N2, Doing::Sleeping)?;
+    }
+    proc.tell()?;
+    proc.wait_line("JOB HUNG UP", SOON)?;
+    proc.must_pass()?;
+    gone(cluster, leader)
 }

@@ -13,9 +13,11 @@
 use super::forward::guest::Proxy;
 use super::forward::pool::{self, Place};
 use crate::image::Terminal;
-use crate::linux::{SIGWINCH, SI_KERNEL, TCGETS2, TIOCGWINSZ};
+use crate::linux::{SIGHUP, SIGWINCH, SI_KERNEL, TCGETS2, TIOCGWINSZ};
+use crate::process::processes;
 use crate::procfs::text::Text;
 use crate::proto::file::{flag, File};
+use crate::proto::id::NodeId;
 use crate::proto::process::Signal;
 use crate::proto::wire;
 use crate::sys::file::Held;
@@ -129,6 +131,31 @@ pub fn is_new_size(frame: &[u8]) -> bool {
     pool::push(Place::Brief(relay.user), move |thread| {
         if thread.is_ok() {
             relay.take_size();
+        }
+    });
+    true
+}
+
+/// Whether this signal from `peer` says that the terminal at home was hung up, and the terminal here tells the session.
+/// Otherwise its leader would get SIGHUP from both.
+pub fn is_hang_up(peer: NodeId, frame: &[u8]) -> bool {
+    let Ok((s, _)) = wire::split::<Signal>(frame) else {
+        return false;
+    };
+    if s.signo.get() != SIGHUP || s.code.get() != SI_KERNEL {
+        return false;
+    }
+    let pid = u64::from(s.pid.get());
+    let Some(leader) = processes::get(pid).filter(|p| p.home == peer) else {
+        return false;
+    };
+    let Some(relay) = relays::get(pid).filter(|r| !r.is_paused()) else {
+        return leader.is_hung_up();
+    };
+    // Its threads may not notice, because they wait for the programs. A second hang-up does nothing.
+    pool::push(Place::Brief(relay.user), move |thread| {
+        if thread.is_ok() {
+            relay.master.hang_up();
         }
     });
     true
@@ -252,6 +279,10 @@ impl Relay {
         };
         self.changed.wake();
         if !is_paused {
+            // The terminal is hung up at the latest when the relay closes the master.
+            if let Some(leader) = processes::get(self.leader.into()) {
+                leader.set_hung_up();
+            }
             self.state.lock().is_paused = true;
             if let Some(other) = other {
                 other.interrupt();

@@ -112,6 +112,8 @@ pub struct Process {
     unobserved: AtomicBool,
     /// Whether it has no deputies, although it is away: they could not be restored.
     is_record: AtomicBool,
+    /// Whether the terminal that its session had on this host was hung up.
+    is_hung_up: AtomicBool,
     start: Start,
     _hold: Hold,
     _counted: Option<Counted>,
@@ -185,6 +187,7 @@ impl Process {
                 locks: AtomicBool::new(false),
                 unobserved: AtomicBool::new(false),
                 is_record: AtomicBool::new(false),
+                is_hung_up: AtomicBool::new(false),
                 start: Start::new(started_on),
                 _hold: Hold::new()?,
                 _counted: is_guest.then(Counted::new),
@@ -248,6 +251,16 @@ impl Process {
     /// process.
     pub fn hide_from_its_user(&self, was_open: bool) {
         self.was_open_to_its_user.store(was_open, Ordering::Relaxed);
+    }
+
+    /// The terminal that its session has on this host is hung up, so it gets SIGHUP from this kernel.
+    pub fn set_hung_up(&self) {
+        self.is_hung_up.store(true, Ordering::SeqCst);
+    }
+
+    /// Whether the terminal that its session had on this host was hung up.
+    pub fn is_hung_up(&self) -> bool {
+        self.is_hung_up.load(Ordering::SeqCst)
     }
 
     /// The process does without its home, which only keeps its PID.
