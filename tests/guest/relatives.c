@@ -4,11 +4,13 @@
 //                    the second word, then the root checks how each has ended
 // relatives pipes    a ring of processes that pass a number on through pipes, and each adds one
 // relatives storm    descendants that start others and end all the time
+// relatives full     a pipe and a FIFO with 1 MiB each, which a child reads when told
 
 #include "guest.h"
 #include <pthread.h>
 #include <signal.h>
 #include <sys/prctl.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
 
 /* What a process sees of its place. The root's session and group are those of its own parent. */
@@ -257,6 +259,49 @@ static int grow(int depth)
 	return born;
 }
 
+#define FULL (1 << 20)
+
+static void full(void)
+{
+	static char data[FULL + 1];
+	int ends[2][2];
+	char path[64];
+	pid_t reader;
+
+	must(pipe(ends[0]) == 0);
+	snprintf(path, sizeof(path), "/tmp/full.%d", getpid());
+	must(mkfifo(path, 0600) == 0);
+	must((ends[1][0] = open(path, O_RDONLY | O_NONBLOCK)) >= 0 && (ends[1][1] = open(path, O_WRONLY)) >= 0);
+	must(fcntl(ends[1][0], F_SETFL, 0) == 0 && unlink(path) == 0);
+	for (int k = 0; k < 2; k++) {
+		same(fcntl(ends[k][1], F_SETPIPE_SZ, FULL), FULL);
+		fill(data, FULL, k);
+		same(write(ends[k][1], data, FULL), FULL);
+	}
+	reader = child();
+	for (int k = 0; k < 2; k++)
+		must(close(ends[k][reader ? 0 : 1]) == 0);
+	if (reader == 0) {
+		tell_wait();
+		for (int k = 0; k < 2; k++) {
+			size_t done = 0;
+			ssize_t n;
+
+			while ((n = read(ends[k][0], data + done, sizeof(data) - done)) > 0)
+				done += n;
+			must(n == 0);
+			same(done, FULL);
+			check_fill(k ? "the FIFO" : "the pipe", data, FULL, k);
+		}
+		_exit(0);
+	}
+	ready();
+	work_until_told();
+	same(fcntl(ends[0][1], F_GETPIPE_SZ), FULL);
+	must(close(ends[0][1]) == 0 && close(ends[1][1]) == 0);
+	reap(reader, 0);
+}
+
 int main(int argc, char **argv)
 {
 	const char *what = argc > 1 ? argv[1] : "";
@@ -266,6 +311,8 @@ int main(int argc, char **argv)
 	} else if (strcmp(what, "storm") == 0) {
 		ready();
 		grow(1);
+	} else if (strcmp(what, "full") == 0) {
+		full();
 	} else {
 		places();
 	}

@@ -62,6 +62,9 @@ pub fn tests() -> Vec<Test> {
         Test::new("family-parent", parent),
         Test::new("family-users", users),
         Test::new("family-itself", itself),
+        Test::new("family-full-pipes", |cluster| {
+            family(cluster, &Start::guest("relatives full"), "relatives")
+        }),
     ];
     tests.into_iter().map(Test::calm).collect()
 }
