@@ -5,6 +5,7 @@
 // relatives pipes    a ring of processes that pass a number on through pipes, and each adds one
 // relatives storm    descendants that start others and end all the time
 // relatives full     a pipe and a FIFO with 1 MiB each, which a child reads when told
+// relatives reaper   a subreaper: its child ends at the first word and leaves an orphan, both are reaped at the second
 
 #include "guest.h"
 #include <pthread.h>
@@ -302,6 +303,36 @@ static void full(void)
 	reap(reader, 0);
 }
 
+static void reaper(void)
+{
+	pid_t service;
+
+	root = getpid();
+	must(signal(SIGCHLD, count) != SIG_ERR);
+	must(prctl(PR_SET_CHILD_SUBREAPER, 1) == 0);
+	service = child();
+	if (service == 0) {
+		service = getpid();
+		if (child() == 0) {
+			while (getppid() == service)
+				nap(20);
+			same(getppid(), root);
+			say("ADOPTED");
+			_exit(21);
+		}
+		ready();
+		tell_wait();
+		_exit(20);
+	}
+	work_until_told();
+	while (!ended)
+		nap(20);
+	say("HEARD");
+	work_until_told();
+	reap(service, 20 << 8);
+	reap(-1, 21 << 8);
+}
+
 int main(int argc, char **argv)
 {
 	const char *what = argc > 1 ? argv[1] : "";
@@ -313,6 +344,8 @@ int main(int argc, char **argv)
 		grow(1);
 	} else if (strcmp(what, "full") == 0) {
 		full();
+	} else if (strcmp(what, "reaper") == 0) {
+		reaper();
 	} else {
 		places();
 	}

@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, N1, N2, N3, Node};
 use crate::moves::{hop, travel};
 use crate::place::{Doing, prove_runs};
 use crate::proc::{End, Proc, Start};
-use crate::ssictl::{must_refuse, try_migrate};
+use crate::ssictl::{must_refuse, try_migrate, try_migrate_with};
 use crate::suite::Test;
 
 /// Keeps a pool of workers, shared memory and locks busy until told.
@@ -65,6 +65,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("family-full-pipes", |cluster| {
             family(cluster, &Start::guest("relatives full"), "relatives")
         }),
+        Test::new("family-left-reaper", left_reaper),
     ];
     tests.into_iter().map(Test::calm).collect()
 }
@@ -157,4 +158,18 @@ fn users(cluster: &Cluster) -> Result<()> {
     must_refuse(&try_migrate(cluster, N1, proc.pid(), N2)?, "rights")?;
     cluster.sh(N1, &format!("pkill -P {}", proc.pid()))?;
     proc.must_end(End::Exit(0))
+}
+
+/// A subreaper that has left its children at home adopts their orphans and gets SIGCHLD. It reaps them when it is back.
+fn left_reaper(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("relatives reaper"))?;
+    proc.ready()?;
+    let answer = try_migrate_with(cluster, N1, proc.pid(), N2, &["--leave-children"])?;
+    ensure!(answer.status == 0, "{}", answer.evidence());
+    prove_runs(cluster, proc.pid(), "relatives", N1, N2, Doing::Computing)?;
+    proc.tell()?;
+    proc.wait_line("ADOPTED", Duration::from_secs(60))?;
+    proc.wait_line("HEARD", Duration::from_secs(60))?;
+    hop(&proc, "relatives", Doing::Computing, N1)?;
+    proc.must_pass()
 }
