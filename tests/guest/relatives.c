@@ -6,8 +6,10 @@
 // relatives storm    descendants that start others and end all the time
 // relatives full     a pipe and a FIFO with 1 MiB each, which a child reads when told
 // relatives reaper   a subreaper: its child ends at the first word and leaves an orphan, both are reaped at the second
+// relatives endless  descendants that fork and end at once, so that others live at each look, until told
 
 #include "guest.h"
+#include <poll.h>
 #include <pthread.h>
 #include <signal.h>
 #include <sys/prctl.h>
@@ -333,6 +335,41 @@ static void reaper(void)
 	reap(-1, 21 << 8);
 }
 
+#define CHAINS 2
+
+static void endless(void)
+{
+	int alive[2], status, finished = 0;
+
+	must(prctl(PR_SET_CHILD_SUBREAPER, 1) == 0);
+	must(pipe(alive) == 0);
+	for (int k = 0; k < CHAINS; k++) {
+		// The chain also ends if the root is killed.
+		struct pollfd end = { .fd = alive[0] };
+
+		if (child())
+			continue;
+		close(alive[1]);
+		while (poll(&end, 1, 0) <= 0)
+			if (child())
+				_exit(0);
+		_exit(7);
+	}
+	ready();
+	for (int reaped = 1; !told(); reaped++) {
+		reap(-1, 0);
+		if (reaped % 20 == 0)
+			say("REAPED %d", reaped);
+	}
+	close(alive[1]);
+	// No chain was lost, and none runs twice.
+	while (wait(&status) > 0) {
+		must(status == 0 || status == 7 << 8);
+		finished += status != 0;
+	}
+	same(finished, CHAINS);
+}
+
 int main(int argc, char **argv)
 {
 	const char *what = argc > 1 ? argv[1] : "";
@@ -346,6 +383,8 @@ int main(int argc, char **argv)
 		full();
 	} else if (strcmp(what, "reaper") == 0) {
 		reaper();
+	} else if (strcmp(what, "endless") == 0) {
+		endless();
 	} else {
 		places();
 	}

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::cluster::{Cluster, N1, N2, N3, Node};
+use crate::cluster::{Cluster, N1, N2, N3, Node, REFUSED};
 use crate::moves::{hop, travel};
 use crate::place::{Doing, prove_runs};
 use crate::proc::{End, Proc, Start};
@@ -67,7 +67,10 @@ pub fn tests() -> Vec<Test> {
         }),
         Test::new("family-left-reaper", left_reaper),
     ];
-    tests.into_iter().map(Test::calm).collect()
+    let mut tests: Vec<Test> = tests.into_iter().map(Test::calm).collect();
+    // It would take the processors from the tests beside it.
+    tests.push(Test::new("family-endless", endless));
+    tests
 }
 
 /// Where a family goes: out, home, out again, and on to a third node.
@@ -171,5 +174,27 @@ fn left_reaper(cluster: &Cluster) -> Result<()> {
     proc.wait_line("ADOPTED", Duration::from_secs(60))?;
     proc.wait_line("HEARD", Duration::from_secs(60))?;
     hop(&proc, "relatives", Doing::Computing, N1)?;
+    proc.must_pass()
+}
+
+/// A family that forks without end is moved or refused before the command runs into its time limit, and goes on.
+fn endless(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("relatives endless"))?;
+    proc.ready()?;
+    let mut place = N1;
+    for _ in 0..3 {
+        let to = if place == N1 { N2 } else { N1 };
+        let answer = try_migrate(cluster, N1, proc.pid(), to).with_context(|| proc.evidence())?;
+        ensure!(
+            [0, REFUSED].contains(&answer.status),
+            "{}",
+            answer.evidence()
+        );
+        if answer.status == 0 {
+            place = to;
+        }
+        prove_runs(cluster, proc.pid(), "relatives", N1, place, Doing::Sleeping)?;
+        proc.wait_lines(proc.lines().len(), Duration::from_secs(60))?;
+    }
     proc.must_pass()
 }
