@@ -153,6 +153,14 @@ pub fn tests() -> Vec<Test> {
         Test::new("memory-lost", memory_lost).calm(),
         Test::new("memory-signal", memory_signal),
         Test::new("memory-apart", memory_apart),
+        Test::new("memory-many-mappings", |cluster| {
+            trip(
+                cluster,
+                &Start::guest("mappings"),
+                Doing::Computing,
+                &[N2, N1],
+            )
+        }),
         Test::new("memory-of-stub", memory_of_stub),
         Test::new("threads-new", threads_new),
         Test::new("frozen-home", frozen_home),
