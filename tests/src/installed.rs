@@ -5,6 +5,7 @@
 //! guide: first the packages, and at the end the files that `make all` builds.
 
 mod account;
+mod nfs;
 mod setup;
 mod story;
 
@@ -37,6 +38,7 @@ pub fn tests() -> Vec<Test> {
     let tests = vec![
         Test::new("new-kernel", story::new_kernel),
         Test::new("boot", boot),
+        Test::new("nfs", nfs::at_work),
         Test::new("upgrade", upgrade),
         Test::new("shutdown", shutdown),
         Test::new("services", services),

@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! A user's programs move while they work in his home, which is on NFS. Each node has a cache of its own for it.
+
+use anyhow::{Context, Result};
+
+use super::setup::{SERVER, TYPED, installed};
+use crate::cluster::{Cluster, N1, N2};
+use crate::host::eventually;
+use crate::members::{SOON, ok};
+use crate::moves::hop;
+use crate::place::{Doing, prove_runs};
+use crate::proc::{Proc, Start};
+use crate::ssictl::try_migrate;
+
+const PLACE: &str = "/home/user/moving";
+
+/// Compiles a program and runs it in a pipeline, again and again. The nodes have no common `/tmp` here.
+const BUILDS: &str = r#"cd "$0" && export TMPDIR="$0" || exit 1
+n=0
+until [ -e $GO.1 ]; do
+    n=$((n + 1))
+    echo "int puts(const char *); int main(void) { puts(\"$n\"); }" >$n.c
+    echo "ROUND $n"
+    gcc -o $n $n.c || exit 2
+    { ./$n; seq 1001 3000; } | sort -rn >$n.out
+    [ "$(tail -n 1 $n.out) $(wc -l <$n.out)" = "$n 2001" ] || exit 3
+done
+exit 33"#;
+
+pub(super) fn at_work(cluster: &Cluster) -> Result<()> {
+    installed(cluster)?;
+    ok(cluster.exec_as_user(N1, &["mkdir", "-m", "755", PLACE], TYPED)?)?;
+    dirty(cluster).context("with data that are not written back")?;
+    builds(cluster).context("with a compiler")?;
+    cluster.sh(SERVER, &format!("rm -r {PLACE}")).map(drop)
+}
+
+/// A program finds on each node what it has written on the other one, and not what that node has cached.
+fn dirty(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest(&format!("dirty {PLACE}")))?;
+    for (round, to) in [(1, N2), (2, N1)] {
+        proc.wait_line(&format!("WROTE {round}"), SOON)?;
+        hop(&proc, "dirty", Doing::Sleeping, to)?;
+        proc.tell()?;
+    }
+    proc.must_pass()?;
+    eventually(SOON, || {
+        let said = cluster.sh(
+            SERVER,
+            &format!("cd {PLACE}; cmp written mapped 2>&1 || true"),
+        )?;
+        Ok((!said.is_empty()).then_some(said))
+    })
+}
+
+/// A shell moves with its compiler, there and back.
+fn builds(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::system(&["sh", "-c", BUILDS, PLACE]))?;
+    for to in [N2, N1] {
+        // One move in a round: an NFS client remembers for a while that a name did not exist.
+        let begun = proc.output().matches("ROUND").count();
+        proc.wait_lines_with("ROUND", begun + 1, TYPED)?;
+        // What a compiler has open may forbid the move for a moment.
+        eventually(SOON, || {
+            let answer = try_migrate(cluster, N1, proc.pid(), to)?;
+            Ok((answer.status != 0).then(|| answer.evidence()))
+        })
+        .with_context(|| proc.evidence())?;
+        prove_runs(cluster, proc.pid(), "sh", N1, to, Doing::Sleeping)?;
+    }
+    proc.must_pass()
+}
