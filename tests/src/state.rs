@@ -99,7 +99,14 @@ pub fn tests() -> Vec<Test> {
             contents(cluster, name)
         }));
     }
-    for kind in ["nanosleep", "poll", "futex", "sigtimedwait", "semtimedop"] {
+    for kind in [
+        "nanosleep",
+        "poll",
+        "futex",
+        "sigtimedwait",
+        "semtimedop",
+        "epoll",
+    ] {
         tests.push(Test::new(format!("sleep-{kind}"), move |cluster| {
             let line = format!("sleepers {kind}");
             while_they_wait(cluster, &[&line], 15, &[N2, N3, N1])

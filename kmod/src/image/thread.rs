@@ -77,7 +77,7 @@ impl Shift {
 }
 
 impl ThreadState {
-    /// In `restart_kind`: sigtimedwait(2) or semtimedop(2). These are made again, and need only their deadline.
+    /// In `restart_kind`: sigtimedwait(2), semtimedop(2) or epoll_wait(2). These are made again, and need only their deadline.
     pub const TIMED_WAIT: u32 = 4;
 
     /// The number of the system call in which the thread was stopped.

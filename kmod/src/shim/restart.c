@@ -14,7 +14,7 @@
 #include "task.h"
 
 /*
- * ---- sigtimedwait(2) and semtimedop(2). ----
+ * ---- sigtimedwait(2), semtimedop(2) and epoll_wait(2). ----
  *
  * These calls have no restart block, and keep their deadline on the kernel stack. So a probe notes it when they go to sleep, and
  * shortens the sleep of a call that is made again. The note is in the futex fields of the task's unused restart block.
@@ -31,9 +31,15 @@ static u32 note_mark;
 
 static bool is_timed_wait(const struct pt_regs *regs)
 {
-	const u32 call = regs->orig_ax;
-
-	return (call == __NR_rt_sigtimedwait || call == __NR_semtimedop) && !in_ia32_syscall();
+	switch ((u32)regs->orig_ax) {
+	case __NR_rt_sigtimedwait:
+	case __NR_semtimedop:
+	case __NR_epoll_wait:
+	case __NR_epoll_pwait:
+	case __NR_epoll_pwait2:
+		return !in_ia32_syscall();
+	}
+	return false;
 }
 
 static bool has_note(void)
@@ -55,7 +61,21 @@ static void note_deadline(unsigned long sp, ktime_t deadline)
 	r->futex.time = deadline;
 }
 
-/* schedule_hrtimeout_range(expires, slack, mode). Both calls get here before they can fail with EINTR. */
+static void drop_note(void)
+{
+	if (has_note())
+		current->restart_block.futex.flags = 0;
+}
+
+/* epoll_wait(2) can fail with EINTR before it sleeps. Then the note of an earlier call must not be taken for its own. */
+static int epoll_begins(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *fregs, void *data)
+{
+	if (!(current_pt_regs()->orig_ax & RESUMED_CALL))
+		drop_note();
+	return 0;
+}
+
+/* schedule_hrtimeout_range(expires, slack, mode). The other two calls get here before they can fail with EINTR. */
 static int sleeps(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *fregs, void *data)
 {
 	ktime_t *expires = (ktime_t *)ftrace_regs_get_argument(fregs, 0);
@@ -70,8 +90,7 @@ static int sleeps(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, str
 	if (regs->ax != (unsigned long)-ENOSYS || READ_ONCE(current->__state) & TASK_UNINTERRUPTIBLE)
 		return 0;
 	if (!expires) {
-		if (has_note())
-			r->futex.flags = 0;
+		drop_note();
 		return 0;
 	}
 	base = is_relative ? ktime_get() : 0;
@@ -82,19 +101,29 @@ static int sleeps(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, str
 }
 
 static struct fprobe sleep_probe = { .entry_handler = sleeps };
+static struct fprobe epoll_probe = { .entry_handler = epoll_begins };
 
 int ssi_deadlines_open(void)
 {
-	const char *name = "schedule_hrtimeout_range";
+	const char *waits[] = { "__x64_sys_epoll_wait", "__x64_sys_epoll_pwait", "__x64_sys_epoll_pwait2" };
+	const char *sleep = "schedule_hrtimeout_range";
+	int r;
 
 	/* No other use of the block sets the top bit there. */
 	note_mark = get_random_u32() | BIT(31);
-	return register_fprobe_syms(&sleep_probe, &name, 1);
+	r = register_fprobe_syms(&epoll_probe, waits, ARRAY_SIZE(waits));
+	if (r)
+		return r;
+	r = register_fprobe_syms(&sleep_probe, &sleep, 1);
+	if (r)
+		unregister_fprobe(&epoll_probe);
+	return r;
 }
 
 void ssi_deadlines_close(void)
 {
 	unregister_fprobe(&sleep_probe);
+	unregister_fprobe(&epoll_probe);
 }
 
 /* ---- Restart blocks. ---- */

@@ -15,7 +15,7 @@ unsafe extern "C" {
     fn ssi_deadlines_close();
 }
 
-/// While this exists, sigtimedwait(2) and semtimedop(2) keep their deadlines when the module interrupts them.
+/// While this exists, sigtimedwait(2), semtimedop(2) and epoll_wait(2) keep their deadlines when the module interrupts them.
 pub struct DeadlineWatch {
     _claim: Claim,
 }
@@ -26,7 +26,7 @@ impl DeadlineWatch {
     /// Starts to note the deadlines.
     ///
     /// # Errors
-    /// `EBUSY` when it exists already; `ENOENT` when this kernel lacks the function that is watched.
+    /// `EBUSY` when it exists already; `ENOENT` when this kernel lacks the functions that are watched.
     pub fn new() -> Result<Self> {
         let claim = DEADLINE_WATCH.claim()?;
         // SAFETY: The claim proves that the probe is not registered.
