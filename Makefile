@@ -33,9 +33,9 @@ user: ebpf programs ## build the user-space programs, statically linked
 programs:
 	@echo "unum: building the user-space programs" >&2
 	@$(CARGO) build --profile $(PROFILE) --locked --package ssid --package ssictl --package unum-vm \
-		$(if $(BENCH),--features ssid/bench --target-dir target/bench)
+		$(if $(BENCH),--features ssid/bench)
 	@mkdir -p $(BUILD)
-	@cd target/$(if $(BENCH),bench/)x86_64-unknown-linux-gnu/$(PROFILE) && install -C -t $(CURDIR)/$(BUILD) $(USER)
+	@cd $(TARGET)/$(PROFILE) && install -C -t $(CURDIR)/$(BUILD) $(USER)
 
 deb: all ## make Debian packages in build/deb/, with modules for the first kernel, and in build/deb/SERIES/ for others
 	@packaging/build
