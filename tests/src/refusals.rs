@@ -119,6 +119,12 @@ fn refuse(cluster: &Cluster, kind: &str, reason: &str) -> Result<()> {
     let mut proc = Proc::start(cluster, &start)?;
     proc.ready()?;
     both(cluster, refused(&proc)?, N2, reason)?;
+    if kind == "missing-directory" {
+        let why = ["why", &proc.pid().to_string(), "--to", "n2", "-o", "json"];
+        let answer = cluster.ssictl(N1, &why)?;
+        must_refuse(&answer, reason).context("why --to")?;
+        ensure!(answer.text().contains(ONLY_HERE), "{}", answer.evidence());
+    }
     proc.must_pass().context("after the refusal")
 }
 

@@ -106,6 +106,7 @@ impl Cluster {
             uids: vec![user.uid],
             series: self.own_series().map_or(0, Series::number),
             owner: Some(Box::new(owner.map_err(Failure::Unavailable)?.into())),
+            directories: None,
         };
         peer.ask_once(Request::Host(request), ASK_IN)
             .await

@@ -15,6 +15,7 @@ use super::{ASK_IN, Cluster, blocking, outcome};
 use crate::base::audit;
 use crate::base::quota::Permit;
 use crate::base::user::User;
+use crate::migration::directories;
 use crate::migration::route::{MAX_FORWARDS, Route, route};
 use crate::migration::shared_mounts;
 use crate::migration::source::{Order, owner_of};
@@ -344,11 +345,14 @@ impl Cluster {
                 uses_ipc(about).await?;
                 drop(question);
                 if let (Some(target), Some(home)) = (target, NodeId::of_pid(about.pid)) {
+                    let needed =
+                        move || directories::of(&proc::moving(about.pid, about.leave_children));
                     let request = Host {
                         home: home.get().into(),
                         uids: proc::acts_as(about.pid),
                         series: self.series(about.pid).await?,
                         owner: Some(Box::new(owner_of(about.pid).await?.into())),
+                        directories: blocking(needed).await?.map(Box::new),
                     };
                     target.ask_once(Request::Host(request), ASK_IN).await?;
                 }

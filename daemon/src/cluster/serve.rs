@@ -96,8 +96,8 @@ impl Cluster {
                     .and_then(|()| self.incoming.may_come(home, &h.uids))
                 {
                     Ok(()) => {
-                        let groups = self.incoming.groups_that_count(home, h.owner).await;
-                        groups.map(|_| Answer::Done(Done {}))
+                        let fits = self.incoming.would_fit(home, h).await;
+                        fits.map(|()| Answer::Done(Done {}))
                     }
                     Err(f) => Err(f),
                 },

@@ -19,6 +19,7 @@ use unum_api::failure::{Failure, Refusal};
 use self::files::mapped_files;
 use self::under_way::UnderWay;
 use crate::base::accounts::Owner;
+use crate::migration::directories;
 use crate::migration::file_hashes::FileHashes;
 use crate::migration::network;
 use crate::migration::sessions;
@@ -123,17 +124,6 @@ impl Surroundings {
             address: pids.first().and_then(|pid| network::address_of(*pid)),
         }
     }
-}
-
-/// The working directories of these processes, as far as a request has room for them.
-fn working_directories(pids: &[u32]) -> Vec<Vec<u8>> {
-    let mut all = Vec::new();
-    for path in pids.iter().filter_map(|pid| proc::working_directory(*pid)) {
-        if !all.contains(&path) && all.len() < messages::MAX_DIRS {
-            all.push(path);
-        }
-    }
-    all
 }
 
 /// The migrations that leave this node.
@@ -310,7 +300,7 @@ impl OutgoingMigrations {
             .await
             .map_err(|f| Input::Prepared(Err(f)))?;
         let pids = order.processes().await;
-        let dirs = spawn_blocking(move || working_directories(&pids)).await;
+        let dirs = spawn_blocking(move || directories::working(&pids)).await;
         let dirs = dirs.unwrap_or_default();
         // The clocks are read last: the clocks that the process sees at the target lag by the time that the request
         // takes.

@@ -21,6 +21,7 @@ use unum_api::session::has_common_shm;
 
 use crate::base::accounts;
 use crate::base::guest_policy::Policy;
+use crate::migration::directories;
 use crate::migration::expected::{Arrival, Expected};
 use crate::migration::file_hashes::{FileHashes, Reading};
 use crate::migration::network::{self, Begin};
@@ -39,8 +40,6 @@ const ARRIVE_IN: Duration = Duration::from_secs(180);
 const LEAVE_IN: Duration = Duration::from_secs(20);
 /// Pause between checks for that.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Longest path that is accepted.
-const MAX_PATH_BYTES: usize = 4096;
 
 /// The migrations that are on their way here.
 #[derive(Debug)]
@@ -228,6 +227,21 @@ impl IncomingMigrations {
         self.may_come(home, uids)?;
         let added = expected.add(token, arrival);
         added.map_err(|e| Failure::refused(Reason::TargetRefused, e.to_string()))
+    }
+
+    /// Checks the accounts and the directories of a process that only asks whether it could come.
+    ///
+    /// # Errors
+    /// Returns a refusal with the reason.
+    pub async fn would_fit(&self, home: NodeId, request: messages::Host) -> Result<(), Failure> {
+        let counting = self.groups_that_count(home, request.owner).await?;
+        // Deputies that wait here have mounts of their own.
+        let Some(mut needed) = request.directories.filter(|_| home != self.own) else {
+            return Ok(());
+        };
+        let mounts = self.mounts_of(needed.session.take()).await?;
+        needed.groups = counting.unwrap_or(needed.groups);
+        directories::look_for(*needed, mounts).await
     }
 
     /// The mounts for a guest from `session`.
@@ -512,14 +526,12 @@ fn check(
     let Some(home) = messages::node(home).filter(|h| h.allocates(pid)) else {
         return wrong("the process number does not belong to the home node");
     };
-    if files.len() > messages::MAX_FILES || dirs.len() > messages::MAX_DIRS {
+    if files.len() > messages::MAX_FILES {
         return wrong("too many files");
     }
-    let paths = files.iter().map(|f| &f.path).chain(dirs);
-    for path in paths {
-        if !path.starts_with(b"/") || path.len() > MAX_PATH_BYTES || path.contains(&0) {
-            return wrong("a path is not valid");
-        }
+    directories::check(dirs)?;
+    if !files.iter().all(|f| directories::is_path(&f.path)) {
+        return wrong("a path is not valid");
     }
     Ok(home)
 }
@@ -535,12 +547,7 @@ fn look(
     dirs: &[Vec<u8>],
     place: impl Fn(&[u8]) -> PathBuf,
 ) -> Result<Vec<Option<FileMark>>, Failure> {
-    for dir in dirs {
-        if !place(dir).is_dir() {
-            let name = String::from_utf8_lossy(dir);
-            return Err(Failure::refused(Reason::MissingPath, name));
-        }
-    }
+    directories::must_exist(dirs, &place)?;
     let mut equal = 0;
     let marks = files.iter().map(|file| {
         // Beyond this limit, files count as different, and their pages are transferred.

@@ -167,6 +167,29 @@ pub struct Host {
     /// The accounts that own it.
     #[prost(message, optional, boxed, tag = "4")]
     pub owner: Option<Box<Owner>>,
+    /// The directories that it needs.
+    #[prost(message, optional, boxed, tag = "5")]
+    pub directories: Option<Box<Directories>>,
+}
+
+/// The directories that a process needs on another node, and how it reaches them.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Directories {
+    /// Their absolute paths.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub paths: Vec<Vec<u8>>,
+    /// User ID for its file accesses.
+    #[prost(uint32, tag = "2")]
+    pub fsuid: u32,
+    /// Group ID for its file accesses.
+    #[prost(uint32, tag = "3")]
+    pub fsgid: u32,
+    /// Its supplementary groups.
+    #[prost(uint32, repeated, tag = "4")]
+    pub groups: Vec<u32>,
+    /// The cluster session in which it was started.
+    #[prost(message, optional, boxed, tag = "5")]
+    pub session: Option<Box<Session>>,
 }
 
 /// A file, identified by its path and its content.

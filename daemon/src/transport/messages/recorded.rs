@@ -128,6 +128,7 @@ fn requests() -> Vec<Request> {
             uids: vec![1000],
             series: 0x703,
             owner: None,
+            directories: None,
         }),
         Request::Raft(RaftPart {
             bytes: b"\"read-index\"".to_vec(),

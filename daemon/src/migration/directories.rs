@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The working directories of processes that move. Their target must have them under the same paths.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ssi::proto::uapi::Reason;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use unum_api::failure::Failure;
+
+use crate::migration::sessions::{self, GuestMounts};
+use crate::process::proc;
+use crate::sys::{self, FileUser};
+use crate::transport::messages::{self, Directories};
+
+/// Longest path that is accepted.
+const MAX_PATH_BYTES: usize = 4096;
+/// How long the answer to a question may take.
+const LOOK_IN: Duration = Duration::from_secs(3);
+
+/// Threads that look for directories. A file server that does not answer keeps them.
+static LOOKS: Semaphore = Semaphore::const_new(4);
+
+/// The working directories of these processes, as far as a request has room for them. Blocks.
+pub fn working(pids: &[u32]) -> Vec<Vec<u8>> {
+    let mut all = Vec::new();
+    for path in pids.iter().filter_map(|pid| proc::working_directory(*pid)) {
+        if !all.contains(&path) && all.len() < messages::MAX_DIRS {
+            all.push(path);
+        }
+    }
+    all
+}
+
+/// What another node must know to look for the working directories of a family. `None` if its root has ended. Blocks.
+pub fn of(pids: &[u32]) -> Option<Directories> {
+    let user = proc::file_user(*pids.first()?)?;
+    Some(Directories {
+        paths: working(pids),
+        fsuid: user.uid,
+        fsgid: user.gid,
+        groups: user.groups,
+        session: sessions::of(pids).map(Box::new),
+    })
+}
+
+/// Whether a peer may name this path.
+pub fn is_path(path: &[u8]) -> bool {
+    path.starts_with(b"/") && path.len() <= MAX_PATH_BYTES && !path.contains(&0)
+}
+
+/// Checks the directories that a peer has named.
+///
+/// # Errors
+/// When there are too many, or one is no absolute path.
+pub fn check(paths: &[Vec<u8>]) -> Result<(), Failure> {
+    let wrong = |what: &str| Err(Failure::refused(Reason::TargetRefused, what));
+    if paths.len() > messages::MAX_DIRS {
+        return wrong("too many files");
+    }
+    if !paths.iter().all(|path| is_path(path)) {
+        return wrong("a path is not valid");
+    }
+    Ok(())
+}
+
+/// Looks for directories with the rights of the calling thread. This daemon finds a path of the process at `place`. Blocks.
+///
+/// # Errors
+/// Names the first one that does not exist.
+pub fn must_exist(paths: &[Vec<u8>], place: impl Fn(&[u8]) -> PathBuf) -> Result<(), Failure> {
+    match paths.iter().find(|path| !place(path).is_dir()) {
+        Some(path) => {
+            let name = String::from_utf8_lossy(path);
+            Err(Failure::refused(Reason::MissingPath, name))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Looks for the directories of a process that only asks whether it could come. What is not known in time is left to the move.
+///
+/// # Errors
+/// Names the first one that it would not find.
+pub async fn look_for(needed: Directories, mounts: Option<GuestMounts>) -> Result<(), Failure> {
+    let look = async move {
+        let permit = LOOKS.acquire().await.ok()?;
+        let look = move || {
+            let _permit = permit;
+            must_reach(needed, mounts.as_ref())
+        };
+        spawn_blocking(look).await.ok()
+    };
+    let found = timeout(LOOK_IN, look).await;
+    found.ok().flatten().unwrap_or(Ok(()))
+}
+
+/// Looks with the rights of the process, so that its user learns nothing about the directories of others. Blocks.
+fn must_reach(needed: Directories, mounts: Option<&GuestMounts>) -> Result<(), Failure> {
+    check(&needed.paths)?;
+    let user = FileUser {
+        uid: needed.fsuid,
+        gid: needed.fsgid,
+        groups: needed.groups,
+    };
+    let place = |path: &[u8]| match mounts {
+        Some(mounts) => mounts.on_machine(&proc::path(path)),
+        None => proc::path(path),
+    };
+    sys::opening_as(&user, || must_exist(&needed.paths, place)).unwrap_or_else(|e| {
+        let text = format!("cannot act as the user of the process: {e}");
+        Err(Failure::refused(Reason::TargetRefused, text))
+    })
+}
