@@ -16,6 +16,10 @@ use crate::sys::task;
 
 /// The families of sockets that another node can have: `AF_UNIX`, `AF_INET`, `AF_INET6` and `AF_NETLINK`.
 const FAMILIES_AT_HOME: [u64; 4] = [1, 2, 10, 16];
+/// `SOCK_DGRAM`.
+const DATAGRAMS: u64 = 2;
+/// `IPPROTO_ICMP` and `IPPROTO_ICMPV6`.
+const ICMP: [u64; 2] = [1, 58];
 const CLOEXEC: u64 = 0o2_000_000;
 const NONBLOCK: u64 = 0o4000;
 
@@ -24,10 +28,18 @@ pub(super) fn is_asked(pid: u32) -> bool {
     with_deputy(pid).is_some()
 }
 
+/// Whether this node has refused a ping socket. Each node has its own `net.ipv4.ping_group_range`, and that of the home counts.
+fn is_refused_ping(kind: u64, protocol: u64) -> bool {
+    let is_ping = kind & 15 == DATAGRAMS && ICMP.contains(&protocol);
+    // The refusal of a security module holds.
+    is_ping && remote::result() == i64::from(EACCES.to_errno()) && remote::caller().confined == 0
+}
+
 /// The caller has created a socket of this node: replaces it by one of its home.
 pub(super) fn new_socket(pid: u32, [family, kind, protocol, _]: [u64; 4]) {
-    let here = u32::try_from(remote::result());
-    let (Ok(fd), Some((owner, home))) = (here, with_deputy(pid)) else {
+    let here = u32::try_from(remote::result()).ok();
+    let is_wanted = here.is_some() || is_refused_ping(kind, protocol);
+    let Some((owner, home)) = with_deputy(pid).filter(|_| is_wanted) else {
         return;
     };
     // An earlier release cannot do it.
@@ -48,13 +60,13 @@ pub(super) fn new_socket(pid: u32, [family, kind, protocol, _]: [u64; 4]) {
             new.set_flags(NONBLOCK as u32, NONBLOCK as u32);
         }
         // The descriptor is free for a moment, and then most likely the same.
-        drop(Held::remove(fd)?);
+        drop(here.map(Held::remove).transpose()?);
         new.install(flags & CLOEXEC != 0)
     });
     match installed {
         Ok(fd) => remote::set_result(fd.into()),
         Err(e) => {
-            drop(Held::remove(fd));
+            drop(here.map(Held::remove));
             remote::set_result(e.to_errno().into());
         }
     }
