@@ -150,6 +150,11 @@ fn no_room(cluster: &Cluster) -> Result<()> {
     ssictl::must_refuse(&answer?, "target-refused")?;
     let used: u32 = used?.trim().parse()?;
     ensure!(used <= 64, "{used} KiB are still reserved");
+    // A thread that went on waiting for the image would hold up `rmmod` for a minute.
+    eventually(Duration::from_secs(25), || {
+        let waiting = cluster.sh(N2, "grep -hs 'incoming.*expect' /proc/[0-9]*/stack || true")?;
+        Ok((!waiting.is_empty()).then_some(waiting))
+    })?;
     hop(&proc, NAME, Doing::Computing, N2)?;
     let_use(&mut proc)?;
     proc.must_pass()

@@ -320,6 +320,7 @@ pub(super) fn drop_arrival(a: &Arc<Arriving>) {
         s.verdict.get_or_insert(false);
         s.stub.take()
     };
+    a.changed.wake();
     if let Some(s) = stub {
         end_stub(&s);
     }
