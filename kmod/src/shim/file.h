@@ -111,6 +111,7 @@ void ssi_epoll_silence(u32 epoll, u32 file, u32 fd, bool is_spent, u32 reported)
 
 /* socket.c: the largest buffer that a socket may have */
 #define SSI_SOCKET_BYTES (32 << 20)
+bool ssi_file_is_on_nfs(struct file *f);
 void ssi_socket_look(struct file *f, struct ssi_own *o);
 int ssi_socket_pair(int type, struct file **ends);
 void ssi_socket_get(struct file *f, struct ssi_socket_end *e);

@@ -341,3 +341,8 @@ struct file *ssi_fd_remove(u32 fd, int *cloexec)
 	spin_unlock(&files->file_lock);
 	return file_close_fd(fd);
 }
+
+bool ssi_file_is_on_nfs(struct file *f)
+{
+	return file_inode(f)->i_sb->s_magic == NFS_SUPER_MAGIC;
+}

@@ -66,6 +66,7 @@ impl Inode {
 )]
 unsafe extern "C" {
     fn ssi_own_look(f: *mut RawFile, o: *mut Own);
+    fn ssi_file_is_on_nfs(f: *mut RawFile) -> bool;
     fn ssi_pipe_peek(f: *mut RawFile, to: *mut u8, max: c_int) -> c_int;
     fn ssi_file_in_memory(path: *const u8, bytes: u64) -> *mut RawFile;
     fn ssi_idle_start() -> *mut bindings::task_struct;
@@ -198,6 +199,12 @@ impl Held {
         // SAFETY: The file is referenced.
         unsafe { ssi_file_inode(self.raw(), &mut i.ino, &mut i.dev) };
         i
+    }
+
+    /// Whether its file system is NFS.
+    pub fn is_on_nfs(&self) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_file_is_on_nfs(self.raw()) }
     }
 
     /// Creates a file that exists only in memory. `/proc` shows its `path`, without the first `/`.

@@ -15,6 +15,10 @@ use zerocopy::IntoBytes;
 
 pub(super) struct Path;
 
+/// By how much two clients of NFS may disagree about when a file was changed, ns. A client with a delegation stamps the file by its own
+/// clock. The server has another time, that of the write-back, and may keep it when the delegation is returned.
+const NFS_SLACK_NS: u64 = 300_000_000_000;
+
 /// The length of a file, and when its contents were changed last.
 fn contents(file: &Held) -> Result<(u64, i64)> {
     const CHANGED: usize = 1;
@@ -24,6 +28,14 @@ fn contents(file: &Held) -> Result<(u64, i64)> {
         a.size.get(),
         ns.saturating_add(a.nsec[CHANGED].get().into()),
     ))
+}
+
+/// Whether a file here has the length and the time of the one at the source.
+fn is_like(file: &Held, there: &PathState) -> bool {
+    let slack_ns = if file.is_on_nfs() { NFS_SLACK_NS } else { 0 };
+    contents(file).is_ok_and(|(bytes, changed_ns)| {
+        bytes == there.bytes && changed_ns.abs_diff(there.changed_ns) <= slack_ns
+    })
 }
 
 /// The path in the state of a file.
@@ -77,8 +89,8 @@ impl Kind for Path {
             };
             // Two servers may have the same name in two networks, and two disks the same numbers.
             let stands_for_path = file.flags & flag::PATH != 0;
-            let is_equal = || contents(&held).is_ok_and(|c| c == (file.bytes, file.changed_ns));
-            let is_same = held.inode().ino == file.ino && (stands_for_path || is_equal());
+            let is_same =
+                held.inode().ino == file.ino && (stands_for_path || is_like(&held, &file));
             if !is_same {
                 held.put_now();
                 return Err(ESTALE);
