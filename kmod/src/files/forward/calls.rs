@@ -20,6 +20,7 @@ use crate::sys::socket::FarCall;
 use crate::sys::task;
 use crate::sys::wait::signal_pending;
 use crate::sys::work::{self, Queue};
+use kernel::sync::atomic::Relaxed;
 use kernel::sync::Arc;
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::FromBytes;
@@ -109,6 +110,7 @@ impl Forwarded for Proxy {
             }
             count_forwarded(file::tgid());
             let req = new_req();
+            self.written.store(true, Relaxed);
             let mut o = self.op(Some(file), What::Write);
             o.req = U64::new(req);
             o.offset = I64::new(at(pos, total)?);
@@ -256,6 +258,15 @@ impl Forwarded for Proxy {
     }
 
     fn flush(&self, file: &Held, last: bool) {
+        if !self.kind.is_stream() && self.written.xchg(false, Relaxed) {
+            // After close(2), all clients of NFS must see the data, but the home closes its file only later. stat(2) makes such a
+            // file system write them to its server, and costs the others nothing.
+            let on_signal = match task::exiting() {
+                true => OnSignal::WaitBriefly,
+                false => OnSignal::Wait,
+            };
+            let _ = self.ask(None, on_signal, |_| {}, &[], What::Getattr);
+        }
         // Not when the process has left: then its locks stay.
         let process = processes::get(file::tgid().into());
         let Some(process) = process.filter(|p| p.may_have_locks() && p.role().runs_here()) else {

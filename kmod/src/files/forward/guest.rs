@@ -42,6 +42,8 @@ pub struct Proxy {
     dead: Atomic<bool>,
     /// Whether it may have locks.
     locked: Atomic<bool>,
+    /// Whether it was written to since a descriptor of it was closed last.
+    pub(super) written: Atomic<bool>,
     /// Where tasks wait that poll the file.
     #[pin]
     pub poll_head: PollHead,
@@ -111,6 +113,7 @@ impl Proxy {
                 synced: Atomic::new(flags & flag::SETTABLE),
                 dead: Atomic::new(false),
                 locked: Atomic::new(false),
+                written: Atomic::new(false),
                 poll_head <- PollHead::new(),
                 left_polls <- new_spinlock!(LeftPolls::default()),
                 poll_turn <- WaitQueue::new(),
@@ -135,6 +138,7 @@ impl Proxy {
                 synced: Atomic::new(flags & flag::SETTABLE),
                 dead: Atomic::new(true),
                 locked: Atomic::new(false),
+                written: Atomic::new(false),
                 poll_head <- PollHead::new(),
                 left_polls <- new_spinlock!(LeftPolls::default()),
                 poll_turn <- WaitQueue::new(),
