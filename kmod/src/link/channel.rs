@@ -9,9 +9,9 @@ use crate::proto::wire::{self, Class, Header, Hello, Kind, HEADER_BYTES};
 use crate::sys::facts;
 use crate::sys::net::{Socket, Wait};
 use crate::sys::prelude::*;
-use crate::sys::wait::WaitQueue;
+use crate::sys::wait::{Until, WaitQueue, Woken};
 use crate::sys::work::Thread;
-use kernel::sync::atomic::{Atomic, Full, Release};
+use kernel::sync::atomic::{Acquire, Atomic, Full, Release};
 use kernel::sync::{new_mutex, Arc, Mutex};
 
 /// Maximum number of frames that a sender sends itself. The thread sends the rest.
@@ -174,12 +174,22 @@ impl Channel {
         self.kicked.wake();
     }
 
-    /// Wakes senders that wait for room, if there is room.
+    /// Wakes the first sender that waits for room, if there is room. That one wakes the next.
     pub(super) fn show_room(&self, st: &State) {
         let room = !st.open || st.session.has_room();
         if self.room.xchg(room, Full) != room && room {
-            self.roomy.wake();
+            self.roomy.wake_one();
         }
+    }
+
+    /// Waits until there is room, or the session has ended. Senders take turns, so that not all wake up for the room of one.
+    pub(super) fn await_room(&self, timeout_ms: u32) -> Woken {
+        let has_room = || self.room.load(Acquire);
+        let woken = self.roomy.wait_in_line(Until::Kill, timeout_ms, has_room);
+        if has_room() {
+            self.roomy.wake_one();
+        }
+        woken
     }
 
     /// Queues a frame.

@@ -35,7 +35,7 @@ use crate::proto::wire::{self, Class, Hello, Kind, MAX_PAYLOAD_BYTES};
 use crate::sys::net::Socket;
 use crate::sys::prelude::*;
 use crate::sys::slot::Slot;
-use crate::sys::wait::{Until, Woken};
+use crate::sys::wait::Woken;
 use crate::sys::work::{self, NoIo, Queue};
 use kernel::sync::atomic::{Acquire, Atomic, Relaxed, Release};
 use kernel::sync::{new_mutex, Arc, Mutex};
@@ -425,11 +425,7 @@ pub fn wait_room(peer: NodeId, class: Class) -> Result {
                 return Ok(());
             }
         }
-        if chan
-            .roomy
-            .wait(Until::Kill, LOOK_MS, || chan.room.load(Acquire))
-            == Woken::Signal
-        {
+        if chan.await_room(LOOK_MS) == Woken::Signal {
             return Err(EINTR);
         }
     }

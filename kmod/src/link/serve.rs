@@ -8,7 +8,7 @@ use crate::base::events;
 use crate::base::stat::{self, Counter};
 use crate::image::Machine;
 use crate::proto::id::NodeId;
-use crate::proto::session::Taken;
+use crate::proto::session::{Taken, ACK_BYTES};
 use crate::proto::uapi::{Attr, Cmd};
 use crate::proto::wire::{self, Class, Header, Hello, Kind, HEADER_BYTES};
 use crate::sys::net::Socket;
@@ -247,9 +247,9 @@ fn dispatch(
         st.session.acked(ack)?;
         let taken = st.session.take(seq, payload.bytes().len())?;
         chan.show_room(&st);
-        if chan.class == Class::Bulk {
-            // A source that pushes pages waits for their acknowledgement, and no other frame in this direction would
-            // carry it.
+        if chan.class == Class::Bulk && payload.bytes().len() < ACK_BYTES / 2 {
+            // A source that pushes only a few pages waits for their acknowledgement, and no other frame in this direction
+            // would carry it.
             st.session.quiet();
         }
         (

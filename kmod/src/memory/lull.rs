@@ -46,11 +46,14 @@ impl Lull {
 
     fn ebb(&self) {
         for _ in 0..EBB_TRIES {
+            let bytes = link::bulk_bytes(self.target, Class::Bulk);
+            if bytes != 0 {
+                task::sleep_ms(EBB_MS);
+            }
             // Fewer bytes are acknowledged only later.
-            if link::bulk_bytes(self.target, Class::Bulk) < ACK_BYTES {
+            if bytes < ACK_BYTES {
                 break;
             }
-            task::sleep_ms(EBB_MS);
         }
     }
 }

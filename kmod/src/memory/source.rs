@@ -43,6 +43,8 @@ const BEGINNING_MS: u32 = 100;
 /// Number of pages pushed at a time while the process requests pages now and then. The next ones follow when the target
 /// has acknowledged these, which it does at once.
 const FEW: usize = 16;
+/// The longest pause before a source looks again whether the link is busy, ms. Other sources may keep it so.
+const BUSY_MS: u32 = 32;
 /// Maximum number of pages that are read for one frame of pushed pages. Most may contain nothing to send.
 const READ_AT_ONCE: usize = 1024;
 /// Maximum number of full frames of pushed pages that the target has not acknowledged.
@@ -449,8 +451,10 @@ impl Source {
             self.sink.wait_room()?;
             patience.give_way();
             self.send(Class::Bulk, frame, Urgency::Bulk)?;
+            let mut pause_ms = 1;
             while self.requests_occasionally() && self.sink.is_busy() {
-                task::sleep_ms(1);
+                task::sleep_ms(pause_ms);
+                pause_ms = (pause_ms + 1).min(BUSY_MS);
             }
         }
         let n = {

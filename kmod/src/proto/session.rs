@@ -33,10 +33,11 @@ use zerocopy::little_endian::{U16, U32, U64};
 
 /// Number of received frames after which an acknowledgement is sent.
 pub const ACK_FRAMES: u32 = 32;
-/// Number of received payload bytes after which an acknowledgement is sent.
-pub const ACK_BYTES: usize = 64 * 1024;
+/// Number of received payload bytes after which an acknowledgement is sent: two long frames share one. It must stay below
+/// [`BULK_BYTES`] of the last release, which is 256 KiB.
+pub const ACK_BYTES: usize = 192 * 1024;
 /// Bytes of bulk frames, queued or not acknowledged, from which on [`Session::has_room`] returns false.
-pub const BULK_BYTES: usize = 256 * 1024;
+pub const BULK_BYTES: usize = 512 * 1024;
 /// Memory that a frame takes besides its payload: the allocations around it, and its places in the queues.
 pub const FRAME_BYTES: usize = 256;
 /// Bytes of frames, queued or not acknowledged, from which on a session accepts none. So many mean that the other side

@@ -87,6 +87,20 @@ impl WaitQueue {
         self.wait_by(prepare, until, timeout_ms, ready)
     }
 
+    /// Like [`WaitQueue::wait_idle`], but [`WaitQueue::wake_one`] wakes the task that came first.
+    pub fn wait_in_line(
+        &self,
+        until: Until,
+        timeout_ms: u32,
+        ready: impl FnMut() -> bool,
+    ) -> Woken {
+        // SAFETY: As above.
+        let prepare = |head, entry, state| unsafe {
+            bindings::prepare_to_wait_exclusive(head, entry, state);
+        };
+        self.wait_by(prepare, until, timeout_ms, ready)
+    }
+
     fn wait_by(
         &self,
         prepare: impl Fn(*mut bindings::wait_queue_head, *mut bindings::wait_queue_entry, c_int),
@@ -133,12 +147,12 @@ impl WaitQueue {
         self.wake_some(0);
     }
 
-    /// Wakes one task. All must sleep in [`WaitQueue::wait_idle`].
+    /// Wakes one task. All must sleep in [`WaitQueue::wait_idle`] or [`WaitQueue::wait_in_line`].
     pub fn wake_one(&self) {
         self.wake_some(1);
     }
 
-    /// `idle`: how many of the tasks in [`WaitQueue::wait_idle`]; 0 for all.
+    /// `idle`: how many of these tasks; 0 for all.
     fn wake_some(&self, idle: c_int) {
         // SAFETY: The head is valid.
         unsafe {
