@@ -4,8 +4,8 @@
 //!
 //! ssid connects a socket and hands it down ([`attach`]). Two threads serve it until it breaks or another one takes its
 //! place. [`crate::proto::session`] decides what is sent, kept and sent again. This file has the peers, and the
-//! functions for the rest of the module; `channel` has the queue and the writing side of a class, and `serve` has its
-//! threads.
+//! functions for the rest of the module; `channel` has the queue and the writing side of a class, `serve` has its
+//! threads, and `reader` the reading side.
 //!
 //! Only the owner of `tx` writes to a socket: its thread, or a sender that finds the lock free. Such a sender never
 //! waits for room. If the socket does not take the whole frame, the thread sends the rest.
@@ -47,6 +47,7 @@ pub use crate::proto::session::Urgency;
 mod bench;
 mod channel;
 pub mod lease;
+mod reader;
 mod serve;
 mod target;
 

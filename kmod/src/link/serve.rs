@@ -3,6 +3,7 @@
 //! The two threads of a socket: one sends, the other receives.
 
 use super::channel::{Channel, Pumped, HELLO_BYTES};
+use super::reader::{Reader, MEMORY_MS};
 use super::{Peer, LOOK_MS};
 use crate::base::events;
 use crate::base::stat::{self, Counter};
@@ -10,20 +11,17 @@ use crate::image::Machine;
 use crate::proto::id::NodeId;
 use crate::proto::session::{Taken, ACK_BYTES};
 use crate::proto::uapi::{Attr, Cmd};
-use crate::proto::wire::{self, Class, Header, Hello, Kind, HEADER_BYTES};
+use crate::proto::wire::{self, Class, Header, Hello, Kind};
 use crate::sys::net::Socket;
 use crate::sys::prelude::*;
 use crate::sys::wait::{Until, Woken};
 use crate::sys::work::Thread;
-use kernel::alloc::Allocator;
 use kernel::str::CString;
 use kernel::sync::atomic::{Acquire, Relaxed};
 use kernel::sync::Arc;
 
 /// Time without frames after which all received frames are acknowledged.
 const QUIET_MS: u32 = 50;
-/// How long to wait before a memory allocation is tried again.
-const MEMORY_MS: u32 = 20;
 /// The event that asks ssid for another socket is repeated each time after this fraction of the record limit, because
 /// ssid may not have been running.
 const RENEW_AGAIN: u64 = 8;
@@ -134,9 +132,9 @@ fn receive_frames(
     let version = chan.state.lock().session.version;
     // The buffer is used for all frames, because the kernel would have to zero new memory each time.
     let mut payload = Received::new(chan.class);
+    let mut reader = Reader::new(socket)?;
     loop {
-        let mut head = [0; HEADER_BYTES];
-        socket.receive(&mut head)?;
+        let head = reader.header()?;
         let (header, _) = wire::split::<Header>(&head)?;
         let (kind, len) = header.check(version)?;
         let (seq, ack) = (header.seq.get(), header.ack.get());
@@ -148,7 +146,7 @@ fn receive_frames(
             _ if !greeted => return Err(EPROTO),
             _ => {}
         }
-        payload.receive(socket, len)?;
+        payload.receive(&mut reader, len)?;
         stat::add(Counter::FramesReceived, 1);
         match kind {
             Kind::Hello => {
@@ -206,27 +204,12 @@ impl Received {
         }
     }
 
-    fn receive(&mut self, socket: &Socket, len: usize) -> Result {
+    fn receive(&mut self, reader: &mut Reader<'_>, len: usize) -> Result {
         match self {
-            Received::Control(v) => receive_payload(socket, len, v),
-            Received::Memory(v) => receive_payload(socket, len, v),
+            Received::Control(v) => reader.payload(len, v),
+            Received::Memory(v) => reader.payload(len, v),
         }
     }
-}
-
-/// Receives a payload. Waits for memory, because the frame must not be lost.
-fn receive_payload<A: Allocator>(socket: &Socket, len: usize, payload: &mut Vec<u8, A>) -> Result {
-    payload.clear();
-    if len != 0 {
-        while payload.reserve(len, GFP_KERNEL | __GFP_NOWARN).is_err() {
-            if Thread::should_stop() || socket.is_shut() {
-                return Err(ENOMEM);
-            }
-            crate::sys::work::sleep(MEMORY_MS);
-        }
-        socket.receive_vec(len, payload)?;
-    }
-    Ok(())
 }
 
 fn dispatch(

@@ -178,82 +178,57 @@ impl Socket {
         Ok(n)
     }
 
-    /// Fills `buf` with received bytes.
+    /// Appends received bytes to `buf`, as far as it has capacity: at least `least`, and at most `most`.
     ///
     /// # Errors
-    /// `ENODATA` when the peer has ended the connection before the first byte, `ECONNRESET` when after it; `EPROTO` for
-    /// a TLS record that is neither data nor the end; the error that broke the connection.
-    pub fn receive(&self, buf: &mut [u8]) -> Result {
-        // SAFETY: The buffer is valid for writes of its length.
-        unsafe { self.receive_raw(buf.as_mut_ptr(), buf.len()) }
-    }
-
-    /// Receives exactly `len` bytes.
-    ///
-    /// # Errors
-    /// `ENOMEM`, before anything was received; the errors of [`Socket::receive`].
-    pub fn receive_vec<A: Allocator>(&self, len: usize, buf: &mut Vec<u8, A>) -> Result {
-        buf.clear();
-        buf.reserve(len, GFP_KERNEL | __GFP_NOWARN)?;
-        // SAFETY: The capacity is at least `len`.
-        unsafe {
-            self.receive_raw(buf.as_mut_ptr(), len)?;
-            buf.inc_len(len);
+    /// `ENODATA` when the peer has ended the connection while `buf` is empty, otherwise `ECONNRESET`; `EPROTO` for a TLS
+    /// record that is neither data nor the end; `EINVAL` when there is no capacity; the error that broke the connection.
+    pub fn receive<A: Allocator>(&self, buf: &mut Vec<u8, A>, least: usize, most: usize) -> Result {
+        let (least, most) = (buf.len() + least, buf.len() + most);
+        if least > most || most > buf.capacity() {
+            return Err(EINVAL);
         }
-        Ok(())
-    }
-
-    /// # Safety
-    /// `to` must be valid for writes of `len` bytes.
-    unsafe fn receive_raw(&self, to: *mut u8, len: usize) -> Result {
-        let mut done = 0;
-        while done < len {
+        let flags = if least == most {
+            bindings::MSG_WAITALL as c_int
+        } else {
+            0
+        };
+        while buf.len() < least {
+            let done = buf.len();
+            let ended = if done == 0 { ENODATA } else { ECONNRESET };
             // Room for a header of 16 bytes and the type of the TLS record.
             let mut control = [0u64; 4];
             // SAFETY: All zeroes is a valid `msghdr`.
             let mut m: bindings::msghdr = unsafe { core::mem::zeroed() };
             m.__bindgen_anon_1.msg_control = control.as_mut_ptr().cast();
             m.msg_controllen = size_of_val(&control) as _;
-            // SAFETY: `done` is less than `len`, for which the caller guarantees the buffer.
-            let at = unsafe { to.add(done) };
+            let room = most - done;
             let mut part = bindings::kvec {
-                iov_base: at.cast(),
-                iov_len: len - done,
+                iov_base: buf.spare_capacity_mut().as_mut_ptr().cast(),
+                iov_len: room,
             };
-            // SAFETY: The socket is valid; part and control are valid for writes until it returns.
+            // SAFETY: The socket is valid. The part lies within the capacity; it and control are valid for writes until
+            // the call returns.
             let r = unsafe {
-                bindings::kernel_recvmsg(
-                    self.raw.as_ptr(),
-                    &mut m,
-                    &mut part,
-                    1,
-                    len - done,
-                    bindings::MSG_WAITALL as c_int,
-                )
+                bindings::kernel_recvmsg(self.raw.as_ptr(), &mut m, &mut part, 1, room, flags)
             };
             let n = match usize::try_from(r) {
-                Ok(0) => return Err(if done == 0 { ENODATA } else { ECONNRESET }),
-                Ok(n) => n.min(len - done),
+                Ok(0) => return Err(ended),
+                Ok(n) => n.min(room),
                 Err(_) if r == EAGAIN.to_errno() || r == EINTR.to_errno() => continue,
                 Err(_) => return Err(Error::from_errno(r)),
             };
+            // SAFETY: `n` bytes were written behind the end.
+            unsafe { buf.inc_len(n) };
             match record_type(&control) {
                 None | Some(RECORD_DATA) => {}
-                Some(RECORD_ALERT) => {
-                    // SAFETY: `n` bytes were written there.
-                    let alert = unsafe { core::slice::from_raw_parts(at, n) };
-                    let closed = alert.get(1) == Some(&ALERT_CLOSE_NOTIFY);
-                    return Err(match (closed, done) {
-                        (true, 0) => ENODATA,
-                        (true, _) => ECONNRESET,
-                        (false, _) => EPROTO,
-                    });
+                Some(RECORD_ALERT) if buf.get(done + 1) == Some(&ALERT_CLOSE_NOTIFY) => {
+                    return Err(ended);
                 }
                 Some(_) => return Err(EPROTO),
             }
             self.received
                 .add((n / RECORD_BYTES + 1) as i64 as u64, Relaxed);
-            done += n;
         }
         Ok(())
     }

@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Reads frames from a socket. It reads ahead, so that the header and the payload of a short frame take one call.
+
+use crate::proto::wire::HEADER_BYTES;
+use crate::sys::net::Socket;
+use crate::sys::prelude::*;
+use crate::sys::work::{self, Thread};
+use kernel::alloc::Allocator;
+
+/// How much is read ahead: enough for a frame with one page. The rest of a longer one is not copied twice.
+const AHEAD_BYTES: usize = 4096 + 512;
+/// How long to wait before a memory allocation is tried again.
+pub(super) const MEMORY_MS: u32 = 20;
+
+/// The receiving side of a socket.
+pub(super) struct Reader<'a> {
+    socket: &'a Socket,
+    ahead: KVec<u8>,
+    /// Number of bytes at the start of `ahead` that were taken.
+    taken: usize,
+}
+
+impl<'a> Reader<'a> {
+    /// # Errors
+    /// `ENOMEM` when the socket was shut before there was memory.
+    pub(super) fn new(socket: &'a Socket) -> Result<Self> {
+        let mut ahead = KVec::new();
+        reserve(socket, &mut ahead, AHEAD_BYTES)?;
+        Ok(Self {
+            socket,
+            ahead,
+            taken: 0,
+        })
+    }
+
+    /// Takes at most `most` of the bytes that were read ahead.
+    fn take(&mut self, most: usize) -> &[u8] {
+        let rest = self.ahead.get(self.taken..).unwrap_or_default();
+        let (first, _) = rest.split_at(most.min(rest.len()));
+        self.taken += first.len();
+        first
+    }
+
+    /// The header of the next frame.
+    ///
+    /// # Errors
+    /// Those of [`Socket::receive`].
+    pub(super) fn header(&mut self) -> Result<[u8; HEADER_BYTES]> {
+        let left = self.ahead.len() - self.taken;
+        if left < HEADER_BYTES {
+            self.ahead.copy_within(self.taken.., 0);
+            self.ahead.truncate(left);
+            self.taken = 0;
+            self.socket
+                .receive(&mut self.ahead, HEADER_BYTES - left, AHEAD_BYTES - left)?;
+        }
+        self.take(HEADER_BYTES).try_into().map_err(|_| EPROTO)
+    }
+
+    /// Replaces the contents of `payload` with the next `len` bytes.
+    ///
+    /// # Errors
+    /// Those of [`Socket::receive`] and [`Reader::new`].
+    pub(super) fn payload<A: Allocator>(&mut self, len: usize, payload: &mut Vec<u8, A>) -> Result {
+        payload.clear();
+        reserve(self.socket, payload, len)?;
+        payload.extend_from_slice(self.take(len), GFP_KERNEL)?;
+        let missing = len - payload.len();
+        self.socket.receive(payload, missing, missing)
+    }
+}
+
+/// Waits for memory, because no frame may be lost.
+fn reserve<A: Allocator>(socket: &Socket, buffer: &mut Vec<u8, A>, bytes: usize) -> Result {
+    while buffer.reserve(bytes, GFP_KERNEL | __GFP_NOWARN).is_err() {
+        if Thread::should_stop() || socket.is_shut() {
+            return Err(ENOMEM);
+        }
+        work::sleep(MEMORY_MS);
+    }
+    Ok(())
+}
