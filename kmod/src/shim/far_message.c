@@ -8,6 +8,9 @@
 #include "far_call.h"
 #include "far_socket.h"
 
+/* A timeout from which on it does not matter that the home waits, too, ms. */
+#define PATIENT_MS 100
+
 int ssi_far_sendmsg(struct socket *s, struct msghdr *m, size_t length)
 {
 	const bool stream = s->type == SOCK_STREAM;
@@ -107,6 +110,7 @@ int ssi_far_recvmsg(struct socket *s, struct msghdr *m, size_t length, int flags
 		if (r)
 			break;
 		c->flags = flags;
+		c->option = waits && (all || !done) && timeout >= msecs_to_jiffies(PATIENT_MS);
 		c->name_bytes = c->control_bytes = c->data_bytes = 0;
 		c->data_room = min_t(size_t, length - done, SSI_SOCKET_DATA);
 		r = ssi_far_call(s, c, SSI_SOCKET_RECEIVE);

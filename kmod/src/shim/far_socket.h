@@ -41,7 +41,7 @@ struct ssi_socket_facts {
 struct ssi_socket_call {
 	u32 op;
 	u32 flags;				/* MSG_*, or a plain argument */
-	u32 option;				/* a socket option, or the number of an ioctl */
+	u32 option;				/* a socket option, the number of an ioctl, or whether a receiver would wait */
 	u32 name_bytes, control_bytes, data_bytes;	/* given, then returned */
 	u32 control_room, data_room;		/* how much may be returned */
 	u32 message_flags;			/* returned: MSG_*, or the protocol of a new socket */

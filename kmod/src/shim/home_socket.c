@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
-/* Calls of a process on another node on a socket of this one. None of them waits: the caller does, where it runs. */
+/* Calls of a process on another node on a socket of this one. None of them waits for long: the caller does, where it runs. */
 #include <linux/cred.h>
 #include <linux/file.h>
 #include <linux/fs_struct.h>
 #include <linux/module.h>
 #include <linux/net.h>
 #include <linux/pid.h>
+#include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 #include <linux/uaccess.h>
 #include <net/inet_connection_sock.h>
@@ -23,6 +24,9 @@ static_assert(sizeof(struct ssi_socket_facts) == 120);
 
 /* For how many calls a TCP socket has room: one is answered, one is sent ahead, and the peer sends the others meanwhile. */
 #define CALLS_IN_WINDOW 4
+
+/* How long a call waits here for data, ms. Signals and a move of the caller are delayed by that. */
+#define SOON_MS 4
 
 /*
  * The family of a socket that another node can use through this one, 0 for any other. Some keep parts of their state in the memory
@@ -182,6 +186,24 @@ static long receive(struct socket *s, struct ssi_socket_call *c, void __user *sc
 	return r;
 }
 
+/*
+ * Like receive(), for a thread of the pool and a caller that would wait. If nothing is there, the next request of a busy peer is
+ * about to come. Waiting a moment for it here saves the caller two round trips.
+ */
+static long receive_soon(struct socket *s, struct ssi_socket_call *c)
+{
+	DEFINE_WAIT_FUNC(wait, woken_wake_function);
+	long r;
+
+	add_wait_queue(&s->wq.wait, &wait);
+	r = receive(s, c, NULL);
+	/* A signal means that the caller was killed. The data is left to others then. */
+	if (r == -EAGAIN && wait_woken(&wait, TASK_INTERRUPTIBLE, msecs_to_jiffies(SOON_MS) + 1) && !signal_pending(current))
+		r = receive(s, c, NULL);
+	remove_wait_queue(&s->wq.wait, &wait);
+	return r;
+}
+
 /* `umask` is that of the caller. Only a deputy, which has its own, may have another one. */
 static long bind(struct socket *s, struct sockaddr_unsized *name, u32 bytes, int umask)
 {
@@ -297,7 +319,7 @@ static long carry_out(struct file *f, struct ssi_socket_call *c, u64 scratch, st
 		c->name_bytes = c->data_bytes = c->control_bytes = 0;
 		break;
 	case SSI_SOCKET_RECEIVE:
-		r = receive(s, c, room);
+		r = c->option && !room ? receive_soon(s, c) : receive(s, c, room);
 		break;
 	case SSI_SOCKET_BIND:
 		r = bind(s, name, given, scratch ? c->flags : current_umask());

@@ -58,7 +58,7 @@ unaligned! {
         pub op: U32,
         /// `MSG_` flags, a level of options, or a plain argument.
         pub flags: U32,
-        /// A socket option, or the number of an ioctl.
+        /// A socket option, the number of an ioctl, or whether a receiver would wait for data.
         pub option: U32,
         /// Length of the name that follows.
         pub name_bytes: U32,
