@@ -11,7 +11,7 @@
 #include <sys/socket.h>
 #include <sys/stat.h>
 
-enum { MOST = 4 };
+enum { MOST = 4, MANY = 100 };
 
 union control {
 	struct cmsghdr head;
@@ -94,7 +94,7 @@ static void moves(void)
 {
 	int stream[2], messages[2], inner[2], pipes[2], got[MOST];
 	int held = eventfd(0, EFD_NONBLOCK), event = eventfd(5, EFD_NONBLOCK), memory = digits(memfd_create("queued", 0));
-	char name[PATH_MAX];
+	char name[PATH_MAX], text[16];
 	int file;
 
 	/* All machines of a test have this directory. */
@@ -107,6 +107,10 @@ static void moves(void)
 	put(stream[0], "pipe", &pipes[1], 1);
 	put(stream[0], "three", (int[]){ file, held, memory }, 3);
 	same(write(stream[0], "end", 3), 3);
+	for (int k = 0; k < MANY; k++) {
+		snprintf(text, sizeof(text), "%d", k);
+		put(stream[1], text, (int[]){ held, held }, 1 + k % 2);
+	}
 	/* A socket waits in another one, and its peer is closed. */
 	put(inner[0], "inner", &event, 1);
 	put(messages[0], "", &inner[1], 1);
@@ -122,6 +126,11 @@ static void moves(void)
 	must_count(got[1], 7);
 	must_read(got[2], "23456789");
 	get(stream[1], 32, "end", got, 0);
+	for (int k = 0; k < MANY; k++) {
+		snprintf(text, sizeof(text), "%d", k);
+		get(stream[0], 32, text, got, 1 + k % 2);
+		must(close(got[0]) == 0 && (k % 2 == 0 || close(got[1]) == 0));
+	}
 	get(messages[1], 32, "", got, 1);
 	same(fcntl(got[0], F_GETFL) & O_NONBLOCK, 0);
 	get(got[0], 32, "inner", got, 1);

@@ -348,6 +348,7 @@ impl OwnFiles {
             };
             file(&record, &o.state)?;
         }
+        let names = self.names()?;
         for (k, o) in self.open.iter().enumerate() {
             // A terminal may be open several times. Its input is there once.
             let is_same = |earlier: &Open| earlier.number == o.number;
@@ -368,7 +369,7 @@ impl OwnFiles {
                 data(&head, bytes)
             };
             let written = match o.file.has_queued_files() {
-                true => self.write_queue(&o.file, &mut part),
+                true => queued::write_queue(&o.file, &names, &mut part),
                 false => kinds::of(o.kind).contents(&o.file, o.own.bytes, &mut part),
             };
             written.map_err(|e| o.refusal(e))?;

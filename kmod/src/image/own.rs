@@ -4,6 +4,9 @@
 
 use crate::formats::{aligned, numbered};
 
+/// Maximum number of files that wait in all unix sockets of the processes.
+pub const MAX_QUEUED_FILES: usize = 4096;
+
 numbered! {
     /// The kind of a file that the target creates anew.
     pub enum OwnKind: u32 {

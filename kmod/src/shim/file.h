@@ -83,6 +83,16 @@ struct ssi_socket_end {
 	u32 peer_pid, peer_uid, peer_gid, reserved;
 };
 
+/* sys::own::QueueSize */
+struct ssi_queue_size {
+	size_t messages, files, bytes;
+};
+
+/* sys::own::Message */
+struct ssi_message {
+	u32 bytes, files;
+};
+
 bool ssi_is_attached(struct file *f);
 void ssi_own_look(struct file *f, struct ssi_own *o);
 int ssi_pipe_peek(struct file *f, char *to, int max);
@@ -124,7 +134,7 @@ int ssi_socket_peek(struct file *f, u8 *to, int max);
 int ssi_socket_peek_from(struct file *f, s32 offset);
 int ssi_socket_send(struct file *f, const u8 *data, int n);
 bool ssi_socket_has_files(struct file *f);
-int ssi_socket_message(struct file *f, u32 index, u8 *to, int max, struct file **files, u32 *count);
+int ssi_socket_queue(struct file *f, struct ssi_queue_size *size, struct ssi_message *messages, struct file **files, u8 *data);
 int ssi_socket_send_files(struct file *f, const u8 *data, int n, const u32 *fds, u32 count);
 
 /* listener.c, and image::ListenerState */

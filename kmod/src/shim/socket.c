@@ -14,6 +14,8 @@
 #include "timeout.h"
 
 static_assert(sizeof(struct ssi_socket_end) == 64);
+static_assert(sizeof(struct ssi_queue_size) == 24);
+static_assert(sizeof(struct ssi_message) == 8);
 static_assert(SCM_MAX_FD == SSI_SOCKET_FILES);
 
 /* What a unix socket notes in each message: struct unix_skb_parms of net/unix/af_unix.h, which modules cannot include. */
@@ -250,36 +252,56 @@ bool ssi_socket_has_files(struct file *f)
 	return sk && sk->sk_family == PF_UNIX && sk->sk_state != TCP_LISTEN && atomic_read(&unix_sk(sk)->scm_stat.nr_fds);
 }
 
+/* The caller has locked the queue, and there is room for all of it. */
+static int copy_queue(struct sk_buff_head *queue, struct ssi_message *messages, struct file **files, u8 *data)
+{
+	struct sk_buff *skb;
+
+	skb_queue_walk(queue, skb) {
+		const struct message_notes *notes = (const void *)skb->cb;
+		const struct ssi_message one = { skb->len - notes->consumed, notes->fp ? notes->fp->count : 0 };
+
+		if (data && one.bytes) {
+			if (skb_copy_bits(skb, notes->consumed, data, one.bytes))
+				return -EFAULT;
+			data += one.bytes;
+		}
+		for (u32 k = 0; k < one.files; k++)
+			*files++ = get_file(notes->fp->fp[k]);
+		*messages++ = one;
+	}
+	return 0;
+}
+
 /*
- * Looks at a message of such a socket, and leaves it there. Copies at most `max` bytes of it, and takes references to its `count`
- * files, of which there are at most SCM_MAX_FD. Returns its length; ENODATA after the last one; EBUSY while somebody reads.
+ * Looks at all messages of such a socket, and leaves them there. Takes references to their files, and copies their data unless
+ * `data` is NULL. `size` says how much room there is, and gets the size of the queue. Returns ENOSPC and takes nothing if the
+ * room is too small; EBUSY while somebody reads.
  */
-int ssi_socket_message(struct file *f, u32 index, u8 *to, int max, struct file **files, u32 *count)
+int ssi_socket_queue(struct file *f, struct ssi_queue_size *size, struct ssi_message *messages, struct file **files, u8 *data)
 {
 	struct sock *sk = sock_from_file(f)->sk;
+	const struct ssi_queue_size room = *size;
 	struct sk_buff *skb;
-	int r = -ENODATA;
+	int r = -ENOSPC;
 
-	*count = 0;
 	/* Then the layout of the notes is not known. */
 	if (IS_ENABLED(CONFIG_RANDSTRUCT))
 		return -EOPNOTSUPP;
 	/* The reader of a stream takes the files of a message that is still in the queue. */
 	if (!mutex_trylock(&unix_sk(sk)->iolock))
 		return -EBUSY;
+	*size = (struct ssi_queue_size){};
 	spin_lock(&sk->sk_receive_queue.lock);
 	skb_queue_walk(&sk->sk_receive_queue, skb) {
 		const struct message_notes *notes = (const void *)skb->cb;
 
-		if (index--)
-			continue;
-		r = skb->len - notes->consumed;
-		if (r && max && skb_copy_bits(skb, notes->consumed, to, min(r, max)))
-			r = -EFAULT;
-		for (; r >= 0 && notes->fp && (int)*count < notes->fp->count; ++*count)
-			files[*count] = get_file(notes->fp->fp[*count]);
-		break;
+		size->messages++;
+		size->files += notes->fp ? notes->fp->count : 0;
+		size->bytes += data ? skb->len - notes->consumed : 0;
 	}
+	if (size->messages <= room.messages && size->files <= room.files && size->bytes <= room.bytes)
+		r = copy_queue(&sk->sk_receive_queue, messages, files, data);
 	spin_unlock(&sk->sk_receive_queue.lock);
 	mutex_unlock(&unix_sk(sk)->iolock);
 	return r;

@@ -4,10 +4,9 @@
 
 use super::file::{length, zero_ended, Held, RawFile};
 use super::mm::FileRef;
-use super::socket::MAX_PASSED;
-use crate::image::{EpollEntry, OwnKind, SocketEnd};
+use crate::image::{EpollEntry, OwnKind, SocketEnd, MAX_QUEUED_FILES};
 use crate::sys::prelude::*;
-use core::ptr::NonNull;
+use core::ptr::{null_mut, NonNull};
 use kernel::bindings;
 use kernel::error::to_result;
 
@@ -60,6 +59,43 @@ impl Inode {
     }
 }
 
+/// Maximum number of messages in a socket in which files wait.
+const MAX_MESSAGES: usize = 4096;
+/// Maximum size of their data. A sender may exceed its buffer, `SSI_SOCKET_BYTES` at most, by one message.
+const MAX_QUEUED_BYTES: usize = 64 << 20;
+
+/// How much waits in a unix socket: struct ssi_queue_size of the C side.
+#[repr(C)]
+#[derive(Default)]
+struct QueueSize {
+    messages: usize,
+    files: usize,
+    bytes: usize,
+}
+const _: () = assert!(size_of::<QueueSize>() == 24);
+
+/// A message that waits in a unix socket: struct ssi_message of the C side.
+#[repr(C)]
+#[derive(Clone, Copy, Default)]
+pub struct Message {
+    /// Length of its data.
+    pub bytes: u32,
+    /// Number of its files.
+    pub files: u32,
+}
+const _: () = assert!(size_of::<Message>() == 8);
+
+/// What waits in a unix socket.
+#[derive(Default)]
+pub struct Queued {
+    /// The messages, the oldest first.
+    pub messages: KVVec<Message>,
+    /// Their files, in the same order.
+    pub files: KVVec<Held>,
+    /// Their data, in the same order, if they were asked for.
+    pub data: KVVec<u8>,
+}
+
 #[allow(
     improper_ctypes,
     reason = "only pointers to them cross, and their layout is bindgen's"
@@ -92,13 +128,12 @@ unsafe extern "C" {
     fn ssi_socket_peek_from(f: *mut RawFile, offset: i32) -> c_int;
     fn ssi_socket_send(f: *mut RawFile, data: *const u8, n: c_int) -> c_int;
     fn ssi_socket_has_files(f: *mut RawFile) -> bool;
-    fn ssi_socket_message(
+    fn ssi_socket_queue(
         f: *mut RawFile,
-        index: u32,
-        to: *mut u8,
-        max: c_int,
+        size: *mut QueueSize,
+        messages: *mut Message,
         files: *mut *mut RawFile,
-        count: *mut u32,
+        data: *mut u8,
     ) -> c_int;
     fn ssi_socket_send_files(
         f: *mut RawFile,
@@ -285,42 +320,58 @@ impl Held {
         unsafe { ssi_socket_has_files(self.raw()) }
     }
 
-    /// The length and the files of a message that waits in such a socket, and stays there. `to` gets its first bytes. `None`
-    /// after the last message, and for any other file.
+    /// The messages that wait in such a socket, and stay there. Any other file has none.
     ///
     /// # Errors
-    /// `EBUSY` while somebody reads; `EOPNOTSUPP` when this kernel does not show it; `ENOMEM`.
-    pub fn queued(&self, index: u32, to: &mut [u8]) -> Result<Option<(usize, KVVec<Held>)>> {
+    /// `EBUSY` while somebody reads, or keeps writing; `EOPNOTSUPP` when this kernel does not show them; `E2BIG`; `ENOMEM`.
+    #[inline(never)]
+    pub fn queued(&self, with_data: bool) -> Result<Queued> {
+        /// The first attempt only finds the size. The queue may grow before the next one.
+        const ATTEMPTS: u32 = 4;
         if !self.has_queued_files() {
-            return Ok(None);
+            return Ok(Queued::default());
         }
-        let mut raw = KVec::from_elem(core::ptr::null_mut::<RawFile>(), MAX_PASSED, GFP_KERNEL)?;
-        let mut files = KVVec::with_capacity(MAX_PASSED, GFP_KERNEL)?;
-        let (max, mut count) = (c_int::try_from(to.len()).map_err(|_| E2BIG)?, 0u32);
-        // SAFETY: The file is a unix socket; the buffer has the length given; there is room for the files of any message.
-        let n = unsafe {
-            ssi_socket_message(
-                self.raw(),
-                index,
-                to.as_mut_ptr(),
-                max,
-                raw.as_mut_ptr(),
-                &mut count,
-            )
-        };
-        for f in raw
-            .iter()
-            .take(count as usize)
-            .copied()
-            .filter_map(NonNull::new)
-        {
-            // SAFETY: The reference is ours.
-            files.push(unsafe { Self::from_raw(f) }, GFP_KERNEL)?;
+        let mut size = QueueSize::default();
+        for _ in 0..ATTEMPTS {
+            let mut messages = KVVec::from_elem(Message::default(), size.messages, GFP_KERNEL)?;
+            let mut raw = KVVec::from_elem(null_mut::<RawFile>(), size.files, GFP_KERNEL)?;
+            let mut files = KVVec::with_capacity(size.files, GFP_KERNEL)?;
+            let mut data = KVVec::<u8>::of_zeros(size.bytes)?;
+            let to = if with_data {
+                data.as_mut_ptr()
+            } else {
+                null_mut()
+            };
+            // SAFETY: The file is a unix socket, and the three buffers have the room that `size` says.
+            let done = to_result(unsafe {
+                ssi_socket_queue(
+                    self.raw(),
+                    &mut size,
+                    messages.as_mut_ptr(),
+                    raw.as_mut_ptr(),
+                    to,
+                )
+            });
+            for f in raw.iter().copied().filter_map(NonNull::new) {
+                // SAFETY: The reference is ours.
+                files.push(unsafe { Self::from_raw(f) }, GFP_KERNEL)?;
+            }
+            if done != Err(ENOSPC) {
+                messages.truncate(size.messages);
+                return done.map(|()| Queued {
+                    messages,
+                    files,
+                    data,
+                });
+            }
+            if size.messages > MAX_MESSAGES
+                || size.files > MAX_QUEUED_FILES
+                || size.bytes > MAX_QUEUED_BYTES
+            {
+                return Err(E2BIG);
+            }
         }
-        match length(n as isize) {
-            Err(e) if e == ENODATA => Ok(None),
-            n => Ok(Some((n?, files))),
-        }
+        Err(EBUSY)
     }
 
     /// The same file for mappings.
@@ -382,7 +433,7 @@ impl<'a> Socket<'a> {
     /// # Errors
     /// The errors of socketpair(2).
     pub fn pair(kind: u32) -> Result<[Held; 2]> {
-        let mut ends = [core::ptr::null_mut(); 2];
+        let mut ends = [null_mut(); 2];
         let kind = c_int::try_from(kind).map_err(|_| EINVAL)?;
         // SAFETY: There is room for two files.
         to_result(unsafe { ssi_socket_pair(kind, ends.as_mut_ptr()) })?;

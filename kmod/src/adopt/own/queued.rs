@@ -4,16 +4,13 @@
 
 use super::OwnFiles;
 use crate::files::own::Creator;
-use crate::image::{OwnData, OwnKind, QueuedFile};
+use crate::image::{OwnData, OwnKind, QueuedFile, MAX_QUEUED_FILES};
 use crate::proto::file::flag;
 use crate::sys::own::Socket;
 use crate::sys::prelude::*;
 use crate::sys::socket::MAX_PASSED;
 use crate::sys::task;
 use zerocopy::FromBytes;
-
-/// Maximum number of files that wait in all sockets.
-const MAX_QUEUED: usize = 4096;
 
 impl OwnFiles {
     /// Whether this is a message of a socket that comes with files.
@@ -31,7 +28,7 @@ impl OwnFiles {
         let mut files = KVVec::new();
         for _ in 0..head.offset {
             let (one, rest) = QueuedFile::read_from_prefix(body).map_err(|_| EBADMSG)?;
-            if files.len() >= MAX_PASSED || self.queued.len() >= MAX_QUEUED {
+            if files.len() >= MAX_PASSED || self.queued.len() >= MAX_QUEUED_FILES {
                 return Err(EBADMSG);
             }
             let end = self.ends.get(&one.number).ok_or(EBADMSG)?;

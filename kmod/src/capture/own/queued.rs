@@ -5,10 +5,10 @@
 //! They count like descriptors if the socket moves, and the socket moves only if all of them do. So the search first assumes
 //! that all such sockets move, and is repeated without those for which that was wrong.
 
-use super::{Found, Judged, Open, OwnFiles, Refusal};
+use super::{Found, Judged, Names, Open, Refusal};
 use crate::files::can_be_received;
 use crate::files::own::Part;
-use crate::image::{OwnKind, QueuedFile};
+use crate::image::{OwnKind, QueuedFile, MAX_QUEUED_FILES};
 use crate::proto::file::MAX_PATH_BYTES;
 use crate::proto::uapi::Reason;
 use crate::sys::file::{Facts, Held};
@@ -18,10 +18,6 @@ use zerocopy::IntoBytes;
 
 /// Maximum number of searches.
 pub(super) const ROUNDS: u32 = 8;
-/// Maximum number of messages in a socket in which files wait.
-const MAX_MESSAGES: u32 = 4096;
-/// Maximum number of files that wait in all sockets.
-const MAX_QUEUED: usize = 4096;
 
 /// A file that waits in a socket, both by [`Held::identity`]. A reference would look like that of another process.
 struct Waiting {
@@ -35,26 +31,9 @@ struct Waiting {
 #[derive(Default)]
 pub(super) struct Queues {
     /// Those that stay here, by [`Held::identity`].
-    staying: KVVec<usize>,
+    staying: RBTree<usize, ()>,
     /// The files in the others.
     waiting: KVVec<Waiting>,
-}
-
-/// The files of all messages in a socket.
-fn files_in(socket: &Held) -> Result<KVVec<Held>> {
-    let mut all = KVVec::new();
-    for index in 0..=MAX_MESSAGES {
-        let Some((_, files)) = socket.queued(index, &mut [])? else {
-            return Ok(all);
-        };
-        if all.len() + files.len() > MAX_QUEUED {
-            break;
-        }
-        for file in files {
-            all.push(file, GFP_KERNEL)?;
-        }
-    }
-    Err(E2BIG)
 }
 
 fn facts_of(file: &Held) -> Result<Facts> {
@@ -89,7 +68,7 @@ fn refusal(pid: u32, fd: u32) -> Refusal {
 impl Queues {
     /// Whether this is a socket that stays because of the files in it.
     pub(super) fn stays(&self, file: &Held) -> bool {
-        self.staying.contains(&file.identity())
+        self.staying.get(&file.identity()).is_some()
     }
 
     /// Adds the files that wait in the sockets among `found`, also in sockets that wait themselves. `places` says where each
@@ -108,9 +87,9 @@ impl Queues {
         while let Some(f) = found.get(next) {
             next += 1;
             let (socket, pid, fd, stays) = (f.file.identity(), f.pid, f.fd, self.stays(&f.file));
-            let files = match files_in(&f.file) {
+            let files = match f.file.queued(false) {
                 Err(e) if e == EBUSY || e == EOPNOTSUPP => return Err(refusal(pid, fd)),
-                files => files?,
+                queued => queued?.files,
             };
             for file in files {
                 if stays {
@@ -119,7 +98,7 @@ impl Queues {
                     }
                     continue;
                 }
-                if self.waiting.len() >= MAX_QUEUED {
+                if self.waiting.len() >= MAX_QUEUED_FILES {
                     return Err(E2BIG.into());
                 }
                 let place = places.get(&file.identity()).copied().unwrap_or(found.len());
@@ -152,44 +131,51 @@ impl Queues {
     /// `ENOMEM`.
     #[inline(never)]
     pub(super) fn settle(&mut self, open: &[Open]) -> Result<bool> {
-        let before = self.staying.len();
-        let find = |identity: usize| open.iter().find(|o| o.file.identity() == identity);
+        if self.waiting.is_empty() {
+            return Ok(true);
+        }
+        let mut moving = RBTree::<usize, &Open>::new();
+        for o in open {
+            moving.try_create_and_insert(o.file.identity(), o, GFP_KERNEL)?;
+        }
+        let mut all_move = true;
         for w in &self.waiting {
-            let moves = find(w.socket).is_some_and(|o| o.kind == OwnKind::Socket)
-                && find(w.file).is_some_and(|o| can_wait(o, w.is_open));
-            if !moves && !self.staying.contains(&w.socket) {
-                self.staying.push(w.socket, GFP_KERNEL)?;
+            let moves = moving
+                .get(&w.socket)
+                .is_some_and(|o| o.kind == OwnKind::Socket)
+                && moving.get(&w.file).is_some_and(|o| can_wait(o, w.is_open));
+            if !moves {
+                self.staying
+                    .try_create_and_insert(w.socket, (), GFP_KERNEL)?;
+                all_move = false;
             }
         }
-        Ok(self.staying.len() == before)
+        Ok(all_move)
     }
 }
 
-impl OwnFiles {
-    /// Passes each message of a socket in which files wait to `part`: the number of its files, their records and its data. The
-    /// messages of a stream are not joined, because its reader gets the files with the first byte of their message.
-    #[inline(never)]
-    pub(super) fn write_queue(&self, socket: &Held, part: Part<'_>) -> Result {
-        for index in 0..=MAX_MESSAGES {
-            let Some((bytes, files)) = socket.queued(index, &mut [])? else {
-                return Ok(());
+/// Passes each message of a socket in which files wait to `part`: the number of its files, their records and its data. The
+/// messages of a stream are not joined, because its reader gets the files with the first byte of their message.
+#[inline(never)]
+pub(super) fn write_queue(socket: &Held, names: &Names, part: Part<'_>) -> Result {
+    let queued = socket.queued(true)?;
+    let (mut files, mut data) = (queued.files.iter(), queued.data.as_slice());
+    for message in &queued.messages {
+        let mut body = KVVec::<u8>::new();
+        for file in files.by_ref().take(message.files as usize) {
+            let record = QueuedFile {
+                number: names.find(file).ok_or(EOPNOTSUPP)?,
+                flags: file.flags(),
+                pos: facts_of(file)?.pos,
             };
-            let mut body = KVVec::<u8>::new();
-            for file in &files {
-                let is_it = |o: &&Open| o.file.identity() == file.identity();
-                let record = QueuedFile {
-                    number: self.open.iter().find(is_it).ok_or(EOPNOTSUPP)?.number,
-                    flags: file.flags(),
-                    pos: facts_of(file)?.pos,
-                };
-                body.extend_from_slice(record.as_bytes(), GFP_KERNEL)?;
-            }
-            let start = body.len();
-            body.pad_to(start + bytes)?;
-            let data = body.get_mut(start..).ok_or(EINVAL)?;
-            socket.queued(index, data)?.ok_or(EOPNOTSUPP)?;
-            part(files.len() as u64, &body)?;
+            body.extend_from_slice(record.as_bytes(), GFP_KERNEL)?;
         }
-        Err(E2BIG)
+        let (bytes, rest) = data
+            .split_at_checked(message.bytes as usize)
+            .ok_or(EINVAL)?;
+        body.extend_from_slice(bytes, GFP_KERNEL)?;
+        part(message.files.into(), &body)?;
+        data = rest;
     }
+    Ok(())
 }
