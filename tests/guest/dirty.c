@@ -2,6 +2,7 @@
 //
 // dirty DIRECTORY   has the same data in two files there, and never syncs them: `written` gets them by write(), `mapped`
 //                   through a shared mapping. At each of three words it checks both, and then replaces and extends them
+// dirty DIRECTORY FILE   opens the file. When told, it writes to it, and expects close() to report that the server refuses that
 
 #include "guest.h"
 #include <sys/mman.h>
@@ -10,13 +11,28 @@
 /* No multiple of a page, so that a round continues the last page of the one before. */
 #define PART 50000
 
+static void refused(const char *name)
+{
+	int fd = open(name, O_WRONLY);
+
+	must(fd >= 0);
+	ready();
+	tell_wait();
+	same(write(fd, "lost", 4), 4);
+	same(close(fd), -1);
+	same(errno, EACCES);
+	passed();
+}
+
 int main(int argc, char **argv)
 {
 	static char data[ROUNDS * PART];
 	int written, mapped;
 	char *map;
 
-	must(argc == 2 && chdir(argv[1]) == 0);
+	must(argc >= 2 && chdir(argv[1]) == 0);
+	if (argc == 3)
+		refused(argv[2]);
 	must((written = open("written", O_RDWR | O_CREAT | O_EXCL, 0644)) >= 0);
 	must((mapped = open("mapped", O_RDWR | O_CREAT | O_EXCL, 0644)) >= 0);
 	must(ftruncate(mapped, sizeof(data)) == 0);

@@ -74,6 +74,8 @@ pub mod since {
     pub const ENDED_MAIN: u16 = 6;
     /// The home of a file changes its lease.
     pub const LEASES: u16 = 6;
+    /// The home of a file flushes it when a descriptor is closed.
+    pub const FLUSH: u16 = 6;
     /// Processes do without their home.
     pub const DETACHED: u16 = 6;
     /// Nodes share segments, and processes move with them.

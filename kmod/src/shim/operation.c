@@ -90,6 +90,12 @@ int ssi_file_fsync(struct file *f, s64 start, s64 end, int datasync)
 	return vfs_fsync_range(f, start, end, datasync);
 }
 
+/* Without an owner, so that no file system ends locks. */
+int ssi_file_flush(struct file *f)
+{
+	return f->f_op->flush ? f->f_op->flush(f, NULL) : 0;
+}
+
 int ssi_file_fallocate(struct file *f, int mode, s64 offset, s64 len)
 {
 	return vfs_fallocate(f, mode, offset, len);

@@ -133,8 +133,7 @@ static int proxy_lock(struct file *f, int cmd, struct file_lock *fl)
 /* A descriptor is being closed. */
 static int proxy_flush(struct file *f, fl_owner_t id)
 {
-	ssi_rs_file_flush(f->private_data, f, file_count(f) == 1);
-	return 0;
+	return ssi_rs_file_flush(f->private_data, f, file_count(f) == 1);
 }
 
 void ssi_show_node(struct seq_file *m, void *proxy)

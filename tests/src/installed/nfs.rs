@@ -32,6 +32,7 @@ pub(super) fn at_work(cluster: &Cluster) -> Result<()> {
     installed(cluster)?;
     ok(cluster.exec_as_user(N1, &["mkdir", "-m", "755", PLACE], TYPED)?)?;
     dirty(cluster).context("with data that are not written back")?;
+    refused(cluster).context("with data that the server refuses")?;
     builds(cluster).context("with a compiler")?;
     cluster.sh(SERVER, &format!("rm -r {PLACE}")).map(drop)
 }
@@ -52,6 +53,21 @@ fn dirty(cluster: &Cluster) -> Result<()> {
         )?;
         Ok((!said.is_empty()).then_some(said))
     })
+}
+
+/// close(2) of a forwarded file sends the data to the server, and reports its error.
+fn refused(cluster: &Cluster) -> Result<()> {
+    let file = format!("{PLACE}/refused");
+    // Because of this other writer, the file stays open on n1.
+    let holds = r#"exec 3>"$0"; echo OPEN; until [ -e $GO.1 ]; do sleep 0.2; done; exit 33"#;
+    let mut other = Proc::start(cluster, &Start::system(&["sh", "-c", holds, &file]))?;
+    other.wait_line("OPEN", SOON)?;
+    let mut proc = Proc::start(cluster, &Start::guest(&format!("dirty {PLACE} refused")))?;
+    proc.ready()?;
+    hop(&proc, "dirty", Doing::Sleeping, N2)?;
+    cluster.sh(SERVER, &format!("chown root {file} && chmod 600 {file}"))?;
+    proc.must_pass()?;
+    other.must_pass()
 }
 
 /// A shell moves with its compiler, there and back.

@@ -14,6 +14,7 @@ use crate::proto::file::{
 };
 use crate::proto::polls::Question;
 use crate::proto::wire::{self, since, Class};
+use crate::puppet::puppets;
 use crate::sys::file::{self, Forwarded, Held, Iter, PollHead};
 use crate::sys::prelude::*;
 use crate::sys::socket::FarCall;
@@ -52,6 +53,49 @@ impl Proxy {
         let a = self.ask_once(None, &OnSignal::WaitBriefly, o, wire::bytes(&*lock))?;
         *lock = Lock::read_from_bytes(a.data()).map_err(|_| EIO)?;
         Ok(())
+    }
+
+    /// After close(2), all clients of NFS must see what was written. The home closes its file only later, so it flushes it now.
+    fn flush_at_home(&self) -> Result {
+        if self.kind.is_stream() || !self.written.load(Relaxed) {
+            return Ok(());
+        }
+        // A puppet closes descriptors while its process moves, and must not wait. The process still has the file.
+        let is_puppet = puppets::get(task::tid().into()).is_some();
+        if is_puppet || !self.written.xchg(false, Relaxed) {
+            return Ok(());
+        }
+        if self.is_lost() {
+            return Err(EIO);
+        }
+        if link::version(self.home) < since::FLUSH {
+            return Ok(());
+        }
+        let on_signal = match task::exiting() {
+            true => OnSignal::WaitBriefly,
+            false => OnSignal::Wait,
+        };
+        self.ask(None, on_signal, |_| {}, &[], What::Flush)
+            .map(|_| ())
+    }
+
+    /// Ends the locks of the calling process, which has closed a descriptor: its last one here if `last`.
+    fn end_locks(&self, file: &Held, last: bool) {
+        // Not when the process has left: then its locks stay.
+        let process = processes::get(file::tgid().into());
+        let Some(process) = process.filter(|p| p.may_have_locks() && p.role().runs_here()) else {
+            return;
+        };
+        let fill = |o: &mut Op| o.arg = U64::new(last.into());
+        if !task::exiting() {
+            let _ = self.ask(Some(file), OnSignal::Wait, fill, &[], What::Unlock);
+        } else if last {
+            // The others end with its deputies. These may be stopped, and then nobody waits for them.
+            let done = self.ask(Some(file), OnSignal::WaitBriefly, fill, &[], What::Unlock);
+            if done.is_err() {
+                process.forget_locks();
+            }
+        }
     }
 }
 
@@ -252,36 +296,16 @@ impl Forwarded for Proxy {
             *lock = Lock::read_from_bytes(a.data()).map_err(|_| EIO)?;
         } else if lock.owner.get() == Lock::OF_PROCESS && !file.has_descriptor() {
             // Another thread has closed the file while this one waited. The kernel fails the call.
-            self.flush(file, false);
+            self.end_locks(file, false);
         }
         Ok(())
     }
 
-    fn flush(&self, file: &Held, last: bool) {
-        if !self.kind.is_stream() && self.written.xchg(false, Relaxed) {
-            // After close(2), all clients of NFS must see the data, but the home closes its file only later. stat(2) makes such a
-            // file system write them to its server, and costs the others nothing.
-            let on_signal = match task::exiting() {
-                true => OnSignal::WaitBriefly,
-                false => OnSignal::Wait,
-            };
-            let _ = self.ask(None, on_signal, |_| {}, &[], What::Getattr);
-        }
-        // Not when the process has left: then its locks stay.
-        let process = processes::get(file::tgid().into());
-        let Some(process) = process.filter(|p| p.may_have_locks() && p.role().runs_here()) else {
-            return;
-        };
-        let fill = |o: &mut Op| o.arg = U64::new(last.into());
-        if !task::exiting() {
-            let _ = self.ask(Some(file), OnSignal::Wait, fill, &[], What::Unlock);
-        } else if last {
-            // The others end with its deputies. These may be stopped, and then nobody waits for them.
-            let done = self.ask(Some(file), OnSignal::WaitBriefly, fill, &[], What::Unlock);
-            if done.is_err() {
-                process.forget_locks();
-            }
-        }
+    fn flush(&self, file: &Held, last: bool) -> Result {
+        // First the data: whoever gets a lock next must see them.
+        let flushed = self.flush_at_home();
+        self.end_locks(file, last);
+        flushed
     }
 
     fn getattr(&self) -> Result<Attr> {

@@ -42,7 +42,7 @@ pub struct Proxy {
     dead: Atomic<bool>,
     /// Whether it may have locks.
     locked: Atomic<bool>,
-    /// Whether it was written to since a descriptor of it was closed last.
+    /// Whether it may have been written to since a descriptor of it was closed last.
     pub(super) written: Atomic<bool>,
     /// Where tasks wait that poll the file.
     #[pin]
@@ -105,6 +105,8 @@ impl Proxy {
         kind: &'static dyn kinds::Kind,
         flags: u32,
     ) -> Result<Arc<Self>> {
+        // Its process may have written to it on another node.
+        let may_be_written = kind.number() == FileKind::Regular && flags & flag::ACCMODE != 0;
         let p = Arc::pin_init(
             pin_init!(Self {
                 id,
@@ -113,7 +115,7 @@ impl Proxy {
                 synced: Atomic::new(flags & flag::SETTABLE),
                 dead: Atomic::new(false),
                 locked: Atomic::new(false),
-                written: Atomic::new(false),
+                written: Atomic::new(may_be_written),
                 poll_head <- PollHead::new(),
                 left_polls <- new_spinlock!(LeftPolls::default()),
                 poll_turn <- WaitQueue::new(),

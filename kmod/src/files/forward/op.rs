@@ -487,6 +487,7 @@ impl Operation {
             What::Ioctl => self.ioctl(f, puppet),
             What::Seek => Outcome::number(f.seek(offset, i32::try_from(arg).map_err(|_| EINVAL)?)?),
             What::Getattr => Outcome::with(0, wire::bytes(&f.getattr()?)),
+            What::Flush => f.flush().and_then(|()| Outcome::number(0)),
             What::Fsync => {
                 let end = i64::try_from(arg).map_err(|_| EINVAL)?;
                 f.fsync(offset, end, how & Op::DATASYNC != 0)?;

@@ -58,6 +58,9 @@ numbered! {
         /// `fcntl` with the command `arg` for a lease, whose type is in `len`. The signal about it and the descriptor of the caller are
         /// in the upper and the lower half of `offset`. Reply: its result. Only for nodes whose families move.
         Lease = 24,
+        /// Have the file system do what it does at `close`, and leave the file open: NFS writes the data to its server. Only for
+        /// nodes whose families move.
+        Flush = 25,
     }
 }
 

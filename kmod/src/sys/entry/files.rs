@@ -121,10 +121,10 @@ extern "C" fn ssi_rs_file_lock(proxy: *mut c_void, f: *mut RawFile, l: *mut Lock
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_flush(proxy: *mut c_void, f: *mut RawFile, last: c_int) {
+extern "C" fn ssi_rs_file_flush(proxy: *mut c_void, f: *mut RawFile, last: c_int) -> c_int {
     // SAFETY: The shim passes a file with its proxy, and holds both during the call.
     let (proxy, file) = unsafe { (borrow(proxy), Held::lent(f)) };
-    proxy.flush(&file, last != 0);
+    errno(proxy.flush(&file, last != 0))
 }
 
 #[no_mangle]

@@ -52,8 +52,8 @@ pub trait Forwarded: Send + Sync {
     fn fallocate(&self, file: &Held, mode: i32, offset: i64, len: i64) -> Result;
     /// flock(2) and the locks of fcntl(2).
     fn lock(&self, file: &Held, lock: &mut Lock) -> Result;
-    /// The caller is closing a descriptor, which is the last one here if `last`.
-    fn flush(&self, file: &Held, last: bool);
+    /// The caller is closing a descriptor, which is the last one here if `last`. close(2) returns the error.
+    fn flush(&self, file: &Held, last: bool) -> Result;
     /// stat(2).
     fn getattr(&self) -> Result<Attr>;
     /// chmod(2), chown(2), utimensat(2), ftruncate(2).

@@ -23,6 +23,7 @@ unsafe extern "C" {
         -> isize;
     fn ssi_file_seek(f: *mut RawFile, offset: i64, whence: c_int) -> i64;
     fn ssi_file_fsync(f: *mut RawFile, start: i64, end: i64, datasync: c_int) -> c_int;
+    fn ssi_file_flush(f: *mut RawFile) -> c_int;
     fn ssi_file_fallocate(f: *mut RawFile, mode: c_int, offset: i64, len: i64) -> c_int;
     fn ssi_file_getattr(f: *mut RawFile, a: *mut Attr) -> c_int;
     fn ssi_file_setattr(f: *mut RawFile, a: *const SetAttr) -> c_int;
@@ -79,6 +80,12 @@ impl Held {
     pub fn fsync(&self, start: i64, end: i64, datasync: bool) -> Result {
         // SAFETY: The file is referenced.
         to_result(unsafe { ssi_file_fsync(self.raw(), start, end, datasync.into()) })
+    }
+
+    /// Has the file system do what it does at close(2). The file stays open, and keeps its locks.
+    pub fn flush(&self) -> Result {
+        // SAFETY: The file is referenced.
+        to_result(unsafe { ssi_file_flush(self.raw()) })
     }
 
     /// See fallocate(2).
