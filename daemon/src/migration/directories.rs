@@ -106,11 +106,28 @@ fn must_reach(needed: Directories, mounts: Option<&GuestMounts>) -> Result<(), F
         gid: needed.fsgid,
         groups: needed.groups,
     };
-    let place = |path: &[u8]| match mounts {
+    as_user(&user, || {
+        must_exist(&needed.paths, |path| place(mounts, path))
+    })
+}
+
+/// Where this daemon finds a path of a process that has these mounts, or else those of the machine.
+pub fn place(mounts: Option<&GuestMounts>, path: &[u8]) -> PathBuf {
+    match mounts {
         Some(mounts) => mounts.on_machine(&proc::path(path)),
         None => proc::path(path),
-    };
-    sys::opening_as(&user, || must_exist(&needed.paths, place)).unwrap_or_else(|e| {
+    }
+}
+
+/// Calls `look` on this thread with the rights that a process has to files.
+///
+/// # Errors
+/// Those of `look`, and a refusal if the thread cannot get these rights.
+pub fn as_user<R>(
+    user: &FileUser,
+    look: impl FnOnce() -> Result<R, Failure>,
+) -> Result<R, Failure> {
+    sys::opening_as(user, look).unwrap_or_else(|e| {
         let text = format!("cannot act as the user of the process: {e}");
         Err(Failure::refused(Reason::TargetRefused, text))
     })

@@ -31,7 +31,7 @@ use crate::migration::stub::{self, NewStub, Stubs};
 use crate::module::Kmod;
 use crate::process::clocks::Clocks;
 use crate::process::proc;
-use crate::sys::{self, FileUser};
+use crate::sys::FileUser;
 use crate::transport::messages::{self, Prepare, Prepared};
 
 /// A process that has not arrived by then does not arrive any more. Longer than the source waits for the end of a move.
@@ -148,20 +148,11 @@ impl IncomingMigrations {
         let (marks, mounted) = self
             .file_hashes
             .job(move |reading| {
-                let marks = sys::opening_as(&user, || {
-                    let place = |path: &[u8]| match (&own_root, &seen) {
-                        (Some(root), _) => {
-                            proc::path(&[root.as_os_str().as_encoded_bytes(), path].concat())
-                        }
-                        (None, Some(mounts)) => mounts.on_machine(&proc::path(path)),
-                        (None, None) => proc::path(path),
-                    };
-                    look(reading, &files, &dirs, place)
-                });
-                let marks = marks.unwrap_or_else(|e| {
-                    let text = format!("cannot act as the user of the process: {e}");
-                    Err(Failure::refused(Reason::TargetRefused, text))
-                });
+                let place = |path: &[u8]| match &own_root {
+                    Some(root) => proc::path(&[root.as_os_str().as_encoded_bytes(), path].concat()),
+                    None => directories::place(seen.as_ref(), path),
+                };
+                let marks = directories::as_user(&user, || look(reading, &files, &dirs, place));
                 marks.map(|marks| (marks, shared_mounts::are_here(&mounts)))
             })
             .await
