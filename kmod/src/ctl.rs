@@ -216,8 +216,11 @@ pub fn handle(req: &Request<'_>) -> Result {
         }
         Cmd::Stat => answer(req, |w| {
             w.bytes(Attr::Stats, stat::all().as_bytes())?;
-            // First these: a segment whose last user ends meanwhile is then in at least one of the two counts.
-            w.u32(Attr::PinnedSegments, segments::pinned())?;
+            // Only on request, because it searches the pages of all segments. And first: a segment whose last user ends
+            // meanwhile is then in at least one of the two counts.
+            if a.get(Attr::KeptOpenSegments).is_some() {
+                w.u32(Attr::KeptOpenSegments, segments::kept_open())?;
+            }
             let leaving = segments::leaving().saturating_add(source::leaving_files());
             w.u32(Attr::LeavingSegments, leaving)
         }),

@@ -58,15 +58,15 @@ impl Cluster {
         let mut gone = BTreeSet::new();
         for _ in 0..LOOKS {
             wait_for(MEMORY_IN, || self.memory_needed()).await?;
-            let unpinned = wait_for(CLOSED_IN, || self.segments_pinned()).await;
+            let closed = wait_for(CLOSED_IN, || self.segments_kept_open()).await;
             self.wait_for_segments().await?;
             // A segment that was opened meanwhile has stopped leaving.
-            let unpinned = unpinned.and(wait_for(Duration::ZERO, || self.segments_pinned()).await);
+            let closed = closed.and(wait_for(Duration::ZERO, || self.segments_kept_open()).await);
             if let Some(leftovers) = self.leftovers(&settled, &mut gone).await? {
                 for leftover in leftovers {
                     let _ = to.send(Ok(leftover.into())).await;
                 }
-                return self.must_be_cordoned().and(unpinned);
+                return self.must_be_cordoned().and(closed);
             }
         }
         let text = "programs keep starting, ending or moving here: drain the node again";
@@ -170,12 +170,12 @@ impl Cluster {
     }
 
     /// Which shared memory of other nodes cannot leave, because processes that stay here use it, if any.
-    async fn segments_pinned(&self) -> Result<Option<String>, Failure> {
-        let pinned = self.module.pinned_segments().await;
-        let (pinned, own) = (pinned.map_err(|e| failure(0, e))?, self.own());
-        Ok((pinned > 0).then(|| {
+    async fn segments_kept_open(&self) -> Result<Option<String>, Failure> {
+        let open = self.module.kept_open_segments().await;
+        let (open, own) = (open.map_err(|e| failure(0, e))?, self.own());
+        Ok((open > 0).then(|| {
             format!(
-                "other nodes would lose pages of shared memory that processes on {own} keep open ({pinned} objects): \
+                "other nodes would lose pages of shared memory that processes on {own} keep open ({open} objects): \
                  see `ssictl shm ls`, end these processes, and drain the node again"
             )
         }))

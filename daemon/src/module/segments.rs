@@ -67,25 +67,27 @@ impl Kmod {
     /// # Errors
     /// See [`Error`].
     pub async fn leaving_segments(&self) -> Result<u32, Error> {
-        let command = Cmd::Stat;
-        let answer = self.call(command, &|_| Ok(())).await?;
-        let count = Attrs::parse(&answer).and_then(|a| a.u32(Attr::LeavingSegments));
         // An older module does not report the number.
-        if count.is_err() && !has_common_shm() {
-            return Ok(0);
-        }
-        count.map_err(|what| Error::Protocol { command, what })
+        self.count(Attr::LeavingSegments, !has_common_shm()).await
     }
 
     /// Number of segments that programs of this node use, and that other nodes may lose pages of if it goes down.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn pinned_segments(&self) -> Result<u32, Error> {
-        let command = Cmd::Stat;
-        let answer = self.call(command, &|_| Ok(())).await?;
-        let attrs = Attrs::parse(&answer).map_err(|what| Error::Protocol { command, what })?;
+    pub async fn kept_open_segments(&self) -> Result<u32, Error> {
         // An older module does not report the number.
-        Ok(attrs.u32(Attr::PinnedSegments).unwrap_or(0))
+        self.count(Attr::KeptOpenSegments, true).await
+    }
+
+    /// Asks for one count of segments. If it `may_lack` in the answer, it is 0 then.
+    async fn count(&self, which: Attr, may_lack: bool) -> Result<u32, Error> {
+        let command = Cmd::Stat;
+        let answer = self.call(command, &|w| w.bytes(which, &[])).await?;
+        let count = Attrs::parse(&answer).and_then(|a| match a.get(which) {
+            None if may_lack => Ok(0),
+            _ => a.u32(which),
+        });
+        count.map_err(|what| Error::Protocol { command, what })
     }
 }

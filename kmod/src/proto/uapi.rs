@@ -69,7 +69,8 @@ numbered! {
         Ps = 7,
         /// Cancel the migration [`Attr::Token`], which this node was preparing to receive: its stub ends.
         Cancel = 8,
-        /// Counters of the module: answer [`Attr::Stats`], [`Attr::LeavingSegments`], [`Attr::PinnedSegments`].
+        /// Counters of the module: answer [`Attr::Stats`], [`Attr::LeavingSegments`]. Also [`Attr::KeptOpenSegments`],
+        /// if the request has that attribute without a value.
         Stat = 9,
         /// Expect the process [`Attr::Pid`] from [`Attr::Peer`] with [`Attr::Token`]. [`Attr::Uids`]: the user IDs that
         /// it may have; [`Attr::Groups`]: the supplementary groups that count here, or all without it; [`Attr::Marks`]:
@@ -182,7 +183,7 @@ pub enum Attr {
     /// Files in memory whose pages follow a move away from this node count, too.
     LeavingSegments = 42,
     /// `u32`: the number of segments that programs of this node use, and that other nodes may lose pages of if it goes down.
-    PinnedSegments = 45,
+    KeptOpenSegments = 45,
     /// No value. In [`Cmd::Migrate`]: the target has segments, so memory that is shared with processes which stay may become some.
     CommonShm = 44,
     /// No value. In [`Cmd::Migrate`]: the process leaves this node for good, so its listening unix sockets are bound again at the

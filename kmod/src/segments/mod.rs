@@ -192,10 +192,10 @@ pub fn leaving() -> u32 {
 }
 
 /// Number of segments that programs of this node use, and that other nodes may lose pages of if it goes down.
-pub fn pinned() -> u32 {
+pub fn kept_open() -> u32 {
     let mut count = 0;
     for (_, s) in segments::all() {
-        count += u32::from(s.state.lock().is_pinned());
+        count += u32::from(s.state.lock().is_kept_open());
     }
     count
 }

@@ -291,7 +291,7 @@ impl State {
 
     /// Whether programs keep it on this node, and other members depend on pages that this node owns. The leader owns those that no
     /// node has touched.
-    pub(super) fn is_pinned(&self) -> bool {
+    pub(super) fn is_kept_open(&self) -> bool {
         let is_own = |entry: &Entry| entry.page.owner() == Some(self.me);
         self.users != 0
             && !self.others().is_empty()
