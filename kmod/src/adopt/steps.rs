@@ -220,8 +220,7 @@ fn create_threads(
     mut homecoming: Option<&mut Homecoming>,
 ) -> Result {
     let Site { p, leader, .. } = site;
-    let mut kinds = p.threads.iter().map(|t| t.0.state.restart_kind);
-    if kinds.any(|kind| (1..=3).contains(&kind)) {
+    if p.threads.iter().any(|t| t.0.state.has_restart_block()) {
         learn_restarts(leader)?;
     }
     let choice = if site.at_home && !threads.missing.is_empty() {

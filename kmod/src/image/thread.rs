@@ -80,6 +80,11 @@ impl ThreadState {
     /// In `restart_kind`: sigtimedwait(2), semtimedop(2) or epoll_wait(2). These are made again, and need only their deadline.
     pub const TIMED_WAIT: u32 = 4;
 
+    /// Whether `restart_kind` is nanosleep, poll or futex, which the kernel continues from the restart block of the thread.
+    pub fn has_restart_block(&self) -> bool {
+        (1..Self::TIMED_WAIT).contains(&self.restart_kind)
+    }
+
     /// The number of the system call in which the thread was stopped.
     pub fn call(&self) -> u64 {
         self.regs[reg::ORIG_AX] & !RESUMED_CALL

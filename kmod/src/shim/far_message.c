@@ -139,7 +139,7 @@ int ssi_far_recvmsg(struct socket *s, struct msghdr *m, size_t length, int flags
 			memcpy(m->msg_name, &c->name, c->name_bytes);
 			m->msg_namelen = c->name_bytes;
 		}
-		m->msg_flags |= c->message_flags & ~MSG_CMSG_COMPAT;
+		m->msg_flags |= c->flags_or_protocol & ~MSG_CMSG_COMPAT;
 		give_control(m, c, c->file_count && !ssi_passed_give(c, flags & MSG_CMSG_CLOEXEC));
 		ssi_passed_put(c);
 		done += r;

@@ -153,7 +153,7 @@ static int far_accept(struct socket *s, struct socket *new, struct proto_accept_
 	if (!r) {
 		proxy = ssi_rs_socket_accepted(far(s)->proxy, c->accepted);
 		r = IS_ERR(proxy) ? PTR_ERR(proxy) :
-				    attach(new, s->sk->sk_family, c->message_flags, proxy, &c->facts);
+				    attach(new, s->sk->sk_family, c->flags_or_protocol, proxy, &c->facts);
 		if (!r) {
 			far(new)->peer_bytes = c->name_bytes;
 			memcpy(&far(new)->peer, &c->name, c->name_bytes);

@@ -44,7 +44,7 @@ struct ssi_socket_call {
 	u32 option;				/* a socket option, the number of an ioctl, or whether a receiver would wait */
 	u32 name_bytes, control_bytes, data_bytes;	/* given, then returned */
 	u32 control_room, data_room;		/* how much may be returned */
-	u32 message_flags;			/* returned: MSG_*, or the protocol of a new socket */
+	u32 flags_or_protocol;			/* returned: MSG_*, or the protocol of a new socket */
 	u32 personal;				/* whether it depends on the process that calls it */
 	u32 uid, gid;				/* whose rights the caller has */
 	u64 capabilities;			/* its effective ones */

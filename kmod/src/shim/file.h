@@ -114,6 +114,7 @@ void ssi_idle_stop(struct task_struct *t);
 int ssi_file_text(struct file *f, char *to, int max);
 u32 ssi_file_watchers(struct file *f);
 void ssi_file_inode(struct file *f, u64 *ino, u32 *dev);
+bool ssi_file_is_on_nfs(struct file *f);
 
 /* epoll.c */
 u32 ssi_epoll_reported(struct file *epoll, struct file *f, u32 fd);
@@ -121,7 +122,6 @@ void ssi_epoll_silence(u32 epoll, u32 file, u32 fd, bool is_spent, u32 reported)
 
 /* socket.c: the largest buffer that a socket may have */
 #define SSI_SOCKET_BYTES (32 << 20)
-bool ssi_file_is_on_nfs(struct file *f);
 void ssi_socket_look(struct file *f, struct ssi_own *o);
 int ssi_socket_pair(int type, struct file **ends);
 void ssi_socket_get(struct file *f, struct ssi_socket_end *e);

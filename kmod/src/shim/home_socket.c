@@ -175,7 +175,7 @@ static long receive(struct socket *s, struct ssi_socket_call *c, void __user *sc
 	/* With MSG_TRUNC, there may be less than that. */
 	c->data_bytes = c->data_room - iov_iter_count(&m.msg_iter);
 	c->name_bytes = m.msg_namelen;
-	c->message_flags = m.msg_flags;
+	c->flags_or_protocol = m.msg_flags;
 	c->control_bytes = control - m.msg_controllen;
 	if (c->control_bytes && scratch) {
 		if (copy_from_user(c->control, scratch, c->control_bytes))
@@ -254,7 +254,7 @@ static long accept(struct socket *s, struct ssi_socket_call *c, struct file **ac
 	/* Most callers ask for it at once. */
 	r = new->ops->getname(new, (struct sockaddr *)&c->name, 1);
 	c->name_bytes = max(r, 0l);
-	c->message_flags = new->sk->sk_protocol;
+	c->flags_or_protocol = new->sk->sk_protocol;
 	note_facts(new->sk, &c->facts);
 	*accepted = f;
 	return 0;

@@ -69,7 +69,7 @@ pub(super) struct RawCall {
     data_bytes: u32,
     control_room: u32,
     data_room: u32,
-    message_flags: u32,
+    flags_or_protocol: u32,
     personal: u32,
     uid: u32,
     gid: u32,
@@ -246,7 +246,7 @@ impl<'a> FarCall<'a> {
         c.name_bytes = name.len() as u32;
         c.control_bytes = control.len() as u32;
         c.data_bytes = bytes as u32;
-        c.message_flags = a.message_flags.get();
+        c.flags_or_protocol = a.flags_or_protocol.get();
         c.accepted = a.accepted.get();
         // SAFETY: The C side releases the list and its files.
         unsafe { ssi_passed_put(c) };
@@ -331,7 +331,7 @@ impl Held {
             data_bytes: data.len() as u32,
             control_room: call.control_room.get().min(MAX_CONTROL_BYTES as u32),
             data_room: call.data_room.get(),
-            message_flags: 0,
+            flags_or_protocol: 0,
             personal: 0,
             uid: call.uid.get(),
             gid: call.gid.get(),
@@ -369,7 +369,7 @@ impl Held {
         carried.files = files?;
         carried.name = raw.name;
         carried.answer = SocketAnswer {
-            message_flags: U32::new(raw.message_flags),
+            flags_or_protocol: U32::new(raw.flags_or_protocol),
             name_bytes: U32::new(raw.name_bytes),
             control_bytes: U32::new(raw.control_bytes),
             data_bytes: U32::new(raw.data_bytes),

@@ -129,7 +129,7 @@ unaligned! {
         /// ID of a new socket, which the caller must use or give back; otherwise 0.
         pub accepted: U64,
         /// `MSG_` flags, or the protocol of a new socket.
-        pub message_flags: U32,
+        pub flags_or_protocol: U32,
         /// Length of the name that follows.
         pub name_bytes: U32,
         /// Length of the control messages after it.
