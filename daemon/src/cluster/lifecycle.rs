@@ -2,6 +2,7 @@
 
 //! Founds, joins and leaves a cluster while the daemon runs, and keeps track of whether this machine is a node.
 
+mod accounts;
 mod start;
 
 use std::collections::BTreeSet;
@@ -24,10 +25,8 @@ use unum_state::{Refusal, Unique, Why};
 use crate::base::audit::Audit;
 use crate::base::config::{Config, address};
 use crate::base::guest_policy::Policy;
-use crate::base::record_list;
 use crate::base::sockets::{self, Sockets};
 use crate::base::ssh;
-use crate::base::user_records;
 use crate::cluster::detached::DetachedProcesses;
 use crate::cluster::sessions::Sessions;
 use crate::cluster::{Cluster, Parts};
@@ -420,19 +419,6 @@ impl Lifecycle {
                 in_full(&e)
             ))
         })
-    }
-
-    /// Makes the accounts of the last cluster those of this machine, which becomes a node of another one.
-    fn keep_accounts(&self) -> Result<(), Failure> {
-        record_list::keep(&self.config.user_records).map_err(|e| failed(&e))
-    }
-
-    /// Removes the accounts of the cluster from this machine, which has left it.
-    ///
-    /// # Errors
-    /// When a record cannot be removed.
-    pub fn remove_accounts(&self) -> Result<(), Failure> {
-        user_records::clear(&self.config.user_records).map_err(|e| failed(&e))
     }
 
     /// Leaves the cluster. With `force` it also leaves if the other nodes cannot be told, for example because they have

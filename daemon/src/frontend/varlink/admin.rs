@@ -224,30 +224,38 @@ impl Connection {
     async fn leave(&self, p: LeaveParameters) -> (String, Result<LeaveReply, Failure>) {
         let result = async {
             self.administrator()?;
-            let cluster = self.lifecycle.cluster()?;
-            if p.force != Some(true) {
-                let all = cluster.list_own().await?;
-                let away = all
-                    .processes
-                    .iter()
-                    .filter(|p| p.place() != Place::Home)
-                    .count();
-                if away > 0 {
-                    let text = format!(
-                        "{away} processes would end, or others could get their numbers: those of other nodes that run here, and those of this node that run elsewhere"
-                    );
-                    return Err(Failure::declined("processes-away", text));
-                }
+            let remove_accounts = p.remove_accounts == Some(true);
+            // An earlier call may have left the cluster, and then failed to remove the accounts.
+            if !(remove_accounts && self.lifecycle.has_left_with_accounts()) {
+                self.leave_cluster(p.force == Some(true)).await?;
             }
-            self.lifecycle.leave(p.force == Some(true)).await?;
-            if p.remove_accounts == Some(true) {
-                self.lifecycle.remove_accounts()?;
+            if remove_accounts {
+                self.lifecycle.remove_accounts().await?;
             }
             Ok(LeaveReply {
                 set_aside: self.lifecycle.take_set_aside(),
             })
         };
         (String::new(), result.await)
+    }
+
+    async fn leave_cluster(&self, force: bool) -> Result<(), Failure> {
+        let cluster = self.lifecycle.cluster()?;
+        if !force {
+            let all = cluster.list_own().await?;
+            let away = all
+                .processes
+                .iter()
+                .filter(|p| p.place() != Place::Home)
+                .count();
+            if away > 0 {
+                let text = format!(
+                    "{away} processes would end, or others could get their numbers: those of other nodes that run here, and those of this node that run elsewhere"
+                );
+                return Err(Failure::declined("processes-away", text));
+            }
+        }
+        self.lifecycle.leave(force).await
     }
 
     async fn remove(&self, p: RemoveParameters) -> (String, Result<Nothing, Failure>) {

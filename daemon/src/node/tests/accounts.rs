@@ -142,6 +142,18 @@ fn a_node_that_leaves_loses_the_trust_of_sshd_and_keeps_the_accounts() {
     let gone = json!({ "force": true, "remove_accounts": true });
     let _: Nothing = one.call("Leave", gone).unwrap();
     assert!(record(&pair, 1, "anna.user").is_none());
+
+    // A removal that has failed can be repeated, although the machine has left.
+    let gone = json!({ "remove_accounts": true });
+    let obstacle = pair.records(2).join("anna.user");
+    fs::remove_file(&obstacle).unwrap();
+    fs::create_dir(&obstacle).unwrap();
+    assert!(two.call::<Nothing>("Leave", gone.clone()).is_err());
+    fs::remove_dir(&obstacle).unwrap();
+    fs::write(&obstacle, "{}").unwrap();
+    let _: Nothing = two.call("Leave", gone.clone()).unwrap();
+    assert!(!obstacle.exists());
+    assert_eq!(reason(two.call::<Nothing>("Leave", gone)), "no-cluster");
 }
 
 #[test]
