@@ -162,7 +162,12 @@ impl Cluster {
     }
 
     fn verb(&self, words: &[&str], limit: Duration) -> Result<Output> {
-        host::run(self.command(words), b"", limit)
+        let output = host::run(self.command(words), b"", limit)?;
+        let text = output.text();
+        for line in text.lines().filter(|l| l.starts_with("booting again: ")) {
+            eprintln!("cluster {}: {line}", self.name);
+        }
+        Ok(output)
     }
 
     fn plain_verb(&self, words: &[&str]) -> Result<String> {

@@ -29,6 +29,7 @@ import time
 
 import accel
 import channel
+import crash
 import patience
 import qmp
 import ssi
@@ -84,6 +85,7 @@ class Cluster:
     def __init__(self, state):
         self.state = state
         self._config = None
+        self._qemus = {}
 
     # State
 
@@ -382,6 +384,7 @@ class Cluster:
                 self.qemu(node), stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
             )
         self.write_pid(f"n{node}/pid", process)
+        self._qemus[node] = process
         # The sockets of an earlier VM may still exist. QEMU binds the last one before it continues.
         deadline = time.monotonic() + START_TIMEOUT_S
         while not self.answers(self.path(node, f"e{channel.PORTS - 1}")):
@@ -398,6 +401,16 @@ class Cluster:
             return probe.connect_ex(path) == 0
 
     def boot(self, node):
+        """Like boot_or_crash(), but starts the node once more if QEMU crashes."""
+        try:
+            self.boot_or_crash(node)
+        except crash.Crashed as error:
+            # The test runner shows lines that begin like this.
+            say(f"booting again: {error}")
+            self.power_on(node)
+            self.boot_or_crash(node)
+
+    def boot_or_crash(self, node):
         """Waits until a running node is usable, and starts it again if it hangs.
 
         The module is loaded only after this.
@@ -434,6 +447,9 @@ class Cluster:
         try:
             status, _, said = channel.capture(self.path(node), command, timeout=patience.stretched(timeout))
         except channel.Gone as error:
+            if name := crash.signal_of(self._qemus[node], self.path(node, "console.log")):
+                said = self.tail(f"n{node}/qemu.log").strip().rpartition("\n")[2]
+                raise crash.Crashed(f"QEMU of n{node} died of {name}: {said}") from None
             raise Failure(f"{error} while it booted: {self.tail(f'n{node}/console.log')}") from None
         if status:
             raise Failure(f"n{node}: {said}")
