@@ -22,6 +22,9 @@
 #define OWN_PAGE __attribute__((aligned(PAGE)))
 #define READ_WRITE (PROT_READ | PROT_WRITE)
 #define POSITION 123
+#ifndef MFD_NOEXEC_SEAL
+#define MFD_NOEXEC_SEAL 8
+#endif
 
 static struct memory {
 	pthread_mutex_t mutex;
@@ -42,6 +45,8 @@ static const volatile long *view;
 static char *private;
 /* A process that only has the memory. */
 static pid_t bystander;
+/* What else each process checks at its end. */
+static void (*check_more)(void);
 
 static void map(void)
 {
@@ -101,6 +106,8 @@ static void check_memory(void)
 	check_zero("the hole", m->hole + (1 << 30), PAGE);
 	if (fd >= 0)
 		check_file();
+	if (check_more)
+		check_more();
 }
 
 static void count(void)
@@ -188,10 +195,50 @@ static void memfd(void)
 	parent();
 }
 
+/* A second file, which is sealed against writing, and a mapping of it. */
+static int constant;
+static char *constant_at;
+
+static void check_seals(void)
+{
+	/* The seals survive a change of the mode. */
+	must(!fchmod(fd, 0600) && fchmod(fd, 0700) && errno == EPERM);
+	must(ftruncate(fd, sizeof(*m) - 1) && errno == EPERM);
+	must(ftruncate(fd, sizeof(*m) + 1) && errno == EPERM);
+	must(fallocate(fd, 0, sizeof(*m), 1) && errno == EPERM);
+	must(pwrite(fd, "x", 1, sizeof(*m)) < 0 && errno == EPERM);
+	must(!ftruncate(fd, sizeof(*m)));
+	check_fill("the last page", m->last, PAGE, 2);
+
+	must(pwrite(constant, "x", 1, 0) < 0 && errno == EPERM);
+	must(fallocate(constant, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, 1, 1) && errno == EPERM);
+	must(mmap(NULL, PAGE, READ_WRITE, MAP_SHARED, constant, 0) == MAP_FAILED && errno == EPERM);
+	must(mprotect(constant_at, PAGE, READ_WRITE) && errno == EACCES);
+	check_fill("the constant page", constant_at, PAGE, 2);
+	/* A segment cannot get more seals, and must not pretend to. */
+	if (fcntl(constant, F_ADD_SEALS, F_SEAL_GROW))
+		same(errno, EINVAL);
+	else
+		must(ftruncate(constant, 2 * PAGE) && errno == EPERM);
+}
+
 static void sealed(void)
 {
-	map_file(memfd_create("counters", MFD_CLOEXEC | MFD_ALLOW_SEALING));
-	must(!fcntl(fd, F_ADD_SEALS, F_SEAL_SHRINK | F_SEAL_SEAL));
+	map_file(memfd_create("counters", MFD_CLOEXEC | MFD_NOEXEC_SEAL));
+	must(!fcntl(fd, F_ADD_SEALS, F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_SEAL));
+	must((constant = memfd_create("constant", MFD_ALLOW_SEALING)) >= 0 && write(constant, m->last, PAGE) == PAGE);
+	must(!fcntl(constant, F_ADD_SEALS, F_SEAL_WRITE));
+	must((constant_at = mmap(NULL, PAGE, PROT_READ, MAP_SHARED, constant, 0)) != MAP_FAILED);
+	check_more = check_seals;
+	parent();
+}
+
+static void future(void)
+{
+	must((fd = memfd_create("counters", MFD_ALLOW_SEALING)) >= 0);
+	map();
+	must(!fcntl(fd, F_ADD_SEALS, F_SEAL_FUTURE_WRITE) && !close(fd));
+	fd = -1;
 	parent();
 }
 
@@ -293,6 +340,7 @@ int main(int argc, char **argv)
 		{ "anonymous", anonymous }, { "memfd", memfd }, { "deleted", deleted }, { "sealed", sealed },
 		{ "locked", locked },	    { "named", named }, { "sent", sent },	{ "traced", traced },
 		{ "stranger", stranger },   { "old", old },	{ "linkable", linkable },
+		{ "future", future },
 		{},
 	};
 

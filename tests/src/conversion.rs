@@ -20,7 +20,7 @@ const RUNS: Duration = Duration::from_secs(180);
 
 /// Kinds of tests/guest/sharers.c that cannot be converted, and what the refusal says.
 const REFUSED: [(&str, &str); 8] = [
-    ("sealed", "has seals"),
+    ("future", "F_SEAL_FUTURE_WRITE"),
     ("locked", "is locked"),
     ("named", "has a name"),
     ("linkable", "can still get a name"),
@@ -41,6 +41,7 @@ pub fn tests() -> Vec<Test> {
         kind("anonymous"),
         kind("memfd"),
         kind("deleted"),
+        kind("sealed"),
         Test::new("convert-at-once", at_once),
         Test::new("convert-pool", pool),
         Test::new("convert-refused", refused),

@@ -26,8 +26,9 @@ const MAX_SHARERS: usize = 1024;
 const MAX_FILES: usize = 8192;
 /// Number of bytes of a path that a refusal shows.
 const SHOWN_BYTES: usize = 60;
-/// `F_SEAL_SEAL`: the only seal of a file that has no others, and cannot get any.
-const NO_SEALS: u32 = 1;
+/// `F_SEAL_WRITE` and `F_SEAL_FUTURE_WRITE`. The second alone would forbid the target to map the memory as it is mapped here.
+const SEAL_WRITE: u32 = 0x8;
+const SEAL_FUTURE_WRITE: u32 = 0x10;
 const BLOCK_BYTES: u64 = 512;
 
 /// A move that is about to happen, or that somebody asks about.
@@ -267,8 +268,8 @@ impl Sharers {
                 "has a name on this machine only; a cluster session would have made it a segment"
             } else if file.is_linkable() {
                 "can still get a name"
-            } else if file.seals() != NO_SEALS {
-                "has seals, or can get some"
+            } else if file.seals() & (SEAL_WRITE | SEAL_FUTURE_WRITE) == SEAL_FUTURE_WRITE {
+                "is sealed with F_SEAL_FUTURE_WRITE"
             } else if file.is_observed() {
                 "is locked or watched"
             } else if bytes > room_bytes {

@@ -132,7 +132,7 @@ unaligned! {
         pub mtime_ns: I64,
         /// Time of the last change of these attributes.
         pub ctime_ns: I64,
-        /// Its type and its permissions.
+        /// Its type and its permissions. From bit 16 on: see `ssi_segment_origin()`.
         pub mode: U32,
         /// Its owner.
         pub uid: U32,
@@ -356,7 +356,7 @@ impl Attributes {
         let (old_pages, end) = (self.pages(), c.end.get().min(MAX_BYTES));
         if c.has(Change::MODE) {
             self.mode
-                .set(self.mode.get() & Self::KIND | c.mode.get() & !Self::KIND);
+                .set(self.mode.get() & !0o7777 | c.mode.get() & 0o7777);
         }
         if c.has(Change::UID) {
             self.uid = c.uid;

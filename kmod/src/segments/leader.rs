@@ -7,7 +7,7 @@ use super::round;
 use super::segment::{segments, Meta, Mount, Phase, Segment, State, MS};
 use crate::base::bytes::joined;
 use crate::dsm::nodes::Nodes;
-use crate::dsm::wire::{Change, Changed, Description, Name, Op, MAX_NAMES};
+use crate::dsm::wire::{Attributes, Change, Changed, Description, Name, Op, MAX_NAMES};
 use crate::process::strangers::is_other_user;
 use crate::proto::id::NodeId;
 use crate::proto::wire;
@@ -21,6 +21,10 @@ use zerocopy::{FromBytes, IntoBytes};
 const PATIENCE_NS: u64 = 90_000 * MS;
 /// The longest pause between two tries, ms.
 const PAUSE_MS: u64 = 200;
+/// `F_SEAL_SHRINK`, `F_SEAL_GROW` and `F_SEAL_EXEC` in the mode of a segment.
+const SEAL_SHRINK: u32 = 0x2 << 16;
+const SEAL_GROW: u32 = 0x4 << 16;
+const SEAL_EXEC: u32 = 0x20 << 16;
 
 /// Calls `f` until it fails with none of the errors that say "later". The pauses are random, so that two nodes which have
 /// hindered each other do not do so again.
@@ -135,6 +139,16 @@ fn renamed(state: &State, change: &Change, names: &[Name]) -> Result<Meta> {
     Ok(meta)
 }
 
+/// Whether the seals of a segment forbid a change.
+fn breaks_seal(before: &Attributes, change: &Change) -> bool {
+    let mut after = *before;
+    after.apply(change);
+    let (mode, size) = (before.mode.get(), before.size.get());
+    mode & SEAL_SHRINK != 0 && after.size.get() < size
+        || mode & SEAL_GROW != 0 && after.size.get() > size
+        || mode & SEAL_EXEC != 0 && (after.mode.get() ^ mode) & 0o111 != 0
+}
+
 /// Changes a segment that this node leads. All members know of it when this returns.
 fn change(segment: &Segment, data: &[u8]) -> Result<Changed> {
     let (change, names) = wire::split::<Change>(data)?;
@@ -142,6 +156,9 @@ fn change(segment: &Segment, data: &[u8]) -> Result<Changed> {
     let mut state = segment.state.lock();
     if state.phase != Phase::Running {
         return Err(EAGAIN);
+    }
+    if breaks_seal(&state.meta.description.attributes, change) {
+        return Err(EPERM);
     }
     if change.has(Change::APPEND) {
         let d = &mut state.meta.description;

@@ -193,6 +193,9 @@ static int count_mapping(struct vm_area_struct *vma, struct pair *p)
 	/* Page faults need only this lock. A process that is killed touches its robust mutexes. */
 	vma_start_write(vma);
 	p->uses++;
+	/* The segment would refuse this mapping. */
+	if (ssi_file_seals(p->old) & F_SEAL_WRITE && vma->vm_flags & VM_SHARED && vma->vm_flags & VM_WRITE)
+		return -EOPNOTSUPP;
 	return vma->vm_flags & VM_SPECIAL || vma->vm_ops->close || userfaultfd_armed(vma) ? -EOPNOTSUPP : 0;
 }
 
@@ -237,6 +240,12 @@ static bool has_pages_in_use(struct address_space *mapping)
 	return has;
 }
 
+/* What the segment keeps of a file: see ssi_segment_origin(). */
+static u32 origin_of(struct file *old)
+{
+	return ssi_file_seals(old);
+}
+
 /* Unmaps all pages, so that a later access shows for as long as its page stays mapped. */
 static int begin_watch(struct pair *first, struct pair *end, void *unused)
 {
@@ -246,8 +255,13 @@ static int begin_watch(struct pair *first, struct pair *end, void *unused)
 
 static int end_watch(struct pair *first, struct pair *end, void *unused)
 {
+	const u32 seals = ssi_file_seals(first->old);
 	struct ssi_file_mark now;
 
+	/* A seal was added since the caller has judged them, or since the segment was made. */
+	if ((seals & (F_SEAL_WRITE | F_SEAL_FUTURE_WRITE)) == F_SEAL_FUTURE_WRITE ||
+	    origin_of(first->old) != ssi_segment_origin(file_inode(first->new)))
+		return -EBUSY;
 	if (has_pages_in_use(first->old->f_mapping) || ssi_file_mark(first->old, &now) ||
 	    memcmp(&now, &first->mark, sizeof(now)))
 		return -EBUSY;
@@ -270,7 +284,7 @@ static struct dentry *segment_like(struct file *old, struct dentry *top)
 	const struct timespec64 atime = inode_get_atime(was), mtime = inode_get_mtime(was);
 	struct ssi_segment_attributes a = {
 		.size = i_size_read(was),
-		.mode = was->i_mode,
+		.mode = was->i_mode | origin_of(old) << SSI_SEGMENT_ORIGIN_SHIFT,
 		.uid = i_uid_read(was),
 		.gid = i_gid_read(was),
 		.atime_ns = timespec64_to_ns(&atime),

@@ -11,6 +11,8 @@
 #define SSI_SEGMENT_ID_BITS 56
 /* The bits above the ID in the key of a futex. The kernel numbers other inodes from 1 on. */
 #define SSI_SEGMENT_FUTEX_MARK 0xf7ULL
+/* From this bit on, the mode of a segment has what it keeps of the memory that it has replaced: its seals. */
+#define SSI_SEGMENT_ORIGIN_SHIFT 16
 
 struct ssi_segment_name {
 	u64 directory;
@@ -123,6 +125,12 @@ void ssi_segment_cut(struct inode *inode, u64 first, u64 end);
 u32 ssi_segment_futex_wake(u64 segment, u64 offset, u32 count, u32 bitset);
 void ssi_segment_futex_recheck(u64 segment);
 u64 ssi_segment_futex_next_robust(u64 segment, u64 from);
+
+/* Those bits of the mode. They are known on all nodes that have the segment open. */
+static inline u32 ssi_segment_origin(const struct inode *inode)
+{
+	return READ_ONCE(inode->i_generation);
+}
 
 static inline bool ssi_is_cluster_memory(const struct inode *inode)
 {

@@ -9,6 +9,7 @@
 #include <linux/uio.h>
 #include <linux/xattr.h>
 #include "segment.h"
+#include "segment_seals.h"
 
 static int change(struct inode *inode, struct ssi_segment_change *c, u64 *offset)
 {
@@ -37,7 +38,7 @@ static int release(struct inode *inode, struct file *f)
 static int mmap(struct file *f, struct vm_area_struct *vma)
 {
 	vma->vm_ops = &ssi_segment_vm_ops;
-	return 0;
+	return ssi_seals_check_mapping(file_inode(f), vma);
 }
 
 /*
@@ -102,6 +103,8 @@ static ssize_t write_iter(struct kiocb *call, struct iov_iter *from)
 
 	if (n <= 0)
 		return n;
+	if (ssi_seals_forbid_write(inode, call->ki_pos + n))
+		return -EPERM;
 	if (call->ki_flags & IOCB_APPEND) {
 		c.end = n;
 		n = change(inode, &c, &offset);
@@ -145,12 +148,16 @@ static long fallocate(struct file *f, int mode, loff_t start, loff_t length)
 	struct inode *inode = file_inode(f);
 
 	if (mode == (FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE)) {
+		if (ssi_segment_is_sealed(inode, F_SEAL_WRITE))
+			return -EPERM;
 		c.what = SSI_CHANGE_PUNCH;
 		return zero(inode, f->private_data, start, first_whole) ?:
 		       zero(inode, f->private_data, last_part, c.end) ?: change(inode, &c, NULL);
 	}
 	if (mode & ~FALLOC_FL_KEEP_SIZE)
 		return -EOPNOTSUPP;
+	if (ssi_seals_forbid_size(inode, c.end))
+		return -EPERM;
 	if (length > ssi_segment_limit_bytes())
 		return -ENOSPC;
 	return mode ? 0 : inode_newsize_ok(inode, c.end) ?: change(inode, &c, NULL);
@@ -189,7 +196,7 @@ static int zero_behind(struct inode *inode, loff_t size)
 	void *use;
 	int r;
 
-	if (!offset_in_page(size) || size >= i_size_read(inode))
+	if (!offset_in_page(size) || size >= i_size_read(inode) || ssi_segment_is_sealed(inode, F_SEAL_SHRINK))
 		return 0;
 	r = ssi_rs_segment_open(inode->i_ino, &use);
 	if (!r) {

@@ -22,6 +22,7 @@ void ssi_segment_update(struct inode *inode, const struct ssi_segment_attributes
 	if (a->serial >= (unsigned long)inode->i_private) {
 		inode->i_private = (void *)(unsigned long)a->serial;
 		WRITE_ONCE(inode->i_mode, (inode->i_mode & S_IFMT) | (a->mode & permissions));
+		WRITE_ONCE(inode->i_generation, a->mode >> SSI_SEGMENT_ORIGIN_SHIFT);
 		i_uid_write(inode, a->uid);
 		i_gid_write(inode, a->gid);
 		i_size_write(inode, min_t(u64, a->size, SSI_SEGMENT_MAX_BYTES));
