@@ -66,9 +66,11 @@ lint: ebpf ## the same as check, without the tests
 	@echo "unum: licences and bans" >&2
 	@vm/cargo-deny --log-level error check --hide-inclusion-graph licenses bans sources
 
+# The tests of whole daemons mostly wait for timeouts, so at least four run at a time.
 host-test: ebpf ## run the tests that need no VM
 	@echo "unum: host tests" >&2
-	@$(CARGO) test --quiet --workspace --locked
+	@vm/rust env RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($$(nproc) > 4 ? $$(nproc) : 4))} \
+		cargo test --quiet --workspace --locked
 
 TESTS_IN = $$(grep -v '^[[:punct:]]' $(1))
 
