@@ -74,11 +74,12 @@ host-test: ebpf ## run the tests that need no VM
 
 TESTS_IN = $$(grep -v '^[[:punct:]]' $(1))
 
-# The tests in VMs may take so many seconds. Those of tests/more have their turn as far as there is time for them.
-TEST_SECONDS := 1260
+# `make test` may take so many seconds in all. The tests of tests/more have their turn as far as there is time for them.
+TEST_SECONDS := 1470
+BEGAN := $(shell date +%s)
 
 test: all vm host-test ## run the tests known to pass; the last line counts those in VMs. UNTIL=UNIX_TIME: when to stop
-	@tests/run $(call TESTS_IN,tests/default) --then --until $(or $(UNTIL),$$(($$(date +%s) + $(TEST_SECONDS)))) \
+	@tests/run $(call TESTS_IN,tests/default) --then --until $(or $(UNTIL),$$(($(BEGAN) + $(TEST_SECONDS)))) \
 		$(call TESTS_IN,tests/more)
 
 test-all: deb vm host-test ## run all tests
