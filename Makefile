@@ -106,12 +106,15 @@ bench: all vm ## measure the figures given in Documentation/
 	@tests/bench
 	@vm/rust cargo test --release -p ssid --locked --lib -- --ignored --nocapture figure_
 
+# The programs that conduct the demos are built beside the rest.
+PREPARE_DEMO := vm/prepare '$(CARGO) build --quiet --locked --package ssi-tests'
+
 demo: ## show programs that move between three nodes, and a tmux that outlives a reboot
-	@vm/prepare
+	@$(PREPARE_DEMO)
 	@tests/demo
 
 demo-memory: ## show two programs on two nodes that count in one variable
-	@vm/prepare
+	@$(PREPARE_DEMO)
 	@tests/demo-memory
 
 # Rust files that cargo does not know are formatted from the root file of their crate.
