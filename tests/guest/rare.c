@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //
 // rare KIND    checks a state that few programs have: memfd, files, memory, terminal, watches, names,
-//              segments
+//              segments, home-watches
 
 #include "guest.h"
 #include <poll.h>
@@ -20,6 +20,9 @@
 #include <termios.h>
 
 #define MAPPED 8192
+#ifndef INOTIFY_IOC_SETNEXTWD
+#define INOTIFY_IOC_SETNEXTWD _IOW('I', 0, int)
+#endif
 
 /* Files in memory: one that is mapped, shared and privately, and open twice, and one that is sealed. */
 static void memfd(void)
@@ -236,7 +239,7 @@ static void must_see(int watcher, int watch, uint32_t mask)
 /* Watches a file that only one machine has. */
 static void watches(void)
 {
-	int watcher = inotify_init1(0), file, first, second, waiting;
+	int watcher = inotify_init1(0), unused = inotify_init1(0), file, first, second, waiting;
 	char path[64];
 
 	snprintf(path, sizeof(path), "/var/tmp/watched.%d", getpid());
@@ -257,7 +260,64 @@ static void watches(void)
 	second = inotify_add_watch(watcher, path, IN_MODIFY);
 	must(second > first && write(file, "x", 1) == 1);
 	must_see(watcher, second, IN_MODIFY);
+	/* One that had no watches has stayed at home, too. */
+	must((first = inotify_add_watch(unused, path, IN_MODIFY)) > 0 && write(file, "x", 1) == 1);
+	must_see(unused, first, IN_MODIFY);
 	unlink(path);
+}
+
+/* Makes a new directory on the file system that all nodes have, if there is one, the working directory. */
+static void enter_home(char *path, size_t room)
+{
+	snprintf(path, room, "%s/rare.XXXXXX", access("/home/user", W_OK) == 0 ? "/home/user" : "/tmp");
+	must(mkdtemp(path) && chdir(path) == 0);
+}
+
+/* Reads an event with a name of less than 16 bytes. Returns its cookie. */
+static uint32_t must_see_name(int watcher, int watch, uint32_t mask, const char *name)
+{
+	char bytes[sizeof(struct inotify_event) + 16] __attribute__((aligned(8)));
+	struct inotify_event *event = (struct inotify_event *)bytes;
+
+	same(read(watcher, bytes, sizeof(bytes)), sizeof(bytes));
+	same(event->wd, watch);
+	same(event->mask, mask);
+	must(strcmp(event->name, name) == 0);
+	return event->cookie;
+}
+
+/* Watches a directory and a file that all machines have. Both are in use: 9P without a cache reports nothing else. */
+static void home_watches(void)
+{
+	int watcher = inotify_init1(IN_NONBLOCK), epoll = epoll_create1(0), file, gone, once, directory;
+	struct epoll_event event = { .events = EPOLLIN };
+	uint32_t cookie;
+	char path[64];
+
+	enter_home(path, sizeof(path));
+	must((file = open("file", O_RDWR | O_CREAT, 0600)) >= 0);
+	must((gone = inotify_add_watch(watcher, ".", IN_ATTRIB)) > 0 && inotify_rm_watch(watcher, gone) == 0);
+	must((once = inotify_add_watch(watcher, "file", IN_MODIFY | IN_ONESHOT)) > 0);
+	must((directory = inotify_add_watch(watcher, ".", IN_MOVE | IN_DELETE)) > 0);
+	must(ioctl(watcher, INOTIFY_IOC_SETNEXTWD, 50) == 0);
+	must(mkdir("old", 0700) == 0 && rename("old", "new") == 0);
+	must(epoll_ctl(epoll, EPOLL_CTL_ADD, watcher, &event) == 0);
+	ready();
+	work_until_told();
+	must_see(watcher, gone, IN_IGNORED);
+	cookie = must_see_name(watcher, directory, IN_MOVED_FROM | IN_ISDIR, "old");
+	must(cookie != 0);
+	same(must_see_name(watcher, directory, IN_MOVED_TO | IN_ISDIR, "new"), cookie);
+	same(epoll_wait(epoll, &event, 1, 0), 0);
+	must(rmdir("new") == 0);
+	same(epoll_wait(epoll, &event, 1, 0), 1);
+	must_see_name(watcher, directory, IN_DELETE | IN_ISDIR, "new");
+	must(write(file, "x", 1) == 1);
+	must_see(watcher, once, IN_MODIFY);
+	must_see(watcher, once, IN_IGNORED);
+	must(read(watcher, &cookie, sizeof(cookie)) < 0 && errno == EAGAIN);
+	same(inotify_add_watch(watcher, "file", IN_MODIFY), 50);
+	must(close(file) == 0 && unlink("file") == 0 && rmdir(path) == 0);
 }
 
 /* Shared memory and a semaphore with names, which only these two processes use. */
@@ -367,6 +427,7 @@ int main(int argc, char **argv)
 		{ "memory", memory },
 		{ "terminal", terminal },
 		{ "watches", watches },
+		{ "home-watches", home_watches },
 		{ "names", names },
 		{ "segments", segments },
 		{},

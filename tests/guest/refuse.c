@@ -5,7 +5,7 @@
 //
 // Kinds: filter seccomp dispatch traced shared-mapping shared-memory shared-files vfork-child vfork-parent io-uring
 // aio landlock async scheduling sysv-memory sysv-undo sysv-semaphore sysv-queue sysv-inherited sysv-unused
-// mount-space uts-space missing-directory missing-opened watches guard-pages zerocopy tls packet sctp
+// mount-space uts-space missing-directory missing-opened watches watched-writer guard-pages zerocopy tls packet sctp
 
 #include "guest.h"
 #include <linux/aio_abi.h>
@@ -332,15 +332,27 @@ int main(int argc, char **argv)
 		must(mkdirat(fd, "in", 0700) == 0 && unlinkat(fd, "in", AT_REMOVEDIR) == 0);
 		must(close(fd) == 0 && rmdir(path) == 0);
 	} else if (strcmp(kind, "watches") == 0) {
-		// Of a directory that all nodes share.
+		// Of a directory that all nodes share, and of one that they do not.
 		int fd = inotify_init1(0);
 		char path[64], event[sizeof(struct inotify_event) + NAME_MAX + 1];
 
 		must(fd >= 0 && inotify_add_watch(fd, "/home/user", IN_DELETE) > 0);
+		must(inotify_add_watch(fd, "/var/tmp", IN_DELETE_SELF) > 0);
 		until_told();
 		snprintf(path, sizeof(path), "/home/user/seen.%d", getpid());
 		must(close(open(path, O_WRONLY | O_CREAT, 0600)) == 0 && unlink(path) == 0);
 		must(read(fd, event, sizeof(event)) > 0);
+	} else if (strcmp(kind, "watched-writer") == 0) {
+		// With this mode, another node cannot open the file for writing.
+		char path[] = "/home/user/watched-XXXXXX";
+		int fd = inotify_init1(IN_NONBLOCK), file = mkstemp(path);
+		struct inotify_event event;
+
+		must(fd >= 0 && file >= 0 && fchmod(file, 0400) == 0);
+		must(inotify_add_watch(fd, path, IN_MODIFY) > 0);
+		until_told();
+		must(write(file, "x", 1) == 1 && read(fd, &event, sizeof(event)) > 0);
+		must(close(file) == 0 && unlink(path) == 0);
 	} else if (strcmp(kind, "guard-pages") == 0) {
 		// Every second page of 2 GiB.
 		enum { COUNT = 1 << 18, AT_ONCE = 1 << 10 };

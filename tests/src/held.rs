@@ -122,6 +122,9 @@ pub fn tests() -> Vec<Test> {
         Test::new("held-files", |cluster| held(cluster, "rare files")),
         Test::new("held-memory", |cluster| held(cluster, "rare memory")),
         Test::new("held-watches", |cluster| held(cluster, "rare watches")),
+        Test::new("held-home-watches", |cluster| {
+            held(cluster, "rare home-watches")
+        }),
         Test::new("held-hidden-terminal", |cluster| {
             held(cluster, "rare terminal")
         }),

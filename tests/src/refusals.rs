@@ -16,7 +16,7 @@ use crate::suite::Test;
 use crate::tool::first_pid;
 
 /// Kinds of processes in tests/guest/refuse.c, and the reason with which each must be refused.
-const KINDS: [(&str, &str); 29] = [
+const KINDS: [(&str, &str); 30] = [
     ("filter", "file-kind"),
     ("zerocopy", "file-kind"),
     ("tls", "file-kind"),
@@ -46,6 +46,7 @@ const KINDS: [(&str, &str); 29] = [
     ("missing-directory", "missing-path"),
     ("missing-opened", "missing-path"),
     ("watches", "file-kind"),
+    ("watched-writer", "file-kind"),
 ];
 
 /// How the paths begin that only the source has.

@@ -8,6 +8,7 @@ use super::contents::Requests;
 use super::names::Findable;
 use super::network::Described;
 use super::parse::bad;
+use super::progress::Progress;
 use super::root::Root;
 use super::terminal::SessionTerminal;
 use crate::base::bytes::joined;
@@ -68,6 +69,11 @@ pub struct OwnFiles {
     readers: KVVec<u32>,
     /// The files that wait in sockets.
     queued: KVVec<QueuedFile>,
+    /// The states of the inotify files, by their numbers.
+    watchers: KVVec<(u32, KVVec<u8>)>,
+    /// The root of the family, or the only process.
+    first: u32,
+    progress: Arc<Progress>,
 }
 
 impl OwnFiles {
@@ -95,6 +101,9 @@ impl OwnFiles {
             seals: KVVec::new(),
             readers: KVVec::new(),
             queued: KVVec::new(),
+            watchers: KVVec::new(),
+            first: root.expected.pid,
+            progress: root.progress.clone(),
         };
         let mut states = KVVec::<(u32, &[u8])>::new();
         let mut names = Findable::default();
@@ -255,6 +264,10 @@ impl OwnFiles {
                 self.sockets.push((number, end), GFP_KERNEL)?;
             }
         }
+        if first.kind == OwnKind::Inotify {
+            self.watchers
+                .push((number, joined(&[state])?), GFP_KERNEL)?;
+        }
         if first.kind == OwnKind::Listener {
             let (options, _) = fixed::<SocketEnd>(state).map_err(bad)?;
             self.sockets.push((number, options), GFP_KERNEL)?;
@@ -299,10 +312,10 @@ impl OwnFiles {
     }
 
     /// Connects the processes with the files, which all of them have now: they get their terminals, and watch again what they
-    /// have watched with epoll.
+    /// have watched with epoll and inotify.
     ///
     /// # Errors
-    /// `EBADMSG` when a record is invalid; the errors of epoll_ctl(2).
+    /// `EBADMSG` when a record is invalid; the errors of epoll_ctl(2) and inotify_add_watch(2).
     pub fn connect(&self, puppet_of: impl Fn(u32) -> Option<Arc<Puppet>>) -> Result {
         for s in &self.sessions {
             let end = self.ends.get(&s.number).ok_or(EBADMSG)?;
@@ -332,6 +345,11 @@ impl OwnFiles {
         }
         for (number, seals) in &self.seals {
             self.ends.get(number).ok_or(EBADMSG)?.file.seal(*seals);
+        }
+        for (number, state) in &self.watchers {
+            let file = &self.ends.get(number).ok_or(EBADMSG)?.file;
+            let puppet = puppet_of(self.first).ok_or(EBADMSG)?;
+            kinds::watch_again(&puppet, file, state, &|path| self.progress.blame(path))?;
         }
         for s in &self.signals {
             send_signals(&*puppet_of(s.pid).ok_or(EBADMSG)?, s)?;

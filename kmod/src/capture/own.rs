@@ -279,7 +279,9 @@ impl OwnFiles {
     /// The reason why a file cannot move.
     pub fn note_states(&mut self, puppet: &Arc<Puppet>) -> Judged<()> {
         for k in 0..self.open.len() {
-            let Some(o) = self.open.get(k).filter(|o| self.leads(o)) else {
+            // The state of an inotify file was needed to decide whether it moves.
+            let is_due = |o: &&Open| self.leads(o) && o.kind != OwnKind::Inotify;
+            let Some(o) = self.open.get(k).filter(is_due) else {
                 continue;
             };
             let other = o.other.and_then(|k| self.open.get(k)).map(|o| &o.file);

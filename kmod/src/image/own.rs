@@ -42,6 +42,8 @@ numbered! {
         ClusterMemory = 20,
         /// A listening unix socket of processes that leave a node for good.
         Listener = 14,
+        /// Watches on file systems that both nodes have mounted: inotify(7).
+        Inotify = 15,
     }
 }
 
@@ -55,6 +57,7 @@ impl OwnKind {
             Self::Timer => "timerfd",
             Self::Signals => "signalfd",
             Self::Epoll => "epoll",
+            Self::Inotify => "inotify",
             Self::Socket | Self::Listener => "unix socket",
             Self::Inet => "socket",
             Self::Process => "pidfd",
@@ -240,6 +243,30 @@ aligned! {
         pub reserved: u32,
     }
 
+    /// State of [`OwnKind::Inotify`]. Its watches follow, and then the events that wait, each as an [`InotifyEntry`].
+    #[derive(Default)]
+    pub struct InotifyState {
+        /// Where the search for the next free watch descriptor begins.
+        pub next_wd: u32,
+        /// Number of its watches.
+        pub watches: u32,
+    }
+
+    /// A watch, whose path follows, or an event, whose name follows.
+    #[derive(Default)]
+    pub struct InotifyEntry {
+        /// For a watch: the inode number of the file.
+        pub ino: u64,
+        /// The watch descriptor.
+        pub wd: u32,
+        /// The mask.
+        pub mask: u32,
+        /// For an event: what connects the two halves of a rename.
+        pub cookie: u32,
+        /// Length of the path or name.
+        pub name_bytes: u32,
+    }
+
     /// State of [`OwnKind::ClusterMemory`]; the path follows.
     #[derive(Default)]
     pub struct ClusterMemoryState {
@@ -344,4 +371,4 @@ impl MemoryState {
 const _: () = assert!(size_of::<OwnFile>() == 16 && size_of::<OwnData>() == 16);
 const _: () = assert!(size_of::<TimerState>() == 32 && size_of::<SocketEnd>() == 64);
 const _: () = assert!(size_of::<EpollEntry>() == 32 && size_of::<ListenerState>() == 128);
-const _: () = assert!(size_of::<FileSignals>() == 24);
+const _: () = assert!(size_of::<FileSignals>() == 24 && size_of::<InotifyEntry>() == 24);

@@ -276,6 +276,10 @@ fn every_kind_of_file_is_documented() {
             OwnKind::Timer => ("`timerfd`", "moves"),
             OwnKind::Signals => ("`signalfd`", "moves"),
             OwnKind::Epoll => ("`epoll`", "moves"),
+            OwnKind::Inotify => (
+                "`inotify` that watches only file systems that both nodes have mounted",
+                "moves",
+            ),
             OwnKind::Socket => ("`socketpair`", "moves"),
             OwnKind::Listener => (
                 "listening unix socket, in a drain or on the way back from one",

@@ -51,7 +51,7 @@ struct ssi_own {
 	u32 end;		/* 1 for one of two ends: that for writing to a pipe */
 	u32 process;		/* for a pidfd */
 	u32 on_disk;		/* for memory: only its mappings are */
-	u32 watches;		/* whether it has watches of inotify */
+	u32 reserved;
 	u32 segment;		/* for System V shared memory: its ID */
 	u32 owner;		/* the user who owns the file */
 	u32 writers;		/* for a file with a path: how often it is open for writing */
@@ -74,6 +74,7 @@ struct ssi_own {
 #define SSI_OWN_PROC 12
 #define SSI_OWN_SEGMENT 13
 #define SSI_OWN_LISTENER 14
+#define SSI_OWN_INOTIFY 15
 
 /* image::SocketEnd */
 struct ssi_socket_end {
@@ -113,12 +114,27 @@ struct task_struct *ssi_idle_start(void);
 void ssi_idle_stop(struct task_struct *t);
 int ssi_file_text(struct file *f, char *to, int max);
 u32 ssi_file_watchers(struct file *f);
+bool ssi_file_is_regular(struct file *f);
 void ssi_file_inode(struct file *f, u64 *ino, u32 *dev);
 bool ssi_file_is_on_nfs(struct file *f);
 
 /* epoll.c */
 u32 ssi_epoll_reported(struct file *epoll, struct file *f, u32 fd);
 void ssi_epoll_silence(u32 epoll, u32 file, u32 fd, bool is_spent, u32 reported);
+
+/* inotify.c, and image::InotifyEntry */
+struct ssi_inotify_entry {
+	u64 ino;
+	u32 wd, mask, cookie, name_bytes;
+};
+
+bool ssi_is_inotify(struct file *f);
+void ssi_inotify_watch(struct file *f, u32 from, struct file *top, struct ssi_inotify_entry *e, char *path, int max);
+int ssi_inotify_events(struct file *f, u8 *to, int max);
+int ssi_inotify_queue(struct file *f, const struct ssi_inotify_entry *e, const char *name);
+u32 ssi_inotify_next(struct file *f);
+void ssi_inotify_set_next(struct file *f, u32 wd);
+int ssi_inotify_swap_users(struct file *f, struct file *other);
 
 /* socket.c: the largest buffer that a socket may have */
 #define SSI_SOCKET_BYTES (32 << 20)

@@ -174,9 +174,8 @@ void ssi_own_look(struct file *f, struct ssi_own *o)
 		o->kind = SSI_OWN_PROCESS;
 		o->files = 1;
 	} else if (inode->i_sb->s_magic == ANON_INODE_FS_MAGIC) {
-		o->kind = nameless_kind(f);
+		o->kind = ssi_is_inotify(f) ? SSI_OWN_INOTIFY : nameless_kind(f);
 		o->files = 1;
-		o->watches = !strcmp(f->f_path.dentry->d_name.name, "inotify");
 	} else if (inode->i_sb->s_magic == PID_FS_MAGIC) {
 		o->kind = SSI_OWN_PROCESS;
 		o->files = 1;
@@ -234,6 +233,11 @@ u32 ssi_file_watchers(struct file *f)
 			n++;
 	spin_unlock(&f->f_lock);
 	return n;
+}
+
+bool ssi_file_is_regular(struct file *f)
+{
+	return S_ISREG(file_inode(f)->i_mode);
 }
 
 /* What identifies the inode of a file in the text of an epoll file. */

@@ -17,6 +17,7 @@ pub mod file_lock;
 pub mod filling;
 pub mod genl;
 pub mod handlers;
+pub mod inotify;
 pub mod ipc;
 pub mod later;
 pub mod listener;

@@ -71,6 +71,7 @@ pub const EVENTFD2: u64 = 290;
 pub const EPOLL_CREATE1: u64 = 291;
 pub const DUP3: u64 = 292;
 pub const PIPE2: u64 = 293;
+pub const INOTIFY_INIT1: u64 = 294;
 pub const PRLIMIT64: u64 = 302;
 pub const USERFAULTFD: u64 = 323;
 pub const MEMBARRIER: u64 = 324;

@@ -32,8 +32,8 @@ pub struct Own {
     pub process: u32,
     /// For memory: 1 if the file is on a disk. It is memory only where it is mapped.
     pub on_disk: u32,
-    /// 1 if it has watches of inotify(7).
-    pub watches: u32,
+    /// Zero.
+    pub reserved: u32,
     /// For System V shared memory: its ID.
     pub segment: u32,
     /// The user who owns the file.
@@ -114,6 +114,7 @@ unsafe extern "C" {
     fn ssi_file_text(f: *mut RawFile, to: *mut u8, max: c_int) -> c_int;
     fn ssi_seq_read(f: *mut RawFile, to: *mut u8, max: c_int, at: u64) -> c_int;
     fn ssi_file_watchers(f: *mut RawFile) -> u32;
+    fn ssi_file_is_regular(f: *mut RawFile) -> bool;
     fn ssi_epoll_reported(epoll: *mut RawFile, f: *mut RawFile, fd: u32) -> u32;
     fn ssi_epoll_silence(epoll: u32, file: u32, fd: u32, is_spent: bool, reported: u32);
     fn ssi_file_inode(f: *mut RawFile, ino: *mut u64, dev: *mut u32);
@@ -226,6 +227,12 @@ impl Held {
     pub fn reported_by(&self, epoll: &Self, fd: u32) -> u32 {
         // SAFETY: Both files are referenced. The C side checks the kind of the first.
         unsafe { ssi_epoll_reported(epoll.raw(), self.raw(), fd) }
+    }
+
+    /// Whether it is a regular file.
+    pub fn is_regular(&self) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_file_is_regular(self.raw()) }
     }
 
     /// Its inode.

@@ -54,7 +54,10 @@ impl OwnFiles {
         // These have their inode in common. So one may have been taken for another.
         for o in &self.open {
             let found = given.get(&o.file.identity()).copied().unwrap_or(0);
-            let can_mistake = matches!(o.kind, OwnKind::Event | OwnKind::Timer | OwnKind::Epoll);
+            let can_mistake = matches!(
+                o.kind,
+                OwnKind::Event | OwnKind::Timer | OwnKind::Epoll | OwnKind::Inotify
+            );
             if can_mistake && found != o.file.watchers() {
                 return Err(Refusal::named(
                     Reason::FileKind,

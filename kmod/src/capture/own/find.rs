@@ -7,12 +7,14 @@ use super::super::tables::shared_tables;
 use super::areas::Shared;
 use super::queued::{Queues, ROUNDS};
 use super::{add, network, Found, Judged, Open, OwnFiles, Refusal};
-use crate::files::own::{for_each_segment, process_of};
-use crate::image::fdinfo::watched_devices;
+use crate::files::own::{for_each_segment, process_of, watched_by, watcher_state};
 use crate::image::{OwnKind, Session, MAX_THREADS};
+use crate::link;
+use crate::process::processes;
 use crate::proto::file::{flag, MAX_FDS, MAX_PATH_BYTES};
 use crate::proto::uapi::{Device, Reason};
 use crate::sys::file::{self, Held, OpenFd};
+use crate::sys::inotify::Inotify;
 use crate::sys::mm::Memory;
 use crate::sys::own::{Inode, Own};
 use crate::sys::prelude::*;
@@ -23,8 +25,6 @@ use kernel::rbtree::RBTree;
 
 /// Maximum number of open files.
 const MAX_OPEN: usize = 8192;
-/// Maximum length of the text that describes the watches of an inotify file, each of which has about 100 bytes.
-const MAX_TEXT_BYTES: usize = 16 << 20;
 
 /// The processes that move together.
 pub struct Together<'a> {
@@ -43,6 +43,10 @@ pub struct Together<'a> {
 /// Whether the target needs more of a mapped file than its contents.
 fn has_state(file: &Held) -> bool {
     file.has_shared_name() || file.own().kind == OwnKind::Segment as u32
+}
+
+fn is_at_home(pid: u32) -> bool {
+    processes::get(pid.into()).is_none_or(|p| link::me() == Some(p.home))
 }
 
 impl Together<'_> {
@@ -69,22 +73,47 @@ impl Together<'_> {
         self.devices.iter().any(is_it)
     }
 
-    /// Whether an inotify file watches something that the target has mounted, too. It stays here, and would not see what the
-    /// processes change there.
-    fn watches_common(&self, file: &Held) -> Result<bool> {
-        if self.devices.is_empty() {
-            return Ok(false);
+    /// The state of an inotify file, if it moves. `is_own`: only these processes use it.
+    ///
+    /// # Errors
+    /// [`Reason::FileKind`] when it has to stay, and watches something that the target has mounted, too: it would not see what
+    /// the processes change there.
+    #[inline(never)]
+    fn watches(&self, f: &Found, is_own: bool) -> Judged<Option<KVec<u8>>> {
+        let has_watches = Inotify::of(&f.file)?.watch(1, None, &mut []).is_some();
+        // A later watch may be on a file that only one node has. Only the home of the process can keep such a watch.
+        if !has_watches && is_at_home(f.pid) {
+            return Ok(None);
         }
-        let text = file.text(MAX_TEXT_BYTES)?;
-        let mut devices = watched_devices(&text).flatten();
-        Ok(devices.any(|dev| self.has_mounted(Inode { ino: 0, dev }.device())))
+        // It stays in any case, and may have too many watches to list.
+        if has_watches && self.devices.is_empty() {
+            return Ok(None);
+        }
+        let devices = watched_by(&f.file)?;
+        let common = devices.iter().filter(|d| self.has_mounted(**d)).count();
+        let why: &[u8] = if !is_own {
+            b"inotify of a file system that both nodes have, which others use, too"
+        } else if common < devices.len() {
+            b"inotify of a file system that both nodes have, and of another one"
+        } else {
+            let tid = self.processes.first().map_or(0, |p| p.1.tid());
+            if let Some(state) = watcher_state(&f.file, tid, &devices)? {
+                return Ok(Some(state));
+            }
+            b"inotify of a file without a known path, or of too many"
+        };
+        match common {
+            0 => Ok(None),
+            _ => Err(Refusal::named(Reason::FileKind, f.fd.into(), why)),
+        }
     }
 }
 
-/// How often the processes have opened each file for writing.
+/// How often the processes have opened each regular file for writing.
 fn writers_among(found: &[Found]) -> Result<RBTree<Inode, u32>> {
     let mut writers = RBTree::new();
-    for f in found.iter().filter(|f| f.file.flags() & flag::ACCMODE != 0) {
+    let writes = |f: &&Found| f.file.flags() & flag::ACCMODE != 0 && f.file.is_regular();
+    for f in found.iter().filter(writes) {
         add(&mut writers, f.file.inode(), 1)?;
     }
     Ok(writers)
@@ -120,10 +149,6 @@ impl OwnFiles {
         for f in found {
             let look = f.file.own();
             let inode = f.file.inode();
-            if look.watches != 0 && together.watches_common(&f.file)? {
-                let why = b"inotify of a file system that both nodes have";
-                return Err(Refusal::named(Reason::FileKind, f.fd.into(), why));
-            }
             let Some(kind) = OwnKind::from_u32(look.kind) else {
                 staying.try_create_and_insert((inode.device(), inode.ino), (), GFP_KERNEL)?;
                 continue;
@@ -145,6 +170,11 @@ impl OwnFiles {
                     network::judge(&f.file, f.fd, is_shared)?;
                 }
             }
+            let mut state = None;
+            if kind == OwnKind::Inotify {
+                state = together.watches(&f, is_own)?;
+                is_own = state.is_some();
+            }
             if !is_own {
                 staying.try_create_and_insert((inode.device(), inode.ino), (), GFP_KERNEL)?;
                 continue;
@@ -162,7 +192,7 @@ impl OwnFiles {
                 number: 0,
                 fd: f.fd,
                 other: None,
-                state: KVec::new(),
+                state: state.unwrap_or_default(),
                 epoll_entries: KVVec::new(),
             };
             own.open.push(one, GFP_KERNEL)?;
@@ -176,6 +206,7 @@ impl OwnFiles {
         for (device, ino) in staying.keys() {
             own.sharers.remove(&Shared::Inode(*device, *ino));
         }
+        own.judge_watchers(&writers, &staying)?;
         own.pair_up()?;
         if !queues.settle(&own.open)? {
             return Ok(None);
@@ -190,6 +221,29 @@ impl OwnFiles {
             own.network = network.map(network::stop).transpose()?;
         }
         Ok(Some(own))
+    }
+
+    /// Checks that the inotify files that move will see what the processes write. A write to a file that stays causes its event
+    /// on this node.
+    ///
+    /// # Errors
+    /// [`Reason::FileKind`] when such a file is on a watched file system.
+    #[inline(never)]
+    fn judge_watchers(
+        &self,
+        writers: &RBTree<Inode, u32>,
+        staying: &RBTree<((u32, u32), u64), ()>,
+    ) -> Judged<()> {
+        let stays = |i: &Inode| staying.get(&(i.device(), i.ino)).is_some();
+        for o in self.open.iter().filter(|o| o.kind == OwnKind::Inotify) {
+            let devices = watched_by(&o.file)?;
+            let is_missed = |i: &Inode| devices.contains(&i.device()) && stays(i);
+            if writers.keys().any(is_missed) {
+                let why = b"inotify of a file system with a written file that stays";
+                return Err(Refusal::named(Reason::FileKind, o.fd.into(), why));
+            }
+        }
+        Ok(())
     }
 
     /// Whether only these processes use an open file, so that the target can create it.
@@ -251,6 +305,7 @@ impl OwnFiles {
             OwnKind::Event
             | OwnKind::Timer
             | OwnKind::Epoll
+            | OwnKind::Inotify
             | OwnKind::Socket
             | OwnKind::Inet
             | OwnKind::Terminal => is_alone || !together.stand_still,

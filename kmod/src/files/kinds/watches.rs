@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
 //! Files and directories that a process watches with inotify(7). They are at its home, where somebody may change them.
+//! Those on file systems that both nodes have mounted are watched at the target instead: see [`crate::files::own`].
 
 use super::{answer_with, Ioctl, Kind, FIONREAD};
 use crate::proto::file::{FileKind, What};

@@ -7,6 +7,7 @@ mod cluster_memory;
 mod epoll;
 mod event;
 mod inet;
+mod inotify;
 mod listener;
 mod memory;
 mod object;
@@ -21,6 +22,7 @@ mod terminal;
 mod timer;
 
 pub use epoll::{entries_of, Descriptors};
+pub use inotify::{watch_again, watched_by, watcher_state};
 pub use memory::{next_data, shared_name_in};
 pub use object::Object;
 pub use proc::process_of;
@@ -104,6 +106,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
         OwnKind::Timer => &timer::Timer,
         OwnKind::Signals => &signals::Signals,
         OwnKind::Epoll => &epoll::Epoll,
+        OwnKind::Inotify => &inotify::Watcher,
         OwnKind::Socket => &socket::Socket,
         OwnKind::Listener => &listener::Listener,
         OwnKind::Inet => &inet::Inet,
