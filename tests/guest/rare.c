@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //
 // rare KIND    checks a state that few programs have: memfd, files, memory, terminal, watches, names,
-//              segments, home-watches
+//              segments, home-watches, fifos
 
 #include "guest.h"
 #include <poll.h>
@@ -320,6 +320,51 @@ static void home_watches(void)
 	must(close(file) == 0 && unlink("file") == 0 && rmdir(path) == 0);
 }
 
+static void must_read(int fd, const char *text)
+{
+	char found[32];
+
+	same(read(fd, found, sizeof(found)), strlen(text));
+	must(memcmp(found, text, strlen(text)) == 0);
+}
+
+/* Named pipes with data: one that all machines find by its path, and one that was deleted. */
+static void fifos(void)
+{
+	int reader, writers[3], deleted;
+	char path[64], byte;
+	pid_t child = fork();
+
+	/* A process without children would leave the named one at its home. */
+	while (!child)
+		pause();
+	must(child > 0);
+	enter_home(path, sizeof(path));
+	must(mkfifo("named", 0600) == 0 && (reader = open("named", O_RDONLY | O_NONBLOCK)) >= 0);
+	for (int k = 0; k < 2; k++)
+		must((writers[k] = open("named", O_WRONLY)) >= 0 && write(writers[k], &"ab"[k], 1) == 1);
+	same(fcntl(reader, F_SETPIPE_SZ, 8192), 8192);
+	must(mkfifo("deleted", 0600) == 0 && (deleted = open("deleted", O_RDWR)) >= 0 && unlink("deleted") == 0);
+	must(write(deleted, "one", 3) == 3);
+	ready();
+	work_until_told();
+	must((writers[2] = open("named", O_WRONLY | O_NONBLOCK)) >= 0);
+	for (int k = 0; k < 3; k++)
+		must(write(writers[k], &"cde"[k], 1) == 1);
+	must_read(reader, "abcde");
+	same(fcntl(reader, F_GETPIPE_SZ), 8192);
+	for (int k = 0; k < 3; k++) {
+		must(read(reader, &byte, 1) < 0 && errno == EAGAIN);
+		must(close(writers[k]) == 0);
+	}
+	same(read(reader, &byte, 1), 0);
+	same(fcntl(deleted, F_GETFL) & (O_ACCMODE | O_NONBLOCK), O_RDWR);
+	must(write(deleted, "two", 3) == 3);
+	must_read(deleted, "onetwo");
+	must(close(reader) == 0 && close(deleted) == 0 && unlink("named") == 0 && rmdir(path) == 0);
+	must(kill(child, SIGKILL) == 0 && waitpid(child, NULL, 0) == child);
+}
+
 /* Shared memory and a semaphore with names, which only these two processes use. */
 static void names(void)
 {
@@ -428,6 +473,7 @@ int main(int argc, char **argv)
 		{ "terminal", terminal },
 		{ "watches", watches },
 		{ "home-watches", home_watches },
+		{ "fifos", fifos },
 		{ "names", names },
 		{ "segments", segments },
 		{},

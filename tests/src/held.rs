@@ -125,6 +125,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("held-home-watches", |cluster| {
             held(cluster, "rare home-watches")
         }),
+        Test::new("held-fifos", |cluster| held(cluster, "rare fifos")),
+        Test::new("held-fifo-awaited", fifo_awaited),
         Test::new("held-hidden-terminal", |cluster| {
             held(cluster, "rare terminal")
         }),
@@ -163,6 +165,31 @@ fn held(cluster: &Cluster, line: &str) -> Result<()> {
         Doing::Computing,
         &[N2, N1, N2, N3],
     )
+}
+
+/// A process of the target waits to open the named pipe. The move fails, and that process still gets what is meant for it.
+fn fifo_awaited(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("rare fifos"))?;
+    proc.ready()?;
+    let place = cluster.sh(N1, &format!("readlink /proc/{}/cwd", proc.pid()))?;
+    let pipe = format!("{}/named", place.trim());
+    let reads = r#"[ "$(cat "$0")" = word ] && exit 33"#;
+    let words = ["sh", "-c", reads, &pipe];
+    let mut start = Start::system(&words);
+    start.home = N2;
+    let mut reader = Proc::start(cluster, &start)?;
+    let waits =
+        format!("for p in $(pgrep -f '^cat {pipe}'); do cat /proc/$p/wchan; done 2>&1 || true");
+    eventually(Duration::from_secs(60), || {
+        let at = cluster.sh(N2, &waits)?;
+        let is_waiting = at.contains("wait_for_partner") || at.contains("fifo_open");
+        Ok((!is_waiting).then(|| format!("the reader is at {at:?}")))
+    })?;
+    let answer = ssictl::try_migrate(cluster, N1, proc.pid(), N2)?;
+    ensure!(answer.status != 0, "it moved: {}", answer.evidence());
+    cluster.sh(N2, &format!("timeout 30 sh -c 'echo word > {pipe}'"))?;
+    reader.must_pass()?;
+    proc.must_pass()
 }
 
 /// A socket that has to stay holds an eventfd, which could not be received elsewhere. The program moves once it has received it.

@@ -177,7 +177,7 @@ impl OwnFiles {
         }
         let earlier = |n: u64| {
             let end = self.ends.get(&u32::try_from(n).ok()?)?;
-            let can = matches!(end.kind, OwnKind::Memory | OwnKind::Process);
+            let can = matches!(end.kind, OwnKind::Memory | OwnKind::Process | OwnKind::Fifo);
             can.then(|| end.file.clone())
         };
         let by = Creator {

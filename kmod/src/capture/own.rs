@@ -183,17 +183,32 @@ impl OwnFiles {
         area.is_some_and(|a| a.is_written_by_others())
     }
 
-    /// Whether other processes have attached System V shared memory of these processes since it was written down. Nothing can keep
-    /// them from that.
+    /// Whether other processes have attached System V shared memory of these processes, opened one of their named pipes, or caused
+    /// events in their inotify files, since it was written down. Nothing can keep them from that.
     ///
     /// # Errors
-    /// [`Reason::SharedMapping`].
+    /// [`Reason::SharedMapping`], [`Reason::FileKind`].
     pub fn must_be_alone(&self) -> Judged<()> {
         let segments = self.open.iter().filter(|o| o.kind == OwnKind::Segment);
         for o in segments {
             if o.file.own().files != o.own.files {
                 let why = b"System V shared memory that another process attaches";
                 return Err(Refusal::named(Reason::SharedMapping, o.fd.into(), why));
+            }
+        }
+        for o in self.open.iter().filter(|o| o.kind == OwnKind::Fifo) {
+            if o.file.own().opens != o.own.opens {
+                let why = b"named pipe that another process opens";
+                return Err(Refusal::named(Reason::FileKind, o.fd.into(), why));
+            }
+        }
+        for o in self.open.iter().filter(|o| o.kind == OwnKind::Inotify) {
+            if !kinds::has_same_events(&o.file, &o.state)? {
+                let why = b"inotify that got an event during the move";
+                return Err(Refusal {
+                    is_passing: true,
+                    ..Refusal::named(Reason::FileKind, o.fd.into(), why)
+                });
             }
         }
         Ok(())

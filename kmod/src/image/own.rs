@@ -32,7 +32,7 @@ numbered! {
         Terminal = 9,
         /// A file of a file system that both nodes have mounted, which the target opens by its path.
         Path = 10,
-        /// One of the other [`OwnKind::Memory`] files, opened once more.
+        /// One of the other [`OwnKind::Memory`] or [`OwnKind::Fifo`] files, opened once more.
         Again = 11,
         /// A file of `/proc` about one of the processes.
         Proc = 12,
@@ -44,6 +44,8 @@ numbered! {
         Listener = 14,
         /// Watches on file systems that both nodes have mounted: inotify(7).
         Inotify = 15,
+        /// A named pipe, or a pipe that is open in other ways than once at each end.
+        Fifo = 16,
     }
 }
 
@@ -52,7 +54,7 @@ impl OwnKind {
     pub fn name(self) -> &'static str {
         match self {
             Self::Memory => "memory",
-            Self::Pipe => "pipe",
+            Self::Pipe | Self::Fifo => "pipe",
             Self::Event => "eventfd",
             Self::Timer => "timerfd",
             Self::Signals => "signalfd",
@@ -228,7 +230,7 @@ aligned! {
         pub reserved: u32,
     }
 
-    /// State of [`OwnKind::Path`]; the path follows.
+    /// State of [`OwnKind::Path`] and [`OwnKind::Fifo`]; the path follows, if there is one.
     #[derive(Default)]
     pub struct PathState {
         /// Its inode number, which is the same on all nodes.

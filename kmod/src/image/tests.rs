@@ -272,6 +272,10 @@ fn every_kind_of_file_is_documented() {
             ),
             OwnKind::Again => ("one of these files, opened once more", "moves"),
             OwnKind::Pipe => ("pipe", "moves"),
+            OwnKind::Fifo => (
+                "named pipe that was deleted, or that a family has open at both ends on a file system that both nodes have mounted",
+                "moves",
+            ),
             OwnKind::Event => ("`eventfd`", "moves"),
             OwnKind::Timer => ("`timerfd`", "moves"),
             OwnKind::Signals => ("`signalfd`", "moves"),

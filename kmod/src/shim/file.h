@@ -50,8 +50,8 @@ struct ssi_own {
 	u32 files;		/* how many open files lead to it */
 	u32 end;		/* 1 for one of two ends: that for writing to a pipe */
 	u32 process;		/* for a pidfd */
-	u32 on_disk;		/* for memory: only its mappings are */
-	u32 reserved;
+	u32 on_disk;		/* for memory: only its mappings are; for a pipe: it has a name */
+	u32 opens;		/* for a named pipe: grows with each open */
 	u32 segment;		/* for System V shared memory: its ID */
 	u32 owner;		/* the user who owns the file */
 	u32 writers;		/* for a file with a path: how often it is open for writing */
@@ -75,6 +75,7 @@ struct ssi_own {
 #define SSI_OWN_SEGMENT 13
 #define SSI_OWN_LISTENER 14
 #define SSI_OWN_INOTIFY 15
+#define SSI_OWN_FIFO 16
 
 /* image::SocketEnd */
 struct ssi_socket_end {
@@ -96,6 +97,7 @@ struct ssi_message {
 
 bool ssi_is_attached(struct file *f);
 void ssi_own_look(struct file *f, struct ssi_own *o);
+int ssi_fifo_unused(struct file *f);
 int ssi_pipe_peek(struct file *f, char *to, int max);
 struct file *ssi_file_in_memory(const char *path, u64 bytes);
 struct file *ssi_file_again(struct file *f, u32 flags);

@@ -134,26 +134,46 @@ static bool is_reopenable(struct file *f)
 	return (inode->i_mode & needed) == needed && !vfs_inode_has_locks(inode) && !ssi_locks_of(f, NULL);
 }
 
+static void pipe_look(struct file *f, struct ssi_own *o)
+{
+	struct pipe_inode_info *pipe = f->private_data;
+	struct dentry *d = f->f_path.dentry;
+	struct inode *inode = file_inode(f);
+	bool is_anonymous = inode->i_sb->s_magic == PIPEFS_MAGIC;
+	bool is_deleted = (d_unlinked(d) && !inode->i_nlink) || d->d_flags & DCACHE_NFSFS_RENAMED;
+
+	/* Packets would be lost: they are not among the contents. */
+	if (f->f_flags & O_DIRECT)
+		return;
+	if (!is_anonymous && !is_deleted) {
+		/* With only one end open, it waits for another process of this node. The target opens it in both ways. */
+		if (!pipe->readers || !pipe->writers || d_unlinked(d) || (inode->i_mode & 0600) != 0600)
+			return;
+		o->on_disk = 1;
+		o->opens = pipe->r_counter + pipe->w_counter;
+	}
+	o->kind = SSI_OWN_FIFO;
+	o->pair = hash_ptr(inode, 64);
+	o->files = pipe->files;
+	o->bytes = (u64)pipe->max_usage * PAGE_SIZE;
+	if (is_anonymous && pipe->readers <= 1 && pipe->writers <= 1 && pipe->readers + pipe->writers == o->files) {
+		o->kind = SSI_OWN_PIPE;
+		o->end = !!(f->f_mode & FMODE_WRITE);
+	}
+}
+
 /* The properties that decide whether a family can own a file. */
 void ssi_own_look(struct file *f, struct ssi_own *o)
 {
 	struct inode *inode = file_inode(f);
-	struct pipe_inode_info *pipe = f->private_data;
 	bool shared = has_shared_name(f);
 
 	memset(o, 0, sizeof(*o));
 	o->key = hash_ptr(f, 64);
 	o->uses = file_count(f);
 	o->owner = from_kuid_munged(&init_user_ns, inode->i_uid);
-	if (S_ISFIFO(inode->i_mode) && inode->i_sb->s_magic == PIPEFS_MAGIC && pipe) {
-		/* Packets would be lost: they are not among the contents. */
-		if (f->f_flags & O_DIRECT)
-			return;
-		o->kind = SSI_OWN_PIPE;
-		o->pair = hash_ptr(inode, 64);
-		o->files = pipe->files;
-		o->bytes = (u64)pipe->max_usage * PAGE_SIZE;
-		o->end = !!(f->f_mode & FMODE_WRITE);
+	if (S_ISFIFO(inode->i_mode) && f->private_data && f->private_data == inode->i_pipe) {
+		pipe_look(f, o);
 	} else if (ssi_is_cluster_memory(inode) && !(f->f_mode & FMODE_PATH)) {
 		o->kind = SSI_OWN_CLUSTER_MEMORY;
 		o->files = 1;
@@ -245,6 +265,19 @@ void ssi_file_inode(struct file *f, u64 *ino, u32 *dev)
 {
 	*ino = file_inode(f)->i_ino;
 	*dev = file_inode(f)->i_sb->s_dev;
+}
+
+/*
+ * Returns 0 for a named pipe that nobody on this node has open or waits to open, otherwise EBUSY; ESTALE for another kind of file.
+ * It may be open with O_PATH.
+ */
+int ssi_fifo_unused(struct file *f)
+{
+	struct inode *inode = file_inode(f);
+
+	if (!S_ISFIFO(inode->i_mode))
+		return -ESTALE;
+	return READ_ONCE(inode->i_pipe) ? -EBUSY : 0;
 }
 
 /* Copies what a pipe contains, and leaves it there. Returns the number of bytes or an errno. */

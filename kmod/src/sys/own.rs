@@ -30,10 +30,10 @@ pub struct Own {
     pub end: u32,
     /// For a pidfd: the process, 0 if somebody has waited for it.
     pub process: u32,
-    /// For memory: 1 if the file is on a disk. It is memory only where it is mapped.
+    /// For memory: 1 if the file is on a disk. It is memory only where it is mapped. For a pipe: 1 if it has a name.
     pub on_disk: u32,
-    /// Zero.
-    pub reserved: u32,
+    /// For a named pipe: grows with each open(2).
+    pub opens: u32,
     /// For System V shared memory: its ID.
     pub segment: u32,
     /// The user who owns the file.
@@ -103,6 +103,7 @@ pub struct Queued {
 unsafe extern "C" {
     fn ssi_own_look(f: *mut RawFile, o: *mut Own);
     fn ssi_file_is_on_nfs(f: *mut RawFile) -> bool;
+    fn ssi_fifo_unused(f: *mut RawFile) -> c_int;
     fn ssi_pipe_peek(f: *mut RawFile, to: *mut u8, max: c_int) -> c_int;
     fn ssi_file_in_memory(path: *const u8, bytes: u64) -> *mut RawFile;
     fn ssi_idle_start() -> *mut bindings::task_struct;
@@ -159,6 +160,15 @@ impl Held {
         // SAFETY: The file is referenced.
         unsafe { ssi_own_look(self.raw(), &mut o) };
         o
+    }
+
+    /// Checks that this is a named pipe that nobody on this node has open or waits to open. `O_PATH` does not count.
+    ///
+    /// # Errors
+    /// `EBUSY`; `ESTALE` for another kind of file.
+    pub fn must_be_unused_fifo(&self) -> Result {
+        // SAFETY: The file is referenced.
+        to_result(unsafe { ssi_fifo_unused(self.raw()) })
     }
 
     /// What a pipe contains, which stays there.

@@ -156,6 +156,8 @@ impl OwnFiles {
             let shared = match kind {
                 OwnKind::Memory | OwnKind::Segment => Shared::Inode(inode.device(), inode.ino),
                 OwnKind::Process if look.process == 0 => Shared::Inode(inode.device(), inode.ino),
+                // On 9P, two pipes may have the same inode number.
+                OwnKind::Fifo => Shared::Inode(inode.device(), look.pair),
                 _ => Shared::File(look.key),
             };
             // Others must not change a file that the target opens by its path.
@@ -274,6 +276,13 @@ impl OwnFiles {
                 may_take && is_memory && is_alone && has_all
             }
             OwnKind::Pipe => is_alone,
+            OwnKind::Fifo => {
+                let is_common = together.has_mounted(f.file.inode().device());
+                // A single process that holds both ends waits for commands from other processes of this node.
+                let is_needed = together.processes.len() > 1 || together.for_good;
+                let is_own = look.owner == together.user();
+                is_alone && (look.on_disk == 0 || is_needed && is_common && is_own)
+            }
             // Others that share the open file would share its offset, too. With a mapped file, that is given up.
             OwnKind::ClusterMemory => is_alone || self.areas.number_of(shared).is_some(),
             OwnKind::Listener => is_alone && together.for_good,

@@ -28,6 +28,7 @@ impl OwnFiles {
                 // A terminal may be open several times, and then once at the target.
                 let is_sound = match o.kind {
                     OwnKind::Terminal => *first == 1,
+                    OwnKind::Fifo => true,
                     _ => *first <= 1 && *second <= 1,
                 };
                 is_sound && first + second == o.own.files
@@ -36,7 +37,9 @@ impl OwnFiles {
         });
         let mut seen = RBTree::<u64, usize>::new();
         for k in 0..self.open.len() {
-            let Some(pair) = self.open.get(k).map(|o| o.own.pair).filter(|p| *p != 0) else {
+            // Each open file of a named pipe has a number of its own.
+            let has_ends = self.open.get(k).filter(|o| o.kind != OwnKind::Fifo);
+            let Some(pair) = has_ends.map(|o| o.own.pair).filter(|p| *p != 0) else {
                 continue;
             };
             let Some(other) = seen.get(&pair).copied() else {

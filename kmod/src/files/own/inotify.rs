@@ -98,6 +98,21 @@ pub fn watcher_state(file: &Held, tid: u32, devices: &[Device]) -> Result<Option
     Ok(Some(state))
 }
 
+/// Whether the events that wait in an inotify file are still those in its `state`.
+///
+/// # Errors
+/// `ENOMEM`.
+pub fn has_same_events(file: &Held, state: &[u8]) -> Result<bool> {
+    let (head, mut events) = InotifyState::read_from_prefix(state).map_err(|_| EINVAL)?;
+    for _ in 0..head.watches {
+        take_entry(&mut events)?;
+    }
+    match Inotify::of(file)?.events(MAX_STATE_BYTES) {
+        Err(e) if e == E2BIG => Ok(false),
+        now => Ok(now?.as_slice() == events),
+    }
+}
+
 /// The top directories of the mounts of these file systems that the thread `tid` sees.
 #[inline(never)]
 fn tops_of(tid: u32, devices: &[Device]) -> Result<KVec<Held>> {

@@ -6,6 +6,7 @@
 mod cluster_memory;
 mod epoll;
 mod event;
+mod fifo;
 mod inet;
 mod inotify;
 mod listener;
@@ -22,7 +23,7 @@ mod terminal;
 mod timer;
 
 pub use epoll::{entries_of, Descriptors};
-pub use inotify::{watch_again, watched_by, watcher_state};
+pub use inotify::{has_same_events, watch_again, watched_by, watcher_state};
 pub use memory::{next_data, shared_name_in};
 pub use object::Object;
 pub use proc::process_of;
@@ -102,6 +103,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
     match kind {
         OwnKind::Memory => &memory::Memory,
         OwnKind::Pipe => &pipe::Pipe,
+        OwnKind::Fifo => &fifo::Fifo,
         OwnKind::Event => &event::Event,
         OwnKind::Timer => &timer::Timer,
         OwnKind::Signals => &signals::Signals,
@@ -124,7 +126,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
 pub fn path_in(kind: u32, state: &[u8]) -> &[u8] {
     match OwnKind::from_u32(kind) {
         Some(OwnKind::ClusterMemory) => cluster_memory::name_in(state),
-        Some(OwnKind::Path) => path::name_in(state),
+        Some(OwnKind::Path | OwnKind::Fifo) => path::name_in(state),
         Some(OwnKind::Listener) => listener::name_in(state),
         Some(OwnKind::Memory) => memory::shared_name_in(state).unwrap_or_default(),
         _ => &[],

@@ -10,7 +10,7 @@ use crate::sys::prelude::*;
 
 /// Number of bytes in one record.
 const PART_BYTES: usize = 256 * 1024;
-const SETPIPE_SZ: u64 = 1031;
+pub(super) const SETPIPE_SZ: u64 = 1031;
 
 pub(super) struct Pipe;
 
