@@ -56,6 +56,9 @@ static void send_file(void)
 	ready();
 	work_until_told();
 	copy(file, pair[0], pair[1]);
+	same(fcntl(named, F_GETPIPE_SZ), 8192);
+	same(fcntl(named, F_SETPIPE_SZ, 10000), 16384);
+	same(fcntl(named, F_GETPIPE_SZ), 16384);
 	copy(file, named, named);
 }
 

@@ -76,6 +76,8 @@ pub mod since {
     pub const LEASES: u16 = 6;
     /// The home of a file flushes it when a descriptor is closed.
     pub const FLUSH: u16 = 6;
+    /// The home of a pipe tells and changes its capacity.
+    pub const PIPE_SIZE: u16 = 6;
     /// Processes do without their home.
     pub const DETACHED: u16 = 6;
     /// Nodes share segments, and processes move with them.

@@ -278,6 +278,11 @@ int ssi_proxy_setlease(struct file *f, int type, struct file_lease **lease, void
 int ssi_leases_probe(void);
 void ssi_leases_unprobe(void);
 
+/* pipe_size.c */
+long ssi_pipe_size(struct file *f);
+int ssi_pipes_probe(void);
+void ssi_pipes_unprobe(void);
+
 /* proxy.c */
 void *ssi_file_proxy(struct file *f);
 /* Says in /proc/PID/fdinfo on which node a file is open. */

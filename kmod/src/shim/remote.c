@@ -252,11 +252,18 @@ int ssi_remote_open(void)
 	r = ssi_leases_probe();
 	if (r)
 		return r;
+	r = ssi_pipes_probe();
+	if (r) {
+		ssi_leases_unprobe();
+		return r;
+	}
 	r = register_fprobe_syms(&owner_probe, &owner, 1);
 	if (!r && (r = register_fprobe_syms(&probe, names, n)))
 		unregister_fprobe(&owner_probe);
-	if (r)
+	if (r) {
+		ssi_pipes_unprobe();
 		ssi_leases_unprobe();
+	}
 	return r;
 }
 
@@ -264,6 +271,7 @@ void ssi_remote_close(void)
 {
 	unregister_fprobe(&probe);
 	unregister_fprobe(&owner_probe);
+	ssi_pipes_unprobe();
 	ssi_leases_unprobe();
 }
 

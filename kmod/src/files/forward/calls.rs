@@ -5,7 +5,7 @@
 use super::guest::{proxies, tell_closed, Proxy};
 use super::polls::with_question;
 use super::request::{again, exchange, frame, new_req, OnSignal, OP_BYTES};
-use super::{lease, socket};
+use super::{lease, pipe_size, socket};
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP};
 use crate::process::{count_forwarded, processes};
@@ -238,6 +238,10 @@ impl Forwarded for Proxy {
             task::user_write(arg, a.data())?;
         }
         Ok(a.result)
+    }
+
+    fn pipe_size(&self, command: u32, bytes: u32) -> Result<i64> {
+        pipe_size::ask(self, command, bytes)
     }
 
     fn seek(&self, file: &Held, offset: i64, whence: i32) -> Result<i64> {

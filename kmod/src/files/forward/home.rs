@@ -11,7 +11,7 @@ use super::deputy;
 use super::entry::close_soon;
 use super::op::{self, answer, Outcome};
 use super::pool::{self, Place};
-use super::{lease, socket, watch};
+use super::{lease, pipe_size, socket, watch};
 use crate::base::count::Counts;
 use crate::base::stat::{self, Counter};
 use crate::link;
@@ -66,13 +66,14 @@ pub fn arrived(peer: NodeId, payload: KVVec<u8>) -> Result {
     let Some(entry) = entries::get(id).filter(|e| e.host == peer) else {
         return refuse(EBADF);
     };
-    if matches!(what, What::Watch | What::Lease) {
+    if matches!(what, What::Watch | What::Lease | What::PipeSize) {
         // The user may have frozen the deputy that does it.
         pool::push(Place::Blocked(entry.user), move |thread| {
             let watched = thread.and_then(|_| {
                 let (_, _, data) = wire_file::op(&payload).map_err(|_| EBADMSG)?;
                 match what {
                     What::Lease => lease::change(peer, &head, &entry.file),
+                    What::PipeSize => pipe_size::change(peer, &head, &entry.file),
                     _ => watch::change(peer, &head, &entry.file, data),
                 }
             });

@@ -6,7 +6,7 @@
 //! requests, and [`polls`] those requests whose callers did not wait. The home's side is [`home`], which has the requests
 //! carried out: [`pool`] has threads, [`entry`] the files, [`op`] the operations on them, and [`deputy`] chooses who
 //! carries out each operation. [`socket`] has what only sockets need, on both sides, with [`ahead`] for streams,
-//! [`watch`] what only inotify needs, and [`lease`] what only leases need.
+//! [`watch`] what only inotify needs, [`lease`] what only leases need, and [`pipe_size`] the capacity of pipes.
 
 mod ahead;
 mod calls;
@@ -16,6 +16,7 @@ pub mod guest;
 pub mod home;
 mod lease;
 pub mod op;
+mod pipe_size;
 mod polls;
 pub mod pool;
 pub mod request;

@@ -555,6 +555,7 @@ impl Operation {
             | What::NewSocket
             | What::Watch
             | What::Lease
+            | What::PipeSize
             | What::Open => Err(EINVAL),
         }
     }

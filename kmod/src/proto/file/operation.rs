@@ -58,9 +58,12 @@ numbered! {
         /// `fcntl` with the command `arg` for a lease, whose type is in `len`. The signal about it and the descriptor of the caller are
         /// in the upper and the lower half of `offset`. Reply: its result. Only for nodes whose families move.
         Lease = 24,
-        /// Have the file system do what it does at `close`, and leave the file open: NFS writes the data to its server. Only for
-        /// nodes whose families move.
+        /// Have the file system do what it does at `close`, and leave the file open: NFS writes the data to its server. Only from
+        /// the version `since::FLUSH` on.
         Flush = 25,
+        /// `fcntl` with the command `arg` for the capacity of a pipe, whose new value is in `len`. The capabilities of the caller that
+        /// matter are in `offset`. Reply: the capacity. Only from the version `since::PIPE_SIZE` on.
+        PipeSize = 26,
     }
 }
 

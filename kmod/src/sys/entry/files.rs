@@ -73,6 +73,15 @@ extern "C" fn ssi_rs_file_ioctl(proxy: *mut c_void, f: *mut RawFile, cmd: u32, a
 }
 
 #[no_mangle]
+extern "C" fn ssi_rs_pipe_size(proxy: *mut c_void, cmd: u32, bytes: u32) -> c_long {
+    // SAFETY: The shim passes the proxy of a file, and holds it during the call.
+    match unsafe { borrow(proxy) }.pipe_size(cmd, bytes) {
+        Ok(n) => n as c_long,
+        Err(e) => e.to_errno() as c_long,
+    }
+}
+
+#[no_mangle]
 extern "C" fn ssi_rs_file_seek(
     proxy: *mut c_void,
     f: *mut RawFile,

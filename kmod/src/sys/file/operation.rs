@@ -31,6 +31,7 @@ unsafe extern "C" {
     fn ssi_tty_termios(f: *mut RawFile, to: *mut u8) -> c_int;
     fn ssi_tty_winsize(f: *mut RawFile, to: *mut u8) -> c_int;
     fn ssi_pipe_bytes(f: *mut RawFile) -> c_int;
+    fn ssi_pipe_size(f: *mut RawFile) -> c_long;
     fn ssi_creds_of_file(f: *mut RawFile) -> *const bindings::cred;
     fn ssi_creds_revert(old: *const bindings::cred);
     fn ssi_take_signal(sig: c_int) -> c_int;
@@ -138,6 +139,12 @@ impl Held {
     pub fn pipe_bytes(&self) -> Result<u32> {
         // SAFETY: The file is referenced.
         Ok(length(unsafe { ssi_pipe_bytes(self.raw()) } as isize)? as u32)
+    }
+
+    /// The capacity of a pipe.
+    pub fn pipe_size(&self) -> Result<u32> {
+        // SAFETY: The file is referenced.
+        Ok(length(unsafe { ssi_pipe_size(self.raw()) })? as u32)
     }
 
     /// The events that are ready.

@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The capacity of a pipe that is open on another node. Only a system call can change it, so the deputy makes that one.
+
+use super::guest::Proxy;
+use super::request::OnSignal;
+use crate::link;
+use crate::process::{processes, with_deputy};
+use crate::proto::file::{Op, What};
+use crate::proto::id::NodeId;
+use crate::proto::wire::since;
+use crate::puppet::Syscall;
+use crate::sys::file::{self, Held};
+use crate::sys::nr;
+use crate::sys::prelude::*;
+use crate::sys::task;
+use zerocopy::little_endian::{I64, U32, U64};
+
+const SET_SIZE: u64 = 1031;
+const GET_SIZE: u64 = 1032;
+/// `CAP_SYS_ADMIN` and `CAP_SYS_RESOURCE`, which lift the limits for pipes.
+const UNLIMITED: u64 = (1 << 21) | (1 << 24);
+
+/// Returns the capacity of a pipe, after the deputy of the caller has changed it if that is wanted.
+///
+/// # Errors
+/// `EPERM` when the caller has no deputy here, or one with more rights than its own; the errors of fcntl(2).
+pub(super) fn change(peer: NodeId, o: &Op, pipe: &Held) -> Result<i64> {
+    match o.arg.get() {
+        GET_SIZE => return pipe.pipe_size().map(i64::from),
+        SET_SIZE => {}
+        _ => return Err(EINVAL),
+    }
+    let process = processes::get(o.pid.get().into()).filter(|p| p.may_run_on(peer));
+    let puppet = process.and_then(|p| p.leader()).ok_or(EPERM)?;
+    // The process may have given up rights since it left its deputy.
+    let (has, _) = puppet.ask(task::creds)?;
+    if has.cap_effective & UNLIMITED & !(o.offset.get() as u64) != 0 {
+        return Err(EPERM);
+    }
+    let pipe = pipe.clone();
+    // It has no other way to name the file.
+    let fd = puppet.ask(move || pipe.install(true))?;
+    let args = [fd.into(), SET_SIZE, o.len.get().into()];
+    let done = puppet.call(Syscall::new(nr::FCNTL, &args));
+    puppet.ask(move || Held::remove(fd).map(drop))?;
+    done.map(|bytes| bytes as i64)
+}
+
+/// Asks the home of a pipe to do that. `command` and `bytes` are the arguments of fcntl(2).
+///
+/// # Errors
+/// Those of [`change`]; `EBADF` when the home runs an earlier release.
+pub(super) fn ask(proxy: &Proxy, command: u32, bytes: u32) -> Result<i64> {
+    if link::version(proxy.home) < since::PIPE_SIZE {
+        return Err(EBADF);
+    }
+    let (mine, _) = task::creds()?;
+    // A process that was born here has no deputy of its own.
+    let pid = with_deputy(file::tgid()).map_or(file::tgid(), |(pid, _)| pid);
+    let fill = |o: &mut Op| {
+        o.pid = U32::new(pid);
+        o.arg = U64::new(command.into());
+        o.len = U32::new(bytes);
+        o.offset = I64::new((mine.cap_effective & UNLIMITED) as i64);
+    };
+    let answer = proxy.ask(None, OnSignal::Wait, fill, &[], What::PipeSize)?;
+    Ok(answer.result)
+}
