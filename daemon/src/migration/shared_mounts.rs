@@ -63,7 +63,8 @@ pub fn described(mounted: &Mounted, ino: u64) -> messages::Mount {
     }
 }
 
-/// The shared file systems of this node on which these processes have files open, mapped or watched. Blocks.
+/// The shared file systems of this node on which these processes have files open, mapped or watched, or their working directory:
+/// they may open files there before they are stopped. Blocks.
 pub fn used_by(pids: &[u32]) -> Vec<(Device, messages::Mount)> {
     let all = mounted();
     if all.is_empty() {

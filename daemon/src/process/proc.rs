@@ -7,7 +7,9 @@ use std::collections::{BTreeSet, HashSet};
 use std::ffi::OsString;
 use std::fs;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use ssi::image::family::MAX_MEMBERS;
@@ -309,7 +311,7 @@ pub fn mount_namespace(pid: u32) -> Option<PathBuf> {
 /// Where a process has files open, and where it watches some.
 #[derive(Debug, Default)]
 pub struct OpenOn {
-    /// The mounts on which it has files open, by their numbers in `mountinfo`.
+    /// The mounts on which it has files open or its working directory, by their numbers in `mountinfo`.
     pub mounts: HashSet<u64>,
     /// The devices on which it watches files with inotify: major and minor numbers.
     pub watched: HashSet<(u32, u32)>,
@@ -324,6 +326,9 @@ impl OpenOn {
             if let Ok(text) = fs::read_to_string(entry.path()) {
                 on.add(&text);
             }
+        }
+        if let Ok(text) = fdinfo_of(&living(pid).join("cwd")) {
+            on.add(&text);
         }
         on
     }
@@ -342,6 +347,13 @@ impl OpenOn {
             }
         }
     }
+}
+
+/// What the kernel says about a descriptor that only stands for this path. Unlike `stat`, that asks no FUSE server of a user.
+fn fdinfo_of(path: &Path) -> io::Result<String> {
+    let mut options = fs::OpenOptions::new();
+    let file = options.read(true).custom_flags(libc::O_PATH).open(path)?;
+    fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd()))
 }
 
 /// A path at which the file that is mapped at `range` can be opened, even if it was renamed.
@@ -428,6 +440,23 @@ mod tests {
         on.add("mnt_id:\t15\ninotify wd:2 ino:9e sdev:800013 mask:8 ignored_mask:0\ninotify wd:1 ino:9f sdev:2c mask:8\n");
         assert_eq!(on.mounts, HashSet::from([97, 15]));
         assert_eq!(on.watched, HashSet::from([(8, 0x13), (0, 0x2c)]));
+    }
+
+    #[test]
+    fn the_mount_of_the_working_directory_is_in_use() {
+        let mut cat = std::process::Command::new("cat")
+            .current_dir("/proc")
+            .stdin(std::process::Stdio::piped())
+            .spawn()
+            .unwrap();
+        let on = OpenOn::of(cat.id());
+        let all = crate::process::mounts::of(cat.id());
+        // Closes its input.
+        cat.wait().unwrap();
+        assert!(
+            all.iter()
+                .any(|m| m.path == b"/proc" && on.mounts.contains(&m.id))
+        );
     }
 
     #[test]
