@@ -10,6 +10,8 @@ use ssi_tests::segments::set_common_shm;
 use super::{Aim, Bench, Figure, LONG, PEER, divide, median, numbers};
 
 const SEGMENT: &str = "/run/ssi_shm/turns";
+/// Number of runs in a round for the figures of one node.
+const RUNS_ALONE: usize = 7;
 
 /// A figure, and how it follows from the results of a round.
 type Row<'a> = (&'a str, Aim, &'a dyn Fn(&Round) -> (f64, f64));
@@ -45,6 +47,21 @@ impl Bench {
         Ok(found)
     }
 
+    /// Both times of `turns alone`, in a segment and in a tmpfs: the medians of several runs in turns. The first runs take up to
+    /// five times as long in either of them, while the host of the machine finds memory for it.
+    fn alone(&self) -> Result<[Vec<f64>; 2]> {
+        let mut runs = [Vec::new(), Vec::new()];
+        for _ in 0..RUNS_ALONE {
+            for (times, file) in runs.iter_mut().zip([SEGMENT, "/dev/shm/turns"]) {
+                times.push(self.turns(&format!("alone {file}"))?);
+            }
+        }
+        Ok(runs.map(|times| {
+            let middle = |k: usize| median(&times.iter().map(|run| run[k]).collect::<Vec<_>>());
+            vec![middle(0), middle(1)]
+        }))
+    }
+
     /// The transfer of a page over plain links, which only a build for measurements has.
     pub(super) fn shm_plain(&self) -> Result<Vec<Figure>> {
         self.links(false, "")?;
@@ -71,12 +88,13 @@ impl Bench {
         }
         let _servers = self.servers()?;
         let round = |_| {
+            let [alone, tmpfs] = self.alone()?;
             Ok(Round {
                 transfer: self.turns_of_two("transfer")?,
                 upgrade: self.turns_of_two("upgrade")?,
                 fight: self.turns_of_two("fight")?,
-                alone: self.turns(&format!("alone {SEGMENT}"))?,
-                tmpfs: self.turns("alone /dev/shm/turns")?,
+                alone,
+                tmpfs,
                 stream: self.raw_stream(true, "64")?,
                 read: self.turns_of_two("read")?,
             })
