@@ -8,11 +8,15 @@ use ssi_tests::moves::hop;
 use ssi_tests::place::Doing;
 use ssi_tests::proc::{Proc, Start};
 
-use super::{Aim, Bench, Figure, median};
+use super::{Aim, Bench, Figure, PEER, PORT, median};
 
 /// Port of the server that moves.
 pub(super) const OWN_PORT: &str = "7995";
+/// Port of the server that stays at home.
+const HOME_PORT: &str = "7994";
 const HERE: &str = "127.0.0.1";
+/// How often the three kinds of requests take turns in a round. The speed of a host may change from one second to the next.
+const TURNS: usize = 7;
 
 impl Bench {
     /// The time of a request of 64 bytes in nanoseconds, and the KiB per second of a stream of 64 MiB, both from a client on n1.
@@ -22,21 +26,41 @@ impl Bench {
         Ok((request, stream))
     }
 
+    /// P0 in nanoseconds, and by how many of it a request to the moved server is longer than one to that at home.
+    fn requests_in_turns(&self) -> Result<(f64, f64)> {
+        let ping = |address, port| -> Result<f64> {
+            Ok(self.numbers(N1, &["net", "ping", address, port, "64", "64", "100"])?[0])
+        };
+        let (mut trips, mut ratios) = (Vec::new(), Vec::new());
+        for _ in 0..TURNS {
+            let trip = ping(PEER, PORT)?;
+            ratios.push((ping(HERE, OWN_PORT)? - ping(HERE, HOME_PORT)?) / trip);
+            trips.push(trip);
+        }
+        Ok((median(&trips), median(&ratios)))
+    }
+
     pub(super) fn sockets(&self) -> Result<Vec<Figure>> {
         let _servers = self.servers()?;
+        let serve = |port| -> Result<Proc<'_>> {
+            let line = format!("net serve {port}");
+            let server = Proc::start(&self.cluster, &Start::guest(&line).fixed())?;
+            server.ready()?;
+            Ok(server)
+        };
+        let stream = |port| -> Result<f64> {
+            Ok(self.numbers(N1, &["net", "stream", HERE, port, "64"])?[0])
+        };
         let (mut requests, mut streams) = (Vec::new(), Vec::new());
         let (mut trips, mut rates) = (Vec::new(), Vec::new());
         for _ in 0..self.rounds {
-            let line = format!("net serve {OWN_PORT}");
-            let server = Proc::start(&self.cluster, &Start::guest(&line).fixed())?;
-            server.ready()?;
-            let trip = self.ping("64", "64")?;
+            let (_at_home, moved) = (serve(HOME_PORT)?, serve(OWN_PORT)?);
+            hop(&moved, "net", Doing::Sleeping, N2)?;
+            let (trip, request) = self.requests_in_turns()?;
             let raw = self.raw_stream(true, "64")?;
-            let (at_home, home_rate) = self.served(HERE)?;
-            hop(&server, "net", Doing::Sleeping, N2)?;
-            let (moved, rate) = self.served(HERE)?;
-            requests.push((moved - at_home) / trip);
-            streams.push(rate / raw.min(home_rate));
+            let rate = stream(OWN_PORT)?;
+            requests.push(request);
+            streams.push(rate / raw.min(stream(HOME_PORT)?));
             trips.push(trip);
             rates.push(rate);
         }
