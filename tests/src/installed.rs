@@ -117,6 +117,10 @@ fn upgrade(cluster: &Cluster) -> Result<()> {
         hop(&proc, "count", Doing::Sleeping, there)?;
         away.push((proc, home));
     }
+    let removal = packages::with_archive("apt remove unum 2>&1 || true");
+    let said = type_script(cluster, N2, &removal)?;
+    ensure!(said.contains("processes would end"), "apt has said: {said}");
+    whole(cluster, N1, &["n1", "n2"])?;
     install(cluster, N1)?;
     let found = version(N1)?;
     ensure!(
