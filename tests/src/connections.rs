@@ -107,7 +107,7 @@ fn is_served(client: &Proc<'_>) -> Result<()> {
 
 /// The state of a server with an address on the node where it runs, and of the connections at both ends.
 fn seen_by(server: &Proc<'_>, on: Node) -> String {
-    let look = "sh -c 'ss -tano exclude time-wait; ip neighbour; ip route'";
+    let look = "sh -c 'ss -tano exclude time-wait; ip neighbour show nud all; ip route'";
     let both = format!("{look}; nsenter --net --target {} {look}", server.pid());
     let seen = server.cluster().sh(on, &both);
     let seen = seen.unwrap_or_else(|e| format!("{e:#}"));

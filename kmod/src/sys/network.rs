@@ -186,8 +186,9 @@ impl Drop for Stopped {
         // SAFETY: The namespace is referenced, and nothing uses the gate afterwards.
         unsafe {
             if self.is_here {
-                ssi_gate_open(self.gate.as_ptr());
+                // In this order: a packet that is sent while ARP is off leaves a wrong neighbour, which ARP never corrects.
                 ssi_network_answer(net, true);
+                ssi_gate_open(self.gate.as_ptr());
                 ssi_network_resume(net);
             } else {
                 ssi_network_clear(net);
