@@ -30,12 +30,12 @@ unsafe extern "C" {
 static FIRST: Atomic<u32> = Atomic::new(0);
 static END: Atomic<u32> = Atomic::new(0);
 
-const MARKS: usize = 256;
+const MARKS: usize = 4096;
 /// Tasks that chose the PID of their last child themselves, by a hash of the task.
 static CHOSEN: [Atomic<u64>; MARKS] = [const { Atomic::new(0) }; MARKS];
 
 fn mark(task: u64) -> &'static Atomic<u64> {
-    let hash = task.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56;
+    let hash = task.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 52;
     &CHOSEN[(hash as usize) % MARKS]
 }
 
