@@ -78,7 +78,7 @@ static SSI_HANDLERS: Handlers = Handlers {
     task_born: process::numbers::born,
     may_be_elsewhere: syscalls::remote::may_be_elsewhere,
     is_away: syscalls::route::is_away,
-    has_last_deputies: process::untied::has_last_deputies,
+    takes_no_signals: syscalls::route::takes_no_signals,
     finish_call: syscalls::remote::finish,
     finds_no_memory: base::params::finds_no_memory,
     alarm: dispatch::alarm,

@@ -52,8 +52,8 @@ pub struct Handlers {
     pub may_be_elsewhere: fn(Named, i32) -> bool,
     /// Whether the threads of this process are deputies here. Must not sleep.
     pub is_away: fn(i32) -> bool,
-    /// Whether this process was just detached. Its deputies would forward a signal that its host gets directly, too. Must not sleep.
-    pub has_last_deputies: fn(u32) -> bool,
+    /// Whether the task with this PID must not get the signals for its process. Does not sleep.
+    pub takes_no_signals: fn(u32) -> bool,
     /// Finishes a system call that names such a process, after this kernel has carried it out. The last argument has
     /// the first four arguments of the call. Runs in the caller.
     pub finish_call: fn(Named, i32, [u64; 4]),

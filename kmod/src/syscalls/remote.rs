@@ -9,7 +9,7 @@
 //! has found no such process, or only a deputy.
 
 use super::ask::{self, ask};
-use super::route::{is_away, is_detached, is_for_host, node_for, reachable_node_for};
+use super::route::{is_away, is_detached, is_for_host, node_for, process_of, reachable_node_for};
 use super::serve::serve;
 use super::{at_home, state};
 use crate::link;
@@ -153,7 +153,12 @@ pub fn finish(call: Named, pid: i32, a: [u64; 4]) {
         return;
     };
     let is_kept = is_detached(pid.unsigned_abs());
-    if here != i64::from(nobody.to_errno()) && (!is_away || here < 0) && !is_kept {
+    // A stub has the PID of the process that is about to arrive, and belongs to root.
+    let is_refused = call.is_signal() && pid > 0 && here == i64::from(EPERM.to_errno());
+    let runs_here =
+        || processes::get(process_of(pid as u32).into()).is_some_and(|p| p.role().runs_here());
+    let may_be_stub = is_refused && remote::caller().confined == 0 && !runs_here();
+    if here != i64::from(nobody.to_errno()) && (!is_away || here < 0) && !is_kept && !may_be_stub {
         return;
     }
     let r = reach_out(call, to, pid, a);

@@ -2,10 +2,11 @@
 
 //! The node that carries out a system call about a process: its home, or the node that runs it.
 
-use crate::process::{processes, Role};
+use crate::process::{processes, untied, Role};
 use crate::proto::id::NodeId;
+use crate::puppet::puppets;
 use crate::sys::remote::Named;
-use crate::sys::task::TaskRef;
+use crate::sys::task::{self, TaskRef};
 use crate::{link, view};
 
 /// Whether a call is about how a thread runs. Then the node that runs it carries the call out.
@@ -67,4 +68,13 @@ pub(super) fn is_detached(pid: u32) -> bool {
 /// Whether this is a thread of a process of this node that another node runs. Does not sleep.
 pub fn is_away(tid: i32) -> bool {
     host_of(tid.unsigned_abs()).is_some()
+}
+
+/// Whether the task with this PID must not get the signals for its process. The last deputies of a detached
+/// process would forward one that its host gets directly, too. A process that is being built may never arrive. Does not sleep.
+pub fn takes_no_signals(pid: u32) -> bool {
+    let is_puppet = |tid: u32| puppets::peek(tid.into(), |_| ()).is_some();
+    let is_unknown = || processes::peek(process_of(pid).into(), |_| ()).is_none();
+    // A puppet that is to become a zombie kills itself.
+    untied::has_last_deputies(pid) || is_puppet(pid) && is_unknown() && !is_puppet(task::tid())
 }

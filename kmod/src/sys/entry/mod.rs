@@ -119,7 +119,7 @@ unsafe extern "C" fn ssi_rs_call_entered(
     // SAFETY: The C side passes the arguments of the call, which live until this returns.
     let arguments = unsafe { *arguments };
     let spares_deputy = (call.is_change(&arguments) && (handlers().is_away)(pid))
-        || (call.is_signal() && (handlers().has_last_deputies)(pid.unsigned_abs()));
+        || (call.is_signal() && (handlers().takes_no_signals)(pid.unsigned_abs()));
     finish_later(call, pid, arguments, spares_deputy).unwrap_or_else(|_| {
         pr_warn!("{:?} of process {}: not tried on other nodes\n", call, pid);
         none
