@@ -333,12 +333,7 @@ static void fifos(void)
 {
 	int reader, writers[3], deleted;
 	char path[64], byte;
-	pid_t child = fork();
 
-	/* A process without children would leave the named one at its home. */
-	while (!child)
-		pause();
-	must(child > 0);
 	enter_home(path, sizeof(path));
 	must(mkfifo("named", 0600) == 0 && (reader = open("named", O_RDONLY | O_NONBLOCK)) >= 0);
 	for (int k = 0; k < 2; k++)
@@ -362,7 +357,6 @@ static void fifos(void)
 	must(write(deleted, "two", 3) == 3);
 	must_read(deleted, "onetwo");
 	must(close(reader) == 0 && close(deleted) == 0 && unlink("named") == 0 && rmdir(path) == 0);
-	must(kill(child, SIGKILL) == 0 && waitpid(child, NULL, 0) == child);
 }
 
 /* Shared memory and a semaphore with names, which only these two processes use. */

@@ -55,6 +55,8 @@ struct ssi_own {
 	u32 segment;		/* for System V shared memory: its ID */
 	u32 owner;		/* the user who owns the file */
 	u32 writers;		/* for a file with a path: how often it is open for writing */
+	u32 has_data;		/* for a named pipe */
+	u32 reserved;
 };
 
 /* image::OwnKind */

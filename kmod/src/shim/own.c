@@ -18,7 +18,7 @@
 #include "remote.h"
 #include "segment.h"
 
-static_assert(sizeof(struct ssi_own) == 64);
+static_assert(sizeof(struct ssi_own) == 72);
 
 /* Whether this is a file that was deleted, or never had a name. */
 static bool is_nameless(struct file *f)
@@ -150,6 +150,7 @@ static void pipe_look(struct file *f, struct ssi_own *o)
 		if (!pipe->readers || !pipe->writers || d_unlinked(d) || (inode->i_mode & 0600) != 0600)
 			return;
 		o->on_disk = 1;
+		o->has_data = !pipe_is_empty(pipe);
 		o->opens = pipe->r_counter + pipe->w_counter;
 	}
 	o->kind = SSI_OWN_FIFO;

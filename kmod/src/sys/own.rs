@@ -40,8 +40,12 @@ pub struct Own {
     pub owner: u32,
     /// For a file that is opened by its path: how often it is open for writing on this node.
     pub writers: u32,
+    /// For a named pipe: 1 if data waits in it.
+    pub has_data: u32,
+    /// Zero.
+    pub reserved: u32,
 }
-const _: () = assert!(size_of::<Own>() == 64);
+const _: () = assert!(size_of::<Own>() == 72);
 
 /// The inode of a file, as the text of an epoll file names it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

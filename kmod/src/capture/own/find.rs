@@ -278,8 +278,9 @@ impl OwnFiles {
             OwnKind::Pipe => is_alone,
             OwnKind::Fifo => {
                 let is_common = together.has_mounted(f.file.inode().device());
-                // A single process that holds both ends waits for commands from other processes of this node.
-                let is_needed = together.processes.len() > 1 || together.for_good;
+                // A single process that holds both ends of an empty pipe waits for other processes of this node.
+                let is_needed =
+                    together.processes.len() > 1 || look.has_data != 0 || together.for_good;
                 let is_own = look.owner == together.user();
                 is_alone && (look.on_disk == 0 || is_needed && is_common && is_own)
             }
