@@ -6,6 +6,7 @@
 // relatives storm    descendants that start others and end all the time
 // relatives full     a pipe and a FIFO with 1 MiB each, which a child reads when told
 // relatives reaper   a subreaper: its child ends at the first word and leaves an orphan, both are reaped at the second
+// relatives left     waits in every way for children that it has left at home after the first word, and for a new one
 // relatives endless  descendants that fork and end at once, so that others live at each look, until told
 
 #include "guest.h"
@@ -13,7 +14,9 @@
 #include <pthread.h>
 #include <signal.h>
 #include <sys/prctl.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
+#include <sys/time.h>
 #include <sys/wait.h>
 
 /* What a process sees of its place. The root's session and group are those of its own parent. */
@@ -335,6 +338,95 @@ static void reaper(void)
 	reap(-1, 21 << 8);
 }
 
+/* A child that ends with `code` some time after SIGUSR1, which the caller blocks. Its parent is asleep by then. */
+static pid_t sleeper(int code)
+{
+	pid_t pid = child();
+	sigset_t set;
+
+	if (pid)
+		return pid;
+	must(prctl(PR_SET_PDEATHSIG, SIGKILL) == 0);
+	sigemptyset(&set);
+	sigaddset(&set, SIGUSR1);
+	while (sigwaitinfo(&set, NULL) < 0)
+		;
+	work();
+	nap(300);
+	_exit(code);
+}
+
+static void must_be_interrupted(void)
+{
+	struct itimerval often = { { 0, 200000 }, { 0, 200000 } }, never = { 0 };
+
+	must(setitimer(ITIMER_REAL, &often, NULL) == 0);
+	must(wait(NULL) == -1 && errno == EINTR);
+	must(setitimer(ITIMER_REAL, &never, NULL) == 0);
+}
+
+static void left(void)
+{
+	struct sigaction interrupts = { .sa_handler = count };
+	pid_t first, second, leader, last, local;
+	struct rusage one, all;
+	siginfo_t info;
+	sigset_t set;
+	int status;
+
+	sigemptyset(&set);
+	sigaddset(&set, SIGUSR1);
+	must(sigprocmask(SIG_BLOCK, &set, NULL) == 0);
+	must(sigaction(SIGALRM, &interrupts, NULL) == 0);
+	first = sleeper(1);
+	second = sleeper(2);
+	leader = sleeper(3);
+	last = sleeper(4);
+	must(setpgid(leader, leader) == 0);
+	ready();
+	tell_wait();
+
+	same(waitpid(-1, &status, WNOHANG), 0);
+	same(waitpid(0, &status, WNOHANG), 0);
+	must(waitpid(-1, &status, WNOHANG | __WCLONE) == -1 && errno == ECHILD);
+	must_be_interrupted();
+
+	must(kill(first, SIGSTOP) == 0);
+	same(waitpid(first, &status, WUNTRACED), first);
+	must(WIFSTOPPED(status) && WSTOPSIG(status) == SIGSTOP);
+	same(waitpid(first, &status, WUNTRACED | WNOHANG), 0);
+	must(kill(first, SIGCONT) == 0);
+	same(waitpid(first, &status, WCONTINUED), first);
+	must(WIFCONTINUED(status));
+	must(kill(first, SIGUSR1) == 0);
+	must(waitid(P_PID, first, &info, WEXITED | WNOWAIT) == 0);
+	must(info.si_pid == first && info.si_code == CLD_EXITED && info.si_status == 1);
+	same(wait4(first, &status, 0, &one), first);
+	same(status, 1 << 8);
+	must(getrusage(RUSAGE_CHILDREN, &all) == 0);
+	must(timerisset(&one.ru_utime) || timerisset(&one.ru_stime));
+	must(timerisset(&all.ru_utime) || timerisset(&all.ru_stime));
+	must(waitpid(first, &status, 0) == -1 && errno == ECHILD);
+
+	must(kill(leader, SIGKILL) == 0);
+	same(waitpid(-leader, &status, 0), leader);
+	same(status, SIGKILL);
+
+	// Children on both nodes.
+	local = sleeper(5);
+	must_be_interrupted();
+	must(kill(second, SIGUSR1) == 0);
+	reap(-1, 2 << 8);
+	must(kill(local, SIGUSR1) == 0);
+	reap(-1, 5 << 8);
+
+	// It is moved on during this call, and the test ends the child.
+	say("WAITS");
+	same(wait(&status), last);
+	same(status, 4 << 8);
+	must(wait(NULL) == -1 && errno == ECHILD);
+}
+
 #define CHAINS 2
 
 static void endless(void)
@@ -383,6 +475,8 @@ int main(int argc, char **argv)
 		full();
 	} else if (strcmp(what, "reaper") == 0) {
 		reaper();
+	} else if (strcmp(what, "left") == 0) {
+		left();
 	} else if (strcmp(what, "endless") == 0) {
 		endless();
 	} else {

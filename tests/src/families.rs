@@ -66,6 +66,7 @@ pub fn tests() -> Vec<Test> {
             family(cluster, &Start::guest("relatives full"), "relatives")
         }),
         Test::new("family-left-reaper", left_reaper),
+        Test::new("family-left-wait", left_wait),
     ];
     let mut tests: Vec<Test> = tests.into_iter().map(Test::calm).collect();
     // It would take the processors from the tests beside it.
@@ -174,6 +175,19 @@ fn left_reaper(cluster: &Cluster) -> Result<()> {
     proc.wait_line("ADOPTED", Duration::from_secs(60))?;
     proc.wait_line("HEARD", Duration::from_secs(60))?;
     hop(&proc, "relatives", Doing::Computing, N1)?;
+    proc.must_pass()
+}
+
+/// A process waits for children that it has left at home, and for one on its host. It moves on while it waits.
+fn left_wait(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("relatives left"))?;
+    proc.ready()?;
+    let answer = try_migrate_with(cluster, N1, proc.pid(), N2, &["--leave-children"])?;
+    ensure!(answer.status == 0, "{}", answer.evidence());
+    proc.tell()?;
+    proc.wait_line("WAITS", Duration::from_secs(60))?;
+    hop(&proc, "relatives", Doing::Sleeping, N3)?;
+    cluster.sh(N1, &format!("pkill -USR1 -P {}", proc.pid()))?;
     proc.must_pass()
 }
 

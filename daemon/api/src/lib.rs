@@ -44,8 +44,7 @@ pub struct MigrateParameters {
     /// Whether the last answer waits until all memory of the process has arrived at the target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait: Option<bool>,
-    /// Whether the process leaves its home without its children. They stay there, and the process cannot wait for them
-    /// while it is away.
+    /// Whether the process leaves its home without its children. They stay there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leave_children: Option<bool>,
 }

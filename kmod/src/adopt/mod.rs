@@ -177,6 +177,8 @@ pub struct Adopted {
     pub groups: Option<Arc<Groups>>,
     /// Whether it may have locks on files that are on other nodes.
     pub has_locks: bool,
+    /// Whether it may have children that have stayed at its home.
+    pub has_left_children: bool,
     last: LastStep,
     sharing: Option<Sharing>,
     home: Option<Homecoming>,
@@ -315,6 +317,7 @@ pub fn adopt(
                 hops,
                 groups,
                 has_locks: p.later.has_locks != 0,
+                has_left_children: p.later.has_left_children != 0,
                 last,
                 home: homecoming,
             })

@@ -181,6 +181,10 @@ impl Snapshot {
         if let Some(p) = process.as_ref().filter(|_| files.has_locks) {
             p.note_locks();
         }
+        let has_left_children = process.as_ref().is_some_and(|p| p.left_children.any());
+        if let Some(c) = &mut self.state.lock().collected {
+            c.later.has_left_children = has_left_children.into();
+        }
         if process.is_some_and(|p| p.may_have_locks()) {
             if !target.has(since::FILE_LOCKS) {
                 files.release();

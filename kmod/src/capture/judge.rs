@@ -39,7 +39,7 @@ pub enum Children {
     Move,
     /// They prevent the process from moving.
     Hold,
-    /// Children stay at its home, and the process cannot wait for them while it is away.
+    /// Children stay at its home, where its deputy waits for them.
     Stay,
 }
 

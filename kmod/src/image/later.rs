@@ -22,6 +22,10 @@ aligned! {
         pub login_uid: u32,
         /// The number of that login.
         pub login_session: u32,
+        /// Whether it may have children that have stayed at its home.
+        pub has_left_children: u32,
+        /// Zero.
+        pub reserved: u32,
     }
 
     /// Body of [`super::Kind::SharedTables`].
@@ -55,7 +59,7 @@ aligned! {
         pub interval_ns: u64,
     }
 }
-const _: () = assert!(size_of::<Later>() == 56 && size_of::<PosixTimer>() == 48);
+const _: () = assert!(size_of::<Later>() == 64 && size_of::<PosixTimer>() == 48);
 
 impl SharedTables {
     /// Whether the open files are in the image of another process.

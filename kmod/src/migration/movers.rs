@@ -165,6 +165,10 @@ impl Movers {
             // It may have got its first child just before it was stopped.
             movers.stop_descendants(m, pid)?;
         }
+        if let (Children::Stay, Some(root)) = (m.children, movers.all.first()) {
+            let has_children = root.leader.facts().children != 0;
+            m.process.left_children.set_any(has_children);
+        }
         m.timing.took(|r, us| r.frozen_us = us);
         let user = movers.all.first().map(|root| root.leader.facts().uid);
         for (k, one) in movers.all.iter().enumerate() {

@@ -113,6 +113,7 @@ fn settle(a: &Arriving, one: &Arrived, root_home: NodeId, from: NodeId, here: No
     if adopted.has_locks {
         p.note_locks();
     }
+    p.left_children.set_any(adopted.has_left_children);
     p.set_pager(adopted.pager.clone());
     processes::insert(u64::from(pid), p.clone())?;
     stat::add(Counter::Guests, 1);

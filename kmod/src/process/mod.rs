@@ -6,6 +6,7 @@
 //! Lock order: no other lock is held when a process's `state` is taken, and it is held only briefly.
 
 mod ancestor;
+pub mod children;
 pub mod detach;
 mod end;
 mod files;
@@ -29,6 +30,7 @@ pub use memory::filled;
 pub use program::{executed, started_on};
 pub use role::Role;
 
+use self::children::LeftChildren;
 use self::groups::Groups;
 use self::start::Start;
 use self::untied::{Network, Request};
@@ -100,6 +102,11 @@ pub struct Process {
     /// taken.
     #[pin]
     pub(crate) forwarding: Mutex<()>,
+    /// Held while its deputy looks for a child that has changed. No other lock is held when this one is taken.
+    #[pin]
+    reaping: Mutex<()>,
+    /// The children that it has left at its home.
+    pub left_children: LeftChildren,
     forwarded: AtomicU64,
     was_open_to_its_user: AtomicBool,
     /// Whether it ends when the session with its home ends.
@@ -180,6 +187,8 @@ impl Process {
                     network: Network::Unused,
                 }),
                 forwarding <- new_mutex!(()),
+                reaping <- new_mutex!(()),
+                left_children: LeftChildren::default(),
                 forwarded: AtomicU64::new(0),
                 was_open_to_its_user: AtomicBool::new(false),
                 needs_home: AtomicBool::new(true),

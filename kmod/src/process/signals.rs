@@ -7,7 +7,7 @@
 //! or the common one of the process.
 
 use crate::link;
-use crate::linux::{SIGCONT, SIGTSTP, SIGTTOU, SIGWINCH, SI_KERNEL};
+use crate::linux::{SIGCHLD, SIGCONT, SIGTSTP, SIGTTOU, SIGWINCH, SI_KERNEL};
 use crate::process::{Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::process::{Signal, Stopped};
@@ -217,6 +217,9 @@ pub fn frame(peer: NodeId, s: &Signal) -> Result {
         return Ok(());
     }
     match p.role() {
+        Role::Guest | Role::Leaving if s.signo.get() == SIGCHLD => {
+            p.with_news_of_children(|| deliver(Some(&p), s))
+        }
         Role::Guest | Role::Leaving => deliver(Some(&p), s),
         Role::Remnant(host) | Role::Away(host) => {
             p.send(host, Kind::Signal, *s);

@@ -46,6 +46,9 @@ numbered! {
         SetIoPriority = 16,
         /// Get its parent.
         GetParent = 17,
+        /// Have its deputy call waitid(2) with `WNOHANG`: `code` is the type of ID, `value` the ID, and `arg` has the options.
+        /// [`Waited`] follows the answer if a child has changed. `ENOENT`: it has no children at all. `EAGAIN`: ask again.
+        Wait = 18,
     }
 }
 
@@ -80,7 +83,7 @@ impl Op {
     pub fn has_data(self) -> bool {
         matches!(
             self,
-            Op::GetAffinity | Op::GetLimits | Op::GetScheduling | Op::SetLimit
+            Op::GetAffinity | Op::GetLimits | Op::GetScheduling | Op::SetLimit | Op::Wait
         )
     }
 }
@@ -245,6 +248,23 @@ unaligned! {
         pub reserved: U32,
     }
 }
+
+unaligned! {
+    /// Follows the answer to [`Op::Wait`]: the child that has changed, with the numbers that its node uses.
+    pub struct Waited {
+        /// `si_code`: how it has changed.
+        pub code: I32,
+        /// `si_pid`.
+        pub pid: I32,
+        /// `si_uid`.
+        pub uid: U32,
+        /// `si_status`: its exit code, or the signal.
+        pub status: I32,
+        /// Its struct rusage.
+        pub usage: [U64; 18],
+    }
+}
+const _: () = assert!(size_of::<Waited>() == 160);
 
 /// No user has this number.
 const NOBODY: u32 = u32::MAX;

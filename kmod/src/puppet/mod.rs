@@ -172,6 +172,11 @@ impl Puppet {
         self.inner.lock().open = open;
     }
 
+    /// Whether it lets signals in. A deputy does, unless its process is coming home.
+    pub fn is_open(&self) -> bool {
+        self.inner.lock().open
+    }
+
     fn addresses(&self) -> Addresses {
         let i = self.inner.lock();
         let slot = i.base + 2 * PAGE64 + i.slot * SLOT_BYTES;

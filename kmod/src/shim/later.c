@@ -10,7 +10,7 @@
 #include <linux/wait.h>
 #include "task.h"
 
-static_assert(sizeof(struct ssi_later) == 56);
+static_assert(sizeof(struct ssi_later) == 64);
 static_assert(sizeof(struct ssi_timer) == 48);
 
 /* ---- Processes that a signal has stopped. ---- */

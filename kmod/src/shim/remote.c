@@ -41,8 +41,8 @@ enum call { KILL, TKILL, TGKILL, QUEUE, PIDFD_OPEN, PIDFD_SEND, GET_PRIORITY, SE
 	    GET_IO_PRIORITY, GET_SCHEDULER, GET_GROUP, GET_SESSION, QUEUE_THREAD, LIMIT, GET_PARAMETERS, GET_ATTRIBUTES,
 	    SET_AFFINITY, SET_IO_PRIORITY, SET_SCHEDULER, SET_PARAMETERS, SET_ATTRIBUTES, LOCAL, LOCAL_PIDFD,
 	    LOCAL_EINVAL, OWN_PARENT, OWN_GROUP, OWN_SESSION, OWN_SOCKET, OWN_WATCH,
-	    OWN_UNWATCH, CALLS };
-static_assert(CALLS == 31);
+	    OWN_UNWATCH, OWN_WAIT4, OWN_WAITID, CALLS };
+static_assert(CALLS == 33);
 
 /*
  * Implemented in sys/entry/mod.rs. `pid` is the process that the call names. Must not sleep. If the kernel must not
@@ -109,6 +109,8 @@ static const struct {
 	CALL(OWN_SOCKET, 0, socket, -1),
 	CALL(OWN_WATCH, 0, inotify_add_watch, -1),
 	CALL(OWN_UNWATCH, 0, inotify_rm_watch, -1),
+	CALL(OWN_WAIT4, 0, wait4, -1),
+	CALL(OWN_WAITID, 0, waitid, -1),
 };
 
 /* Programs make some of these calls all the time. So their places in `calls`, from 1, are found by their numbers. */
@@ -356,6 +358,12 @@ long ssi_call_result(void)
 void ssi_call_result_set(long value)
 {
 	current_pt_regs()->ax = value;
+}
+
+/* The fifth argument of the caller's 64-bit system call. */
+u64 ssi_call_fifth_argument(void)
+{
+	return current_pt_regs()->r8;
 }
 
 /* Has the caller make its system call again, as after a signal that restarts it. */

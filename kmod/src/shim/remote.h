@@ -21,6 +21,7 @@ u32 ssi_parent_of(u32 pid);
 bool ssi_is_with_guests(u32 own);
 long ssi_call_result(void);
 void ssi_call_result_set(long value);
+u64 ssi_call_fifth_argument(void);
 void ssi_call_repeat(void);
 int ssi_pidfd_make(u32 pid, u32 flags, struct file **file);
 bool ssi_pidfd_is_remote(struct file *file, u32 *pid);

@@ -116,6 +116,7 @@ struct ssi_later {
 	u32 stopped, no_huge_pages, has_locks, reaper;
 	u64 cpu_timers[2][2];
 	u32 login_uid, login_session;
+	u32 has_left_children, reserved;
 };
 
 /* image::PosixTimer */
@@ -232,6 +233,13 @@ void ssi_exit_probe_remove(void);
 int ssi_family(u32 root, struct ssi_member *v, int max);
 void ssi_exit_signal_set(int sig);
 void ssi_parent_death_signal_set(int sig);
+struct ssi_waiter;
+struct ssi_waiter *ssi_waiter_new(u32 ms);
+void ssi_waiter_free(struct ssi_waiter *w);
+void ssi_waiters_wake(struct task_struct *t);
+void ssi_caller_interrupt(void);
+void ssi_sleep_interruptible(u32 ms);
+void ssi_children_times_add(u64 user_ns, u64 system_ns);
 
 /* The functions that sys/tables.rs calls. */
 void ssi_tables_get(struct task_struct *t, struct ssi_tables *r);

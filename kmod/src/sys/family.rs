@@ -4,11 +4,19 @@
 
 use crate::image::family::{Member, MAX_MEMBERS};
 use crate::sys::prelude::*;
+use crate::sys::task::TaskRef;
+use core::ptr::NonNull;
 
 unsafe extern "C" {
     fn ssi_family(root: u32, v: *mut Member, max: c_int) -> c_int;
     fn ssi_exit_signal_set(sig: c_int);
     fn ssi_parent_death_signal_set(sig: c_int);
+    fn ssi_waiter_new(ms: u32) -> *mut c_void;
+    fn ssi_waiter_free(w: *mut c_void);
+    fn ssi_waiters_wake(task: *mut c_void);
+    fn ssi_caller_interrupt();
+    fn ssi_sleep_interruptible(ms: u32);
+    fn ssi_children_times_add(user_ns: u64, system_ns: u64);
 }
 
 /// The process `root` and its descendants, parents first. Empty if there is no such process.
@@ -42,4 +50,49 @@ pub fn set_parent_death_signal(sig: u32) {
 pub fn set_exit_signal(sig: u32) {
     // SAFETY: This is a field of the caller's own task.
     unsafe { ssi_exit_signal_set(sig as c_int) }
+}
+
+/// While it exists, a thread is interrupted when a child of its process changes, by [`wake_waiters`], and once by a timer.
+pub struct Waiter(NonNull<c_void>);
+
+// SAFETY: It has a reference to its thread, so any task may free it.
+unsafe impl Send for Waiter {}
+
+impl Waiter {
+    /// One for the caller, whose timer expires after `ms`. `None` if there is no memory. Does not sleep.
+    pub fn new(ms: u32) -> Option<Self> {
+        // SAFETY: No preconditions.
+        NonNull::new(unsafe { ssi_waiter_new(ms) }).map(Self)
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        // SAFETY: It comes from ssi_waiter_new(), and is not used again.
+        unsafe { ssi_waiter_free(self.0.as_ptr()) }
+    }
+}
+
+/// Interrupts the threads of this process that have a [`Waiter`].
+pub fn wake_waiters(process: &TaskRef) {
+    // SAFETY: The task is referenced, and with it what its threads share.
+    unsafe { ssi_waiters_wake(process.as_ptr().cast()) }
+}
+
+/// The caller's system call does not sleep, and is restarted if its result asks for that.
+pub fn interrupt_caller() {
+    // SAFETY: This is a flag of the caller's own task.
+    unsafe { ssi_caller_interrupt() }
+}
+
+/// Sleeps until the caller gets a signal or is interrupted, but at most for `ms`.
+pub fn sleep_interruptible(ms: u32) {
+    // SAFETY: No preconditions.
+    unsafe { ssi_sleep_interruptible(ms) }
+}
+
+/// Adds to the processor time of the children that the caller's process has reaped.
+pub fn add_children_times(user_ns: u64, system_ns: u64) {
+    // SAFETY: These are fields of the caller's own process, changed under their lock.
+    unsafe { ssi_children_times_add(user_ns, system_ns) }
 }

@@ -57,6 +57,8 @@ pub struct Handlers {
     /// Finishes a system call that names such a process, after this kernel has carried it out. The last argument has
     /// the first four arguments of the call. Runs in the caller.
     pub finish_call: fn(Named, i32, [u64; 4]),
+    /// The caller begins to wait for a child, with these arguments, and has children on another node. Must not sleep.
+    pub wait_begins: fn(Named, [u64; 4]),
     /// Whether this build was told to behave as if there were no memory.
     pub finds_no_memory: fn() -> bool,
     /// An alarm rings. May sleep.

@@ -35,6 +35,7 @@ unsafe extern "C" {
     fn ssi_is_with_guests(own: u32) -> bool;
     fn ssi_call_result() -> c_long;
     fn ssi_call_result_set(value: c_long);
+    fn ssi_call_fifth_argument() -> u64;
     fn ssi_call_repeat();
     fn ssi_pidfd_make(pid: u32, flags: u32, file: *mut *mut c_void) -> c_int;
     fn ssi_pidfd_install(fd: c_int, file: *mut c_void);
@@ -86,11 +87,15 @@ numbered! {
         OwnWatch,
         /// The caller removes such a watch.
         OwnUnwatch,
+        /// The caller waits for a child with wait4(2).
+        OwnWait4,
+        /// The same with waitid(2).
+        OwnWaitId,
     }
 }
 
 // enum call of shim/remote.c has the same order, and asserts the same number.
-const _: () = assert!(Named::COUNT == 31);
+const _: () = assert!(Named::COUNT == 33);
 
 impl Named {
     /// Whether the call, with these arguments, changes how a process runs.
@@ -102,6 +107,11 @@ impl Named {
             | SetAttributes => true,
             _ => false,
         }
+    }
+
+    /// Whether the call waits for a child.
+    pub fn is_wait(self) -> bool {
+        matches!(self, Named::OwnWait4 | Named::OwnWaitId)
     }
 
     /// Whether the call sends a signal to a PID.
@@ -174,6 +184,12 @@ pub fn result() -> i64 {
 pub fn set_result(value: i64) {
     // SAFETY: As above.
     unsafe { ssi_call_result_set(value as c_long) }
+}
+
+/// The fifth argument of the caller's 64-bit system call.
+pub fn fifth_argument() -> u64 {
+    // SAFETY: Only the caller's own registers.
+    unsafe { ssi_call_fifth_argument() }
 }
 
 /// Has the caller make its system call again.

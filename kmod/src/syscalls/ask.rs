@@ -23,6 +23,8 @@ const WAIT_MS: u32 = 10_000;
 /// The same for a request that is repeated. If it were shorter, a node could carry out a call of which the caller has heard that
 /// it was not.
 const LAST_WAIT_MS: u32 = 2_000;
+/// How long to wait for an answer that must not be lost, ms: longer than any node can be silent without being dead.
+const LONGEST_WAIT_MS: u32 = 4_000_000;
 /// How long to wait before a node is asked again that had too many calls, ms: at first, and at most.
 const PAUSES_MS: (u32, u32) = (10, 320);
 /// Maximum number of words that follow a call or an answer.
@@ -74,6 +76,11 @@ pub(super) fn ask(to: NodeId, c: &Call, data: &[u8]) -> Result<(i64, KVec<u8>)> 
 /// Like [`ask`], but the answer may be [`TOO_MANY`] if the call has [`ASKS_AGAIN`].
 pub(super) fn ask_once(to: NodeId, c: &Call, data: &[u8]) -> Result<(i64, KVec<u8>)> {
     ask_within(WAIT_MS, to, c, data)
+}
+
+/// Like [`ask_once`], for a call whose answer must not be lost: waits until that node answers or is dead.
+pub(super) fn ask_until_dead(to: NodeId, c: &Call) -> Result<(i64, KVec<u8>)> {
+    ask_within(LONGEST_WAIT_MS, to, c, &[])
 }
 
 fn ask_within(limit_ms: u32, to: NodeId, c: &Call, data: &[u8]) -> Result<(i64, KVec<u8>)> {

@@ -9,3 +9,4 @@ pub mod remote;
 pub mod route;
 pub mod serve;
 pub mod state;
+pub mod wait;

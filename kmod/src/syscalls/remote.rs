@@ -11,7 +11,7 @@
 use super::ask::{self, ask};
 use super::route::{is_away, is_detached, is_for_host, node_for, process_of, reachable_node_for};
 use super::serve::serve;
-use super::{at_home, state};
+use super::{at_home, state, wait};
 use crate::link;
 use crate::process::{may_be_guest, processes, strangers, untied, Process};
 use crate::proto::id::NodeId;
@@ -57,6 +57,7 @@ pub fn may_be_elsewhere(call: Named, pid: i32) -> bool {
         Named::OwnSocket | Named::OwnWatch | Named::OwnUnwatch => {
             return at_home::is_asked(pid.unsigned_abs());
         }
+        Named::OwnWait4 | Named::OwnWaitId => return wait::is_asked(pid.unsigned_abs()),
         _ => None,
     };
     if let Some(leader) = leader {
@@ -70,7 +71,9 @@ pub fn may_be_elsewhere(call: Named, pid: i32) -> bool {
 
 /// Whether the call names no other process.
 fn is_about_caller(call: Named) -> bool {
-    is_own(call) || matches!(call, Named::OwnSocket | Named::OwnWatch | Named::OwnUnwatch)
+    is_own(call)
+        || call.is_wait()
+        || matches!(call, Named::OwnSocket | Named::OwnWatch | Named::OwnUnwatch)
 }
 
 /// Whether the caller asks about itself.
@@ -267,7 +270,9 @@ fn reach_out(call: Named, to: NodeId, pid: i32, a: [u64; 4]) -> Result<i64> {
         | Named::OwnSession
         | Named::OwnSocket
         | Named::OwnWatch
-        | Named::OwnUnwatch => return Err(EINVAL),
+        | Named::OwnUnwatch
+        | Named::OwnWait4
+        | Named::OwnWaitId => return Err(EINVAL),
     }
     ask(to, &c, &[]).map(|(value, _)| value)
 }

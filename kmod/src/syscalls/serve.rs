@@ -80,7 +80,7 @@ pub(super) fn serve(peer: NodeId, c: Call, input: &[u8]) -> Result {
         };
         let data = data.as_bytes().get(..bytes).unwrap_or_default();
         // This fails only if the node that asked is dead.
-        let _ = answer(peer, &c, r, data);
+        let _ = link::retry(|| answer(peer, &c, r, data));
     })
 }
 
@@ -102,6 +102,10 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
     let (pid, tid) = (me.known_here(c.pid.get()), me.known_here(c.tid.get()));
     // A call about how a thread runs may name any thread.
     let process = processes::get(process_of(pid).into());
+    if op == Op::Wait {
+        let waited = process.ok_or(ENOENT)?.wait_for_child(peer, c)?;
+        return Ok(waited.map_or(0, |w| put(w.as_bytes(), data)));
+    }
     let place = process.as_ref().map(|p| (p.role(), p.home));
     let is_detached = process.as_ref().is_some_and(|p| p.is_detached());
     if op == Op::SignalGroup {

@@ -118,6 +118,10 @@ unsafe extern "C" fn ssi_rs_call_entered(
     }
     // SAFETY: The C side passes the arguments of the call, which live until this returns.
     let arguments = unsafe { *arguments };
+    if call.is_wait() {
+        (handlers().wait_begins)(call, arguments);
+        return none;
+    }
     let spares_deputy = (call.is_change(&arguments) && (handlers().is_away)(pid))
         || (call.is_signal() && (handlers().takes_no_signals)(pid.unsigned_abs()));
     finish_later(call, pid, arguments, spares_deputy).unwrap_or_else(|_| {
