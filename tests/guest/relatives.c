@@ -383,8 +383,15 @@ static void left(void)
 	leader = sleeper(3);
 	last = sleeper(4);
 	must(setpgid(leader, leader) == 0);
+	must(prctl(PR_SET_PDEATHSIG, SIGTERM) == 0);
 	ready();
 	tell_wait();
+
+	// Its parent has stayed, too.
+	must(prctl(PR_GET_PDEATHSIG, &status) == 0);
+	same(status, SIGTERM);
+	must(prctl(PR_SET_PDEATHSIG, 0) == 0 && prctl(PR_GET_PDEATHSIG, &status) == 0);
+	same(status, 0);
 
 	same(waitpid(-1, &status, WNOHANG), 0);
 	same(waitpid(0, &status, WNOHANG), 0);

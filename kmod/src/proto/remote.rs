@@ -49,6 +49,8 @@ numbered! {
         /// Have its deputy call waitid(2) with `WNOHANG`: `code` is the type of ID, `value` the ID, and `arg` has the options.
         /// [`Waited`] follows the answer if a child has changed. `ENOENT`: it has no children at all. `EAGAIN`: ask again.
         Wait = 18,
+        /// Get the signal that the deputy of the thread gets when its parent ends. If `arg` is not 0, clear it.
+        DeathSignal = 19,
     }
 }
 

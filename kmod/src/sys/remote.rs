@@ -91,11 +91,13 @@ numbered! {
         OwnWait4,
         /// The same with waitid(2).
         OwnWaitId,
+        /// The caller reads or clears the signal that it gets when its parent ends.
+        OwnDeathSignal,
     }
 }
 
 // enum call of shim/remote.c has the same order, and asserts the same number.
-const _: () = assert!(Named::COUNT == 33);
+const _: () = assert!(Named::COUNT == 34);
 
 impl Named {
     /// Whether the call, with these arguments, changes how a process runs.

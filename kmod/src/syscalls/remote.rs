@@ -17,14 +17,18 @@ use crate::process::{may_be_guest, processes, strangers, untied, Process};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Gone, Op, CAN_KILL, CAN_LIMIT, CAN_NICE};
 use crate::proto::wire::{self, Kind};
+use crate::sys::family::parent_death_signal;
 use crate::sys::prelude::*;
 use crate::sys::remote::{self, CallProbe, Named, Pidfd};
-use crate::sys::task;
-use crate::sys::work::random_nonzero;
+use crate::sys::task::{self, TaskRef};
+use crate::sys::work::{self, random_nonzero};
 use kernel::sync::Arc;
 use zerocopy::little_endian::{I32, U32, U64};
 
 const SI_TKILL: i32 = -6;
+/// How often, and after what pause, a home is asked again that does not know yet where its process runs.
+const ARRIVAL_TRIES: u32 = 100;
+const ARRIVAL_PAUSE_MS: u32 = 10;
 
 /// Has other nodes carry out such calls, until it is dropped.
 pub struct Service {
@@ -51,7 +55,7 @@ pub fn may_be_elsewhere(call: Named, pid: i32) -> bool {
     }
     // What a guest sees here may only stand for something at its home. So may the group and session that it leads.
     let leader = match as_own(call) {
-        Named::OwnParent => Some(pid.unsigned_abs()),
+        Named::OwnParent | Named::OwnDeathSignal => Some(pid.unsigned_abs()),
         Named::OwnGroup => remote::leader_of(pid, false),
         Named::OwnSession => remote::leader_of(pid, true),
         Named::OwnSocket | Named::OwnWatch | Named::OwnUnwatch => {
@@ -73,7 +77,10 @@ pub fn may_be_elsewhere(call: Named, pid: i32) -> bool {
 fn is_about_caller(call: Named) -> bool {
     is_own(call)
         || call.is_wait()
-        || matches!(call, Named::OwnSocket | Named::OwnWatch | Named::OwnUnwatch)
+        || matches!(
+            call,
+            Named::OwnSocket | Named::OwnWatch | Named::OwnUnwatch | Named::OwnDeathSignal
+        )
 }
 
 /// Whether the caller asks about itself.
@@ -125,12 +132,47 @@ fn finish_own(call: Named, pid: u32) {
     }
 }
 
+/// Finishes a prctl(2) that reads or clears the signal for the end of the parent. If the parent has not moved with the guest, the
+/// deputy has that signal.
+fn finish_death_signal(pid: u32, [option, at, ..]: [u64; 4]) {
+    const PR_SET_PDEATHSIG: u64 = 1;
+    let clears = option == PR_SET_PDEATHSIG;
+    let has_one_here =
+        TaskRef::find(task::tid()).is_some_and(|t| parent_death_signal(&t, false) != 0);
+    if remote::result() != 0 || has_one_here || remote::parent_of(pid).and_then(guest).is_some() {
+        return;
+    }
+    let Some(home) = guest(pid).map(|p| p.home) else {
+        return;
+    };
+    let c = Call {
+        tid: U32::new(task::tid()),
+        arg: I32::new(clears.into()),
+        uid: U32::new(remote::caller().uid),
+        ..Call::new(random_nonzero(), Op::DeathSignal, pid)
+    };
+    let mut answer = ask(home, &c, &[]);
+    for _ in 0..ARRIVAL_TRIES {
+        if !matches!(answer, Err(e) if e == EAGAIN) {
+            break;
+        }
+        work::sleep(ARRIVAL_PAUSE_MS);
+        answer = ask(home, &c, &[]);
+    }
+    // A thread that was started here has no deputy.
+    if let (Ok((signal, _)), false) = (answer, clears) {
+        // This kernel has just written there.
+        let _ = task::user_write(at, &(signal as i32).to_ne_bytes());
+    }
+}
+
 /// Finishes a system call of the caller. The kernel has carried it out, and has found no process here, or only a
 /// deputy.
 pub fn finish(call: Named, pid: i32, a: [u64; 4]) {
     match call {
         Named::OwnSocket => return at_home::new_socket(pid.unsigned_abs(), a),
         Named::OwnWatch | Named::OwnUnwatch => return at_home::watch(call, a),
+        Named::OwnDeathSignal => return finish_death_signal(pid.unsigned_abs(), a),
         _ => {}
     }
     if is_own(call) {
@@ -271,6 +313,7 @@ fn reach_out(call: Named, to: NodeId, pid: i32, a: [u64; 4]) -> Result<i64> {
         | Named::OwnSocket
         | Named::OwnWatch
         | Named::OwnUnwatch
+        | Named::OwnDeathSignal
         | Named::OwnWait4
         | Named::OwnWaitId => return Err(EINVAL),
     }

@@ -15,6 +15,7 @@ use crate::proto::remote::{
 use crate::proto::share::{group_of, GROUPS};
 use crate::proto::view::Record;
 use crate::proto::wire::{Class, Kind};
+use crate::sys::family::parent_death_signal;
 use crate::sys::prelude::*;
 use crate::sys::running::most_files;
 use crate::sys::table::table;
@@ -164,6 +165,11 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
         Op::GetGroup => Ok(me.known_elsewhere(r.pgrp).into()),
         Op::GetSession => Ok(me.known_elsewhere(r.session).into()),
         Op::GetParent => Ok(me.known_elsewhere(r.ppid).into()),
+        Op::DeathSignal if place == Some((Role::Away(peer), me)) => {
+            Ok(parent_death_signal(&t, c.arg.get() != 0).into())
+        }
+        // The report of its last move may be on its way.
+        Op::DeathSignal => Err(EAGAIN),
         Op::Watch => watch(peer, pid).map(|()| 0),
         _ if op.is_change() => change(op, c, &t, &r, input, data).map_err(|e| match e {
             e if e == EINVAL => UNFIT,
