@@ -5,6 +5,7 @@
 kinds.py ADDRESS    ADDRESS is that of the node on which it starts
 """
 
+import ctypes
 import errno
 import os
 import random
@@ -38,6 +39,13 @@ def pings(icmp, number):
     icmp.sendto(struct.pack("!BBHHH", ECHO, 0, 0xFFFF - (ECHO << 8) - number, 0, number), ("127.0.0.1", 0))
     while struct.unpack_from("!B5xH", icmp.recv(100), 20) != (ECHO_REPLY, number):
         pass
+
+
+def keeps_what_cannot_be_copied(one, other):
+    libc = ctypes.CDLL(None, use_errno=True)
+    one.send(b"kept")
+    assert libc.recv(other.fileno(), 8, 4, 0) == -1 and ctypes.get_errno() == errno.EFAULT
+    assert other.recv(4, socket.MSG_DONTWAIT) == b"kept"
 
 
 def reports_once(one, other):
@@ -137,6 +145,7 @@ while not os.path.exists(os.environ["GO"] + ".1"):
 for number, (pair, routing, icmp) in enumerate([old, create()]):
     sees_address(routing, sys.argv[1])
     pings(icmp, number)
+    keeps_what_cannot_be_copied(*pair)
     reports_once(*pair)
     splices(*pair)
 uses_ipv6(*old_ipv6)

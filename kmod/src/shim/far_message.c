@@ -98,7 +98,7 @@ int ssi_far_recvmsg(struct socket *s, struct msghdr *m, size_t length, int flags
 	long timeout = sock_rcvtimeo(s->sk, flags & MSG_DONTWAIT);
 	struct ssi_socket_call *c;
 	size_t done = 0;
-	bool has_more;
+	bool has_more, is_unwritable;
 	long r;
 
 	c = ssi_far_call_new(min_t(size_t, length, SSI_SOCKET_DATA), min_t(size_t, m->msg_controllen, SSI_SOCKET_CONTROL));
@@ -109,7 +109,10 @@ int ssi_far_recvmsg(struct socket *s, struct msghdr *m, size_t length, int flags
 		r = waits && !stream ? sock_error(s->sk) : 0;
 		if (r)
 			break;
-		c->flags = flags;
+		/* A stream keeps its bytes if the buffer is invalid from its start. */
+		is_unwritable = stream && !(flags & MSG_TRUNC) &&
+				fault_in_iov_iter_writeable(&m->msg_iter, min_t(size_t, length - done, 1));
+		c->flags = is_unwritable ? flags | MSG_PEEK : flags;
 		c->option = waits && (all || !done) && timeout >= msecs_to_jiffies(PATIENT_MS);
 		c->name_bytes = c->control_bytes = c->data_bytes = 0;
 		c->data_room = min_t(size_t, length - done, SSI_SOCKET_DATA);
@@ -131,7 +134,7 @@ int ssi_far_recvmsg(struct socket *s, struct msghdr *m, size_t length, int flags
 		}
 		if (r < 0)
 			break;
-		if (copy_to_iter(c->data, c->data_bytes, &m->msg_iter) != c->data_bytes) {
+		if ((is_unwritable && c->data_bytes) || copy_to_iter(c->data, c->data_bytes, &m->msg_iter) != c->data_bytes) {
 			r = -EFAULT;
 			break;
 		}
