@@ -68,6 +68,20 @@ pub(super) fn trouble(cluster: &Cluster) -> Result<()> {
     end(cluster, &pids)
 }
 
+/// Starts a program among those of the user. A drain would leave it alone in the service that carries out commands for tests.
+fn sleeper(cluster: &Cluster) -> Result<u32> {
+    let script = format!(
+        "set -e; mkdir -p {MANAGER}/sleepers; echo $$ >{MANAGER}/sleepers/cgroup.procs; {}",
+        spawn("setpriv --reuid user --regid user --init-groups sleep 3002")
+    );
+    let pid = cluster.sh(N1, &script)?.parse()?;
+    eventually(SOON, || {
+        let comm = task(cluster, N1, pid)?.map(|task| task.comm);
+        Ok((comm.as_deref() != Some("sleep")).then(|| format!("{pid} is {comm:?}")))
+    })?;
+    Ok(pid)
+}
+
 /// Starts the processes on n1, and makes the trouble that comes before the drain.
 fn start(cluster: &Cluster) -> Result<Pids> {
     cluster.sh(
@@ -87,10 +101,7 @@ fn start(cluster: &Cluster) -> Result<Pids> {
         }
         Ok((pids.len() < PROCESSES).then_some(text))
     })?;
-    pids.insert(
-        "returns".to_owned(),
-        as_user(cluster, N1, &spawn("sleep 3002"))?.parse()?,
-    );
+    pids.insert("returns".to_owned(), sleeper(cluster)?);
     for name in ["deputy-stopped", "deputy-frozen"] {
         migrate(cluster, N1, pids[name], N2)?;
     }
@@ -119,7 +130,7 @@ fn drain_with_changes(cluster: &Cluster, pids: &mut Pids) -> Result<Output> {
                 Ok((!is_over).then(|| "the service is not held".to_owned()))
             })?;
             migrate(cluster, N1, pids["returns"], N1)?;
-            let late = as_user(cluster, N1, &spawn("sleep 3002"))?.parse()?;
+            let late = sleeper(cluster)?;
             pids.insert("late".to_owned(), late);
             migrate(cluster, N1, late, N3)
         };
