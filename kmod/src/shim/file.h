@@ -273,6 +273,11 @@ void ssi_fd_closed(struct file *f, int last);
 void ssi_fds_close_unlocked(void);
 int ssi_task_has_locks(struct task_struct *t);
 
+/* fcntl.c */
+/* Returns the result of fcntl(2) on a proxy. `here` is the result of this kernel. May sleep. */
+typedef long ssi_fcntl_answer(struct file *f, u32 cmd, u32 arg, long here);
+void ssi_fcntl_answer_later(struct file *f, u32 cmd, u32 arg, ssi_fcntl_answer *answer);
+
 /* file_signals.c */
 void ssi_file_signals_get(struct file *f, struct ssi_file_signals *r);
 void ssi_file_signals_end(struct file *f);

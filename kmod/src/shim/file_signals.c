@@ -4,11 +4,7 @@
 #include <linux/filelock.h>
 #include <linux/fprobe.h>
 #include <linux/fs.h>
-#include <linux/ptrace.h>
 #include <linux/sched/signal.h>
-#include <linux/sched/task_stack.h>
-#include <linux/slab.h>
-#include <linux/task_work.h>
 #include "file.h"
 
 static_assert(sizeof(struct ssi_file_signals) == 24);
@@ -61,40 +57,20 @@ int ssi_proxy_setlease(struct file *f, int type, struct file_lease **lease, void
 	return r;
 }
 
-struct question {
-	struct callback_head work;
-	struct file *file;
-};
-
-static void ask_for_lease(struct callback_head *work)
+static long ask_for_lease(struct file *f, u32 cmd, u32 arg, long here)
 {
-	struct question *q = container_of(work, struct question, work);
 	struct ssi_lock l = { .cmd = F_GETLK, .type = F_UNLCK, .owner = SSI_LOCK_LEASE };
 
-	if (!(current->flags & PF_EXITING) && !ssi_rs_file_lock(q->file->private_data, q->file, &l))
-		current_pt_regs()->ax = l.type;
-	/* The file keeps the module loaded, and is released only after this function. */
-	fput(q->file);
-	kfree(q);
+	return ssi_rs_file_lock(f->private_data, f, &l) ? here : l.type;
 }
 
 /* Probes fcntl_getlease(file), which asks no operation of the file. Its result is replaced when the system call returns. */
 static int lease_asked(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *regs, void *data)
 {
 	struct file *f = (struct file *)ftrace_regs_get_argument(regs, 0);
-	struct question *q;
 
-	if (f->f_op->setlease != ssi_proxy_setlease || current->flags & (PF_KTHREAD | PF_USER_WORKER))
-		return 0;
-	q = kmalloc(sizeof(*q), GFP_ATOMIC);
-	if (!q)
-		return 0;
-	init_task_work(&q->work, ask_for_lease);
-	q->file = get_file(f);
-	if (task_work_add(current, &q->work, TWA_RESUME)) {
-		fput(f);
-		kfree(q);
-	}
+	if (f->f_op->setlease == ssi_proxy_setlease)
+		ssi_fcntl_answer_later(f, F_GETLEASE, 0, ask_for_lease);
 	return 0;
 }
 

@@ -1,14 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /* F_GETPIPE_SZ and F_SETPIPE_SZ of fcntl(2) on a pipe that is open on another node. */
-#include <linux/file.h>
 #include <linux/fprobe.h>
 #include <linux/fs.h>
 #include <linux/pipe_fs_i.h>
-#include <linux/ptrace.h>
-#include <linux/sched/task_stack.h>
-#include <linux/slab.h>
-#include <linux/task_work.h>
-#include <asm/syscall.h>
 #include "file.h"
 
 /* Implemented in sys/entry/files.rs. */
@@ -24,44 +18,18 @@ long ssi_pipe_size(struct file *f)
 	return READ_ONCE(inode->i_pipe->max_usage) * PAGE_SIZE;
 }
 
-struct size_call {
-	struct callback_head work;
-	struct file *file;
-	u32 cmd, bytes;
-};
-
-static void ask_for_size(struct callback_head *work)
+static long ask_for_size(struct file *f, u32 cmd, u32 bytes, long here)
 {
-	struct size_call *c = container_of(work, struct size_call, work);
-	struct pt_regs *regs = current_pt_regs();
-
-	/* If the caller has moved meanwhile, this is its deputy, which makes no system call. */
-	if (!(current->flags & PF_EXITING) && syscall_get_nr(current, regs) != -1)
-		regs->ax = ssi_rs_pipe_size(c->file->private_data, c->cmd, c->bytes);
-	/* The file keeps the module loaded, and is released only after this function. */
-	fput(c->file);
-	kfree(c);
+	return ssi_rs_pipe_size(f->private_data, cmd, bytes);
 }
 
 /* Probes pipe_fcntl(file, cmd, arg), which knows only the kernel's pipes. Its result is replaced when the system call returns. */
 static int size_asked(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *regs, void *data)
 {
 	struct file *f = (struct file *)ftrace_regs_get_argument(regs, 0);
-	struct size_call *c;
 
-	if (!S_ISFIFO(file_inode(f)->i_mode) || !ssi_file_proxy(f) || current->flags & (PF_KTHREAD | PF_USER_WORKER))
-		return 0;
-	c = kmalloc(sizeof(*c), GFP_ATOMIC);
-	if (!c)
-		return 0;
-	init_task_work(&c->work, ask_for_size);
-	c->file = get_file(f);
-	c->cmd = ftrace_regs_get_argument(regs, 1);
-	c->bytes = ftrace_regs_get_argument(regs, 2);
-	if (task_work_add(current, &c->work, TWA_RESUME)) {
-		fput(f);
-		kfree(c);
-	}
+	if (S_ISFIFO(file_inode(f)->i_mode) && ssi_file_proxy(f))
+		ssi_fcntl_answer_later(f, ftrace_regs_get_argument(regs, 1), ftrace_regs_get_argument(regs, 2), ask_for_size);
 	return 0;
 }
 
