@@ -5,6 +5,7 @@
 use super::{interrupt, Inner, Puppet};
 use crate::base::line::Line;
 use crate::base::mailbox::mailbox;
+use crate::sys::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::wait::{Until, Woken};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
@@ -361,6 +362,18 @@ impl Puppet {
     #[track_caller]
     pub fn call(&self, call: Syscall) -> Result<u64> {
         self.calls(only(call)?)
+    }
+
+    /// Gives the puppet a descriptor of `file` while `f` runs in the caller, so that its system calls can name the file.
+    ///
+    /// # Errors
+    /// The errors of [`Puppet::ask`] and of `f`; `EMFILE`.
+    #[track_caller]
+    pub fn lend<T>(&self, file: Held, f: impl FnOnce(u32) -> Result<T>) -> Result<T> {
+        let fd = self.ask(move || file.install(true))?;
+        let done = f(fd);
+        self.ask(move || Held::remove(fd).map(drop))?;
+        done
     }
 
     pub(super) fn finish(&self, o: &Order, r: Result<u64>) {

@@ -38,12 +38,10 @@ pub(super) fn change(peer: NodeId, o: &Op, pipe: &Held) -> Result<i64> {
     if has.cap_effective & UNLIMITED & !(o.offset.get() as u64) != 0 {
         return Err(EPERM);
     }
-    let pipe = pipe.clone();
-    // It has no other way to name the file.
-    let fd = puppet.ask(move || pipe.install(true))?;
-    let args = [fd.into(), SET_SIZE, o.len.get().into()];
-    let done = puppet.call(Syscall::new(nr::FCNTL, &args));
-    puppet.ask(move || Held::remove(fd).map(drop))?;
+    let done = puppet.lend(pipe.clone(), |fd| {
+        let args = [fd.into(), SET_SIZE, o.len.get().into()];
+        puppet.call(Syscall::new(nr::FCNTL, &args))
+    });
     done.map(|bytes| bytes as i64)
 }
 

@@ -90,10 +90,8 @@ fn named(by: &Creator<'_>, name: &[u8], ino: u64, bytes: u64) -> Result<Held> {
 }
 
 fn resize(puppet: &Puppet, pipe: Held, bytes: u64) -> Result {
-    let fd = puppet.ask(move || pipe.install(true))?;
-    let resized = puppet.call(Syscall::new(nr::FCNTL, &[fd.into(), SETPIPE_SZ, bytes]));
-    puppet.ask(move || Held::remove(fd).map(drop))?;
-    resized.map(drop)
+    let call = |fd: u32| Syscall::new(nr::FCNTL, &[fd.into(), SETPIPE_SZ, bytes]);
+    puppet.lend(pipe, |fd| puppet.call(call(fd))).map(drop)
 }
 
 impl Kind for Fifo {

@@ -204,13 +204,12 @@ pub fn watch_again(
         let (event, name) = take_entry(&mut events)?;
         inotify.queue(&event, name)?;
     }
-    let lent = file.clone();
-    let fd = puppet.ask(move || lent.install(true))?;
-    let added = (0..head.watches).try_for_each(|_| {
-        let (watch, path) = take_entry(&mut watches)?;
-        add_watch(puppet, fd, &inotify, &watch, path).inspect_err(|_| blame(path))
+    let added = puppet.lend(file.clone(), |fd| {
+        (0..head.watches).try_for_each(|_| {
+            let (watch, path) = take_entry(&mut watches)?;
+            add_watch(puppet, fd, &inotify, &watch, path).inspect_err(|_| blame(path))
+        })
     });
-    puppet.ask(move || Held::remove(fd).map(drop))?;
     inotify.set_next_wd(head.next_wd);
     added
 }
