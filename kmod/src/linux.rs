@@ -30,7 +30,16 @@ pub const MSG_ERRQUEUE: u32 = 0x2000;
 pub const TIOCGWINSZ: u32 = 0x5413;
 pub const TCGETS2: u32 = 0x802c_542a;
 
+pub const F_SETPIPE_SZ: u64 = 1031;
+pub const F_GETPIPE_SZ: u64 = 1032;
+
 pub const WNOHANG: u64 = 1;
+pub const WSTOPPED: u64 = 2;
+pub const WEXITED: u64 = 4;
+pub const WCONTINUED: u64 = 8;
+pub const WNOWAIT: u64 = 0x0100_0000;
+/// `__WNOTHREAD`.
+pub const WNOTHREAD: u64 = 0x2000_0000;
 /// `__WALL`.
 pub const WALL: u64 = 0x4000_0000;
 

@@ -8,7 +8,7 @@
 
 use super::{Process, Role};
 use crate::base::mailbox::mailbox;
-use crate::linux::{WALL, WNOHANG};
+use crate::linux::{WALL, WCONTINUED, WEXITED, WNOHANG, WNOTHREAD, WNOWAIT, WSTOPPED};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Waited};
 use crate::puppet::{act_of, Next, Owner, Puppet, Syscall};
@@ -21,17 +21,6 @@ use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use kernel::sync::Arc;
 use zerocopy::little_endian::{I32, U32, U64};
 use zerocopy::IntoBytes;
-
-/// Option of waitid(2): children that were stopped.
-const WSTOPPED: u64 = 2;
-/// Option of waitid(2): children that have ended.
-pub const WEXITED: u64 = 4;
-/// Option of waitid(2): children that were continued.
-const WCONTINUED: u64 = 8;
-/// Option of waitid(2): the child keeps its status.
-pub const WNOWAIT: u64 = 0x0100_0000;
-/// Option of waitid(2): only children of the calling thread.
-const WNOTHREAD: u64 = 0x2000_0000;
 
 /// Type of ID: any child.
 pub const P_ALL: i32 = 0;

@@ -8,8 +8,8 @@
 
 use super::ask::{ask, ask_until_dead};
 use crate::link;
-use crate::linux::{SIGCHLD, WNOHANG};
-use crate::process::children::{has_ended, wait_status, P_ALL, P_PGID, P_PID, WEXITED, WNOWAIT};
+use crate::linux::{SIGCHLD, WEXITED, WNOHANG, WNOWAIT};
+use crate::process::children::{has_ended, wait_status, P_ALL, P_PGID, P_PID};
 use crate::process::{processes, Process};
 use crate::proto::remote::{Call, Op, Waited};
 use crate::sys::family::{add_children_times, interrupt_caller, sleep_interruptible, Waiter};

@@ -5,6 +5,7 @@
 use super::guest::Proxy;
 use super::request::OnSignal;
 use crate::link;
+use crate::linux::{F_GETPIPE_SZ, F_SETPIPE_SZ};
 use crate::process::{processes, with_deputy};
 use crate::proto::file::{Op, What};
 use crate::proto::id::NodeId;
@@ -16,8 +17,6 @@ use crate::sys::prelude::*;
 use crate::sys::task;
 use zerocopy::little_endian::{I64, U32, U64};
 
-const SET_SIZE: u64 = 1031;
-const GET_SIZE: u64 = 1032;
 /// `CAP_SYS_ADMIN` and `CAP_SYS_RESOURCE`, which lift the limits for pipes.
 const UNLIMITED: u64 = (1 << 21) | (1 << 24);
 
@@ -27,8 +26,8 @@ const UNLIMITED: u64 = (1 << 21) | (1 << 24);
 /// `EPERM` when the caller has no deputy here, or one with more rights than its own; the errors of fcntl(2).
 pub(super) fn change(peer: NodeId, o: &Op, pipe: &Held) -> Result<i64> {
     match o.arg.get() {
-        GET_SIZE => return pipe.pipe_size().map(i64::from),
-        SET_SIZE => {}
+        F_GETPIPE_SZ => return pipe.pipe_size().map(i64::from),
+        F_SETPIPE_SZ => {}
         _ => return Err(EINVAL),
     }
     let process = processes::get(o.pid.get().into()).filter(|p| p.may_run_on(peer));
@@ -39,7 +38,7 @@ pub(super) fn change(peer: NodeId, o: &Op, pipe: &Held) -> Result<i64> {
         return Err(EPERM);
     }
     let done = puppet.lend(pipe.clone(), |fd| {
-        let args = [fd.into(), SET_SIZE, o.len.get().into()];
+        let args = [fd.into(), F_SETPIPE_SZ, o.len.get().into()];
         puppet.call(Syscall::new(nr::FCNTL, &args))
     });
     done.map(|bytes| bytes as i64)

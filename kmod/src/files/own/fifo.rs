@@ -7,10 +7,11 @@
 //! to no process: it reads and writes, so that no open waits.
 
 use super::path::name_in;
-use super::pipe::{Pipe, SETPIPE_SZ};
+use super::pipe::Pipe;
 use super::{state_in, Creator, Ends, Kind, Part};
 use crate::base::bytes::joined;
 use crate::image::{OwnKind, PathState};
+use crate::linux::F_SETPIPE_SZ;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::puppet::{Puppet, Syscall};
 use crate::sys::file::Held;
@@ -90,7 +91,7 @@ fn named(by: &Creator<'_>, name: &[u8], ino: u64, bytes: u64) -> Result<Held> {
 }
 
 fn resize(puppet: &Puppet, pipe: Held, bytes: u64) -> Result {
-    let call = |fd: u32| Syscall::new(nr::FCNTL, &[fd.into(), SETPIPE_SZ, bytes]);
+    let call = |fd: u32| Syscall::new(nr::FCNTL, &[fd.into(), F_SETPIPE_SZ, bytes]);
     puppet.lend(pipe, |fd| puppet.call(call(fd))).map(drop)
 }
 

@@ -3,6 +3,7 @@
 //! Anonymous pipes.
 
 use super::{Creator, Kind, Part};
+use crate::linux::F_SETPIPE_SZ;
 use crate::puppet::{Expect, Syscall};
 use crate::sys::file::{user_read, Held};
 use crate::sys::nr;
@@ -10,7 +11,6 @@ use crate::sys::prelude::*;
 
 /// Number of bytes in one record.
 const PART_BYTES: usize = 256 * 1024;
-pub(super) const SETPIPE_SZ: u64 = 1031;
 
 pub(super) struct Pipe;
 
@@ -38,7 +38,7 @@ impl Kind for Pipe {
         let [read, write] = [0, 4].map(|k| fd(k).map_or(u32::MAX, u32::from_le_bytes));
         // A user may have less than the capacity that a pipe had elsewhere. It must have room for the contents, or writing
         // to it would wait.
-        let resize = Syscall::new(nr::FCNTL, &[read.into(), SETPIPE_SZ, bytes]);
+        let resize = Syscall::new(nr::FCNTL, &[read.into(), F_SETPIPE_SZ, bytes]);
         let capacity = puppet.call(resize.expecting(Expect::Anything))?;
         if let Some(c) = &by.creds {
             // The user of the process may open the pipe again through /proc.
