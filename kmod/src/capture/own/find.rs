@@ -26,6 +26,13 @@ use kernel::rbtree::RBTree;
 /// Maximum number of open files.
 const MAX_OPEN: usize = 8192;
 
+/// A file system that is watched by an inotify file that moves.
+struct Watched {
+    device: (u32, u32),
+    /// A descriptor of the inotify file, for messages.
+    fd: u32,
+}
+
 /// The processes that move together.
 pub struct Together<'a> {
     /// Those that live, with their PIDs.
@@ -73,13 +80,19 @@ impl Together<'_> {
         self.devices.iter().any(is_it)
     }
 
-    /// The state of an inotify file, if it moves. `is_own`: only these processes use it.
+    /// The state of an inotify file, if it moves. Then its file systems are added to `watched`. `is_own`: only these processes
+    /// use it.
     ///
     /// # Errors
     /// [`Reason::FileKind`] when it has to stay, and watches something that the target has mounted, too: it would not see what
     /// the processes change there.
     #[inline(never)]
-    fn watches(&self, f: &Found, is_own: bool) -> Judged<Option<KVec<u8>>> {
+    fn watches(
+        &self,
+        f: &Found,
+        is_own: bool,
+        watched: &mut KVVec<Watched>,
+    ) -> Judged<Option<KVec<u8>>> {
         let has_watches = Inotify::of(&f.file)?.watch(1, None, &mut []).is_some();
         // A later watch may be on a file that only one node has. Only the home of the process can keep such a watch.
         if !has_watches && is_at_home(f.pid) {
@@ -98,6 +111,9 @@ impl Together<'_> {
         } else {
             let tid = self.processes.first().map_or(0, |p| p.1.tid());
             if let Some(state) = watcher_state(&f.file, tid, &devices)? {
+                for &device in devices.iter() {
+                    watched.push(Watched { device, fd: f.fd }, GFP_KERNEL)?;
+                }
                 return Ok(Some(state));
             }
             b"inotify of a file without a known path, or of too many"
@@ -117,6 +133,27 @@ fn writers_among(found: &[Found]) -> Result<RBTree<Inode, u32>> {
         add(&mut writers, f.file.inode(), 1)?;
     }
     Ok(writers)
+}
+
+/// Checks that the inotify files that move will see what the processes write. A write to a file that stays causes its event
+/// on this node.
+///
+/// # Errors
+/// [`Reason::FileKind`] when such a file is on a watched file system.
+#[inline(never)]
+fn judge_watchers(
+    watched: &[Watched],
+    writers: &RBTree<Inode, u32>,
+    staying: &RBTree<((u32, u32), u64), ()>,
+) -> Judged<()> {
+    let stays = |i: &Inode| staying.get(&(i.device(), i.ino)).is_some();
+    for w in watched {
+        if writers.keys().any(|i| i.device() == w.device && stays(i)) {
+            let why = b"inotify of a file system with a written file that stays";
+            return Err(Refusal::named(Reason::FileKind, w.fd.into(), why));
+        }
+    }
+    Ok(())
 }
 
 impl OwnFiles {
@@ -146,6 +183,7 @@ impl OwnFiles {
         // Open files that stay here, by device and inode. All others of the same file stay, too.
         let mut staying = RBTree::<((u32, u32), u64), ()>::new();
         let writers = writers_among(&found)?;
+        let mut watched = KVVec::new();
         for f in found {
             let look = f.file.own();
             let inode = f.file.inode();
@@ -174,7 +212,7 @@ impl OwnFiles {
             }
             let mut state = None;
             if kind == OwnKind::Inotify {
-                state = together.watches(&f, is_own)?;
+                state = together.watches(&f, is_own, &mut watched)?;
                 is_own = state.is_some();
             }
             if !is_own {
@@ -208,7 +246,7 @@ impl OwnFiles {
         for (device, ino) in staying.keys() {
             own.sharers.remove(&Shared::Inode(*device, *ino));
         }
-        own.judge_watchers(&writers, &staying)?;
+        judge_watchers(&watched, &writers, &staying)?;
         own.pair_up()?;
         if !queues.settle(&own.open)? {
             return Ok(None);
@@ -223,29 +261,6 @@ impl OwnFiles {
             own.network = network.map(network::stop).transpose()?;
         }
         Ok(Some(own))
-    }
-
-    /// Checks that the inotify files that move will see what the processes write. A write to a file that stays causes its event
-    /// on this node.
-    ///
-    /// # Errors
-    /// [`Reason::FileKind`] when such a file is on a watched file system.
-    #[inline(never)]
-    fn judge_watchers(
-        &self,
-        writers: &RBTree<Inode, u32>,
-        staying: &RBTree<((u32, u32), u64), ()>,
-    ) -> Judged<()> {
-        let stays = |i: &Inode| staying.get(&(i.device(), i.ino)).is_some();
-        for o in self.open.iter().filter(|o| o.kind == OwnKind::Inotify) {
-            let devices = watched_by(&o.file)?;
-            let is_missed = |i: &Inode| devices.contains(&i.device()) && stays(i);
-            if writers.keys().any(is_missed) {
-                let why = b"inotify of a file system with a written file that stays";
-                return Err(Refusal::named(Reason::FileKind, o.fd.into(), why));
-            }
-        }
-        Ok(())
     }
 
     /// Whether only these processes use an open file, so that the target can create it.
