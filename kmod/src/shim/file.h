@@ -50,13 +50,13 @@ struct ssi_own {
 	u32 files;		/* how many open files lead to it */
 	u32 end;		/* 1 for one of two ends: that for writing to a pipe */
 	u32 process;		/* for a pidfd */
-	u32 on_disk;		/* for memory: only its mappings are; for a pipe: it has a name */
+	u32 on_disk;		/* for memory: only its mappings are */
 	u32 opens;		/* for a named pipe: grows with each open */
 	u32 segment;		/* for System V shared memory: its ID */
 	u32 owner;		/* the user who owns the file */
 	u32 writers;		/* for a file with a path: how often it is open for writing */
 	u32 has_data;		/* for a named pipe */
-	u32 reserved;
+	u32 has_name;		/* for a pipe */
 };
 
 /* image::OwnKind */

@@ -149,7 +149,7 @@ static void pipe_look(struct file *f, struct ssi_own *o)
 		/* With only one end open, it waits for another process of this node. The target opens it in both ways. */
 		if (!pipe->readers || !pipe->writers || d_unlinked(d) || (inode->i_mode & 0600) != 0600)
 			return;
-		o->on_disk = 1;
+		o->has_name = 1;
 		o->has_data = !pipe_is_empty(pipe);
 		o->opens = pipe->r_counter + pipe->w_counter;
 	}

@@ -30,7 +30,7 @@ pub struct Own {
     pub end: u32,
     /// For a pidfd: the process, 0 if somebody has waited for it.
     pub process: u32,
-    /// For memory: 1 if the file is on a disk. It is memory only where it is mapped. For a pipe: 1 if it has a name.
+    /// For memory: 1 if the file is on a disk. It is memory only where it is mapped.
     pub on_disk: u32,
     /// For a named pipe: grows with each open(2).
     pub opens: u32,
@@ -42,8 +42,8 @@ pub struct Own {
     pub writers: u32,
     /// For a named pipe: 1 if data waits in it.
     pub has_data: u32,
-    /// Zero.
-    pub reserved: u32,
+    /// For a pipe: 1 if it has a name.
+    pub has_name: u32,
 }
 const _: () = assert!(size_of::<Own>() == 72);
 

@@ -297,7 +297,7 @@ impl OwnFiles {
                 let is_needed =
                     together.processes.len() > 1 || look.has_data != 0 || together.for_good;
                 let is_own = look.owner == together.user();
-                is_alone && (look.on_disk == 0 || is_needed && is_common && is_own)
+                is_alone && (look.has_name == 0 || is_needed && is_common && is_own)
             }
             // Others that share the open file would share its offset, too. With a mapped file, that is given up.
             OwnKind::ClusterMemory => is_alone || self.areas.number_of(shared).is_some(),

@@ -99,7 +99,7 @@ impl Kind for Fifo {
     fn state(&self, [end, _]: Ends<'_>, _puppet: &Arc<Puppet>) -> Result<KVec<u8>> {
         let file = end.ok_or(EINVAL)?;
         let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
-        let n = match file.own().on_disk {
+        let n = match file.own().has_name {
             0 => 0,
             _ => file.look(None, &mut path)?.1,
         };
