@@ -70,11 +70,16 @@ pub fn is_away(tid: i32) -> bool {
     host_of(tid.unsigned_abs()).is_some()
 }
 
-/// Whether the task with this PID must not get the signals for its process. The last deputies of a detached
-/// process would forward one that its host gets directly, too. A process that is being built may never arrive. Does not sleep.
+/// Whether kill(2) and similar calls must skip the task that has this PID here, because it only stands in for the process. The
+/// signal is then sent as if this node had no such task. Does not sleep.
+///
+/// There are two cases:
+/// - The process is detached, but its deputies have not ended yet. They would forward a signal that its host also gets directly,
+///   so it would arrive twice.
+/// - The task is a puppet from which an arriving process is being built. If the move fails, the signal would be lost with it.
 pub fn takes_no_signals(pid: u32) -> bool {
     let is_puppet = |tid: u32| puppets::peek(tid.into(), |_| ()).is_some();
     let is_unknown = || processes::peek(process_of(pid).into(), |_| ()).is_none();
-    // A puppet that is to become a zombie kills itself.
+    // Signals from puppets do arrive: one that is to become a zombie has to kill itself.
     untied::has_last_deputies(pid) || is_puppet(pid) && is_unknown() && !is_puppet(task::tid())
 }
