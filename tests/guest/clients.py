@@ -19,6 +19,7 @@ KEY = "key-at-home"
 MESSAGES = b"connected before", b"connected after", b"not connected"
 REQUEST_IDENTITIES, IDENTITIES_ANSWER = 11, 12
 ECHO, ECHO_REPLY = 8, 0
+SO_PEERPIDFD = 77
 BUS, BUS_OBJECT = "org.freedesktop.DBus", "/org/freedesktop/DBus"
 METHOD_CALL, METHOD_RETURN, SIGNAL = 1, 2, 4
 # The bus closes a connection that has not authenticated after 30 s.
@@ -51,6 +52,10 @@ def credentials():
     return struct.pack("3i", os.getpid(), os.getuid(), os.getgid())
 
 
+def peer_of(link):
+    return struct.unpack("3i", link.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+
+
 def serve(directory):
     os.mkdir(directory)
     os.environ["SSH_AUTH_SOCK"] = f"{directory}/agent"
@@ -81,8 +86,16 @@ def use(directory):
     os.environ["SSH_AUTH_SOCK"] = f"{directory}/agent"
     path = f"{directory}/log"
     agent, log, old_ping = connect(f"{directory}/agent"), connect(path, socket.SOCK_DGRAM), create_ping()
+    peer = peer_of(agent)
     wait()
 
+    for link in agent, connect(f"{directory}/agent"):
+        assert peer_of(link) == peer, (peer_of(link), peer)
+    try:
+        agent.getsockopt(socket.SOL_SOCKET, SO_PEERPIDFD)
+        raise AssertionError("it has got a pidfd of a process on another node")
+    except ProcessLookupError:
+        pass
     agent.sendall(struct.pack("!IB", 1, REQUEST_IDENTITIES))
     answer = read(agent, *struct.unpack("!I", read(agent, 4)))
     assert answer[0] == IDENTITIES_ANSWER and KEY.encode() in answer, answer

@@ -4,6 +4,7 @@
 #include <linux/hash.h>
 #include <linux/net.h>
 #include <linux/pid.h>
+#include <linux/pid_namespace.h>
 #include <linux/security.h>
 #include <net/af_unix.h>
 #include <net/scm.h>
@@ -148,7 +149,27 @@ void ssi_socket_get(struct file *f, struct ssi_socket_end *e)
 	ssi_peer_get(sk, &e->peer_pid, &e->peer_uid, &e->peer_gid);
 }
 
-/* Sets what SO_PEERCRED says. A process that this node does not have gets the number 0. */
+/*
+ * A PID like that of a process that was reaped: it has a number, but no task, and no lookup finds it. put_pid() frees it. NULL if
+ * there is no memory.
+ */
+static struct pid *pid_without_task(u32 nr)
+{
+	struct pid *pid = kmem_cache_zalloc(init_pid_ns.pid_cachep, GFP_KERNEL);
+
+	if (!pid)
+		return NULL;
+	refcount_set(&pid->count, 1);
+	spin_lock_init(&pid->lock);
+	init_waitqueue_head(&pid->wait_pidfd);
+	/* PIDFS_PID_DEAD of fs/pidfs.c. With it, SO_PEERPIDFD fails, and gives no pidfd that says that the peer has ended. */
+	pid->attr = ERR_PTR(-ESRCH);
+	pid->numbers[0].nr = nr;
+	pid->numbers[0].ns = get_pid_ns(&init_pid_ns);
+	return pid;
+}
+
+/* Sets what SO_PEERCRED says. The process may run on another node, or have ended. */
 void ssi_peer_set(struct sock *sk, u32 pid, u32 uid, u32 gid)
 {
 	struct cred *new = ssi_creds_without_groups();
@@ -160,6 +181,8 @@ void ssi_peer_set(struct sock *sk, u32 pid, u32 uid, u32 gid)
 	new->euid = make_kuid(&init_user_ns, uid);
 	new->egid = make_kgid(&init_user_ns, gid);
 	number = find_get_pid(pid);
+	if (!number && pid && pid < PID_MAX_LIMIT)
+		number = pid_without_task(pid);
 	spin_lock(&sk->sk_peer_lock);
 	old = sk->sk_peer_cred;
 	sk->sk_peer_cred = new;
@@ -172,7 +195,7 @@ void ssi_peer_set(struct sock *sk, u32 pid, u32 uid, u32 gid)
 /* The processes that move must be here already. */
 void ssi_socket_set_peer(struct file *f, const struct ssi_socket_end *e)
 {
-	/* An end that was closed has no type, and a peer that has ended has no number. */
+	/* An end that was closed has no type. */
 	if (e->type)
 		ssi_peer_set(sock_from_file(f)->sk, e->peer_pid, e->peer_uid, e->peer_gid);
 }
