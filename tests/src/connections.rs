@@ -134,6 +134,9 @@ fn moves(cluster: &Cluster) -> Result<()> {
         client(cluster, N3, &["ask", ADDRESS])?,
     ];
     askers.iter().try_for_each(is_served)?;
+    // udev replaces a random hardware address, but not one that was set (NET_ADDR_SET).
+    let origins = cluster.sh(N1, "sort -u /sys/class/net/unum-*/addr_assign_type")?;
+    ensure!(origins == "3", "addr_assign_type: {origins}");
     for to in [N2, N1, N2, N3] {
         hop(&server, "python3", Doing::Sleeping, to)?;
         let served = askers.iter().try_for_each(is_served);

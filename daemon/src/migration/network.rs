@@ -25,6 +25,8 @@ use crate::process::proc;
 
 /// How the names of the outer ends of the veth pairs begin.
 const OUTER: &str = "unum-";
+/// Their hardware address. udev would replace a random one some time later, and the namespace would go on sending to the old one.
+const OUTER_MAC: &str = "02:00:00:00:00:01";
 /// Longest time that ip(8) may take, in seconds.
 const LONGEST: &str = "30";
 /// The routes of this node.
@@ -138,7 +140,7 @@ pub fn create(address: Ipv4Addr, begin: Begin) -> io::Result<OwnedFd> {
     let outer = format!("{OUTER}{:x}", nix::sys::stat::fstat(&namespace)?.st_ino);
     ip(&format!(
         "link add link {interface} name {WIRE_INTERFACE} netns {path} type macvlan mode bridge
-        link add {outer} type veth peer name {HOST_INTERFACE} netns {path}"
+        link add {outer} address {OUTER_MAC} type veth peer name {HOST_INTERFACE} netns {path}"
     ))?;
     set(&format!("ipv4/conf/{outer}/ignore_routes_with_linkdown"), 1)?;
     set(&format!("ipv6/conf/{outer}/disable_ipv6"), 1)?;
