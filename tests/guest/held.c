@@ -239,7 +239,7 @@ static void sockets(void)
 {
 	enum { WAITING = 100000 };
 	static unsigned char data[WAITING], got[WAITING];
-	int stream[2], messages[2], closed[2], half[2], talk[2], size = 300000, n;
+	int stream[2], messages[2], closed[2], large[2], half[2], talk[2], size = 300000, n;
 	struct ucred peer;
 	socklen_t length = sizeof(peer);
 	pid_t child;
@@ -256,6 +256,12 @@ static void sockets(void)
 	pair(SOCK_STREAM, closed);
 	same(write(closed[1], "last", 4), 4);
 	close(closed[1]);
+	/* A closed end has sent more than fits into a buffer of the usual size. */
+	pair(SOCK_STREAM, large);
+	must(setsockopt(large[1], SOL_SOCKET, SO_SNDBUF, &size, sizeof(size)) == 0);
+	for (n = 0; n < 3; n++)
+		same(write(large[1], data, WAITING), WAITING);
+	close(large[1]);
 	pair(SOCK_STREAM, half);
 	must(shutdown(half[1], SHUT_WR) == 0);
 	must(socketpair(AF_UNIX, SOCK_SEQPACKET, 0, talk) == 0);
@@ -301,6 +307,10 @@ static void sockets(void)
 	same(read(closed[0], got, sizeof(got)), 4);
 	same(read(closed[0], got, sizeof(got)), 0);
 	must(send(closed[0], "x", 1, MSG_NOSIGNAL) < 0 && errno == EPIPE);
+	for (n = 0; n < 3; n++) {
+		same(read(large[0], got, WAITING), WAITING);
+		check_fill("a closed stream", got, WAITING, 1);
+	}
 	same(read(half[0], got, sizeof(got)), 0);
 	same(write(half[0], "x", 1), 1);
 	same(read(half[1], got, sizeof(got)), 1);

@@ -14,6 +14,9 @@ use zerocopy::IntoBytes;
 
 /// `SO_PASSRIGHTS` in [`SocketEnd::accepts`].
 const ACCEPTS_FILES: u32 = 1 << 3;
+/// The send buffer of an end while its messages are sent again: `SSI_SOCKET_BYTES`. Its own size may be too small, because the
+/// kernel cuts a stream into other pieces than the first time. That of an end that was closed is not known.
+const FILLING_BYTES: u32 = 32 << 20;
 
 pub(super) struct Socket;
 
@@ -49,16 +52,14 @@ impl Kind for Socket {
         })?;
         let mut ends = KVec::with_capacity(2, GFP_KERNEL)?;
         for (end, state) in pair.into_iter().zip([first, second]) {
-            // The size of its buffer decides how much can wait for the other end.
-            if state.kind != 0 {
-                let open = SocketEnd {
-                    shutdown: 0,
-                    // Files may have been sent before that was forbidden.
-                    accepts: state.accepts | ACCEPTS_FILES,
-                    ..state
-                };
-                Pair::of(&end)?.set_state(&open)?;
-            }
+            let open = SocketEnd {
+                shutdown: 0,
+                sndbuf: FILLING_BYTES,
+                // Files may have been sent before that was forbidden.
+                accepts: state.accepts | ACCEPTS_FILES,
+                ..state
+            };
+            Pair::of(&end)?.set_state(&open)?;
             ends.push(end, GFP_KERNEL)?;
         }
         Ok(ends)
