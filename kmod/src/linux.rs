@@ -19,6 +19,8 @@ pub const SIGWINCH: i32 = 28;
 /// In `si_code`: sent by the kernel.
 pub const SI_KERNEL: i32 = 0x80;
 
+pub const POLLIN: u32 = 0x1;
+pub const POLLOUT: u32 = 0x4;
 pub const POLLERR: u32 = 0x8;
 pub const POLLHUP: u32 = 0x10;
 

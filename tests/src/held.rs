@@ -135,6 +135,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("held-large", |cluster| held(cluster, "together large")),
         Test::new("held-leaders", leaders),
         Test::new("held-async", |cluster| held(cluster, "sigio async")),
+        Test::new("held-async-away", async_away),
         Test::new("held-lease", lease),
         Test::new("held-sendfile", |cluster| held(cluster, "reads sendfile")),
         Test::new("held-directories", |cluster| {
@@ -252,6 +253,21 @@ fn leaders(cluster: &Cluster) -> Result<()> {
     proc.tell()?;
     proc.wait_line("ENDED", Duration::from_secs(60))?;
     travel(&proc, "together", Doing::Computing, &[N3, N1, N2, N1])?;
+    proc.must_pass()
+}
+
+/// Files at home send signals to a process that sets `O_ASYNC` on its host. It moves again only without that flag.
+fn async_away(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("sigio away"))?;
+    proc.ready()?;
+    hop(&proc, "sigio", Doing::Computing, N2)?;
+    proc.tell()?;
+    proc.wait_line("SIGNALLED", Duration::from_secs(120))?;
+    let answer = ssictl::try_migrate(cluster, N1, proc.pid(), N1)?;
+    ssictl::must_refuse(&answer, "file-lock")?;
+    proc.tell()?;
+    proc.wait_line("CLEARED", Duration::from_secs(120))?;
+    hop(&proc, "sigio", Doing::Computing, N1)?;
     proc.must_pass()
 }
 

@@ -190,6 +190,18 @@ fn judge(
     Ok((f, n, kind))
 }
 
+/// `O_ASYNC` on a file of another node is known only here, and would be lost in a move.
+fn judge_async(open: &[OpenFd], own: Find<'_>) -> Judged<()> {
+    let is_lost = |f: &Held| f.signals().is_async != 0 && proxy_of(f).is_some() && own(f).is_none();
+    match open.iter().find(|d| is_lost(&d.file)) {
+        Some(d) => {
+            let why = b"O_ASYNC on a file of another node";
+            Err(FileRefusal::new(Reason::FileLock, d.fd, why, b""))
+        }
+        None => Ok(()),
+    }
+}
+
 /// The locks on files of this node that may stay here when a process moves. Those of the process end with its tasks, and only
 /// at its home there are some until it ends. An earlier release does not know that files may have locks.
 fn staying_locks(pid: u32, target: &Target) -> Option<u32> {
@@ -213,7 +225,7 @@ pub fn check(task: &TaskRef, own: Find<'_>, target: &Target) -> Judged<()> {
     for d in &fds {
         judge(Some(task), d, &mut path, own, leaves)?;
     }
-    Ok(())
+    judge_async(&fds, own)
 }
 
 /// Records the open files of the caller, on the node `here`, and lets `target` use them. The caller's other threads must be
@@ -222,7 +234,9 @@ pub fn check(task: &TaskRef, own: Find<'_>, target: &Target) -> Judged<()> {
 /// # Errors
 /// The reason why a file cannot move; nothing is changed then.
 pub fn capture(here: NodeId, target: &Target, own: Find<'_>) -> Judged<Captured> {
-    Captured::of(file::descriptors(None, MAX_FDS)?, here, target, own)
+    let open = file::descriptors(None, MAX_FDS)?;
+    judge_async(&open, own)?;
+    Captured::of(open, here, target, own)
 }
 
 /// Lets the node `to` use files that a process of this node passes to one of that node.

@@ -24,6 +24,9 @@ struct far_sock {
 	/* The name of the peer, if it is known. */
 	int peer_bytes;
 	struct sockaddr_storage peer;
+	/* Whether it had O_ASYNC when it was last unlocked, and whether `start` is queued. Both under sk_lock.slock. */
+	bool is_async, starts;
+	struct callback_head start;
 };
 
 static inline struct far_sock *far(const struct socket *s)

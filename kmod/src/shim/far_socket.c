@@ -3,18 +3,53 @@
  * Sockets that stand for sockets of another node. The calls of a process are carried out there, and none of them waits there: a
  * process waits here, so that its timeouts and signals work as usual.
  */
+#include <linux/file.h>
 #include <linux/jiffies.h>
 #include <linux/module.h>
 #include <linux/net.h>
 #include <linux/poll.h>
+#include <linux/task_work.h>
 #include <net/sock.h>
 #include "far_call.h"
 #include "far_socket.h"
+#include "fasync.h"
 #include "file.h"
+
+static void start_signals(struct callback_head *work)
+{
+	struct far_sock *f = container_of(work, struct far_sock, start);
+
+	spin_lock_bh(&f->sk.sk_lock.slock);
+	f->starts = false;
+	spin_unlock_bh(&f->sk.sk_lock.slock);
+	ssi_rs_file_start_signals(f->proxy);
+	/* The file keeps the module loaded, and is released only after this function. */
+	fput(f->sk.sk_socket->file);
+}
+
+/*
+ * No operation of a socket is told about O_ASYNC, but sock_fasync() sets it with the socket locked. This is called when the
+ * socket is unlocked, and must not sleep. So the home is asked when the system call returns.
+ */
+static void far_unlocked(struct sock *sk)
+{
+	struct far_sock *f = (struct far_sock *)sk;
+	struct socket *s = sk->sk_socket;
+	const bool was_async = f->is_async;
+
+	f->is_async = s && s->wq.fasync_list;
+	if (!f->is_async || was_async || f->starts)
+		return;
+	init_task_work(&f->start, start_signals);
+	f->starts = !task_work_add(current, &f->start, TWA_RESUME);
+	if (f->starts)
+		get_file(s->file);
+}
 
 static struct proto far_proto = {
 	.name = "UNUM",
 	.owner = THIS_MODULE,
+	.release_cb = far_unlocked,
 	.obj_size = sizeof(struct far_sock),
 };
 
@@ -47,6 +82,8 @@ static int far_connect(struct socket *s, struct sockaddr_unsized *name, int leng
 		if (r)
 			return r;
 	}
+	if (r == -EINPROGRESS && !timeout)
+		ssi_rs_file_signal_room(far(s)->proxy);
 	/* It may go on with an attempt that a signal has interrupted. */
 	if ((r != -EINPROGRESS && r != -EALREADY) || !timeout)
 		return r;
@@ -57,6 +94,15 @@ static int far_connect(struct socket *s, struct sockaddr_unsized *name, int leng
 	/* The home notes the end of the attempt. */
 	again = ssi_far_named(s, SSI_SOCKET_CONNECT, name, length);
 	return r ?: again;
+}
+
+static int far_sendmsg(struct socket *s, struct msghdr *m, size_t length)
+{
+	int r = ssi_far_sendmsg(s, m, length);
+
+	if (r == -EAGAIN || (r >= 0 && r < length))
+		ssi_rs_file_signal_room(far(s)->proxy);
+	return r;
 }
 
 static int far_listen(struct socket *s, int backlog)
@@ -100,6 +146,7 @@ static int far_release(struct socket *s)
 	if (!sk)
 		return 0;
 	proxy = far(s)->proxy;
+	RCU_INIT_POINTER(ssi_rs_file_fasync(proxy)->socket, NULL);
 	sock_orphan(sk);
 	s->sk = NULL;
 	sock_put(sk);
@@ -118,6 +165,7 @@ static int attach(struct socket *s, int family, int protocol, void *proxy, const
 	sk->sk_protocol = protocol;
 	spin_lock_init(&((struct far_sock *)sk)->un.lock);
 	((struct far_sock *)sk)->proxy = proxy;
+	rcu_assign_pointer(ssi_rs_file_fasync(proxy)->socket, s);
 	/* Options of the level SOL_SOCKET are set there, too. */
 	set_bit(SOCK_CUSTOM_SOCKOPT, &s->flags);
 	s->state = SS_CONNECTED;
@@ -183,7 +231,7 @@ static const struct proto_ops far_ops = {
 	.getsockopt = ssi_far_getsockopt,
 	/* Without this, the option SO_PEEK_OFF cannot be read. */
 	.set_peek_off = sk_set_peek_off,
-	.sendmsg = ssi_far_sendmsg,
+	.sendmsg = far_sendmsg,
 	.recvmsg = ssi_far_recvmsg,
 	.mmap = sock_no_mmap,
 	.show_fdinfo = far_fdinfo,

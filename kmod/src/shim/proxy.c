@@ -13,6 +13,7 @@
 #include <linux/uaccess.h>
 #include <linux/uio.h>
 #include "far_socket.h"
+#include "fasync.h"
 #include "file.h"
 #include "mm.h"
 
@@ -66,8 +67,13 @@ static ssize_t stream_read_iter(struct kiocb *k, struct iov_iter *to)
 
 static ssize_t stream_write_iter(struct kiocb *k, struct iov_iter *from)
 {
+	ssize_t r;
+
 	k->ki_pos = HERE;
-	return proxy_write_iter(k, from);
+	r = proxy_write_iter(k, from);
+	if (r == -EAGAIN || (r > 0 && iov_iter_count(from)))
+		ssi_rs_file_signal_room(k->ki_filp->private_data);
+	return r;
 }
 
 static __poll_t proxy_poll(struct file *f, poll_table *pt)
@@ -260,6 +266,7 @@ static const struct file_operations stream_fops = {
 	.read_iter = stream_read_iter,
 	.write_iter = stream_write_iter,
 	.poll = proxy_poll,
+	.fasync = ssi_proxy_fasync,
 	.unlocked_ioctl = proxy_ioctl,
 	.fsync = proxy_fsync,
 	.lock = proxy_lock,

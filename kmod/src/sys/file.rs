@@ -4,10 +4,12 @@
 //! processes of other nodes. [`proxy`] has the files that represent a file on another node, and [`forwarded`] what user
 //! space can call on them.
 
+mod fasync;
 mod forwarded;
 mod operation;
 mod proxy;
 
+pub use self::fasync::*;
 pub use self::forwarded::*;
 pub use self::operation::*;
 pub use self::proxy::*;

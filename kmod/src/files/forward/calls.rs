@@ -15,7 +15,7 @@ use crate::proto::file::{
 use crate::proto::polls::Question;
 use crate::proto::wire::{self, since, Class};
 use crate::puppet::puppets;
-use crate::sys::file::{self, Forwarded, Held, Iter, PollHead};
+use crate::sys::file::{self, Fasync, Forwarded, Held, Iter, PollHead};
 use crate::sys::prelude::*;
 use crate::sys::socket::FarCall;
 use crate::sys::task;
@@ -342,6 +342,18 @@ impl Forwarded for Proxy {
 
     fn poll_head(&self) -> &PollHead {
         &self.poll_head
+    }
+
+    fn fasync(&self) -> &Fasync {
+        &self.fasync
+    }
+
+    fn start_signals(&self) {
+        self.watch_for_signals();
+    }
+
+    fn signal_room(&self) {
+        self.watch_for_room();
     }
 
     fn node(&self) -> u16 {

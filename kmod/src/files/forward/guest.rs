@@ -18,7 +18,7 @@ use crate::proto::file::{self as wire_file, flag, FileKind, Op, What};
 use crate::proto::id::NodeId;
 use crate::proto::polls::LeftPolls;
 use crate::proto::wire::{self, Class, Kind};
-use crate::sys::file::{self, Held, PollHead};
+use crate::sys::file::{self, Fasync, Held, PollHead};
 use crate::sys::prelude::*;
 use crate::sys::table::table;
 use crate::sys::task;
@@ -44,6 +44,10 @@ pub struct Proxy {
     locked: Atomic<bool>,
     /// Whether it may have been written to since a descriptor of it was closed last.
     pub(super) written: Atomic<bool>,
+    /// Who gets the signals of `O_ASYNC`.
+    pub(super) fasync: Fasync,
+    /// Whether a signal is due when the file has room.
+    pub(super) wants_room: Atomic<bool>,
     /// Where tasks wait that poll the file.
     #[pin]
     pub poll_head: PollHead,
@@ -75,7 +79,9 @@ pub fn reply(peer: NodeId, payload: KVVec<u8>) -> Result {
     let (req, id, held) = (r.req.get(), r.file.get(), r.result.get());
     if req == 0 {
         if let Some(p) = proxies::get(id).filter(|p| p.home == peer) {
-            p.poll_head.wake(u32::try_from(held).unwrap_or(POLLERR));
+            let events = u32::try_from(held).unwrap_or(POLLERR);
+            p.poll_head.wake(events);
+            p.signal_events(events);
         }
         return Ok(());
     }
@@ -89,6 +95,7 @@ pub fn peer_dead(peer: NodeId) {
         if p.home == peer {
             p.dead.store(true, Relaxed);
             p.poll_head.wake(POLLERR | POLLHUP);
+            p.fasync.send(POLLERR | POLLHUP);
         }
     }
     request::peer_dead(peer);
@@ -116,6 +123,8 @@ impl Proxy {
                 dead: Atomic::new(false),
                 locked: Atomic::new(false),
                 written: Atomic::new(may_be_written),
+                fasync: Fasync::default(),
+                wants_room: Atomic::new(false),
                 poll_head <- PollHead::new(),
                 left_polls <- new_spinlock!(LeftPolls::default()),
                 poll_turn <- WaitQueue::new(),
@@ -141,6 +150,8 @@ impl Proxy {
                 dead: Atomic::new(true),
                 locked: Atomic::new(false),
                 written: Atomic::new(false),
+                fasync: Fasync::default(),
+                wants_room: Atomic::new(false),
                 poll_head <- PollHead::new(),
                 left_polls <- new_spinlock!(LeftPolls::default()),
                 poll_turn <- WaitQueue::new(),

@@ -7,6 +7,7 @@
 //! carried out: [`pool`] has threads, [`entry`] the files, [`op`] the operations on them, and [`deputy`] chooses who
 //! carries out each operation. [`socket`] has what only sockets need, on both sides, with [`ahead`] for streams,
 //! [`watch`] what only inotify needs, [`lease`] what only leases need, and [`pipe_size`] the capacity of pipes.
+//! [`sigio`] sends the signals of `O_ASYNC`.
 
 mod ahead;
 mod calls;
@@ -20,5 +21,6 @@ mod pipe_size;
 mod polls;
 pub mod pool;
 pub mod request;
+mod sigio;
 pub mod socket;
 pub mod watch;

@@ -5,7 +5,7 @@
 
 use super::errno;
 use crate::proto::file::{Attr, Lock, SetAttr};
-use crate::sys::file::{Forwarded, Held, Iter, RawFile, RawHead, RawIter};
+use crate::sys::file::{Fasync, Forwarded, Held, Iter, RawFile, RawHead, RawIter};
 use crate::sys::handlers::handlers;
 use crate::sys::prelude::*;
 use crate::sys::socket::{FarCall, RawCall};
@@ -60,6 +60,25 @@ extern "C" fn ssi_rs_file_poll(
     // SAFETY: The shim passes a file with its proxy, and holds both during the call.
     let (proxy, file) = unsafe { (borrow(proxy), Held::lent(f)) };
     Arc::clone(&proxy).poll(&file, events, notify != 0)
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_file_fasync(proxy: *mut c_void) -> *const Fasync {
+    // SAFETY: The shim passes the proxy of a file, and holds it while it uses the result.
+    let proxy = unsafe { borrow(proxy) };
+    core::ptr::from_ref(proxy.fasync())
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_file_start_signals(proxy: *mut c_void) {
+    // SAFETY: The shim passes the proxy of a file, and holds it during the call.
+    unsafe { borrow(proxy) }.start_signals();
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_file_signal_room(proxy: *mut c_void) {
+    // SAFETY: The shim passes the proxy of a file, and holds it during the call.
+    unsafe { borrow(proxy) }.signal_room();
 }
 
 #[no_mangle]

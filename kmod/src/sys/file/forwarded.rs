@@ -40,6 +40,12 @@ pub trait Forwarded: Send + Sync {
     fn poll(self: Arc<Self>, file: &Held, events: u32, notify: bool) -> u32;
     /// Where tasks wait that poll the file.
     fn poll_head(&self) -> &PollHead;
+    /// Who gets the signals of `O_ASYNC`.
+    fn fasync(&self) -> &super::Fasync;
+    /// The caller has set `O_ASYNC`.
+    fn start_signals(&self);
+    /// The caller could not write all. With `O_ASYNC`, a signal tells when it can go on.
+    fn signal_room(&self);
     /// Number of the node where the file is open; 0 if that node is dead.
     fn node(&self) -> u16;
     /// ioctl(2).
