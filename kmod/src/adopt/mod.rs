@@ -179,6 +179,8 @@ pub struct Adopted {
     pub has_locks: bool,
     /// Whether it may have children that have stayed at its home.
     pub has_left_children: bool,
+    /// Whether all its threads will sleep on for long.
+    pub is_idle: bool,
     last: LastStep,
     sharing: Option<Sharing>,
     home: Option<Homecoming>,
@@ -318,6 +320,10 @@ pub fn adopt(
                 groups,
                 has_locks: p.later.has_locks != 0,
                 has_left_children: p.later.has_left_children != 0,
+                is_idle: p
+                    .threads
+                    .iter()
+                    .all(|t| t.0.state.is_idle(p.process.state.monotonic_ns)),
                 last,
                 home: homecoming,
             })

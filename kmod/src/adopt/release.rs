@@ -227,7 +227,7 @@ impl Adopted {
         }
     }
 
-    /// Has the first thread begin with what [`Self::release`] waits for. So the members of a family do that at the same time.
+    /// Has the first thread begin with what [`Self::await_state`] waits for. So the members of a family do that at the same time.
     pub fn begin_release(&self) {
         let Some(first) = self.threads.first() else {
             return;
@@ -238,24 +238,25 @@ impl Adopted {
         }
     }
 
+    /// Waits until the process has the state that its threads share.
+    pub fn await_state(&self) {
+        let Some(l) = self.threads.first() else {
+            return;
+        };
+        if let Err(e) = l.outcome(&self.last.common) {
+            pr_err!("process {}: its state is not complete: {:?}\n", l.tid, e);
+        }
+        if let Some(Err(e)) = self.last.timers.as_ref().map(|timers| l.outcome(timers)) {
+            pr_err!("process {}: its timers do not run: {:?}\n", l.tid, e);
+        }
+    }
+
     /// Lets the process run, because the commit was accepted. From here on nothing fails; problems are only logged.
     pub fn release(self) {
         let LastStep {
-            common,
-            timers,
-            threads,
-            memory,
-            ..
+            threads, memory, ..
         } = self.last;
         if let Some(l) = self.threads.first() {
-            if let Err(e) = l.outcome(&common) {
-                pr_err!("process {}: its state is not complete: {:?}\n", l.tid, e);
-            }
-            if let Some(timers) = timers {
-                if let Err(e) = l.outcome(&timers) {
-                    pr_err!("process {}: its timers do not run: {:?}\n", l.tid, e);
-                }
-            }
             if let (Some(g), Some(memory)) = (&self.pager, memory) {
                 let task = task::TaskRef::find(l.tid);
                 if task.and_then(|t| Memory::of(&t)).is_some() {

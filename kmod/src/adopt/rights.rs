@@ -9,7 +9,7 @@ use crate::image::credentials::{change, Step};
 use crate::image::Creds;
 use crate::process::groups::Groups;
 use crate::process::Process;
-use crate::puppet::{Puppet, Syscall};
+use crate::puppet::{Chain, Puppet, Syscall};
 use crate::sys::caller::Caller;
 use crate::sys::nr;
 use crate::sys::prelude::*;
@@ -97,14 +97,16 @@ fn become_user(p: &Parsed<'_>, want_groups: &[u8], q: &Arc<Puppet>) -> Result {
         calls.push(call_of(step, s, want_groups)?, GFP_KERNEL)?;
         Ok(())
     })?;
-    q.calls(calls)?;
+    let mut chain = Chain::default();
+    chain.calls(calls)?;
     // Checked because the arguments of the calls were in memory to which the user may have access.
-    let (have, groups) = credentials_of(q)?;
-    if have == want && groups.as_bytes() == want_groups {
-        Ok(())
-    } else {
-        Err(EPERM)
-    }
+    let want_groups: KVec<u8> = joined(&[want_groups])?;
+    chain.act(move || {
+        let (have, groups) = task::creds()?;
+        let is_right = have == want && groups.as_bytes() == &*want_groups;
+        is_right.then_some(()).ok_or(EPERM)
+    })?;
+    q.run(chain)
 }
 
 /// Gives the threads of a guest their credentials. Returns its supplementary groups, if some of them do not count here.

@@ -20,7 +20,7 @@ use crate::process::groups::Groups;
 use crate::process::Process;
 use crate::proto::id::NodeId;
 use crate::proto::migration::Step;
-use crate::puppet::{act_of, Next, Puppet, SLOT_BYTES};
+use crate::puppet::{Chain, Next, Puppet, SLOT_BYTES};
 use crate::sys::caller::Caller;
 use crate::sys::mm::PAGE64;
 use crate::sys::pids::Choice;
@@ -169,11 +169,12 @@ fn gather(site: &Site<'_>, mut homecoming: Option<&mut Homecoming>) -> Result<Th
 fn restore_process(site: &Site<'_>, native: Native) -> Result {
     let Site { p, leader, .. } = site;
     let (calls, vdso) = vdso::plan(p, site.image, leader, native)?;
-    let mapped = leader.post_calls(calls, 0)?;
+    let mut chain = Chain::default();
+    chain.calls(calls)?;
     let (img, pager) = (site.image.clone(), site.pager.clone());
     let (expected, own_files) = (site.expected.clone(), site.own_files.clone());
     let (at_home, progress) = (site.at_home, site.progress.clone());
-    let build = act_of(move |_| {
+    chain.act(move || {
         let p = Parsed::new(img.bytes())?;
         vdso.build()?;
         rights::acting_for(&p, &expected, at_home, || {
@@ -190,27 +191,21 @@ fn restore_process(site: &Site<'_>, native: Native) -> Result {
         let locked = locked.fold(0, u64::saturating_add);
         limits[MEMLOCK] = limits[MEMLOCK].map(|limit| limit.max(locked));
         task::set_rlimits(&limits);
-        Ok(Next::Stay)
+        Ok(())
     })?;
-    let built = leader.post_after(&mapped, build)?;
-    let set = leader.post_calls_after(&built, of_process(p, leader)?)?;
+    chain.calls(of_process(p, leader)?)?;
     let (img, expected, here) = (site.image.clone(), site.expected.clone(), site.here);
     let (own_files, progress) = (site.own_files.clone(), site.progress.clone());
-    let open = act_of(move |_| {
+    chain.act(move || {
+        progress.begin(Step::Files);
         let p = Parsed::new(img.bytes())?;
         task::set_rlimit(MEMLOCK as u32, p.process.state.rlim[MEMLOCK]);
         rights::acting_for(&p, &expected, at_home, || {
             let blame = |path: &[u8]| progress.blame(path);
             files::install(p.files, here, p.process.pid, &*own_files, &blame)
-        })?;
-        Ok(Next::Stay)
+        })
     })?;
-    let opened = leader.post_after(&set, open)?;
-    for o in [mapped, built, set] {
-        leader.outcome(&o)?;
-    }
-    site.progress.begin(Step::Files);
-    leader.outcome(&opened).map(drop)
+    leader.run(chain)
 }
 
 /// Creates the threads that are missing.

@@ -232,6 +232,9 @@ impl Tree {
 
     /// Temporary processes and zombies have ended below the members, which is no news for them.
     fn drop_news(&self, members: &[Member]) -> Result {
+        if self.ended.is_none() && self.deputies.is_empty() {
+            return Ok(());
+        }
         for (pid, p) in &self.puppets {
             let mut news = KVec::new();
             news.push(SIGCHLD, GFP_KERNEL)?;

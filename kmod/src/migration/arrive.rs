@@ -155,11 +155,20 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     if let Some(terminal) = terminal {
         terminal.begin();
     }
+    release(all);
+    Ok(())
+}
+
+/// Lets the processes run. Those that would only sleep on come last.
+#[inline(never)]
+fn release(mut all: KVec<Arrived>) {
+    all.sort_unstable_by_key(|one| one.adopted.is_idle);
     all.iter().for_each(|one| one.adopted.begin_release());
+    // A child may end at once, and its parent must have its signal actions by then.
+    all.iter().for_each(|one| one.adopted.await_state());
     for one in all {
         one.adopted.release();
     }
-    Ok(())
 }
 
 /// The task that has built one of the processes.

@@ -22,7 +22,7 @@
 
 mod order;
 
-pub use order::{act_of, Act, Expect, Next, Order, Syscall, ORDER_MS, ROOM};
+pub use order::{act_of, Act, Chain, Expect, Next, Order, Syscall, ORDER_MS, ROOM};
 
 use self::order::Job;
 use crate::base::line::Line;
@@ -445,8 +445,8 @@ impl Puppet {
         }
         loop {
             while let Some(o) = self.pop(|i| &mut i.orders) {
-                if o.is_void() {
-                    self.finish(&o, Err(ECANCELED));
+                if let Some(e) = o.earlier_error() {
+                    self.finish(&o, Err(e));
                     continue;
                 }
                 let mut s = o.state.lock();

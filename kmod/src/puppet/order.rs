@@ -127,6 +127,39 @@ pub struct Order {
 pub(super) struct OrderState {
     pub(super) job: Option<Job>,
     outcome: Option<Result<u64>>,
+    /// Whether a task waits for the outcome. Only then is it worth waking anybody.
+    is_awaited: bool,
+}
+
+/// Orders that a puppet gets all at once, so that it does not wait for its controller in between. See [`Puppet::run`].
+#[derive(Default)]
+pub struct Chain(KVec<Arc<Order>>);
+
+impl Chain {
+    #[track_caller]
+    fn add(&mut self, job: Job) -> Result {
+        let order = Order::of(job, self.0.last().cloned())?;
+        Ok(self.0.push(order, GFP_KERNEL)?)
+    }
+
+    /// Adds a function that the puppet runs in the kernel.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    #[track_caller]
+    pub fn act(&mut self, f: impl FnOnce() -> Result + Send + 'static) -> Result {
+        self.add(Job::Act(act_of(|_| f().map(|()| Next::Stay))?))
+    }
+
+    /// Adds system calls, which run with all signals blocked.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    #[track_caller]
+    pub fn calls(&mut self, calls: KVec<Syscall>) -> Result {
+        let (at, mask) = (0, !0);
+        self.add(Job::Calls { calls, at, mask })
+    }
 }
 
 impl Order {
@@ -154,7 +187,7 @@ impl Order {
         let line = Line::of_caller();
         Arc::pin_init(
             pin_init!(Self {
-                state <- new_spinlock!(OrderState { job: Some(job), outcome: None }),
+                state <- new_spinlock!(OrderState { job: Some(job), outcome: None, is_awaited: false }),
                 after,
                 line,
             }),
@@ -167,20 +200,24 @@ impl Order {
         self.state.lock().outcome.is_some()
     }
 
-    /// Whether the order before it has failed or was withdrawn.
-    pub(super) fn is_void(&self) -> bool {
-        let before = self.after.as_ref();
-        before.is_some_and(|o| !matches!(o.state.lock().outcome, Some(Ok(_))))
+    /// The error of the order before it, if that has failed or was withdrawn.
+    pub(super) fn earlier_error(&self) -> Option<Error> {
+        let outcome = self.after.as_ref()?.state.lock().outcome;
+        outcome.unwrap_or(Err(ECANCELED)).err()
     }
 }
 
 impl Puppet {
-    fn queue(&self, o: Arc<Order>, to: impl FnOnce(&mut Inner) -> &mut KVec<Arc<Order>>) -> Result {
+    fn queue(
+        &self,
+        orders: &[Arc<Order>],
+        to: impl FnOnce(&mut Inner) -> &mut KVec<Arc<Order>>,
+    ) -> Result {
         let mut i = self.inner.lock();
         if i.gone {
             return Err(ESRCH);
         }
-        to(&mut i).push(o, GFP_ATOMIC)?;
+        to(&mut i).extend_from_slice(orders, GFP_ATOMIC)?;
         drop(i);
         self.wake.wake();
         Ok(())
@@ -192,7 +229,11 @@ impl Puppet {
     /// # Errors
     /// `ESRCH` when the puppet has ended; `ENOMEM`.
     pub fn give(&self, o: Arc<Order>) -> Result {
-        self.queue(o, |i| &mut i.orders)?;
+        self.give_all(&[o])
+    }
+
+    fn give_all(&self, orders: &[Arc<Order>]) -> Result {
+        self.queue(orders, |i| &mut i.orders)?;
         if self.inner.lock().busy {
             interrupt(self.tid);
         }
@@ -212,7 +253,7 @@ impl Puppet {
         self.post_job(Job::Act(act), None)
     }
 
-    /// Queues an act that fails with `ECANCELED` unless `before`, an order of this puppet, has succeeded. So the puppet
+    /// Queues an act that fails like `before`, an order of this puppet, unless that has succeeded. So the puppet
     /// can go on without waiting for its controller.
     #[track_caller]
     pub fn post_after(&self, before: &Arc<Order>, act: Act) -> Result<Arc<Order>> {
@@ -234,7 +275,7 @@ impl Puppet {
     #[track_caller]
     pub fn post_stopped(&self, act: Act) -> Result<Arc<Order>> {
         let o = Order::new(act)?;
-        self.queue(o.clone(), |i| &mut i.stopped)?;
+        self.queue(core::slice::from_ref(&o), |i| &mut i.stopped)?;
         Ok(o)
     }
 
@@ -265,6 +306,7 @@ impl Puppet {
     /// # Errors
     /// The errors of [`Puppet::outcome`].
     pub fn outcome_within(&self, o: &Order, timeout_ms: u32) -> Result<u64> {
+        o.state.lock().is_awaited = true;
         let woken = self.done.wait(Until::Kill, timeout_ms, || {
             o.state.lock().outcome.is_some() || self.inner.lock().gone
         });
@@ -277,6 +319,19 @@ impl Puppet {
             Woken::Signal => EINTR,
             Woken::Timeout => ETIMEDOUT,
         })
+    }
+
+    /// Has the puppet carry out the orders of a chain until one fails, and waits for that.
+    ///
+    /// # Errors
+    /// The errors of [`Puppet::outcome`].
+    pub fn run(&self, Chain(orders): Chain) -> Result {
+        let Some(last) = orders.last() else {
+            return Ok(());
+        };
+        self.give_all(&orders)?;
+        let outcome = self.outcome(last).map(drop);
+        outcome.inspect_err(|_| orders.iter().for_each(|o| self.withdraw(o)))
     }
 
     /// Withdraws the part of an order that was not begun. A running act finishes. Of a list of system calls, the
@@ -381,8 +436,11 @@ impl Puppet {
         if s.outcome.is_none() {
             s.outcome = Some(r);
         }
+        let is_awaited = s.is_awaited;
         drop(s);
-        self.done.wake();
+        if is_awaited {
+            self.done.wake();
+        }
     }
 
     /// Takes the next order from this list, which the puppet carries out now.
