@@ -292,7 +292,7 @@ fn ahead(cluster: &Cluster) -> Result<()> {
     // The reader does not wait for the pieces that are sent ahead.
     eventually(STEP, || {
         let state = cluster.sh(N1, "cat /dev/ssi")?;
-        Ok((!state.contains("65408 bytes sent ahead to n2")).then_some(state))
+        Ok((!state.contains("104336 bytes sent ahead to n2")).then_some(state))
     })?;
     hop(&reader, "python3", Doing::Sleeping, N3)?;
     reader.tell()?;

@@ -432,6 +432,13 @@ pub fn wait_room(peer: NodeId, class: Class) -> Result {
     }
 }
 
+/// Whether [`wait_room`] would return at once.
+pub fn has_room(peer: NodeId, class: Class) -> bool {
+    let links = LINKS.get();
+    let peer = links.as_ref().and_then(|l| l.peer(peer).ok());
+    peer.is_some_and(|p| p.channel(class).room.load(Acquire))
+}
+
 /// Bytes of bulk frames that `peer` has not acknowledged; 0 without a session.
 pub fn bulk_bytes(peer: NodeId, class: Class) -> usize {
     let links = LINKS.get();

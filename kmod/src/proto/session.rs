@@ -33,6 +33,8 @@ use zerocopy::little_endian::{U16, U32, U64};
 
 /// Number of received frames after which an acknowledgement is sent.
 pub const ACK_FRAMES: u32 = 32;
+/// Number of urgent frames after which a bulk frame gets its turn, unless it has pages of a process.
+pub const MAX_OVERTAKEN: u32 = 16;
 /// Number of received payload bytes after which an acknowledgement is sent: two long frames share one. It must stay below
 /// [`BULK_BYTES`] of the last release, which is 256 KiB.
 pub const ACK_BYTES: usize = 192 * 1024;
@@ -116,6 +118,8 @@ pub struct Session<F, S> {
     sent: usize,
     urgent: Ring<Entry<F>, S>,
     bulk: Ring<Entry<F>, S>,
+    /// Number of urgent frames in a row that have overtaken a bulk frame.
+    overtaken: u32,
     /// The last number that was assigned.
     last: u64,
     /// The last number that was received from the peer.
@@ -143,6 +147,7 @@ impl<F: Clone, S: DerefMut<Target = [Option<Entry<F>>]>> Session<F, S> {
             sent: 0,
             urgent: Ring::new(urgent),
             bulk: Ring::new(bulk),
+            overtaken: 0,
             last: 0,
             taken: 0,
             told: 0,
@@ -240,16 +245,28 @@ impl<F: Clone, S: DerefMut<Target = [Option<Entry<F>>]>> Session<F, S> {
                 || self.ack_due)
     }
 
+    /// Whether the first bulk frame has let enough urgent ones pass. The pages of a process always wait, because the frame
+    /// that ends them must be the last one.
+    fn is_bulk_due(&self) -> bool {
+        let is_pages = |kind| matches!(kind, Kind::Pages | Kind::PagesEnd);
+        self.overtaken >= MAX_OVERTAKEN
+            && self.bulk.get(0).is_some_and(|first| !is_pages(first.kind))
+    }
+
     /// Returns the next frame for the socket. First come frames of the last socket that may be lost, then urgent
-    /// frames, then bulk frames, then a pure acknowledgement if one is due.
+    /// frames, then bulk frames (see [`MAX_OVERTAKEN`]), then a pure acknowledgement if one is due.
     pub fn pick(&mut self) -> Option<Next<F>> {
         if !self.ready {
             return None;
         }
         if self.sent >= self.kept.len() {
-            let waiting = if self.urgent.is_empty() {
+            let waiting = if self.urgent.is_empty() || self.is_bulk_due() {
+                self.overtaken = 0;
                 &mut self.bulk
             } else {
+                self.overtaken = self
+                    .overtaken
+                    .saturating_add(u32::from(!self.bulk.is_empty()));
                 &mut self.urgent
             };
             if let Some(mut entry) = waiting.pop() {

@@ -78,7 +78,8 @@ long ssi_socket_carry_out(struct file *f, struct ssi_socket_call *c, u64 scratch
 struct file *ssi_socket_create(u32 pid, int family, int type, int protocol, u32 uid, u32 gid, u64 capabilities);
 const struct cred *ssi_socket_act_as(u32 uid, u32 gid, u64 capabilities);
 u32 ssi_socket_prefetch(struct file *f, u32 bytes);
-u32 ssi_socket_copy_waiting(struct file *f, u8 *to, u32 room);
+int ssi_socket_waiting_if_unshared(struct file *f);
+u32 ssi_socket_copy_waiting(struct file *f, u32 skipped, u8 *to, u32 room);
 void ssi_socket_close_soon(struct file *f);
 
 /* Implemented in sys/entry/files.rs. */

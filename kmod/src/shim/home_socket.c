@@ -3,6 +3,7 @@
 #include <linux/cred.h>
 #include <linux/file.h>
 #include <linux/fs_struct.h>
+#include <linux/memcontrol.h>
 #include <linux/module.h>
 #include <linux/net.h>
 #include <linux/pid.h>
@@ -22,8 +23,8 @@ static_assert(sizeof(struct ssi_socket_facts) == 120);
 /* The user that owns nothing. */
 #define NOBODY 65534
 
-/* For how many calls a TCP socket has room: one is answered, one is sent ahead, and the peer sends the others meanwhile. */
-#define CALLS_IN_WINDOW 4
+/* For how many calls a TCP socket has room: one is answered, two are sent ahead, and the peer sends the others meanwhile. */
+#define CALLS_IN_WINDOW 6
 
 /* How long a call waits here for data, ms. Signals and a move of the caller are delayed by that. */
 #define SOON_MS 4
@@ -386,7 +387,7 @@ static struct sock *tcp_of(struct file *f)
 }
 
 /*
- * Prepares a TCP socket for a reader that takes `bytes` at a time. Returns how many of them are there; 0 for any other file.
+ * Prepares a TCP socket for a reader that takes `bytes` at a time. Returns how many bytes wait in it; 0 for any other file.
  *
  * The kernel fits the buffer to the way from the peer, and knows nothing of the way to the reader. It grows here under the same
  * conditions as there.
@@ -408,14 +409,44 @@ u32 ssi_socket_prefetch(struct file *f, u32 bytes)
 	}
 	waiting = tcp_inq(sk);
 	release_sock(sk);
-	return clamp_t(int, waiting, 0, bytes);
+	return max(waiting, 0);
+}
+
+/* Whether memory for the socket counts towards a limit. At that limit, a call would have to reclaim memory or wait for a kill. */
+static bool has_memory_limit(struct sock *sk)
+{
+	struct mem_cgroup *group = mem_cgroup_from_sk(sk);
+	struct page_counter *counter;
+
+	for (counter = group ? &group->memory : NULL; counter; counter = counter->parent)
+		if (READ_ONCE(counter->max) != PAGE_COUNTER_MAX)
+			return true;
+	return false;
 }
 
 /*
- * Copies the first bytes that wait in a TCP socket. Returns their number. MSG_PEEK would not do: it takes an error away, and moves
- * the offset of SO_PEEK_OFF.
+ * How many bytes wait in an established TCP connection, or EBUSY if a call on it may take long. A process that also has the socket
+ * can hold its lock for any time, in a page fault.
  */
-u32 ssi_socket_copy_waiting(struct file *f, u8 *to, u32 room)
+int ssi_socket_waiting_if_unshared(struct file *f)
+{
+	struct sock *sk = tcp_of(f);
+	int waiting = -EBUSY;
+
+	if (!sk || file_count(f) > 1 || sock_owned_by_user_nocheck(sk) || has_memory_limit(sk))
+		return -EBUSY;
+	lock_sock(sk);
+	if (sk->sk_state == TCP_ESTABLISHED && !tcp_sk(sk)->urg_data && !inet_csk_has_ulp(sk))
+		waiting = tcp_inq(sk);
+	release_sock(sk);
+	return waiting;
+}
+
+/*
+ * Copies the bytes that wait in a TCP socket after `skipped` others. Returns their number. MSG_PEEK would not do: it takes an error
+ * away, and moves the offset of SO_PEEK_OFF.
+ */
+u32 ssi_socket_copy_waiting(struct file *f, u32 skipped, u8 *to, u32 room)
 {
 	struct sock *sk = tcp_of(f);
 	struct sk_buff *skb;
@@ -426,7 +457,7 @@ u32 ssi_socket_copy_waiting(struct file *f, u8 *to, u32 room)
 	lock_sock(sk);
 	skb_queue_walk(&sk->sk_receive_queue, skb) {
 		const u32 first = TCP_SKB_CB(skb)->seq + !!(TCP_SKB_CB(skb)->tcp_flags & TCPHDR_SYN);
-		const u32 offset = tcp_sk(sk)->copied_seq + done - first;
+		const u32 offset = tcp_sk(sk)->copied_seq + skipped + done - first;
 		const u32 n = offset < skb->len ? min(skb->len - offset, room - done) : 0;
 
 		if (done == room || (n && skb_copy_bits(skb, offset, to + done, n)))

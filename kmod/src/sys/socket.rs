@@ -127,7 +127,8 @@ unsafe extern "C" {
     fn ssi_socket_act_as(uid: u32, gid: u32, capabilities: u64) -> *const bindings::cred;
     fn ssi_creds_act_as_self(own: *const bindings::cred);
     fn ssi_socket_prefetch(f: *mut RawFile, bytes: u32) -> u32;
-    fn ssi_socket_copy_waiting(f: *mut RawFile, to: *mut u8, room: u32) -> u32;
+    fn ssi_socket_waiting_if_unshared(f: *mut RawFile) -> c_int;
+    fn ssi_socket_copy_waiting(f: *mut RawFile, skipped: u32, to: *mut u8, room: u32) -> u32;
     fn ssi_socket_close_soon(f: *mut RawFile);
     fn ssi_has_other_network() -> bool;
 }
@@ -308,9 +309,10 @@ impl Held {
         scratch: Option<u64>,
     ) -> Result<Carried> {
         let buffer = |given: &[u8], room: U32| -> Result<KVVec<u8>> {
-            let mut v = KVVec::with_capacity(given.len().max(room.get() as usize), GFP_KERNEL)?;
-            v.extend_from_slice(given, GFP_KERNEL)?;
-            v.pad_to(given.len().max(room.get() as usize))?;
+            let mut v = KVVec::of_zeros(given.len().max(room.get() as usize))?;
+            v.get_mut(..given.len())
+                .ok_or(EINVAL)?
+                .copy_from_slice(given);
             Ok(v)
         };
         let mut carried = Carried {
@@ -379,20 +381,33 @@ impl Held {
         Ok(carried)
     }
 
-    /// Lets the buffer of a TCP socket grow for a reader that takes this many bytes at a time. Returns how many of them are there;
+    /// Lets the buffer of a TCP socket grow for a reader that takes this many bytes at a time. Returns how many bytes wait in it;
     /// 0 for any other file.
     pub fn prefetch(&self, bytes: usize) -> usize {
         // SAFETY: The file is referenced.
         unsafe { ssi_socket_prefetch(self.raw(), bytes.min(MAX_MESSAGE_BYTES) as u32) as usize }
     }
 
-    /// Appends the first bytes that wait in a TCP socket, as far as `to` has capacity. The socket does not change.
-    pub fn copy_waiting(&self, to: &mut KVVec<u8>) {
+    /// How many bytes wait in this file, if it is an established TCP connection that nobody else has open, and whose memory
+    /// has no limit.
+    pub fn waiting_if_unshared(&self) -> Option<usize> {
+        // SAFETY: The file is referenced.
+        usize::try_from(unsafe { ssi_socket_waiting_if_unshared(self.raw()) }).ok()
+    }
+
+    /// Appends the bytes that wait in a TCP socket after `skipped` others, as far as `to` has capacity. The socket does not
+    /// change.
+    pub fn copy_waiting(&self, skipped: usize, to: &mut KVVec<u8>) {
         let spare = to.spare_capacity_mut();
         let room = spare.len().min(MAX_MESSAGE_BYTES) as u32;
         // SAFETY: The file is referenced. The C side writes at most `room` bytes, and returns their number.
         unsafe {
-            let n = ssi_socket_copy_waiting(self.raw(), spare.as_mut_ptr().cast(), room);
+            let n = ssi_socket_copy_waiting(
+                self.raw(),
+                skipped as u32,
+                spare.as_mut_ptr().cast(),
+                room,
+            );
             to.inc_len(n as usize);
         }
     }

@@ -3,7 +3,7 @@
 //! Buffers of zeros. The kernel's `from_elem` and `resize` write one byte after the other, which takes many times as long.
 
 use kernel::alloc::{AllocError, Allocator, Vec};
-use kernel::prelude::GFP_KERNEL;
+use kernel::prelude::{__GFP_ZERO, GFP_KERNEL};
 
 /// A buffer of bytes that can be filled with zeros quickly.
 pub trait Zeros: Sized {
@@ -22,8 +22,10 @@ pub trait Zeros: Sized {
 
 impl<A: Allocator> Zeros for Vec<u8, A> {
     fn of_zeros(bytes: usize) -> Result<Self, AllocError> {
-        let mut buffer = Self::with_capacity(bytes, GFP_KERNEL)?;
-        buffer.pad_to(bytes)?;
+        // Debian's kernel clears all new memory anyway, so this costs nothing.
+        let mut buffer = Self::with_capacity(bytes, GFP_KERNEL | __GFP_ZERO)?;
+        // SAFETY: There is room for so many bytes, and the allocator has cleared them.
+        unsafe { buffer.inc_len(bytes) };
         Ok(buffer)
     }
 

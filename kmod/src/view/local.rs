@@ -150,7 +150,14 @@ impl Local {
             c.since(ask.have.get())?
         };
         if ask.wanted.get() & MACHINE != 0 {
-            link::say(peer, Class::Control, Kind::Machine, &machine()?)?;
+            // In the same queue as the last part, which ends the wait of the peer.
+            link::send(
+                peer,
+                Class::Control,
+                Kind::Machine,
+                machine()?,
+                Urgency::Bulk,
+            )?;
         }
         let last = parts.pop();
         for part in parts {
@@ -163,12 +170,12 @@ impl Local {
 }
 
 /// The files of this machine that other nodes add up.
-fn machine() -> Result<KVec<u8>> {
+fn machine() -> Result<KVVec<u8>> {
     let mut text = KVec::of_zeros(MAX_FILE_BYTES)?;
     let mut head = Machine {
         lengths: [U32::new(0); File::ALL.len()],
     };
-    let mut v = KVec::new();
+    let mut v = KVVec::new();
     v.extend_from_slice(head.as_bytes(), GFP_KERNEL)?;
     for (file, length) in File::ALL.iter().zip(&mut head.lengths) {
         let text = read_machine(*file, &mut text)?;

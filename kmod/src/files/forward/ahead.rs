@@ -7,6 +7,9 @@
 //! the answer. So no process can tell whether there was a piece, whatever happens to the socket meanwhile, and either side may
 //! drop one at any time.
 //!
+//! There is a piece for the next call, and while calls get all that they have room for, one for the call after that. Otherwise
+//! the link would be idle whenever the reader has to wait for a processor.
+//!
 //! Lock order: no other lock is taken under that of a piece.
 
 use super::request::Expected;
@@ -35,7 +38,7 @@ static RECEIVED: Counts<1> = Counts::new(256);
 static SENT: Counts<1> = Counts::new(256);
 
 /// Whether a call takes the next bytes of the stream.
-fn reads_stream(call: &SocketCall) -> bool {
+pub(super) fn reads_stream(call: &SocketCall) -> bool {
     let is_special = call.flags.get() & (MSG_ERRQUEUE | MSG_OOB | MSG_PEEK | MSG_TRUNC) != 0;
     call.op.get() == SocketOp::Receive as u32 && !is_special
 }
@@ -58,56 +61,66 @@ impl Piece {
             used: 0,
         })
     }
+
+    fn number(&self) -> U64 {
+        U64::new(self.answer.req())
+    }
 }
 
-/// The piece that a socket of another node has here, while no call uses it.
+/// The pieces that a socket of another node has here, while no call uses them.
 #[pin_data]
 pub(super) struct Received {
     #[pin]
-    piece: SpinLock<Option<Piece>>,
+    pieces: SpinLock<[Option<Piece>; 2]>,
 }
 
-/// The pieces of one call: that which it has, and that which may follow its answer.
+/// The pieces of one call: those which it has, and those which may follow its answer.
 #[derive(Default)]
 pub(super) struct Offer {
-    present: Option<Piece>,
-    next: Option<Piece>,
+    present: [Option<Piece>; 2],
+    next: [Option<Piece>; 2],
 }
 
 impl Received {
     /// There is no piece yet.
     pub(super) fn new() -> impl PinInit<Self> {
-        pin_init!(Self { piece <- new_spinlock!(None) })
+        pin_init!(Self { pieces <- new_spinlock!([None, None]) })
     }
 
-    /// Takes the piece for the operation `o`, if that reads the stream, and tells the home of it in `call`.
+    /// Takes the pieces for the operation `o`, if that reads the stream, and tells the home of them in `call`.
     pub(super) fn offer(&self, home: NodeId, o: &Op, call: &mut SocketCall) -> Offer {
         if !reads_stream(call) {
             return Offer::default();
         }
-        let present = self.piece.lock().take();
-        let is_large = call.data_room.get() as usize >= MIN_ROOM_BYTES;
-        let next = is_large.then(|| Piece::expect(home, o).ok()).flatten();
-        if let Some(piece) = &present {
-            call.piece = U64::new(piece.answer.req());
+        let present = core::mem::take(&mut *self.pieces.lock());
+        if let [Some(piece), _] = &present {
+            call.piece = piece.number();
             call.piece_used = U32::new(piece.used as u32);
         }
-        call.next_piece = U64::new(next.as_ref().map_or(0, |piece| piece.answer.req()));
+        let is_large = call.data_room.get() as usize >= MIN_ROOM_BYTES;
+        let next = [is_large, is_large && present[1].is_none()]
+            .map(|wanted| wanted.then(|| Piece::expect(home, o).ok()).flatten());
+        call.next_pieces = next
+            .each_ref()
+            .map(|piece| piece.as_ref().map_or(U64::ZERO, Piece::number));
         Offer { present, next }
     }
 
-    /// Keeps that piece of a call which has this number.
-    pub(super) fn keep(&self, offer: Offer, number: u64) {
-        let mut pieces = [offer.present, offer.next].into_iter().flatten();
-        if let Some(piece) = pieces.find(|piece| piece.answer.req() == number) {
-            let of_other_thread = self.piece.lock().replace(piece);
+    /// Keeps those pieces of a call which have these numbers.
+    pub(super) fn keep(&self, mut offer: Offer, numbers: [U64; 2]) {
+        let kept = numbers.map(|number| {
+            let mut pieces = Iterator::chain(offer.present.iter_mut(), &mut offer.next);
+            pieces.find_map(|piece| piece.take_if(|piece| piece.number() == number))
+        });
+        if kept[0].is_some() {
+            let of_other_thread = core::mem::replace(&mut *self.pieces.lock(), kept);
             drop(of_other_thread);
         }
     }
 }
 
 impl Offer {
-    /// The next bytes of the piece, which the home has left out of its answer. They may still be on their way.
+    /// The next bytes of the first piece, which the home has left out of its answer. They may still be on their way.
     ///
     /// # Errors
     /// `EIO` when there are not so many, or the home is dead; `EINTR` when the caller is killed.
@@ -115,7 +128,7 @@ impl Offer {
         if bytes == 0 {
             return Ok(&[]);
         }
-        let piece = self.present.as_mut().ok_or(EIO)?;
+        let piece = self.present[0].as_mut().ok_or(EIO)?;
         if piece.frame.is_empty() {
             piece.frame = piece.answer.wait()?;
         }
@@ -128,31 +141,31 @@ impl Offer {
 
 /// A piece at the home of its socket.
 struct Original {
-    number: u64,
+    number: U64,
     frame: Payload,
     _counted: Counted,
 }
 
 impl Original {
-    /// Copies what the next call will probably receive, if that is enough.
-    fn of(socket: &Held, call: &SocketCall) -> Option<Self> {
-        let room = call.data_room.get() as usize;
-        let bytes = socket.prefetch(room.saturating_sub(HEADS_BYTES));
+    /// Copies what a call with this much `room` will probably receive after `skipped` bytes, if that is enough.
+    fn of(socket: &Held, number: U64, skipped: usize, room: usize) -> Option<Self> {
+        let waiting = socket.prefetch(room).saturating_sub(skipped);
+        let bytes = waiting.min(room.saturating_sub(HEADS_BYTES));
         if bytes < MIN_PIECE_BYTES {
             return None;
         }
         let counted = SENT.add(0).ok()?;
         let head = Reply {
-            req: call.next_piece,
+            req: number,
             ..Reply::new_zeroed()
         };
         let mut frame = KVVec::with_capacity(REPLY_BYTES + bytes, GFP_KERNEL).ok()?;
         frame
             .extend_from_slice(wire::bytes(&head), GFP_KERNEL)
             .ok()?;
-        socket.copy_waiting(&mut frame);
+        socket.copy_waiting(skipped, &mut frame);
         Some(Self {
-            number: call.next_piece.get(),
+            number,
             frame: Arc::new(frame, GFP_KERNEL).ok()?,
             _counted: counted,
         })
@@ -162,36 +175,37 @@ impl Original {
     fn rest(&self, call: &SocketCall) -> Option<&[u8]> {
         let used = call.piece_used.get() as usize;
         let rest = self.frame.get(REPLY_BYTES + used..);
-        rest.filter(|_| self.number == call.piece.get())
+        rest.filter(|_| self.number == call.piece)
     }
 }
 
-/// The piece of a socket of this node that was last sent ahead.
+/// The pieces of a socket of this node that were last sent ahead.
 #[pin_data]
 pub(super) struct Sent {
     #[pin]
-    piece: SpinLock<Option<Original>>,
+    pieces: SpinLock<[Option<Original>; 2]>,
 }
 
 impl Sent {
     /// There is no piece yet.
     pub(super) fn new() -> impl PinInit<Self> {
-        pin_init!(Self { piece <- new_spinlock!(None) })
+        pin_init!(Self { pieces <- new_spinlock!([None, None]) })
     }
 
-    /// The length of the piece.
-    pub(super) fn bytes(&self) -> Option<usize> {
-        let piece = self.piece.lock();
-        piece.as_ref().map(|piece| piece.frame.len() - REPLY_BYTES)
+    /// The length of the pieces.
+    pub(super) fn bytes(&self) -> usize {
+        let pieces = self.pieces.lock();
+        let all = pieces.iter().flatten();
+        all.map(|piece| piece.frame.len() - REPLY_BYTES).sum()
     }
 
-    /// Drops the piece, so that no later answer relies on it.
+    /// Drops the pieces, so that no later answer relies on them.
     pub(super) fn forget(&self) {
-        let old = self.piece.lock().take();
+        let old = core::mem::take(&mut *self.pieces.lock());
         drop(old);
     }
 
-    /// Leaves out of the answer to a call what the caller has of its `data`. Returns the rest, and the frame of the next piece,
+    /// Leaves out of the answer to a call what the caller has of its `data`. Returns the rest, and the frames of new pieces,
     /// which must be sent after the answer.
     pub(super) fn shorten<'a>(
         &self,
@@ -199,35 +213,41 @@ impl Sent {
         call: &SocketCall,
         answer: &mut SocketAnswer,
         data: &'a [u8],
-    ) -> (&'a [u8], Option<Payload>) {
-        if call.piece.get() == 0 && call.next_piece.get() == 0 {
-            if reads_stream(call) {
-                self.forget();
-            }
-            return (data, None);
+    ) -> (&'a [u8], [Option<Payload>; 2]) {
+        let mut frames = [None, None];
+        if !reads_stream(call) {
+            return (data, frames);
         }
-        let old = self.piece.lock().take();
-        let held = old.as_ref().and_then(|old| old.rest(call));
+        let mut pieces = core::mem::take(&mut *self.pieces.lock());
+        let held = pieces[0].as_ref().and_then(|piece| piece.rest(call));
         let held = held.unwrap_or_default();
         let (first, rest) = data.split_at(held.len().min(data.len()));
         if data.is_empty() || !held.starts_with(first) {
             // Another process reads the socket, too.
-            return (data, None);
+            return (data, frames);
         }
         answer.piece_bytes = U32::new(first.len() as u32);
         answer.data_bytes = U32::new(rest.len() as u32);
-        let (piece, frame) = if first.len() < held.len() {
-            (old, None)
-        } else if call.next_piece.get() != 0 && data.len() >= MIN_PIECE_BYTES {
-            let new = Original::of(socket, call);
-            let frame = new.as_ref().map(|new| new.frame.clone());
-            (new, frame)
-        } else {
-            (None, None)
-        };
-        answer.piece = U64::new(piece.as_ref().map_or(0, |piece| piece.number));
-        let of_other_thread = core::mem::replace(&mut *self.piece.lock(), piece);
+        if first.len() == held.len() {
+            let room = call.data_room.get() as usize;
+            let is_steady = data.len() == room && call.piece_used.get() == 0;
+            let second = pieces[1].take().filter(|_| is_steady && !first.is_empty());
+            pieces = [second, None];
+            let wanted = usize::from(data.len() >= MIN_PIECE_BYTES) + usize::from(is_steady);
+            let mut numbers = call.next_pieces.into_iter().filter(|n| n.get() != 0);
+            let places = pieces.iter_mut().zip(&mut frames).enumerate().take(wanted);
+            for (calls, (piece, frame)) in places.filter(|(_, (piece, _))| piece.is_none()) {
+                let new = |number| Original::of(socket, number, calls * room, room);
+                *piece = numbers.next().and_then(new);
+                let Some(piece) = piece else { break };
+                *frame = Some(piece.frame.clone());
+            }
+        }
+        answer.pieces = pieces
+            .each_ref()
+            .map(|piece| piece.as_ref().map_or(U64::ZERO, |piece| piece.number));
+        let of_other_thread = core::mem::replace(&mut *self.pieces.lock(), pieces);
         drop(of_other_thread);
-        (rest, frame)
+        (rest, frames)
     }
 }

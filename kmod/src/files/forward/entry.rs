@@ -43,6 +43,8 @@ pub struct Entry {
     /// Whether a job to look for events, or to close the file, is queued. So there is at most one of each.
     looks: Atomic<bool>,
     closes: Atomic<bool>,
+    /// Number of operations on it that are not answered yet.
+    pub(super) operations: Atomic<i32>,
     /// `None` if this node has assigned the ID without a request.
     _granted: Option<Counted>,
     #[pin]
@@ -103,6 +105,7 @@ pub fn add(
                 user,
                 looks: Atomic::new(false),
                 closes: Atomic::new(false),
+                operations: Atomic::new(0),
                 _granted: granted,
                 armed <- new_spinlock!(Armed { events: 0, watch: None, closed: false }),
                 ahead <- Sent::new(),
@@ -141,10 +144,10 @@ impl Entry {
     }
 }
 
-/// Describes the sockets of whose streams a piece was sent ahead.
+/// Describes the sockets of whose streams pieces were sent ahead.
 pub fn describe(text: &mut Text<'_>) {
     for (id, e) in entries::all() {
-        if let Some(bytes) = e.ahead.bytes() {
+        if let bytes @ 1.. = e.ahead.bytes() {
             let host = e.host;
             text.line(format_args!(
                 "file {id:#x}: {bytes} bytes sent ahead to {host}"
@@ -171,6 +174,13 @@ pub fn release(e: Arc<Entry>) {
     drop(e);
     f.close_without_waiting();
     f.put_now();
+}
+
+/// Like [`release`], for a caller that must not wait: if the file must be closed, a thread of the pool does that.
+pub fn release_soon(e: Arc<Entry>) {
+    if let Some(last) = Arc::into_unique_or_drop(e) {
+        pool::push(Place::Brief(last.user), move |_| release(last.into()));
+    }
 }
 
 /// Removes files from the table, and closes them if nobody else has them open.

@@ -11,7 +11,7 @@ use super::deputy;
 use super::entry::close_soon;
 use super::op::{self, answer, Outcome};
 use super::pool::{self, Place};
-use super::{lease, pipe_size, socket, watch};
+use super::{lease, pipe_size, quick, socket, watch};
 use crate::base::count::Counts;
 use crate::base::stat::{self, Counter};
 use crate::link;
@@ -27,7 +27,7 @@ pub use super::entry::{add, drop_all, entries, init, release, retire, Entry};
 /// Requests of each node that [`answer_soon`] has not answered yet.
 static REQUESTS: Counts<{ MAX_NODE as usize + 1 }> = Counts::new(256);
 
-/// Handles an operation of another node, which other threads then carry out.
+/// Handles an operation of another node, which other threads then carry out unless it is [`quick`].
 pub fn arrived(peer: NodeId, payload: KVVec<u8>) -> Result {
     let (head, what, data) = wire_file::op(&payload).map_err(|_| EBADMSG)?;
     let head = *head;
@@ -90,15 +90,19 @@ pub fn arrived(peer: NodeId, payload: KVVec<u8>) -> Result {
         });
         return Ok(());
     }
-    match op::accept(peer, head, what, payload, entry) {
-        Ok(op) => {
-            deputy::dispatch(&op);
-            stat::add(Counter::ForwardedOperations, 1);
-            count_forwarded(head.pid.get());
-            Ok(())
+    let left = match what {
+        What::Socket => quick::try_call(peer, &head, data, entry),
+        _ => Some(entry),
+    };
+    if let Some(entry) = left {
+        match op::accept(peer, head, what, payload, entry) {
+            Ok(op) => deputy::dispatch(&op),
+            Err(e) => return refuse(e),
         }
-        Err(e) => refuse(e),
     }
+    stat::add(Counter::ForwardedOperations, 1);
+    count_forwarded(head.pid.get());
+    Ok(())
 }
 
 /// Cancels an operation.

@@ -5,8 +5,8 @@
 //! The guest's side is [`guest`], which sends its requests with [`request`]; [`calls`] has the system calls that become
 //! requests, and [`polls`] those requests whose callers did not wait. The home's side is [`home`], which has the requests
 //! carried out: [`pool`] has threads, [`entry`] the files, [`op`] the operations on them, and [`deputy`] chooses who
-//! carries out each operation. [`socket`] has what only sockets need, on both sides, with [`ahead`] for streams,
-//! [`watch`] what only inotify needs, [`lease`] what only leases need, and [`pipe_size`] the capacity of pipes.
+//! carries out each operation. [`socket`] has what only sockets need, on both sides, with [`ahead`] for streams and
+//! [`quick`] for short messages, [`watch`] what only inotify needs, [`lease`] what only leases need, and [`pipe_size`] the capacity of pipes.
 //! [`sigio`] sends the signals of `O_ASYNC`.
 
 mod ahead;
@@ -20,6 +20,7 @@ pub mod op;
 mod pipe_size;
 mod polls;
 pub mod pool;
+mod quick;
 pub mod request;
 mod sigio;
 pub mod socket;

@@ -5,7 +5,7 @@
 //!
 //! Lock order: no other lock is held when an operation's `state` is taken, and it is held only briefly.
 
-use super::entry::{release, Entry};
+use super::entry::{release, release_soon, Entry};
 use super::pool::{self, Place};
 use super::request::BULK_BYTES;
 use super::socket;
@@ -28,10 +28,11 @@ use crate::sys::prelude::*;
 use crate::sys::table::table;
 use crate::sys::task::{self, TaskRef};
 use crate::sys::wait::signal_pending;
-use crate::sys::work::{Interrupter, Worker};
+use crate::sys::work::{self, Interrupter, Queue, Worker};
+use kernel::sync::atomic::Relaxed;
 use kernel::sync::{new_spinlock, Arc, SpinLock, UniqueArc};
 use zerocopy::little_endian::{I64, U32, U64};
-use zerocopy::FromBytes;
+use zerocopy::{FromBytes, FromZeros};
 
 const OP_BYTES: usize = size_of::<Op>();
 const REPLY_BYTES: usize = size_of::<Reply>();
@@ -101,8 +102,8 @@ pub struct Outcome {
     pub result: i64,
     /// The frame.
     pub frame: KVVec<u8>,
-    /// A piece of a stream that follows it.
-    ahead: Option<Payload>,
+    /// Pieces of a stream that follow it.
+    pub(super) ahead: [Option<Payload>; 2],
 }
 
 impl Outcome {
@@ -119,7 +120,7 @@ impl Outcome {
         Ok(Self {
             result,
             frame,
-            ahead: None,
+            ahead: Default::default(),
         })
     }
 }
@@ -133,7 +134,7 @@ pub fn answer(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32, sign
     try_answer(peer, req, outcome, flags, signal);
 }
 
-/// Like [`answer`], but returns false if the answer, or the piece that follows it, is lost.
+/// Like [`answer`], but returns false if the answer, or a piece that follows it, is lost.
 fn try_answer(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32, signal: u32) -> bool {
     let head = |result: i64| Reply {
         req: U64::new(req),
@@ -155,19 +156,49 @@ fn try_answer(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32, sign
     }
 }
 
-fn send_outcome(peer: NodeId, head: &Reply, mut outcome: Outcome) -> Result {
-    let start = outcome.frame.get_mut(..REPLY_BYTES).ok_or(EINVAL)?;
-    start.copy_from_slice(wire::bytes(head));
-    // `Arc::new` would drop the frame if it failed.
-    let room = link::retry(|| UniqueArc::<KVVec<u8>>::new_uninit(GFP_KERNEL).map_err(Error::from))?;
-    send_reply(peer, &Arc::from(room.write(outcome.frame)))?;
-    match &outcome.ahead {
-        Some(piece) => send_reply(peer, piece),
-        None => Ok(()),
+/// Answers without waiting for room: if there is none, another task does. The outcome has no pieces.
+pub(super) fn answer_at_once(peer: NodeId, req: u64, outcome: Outcome, flags: u32) -> Result {
+    let head = Reply {
+        req: U64::new(req),
+        result: I64::new(outcome.result),
+        flags: U32::new(flags),
+        ..Reply::new_zeroed()
+    };
+    let frame = with_head(&head, outcome.frame)?;
+    match link::send_shared(
+        peer,
+        Class::Control,
+        Kind::FileReply,
+        frame.clone(),
+        Urgency::Now,
+    ) {
+        Err(e) if e == ENOMEM || e == ENOBUFS => link::retry(|| {
+            let frame = frame.clone();
+            work::spawn_in(Queue::Reports, move || {
+                let _ = send_reply(peer, &frame, Urgency::Now);
+            })
+        }),
+        sent => sent,
     }
 }
 
-fn send_reply(peer: NodeId, frame: &Payload) -> Result {
+/// Completes the frame of an answer. Waits for memory.
+fn with_head(head: &Reply, mut frame: KVVec<u8>) -> Result<Payload> {
+    let start = frame.get_mut(..REPLY_BYTES).ok_or(EINVAL)?;
+    start.copy_from_slice(wire::bytes(head));
+    // `Arc::new` would drop the frame if it failed.
+    let room = link::retry(|| UniqueArc::<KVVec<u8>>::new_uninit(GFP_KERNEL).map_err(Error::from))?;
+    Ok(Arc::from(room.write(frame)))
+}
+
+fn send_outcome(peer: NodeId, head: &Reply, outcome: Outcome) -> Result {
+    send_reply(peer, &with_head(head, outcome.frame)?, Urgency::Now)?;
+    // Nobody waits for these yet, so other frames may overtake them.
+    let mut pieces = outcome.ahead.iter().flatten();
+    pieces.try_for_each(|piece| send_reply(peer, piece, Urgency::Bulk))
+}
+
+fn send_reply(peer: NodeId, frame: &Payload, urgency: Urgency) -> Result {
     if frame.len() > BULK_BYTES {
         let _ = link::wait_room(peer, Class::Control);
     }
@@ -177,7 +208,7 @@ fn send_reply(peer: NodeId, frame: &Payload) -> Result {
             return Err(ENOMEM);
         }
         let frame = frame.clone();
-        link::send_shared(peer, Class::Control, Kind::FileReply, frame, Urgency::Now)
+        link::send_shared(peer, Class::Control, Kind::FileReply, frame, urgency)
     })
 }
 
@@ -211,10 +242,10 @@ pub fn accept(
         runner: Runner::None,
         cancelled: false,
         done: false,
-        entry: Some(entry),
+        entry: Some(entry.clone()),
         outcome: None,
     };
-    Arc::pin_init(
+    let accepted = Arc::pin_init(
         pin_init!(Operation {
             peer,
             head,
@@ -230,8 +261,11 @@ pub fn accept(
     )
     .and_then(|op| {
         running::insert(key(peer, head.req.get()), op.clone())?;
+        entry.operations.add(1, Relaxed);
         Ok(op)
-    })
+    });
+    release_soon(entry);
+    accepted
 }
 
 /// Cancels an operation.
@@ -376,6 +410,9 @@ impl Operation {
         };
         let (outcome, signal) = kept.unwrap_or((outcome, signal));
         running::remove_exact(key(self.peer, self.head.req.get()), self);
+        if let Some(e) = &entry {
+            e.operations.add(-1, Relaxed);
+        }
         let flags = entry
             .as_ref()
             .map_or(0, |e| e.file.flags() & flag::SETTABLE);
@@ -476,7 +513,7 @@ impl Operation {
                 Ok(Outcome {
                     result: n as i64,
                     frame,
-                    ahead: None,
+                    ahead: Default::default(),
                 })
             }
             What::Write => Outcome::number(f.write(self.data(), offset, how)? as i64),
@@ -541,13 +578,8 @@ impl Operation {
             }
             What::Socket => {
                 let scratch = puppet.map(|p| p.scratch());
-                let (result, frame, ahead) =
-                    socket::perform(self.peer, h.pid.get(), e, self.data(), scratch, REPLY_BYTES)?;
-                Ok(Outcome {
-                    result,
-                    frame,
-                    ahead,
-                })
+                let (call, _, parts) = wire_file::socket_call(self.data()).map_err(|_| EINVAL)?;
+                socket::perform(self.peer, h.pid.get(), e, call, parts, scratch)
             }
             What::Close
             | What::Grant

@@ -4,12 +4,13 @@
 
 use super::entry::{add, Entry};
 use super::guest::Proxy;
+use super::op::Outcome;
 use super::request::{exchange, frame, new_req, OnSignal, OP_BYTES};
 use crate::files::{self, kinds};
-use crate::link::{self, Payload};
+use crate::link;
 use crate::process::processes;
 use crate::proto::file::{
-    self as wire_file, socket_answer, socket_call, FileKind, Op, Parts, SocketOp, What,
+    self as wire_file, socket_answer, FileKind, Op, Parts, Reply, SocketCall, SocketOp, What,
 };
 use crate::proto::id::NodeId;
 use crate::proto::wire;
@@ -65,7 +66,7 @@ pub fn call(socket: &Proxy, mut o: Op, call: &mut FarCall<'_>) -> Result<i64> {
         // The caller gets the data even if a file cannot be used here.
         let files = received(parts, o.pid.get()).unwrap_or_else(|_| KVVec::new());
         call.answer(&a, offer.take(a.piece_bytes.get() as usize)?, parts, files)?;
-        socket.ahead.keep(offer, a.piece.get());
+        socket.ahead.keep(offer, a.pieces);
     }
     Ok(answer.result)
 }
@@ -111,20 +112,17 @@ pub fn new_socket(home: NodeId, owner: u32, family: u32, kind: u32, protocol: u3
 }
 
 /// Carries out a call of `peer` on a socket of this node. `scratch` is memory of the deputy of the caller, if that carries it out.
-/// Returns the result, or a negative errno, the reply, which begins with `head` bytes of zeros, and a piece of the stream that
-/// must follow the reply.
 ///
 /// # Errors
-/// `ENOMEM`; `EINVAL` when the call is invalid.
+/// `ENOMEM`. The errors of the call are in its result.
 pub fn perform(
     peer: NodeId,
     pid: u32,
     socket: &Entry,
-    data: &[u8],
+    call: &SocketCall,
+    parts: Parts<'_>,
     scratch: Option<u64>,
-    head: usize,
-) -> Result<(i64, KVVec<u8>, Option<Payload>)> {
-    let (call, _, parts) = socket_call(data).map_err(|_| EINVAL)?;
+) -> Result<Outcome> {
     // Directories are opened by their paths.
     let files = Rights::of(call).acting(|| received(parts, pid))??;
     let mut carried = socket.file.carry_out(call, parts, files, scratch)?;
@@ -144,13 +142,18 @@ pub fn perform(
     let (data, ahead) = socket.ahead.shorten(&socket.file, call, &mut a, data);
     let parts = [name, control, data, records];
     let bytes: usize = parts.iter().map(|p| p.len()).sum();
-    let mut reply = KVVec::with_capacity(head + size_of_val(&a) + bytes, GFP_KERNEL)?;
-    reply.resize(head, 0, GFP_KERNEL)?;
-    reply.extend_from_slice(wire::bytes(&a), GFP_KERNEL)?;
+    let head = size_of::<Reply>();
+    let mut frame = KVVec::with_capacity(head + size_of_val(&a) + bytes, GFP_KERNEL)?;
+    frame.pad_to(head)?;
+    frame.extend_from_slice(wire::bytes(&a), GFP_KERNEL)?;
     for part in parts {
-        reply.extend_from_slice(part, GFP_KERNEL)?;
+        frame.extend_from_slice(part, GFP_KERNEL)?;
     }
-    Ok((carried.result, reply, ahead))
+    Ok(Outcome {
+        result: carried.result,
+        frame,
+        ahead,
+    })
 }
 
 /// Lets `peer` use a new socket, and returns its ID.

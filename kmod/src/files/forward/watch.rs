@@ -33,21 +33,19 @@ pub fn change(peer: NodeId, o: &Op, file: &Held, path: &[u8]) -> Result<i64> {
             return Err(EACCES);
         }
     }
-    let file = file.clone();
-    // It has no other way to name the file.
-    let fd = puppet.ask(move || file.install(true))?;
     let s = puppet.scratch();
-    let call = if path.is_empty() {
-        Syscall::new(nr::INOTIFY_RM_WATCH, &[fd.into(), o.arg.get()])
-    } else {
-        let mut text = KVec::with_capacity(path.len() + 1, GFP_KERNEL)?;
-        text.extend_from_slice(path, GFP_KERNEL)?;
-        text.push(0, GFP_KERNEL)?;
-        let add = Syscall::new(nr::INOTIFY_ADD_WATCH, &[fd.into(), s, o.arg.get()]);
-        add.with(s, text)
-    };
-    let done = puppet.call(call);
-    puppet.ask(move || Held::remove(fd))?;
+    let done = puppet.lend(file.clone(), |fd| {
+        let call = if path.is_empty() {
+            Syscall::new(nr::INOTIFY_RM_WATCH, &[fd.into(), o.arg.get()])
+        } else {
+            let mut text = KVec::with_capacity(path.len() + 1, GFP_KERNEL)?;
+            text.extend_from_slice(path, GFP_KERNEL)?;
+            text.push(0, GFP_KERNEL)?;
+            let add = Syscall::new(nr::INOTIFY_ADD_WATCH, &[fd.into(), s, o.arg.get()]);
+            add.with(s, text)
+        };
+        puppet.call(call)
+    });
     done.map(|watch| watch as i64)
 }
 

@@ -78,15 +78,15 @@ unaligned! {
         pub control_room: U32,
         /// How many bytes of data it may have.
         pub data_room: U32,
-        /// The piece of the stream that the caller was sent ahead; 0 if it has none.
+        /// The first piece of the stream that the caller was sent ahead; 0 if it has none.
         pub piece: U64,
         /// How many bytes of that piece it has used.
         pub piece_used: U32,
-        /// A number for the next piece, which is sent as the reply to the request with this number; 0 if it wants none.
-        pub next_piece: U64,
+        /// Numbers for further pieces, each of which is sent as the reply to the request with that number; 0 for none.
+        pub next_pieces: [U64; 2],
     }
 }
-const _: () = assert!(size_of::<SocketCall>() == 72);
+const _: () = assert!(size_of::<SocketCall>() == 80);
 
 unaligned! {
     /// What getsockopt(2) finds without asking: struct ssi_socket_facts of the C side.
@@ -140,13 +140,13 @@ unaligned! {
         pub files_bytes: U32,
         /// How many bytes of the caller's piece come before the data.
         pub piece_bytes: U32,
-        /// The piece that the caller must keep for its next call: the one that it has, the next one, or 0.
-        pub piece: U64,
+        /// The pieces for the next two calls: such as the caller has, such as follow this answer, or 0.
+        pub pieces: [U64; 2],
         /// The state of the socket after the call.
         pub facts: SocketFacts,
     }
 }
-const _: () = assert!(size_of::<SocketAnswer>() == 160);
+const _: () = assert!(size_of::<SocketAnswer>() == 168);
 
 /// The name, the control messages, the data and the files of a call or an answer.
 pub type Parts<'a> = [&'a [u8]; 4];

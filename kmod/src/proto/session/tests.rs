@@ -72,6 +72,19 @@ fn nothing_is_sent_before_the_hello() {
 }
 
 #[test]
+fn a_bulk_frame_gets_its_turn_while_urgent_ones_keep_coming() {
+    let mut s = session();
+    s.hello_taken(0).unwrap();
+    queue(&mut s, 1, Urgency::Bulk, 'b');
+    let mut next = || {
+        queue(&mut s, 1, Urgency::Now, 'u');
+        s.pick().unwrap().frame.unwrap()
+    };
+    let sent: String = (0..MAX_OVERTAKEN + 2).map(|_| next()).collect();
+    assert_eq!(sent, "u".repeat(MAX_OVERTAKEN as usize) + "bu");
+}
+
+#[test]
 fn urgent_frames_overtake_and_are_numbered_in_the_order_of_sending() {
     let mut s = session();
     s.hello_taken(0).unwrap();
