@@ -2,6 +2,9 @@
 //
 // kept KIND    checks a state of the process: stopped, clocks, use, choices, relatives, locks
 // kept DIR     uses files in a directory that all machines have
+// kept holds DIR          when told, opens a file there and locks it. At further words it ends the lock, and sets it again
+// kept probes DIR [PID]   until told, tries to get that lock, which PID has
+// kept takes DIR          waits until it gets that lock
 
 #include "guest.h"
 #include <poll.h>
@@ -239,6 +242,65 @@ static void locks(void)
 	same(record(fd, F_SETLKW, F_WRLCK, 0, 10), 0);
 }
 
+static int open_locked(const char *dir)
+{
+	int fd;
+
+	must(chdir(dir) == 0);
+	must((fd = open("locked", O_RDWR | O_CREAT, 0600)) >= 0);
+	return fd;
+}
+
+static void *sleep_for_ever(void *unused)
+{
+	for (;;)
+		pause();
+	return unused;
+}
+
+/* Has a lock on a file that it opens later, and keeps changing its size. */
+static void holds(const char *dir)
+{
+	pthread_t other;
+	int fd;
+
+	must(pthread_create(&other, NULL, sleep_for_ever, NULL) == 0);
+	ready();
+	work_until_told();
+	fd = open_locked(dir);
+	same(record(fd, F_SETLK, F_WRLCK, 0, 10), 0);
+	say("LOCKED");
+	do {
+		struct flock own = { .l_type = F_WRLCK };
+
+		must(fcntl(fd, F_GETLK, &own) == 0);
+		same(own.l_type, F_UNLCK);
+		same(record(fd, F_SETLK, F_WRLCK, 5, 10), 0);
+		same(record(fd, F_SETLK, F_UNLCK, 10, 5), 0);
+		work();
+		nap(20);
+	} while (!told());
+	must(close(dup(fd)) == 0);
+	say("CLOSED");
+	work_until_told();
+	same(record(fd, F_SETLKW, F_WRLCK, 0, 10), 0);
+	say("AGAIN");
+	work_until_told();
+}
+
+static void probes(const char *dir, const char *holder)
+{
+	int fd = open_locked(dir);
+
+	ready();
+	do {
+		same(record(fd, F_SETLK, F_WRLCK, 0, 10), -EAGAIN);
+		if (holder)
+			same(record(fd, F_GETLK, F_WRLCK, 0, 10), atoi(holder));
+		nap(5);
+	} while (!told());
+}
+
 /* A file that was open all the time, and the same one opened now, are one file. */
 static void common(const char *dir)
 {
@@ -349,6 +411,15 @@ int main(int argc, char **argv)
 		{},
 	};
 
+	if (argc > 2) {
+		if (strcmp(argv[1], "holds") == 0)
+			holds(argv[2]);
+		else if (strcmp(argv[1], "probes") == 0)
+			probes(argv[2], argv[3]);
+		else
+			same(record(open_locked(argv[2]), F_SETLKW, F_WRLCK, 0, 10), 0);
+		passed();
+	}
 	run_kind(argc, argv, kinds);
 	must(argv[1][0] == '/');
 	common(argv[1]);

@@ -115,7 +115,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("held-processor-time", |cluster| held(cluster, "kept use")),
         Test::new("held-choices", |cluster| held(cluster, "kept choices")),
         Test::new("held-relatives", |cluster| held(cluster, "kept relatives")),
-        Test::new("held-locks", |cluster| held(cluster, "kept locks")),
+        Test::new("held-locks", locks),
         Test::new("held-memfd", |cluster| held(cluster, "rare memfd")),
         Test::new("held-shared-names", |cluster| held(cluster, "rare names")),
         Test::new("held-segments", |cluster| held(cluster, "rare segments")),
@@ -166,6 +166,66 @@ fn held(cluster: &Cluster, line: &str) -> Result<()> {
         Doing::Computing,
         &[N2, N1, N2, N3],
     )
+}
+
+/// Locks on files at home, and on files of a host: on its disk, and in its memory.
+fn locks(cluster: &Cluster) -> Result<()> {
+    held(cluster, "kept locks")?;
+    for (dir, route) in [
+        ("/var/tmp/kept-locks", &[N3, N1, N2, N3][..]),
+        ("/run/kept-locks", &[N1][..]),
+    ] {
+        let make = |node| cluster.sh(node, &format!("mkdir -p -m 777 {dir}"));
+        make(N2)?;
+        // The other nodes lack its directory at first, so that a move fails.
+        let fail = |proc: &Proc<'_>| -> Result<()> {
+            let answer = ssictl::try_migrate(cluster, N1, proc.pid(), N3)?;
+            ssictl::must_refuse(&answer, "missing-path")?;
+            make(N1).and_then(|_| make(N3)).map(drop)
+        };
+        let moved = locks_on_host(cluster, dir, N2, route, fail);
+        let remove = format!("rm -rf {dir}");
+        cluster.on_all(&[N1, N2, N3], |node| cluster.sh(node, &remove))?;
+        moved.with_context(|| format!("in {dir}"))?;
+    }
+    Ok(())
+}
+
+/// A process locks a file in `dir` on n2, and `first` is called. While the process goes along the route, no process of the node
+/// `rival` gets the lock. It ends with close(2), and with the process.
+pub(crate) fn locks_on_host(
+    cluster: &Cluster,
+    dir: &str,
+    rival: Node,
+    route: &[Node],
+    first: impl FnOnce(&Proc<'_>) -> Result<()>,
+) -> Result<()> {
+    let limit = Duration::from_secs(60);
+    let start = |line: &str| Proc::start(cluster, &Start::guest(line).home(rival));
+    let mut proc = Proc::start(cluster, &Start::guest(&format!("kept holds {dir}")))?;
+    proc.ready()?;
+    hop(&proc, "kept", Doing::Computing, N2)?;
+    proc.tell()?;
+    proc.wait_line("LOCKED", limit)?;
+    // NFS does not tell other clients which process has a lock.
+    let mut probe = match rival == N2 {
+        true => start(&format!("kept probes {dir} {}", proc.pid()))?,
+        false => start(&format!("kept probes {dir}"))?,
+    };
+    probe.ready()?;
+    first(&proc)?;
+    for &to in route {
+        hop(&proc, "kept", Doing::Computing, to)?;
+    }
+    probe.must_pass()?;
+    proc.tell()?;
+    proc.wait_line("CLOSED", limit)?;
+    let takes = format!("kept takes {dir}");
+    start(&takes)?.must_pass().context("after close")?;
+    proc.tell()?;
+    proc.wait_line("AGAIN", limit)?;
+    proc.must_pass()?;
+    start(&takes)?.must_pass().context("after the end")
 }
 
 /// A process of the target waits to open the named pipe. The move fails, and that process still gets what is meant for it.

@@ -6,6 +6,7 @@
 
 use super::parse::Parsed;
 use super::Adopted;
+use crate::files::KeptLocks;
 use crate::image::SharedTables;
 use crate::process::Process;
 use crate::puppet::{Next, Puppet, Syscall};
@@ -75,6 +76,11 @@ impl Sharing {
 }
 
 impl Adopted {
+    /// Gives the process the table of files with which it has left this node, if that owns locks. The process does not run yet.
+    pub fn take_locks(&self, kept: &KeptLocks) {
+        kept.hand_over(self.pid, &self.threads);
+    }
+
     /// Lets the process share what it has shared before. `thread_of` finds a thread of a process that has arrived with it. None of
     /// them runs yet.
     pub fn share_tables(&self, thread_of: impl Fn(u32) -> Option<u32>) {

@@ -173,9 +173,12 @@ impl Snapshot {
             s.was_stopped = collected.later.stopped != 0;
             s.collected = Some(collected);
         }
+        // Before the files are captured, which may add a user to the table.
+        let is_shared =
+            TaskRef::find(task::tid()).is_some_and(|t| t.tables().is_shared(Table::Files));
         let files = match tables.has_no_files() {
             true => files::Captured::default(),
-            false => files::capture(here, target, &|f| own.as_ref()?.find(f))?,
+            false => files::capture(here, target, &|f| own.as_ref()?.find(f), is_shared)?,
         };
         let process = processes::get(pid.into());
         if let Some(p) = process.as_ref().filter(|_| files.has_locks) {
@@ -191,7 +194,7 @@ impl Snapshot {
                 return Err(Refusal::new(Reason::FileLock));
             }
             // The locks belong to the table of its deputy, which may get another one when it comes home.
-            if TaskRef::find(task::tid()).is_some_and(|t| t.tables().is_shared(Table::Files)) {
+            if is_shared {
                 files.release();
                 return Err(Refusal::named(Reason::SharedFiles, 0, b"with locks"));
             }
@@ -310,6 +313,11 @@ impl Snapshot {
     pub fn timers(&self) -> impl Iterator<Item = u32> {
         let timers = core::mem::take(&mut self.state.lock().changes.timers);
         timers.into_iter().map(|t| t.id)
+    }
+
+    /// Takes the record of the open files, once the process runs at the target.
+    pub fn take_files(&self) -> Option<files::Captured> {
+        self.state.lock().files.take()
     }
 
     /// Size of the park area.

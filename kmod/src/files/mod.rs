@@ -19,6 +19,7 @@ pub mod relay;
 mod restore;
 mod save;
 
+pub use forward::lock::KeptLocks;
 pub use forward::socket::new_socket;
 pub use forward::watch::watch;
 pub use restore::{install, passed, Common};

@@ -2,6 +2,7 @@
 
 //! Saving: the open files of a process are written to its image.
 
+use super::forward::lock::{Claim, Owner};
 use super::forward::{entry, guest};
 use super::kinds::{self, Kind, Saved};
 use super::relay;
@@ -95,8 +96,13 @@ struct Noted {
 /// The open files of a process, ready to move.
 #[derive(Default)]
 pub struct Captured {
-    /// Whether there are locks on them, which stay here.
+    /// Whether there may be locks on them, which stay where the files are open.
     pub has_locks: bool,
+    /// Whether the process needs an owner for its locks on the regular files that it leaves here, and that owner.
+    needs_owner: bool,
+    owner: Option<Arc<Owner>>,
+    /// The locks must outlast the IDs, which the target closes if the move fails.
+    claims: KVVec<Arc<Claim>>,
     files: KVVec<Noted>,
     fds: KVVec<Fd>,
     /// IDs that this node has assigned to its own files.
@@ -183,7 +189,8 @@ fn judge(
     }
     let mut judged = f;
     if let Some(locks) = leaves.filter(|_| kind.keeps_locks()) {
-        judged.locked &= !locks;
+        // Where no deputy keeps the locks of the process, an `Owner` does.
+        judged.locked &= !(locks | BY_PROCESS);
     }
     kind.look(&judged)
         .map_err(|reason| FileRefusal::new(reason, d.fd, b"", name))?;
@@ -202,8 +209,8 @@ fn judge_async(open: &[OpenFd], own: Find<'_>) -> Judged<()> {
     }
 }
 
-/// The locks on files of this node that may stay here when a process moves. Those of the process end with its tasks, and only
-/// at its home there are some until it ends. An earlier release does not know that files may have locks.
+/// The locks on files of this node that stay here by themselves when a process moves. Those of the process need its tasks, and
+/// only at its home there are some until it ends. An earlier release does not know that files may have locks.
 fn staying_locks(pid: u32, target: &Target) -> Option<u32> {
     let is_home = processes::get(pid.into()).is_none_or(|p| link::me() == Some(p.home));
     let locks = if is_home {
@@ -229,14 +236,15 @@ pub fn check(task: &TaskRef, own: Find<'_>, target: &Target) -> Judged<()> {
 }
 
 /// Records the open files of the caller, on the node `here`, and lets `target` use them. The caller's other threads must be
-/// stopped.
+/// stopped. If `is_shared`, other processes use its table of files, too, and it cannot keep POSIX locks.
 ///
 /// # Errors
 /// The reason why a file cannot move; nothing is changed then.
-pub fn capture(here: NodeId, target: &Target, own: Find<'_>) -> Judged<Captured> {
+pub fn capture(here: NodeId, target: &Target, own: Find<'_>, is_shared: bool) -> Judged<Captured> {
+    let is_guest = processes::get(file::tgid().into()).is_some_and(|p| p.home != here);
     let open = file::descriptors(None, MAX_FDS)?;
     judge_async(&open, own)?;
-    Captured::of(open, here, target, own)
+    Captured::of(open, here, target, own, is_guest && !is_shared)
 }
 
 /// Lets the node `to` use files that a process of this node passes to one of that node.
@@ -253,7 +261,7 @@ pub fn pass(files: KVVec<Held>, here: NodeId, to: NodeId) -> Judged<Captured> {
         };
         open.push(one, GFP_KERNEL)?;
     }
-    Captured::of(open, here, &Target::new(Some(to)), &|_| None)
+    Captured::of(open, here, &Target::new(Some(to)), &|_| None, false)
 }
 
 /// Whether the process `pid`, once it has left, can receive this file from a socket that stays here.
@@ -273,8 +281,17 @@ pub fn can_be_received(file: Held, pid: u32) -> Result<bool> {
 }
 
 impl Captured {
-    fn of(open: KVVec<OpenFd>, here: NodeId, target: &Target, own: Find<'_>) -> Judged<Self> {
-        let mut c = Self::default();
+    fn of(
+        open: KVVec<OpenFd>,
+        here: NodeId,
+        target: &Target,
+        own: Find<'_>,
+        needs_owner: bool,
+    ) -> Judged<Self> {
+        let mut c = Self {
+            needs_owner,
+            ..Self::default()
+        };
         match c.collect(&open, here, target, own) {
             Ok(()) => Ok(c),
             Err(r) => {
@@ -312,6 +329,7 @@ impl Captured {
                     let can_be_lost = target.has(since::LOST_FILES);
                     let proxy = proxy_of(&d.file).filter(|p| !can_be_lost || !p.is_lost());
                     if let Some(p) = proxy {
+                        self.has_locks |= kind.keeps_locks() && p.may_be_locked();
                         guest::settle(&p, &d.file)?;
                         ours.push((self.files.len(), p.home, p.id), GFP_KERNEL)?;
                     }
@@ -407,12 +425,33 @@ impl Captured {
         to: NodeId,
     ) -> Result<u64> {
         self.made.reserve(1, GFP_KERNEL)?;
-        let id = entry::add(held.clone(), kind, to, here, here)?;
+        // Also without locks: the process may set some later.
+        let claim = match self.needs_owner && kind.keeps_locks() {
+            true => Some(self.claim(held)?),
+            false => None,
+        };
+        let id = entry::add_claimed(held.clone(), claim, kind, to, here, here)?;
         if drops(Carried::Offset) {
             let _ = held.seek(0, 0);
         }
         self.made.push(id, GFP_KERNEL)?;
         Ok(id)
+    }
+
+    /// A claim of the caller on a file that it leaves here.
+    #[inline(never)]
+    fn claim(&mut self, held: &Held) -> Result<Arc<Claim>> {
+        let owner = self.owner.clone().map_or_else(Owner::of_caller, Ok)?;
+        // Before, because a claim that is dropped ends its locks.
+        self.claims.reserve(1, GFP_KERNEL)?;
+        let claim = Claim::new(held, self.owner.insert(owner))?;
+        self.claims.push(claim.clone(), GFP_KERNEL)?;
+        Ok(claim)
+    }
+
+    /// Whether the locks of the process on files of this node outlast its tasks here.
+    pub fn keeps_locks(&self) -> bool {
+        self.owner.is_some()
     }
 
     /// Asks the homes of files that are on other nodes for IDs that `to` may use.
@@ -473,6 +512,8 @@ impl Captured {
 
     /// The process stays here: `to` may not use its files any more.
     pub fn release(&self) {
+        // First, because its locks would end with the claims.
+        drop(self.owner.as_ref().and_then(|owner| owner.resign()));
         entry::drop_all(&self.made);
         for (home, ids) in &self.granted {
             if guest::revoke(*home, ids).is_err() {

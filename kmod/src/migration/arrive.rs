@@ -10,6 +10,7 @@ use crate::adopt::{
     Tasks, Tree,
 };
 use crate::base::stat::{self, Counter};
+use crate::files::KeptLocks;
 use crate::image::family::{self, Member};
 use crate::link;
 use crate::process::{processes, Process, Role};
@@ -128,14 +129,18 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     a.progress.begin(Step::Files);
     let created = create_ipc(&image, &creator, &mut names, |pid| leader_of(&all, pid));
     let taken = created.and_then(|()| names.guard()).and_then(|()| {
+        let locks = KeptLocks::of(|pid| all.iter().any(|one| one.adopted.pid == pid))?;
         a.progress.begin(Step::Commit);
-        take_over(a, &mut all, from, pid, here)
+        take_over(a, &mut all, from, pid, here).map(|()| locks)
     });
-    if let Err(e) = taken {
-        // Refuses a commit that may still be on its way, because nothing of the processes has run.
-        undo(all);
-        return Err(e);
-    }
+    let locks = match taken {
+        Ok(locks) => locks,
+        Err(e) => {
+            // Refuses a commit that may still be on its way, because nothing of the processes has run.
+            undo(all);
+            return Err(e);
+        }
+    };
     names.keep();
     if let Some(tree) = tree {
         tree.keep();
@@ -146,6 +151,8 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     stat::add(Counter::MigrationsIn, 1);
     let v = Notice::new(a.token, pid);
     let _ = link::report(from, Kind::Committed, wire::bytes(&v));
+    all.iter().for_each(|one| one.adopted.take_locks(&locks));
+    drop(locks);
     for one in &all {
         one.adopted
             .share_tables(|pid| Some(leader_of(&all, pid)?.tid));

@@ -6,8 +6,11 @@ use crate::capture::{Sent, Snapshot};
 use crate::link;
 use crate::linux::SIGCHLD;
 use crate::process;
+use crate::proto::file::MAX_FDS;
 use crate::puppet::{act_of, Expect, Next, Puppet, Syscall};
 use crate::sys::family::{set_exit_signal, set_parent_death_signal};
+use crate::sys::file;
+use crate::sys::file_lock::close_keeping_locks;
 use crate::sys::later::{continue_again, stop_again, stop_cpu_timers, stop_once};
 use crate::sys::nr;
 use crate::sys::prelude::*;
@@ -38,6 +41,7 @@ pub(super) fn turn_into_deputies(
     } = snapshot.take_sent();
     let owner = process.clone();
     let was_stopped = snapshot.was_stopped();
+    let keeps_locks = snapshot.take_files().is_some_and(|f| f.keeps_locks());
     // Before any thread lets signals in: it could take a signal for the process that is also in the image.
     leader.act_stopped(move |p| {
         if with_children {
@@ -58,6 +62,9 @@ pub(super) fn turn_into_deputies(
         }
         owner.hide_from_its_user(task::dumpable() == task::DUMPABLE_BY_OWNER);
         task::set_dumpable(0);
+        if keeps_locks {
+            empty_table(p);
+        }
         Ok(Next::Stay)
     })?;
     for p in &puppets {
@@ -85,7 +92,9 @@ pub(super) fn turn_into_deputies(
         })?)?;
     }
     // The files of the process are open on another node now, or are held by the table of files.
-    process.close_files(leader)?;
+    if !keeps_locks {
+        process.close_files(leader)?;
+    }
     let mut calls = KVec::new();
     // They are stopped, and run at the target.
     for id in snapshot.timers() {
@@ -107,4 +116,19 @@ pub(super) fn turn_into_deputies(
     }
     snapshot.forget_threads();
     Ok(())
+}
+
+/// Closes the descriptors of the caller, whose table of files owns the locks of its process from now on. The table outlives the
+/// caller, so this cannot be left to an order that a kill would discard. Only the flush, which may take long, comes later.
+fn empty_table(me: &Puppet) {
+    let open = file::descriptors(None, MAX_FDS).unwrap_or_default();
+    close_keeping_locks();
+    let flush = act_of(move |_| {
+        for one in open {
+            let _ = one.file.flush();
+        }
+        Ok(Next::Breathe)
+    });
+    // The file is flushed again when the process closes it after a write.
+    let _ = flush.and_then(|flush| me.post(flush));
 }

@@ -267,10 +267,14 @@ int ssi_directory_finish(struct file *f);
 /* file_lock.c */
 u32 ssi_locks_of(struct file *f, fl_owner_t owner);
 int ssi_file_lock(struct file *f, struct ssi_lock *l);
+int ssi_file_lock_for(struct file *f, struct ssi_lock *l, fl_owner_t owner, u32 pid);
+int ssi_locks_refer_to(struct file *f, fl_owner_t owner);
+void ssi_locks_end(struct file *f, fl_owner_t owner);
 int ssi_fd_exists(struct file *f);
 int ssi_fd_keep(struct file *f);
 void ssi_fd_closed(struct file *f, int last);
 void ssi_fds_close_unlocked(void);
+void ssi_fds_close_keeping_locks(void);
 int ssi_task_has_locks(struct task_struct *t);
 
 /* fcntl.c */

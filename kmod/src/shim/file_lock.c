@@ -4,6 +4,7 @@
  *
  * A lock belongs to an open file or to a process. The deputy of a process owns the locks of that process, and keeps a
  * descriptor of each file on which there are some. So they end with it at the latest, however it ends.
+ * On a former host of a process, its old table of open files owns them; see files/forward/lock.rs.
  */
 #include <linux/fdtable.h>
 #include <linux/file.h>
@@ -78,8 +79,8 @@ found:
 	spin_unlock(&ctx->flc_lock);
 }
 
-/* Sets, removes or looks for a lock of the caller or of the file. Returns 0 or an errno. */
-int ssi_file_lock(struct file *f, struct ssi_lock *l)
+/* Sets, removes or looks for a lock of the file, or of the process `pid` that `owner` stands for. Returns 0 or an errno. */
+int ssi_file_lock_for(struct file *f, struct ssi_lock *l, fl_owner_t owner, u32 pid)
 {
 	struct file_lock fl;
 	int r;
@@ -90,9 +91,9 @@ int ssi_file_lock(struct file *f, struct ssi_lock *l)
 	}
 	locks_init_lock(&fl);
 	fl.c.flc_type = l->type;
-	fl.c.flc_pid = current->tgid;
+	fl.c.flc_pid = pid;
 	fl.c.flc_file = f;
-	fl.c.flc_owner = l->owner == SSI_LOCK_OF_PROCESS ? (fl_owner_t)current->files : f;
+	fl.c.flc_owner = l->owner == SSI_LOCK_OF_PROCESS ? owner : f;
 	fl.c.flc_flags = l->owner == SSI_LOCK_OF_WHOLE_FILE ? FL_FLOCK : FL_POSIX;
 	if (l->owner == SSI_LOCK_OF_OPEN_FILE)
 		fl.c.flc_flags |= FL_OFDLCK;
@@ -121,6 +122,34 @@ int ssi_file_lock(struct file *f, struct ssi_lock *l)
 	}
 	locks_release_private(&fl);
 	return r;
+}
+
+/* The same for a lock of the caller or of the file. */
+int ssi_file_lock(struct file *f, struct ssi_lock *l)
+{
+	return ssi_file_lock_for(f, l, current->files, current->tgid);
+}
+
+/* Whether a lock of `owner` refers to this open file, which must not be released then. */
+int ssi_locks_refer_to(struct file *f, fl_owner_t owner)
+{
+	struct file_lock_context *ctx = locks_inode_context(file_inode(f));
+	struct file_lock_core *c;
+	int r = 0;
+
+	if (!ctx)
+		return 0;
+	spin_lock(&ctx->flc_lock);
+	list_for_each_entry(c, &ctx->flc_posix, flc_list)
+		r |= c->flc_owner == owner && c->flc_file == f;
+	spin_unlock(&ctx->flc_lock);
+	return r;
+}
+
+/* Ends all locks of `owner` on the file, as close() does. */
+void ssi_locks_end(struct file *f, fl_owner_t owner)
+{
+	locks_remove_posix(f, owner);
 }
 
 static int fd_of_file(const void *file, struct file *f, unsigned int fd)
@@ -205,6 +234,28 @@ void ssi_fds_close_unlocked(void)
 		struct file *file = file_close_fd(n - 1);
 
 		if (file)
+			filp_close(file, current->files);
+	}
+}
+
+static int fd_any(const void *p, struct file *f, unsigned int fd)
+{
+	return fd + 1;
+}
+
+/* Closes all descriptors of the caller, but flushes no file and ends no lock. Somebody else must keep the locked files open. */
+void ssi_fds_close_keeping_locks(void)
+{
+	int n = 0;
+
+	while ((n = iterate_fd(current->files, n, fd_any, NULL)) > 0) {
+		struct file *file = file_close_fd(n - 1);
+
+		if (!file)
+			continue;
+		if (S_ISREG(file_inode(file)->i_mode))
+			fput(file);
+		else
 			filp_close(file, current->files);
 	}
 }

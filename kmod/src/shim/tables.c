@@ -81,3 +81,39 @@ int ssi_tables_share(struct task_struct *t, struct task_struct *from, u32 which)
 	task_unlock(t);
 	return files || fs ? 0 : -ESRCH;
 }
+
+/* Takes a reference to a table of open files (NULL: that of the caller), and returns the table. */
+void *ssi_file_table_get(void *table)
+{
+	struct files_struct *files = table ?: current->files;
+
+	if (files)
+		atomic_inc(&files->count);
+	return files;
+}
+
+/* Releases such a reference and returns 1, unless it is the last one. */
+int ssi_file_table_put(void *table)
+{
+	struct files_struct *files = table;
+
+	return atomic_add_unless(&files->count, -1, 1);
+}
+
+/* Whether such a reference is the only one. */
+bool ssi_file_table_is_unshared(void *table)
+{
+	struct files_struct *files = table;
+
+	return atomic_read(&files->count) == 1;
+}
+
+/* Gives such a reference to `t` (NULL: the caller), which uses that table from now on. Its old one must have another user. */
+void ssi_file_table_give(struct task_struct *t, void *table)
+{
+	if (!t)
+		t = current;
+	task_lock(t);
+	set_files(t, table);
+	task_unlock(t);
+}

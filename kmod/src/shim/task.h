@@ -245,6 +245,10 @@ void ssi_children_times_add(u64 user_ns, u64 system_ns);
 /* The functions that sys/tables.rs calls. */
 void ssi_tables_get(struct task_struct *t, struct ssi_tables *r);
 int ssi_tables_share(struct task_struct *t, struct task_struct *from, u32 which);
+void *ssi_file_table_get(void *table);
+int ssi_file_table_put(void *table);
+bool ssi_file_table_is_unshared(void *table);
+void ssi_file_table_give(struct task_struct *t, void *table);
 
 /* Takes the lock of a task's signals. Returns NULL when the task has ended. */
 struct sighand_struct *ssi_signals_lock(struct task_struct *t, unsigned long *flags);

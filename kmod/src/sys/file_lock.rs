@@ -3,6 +3,7 @@
 //! Locks of flock(2) and fcntl(2) on files of this node, and the signals that such files send.
 
 use super::file::{Held, RawFile};
+use super::tables::FileTable;
 use super::task::TaskRef;
 use crate::image::FileSignals;
 use crate::proto::file::Lock;
@@ -25,12 +26,16 @@ pub const LEASE: u32 = 8;
 )]
 unsafe extern "C" {
     fn ssi_file_lock(f: *mut RawFile, l: *mut Lock) -> c_int;
+    fn ssi_file_lock_for(f: *mut RawFile, l: *mut Lock, owner: *mut c_void, pid: u32) -> c_int;
+    fn ssi_locks_refer_to(f: *mut RawFile, owner: *mut c_void) -> c_int;
+    fn ssi_locks_end(f: *mut RawFile, owner: *mut c_void);
     fn ssi_file_signals_get(f: *mut RawFile, r: *mut FileSignals);
     fn ssi_file_signals_end(f: *mut RawFile);
     fn ssi_fd_exists(f: *mut RawFile) -> c_int;
     fn ssi_fd_keep(f: *mut RawFile) -> c_int;
     fn ssi_fd_closed(f: *mut RawFile, last: c_int);
     fn ssi_fds_close_unlocked();
+    fn ssi_fds_close_keeping_locks();
     fn ssi_task_has_locks(t: *mut bindings::task_struct) -> c_int;
 }
 
@@ -39,6 +44,26 @@ impl TaskRef {
     pub fn has_locks(&self) -> bool {
         // SAFETY: The task is referenced.
         unsafe { ssi_task_has_locks(self.as_ptr()) != 0 }
+    }
+}
+
+impl FileTable {
+    /// Sets, removes or looks for a lock of the process `pid`, whose locks this table owns.
+    pub fn lock(&self, file: &Held, lock: &mut Lock, pid: u32) -> Result {
+        // SAFETY: The file and the table are referenced, and the values are checked.
+        to_result(unsafe { ssi_file_lock_for(file.raw(), lock, self.0.as_ptr(), pid) })
+    }
+
+    /// Whether it owns a lock that was set through this open file. The file must stay open until that lock has ended.
+    pub fn has_locks_through(&self, file: &Held) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_locks_refer_to(file.raw(), self.0.as_ptr()) != 0 }
+    }
+
+    /// Ends all locks that it owns on the file, through whichever open file they were set.
+    pub fn end_locks(&self, file: &Held) {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_locks_end(file.raw(), self.0.as_ptr()) }
     }
 }
 
@@ -86,4 +111,10 @@ impl Held {
 pub fn close_unlocked() {
     // SAFETY: The caller is a user task.
     unsafe { ssi_fds_close_unlocked() }
+}
+
+/// Closes all descriptors of the caller, but flushes no file and ends no lock. Somebody else must keep the locked files open.
+pub fn close_keeping_locks() {
+    // SAFETY: The caller is a user task.
+    unsafe { ssi_fds_close_keeping_locks() }
 }

@@ -5,6 +5,7 @@
 use super::own::Idle;
 use super::task::{self, TaskRef};
 use crate::sys::prelude::*;
+use core::ptr::{null_mut, NonNull};
 use kernel::bindings::task_struct;
 use kernel::error::to_result;
 
@@ -59,6 +60,10 @@ impl Tables {
 unsafe extern "C" {
     fn ssi_tables_get(t: *mut task_struct, r: *mut Tables);
     fn ssi_tables_share(t: *mut task_struct, from: *mut task_struct, which: u32) -> c_int;
+    fn ssi_file_table_get(table: *mut c_void) -> *mut c_void;
+    fn ssi_file_table_put(table: *mut c_void) -> c_int;
+    fn ssi_file_table_is_unshared(table: *mut c_void) -> bool;
+    fn ssi_file_table_give(t: *mut task_struct, table: *mut c_void);
 }
 
 impl TaskRef {
@@ -105,5 +110,67 @@ impl OldTables {
         }
         // SAFETY: Both tasks are referenced, and the idle task goes on using the old table.
         to_result(unsafe { ssi_tables_share(me.as_ptr(), from.as_ptr(), which as u32) })
+    }
+}
+
+/// A reference to a table of open files. It counts as a user of the table. Dropping it may sleep.
+pub struct FileTable(pub(super) NonNull<c_void>);
+
+// SAFETY: Any task may take and release references.
+unsafe impl Send for FileTable {}
+// SAFETY: As above.
+unsafe impl Sync for FileTable {}
+
+impl FileTable {
+    /// That of the caller.
+    ///
+    /// # Errors
+    /// `ESRCH` when the caller is ending.
+    pub fn of_caller() -> Result<Self> {
+        // SAFETY: No preconditions.
+        let table = unsafe { ssi_file_table_get(null_mut()) };
+        NonNull::new(table).map(Self).ok_or(ESRCH)
+    }
+
+    /// Whether no task uses it, and this is the only reference.
+    pub fn is_unshared(&self) -> bool {
+        // SAFETY: The table is referenced.
+        unsafe { ssi_file_table_is_unshared(self.0.as_ptr()) }
+    }
+
+    /// The caller gives up the table `old`, and uses this one.
+    ///
+    /// # Errors
+    /// `EINVAL` when the caller has another one; `ESRCH` when it is ending.
+    pub fn replace(&self, old: &Self) -> Result {
+        if Self::of_caller()?.0 != old.0 {
+            return Err(EINVAL);
+        }
+        // SAFETY: The caller gets a new reference, and `old` keeps its old table.
+        unsafe { ssi_file_table_give(null_mut(), ssi_file_table_get(self.0.as_ptr())) };
+        Ok(())
+    }
+}
+
+impl Clone for FileTable {
+    fn clone(&self) -> Self {
+        // SAFETY: The table is referenced.
+        unsafe { ssi_file_table_get(self.0.as_ptr()) };
+        Self(self.0)
+    }
+}
+
+impl Drop for FileTable {
+    fn drop(&mut self) {
+        // SAFETY: The reference is ours.
+        if unsafe { ssi_file_table_put(self.0.as_ptr()) } != 0 {
+            return;
+        }
+        // Only the end of a task frees a table.
+        match Idle::start() {
+            // SAFETY: The reference is still ours. The idle task shares its own table with the kernel's other threads.
+            Ok(task) => unsafe { ssi_file_table_give(task.0.as_ptr(), self.0.as_ptr()) },
+            Err(e) => pr_warn!("a table of files cannot be freed: {:?}\n", e),
+        }
     }
 }

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 
 use super::setup::{SERVER, TYPED, installed};
 use crate::cluster::{Cluster, N1, N2};
+use crate::held::locks_on_host;
 use crate::host::eventually;
 use crate::members::{SOON, ok};
 use crate::moves::hop;
@@ -33,6 +34,7 @@ pub(super) fn at_work(cluster: &Cluster) -> Result<()> {
     ok(cluster.exec_as_user(N1, &["mkdir", "-m", "755", PLACE], TYPED)?)?;
     dirty(cluster).context("with data that are not written back")?;
     refused(cluster).context("with data that the server refuses")?;
+    locks_on_host(cluster, PLACE, N1, &[N1, N2, N1], |_| Ok(())).context("with a lock")?;
     builds(cluster).context("with a compiler")?;
     cluster.sh(SERVER, &format!("rm -r {PLACE}")).map(drop)
 }

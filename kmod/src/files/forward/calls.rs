@@ -8,7 +8,7 @@ use super::request::{again, exchange, frame, new_req, OnSignal, OP_BYTES};
 use super::{lease, pipe_size, socket};
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP};
-use crate::process::{count_forwarded, processes};
+use crate::process::{count_forwarded, processes, returned};
 use crate::proto::file::{
     self as wire_file, flag, Attr, Lock, Op, SetAttr, What, MAX_DATA_BYTES, MAX_IOCTL_BYTES,
 };
@@ -81,18 +81,25 @@ impl Proxy {
 
     /// Ends the locks of the calling process, which has closed a descriptor: its last one here if `last`.
     fn end_locks(&self, file: &Held, last: bool) {
-        // Not when the process has left: then its locks stay.
         let process = processes::get(file::tgid().into());
-        let Some(process) = process.filter(|p| p.may_have_locks() && p.role().runs_here()) else {
-            return;
+        let has_deputies = process.as_ref().is_some_and(|p| p.home == self.home);
+        let is_locked = !has_deputies && self.may_be_locked();
+        let must_end = match &process {
+            // Not when the process has left: then its locks stay.
+            Some(p) => p.role().runs_here() && (is_locked || p.may_have_locks()),
+            // Not for a task in which an arrival has failed: the process goes on elsewhere.
+            None => is_locked && returned::of(file::tgid()).is_some(),
         };
+        if !must_end {
+            return;
+        }
         let fill = |o: &mut Op| o.arg = U64::new(last.into());
         if !task::exiting() {
             let _ = self.ask(Some(file), OnSignal::Wait, fill, &[], What::Unlock);
-        } else if last {
+        } else if last || !has_deputies {
             // The others end with its deputies. These may be stopped, and then nobody waits for them.
             let done = self.ask(Some(file), OnSignal::WaitBriefly, fill, &[], What::Unlock);
-            if done.is_err() {
+            if let Some(process) = process.filter(|_| done.is_err()) {
                 process.forget_locks();
             }
         }

@@ -5,6 +5,7 @@
 //! Lock order: no other lock is held when an entry's `armed` is taken, and it is held only briefly.
 
 use super::ahead::Sent;
+use super::lock::Claim;
 use super::pool::{self, Place};
 use crate::base::count::{Counted, Counts};
 use crate::files::kinds;
@@ -38,6 +39,8 @@ pub struct Entry {
     pub kind: &'static dyn kinds::Kind,
     /// The file.
     pub file: Held,
+    /// If a guest has left the file here: what keeps its locks on it.
+    pub(super) claim: Option<Arc<Claim>>,
     /// The user who has opened it.
     pub user: u32,
     /// Whether a job to look for events, or to close the file, is queued. So there is at most one of each.
@@ -86,9 +89,24 @@ pub fn add(
     origin: NodeId,
     here: NodeId,
 ) -> Result<u64> {
+    add_claimed(file, None, kind, host, origin, here)
+}
+
+/// Like [`add`], for a file on which there may be a claim.
+///
+/// # Errors
+/// Those of [`add`].
+pub fn add_claimed(
+    file: Held,
+    claim: Option<Arc<Claim>>,
+    kind: &'static dyn kinds::Kind,
+    host: NodeId,
+    origin: NodeId,
+    here: NodeId,
+) -> Result<u64> {
     loop {
         let id = wire_file::id_of(here, NEXT_ID.fetch_add(1, Relaxed));
-        let file = file.clone();
+        let (file, claim) = (file.clone(), claim.clone());
         let user = file.user();
         let granted = if origin == here {
             None
@@ -102,6 +120,7 @@ pub fn add(
                 origin,
                 kind,
                 file,
+                claim,
                 user,
                 looks: Atomic::new(false),
                 closes: Atomic::new(false),

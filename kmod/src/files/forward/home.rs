@@ -8,7 +8,7 @@
 //! interrupted, and the answer tells what was done until then; see [`super::op`].
 
 use super::deputy;
-use super::entry::close_soon;
+use super::entry::{add_claimed, close_soon, release_soon};
 use super::op::{self, answer, Outcome};
 use super::pool::{self, Place};
 use super::{lease, pipe_size, quick, socket, watch};
@@ -22,7 +22,7 @@ use crate::proto::wire;
 use crate::sys::prelude::*;
 use zerocopy::little_endian::U64;
 
-pub use super::entry::{add, drop_all, entries, init, release, retire, Entry};
+pub use super::entry::{drop_all, entries, init, release, retire, Entry};
 
 /// Requests of each node that [`answer_soon`] has not answered yet.
 static REQUESTS: Counts<{ MAX_NODE as usize + 1 }> = Counts::new(256);
@@ -115,9 +115,8 @@ pub fn cancel(peer: NodeId, payload: &[u8]) -> Result {
 /// A node is dead: closes the files that it used.
 pub fn peer_dead(peer: NodeId) {
     for (k, e) in entries::all() {
-        if e.host == peer {
-            close_soon(k, |_| true);
-        }
+        release_soon(e);
+        close_soon(k, |e| e.host == peer);
     }
     op::cancel_all(Some(peer));
 }
@@ -145,7 +144,8 @@ fn open_again(peer: NodeId, entry: &Entry, head: &Op) -> Result<Outcome> {
     let open = || entry.file.reopen(flags | flag::NONBLOCK, head.len.get());
     let file = entry.file.as_opener(open)?;
     file.set_flags(flags, flag::NONBLOCK);
-    let id = add(file, entry.kind, peer, peer, here)?;
+    let claim = entry.claim.as_ref().map(|c| c.on(&file)).transpose()?;
+    let id = add_claimed(file, claim, entry.kind, peer, peer, here)?;
     Outcome::with(0, &id.to_le_bytes())
 }
 
@@ -157,7 +157,7 @@ fn grant(peer: NodeId, ids: &[U64], to: NodeId) -> Result<Outcome> {
     for id in ids {
         let e = entries::get(id.get()).filter(|e| e.host == peer);
         let n = e.ok_or(EBADF).and_then(|e| {
-            let n = add(e.file.clone(), e.kind, to, peer, here);
+            let n = add_claimed(e.file.clone(), e.claim.clone(), e.kind, to, peer, here);
             release(e);
             n
         });

@@ -6,8 +6,8 @@
 //! requests, and [`polls`] those requests whose callers did not wait. The home's side is [`home`], which has the requests
 //! carried out: [`pool`] has threads, [`entry`] the files, [`op`] the operations on them, and [`deputy`] chooses who
 //! carries out each operation. [`socket`] has what only sockets need, on both sides, with [`ahead`] for streams and
-//! [`quick`] for short messages, [`watch`] what only inotify needs, [`lease`] what only leases need, and [`pipe_size`] the capacity of pipes.
-//! [`sigio`] sends the signals of `O_ASYNC`.
+//! [`quick`] for short messages. [`watch`] has what only inotify needs, [`lease`] leases, [`lock`] locks, [`pipe_size`] the
+//! capacity of pipes, and [`sigio`] the signals of `O_ASYNC`.
 
 mod ahead;
 mod calls;
@@ -16,6 +16,7 @@ pub mod entry;
 pub mod guest;
 pub mod home;
 mod lease;
+pub mod lock;
 pub mod op;
 mod pipe_size;
 mod polls;

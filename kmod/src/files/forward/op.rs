@@ -6,6 +6,7 @@
 //! Lock order: no other lock is held when an operation's `state` is taken, and it is held only briefly.
 
 use super::entry::{release, release_soon, Entry};
+use super::lock;
 use super::pool::{self, Place};
 use super::request::BULK_BYTES;
 use super::socket;
@@ -17,7 +18,7 @@ use crate::linux::{SIGTTIN, SIGTTOU, SIGXFSZ};
 use crate::process::processes;
 use crate::procfs::text::Text;
 use crate::proto::file::{
-    self as wire_file, flag, Lock, Op, Reply, SetAttr, What, MAX_IOCTL_BYTES, REQ_END,
+    self as wire_file, flag, Op, Reply, SetAttr, What, MAX_IOCTL_BYTES, REQ_END,
 };
 use crate::proto::id::NodeId;
 use crate::proto::share::{group_of, GROUPS};
@@ -332,6 +333,10 @@ impl Operation {
         }
         let (pid, tid) = (self.head.pid.get(), self.head.tid.get());
         let process = processes::get(u64::from(pid)).filter(|p| p.may_run_on(self.peer))?;
+        if link::me() != Some(process.home) {
+            // The threads of a guest that is leaving end soon, and do not become deputies.
+            return None;
+        }
         let own = puppets::get(u64::from(tid))
             .filter(|_| TaskRef::find(tid).is_some_and(|t| t.tgid() == pid));
         own.or_else(|| process.leader())
@@ -545,35 +550,9 @@ impl Operation {
                 self.kind.fallocate(f, h.len.get() as i32, offset, len)?;
                 Outcome::number(0)
             }
-            What::Lock => {
-                let mut lock = Lock::read_from_bytes(self.data()).map_err(|_| EINVAL)?;
-                if !lock.is_valid() {
-                    return Err(EINVAL);
-                }
-                let adds = lock.cmd.get() != Lock::GET && lock.kind.get() != Lock::UNLOCK;
-                let keeps = adds && lock.owner.get() == Lock::OF_PROCESS;
-                if lock.owner.get() == Lock::OF_PROCESS {
-                    let process = puppet.and_then(|_| processes::get(h.pid.get().into()));
-                    let process = process.ok_or(ENOLCK)?;
-                    if keeps {
-                        process.note_locks();
-                        f.keep_open()?;
-                    }
-                }
-                f.lock(&mut lock)?;
-                if keeps {
-                    // Another thread may have closed the file while this one waited.
-                    f.keep_open().inspect_err(|_| f.was_closed(false))?;
-                }
-                match lock.cmd.get() {
-                    Lock::GET => Outcome::with(0, wire::bytes(&lock)),
-                    _ => Outcome::number(0),
-                }
-            }
+            What::Lock => lock::change(e, h.pid.get(), puppet.is_some(), self.data()),
             What::Unlock => {
-                if puppet.is_some() {
-                    f.was_closed(arg != 0);
-                }
+                lock::closed(e, h.pid.get(), puppet.is_some(), arg != 0);
                 Outcome::number(0)
             }
             What::Socket => {

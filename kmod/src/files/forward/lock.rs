@@ -1,0 +1,238 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Locks that processes of other nodes have on files of this one.
+//!
+//! The kernel knows the owner of a POSIX lock by its table of open files, and NFS derives from that the owner that its server
+//! knows. So a lock never changes its owner here. At the home of a process, its deputies keep that table. When a process leaves
+//! any other node, an [`Owner`] keeps the table, without descriptors, and each regular file that stays has a [`Claim`]. If the
+//! process comes back, it gets the table again ([`KeptLocks`]).
+//!
+//! Lock order: no other lock is held when an owner's `table` is taken, and it is held only briefly.
+
+use super::entry::{entries, release, Entry};
+use super::op::Outcome;
+use crate::process::processes;
+use crate::proto::file::{Lock, MAX_FDS};
+use crate::proto::wire;
+use crate::puppet::{Next, Puppet};
+use crate::sys::file::{self, Held};
+use crate::sys::prelude::*;
+use crate::sys::tables::FileTable;
+use crate::sys::task;
+use kernel::sync::{new_spinlock, Arc, SpinLock, UniqueArc};
+use zerocopy::FromBytes;
+
+/// How often, and how long each time, to wait for the other users of a table.
+const UNSHARED_TRIES: u32 = 1000;
+const UNSHARED_PAUSE_MS: u32 = 10;
+
+/// The owner of the POSIX locks of a guest that has left this node.
+#[pin_data]
+pub struct Owner {
+    pid: u32,
+    /// `None` once the process runs here again.
+    #[pin]
+    table: SpinLock<Option<FileTable>>,
+}
+
+impl Owner {
+    /// The owner for the caller, which is about to leave. No other process may share its table of files.
+    ///
+    /// # Errors
+    /// `ESRCH` when the caller is ending; `ENOMEM`.
+    pub fn of_caller() -> Result<Arc<Self>> {
+        let (pid, kept) = (file::tgid(), Some(FileTable::of_caller()?));
+        Arc::pin_init(
+            pin_init!(Self {
+                pid,
+                table <- new_spinlock!(kept),
+            }),
+            GFP_KERNEL,
+        )
+    }
+
+    fn table(&self) -> Option<FileTable> {
+        self.table.lock().as_ref().cloned()
+    }
+
+    /// The process runs here, and looks after its locks itself from now on. Returns the table that owns them.
+    pub fn resign(&self) -> Option<FileTable> {
+        self.table.lock().take()
+    }
+}
+
+/// An open file through which an [`Owner`] may have locks. All IDs that the file gets on the way of its process share the claim.
+pub struct Claim {
+    file: Held,
+    owner: Arc<Owner>,
+}
+
+impl Claim {
+    /// A claim of `owner` on the file.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn new(file: &Held, owner: &Arc<Owner>) -> Result<Arc<Self>> {
+        // `Arc::new` would drop the claim if it failed, and so end locks.
+        let room = UniqueArc::<Self>::new_uninit(GFP_KERNEL)?;
+        let (file, owner) = (file.clone(), owner.clone());
+        Ok(Arc::from(room.write(Self { file, owner })))
+    }
+
+    /// A claim of the same owner on another open file.
+    pub(super) fn on(&self, file: &Held) -> Result<Arc<Self>> {
+        Self::new(file, &self.owner)
+    }
+}
+
+impl Drop for Claim {
+    /// Ends the locks of a process that could not report its close, for example because its node has died.
+    fn drop(&mut self) {
+        // After a close that was reported, the process may already have new locks through another open file.
+        let table = self.owner.table();
+        if let Some(table) = table.filter(|t| t.has_locks_through(&self.file)) {
+            table.end_locks(&self.file);
+        }
+    }
+}
+
+/// The table that owns the locks of `pid` on this file, if that process has left it here as a guest.
+fn table_of(e: &Entry, pid: u32) -> Option<FileTable> {
+    let claim = e.claim.as_ref().filter(|c| c.owner.pid == pid)?;
+    claim.owner.table()
+}
+
+/// Sets, removes or looks for the lock in `data` for the process `pid`. The caller is its deputy, or a thread of the pool.
+///
+/// # Errors
+/// `ENOLCK` when nothing here can own a lock of that process; the errors of fcntl(2) and flock(2).
+pub(super) fn change(e: &Entry, pid: u32, is_deputy: bool, data: &[u8]) -> Result<Outcome> {
+    let mut lock = Lock::read_from_bytes(data).map_err(|_| EINVAL)?;
+    if !lock.is_valid() {
+        return Err(EINVAL);
+    }
+    if lock.owner.get() != Lock::OF_PROCESS {
+        e.file.lock(&mut lock)?;
+    } else if is_deputy {
+        change_as_deputy(&e.file, pid, &mut lock)?;
+    } else {
+        let table = table_of(e, pid).ok_or(ENOLCK)?;
+        table.lock(&e.file, &mut lock, pid)?;
+    }
+    match lock.cmd.get() {
+        Lock::GET => Outcome::with(0, wire::bytes(&lock)),
+        _ => Outcome::number(0),
+    }
+}
+
+fn change_as_deputy(f: &Held, pid: u32, lock: &mut Lock) -> Result {
+    let process = processes::get(pid.into()).ok_or(ENOLCK)?;
+    if lock.cmd.get() == Lock::GET || lock.kind.get() == Lock::UNLOCK {
+        return f.lock(lock);
+    }
+    process.note_locks();
+    f.keep_open()?;
+    f.lock(lock)?;
+    // Another thread may have closed the file while this one waited.
+    f.keep_open().inspect_err(|_| f.was_closed(false))
+}
+
+/// The process `pid` has closed a descriptor of the file, its last one if `last`. That ends its locks.
+pub(super) fn closed(e: &Entry, pid: u32, is_deputy: bool, last: bool) {
+    if is_deputy {
+        e.file.was_closed(last);
+    } else if let Some(table) = table_of(e, pid) {
+        table.end_locks(&e.file);
+    }
+}
+
+/// The claims of processes that are coming back to this node. Their locks stay while this exists, even if the source dies.
+pub struct KeptLocks(KVVec<Arc<Claim>>);
+
+impl KeptLocks {
+    /// Finds the claims of those processes for whose PIDs `arrives` is true.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    #[inline(never)]
+    pub fn of(arrives: impl Fn(u32) -> bool) -> Result<Self> {
+        let mut claims = KVVec::new();
+        for (_, e) in entries::all() {
+            let claim = e.claim.clone().filter(|c| arrives(c.owner.pid));
+            release(e);
+            if let Some(claim) = claim {
+                claims.push(claim, GFP_KERNEL)?;
+            }
+        }
+        Ok(Self(claims))
+    }
+
+    /// Gives the process `pid` its locks. It is committed, and none of its `threads` runs yet. If that fails, it is killed.
+    #[inline(never)]
+    pub fn hand_over(&self, pid: u32, threads: &[Arc<Puppet>]) {
+        for first in self.0.iter().filter(|c| c.owner.pid == pid) {
+            let Some(table) = first.owner.resign() else {
+                continue;
+            };
+            let claims = self.0.iter();
+            let claims = claims.filter(|c| Arc::ptr_eq(&c.owner, &first.owner));
+            let files = claims.map(|c| &c.file);
+            let locked = files.filter(|f| table.has_locks_through(f));
+            if let Err(e) = move_into(&table, locked.clone(), threads) {
+                // It would go on without its locks.
+                pr_info!("process {pid}: cannot take its locks: {e:?}\n");
+                task::kill(pid);
+                locked.for_each(|f| table.end_locks(f));
+            }
+        }
+    }
+}
+
+/// Has the threads of a process use `table` with their present descriptors, if there are any `locked` files.
+fn move_into<'a>(
+    table: &FileTable,
+    locked: impl Iterator<Item = &'a Held>,
+    threads: &[Arc<Puppet>],
+) -> Result {
+    let mut files = KVVec::new();
+    for f in locked {
+        files.push(f.clone(), GFP_KERNEL)?;
+    }
+    if files.is_empty() {
+        return Ok(());
+    }
+    wait_until_unshared(table)?;
+    let (first, others) = threads.split_first().ok_or(ESRCH)?;
+    let old = first.ask(FileTable::of_caller)?;
+    for t in others {
+        let (new, old) = (table.clone(), old.clone());
+        t.act(move |_| new.replace(&old).map(|()| Next::Stay))?;
+    }
+    let (new, left) = (table.clone(), old.clone());
+    first.act(move |_| {
+        let fds = file::descriptors(None, MAX_FDS)?;
+        // This is no close, which would end locks on other nodes.
+        for d in &fds {
+            drop(Held::remove(d.fd));
+        }
+        new.replace(&left)?;
+        file::install(fds)?;
+        // The report of a close may have failed.
+        for f in files.iter().filter(|f| !f.has_descriptor()) {
+            new.end_locks(f);
+        }
+        Ok(Next::Stay)
+    })
+}
+
+/// Waits until the tasks that the process has left here have ended. A tracer may have had them start another task with this table.
+/// That one must not get the descriptors of the process, which may have gained rights since.
+fn wait_until_unshared(table: &FileTable) -> Result {
+    for _ in 0..UNSHARED_TRIES {
+        if table.is_unshared() {
+            return Ok(());
+        }
+        task::sleep_ms(UNSHARED_PAUSE_MS);
+    }
+    Err(EBUSY)
+}
