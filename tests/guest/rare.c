@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //
 // rare KIND    checks a state that few programs have: memfd, files, memory, terminal, watches, names,
-//              segments, home-watches, fifos
+//              segments, home-watches, fifos, family-fifo
 
 #include "guest.h"
 #include <poll.h>
@@ -328,6 +328,31 @@ static void must_read(int fd, const char *text)
 	must(memcmp(found, text, strlen(text)) == 0);
 }
 
+/* An empty named pipe from a child to its parent. Its path leads to the same pipe afterwards. */
+static void family_fifo(void)
+{
+	int reader, writer, status;
+	char path[64];
+	pid_t child;
+
+	enter_home(path, sizeof(path));
+	must(mkfifo("named", 0600) == 0);
+	must((reader = open("named", O_RDONLY | O_NONBLOCK)) >= 0);
+	must((writer = open("named", O_WRONLY)) >= 0);
+	must((child = fork()) >= 0);
+	if (child == 0) {
+		tell_wait();
+		_exit(write(writer, "a", 1) != 1);
+	}
+	must(close(writer) == 0);
+	ready();
+	work_until_told();
+	must(waitpid(child, &status, 0) == child && status == 0);
+	must((writer = open("named", O_WRONLY | O_NONBLOCK)) >= 0 && write(writer, "b", 1) == 1);
+	must_read(reader, "ab");
+	must(close(reader) == 0 && close(writer) == 0 && unlink("named") == 0 && rmdir(path) == 0);
+}
+
 /* Named pipes with data: one that all machines find by its path, and one that was deleted. */
 static void fifos(void)
 {
@@ -468,6 +493,7 @@ int main(int argc, char **argv)
 		{ "watches", watches },
 		{ "home-watches", home_watches },
 		{ "fifos", fifos },
+		{ "family-fifo", family_fifo },
 		{ "names", names },
 		{ "segments", segments },
 		{},

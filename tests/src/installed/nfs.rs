@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, N1, N2};
 use crate::held::locks_on_host;
 use crate::host::eventually;
 use crate::members::{SOON, ok};
-use crate::moves::hop;
+use crate::moves::{hop, trip};
 use crate::place::{Doing, prove_runs};
 use crate::proc::{Proc, Start};
 use crate::ssictl::try_migrate;
@@ -35,6 +35,9 @@ pub(super) fn at_work(cluster: &Cluster) -> Result<()> {
     dirty(cluster).context("with data that are not written back")?;
     refused(cluster).context("with data that the server refuses")?;
     locks_on_host(cluster, PLACE, N1, &[N1, N2, N1], |_| Ok(())).context("with a lock")?;
+    for line in ["rare home-watches", "rare family-fifo"] {
+        trip(cluster, &Start::guest(line), Doing::Computing, &[N2]).context(line)?;
+    }
     builds(cluster).context("with a compiler")?;
     cluster.sh(SERVER, &format!("rm -r {PLACE}")).map(drop)
 }
