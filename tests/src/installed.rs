@@ -250,6 +250,10 @@ fn remove(cluster: &Cluster) -> Result<()> {
 
 /// Unum is installed without packages, used and removed. The nodes have IPv6 addresses.
 fn by_hand(cluster: &Cluster) -> Result<()> {
+    if cluster.ssictl(N1, &["node", "ls"])?.status == 0 {
+        // An earlier test has installed the packages.
+        remove(cluster)?;
+    }
     prepared(cluster, packages::releases()?[0])?;
     type_script(cluster, N1, "tar -x -f /dev/vdc")?;
     type_in(cluster, N1, "### Without packages: Unum", 0)?;
