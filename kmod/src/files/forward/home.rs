@@ -7,9 +7,10 @@
 //! credentials with which the file was opened. When the caller cancels its request, the deputy or the thread is
 //! interrupted, and the answer tells what was done until then; see [`super::op`].
 
+use super::answer::{answer, Outcome};
 use super::deputy;
 use super::entry::{add_claimed, close_soon, release_soon};
-use super::op::{self, answer, Outcome};
+use super::op;
 use super::pool::{self, Place};
 use super::{lease, pipe_size, quick, socket, watch};
 use crate::base::count::Counts;

@@ -9,8 +9,8 @@
 //!
 //! Lock order: no other lock is held when an owner's `table` is taken, and it is held only briefly.
 
+use super::answer::Outcome;
 use super::entry::{entries, release, Entry};
-use super::op::Outcome;
 use crate::process::processes;
 use crate::proto::file::{Lock, MAX_FDS};
 use crate::proto::wire;

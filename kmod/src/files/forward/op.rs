@@ -5,38 +5,33 @@
 //!
 //! Lock order: no other lock is held when an operation's `state` is taken, and it is held only briefly.
 
+use super::answer::{try_answer, Outcome, REPLY_BYTES};
 use super::entry::{release, release_soon, Entry};
 use super::lock;
 use super::pool::{self, Place};
-use super::request::BULK_BYTES;
 use super::socket;
 use crate::base::count::{Counted, Counts};
-use crate::base::params;
 use crate::files::kinds::{self, Ioctl};
-use crate::link::{self, Payload, Urgency};
+use crate::link;
 use crate::linux::{SIGTTIN, SIGTTOU, SIGXFSZ};
 use crate::process::processes;
 use crate::procfs::text::Text;
-use crate::proto::file::{
-    self as wire_file, flag, Op, Reply, SetAttr, What, MAX_IOCTL_BYTES, REQ_END,
-};
+use crate::proto::file::{self as wire_file, flag, Op, SetAttr, What, MAX_IOCTL_BYTES, REQ_END};
 use crate::proto::id::NodeId;
 use crate::proto::share::{group_of, GROUPS};
-use crate::proto::wire::{self, Class, Kind};
+use crate::proto::wire;
 use crate::puppet::{interrupt, puppets, Puppet};
 use crate::sys::file::{self, Held};
 use crate::sys::prelude::*;
 use crate::sys::table::table;
 use crate::sys::task::{self, TaskRef};
 use crate::sys::wait::signal_pending;
-use crate::sys::work::{self, Interrupter, Queue, Worker};
+use crate::sys::work::{Interrupter, Worker};
 use kernel::sync::atomic::Relaxed;
-use kernel::sync::{new_spinlock, Arc, SpinLock, UniqueArc};
-use zerocopy::little_endian::{I64, U32, U64};
-use zerocopy::{FromBytes, FromZeros};
+use kernel::sync::{new_spinlock, Arc, SpinLock};
+use zerocopy::FromBytes;
 
 const OP_BYTES: usize = size_of::<Op>();
-const REPLY_BYTES: usize = size_of::<Reply>();
 /// Operations of other nodes at the same time, and those on files of one group of users. An operation counts once, and once
 /// more for each [`PIECE_BYTES`] that it brings.
 static OPS: Counts<1> = Counts::new(262_144);
@@ -97,120 +92,8 @@ pub struct Operation {
     state: SpinLock<State>,
 }
 
-/// The reply to an operation: a frame with room for its head.
-pub struct Outcome {
-    /// Result of the operation, or a negative errno.
-    pub result: i64,
-    /// The frame.
-    pub frame: KVVec<u8>,
-    /// Pieces of a stream that follow it.
-    pub(super) ahead: [Option<Payload>; 2],
-}
-
-impl Outcome {
-    /// An outcome without data.
-    pub fn number(result: i64) -> Result<Self> {
-        Self::with(result, &[])
-    }
-
-    /// An outcome with data.
-    pub fn with(result: i64, data: &[u8]) -> Result<Self> {
-        let mut frame = KVVec::with_capacity(REPLY_BYTES + data.len(), GFP_KERNEL)?;
-        frame.resize(REPLY_BYTES, 0, GFP_KERNEL)?;
-        frame.extend_from_slice(data, GFP_KERNEL)?;
-        Ok(Self {
-            result,
-            frame,
-            ahead: Default::default(),
-        })
-    }
-}
-
 fn key(peer: NodeId, req: u64) -> u64 {
     u64::from(peer.get()) << 56 | (req % REQ_END)
-}
-
-/// Sends an answer. Waits for memory and room unless it is an error, so the thread of a link may only send errors.
-pub fn answer(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32, signal: u32) {
-    try_answer(peer, req, outcome, flags, signal);
-}
-
-/// Like [`answer`], but returns false if the answer, or a piece that follows it, is lost.
-fn try_answer(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32, signal: u32) -> bool {
-    let head = |result: i64| Reply {
-        req: U64::new(req),
-        file: U64::new(0),
-        result: I64::new(result),
-        flags: U32::new(flags),
-        signal: U32::new(signal),
-    };
-    let sent = match outcome {
-        Ok(o) => send_outcome(peer, &head(o.result), o),
-        Err(e) => link::report_soon(peer, Kind::FileReply, head(e.to_errno().into())),
-    };
-    match sent {
-        Err(e) if e != ENOTCONN => {
-            pr_err!("files: an answer to n{} is lost: {:?}\n", peer.get(), e);
-            false
-        }
-        other => other.is_ok(),
-    }
-}
-
-/// Answers without waiting for room: if there is none, another task does. The outcome has no pieces.
-pub(super) fn answer_at_once(peer: NodeId, req: u64, outcome: Outcome, flags: u32) -> Result {
-    let head = Reply {
-        req: U64::new(req),
-        result: I64::new(outcome.result),
-        flags: U32::new(flags),
-        ..Reply::new_zeroed()
-    };
-    let frame = with_head(&head, outcome.frame)?;
-    match link::send_shared(
-        peer,
-        Class::Control,
-        Kind::FileReply,
-        frame.clone(),
-        Urgency::Now,
-    ) {
-        Err(e) if e == ENOMEM || e == ENOBUFS => link::retry(|| {
-            let frame = frame.clone();
-            work::spawn_in(Queue::Reports, move || {
-                let _ = send_reply(peer, &frame, Urgency::Now);
-            })
-        }),
-        sent => sent,
-    }
-}
-
-/// Completes the frame of an answer. Waits for memory.
-fn with_head(head: &Reply, mut frame: KVVec<u8>) -> Result<Payload> {
-    let start = frame.get_mut(..REPLY_BYTES).ok_or(EINVAL)?;
-    start.copy_from_slice(wire::bytes(head));
-    // `Arc::new` would drop the frame if it failed.
-    let room = link::retry(|| UniqueArc::<KVVec<u8>>::new_uninit(GFP_KERNEL).map_err(Error::from))?;
-    Ok(Arc::from(room.write(frame)))
-}
-
-fn send_outcome(peer: NodeId, head: &Reply, outcome: Outcome) -> Result {
-    send_reply(peer, &with_head(head, outcome.frame)?, Urgency::Now)?;
-    // Nobody waits for these yet, so other frames may overtake them.
-    let mut pieces = outcome.ahead.iter().flatten();
-    pieces.try_for_each(|piece| send_reply(peer, piece, Urgency::Bulk))
-}
-
-fn send_reply(peer: NodeId, frame: &Payload, urgency: Urgency) -> Result {
-    if frame.len() > BULK_BYTES {
-        let _ = link::wait_room(peer, Class::Control);
-    }
-    let mut fails = params::finds_no_memory();
-    link::retry(|| {
-        if core::mem::take(&mut fails) {
-            return Err(ENOMEM);
-        }
-        let frame = frame.clone();
-        link::send_shared(peer, Class::Control, Kind::FileReply, frame, urgency)
-    })
 }
 
 /// Accepts an operation on a file that `peer` may use. The caller must pass it on to somebody who carries it out.

@@ -7,8 +7,8 @@
 //! if no limit of memory can hold up the call.
 
 use super::ahead::reads_stream;
+use super::answer::{answer, answer_at_once};
 use super::entry::{release_soon, Entry};
-use super::op::{answer, answer_at_once};
 use super::request::BULK_BYTES;
 use super::socket;
 use crate::link;

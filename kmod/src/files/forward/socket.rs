@@ -2,9 +2,9 @@
 
 //! Calls on sockets: the side of the process, and the side of the node that has the socket.
 
+use super::answer::Outcome;
 use super::entry::{add, Entry};
 use super::guest::Proxy;
-use super::op::Outcome;
 use super::request::{exchange, frame, new_req, OnSignal, OP_BYTES};
 use crate::files::{self, kinds};
 use crate::link;
