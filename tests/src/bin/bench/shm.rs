@@ -62,24 +62,34 @@ impl Bench {
         }))
     }
 
-    /// The transfer of a page over plain links, which only a build for measurements has.
+    /// The stores of two nodes over plain links, which only a build for measurements has.
     pub(super) fn shm_plain(&self) -> Result<Vec<Figure>> {
         self.links(false, "")?;
         for node in self.cluster.nodes() {
             set_common_shm(&self.cluster, node, true)?;
         }
-        let (mut stores, mut units) = (Vec::new(), Vec::new());
-        for _ in 0..self.rounds {
-            let found = self.turns_of_two("transfer")?;
-            stores.push(found[0]);
-            units.push(found[1]);
-        }
-        Ok(vec![Figure {
-            name: "store to a page of the other node / P, plain".to_owned(),
-            ratios: divide(&stores, &units),
-            aim: Aim::AtMost(1.5),
-            beside: format!("{:.0} / {:.0}", median(&stores), median(&units)),
-        }])
+        let figure = |(kind, name): (&str, &str)| {
+            let (mut stores, mut units) = (Vec::new(), Vec::new());
+            for _ in 0..self.rounds {
+                let found = self.turns_of_two(kind)?;
+                stores.push(found[0]);
+                units.push(found[1]);
+            }
+            Ok(Figure {
+                name: name.to_owned(),
+                ratios: divide(&stores, &units),
+                aim: Aim::AtMost(1.5),
+                beside: format!("{:.0} / {:.0}", median(&stores), median(&units)),
+            })
+        };
+        let kinds = [
+            ("transfer", "store to a page of the other node / P, plain"),
+            (
+                "upgrade",
+                "store to a page that the other reads / P0, plain",
+            ),
+        ];
+        kinds.into_iter().map(figure).collect()
     }
 
     pub(super) fn shm(&self) -> Result<Vec<Figure>> {
