@@ -2,7 +2,7 @@
 
 //! Saving: the open files of a process are written to its image.
 
-use super::forward::lock::{Claim, Owner};
+use super::forward::claim::{Claim, Owner};
 use super::forward::{entry, guest};
 use super::kinds::{self, Kind, Saved};
 use super::relay;

@@ -5,7 +5,7 @@
 //! Lock order: no other lock is held when an entry's `armed` is taken, and it is held only briefly.
 
 use super::ahead::Sent;
-use super::lock::Claim;
+use super::claim::Claim;
 use super::pool::{self, Place};
 use crate::base::count::{Counted, Counts};
 use crate::files::kinds;

@@ -4,12 +4,11 @@
 //!
 //! The kernel knows the owner of a POSIX lock by its table of open files, and NFS derives from that the owner that its server
 //! knows. So a lock never changes its owner here. At the home of a process, its deputies keep that table. When a process leaves
-//! any other node, an [`Owner`] keeps the table, without descriptors, and each regular file that stays has a [`Claim`]. If the
-//! process comes back, it gets the table again ([`KeptLocks`]).
-//!
-//! Lock order: no other lock is held when an owner's `table` is taken, and it is held only briefly.
+//! any other node, an [`Owner`](super::claim::Owner) keeps the table, without descriptors, and each regular file that stays has a
+//! [`Claim`]. If the process comes back, it gets the table again ([`KeptLocks`]).
 
 use super::answer::Outcome;
+use super::claim::Claim;
 use super::entry::{entries, release, Entry};
 use crate::process::processes;
 use crate::proto::file::{Lock, MAX_FDS};
@@ -19,82 +18,12 @@ use crate::sys::file::{self, Held};
 use crate::sys::prelude::*;
 use crate::sys::tables::FileTable;
 use crate::sys::task;
-use kernel::sync::{new_spinlock, Arc, SpinLock, UniqueArc};
+use kernel::sync::Arc;
 use zerocopy::FromBytes;
 
 /// How often, and how long each time, to wait for the other users of a table.
 const UNSHARED_TRIES: u32 = 1000;
 const UNSHARED_PAUSE_MS: u32 = 10;
-
-/// The owner of the POSIX locks of a guest that has left this node.
-#[pin_data]
-pub struct Owner {
-    pid: u32,
-    /// `None` once the process runs here again.
-    #[pin]
-    table: SpinLock<Option<FileTable>>,
-}
-
-impl Owner {
-    /// The owner for the caller, which is about to leave. No other process may share its table of files.
-    ///
-    /// # Errors
-    /// `ESRCH` when the caller is ending; `ENOMEM`.
-    pub fn of_caller() -> Result<Arc<Self>> {
-        let (pid, kept) = (file::tgid(), Some(FileTable::of_caller()?));
-        Arc::pin_init(
-            pin_init!(Self {
-                pid,
-                table <- new_spinlock!(kept),
-            }),
-            GFP_KERNEL,
-        )
-    }
-
-    fn table(&self) -> Option<FileTable> {
-        self.table.lock().as_ref().cloned()
-    }
-
-    /// The process runs here, and looks after its locks itself from now on. Returns the table that owns them.
-    pub fn resign(&self) -> Option<FileTable> {
-        self.table.lock().take()
-    }
-}
-
-/// An open file through which an [`Owner`] may have locks. All IDs that the file gets on the way of its process share the claim.
-pub struct Claim {
-    file: Held,
-    owner: Arc<Owner>,
-}
-
-impl Claim {
-    /// A claim of `owner` on the file.
-    ///
-    /// # Errors
-    /// `ENOMEM`.
-    pub fn new(file: &Held, owner: &Arc<Owner>) -> Result<Arc<Self>> {
-        // `Arc::new` would drop the claim if it failed, and so end locks.
-        let room = UniqueArc::<Self>::new_uninit(GFP_KERNEL)?;
-        let (file, owner) = (file.clone(), owner.clone());
-        Ok(Arc::from(room.write(Self { file, owner })))
-    }
-
-    /// A claim of the same owner on another open file.
-    pub(super) fn on(&self, file: &Held) -> Result<Arc<Self>> {
-        Self::new(file, &self.owner)
-    }
-}
-
-impl Drop for Claim {
-    /// Ends the locks of a process that could not report its close, for example because its node has died.
-    fn drop(&mut self) {
-        // After a close that was reported, the process may already have new locks through another open file.
-        let table = self.owner.table();
-        if let Some(table) = table.filter(|t| t.has_locks_through(&self.file)) {
-            table.end_locks(&self.file);
-        }
-    }
-}
 
 /// The table that owns the locks of `pid` on this file, if that process has left it here as a guest.
 fn table_of(e: &Entry, pid: u32) -> Option<FileTable> {

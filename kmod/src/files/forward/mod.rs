@@ -6,12 +6,13 @@
 //! requests, and [`polls`] those requests whose callers did not wait. The home's side is [`home`], which has the requests
 //! carried out: [`pool`] has threads, [`entry`] the files, [`op`] the operations on them, [`answer`] their answers, and [`deputy`]
 //! chooses who carries out each operation. [`socket`] has what only sockets need, on both sides, with [`ahead`] for streams and
-//! [`quick`] for short messages. [`watch`] has what only inotify needs, [`lease`] leases, [`lock`] locks, [`pipe_size`] the
-//! capacity of pipes, and [`sigio`] the signals of `O_ASYNC`.
+//! [`quick`] for short messages. [`watch`] has what only inotify needs, [`lease`] leases, [`lock`] and [`claim`] locks,
+//! [`pipe_size`] the capacity of pipes, and [`sigio`] the signals of `O_ASYNC`.
 
 mod ahead;
 mod answer;
 mod calls;
+pub mod claim;
 pub mod deputy;
 pub mod entry;
 pub mod guest;
