@@ -63,6 +63,23 @@ static int fd_number(const void *p, struct file *file, unsigned int fd)
 	return fd + 1;
 }
 
+/* Closes all descriptors of the caller, but flushes no file and ends no lock. Somebody else must keep the locked files open. */
+void ssi_fds_close_keeping_locks(void)
+{
+	int n = 0;
+
+	while ((n = iterate_fd(current->files, n, fd_number, NULL)) > 0) {
+		struct file *file = file_close_fd(n - 1);
+
+		if (!file)
+			continue;
+		if (S_ISREG(file_inode(file)->i_mode))
+			fput(file);
+		else
+			filp_close(file, current->files);
+	}
+}
+
 /* Closes all descriptors of the caller. It keeps its locks: it gets the files on which it has some again. */
 void ssi_fds_close(void)
 {

@@ -243,6 +243,7 @@ struct ssi_file_signals {
 
 /* file.c */
 int ssi_fds_get(struct task_struct *t, struct ssi_fd *v, int max);
+void ssi_fds_close_keeping_locks(void);
 void ssi_fds_close(void);
 int ssi_fd_take(int cloexec);
 void ssi_fd_drop(int fd);
@@ -274,7 +275,6 @@ int ssi_fd_exists(struct file *f);
 int ssi_fd_keep(struct file *f);
 void ssi_fd_closed(struct file *f, int last);
 void ssi_fds_close_unlocked(void);
-void ssi_fds_close_keeping_locks(void);
 int ssi_task_has_locks(struct task_struct *t);
 
 /* fcntl.c */

@@ -237,25 +237,3 @@ void ssi_fds_close_unlocked(void)
 			filp_close(file, current->files);
 	}
 }
-
-static int fd_any(const void *p, struct file *f, unsigned int fd)
-{
-	return fd + 1;
-}
-
-/* Closes all descriptors of the caller, but flushes no file and ends no lock. Somebody else must keep the locked files open. */
-void ssi_fds_close_keeping_locks(void)
-{
-	int n = 0;
-
-	while ((n = iterate_fd(current->files, n, fd_any, NULL)) > 0) {
-		struct file *file = file_close_fd(n - 1);
-
-		if (!file)
-			continue;
-		if (S_ISREG(file_inode(file)->i_mode))
-			fput(file);
-		else
-			filp_close(file, current->files);
-	}
-}

@@ -12,7 +12,7 @@
 //!
 //! Lock order: no other lock is taken under that of a piece.
 
-use super::request::Expected;
+use super::request::{Expected, REPLY_BYTES};
 use crate::base::count::{Counted, Counts};
 use crate::link::Payload;
 use crate::linux::{MSG_ERRQUEUE, MSG_OOB, MSG_PEEK, MSG_TRUNC};
@@ -31,7 +31,6 @@ const MIN_ROOM_BYTES: usize = 32 * 1024;
 const MIN_PIECE_BYTES: usize = 16 * 1024;
 /// A piece is so much shorter than the room of a call. That is mostly a power of two, and the frame would take twice the memory.
 const HEADS_BYTES: usize = 128;
-const REPLY_BYTES: usize = size_of::<Reply>();
 
 /// Pieces that this node has received or expects, and those that it has sent: up to 32 MiB of each. Further streams do without.
 static RECEIVED: Counts<1> = Counts::new(256);

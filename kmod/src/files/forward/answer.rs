@@ -2,7 +2,7 @@
 
 //! The answers of this node to operations of other nodes on its files, and how they are sent.
 
-use super::request::BULK_BYTES;
+use super::request::{BULK_BYTES, REPLY_BYTES};
 use crate::base::params;
 use crate::link::{self, Payload, Urgency};
 use crate::proto::file::Reply;
@@ -13,9 +13,6 @@ use crate::sys::work::{self, Queue};
 use kernel::sync::{Arc, UniqueArc};
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::FromZeros;
-
-/// Size of the head of an answer.
-pub(super) const REPLY_BYTES: usize = size_of::<Reply>();
 
 /// The reply to an operation: a frame with room for its head.
 pub struct Outcome {

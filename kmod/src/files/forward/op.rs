@@ -5,10 +5,11 @@
 //!
 //! Lock order: no other lock is held when an operation's `state` is taken, and it is held only briefly.
 
-use super::answer::{try_answer, Outcome, REPLY_BYTES};
+use super::answer::{try_answer, Outcome};
 use super::entry::{release, release_soon, Entry};
 use super::lock;
 use super::pool::{self, Place};
+use super::request::{OP_BYTES, REPLY_BYTES};
 use super::socket;
 use crate::base::count::{Counted, Counts};
 use crate::files::kinds::{self, Ioctl};
@@ -31,7 +32,6 @@ use kernel::sync::atomic::Relaxed;
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 use zerocopy::FromBytes;
 
-const OP_BYTES: usize = size_of::<Op>();
 /// Operations of other nodes at the same time, and those on files of one group of users. An operation counts once, and once
 /// more for each [`PIECE_BYTES`] that it brings.
 static OPS: Counts<1> = Counts::new(262_144);

@@ -21,7 +21,8 @@ use zerocopy::little_endian::U64;
 
 /// Size of the head of an operation.
 pub const OP_BYTES: usize = size_of::<Op>();
-const REPLY_BYTES: usize = size_of::<Reply>();
+/// Size of the head of an answer.
+pub(super) const REPLY_BYTES: usize = size_of::<Reply>();
 const FOREVER_MS: u32 = u32::MAX / 2;
 /// How long a process that stands still waits for the home of its files, ms.
 const BRIEF_MS: u32 = 5000;

@@ -5,12 +5,12 @@
 use super::answer::Outcome;
 use super::entry::{add, Entry};
 use super::guest::Proxy;
-use super::request::{exchange, frame, new_req, OnSignal, OP_BYTES};
+use super::request::{exchange, frame, new_req, OnSignal, OP_BYTES, REPLY_BYTES};
 use crate::files::{self, kinds};
 use crate::link;
 use crate::process::processes;
 use crate::proto::file::{
-    self as wire_file, socket_answer, FileKind, Op, Parts, Reply, SocketCall, SocketOp, What,
+    self as wire_file, socket_answer, FileKind, Op, Parts, SocketCall, SocketOp, What,
 };
 use crate::proto::id::NodeId;
 use crate::proto::wire;
@@ -142,9 +142,8 @@ pub fn perform(
     let (data, ahead) = socket.ahead.shorten(&socket.file, call, &mut a, data);
     let parts = [name, control, data, records];
     let bytes: usize = parts.iter().map(|p| p.len()).sum();
-    let head = size_of::<Reply>();
-    let mut frame = KVVec::with_capacity(head + size_of_val(&a) + bytes, GFP_KERNEL)?;
-    frame.pad_to(head)?;
+    let mut frame = KVVec::with_capacity(REPLY_BYTES + size_of_val(&a) + bytes, GFP_KERNEL)?;
+    frame.pad_to(REPLY_BYTES)?;
     frame.extend_from_slice(wire::bytes(&a), GFP_KERNEL)?;
     for part in parts {
         frame.extend_from_slice(part, GFP_KERNEL)?;
