@@ -11,7 +11,7 @@ use crate::base::mailbox::mailbox;
 use crate::linux::{WALL, WCONTINUED, WEXITED, WNOHANG, WNOTHREAD, WNOWAIT, WSTOPPED};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Waited};
-use crate::puppet::{act_of, Next, Owner, Puppet, Syscall};
+use crate::puppet::{act_of, Chain, Next, Owner, Puppet, Syscall};
 use crate::sys::family::wake_waiters;
 use crate::sys::file::user_read;
 use crate::sys::nr;
@@ -120,7 +120,6 @@ impl Process {
     #[inline(never)]
     pub fn wait_for_child(self: &Arc<Self>, peer: NodeId, c: &Call) -> Result<Option<Waited>> {
         let end_ns = task::now_ns().saturating_add(DEPUTY_MS * 1_000_000);
-        let left_ms = || (end_ns.saturating_sub(task::now_ns()) / 1_000_000) as u32;
         if self.role() != Role::Away(peer) {
             // The report of its last move may be on its way.
             return Err(EAGAIN);
@@ -128,7 +127,8 @@ impl Process {
         let _one_at_a_time = self.reaping.lock();
         let deputy = self.leader().ok_or(ENOENT)?;
         let has_children = || TaskRef::find(deputy.tid).is_some_and(|t| t.facts().children != 0);
-        let seen = self.look(&deputy, c, &left_ms).map_err(|e| match e {
+        let left_ms = (end_ns.saturating_sub(task::now_ns()) / 1_000_000) as u32;
+        let seen = self.look(&deputy, c, left_ms).map_err(|e| match e {
             e if e != ECHILD => EAGAIN,
             _ if has_children() => ECHILD,
             _ => ENOENT,
@@ -143,41 +143,33 @@ impl Process {
     }
 
     /// Has the deputy look for a child that has changed. The PID in the result is 0 if there is none.
-    fn look(
-        self: &Arc<Self>,
-        deputy: &Puppet,
-        c: &Call,
-        left_ms: &dyn Fn() -> u32,
-    ) -> Result<Waited> {
+    fn look(self: &Arc<Self>, deputy: &Arc<Puppet>, c: &Call, timeout_ms: u32) -> Result<Waited> {
         let s = deputy.scratch();
         let options = (u64::from(c.arg.get() as u32) & !WNOTHREAD) | WNOHANG | WNOWAIT;
         let (kind, id) = (c.code.get() as u64, c.value.get());
         let mut calls = KVec::new();
         let arguments = [kind, id, s + INFO_AT, options, s + USAGE_AT];
         calls.push(Syscall::new(nr::WAITID, &arguments), GFP_KERNEL)?;
+        let mut chain = Chain::default();
+        let p = deputy.clone();
+        chain.act(move || {
+            // A homecoming gives the deputy other scratch memory.
+            let is_deputy = p.is_open() && p.scratch() == s;
+            is_deputy.then_some(()).ok_or(EAGAIN)
+        })?;
+        chain.calls(calls)?;
         let seen = mailbox()?;
-        let (out, process) = (seen.clone(), self.clone());
-        let read = act_of(move |p: &Arc<Puppet>| {
+        let (out, process, p) = (seen.clone(), self.clone(), deputy.clone());
+        chain.act(move || {
             out.set(read_waited(s)?);
             if p.is_open() {
                 // SIGCHLD must arrive before the answer.
-                process.take_signals(p);
+                process.take_signals(&p);
             }
-            Ok(Next::Stay)
+            Ok(())
         })?;
-        // A homecoming gives the deputy other scratch memory.
-        let check = deputy.post(act_of(move |p: &Arc<Puppet>| {
-            let is_deputy = p.is_open() && p.scratch() == s;
-            is_deputy.then_some(Next::Stay).ok_or(EAGAIN)
-        })?)?;
-        let call = deputy.post_calls_after(&check, calls)?;
-        let read = deputy.post_after(&call, read)?;
-        let mut done = Ok(0);
-        // All of them, because this withdraws those that were not carried out.
-        for order in [check, call, read] {
-            done = done.and(deputy.outcome_within(&order, left_ms()));
-        }
-        done.and_then(|_| seen.get().ok_or(EIO))
+        deputy.run_within(chain, timeout_ms)?;
+        seen.get().ok_or(EIO)
     }
 }
 

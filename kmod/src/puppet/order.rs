@@ -241,8 +241,8 @@ impl Puppet {
     }
 
     #[track_caller]
-    fn post_job(&self, job: Job, after: Option<&Arc<Order>>) -> Result<Arc<Order>> {
-        let o = Order::of(job, after.cloned())?;
+    fn post_job(&self, job: Job) -> Result<Arc<Order>> {
+        let o = Order::of(job, None)?;
         self.give(o.clone())?;
         Ok(o)
     }
@@ -250,25 +250,7 @@ impl Puppet {
     /// Queues an act, and does not wait for it.
     #[track_caller]
     pub fn post(&self, act: Act) -> Result<Arc<Order>> {
-        self.post_job(Job::Act(act), None)
-    }
-
-    /// Queues an act that fails like `before`, an order of this puppet, unless that has succeeded. So the puppet
-    /// can go on without waiting for its controller.
-    #[track_caller]
-    pub fn post_after(&self, before: &Arc<Order>, act: Act) -> Result<Arc<Order>> {
-        self.post_job(Job::Act(act), Some(before))
-    }
-
-    /// Queues system calls like [`Puppet::post_after`].
-    #[track_caller]
-    pub fn post_calls_after(
-        &self,
-        before: &Arc<Order>,
-        calls: KVec<Syscall>,
-    ) -> Result<Arc<Order>> {
-        let (at, mask) = (0, !0);
-        self.post_job(Job::Calls { calls, at, mask }, Some(before))
+        self.post_job(Job::Act(act))
     }
 
     /// Queues an act for [`Puppet::attend`], and does not wait for it.
@@ -283,7 +265,7 @@ impl Puppet {
     #[track_caller]
     pub fn post_calls(&self, calls: KVec<Syscall>, unmasked: u64) -> Result<Arc<Order>> {
         let (at, mask) = (0, !unmasked);
-        self.post_job(Job::Calls { calls, at, mask }, None)
+        self.post_job(Job::Calls { calls, at, mask })
     }
 
     /// Queues one system call like [`Puppet::post_calls`].
@@ -325,12 +307,20 @@ impl Puppet {
     ///
     /// # Errors
     /// The errors of [`Puppet::outcome`].
-    pub fn run(&self, Chain(orders): Chain) -> Result {
+    pub fn run(&self, chain: Chain) -> Result {
+        self.run_within(chain, ORDER_MS)
+    }
+
+    /// Like [`Puppet::run`], but waits for at most `timeout_ms`.
+    ///
+    /// # Errors
+    /// The errors of [`Puppet::outcome`].
+    pub fn run_within(&self, Chain(orders): Chain, timeout_ms: u32) -> Result {
         let Some(last) = orders.last() else {
             return Ok(());
         };
         self.give_all(&orders)?;
-        let outcome = self.outcome(last).map(drop);
+        let outcome = self.outcome_within(last, timeout_ms).map(drop);
         outcome.inspect_err(|_| orders.iter().for_each(|o| self.withdraw(o)))
     }
 

@@ -5,7 +5,7 @@
 use super::{bytes_of, only, state_in, Creator, Ends, Kind, MAX_TEXT_BYTES};
 use crate::base::mailbox::mailbox;
 use crate::image::{fdinfo, TimerState};
-use crate::puppet::{act_of, Next, Puppet, Syscall};
+use crate::puppet::{Chain, Next, Puppet, Syscall};
 use crate::sys::file::Held;
 use crate::sys::nr;
 use crate::sys::own::clock_ns;
@@ -113,19 +113,17 @@ impl Kind for Timer {
         {
             let mailbox = mailbox()?;
             let out = mailbox.clone();
-            let write = act_of(move |_| {
+            // A chain, because the time runs between the two steps.
+            let mut chain = Chain::default();
+            chain.act(move || {
                 let (first, missed) = rest(&t, clock_ns(t.clock));
                 out.set(missed);
-                user_write(s, &bytes_of(&times(t.interval_ns, first))?)?;
-                Ok(Next::Stay)
+                user_write(s, &bytes_of(&times(t.interval_ns, first))?)
             })?;
-            let written = puppet.post(write)?;
             let mut calls = KVec::new();
             calls.push(set(t.flags), GFP_KERNEL)?;
-            // At once, because the time runs.
-            let done = puppet.post_calls_after(&written, calls)?;
-            puppet.outcome(&written)?;
-            puppet.outcome(&done)?;
+            chain.calls(calls)?;
+            puppet.run(chain)?;
             missed = mailbox.get().ok_or(EIO)?;
         } else if t.expires_ns != 0 {
             // An absolute time keeps a short period exact. The program would only see it in `/proc`.
