@@ -12,7 +12,6 @@ use crate::sys::prelude::*;
 use crate::sys::work::{self, Queue};
 use kernel::sync::{Arc, UniqueArc};
 use zerocopy::little_endian::{I64, U32, U64};
-use zerocopy::FromZeros;
 
 /// The reply to an operation: a frame with room for its head.
 pub struct Outcome {
@@ -56,6 +55,23 @@ pub(super) fn try_answer(
     flags: u32,
     signal: u32,
 ) -> bool {
+    answer_with(send_outcome, peer, req, outcome, flags, signal)
+}
+
+/// Like [`answer`], but does not wait for room: if there is none, another task does. The outcome has no pieces.
+pub(super) fn answer_at_once(peer: NodeId, req: u64, outcome: Result<Outcome>, flags: u32) {
+    answer_with(send_at_once, peer, req, outcome, flags, 0);
+}
+
+/// Sends an error itself, and any other outcome with `send`. Returns false if the answer is lost.
+fn answer_with(
+    send: fn(NodeId, &Reply, Outcome) -> Result,
+    peer: NodeId,
+    req: u64,
+    outcome: Result<Outcome>,
+    flags: u32,
+    signal: u32,
+) -> bool {
     let head = |result: i64| Reply {
         req: U64::new(req),
         file: U64::new(0),
@@ -64,7 +80,7 @@ pub(super) fn try_answer(
         signal: U32::new(signal),
     };
     let sent = match outcome {
-        Ok(o) => send_outcome(peer, &head(o.result), o),
+        Ok(o) => send(peer, &head(o.result), o),
         Err(e) => link::report_soon(peer, Kind::FileReply, head(e.to_errno().into())),
     };
     match sent {
@@ -76,15 +92,8 @@ pub(super) fn try_answer(
     }
 }
 
-/// Answers without waiting for room: if there is none, another task does. The outcome has no pieces.
-pub(super) fn answer_at_once(peer: NodeId, req: u64, outcome: Outcome, flags: u32) -> Result {
-    let head = Reply {
-        req: U64::new(req),
-        result: I64::new(outcome.result),
-        flags: U32::new(flags),
-        ..Reply::new_zeroed()
-    };
-    let frame = with_head(&head, outcome.frame)?;
+fn send_at_once(peer: NodeId, head: &Reply, outcome: Outcome) -> Result {
+    let frame = with_head(head, outcome.frame)?;
     match link::send_shared(
         peer,
         Class::Control,

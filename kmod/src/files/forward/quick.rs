@@ -7,7 +7,7 @@
 //! if no limit of memory can hold up the call.
 
 use super::ahead::reads_stream;
-use super::answer::{answer, answer_at_once};
+use super::answer::answer_at_once;
 use super::entry::{release_soon, Entry};
 use super::request::BULK_BYTES;
 use super::socket;
@@ -66,13 +66,7 @@ pub(super) fn try_call(
     let (file, pid) = (&entry.file, head.pid.get());
     let outcome = file.as_opener(|| socket::perform(peer, pid, &entry, &call, parts, None));
     let flags = file.flags() & flag::SETTABLE;
-    match outcome {
-        Ok(outcome) => match answer_at_once(peer, head.req.get(), outcome, flags) {
-            Err(e) if e != ENOTCONN => pr_err!("files: an answer to {peer} is lost: {e:?}\n"),
-            _ => {}
-        },
-        error => answer(peer, head.req.get(), error, flags, 0),
-    }
+    answer_at_once(peer, head.req.get(), outcome, flags);
     release_soon(entry);
     None
 }
