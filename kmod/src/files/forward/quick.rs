@@ -29,16 +29,22 @@ fn quick(entry: &Entry, call: &SocketCall) -> Option<SocketCall> {
     if extras.iter().any(|bytes| bytes.get() != 0) || call.piece.get() != 0 {
         return None;
     }
+    let is_short_send =
+        call.op.get() == SocketOp::Send as u32 && call.data_bytes.get() as usize <= MAX_BYTES;
+    if !is_short_send && !reads_stream(call) {
+        return None;
+    }
     // Only this thread adds operations.
     if entry.operations.load(Relaxed) != 0 {
         return None;
     }
+    // Last, because it locks the socket.
     let waiting = entry.file.waiting_if_unshared()?;
-    if call.op.get() == SocketOp::Send as u32 {
-        return (call.data_bytes.get() as usize <= MAX_BYTES).then_some(*call);
+    if is_short_send {
+        return Some(*call);
     }
     // It takes what is there now. What comes later is a new event for a reader that waits for edges.
-    (reads_stream(call) && (1..=MAX_BYTES).contains(&waiting)).then(|| SocketCall {
+    (1..=MAX_BYTES).contains(&waiting).then(|| SocketCall {
         data_room: U32::new(call.data_room.get().min(waiting as u32)),
         // It must not wait for data.
         option: U32::ZERO,
