@@ -7,7 +7,11 @@
 use crate::sys::file::{self, Held};
 use crate::sys::prelude::*;
 use crate::sys::tables::FileTable;
+use kernel::sync::atomic::{Atomic, Relaxed};
 use kernel::sync::{new_spinlock, Arc, SpinLock, UniqueArc};
+
+/// Number of claims on this node.
+static CLAIMS: Atomic<usize> = Atomic::new(0);
 
 /// The owner of the POSIX locks of a guest that has left this node.
 #[pin_data]
@@ -59,7 +63,13 @@ impl Claim {
         // `Arc::new` would drop the claim if it failed, and so end locks.
         let room = UniqueArc::<Self>::new_uninit(GFP_KERNEL)?;
         let (file, owner) = (file.clone(), owner.clone());
+        CLAIMS.fetch_add(1, Relaxed);
         Ok(Arc::from(room.write(Self { file, owner })))
+    }
+
+    /// Whether there is any claim on this node.
+    pub(super) fn any() -> bool {
+        CLAIMS.load(Relaxed) != 0
     }
 
     /// A claim of the same owner on another open file.
@@ -76,5 +86,6 @@ impl Drop for Claim {
         if let Some(table) = table.filter(|t| t.has_locks_through(&self.file)) {
             table.end_locks(&self.file);
         }
+        CLAIMS.fetch_sub(1, Relaxed);
     }
 }

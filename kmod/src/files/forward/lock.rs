@@ -86,6 +86,10 @@ impl KeptLocks {
     #[inline(never)]
     pub fn of(arrives: impl Fn(u32) -> bool) -> Result<Self> {
         let mut claims = KVVec::new();
+        // The processes stand still meanwhile, and there may be many entries.
+        if !Claim::any() {
+            return Ok(Self(claims));
+        }
         for (_, e) in entries::all() {
             let claim = e.claim.clone().filter(|c| arrives(c.owner.pid));
             release(e);
