@@ -178,6 +178,33 @@ impl Original {
     }
 }
 
+/// Chooses the pieces for the two calls after `call`, which has received `bytes`. `second` is the piece that the caller already
+/// has for the next call. Also returns the frames of those pieces that are new.
+fn choose_pieces(
+    socket: &Held,
+    call: &SocketCall,
+    bytes: usize,
+    second: Option<Original>,
+) -> ([Option<Original>; 2], [Option<Payload>; 2]) {
+    let room = call.data_room.get() as usize;
+    let is_long = bytes >= MIN_PIECE_BYTES;
+    // A second piece was copied for a call that begins a whole `room` after the first piece.
+    let is_steady = bytes == room && call.piece_used.get() == 0;
+    let mut numbers = call.next_pieces.into_iter().filter(|n| n.get() != 0);
+    let mut copy = |skipped: usize| Original::of(socket, numbers.next()?, skipped, room);
+    let mut pieces = [second.filter(|_| is_steady), None];
+    let mut frames = [None, None];
+    if pieces[0].is_none() && (is_long || is_steady) {
+        pieces[0] = copy(0);
+        frames[0] = pieces[0].as_ref().map(|piece| piece.frame.clone());
+    }
+    if pieces[0].is_some() && is_long && is_steady {
+        pieces[1] = copy(room);
+        frames[1] = pieces[1].as_ref().map(|piece| piece.frame.clone());
+    }
+    (pieces, frames)
+}
+
 /// The pieces of a socket of this node that were last sent ahead.
 #[pin_data]
 pub(super) struct Sent {
@@ -228,19 +255,10 @@ impl Sent {
         answer.piece_bytes = U32::new(first.len() as u32);
         answer.data_bytes = U32::new(rest.len() as u32);
         if first.len() == held.len() {
-            let room = call.data_room.get() as usize;
-            let is_steady = data.len() == room && call.piece_used.get() == 0;
-            let second = pieces[1].take().filter(|_| is_steady && !first.is_empty());
-            pieces = [second, None];
-            let wanted = usize::from(data.len() >= MIN_PIECE_BYTES) + usize::from(is_steady);
-            let mut numbers = call.next_pieces.into_iter().filter(|n| n.get() != 0);
-            let places = pieces.iter_mut().zip(&mut frames).enumerate().take(wanted);
-            for (calls, (piece, frame)) in places.filter(|(_, (piece, _))| piece.is_none()) {
-                let new = |number| Original::of(socket, number, calls * room, room);
-                *piece = numbers.next().and_then(new);
-                let Some(piece) = piece else { break };
-                *frame = Some(piece.frame.clone());
-            }
+            // The caller has used up the first piece. If it had none, the second is of no use either.
+            pieces[0] = None;
+            let second = pieces[1].take().filter(|_| !first.is_empty());
+            (pieces, frames) = choose_pieces(socket, call, data.len(), second);
         }
         answer.pieces = pieces
             .each_ref()
