@@ -139,11 +139,12 @@ static void moves(void)
 	must(unlink(name) == 0);
 }
 
-/* Another machine can only use it where it is. */
+static char local_name[] = "/var/tmp/inflight.XXXXXX";
+
+/* Another machine can only use it where it is. It keeps its name until the end, because a deleted file could move. */
 static int local_file(void)
 {
-	char name[] = "/var/tmp/inflight.XXXXXX";
-	int fd = digits(mkstemp(name));
+	int fd = digits(mkstemp(local_name));
 
 	/* Also if that is in memory, or on a common file system. */
 	must(fchmod(fd, 0) == 0);
@@ -163,6 +164,8 @@ static void stays(void)
 	must_share_offset(file, got[1]);
 	must(write(got[0], "through", 7) == 7);
 	must_read(pipes[0], "through");
+	/* It fails if the program ends on another machine. */
+	unlink(local_name);
 }
 
 static void refused(void)
@@ -179,6 +182,7 @@ static void refused(void)
 	compute();
 	must_count(got[0], 5);
 	must_share_offset(file, got[1]);
+	unlink(local_name);
 }
 
 int main(int argc, char **argv)
