@@ -121,6 +121,7 @@ impl kernel::Module for Ssi {
         let _text = sys::work::Text::new();
         puppet::puppets::init();
         capture::converting::init();
+        files::own::aliasing::init();
         process::processes::init();
         memory::pager::pagers::init();
         memory::pager::by_pid::init();

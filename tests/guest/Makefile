@@ -16,6 +16,8 @@ $(OUT)/dynamic/%: %.c guest.h Makefile | $(OUT)/dynamic
 $(OUT)/static/%: %.c guest.h Makefile | $(OUT)/static
 	$(CC) $(CFLAGS) -static -o $@ $<
 
+$(OUT)/dynamic/named $(OUT)/static/named: named.h
+
 # There is no 32-bit library, and it needs none.
 $(OUT)/static/compat: m32/compat.c Makefile | $(OUT)/static
 	$(CC) -m32 -std=gnu17 -O1 -Wall -Wextra -Werror -ffreestanding -fno-pie -no-pie -nostdlib -static -o $@ $<

@@ -379,6 +379,7 @@ static void orphan(void)
 	if (rank == 0) {
 		must(!pthread_mutex_lock(&m->robust));
 		m->x = m->y = m->data[0][0] = 1;
+		say("DESCRIPTOR %d", fd);
 	}
 	meet();
 	same(m->x, 1);

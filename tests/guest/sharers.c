@@ -265,17 +265,18 @@ static void linkable(void)
 	parent();
 }
 
+/* A file of another tmpfs than /dev/shm. */
 static void named(void)
 {
 	char name[32];
 
-	snprintf(name, sizeof(name), "/sharers-%d", getpid());
-	must((fd = shm_open(name, O_RDWR | O_CREAT | O_EXCL, 0600)) >= 0);
+	snprintf(name, sizeof(name), "/tmp/sharers-%d", getpid());
+	must((fd = open(name, O_RDWR | O_CREAT | O_EXCL, 0600)) >= 0);
 	map();
 	must(!close(fd));
 	fd = -1;
 	parent();
-	must(!shm_unlink(name));
+	must(!unlink(name));
 }
 
 /* Takes what fork(2) has returned. */

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::cluster::{Cluster, Kind, N1, N2, N3, Node};
-use crate::host::Output;
+use crate::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node};
+use crate::host::{Output, eventually};
 use crate::place::{Doing, prove_runs};
 use crate::proc::{Proc, Start};
 use crate::segments::{must_all_have_none, set_common_shm};
@@ -51,9 +51,10 @@ pub fn tests() -> Vec<Test> {
 }
 
 /// A parent and its workers, which share memory.
-struct Sharers<'c> {
-    parent: Proc<'c>,
-    workers: Vec<u32>,
+pub(crate) struct Sharers<'c> {
+    program: &'static str,
+    pub(crate) parent: Proc<'c>,
+    pub(crate) workers: Vec<u32>,
     bystander: Option<u32>,
 }
 
@@ -64,7 +65,16 @@ impl<'c> Sharers<'c> {
             "stranger" | "old" => Start::guest(&line).root(),
             _ => Start::guest(&line),
         };
-        let parent = Proc::start(cluster, &start)?;
+        Self::start_program(cluster, PROGRAM, &start)
+    }
+
+    /// Starts a program that prints its workers. Waits until a thread of the parent and one of the first worker sleep.
+    pub(crate) fn start_program(
+        cluster: &'c Cluster,
+        program: &'static str,
+        start: &Start<'_>,
+    ) -> Result<Self> {
+        let parent = Proc::start(cluster, start)?;
         parent.ready()?;
         let output = parent.output();
         let pids = |word: &str| -> Result<Vec<u32>> {
@@ -72,6 +82,7 @@ impl<'c> Sharers<'c> {
             found.map(|pid| Ok(pid.trim().parse()?)).collect()
         };
         let sharers = Self {
+            program,
             workers: pids("WORKER ")?,
             bystander: pids("BYSTANDER ")?.pop(),
             parent,
@@ -92,14 +103,14 @@ impl<'c> Sharers<'c> {
         Ok(maps.contains("/run/ssi_shm/"))
     }
 
-    fn move_worker(&self, which: usize, to: Node) -> Result<()> {
+    pub(crate) fn move_worker(&self, which: usize, to: Node) -> Result<()> {
         let (cluster, pid) = (self.parent.cluster(), self.workers[which]);
         migrate(cluster, N1, pid, to)?;
-        prove_runs(cluster, pid, PROGRAM, N1, to, Doing::Sleeping)
+        prove_runs(cluster, pid, self.program, N1, to, Doing::Sleeping)
     }
 
     /// Checks that a refusal says this, and names a sharer that stays. Nothing may have been converted.
-    fn must_stay(&self, answer: &Output, why: &str) -> Result<()> {
+    pub(crate) fn must_stay(&self, answer: &Output, why: &str) -> Result<()> {
         must_refuse(answer, "shared-mapping")?;
         let mut others = self.workers[1..].to_vec();
         others.push(self.parent.pid());
@@ -114,11 +125,22 @@ impl<'c> Sharers<'c> {
         Ok(())
     }
 
-    /// The program finds nothing changed, and leaves no segment behind.
-    fn must_pass(mut self) -> Result<()> {
+    /// The program finds nothing changed, and leaves nothing behind.
+    pub(crate) fn must_pass(mut self) -> Result<()> {
         self.parent.must_pass()?;
-        must_all_have_none(self.parent.cluster())
+        must_leave_nothing(self.parent.cluster())
     }
+}
+
+/// Waits until no node has a segment, a file in its own `/dev/shm`, or System V shared memory.
+pub(crate) fn must_leave_nothing(cluster: &Cluster) -> Result<()> {
+    for node in cluster.nodes() {
+        eventually(COMMAND, || {
+            let left = cluster.sh(node, "ls -A /dev/shm; tail -n +2 /proc/sysvipc/shm")?;
+            Ok((!left.is_empty()).then(|| format!("{node} still has {left}")))
+        })?;
+    }
+    must_all_have_none(cluster)
 }
 
 /// Workers leave one after the other, and one comes back. The question whether they can changes nothing.
@@ -145,16 +167,16 @@ fn at_once(cluster: &Cluster) -> Result<()> {
     all.must_pass()
 }
 
-/// Python's semaphores and shared numbers are deleted files of the machine's own `/dev/shm`.
+/// Python's semaphores and shared numbers are deleted files of the machine's own `/dev/shm`. Its `SharedMemory` keeps its name.
 fn pool(cluster: &Cluster) -> Result<()> {
     let script = cluster.program(Kind::Script, "parting.py", &cluster.nodes())?;
     let output = cluster.exec_as_user(N1, &["python3", &script, "n2", "n3"], RUNS)?;
     ensure!(
-        output.text().trim_end() == "on n1 n2 n3\nresult 66 506",
+        output.text().trim_end() == "on n1 n2 n3\nresult 66 506 78",
         "{}",
         output.evidence()
     );
-    must_all_have_none(cluster)
+    must_leave_nothing(cluster)
 }
 
 /// What cannot be converted is refused, even to root, and stays as it is.

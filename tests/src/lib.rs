@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 pub mod accounts;
+pub mod aliases;
 pub mod attacks;
 pub mod cluster;
 pub mod connections;
@@ -194,6 +195,7 @@ pub fn all() -> Vec<Test> {
         .chain(following::lazy())
         .chain(segments::tests())
         .chain(conversion::tests())
+        .chain(aliases::tests())
         .chain(pressure::tests())
         .chain(again(Leg::Checkers, &CHECKED))
         .chain(again(Leg::Apart, &APART))

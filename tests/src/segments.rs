@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::cluster::{AS_USER, Cluster, Kind, N1, N2, N3, Node};
+use crate::cluster::{AS_USER, COMMAND, Cluster, Kind, N1, N2, N3, Node};
 use crate::failures::bring_back;
 use crate::host::eventually;
 use crate::proc::{End, PASSED, Proc, Start};
@@ -101,7 +101,7 @@ fn must_print(cluster: &Cluster, steps: &[(Node, &str, &str)]) -> Result<()> {
 }
 
 /// Waits until a node is no member of any segment.
-fn must_have_none(cluster: &Cluster, node: Node) -> Result<()> {
+pub(crate) fn must_have_none(cluster: &Cluster, node: Node) -> Result<()> {
     eventually(RUNS, || {
         let left = cluster.sh(
             node,
@@ -462,7 +462,8 @@ fn drain_pinned(cluster: &Cluster) -> Result<()> {
     must_all_have_none(cluster)
 }
 
-fn boot(cluster: &Cluster, node: Node) -> Result<()> {
+/// Boots a node that has lost power, with `common_shm`.
+pub(crate) fn boot(cluster: &Cluster, node: Node) -> Result<()> {
     bring_back(cluster, node)?;
     set_common_shm(cluster, node, true)
 }
@@ -517,14 +518,41 @@ fn copies_power_cut(cluster: &Cluster) -> Result<()> {
     must_all_have_none(cluster)
 }
 
-/// A node that is cut off has stopped reading its copy before another one writes. It gets an error when it is back.
+/// Starts a program beside the first one of `segment orphan`. It opens the same segment, and keeps reading its first page.
+fn start_reader<'c>(first: &Proc<'c>) -> Result<Proc<'c>> {
+    let (pid, fd) = (first.pid(), first.wait_report("DESCRIPTOR ", COMMAND)?);
+    let read = "import mmap, time\nm = mmap.mmap(3, 0)\nprint(\"READY\", m[0], flush=True)\nwhile m[0]: time.sleep(0.2)";
+    let script = format!("exec python3 -c '{read}' 3<>/proc/{pid}/fd/{fd}");
+    let start = Start::system(&["bash", "-c", &script]).home(first.home());
+    let reader = Proc::start(first.cluster(), &start)?;
+    reader.ready()?;
+    Ok(reader)
+}
+
+/// Waits until a program sleeps in a page fault, and kills it.
+fn must_die_in_fault(proc: &mut Proc<'_>) -> Result<()> {
+    let (cluster, node, pid) = (proc.cluster(), proc.home(), proc.pid());
+    eventually(COMMAND, || {
+        // -1 stands for a task that sleeps outside of any system call.
+        let call = cluster.sh(node, &format!("cat /proc/{pid}/syscall"))?;
+        Ok((!call.starts_with("-1 ")).then(|| format!("{pid} waits for no page: {call}")))
+    })?;
+    cluster.sh(node, &format!("kill -KILL {pid}"))?;
+    proc.must_end(End::Signal(9))
+}
+
+/// A node that is cut off has stopped reading its copy before another one writes. Its programs wait, and can be killed. They get
+/// an error when it is back.
 fn cut_off(cluster: &Cluster) -> Result<()> {
     let mut all = orphans(cluster)?;
+    let mut reader = start_reader(&all[0])?;
     let pairs = [(N3, N1), (N3, N2)];
     cluster.cut_all(&pairs)?;
     let wrote = all[1].wait_line("wrote", RECOVERS);
     let reads = all[0].lines().len();
-    let passed = wrote.and_then(|_| must_pass(&mut all[1..]));
+    let passed = wrote
+        .and_then(|_| must_pass(&mut all[1..]))
+        .and_then(|()| must_die_in_fault(&mut reader));
     cluster.heal_all(&pairs)?;
     passed?;
     must_exit(&mut all[0], PASSED)?;

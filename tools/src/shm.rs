@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, IsTerminal};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::thread;
@@ -15,7 +16,9 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use nix::unistd::{Uid, User};
 use serde::Serialize;
-use ssi::dsm::wire::{COPIES, FIGURES, Figures, MOUNT_POINT, PAGE_BYTES};
+use ssi::dsm::wire::{
+    Attributes, COPIES, FIGURES, FIGURES_OF, Figures, MOUNT_POINT, PAGE_BYTES, UNNAMED,
+};
 use ssi::proto::id::MAX_NODE;
 use ssi::proto::wire::split;
 use unum_api::session::has_common_shm;
@@ -52,7 +55,7 @@ pub(crate) struct Create {
 /// `ssictl shm stat`.
 #[derive(Args, Debug)]
 pub(crate) struct Stat {
-    /// Its name in /dev/shm, or a path such as /proc/PID/fd/3 for one without a name
+    /// Its name as `ssictl shm ls` shows it, or a path such as /proc/PID/fd/3
     name: PathBuf,
     /// Format of the output
     #[arg(short, long, value_enum, default_value = "text")]
@@ -221,9 +224,10 @@ fn create(a: &Create) -> Result<(), Fail> {
     })
 }
 
-fn members(path: &Path) -> io::Result<Vec<Member>> {
+/// The members whose figures are in this extended attribute of a file.
+fn members(path: &Path, attribute: &str) -> io::Result<Vec<Member>> {
     let mut buffer = vec![0; usize::from(MAX_NODE) * size_of::<Figures>()];
-    let length = rustix::fs::getxattr(path, FIGURES, &mut buffer[..])?;
+    let length = rustix::fs::getxattr(path, attribute, &mut buffer[..])?;
     let records = buffer[..length].chunks(size_of::<Figures>());
     let mut all: Vec<Member> = records
         .filter_map(|r| Some(split::<Figures>(r).ok()?.0.into()))
@@ -247,7 +251,60 @@ fn segment(path: &Path, nodes: Vec<Member>) -> io::Result<Segment> {
     })
 }
 
-/// All segments that have names. Those that go meanwhile are left out, and so are directories of other users.
+/// The caller's segments on this node to which no path below the mount point leads, without their members. Each has the name of its
+/// alias, or else `#` and its ID.
+fn unnamed() -> impl Iterator<Item = Segment> {
+    let next = |after: u64| {
+        let mut buffer = [0; 512];
+        let length =
+            rustix::fs::getxattr(MOUNT_POINT, format!("{UNNAMED}{after}"), &mut buffer[..]).ok()?;
+        let (attributes, alias) = split::<Attributes>(&buffer[..length]).ok()?;
+        let id = attributes.id.get();
+        Some(Segment {
+            name: match alias {
+                [] => format!("#{id}"),
+                _ => String::from_utf8_lossy(alias).into_owned(),
+            },
+            id,
+            uid: attributes.uid.get(),
+            bytes: attributes.size.get(),
+            nodes: Vec::new(),
+        })
+    };
+    std::iter::successors(next(0), move |last| next(last.id))
+}
+
+/// Adds the members to one of those.
+fn with_members(s: Segment) -> io::Result<Segment> {
+    let nodes = members(Path::new(MOUNT_POINT), &format!("{FIGURES_OF}{}", s.id))?;
+    Ok(Segment { nodes, ..s })
+}
+
+/// Whether this is the alias of a segment in the /dev/shm of the machine.
+fn is_alias(path: &Path) -> bool {
+    let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
+    let common = device(Path::new(MOUNT_POINT));
+    path.starts_with("/dev/shm")
+        && device(path) == common
+        && device(Path::new("/dev/shm")) != common
+}
+
+/// The segment that a user means by this name.
+fn find(name: &Path) -> io::Result<Segment> {
+    let at = |path: &Path| segment(path, members(path, FIGURES)?);
+    if is_alias(name) {
+        // This node need not hold it. Only an open file has the extended attributes of the segment.
+        let file = fs::File::open(name)?;
+        let found = at(Path::new(&format!("/proc/self/fd/{}", file.as_raw_fd())))?;
+        let name = name.to_string_lossy().into_owned();
+        return Ok(Segment { name, ..found });
+    }
+    let is_it =
+        |s: &Segment| name == Path::new(&s.name) || name == Path::new(&format!("#{}", s.id));
+    at(&path_of(name)).or_else(|e| unnamed().find(is_it).map_or(Err(e), with_members))
+}
+
+/// All segments that have names, and the caller's others on this node. Those that go meanwhile are left out, and so are directories of other users.
 fn all() -> Result<Vec<Segment>, Fail> {
     let top = fs::read_dir(MOUNT_POINT).map_err(|e| Fail::unreadable(MOUNT_POINT, &e))?;
     let mut entries: Vec<_> = top.flatten().collect();
@@ -257,9 +314,10 @@ fn all() -> Result<Vec<Segment>, Fail> {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             entries.extend(fs::read_dir(path).into_iter().flatten().flatten());
         } else {
-            all.extend(segment(&path, members(&path).unwrap_or_default()));
+            all.extend(segment(&path, members(&path, FIGURES).unwrap_or_default()));
         }
     }
+    all.extend(unnamed().flat_map(with_members));
     all.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(all)
 }
@@ -302,20 +360,17 @@ fn list(output: Output) -> Result<(), Fail> {
 }
 
 fn stat(a: &Stat) -> Result<(), Fail> {
-    let path = path_of(&a.name);
     let shown = a.name.to_string_lossy().escape_debug().to_string();
-    let s = members(&path)
-        .and_then(|nodes| segment(&path, nodes))
-        .map_err(|e| {
-            let kinds = [rustix::io::Errno::NODATA, rustix::io::Errno::NOTSUP];
-            match rustix::io::Errno::from_io_error(&e).is_some_and(|e| kinds.contains(&e)) {
-                true => Fail::said(
-                    format!("{shown} is no segment"),
-                    "`ssictl shm ls` lists them",
-                ),
-                false => Fail::unreadable(&shown, &e),
-            }
-        })?;
+    let s = find(&a.name).map_err(|e| {
+        let kinds = [rustix::io::Errno::NODATA, rustix::io::Errno::NOTSUP];
+        match rustix::io::Errno::from_io_error(&e).is_some_and(|e| kinds.contains(&e)) {
+            true => Fail::said(
+                format!("{shown} is no segment"),
+                "`ssictl shm ls` lists them",
+            ),
+            false => Fail::unreadable(&shown, &e),
+        }
+    })?;
     if a.output == Output::Json {
         return out::json(&s);
     }

@@ -140,7 +140,7 @@ pub fn hint(reason: Reason) -> &'static str {
         Reason::Frozen => "thaw its cgroup, or let it continue",
         Reason::Unreachable => "it is inside a system call that cannot be interrupted; try again",
         Reason::SysvIpc => {
-            "System V objects move only with all their users, and shared memory only if it is attached; `ipcs` lists them"
+            "System V semaphores and queues move only with all their users; shared memory moves only if it is attached, and parts from its other users only with `common_shm`; `ipcs` lists them"
         }
         Reason::AsyncIo => "asynchronous I/O and io_uring cannot move yet",
         Reason::TooLarge => "it has more threads, mappings or files than can be moved",

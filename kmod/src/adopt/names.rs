@@ -4,7 +4,7 @@
 
 use super::following::Following;
 use super::root::Root;
-use crate::files::own::{shared_name_in, Object};
+use crate::files::own::{shared_name_in, Attaching, Creator, Object};
 use crate::image::{fixed, OwnKind, SegmentState};
 use crate::puppet::{Expect, Puppet};
 use crate::sys::file::Held;
@@ -31,6 +31,8 @@ pub struct Findable {
     pub(super) following: Following,
     files: NewNames,
     objects: KVec<Created>,
+    /// The aliases of segments stay in any case, until they are removed on all nodes.
+    attaching: KVVec<Attaching>,
 }
 
 impl Findable {
@@ -51,6 +53,17 @@ impl Findable {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Prepares for an attachment with this state.
+    ///
+    /// # Errors
+    /// Those of [`Attaching::new`]; `ENOMEM`.
+    #[inline(never)]
+    pub(super) fn add_attaching(&mut self, by: &Creator<'_>, state: &[u8]) -> Result {
+        Ok(self
+            .attaching
+            .push(Attaching::new(by, state)?, GFP_KERNEL)?)
     }
 
     /// Adds a System V object that `by` has created. `is_doomed`: it is removed even if the processes arrive.

@@ -130,6 +130,9 @@ impl OwnFiles {
                     if states.len() >= MAX_FILES {
                         return Err(EBADMSG);
                     }
+                    if f.kind == OwnKind::Attachment as u32 {
+                        names.add_attaching(&by, state)?;
+                    }
                     own.add(&f, state, &by)
                         .inspect_err(|_| root.progress.blame(kinds::path_in(f.kind, state)))?;
                     let end = own.ends.get(&f.number).ok_or(EBADMSG)?;
@@ -304,7 +307,11 @@ impl OwnFiles {
         let can = |e: &&End| {
             matches!(
                 e.kind,
-                OwnKind::Memory | OwnKind::Path | OwnKind::Segment | OwnKind::ClusterMemory
+                OwnKind::Memory
+                    | OwnKind::Path
+                    | OwnKind::Segment
+                    | OwnKind::ClusterMemory
+                    | OwnKind::Attachment
             )
         };
         let end = self.ends.get(&number).filter(can);

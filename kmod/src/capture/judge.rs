@@ -298,7 +298,7 @@ pub(super) fn look_ahead(
     if children == Children::Move && t.facts().children != 0 {
         return look_at_family(pid, here, target, devices, converted);
     }
-    let own = own_files(&[(pid, &t)], target, devices)?;
+    let own = own_files(&[(pid, &t)], target, devices, converted)?;
     look(&t, pid, &own, target, converted)
 }
 
@@ -307,6 +307,7 @@ fn own_files(
     processes: &[(u32, &TaskRef)],
     target: &Target,
     devices: &[Device],
+    converted: &[Inode],
 ) -> Judged<OwnFiles> {
     OwnIpc::of(processes, None, target)?;
     if !target.has(since::OWN_FILES) {
@@ -318,6 +319,7 @@ fn own_files(
         stand_still: false,
         for_good: target.for_good,
         devices,
+        converted,
     })
 }
 
@@ -373,7 +375,7 @@ fn look_at_family(
         processes.push((*pid, t), GFP_KERNEL)?;
     }
     judge_tables(&processes)?;
-    let own = own_files(&processes, target, devices)?;
+    let own = own_files(&processes, target, devices, converted)?;
     for (pid, t) in &members {
         match look(t, *pid, &own, target, converted) {
             Err(r) if *pid == root => return Err(r),

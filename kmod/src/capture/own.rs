@@ -173,7 +173,7 @@ impl OwnFiles {
             .map(|o| o.kind)
         {
             Some(OwnKind::Path) => !self.is_written_by_others(v),
-            kind => kind == Some(OwnKind::ClusterMemory),
+            kind => matches!(kind, Some(OwnKind::ClusterMemory | OwnKind::Attachment)),
         }
     }
 

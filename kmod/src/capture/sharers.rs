@@ -6,7 +6,7 @@ use super::judge::{judge, look_ahead, settled, Children};
 use super::refusal::{Judged, Refusal};
 use crate::link::Target;
 use crate::process::processes;
-use crate::proto::file::MAX_PATH_BYTES;
+use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::proto::id::NodeId;
 use crate::proto::uapi::{Device, Reason};
 use crate::proto::wire::since;
@@ -59,10 +59,13 @@ impl Move<'_> {
         Ok(pids)
     }
 
-    /// Whether segments may be a way around this refusal. A memfd is refused as an open file before its mappings are judged.
+    /// Whether segments may be a way around this refusal. A memfd is refused as an open file, and the creator of System V
+    /// memory as such, before their mappings are judged.
     pub(super) fn may_overcome(&self, refusal: &Refusal) -> bool {
-        matches!(refusal.reason, Reason::SharedMapping | Reason::FileKind)
-            && self.target.has(since::SEGMENTS)
+        matches!(
+            refusal.reason,
+            Reason::SharedMapping | Reason::FileKind | Reason::SysvIpc
+        ) && self.target.has(since::SEGMENTS)
     }
 }
 
@@ -264,8 +267,15 @@ impl Sharers {
             let file = &self.files.get(&object.file).ok_or(ENOENT)?.file;
             let attributes = file.getattr()?;
             let bytes = attributes.blocks.get().saturating_mul(BLOCK_BYTES);
-            let why = if attributes.nlink.get() != 0 {
-                "has a name on this machine only; a cluster session would have made it a segment"
+            let why = if attributes.nlink.get() != 0 && !is_in_dev_shm(file) {
+                "has a name that is not directly in /dev/shm, or several"
+            } else if file
+                .alias_owner()
+                .is_some_and(|uid| uid != mover.facts().uid)
+            {
+                "is not owned by the user"
+            } else if file.has_acl() {
+                "has an ACL"
             } else if file.is_linkable() {
                 "can still get a name"
             } else if file.seals() & (SEAL_WRITE | SEAL_FUTURE_WRITE) == SEAL_FUTURE_WRITE {
@@ -350,6 +360,12 @@ pub(super) fn without_segments(of: &Move<'_>, mut refusal: Refusal, node: NodeId
     };
     let _ = add();
     refusal
+}
+
+/// Whether the only name of a file is directly in the `/dev/shm` of the machine. A user can have a tmpfs of his own with that path.
+fn is_in_dev_shm(file: &Held) -> bool {
+    let directory = Held::open_here(b"/dev/shm", flag::PATH);
+    file.has_shared_name() && directory.is_ok_and(|d| d.inode().device() == file.inode().device())
 }
 
 /// A sharer is stopped as for a move, and its page faults wait for other nodes from then on. So the same rules hold for it.

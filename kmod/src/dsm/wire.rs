@@ -14,6 +14,8 @@ use zerocopy::little_endian::{I32, I64, U16, U32, U64};
 pub const PAGE_BYTES: usize = 4096;
 /// The ID of the top directory, which is no segment.
 pub const ROOT: u64 = 1;
+/// The directory of the names that keep segments with aliases. No path leads to it, and each name is the ID of its segment.
+pub const HIDDEN: u64 = 0;
 /// The bits that an ID can have. In the key of a futex, the others show that it lies in a segment.
 pub const ID_BITS: u64 = (1 << 56) - 1;
 /// Maximum number of names of a segment.
@@ -26,6 +28,11 @@ pub const FILE_SYSTEM: &str = "ssi_shm";
 pub const MOUNT_POINT: &str = "/run/ssi_shm";
 /// The extended attribute of a segment that has the [`Figures`] of its members.
 pub const FIGURES: &str = "user.ssi.figures";
+/// Extended attributes of the top directory, for the segments that no path leads to. This and a number has the next one above that
+/// number which this node holds and the caller owns, or any for root: its [`Attributes`], and the name of its alias if it has one.
+pub const UNNAMED: &str = "user.ssi.unnamed.";
+/// This and the ID of such a segment has its [`Figures`].
+pub const FIGURES_OF: &str = "user.ssi.figures.";
 /// The extended attribute of a segment that has the number of its copies, as text.
 pub const COPIES: &str = "user.ssi.copies";
 /// Number of pages in [`Figures`].
@@ -60,6 +67,12 @@ numbered! {
         Dropped = 12,
         /// Whether the segment, a directory, has no entry on this node; otherwise `ENOTEMPTY`, or `EBUSY` while one is added.
         IsEmpty = 13,
+        /// Remove the alias of the segment on this node. The answer to this call and the next two is a [`U64`].
+        RemoveAlias = 14,
+        /// Answer: how often that alias is attached.
+        Attachments = 15,
+        /// Give that alias the permissions and the owners that the segment has now.
+        Follow = 16,
         /// To the leader: make the caller a member.
         Join = 32,
         /// To the leader: no program of the caller uses the segment.

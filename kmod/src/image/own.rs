@@ -40,6 +40,9 @@ numbered! {
         Segment = 13,
         /// A segment whose pages all nodes share: see [`crate::dsm`].
         ClusterMemory = 20,
+        /// System V shared memory that has become such a segment. Its state is a [`ClusterMemoryState`], the user and
+        /// the group that have created it, and a [`SegmentState`].
+        Attachment = 22,
         /// A listening unix socket of processes that leave a node for good.
         Listener = 14,
         /// Watches on file systems that both nodes have mounted: inotify(7).
@@ -67,7 +70,7 @@ impl OwnKind {
             Self::Path | Self::Proc => "file",
             Self::Again => "memory",
             Self::ClusterMemory => "memory that nodes share",
-            Self::Segment => "System V shared memory",
+            Self::Segment | Self::Attachment => "System V shared memory",
         }
     }
 }
@@ -276,8 +279,8 @@ aligned! {
         pub id: u64,
         /// The flags with which it was opened.
         pub flags: u32,
-        /// Zero.
-        pub reserved: u32,
+        /// 1 if the path is that of an alias in the `/dev/shm` of the machine, which the target gets, too.
+        pub has_alias: u32,
     }
 
     /// Body of [`super::Kind::Session`]: a process whose terminal is an [`OwnKind::Terminal`].

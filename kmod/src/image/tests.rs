@@ -303,6 +303,10 @@ fn every_kind_of_file_is_documented() {
                 "opened there",
             ),
             OwnKind::Segment => ("System V shared memory (`shmget`) that is mapped", "moves"),
+            OwnKind::Attachment => (
+                "System V shared memory that has become a segment",
+                "opened there",
+            ),
             OwnKind::ClusterMemory => ("file of the common `/dev/shm`", "opened there"),
             OwnKind::Proc => ("file of `/proc` about one of the processes", "opened there"),
         };

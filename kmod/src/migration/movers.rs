@@ -398,6 +398,7 @@ impl Movers {
             stand_still: true,
             devices: &m.devices,
             for_good: m.there.for_good,
+            converted: &[],
         })
     }
 

@@ -12,7 +12,7 @@ use super::segment::{segments, Meta, Mount, Phase, Segment};
 use crate::base::bytes::joined;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::{
-    next_ballot, Attributes, Call, Change, Changed, Description, Figures, Listed, Name, Op,
+    next_ballot, Attributes, Call, Change, Changed, Description, Figures, Listed, Name, Op, HIDDEN,
     ID_BITS, ROOT,
 };
 use crate::proto::wire;
@@ -217,6 +217,7 @@ pub(super) fn rename(
     };
     match new {
         None => removing(id, &|| set_names(id, None, old)),
+        Some(name) if name.directory.get() == HIDDEN => set_names(id, new, old),
         Some(name) => with_name(&mount, name, replaced, || match replaced {
             0 => set_names(id, new, old),
             // In this order, the name is not lost if the caller is killed in between.
@@ -230,6 +231,21 @@ pub(super) fn rename(
 /// The number of copies that a segment has of each page.
 pub(super) fn copies(id: u64) -> Result<u16> {
     Ok(leader::find(&*Mount::get()?, id)?.copies())
+}
+
+/// The first segment above the ID `after` of which this node is a member, and to which no path leads.
+pub(super) fn next_unnamed(after: u64) -> Result<Attributes> {
+    let later = core::iter::successors(segments::next(Some(after)), |s| segments::next(Some(s.0)));
+    let mut unnamed = later.filter_map(|(_, segment)| {
+        let state = segment.state.lock();
+        let has_path = state
+            .meta
+            .names
+            .iter()
+            .any(|name| name.directory.get() != HIDDEN);
+        (state.is_member() && !has_path).then_some(state.meta.description.attributes)
+    });
+    unnamed.next().ok_or(ENODATA)
 }
 
 /// The figures of all members of a segment.

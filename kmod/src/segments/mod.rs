@@ -17,6 +17,7 @@
 //! | `round` | a round, at the node that has begun it |
 //! | `leader` | requests to the leader, on both sides |
 //! | `files` | the operations of the file system |
+//! | `aliases` | calls about the names and System V IDs of single nodes that lead to a segment |
 //! | `futex` | wake-ups between nodes, and mutexes whose owners have died with their nodes |
 //! | `upkeep` | the thread that repairs segments, and lets this node leave those that it does not use |
 //!
@@ -25,6 +26,7 @@
 //! `Segment::leading` > the lock of a page > `Segment::state` > `Mount::names`, `Mount::turns`, and the locks of links.
 //! Only `leading` is held while waiting for another node. Under `state`, the lock of a page is only tried.
 
+mod aliases;
 mod alive;
 pub mod calls;
 mod files;
@@ -62,7 +64,9 @@ pub const HANDLERS: SegmentHandlers = SegmentHandlers {
     rename: files::rename,
     change: files::change,
     copies: files::copies,
+    next_unnamed: files::next_unnamed,
     figures: files::figures,
+    ask_all: aliases::ask_all,
     open: files::open,
     wake: futex::wake,
     wake_missed: futex::wake_missed,
@@ -150,6 +154,11 @@ fn serve(peer: NodeId, op: Op, call: &Call, data: &[u8]) -> Result {
         | Op::Dropped => calls::reply(peer, call, answer(call, data)),
         Op::Freeze | Op::Report | Op::Assign | Op::Install => STEPS.serve(peer, call, data, answer),
         Op::Figures => REQUESTS.serve(peer, call, data, answer),
+        Op::RemoveAlias | Op::Attachments | Op::Follow => {
+            REQUESTS.serve(peer, call, data, move |call, _| {
+                aliases::answer(call.segment.get(), op)
+            })
+        }
         Op::Join | Op::Leave | Op::Lead | Op::Repair | Op::Change => {
             REQUESTS.serve(peer, call, data, move |call, data| {
                 leader::serve(peer, op, call.segment.get(), data)

@@ -20,6 +20,7 @@
 #include <linux/sort.h>
 #include <linux/statfs.h>
 #include <linux/userfaultfd_k.h>
+#include "alias.h"
 #include "conversion.h"
 #include "file.h"
 #include "mm.h"
@@ -40,8 +41,9 @@ struct pair {
 	struct file *old, *new;
 	/* Number of its mappings and descriptors. */
 	unsigned long uses;
-	/* In the first pair of an inode: its last change before the copy. */
+	/* In the first pair of an inode: its last change before the copy, and what its name or System V ID becomes. */
 	struct ssi_file_mark mark;
+	struct ssi_alias *alias;
 };
 
 struct conversion {
@@ -196,7 +198,9 @@ static int count_mapping(struct vm_area_struct *vma, struct pair *p)
 	/* The segment would refuse this mapping. */
 	if (ssi_file_seals(p->old) & F_SEAL_WRITE && vma->vm_flags & VM_SHARED && vma->vm_flags & VM_WRITE)
 		return -EOPNOTSUPP;
-	return vma->vm_flags & VM_SPECIAL || vma->vm_ops->close || userfaultfd_armed(vma) ? -EOPNOTSUPP : 0;
+	if (vma->vm_ops->close && !ssi_is_attached(p->old))
+		return -EOPNOTSUPP;
+	return vma->vm_flags & VM_SPECIAL || userfaultfd_armed(vma) ? -EOPNOTSUPP : 0;
 }
 
 static int must_have_no_others(struct pair *first, struct pair *end, void *unused)
@@ -207,7 +211,20 @@ static int must_have_no_others(struct pair *first, struct pair *end, void *unuse
 	for (p = first; p < end; p++)
 		if (file_count(p->old) != p->uses + 1)
 			return -EAGAIN;
-	return ssi_shared_files(first->old) == end - first ? 0 : -EAGAIN;
+	/* Whoever has opened or attached it since the first count waits for the alias. */
+	if (first->alias && first->new)
+		return 0;
+	/* System V memory has a file of its own. */
+	return ssi_shared_files(first->old) == end - first + ssi_is_attached(first->old) ? 0 : -EAGAIN;
+}
+
+/* If others can find an inode, has them wait from now on. */
+static int begin_alias(struct pair *first, struct pair *end, void *unused)
+{
+	struct ssi_alias *a = ssi_is_attached(first->old) || file_inode(first->old)->i_nlink ? ssi_alias_begin(first->old) : NULL;
+
+	first->alias = IS_ERR(a) ? NULL : a;
+	return PTR_ERR_OR_ZERO(a);
 }
 
 /* Checks that only the processes have the old files. Their memories are locked. */
@@ -291,6 +308,7 @@ static struct dentry *segment_like(struct file *old, struct dentry *top)
 		.mtime_ns = timespec64_to_ns(&mtime),
 		.ctime_ns = ktime_get_real_ns(),
 	};
+	struct ssi_sysv_facts sysv;
 	char name[NAME_MAX + 1];
 	struct dentry *dentry;
 	struct inode *inode;
@@ -298,6 +316,12 @@ static struct dentry *segment_like(struct file *old, struct dentry *top)
 
 	if (a.size > SSI_SEGMENT_MAX_BYTES)
 		return ERR_PTR(-ENOSPC);
+	/* Its inode does not have the rights of System V memory. */
+	if (ssi_is_attached(old) && ssi_sysv_facts(was->i_ino, was, &sysv)) {
+		a.mode = (a.mode & ~S_IRWXUGO) | sysv.mode;
+		a.uid = sysv.uid;
+		a.gid = sysv.gid;
+	}
 	snprintf(name, sizeof(name), "%pd", old->f_path.dentry);
 	dentry = d_alloc_name(top, strreplace(name, '/', '-'));
 	if (!dentry)
@@ -388,6 +412,8 @@ static int make_segment(struct pair *first, struct pair *end, void *arg)
 		}
 	}
 	r = r ?: copy_pages(file_inode(first->old), filler, copy->end_ns);
+	if (!r && first->alias)
+		r = ssi_alias_prepare(first->alias, filler, true);
 	__fput_sync(filler);
 	return r;
 }
@@ -427,7 +453,7 @@ static int exchange_descriptor(const void *arg, struct file *f, unsigned int fd)
 /* The mapping has no page of the old file. It keeps its flags, its guard pages, and the pages that it has copied. */
 static int exchange_mapping(struct vm_area_struct *vma, struct pair *p)
 {
-	struct address_space *from = p->old->f_mapping, *to = p->new->f_mapping;
+	struct address_space *from = file_inode(p->old)->i_mapping, *to = p->new->f_mapping;
 
 	i_mmap_lock_write(from);
 	if (vma_is_shared_maywrite(vma))
@@ -435,10 +461,15 @@ static int exchange_mapping(struct vm_area_struct *vma, struct pair *p)
 	mappings_remove(vma, &from->i_mmap);
 	i_mmap_unlock_write(from);
 
-	vma_set_file(vma, p->new);
-	WARN_ON_ONCE(p->new->f_op->mmap(p->new, vma));
-	/* A segment must hear of the first write to a page. */
-	WRITE_ONCE(vma->vm_page_prot, vm_get_page_prot(vma->vm_flags & ~VM_SHARED));
+	/* Only attachments of System V memory have this operation here. */
+	if (vma->vm_ops->close) {
+		ssi_sysv_exchange(vma, p->new);
+	} else {
+		vma_set_file(vma, p->new);
+		WARN_ON_ONCE(p->new->f_op->mmap(p->new, vma));
+		/* A segment must hear of the first write to a page. */
+		WRITE_ONCE(vma->vm_page_prot, vm_get_page_prot(vma->vm_flags & ~VM_SHARED));
+	}
 
 	i_mmap_lock_write(to);
 	if (vma_is_shared_maywrite(vma))
@@ -454,7 +485,7 @@ static int prepare(struct conversion *c)
 
 	if (r)
 		return r;
-	r = must_be_alone(c) ?: for_each_inode(c, begin_watch, NULL);
+	r = for_each_inode(c, begin_alias, NULL) ?: must_be_alone(c) ?: for_each_inode(c, begin_watch, NULL);
 	unlock_memories(c, c->task_count);
 	return r;
 }
@@ -501,6 +532,9 @@ int ssi_convert(struct file *top, struct task_struct *const *tasks, u32 task_cou
 			p->old = *files++;
 		sort(c.pairs, count, sizeof(*c.pairs), compare, NULL);
 		r = prepare(&c) ?: make_segments(&c, tasks[0], &copy) ?: exchange(&c);
+		for (p = c.pairs; p < c.end; p++)
+			if (p->alias)
+				ssi_alias_end(p->alias, !r);
 		/* At once, because a cgroup that is full needs the pages of a failed copy before its processes continue. */
 		for (p = c.pairs; p < c.end; p++)
 			if (p->new)

@@ -17,6 +17,8 @@ int ssi_memory_uses(struct task_struct *t, const u64 *objects, u32 object_count,
 		    u32 *patience_ms);
 bool ssi_memory_is_observed(struct file *f);
 bool ssi_memory_is_linkable(struct file *f);
+bool ssi_memory_has_acl(struct file *f);
+bool ssi_memory_alias_owner(struct file *f, u32 *uid);
 bool ssi_same_user(struct task_struct *a, struct task_struct *b);
 
 /* conversion.c */

@@ -72,6 +72,7 @@ struct ssi_own {
 #define SSI_OWN_TERMINAL 9
 #define SSI_OWN_PATH 10
 #define SSI_OWN_CLUSTER_MEMORY 20
+#define SSI_OWN_ATTACHMENT 22
 /* 11: decided in capture/own/numbers.rs */
 #define SSI_OWN_PROC 12
 #define SSI_OWN_SEGMENT 13
@@ -110,6 +111,8 @@ void ssi_file_only_read(struct file *f);
 struct file *ssi_fd_remove(u32 fd, int *cloexec);
 u32 ssi_uses(struct file *f);
 int ssi_shared_name(struct file *f, char *to, int max);
+int ssi_shared_name_of(struct vfsmount *mnt, struct inode *inode, char *to, int max);
+void ssi_names_delete(struct vfsmount *mnt, struct inode *inode);
 u32 ssi_shared_files(struct file *f);
 bool ssi_name_hide(struct file *f);
 void ssi_name_show(struct file *f);

@@ -11,13 +11,7 @@
 #include "file.h"
 #include "filling.h"
 #include "mm.h"
-
-/* A copy of the beginning of struct shm_file_data in ipc/shm.c, which each file of attached System V memory has. */
-struct attachment {
-	int id;
-	struct ipc_namespace *ns;
-	struct file *file;
-};
+#include "sysv.h"
 
 static LIST_HEAD(fillings);
 static DEFINE_SPINLOCK(fillings_lock);
@@ -256,7 +250,7 @@ static int begin(struct ssi_filling *f, struct file *const *files, int count, u6
 	if ((f->is_segment && count > 1) || !enter(f, file_inode(files[0])))
 		return -EOPNOTSUPP;
 	if (f->is_segment)
-		f->files[f->count++] = get_file(((struct attachment *)files[0]->private_data)->file);
+		f->files[f->count++] = get_file(((struct shm_file_data *)files[0]->private_data)->file);
 	for (; f->count < count; f->count++)
 		f->files[f->count] = get_file(files[f->count]);
 	/* A segment has no name to open. The module itself opens it, to write what follows its end. */

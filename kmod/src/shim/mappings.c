@@ -9,6 +9,7 @@
 #include <linux/mm.h>
 #include <linux/slab.h>
 #include "mm.h"
+#include "segment.h"
 
 static_assert(sizeof(struct ssi_vma) == 88);
 
@@ -122,8 +123,8 @@ static bool vma_get(struct vm_area_struct *vma, struct ssi_vma *r, u64 start, u6
 	r->special = ssi_special_of(vma);
 	if (!vma->vm_file)
 		return true;
-	/* The file that /proc/PID/maps shows; on overlayfs, not the file below. */
-	inode = file_user_inode(vma->vm_file);
+	/* The file that /proc/PID/maps shows; on overlayfs, not the file below. For an alias, its segment. */
+	inode = ssi_segment_behind(vma->vm_file) ?: file_user_inode(vma->vm_file);
 	r->major = MAJOR(inode->i_sb->s_dev);
 	r->minor = MINOR(inode->i_sb->s_dev);
 	r->ino = inode->i_ino;

@@ -61,7 +61,7 @@ u32 ssi_uses(struct file *f)
 	bool shared = has_shared_name(f);
 
 	/* Other nodes have users of their own. */
-	if (ssi_is_cluster_memory(file_inode(f)))
+	if (ssi_segment_behind(f))
 		return 0;
 	return shared || is_nameless(f) ? file_count(f) + files_of(f, shared) - 1 + shared : 0;
 }
@@ -178,6 +178,10 @@ void ssi_own_look(struct file *f, struct ssi_own *o)
 	} else if (ssi_is_cluster_memory(inode) && !(f->f_mode & FMODE_PATH)) {
 		o->kind = SSI_OWN_CLUSTER_MEMORY;
 		o->files = 1;
+	} else if (ssi_segment_behind(f) && !ssi_is_cluster_memory(inode)) {
+		o->kind = SSI_OWN_ATTACHMENT;
+		o->files = 1;
+		o->segment = inode->i_ino;
 	} else if (ssi_is_attached(f)) {
 		o->kind = SSI_OWN_SEGMENT;
 		/* The segment itself has one. */

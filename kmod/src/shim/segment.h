@@ -4,8 +4,10 @@
 #define SSI_SEGMENT_H
 
 #include <linux/fs.h>
+#include <linux/mm_types.h>
 
 #define SSI_SEGMENT_MAGIC 0x7373686d
+#define SSI_SEGMENT_HIDDEN 0
 #define SSI_SEGMENT_ROOT 1
 #define SSI_SEGMENT_MAX_BYTES (1LL << 46)
 #define SSI_SEGMENT_ID_BITS 56
@@ -50,6 +52,13 @@ enum {
 	SSI_CHANGE_COPIES = 1 << 12,
 };
 
+/* The calls about aliases. */
+enum {
+	SSI_ASK_REMOVE_ALIAS = 14,
+	SSI_ASK_ATTACHMENTS = 15,
+	SSI_ASK_FOLLOW = 16,
+};
+
 /* How a page is needed: Need in sys/segment.rs. */
 enum {
 	SSI_NEED_WRITE = 1 << 0,
@@ -68,7 +77,9 @@ int ssi_rs_segment_rename(u64 id, const struct ssi_segment_name *from, const str
 			  u64 replaced, bool is_directory);
 int ssi_rs_segment_change(u64 id, const struct ssi_segment_change *change, u64 *offset);
 int ssi_rs_segment_copies(u64 id, u16 *copies);
+int ssi_rs_segment_next_unnamed(u64 after, struct ssi_segment_attributes *found);
 int ssi_rs_segment_figures(u64 id, void *to, size_t *bytes);
+int ssi_rs_segment_ask_all(u64 id, u32 op, u64 *sum);
 int ssi_rs_segment_open(u64 id, void **use);
 void ssi_rs_segment_close(void *use);
 int ssi_rs_segment_try(void *use, u64 page, u32 need);
@@ -94,12 +105,17 @@ void ssi_segment_update(struct inode *inode, const struct ssi_segment_attributes
 /* segment_file.c */
 extern const struct inode_operations ssi_segment_file_iops;
 extern const struct file_operations ssi_segment_file_fops;
-extern const struct xattr_handler *const ssi_segment_xattrs[];
 int ssi_segment_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct iattr *ia);
+
+/* segment_xattr.c */
+extern const struct xattr_handler *const ssi_segment_xattrs[];
 
 /* segment_pages.c */
 extern const struct address_space_operations ssi_segment_aops;
 extern const struct vm_operations_struct ssi_segment_vm_ops;
+vm_fault_t ssi_segment_fault(struct vm_fault *vmf);
+vm_fault_t ssi_segment_page_mkwrite(struct vm_fault *vmf);
+vm_fault_t ssi_segment_map_pages(struct vm_fault *vmf, pgoff_t first, pgoff_t last);
 struct folio *ssi_segment_lock_page(struct inode *inode, void *use, pgoff_t index, u32 need);
 
 /* segment_futex.c */
@@ -111,6 +127,7 @@ void ssi_segment_futex_stop(void);
 int ssi_segment_register(void);
 void ssi_segment_unregister(void);
 struct file *ssi_segment_reopen(u64 id, const char *name, const char *top, int flags);
+u64 ssi_segment_of(struct file *f);
 int ssi_segment_is_device(u32 major, u32 minor);
 u32 ssi_segment_new_copies(void);
 s64 ssi_segment_now_ns(void);
@@ -135,6 +152,14 @@ static inline u32 ssi_segment_origin(const struct inode *inode)
 static inline bool ssi_is_cluster_memory(const struct inode *inode)
 {
 	return inode->i_sb == READ_ONCE(ssi_segment_sb) && S_ISREG(inode->i_mode);
+}
+
+/* The inode of the segment whose pages a file has, or NULL. For attached System V memory, it is not the file's own. */
+static inline struct inode *ssi_segment_behind(const struct file *f)
+{
+	struct inode *inode = f->f_mapping ? f->f_mapping->host : NULL;
+
+	return inode && ssi_is_cluster_memory(inode) ? inode : NULL;
 }
 
 #endif

@@ -7,7 +7,7 @@
 #include <linux/pagemap.h>
 #include <linux/splice.h>
 #include <linux/uio.h>
-#include <linux/xattr.h>
+#include "alias.h"
 #include "segment.h"
 #include "segment_seals.h"
 
@@ -234,52 +234,11 @@ int ssi_segment_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct i
 		c.end = ia->ia_size;
 		r = zero_behind(inode, ia->ia_size);
 	}
-	return r ?: change(inode, &c, NULL);
+	r = r ?: change(inode, &c, NULL);
+	return r ?: c.what & SSI_CHANGE_UID ? ssi_aliases_follow(inode->i_ino) : 0;
 }
 
 const struct inode_operations ssi_segment_file_iops = {
 	.setattr = ssi_segment_setattr,
 	.getattr = simple_getattr,
 };
-
-static int get_figures(const struct xattr_handler *handler, struct dentry *dentry, struct inode *inode,
-		       const char *name, void *to, size_t bytes)
-{
-	return !S_ISREG(inode->i_mode) ? -ENODATA : ssi_rs_segment_figures(inode->i_ino, to, &bytes) ?: bytes;
-}
-
-static const struct xattr_handler figures = {
-	.name = "user.ssi.figures",
-	.get = get_figures,
-};
-
-static int get_copies(const struct xattr_handler *handler, struct dentry *dentry, struct inode *inode,
-		      const char *name, void *to, size_t bytes)
-{
-	u16 count;
-	int r = S_ISREG(inode->i_mode) ? ssi_rs_segment_copies(inode->i_ino, &count) : -ENODATA;
-
-	if (!r && bytes)
-		*(char *)to = '0' + count;
-	return r ?: 1;
-}
-
-static int set_copies(const struct xattr_handler *handler, struct mnt_idmap *idmap, struct dentry *dentry,
-		      struct inode *inode, const char *name, const void *value, size_t bytes, int flags)
-{
-	struct ssi_segment_change c = { .what = SSI_CHANGE_COPIES };
-	const char *text = value;
-
-	if (!S_ISREG(inode->i_mode) || bytes != 1 || (*text != '1' && *text != '2'))
-		return -EINVAL;
-	c.end = *text - '0';
-	return change(inode, &c, NULL);
-}
-
-static const struct xattr_handler copies = {
-	.name = "user.ssi.copies",
-	.get = get_copies,
-	.set = set_copies,
-};
-
-const struct xattr_handler *const ssi_segment_xattrs[] = { &figures, &copies, NULL };

@@ -8,6 +8,7 @@
 #include <linux/seq_file.h>
 #include <linux/slab.h>
 #include <linux/statfs.h>
+#include "alias.h"
 #include "segment.h"
 
 /* Not NULL while it is mounted. */
@@ -51,6 +52,13 @@ u32 ssi_segment_new_copies(void)
 int ssi_segment_is_device(u32 major, u32 minor)
 {
 	return MKDEV(major, minor) && MKDEV(major, minor) == READ_ONCE(device);
+}
+
+u64 ssi_segment_of(struct file *f)
+{
+	const struct inode *inode = ssi_segment_behind(f);
+
+	return inode ? inode->i_ino : 0;
 }
 
 static int statfs(struct dentry *dentry, struct kstatfs *s)
@@ -122,7 +130,6 @@ static int fill_super(struct super_block *sb, struct fs_context *fc)
 		.ctime_ns = now_ns,
 	};
 	struct inode *inode;
-	int r;
 
 	sb->s_maxbytes = SSI_SEGMENT_MAX_BYTES;
 	sb->s_blocksize = PAGE_SIZE;
@@ -147,8 +154,7 @@ static int fill_super(struct super_block *sb, struct fs_context *fc)
 	sb->s_root = d_make_root(inode);
 	if (!sb->s_root)
 		return -ENOMEM;
-	r = ssi_segment_futex_start();
-	return r ?: ssi_rs_segment_mount();
+	return ssi_segment_futex_start() ?: ssi_alias_probe_start() ?: ssi_rs_segment_mount();
 }
 
 static int get_tree(struct fs_context *fc)
@@ -179,6 +185,7 @@ static int init_context(struct fs_context *fc)
 static void kill_sb(struct super_block *sb)
 {
 	ssi_rs_segment_unmount();
+	ssi_alias_probe_stop();
 	ssi_segment_futex_stop();
 	WRITE_ONCE(ssi_segment_sb, NULL);
 	WRITE_ONCE(device, 0);
@@ -194,13 +201,18 @@ static struct file_system_type segment_fs = {
 
 int ssi_segment_register(void)
 {
+	int r = ssi_aliases_open();
+
 	ssi_segment_futex_init();
-	return register_filesystem(&segment_fs);
+	if (!r && (r = register_filesystem(&segment_fs)))
+		ssi_aliases_close();
+	return r;
 }
 
 void ssi_segment_unregister(void)
 {
 	unregister_filesystem(&segment_fs);
+	ssi_aliases_close();
 }
 
 /* Looks a path up, if it leads into this file system. */

@@ -181,6 +181,12 @@ struct folio *ssi_segment_lock_page(struct inode *inode, void *use, pgoff_t inde
 	}
 }
 
+/* The open segment of a mapping. The file of attached System V memory is the kernel's: see alias_sysv.c. */
+static struct file *file_of(const struct vm_area_struct *vma)
+{
+	return ssi_is_cluster_memory(file_inode(vma->vm_file)) ? vma->vm_file : vma->vm_private_data;
+}
+
 /* Waits without the lock of the memory, so that the other threads go on. The fault is repeated afterwards. */
 static vm_fault_t wait_unlocked(struct vm_fault *vmf, u32 need)
 {
@@ -192,7 +198,7 @@ static vm_fault_t wait_unlocked(struct vm_fault *vmf, u32 need)
 	/* Signals end a fault only in user mode. In a system call, the kernel would repeat it at once. */
 	if ((vmf->flags & FAULT_FLAG_INTERRUPTIBLE) && (vmf->flags & FAULT_FLAG_USER))
 		need |= SSI_NEED_INTERRUPTIBLE;
-	f = get_file(vmf->vma->vm_file);
+	f = get_file(file_of(vmf->vma));
 	release_fault_lock(vmf);
 	/* The repeated fault finds any error again. */
 	ssi_rs_segment_wait(f->private_data, index, need);
@@ -200,9 +206,9 @@ static vm_fault_t wait_unlocked(struct vm_fault *vmf, u32 need)
 	return VM_FAULT_RETRY;
 }
 
-static vm_fault_t fault(struct vm_fault *vmf)
+vm_fault_t ssi_segment_fault(struct vm_fault *vmf)
 {
-	struct file *f = vmf->vma->vm_file;
+	struct file *f = file_of(vmf->vma);
 	/* A write to a private mapping only reads the segment. */
 	const bool writes = (vmf->flags & FAULT_FLAG_WRITE) && (vmf->vma->vm_flags & VM_SHARED);
 	const u32 need = writes ? SSI_NEED_WRITE : 0;
@@ -225,11 +231,11 @@ static vm_fault_t fault(struct vm_fault *vmf)
 	return VM_FAULT_LOCKED;
 }
 
-/* This cannot release the lock of the memory. So it does not wait, but unmaps the page: fault() waits then. */
-static vm_fault_t page_mkwrite(struct vm_fault *vmf)
+/* This cannot release the lock of the memory. So it does not wait, but unmaps the page: the next fault waits then. */
+vm_fault_t ssi_segment_page_mkwrite(struct vm_fault *vmf)
 {
 	struct folio *folio = page_folio(vmf->page);
-	struct file *f = vmf->vma->vm_file;
+	struct file *f = file_of(vmf->vma);
 
 	folio_lock(folio);
 	if (folio->mapping) {
@@ -242,10 +248,10 @@ static vm_fault_t page_mkwrite(struct vm_fault *vmf)
 }
 
 /*
- * Maps the neighbours of a page that is read. The page itself is left to fault(), which notices streams. Only with this
+ * Maps the neighbours of a page that is read. The page itself is left to its own fault, which notices streams. Only with this
  * function does the kernel handle faults without the lock of the whole memory.
  */
-static vm_fault_t map_pages(struct vm_fault *vmf, pgoff_t first, pgoff_t last)
+vm_fault_t ssi_segment_map_pages(struct vm_fault *vmf, pgoff_t first, pgoff_t last)
 {
 	vm_fault_t r = first < vmf->pgoff ? filemap_map_pages(vmf, first, vmf->pgoff - 1) : 0;
 
@@ -253,7 +259,7 @@ static vm_fault_t map_pages(struct vm_fault *vmf, pgoff_t first, pgoff_t last)
 }
 
 const struct vm_operations_struct ssi_segment_vm_ops = {
-	.fault = fault,
-	.map_pages = map_pages,
-	.page_mkwrite = page_mkwrite,
+	.fault = ssi_segment_fault,
+	.map_pages = ssi_segment_map_pages,
+	.page_mkwrite = ssi_segment_page_mkwrite,
 };

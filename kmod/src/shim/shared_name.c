@@ -8,18 +8,13 @@
 #include "file.h"
 
 #define DIRECTORY "/dev/shm/"
+#define MAX_NAMES 64
 
-/*
- * The only name of a file in a tmpfs, referenced; NULL if it has none. It may be hidden. sem_open(3) opens a file under another name,
- * which it deletes.
- */
-static struct dentry *name_of(struct file *f)
+/* A name of a file in a tmpfs, referenced; NULL if it has none. It may be hidden. */
+static struct dentry *first_name(struct inode *inode)
 {
-	struct inode *inode = file_inode(f);
 	struct dentry *d, *found = NULL;
 
-	if (inode->i_sb->s_magic != TMPFS_MAGIC || !S_ISREG(inode->i_mode) || inode->i_nlink != 1)
-		return NULL;
 	spin_lock(&inode->i_lock);
 	hlist_for_each_entry(d, &inode->i_dentry, d_alias)
 		if (READ_ONCE(d->d_flags) & DCACHE_PERSISTENT) {
@@ -30,11 +25,19 @@ static struct dentry *name_of(struct file *f)
 	return found;
 }
 
+/* The same if it is the only one. It need not be that of an open file: sem_open(3) uses another name, which it deletes. */
+static struct dentry *name_of(struct inode *inode)
+{
+	const bool has_one = inode->i_sb->s_magic == TMPFS_MAGIC && S_ISREG(inode->i_mode) && inode->i_nlink == 1;
+
+	return has_one ? first_name(inode) : NULL;
+}
+
 /* Writes the path by which shm_open(3) or sem_open(3) finds the file to `to`. Returns the length, 0 if they do not find it. */
-int ssi_shared_name(struct file *f, char *to, int max)
+int ssi_shared_name_of(struct vfsmount *mnt, struct inode *inode, char *to, int max)
 {
 	char text[sizeof(DIRECTORY) + NAME_MAX + sizeof(" (deleted)")];
-	struct path at = { .mnt = f->f_path.mnt, .dentry = name_of(f) };
+	struct path at = { .mnt = mnt, .dentry = name_of(inode) };
 	const char *path;
 	int n = 0;
 
@@ -49,6 +52,11 @@ int ssi_shared_name(struct file *f, char *to, int max)
 	}
 	dput(at.dentry);
 	return n <= max ? n : 0;
+}
+
+int ssi_shared_name(struct file *f, char *to, int max)
+{
+	return ssi_shared_name_of(f->f_path.mnt, file_inode(f), to, max);
 }
 
 /* How many open files lead to the inode of such a file, under any name. */
@@ -94,7 +102,7 @@ bool ssi_name_hide(struct file *f)
 
 	if (!ssi_shared_name(f, NULL, PATH_MAX))
 		return false;
-	name = name_of(f);
+	name = name_of(file_inode(f));
 	if (!name)
 		return false;
 	dir = lock_directory(name);
@@ -125,7 +133,7 @@ static void decide(struct file *f, struct dentry *dir, struct dentry *name, bool
 
 static void end_hiding(struct file *f, bool show)
 {
-	struct dentry *name = name_of(f), *dir;
+	struct dentry *name = name_of(file_inode(f)), *dir;
 
 	if (!name)
 		return;
@@ -147,4 +155,21 @@ void ssi_name_show(struct file *f)
 void ssi_name_delete(struct file *f)
 {
 	end_hiding(f, false);
+}
+
+/* Deletes all names of a file. Its user may make new ones meanwhile, so this gives up after some. */
+void ssi_names_delete(struct vfsmount *mnt, struct inode *inode)
+{
+	struct dentry *name, *dir;
+
+	if (mnt_want_write(mnt))
+		return;
+	for (int left = MAX_NAMES; left && (name = first_name(inode)); left--) {
+		dir = lock_directory(name);
+		if (name->d_flags & DCACHE_PERSISTENT)
+			vfs_unlink(mnt_idmap(mnt), d_inode(dir), name, NULL);
+		unlock_directory(dir);
+		dput(name);
+	}
+	mnt_drop_write(mnt);
 }

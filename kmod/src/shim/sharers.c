@@ -10,7 +10,9 @@
 #include <linux/sched/mm.h>
 #include <linux/shmem_fs.h>
 #include <linux/sort.h>
+#include "alias.h"
 #include "conversion.h"
+#include "file.h"
 
 static_assert(sizeof(struct ssi_use) == 24);
 
@@ -22,13 +24,13 @@ struct search {
 	int max, count;
 };
 
-/* Whether this is a file of a tmpfs, a memfd, or shared anonymous memory. That of shmat(2) has functions of its own. */
-static bool is_memory(const struct file *f)
+/* Whether this is a file of a tmpfs, a memfd, shared anonymous memory, or attached System V memory. */
+static bool is_memory(struct file *f)
 {
 	const struct inode *inode = file_inode(f);
 
 	return S_ISREG(inode->i_mode) && shmem_mapping(inode->i_mapping) &&
-	       (f->f_op == inode->i_fop || f->f_mode & FMODE_PATH);
+	       (f->f_op == inode->i_fop || f->f_mode & FMODE_PATH || ssi_is_attached(f));
 }
 
 static int compare(const void *a, const void *b)
@@ -36,18 +38,20 @@ static int compare(const void *a, const void *b)
 	return cmp_int(*(const u64 *)a, *(const u64 *)b);
 }
 
-static bool is_wanted(const struct search *s, const struct file *f)
+static bool is_wanted(const struct search *s, struct file *f)
 {
 	const u64 object = (unsigned long)file_inode(f);
 
 	return is_memory(f) && bsearch(&object, s->objects, s->object_count, sizeof(object), compare);
 }
 
-/* A file with a name that a process only reads, such as a locale, does not keep it from moving. */
+/* A file outside /dev/shm that a process only reads, such as a locale, does not keep it from moving. */
 static bool is_shared_memory(const struct vm_area_struct *vma)
 {
-	return is_memory(vma->vm_file) &&
-	       vma->vm_flags & (file_inode(vma->vm_file)->i_nlink ? VM_SHARED : VM_MAYSHARE);
+	struct file *f = vma->vm_file;
+
+	return vma->vm_flags & VM_MAYSHARE && is_memory(f) &&
+	       (vma->vm_flags & VM_SHARED || !file_inode(f)->i_nlink || ssi_shared_name(f, NULL, PATH_MAX));
 }
 
 static void note(struct search *s, struct file *f, u64 address)
@@ -108,14 +112,34 @@ int ssi_memory_uses(struct task_struct *t, const u64 *objects, u32 object_count,
 	return s.count;
 }
 
-/* Whether a file has locks or leases, or inotify(7) watches it. */
+static bool sysv_facts(struct file *f, struct ssi_sysv_facts *facts)
+{
+	return ssi_is_attached(f) && ssi_sysv_facts(file_inode(f)->i_ino, file_inode(f), facts);
+}
+
+/* sys/conversion.rs describes the next three. */
+bool ssi_memory_has_acl(struct file *f)
+{
+	return file_inode(f)->i_nlink && ssi_has_acl(file_inode(f));
+}
+
+bool ssi_memory_alias_owner(struct file *f, u32 *uid)
+{
+	struct ssi_sysv_facts facts;
+	const bool is_sysv = sysv_facts(f, &facts);
+
+	*uid = is_sysv ? facts.uid : i_uid_read(file_inode(f));
+	return is_sysv || file_inode(f)->i_nlink;
+}
+
 bool ssi_memory_is_observed(struct file *f)
 {
 	struct inode *inode = file_inode(f);
 	struct file_lock_context *locks = locks_inode_context(inode);
+	struct ssi_sysv_facts facts;
 
 	return vfs_inode_has_locks(inode) || (locks && !list_empty(&locks->flc_lease)) ||
-	       READ_ONCE(inode->i_fsnotify_mask);
+	       READ_ONCE(inode->i_fsnotify_mask) || (sysv_facts(f, &facts) && facts.is_locked);
 }
 
 /* Whether linkat(2) can give a file its first name: it was opened with O_TMPFILE, and without O_EXCL. */

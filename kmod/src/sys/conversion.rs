@@ -41,6 +41,8 @@ unsafe extern "C" {
     ) -> c_int;
     fn ssi_memory_is_observed(f: *mut RawFile) -> bool;
     fn ssi_memory_is_linkable(f: *mut RawFile) -> bool;
+    fn ssi_memory_has_acl(f: *mut RawFile) -> bool;
+    fn ssi_memory_alias_owner(f: *mut RawFile, uid: *mut u32) -> bool;
     fn ssi_same_user(a: *mut task_struct, b: *mut task_struct) -> bool;
     fn ssi_conversion_room(top: *mut RawFile) -> u64;
     fn ssi_convert(
@@ -133,10 +135,23 @@ impl Search {
 }
 
 impl Held {
-    /// Whether the file has locks or leases, or inotify(7) watches it.
+    /// Whether the file has locks or leases, inotify(7) watches it, or it is System V memory with `SHM_LOCK`.
     pub fn is_observed(&self) -> bool {
         // SAFETY: The file is referenced.
         unsafe { ssi_memory_is_observed(self.raw()) }
+    }
+
+    /// Whether the file has a name, and an access control list.
+    pub fn has_acl(&self) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_memory_has_acl(self.raw()) }
+    }
+
+    /// The owner of memory that others can find, and that would leave an alias behind.
+    pub fn alias_owner(&self) -> Option<u32> {
+        let mut uid = 0;
+        // SAFETY: The file is referenced.
+        unsafe { ssi_memory_alias_owner(self.raw(), &mut uid) }.then_some(uid)
     }
 
     /// Whether linkat(2) can give the file its first name.
@@ -172,7 +187,8 @@ impl Segments {
 
     /// Puts segments with the same contents in the place of these files, in all mappings and descriptors of these processes.
     /// All their threads must stand still, and none may share its memory or its descriptors with another process. The caller
-    /// has exactly one reference to each file. The pages count towards the cgroup of the first process.
+    /// has exactly one reference to each file. The pages count towards the cgroup of the first process. A name or a System V ID
+    /// becomes an alias of its segment.
     ///
     /// # Errors
     /// Nothing has changed then. `culprit` may be set to the [`Held::identity`] of the file that is the reason.

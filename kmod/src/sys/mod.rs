@@ -4,6 +4,7 @@
 //! the functions of the shim.
 
 pub mod alarm;
+pub mod alias;
 pub mod caller;
 pub mod calls;
 pub mod conversion;

@@ -4,7 +4,7 @@
 
 use super::file::{zero_ended, Held, RawFile};
 use super::single::{Claim, Single};
-use crate::dsm::wire::{Attributes, Change, Figures, Listed, Name, PAGE_BYTES};
+use crate::dsm::wire::{Attributes, Change, Figures, Listed, Name, Op, PAGE_BYTES};
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use core::sync::atomic::AtomicU32;
@@ -103,7 +103,9 @@ pub struct SegmentHandlers {
     pub rename: fn(u64, Option<&Name>, Option<&Name>, u64, bool) -> Result,
     pub change: fn(u64, &Change) -> Result<u64>,
     pub copies: fn(u64) -> Result<u16>,
+    pub next_unnamed: fn(u64) -> Result<Attributes>,
     pub figures: fn(u64) -> Result<KVec<Figures>>,
+    pub ask_all: fn(u64, Op) -> Result<u64>,
     pub open: fn(u64) -> Result<Arc<dyn OpenSegment>>,
     pub wake: fn(u64, u64, u32, u32),
     pub wake_missed: fn(),

@@ -18,9 +18,9 @@ use crate::sys::inotify::Inotify;
 use crate::sys::mm::Memory;
 use crate::sys::own::{Inode, Own};
 use crate::sys::prelude::*;
-use crate::sys::segment;
 use crate::sys::task::TaskRef;
 use crate::sys::terminal::terminal_of;
+use crate::sys::{alias, segment};
 use kernel::rbtree::RBTree;
 
 /// Maximum number of open files.
@@ -45,6 +45,8 @@ pub struct Together<'a> {
     pub devices: &'a [Device],
     /// Whether they leave this node for good, so that their listening unix sockets go along.
     pub for_good: bool,
+    /// The memory that counts as segments already.
+    pub converted: &'a [Inode],
 }
 
 /// Whether the target needs more of a mapped file than its contents.
@@ -121,6 +123,19 @@ impl Together<'_> {
         match common {
             0 => Ok(None),
             _ => Err(Refusal::named(Reason::FileKind, f.fd.into(), why)),
+        }
+    }
+}
+
+/// Checks whether the target can get the alias of an open segment. The user will own it there, and can remove it for all nodes.
+#[inline(never)]
+fn judge_alias(f: &Found, is_owner: bool) -> Judged<()> {
+    match alias::path(f.file.segment())? {
+        Some(_) if is_owner => Ok(()),
+        Some(path) => Err(Refusal::named(Reason::Forbidden, f.fd.into(), &path)),
+        None => {
+            let why = b"a segment whose alias is not directly in /dev/shm, or has several names";
+            Err(Refusal::named(Reason::SharedMapping, f.fd.into(), why))
         }
     }
 }
@@ -300,7 +315,14 @@ impl OwnFiles {
                 is_alone && (look.has_name == 0 || is_needed && is_common && is_own)
             }
             // Others that share the open file would share its offset, too. With a mapped file, that is given up.
-            OwnKind::ClusterMemory => is_alone || self.areas.number_of(shared).is_some(),
+            OwnKind::ClusterMemory => {
+                let moves = is_alone || self.areas.number_of(shared).is_some();
+                if moves && alias::exists(f.file.segment()) {
+                    judge_alias(f, look.owner == together.user())?;
+                }
+                moves
+            }
+            OwnKind::Attachment => true,
             OwnKind::Listener => is_alone && together.for_good,
             OwnKind::Path => is_alone && together.has_mounted(f.file.inode().device()),
             // It has nothing that several could share.
@@ -466,15 +488,19 @@ impl OwnFiles {
     /// [`Reason::SysvIpc`] when the processes need one of them.
     fn judge_segments(&self, together: &Together<'_>) -> Judged<()> {
         let creates = |p: &&(u32, &TaskRef)| p.1.facts().shm_attached != 0;
-        let has_some = self.open.iter().any(|o| o.kind == OwnKind::Segment);
+        let is_sysv = |o: &Open| matches!(o.kind, OwnKind::Segment | OwnKind::Attachment);
+        let has_some = self.open.iter().any(is_sysv);
         if !has_some && !together.processes.iter().any(|p| creates(&p)) {
             return Ok(());
         }
         let (user, mut stays) = (together.user(), None);
         for_each_segment(|s| {
             let creator = together.processes.iter().find(|p| p.0 == s.creator);
-            let is_own = |o: &Open| o.kind == OwnKind::Segment && o.own.segment == s.id;
-            let can_leave = match self.open.iter().any(is_own) {
+            let is_own = |o: &Open| is_sysv(o) && o.own.segment == s.id;
+            // The number of its inode is its ID. Another file may have that number, too, but then the move itself is refused.
+            let is_converted =
+                s.uid == user && together.converted.iter().any(|i| i.ino == s.id.into());
+            let can_leave = match is_converted || self.open.iter().any(is_own) {
                 true => s.uid == user,
                 false => creator.filter(creates).is_none(),
             };

@@ -15,7 +15,6 @@ use crate::link;
 use crate::proto::file::{flag, socket_call, Op, SocketCall, SocketOp};
 use crate::proto::id::NodeId;
 use crate::proto::wire::Class;
-use crate::sys::prelude::*;
 use kernel::sync::atomic::Relaxed;
 use kernel::sync::Arc;
 use zerocopy::little_endian::{U32, U64};

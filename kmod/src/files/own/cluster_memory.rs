@@ -3,6 +3,7 @@
 //! Segments: files whose pages all nodes share. The target opens the same segment, also if it has no name any more, and its
 //! pages follow when they are used.
 
+use super::alias::provide_file;
 use super::{bytes_of, only, state_in, Creator, Ends, Kind};
 use crate::dsm::wire::{ID_BITS, MOUNT_POINT, ROOT};
 use crate::image::ClusterMemoryState;
@@ -10,7 +11,7 @@ use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::puppet::Puppet;
 use crate::sys::file::Held;
 use crate::sys::prelude::*;
-use crate::sys::{segment, task};
+use crate::sys::{alias, segment, task};
 use kernel::sync::Arc;
 
 pub(super) struct ClusterMemory;
@@ -22,40 +23,47 @@ pub(super) fn name_in(state: &[u8]) -> &[u8] {
         .unwrap_or_default()
 }
 
+/// Opens the segment with this state for the processes, as `name`.
+pub(super) fn open(by: &Creator<'_>, s: &ClusterMemoryState, name: &[u8]) -> Result<Held> {
+    if !(ROOT + 1..=ID_BITS).contains(&s.id) || name.len() > MAX_PATH_BYTES || name.contains(&0) {
+        return Err(EBADMSG);
+    }
+    let (mut path, mut groups) = (KVec::new(), KVec::new());
+    path.extend_from_slice(name, GFP_KERNEL)?;
+    groups.extend_from_slice(by.groups, GFP_KERNEL)?;
+    let (id, flags, creds) = (s.id, s.flags & flag::CARRIED & !flag::PATH, by.creds);
+    by.puppet.ask(move || {
+        let open = || segment::reopen(id, &path, MOUNT_POINT, flags);
+        match creds {
+            Some(c) => task::acting_as(&c, &groups, open)?,
+            None => open(),
+        }
+    })
+}
+
 impl Kind for ClusterMemory {
     fn state(&self, [end, _]: Ends<'_>, _puppet: &Arc<Puppet>) -> Result<KVec<u8>> {
         let file = end.ok_or(EINVAL)?;
         let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
         let (_, n) = file.look(None, &mut path)?;
         let path = path.get(..n).unwrap_or_default();
-        let mut state = bytes_of(&ClusterMemoryState {
-            id: file.inode().ino,
-            flags: file.flags() & flag::CARRIED,
-            reserved: 0,
-        })?;
         let path = path.strip_suffix(super::memory::DELETED).unwrap_or(path);
-        state.extend_from_slice(path, GFP_KERNEL)?;
+        let of_alias = alias::path(file.segment())?;
+        let mut state = bytes_of(&ClusterMemoryState {
+            id: file.segment(),
+            flags: file.flags() & flag::CARRIED,
+            has_alias: of_alias.is_some().into(),
+        })?;
+        state.extend_from_slice(of_alias.as_deref().unwrap_or(path), GFP_KERNEL)?;
         Ok(state)
     }
 
     fn create(&self, by: &Creator<'_>, _bytes: u64, state: &[u8]) -> Result<KVec<Held>> {
         let s: ClusterMemoryState = state_in(state)?;
-        let name = name_in(state);
-        if !(ROOT + 1..=ID_BITS).contains(&s.id) || name.len() > MAX_PATH_BYTES || name.contains(&0)
-        {
-            return Err(EBADMSG);
+        let file = open(by, &s, name_in(state))?;
+        if s.has_alias != 0 {
+            provide_file(by, &file, name_in(state))?;
         }
-        let (mut path, mut groups) = (KVec::new(), KVec::new());
-        path.extend_from_slice(name, GFP_KERNEL)?;
-        groups.extend_from_slice(by.groups, GFP_KERNEL)?;
-        let creds = by.creds;
-        only(by.puppet.ask(move || {
-            let flags = s.flags & flag::CARRIED & !flag::PATH;
-            let open = || segment::reopen(s.id, &path, MOUNT_POINT, flags);
-            match creds {
-                Some(c) => task::acting_as(&c, &groups, open)?,
-                None => open(),
-            }
-        })?)
+        only(file)
     }
 }

@@ -126,7 +126,12 @@ pub fn shared_name_in(state: &[u8]) -> Option<&[u8]> {
 }
 
 /// Creates a file that shm_open(3) finds. `path` has no `/` at its beginning.
-fn with_name(by: &Creator<'_>, path: &[u8], s: &MemoryState, bytes: u64) -> Result<Held> {
+pub(super) fn with_name(
+    by: &Creator<'_>,
+    path: &[u8],
+    s: &MemoryState,
+    bytes: u64,
+) -> Result<Held> {
     const FLAGS: u32 = flag::READ_WRITE | flag::NEW | flag::NOFOLLOW | flag::LARGE;
     const OF_GROUP: u32 = 0o070;
     let name = path.strip_prefix(b"dev/shm/").ok_or(EBADMSG)?;

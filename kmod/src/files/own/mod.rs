@@ -3,6 +3,8 @@
 //! Files that only the processes use that move together. The target of the migration creates them anew, once for all of
 //! them. Each kind has a file here.
 
+mod alias;
+mod attachment;
 mod cluster_memory;
 mod epoll;
 mod event;
@@ -22,6 +24,8 @@ mod socket;
 mod terminal;
 mod timer;
 
+pub use alias::aliasing;
+pub use attachment::Attaching;
 pub use epoll::{entries_of, Descriptors};
 pub use inotify::{has_same_events, watch_again, watched_by, watcher_state};
 pub use memory::{next_data, shared_name_in};
@@ -117,6 +121,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
         OwnKind::Path => &path::Path,
         OwnKind::Again => &memory::Again,
         OwnKind::ClusterMemory => &cluster_memory::ClusterMemory,
+        OwnKind::Attachment => &attachment::Attachment,
         OwnKind::Proc => &proc::Proc,
         OwnKind::Segment => &segment::Segment,
     }

@@ -18,6 +18,8 @@ const MAX_BYTES: usize = 8 << 20;
 const READ: u32 = 0;
 const READ_WRITE: u32 = 2;
 const SET: u64 = 1;
+/// `SHM_RDONLY`.
+const ONLY_READ: u64 = 0o10_000;
 /// Size of struct shmid64_ds, of which only the first fields are set.
 const DESCRIPTION_BYTES: usize = 112;
 
@@ -35,6 +37,19 @@ pub fn for_each_segment(mut f: impl FnMut(&SegmentState)) -> Result {
     Ok(())
 }
 
+/// Has the puppet attach a segment for a moment, and returns the file of that attachment.
+pub(super) fn attach(puppet: &Arc<Puppet>, id: u32, only_reads: bool) -> Result<Held> {
+    let flags = if only_reads { ONLY_READ } else { 0 };
+    let at = puppet.call(Syscall::new(nr::SHMAT, &[id.into(), 0, flags]))?;
+    let file = puppet.ask(move || {
+        let me = task::TaskRef::find(task::tid()).ok_or(ESRCH)?;
+        let memory = mm::Memory::of(&me).ok_or(ESRCH)?;
+        memory.file_at(at).ok_or(EINVAL)
+    });
+    puppet.call(Syscall::new(nr::SHMDT, &[at]))?;
+    file
+}
+
 /// Has the puppet describe a new segment, and returns its file.
 fn describe(puppet: &Arc<Puppet>, s: &SegmentState) -> Result<Held> {
     let mut description = KVec::of_zeros(DESCRIPTION_BYTES)?;
@@ -43,18 +58,12 @@ fn describe(puppet: &Arc<Puppet>, s: &SegmentState) -> Result<Held> {
         field.copy_from_slice(&n.to_le_bytes());
     }
     // Its mode may forbid what is needed here, so it comes last.
-    let at = puppet.call(Syscall::new(nr::SHMAT, &[s.id.into(), 0, 0]))?;
-    let file = puppet.ask(move || {
-        let me = task::TaskRef::find(task::tid()).ok_or(ESRCH)?;
-        let memory = mm::Memory::of(&me).ok_or(ESRCH)?;
-        memory.file_at(at).ok_or(EINVAL)
-    });
-    puppet.call(Syscall::new(nr::SHMDT, &[at]))?;
+    let file = attach(puppet, s.id, false)?;
     let scratch = puppet.scratch();
     // It is gone already where kernel.shm_rmid_forced is set.
     puppet
         .call(Syscall::new(nr::SHMCTL, &[s.id.into(), SET, scratch]).with(scratch, description))?;
-    file
+    Ok(file)
 }
 
 /// Calls `f` with the memory of a segment as an ordinary file, which counts as a user of it until it is closed.

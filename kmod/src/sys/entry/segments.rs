@@ -4,7 +4,7 @@
 //! references in these signatures stand for.
 
 use super::errno;
-use crate::dsm::wire::{Attributes, Change, Listed, Name};
+use crate::dsm::wire::{Attributes, Change, Listed, Name, Op};
 use crate::sys::handlers::handlers;
 use crate::sys::prelude::*;
 use crate::sys::segment::{Mounted, Need, OpenSegment, SegmentHandlers};
@@ -72,6 +72,11 @@ extern "C" fn ssi_rs_segment_copies(id: u64, copies: &mut u16) -> c_int {
     errno((segments().copies)(id).map(|found| *copies = found))
 }
 
+#[no_mangle]
+extern "C" fn ssi_rs_segment_next_unnamed(after: u64, found: &mut Attributes) -> c_int {
+    errno((segments().next_unnamed)(after).map(|attributes| *found = attributes))
+}
+
 /// Without room, only says how much is needed.
 ///
 /// # Safety
@@ -88,6 +93,13 @@ unsafe extern "C" fn ssi_rs_segment_figures(id: u64, to: *mut u8, bytes: &mut us
         }
         Ok(())
     }))
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_segment_ask_all(id: u64, op: u32, sum: &mut u64) -> c_int {
+    let op = Op::from_u32(op).ok_or(EINVAL);
+    let asked = op.and_then(|op| (segments().ask_all)(id, op));
+    errno(asked.map(|answer| *sum = answer))
 }
 
 #[no_mangle]
