@@ -23,6 +23,8 @@ pub(super) use saving::{begin_save, save_all, sync};
 const STOPPED_NS: u64 = 600_000 * MS;
 /// How long a program waits for a page before it has the segment repaired, ms.
 const UNANSWERED_MS: u32 = 60_000;
+/// How long a page fault waits before it releases the lock of its mapping, ms.
+const BRIEF_MS: u32 = 20;
 /// How long other nodes wait for a page that a device may write to.
 const PINNED_NS: u64 = 5_000 * MS;
 /// The shortest and the longest pause before the turns are looked at again, ns.
@@ -379,19 +381,28 @@ pub(super) fn fetch_all(
 /// Waits until it is worth calling [`try_page`] again.
 ///
 /// # Errors
-/// `EINTR`.
+/// `EINTR`; `ETIMEDOUT` when a brief wait is over.
 pub(super) fn wait(segment: &Segment, index: u64, need: Need) -> Result {
-    let until = if need.is_interruptible() {
+    let until = if need.is_brief() {
+        Until::KillHoldingLock
+    } else if need.is_interruptible() {
         Until::Signal
     } else {
         Until::Kill
     };
+    let end_ns = need.is_brief().then(|| now_ns() + u64::from(BRIEF_MS) * MS);
     loop {
         let seen = segment.changed.rings();
         if obtain(segment, &mut segment.state.lock(), index, need) != Err(EAGAIN) {
             return Ok(());
         }
-        match segment.changed.wait(seen, until, UNANSWERED_MS) {
+        let left_ms = end_ns.map(|end_ns| (end_ns.saturating_sub(now_ns()) / MS) as u32);
+        match segment
+            .changed
+            .wait(seen, until, left_ms.unwrap_or(UNANSWERED_MS))
+        {
+            _ if left_ms == Some(0) => return Err(ETIMEDOUT),
+            Woken::Timeout if left_ms.is_some() => {}
             Woken::Ready => {}
             Woken::Signal => return Err(EINTR),
             Woken::Timeout => segment.doubt(&mut segment.state.lock()),

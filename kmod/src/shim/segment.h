@@ -65,6 +65,7 @@ enum {
 	SSI_NEED_BEYOND_END = 1 << 1,
 	SSI_NEED_INTERRUPTIBLE = 1 << 2,
 	SSI_NEED_AHEAD = 1 << 3,
+	SSI_NEED_BRIEFLY = 1 << 4,
 };
 
 /* Implemented in sys/entry/segments.rs. All return 0 or an errno. `use` stands for an open file. */

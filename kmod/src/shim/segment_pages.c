@@ -187,6 +187,17 @@ static struct file *file_of(const struct vm_area_struct *vma)
 	return ssi_is_cluster_memory(file_inode(vma->vm_file)) ? vma->vm_file : vma->vm_private_data;
 }
 
+/*
+ * Waits under the lock of the mapping, but only for as long as a fault may wait for a disk. Most answers come in that time, and
+ * the fault need not be repeated. Returns whether it is worth trying again.
+ */
+static bool wait_briefly(struct vm_fault *vmf, u32 need)
+{
+	/* mlock(2) and others keep the lock of the memory from page to page, until a fault releases it. */
+	return !mmap_lock_is_contended(vmf->vma->vm_mm) &&
+	       !ssi_rs_segment_wait(file_of(vmf->vma)->private_data, vmf->pgoff, need | SSI_NEED_BRIEFLY);
+}
+
 /* Waits without the lock of the memory, so that the other threads go on. The fault is repeated afterwards. */
 static vm_fault_t wait_unlocked(struct vm_fault *vmf, u32 need)
 {
@@ -220,6 +231,8 @@ vm_fault_t ssi_segment_fault(struct vm_fault *vmf)
 		folio = try_page(file_inode(f), f->private_data, vmf->pgoff, need);
 	else
 		folio = ssi_segment_lock_page(file_inode(f), f->private_data, vmf->pgoff, need);
+	if (folio == ERR_PTR(-EAGAIN) && !(vmf->flags & FAULT_FLAG_RETRY_NOWAIT) && wait_briefly(vmf, need))
+		folio = try_page(file_inode(f), f->private_data, vmf->pgoff, need);
 	if (folio == ERR_PTR(-EAGAIN))
 		return wait_unlocked(vmf, need);
 	if (IS_ERR(folio))
@@ -231,18 +244,34 @@ vm_fault_t ssi_segment_fault(struct vm_fault *vmf)
 	return VM_FAULT_LOCKED;
 }
 
-/* This cannot release the lock of the memory. So it does not wait, but unmaps the page: the next fault waits then. */
+/* Locks a page, and returns 0 if programs may write to it. */
+static int lock_for_writing(struct file *f, struct folio *folio)
+{
+	folio_lock(folio);
+	if (!folio->mapping)
+		return -ESTALE;
+	return folio_test_checked(folio) ? 0 : ssi_rs_segment_try(f->private_data, folio->index, SSI_NEED_WRITE);
+}
+
+/*
+ * The kernel hides the flags of the fault from this, so it cannot release the lock of the memory. Instead of waiting long, it
+ * unmaps the page: the next fault waits then.
+ */
 vm_fault_t ssi_segment_page_mkwrite(struct vm_fault *vmf)
 {
 	struct folio *folio = page_folio(vmf->page);
 	struct file *f = file_of(vmf->vma);
+	int r = lock_for_writing(f, folio);
 
-	folio_lock(folio);
-	if (folio->mapping) {
-		if (folio_test_checked(folio) || !ssi_rs_segment_try(f->private_data, folio->index, SSI_NEED_WRITE))
-			return VM_FAULT_LOCKED;
-		unmap_mapping_pages(f->f_mapping, folio->index, 1, false);
+	if (r == -EAGAIN) {
+		folio_unlock(folio);
+		wait_briefly(vmf, SSI_NEED_WRITE);
+		r = lock_for_writing(f, folio);
 	}
+	if (!r)
+		return VM_FAULT_LOCKED;
+	if (folio->mapping)
+		unmap_mapping_pages(f->f_mapping, folio->index, 1, false);
 	folio_unlock(folio);
 	return VM_FAULT_NOPAGE;
 }

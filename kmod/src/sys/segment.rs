@@ -74,6 +74,11 @@ impl Need {
     pub fn reads_ahead(self) -> bool {
         self.0 & 8 != 0
     }
+
+    /// Whether the caller holds a lock that other threads may want, and so waits only for a moment.
+    pub fn is_brief(self) -> bool {
+        self.0 & 16 != 0
+    }
 }
 
 /// An open segment.

@@ -13,6 +13,8 @@ pub enum Until {
     Signal,
     /// A fatal signal. The sleeping task may be frozen.
     Kill,
+    /// A fatal signal. The sleeping task is not frozen, because it holds a lock. Only for short waits.
+    KillHoldingLock,
 }
 
 /// How a wait ended.
@@ -110,6 +112,7 @@ impl WaitQueue {
     ) -> Woken {
         let state = match until {
             Until::Signal => bindings::TASK_INTERRUPTIBLE | bindings::TASK_FREEZABLE,
+            Until::KillHoldingLock => bindings::TASK_WAKEKILL | bindings::TASK_UNINTERRUPTIBLE,
             Until::Kill => {
                 bindings::TASK_WAKEKILL | bindings::TASK_UNINTERRUPTIBLE | bindings::TASK_FREEZABLE
             }
@@ -126,7 +129,7 @@ impl WaitQueue {
             }
             let pending = match until {
                 Until::Signal => signal_pending(),
-                Until::Kill => fatal_signal_pending(),
+                Until::Kill | Until::KillHoldingLock => fatal_signal_pending(),
             };
             if pending {
                 break Woken::Signal;
