@@ -35,13 +35,13 @@ impl Stream {
         self.length != 0 && page.wrapping_sub(self.last) <= most
     }
 
-    /// Many pages are asked for at once, when a quarter of those before are used up.
+    /// Many pages are asked for at once, when half of those before are used up.
     fn due(&self, access: Access) -> Option<Range<u64>> {
         let ahead = self.length.saturating_mul(2).min(MAX_AHEAD);
         let next = self.last.saturating_add(1);
         let first = next.max(self.asked[usize::from(access == Access::Modified)]);
         let end = next.saturating_add(ahead);
-        (self.length >= SEQUENCE && end.saturating_sub(first) >= ahead / 4).then_some(first..end)
+        (self.length >= SEQUENCE && end.saturating_sub(first) >= ahead / 2).then_some(first..end)
     }
 }
 

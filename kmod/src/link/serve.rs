@@ -212,6 +212,15 @@ impl Received {
     }
 }
 
+/// How many bytes of a frame count towards the next acknowledgement. Nobody waits for that of a segment's pages, so it can
+/// travel with the request for the next ones.
+fn weight(kind: Kind, bytes: usize) -> usize {
+    match kind {
+        Kind::SegmentPages => bytes / 8,
+        _ => bytes,
+    }
+}
+
 fn dispatch(
     peer: &Peer,
     chan: &Channel,
@@ -228,7 +237,7 @@ fn dispatch(
             return Err(ECONNABORTED);
         }
         st.session.acked(ack)?;
-        let taken = st.session.take(seq, payload.bytes().len())?;
+        let taken = st.session.take(seq, weight(kind, payload.bytes().len()))?;
         chan.show_room(&st);
         if chan.class == Class::Bulk && payload.bytes().len() < ACK_BYTES / 2 {
             // A source that pushes only a few pages waits for their acknowledgement, and no other frame in this direction
