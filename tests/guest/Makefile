@@ -17,6 +17,7 @@ $(OUT)/static/%: %.c guest.h Makefile | $(OUT)/static
 	$(CC) $(CFLAGS) -static -o $@ $<
 
 $(OUT)/dynamic/named $(OUT)/static/named: named.h
+$(foreach linked,dynamic static,$(OUT)/$(linked)/net $(OUT)/$(linked)/turns): tls.h
 
 # There is no 32-bit library, and it needs none.
 $(OUT)/static/compat: m32/compat.c Makefile | $(OUT)/static

@@ -12,10 +12,10 @@
 
 #include "guest.h"
 #include <arpa/inet.h>
-#include <linux/tls.h>
 #include <netinet/tcp.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
+#include "tls.h"
 
 #define CHUNK (256 * 1024)
 
@@ -37,19 +37,9 @@ static int64_t now_ns(void)
 
 static void prepare(int fd, bool tls)
 {
-	struct tls12_crypto_info_aes_gcm_128 key = {
-		.info = { .version = TLS_1_3_VERSION, .cipher_type = TLS_CIPHER_AES_GCM_128 },
-		.key = "measured sixteen",
-		.salt = "salt",
-		.iv = "eight iv",
-	};
-
 	must(setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){ 1 }, sizeof(int)) == 0);
-	if (!tls)
-		return;
-	must(setsockopt(fd, IPPROTO_TCP, TCP_ULP, "tls", 4) == 0);
-	must(setsockopt(fd, SOL_TLS, TLS_TX, &key, sizeof(key)) == 0);
-	must(setsockopt(fd, SOL_TLS, TLS_RX, &key, sizeof(key)) == 0);
+	if (tls)
+		give_tls(fd);
 }
 
 static bool get(int fd, void *to, size_t size)

@@ -5,6 +5,7 @@
 // turns transfer FILE [ADDRESS]   both store to one page in turns; prints the nanoseconds of a store, and of 64 bytes
 //                                 over TCP answered by 4096
 // turns upgrade FILE [ADDRESS]    the same, but the other one only reads, and answers with 64 bytes
+// turns upgrade-tls FILE [ADDRESS]  the same, but the 64 bytes are encrypted like the messages about the page
 // turns fight FILE [ADDRESS]      both add to one word for 10 s; prints the sum, both shares, and the longest and the median wait
 // turns read FILE [ADDRESS]       one writes all pages, the other reads them; prints KiB per second
 // turns alone FILE                writes all pages, and then reads and writes them at random; prints nanoseconds
@@ -14,6 +15,7 @@
 #include <netinet/tcp.h>
 #include <stdatomic.h>
 #include <sys/mman.h>
+#include "tls.h"
 
 #define BYTES (64 << 20)
 #define WORDS_OF_PAGE 512
@@ -102,6 +104,12 @@ static void upgrade(void)
 	in_turns(false);
 }
 
+static void upgrade_tls(void)
+{
+	give_tls(peer);
+	in_turns(false);
+}
+
 /* A wait is the time in which the other one has counted. */
 static void fight(void)
 {
@@ -182,7 +190,8 @@ static void connect_to(const char *host)
 int main(int argc, char **argv)
 {
 	static const struct kind together[] = {
-		{ "transfer", transfer }, { "upgrade", upgrade }, { "fight", fight }, { "read", read_all }, {},
+		{ "transfer", transfer }, { "upgrade", upgrade }, { "upgrade-tls", upgrade_tls },
+		{ "fight", fight }, { "read", read_all }, {},
 	};
 	int fd;
 

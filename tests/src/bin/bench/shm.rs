@@ -20,6 +20,7 @@ type Row<'a> = (&'a str, Aim, &'a dyn Fn(&Round) -> (f64, f64));
 struct Round {
     transfer: Vec<f64>,
     upgrade: Vec<f64>,
+    upgrade_tls: Vec<f64>,
     fight: Vec<f64>,
     read: Vec<f64>,
     stream: f64,
@@ -102,6 +103,7 @@ impl Bench {
             Ok(Round {
                 transfer: self.turns_of_two("transfer")?,
                 upgrade: self.turns_of_two("upgrade")?,
+                upgrade_tls: self.turns_of_two("upgrade-tls")?,
                 fight: self.turns_of_two("fight")?,
                 alone,
                 tmpfs,
@@ -110,7 +112,7 @@ impl Bench {
             })
         };
         let rounds: Vec<Round> = (0..self.rounds).map(round).collect::<Result<_>>()?;
-        let rows: [Row; 7] = [
+        let rows: [Row; 8] = [
             (
                 "store to a page of the other node / P",
                 Aim::AtMost(1.8),
@@ -120,6 +122,11 @@ impl Bench {
                 "store to a page that the other reads / P0",
                 Aim::AtMost(1.5),
                 &|r| (r.upgrade[0], r.upgrade[1]),
+            ),
+            (
+                "store to a page that the other reads / P0 over kTLS",
+                Aim::AtMost(1.5),
+                &|r| (r.upgrade_tls[0], r.upgrade_tls[1]),
             ),
             (
                 "64 MiB of the other node read / B",
