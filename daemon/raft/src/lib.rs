@@ -9,6 +9,7 @@
 #![deny(unsafe_code)]
 
 pub mod boot_clock;
+mod claim;
 pub mod disk;
 mod followers;
 pub mod format1;
@@ -36,9 +37,6 @@ pub mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::fs::{DirBuilder, File, TryLockError};
-use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -54,6 +52,7 @@ use tokio::time::Instant;
 use unum_api::failure::Failure;
 use unum_state::{Command, Outcome, State};
 
+pub use self::claim::{Claim, claim};
 use self::followers::Followers;
 use self::log::{Failed, Log};
 use self::runtime::Runtime;
@@ -104,8 +103,6 @@ const HANDED_OVER_IN: Duration = Duration::from_secs(1);
 /// Maximum number of changes and reads that this node requests from other nodes at the same time. It is half of what a
 /// node serves at the same time.
 const MAX_ASKED: usize = 32;
-/// Name of the file that is locked while the directory is in use.
-const LOCK: &str = "lock";
 
 fn raft_id(node: NodeId) -> u64 {
     node.get().into()
@@ -301,7 +298,7 @@ struct Inner {
     /// Limits concurrent requests to other nodes, so that they do not use up all that a node serves.
     asking: Semaphore,
     /// Locked while this node uses the directory.
-    lock: Mutex<Option<File>>,
+    lock: Mutex<Option<Claim>>,
 }
 
 /// This node's replica of the state, and its part in Raft.
@@ -311,26 +308,6 @@ pub struct Consensus(Arc<Inner>);
 impl fmt::Debug for Consensus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Consensus({})", self.0.own)
-    }
-}
-
-/// Creates the directory of a node's files if it is missing, and locks it for this process until the file is closed.
-///
-/// # Errors
-/// When another process uses it.
-pub fn claim(dir: &Path) -> Result<File, Error> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir)
-        .map_err(|e| Error::Disk(disk::failed("make", dir)(e)))?;
-    let path = dir.join(LOCK);
-    let io = |e: io::Error| Error::Disk(disk::failed("lock", &path)(e));
-    let file = File::create(&path).map_err(io)?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(Error::InUse(dir.to_owned())),
-        Err(TryLockError::Error(e)) => Err(io(e)),
     }
 }
 
@@ -345,7 +322,7 @@ pub fn begin(dir: &Path, own: NodeId) -> Result<(), Error> {
 }
 
 /// Locks the directory and loads its files.
-fn load(dir: &Path, own: NodeId) -> Result<(File, Log, Failed, Machine), Error> {
+fn load(dir: &Path, own: NodeId) -> Result<(Claim, Log, Failed, Machine), Error> {
     let lock = claim(dir)?;
     let machine = Machine::open(dir).map_err(Error::Disk)?;
     let (log, failed) = Log::open(dir, own).map_err(Error::Disk)?;

@@ -8,7 +8,6 @@
 //! other.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -20,7 +19,7 @@ use tokio::time::Instant;
 use unum_state::{Command, Outcome, State};
 
 use super::log::{LogFile, Record};
-use super::{Change, Consensus, Entry, Error, LogId, Vote, claim, gap, log, raft_id};
+use super::{Change, Claim, Consensus, Entry, Error, LogId, Vote, claim, gap, log, raft_id};
 use crate::messages::{Answer, Extent, Request};
 use crate::state_machine::Machine;
 
@@ -63,7 +62,7 @@ impl Consensus {
 #[derive(Debug)]
 pub struct OfflineNode {
     own: NodeId,
-    _lock: File,
+    _lock: Claim,
     log: LogFile,
     /// The state after all entries, including those that may not be committed.
     pub state: State,
