@@ -40,7 +40,7 @@ pub struct Versions {
 /// The versions that this module speaks.
 pub const SPOKEN: Versions = Versions {
     oldest: 5,
-    newest: 6,
+    newest: 7,
 };
 
 /// The first version that has each feature. Without it, a module does not know the frames or records of that feature, so it
