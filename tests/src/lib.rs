@@ -40,6 +40,7 @@ pub mod mixed;
 pub mod module;
 pub mod moves;
 pub mod next;
+pub mod nfs;
 pub mod others;
 mod packages;
 pub mod place;

@@ -41,7 +41,7 @@ fn usual(leg: Leg) -> (f64, f64) {
     match leg {
         Leg::Plain | Leg::Main | Leg::Lazy | Leg::Small | Leg::Update | Leg::Broken => (20.0, 14.0),
         Leg::Checkers | Leg::Apart => (90.0, 30.0),
-        Leg::Shm => (25.0, 30.0),
+        Leg::Nfs | Leg::Shm => (25.0, 30.0),
         Leg::Mixed => (40.0, 14.0),
         Leg::Apps => (30.0, 90.0),
         Leg::Systemd => (95.0, 35.0),

@@ -18,6 +18,8 @@ pub enum Leg {
     Plain,
     /// Three nodes, started in the fastest way.
     Main,
+    /// Like `Main`; n1 and n2 have `/nfs` from n3.
+    Nfs,
     /// Three nodes that transfer pages only on request, one at a time.
     Lazy,
     /// Like `Lazy`, with little memory.
@@ -53,6 +55,7 @@ impl Leg {
         match self {
             Leg::Plain => "plain",
             Leg::Main => "main",
+            Leg::Nfs => "nfs",
             Leg::Lazy => "lazy",
             Leg::Small => "small",
             Leg::Shm => "shm",
@@ -72,7 +75,7 @@ impl Leg {
     pub(crate) fn shape(self) -> Shape {
         let (nodes, options): (u16, &[&'static str]) = match self {
             Leg::Plain => (1, &["--no-ssi"]),
-            Leg::Main | Leg::Lazy | Leg::Shm => (3, &["--template"]),
+            Leg::Main | Leg::Nfs | Leg::Lazy | Leg::Shm => (3, &["--template"]),
             Leg::Small => (3, &["--template", "--mem", "320"]),
             // Slabs with checks need several times their normal size.
             Leg::Checkers => (3, &["--checkers", "--overlay", "--mem", "1024"]),
@@ -102,6 +105,7 @@ impl Leg {
     /// Prepares a cluster for the first test of this leg.
     pub(crate) fn prepare(self, cluster: &Cluster) -> Result<()> {
         match self {
+            Leg::Nfs => crate::nfs::prepare(cluster),
             Leg::Lazy | Leg::Small => cluster.make_lazy(),
             Leg::Shm => cluster
                 .on_all(&cluster.nodes(), |node| set_common_shm(cluster, node, true))

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Files on NFS 4.2, with the caches and delegations that it has by default.
+
+use anyhow::Result;
+
+use crate::cluster::{Cluster, N1, N2, N3};
+
+/// The directory of the ordinary user.
+pub const HOME: &str = "/nfs/user";
+
+/// Starts the kernel's server. In place of mountd, this fills its caches with exports that are
+/// `rw,sync,root_squash,no_subtree_check`. `small` has 1 MiB, and clients mount `project` at its first use.
+const SERVE: &str = r#"set -e
+modprobe nfsd
+mount -t nfsd nfsd /proc/fs/nfsd
+mkdir -p /srv/user /srv/small /srv/project
+chown user: /srv/user
+mount -t tmpfs -o size=1m,mode=1777 small /srv/small
+mount -t tmpfs -o mode=1777 project /srv/project
+cd /proc/fs/nfsd
+echo -3 >versions
+echo tcp 2049 >portlist
+echo 4 >threads
+echo Y >v4_end_grace || true
+cd /proc/net/rpc
+until=$((EPOCHSECONDS + 7 * 86400)) id=0
+for node in 1 2; do echo "nfsd 10.77.0.$node $until nodes" >auth.unix.ip/channel; done
+for top in /srv /srv/small /srv/project; do
+    echo "nodes $top $until $((0x2404)) 65534 65534 $id" >nfsd.export/channel
+    echo "nodes 1 \\x0${id}000000 $until $top" >nfsd.fh/channel
+    id=$((id + 1))
+done"#;
+
+/// Makes n3 a file server, from which n1 and n2 mount `/nfs` and `/small`. They do so in different orders: as on real
+/// machines, a file system does not have the same device number on both.
+pub fn prepare(cluster: &Cluster) -> Result<()> {
+    cluster.sh(N3, SERVE)?;
+    let mount = |node| {
+        let mut mounts = ["/ /nfs", "/small /small"];
+        if node == N2 {
+            mounts.reverse();
+        }
+        let mount = "mount -t nfs4 -o vers=4.2,addr=10.77.0.3,clientaddr=0.0.0.0 10.77.0.3:";
+        let [first, second] = mounts;
+        let script =
+            format!("modprobe nfsv4 && mkdir /nfs /small && {mount}{first} && {mount}{second}");
+        cluster.sh(node, &script)
+    };
+    cluster.on_all(&[N1, N2], mount).map(drop)
+}
