@@ -99,27 +99,29 @@ int ssi_page_read(struct mm_struct *mm, u64 addr, void *to, int file_is_known, i
 		mmap_read_lock(mm);
 	else if (!mmap_read_trylock(mm))
 		return -EAGAIN;
-	vma = find_vma(mm, addr);
-	if (!vma || vma->vm_start > addr) {
-		mmap_read_unlock(mm);
-		return 0;
-	}
+	vma = vma_lookup(mm, addr);
+	r = 0;
+	if (!vma)
+		goto unlock;
+	/* The file is not read only to learn that: it may be large, or unreadable. */
+	r = 2;
+	if (vma->vm_file && file_is_known && is_hole(mm, addr))
+		goto unlock;
 	if (!vma->vm_file)
 		flags |= FOLL_DUMP;
 	n = get_user_pages_remote(mm, addr, 1, flags, &page, &locked);
-	if (n == -EFAULT && (flags & FOLL_DUMP)) {
+	if (n == -EFAULT && (flags & FOLL_DUMP) && locked) {
 		/* A hole, zeros that were only read, a huge page that is being moved, or an error. */
-		if (!locked)
-			return -EAGAIN;
-		if (is_hole(mm, addr)) {
-			r = 0;
+		r = 0;
+		if (is_hole(mm, addr))
 			goto unlock;
-		}
 		n = get_user_pages_remote(mm, addr, 1, flags & ~FOLL_DUMP, &page, &locked);
-		if (n == -EFAULT) {
-			r = locked && !nowait ? why_not(vma, addr) : -EAGAIN;
-			goto unlock;
-		}
+	}
+	if (n == -EFAULT && !locked) {
+		/* The kernel drops the lock for each read from storage, also for one that fails again and again. */
+		mmap_read_lock(mm);
+		locked = 1;
+		vma = vma_lookup(mm, addr);
 	}
 	if (n == 1) {
 		if (locked && vma->vm_file && !PageAnon(page) && file_is_known) {
@@ -129,13 +131,11 @@ int ssi_page_read(struct mm_struct *mm, u64 addr, void *to, int file_is_known, i
 			r = 1;
 		}
 		put_page(page);
-	} else if (n != -EFAULT) {
+	} else if (n != -EFAULT || !vma) {
 		r = n < 0 ? n : -EAGAIN;
-	} else if (!locked) {
-		r = -EAGAIN;
-	} else if (file_is_known && is_hole(mm, addr)) {
+	} else if (vma->vm_file && file_is_known && is_hole(mm, addr)) {
 		r = 2;
-	} else if (is_behind_end(vma, addr)) {
+	} else if (vma->vm_file && is_behind_end(vma, addr)) {
 		r = 0;
 	} else {
 		r = nowait ? -EAGAIN : why_not(vma, addr);
