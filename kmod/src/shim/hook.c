@@ -142,6 +142,15 @@ static vm_fault_t hook_fault(struct vm_fault *vmf)
 			return ssi_fault_with(vmf, page);
 	}
 	found = ssi_rs_backing_lookup(h->backing, addr, writes, &page);
+	/*
+	 * Futex calls and debuggers do not repeat a fault, so they wait with the lock held. Pages arrive without that lock.
+	 * The module's own threads must not wait for each other.
+	 */
+	while (found == FOUND_ABSENT && !(vmf->flags & FAULT_FLAG_ALLOW_RETRY) && !(current->flags & PF_KTHREAD) &&
+	       !fatal_signal_pending(current)) {
+		ssi_rs_backing_fetch(h->backing, addr, vmf->vma->vm_end, writes, false);
+		found = ssi_rs_backing_lookup(h->backing, addr, writes, &page);
+	}
 	/* The page is that of the file, if there is one. */
 	if (found == FOUND_REST)
 		found = h->file_ops ? FOUND_FILE : FOUND_ZERO;
