@@ -44,6 +44,7 @@ fn memory_frame(peer: NodeId, class: Class, kind: Kind, payload: &[u8]) {
         | Kind::ContentsAsk
         | Kind::Contents
         | Kind::PagesTaken
+        | Kind::PagesPause
         | Kind::Ended
         | Kind::Signal
         | Kind::Stopped
@@ -78,6 +79,7 @@ fn control_frame(peer: NodeId, kind: Kind, payload: &mut KVVec<u8>) {
         | Kind::ContentsAsk
         | Kind::Contents
         | Kind::PagesTaken => migration::frame(peer, kind, payload),
+        Kind::PagesPause => source::frame(peer, kind, payload),
         Kind::FileOp | Kind::FileReply | Kind::FileCancel => {
             files::frame(peer, kind, core::mem::take(payload));
             Ok(())

@@ -36,6 +36,7 @@ pub mod lines;
 pub mod load;
 pub mod long;
 mod members;
+mod missing;
 pub mod mixed;
 pub mod module;
 pub mod moves;
@@ -194,6 +195,7 @@ pub fn all() -> Vec<Test> {
         .chain(others())
         .chain(again(Leg::Lazy, &LAZY))
         .chain(following::lazy())
+        .chain(missing::tests())
         .chain(segments::tests())
         .chain(conversion::tests())
         .chain(aliases::tests())
@@ -234,7 +236,10 @@ mod tests {
         assert_eq!(count(Leg::Checkers), CHECKED.len());
         assert_eq!(count(Leg::Apart), APART.len());
         assert_eq!(count(Leg::Mixed), MIXED.len() + mixed::tests().len());
-        assert_eq!(count(Leg::Lazy), LAZY.len() + following::lazy().len());
+        assert_eq!(
+            count(Leg::Lazy),
+            LAZY.len() + following::lazy().len() + missing::tests().len()
+        );
     }
 
     /// `make test` runs the tests of two lists. For all others, a table in README.md says when to run them.

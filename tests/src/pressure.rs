@@ -158,7 +158,8 @@ fn end_of_memory(cluster: &Cluster) -> Result<()> {
     crate::failures::still_works(cluster)
 }
 
-fn limit(cluster: &Cluster, pid: u32, memory: &str, swap: &str) -> Result<()> {
+/// Puts a process on n2 into a cgroup with these limits.
+pub(crate) fn limit(cluster: &Cluster, pid: u32, memory: &str, swap: &str) -> Result<()> {
     let script = format!(
         "cd /sys/fs/cgroup && echo +memory > cgroup.subtree_control && mkdir -p guest && cd guest &&
         echo {memory} > memory.max && echo {swap} > memory.swap.max && echo {pid} > cgroup.procs"

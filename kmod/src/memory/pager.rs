@@ -26,6 +26,7 @@ mod requests;
 pub use self::place::Place;
 
 use crate::base::stat::{self, Counter};
+use crate::proto::backlog::Backlog;
 use crate::proto::completion::Completion;
 use crate::proto::id::NodeId;
 use crate::proto::pages::{PageKind, PageRun, PageRuns};
@@ -63,6 +64,7 @@ struct Inner {
     slots: RBTree<u64, Slot>,
     /// Addresses of pages that must be installed in the process's memory.
     install: KVVec<u64>,
+    backlog: Backlog,
     /// Number of slots with data.
     data: usize,
     /// Received pages were lost because there was no memory for them: the source must send all pages again.
@@ -178,6 +180,7 @@ impl Pager {
                 inner <- new_spinlock!(Inner {
                     slots: RBTree::new(),
                     install: KVVec::new(),
+                    backlog: Backlog::default(),
                     data: 0,
                     short: false,
                     spare: KVVec::new(),
@@ -269,6 +272,7 @@ impl Pager {
         // Needed after an error too, because pages may have arrived before the lost one.
         self.wait.wake();
         if r.is_err() || kept > 1 || self.inner.lock().install.len() >= INSTALLED {
+            self.pace_source();
             self.start_installer();
         }
         r

@@ -15,6 +15,7 @@ use crate::link::{self, Payload, Urgency};
 use crate::memory::lull::Patience;
 use crate::memory::origin::Origin;
 use crate::memory::sink::Sink;
+use crate::proto::backlog::Backlog;
 use crate::proto::demand::Demand;
 use crate::proto::id::{NodeId, MAX_NODE};
 use crate::proto::pages::{PageKind, PageRequest, Pages, MAX_ASKED, MAX_PAGES};
@@ -117,6 +118,7 @@ struct SourceState {
     /// How often the sending of all pages was started. After the first time, pages that were sent before may be lost.
     round: u32,
     demand: Demand,
+    backlog: Backlog,
     fetched_bytes: u64,
     pushed_bytes: u64,
 }
@@ -168,6 +170,7 @@ impl Source {
                     ends: 0,
                     round: 0,
                     demand: Demand::default(),
+                    backlog: Backlog::default(),
                     fetched_bytes: 0,
                     pushed_bytes: 0,
                 }),
@@ -250,7 +253,7 @@ impl Source {
                 None => Content::Zero,
                 Some(r) => loop {
                     match self.memory.read(a, v, r.file_known, nowait) {
-                        Err(e) if e == EAGAIN && !nowait => task::sleep_ms(1),
+                        Err(e) if e == EAGAIN && !nowait && !self.over() => task::sleep_ms(1),
                         r => break r?,
                     }
                 },
@@ -366,6 +369,12 @@ impl Source {
         self.state.lock().demand.is_occasional(task::now_ns())
     }
 
+    /// Whether the next pages would only be in the way at the target.
+    fn must_pause(&self) -> bool {
+        let is_full = self.state.lock().backlog.is_full();
+        !self.over() && (is_full || self.requests_occasionally() && self.sink.is_busy())
+    }
+
     /// Answers a request for one page, or fails with `EAGAIN` if that would have to wait.
     fn answer_now(&self, addr: u64) -> Result {
         let frame = self.frame(pages_from(addr), 1, true, true)?.ok_or(EIO)?;
@@ -378,7 +387,7 @@ impl Source {
             let a = addr + (k * PAGE) as u64;
             let frame = loop {
                 match self.frame(pages_from(a), count - k, true, false) {
-                    Err(e) if e == ENOMEM => task::sleep_ms(20),
+                    Err(e) if e == ENOMEM && !self.over() => task::sleep_ms(20),
                     r => break r?,
                 }
             };
@@ -391,6 +400,11 @@ impl Source {
             self.send_asked(a, count - k, frame, urgency)?;
         }
         Ok(())
+    }
+
+    /// Pushes at full speed from now on, because somebody waits for the last page.
+    pub fn hurry(&self) {
+        self.state.lock().demand.hurry();
     }
 
     /// Starts to send all pages, unless they are being sent already.
@@ -452,7 +466,7 @@ impl Source {
             patience.give_way();
             self.send(Class::Bulk, frame, Urgency::Bulk)?;
             let mut pause_ms = 1;
-            while self.requests_occasionally() && self.sink.is_busy() {
+            while self.must_pause() {
                 task::sleep_ms(pause_ms);
                 pause_ms = (pause_ms + 1).min(BUSY_MS);
             }
@@ -521,12 +535,17 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
                 }
             })
         }
-        Kind::PagesAll => {
+        Kind::PagesAll | Kind::PagesPause => {
             let (v, _) = wire::split::<Notice>(payload).map_err(|_| EINVAL)?;
-            match sources::get(v.token.get()).filter(|s| s.serves(peer)) {
-                Some(s) => s.start_push(),
-                None => Ok(()),
+            let Some(s) = sources::get(v.token.get()).filter(|s| s.serves(peer)) else {
+                return Ok(());
+            };
+            if kind == Kind::PagesPause {
+                s.state.lock().backlog.heard(v.round());
+                return Ok(());
             }
+            s.hurry();
+            s.start_push()
         }
         _ => Err(EINVAL),
     }

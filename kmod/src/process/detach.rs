@@ -44,7 +44,8 @@ pub fn detach(pid: u32) -> Result {
     if !p.needs_home() {
         return Ok(());
     }
-    if p.source().is_some() {
+    if let Some(source) = p.source() {
+        source.hurry();
         return Err(EBUSY);
     }
     if link::version(host) < since::DETACHED {

@@ -13,6 +13,9 @@ const SOON_NS: u64 = 200_000_000;
 /// Number of requests after which the time that the process has waited for pages is compared with the time that has
 /// passed. A process that has just started touches one or two dozen pages, one after the other.
 const COMPARED_REQUESTS: u32 = 48;
+/// For how long pages are pushed slowly at most, ns. That is some 60 MiB/s on any network, at which a large program would
+/// depend on its source for longer than a drain or a shutdown waits.
+const SLOW_NS: u64 = 10_000_000_000;
 
 /// The requests for the memory of one process.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,6 +26,8 @@ pub struct Demand {
     count: u32,
     waited_ns: u64,
     needs_all: bool,
+    /// When the source began to push.
+    began_ns: Option<u64>,
 }
 
 impl Demand {
@@ -47,11 +52,20 @@ impl Demand {
     /// The process starts to run, and will request pages in a moment.
     pub fn begin(&mut self, now_ns: u64) {
         self.last_ns = now_ns;
+        self.began_ns.get_or_insert(now_ns);
+    }
+
+    /// Somebody waits for the last page.
+    pub fn hurry(&mut self) {
+        self.needs_all = true;
     }
 
     /// Whether pages are requested now and then, so that pushed pages stand in their way.
     pub fn is_occasional(&self, now_ns: u64) -> bool {
-        !self.needs_all && now_ns.saturating_sub(self.last_ns) < SOON_NS
+        let pushed_ns = self
+            .began_ns
+            .map_or(0, |began| now_ns.saturating_sub(began));
+        !self.needs_all && pushed_ns < SLOW_NS && now_ns.saturating_sub(self.last_ns) < SOON_NS
     }
 }
 
@@ -83,6 +97,25 @@ mod tests {
         let end = request(&mut a, 1000, 6000, 4, 10);
         assert!(a.is_occasional(end * MS));
         assert!(!a.is_occasional((end + 1000) * MS));
+    }
+
+    #[test]
+    fn slow_pushing_ends_although_requests_go_on() {
+        let mut a = Demand::default();
+        a.begin(1000 * MS);
+        let early = request(&mut a, 1000, 100, 1, 49);
+        assert!(a.is_occasional(early * MS));
+        let late = request(&mut a, early, 100, 1, 49);
+        assert!(!a.is_occasional(late * MS));
+    }
+
+    #[test]
+    fn whoever_waits_for_the_last_page_gets_full_speed() {
+        let mut a = Demand::default();
+        a.hurry();
+        a.begin(1000 * MS);
+        let end = request(&mut a, 1000, 10, 1, 49);
+        assert!(!a.is_occasional(end * MS));
     }
 
     #[test]

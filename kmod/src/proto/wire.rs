@@ -50,6 +50,8 @@ pub mod since {
     pub const FAMILIES: u16 = 6;
     /// The target creates files that only the moving processes use, and the terminal of their session.
     pub const OWN_FILES: u16 = 6;
+    /// A target has pushed pages pause.
+    pub const PAGES_PAUSE: u16 = 7;
     /// Images have the record [`Later`](crate::image::Later).
     pub const LATER_STATE: u16 = 6;
     /// Timers of timer_create(2), and those of setitimer(2) for processor time.
@@ -229,6 +231,8 @@ numbered! {
         PagesTaken = 51,
         /// [`super::process::Notice`]: send all pages now, without a request for each.
         PagesAll = 52,
+        /// [`super::process::Notice`]: push no pages, or go on. Its round is a change of the [`super::backlog::Backlog`].
+        PagesPause = 53,
         /// [`crate::dsm::wire::Call`]: a question about names or segments, or a step of a round.
         SegmentCall = 64,
         /// [`crate::dsm::wire::Answer`]: the answer to such a call.

@@ -4,6 +4,9 @@
 //! more pages will come.
 
 use super::{Pager, Slot, INSTALLED};
+use crate::link;
+use crate::proto::process::Notice;
+use crate::proto::wire::{since, Kind};
 use crate::sys::mm::PAGE;
 use crate::sys::prelude::*;
 use crate::sys::task;
@@ -28,12 +31,28 @@ impl Pager {
         }
     }
 
+    /// Has the source pause while many pages wait for the installer.
+    pub(super) fn pace_source(&self) {
+        let mut i = self.inner.lock();
+        let pages = i.install.len();
+        let Some(change) = i.backlog.update(pages) else {
+            return;
+        };
+        drop(i);
+        self.wait.wake();
+        if link::version(self.source) >= since::PAGES_PAUSE {
+            let v = Notice::new(self.token, self.pid).with_round(change);
+            let _ = link::report_soon(self.source, Kind::PagesPause, v);
+        }
+    }
+
     fn install_all(self: Arc<Self>) {
         let Some(memory) = self.memory.lock().clone() else {
             return;
         };
         let mut failing_since: Option<u64> = None;
         loop {
+            self.pace_source();
             let (run, dead) = {
                 let mut i = self.inner.lock();
                 let run = i.next_run();

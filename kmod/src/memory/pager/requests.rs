@@ -16,6 +16,9 @@ use zerocopy::little_endian::{U32, U64};
 /// Number of pages requested by a fault that does not follow another one. The pages after it are often needed next, and
 /// all pages must be sent at some time.
 const ALONG: u32 = 8;
+/// How long a fault waits for the installer to catch up, ms. Then it gets its page, because it may hold a lock that the
+/// installer needs.
+const BACKLOG_MS: u32 = 100;
 
 impl Pager {
     fn known(&self, addr: u64) -> bool {
@@ -38,7 +41,10 @@ impl Pager {
                 Some(Slot::Asked) if near => (i.expected, i.window * 2),
                 Some(_) => return (addr, 0),
             };
-            i.window = window.min(crate::base::params::prefetch());
+            i.window = match i.backlog.is_full() {
+                true => 1,
+                false => window.min(crate::base::params::prefetch()),
+            };
             (
                 first,
                 u64::from(i.window).min(end.saturating_sub(first) / page),
@@ -75,6 +81,8 @@ impl Pager {
     /// Requests the page at `addr`, in a mapping that ends at `end`. Waits until its state is known, or a signal arrives.
     pub(super) fn request(&self, addr: u64, end: u64, interruptible: bool) {
         let began_ns = task::now_ns();
+        let has_room = || !self.inner.lock().backlog.is_full();
+        let _ = self.wait.wait(Until::Kill, BACKLOG_MS, has_room);
         let (first, count) = self.ask(addr, end);
         if count > 0 {
             stat::add(Counter::PagesRequested, count as i64);

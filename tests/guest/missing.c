@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+/* missing KIND: uses pages that it has not touched since it said READY. */
+#include "guest.h"
+#include <linux/futex.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+
+#define PAGE 4096
+
+static char *anonymous(size_t bytes)
+{
+	char *p = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+
+	must(p != MAP_FAILED);
+	return memset(p, 'x', bytes);
+}
+
+static long futex(int *word, int op, int value, int *other, int third)
+{
+	long r = syscall(SYS_futex, word, op | FUTEX_PRIVATE_FLAG, value, NULL, other, third);
+
+	return r < 0 ? -errno : r;
+}
+
+/* Calls for which the kernel makes a page fault that it does not repeat. Each is the first to use its page. */
+static void calls(void)
+{
+	char *all = anonymous(8 * 64 * PAGE), byte;
+	int *words[7], near = 0;
+
+	for (int i = 0; i < 7; i++) {
+		words[i] = (int *)(all + (i + 1) * 64 * PAGE);
+		*words[i] = 0;
+	}
+	*words[2] = gettid();
+	ready();
+	work_until_told();
+	same(futex(words[0], FUTEX_LOCK_PI, 0, NULL, 0), 0);
+	same(*words[0], gettid());
+	same(futex(words[1], FUTEX_TRYLOCK_PI, 0, NULL, 0), 0);
+	same(futex(words[2], FUTEX_UNLOCK_PI, 0, NULL, 0), 0);
+	same(futex(&near, FUTEX_WAKE_OP, 1, words[3], FUTEX_OP(FUTEX_OP_ADD, 5, FUTEX_OP_CMP_EQ, 0)), 0);
+	same(*words[3], 5);
+	same(futex(&near, FUTEX_CMP_REQUEUE_PI, 1, words[4], 0), 0);
+	same(futex(words[5], FUTEX_WAIT, 1, NULL, 0), -EAGAIN);
+	same(pread(open("/proc/self/mem", O_RDONLY), &byte, 1, (off_t)(words[6] + 1)), 1);
+	same(byte, 'x');
+}
+
+/* Waits for all of its 32 MiB at once. */
+static void all(void)
+{
+	const size_t bytes = 32 << 20;
+	char *p = anonymous(bytes);
+
+	ready();
+	work_until_told();
+	must(madvise(p, bytes, MADV_NORMAL) == 0);
+	for (size_t i = 0; i < bytes; i += PAGE)
+		same(p[i], 'x');
+}
+
+/* Changes the first page of a mapped file, and never reads the others. */
+static void unread(void)
+{
+	const size_t bytes = 1 << 20;
+	int fd = open("/mnt/unread/file", O_RDONLY);
+	char *p = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE, fd, 0);
+
+	must(p != MAP_FAILED && close(fd) == 0 && madvise(p, bytes, MADV_RANDOM) == 0);
+	*p = 'y';
+	ready();
+	work_until_told();
+	must(madvise(p, bytes, MADV_NORMAL) == 0);
+	same(*p, 'y');
+}
+
+int main(int argc, char **argv)
+{
+	static const struct kind kinds[] = { { "calls", calls }, { "all", all }, { "unread", unread }, {} };
+
+	run_kind(argc, argv, kinds);
+	fail("no such kind");
+}
