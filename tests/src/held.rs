@@ -116,6 +116,10 @@ pub fn tests() -> Vec<Test> {
         Test::new("held-choices", |cluster| held(cluster, "kept choices")),
         Test::new("held-relatives", |cluster| held(cluster, "kept relatives")),
         Test::new("held-locks", locks),
+        Test::new("held-terminal-modes", |cluster| {
+            held(cluster, "modes terminal")
+        }),
+        Test::new("held-proc", |cluster| held(cluster, "modes proc")),
         Test::new("held-memfd", |cluster| held(cluster, "rare memfd")),
         Test::new("held-shared-names", |cluster| held(cluster, "rare names")),
         Test::new("held-segments", |cluster| held(cluster, "rare segments")),

@@ -317,7 +317,7 @@ fn own_files(
         processes,
         has: &|pid| processes.iter().any(|p| p.0 == pid),
         stand_still: false,
-        for_good: target.for_good,
+        target,
         devices,
         converted,
     })

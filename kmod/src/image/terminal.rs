@@ -49,6 +49,38 @@ aligned! {
 }
 const _: () = assert!(size_of::<Terminal>() == 80);
 
+aligned! {
+    /// What ioctl(2) sets beside the settings: struct ssi_terminal_modes of the C side. Unless all is zero, it follows the
+    /// [`Terminal`] in the state of an [`OwnKind::Terminal`](super::OwnKind::Terminal).
+    #[derive(Default)]
+    pub struct TerminalModes {
+        /// 1 with `TIOCPKT`: each read of the master begins with a status byte.
+        pub packet: u8,
+        /// The status that the master has yet to read.
+        pub status: u8,
+        /// 1 if output is stopped, as by Ctrl-S.
+        pub stopped: u8,
+        /// 1 if tcflow(3) has stopped it.
+        pub suspended: u8,
+        /// 1 with `TIOCEXCL`.
+        pub exclusive: u8,
+        /// 1 with `TIOCEXCL` on the master.
+        pub master_exclusive: u8,
+        /// 1 until unlockpt(3).
+        pub locked: u8,
+        /// Zero.
+        pub reserved: u8,
+    }
+}
+const _: () = assert!(size_of::<TerminalModes>() == 8);
+
+impl TerminalModes {
+    /// Whether a new terminal has these modes.
+    pub fn are_usual(&self) -> bool {
+        zerocopy::IntoBytes::as_bytes(self).iter().all(|b| *b == 0)
+    }
+}
+
 impl Terminal {
     /// Its number among the terminals in `/dev/pts`.
     pub fn index(&self) -> u32 {

@@ -397,7 +397,7 @@ impl Movers {
             has: &has,
             stand_still: true,
             devices: &m.devices,
-            for_good: m.there.for_good,
+            target: &m.there,
             converted: &[],
         })
     }

@@ -50,6 +50,10 @@ pub mod since {
     pub const FAMILIES: u16 = 6;
     /// The target creates files that only the moving processes use, and the terminal of their session.
     pub const OWN_FILES: u16 = 6;
+    /// Such terminals keep their [`TerminalModes`](crate::image::TerminalModes).
+    pub const TERMINAL_MODES: u16 = 7;
+    /// More files of `/proc` are opened again, such as `io`.
+    pub const MORE_OF_PROC: u16 = 7;
     /// A target has pushed pages pause.
     pub const PAGES_PAUSE: u16 = 7;
     /// Images have the record [`Later`](crate::image::Later).

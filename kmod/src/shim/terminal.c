@@ -15,6 +15,7 @@
 #include <linux/wait.h>
 #include "file.h"
 #include "task.h"
+#include "terminal.h"
 
 static_assert(sizeof(struct ssi_terminal) == 80);
 
@@ -154,6 +155,45 @@ void ssi_terminal_set(struct tty_struct *tty, const struct ssi_terminal *s)
 	memcpy(k.c_cc, s->cc, sizeof(k.c_cc));
 	tty_set_termios(tty, &k);
 	set_foreground(tty, s->foreground);
+}
+
+/* The file leads to one end of a pair. */
+static struct tty_struct *master_of(struct file *f)
+{
+	return is_master(tty_of(f)) ? tty_of(f) : tty_of(f)->link;
+}
+
+void ssi_terminal_modes(struct file *f, struct ssi_terminal_modes *m)
+{
+	struct tty_struct *master = master_of(f), *slave = master->link;
+
+	*m = (struct ssi_terminal_modes){
+		.packet = master->ctrl.packet,
+		.status = master->ctrl.packet ? slave->ctrl.pktstatus : 0,
+		.stopped = slave->flow.stopped,
+		.suspended = slave->flow.tco_stopped,
+		.exclusive = test_bit(TTY_EXCLUSIVE, &slave->flags),
+		.master_exclusive = test_bit(TTY_EXCLUSIVE, &master->flags),
+		.locked = test_bit(TTY_PTY_LOCK, &master->flags),
+	};
+}
+
+/* All users of the pair stand still, so nobody is woken. */
+void ssi_terminal_set_modes(struct file *f, const struct ssi_terminal_modes *m)
+{
+	struct tty_struct *master = master_of(f), *slave = master->link;
+
+	scoped_guard(spinlock_irq, &slave->flow.lock) {
+		slave->flow.stopped = m->stopped;
+		slave->flow.tco_stopped = m->suspended;
+	}
+	scoped_guard(spinlock_irq, &slave->ctrl.lock)
+		slave->ctrl.pktstatus = m->status;
+	scoped_guard(spinlock_irq, &master->ctrl.lock)
+		master->ctrl.packet = m->packet;
+	assign_bit(TTY_EXCLUSIVE, &slave->flags, m->exclusive);
+	assign_bit(TTY_EXCLUSIVE, &master->flags, m->master_exclusive);
+	assign_bit(TTY_PTY_LOCK, &master->flags, m->locked);
 }
 
 /* The size decides where programs put their text, so they are told of it. */

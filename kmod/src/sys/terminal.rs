@@ -3,7 +3,7 @@
 //! Terminals of sessions.
 
 use super::file::{length, Held, RawFile};
-use crate::image::Terminal;
+use crate::image::{OwnKind, Terminal, TerminalModes};
 use crate::proto::file::SetAttr;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
@@ -27,6 +27,8 @@ unsafe extern "C" {
     fn ssi_terminal_look(tty: *mut Raw, s: *mut Terminal);
     fn ssi_terminal_device(master: *mut RawFile, s: *mut Terminal);
     fn ssi_terminal_set(tty: *mut Raw, s: *const Terminal);
+    fn ssi_terminal_modes(f: *mut RawFile, m: *mut TerminalModes);
+    fn ssi_terminal_set_modes(f: *mut RawFile, m: *const TerminalModes);
     fn ssi_terminal_resize(tty: *mut Raw, s: *const Terminal);
     fn ssi_terminal_type(tty: *mut Raw, text: *const u8, n: c_int);
     fn ssi_terminal_take(f: *mut RawFile, to: *mut u8, max: c_int) -> c_int;
@@ -135,6 +137,24 @@ impl Held {
         // SAFETY: The file is a terminal, and the caller is a user task.
         unsafe { ssi_terminal_join(self.raw(), leads.into()) };
         Ok(())
+    }
+
+    /// The modes of the pseudoterminal of which this is one end; the usual ones for another file.
+    pub fn terminal_modes(&self) -> TerminalModes {
+        let mut m = TerminalModes::default();
+        if self.own().kind == OwnKind::Terminal as u32 {
+            // SAFETY: The file is one end of a pair, and keeps both.
+            unsafe { ssi_terminal_modes(self.raw(), &mut m) }
+        }
+        m
+    }
+
+    /// Sets these modes.
+    pub fn set_terminal_modes(&self, m: &TerminalModes) {
+        if self.own().kind == OwnKind::Terminal as u32 {
+            // SAFETY: As above.
+            unsafe { ssi_terminal_set_modes(self.raw(), m) }
+        }
     }
 
     /// Notes the owner and the permissions of the terminal that this file shows.

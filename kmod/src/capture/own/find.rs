@@ -13,6 +13,7 @@ use crate::link;
 use crate::process::processes;
 use crate::proto::file::{flag, MAX_FDS, MAX_PATH_BYTES};
 use crate::proto::uapi::{Device, Reason};
+use crate::proto::wire::since;
 use crate::sys::file::{self, Held, OpenFd};
 use crate::sys::inotify::Inotify;
 use crate::sys::mm::Memory;
@@ -43,8 +44,8 @@ pub struct Together<'a> {
     pub stand_still: bool,
     /// The file systems that the target has mounted in the same places.
     pub devices: &'a [Device],
-    /// Whether they leave this node for good, so that their listening unix sockets go along.
-    pub for_good: bool,
+    /// Where they go. If they leave this node for good, their listening unix sockets go along.
+    pub target: &'a link::Target,
     /// The memory that counts as segments already.
     pub converted: &'a [Inode],
 }
@@ -269,6 +270,7 @@ impl OwnFiles {
         own.number()?;
         own.judge_segments(together)?;
         own.judge_signals(together)?;
+        own.judge_terminals(together)?;
         if together.stand_still {
             own.hide_names()?;
             own.note_epoll_entries(together)?;
@@ -310,7 +312,7 @@ impl OwnFiles {
                 let is_common = together.has_mounted(f.file.inode().device());
                 // A single process that holds both ends of an empty pipe waits for other processes of this node.
                 let is_needed =
-                    together.processes.len() > 1 || look.has_data != 0 || together.for_good;
+                    together.processes.len() > 1 || look.has_data != 0 || together.target.for_good;
                 let is_own = look.owner == together.user();
                 is_alone && (look.has_name == 0 || is_needed && is_common && is_own)
             }
@@ -323,7 +325,7 @@ impl OwnFiles {
                 moves
             }
             OwnKind::Attachment => true,
-            OwnKind::Listener => is_alone && together.for_good,
+            OwnKind::Listener => is_alone && together.target.for_good,
             OwnKind::Path => is_alone && together.has_mounted(f.file.inode().device()),
             // It has nothing that several could share.
             OwnKind::Signals => true,
@@ -344,7 +346,8 @@ impl OwnFiles {
                 let looked = f.file.look(None, &mut path);
                 let path = looked.ok().and_then(|(_, n)| path.get(..n));
                 let is_for_reading = f.file.flags() & flag::ACCMODE == 0;
-                let process = path.and_then(|path| process_of(path, together.first()));
+                let process = path
+                    .and_then(|path| process_of(path, together.first(), together.target.version));
                 is_for_reading && process.is_some_and(together.has)
             }
             // Found later.
@@ -511,6 +514,19 @@ impl OwnFiles {
         match stays {
             Some(id) => Err(Refusal::about(Reason::SysvIpc, id.into())),
             None => Ok(()),
+        }
+    }
+
+    /// Checks that the target can give the terminals their modes.
+    fn judge_terminals(&self, together: &Together<'_>) -> Judged<()> {
+        let has_modes =
+            |o: &&Open| o.kind == OwnKind::Terminal && !o.file.terminal_modes().are_usual();
+        match self.open.iter().find(has_modes) {
+            Some(o) if !together.target.has(since::TERMINAL_MODES) => {
+                let why = b"a terminal that is in packet mode, stopped or locked";
+                Err(Refusal::named(Reason::OlderModule, o.fd.into(), why))
+            }
+            _ => Ok(()),
         }
     }
 

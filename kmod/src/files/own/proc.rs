@@ -4,6 +4,7 @@
 
 use super::{Creator, Ends, Kind};
 use crate::proto::file::{flag, MAX_PATH_BYTES};
+use crate::proto::wire::{since, SPOKEN};
 use crate::puppet::Puppet;
 use crate::sys::file::Held;
 use crate::sys::prelude::*;
@@ -23,15 +24,33 @@ const NAMES: [&[u8]; 9] = [
     b"status",
 ];
 
+/// Those since [`since::MORE_OF_PROC`]. Everybody may read them, or the kernel checks the reader's rights at each read.
+const LATER_NAMES: [&[u8]; 12] = [
+    b"coredump_filter",
+    b"io",
+    b"loginuid",
+    b"mountinfo",
+    b"mounts",
+    b"oom_adj",
+    b"oom_score_adj",
+    b"personality",
+    b"schedstat",
+    b"sessionid",
+    b"syscall",
+    b"wchan",
+];
+
 /// Those that only the process itself may open at that time.
 const OWN_NAMES: [&[u8]; 4] = [b"maps", b"numa_maps", b"smaps", b"smaps_rollup"];
 
-/// The process of such a file. `first` is the process that opens them.
-pub fn process_of(path: &[u8], first: u32) -> Option<u32> {
+/// The process of such a file. `first` is the process that opens them, with a module of this `version`.
+pub fn process_of(path: &[u8], first: u32, version: u16) -> Option<u32> {
     let mut parts = path.strip_prefix(b"/proc/")?.split(|b| *b == b'/');
     let (pid, name) = (parts.next()?, parts.next()?);
     let pid = core::str::from_utf8(pid).ok()?.parse().ok()?;
-    let can = NAMES.contains(&name) || pid == first && OWN_NAMES.contains(&name);
+    let can = NAMES.contains(&name)
+        || version >= since::MORE_OF_PROC && LATER_NAMES.contains(&name)
+        || pid == first && OWN_NAMES.contains(&name);
     (can && parts.next().is_none()).then_some(pid)
 }
 
@@ -47,12 +66,13 @@ impl Kind for Proc {
     }
 
     fn create(&self, by: &Creator<'_>, _bytes: u64, state: &[u8]) -> Result<KVec<Held>> {
-        process_of(state, by.puppet.tid).ok_or(EBADMSG)?;
+        process_of(state, by.puppet.tid, SPOKEN.newest).ok_or(EBADMSG)?;
         let mut path = KVec::new();
         path.extend_from_slice(state, GFP_KERNEL)?;
         let creds = by.creds;
         super::only(by.puppet.ask(move || {
-            let open = || Held::open(&path, flag::NONBLOCK);
+            // Without regard to its mode: the files of a process belong to root until it has arrived.
+            let open = || Held::open(&path, flag::PATH)?.again(flag::NONBLOCK | flag::LARGE);
             match creds {
                 Some(c) => task::acting_as(&c, &[], open)?,
                 None => open(),

@@ -3,13 +3,14 @@
 //! Terminals that a program shows to its user, as `tmux` and `script` do, together with the programs that run in them.
 
 use super::{bytes_of, state_in, Creator, Ends, Kind, Part};
-use crate::image::Terminal as State;
+use crate::image::{Terminal as State, TerminalModes};
 use crate::puppet::Puppet;
 use crate::sys::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::task;
 use crate::sys::terminal::{open_pair, Tty};
 use kernel::sync::Arc;
+use zerocopy::IntoBytes;
 
 /// Maximum number of bytes that wait to be read at one end.
 const MAX_BYTES: usize = 64 * 1024;
@@ -24,18 +25,29 @@ impl Kind for Terminal {
         if let Some(master) = master {
             master.note_terminal_owner(&mut state);
         }
-        bytes_of(&state)
+        let mut bytes = bytes_of(&state)?;
+        let modes = end.terminal_modes();
+        if !modes.are_usual() {
+            bytes.extend_from_slice(modes.as_bytes(), GFP_KERNEL)?;
+        }
+        Ok(bytes)
     }
 
     fn contents(&self, end: &Held, _bytes: u64, part: Part<'_>) -> Result {
         let tty = Tty::of_file(end).ok_or(EOPNOTSUPP)?;
-        let text = end.take_input(MAX_BYTES)?;
-        if text.is_empty() {
-            return Ok(());
-        }
-        // The processes may stay here after all.
-        tty.retype(&text, &tty.state());
-        part(0, &text)
+        // The text is read without status bytes. Taking it out and putting it back changes the status, and starts output.
+        let modes = end.terminal_modes();
+        end.set_terminal_modes(&TerminalModes { packet: 0, ..modes });
+        let written = end.take_input(MAX_BYTES).and_then(|text| {
+            if text.is_empty() {
+                return Ok(());
+            }
+            // The processes may stay here after all.
+            tty.retype(&text, &tty.state());
+            part(0, &text)
+        });
+        end.set_terminal_modes(&modes);
+        written
     }
 
     fn create(&self, by: &Creator<'_>, _bytes: u64, state: &[u8]) -> Result<KVec<Held>> {
@@ -64,11 +76,13 @@ impl Kind for Terminal {
 
     /// The foreground process group is set when its processes are there.
     fn complete(&self, ends: &[Held], state: &[u8]) -> Result {
+        let modes = state_in(state.get(size_of::<State>()..).unwrap_or_default());
         let state: State = state_in(state)?;
         let slave = ends.get(1).ok_or(EBADMSG)?;
         let tty = Tty::of_file(slave).ok_or(EBADMSG)?;
         tty.resize(&state);
         tty.set(&state);
+        slave.set_terminal_modes(&modes.unwrap_or_default());
         slave.set_terminal_owner(&state)
     }
 }

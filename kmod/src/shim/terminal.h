@@ -1,0 +1,16 @@
+/* SPDX-License-Identifier: GPL-2.0-only */
+/* The modes of a pseudoterminal, for sys/terminal.rs. */
+#ifndef SSI_TERMINAL_H
+#define SSI_TERMINAL_H
+
+#include <linux/fs.h>
+
+/* TerminalModes in image/terminal.rs. */
+struct ssi_terminal_modes {
+	u8 packet, status, stopped, suspended, exclusive, master_exclusive, locked, reserved;
+};
+
+void ssi_terminal_modes(struct file *f, struct ssi_terminal_modes *m);
+void ssi_terminal_set_modes(struct file *f, const struct ssi_terminal_modes *m);
+
+#endif

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+/* modes KIND: state of open files that few programs use. */
+#include "guest.h"
+#include <pty.h>
+#include <sys/ioctl.h>
+
+static int get(int fd, unsigned long request)
+{
+	int value;
+
+	must(ioctl(fd, request, &value) == 0);
+	return value;
+}
+
+/* A terminal in packet mode, as screen has it, with text and a status that wait. Its output is stopped. */
+static void terminal(void)
+{
+	int master, slave, on = 1;
+	char text[16];
+
+	must(openpty(&master, &slave, NULL, NULL, NULL) == 0 && fcntl(slave, F_SETFL, O_NONBLOCK) == 0);
+	must(ioctl(master, TIOCPKT, &on) == 0 && ioctl(slave, TIOCEXCL) == 0);
+	same(write(slave, "13", 2), 2);
+	must(tcflow(slave, TCOOFF) == 0);
+	ready();
+	work_until_told();
+	same(get(master, TIOCGPKT), 1);
+	same(get(slave, TIOCGEXCL), 1);
+	must(write(slave, "x", 1) < 0 && errno == EAGAIN);
+	same(read(master, text, sizeof(text)), 1);
+	same(text[0], TIOCPKT_STOP);
+	same(read(master, text, sizeof(text)), 3);
+	must(text[0] == TIOCPKT_DATA && memcmp(text + 1, "13", 2) == 0);
+	must(tcflow(slave, TCOON) == 0);
+	same(write(slave, "14", 2), 2);
+}
+
+static long bytes_read(int io)
+{
+	char text[256] = "";
+	long bytes;
+
+	must(pread(io, text, sizeof(text) - 1, 0) > 0 && sscanf(text, "rchar: %ld", &bytes) == 1);
+	return bytes;
+}
+
+/* A file of /proc that only the owner may open goes on describing the process. */
+static void proc(void)
+{
+	int io = open("/proc/self/io", O_RDONLY), mounts = open("/proc/self/mountinfo", O_RDONLY);
+	char text[100];
+	long before;
+
+	ready();
+	work_until_told();
+	before = bytes_read(io);
+	same(read(mounts, text, sizeof(text)), sizeof(text));
+	must(bytes_read(io) >= before + (long)sizeof(text));
+}
+
+int main(int argc, char **argv)
+{
+	static const struct kind kinds[] = { { "terminal", terminal }, { "proc", proc }, {} };
+
+	run_kind(argc, argv, kinds);
+	fail("no such kind");
+}
