@@ -196,6 +196,7 @@ pub fn all() -> Vec<Test> {
         .chain(again(Leg::Lazy, &LAZY))
         .chain(following::lazy())
         .chain(missing::tests())
+        .chain(nfs::tests())
         .chain(segments::tests())
         .chain(conversion::tests())
         .chain(aliases::tests())

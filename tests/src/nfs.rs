@@ -2,9 +2,13 @@
 
 //! Files on NFS 4.2, with the caches and delegations that it has by default.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
-use crate::cluster::{Cluster, N1, N2, N3};
+use crate::cluster::{COMMAND, Cluster, N1, N2, N3};
+use crate::moves::{hop, trip};
+use crate::place::Doing;
+use crate::proc::{Proc, Start};
+use crate::suite::{Leg, Test};
 
 /// The directory of the ordinary user.
 pub const HOME: &str = "/nfs/user";
@@ -48,4 +52,36 @@ pub fn prepare(cluster: &Cluster) -> Result<()> {
         cluster.sh(node, &script)
     };
     cluster.on_all(&[N1, N2], mount).map(drop)
+}
+
+/// The tests.
+pub fn tests() -> Vec<Test> {
+    let away = |line: &'static str| {
+        move |c: &Cluster| trip(c, &Start::guest(line), Doing::Computing, &[N2])
+    };
+    let tests = [
+        Test::new("late-error", away("cached late-error")),
+        Test::new("unmapped", away("cached unmapped")),
+        Test::new("append", append),
+    ];
+    tests.map(|test| test.calm().on(Leg::Nfs)).into()
+}
+
+/// A job that has moved, and a script at its home, add lines to one log in turns.
+fn append(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("cached append"))?;
+    proc.ready()?;
+    hop(&proc, "cached", Doing::Computing, N2)?;
+    let mut wanted = String::new();
+    for i in 0..3 {
+        proc.tell()?;
+        proc.wait_line(&format!("wrote {i}"), COMMAND)?;
+        let script = format!("echo cron {i} >>{HOME}/appended");
+        cluster.exec_as_user(N1, &["sh", "-c", &script], COMMAND)?;
+        wanted += &format!("job {i}\ncron {i}\n");
+    }
+    proc.must_pass()?;
+    let log = cluster.read(N3, "/srv/user/appended")?;
+    ensure!(log == Some(wanted), "the server has {log:?}");
+    Ok(())
 }

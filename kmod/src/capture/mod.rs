@@ -20,6 +20,7 @@ mod sharers;
 mod stop;
 mod tables;
 mod terminal;
+mod unwritten;
 mod why;
 mod write;
 
@@ -33,4 +34,5 @@ pub use refusal::{Judged, Refusal};
 pub use sharers::Move;
 pub use tables::{judge_tables, shared_tables};
 pub use terminal::SessionTerminal;
+pub use unwritten::write_closed_files;
 pub use why::why;

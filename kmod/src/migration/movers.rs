@@ -4,8 +4,9 @@
 
 use super::outgoing::Leaving;
 use crate::capture::{
-    is_away, judge, judge_address, judge_machine, judge_tables, settled, shared_tables, Children,
-    Judged, Names, OwnFiles, OwnIpc, Refusal, SessionTerminal, Snapshot, Together,
+    is_away, judge, judge_address, judge_machine, judge_tables, settled, shared_tables,
+    write_closed_files, Children, Judged, Names, OwnFiles, OwnIpc, Refusal, SessionTerminal,
+    Snapshot, Together,
 };
 use crate::image::family::Member;
 use crate::image::{self, Head};
@@ -151,6 +152,8 @@ impl Movers {
             wait_for_pages(pid)?;
         }
         judge(&settled(&leader, pid), m.children, &m.there)?;
+        // Once before the pause, which then has little left to write.
+        write_closed_files()?;
         m.timing.start();
         let root = Mover {
             process: m.process.clone(),
@@ -182,6 +185,7 @@ impl Movers {
             })?;
         }
         judge_tables(&movers.processes()?)?;
+        write_closed_files()?;
         Ok(movers)
     }
 

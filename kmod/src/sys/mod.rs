@@ -26,6 +26,7 @@ pub mod lock;
 pub mod mm;
 pub mod net;
 pub mod network;
+pub mod nfs;
 pub mod nr;
 pub mod own;
 pub mod pids;

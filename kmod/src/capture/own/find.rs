@@ -144,8 +144,7 @@ fn judge_alias(f: &Found, is_owner: bool) -> Judged<()> {
 /// How often the processes have opened each regular file for writing.
 fn writers_among(found: &[Found]) -> Result<RBTree<Inode, u32>> {
     let mut writers = RBTree::new();
-    let writes = |f: &&Found| f.file.flags() & flag::ACCMODE != 0 && f.file.is_regular();
-    for f in found.iter().filter(writes) {
+    for f in found.iter().filter(|f| f.file.is_written()) {
         add(&mut writers, f.file.inode(), 1)?;
     }
     Ok(writers)
@@ -218,6 +217,13 @@ impl OwnFiles {
             let has_all_writers = look.writers <= writers.get(&inode).copied().unwrap_or(0);
             let mut is_own = has_all_writers && own.is_own(&f, &look, kind, shared, together)?;
             is_own &= !queues.stays(&f.file);
+            if is_own && kind == OwnKind::Path && f.file.is_written() {
+                if together.stand_still {
+                    f.file.write_back();
+                }
+                // Only this open file can tell the program that its data is lost.
+                is_own = !f.file.has_write_error();
+            }
             is_own &= kind != OwnKind::Listener || network::keeps_name(network.as_ref(), &f.file);
             if kind == OwnKind::Inet {
                 let is_shared = !is_own;

@@ -5,6 +5,7 @@
 
 use super::{state_in, Creator, Ends, Kind};
 use crate::image::PathState;
+use crate::link;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::puppet::Puppet;
 use crate::sys::file::Held;
@@ -48,8 +49,8 @@ impl Kind for Path {
         let file = end.ok_or(EINVAL)?;
         let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
         let (_, n) = file.look(None, &mut path)?;
-        if file.flags() & flag::ACCMODE != 0 && file.flags() & flag::PATH == 0 {
-            // The target must see what was written.
+        if file.is_written() {
+            // Some file systems need more than a write-back. That has found no error, so this takes none from the program.
             file.fsync(0, i64::MAX, false)?;
         }
         let (bytes, changed_ns) = contents(file)?;
@@ -76,6 +77,7 @@ impl Kind for Path {
         path.extend_from_slice(name, GFP_KERNEL)?;
         groups.extend_from_slice(by.groups, GFP_KERNEL)?;
         let creds = by.creds;
+        let is_away = link::me().is_some_and(|me| !me.allocates(by.puppet.tid));
         super::only(by.puppet.ask(move || {
             let flags = match file.flags & flag::PATH {
                 // It may be something else here, for which an open would wait.
@@ -96,6 +98,10 @@ impl Kind for Path {
                 return Err(ESTALE);
             }
             held.set_flags(file.flags, flag::NONBLOCK);
+            if is_away && file.flags & flag::APPEND != 0 {
+                // Programs at its home may append, too, which was safe while they had the same client.
+                held.append_through();
+            }
             Ok(held)
         })?)
     }

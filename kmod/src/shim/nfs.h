@@ -1,0 +1,14 @@
+/* SPDX-License-Identifier: GPL-2.0-only */
+/* The functions that sys/nfs.rs calls. */
+#ifndef SSI_NFS_H
+#define SSI_NFS_H
+
+#include <linux/fs.h>
+
+void ssi_file_write_back(struct file *f);
+bool ssi_file_has_write_error(struct file *f);
+bool ssi_nfs_is_loaded(void);
+bool ssi_nfs_write_closed(void);
+void ssi_nfs_append_through(struct file *f);
+
+#endif

@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+/* cached KIND: leaves something in the cache of its NFS client. */
+#include "guest.h"
+#include <sys/mman.h>
+
+/* Writes more than the server has room for, which only fsync(2) tells. */
+static void late_error(void)
+{
+	static char data[2 << 20];
+	int fd = creat("/small/late", 0600);
+
+	same(write(fd, data, sizeof(data)), sizeof(data));
+	ready();
+	work_until_told();
+	must(fsync(fd) < 0 && errno == ENOSPC);
+	must(ftruncate(fd, 0) == 0);
+}
+
+/* Writes through a mapping that outlives its descriptor. */
+static void unmapped(void)
+{
+	const char *path = "/nfs/user/unmapped";
+	int fd = open(path, O_RDWR | O_CREAT, 0600);
+	char *p, got[3];
+
+	same(write(fd, "old", 3), 3);
+	p = mmap(NULL, 3, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+	must(p != MAP_FAILED && close(fd) == 0);
+	must(munmap(memcpy(p, "new", 3), 3) == 0);
+	ready();
+	work_until_told();
+	same(read(open(path, O_RDONLY), got, 3), 3);
+	must(memcmp(got, "new", 3) == 0);
+}
+
+/* Appends a line each time that it is told. */
+static void append(void)
+{
+	int fd = open("/nfs/user/appended", O_WRONLY | O_CREAT | O_TRUNC | O_APPEND, 0600);
+
+	ready();
+	for (int i = 0; i < 3; i++) {
+		work_until_told();
+		must(dprintf(fd, "job %d\n", i) > 0);
+		say("wrote %d", i);
+	}
+	tell_wait();
+	must(close(fd) == 0);
+}
+
+int main(int argc, char **argv)
+{
+	static const struct kind kinds[] = {
+		{ "late-error", late_error }, { "unmapped", unmapped }, { "append", append }, {},
+	};
+
+	run_kind(argc, argv, kinds);
+	fail("no such kind");
+}
