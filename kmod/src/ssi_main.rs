@@ -76,6 +76,7 @@ static SSI_HANDLERS: Handlers = Handlers {
     call_waits: syscalls::memory::holds,
     wait_for_call: syscalls::memory::wait,
     task_born: process::numbers::born,
+    shown_device: process::devices::shown,
     may_be_elsewhere: syscalls::remote::may_be_elsewhere,
     is_away: syscalls::route::is_away,
     takes_no_signals: syscalls::route::takes_no_signals,
@@ -107,6 +108,7 @@ struct Ssi {
     _returned: process::returned::Records,
     _files: files::Service,
     _pool: sys::work::Pool,
+    _devices: process::devices::Table,
     _sockets: sys::socket::Protocol,
     // Work items of the pool use the view, so the pool is dropped first.
     _view: view::Service,
@@ -137,6 +139,7 @@ impl kernel::Module for Ssi {
         let _pool = sys::work::Pool::new()?;
         let _memory = sys::mm::Device::new()?;
         let _sockets = sys::socket::Protocol::new()?;
+        let _devices = process::devices::Table::new();
         let _returned = process::returned::Records::new();
         let _exits = sys::task::ExitWatch::new()?;
         let _deadlines = sys::task::DeadlineWatch::new()?;
@@ -157,6 +160,7 @@ impl kernel::Module for Ssi {
             _returned,
             _files,
             _pool,
+            _devices,
             _sockets,
             _memory,
             _alarms,

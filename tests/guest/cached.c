@@ -2,6 +2,8 @@
 /* cached KIND: leaves something in the cache of its NFS client. */
 #include "guest.h"
 #include <sys/mman.h>
+#include <sys/stat.h>
+#include <sys/wait.h>
 
 /* Writes more than the server has room for, which only fsync(2) tells. */
 static void late_error(void)
@@ -48,10 +50,35 @@ static void append(void)
 	must(close(fd) == 0);
 }
 
+static dev_t device_of(int fd, const char *path)
+{
+	struct stat s;
+
+	must(fstatat(fd, path, &s, AT_EMPTY_PATH) == 0);
+	return s.st_dev;
+}
+
+/* Knows a log by its device, as `tail -F` does. So does a child. */
+static void followed(void)
+{
+	const char *path = "/nfs/user/followed";
+	int fd = open(path, O_RDONLY | O_CREAT, 0600), status;
+	const dev_t known = device_of(fd, "");
+
+	ready();
+	work_until_told();
+	same(device_of(fd, ""), known);
+	same(device_of(AT_FDCWD, path), known);
+	must(device_of(AT_FDCWD, "/small") != known);
+	if (fork() == 0)
+		_exit(device_of(AT_FDCWD, path) != known);
+	must(wait(&status) > 0 && status == 0);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
-		{ "late-error", late_error }, { "unmapped", unmapped }, { "append", append }, {},
+		{ "late-error", late_error }, { "unmapped", unmapped }, { "append", append }, { "followed", followed }, {},
 	};
 
 	run_kind(argc, argv, kinds);

@@ -62,6 +62,14 @@ pub fn tests() -> Vec<Test> {
     let tests = [
         Test::new("late-error", away("cached late-error")),
         Test::new("unmapped", away("cached unmapped")),
+        Test::new("followed", |c| {
+            trip(
+                c,
+                &Start::guest("cached followed"),
+                Doing::Computing,
+                &[N2, N1, N2],
+            )
+        }),
         Test::new("append", append),
     ];
     tests.map(|test| test.calm().on(Leg::Nfs)).into()

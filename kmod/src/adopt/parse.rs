@@ -7,6 +7,7 @@ use crate::image::{
     self, fixed, Kind, Later, Mapping, PosixTimer, ProcessRecord, Records, SharedTables, Thread,
     MAX_TIMERS,
 };
+use crate::process::devices::MAX_MOUNTS;
 use crate::sys::mm::{self, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::task::{self, Action, SigInfo};
@@ -19,6 +20,8 @@ pub(super) struct Parsed<'a> {
     pub(super) auxv: [u64; 64],
     pub(super) exe: Option<&'a [u8]>,
     pub(super) cwd: &'a [u8],
+    /// The device numbers that it sees, with their mount points.
+    pub(super) devices: KVec<(u32, &'a [u8])>,
     pub(super) actions: KVec<Action>,
     pub(super) files: &'a [u8],
     pub(super) mappings: KVVec<(Mapping, &'a [u8])>,
@@ -86,6 +89,7 @@ impl<'a> Parsed<'a> {
                 auxv: [0; 64],
                 exe: None,
                 cwd: b"/",
+                devices: KVec::new(),
                 actions: KVec::new(),
                 files: &[],
                 mappings: KVVec::new(),
@@ -169,6 +173,8 @@ impl<'a> Parsed<'a> {
                     signals_in(list)?;
                     p.signals.push((tid, list), GFP_KERNEL)?;
                 }
+                Kind::Device if p.devices.len() >= MAX_MOUNTS => return Err(EBADMSG),
+                Kind::Device => p.devices.push(fixed(body).map_err(bad)?, GFP_KERNEL)?,
                 Kind::Files => p.files = body,
                 Kind::Page => {
                     let (a, data) = fixed::<u64>(body).map_err(bad)?;

@@ -182,6 +182,7 @@ fn restore_process(site: &Site<'_>, native: Native) -> Result {
             if task::cwd().map_or(true, |now| now != p.cwd) {
                 task::set_cwd(p.cwd).inspect_err(|_| progress.blame(p.cwd))?;
             }
+            crate::process::devices::keep(&p.devices)?;
             build(&p, &pager, &expected, &own_files, &progress)
         })?;
         vdso.lead(&p)?;

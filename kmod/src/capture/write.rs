@@ -11,7 +11,7 @@ use crate::image::{self, reg, vdso, Head, Mapping, ProcessRecord, Thread, Way};
 use crate::link::Target;
 use crate::memory::source::Range;
 use crate::process::groups::Groups;
-use crate::process::{processes, started_on};
+use crate::process::{devices, processes, started_on};
 use crate::proto::migration::MAX_IMAGE_BYTES;
 use crate::proto::uapi::{FileId, Reason};
 use crate::proto::wire::since;
@@ -158,6 +158,11 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
         out.record(image::Kind::Exe, &[&exe])?;
     }
     out.record(image::Kind::Cwd, &[&shared.cwd])?;
+    if c.target.has(since::DEVICES) {
+        for m in devices::mounts_of(c.pid)? {
+            out.record(image::Kind::Device, &[m.shown.as_bytes(), &m.path])?;
+        }
+    }
     out.record(image::Kind::Actions, &[shared.actions.as_bytes()])?;
     out.signals(0, &shared.signals)?;
     Ok(out.record(image::Kind::Files, &[c.files])?)

@@ -79,6 +79,8 @@ numbered! {
         Exe = 4,
         /// Path of the working directory.
         Cwd = 5,
+        /// The device number that the process sees for a mount of NFS (`u32`, as the kernel has it), then the mount point.
+        Device = 40,
         /// [`Mapping`], then the path of its file.
         Mapping = 6,
         /// [`Thread`], then its extended state.

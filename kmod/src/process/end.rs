@@ -255,6 +255,9 @@ pub fn task_ended(tid: u32, tgid: u32, last: bool, status: i32) {
     if let Some(p) = puppets::get(u64::from(tid)) {
         p.ended();
     }
+    if tid != tgid {
+        super::devices::forget(tid);
+    }
     if last {
         if let Some(p) = processes::get(u64::from(tgid)) {
             p.end_with_deputy();
@@ -271,6 +274,7 @@ pub fn task_ended(tid: u32, tgid: u32, last: bool, status: i32) {
 fn forget_program(pid: u32) {
     crate::memory::pager::program_ended(pid);
     returned::forget(pid);
+    super::devices::forget(pid);
 }
 
 /// Handles the ends of threads and processes for which there was no memory when they came. `before` is called for each such
@@ -318,5 +322,6 @@ pub fn is_ours(tid: u32, tgid: u32) -> bool {
     puppets::get(u64::from(tid)).is_some()
         || processes::get(u64::from(tgid)).is_some()
         || returned::of(tgid).is_some()
+        || super::devices::has(tgid)
         || crate::memory::pager::has_one(tgid)
 }

@@ -8,6 +8,7 @@
 mod ancestor;
 pub mod children;
 pub mod detach;
+pub mod devices;
 mod end;
 mod files;
 pub mod groups;

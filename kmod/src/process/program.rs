@@ -25,5 +25,6 @@ pub fn started_on(pid: u32) -> Machine {
 pub fn executed(pid: u32) -> bool {
     processes::peek(u64::from(pid), |p| p.start.renew());
     returned::executed(pid);
+    super::devices::forget(pid);
     pager::has_one(pid)
 }

@@ -54,6 +54,8 @@ pub mod since {
     pub const TERMINAL_MODES: u16 = 7;
     /// More files of `/proc` are opened again, such as `io`.
     pub const MORE_OF_PROC: u16 = 7;
+    /// Processes keep the device numbers of NFS.
+    pub const DEVICES: u16 = 7;
     /// A target has pushed pages pause.
     pub const PAGES_PAUSE: u16 = 7;
     /// Images have the record [`Later`](crate::image::Later).

@@ -1,7 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
-/* The caches of an NFS client. This module does not depend on that of NFS: it uses only its structs. */
+/* The caches and device numbers of an NFS client. This module does not depend on that of NFS: it uses only its structs. */
 #include <linux/backing-dev.h>
+#include <linux/fprobe.h>
+#include <linux/fs_struct.h>
+#include <linux/magic.h>
 #include <linux/module.h>
+#include <linux/mount.h>
 #include <linux/nfs_fs.h>
 #include <linux/pagemap.h>
 #include "nfs.h"
@@ -102,4 +106,67 @@ void ssi_nfs_append_through(struct file *f)
 	*table = ops;
 	if (fops_get(table))
 		replace_fops(f, table);
+}
+
+/* Writes the mount point of `f`, or else of the working directory of `t`, to the end of `to`. Returns where it begins, or -1. */
+int ssi_nfs_mount_of(struct task_struct *t, struct file *f, char *to, int max, u32 *dev)
+{
+	struct path pwd = {};
+	struct vfsmount *mnt;
+	char *name = NULL;
+
+	task_lock(t);
+	if (!f && t->fs)
+		get_fs_pwd(t->fs, &pwd);
+	task_unlock(t);
+	mnt = f ? f->f_path.mnt : pwd.mnt;
+	if (mnt && mnt->mnt_sb->s_magic == NFS_SUPER_MAGIC) {
+		*dev = mnt->mnt_sb->s_dev;
+		name = d_path(&(struct path){ .mnt = mnt, .dentry = mnt->mnt_root }, to, max);
+	}
+	path_put(&pwd);
+	return IS_ERR_OR_NULL(name) ? -1 : name - to;
+}
+
+struct stat_call {
+	struct kstat *stat;
+	u32 dev;
+};
+
+/* Probes nfs_getattr(idmap, path, stat, ...). Its return is probed only if the result is 0. */
+static int stat_begins(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *regs, void *data)
+{
+	const u32 dev = ((struct path *)ftrace_regs_get_argument(regs, 1))->dentry->d_sb->s_dev;
+	struct stat_call *c = data;
+
+	c->stat = (struct kstat *)ftrace_regs_get_argument(regs, 2);
+	c->dev = ssi_rs_shown_device(current->tgid, dev);
+	return c->dev == dev;
+}
+
+static void stat_ends(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *regs, void *data)
+{
+	const struct stat_call *c = data;
+
+	c->stat->dev = c->dev;
+}
+
+static struct fprobe probe = {
+	.entry_handler = stat_begins,
+	.exit_handler = stat_ends,
+	.entry_data_size = sizeof(struct stat_call),
+};
+
+int ssi_nfs_probe(void)
+{
+	static DEFINE_MUTEX(once);
+	const char *name = "nfs_getattr";
+
+	guard(mutex)(&once);
+	return probe.hlist_array ? 0 : register_fprobe_syms(&probe, &name, 1);
+}
+
+void ssi_nfs_unprobe(void)
+{
+	unregister_fprobe(&probe);
 }

@@ -10,5 +10,11 @@ bool ssi_file_has_write_error(struct file *f);
 bool ssi_nfs_is_loaded(void);
 bool ssi_nfs_write_closed(void);
 void ssi_nfs_append_through(struct file *f);
+int ssi_nfs_mount_of(struct task_struct *t, struct file *f, char *to, int max, u32 *dev);
+int ssi_nfs_probe(void);
+void ssi_nfs_unprobe(void);
+
+/* Implemented in sys/nfs.rs. */
+u32 ssi_rs_shown_device(u32 pid, u32 dev);
 
 #endif

@@ -48,6 +48,8 @@ pub struct Handlers {
     pub wait_for_call: fn(u64),
     /// A task was created with this PID; `true` if its parent chose the PID. Preemption is off.
     pub task_born: fn(u32, bool),
+    /// The number that this process sees for this device of NFS. Must not sleep.
+    pub shown_device: fn(u32, u32) -> u32,
     /// Whether a process, or a process group if the number is negative, may be on another node. Must not sleep.
     pub may_be_elsewhere: fn(Named, i32) -> bool,
     /// Whether the threads of this process are deputies here. Must not sleep.

@@ -1,9 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! What a client of a file server has written, and the server does not have yet.
+//! The caches and device numbers of an NFS client.
 
 use super::file::{Held, RawFile};
+use super::handlers::handlers;
+use super::task::TaskRef;
 use crate::proto::file::flag;
+use crate::sys::prelude::*;
+use core::sync::atomic::{AtomicBool, Ordering};
+use kernel::bindings;
+use kernel::error::to_result;
 
 #[allow(
     improper_ctypes,
@@ -15,6 +21,15 @@ unsafe extern "C" {
     fn ssi_nfs_is_loaded() -> bool;
     fn ssi_nfs_write_closed() -> bool;
     fn ssi_nfs_append_through(f: *mut RawFile);
+    fn ssi_nfs_mount_of(
+        t: *mut bindings::task_struct,
+        f: *mut RawFile,
+        to: *mut u8,
+        max: c_int,
+        dev: *mut u32,
+    ) -> c_int;
+    fn ssi_nfs_probe() -> c_int;
+    fn ssi_nfs_unprobe();
 }
 
 /// Whether this node may have NFS mounted.
@@ -56,4 +71,50 @@ impl Held {
             unsafe { ssi_nfs_append_through(self.raw()) }
         }
     }
+}
+
+/// The device and the mount point of a file, or else of the working directory of `t`, if that is on NFS.
+pub fn mount_of<'a>(t: &TaskRef, file: Option<&Held>, to: &'a mut [u8]) -> Option<(u32, &'a [u8])> {
+    let (f, mut dev) = (file.map_or(core::ptr::null_mut(), Held::raw), 0);
+    // SAFETY: Task and file are referenced; the buffer has the length given.
+    let at =
+        unsafe { ssi_nfs_mount_of(t.as_ptr(), f, to.as_mut_ptr(), to.len() as c_int, &mut dev) };
+    let (_zero, path) = to.get(usize::try_from(at).ok()?..)?.split_last()?;
+    Some((dev, path))
+}
+
+static IS_WATCHED: AtomicBool = AtomicBool::new(false);
+
+/// From now on, stat(2) on NFS shows what [`super::handlers::Handlers::shown_device`] returns. The probe stays, because to add
+/// and remove it takes longer than the rest of a move.
+///
+/// # Errors
+/// Those of the probe.
+pub fn watch_stat() -> Result {
+    // SAFETY: May be called any number of times.
+    to_result(unsafe { ssi_nfs_probe() })?;
+    IS_WATCHED.store(true, Ordering::Release);
+    Ok(())
+}
+
+/// Whether [`watch_stat`] was called.
+pub fn is_stat_watched() -> bool {
+    IS_WATCHED.load(Ordering::Acquire)
+}
+
+/// Removes that probe when it is dropped.
+pub struct StatWatch;
+
+impl Drop for StatWatch {
+    fn drop(&mut self) {
+        if IS_WATCHED.swap(false, Ordering::AcqRel) {
+            // SAFETY: It is registered.
+            unsafe { ssi_nfs_unprobe() }
+        }
+    }
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_shown_device(pid: u32, dev: u32) -> u32 {
+    (handlers().shown_device)(pid, dev)
 }

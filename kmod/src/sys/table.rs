@@ -90,6 +90,12 @@ macro_rules! table {
                 with(|t| t.insert(new)).map(drop).ok_or(ENODEV)
             }
 
+            /// Like `replace`, where the caller must not sleep.
+            pub fn replace_atomic(key: u64, value: Arc<$ty>) -> Result {
+                let new = kernel::rbtree::RBTreeNode::new(key, value, GFP_ATOMIC)?;
+                with(|t| t.insert(new)).map(drop).ok_or(ENODEV)
+            }
+
             /// Removes an object.
             pub fn remove(key: u64) -> Option<Arc<$ty>> {
                 with(|t| t.remove_node(&key))
