@@ -205,7 +205,6 @@ impl Cluster {
     }
 
     /// The kernel module.
-    #[cfg(test)]
     pub(crate) fn module(&self) -> &Kmod {
         &self.module
     }

@@ -64,9 +64,10 @@ fn before_others() -> std::io::Result<()> {
 /// The version, and the protocol versions. They decide with which other nodes this daemon can work.
 fn version() -> String {
     format!(
-        "{}, netlink protocol {}, daemon protocol {}",
+        "{}, netlink protocol {} (oldest {}), daemon protocol {}",
         env!("CARGO_PKG_VERSION"),
         ssi::proto::uapi::VERSION,
+        ssi::proto::uapi::OLDEST_VERSION,
         ssid::base::release::OwnRelease::PRESENT.versions.newest,
     )
 }

@@ -43,7 +43,7 @@ pub enum Error {
     /// The module is not loaded.
     #[error("the module ssi is not loaded: {}", how_to_load_module())]
     NotLoaded(#[source] netlink::Error),
-    /// The module speaks another version of the netlink protocol.
+    /// The module speaks a version of the netlink protocol that this daemon does not.
     #[error(
         "the module speaks version {module} of the netlink protocol, this daemon version {daemon}: update the older one"
     )]
@@ -116,21 +116,13 @@ impl Channel for Family {
     }
 }
 
-/// Checks that the module speaks the same version of the protocol as this daemon.
-fn same_version(module: u32) -> Result<(), Error> {
-    let daemon = u32::from(uapi::VERSION);
-    match module == daemon {
-        true => Ok(()),
-        false => Err(Error::Version { module, daemon }),
-    }
-}
-
 /// A handle to the module.
 #[derive(Clone, Debug)]
 pub struct Kmod {
     channel: Arc<dyn Channel>,
     requests: Arc<Semaphore>,
     vital: Arc<Semaphore>,
+    version: u32,
     oldest_wire: u32,
 }
 
@@ -152,7 +144,7 @@ impl Kmod {
             .spawn(move || listen(events, &sender))
             .map_err(|e| Error::NotLoaded(netlink::Error::Socket(e)))?;
         let mut module = Self::with(Arc::new(family));
-        module.oldest_wire = module.hello(node, lease).await?;
+        module.hello(node, lease).await?;
         Ok((module, receiver))
     }
 
@@ -162,6 +154,7 @@ impl Kmod {
             channel,
             requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
             vital: Arc::new(Semaphore::new(MAX_REQUESTS)),
+            version: uapi::VERSION.into(),
             oldest_wire: 0,
         }
     }
@@ -201,68 +194,6 @@ impl Kmod {
             Ok(Ok(answer)) => answer.map_err(|source| Error::Request { command, source }),
             Ok(Err(_)) | Err(_) => Err(Error::Timeout(command)),
         }
-    }
-
-    /// The newest version of the protocol between modules that the loaded module speaks. Its state does not change.
-    ///
-    /// # Errors
-    /// [`Error::NotLoaded`], [`Error::Version`].
-    pub async fn wire_version() -> Result<u32, Error> {
-        let (family, _) = Family::resolve(uapi::FAMILY, uapi::EVENTS, uapi::VERSION, ANSWER_IN)
-            .map_err(Error::NotLoaded)?;
-        Self::with(Arc::new(family)).ask_wire_version().await
-    }
-
-    async fn ask_wire_version(&self) -> Result<u32, Error> {
-        let command = Cmd::Hello;
-        let answer = self
-            .call(command, &|w| {
-                // No module has this version, so the module answers with its own and does nothing
-                // else.
-                w.u32(Attr::Version, 0)?;
-                w.u32(Attr::Node, 1)
-            })
-            .await?;
-        let wrong = |what| Error::Protocol { command, what };
-        let answer = Attrs::parse(&answer).map_err(wrong)?;
-        same_version(answer.u32(Attr::Version).map_err(wrong)?)?;
-        answer.u32(Attr::Wire).map_err(wrong)
-    }
-
-    /// Makes this machine the node `node`. Returns the oldest version that the module speaks to others.
-    async fn hello(&self, node: NodeId, lease: Lease) -> Result<u32, Error> {
-        let command = Cmd::Hello;
-        let answer = self
-            .call(command, &|w| {
-                w.u32(Attr::Version, u32::from(uapi::VERSION))?;
-                w.u32(Attr::Node, u32::from(node.get()))?;
-                lease.write(w)
-            })
-            .await
-            .map_err(|e| match e.errno() {
-                Some(libc::EBUSY) => Error::Join {
-                    node,
-                    why: "it was another node since it was loaded",
-                },
-                Some(libc::EEXIST) => Error::Join {
-                    node,
-                    why: "a process has a number of another node's range; the kernel log names it",
-                },
-                Some(libc::ERANGE) => Error::Join {
-                    node,
-                    why: "kernel.pid_max is too small",
-                },
-                _ => e,
-            })?;
-        let wrong = |what| Error::Protocol { command, what };
-        let answer = Attrs::parse(&answer).map_err(wrong)?;
-        same_version(answer.u32(Attr::Version).map_err(wrong)?)?;
-        answer.u32(Attr::OldestWire).map_err(wrong)
-    }
-
-    /// The oldest version of the protocol between modules that the module speaks; 0 if it speaks only the newest.
-    pub fn oldest_wire(&self) -> u32 {
-        self.oldest_wire
     }
 
     /// Hands a connected socket over to the module as a link. `wire` is the version that both modules speak.
@@ -561,6 +492,7 @@ pub fn failure(pid: u32, e: Error) -> Failure {
 }
 
 mod events;
+mod hello;
 mod lease;
 pub mod netlink;
 pub mod segments;

@@ -60,10 +60,12 @@ impl Error {
     /// Whether every further attempt will fail too until an administrator acts.
     pub fn is_lasting(&self) -> bool {
         use lifecycle::Error::Module;
-        use module::Error::NotLoaded;
+        use module::Error::{NotLoaded, Version};
         matches!(
             self,
-            Error::Node(Module(NotLoaded(netlink::Error::NoFamily(_))))
+            Error::Node(Module(
+                NotLoaded(netlink::Error::NoFamily(_)) | Version { .. }
+            ))
         )
     }
 }

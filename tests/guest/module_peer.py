@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 ME, PEER = 1, 2
 CLASSES = CONTROL, MEMORY, BULK = 0, 1, 2
 OLDEST_WIRE, WIRE_VERSION = 5, 7
-UAPI_VERSION = 6
+UAPI_VERSION = 7
 RANGE, ALIASES, GUARD = 1 << 17, 32768, 1024
 BULK_BYTES = 1 << 18
 

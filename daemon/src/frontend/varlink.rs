@@ -269,7 +269,10 @@ impl Connection {
             (INTERFACE, "Events") => self.events(more).await?,
             (INTERFACE, "Version") => Outcome::done(&unum_api::VersionReply {
                 daemon: env!("CARGO_PKG_VERSION").to_owned(),
-                netlink: ssi::proto::uapi::VERSION.into(),
+                netlink: match self.lifecycle.cluster() {
+                    Ok(cluster) => cluster.module().version(),
+                    Err(_) => ssi::proto::uapi::VERSION.into(),
+                },
                 protocol: OwnRelease::PRESENT.versions.newest,
                 node: self.lifecycle.cluster().map_or(0, |c| c.own().get().into()),
             }),

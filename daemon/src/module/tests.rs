@@ -150,10 +150,40 @@ impl Channel for Ours {
 
 #[tokio::test]
 async fn the_module_says_what_it_speaks_to_others() {
-    let told = Kmod::with(Arc::new(Ours)).ask_wire_version().await;
-    assert_eq!(told.unwrap(), 99);
-    let other = Kmod::with(Arc::new(Newer)).ask_wire_version().await;
+    let told = Kmod::with(Arc::new(Ours)).ask_versions().await;
+    assert_eq!(told.unwrap(), (uapi::VERSION.into(), 99));
+    let other = Kmod::with(Arc::new(Newer)).ask_versions().await;
     assert!(matches!(other, Err(Error::Version { module: 77, .. })));
+}
+
+/// A module that accepts a Hello only with this version.
+#[derive(Debug)]
+struct Speaks(u32);
+
+impl Channel for Speaks {
+    fn request(&self, _: Cmd, asked: Vec<u8>) -> Result<Vec<u8>, netlink::Error> {
+        let asked = Attrs::parse(&asked).unwrap().u32(Attr::Version).unwrap();
+        Ok(attrs(&|w| {
+            if asked == self.0 {
+                w.u32(Attr::Node, 1)?;
+            }
+            w.u32(Attr::Version, self.0)?;
+            w.u32(Attr::Wire, 6)?;
+            w.u32(Attr::OldestWire, 5)
+        }))
+    }
+}
+
+#[tokio::test]
+async fn the_module_of_the_last_release_is_accepted_but_no_older_one() {
+    let (oldest, newest) = (u32::from(uapi::OLDEST_VERSION), u32::from(uapi::VERSION));
+    for (version, works) in [(oldest - 1, false), (oldest, true), (newest, true)] {
+        let mut module = Kmod::with(Arc::new(Speaks(version)));
+        let lease = Lease::first(Duration::from_secs(13));
+        let greeted = module.hello(NodeId::new(1).unwrap(), lease).await;
+        assert_eq!(greeted.is_ok(), works, "{version}");
+        assert_eq!(module.version() == version, works, "{version}");
+    }
 }
 
 proptest! {

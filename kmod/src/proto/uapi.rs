@@ -22,8 +22,11 @@ use zerocopy::little_endian::{U16, U32, U64};
 pub const FAMILY: &str = "ssi";
 /// The multicast group that carries the module's events.
 pub const EVENTS: &str = "events";
-/// Version of this protocol. ssid refuses a module with another version.
-pub const VERSION: u8 = 6;
+/// Version of this protocol. The module speaks no other.
+pub const VERSION: u8 = 7;
+/// The oldest version that ssid speaks, too: after an upgrade, the module of the last release stays until the next boot. It
+/// ignores attributes that it does not know, and refuses such commands with `EOPNOTSUPP`.
+pub const OLDEST_VERSION: u8 = 6;
 
 /// The control device of the module, through which stubs become guests.
 pub const DEVICE: &str = "/dev/ssi";
