@@ -21,7 +21,10 @@ const LOCAL: &str = "/tmp/untied-local";
 
 /// The tests.
 pub fn tests() -> Vec<Test> {
-    vec![Test::new("drain-by-itself", by_itself)]
+    vec![
+        Test::new("drain-by-itself", by_itself),
+        Test::new("drain-keepers", keepers),
+    ]
 }
 
 /// A process of `untied.py` with its child. Nobody waits for it.
@@ -146,4 +149,33 @@ fn by_itself(cluster: &Cluster) -> Result<()> {
     }
     let clean = format!("rm {LOCAL} /home/user/untied-*");
     cluster.sh(N1, &clean).map(drop)
+}
+
+/// A restart of the daemon replaces no keeper: with many of them it would be silent for so long that its node is declared dead.
+/// A family takes the place of such keepers when it comes home.
+fn keepers(cluster: &Cluster) -> Result<()> {
+    let family = Orphan::away(cluster, "kept", "/dev/null")?;
+    let (pid, child) = (family.pid, family.child);
+    family.must_be(N1, Some(KEEPER), DETACHED_IN)?;
+    let start_times = format!("cut -d ' ' -f 22 /proc/{pid}/stat /proc/{child}/stat");
+    let before = cluster.sh(N1, &start_times)?;
+    cluster.stop_daemon(N1)?;
+    cluster.start_daemon(N1)?;
+    cluster.wait_linked(&cluster.nodes())?;
+    family.signal(N1, "USR1")?;
+    family.note(N2, 1)?;
+    ensure!(
+        cluster.sh(N1, &start_times)? == before,
+        "the keepers were replaced"
+    );
+
+    migrate(cluster, N1, pid, N1)?;
+    family.must_be(N1, Some("python3"), SOON)?;
+    family.signal(N1, "USR1")?;
+    family.note(N1, 2)?;
+    cluster.sh(
+        N1,
+        &format!("kill -KILL -- -{pid}; rm {LOCAL} {}", family.notes),
+    )?;
+    family.must_be(N1, None, SOON)
 }

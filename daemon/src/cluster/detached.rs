@@ -3,7 +3,8 @@
 //! Processes of this node that do without it: they run on other nodes, and live on when this one goes down.
 //!
 //! No other process may get their numbers, not even after this node has booted. So their numbers are stored, and keepers
-//! have them: see [`Stubs::keep`]. After a boot the keepers start before the module gives out the first number.
+//! have them: see [`Stubs::keep`]. After a boot the keepers start before the module gives out the first number. They outlive
+//! this daemon, and the module still knows them when it starts again.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,7 @@ use unum_api::failure::{Failure, in_full};
 
 use super::{Cluster, blocking};
 use crate::membership::local_state::{Detached, Store};
-use crate::migration::stub::{Error, Stubs};
+use crate::migration::stub::{Error, Stubs, is_left_keeper};
 use crate::module::failure;
 use crate::process::proc;
 use crate::transport::messages::{self, Place};
@@ -37,8 +38,6 @@ const DETACH_IN: Duration = Duration::from_secs(600);
 const ANSWER_IN: Duration = Duration::from_secs(5);
 /// Longest wait for the end of a keeper.
 const REPLACE_IN: Duration = Duration::from_secs(5);
-/// Name of a keeper.
-const KEEPER: &str = "ssi-keeper";
 /// Pause before the module is asked again.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The first pause of a drain, which doubles. A host answers at once.
@@ -68,7 +67,8 @@ pub struct DetachedProcesses {
 }
 
 impl DetachedProcesses {
-    /// Reads which processes these are, and starts a keeper for each. Must be called before the module gives out numbers.
+    /// Reads which processes these are, and starts the keepers that are missing. Must be called before the module gives out
+    /// numbers.
     pub async fn open(store: Store, stubs: Arc<Stubs>) -> Self {
         let stored = store.detached().unwrap_or_else(|e| {
             tracing::error!(
@@ -81,7 +81,7 @@ impl DetachedProcesses {
             Vec::new()
         });
         let mut untold = BTreeSet::new();
-        for process in &stored {
+        for process in stored.iter().filter(|p| !proc::exists(p.pid)) {
             match start_keeper(&stubs, process.pid).await {
                 Ok(()) => drop(untold.insert(process.pid)),
                 // It may have come home since.
@@ -158,13 +158,9 @@ async fn start_keeper(stubs: &Arc<Stubs>, pid: u32) -> Result<(), Error> {
     let until = Instant::now() + REPLACE_IN;
     loop {
         match stubs.keep(pid).await {
-            Err(Error::Taken(_))
-                if proc::comm(pid) == KEEPER
-                    && proc::parent(pid) == Some(1)
-                    && Instant::now() < until =>
-            {
+            Err(Error::Taken(_)) if is_left_keeper(pid) && Instant::now() < until => {
                 let _ = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);
-                sleep(PAUSE).await;
+                sleep(FIRST_PAUSE).await;
             }
             // It has ended since it was seen.
             Err(Error::Taken(_)) if !proc::exists(pid) && Instant::now() < until => {
@@ -383,6 +379,8 @@ impl Cluster {
                     }
                 }
                 Some(_) => {}
+                // An earlier run has ended before it could tell the module of this keeper.
+                None if is_left_keeper(pid) => self.tell_of_keeper(process, process.host).await,
                 // It has ended, or is at home.
                 None => gone.push(pid),
             }
@@ -399,6 +397,11 @@ impl Cluster {
     }
 
     async fn tell_of_keeper(&self, process: &Detached, host: NodeId) {
+        if is_left_keeper(process.pid)
+            && let Err(e) = start_keeper(&self.detached.stubs, process.pid).await
+        {
+            tracing::warn!(pid = process.pid, "no new keeper: {}", in_full(&e));
+        }
         let told = self.module.keep(process.pid, host, &process.comm);
         if let Err(e) = told.await {
             tracing::warn!(pid = process.pid, "the module refuses a keeper: {e}");
@@ -414,7 +417,9 @@ impl Cluster {
             };
             let record = self.module.process(process.pid).await.ok().flatten();
             let is_kept = record.filter(|r| r.at_home.get() == HOME_KEEPER);
-            if is_kept.is_some_and(|r| r.node.get() != host.get()) {
+            // A new keeper would be in the way of a process that comes home.
+            let may_arrive = self.incoming.expects(process.pid) || self.incoming.expects_family();
+            if is_kept.is_some_and(|r| r.node.get() != host.get()) && !may_arrive {
                 self.tell_of_keeper(process, *host).await;
             }
         }

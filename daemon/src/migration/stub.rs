@@ -21,6 +21,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::migration::sessions::GuestMounts;
 use crate::migration::user_scope::{self, Creator, UserScope};
+use crate::process::proc;
 use crate::sys::{self, Within};
 
 /// The stub program, built from `stub/stub.rs`.
@@ -107,6 +108,13 @@ pub fn image() -> io::Result<OwnedFd> {
     let mut file = File::from(fd);
     file.write_all(IMAGE)?;
     Ok(file.into())
+}
+
+/// Whether `pid` is a keeper that an earlier run of this daemon has started.
+pub fn is_left_keeper(pid: u32) -> bool {
+    proc::comm(pid) == "ssi-keeper"
+        && proc::parent(pid) == Some(1)
+        && proc::uids(pid).first() == Some(&0)
 }
 
 impl Stubs {
@@ -257,9 +265,10 @@ impl Stubs {
         }
     }
 
-    /// Whether `pid` is a stub, or a guest that was one, and has not been reaped yet.
+    /// Whether `pid` is a stub, a guest that was one, or a keeper, and has not been reaped yet.
     pub fn has(&self, pid: u32) -> bool {
-        self.living().contains(&pid)
+        let is_own = self.living().contains(&pid);
+        is_own || is_left_keeper(pid)
     }
 
     /// Reaps children that have ended, at most [`MAX_REAPED`]. Returns whether there may be more.
