@@ -24,6 +24,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("service-kv", kv).calm(),
         Test::new("service-events", events).calm(),
         Test::new("service-ports", ports).calm(),
+        Test::new("service-ports-threads", ports_threads).calm(),
     ]
 }
 
@@ -247,4 +248,31 @@ fn ports(cluster: &Cluster) -> Result<()> {
         let answer = call(N3, "where")?;
         Ok((answer.status != 4).then(|| answer.evidence()))
     })
+}
+
+/// The PID of the message server of n1, which is started if it does not run.
+fn message_server(cluster: &Cluster) -> Result<String> {
+    ended(&cluster.ssictl(N1, &["port", "call", "nobody"])?, 4)?;
+    cluster.sh(N1, "cut -d ' ' -f 1 /run/ssid/ports/process")
+}
+
+/// The stacks of the message server's threads count for its limit of memory. They must not use it up on a machine with many CPUs.
+fn ports_threads(cluster: &Cluster) -> Result<()> {
+    const THREADS: u64 = 256;
+    let pid = message_server(cluster)?;
+    let limit = |name: &str| -> Result<u64> {
+        let line = format!("prlimit --pid {pid} --{name} --output SOFT --noheadings --raw");
+        Ok(cluster.sh(N1, &line)?.parse()?)
+    };
+    let (stack, data) = (limit("stack")?, limit("data")?);
+    ensure!(
+        THREADS * stack < data / 2,
+        "each thread takes {stack} of {data} bytes"
+    );
+    cluster
+        .sh(
+            N1,
+            &format!("grep -zqx 'GOMAXPROCS=[1-4]' /proc/{pid}/environ"),
+        )
+        .map(drop)
 }

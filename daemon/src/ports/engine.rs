@@ -14,6 +14,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::thread::available_parallelism;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -35,6 +36,10 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 const MAX_MEMORY_BYTES: u64 = 1 << 30;
 /// Memory from which on the server rather spends time than more memory.
 const GOOD_MEMORY_BYTES: u64 = 256 << 20;
+/// CPUs that the server uses at once. It would start threads for all, and their stacks count for [`MAX_MEMORY_BYTES`].
+const MAX_CPUS: usize = 4;
+/// Size of each of these stacks. Code in Go does not run on them.
+const STACK_BYTES: u64 = 1 << 20;
 /// Keeps what the server says first, and drops the rest: users can cause messages as often as they like.
 const KEEP_LOG: &str = "dd bs=4k count=1000 status=none; exec cat >/dev/null";
 
@@ -246,6 +251,7 @@ impl Engine {
             .stderr(Stdio::null())
             .process_group(0)
             .spawn()?;
+        let cpus = available_parallelism().map_or(1, |all| all.get().min(MAX_CPUS));
         let only_port = "-all,+net_bind_service";
         // Each program executes the next one, so all have the same PID. The daemon itself has a higher priority.
         let server = Command::new("nice")
@@ -254,6 +260,7 @@ impl Engine {
                 "10",
                 "prlimit",
                 &format!("--data={MAX_MEMORY_BYTES}"),
+                &format!("--stack={STACK_BYTES}"),
                 "--core=0",
             ])
             .args([
@@ -278,6 +285,7 @@ impl Engine {
             .env_clear()
             .env("PATH", PATH)
             .env("GOMEMLIMIT", GOOD_MEMORY_BYTES.to_string())
+            .env("GOMAXPROCS", cpus.to_string())
             .current_dir("/")
             .stdin(Stdio::null())
             .stdout(writer.try_clone()?)
