@@ -25,6 +25,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("service-events", events).calm(),
         Test::new("service-ports", ports).calm(),
         Test::new("service-ports-threads", ports_threads).calm(),
+        Test::new("service-ports-update", ports_update),
     ]
 }
 
@@ -275,4 +276,21 @@ fn ports_threads(cluster: &Cluster) -> Result<()> {
             &format!("grep -zqx 'GOMAXPROCS=[1-4]' /proc/{pid}/environ"),
         )
         .map(drop)
+}
+
+/// When the program of the message server was replaced, as an update does it, a restart of the daemon starts the new one.
+fn ports_update(cluster: &Cluster) -> Result<()> {
+    let old = message_server(cluster)?;
+    let program = cluster.sh(N1, &format!("readlink /proc/{old}/exe"))?;
+    cluster.sh(
+        N1,
+        &format!("cp -p {program} {program}.new && mv {program}.new {program}"),
+    )?;
+    cluster.stop_daemon(N1)?;
+    cluster.start_daemon(N1)?;
+    cluster.wait_linked(&cluster.nodes())?;
+    let new = message_server(cluster)?;
+    let running = cluster.sh(N1, &format!("readlink /proc/{{{old},{new}}}/exe; true"))?;
+    ensure!(running == program, "these run: {running}");
+    Ok(())
 }

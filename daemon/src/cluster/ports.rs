@@ -211,6 +211,10 @@ impl Cluster {
             return Ok(own);
         }
         self.prepare_message_server().await?;
+        if let Some(outdated) = self.ports.engine.find().filter(Process::is_outdated) {
+            tracing::info!("the message server is started again, because it was updated");
+            end(outdated).await?;
+        }
         let own = self.own_message_server().await?;
         *lock(&self.ports.own) = Some(own.clone());
         self.meet_ports(&own).await;

@@ -71,6 +71,12 @@ impl Process {
         has_program && started(self.pid) == Some(self.started)
     }
 
+    /// Whether its program was replaced since it started, for example by a security update.
+    pub fn is_outdated(&self) -> bool {
+        let program = fs::read_link(format!("/proc/{}/exe", self.pid));
+        program.is_ok_and(|path| path.to_string_lossy().ends_with(" (deleted)"))
+    }
+
     fn signal(&self, signal: Signal) {
         if self.is_alive()
             && let Ok(pid) = i32::try_from(self.pid)
