@@ -16,16 +16,18 @@ use serde_json::Value;
 
 use crate::cluster::{Cluster, N1, N2, N3, Node, top};
 use crate::host::{self, Output, eventually};
-use crate::members::{SOON, members, nodes, one_with_role, whole};
-use crate::moves::trip;
+use crate::members::{SOON, members, one_with_role, whole};
+use crate::moves::{hop, trip};
 use crate::place::Doing;
 use crate::proc::{End, Proc, Start};
 use crate::rounds::{Written, worker, writer};
-use crate::ssictl::must_refuse;
+use crate::ssictl::{find, must_refuse};
 use crate::suite::{Leg, Test};
 
 /// The commit of the last release.
-pub(crate) const LAST: &str = "66bfb74";
+pub(crate) const LAST: &str = "ab988b61";
+/// Whether this tree has a later format of the replicated state. Only then is there an upgrade to finish.
+const HAS_NEW_FORMAT: bool = false;
 /// Exit status of `vm/released` if the history of this tree does not contain the release.
 const NO_HISTORY: i32 = 3;
 /// Longest duration of building a release on a busy machine.
@@ -38,15 +40,40 @@ const FILES: [(&str, &str); 5] = [
     ("ssictl", "/usr/bin/ssictl"),
     ("ssi-session", "/usr/libexec/ssi-session"),
 ];
-/// Time for which all nodes must run the new version before the cluster uses what only that one knows. The last release
-/// does not know this setting.
+/// Time for which all nodes must run the new version before the cluster uses what only that one knows.
 const FINISH: &str = "finish_upgrade_after_s = 2";
 /// Names of the nodes.
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
+/// Tests that are repeated with nodes of both releases. Between them, they need most kinds of frames and records.
+const MIXED: [&str; 16] = [
+    "regs",
+    "identity",
+    "signals-state",
+    "timer-posix",
+    "threads-mixed",
+    "files",
+    "family-places",
+    "held-epoll",
+    "held-socket",
+    "held-memfd",
+    "held-locks",
+    "held-semaphores",
+    "terminal-session",
+    "socket-kinds",
+    "view-calls",
+    "service-ports",
+];
 
 /// The tests.
 pub fn tests() -> Vec<Test> {
-    vec![Test::new("rolling", rolling).on(Leg::Update)]
+    let tests = [
+        Test::new("daemon", only_daemon),
+        Test::new("new-home", |cluster| mixed(cluster, N1)),
+        Test::new("new-host", |cluster| mixed(cluster, N2)),
+        // The last one, because no node can go back after it.
+        Test::new("rolling", rolling),
+    ];
+    tests.map(|test| test.on(Leg::Update)).into()
 }
 
 /// Builds the last release, unless the cache has it. Returns the directory of its files, or the reason why it cannot be
@@ -114,6 +141,81 @@ fn replace(cluster: &Cluster, on: Node, version: Version) -> Result<()> {
     cluster.start_daemon(on)
 }
 
+/// Gives these nodes the version of this tree, and the others that of the last release.
+fn begin_with(cluster: &Cluster, new: &[Node]) -> Result<()> {
+    share(cluster, Version::Old)?;
+    share(cluster, Version::New)?;
+    for on in cluster.nodes() {
+        let version = if new.contains(&on) {
+            Version::New
+        } else {
+            Version::Old
+        };
+        let from = version.directory();
+        let same = format!("cmp {from}/ssi.ko /ssi/ssi.ko && cmp {from}/ssid /usr/sbin/ssid");
+        if cluster.exec(on, &["sh", "-c", &same])?.status != 0 {
+            replace(cluster, on, version)?;
+        }
+    }
+    cluster.wait_linked(&cluster.nodes())
+}
+
+/// Runs the tests of [`MIXED`] while only one node is updated. Their programs begin on n1, and move to n2 first.
+fn mixed(cluster: &Cluster, new: Node) -> Result<()> {
+    begin_with(cluster, &[new])?;
+    let all = crate::all();
+    for name in MIXED {
+        let test = all.iter().find(|test| test.name == name);
+        (test.with_context(|| format!("no test {name}"))?.body)(cluster).context(name)?;
+    }
+    Ok(())
+}
+
+/// The new daemon takes over the module of the last release, as after the installation of its package. A guest of that node and
+/// a process of its own that is away go on, and move again.
+fn only_daemon(cluster: &Cluster) -> Result<()> {
+    begin_with(cluster, &[])?;
+    let mut away = Vec::new();
+    for (home, host) in [(N1, N2), (N2, N1)] {
+        let proc = Proc::start(cluster, &Start::guest("count 50").home(home))?;
+        proc.ready()?;
+        hop(&proc, "count", Doing::Sleeping, host)?;
+        away.push(proc);
+    }
+    let before = cluster.ssictl_json(N1, &["version"])?;
+    cluster.sh(
+        N1,
+        &format!("install {}/ssid /usr/sbin/", Version::New.directory()),
+    )?;
+    cluster.stop_daemon(N1)?;
+    cluster.start_daemon(N1)?;
+    cluster.wait_linked(&cluster.nodes())?;
+    let after = cluster.ssictl_json(N1, &["version"])?;
+    let netlink = |version| find(version, "netlink").context("no netlink protocol");
+    ensure!(
+        netlink(&before)? == netlink(&after)?,
+        "{before}, then {after}"
+    );
+    for mut proc in away {
+        hop(&proc, "count", Doing::Sleeping, proc.home())?;
+        proc.must_pass()?;
+    }
+    cross(cluster, N1, N2)
+}
+
+/// A process with forwarded files and a family move from each of two nodes to the other, back, and there again.
+fn cross(cluster: &Cluster, one: Node, other: Node) -> Result<()> {
+    for (home, host) in [(one, other), (other, one)] {
+        cluster.sh(home, "rm -f /tmp/crossing*")?;
+        for line in ["files all /tmp/crossing", "relatives pipes"] {
+            let start = Start::guest(line).home(home);
+            trip(cluster, &start, Doing::Computing, &[host, home, host])
+                .with_context(|| format!("{line} of {home} on {host}"))?;
+        }
+    }
+    Ok(())
+}
+
 /// The locks that are held, with the node and the number of the grant.
 fn locks(cluster: &Cluster, on: Node) -> Result<BTreeMap<String, (u64, u64)>> {
     let list = cluster.ssictl_json(on, &["lock", "ls"])?;
@@ -141,33 +243,14 @@ fn hold<'c>(cluster: &'c Cluster, on: Node, name: &str) -> Result<Proc<'c>> {
     Ok(holder)
 }
 
-/// Checks how each node sees each other one. Processes move between two nodes whose modules understand each other. If
-/// they do not, both nodes call the other one incompatible, and `why` says the same.
+/// Checks that all nodes are linked, and that `why` lets processes move between any two.
 fn views(cluster: &Cluster, residents: &[Proc<'_>]) -> Result<()> {
-    let state = |on: Node, other: Node| -> Result<String> {
-        let list = nodes(cluster, on)?;
-        let row = list.iter().find(|row| row["id"] == other.0);
-        let state = row.and_then(|row| row["state"].as_str());
-        Ok(state
-            .with_context(|| format!("{on} does not list {other}"))?
-            .to_owned())
-    };
+    cluster.wait_linked(&cluster.nodes())?;
     for resident in residents {
         let on = resident.home();
         for other in cluster.nodes().into_iter().filter(|other| *other != on) {
-            eventually(SOON, || {
-                let states = (state(on, other)?, state(other, on)?);
-                let right = states.0 == states.1 && ["up", "incompatible"].contains(&&*states.0);
-                Ok((!right).then(|| format!("{on} sees {other} and is seen as {states:?}")))
-            })?;
             let (pid, to) = (resident.pid().to_string(), other.to_string());
-            let why = cluster.ssictl(on, &["why", &pid, "--to", &to, "-o", "json"])?;
-            if state(on, other)? == "incompatible" {
-                must_refuse(&why, "no-link")?;
-                ensure!(why.text().contains("incompatible"), "{}", why.evidence());
-            } else {
-                movable(&why)?;
-            }
+            movable(&cluster.ssictl(on, &["why", &pid, "--to", &to, "-o", "json"])?)?;
         }
     }
     Ok(())
@@ -190,8 +273,7 @@ fn is_under_way(cluster: &Cluster, on: Node) -> Result<bool> {
 
 /// One update after the other: first the leader, and once back to the last release.
 fn rolling(cluster: &Cluster) -> Result<()> {
-    share(cluster, Version::Old)?;
-    share(cluster, Version::New)?;
+    begin_with(cluster, &[])?;
     let nodes = cluster.nodes();
     let mut writers = start_all(&nodes, |on| writer(cluster, on, "rolling"))?;
     let mut workers = start_all(&nodes, |on| worker(cluster, on))?;
@@ -217,9 +299,13 @@ fn rolling(cluster: &Cluster) -> Result<()> {
             .and_then(|()| views(cluster, &residents))
             .with_context(|| format!("step {step}: {on} gets {version:?}, among {versions:?}"))?;
         versions.insert(on, version);
+        if step == 1 {
+            cross(cluster, on, if on == N1 { N2 } else { N1 })?;
+        }
         if versions.values().any(|version| *version == Version::Old) {
             eventually(SOON, || {
-                let right = is_under_way(cluster, on)? == (version == Version::New);
+                let right =
+                    is_under_way(cluster, on)? == (HAS_NEW_FORMAT && version == Version::New);
                 Ok((!right).then(|| format!("{on} does not know what the others run")))
             })?;
         }
@@ -253,11 +339,16 @@ fn rolling(cluster: &Cluster) -> Result<()> {
             &route,
         )?;
     }
-    // The last holder on each node has its lock until it is told to end. Those before have lost theirs when the daemon
-    // was stopped, and know it.
+    // The last holder on each node has its lock until it is told to end. Those before have lost theirs if the daemon
+    // was away for too long, and know it then.
+    eventually(SOON, || {
+        let held = locks(cluster, N1)?;
+        let running = holders.iter().filter(|h| h.end().is_none()).count();
+        Ok((running != held.len()).then(|| format!("{running} holders for {held:?}")))
+    })?;
     let mut over = BTreeSet::new();
     for mut holder in holders.into_iter().rev() {
-        if over.insert(holder.home()) {
+        if over.insert(holder.home()) || holder.end().is_none() {
             cluster.sh(holder.home(), &format!("kill {}", holder.pid()))?;
             holder.must_end(End::Exit(143))?;
         } else {
