@@ -47,7 +47,18 @@ pub fn tests() -> Vec<Test> {
         Test::new("convert-refused", refused),
         Test::new("convert-obstacles", obstacles),
     ];
-    all.into_iter().map(|test| test.on(Leg::Shm)).collect()
+    let all = all.into_iter().map(|test| test.on(Leg::Shm));
+    all.chain([Test::new("brood", brood).calm()]).collect()
+}
+
+/// A family needs no segment for the memory that it shares with processes which are about to end.
+fn brood(cluster: &Cluster) -> Result<()> {
+    let mut parent = Proc::start(cluster, &Start::guest("brood"))?;
+    parent.ready()?;
+    for to in [N2, N3, N1] {
+        migrate(cluster, N1, parent.pid(), to)?;
+    }
+    parent.must_pass()
 }
 
 /// A parent and its workers, which share memory.

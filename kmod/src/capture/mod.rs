@@ -15,6 +15,7 @@ mod judge;
 mod mappings;
 mod notes;
 mod own;
+mod passing;
 mod refusal;
 mod sharers;
 mod stop;

@@ -2,7 +2,8 @@
 
 //! The question whether a process would move. It stops nothing, and changes nothing.
 
-use super::judge::{check, look_ahead, Children};
+use super::judge::{check, Children};
+use super::passing::look_past_exits;
 use super::refusal::{Judged, Refusal};
 use super::sharers::{without_segments, Move, Sharers};
 use crate::link::{self, Target};
@@ -34,7 +35,7 @@ pub fn why(
 
 fn look(of: &Move<'_>) -> Judged<()> {
     check(of.pid, of.here, of.children, of.target)?;
-    let refusal = match look_ahead(of.pid, of.here, of.children, of.target, of.devices, &[]) {
+    let refusal = match look_past_exits(of) {
         Err(r) if of.may_overcome(&r) => r,
         looked => return looked,
     };

@@ -123,6 +123,7 @@ pub fn migrate(
 fn leave(m: &Arc<Leaving>, leader: TaskRef, equal: &[FileId]) {
     let mut lull = Lull::begin(m.target);
     let committed = Written::prepare(m, leader, equal)
+        .or_else(|refusal| Written::after_exits(m, refusal, equal))
         .or_else(|refusal| Written::with_segments(m, refusal, equal, &mut lull))
         .and_then(Written::send)
         .and_then(Ready::commit);
@@ -149,6 +150,16 @@ fn conclude(m: &Arc<Leaving>, committed: Judged<Committed<'_>>) {
         }
     }
     leaving::remove_exact(m.token, m);
+}
+
+fn move_of(m: &Leaving) -> Move<'_> {
+    Move {
+        pid: m.process.pid,
+        here: m.here,
+        children: m.children,
+        target: &m.there,
+        devices: &m.devices,
+    }
 }
 
 /// All threads of all processes are stopped.
@@ -195,6 +206,18 @@ impl<'a> Written<'a> {
         Movers::stop(m, leader).and_then(|movers| Stopped { m, movers }.write(equal))
     }
 
+    /// Tries again after a refusal, if the processes share memory only with others that are ending.
+    #[inline(never)]
+    fn after_exits(m: &'a Leaving, refusal: Refusal, equal: &[FileId]) -> Judged<Self> {
+        let of = move_of(m);
+        if !of.may_outwait(&refusal) {
+            return Err(refusal);
+        }
+        let movers = Movers::stop(m, TaskRef::first_of(of.pid).ok_or(ESRCH)?)?;
+        of.wait_for_exits()?;
+        Stopped { m, movers }.write(equal)
+    }
+
     /// Tries again after a refusal, if the memory that the processes share with others can become segments.
     #[inline(never)]
     fn with_segments(
@@ -203,13 +226,7 @@ impl<'a> Written<'a> {
         equal: &[FileId],
         lull: &mut Lull,
     ) -> Judged<Self> {
-        let of = Move {
-            pid: m.process.pid,
-            here: m.here,
-            children: m.children,
-            target: &m.there,
-            devices: &m.devices,
-        };
+        let of = move_of(m);
         lull.lifted_for(|| convert(&of, refusal))?;
         let leader = TaskRef::first_of(of.pid).ok_or(Refusal::new(Reason::Ending))?;
         Self::prepare(m, leader, equal)

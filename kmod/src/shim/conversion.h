@@ -19,6 +19,7 @@ bool ssi_memory_is_observed(struct file *f);
 bool ssi_memory_is_linkable(struct file *f);
 bool ssi_memory_has_acl(struct file *f);
 bool ssi_memory_alias_owner(struct file *f, u32 *uid);
+u64 ssi_task_age_ns(struct task_struct *t);
 bool ssi_same_user(struct task_struct *a, struct task_struct *b);
 
 /* conversion.c */

@@ -158,3 +158,8 @@ bool ssi_same_user(struct task_struct *a, struct task_struct *b)
 	y = __task_cred(b);
 	return uid_eq(x->uid, y->uid) && uid_eq(x->euid, y->euid) && uid_eq(x->suid, y->suid);
 }
+
+u64 ssi_task_age_ns(struct task_struct *t)
+{
+	return ktime_get_ns() - t->start_time;
+}

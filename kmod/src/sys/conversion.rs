@@ -43,6 +43,7 @@ unsafe extern "C" {
     fn ssi_memory_is_linkable(f: *mut RawFile) -> bool;
     fn ssi_memory_has_acl(f: *mut RawFile) -> bool;
     fn ssi_memory_alias_owner(f: *mut RawFile, uid: *mut u32) -> bool;
+    fn ssi_task_age_ns(t: *mut task_struct) -> u64;
     fn ssi_same_user(a: *mut task_struct, b: *mut task_struct) -> bool;
     fn ssi_conversion_room(top: *mut RawFile) -> u64;
     fn ssi_convert(
@@ -162,6 +163,12 @@ impl Held {
 }
 
 impl TaskRef {
+    /// The time since it was created.
+    pub fn age_ns(&self) -> u64 {
+        // SAFETY: The task is referenced.
+        unsafe { ssi_task_age_ns(self.as_ptr()) }
+    }
+
     /// Whether another task has the same real, effective and saved user IDs.
     pub fn has_user_of(&self, other: &Self) -> bool {
         // SAFETY: Both are referenced.
