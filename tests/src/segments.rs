@@ -2,6 +2,8 @@
 
 //! Programs on different nodes share memory: the files in `/dev/shm` of cluster sessions.
 
+mod pairs;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -47,7 +49,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("copies-power-cut", copies_power_cut),
         Test::new("cut-off", cut_off),
     ];
-    all.into_iter().map(|test| test.on(Leg::Shm)).collect()
+    let all = all.into_iter().map(|test| test.on(Leg::Shm));
+    pairs::tests().into_iter().chain(all).collect()
 }
 
 /// Sets `common_shm` on a node, as its administrator would.

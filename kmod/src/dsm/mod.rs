@@ -9,6 +9,7 @@
 
 pub mod batch;
 mod broken;
+pub mod futex;
 pub mod habits;
 pub mod nodes;
 pub mod page;

@@ -73,6 +73,8 @@ numbered! {
         Attachments = 15,
         /// Give that alias the permissions and the owners that the segment has now.
         Follow = 16,
+        /// A [`FutexOrder`](super::futex::FutexOrder). Answer: for how many threads it was carried out, as a [`U32`].
+        Futex = 17,
         /// To the leader: make the caller a member.
         Join = 32,
         /// To the leader: no program of the caller uses the segment.

@@ -90,6 +90,8 @@ pub mod since {
     pub const DETACHED: u16 = 6;
     /// Nodes share segments, and processes move with them.
     pub const SEGMENTS: u16 = 6;
+    /// The calls about segments from [`Op::Futex`](crate::dsm::wire::Op) up to those for the leader.
+    pub const SEGMENT_CALLS: u16 = 7;
 }
 
 impl Versions {

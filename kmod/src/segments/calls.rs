@@ -65,6 +65,11 @@ pub(super) fn call(op: Op, segment: u64) -> Call {
     }
 }
 
+/// Whether a node knows the calls of [`since::SEGMENT_CALLS`].
+pub(super) fn is_recent(node: NodeId) -> bool {
+    link::version(node) >= since::SEGMENT_CALLS
+}
+
 fn send(to: NodeId, call: &Call, data: &[u8]) -> Result {
     if link::version(to) < since::SEGMENTS {
         return Err(ENOTCONN);

@@ -3,19 +3,22 @@
 //! Futexes in segments: wake-ups for other nodes, and robust mutexes whose owners have died with their nodes.
 //! shim/segment_futex.c knows the threads of this node that wait.
 
-use super::calls;
+use super::calls::{self, Data};
 use super::pages;
 use super::segment::{segments, Phase, Segment, MOUNT};
+use crate::base::bytes::joined;
+use crate::dsm::futex::FutexOrder;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::{Call, Op, Wake, PAGE_BYTES};
 use crate::link;
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::prelude::*;
-use crate::sys::segment::{next_robust_mutex, wake_futex, Need};
+use crate::sys::segment::{next_robust_mutex, order_futex, wake_futex, Need};
 use crate::sys::task::{thread_ending, Ending};
 use crate::sys::wait::Until;
 use core::sync::atomic::Ordering::SeqCst;
 use kernel::sync::atomic::Release;
+use zerocopy::little_endian::U32;
 
 /// The bits of a robust mutex; see futex(2).
 const WAITERS: u32 = 1 << 31;
@@ -24,19 +27,75 @@ const OWNER: u32 = OWNER_DIED - 1;
 /// How long to wait for the page of such a mutex, ms.
 const PAGE_MS: u32 = 200;
 
-/// Has each other member wake at most `count` threads. Together that may be more, but programs have to expect that.
-pub(super) fn wake(id: u64, offset: u64, count: u32, bitset: u32) {
-    let Some(segment) = segments::get(id) else {
-        return;
-    };
+/// No cluster has so many threads. So all members can get an order for that many at the same time.
+const ALL_THREADS: u32 = 1 << 30;
+
+/// Carries out what the kernel has left of an order after `done` threads: on this node, and then on one member after the other.
+/// Returns the number of all threads.
+pub(super) fn carry_out(order: &FutexOrder, done: u32) -> u32 {
+    let mut left = *order;
+    left.count_off(done);
+    left.count_off(order_futex(&left));
+    if let Some(segment) = segments::get(order.segment.get()).filter(|_| left.left() != 0) {
+        let mut unreached = segment.state.lock().others();
+        let mut next: Nodes = unreached.iter().filter(|n| calls::is_recent(*n)).collect();
+        while let Some(node) = next
+            .next_after(segment.mount.me)
+            .filter(|_| left.left() != 0)
+        {
+            let asked = if left.wakes.get() >= ALL_THREADS {
+                next
+            } else {
+                Nodes::of(node)
+            };
+            let (call, sent) = (calls::call(Op::Futex, segment.id), left);
+            next = next - asked;
+            let _ = calls::ask_all(asked, &call, wire::bytes(&sent), |node, answer| {
+                left.count_off(wire::split::<U32>(&answer?)?.0.get());
+                unreached = unreached.without(node);
+                Ok(None::<()>)
+            });
+        }
+        if left.left() != 0 {
+            tell(
+                &segment,
+                unreached,
+                left.offset.get(),
+                left.left(),
+                left.bitset.get(),
+            );
+        }
+    }
+    order.left() - left.left()
+}
+
+/// Carries out the order of another node.
+pub(super) fn answer(data: &[u8]) -> Result<Data> {
+    let mut order = *wire::split::<FutexOrder>(data)?.0;
+    // Only members hear of wake-ups.
+    if !segments::get(order.to_segment.get()).is_some_and(|to| to.state.lock().is_member()) {
+        order.to_segment.set(0);
+    }
+    joined(&[&order_futex(&order).to_le_bytes()])
+}
+
+/// Has the other members wake all threads that wait for a futex. Does not wait for them.
+pub(super) fn wake_others(id: u64, offset: u64) {
+    if let Some(segment) = segments::get(id) {
+        let others = segment.state.lock().others();
+        tell(&segment, others, offset, u32::MAX, u32::MAX);
+    }
+}
+
+/// Has each of these nodes wake at most `count` threads. Together that may be more, but programs have to expect that.
+fn tell(segment: &Segment, nodes: Nodes, offset: u64, count: u32, bitset: u32) {
     let wake = Wake {
-        segment: id.into(),
+        segment: segment.id.into(),
         offset: offset.into(),
         count: count.into(),
         bitset: bitset.into(),
     };
-    let others = segment.state.lock().others();
-    for node in others.iter() {
+    for node in nodes.iter() {
         let say = || link::say(node, Class::Memory, Kind::SegmentWake, wire::bytes(&wake));
         if say()
             .or_else(|_| link::wait_room(node, Class::Memory).and_then(|()| say()))
@@ -129,7 +188,7 @@ pub(super) fn release_orphans(segment: &Segment) {
         let orphaned = |word: u32| (word & OWNER == owner).then_some(word & WAITERS | OWNER_DIED);
         if update_word(segment, offset, orphaned).is_ok() {
             wake_futex(segment.id, offset, u32::MAX, u32::MAX);
-            wake(segment.id, offset, u32::MAX, u32::MAX);
+            wake_others(segment.id, offset);
         }
     }
 }

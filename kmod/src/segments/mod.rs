@@ -68,7 +68,8 @@ pub const HANDLERS: SegmentHandlers = SegmentHandlers {
     figures: files::figures,
     ask_all: aliases::ask_all,
     open: files::open,
-    wake: futex::wake,
+    carry_out: futex::carry_out,
+    wake_others: futex::wake_others,
     wake_missed: futex::wake_missed,
 };
 
@@ -152,6 +153,7 @@ fn serve(peer: NodeId, op: Op, call: &Call, data: &[u8]) -> Result {
         | Op::Go
         | Op::Update
         | Op::Dropped => calls::reply(peer, call, answer(call, data)),
+        Op::Futex => calls::reply(peer, call, futex::answer(data)),
         Op::Freeze | Op::Report | Op::Assign | Op::Install => STEPS.serve(peer, call, data, answer),
         Op::Figures => REQUESTS.serve(peer, call, data, answer),
         Op::RemoveAlias | Op::Attachments | Op::Follow => {

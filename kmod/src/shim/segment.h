@@ -38,6 +38,16 @@ struct ssi_segment_change {
 	s64 atime_ns, mtime_ns, now_ns;
 };
 
+/* A futex. The segment is 0 if it lies in other memory. */
+struct ssi_futex {
+	u64 segment, offset;
+};
+
+struct ssi_futex_order {
+	struct ssi_futex from, to;
+	u32 wakes, requeues, bitset;
+} __packed;
+
 enum {
 	SSI_CHANGE_MODE = 1 << 0,
 	SSI_CHANGE_UID = 1 << 1,
@@ -87,7 +97,8 @@ int ssi_rs_segment_try(void *use, u64 page, u32 need);
 void ssi_rs_segment_read_ahead(void *use, u64 page, u32 need);
 int ssi_rs_segment_wait(void *use, u64 page, u32 need);
 int ssi_rs_segment_sync(void *use);
-void ssi_rs_segment_wake(u64 id, u64 offset, u32 count, u32 bitset);
+u32 ssi_rs_segment_futex(const struct ssi_futex_order *order, u32 done);
+void ssi_rs_segment_wake_others(u64 id, u64 offset);
 void ssi_rs_segment_wake_missed(void);
 
 /* segment_mount.c */
@@ -121,6 +132,9 @@ struct folio *ssi_segment_lock_page(struct inode *inode, void *use, pgoff_t inde
 
 /* segment_futex.c */
 void ssi_segment_futex_init(void);
+void ssi_segment_futex_wait(struct ssi_futex word, unsigned long address, u32 value, u32 bitset, int index);
+
+/* segment_futex_calls.c */
 int ssi_segment_futex_start(void);
 void ssi_segment_futex_stop(void);
 
@@ -140,7 +154,8 @@ void *ssi_segment_page_address(struct folio *folio);
 int ssi_segment_restrict(struct inode *inode, struct folio *folio, int may_read, int minds_pins);
 void ssi_segment_unmap(struct inode *inode);
 void ssi_segment_cut(struct inode *inode, u64 first, u64 end);
-u32 ssi_segment_futex_wake(u64 segment, u64 offset, u32 count, u32 bitset);
+u32 ssi_segment_futex_order(const struct ssi_futex_order *order);
+void ssi_segment_futex_wake(u64 segment, u64 offset, u32 count, u32 bitset);
 void ssi_segment_futex_recheck(u64 segment);
 u64 ssi_segment_futex_next_robust(u64 segment, u64 from);
 

@@ -4,6 +4,7 @@
 
 use super::file::{zero_ended, Held, RawFile};
 use super::single::{Claim, Single};
+use crate::dsm::futex::FutexOrder;
 use crate::dsm::wire::{Attributes, Change, Figures, Listed, Name, Op, PAGE_BYTES};
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
@@ -38,7 +39,8 @@ unsafe extern "C" {
     safe fn ssi_segment_is_device(major: u32, minor: u32) -> c_int;
     safe fn ssi_segment_new_copies() -> u32;
     safe fn ssi_segment_now_ns() -> i64;
-    safe fn ssi_segment_futex_wake(segment: u64, offset: u64, count: u32, bitset: u32) -> u32;
+    safe fn ssi_segment_futex_wake(segment: u64, offset: u64, count: u32, bitset: u32);
+    safe fn ssi_segment_futex_order(order: &FutexOrder) -> u32;
     safe fn ssi_segment_futex_recheck(segment: u64);
     safe fn ssi_segment_futex_next_robust(segment: u64, from: u64) -> u64;
 }
@@ -112,7 +114,8 @@ pub struct SegmentHandlers {
     pub figures: fn(u64) -> Result<KVec<Figures>>,
     pub ask_all: fn(u64, Op) -> Result<u64>,
     pub open: fn(u64) -> Result<Arc<dyn OpenSegment>>,
-    pub wake: fn(u64, u64, u32, u32),
+    pub carry_out: fn(&FutexOrder, u32) -> u32,
+    pub wake_others: fn(u64, u64),
     pub wake_missed: fn(),
 }
 
@@ -333,6 +336,11 @@ pub fn new_copies() -> u32 {
 /// The time of day, ns since 1970.
 pub fn real_time_ns() -> i64 {
     ssi_segment_now_ns()
+}
+
+/// Carries out an order for the threads of this node. Returns their number.
+pub fn order_futex(order: &FutexOrder) -> u32 {
+    ssi_segment_futex_order(order)
 }
 
 /// Wakes at most `count` threads of this node that wait for the futex at this offset.

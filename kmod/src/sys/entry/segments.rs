@@ -4,6 +4,7 @@
 //! references in these signatures stand for.
 
 use super::errno;
+use crate::dsm::futex::FutexOrder;
 use crate::dsm::wire::{Attributes, Change, Listed, Name, Op};
 use crate::sys::handlers::handlers;
 use crate::sys::prelude::*;
@@ -151,8 +152,13 @@ unsafe extern "C" fn ssi_rs_segment_sync(open: *mut c_void) -> c_int {
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_wake(id: u64, offset: u64, count: u32, bitset: u32) {
-    (segments().wake)(id, offset, count, bitset);
+extern "C" fn ssi_rs_segment_futex(order: &FutexOrder, done: u32) -> u32 {
+    (segments().carry_out)(order, done)
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_segment_wake_others(id: u64, offset: u64) {
+    (segments().wake_others)(id, offset);
 }
 
 /// Called in a probe, which must not sleep.

@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Two programs get the same answers from a segment as from a file of a tmpfs.
+
+use anyhow::{Context, Result};
+
+use super::must_pass;
+use crate::cluster::{Cluster, Kind, N1, N2, Node};
+use crate::proc::{Proc, Start};
+use crate::suite::{Leg, Test};
+
+const TOP: &str = "/run/ssi_shm";
+
+pub(super) fn tests() -> Vec<Test> {
+    vec![
+        Test::new("futex-counts", |c| everywhere(c, "futexes", "counts")).on(Leg::Shm),
+        Test::new("futex-slow", |c| pair(c, "futexes", "slow", TOP, N2)).on(Leg::Shm),
+    ]
+}
+
+/// Runs a program of tests/guest/pair.h on n1 and on `other`, with a file in this directory.
+fn pair(cluster: &Cluster, name: &str, kind: &str, top: &str, other: Node) -> Result<()> {
+    let program = cluster.program(Kind::Dynamic, name, &[N1, N2])?;
+    let file = format!("{top}/{kind}");
+    let start = |rank, node| {
+        Proc::start(
+            cluster,
+            &Start::system(&[&program, kind, &file, rank]).home(node),
+        )
+    };
+    let mut both = [start("0", N1)?, start("1", other)?];
+    must_pass(&mut both).with_context(|| format!("in {top}; on {other}: {}", both[1].output()))
+}
+
+/// The same in a tmpfs, and in a segment on one node and on two.
+fn everywhere(cluster: &Cluster, name: &str, kind: &str) -> Result<()> {
+    [("/dev/shm", N1), (TOP, N1), (TOP, N2)]
+        .into_iter()
+        .try_for_each(|(top, other)| pair(cluster, name, kind, top, other))
+}
