@@ -132,6 +132,7 @@ fn files(cluster: &Cluster) -> Result<()> {
                 "echo one >a; seq 100000 >long; umask 77; echo mine >private",
                 "",
             ),
+            (N3, "tar -cS long | tar -xO | tail -c 7", "100000"),
             (N2, "cat a; echo two >>a; seq 100000 | cmp - long", "one"),
             (
                 N3,

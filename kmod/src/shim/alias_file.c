@@ -76,7 +76,7 @@ static int getattr(struct mnt_idmap *idmap, const struct path *path, struct ksta
 
 	if (r == -ENOENT)
 		return tmpfs_iops->getattr(idmap, path, stat, wanted, flags);
-	return r ?: simple_getattr(&nop_mnt_idmap, &a->segment, stat, wanted, flags);
+	return r ?: ssi_segment_getattr(&nop_mnt_idmap, &a->segment, stat, wanted, flags);
 }
 
 static int setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct iattr *attributes)

@@ -117,6 +117,7 @@ void ssi_segment_update(struct inode *inode, const struct ssi_segment_attributes
 /* segment_file.c */
 extern const struct inode_operations ssi_segment_file_iops;
 extern const struct file_operations ssi_segment_file_fops;
+int ssi_segment_getattr(struct mnt_idmap *idmap, const struct path *path, struct kstat *stat, u32 wanted, unsigned int flags);
 int ssi_segment_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct iattr *ia);
 
 /* segment_xattr.c */

@@ -238,7 +238,15 @@ int ssi_segment_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct i
 	return r ?: c.what & SSI_CHANGE_UID ? ssi_aliases_follow(inode->i_ino) : 0;
 }
 
+/* A node does not know which pages the others have. Programs such as tar(1) would not read a file without blocks. */
+int ssi_segment_getattr(struct mnt_idmap *idmap, const struct path *path, struct kstat *stat, u32 wanted, unsigned int flags)
+{
+	generic_fillattr(&nop_mnt_idmap, wanted, d_inode(path->dentry), stat);
+	stat->blocks = round_up(stat->size, PAGE_SIZE) / 512;
+	return 0;
+}
+
 const struct inode_operations ssi_segment_file_iops = {
 	.setattr = ssi_segment_setattr,
-	.getattr = simple_getattr,
+	.getattr = ssi_segment_getattr,
 };
