@@ -159,11 +159,20 @@ static void locks(void)
 		must(syscall(SYS_futex, &m->sum, FUTEX_WAKE, 1) >= 0 && !usleep(20000));
 }
 
-/* Writes to two pages are seen in their order, by all. */
+static void *keep_unmapping(void *unused)
+{
+	while (!usleep(2000))
+		must(!madvise((void *)&m->x, sizeof(m->data), MADV_DONTNEED));
+	return unused;
+}
+
+/* Writes to two pages are seen in their order, by all, also while another thread unmaps them. */
 static void order(void)
 {
 	const long last = 150;
+	pthread_t unmapper;
 
+	must(rank != 1 || !pthread_create(&unmapper, NULL, keep_unmapping, NULL));
 	for (long i = 1; rank == 0 && i <= last; i++) {
 		m->x = i;
 		m->y = i;

@@ -96,13 +96,12 @@ int ssi_segment_restrict(struct inode *inode, struct folio *folio, int may_read,
 	if (!folio_trylock(folio))
 		return 0;
 	forget_rights(folio, may_read);
-	if (folio->mapping && folio_mapped(folio)) {
-		/* The entries must become clean, too: mprotect(2) makes dirty ones writable without a fault. */
-		if (may_read)
-			folio_mkclean(folio);
-		else
-			unmap_mapping_pages(inode->i_mapping, folio->index, 1, false);
-	}
+	/* Also if it counts as unmapped: another thread may have cleared an entry, and not flushed the TLBs yet. */
+	if (folio->mapping && !may_read)
+		unmap_mapping_pages(inode->i_mapping, folio->index, 1, false);
+	/* The entries must become clean, too: mprotect(2) makes dirty ones writable without a fault. */
+	else if (folio->mapping)
+		folio_mkclean(folio);
 	done = !minds_pins || !folio_maybe_dma_pinned(folio);
 	folio_unlock(folio);
 	return done;
