@@ -16,7 +16,7 @@ $(OUT)/dynamic/%: %.c guest.h Makefile | $(OUT)/dynamic
 $(OUT)/static/%: %.c guest.h Makefile | $(OUT)/static
 	$(CC) $(CFLAGS) -static -o $@ $<
 
-$(foreach linked,dynamic static,$(OUT)/$(linked)/futexes): pair.h
+$(foreach linked,dynamic static,$(OUT)/$(linked)/futexes $(OUT)/$(linked)/contend): pair.h
 $(OUT)/dynamic/named $(OUT)/static/named: named.h
 $(foreach linked,dynamic static,$(OUT)/$(linked)/net $(OUT)/$(linked)/turns): tls.h
 

@@ -130,17 +130,19 @@ pub(super) fn frame(payload: &[u8]) -> Result {
 /// Replaces the word at this offset, if `f` returns a new value for it. Returns the old one.
 fn update_word(segment: &Segment, offset: u64, f: impl Fn(u32) -> Option<u32>) -> Result<u32> {
     let index = offset / PAGE_BYTES as u64;
-    let folio = segment.inode.allocate(index)?;
+    // A reference during the wait would count as a pin.
+    segment.inode.allocate(index)?;
     loop {
         let seen = segment.changed.rings();
         // The page cannot leave while this lock is held.
         let mut state = segment.state.lock();
         match pages::obtain(segment, &mut state, index, Need::WRITE) {
             Ok(()) => {
+                let folio = segment.inode.page(index).ok_or(EAGAIN)?;
                 return Ok(folio
                     .word(offset)
                     .fetch_update(SeqCst, SeqCst, f)
-                    .unwrap_or_else(|old| old))
+                    .unwrap_or_else(|old| old));
             }
             Err(e) if e == EAGAIN && state.phase == Phase::Running => drop(state),
             Err(e) => return Err(e),

@@ -130,6 +130,7 @@ vm_fault_t ssi_segment_fault(struct vm_fault *vmf);
 vm_fault_t ssi_segment_page_mkwrite(struct vm_fault *vmf);
 vm_fault_t ssi_segment_map_pages(struct vm_fault *vmf, pgoff_t first, pgoff_t last);
 struct folio *ssi_segment_lock_page(struct inode *inode, void *use, pgoff_t index, u32 need);
+void ssi_segment_pages_stop(void);
 
 /* segment_futex.c */
 void ssi_segment_futex_init(void);

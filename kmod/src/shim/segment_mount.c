@@ -187,6 +187,7 @@ static void kill_sb(struct super_block *sb)
 	ssi_rs_segment_unmount();
 	ssi_alias_probe_stop();
 	ssi_segment_futex_stop();
+	ssi_segment_pages_stop();
 	WRITE_ONCE(ssi_segment_sb, NULL);
 	WRITE_ONCE(device, 0);
 	kill_anon_super(sb);

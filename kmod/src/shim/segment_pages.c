@@ -8,6 +8,8 @@
  *
  * Two flags of a page remember the answer until access is taken away. `uptodate`: it may be mapped for reading, which
  * the kernel does for the neighbours of a fault. `checked`: it may be mapped for writing.
+ * `owner_2` says that it was mapped for writing, so that whoever holds a reference may still write to it. Its `private`
+ * counts the faults that hold one while they wait.
  */
 #include <linux/file.h>
 #include <linux/highmem.h>
@@ -85,12 +87,63 @@ void *ssi_segment_page_address(struct folio *folio)
 	return folio_address(folio);
 }
 
+static long drain_cpu(void *unused)
+{
+	struct folio_batch none;
+
+	/* This is the exported way to lru_add_drain(). */
+	folio_batch_init(&none);
+	__folio_batch_release(&none);
+	return 0;
+}
+
+/* Each CPU keeps references to the pages that it is about to move between the kernel's lists, for any time. */
+static void drain_cpus(struct work_struct *work)
+{
+	int cpu;
+
+	for_each_online_cpu(cpu)
+		work_on_cpu(cpu, drain_cpu, NULL);
+}
+
+static DECLARE_DELAYED_WORK(draining, drain_cpus);
+
+void ssi_segment_pages_stop(void)
+{
+	cancel_delayed_work_sync(&draining);
+}
+
+/* Whether a locked page has other references than those of the caller, of waiting faults, and of its way into the LRU list. */
+static bool has_other_references(struct folio *folio)
+{
+	const bool was_listed = folio_test_lru(folio);
+	const int others = folio_ref_count(folio) - folio_expected_ref_count(folio) - 1 - (long)folio->private;
+
+	return others > (was_listed || folio_test_lru(folio) ? 0 : 1);
+}
+
+/* Direct I/O of NFS and CephFS, and debuggers, write to pages that they have not pinned. */
+static bool is_held(struct folio *folio, bool was_mlocked)
+{
+	if (!has_other_references(folio))
+		return false;
+	drain_cpu(NULL);
+	if (!has_other_references(folio))
+		return false;
+	if (was_mlocked)
+		mod_delayed_work(system_dfl_wq, &draining, 0);
+	else
+		queue_delayed_work(system_dfl_wq, &draining, HZ / 10);
+	return true;
+}
+
 /*
  * Takes the right to write from all mappings of a page, or all rights. Does not wait: returns 0 if the page is locked,
  * or if a device or a system call may still write to it and `minds_pins` is set.
  */
 int ssi_segment_restrict(struct inode *inode, struct folio *folio, int may_read, int minds_pins)
 {
+	const bool was_mlocked = folio_test_mlocked(folio);
 	int done;
 
 	if (!folio_trylock(folio))
@@ -102,9 +155,11 @@ int ssi_segment_restrict(struct inode *inode, struct folio *folio, int may_read,
 	/* The entries must become clean, too: mprotect(2) makes dirty ones writable without a fault. */
 	else if (folio->mapping)
 		folio_mkclean(folio);
-	done = !minds_pins || !folio_maybe_dma_pinned(folio);
+	done = !folio_maybe_dma_pinned(folio) && !(folio_test_owner_2(folio) && is_held(folio, was_mlocked));
+	if (done)
+		folio_clear_owner_2(folio);
 	folio_unlock(folio);
-	return done;
+	return done || !minds_pins;
 }
 
 /* Removes all pages from all mappings. The caller has made sure that no fault succeeds any more. */
@@ -263,12 +318,16 @@ vm_fault_t ssi_segment_page_mkwrite(struct vm_fault *vmf)
 	int r = lock_for_writing(f, folio);
 
 	if (r == -EAGAIN) {
+		folio->private++;
 		folio_unlock(folio);
 		wait_briefly(vmf, SSI_NEED_WRITE);
 		r = lock_for_writing(f, folio);
+		folio->private--;
 	}
-	if (!r)
+	if (!r) {
+		folio_set_owner_2(folio);
 		return VM_FAULT_LOCKED;
+	}
 	if (folio->mapping)
 		unmap_mapping_pages(f->f_mapping, folio->index, 1, false);
 	folio_unlock(folio);

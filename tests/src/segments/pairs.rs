@@ -4,7 +4,7 @@
 
 use anyhow::{Context, Result};
 
-use super::must_pass;
+use super::{must_pass, set_common_shm};
 use crate::cluster::{Cluster, Kind, N1, N2, Node};
 use crate::proc::{Proc, Start};
 use crate::suite::{Leg, Test};
@@ -15,6 +15,7 @@ pub(super) fn tests() -> Vec<Test> {
     vec![
         Test::new("futex-counts", |c| everywhere(c, "futexes", "counts")).on(Leg::Shm),
         Test::new("futex-slow", |c| pair(c, "futexes", "slow", TOP, N2)).on(Leg::Shm),
+        Test::new("into-segment", direct).on(Leg::Nfs),
     ]
 }
 
@@ -37,4 +38,11 @@ fn everywhere(cluster: &Cluster, name: &str, kind: &str) -> Result<()> {
     [("/dev/shm", N1), (TOP, N1), (TOP, N2)]
         .into_iter()
         .try_for_each(|(top, other)| pair(cluster, name, kind, top, other))
+}
+
+fn direct(cluster: &Cluster) -> Result<()> {
+    let turn = |is_on| cluster.on_all(&[N1, N2], |node| set_common_shm(cluster, node, is_on));
+    turn(true)?;
+    pair(cluster, "contend", "direct", TOP, N2)?;
+    turn(false).map(drop)
 }
