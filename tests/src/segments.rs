@@ -2,6 +2,7 @@
 
 //! Programs on different nodes share memory: the files in `/dev/shm` of cluster sessions.
 
+mod directories;
 mod pairs;
 
 use std::time::Duration;
@@ -36,6 +37,7 @@ pub fn tests() -> Vec<Test> {
         together("kernel", &[N1, N2]),
         Test::new("files", files),
         Test::new("names", names),
+        Test::new("closed", directories::closed),
         Test::new("limit", limit),
         Test::new("figures", figures),
         Test::new("copies", copies),

@@ -228,6 +228,19 @@ pub(super) fn rename(
     }
 }
 
+/// Gives the inode of a segment its present attributes, unless no node has it any more. Only members hear of changes.
+pub(super) fn refresh(id: u64) -> Result {
+    if id == ROOT || segments::get(id).is_some_and(|s| s.state.lock().is_member()) {
+        return Ok(());
+    }
+    let (mount, call) = (Mount::get()?, calls::call(Op::Find, id));
+    let update = |_, data: Data| {
+        let attributes = Meta::read(id, &data)?.description.attributes;
+        Inode::get(&mount.mounted, &attributes).map(Some)
+    };
+    patiently(|| calls::ask_around(mount.me, &call, &[], update)).map(drop)
+}
+
 /// The number of copies that a segment has of each page.
 pub(super) fn copies(id: u64) -> Result<u16> {
     Ok(leader::find(&*Mount::get()?, id)?.copies())

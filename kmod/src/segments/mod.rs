@@ -63,6 +63,7 @@ pub const HANDLERS: SegmentHandlers = SegmentHandlers {
     create: files::create,
     rename: files::rename,
     change: files::change,
+    refresh: files::refresh,
     copies: files::copies,
     next_unnamed: files::next_unnamed,
     figures: files::figures,

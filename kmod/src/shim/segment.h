@@ -87,6 +87,7 @@ int ssi_rs_segment_create(const struct ssi_segment_name *name, struct ssi_segmen
 int ssi_rs_segment_rename(u64 id, const struct ssi_segment_name *from, const struct ssi_segment_name *to,
 			  u64 replaced, bool is_directory);
 int ssi_rs_segment_change(u64 id, const struct ssi_segment_change *change, u64 *offset);
+int ssi_rs_segment_refresh(u64 id);
 int ssi_rs_segment_copies(u64 id, u16 *copies);
 int ssi_rs_segment_next_unnamed(u64 after, struct ssi_segment_attributes *found);
 int ssi_rs_segment_figures(u64 id, void *to, size_t *bytes);
@@ -111,6 +112,7 @@ u64 ssi_segment_limit_bytes(void);
 extern const struct inode_operations ssi_segment_dir_iops;
 extern const struct file_operations ssi_segment_dir_fops;
 extern const struct dentry_operations ssi_segment_dops;
+int ssi_segment_permission(struct mnt_idmap *idmap, struct inode *inode, int mask);
 struct inode *ssi_segment_iget(const struct ssi_segment_attributes *a);
 void ssi_segment_update(struct inode *inode, const struct ssi_segment_attributes *a);
 

@@ -219,7 +219,7 @@ int ssi_segment_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct i
 	/* Each node has a top directory of its own, and all are equal. */
 	if (inode->i_ino == SSI_SEGMENT_ROOT)
 		return -EPERM;
-	r = setattr_prepare(idmap, dentry, ia);
+	r = ssi_rs_segment_refresh(inode->i_ino) ?: setattr_prepare(idmap, dentry, ia);
 	if (r)
 		return r;
 	for (i = 0; i < ARRAY_SIZE(changes); i++)
@@ -247,6 +247,7 @@ int ssi_segment_getattr(struct mnt_idmap *idmap, const struct path *path, struct
 }
 
 const struct inode_operations ssi_segment_file_iops = {
+	.permission = ssi_segment_permission,
 	.setattr = ssi_segment_setattr,
 	.getattr = ssi_segment_getattr,
 };

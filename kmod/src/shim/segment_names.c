@@ -214,7 +214,16 @@ static int rename(struct mnt_idmap *idmap, struct inode *old_dir, struct dentry 
 	return set_name(d_inode(old), old, new);
 }
 
+/* A path that begins at a working directory or a descriptor reaches an inode without a lookup of its name. */
+int ssi_segment_permission(struct mnt_idmap *idmap, struct inode *inode, int mask)
+{
+	if (mask & MAY_NOT_BLOCK)
+		return -ECHILD;
+	return ssi_rs_segment_refresh(inode->i_ino) ?: generic_permission(idmap, inode, mask);
+}
+
 const struct inode_operations ssi_segment_dir_iops = {
+	.permission = ssi_segment_permission,
 	.lookup = lookup,
 	.create = create,
 	.mkdir = make_directory,

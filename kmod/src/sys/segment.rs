@@ -109,6 +109,7 @@ pub struct SegmentHandlers {
     pub create: fn(Option<&Name>, Attributes) -> Result<Attributes>,
     pub rename: fn(u64, Option<&Name>, Option<&Name>, u64, bool) -> Result,
     pub change: fn(u64, &Change) -> Result<u64>,
+    pub refresh: fn(u64) -> Result,
     pub copies: fn(u64) -> Result<u16>,
     pub next_unnamed: fn(u64) -> Result<Attributes>,
     pub figures: fn(u64) -> Result<KVec<Figures>>,

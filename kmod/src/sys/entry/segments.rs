@@ -69,6 +69,11 @@ extern "C" fn ssi_rs_segment_change(id: u64, change: &Change, offset: &mut u64) 
 }
 
 #[no_mangle]
+extern "C" fn ssi_rs_segment_refresh(id: u64) -> c_int {
+    errno((segments().refresh)(id))
+}
+
+#[no_mangle]
 extern "C" fn ssi_rs_segment_copies(id: u64, copies: &mut u16) -> c_int {
     errno((segments().copies)(id).map(|found| *copies = found))
 }
