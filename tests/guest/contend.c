@@ -28,10 +28,36 @@ static void direct(void)
 	meet();
 }
 
+/* One appends long pieces. The other appends short ones, and follows the file: it finds only bytes that were written. */
+static void append(void)
+{
+	static char piece[1 << 19];
+	const long pieces = 3;
+	atomic_int *done = shared;
+	long lines = 0;
+	off_t end;
+
+	memset(piece, 'x', sizeof(piece));
+	must(!fcntl(fd, F_SETFL, O_APPEND));
+	meet();
+	for (; rank == 0 && *done < pieces; ++*done)
+		same(write(fd, piece, sizeof(piece)), sizeof(piece));
+	for (; rank == 1 && *done < pieces; lines++) {
+		same(write(fd, "\n", 1), 1);
+		end = lseek(fd, 0, SEEK_CUR);
+		same(pread(fd, piece, 2, end - 2), 2);
+		must(piece[1] == '\n' && (piece[0] || end == SHARED_BYTES + 1));
+	}
+	if (rank == 1)
+		same(lseek(fd, 0, SEEK_END), SHARED_BYTES + pieces * sizeof(piece) + lines);
+	meet();
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "direct", direct },
+		{ "append", append },
 		{},
 	};
 

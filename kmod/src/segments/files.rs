@@ -3,6 +3,7 @@
 //! The operations of the file system. The kernel has checked the rights of the caller. Where another node has changed
 //! something since, they fail with `ESTALE`, and the kernel looks the path up again.
 
+use super::append;
 use super::calls::{self, Data};
 use super::leader::{self, patiently};
 use super::member::{self, NAMES_AT_ONCE};
@@ -335,6 +336,14 @@ impl OpenSegment for Use {
 
     fn wait(&self, page: u64, need: Need) -> Result {
         pages::wait(&self.0, page, need)
+    }
+
+    fn begin_append(&self) -> Result<bool> {
+        append::begin(&self.0)
+    }
+
+    fn end_append(&self) {
+        append::end(&self.0);
     }
 
     fn sync(&self) -> Result {

@@ -16,6 +16,7 @@
 //! | `member` | the answers for which a node asks nobody else |
 //! | `round` | a round, at the node that has begun it |
 //! | `leader` | requests to the leader, on both sides |
+//! | `append` | the turns of writers that append |
 //! | `files` | the operations of the file system |
 //! | `aliases` | calls about the names and System V IDs of single nodes that lead to a segment |
 //! | `futex` | wake-ups between nodes, and mutexes whose owners have died with their nodes |
@@ -28,6 +29,7 @@
 
 mod aliases;
 mod alive;
+mod append;
 pub mod calls;
 mod files;
 mod futex;

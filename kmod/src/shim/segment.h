@@ -97,6 +97,8 @@ void ssi_rs_segment_close(void *use);
 int ssi_rs_segment_try(void *use, u64 page, u32 need);
 void ssi_rs_segment_read_ahead(void *use, u64 page, u32 need);
 int ssi_rs_segment_wait(void *use, u64 page, u32 need);
+int ssi_rs_segment_begin_append(void *use, bool *reserves);
+void ssi_rs_segment_end_append(void *use);
 int ssi_rs_segment_sync(void *use);
 u32 ssi_rs_segment_futex(const struct ssi_futex_order *order, u32 done);
 void ssi_rs_segment_wake_others(u64 id, u64 offset);

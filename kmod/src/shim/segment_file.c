@@ -94,7 +94,7 @@ static ssize_t read_iter(struct kiocb *call, struct iov_iter *to)
 }
 
 /* The size grows after the data was written, so that no reader finds zeros in its place. */
-static ssize_t write_iter(struct kiocb *call, struct iov_iter *from)
+static ssize_t write_and_extend(struct kiocb *call, struct iov_iter *from, bool reserves)
 {
 	struct inode *inode = file_inode(call->ki_filp);
 	struct ssi_segment_change c = { .what = SSI_CHANGE_APPEND };
@@ -106,12 +106,13 @@ static ssize_t write_iter(struct kiocb *call, struct iov_iter *from)
 	if (ssi_seals_forbid_write(inode, call->ki_pos + n))
 		return -EPERM;
 	if (call->ki_flags & IOCB_APPEND) {
-		c.end = n;
+		c.end = reserves ? n : 0;
 		n = change(inode, &c, &offset);
 		if (n)
 			return n;
 		call->ki_pos = min_t(u64, offset, SSI_SEGMENT_MAX_BYTES);
-		c = (struct ssi_segment_change){ .what = SSI_CHANGE_UNRESERVE, .start = offset + c.end };
+		c = (struct ssi_segment_change){ .what = reserves ? SSI_CHANGE_UNRESERVE : 0,
+						 .start = offset + iov_iter_count(from) };
 	} else {
 		c.what = 0;
 	}
@@ -121,6 +122,26 @@ static ssize_t write_iter(struct kiocb *call, struct iov_iter *from)
 		c.what |= SSI_CHANGE_EXTEND;
 	c.end = call->ki_pos;
 	return (c.what ? change(inode, &c, NULL) : 0) ?: n > 0 ? generic_write_sync(call, n) : n;
+}
+
+static ssize_t write_iter(struct kiocb *call, struct iov_iter *from)
+{
+	struct inode *inode = file_inode(call->ki_filp);
+	void *use = call->ki_filp->private_data;
+	bool reserves = false;
+	ssize_t r;
+
+	if (!(call->ki_flags & IOCB_APPEND))
+		return write_and_extend(call, from, false);
+	if (down_write_killable(&inode->i_rwsem))
+		return -EINTR;
+	r = ssi_rs_segment_begin_append(use, &reserves);
+	if (!r) {
+		r = write_and_extend(call, from, reserves);
+		ssi_rs_segment_end_append(use);
+	}
+	inode_unlock(inode);
+	return r;
 }
 
 /* Fills the bytes from `start` up to `end` with zeros. They lie in one page. */

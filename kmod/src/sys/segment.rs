@@ -92,6 +92,10 @@ pub trait OpenSegment: Send + Sync {
     fn read_ahead(&self, page: u64, need: Need);
     /// Waits for a while, until it is worth trying again.
     fn wait(&self, page: u64, need: Need) -> Result;
+    /// Waits until no other node appends. Returns whether the bytes must be reserved all the same.
+    fn begin_append(&self) -> Result<bool>;
+    /// Lets other nodes append.
+    fn end_append(&self);
     /// Waits until what was written has its second copy, if the segment has two.
     fn sync(&self) -> Result;
 }

@@ -15,6 +15,7 @@ pub(super) fn tests() -> Vec<Test> {
     vec![
         Test::new("futex-counts", |c| everywhere(c, "futexes", "counts")).on(Leg::Shm),
         Test::new("futex-slow", |c| pair(c, "futexes", "slow", TOP, N2)).on(Leg::Shm),
+        Test::new("append", |c| everywhere(c, "contend", "append")).on(Leg::Shm),
         Test::new("into-segment", direct).on(Leg::Nfs),
     ]
 }

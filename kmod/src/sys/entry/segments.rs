@@ -157,6 +157,16 @@ unsafe extern "C" fn ssi_rs_segment_sync(open: *mut c_void) -> c_int {
 }
 
 #[no_mangle]
+extern "C" fn ssi_rs_segment_begin_append(open: &Open, reserves: &mut bool) -> c_int {
+    errno(open.begin_append().map(|must| *reserves = must))
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_segment_end_append(open: &Open) {
+    open.end_append();
+}
+
+#[no_mangle]
 extern "C" fn ssi_rs_segment_futex(order: &FutexOrder, done: u32) -> u32 {
     (segments().carry_out)(order, done)
 }
