@@ -4,6 +4,7 @@
 
 mod directories;
 mod pairs;
+mod room;
 
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("names", names),
         Test::new("closed", directories::closed),
         Test::new("limit", limit),
+        Test::new("holes", room::holes),
         Test::new("figures", figures),
         Test::new("copies", copies),
         Test::new("copies-locks", copies_locks),

@@ -75,6 +75,8 @@ numbered! {
         Follow = 16,
         /// A [`FutexOrder`](super::futex::FutexOrder). Answer: for how many threads it was carried out, as a [`U32`].
         Futex = 17,
+        /// To the leader. Answer: the first page from [`Call::first`] on that is no hole, and an end of such pages, as [`U64`].
+        Extent = 18,
         /// To the leader: make the caller a member.
         Join = 32,
         /// To the leader: no program of the caller uses the segment.

@@ -5,6 +5,7 @@
 
 use super::append;
 use super::calls::{self, Data};
+use super::holes;
 use super::leader::{self, patiently};
 use super::member::{self, NAMES_AT_ONCE};
 use super::names::removal_of;
@@ -331,7 +332,17 @@ impl OpenSegment for Use {
     }
 
     fn read_ahead(&self, page: u64, need: Need) {
-        pages::read_ahead(&self.0, page, need);
+        pages::read_ahead(&self.0, page, need, |from| match need.skips_holes() {
+            true => holes::extent(&self.0, from),
+            false => from..u64::MAX,
+        });
+    }
+
+    fn seek(&self, page: u64, is_hole: bool) -> u64 {
+        match is_hole {
+            true => holes::next_hole(&self.0, page),
+            false => holes::next_data(&self.0, page),
+        }
     }
 
     fn wait(&self, page: u64, need: Need) -> Result {

@@ -17,6 +17,7 @@
 //! | `round` | a round, at the node that has begun it |
 //! | `leader` | requests to the leader, on both sides |
 //! | `append` | the turns of writers that append |
+//! | `holes` | the pages that no node has touched |
 //! | `files` | the operations of the file system |
 //! | `aliases` | calls about the names and System V IDs of single nodes that lead to a segment |
 //! | `futex` | wake-ups between nodes, and mutexes whose owners have died with their nodes |
@@ -33,6 +34,7 @@ mod append;
 pub mod calls;
 mod files;
 mod futex;
+mod holes;
 mod leader;
 mod member;
 mod names;
@@ -156,6 +158,7 @@ fn serve(peer: NodeId, op: Op, call: &Call, data: &[u8]) -> Result {
         | Op::Go
         | Op::Update
         | Op::Dropped => calls::reply(peer, call, answer(call, data)),
+        Op::Extent => calls::reply(peer, call, holes::answer(peer, call)),
         Op::Futex => calls::reply(peer, call, futex::answer(data)),
         Op::Freeze | Op::Report | Op::Assign | Op::Install => STEPS.serve(peer, call, data, answer),
         Op::Figures => REQUESTS.serve(peer, call, data, answer),

@@ -16,6 +16,7 @@ use crate::sys::segment::{Inode, Need};
 use crate::sys::task::now_ns;
 use crate::sys::wait::{Until, Woken};
 use crate::sys::work::{self, Thread};
+use core::ops::Range;
 
 pub(super) use saving::{begin_save, save_all, sync};
 
@@ -335,8 +336,13 @@ pub(super) fn try_page(segment: &Segment, index: u64, need: Need) -> Result {
     }
 }
 
-/// Asks for the pages that a program will need after this one.
-pub(super) fn read_ahead(segment: &Segment, index: u64, need: Need) {
+/// Asks for the pages that a program will need after this one. `extent` finds the next ones that are worth it.
+pub(super) fn read_ahead(
+    segment: &Segment,
+    index: u64,
+    need: Need,
+    extent: impl Fn(u64) -> Range<u64>,
+) {
     let (mut state, access) = (segment.state.lock(), access_for(need));
     let Some(due) = state.streams.take_due(index, access) else {
         return;
@@ -351,10 +357,12 @@ pub(super) fn read_ahead(segment: &Segment, index: u64, need: Need) {
         Some(page) => page.access() < access && !page.is_requested() && !page.is_lost(),
         None => !state.is_leader(),
     };
-    let first = (due.start..end).find(is_missing);
+    let mut next = (due.start..end).find(is_missing).unwrap_or(end);
     drop(state);
-    if let Some(first) = first {
-        fetch_all(segment, first..end, access);
+    while next < end {
+        let pages = extent(next);
+        next = pages.end.min(end);
+        fetch_all(segment, pages.start..next, access);
     }
 }
 

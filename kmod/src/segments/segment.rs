@@ -236,6 +236,8 @@ pub(super) struct State {
     pub(super) ballot: u64,
     pub(super) meta: Meta,
     pub(super) pages: RBTree<u64, Entry>,
+    /// The pages of which the leader has last said that they are no holes.
+    pub(super) no_holes: core::ops::Range<u64>,
     /// Number of open files.
     pub(super) users: u32,
     pub(super) streams: KBox<Streams>,
@@ -308,6 +310,7 @@ impl State {
 
     /// Forgets the pages from `first` up to `end`.
     pub(super) fn forget_pages(&mut self, first: u64, end: u64) {
+        self.no_holes = 0..0;
         while let Some((index, _)) = self.page_from(first).filter(|found| found.0 < end) {
             self.pages.remove(&index);
         }
@@ -370,6 +373,7 @@ impl Segment {
             ballot: 0,
             meta,
             pages: RBTree::new(),
+            no_holes: 0..0,
             users: 0,
             streams: boxed_default()?,
             saving: boxed_default()?,

@@ -76,9 +76,10 @@ enum {
 	SSI_NEED_INTERRUPTIBLE = 1 << 2,
 	SSI_NEED_AHEAD = 1 << 3,
 	SSI_NEED_BRIEFLY = 1 << 4,
+	SSI_NEED_NO_HOLES = 1 << 5,
 };
 
-/* Implemented in sys/entry/segments.rs. All return 0 or an errno. `use` stands for an open file. */
+/* Implemented in sys/entry/segments.rs. An int is 0 or an errno. `use` stands for an open file. */
 int ssi_rs_segment_mount(void);
 void ssi_rs_segment_unmount(void);
 int ssi_rs_segment_lookup(const struct ssi_segment_name *name, struct ssi_segment_attributes *found);
@@ -96,6 +97,7 @@ int ssi_rs_segment_open(u64 id, void **use);
 void ssi_rs_segment_close(void *use);
 int ssi_rs_segment_try(void *use, u64 page, u32 need);
 void ssi_rs_segment_read_ahead(void *use, u64 page, u32 need);
+u64 ssi_rs_segment_seek(void *use, u64 page, bool is_hole);
 int ssi_rs_segment_wait(void *use, u64 page, u32 need);
 int ssi_rs_segment_begin_append(void *use, bool *reserves);
 void ssi_rs_segment_end_append(void *use);

@@ -41,16 +41,38 @@ static int mmap(struct file *f, struct vm_area_struct *vma)
 	return ssi_seals_check_mapping(file_inode(f), vma);
 }
 
+/* The first byte from `offset` on that lies in a hole, or in none; at most the size that the file had before. */
+static loff_t seek(struct file *f, loff_t offset, bool is_hole)
+{
+	const loff_t size = i_size_read(file_inode(f));
+	const loff_t found = ssi_rs_segment_seek(f->private_data, offset >> PAGE_SHIFT, is_hole) << PAGE_SHIFT;
+
+	return min(max(found, offset), size);
+}
+
+static loff_t llseek(struct file *f, loff_t offset, int whence)
+{
+	const loff_t size = i_size_read(file_inode(f));
+
+	if (whence != SEEK_DATA && whence != SEEK_HOLE)
+		return generic_file_llseek(f, offset, whence);
+	if (offset < 0 || offset >= size)
+		return -ENXIO;
+	offset = seek(f, offset, whence == SEEK_HOLE);
+	return whence == SEEK_DATA && offset >= size ? -ENXIO : vfs_setpos(f, offset, SSI_SEGMENT_MAX_BYTES);
+}
+
 /*
  * Copies between a segment and a program, page by page. The data takes a detour, because the program's buffer may lie in
  * a segment too, for which it has to wait.
  */
 static ssize_t copy(struct kiocb *call, struct iov_iter *buffer, bool writes)
 {
-	const u32 need = writes ? SSI_NEED_WRITE | SSI_NEED_BEYOND_END : 0;
+	const u32 need = writes ? SSI_NEED_WRITE | SSI_NEED_BEYOND_END : SSI_NEED_NO_HOLES;
 	struct inode *inode = file_inode(call->ki_filp);
 	void *detour = (void *)__get_free_page(GFP_KERNEL);
 	ssize_t done = 0, r = detour ? 0 : -ENOMEM;
+	loff_t hole_end = 0;
 
 	while (!r && iov_iter_count(buffer)) {
 		const size_t offset = offset_in_page(call->ki_pos);
@@ -62,7 +84,9 @@ static ssize_t copy(struct kiocb *call, struct iov_iter *buffer, bool writes)
 			r = writes ? -EFAULT : 0;
 			break;
 		}
-		folio = fatal_signal_pending(current) ? ERR_PTR(-EINTR) :
+		if (!writes && call->ki_pos >= hole_end)
+			hole_end = seek(call->ki_filp, call->ki_pos, false);
+		folio = fatal_signal_pending(current) ? ERR_PTR(-EINTR) : call->ki_pos < hole_end ? NULL :
 			ssi_segment_lock_page(inode, call->ki_filp->private_data, call->ki_pos >> PAGE_SHIFT, need);
 		if (IS_ERR(folio)) {
 			if (writes)
@@ -70,12 +94,18 @@ static ssize_t copy(struct kiocb *call, struct iov_iter *buffer, bool writes)
 			r = folio == ERR_PTR(-ENXIO) ? 0 : PTR_ERR(folio);
 			break;
 		}
-		if (writes)
-			memcpy_to_folio(folio, offset, detour, n);
-		else
-			memcpy_from_folio(detour, folio, offset, n);
-		folio_unlock(folio);
-		folio_put(folio);
+		if (folio) {
+			if (writes)
+				memcpy_to_folio(folio, offset, detour, n);
+			else
+				memcpy_from_folio(detour, folio, offset, n);
+			folio_unlock(folio);
+			folio_put(folio);
+		} else {
+			/* What lies behind `hole_end` may have been appended since. */
+			n = min(n, hole_end - call->ki_pos);
+			memset(detour, 0, n);
+		}
 		if (!writes) {
 			n = copy_to_iter(detour, n, buffer);
 			r = n ? 0 : -EFAULT;
@@ -204,7 +234,7 @@ const struct file_operations ssi_segment_file_fops = {
 	.write_iter = write_iter,
 	.splice_read = copy_splice_read,
 	.splice_write = iter_file_splice_write,
-	.llseek = generic_file_llseek,
+	.llseek = llseek,
 	.fallocate = fallocate,
 	.fsync = sync,
 	.lock = no_lock,

@@ -81,6 +81,11 @@ impl Need {
     pub fn is_brief(self) -> bool {
         self.0 & 16 != 0
     }
+
+    /// Whether the caller does without pages that no node has touched.
+    pub fn skips_holes(self) -> bool {
+        self.0 & 32 != 0
+    }
 }
 
 /// An open segment.
@@ -90,6 +95,8 @@ pub trait OpenSegment: Send + Sync {
     fn try_page(&self, page: u64, need: Need) -> Result;
     /// Asks for the pages behind this one.
     fn read_ahead(&self, page: u64, need: Need);
+    /// The first page from this one on that is a hole, or that is none. It may lie behind the end.
+    fn seek(&self, page: u64, is_hole: bool) -> u64;
     /// Waits for a while, until it is worth trying again.
     fn wait(&self, page: u64, need: Need) -> Result;
     /// Waits until no other node appends. Returns whether the bytes must be reserved all the same.

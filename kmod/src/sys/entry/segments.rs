@@ -167,6 +167,11 @@ extern "C" fn ssi_rs_segment_end_append(open: &Open) {
 }
 
 #[no_mangle]
+extern "C" fn ssi_rs_segment_seek(open: &Open, page: u64, is_hole: bool) -> u64 {
+    open.seek(page, is_hole)
+}
+
+#[no_mangle]
 extern "C" fn ssi_rs_segment_futex(order: &FutexOrder, done: u32) -> u32 {
     (segments().carry_out)(order, done)
 }
