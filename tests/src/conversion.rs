@@ -10,7 +10,7 @@ use crate::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node};
 use crate::host::{Output, eventually};
 use crate::place::{Doing, prove_runs};
 use crate::proc::{Proc, Start};
-use crate::segments::{must_all_have_none, set_common_shm};
+use crate::segments::{must_all_have_none, set_common_shm, with_option};
 use crate::ssictl::{migrate, must_refuse, try_migrate};
 use crate::suite::{Leg, Test};
 
@@ -248,6 +248,11 @@ fn obstacles(cluster: &Cluster) -> Result<()> {
         all.must_stay(&answer?, &why)?;
         must_all_have_none(cluster)?;
     }
+    let answer = with_option(cluster, N2, "size=1M", || {
+        try_migrate(cluster, N1, mover, N2)
+    })?;
+    must_refuse(&answer, "target-refused")?;
+    ensure!(!all.is_converted()?, "converted for a target without room");
     all.move_worker(0, N2)?;
     all.must_pass()
 }

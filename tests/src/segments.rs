@@ -41,6 +41,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("closed", directories::closed),
         Test::new("limit", limit),
         Test::new("holes", room::holes),
+        Test::new("room", room::target),
         Test::new("figures", figures),
         Test::new("copies", copies),
         Test::new("copies-locks", copies_locks),
@@ -279,7 +280,7 @@ fn figures(cluster: &Cluster) -> Result<()> {
 }
 
 /// Runs `f` while the file system of a node has this option.
-fn with_option<T>(
+pub(crate) fn with_option<T>(
     cluster: &Cluster,
     node: Node,
     option: &str,

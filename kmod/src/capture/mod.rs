@@ -17,6 +17,7 @@ mod notes;
 mod own;
 mod passing;
 mod refusal;
+mod room;
 mod sharers;
 mod stop;
 mod tables;

@@ -246,11 +246,11 @@ impl Sharers {
         }
     }
 
-    /// Checks whether the memory can become segments, and gives up after `end_ns`.
+    /// Checks whether the memory can become segments, and gives up after `end_ns`. Returns its bytes.
     ///
     /// # Errors
     /// [`Reason::SharedMapping`], with a process that stays. [`Reason::Ending`].
-    pub(super) fn judge(&self, of: &Move<'_>, segments: &Segments, end_ns: u64) -> Judged<()> {
+    pub(super) fn judge(&self, of: &Move<'_>, segments: &Segments, end_ns: u64) -> Judged<u64> {
         let mover = TaskRef::first_of(of.pid).ok_or(ESRCH)?;
         for one in &self.all {
             self.check_time(end_ns)?;
@@ -262,7 +262,7 @@ impl Sharers {
                 _ => {}
             }
         }
-        let mut room_bytes = segments.room_bytes();
+        let (room_bytes, mut all_bytes) = (segments.room_bytes(), 0);
         for object in self.objects.values() {
             let file = &self.files.get(&object.file).ok_or(ENOENT)?.file;
             let attributes = file.getattr()?;
@@ -282,15 +282,15 @@ impl Sharers {
                 "is sealed with F_SEAL_FUTURE_WRITE"
             } else if file.is_observed() {
                 "is locked or watched"
-            } else if bytes > room_bytes {
+            } else if bytes > room_bytes - all_bytes {
                 "is larger than the room for segments"
             } else {
-                room_bytes -= bytes;
+                all_bytes += bytes;
                 continue;
             };
             return Err(self.because_of_file(object.file, why));
         }
-        Ok(())
+        Ok(all_bytes)
     }
 
     /// Checks whether nothing else would prevent the move if the memory were segments.

@@ -5,6 +5,7 @@
 use super::judge::{check, Children};
 use super::passing::look_past_exits;
 use super::refusal::{Judged, Refusal};
+use super::room::judge_room;
 use super::sharers::{without_segments, Move, Sharers};
 use crate::link::{self, Target};
 use crate::proto::id::NodeId;
@@ -33,11 +34,12 @@ pub fn why(
     Ok(look(&of).err())
 }
 
-fn look(of: &Move<'_>) -> Judged<()> {
+/// Returns the bytes that the target would reserve for segments.
+fn look(of: &Move<'_>) -> Judged<u64> {
     check(of.pid, of.here, of.children, of.target)?;
     let refusal = match look_past_exits(of) {
         Err(r) if of.may_overcome(&r) => r,
-        looked => return looked,
+        looked => return looked.and_then(|()| judge_room(of, 0)),
     };
     let Some(segments) = Segments::open() else {
         return Err(without_segments(of, refusal, of.here));
@@ -46,6 +48,7 @@ fn look(of: &Move<'_>) -> Judged<()> {
     if sharers.is_empty() {
         return Err(refusal);
     }
-    sharers.judge(of, &segments, u64::MAX)?;
-    sharers.look_beyond(of)
+    let bytes = sharers.judge(of, &segments, u64::MAX)?;
+    sharers.look_beyond(of)?;
+    judge_room(of, bytes)
 }

@@ -77,6 +77,8 @@ numbered! {
         Futex = 17,
         /// To the leader. Answer: the first page from [`Call::first`] on that is no hole, and an end of such pages, as [`U64`].
         Extent = 18,
+        /// Answer: for how many pages of the segment the node has or keeps room, and for how many more of any, as [`U64`].
+        Room = 19,
         /// To the leader: make the caller a member.
         Join = 32,
         /// To the leader: no program of the caller uses the segment.

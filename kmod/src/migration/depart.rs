@@ -468,6 +468,9 @@ fn refused(errno: u32, step: u64, path: &[u8]) -> Refusal {
         // A directory, a device or a mapped file that existed a moment ago.
         return Refusal::named(Reason::MissingPath, 0, path);
     }
+    if is(&crate::segments::room::NO_ROOM) {
+        return Refusal::no_room_for_segments();
+    }
     if is(&EPERM) {
         return Refusal::new(Reason::Rights);
     }

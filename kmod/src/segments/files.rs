@@ -317,6 +317,7 @@ impl Drop for Use {
         if state.users != 0 {
             return;
         }
+        self.0.inode.unreserve();
         (state.unused_ns, state.due_ns) = (now_ns(), 0);
         drop(state);
         if let Some(_leading) = self.0.leading.try_lock() {

@@ -18,6 +18,7 @@
 //! | `leader` | requests to the leader, on both sides |
 //! | `append` | the turns of writers that append |
 //! | `holes` | the pages that no node has touched |
+//! | `room` | the room that the target of a move reserves |
 //! | `files` | the operations of the file system |
 //! | `aliases` | calls about the names and System V IDs of single nodes that lead to a segment |
 //! | `futex` | wake-ups between nodes, and mutexes whose owners have died with their nodes |
@@ -40,6 +41,7 @@ mod member;
 mod names;
 mod outbox;
 mod pages;
+pub mod room;
 mod round;
 pub mod segment;
 mod upkeep;
@@ -159,6 +161,7 @@ fn serve(peer: NodeId, op: Op, call: &Call, data: &[u8]) -> Result {
         | Op::Update
         | Op::Dropped => calls::reply(peer, call, answer(call, data)),
         Op::Extent => calls::reply(peer, call, holes::answer(peer, call)),
+        Op::Room => calls::reply(peer, call, room::answer(call.segment.get())),
         Op::Futex => calls::reply(peer, call, futex::answer(data)),
         Op::Freeze | Op::Report | Op::Assign | Op::Install => STEPS.serve(peer, call, data, answer),
         Op::Figures => REQUESTS.serve(peer, call, data, answer),

@@ -108,7 +108,7 @@ void ssi_rs_segment_wake_missed(void);
 
 /* segment_mount.c */
 extern struct super_block *ssi_segment_sb;
-bool ssi_segment_charge(void);
+bool ssi_segment_charge(struct inode *inode);
 void ssi_segment_uncharge(void);
 u64 ssi_segment_limit_bytes(void);
 
@@ -152,6 +152,11 @@ void ssi_segment_unregister(void);
 struct file *ssi_segment_reopen(u64 id, const char *name, const char *top, int flags);
 u64 ssi_segment_of(struct file *f);
 int ssi_segment_is_device(u32 major, u32 minor);
+u64 ssi_segment_free_pages(void);
+u64 ssi_segment_reserved(struct inode *inode);
+u64 ssi_segment_room(struct inode *inode);
+bool ssi_segment_reserve(struct inode *inode, u64 pages);
+void ssi_segment_unreserve(struct inode *inode, u64 left);
 u32 ssi_segment_new_copies(void);
 s64 ssi_segment_now_ns(void);
 struct folio *ssi_segment_find_page(struct inode *inode, u64 index);

@@ -190,7 +190,29 @@ static int zero(struct inode *inode, void *use, loff_t start, loff_t end)
 	return 0;
 }
 
-/* Memory is not reserved: it is not known yet on which node it will be needed. */
+/* Gives these pages memory on this node, if there is room for all. */
+static int allocate(struct inode *inode, pgoff_t first, pgoff_t last)
+{
+	u64 missing = last - first + 1;
+	struct folio *folio;
+	unsigned long index;
+
+	xa_for_each_range(&inode->i_mapping->i_pages, index, folio, first, last) {
+		missing--;
+		cond_resched();
+	}
+	if (missing > ssi_segment_free_pages() + ssi_segment_reserved(inode))
+		return -ENOSPC;
+	for (index = first; index <= last; index++) {
+		folio = fatal_signal_pending(current) ? ERR_PTR(-EINTR) : ssi_segment_get_page(inode, index);
+		if (IS_ERR(folio))
+			return PTR_ERR(folio);
+		folio_put(folio);
+		cond_resched();
+	}
+	return 0;
+}
+
 static long fallocate(struct file *f, int mode, loff_t start, loff_t length)
 {
 	struct ssi_segment_change c = { .what = SSI_CHANGE_EXTEND, .start = start, .end = start + length };
@@ -209,9 +231,8 @@ static long fallocate(struct file *f, int mode, loff_t start, loff_t length)
 		return -EOPNOTSUPP;
 	if (ssi_seals_forbid_size(inode, c.end))
 		return -EPERM;
-	if (length > ssi_segment_limit_bytes())
-		return -ENOSPC;
-	return mode ? 0 : inode_newsize_ok(inode, c.end) ?: change(inode, &c, NULL);
+	return inode_newsize_ok(inode, c.end) ?: allocate(inode, start >> PAGE_SHIFT, (c.end - 1) >> PAGE_SHIFT) ?:
+	       mode ? 0 : change(inode, &c, NULL);
 }
 
 /* Also for msync(2). All pages are saved together, so the range does not matter. */

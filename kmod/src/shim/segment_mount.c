@@ -24,18 +24,67 @@ struct options {
 	u32 copies;
 };
 
-/* Counts a page against the limit of this node, unless that is reached. */
-bool ssi_segment_charge(void)
+static bool charge(u64 pages)
 {
-	if (atomic_long_inc_return(&used_pages) <= READ_ONCE(limit_pages))
-		return true;
-	ssi_segment_uncharge();
-	return false;
+	long used = atomic_long_read(&used_pages);
+
+	do {
+		if (used + pages > READ_ONCE(limit_pages))
+			return false;
+	} while (!atomic_long_try_cmpxchg(&used_pages, &used, used + pages));
+	return true;
+}
+
+/* Counts a page against the limit of this node, unless that is reached. `i_blocks` has the pages that are reserved for a segment. */
+bool ssi_segment_charge(struct inode *inode)
+{
+	if (READ_ONCE(inode->i_blocks)) {
+		guard(spinlock)(&inode->i_lock);
+		if (inode->i_blocks) {
+			inode->i_blocks--;
+			return true;
+		}
+	}
+	return charge(1);
 }
 
 void ssi_segment_uncharge(void)
 {
 	atomic_long_dec(&used_pages);
+}
+
+/* sys/segment.rs describes the next five. */
+u64 ssi_segment_free_pages(void)
+{
+	return max((long)READ_ONCE(limit_pages) - atomic_long_read(&used_pages), 0L);
+}
+
+u64 ssi_segment_reserved(struct inode *inode)
+{
+	return READ_ONCE(inode->i_blocks);
+}
+
+u64 ssi_segment_room(struct inode *inode)
+{
+	return READ_ONCE(inode->i_mapping->nrpages) + ssi_segment_reserved(inode);
+}
+
+bool ssi_segment_reserve(struct inode *inode, u64 pages)
+{
+	guard(spinlock)(&inode->i_lock);
+	pages -= min(pages, ssi_segment_room(inode));
+	if (pages && (pages > READ_ONCE(limit_pages) || !charge(pages)))
+		return false;
+	inode->i_blocks += pages;
+	return true;
+}
+
+void ssi_segment_unreserve(struct inode *inode, u64 left)
+{
+	guard(spinlock)(&inode->i_lock);
+	left = min_t(u64, left, inode->i_blocks);
+	atomic_long_sub(inode->i_blocks - left, &used_pages);
+	inode->i_blocks = left;
 }
 
 u64 ssi_segment_limit_bytes(void)
@@ -65,7 +114,7 @@ static int statfs(struct dentry *dentry, struct kstatfs *s)
 {
 	simple_statfs(dentry, s);
 	s->f_blocks = READ_ONCE(limit_pages);
-	s->f_bfree = s->f_blocks - min_t(u64, s->f_blocks, atomic_long_read(&used_pages));
+	s->f_bfree = ssi_segment_free_pages();
 	s->f_bavail = s->f_bfree;
 	return 0;
 }

@@ -47,7 +47,7 @@ struct folio *ssi_segment_get_page(struct inode *inode, u64 index)
 		folio = ssi_segment_find_page(inode, index);
 		if (folio)
 			return folio;
-		if (!ssi_segment_charge())
+		if (!ssi_segment_charge(inode))
 			return ERR_PTR(-ENOSPC);
 		folio = folio_alloc(gfp | __GFP_ZERO, 0);
 		r = folio ? filemap_add_folio(inode->i_mapping, folio, index, gfp) : -ENOMEM;
@@ -190,8 +190,10 @@ void ssi_segment_cut(struct inode *inode, u64 first, u64 end)
 
 	if (first >= min(end, most))
 		return;
-	if (end > most)
+	if (end > most) {
+		ssi_segment_unreserve(inode, first);
 		unmap_mapping_range(inode->i_mapping, first << PAGE_SHIFT, 0, 1);
+	}
 	truncate_inode_pages_range(inode->i_mapping, first << PAGE_SHIFT, (min(end, most) << PAGE_SHIFT) - 1);
 }
 

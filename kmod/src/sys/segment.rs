@@ -36,6 +36,10 @@ unsafe extern "C" {
     ) -> c_int;
     fn ssi_segment_unmap(inode: *mut bindings::inode);
     fn ssi_segment_cut(inode: *mut bindings::inode, first: u64, end: u64);
+    fn ssi_segment_room(inode: *mut bindings::inode) -> u64;
+    fn ssi_segment_reserve(inode: *mut bindings::inode, pages: u64) -> bool;
+    fn ssi_segment_unreserve(inode: *mut bindings::inode, left: u64);
+    safe fn ssi_segment_free_pages() -> u64;
     safe fn ssi_segment_is_device(major: u32, minor: u32) -> c_int;
     safe fn ssi_segment_new_copies() -> u32;
     safe fn ssi_segment_now_ns() -> i64;
@@ -229,6 +233,24 @@ impl Inode {
         Ok(Folio(NonNull::new(folio).ok_or(ENOMEM)?, self))
     }
 
+    /// Number of its pages that have memory on this node, or for which room is reserved.
+    pub fn room(&self) -> u64 {
+        // SAFETY: The inode is referenced.
+        unsafe { ssi_segment_room(self.raw.as_ptr()) }
+    }
+
+    /// Raises [`Inode::room`] to so many pages. Returns whether the limit of this node allows that.
+    pub fn reserve(&self, pages: u64) -> bool {
+        // SAFETY: The inode is referenced.
+        unsafe { ssi_segment_reserve(self.raw.as_ptr(), pages) }
+    }
+
+    /// Gives the reserved room back.
+    pub fn unreserve(&self) {
+        // SAFETY: The inode is referenced.
+        unsafe { ssi_segment_unreserve(self.raw.as_ptr(), 0) }
+    }
+
     /// Removes all pages from all mappings. Waits for page faults that are under way.
     pub fn unmap(&self) {
         // SAFETY: The inode is referenced.
@@ -338,6 +360,11 @@ pub fn reopen(id: u64, name: &[u8], top: &str, flags: u32) -> Result<Held> {
 /// Whether files of this device are segments.
 pub fn is_device((major, minor): (u32, u32)) -> bool {
     ssi_segment_is_device(major, minor) != 0
+}
+
+/// For how many more pages of segments this node has room.
+pub fn free_pages() -> u64 {
+    ssi_segment_free_pages()
 }
 
 /// The number of copies for new segments: the mount option `copies`.

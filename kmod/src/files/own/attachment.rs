@@ -10,6 +10,7 @@ use super::{bytes_of, only, state_in, Creator, Ends, Kind};
 use crate::image::{ClusterMemoryState, SegmentState};
 use crate::proto::file::flag;
 use crate::puppet::Puppet;
+use crate::segments::room;
 use crate::sys::alias;
 use crate::sys::file::Held;
 use crate::sys::prelude::*;
@@ -77,6 +78,7 @@ impl Kind for Attachment {
         if file.segment() != s.id {
             return Err(EEXIST);
         }
+        room::reserve(s.id)?;
         only(file)
     }
 }

@@ -9,6 +9,7 @@ use crate::dsm::wire::{ID_BITS, MOUNT_POINT, ROOT};
 use crate::image::ClusterMemoryState;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::puppet::Puppet;
+use crate::segments::room;
 use crate::sys::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::{alias, segment, task};
@@ -61,6 +62,7 @@ impl Kind for ClusterMemory {
     fn create(&self, by: &Creator<'_>, _bytes: u64, state: &[u8]) -> Result<KVec<Held>> {
         let s: ClusterMemoryState = state_in(state)?;
         let file = open(by, &s, name_in(state))?;
+        room::reserve(s.id)?;
         if s.has_alias != 0 {
             provide_file(by, &file, name_in(state))?;
         }
