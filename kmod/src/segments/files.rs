@@ -11,6 +11,7 @@ use super::member::{self, NAMES_AT_ONCE};
 use super::names::removal_of;
 use super::pages;
 use super::segment::{segments, Meta, Mount, Phase, Segment};
+use super::users;
 use crate::base::bytes::joined;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::{
@@ -20,7 +21,6 @@ use crate::dsm::wire::{
 use crate::proto::wire;
 use crate::sys::prelude::*;
 use crate::sys::segment::{new_copies, real_time_ns, Inode, Need, OpenSegment};
-use crate::sys::task::now_ns;
 use crate::sys::work;
 use kernel::sync::Arc;
 use zerocopy::{FromBytes, IntoBytes};
@@ -158,6 +158,10 @@ pub(super) fn create(name: Option<&Name>, mut attributes: Attributes) -> Result<
         segment.set_meta(&mut state, meta)?;
         state.ballot = description.epoch.get();
         state.enter(Phase::Running);
+        if name.is_some() {
+            // This node has to become a member of its directory.
+            state.due_ns = 0;
+        }
         Ok(attributes)
     };
     match name {
@@ -283,43 +287,15 @@ struct Use(Arc<Segment>);
 
 impl Use {
     fn new(mount: &Arc<Mount>, id: u64) -> Result<Self> {
-        let segment = match segments::get(id) {
-            Some(segment) => segment,
-            None => Segment::add(mount, &leader::find(mount, id)?.attributes).map_err(|e| {
-                if e == EEXIST {
-                    EAGAIN
-                } else {
-                    e
-                }
-            })?,
-        };
-        segment.recount(&mut segment.state.lock(), |state| state.users += 1);
-        Ok(Self(segment))
-    }
-
-    /// Makes this node a member. While a round is under way, that may be about to leave it out.
-    fn join(&self) -> Result {
-        let (segment, phase) = (&self.0, || self.0.state.lock().phase);
-        if phase() != Phase::Gone && !segment.state.lock().is_member() {
-            leader::request(&segment.mount, segment.id, Op::Join, &[])?;
-        }
-        match phase() {
-            Phase::Running => Ok(()),
-            _ => Err(EAGAIN),
-        }
+        users::add(mount, id).map(Self)
     }
 }
 
 impl Drop for Use {
     fn drop(&mut self) {
-        let mut state = self.0.state.lock();
-        self.0.recount(&mut state, |state| state.users -= 1);
-        if state.users != 0 {
+        if !self.0.drop_user() {
             return;
         }
-        self.0.inode.unreserve();
-        (state.unused_ns, state.due_ns) = (now_ns(), 0);
-        drop(state);
         if let Some(_leading) = self.0.leading.try_lock() {
             leader::release(&self.0);
         }
@@ -371,7 +347,7 @@ pub(super) fn open(id: u64) -> Result<Arc<dyn OpenSegment>> {
             .take()
             .filter(|u| u.0.state.lock().phase != Phase::Gone);
         let open = kept.insert(still_there.map_or_else(|| Use::new(&mount, id), Ok)?);
-        open.join()
+        users::join(&open.0)
     })?;
     Ok(Arc::new(kept.ok_or(EIO)?, GFP_KERNEL)?)
 }

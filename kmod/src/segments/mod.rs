@@ -19,6 +19,7 @@
 //! | `append` | the turns of writers that append |
 //! | `holes` | the pages that no node has touched |
 //! | `room` | the room that the target of a move reserves |
+//! | `users` | what keeps this node a member of a segment, and of its directories |
 //! | `files` | the operations of the file system |
 //! | `aliases` | calls about the names and System V IDs of single nodes that lead to a segment |
 //! | `futex` | wake-ups between nodes, and mutexes whose owners have died with their nodes |
@@ -45,6 +46,7 @@ pub mod room;
 mod round;
 pub mod segment;
 mod upkeep;
+mod users;
 
 use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::{Call, Op};

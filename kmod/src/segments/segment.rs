@@ -238,8 +238,10 @@ pub(super) struct State {
     pub(super) pages: RBTree<u64, Entry>,
     /// The pages of which the leader has last said that they are no holes.
     pub(super) no_holes: core::ops::Range<u64>,
-    /// Number of open files.
+    /// Number of open files. For a directory, also of the segments of this node that have a name in it.
     pub(super) users: u32,
+    /// The directories of which it counts as a user.
+    pub(super) directories: KVec<Arc<Segment>>,
     pub(super) streams: KBox<Streams>,
     pub(super) saving: KBox<Saving>,
     /// Number of pages that were sent since the thread of upkeep has looked at it.
@@ -298,6 +300,7 @@ impl State {
         self.users != 0
             && !self.others().is_empty()
             && !self.has_two_copies()
+            && !self.meta.description.attributes.is_directory()
             && (self.is_leader() || self.pages.values().any(is_own))
     }
 
@@ -375,6 +378,7 @@ impl Segment {
             pages: RBTree::new(),
             no_holes: 0..0,
             users: 0,
+            directories: KVec::new(),
             streams: boxed_default()?,
             saving: boxed_default()?,
             lately_sent: 0,
@@ -429,6 +433,11 @@ impl Segment {
                 .entries()
                 .filter(|entry| !meta.names.contains(&entry.name));
             gone.for_each(|entry| names.remove(&entry));
+            // Its directories may be others now. The end of a round makes it due anyway.
+            if state.phase == Phase::Running {
+                state.due_ns = 0;
+                self.needs_upkeep();
+            }
         }
         self.inode.update(&meta.description.attributes);
         self.recount(state, |state| state.meta = meta);
@@ -442,6 +451,17 @@ impl Segment {
         self.mount
             .leaving
             .add(i32::from(state.is_leaving()) - before, Relaxed);
+    }
+
+    /// Counts one user less. Returns whether that was the last one: then it needs upkeep.
+    pub(super) fn drop_user(&self) -> bool {
+        let mut state = self.state.lock();
+        self.recount(&mut state, |state| state.users -= 1);
+        if state.users == 0 {
+            self.inode.unreserve();
+            (state.unused_ns, state.due_ns) = (now_ns(), 0);
+        }
+        state.users == 0
     }
 
     /// Has the thread of upkeep look at it, as soon as it is due.
@@ -478,6 +498,12 @@ impl Segment {
             meta.description.has_two_copies = state.meta.description.has_two_copies;
             // No name is added, so this needs no memory.
             let _ = self.set_meta(&mut state, meta);
+        }
+        let directories = core::mem::take(&mut self.state.lock().directories);
+        for directory in directories {
+            if directory.drop_user() {
+                directory.needs_upkeep();
+            }
         }
         // Before it leaves the table: a later segment with this ID has the same inode.
         self.inode.cut(0, u64::MAX);

@@ -13,6 +13,7 @@ use super::leader;
 use super::pages;
 use super::round;
 use super::segment::{due, segments, Mount, Phase, Segment, MS};
+use super::users;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::page::Access;
 use crate::dsm::wire::{coordinator, Op};
@@ -32,6 +33,8 @@ const STREAMING_NS: u64 = 20_000 * MS;
 const REPAIR_NS: u64 = 100 * MS;
 /// The shortest and the longest pause before a node asks again whether it may leave.
 const LEAVE_NS: (u64, u64) = (100 * MS, 30_000 * MS);
+/// The pause before a directory is searched again that could not be reached.
+const DIRECTORY_NS: u64 = 30_000 * MS;
 /// How often to look for mutexes of dead threads, and to save a segment with two copies.
 const USED_NS: u64 = 1_000 * MS;
 /// How often the leader looks whether the pages of a member that leaves have arrived.
@@ -57,7 +60,13 @@ pub(super) fn run(mount: &Mount) {
             if pause_ns == 0 {
                 // From now on, what happens to it makes it due again.
                 due::remove_exact(id, &segment);
-                let Some(again_ns) = tend(&segment) else {
+                let retry_ns = users::use_directories(&segment)
+                    .err()
+                    .map(|e| match e == EAGAIN {
+                        true => REPAIR_NS,
+                        false => DIRECTORY_NS,
+                    });
+                let Some(again_ns) = [tend(&segment), retry_ns].into_iter().flatten().min() else {
                     continue;
                 };
                 segment.state.lock().due_ns = now_ns() + again_ns;

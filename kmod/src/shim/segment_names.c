@@ -87,14 +87,35 @@ static int look_up(const struct inode *dir, const struct qstr *text, struct ssi_
 	return name_in(&name, dir, text) ?: ssi_rs_segment_lookup(&name, a);
 }
 
+/* A directory that is opened or entered stays on this node for as long as its dentry, which is not cached. */
+static void keep_directory(struct dentry *dentry, unsigned int flags)
+{
+	void *use;
+
+	if ((flags & (LOOKUP_DIRECTORY | LOOKUP_PARENT)) != LOOKUP_DIRECTORY || !d_is_dir(dentry) || READ_ONCE(dentry->d_fsdata))
+		return;
+	if (!ssi_rs_segment_open(d_inode(dentry)->i_ino, &use) && cmpxchg(&dentry->d_fsdata, NULL, use))
+		ssi_rs_segment_close(use);
+}
+
+static void release_dentry(struct dentry *dentry)
+{
+	if (dentry->d_fsdata)
+		ssi_rs_segment_close(dentry->d_fsdata);
+}
+
 static struct dentry *lookup(struct inode *dir, struct dentry *dentry, unsigned int flags)
 {
 	struct ssi_segment_attributes a;
 	int r = look_up(dir, &dentry->d_name, &a);
+	struct dentry *other;
 
 	if (r && r != -ENOENT)
 		return ERR_PTR(r);
-	return d_splice_alias(r ? NULL : ssi_segment_iget(&a), dentry);
+	other = d_splice_alias(r ? NULL : ssi_segment_iget(&a), dentry);
+	if (!IS_ERR(other))
+		keep_directory(other ?: dentry, flags);
+	return other;
 }
 
 static int revalidate(struct inode *dir, const struct qstr *text, struct dentry *dentry, unsigned int flags)
@@ -112,11 +133,13 @@ static int revalidate(struct inode *dir, const struct qstr *text, struct dentry 
 	if (a.id != d_inode(dentry)->i_ino)
 		return 0;
 	ssi_segment_update(d_inode(dentry), &a);
+	keep_directory(dentry, flags);
 	return 1;
 }
 
 const struct dentry_operations ssi_segment_dops = {
 	.d_revalidate = revalidate,
+	.d_release = release_dentry,
 };
 
 /* Creates a segment, with the name `text` unless that is NULL. */

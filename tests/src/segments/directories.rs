@@ -4,8 +4,9 @@
 
 use anyhow::{Result, ensure};
 
-use super::{must_all_have_none, must_exit};
-use crate::cluster::{Cluster, N1, N2};
+use super::room::{close, keep_open};
+use super::{RUNS, boot, must_all_have_none, must_exit, must_have_none, must_print};
+use crate::cluster::{Cluster, N1, N2, N3};
 use crate::proc::{Proc, Start};
 
 /// New permissions hold at once for a process of another node that has a descriptor of a directory or a file.
@@ -32,4 +33,55 @@ for name, flags in ('.', 0), ('secret', 0), ('new', os.O_CREAT), (f'/proc/self/f
     ensure!(!inside.output().contains("opened"), "{}", inside.output());
     cluster.sh(N1, "rm -r /run/ssi_shm/closed")?;
     must_all_have_none(cluster)
+}
+
+/// Directories of n3 are in use on n2: by a file in them, one that was moved into them, and as a working directory. They outlive
+/// what `lose` does to n3.
+fn outlive(cluster: &Cluster, lose: impl FnOnce() -> Result<()>) -> Result<()> {
+    must_print(
+        cluster,
+        &[(
+            N3,
+            "mkdir -p job/a late here; echo one >job/a/data; echo two >moved",
+            "",
+        )],
+    )?;
+    let inside = Start::system(&["sh", "-c", "cd /run/ssi_shm/here; echo READY; exec cat"]);
+    let mut all = [
+        Proc::start(cluster, &inside.home(N2))?,
+        keep_open(cluster, N2, "job/a/data")?,
+        keep_open(cluster, N2, "moved")?,
+    ];
+    all[0].ready()?;
+    must_print(cluster, &[(N3, "mv moved late", "")])?;
+    lose()?;
+    must_print(
+        cluster,
+        &[(
+            N2,
+            "cat job/a/data late/moved; rm -r job late here",
+            "one\ntwo",
+        )],
+    )?;
+    all.iter_mut().try_for_each(close)?;
+    must_all_have_none(cluster)
+}
+
+pub(super) fn follow(cluster: &Cluster) -> Result<()> {
+    outlive(cluster, || must_have_none(cluster, N3))
+}
+
+pub(super) fn reboot(cluster: &Cluster) -> Result<()> {
+    outlive(cluster, || {
+        crate::drain::remove_leftovers(cluster, N3)?;
+        let said = cluster.ssictl_within(N1, &["drain", "n3"], RUNS)?;
+        ensure!(
+            said.text().contains("safe to reboot"),
+            "{}",
+            said.evidence()
+        );
+        cluster.kill(N3)?;
+        boot(cluster, N3)?;
+        cluster.sh(N1, "ssictl node uncordon n3").map(drop)
+    })
 }
