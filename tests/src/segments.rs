@@ -43,6 +43,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("holes", room::holes),
         Test::new("room", room::target),
         Test::new("directories", directories::follow),
+        Test::new("left-behind", room::left_behind),
+        Test::new("many", room::many),
         Test::new("figures", figures),
         Test::new("copies", copies),
         Test::new("copies-locks", copies_locks),

@@ -282,17 +282,20 @@ pub(super) fn figures(id: u64) -> Result<KVec<Figures>> {
     Ok(all)
 }
 
-/// An open file. It keeps this node a member.
-struct Use(Arc<Segment>);
+/// An open file, and its number among the payers. It keeps this node a member.
+struct Use(Arc<Segment>, u64);
 
 impl Use {
     fn new(mount: &Arc<Mount>, id: u64) -> Result<Self> {
-        users::add(mount, id).map(Self)
+        let mut new = Self(users::add(mount, id)?, 0);
+        new.1 = new.0.state.lock().payers.add()?;
+        Ok(new)
     }
 }
 
 impl Drop for Use {
     fn drop(&mut self) {
+        self.0.state.lock().payers.remove(self.1);
         if !self.0.drop_user() {
             return;
         }

@@ -176,6 +176,9 @@ fn change(segment: &Segment, data: &[u8]) -> Result<Changed> {
         return Err(ENOTEMPTY);
     }
     let mut meta = renamed(&state, change, names)?;
+    if meta.names.len() > state.meta.names.len().max(1) {
+        segment.mount.names.lock().must_have_room(segment.user)?;
+    }
     let cut = meta.description.apply(change);
     let (others, cuts) = (state.others(), cut.0 < cut.1);
     if cuts && cut.0 < meta.description.lost_below.get() {

@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `segment` | what this node knows of a segment |
 //! | `names` | the names of these segments |
+//! | `payers` | the cgroups of those who have opened them |
 //! | `calls` | questions to other nodes |
 //! | `alive` | which nodes may be given up |
 //! | `pages`, `outbox` | page faults, the messages about pages, and their second copies |
@@ -42,6 +43,7 @@ mod member;
 mod names;
 mod outbox;
 mod pages;
+mod payers;
 pub mod room;
 mod round;
 pub mod segment;

@@ -4,7 +4,11 @@
 
 use crate::dsm::wire::{Listed, Name};
 use crate::sys::prelude::*;
+use crate::sys::segment::limit_pages;
 use kernel::rbtree::RBTree;
+
+/// Maximum number of segments and further names that one user has on a node: half of the segments that it can have.
+const MAX_OF_USER: u64 = 32_768;
 
 /// What a node claims while it removes a directory: the empty name in it.
 pub(super) fn removal_of(directory: u64) -> Name {
@@ -21,6 +25,8 @@ pub(super) struct Names {
     /// The names that this node is about to give to segments. It claims a name before it asks the others for it. So if two
     /// nodes do that at the same time, at least one finds out.
     claimed: RBTree<Name, ()>,
+    /// How many segments and further names each user has.
+    counts: RBTree<u32, usize>,
 }
 
 impl Names {
@@ -28,6 +34,32 @@ impl Names {
         Self {
             all: RBTree::new(),
             claimed: RBTree::new(),
+            counts: RBTree::new(),
+        }
+    }
+
+    /// Checks that a user may have one more. As in a tmpfs, he has no more than there is room for pages. Returns their number.
+    pub(super) fn must_have_room(&self, user: u32) -> Result<usize> {
+        let count = self.counts.get(&user).copied().unwrap_or(0);
+        match (count as u64) < MAX_OF_USER.min(limit_pages()) {
+            true => Ok(count),
+            false => Err(ENOSPC),
+        }
+    }
+
+    /// Counts a segment of a user, if he may have it.
+    pub(super) fn add_segment(&mut self, user: u32) -> Result {
+        let count = self.must_have_room(user)? + 1;
+        self.counts
+            .try_create_and_insert(user, count, GFP_KERNEL)
+            .map(drop)
+    }
+
+    /// Such a segment counts `now` times instead of `before` times.
+    pub(super) fn recount(&mut self, user: u32, before: usize, now: usize) {
+        match self.counts.get_mut(&user) {
+            Some(count) if *count + now > before => *count = *count + now - before,
+            _ => drop(self.counts.remove_node(&user)),
         }
     }
 

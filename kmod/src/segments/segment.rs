@@ -4,6 +4,7 @@
 
 use super::calls::{self, Data};
 use super::names::Names;
+use super::payers::Payers;
 use crate::base::bytes::joined;
 use crate::dsm::batch::Batch;
 use crate::dsm::habits::Habit;
@@ -242,6 +243,7 @@ pub(super) struct State {
     pub(super) users: u32,
     /// The directories of which it counts as a user.
     pub(super) directories: KVec<Arc<Segment>>,
+    pub(super) payers: Payers,
     pub(super) streams: KBox<Streams>,
     pub(super) saving: KBox<Saving>,
     /// Number of pages that were sent since the thread of upkeep has looked at it.
@@ -256,6 +258,8 @@ pub(super) struct State {
     pub(super) is_cutting: bool,
     /// At the leader: the members that wait to leave until it has their pages, and the next page to look at.
     pub(super) leavers: (Nodes, u64),
+    /// Whether a task is getting memory for such pages.
+    pub(super) is_collecting: bool,
     /// Only the counts of faults and of received and sent pages are kept.
     pub(super) figures: KBox<Figures>,
 }
@@ -336,13 +340,15 @@ impl State {
 /// Not inlined, so that large values do not add up on the stack.
 #[inline(never)]
 fn boxed_default<T: Default>() -> Result<KBox<T>> {
-    Ok(KBox::new(T::default(), GFP_KERNEL)?)
+    Ok(KBox::new(T::default(), GFP_KERNEL_ACCOUNT)?)
 }
 
 /// A segment on this node.
 #[pin_data]
 pub struct Segment {
     pub(super) id: u64,
+    /// The user towards whose limit it counts: its owner when it came to this node.
+    pub(super) user: u32,
     pub(super) inode: Inode,
     pub(super) mount: Arc<Mount>,
     /// Held during a round that this node has begun, and during a change at the leader.
@@ -379,6 +385,7 @@ impl Segment {
             no_holes: 0..0,
             users: 0,
             directories: KVec::new(),
+            payers: Payers::default(),
             streams: boxed_default()?,
             saving: boxed_default()?,
             lately_sent: 0,
@@ -388,21 +395,25 @@ impl Segment {
             unused_ns: now_ns,
             is_cutting: false,
             leavers: (Nodes::NONE, 0),
+            is_collecting: false,
             figures: boxed_default()?,
         };
         let (inode, of_segment) = (Inode::get(&mount.mounted, attributes)?, mount.clone());
         let segment = Arc::pin_init(
             pin_init!(Self {
                 id,
+                user: attributes.uid.get(),
                 inode,
                 mount: of_segment,
                 leading <- new_mutex!(()),
                 state <- new_inheriting_mutex!(state),
                 changed <- Bell::new(),
             }),
-            GFP_KERNEL,
+            GFP_KERNEL_ACCOUNT,
         )?;
-        segments::insert(id, segment.clone())?;
+        mount.names.lock().add_segment(segment.user)?;
+        segments::insert(id, segment.clone())
+            .inspect_err(|_| mount.names.lock().recount(segment.user, 1, 0))?;
         mount.count.fetch_add(1, Relaxed);
         segment.needs_upkeep();
         Ok(segment)
@@ -433,6 +444,11 @@ impl Segment {
                 .entries()
                 .filter(|entry| !meta.names.contains(&entry.name));
             gone.for_each(|entry| names.remove(&entry));
+            names.recount(
+                self.user,
+                state.meta.names.len().max(1),
+                meta.names.len().max(1),
+            );
             // Its directories may be others now. The end of a round makes it due anyway.
             if state.phase == Phase::Running {
                 state.due_ns = 0;
@@ -510,6 +526,7 @@ impl Segment {
         segments::remove_exact(self.id, &me);
         due::remove_exact(self.id, &me);
         self.mount.count.fetch_add(u32::MAX, Relaxed);
+        self.mount.names.lock().recount(self.user, 1, 0);
         self.changed.ring();
         recheck_futexes(self.id);
     }

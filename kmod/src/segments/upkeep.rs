@@ -18,6 +18,7 @@ use crate::dsm::nodes::Nodes;
 use crate::dsm::page::Access;
 use crate::dsm::wire::{coordinator, Op};
 use crate::sys::prelude::*;
+use crate::sys::segment::{free_pages, limit_pages};
 use crate::sys::task::now_ns;
 use crate::sys::wait::Until;
 use crate::sys::work::{self, Thread};
@@ -41,6 +42,11 @@ const USED_NS: u64 = 1_000 * MS;
 const COLLECT_NS: u64 = 5 * MS;
 /// Number of these pages that it asks for at a time.
 const COLLECTED: usize = 256;
+/// Number of pages that it looks at for that.
+const SEARCHED: usize = 8192;
+/// It leaves this part of its room for segments to programs, and so many pages of the cgroup that pays.
+const SPARE_PART: u64 = 8;
+const SPARE_PAGES: u32 = 1024;
 /// The longest sleep while any segment is due.
 const LOOK_NS: u64 = 100 * MS;
 
@@ -160,8 +166,14 @@ fn leave(segment: &Segment, is_leader: bool, others: Nodes) -> Result {
 fn collect(segment: &Segment) -> u64 {
     let mut batch = KVec::new();
     let mut state = segment.state.lock();
+    if state.is_collecting {
+        return COLLECT_NS;
+    }
     let (leavers, mut next) = state.leavers;
-    while let Some((index, page)) = state.page_from(next).filter(|_| batch.len() < COLLECTED) {
+    for _ in 0..SEARCHED {
+        let Some((index, page)) = state.page_from(next).filter(|_| batch.len() < COLLECTED) else {
+            break;
+        };
         let is_theirs = page.access() == Access::Invalid
             && page.owner().is_some_and(|owner| leavers.has(owner));
         if is_theirs && batch.push(index, GFP_KERNEL).is_err() {
@@ -170,13 +182,33 @@ fn collect(segment: &Segment) -> u64 {
         next = index.saturating_add(1);
     }
     // They stay in front until they have arrived.
-    state.leavers = batch
+    let first = batch
         .first()
-        .map_or((Nodes::NONE, 0), |first| (leavers, *first));
-    drop(state);
-    if !pages::fetch_all(segment, batch.iter().copied(), Access::Shared) {
-        // They stay members, and ask again later.
-        segment.state.lock().leavers = (Nodes::NONE, 0);
+        .copied()
+        .or(state.page_from(next).map(|_| next));
+    state.leavers = first.map_or((Nodes::NONE, 0), |first| (leavers, first));
+    if let Some(segment) = segment.shared().filter(|_| !batch.is_empty()) {
+        // Not in this thread: a cgroup may delay each allocation.
+        state.is_collecting = work::spawn(move || take_over(&segment, &batch)).is_ok();
     }
     COLLECT_NS
+}
+
+/// Asks for these pages, unless this node or the cgroup that pays for them would be left with too little.
+fn take_over(segment: &Segment, batch: &[u64]) {
+    let (inode, payer) = (&segment.inode, segment.state.lock().payers.first());
+    let missing = batch
+        .iter()
+        .filter(|index| inode.page(**index).is_none())
+        .count() as u64;
+    let room = inode.reserved() + free_pages().saturating_sub(limit_pages() / SPARE_PART);
+    let has_memory = missing == 0
+        || missing <= room && payer.is_none_or(|payer| payer.allocate(inode, batch, SPARE_PAGES));
+    let has_asked = has_memory && pages::fetch_all(segment, batch.iter().copied(), Access::Shared);
+    let mut state = segment.state.lock();
+    state.is_collecting = false;
+    if !has_asked {
+        // They stay members, and ask again later.
+        state.leavers = (Nodes::NONE, 0);
+    }
 }

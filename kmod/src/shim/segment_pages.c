@@ -13,9 +13,11 @@
  */
 #include <linux/file.h>
 #include <linux/highmem.h>
+#include <linux/memcontrol.h>
 #include <linux/mm.h>
 #include <linux/pagemap.h>
 #include <linux/rmap.h>
+#include <linux/sched/mm.h>
 #include "segment.h"
 
 static void free_folio(struct folio *folio)
@@ -37,9 +39,8 @@ struct folio *ssi_segment_find_page(struct inode *inode, u64 index)
 }
 
 /* The same, but a missing page is added, full of zeros. It counts towards the caller's cgroup. */
-struct folio *ssi_segment_get_page(struct inode *inode, u64 index)
+static struct folio *find_or_add(struct inode *inode, u64 index, gfp_t gfp)
 {
-	const gfp_t gfp = mapping_gfp_mask(inode->i_mapping);
 	struct folio *folio;
 	int r;
 
@@ -62,6 +63,53 @@ struct folio *ssi_segment_get_page(struct inode *inode, u64 index)
 		ssi_segment_uncharge();
 	} while (r == -EEXIST);
 	return ERR_PTR(r);
+}
+
+struct folio *ssi_segment_get_page(struct inode *inode, u64 index)
+{
+	return find_or_add(inode, index, mapping_gfp_mask(inode->i_mapping));
+}
+
+/* sys/segment.rs describes the next three. */
+struct mem_cgroup *ssi_segment_payer_get(void)
+{
+	return get_mem_cgroup_from_mm(NULL);
+}
+
+void ssi_segment_payer_put(struct mem_cgroup *payer)
+{
+	mem_cgroup_put(payer);
+}
+
+bool ssi_segment_allocate_for(struct mem_cgroup *payer, struct inode *inode, const u64 *indices, size_t count, u32 spare)
+{
+	const gfp_t may_fail = __GFP_RETRY_MAYFAIL | __GFP_NOWARN;
+	struct mem_cgroup *before = set_active_memcg(payer), *group;
+	bool is_tight = false, has_all = true;
+	struct folio *folio, *next;
+	LIST_HEAD(spared);
+
+	for (group = payer; group; group = parent_mem_cgroup(group))
+		is_tight |= page_counter_read(&group->memory) + count + spare > READ_ONCE(group->memory.max);
+	/* Only an attempt shows how much of what the cgroup has can be reclaimed. */
+	for (; is_tight && has_all && spare; spare--) {
+		folio = folio_alloc(GFP_KERNEL_ACCOUNT | may_fail, 0);
+		has_all = folio;
+		if (has_all)
+			list_add(&folio->lru, &spared);
+	}
+	for (; has_all && count; count--) {
+		folio = find_or_add(inode, *indices++, mapping_gfp_mask(inode->i_mapping) | may_fail);
+		has_all = !IS_ERR(folio);
+		if (has_all)
+			folio_put(folio);
+	}
+	list_for_each_entry_safe(folio, next, &spared, lru) {
+		list_del(&folio->lru);
+		folio_put(folio);
+	}
+	set_active_memcg(before);
+	return has_all;
 }
 
 void ssi_segment_put_page(struct folio *folio)

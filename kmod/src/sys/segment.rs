@@ -36,6 +36,17 @@ unsafe extern "C" {
     ) -> c_int;
     fn ssi_segment_unmap(inode: *mut bindings::inode);
     fn ssi_segment_cut(inode: *mut bindings::inode, first: u64, end: u64);
+    safe fn ssi_segment_payer_get() -> *mut c_void;
+    fn ssi_segment_payer_put(payer: *mut c_void);
+    fn ssi_segment_allocate_for(
+        payer: *mut c_void,
+        inode: *mut bindings::inode,
+        indices: *const u64,
+        count: usize,
+        spare: u32,
+    ) -> bool;
+    safe fn ssi_segment_limit_bytes() -> u64;
+    fn ssi_segment_reserved(inode: *mut bindings::inode) -> u64;
     fn ssi_segment_room(inode: *mut bindings::inode) -> u64;
     fn ssi_segment_reserve(inode: *mut bindings::inode, pages: u64) -> bool;
     fn ssi_segment_unreserve(inode: *mut bindings::inode, left: u64);
@@ -239,6 +250,12 @@ impl Inode {
         unsafe { ssi_segment_room(self.raw.as_ptr()) }
     }
 
+    /// Number of further pages for which room is reserved.
+    pub fn reserved(&self) -> u64 {
+        // SAFETY: The inode is referenced.
+        unsafe { ssi_segment_reserved(self.raw.as_ptr()) }
+    }
+
     /// Raises [`Inode::room`] to so many pages. Returns whether the limit of this node allows that.
     pub fn reserve(&self, pages: u64) -> bool {
         // SAFETY: The inode is referenced.
@@ -268,6 +285,47 @@ impl Drop for Inode {
     fn drop(&mut self) {
         // SAFETY: The reference is ours, and the superblock is kept until afterwards.
         unsafe { bindings::iput(self.raw.as_ptr()) };
+    }
+}
+
+/// A memory cgroup.
+///
+/// # Invariants
+///
+/// The pointer is null, or a reference is owned.
+pub struct Payer(*mut c_void);
+
+// SAFETY: Any task may charge a cgroup and release references to it.
+unsafe impl Send for Payer {}
+// SAFETY: As above.
+unsafe impl Sync for Payer {}
+
+impl Payer {
+    /// The one that pays for the memory of the caller.
+    pub fn current() -> Self {
+        Self(ssi_segment_payer_get())
+    }
+
+    /// Gives pages memory that counts towards it, if it can afford `spare` more. Returns whether all have some. No process is
+    /// killed for that.
+    pub fn allocate(&self, inode: &Inode, pages: &[u64], spare: u32) -> bool {
+        // SAFETY: The cgroup and the inode are referenced, and the list has this length.
+        unsafe {
+            ssi_segment_allocate_for(
+                self.0,
+                inode.raw.as_ptr(),
+                pages.as_ptr(),
+                pages.len(),
+                spare,
+            )
+        }
+    }
+}
+
+impl Drop for Payer {
+    fn drop(&mut self) {
+        // SAFETY: The reference is ours.
+        unsafe { ssi_segment_payer_put(self.0) }
     }
 }
 
@@ -360,6 +418,11 @@ pub fn reopen(id: u64, name: &[u8], top: &str, flags: u32) -> Result<Held> {
 /// Whether files of this device are segments.
 pub fn is_device((major, minor): (u32, u32)) -> bool {
     ssi_segment_is_device(major, minor) != 0
+}
+
+/// The limit of this node for the pages of all segments.
+pub fn limit_pages() -> u64 {
+    ssi_segment_limit_bytes() / PAGE_BYTES as u64
 }
 
 /// For how many more pages of segments this node has room.

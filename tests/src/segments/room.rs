@@ -4,7 +4,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::{must_all_have_none, must_exit, must_print, with_option};
+use super::{must_all_have_none, must_exit, must_have_none, must_print, with_option};
 use crate::cluster::{Cluster, N1, N2, Node};
 use crate::proc::{Proc, Start};
 use crate::ssictl::{migrate, must_refuse, try_migrate};
@@ -57,6 +57,64 @@ pub(super) fn target(cluster: &Cluster) -> Result<()> {
     close(&mut stays)?;
     close(&mut moves)?;
     must_all_have_none(cluster)
+}
+
+/// The pages that a node leaves behind count towards the job that keeps the segment open. What the job or its node cannot afford
+/// stays where it is.
+pub(super) fn left_behind(cluster: &Cluster) -> Result<()> {
+    const JOB: &str = "/sys/fs/cgroup/keeper";
+    must_all_have_none(cluster)?;
+    let script = format!(
+        "echo +memory >{JOB}/../cgroup.subtree_control; echo 0 >{JOB}/cgroup.procs; echo 8M >{JOB}/memory.max
+        umask 0; exec 3<>/run/ssi_shm/pile; echo READY; exec cat"
+    );
+    cluster.sh(N1, &format!("mkdir {JOB}"))?;
+    let mut job = Proc::start(cluster, &Start::system(&["sh", "-c", &script]).root())?;
+    job.ready()?;
+    // Each attempt of n2 to leave is a round with a new ballot.
+    let after_attempts = || -> Result<u64> {
+        let script = format!(
+            "cd /run/ssi_shm; now() {{ grep -o 'ballot [0-9]*, members 0x6' /dev/ssi; }}
+            for i in 1 2; do was=$(now); while [ \"$(now)\" = \"${{was:-left}}\" ]; do sleep 0.2; done; done; {USED}"
+        );
+        Ok(cluster.sh(N1, &script)?.trim().parse()?)
+    };
+    let for_node = with_option(cluster, N1, "size=2M", || {
+        must_print(
+            cluster,
+            &[(
+                N2,
+                "head -c 6M /dev/zero | dd of=pile bs=64k conv=nocreat status=none",
+                "",
+            )],
+        )?;
+        after_attempts()
+    })?;
+    ensure!(for_node < 2048, "the leader has filled its room");
+    let for_job = after_attempts()?;
+    ensure!(for_job <= 4096, "the leader has taken {for_job} KiB");
+    cluster.sh(N1, &format!("echo max >{JOB}/memory.max"))?;
+    must_have_none(cluster, N2)?;
+    let counted: u64 = cluster
+        .sh(N1, &format!("cat {JOB}/memory.current"))?
+        .trim()
+        .parse()?;
+    ensure!(counted >= 6 << 20, "the job has only {counted} bytes");
+    close(&mut job)?;
+    cluster
+        .sh(N1, &format!("rm /run/ssi_shm/pile; rmdir {JOB}"))
+        .map(drop)
+}
+
+/// A user has a limited number of segments and names, and leaves others theirs.
+pub(super) fn many(cluster: &Cluster) -> Result<()> {
+    must_all_have_none(cluster)?;
+    let make = "touch f1; ln f1 f2; { touch f{3..10}; ln f1 f11; } 2>&1 | grep -c 'No space'";
+    with_option(cluster, N1, "size=32k", || {
+        must_print(cluster, &[(N1, make, "3")])?;
+        cluster.sh(N1, "cd /run/ssi_shm; touch f0 && rm f?")?;
+        must_print(cluster, &[(N1, &format!("{make}; rm f?"), "3")])
+    })
 }
 
 /// Starts a program that has a segment open, which it creates if need be.
