@@ -53,11 +53,29 @@ static void append(void)
 	meet();
 }
 
+/* Both count in three pages until they are told. */
+static void visited(void)
+{
+	atomic_long *words[] = { shared, shared + PAGE, shared + 2 * PAGE }, *total = shared + 3 * PAGE;
+	long mine = 0;
+
+	ready();
+	for (; !told(); mine++, nap(10))
+		for (int i = 0; i < 3; i++)
+			++*words[i];
+	*total += mine;
+	meet();
+	for (int i = 0; i < 3; i++)
+		same(*words[i], *total);
+	meet();
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "direct", direct },
 		{ "append", append },
+		{ "visited", visited },
 		{},
 	};
 

@@ -30,6 +30,11 @@ static void meet(void)
 	await(*arrived >= both);
 }
 
+static void remove_file(void)
+{
+	must(!unlink(path));
+}
+
 __attribute__((noreturn)) static void run_pair(int argc, char **argv, const struct kind *kinds)
 {
 	must(argc == 4);
@@ -40,7 +45,7 @@ __attribute__((noreturn)) static void run_pair(int argc, char **argv, const stru
 	must((shared = mmap(NULL, SHARED_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0)) != MAP_FAILED);
 	shared += PAGE;
 	meet();
-	must(rank || !unlink(path));
+	must(rank || !atexit(remove_file));
 	run_kind(2, argv, kinds);
 	fail("no such kind");
 }

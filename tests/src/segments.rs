@@ -5,6 +5,7 @@
 mod directories;
 mod pairs;
 mod room;
+mod rounds;
 
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("directories", directories::follow),
         Test::new("left-behind", room::left_behind),
         Test::new("many", room::many),
+        Test::new("visit", rounds::visit),
+        Test::new("visit-busy", rounds::busy),
         Test::new("figures", figures),
         Test::new("copies", copies),
         Test::new("copies-locks", copies_locks),

@@ -79,6 +79,10 @@ numbered! {
         Extent = 18,
         /// Answer: for how many pages of the segment the node has or keeps room, and for how many more of any, as [`U64`].
         Room = 19,
+        /// Like [`Op::Freeze`] for a short round: ask for no more pages, and answer when all have arrived.
+        Pause = 20,
+        /// In a short round: the [`Reported`] pages of a member that leaves. Stop these. Answer: the node's own reports of them.
+        Recover = 21,
         /// To the leader: make the caller a member.
         Join = 32,
         /// To the leader: no program of the caller uses the segment.

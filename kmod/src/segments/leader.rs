@@ -108,8 +108,18 @@ pub(super) fn serve(from: NodeId, op: Op, id: u64, data: &[u8]) -> Result<Data> 
             return joined(&[change(&segment, data)?.as_bytes()]);
         }
     };
+    let is_member = state.others().has(from);
     drop(state);
-    round::run(&segment, joiners, None).map(|()| Data::new())
+    match op {
+        // It has asked again while its first request was being carried out.
+        Op::Join if is_member && calls::ask(from, &calls::call(Op::Find, id), &[]).is_ok() => {
+            Ok(())
+        }
+        Op::Join => round::run_short(&segment, joiners, Nodes::NONE, None),
+        Op::Leave => round::run_short(&segment, joiners, Nodes::of(from), None),
+        _ => round::run(&segment, joiners, None),
+    }
+    .map(|()| Data::new())
 }
 
 /// The description and the names after a change of names.
@@ -187,7 +197,7 @@ fn change(segment: &Segment, data: &[u8]) -> Result<Changed> {
     }
     if cuts && !others.is_empty() {
         drop(state);
-        round::run(segment, Nodes::NONE, Some(change))?;
+        round::run_short(segment, Nodes::NONE, Nodes::NONE, Some(change))?;
     } else if cuts {
         segment.set_meta(&mut state, meta)?;
         state.forget_pages(cut.0, cut.1);

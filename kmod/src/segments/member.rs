@@ -14,6 +14,7 @@ use crate::proto::wire;
 use crate::sys::prelude::*;
 use crate::sys::segment::recheck_futexes;
 use crate::sys::task::{now_ns, thread_ending, Ending};
+use crate::sys::wait::{Until, Woken};
 use zerocopy::{FromBytes, IntoBytes};
 
 /// Maximum number of pages in one call or answer of a round.
@@ -21,7 +22,9 @@ pub(super) const PAGES_AT_ONCE: usize = 8192;
 /// Maximum number of names in one answer.
 pub(super) const NAMES_AT_ONCE: usize = 128;
 /// How long a round may take before a member asks whether it still goes on.
-const ROUND_NS: u64 = 2_000 * MS;
+pub(super) const ROUND_NS: u64 = 2_000 * MS;
+/// How long a short round waits for the pages that are on their way, ms.
+const PAUSE_MS: u32 = 1_000;
 
 /// Answers a call of `from`, which may be this node.
 pub(super) fn answer(from: NodeId, op: Op, call: &Call, data: &[u8]) -> Result<Data> {
@@ -50,6 +53,7 @@ pub(super) fn answer(from: NodeId, op: Op, call: &Call, data: &[u8]) -> Result<D
             .lock()
             .must_be_empty(call.segment.get())
             .map(|()| Data::new()),
+        Op::Pause => pause(&*segments::get(call.segment.get()).ok_or(ENOENT)?, call),
         _ => {
             let segment = segments::get(call.segment.get()).ok_or(ENOENT)?;
             about(&segment, from, op, call, data)
@@ -67,18 +71,20 @@ pub(super) fn named(mount: &Mount, name: &Name) -> Option<Attributes> {
 fn about(segment: &Segment, from: NodeId, op: Op, call: &Call, data: &[u8]) -> Result<Data> {
     let mut state = segment.state.lock();
     let is_in = |phase| state.phase == phase && state.ballot == call.ballot.get();
+    let is_stopped = is_in(Phase::Frozen) || is_in(Phase::Paused);
     match op {
         _ if state.phase == Phase::Gone => return Err(ENOENT),
         Op::Freeze if state.is_cutting => return Err(EAGAIN),
         Op::Freeze => return freeze(segment, &mut state, call),
-        Op::Report if is_in(Phase::Frozen) => return report(&state, call.first.get()),
-        Op::Assign if is_in(Phase::Frozen) => {
+        Op::Recover if is_in(Phase::Paused) => return recover(&mut state, data),
+        Op::Report if is_stopped => return report(&state, call.first.get()),
+        Op::Assign if is_stopped => {
             for one in <[Assigned]>::ref_from_bytes(data).map_err(|_| EPROTO)? {
                 let entry = entry_of(&mut state, one.page.get())?;
                 entry.page.assign(segment.mount.me, one.placement());
             }
         }
-        Op::Install if is_in(Phase::Frozen) => {
+        Op::Install if is_stopped => {
             let meta = Meta::read(segment.id, data)?;
             let [first, end] = meta.description.cut.map(|page| page.get());
             if !meta.description.members().has(segment.mount.me) {
@@ -95,7 +101,9 @@ fn about(segment: &Segment, from: NodeId, op: Op, call: &Call, data: &[u8]) -> R
             }
             segment.set_meta(&mut state, meta)?;
             state.forget_pages(first, end);
-            state.pages.values_mut().for_each(|entry| entry.page.thaw());
+            if state.was_frozen {
+                state.pages.values_mut().for_each(|entry| entry.page.thaw());
+            }
             resume_saving(&mut state);
             state.enter(Phase::Installed);
             state.is_cutting = true;
@@ -109,9 +117,11 @@ fn about(segment: &Segment, from: NodeId, op: Op, call: &Call, data: &[u8]) -> R
             // Upkeep forgets a segment while this node is no member yet. Queue it again, so that it is saved each second.
             segment.needs_upkeep();
             segment.changed.ring();
-            recheck_futexes(segment.id);
+            if core::mem::take(&mut state.was_frozen) {
+                recheck_futexes(segment.id);
+            }
         }
-        Op::Report | Op::Assign | Op::Install | Op::Go => return Err(EAGAIN),
+        Op::Recover | Op::Report | Op::Assign | Op::Install | Op::Go => return Err(EAGAIN),
         _ if !state.is_member() => return Err(ENOENT),
         Op::Find => return state.meta.write(&[]),
         Op::Figures => return joined(&[figures(segment, &state).as_bytes()]),
@@ -145,6 +155,58 @@ fn freeze(segment: &Segment, state: &mut State, call: &Call) -> Result<Data> {
         state.due_ns = now_ns() + ROUND_NS;
         segment.needs_upkeep();
     }
+    stopped(state)
+}
+
+/// Takes part in a short round. `EAGAIN`: it has to be a full one.
+fn pause(segment: &Segment, call: &Call) -> Result<Data> {
+    let (mut state, ballot) = (segment.state.lock(), call.ballot.get());
+    if state.phase != Phase::Running
+        || state.meta.description.epoch != call.first
+        || ballot <= state.ballot
+    {
+        return Err(EAGAIN);
+    }
+    state.ballot = ballot;
+    state.enter(Phase::Paused);
+    let begun_ns = now_ns();
+    state.due_ns = begun_ns + ROUND_NS;
+    segment.needs_upkeep();
+    while state.requested != 0 {
+        let seen = segment.changed.rings();
+        drop(state);
+        let left_ms = u64::from(PAUSE_MS).saturating_sub(now_ns().saturating_sub(begun_ns) / MS);
+        let woken = segment.changed.wait(seen, Until::Kill, left_ms as u32);
+        state = segment.state.lock();
+        if woken != Woken::Ready || left_ms == 0 || state.phase != Phase::Paused {
+            return Err(EAGAIN);
+        }
+    }
+    stopped(&state)
+}
+
+/// Stops and reports the pages that a member knows which leaves. None is on its way.
+fn recover(state: &mut State, theirs: &[u8]) -> Result<Data> {
+    let mut all = Data::new();
+    for one in <[Reported]>::ref_from_bytes(theirs).map_err(|_| EPROTO)? {
+        let Some(entry) = state.pages.get_mut(&one.page.get()) else {
+            continue;
+        };
+        entry.page.freeze();
+        entry.page.thaw();
+        state.recovered += 1;
+        if let Some(holding) = entry.page.holding() {
+            all.extend_from_slice(
+                Reported::new(one.page.get(), holding).as_bytes(),
+                GFP_KERNEL,
+            )?;
+        }
+    }
+    Ok(all)
+}
+
+/// The answer to the call that begins a round.
+fn stopped(state: &State) -> Result<Data> {
     let frozen = Frozen {
         ballot: state.ballot.into(),
         is_used: u32::from(state.users != 0).into(),
@@ -157,9 +219,11 @@ fn freeze_pages(state: &mut State) {
         // An earlier round, which has failed, may have told it of pages.
         state.forget_pages(0, u64::MAX);
     }
+    (state.requested, state.was_frozen) = (0, true);
     state.saving.batch.take_back();
     for (index, entry) in state.pages.iter_mut() {
         entry.page.freeze();
+        state.recovered += 1;
         // Programs may have written to it at any time, so its last save does not fit those of the other pages.
         if entry.page.is_unsaved() && !state.saving.batch.pages().contains(index) {
             entry.page.outdate_saves();

@@ -167,7 +167,9 @@ fn serve(peer: NodeId, op: Op, call: &Call, data: &[u8]) -> Result {
         Op::Extent => calls::reply(peer, call, holes::answer(peer, call)),
         Op::Room => calls::reply(peer, call, room::answer(call.segment.get())),
         Op::Futex => calls::reply(peer, call, futex::answer(data)),
-        Op::Freeze | Op::Report | Op::Assign | Op::Install => STEPS.serve(peer, call, data, answer),
+        Op::Freeze | Op::Pause | Op::Recover | Op::Report | Op::Assign | Op::Install => {
+            STEPS.serve(peer, call, data, answer)
+        }
         Op::Figures => REQUESTS.serve(peer, call, data, answer),
         Op::RemoveAlias | Op::Attachments | Op::Follow => {
             REQUESTS.serve(peer, call, data, move |call, _| {
@@ -229,13 +231,14 @@ pub fn describe(text: &mut Text<'_>) {
     for (id, s) in segments::all() {
         let state = s.state.lock();
         text.line(format_args!(
-            "segment {id}: {:?}, ballot {}, members {:#x}, leader n{}, {} users, {} names",
+            "segment {id}: {:?}, ballot {}, members {:#x}, leader n{}, {} users, {} names, {} pages stopped by rounds",
             state.phase,
             state.ballot,
             state.members().bits(),
             state.meta.description.leader,
             state.users,
             state.meta.names.len(),
+            state.recovered,
         ));
     }
 }

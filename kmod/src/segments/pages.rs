@@ -176,7 +176,10 @@ impl Steps<'_> {
             minds_pins: entry.busy_since_ns == 0 || busy_ns < PINNED_NS,
             has_arrived: false,
         };
+        let was_requested = entry.page.is_requested();
         self.has_failed = entry.page.step(event, &mut host).is_err();
+        state.requested = (state.requested + u64::from(entry.page.is_requested()))
+            .saturating_sub(was_requested.into());
         if host.has_arrived {
             entry.habit.arrive(self.now_ns);
             self.has_arrived = true;
@@ -426,7 +429,12 @@ pub(super) fn frame(peer: NodeId, payload: &[u8]) -> Result {
     };
     let mut state = segment.state.lock();
     let is_current = head.epoch == state.meta.description.epoch && state.others().has(peer);
-    if !is_current || !matches!(state.phase, Phase::Running | Phase::Installed) {
+    if !is_current
+        || !matches!(
+            state.phase,
+            Phase::Running | Phase::Paused | Phase::Installed
+        )
+    {
         return Ok(());
     }
     with_steps(&segment, &mut state, |steps| {
@@ -461,7 +469,7 @@ fn end_turn(segment: &Segment, index: u64) -> Option<u64> {
         return left_ns;
     }
     let left_ns = match state.phase {
-        Phase::Running | Phase::Installed => {
+        Phase::Running | Phase::Paused | Phase::Installed => {
             with_steps(segment, &mut state, |steps| steps.serve(index))
         }
         _ => None,

@@ -9,6 +9,10 @@
 //!    of a page.
 //! 5. `Go`: programs go on.
 //!
+//! A *short* round takes no time for each page. It begins with `Pause`: members ask for nothing more, and answer when they have what
+//! they asked for. Each message belongs to a request, so none is on its way then, and the directory stays right. Steps 2 and 3 concern
+//! only the pages that a leaving member knows: the entries of no others can name it.
+//!
 //! A round may fail at any step, and two nodes may begin one at the same time. The segment then stays stopped until a
 //! round with a higher ballot succeeds.
 
@@ -34,6 +38,8 @@ struct Round<'a> {
     segment: &'a Segment,
     me: NodeId,
     ballot: u64,
+    /// In a short round: the members that may leave.
+    leavers: Option<Nodes>,
     /// The latest members, attributes and names that any node has.
     meta: Meta,
     /// The nodes that take part.
@@ -51,38 +57,63 @@ struct Round<'a> {
 /// # Errors
 /// `ENOTCONN` while a member neither answers nor may be given up; `EAGAIN` when another round has come in between; the
 /// errors of calls.
+#[inline(never)]
 pub(super) fn run(segment: &Segment, joiners: Nodes, change: Option<&Change>) -> Result {
-    let me = segment.mount.me;
-    let mut round = {
-        let state = segment.state.lock();
+    let mut round = Round::new(segment, joiners, None)?;
+    let result = round.freeze(joiners).and_then(|()| round.complete(change));
+    result.map_err(|e| failed(segment, e))
+}
+
+/// Like [`run`] at the leader, but as a short round if that is possible. Then only `leavers` may leave.
+pub(super) fn run_short(
+    segment: &Segment,
+    joiners: Nodes,
+    leavers: Nodes,
+    change: Option<&Change>,
+) -> Result {
+    let mut round = Round::new(segment, joiners, Some(leavers))?;
+    let d = &round.meta.description;
+    let (members, leads) = (d.members(), d.leader() == Some(round.me));
+    if !leads || d.copies() > 1 || !members.without(round.me).iter().all(calls::is_recent) {
+        return run(segment, joiners, change);
+    }
+    match round.freeze(joiners).is_ok() && round.survivors == members {
+        true => round.complete(change),
+        false => run(segment, joiners, change),
+    }
+    .map_err(|e| failed(segment, e))
+}
+
+fn failed(segment: &Segment, e: Error) -> Error {
+    segment.doubt(&mut segment.state.lock());
+    // These would say that this node does not know the segment.
+    if e == ENOENT || e == EINTR {
+        EAGAIN
+    } else {
+        e
+    }
+}
+
+impl<'a> Round<'a> {
+    fn new(segment: &'a Segment, joiners: Nodes, leavers: Option<Nodes>) -> Result<Self> {
+        let (state, me) = (segment.state.lock(), segment.mount.me);
         let is_unclear = |node: NodeId| !link::is_up(node) && !is_given_up(node);
         if !state.is_member() || (state.others() | joiners).iter().any(is_unclear) {
             return Err(ENOTCONN);
         }
-        Round {
+        Ok(Self {
             segment,
             me,
             ballot: next_ballot(state.ballot, me),
+            leavers,
             meta: Meta::new(state.meta.description, &state.meta.names)?,
             frozen: Nodes::NONE,
             survivors: Nodes::NONE,
             users: Nodes::NONE,
             epochs: Default::default(),
-        }
-    };
-    let result = round.freeze(joiners).and_then(|()| round.complete(change));
-    result.map_err(|e| {
-        segment.doubt(&mut segment.state.lock());
-        // These would say that this node does not know the segment.
-        if e == ENOENT || e == EINTR {
-            EAGAIN
-        } else {
-            e
-        }
-    })
-}
+        })
+    }
 
-impl Round<'_> {
     fn ask(&self, node: NodeId, op: Op, first: u64, data: &[u8]) -> Result<Data> {
         let call = Call {
             ballot: self.ballot.into(),
@@ -114,7 +145,11 @@ impl Round<'_> {
                 return Ok(());
             };
             asked = asked.with(node);
-            match self.ask(node, Op::Freeze, self.meta.description.epoch.get(), &[]) {
+            let op = match self.leavers.is_some() && self.meta.description.members().has(node) {
+                true => Op::Pause,
+                false => Op::Freeze,
+            };
+            match self.ask(node, op, self.meta.description.epoch.get(), &[]) {
                 Err(e)
                     if node != self.me && (e == ENOENT || e == ENOTCONN && is_given_up(node)) => {}
                 answer => self.take_frozen(node, &answer?)?,
@@ -199,7 +234,8 @@ impl Round<'_> {
             .set(d.attributes.serial.get().saturating_add(SERIAL_STEP));
 
         let is_needed = !self.users.is_empty() || !self.meta.names.is_empty();
-        let stay = self.users.with(self.me);
+        let may_leave = self.leavers.unwrap_or(Nodes::ALL);
+        let stay = self.users.with(self.me) | (self.survivors - may_leave);
         let members = match is_needed {
             true => stay | self.place_pages(stay, cut, dead, saves)?,
             false => Nodes::NONE,
@@ -217,23 +253,35 @@ impl Round<'_> {
         for node in self.in_order(members).filter(|_| is_needed) {
             self.ask(node, Op::Go, 0, &[])?;
         }
-        self.segment.state.lock().leavers = (members - stay, 0);
+        if !may_leave.is_empty() {
+            self.segment.state.lock().leavers = (members - stay, 0);
+        }
         self.segment.needs_upkeep();
         Ok(())
     }
 
-    /// The reports of all survivors.
-    fn tallies(&self) -> Result<RBTree<u64, Tally>> {
+    /// The reports of all survivors; in a short round, about the pages of those that do not `stay`.
+    fn tallies(&self, stay: Nodes) -> Result<RBTree<u64, Tally>> {
         let mut tallies = RBTree::<u64, Tally>::new();
-        for node in self.survivors.iter() {
+        let mut add = |node, answer: &[u8]| -> Result {
+            for one in <[Reported]>::ref_from_bytes(answer).map_err(|_| EPROTO)? {
+                let mut tally = tallies.get(&one.page.get()).copied().unwrap_or_default();
+                tally.add(node, one.holding());
+                tallies.try_create_and_insert(one.page.get(), tally, GFP_KERNEL)?;
+            }
+            Ok(())
+        };
+        for node in (self.survivors - self.leavers.map_or(Nodes::NONE, |_| stay)).iter() {
             let mut next = Some(0);
             while let Some(first) = next {
                 let answer = self.ask(node, Op::Report, first, &[])?;
                 let all = <[Reported]>::ref_from_bytes(&answer).map_err(|_| EPROTO)?;
-                for one in all {
-                    let mut tally = tallies.get(&one.page.get()).copied().unwrap_or_default();
-                    tally.add(node, one.holding());
-                    tallies.try_create_and_insert(one.page.get(), tally, GFP_KERNEL)?;
+                if self.leavers.is_none() {
+                    add(node, &answer)?;
+                } else if !all.is_empty() {
+                    for member in self.survivors.iter() {
+                        add(member, &self.ask(member, Op::Recover, 0, &answer)?)?;
+                    }
                 }
                 let last = all.get(PAGES_AT_ONCE - 1).map(|last| last.page.get());
                 next = last
@@ -252,7 +300,7 @@ impl Round<'_> {
         dead: Nodes,
         saves: Saves,
     ) -> Result<Nodes> {
-        let tallies = self.tallies()?;
+        let tallies = self.tallies(stay)?;
         let placements = || {
             let kept = tallies
                 .iter()

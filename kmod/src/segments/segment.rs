@@ -147,6 +147,8 @@ pub(super) enum Phase {
     Doubtful,
     /// A round has stopped it.
     Frozen,
+    /// A short round has begun. It serves other nodes, but asks for nothing.
+    Paused,
     /// It has the result of a round, and serves other nodes. Programs wait until all members have that result.
     Installed,
     /// This node has dropped it. Programs that still have it open get errors.
@@ -237,6 +239,12 @@ pub(super) struct State {
     pub(super) ballot: u64,
     pub(super) meta: Meta,
     pub(super) pages: RBTree<u64, Entry>,
+    /// Number of these that it has asked for, and not got yet.
+    pub(super) requested: u64,
+    /// Number of pages that rounds have stopped.
+    pub(super) recovered: u64,
+    /// Whether a full round has begun since it last ran.
+    pub(super) was_frozen: bool,
     /// The pages of which the leader has last said that they are no holes.
     pub(super) no_holes: core::ops::Range<u64>,
     /// Number of open files. For a directory, also of the segments of this node that have a name in it.
@@ -382,6 +390,9 @@ impl Segment {
             ballot: 0,
             meta,
             pages: RBTree::new(),
+            requested: 0,
+            recovered: 0,
+            was_frozen: false,
             no_holes: 0..0,
             users: 0,
             directories: KVec::new(),

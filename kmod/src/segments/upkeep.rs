@@ -10,6 +10,7 @@ use super::alive::is_given_up;
 use super::calls;
 use super::futex;
 use super::leader;
+use super::member::ROUND_NS;
 use super::pages;
 use super::round;
 use super::segment::{due, segments, Mount, Phase, Segment, MS};
@@ -99,12 +100,15 @@ fn tend(segment: &Segment) -> Option<u64> {
     let (is_leader, others) = (state.is_leader(), state.others());
     let has_orphans = state.meta.description.has_lost_member.get() != 0;
     let (phase, has_leavers) = (state.phase, !state.leavers.0.is_empty());
+    let stopped_ns = now_ns().saturating_sub(state.stopped_ns);
     let has_name = !state.meta.names.is_empty();
     drop(state);
     match phase {
         Phase::Gone => None,
         // Its users ask the leader themselves.
         _ if !is_member && is_used => None,
+        // A request for a repair could arrive just after the round, and begin a full one.
+        Phase::Paused | Phase::Installed if stopped_ns < ROUND_NS => Some(REPAIR_NS),
         _ if is_member && phase != Phase::Running => {
             // An error means that it is too early.
             let _ = repair(segment, ballot);

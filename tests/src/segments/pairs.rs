@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, Kind, N1, N2, Node};
 use crate::proc::{Proc, Start};
 use crate::suite::{Leg, Test};
 
-const TOP: &str = "/run/ssi_shm";
+pub(super) const TOP: &str = "/run/ssi_shm";
 
 pub(super) fn tests() -> Vec<Test> {
     vec![
@@ -20,8 +20,14 @@ pub(super) fn tests() -> Vec<Test> {
     ]
 }
 
-/// Runs a program of tests/guest/pair.h on n1 and on `other`, with a file in this directory.
-fn pair(cluster: &Cluster, name: &str, kind: &str, top: &str, other: Node) -> Result<()> {
+/// Starts a program of tests/guest/pair.h on n1 and on `other`, with a file in this directory.
+pub(super) fn start_pair<'c>(
+    cluster: &'c Cluster,
+    name: &str,
+    kind: &str,
+    top: &str,
+    other: Node,
+) -> Result<[Proc<'c>; 2]> {
     let program = cluster.program(Kind::Dynamic, name, &[N1, N2])?;
     let file = format!("{top}/{kind}");
     let start = |rank, node| {
@@ -30,7 +36,11 @@ fn pair(cluster: &Cluster, name: &str, kind: &str, top: &str, other: Node) -> Re
             &Start::system(&[&program, kind, &file, rank]).home(node),
         )
     };
-    let mut both = [start("0", N1)?, start("1", other)?];
+    Ok([start("0", N1)?, start("1", other)?])
+}
+
+fn pair(cluster: &Cluster, name: &str, kind: &str, top: &str, other: Node) -> Result<()> {
+    let mut both = start_pair(cluster, name, kind, top, other)?;
     must_pass(&mut both).with_context(|| format!("in {top}; on {other}: {}", both[1].output()))
 }
 
