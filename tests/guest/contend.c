@@ -70,12 +70,31 @@ static void visited(void)
 	meet();
 }
 
+/* Both add to a word that lies in two pages, until it has changed sides 40 times. Then they wait, so that their faults can be counted. */
+static void straddle(void)
+{
+	const uint64_t side = 1ULL << 48;
+	uint64_t *word = shared + PAGE - 4, seen = 0, left = 0, added = 1;
+
+	while (seen < 40 * side) {
+		const uint64_t expected = left;
+
+		seen = added;
+		__asm__ volatile("xaddq %0, %1" : "+r"(seen), "+m"(*word));
+		left = seen + added;
+		added = seen == expected ? 1 : side;
+	}
+	ready();
+	tell_wait();
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "direct", direct },
 		{ "append", append },
 		{ "visited", visited },
+		{ "straddle", straddle },
 		{},
 	};
 

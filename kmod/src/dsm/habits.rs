@@ -71,6 +71,16 @@ impl Habit {
         self.touched_ns = now_ns;
     }
 
+    /// An instruction that has got the page waits for a second one.
+    pub fn keep(&mut self, now_ns: u64) {
+        self.held_until_ns = now_ns.saturating_add(2 * UNUSED_NS);
+    }
+
+    /// It has got that one, whose turn takes so much longer.
+    pub fn end_keeping(&mut self, turn_ns: u64, now_ns: u64) {
+        self.held_until_ns = now_ns.saturating_add(turn_ns.max(TURN_NS.0));
+    }
+
     /// Whether a program waits for the page.
     pub fn is_awaited(&self) -> bool {
         self.asked_ns != 0

@@ -5,7 +5,7 @@
 //!
 //! [`page`] is the protocol for one page. [`recovery`] finds the owner of each page again when the members of a segment
 //! change. [`batch`] has the pages that are saved together in a segment with two copies.
-//! [`habits`] and [`streams`] guess what programs do next, and [`wire`] has the formats of the messages.
+//! [`habits`], [`straddles`] and [`streams`] guess what programs do next, and [`wire`] has the formats of the messages.
 
 pub mod batch;
 mod broken;
@@ -14,6 +14,7 @@ pub mod habits;
 pub mod nodes;
 pub mod page;
 pub mod recovery;
+pub mod straddles;
 pub mod streams;
 #[cfg(test)]
 mod tests;

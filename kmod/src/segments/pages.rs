@@ -12,7 +12,7 @@ use crate::dsm::wire::{Figures, Pages, Record};
 use crate::proto::id::NodeId;
 use crate::proto::wire;
 use crate::sys::prelude::*;
-use crate::sys::segment::{Inode, Need};
+use crate::sys::segment::{instruction, Inode, Need};
 use crate::sys::task::now_ns;
 use crate::sys::wait::{Until, Woken};
 use crate::sys::work::{self, Thread};
@@ -325,13 +325,25 @@ pub(super) fn obtain(segment: &Segment, state: &mut State, index: u64, need: Nee
 /// [`read_ahead`].
 pub(super) fn try_page(segment: &Segment, index: u64, need: Need) -> Result {
     let mut state = segment.state.lock();
-    obtain(segment, &mut state, index, need)?;
+    let obtained = obtain(segment, &mut state, index, need);
     if state.others().is_empty() {
-        return Ok(());
+        return obtained;
     }
-    let access = access_for(need);
-    if let Some(entry) = state.pages.get_mut(&index) {
-        entry.habit.touch(access, now_ns());
+    let (state, access, by, now_ns) = (&mut *state, access_for(need), instruction(), now_ns());
+    if obtained == Err(EAGAIN) {
+        let lower = state.straddles.wait(by, index);
+        if let Some(entry) = lower.and_then(|lower| state.pages.get_mut(&lower)) {
+            entry.habit.keep(now_ns);
+        }
+    }
+    obtained?;
+    let turn_ns = state.pages.get_mut(&index).map_or(0, |entry| {
+        entry.habit.touch(access, now_ns);
+        entry.habit.held_for_ns(now_ns)
+    });
+    let lower = state.straddles.get(by, index);
+    if let Some(entry) = lower.and_then(|lower| state.pages.get_mut(&lower)) {
+        entry.habit.end_keeping(turn_ns, now_ns);
     }
     match state.streams.touch(index, access) && need.reads_ahead() {
         true => Err(EINPROGRESS),

@@ -10,6 +10,7 @@ use crate::dsm::batch::Batch;
 use crate::dsm::habits::Habit;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::page::Page;
+use crate::dsm::straddles::Straddles;
 use crate::dsm::streams::Streams;
 use crate::dsm::wire::{
     Attributes, Description, Figures, Listed, Name, Op, ID_BITS, MAX_NAMES, ROOT,
@@ -252,6 +253,7 @@ pub(super) struct State {
     /// The directories of which it counts as a user.
     pub(super) directories: KVec<Arc<Segment>>,
     pub(super) payers: Payers,
+    pub(super) straddles: KBox<Straddles>,
     pub(super) streams: KBox<Streams>,
     pub(super) saving: KBox<Saving>,
     /// Number of pages that were sent since the thread of upkeep has looked at it.
@@ -397,6 +399,7 @@ impl Segment {
             users: 0,
             directories: KVec::new(),
             payers: Payers::default(),
+            straddles: boxed_default()?,
             streams: boxed_default()?,
             saving: boxed_default()?,
             lately_sent: 0,

@@ -158,6 +158,7 @@ u64 ssi_segment_room(struct inode *inode);
 bool ssi_segment_reserve(struct inode *inode, u64 pages);
 void ssi_segment_unreserve(struct inode *inode, u64 left);
 u32 ssi_segment_new_copies(void);
+u64 ssi_segment_instruction(void);
 s64 ssi_segment_now_ns(void);
 struct folio *ssi_segment_find_page(struct inode *inode, u64 index);
 struct folio *ssi_segment_get_page(struct inode *inode, u64 index);

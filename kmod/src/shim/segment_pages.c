@@ -18,6 +18,7 @@
 #include <linux/pagemap.h>
 #include <linux/rmap.h>
 #include <linux/sched/mm.h>
+#include <linux/sched/task_stack.h>
 #include "segment.h"
 
 static void free_folio(struct folio *folio)
@@ -243,6 +244,11 @@ void ssi_segment_cut(struct inode *inode, u64 first, u64 end)
 		unmap_mapping_range(inode->i_mapping, first << PAGE_SHIFT, 0, 1);
 	}
 	truncate_inode_pages_range(inode->i_mapping, first << PAGE_SHIFT, (min(end, most) << PAGE_SHIFT) - 1);
+}
+
+u64 ssi_segment_instruction(void)
+{
+	return task_pt_regs(current)->ip;
 }
 
 /* A locked page with which programs may do what `need` says; EAGAIN if another node has to answer first. */

@@ -53,6 +53,7 @@ unsafe extern "C" {
     safe fn ssi_segment_free_pages() -> u64;
     safe fn ssi_segment_is_device(major: u32, minor: u32) -> c_int;
     safe fn ssi_segment_new_copies() -> u32;
+    safe fn ssi_segment_instruction() -> u64;
     safe fn ssi_segment_now_ns() -> i64;
     safe fn ssi_segment_futex_wake(segment: u64, offset: u64, count: u32, bitset: u32);
     safe fn ssi_segment_futex_order(order: &FutexOrder) -> u32;
@@ -433,6 +434,11 @@ pub fn free_pages() -> u64 {
 /// The number of copies for new segments: the mount option `copies`.
 pub fn new_copies() -> u32 {
     ssi_segment_new_copies()
+}
+
+/// The calling thread, and the address at which its program has entered the kernel.
+pub fn instruction() -> (u32, u64) {
+    (super::task::tid(), ssi_segment_instruction())
 }
 
 /// The time of day, ns since 1970.

@@ -2,11 +2,12 @@
 
 //! Two programs get the same answers from a segment as from a file of a tmpfs.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use super::{must_pass, set_common_shm};
 use crate::cluster::{Cluster, Kind, N1, N2, Node};
 use crate::proc::{Proc, Start};
+use crate::ssictl::find;
 use crate::suite::{Leg, Test};
 
 pub(super) const TOP: &str = "/run/ssi_shm";
@@ -16,6 +17,7 @@ pub(super) fn tests() -> Vec<Test> {
         Test::new("futex-counts", |c| everywhere(c, "futexes", "counts")).on(Leg::Shm),
         Test::new("futex-slow", |c| pair(c, "futexes", "slow", TOP, N2)).on(Leg::Shm),
         Test::new("append", |c| everywhere(c, "contend", "append")).on(Leg::Shm),
+        Test::new("straddle", straddle).on(Leg::Shm),
         Test::new("into-segment", direct).on(Leg::Nfs),
     ]
 }
@@ -56,4 +58,15 @@ fn direct(cluster: &Cluster) -> Result<()> {
     turn(true)?;
     pair(cluster, "contend", "direct", TOP, N2)?;
     turn(false).map(drop)
+}
+
+/// An instruction that needs two contended pages fetches each about once: 40 faults of a node for its 20 turns.
+fn straddle(cluster: &Cluster) -> Result<()> {
+    let mut both = start_pair(cluster, "contend", "straddle", TOP, N2)?;
+    both.iter().try_for_each(Proc::ready)?;
+    let figures = cluster.ssictl_json(N1, &["shm", "stat", "straddle"])?;
+    let faults = find(&figures, "faults").and_then(serde_json::Value::as_u64);
+    ensure!(faults.is_some_and(|n| n <= 120), "{figures}");
+    both.iter_mut().try_for_each(Proc::tell)?;
+    must_pass(&mut both)
 }
