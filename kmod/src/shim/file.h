@@ -10,6 +10,7 @@ struct cred;
 struct file;
 struct file_lease;
 struct iov_iter;
+struct mnt_idmap;
 struct pipe_inode_info;
 struct sock;
 struct task_struct;
@@ -321,6 +322,7 @@ ssize_t ssi_proxy_splice_read(struct file *f, loff_t *pos, struct pipe_inode_inf
 
 /* operation.c */
 #define SSI_ATTR_BITS 8
+#define SSI_ATTR_MODE 2
 extern const u32 ssi_attr_bits[SSI_ATTR_BITS];
 ssize_t ssi_file_read(struct file *f, void *buf, size_t n, s64 pos);
 ssize_t ssi_file_read_to(struct file *f, u64 to, size_t n);
@@ -330,6 +332,7 @@ int ssi_file_fsync(struct file *f, s64 start, s64 end, int datasync);
 int ssi_file_flush(struct file *f);
 int ssi_file_fallocate(struct file *f, int mode, s64 offset, s64 len);
 int ssi_file_getattr(struct file *f, struct ssi_attr *a);
+int ssi_attr_kills(struct mnt_idmap *idmap, struct inode *inode, u32 valid);
 int ssi_file_setattr(struct file *f, const struct ssi_setattr *a);
 long ssi_file_ioctl(struct file *f, u32 cmd, u64 arg);
 int ssi_tty_termios(struct file *f, struct termios2 *to);

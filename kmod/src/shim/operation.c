@@ -135,6 +135,16 @@ int ssi_file_getattr(struct file *f, struct ssi_attr *a)
 	return 0;
 }
 
+/* The ATTR_KILL_S*ID that the kernel adds to this change by the caller. Only chown(2) can ask for no change at all. */
+int ssi_attr_kills(struct mnt_idmap *idmap, struct inode *inode, u32 valid)
+{
+	if (valid & ATTR_SIZE)
+		return setattr_should_drop_suidgid(idmap, inode);
+	if (valid & (ATTR_UID | ATTR_GID) || !(valid & (ATTR_MODE | ATTR_ATIME | ATTR_MTIME)))
+		return ATTR_KILL_SUID | setattr_should_drop_sgid(idmap, inode);
+	return 0;
+}
+
 int ssi_file_setattr(struct file *f, const struct ssi_setattr *a)
 {
 	struct dentry *dentry = f->f_path.dentry;
@@ -150,12 +160,12 @@ int ssi_file_setattr(struct file *f, const struct ssi_setattr *a)
 		.ia_valid = ATTR_CTIME,
 		.ia_file = f,
 	};
-	int i, r;
+	int i, r, kills;
 
 	for (i = 0; i < ARRAY_SIZE(ssi_attr_bits); i++)
 		if (a->valid & (1 << i))
 			attr.ia_valid |= ssi_attr_bits[i];
-	if (a->valid & 1) {
+	if (attr.ia_valid & ATTR_SIZE) {
 		if (!S_ISREG(inode->i_mode) || !(f->f_mode & FMODE_WRITE) || (s64)a->size < 0)
 			return -EINVAL;
 		if (IS_APPEND(inode))
@@ -167,10 +177,13 @@ int ssi_file_setattr(struct file *f, const struct ssi_setattr *a)
 		return r;
 	r = inode_lock_killable(inode);
 	if (!r) {
-		if (attr.ia_valid & (ATTR_SIZE | ATTR_UID | ATTR_GID)) {
-			attr.ia_valid |= ATTR_KILL_PRIV;
-			attr.ia_valid |= setattr_should_drop_suidgid(idmap, inode);
-		}
+		/* Together with a mode, these are a BUG() in notify_change(). */
+		kills = attr.ia_valid & ATTR_MODE ? 0 : ssi_attr_kills(idmap, inode, attr.ia_valid);
+		if (kills || attr.ia_valid & ATTR_SIZE)
+			attr.ia_valid |= kills | ATTR_KILL_PRIV;
+		/* A writer who does not own the file drops these bits, too. He may change nothing else. */
+		if (kills && attr.ia_valid & ATTR_SIZE && !(attr.ia_valid & (ATTR_UID | ATTR_GID | ATTR_ATIME_SET | ATTR_MTIME_SET)))
+			attr.ia_valid |= ATTR_FORCE;
 		r = notify_change(idmap, dentry, &attr, NULL);
 		inode_unlock(inode);
 	}

@@ -356,6 +356,15 @@ static int refresh(struct inode *inode, void *proxy, struct ssi_attr *now)
 	return 0;
 }
 
+/* Clears those of the bits that the home has left: the deputy may have rights that the caller has given up. */
+static int drop_set_ids(struct inode *inode, void *proxy, int kills)
+{
+	const u32 bits = (kills & ATTR_KILL_SUID ? S_ISUID : 0) | (kills & ATTR_KILL_SGID ? S_ISGID : 0);
+	struct ssi_setattr a = { .valid = SSI_ATTR_MODE, .mode = inode->i_mode & 07777 & ~bits };
+
+	return inode->i_mode & bits ? ssi_rs_file_setattr(proxy, &a) : 0;
+}
+
 static int proxy_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct iattr *attr)
 {
 	struct inode *inode = d_inode(dentry);
@@ -370,8 +379,11 @@ static int proxy_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct 
 		.uid = from_kuid(&init_user_ns, attr->ia_uid),
 		.gid = from_kgid(&init_user_ns, attr->ia_gid),
 	};
-	int i, r;
+	int i, r, kills;
 
+	/* The kernel has derived this mode from one that may be outdated. The home drops the bits itself. */
+	if (attr->ia_valid & (ATTR_KILL_SUID | ATTR_KILL_SGID))
+		attr->ia_valid &= ~ATTR_MODE;
 	if (proxy)
 		ssi_rs_file_get(proxy);
 	else
@@ -396,8 +408,15 @@ static int proxy_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct 
 	for (i = 0; i < ARRAY_SIZE(ssi_attr_bits); i++)
 		if (attr->ia_valid & ssi_attr_bits[i])
 			a.valid |= 1 << i;
+	kills = inode->i_mode & (S_ISUID | S_ISGID) ? ssi_attr_kills(idmap, inode, attr->ia_valid) : 0;
+	/* For chown(2), dropping a bit is a change of the mode. */
+	if (!r && kills && (inode->i_mode & S_ISUID || kills & ATTR_KILL_SGID) && !(attr->ia_valid & ATTR_SIZE) &&
+	    !inode_owner_or_capable(idmap, inode))
+		r = -EPERM;
 	if (!r)
 		r = ssi_rs_file_setattr(proxy, &a);
+	if (!r && (kills || attr->ia_valid & (ATTR_MODE | ATTR_UID | ATTR_GID)))
+		r = refresh(inode, proxy, &now) ?: drop_set_ids(inode, proxy, kills);
 	ssi_rs_file_put(proxy);
 	return r;
 }

@@ -419,11 +419,15 @@ impl Operation {
                 Outcome::number(0)
             }
             What::Setattr => {
-                let a = SetAttr::read_from_bytes(self.data()).map_err(|_| EINVAL)?;
+                let mut a = SetAttr::read_from_bytes(self.data()).map_err(|_| EINVAL)?;
                 if a.valid.get() & !SetAttr::ALL != 0
                     || a.nsec.iter().any(|n| n.get() >= 1_000_000_000)
                 {
                     return Err(EINVAL);
+                }
+                if a.valid.get() & (SetAttr::SIZE | SetAttr::UID | SetAttr::GID) != 0 {
+                    // Version 6 also sends the mode that it expects afterwards, which may be outdated.
+                    a.valid.set(a.valid.get() & !SetAttr::MODE);
                 }
                 f.setattr(&a)?;
                 Outcome::number(0)
