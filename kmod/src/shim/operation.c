@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /* Operations on files of this node for processes of other nodes, and events on such files. */
+#include <linux/bvec.h>
 #include <linux/cred.h>
 #include <linux/falloc.h>
 #include <linux/file.h>
@@ -11,6 +12,7 @@
 #include <linux/slab.h>
 #include <linux/tty.h>
 #include <linux/uio.h>
+#include <linux/vmalloc.h>
 #include <linux/workqueue.h>
 #include "file.h"
 
@@ -20,6 +22,16 @@ static_assert(sizeof(struct ssi_setattr) == 48);
 /* The meaning of the bits in ssi_setattr.valid. */
 const u32 ssi_attr_bits[SSI_ATTR_BITS] = { ATTR_SIZE, ATTR_MODE, ATTR_UID, ATTR_GID, ATTR_ATIME, ATTR_MTIME,
 				 ATTR_ATIME_SET, ATTR_MTIME_SET };
+
+static ssize_t read_or_write(struct kiocb *k, struct iov_iter *iter)
+{
+	struct file *f = k->ki_filp;
+
+	if (iov_iter_rw(iter) == READ)
+		return vfs_iocb_iter_read(f, k, iter);
+	/* The first keeps the file system from freezing, which a writer that waits for a named pipe must not do. */
+	return S_ISREG(file_inode(f)->i_mode) ? vfs_iocb_iter_write(f, k, iter) : vfs_iter_write(f, iter, &k->ki_pos, 0);
+}
 
 /* Reads or writes at `pos`; a negative one means the file's own position. */
 static ssize_t transfer(struct file *f, void *buf, size_t n, s64 pos, int how, bool write)
@@ -42,7 +54,7 @@ static ssize_t transfer(struct file *f, void *buf, size_t n, s64 pos, int how, b
 	if (how & SSI_HOW_SYNC)
 		k.ki_flags |= IOCB_DSYNC | IOCB_SYNC;
 	iov_iter_kvec(&iter, write ? ITER_SOURCE : ITER_DEST, &v, 1, n);
-	r = write ? vfs_iocb_iter_write(f, &k, &iter) : vfs_iocb_iter_read(f, &k, &iter);
+	r = read_or_write(&k, &iter);
 	if (own && r >= 0)
 		f->f_pos = k.ki_pos;
 	if (lock)
