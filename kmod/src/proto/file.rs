@@ -76,6 +76,8 @@ pub mod flag {
     pub const PATH: u32 = 0o10_000_000;
     /// The flags that `fcntl(F_SETFL)` changes. They are kept equal on both nodes.
     pub const SETTABLE: u32 = APPEND | NONBLOCK;
+    /// Those that are kept equal from the version `since::DIRECT_FILES` on: also DIRECT and NOATIME.
+    pub const ALL_SETTABLE: u32 = SETTABLE | 0o40_000 | 0o1_000_000;
     /// All flags that may be in a record: the above, DSYNC, DIRECT, LARGEFILE, NOATIME, SYNC.
     pub const CARRIED: u32 = ACCMODE
         | SETTABLE

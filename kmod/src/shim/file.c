@@ -238,6 +238,11 @@ u32 ssi_file_set_flags(struct file *f, u32 value, u32 mask)
 
 	if (IS_APPEND(file_inode(f)))
 		mask &= ~O_APPEND;
+	if (!S_ISFIFO(file_inode(f)->i_mode) && !(f->f_mode & FMODE_CAN_ODIRECT))
+		mask &= ~O_DIRECT;
+	/* NFS does not append directly. */
+	if (f->f_op->check_flags && f->f_op->check_flags((f->f_flags & ~mask) | (value & mask)))
+		mask &= ~O_DIRECT;
 	spin_lock(&f->f_lock);
 	r = (f->f_flags & ~mask) | (value & mask);
 	if (r != f->f_flags) {

@@ -33,6 +33,31 @@ static ssize_t read_or_write(struct kiocb *k, struct iov_iter *iter)
 	return S_ISREG(file_inode(f)->i_mode) ? vfs_iocb_iter_write(f, k, iter) : vfs_iter_write(f, iter, &k->ki_pos, 0);
 }
 
+/* O_DIRECT needs whole pages. */
+static ssize_t through_pages(struct kiocb *k, void *buf, size_t n, bool write)
+{
+	const size_t count = DIV_ROUND_UP(n, PAGE_SIZE);
+	struct bio_vec *pages = kvmalloc_array(count, sizeof(*pages), GFP_KERNEL);
+	void *copy = vzalloc(n);
+	struct iov_iter iter;
+	ssize_t r = -ENOMEM;
+	size_t i;
+
+	if (pages && copy) {
+		for (i = 0; i < count; i++)
+			bvec_set_page(&pages[i], vmalloc_to_page(copy + i * PAGE_SIZE), PAGE_SIZE, 0);
+		iov_iter_bvec(&iter, write ? ITER_SOURCE : ITER_DEST, pages, count, n);
+		if (write)
+			memcpy(copy, buf, n);
+		r = read_or_write(k, &iter);
+		if (!write && r > 0)
+			memcpy(buf, copy, r);
+	}
+	vfree(copy);
+	kvfree(pages);
+	return r;
+}
+
 /* Reads or writes at `pos`; a negative one means the file's own position. */
 static ssize_t transfer(struct file *f, void *buf, size_t n, s64 pos, int how, bool write)
 {
@@ -54,7 +79,10 @@ static ssize_t transfer(struct file *f, void *buf, size_t n, s64 pos, int how, b
 	if (how & SSI_HOW_SYNC)
 		k.ki_flags |= IOCB_DSYNC | IOCB_SYNC;
 	iov_iter_kvec(&iter, write ? ITER_SOURCE : ITER_DEST, &v, 1, n);
-	r = read_or_write(&k, &iter);
+	if (n && k.ki_flags & IOCB_DIRECT && !(f->f_mode & FMODE_STREAM))
+		r = through_pages(&k, buf, n, write);
+	else
+		r = read_or_write(&k, &iter);
 	if (own && r >= 0)
 		f->f_pos = k.ki_pos;
 	if (lock)

@@ -454,10 +454,12 @@ static int proxy_open(struct inode *inode, struct file *f)
 	/* The owner of both is this module. */
 	f->f_op = is_regular ? &regular_fops : &stream_fops;
 	f->private_data = proxy;
-	if (is_regular)
+	if (is_regular) {
+		f->f_mode |= FMODE_CAN_ODIRECT;
 		f->f_pos = HERE;
-	else
+	} else {
 		stream_open(inode, f);
+	}
 	spin_lock(&inode->i_lock);
 	inode->i_generation++;
 	if (!inode->i_private)
@@ -502,7 +504,7 @@ struct file *ssi_proxy_new(const char *name, u32 mode, u32 uid, u32 gid, u32 maj
 	f->f_flags = flags;
 	f->f_mode &= ~position;
 	if (S_ISREG(mode)) {
-		f->f_mode |= (can & SSI_CAN_SEEK ? FMODE_LSEEK : 0) |
+		f->f_mode |= FMODE_CAN_ODIRECT | (can & SSI_CAN_SEEK ? FMODE_LSEEK : 0) |
 			     (can & SSI_CAN_PREAD ? FMODE_PREAD : 0) |
 			     (can & SSI_CAN_PWRITE ? FMODE_PWRITE : 0);
 		f->f_pos = HERE;

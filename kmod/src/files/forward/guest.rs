@@ -9,7 +9,9 @@
 //! the home or of the caller.
 
 use super::ahead::Received;
-use super::request::{self, again, exchange, frame, new_req, send_now, Answer, OnSignal, OP_BYTES};
+use super::request::{
+    self, again, exchange, frame, new_req, send_now, shared_flags, Answer, OnSignal, OP_BYTES,
+};
 use crate::files::kinds;
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP};
@@ -114,12 +116,13 @@ impl Proxy {
     ) -> Result<Arc<Self>> {
         // Its process may have written to it on another node.
         let may_be_written = kind.number() == FileKind::Regular && flags & flag::ACCMODE != 0;
+        let synced = shared_flags(home, flags);
         let p = Arc::pin_init(
             pin_init!(Self {
                 id,
                 home,
                 kind,
-                synced: Atomic::new(flags & flag::SETTABLE),
+                synced: Atomic::new(synced),
                 dead: Atomic::new(false),
                 locked: Atomic::new(false),
                 written: Atomic::new(may_be_written),
@@ -182,7 +185,7 @@ impl Proxy {
         o.pid = U32::new(file::tgid());
         o.tid = U32::new(task::tid());
         if let Some(f) = file {
-            let now = f.flags() & flag::SETTABLE;
+            let now = shared_flags(self.home, f.flags());
             o.flags = U32::new(now);
             o.changed = U32::new(now ^ self.synced.load(Relaxed));
         }
@@ -219,9 +222,9 @@ impl Proxy {
     pub(super) fn asked(&self, file: Option<&Held>, o: &Op, a: Answer) -> Result<Answer> {
         if let Some(f) = file {
             self.synced.store(a.flags, Relaxed);
-            let now = f.flags() & flag::SETTABLE;
+            let now = shared_flags(self.home, f.flags());
             if now == o.flags.get() && now != a.flags {
-                f.set_flags(a.flags, flag::SETTABLE);
+                f.set_flags(a.flags, now ^ a.flags);
             }
         }
         if a.result < 0 {
@@ -292,7 +295,7 @@ pub(super) fn tell_closed(home: NodeId, id: u64) -> Result {
 /// # Errors
 /// `EIO` when the home is dead; `ETIMEDOUT` when it does not answer soon; `ENOBUFS`, `ENOMEM`.
 pub fn settle(p: &Proxy, file: &Held) -> Result {
-    if (file.flags() & flag::SETTABLE) == p.synced.load(Relaxed) {
+    if shared_flags(p.home, file.flags()) == p.synced.load(Relaxed) {
         return Ok(());
     }
     if p.is_lost() {

@@ -9,7 +9,7 @@ use super::answer::{try_answer, Outcome};
 use super::entry::{release, release_soon, Entry};
 use super::lock;
 use super::pool::{self, Place};
-use super::request::{OP_BYTES, REPLY_BYTES};
+use super::request::{shared_flags, OP_BYTES, REPLY_BYTES};
 use super::socket;
 use crate::base::count::{Counted, Counts};
 use crate::files::kinds::{self, Ioctl};
@@ -303,7 +303,7 @@ impl Operation {
         }
         let flags = entry
             .as_ref()
-            .map_or(0, |e| e.file.flags() & flag::SETTABLE);
+            .map_or(0, |e| shared_flags(self.peer, e.file.flags()));
         let outcome = match outcome {
             Err(e) if is_interruption(e) => Err(ERESTARTSYS),
             o => o,
@@ -385,7 +385,7 @@ impl Operation {
     fn perform(&self, e: &Entry, puppet: Option<&Arc<Puppet>>) -> Result<Outcome> {
         let h = &self.head;
         let f = &e.file;
-        let changed = h.changed.get() & flag::SETTABLE;
+        let changed = h.changed.get() & flag::ALL_SETTABLE;
         if changed != 0 {
             f.set_flags(h.flags.get(), changed);
         }

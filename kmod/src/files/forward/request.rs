@@ -10,7 +10,7 @@ use crate::linux::{POLLERR, SIGPIPE, SIGXFSZ};
 use crate::procfs::text::Text;
 use crate::proto::file::{self as wire_file, flag, Cancel, Op, Reply, What, REQ_END};
 use crate::proto::id::NodeId;
-use crate::proto::wire::{self, Class, Kind};
+use crate::proto::wire::{self, since, Class, Kind};
 use crate::sys::file;
 use crate::sys::prelude::*;
 use crate::sys::table::table;
@@ -166,6 +166,15 @@ fn register(home: NodeId, op: Op, state: Waiting) -> Result<Arc<PendingRequest>>
     Ok(request)
 }
 
+/// Those of the flags of a file that this node and `peer` keep equal.
+pub(super) fn shared_flags(peer: NodeId, flags: u32) -> u32 {
+    let (old, all) = (flags & flag::SETTABLE, flags & flag::ALL_SETTABLE);
+    match old == all || link::version(peer) < since::DIRECT_FILES {
+        true => old,
+        false => all,
+    }
+}
+
 /// The number of a new request.
 pub fn new_req() -> u64 {
     loop {
@@ -288,7 +297,7 @@ pub fn exchange(home: NodeId, req: u64, frame: KVVec<u8>, on: &OnSignal) -> Resu
     };
     let frame = r?;
     let (r, _) = wire_file::reply(&frame).map_err(|_| EIO)?;
-    let (result, flags) = (r.result.get(), r.flags.get() & flag::SETTABLE);
+    let (result, flags) = (r.result.get(), r.flags.get() & flag::ALL_SETTABLE);
     let signal = i32::try_from(r.signal.get()).unwrap_or(0);
     if signal == SIGXFSZ || signal == SIGPIPE {
         file::raise(signal);
