@@ -17,6 +17,7 @@ pub mod migration;
 pub mod pages;
 pub mod polls;
 pub mod process;
+pub mod progress;
 #[cfg(test)]
 pub(crate) mod random;
 pub mod remote;

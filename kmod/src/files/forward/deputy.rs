@@ -176,7 +176,7 @@ impl Duties {
                         work::sleep(STOPPED_MS);
                         dispatch(&op);
                     }
-                    Err(e) => op.finish(Err(e), 0),
+                    Err(e) => op.fail(e),
                 });
                 Next::Breathe
             }

@@ -19,6 +19,7 @@ use crate::process::processes;
 use crate::procfs::text::Text;
 use crate::proto::file::{self as wire_file, flag, Op, SetAttr, What, MAX_IOCTL_BYTES, REQ_END};
 use crate::proto::id::NodeId;
+use crate::proto::progress::{Cancelled, Progress};
 use crate::proto::share::{group_of, GROUPS};
 use crate::proto::wire;
 use crate::puppet::{interrupt, puppets, Puppet};
@@ -50,18 +51,14 @@ pub fn init() {
 
 /// The task that is carrying out an operation.
 enum Runner {
-    None,
     Puppet(u32),
     Thread(Arc<Interrupter>),
 }
 
 struct State {
-    runner: Runner,
-    cancelled: bool,
-    done: bool,
+    /// With the outcome goes a signal for the caller, or 0.
+    progress: Progress<Runner, (Result<Outcome>, u32)>,
     entry: Option<Arc<Entry>>,
-    /// The outcome, held back until signals that arrived with it were forwarded.
-    outcome: Option<(Result<Outcome>, u32)>,
 }
 
 /// How an attempt to carry out an operation ended.
@@ -122,12 +119,11 @@ pub fn accept(
     let changed = head.changed.get();
     let flags = (entry.file.flags() & !changed) | (head.flags.get() & changed);
     let blocks = waits && flags & flag::NONBLOCK == 0;
+    // Not what a deputy carries out, which may be stopped.
+    let must_try = waits && !kind.is_personal(what, head.arg.get() as u32);
     let state = State {
-        runner: Runner::None,
-        cancelled: false,
-        done: false,
+        progress: Progress::new(must_try),
         entry: Some(entry.clone()),
-        outcome: None,
     };
     let accepted = Arc::pin_init(
         pin_init!(Operation {
@@ -163,6 +159,7 @@ pub fn cancel(peer: NodeId, req: u64) {
 pub fn cancel_all(peer: Option<NodeId>) {
     for (_, op) in running::all() {
         if peer.is_none_or(|p| p == op.peer) {
+            op.fail_soon(ERESTARTSYS);
             op.cancel();
         }
     }
@@ -173,12 +170,12 @@ pub fn describe(text: &mut Text<'_>) {
     for (_, op) in running::all() {
         let (runner, is_cancelled) = {
             let s = op.state.lock();
-            let runner = match s.runner {
-                Runner::None => "nobody yet",
-                Runner::Puppet(_) => "a deputy",
-                Runner::Thread(_) => "a thread of the pool",
+            let runner = match s.progress.runner() {
+                None => "nobody yet",
+                Some(Runner::Puppet(_)) => "a deputy",
+                Some(Runner::Thread(_)) => "a thread of the pool",
             };
-            (runner, s.cancelled)
+            (runner, s.progress.is_cancelled())
         };
         let Op { req, file, pid, .. } = op.head;
         text.line(format_args!(
@@ -235,68 +232,80 @@ impl Operation {
         let op = self.clone();
         pool::push(place, move |thread| match thread {
             Ok(me) => op.run_on_thread(me),
-            Err(e) => op.finish(Err(e), 0),
+            Err(e) => op.fail(e),
         });
     }
 
-    /// Has a thread of the pool answer the operation with this error, or with that of the pool if it refuses.
+    /// Answers the operation with this error, unless it has an outcome or is about to get one.
+    pub fn fail(self: &Arc<Self>, e: Error) {
+        self.state.lock().progress.fail((Err(e), 0));
+        self.answer();
+    }
+
+    /// Like [`Operation::fail`], for a caller that must not wait.
     pub fn fail_soon(self: &Arc<Self>, e: Error) {
+        self.state.lock().progress.fail((Err(e), 0));
+        self.answer_soon();
+    }
+
+    /// Answering may release a file, for which the thread of a link must not wait.
+    fn answer_soon(self: &Arc<Self>) {
         let op = self.clone();
-        pool::push(Place::Brief(self.user), move |thread| {
-            op.finish(Err(thread.err().unwrap_or(e)), 0);
-        });
+        pool::push(Place::Brief(self.user), move |_| op.answer());
     }
 
     fn cancel(self: &Arc<Self>) {
         let mut s = self.state.lock();
-        if s.done || s.outcome.is_some() {
-            return;
-        }
-        s.cancelled = true;
-        let tid = match &s.runner {
-            Runner::Thread(t) => {
-                // Under the lock, because the thread does other work after it.
-                t.interrupt();
-                return;
+        match s.progress.cancel((Err(ERESTARTSYS), 0)) {
+            Cancelled::Nothing => {}
+            // Under the lock, because the thread does other work after it.
+            Cancelled::Interrupt(Runner::Thread(t)) => t.interrupt(),
+            Cancelled::Interrupt(&Runner::Puppet(tid)) => {
+                drop(s);
+                interrupt(tid);
             }
-            Runner::Puppet(tid) => Some(*tid),
-            Runner::None => None,
-        };
-        drop(s);
-        match tid {
-            Some(tid) => interrupt(tid),
-            // Not finished here, because that may release a file, and the caller may be the thread of a link.
-            None => self.fail_soon(ERESTARTSYS),
+            Cancelled::Answer => {
+                drop(s);
+                self.answer_soon();
+            }
         }
     }
 
-    fn begin(&self, runner: Runner) -> Option<Arc<Entry>> {
+    /// Begins an attempt, unless the outcome is decided.
+    fn begin(self: &Arc<Self>, runner: Runner) -> Option<Arc<Entry>> {
         let mut s = self.state.lock();
-        if s.done || s.cancelled {
+        if !s.progress.begin(runner) {
             return None;
         }
-        s.runner = runner;
-        s.entry.clone()
+        let (entry, is_cancelled) = (s.entry.clone(), s.progress.is_cancelled());
+        drop(s);
+        if is_cancelled {
+            // Now there is a task to interrupt.
+            self.cancel();
+        }
+        entry
     }
 
-    /// Ends an attempt. Returns whether the caller has cancelled the operation.
-    fn pause(&self) -> bool {
+    /// Ends an attempt. Returns false if another one must follow.
+    fn end(&self, entry: Arc<Entry>, outcome: Result<Outcome>, signal: u32) -> bool {
+        let may_repeat = matches!(outcome, Err(e) if is_interruption(e)) && signal_pending();
+        let is_decided = self
+            .state
+            .lock()
+            .progress
+            .end((outcome, signal), may_repeat);
+        release(entry);
+        is_decided
+    }
+
+    /// Sends the outcome if it is decided, but only once.
+    fn answer(self: &Arc<Self>) {
         let mut s = self.state.lock();
-        s.runner = Runner::None;
-        s.cancelled
-    }
-
-    /// Answers the operation, but only once.
-    pub fn finish(self: &Arc<Self>, outcome: Result<Outcome>, signal: u32) {
-        let (entry, kept) = {
-            let mut s = self.state.lock();
-            if s.done {
-                return;
-            }
-            s.done = true;
-            (s.entry.take(), s.outcome.take())
+        let Some((outcome, signal)) = s.progress.answer() else {
+            return;
         };
-        let (outcome, signal) = kept.unwrap_or((outcome, signal));
+        let entry = s.entry.take();
+        drop(s);
         running::remove_exact(key(self.peer, self.head.req.get()), self);
         if let Some(e) = &entry {
             e.operations.add(-1, Relaxed);
@@ -319,27 +328,20 @@ impl Operation {
 
     /// Carries out the operation in a thread of the pool.
     fn run_on_thread(self: &Arc<Self>, me: &Worker) {
-        loop {
-            let Some(e) = self.begin(Runner::Thread(me.interrupter())) else {
-                return;
-            };
+        while let Some(e) = self.begin(Runner::Thread(me.interrupter())) {
             let r = e.file.as_opener(|| self.perform(&e, None));
-            let cancelled = self.pause();
-            release(e);
-            match r {
-                Err(e) if is_interruption(e) && !cancelled && signal_pending() => me.settle(),
-                r => return self.finish(r, 0),
+            if self.end(e, r, 0) {
+                break;
             }
+            me.settle();
         }
+        self.answer();
     }
 
     /// Carries out the operation in a deputy.
     pub fn run_on_puppet(self: &Arc<Self>, p: &Arc<Puppet>) -> Ran {
-        if self.state.lock().outcome.is_some() {
-            self.finish(Err(EIO), 0);
-            return Ran::Done;
-        }
         let Some(e) = self.begin(Runner::Puppet(p.tid)) else {
+            self.answer();
             return Ran::Done;
         };
         // A deputy catches all signals, but for these two the dispositions of its process count.
@@ -361,22 +363,13 @@ impl Operation {
             && ((mask & (1 << (SIGTTIN - 1)) == 0 && task::pending(SIGTTIN))
                 || (mask & (1 << (SIGTTOU - 1)) == 0 && task::pending(SIGTTOU)));
         task::set_mask(0, None);
-        let cancelled = self.pause();
-        release(e);
-        match r {
-            Err(e) if is_interruption(e) && !cancelled && signal_pending() => {
-                if stopped {
-                    Ran::Later
-                } else {
-                    Ran::Again
-                }
-            }
-            r if signal_pending() => {
-                self.state.lock().outcome = Some((r, signal));
-                Ran::Again
-            }
-            r => {
-                self.finish(r, signal);
+        match self.end(e, r, signal) {
+            false if stopped => Ran::Later,
+            false => Ran::Again,
+            // The outcome is held back until the signals that arrived with it were forwarded.
+            true if signal_pending() => Ran::Again,
+            true => {
+                self.answer();
                 Ran::Done
             }
         }
