@@ -29,6 +29,9 @@ pub const MSG_PEEK: u32 = 0x2;
 pub const MSG_TRUNC: u32 = 0x20;
 pub const MSG_ERRQUEUE: u32 = 0x2000;
 
+pub const SEEK_CUR: i32 = 1;
+pub const SEEK_END: i32 = 2;
+
 pub const TIOCGWINSZ: u32 = 0x5413;
 pub const TCGETS2: u32 = 0x802c_542a;
 

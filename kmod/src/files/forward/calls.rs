@@ -7,7 +7,7 @@ use super::polls::with_question;
 use super::request::{again, exchange, frame, new_req, OnSignal, OP_BYTES};
 use super::{lease, pipe_size, socket};
 use crate::link;
-use crate::linux::{POLLERR, POLLHUP};
+use crate::linux::{POLLERR, POLLHUP, SEEK_CUR};
 use crate::process::{count_forwarded, processes, returned};
 use crate::proto::file::{
     self as wire_file, flag, Attr, Lock, Op, SetAttr, What, MAX_DATA_BYTES, MAX_IOCTL_BYTES,
@@ -124,10 +124,10 @@ impl Forwarded for Proxy {
                 o.offset = I64::new(offset);
             };
             // A page of a mapping may come from here, and must not be missing because of a signal.
-            let on = if self.kind.is_stream() {
-                OnSignal::Cancel
-            } else {
-                OnSignal::Wait
+            let on = match self.kind.is_stream() {
+                true if file.flags() & flag::NONBLOCK != 0 => OnSignal::CancelLate,
+                true => OnSignal::Cancel,
+                false => OnSignal::Wait,
             };
             let a = match self.ask(Some(file), on, fill, &[], What::Read) {
                 Ok(a) => a,
@@ -141,6 +141,9 @@ impl Forwarded for Proxy {
             let n = to.put(got);
             total += n;
             if n < got.len() {
+                if pos < 0 && !self.kind.is_stream() {
+                    self.seek(file, n as i64 - a.result, SEEK_CUR)?;
+                }
                 return if total == 0 { Err(EFAULT) } else { Ok(total) };
             }
             if n < want || self.kind.is_stream() || a.cancelled {
@@ -176,8 +179,17 @@ impl Forwarded for Proxy {
             if let Some(head) = v.get_mut(..OP_BYTES) {
                 head.copy_from_slice(wire::bytes(&o));
             }
-            let r = exchange(self.home, req, v, &OnSignal::Cancel)
-                .and_then(|a| self.asked(Some(file), &o, a));
+            let on = match self.kind.is_stream() {
+                true if self.kind.has_job_control() => OnSignal::CancelLate,
+                true => OnSignal::Cancel,
+                false if total == 0 => OnSignal::Restart,
+                false => OnSignal::Wait,
+            };
+            let r = exchange(self.home, req, v, &on).and_then(|mut a| {
+                // A write that reaches the limit of file sizes is short. Only the next one causes a signal.
+                a.signal.take_if(|_| total > 0);
+                self.asked(Some(file), &o, a)
+            });
             let a = match r {
                 Ok(a) => a,
                 Err(e) => {
@@ -193,13 +205,13 @@ impl Forwarded for Proxy {
                 .filter(|&d| d <= n)
                 .ok_or(EIO)?;
             total += done;
-            if done < n {
-                from.revert(n - done);
-                let stop = a.cancelled || signal_pending() || file.flags() & flag::NONBLOCK != 0;
-                if done == 0 || stop {
-                    return Ok(total);
-                }
-            } else if a.cancelled {
+            from.revert(n - done);
+            let is_over = match self.kind.is_stream() {
+                true if a.cancelled || signal_pending() => true,
+                true => done < n && (done == 0 || file.flags() & flag::NONBLOCK != 0),
+                false => done < n,
+            };
+            if is_over {
                 return Ok(total);
             }
         }
@@ -237,7 +249,11 @@ impl Forwarded for Proxy {
             o.arg = U64::new(cmd.into());
             o.offset = I64::new(if i.plain { arg as i64 } else { 0 });
         };
-        let a = self.ask(Some(file), OnSignal::Cancel, fill, input, What::Ioctl)?;
+        let on = match i.output {
+            0 => OnSignal::CancelLate,
+            _ => OnSignal::Restart,
+        };
+        let a = self.ask(Some(file), on, fill, input, What::Ioctl)?;
         if a.data().len() != usize::from(i.output) {
             return Err(EIO);
         }
@@ -302,7 +318,11 @@ impl Forwarded for Proxy {
         }
         self.note_lock();
         let data = wire::bytes(&*lock);
-        let a = self.ask(Some(file), OnSignal::Cancel, |_| {}, data, What::Lock)?;
+        let on = match lock.cmd.get() == Lock::SET_WAIT && lock.kind.get() != Lock::UNLOCK {
+            true => OnSignal::CancelLate,
+            false => OnSignal::Restart,
+        };
+        let a = self.ask(Some(file), on, |_| {}, data, What::Lock)?;
         if lock.cmd.get() == Lock::GET {
             *lock = Lock::read_from_bytes(a.data()).map_err(|_| EIO)?;
         } else if lock.owner.get() == Lock::OF_PROCESS && !file.has_descriptor() {

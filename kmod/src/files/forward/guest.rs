@@ -227,6 +227,9 @@ impl Proxy {
                 f.set_flags(a.flags, now ^ a.flags);
             }
         }
+        if let Some(signal) = a.signal {
+            file::raise(signal);
+        }
         if a.result < 0 {
             return Err(Error::from_errno(a.result as i32));
         }

@@ -11,7 +11,6 @@ use crate::procfs::text::Text;
 use crate::proto::file::{self as wire_file, flag, Cancel, Op, Reply, What, REQ_END};
 use crate::proto::id::NodeId;
 use crate::proto::wire::{self, since, Class, Kind};
-use crate::sys::file;
 use crate::sys::prelude::*;
 use crate::sys::table::table;
 use crate::sys::wait::{signal_pending, Until, WaitQueue, Woken};
@@ -26,6 +25,8 @@ pub(super) const REPLY_BYTES: usize = size_of::<Reply>();
 const FOREVER_MS: u32 = u32::MAX / 2;
 /// How long a process that stands still waits for the home of its files, ms.
 const BRIEF_MS: u32 = 5000;
+/// How long a signal waits for an answer that should come at once, ms.
+const GRACE_MS: u32 = 200;
 /// Requests and answers with more data than this wait for room on the link.
 pub const BULK_BYTES: usize = 4096;
 
@@ -76,7 +77,11 @@ pub enum OnSignal {
     Wait,
     /// It cancels the request.
     Cancel,
-    /// The task returns, and this file gets the answer.
+    /// It cancels the request if the answer is late. That is for a call that seldom waits, but whose deputy may be stopped.
+    CancelLate,
+    /// The same, for a call that no signal may fail. If nothing was done, the signal counts as one that came before the call.
+    Restart,
+    /// If the answer is late, the task returns, and this file gets it.
     Leave(Arc<dyn Polled>),
     /// Nothing, but the task waits only for a moment, because its whole process stands still.
     WaitBriefly,
@@ -102,6 +107,8 @@ pub struct Answer {
     pub flags: u32,
     /// Whether the request was cancelled before the answer came.
     pub cancelled: bool,
+    /// The signal that the operation has caused for its caller.
+    pub signal: Option<i32>,
 }
 
 impl Answer {
@@ -233,7 +240,9 @@ pub fn exchange(home: NodeId, req: u64, frame: KVVec<u8>, on: &OnSignal) -> Resu
     let mut cancelled = false;
     let (mut until, timeout_ms) = match on {
         OnSignal::Wait | OnSignal::Borrow => (Until::Kill, FOREVER_MS),
-        OnSignal::Cancel | OnSignal::Leave(_) => (Until::Signal, FOREVER_MS),
+        OnSignal::Cancel | OnSignal::CancelLate | OnSignal::Restart | OnSignal::Leave(_) => {
+            (Until::Signal, FOREVER_MS)
+        }
         OnSignal::WaitBriefly | OnSignal::BorrowBriefly => (Until::Kill, BRIEF_MS),
     };
     let cancel = || {
@@ -275,6 +284,11 @@ pub fn exchange(home: NodeId, req: u64, frame: KVVec<u8>, on: &OnSignal) -> Resu
                 return Err(EINTR);
             }
             Woken::Signal => {
+                let is_patient = !matches!(on, OnSignal::Cancel);
+                if is_patient && request.wait.wait(Until::Kill, GRACE_MS, answered) == Woken::Ready
+                {
+                    break;
+                }
                 if let OnSignal::Leave(file) = on {
                     let mut s = request.state.lock();
                     if !matches!(*s, Waiting::Yes) {
@@ -297,12 +311,13 @@ pub fn exchange(home: NodeId, req: u64, frame: KVVec<u8>, on: &OnSignal) -> Resu
     };
     let frame = r?;
     let (r, _) = wire_file::reply(&frame).map_err(|_| EIO)?;
-    let (result, flags) = (r.result.get(), r.flags.get() & flag::ALL_SETTABLE);
+    let (mut result, flags) = (r.result.get(), r.flags.get() & flag::ALL_SETTABLE);
     let signal = i32::try_from(r.signal.get()).unwrap_or(0);
-    if signal == SIGXFSZ || signal == SIGPIPE {
-        file::raise(signal);
+    if matches!(on, OnSignal::Restart) && result == i64::from(ERESTARTSYS.to_errno()) {
+        result = ERESTARTNOINTR.to_errno().into();
     }
     Ok(Answer {
+        signal: [SIGXFSZ, SIGPIPE].contains(&signal).then_some(signal),
         frame,
         result,
         flags,
@@ -418,5 +433,5 @@ pub fn again(e: Error, home: NodeId) -> Result<bool> {
         return Ok(true);
     }
     // The home has interrupted the operation, but no signal came here.
-    Ok(e == ERESTARTSYS && !signal_pending())
+    Ok((e == ERESTARTSYS || e == ERESTARTNOINTR) && !signal_pending())
 }
