@@ -29,10 +29,13 @@ use self::forward::{deputy, guest, home, op, pool, request};
 use crate::procfs::text::Text;
 use crate::proto::id::NodeId;
 use crate::proto::wire::Kind;
+use crate::sys::file::Detours;
 use crate::sys::prelude::*;
 
 /// The service for open files, which exists while the module is loaded.
-pub struct Service(());
+pub struct Service {
+    _detours: Detours,
+}
 
 impl Service {
     /// Starts the service, of which there is one.
@@ -40,13 +43,14 @@ impl Service {
     /// # Errors
     /// `ENOMEM`.
     pub fn new() -> Result<Self> {
+        let _detours = Detours::new()?;
         guest::init();
         home::init();
         op::init();
         deputy::init();
         relay::init();
         pool::open()?;
-        Ok(Self(()))
+        Ok(Self { _detours })
     }
 }
 

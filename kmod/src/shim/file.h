@@ -11,20 +11,20 @@ struct file;
 struct file_lease;
 struct iov_iter;
 struct mnt_idmap;
-struct pipe_inode_info;
 struct sock;
 struct task_struct;
 struct termios2;
 struct vfsmount;
+struct vm_area_struct;
 struct winsize;
 
-/* The position of every proxy file, which no real file reaches. */
-#define SSI_POSITION 0x3fffffffffffffffLL
+/* The position of every proxy file. No real file reaches it, and no program chooses it for a large offset. */
+#define SSI_POSITION 0x1d5e000000000000LL
 
-/* Whether this is that position. After a copy that has ended early, the kernel has added the number of bytes to it. */
+/* Whether this is that position. After a copy, the kernel has added the number of bytes to it. */
 static inline bool ssi_is_own_position(loff_t pos)
 {
-	return pos >= SSI_POSITION;
+	return pos >> 48 == SSI_POSITION >> 48;
 }
 
 /* proto::file::can */
@@ -299,6 +299,7 @@ int ssi_pipes_probe(void);
 void ssi_pipes_unprobe(void);
 
 /* proxy.c */
+bool ssi_is_regular_proxy(const struct file *f);
 void *ssi_file_proxy(struct file *f);
 /* Says in /proc/PID/fdinfo on which node a file is open. */
 void ssi_show_node(struct seq_file *m, void *proxy);
@@ -317,8 +318,14 @@ struct file *ssi_caller_file(u32 fd);
 void ssi_raise(int sig);
 int ssi_tty_signals(void);
 
-/* proxy_splice.c */
-ssize_t ssi_proxy_splice_read(struct file *f, loff_t *pos, struct pipe_inode_info *pipe, size_t len, unsigned int flags);
+/* proxy_detour.c */
+int ssi_detours_open(void);
+void ssi_detours_close(void);
+
+/* proxy_mapping.c */
+extern const struct address_space_operations ssi_proxy_aops;
+int ssi_proxy_mmap(struct file *f, struct vm_area_struct *vma);
+void ssi_proxy_changed(struct inode *inode, void *proxy);
 
 /* operation.c */
 #define SSI_ATTR_BITS 8
@@ -351,6 +358,9 @@ ssize_t ssi_rs_file_write(void *proxy, struct file *f, s64 pos, int how, struct 
 u32 ssi_rs_file_poll(void *proxy, struct file *f, u32 events, int notify);
 long ssi_rs_file_ioctl(void *proxy, struct file *f, u32 cmd, u64 arg);
 s64 ssi_rs_file_seek(void *proxy, struct file *f, s64 offset, int whence);
+s64 ssi_rs_file_position(void *proxy);
+int ssi_rs_file_lock_from(void *proxy, struct file *f, int whence, s64 start, s64 len, struct ssi_lock *l);
+ssize_t ssi_rs_file_copy(void *proxy, struct file *in, s64 from, struct file *out, s64 to, size_t n, bool is_range);
 int ssi_rs_file_fsync(void *proxy, struct file *f, s64 start, s64 end, int datasync);
 int ssi_rs_file_fallocate(void *proxy, struct file *f, int mode, s64 offset, s64 len);
 int ssi_rs_file_getattr(void *proxy, struct ssi_attr *a);

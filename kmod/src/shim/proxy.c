@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /* Files that represent a file on another node, where their operations are carried out. */
-#include <linux/bvec.h>
 #include <linux/file.h>
 #include <linux/filelock.h>
 #include <linux/fs.h>
@@ -54,6 +53,8 @@ static ssize_t proxy_write_iter(struct kiocb *k, struct iov_iter *from)
 
 	if (r > 0 && k->ki_pos != HERE)
 		k->ki_pos += r;
+	if (r > 0)
+		ssi_proxy_changed(file_inode(k->ki_filp), k->ki_filp->private_data);
 	if (r == -EPIPE && S_ISFIFO(file_inode(k->ki_filp)->i_mode) &&
 	    !(k->ki_flags & IOCB_NOSIGNAL))
 		send_sig(SIGPIPE, current, 0);
@@ -103,7 +104,10 @@ static int proxy_fsync(struct file *f, loff_t start, loff_t end, int datasync)
 
 static long proxy_fallocate(struct file *f, int mode, loff_t offset, loff_t len)
 {
-	return ssi_rs_file_fallocate(f->private_data, f, mode, offset, len);
+	int r = ssi_rs_file_fallocate(f->private_data, f, mode, offset, len);
+
+	ssi_proxy_changed(file_inode(f), f->private_data);
+	return r;
 }
 
 /* The lock is at home. Here, only /proc/PID/fdinfo lists it. */
@@ -169,8 +173,28 @@ static void show_locks(struct seq_file *m, struct file *f)
 	}
 }
 
+/* Replaces the first line, in which the kernel has shown the position of the proxy. No position has more digits than that. */
+static void show_position(struct seq_file *m, struct file *f)
+{
+	char line[32], *end = memchr(m->buf, '\n', m->count);
+	s64 pos;
+	int n;
+
+	if (!end || strncmp(m->buf, "pos:", 4))
+		return;
+	pos = ssi_rs_file_position(f->private_data);
+	n = scnprintf(line, sizeof(line), "pos:\t%lld", max(pos, 0));
+	if (n > end - m->buf)
+		return;
+	memcpy(m->buf, line, n);
+	memmove(m->buf + n, end, m->buf + m->count - end);
+	m->count -= end - m->buf - n;
+}
+
 static void proxy_fdinfo(struct seq_file *m, struct file *f)
 {
+	if (ssi_is_regular_proxy(f))
+		show_position(m, f);
 	show_locks(m, f);
 	ssi_show_node(m, f->private_data);
 }
@@ -197,51 +221,6 @@ static int proxy_release(struct inode *inode, struct file *f)
 	return 0;
 }
 
-/* ---- Private mappings, like those that a program makes of its libraries. Their pages are read from home. ---- */
-
-static int proxy_read_folio(struct file *f, struct folio *folio)
-{
-	struct bio_vec page;
-	struct iov_iter to;
-	ssize_t r = f ? 0 : -EIO;
-	size_t n = 0;
-
-	while (!r && n < folio_size(folio)) {
-		bvec_set_folio(&page, folio, folio_size(folio) - n, n);
-		iov_iter_bvec(&to, ITER_DEST, &page, 1, page.bv_len);
-		r = ssi_rs_file_read(f->private_data, f, folio_pos(folio) + n, &to);
-		if (r <= 0)
-			break;
-		n += r;
-		r = 0;
-	}
-	if (!r)
-		folio_zero_segment(folio, n, folio_size(folio));
-	folio_end_read(folio, !r);
-	return r < 0 ? r : 0;
-}
-
-static const struct address_space_operations proxy_aops = {
-	.read_folio = proxy_read_folio,
-};
-
-static int proxy_mmap(struct file *f, struct vm_area_struct *vma)
-{
-	struct inode *inode = file_inode(f);
-	struct ssi_attr a;
-	int r;
-
-	if (vma->vm_flags & VM_MAYSHARE)
-		return -ENODEV;
-	r = ssi_rs_file_getattr(f->private_data, &a);
-	if (r)
-		return r;
-	/* It may have changed since it was mapped before. */
-	invalidate_inode_pages2(inode->i_mapping);
-	i_size_write(inode, a.size);
-	return generic_file_readonly_mmap(f, vma);
-}
-
 static const struct file_operations regular_fops = {
 	.owner = THIS_MODULE,
 	.llseek = proxy_llseek,
@@ -254,8 +233,8 @@ static const struct file_operations regular_fops = {
 	.flock = proxy_lock,
 	.flush = proxy_flush,
 	.setlease = ssi_proxy_setlease,
-	.mmap = proxy_mmap,
-	.splice_read = ssi_proxy_splice_read,
+	.mmap = ssi_proxy_mmap,
+	.splice_read = copy_splice_read,
 	.splice_write = iter_file_splice_write,
 	.release = proxy_release,
 	.show_fdinfo = proxy_fdinfo,
@@ -277,6 +256,11 @@ static const struct file_operations stream_fops = {
 	.release = proxy_release,
 	.show_fdinfo = proxy_fdinfo,
 };
+
+bool ssi_is_regular_proxy(const struct file *f)
+{
+	return READ_ONCE(f->f_op) == &regular_fops;
+}
 
 static bool is_proxy(const struct file *f)
 {
@@ -417,6 +401,8 @@ static int proxy_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct 
 		r = ssi_rs_file_setattr(proxy, &a);
 	if (!r && (kills || attr->ia_valid & (ATTR_MODE | ATTR_UID | ATTR_GID)))
 		r = refresh(inode, proxy, &now) ?: drop_set_ids(inode, proxy, kills);
+	if (!r && attr->ia_valid & ATTR_SIZE)
+		truncate_setsize(inode, attr->ia_size);
 	ssi_rs_file_put(proxy);
 	return r;
 }
@@ -497,7 +483,7 @@ struct file *ssi_proxy_new(const char *name, u32 mode, u32 uid, u32 gid, u32 maj
 	inode->i_op = &proxy_iops;
 	inode->i_fop = &reopen_fops;
 	inode->i_generation = 1;
-	inode->i_mapping->a_ops = &proxy_aops;
+	inode->i_mapping->a_ops = &ssi_proxy_aops;
 	f = ssi_pseudo_file(inode, name, flags & (O_ACCMODE | O_APPEND | O_NONBLOCK), fops);
 	if (IS_ERR(f))
 		return f;

@@ -4,14 +4,16 @@
 
 use super::guest::{proxies, tell_closed, Proxy};
 use super::polls::with_question;
+use super::ranges::at;
 use super::request::{again, exchange, frame, new_req, OnSignal, OP_BYTES};
-use super::{lease, pipe_size, socket};
+use super::{lease, pipe_size, ranges, socket};
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP, SEEK_CUR};
 use crate::process::{count_forwarded, processes, returned};
 use crate::proto::file::{
     self as wire_file, flag, Attr, Lock, Op, SetAttr, What, MAX_DATA_BYTES, MAX_IOCTL_BYTES,
 };
+use crate::proto::id::MAX_NODE;
 use crate::proto::polls::Question;
 use crate::proto::wire::{self, since, Class};
 use crate::puppet::puppets;
@@ -21,17 +23,16 @@ use crate::sys::socket::FarCall;
 use crate::sys::task;
 use crate::sys::wait::signal_pending;
 use crate::sys::work::{self, Queue};
-use kernel::sync::atomic::Relaxed;
+use kernel::sync::atomic::{Atomic, Relaxed};
 use kernel::sync::Arc;
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::FromBytes;
 
-fn at(pos: i64, done: usize) -> Result<i64> {
-    if pos < 0 {
-        return Ok(Op::CURRENT);
-    }
-    pos.checked_add(done as i64).ok_or(EOVERFLOW)
-}
+/// For each node that has not told a position in time: until when it is not asked for more, ns. A reader of `/proc` would wait
+/// once for each file.
+static SILENT_UNTIL: [Atomic<u64>; MAX_NODE as usize + 1] =
+    [const { Atomic::new(0) }; MAX_NODE as usize + 1];
+const SILENT_NS: u64 = 5_000_000_000;
 
 impl Proxy {
     /// A reference for the C side to the proxy of a file that the home has just opened.
@@ -276,6 +277,43 @@ impl Forwarded for Proxy {
         Ok(self
             .ask(Some(file), OnSignal::Wait, fill, &[], What::Seek)?
             .result)
+    }
+
+    fn position(&self) -> Result<i64> {
+        let silent_until = SILENT_UNTIL.get(usize::from(self.home.get())).ok_or(EIO)?;
+        if self.is_lost() || task::now_ns() < silent_until.load(Relaxed) {
+            return Err(EIO);
+        }
+        let mut o = self.op(None, What::Seek);
+        (o.offset, o.arg) = (I64::ZERO, U64::new(SEEK_CUR as u64));
+        let answer = self.ask_once(None, &OnSignal::WaitBriefly, o, &[]);
+        if matches!(answer, Err(e) if e == ETIMEDOUT) {
+            silent_until.store(task::now_ns() + SILENT_NS, Relaxed);
+        }
+        Ok(answer?.result)
+    }
+
+    fn lock_from(&self, file: &Held, whence: i32, start: i64, len: i64, lock: &mut Lock) -> Result {
+        ranges::place_lock(file, whence, start, len, lock)?;
+        self.lock(file, lock)?;
+        let is_taken = lock.cmd.get() != Lock::GET && lock.kind.get() != Lock::UNLOCK;
+        if is_taken && lock.owner.get() == Lock::OF_PROCESS && !file.has_descriptor() {
+            return Err(EBADF);
+        }
+        Ok(())
+    }
+
+    fn copy(
+        &self,
+        from: (&Held, i64),
+        to: (&Held, i64),
+        bytes: usize,
+        is_range: bool,
+    ) -> Result<usize> {
+        match is_range {
+            true => ranges::copy_range(from, to, bytes),
+            false => ranges::copy(from, to, bytes),
+        }
     }
 
     fn fsync(&self, file: &Held, start: i64, end: i64, datasync: bool) -> Result {

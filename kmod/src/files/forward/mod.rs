@@ -7,7 +7,8 @@
 //! carried out: [`pool`] has threads, [`entry`] the files, [`op`] the operations on them, [`answer`] their answers, and [`deputy`]
 //! chooses who carries out each operation. [`socket`] has what only sockets need, on both sides, with [`ahead`] for streams and
 //! [`quick`] for short messages. [`watch`] has what only inotify needs, [`lease`] leases, [`lock`] and [`claim`] locks,
-//! [`pipe_size`] the capacity of pipes, and [`sigio`] the signals of `O_ASYNC`.
+//! [`pipe_size`] the capacity of pipes, [`ranges`] the calls that need the position or the size of a file,
+//! and [`sigio`] the signals of `O_ASYNC`.
 
 mod ahead;
 mod answer;
@@ -24,6 +25,7 @@ mod pipe_size;
 mod polls;
 pub mod pool;
 mod quick;
+mod ranges;
 pub mod request;
 mod sigio;
 pub mod socket;

@@ -116,6 +116,42 @@ extern "C" fn ssi_rs_file_seek(
 }
 
 #[no_mangle]
+extern "C" fn ssi_rs_file_position(proxy: *mut c_void) -> i64 {
+    // SAFETY: The shim passes the proxy of a file, and holds it during the call.
+    let position = unsafe { borrow(proxy) }.position();
+    position.unwrap_or_else(|e| e.to_errno().into())
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_file_lock_from(
+    proxy: *mut c_void,
+    f: *mut RawFile,
+    whence: c_int,
+    start: i64,
+    len: i64,
+    l: *mut Lock,
+) -> c_int {
+    // SAFETY: The shim passes a file with its proxy, and holds both during the call. `l` is a variable of the shim.
+    let (proxy, file, lock) = unsafe { (borrow(proxy), Held::lent(f), &mut *l) };
+    errno(proxy.lock_from(&file, whence, start, len, lock))
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_file_copy(
+    proxy: *mut c_void,
+    input: *mut RawFile,
+    from: i64,
+    output: *mut RawFile,
+    to: i64,
+    n: usize,
+    is_range: bool,
+) -> isize {
+    // SAFETY: The shim passes two files and the proxy of one, and holds all during the call.
+    let (proxy, input, output) = unsafe { (borrow(proxy), Held::lent(input), Held::lent(output)) };
+    bytes(proxy.copy((&input, from), (&output, to), n, is_range))
+}
+
+#[no_mangle]
 extern "C" fn ssi_rs_file_fsync(
     proxy: *mut c_void,
     f: *mut RawFile,

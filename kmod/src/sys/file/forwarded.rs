@@ -54,6 +54,18 @@ pub trait Forwarded: Send + Sync {
     fn pipe_size(&self, command: u32, bytes: u32) -> Result<i64>;
     /// lseek(2).
     fn seek(&self, file: &Held, offset: i64, whence: i32) -> Result<i64>;
+    /// The position, for `/proc`. Its reader may be any process, and must not wait for long.
+    fn position(&self) -> Result<i64>;
+    /// Like [`Self::lock`], for `len` bytes at `start` from `SEEK_CUR` or `SEEK_END`. The kernel has checked nothing yet.
+    fn lock_from(&self, file: &Held, whence: i32, start: i64, len: i64, lock: &mut Lock) -> Result;
+    /// copy_file_range(2) if `is_range`, or else sendfile(2), between two files at these positions. One of them is this one.
+    fn copy(
+        &self,
+        from: (&Held, i64),
+        to: (&Held, i64),
+        bytes: usize,
+        is_range: bool,
+    ) -> Result<usize>;
     /// fsync(2) of a range.
     fn fsync(&self, file: &Held, start: i64, end: i64, datasync: bool) -> Result;
     /// fallocate(2).

@@ -5,6 +5,7 @@
 use super::{zero_ended, Forwarded, Held, RawFile};
 use crate::sys::handlers::handlers;
 use crate::sys::prelude::*;
+use crate::sys::single::{Claim, Single};
 use core::ptr::NonNull;
 use kernel::error::{from_err_ptr, to_result};
 use kernel::sync::Arc;
@@ -26,6 +27,8 @@ unsafe extern "C" {
         can: u32,
         proxy: *mut c_void,
     ) -> *mut RawFile;
+    fn ssi_detours_open() -> c_int;
+    fn ssi_detours_close();
     fn ssi_raise(sig: c_int);
     fn ssi_caller_tgid() -> u32;
     fn ssi_caller_text(to: *mut u8, from: u64, n: c_int) -> c_int;
@@ -46,6 +49,33 @@ impl Held {
         let held =
             core::mem::ManuallyDrop::new(unsafe { Arc::from_raw(p.cast::<P>().cast_const()) });
         Some(Arc::clone(&held))
+    }
+}
+
+/// While this exists, the kernel asks the module where it would compute with the fields of a proxy.
+pub struct Detours {
+    _claim: Claim,
+}
+
+static DETOURS: Single = Single::new();
+
+impl Detours {
+    /// Installs the probes.
+    ///
+    /// # Errors
+    /// `EBUSY` when it exists already; `ENOENT` when this kernel lacks one of the functions.
+    pub fn new() -> Result<Self> {
+        let claim = DETOURS.claim()?;
+        // SAFETY: The claim proves that the probes are not registered.
+        to_result(unsafe { ssi_detours_open() })?;
+        Ok(Self { _claim: claim })
+    }
+}
+
+impl Drop for Detours {
+    fn drop(&mut self) {
+        // SAFETY: They are registered, and only this function removes them.
+        unsafe { ssi_detours_close() }
     }
 }
 

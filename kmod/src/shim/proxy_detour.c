@@ -1,0 +1,218 @@
+// SPDX-License-Identifier: GPL-2.0-only
+/*
+ * Functions of the kernel that read a file's position or size without calling an operation of the file. For a proxy these are at
+ * home. So a probe has the caller enter a function of this file instead, with the same arguments. The caller holds the proxy, which
+ * keeps the module loaded.
+ */
+#include <linux/falloc.h>
+#include <linux/file.h>
+#include <linux/fprobe.h>
+#include <linux/fs.h>
+#include <linux/ftrace.h>
+#include <linux/uaccess.h>
+#include <asm/ioctls.h>
+#include "file.h"
+
+#define ARGUMENT(type, n) ((type)ftrace_regs_get_argument(regs, n))
+
+/* Defines the handler of a probe that leads to `function` if the condition holds. */
+#define DETOUR(function, condition)										\
+static int to_##function(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *regs, void *data) \
+{														\
+	if (condition)												\
+		ftrace_regs_set_instruction_pointer(regs, (unsigned long)function);				\
+	return 0;												\
+}
+
+static bool is_relative(struct file *f, const struct flock *wanted)
+{
+	return ssi_is_regular_proxy(f) && (wanted->l_whence == SEEK_CUR || wanted->l_whence == SEEK_END);
+}
+
+static int lock(struct file *f, unsigned int cmd, struct flock *wanted)
+{
+	const bool of_file = cmd >= F_OFD_GETLK;
+	struct ssi_lock l = {
+		.cmd = of_file ? cmd - F_OFD_GETLK + F_GETLK : cmd,
+		.type = wanted->l_type,
+		.owner = of_file ? SSI_LOCK_OF_OPEN_FILE : SSI_LOCK_OF_PROCESS,
+		.pid = of_file ? wanted->l_pid : 0,
+	};
+	int r = ssi_rs_file_lock_from(f->private_data, f, wanted->l_whence, wanted->l_start, wanted->l_len, &l);
+
+	if (r || l.cmd != F_GETLK)
+		return r;
+	wanted->l_type = l.type;
+	if (l.type != F_UNLCK) {
+		wanted->l_whence = SEEK_SET;
+		wanted->l_start = l.start;
+		wanted->l_len = l.end == OFFSET_MAX ? 0 : l.end - l.start + 1;
+		wanted->l_pid = l.pid;
+	}
+	return 0;
+}
+DETOUR(lock, is_relative(ARGUMENT(struct file *, 0), ARGUMENT(struct flock *, 2)))
+
+static int set_lock(unsigned int fd, struct file *f, unsigned int cmd, struct flock *wanted)
+{
+	return lock(f, cmd, wanted);
+}
+DETOUR(set_lock, is_relative(ARGUMENT(struct file *, 1), ARGUMENT(struct flock *, 3)))
+
+/* Where a copy begins; -1 for the position at home, and for a file that has none. */
+static s64 start_in(struct file *f, loff_t pos)
+{
+	if (ssi_is_regular_proxy(f))
+		return ssi_is_own_position(pos) ? -1 : pos;
+	return f->f_mode & (FMODE_PREAD | FMODE_PWRITE) ? pos : -1;
+}
+
+static ssize_t copy_range(struct file *in, loff_t from, struct file *out, loff_t to, size_t n, unsigned int flags)
+{
+	const s64 start[] = { start_in(in, from), start_in(out, to) };
+
+	if (!(in->f_mode & FMODE_READ) || !(out->f_mode & FMODE_WRITE) || out->f_flags & O_APPEND)
+		return -EBADF;
+	if (from < 0 || to < 0)
+		return from + n < from || to + n < to ? -EOVERFLOW : -EINVAL;
+	return ssi_rs_file_copy(ssi_file_proxy(in) ?: ssi_file_proxy(out), in, start[0], out, start[1], n, true);
+}
+
+static bool copies_proxy(struct file *in, struct file *out)
+{
+	return (ssi_is_regular_proxy(in) || ssi_is_regular_proxy(out)) && S_ISREG(file_inode(in)->i_mode) &&
+	       S_ISREG(file_inode(out)->i_mode);
+}
+DETOUR(copy_range, copies_proxy(ARGUMENT(struct file *, 0), ARGUMENT(struct file *, 2)))
+
+/* The kernel would drop what it has read and cannot write, although the read has moved the position at home. */
+static ssize_t send_file(struct file *in, loff_t *from, struct file *out, loff_t *to, size_t n, unsigned int flags)
+{
+	const s64 start[] = { start_in(in, *from), start_in(out, *to) };
+	ssize_t r;
+
+	if (out->f_flags & O_APPEND || !(in->f_mode & FMODE_LSEEK) || !in->f_op->splice_read || !out->f_op->splice_write)
+		return -EINVAL;
+	r = ssi_rs_file_copy(ssi_file_proxy(in) ?: ssi_file_proxy(out), in, start[0], out, start[1], n, false);
+	if (r > 0 && start[0] >= 0)
+		*from += r;
+	if (r > 0 && start[1] >= 0)
+		*to += r;
+	return r;
+}
+DETOUR(send_file, ssi_is_regular_proxy(ARGUMENT(struct file *, 0)) ||
+		  copies_proxy(ARGUMENT(struct file *, 0), ARGUMENT(struct file *, 2)))
+
+/* Stands for do_sendfile() without an offset, and drops the references. The files are released only after the system call. */
+static ssize_t send_from_position(struct file *out, struct file *in, loff_t *none, size_t n)
+{
+	loff_t from = SSI_POSITION, to = out->f_pos;
+	ssize_t r = -EBADF;
+
+	/* The call must not wait for more room in a named pipe when it has sent something. */
+	if (S_ISFIFO(file_inode(out)->i_mode))
+		n = min_t(size_t, n, PIPE_BUF);
+	if (in->f_mode & FMODE_READ && out->f_mode & FMODE_WRITE)
+		r = send_file(in, &from, out, &to, n, 0);
+	if (r > 0)
+		out->f_pos = to;
+	fput(out);
+	fput(in);
+	return r;
+}
+
+/* do_sendfile(out_fd, in_fd, ppos, count) adds `count` to the position of the input, and compares with the output's largest size. */
+static int sendfile_begins(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *regs, void *data)
+{
+	struct pt_regs *arguments = &arch_ftrace_regs(regs)->regs;
+	struct file *in __free(fput) = ARGUMENT(loff_t *, 2) ? NULL : fget(ARGUMENT(int, 1));
+	struct file *out __free(fput) = in && ssi_is_regular_proxy(in) ? fget(ARGUMENT(int, 0)) : NULL;
+
+	if (!out || ARGUMENT(ssize_t, 3) < 0)
+		return 0;
+	arguments->cx = min_t(size_t, arguments->cx, MAX_RW_COUNT);
+	if (file_inode(out)->i_sb->s_maxbytes < MAX_LFS_FILESIZE) {
+		arguments->di = (unsigned long)no_free_ptr(out);
+		arguments->si = (unsigned long)no_free_ptr(in);
+		ftrace_regs_set_instruction_pointer(regs, (unsigned long)send_from_position);
+	}
+	return 0;
+}
+
+/* The mode of fallocate(2) for which an ioctl stands, or 0. */
+static int reservation(unsigned int cmd)
+{
+	switch (cmd) {
+	case FS_IOC_RESVSP:
+	case FS_IOC_RESVSP64:
+		return FALLOC_FL_KEEP_SIZE;
+	case FS_IOC_UNRESVSP:
+	case FS_IOC_UNRESVSP64:
+		return FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE;
+	case FS_IOC_ZERO_RANGE:
+		return FALLOC_FL_KEEP_SIZE | FALLOC_FL_ZERO_RANGE;
+	}
+	return 0;
+}
+
+static int ioctl(struct file *f, unsigned int fd, unsigned int cmd, void __user *arg)
+{
+	const s64 pos = vfs_llseek(f, 0, SEEK_CUR);
+	struct space_resv space;
+	struct ssi_attr a;
+	int r = pos < 0 ? pos : ssi_rs_file_getattr(f->private_data, &a);
+
+	if (r)
+		return r;
+	if (cmd == FIONREAD)
+		return put_user(a.size - pos, (int __user *)arg);
+	if (cmd == FIOQSIZE)
+		return put_user(a.blocks * 512, (loff_t __user *)arg);
+	if (copy_from_user(&space, arg, sizeof(space)))
+		return -EFAULT;
+	if (space.l_whence < SEEK_SET || space.l_whence > SEEK_END)
+		return -EINVAL;
+	if (space.l_whence != SEEK_SET)
+		space.l_start += space.l_whence == SEEK_CUR ? pos : a.size;
+	return vfs_fallocate(f, reservation(cmd), space.l_start, space.l_len);
+}
+DETOUR(ioctl, ssi_is_regular_proxy(ARGUMENT(struct file *, 0)) &&
+	      (ARGUMENT(u32, 2) == FIONREAD || ARGUMENT(u32, 2) == FIOQSIZE || reservation(ARGUMENT(u32, 2))))
+
+static struct {
+	const char *name;
+	struct fprobe probe;
+} detours[] = {
+	{ "fcntl_getlk", { .entry_handler = to_lock } },
+	{ "fcntl_setlk", { .entry_handler = to_set_lock } },
+	{ "vfs_copy_file_range", { .entry_handler = to_copy_range } },
+	{ "do_splice_direct", { .entry_handler = to_send_file } },
+	{ "do_sendfile", { .entry_handler = sendfile_begins } },
+	{ "do_vfs_ioctl", { .entry_handler = to_ioctl } },
+};
+
+static void close_first(int count)
+{
+	while (count--)
+		unregister_fprobe(&detours[count].probe);
+}
+
+int ssi_detours_open(void)
+{
+	int i, r;
+
+	for (i = 0; i < ARRAY_SIZE(detours); i++) {
+		r = register_fprobe_syms(&detours[i].probe, &detours[i].name, 1);
+		if (r) {
+			pr_err("ssi: cannot probe %s: error %d\n", detours[i].name, r);
+			close_first(i);
+			return r;
+		}
+	}
+	return 0;
+}
+
+void ssi_detours_close(void)
+{
+	close_first(ARRAY_SIZE(detours));
+}
