@@ -331,6 +331,10 @@ impl Captured {
                     if let Some(p) = proxy {
                         self.has_locks |= kind.keeps_locks() && p.may_be_locked();
                         guest::settle(&p, &d.file)?;
+                        if !d.file.return_socket_error() {
+                            let what = b"a socket with an unread error";
+                            return Err(FileRefusal::new(Reason::OlderModule, d.fd, b"", what));
+                        }
                         ours.push((self.files.len(), p.home, p.id), GFP_KERNEL)?;
                     }
                     let name = path.get(..len).unwrap_or(&[]);

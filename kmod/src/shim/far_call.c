@@ -146,24 +146,33 @@ long ssi_far_named(struct socket *s, u32 op, const void *name, int length)
 	return r;
 }
 
+/* Leaves an error for the next call: at home, where it outlives a move, or else here. */
+void ssi_far_keep_error(struct socket *s, int error)
+{
+	if (ssi_far_plain(s, SSI_SOCKET_LOOK, -error) <= 0)
+		WRITE_ONCE(s->sk->sk_err, -error);
+}
+
 /* Which events are there now. With `notify`, whoever waits at the head is woken when more come. */
-static __poll_t events_of(struct socket *s, __poll_t wanted, bool notify)
+static __poll_t events_of(struct socket *s, __poll_t wanted, bool notify, bool *has_error)
 {
 	struct sock *sk = s->sk;
 	__poll_t m = (__force __poll_t)ssi_rs_file_poll(far(s)->proxy, s->file, (__force u32)wanted, notify);
 
-	/* An error, or the end of an attempt to connect, must be known here before anybody asks for it. */
-	if (m & EPOLLERR || (m && READ_ONCE(sk->sk_state) == TCP_SYN_SENT))
-		ssi_far_plain(s, SSI_SOCKET_LOOK, 0);
-	return READ_ONCE(sk->sk_err) ? m | EPOLLERR : m;
+	/* EPOLLERR also stands for the queue of errors. The end of an attempt to connect changes the facts. */
+	*has_error = (m & EPOLLERR || (m && READ_ONCE(sk->sk_state) == TCP_SYN_SENT)) &&
+		     ssi_far_plain(s, SSI_SOCKET_LOOK, SSI_KEEP_ERROR) > 0;
+	*has_error |= READ_ONCE(sk->sk_err) != 0;
+	return *has_error ? m | EPOLLERR : m;
 }
 
 __poll_t ssi_far_poll(struct file *f, struct socket *s, poll_table *pt)
 {
 	wait_queue_head_t *head = ssi_rs_file_poll_head(far(s)->proxy);
+	bool has_error;
 
 	poll_wait(f, head, pt);
-	return events_of(s, poll_requested_events(pt), waitqueue_active(head));
+	return events_of(s, poll_requested_events(pt), waitqueue_active(head), &has_error);
 }
 
 /* Nothing tells when there is room in the queue of a unix socket. Returns like ssi_far_wait(). */
@@ -184,13 +193,14 @@ int ssi_far_wait(struct socket *s, __poll_t events, long *timeout)
 {
 	wait_queue_head_t *head = ssi_rs_file_poll_head(far(s)->proxy);
 	DEFINE_WAIT_FUNC(wait, woken_wake_function);
+	bool has_error;
 	__poll_t now;
 	int r = 0;
 
 	add_wait_queue(head, &wait);
 	while (!r) {
-		now = events_of(s, events, true);
-		if (now & (events | EPOLLHUP) || READ_ONCE(s->sk->sk_err))
+		now = events_of(s, events, true, &has_error);
+		if (now & (events | EPOLLHUP) || has_error)
 			break;
 		if (!*timeout)
 			r = -EAGAIN;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* A socket that stands for one of another node, and its calls there. Only the files far_*.c need this. */
+/* A socket that stands for one of another node, and its calls there. */
 #ifndef SSI_FAR_CALL_H
 #define SSI_FAR_CALL_H
 
@@ -41,9 +41,13 @@ void ssi_far_call_free(struct ssi_socket_call *c);
 long ssi_far_call(struct socket *s, struct ssi_socket_call *c, u32 op);
 long ssi_far_plain(struct socket *s, u32 op, u32 argument);
 long ssi_far_named(struct socket *s, u32 op, const void *name, int length);
+void ssi_far_keep_error(struct socket *s, int error);
 int ssi_far_pause(long *timeout);
 int ssi_far_wait(struct socket *s, __poll_t events, long *timeout);
 __poll_t ssi_far_poll(struct file *f, struct socket *s, poll_table *pt);
+
+/* far_socket.c */
+bool ssi_is_far_sock(const struct sock *sk);
 
 /* far_message.c */
 int ssi_far_sendmsg(struct socket *s, struct msghdr *m, size_t length);
@@ -52,6 +56,7 @@ int ssi_far_recvmsg(struct socket *s, struct msghdr *m, size_t length, int flags
 /* far_option.c */
 int ssi_far_setsockopt(struct socket *s, int level, int option, sockptr_t value, unsigned int length);
 int ssi_far_getsockopt(struct socket *s, int level, int option, char __user *value, int __user *length);
+int ssi_far_take_error(struct sock *sk, int level, int option, sockptr_t value, sockptr_t length);
 int ssi_far_ioctl(struct socket *s, unsigned int cmd, unsigned long argument);
 
 #endif

@@ -11,6 +11,13 @@
 /* A timeout from which on it does not matter that the home waits, too, ms. */
 #define PATIENT_MS 100
 
+/* A call that has transferred something does not report the end of its connection. The next one does. */
+static void postpone(struct socket *s, long r)
+{
+	if (r == -ECONNRESET || r == -ETIMEDOUT || r == -ECONNABORTED || r == -EHOSTUNREACH || r == -ENETUNREACH)
+		ssi_far_keep_error(s, r);
+}
+
 int ssi_far_sendmsg(struct socket *s, struct msghdr *m, size_t length)
 {
 	const bool stream = s->type == SOCK_STREAM;
@@ -69,6 +76,8 @@ int ssi_far_sendmsg(struct socket *s, struct msghdr *m, size_t length)
 			break;
 	}
 	ssi_far_call_free(c);
+	if (done)
+		postpone(s, r);
 	if (r == -EPIPE && !done && s->type != SOCK_DGRAM && !(m->msg_flags & MSG_NOSIGNAL))
 		send_sig(SIGPIPE, current, 0);
 	return done ?: r;
@@ -122,9 +131,7 @@ int ssi_far_recvmsg(struct socket *s, struct msghdr *m, size_t length, int flags
 			break;
 		}
 		if (done && r < 0 && r != -EAGAIN) {
-			/* The next call gets it. */
-			if (r == -ECONNRESET || r == -ETIMEDOUT)
-				WRITE_ONCE(s->sk->sk_err, -r);
+			postpone(s, r);
 			break;
 		}
 		if (r == -EAGAIN && timeout && waits && (all || !done)) {

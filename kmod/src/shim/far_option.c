@@ -64,6 +64,21 @@ int ssi_far_getsockopt(struct socket *s, int level, int option, char __user *val
 	return r;
 }
 
+/* Stands for sk_getsockopt() with SO_ERROR. */
+int ssi_far_take_error(struct sock *sk, int level, int option, sockptr_t value, sockptr_t length)
+{
+	int room, error;
+
+	if (copy_from_sockptr(&room, length, sizeof(room)))
+		return -EFAULT;
+	if (room < 0)
+		return -EINVAL;
+	error = READ_ONCE(sk->sk_err) ? 0 : -ssi_far_plain(sk->sk_socket, SSI_SOCKET_LOOK, 0);
+	error = -sock_error(sk) ?: error;
+	room = min_t(int, room, sizeof(error));
+	return copy_to_sockptr(value, &error, room) || copy_to_sockptr(length, &room, sizeof(room)) ? -EFAULT : 0;
+}
+
 int ssi_far_ioctl(struct socket *s, unsigned int cmd, unsigned long argument)
 {
 	void __user *at = (void __user *)argument;

@@ -63,6 +63,23 @@ void *ssi_far_socket_proxy(struct file *f)
 	return s && s->ops == &far_ops && s->sk ? far(s)->proxy : NULL;
 }
 
+bool ssi_is_far_sock(const struct sock *sk)
+{
+	return sk->sk_prot == &far_proto;
+}
+
+/* Gives the home an error that waits here, as recvmmsg(2) leaves it. Returns the error that still does, or 0. */
+int ssi_far_socket_settle(struct file *f)
+{
+	struct socket *s = sock_from_file(f);
+	const int error = ssi_far_socket_proxy(f) ? sock_error(s->sk) : 0;
+
+	if (!error)
+		return 0;
+	ssi_far_keep_error(s, error);
+	return READ_ONCE(s->sk->sk_err);
+}
+
 static int far_bind(struct socket *s, struct sockaddr_unsized *name, int length)
 {
 	return ssi_far_named(s, SSI_SOCKET_BIND, name, length);
@@ -259,7 +276,7 @@ struct file *ssi_far_socket_new(int family, int type, int protocol, u32 flags, v
 	if (IS_ERR(f))
 		return f;
 	ssi_rs_file_put(proxy);
-	ssi_far_plain(s, SSI_SOCKET_LOOK, 0);
+	ssi_far_plain(s, SSI_SOCKET_LOOK, SSI_KEEP_ERROR);
 	return f;
 }
 

@@ -18,6 +18,9 @@ struct file;
 enum { SSI_SOCKET_LOOK, SSI_SOCKET_SEND, SSI_SOCKET_RECEIVE, SSI_SOCKET_BIND, SSI_SOCKET_CONNECT, SSI_SOCKET_LISTEN,
        SSI_SOCKET_ACCEPT, SSI_SOCKET_NAME, SSI_SOCKET_SHUTDOWN, SSI_SOCKET_SET, SSI_SOCKET_GET, SSI_SOCKET_IOCTL };
 
+/* The argument of SSI_SOCKET_LOOK that neither takes an error nor gives one back. */
+#define SSI_KEEP_ERROR U32_MAX
+
 /* The same as MAX_MESSAGE_BYTES and MAX_CONTROL_BYTES there. */
 #define SSI_SOCKET_DATA (128 * 1024)
 #define SSI_SOCKET_CONTROL 4096
@@ -64,6 +67,7 @@ int ssi_far_sockets_open(void);
 void ssi_far_sockets_close(void);
 struct file *ssi_far_socket_new(int family, int type, int protocol, u32 flags, void *proxy);
 void *ssi_far_socket_proxy(struct file *f);
+int ssi_far_socket_settle(struct file *f);
 
 /* passed_files.c: descriptors in control messages. */
 int ssi_passed_add(struct ssi_socket_call *c, struct file *f);

@@ -307,9 +307,11 @@ static long carry_out(struct file *f, struct ssi_socket_call *c, u64 scratch, st
 	c->name_bytes = c->data_bytes = c->control_bytes = 0;
 	switch (c->op) {
 	case SSI_SOCKET_LOOK:
-		/* The error moves to the caller, which shows it until it is asked for it. */
-		c->facts.error = -sock_error(s->sk);
-		r = 0;
+		if (!c->flags)
+			c->facts.error = -sock_error(s->sk);
+		else if (c->flags < ERESTARTSYS && !cmpxchg(&s->sk->sk_err, 0, c->flags))
+			sk_error_report(s->sk);
+		r = c->flags ? READ_ONCE(s->sk->sk_err) : 0;
 		break;
 	case SSI_SOCKET_SEND:
 		c->name_bytes = given;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /*
- * Functions of the kernel that read a file's position or size without calling an operation of the file. For a proxy these are at
- * home. So a probe has the caller enter a function of this file instead, with the same arguments. The caller holds the proxy, which
- * keeps the module loaded.
+ * Functions of the kernel that read a file's position or size, or a socket's error, without calling an operation of the file. For a
+ * proxy these are at home. So a probe has the caller enter a function of the module instead, with the same arguments. The caller
+ * holds the proxy, which keeps the module loaded.
  */
 #include <linux/falloc.h>
 #include <linux/file.h>
@@ -11,6 +11,7 @@
 #include <linux/ftrace.h>
 #include <linux/uaccess.h>
 #include <asm/ioctls.h>
+#include "far_call.h"
 #include "file.h"
 
 #define ARGUMENT(type, n) ((type)ftrace_regs_get_argument(regs, n))
@@ -179,6 +180,8 @@ static int ioctl(struct file *f, unsigned int fd, unsigned int cmd, void __user 
 DETOUR(ioctl, ssi_is_regular_proxy(ARGUMENT(struct file *, 0)) &&
 	      (ARGUMENT(u32, 2) == FIONREAD || ARGUMENT(u32, 2) == FIOQSIZE || reservation(ARGUMENT(u32, 2))))
 
+DETOUR(ssi_far_take_error, ARGUMENT(int, 2) == SO_ERROR && ssi_is_far_sock(ARGUMENT(struct sock *, 0)))
+
 static struct {
 	const char *name;
 	struct fprobe probe;
@@ -189,6 +192,7 @@ static struct {
 	{ "do_splice_direct", { .entry_handler = to_send_file } },
 	{ "do_sendfile", { .entry_handler = sendfile_begins } },
 	{ "do_vfs_ioctl", { .entry_handler = to_ioctl } },
+	{ "sk_getsockopt", { .entry_handler = to_ssi_far_take_error } },
 };
 
 static void close_first(int count)

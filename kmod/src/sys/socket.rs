@@ -129,6 +129,7 @@ unsafe extern "C" {
     fn ssi_socket_prefetch(f: *mut RawFile, bytes: u32) -> u32;
     fn ssi_socket_waiting_if_unshared(f: *mut RawFile) -> c_int;
     fn ssi_socket_copy_waiting(f: *mut RawFile, skipped: u32, to: *mut u8, room: u32) -> u32;
+    fn ssi_far_socket_settle(f: *mut RawFile) -> c_int;
     fn ssi_socket_close_soon(f: *mut RawFile);
     fn ssi_has_other_network() -> bool;
 }
@@ -393,6 +394,12 @@ impl Held {
     pub fn waiting_if_unshared(&self) -> Option<usize> {
         // SAFETY: The file is referenced.
         usize::try_from(unsafe { ssi_socket_waiting_if_unshared(self.raw()) }).ok()
+    }
+
+    /// If this stands for a socket of another node, gives that node an error that waits here. Returns false if it still does.
+    pub fn return_socket_error(&self) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_far_socket_settle(self.raw()) == 0 }
     }
 
     /// Appends the bytes that wait in a TCP socket after `skipped` others, as far as `to` has capacity. The socket does not

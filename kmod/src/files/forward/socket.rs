@@ -13,7 +13,7 @@ use crate::proto::file::{
     self as wire_file, socket_answer, FileKind, Op, Parts, SocketCall, SocketOp, What,
 };
 use crate::proto::id::NodeId;
-use crate::proto::wire;
+use crate::proto::wire::{self, since};
 use crate::sys::file::{self, Held, Shape};
 use crate::sys::prelude::*;
 use crate::sys::socket::{FarCall, Rights};
@@ -26,6 +26,9 @@ use zerocopy::little_endian::{I64, U32, U64};
 /// `EIO` when the home is dead; `EINTR` when the caller is killed; `ENOMEM`.
 pub fn call(socket: &Proxy, mut o: Op, call: &mut FarCall<'_>) -> Result<i64> {
     let (home, mut head) = (socket.home, call.head());
+    if head.op.get() == SocketOp::Look as u32 && link::version(home) < since::SOCKET_ERRORS {
+        head.flags = U32::ZERO;
+    }
     let mut offer = socket.ahead.offer(home, &o, &mut head);
     if call.is_personal() {
         o.arg = U64::new(Op::PERSONAL);

@@ -23,7 +23,8 @@ pub const MAX_SOCKET_BYTES: usize =
 numbered! {
     /// A call on a socket. None of them waits.
     pub enum SocketOp: u32 {
-        /// Get the facts, and take the error.
+        /// Get the facts, and take the error. From the version `since::SOCKET_ERRORS` on, the error stays if `flags` is not 0, and
+        /// is the result. An errno in `flags` is one that the caller gives back.
         Look = 0,
         /// `sendmsg`.
         Send = 1,
