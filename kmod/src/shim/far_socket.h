@@ -79,11 +79,12 @@ void ssi_passed_put(struct ssi_socket_call *c);
 /* home_socket.c: on the node that has it. */
 u32 ssi_socket_family(struct file *f, u32 *type_and_protocol);
 long ssi_socket_carry_out(struct file *f, struct ssi_socket_call *c, u64 scratch, struct file **accepted);
-struct file *ssi_socket_create(u32 pid, int family, int type, int protocol, u32 uid, u32 gid, u64 capabilities);
+struct file *ssi_socket_create(int family, int type, int protocol, u32 uid, u32 gid, u64 capabilities);
 const struct cred *ssi_socket_act_as(u32 uid, u32 gid, u64 capabilities);
 u32 ssi_socket_prefetch(struct file *f, u32 bytes);
 int ssi_socket_waiting_if_unshared(struct file *f);
 u32 ssi_socket_copy_waiting(struct file *f, u32 skipped, u8 *to, u32 room);
+bool ssi_socket_has_memory_limit(struct file *f);
 void ssi_socket_close_soon(struct file *f);
 
 /* Implemented in sys/entry/files.rs. */

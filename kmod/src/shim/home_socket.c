@@ -426,6 +426,13 @@ static bool has_memory_limit(struct sock *sk)
 	return false;
 }
 
+bool ssi_socket_has_memory_limit(struct file *f)
+{
+	struct socket *s = sock_from_file(f);
+
+	return s && s->sk && has_memory_limit(s->sk);
+}
+
 /*
  * How many bytes wait in an established TCP connection, or EBUSY if a call on it may take long. A process that also has the socket
  * can hold its lock for any time, in a page fault.
@@ -487,33 +494,22 @@ void ssi_socket_close_soon(struct file *f)
 	release_sock(s->sk);
 }
 
-/* A new socket that belongs to the user of this process, as if the process had created it here with the rights that it has now. */
-struct file *ssi_socket_create(u32 pid, int family, int type, int protocol, u32 uid, u32 gid, u64 capabilities)
+/* A new socket of the caller, a deputy, as if its process had created it here with the rights that it has now. */
+struct file *ssi_socket_create(int family, int type, int protocol, u32 uid, u32 gid, u64 capabilities)
 {
-	struct pid *found = find_get_pid(pid);
-	struct task_struct *t = get_pid_task(found, PIDTYPE_PID);
-	const struct cred *creds, *old, *own;
+	const struct cred *own = ssi_socket_act_as(uid, gid, capabilities);
 	struct socket *s;
 	struct file *f;
 	u32 unused;
 	int r;
 
-	put_pid(found);
-	if (!t)
-		return ERR_PTR(-ESRCH);
-	creds = get_task_cred(t);
-	put_task_struct(t);
-	old = override_creds(creds);
-	own = ssi_socket_act_as(uid, gid, capabilities);
 	r = IS_ERR(own) ? PTR_ERR(own) : sock_create(family, type, protocol, &s);
 	/* The file has the rights with which it was opened. */
 	f = r ? ERR_PTR(r) : sock_alloc_file(s, 0, NULL);
 	if (!IS_ERR_OR_NULL(own))
 		ssi_creds_act_as_self(own);
-	revert_creds(old);
-	put_cred(creds);
 	if (!IS_ERR(f) && !ssi_socket_family(f, &unused)) {
-		fput(f);
+		__fput_sync(f);
 		return ERR_PTR(-EPROTONOSUPPORT);
 	}
 	return f;

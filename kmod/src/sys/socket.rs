@@ -116,7 +116,6 @@ unsafe extern "C" {
         accepted: *mut *mut RawFile,
     ) -> c_long;
     fn ssi_socket_create(
-        pid: u32,
         family: c_int,
         kind: c_int,
         protocol: c_int,
@@ -130,6 +129,7 @@ unsafe extern "C" {
     fn ssi_socket_waiting_if_unshared(f: *mut RawFile) -> c_int;
     fn ssi_socket_copy_waiting(f: *mut RawFile, skipped: u32, to: *mut u8, room: u32) -> u32;
     fn ssi_far_socket_settle(f: *mut RawFile) -> c_int;
+    fn ssi_socket_has_memory_limit(f: *mut RawFile) -> bool;
     fn ssi_socket_close_soon(f: *mut RawFile);
     fn ssi_has_other_network() -> bool;
 }
@@ -402,6 +402,12 @@ impl Held {
         unsafe { ssi_far_socket_settle(self.raw()) == 0 }
     }
 
+    /// Whether this is a socket whose buffers count towards the limit of a cgroup.
+    pub fn has_memory_limit(&self) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_socket_has_memory_limit(self.raw()) }
+    }
+
     /// Appends the bytes that wait in a TCP socket after `skipped` others, as far as `to` has capacity. The socket does not
     /// change.
     pub fn copy_waiting(&self, skipped: usize, to: &mut KVVec<u8>) {
@@ -419,21 +425,16 @@ impl Held {
         }
     }
 
-    /// Creates a socket for the user of a process of this node, which has these rights now.
+    /// Creates a socket for the process of the caller, a deputy. The process has these rights now.
     ///
     /// # Errors
     /// The errors of socket(2).
-    pub fn new_socket(
-        pid: u32,
-        [family, kind, protocol]: [u32; 3],
-        rights: Rights,
-    ) -> Result<Self> {
+    pub fn new_socket([family, kind, protocol]: [u32; 3], rights: Rights) -> Result<Self> {
         let number = |n: u32| c_int::try_from(n).map_err(|_| EINVAL);
         let (family, kind, protocol) = (number(family)?, number(kind)?, number(protocol)?);
         // SAFETY: The kernel checks the numbers.
         let f = from_err_ptr(unsafe {
             ssi_socket_create(
-                pid,
                 family,
                 kind,
                 protocol,

@@ -53,8 +53,11 @@ pub fn arrived(peer: NodeId, payload: KVVec<u8>) -> Result {
             return Ok(());
         }
         What::NewSocket => {
-            answer_soon(peer, req, move || {
-                Outcome::with(0, &socket::create(peer, &head)?.to_le_bytes())
+            // The user may have frozen the deputy that does it.
+            pool::push(Place::Blocked(head.flags.get()), move |thread| {
+                let id = thread.and_then(|_| socket::create(peer, &head));
+                let outcome = id.and_then(|id| Outcome::with(0, &id.to_le_bytes()));
+                answer(peer, req, outcome, 0, 0);
             });
             return Ok(());
         }

@@ -99,12 +99,15 @@ fn key(peer: NodeId, req: u64) -> u64 {
 /// `EEXIST` when its number is in use; `ENOMEM`, also when there are too many.
 pub fn accept(
     peer: NodeId,
-    head: Op,
+    mut head: Op,
     what: What,
     payload: KVVec<u8>,
     entry: Arc<Entry>,
 ) -> Result<Arc<Operation>> {
     let (kind, user) = (entry.kind, entry.user);
+    if what == What::Socket && socket::needs_cgroup(&entry, &payload) {
+        head.arg.set(Op::PERSONAL);
+    }
     let places = 1 + payload.len() / PIECE_BYTES;
     let counted = [
         OPS.add_many(0, places)?,

@@ -158,6 +158,12 @@ pub fn perform(
     })
 }
 
+/// Whether the deputy must carry out the call in this frame: a connection counts for the memory of the task that accepts it.
+pub(super) fn needs_cgroup(socket: &Entry, frame: &[u8]) -> bool {
+    let call = wire_file::socket_call(frame.get(OP_BYTES..).unwrap_or_default());
+    matches!(call, Ok((_, SocketOp::Accept, _))) && socket.file.has_memory_limit()
+}
+
 /// Lets `peer` use a new socket, and returns its ID.
 fn lend(new: Held, peer: NodeId) -> Result<u64> {
     let here = link::me().ok_or(ENOTCONN)?;
@@ -166,18 +172,26 @@ fn lend(new: Held, peer: NodeId) -> Result<u64> {
 
 /// Creates a socket here for a process that runs on `peer`. Returns its ID.
 ///
+/// The deputy does that, because the rules and limits for a socket are those of the cgroup of the task that creates it.
+///
 /// # Errors
 /// `ESRCH` when this is not the home of the process; the errors of socket(2).
 pub fn create(peer: NodeId, o: &Op) -> Result<u64> {
     let pid = o.pid.get();
-    let process = processes::get(pid.into());
-    process.filter(|p| p.may_run_on(peer)).ok_or(ESRCH)?;
     let rest = o.arg.get() as u32;
     let rights = Rights {
         uid: o.flags.get(),
         gid: o.changed.get(),
         capabilities: o.offset.get() as u64,
     };
-    let new = Held::new_socket(pid, [o.len.get(), rest & 15, rest >> 4], rights)?;
-    lend(new, peer)
+    let numbers = [o.len.get(), rest & 15, rest >> 4];
+    loop {
+        let process = processes::get(pid.into()).filter(|p| p.may_run_on(peer));
+        let deputy = process.and_then(|p| p.leader()).ok_or(ESRCH)?;
+        match deputy.ask(move || Held::new_socket(numbers, rights)) {
+            // Its user has stopped it. The wait ends when it continues or ends.
+            Err(e) if e == ETIMEDOUT => {}
+            new => return lend(new?, peer),
+        }
+    }
 }
