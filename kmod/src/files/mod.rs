@@ -48,6 +48,7 @@ impl Service {
         home::init();
         op::init();
         deputy::init();
+        forward::survey::surveys::init();
         relay::init();
         pool::open()?;
         Ok(Self { _detours })

@@ -312,6 +312,7 @@ size_t ssi_iter_to(const void *from, size_t n, struct iov_iter *i);
 void ssi_iter_revert(struct iov_iter *i, size_t n);
 int ssi_iter_writable(const struct iov_iter *i, size_t n);
 u32 ssi_caller_tgid(void);
+bool ssi_caller_polls(void);
 int ssi_caller_read(void *to, u64 from, size_t n);
 int ssi_caller_text(char *to, u64 from, int n);
 struct file *ssi_caller_file(u32 fd);

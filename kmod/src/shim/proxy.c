@@ -7,10 +7,13 @@
 #include <linux/mount.h>
 #include <linux/pagemap.h>
 #include <linux/poll.h>
+#include <linux/ptrace.h>
 #include <linux/sched/signal.h>
+#include <linux/sched/task_stack.h>
 #include <linux/seq_file.h>
 #include <linux/uaccess.h>
 #include <linux/uio.h>
+#include <asm/syscall.h>
 #include "far_socket.h"
 #include "fasync.h"
 #include "file.h"
@@ -536,6 +539,14 @@ int ssi_iter_writable(const struct iov_iter *i, size_t n)
 u32 ssi_caller_tgid(void)
 {
 	return current->tgid;
+}
+
+/* Whether the caller is in poll(2) or select(2). */
+bool ssi_caller_polls(void)
+{
+	const int nr = current->flags & (PF_KTHREAD | PF_USER_WORKER) ? -1 : syscall_get_nr(current, current_pt_regs());
+
+	return !in_ia32_syscall() && (nr == __NR_poll || nr == __NR_ppoll || nr == __NR_select || nr == __NR_pselect6);
 }
 
 int ssi_caller_read(void *to, u64 from, size_t n)

@@ -6,7 +6,7 @@ use super::guest::{proxies, tell_closed, Proxy};
 use super::polls::with_question;
 use super::ranges::at;
 use super::request::{again, exchange, frame, new_req, OnSignal, OP_BYTES};
-use super::{lease, pipe_size, ranges, socket};
+use super::{lease, pipe_size, ranges, socket, survey};
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP, SEEK_CUR};
 use crate::process::{count_forwarded, processes, returned};
@@ -227,10 +227,17 @@ impl Forwarded for Proxy {
         if self.is_lost() {
             return POLLERR | POLLHUP;
         }
+        if survey::is_idle(&self, events) {
+            return 0;
+        }
         count_forwarded(file::tgid());
         let o = with_question(self.op(Some(file), What::Poll), question);
         match self.ask_once(Some(file), &OnSignal::Leave(self.clone()), o, &[]) {
-            Ok(a) => u32::try_from(a.result).unwrap_or(POLLERR),
+            Ok(a) => {
+                // Without a survey, each file is asked for.
+                let _ = survey::asked(&self, events);
+                u32::try_from(a.result).unwrap_or(POLLERR)
+            }
             Err(e) if e == EINTR || e == ERESTARTSYS => 0,
             Err(_) => POLLERR,
         }

@@ -25,7 +25,7 @@ use crate::sys::prelude::*;
 use crate::sys::table::table;
 use crate::sys::task;
 use crate::sys::wait::WaitQueue;
-use kernel::sync::atomic::{Atomic, Relaxed};
+use kernel::sync::atomic::{Atomic, Full, Relaxed};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 use zerocopy::little_endian::{U32, U64};
 
@@ -50,6 +50,8 @@ pub struct Proxy {
     pub(super) fasync: Fasync,
     /// Whether a signal is due when the file has room.
     pub(super) wants_room: Atomic<bool>,
+    /// How often its home has reported events.
+    pub(super) reports: Atomic<u32>,
     /// Where tasks wait that poll the file.
     #[pin]
     pub poll_head: PollHead,
@@ -82,6 +84,7 @@ pub fn reply(peer: NodeId, payload: KVVec<u8>) -> Result {
     if req == 0 {
         if let Some(p) = proxies::get(id).filter(|p| p.home == peer) {
             let events = u32::try_from(held).unwrap_or(POLLERR);
+            p.reports.fetch_add(1, Full);
             p.poll_head.wake(events);
             p.signal_events(events);
         }
@@ -128,6 +131,7 @@ impl Proxy {
                 written: Atomic::new(may_be_written),
                 fasync: Fasync::default(),
                 wants_room: Atomic::new(false),
+                reports: Atomic::new(0),
                 poll_head <- PollHead::new(),
                 left_polls <- new_spinlock!(LeftPolls::default()),
                 poll_turn <- WaitQueue::new(),
@@ -155,6 +159,7 @@ impl Proxy {
                 written: Atomic::new(false),
                 fasync: Fasync::default(),
                 wants_room: Atomic::new(false),
+                reports: Atomic::new(0),
                 poll_head <- PollHead::new(),
                 left_polls <- new_spinlock!(LeftPolls::default()),
                 poll_turn <- WaitQueue::new(),

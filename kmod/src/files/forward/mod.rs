@@ -8,7 +8,7 @@
 //! chooses who carries out each operation. [`socket`] has what only sockets need, on both sides, with [`ahead`] for streams and
 //! [`quick`] for short messages. [`watch`] has what only inotify needs, [`lease`] leases, [`lock`] and [`claim`] locks,
 //! [`pipe_size`] the capacity of pipes, [`ranges`] the calls that need the position or the size of a file,
-//! and [`sigio`] the signals of `O_ASYNC`.
+//! [`survey`] polls of many files, and [`sigio`] the signals of `O_ASYNC`.
 
 mod ahead;
 mod answer;
@@ -29,4 +29,5 @@ mod ranges;
 pub mod request;
 mod sigio;
 pub mod socket;
+pub mod survey;
 pub mod watch;

@@ -64,6 +64,9 @@ numbered! {
         /// `fcntl` with the command `arg` for the capacity of a pipe, whose new value is in `len`. The capabilities of the caller that
         /// matter are in `offset`. Reply: the capacity. Only from the version `since::PIPE_SIZE` on.
         PipeSize = 26,
+        /// [`What::Poll`] with [`Op::NOTIFY`] for all files whose IDs are the data. Reply: the events of each, in four bytes. Only
+        /// from the version `since::SURVEYS` on.
+        Survey = 27,
     }
 }
 
@@ -163,7 +166,9 @@ pub fn op(payload: &[u8]) -> Result<(&Op, What, &[u8]), Error> {
         }
         What::Setattr => size_of::<SetAttr>(),
         What::Lock => size_of::<Lock>(),
-        What::Grant | What::Revoke if data.len() % 8 == 0 && data.len() / 8 <= MAX_GRANTED => {
+        What::Grant | What::Revoke | What::Survey
+            if data.len() % 8 == 0 && data.len() / 8 <= MAX_GRANTED =>
+        {
             data.len()
         }
         What::Socket => {
@@ -171,7 +176,9 @@ pub fn op(payload: &[u8]) -> Result<(&Op, What, &[u8]), Error> {
             data.len()
         }
         What::Watch if data.len() <= super::MAX_PATH_BYTES && !data.contains(&0) => data.len(),
-        What::Write | What::Grant | What::Revoke | What::Watch => return Err(Error::Length),
+        What::Write | What::Grant | What::Revoke | What::Watch | What::Survey => {
+            return Err(Error::Length)
+        }
         _ => 0,
     };
     if data.len() != room {

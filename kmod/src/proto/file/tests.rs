@@ -249,6 +249,9 @@ fn operation_data_must_have_the_exact_length() {
     assert!(op(&with_arg(frame(What::Grant, 0, 16), 0)).is_err());
     assert!(op(&with_arg(frame(What::Grant, 0, 15), 2)).is_err());
     assert!(op(&with_arg(frame(What::Grant, 0, 8 * (MAX_GRANTED + 1)), 2)).is_err());
+    assert!(op(&frame(What::Survey, 0, 8 * MAX_GRANTED)).is_ok());
+    assert!(op(&frame(What::Survey, 0, 8 * (MAX_GRANTED + 1))).is_err());
+    assert!(op(&frame(What::Survey, 0, 15)).is_err());
     assert!(op(&frame(What::Close, 0, 0)).is_ok());
     assert!(op(&frame(What::Close, 0, 1)).is_err());
 }

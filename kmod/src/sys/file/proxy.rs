@@ -31,6 +31,7 @@ unsafe extern "C" {
     fn ssi_detours_close();
     fn ssi_raise(sig: c_int);
     fn ssi_caller_tgid() -> u32;
+    fn ssi_caller_polls() -> bool;
     fn ssi_caller_text(to: *mut u8, from: u64, n: c_int) -> c_int;
     fn ssi_caller_file(fd: u32) -> *mut RawFile;
     fn ssi_caller_read(to: *mut c_void, from: u64, n: usize) -> c_int;
@@ -135,6 +136,12 @@ pub fn new_forwarded<P: Forwarded + 'static>(
 pub fn tgid() -> u32 {
     // SAFETY: No preconditions.
     unsafe { ssi_caller_tgid() }
+}
+
+/// Whether the caller is in poll(2) or select(2).
+pub fn caller_polls() -> bool {
+    // SAFETY: No preconditions.
+    unsafe { ssi_caller_polls() }
 }
 
 /// Reads from the caller's memory.
