@@ -7,6 +7,7 @@ use crate::image::Machine;
 use crate::proto::session::{Entry, Life, Queue, Session, Urgency};
 use crate::proto::wire::{self, Class, Header, Hello, Kind, HEADER_BYTES};
 use crate::sys::facts;
+use crate::sys::lock::{has_low_priority, new_inheriting_mutex, InheritingMutex};
 use crate::sys::net::{Socket, Wait};
 use crate::sys::prelude::*;
 use crate::sys::wait::{Until, WaitQueue, Woken};
@@ -31,9 +32,9 @@ pub(super) struct Channel {
     #[pin]
     pub(super) gate: Mutex<()>,
     #[pin]
-    tx: Mutex<Tx>,
+    tx: InheritingMutex<Tx>,
     #[pin]
-    pub(super) state: Mutex<State>,
+    pub(super) state: InheritingMutex<State>,
     /// Whether the tx thread has something to do.
     pub(super) kick: Atomic<bool>,
     #[pin]
@@ -150,8 +151,8 @@ impl Channel {
             class,
             served <- new_mutex!(None),
             gate <- new_mutex!(()),
-            tx <- new_mutex!(Tx { id: 0, socket: None, current: None }),
-            state <- new_mutex!(State {
+            tx <- new_inheriting_mutex!(Tx { id: 0, socket: None, current: None }),
+            state <- new_inheriting_mutex!(State {
                 open: false,
                 socket: 0,
                 link: None,
@@ -219,7 +220,8 @@ impl Channel {
 
     /// Has the queued frames sent: by the caller if `direct` and if the socket is free, otherwise by the thread.
     pub(super) fn flush(&self, direct: bool) {
-        if direct {
+        // The lock of the socket passes no priority to its owner, and the receiving thread needs it.
+        if direct && !has_low_priority() {
             if let Some(mut tx) = self.tx.try_lock() {
                 let id = tx.id;
                 if id != 0 && self.pump(&mut tx, id, Wait::No, DIRECT_FRAMES) != Pumped::Blocked {

@@ -12,7 +12,8 @@
 //!
 //! # Lock order
 //!
-//! `lease` > `served` > `transition` > `gate` > `tx` > `state` > `life`. All of them are mutexes.
+//! `lease` > `served` > `transition` > `gate` > `tx` > `state` > `life`. All of them are mutexes. Tasks of users take
+//! `tx` and `state`, so these pass the priority of the threads on to their owners.
 //!
 //! - `lease`: the lease of ssid. Held while all sessions end because it is over.
 //! - `served` (class): the threads that serve it. Held while they are joined, so these threads never take it.

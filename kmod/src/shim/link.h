@@ -22,6 +22,7 @@ void ssi_alarm_set(unsigned int i, u64 at_ns);
 u64 ssi_boottime_ns(void);
 
 /* lock.c */
+bool ssi_has_low_priority(void);
 void ssi_rt_mutex_lock(struct rt_mutex *lock);
 void ssi_rt_mutex_assert_held(struct rt_mutex *lock);
 

@@ -32,8 +32,15 @@ pub use new_inheriting_mutex;
 // Some structs behind these pointers have no fields in this configuration.
 #[allow(improper_ctypes)]
 unsafe extern "C" {
+    fn ssi_has_low_priority() -> bool;
     fn ssi_rt_mutex_lock(lock: *mut bindings::rt_mutex);
     fn ssi_rt_mutex_assert_held(lock: *mut bindings::rt_mutex);
+}
+
+/// Whether ordinary programs may keep the caller from running for long, also while it holds a lock.
+pub fn has_low_priority() -> bool {
+    // SAFETY: No preconditions.
+    unsafe { ssi_has_low_priority() }
 }
 
 /// How an [`InheritingMutex`] is locked.
