@@ -25,6 +25,7 @@ pub mod families;
 pub mod family_faults;
 mod following;
 pub mod forming;
+mod forwarded;
 pub mod garbage;
 mod guide;
 pub mod held;
@@ -151,6 +152,7 @@ pub fn all() -> Vec<Test> {
             moves::simple(),
             state::tests(),
             programs::tests(),
+            forwarded::answers(),
             terminal::tests(),
         ];
         parts.into_iter().flatten()
@@ -175,6 +177,7 @@ pub fn all() -> Vec<Test> {
             held::tests(),
             following::tests(),
             connections::tests(),
+            forwarded::tests(),
             in_flight::tests(),
             family_faults::tests(),
             silent::tests(),
