@@ -3,6 +3,7 @@
 #include "guest.h"
 
 #include <arpa/inet.h>
+#include <linux/fs.h>
 #include <poll.h>
 #include <signal.h>
 #include <sys/file.h>
@@ -13,6 +14,8 @@
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/time.h>
+#include <sys/vfs.h>
+#include <sys/xattr.h>
 
 #define fails(call, error) same((call) == -1 ? errno : 0, error)
 
@@ -211,6 +214,29 @@ static void direct(void)
 	check_fill("the file", block, 81920, 2);
 }
 
+/* Runs as root, and gives that up at the end. */
+static void properties(void)
+{
+	int fd = create(O_RDWR), flags[2];
+	struct statfs systems[2];
+
+	must(fstatfs(fd, &systems[0]) == 0 && ioctl(fd, FS_IOC_GETFLAGS, &flags[0]) == 0);
+	must(fsetxattr(fd, "user.old", "abc", 3, 0) == 0);
+	wait_for_move();
+	must(fstatfs(fd, &systems[1]) == 0 && ioctl(fd, FS_IOC_GETFLAGS, &flags[1]) == 0);
+	same(systems[1].f_type, systems[0].f_type);
+	same(flags[1], flags[0]);
+	fails(copy_file_range(fd, NULL, memfd_create("", 0), NULL, 1, 0), EXDEV);
+	same(fgetxattr(fd, "user.old", NULL, 0), 3);
+	fails(fgetxattr(fd, "user.old", block, 2), ERANGE);
+	fails(fsetxattr(fd, "user.old", "", 0, XATTR_CREATE), EEXIST);
+	must(fsetxattr(fd, "user.new", "xy", 2, 0) == 0 && fremovexattr(fd, "user.old") == 0);
+	must(fgetxattr(fd, "user.new", block, 100) == 2 && !memcmp(block, "xy", 2));
+	must(flistxattr(fd, block, 100) == 9 && !strcmp(block, "user.new"));
+	must(setuid(1000) == 0);
+	fails(fremovexattr(fd, "user.new"), EACCES);
+}
+
 static int bound(int type, struct sockaddr_in *a)
 {
 	int fd = socket(AF_INET, type, 0);
@@ -326,7 +352,7 @@ int main(int argc, char **argv)
 	static const struct kind kinds[] = {
 		{ "set-ids", set_ids }, { "set-ids-of-other", set_ids_of_other }, { "copies", copies }, { "locks", locks },
 		{ "signals", signals }, { "direct", direct }, { "reset", reset }, { "connects", connects }, { "polls", polls },
-		{ "humble", humble }, { "full-fifo", full_fifo }, {},
+		{ "humble", humble }, { "full-fifo", full_fifo }, { "properties", properties }, {},
 	};
 
 	run_kind(argc, argv, kinds);

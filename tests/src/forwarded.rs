@@ -29,6 +29,7 @@ pub fn answers() -> Vec<Test> {
         ("copies", Start::guest("forwarded copies")),
         ("locks", Start::guest("forwarded locks")),
         ("signals", Start::guest("forwarded signals")),
+        ("properties", Start::guest("forwarded properties").root()),
         ("direct", Start::guest("forwarded direct")),
     ];
     let test = |(name, start): (&str, Start<'static>)| {

@@ -86,6 +86,8 @@ pub mod since {
     pub const FLUSH: u16 = 6;
     /// The home of a pipe tells and changes its capacity.
     pub const PIPE_SIZE: u16 = 6;
+    /// The home of a file tells its file system and its flags, and has its extended attributes.
+    pub const PROPERTIES: u16 = 7;
     /// One request polls many files.
     pub const SURVEYS: u16 = 7;
     /// The error of a socket stays at its home until the program gets it.

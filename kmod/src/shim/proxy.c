@@ -18,6 +18,7 @@
 #include "fasync.h"
 #include "file.h"
 #include "mm.h"
+#include "property.h"
 
 /* The position of every proxy file, because the real one is at home. */
 #define HERE SSI_POSITION
@@ -277,12 +278,12 @@ void *ssi_file_proxy(struct file *f)
 }
 
 /* The inode may outlive its file. So the Rust object is read under i_lock, and with a reference. */
-static void *inode_proxy(struct inode *inode)
+void *ssi_inode_proxy(struct inode *inode)
 {
 	void *proxy;
 
 	spin_lock(&inode->i_lock);
-	proxy = inode->i_private;
+	proxy = inode->i_data.a_ops == &ssi_proxy_aops ? inode->i_private : NULL;
 	if (proxy)
 		ssi_rs_file_get(proxy);
 	spin_unlock(&inode->i_lock);
@@ -298,7 +299,7 @@ static int proxy_getattr(struct mnt_idmap *idmap, const struct path *path, struc
 			 unsigned int flags)
 {
 	struct inode *inode = d_inode(path->dentry);
-	void *proxy = inode_proxy(inode);
+	void *proxy = ssi_inode_proxy(inode);
 	struct ssi_attr a;
 	int r;
 
@@ -331,7 +332,7 @@ static int proxy_getattr(struct mnt_idmap *idmap, const struct path *path, struc
 }
 
 /* Gets the attributes of the file at home, and notes those by which the kernel checks the permission of a caller. */
-static int refresh(struct inode *inode, void *proxy, struct ssi_attr *now)
+int ssi_inode_refresh(struct inode *inode, void *proxy, struct ssi_attr *now)
 {
 	int r = ssi_rs_file_getattr(proxy, now);
 
@@ -374,7 +375,7 @@ static int proxy_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct 
 	if (proxy)
 		ssi_rs_file_get(proxy);
 	else
-		proxy = inode_proxy(inode);
+		proxy = ssi_inode_proxy(inode);
 	if (!proxy)
 		return -EIO;
 	/*
@@ -382,7 +383,7 @@ static int proxy_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct 
 	 * which may still have rights that the process has given up, or by a thread with the credentials with which the
 	 * file was opened.
 	 */
-	r = refresh(inode, proxy, &now);
+	r = ssi_inode_refresh(inode, proxy, &now);
 	if (!r) {
 		/* The limit of file sizes counts only when the file grows. Otherwise the size here is that of mappings. */
 		mapped = i_size_read(inode);
@@ -403,7 +404,7 @@ static int proxy_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct 
 	if (!r)
 		r = ssi_rs_file_setattr(proxy, &a);
 	if (!r && (kills || attr->ia_valid & (ATTR_MODE | ATTR_UID | ATTR_GID)))
-		r = refresh(inode, proxy, &now) ?: drop_set_ids(inode, proxy, kills);
+		r = ssi_inode_refresh(inode, proxy, &now) ?: drop_set_ids(inode, proxy, kills);
 	if (!r && attr->ia_valid & ATTR_SIZE)
 		truncate_setsize(inode, attr->ia_size);
 	ssi_rs_file_put(proxy);
@@ -413,13 +414,15 @@ static int proxy_setattr(struct mnt_idmap *idmap, struct dentry *dentry, struct 
 static const struct inode_operations proxy_iops = {
 	.getattr = proxy_getattr,
 	.setattr = proxy_setattr,
+	.listxattr = ssi_proxy_listxattr,
+	.fileattr_get = ssi_proxy_flags,
 };
 
 /* Opens the file once more, like /dev/stdout. The new one has its own position and flags, also at home. */
 static int proxy_open(struct inode *inode, struct file *f)
 {
 	bool is_regular = S_ISREG(inode->i_mode);
-	void *first = inode_proxy(inode), *proxy;
+	void *first = ssi_inode_proxy(inode), *proxy;
 	struct ssi_attr now;
 	int r;
 
@@ -430,7 +433,7 @@ static int proxy_open(struct inode *inode, struct file *f)
 		ssi_rs_file_put(first);
 		return -EACCES;
 	}
-	r = refresh(inode, first, &now);
+	r = ssi_inode_refresh(inode, first, &now);
 	/* It was checked with what was known before. */
 	if (!r)
 		r = file_permission(f, (f->f_mode & FMODE_READ ? MAY_READ : 0) |

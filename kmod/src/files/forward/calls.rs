@@ -6,7 +6,7 @@ use super::guest::{proxies, tell_closed, Proxy};
 use super::polls::with_question;
 use super::ranges::at;
 use super::request::{again, exchange, frame, new_req, OnSignal, OP_BYTES};
-use super::{lease, pipe_size, ranges, socket, survey};
+use super::{lease, pipe_size, property, ranges, socket, survey};
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP, SEEK_CUR};
 use crate::process::{count_forwarded, processes, returned};
@@ -392,6 +392,10 @@ impl Forwarded for Proxy {
     fn setattr(&self, s: &SetAttr) -> Result {
         self.ask(None, OnSignal::Wait, |_| {}, wire::bytes(s), What::Setattr)
             .map(|_| ())
+    }
+
+    fn property(&self, which: u32, data: [&[u8]; 2], flags: u32, to: &mut [u8]) -> Result<usize> {
+        property::ask(self, which, data, flags, to)
     }
 
     fn closed(self: Arc<Self>) {

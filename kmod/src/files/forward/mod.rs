@@ -8,7 +8,7 @@
 //! chooses who carries out each operation. [`socket`] has what only sockets need, on both sides, with [`ahead`] for streams and
 //! [`quick`] for short messages. [`watch`] has what only inotify needs, [`lease`] leases, [`lock`] and [`claim`] locks,
 //! [`pipe_size`] the capacity of pipes, [`ranges`] the calls that need the position or the size of a file,
-//! [`survey`] polls of many files, and [`sigio`] the signals of `O_ASYNC`.
+//! [`property`] extended attributes, [`survey`] polls of many files, and [`sigio`] the signals of `O_ASYNC`.
 
 mod ahead;
 mod answer;
@@ -24,6 +24,7 @@ pub mod op;
 mod pipe_size;
 mod polls;
 pub mod pool;
+mod property;
 mod quick;
 mod ranges;
 pub mod request;

@@ -10,7 +10,7 @@ use super::entry::{release, release_soon, Entry};
 use super::lock;
 use super::pool::{self, Place};
 use super::request::{shared_flags, OP_BYTES, REPLY_BYTES};
-use super::{socket, survey};
+use super::{property, socket, survey};
 use crate::base::count::{Counted, Counts};
 use crate::files::kinds::{self, Ioctl};
 use crate::link;
@@ -405,6 +405,7 @@ impl Operation {
                 let held = e.poll(arg as u32, how & Op::NOTIFY != 0)?;
                 Outcome::number(held.into())
             }
+            What::Property => property::answer(f, h, self.data()),
             What::Survey => survey::answer(self.peer, self.data(), arg as u32),
             What::Ioctl => self.ioctl(f, puppet),
             What::Seek => Outcome::number(f.seek(offset, i32::try_from(arg).map_err(|_| EINVAL)?)?),

@@ -4,7 +4,7 @@
 
 use super::guest::Proxy;
 use crate::linux::{SEEK_CUR, SEEK_END};
-use crate::proto::file::{flag, Attr, Lock, Op, MAX_DATA_BYTES};
+use crate::proto::file::{flag, Attr, Lock, Op, Property, MAX_DATA_BYTES};
 use crate::sys::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::wait::signal_pending;
@@ -74,7 +74,14 @@ pub(super) fn place_lock(
     }
 }
 
-/// Copies between two regular files. Files of different nodes count as files of one file system.
+/// The type of a file's file system, with which its `struct statfs` begins.
+fn file_system(file: &Held) -> Result<[u8; 4]> {
+    let mut statfs = [0; 120];
+    file.property(Property::FileSystem, b"", &mut statfs)?;
+    statfs.first_chunk().copied().ok_or(EIO)
+}
+
+/// Copies between two regular files. File systems of different nodes count as one if they have the same type.
 ///
 /// # Errors
 /// Those of copy_file_range(2).
@@ -84,7 +91,11 @@ pub(super) fn copy_range(from: Place<'_>, to: Place<'_>, bytes: usize) -> Result
     let device = |a: &Attr| (a.dev_major, a.dev_minor);
     let (input, output) = (from.0.getattr()?, to.0.getattr()?);
     let is_one_node = home(from.0) == home(to.0);
-    if is_one_node && device(&input) != device(&output) {
+    let is_apart = match is_one_node {
+        true => device(&input) != device(&output),
+        false => file_system(from.0)? != file_system(to.0)?,
+    };
+    if is_apart {
         return Err(EXDEV);
     }
     let (start, target) = (offset(from)? as u64, offset(to)? as u64);

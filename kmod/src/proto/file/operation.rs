@@ -67,7 +67,51 @@ numbered! {
         /// [`What::Poll`] with [`Op::NOTIFY`] for all files whose IDs are the data. Reply: the events of each, in four bytes. Only
         /// from the version `since::SURVEYS` on.
         Survey = 27,
+        /// Get or change the [`Property`] `arg`, with the flags in `offset`. Reply: its size, and its value if `len` is not 0. Only
+        /// from the version `since::PROPERTIES` on.
+        Property = 28,
     }
+}
+
+numbered! {
+    /// What [`What::Property`] does. Extended attributes are those whose names begin with `user.`.
+    pub enum Property: u32 {
+        /// Get the `struct statfs`.
+        FileSystem = 0,
+        /// Get the flags of `FS_IOC_GETFLAGS`.
+        Flags = 1,
+        /// List the extended attributes.
+        List = 2,
+        /// Get one. The data is its name, and a zero.
+        Get = 3,
+        /// Set one to the value that follows such a name.
+        Set = 4,
+        /// Remove one.
+        Remove = 5,
+    }
+}
+
+/// Maximum size of the name of an extended attribute, with its zero.
+const MAX_XATTR_NAME_BYTES: usize = 256;
+
+/// Parses a [`What::Property`]. Returns what it does, the name with its zero, and the value.
+///
+/// # Errors
+/// [`Error::Length`] when one of them is too long; [`Error::Value`] for an invalid value.
+pub fn property<'a>(o: &Op, data: &'a [u8]) -> Result<(Property, &'a [u8], &'a [u8]), Error> {
+    let which = u32::try_from(o.arg.get()).ok().and_then(Property::from_u32);
+    let which = which.ok_or(Error::Value)?;
+    let name_bytes = match which {
+        Property::FileSystem | Property::Flags | Property::List => 0,
+        // The others need rights that the home cannot check for the caller.
+        _ if !data.starts_with(b"user.") => return Err(Error::Value),
+        _ => data.iter().position(|&b| b == 0).ok_or(Error::Value)? + 1,
+    };
+    let (name, value) = data.split_at(name_bytes);
+    if name_bytes > MAX_XATTR_NAME_BYTES || value.len().max(o.len.get() as usize) > MAX_DATA_BYTES {
+        return Err(Error::Length);
+    }
+    Ok((which, name, value))
 }
 
 impl What {
@@ -175,6 +219,7 @@ pub fn op(payload: &[u8]) -> Result<(&Op, What, &[u8]), Error> {
             super::socket_call(data)?;
             data.len()
         }
+        What::Property => property(o, data).map(|_| data.len())?,
         What::Watch if data.len() <= super::MAX_PATH_BYTES && !data.contains(&0) => data.len(),
         What::Write | What::Grant | What::Revoke | What::Watch | What::Survey => {
             return Err(Error::Length)

@@ -486,3 +486,19 @@ fn locks_can_be_listed_but_not_set_by_their_index() {
     assert!(!lock(Lock::GET, Lock::OF_WHOLE_FILE).is_valid());
     assert!(!lock(Lock::GET, Lock::LISTED + 1).is_valid());
 }
+
+#[test]
+fn only_extended_attributes_of_users_are_properties() {
+    let set = with_arg(frame(What::Property, 0, 0), Property::Set as u64);
+    let is_valid = |parts: &[&[u8]]| op(&[&set[..], &parts.concat()].concat()).is_ok();
+    assert!(is_valid(&[
+        b"user.",
+        &[b'x'; 250],
+        &[0; MAX_DATA_BYTES + 1]
+    ]));
+    assert!(!is_valid(&[b"user.x", &[0; MAX_DATA_BYTES + 2]]));
+    assert!(!is_valid(&[b"user.", &[b'x'; 251], &[0]]));
+    assert!(!is_valid(&[b"user.x"]));
+    assert!(!is_valid(&[b"security.capability\0"]));
+    assert!(op(&frame(What::Property, MAX_DATA_BYTES + 1, 0)).is_err());
+}

@@ -4,12 +4,13 @@
 //! of this node.
 
 use super::errno;
-use crate::proto::file::{Attr, Lock, SetAttr};
+use crate::proto::file::{Attr, Lock, Property, SetAttr};
 use crate::sys::file::{Fasync, Forwarded, Held, Iter, RawFile, RawHead, RawIter};
 use crate::sys::handlers::handlers;
 use crate::sys::prelude::*;
 use crate::sys::socket::{FarCall, RawCall};
 use core::mem::ManuallyDrop;
+use core::slice::{from_raw_parts, from_raw_parts_mut};
 use kernel::sync::Arc;
 
 /// The object that represents a file on another node.
@@ -209,6 +210,32 @@ extern "C" fn ssi_rs_file_setattr(proxy: *mut c_void, a: *const SetAttr) -> c_in
     // SAFETY: The shim passes the proxy of a file and a variable of its own, and holds both during the call.
     let (proxy, a) = unsafe { (borrow(proxy), &*a) };
     errno(proxy.setattr(a))
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_file_property(
+    proxy: *mut c_void,
+    which: u32,
+    name: *const u8,
+    name_bytes: usize,
+    value: *mut u8,
+    n: usize,
+    flags: u32,
+) -> isize {
+    // SAFETY: The shim passes the proxy of a file and a name of this length, and holds both during the call.
+    let (proxy, name) = unsafe { (borrow(proxy), from_raw_parts(name, name_bytes)) };
+    bytes(if which == Property::Set as u32 {
+        // SAFETY: `value` is not null, and has `n` bytes.
+        let value = unsafe { from_raw_parts(value, n) };
+        proxy.property(which, [name, value], flags, &mut [])
+    } else {
+        // SAFETY: `value` is not null, and is room of the caller for `n` bytes.
+        let to = unsafe {
+            value.write_bytes(0, n);
+            from_raw_parts_mut(value, n)
+        };
+        proxy.property(which, [name, &[]], flags, to)
+    })
 }
 
 #[no_mangle]

@@ -78,6 +78,8 @@ pub trait Forwarded: Send + Sync {
     fn getattr(&self) -> Result<Attr>;
     /// chmod(2), chown(2), utimensat(2), ftruncate(2).
     fn setattr(&self, s: &SetAttr) -> Result;
+    /// Gets the [`Property`](crate::proto::file::Property) `which` into `to`, or changes it. `data` is a name and a value.
+    fn property(&self, which: u32, data: [&[u8]; 2], flags: u32, to: &mut [u8]) -> Result<usize>;
     /// The last user of the file has closed it.
     fn closed(self: Arc<Self>);
     /// Opens the file once more with these flags. Returns a reference for the C side to the object that represents the new file.

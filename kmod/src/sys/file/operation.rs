@@ -2,8 +2,8 @@
 
 //! Operations on files of this node for processes of other nodes, and events on such files.
 
-use super::{length, Held, RawFile};
-use crate::proto::file::{Attr, SetAttr};
+use super::{length, zero_ended, Held, RawFile};
+use crate::proto::file::{Attr, Property, SetAttr};
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::bindings;
@@ -27,6 +27,20 @@ unsafe extern "C" {
     fn ssi_file_fallocate(f: *mut RawFile, mode: c_int, offset: i64, len: i64) -> c_int;
     fn ssi_file_getattr(f: *mut RawFile, a: *mut Attr) -> c_int;
     fn ssi_file_setattr(f: *mut RawFile, a: *const SetAttr) -> c_int;
+    fn ssi_file_property(
+        f: *mut RawFile,
+        which: u32,
+        name: *const u8,
+        to: *mut u8,
+        room: usize,
+    ) -> isize;
+    fn ssi_file_set_xattr(
+        f: *mut RawFile,
+        name: *const u8,
+        value: *const u8,
+        n: usize,
+        flags: u32,
+    ) -> c_int;
     fn ssi_file_ioctl(f: *mut RawFile, cmd: u32, arg: u64) -> c_long;
     fn ssi_tty_termios(f: *mut RawFile, to: *mut u8) -> c_int;
     fn ssi_tty_winsize(f: *mut RawFile, to: *mut u8) -> c_int;
@@ -107,6 +121,22 @@ impl Held {
     pub fn setattr(&self, a: &SetAttr) -> Result {
         // SAFETY: The file is referenced; the kernel checks the numbers.
         to_result(unsafe { ssi_file_setattr(self.raw(), a) })
+    }
+
+    /// Gets a property, and returns its size. `name` is that of an extended attribute.
+    pub fn property(&self, which: Property, name: &[u8], to: &mut [u8]) -> Result<usize> {
+        let (name, room) = (zero_ended(name)?, to.len());
+        let (name, to) = (name.as_ptr(), to.as_mut_ptr());
+        // SAFETY: The file is referenced; the name ends in a zero; the buffer has the length given.
+        length(unsafe { ssi_file_property(self.raw(), which as u32, name, to, room) })
+    }
+
+    /// Sets or removes an extended attribute.
+    pub fn set_xattr(&self, name: &[u8], value: Option<&[u8]>, flags: u32) -> Result {
+        let name = zero_ended(name)?;
+        let (value, n) = value.map_or((core::ptr::null(), 0), |v| (v.as_ptr(), v.len()));
+        // SAFETY: The file is referenced; the name ends in a zero; the value has the length given.
+        to_result(unsafe { ssi_file_set_xattr(self.raw(), name.as_ptr(), value, n, flags) })
     }
 
     /// An ioctl whose argument is a number, or an address in the caller's memory.
