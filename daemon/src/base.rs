@@ -16,6 +16,7 @@ pub mod log_filter;
 pub mod machine;
 pub mod name_service;
 pub mod next_kernel;
+pub mod oom;
 pub mod quota;
 pub mod random;
 pub mod rate_limit;

@@ -91,6 +91,9 @@ fn main() -> ExitCode {
     if let Err(e) = before_others() {
         tracing::warn!("cannot raise the priority of this process: {e}");
     }
+    if let Err(e) = ssid::base::oom::protect() {
+        tracing::warn!("cannot protect this process from the OOM killer: {e}");
+    }
     match ssid::node::run(config, reload, sockets) {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {

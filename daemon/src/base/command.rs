@@ -4,7 +4,7 @@
 
 use std::ffi::OsStr;
 use std::io::{self, Read};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 /// Longest output that is read.
 const MAX_BYTES: u64 = 4 << 20;
@@ -15,7 +15,7 @@ const MAX_BYTES: u64 = 4 << 20;
 /// # Errors
 /// When the program cannot be started, or its output cannot be read.
 pub fn output(arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> io::Result<Vec<u8>> {
-    let child = Command::new("timeout")
+    let child = crate::base::oom::exposed("timeout")
         .args(arguments)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

@@ -12,7 +12,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::thread;
 
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
@@ -208,7 +208,7 @@ fn inside<T: Send>(namespace: &OwnedFd, f: impl FnOnce() -> io::Result<T> + Send
 /// Has ip(8) carry out commands, one in each line. The daemon reaps all its children in one place, so only a complaint tells of a
 /// failure.
 fn ip(commands: &str) -> io::Result<()> {
-    let mut child = Command::new("timeout")
+    let mut child = crate::base::oom::exposed("timeout")
         .args(["--verbose", LONGEST, "ip", "-batch", "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())

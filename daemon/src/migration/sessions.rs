@@ -12,7 +12,7 @@ use std::io::{self, BufRead, BufReader};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ssi::dsm::wire::FILE_SYSTEM;
@@ -169,7 +169,7 @@ impl Sessions {
 
 /// Creates a session with a process that ends at once, and keeps its mounts.
 fn create(session: &messages::Session, has_common_tmp: bool) -> io::Result<Mounts> {
-    let mut command = Command::new("timeout");
+    let mut command = crate::base::oom::exposed("timeout");
     command.args([LONGEST, SESSION]);
     for (is_wanted, option) in [
         (session.kernel_threads, "--kernel-threads"),

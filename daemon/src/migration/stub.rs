@@ -19,6 +19,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::base::oom;
 use crate::migration::sessions::GuestMounts;
 use crate::migration::user_scope::{self, Creator, UserScope};
 use crate::process::proc;
@@ -251,6 +252,10 @@ impl Stubs {
             },
         );
         let Err(source) = started else {
+            // Killing a keeper would free its PID, and hardly any memory.
+            if new.token != KEEPER {
+                oom::expose(pid).map_err(|source| Error::Clone { pid, source })?;
+            }
             return Ok(true);
         };
         self.living().remove(&pid);

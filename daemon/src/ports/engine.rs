@@ -299,6 +299,7 @@ impl Engine {
             .process_group(0)
             .spawn()?;
         let pid = server.id();
+        let _ = crate::base::oom::expose(pid);
         let Ports { nodes, programs } = self.ports;
         let started = started(pid).ok_or_else(|| io::Error::other("it ended at once"))?;
         self.write(
