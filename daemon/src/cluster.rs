@@ -21,6 +21,7 @@ mod load;
 mod losses;
 mod move_away;
 mod moves;
+mod moves_of_drain;
 mod new_accounts;
 mod ports;
 mod processes;

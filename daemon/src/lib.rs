@@ -5,6 +5,7 @@
 
 pub mod base;
 pub mod cluster;
+pub mod drain;
 pub mod frontend;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;

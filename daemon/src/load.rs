@@ -10,7 +10,6 @@ mod btf;
 pub mod choice;
 pub mod measure;
 pub mod probes;
-pub mod room;
 
 /// Converts thousandths, in which a [`Load`](crate::transport::messages::load::Load) gives fractions, into a fraction.
 pub fn part(thousandths: u32) -> f64 {

@@ -6,6 +6,7 @@ pub mod directories;
 pub mod expected;
 pub mod file_hashes;
 pub mod network;
+pub mod plan;
 pub mod route;
 pub mod sessions;
 pub mod shared_mounts;

@@ -35,7 +35,7 @@ const MAX_EVENTS: usize = 256;
 /// Maximum number of records that are read from the module: one for each PID of this node, and as many guests.
 const MAX_RECORDS: usize = 1 << 18;
 /// Size of the buffer for the attributes of a request.
-const REQUEST_BYTES: usize = uapi::MAX_VALUE_BYTES + 1024;
+const REQUEST_BYTES: usize = 2 * uapi::MAX_VALUE_BYTES + 1024;
 
 /// The reason why a request to the module failed.
 #[derive(Debug, thiserror::Error)]
@@ -242,7 +242,7 @@ impl Kmod {
         pid: u32,
         to: NodeId,
         token: u64,
-        files: &[FileId],
+        (files, forwarded): (&[FileId], &[FileId]),
         devices: &[Device],
         manner: &[Attr],
     ) -> Result<(), Error> {
@@ -255,6 +255,7 @@ impl Kmod {
                 w.u32(Attr::Peer, u32::from(to.get()))?;
                 w.u64(Attr::Token, token)?;
                 w.bytes(Attr::Files, files.as_bytes())?;
+                w.bytes(Attr::Forwarded, forwarded.as_bytes())?;
                 w.bytes(Attr::Devices, devices.as_bytes())
             })
             .await?;
@@ -496,5 +497,6 @@ mod hello;
 mod lease;
 pub mod netlink;
 pub mod segments;
+mod staying;
 #[cfg(test)]
 mod tests;

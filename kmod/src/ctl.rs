@@ -128,14 +128,15 @@ pub fn handle(req: &Request<'_>) -> Result {
             req.answer(&[])
         }
         Cmd::Migrate => {
-            let files = match a.get(Attr::Files) {
-                Some(b) => <[FileId]>::ref_from_bytes(b).map_err(|_| EINVAL)?,
-                None => &[],
+            let files = |attr| match a.get(attr) {
+                Some(b) => <[FileId]>::ref_from_bytes(b).map_err(|_| EINVAL),
+                None => Ok(&[][..]),
             };
             let devices = devices(&a)?;
             let (pid, to) = (a.u32(Attr::Pid)?, a.node(Attr::Peer)?);
             let known = migration::AtTarget {
-                files,
+                files: files(Attr::Files)?,
+                forwarded: files(Attr::Forwarded)?,
                 devices,
                 for_good: a.get(Attr::ForGood).is_some(),
                 has_segments: a.get(Attr::CommonShm).is_some(),
@@ -145,11 +146,7 @@ pub fn handle(req: &Request<'_>) -> Result {
                 migration::migrate(pid, to, a.u64(Attr::Token)?, known, children(&a))?,
             )
         }
-        Cmd::Why => {
-            let to = a.get(Attr::Peer).map(|_| a.node(Attr::Peer)).transpose()?;
-            let (pid, devices) = (a.u32(Attr::Pid)?, devices(&a)?);
-            verdict(req, capture::why(pid, to, children(&a), devices)?)
-        }
+        Cmd::Why => why(req, &a),
         Cmd::Ps => {
             let after = if a.get(Attr::Pid).is_some() {
                 a.u32(Attr::Pid)?
@@ -308,6 +305,27 @@ fn verdict(req: &Request<'_>, refusal: Option<Refusal>) -> Result {
         w.u64(Attr::Detail, r.detail)?;
         w.bytes(Attr::Text, &r.text)
     })
+}
+
+#[inline(never)]
+fn why(req: &Request<'_>, a: &Attrs<'_>) -> Result {
+    let to = a.get(Attr::Peer).map(|_| a.node(Attr::Peer)).transpose()?;
+    let target = link::Target {
+        for_good: a.get(Attr::ForGood).is_some(),
+        ..link::Target::new(to)
+    };
+    let refusal = capture::why(a.u32(Attr::Pid)?, &target, children(a), devices(a)?)?;
+    let Some(members) = a.get(Attr::Members).filter(|_| refusal.is_none()) else {
+        return verdict(req, refusal);
+    };
+    // Memory that has yet to become segments may hide the answer.
+    let Ok(staying) = capture::staying(&records::<u32>(members)?, &target, devices(a)?) else {
+        return req.answer(&[]);
+    };
+    let mut buf = KVVec::of_zeros(staying.as_bytes().len() + SMALL_BYTES)?;
+    let mut w = Writer::new(&mut buf);
+    w.bytes(Attr::Staying, staying.as_bytes())?;
+    req.answer(w.finish())
 }
 
 fn ps(req: &Request<'_>, after: u32, most: usize) -> Result {

@@ -381,6 +381,7 @@ fn busy(object: Object<'_>) -> Result<()> {
 
 /// One user leaves n3, and another ends there. Only the aliases stay, so the node can be drained and lose power without harm.
 fn drain(cluster: &Cluster) -> Result<()> {
+    crate::drain::remove_leftovers(cluster, N3)?;
     let objects = [FILE, KEY].map(|name| Object::new(cluster, name));
     let mut families = Vec::new();
     for object in objects {

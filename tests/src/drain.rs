@@ -4,8 +4,11 @@
 
 mod detach;
 mod empty;
+mod mounts;
+mod room;
 pub(crate) mod services;
 mod trouble;
+mod verdict;
 
 use std::time::Duration;
 
@@ -42,6 +45,15 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-empty", empty::nothing_is_left),
         Test::new("drain-scattered", scattered),
         Test::new("drain-no-room", no_room),
+        Test::new("drain-verdict", verdict::losses),
+        Test::new("drain-ended", verdict::ended),
+        Test::new("drain-people", verdict::people_in_services).on(Leg::Systemd),
+        Test::new("drain-room", room::on_the_machine),
+        Test::new("drain-reserved", room::reserved).on(Leg::Lazy),
+        Test::new("drain-slice", room::in_the_slice).on(Leg::Systemd),
+        Test::new("oom-score", room::oom_score).calm(),
+        Test::new("drain-mounts", mounts::missing).on(Leg::Nfs),
+        Test::new("drain-files", mounts::files).on(Leg::Nfs),
         Test::new("drain-left", left).calm(),
         Test::new("drain-detach", detach::by_command),
         Test::new("detach", detach::by_shutdown).on(Leg::Systemd),
@@ -134,6 +146,43 @@ fn as_user(cluster: &Cluster, on: Node, line: &str) -> Result<String> {
 /// A line of the shell that starts a command for which nobody waits, and prints its PID.
 fn spawn(command: &str) -> String {
     format!("cd /; setsid {command} </dev/null >/dev/null 2>&1 & echo $!")
+}
+
+/// Starts Python on n1 as the ordinary user. It runs `code`, takes the name `job`, and then runs `rest` and sleeps.
+fn job(cluster: &Cluster, code: &str, rest: &str) -> Result<u32> {
+    let script = format!(
+        "import os, time\n{code}\nwith open('/proc/self/comm', 'w') as name: name.write('job')\n{rest}\ntime.sleep(3000)"
+    );
+    let start =
+        spawn("python3 -Sc \"$0\"") + "; until grep -qx job /proc/$!/comm; do sleep 0.2; done";
+    Ok(ok(cluster.exec_as_user(N1, &["sh", "-c", &start, &script], COMMAND)?)?.parse()?)
+}
+
+/// Kills these programs wherever they are, and uncordons n1.
+fn end_jobs(cluster: &Cluster) -> Result<()> {
+    let kill = "while pkill -KILL -x job; do sleep 0.2; done";
+    cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, kill))?;
+    cluster.sh(N1, "ssictl node uncordon n1").map(drop)
+}
+
+/// Runs `ssictl` on n2. It must exit with `status`, and print each of `parts`. Returns the last line of both its streams.
+fn must_say(cluster: &Cluster, words: &str, status: i32, parts: &[&str]) -> Result<String> {
+    let line = format!("ssictl {words} 2>&1");
+    let output = cluster.exec_with(N2, &["sh", "-c", &line], b"", SHUT_DOWN)?;
+    let said = output.text();
+    let is_right = output.status == status && parts.iter().all(|part| said.contains(part));
+    ensure!(
+        is_right,
+        "`{words}` should give {status} and {parts:?}: {}",
+        output.evidence()
+    );
+    Ok(said.lines().last().unwrap_or_default().to_owned())
+}
+
+/// Removes the temporary files that earlier tests have left for the ordinary user. A drain would name them as losses.
+pub(crate) fn remove_leftovers(cluster: &Cluster, on: Node) -> Result<()> {
+    let remove = "find /tmp /var/tmp /dev/shm /run/lock -xdev -mindepth 1 -user user -prune -exec rm -rf {} + ; true";
+    cluster.sh(on, remove).map(drop)
 }
 
 /// The programs that `ssictl drain` has reported.
@@ -293,10 +342,13 @@ fn sockets(cluster: &Cluster) -> Result<()> {
         let pid = as_user(cluster, on, &line)?;
         answers(on, names, &pid).map(|()| pid)
     };
+    remove_leftovers(cluster, N1)?;
     as_user(cluster, N1, "mkdir -m 700 /tmp/listens")?;
     let moves = start(N1, NAMES)?;
     let others = cluster.on_all(&cluster.nodes(), |on| start(on, TAKEN))?;
 
+    let lost = format!("{} python3 may lose unix socket {TAKEN}\n", others[0]);
+    must_say(cluster, "drain n1 --dry-run", 0, &[&lost])?;
     let output = cluster.ssictl_within(N1, &["drain", "--self"], SHUT_DOWN)?;
     let warning = format!(
         "when n1 goes down, {} python3 loses unix socket {TAKEN}",
@@ -310,7 +362,10 @@ fn sockets(cluster: &Cluster) -> Result<()> {
     );
     let said = output.text();
     ensure!(
-        said.trim_end().ends_with("n1 is empty: safe to reboot"),
+        said.trim_end().ends_with(&format!(
+            "n1 is empty, but {} python3 loses unix socket {TAKEN}",
+            others[0]
+        )),
         "{said}"
     );
     let is_on_n2 = said.contains(&format!("{moves} python3 (user 1000) moved to n2"));

@@ -415,6 +415,7 @@ fn off(cluster: &Cluster) -> Result<()> {
 
 /// The node that has created a segment is drained and loses power. Its programs lose nothing.
 fn drain(cluster: &Cluster) -> Result<()> {
+    crate::drain::remove_leftovers(cluster, N3)?;
     let program = cluster.program(Kind::Dynamic, "segment", &cluster.nodes())?;
     let start = format!(
         "cd /home/user; GO=/home/user/drained setsid -f {program} steady /steady 0 2 </dev/null >drained.log 2>&1"

@@ -2,6 +2,7 @@
 
 //! `ssictl drain`.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::{io, thread};
 
@@ -11,11 +12,11 @@ use serde_json::json;
 use signal_hook::consts::SIGINT;
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
-use unum_api::admin::{BringBackParameters, DrainParameters, DrainReply, DrainedProgram};
+use unum_api::admin::{BringBackParameters, DrainParameters, DrainReply, DrainedProgram, NOT_SAFE};
 use unum_api::varlink::Client;
 use unum_api::{INTERFACE, NodesReply};
 
-use crate::fail::Fail;
+use crate::fail::{Fail, printable};
 use crate::out::Output;
 use crate::{ask, out};
 
@@ -36,6 +37,9 @@ pub(crate) struct Drain {
     /// Say which programs would move, how long that would take, and why the others would not. Nothing moves
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Refuse before anything moves if a program would stay or lose something
+    #[arg(long)]
+    pub(crate) strict: bool,
     /// Begin no other move after this many seconds
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) deadline: Option<u32>,
@@ -46,7 +50,7 @@ pub(crate) struct Drain {
     #[arg(long = "service", value_name = "UNIT")]
     pub(crate) services: Vec<String>,
     /// For a shutdown: move nothing, and only let the programs that run on other nodes outlive this one
-    #[arg(long, conflicts_with_all = ["node", "dry_run", "deadline", "until_boot", "services"])]
+    #[arg(long, conflicts_with_all = ["node", "dry_run", "strict", "deadline", "until_boot", "services"])]
     pub(crate) detach_only: bool,
     /// Output format. JSON has one object for each program
     #[arg(short, long, value_enum, default_value = "text")]
@@ -61,6 +65,7 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
     let parameters = DrainParameters {
         node: a.node.clone(),
         dry_run: a.dry_run.then_some(true),
+        strict: a.strict.then_some(true),
         seconds: a.deadline,
         spare: Some(std::process::id()),
         until_boot: a.until_boot.then_some(true),
@@ -75,7 +80,8 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
         explain_interruption(name.as_deref()).map_err(|e| Fail::other(&e))?;
     }
     let (mut moved, mut stay, mut bytes) = (0, 0, 0u64);
-    each_program(socket, "Drain", &parameters, |program| {
+    let mut harm = Harm::default();
+    let done = each_program(socket, "Drain", &parameters, &mut harm, |program| {
         bytes = bytes.saturating_add(program.memory_bytes.unwrap_or(0));
         match program.to {
             Some(_) => moved += 1,
@@ -85,38 +91,86 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
             Output::Json => serde_json::to_string(&program).unwrap_or_default(),
             Output::Text => describe(&program, a.dry_run),
         });
+    });
+    done.map_err(|f| match (f.reason(), harm.named()) {
+        (Some(NOT_SAFE), Some(harm)) => Fail::refused(NOT_SAFE, format!("{}: {harm}", f.message())),
+        _ => f,
     })?;
-    match (a.dry_run, stay) {
-        (true, _) => {
-            if a.output == Output::Text {
-                out::line(&format!("{moved} would move, {stay} would stay"))?;
-                if moved > 0 {
-                    out::line(&estimate(moved, bytes))?;
-                }
-            }
-            Ok(())
+    let last = match harm.named() {
+        _ if a.dry_run && moved == 0 => format!("0 would move, {stay} would stay"),
+        _ if a.dry_run => format!(
+            "{moved} would move, {stay} would stay\n{}",
+            estimate(moved, bytes)
+        ),
+        None => format!("{node} is empty: safe to reboot"),
+        Some(harm) if stay == 0 && !a.strict => format!("{node} is empty, but {harm}"),
+        Some(harm) => {
+            return Err(Fail::said(
+                format!("{node} is not ready for a reboot: {harm}"),
+                "",
+            ));
         }
-        (false, 0) => match a.output {
-            Output::Json => Ok(()),
-            Output::Text => out::line(&format!("{node} is empty: safe to reboot")),
-        },
-        (false, _) => Err(Fail::said(
-            format!("{stay} stay on {node}, and end when it goes down"),
-            "`ssictl node uncordon` lets programs come back",
-        )),
+    };
+    match a.output {
+        Output::Json => Ok(()),
+        Output::Text => out::line(&last),
+    }
+}
+
+/// All that keeps a reboot from being safe.
+#[derive(Debug, Default)]
+struct Harm {
+    /// The programs that stay or have ended, by their PIDs.
+    programs: BTreeMap<u32, String>,
+    warnings: Vec<String>,
+}
+
+impl Harm {
+    fn note(&mut self, reply: &DrainReply) {
+        self.warnings
+            .extend(reply.loss.as_ref().or(reply.warning.as_ref()).cloned());
+        if let Some(p) = reply.program.as_ref().filter(|p| p.to.is_none()) {
+            let text = format!("{} {} {}", p.pid, p.comm.escape_debug(), fate(p));
+            self.programs.insert(p.pid, text);
+        }
+    }
+
+    /// Names all of it in one line, if there is any.
+    fn named(&self) -> Option<String> {
+        let all = Vec::from_iter(
+            self.programs
+                .values()
+                .chain(&self.warnings)
+                .map(|text| printable(text)),
+        );
+        (!all.is_empty()).then(|| all.join("; "))
+    }
+}
+
+/// What has become of a program that runs on no other node.
+fn fate(program: &DrainedProgram) -> &'static str {
+    match program.ended {
+        Some(true) => "has ended",
+        _ => "stays",
     }
 }
 
 /// Has the programs of this node that run on others do without it.
 fn detach(socket: &Path, output: Output) -> Result<(), Fail> {
     let mut stay = 0;
-    each_program(socket, "Detach", &json!({}), |program| {
-        stay += 1;
-        out::line_of_many(&match output {
-            Output::Json => serde_json::to_string(&program).unwrap_or_default(),
-            Output::Text => describe(&program, false),
-        });
-    })?;
+    each_program(
+        socket,
+        "Detach",
+        &json!({}),
+        &mut Harm::default(),
+        |program| {
+            stay += 1;
+            out::line_of_many(&match output {
+                Output::Json => serde_json::to_string(&program).unwrap_or_default(),
+                Output::Text => describe(&program, false),
+            });
+        },
+    )?;
     match stay {
         0 => Ok(()),
         _ => Err(Fail::said(
@@ -141,7 +195,7 @@ fn explain_interruption(node: Option<&str>) -> io::Result<()> {
     };
     thread::Builder::new().spawn(move || {
         if signals.forever().next().is_some() {
-            eprintln!("\n{text}");
+            out::note(&format!("\n{text}"));
             let _ = emulate_default_handler(SIGINT);
         }
     })?;
@@ -162,13 +216,19 @@ fn estimate(programs: u64, bytes: u64) -> String {
 pub(crate) fn bring_back(socket: &Path, node: String) -> Result<(), Fail> {
     let (mut back, mut stay) = (0, 0);
     let parameters = BringBackParameters { node: node.clone() };
-    each_program(socket, "BringBack", &parameters, |program| {
-        match program.to {
-            Some(_) => back += 1,
-            None => stay += 1,
-        }
-        out::line_of_many(&describe(&program, false));
-    })?;
+    each_program(
+        socket,
+        "BringBack",
+        &parameters,
+        &mut Harm::default(),
+        |program| {
+            match program.to {
+                Some(_) => back += 1,
+                None => stay += 1,
+            }
+            out::line_of_many(&describe(&program, false));
+        },
+    )?;
     match stay {
         0 => out::line(&format!("{back} came back to {node}")),
         _ => Err(Fail::said(
@@ -183,14 +243,16 @@ fn each_program(
     socket: &Path,
     method: &str,
     parameters: &impl Serialize,
+    harm: &mut Harm,
     mut each: impl FnMut(DrainedProgram),
 ) -> Result<(), Fail> {
     let mut client = Client::connect(socket, None).map_err(|e| Fail::call(socket, e))?;
     let method = format!("{INTERFACE}.{method}");
     client
         .call(&method, parameters, |reply: DrainReply| {
+            harm.note(&reply);
             if let Some(warning) = reply.warning {
-                eprintln!("warning: {warning}");
+                out::note(&format!("warning: {}", printable(&warning)));
             }
             if let Some(program) = reply.program {
                 each(program);
@@ -212,7 +274,7 @@ fn describe(p: &DrainedProgram, dry_run: bool) -> String {
         ),
         (None, why) => {
             let why = why.as_deref().unwrap_or("no reason was given");
-            format!("{who} stays: {}", why.escape_debug())
+            format!("{who} {}: {}", fate(p), why.escape_debug())
         }
     }
 }
@@ -253,6 +315,7 @@ mod tests {
             stopped_us: 52_007,
             why: None,
             memory_bytes: None,
+            ended: None,
         };
         assert_eq!(
             describe(&program, false),

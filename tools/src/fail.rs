@@ -201,10 +201,12 @@ impl Fail {
 
     /// Prints the failure to stderr and, with `as_json`, also as an object to stdout.
     pub(crate) fn report(self, as_json: bool) -> ExitCode {
-        eprintln!("error: {}", printable(&self.parameters.message));
+        let mut text = format!("error: {}\n", printable(&self.parameters.message));
         if let Some(hint) = self.parameters.hint.as_deref().filter(|h| !h.is_empty()) {
-            eprintln!("hint: {}", printable(hint));
+            text += &format!("hint: {}\n", printable(hint));
         }
+        // One write keeps the lines whole.
+        let _ = std::io::stderr().write_all(text.as_bytes());
         if as_json {
             // If printing fails, the exit status is sufficient.
             let object = json!({ "error": self.parameters, "status": self.status });

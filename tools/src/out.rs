@@ -47,6 +47,11 @@ pub(crate) fn line_of_many(text: &str) {
     }
 }
 
+/// Prints a line to stderr with one write. `eprintln!` makes several, between which ssh may put lines of stdout.
+pub(crate) fn note(text: &str) {
+    let _ = io::stderr().write_all(format!("{text}\n").as_bytes());
+}
+
 /// Prints bytes.
 pub(crate) fn bytes(bytes: &[u8]) -> Result<(), Fail> {
     match write(bytes) {

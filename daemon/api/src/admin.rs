@@ -135,6 +135,9 @@ pub struct RemoveParameters {
     pub force: Option<bool>,
 }
 
+/// The reason with which a strict drain is refused.
+pub const NOT_SAFE: &str = "not-safe";
+
 /// Parameters of `Drain`.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -157,6 +160,9 @@ pub struct DrainParameters {
     /// Services of the machine that move, too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub services: Option<Vec<String>>,
+    /// Whether the drain is refused with [`NOT_SAFE`] if a dry run has a warning, or a program that stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub strict: Option<bool>,
 }
 
 /// Parameters of `BringBack`.
@@ -167,7 +173,7 @@ pub struct BringBackParameters {
     pub node: String,
 }
 
-/// Answer of `Drain`, `Detach` and `BringBack`. Each answer but the last has one of the fields.
+/// Answer of `Drain`, `Detach` and `BringBack`. Each answer but the last has a program or a warning.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct DrainReply {
     /// The program.
@@ -176,6 +182,9 @@ pub struct DrainReply {
     /// What an administrator should know before the node is rebooted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+    /// With a warning about a program or a user: who loses what, in short.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loss: Option<String>,
 }
 
 /// A program of a user on a node that is drained.
@@ -198,6 +207,9 @@ pub struct DrainedProgram {
     /// In a dry run: how much memory would move with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
+    /// True if it has ended after its move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended: Option<bool>,
 }
 
 /// Parameters of `Cordon`.

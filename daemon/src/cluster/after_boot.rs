@@ -9,8 +9,8 @@ use tokio::time::sleep;
 use unum_api::failure::{Failure, in_full};
 
 use super::{Cluster, blocking};
-use crate::base::machine;
 use crate::base::user::User;
+use crate::base::{machine, user_records};
 
 /// Pause before the next attempt.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -37,6 +37,8 @@ impl Cluster {
         if drained.is_none_or(|before| before == now) {
             return;
         }
+        // Programs are refused as long as their file systems are missing.
+        let _ = blocking(user_records::wait_for_mounts).await;
         while let Err(f) = self.uncordon_this().await {
             tracing::debug!("still cordoned after a reboot: {f}");
             sleep(PAUSE).await;

@@ -10,7 +10,7 @@ use ssi::proto::uapi::{HOME_DEPUTIES, ProcRecord, STATE_GUEST};
 use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
-use super::move_away::move_for_good;
+use super::move_away::without_sockets;
 use super::reports::{Reports, ToCaller, answer_with, describe, move_each, reporting};
 use super::{About, Cluster, blocking};
 use crate::base::user::User;
@@ -98,10 +98,19 @@ impl Cluster {
             let cluster = Arc::clone(self);
             async move {
                 let report = describe(pid);
-                let about = About::new(pid, user, false);
-                let migrate = |attempt, node| cluster.migrate(attempt, node, false, &|_| {});
-                match move_for_good(about, &[home], migrate).await {
-                    Ok((_, moved)) => Some(Drained {
+                let mut about = About {
+                    for_good: true,
+                    ..About::new(pid, user, false)
+                };
+                let moved = loop {
+                    let moved = cluster.migrate(about, home, false, &|_| {}).await;
+                    match moved.as_ref().err().and_then(|f| without_sockets(about, f)) {
+                        Some(again) => about = again,
+                        None => break moved,
+                    }
+                };
+                match moved {
+                    Ok(moved) => Some(Drained {
                         to: home.get().into(),
                         stopped_us: moved.committed_us,
                         ..report

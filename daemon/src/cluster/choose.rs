@@ -61,7 +61,7 @@ impl Chosen {
 
     /// Records that a program of a user was sent to a node. A user who only asks for nodes, and starts nothing, must not
     /// make them look busy to others.
-    fn note(&self, node: NodeId, uid: u32) {
+    pub(super) fn note(&self, node: NodeId, uid: u32) {
         let mut inner = self.inner();
         let of_user = inner.sent.iter().filter(|s| s.uid == uid && s.node == node);
         if of_user.count() < MAX_OF_USER {
@@ -107,27 +107,19 @@ impl Cluster {
             series: self.own_series().map_or(0, Series::number),
             owner: Some(Box::new(owner.map_err(Failure::Unavailable)?.into())),
             directories: None,
+            rehearsal: None,
         };
         peer.ask_once(Request::Host(request), ASK_IN)
             .await
             .map(drop)
     }
 
-    /// Chooses the best node for a program: the process that `about` names, or a program that `user` is about to start.
-    /// Returns the suitable nodes, the best first. The best node counts as more loaded from now on.
-    ///
-    /// # Errors
-    /// When the process would not move; [`Failure::Unavailable`] when no node has reported its load.
-    pub async fn choose(
+    /// The nodes that take programs, and the one on which a program `runs_on`, the best first.
+    pub(super) fn ranked(
         &self,
-        user: User,
-        about: Option<About>,
+        runs_on: Option<NodeId>,
         policy: Policy,
     ) -> Result<Vec<Considered>, Failure> {
-        let runs_on = match about {
-            Some(about) => Some(self.why(about, None).await?),
-            None => None,
-        };
         let state = self.membership()?.state();
         let entries = self.peer_table().entries();
         let takes = |node: NodeId| {
@@ -151,7 +143,25 @@ impl Cluster {
                 })
             })
             .collect();
-        let mut all = rank(policy, &candidates, self.chosen.turn());
+        Ok(rank(policy, &candidates, self.chosen.turn()))
+    }
+
+    /// Chooses the best node for a program: the process that `about` names, or a program that `user` is about to start.
+    /// Returns the suitable nodes, the best first. The best node counts as more loaded from now on.
+    ///
+    /// # Errors
+    /// When the process would not move; [`Failure::Unavailable`] when no node has reported its load.
+    pub async fn choose(
+        &self,
+        user: User,
+        about: Option<About>,
+        policy: Policy,
+    ) -> Result<Vec<Considered>, Failure> {
+        let runs_on = match about {
+            Some(about) => Some(self.why(about, None).await?),
+            None => None,
+        };
+        let mut all = self.ranked(runs_on, policy)?;
         while let Some(best) = all.first().map(|c| c.node)
             && Some(best) != runs_on
             && let Err(why) = self.would_take(best, user, about).await

@@ -8,28 +8,36 @@ use std::time::Duration;
 
 use ssi::proto::id::NodeId;
 use tokio::time::Instant;
+use unum_api::admin::NOT_SAFE;
 use unum_api::failure::Failure;
 
 use super::detach_rest::Occasion;
-use super::leftovers::Settled;
-use super::move_away::Moves;
+use super::leftovers::{Settled, only_callers};
+use super::moves_of_drain::Moves;
 use super::reports::{
-    Reports, ToCaller, answer_with, move_each, noting_who_stays, reporting, stays, warns,
+    Reports, ToCaller, answer_with, collecting, move_each, noting_who_stays, reporting, send_all,
+    stays, stays_in_unit, warns,
 };
-use super::{Cluster, blocking};
+use super::{Cluster, blocking, losses};
 use crate::base::next_kernel;
 use crate::base::user::User;
+use crate::drain::local_files::Temporary;
 use crate::process::proc;
-use crate::process::programs::{self, Program};
+use crate::process::programs::Program;
 use crate::process::service::Service;
-use crate::transport::messages::{Answer, Drain, Request};
+use crate::transport::messages::{Answer, Drain, Drained, Progress, Request};
 use crate::transport::peer::Replies;
+
+/// The version of the protocol from which on a drained node reports temporary files, and programs that have ended.
+const NAMES_ALL_LOSSES: u32 = 14;
 
 /// How a node is to be drained.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
     /// Only say which programs would move.
     pub dry_run: bool,
+    /// Refuse before anything moves, unless a dry run has no warning and no program that stays.
+    pub strict: bool,
     /// A process whose program stays; 0 if there is none.
     pub spare: u32,
     /// After this time, no other move begins.
@@ -84,10 +92,16 @@ impl Cluster {
         plan: Plan,
         to: &ToCaller,
     ) -> Result<(), Failure> {
+        let release = self.peer_table().peer(node).and_then(|peer| peer.release());
+        if release.is_some_and(|r| r.protocol < NAMES_ALL_LOSSES) {
+            let warning = format!("{node} runs an older release, which does not name all losses");
+            send_all(to, [warns(warning)]).await;
+        }
         let seconds = plan.within.map_or(0, |d| d.as_secs().max(1));
         let request = Drain {
             uid: user.uid,
             dry_run: plan.dry_run,
+            strict: plan.strict,
             spare: plan.spare,
             until_boot: plan.until_boot,
             seconds: u32::try_from(seconds).unwrap_or(u32::MAX),
@@ -103,7 +117,46 @@ impl Cluster {
         to: &ToCaller,
     ) -> Result<(), Failure> {
         let until = plan.within.map(|within| Instant::now() + within);
-        let moves = &Arc::new(Moves::new(user, plan.dry_run, until));
+        if plan.strict {
+            let dry = Plan {
+                dry_run: true,
+                ..plan.clone()
+            };
+            let rehearse = |to| async move { self.drain_once(user, dry, None, &to).await };
+            let (done, mut reports) = collecting(rehearse).await;
+            let is_obstacle = |r: &Progress| r.program.as_ref().is_none_or(|p| p.to == 0);
+            let is_safe = !reports.iter().any(is_obstacle);
+            reports.retain(|report| plan.dry_run || is_obstacle(report));
+            send_all(to, reports).await;
+            done?;
+            if !is_safe {
+                let text = format!(
+                    "nothing has moved, because a reboot of {} would do harm",
+                    self.own()
+                );
+                return Err(Failure::declined(NOT_SAFE, text));
+            }
+            if plan.dry_run {
+                return Ok(());
+            }
+        }
+        self.drain_once(user, plan, until, to).await
+    }
+
+    async fn drain_once(
+        self: &Arc<Self>,
+        user: User,
+        plan: Plan,
+        until: Option<Instant>,
+        to: &ToCaller,
+    ) -> Result<(), Failure> {
+        let moves = &Arc::new(Moves::new(
+            self.own(),
+            user,
+            plan.dry_run,
+            plan.strict,
+            until,
+        ));
         let named = self.named_services(&plan.services).await?;
         if let Ok(Some(release)) = blocking(next_kernel::without_module).await {
             let own = self.own();
@@ -115,9 +168,22 @@ impl Cluster {
         if !plan.dry_run {
             self.cordon_for_drain(&plan).await?;
         }
+        let (roles, services) = (self.roles().await?, named.clone());
+        let look = move || {
+            let (mut found, programs) = (Temporary::default(), roles.here(services).programs());
+            let moving = Vec::from_iter(programs.iter().flat_map(|p| proc::family(p.pid)));
+            found.look(&moving);
+            (found, moving)
+        };
+        let (mut temporary, moving) = blocking(look).await?;
         let (plan, services) = (&plan, &named);
         let work = |to| async move {
-            self.move_programs(moves, plan.spare, services, &to).await?;
+            // The questions about many guests must not use up the time for moves.
+            let (asked, moved) = tokio::join!(
+                losses::report_earlier(self, moves, &to),
+                self.move_programs(moves, plan.spare, services, &to)
+            );
+            moved.and(asked)?;
             if plan.dry_run {
                 return Ok(BTreeSet::new());
             }
@@ -131,10 +197,19 @@ impl Cluster {
             named,
             staying,
         };
-        match plan.dry_run {
-            true => Ok(()),
-            false => self.report_leftovers(settled, to).await,
+        if !plan.dry_run {
+            self.report_leftovers(settled, to).await?;
+            losses::report_ended(self, moves, to).await?;
+            // Programs make files until they move, and logind removes some when they have left.
+            temporary = blocking(move || {
+                temporary.look(&moving);
+                temporary
+            })
+            .await?;
         }
+        let warnings = moves.ledger().temporary(&temporary);
+        send_all(to, warnings).await;
+        Ok(())
     }
 
     /// Moves the programs that run here now, and reports what becomes of each.
@@ -145,17 +220,8 @@ impl Cluster {
         named: &[Service],
         to: &ToCaller,
     ) -> Result<(), Failure> {
-        let (programs, spared) = self.programs(spare, named).await?;
-        for program in spared {
-            let why = "the command that drains the node runs in it";
-            let _ = to.send(Ok(stays(program, why).into())).await;
-        }
-        let away = self.roles().await?.deputies;
-        for pid in blocking(move || programs::tops_among(&away)).await? {
-            if let Some(warning) = self.losses(moves.about(pid), &proc::comm(pid)).await {
-                let _ = to.send(Ok(warns(warning))).await;
-            }
-        }
+        let (programs, staying) = self.programs(spare, named).await?;
+        send_all(to, Vec::from_iter(staying.into_iter().map(Progress::from))).await;
         let (programs, scattered) = self.movable(moves, programs, to).await;
         let move_one = move |program: Program| {
             let (cluster, moves, to) = (Arc::clone(self), Arc::clone(moves), to.clone());
@@ -171,20 +237,27 @@ impl Cluster {
         Ok(())
     }
 
-    /// The programs that users run here, and the one to which the process `spare` belongs, unless it has only started that.
+    /// The programs that users run here, and the reports about those that no drain moves: the ones in other units of the machine,
+    /// and the one to which the process `spare` belongs, unless it has only started that.
     async fn programs(
         &self,
         spare: u32,
         named: &[Service],
-    ) -> Result<(Vec<Program>, Vec<Program>), Failure> {
+    ) -> Result<(Vec<Program>, Vec<Drained>), Failure> {
         let (roles, named) = (self.roles().await?, named.to_vec());
         let find = move || {
-            let all = roles.here(named).programs().into_iter();
+            let here = roles.here(named);
+            let all = here.programs().into_iter();
             let is_spared = |p: &Program| spare != 0 && proc::family(p.pid).contains(&spare);
-            let (mut spared, others): (Vec<_>, Vec<_>) = all.partition(is_spared);
-            let callers = proc::ancestors(spare);
-            spared.retain(|p| proc::family(p.pid).iter().any(|pid| !callers.contains(pid)));
-            (others, spared)
+            let (spared, others): (Vec<_>, Vec<_>) = all.partition(is_spared);
+            let why = "the command that drains the node runs in it";
+            let spared = spared.into_iter().map(|program| stays(program, why));
+            let staying = spared.chain(here.in_other_units().into_iter().map(stays_in_unit));
+            let callers = only_callers(spare);
+            (
+                others,
+                staying.filter(|p| !callers.contains(&p.pid)).collect(),
+            )
         };
         blocking(find).await
     }
@@ -206,6 +279,9 @@ impl Cluster {
                 Err(f) if self.is_scattered(program.pid, &f).await => scattered.push(program),
                 Err(f) => drop(to.send(Ok(stays(program, &f.to_string()).into())).await),
             }
+        }
+        for program in movable.iter().chain(&scattered) {
+            moves.ledger().watch(&stays(program.clone(), ""));
         }
         (movable, scattered)
     }

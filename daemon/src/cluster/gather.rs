@@ -10,14 +10,18 @@ use ssi::proto::uapi::Reason;
 use unum_api::choice::Policy;
 use unum_api::failure::Failure;
 
-use super::move_away::{Moves, no_other_node};
+use super::move_away::no_other_node;
+use super::moves::REHEARSE_IN;
+use super::moves_of_drain::Moves;
 use super::reports::{ToCaller, stays, warns};
-use super::{ASK_IN, Cluster, blocking};
+use super::{Cluster, blocking};
 use crate::base::user::User;
-use crate::load::room::Room;
+use crate::drain::room::Room;
+use crate::migration::plan::memory;
 use crate::migration::route::Route;
 use crate::process::proc;
 use crate::process::programs::{self, Program};
+use crate::transport::messages::plan::Fit;
 use crate::transport::messages::{Answer, Drained, Request};
 
 /// A process of a program that has moved without the others, with its descendants.
@@ -70,7 +74,7 @@ impl Cluster {
             });
         }
         // Its move takes room by itself.
-        moves.room.give_back(node, memory_bytes);
+        moves.room.give_back(node, program.uid, memory_bytes);
         let mut at_home = Vec::new();
         let report = match self.gather(moves, &parts, &mut at_home).await {
             Ok(()) => self.drain_one(moves, program, to).await,
@@ -86,6 +90,24 @@ impl Cluster {
             }
         }
         report
+    }
+
+    /// Takes room by the last load of a node. A program that is not in one place cannot be rehearsed.
+    fn take_room(&self, room: &Room, node: NodeId, uid: u32, bytes: u64) -> Result<(), Failure> {
+        let load = self
+            .loads()
+            .into_iter()
+            .find_map(|(of, load)| load.filter(|_| of == node));
+        let machine_room = load.map_or(0, |load| load.0.available_bytes);
+        room.take(
+            node,
+            uid,
+            &Fit {
+                bytes,
+                machine_room,
+                ..Fit::default()
+            },
+        )
     }
 
     /// The descendants of a process that have moved without their parents.
@@ -105,7 +127,7 @@ impl Cluster {
     ) -> Result<(Vec<Part>, NodeId, u64), Failure> {
         let (mut parts, here) = (Vec::new(), Room::default());
         let root = program.pid;
-        let mut bytes = blocking(move || programs::memory_bytes(root)).await?;
+        let mut bytes = blocking(move || memory::of_tree(root)).await?;
         for pid in self.away_below(root).await? {
             match self.part(moves, pid, &here).await {
                 Ok(part) => {
@@ -128,7 +150,7 @@ impl Cluster {
             .map(|c| c.node)
             .filter(|node| *node != self.own())
         {
-            match self.take_room(&moves.room, node, bytes) {
+            match self.take_room(&moves.room, node, program.uid, bytes) {
                 Ok(()) => return Ok((parts, node, bytes)),
                 Err(f) => refused = f,
             }
@@ -143,12 +165,15 @@ impl Cluster {
         };
         let about = moves.about(pid);
         let request = Request::Why(about.pass_on(Some(self.own()), false));
-        let Answer::Movable(movable) = self.next(about, host)?.ask_once(request, ASK_IN).await?
+        let Answer::Movable(movable) = self
+            .next(about, host)?
+            .ask_once(request, REHEARSE_IN)
+            .await?
         else {
             return Err(Failure::unreachable(host));
         };
         let memory_bytes = movable.memory_bytes;
-        self.take_room(here, self.own(), memory_bytes)?;
+        self.take_room(here, self.own(), moves.user.uid, memory_bytes)?;
         Ok(Part {
             pid,
             host,

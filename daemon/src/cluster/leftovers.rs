@@ -11,7 +11,7 @@ use ssi::proto::id::NodeId;
 use tokio::time::{Instant, sleep};
 use unum_api::failure::Failure;
 
-use super::reports::{ToCaller, describe, stays};
+use super::reports::{ToCaller, describe, stays, stays_in_unit};
 use super::{Cluster, blocking};
 use crate::module::failure;
 use crate::process::proc;
@@ -42,7 +42,7 @@ pub(super) struct Settled {
 }
 
 /// The process `spare` and those of its ancestors that have started nothing else. Blocks.
-fn only_callers(spare: u32) -> BTreeSet<u32> {
+pub(super) fn only_callers(spare: u32) -> BTreeSet<u32> {
     let callers = proc::ancestors(spare);
     let has_no_other = |pid: &u32| proc::family(*pid).iter().all(|p| callers.contains(p));
     callers.iter().copied().filter(has_no_other).collect()
@@ -97,6 +97,8 @@ impl Cluster {
                 && !callers.contains(&program.pid)
                 && !is_epilogue
         };
+        let mut in_units = here.in_other_units();
+        in_units.retain(|found| is_new(&found.0));
         let running = self.running(here, is_new, gone).await;
         // The cordon keeps new guests out, but a process of this node may set out for home at any time.
         coming.extend(self.incoming.arriving());
@@ -124,7 +126,11 @@ impl Cluster {
         let tied = blocking(look).await?;
         let why = "it has started or come here meanwhile: drain the node again";
         let new = running.into_iter().map(|program| stays(program, why));
-        Ok(Some(new.chain(tied).collect()))
+        Ok(Some(
+            new.chain(tied)
+                .chain(in_units.into_iter().map(stays_in_unit))
+                .collect(),
+        ))
     }
 
     /// The programs that are meant, without tasks that only remain of a process which has ended or moved on. Those are added to `gone`.

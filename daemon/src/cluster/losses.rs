@@ -1,58 +1,108 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Names what programs lose when this node goes down after a drain: its terminals, connections and files.
+//! Asks the other nodes what a reboot of this one would cost their processes, and whether the programs of a drain still live.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use super::{About, Cluster, blocking};
-use crate::migration::shared_mounts;
-use crate::process::{proc, ties};
-use crate::transport::messages::ties::TieKind;
+use tokio::time::sleep;
+use unum_api::failure::Failure;
 
-/// Files that one warning names.
-const MAX_NAMED: usize = 5;
+use super::moves_of_drain::Moves;
+use super::reports::{ToCaller, describe, send_all, warns};
+use super::{Cluster, blocking};
+use crate::process::{proc, programs};
+use crate::transport::liveness::State;
+use crate::transport::messages::{Place, Progress};
 
-impl Cluster {
-    /// A warning about the files of this node that a program uses from another one, if there are some.
-    pub(super) async fn losses(&self, about: About, comm: &str) -> Option<String> {
-        let own = self.own();
-        let ties = self.ties(about).await.ok()?.ties.into_iter();
-        let here = ties.filter(|t| t.node == u32::from(own.get()) && t.kind() == TieKind::File);
-        let names = listed(&here.map(|t| t.name).collect())?;
-        let (pid, comm) = (about.pid, comm.escape_debug());
-        Some(format!("when {own} goes down, {pid} {comm} loses {names}"))
+/// Time in which a home hears that one of its processes has moved on or ended.
+const SETTLED_IN: Duration = Duration::from_secs(1);
+
+/// The warning about a process on another node: it loses the files that it has open here, and `more`.
+///
+/// # Errors
+/// Only if it has ended.
+pub(super) async fn of_moved(
+    cluster: &Cluster,
+    moves: &Moves,
+    (pid, comm): (u32, &str),
+    mut more: BTreeSet<String>,
+) -> Result<Option<Progress>, Failure> {
+    let mut ties = cluster.ties(moves.about(pid)).await;
+    if matches!(ties, Err(Failure::Unavailable(_))) {
+        sleep(SETTLED_IN).await;
+        ties = cluster.ties(moves.about(pid)).await;
     }
-
-    /// The same for a program that has not moved yet. Only its move shows for sure which files stay.
-    pub(super) async fn likely_losses(&self, pid: u32) -> Option<String> {
-        let find = move || ties::likely_to_stay(&proc::family(pid), &shared_mounts::devices());
-        let names = listed(&blocking(find).await.ok()?)?;
-        let (own, comm) = (self.own(), proc::comm(pid));
-        let comm = comm.escape_debug();
-        Some(format!(
-            "when {own} goes down, {pid} {comm} may lose {names}"
-        ))
+    match ties {
+        // Its parent has not waited for it yet.
+        Ok(ties) if ties.node == u32::from(cluster.own().get()) && !proc::is_alive(pid) => {
+            Err(Failure::NoProcess(pid))
+        }
+        Ok(ties) => {
+            let mut ledger = moves.ledger();
+            if cluster.own().allocates(pid) {
+                ledger.concerns(ties.uid);
+            }
+            more.extend(ledger.files_here(ties));
+            Ok(ledger.loss(pid, comm, "loses", &more))
+        }
+        Err(f @ Failure::NoProcess(_)) => Err(f),
+        Err(f) => {
+            let comm = comm.escape_debug();
+            Ok(Some(warns(format!(
+                "it is not known what {pid} {comm} loses: {f}"
+            ))))
+        }
     }
 }
 
-/// The first of these names, if there are some.
-fn listed(names: &BTreeSet<String>) -> Option<String> {
-    let first = names.iter().take(MAX_NAMED);
-    let mut named: Vec<String> = first.map(|name| name.escape_debug().to_string()).collect();
-    if names.len() > MAX_NAMED {
-        named.push("and more".to_owned());
+/// Reports what the guests of other nodes lose. They may have left this node long ago, or in an earlier drain.
+pub(super) async fn report_earlier(
+    cluster: &Cluster,
+    moves: &Moves,
+    to: &ToCaller,
+) -> Result<(), Failure> {
+    let deputies = cluster.roles().await?.deputies;
+    let tops = blocking(move || programs::tops_among(&deputies)).await?;
+    let all = cluster.list().await?;
+    for node in Vec::from_iter(all.with_unlisted_guests()) {
+        if cluster
+            .peer_table()
+            .peer(node)
+            .is_some_and(|p| p.state() != State::Dead)
+        {
+            send_all(
+                to,
+                [warns(format!("{node} does not say what its guests lose"))],
+            )
+            .await;
+        }
     }
-    (!named.is_empty()).then(|| named.join(", "))
+    let mut guests = all.processes;
+    guests.retain(|p| p.node != u32::from(cluster.own().get()) && p.place() != Place::Home);
+    // The answer for a process includes its descendants.
+    guests.sort_by_key(|p| (!tops.contains(&p.pid), p.pid));
+    for guest in guests {
+        if let Ok(warning) =
+            of_moved(cluster, moves, (guest.pid, &guest.comm), BTreeSet::new()).await
+        {
+            if tops.contains(&guest.pid) {
+                moves.ledger().watch(&describe(guest.pid));
+            }
+            send_all(to, warning).await;
+        }
+    }
+    Ok(())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_list_is_short_and_printable() {
-        let of = |names: &str| listed(&names.chars().map(String::from).collect());
-        assert_eq!(of(""), None);
-        assert_eq!(of("\nabcde").as_deref(), Some("\\n, a, b, c, d, and more"));
-    }
+/// Reports the programs that have ended since the drain has found them.
+pub(super) async fn report_ended(
+    cluster: &Cluster,
+    moves: &Moves,
+    to: &ToCaller,
+) -> Result<(), Failure> {
+    let lists = [cluster.list().await?, cluster.list().await?];
+    let reports = moves.ledger().missing(&lists);
+    send_all(to, reports).await;
+    Ok(())
 }

@@ -2,7 +2,7 @@
 
 //! Moves one program of a drain to another node.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use ssi::proto::id::NodeId;
 use ssi::proto::uapi::Reason;
@@ -10,43 +10,15 @@ use tokio::time::Instant;
 use unum_api::choice::Policy;
 use unum_api::failure::Failure;
 
-use super::reports::{ToCaller, stays, warns};
-use super::{About, Cluster, blocking};
-use crate::base::user::User;
-use crate::load::room::Room;
+use super::moves_of_drain::Moves;
+use super::reports::{ToCaller, send_all, stays};
+use super::{About, Cluster, blocking, losses};
+use crate::drain::{ledger, local_files};
+use crate::migration::plan::MovePlan;
 use crate::migration::steps::Phase;
 use crate::process::proc;
-use crate::process::programs::{self, Program};
-use crate::transport::messages::{Drained, Migrated};
-
-/// What the moves of one drain have in common.
-#[derive(Debug)]
-pub(super) struct Moves {
-    /// The administrator who drains the node.
-    pub(super) user: User,
-    /// Only say where programs would move.
-    pub(super) dry_run: bool,
-    /// When no other move begins.
-    until: Option<Instant>,
-    /// The memory that other nodes have left.
-    pub(super) room: Room,
-}
-
-impl Moves {
-    pub(super) fn new(user: User, dry_run: bool, until: Option<Instant>) -> Self {
-        Self {
-            user,
-            dry_run,
-            until,
-            room: Room::default(),
-        }
-    }
-
-    /// The request of the administrator about a process.
-    pub(super) fn about(&self, pid: u32) -> About {
-        About::new(pid, self.user, false)
-    }
-}
+use crate::process::programs::Program;
+use crate::transport::messages::Drained;
 
 pub(super) fn no_other_node() -> Failure {
     Failure::Unavailable("no other node takes programs".to_owned())
@@ -58,122 +30,125 @@ fn cannot_listen(failure: &Failure) -> bool {
     matches!(failure, Failure::Refused(r) if r.reason == Reason::TargetRefused && r.detail == errno)
 }
 
-/// Has `migrate` move a program that runs here to the first of these nodes that takes it with its listening unix sockets. If there is
-/// none, these stay here: it is better to lose them than the program.
-pub(super) async fn move_for_good<F>(
-    about: About,
-    nodes: &[NodeId],
-    migrate: impl Fn(About, NodeId) -> F,
-) -> Result<(NodeId, Migrated), Failure>
-where
-    F: Future<Output = Result<Migrated, Failure>>,
-{
-    let with_sockets = About {
-        for_good: true,
-        ..about
-    };
-    let mut attempts: VecDeque<_> = nodes.iter().map(|node| (*node, with_sockets)).collect();
-    let mut refused = no_other_node();
-    while let Some((node, attempt)) = attempts.pop_front() {
-        match migrate(attempt, node).await {
-            Ok(moved) => return Ok((node, moved)),
-            Err(f) => refused = f,
+/// The next attempt after a move for good has failed. It is better to lose listening unix sockets than the program. A module of
+/// netlink protocol 6 leaves them behind only in an ordinary move.
+pub(super) fn without_sockets(failed: About, failure: &Failure) -> Option<About> {
+    (failed.for_good && cannot_listen(failure)).then_some(About {
+        for_good: !failed.could_not_listen,
+        could_not_listen: true,
+        ..failed
+    })
+}
+
+/// The other nodes, in the order in which a drain and its dry run try them for a program: the least loaded first, but those last
+/// where it would lose more than it has to.
+struct Targets<'a> {
+    cluster: &'a Cluster,
+    moves: &'a Moves,
+    program: &'a Program,
+    untried: VecDeque<NodeId>,
+    second_best: Vec<(About, MovePlan)>,
+    /// Why the nodes do not take it.
+    refusals: BTreeSet<String>,
+}
+
+impl<'a> Targets<'a> {
+    fn new(cluster: &'a Cluster, moves: &'a Moves, program: &'a Program) -> Result<Self, Failure> {
+        let nodes = cluster
+            .ranked(None, Policy::default())?
+            .into_iter()
+            .map(|c| c.node);
+        let untried = VecDeque::from_iter(nodes.filter(|node| *node != cluster.own()));
+        cluster
+            .chosen
+            .note(*untried.front().ok_or_else(no_other_node)?, moves.user.uid);
+        Ok(Self {
+            cluster,
+            moves,
+            program,
+            untried,
+            second_best: Vec::new(),
+            refusals: BTreeSet::new(),
+        })
+    }
+
+    /// The next move to try, for which room is taken.
+    async fn next(&mut self) -> Result<(About, MovePlan), Failure> {
+        let about = About {
+            for_good: true,
+            ..self.moves.about(self.program.pid)
+        };
+        while let Some(node) = self.untried.pop_front() {
+            match self.cluster.rehearse(about, node).await {
+                Ok(plan) if plan.may_be_improved => self.second_best.push((about, plan)),
+                Ok(plan) if self.take(&plan) => return Ok((about, plan)),
+                Ok(_) => {}
+                Err(f) => self.refused(f)?,
+            }
         }
-        if attempt.for_good && cannot_listen(&refused) {
-            attempts.push_back((node, about));
+        self.second_best
+            .sort_by_key(|(about, plan)| (about.could_not_listen, plan.losses.len()));
+        while !self.second_best.is_empty() {
+            let (about, plan) = self.second_best.remove(0);
+            if self.take(&plan) {
+                return Ok((about, plan));
+            }
+        }
+        let reasons = Vec::from_iter(std::mem::take(&mut self.refusals));
+        Err(Failure::Unavailable(reasons.join("; ")))
+    }
+
+    fn take(&mut self, plan: &MovePlan) -> bool {
+        let Moves {
+            strict,
+            dry_run,
+            room,
+            ..
+        } = self.moves;
+        let taken = match ledger::listed(&plan.losses).filter(|_| *strict && !dry_run) {
+            Some(names) => Err(format!("it would lose {names}")),
+            None => room
+                .take(plan.to, self.program.uid, &plan.fit)
+                .map_err(|f| f.to_string()),
+        };
+        taken.map_err(|why| self.refusals.insert(why)).is_ok()
+    }
+
+    /// Notes a refusal. Returns it if no other node need be asked.
+    fn refused(&mut self, failure: Failure) -> Result<(), Failure> {
+        self.refusals.insert(failure.to_string());
+        match failure {
+            Failure::NoProcess(_) => Err(failure),
+            _ => Ok(()),
         }
     }
-    Err(refused)
+
+    /// A move has failed in spite of its rehearsal.
+    fn failed(&mut self, about: About, plan: MovePlan, failure: Failure) -> Result<(), Failure> {
+        self.moves
+            .room
+            .give_back(plan.to, self.program.uid, plan.fit.bytes);
+        let again = without_sockets(about, &failure).filter(|_| !self.moves.strict);
+        self.second_best.extend(again.map(|about| (about, plan)));
+        self.refused(failure)
+    }
 }
 
 impl Cluster {
-    /// Moves a program away, or says where it would go. Returns nothing for one that has ended.
+    /// Moves a program away, or says where it would go. Returns nothing for one that has ended before.
     pub(super) async fn drain_one(
         &self,
         moves: &Moves,
         program: Program,
         to: &ToCaller,
     ) -> Option<Drained> {
-        let about = moves.about(program.pid);
-        let done = match moves.dry_run {
-            true => self.would_move(moves, about).await,
-            false => self.move_away(moves, &program).await,
+        let report = match self.move_away(moves, &program, to).await {
+            Ok(report) => report,
+            Err(Failure::NoProcess(_)) => return None,
+            Err(f) => stays(program, &f.to_string()),
         };
-        match done {
-            Ok(report) => {
-                let warning = match moves.dry_run {
-                    true => self.likely_losses(program.pid).await,
-                    false => self.losses(about, &program.comm).await,
-                };
-                if let Some(warning) = warning {
-                    let _ = to.send(Ok(warns(warning))).await;
-                }
-                Some(Drained {
-                    pid: program.pid,
-                    comm: program.comm,
-                    uid: program.uid,
-                    ..report
-                })
-            }
-            Err(Failure::NoProcess(_)) => None,
-            Err(f) => Some(stays(program, &f.to_string())),
-        }
-    }
-
-    /// The other nodes that may take a program, the best first.
-    async fn others_for(&self, about: About) -> Result<Vec<NodeId>, Failure> {
-        let nodes = self
-            .choose(about.user, Some(about), Policy::default())
-            .await?;
-        let nodes = nodes.iter().map(|c| c.node);
-        Ok(nodes.filter(|n| *n != self.own()).collect())
-    }
-
-    /// Takes room for a program on a node. Without room, the kernel there would end programs.
-    pub(super) fn take_room(&self, room: &Room, node: NodeId, bytes: u64) -> Result<(), Failure> {
-        let load = self
-            .loads()
-            .into_iter()
-            .find_map(|(of, load)| load.filter(|_| of == node));
-        if load.is_some_and(|(load, _)| room.take(node, bytes, load.available_bytes)) {
-            return Ok(());
-        }
-        let text = format!(
-            "{node} has no room for its {} MiB of memory",
-            bytes.div_ceil(1 << 20)
-        );
-        Err(Failure::Unavailable(text))
-    }
-
-    /// Takes room, and keeps it if `attempt` succeeds.
-    async fn with_room<T>(
-        &self,
-        room: &Room,
-        (node, bytes): (NodeId, u64),
-        attempt: impl Future<Output = Result<T, Failure>>,
-    ) -> Result<T, Failure> {
-        self.take_room(room, node, bytes)?;
-        attempt.await.inspect_err(|_| room.give_back(node, bytes))
-    }
-
-    /// Where a program would move, and with how much memory.
-    async fn would_move(&self, moves: &Moves, about: About) -> Result<Drained, Failure> {
-        let memory_bytes = blocking(move || programs::memory_bytes(about.pid)).await?;
-        let mut refused = no_other_node();
-        for node in self.others_for(about).await? {
-            let ask = self.why(about, Some(node));
-            match self.with_room(&moves.room, (node, memory_bytes), ask).await {
-                Ok(_) => {
-                    return Ok(Drained {
-                        to: node.get().into(),
-                        memory_bytes,
-                        ..Drained::default()
-                    });
-                }
-                Err(f) => refused = f,
-            }
-        }
-        Err(refused)
+        moves.ledger().watch(&report);
+        Some(report)
     }
 
     /// Checks whether another move may begin.
@@ -184,9 +159,13 @@ impl Cluster {
         self.must_be_cordoned()
     }
 
-    /// Moves a program to the best other node that has room, and detaches it unless it is a service. Returns that node, and how long
-    /// the program stood still.
-    async fn move_away(&self, moves: &Moves, program: &Program) -> Result<Drained, Failure> {
+    /// Moves a program to the best other node, warns of what it loses, and detaches it unless it is a service.
+    async fn move_away(
+        &self,
+        moves: &Moves,
+        program: &Program,
+        to: &ToCaller,
+    ) -> Result<Drained, Failure> {
         let turn = self.turns.take().await;
         // The next program can move while the memory of this one follows.
         let on_phase = |phase: &str| {
@@ -194,27 +173,44 @@ impl Cluster {
                 turn.end();
             }
         };
-        self.may_begin(moves)?;
-        let about = moves.about(program.pid);
-        let others = self.others_for(about).await?;
-        let look = move || (proc::family(about.pid), programs::memory_bytes(about.pid));
-        let (family, bytes) = blocking(look).await?;
-        let migrate = |attempt, node| {
-            let migration = self.migrate(attempt, node, true, &on_phase);
-            self.with_room(&moves.room, (node, bytes), migration)
+        let (pid, mut report) = (program.pid, stays(program.clone(), ""));
+        if !moves.dry_run {
+            self.may_begin(moves)?;
+        }
+        let look = move || {
+            let family = proc::family(pid);
+            (local_files::working_directories(&family), family)
         };
-        let (node, moved) = move_for_good(about, &others, migrate).await?;
+        let (mut lost, family) = blocking(look).await?;
+        let mut targets = Targets::new(self, moves, program)?;
+        report.stopped_us = loop {
+            let (about, plan) = targets.next().await?;
+            report.to = plan.to.get().into();
+            if moves.dry_run {
+                lost.extend(plan.losses);
+                let warning = moves.ledger().loss(pid, &program.comm, "may lose", &lost);
+                send_all(to, warning).await;
+                report.memory_bytes = plan.fit.bytes;
+                return Ok(report);
+            }
+            match self.migrate(about, plan.to, true, &on_phase).await {
+                Ok(moved) => break moved.committed_us,
+                Err(f) => targets.failed(about, plan, f)?,
+            }
+        };
         turn.end();
+        // Before the detach, at which a shell may lose its terminal and exit.
+        match losses::of_moved(self, moves, (pid, &program.comm), lost).await {
+            Ok(warning) => send_all(to, warning).await,
+            Err(_) => return Ok(ledger::ended(report)),
+        }
+        moves.ledger().watch(&report);
         // A service may have several programs, and is detached as a whole.
         if program.service.is_none() {
             let _turn = self.turns.take().await;
             let own = family.into_iter().filter(|pid| self.own().allocates(*pid));
             self.detach(&own.collect::<Vec<_>>()).await?;
         }
-        Ok(Drained {
-            to: node.get().into(),
-            stopped_us: moved.committed_us,
-            ..Drained::default()
-        })
+        Ok(report)
     }
 }

@@ -15,20 +15,23 @@ use super::{ASK_IN, Cluster, blocking, outcome};
 use crate::base::audit;
 use crate::base::quota::Permit;
 use crate::base::user::User;
-use crate::migration::directories;
+use crate::migration::plan::{MovePlan, memory};
 use crate::migration::route::{MAX_FORWARDS, Route, route};
 use crate::migration::shared_mounts;
-use crate::migration::source::{Order, owner_of};
+use crate::migration::source::Order;
 use crate::migration::steps::Phase;
 use crate::module::failure;
+use crate::process::ipc;
 use crate::process::proc::{self, Mark};
-use crate::process::{ipc, programs};
 use crate::transport::liveness::State;
-use crate::transport::messages::{self, Answer, Host, Migrate, Migrated, Movable, Place, Request};
+use crate::transport::messages::{self, Answer, Migrate, Migrated, Movable, Place, Request};
 use crate::transport::peer::Peer;
 
 /// Longest wait between two messages of the node that moves a process.
 const MIGRATE_IN: Duration = Duration::from_secs(900);
+
+/// Longest wait for the answer whether a process would move to a certain node. Both nodes may have to read its files.
+pub(super) const REHEARSE_IN: Duration = Duration::from_secs(50);
 
 /// Pause before another try to ask the module for a user who has too many open questions.
 const QUESTION_PAUSE: Duration = Duration::from_millis(50);
@@ -46,6 +49,8 @@ pub struct About {
     pub leave_children: bool,
     /// Whether the process leaves this node for good, and takes its listening unix sockets along. Other nodes are not told.
     pub for_good: bool,
+    /// Whether the target could not bind these sockets in an earlier attempt.
+    pub could_not_listen: bool,
 }
 
 impl About {
@@ -56,6 +61,7 @@ impl About {
             user,
             forwards_left: MAX_FORWARDS,
             leave_children,
+            could_not_listen: false,
             for_good: false,
         }
     }
@@ -81,6 +87,7 @@ impl About {
             user,
             forwards_left: m.forwards_left.min(MAX_FORWARDS),
             leave_children: m.leave_children,
+            could_not_listen: false,
             for_good: false,
         }
     }
@@ -193,13 +200,13 @@ impl Cluster {
         result
     }
 
-    async fn move_from_here(
+    /// Checks what this node alone can tell about the move of a process that runs here.
+    async fn order(
         &self,
         about: About,
         to: NodeId,
         wait: bool,
-        on_phase: OnPhase<'_>,
-    ) -> Result<Migrated, Failure> {
+    ) -> Result<(Order, Mark, Peer), Failure> {
         let pid = about.pid;
         let seen = Mark::now(pid).ok_or(Failure::NoProcess(pid))?;
         let target = self.may_go(about, to)?;
@@ -222,9 +229,30 @@ impl Cluster {
             series: self.series(pid).await?,
             leave_children: about.leave_children,
             for_good: about.for_good,
+            could_not_listen: about.could_not_listen,
             limited: (!about.user.is_admin).then_some(about.user.uid),
             wait,
         };
+        Ok((order, seen, target))
+    }
+
+    /// Finds out what the move of a process that runs here would need and lose.
+    pub(super) async fn rehearse(&self, about: About, to: NodeId) -> Result<MovePlan, Failure> {
+        let question = self.question(about).await?;
+        let (order, seen, target) = self.order(about, to, false).await?;
+        drop(question);
+        self.outgoing.rehearse(order, seen, &target).await
+    }
+
+    async fn move_from_here(
+        &self,
+        about: About,
+        to: NodeId,
+        wait: bool,
+        on_phase: OnPhase<'_>,
+    ) -> Result<Migrated, Failure> {
+        let pid = about.pid;
+        let (order, seen, target) = self.order(about, to, wait).await?;
         let result = self
             .outgoing
             .migrate(order, seen, &target, &|phase: Phase| on_phase(phase.name()))
@@ -316,7 +344,7 @@ impl Cluster {
     ) -> Result<Movable, Failure> {
         let node = self.why(about, to).await?;
         let memory_bytes = match node == self.own() {
-            true => blocking(move || programs::memory_bytes(about.pid)).await?,
+            true => blocking(move || memory::of_tree(about.pid)).await?,
             false => 0,
         };
         Ok(Movable {
@@ -332,10 +360,10 @@ impl Cluster {
     pub async fn why(&self, about: About, to: Option<NodeId>) -> Result<NodeId, Failure> {
         match self.route(about.pid).await? {
             Route::Here => {
-                let target = match to {
-                    Some(to) => Some(self.may_go(about, to)?),
-                    None => self.permitted(about).map(|()| None)?,
-                };
+                if let Some(to) = to {
+                    return self.rehearse(about, to).await.map(|_| self.own());
+                }
+                self.permitted(about)?;
                 let question = self.question(about).await?;
                 let devices = shared_mounts::devices();
                 self.module
@@ -344,24 +372,13 @@ impl Cluster {
                     .map_err(|e| failure(about.pid, e))?;
                 uses_ipc(about).await?;
                 drop(question);
-                if let (Some(target), Some(home)) = (target, NodeId::of_pid(about.pid)) {
-                    let needed =
-                        move || directories::of(&proc::moving(about.pid, about.leave_children));
-                    let request = Host {
-                        home: home.get().into(),
-                        uids: proc::acts_as(about.pid),
-                        series: self.series(about.pid).await?,
-                        owner: Some(Box::new(owner_of(about.pid).await?.into())),
-                        directories: blocking(needed).await?.map(Box::new),
-                    };
-                    target.ask_once(Request::Host(request), ASK_IN).await?;
-                }
                 Ok(self.own())
             }
             Route::Node(node) => {
                 let peer = self.next(about, node)?;
                 let request = about.pass_on(to, false);
-                match peer.ask_once(Request::Why(request), ASK_IN).await? {
+                let within = to.map_or(ASK_IN, |_| REHEARSE_IN);
+                match peer.ask_once(Request::Why(request), within).await? {
                     Answer::Movable(m) => {
                         messages::node(m.node).ok_or_else(|| Failure::unreachable(node))
                     }

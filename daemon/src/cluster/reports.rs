@@ -15,6 +15,7 @@ use unum_api::failure::Failure;
 use super::Cluster;
 use crate::process::proc;
 use crate::process::programs::Program;
+use crate::process::service::Service;
 use crate::transport::messages::{Answer, Done, Drained, Progress, Request};
 use crate::transport::peer::Replies;
 
@@ -62,6 +63,27 @@ pub(super) async fn noting_who_stays<F: Future>(
         staying
     };
     tokio::join!(work(sender), pass_on)
+}
+
+/// Does a part of such work, and returns its reports instead of passing them on.
+pub(super) async fn collecting<F: Future>(
+    work: impl FnOnce(ToCaller) -> F,
+) -> (F::Output, Vec<Progress>) {
+    let (sender, mut reports): (ToCaller, Reports) = mpsc::channel(MAX_REPORTS);
+    let collect = async {
+        let mut all = Vec::new();
+        while let Some(report) = reports.recv().await {
+            all.extend(report);
+        }
+        all
+    };
+    tokio::join!(work(sender), collect)
+}
+
+pub(super) async fn send_all(to: &ToCaller, reports: impl IntoIterator<Item = Progress>) {
+    for report in reports {
+        let _ = to.send(Ok(report)).await;
+    }
 }
 
 /// Passes the reports on to the node that has asked for the work.
@@ -113,6 +135,18 @@ pub(super) fn stays(program: Program, why: &str) -> Drained {
         why: why.to_owned(),
         ..Drained::default()
     }
+}
+
+/// The report about a person's program in a unit of the machine.
+pub(super) fn stays_in_unit((program, cgroup): (Program, String)) -> Drained {
+    let why = match Service::of_cgroup(&cgroup) {
+        Some(service) => format!(
+            "it runs in {service}, which moves only with `--service {}`",
+            service.unit()
+        ),
+        None => format!("it runs in {cgroup}, which no drain moves"),
+    };
+    stays(program, &why)
 }
 
 pub(super) fn warns(warning: String) -> Progress {

@@ -89,16 +89,19 @@ impl Cluster {
                 self.incoming.cancel(from, c.token).await;
                 Ok(Answer::Done(Done {}))
             }
-            Request::Host(h) => match messages::node(h.home) {
+            Request::Host(mut h) => match messages::node(h.home) {
                 None => Err(Failure::NoNode(h.home.to_string())),
                 Some(home) => match self
                     .can_run(Some(home), h.series)
                     .and_then(|()| self.incoming.may_come(home, &h.uids))
                 {
-                    Ok(()) => {
-                        let fits = self.incoming.would_fit(home, h).await;
-                        fits.map(|()| Answer::Done(Done {}))
-                    }
+                    Ok(()) => match h.rehearsal.take() {
+                        Some(p) => self.incoming.rehearse(from, *p).await.map(Answer::Prepared),
+                        None => {
+                            let fits = self.incoming.would_fit(home, h).await;
+                            fits.map(|()| Answer::Done(Done {}))
+                        }
+                    },
                     Err(f) => Err(f),
                 },
             },
@@ -137,6 +140,7 @@ impl Cluster {
                 };
                 let plan = Plan {
                     dry_run: d.dry_run,
+                    strict: d.strict,
                     spare: d.spare,
                     until_boot: d.until_boot,
                     services: d.services,

@@ -69,7 +69,11 @@ impl Cluster {
             // The terminal may be one of the files.
             all.extend(at_home.filter(|t| !known.contains(&(t.node, t.name.clone()))));
         }
-        Ok(self.told(all))
+        let uid = proc::uids(pid).first().copied();
+        Ok(Ties {
+            uid,
+            ..self.told(all)
+        })
     }
 
     /// What only `home` knows: who waits there for the end of the process, and its terminal.
@@ -125,6 +129,7 @@ impl Cluster {
         Ties {
             node: self.own().get().into(),
             ties,
+            uid: None,
             left_out: u32::try_from(left_out).unwrap_or(u32::MAX),
         }
     }

@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use unum_api::failure::Failure;
 
-use crate::migration::sessions::{self, GuestMounts};
+use crate::migration::sessions::GuestMounts;
 use crate::process::proc;
 use crate::sys::{self, FileUser};
 use crate::transport::messages::{self, Directories};
@@ -33,18 +33,6 @@ pub fn working(pids: &[u32]) -> Vec<Vec<u8>> {
         }
     }
     all
-}
-
-/// What another node must know to look for the working directories of a family. `None` if its root has ended. Blocks.
-pub fn of(pids: &[u32]) -> Option<Directories> {
-    let user = proc::file_user(*pids.first()?)?;
-    Some(Directories {
-        paths: working(pids),
-        fsuid: user.uid,
-        fsgid: user.gid,
-        groups: user.groups,
-        session: sessions::of(pids).map(Box::new),
-    })
 }
 
 /// Whether a peer may name this path.

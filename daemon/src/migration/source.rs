@@ -3,6 +3,7 @@
 //! Migrations at their source node. Carries out the decisions of [`crate::migration::steps`].
 
 mod files;
+mod rehearsal;
 mod under_way;
 
 use std::collections::VecDeque;
@@ -22,6 +23,8 @@ use crate::base::accounts::Owner;
 use crate::migration::directories;
 use crate::migration::file_hashes::FileHashes;
 use crate::migration::network;
+use crate::migration::plan::capacity::no_room;
+use crate::migration::plan::survey::Survey;
 use crate::migration::sessions;
 use crate::migration::shared_mounts;
 use crate::migration::steps::{Input, Migration, Output, Phase, Place};
@@ -29,7 +32,8 @@ use crate::module::{self, Kmod, failure};
 use crate::process::clocks;
 use crate::process::proc::{self, Mark};
 use crate::transport::liveness::State;
-use crate::transport::messages::{self, Answer, Cancel, Migrated, Prepare, Request};
+use crate::transport::messages::plan::Fit;
+use crate::transport::messages::{self, Answer, Cancel, Migrated, Prepare, Prepared, Request};
 use crate::transport::peer::Peer;
 
 /// Longest wait for the target to prepare. It may have to read large files first.
@@ -73,6 +77,8 @@ pub struct Order {
     pub leave_children: bool,
     /// Whether the process leaves this node for good, and takes its listening unix sockets along.
     pub for_good: bool,
+    /// Whether the target could not bind these sockets in an earlier attempt.
+    pub could_not_listen: bool,
     /// The user who requested the migration, if the limit per user applies.
     pub limited: Option<u32>,
     /// Whether the request ends only when all memory has reached the target.
@@ -103,6 +109,8 @@ struct AtTarget {
     devices: Vec<Device>,
     /// Whether the target has the memory that nodes share.
     common_shm: bool,
+    /// Open files that it cannot open or bind.
+    forwarded: Vec<FileId>,
 }
 
 /// What a family has around it on this node.
@@ -113,16 +121,37 @@ struct Surroundings {
     session: Option<messages::Session>,
     /// Its own address.
     address: Option<Ipv4Addr>,
+    survey: Survey,
 }
 
 impl Surroundings {
     /// Blocks, for long if a file server does not answer.
-    fn of(pids: &[u32]) -> Self {
+    fn of(pids: &[u32], for_good: bool) -> Self {
+        let mounts = shared_mounts::used_by(pids);
         Self {
-            mounts: shared_mounts::used_by(pids),
+            survey: Survey::of(pids, &mounts, for_good),
+            mounts,
             session: sessions::of(pids),
             address: pids.first().and_then(|pid| network::address_of(*pid)),
         }
+    }
+
+    /// Checks the answer of the target. One of protocol 13 does not look for room, so its last load has to do.
+    fn judge(&self, target: &Peer, answer: &Prepared) -> Result<Fit, Failure> {
+        let needs = &self.survey.needs;
+        let fit = answer.fit.as_deref().cloned().unwrap_or_else(|| Fit {
+            bytes: needs.private_bytes.saturating_add(needs.shared_bytes),
+            machine_room: target
+                .load()
+                .map_or(u64::MAX, |load| load.0.available_bytes),
+            ..Fit::default()
+        });
+        if fit.bytes > fit.machine_room {
+            return Err(no_room(target.node, fit.bytes, fit.machine_room, None));
+        }
+        self.survey
+            .must_find(target.node, &self.mounts, &answer.mounted, &fit)?;
+        Ok(fit)
     }
 }
 
@@ -179,13 +208,7 @@ impl OutgoingMigrations {
             self.wait_whole(pid).await;
         }
         let mut turn = self.under_way.turn(order.limited).await;
-        let pids = order.processes().await;
-        let (ids, files) = mapped_files(&self.file_hashes, pids.clone()).await;
-        let around = self.file_hashes.job(move |_| Surroundings::of(&pids));
-        // Without them, it would see other directories at the target than its session has.
-        let around = around.await.ok_or_else(|| {
-            Failure::Unavailable("the files of other processes are still being read".to_owned())
-        })?;
+        let (ids, files, around) = self.survey(order).await?;
         let mut took = Took {
             digest_us: micros(start),
             ..Took::default()
@@ -272,6 +295,20 @@ impl OutgoingMigrations {
         }
     }
 
+    /// The mapped files of the processes that move, and what else they use.
+    async fn survey(
+        &self,
+        order: Order,
+    ) -> Result<(Vec<FileId>, Vec<messages::File>, Surroundings), Failure> {
+        let pids = order.processes().await;
+        let (ids, files) = mapped_files(&self.file_hashes, pids.clone()).await;
+        let around = self
+            .file_hashes
+            .job(move |_| Surroundings::of(&pids, order.for_good));
+        // Without them, it would see other directories at the target than its session has.
+        Ok((ids, files, around.await.ok_or_else(busy)?))
+    }
+
     /// Waits until all pages of the process are on this node, so that the target does not have to wait for them. After
     /// the timeout the migration goes on, and the module reports an error if pages are still missing.
     async fn wait_whole(&self, pid: u32) {
@@ -284,28 +321,23 @@ impl OutgoingMigrations {
         }
     }
 
-    /// Asks the target to prepare for the process. Returns what it has, too.
-    async fn prepare(
-        &self,
+    /// What the target is asked, in a move and in its rehearsal.
+    async fn request(
         order: Order,
         token: u64,
         files: Vec<messages::File>,
-        target: &Peer,
-        (ids, around, seen): (&[FileId], &Surroundings, &Mark),
-    ) -> Result<AtTarget, Input> {
-        let Some(user) = proc::file_user(order.pid) else {
-            return Err(Input::Prepared(Err(Failure::NoProcess(order.pid))));
-        };
-        let owner = owner_of(order.pid)
-            .await
-            .map_err(|f| Input::Prepared(Err(f)))?;
+        around: &Surroundings,
+        seen: &Mark,
+    ) -> Result<Prepare, Failure> {
+        let user = proc::file_user(order.pid).ok_or(Failure::NoProcess(order.pid))?;
+        let owner = owner_of(order.pid).await?;
         let pids = order.processes().await;
         let dirs = spawn_blocking(move || directories::working(&pids)).await;
         let dirs = dirs.unwrap_or_default();
         // The clocks are read last: the clocks that the process sees at the target lag by the time that the request
         // takes.
         let clocks = clocks::of(order.pid);
-        let request = Prepare {
+        Ok(Prepare {
             token,
             pid: order.pid,
             home: order.home.get().into(),
@@ -323,18 +355,40 @@ impl OutgoingMigrations {
             mounts: around.mounts.iter().map(|m| m.1.clone()).collect(),
             session: around.session.clone().map(Box::new),
             address: around.address.map(Into::into),
-        };
+            needs: Some(Box::new(around.survey.needs.clone())),
+        })
+    }
+
+    /// Asks the target to prepare for the process. Returns what it has, too.
+    async fn prepare(
+        &self,
+        order: Order,
+        token: u64,
+        files: Vec<messages::File>,
+        target: &Peer,
+        (ids, around, seen): (&[FileId], &Surroundings, &Mark),
+    ) -> Result<AtTarget, Input> {
+        let refused = |f| Input::Prepared(Err(f));
+        let request = Self::request(order, token, files, around, seen)
+            .await
+            .map_err(refused)?;
         match target.ask_once(Request::Prepare(request), PREPARE_IN).await {
             Ok(Answer::Prepared(p)) if p.equal.len() == ids.len() => {
+                let fit = around.judge(target, &p);
+                if fit.is_err() {
+                    cancel(target, token).await;
+                }
+                let fit = fit.map_err(refused)?;
                 let files = ids.iter().zip(p.equal);
                 Ok(AtTarget {
                     files: files.filter(|f| f.1).map(|f| *f.0).collect(),
                     // An earlier release does not answer this.
                     devices: shared_mounts::common(&around.mounts, &p.mounted),
                     common_shm: p.common_shm,
+                    forwarded: around.survey.forwarded(&fit, order.could_not_listen),
                 })
             }
-            Err(f @ Failure::Refused(_)) => Err(Input::Prepared(Err(f))),
+            Err(f @ (Failure::Refused(_) | Failure::Declined { .. })) => Err(refused(f)),
             _ => Err(Input::NotPrepared),
         }
     }
@@ -342,7 +396,7 @@ impl OutgoingMigrations {
     async fn begin_move(&self, order: Order, token: u64, known: &AtTarget, target: &Peer) -> Input {
         let until = Instant::now() + LINK_IN;
         loop {
-            let (files, devices) = (&known.files, &known.devices);
+            let (files, devices) = ((&known.files[..], &known.forwarded[..]), &known.devices);
             let (pid, to, mut manner) = (order.pid, order.to, order.manner());
             manner.extend(known.common_shm.then_some(Attr::CommonShm));
             let begun = self.module.migrate(pid, to, token, files, devices, &manner);
@@ -406,6 +460,10 @@ async fn cancel(target: &Peer, token: u64) {
 pub async fn owner_of(pid: u32) -> Result<Owner, Failure> {
     let owner = proc::owner(pid).ok_or(Failure::NoProcess(pid))?;
     owner.named_here().await.map_err(Failure::Unavailable)
+}
+
+fn busy() -> Failure {
+    Failure::Unavailable("the files of other processes are still being read".to_owned())
 }
 
 fn micros(since: Instant) -> u64 {

@@ -25,6 +25,8 @@ use crate::migration::directories;
 use crate::migration::expected::{Arrival, Expected};
 use crate::migration::file_hashes::{FileHashes, Reading};
 use crate::migration::network::{self, Begin};
+use crate::migration::plan::capacity::{Claim, Reservations};
+use crate::migration::plan::paths;
 use crate::migration::sessions::{GuestMounts, Sessions};
 use crate::migration::shared_mounts;
 use crate::migration::stub::{self, NewStub, Stubs};
@@ -32,6 +34,7 @@ use crate::module::Kmod;
 use crate::process::clocks::Clocks;
 use crate::process::proc;
 use crate::sys::FileUser;
+use crate::transport::messages::plan::Fit;
 use crate::transport::messages::{self, Prepare, Prepared};
 
 /// A process that has not arrived by then does not arrive any more. Longer than the source waits for the end of a move.
@@ -50,6 +53,7 @@ pub struct IncomingMigrations {
     stubs: Arc<Stubs>,
     sessions: Arc<Sessions>,
     expected: Mutex<Expected>,
+    reservations: Reservations,
     policy: RwLock<Policy>,
     cordoned: AtomicBool,
     fenced: AtomicBool,
@@ -65,6 +69,7 @@ impl IncomingMigrations {
     ) -> Arc<Self> {
         Arc::new(Self {
             own,
+            reservations: Reservations::new(own, module.clone()),
             module,
             file_hashes,
             stubs,
@@ -89,6 +94,27 @@ impl IncomingMigrations {
         from: NodeId,
         request: Prepare,
     ) -> Result<Prepared, Failure> {
+        self.receive(from, request, false).await
+    }
+
+    /// Answers as [`Self::prepare`] would, but prepares nothing.
+    ///
+    /// # Errors
+    /// Returns a refusal with the reason.
+    pub async fn rehearse(
+        self: &Arc<Self>,
+        from: NodeId,
+        request: Prepare,
+    ) -> Result<Prepared, Failure> {
+        self.receive(from, request, true).await
+    }
+
+    async fn receive(
+        self: &Arc<Self>,
+        from: NodeId,
+        request: Prepare,
+        is_rehearsal: bool,
+    ) -> Result<Prepared, Failure> {
         let Prepare {
             token,
             pid,
@@ -107,6 +133,7 @@ impl IncomingMigrations {
             mounts,
             session,
             address,
+            needs,
         } = request;
         // Computed first: the clocks of the process lag by any time that passes before this line.
         let clocks = Clocks {
@@ -128,7 +155,9 @@ impl IncomingMigrations {
                 format!("{:#}", anyhow::Error::from(e)),
             )
         })?;
-        self.tidy(pid, &records).await;
+        if !is_rehearsal {
+            self.tidy(pid, &records).await;
+        }
         let record = records.iter().find(|r| r.pid.get() == pid);
         let stub = self.admit(pid, home, record)?;
         // Deputies that wait here have their mounts.
@@ -138,27 +167,52 @@ impl IncomingMigrations {
             false => None,
         };
         let network = match address.filter(|_| stub) {
-            Some(address) => Some(self.network_with(address.into()).await?),
+            Some(address) => self.network_with(address.into(), is_rehearsal).await?,
             None => None,
         };
 
         let seen = guest_mounts.clone();
+        let uid = uids.first().copied().unwrap_or(0);
         // The files are read with the rights of the process. Otherwise it could learn about files on this node, and
         // reach them, that its user may not read.
-        let (marks, mounted) = self
+        let (marks, found, claim, mounted) = self
             .file_hashes
             .job(move |reading| {
                 let place = |path: &[u8]| match &own_root {
                     Some(root) => proc::path(&[root.as_os_str().as_encoded_bytes(), path].concat()),
                     None => directories::place(seen.as_ref(), path),
                 };
-                let marks = directories::as_user(&user, || look(reading, &files, &dirs, place));
-                marks.map(|marks| (marks, shared_mounts::are_here(&mounts)))
+                let needs = needs.unwrap_or_default();
+                let (found, marks) = directories::as_user(&user, || {
+                    let found = paths::answer(&needs, &mounts, place)?;
+                    Ok((found, look(reading, &files, &dirs, place)?))
+                })?;
+                let copied = files.iter().zip(&marks).filter(|f| f.1.is_none());
+                let copied = copied.map(|f| f.0.size).fold(0, u64::saturating_add);
+                let claim = Claim::new(pid, stub.then_some(uid), &needs, copied);
+                Ok::<_, Failure>((marks, found, claim, shared_mounts::are_here(&mounts)))
             })
             .await
             .ok_or_else(|| Failure::refused(Reason::TargetRefused, "cannot read files"))??;
 
-        let uid = uids.first().copied().unwrap_or(0);
+        let answer = |room: Fit, marks: &[Option<FileMark>]| Prepared {
+            equal: marks.iter().map(Option::is_some).collect(),
+            mounted,
+            common_shm: has_common_shm(),
+            fit: Some(Box::new(Fit {
+                unopened: found.unopened,
+                taken: found.taken,
+                served: found.served,
+                ..room
+            })),
+        };
+        let arriving = || self.arriving();
+        if is_rehearsal {
+            return Ok(answer(
+                self.reservations.check(&claim, &arriving).await?,
+                &marks,
+            ));
+        }
         let arrival = Arrival {
             pid,
             uid,
@@ -167,7 +221,13 @@ impl IncomingMigrations {
             started: false,
         };
         self.add_arrival(token, arrival, home, &uids)?;
-        let equal = marks.iter().map(Option::is_some).collect();
+        let room = self.reservations.reserve(&claim, &arriving).await;
+        let prepared = answer(
+            room.inspect_err(|_| {
+                self.expected().remove(token);
+            })?,
+            &marks,
+        );
         let marks: Vec<FileMark> = marks.into_iter().flatten().collect();
         if let Err(f) = self
             .let_in(
@@ -198,11 +258,7 @@ impl IncomingMigrations {
             tokio::time::sleep(ARRIVE_IN).await;
             incoming.settle(token).await;
         });
-        Ok(Prepared {
-            equal,
-            mounted,
-            common_shm: has_common_shm(),
-        })
+        Ok(prepared)
     }
 
     /// Notes that a process is on its way here, if it may still come.
@@ -252,12 +308,19 @@ impl IncomingMigrations {
     }
 
     /// The network for a guest that brings this address along.
-    async fn network_with(&self, address: Ipv4Addr) -> Result<Arc<OwnedFd>, Failure> {
+    async fn network_with(
+        &self,
+        address: Ipv4Addr,
+        is_rehearsal: bool,
+    ) -> Result<Option<Arc<OwnedFd>>, Failure> {
         let refused = |why| Failure::refused(Reason::TargetRefused, format!("{}: {why}", self.own));
         self.allows_address(address).map_err(refused)?;
+        if is_rehearsal {
+            return Ok(None);
+        }
         let made = tokio::task::spawn_blocking(move || network::create(address, Begin::Silent));
         let made = made.await.unwrap_or_else(|e| Err(e.into()));
-        made.map(Arc::new)
+        made.map(|network| Some(Arc::new(network)))
             .map_err(|e| refused(format!("cannot take {address}: {e}")))
     }
 

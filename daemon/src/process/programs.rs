@@ -4,23 +4,29 @@
 //! counts only if it is among those that are `named`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 
 use super::proc;
 use super::service::{Service, Unit};
 use super::stat::Stat;
 
-/// User IDs from here on belong to people, except [`NOBODY`].
+/// User IDs from here on belong to people, except [`NOBODY`] and [`DYNAMIC`].
 const FIRST_OF_PEOPLE: u32 = 1000;
 const NOBODY: u32 = 65_534;
+/// What systemd gives to services with `DynamicUser=`.
+const DYNAMIC: std::ops::RangeInclusive<u32> = 61_184..=65_519;
 /// Where systemd has the sessions, service managers and guests of users.
 const OF_USERS: &str = "/user.slice/";
 /// Where systemd has the services of the machine, some of which run as ordinary users.
 const OF_SYSTEM: &str = "/system.slice/";
-/// Those of them that run jobs of users, or guests.
-const WITH_PROGRAMS: [&str; 3] = ["cron.service", "atd.service", "ssid.service"];
+/// Those of them that run jobs of users, guests, or the logins of a machine without pam_systemd.
+const WITH_PROGRAMS: [&str; 4] = ["ssh.service", "cron.service", "atd.service", "ssid.service"];
 /// The processes of a login, which mean nothing on another machine. Root runs them, or one that root runs has started them.
 const PART_OF_LOGIN: [&str; 4] = ["sshd", "sshd-session", "login", "agetty"];
+
+/// Whether a UID is that of a person, and not of a daemon.
+pub fn is_person(uid: u32) -> bool {
+    uid >= FIRST_OF_PEOPLE && uid != NOBODY && !DYNAMIC.contains(&uid)
+}
 
 /// A program of a user, with all that it has started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +55,7 @@ struct Seen {
 impl Seen {
     /// Whether it runs where the programs of users do.
     fn is_among_programs(&self, named: &[Service]) -> bool {
-        let is_of_person = self.uid >= FIRST_OF_PEOPLE && self.uid != NOBODY;
+        let is_of_person = is_person(self.uid);
         if drained_service(&self.cgroup, named).is_some() {
             true
         } else if self.cgroup.starts_with(OF_USERS) {
@@ -122,6 +128,33 @@ impl Here {
             .collect()
     }
 
+    /// The programs of people in units of the machine that are not drained, such as the notebooks of JupyterHub, with their cgroups.
+    pub fn in_other_units(&self) -> Vec<(Program, String)> {
+        let is_meant = |pid: u32| {
+            let is_personal = |seen: &Seen| {
+                is_person(seen.uid) && seen.cgroup.starts_with(OF_SYSTEM) && !self.is_login(seen)
+            };
+            self.all.get(&pid).is_some_and(is_personal) && !self.is_program(pid)
+        };
+        let tops = self
+            .all
+            .iter()
+            .filter(|(pid, seen)| is_meant(**pid) && !is_meant(seen.parent));
+        let program = |(pid, seen): (&u32, &Seen)| {
+            let (comm, service) = (seen.comm.clone(), Service::of_cgroup(&seen.cgroup));
+            (
+                Program {
+                    pid: *pid,
+                    uid: seen.uid,
+                    comm,
+                    service,
+                },
+                seen.cgroup.clone(),
+            )
+        };
+        tops.map(program).collect()
+    }
+
     /// The drained services that have processes here.
     pub fn services(&self) -> BTreeSet<Service> {
         let of = |seen: &Seen| drained_service(&seen.cgroup, &self.named);
@@ -166,33 +199,6 @@ pub fn tops_among(pids: &BTreeSet<u32>) -> Vec<u32> {
     pids.iter().filter(is_top).copied().collect()
 }
 
-/// About how much memory a program needs on another node. Pages that its processes share since a fork are copied for each of them.
-pub fn memory_bytes(pid: u32) -> u64 {
-    let status = |pid| fs::read(proc::living(pid).join("status")).unwrap_or_default();
-    let all = proc::family(pid).into_iter().map(status);
-    let statuses = all.map(|status| String::from_utf8_lossy(&status).into_owned());
-    let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    moving_kib(statuses, &meminfo) * 1024
-}
-
-/// The memory that is in no file, in the texts of `/proc/PID/status` of a family. These do not tell whether shared mappings are the
-/// same. So those count for each process, but together for no more than the machine has according to `meminfo`.
-fn moving_kib(statuses: impl Iterator<Item = String>, meminfo: &str) -> u64 {
-    let (mut private, mut shared) = (0, 0);
-    for status in statuses {
-        let of = |name: &str| kib(&status, name).unwrap_or(0);
-        private += of("RssAnon:") + of("VmSwap:");
-        shared += of("RssShmem:");
-    }
-    private + kib(meminfo, "Shmem:").unwrap_or(u64::MAX).min(shared)
-}
-
-/// The number in the line of `text` that begins with `name`.
-fn kib(text: &str, name: &str) -> Option<u64> {
-    let value = text.lines().find_map(|line| line.strip_prefix(name))?;
-    value.split_whitespace().next()?.parse().ok()
-}
-
 /// Whether a process is the parent of those whose own parent has ended, and does not care for them: the service manager of the
 /// machine, or that of a user.
 pub fn adopts(pid: u32) -> bool {
@@ -228,11 +234,24 @@ mod tests {
     }
 
     #[test]
-    fn memory_in_files_does_not_move_and_shared_memory_adds_up_to_what_there_is() {
-        let status = "VmRSS:\t 700 kB\nRssAnon:\t 100 kB\nRssFile:\t 580 kB\nRssShmem:\t 20 kB\nVmSwap:\t 3 kB\n";
-        let meminfo = "Mapped:  900 kB\nShmem:  50 kB\nShmemHugePages:  0 kB\n";
-        let of = |processes| moving_kib(std::iter::repeat_n(status.to_owned(), processes), meminfo);
-        assert_eq!((of(1), of(2), of(10)), (123, 246, 1080));
+    fn people_in_services_are_found_and_daemons_are_not() {
+        let (hub, ssh) = ("/system.slice/hub.service", "/system.slice/ssh.service");
+        let all = BTreeMap::from([
+            (10, seen(1, 0, "hub", hub)),
+            (11, seen(10, 1000, "notebook", hub)),
+            (12, seen(11, 1000, "kernel", hub)),
+            (13, seen(10, 33, "proxy", hub)),
+            (14, seen(10, 61_200, "dynamic", hub)),
+            (15, seen(1, 0, "sshd-session", ssh)),
+            (16, seen(15, 1000, "sshd-session", ssh)),
+            (17, seen(16, 1000, "bash", ssh)),
+        ]);
+        let here = Here {
+            all,
+            named: Vec::new(),
+        };
+        assert!(here.in_other_units().iter().map(|p| p.0.pid).eq([11]));
+        assert!(here.programs().iter().map(|p| p.pid).eq([17]));
     }
 
     #[test]

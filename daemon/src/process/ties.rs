@@ -5,14 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nix::sys::socket::{
     AddressFamily, SockType, SockaddrLike, SockaddrStorage, getpeername, getsockname, getsockopt,
     sockopt,
 };
-use nix::sys::stat::makedev;
+use nix::sys::stat::{major, makedev};
 use ssi::proto::uapi::Device;
 
 use super::proc;
@@ -26,6 +27,47 @@ const MAX_NAMED: usize = 256;
 
 /// How the name of the end of a terminal ends that shows it. A terminal moves with the processes that have this end.
 const TERMINAL_MASTER: &str = "/ptmx";
+
+/// Major number of `/dev/null` and the other devices that every node has.
+const MEMORY_DEVICES: u64 = 1;
+
+/// A file of a process that is open on this node.
+#[derive(Clone, Debug)]
+pub struct Open {
+    /// Its descriptor.
+    pub fd: u32,
+    /// Its link in `/proc/PID/fd`.
+    pub link: PathBuf,
+    /// What that link says.
+    pub name: Vec<u8>,
+    /// The flags of open(2).
+    pub flags: i32,
+    /// Its inode number.
+    pub ino: u64,
+}
+
+/// The files of a process that are open on this node. Does not touch them.
+pub fn open_here(pid: u32) -> Vec<Open> {
+    let directory = proc::living(pid);
+    let open = |fd: u32| {
+        let info = fs::read_to_string(directory.join(format!("fdinfo/{fd}"))).ok()?;
+        let field = |name| info.lines().find_map(|line| line.strip_prefix(name));
+        let link = field(NODE)
+            .is_none()
+            .then(|| directory.join(format!("fd/{fd}")))?;
+        Some(Open {
+            fd,
+            name: fs::read_link(&link).ok()?.into_os_string().into_vec(),
+            link,
+            flags: i32::from_str_radix(field("flags:")?.trim(), 8).ok()?,
+            ino: field("ino:")?.trim().parse().ok()?,
+        })
+    };
+    descriptors(&directory)
+        .into_iter()
+        .filter_map(open)
+        .collect()
+}
 
 /// A file of a process that is open on another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,29 +109,45 @@ pub fn far_files(pid: u32) -> Vec<FarFile> {
     files.into_iter().map(file).collect()
 }
 
-/// The names of what is likely to stay on this node if a family moves: its terminal, its connections, and the files that it
-/// writes, unless they are on one of the `shared` file systems.
-pub fn likely_to_stay(family: &[u32], shared: &[Device]) -> BTreeSet<String> {
+/// The names of what stays open on this node if a family moves for good. `staying` is the answer of the module: a PID and a
+/// descriptor for each file that it would not take along. Without one, connections count, and files that are written and not on one
+/// of the `shared` file systems.
+pub fn likely_to_stay(
+    family: &[u32],
+    shared: &[Device],
+    staying: Option<&BTreeSet<(u32, u32)>>,
+) -> BTreeSet<String> {
+    let of = |pid: &u32| std::iter::repeat(*pid).zip(open_here(*pid));
+    let all = Vec::from_iter(family.iter().flat_map(of));
+    let writes = |open: &Open| open.flags & libc::O_ACCMODE != libc::O_RDONLY;
+    let ends = BTreeSet::from_iter(all.iter().map(|(_, open)| (&open.name, writes(open))));
+    let shows_terminals = ends
+        .iter()
+        .any(|end| end.0.ends_with(TERMINAL_MASTER.as_bytes()));
     let mut names = BTreeSet::new();
-    let mut shows_terminals = false;
-    for &pid in family {
-        let directory = proc::living(pid);
-        for fd in descriptors(&directory) {
-            let link = directory.join("fd").join(fd.to_string());
-            let is_far = node_of(&directory.join("fdinfo").join(fd.to_string())).is_some();
-            let Some(file) = (!is_far).then(|| fs::metadata(&link).ok()).flatten() else {
-                continue;
-            };
-            let name = proc::name_of(&link).map(|name| String::from_utf8_lossy(&name).into_owned());
-            shows_terminals |= name.as_ref().is_some_and(|n| n.ends_with(TERMINAL_MASTER));
-            let is_on =
-                |d: &Device| makedev(d.major.get().into(), d.minor.get().into()) == file.dev();
-            if file.file_type().is_socket() {
-                names.extend(connection(pid, fd).filter(|text| leads_outside(text)));
-            } else if file.is_file() && is_written(&link) && !shared.iter().any(is_on) {
-                names.extend(name);
-            }
-        }
+    for (pid, open) in &all {
+        let is_listed = staying.is_none_or(|listed| listed.contains(&(*pid, open.fd)));
+        let Some(file) = is_listed.then(|| open.link.metadata().ok()).flatten() else {
+            continue;
+        };
+        let is_on = |d: &Device| makedev(d.major.get().into(), d.minor.get().into()) == file.dev();
+        let kind = file.file_type();
+        let name = kind
+            .is_socket()
+            .then(|| connection(*pid, open.fd))
+            .flatten();
+        let name = name.unwrap_or_else(|| String::from_utf8_lossy(&open.name).into_owned());
+        let stays = match staying {
+            None if kind.is_socket() => leads_outside(&name),
+            None => kind.is_file() && writes(open) && file.nlink() > 0 && !shared.iter().any(is_on),
+            // The module also lists a listener or an inner pipe for which one of several threads is waiting.
+            Some(_) if kind.is_socket() => leads_outside(&name) || !listens(*pid, open.fd),
+            Some(_) if name.starts_with("pipe:") => !ends.contains(&(&open.name, !writes(open))),
+            // The target opens these again.
+            Some(_) if kind.is_char_device() => major(file.rdev()) != MEMORY_DEVICES,
+            Some(_) => !kind.is_dir(),
+        };
+        names.extend(stays.then_some(name));
     }
     // The terminal of the first process was there before the family.
     let with_terminal = if shows_terminals { 1 } else { family.len() };
@@ -107,9 +165,9 @@ fn leads_outside(description: &str) -> bool {
     !description.starts_with("unix ") || description.contains(" to ")
 }
 
-/// Whether a descriptor is open for writing. Its link in `/proc/PID/fd` has that permission then.
-fn is_written(link: &Path) -> bool {
-    fs::symlink_metadata(link).is_ok_and(|link| link.mode() & libc::S_IWUSR != 0)
+fn listens(pid: u32, fd: u32) -> bool {
+    let socket = sys::pidfd(pid).and_then(|process| sys::file_of(&process, fd));
+    socket.is_ok_and(|socket| getsockopt(&socket, sockopt::AcceptConn) == Ok(true))
 }
 
 /// The descriptors of the process with this directory in `/proc`.
@@ -185,7 +243,8 @@ mod tests {
             major: u32::try_from(major(device)).unwrap().into(),
             minor: u32::try_from(minor(device)).unwrap().into(),
         };
-        let [alone, shared] = [&[][..], &[device]].map(|d| likely_to_stay(&[program.id()], d));
+        let [alone, shared] =
+            [&[][..], &[device]].map(|d| likely_to_stay(&[program.id()], d, None));
         program.kill().unwrap();
         program.wait().unwrap();
         let [written, read] = ["written", "read"].map(|name| path(name).display().to_string());

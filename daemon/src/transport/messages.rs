@@ -11,6 +11,7 @@ pub mod load;
 pub mod membership;
 mod migration;
 pub mod parts;
+pub mod plan;
 #[cfg(test)]
 mod recorded;
 pub mod ties;

@@ -303,7 +303,7 @@ pub(super) fn look_ahead(
 }
 
 /// The files that only these processes use, which run.
-fn own_files(
+pub(super) fn own_files(
     processes: &[(u32, &TaskRef)],
     target: &Target,
     devices: &[Device],
@@ -318,6 +318,7 @@ fn own_files(
         has: &|pid| processes.iter().any(|p| p.0 == pid),
         stand_still: false,
         target,
+        forwarded: &[],
         devices,
         converted,
     })

@@ -37,4 +37,4 @@ pub use sharers::Move;
 pub use tables::{judge_tables, shared_tables};
 pub use terminal::SessionTerminal;
 pub use unwritten::write_closed_files;
-pub use why::why;
+pub use why::{staying, why};

@@ -2,25 +2,28 @@
 
 //! The question whether a process would move. It stops nothing, and changes nothing.
 
-use super::judge::{check, Children};
+use super::judge::{check, own_files, Children};
 use super::passing::look_past_exits;
 use super::refusal::{Judged, Refusal};
 use super::room::judge_room;
 use super::sharers::{without_segments, Move, Sharers};
 use crate::link::{self, Target};
-use crate::proto::id::NodeId;
-use crate::proto::uapi::Device;
+use crate::proto::file::MAX_FDS;
+use crate::proto::uapi::{Device, MAX_VALUE_BYTES};
 use crate::sys::conversion::Segments;
+use crate::sys::file;
 use crate::sys::prelude::*;
+use crate::sys::task::TaskRef;
+use kernel::rbtree::RBTree;
 
-/// The reason why `pid` cannot move, or cannot move to `to`, if there is one. `devices` are the file systems that other nodes may
+/// The reason why `pid` cannot move to `target`, if there is one. `devices` are the file systems that other nodes may
 /// have mounted, too.
 ///
 /// # Errors
 /// `ENOTCONN` when this machine is no node yet.
 pub fn why(
     pid: u32,
-    to: Option<NodeId>,
+    target: &Target,
     children: Children,
     devices: &[Device],
 ) -> Result<Option<Refusal>> {
@@ -28,10 +31,41 @@ pub fn why(
         pid,
         here: link::me().ok_or(ENOTCONN)?,
         children,
-        target: &Target::new(to),
+        target,
         devices,
     };
     Ok(look(&of).err())
+}
+
+/// A PID and a descriptor for each open file that `members` would not take along as their own. They run, so a file that one of
+/// their threads is using may be listed needlessly.
+///
+/// # Errors
+/// The reason why their files cannot move.
+#[inline(never)]
+pub fn staying(members: &[u32], target: &Target, devices: &[Device]) -> Judged<KVVec<[u32; 2]>> {
+    let mut tasks = KVVec::new();
+    for &pid in members {
+        if let Some(t) = TaskRef::first_of(pid) {
+            tasks.push((pid, t), GFP_KERNEL)?;
+        }
+    }
+    let mut processes = KVVec::new();
+    for (pid, t) in &tasks {
+        processes.push((*pid, t), GFP_KERNEL)?;
+    }
+    let own = own_files(&processes, target, devices, &[])?.names()?;
+    let (mut staying, mut seen) = (KVVec::new(), RBTree::<usize, ()>::new());
+    for (pid, t) in &tasks {
+        for d in file::descriptors(Some(t), MAX_FDS)? {
+            let has_room = staying.len() < MAX_VALUE_BYTES / size_of::<[u32; 2]>();
+            if has_room && own.find(&d.file).is_none() && seen.get(&d.file.identity()).is_none() {
+                seen.try_create_and_insert(d.file.identity(), (), GFP_KERNEL)?;
+                staying.push([*pid, d.fd], GFP_KERNEL)?;
+            }
+        }
+    }
+    Ok(staying)
 }
 
 /// Returns the bytes that the target would reserve for segments.

@@ -53,6 +53,8 @@ pub struct AtTarget<'a> {
     pub files: &'a [FileId],
     /// File systems that are mounted there in the same places.
     pub devices: &'a [Device],
+    /// Files that cannot be opened or bound there by their names.
+    pub forwarded: &'a [FileId],
     /// Whether the process is to stay there when this node is gone.
     pub for_good: bool,
     /// Whether the file system of segments is mounted there.
@@ -93,6 +95,9 @@ pub fn migrate(
     equal.extend_from_slice(there.files, GFP_KERNEL)?;
     let mut devices = KVec::new();
     devices.extend_from_slice(there.devices, GFP_KERNEL)?;
+    let mut forwarded = KVec::new();
+    forwarded.extend_from_slice(there.forwarded, GFP_KERNEL)?;
+    let paths = (devices, forwarded);
     let process = match known {
         Some(p) => {
             if !p.replace_role(Role::Guest, Role::Leaving) {
@@ -106,7 +111,7 @@ pub fn migrate(
         },
     };
     let (moving, children) = (process.clone(), at_home(children, home == here));
-    let m = Leaving::new(token, to, target, moving, here, children, devices);
+    let m = Leaving::new(token, to, target, moving, here, children, paths);
     let started = m.and_then(|m| {
         leaving::insert(token, m.clone())?;
         work::spawn_in(Queue::Migrations, move || leave(&m, leader, &equal)).inspect_err(|_| {

@@ -400,6 +400,7 @@ impl Movers {
             processes: &processes,
             has: &has,
             stand_still: true,
+            forwarded: &m.forwarded,
             devices: &m.devices,
             target: &m.there,
             converted: &[],

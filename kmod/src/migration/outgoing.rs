@@ -10,7 +10,7 @@ use crate::procfs::text::Text;
 use crate::proto::id::NodeId;
 use crate::proto::migration::Contents;
 use crate::proto::process::Notice;
-use crate::proto::uapi::Device;
+use crate::proto::uapi::{Device, FileId};
 use crate::proto::wire::Kind;
 use crate::sys::prelude::*;
 use crate::sys::table::table;
@@ -57,6 +57,8 @@ pub struct Leaving {
     pub(super) children: Children,
     /// The file systems that the target has mounted in the same places.
     pub(super) devices: KVec<Device>,
+    /// The files that the target cannot open or bind by their names.
+    pub(super) forwarded: KVec<FileId>,
     #[pin]
     reported: SpinLock<Reported>,
     #[pin]
@@ -76,7 +78,7 @@ impl Leaving {
         process: Arc<Process>,
         here: NodeId,
         children: Children,
-        devices: KVec<Device>,
+        (devices, forwarded): (KVec<Device>, KVec<FileId>),
     ) -> Result<Arc<Self>> {
         let timing = Timing::new()?;
         let reported = Reported {
@@ -92,6 +94,7 @@ impl Leaving {
                 here,
                 children,
                 devices,
+                forwarded,
                 reported <- new_spinlock!(reported),
                 changed <- WaitQueue::new(),
                 timing,

@@ -194,6 +194,12 @@ pub enum Attr {
     ForGood = 27,
     /// Array of `u32`, little endian: the PIDs of a family, that of its root first.
     Members = 28,
+    /// Array of [`FileId`]. In [`Cmd::Migrate`]: files that the target cannot open by their paths, and listening sockets that it
+    /// cannot bind. They stay open here.
+    Forwarded = 60,
+    /// Array of pairs of `u32`: a PID and a descriptor, for each open file that is not the processes' own to take along. It answers
+    /// a [`Cmd::Why`] with [`Attr::Members`], and is cut off at [`MAX_VALUE_BYTES`].
+    Staying = 61,
 }
 
 /// Maximum number of [`ProcRecord`]s in one answer to [`Cmd::Ps`].

@@ -121,7 +121,7 @@ fn only_named_ones_would_move(
     let programs = drain(cluster, &["--dry-run"])?;
     let would_move = find(&programs, of_user.pid)?["to"].is_u64();
     ensure!(
-        would_move && find(&programs, of_system.pid).is_err(),
+        would_move && find(&programs, of_system.pid)?["to"].is_null(),
         "{programs:?}"
     );
     let output = cluster.ssictl(N2, &["drain", "n1", "--service", "no-such-unit"])?;

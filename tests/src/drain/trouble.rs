@@ -62,6 +62,7 @@ pub(super) fn trouble(cluster: &Cluster) -> Result<()> {
         N1,
         &format!("kill -KILL -{tracer}; echo 0 >{MANAGER}/frozen/cgroup.freeze"),
     )?;
+    super::remove_leftovers(cluster, N1)?;
     let said = ok(cluster.ssictl_within(N2, &["drain", "n1"], SHUT_DOWN)?)?;
     ensure!(said.ends_with("n1 is empty: safe to reboot"), "{said}");
     must_have_left(cluster, &pids)?;
@@ -162,8 +163,6 @@ fn end(cluster: &Cluster, pids: &Pids) -> Result<()> {
     let pids = Vec::from_iter(pids.values().map(u32::to_string)).join(" ");
     cluster.sh(N1, &format!("kill -KILL {pids}; ssictl node uncordon n1"))?;
     eventually(SOON, || cluster.read(N1, HOLD))?;
-    let clean = format!(
-        "loginctl disable-linger user; systemctl stop user@1000; rm /etc/systemd/user/trouble.service {NOTES}"
-    );
-    cluster.sh(N1, &clean).map(drop)
+    let clean = "loginctl disable-linger user; systemctl stop user@1000; rm /etc/systemd/user/trouble.service";
+    cluster.sh(N1, clean).map(drop)
 }

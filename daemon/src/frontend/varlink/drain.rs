@@ -33,6 +33,7 @@ impl Connection {
         };
         let plan = Plan {
             dry_run: p.dry_run.unwrap_or(false),
+            strict: p.strict.unwrap_or(false),
             spare: p.spare.unwrap_or(0),
             until_boot: p.until_boot.unwrap_or(false),
             within: p.seconds.map(|s| Duration::from_secs(s.into())),
@@ -84,6 +85,7 @@ impl Connection {
                 Ok(progress) if more => {
                     let reply = DrainReply {
                         program: progress.program.map(from_message),
+                        loss: (!progress.loss.is_empty()).then_some(progress.loss),
                         warning: (!progress.warning.is_empty()).then_some(progress.warning),
                     };
                     self.send(&Reply {
@@ -107,6 +109,7 @@ fn from_message(p: Drained) -> DrainedProgram {
         comm: p.comm,
         uid: p.uid,
         to: (p.to != 0).then_some(p.to),
+        ended: p.ended.then_some(true),
         stopped_us: p.stopped_us,
         why: (!p.why.is_empty()).then_some(p.why),
         memory_bytes: (p.memory_bytes != 0).then_some(p.memory_bytes),

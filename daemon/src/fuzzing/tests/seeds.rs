@@ -141,6 +141,7 @@ fn messages() -> Vec<Seed> {
         groups: vec![27, 1000],
         owner: Some(Box::new(owner)),
         address: None,
+        needs: Some(Box::default()),
         mounts: vec![Mount {
             path: b"/home".to_vec(),
             fs_type: "nfs4".to_owned(),

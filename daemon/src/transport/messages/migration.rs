@@ -5,6 +5,7 @@
 use std::net::Ipv4Addr;
 
 use super::accounts::Owner;
+use super::plan::{Fit, Needs};
 
 /// Maximum number of files in a [`Prepare`].
 pub const MAX_FILES: usize = 2048;
@@ -91,6 +92,9 @@ pub struct Prepare {
     /// Its own address.
     #[prost(message, optional, tag = "20")]
     pub address: Option<Address>,
+    /// Its memory and its open files.
+    #[prost(message, optional, boxed, tag = "30")]
+    pub needs: Option<Box<Needs>>,
 }
 
 /// The own address of a program.
@@ -170,6 +174,9 @@ pub struct Host {
     /// The directories that it needs.
     #[prost(message, optional, boxed, tag = "5")]
     pub directories: Option<Box<Directories>>,
+    /// What its move would ask. A node that knows this field prepares nothing, but answers as it would then.
+    #[prost(message, optional, boxed, tag = "30")]
+    pub rehearsal: Option<Box<Prepare>>,
 }
 
 /// The directories that a process needs on another node, and how it reaches them.
@@ -239,6 +246,9 @@ pub struct Drain {
     /// Names of the services of the machine that move, too.
     #[prost(string, repeated, tag = "6")]
     pub services: Vec<String>,
+    /// Whether nothing moves unless a dry run finds the reboot safe. Since protocol 14.
+    #[prost(bool, tag = "30")]
+    pub strict: bool,
 }
 
 /// What a node that is being drained has done with a program.
@@ -265,6 +275,9 @@ pub struct Drained {
     /// In a dry run: how much memory would move with it.
     #[prost(uint64, tag = "7")]
     pub memory_bytes: u64,
+    /// Whether it has ended after its move.
+    #[prost(bool, tag = "30")]
+    pub ended: bool,
 }
 
 /// A migration has entered a new phase, or a node that is being drained has done with a program.
@@ -279,6 +292,9 @@ pub struct Progress {
     /// What an administrator should know before the node is rebooted.
     #[prost(string, tag = "3")]
     pub warning: String,
+    /// If the warning is about a program or a user: who loses what, in short.
+    #[prost(string, tag = "30")]
+    pub loss: String,
 }
 
 impl From<Drained> for Progress {
@@ -346,6 +362,9 @@ pub struct Prepared {
     /// Whether this node has the memory that nodes share.
     #[prost(bool, tag = "3")]
     pub common_shm: bool,
+    /// The answer to [`Prepare::needs`].
+    #[prost(message, optional, boxed, tag = "30")]
+    pub fit: Option<Box<Fit>>,
 }
 
 /// The processes of a node.

@@ -118,6 +118,7 @@ fn requests() -> Vec<Request> {
             mounts: Vec::new(),
             session: None,
             address: None,
+            needs: None,
         }),
         Request::Cancel(Cancel { token: 9 }),
         Request::List(List {}),
@@ -129,6 +130,7 @@ fn requests() -> Vec<Request> {
             series: 0x703,
             owner: None,
             directories: None,
+            rehearsal: None,
         }),
         Request::Raft(RaftPart {
             bytes: b"\"read-index\"".to_vec(),
@@ -156,6 +158,7 @@ fn requests() -> Vec<Request> {
             seconds: 60,
             spare: 4711,
             until_boot: true,
+            strict: false,
             services: vec!["gitea.service".to_owned()],
         }),
         Request::AskTies(ties::AskTies {
@@ -215,6 +218,7 @@ fn answers() -> Vec<Answer> {
             equal: vec![true, false],
             mounted: Vec::new(),
             common_shm: false,
+            fit: None,
         }),
         Answer::Done(Done {}),
         Answer::Processes(Processes {
@@ -269,6 +273,7 @@ fn answers() -> Vec<Answer> {
             }],
         }),
         Answer::Ties(ties::Ties {
+            uid: None,
             node: 2,
             ties: vec![ties::Tie {
                 node: 1,

@@ -30,6 +30,9 @@ pub struct Ties {
     /// Number of further ones.
     #[prost(uint32, tag = "3")]
     pub left_out: u32,
+    /// The real UID of the process. Nodes of protocol 13 do not say it.
+    #[prost(uint32, optional, tag = "30")]
+    pub uid: Option<u32>,
 }
 
 /// Something that a process needs on another node.

@@ -12,7 +12,7 @@ use crate::image::{OwnKind, Session, MAX_THREADS};
 use crate::link;
 use crate::process::processes;
 use crate::proto::file::{flag, MAX_FDS, MAX_PATH_BYTES};
-use crate::proto::uapi::{Device, Reason};
+use crate::proto::uapi::{Device, FileId, Reason};
 use crate::proto::wire::since;
 use crate::sys::file::{self, Held, OpenFd};
 use crate::sys::inotify::Inotify;
@@ -44,6 +44,8 @@ pub struct Together<'a> {
     pub stand_still: bool,
     /// The file systems that the target has mounted in the same places.
     pub devices: &'a [Device],
+    /// The files that the target cannot open or bind by their names.
+    pub forwarded: &'a [FileId],
     /// Where they go. If they leave this node for good, their listening unix sockets go along.
     pub target: &'a link::Target,
     /// The memory that counts as segments already.
@@ -76,6 +78,11 @@ impl Together<'_> {
     /// The user to whom they belong.
     fn user(&self) -> u32 {
         self.processes.first().map_or(u32::MAX, |p| p.1.facts().uid)
+    }
+
+    fn must_forward(&self, inode: &Inode) -> bool {
+        let mut all = self.forwarded.iter();
+        all.any(|f| f.ino.get() == inode.ino && (f.major.get(), f.minor.get()) == inode.device())
     }
 
     fn has_mounted(&self, (major, minor): (u32, u32)) -> bool {
@@ -216,7 +223,7 @@ impl OwnFiles {
             // Others must not change a file that the target opens by its path.
             let has_all_writers = look.writers <= writers.get(&inode).copied().unwrap_or(0);
             let mut is_own = has_all_writers && own.is_own(&f, &look, kind, shared, together)?;
-            is_own &= !queues.stays(&f.file);
+            is_own &= !queues.stays(&f.file) && !together.must_forward(&inode);
             if is_own && kind == OwnKind::Path && f.file.is_written() {
                 if together.stand_still {
                     f.file.write_back();

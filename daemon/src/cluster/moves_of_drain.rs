@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What the moves of one drain have in common.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use ssi::proto::id::NodeId;
+use tokio::time::Instant;
+
+use super::About;
+use crate::base::user::User;
+use crate::drain::ledger::Ledger;
+use crate::drain::room::Room;
+
+#[derive(Debug)]
+pub(super) struct Moves {
+    /// The administrator who drains the node.
+    pub(super) user: User,
+    /// Only say where programs would move.
+    pub(super) dry_run: bool,
+    /// A program stays rather than lose something.
+    pub(super) strict: bool,
+    /// When no other move begins.
+    pub(super) until: Option<Instant>,
+    /// The memory that other nodes have left.
+    pub(super) room: Room,
+    ledger: Mutex<Ledger>,
+}
+
+impl Moves {
+    pub(super) fn new(
+        own: NodeId,
+        user: User,
+        dry_run: bool,
+        strict: bool,
+        until: Option<Instant>,
+    ) -> Self {
+        Self {
+            user,
+            dry_run,
+            strict,
+            until,
+            room: Room::default(),
+            ledger: Mutex::new(Ledger::new(own)),
+        }
+    }
+
+    /// The request of the administrator about a process.
+    pub(super) fn about(&self, pid: u32) -> About {
+        About::new(pid, self.user, false)
+    }
+
+    pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

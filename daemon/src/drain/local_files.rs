@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The files of users that only this machine has, and that their programs may look for by name. They do not move. Everything here
+//! blocks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use nix::sys::stat::makedev;
+
+use crate::migration::shared_mounts;
+use crate::process::{mounts, proc, programs};
+
+/// Where every user may put files.
+const PLACES: [&str; 4] = ["/tmp", "/var/tmp", "/dev/shm", "/run/lock"];
+/// Where each user has a directory of their own.
+const RUNTIME: &str = "/run/user";
+/// What the services of a session keep there. Each machine has its own.
+const OF_SESSIONS: [&str; 12] = [
+    "at-spi",
+    "dbus-1",
+    "dconf",
+    "doc",
+    "gcr",
+    "gnupg",
+    "gvfs",
+    "keyring",
+    "pipewire-0.lock",
+    "pipewire-0-manager.lock",
+    "pulse",
+    "systemd",
+];
+/// Entries that are examined in one place.
+const MAX_ENTRIES: usize = 100_000;
+
+/// What users have in the places for temporary files.
+#[derive(Debug, Default)]
+pub struct Temporary {
+    /// By UID: files and directories. A directory stands for all that is in it.
+    pub of_users: BTreeMap<u32, BTreeSet<String>>,
+    /// The places with more entries than were examined.
+    pub unread: BTreeSet<PathBuf>,
+}
+
+/// Whether a path is on a shared file system, by the table of mounts.
+fn is_shared(path: &Path, all: &[mounts::Mounted]) -> bool {
+    let above = all.iter().filter(|m| path.starts_with(proc::path(&m.path)));
+    above
+        .max_by_key(|m| m.path.len())
+        .is_some_and(shared_mounts::is_shared)
+}
+
+impl Temporary {
+    /// Adds what is there now. Shared memory that the processes `moving` have mapped goes with them.
+    pub fn look(&mut self, moving: &[u32]) {
+        let all = mounts::of(1);
+        let mut skipped = BTreeSet::from_iter(all.iter().map(|m| proc::path(&m.path)));
+        let shm = fs::metadata("/dev/shm").map(|m| m.dev()).ok();
+        let mapped = moving
+            .iter()
+            .flat_map(|pid| proc::mapped_files(*pid).unwrap_or_default());
+        let mapped = mapped.map(|m| {
+            (
+                makedev(m.id.major.get().into(), m.id.minor.get().into()),
+                m.id.ino.get(),
+            )
+        });
+        let mapped = mapped.filter(|file| Some(file.0) == shm).collect();
+        let mut places = Vec::from(PLACES.map(PathBuf::from));
+        for of_user in fs::read_dir(RUNTIME).into_iter().flatten().flatten() {
+            skipped.extend(OF_SESSIONS.map(|name| of_user.path().join(name)));
+            places.push(of_user.path());
+        }
+        for place in places.iter().filter(|place| !is_shared(place, &all)) {
+            self.walk(place, &skipped, &mapped);
+        }
+    }
+
+    /// Sockets do not count: those on which a program listens move with it. An empty directory does, like the one that R makes for
+    /// its later files.
+    fn walk(&mut self, place: &Path, skipped: &BTreeSet<PathBuf>, moving: &BTreeSet<(u64, u64)>) {
+        let mut budget = 0..MAX_ENTRIES;
+        let mut inside = |path: &Path| {
+            let entries = fs::read_dir(path).into_iter().flatten().flatten();
+            Vec::from_iter(entries.zip(&mut budget).map(|entry| entry.0.path()))
+        };
+        let device = place.metadata().map(|m| m.dev()).ok();
+        for top in inside(place) {
+            let (mut todo, mut owner) = (vec![top.clone()], None);
+            while let Some(path) = todo.pop() {
+                let file = (!skipped.contains(&path)).then(|| path.symlink_metadata().ok());
+                // The alias of a segment shows another device.
+                let Some(file) = file
+                    .flatten()
+                    .filter(|f| Some(f.dev()) == device || !place.starts_with("/dev"))
+                else {
+                    continue;
+                };
+                let owns_top = *owner.get_or_insert(file.uid()) == file.uid();
+                let below = if file.is_dir() {
+                    inside(&path)
+                } else {
+                    Vec::new()
+                };
+                let counts = file.is_file() || file.is_dir() && below.is_empty();
+                todo.extend(below);
+                if counts
+                    && programs::is_person(file.uid())
+                    && !moving.contains(&(file.dev(), file.ino()))
+                {
+                    let name = if owns_top { &top } else { &path }.display().to_string();
+                    self.of_users.entry(file.uid()).or_default().insert(name);
+                    if owns_top {
+                        break;
+                    }
+                }
+            }
+        }
+        if budget.is_empty() {
+            self.unread.insert(place.to_owned());
+        }
+    }
+}
+
+/// The working directories of these processes that belong to a person and are on a disk of this machine. A directory of the same
+/// name on another node has other files.
+pub fn working_directories(pids: &[u32]) -> BTreeSet<String> {
+    let all = pids
+        .first()
+        .map(|root| mounts::of(*root))
+        .unwrap_or_default();
+    let local = |pid: &u32| {
+        let path = proc::path(&proc::working_directory(*pid)?);
+        // The server of a FUSE mount might never answer.
+        let is_fuse = |m: &mounts::Mounted| {
+            m.fs_type.starts_with("fuse") && path.starts_with(proc::path(&m.path))
+        };
+        let is_personal = || {
+            proc::living(*pid)
+                .join("cwd")
+                .metadata()
+                .is_ok_and(|m| programs::is_person(m.uid()))
+        };
+        let is_lost = !is_shared(&path, &all) && (all.iter().any(is_fuse) || is_personal());
+        is_lost.then(|| format!("its working directory {}", path.display()))
+    };
+    pids.iter().filter_map(local).collect()
+}

@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What a move needs and what it loses.
+//!
+//! The source describes a process tree ([`survey`]), and the target answers for its paths ([`paths`]) and its memory ([`capacity`]).
+//! A move and its rehearsal, which `ssictl why` and dry runs make, ask the same question and judge the answer alike.
+
+pub mod capacity;
+pub mod memory;
+pub mod paths;
+pub mod survey;
+
+use std::collections::BTreeSet;
+
+use ssi::proto::id::NodeId;
+
+use crate::transport::messages::plan::Fit;
+
+/// What a rehearsal has found out about a move that would succeed.
+#[derive(Clone, Debug)]
+pub struct MovePlan {
+    /// The target.
+    pub to: NodeId,
+    /// The memory that it takes there, and the room for that.
+    pub fit: Fit,
+    /// The names of the terminals, connections and files that stay open on the source.
+    pub losses: BTreeSet<String>,
+    /// Whether some of them stay because of this target.
+    pub may_be_improved: bool,
+}

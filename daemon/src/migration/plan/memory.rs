@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! How much memory a process tree needs on another node. Everything here blocks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+use crate::module::segments;
+use crate::process::{proc, ties};
+
+/// How the names of shared memory begin in `/proc/PID/maps`.
+const SHARED: [&str; 5] = [MEMFD, "/dev/zero", "/SYSV", "/dev/shm/", "[anon_shmem:"];
+const MEMFD: &str = "/memfd:";
+
+/// The number after `name` in a text with a name and a number in each line.
+pub(super) fn number(text: &str, name: &str) -> Option<u64> {
+    text.lines().find_map(|line| {
+        let mut words = line.split_whitespace();
+        words.next().filter(|first| *first == name)?;
+        words.next()?.parse().ok()
+    })
+}
+
+/// The text of a file of the kernel; empty if it cannot be read.
+pub(super) fn read(path: impl Into<PathBuf>) -> String {
+    String::from_utf8_lossy(&fs::read(path.into()).unwrap_or_default()).into_owned()
+}
+
+/// The private memory of these processes. Pages that they share since a fork are copied for each of them.
+pub fn private_bytes(pids: &[u32]) -> u64 {
+    let of = |pid: &u32| {
+        let status = read(proc::living(*pid).join("status"));
+        ["RssAnon:", "VmSwap:", "VmPTE:"].map(|name| number(&status, name).unwrap_or(0))
+    };
+    pids.iter().flat_map(of).sum::<u64>() * 1024
+}
+
+/// The shared memory that these processes have mapped, and their memfds, each object once. Segments are left out: a node gets only
+/// those of their pages that it uses.
+pub fn shared_bytes(pids: &[u32]) -> u64 {
+    let (mut links, mut seen) = (Vec::new(), BTreeSet::new());
+    for &pid in pids {
+        let directory = proc::living(pid);
+        let maps = read(directory.join("maps"));
+        for (range, object) in maps.lines().filter_map(shared_mapping) {
+            if seen.insert(object) {
+                links.push(proc::mapping(pid, &range));
+            }
+        }
+        let open = ties::open_here(pid).into_iter();
+        links.extend(
+            open.filter(|f| f.name.starts_with(MEMFD.as_bytes()))
+                .map(|f| f.link),
+        );
+    }
+    let segments = segments::device().map(|(major, minor)| nix::sys::stat::makedev(major, minor));
+    let objects = links.iter().filter_map(|link| link.metadata().ok());
+    let objects = objects.filter(|m| Some(m.dev()) != segments);
+    let blocks = BTreeMap::from_iter(objects.map(|m| ((m.dev(), m.ino()), m.blocks())));
+    blocks
+        .values()
+        .fold(0, |sum: u64, n| sum.saturating_add(n.saturating_mul(512)))
+}
+
+/// The private and the shared memory of a process and its descendants. The copies of files depend on the target, and are left out.
+pub fn of_tree(root: u32) -> u64 {
+    let pids = proc::family(root);
+    private_bytes(&pids).saturating_add(shared_bytes(&pids))
+}
+
+/// For a line of `maps` with shared memory: its name in `map_files`, and what identifies the object. A deleted file becomes
+/// shared memory in a move.
+fn shared_mapping(line: &str) -> Option<(String, String)> {
+    let [range, mode, _, device, ino, name, ..] = Vec::from_iter(line.split_whitespace())[..]
+    else {
+        return None;
+    };
+    let is_memory = line.ends_with(" (deleted)") || SHARED.iter().any(|s| name.starts_with(s));
+    let (start, end) = range
+        .split_once('-')
+        .filter(|_| is_memory && mode.ends_with('s'))?;
+    let [start, end] = [start, end].map(|address| address.trim_start_matches('0'));
+    Some((format!("{start}-{end}"), format!("{device} {ino}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use nix::sys::memfd::{MFdFlags, memfd_create};
+
+    use super::*;
+
+    #[test]
+    fn a_memfd_counts_once_and_without_its_holes() {
+        let mut file = fs::File::from(memfd_create("data", MFdFlags::MFD_CLOEXEC).unwrap());
+        file.write_all(&vec![1; 4 << 20]).unwrap();
+        file.set_len(1 << 30).unwrap();
+        let mut sleep = std::process::Command::new("sleep");
+        sleep
+            .arg("60")
+            .stdin(file.try_clone().unwrap())
+            .stdout(file);
+        let mut child = sleep.spawn().unwrap();
+        let bytes = shared_bytes(&[child.id(); 2]);
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert_eq!(bytes >> 20, 4);
+    }
+
+    #[test]
+    fn only_shared_mappings_of_memory_count() {
+        let range = |rest| shared_mapping(&format!("00400000-00401000 {rest}")).map(|m| m.0);
+        assert_eq!(
+            range("rw-s 0 00:01 9 /dev/zero (deleted)").unwrap(),
+            "400000-401000"
+        );
+        assert_eq!(range("rw-s 0 00:2b 9 /home/a/data"), None);
+        assert_eq!(range("r-xp 0 fe:00 9 /usr/bin/old (deleted)"), None);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn garbage_never_panics(text in "([0s/-]{0,3}\\PC? ){0,8}") {
+            shared_mapping(&text);
+            number(&text, "s");
+        }
+    }
+}

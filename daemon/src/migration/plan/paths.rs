@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What a process tree would find on this node under the paths that it uses. Everything here blocks.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use nix::fcntl::{OFlag, open, openat};
+use nix::sys::stat::{Mode, fstat, makedev};
+use ssi::proto::uapi::{Device, Reason};
+use unum_api::failure::Failure;
+
+use super::memory::read;
+use crate::migration::{directories, shared_mounts};
+use crate::process::proc;
+use crate::transport::messages::Mount;
+use crate::transport::messages::plan::{Fit, MAX_PATHS, Needs, OpenFile};
+
+/// The flags of an open file that decide whether a user may open it.
+pub(super) const ACCESS: i32 = libc::O_ACCMODE | libc::O_APPEND;
+/// The flags of a listening socket in `/proc/net/unix`.
+const LISTENS: &[u8] = b"00010000";
+
+/// Answers for the paths of a request, with the credentials of the calling thread. This mounts what is mounted at its first use.
+/// This daemon finds a path of the process at `place`.
+///
+/// # Errors
+/// When the request is not valid.
+pub fn answer(
+    needs: &Needs,
+    mounts: &[Mount],
+    place: impl Fn(&[u8]) -> PathBuf,
+) -> Result<Fit, Failure> {
+    let mut paths = mounts
+        .iter()
+        .map(|m| &m.path)
+        .chain(needs.open.iter().map(|f| &f.path));
+    if needs.open.len().max(needs.listeners.len()) > MAX_PATHS
+        || mounts.len() > shared_mounts::MAX_MOUNTS
+        || !paths.all(|path| directories::is_path(path))
+    {
+        return Err(Failure::refused(
+            Reason::TargetRefused,
+            "too many paths, or one is not valid",
+        ));
+    }
+    let served = |mount: &Mount| {
+        // Only a lookup that goes through a mount point triggers an automount.
+        let top = proc::path(&mount.path).join(".").metadata();
+        top.is_ok_and(|top| top.ino() == mount.ino) && is_exported(mount)
+    };
+    let mut fit = Fit {
+        served: mounts.iter().map(served).collect(),
+        ..Fit::default()
+    };
+    if !needs.open.is_empty() {
+        let shared = shared_mounts::devices();
+        let fails = |file: &OpenFile| !can_open(&place(&file.path), file, &shared);
+        fit.unopened = needs.open.iter().map(fails).collect();
+    }
+    if !needs.listeners.is_empty() {
+        let here = listeners();
+        let is_taken = |name: &Vec<u8>| {
+            here.values().any(|n| n == name) && (name.starts_with(b"@") || place(name).exists())
+        };
+        fit.taken = needs.listeners.iter().map(is_taken).collect();
+    }
+    Ok(fit)
+}
+
+/// Whether the NFS server of this machine exports the place of a mount, or a directory above it.
+fn is_exported(mount: &Mount) -> bool {
+    let exports = read("/var/lib/nfs/etab");
+    let mut tops = exports
+        .lines()
+        .filter_map(|line| line.split_whitespace().next());
+    mount.fs_type.starts_with("nfs") && tops.any(|top| proc::path(&mount.path).starts_with(top))
+}
+
+fn directory(path: &Path, flags: OFlag) -> Option<OwnedFd> {
+    open(
+        path,
+        flags | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC,
+        Mode::empty(),
+    )
+    .ok()
+}
+
+/// Whether `path` leads to this file on one of the `shared` file systems, and opens.
+fn can_open(path: &Path, file: &OpenFile, shared: &[Device]) -> bool {
+    let ino = || {
+        // A symbolic link must not make this daemon open a device, or a file in /proc.
+        let parent = directory(path.parent()?, OFlag::O_PATH)?;
+        let device = fstat(&parent).ok()?.st_dev;
+        shared
+            .iter()
+            .find(|d| makedev(d.major.get().into(), d.minor.get().into()) == device)?;
+        let flags = OFlag::from_bits_truncate(file.flags & ACCESS)
+            | OFlag::O_NOFOLLOW
+            | OFlag::O_NONBLOCK
+            | OFlag::O_NOCTTY
+            | OFlag::O_CLOEXEC;
+        let opened = openat(&parent, path.file_name()?, flags, Mode::empty()).ok()?;
+        Some(fstat(&opened).ok()?.st_ino)
+    };
+    ino() == Some(file.ino) || {
+        // An NFS client remembers that a name was missing until it looks at the directory again.
+        for above in Vec::from_iter(path.ancestors().skip(1)).into_iter().rev() {
+            directory(above, OFlag::O_RDONLY);
+        }
+        ino() == Some(file.ino)
+    }
+}
+
+/// The names of the listening unix sockets of this machine, by their inode numbers.
+pub(super) fn listeners() -> BTreeMap<u64, Vec<u8>> {
+    let table = fs::read("/proc/net/unix").unwrap_or_default();
+    table.split(|b| *b == b'\n').filter_map(listener).collect()
+}
+
+fn listener(line: &[u8]) -> Option<(u64, Vec<u8>)> {
+    let mut fields = line.splitn(7, |b| *b == b' ');
+    fields.nth(3).filter(|flags| *flags == LISTENS)?;
+    let mut rest = fields.nth(2)?.trim_ascii_start().splitn(2, |b| *b == b' ');
+    let ino = std::str::from_utf8(rest.next()?).ok()?.parse().ok()?;
+    Some((ino, rest.next()?.to_vec()))
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::sys::stat::{major, minor};
+
+    use super::*;
+
+    #[test]
+    fn only_the_same_file_on_a_shared_file_system_opens() {
+        let dir = tempfile::tempdir().unwrap();
+        let [path, other, link] = ["a", "b", "c"].map(|name| dir.path().join(name));
+        fs::write(&path, "data").unwrap();
+        fs::write(&other, "data").unwrap();
+        std::os::unix::fs::symlink(&path, &link).unwrap();
+        let stat = path.metadata().unwrap();
+        let [major, minor] = [major, minor].map(|of| u32::try_from(of(stat.dev())).unwrap().into());
+        let shared = [Device { major, minor }];
+        let file = OpenFile {
+            path: Vec::new(),
+            ino: stat.ino(),
+            flags: libc::O_RDWR | libc::O_TRUNC,
+        };
+        assert!(can_open(&path, &file, &shared) && !can_open(&path, &file, &[]));
+        assert!(!can_open(&other, &file, &shared) && !can_open(&link, &file, &shared));
+        assert_eq!(fs::read(path).unwrap(), b"data");
+        let needs = Needs {
+            open: vec![file],
+            ..Needs::default()
+        };
+        assert!(answer(&needs, &[], proc::path).is_err(), "an empty path");
+    }
+
+    #[test]
+    fn a_listener_has_a_name() {
+        let of = |flags| listener(format!("0: 2 0 {flags} 0001 01   812 /tmp/a b").as_bytes());
+        assert_eq!(of("00010000"), Some((812, b"/tmp/a b".to_vec())));
+        assert_eq!(of("00000000"), None);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn garbage_never_panics(text in "((00010000|\\PC{0,2}) ){0,9}") {
+            listener(text.as_bytes());
+        }
+    }
+}

@@ -1,0 +1,171 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What a process tree uses on its source, and what follows from the answer of a target.
+
+use std::collections::BTreeSet;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+
+use nix::sys::stat::{major, minor};
+use ssi::proto::id::NodeId;
+use ssi::proto::uapi::{Device, FileId};
+use unum_api::failure::Failure;
+
+use super::{memory, paths};
+use crate::process::{proc, ties};
+use crate::transport::messages::Mount;
+use crate::transport::messages::plan::{Fit, MAX_PATHS, Needs, OpenFile};
+
+/// Total length of the paths in [`Needs`]. The target tries further ones only in the move itself, which it refuses if they fail.
+const MAX_NAMED_BYTES: usize = 32 * 1024;
+
+/// A process tree at one moment.
+#[derive(Debug, Default)]
+pub struct Survey {
+    /// What the target is asked.
+    pub needs: Needs,
+    /// The files of [`Needs::open`], and the sockets of [`Needs::listeners`].
+    open: Vec<FileId>,
+    listeners: Vec<FileId>,
+    /// The indexes of the mounts on which it has a working directory, or a file open or mapped.
+    used_mounts: BTreeSet<usize>,
+}
+
+fn id_of(file: &Metadata) -> FileId {
+    let number = |n: u64| u32::try_from(n).unwrap_or(u32::MAX).into();
+    FileId {
+        major: number(major(file.dev())),
+        minor: number(minor(file.dev())),
+        ino: file.ino().into(),
+    }
+}
+
+fn marked<'a, T>(all: &'a [T], marks: &'a [bool]) -> impl Iterator<Item = &'a T> {
+    all.iter().zip(marks).filter(|one| *one.1).map(|one| one.0)
+}
+
+impl Survey {
+    /// Looks at these processes, which use these shared file systems. Blocks, for long if a file server does not answer.
+    pub fn of(pids: &[u32], mounts: &[(Device, Mount)], for_good: bool) -> Self {
+        let needs = Needs {
+            private_bytes: memory::private_bytes(pids),
+            shared_bytes: memory::shared_bytes(pids),
+            for_good,
+            ..Needs::default()
+        };
+        let mut survey = Self {
+            needs,
+            ..Self::default()
+        };
+        let mut listening = for_good.then(paths::listeners).unwrap_or_default();
+        let (mut seen, mut named_bytes) = (BTreeSet::new(), 0);
+        let mut has_room = |name: &[u8]| {
+            named_bytes += name.len() + MAX_NAMED_BYTES.div_ceil(MAX_PATHS);
+            named_bytes <= MAX_NAMED_BYTES
+        };
+        for file in pids.iter().flat_map(|pid| ties::open_here(*pid)) {
+            let flags = file.flags & paths::ACCESS;
+            if file.name.starts_with(b"socket:") {
+                if let Some(name) = listening.remove(&file.ino).filter(|name| has_room(name))
+                    && let Ok(socket) = file.link.metadata()
+                {
+                    survey.listeners.push(id_of(&socket));
+                    survey.needs.listeners.push(name);
+                }
+            } else if let Some(device) = survey.uses(mounts, &file.name)
+                && file.flags & libc::O_PATH == 0
+                && seen.insert((file.name.clone(), flags))
+                && let Some(path) = proc::name_of(&file.link)
+                && let Some(id) = file
+                    .link
+                    .metadata()
+                    .ok()
+                    .filter(Metadata::is_file)
+                    .as_ref()
+                    .map(id_of)
+                && (id.major, id.minor) == (device.major, device.minor)
+                && has_room(&path)
+            {
+                // The module knows the number of the kernel, which stat(2) need not show.
+                survey.open.push(FileId {
+                    ino: file.ino.into(),
+                    ..id
+                });
+                let ino = id.ino.get();
+                survey.needs.open.push(OpenFile { path, ino, flags });
+            }
+        }
+        for &pid in pids.iter().filter(|_| for_good && !mounts.is_empty()) {
+            let mapped = proc::mapped_files(pid).unwrap_or_default().into_iter();
+            let mapped = mapped.filter_map(|m| proc::name_of(&proc::mapping(pid, &m.range)));
+            for path in mapped.chain(proc::working_directory(pid)) {
+                survey.uses(mounts, &path);
+            }
+        }
+        survey
+    }
+
+    /// Notes the mount to which a path leads, if it is one of these, and returns its device.
+    fn uses(&mut self, mounts: &[(Device, Mount)], path: &[u8]) -> Option<Device> {
+        let path = proc::path(path);
+        let above = mounts
+            .iter()
+            .enumerate()
+            .filter(|(_, m)| path.starts_with(proc::path(&m.1.path)));
+        let (index, (device, _)) = above.max_by_key(|(_, m)| m.1.path.len())?;
+        self.used_mounts.insert(index);
+        Some(*device)
+    }
+
+    /// Checks that a tree which leaves for good finds its shared file systems on `to`. It would write to the directories below the
+    /// mount points otherwise.
+    ///
+    /// # Errors
+    /// `missing-mount`.
+    pub fn must_find(
+        &self,
+        to: NodeId,
+        mounts: &[(Device, Mount)],
+        mounted: &[bool],
+        fit: &Fit,
+    ) -> Result<(), Failure> {
+        let lacks =
+            |k: &&usize| mounted.get(**k) != Some(&true) && fit.served.get(**k) != Some(&true);
+        match self
+            .used_mounts
+            .iter()
+            .find(lacks)
+            .and_then(|k| mounts.get(*k))
+        {
+            Some((_, mount)) if self.needs.for_good => {
+                let [source, path] =
+                    [&mount.source, &mount.path].map(|b| String::from_utf8_lossy(b));
+                let text = format!("{to} has not mounted {source} on {path}");
+                Err(Failure::declined("missing-mount", text))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The files that stay open on the source because of this answer. If a move `could_not_listen`, these include the sockets whose
+    /// names are in use, or all if that was not the reason.
+    pub fn forwarded(&self, fit: &Fit, could_not_listen: bool) -> Vec<FileId> {
+        let mut files = Vec::from_iter(marked(&self.open, &fit.unopened).copied());
+        match (could_not_listen, fit.taken.contains(&true)) {
+            (true, true) => files.extend(marked(&self.listeners, &fit.taken)),
+            (true, false) => files.extend(&self.listeners),
+            (false, _) => {}
+        }
+        files
+    }
+
+    /// The names of what stays on the source because of this answer.
+    pub fn losses(&self, fit: &Fit) -> BTreeSet<String> {
+        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+        let files = marked(&self.needs.open, &fit.unopened).map(|file| text(&file.path));
+        let sockets = marked(&self.needs.listeners, &fit.taken);
+        files
+            .chain(sockets.map(|name| format!("unix socket {}", text(name))))
+            .collect()
+    }
+}

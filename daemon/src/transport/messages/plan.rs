@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What a move needs of its target, and how the target meets that. Nodes of protocol 13 skip all of this.
+
+/// Maximum number of open files, and of listening sockets, in [`Needs`].
+pub const MAX_PATHS: usize = 1000;
+
+/// What a process tree needs besides its accounts, directories, mounts and mapped files.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Needs {
+    /// Private memory. Pages that processes share since a fork count for each of them.
+    #[prost(uint64, tag = "1")]
+    pub private_bytes: u64,
+    /// Shared memory and memfds, each object once.
+    #[prost(uint64, tag = "2")]
+    pub shared_bytes: u64,
+    /// Whether it leaves for good, as in a drain. Swap is no room then.
+    #[prost(bool, tag = "3")]
+    pub for_good: bool,
+    /// Its open files on shared file systems.
+    #[prost(message, repeated, tag = "4")]
+    pub open: Vec<OpenFile>,
+    /// The names of the listening unix sockets that it takes along, as in `/proc/net/unix`.
+    #[prost(bytes = "vec", repeated, tag = "5")]
+    pub listeners: Vec<Vec<u8>>,
+}
+
+/// An open file that the target would open by its path.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct OpenFile {
+    /// Absolute path.
+    #[prost(bytes = "vec", tag = "1")]
+    pub path: Vec<u8>,
+    /// Inode number.
+    #[prost(uint64, tag = "2")]
+    pub ino: u64,
+    /// Its access mode, and `O_APPEND`.
+    #[prost(int32, tag = "3")]
+    pub flags: i32,
+}
+
+/// The answer of a target that has room.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Fit {
+    /// The memory that the move takes there, with the copies of files.
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    /// The room on the machine before the move.
+    #[prost(uint64, tag = "2")]
+    pub machine_room: u64,
+    /// The room below the tightest limit of a cgroup, if there is one.
+    #[prost(uint64, optional, tag = "3")]
+    pub cgroup_room: Option<u64>,
+    /// For each of [`Needs::open`], whether the user cannot open that file there.
+    #[prost(bool, repeated, tag = "4")]
+    pub unopened: Vec<bool>,
+    /// For each of [`Needs::listeners`], whether the name is in use there.
+    #[prost(bool, repeated, tag = "5")]
+    pub taken: Vec<bool>,
+    /// For each mount of the request, whether the target is its file server, and has the directory in the same place.
+    #[prost(bool, repeated, tag = "6")]
+    pub served: Vec<bool>,
+}

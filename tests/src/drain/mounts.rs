@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! A move counts on what the target has mounted and can open.
+
+use anyhow::{Result, ensure};
+
+use super::{as_user, end_jobs, job, must_say, remove_leftovers};
+use crate::cluster::{Cluster, N1, N2, N3};
+
+/// No program leaves for good to a node that has only a directory of the same name, or comes back to one.
+pub(super) fn missing(cluster: &Cluster) -> Result<()> {
+    cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, "mkdir -p /data"))?;
+    let mount = |on| cluster.sh(on, "mount --bind /nfs/user /data");
+    mount(N1)?;
+    let pid = job(cluster, "os.chdir('/data')", "")?;
+    let lacking = [
+        "n2 has not mounted 10.77.0.3:",
+        "n3 has not mounted",
+        " on /data",
+    ];
+    must_say(cluster, "drain n1 --dry-run", 0, &lacking)?;
+    must_say(cluster, "drain n1", 1, &lacking)?;
+    mount(N2)?;
+    must_say(
+        cluster,
+        "drain n1",
+        0,
+        &[&format!("{pid} job (user 1000) moved to n2")],
+    )?;
+    cluster.sh(N1, "umount -l /data")?;
+    let back = "node uncordon n1 --bring-back";
+    must_say(cluster, back, 1, &["n1 has not mounted"])?;
+    mount(N1)?;
+    must_say(cluster, back, 0, &["1 came back"])?;
+    end_jobs(cluster)?;
+    cluster
+        .on_all(&[N1, N2], |on| cluster.sh(on, "umount -l /data"))
+        .map(drop)
+}
+
+/// The target opens a file that it has to automount first. One that the server has renamed is forwarded, and so is a locked one. The
+/// dry run names exactly these two.
+pub(super) fn files(cluster: &Cluster) -> Result<()> {
+    remove_leftovers(cluster, N1)?;
+    cluster.sh(
+        N2,
+        "! grep -q /nfs/project /proc/mounts || umount /nfs/project",
+    )?;
+    let opens = "os.mkdir('/nfs/user/plan')
+logs = [open('/nfs/' + name, 'w') for name in ['project/plan', 'user/plan/log', 'user/plan-locked']]
+os.lockf(logs[2].fileno(), os.F_LOCK, 0)";
+    let writes = "while not os.path.exists('/run/write'): time.sleep(0.2)\nfor log in logs: log.write('x'); log.close()";
+    let pid = job(cluster, opens, writes)?;
+    cluster.sh(N3, "mv /srv/user/plan /srv/user/plan-renamed")?;
+    let lost = "/nfs/user/plan-locked, /nfs/user/plan/log";
+    must_say(
+        cluster,
+        "drain n1 --dry-run",
+        0,
+        &[&format!("{pid} job may lose {lost}\n")],
+    )?;
+    let last = must_say(cluster, "drain n1", 0, &[])?;
+    ensure!(
+        last == format!("n1 is empty, but {pid} job loses {lost}"),
+        "{last}"
+    );
+    cluster.sh(N2, "touch /run/write")?;
+    let written = "cd /srv; until [ \"$(cat project/plan user/plan-renamed/log user/plan-locked)\" = xxx ]; do sleep 0.2; done";
+    cluster.sh(N3, written)?;
+    cluster.sh(N2, "rm /run/write")?;
+    end_jobs(cluster)?;
+    as_user(cluster, N3, "rm -r /srv/project/plan /srv/user/plan-*").map(drop)
+}

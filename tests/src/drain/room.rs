@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! No move begins for which the target has no room.
+
+use anyhow::{Result, ensure};
+
+use super::{as_user, end_jobs, job, must_say};
+use crate::cluster::{Cluster, N1, N2, REFUSED};
+use crate::host::eventually;
+use crate::members::SOON;
+use crate::ssictl::{migrate, must_refuse, try_migrate};
+
+const NO_ROOM: &str = "has no room for its";
+
+/// Python that becomes a pool of eight processes. They share their memory, which grows in a move to this part of what n2 has left.
+fn pool(cluster: &Cluster, percent: u64) -> Result<String> {
+    let kib: u64 = cluster
+        .sh(N2, "awk '/MemAvailable/ { print $2 }' /proc/meminfo")?
+        .parse()?;
+    let bytes = kib * 1024 * percent / 100 / 8;
+    Ok(format!(
+        "data = b'x' * {bytes}\nfor _ in range(7): os.fork() or (open('/proc/self/comm', 'w').write('job'), time.sleep(3000))"
+    ))
+}
+
+/// A pool that has grown on its host cannot come back, and a large mapped file that only n1 has needs room, too.
+pub(super) fn on_the_machine(cluster: &Cluster) -> Result<()> {
+    let grows = format!(
+        "while not os.path.exists('/run/grow'): time.sleep(0.2)\n{}",
+        pool(cluster, 150)?
+    );
+    let pid = job(cluster, "", &grows)?;
+    migrate(cluster, N1, pid, N2)?;
+    must_say(cluster, "drain n1", 0, &[])?;
+    cluster.sh(
+        N2,
+        "touch /run/grow; until [ $(pgrep -cx job) = 8 ]; do sleep 0.2; done; rm /run/grow",
+    )?;
+    must_say(cluster, &format!("why {pid} --to n3"), REFUSED, &[NO_ROOM])?;
+    must_refuse(&try_migrate(cluster, N1, pid, N1)?, "no-room")?;
+    must_say(cluster, "node uncordon n1 --bring-back", 1, &[NO_ROOM])?;
+    cluster.sh(N2, "[ $(pgrep -cx job) = 8 ]")?;
+    end_jobs(cluster)?;
+
+    as_user(cluster, N1, "fallocate -l 100M /var/tmp/large")?;
+    let fill = "mkdir -p /run/full && mount -t tmpfs -o size=100% full /run/full &&
+        fallocate -l $(awk '/MemAvailable/ { print $2 - 60000 }' /proc/meminfo)K /run/full/file; ssictl node cordon n3";
+    cluster.sh(N2, fill)?;
+    let maps = "import mmap; data = mmap.mmap(os.open('/var/tmp/large', 0), 0, mmap.MAP_PRIVATE)";
+    let stays = format!(
+        "{} job (user 1000) stays: n2 {NO_ROOM} 10",
+        job(cluster, maps, "")?
+    );
+    must_say(cluster, "drain n1 --dry-run", 0, &[&stays])?;
+    must_say(cluster, "drain n1", 1, &[&stays])?;
+    cluster.sh(N2, "umount /run/full; ssictl node uncordon n3")?;
+    cluster.sh(N1, "rm /var/tmp/large")?;
+    end_jobs(cluster)
+}
+
+/// Memory that has not arrived yet takes room, until its program ends.
+pub(super) fn reserved(cluster: &Cluster) -> Result<()> {
+    let pool = pool(cluster, 55)?;
+    let (first, second) = (job(cluster, &pool, "")?, job(cluster, &pool, "")?);
+    must_say(cluster, &format!("migrate {first} --to n2"), 0, &[])?;
+    must_refuse(&try_migrate(cluster, N1, second, N2)?, "no-room")?;
+    cluster.sh(N2, "pkill -KILL -x job")?;
+    eventually(SOON, || {
+        let answer = cluster.ssictl(N1, &["why", &second.to_string(), "--to", "n2"])?;
+        Ok((answer.status != 0).then(|| answer.evidence()))
+    })?;
+    end_jobs(cluster)
+}
+
+/// The user's `MemoryMax` on the target counts, whether or not the slice exists there.
+pub(super) fn in_the_slice(cluster: &Cluster) -> Result<()> {
+    let limit = |max| {
+        cluster.sh(
+            N2,
+            &format!("systemctl set-property --runtime user-1000.slice MemoryMax={max}"),
+        )
+    };
+    let pid = job(cluster, "data = b'x' * (20 << 20)", "")?;
+    limit("16M")?;
+    for prepare in [
+        "systemctl stop user-1000.slice",
+        "systemd-run -q -u holds --slice user-1000 sleep 7005",
+    ] {
+        cluster.sh(N2, prepare)?;
+        for command in ["why", "migrate"] {
+            let parts = [NO_ROOM, "the limit of user-1000.slice"];
+            must_say(
+                cluster,
+                &format!("{command} {pid} --to n2"),
+                REFUSED,
+                &parts,
+            )?;
+        }
+    }
+    limit("infinity")?;
+    must_say(cluster, &format!("why {pid} --to n2"), 0, &[])?;
+    cluster.sh(N2, "systemctl stop holds")?;
+    end_jobs(cluster)
+}
+
+/// `ssid` is protected from the OOM killer. A guest, which is its child, is not, and cannot ask for that.
+pub(super) fn oom_score(cluster: &Cluster) -> Result<()> {
+    let of_daemon = cluster.sh(N2, "cat /proc/$(pgrep -ox ssid)/oom_score_adj")?;
+    let lower = "ssictl run --on n2 -- sh -c 'echo -500 >/proc/self/oom_score_adj; cat /proc/self/oom_score_adj'";
+    let of_guest = as_user(cluster, N1, lower)?;
+    ensure!(
+        of_daemon == "-900" && of_guest == "0",
+        "ssid has {of_daemon}, a guest {of_guest}"
+    );
+    Ok(())
+}
