@@ -5,9 +5,11 @@
 pub mod directories;
 pub mod expected;
 pub mod file_hashes;
+pub mod members;
 pub mod network;
 pub mod plan;
 pub mod route;
+pub mod sandbox;
 pub mod sessions;
 pub mod shared_mounts;
 pub mod source;

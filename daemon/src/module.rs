@@ -298,7 +298,7 @@ impl Kmod {
         &self,
         token: u64,
         (pid, from): (u32, NodeId),
-        (uids, groups): (&[u32], Option<&[u32]>),
+        (uids, gids, groups): (&[u32], &[u32], Option<&[u32]>),
         marks: &[FileMark],
     ) -> Result<(), Error> {
         self.call(Cmd::Expect, &|w| {
@@ -306,6 +306,7 @@ impl Kmod {
             w.u32(Attr::Pid, pid)?;
             w.u32(Attr::Peer, u32::from(from.get()))?;
             w.bytes(Attr::Uids, uids.as_bytes())?;
+            w.bytes(Attr::Gids, gids.as_bytes())?;
             if let Some(groups) = groups {
                 w.bytes(Attr::Groups, groups.as_bytes())?;
             }

@@ -168,6 +168,7 @@ pub fn handle(req: &Request<'_>) -> Result {
                 from: a.node(Attr::Peer)?,
                 pid: a.u32(Attr::Pid)?,
                 uids: records(a.bytes(Attr::Uids)?)?,
+                gids: a.get(Attr::Gids).map(records).transpose()?,
                 groups: a.get(Attr::Groups).map(records).transpose()?,
                 marks: records(a.bytes(Attr::Marks)?)?,
             };

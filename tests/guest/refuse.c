@@ -4,13 +4,14 @@
 // told, and what it has still works then.
 //
 // Kinds: filter seccomp dispatch traced shared-mapping shared-memory shared-files vfork-child vfork-parent io-uring
-// aio landlock async scheduling sysv-memory sysv-undo sysv-semaphore sysv-queue sysv-inherited sysv-unused
+// io-uring-rules key aio landlock async scheduling sysv-memory sysv-undo sysv-semaphore sysv-queue sysv-inherited sysv-unused
 // mount-space uts-space missing-directory missing-opened watches watched-writer guard-pages zerocopy tls packet sctp
 
 #include "guest.h"
 #include <linux/aio_abi.h>
 #include <linux/filter.h>
 #include <linux/io_uring.h>
+#include <linux/keyctl.h>
 #include <linux/landlock.h>
 #include <linux/seccomp.h>
 #include <netinet/in.h>
@@ -125,6 +126,21 @@ int main(int argc, char **argv)
 		static char selector = SYSCALL_DISPATCH_FILTER_ALLOW;
 
 		must(prctl(PR_SET_SYSCALL_USER_DISPATCH, PR_SYS_DISPATCH_ON, 0, 0, &selector) == 0);
+		until_told();
+	} else if (strcmp(kind, "io-uring-rules") == 0) {
+		/* struct io_uring_task_restriction with one rule. */
+		struct {
+			uint16_t flags, count;
+			uint32_t reserved[3];
+			struct io_uring_restriction rule;
+		} rules = { .count = 1, .rule = { .opcode = IORING_RESTRICTION_SQE_OP, .sqe_op = IORING_OP_NOP } };
+
+		must(prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0);
+		must(syscall(SYS_io_uring_register, -1, IORING_REGISTER_RESTRICTIONS, &rules, 1) == 0);
+		until_told();
+	} else if (strcmp(kind, "key") == 0) {
+		must(syscall(SYS_keyctl, KEYCTL_JOIN_SESSION_KEYRING, NULL) > 0);
+		must(syscall(SYS_add_key, "user", "ticket", "x", 1, KEY_SPEC_SESSION_KEYRING) > 0);
 		until_told();
 	} else if (strcmp(kind, "landlock") == 0) {
 		struct landlock_ruleset_attr rules = { .handled_access_fs = LANDLOCK_ACCESS_FS_READ_FILE };

@@ -49,6 +49,7 @@ pub mod place;
 mod plan;
 pub mod pressure;
 pub mod proc;
+mod process;
 pub mod programs;
 pub mod refusals;
 pub mod remote;
@@ -174,6 +175,7 @@ pub fn all() -> Vec<Test> {
             drain::tests(),
             untied::tests(),
             families::tests(),
+            process::tests(),
             held::tests(),
             following::tests(),
             connections::tests(),

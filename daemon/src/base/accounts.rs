@@ -354,6 +354,12 @@ fn look_up(
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
+/// The groups of one process that are among those that count for its family. With `None`, all do.
+pub fn among(mut groups: Vec<u32>, counting: Option<&[u32]>) -> Vec<u32> {
+    groups.retain(|id| counting.is_none_or(|all| all.contains(id)));
+    groups
+}
+
 /// The owner of a process that wants to run on this node, with the names that the numbers have where it comes from.
 #[derive(Clone, Debug, Default)]
 pub struct Owner {
@@ -392,6 +398,18 @@ impl Owner {
     pub async fn admit_here(&self) -> Result<Vec<u32>, String> {
         let here = self.clone().named_here().await?;
         self.admit(&here.users, &here.group_names)
+    }
+
+    /// Whether a process may come home. It may have got other numbers while it was away. Those without an account there are the
+    /// ones that it has brought along. This may take seconds.
+    ///
+    /// # Errors
+    /// As for [`Self::admit_here`].
+    pub async fn admit_home(mut self) -> Result<(), String> {
+        self.gids.append(&mut self.groups);
+        self.gids.retain(|id| self.group_names.contains_key(id));
+        self.uids.retain(|id| self.users.contains_key(id));
+        self.admit_here().await.map(drop)
     }
 
     /// Whether the numbers belong to the same accounts on this node, where `users` and `groups` are their names.

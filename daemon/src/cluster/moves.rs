@@ -15,6 +15,7 @@ use super::{ASK_IN, Cluster, blocking, outcome};
 use crate::base::audit;
 use crate::base::quota::Permit;
 use crate::base::user::User;
+use crate::migration::members;
 use crate::migration::plan::{MovePlan, memory};
 use crate::migration::route::{MAX_FORWARDS, Route, route};
 use crate::migration::shared_mounts;
@@ -371,6 +372,8 @@ impl Cluster {
                     .await
                     .map_err(|e| failure(about.pid, e))?;
                 uses_ipc(about).await?;
+                let pids = blocking(move || proc::moving(about.pid, about.leave_children)).await?;
+                members::owner(pids).await?;
                 drop(question);
                 Ok(self.own())
             }

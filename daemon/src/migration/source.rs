@@ -19,9 +19,9 @@ use unum_api::failure::{Failure, Refusal};
 
 use self::files::mapped_files;
 use self::under_way::UnderWay;
-use crate::base::accounts::Owner;
 use crate::migration::directories;
 use crate::migration::file_hashes::FileHashes;
+use crate::migration::members;
 use crate::migration::network;
 use crate::migration::plan::capacity::no_room;
 use crate::migration::plan::survey::Survey;
@@ -330,8 +330,8 @@ impl OutgoingMigrations {
         seen: &Mark,
     ) -> Result<Prepare, Failure> {
         let user = proc::file_user(order.pid).ok_or(Failure::NoProcess(order.pid))?;
-        let owner = owner_of(order.pid).await?;
         let pids = order.processes().await;
+        let owner = members::owner(pids.clone()).await?;
         let dirs = spawn_blocking(move || directories::working(&pids)).await;
         let dirs = dirs.unwrap_or_default();
         // The clocks are read last: the clocks that the process sees at the target lag by the time that the request
@@ -451,15 +451,6 @@ async fn cancel(target: &Peer, token: u64) {
             taken = target.ask_once(cancel(), CANCEL_AGAIN).await.is_ok();
         }
     });
-}
-
-/// The accounts that own a process, with their names on this node.
-///
-/// # Errors
-/// When the process does not exist, or a directory service does not answer.
-pub async fn owner_of(pid: u32) -> Result<Owner, Failure> {
-    let owner = proc::owner(pid).ok_or(Failure::NoProcess(pid))?;
-    owner.named_here().await.map_err(Failure::Unavailable)
 }
 
 fn busy() -> Failure {

@@ -143,11 +143,12 @@ impl IncomingMigrations {
         let offsets = clocks.offsets_from(&Clocks::now());
         let home = check(pid, home, &files, &dirs)?;
         self.may_come(home, &uids)?;
+        let gids = owner.as_ref().map_or(vec![fsgid], |o| o.gids.clone());
         let counting = self.groups_that_count(home, owner).await?;
         let user = FileUser {
             uid: fsuid,
             gid: fsgid,
-            groups: counting.clone().unwrap_or(groups),
+            groups: accounts::among(groups, counting.as_deref()),
         };
         let records = self.module.processes().await.map_err(|e| {
             Failure::refused(
@@ -233,7 +234,7 @@ impl IncomingMigrations {
             .let_in(
                 token,
                 (pid, from),
-                (&uids, counting.as_deref()),
+                (&uids, &gids, counting.as_deref()),
                 &marks,
                 stub.then_some(NewStub {
                     pid,
@@ -287,7 +288,7 @@ impl IncomingMigrations {
             return Ok(());
         };
         let mounts = self.mounts_of(needed.session.take()).await?;
-        needed.groups = counting.unwrap_or(needed.groups);
+        needed.groups = accounts::among(needed.groups, counting.as_deref());
         directories::look_for(*needed, mounts).await
     }
 
@@ -370,11 +371,11 @@ impl IncomingMigrations {
         home: NodeId,
         owner: Option<Box<messages::accounts::Owner>>,
     ) -> Result<Option<Vec<u32>>, Failure> {
-        if home == self.own {
-            return Ok(None);
-        }
         let owner = accounts::Owner::from(*owner.unwrap_or_default());
         let refused = |why| Failure::refused(Reason::OtherAccount, format!("{}: {why}", self.own));
+        if home == self.own {
+            return owner.admit_home().await.map(|()| None).map_err(refused);
+        }
         owner.admit_here().await.map(Some).map_err(refused)
     }
 
@@ -476,7 +477,7 @@ impl IncomingMigrations {
         &self,
         token: u64,
         (pid, from): (u32, NodeId),
-        owner: (&[u32], Option<&[u32]>),
+        owner: (&[u32], &[u32], Option<&[u32]>),
         marks: &[FileMark],
         stub: Option<NewStub>,
     ) -> Result<(), Failure> {

@@ -11,6 +11,12 @@ use ssi::proto::uapi::Device;
 pub struct Mounted {
     /// Number of the mount.
     pub id: u64,
+    /// Number of the mount on which it is.
+    pub parent: u64,
+    /// Its flags, like `ro,noexec`.
+    pub flags: String,
+    /// Whether what is mounted on it also appears on its copies in other namespaces.
+    pub propagates: bool,
     /// Device of the file system.
     pub device: Device,
     /// The part of the file system that is mounted.
@@ -39,19 +45,25 @@ fn parse_line(line: &[u8]) -> Option<Mounted> {
     let mut fields = line.split(|b| *b == b' ');
     let mut text = || std::str::from_utf8(fields.next()?).ok();
     let id = text()?.parse().ok()?;
-    let _parent = text()?;
+    let parent = text()?.parse().ok()?;
     let (major, minor) = text()?.split_once(':')?;
     let device = Device {
         major: major.parse::<u32>().ok()?.into(),
         minor: minor.parse::<u32>().ok()?.into(),
     };
     let (root, path) = (fields.next()?, fields.next()?);
+    let flags = String::from_utf8_lossy(fields.next()?).into_owned();
     // A variable number of optional fields ends with a hyphen.
+    let mut optional = fields.clone().take_while(|f| *f != b"-");
+    let propagates = optional.any(|f| f.starts_with(b"shared:"));
     let mut rest = fields.skip_while(|f| *f != b"-").skip(1);
     let (fs_type, source) = (rest.next()?, rest.next()?);
     let options = rest.next().unwrap_or_default();
     Some(Mounted {
         id,
+        parent,
+        flags,
+        propagates,
         device,
         root: unescaped(root),
         path: unescaped(path),

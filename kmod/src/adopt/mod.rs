@@ -41,11 +41,11 @@ pub use self::terminal::SessionTerminal;
 pub use self::tree::{settled, Tree};
 
 use self::homecoming::Homecoming;
-use self::parse::Parsed;
+use self::parse::{bad, Parsed};
 use self::release::LastStep;
 use self::steps::{carry_out, Made, Site};
 use self::tables::Sharing;
-use crate::image::{Creds, Machine};
+use crate::image::{fixed, Creds, Kind, Machine, ProcessRecord, Records};
 use crate::memory::pager::Pager;
 use crate::process::groups::Groups;
 use crate::process::Process;
@@ -115,6 +115,8 @@ pub struct Expected {
     pub pid: u32,
     /// The user IDs that it may have here.
     pub uids: KVVec<u32>,
+    /// The group IDs that it may have here. An ssid of an earlier release names none, and has checked those of the root.
+    pub gids: Option<KVVec<u32>>,
     /// The supplementary groups that are the same on both nodes. Others do not count here. `None` at home.
     pub groups: Option<KVVec<u32>>,
     /// The files whose contents are equal to those of its own files.
@@ -122,12 +124,34 @@ pub struct Expected {
 }
 
 impl Expected {
-    /// Whether a guest may have these credentials. It may have run a set-user-ID program since ssid checked it.
-    fn admits(&self, c: &Creds) -> bool {
-        // A process with capabilities counts as root.
-        let ids = [c.uid, c.euid, c.suid, c.fsuid];
-        let may = |id| self.uids.contains(id);
-        ids.iter().all(may) && (c.cap_permitted == 0 || may(&0))
+    /// Checks the credentials of all members, before a stub does anything with them. A member may have run a set-user-ID or
+    /// set-group-ID program since ssid checked it.
+    ///
+    /// # Errors
+    /// `EPERM`; `EBADMSG`.
+    #[inline(never)]
+    pub fn admit(&self, images: &[u8]) -> Result {
+        let mut records = Records::new(images);
+        let mut of_root = None;
+        while let Some((kind, body)) = records.next_record().map_err(bad)? {
+            if kind != Kind::Process {
+                continue;
+            }
+            let at = core::mem::offset_of!(ProcessRecord, creds);
+            let (c, _) = fixed::<Creds>(body.get(at..).ok_or(EBADMSG)?).map_err(bad)?;
+            let gids = [c.gid, c.egid, c.sgid, c.fsgid];
+            let of_root = of_root.get_or_insert(gids);
+            let admitted = self.gids.as_deref().unwrap_or(&of_root[..]);
+            // A process with capabilities counts as root.
+            let acts_as = if c.cap_permitted == 0 { c.uid } else { 0 };
+            let uids = [c.uid, c.euid, c.suid, c.fsuid, acts_as];
+            if !uids.iter().all(|id| self.uids.contains(id))
+                || !gids.iter().all(|id| admitted.contains(id))
+            {
+                return Err(EPERM);
+            }
+        }
+        Ok(())
     }
 
     /// Whether a supplementary group counts on this node.
@@ -267,7 +291,6 @@ pub fn adopt(
     }
     match deputies {
         None if at_home => rights::of_child(&p, &leader)?,
-        None if !expected.admits(&p.process.creds) => return Err(EPERM),
         None => {}
         Some(d) => rights::of_deputies(&p, d)?,
     }

@@ -120,9 +120,6 @@ impl OwnFiles {
             match kind {
                 Kind::Process if by.creds.is_none() && !root.at_home => {
                     let (p, _) = fixed::<ProcessRecord>(body).map_err(bad)?;
-                    if !root.expected.admits(&p.creds) {
-                        return Err(EPERM);
-                    }
                     by.creds = Some(p.creds);
                 }
                 Kind::OwnFile => {

@@ -93,9 +93,6 @@ impl SessionTerminal {
             typed: text,
             creds,
         } = wanted;
-        if !root.at_home && !root.expected.admits(&creds) {
-            return Err(EPERM);
-        }
         let mut typed = KVVec::new();
         typed.extend_from_slice(text, GFP_KERNEL)?;
         let (at_home, index) = (root.at_home, state.index());

@@ -6,6 +6,7 @@ use super::ipc::OwnIpc;
 use super::mappings::judge_memory;
 use super::own::{OwnFiles, Together};
 use super::refusal::{Judged, Refusal};
+use super::rights::judge_rights;
 use super::tables::judge_tables;
 use crate::image::Misfit;
 use crate::link::Target;
@@ -259,6 +260,7 @@ pub fn check(
     if known.is_none() && !here.allocates(pid) {
         return Err(Refusal::new(Reason::TooOld));
     }
+    judge_rights(&t, &t, target)?;
     judge_address(&t, target)?;
     judge_machine(pid, target)?;
     Ok((t, known, home))
@@ -359,10 +361,8 @@ fn look_at_family(
             continue;
         };
         if m.pid != root {
-            if Some(t.facts().uid) != TaskRef::first_of(root).map(|root| root.facts().uid) {
-                let why = Refusal::named(Reason::Rights, 0, b"it belongs to another user");
-                return Err(why.of_member(m.pid));
-            }
+            let first = TaskRef::first_of(root).ok_or(Refusal::new(Reason::Ending))?;
+            judge_rights(&t, &first, target).map_err(|r| r.of_member(m.pid))?;
             match judge_member(&t, m.pid, here, target) {
                 // It is not there any more when the family moves.
                 Err(r) if r.reason == Reason::Ending => continue,

@@ -17,6 +17,7 @@ mod notes;
 mod own;
 mod passing;
 mod refusal;
+mod rights;
 mod room;
 mod sharers;
 mod stop;
@@ -33,6 +34,7 @@ pub use judge::{at_home, check, is_away, judge, judge_address, judge_machine, se
 pub use notes::Sent;
 pub use own::{Names, OwnFiles, Together};
 pub use refusal::{Judged, Refusal};
+pub use rights::judge_rights;
 pub use sharers::Move;
 pub use tables::{judge_tables, shared_tables};
 pub use terminal::SessionTerminal;

@@ -106,6 +106,9 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     } else {
         Tasks::Stub(a.wait_for_stub()?)
     };
+    if matches!(tasks, Tasks::Stub(_)) {
+        a.expected.admit(&image)?;
+    }
     let image = Arc::new(image, GFP_KERNEL)?;
     let creator = tasks.creator(&a.expected, &a.progress)?;
     let terminal = SessionTerminal::prepare(&image, &creator)?;

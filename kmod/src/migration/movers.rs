@@ -4,7 +4,7 @@
 
 use super::outgoing::Leaving;
 use crate::capture::{
-    is_away, judge, judge_address, judge_machine, judge_tables, settled, shared_tables,
+    is_away, judge, judge_address, judge_machine, judge_rights, judge_tables, settled, shared_tables,
     write_closed_files, Children, Judged, Names, OwnFiles, OwnIpc, Refusal, SessionTerminal,
     Snapshot, Together,
 };
@@ -173,16 +173,11 @@ impl Movers {
             m.process.left_children.set_any(has_children);
         }
         m.timing.took(|r, us| r.frozen_us = us);
-        let user = movers.all.first().map(|root| root.leader.facts().uid);
-        for (k, one) in movers.all.iter().enumerate() {
-            if Some(one.leader.facts().uid) != user {
-                let why = Refusal::named(Reason::Rights, 0, b"it belongs to another user");
-                return Err(why.of_member(one.process.pid));
-            }
-            one.judge(m).map_err(|r| match k {
-                0 => r,
-                _ => r.of_member(one.process.pid),
-            })?;
+        let root = movers.all.first().ok_or(Refusal::new(Reason::Ending))?;
+        for one in &movers.all {
+            judge_rights(&one.leader, &root.leader, &m.there)
+                .and_then(|()| one.judge(m))
+                .map_err(|r| movers.blame(one.process.pid, r))?;
         }
         judge_tables(&movers.processes()?)?;
         write_closed_files()?;

@@ -173,6 +173,8 @@ pub enum Attr {
     OldestWire = 23,
     /// Array of `u32`: group IDs.
     Groups = 24,
+    /// Array of `u32`. In [`Cmd::Expect`]: the real, effective, saved and file system group IDs that the members may have.
+    Gids = 33,
     /// `u32`: the number of records that are wanted.
     Most = 25,
     /// Array of [`Device`]. In [`Cmd::Migrate`]: the file systems that the target has mounted in the same places. In

@@ -48,6 +48,8 @@ pub const SPOKEN: Versions = Versions {
 pub mod since {
     /// Processes move with their descendants.
     pub const FAMILIES: u16 = 6;
+    /// The target checks the group IDs of each member.
+    pub const MEMBER_GROUPS: u16 = 7;
     /// The target creates files that only the moving processes use, and the terminal of their session.
     pub const OWN_FILES: u16 = 6;
     /// Such terminals keep their [`TerminalModes`](crate::image::TerminalModes).

@@ -3,6 +3,7 @@
 #include <linux/cred.h>
 #include <linux/fdtable.h>
 #include <linux/fs_struct.h>
+#include <linux/key-type.h>
 #include <linux/mm.h>
 #include <linux/nsproxy.h>
 #include <linux/path.h>
@@ -163,7 +164,7 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 			f->children = 1;
 		if (!same_rights(t, p))
 			f->mixed_rights = 1;
-		if (ssi_is_confined(__task_cred(p)))
+		if (ssi_is_confined(__task_cred(p)) || p->io_uring_restrict)
 			f->confined = 1;
 	}
 	f->real_parent = task_ppid_nr(t);
@@ -195,6 +196,39 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 	/* In a user namespace there may be mounts whose lookup never ends, so such tasks are not looked up. */
 	if (other_mounts && !f->ns_other && !is_in_session(t))
 		f->ns_other = 1;
+}
+
+/* Lists the keyring of a thread (0), its process (1) or its session (2). The number of keys may be larger than `max`. */
+size_t ssi_keyring_list(struct task_struct *t, u32 which, s32 *serials, size_t max)
+{
+	const struct cred *cred = get_task_cred(t);
+	struct key *ring = which == 0 ? cred->thread_keyring : which == 1 ? cred->process_keyring : cred->session_keyring;
+	long bytes = 0;
+
+	if (ring) {
+		down_read(&ring->sem);
+		if (!key_validate(ring))
+			bytes = ring->type->read(ring, (char *)serials, max * sizeof(*serials));
+		up_read(&ring->sem);
+	}
+	put_cred(cred);
+	return bytes > 0 ? bytes / sizeof(*serials) : 0;
+}
+
+/* Copies the start of the name of a key, and returns its length; 0 if there is no such valid key. */
+size_t ssi_key_name(s32 serial, char *name, size_t max)
+{
+	struct key *key = key_lookup(serial);
+	size_t n = 0;
+
+	if (IS_ERR(key))
+		return 0;
+	if (!key_validate(key) && key_is_positive(key)) {
+		n = strnlen(key->description, max);
+		memcpy(name, key->description, n);
+	}
+	key_put(key);
+	return n;
 }
 
 /* Whether somebody has a pidfd of the task. All of them share one dentry, which the kernel drops with the last one. */

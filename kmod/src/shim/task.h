@@ -166,6 +166,8 @@ int ssi_twa_resume(void);
 int ssi_twa_none(void);
 int ssi_pass_signals(void);
 bool ssi_is_confined(const struct cred *cred);
+size_t ssi_keyring_list(struct task_struct *t, u32 which, s32 *serials, size_t max);
+size_t ssi_key_name(s32 serial, char *name, size_t max);
 void ssi_task_facts(struct task_struct *t, struct ssi_facts *f);
 bool ssi_task_has_pidfd(struct task_struct *t);
 bool ssi_task_may_map_proxy(struct task_struct *t);

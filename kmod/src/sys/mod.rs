@@ -20,6 +20,7 @@ pub mod genl;
 pub mod handlers;
 pub mod inotify;
 pub mod ipc;
+pub mod keys;
 pub mod later;
 pub mod listener;
 pub mod lock;

@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Tells a cluster session from a sandbox of mounts that has the view on `/proc`, too. A guest gets the mounts of a new session
+//! of its host, so a move would uncover what such a sandbox hides.
+
+use std::collections::{HashMap, HashSet};
+
+use ssi::dsm::wire::FILE_SYSTEM;
+use unum_api::session::SOURCE;
+
+use crate::migration::shared_mounts::is_shared;
+use crate::process::mounts::{self, Mounted};
+use crate::process::proc;
+
+/// How often the tables are compared. An automount may come or go while they are read.
+const TRIES: usize = 3;
+/// The flags by which a mount forbids something.
+const RESTRICTIONS: [&str; 5] = ["ro", "noexec", "nosuid", "nodev", "nosymfollow"];
+
+/// One of these processes that has other mounts than a session, and a place where they differ. Blocks.
+pub fn find(pids: &[u32]) -> Option<(u32, Vec<u8>)> {
+    let mut seen = HashSet::from([proc::mount_namespace(1), None]);
+    pids.iter().find_map(|&pid| {
+        let namespace = proc::mount_namespace(pid);
+        if seen.contains(&namespace) {
+            return None;
+        }
+        let uid = *proc::uids(pid).first()?;
+        let mut place = None;
+        for _ in 0..TRIES {
+            // If it has ended, another process has to show this namespace.
+            let own = Some(mounts::of(pid)).filter(|own| !own.is_empty())?;
+            place = difference(&own, &mounts::of(1), uid).map(<[u8]>::to_vec);
+            if place.is_none() {
+                break;
+            }
+        }
+        seen.insert(namespace);
+        Some((pid, place?))
+    })
+}
+
+/// A place that is covered, restricted or unmounted in the mounts of a process of `uid`.
+fn difference<'m>(own: &'m [Mounted], machine: &'m [Mounted], uid: u32) -> Option<&'m [u8]> {
+    let key = |m: &'m Mounted| (&m.path, &m.root, m.device.major.get(), m.device.minor.get());
+    let mut unmatched: HashMap<_, Vec<&Mounted>> = HashMap::new();
+    for m in machine.iter().rev() {
+        unmatched.entry(key(m)).or_default().push(m);
+    }
+    for m in own {
+        let is_harmless = match unmatched.get_mut(&key(m)).and_then(Vec::pop) {
+            Some(original) => !is_stricter(m, original),
+            // A session repeats these mounts on its view.
+            None if m.path.starts_with(b"/proc/") => {
+                let is_original = |o: &'m Mounted| key(o) == key(m) && !is_stricter(m, o);
+                machine.iter().any(is_original)
+            }
+            None => is_of_session(m, own) || is_of_user(m, uid),
+        };
+        if !is_harmless {
+            return Some(&m.path);
+        }
+    }
+    // Other mounts of the machine never reach a session that is older than they are.
+    let spreads = |m: &Mounted| machine.iter().any(|p| p.id == m.parent && p.propagates);
+    let missing = unmatched.into_values().flatten().filter(|m| spreads(m));
+    missing.map(|m| &m.path[..]).min()
+}
+
+fn has(list: &str, word: &str) -> bool {
+    list.split(',').any(|one| one == word)
+}
+
+fn is_stricter(m: &Mounted, than: &Mounted) -> bool {
+    let is_added = |flag: &&str| has(&m.flags, flag) && !has(&than.flags, flag);
+    RESTRICTIONS.iter().any(is_added)
+}
+
+/// Whether sessions have such a mount. The target checks that it has the same `/tmp`.
+fn is_of_session(m: &Mounted, all: &[Mounted]) -> bool {
+    let is_known = match &m.path[..] {
+        b"/proc" => m.source == SOURCE.as_bytes(),
+        b"/run/unum-session" => true,
+        b"/dev/shm" => m.fs_type == FILE_SYSTEM && m.root == b"/",
+        b"/tmp" => is_shared(m),
+        b"/var/tmp" => m.root.strip_suffix(b"var-tmp").is_some_and(|common| {
+            let is_beside = |tmp: &Mounted| tmp.root.strip_suffix(b"tmp") == Some(common);
+            is_shared(m) && all.iter().any(|o| o.path == b"/tmp" && is_beside(o))
+        }),
+        _ => false,
+    };
+    is_known && !has(&m.flags, "ro")
+}
+
+/// What a user has mounted himself, like an sshfs, does not confine him: he may unmount it.
+fn is_of_user(m: &Mounted, uid: u32) -> bool {
+    m.fs_type.starts_with("fuse") && has(&m.options, &format!("user_id={uid}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOME: &str = "4 1 0:9 / /home rw shared:4 - nfs4 server:/home rw\n";
+    const SYSTEM: &str = "1 0 8:1 / / rw shared:1 - ext4 /dev/vda rw
+2 1 0:2 / /proc rw shared:2 - proc proc rw
+3 2 0:3 / /proc/fs/nfsd rw shared:3 - nfsd nfsd rw\n";
+    const SESSION: &str = "5 2 0:5 / /proc rw,nosuid - proc unum rw
+6 5 0:3 / /proc/fs/nfsd rw - nfsd nfsd rw
+7 1 0:9 /.common/tmp /tmp rw - nfs4 server:/home rw
+8 1 0:9 /.common/var-tmp /var/tmp rw - nfs4 server:/home rw
+9 1 0:6 / /run/unum-session rw - tmpfs tmpfs rw\n";
+
+    fn differs(home: &str, more: &str) -> Option<String> {
+        let own = mounts::parse([SYSTEM, home, SESSION, more].concat().as_bytes());
+        let machine = mounts::parse([SYSTEM, HOME].concat().as_bytes());
+        difference(&own, &machine, 1000).map(|path| path.escape_ascii().to_string())
+    }
+
+    #[test]
+    fn a_session_is_no_sandbox() {
+        assert_eq!(differs(HOME, ""), None);
+        let sshfs = "10 4 0:7 / /home/a/far rw - fuse.sshfs far: rw,user_id=1000";
+        assert_eq!(differs(HOME, sshfs), None);
+    }
+
+    #[test]
+    fn what_is_covered_restricted_or_unmounted_is_found() {
+        for (home, more, place) in [
+            (HOME, "10 4 0:7 / /home rw - tmpfs tmpfs rw", "/home"),
+            (HOME, "10 1 8:1 /private/tmp /tmp rw - ext4 vda rw", "/tmp"),
+            (
+                HOME,
+                "10 5 0:5 /sys /proc/sys ro - proc unum rw",
+                "/proc/sys",
+            ),
+            (HOME, "10 1 0:7 / /srv rw - fuse x user_id=0", "/srv"),
+            (HOME, HOME, "/home"),
+            (&HOME.replacen("rw", "ro", 1), "", "/home"),
+            ("", "", "/home"),
+        ] {
+            assert_eq!(differs(home, more).as_deref(), Some(place), "{home}{more}");
+        }
+    }
+}

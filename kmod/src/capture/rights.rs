@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Rights that a process would gain or lose by a move.
+
+use super::refusal::{Judged, Refusal};
+use crate::link::Target;
+use crate::proto::uapi::Reason;
+use crate::proto::wire::since;
+use crate::sys::keys::any_key;
+use crate::sys::prelude::*;
+use crate::sys::task::TaskRef;
+use crate::sys::view::no_record;
+
+/// Checks the rights of a process that moves with `root`, or is the root.
+///
+/// # Errors
+/// [`Reason::Rights`], [`Reason::OlderModule`].
+#[inline(never)]
+pub fn judge_rights(t: &TaskRef, root: &TaskRef, target: &Target) -> Judged<()> {
+    let no = |reason, text: &[u8]| Err(Refusal::named(reason, 0, text));
+    let mut r = KBox::new(no_record(), GFP_KERNEL)?;
+    root.record(false, &mut r);
+    let (user, groups) = (r.uid[0], r.gid);
+    t.record(false, &mut r);
+    if r.uid[0] != user {
+        return no(Reason::Rights, b"it belongs to another user");
+    }
+    if !target.has(since::MEMBER_GROUPS) && !r.gid.iter().all(|id| groups.contains(id)) {
+        return no(Reason::OlderModule, b"a child with another group");
+    }
+    let mut threads = t.threads()?.into_iter().filter_map(TaskRef::find);
+    if threads.any(|thread| any_key(&thread, is_own_key)) {
+        return no(Reason::Rights, b"it has keys in its keyrings (keyctl show)");
+    }
+    Ok(())
+}
+
+/// Whether a key is not one that every login or service has: a link to a keyring of the user, which belongs to the machine, or
+/// the ID that systemd also puts into the environment.
+fn is_own_key(name: &[u8]) -> bool {
+    !name.starts_with(b"_uid.") && !name.starts_with(b"_persistent.") && name != b"invocation_id"
+}
