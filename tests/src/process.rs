@@ -3,10 +3,12 @@
 //! What holds for each process of a family: the root, a child that has moved with it, and a child that was born on the host.
 
 mod rights;
+mod unfinished;
 
 use crate::suite::Test;
 
 /// The tests.
 pub fn tests() -> Vec<Test> {
-    rights::tests()
+    let parts = [rights::tests(), unfinished::tests()];
+    parts.into_iter().flatten().collect()
 }

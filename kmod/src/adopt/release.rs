@@ -16,6 +16,7 @@ use crate::sys::mm::Memory;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task::{self, Ending, Queue, SigInfo};
+use crate::syscalls::unfinished;
 use core::sync::atomic::{AtomicU32, Ordering};
 use kernel::sync::Arc;
 
@@ -315,6 +316,7 @@ fn become_thread(t: &Thread) {
     let blocked = if drops(Carried::Mask) { 0 } else { s.blocked };
     task::set_mask(blocked, (s.saved_set != 0).then_some(s.saved));
     task::set_regs(&regs);
+    unfinished::take_over();
     let _ = task::pass_signals();
     stop_again();
 }

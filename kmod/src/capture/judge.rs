@@ -187,6 +187,10 @@ pub(super) fn judge_registers(
     may_use_amx: bool,
     target: &Target,
 ) -> Judged<()> {
+    if t.is_unfinished() && !target.has(since::UNFINISHED_CALLS) {
+        let what = b"a system call that has transferred a part of its data";
+        return Err(Refusal::named(Reason::OlderModule, 0, what));
+    }
     let (Some(to), Some(there)) = (target.node, target.machine) else {
         return Ok(());
     };

@@ -19,6 +19,7 @@ use crate::sys::later::{affinity, stop_again};
 use crate::sys::prelude::*;
 use crate::sys::task::{self, Queue, TaskRef, When};
 use crate::sys::work;
+use crate::syscalls::unfinished;
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 
 /// How long a thread may take to reach the edge of user mode, in ms.
@@ -262,6 +263,11 @@ impl Standstill {
     /// Records the registers of the calling thread, and stops it.
     fn note(self: Arc<Self>, p: &Arc<Puppet>) {
         self.restore_mask(p.tid);
+        // First, because its system call is interrupted even if it does not stop now.
+        if let Ok(me) = Caller::new() {
+            task::restart_interrupted();
+            unfinished::note(&me);
+        }
         // The task work of a thread that is ending runs when its memory is gone.
         let me = match Caller::new() {
             Ok(me) if !task::exiting() && !self.inner.lock().cancelled => me,
@@ -291,7 +297,6 @@ impl Standstill {
             return;
         }
         task::learn_restart_by_call();
-        task::restart_interrupted();
         let noted = (|| -> Result<Noted> {
             Ok(Noted {
                 puppet: p.clone(),

@@ -56,6 +56,8 @@ const CLOCK_BOOTTIME: u64 = 7;
 
 /// Set in the number of a system call that is made again and keeps its deadline. The kernel ignores this bit.
 const RESUMED_CALL: u64 = 1 << 32;
+/// Set in the number of a system call that has done only a part of its work, and does the rest before it returns.
+pub const UNFINISHED_CALL: u64 = 1 << 33;
 
 /// How far one set of clocks is ahead of another.
 #[derive(Clone, Copy, Default, Debug, PartialEq, Eq)]
@@ -87,7 +89,13 @@ impl ThreadState {
 
     /// The number of the system call in which the thread was stopped.
     pub fn call(&self) -> u64 {
-        self.regs[reg::ORIG_AX] & !RESUMED_CALL
+        self.regs[reg::ORIG_AX] & !(RESUMED_CALL | UNFINISHED_CALL)
+    }
+
+    /// Whether that call has [`UNFINISHED_CALL`].
+    pub fn is_unfinished(&self) -> bool {
+        let number = self.regs[reg::ORIG_AX];
+        number != u64::MAX && number & UNFINISHED_CALL != 0
     }
 
     /// Whether the thread waits for a child or a signal, or sleeps for more than a second. Its monotonic clock shows `now_ns`.

@@ -44,6 +44,7 @@ pub mod tables;
 pub mod task;
 pub mod terminal;
 pub mod trace;
+pub mod transfer;
 pub mod view;
 pub mod wait;
 pub mod work;

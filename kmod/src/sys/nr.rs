@@ -4,12 +4,16 @@
 
 #![allow(missing_docs)]
 
+pub const READ: u64 = 0;
 pub const WRITE: u64 = 1;
 pub const POLL: u64 = 7;
 pub const MMAP: u64 = 9;
 pub const MUNMAP: u64 = 11;
 pub const RT_SIGRETURN: u64 = 15;
 pub const IOCTL: u64 = 16;
+pub const PREAD64: u64 = 17;
+pub const READV: u64 = 19;
+pub const WRITEV: u64 = 20;
 pub const MREMAP: u64 = 25;
 pub const MINCORE: u64 = 27;
 pub const MADVISE: u64 = 28;
@@ -18,6 +22,11 @@ pub const SHMAT: u64 = 30;
 pub const SHMCTL: u64 = 31;
 pub const NANOSLEEP: u64 = 35;
 pub const SETITIMER: u64 = 38;
+pub const SENDFILE: u64 = 40;
+pub const SENDTO: u64 = 44;
+pub const RECVFROM: u64 = 45;
+pub const SENDMSG: u64 = 46;
+pub const RECVMSG: u64 = 47;
 pub const CLONE: u64 = 56;
 pub const FORK: u64 = 57;
 pub const EXIT: u64 = 60;
@@ -73,10 +82,17 @@ pub const EPOLL_CREATE1: u64 = 291;
 pub const DUP3: u64 = 292;
 pub const PIPE2: u64 = 293;
 pub const INOTIFY_INIT1: u64 = 294;
+pub const PREADV: u64 = 295;
+pub const RECVMMSG: u64 = 299;
 pub const PRLIMIT64: u64 = 302;
+pub const SENDMMSG: u64 = 307;
+pub const GETRANDOM: u64 = 318;
 pub const USERFAULTFD: u64 = 323;
 pub const MEMBARRIER: u64 = 324;
 pub const MLOCK2: u64 = 325;
+pub const COPY_FILE_RANGE: u64 = 326;
+pub const PREADV2: u64 = 327;
+pub const PWRITEV2: u64 = 328;
 pub const PIDFD_OPEN: u64 = 434;
 pub const CLONE3: u64 = 435;
 pub const CLOSE_RANGE: u64 = 436;

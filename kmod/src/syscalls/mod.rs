@@ -9,4 +9,5 @@ pub mod remote;
 pub mod route;
 pub mod serve;
 pub mod state;
+pub mod unfinished;
 pub mod wait;

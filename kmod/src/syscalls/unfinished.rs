@@ -1,0 +1,284 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! System calls that had done a part of their work when the module stopped their thread.
+//!
+//! The kernel ends such a call as after a signal, and the program would get a short count that nothing explains. So the thread
+//! does the rest as task work, before it returns to user mode, and adds that to the result. Its registers always show the call
+//! with the count so far. So a real signal ends the call as usual, and another move finds all that it needs there.
+//!
+//! While the number of the call has the bit [`UNFINISHED_CALL`], the thread has exactly one such job.
+
+use crate::image::UNFINISHED_CALL;
+use crate::linux::MSG_PEEK;
+use crate::sys::caller::Caller;
+use crate::sys::file::user_read;
+use crate::sys::nr;
+use crate::sys::prelude::*;
+use crate::sys::task::{self, TaskRef, When};
+use crate::sys::transfer::{Buffers, Channel, Descriptor, FileAt, Returning};
+use crate::sys::wait::{has_work, signal_pending};
+use zerocopy::IntoBytes;
+
+/// No call transfers more: `MAX_RW_COUNT`.
+const MAX_BYTES: u64 = 0x7fff_f000;
+/// sendmmsg(2) sends no more: `UIO_MAXIOV`.
+const MAX_MESSAGES: u64 = 1024;
+/// Size of a `struct mmsghdr`, and the offset of its `msg_len`.
+const MESSAGE_BYTES: u64 = 64;
+const LENGTH_AT: u64 = 56;
+/// `/dev/zero`, `/dev/full`, `/dev/random` and `/dev/urandom`, which fill each buffer completely.
+const ENDLESS: [u32; 4] = [0x105, 0x107, 0x108, 0x109];
+const S_IFMT: u32 = 0o170_000;
+const S_IFIFO: u32 = 0o10_000;
+const S_IFCHR: u32 = 0o20_000;
+const S_IFREG: u32 = 0o100_000;
+const O_NONBLOCK: u32 = 0o4000;
+const SOCK_STREAM: u32 = 1;
+const MSG_DONTWAIT: u32 = 0x40;
+const MSG_WAITALL: u32 = 0x100;
+const MSG_NOSIGNAL: u32 = 0x4000;
+const MSG_WAITFORONE: u32 = 0x1_0000;
+const MSG_FASTOPEN: u32 = 0x2000_0000;
+
+/// What a call has to do next.
+enum Rest {
+    /// Transfer the buffers from the byte `done` on. With `length_at`, the count is stored there, and is not the result.
+    Bytes {
+        channel: Channel,
+        buffers: Buffers,
+        done: u64,
+        length_at: Option<u64>,
+    },
+    /// Transfer the `struct mmsghdr` at this address.
+    Message(Channel, u64),
+    /// Copy so many bytes from one file to another.
+    Files(FileAt, FileAt, u64),
+    /// Put so many random bytes at this address.
+    Random(u64, u64),
+}
+
+/// The module has interrupted the caller. If that has cut a system call short, it continues when the caller does.
+pub fn note(me: &Caller) {
+    let Some(call) = me.returning().filter(|c| c.number & UNFINISHED_CALL == 0) else {
+        return;
+    };
+    if call.number == nr::RECVMMSG {
+        me.clear_socket_interrupt(call.arguments[0] as u32);
+    }
+    if rest_of(me, &call).is_some() {
+        queue(me, call, false);
+    }
+}
+
+/// The caller has got the registers of an image. If they have an unfinished call, it continues.
+pub fn take_over() {
+    if let Some((me, call)) = unfinished() {
+        queue(&me, call, false);
+    }
+}
+
+fn unfinished() -> Option<(Caller, Returning)> {
+    let me = Caller::new().ok()?;
+    let mut call = me.returning().filter(|c| c.number & UNFINISHED_CALL != 0)?;
+    call.number &= !UNFINISHED_CALL;
+    Some((me, call))
+}
+
+/// Without memory for the job, the call returns its count so far.
+fn queue(me: &Caller, mut call: Returning, may_wait: bool) {
+    let queued = task::job(move || go_on(may_wait)).and_then(|job| {
+        let thread = TaskRef::find(task::tid()).ok_or(ESRCH)?;
+        thread.work(When::OnReturn, job)
+    });
+    if queued.is_ok() {
+        call.number |= UNFINISHED_CALL;
+    }
+    me.set_returning(&call);
+}
+
+fn go_on(may_wait: bool) {
+    // The thread may be a deputy by now, or may be ending.
+    let Some((me, mut call)) = unfinished() else {
+        return;
+    };
+    if me.has_signal() {
+        return me.set_returning(&call);
+    }
+    // Task work runs in batches, the newest job first. Only the oldest one of a batch can wait without holding up others.
+    if !may_wait || has_work() {
+        me.clear_interrupt();
+        return queue(&me, call, !has_work());
+    }
+    while let Some(rest) = rest_of(&me, &call) {
+        let has_more = carry_out(&me, rest, &mut call);
+        if signal_pending() {
+            return queue(&me, call, false);
+        }
+        if has_more != Ok(true) {
+            break;
+        }
+    }
+    me.set_returning(&call);
+}
+
+/// Returns whether the call goes on after this. If it fails, its result is the count so far, as in the kernel.
+fn carry_out(me: &Caller, rest: Rest, call: &mut Returning) -> Result<bool> {
+    let store = |at: u64, length: u64| task::user_write(at, &(length as u32).to_ne_bytes());
+    match rest {
+        Rest::Bytes {
+            channel,
+            buffers,
+            done,
+            length_at,
+        } => {
+            let done = done + me.transfer(channel, &buffers, done)?;
+            match length_at {
+                Some(at) => store(at, done)?,
+                None => call.result = call.result.max(done),
+            }
+            Ok(done == me.bytes_of(&buffers)?)
+        }
+        Rest::Message(channel, at) => {
+            store(
+                at.wrapping_add(LENGTH_AT),
+                me.transfer_message(channel, at)?,
+            )?;
+            call.result += 1;
+            Ok(true)
+        }
+        Rest::Files(from, to, bytes) => {
+            call.result += me.transfer_files(from, to, bytes, call.number != nr::SENDFILE)?;
+            Ok(false)
+        }
+        Rest::Random(at, bytes) => {
+            call.result += me.transfer_random(at, bytes)?;
+            Ok(true)
+        }
+    }
+}
+
+/// What is left of a call that returns early only after a signal, an error or a timeout. Those on regular files never do.
+fn rest_of(me: &Caller, call: &Returning) -> Option<Rest> {
+    let (a, done) = (call.arguments, call.result);
+    if !(1..MAX_BYTES).contains(&done) {
+        return None;
+    }
+    let left = |all: u64| all.min(MAX_BYTES).checked_sub(done).filter(|n| *n != 0);
+    let fd = a[0] as u32;
+    let channel = |is_write, flags: u64| Channel {
+        fd,
+        is_write,
+        flags: flags as u32,
+    };
+    let plain = |is_vector| Buffers {
+        at: a[1],
+        count: a[2],
+        is_vector,
+    };
+    let (channel, buffers) = match call.number {
+        nr::WRITE => (channel(true, 0), plain(false)),
+        nr::WRITEV => (channel(true, 0), plain(true)),
+        nr::PWRITEV2 if a[5] as u32 == 0 => (channel(true, 0), plain(true)),
+        nr::READ | nr::PREAD64 => (channel(false, 0), plain(false)),
+        nr::READV | nr::PREADV | nr::PREADV2 => (channel(false, 0), plain(true)),
+        nr::SENDTO => (channel(true, a[3]), plain(false)),
+        nr::RECVFROM => (channel(false, a[3]), plain(false)),
+        nr::SENDMSG => (channel(true, a[2]), Header::at(a[1])?.buffers),
+        // The kernel has overwritten the size of the room for control messages, and later ones must not be lost.
+        nr::RECVMSG => {
+            let header = Header::at(a[1]).filter(|h| !h.has_control)?;
+            (channel(false, a[2]), header.buffers)
+        }
+        nr::SENDMMSG => return rest_of_messages(me, channel(true, a[3]), call),
+        nr::RECVMMSG if a[4] == 0 => return rest_of_messages(me, channel(false, a[3]), call),
+        nr::SENDFILE => {
+            let to = me.descriptor(fd);
+            let kind = to.mode & S_IFMT;
+            // A pipe takes only what it has room for.
+            let takes_all = kind == S_IFREG || kind != S_IFIFO && blocks(&to, 0);
+            return takes_all.then_some(Rest::Files((a[1] as u32, a[2]), (fd, 0), left(a[3])?));
+        }
+        nr::COPY_FILE_RANGE => {
+            return Some(Rest::Files((fd, a[1]), (a[2] as u32, a[3]), left(a[4])?))
+        }
+        nr::GETRANDOM => return Some(Rest::Random(a[0].checked_add(done)?, left(a[1])?)),
+        _ => return None,
+    };
+    rest_of_bytes(me, channel, buffers, done, None)
+}
+
+fn blocks(file: &Descriptor, flags: u32) -> bool {
+    file.flags & O_NONBLOCK == 0 && flags & (MSG_DONTWAIT | MSG_WAITFORONE) == 0
+}
+
+fn rest_of_bytes(
+    me: &Caller,
+    mut channel: Channel,
+    buffers: Buffers,
+    mut done: u64,
+    length_at: Option<u64>,
+) -> Option<Rest> {
+    let file = me.descriptor(channel.fd);
+    let wants_all = match file.mode & S_IFMT {
+        S_IFCHR => channel.is_write || ENDLESS.contains(&file.device),
+        S_IFIFO => channel.is_write,
+        _ if file.socket_type != SOCK_STREAM => false,
+        _ => channel.is_write || channel.flags & MSG_WAITALL != 0,
+    };
+    if !wants_all || !blocks(&file, channel.flags) || done >= me.bytes_of(&buffers).ok()? {
+        return None;
+    }
+    if channel.is_write {
+        // It is connected, and has sent something.
+        channel.flags = (channel.flags & !MSG_FASTOPEN) | MSG_NOSIGNAL;
+    } else if channel.flags & MSG_PEEK != 0 {
+        done = 0;
+    }
+    Some(Rest::Bytes {
+        channel,
+        buffers,
+        done,
+        length_at,
+    })
+}
+
+fn rest_of_messages(me: &Caller, channel: Channel, call: &Returning) -> Option<Rest> {
+    let [_, first, count, ..] = call.arguments;
+    let mut count = u64::from(count as u32);
+    let next = first.checked_add(call.result * MESSAGE_BYTES)?;
+    if channel.is_write {
+        count = count.min(MAX_MESSAGES);
+        // A message counts as soon as a part of it is sent.
+        let last = next - MESSAGE_BYTES;
+        let (buffers, at) = (Header::at(last)?.buffers, last + LENGTH_AT);
+        let mut sent = 0u32;
+        user_read(sent.as_mut_bytes(), at).ok()?;
+        if let Some(rest) = rest_of_bytes(me, channel, buffers, sent.into(), Some(at)) {
+            return Some(rest);
+        }
+    }
+    let has_more = call.result < count && blocks(&me.descriptor(channel.fd), channel.flags);
+    has_more.then_some(Rest::Message(channel, next))
+}
+
+/// What matters of a `struct msghdr`.
+struct Header {
+    buffers: Buffers,
+    has_control: bool,
+}
+
+impl Header {
+    fn at(address: u64) -> Option<Self> {
+        let mut words = [0u64; 5];
+        user_read(words.as_mut_bytes(), address).ok()?;
+        let [_, _, at, count, control] = words;
+        Some(Self {
+            buffers: Buffers {
+                at,
+                count,
+                is_vector: true,
+            },
+            has_control: control != 0,
+        })
+    }
+}
