@@ -7,6 +7,7 @@ use super::processes;
 use crate::link;
 use crate::proto::id::NodeId;
 use crate::sys::remote::parent_of;
+use core::sync::atomic::Ordering;
 
 /// How many generations to look for such an ancestor.
 const GENERATIONS: u32 = 64;
@@ -27,4 +28,14 @@ pub fn with_deputy(mut pid: u32) -> Option<(u32, NodeId)> {
 pub(super) fn lineage(pid: u32) -> impl Iterator<Item = u32> {
     let above = |pid: &u32| parent_of(*pid).filter(|parent| *parent > 1);
     core::iter::successors(Some(pid), above).take(GENERATIONS as usize)
+}
+
+/// The root of the family with which a process has left this node, if its deputy is still below that one's. Does not sleep.
+pub fn root_of(member: u32) -> Option<u32> {
+    for pid in lineage(member) {
+        if !processes::peek(pid.into(), |p| p.unobserved.load(Ordering::Relaxed))? {
+            return Some(pid);
+        }
+    }
+    None
 }

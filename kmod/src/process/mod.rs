@@ -24,7 +24,7 @@ mod start;
 pub mod strangers;
 pub mod untied;
 
-pub use ancestor::with_deputy;
+pub use ancestor::{root_of, with_deputy};
 pub use end::{end_as, find_missed_ends, is_ours, task_ended};
 pub use list::list;
 pub use memory::filled;

@@ -8,14 +8,16 @@
 
 use crate::link;
 use crate::linux::{SIGCHLD, SIGCONT, SIGTSTP, SIGTTOU, SIGWINCH, SI_KERNEL};
-use crate::process::{Process, Role};
+use crate::process::{processes, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::process::{Signal, Stopped};
-use crate::proto::wire::{self, Class, Kind};
+use crate::proto::wire::{self, since, Class, Kind};
 use crate::puppet::{act_of, Next, Owner, Puppet, Syscall};
 use crate::sys::nr;
 use crate::sys::prelude::*;
+use crate::sys::remote::leader_of;
 use crate::sys::task::{self, SigInfo, TaskRef};
+use crate::sys::view::next_process;
 use kernel::sync::Arc;
 use zerocopy::little_endian::{I32, U32, U64};
 
@@ -150,6 +152,36 @@ impl Process {
     }
 }
 
+/// The signal that has the effect of `signo` on a member of a guest's group. That group is orphaned on this node, so only SIGSTOP
+/// stops its members.
+pub fn effective(t: &TaskRef, signo: i32) -> i32 {
+    match (SIGTSTP..=SIGTTOU).contains(&signo) && t.defaults(signo) {
+        true => SIGSTOP,
+        false => signo,
+    }
+}
+
+/// Whether the whole group of a guest has got this signal at home, and nothing else tells this node so.
+fn is_for_group(guest: &Process, i: &SigInfo) -> bool {
+    let is_job_control = (SIGCONT..=SIGTTOU).contains(&i.signo);
+    i.code == SI_KERNEL && (is_job_control || OF_TERMINALS.contains(&i.signo))
+        || i.signo == SIGCONT && link::version(guest.home) < since::GROUP_SIGNALS
+}
+
+/// The members of the group that a guest leads, except those whose own deputies forward signals.
+fn born_away(guest: &Process) -> Result<KVVec<TaskRef>> {
+    let mut all = KVVec::new();
+    let is_member = |pid: u32| leader_of(pid as i32, false) == Some(guest.pid);
+    let first = next_process(1).filter(|_| is_member(guest.pid));
+    for t in core::iter::successors(first, |t| next_process(t.tgid() + 1)) {
+        let pid = t.tgid();
+        if is_member(pid) && processes::peek(pid.into(), |p| p.home) != Some(guest.home) {
+            all.push(t, GFP_KERNEL)?;
+        }
+    }
+    Ok(all)
+}
+
 /// Delivers a signal to a process that runs here. `process` is `None` if it has come home.
 ///
 /// # Errors
@@ -159,23 +191,30 @@ pub fn deliver(process: Option<&Process>, s: &Signal) -> Result {
     if !(1..=task::SIGNALS as i32).contains(&signo) {
         return Err(EINVAL);
     }
-    let pid = s.pid.get();
+    let i = from_wire(s);
+    let guest = process.filter(|p| link::me() != Some(p.home));
+    // Before any has the signal: a child that a handler starts must not get it.
+    let others = guest.filter(|p| is_for_group(p, &i)).map(born_away);
+    let delivered = deliver_to_one(guest, s);
+    for t in others.transpose()?.iter().flatten() {
+        let signo = effective(t, signo);
+        // It may have ended.
+        let _ = t.signal(&SigInfo { signo, ..i });
+    }
+    delivered
+}
+
+fn deliver_to_one(guest: Option<&Process>, s: &Signal) -> Result {
+    let (pid, signo) = (s.pid.get(), s.signo.get());
     let mut i = from_wire(s);
     let Some(leader) = TaskRef::find(pid) else {
         return Ok(());
     };
-    let guest = process.filter(|p| link::me() != Some(p.home));
-    // Children of the guest are in its process group on this node, which their terminal does not know.
-    let by_terminal = i.code == SI_KERNEL && OF_TERMINALS.contains(&signo);
-    let to_group = guest.is_some() && (by_terminal || signo == SIGCONT);
     if let Some(p) = guest {
-        if (SIGTSTP..=SIGTTOU).contains(&signo) && leader.defaults(signo) {
-            // The process group here is not the real one. So the guest is stopped with SIGSTOP, and its deputies with
-            // the signal itself.
-            i.signo = SIGSTOP;
-            if !to_group || leader.signal_own_group(SIGSTOP).is_err() {
-                let _ = leader.signal(&i);
-            }
+        i.signo = effective(&leader, signo);
+        if i.signo != signo {
+            // Its deputies stop with the signal itself.
+            let _ = leader.signal(&i);
             let st = Stopped {
                 pid: s.pid,
                 signo: U32::new(signo as u32),
@@ -183,9 +222,6 @@ pub fn deliver(process: Option<&Process>, s: &Signal) -> Result {
             p.send(p.home, Kind::Stopped, st);
             return Ok(());
         }
-    }
-    if to_group && leader.signal_own_group(signo).is_ok() {
-        return Ok(());
     }
     let r = match s.tid.get() {
         0 => leader.signal(&i),
@@ -207,7 +243,7 @@ pub fn deliver(process: Option<&Process>, s: &Signal) -> Result {
 /// The errors of [`deliver`].
 pub fn frame(peer: NodeId, s: &Signal) -> Result {
     let pid = s.pid.get();
-    let Some(p) = crate::process::processes::get(u64::from(pid)) else {
+    let Some(p) = processes::get(u64::from(pid)) else {
         return match crate::process::returned::of(pid) {
             Some(r) if r.from == peer => deliver(None, s),
             _ => Ok(()),

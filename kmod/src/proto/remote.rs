@@ -51,6 +51,9 @@ numbered! {
         Wait = 18,
         /// Get the signal that the deputy of the thread gets when its parent ends. If `arg` is not 0, clear it.
         DeathSignal = 19,
+        /// Like [`Op::SignalGroup`], without the members that the guest `tid` leads on the sender's node. Group 0 is that of this
+        /// guest.
+        SignalRestOfGroup = 20,
     }
 }
 
@@ -291,7 +294,7 @@ impl Call {
     /// Whether the call may change the state of a process.
     pub fn changes_something(&self) -> bool {
         match Op::from_u32(self.op.get()) {
-            Some(Op::Signal | Op::SignalGroup) => self.arg.get() != 0,
+            Some(Op::Signal | Op::SignalGroup | Op::SignalRestOfGroup) => self.arg.get() != 0,
             op => op.is_some_and(Op::is_change),
         }
     }

@@ -52,6 +52,8 @@ pub mod since {
     pub const MEMBER_GROUPS: u16 = 7;
     /// Threads finish a system call that has done a part of its work.
     pub const UNFINISHED_CALLS: u16 = 7;
+    /// The node on which kill(2) is called for a process group tells the other nodes with members.
+    pub const GROUP_SIGNALS: u16 = 7;
     /// The target creates files that only the moving processes use, and the terminal of their session.
     pub const OWN_FILES: u16 = 6;
     /// Such terminals keep their [`TerminalModes`](crate::image::TerminalModes).

@@ -215,7 +215,7 @@ static int entered(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, st
 	if (calls[i].number == __NR_prctl && (args[0] == PR_GET_PDEATHSIG || (args[0] == PR_SET_PDEATHSIG && !args[1])))
 		kind = OWN_DEATH_SIGNAL;
 	pid = kind >= OWN_PARENT ? current->tgid : named(kind, calls[i].number, calls[i].at, args);
-	other = pid && pid != -1 ? ssi_rs_call_entered(kind, pid, args) : NULL;
+	other = (pid || kind == KILL) && pid != -1 ? ssi_rs_call_entered(kind, pid, args) : NULL;
 	if (other)
 		hide_process(fregs, other, calls[i].at);
 	return 0;

@@ -345,21 +345,6 @@ int ssi_signal_process(struct task_struct *leader, const struct ssi_siginfo *i, 
 	return r;
 }
 
-/* Sends a signal to the process group that `t` leads, if it leads one, as if it came from a terminal. */
-int ssi_signal_own_group(struct task_struct *t, int sig)
-{
-	struct pid *group;
-	int r = -ESRCH;
-
-	rcu_read_lock();
-	group = get_pid(task_pgrp(t));
-	rcu_read_unlock();
-	if (group && pid_nr(group) == t->pid)
-		r = kill_pgrp(group, sig, 1);
-	put_pid(group);
-	return r;
-}
-
 /* Makes the caller notice a signal that was moved into the queue of its process. */
 void ssi_signal_look(void)
 {

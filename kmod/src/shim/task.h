@@ -265,7 +265,6 @@ void ssi_child_signals_ignore(void);
 int ssi_signal_disposition(struct task_struct *t, int sig);
 int ssi_signal_send(struct task_struct *t, const struct ssi_siginfo *i);
 int ssi_signal_process(struct task_struct *leader, const struct ssi_siginfo *i, struct task_struct **look);
-int ssi_signal_own_group(struct task_struct *t, int sig);
 void ssi_signal_look(void);
 int ssi_pending(int sig);
 int ssi_siginfo_read(u64 at, struct ssi_siginfo *i);

@@ -135,6 +135,12 @@ macro_rules! table {
                 .flatten()
             }
 
+            /// The numbers of [`all`]. Takes no reference, like [`peek`].
+            pub fn keys() -> impl Iterator<Item = u64> {
+                let first = |from| with(|t| Some(*t.cursor_lower_bound(&from)?.current().0))?;
+                core::iter::successors(first(0), move |key: &u64| first(key.checked_add(1)?))
+            }
+
             /// All objects with their numbers, in ascending order. The lock of the table is not held in between, so objects can be
             /// added and removed meanwhile.
             pub fn all() -> impl Iterator<Item = (u64, Arc<$ty>)> {

@@ -3,11 +3,12 @@
 //! Requests to another node to carry out a system call, and the wait for its answer.
 
 use crate::proto::id::NodeId;
-use crate::proto::remote::{Answer, Call, ASKS_AGAIN};
+use crate::proto::remote::{Answer, Call, Op, ASKS_AGAIN, CAN_KILL, CAN_LIMIT, CAN_NICE};
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::prelude::*;
+use crate::sys::remote::caller;
 use crate::sys::table::table;
-use crate::sys::task::now_ns;
+use crate::sys::task::{now_ns, tgid};
 use crate::sys::wait::{fatal_signal_pending, Until, WaitQueue};
 use crate::sys::work;
 use crate::{link, view};
@@ -45,6 +46,32 @@ pub struct Waiting {
     answer: SpinLock<Option<(i64, KVec<u8>)>>,
     #[pin]
     answered: WaitQueue,
+}
+
+/// A call with the identity and the rights of the calling task.
+///
+/// # Errors
+/// `EACCES` when it is confined: the rules of its security module are only about processes of this machine. `ESRCH`.
+pub(super) fn call_of_caller(op: Op, pid: u32) -> Result<Call> {
+    let me = caller();
+    if me.confined != 0 {
+        return Err(EACCES);
+    }
+    let own = link::me().ok_or(ESRCH)?;
+    let rights = [
+        (me.can_kill, CAN_KILL),
+        (me.can_nice, CAN_NICE),
+        (me.can_limit, CAN_LIMIT),
+    ];
+    let rights = rights.iter().filter(|(can, _)| *can != 0);
+    Ok(Call {
+        uid: U32::new(me.uid),
+        euid: U32::new(me.euid),
+        rights: U32::new(rights.fold(0, |all, (_, right)| all | right)),
+        sender: U32::new(own.known_elsewhere(tgid())),
+        session: U32::new(own.known_elsewhere(me.session)),
+        ..Call::new(work::random_nonzero(), op, pid)
+    })
 }
 
 /// Has another node carry out a call, which `data` follows, and waits for the result.

@@ -4,6 +4,7 @@
 
 pub mod ask;
 mod at_home;
+pub mod group;
 pub mod memory;
 pub mod remote;
 pub mod route;

@@ -8,14 +8,14 @@
 //! how it runs, such as its priority. This node's kernel handles every call first. Another node is asked only if that
 //! has found no such process, or only a deputy.
 
-use super::ask::{self, ask};
+use super::ask::{self, ask, call_of_caller};
 use super::route::{is_away, is_detached, is_for_host, node_for, process_of, reachable_node_for};
 use super::serve::serve;
 use super::{at_home, state, wait};
 use crate::link;
 use crate::process::{may_be_guest, processes, strangers, untied, Process};
 use crate::proto::id::NodeId;
-use crate::proto::remote::{Call, Gone, Op, CAN_KILL, CAN_LIMIT, CAN_NICE};
+use crate::proto::remote::{Call, Gone, Op};
 use crate::proto::wire::{self, Kind};
 use crate::sys::family::parent_death_signal;
 use crate::sys::prelude::*;
@@ -212,29 +212,14 @@ pub fn finish(call: Named, pid: i32, a: [u64; 4]) {
 
 fn reach_out(call: Named, to: NodeId, pid: i32, a: [u64; 4]) -> Result<i64> {
     let me = remote::caller();
-    if me.confined != 0 {
-        // The rules of its security module are only about processes of this machine.
-        return Err(EACCES);
-    }
     let own = link::me().ok_or(ESRCH)?;
-    let rights = [
-        (me.can_kill, CAN_KILL),
-        (me.can_nice, CAN_NICE),
-        (me.can_limit, CAN_LIMIT),
-    ];
-    let rights = rights.iter().filter(|(can, _)| *can != 0);
     let named = pid.unsigned_abs();
     let thread = if is_for_host(call) { named } else { 0 };
     // The code of a signal from kill(2) is 0.
     let mut c = Call {
         tid: U32::new(thread),
         arg: I32::new(a[1] as i32),
-        uid: U32::new(me.uid),
-        euid: U32::new(me.euid),
-        rights: U32::new(rights.fold(0, |all, (_, right)| all | right)),
-        sender: U32::new(own.known_elsewhere(task::tgid())),
-        session: U32::new(own.known_elsewhere(me.session)),
-        ..Call::new(random_nonzero(), Op::Signal, named)
+        ..call_of_caller(Op::Signal, named)?
     };
     match call {
         Named::Kill if pid < 0 => c.op = U32::new(Op::SignalGroup as u32),

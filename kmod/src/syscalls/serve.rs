@@ -4,8 +4,10 @@
 //! user IDs and capabilities of the caller. The task that does this has all rights, so it must ask these rules first.
 
 use super::ask::{ask, ask_once, DATA_BYTES, DATA_WORDS, TOO_MANY, UNFIT};
+use super::group::{part_of, parts, signal_parts};
 use super::route::process_of;
 use crate::base::count::{Counted, Counts};
+use crate::process::signals::effective;
 use crate::process::{processes, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{
@@ -17,6 +19,7 @@ use crate::proto::view::Record;
 use crate::proto::wire::{Class, Kind};
 use crate::sys::family::parent_death_signal;
 use crate::sys::prelude::*;
+use crate::sys::remote::leader_of;
 use crate::sys::running::most_files;
 use crate::sys::table::table;
 use crate::sys::task::{self, Ending, SigInfo, TaskRef};
@@ -109,6 +112,10 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
     }
     let place = process.as_ref().map(|p| (p.role(), p.home));
     let is_detached = process.as_ref().is_some_and(|p| p.is_detached());
+    if op == Op::SignalRestOfGroup {
+        let own = || leader_of(tid as i32, false).unwrap_or(tid);
+        return signal_group(peer, c, if pid == 0 { own() } else { pid });
+    }
     if op == Op::SignalGroup {
         return match place {
             Some((Role::Away(host), _)) if is_detached && host != peer => {
@@ -310,19 +317,36 @@ fn signal_detached_group(peer: NodeId, c: &Call, group: u32, host: NodeId) -> Re
 fn signal_group(peer: NodeId, c: &Call, group: u32) -> Result<i64> {
     let me = link::me().ok_or(ESRCH)?;
     let is_from_home = NodeId::of_pid(group) == Some(peer);
+    if !(0..=task::SIGNALS as i32).contains(&c.arg.get()) {
+        return Err(EINVAL);
+    }
+    let signalled = (peer, c.tid.get());
+    let mut parts = parts(group)?;
+    parts.retain(|part| *part != signalled && c.arg.get() != 0);
+    let _counted = (!parts.is_empty())
+        .then(|| count(&PASSED_ON, c))
+        .transpose()?;
     // A keeper is no member, and the home of the group has signalled the deputies of its guests.
-    let is_left_out =
-        |p: &Process| p.is_detached() || (is_from_home && p.home == peer && p.needs_home());
+    let is_left_out = |p: Arc<Process>| {
+        p.is_detached()
+            || (is_from_home && p.home == peer && p.needs_home())
+            || part_of(p.pid, group) == Some(signalled)
+    };
+    let stands_in = is_from_home && processes::peek(group.into(), |p| p.needs_home()) == Some(true);
     let mut r = KBox::new(no_record(), GFP_KERNEL)?;
     let (mut from, mut all) = (1, Err(ESRCH));
     while let Some(t) = next_process(from) {
         from = t.tgid() + 1;
         t.record(false, &mut r);
-        if r.pgrp != group || processes::peek(t.tgid().into(), is_left_out) == Some(true) {
+        if r.pgrp != group || processes::get(t.tgid().into()).is_some_and(is_left_out) {
             continue;
         }
         let sent = if c.may_signal(r.uid[0], r.uid[2], me.known_elsewhere(r.session)) {
-            send(c, &t, false).map(|()| 0)
+            let mut c = *c;
+            if stands_in {
+                c.arg.set(effective(&t, c.arg.get()));
+            }
+            send(&c, &t, false).map(|()| 0)
         } else {
             Err(EPERM)
         };
@@ -330,6 +354,7 @@ fn signal_group(peer: NodeId, c: &Call, group: u32) -> Result<i64> {
             all = sent;
         }
     }
+    signal_parts(&parts, c);
     all
 }
 

@@ -113,16 +113,20 @@ unsafe extern "C" fn ssi_rs_call_entered(
     let Some(call) = Named::from_u32(call) else {
         return none;
     };
-    if !(handlers().may_be_elsewhere)(call, pid) {
-        return none;
-    }
     // SAFETY: The C side passes the arguments of the call, which live until this returns.
     let arguments = unsafe { *arguments };
+    let spares_group = call == Named::Kill
+        && pid <= 0
+        && (handlers().group_kill_begins)(pid.unsigned_abs(), arguments[1] as i32);
+    if pid == 0 || !(handlers().may_be_elsewhere)(call, pid) {
+        return none;
+    }
     if call.is_wait() {
         (handlers().wait_begins)(call, arguments);
         return none;
     }
-    let spares_deputy = (call.is_change(&arguments) && (handlers().is_away)(pid))
+    let spares_deputy = spares_group
+        || (call.is_change(&arguments) && (handlers().is_away)(pid))
         || (call.is_signal() && (handlers().takes_no_signals)(pid.unsigned_abs()));
     finish_later(call, pid, arguments, spares_deputy).unwrap_or_else(|_| {
         pr_warn!("{:?} of process {}: not tried on other nodes\n", call, pid);

@@ -37,7 +37,6 @@ unsafe extern "C" {
         i: *const SigInfo,
         look: *mut *mut RawTask,
     ) -> c_int;
-    fn ssi_signal_own_group(t: *mut RawTask, sig: c_int) -> c_int;
     fn ssi_signal_look();
     fn ssi_pending(sig: c_int) -> c_int;
     fn ssi_siginfo_read(at: u64, i: *mut SigInfo) -> c_int;
@@ -91,15 +90,6 @@ impl TaskRef {
             let _ = t.work(When::Interrupt, looks);
         }
         r
-    }
-
-    /// Sends a signal to the process group that it leads, as a terminal does.
-    ///
-    /// # Errors
-    /// `ESRCH` when it leads no process group.
-    pub fn signal_own_group(&self, sig: i32) -> Result {
-        // SAFETY: The task is referenced.
-        to_result(unsafe { ssi_signal_own_group(self.as_ptr(), sig) })
     }
 
     /// The pending signals of this thread, or of its process, the oldest first.

@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! kill(2) for a process group that has members on several nodes. Each member gets the signal once.
+//!
+//! The kernel of the group's node signals the members there, and deputies forward that. Members that were born while their
+//! family was away have no deputy there, so their host is asked to signal them. On the host, the root of the family leads a
+//! group that stands for its group at home. A signal that is sent to it there also goes home, for the members outside the family.
+
+use super::ask::{ask, call_of_caller};
+use crate::link;
+use crate::process::{processes, root_of, Process, Role};
+use crate::proto::id::NodeId;
+use crate::proto::remote::{Call, Op};
+use crate::proto::wire::{since, Kind};
+use crate::sys::prelude::*;
+use crate::sys::remote::{self, leader_of};
+use crate::sys::task::{self, TaskRef, When};
+use crate::sys::work::random_nonzero;
+use zerocopy::little_endian::{I32, U32, U64};
+
+/// A host, and the number that a process group has there.
+pub(super) type Part = (NodeId, u32);
+
+/// Where a process is whose deputy is in `group`. Does not sleep.
+pub(super) fn part_of(pid: u32, group: u32) -> Option<Part> {
+    let place = processes::peek(pid.into(), |p| (p.role(), p.is_detached()));
+    let Some((Role::Away(host), false)) = place else {
+        return None;
+    };
+    let is_member = |pid: &u32| leader_of(*pid as i32, false) == Some(group);
+    is_member(&pid).then(|| (host, root_of(pid).filter(is_member).unwrap_or(group)))
+}
+
+/// The parts of a group on other nodes, at most one for each process that is away. Does not sleep.
+///
+/// # Errors
+/// `ENOMEM`.
+pub(super) fn parts(group: u32) -> Result<KVec<Part>> {
+    let mut all = KVec::new();
+    for pid in processes::keys() {
+        // The host of a guest's child does not know that it has a deputy here.
+        let is_ours = |_: &Part| !leader_of(pid as i32, true).is_some_and(is_foreign);
+        if let Some(part) = part_of(pid as u32, group)
+            .filter(is_ours)
+            .filter(|p| !all.contains(p))
+        {
+            all.push(part, GFP_ATOMIC)?;
+        }
+    }
+    Ok(all)
+}
+
+fn is_foreign(pid: u32) -> bool {
+    NodeId::of_pid(pid).is_some_and(|node| Some(node) != link::me())
+}
+
+/// Has the hosts send the signal of a call to the members without a deputy. Waits for that, so that signals keep their order.
+pub(super) fn signal_parts(parts: &[Part], c: &Call) {
+    let mut silent = 0u64;
+    for &(host, group) in parts {
+        let for_host = Call {
+            id: U64::new(random_nonzero()),
+            op: U32::new(Op::SignalGroup as u32),
+            pid: U32::new(group),
+            tid: U32::new(0),
+            ..*c
+        };
+        let bit = 1u64 << host.get();
+        if silent & bit != 0 {
+            // This fails only if the host is dead.
+            let _ = link::report_soon(host, Kind::Call, for_host);
+        } else if ask(host, &for_host, &[]).is_err_and(|e| e == ETIMEDOUT) {
+            silent |= bit;
+        }
+    }
+}
+
+/// The caller begins to send a signal to a group, which is its own if `named` is 0. Returns whether this kernel must not find the
+/// group, because only deputies of its members are here: then its node is asked. Does not sleep.
+pub fn kill_begins(named: u32, signal: i32) -> bool {
+    let group = match named {
+        0 => leader_of(task::tgid() as i32, false).unwrap_or(0),
+        named => named,
+    };
+    let is_guest = |p: &Process| p.role().runs_here() && p.needs_home();
+    let queued = if signal == 0 {
+        Ok(())
+    } else if !is_foreign(group) {
+        // Now, because the signal may end the deputies.
+        parts(group).and_then(|parts| match parts.is_empty() {
+            true => Ok(()),
+            false => afterwards(signal, move |c| signal_parts(&parts, &c)),
+        })
+    } else if processes::peek(group.into(), is_guest) == Some(true) {
+        afterwards(signal, move |c| signal_at_home(group, named, c))
+    } else {
+        return named != 0 && processes::keys().any(|pid| part_of(pid as u32, group).is_some());
+    };
+    if queued.is_err() {
+        pr_warn!("signal for group {group}: not sent to other nodes\n");
+    }
+    false
+}
+
+/// Has the caller run `send` when this kernel has sent the signal. Does not sleep.
+fn afterwards(signal: i32, send: impl FnOnce(Call) + Send + 'static) -> Result {
+    let job = task::job_atomic(move || {
+        if let (0, Ok(mut c)) = (remote::result(), call_of_caller(Op::SignalGroup, 0)) {
+            c.arg = I32::new(signal);
+            send(c);
+        }
+    })?;
+    let me = TaskRef::find(task::tid()).ok_or(ESRCH)?;
+    me.work_atomic(When::OnReturn, job)
+}
+
+/// Signals the members that have not moved with the guest `leader`.
+fn signal_at_home(leader: u32, named: u32, mut c: Call) {
+    let knows_it = |home: &NodeId| link::version(*home) >= since::GROUP_SIGNALS;
+    if let Some(home) = NodeId::of_pid(leader).filter(knows_it) {
+        c.op = U32::new(Op::SignalRestOfGroup as u32);
+        (c.pid, c.tid) = (U32::new(named), U32::new(leader));
+        // Most often there are none.
+        let _ = ask(home, &c, &[]);
+    }
+}
