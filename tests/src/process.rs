@@ -2,14 +2,31 @@
 
 //! What holds for each process of a family: the root, a child that has moved with it, and a child that was born on the host.
 
+mod history;
 mod rights;
 mod signals;
 mod unfinished;
 
+use std::time::Duration;
+
+use anyhow::Result;
+
+use crate::proc::Proc;
 use crate::suite::Test;
 
 /// The tests.
 pub fn tests() -> Vec<Test> {
-    let parts = [rights::tests(), signals::tests(), unfinished::tests()];
+    let parts = [
+        history::tests(),
+        rights::tests(),
+        signals::tests(),
+        unfinished::tests(),
+    ];
     parts.into_iter().flatten().collect()
+}
+
+/// Waits for a line with this word and a number.
+fn number_after(proc: &Proc<'_>, word: &str) -> Result<u32> {
+    let line = proc.wait_line(word, Duration::from_secs(60))?;
+    Ok(line.trim_start_matches(word).trim().parse()?)
 }

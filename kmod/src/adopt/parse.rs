@@ -3,6 +3,7 @@
 //! A parsed image, with every value checked.
 
 use crate::base::params::spoken;
+use crate::image::history::History;
 use crate::image::{
     self, fixed, Kind, Later, Mapping, PosixTimer, ProcessRecord, Records, SharedTables, Thread,
     MAX_TIMERS,
@@ -29,6 +30,7 @@ pub(super) struct Parsed<'a> {
     pub(super) signals: KVVec<(u32, &'a [u8])>,
     pub(super) pages: KVVec<(u64, &'a [u8])>,
     pub(super) later: Later,
+    pub(super) history: Option<&'a History>,
     /// The name of the main thread, if that has ended.
     pub(super) ended_main: Option<[u8; 16]>,
     pub(super) timers: &'a [PosixTimer],
@@ -97,6 +99,7 @@ impl<'a> Parsed<'a> {
                 signals: KVVec::new(),
                 pages: KVVec::new(),
                 later: Later::default(),
+                history: None,
                 ended_main: None,
                 timers: &[],
                 tables: SharedTables::default(),
@@ -186,6 +189,7 @@ impl<'a> Parsed<'a> {
                     p.pages.push((a, data), GFP_KERNEL)?;
                 }
                 Kind::Later => p.later = fixed::<Later>(body).map_err(bad)?.0,
+                Kind::History => p.history = Some(History::ref_from_prefix(body).map_err(bad)?.0),
                 Kind::SharedTables => p.tables = fixed(body).map_err(bad)?.0,
                 Kind::EndedMain => p.ended_main = Some(fixed(body).map_err(bad)?.0),
                 Kind::Timers => {
@@ -207,7 +211,7 @@ impl<'a> Parsed<'a> {
                 // These are created for all processes together.
                 Kind::Ipc | Kind::FileSignals => {}
                 // The migration has taken the images of a family apart.
-                Kind::Family => return Err(EBADMSG),
+                Kind::Family | Kind::Zombie => return Err(EBADMSG),
                 Kind::End => ended = true,
             }
         }

@@ -65,6 +65,10 @@ impl LastStep {
             .transpose()?;
         let process = KBox::new(p.process, GFP_KERNEL)?;
         let later = p.later;
+        let counts = p
+            .history
+            .map(|h| KBox::new(h.counts, GFP_KERNEL))
+            .transpose()?;
         let mut actions = KVec::new();
         actions.extend_from_slice(&p.actions, GFP_KERNEL)?;
         let mut times = KVVec::with_capacity(p.threads.len(), GFP_KERNEL)?;
@@ -74,6 +78,9 @@ impl LastStep {
         let common = Order::new(act_of(move |_| {
             task::set_actions(&actions);
             task::continue_usage(process.state.usage, &times);
+            if let (Some(counts), Some(me)) = (counts, task::TaskRef::find(task::tid())) {
+                me.set_counts(*counts);
+            }
             task::set_oom_score_adj(process.state.oom_score_adj);
             set_later(&later);
             // Only when all threads have their credentials.

@@ -22,6 +22,7 @@ use crate::proto::id::NodeId;
 use crate::proto::migration::Step;
 use crate::puppet::{Chain, Next, Puppet, SLOT_BYTES};
 use crate::sys::caller::Caller;
+use crate::sys::later::{affinity, MAX_MASK_BYTES};
 use crate::sys::mm::PAGE64;
 use crate::sys::pids::Choice;
 use crate::sys::prelude::*;
@@ -30,6 +31,7 @@ use kernel::sync::Arc;
 
 /// `RLIMIT_MEMLOCK`.
 const MEMLOCK: usize = 8;
+static ALL_CPUS: [u8; MAX_MASK_BYTES] = [!0; MAX_MASK_BYTES];
 
 /// Where a process is created, and from what.
 pub(super) struct Site<'a> {
@@ -261,7 +263,11 @@ fn restore_threads(site: &Site<'_>, threads: &[Arc<Puppet>]) -> Result {
     for q in threads.iter().filter(|q| p.has_thread(q.tid)) {
         let (t, x) = p.threads.iter().find(|t| t.0.tid == q.tid).ok_or(EBADMSG)?;
         let affinity = p.affinity.iter().find(|a| a.0 == q.tid.into());
-        let calls = of_thread(t, x, q, affinity.map(|a| a.1))?;
+        let affinity = match affinity {
+            None if site.at_home && is_unbound_since(p, q)? => Some(&ALL_CPUS[..]),
+            known => known.map(|a| a.1),
+        };
+        let calls = of_thread(t, x, q, affinity)?;
         orders.push((t, q, q.post_calls(calls, 0)?), GFP_KERNEL)?;
     }
     for (t, q, o) in orders {
@@ -269,4 +275,15 @@ fn restore_threads(site: &Site<'_>, threads: &[Arc<Puppet>]) -> Result {
         set_priorities(t)?;
     }
     Ok(())
+}
+
+/// Whether a deputy is still bound to CPUs, although its thread has undone that. On a smaller machine, a thread may run on all
+/// CPUs without having undone anything.
+fn is_unbound_since(p: &Parsed<'_>, deputy: &Puppet) -> Result<bool> {
+    let Some(history) = p.history else {
+        return Ok(false);
+    };
+    let mask = deputy.ask(affinity)?;
+    let lacks = |cpu: usize| mask[cpu / 8] & (1 << (cpu % 8)) == 0;
+    Ok((0..8 * mask.len()).take(history.cpus as usize).any(lacks))
 }

@@ -4,11 +4,14 @@
 //!
 //! At the home of the family, most of its deputies are still there, with the right parents. They become the members again.
 
+use super::parse::bad;
 use crate::base::bytes::joined;
 use crate::image::births::{
     self, find_usable, is_same, NoOrder, Node, Present, Room, Step, Temporary, ANY,
 };
 use crate::image::family::Member;
+use crate::image::history::Zombie;
+use crate::image::{fixed, Kind, Records};
 use crate::linux::{PR_SET_CHILD_SUBREAPER, SIGCHLD, SIGKILL, WALL, WNOHANG};
 use crate::process::{end_as, processes, Process, Role};
 use crate::proto::id::{NodeId, GUARD};
@@ -192,6 +195,25 @@ impl Tree {
     /// The deputies that become this member, if it has any.
     pub fn deputies(&self, pid: u32) -> Option<&Arc<Process>> {
         self.deputies.iter().map(|d| &d.0).find(|p| p.pid == pid)
+    }
+
+    /// Gives the zombies that were created here their names, and what they had used.
+    ///
+    /// # Errors
+    /// `EBADMSG`.
+    #[inline(never)]
+    pub fn restore_zombies(&self, images: &[u8]) -> Result {
+        let mut records = Records::new(images);
+        while let Some((kind, body)) = records.next_record().map_err(bad)? {
+            if kind == Kind::Zombie {
+                let (zombie, _) = fixed::<Zombie>(body).map_err(bad)?;
+                let made = self.born.iter().find(|p| u64::from(p.tid) == zombie.pid);
+                if let Some(t) = made.and_then(|p| TaskRef::find(p.tid)) {
+                    t.set_zombie(zombie);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The members run: they are not given up any more.

@@ -145,6 +145,10 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     if c.target.has(since::LATER_STATE) {
         out.record(image::Kind::Later, &[shared.later.as_bytes()])?;
     }
+    if c.target.has(since::HISTORY) {
+        let history = task::TaskRef::find(c.pid).ok_or(ESRCH)?.history();
+        out.record(image::Kind::History, &[history.as_bytes()])?;
+    }
     if c.target.has(since::TIMERS) && !shared.timers.is_empty() {
         out.record(image::Kind::Timers, &[shared.timers.as_bytes()])?;
     }

@@ -15,6 +15,7 @@ pub mod births;
 pub mod credentials;
 pub mod family;
 pub mod fdinfo;
+pub mod history;
 pub mod ipc;
 mod later;
 mod machine;
@@ -116,6 +117,10 @@ numbered! {
         Timers = 19,
         /// The thread ID (`u64`), then the processors on which it may run, one bit for each.
         Affinity = 20,
+        /// [`history::History`].
+        History = 44,
+        /// [`history::Zombie`]. These records follow the last image of a family.
+        Zombie = 45,
         /// [`SharedTables`].
         SharedTables = 21,
         /// [`ipc::IpcObject`], then what is in it.

@@ -260,6 +260,7 @@ fn adopt_family(
         Tasks::Deputies(d) => Tree::at_home(d, members, here, from)?,
         Tasks::Child(_) => return Err(EINVAL),
     };
+    tree.restore_zombies(images)?;
     let at_home = !matches!(root, Tasks::Stub(_));
     // Prepared first, because the root gives up its own state when it is adopted.
     let tasks = tasks_of(members, root, &tree)?;

@@ -4,9 +4,9 @@
 
 use super::outgoing::Leaving;
 use crate::capture::{
-    is_away, judge, judge_address, judge_machine, judge_rights, judge_tables, settled, shared_tables,
-    write_closed_files, Children, Judged, Names, OwnFiles, OwnIpc, Refusal, SessionTerminal,
-    Snapshot, Together,
+    is_away, judge, judge_address, judge_machine, judge_rights, judge_tables, settled,
+    shared_tables, write_closed_files, Children, Judged, Names, OwnFiles, OwnIpc, Refusal,
+    SessionTerminal, Snapshot, Together,
 };
 use crate::image::family::Member;
 use crate::image::{self, Head};
@@ -342,7 +342,24 @@ impl Movers {
                 return Err(Refusal::about(Reason::TooLarge, all.len() as u64));
             }
         }
+        if m.there.has(since::HISTORY) {
+            self.write_zombies(&mut all)?;
+        }
         Ok(all)
+    }
+
+    #[inline(never)]
+    fn write_zombies(&self, image: &mut KVVec<u8>) -> Result {
+        let ended = self.members.iter().filter(|m| !m.is_alive());
+        for zombie in ended.filter_map(|m| Some(TaskRef::find(m.pid)?.zombie())) {
+            let head = Head {
+                kind: image::Kind::Zombie as u32,
+                len: size_of_val(&zombie) as u32,
+            };
+            image.extend_from_slice(head.as_bytes(), GFP_KERNEL)?;
+            image.extend_from_slice(zombie.as_bytes(), GFP_KERNEL)?;
+        }
+        Ok(())
     }
 
     /// Serves the pages of the large files in memory from now on. The image is written.

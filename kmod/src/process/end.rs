@@ -4,12 +4,15 @@
 
 use super::role::Role;
 use super::{processes, returned, started_on, Process};
+use crate::base::bytes::joined;
 use crate::base::stat::{self, Counter};
+use crate::image::fixed;
+use crate::image::history::Counts;
 use crate::link;
 use crate::linux::SIGKILL;
 use crate::proto::id::NodeId;
 use crate::proto::process::{Ended, Notice};
-use crate::proto::wire::{self, Kind};
+use crate::proto::wire::{self, since, Kind};
 use crate::puppet::{act_of, puppets, Next, Puppet, Syscall};
 use crate::sys::nr;
 use crate::sys::prelude::*;
@@ -18,7 +21,7 @@ use crate::sys::work;
 use core::sync::atomic::Ordering;
 use kernel::sync::Arc;
 use zerocopy::little_endian::U32;
-use zerocopy::FromZeros;
+use zerocopy::{FromZeros, IntoBytes};
 
 /// How long a deputy may take to record the resources that its process has used, ms.
 const NOTE_MS: u32 = 500;
@@ -201,6 +204,19 @@ impl Process {
         }
     }
 
+    /// Tells the home of a guest that it has ended, and what its children have used.
+    #[inline(never)]
+    fn report_end(&self, e: &Ended) {
+        let task = TaskRef::find(self.pid).filter(|_| link::version(self.home) >= since::HISTORY);
+        let with_counts = |t: TaskRef| joined(&[e.as_bytes(), t.history().counts.as_bytes()]).ok();
+        let whole: Option<KVec<u8>> = task.and_then(with_counts);
+        self.report(
+            self.home,
+            Kind::Ended,
+            whole.as_deref().unwrap_or(e.as_bytes()),
+        );
+    }
+
     /// The last thread of the process on this node is ending, or has ended, with this wait status. May wait.
     pub(super) fn exited(self: &Arc<Self>, status: i32, usage: Usage) {
         if self.is_record.load(Ordering::Relaxed) {
@@ -223,7 +239,7 @@ impl Process {
         };
         match role {
             Role::Guest => {
-                self.report(self.home, Kind::Ended, wire::bytes(&e));
+                self.report_end(&e);
                 stat::add(Counter::Guests, -1);
             }
             Role::Away(host) => {
@@ -247,6 +263,16 @@ impl Process {
             }
         }
         self.forget();
+    }
+}
+
+/// Gives the deputy of a process that has ended the [`Counts`] that follow the report, for its parent.
+#[inline(never)]
+pub(super) fn note_counts(pid: u32, bytes: &[u8]) {
+    let is_ours = processes::peek(pid.into(), |p| p.home).is_some_and(|h| Some(h) == link::me());
+    let deputy = TaskRef::find(pid).filter(|_| is_ours);
+    if let (Some(deputy), Ok((counts, _))) = (deputy, fixed::<Counts>(bytes)) {
+        deputy.set_counts(counts);
     }
 }
 

@@ -54,6 +54,8 @@ pub mod since {
     pub const UNFINISHED_CALLS: u16 = 7;
     /// The node on which kill(2) is called for a process group tells the other nodes with members.
     pub const GROUP_SIGNALS: u16 = 7;
+    /// Images and [`Ended`](super::Kind::Ended) say what children and zombies have used.
+    pub const HISTORY: u16 = 7;
     /// The target creates files that only the moving processes use, and the terminal of their session.
     pub const OWN_FILES: u16 = 6;
     /// Such terminals keep their [`TerminalModes`](crate::image::TerminalModes).
@@ -206,7 +208,7 @@ numbered! {
         ContentsAsk = 40,
         /// [`super::migration::Contents`], then that data; none at the end of the file.
         Contents = 41,
-        /// [`super::process::Ended`]: a guest has ended.
+        /// [`super::process::Ended`], then [`crate::image::history::Counts`]: a guest has ended.
         Ended = 22,
         /// [`super::process::Signal`]: a signal for a guest.
         Signal = 23,

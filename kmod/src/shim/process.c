@@ -74,9 +74,9 @@ void ssi_process_get(struct ssi_process *p)
 }
 
 /* The caller holds siglock. */
-static void usage_of(struct ssi_usage *u)
+static void usage_of(struct task_struct *process, struct ssi_usage *u)
 {
-	const struct signal_struct *sig = current->signal;
+	const struct signal_struct *sig = process->signal;
 	struct task_struct *t;
 
 	u->utime_ns = sig->utime;
@@ -88,7 +88,7 @@ static void usage_of(struct ssi_usage *u)
 	u->nivcsw = sig->nivcsw;
 	u->inblock = sig->inblock;
 	u->oublock = sig->oublock;
-	for_each_thread(current, t) {
+	for_each_thread(process, t) {
 		u->utime_ns += t->utime;
 		u->stime_ns += t->stime;
 		u->runtime_ns += t->se.sum_exec_runtime;
@@ -106,20 +106,19 @@ static void usage_of(struct ssi_usage *u)
 void ssi_usage_get(struct ssi_usage *u)
 {
 	spin_lock_irq(&current->sighand->siglock);
-	usage_of(u);
+	usage_of(current, u);
 	spin_unlock_irq(&current->sighand->siglock);
 	if (current->mm)
 		u->maxrss_pages = max_t(u64, u->maxrss_pages, get_mm_hiwater_rss(current->mm));
 }
 
-/* Raises the used resources of the caller's process to at least `u`. */
-void ssi_usage_raise(const struct ssi_usage *u)
+/* The caller holds siglock. */
+static void raise_usage(struct task_struct *process, const struct ssi_usage *u)
 {
-	struct signal_struct *sig = current->signal;
+	struct signal_struct *sig = process->signal;
 	struct ssi_usage now;
 
-	spin_lock_irq(&current->sighand->siglock);
-	usage_of(&now);
+	usage_of(process, &now);
 	write_seqlock(&sig->stats_lock);
 #define RAISE(to, field) do { if (u->field > now.field) sig->to += u->field - now.field; } while (0)
 	RAISE(utime, utime_ns);
@@ -134,7 +133,93 @@ void ssi_usage_raise(const struct ssi_usage *u)
 	RAISE(maxrss, maxrss_pages);
 #undef RAISE
 	write_sequnlock(&sig->stats_lock);
+}
+
+/* Raises the used resources of the caller's process to at least `u`. */
+void ssi_usage_raise(const struct ssi_usage *u)
+{
+	spin_lock_irq(&current->sighand->siglock);
+	raise_usage(current, u);
 	spin_unlock_irq(&current->sighand->siglock);
+}
+
+static_assert(sizeof(struct task_io_accounting) == sizeof_field(struct ssi_counts, io));
+
+/* The caller holds stats_lock, and the RCU read lock. */
+static void io_of(struct signal_struct *sig, u64 *io)
+{
+	struct task_io_accounting sum = sig->ioac;
+	struct task_struct *t;
+
+	__for_each_thread(sig, t)
+		task_io_accounting_add(&sum, &t->ioac);
+	memcpy(io, &sum, sizeof(sum));
+}
+
+void ssi_counts_get(struct task_struct *t, struct ssi_counts *c)
+{
+	struct signal_struct *sig = t->signal;
+
+	guard(rcu)();
+	read_seqlock_excl_irq(&sig->stats_lock);
+	c->children = (struct ssi_usage){
+		.utime_ns = sig->cutime, .stime_ns = sig->cstime, .minflt = sig->cmin_flt, .majflt = sig->cmaj_flt,
+		.nvcsw = sig->cnvcsw, .nivcsw = sig->cnivcsw, .inblock = sig->cinblock, .oublock = sig->coublock,
+		.maxrss_pages = sig->cmaxrss,
+	};
+	io_of(sig, c->io);
+	read_sequnlock_excl_irq(&sig->stats_lock);
+}
+
+void ssi_counts_set(struct task_struct *t, const struct ssi_counts *c)
+{
+	struct signal_struct *sig = t->signal;
+	u64 now[ARRAY_SIZE(c->io)], *of_ended = (u64 *)&sig->ioac;
+	int i;
+
+	guard(rcu)();
+	write_seqlock_irq(&sig->stats_lock);
+	sig->cutime = c->children.utime_ns;
+	sig->cstime = c->children.stime_ns;
+	sig->cmin_flt = c->children.minflt;
+	sig->cmaj_flt = c->children.majflt;
+	sig->cnvcsw = c->children.nvcsw;
+	sig->cnivcsw = c->children.nivcsw;
+	sig->cinblock = c->children.inblock;
+	sig->coublock = c->children.oublock;
+	sig->cmaxrss = c->children.maxrss_pages;
+	io_of(sig, now);
+	/* Only the sums are shown, so this part may wrap around. */
+	for (i = 0; i < ARRAY_SIZE(now); i++)
+		of_ended[i] += c->io[i] - now[i];
+	write_sequnlock_irq(&sig->stats_lock);
+}
+
+void ssi_zombie_get(struct task_struct *t, struct ssi_zombie *z)
+{
+	unsigned long flags;
+	struct sighand_struct *h = ssi_signals_lock(t, &flags);
+
+	if (h) {
+		usage_of(t, &z->usage);
+		spin_unlock_irqrestore(&h->siglock, flags);
+	}
+	z->pid = t->pid;
+	ssi_copy_comm(t, z->comm);
+	ssi_counts_get(t, &z->counts);
+}
+
+void ssi_zombie_set(struct task_struct *t, const struct ssi_zombie *z)
+{
+	unsigned long flags;
+	struct sighand_struct *h = ssi_signals_lock(t, &flags);
+
+	if (h) {
+		raise_usage(t, &z->usage);
+		spin_unlock_irqrestore(&h->siglock, flags);
+	}
+	memcpy(t->comm, z->comm, sizeof(z->comm) - 1);
+	ssi_counts_set(t, &z->counts);
 }
 
 /* Raises a time of a thread to `least`. The difference is taken from `rest`, which its process counts for no living thread. */
@@ -182,7 +267,7 @@ void ssi_processor_time_count(void)
 	struct ssi_usage now;
 
 	spin_lock_irq(&current->sighand->siglock);
-	usage_of(&now);
+	usage_of(current, &now);
 #define RAISE(to, field) do { \
 	s64 missing = now.field - atomic64_read(&sum->to); \
 	if (missing > 0) \

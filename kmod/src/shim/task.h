@@ -37,6 +37,18 @@ struct ssi_usage {
 	u64 maxrss_pages;
 };
 
+struct ssi_counts {
+	struct ssi_usage children;
+	u64 io[7];
+};
+
+struct ssi_zombie {
+	u64 pid;
+	char comm[16];
+	struct ssi_usage usage;
+	struct ssi_counts counts;
+};
+
 struct ssi_process {
 	u64 mm[11];		/* start_code .. env_end, see ssi_process_get() */
 	u64 rlim[16][2];
@@ -147,6 +159,10 @@ struct task_struct *ssi_task_find(u32 tid);
 struct task_struct *ssi_process_find(u32 pid);
 void ssi_task_put(struct task_struct *t);
 u32 ssi_task_tgid(struct task_struct *t);
+void ssi_counts_get(struct task_struct *t, struct ssi_counts *c);
+void ssi_counts_set(struct task_struct *t, const struct ssi_counts *c);
+void ssi_zombie_get(struct task_struct *t, struct ssi_zombie *z);
+void ssi_zombie_set(struct task_struct *t, const struct ssi_zombie *z);
 void ssi_usage_get(struct ssi_usage *u);
 void ssi_usage_raise(const struct ssi_usage *u);
 void ssi_thread_time_raise(u32 tid, const u64 *used_ns);

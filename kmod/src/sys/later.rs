@@ -8,7 +8,7 @@ use crate::sys::prelude::*;
 use kernel::bindings;
 
 /// Size of the largest mask of processors.
-const MAX_MASK_BYTES: usize = 1024;
+pub const MAX_MASK_BYTES: usize = 1024;
 
 #[allow(
     improper_ctypes,

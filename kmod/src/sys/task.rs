@@ -5,6 +5,7 @@
 
 mod creds;
 mod facts;
+mod history;
 mod process;
 mod registers;
 mod restart;

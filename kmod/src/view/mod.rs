@@ -22,7 +22,7 @@ use crate::proto::id::{NodeId, ALIASES, PID_BITS};
 use crate::proto::view::{machine, strings, Ask, Hiding, Record, MAX_CMDLINE_BYTES};
 use crate::proto::wire::{self, Kind};
 use crate::sys::prelude::*;
-use crate::sys::task::TaskRef;
+use crate::sys::task::{clock_offsets, TaskRef};
 use crate::sys::view::{booted_ns, no_record, own_terminal, read_machine, Mounts, Place};
 use kernel::sync::Arc;
 
@@ -255,6 +255,9 @@ pub fn show(pid: u32, tid: u32, file: u32, write: &mut dyn FnMut(&[u8])) -> Resu
     let mut record = KBox::new(no_record(), GFP_KERNEL)?;
     with_record(pid, tid, &mut |r, _| *record = *r).ok_or(ESRCH)?;
     relate(pid, &mut record);
+    // A reader that is a guest counts from the boot of its home.
+    let started_ns = (record.started_ns as i64).saturating_add(clock_offsets().boottime_ns);
+    record.started_ns = started_ns.max(0) as u64;
     let mut buffer = KVec::of_zeros(MAX_TEXT_BYTES)?;
     let mut text = Text::new(&mut buffer);
     let r = match file {

@@ -445,8 +445,8 @@ impl Others {
             if !is_plausible(peer, me, &word) {
                 return Err(EINVAL);
             }
-            let started = i64::try_from(word.started_ns).unwrap_or(i64::MAX);
-            word.started_ns = started.saturating_add(later_ns).max(0) as u64;
+            // It is negative for a process that is older than the machine.
+            word.started_ns = word.started_ns.wrapping_add_signed(later_ns);
             relate_here(me, &mut word);
             // A user can fill this node's memory with long arguments, but must not hide the processes of a node.
             let (lengths, kept) = if self.state.lock().used(peer, bytes) < 50 {

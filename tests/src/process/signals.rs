@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
+use super::number_after;
 use crate::cluster::{Cluster, N1, N2, N3, Node};
 use crate::host::eventually;
 use crate::place::{Doing, prove_runs, task};
@@ -21,11 +22,6 @@ pub(super) fn tests() -> Vec<Test> {
         Test::new("group-signals", counted).calm(),
         Test::new("group-job", job).calm(),
     ]
-}
-
-fn number_after(proc: &Proc<'_>, word: &str) -> Result<u32> {
-    let line = proc.wait_line(word, SOON)?;
-    Ok(line.trim_start_matches(word).trim().parse()?)
 }
 
 fn kill(cluster: &Cluster, on: Node, signal: &str, pid: i64) -> Result<()> {

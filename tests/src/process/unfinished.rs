@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
+use super::number_after;
 use crate::cluster::{Cluster, N1, N2, N3};
 use crate::moves::trip;
 use crate::place::Doing;
@@ -35,8 +36,7 @@ pub(super) fn tests() -> Vec<Test> {
 fn blocked(cluster: &Cluster, line: &str) -> Result<()> {
     let mut proc = Proc::start(cluster, &Start::guest(line))?;
     proc.ready()?;
-    let named = proc.wait_line("MOVE ", SOON)?;
-    let pid = named.trim_start_matches("MOVE ").trim().parse()?;
+    let pid = number_after(&proc, "MOVE")?;
     migrate(cluster, N1, pid, N2)?;
     proc.tell()?;
     proc.wait_line("SERVED", SOON)?;
