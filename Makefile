@@ -74,13 +74,8 @@ host-test: ebpf ## run the tests that need no VM
 
 TESTS_IN = $$(grep -v '^[[:punct:]]' $(1))
 
-# `make test` may take so many seconds in all. The tests of tests/more have their turn as far as there is time for them.
-TEST_SECONDS := 1470
-BEGAN := $(shell date +%s)
-
-test: all vm host-test ## run the tests known to pass; the last line counts those in VMs. UNTIL=UNIX_TIME: when to stop
-	@tests/run $(call TESTS_IN,tests/default) --then --until $(or $(UNTIL),$$(($(BEGAN) + $(TEST_SECONDS)))) \
-		$(call TESTS_IN,tests/more)
+test: all vm host-test ## run the tests that every change must pass; the last line counts those in VMs
+	@tests/run $(call TESTS_IN,tests/default)
 
 test-all: deb vm host-test ## run all tests
 	@$(MAKE) BENCH=1 all

@@ -46,7 +46,6 @@ pub mod nfs;
 pub mod others;
 mod packages;
 pub mod place;
-mod plan;
 pub mod pressure;
 pub mod proc;
 mod process;

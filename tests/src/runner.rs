@@ -6,14 +6,15 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, MutexGuard};
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 
 use crate::cluster::Cluster;
-use crate::plan::{SIDE_BY_SIDE, Times, slowness};
 use crate::suite::{Leg, Test};
 
+/// Number of tests that run in parallel. They mostly wait for the processor of a VM or for time to pass.
+const SIDE_BY_SIDE: usize = 3;
 /// Number of tests in the list of the slowest.
 const SLOWEST: usize = 10;
 
@@ -24,10 +25,6 @@ pub struct Count {
     pub passed: usize,
     /// Names of the failed tests.
     pub failed: Vec<String>,
-    /// Names of the tests for which there was no time.
-    pub left_out: Vec<String>,
-    /// Names of the tests that cannot run in this tree.
-    pub impossible: Vec<String>,
     /// Duration of each test, and the start time of each cluster.
     took: Vec<(Duration, String)>,
 }
@@ -49,116 +46,23 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
         .unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
-/// Seconds since 1970.
-fn now() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since.unwrap_or_default().as_secs()
-}
-
-/// What decides whether there is time for an optional test.
-struct Pace {
-    began: Instant,
-    until: Option<SystemTime>,
-    /// What earlier runs took.
-    known: Times,
-    /// Seconds that the work so far would have taken then.
-    expected: f64,
-    /// What this run takes.
-    new: Times,
-}
-
-impl Pace {
-    /// Whether work that usually takes these seconds ends in time, if the machine stays as slow as it was so far.
-    fn has_time(&self, seconds: f64) -> bool {
-        let slower = slowness(self.expected, self.began.elapsed().as_secs_f64());
-        let rest = Duration::from_secs_f64(seconds * slower);
-        self.until
-            .is_none_or(|until| SystemTime::now() + rest <= until)
-    }
-
-    fn note(&mut self, test: &Test, took: Duration, passed: bool) {
-        let mut seconds = took.as_secs_f64();
-        if !passed {
-            // It may have ended early.
-            seconds = seconds.max(self.known.alone(test));
-        }
-        self.new
-            .note(&test.name, seconds, now() - took.as_secs().min(now()));
-    }
-}
-
 /// The state that parallel workers share.
 struct Shared {
     queue: VecDeque<Test>,
     running: Vec<String>,
     count: Count,
-    pace: Pace,
     /// Name of a test that has failed. No other test starts on this cluster then.
     failed: Option<String>,
 }
 
-impl Shared {
-    /// The next test of this leg and kind. Optional ones for which there is no time are left out. `up` is the leg whose
-    /// cluster runs.
-    fn next(&mut self, leg: Leg, calm: bool, up: Option<Leg>) -> Option<Test> {
-        while let Some(test) = self
-            .queue
-            .pop_front_if(|test| (test.leg, test.calm) == (leg, calm))
-        {
-            let known = &self.pace.known;
-            let seconds = || known.with_all_due(&test, self.queue.iter(), up);
-            if !test.spare || self.pace.has_time(seconds()) {
-                return Some(test);
-            }
-            self.count.left_out.push(test.name);
-        }
-        None
-    }
-
-    /// Leaves out the next tests if they are optional and there is no time for them, so that no cluster is started in
-    /// vain. Returns the leg and kind of the first one that is to run.
-    fn first(&mut self, up: Option<Leg>) -> Option<(Leg, bool)> {
-        while let Some((leg, calm)) = self.queue.front().map(|test| (test.leg, test.calm)) {
-            if let Some(test) = self.next(leg, calm, up) {
-                self.queue.push_front(test);
-                return Some((leg, calm));
-            }
-        }
-        None
-    }
-
-    /// Leaves out the tests of a leg that cannot run in this tree.
-    fn leave_out(&mut self, leg: Leg, obstacle: &str) {
-        while let Some(test) = self.queue.pop_front_if(|test| test.leg == leg) {
-            println!("--    {} cannot run: {obstacle}", test.name);
-            self.count.impossible.push(test.name);
-        }
-    }
-}
-
-/// Runs tests, each leg on a cluster called `name`, and counts the results. Optional tests are left out if there is no
-/// time for them before `until`. With `keep`, the run ends with the first failure, and its cluster stays up.
-pub fn run(name: &str, mut tests: Vec<Test>, keep: bool, until: Option<SystemTime>) -> Count {
-    let path = Times::path();
-    let known = path.as_deref().map(Times::read).unwrap_or_default();
-    let mut count = Count::default();
-    if let Some(until) = until {
-        let left = until.duration_since(SystemTime::now()).unwrap_or_default();
-        count.left_out = known.choose(&mut tests, left.as_secs_f64());
-    }
+/// Runs tests, each leg on a cluster called `name`, and counts the results. With `keep`, the run ends with the first failure, and
+/// its cluster stays up.
+pub fn run(name: &str, mut tests: Vec<Test>, keep: bool) -> Count {
     tests.sort_by_key(|test| (test.leg, !test.calm));
-    let pace = Pace {
-        began: Instant::now(),
-        until,
-        known,
-        expected: 0.0,
-        new: Times::default(),
-    };
     let shared = Mutex::new(Shared {
         queue: tests.into(),
         running: Vec::new(),
-        count,
-        pace,
+        count: Count::default(),
         failed: None,
     });
     let mut clusters = Clusters {
@@ -167,25 +71,19 @@ pub fn run(name: &str, mut tests: Vec<Test>, keep: bool, until: Option<SystemTim
         lost: None,
     };
     loop {
-        let up = clusters.current.as_ref().map(|(leg, _)| *leg);
-        let Some((leg, calm)) = locked(&shared).first(up) else {
+        let Some((leg, calm)) = locked(&shared)
+            .queue
+            .front()
+            .map(|test| (test.leg, test.calm))
+        else {
             break;
         };
         let start = Instant::now();
-        if let Ok(Some(obstacle)) = leg.obstacle() {
-            locked(&shared).leave_out(leg, &obstacle);
-            continue;
-        }
         let cluster = match clusters.of(leg) {
             Ok((cluster, new)) => {
                 if new {
-                    let took = start.elapsed();
-                    let mut shared = locked(&shared);
-                    let pace = &mut shared.pace;
-                    pace.expected += pace.known.of_start(leg);
-                    pace.new.note_start(leg, took.as_secs_f64(), now());
                     let name = format!("(cluster of {})", leg.name());
-                    shared.count.took.push((took, name));
+                    locked(&shared).count.took.push((start.elapsed(), name));
                 }
                 cluster
             }
@@ -221,9 +119,6 @@ pub fn run(name: &str, mut tests: Vec<Test>, keep: bool, until: Option<SystemTim
         locked(&shared).count.failed.push("offences".to_owned());
     }
     let mut shared = locked(&shared);
-    if let Some(Err(error)) = path.map(|path| shared.pace.new.add_to(&path)) {
-        println!("note: the times of this run are not kept: {error:#}");
-    }
     std::mem::take(&mut shared.count)
 }
 
@@ -234,11 +129,12 @@ fn run_next(shared: &Mutex<Shared>, cluster: &Cluster, leg: Leg, calm: bool) -> 
         if shared.failed.is_some() {
             return false;
         }
-        let Some(test) = shared.next(leg, calm, Some(leg)) else {
+        let Some(test) = shared
+            .queue
+            .pop_front_if(|test| (test.leg, test.calm) == (leg, calm))
+        else {
             return false;
         };
-        let pace = &mut shared.pace;
-        pace.expected += pace.known.of(&test);
         shared.running.push(test.name.clone());
         test
     };
@@ -260,7 +156,6 @@ fn run_next(shared: &Mutex<Shared>, cluster: &Cluster, leg: Leg, calm: bool) -> 
     let mut shared = locked(shared);
     shared.running.retain(|name| *name != test.name);
     shared.count.took.push((took, test.name.clone()));
-    shared.pace.note(&test, took, result.is_ok());
     let seconds = took.as_secs_f64();
     match result {
         Ok(()) => {
@@ -308,6 +203,9 @@ impl Clusters<'_> {
         let new = self.current.as_ref().is_none_or(|(have, _)| *have != leg);
         if new {
             ensure!(self.lost != Some(leg), "its cluster did not come up before");
+            if let Some(obstacle) = leg.obstacle()? {
+                bail!("it cannot run here: {obstacle}");
+            }
             let start = Instant::now();
             let shape = leg.shape();
             // After the `forming` tests, machine 1 is no longer the node n1. After the `lazy` ones, no pages are pushed.

@@ -134,8 +134,6 @@ pub struct Test {
     pub leg: Leg,
     /// Whether the test disturbs no node and no daemon. Such tests run in parallel.
     pub calm: bool,
-    /// Whether the test is less important. Such tests are left out if there is no time.
-    pub spare: bool,
     pub(crate) body: Body,
 }
 
@@ -149,7 +147,6 @@ impl Test {
             name: name.into(),
             leg: Leg::Main,
             calm: false,
-            spare: false,
             body: Box::new(body),
         }
     }
