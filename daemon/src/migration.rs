@@ -9,6 +9,7 @@ pub mod members;
 pub mod network;
 pub mod plan;
 pub mod route;
+pub mod same_file;
 pub mod sandbox;
 pub mod sessions;
 pub mod shared_mounts;

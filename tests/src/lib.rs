@@ -18,6 +18,7 @@ pub mod cluster;
 pub mod connections;
 pub mod controls;
 pub mod conversion;
+mod copies;
 pub mod drain;
 pub mod everyday;
 pub mod failures;
@@ -203,6 +204,7 @@ pub fn all() -> Vec<Test> {
         .chain(nfs::tests())
         .chain(segments::tests())
         .chain(conversion::tests())
+        .chain(copies::tests())
         .chain(aliases::tests())
         .chain(pressure::tests())
         .chain(again(Leg::Checkers, &CHECKED))

@@ -2,8 +2,8 @@
 
 //! Computes SHA-256 hashes of files, and caches them until the file changes.
 //!
-//! Before a process moves, source and target compare the files that it has mapped. The pages of identical files are not
-//! transferred. The key of the cache is (device, inode, size, mtime, ctime). A file that changed very recently is not
+//! Before a process moves, source and target compare the files that it has mapped. Identical files are not
+//! copied. The key of the cache is (device, inode, size, mtime, ctime). A file that changed very recently is not
 //! cached, because it could change again without getting another time stamp.
 //!
 //! A program that has mapped a file changes its time only with the first store to a page since that page was written to
@@ -31,7 +31,7 @@ pub type Sha256 = [u8; 32];
 
 /// Number of cached hashes. When there are more, all are dropped.
 const MAX_REMEMBERED: usize = 8192;
-/// Larger files are not hashed: their pages are transferred.
+/// Larger files are not hashed.
 const MAX_FILE_BYTES: u64 = 1 << 30;
 /// Bytes that are hashed for one migration. Further files are treated like files that cannot be read.
 const MAX_JOB_BYTES: u64 = 4 << 30;
@@ -91,6 +91,11 @@ impl Key {
             .map_or(0, |d| i64::try_from(d.as_secs()).unwrap_or(0));
         self.mtime.0.max(self.ctime.0) + SETTLE_S < now
     }
+}
+
+/// Identifies a file and its last change for the module.
+pub fn mark_of(file: &Metadata) -> FileMark {
+    Key::of(file).mark()
 }
 
 /// The content of a file.

@@ -301,7 +301,8 @@ impl OutgoingMigrations {
         order: Order,
     ) -> Result<(Vec<FileId>, Vec<messages::File>, Surroundings), Failure> {
         let pids = order.processes().await;
-        let (ids, files) = mapped_files(&self.file_hashes, pids.clone()).await;
+        let files = mapped_files(&self.file_hashes, pids.clone(), order.for_good);
+        let (ids, files) = files.await.ok_or_else(busy)?;
         let around = self
             .file_hashes
             .job(move |_| Surroundings::of(&pids, order.for_good));

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
@@ -27,6 +27,7 @@ use crate::migration::file_hashes::{FileHashes, Reading};
 use crate::migration::network::{self, Begin};
 use crate::migration::plan::capacity::{Claim, Reservations};
 use crate::migration::plan::paths;
+use crate::migration::same_file::{copied_bytes, equal_to};
 use crate::migration::sessions::{GuestMounts, Sessions};
 use crate::migration::shared_mounts;
 use crate::migration::stub::{self, NewStub, Stubs};
@@ -188,8 +189,7 @@ impl IncomingMigrations {
                     let found = paths::answer(&needs, &mounts, place)?;
                     Ok((found, look(reading, &files, &dirs, place)?))
                 })?;
-                let copied = files.iter().zip(&marks).filter(|f| f.1.is_none());
-                let copied = copied.map(|f| f.0.size).fold(0, u64::saturating_add);
+                let copied = copied_bytes(&files, &marks)?;
                 let claim = Claim::new(pid, stub.then_some(uid), &needs, copied);
                 Ok::<_, Failure>((marks, found, claim, shared_mounts::are_here(&mounts)))
             })
@@ -605,7 +605,7 @@ fn look(
     directories::must_exist(dirs, &place)?;
     let mut equal = 0;
     let marks = files.iter().map(|file| {
-        // Beyond this limit, files count as different, and their pages are transferred.
+        // Beyond this limit, files count as different, and are copied.
         let mark = (equal < MAX_MARKS)
             .then(|| equal_to(reading, file, &place(&file.path)))
             .flatten();
@@ -613,13 +613,6 @@ fn look(
         mark
     });
     Ok(marks.collect())
-}
-
-fn equal_to(reading: &mut Reading<'_>, file: &messages::File, path: &Path) -> Option<FileMark> {
-    // The length is compared first, so that most files that differ need not be read.
-    let length = path.metadata().ok().filter(|m| m.is_file())?.len();
-    let here = (length == file.size).then(|| reading.of(path).ok())??;
-    (here.size_bytes == file.size && here.sha256[..] == file.sha256[..]).then_some(here.mark)
 }
 
 #[cfg(test)]

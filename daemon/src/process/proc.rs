@@ -24,7 +24,7 @@ use crate::sys::FileUser;
 /// Major device number of pseudo-terminals.
 const PSEUDO_TERMINALS: u32 = 136;
 /// The kernel appends this to the path of a file that was deleted.
-const DELETED: &[u8] = b" (deleted)";
+pub const DELETED: &[u8] = b" (deleted)";
 
 /// A file that a process has mapped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +33,10 @@ pub struct Mapped {
     pub id: FileId,
     /// Address range of the file's first mapping, `START-END`, as in `/proc/PID/map_files`.
     pub range: String,
+    /// Whether that mapping is shared.
+    pub is_shared: bool,
+    /// Whether the file has no name any more.
+    pub is_deleted: bool,
 }
 
 /// A process of this node as `ps` lists it.
@@ -280,6 +284,16 @@ pub fn working_directory(pid: u32) -> Option<Vec<u8>> {
 /// # Errors
 /// When its mappings cannot be read.
 pub fn mapped_files(pid: u32) -> io::Result<Vec<Mapped>> {
+    let mut files = mapped_with_deleted(pid)?;
+    files.retain(|file| !file.is_deleted);
+    Ok(files)
+}
+
+/// The same with the files that have no name any more.
+///
+/// # Errors
+/// When its mappings cannot be read.
+pub fn mapped_with_deleted(pid: u32) -> io::Result<Vec<Mapped>> {
     Ok(parse_maps(&fs::read(living(pid).join("maps"))?))
 }
 
@@ -388,8 +402,8 @@ fn parse_maps(text: &[u8]) -> Vec<Mapped> {
 fn parse_mapping(line: &[u8]) -> Option<Mapped> {
     let mut fields = line.split(|b| *b == b' ').filter(|f| !f.is_empty());
     let mut text = || std::str::from_utf8(fields.next()?).ok();
-    let (range, _, _, device, inode) = (text()?, text()?, text()?, text()?, text()?);
-    if !fields.next()?.starts_with(b"/") || line.ends_with(DELETED) {
+    let (range, access, _, device, inode) = (text()?, text()?, text()?, text()?, text()?);
+    if !fields.next()?.starts_with(b"/") {
         return None;
     }
     let (major, minor) = device.split_once(':')?;
@@ -405,6 +419,8 @@ fn parse_mapping(line: &[u8]) -> Option<Mapped> {
     Some(Mapped {
         id,
         range: format!("{:x}-{:x}", number(start)?, number(end)?),
+        is_shared: access.ends_with('s'),
+        is_deleted: line.ends_with(DELETED),
     })
 }
 
@@ -508,7 +524,10 @@ mod tests {
 7f0000002000-7f0000003000 r--p 00000000 00:1b 77                         /lib/libc.so.6\n\
 00400000-00401000 r--p 00000000 00:1b 78                                 /bin/busybox\n\
 7ffd00000000-7ffd00021000 rw-p 00000000 00:00 0                          [stack]\n";
-        let files = parse_maps(maps);
+        let mut files = parse_maps(maps);
+        let memory = files.remove(1);
+        assert!(memory.is_shared && memory.is_deleted);
+        assert!(files.iter().all(|f| !f.is_shared && !f.is_deleted));
         assert_eq!(files.len(), 3);
         assert_eq!(files[0].range, "55a0c4a00000-55a0c4a02000");
         assert_eq!(

@@ -27,8 +27,9 @@ use crate::transport::messages::load::Load;
 
 pub use crate::module::MAX_PROCESSES;
 pub use crate::transport::messages::migration::{
-    Address, Cancel, Directories, Drain, Drained, File, Host, List, MAX_DIRS, MAX_FILES, Migrate,
-    Migrated, Mount, Movable, Place, Prepare, Prepared, Process, Processes, Progress, Session,
+    Address, Cancel, Directories, Drain, Drained, File, FileIdentity, Host, List, MAX_DIRS,
+    MAX_FILES, Migrate, Migrated, Mount, Movable, Place, Prepare, Prepared, Process, Processes,
+    Progress, Session,
 };
 pub use failed::{Failed, FailedKind};
 

@@ -499,8 +499,7 @@ mod tests {
         let (a, b) = shake(&authority.identity(1), &authority.identity(2), 2).await;
         let large = |n: u8| messages::File {
             path: vec![n; messages::MAX_MESSAGE_BYTES - 64],
-            sha256: Vec::new(),
-            size: 0,
+            ..messages::File::default()
         };
         async fn cross(mut s: TlsStream, m: messages::File) -> messages::File {
             s.queue(&m).unwrap();

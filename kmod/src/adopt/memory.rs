@@ -16,9 +16,17 @@ use crate::sys::task;
 use kernel::sync::Arc;
 
 /// Sets the program of the process, unless it is the right one already. Runs in the puppet.
-pub(super) fn name_program(p: &Parsed<'_>, expected: &Expected, progress: &Progress) -> Result {
-    let Some(path) = p.exe else { return Ok(()) };
+pub(super) fn name_program(
+    p: &Parsed<'_>,
+    expected: &Expected,
+    own_files: &OwnFiles,
+    progress: &Progress,
+) -> Result {
     let me = Caller::new()?;
+    if let Some(number) = p.exe_copy {
+        return me.set_exe(&own_files.map(number)?);
+    }
+    let Some(path) = p.exe else { return Ok(()) };
     let same = me.memory().exe().is_ok_and(|(now, _)| now == path);
     if same {
         return Ok(());
@@ -139,7 +147,7 @@ fn build_one<'a>(
         noreserve: has(Mapping::NORESERVE),
         droppable: has(Mapping::DROPPABLE),
     };
-    if how.shared && way != Way::Eager || how.droppable && way != Way::Fresh {
+    if how.shared && !matches!(way, Way::Eager | Way::File) || how.droppable && way != Way::Fresh {
         return Err(EBADMSG);
     }
     let len = m.end - m.start;

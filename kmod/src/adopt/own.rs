@@ -113,6 +113,7 @@ impl OwnFiles {
             puppet: &root.puppet,
             creds: None,
             groups: &groups,
+            marks: &root.expected.marks,
             earlier: &|_| None,
         };
         let mut records = Records::new(images);
@@ -177,7 +178,10 @@ impl OwnFiles {
         }
         let earlier = |n: u64| {
             let end = self.ends.get(&u32::try_from(n).ok()?)?;
-            let can = matches!(end.kind, OwnKind::Memory | OwnKind::Process | OwnKind::Fifo);
+            let can = matches!(
+                end.kind,
+                OwnKind::Memory | OwnKind::Process | OwnKind::Fifo | OwnKind::Copy
+            );
             can.then(|| end.file.clone())
         };
         let by = Creator {
@@ -238,9 +242,9 @@ impl OwnFiles {
 
     /// Fills a file in memory whose contents are not in the image.
     fn fetch(&self, number: u32, root: &Root, requests: &Requests) -> Result {
-        let can = |e: &&End| matches!(e.kind, OwnKind::Memory | OwnKind::Segment);
+        let can = |e: &&End| matches!(e.kind, OwnKind::Memory | OwnKind::Segment | OwnKind::Copy);
         let end = self.ends.get(&number).filter(can).ok_or(EBADMSG)?;
-        requests.fetch(number, end.file.own().bytes, |offset, data| {
+        requests.fetch(number, end.file.cached_size(), |offset, data| {
             let (kind, file) = (kinds::of(end.kind), end.file.clone());
             // The pages count against the limits of the task that writes them.
             let fill = move || kind.fill(&file, None, offset, &data);
@@ -306,6 +310,7 @@ impl OwnFiles {
                 e.kind,
                 OwnKind::Memory
                     | OwnKind::Path
+                    | OwnKind::Copy
                     | OwnKind::Segment
                     | OwnKind::ClusterMemory
                     | OwnKind::Attachment

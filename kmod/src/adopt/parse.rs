@@ -20,6 +20,8 @@ pub(super) struct Parsed<'a> {
     pub(super) groups: &'a [u8],
     pub(super) auxv: [u64; 64],
     pub(super) exe: Option<&'a [u8]>,
+    /// The number of the program's copy.
+    pub(super) exe_copy: Option<u32>,
     pub(super) cwd: &'a [u8],
     /// The device numbers that it sees, with their mount points.
     pub(super) devices: KVec<(u32, &'a [u8])>,
@@ -90,6 +92,7 @@ impl<'a> Parsed<'a> {
                 groups: &[],
                 auxv: [0; 64],
                 exe: None,
+                exe_copy: None,
                 cwd: b"/",
                 devices: KVec::new(),
                 actions: KVec::new(),
@@ -136,6 +139,10 @@ impl<'a> Parsed<'a> {
                     } else {
                         p.cwd = body;
                     }
+                }
+                Kind::ExeCopy => {
+                    let (number, _) = fixed::<u64>(body).map_err(bad)?;
+                    p.exe_copy = Some(number.try_into().map_err(bad)?);
                 }
                 Kind::Mapping => {
                     let (m, path) = fixed::<Mapping>(body).map_err(bad)?;

@@ -180,7 +180,7 @@ fn restore_process(site: &Site<'_>, native: Native) -> Result {
         let p = Parsed::new(img.bytes())?;
         vdso.build()?;
         rights::acting_for(&p, &expected, at_home, || {
-            name_program(&p, &expected, &progress)?;
+            name_program(&p, &expected, &own_files, &progress)?;
             if task::cwd().map_or(true, |now| now != p.cwd) {
                 task::set_cwd(p.cwd).inspect_err(|_| progress.blame(p.cwd))?;
             }

@@ -6,10 +6,10 @@ use super::flags::{
     VM_DROPPABLE, VM_GROWSDOWN, VM_IO, VM_MAYBE_GUARD, VM_MAYSHARE, VM_MAYWRITE, VM_MIXEDMAP,
     VM_NOT_CARRIED, VM_PFNMAP, VM_SHARED, VM_WIPEONFORK,
 };
-use super::own::OwnFiles;
+use super::own::{Original, OwnFiles};
 use super::refusal::{Judged, Refusal};
 use crate::image::Way;
-use crate::proto::uapi::{FileId, Reason};
+use crate::proto::uapi::Reason;
 use crate::sys::mm::{self, Memory, Vma};
 use crate::sys::own::Inode;
 use crate::sys::prelude::*;
@@ -49,23 +49,26 @@ pub(super) fn judge_memory(memory: &Memory, own: &OwnFiles, converted: &[Inode])
             continue;
         }
         let is_mapped = |i: &Inode| (i.device(), i.ino) == ((v.major, v.minor), v.ino);
-        match way_of(v, path_of(v, &paths), false, own) {
+        match way_of(v, path_of(v, &paths), own) {
             Err(r) if r.reason == Reason::SharedMapping && converted.iter().any(is_mapped) => {}
             Err(r) => return Err(r),
+            Ok(Way::File | Way::FilePaged)
+                if memory.file_at(v.start).is_some_and(|f| !f.is_regular()) =>
+            {
+                return Err(Refusal::named(
+                    Reason::SpecialMapping,
+                    v.start,
+                    path_of(v, &paths),
+                ));
+            }
             Ok(_) => {}
         }
     }
     Ok(())
 }
 
-pub(super) fn is_equal(equal: &[FileId], id: (u32, u32, u64)) -> bool {
-    equal
-        .iter()
-        .any(|f| (f.major.get(), f.minor.get(), f.ino.get()) == id)
-}
-
-/// How a mapping gets to another node, or why it cannot. `known`: the target has the same file.
-pub(super) fn way_of(v: &Vma, path: &[u8], known: bool, own: &OwnFiles) -> Judged<Way> {
+/// How a mapping gets to another node, or why it cannot. A file stays a file: dropped pages must be read from it again.
+pub(super) fn way_of(v: &Vma, path: &[u8], own: &OwnFiles) -> Judged<Way> {
     match v.special {
         0 => {}
         1 | 2 => return Ok(Way::Kernel),
@@ -79,6 +82,9 @@ pub(super) fn way_of(v: &Vma, path: &[u8], known: bool, own: &OwnFiles) -> Judge
     if file && v.flags & VM_MAYBE_GUARD != 0 {
         return Err(Refusal::named(Reason::SpecialMapping, v.start, path));
     }
+    if Original::of(v, path).is_cache {
+        return Ok(Way::File);
+    }
     if v.flags & VM_MAYSHARE != 0 && own.is_path(v) {
         return Ok(Way::Eager);
     }
@@ -90,29 +96,21 @@ pub(super) fn way_of(v: &Vma, path: &[u8], known: bool, own: &OwnFiles) -> Judge
         if v.flags & VM_MAYWRITE != 0 || nameless {
             return Err(Refusal::named(Reason::SharedMapping, v.start, path));
         }
-        return Ok(if known { Way::File } else { Way::Paged });
+        return Ok(Way::File);
     }
     let others_write = v.is_written != 0 || v.writers != 0 && own.shown_in(v).is_none();
     if v.flags & VM_MAYSHARE != 0 && (path.starts_with(b"/dev/shm/") || others_write) {
         // Somebody may write to it, which the process would not see any more.
         return Err(Refusal::named(Reason::SharedMapping, v.start, path));
     }
-    if own.shown_in(v).is_some() {
-        let is_changed = v.has_anon != 0;
-        return Ok(if is_changed {
-            Way::FilePaged
-        } else {
-            Way::File
-        });
-    }
-    Ok(match (file, known, v.has_anon != 0) {
-        (true, true, false) => Way::File,
-        (true, true, true) => Way::FilePaged,
-        (true, false, _) => Way::Paged,
-        (false, _, _) if v.flags & VM_DROPPABLE != 0 => Way::Fresh,
+    // A private mapping of that device is anonymous memory.
+    Ok(match (file && path != b"/dev/zero", v.has_anon != 0) {
+        (true, false) => Way::File,
+        (true, true) => Way::FilePaged,
+        (false, _) if v.flags & VM_DROPPABLE != 0 => Way::Fresh,
         // Memory that a fork wipes is in the image: otherwise a child could get pages from the source instead of zeros.
-        (false, _, _) if v.flags & (VM_GROWSDOWN | VM_WIPEONFORK) != 0 => Way::Eager,
-        (false, _, false) => Way::Fresh,
-        (false, _, true) => Way::Paged,
+        (false, _) if v.flags & (VM_GROWSDOWN | VM_WIPEONFORK) != 0 => Way::Eager,
+        (false, false) => Way::Fresh,
+        (false, true) => Way::Paged,
     })
 }

@@ -7,18 +7,23 @@
 //! told by its references, because all processes stand still.
 
 mod areas;
+mod copies;
 mod epoll;
 mod find;
 mod large;
 mod network;
 mod numbers;
 mod queued;
+mod read;
 mod signals;
 
+pub use self::copies::{Holder, Original};
 pub use self::find::Together;
 
 use self::areas::{Areas, Shared};
+use self::copies::Copies;
 use self::large::{Large, IN_IMAGE_BYTES};
+use self::read::Read;
 use super::ipc::OwnIpc;
 use super::refusal::{Judged, Refusal};
 use super::terminal::SessionTerminal;
@@ -117,6 +122,9 @@ pub struct OwnFiles {
     network: Option<(u32, Stopped)>,
     areas: Areas,
     large: Large,
+    /// The files that the target lacks.
+    pub(super) copies: Copies,
+    read: KVVec<Read>,
     open: KVVec<Open>,
     /// How many references to open files the processes have, by [`Vma::file_key`].
     known: RBTree<u64, u32>,
@@ -151,6 +159,8 @@ impl Default for OwnFiles {
             network: None,
             areas: Areas(KVVec::new()),
             large: Large::new(),
+            copies: Copies::default(),
+            read: KVVec::new(),
             open: KVVec::new(),
             known: RBTree::new(),
             sharers: RBTree::new(),
@@ -246,6 +256,9 @@ impl OwnFiles {
         let mut names = RBTree::new();
         for o in &self.open {
             names.try_create_and_insert(o.file.identity(), o.number, GFP_KERNEL)?;
+        }
+        for r in &self.read {
+            names.try_create_and_insert(r.file.identity(), r.number, GFP_KERNEL)?;
         }
         Ok(Arc::new(Names(names), GFP_KERNEL)?)
     }

@@ -2,11 +2,12 @@
 
 //! Writing an image: the recorded state of the threads, the mappings, and the first pages.
 
-use super::flags::flags_of;
-use super::mappings::{is_equal, mappings, path_of, way_of};
+use super::flags::{flags_of, VM_MAYSHARE};
+use super::mappings::{mappings, path_of, way_of};
 use super::notes::{Collected, Noted};
-use super::own::OwnFiles;
+use super::own::{Holder, Original, OwnFiles};
 use super::refusal::{Judged, Refusal};
+use crate::base::bytes::joined;
 use crate::image::{self, reg, vdso, Head, Mapping, ProcessRecord, Thread, Way};
 use crate::link::Target;
 use crate::memory::source::Range;
@@ -23,6 +24,10 @@ use zerocopy::IntoBytes;
 /// Maximum number of pages in a mapping that goes with the image, and in all of them.
 const SMALL_PAGES: u64 = 8;
 const MAX_SMALL_PAGES: u64 = 32;
+/// How long a page that must be in the image may be busy, ms.
+const BUSY_MS: u64 = 5000;
+/// The program of a process that an earlier release has sent without its own.
+const STUB: &[u8] = b"/memfd:stub (deleted)";
 
 struct Out(KVVec<u8>);
 
@@ -85,6 +90,13 @@ pub(super) struct Contents<'a> {
     pub(super) has_own: bool,
 }
 
+impl Contents<'_> {
+    /// One of the threads.
+    fn tid(&self) -> u32 {
+        self.threads.first().map_or(self.pid, |n| n.puppet.tid)
+    }
+}
+
 /// The mappings of an image, by how their pages get to the target.
 struct Layout {
     /// All their pages are in the image.
@@ -138,6 +150,7 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     later::record(out)?;
     if c.has_own {
         write_own(out, own)?;
+        own.write_read(c.equal, &mut |kind, parts| out.record(kind, parts))?;
     }
     let known = processes::get(c.pid.into()).and_then(|p| p.groups());
     let groups = Groups::to_send(known.as_ref(), &shared.groups, &shared.group_list);
@@ -157,10 +170,7 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
         out.record(image::Kind::SharedTables, &[shared.tables.as_bytes()])?;
     }
     out.record(image::Kind::Auxv, &[shared.auxv.as_bytes()])?;
-    let (exe, id) = c.memory.exe()?;
-    if is_equal(c.equal, id) {
-        out.record(image::Kind::Exe, &[&exe])?;
-    }
+    write_program(out, c, own)?;
     out.record(image::Kind::Cwd, &[&shared.cwd])?;
     if c.target.has(since::DEVICES) {
         for m in devices::mounts_of(c.pid)? {
@@ -170,6 +180,40 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     out.record(image::Kind::Actions, &[shared.actions.as_bytes()])?;
     out.signals(0, &shared.signals)?;
     Ok(out.record(image::Kind::Files, &[c.files])?)
+}
+
+/// Writes which file `/proc/PID/exe` is.
+#[inline(never)]
+fn write_program(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<()> {
+    let (path, id) = c.memory.exe()?;
+    let file = Original {
+        id,
+        path: &path,
+        is_cache: false,
+    };
+    if file.is_among(c.equal) {
+        out.record(image::Kind::Exe, &[file.name()])?;
+    } else if file.path != STUB {
+        let number = copy_of(out, c, own, file, Holder::Program(c.tid()))?;
+        out.record(image::Kind::ExeCopy, &[u64::from(number).as_bytes()])?;
+    }
+    Ok(())
+}
+
+/// The number of the copy that the target gets of a file.
+fn copy_of(
+    out: &mut Out,
+    c: &Contents<'_>,
+    own: &mut OwnFiles,
+    file: Original<'_>,
+    holder: Holder,
+) -> Judged<u32> {
+    if !c.target.has(since::COPIES) {
+        let what: KVec<u8> = joined(&[b"a copy of ", file.path])?;
+        return Err(Refusal::named(Reason::OlderModule, 0, &what));
+    }
+    own.copies
+        .number(file, holder, &mut |kind, parts| out.record(kind, parts))
 }
 
 /// Writes the files that only the processes use, and the terminals of their sessions.
@@ -220,8 +264,8 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
             continue;
         }
         let path = path_of(v, &paths);
-        let known = is_equal(c.equal, (v.major, v.minor, v.ino)) && !path.ends_with(b" (deleted)");
-        let way = match way_of(v, path, known, own)? {
+        let file = Original::of(v, path);
+        let way = match way_of(v, path, own)? {
             // The old vdso must be in the image, because the target changes it before the process runs.
             Way::Fresh | Way::Paged if is_foreign && has_vdso(v) => Way::Eager,
             way => way,
@@ -233,11 +277,23 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
             v.pgoff.checked_mul(PAGE64)
         };
         let offset = offset.ok_or_else(|| Refusal::named(Reason::SpecialMapping, v.start, path))?;
+        let (mut flags, shown) = (flags_of(v, way), own.shown_in(v));
         let name = match way {
-            _ if flags_of(v, way) & Mapping::SHARED != 0 => own.number_of(v),
-            Way::File | Way::FilePaged => own.shown_in(v),
+            _ if flags & Mapping::SHARED != 0 => own.number_of(v),
+            Way::File | Way::FilePaged if shown.is_some() || file.is_among(c.equal) => shown,
+            Way::File | Way::FilePaged => Some(copy_of(
+                out,
+                c,
+                own,
+                file,
+                Holder::Mapping(c.tid(), v.start),
+            )?),
             _ => None,
         };
+        let is_shared_file = way == Way::File && shown.is_none() && v.flags & VM_MAYSHARE != 0;
+        if is_shared_file && c.target.has(since::COPIES) {
+            flags |= Mapping::SHARED;
+        }
         // The offset of anonymous memory is that in its file only if a family shares it.
         let offset = if name.is_some() {
             v.pgoff * PAGE64
@@ -250,7 +306,7 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
             offset,
             way: way as u32,
             prot: (v.flags & 7) as u32,
-            flags: flags_of(v, way),
+            flags,
             special: name.unwrap_or(v.special),
         };
         advised += m.calls();
@@ -258,7 +314,7 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
             return Err(Refusal::about(Reason::TooLarge, v.start));
         }
         let with_path = match way {
-            Way::File | Way::FilePaged if name.is_none() => path,
+            Way::File | Way::FilePaged if name.is_none() => file.name(),
             _ => &[],
         };
         out.record(image::Kind::Mapping, &[m.as_bytes(), with_path])?;
@@ -269,7 +325,7 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
         };
         match way {
             Way::Paged | Way::FilePaged => {
-                layout.shown |= name.is_some();
+                layout.shown |= shown.is_some();
                 layout.paged.push(r, GFP_KERNEL)?;
             }
             Way::Eager => own.write_pages(v, |start, end| {
@@ -314,10 +370,13 @@ fn write_threads(out: &mut Out, c: &Contents<'_>) -> Judged<()> {
 fn write_pages(out: &mut Out, c: &Contents<'_>, layout: &Layout) -> Judged<()> {
     let mut buf = KVVec::with_capacity(PAGE, GFP_KERNEL)?;
     let mut page = |out: &mut Out, a: u64, file_known: bool| -> Judged<bool> {
+        let end_ns = task::now_ns() + BUSY_MS * 1_000_000;
         loop {
             buf.clear();
             match c.memory.read(a, &mut buf, file_known, false) {
-                Err(e) if e == EAGAIN => task::sleep_ms(1),
+                // The process may never touch this page of its file.
+                Err(_) if file_known => return Ok(false),
+                Err(e) if e == EAGAIN && task::now_ns() < end_ns => task::sleep_ms(1),
                 Err(e) => return Err(e.into()),
                 Ok(Content::Data) => {
                     out.page(a, &buf)?;

@@ -165,7 +165,7 @@ fn judge(
         rdev: (f.rdev_major, f.rdev_minor),
         anonymous: f.anonymous != 0,
         watches: f.watches != 0,
-        internal: f.internal != 0,
+        internal: f.internal != 0 && !d.file.is_copy(),
         unlinked: f.unlinked != 0,
         path_only: f.path_only != 0,
         plain_io: f.plain_io != 0,

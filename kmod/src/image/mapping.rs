@@ -13,9 +13,9 @@ numbered! {
         Paged = 1,
         /// Anonymous memory; the pages are in the image.
         Eager = 2,
-        /// A file that the target also has, without private pages.
+        /// A file that the target also has, or gets a copy of, without private pages.
         File = 3,
-        /// A file that the target also has; the private pages follow after the process.
+        /// Such a file; the private pages follow after the process.
         FilePaged = 4,
         /// The vdso or its data, which the kernel maps itself: the target maps its own at this address.
         Kernel = 5,
@@ -38,7 +38,7 @@ aligned! {
         pub prot: u32,
         /// Bits of [`Mapping::SHARED`] and so on.
         pub flags: u32,
-        /// Which [`Way::Kernel`] mapping this is: 1 for the vdso, 2 for its data. For shared memory, the number of the
+        /// Which [`Way::Kernel`] mapping this is: 1 for the vdso, 2 for its data. For shared memory or a copy, the number of the
         /// [`OwnFile`](super::OwnFile); 0 if no other process shares it.
         pub special: u32,
     }

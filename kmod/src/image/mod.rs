@@ -78,6 +78,8 @@ numbered! {
         Auxv = 3,
         /// Path of the program.
         Exe = 4,
+        /// In its place, the number (`u64`) of the [`OwnKind::Copy`] of the program.
+        ExeCopy = 41,
         /// Path of the working directory.
         Cwd = 5,
         /// The device number that the process sees for a mount of NFS (`u32`, as the kernel has it), then the mount point.

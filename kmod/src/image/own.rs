@@ -32,7 +32,13 @@ numbered! {
         Terminal = 9,
         /// A file of a file system that both nodes have mounted, which the target opens by its path.
         Path = 10,
-        /// One of the other [`OwnKind::Memory`] or [`OwnKind::Fifo`] files, opened once more.
+        /// A copy of a file that the target lacks. Its state is a [`CopyState`].
+        Copy = 40,
+        /// A file that ssid has found equal at the target, open for reading. Its state is its flags (`u64`) and its path.
+        Equal = 41,
+        /// A unix socket whose connection was reset.
+        Reset = 42,
+        /// One of the other [`OwnKind::Memory`], [`OwnKind::Copy`] or [`OwnKind::Fifo`] files, opened once more.
         Again = 11,
         /// A file of `/proc` about one of the processes.
         Proc = 12,
@@ -63,11 +69,11 @@ impl OwnKind {
             Self::Signals => "signalfd",
             Self::Epoll => "epoll",
             Self::Inotify => "inotify",
-            Self::Socket | Self::Listener => "unix socket",
+            Self::Socket | Self::Listener | Self::Reset => "unix socket",
             Self::Inet => "socket",
             Self::Process => "pidfd",
             Self::Terminal => "terminal",
-            Self::Path | Self::Proc => "file",
+            Self::Path | Self::Proc | Self::Copy | Self::Equal => "file",
             Self::Again => "memory",
             Self::ClusterMemory => "memory that nodes share",
             Self::Segment | Self::Attachment => "System V shared memory",
@@ -117,6 +123,21 @@ aligned! {
         /// What fcntl(F_ADD_SEALS) has forbidden.
         pub seals: u32,
         /// Its permissions, [`MemoryState::ONLY_READ`] and [`MemoryState::NAMED`].
+        pub mode: u32,
+        /// Its owner.
+        pub uid: u32,
+        /// Its group.
+        pub gid: u32,
+    }
+
+    /// State of [`OwnKind::Copy`]. The path of the original follows.
+    #[derive(Default)]
+    pub struct CopyState {
+        /// When its contents were changed last, seconds.
+        pub modified_s: i64,
+        /// The nanoseconds of that time.
+        pub modified_ns: u32,
+        /// Its permissions.
         pub mode: u32,
         /// Its owner.
         pub uid: u32,

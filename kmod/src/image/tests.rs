@@ -271,6 +271,9 @@ fn every_kind_of_file_is_documented() {
                 "moves",
             ),
             OwnKind::Again => ("one of these files, opened once more", "moves"),
+            OwnKind::Equal => ("local file that is only read, in a drain, if the target has an equal one", "opened there"),
+            OwnKind::Copy => ("other local file that is only read, in a drain", "copied"),
+            OwnKind::Reset => ("connection to sssd", "reset"),
             OwnKind::Pipe => ("pipe", "moves"),
             OwnKind::Fifo => (
                 "named pipe that was deleted, or that a family has open at both ends on a file system that both nodes have mounted",

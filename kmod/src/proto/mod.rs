@@ -6,6 +6,7 @@
 //! Frames on a link begin with the head that [`wire`] describes. The other files describe the rest of the frames, each
 //! for one subject. They also decide what to do when frames arrive late, twice or in another order.
 
+pub mod account_cache;
 pub mod backlog;
 pub mod completion;
 pub mod demand;

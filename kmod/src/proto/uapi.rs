@@ -212,6 +212,10 @@ pub const MAX_STRANGERS: usize = 8192;
 
 /// Maximum number of [`FileMark`]s in one [`Cmd::Expect`].
 pub const MAX_MARKS: usize = 1000;
+/// Maximum size of all files that are copied for one family, without their holes. It stands still meanwhile.
+pub const MAX_COPIED_BYTES: u64 = 4 << 30;
+/// Maximum size of a local file that a process takes along because it has it open for reading, without its holes.
+pub const MAX_READ_BYTES: u64 = 1 << 30;
 
 /// Names of the counters in [`Attr::Stats`], in their order.
 pub const STATS: [&str; 13] = [
@@ -248,6 +252,12 @@ unaligned! {
         /// Inode number.
         pub ino: U64,
     }
+}
+
+impl FileId {
+    /// In [`FileId::major`]: the file was deleted, and the target has its contents under its last name. A module that does not
+    /// know this bit finds no such file.
+    pub const DELETED: u32 = 1 << 31;
 }
 
 aligned! {

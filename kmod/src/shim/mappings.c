@@ -8,6 +8,7 @@
 #include <linux/leafops.h>
 #include <linux/mm.h>
 #include <linux/slab.h>
+#include "copy.h"
 #include "mm.h"
 #include "segment.h"
 
@@ -37,17 +38,6 @@ u32 ssi_special_of(struct vm_area_struct *vma)
 	if (!strncmp(name, "[vvar", 5))
 		return 2;
 	return 3;
-}
-
-/*
- * Whether reading the file waits for a program of some user (FUSE). A thread that reads such a mapping, to send its
- * pages to another node, would wait for that program too.
- */
-static bool is_users_own(const struct file *f)
-{
-	const char *type = file_inode(f)->i_sb->s_type->name;
-
-	return !strcmp(type, "fuse") || !strcmp(type, "fuseblk");
 }
 
 /*
@@ -144,7 +134,7 @@ static bool vma_get(struct vm_area_struct *vma, struct ssi_vma *r, u64 start, u6
 	r->file_refs = ssi_uses(vma->vm_file);
 	path = d_path(file_user_path(vma->vm_file), p->tmp, PATH_MAX);
 	/* A path that is too long for the kernel has no text. */
-	if (!r->special && (IS_ERR(path) || is_users_own(vma->vm_file)))
+	if (!r->special && (IS_ERR(path) || ssi_file_is_on_fuse(vma->vm_file)))
 		r->special = 3;
 	len = IS_ERR(path) ? 0 : strlen(path);
 	if (len > p->size - p->used)
@@ -231,13 +221,10 @@ unlock:
 
 int ssi_exe_path(struct mm_struct *mm, char *buf, int len, u32 *major, u32 *minor, u64 *ino)
 {
-	struct file *file;
+	struct file *file = ssi_program_file(mm);
 	char *path;
 	int n = -ENOENT;
 
-	rcu_read_lock();
-	file = get_file_rcu(&mm->exe_file);
-	rcu_read_unlock();
 	if (!file)
 		return n;
 	path = d_path(file_user_path(file), buf, len);

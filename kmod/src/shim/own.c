@@ -14,16 +14,17 @@
 #include <linux/seq_file.h>
 #include <linux/shmem_fs.h>
 #include <linux/uio.h>
+#include "copy.h"
 #include "file.h"
 #include "remote.h"
 #include "segment.h"
 
 static_assert(sizeof(struct ssi_own) == 72);
 
-/* Whether this is a file that was deleted, or never had a name. */
+/* Whether this is a file that was deleted, or never had a name. A copy counts as the file that it replaces. */
 static bool is_nameless(struct file *f)
 {
-	return S_ISREG(file_inode(f)->i_mode) &&
+	return S_ISREG(file_inode(f)->i_mode) && !ssi_is_copy(f) &&
 	       (d_unlinked(f->f_path.dentry) || !file_inode(f)->i_nlink);
 }
 

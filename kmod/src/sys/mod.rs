@@ -8,6 +8,7 @@ pub mod alias;
 pub mod caller;
 pub mod calls;
 pub mod conversion;
+mod copy;
 pub mod directory;
 mod entry;
 pub mod errno;

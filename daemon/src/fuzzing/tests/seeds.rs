@@ -130,6 +130,7 @@ fn messages() -> Vec<Seed> {
             path: b"/usr/bin/python3".to_vec(),
             sha256: vec![1; 32],
             size: 5_000_000,
+            ..Default::default()
         }],
         dirs: vec![b"/root".to_vec()],
         monotonic_ns: 1,

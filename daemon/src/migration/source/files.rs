@@ -1,66 +1,183 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The files that the processes of a migration have mapped, and their hashes, which the target compares with its own files.
+//! The files that the processes of a migration have mapped or only read. The target compares them with its own files, and gets a
+//! copy of each one that it lacks.
 
 use std::collections::HashSet;
+use std::fs::{self, Metadata};
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ssi::proto::uapi::FileId;
+use nix::sys::stat::{major, minor};
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use prost::Message;
+use ssi::proto::account_cache;
+use ssi::proto::uapi::{FileId, MAX_READ_BYTES};
 
 use crate::migration::file_hashes::{FileHashes, Reading};
+use crate::migration::same_file::{Servers, copy_bytes};
 use crate::module::segments;
-use crate::process::proc::{self, Mapped};
+use crate::process::proc::{self, DELETED};
 use crate::transport::messages;
 
-/// Total length of the file names in one request. Leaves space for the rest of the message.
+/// Total size of the files in one request. Leaves space for the rest of the message.
 const MAX_NAMED_BYTES: usize = messages::MAX_MESSAGE_BYTES - 64 * 1024;
 
-/// Hashes the files that these processes have mapped. Files that cannot be read are left out; their pages are
-/// transferred.
+/// A regular file of one of the processes.
+struct Used {
+    id: FileId,
+    /// Its link in `/proc`.
+    link: PathBuf,
+    /// The path that it has, or had last.
+    path: Vec<u8>,
+    is_deleted: bool,
+    /// Whether a file of the target can take its place.
+    may_be_equal: bool,
+    metadata: Metadata,
+}
+
+impl Used {
+    /// Without an `id`, the file has that of stat(2).
+    fn at(link: PathBuf, id: Option<FileId>) -> Option<Self> {
+        let shown = fs::read_link(&link).ok()?.into_os_string().into_vec();
+        if !shown.starts_with(b"/") || account_cache::invalid(&shown).is_some() {
+            return None;
+        }
+        let metadata = fs::metadata(&link).ok().filter(Metadata::is_file)?;
+        Some(Self {
+            id: id.unwrap_or(FileId {
+                major: u32::try_from(major(metadata.dev())).ok()?.into(),
+                minor: u32::try_from(minor(metadata.dev())).ok()?.into(),
+                ino: metadata.ino().into(),
+            }),
+            link,
+            path: shown.strip_suffix(DELETED).unwrap_or(&shown).to_vec(),
+            is_deleted: shown.ends_with(DELETED),
+            may_be_equal: !shown.starts_with(b"/memfd:"),
+            metadata,
+        })
+    }
+
+    fn device(&self) -> (u64, u64) {
+        (self.id.major.get().into(), self.id.minor.get().into())
+    }
+
+    fn is_in_memory(&self) -> bool {
+        statfs(&self.link).is_ok_and(|fs| fs.filesystem_type() == TMPFS_MAGIC)
+    }
+
+    fn describe(self, reading: &mut Reading<'_>, servers: &Servers) -> (FileId, messages::File) {
+        let content = self.may_be_equal.then(|| reading.of(&self.link).ok());
+        let content = content.flatten();
+        let identity = servers.identity(self.device(), &self.metadata);
+        let file = messages::File {
+            identity: identity.filter(|_| content.is_none() && !self.is_deleted),
+            path: self.path,
+            sha256: content.map(|c| c.sha256.to_vec()).unwrap_or_default(),
+            size: content.map_or(self.metadata.len(), |c| c.size_bytes),
+            copy_bytes: copy_bytes(&self.link, &self.metadata),
+            owner: Some(self.metadata.uid()),
+        };
+        let mut id = self.id;
+        if self.is_deleted {
+            id.major |= FileId::DELETED;
+        }
+        (id, file)
+    }
+}
+
+fn numbers(id: FileId) -> (u32, u32, u64) {
+    (id.major.get(), id.minor.get(), id.ino.get())
+}
+
+/// Whether the file behind a link in `/proc` was opened for reading only. The link has these permissions.
+fn is_only_read(link: &Path) -> bool {
+    let access = |link: Metadata| link.mode() & (libc::S_IRUSR | libc::S_IWUSR);
+    fs::symlink_metadata(link).is_ok_and(|link| access(link) == libc::S_IRUSR)
+}
+
+/// The file of a mapping, unless it is shared memory.
+fn mapped(pid: u32, mapping: &proc::Mapped, segments: Option<(u64, u64)>) -> Option<Used> {
+    let mut file = Used::at(proc::mapping(pid, &mapping.range), Some(mapping.id))?;
+    let is_segment = segments == Some(file.device());
+    // Reading a segment would fetch all its pages.
+    file.may_be_equal &= !is_segment;
+    let is_shared = mapping.is_shared && (is_segment || !is_only_read(&file.link));
+    (!is_shared).then_some(file)
+}
+
+/// The files of this node that a process has open for reading.
+fn only_read(pid: u32) -> impl Iterator<Item = Used> {
+    let directory = proc::living(pid);
+    let links = fs::read_dir(directory.join("fd"));
+    let links = links.into_iter().flatten().flatten();
+    links.filter_map(move |link| {
+        is_only_read(&link.path()).then_some(())?;
+        let about = fs::read_to_string(directory.join("fdinfo").join(link.file_name())).ok()?;
+        (!about.contains("ssi-node:")).then(|| Used::at(link.path(), None))?
+    })
+}
+
+fn used_by(pids: &[u32], for_good: bool, servers: &Servers) -> Vec<Used> {
+    let (mut all, mut known) = (Vec::new(), HashSet::new());
+    let segments = segments::device();
+    for &pid in pids {
+        let mappings = proc::mapped_with_deleted(pid).unwrap_or_default();
+        for mapping in &mappings {
+            if !known.contains(&numbers(mapping.id))
+                && let Some(file) = mapped(pid, mapping, segments)
+            {
+                known.insert(numbers(file.id));
+                all.push(file);
+            }
+        }
+        // The rule of the module, as far as /proc shows it. A copy goes along in each move.
+        all.extend(only_read(pid).filter(|file| {
+            let data = file.metadata.blocks().saturating_mul(512);
+            let is_local = !servers.has(file.device()) && segments != Some(file.device());
+            is_local
+                && (for_good || file.is_deleted && file.is_in_memory())
+                && (1..=MAX_READ_BYTES).contains(&data.min(file.metadata.len()))
+                && known.insert(numbers(file.id))
+        }));
+    }
+    all
+}
+
+/// Describes the files of these processes of which the target may need a copy. `for_good`: they take the files along that they
+/// only read. Returns `None` if the files of others are being read for too long, or a file server does not answer.
 pub(super) async fn mapped_files(
     file_hashes: &Arc<FileHashes>,
     pids: Vec<u32>,
-) -> (Vec<FileId>, Vec<messages::File>) {
+    for_good: bool,
+) -> Option<(Vec<FileId>, Vec<messages::File>)> {
     let job = move |reading: &mut Reading<'_>| {
-        let mut room = MAX_NAMED_BYTES;
-        let mut all = Vec::new();
-        let mut known = HashSet::new();
-        let mapped = pids.into_iter().flat_map(|pid| {
-            let files = proc::mapped_files(pid).unwrap_or_default();
-            files.into_iter().map(move |mapped| (pid, mapped))
-        });
-        // Segments are the same everywhere, and reading one would fetch all its pages.
-        let segments = segments::device();
-        for (pid, mapped) in mapped
-            .filter(|(_, m)| segments != Some((m.id.major.get().into(), m.id.minor.get().into())))
-            .filter(|(_, Mapped { id, .. })| {
-                known.insert((id.major.get(), id.minor.get(), id.ino.get()))
-            })
-            .take(messages::MAX_FILES)
-        {
-            let link = proc::mapping(pid, &mapped.range);
-            let Some(path) = proc::name_of(&link) else {
-                continue;
-            };
-            let Ok(content) = reading.of(&link) else {
-                continue;
-            };
-            let named = path.len() + 64;
-            if named > room {
-                break;
+        let servers = Servers::now();
+        let mut used = used_by(&pids, for_good, &servers);
+        // Not all may get a hash. Those of a file server can do without.
+        used.sort_by_key(|file| (servers.has(file.device()), file.metadata.len()));
+        let (mut all, mut named, mut rest) = (Vec::new(), 0, 0_u64);
+        for file in used {
+            if named < MAX_NAMED_BYTES && all.len() + 1 < messages::MAX_FILES {
+                let (id, file) = file.describe(reading, &servers);
+                named += file.encoded_len() + 4;
+                all.push((id, file));
+            } else {
+                rest = rest.saturating_add(copy_bytes(&file.link, &file.metadata));
             }
-            room -= named;
-            let sha256 = content.sha256.to_vec();
-            all.push((
-                mapped.id,
-                messages::File {
-                    path,
-                    sha256,
-                    size: content.size_bytes,
-                },
-            ));
+        }
+        // Those that do not fit are copied. They count as one file that no target has.
+        if let Some(&(id, _)) = all.first().filter(|_| rest != 0) {
+            let others = messages::File {
+                path: b"/".to_vec(),
+                copy_bytes: rest,
+                ..messages::File::default()
+            };
+            all.push((id, others));
         }
         all.into_iter().unzip()
     };
-    file_hashes.job(job).await.unwrap_or_default()
+    file_hashes.job(job).await
 }

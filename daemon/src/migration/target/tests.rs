@@ -14,6 +14,7 @@ fn file(path: &str, content: &[u8]) -> messages::File {
         path: path.as_bytes().to_vec(),
         sha256,
         size: content.len() as u64,
+        ..messages::File::default()
     }
 }
 

@@ -205,12 +205,35 @@ pub struct File {
     /// Absolute path.
     #[prost(bytes = "vec", tag = "1")]
     pub path: Vec<u8>,
-    /// SHA-256 of the content.
+    /// SHA-256 of the content; empty if that was not read.
     #[prost(bytes = "vec", tag = "2")]
     pub sha256: Vec<u8>,
     /// Length in bytes.
     #[prost(uint64, tag = "3")]
     pub size: u64,
+    /// The memory that a copy needs, if the target has no equal file.
+    #[prost(uint64, tag = "4")]
+    pub copy_bytes: u64,
+    /// The user who owns it.
+    #[prost(uint32, optional, tag = "5")]
+    pub owner: Option<u32>,
+    /// In place of a hash, if it is on a file server.
+    #[prost(message, optional, tag = "6")]
+    pub identity: Option<FileIdentity>,
+}
+
+/// What identifies a file of a file server on all its clients.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct FileIdentity {
+    /// The name of the server.
+    #[prost(bytes = "vec", tag = "1")]
+    pub server: Vec<u8>,
+    /// Inode number.
+    #[prost(uint64, tag = "2")]
+    pub ino: u64,
+    /// When its content was changed last, in seconds since 1970.
+    #[prost(int64, tag = "3")]
+    pub modified_s: i64,
 }
 
 /// Asks the target to cancel a migration.

@@ -97,6 +97,7 @@ fn requests() -> Vec<Request> {
         path: b"/usr/bin/python3".to_vec(),
         sha256: vec![1; 32],
         size: 5_000_000,
+        ..File::default()
     };
     vec![
         Request::Migrate(migrate.clone()),

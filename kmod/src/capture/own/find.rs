@@ -85,7 +85,7 @@ impl Together<'_> {
         all.any(|f| f.ino.get() == inode.ino && (f.major.get(), f.minor.get()) == inode.device())
     }
 
-    fn has_mounted(&self, (major, minor): (u32, u32)) -> bool {
+    pub(super) fn has_mounted(&self, (major, minor): (u32, u32)) -> bool {
         let is_it = |d: &Device| (d.major.get(), d.minor.get()) == (major, minor);
         self.devices.iter().any(is_it)
     }
@@ -186,7 +186,10 @@ impl OwnFiles {
     pub fn of(together: &Together<'_>) -> Judged<Self> {
         let mut queues = Queues::default();
         for _ in 0..ROUNDS {
-            if let Some(own) = Self::attempt(together, &mut queues)? {
+            if let Some(mut own) = Self::attempt(together, &mut queues)? {
+                if together.target.has(since::COPIES) {
+                    own.find_read(together)?;
+                }
                 return Ok(own);
             }
         }
@@ -364,7 +367,7 @@ impl OwnFiles {
                 is_for_reading && process.is_some_and(together.has)
             }
             // Found later.
-            OwnKind::Again => false,
+            OwnKind::Again | OwnKind::Copy | OwnKind::Equal | OwnKind::Reset => false,
             OwnKind::Event
             | OwnKind::Timer
             | OwnKind::Epoll

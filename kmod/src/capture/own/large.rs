@@ -5,7 +5,7 @@
 
 use super::super::flags::{VM_LOCKED, VM_SHARED};
 use super::areas::Shared;
-use super::OwnFiles;
+use super::{Judged, OwnFiles};
 use crate::files::own as kinds;
 use crate::image::OwnData;
 use crate::sys::file::Held;
@@ -99,12 +99,15 @@ impl OwnFiles {
         file.ok_or(ESRCH)
     }
 
-    /// Reads the next data of a large file; see [`kinds::next_data`].
+    /// Reads the next data of a large file, or of one that is copied; see [`kinds::next_data`].
     ///
     /// # Errors
-    /// `ESRCH` when the processes have no such file any more; the errors of reading it.
-    pub fn next_data(&self, number: u32, offset: u64, to: &mut [u8]) -> Result<(u64, usize)> {
-        kinds::next_data(&self.large_file(number)?, offset, to)
+    /// When the processes have no such file any more, or it cannot be read.
+    pub fn next_data(&self, number: u32, offset: u64, to: &mut [u8]) -> Judged<(u64, usize)> {
+        match self.copies.next_data(number, offset, to) {
+            Some(read) => read,
+            None => Ok(kinds::next_data(&self.large_file(number)?, offset, to)?),
+        }
     }
 
     /// The files whose pages follow after the commit. Must be called after the images are written, for which the references to these

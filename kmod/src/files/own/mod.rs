@@ -6,7 +6,9 @@
 mod alias;
 mod attachment;
 mod cluster_memory;
+mod copy;
 mod epoll;
+mod equal;
 mod event;
 mod fifo;
 mod inet;
@@ -18,6 +20,7 @@ mod path;
 mod pipe;
 mod proc;
 mod process;
+mod reset;
 mod segment;
 mod signals;
 mod socket;
@@ -26,6 +29,7 @@ mod timer;
 
 pub use alias::aliasing;
 pub use attachment::Attaching;
+pub use copy::next_to_copy;
 pub use epoll::{entries_of, Descriptors};
 pub use inotify::{has_same_events, watch_again, watched_by, watcher_state};
 pub use memory::{next_data, shared_name_in};
@@ -35,6 +39,7 @@ pub use segment::for_each_segment;
 pub use socket::states_in as sockets_in;
 
 use crate::image::{Creds, OwnKind};
+use crate::proto::uapi::FileMark;
 use crate::puppet::{Puppet, Syscall};
 use crate::sys::file::Held;
 use crate::sys::prelude::*;
@@ -57,6 +62,8 @@ pub struct Creator<'a> {
     pub creds: Option<Creds>,
     /// Its supplementary groups that count here.
     pub groups: &'a [u32],
+    /// The files of this node whose contents are equal to those of its own files.
+    pub marks: &'a [FileMark],
     /// Finds a file that was created before, by its number.
     pub earlier: &'a dyn Fn(u64) -> Option<Held>,
 }
@@ -119,6 +126,9 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
         OwnKind::Process => &process::Process,
         OwnKind::Terminal => &terminal::Terminal,
         OwnKind::Path => &path::Path,
+        OwnKind::Copy => &copy::SealedCopy,
+        OwnKind::Equal => &equal::Equal,
+        OwnKind::Reset => &reset::Reset,
         OwnKind::Again => &memory::Again,
         OwnKind::ClusterMemory => &cluster_memory::ClusterMemory,
         OwnKind::Attachment => &attachment::Attachment,
@@ -132,6 +142,7 @@ pub fn path_in(kind: u32, state: &[u8]) -> &[u8] {
     match OwnKind::from_u32(kind) {
         Some(OwnKind::ClusterMemory) => cluster_memory::name_in(state),
         Some(OwnKind::Path | OwnKind::Fifo) => path::name_in(state),
+        Some(OwnKind::Equal) => equal::name_in(state),
         Some(OwnKind::Listener) => listener::name_in(state),
         Some(OwnKind::Memory) => memory::shared_name_in(state).unwrap_or_default(),
         _ => &[],

@@ -1,0 +1,172 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Open files that need not stay although they belong to this node: those that are only read, and those of sssd's client.
+
+use super::copies::{data_bytes, Holder, Original, Record};
+use super::{Judged, OwnFiles, Together};
+use crate::base::bytes::joined;
+use crate::image::{Kind, OwnFile, OwnKind};
+use crate::linux::{POLLERR, POLLIN};
+use crate::proto::account_cache::{self, SSSD_SOCKET};
+use crate::proto::file::{flag, MAX_PATH_BYTES};
+use crate::proto::uapi::{FileId, MAX_COPIED_BYTES, MAX_READ_BYTES};
+use crate::sys::file::Held;
+use crate::sys::mm::Memory;
+use crate::sys::prelude::*;
+use crate::sys::task::TaskRef;
+use kernel::rbtree::RBTree;
+use zerocopy::IntoBytes;
+
+/// Maximum number of such files. Further ones stay.
+const MAX_FILES: usize = 2048;
+/// The number of the first one. It is above those of the files that only the processes use.
+const FIRST_NUMBER: u32 = 1 << 20;
+
+/// One of these open files.
+pub(super) struct Read {
+    pub(super) file: Held,
+    pub(super) number: u32,
+    /// `None` for a connection.
+    regular: Option<Regular>,
+}
+
+struct Regular {
+    id: (u32, u32, u64),
+    path: KVec<u8>,
+    is_cache: bool,
+}
+
+/// Whether this is a connection to sssd, or what has replaced one, in which no answer waits.
+fn is_idle_connection(file: &Held) -> bool {
+    let is_it = file.has_peer(SSSD_SOCKET) || file.is_copy() && !file.is_regular();
+    is_it && file.poll() & (POLLIN | POLLERR) != POLLIN
+}
+
+/// Whether a process has mapped a file as a cache of accounts. Otherwise it may be a backup that reads it.
+fn maps_cache(t: &TaskRef, key: u64, path: &[u8]) -> Result<bool> {
+    let Some(memory) = account_cache::invalid(path).and_then(|_| Memory::of(t)) else {
+        return Ok(false);
+    };
+    let (vmas, _) = memory.vmas()?;
+    let mut mappings = vmas.iter().filter(|v| v.file_key == key);
+    Ok(mappings.any(|v| Original::of(v, path).is_cache))
+}
+
+impl OwnFiles {
+    /// Finds them. The files that only the processes use must be known.
+    ///
+    /// # Errors
+    /// `E2BIG`, `ENOMEM`.
+    #[inline(never)]
+    pub(super) fn find_read(&mut self, together: &Together<'_>) -> Result {
+        let names = self.names()?;
+        let (mut seen, mut staying) = (RBTree::new(), KVVec::new());
+        for (pid, t) in together.processes {
+            for d in together.descriptors(*pid, t)? {
+                let old = seen.try_create_and_insert(d.file.identity(), (), GFP_KERNEL)?;
+                if old.is_none() && names.find(&d.file).is_none() {
+                    staying.push((d.file, *t), GFP_KERNEL)?;
+                }
+            }
+        }
+        // The rest is for mapped files, which cannot stay.
+        let mut room = MAX_COPIED_BYTES / 2;
+        for (file, t) in staying {
+            let regular = self.only_read(&file, t, together, &mut room)?;
+            if self.read.len() < MAX_FILES && (regular.is_some() || is_idle_connection(&file)) {
+                let one = Read {
+                    file,
+                    number: FIRST_NUMBER + self.read.len() as u32,
+                    regular,
+                };
+                self.read.push(one, GFP_KERNEL)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes a regular file that `t` has open, if it goes along. Its data is taken from `room`.
+    #[inline(never)]
+    fn only_read(
+        &self,
+        file: &Held,
+        t: &TaskRef,
+        together: &Together<'_>,
+        room: &mut u64,
+    ) -> Result<Option<Regular>> {
+        let reads = file.flags() & (flag::ACCMODE | flag::PATH) == 0;
+        if !reads || !file.is_regular() || file.is_on_fuse() {
+            return Ok(None);
+        }
+        let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
+        let Ok((facts, n)) = file.look(Some(t), &mut path) else {
+            return Ok(None);
+        };
+        let (path, look) = (path.get(..n).unwrap_or_default(), file.own());
+        let is_cache = maps_cache(t, look.key, path)?;
+        // Others would share its position. The caller has a reference, too.
+        let is_alone = self.known.get(&look.key).map(|n| n + 1) == Some(look.uses);
+        let is_local = matches!(
+            OwnKind::from_u32(look.kind),
+            Some(OwnKind::Path | OwnKind::Memory)
+        ) && facts.internal == 0
+            && !file.has_shared_name()
+            && !together.has_mounted(file.inode().device());
+        // As long as this node lives, the file itself is better than any other.
+        let leaves = file.is_copy() || together.target.for_good && is_local && !file.has_writer();
+        if facts.locked != 0 || !(is_cache || leaves && is_alone) {
+            return Ok(None);
+        }
+        let Ok(a) = file.getattr() else {
+            return Ok(None);
+        };
+        if !is_cache {
+            // Files without blocks, like those of /sys, get their contents when they are read.
+            let is_generated = data_bytes(&a) == 0 && !file.is_copy();
+            if is_generated || data_bytes(&a) > MAX_READ_BYTES.min(*room) {
+                return Ok(None);
+            }
+            *room -= data_bytes(&a);
+        }
+        Ok(Some(Regular {
+            id: (a.dev_major.get(), a.dev_minor.get(), a.ino.get()),
+            path: joined(&[path])?,
+            is_cache,
+        }))
+    }
+
+    /// Writes their records. The target has the files that are `equal`.
+    ///
+    /// # Errors
+    /// The reason why a file cannot be copied.
+    #[inline(never)]
+    pub fn write_read(&mut self, equal: &[FileId], record: Record<'_>) -> Judged<()> {
+        for one in &self.read {
+            let original = one.regular.as_ref().map(|r| Original {
+                id: r.id,
+                path: &r.path,
+                is_cache: r.is_cache,
+            });
+            let (kind, copy, path): (_, _, &[u8]) = match original {
+                None => (OwnKind::Reset, 0, &[]),
+                Some(file) if file.is_among(equal) => (OwnKind::Equal, 0, file.name()),
+                Some(file) => {
+                    let holder = Holder::Descriptor(one.file.clone());
+                    (
+                        OwnKind::Again,
+                        self.copies.number(file, holder, record)?,
+                        &[],
+                    )
+                }
+            };
+            let head = OwnFile {
+                number: one.number,
+                kind: kind as u32,
+                bytes: copy.into(),
+            };
+            let flags = u64::from(one.file.flags() & flag::CARRIED);
+            record(Kind::OwnFile, &[head.as_bytes(), flags.as_bytes(), path])?;
+        }
+        Ok(())
+    }
+}

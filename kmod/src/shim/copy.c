@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: GPL-2.0-only
+/* Files that processes only read, and the copies that a target makes of them. */
+#include <linux/file.h>
+#include <linux/mm_types.h>
+#include <linux/net.h>
+#include <linux/shmem_fs.h>
+#include <linux/un.h>
+#include "copy.h"
+#include "file.h"
+
+/* Marks a new file in memory, or a new socket. Nothing else gives this flag to those. */
+void ssi_copy_mark(struct file *f)
+{
+	inode_set_flags(file_inode(f), S_NOCMTIME, S_NOCMTIME);
+}
+
+bool ssi_is_copy(struct file *f)
+{
+	return IS_NOCMTIME(file_inode(f)) && (shmem_mapping(file_inode(f)->i_mapping) || sock_from_file(f));
+}
+
+u64 ssi_file_cached_size(struct file *f)
+{
+	return i_size_read(file_inode(f));
+}
+
+bool ssi_file_has_writer(struct file *f)
+{
+	return inode_is_open_for_write(file_inode(f));
+}
+
+/* Whether reading the file waits for a program of some user. A thread that sends its contents would wait for that, too. */
+bool ssi_file_is_on_fuse(const struct file *f)
+{
+	const char *type = file_inode(f)->i_sb->s_type->name;
+
+	return !strcmp(type, "fuse") || !strcmp(type, "fuseblk");
+}
+
+/* Whether this is a unix socket of this node that was connected to `path`. */
+bool ssi_file_has_peer(struct file *f, const char *path)
+{
+	struct socket *s = sock_from_file(f);
+	struct sockaddr_storage name = {};
+
+	if (!s || ssi_file_proxy(f) || s->ops->family != AF_UNIX)
+		return false;
+	return kernel_getpeername(s, (struct sockaddr *)&name) > 0 &&
+	       !strncmp(((struct sockaddr_un *)&name)->sun_path, path, UNIX_PATH_MAX);
+}
+
+/* The file of /proc/PID/exe, with a reference. */
+struct file *ssi_program_file(struct mm_struct *mm)
+{
+	struct file *f;
+
+	rcu_read_lock();
+	f = get_file_rcu(&mm->exe_file);
+	rcu_read_unlock();
+	return f;
+}

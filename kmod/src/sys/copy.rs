@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Files that processes only read, and the copies that a target makes of them.
+
+use super::file::{Held, RawFile};
+use super::mm::Memory;
+use core::ffi::CStr;
+use core::ptr::NonNull;
+use kernel::bindings;
+
+#[allow(
+    improper_ctypes,
+    reason = "only pointers to them cross, and their layout is bindgen's"
+)]
+unsafe extern "C" {
+    fn ssi_copy_mark(f: *mut RawFile);
+    fn ssi_is_copy(f: *mut RawFile) -> bool;
+    fn ssi_file_cached_size(f: *mut RawFile) -> u64;
+    fn ssi_file_has_writer(f: *mut RawFile) -> bool;
+    fn ssi_file_is_on_fuse(f: *mut RawFile) -> bool;
+    fn ssi_file_has_peer(f: *mut RawFile, path: *const u8) -> bool;
+    fn ssi_program_file(mm: *mut bindings::mm_struct) -> *mut RawFile;
+}
+
+impl Held {
+    /// Notes that a new file in memory, or a new socket, replaces one of another node. Writing does not change its times.
+    pub fn mark_as_copy(&self) {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_copy_mark(self.raw()) }
+    }
+
+    /// Whether its inode has that mark.
+    pub fn is_copy(&self) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_is_copy(self.raw()) }
+    }
+
+    /// Its length, without a question to a file server.
+    pub fn cached_size(&self) -> u64 {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_file_cached_size(self.raw()) }
+    }
+
+    /// Whether anybody on this node has its inode open for writing.
+    pub fn has_writer(&self) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_file_has_writer(self.raw()) }
+    }
+
+    /// Whether a program of some user answers for it.
+    pub fn is_on_fuse(&self) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_file_is_on_fuse(self.raw()) }
+    }
+
+    /// Whether this is a unix socket of this node that was connected to `path`.
+    pub fn has_peer(&self, path: &CStr) -> bool {
+        // SAFETY: The file is referenced, and the path ends with a zero.
+        unsafe { ssi_file_has_peer(self.raw(), path.to_bytes_with_nul().as_ptr()) }
+    }
+}
+
+impl Memory {
+    /// The file of the program.
+    pub fn program(&self) -> Option<Held> {
+        // SAFETY: The memory is referenced.
+        let f = NonNull::new(unsafe { ssi_program_file(self.raw()) })?;
+        // SAFETY: The reference is ours.
+        Some(unsafe { Held::from_raw(f) })
+    }
+}
