@@ -20,6 +20,15 @@ $(foreach linked,dynamic static,$(OUT)/$(linked)/futexes $(OUT)/$(linked)/conten
 $(OUT)/dynamic/named $(OUT)/static/named: named.h
 $(foreach linked,dynamic static,$(OUT)/$(linked)/net $(OUT)/$(linked)/turns): tls.h
 
+twins := $(OUT)/dynamic/twin $(OUT)/static/twin
+$(twins): $(wildcard twin/*.h) $(OUT)/twin-names.h
+$(twins): CFLAGS += -I$(OUT)
+
+# The names of all system calls, and the words in capitals of the twins' tables, outside of comments and strings.
+$(OUT)/twin-names.h: $(wildcard twin/*/*.txt) | $(OUT)/static
+	{ $(CC) -dM -E -include sys/syscall.h - </dev/null | grep -ow 'SYS_[a-z0-9_]*'; \
+		sed 's/#.*//; s/"[^"]*"//g' $^ | grep -ow '[A-Z][A-Z0-9_]*'; } | LC_ALL=C sort -u | sed 's/.*/NAME(&)/' >$@
+
 # There is no 32-bit library, and it needs none.
 $(OUT)/static/compat: m32/compat.c Makefile | $(OUT)/static
 	$(CC) -m32 -std=gnu17 -O1 -Wall -Wextra -Werror -ffreestanding -fno-pie -no-pie -nostdlib -static -o $@ $<

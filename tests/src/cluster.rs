@@ -202,7 +202,8 @@ impl Cluster {
         self.ask(node, "user", words, b"", limit)
     }
 
-    fn ask(
+    /// Runs a command with standard input: as root with the verb `exec`, or as the ordinary user with `user`.
+    pub(crate) fn ask(
         &self,
         node: Node,
         verb: &str,

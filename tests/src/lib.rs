@@ -68,6 +68,7 @@ pub mod suite;
 pub mod systemd;
 pub mod terminal;
 pub mod tool;
+pub mod twins;
 pub mod untied;
 pub mod update;
 pub mod view;
@@ -206,6 +207,7 @@ pub fn all() -> Vec<Test> {
         .chain(conversion::tests())
         .chain(copies::tests())
         .chain(aliases::tests())
+        .chain(twins::tests())
         .chain(pressure::tests())
         .chain(again(Leg::Checkers, &CHECKED))
         .chain(again(Leg::Apart, &APART))

@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The lists of differences in `tests/guest/twin`: `allowed.txt`, from which the manual's page is made, and
+//! `unmended.txt`.
+
+use std::fs;
+
+use anyhow::{Context, Result};
+
+use crate::cluster::top;
+
+/// These fields may differ in the result of a line that contains one of these texts.
+struct Pattern {
+    title: String,
+    fields: Vec<String>,
+    texts: Vec<String>,
+}
+
+/// The differences that do not fail a test.
+pub struct Expected(Vec<Pattern>);
+
+fn text_of(list: &str) -> Result<String> {
+    let path = top()?.join(format!("tests/guest/twin/{list}.txt"));
+    fs::read_to_string(&path).with_context(|| path.display().to_string())
+}
+
+impl Expected {
+    pub fn read(lists: &[&str]) -> Result<Self> {
+        let mut patterns = Vec::new();
+        for list in lists {
+            for entry in text_of(list)?.split("\n## ").skip(1) {
+                let title = entry.lines().next().unwrap_or_default();
+                for line in entry.lines().filter_map(|line| line.strip_prefix("    ")) {
+                    let parts = line.split_once(" of ");
+                    let (fields, texts) = parts.with_context(|| format!("{list}: {line}"))?;
+                    patterns.push(Pattern {
+                        title: format!("{list}: {title}"),
+                        fields: fields.split(", ").map(str::to_owned).collect(),
+                        texts: texts.split(", ").map(str::to_owned).collect(),
+                    });
+                }
+            }
+        }
+        Ok(Self(patterns))
+    }
+
+    /// The list and the title of the entry for a field of the result of a line.
+    pub fn find(&self, line: &str, field: &str) -> Option<&str> {
+        // Objects have numbers, which the lists leave out.
+        let line = line.replace(|c: char| c.is_ascii_digit(), "");
+        let fits = |p: &&Pattern| {
+            p.fields.iter().any(|f| f == field) && p.texts.iter().any(|text| line.contains(text))
+        };
+        self.0.iter().find(fits).map(|p| p.title.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_has_the_allowed_differences() {
+        let list = text_of("allowed").unwrap();
+        let is_prose = |line: &&str| !line.starts_with("    ");
+        let made: String = list.split_inclusive('\n').filter(is_prose).collect();
+        let page = "Documentation/admin/differences.md";
+        assert!(
+            fs::read_to_string(top().unwrap().join(page)).unwrap() == made,
+            "run: grep -v '^    ' tests/guest/twin/allowed.txt >{page}"
+        );
+    }
+
+    #[test]
+    fn each_allowed_difference_has_a_pattern_and_both_reasons() {
+        for entry in text_of("allowed").unwrap().split("\n## ").skip(1) {
+            let parts = ["\n    ", "\n- It cannot be equal", "\n- It is not refused"];
+            assert!(parts.iter().all(|part| entry.contains(part)), "{entry}");
+        }
+        Expected::read(&["allowed", "unmended"]).unwrap();
+    }
+}
