@@ -20,7 +20,7 @@ const SYS_PRCTL: usize = 157;
 const PR_SET_NAME: usize = 15;
 const PR_SET_THP_DISABLE: usize = 41;
 const SYS_EXIT_GROUP: usize = 231;
-/// Size of a signal mask, the fourth argument of rt_sigprocmask. The other calls ignore it.
+/// Size of a signal mask, the fourth argument of rt_sigprocmask. For prctl, that argument must be 0.
 const MASK_BYTES: usize = 8;
 const BECOME: usize = decimal(env!("SSI_BECOME").as_ptr());
 
@@ -40,11 +40,15 @@ const fn decimal(mut text: *const u8) -> usize {
 }
 
 fn syscall(number: usize, a: usize, b: usize, c: usize) -> usize {
+    let d = match number {
+        SYS_RT_SIGPROCMASK => MASK_BYTES,
+        _ => 0,
+    };
     let result;
     // SAFETY: rt_sigprocmask and prctl read the mask and the name of `keep`. The other calls touch no memory of this program.
     unsafe {
         asm!("syscall", inlateout("rax") number => result, in("rdi") a, in("rsi") b, in("rdx") c,
-             in("r10") MASK_BYTES, in("r8") 0, lateout("rcx") _, lateout("r11") _);
+             in("r10") d, in("r8") 0, lateout("rcx") _, lateout("r11") _);
     }
     result
 }

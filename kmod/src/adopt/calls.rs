@@ -87,13 +87,12 @@ pub(super) fn of_process(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall
         nr::PRCTL,
         &[PR_SET_CHILD_SUBREAPER, p.later.reaper.into(), 0, 0, 0],
     ))?;
-    if p.later.no_huge_pages != 0 {
-        let flags = u64::from(p.later.no_huge_pages & !1);
-        push(Syscall::new(
-            nr::PRCTL,
-            &[pr::SET_THP_DISABLE, 1, flags, 0, 0],
-        ))?;
-    }
+    // Also if it is 0: a deputy has the setting with which its process has left.
+    let disabled = u64::from(p.later.no_huge_pages);
+    push(Syscall::new(
+        nr::PRCTL,
+        &[pr::SET_THP_DISABLE, disabled & 1, disabled & !1, 0, 0],
+    ))?;
     if st.amx != 0 {
         const REQ_XCOMP_PERM: u64 = 0x1023;
         let feature = u64::from(AMX_DATA.trailing_zeros());
