@@ -5,6 +5,9 @@
 //! When the deputies of a service end, systemd thinks that the service has. It would start a second copy: because of `Restart=`,
 //! a timer or a socket, or at the next boot. A *hold* is a drop-in with an `ExecCondition=` that fails, the only condition that also
 //! counts for `Restart=`. It is in `/etc`, because it has to outlast a boot, and is itself the record of whom it waits for.
+//!
+//! systemd would also run the commands that stop the service, and their signals would find its processes on any node. So a hold
+//! takes these commands away.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
@@ -20,6 +23,13 @@ use crate::base::{command, files};
 const PREFIX: &str = "ssid-moved-";
 /// How the line with the processes begins.
 const PROCESSES: &str = "# Processes:";
+/// The settings that take the commands away with which a service is stopped.
+const NO_STOP: &str = "ExecStop=\nExecStopPost=\n";
+/// The managers of all users read the hold of one. So he gets [`NO_STOP`] in drop-ins of his own, from this script, which runs with
+/// his rights. Its arguments are the settings, and all his services that are held.
+const OWN_DROP_INS: &str = r#"cd "$XDG_RUNTIME_DIR/systemd" || exit
+for old in user/*.d/zz-ssid-moved.conf; do rm "$old" && rmdir "${old%/*}"; done
+for unit; do mkdir -p "user/$unit.d" && printf '[Service]\n%s' "$0" >"user/$unit.d/zz-ssid-moved.conf"; done"#;
 /// Longest wait for a service manager, for all of its holds together. That of a user is his, and may never answer.
 pub const MANAGER_IN: Duration = Duration::from_secs(60);
 /// Maximum number of holds of one user. Each is a file in `/etc`.
@@ -101,9 +111,10 @@ impl Hold {
             "# This service has moved in a drain. ssid removes this file when its processes have ended.\n\
              {PROCESSES} {}\n\
              [Service]\n\
-             ExecCondition=+/usr/bin/test %U != {}\n",
+             ExecCondition=+/usr/bin/test %U != {}\n{}",
             pids.join(" "),
-            self.uid()
+            self.uid(),
+            self.service.user.map_or(NO_STOP, |_| "")
         );
         let directory = self.directory(units);
         fs::create_dir_all(&directory)?;
@@ -123,6 +134,7 @@ impl Hold {
 struct Shown {
     main: Option<u32>,
     is_held: bool,
+    has_stop_command: bool,
 }
 
 impl Shown {
@@ -132,6 +144,9 @@ impl Shown {
         Some(Self {
             main: main.parse().ok().filter(|pid| *pid != 0),
             is_held: text.contains(&hold.file_name()),
+            has_stop_command: text
+                .lines()
+                .any(|l| l.starts_with("ExecStop") && !l.ends_with('=')),
         })
     }
 }
@@ -163,6 +178,9 @@ impl Manager {
             let shown = self.show(hold)?;
             let unread = || format!("systemd has not read {}", hold.path(&self.units).display());
             match shown.is_held {
+                true if shown.has_stop_command => Err(io::Error::other(
+                    "a later drop-in sets ExecStop= or ExecStopPost=, which systemd would run",
+                )),
                 true => Ok(shown.main),
                 false => Err(io::Error::other(unread())),
             }
@@ -192,13 +210,23 @@ impl Manager {
 
     /// Asks it to read its drop-ins again. Only what it shows afterwards tells whether it has.
     pub fn reload(&self) {
+        if self.user.is_some() {
+            let held = self.held();
+            let units = Vec::from_iter(held.iter().map(Service::unit));
+            let _ = self.run(&["sh", "-c", OWN_DROP_INS, NO_STOP], &units);
+        }
         let _ = self.systemctl(&["daemon-reload"]);
+    }
+
+    /// Those of its services that have a hold.
+    fn held(&self) -> BTreeSet<Service> {
+        let all = Hold::all(&self.units).into_iter().map(|hold| hold.service);
+        all.filter(|service| service.user == self.user).collect()
     }
 
     /// Writes the drop-ins for which its user has room.
     fn write(&self, holds: &[Hold]) -> Vec<io::Result<()>> {
-        let all = Hold::all(&self.units).into_iter().map(|hold| hold.service);
-        let mut held: BTreeSet<Service> = all.filter(|s| s.user == self.user).collect();
+        let mut held = self.held();
         let write = |hold: &Hold| {
             if self.user.is_some() && held.len() >= MAX_OF_USER && !held.contains(&hold.service) {
                 let text = format!("at most {MAX_OF_USER} services of a user can leave a node");
@@ -224,7 +252,8 @@ impl Manager {
 
     fn show(&self, hold: &Hold) -> io::Result<Shown> {
         let unit = hold.service.unit();
-        let text = self.systemctl(&["show", "--property=MainPID,DropInPaths", "--", unit])?;
+        let properties = "--property=MainPID,DropInPaths,ExecStop,ExecStopPost";
+        let text = self.systemctl(&["show", properties, "--", unit])?;
         Shown::parse(&text, hold).ok_or_else(silent)
     }
 
@@ -236,11 +265,17 @@ impl Manager {
 
     /// Runs systemctl, and returns what it prints. The manager of a user is reached only as that user.
     fn systemctl(&self, arguments: &[&str]) -> io::Result<String> {
-        let systemctl = match self.user {
+        let whose = self.user.map_or("--system", |_| "--user");
+        self.run(&["systemctl", whose], arguments)
+    }
+
+    /// Runs a command as the user of the manager, and returns what it prints.
+    fn run(&self, command: &[&str], arguments: &[&str]) -> io::Result<String> {
+        let as_user = match self.user {
             Some(uid) => format!(
-                "setpriv --reuid={uid} --regid=65534 --clear-groups env -i XDG_RUNTIME_DIR=/run/user/{uid} systemctl --user"
+                "setpriv --reuid={uid} --regid=65534 --clear-groups env -i XDG_RUNTIME_DIR=/run/user/{uid}"
             ),
-            None => "systemctl".to_owned(),
+            None => String::new(),
         };
         let left = self.until.saturating_duration_since(Instant::now());
         let left_s = match left.as_secs() {
@@ -250,7 +285,8 @@ impl Manager {
         };
         let words = ["--signal=KILL", &left_s].into_iter();
         let words = words
-            .chain(systemctl.split(' '))
+            .chain(as_user.split_whitespace())
+            .chain(command.iter().copied())
             .chain(arguments.iter().copied());
         Ok(String::from_utf8_lossy(&command::output(words)?).into_owned())
     }
@@ -305,6 +341,13 @@ mod tests {
         assert_eq!(parse(of_other), Some((None, false)));
         let own = "MainPID=5\nDropInPaths=/a/ssid-moved-7.conf\n";
         assert_eq!(parse(own), Some((Some(5), true)));
+    }
+
+    #[test]
+    fn a_stop_command_that_is_left_is_seen() {
+        let stops = |text| Shown::parse(text, &hold(None, 1)).unwrap().has_stop_command;
+        assert!(stops("MainPID=0\nExecStopPost={ path=/bin/kill }\n"));
+        assert!(!stops("MainPID=0\nExecStop=\n"));
     }
 
     #[test]

@@ -12,6 +12,17 @@ use crate::members::{SOON, ok};
 /// The program of the services, in a place that outlives a reboot.
 const SCRIPT: &str = "/usr/local/lib/counter.py";
 
+/// Services without a main process, each with its own settings. Their commands end them by the PID in a file.
+const LEGACY: [(Manager, &str, &str); 3] = [
+    (Manager::System, "legacy-a", "User=user"),
+    (
+        Manager::System,
+        "legacy-b",
+        "User=user\nRemainAfterExit=yes",
+    ),
+    (Manager::User, "legacy-c", ""),
+];
+
 /// A service manager on n1.
 #[derive(Clone, Copy)]
 pub(super) enum Manager {
@@ -58,6 +69,18 @@ impl Manager {
         self.main_pid(cluster, unit)
     }
 
+    /// Starts one of [`LEGACY`]. Returns its process.
+    fn start_legacy(self, cluster: &Cluster, unit: &str, settings: &str) -> Result<u32> {
+        let file = format!("/tmp/{unit}.pid");
+        let kill = format!("sh -c 'kill $$(cat {file})'");
+        let settings = format!(
+            "Type=forking\nGuessMainPID=no\nExecStop={kill}\nExecStopPost={kill}\n{settings}
+            ExecStart=sh -c 'sleep 7004 >/dev/null 2>&1 & echo $$! >{file}'"
+        );
+        self.start(cluster, unit, &settings)?;
+        Ok(cluster.sh(N1, &format!("cat {file}"))?.parse()?)
+    }
+
     /// Starts the service `counts`, which systemd is to restart whenever it ends.
     fn start_counter(self, cluster: &Cluster, settings: &str) -> Result<Counter> {
         let script = cluster.program(Kind::Script, "counter.py", &[N1])?;
@@ -84,7 +107,18 @@ pub(crate) fn services(cluster: &Cluster, meanwhile: impl FnOnce() -> Result<()>
 
     only_named_ones_would_move(cluster, &of_user, &of_system)?;
     one_that_cannot_move_is_listed(cluster, &of_user)?;
-    let programs = drain(cluster, &["--service", "counts"])?;
+    let legacy = LEGACY.map(|(manager, unit, own)| manager.start_legacy(cluster, unit, own));
+    let legacy = legacy.into_iter().collect::<Result<Vec<_>>>()?;
+    let named = [
+        "--service=counts",
+        "--service=legacy-a",
+        "--service=legacy-b",
+    ];
+    let programs = drain(cluster, &named)?;
+    for (manager, unit, _) in LEGACY {
+        // As at a shutdown.
+        manager.systemctl(cluster, &format!("stop {unit}"))?;
+    }
     ensure!(
         find(&programs, of_system.pid)?["to"].is_u64(),
         "{programs:?}"
@@ -98,9 +132,21 @@ pub(crate) fn services(cluster: &Cluster, meanwhile: impl FnOnce() -> Result<()>
     ok(cluster.ssictl_within(N1, &back, SHUT_DOWN)?)?;
     are_the_only_copies(cluster, counters).context("at home")?;
 
-    cluster.sh(N1, "pkill -f '/home/user/[c]ounts-'")?;
+    let alive = cluster.sh(N1, "pgrep -fx 'sleep 7004' || true")?;
+    ensure!(
+        alive.lines().count() == legacy.len(),
+        "of {legacy:?}, systemd has left {alive:?}"
+    );
+
+    cluster.sh(
+        N1,
+        "pkill -fx 'sleep 7004'; pkill -f '/home/user/[c]ounts-'",
+    )?;
     eventually(SOON, || {
-        let holds = cluster.sh(N1, "find /etc/systemd -name 'ssid-moved-*'")?;
+        let holds = cluster.sh(
+            N1,
+            "find /etc/systemd /run/user -ignore_readdir_race -name '*ssid-moved*'",
+        )?;
         let main = Manager::System.main_pid(cluster, "counts")?;
         Ok((!holds.is_empty() || main == 0).then(|| format!("main process {main}, held: {holds}")))
     })?;
@@ -108,6 +154,7 @@ pub(crate) fn services(cluster: &Cluster, meanwhile: impl FnOnce() -> Result<()>
     let clean = format!(
         "loginctl disable-linger user; systemctl stop user@1000
         rm -f /etc/systemd/*/counts.service /etc/systemd/user/filtered.service {SCRIPT}
+        rm -f /etc/systemd/*/legacy-?.service /tmp/legacy-?.pid
         runuser -u user -- sh -c 'rm -f /home/user/counts-*'; systemctl daemon-reload"
     );
     cluster.sh(N1, &clean).map(drop)
