@@ -5,6 +5,7 @@
 pub mod directories;
 pub mod expected;
 pub mod file_hashes;
+pub mod logins;
 pub mod members;
 pub mod network;
 pub mod plan;

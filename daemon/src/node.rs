@@ -20,6 +20,7 @@ use crate::cluster::lifecycle::{self, Environment, Lifecycle};
 use crate::frontend::{http, varlink};
 use crate::load::probes;
 use crate::membership::local_state::{self, Store};
+use crate::migration::logins;
 use crate::migration::stub::{self, Stubs};
 use crate::module::{self, Kmod, Lease, netlink};
 use crate::node::systemd::Reload;
@@ -157,6 +158,7 @@ async fn serve(
         source,
     })?;
     let stubs = Arc::new(stubs.in_user_scopes());
+    tokio::spawn(logins::tend());
     let audit = Arc::new(Audit::open(&config.audit, 0)?);
     let timing = Timing::default();
     let fence_after = timing.fence_after(config.peer_dead_after);

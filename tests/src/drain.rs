@@ -4,6 +4,7 @@
 
 mod detach;
 mod empty;
+pub(crate) mod logins;
 mod mounts;
 mod room;
 pub(crate) mod services;
@@ -62,6 +63,7 @@ pub fn tests() -> Vec<Test> {
             services::services(cluster, || Ok(()))
         })
         .on(Leg::Systemd),
+        Test::new("drain-logins", logins::stay).on(Leg::Systemd),
         Test::new("drain-trouble", trouble::trouble).on(Leg::Systemd),
     ]
 }

@@ -69,14 +69,14 @@ fn limits(cluster: &Cluster) -> Result<()> {
     must_be_inside(&second)?;
     cluster.sh(N1, &format!("kill {}", second.pid()))?;
     second.must_end(End::Signal(15))?;
-    // The end of his service manager takes a moment.
+    // The end of his service manager takes a moment. The other task is that of the session which ssid makes again.
     let count = format!("cat /sys/fs/cgroup/user.slice/{slice}/pids.current");
     eventually(STEP, || {
         let tasks = cluster.sh(N2, &count)?;
-        Ok((tasks != "1").then(|| format!("{tasks} tasks in {slice}")))
+        Ok((tasks != "2").then(|| format!("{tasks} tasks in {slice}")))
     })?;
 
-    set("1")?;
+    set("2")?;
     forks.input(b"second\n")?;
     forks.wait_line("second Resource temporarily unavailable", STEP)?;
     let refused = cluster.exec_as_user(N1, &[&run[..], &["true"]].concat(), STEP)?;

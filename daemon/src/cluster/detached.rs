@@ -21,6 +21,7 @@ use unum_api::failure::{Failure, in_full};
 
 use super::{Cluster, blocking};
 use crate::membership::local_state::{Detached, Store};
+use crate::migration::logins;
 use crate::migration::stub::{Error, Stubs, is_left_keeper};
 use crate::module::failure;
 use crate::process::proc;
@@ -263,6 +264,7 @@ impl Cluster {
         pids: &[u32],
         untied_of: Option<u32>,
     ) -> Result<Vec<Detached>, Failure> {
+        logins::keep_for(pids).await;
         let mut all = Vec::new();
         for &pid in pids {
             let record = self.module.process(pid).await;

@@ -22,6 +22,7 @@ use super::{Cluster, blocking, losses};
 use crate::base::next_kernel;
 use crate::base::user::User;
 use crate::drain::local_files::Temporary;
+use crate::migration::logins;
 use crate::process::proc;
 use crate::process::programs::Program;
 use crate::process::service::Service;
@@ -176,6 +177,8 @@ impl Cluster {
             (found, moving)
         };
         let (mut temporary, moving) = blocking(look).await?;
+        // A service manager must not stop before its services have left.
+        let _kept = logins::keep_all().await;
         let (plan, services) = (&plan, &named);
         let work = |to| async move {
             // The questions about many guests must not use up the time for moves.

@@ -20,6 +20,7 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::base::oom;
+use crate::migration::logins;
 use crate::migration::sessions::GuestMounts;
 use crate::migration::user_scope::{self, Creator, UserScope};
 use crate::process::proc;
@@ -160,6 +161,8 @@ impl Stubs {
         if self.start_in(Some(scope), new).await? {
             return Ok(());
         }
+        // The process may listen in `/run/user/UID`, so the session comes first.
+        logins::keep(new.uid).await;
         let mut creator = scopes.lock().await;
         // Another arrival may have created the scope meanwhile.
         if !self.start_in(Some(scope), new).await? {

@@ -10,9 +10,9 @@
 //! case. Programs that return to this node, which did without them, have another scope, so that they get a signal when the machine
 //! shuts down.
 //!
-//! When he logs out, logind ends his sessions and his service manager, but no other unit of the slice. It also
-//! removes his IPC objects, even if guests use them (`RemoveIPC` in logind.conf). All of this is the same for root.
+//! For logind, such a scope is no session: see [`logins`](super::logins). All of this is the same for root.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -50,6 +50,11 @@ pub fn users_are_limited() -> bool {
     NEEDED.iter().all(|path| Path::new(path).exists())
 }
 
+/// Connects to the system bus.
+pub(super) async fn bus() -> zbus::Result<zbus::Connection> {
+    zbus::connection::Builder::address(BUS)?.build().await
+}
+
 /// Whether this is the cgroup of a scope for programs that have returned.
 pub fn is_for_returned(cgroup: &str) -> bool {
     cgroup.contains(".slice/unum-returned-")
@@ -65,6 +70,19 @@ pub struct UserScope {
 }
 
 impl UserScope {
+    /// The users who have one of the two scopes.
+    pub fn users() -> BTreeSet<u32> {
+        let user = |slice: fs::DirEntry| {
+            let name = slice.file_name().into_string().ok()?;
+            let uid = name.strip_prefix("user-")?.strip_suffix(".slice")?;
+            let uid = uid.parse().ok()?;
+            let exists = |is_home| Self { uid, is_home }.directory().exists();
+            (exists(false) || exists(true)).then_some(uid)
+        };
+        let slices = fs::read_dir(format!("{CGROUPS}/user.slice")).into_iter();
+        slices.flatten().flatten().filter_map(user).collect()
+    }
+
     /// Name of the slice that has the user's limits.
     pub fn slice(self) -> String {
         format!("user-{}.slice", self.uid)
@@ -124,7 +142,7 @@ impl UserScope {
 
     /// Creates the scope around the process `pid`.
     async fn create(self, pid: u32) -> zbus::Result<()> {
-        let bus = zbus::connection::Builder::address(BUS)?.build().await?;
+        let bus = bus().await?;
         loop {
             let asked = bus
                 .call_method(

@@ -21,7 +21,7 @@ const OF_SYSTEM: &str = "/system.slice/";
 /// Those of them that run jobs of users, guests, or the logins of a machine without pam_systemd.
 const WITH_PROGRAMS: [&str; 4] = ["ssh.service", "cron.service", "atd.service", "ssid.service"];
 /// The processes of a login, which mean nothing on another machine. Root runs them, or one that root runs has started them.
-const PART_OF_LOGIN: [&str; 4] = ["sshd", "sshd-session", "login", "agetty"];
+const PART_OF_LOGIN: [&str; 5] = ["sshd", "sshd-session", "login", "agetty", "ssi-login"];
 
 /// Whether a UID is that of a person, and not of a daemon.
 pub fn is_person(uid: u32) -> bool {
