@@ -7,6 +7,7 @@
 mod account;
 mod nfs;
 mod setup;
+mod site;
 mod story;
 
 use std::thread;
@@ -45,6 +46,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("account", account::everywhere),
         Test::new("remove", remove),
         Test::new("by-hand", by_hand),
+        // It leaves the machines with other accounts and mounts, so it is the last.
+        Test::new("site", site::reboot_server),
     ];
     tests
         .into_iter()

@@ -51,7 +51,7 @@ const SECURE_BOOT: &str = "mount -t tmpfs firmware /sys/firmware && mkdir -p /sy
     printf '\\6\\0\\0\\0\\1' >/sys/firmware/efi/efivars/SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c";
 
 /// Waits until a machine has booted. No unit may have failed.
-fn booted(cluster: &Cluster, node: Node) -> Result<()> {
+pub(super) fn booted(cluster: &Cluster, node: Node) -> Result<()> {
     let wait = "until systemctl is-system-running --wait | grep -E '^(running|degraded)$'; do sleep 3; done";
     let state = ok(cluster.exec_with(node, &["bash", "-c", wait], b"", BOOT)?)?;
     let failed = cluster.sh(node, "systemctl --failed --plain --no-legend")?;
@@ -143,6 +143,9 @@ pub(super) fn join(cluster: &Cluster, node: Node, said: &str) -> Result<()> {
 /// Waits for the first boot, mounts `/home`, brings the packages, those of n1 for this kernel, and notes what the machines have.
 pub(super) fn prepared(cluster: &Cluster, release_of_n1: &str) -> Result<()> {
     cluster.on_all(&cluster.nodes(), |on| booted(cluster, on))?;
+    // These machines have their own accounts.
+    let without_sssd = "sed -i -E '/^(passwd|group|shadow):/s/ sss//' /etc/nsswitch.conf";
+    cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, without_sssd))?;
     // Root is nobody to the file server, and is to read what the user writes.
     let export = "chmod 755 /home/user
         echo '/home n1(rw,sync,no_subtree_check) n2(rw,sync,no_subtree_check)' >/etc/exports
