@@ -3,6 +3,7 @@
 //! Programs on different nodes share memory: the files in `/dev/shm` of cluster sessions.
 
 mod directories;
+pub(crate) mod mixed;
 mod pairs;
 mod room;
 mod rounds;

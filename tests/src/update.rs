@@ -70,6 +70,10 @@ pub fn tests() -> Vec<Test> {
         Test::new("daemon", only_daemon),
         Test::new("new-home", |cluster| mixed(cluster, N1)),
         Test::new("new-host", |cluster| mixed(cluster, N2)),
+        Test::new("segments", |cluster| {
+            begin_with(cluster, &[N1, N3])?;
+            crate::segments::mixed::with_old_n2(cluster)
+        }),
         // The last one, because no node can go back after it.
         Test::new("rolling", rolling),
     ];
