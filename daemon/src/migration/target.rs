@@ -2,32 +2,32 @@
 
 //! Migrations at their target node: prepares for processes, and forgets those that do not arrive.
 
+mod request;
+
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use ssi::proto::id::NodeId;
-use ssi::proto::uapi::{
-    FileMark, HOME_DEPUTIES, MAX_MARKS, ProcRecord, Reason, STATE_AWAY, STATE_GUEST,
-};
+use ssi::proto::uapi::{FileMark, HOME_DEPUTIES, ProcRecord, Reason, STATE_AWAY, STATE_GUEST};
 
 use tokio::time::Instant;
 use unum_api::failure::Failure;
 use unum_api::session::has_common_shm;
 
+use self::request::{check, look};
 use crate::base::accounts;
 use crate::base::guest_policy::Policy;
 use crate::migration::directories;
 use crate::migration::expected::{Arrival, Expected};
-use crate::migration::file_hashes::{FileHashes, Reading};
+use crate::migration::file_hashes::FileHashes;
 use crate::migration::network::{self, Begin};
 use crate::migration::plan::capacity::{Claim, Reservations};
 use crate::migration::plan::paths;
-use crate::migration::same_file::{copied_bytes, equal_to};
+use crate::migration::same_file::copied_bytes;
 use crate::migration::sessions::{GuestMounts, Sessions};
 use crate::migration::shared_mounts;
 use crate::migration::stub::{self, NewStub, Stubs};
@@ -568,51 +568,6 @@ impl IncomingMigrations {
 /// Whether a process has other mounts than this machine.
 fn is_apart(pid: u32) -> bool {
     proc::mount_namespace(pid) != proc::mount_namespace(1)
-}
-
-/// Checks a request of a peer. Returns the home node of the process.
-fn check(
-    pid: u32,
-    home: u32,
-    files: &[messages::File],
-    dirs: &[Vec<u8>],
-) -> Result<NodeId, Failure> {
-    let wrong = |what: &str| Err(Failure::refused(Reason::TargetRefused, what));
-    let Some(home) = messages::node(home).filter(|h| h.allocates(pid)) else {
-        return wrong("the process number does not belong to the home node");
-    };
-    if files.len() > messages::MAX_FILES {
-        return wrong("too many files");
-    }
-    directories::check(dirs)?;
-    if !files.iter().all(|f| directories::is_path(&f.path)) {
-        return wrong("a path is not valid");
-    }
-    Ok(home)
-}
-
-/// For each of `files`, finds the file on this node that has the same path and content. This daemon finds a path of the
-/// process at `place`.
-///
-/// # Errors
-/// When one of the directories `dirs` does not exist.
-fn look(
-    reading: &mut Reading<'_>,
-    files: &[messages::File],
-    dirs: &[Vec<u8>],
-    place: impl Fn(&[u8]) -> PathBuf,
-) -> Result<Vec<Option<FileMark>>, Failure> {
-    directories::must_exist(dirs, &place)?;
-    let mut equal = 0;
-    let marks = files.iter().map(|file| {
-        // Beyond this limit, files count as different, and are copied.
-        let mark = (equal < MAX_MARKS)
-            .then(|| equal_to(reading, file, &place(&file.path)))
-            .flatten();
-        equal += usize::from(mark.is_some());
-        mark
-    });
-    Ok(marks.collect())
 }
 
 #[cfg(test)]

@@ -44,6 +44,8 @@ pub struct Open {
     pub flags: i32,
     /// Its inode number.
     pub ino: u64,
+    /// The number of its mount in `mountinfo`.
+    pub mount: u64,
 }
 
 /// The files of a process that are open on this node. Does not touch them.
@@ -60,6 +62,7 @@ pub fn open_here(pid: u32) -> Vec<Open> {
             name: fs::read_link(&link).ok()?.into_os_string().into_vec(),
             link,
             flags: i32::from_str_radix(field("flags:")?.trim(), 8).ok()?,
+            mount: field("mnt_id:")?.trim().parse().ok()?,
             ino: field("ino:")?.trim().parse().ok()?,
         })
     };

@@ -42,7 +42,11 @@ pub(super) fn on_the_machine(cluster: &Cluster) -> Result<()> {
     cluster.sh(N2, "[ $(pgrep -cx job) = 8 ]")?;
     end_jobs(cluster)?;
 
-    as_user(cluster, N1, "fallocate -l 100M /var/tmp/large")?;
+    as_user(
+        cluster,
+        N1,
+        "dd if=/dev/zero of=/var/tmp/large bs=1M count=100 status=none",
+    )?;
     let fill = "mkdir -p /run/full && mount -t tmpfs -o size=100% full /run/full &&
         fallocate -l $(awk '/MemAvailable/ { print $2 - 60000 }' /proc/meminfo)K /run/full/file; ssictl node cordon n3";
     cluster.sh(N2, fill)?;

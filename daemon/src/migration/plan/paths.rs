@@ -8,8 +8,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::{OFlag, open, openat};
-use nix::sys::stat::{Mode, fstat, makedev};
+use nix::fcntl::{AtFlags, OFlag, open, openat};
+use nix::sys::stat::{Mode, fstat, fstatat, makedev};
 use ssi::proto::uapi::{Device, Reason};
 use unum_api::failure::Failure;
 
@@ -98,6 +98,11 @@ fn can_open(path: &Path, file: &OpenFile, shared: &[Device]) -> bool {
         shared
             .iter()
             .find(|d| makedev(d.major.get().into(), d.minor.get().into()) == device)?;
+        let found = fstatat(&parent, path.file_name()?, AtFlags::AT_SYMLINK_NOFOLLOW).ok()?;
+        // Others would notice that a named pipe is opened.
+        if found.st_mode & libc::S_IFMT != libc::S_IFREG {
+            return Some(found.st_ino);
+        }
         let flags = OFlag::from_bits_truncate(file.flags & ACCESS)
             | OFlag::O_NOFOLLOW
             | OFlag::O_NONBLOCK

@@ -63,6 +63,10 @@ impl Survey {
             named_bytes += name.len() + MAX_NAMED_BYTES.div_ceil(MAX_PATHS);
             named_bytes <= MAX_NAMED_BYTES
         };
+        let root = pids.first().filter(|_| !mounts.is_empty());
+        let table = root
+            .map(|pid| crate::process::mounts::of(*pid))
+            .unwrap_or_default();
         for file in pids.iter().flat_map(|pid| ties::open_here(*pid)) {
             let flags = file.flags & paths::ACCESS;
             if file.name.starts_with(b"socket:") {
@@ -76,22 +80,18 @@ impl Survey {
                 && file.flags & libc::O_PATH == 0
                 && seen.insert((file.name.clone(), flags))
                 && let Some(path) = proc::name_of(&file.link)
-                && let Some(id) = file
-                    .link
-                    .metadata()
-                    .ok()
-                    .filter(Metadata::is_file)
-                    .as_ref()
-                    .map(id_of)
-                && (id.major, id.minor) == (device.major, device.minor)
+                && table
+                    .iter()
+                    .any(|m| m.id == file.mount && m.device == device)
                 && has_room(&path)
             {
-                // The module knows the number of the kernel, which stat(2) need not show.
+                // Without stat(2), for which NFS would first write back all of the file.
+                let (Device { major, minor }, ino) = (device, file.ino);
                 survey.open.push(FileId {
-                    ino: file.ino.into(),
-                    ..id
+                    major,
+                    minor,
+                    ino: ino.into(),
                 });
-                let ino = id.ino.get();
                 survey.needs.open.push(OpenFile { path, ino, flags });
             }
         }

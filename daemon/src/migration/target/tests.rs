@@ -5,6 +5,7 @@
 use ssi::proto::uapi::Cmd;
 
 use super::*;
+use crate::migration::same_file::equal_to;
 
 fn file(path: &str, content: &[u8]) -> messages::File {
     let sha256 = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, content)

@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Checks the request to prepare for a process, and looks for its directories and files.
+
+use std::path::PathBuf;
+
+use ssi::proto::id::NodeId;
+use ssi::proto::uapi::{FileMark, MAX_MARKS, Reason};
+use unum_api::failure::Failure;
+
+use crate::migration::directories;
+use crate::migration::file_hashes::Reading;
+use crate::migration::same_file::equal_to;
+use crate::transport::messages;
+
+/// Checks a request of a peer. Returns the home node of the process.
+pub(super) fn check(
+    pid: u32,
+    home: u32,
+    files: &[messages::File],
+    dirs: &[Vec<u8>],
+) -> Result<NodeId, Failure> {
+    let wrong = |what: &str| Err(Failure::refused(Reason::TargetRefused, what));
+    let Some(home) = messages::node(home).filter(|h| h.allocates(pid)) else {
+        return wrong("the process number does not belong to the home node");
+    };
+    if files.len() > messages::MAX_FILES {
+        return wrong("too many files");
+    }
+    directories::check(dirs)?;
+    if !files.iter().all(|f| directories::is_path(&f.path)) {
+        return wrong("a path is not valid");
+    }
+    Ok(home)
+}
+
+/// For each of `files`, finds the file on this node that has the same path and content. This daemon finds a path of the
+/// process at `place`.
+///
+/// # Errors
+/// When one of the directories `dirs` does not exist.
+pub(super) fn look(
+    reading: &mut Reading<'_>,
+    files: &[messages::File],
+    dirs: &[Vec<u8>],
+    place: impl Fn(&[u8]) -> PathBuf,
+) -> Result<Vec<Option<FileMark>>, Failure> {
+    directories::must_exist(dirs, &place)?;
+    let mut equal = 0;
+    let marks = files.iter().map(|file| {
+        // Beyond this limit, files count as different, and are copied.
+        let mark = (equal < MAX_MARKS)
+            .then(|| equal_to(reading, file, &place(&file.path)))
+            .flatten();
+        equal += usize::from(mark.is_some());
+        mark
+    });
+    Ok(marks.collect())
+}
