@@ -112,3 +112,14 @@ fn the_document_has_the_interface() {
     let (shown, _) = rest.split_once("```\n").unwrap();
     assert_eq!(shown, DESCRIPTION);
 }
+
+#[test]
+fn released_formats_remain_and_new_ones_are_recorded() {
+    let check = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/formats");
+    let ran = std::process::Command::new(check).output().unwrap();
+    assert!(
+        ran.status.success(),
+        "{}",
+        String::from_utf8_lossy(&ran.stderr)
+    );
+}
