@@ -21,7 +21,7 @@ use crate::moves::{hop, trip};
 use crate::place::Doing;
 use crate::proc::{End, Proc, Start};
 use crate::rounds::{Written, worker, writer};
-use crate::ssictl::{find, must_refuse};
+use crate::ssictl::{find, must_refuse, try_migrate};
 use crate::suite::{Leg, Test};
 
 /// The commit of the last release.
@@ -68,6 +68,7 @@ const MIXED: [&str; 16] = [
 pub fn tests() -> Vec<Test> {
     let tests = [
         Test::new("daemon", only_daemon),
+        Test::new("older-module", older_module),
         Test::new("new-home", |cluster| mixed(cluster, N1)),
         Test::new("new-host", |cluster| mixed(cluster, N2)),
         Test::new("segments", |cluster| {
@@ -205,6 +206,28 @@ fn only_daemon(cluster: &Cluster) -> Result<()> {
         proc.must_pass()?;
     }
     cross(cluster, N1, N2)
+}
+
+/// A program whose file only its own node has needs a copy of that, which the old module cannot take. It stays, and goes on. From
+/// the old module it moves as before.
+fn older_module(cluster: &Cluster) -> Result<()> {
+    begin_with(cluster, &[N1])?;
+    for home in [N1, N2] {
+        let name = format!("only-{home}");
+        let path = format!("/tmp/{name}");
+        cluster.sh(home, &format!("cp /usr/bin/dash {path}"))?;
+        let words = [&*path, "-c", "echo READY; read status; exit $status"];
+        let mut proc = Proc::start(cluster, &Start::system(&words).home(home))?;
+        proc.ready()?;
+        if home == N1 {
+            must_refuse(&try_migrate(cluster, N1, proc.pid(), N2)?, "older-module")?;
+        } else {
+            hop(&proc, &name, Doing::Sleeping, N1)?;
+        }
+        proc.input(b"9\n")?;
+        proc.must_end(End::Exit(9))?;
+    }
+    Ok(())
 }
 
 /// A process with forwarded files and a family move from each of two nodes to the other, back, and there again.
