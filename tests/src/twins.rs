@@ -29,8 +29,6 @@ const LOCAL: &[Place<'_>] = &[place("/var/tmp", "ext4", 3), place("/tmp", "tmpfs
 const NFS: &[Place<'_>] = &[place(crate::nfs::HOME, "nfs common", 2)];
 const SEGMENTS: &[Place<'_>] = &[place("/run/ssi_shm", "segments common", 3)];
 
-/// The tag of the entries in the tables that show a fault which Unum still has.
-const UNMENDED: &str = "unmended";
 /// How many twins one command runs.
 const BATCH: usize = 5;
 /// A test ends when so many twins have differed.
@@ -85,9 +83,12 @@ fn with_new_seeds(cluster: &Cluster, places: &[Place<'_>], share: u64) -> Result
     agree(cluster, places, &Vec::from_iter(first..first + count))
 }
 
-/// Whether the faults that Unum is known to have are tried, and fail a test.
-fn is_strict() -> Result<bool> {
-    Ok(setting("TWINS_UNMENDED")? == Some(1))
+/// The differences that do not fail a test.
+fn expected() -> Result<Expected> {
+    match setting("TWINS_UNMENDED")? {
+        Some(1) => Expected::read(&["allowed"]),
+        _ => Expected::read(&["allowed", "unmended"]),
+    }
 }
 
 /// The seconds after which a wait in a program has failed.
@@ -102,11 +103,7 @@ fn run_by(programs: &[Program], twin: impl Fn(&[u8]) -> Result<Output>) -> Resul
     let output = twin(programs.iter().map(both).collect::<String>().as_bytes())?;
     ensure!(output.status == 0, "twin: {}", output.evidence());
     let mut traces = Trace::parse_all(&output.text())?.into_iter();
-    let lists = Expected::read(if is_strict()? {
-        &["allowed"]
-    } else {
-        &["allowed", UNMENDED]
-    })?;
+    let lists = expected()?;
     let compare = |p| Some(Twins::compare(p, traces.next()?, traces.next()?, &lists));
     let all: Option<_> = programs.iter().map(compare).collect();
     all.context("twin has left out a program")
@@ -133,13 +130,19 @@ fn save(name: &str, twins: &Twins) -> Result<String> {
 /// The twins of these seeds must agree.
 fn agree(cluster: &Cluster, places: &[Place<'_>], seeds: &[u64]) -> Result<()> {
     let first = seeds.first().context("there are no seeds")?;
-    let tags = if is_strict()? { UNMENDED } else { "" };
+    let lists = expected()?;
     let table = Table::read()?;
     let name = places[0].tags.split(' ').next().unwrap_or_default();
     let (mut counts, mut failures) = (Counts::new(), Vec::new());
     let (mut done, mut moved) = (0, 0);
     for batch in seeds.chunks(BATCH) {
-        let programs = batch.iter().map(|s| generate(&table, places, tags, *s));
+        let programs = batch.iter().map(|seed| {
+            let (program, titles) = lists.trim(&generate(&table, places, *seed));
+            for title in titles {
+                *counts.entry(title.into()).or_default() += 1;
+            }
+            program
+        });
         let all = run(cluster, &programs.collect::<Vec<_>>(), patience()?);
         let during = || format!("with the seeds {batch:?}");
         for (seed, twins) in batch.iter().zip(all.with_context(during)?) {
@@ -233,7 +236,7 @@ mod tests {
         let table = Table::read().unwrap();
         let places = [LOCAL[0], place("/tmp", "segments common", 3)];
         let seeds = 0..setting("TWINS").unwrap().unwrap_or(300);
-        let programs = seeds.map(|seed| generate(&table, &places, UNMENDED, seed).unmoved());
+        let programs = seeds.map(|seed| generate(&table, &places, seed).unmoved());
         let all = run_by(&programs.collect::<Vec<_>>(), |input| {
             let mut command = std::process::Command::new("unshare");
             command.args(["--pid", "--kill-child", "--mount-proc", "--net", "--ipc"]);

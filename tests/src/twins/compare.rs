@@ -173,7 +173,7 @@ impl Twins {
                         continue;
                     }
                     for (field, [unmoved, moved]) in unequal(&expected.text, &answer.text) {
-                        match lists.find(line, &field) {
+                        match lists.find(program, line, &field) {
                             Some(title) => count(title),
                             None => differs(&field, unmoved, moved),
                         }

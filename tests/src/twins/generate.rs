@@ -71,11 +71,11 @@ struct Generator<'t> {
     inner_moves: usize,
 }
 
-/// The program of a seed. `tags` are added to those of the place.
-pub fn generate(table: &Table, places: &[Place<'_>], tags: &str, seed: u64) -> Program {
+/// The program of a seed.
+pub fn generate(table: &Table, places: &[Place<'_>], seed: u64) -> Program {
     let mut random = Random(seed);
     let place = places[random.below(places.len())];
-    let mut tags: Vec<String> = words(place.tags).chain(words(tags)).collect();
+    let mut tags: Vec<String> = words(place.tags).collect();
     for (circumstance, one_in) in [("timer", 3), ("job", 2), ("threaded", 4), ("refused", 3)] {
         if random.one_in(one_in) {
             tags.push(circumstance.into());
@@ -387,7 +387,7 @@ mod tests {
         let places = [LOCAL, crate::twins::NFS, crate::twins::SEGMENTS].concat();
         let mut unused: Vec<_> = table.entries.iter().map(Some).collect();
         for seed in 0..3000 {
-            let program = generate(&table, &places, crate::twins::UNMENDED, seed);
+            let program = generate(&table, &places, seed);
             for (_, number) in program.lines().filter_map(|line| line.split_once('#')) {
                 unused[number.parse::<usize>().unwrap()] = None;
             }
@@ -402,10 +402,10 @@ mod tests {
     fn a_seed_gives_one_program_which_can_be_read_again() {
         let table = Table::read().unwrap();
         for seed in 0..20 {
-            let program = generate(&table, LOCAL, "", seed);
+            let program = generate(&table, LOCAL, seed);
             assert!(program.is_complete() && program != program.unmoved());
-            assert_eq!(program, generate(&table, LOCAL, "", seed));
-            assert_ne!(program, generate(&table, LOCAL, "", seed + 1));
+            assert_eq!(program, generate(&table, LOCAL, seed));
+            assert_ne!(program, generate(&table, LOCAL, seed + 1));
             assert_eq!(program, Program::parse(&program.to_string()));
         }
     }

@@ -7,6 +7,7 @@ use std::fs;
 
 use anyhow::{Context, Result};
 
+use super::program::{Program, keep_only_moves};
 use crate::cluster::top;
 
 /// These fields may differ in the result of a line that contains one of these texts.
@@ -22,6 +23,13 @@ pub struct Expected(Vec<Pattern>);
 fn text_of(list: &str) -> Result<String> {
     let path = top()?.join(format!("tests/guest/twin/{list}.txt"));
     fs::read_to_string(&path).with_context(|| path.display().to_string())
+}
+
+/// Whether a line contains a text, in which `*` stands for anything.
+fn contains(line: &str, text: &str) -> bool {
+    let mut parts = text.split('*');
+    let rest = parts.try_fold(line, |rest, part| Some(rest.split_once(part)?.1));
+    rest.is_some()
 }
 
 impl Expected {
@@ -45,13 +53,27 @@ impl Expected {
     }
 
     /// The list and the title of the entry for a field of the result of a line.
-    pub fn find(&self, line: &str, field: &str) -> Option<&str> {
+    pub fn find(&self, program: &Program, line: &str, field: &str) -> Option<&str> {
+        let place = program.lines().next().unwrap_or_default();
         // Objects have numbers, which the lists leave out.
-        let line = line.replace(|c: char| c.is_ascii_digit(), "");
+        let line = format!("{place} {line}").replace(|c: char| c.is_ascii_digit(), "");
         let fits = |p: &&Pattern| {
-            p.fields.iter().any(|f| f == field) && p.texts.iter().any(|text| line.contains(text))
+            p.fields.iter().any(|f| f == field) && p.texts.iter().any(|text| contains(&line, text))
         };
         self.0.iter().find(fits).map(|p| p.title.as_str())
+    }
+
+    /// The program without the steps that the lists name, but with their moves. Also returns a title for each such step.
+    pub fn trim(&self, program: &Program) -> (Program, Vec<&str>) {
+        let (mut rest, mut titles) = (program.clone(), Vec::new());
+        for step in &mut rest.steps {
+            if let Some(title) = step.iter().find_map(|l| self.find(program, l, "steps")) {
+                titles.push(title);
+                keep_only_moves(step);
+            }
+        }
+        rest.steps.retain(|step| !step.is_empty());
+        (rest, titles)
     }
 }
 
@@ -74,6 +96,7 @@ mod tests {
     #[test]
     fn each_allowed_difference_has_a_pattern_and_both_reasons() {
         for entry in text_of("allowed").unwrap().split("\n## ").skip(1) {
+            assert!(!entry.contains("\n    steps of"), "{entry}");
             let parts = ["\n    ", "\n- It cannot be equal", "\n- It is not refused"];
             assert!(parts.iter().all(|part| entry.contains(part)), "{entry}");
         }

@@ -17,6 +17,11 @@ pub fn target_of(line: &str) -> Option<&str> {
     line.strip_prefix("move ")
 }
 
+/// Takes all out of a step but its moves, and what makes them fail.
+pub fn keep_only_moves(step: &mut Step) {
+    step.retain(|line| target_of(line).is_some() || line.contains("obstacle"));
+}
+
 /// The names and numbers in a line.
 fn words_of(line: &str) -> impl Iterator<Item = &str> {
     let words = line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');

@@ -3,7 +3,7 @@
 //! Takes steps out of a program for as long as it shows the same difference.
 
 use super::compare::Difference;
-use super::program::{Program, Step, objects_of, target_of};
+use super::program::{Program, Step, keep_only_moves, objects_of, target_of};
 
 /// The most programs that are tried.
 const ATTEMPTS: usize = 80;
@@ -78,13 +78,13 @@ impl<F: FnMut(&Program) -> bool> Shrinker<'_, F> {
         });
         let mut steps = self.best.steps.clone();
         for step in steps.iter_mut().filter(|s| moves(s) && !s.contains(line)) {
-            step.retain(|line| target_of(line).is_some() || line.contains("obstacle"));
+            keep_only_moves(step);
         }
         self.attempt(steps);
-        let is_suspect = |object| objects_of(line).any(|suspect| suspect == object);
-        let steps = self.best.steps.clone();
+        let is_suspect = |object: &str| objects_of(line).any(|suspect| suspect == object);
         self.keep(|i, step| {
-            let mut objects = steps[i].iter().flat_map(|line| objects_of(line));
+            let mut objects = step.iter().flat_map(|line| objects_of(line));
+            // The second step blocks the signals that others send.
             i == 1 || is_frame(step) || step.contains(line) || objects.any(is_suspect)
         });
     }
@@ -116,7 +116,7 @@ mod tests {
         let table = Table::read().unwrap();
         let needed = ["root: cause", "root: effect"];
         for seed in 0..10 {
-            let mut program = generate(&table, LOCAL, "", seed);
+            let mut program = generate(&table, LOCAL, seed);
             program.steps.insert(30, vec![needed[0].into()]);
             let late = program.steps.len() - 10;
             program.steps.insert(late, vec![needed[1].into()]);
