@@ -73,6 +73,12 @@ impl Machines {
         std::fs::write(&path, text).unwrap();
         let mut c = Config::load(&path).unwrap();
         c.plain_links = true;
+        c.user_records = c.state.with_file_name("userdb");
+        c.ssh = c.state.with_file_name("ssh");
+        c.units = c.state.with_file_name("systemd");
+        std::fs::create_dir_all(&c.ssh).unwrap();
+        let key = format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{machine:A>43}\n");
+        std::fs::write(c.ssh.join("ssh_host_ed25519_key.pub"), key).unwrap();
         c
     }
     fn start(&self, machine: u16) -> Running {
@@ -92,6 +98,7 @@ impl Machines {
             let store = Store::open(&config.state).unwrap();
             let listener = listen(&config.socket, &mut Sockets::default()).unwrap();
             let environment = Environment {
+                runtime: None,
                 stubs: Arc::new(Stubs::new("/dev/null").unwrap()),
                 audit: Arc::new(Audit::open(&config.audit, 0).unwrap()),
                 facts: Box::new(move || Box::pin(std::future::ready(Ok(facts.clone())))),
@@ -222,12 +229,27 @@ fn record() {
             }
         });
     };
+    let order = |method: &str, parameters: serde_json::Value| {
+        let _: serde_json::Value = one.call(method, parameters).unwrap();
+    };
+    // Their home exists, so none is made on this machine.
+    let user = |name: &str| json!({ "name": name, "real_name": "Ä. B", "home": "/tmp", "groups": ["lab"] });
+    order("AddGroup", json!({ "name": "lab" }));
+    order("AddUser", user("anna"));
+    order("AddUser", user("ben"));
+    order("SetSshLogins", json!({ "on": true }));
     all_load(0..VALUES);
     for machine in 1..=3 {
         let snapshot = machines.config(machine).state.join("agreed/snapshot");
         wait_for("a snapshot", || snapshot.exists());
     }
     all_load(VALUES..VALUES + 8);
+    order(
+        "SetPassword",
+        json!({ "name": "anna", "password": "$y$j9T$salt$hash" }),
+    );
+    order("RemoveUser", json!({ "name": "ben" }));
+    order("AddUser", user("carl"));
 
     // The first release decided whether a machine fits when it applied the log, and refused this one.
     let mut other = facts();
@@ -254,7 +276,8 @@ fn record() {
         for (name, mode) in [("used", "write"), ("u1000/read", "read")] {
             let mut client = connect(node);
             lock(&mut client, name, mode);
-            let _: serde_json::Value = call(&mut client, "Release", &json!({ "name": name })).unwrap();
+            let _: serde_json::Value =
+                call(&mut client, "Release", &json!({ "name": name })).unwrap();
         }
     }
     let mut holder = connect(&two);
@@ -272,6 +295,8 @@ fn record() {
         ("ListValues", json!({ "prefix": "" })),
         ("Locks", json!({})),
         ("Tokens", json!({})),
+        ("Accounts", json!({})),
+        ("SshAuthority", json!({})),
     ] {
         expected.insert(method.to_owned(), one.call(method, parameters).unwrap());
     }
@@ -282,14 +307,17 @@ fn record() {
     expected.insert("ShowNode".to_owned(), json!([show(1), show(2), show(3)]));
     // Like a power cut: nobody releases the lock.
     drop((one, two, three));
+    // What `drain --until-boot` stores. A real drain would look at the processes of this machine.
+    let store = Store::open(&machines.config(2).state).unwrap();
+    store.save_drained("an earlier boot").unwrap();
     std::fs::create_dir_all(&result).unwrap();
     for machine in 1..=3 {
         let from = machines.dir.path().join(machine.to_string());
         let to = result.join(format!("n{machine}"));
-        for (from, to) in [(from.join("state"), to.clone()), (from.join("audit"), to)] {
+        for part in ["state", "audit", "userdb", "ssh"] {
             let copied = std::process::Command::new("cp")
                 .arg("-a")
-                .args([from, to])
+                .args([&from.join(part), &to])
                 .status();
             assert!(copied.unwrap().success());
         }

@@ -15,7 +15,7 @@ use unum_api::varlink::{Call, Frames, MAX_CALL_BYTES, Reply, encode};
 use unum_api::{ErrorParameters, INTERFACE};
 
 /// Commands that print JSON, and what they print it about.
-const COMMANDS: [&str; 20] = [
+const COMMANDS: [&str; 29] = [
     "migrate 1 --to n2",
     "migrate 1 --to best",
     "why 1",
@@ -36,6 +36,15 @@ const COMMANDS: [&str; 20] = [
     "kv ls",
     "audit verify log",
     "version",
+    "why 1 --left",
+    "drain n1",
+    "drain n1 --dry-run",
+    "user add a --no-password",
+    "user ls",
+    "group add a",
+    "group ls",
+    "port ls",
+    "top --once",
 ];
 
 /// Answers with an example.
@@ -55,6 +64,11 @@ fn converse(
     let mut chunk = [0; 4096];
     loop {
         while let Some(call) = frames.take::<Call>()? {
+            if call.method.ends_with(".Drain") {
+                let mut report = json!(answer(&call));
+                report["continues"] = true.into();
+                stream.write_all(&encode(&report)?).unwrap();
+            }
             stream.write_all(&encode(&answer(&call))?).unwrap();
         }
         match stream.read(&mut chunk) {
@@ -85,8 +99,13 @@ fn ssictl(
         .args(["-o", "json"])
         .output()
         .unwrap();
+    // A drain prints an object for each program, and then its error.
+    let mut printed = &run.stdout[..];
+    if arguments.starts_with("drain") {
+        printed = printed.split(|byte| *byte == b'\n').next().unwrap();
+    }
     let output =
-        serde_json::from_slice(&run.stdout).unwrap_or_else(|e| panic!("{arguments}: {e}: {run:?}"));
+        serde_json::from_slice(printed).unwrap_or_else(|e| panic!("{arguments}: {e}: {run:?}"));
     (run.status.code().unwrap(), output)
 }
 
@@ -127,7 +146,21 @@ fn released_exit_statuses_remain() {
         .map(|error| format!("{error}: {}", status(error, None)));
     let of_reasons = ["deadlock", "lock-timeout", "no-value"]
         .map(|reason| format!("{reason}: {}", status("Refused", Some(reason))));
-    keeps_released("status", of_errors.into_iter().chain(of_reasons));
+    let stays = |call: &Call| {
+        let mut reply = example(call);
+        reply.parameters.as_mut().unwrap()["program"]["to"] = Value::Null;
+        reply
+    };
+    let of_drains = ["drain n1", "drain n1 --dry-run"].map(|drain| {
+        format!(
+            "{drain}, and a program stays: {}",
+            ssictl(dir.path(), drain, stays).0
+        )
+    });
+    keeps_released(
+        "status",
+        of_errors.into_iter().chain(of_reasons).chain(of_drains),
+    );
 }
 
 #[test]

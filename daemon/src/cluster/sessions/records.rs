@@ -147,6 +147,19 @@ mod tests {
     }
 
     #[test]
+    fn released_files_are_understood() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("complete"), "").unwrap();
+        fs::write(dir.path().join("0000000000000000000000000000001f"), "7 99").unwrap();
+        let (_, earlier) = Records::open(dir.path());
+        let process = earlier.records[&Unique(31)].unwrap();
+        assert_eq!(
+            (earlier.is_complete, process.pid, process.started),
+            (true, 7, 99)
+        );
+    }
+
+    #[test]
     fn directory_of_others_is_not_used() {
         let dir = tempfile::tempdir().unwrap();
         let (theirs, link) = (dir.path().join("theirs"), dir.path().join("link"));

@@ -81,5 +81,10 @@ fn released_reasons_remain() {
             .iter()
             .map(|r| r.code()),
     );
+    codes.extend(
+        variants::<unum_state::accounts::Refusal>()
+            .iter()
+            .map(|r| r.code()),
+    );
     keeps_released("reason", codes.into_iter().map(str::to_owned));
 }

@@ -8,6 +8,9 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::*;
+use crate::ports::engine::Engine;
+use crate::process::hold::Hold;
+use crate::process::proc::started;
 
 /// Three machines with what a release stored, and what it said about the cluster. The nodes listen at the ports after
 /// `port`.
@@ -27,6 +30,14 @@ fn stored(release: &str, port: u16) -> (Machines, Value) {
         tar.arg(stored.join(format!("n{machine}.tar.gz")));
         assert!(tar.status().unwrap().success());
         fs::rename(state.join("audit"), audit).unwrap();
+        if state.join("userdb").exists() {
+            fs::rename(state.join("userdb"), machines.records(machine)).unwrap();
+            fs::rename(state.join("ssh"), machines.ssh(machine)).unwrap();
+            // It names the machine that made the recording.
+            fs::remove_file(state.join("machine.json")).unwrap();
+            let drained = Store::open(&state).unwrap().drained().unwrap();
+            assert_eq!(drained.is_some(), machine == 2);
+        }
     }
     let expected = fs::read(stored.join("expected.json")).unwrap();
     (machines, serde_json::from_slice(&expected).unwrap())
@@ -94,6 +105,19 @@ fn open(release: &str, port: u16) -> [Value; 2] {
             state.format() == 3 && state.kv.get("new").is_some()
         });
     }
+    if let Some(accounts) = expected.get("Accounts") {
+        assert_eq!(ask("Accounts", json!({})), *accounts);
+        assert_eq!(ask("SshAuthority", json!({})), expected["SshAuthority"]);
+        // The files of that release count as this daemon's own.
+        let record = machines.records(2).join("anna.user");
+        let hosts = || fs::read_to_string(machines.ssh(2).join("shosts.equiv")).unwrap_or_default();
+        assert!(record.exists() && !hosts().is_empty());
+        ask("RemoveUser", json!({ "name": "anna" }));
+        ask("SetSshLogins", json!({ "on": false }));
+        wait_for("the files are gone", || {
+            !record.exists() && hosts().is_empty()
+        });
+    }
     locks.map(|mut reply| reply["locks"].take())
 }
 
@@ -106,7 +130,15 @@ fn state_of_the_first_release_opens_whole() {
 
 #[test]
 fn state_of_the_second_release_opens_whole() {
-    let [now, before] = open("66bfb74", 27420);
+    lock_is_still_held(open("66bfb74", 27420));
+}
+
+#[test]
+fn state_of_the_third_release_opens_whole() {
+    lock_is_still_held(open("ab988b61", 27430));
+}
+
+fn lock_is_still_held([now, before]: [Value; 2]) {
     assert_eq!(
         (now.as_array().unwrap().len(), &now[0]["name"]),
         (1, &json!("held"))
@@ -114,4 +146,34 @@ fn state_of_the_second_release_opens_whole() {
     let names = ["node", "uid", "mode", "token"];
     let holder = |locks: &Value| fields(&locks[0]["holders"], &names);
     assert_eq!(holder(&now), holder(&before));
+}
+
+#[test]
+fn a_service_that_the_third_release_holds_is_found() {
+    let units = tempfile::tempdir().unwrap();
+    let dir = units.path().join("user/job.service.d");
+    fs::create_dir_all(&dir).unwrap();
+    let text = "# This service has moved in a drain. ssid removes this file when its processes have ended.\n\
+        # Processes: 163841 163850\n[Service]\nExecCondition=+/usr/bin/test %U != 1000\n";
+    fs::write(dir.join("ssid-moved-1000.conf"), text).unwrap();
+    let Hold { service, pids, .. } = &Hold::all(units.path())[0];
+    assert_eq!(service.user, Some(1000));
+    assert_eq!(service.unit(), "job.service");
+    assert_eq!(*pids, [163_841, 163_850]);
+}
+
+#[test]
+fn the_message_server_of_the_third_release_is_found() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = std::process::Command::new("sleep")
+        .arg("60")
+        .spawn()
+        .unwrap();
+    let pid = server.id();
+    let line = format!("{pid} {} 7402 340\n", started(pid).unwrap());
+    fs::write(dir.path().join("process"), line).unwrap();
+    let found = Engine::new(dir.path().to_owned(), Default::default()).find();
+    server.kill().unwrap();
+    server.wait().unwrap();
+    assert_eq!(found.map(|process| process.pid), Some(pid));
 }

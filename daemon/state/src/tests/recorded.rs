@@ -4,7 +4,7 @@
 //! recording:** a node of this release would get another state from the same log than a node of that release, or would
 //! not be able to read it. Make the change depend on [`State::format`] instead.
 //!
-//! `recorded/` has a file for each format, and one more for what random commands leave out. Each line is the history of a
+//! `recorded/` has a file for each format, and more for what random commands leave out. Each line is the history of a
 //! cluster: its commands with their outcomes, and the state at the end.
 
 use std::fs;
@@ -13,13 +13,14 @@ use std::path::PathBuf;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use unum_api::lock::Mode;
 
 use super::super::testing::*;
 use super::super::*;
 use super::random::{aim, any_command};
-use crate::{kv, ssh};
+use crate::{accounts, kv, ssh};
 
 /// Number of clusters in a recording.
 const HISTORIES: usize = 12;
@@ -65,6 +66,48 @@ fn recorded_commands_have_the_same_effects() {
         files += 1;
     }
     assert!(files > 0);
+}
+
+/// The names of the variants of an enum. serde lists them when it meets another one.
+fn variants<T: DeserializeOwned>() -> Vec<String> {
+    let error = serde_json::from_value::<T>("?".into())
+        .err()
+        .unwrap()
+        .to_string();
+    error
+        .split('`')
+        .skip(3)
+        .step_by(2)
+        .map(str::to_owned)
+        .collect()
+}
+
+#[test]
+fn each_command_is_in_a_recording() {
+    let mut done = Vec::new();
+    for entry in fs::read_dir(dir()).unwrap() {
+        for line in fs::read_to_string(entry.unwrap().path()).unwrap().lines() {
+            let mut history: History = serde_json::from_str(line).unwrap();
+            history
+                .commands
+                .retain(|(_, outcome)| !outcome.to_string().contains("refused"));
+            done.extend(history.commands.into_iter().map(|(command, _)| command));
+        }
+    }
+    let mut missing = Vec::new();
+    for (within, names) in [
+        ("", variants::<Command>()),
+        ("/lock", variants::<lock::Command>()),
+        ("/account", variants::<accounts::Command>()),
+    ] {
+        assert!(!names.is_empty());
+        let paths = names.iter().map(|name| format!("{within}/{name}"));
+        missing.extend(paths.filter(|path| !done.iter().any(|c| c.pointer(path).is_some())));
+    }
+    assert!(
+        missing.is_empty(),
+        "add {missing:?} to `history_of_the_rest`, and run `record_the_rest`"
+    );
 }
 
 fn any_lock_command() -> impl Strategy<Value = lock::Command> {
@@ -205,6 +248,153 @@ fn history_with_host_keys() -> History {
         commands,
         state: json(&state),
     }
+}
+
+/// Each change of the accounts, and most ways in which one is refused.
+fn account_commands() -> Vec<accounts::Command> {
+    use accounts::Command::*;
+    let hash = |text: &str| Some(accounts::PasswordHash(text.to_owned()));
+    let add = |name: &str, user| AddUser {
+        name: name.into(),
+        user,
+    };
+    let member = |group: &str, is_member| SetMember {
+        user: "anna".into(),
+        group: group.into(),
+        is_member,
+    };
+    let password = |uid, password| SetPassword {
+        name: "anna".into(),
+        uid,
+        password,
+    };
+    let anna = accounts::User {
+        gid: 20_002,
+        real_name: "Änna B".into(),
+        password: hash("$y$first"),
+        groups: ["lab".into(), "sudo".into()].into(),
+        ..user(20_001)
+    };
+    let odd = |change: fn(&mut accounts::User)| {
+        let mut odd = user(3000);
+        change(&mut odd);
+        add("odd", odd)
+    };
+    vec![
+        AddGroup {
+            name: "lab".into(),
+            gid: 20_000,
+        },
+        AddGroup {
+            name: "team".into(),
+            gid: 20_003,
+        },
+        add("anna", anna),
+        add("ben", user(20_004)),
+        add("7", user(3000)),
+        add("lab", user(3000)),
+        odd(|user| user.uid = 0),
+        odd(|user| user.gid = 20_000),
+        odd(|user| user.home = "/a/../b".into()),
+        odd(|user| user.real_name = "a:b".into()),
+        odd(|user| user.groups = (0..65).map(|n| format!("g{n}")).collect()),
+        password(20_001, hash("plain")),
+        password(20_004, None),
+        password(20_001, hash("$y$second")),
+        member("team", true),
+        member("sudo", false),
+        member("ben", true),
+        RemoveGroup {
+            name: "lab".into(),
+            gid: 20_000,
+        },
+        RemoveUser {
+            name: "ben".into(),
+            uid: 20_004,
+        },
+    ]
+}
+
+/// The commands that the other histories lack, or have only as refused ones.
+fn history_of_the_rest() -> History {
+    let (node, since, session) = (id(1), 1, Unique(1));
+    let mut first = found();
+    if let Command::Found { format, .. } = &mut first {
+        *format = Format::OLDEST;
+    }
+    let owner = lock::Owner {
+        node,
+        since,
+        uid: 1000,
+    };
+    let mut all = vec![
+        first,
+        Command::SetSshLogins { on: true },
+        Command::RaiseFormat {
+            to: Format::THIRD,
+            epoch: 1,
+        },
+        Command::SetSshLogins { on: true },
+        Command::Readdress {
+            node,
+            since,
+            addr: ([10, 1, 2, 3], 7400).into(),
+        },
+        Command::ReplaceAuthority {
+            generation: 1,
+            ca: "second authority".into(),
+            sealed_key: vec![9],
+        },
+        Command::Renewed {
+            node,
+            since,
+            fingerprint: hash(77),
+            generation: 1,
+            ends_ms: Some(NOW_MS + DAY_MS),
+            now_ms: NOW_MS,
+        },
+        Command::Adopted {
+            node,
+            since,
+            fingerprint: hash(77),
+        },
+        Command::FinishRotation { generation: 1 },
+        Command::Lock(lock::Command::Acquire {
+            session,
+            opening: Some(lock::Opening {
+                owner,
+                parent: None,
+                ttl_ms: 5_000,
+            }),
+            serial: 1,
+            name: "a".into(),
+            mode: Mode::Write,
+            wait: false,
+        }),
+        Command::Lock(lock::Command::Lengthen {
+            session,
+            ttl_ms: 60_000,
+        }),
+    ];
+    all.extend(account_commands().into_iter().map(Command::Account));
+    let mut state = State::default();
+    let commands = all
+        .iter()
+        .map(|c| (json(c), json(&state.apply(c))))
+        .collect();
+    History {
+        commands,
+        state: json(&state),
+    }
+}
+
+/// Run this when the newest format, which must not be released, gets a command.
+#[test]
+#[ignore = "writes a recording of this release"]
+fn record_the_rest() {
+    let name = format!("format-{}-rest.jsonl", Format::NEWEST.number());
+    let line = serde_json::to_string(&history_of_the_rest()).unwrap() + "\n";
+    fs::write(dir().join(name), line).unwrap();
 }
 
 /// Run this once for each release, at its commit.

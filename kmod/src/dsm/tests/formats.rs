@@ -85,6 +85,15 @@ fn messages_are_read_as_they_were_written() {
     }
 }
 
+/// If this fails, change the code: released modules send these numbers. `tests/formats` checks the places of the fields.
+#[test]
+fn messages_have_their_released_numbers() {
+    const KIND_AT: usize = 34;
+    let kind = |message| Record::new(9, message, false).as_bytes()[KIND_AT];
+    let kinds: Vec<u8> = messages().into_iter().map(kind).collect();
+    assert_eq!(kinds, [1, 4, 10, 2, 5, 11, 3, 9, 6, 7, 8]);
+}
+
 #[test]
 fn a_damaged_frame_yields_only_whole_pages_within_the_limit() {
     let mut random = Random::new(1);

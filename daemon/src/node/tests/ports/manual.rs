@@ -44,9 +44,9 @@ int main(void)
 "#;
 
 /// The programs in a language.
-fn programs(language: &str) -> Vec<&'static str> {
+fn programs<'a>(manual: &'a str, language: &str) -> Vec<&'a str> {
     let begin = format!("```{language}\n");
-    let blocks = MANUAL.split(&begin).skip(1);
+    let blocks = manual.split(&begin).skip(1);
     blocks
         .map(|block| block.split("```").next().unwrap())
         .collect()
@@ -55,7 +55,7 @@ fn programs(language: &str) -> Vec<&'static str> {
 #[test]
 fn the_messenger_of_the_manual_delivers_lines_between_users() {
     let (_machines, [one, two]) = talking();
-    let messenger = programs("python")[0];
+    let messenger = programs(MANUAL, "python")[0];
     assert!(messenger.lines().count() <= 20);
     let start = |uid, on: &Running, to: u32| {
         let (input, typed) = io::pipe().unwrap();
@@ -85,13 +85,13 @@ fn the_messenger_of_the_manual_delivers_lines_between_users() {
 #[test]
 fn the_remote_call_of_the_manual_is_answered_and_then_stale_in_python_and_c() {
     let (machines, [one, two]) = talking();
-    let square = programs("python")[1];
+    let square = programs(MANUAL, "python")[1];
     assert!(square.lines().count() <= 20);
     let server = Program::run(0, &one.socket, &["-c", square], Stdio::null());
     wait_for("it serves", || servers(&two) == 1);
 
     let dir = machines.dir.path();
-    compile(dir, "square", programs("c")[0]);
+    compile(dir, "square", programs(MANUAL, "c")[0]);
     let in_c = |number: &str| {
         let ran = Command::new(dir.join("square"))
             .arg(number)
@@ -116,6 +116,10 @@ pub(super) fn compile(dir: &Path, name: &str, program: &str) {
     for (file, text) in LIBRARY {
         fs::write(dir.join(file), text).unwrap();
     }
+    compile_with_headers_there(dir, name, program);
+}
+
+fn compile_with_headers_there(dir: &Path, name: &str, program: &str) {
     fs::write(dir.join("program.c"), program).unwrap();
     let compiled = Command::new("cc")
         .args(["-Wall", "-Wextra", "-Werror", "-O1", "-I."])
@@ -148,4 +152,52 @@ fn a_server_in_c_answers_programs_in_other_languages() {
         ports.call("~/reverse", b"x", &soon()),
         Err(Error::Nobody(_))
     ));
+}
+
+/// The programs of a released manual work with the libraries of that release and of this tree. They answer each other, and find
+/// the answers that the others have kept.
+#[test]
+fn released_programs_and_libraries_go_on_working() {
+    let (machines, [one, two]) = talking();
+    let new = machines.dir.path();
+    let old = &new.join("old");
+    fs::create_dir(old).unwrap();
+    let archive = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/stored/ab988b61/ports.tar.gz"
+    );
+    let mut tar = Command::new("tar");
+    tar.args(["--strip-components=2", "-xzf", archive]);
+    assert!(tar.current_dir(old).status().unwrap().success());
+    let manual = fs::read_to_string(old.join("ports.md")).unwrap();
+    for dir in [old, new] {
+        // Python finds the library beside it first.
+        fs::write(dir.join("square.py"), programs(&manual, "python")[1]).unwrap();
+    }
+    for (name, program) in [("square", programs(&manual, "c")[0]), ("reverse", REVERSE)] {
+        compile_with_headers_there(old, name, program);
+        compile(new, name, program);
+    }
+    let run = |on: &Running, program: &Path, arguments: &[&str]| {
+        let words = [&[program.to_str().unwrap()], arguments].concat();
+        match program.extension() {
+            Some(_) => Program::run(0, &on.socket, &words, Stdio::null()),
+            None => Program::execute(0, &on.socket, &words, Stdio::null()),
+        }
+    };
+    for (serves, calls, number, square) in [(&**old, new, "2", "4"), (new, &**old, "3", "9")] {
+        let running = ["square.py", "reverse"].map(|name| run(&one, &serves.join(name), &[]));
+        wait_for("both serve", || servers(&two) == 2);
+        let reversed = connect(&two).call("~/reverse", b"ab", &soon()).unwrap();
+        assert_eq!(reversed.data, b"ba");
+        for caller in ["square.py", "square"] {
+            assert_eq!(run(&two, &calls.join(caller), &[number]).line(), square);
+        }
+        drop(running);
+        wait_for("both are gone", || servers(&two) == 0);
+        for caller in ["square.py", "square"] {
+            let kept = run(&two, &serves.join(caller), &[number]).line();
+            assert_eq!(kept, format!("{square} (stale)"));
+        }
+    }
 }
