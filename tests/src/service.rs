@@ -24,7 +24,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("service-kv", kv).calm(),
         Test::new("service-events", events).calm(),
         Test::new("service-ports", ports).calm(),
-        Test::new("service-ports-threads", ports_threads).calm(),
+        Test::new("service-ports-threads", ports_threads),
         Test::new("service-ports-update", ports_update),
     ]
 }
