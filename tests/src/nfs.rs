@@ -23,10 +23,10 @@ chown user: /srv/user
 mount -t tmpfs -o size=1m,mode=1777 small /srv/small
 mount -t tmpfs -o mode=1777 project /srv/project
 cd /proc/fs/nfsd
+echo 10 >nfsv4gracetime
 echo -3 >versions
 echo tcp 2049 >portlist
 echo 4 >threads
-echo Y >v4_end_grace || true
 cd /proc/net/rpc
 until=$((EPOCHSECONDS + 7 * 86400)) id=0
 for node in 1 2; do echo "nfsd 10.77.0.$node $until nodes" >auth.unix.ip/channel; done
