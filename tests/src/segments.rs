@@ -232,6 +232,7 @@ fn names(cluster: &Cluster) -> Result<()> {
 /// A node has no more pages than its limit allows, also none of other nodes.
 fn limit(cluster: &Cluster) -> Result<()> {
     let full = "No space left on device";
+    must_all_have_none(cluster)?;
     with_option(cluster, N2, "size=1M", || {
         must_print(
             cluster,
