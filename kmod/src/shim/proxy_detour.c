@@ -4,10 +4,10 @@
  * proxy these are at home. So a probe has the caller enter a function of the module instead, with the same arguments. The caller
  * holds the proxy, which keeps the module loaded.
  */
+#include <linux/fs.h>
 #include <linux/falloc.h>
 #include <linux/file.h>
 #include <linux/fprobe.h>
-#include <linux/fs.h>
 #include <linux/ftrace.h>
 #include <linux/uaccess.h>
 #include <asm/ioctls.h>
