@@ -4,8 +4,8 @@
 
 use anyhow::{Result, ensure};
 
-use crate::cluster::{COMMAND, Cluster, N1, N2, N3};
-use crate::moves::{hop, trip};
+use crate::cluster::{COMMAND, Cluster, Kind, N1, N2, N3};
+use crate::moves::{hop, travel, trip};
 use crate::place::Doing;
 use crate::proc::{Proc, Start};
 use crate::suite::{Leg, Test};
@@ -62,17 +62,20 @@ pub fn tests() -> Vec<Test> {
     let tests = [
         Test::new("late-error", away("cached late-error")),
         Test::new("unmapped", away("cached unmapped")),
-        Test::new("followed", |c| {
-            trip(
-                c,
-                &Start::guest("cached followed"),
-                Doing::Computing,
-                &[N2, N1, N2],
-            )
-        }),
+        Test::new("followed", followed),
         Test::new("append", append),
     ];
     tests.map(|test| test.calm().on(Leg::Nfs)).into()
+}
+
+/// Files keep their device number. The program itself is on NFS, too, and the target must still recognise its file.
+fn followed(cluster: &Cluster) -> Result<()> {
+    let program = cluster.program(Kind::Dynamic, "cached", &[N1])?;
+    let script = format!("cd {HOME}; cp {program} .; sync cached; exec ./cached followed");
+    let mut proc = Proc::start(cluster, &Start::system(&["sh", "-ec", &script]))?;
+    proc.ready()?;
+    travel(&proc, "cached", Doing::Computing, &[N2, N1, N2])?;
+    proc.must_pass()
 }
 
 /// A job that has moved, and a script at its home, add lines to one log in turns.

@@ -3,6 +3,7 @@
 #include <linux/file.h>
 #include <linux/fs.h>
 #include <linux/hugetlb.h>
+#include <linux/magic.h>
 #include <linux/mm.h>
 #include <linux/mman.h>
 #include "mm.h"
@@ -68,6 +69,9 @@ int ssi_file_mark(struct file *f, struct ssi_file_mark *m)
 
 	if (r)
 		return r;
+	/* The caller may see the number of another node: process/devices.rs. */
+	if (file_inode(f)->i_sb->s_magic == NFS_SUPER_MAGIC)
+		s.dev = file_inode(f)->i_sb->s_dev;
 	m->major = MAJOR(s.dev);
 	m->minor = MINOR(s.dev);
 	m->ino = s.ino;
