@@ -72,17 +72,23 @@ host-test: ebpf ## run the tests that need no VM
 	@vm/rust env RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($$(nproc) > 4 ? $$(nproc) : 4))} \
 		cargo test --quiet --workspace --locked
 
-TESTS_IN = $$(grep -v '^[[:punct:]]' $(1))
+TESTS_IN = $$(grep -hv '^[[:punct:]]' $(1))
+
+quick: all vm ## run the most telling tests in VMs: five minutes
+	@tests/run $(call TESTS_IN,tests/quick)
 
 test: all vm host-test ## run the tests that every change must pass; the last line counts those in VMs
-	@tests/run $(call TESTS_IN,tests/default)
+	@tests/run $(call TESTS_IN,tests/quick tests/default)
 
 test-all: deb vm host-test ## run all tests
 	@$(MAKE) BENCH=1 all
 	@tests/run
 
 # The default numbers of seeds and rounds take a few hours each.
-soak: soak-sim soak-vm ## run all simulations, and all rounds in VMs: about eleven hours
+soak: soak-sim soak-vm soak-twins ## run all simulations, all rounds in VMs, and twins: about a day
+
+soak-twins: all vm ## run TWINS (5000) new random programs with and without moves, and compare their answers
+	@TWINS=$(or $(TWINS),5000) tests/run '*twins-new'
 
 soak-sim: ## simulate SEEDS (10000) clusters with random failures, and LINEAR_SEEDS (500) with 10,000 critical sections
 	@STORM_SEEDS=$(or $(SEEDS),10000) LINEAR_SEEDS=$(or $(LINEAR_SEEDS),500) LINEAR_SECTIONS=10000 \
@@ -122,4 +128,4 @@ fmt: ## format all Rust code
 clean: ## remove what was built in the tree, but keep the cache
 	@rm -rf build target
 
-.PHONY: help all kmod ebpf user programs deb man vm check host-test test test-all soak soak-sim soak-vm fuzz bench demo demo-memory fmt clean
+.PHONY: help all kmod ebpf user programs deb man vm check host-test quick test test-all soak soak-twins soak-sim soak-vm fuzz bench demo demo-memory fmt clean

@@ -258,7 +258,7 @@ mod tests {
             let path = format!("{}/{name}", env!("CARGO_MANIFEST_DIR"));
             std::fs::read_to_string(path).unwrap()
         };
-        let lists = read("default") + &read("more");
+        let lists = read("quick") + &read("default");
         let listed: Vec<&str> = lists.lines().filter(|l| !l.starts_with('#')).collect();
         let readme = read("README.md");
         let rows = readme.lines().filter(|line| line.starts_with("| `"));
