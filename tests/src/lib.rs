@@ -245,10 +245,9 @@ mod tests {
         assert_eq!(count(Leg::Checkers), CHECKED.len());
         assert_eq!(count(Leg::Apart), APART.len());
         assert_eq!(count(Leg::Mixed), MIXED.len() + mixed::tests().len());
-        assert_eq!(
-            count(Leg::Lazy),
-            LAZY.len() + following::lazy().len() + missing::tests().len()
-        );
+        let own = [following::lazy(), missing::tests(), drain::tests()];
+        let own = own.iter().flatten().filter(|test| test.leg == Leg::Lazy);
+        assert_eq!(count(Leg::Lazy), LAZY.len() + own.count());
     }
 
     /// `make test` runs the tests of two lists. For all others, a table in README.md says when to run them.
