@@ -17,7 +17,7 @@ mod queued;
 mod read;
 mod signals;
 
-pub use self::copies::{Holder, Original};
+pub(super) use self::copies::{Holder, Original};
 pub use self::find::Together;
 
 use self::areas::{Areas, Shared};

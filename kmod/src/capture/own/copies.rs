@@ -24,11 +24,11 @@ const FIRST_NUMBER: u32 = 2 << 20;
 const DELETED: &[u8] = b" (deleted)";
 
 /// Adds a record with these parts to an image.
-pub type Record<'a> = &'a mut dyn FnMut(Kind, &[&[u8]]) -> Result;
+pub(crate) type Record<'a> = &'a mut dyn FnMut(Kind, &[&[u8]]) -> Result;
 
 /// A file as `/proc` shows it. On btrfs, several files may have the same numbers.
 #[derive(Clone, Copy, PartialEq)]
-pub struct Original<'a> {
+pub(crate) struct Original<'a> {
     /// The major and minor number of its device, and its inode.
     pub id: (u32, u32, u64),
     /// Its path.
@@ -39,7 +39,7 @@ pub struct Original<'a> {
 
 impl<'a> Original<'a> {
     /// The file of a mapping.
-    pub fn of(v: &Vma, path: &'a [u8]) -> Self {
+    pub(crate) fn of(v: &Vma, path: &'a [u8]) -> Self {
         let only_reads = v.flags & (VM_MAYSHARE | VM_SHARED) == VM_MAYSHARE;
         Self {
             id: (v.major, v.minor, v.ino),
@@ -49,12 +49,12 @@ impl<'a> Original<'a> {
     }
 
     /// The path that it has, or had last.
-    pub fn name(&self) -> &'a [u8] {
+    pub(crate) fn name(&self) -> &'a [u8] {
         self.path.strip_suffix(DELETED).unwrap_or(self.path)
     }
 
     /// Whether the target has the same contents under that name.
-    pub fn is_among(&self, equal: &[FileId]) -> bool {
+    pub(crate) fn is_among(&self, equal: &[FileId]) -> bool {
         let mut id = self.id;
         if self.path.ends_with(DELETED) {
             id.0 |= FileId::DELETED;
@@ -65,7 +65,7 @@ impl<'a> Original<'a> {
 }
 
 /// Where a file is found. A mapped one is not held: the references to it tell whether others use it.
-pub enum Holder {
+pub(crate) enum Holder {
     /// A thread has it mapped at an address.
     Mapping(u32, u64),
     /// It is the program of a thread.
@@ -95,7 +95,7 @@ struct Copied {
 
 /// The files that are copied for one family, each of them once.
 #[derive(Default)]
-pub struct Copies {
+pub(crate) struct Copies {
     all: KVVec<Copied>,
     data_bytes: u64,
 }
@@ -136,7 +136,12 @@ impl Copies {
     /// # Errors
     /// [`Reason::TooLarge`]; [`Reason::SpecialMapping`] for a file that cannot be copied.
     #[inline(never)]
-    pub fn number(&mut self, of: Original<'_>, holder: Holder, record: Record<'_>) -> Judged<u32> {
+    pub(crate) fn number(
+        &mut self,
+        of: Original<'_>,
+        holder: Holder,
+        record: Record<'_>,
+    ) -> Judged<u32> {
         let is_it = |c: &Copied| (c.id, &*c.path, c.is_cache) == (of.id, of.path, of.is_cache);
         if let Some(k) = self.all.iter().rposition(is_it) {
             return Ok(FIRST_NUMBER + k as u32);

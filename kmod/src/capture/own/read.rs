@@ -140,7 +140,7 @@ impl OwnFiles {
     /// # Errors
     /// The reason why a file cannot be copied.
     #[inline(never)]
-    pub fn write_read(&mut self, equal: &[FileId], record: Record<'_>) -> Judged<()> {
+    pub(crate) fn write_read(&mut self, equal: &[FileId], record: Record<'_>) -> Judged<()> {
         for one in &self.read {
             let original = one.regular.as_ref().map(|r| Original {
                 id: r.id,
