@@ -246,6 +246,7 @@ fn all_or_none(
 }
 
 /// Creates the processes of a family below the tasks of its root, and turns them into its members.
+#[inline(never)]
 fn adopt_family(
     a: &Arc<Arriving>,
     image: &Arc<KVVec<u8>>,
@@ -254,13 +255,7 @@ fn adopt_family(
     from: NodeId,
     terminal: Option<Arc<SessionTerminal>>,
 ) -> Result<(Tree, KVec<Arrived>, Findable)> {
-    let here = link::me().ok_or(ENOTCONN)?;
-    let tree = match &root {
-        Tasks::Stub(stub) => Tree::on_host(&stub.puppet, members, here, from)?,
-        Tasks::Deputies(d) => Tree::at_home(d, members, here, from)?,
-        Tasks::Child(_) => return Err(EINVAL),
-    };
-    tree.restore_zombies(images)?;
+    let tree = tree_below(&root, (members, images), from)?;
     let at_home = !matches!(root, Tasks::Stub(_));
     // Prepared first, because the root gives up its own state when it is adopted.
     let tasks = tasks_of(members, root, &tree)?;
@@ -275,6 +270,19 @@ fn adopt_family(
     let jobs = jobs_for(a, image, (members, images), tasks, &own_files)?;
     let all = all_or_none(side_by_side(jobs)?, all)?;
     Ok((tree, connected(&own_files, all)?, names))
+}
+
+/// Creates the processes of a family, and its zombies.
+#[inline(never)]
+fn tree_below(root: &Tasks, (members, images): (&[Member], &[u8]), from: NodeId) -> Result<Tree> {
+    let here = link::me().ok_or(ENOTCONN)?;
+    let tree = match root {
+        Tasks::Stub(stub) => Tree::on_host(&stub.puppet, members, here, from)?,
+        Tasks::Deputies(d) => Tree::at_home(d, members, here, from)?,
+        Tasks::Child(_) => return Err(EINVAL),
+    };
+    tree.restore_zombies(images)?;
+    Ok(tree)
 }
 
 /// The tasks that become the living members, in their order.

@@ -19,6 +19,7 @@ use crate::sys::file;
 use crate::sys::prelude::*;
 use crate::sys::table::table;
 use crate::sys::task::{self, TaskRef, When};
+use kernel::rbtree::RBTree;
 use kernel::sync::atomic::{Acquire, Atomic, Relaxed};
 use kernel::sync::Arc;
 use zerocopy::little_endian::U32;
@@ -93,22 +94,23 @@ pub(super) fn asked(file: &Proxy, events: u32) -> Result {
 }
 
 fn ask_for_all(first: &Proxy, events: u32) -> Result<KVVec<Finding>> {
-    let mut findings = KVVec::new();
+    // A tree, because objtool cannot follow the code that would sort a slice of these.
+    let mut by_id = RBTree::new();
     for d in file::descriptors(None, MAX_FDS)? {
         let proxy = d.file.forwarded::<Proxy>();
         if let Some(p) = proxy.filter(|p| p.home == first.home && p.kind.is_stream()) {
-            let (id, reports, absent) = (p.id, p.reports.load(Acquire), 0);
-            findings.push(
-                Finding {
-                    id,
-                    reports,
-                    absent,
-                },
-                GFP_KERNEL,
-            )?;
+            by_id.try_create_and_insert(p.id, p.reports.load(Acquire), GFP_KERNEL)?;
         }
     }
-    findings.sort_unstable_by_key(|f| f.id);
+    let mut findings = KVVec::new();
+    for (&id, &reports) in by_id.iter() {
+        let one = Finding {
+            id,
+            reports,
+            absent: 0,
+        };
+        findings.push(one, GFP_KERNEL)?;
+    }
     for some in findings.chunks_mut(MAX_GRANTED) {
         let mut ids = KVVec::new();
         for f in some.iter() {
