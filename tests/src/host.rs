@@ -154,16 +154,22 @@ fn collect(mut from: impl Read + Send + 'static) -> mpsc::Receiver<Vec<u8>> {
     all
 }
 
-/// Calls `ask` every 100 ms until it returns `None`, for at most `limit`, which is [`stretched`]. `ask` returns the reason
-/// why the condition is not met yet.
+/// Calls `ask` until it returns `None`, for at most `limit`, which is [`stretched`]. `ask` returns the reason why the condition
+/// is not met yet.
+///
+/// A question that starts programs in an emulated machine takes CPU time from what it waits for. So the pause grows from 100 ms
+/// to three times the duration of the question, unless the limit is a promise of the product.
 pub fn eventually(limit: Duration, mut ask: impl FnMut() -> Result<Option<String>>) -> Result<()> {
     let began = Instant::now();
     loop {
+        let asked = Instant::now();
         let Some(why_not) = ask()? else { return Ok(()) };
         if began.elapsed() >= stretched(limit) {
             bail!("not within {} s: {why_not}", began.elapsed().as_secs());
         }
-        thread::sleep(Duration::from_millis(100));
+        let most = Duration::from_millis(if limit < GENEROUS { 100 } else { 2000 });
+        let pause = (3 * asked.elapsed()).min(began.elapsed() / 4);
+        thread::sleep(pause.clamp(Duration::from_millis(100), most));
     }
 }
 

@@ -207,7 +207,7 @@ fn drain(cluster: &Cluster, node: Node, counters: &[Counter]) -> Result<()> {
 fn drains(cluster: &Cluster) -> Result<()> {
     let mut busy = Vec::new();
     for node in cluster.nodes() {
-        busy.push(worker(cluster, node)?);
+        busy.push(worker(cluster, node, 0.2)?);
     }
     let homes = [("long1", N1), ("long2", N2), ("long3", N1), ("long4", N2)];
     let counters = homes.map(|(name, home)| Counter::start(cluster, home, name));

@@ -181,18 +181,23 @@ fn dead_after(cluster: &Cluster, on: Node) -> Result<Duration> {
 
 /// A program that sets values one after the other, and repeats each until it is acknowledged. It prints what it does,
 /// until it is told to end.
-pub(crate) fn writer<'c>(cluster: &'c Cluster, node: Node, mark: &str) -> Result<Proc<'c>> {
+pub(crate) fn writer<'c>(
+    cluster: &'c Cluster,
+    node: Node,
+    mark: &str,
+    pause_s: f32,
+) -> Result<Proc<'c>> {
     let script = format!(
         r#"i=0
         until [ -e "$GO.1" ]; do
             echo "try {PREFIX}{node}/$i {mark}.$i"
             until ssictl kv put {PREFIX}{node}/$i {mark}.$i >/dev/null 2>/tmp/refused; do
                 echo "not yet: $(head -n 1 /tmp/refused)"
-                sleep 0.2
+                sleep {pause_s}
             done
             echo "put {PREFIX}{node}/$i {mark}.$i"
             i=$((i + 1))
-            sleep 0.2
+            sleep {pause_s}
         done
         exit 33"#
     );
@@ -204,15 +209,17 @@ pub(crate) fn writer<'c>(cluster: &'c Cluster, node: Node, mark: &str) -> Result
 
 /// A program that uses only its own node. It starts processes, writes to the disk and prints a line, until it is told
 /// to end.
-pub(crate) fn worker(cluster: &Cluster, node: Node) -> Result<Proc<'_>> {
-    let script = r#"until [ -e "$GO.1" ]; do
+pub(crate) fn worker(cluster: &Cluster, node: Node, pause_s: f32) -> Result<Proc<'_>> {
+    let script = format!(
+        r#"until [ -e "$GO.1" ]; do
             /bin/true && date >/var/lib/rounds && echo beat
-            sleep 0.2
+            sleep {pause_s}
         done
-        exit 33"#;
+        exit 33"#
+    );
     Proc::start(
         cluster,
-        &Start::system(&["bash", "-c", script]).home(node).root(),
+        &Start::system(&["bash", "-c", &script]).home(node).root(),
     )
 }
 
@@ -368,9 +375,9 @@ impl<'c> Scene<'c> {
             going: away(cluster, first, third)?,
             holder: under_lock(cluster, victim, "sleep 1000", "held")?,
             waiter: under_lock(cluster, second, "echo had", "waiting")?,
-            workers: all(&|n| worker(cluster, n))?,
-            writers: all(&|n| writer(cluster, n, mark))?,
-            lost_writer: writer(cluster, victim, mark)?,
+            workers: all(&|n| worker(cluster, n, 0.2))?,
+            writers: all(&|n| writer(cluster, n, mark, 0.2))?,
+            lost_writer: writer(cluster, victim, mark, 0.2)?,
             survivors,
         })
     }

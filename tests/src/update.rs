@@ -302,10 +302,11 @@ fn is_under_way(cluster: &Cluster, on: Node) -> Result<bool> {
 fn rolling(cluster: &Cluster) -> Result<()> {
     begin_with(cluster, &[])?;
     let nodes = cluster.nodes();
-    let mut writers = start_all(&nodes, |on| writer(cluster, on, "rolling"))?;
-    let mut workers = start_all(&nodes, |on| worker(cluster, on))?;
+    // Without long pauses, these leave emulated machines no time for the update.
+    let mut writers = start_all(&nodes, |on| writer(cluster, on, "rolling", 2.0))?;
+    let mut workers = start_all(&nodes, |on| worker(cluster, on, 4.0))?;
     let mut residents = start_all(&nodes, |on| {
-        Proc::start(cluster, &Start::guest("count 50").home(on))
+        Proc::start(cluster, &Start::guest("count 500").home(on))
     })?;
     let mut holders = start_all(&nodes, |on| hold(cluster, on, &format!("{on}/0")))?;
 
@@ -336,7 +337,11 @@ fn rolling(cluster: &Cluster) -> Result<()> {
                 Ok((!right).then(|| format!("{on} does not know what the others run")))
             })?;
         }
+        let counts = Vec::from_iter(writers.iter().map(|w| w.output().matches("put ").count()));
         holders.push(hold(cluster, on, &format!("{on}/{step}"))?);
+        for (writer, before) in writers.iter().zip(counts) {
+            writer.wait_lines_with("put ", before + 1, SOON)?;
+        }
     }
 
     for &on in &nodes {

@@ -37,11 +37,10 @@ pub(super) const LIST: &str = "{ find /usr /opt /srv /boot -xdev ! -type d
     grep -o '^ssi[^ ]*' /proc/modules; } | grep -vE 'linux-image|/modules.order$|/backports.list$' | sort";
 
 /// Emulated machines may be silent for longer than others, so systemd gives their `ssid` more time. Machines with hardware
-/// acceleration keep the times that are shipped.
+/// acceleration keep the times that are shipped. systemd reads the file when the unit is installed.
 const WATCHDOG: &str = "if [ $(systemd-detect-virt) = qemu ]; then
     mkdir -p /usr/local/lib/systemd/system/ssid.service.d
-    printf '[Service]\\nWatchdogSec=30\\n' >/usr/local/lib/systemd/system/ssid.service.d/emulated.conf
-    systemctl daemon-reload; fi";
+    printf '[Service]\\nWatchdogSec=30\\n' >/usr/local/lib/systemd/system/ssid.service.d/emulated.conf; fi";
 /// The same for the other nodes, which declare a silent one dead.
 pub(super) const PATIENT: &str = "[ $(systemd-detect-virt) = qemu ] || exit 0
     mkdir -p /etc/ssid; echo 'peer_dead_after_s = 30' >>/etc/ssid/ssid.toml; systemctl restart ssid";

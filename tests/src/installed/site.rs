@@ -4,6 +4,7 @@
 //! there, and a screen. She has no linger, and neither logind nor Unum has a setting for her.
 
 use std::thread;
+use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
@@ -63,16 +64,19 @@ screen -dmS work"#;
 /// What she types in a new window.
 const LATER: &str = "echo kept >/dev/shm/results; sleep 7005\r";
 
-fn set_up_site(cluster: &Cluster) -> Result<()> {
+fn set_up_site(cluster: &Cluster, done: &(dyn Fn(&str) + Sync)) -> Result<()> {
     let is_new = cluster.ssictl(N1, &["node", "ls"])?.status != 0;
     let [release, _] = packages::releases()?;
     cluster.on_all(&cluster.nodes(), |on| {
         booted(cluster, on)?;
+        done(&format!("{on} has booted"));
         type_script(cluster, on, if on == SERVER { FILE_SERVER } else { CLIENT })?;
         // The machines run the kernel of the packages already, so they need no reboot.
         if is_new && NODES.contains(&on) {
             packages::bring(cluster, on, FILES, release)?;
+            done(&format!("{on} has the packages"));
             set_up(cluster, on)?;
+            done(&format!("{on} has installed them"));
         }
         Ok(())
     })?;
@@ -102,7 +106,7 @@ fn wait_for(
 ) -> Result<String> {
     let mut found = None;
     eventually(2 * SOON, || {
-        let shown = as_anna(cluster, on, &format!("sleep 0.5; {script}"))?;
+        let shown = as_anna(cluster, on, script)?;
         found = shown.lines().find_map(&find).map(str::to_owned);
         Ok(found
             .is_none()
@@ -189,7 +193,9 @@ fn drain(cluster: &Cluster) -> Result<String> {
 
 /// Her programs are drained, outlive the reboot and a logout, and come back.
 pub(super) fn reboot_server(cluster: &Cluster) -> Result<()> {
-    set_up_site(cluster)?;
+    let began = Instant::now();
+    let done = |step: &str| eprintln!("      {step} after {} s", began.elapsed().as_secs());
+    set_up_site(cluster, &done)?;
     ok(cluster.exec_as_user(SERVER, &["ssh", "anna@n1", START], TYPED)?)?;
     for window in ["python", "R"] {
         let show = format!("tmux capture-pane -p -t :{window}");
@@ -200,10 +206,14 @@ pub(super) fn reboot_server(cluster: &Cluster) -> Result<()> {
     cluster.sh(N2, "! grep /home/anna /proc/mounts")?;
 
     let of_r = cluster.sh(N1, "ls -d /tmp/Rtmp*")?;
+    done("her programs run");
     let said = drain(cluster)?;
+    done("n1 is drained");
     outlive(cluster, &first).with_context(|| format!("after this drain: {said}"))?;
-    cleans_common_tmp(cluster)?;
-    cluster.on_all(&NODES, |on| must_forget(cluster, on, ANNA))?;
+    cluster.on_all(&cluster.nodes(), |on| match on {
+        SERVER => cleans_common_tmp(cluster),
+        _ => must_forget(cluster, on, ANNA),
+    })?;
     // Earlier tests may have left files of another user.
     let last = said.lines().last().unwrap_or_default();
     let losses = last.strip_prefix("n1 is empty, but ").unwrap_or_default();
