@@ -325,7 +325,8 @@ class Cluster:
             "-device", f"virtio-net-pci,netdev=net,romfile=,mac=52:54:00:00:00:{name:02x}",
             # Tells a copy of the template that it is a copy, because its random numbers must differ.
             "-device", "vmgenid,guid=auto",
-            "-device", "virtio-serial-pci,id=ports,max_ports=31",
+            # With an eventfd for each queue, QEMU would poll 64 more descriptors at each tick of the node's timer.
+            "-device", "virtio-serial-pci,id=ports,max_ports=31,ioeventfd=off",
         ]
         for port in range(channel.PORTS):
             line += [
