@@ -11,8 +11,10 @@ mod shrink;
 mod table;
 
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc;
 use std::time::{Duration, SystemTime};
-use std::{env, fs};
+use std::{env, fs, thread};
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -30,7 +32,11 @@ const NFS: &[Place<'_>] = &[place(crate::nfs::HOME, "nfs common", 2)];
 const SEGMENTS: &[Place<'_>] = &[place("/run/ssi_shm", "segments common", 3)];
 
 /// How many twins one command runs.
-const BATCH: usize = 5;
+const BATCH: usize = 2;
+/// How many commands run at a time. A single one would leave the CPUs idle while the nodes wait for each other.
+const COMMANDS: usize = 3;
+/// A long run says how far it is after so many twins.
+const PROGRESS: usize = 20;
 /// A test ends when so many twins have differed.
 const MAX_FAILURES: usize = 50;
 /// The seconds after which a wait fails in a program that is being shrunk, where that is common.
@@ -130,41 +136,63 @@ fn save(name: &str, twins: &Twins) -> Result<String> {
     Ok(path)
 }
 
+/// Runs the twins of these seeds, and gives each to `take` until that returns false.
+fn run_seeds(
+    cluster: &Cluster,
+    places: &[Place<'_>],
+    seeds: &[u64],
+    mut take: impl FnMut(u64, Twins) -> Result<bool>,
+) -> Result<()> {
+    let (lists, table) = (expected()?, Table::read()?);
+    let next = AtomicUsize::new(0);
+    let run_next = || {
+        let batch = seeds
+            .chunks(BATCH)
+            .nth(next.fetch_add(1, Ordering::Relaxed))?;
+        let program = |seed: &u64| lists.trim(&generate(&table, places, *seed)).0;
+        let programs = Vec::from_iter(batch.iter().map(program));
+        Some((batch, patience().and_then(|p| run(cluster, &programs, p))))
+    };
+    thread::scope(|scope| {
+        let (sender, results) = mpsc::channel();
+        for sender in std::iter::repeat_n(sender, COMMANDS) {
+            scope.spawn(move || while run_next().is_some_and(|done| sender.send(done).is_ok()) {});
+        }
+        for (batch, all) in results {
+            let during = || format!("with the seeds {batch:?}, or with those beside them");
+            cluster.check_news().with_context(during)?;
+            for (seed, twins) in batch.iter().zip(all.with_context(during)?) {
+                if !take(*seed, twins)? {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    })
+}
+
 /// The twins of these seeds must agree.
 fn agree(cluster: &Cluster, places: &[Place<'_>], seeds: &[u64]) -> Result<()> {
     let first = seeds.first().context("there are no seeds")?;
-    let lists = expected()?;
-    let table = Table::read()?;
     let name = places[0].tags.split(' ').next().unwrap_or_default();
     let (mut counts, mut failures) = (Counts::new(), Vec::new());
     let (mut done, mut moved) = (0, 0);
-    for batch in seeds.chunks(BATCH) {
-        let programs = batch.iter().map(|seed| {
-            let (program, titles) = lists.trim(&generate(&table, places, *seed));
-            for title in titles {
-                *counts.entry(title.into()).or_default() += 1;
-            }
-            program
-        });
-        let all = run(cluster, &programs.collect::<Vec<_>>(), patience()?);
-        let during = || format!("with the seeds {batch:?}");
-        for (seed, twins) in batch.iter().zip(all.with_context(during)?) {
-            done += 1;
-            moved += usize::from(twins.counts.contains_key(MOVES));
-            for (what, count) in &twins.counts {
-                *counts.entry(what.clone()).or_default() += count;
-            }
-            if let Some(first) = twins.differences.first() {
-                let path = save(&format!("{name}-{seed}"), &twins)?;
-                println!("{path}: {}: {first}", first.line);
-                failures.push(twins);
-            }
+    run_seeds(cluster, places, seeds, |seed, twins| {
+        done += 1;
+        moved += usize::from(twins.counts.contains_key(MOVES));
+        for (what, count) in &twins.counts {
+            *counts.entry(what.clone()).or_default() += count;
         }
-        cluster.check_news().with_context(during)?;
-        if failures.len() >= MAX_FAILURES {
-            break;
+        if let Some(first) = twins.differences.first() {
+            let path = save(&format!("{name}-{seed}"), &twins)?;
+            println!("{path}: {}: {first}", first.line);
+            failures.push(twins);
         }
-    }
+        if done % PROGRESS == 0 {
+            println!("{done} of {} twins, {} differ", seeds.len(), failures.len());
+        }
+        Ok(failures.len() < MAX_FAILURES)
+    })?;
     println!("{done} twins from seed {first} on, of which {moved} have moved: {counts:?}");
     if let Some(twins) = failures.first() {
         let short = explain(cluster, name, twins)?;

@@ -14,6 +14,15 @@ use super::program::{Program, target_of};
 /// How a program ends whose processes have all exited with 0.
 const WELL: &str = "well";
 
+/// Reasons that say nothing about the program. In a sound cluster, such a refusal is a fault.
+const MISHAPS: [&str; 5] = [
+    "target-refused",
+    "target-lost",
+    "unreachable",
+    "no-link",
+    "moving",
+];
+
 /// What a line has returned, and the names of the kernels under which it began and ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Answer {
@@ -125,9 +134,15 @@ fn unequal<'t>(unmoved: &'t str, moved: &'t str) -> Vec<(String, [&'t str; 2])> 
 fn refusal_in(answer: &str) -> Result<Option<String>, &str> {
     let json: Value = serde_json::from_str(answer).map_err(|_| answer)?;
     let parameters = &json["parameters"];
+    // Twins that run side by side can get the same System V ID on different nodes.
+    let is_taken = answer.contains("with the key or the ID of");
     match (json["error"].as_str(), parameters["reason"].as_str()) {
         (None, _) if parameters["migration"].is_object() => Ok(None),
-        (Some("io.unum.Cluster.Refused"), Some(reason)) => Ok(Some(reason.into())),
+        (Some("io.unum.Cluster.Refused"), Some(reason))
+            if is_taken || !MISHAPS.contains(&reason) =>
+        {
+            Ok(Some(reason.into()))
+        }
         _ => Err(answer),
     }
 }
@@ -246,6 +261,8 @@ mod tests {
         assert_eq!(differences(MOVED, at_home), "node is n1, not n2");
         assert_eq!(differences(STAYS, at_home), "");
         assert!(differences("no answer", at_home).starts_with("answer is"));
+        let mishap = STAYS.replace("timer", "target-refused");
+        assert!(differences(&mishap, at_home).starts_with("answer is"));
     }
 
     #[test]
