@@ -2,7 +2,7 @@
 
 //! No move begins for which the target has no room.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::{as_user, end_jobs, job, must_say};
 use crate::cluster::{Cluster, N1, N2, REFUSED};
@@ -98,7 +98,13 @@ pub(super) fn in_the_slice(cluster: &Cluster) -> Result<()> {
                 &format!("{command} {pid} --to n2"),
                 REFUSED,
                 &parts,
-            )?;
+            )
+            .with_context(|| {
+                let show =
+                    "systemctl show -p MemoryMax user-1000.slice; cd /sys/fs/cgroup/user.slice
+                    grep . user-1000.slice/{memory.max,cgroup.events} 2>&1; true";
+                format!("after `{prepare}`: {:?}", cluster.sh(N2, show))
+            })?;
         }
     }
     limit("infinity")?;

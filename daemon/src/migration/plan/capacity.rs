@@ -107,7 +107,7 @@ impl Claim {
             .take_while(|c| *c != Path::new(CGROUPS));
         let mut limited = Vec::new();
         for cgroup in cgroups {
-            let [memory, swapped] = match self.bytes >= SMALL_BYTES && !cgroup.exists() {
+            let [memory, swapped] = match self.bytes >= SMALL_BYTES && is_unused_slice(cgroup) {
                 true => limits_of_slice(cgroup),
                 false => left_in(cgroup),
             };
@@ -149,7 +149,13 @@ fn left_in(cgroup: &Path) -> [Option<u64>; 2] {
     [memory, value("memory.swap.max").map(left)]
 }
 
-/// The same for the slice of a user who runs nothing here. systemd creates it for the first guest.
+/// systemd sets up such a slice for the first guest. Until then its cgroup is missing, or is left over without its limits.
+fn is_unused_slice(cgroup: &Path) -> bool {
+    cgroup.extension().is_some_and(|kind| kind == "slice")
+        && number(&read(cgroup.join("cgroup.events")), "populated") != Some(1)
+}
+
+/// Like [`left_in`], for the slice of a user who runs nothing here.
 fn limits_of_slice(cgroup: &Path) -> [Option<u64>; 2] {
     let unit = cgroup.file_name().unwrap_or_default().to_string_lossy();
     let show = [
