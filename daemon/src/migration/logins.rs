@@ -28,8 +28,8 @@ use tokio::time::{Instant, sleep, timeout};
 use zbus::zvariant::{self, DynamicType, OwnedObjectPath, Value};
 
 use super::user_scope::{self, UserScope};
-use crate::process::proc;
 use crate::process::service::Unit;
+use crate::process::{orphans, proc};
 
 /// Where logind describes each session.
 const SESSIONS: &str = "/run/systemd/sessions";
@@ -84,7 +84,11 @@ pub async fn keep(uid: u32) {
     let attempt = Arc::clone(wanted().entry(uid).or_default());
     CHANGED.notify_one();
     let mut failed = attempt.lock().await;
-    let has_one = move || sessions().iter().any(|(_, of)| *of == uid);
+    let has_one = move || {
+        sessions()
+            .iter()
+            .any(|(id, of)| *of == uid && !orphans::has_logged_out(id))
+    };
     if is_recent(*failed) || spawn_blocking(has_one).await.unwrap_or(false) {
         return;
     }

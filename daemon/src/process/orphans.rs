@@ -77,7 +77,8 @@ fn is_unmanaged(cgroup: &str, has_logged_out: impl Fn(&str) -> bool) -> bool {
     }
 }
 
-fn has_logged_out(session: &str) -> bool {
+/// Whether the session with this ID is closing.
+pub fn has_logged_out(session: &str) -> bool {
     let text = fs::read_to_string(format!("{SESSIONS}/{session}"));
     text.is_ok_and(|text| text.lines().any(|line| line == LOGGED_OUT))
 }
