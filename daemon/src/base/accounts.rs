@@ -302,6 +302,21 @@ pub fn names(kind: Kind, ids: &[u32]) -> Result<Names, String> {
     Ok(found)
 }
 
+/// Those of these users whose shell allows no login. This may take seconds. Users who cannot be looked up are left out.
+pub fn without_login(uids: &BTreeSet<u32>) -> BTreeSet<u32> {
+    if uids.is_empty() {
+        return BTreeSet::new();
+    }
+    let lines =
+        look_up(Kind::User, &[], uids.iter().map(u32::to_string), LOOK_UP_IN).unwrap_or_default();
+    let barred = lines
+        .lines()
+        .filter(|line| line.ends_with("/nologin") || line.ends_with("/false"));
+    barred
+        .filter_map(|line| line.split(':').nth(2)?.parse().ok())
+        .collect()
+}
+
 /// Finds the number of a group on this node, also of one of a directory service. This may take seconds.
 ///
 /// # Errors

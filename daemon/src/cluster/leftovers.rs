@@ -86,7 +86,11 @@ impl Cluster {
         let before = self.roles().await?;
         let (away, gone_before) = (before.away.clone(), gone.len());
         let (spare, named) = (settled.spare, settled.named.clone());
-        let (here, callers) = blocking(move || (before.here(named), only_callers(spare))).await?;
+        let look = move || {
+            let (here, callers) = (before.here(named), only_callers(spare));
+            (here.in_other_units(), here, callers)
+        };
+        let (mut in_units, here, callers) = blocking(look).await?;
         let is_new = |program: &Program| {
             // systemd runs commands in a service that it believes to have ended.
             let is_epilogue = program
@@ -97,7 +101,6 @@ impl Cluster {
                 && !callers.contains(&program.pid)
                 && !is_epilogue
         };
-        let mut in_units = here.in_other_units();
         in_units.retain(|found| is_new(&found.0));
         let running = self.running(here, is_new, gone).await;
         // The cordon keeps new guests out, but a process of this node may set out for home at any time.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::proc;
 use super::service::{Service, Unit};
 use super::stat::Stat;
+use crate::base::accounts;
 
 /// User IDs from here on belong to people, except [`NOBODY`] and [`DYNAMIC`].
 const FIRST_OF_PEOPLE: u32 = 1000;
@@ -129,10 +130,21 @@ impl Here {
     }
 
     /// The programs of people in units of the machine that are not drained, such as the notebooks of JupyterHub, with their cgroups.
+    /// An account that cannot log in is that of a daemon, whatever its UID. Blocks.
     pub fn in_other_units(&self) -> Vec<(Program, String)> {
+        let found = self.in_units_except(&BTreeSet::new());
+        self.in_units_except(&accounts::without_login(
+            &found.iter().map(|p| p.0.uid).collect(),
+        ))
+    }
+
+    fn in_units_except(&self, daemons: &BTreeSet<u32>) -> Vec<(Program, String)> {
         let is_meant = |pid: u32| {
             let is_personal = |seen: &Seen| {
-                is_person(seen.uid) && seen.cgroup.starts_with(OF_SYSTEM) && !self.is_login(seen)
+                is_person(seen.uid)
+                    && !daemons.contains(&seen.uid)
+                    && seen.cgroup.starts_with(OF_SYSTEM)
+                    && !self.is_login(seen)
             };
             self.all.get(&pid).is_some_and(is_personal) && !self.is_program(pid)
         };
@@ -237,7 +249,7 @@ mod tests {
     fn people_in_services_are_found_and_daemons_are_not() {
         let (hub, ssh) = ("/system.slice/hub.service", "/system.slice/ssh.service");
         let all = BTreeMap::from([
-            (10, seen(1, 0, "hub", hub)),
+            (10, seen(1, 1001, "hub", hub)),
             (11, seen(10, 1000, "notebook", hub)),
             (12, seen(11, 1000, "kernel", hub)),
             (13, seen(10, 33, "proxy", hub)),
@@ -250,7 +262,12 @@ mod tests {
             all,
             named: Vec::new(),
         };
-        assert!(here.in_other_units().iter().map(|p| p.0.pid).eq([11]));
+        assert!(
+            here.in_units_except(&[1001].into())
+                .iter()
+                .map(|p| p.0.pid)
+                .eq([11])
+        );
         assert!(here.programs().iter().map(|p| p.pid).eq([17]));
     }
 

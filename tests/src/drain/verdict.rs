@@ -75,9 +75,11 @@ pub(super) fn ended(cluster: &Cluster) -> Result<()> {
     end_jobs(cluster)
 }
 
-/// A person's program in a service of the machine is named, and a daemon is not.
+/// A person's program in a service of the machine is named, and a daemon is not, whatever its UID.
 pub(super) fn people_in_services(cluster: &Cluster) -> Result<()> {
     let start = "systemd-run -q -p Type=exec -u notebooks --uid user sleep 7003 &&
+        echo exporter:x:1700:65534::/:/usr/sbin/nologin >>/etc/passwd &&
+        systemd-run -q -p Type=exec -u exporter --uid exporter sleep 7004 &&
         systemd-run -q -p Type=exec -u web --uid www-data sleep 7004 && systemctl show -P MainPID notebooks";
     let pid = cluster.sh(N1, start)?;
     let last = must_say(cluster, "drain n1", 1, &["`--service notebooks.service`"])?;
@@ -86,6 +88,6 @@ pub(super) fn people_in_services(cluster: &Cluster) -> Result<()> {
         "{last}"
     );
     cluster
-        .sh(N1, "systemctl stop notebooks web; ssictl node uncordon n1")
+        .sh(N1, "systemctl stop notebooks web exporter; sed -i /^exporter:/d /etc/passwd; ssictl node uncordon n1")
         .map(drop)
 }
