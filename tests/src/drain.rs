@@ -55,6 +55,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("oom-score", room::oom_score).calm(),
         Test::new("drain-mounts", mounts::missing).on(Leg::Nfs),
         Test::new("drain-files", mounts::files).on(Leg::Nfs),
+        Test::new("drain-stale-mount", mounts::stale),
         Test::new("drain-left", left).calm(),
         Test::new("drain-detach", detach::by_command),
         Test::new("detach", detach::by_shutdown).on(Leg::Systemd),

@@ -4,6 +4,8 @@
 //! of its host, so a move would uncover what such a sandbox hides.
 
 use std::collections::{HashMap, HashSet};
+use std::os::unix::fs::MetadataExt;
+use std::{fs, io};
 
 use ssi::dsm::wire::FILE_SYSTEM;
 use unum_api::session::SOURCE;
@@ -55,7 +57,7 @@ fn difference<'m>(own: &'m [Mounted], machine: &'m [Mounted], uid: u32) -> Optio
                 let is_original = |o: &'m Mounted| key(o) == key(m) && !is_stricter(m, o);
                 machine.iter().any(is_original)
             }
-            None => is_of_session(m, own) || is_of_user(m, uid),
+            None => is_of_session(m, own) || is_of_user(m, uid) || is_left_over(m, own, machine),
         };
         if !is_harmless {
             return Some(&m.path);
@@ -92,6 +94,40 @@ fn is_of_session(m: &Mounted, all: &[Mounted]) -> bool {
     is_known && !has(&m.flags, "ro")
 }
 
+/// Whether this is a disk or a file server that hides nothing. A session keeps such a mount if the machine's unmount does not
+/// reach it.
+fn is_left_over(m: &Mounted, own: &[Mounted], machine: &[Mounted]) -> bool {
+    // A service with `BindPaths=` has no view of its own, and needs such a mount.
+    let views = |all: &[Mounted]| all.iter().filter(|o| o.path == b"/proc").count();
+    let is_storage = is_shared(m) || m.device.major.get() != 0 && m.root == b"/";
+    let place = proc::path(&m.path);
+    // A file server might never answer.
+    let is_far = |o: &Mounted| {
+        (is_shared(o) || o.fs_type.starts_with("fuse")) && place.starts_with(proc::path(&o.path))
+    };
+    if !is_storage || views(own) <= views(machine) || machine.iter().any(is_far) {
+        return false;
+    }
+    // It has expired on the machine. A look would mount it again.
+    let above = machine
+        .iter()
+        .filter(|o| place.starts_with(proc::path(&o.path)));
+    if above
+        .max_by_key(|o| o.path.len())
+        .is_some_and(|o| o.fs_type == "autofs")
+    {
+        return is_shared(m);
+    }
+    match place.symlink_metadata() {
+        Ok(below) => {
+            below.uid() == 0
+                && below.mode() & (libc::S_IWGRP | libc::S_IWOTH) == 0
+                && fs::read_dir(&place).is_ok_and(|mut all| all.next().is_none())
+        }
+        Err(e) => e.kind() == io::ErrorKind::NotFound,
+    }
+}
+
 /// What a user has mounted himself, like an sshfs, does not confine him: he may unmount it.
 fn is_of_user(m: &Mounted, uid: u32) -> bool {
     m.fs_type.starts_with("fuse") && has(&m.options, &format!("user_id={uid}"))
@@ -122,6 +158,24 @@ mod tests {
         assert_eq!(differs(HOME, ""), None);
         let sshfs = "10 4 0:7 / /home/a/far rw - fuse.sshfs far: rw,user_id=1000";
         assert_eq!(differs(HOME, sshfs), None);
+        assert_eq!(
+            differs(HOME, "10 1 8:17 / /unmounted/disk rw - ext4 vdb rw"),
+            None
+        );
+    }
+
+    #[test]
+    fn only_a_session_keeps_an_automount_that_has_expired() {
+        let trigger = "11 1 0:8 / /etc rw - autofs map rw\n";
+        let machine = mounts::parse([SYSTEM, trigger].concat().as_bytes());
+        for session in [SESSION, ""] {
+            let kept = "12 11 0:10 / /etc rw - nfs4 server:/etc rw";
+            let own = mounts::parse([SYSTEM, trigger, session, kept].concat().as_bytes());
+            assert_eq!(
+                difference(&own, &machine, 1000).is_some(),
+                session.is_empty()
+            );
+        }
     }
 
     #[test]
@@ -135,6 +189,7 @@ mod tests {
                 "/proc/sys",
             ),
             (HOME, "10 1 0:7 / /srv rw - fuse x user_id=0", "/srv"),
+            (HOME, "10 1 8:17 / /etc rw - ext4 vdb rw", "/etc"),
             (HOME, HOME, "/home"),
             (&HOME.replacen("rw", "ro", 1), "", "/home"),
             ("", "", "/home"),

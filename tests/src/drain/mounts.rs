@@ -4,8 +4,8 @@
 
 use anyhow::{Result, ensure};
 
-use super::{as_user, end_jobs, job, must_say, remove_leftovers};
-use crate::cluster::{Cluster, N1, N2, N3};
+use super::{as_user, end_jobs, job, must_say, remove_leftovers, spawn};
+use crate::cluster::{Cluster, N1, N2, N3, REFUSED};
 
 /// No program leaves for good to a node that has only a directory of the same name, or comes back to one.
 pub(super) fn missing(cluster: &Cluster) -> Result<()> {
@@ -70,4 +70,29 @@ os.lockf(logs[2].fileno(), os.F_LOCK, 0)";
     cluster.sh(N2, "rm /run/write")?;
     end_jobs(cluster)?;
     as_user(cluster, N3, "rm -r /srv/project/plan /srv/user/plan-*").map(drop)
+}
+
+/// A session keeps a mount that the machine has given up. That is a sandbox only if it covers something.
+pub(super) fn stale(cluster: &Cluster) -> Result<()> {
+    cluster.sh(
+        N1,
+        "mkdir -m 755 /run/stale && mount --bind /home /run/stale",
+    )?;
+    let start = spawn("/usr/libexec/ssi-session -- sleep 7007")
+        + "; until grep -qx sleep /proc/$!/comm; do sleep 0.2; done";
+    let pid = as_user(cluster, N1, &start)?;
+    cluster.sh(
+        N1,
+        &format!("umount /run/stale && grep /run/stale /proc/{pid}/mounts"),
+    )?;
+    let migrate = format!("migrate {pid} --to n2");
+    for below in ["chmod 777 .", "chmod 755 .; touch hidden"] {
+        cluster.sh(N1, &format!("cd /run/stale && {below}"))?;
+        must_say(cluster, &migrate, REFUSED, &["/run/stale"])?;
+    }
+    cluster.sh(N1, "rm /run/stale/hidden")?;
+    must_say(cluster, &migrate, 0, &[])?;
+    cluster
+        .sh(N1, &format!("kill {pid}; rmdir /run/stale"))
+        .map(drop)
 }
