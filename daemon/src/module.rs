@@ -494,10 +494,10 @@ pub fn failure(pid: u32, e: Error) -> Failure {
 }
 
 mod events;
+pub mod forecast;
 mod hello;
 mod lease;
 pub mod netlink;
 pub mod segments;
-mod staying;
 #[cfg(test)]
 mod tests;

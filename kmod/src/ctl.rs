@@ -315,17 +315,23 @@ fn why(req: &Request<'_>, a: &Attrs<'_>) -> Result {
         for_good: a.get(Attr::ForGood).is_some(),
         ..link::Target::new(to)
     };
-    let refusal = capture::why(a.u32(Attr::Pid)?, &target, children(a), devices(a)?)?;
-    let Some(members) = a.get(Attr::Members).filter(|_| refusal.is_none()) else {
-        return verdict(req, refusal);
+    let judged = capture::why(a.u32(Attr::Pid)?, &target, children(a), devices(a)?)?;
+    let (room, members) = match (judged, a.get(Attr::Members)) {
+        (Ok(room), Some(members)) => (room, records::<u32>(members)?),
+        (judged, _) => return verdict(req, judged.err()),
     };
-    // Memory that has yet to become segments may hide the answer.
-    let Ok(staying) = capture::staying(&records::<u32>(members)?, &target, devices(a)?) else {
-        return req.answer(&[]);
-    };
-    let mut buf = KVVec::of_zeros(staying.as_bytes().len() + SMALL_BYTES)?;
+    let needed = room.needed.as_bytes();
+    let mut buf = KVVec::of_zeros(uapi::MAX_VALUE_BYTES + needed.len() + SMALL_BYTES)?;
     let mut w = Writer::new(&mut buf);
-    w.bytes(Attr::Staying, staying.as_bytes())?;
+    w.bytes(Attr::Segments, needed)?;
+    w.u64(Attr::SegmentRoom, room.free_bytes)?;
+    if let Some(to) = to {
+        w.u32(Attr::Wire, link::version(to).into())?;
+    }
+    // Memory that has yet to become segments may hide the answer.
+    if let Ok(staying) = capture::staying(&members, &target, devices(a)?) {
+        w.bytes(Attr::Staying, staying.as_bytes())?;
+    }
     req.answer(w.finish())
 }
 

@@ -52,6 +52,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-room", room::on_the_machine),
         Test::new("drain-reserved", room::reserved).on(Leg::Lazy),
         Test::new("drain-slice", room::in_the_slice).on(Leg::Systemd),
+        Test::new("drain-room", room::for_segments).on(Leg::Shm),
         Test::new("oom-score", room::oom_score).calm(),
         Test::new("drain-mounts", mounts::missing).on(Leg::Nfs),
         Test::new("drain-files", mounts::files).on(Leg::Nfs),

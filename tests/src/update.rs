@@ -209,7 +209,7 @@ fn only_daemon(cluster: &Cluster) -> Result<()> {
 }
 
 /// A program whose file only its own node has needs a copy of that, which the old module cannot take. It stays, and goes on. From
-/// the old module it moves as before.
+/// the old module it moves as before. A dry run foresees the refusal, and names what a guest of the old release loses.
 fn older_module(cluster: &Cluster) -> Result<()> {
     begin_with(cluster, &[N1])?;
     for home in [N1, N2] {
@@ -220,6 +220,22 @@ fn older_module(cluster: &Cluster) -> Result<()> {
         let mut proc = Proc::start(cluster, &Start::system(&words).home(home))?;
         proc.ready()?;
         if home == N1 {
+            let pid = proc.pid().to_string();
+            must_refuse(
+                &cluster.ssictl(N1, &["why", &pid, "--to", "n2", "-o", "json"])?,
+                "older-module",
+            )?;
+            let mut away = Proc::start(cluster, &Start::guest("count 500"))?;
+            away.ready()?;
+            cluster.sh(N1, &format!("ssictl why {} --to n2", away.pid()))?;
+            hop(&away, "count", Doing::Sleeping, N2)?;
+            let said = cluster.sh(N1, "ssictl drain n1 --dry-run 2>&1")?;
+            let parts = [
+                format!("a copy of {path}"),
+                format!("{} count loses", away.pid()),
+            ];
+            ensure!(parts.iter().all(|part| said.contains(part)), "{said}");
+            away.must_pass()?;
             must_refuse(&try_migrate(cluster, N1, proc.pid(), N2)?, "older-module")?;
         } else {
             hop(&proc, &name, Doing::Sleeping, N1)?;

@@ -100,15 +100,13 @@ impl<'a> Targets<'a> {
 
     fn take(&mut self, plan: &MovePlan) -> bool {
         let Moves {
-            strict,
-            dry_run,
-            room,
-            ..
+            strict, dry_run, ..
         } = self.moves;
         let taken = match ledger::listed(&plan.losses).filter(|_| *strict && !dry_run) {
             Some(names) => Err(format!("it would lose {names}")),
-            None => room
-                .take(plan.to, self.program.uid, &plan.fit)
+            None => self
+                .moves
+                .take_room(self.program.uid, plan)
                 .map_err(|f| f.to_string()),
         };
         taken.map_err(|why| self.refusals.insert(why)).is_ok()

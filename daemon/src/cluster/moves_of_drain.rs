@@ -6,11 +6,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ssi::proto::id::NodeId;
 use tokio::time::Instant;
+use unum_api::failure::Failure;
 
 use super::About;
 use crate::base::user::User;
 use crate::drain::ledger::Ledger;
-use crate::drain::room::Room;
+use crate::drain::room::{Room, Segments};
+use crate::migration::plan::MovePlan;
 
 #[derive(Debug)]
 pub(super) struct Moves {
@@ -24,6 +26,7 @@ pub(super) struct Moves {
     pub(super) until: Option<Instant>,
     /// The memory that other nodes have left.
     pub(super) room: Room,
+    segments: Segments,
     ledger: Mutex<Ledger>,
 }
 
@@ -41,8 +44,19 @@ impl Moves {
             strict,
             until,
             room: Room::default(),
+            segments: Segments::default(),
             ledger: Mutex::new(Ledger::new(own)),
         }
+    }
+
+    /// Takes the room that a program of this user needs at its target.
+    pub(super) fn take_room(&self, uid: u32, plan: &MovePlan) -> Result<(), Failure> {
+        self.room.take(plan.to, uid, &plan.fit)?;
+        if !self.dry_run {
+            return Ok(());
+        }
+        let taken = self.segments.take(plan.to, &plan.segments);
+        taken.inspect_err(|_| self.room.give_back(plan.to, uid, plan.fit.bytes))
     }
 
     /// The request of the administrator about a process.

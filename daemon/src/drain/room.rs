@@ -5,10 +5,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ssi::dsm::wire::MOUNT_POINT;
 use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
 use crate::migration::plan::capacity::no_room;
+use crate::module::forecast::SegmentRoom;
 use crate::transport::messages::plan::Fit;
 
 /// Bytes, for a node or for a user on it.
@@ -53,6 +55,35 @@ impl Room {
             all.entry((node, user))
                 .and_modify(|left| *left = left.saturating_add(bytes));
         }
+    }
+}
+
+/// The bytes that a dry run has given to each segment on each node. In a drain, the targets keep this account.
+#[derive(Debug, Default)]
+pub struct Segments(Mutex<BTreeMap<NodeId, BTreeMap<u64, u64>>>);
+
+impl Segments {
+    /// Takes room for the segments of a program. One that several programs share counts once.
+    ///
+    /// # Errors
+    /// `no-room`.
+    pub fn take(&self, node: NodeId, room: &SegmentRoom) -> Result<(), Failure> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let taken = all.entry(node).or_default();
+        let new = Vec::from_iter(
+            room.needed
+                .iter()
+                .filter(|[id, _]| *id == 0 || !taken.contains_key(id)),
+        );
+        let bytes = new.iter().map(|n| n[1]).fold(0, u64::saturating_add);
+        let left = room.free_bytes.saturating_sub(taken.values().sum());
+        if bytes > left {
+            return Err(no_room(node, bytes, left, Some(MOUNT_POINT)));
+        }
+        for [id, bytes] in new {
+            *taken.entry(*id).or_default() += bytes;
+        }
+        Ok(())
     }
 }
 

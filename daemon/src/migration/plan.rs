@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 
 use ssi::proto::id::NodeId;
 
+use crate::module::forecast::SegmentRoom;
 use crate::transport::messages::plan::Fit;
 
 /// What a rehearsal has found out about a move that would succeed.
@@ -23,6 +24,8 @@ pub struct MovePlan {
     pub to: NodeId,
     /// The memory that it takes there, and the room for that.
     pub fit: Fit,
+    /// The same for its segments.
+    pub segments: SegmentRoom,
     /// The names of the terminals, connections and files that stay open on the source.
     pub losses: BTreeSet<String>,
     /// Whether some of them stay because of this target.

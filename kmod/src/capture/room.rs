@@ -2,7 +2,6 @@
 
 //! Whether the target of a move has room for the segments of the processes. It reserves that room itself before the commit.
 
-use super::flags::VM_MAYSHARE;
 use super::refusal::{Judged, Refusal};
 use super::sharers::Move;
 use crate::proto::file::MAX_FDS;
@@ -27,7 +26,7 @@ impl Refusal {
     }
 }
 
-/// The segments that the target opens: those that are mapped shared, and those whose open files only the processes have.
+/// The segments that the target opens: those that are mapped, and those whose open files only the processes have.
 fn segments_of(of: &Move<'_>) -> Result<RBTree<u64, ()>> {
     let (mut ids, mut open) = (RBTree::new(), RBTree::new());
     for t in of
@@ -39,8 +38,8 @@ fn segments_of(of: &Move<'_>) -> Result<RBTree<u64, ()>> {
             continue;
         };
         let (vmas, _) = memory.vmas()?;
-        let shared = vmas.iter().filter(|v| v.flags & VM_MAYSHARE != 0);
-        for file in shared.filter_map(|v| memory.file_at(v.start)) {
+        let of_files = vmas.iter().filter(|v| v.file_key != 0);
+        for file in of_files.filter_map(|v| memory.file_at(v.start)) {
             ids.try_create_and_insert(file.segment(), (), GFP_KERNEL)?;
         }
         for d in file::descriptors(Some(&t), MAX_FDS).unwrap_or_default() {
@@ -63,25 +62,42 @@ fn segments_of(of: &Move<'_>) -> Result<RBTree<u64, ()>> {
     Ok(ids)
 }
 
-/// The bytes that the target would reserve, if `converted_bytes` of other memory become segments first.
+/// What the target would reserve.
+#[derive(Default)]
+pub struct SegmentRoom {
+    /// As in [`Attr::Segments`](crate::proto::uapi::Attr::Segments).
+    pub needed: KVVec<[u64; 2]>,
+    /// What it has left.
+    pub free_bytes: u64,
+}
+
+/// What the target would reserve, if `converted_bytes` of other memory become segments first.
 ///
 /// # Errors
 /// [`Refusal::no_room_for_segments`].
 #[inline(never)]
-pub(super) fn judge_room(of: &Move<'_>, converted_bytes: u64) -> Judged<u64> {
+pub(super) fn judge_room(of: &Move<'_>, converted_bytes: u64) -> Judged<SegmentRoom> {
+    const MAX_NAMED: usize = 256;
     let Some(to) = of.target.node.filter(|_| Segments::open().is_some()) else {
-        return Ok(0);
+        return Ok(SegmentRoom::default());
     };
     // If the target cannot tell, the move finds the reason.
-    let mut pages = converted_bytes.div_ceil(PAGE64);
+    let mut needed = KVVec::new();
+    let mut unnamed = converted_bytes.div_ceil(PAGE64).saturating_mul(PAGE64);
     for id in segments_of(of)?.keys() {
-        let Ok(lacking) = lacking_on(to, *id) else {
-            return Ok(0);
+        let Ok(bytes) = lacking_on(to, *id).map(|pages| pages.saturating_mul(PAGE64)) else {
+            return Ok(SegmentRoom::default());
         };
-        pages = pages.saturating_add(lacking);
+        match needed.len() < MAX_NAMED {
+            true => needed.push([*id, bytes], GFP_KERNEL)?,
+            false => unnamed = unnamed.saturating_add(bytes),
+        }
     }
-    match pages != 0 && free_on(to).is_ok_and(|free| free < pages) {
-        true => Err(Refusal::no_room_for_segments()),
-        false => Ok(pages.saturating_mul(PAGE64)),
+    needed.push([0, unnamed], GFP_KERNEL)?;
+    let bytes = needed.iter().map(|n| n[1]).fold(0, u64::saturating_add);
+    match (bytes != 0).then(|| free_on(to).map(|pages| pages.saturating_mul(PAGE64))) {
+        Some(Ok(free_bytes)) if free_bytes < bytes => Err(Refusal::no_room_for_segments()),
+        Some(Ok(free_bytes)) => Ok(SegmentRoom { needed, free_bytes }),
+        _ => Ok(SegmentRoom::default()),
     }
 }

@@ -4,8 +4,8 @@
 
 use super::judge::{check, own_files, Children};
 use super::passing::look_past_exits;
-use super::refusal::{Judged, Refusal};
-use super::room::judge_room;
+use super::refusal::Judged;
+use super::room::{judge_room, SegmentRoom};
 use super::sharers::{without_segments, Move, Sharers};
 use crate::link::{self, Target};
 use crate::proto::file::MAX_FDS;
@@ -16,8 +16,8 @@ use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 use kernel::rbtree::RBTree;
 
-/// The reason why `pid` cannot move to `target`, if there is one. `devices` are the file systems that other nodes may
-/// have mounted, too.
+/// The room that `pid` needs at `target`, or the reason why it cannot move there. `devices` are the file systems that other
+/// nodes may have mounted, too.
 ///
 /// # Errors
 /// `ENOTCONN` when this machine is no node yet.
@@ -26,7 +26,7 @@ pub fn why(
     target: &Target,
     children: Children,
     devices: &[Device],
-) -> Result<Option<Refusal>> {
+) -> Result<Judged<SegmentRoom>> {
     let of = Move {
         pid,
         here: link::me().ok_or(ENOTCONN)?,
@@ -34,11 +34,11 @@ pub fn why(
         target,
         devices,
     };
-    Ok(look(&of).err())
+    Ok(look(&of))
 }
 
 /// A PID and a descriptor for each open file that `members` would not take along as their own. They run, so a file that one of
-/// their threads is using may be listed needlessly.
+/// their threads is using may be listed needlessly. The list ends when it fills an attribute, by which ssid knows that.
 ///
 /// # Errors
 /// The reason why their files cannot move.
@@ -68,8 +68,7 @@ pub fn staying(members: &[u32], target: &Target, devices: &[Device]) -> Judged<K
     Ok(staying)
 }
 
-/// Returns the bytes that the target would reserve for segments.
-fn look(of: &Move<'_>) -> Judged<u64> {
+fn look(of: &Move<'_>) -> Judged<SegmentRoom> {
     check(of.pid, of.here, of.children, of.target)?;
     let refusal = match look_past_exits(of) {
         Err(r) if of.may_overcome(&r) => r,

@@ -200,8 +200,14 @@ pub enum Attr {
     /// cannot bind. They stay open here.
     Forwarded = 60,
     /// Array of pairs of `u32`: a PID and a descriptor, for each open file that is not the processes' own to take along. It answers
-    /// a [`Cmd::Why`] with [`Attr::Members`], and is cut off at [`MAX_VALUE_BYTES`].
+    /// a [`Cmd::Why`] with [`Attr::Members`], as [`Attr::Wire`] does with the version of the link. A list of
+    /// [`MAX_VALUE_BYTES`] was cut off.
     Staying = 61,
+    /// Array of pairs of `u64`, in the same answer: a segment, and the bytes that the target would reserve for it. The number 0
+    /// stands for memory that is no segment yet, and for segments beyond the first 256.
+    Segments = 62,
+    /// `u64`, with [`Attr::Segments`]: the bytes that the target has left for segments.
+    SegmentRoom = 63,
 }
 
 /// Maximum number of [`ProcRecord`]s in one answer to [`Cmd::Ps`].

@@ -4,10 +4,11 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::{as_user, end_jobs, job, must_say};
+use super::{as_user, end_jobs, job, must_say, spawn};
 use crate::cluster::{Cluster, N1, N2, REFUSED};
 use crate::host::eventually;
 use crate::members::SOON;
+use crate::segments::with_option;
 use crate::ssictl::{migrate, must_refuse, try_migrate};
 
 const NO_ROOM: &str = "has no room for its";
@@ -74,6 +75,41 @@ pub(super) fn reserved(cluster: &Cluster) -> Result<()> {
         Ok((answer.status != 0).then(|| answer.evidence()))
     })?;
     end_jobs(cluster)
+}
+
+/// A dry run adds up the segments of all programs, each once.
+pub(super) fn for_segments(cluster: &Cluster) -> Result<()> {
+    let hold = |name: &str| {
+        let path = format!("/run/ssi_shm/drained-{name}");
+        let start = spawn(&format!("sleep 7006 3<>{path}"));
+        let wait = "until grep -qx sleep /proc/$!/comm; do sleep 0.1; done";
+        as_user(
+            cluster,
+            N1,
+            &format!("yes | head -c 768K >{path}; {start}; {wait}"),
+        )
+    };
+    cluster.sh(N1, "ssictl node cordon n3")?;
+    with_option(cluster, N2, "size=2M", || {
+        for name in ["a", "a", "b"] {
+            hold(name)?;
+        }
+        must_say(
+            cluster,
+            "drain n1 --dry-run",
+            0,
+            &["3 would move, 0 would stay"],
+        )?;
+        hold("c")?;
+        must_say(
+            cluster,
+            "drain n1 --dry-run",
+            0,
+            &[NO_ROOM, "the limit of /run/ssi_shm"],
+        )
+    })?;
+    let end = "pkill -fx 'sleep 7006'; rm /run/ssi_shm/drained-?; ssictl node uncordon n3";
+    cluster.sh(N1, end).map(drop)
 }
 
 /// The user's `MemoryMax` on the target counts, whether or not the slice exists there.

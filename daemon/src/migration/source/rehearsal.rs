@@ -2,15 +2,18 @@
 
 //! Goes through a move up to the point where its processes would be stopped.
 
+use std::collections::HashSet;
+
+use ssi::proto::uapi::{FileId, Reason};
 use unum_api::failure::Failure;
 
-use super::{Order, OutgoingMigrations, PREPARE_IN, busy};
+use super::{Order, OutgoingMigrations, PREPARE_IN, busy, cancel};
 use crate::migration::plan::MovePlan;
 use crate::migration::shared_mounts;
 use crate::module::failure;
-use crate::process::proc::Mark;
+use crate::process::proc::{self, Mark};
 use crate::process::ties;
-use crate::transport::messages::{Answer, Directories, Host, Prepare, Prepared, Request};
+use crate::transport::messages::{Answer, Directories, File, Host, Prepare, Prepared, Request};
 use crate::transport::peer::Peer;
 
 /// Wraps the request of a move into a question. A node of protocol 13 checks only the outer fields.
@@ -31,6 +34,48 @@ fn question(request: Prepare) -> Request {
     })
 }
 
+/// Has a node of protocol 13 prepare for a move that does not come. Nothing else makes it compare files.
+async fn equal_at(target: &Peer, request: Prepare) -> Result<Vec<bool>, Failure> {
+    let token = request.token;
+    let answer = target.ask_once(Request::Prepare(request), PREPARE_IN).await;
+    cancel(target, token).await;
+    match answer? {
+        Answer::Prepared(answer) => Ok(answer.equal),
+        _ => Err(Failure::unreachable(target.node)),
+    }
+}
+
+/// Checks that these processes map only files that are `equal` at the target. Files in memory move in other ways. Blocks.
+fn must_need_no_copy(
+    pids: &[u32],
+    ids: &[FileId],
+    files: &[File],
+    equal: &[bool],
+) -> Result<(), Failure> {
+    let key = |id: &FileId| {
+        (
+            id.major.get() & !FileId::DELETED,
+            id.minor.get(),
+            id.ino.get(),
+        )
+    };
+    let mapped = pids
+        .iter()
+        .flat_map(|pid| proc::mapped_with_deleted(*pid).unwrap_or_default());
+    let mapped: HashSet<_> = mapped.map(|m| key(&m.id)).collect();
+    for ((id, file), is_equal) in ids.iter().zip(files).zip(equal) {
+        let path = String::from_utf8_lossy(&file.path);
+        let is_memory = path.starts_with("/memfd:") || path.starts_with("/dev/");
+        if !is_equal && !is_memory && mapped.contains(&key(id)) {
+            return Err(Failure::refused(
+                Reason::OlderModule,
+                format!("a copy of {path}"),
+            ));
+        }
+    }
+    Ok(())
+}
+
 impl OutgoingMigrations {
     /// Finds out what [`Self::migrate`] would do. Losses are listed only for a move for good.
     ///
@@ -45,9 +90,12 @@ impl OutgoingMigrations {
         // It reads as many files as a move, so it has the same limits.
         let departure = self.under_way.begin(order.limited)?;
         let _turn = self.under_way.turn(order.limited).await;
-        let (_, files, around) = self.survey(order).await?;
+        let (ids, files, around) = self.survey(order).await?;
         let request = Self::request(order, departure.token, files, &around, &seen).await?;
-        let answer = match target.ask_once(question(request), PREPARE_IN).await? {
+        let answer = match target
+            .ask_once(question(request.clone()), PREPARE_IN)
+            .await?
+        {
             Answer::Prepared(answer) => answer,
             // Only the move shows which mounts such a node has.
             _ => Prepared {
@@ -58,22 +106,40 @@ impl OutgoingMigrations {
         let fit = around.judge(target, &answer)?;
         let devices = shared_mounts::common(&around.mounts, &answer.mounted);
         let (pids, manner) = (order.processes().await, order.manner());
-        let staying = self
+        let forecast = self
             .module
-            .staying(&pids, order.to, &devices, &manner)
+            .forecast(&pids, order.to, &devices, &manner)
             .await;
-        let staying = staying.map_err(|e| failure(order.pid, e))?;
+        let forecast = forecast.map_err(|e| failure(order.pid, e))?;
+        if forecast.refuses_copies {
+            // A home that prepares would end the keeper of the process.
+            let equal = match answer.fit.is_none() && order.to != order.home {
+                true => equal_at(target, request.clone()).await?,
+                false => answer.equal,
+            };
+            let pids = pids.clone();
+            let judged = self
+                .file_hashes
+                .job(move |_| must_need_no_copy(&pids, &ids, &request.files, &equal));
+            judged.await.ok_or_else(busy)??;
+        }
         let mut losses = around.survey.losses(&fit);
         let may_be_improved = !losses.is_empty() || answer.mounted.contains(&false);
         if order.for_good {
             let named = self
                 .file_hashes
-                .job(move |_| ties::likely_to_stay(&pids, &devices, staying.as_ref()));
+                .job(move |_| ties::likely_to_stay(&pids, &devices, forecast.staying.as_ref()));
             losses.extend(named.await.ok_or_else(busy)?);
+            losses.extend(
+                forecast
+                    .is_cut
+                    .then(|| "more open files than were examined".to_owned()),
+            );
         }
         Ok(MovePlan {
             to: order.to,
             fit,
+            segments: forecast.segments,
             losses,
             may_be_improved,
         })
