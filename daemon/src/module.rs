@@ -14,6 +14,7 @@ use ssi::proto::uapi::{
 use ssi::proto::wire::Class;
 use tokio::sync::{Semaphore, mpsc};
 use unum_api::failure::{Failure, Refusal};
+use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::base::machine::how_to_load_module;
@@ -418,6 +419,17 @@ impl Kmod {
             .map_err(|what| Error::Protocol { command, what })?;
         let values = values.as_chunks().0.iter().copied().map(u64::from_le_bytes);
         Ok(uapi::STATS.into_iter().zip(values).collect())
+    }
+
+    /// The records of [`Attr::Fates`], if the module tells them.
+    pub async fn fates(&self) -> Option<Vec<[u32; 3]>> {
+        let answer = self
+            .call(Cmd::Stat, &|w| w.bytes(Attr::Fates, &[]))
+            .await
+            .ok()?;
+        let bytes = Attrs::parse(&answer).ok()?.get(Attr::Fates)?;
+        let all = <[[U32; 3]]>::ref_from_bytes(bytes).ok()?;
+        Some(all.iter().map(|one| one.map(U32::get)).collect())
     }
 
     /// All processes that are away, that are guests, or that are moving.

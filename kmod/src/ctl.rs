@@ -212,6 +212,7 @@ pub fn handle(req: &Request<'_>) -> Result {
             detach::unkeep(a.u32(Attr::Pid)?, a.get(Attr::Peer).is_none())?;
             req.answer(&[])
         }
+        Cmd::Stat if a.get(Attr::Fates).is_some() => fates(req),
         Cmd::Stat => answer(req, |w| {
             w.bytes(Attr::Stats, stat::all().as_bytes())?;
             // Only on request, because it searches the pages of all segments. And first: a segment whose last user ends
@@ -337,12 +338,20 @@ fn why(req: &Request<'_>, a: &Attrs<'_>) -> Result {
 
 fn ps(req: &Request<'_>, after: u32, most: usize) -> Result {
     let records = process::list(after, most)?;
-    let bytes = records.as_bytes();
-    if bytes.is_empty() {
+    if records.is_empty() {
         return req.answer(&[]);
     }
+    answer_list(req, Attr::Procs, records.as_bytes())
+}
+
+#[inline(never)]
+fn fates(req: &Request<'_>) -> Result {
+    answer_list(req, Attr::Fates, process::fates::all()?.as_bytes())
+}
+
+fn answer_list(req: &Request<'_>, attr: Attr, bytes: &[u8]) -> Result {
     let mut buf = KVVec::of_zeros(bytes.len() + SMALL_BYTES)?;
     let mut w = Writer::new(&mut buf);
-    w.bytes(Attr::Procs, bytes)?;
+    w.bytes(attr, bytes)?;
     req.answer(w.finish())
 }

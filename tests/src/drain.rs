@@ -154,12 +154,16 @@ fn spawn(command: &str) -> String {
 
 /// Starts Python on n1 as the ordinary user. It runs `code`, takes the name `job`, and then runs `rest` and sleeps.
 fn job(cluster: &Cluster, code: &str, rest: &str) -> Result<u32> {
+    job_on(cluster, N1, code, rest)
+}
+
+fn job_on(cluster: &Cluster, on: Node, code: &str, rest: &str) -> Result<u32> {
     let script = format!(
         "import os, time\n{code}\nwith open('/proc/self/comm', 'w') as name: name.write('job')\n{rest}\ntime.sleep(3000)"
     );
     let start =
         spawn("python3 -Sc \"$0\"") + "; until grep -qx job /proc/$!/comm; do sleep 0.2; done";
-    Ok(ok(cluster.exec_as_user(N1, &["sh", "-c", &start, &script], COMMAND)?)?.parse()?)
+    Ok(ok(cluster.exec_as_user(on, &["sh", "-c", &start, &script], COMMAND)?)?.parse()?)
 }
 
 /// Kills these programs wherever they are, and uncordons n1.

@@ -29,9 +29,6 @@ use crate::process::service::Service;
 use crate::transport::messages::{Answer, Drain, Drained, Progress, Request};
 use crate::transport::peer::Replies;
 
-/// The version of the protocol from which on a drained node reports temporary files, and programs that have ended.
-const NAMES_ALL_LOSSES: u32 = 14;
-
 /// How a node is to be drained.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
@@ -93,8 +90,7 @@ impl Cluster {
         plan: Plan,
         to: &ToCaller,
     ) -> Result<(), Failure> {
-        let release = self.peer_table().peer(node).and_then(|peer| peer.release());
-        if release.is_some_and(|r| r.protocol < NAMES_ALL_LOSSES) {
+        if losses::is_older(self, node) {
             let warning = format!("{node} runs an older release, which does not name all losses");
             send_all(to, [warns(warning)]).await;
         }
@@ -181,7 +177,7 @@ impl Cluster {
         let _kept = logins::keep_all().await;
         let (plan, services) = (&plan, &named);
         let work = |to| async move {
-            // The questions about many guests must not use up the time for moves.
+            // A node that is slow to answer must not use up the time for moves.
             let (asked, moved) = tokio::join!(
                 losses::report_earlier(self, moves, &to),
                 self.move_programs(moves, plan.spare, services, &to)

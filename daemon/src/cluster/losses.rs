@@ -2,19 +2,28 @@
 
 //! Asks the other nodes what a reboot of this one would cost their processes, and whether the programs of a drain still live.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tokio::time::sleep;
+use ssi::proto::id::NodeId;
+use tokio::time::{Instant, sleep, timeout_at};
 use unum_api::failure::Failure;
 
 use super::moves_of_drain::Moves;
 use super::reports::{ToCaller, describe, send_all, warns};
-use super::{Cluster, blocking};
+use super::{ASK_IN, Cluster, blocking};
+use crate::drain::local_files;
 use crate::process::{proc, programs};
 use crate::transport::liveness::State;
-use crate::transport::messages::{Place, Progress};
+use crate::transport::messages::ties::{AskTies, Dependent, Dependents};
+use crate::transport::messages::{Answer, Place, Progress, Request};
+use crate::transport::scatter_gather::ask_all;
 
+/// The version of the protocol from which on a node reports temporary files and ends, and answers for all its programs at once.
+const NAMES_ALL_LOSSES: u32 = 14;
+/// Longest wait until a node has looked at the files of all its processes.
+const SEARCH_IN: Duration = Duration::from_secs(60);
 /// Time in which a home hears that one of its processes has moved on or ended.
 const SETTLED_IN: Duration = Duration::from_secs(1);
 
@@ -56,7 +65,115 @@ pub(super) async fn of_moved(
     }
 }
 
-/// Reports what the guests of other nodes lose. They may have left this node long ago, or in an earlier drain.
+/// Whether a node runs a release that does not name all losses.
+pub(super) fn is_older(cluster: &Cluster, node: NodeId) -> bool {
+    let release = cluster
+        .peer_table()
+        .peer(node)
+        .and_then(|peer| peer.release());
+    release.is_some_and(|r| r.protocol < NAMES_ALL_LOSSES)
+}
+
+/// The time for questions. After the deadline it is that for one ordinary answer.
+fn patience(moves: &Moves) -> Duration {
+    moves.until.map_or(SEARCH_IN, |until| {
+        (until - Instant::now()).clamp(ASK_IN, SEARCH_IN)
+    })
+}
+
+fn silence(node: NodeId) -> Progress {
+    warns(format!("{node} does not say what its programs lose"))
+}
+
+/// Asks all nodes at once. Returns their answers, and warnings about those that are missing or not whole.
+async fn ask_nodes(
+    cluster: &Cluster,
+    moves: &Moves,
+) -> (BTreeMap<NodeId, Dependents>, Vec<Progress>) {
+    let request = Request::AskTies(AskTies {
+        of_all: true,
+        ..AskTies::default()
+    });
+    let (mut told, mut warnings) = (BTreeMap::new(), Vec::new());
+    for (node, asked) in ask_all(cluster.peer_table(), &request, patience(moves)).await {
+        let answer = match asked.map(|asked| asked.answer) {
+            Some(Answer::Ties(ties)) => ties.dependents,
+            _ => None,
+        };
+        let may_live = cluster
+            .peer_table()
+            .peer(node)
+            .is_some_and(|p| p.state() != State::Dead);
+        if may_live && !is_older(cluster, node) && answer.as_ref().is_none_or(|a| a.is_cut) {
+            warnings.push(silence(node));
+        }
+        told.extend(answer.map(|answer| (node, answer)));
+    }
+    (told, warnings)
+}
+
+/// Reports what these programs of other nodes lose, unless that was done.
+async fn report_dependents(
+    moves: &Moves,
+    all: Vec<Dependent>,
+    to: &ToCaller,
+) -> Result<(), Failure> {
+    let look = |program: Dependent| {
+        let mut more = local_files::lost_directories(&program.directories, 1);
+        // That of its deputy.
+        more.extend(proc::terminal(program.pid));
+        (program, more)
+    };
+    for (program, more) in blocking(move || Vec::from_iter(all.into_iter().map(look))).await? {
+        let warning = moves.ledger().dependent(&program, more);
+        send_all(to, warning).await;
+    }
+    Ok(())
+}
+
+/// Asks the nodes of protocol 13 about one process after the other. `tops` are the first processes of this node's programs.
+async fn ask_older(
+    cluster: &Cluster,
+    moves: &Moves,
+    tops: &[u32],
+    to: &ToCaller,
+) -> Result<(), Failure> {
+    let mut older = cluster.peer_table().peers();
+    older.retain(|p| p.state() != State::Dead && is_older(cluster, p.node));
+    if older.is_empty() {
+        return Ok(());
+    }
+    let until = Instant::now() + patience(moves);
+    let mut all = cluster.list().await?;
+    // The answer for a process includes its descendants, as those of ssid are all guests. At home, the parents come last.
+    all.processes
+        .retain(|p| p.place() != Place::Home || p.comm != "ssid");
+    all.processes.sort_by_key(|p| {
+        (
+            !tops.contains(&p.pid),
+            (p.place() == Place::Home).then_some(Reverse(p.pid)),
+        )
+    });
+    for node in Vec::from_iter(older.iter().map(|p| p.node)) {
+        let mut is_whole = !all.missing.contains(&node) && !all.incomplete.contains(&node);
+        for p in Vec::from_iter(
+            all.processes
+                .iter()
+                .filter(|p| p.node == u32::from(node.get())),
+        ) {
+            let asked = of_moved(cluster, moves, (p.pid, &p.comm), BTreeSet::new());
+            let Ok(warning) = timeout_at(until, asked).await else {
+                is_whole = false;
+                break;
+            };
+            send_all(to, warning.ok().flatten()).await;
+        }
+        send_all(to, (!is_whole).then(|| silence(node))).await;
+    }
+    Ok(())
+}
+
+/// Reports what the programs of other nodes lose. They may have left this node long ago, or in an earlier drain.
 pub(super) async fn report_earlier(
     cluster: &Cluster,
     moves: &Moves,
@@ -64,45 +181,37 @@ pub(super) async fn report_earlier(
 ) -> Result<(), Failure> {
     let deputies = cluster.roles().await?.deputies;
     let tops = blocking(move || programs::tops_among(&deputies)).await?;
-    let all = cluster.list().await?;
-    for node in Vec::from_iter(all.with_unlisted_guests()) {
-        if cluster
-            .peer_table()
-            .peer(node)
-            .is_some_and(|p| p.state() != State::Dead)
-        {
-            send_all(
-                to,
-                [warns(format!("{node} does not say what its guests lose"))],
-            )
-            .await;
+    let away = Vec::from_iter(tops.iter().copied().map(describe));
+    let (asked, (told, warnings)) = tokio::join!(
+        ask_older(cluster, moves, &tops, to),
+        ask_nodes(cluster, moves)
+    );
+    // A drain asks again at its end.
+    if moves.dry_run {
+        send_all(to, warnings).await;
+    }
+    let mut all = Vec::from_iter(told.into_values().flat_map(|node| node.programs));
+    // Those that this drain moves get their warnings then.
+    all.retain(|program| !moves.ledger().watches(program.pid));
+    for program in &away {
+        let mut ledger = moves.ledger();
+        if !ledger.watches(program.pid) {
+            ledger.watch(program);
         }
     }
-    let mut guests = all.processes;
-    guests.retain(|p| p.node != u32::from(cluster.own().get()) && p.place() != Place::Home);
-    // The answer for a process includes its descendants.
-    guests.sort_by_key(|p| (!tops.contains(&p.pid), p.pid));
-    for guest in guests {
-        if let Ok(warning) =
-            of_moved(cluster, moves, (guest.pid, &guest.comm), BTreeSet::new()).await
-        {
-            if tops.contains(&guest.pid) {
-                moves.ledger().watch(&describe(guest.pid));
-            }
-            send_all(to, warning).await;
-        }
-    }
-    Ok(())
+    report_dependents(moves, all, to).await.and(asked)
 }
 
-/// Reports the programs that have ended since the drain has found them.
+/// Reports the processes that have ended since the drain has found them, and the losses that it has not named yet.
 pub(super) async fn report_ended(
     cluster: &Cluster,
     moves: &Moves,
     to: &ToCaller,
 ) -> Result<(), Failure> {
     let lists = [cluster.list().await?, cluster.list().await?];
-    let reports = moves.ledger().missing(&lists);
+    let (told, mut reports) = ask_nodes(cluster, moves).await;
+    reports.extend(moves.ledger().missing(&lists, &told));
     send_all(to, reports).await;
-    Ok(())
+    let all = told.into_values().flat_map(|node| node.programs).collect();
+    report_dependents(moves, all, to).await
 }

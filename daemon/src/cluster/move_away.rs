@@ -2,7 +2,7 @@
 
 //! Moves one program of a drain to another node.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ssi::proto::id::NodeId;
 use ssi::proto::uapi::Reason;
@@ -18,10 +18,17 @@ use crate::migration::plan::MovePlan;
 use crate::migration::steps::Phase;
 use crate::process::proc;
 use crate::process::programs::Program;
+use crate::process::stat::Stat;
 use crate::transport::messages::Drained;
 
 pub(super) fn no_other_node() -> Failure {
     Failure::Unavailable("no other node takes programs".to_owned())
+}
+
+/// The names of those processes that are alive. Blocks.
+fn named(pids: Vec<u32>) -> BTreeMap<u32, String> {
+    let name = |pid| Some((pid, Stat::of(pid).filter(|stat| stat.is_alive)?.comm));
+    pids.into_iter().filter_map(name).collect()
 }
 
 /// Whether a move has failed because the target cannot bind a listening socket.
@@ -177,9 +184,13 @@ impl Cluster {
         }
         let look = move || {
             let family = proc::family(pid);
-            (local_files::working_directories(&family), family)
+            let directories = local_files::unshared_directories(&family);
+            (
+                local_files::lost_directories(&directories, pid),
+                named(family),
+            )
         };
-        let (mut lost, family) = blocking(look).await?;
+        let (mut lost, mut family) = blocking(look).await?;
         let mut targets = Targets::new(self, moves, program)?;
         report.stopped_us = loop {
             let (about, plan) = targets.next().await?;
@@ -197,16 +208,22 @@ impl Cluster {
             }
         };
         turn.end();
-        // Before the detach, at which a shell may lose its terminal and exit.
-        match losses::of_moved(self, moves, (pid, &program.comm), lost).await {
-            Ok(warning) => send_all(to, warning).await,
-            Err(_) => return Ok(ledger::ended(report)),
+        // It may have started others until it was stopped.
+        for (member, comm) in blocking(move || named(proc::family(pid))).await? {
+            family.entry(member).or_insert(comm);
         }
+        moves.ledger().watch_members(pid, family.clone());
+        // Before the detach, at which a shell may lose its terminal and exit.
+        let Ok(warning) = losses::of_moved(self, moves, (pid, &program.comm), lost).await else {
+            // The last steps of the drain detach its children, and find out how it has ended.
+            return Ok(report);
+        };
+        send_all(to, warning).await;
         moves.ledger().watch(&report);
         // A service may have several programs, and is detached as a whole.
         if program.service.is_none() {
             let _turn = self.turns.take().await;
-            let own = family.into_iter().filter(|pid| self.own().allocates(*pid));
+            let own = family.into_keys().filter(|pid| self.own().allocates(*pid));
             self.detach(&own.collect::<Vec<_>>()).await?;
         }
         Ok(report)

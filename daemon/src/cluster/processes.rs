@@ -25,7 +25,7 @@ pub(super) struct Roles {
     /// Those among them that would end with this node.
     pub(super) deputies: BTreeSet<u32>,
     /// Those of other nodes that run here.
-    guests: BTreeSet<u32>,
+    pub(super) guests: BTreeSet<u32>,
 }
 
 impl Roles {

@@ -52,6 +52,9 @@ impl Cluster {
     }
 
     async fn tell_ties(&self, from: NodeId, ask: AskTies) -> Result<Ties, Failure> {
+        if ask.of_all {
+            return self.ties_to(from).await;
+        }
         let about = ask.about.unwrap_or_default();
         let user = self.user_from(from, &about)?;
         if ask.only_of_home {

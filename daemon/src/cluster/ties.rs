@@ -10,10 +10,11 @@ use unum_api::failure::Failure;
 
 use super::{ASK_IN, About, Cluster, blocking};
 use crate::base::user::User;
+use crate::drain::dependents;
 use crate::migration::route::Route;
 use crate::module::failure;
 use crate::process::{proc, programs, ties};
-use crate::transport::messages::ties::{AskTies, MAX_TIES, Tie, TieKind, Ties};
+use crate::transport::messages::ties::{AskTies, Fate, MAX_TIES, Tie, TieKind, Ties};
 use crate::transport::messages::{Answer, Request};
 
 impl Cluster {
@@ -34,7 +35,7 @@ impl Cluster {
                 let peer = self.next(about, node)?;
                 let ask = AskTies {
                     about: Some(about.pass_on(None, false)),
-                    only_of_home: false,
+                    ..AskTies::default()
                 };
                 match peer.ask_once(Request::AskTies(ask), ASK_IN).await? {
                     Answer::Ties(ties) => Ok(ties),
@@ -81,6 +82,7 @@ impl Cluster {
         let ask = AskTies {
             about: Some(About::new(about.pid, about.user, false).pass_on(None, false)),
             only_of_home: true,
+            of_all: false,
         };
         let peer = self.peer_table().peer(home);
         let peer = peer.ok_or_else(|| Failure::NoNode(home.to_string()))?;
@@ -122,6 +124,30 @@ impl Cluster {
         Ok(self.told(blocking(find).await?))
     }
 
+    /// What the programs of this node would lose with the node `drained`.
+    pub(super) async fn ties_to(&self, drained: NodeId) -> Result<Ties, Failure> {
+        let (own, roles) = (self.own(), self.roles().await?);
+        let find = move || {
+            let at_home =
+                proc::all().filter(|pid| own.allocates(*pid) && !roles.away.contains(pid));
+            dependents::find(drained, &roles.guests, at_home)
+        };
+        let mut found = blocking(find).await?;
+        if let Some(fates) = self.module.fates().await {
+            let fate = |[pid, status, age_s]: [u32; 3]| Fate {
+                pid,
+                status: status.cast_signed(),
+                age_s,
+            };
+            found.fates = fates.into_iter().map(fate).collect();
+            found.knows_fates = true;
+        }
+        Ok(Ties {
+            dependents: Some(found),
+            ..self.told(Vec::new())
+        })
+    }
+
     fn told(&self, mut ties: Vec<Tie>) -> Ties {
         ties.sort_unstable();
         let left_out = ties.len().saturating_sub(MAX_TIES);
@@ -130,6 +156,7 @@ impl Cluster {
             node: self.own().get().into(),
             ties,
             uid: None,
+            dependents: None,
             left_out: u32::try_from(left_out).unwrap_or(u32::MAX),
         }
     }
@@ -158,7 +185,7 @@ fn ties_in(record: &ProcRecord) -> Vec<Tie> {
 
 /// The files of a process of this node that are open on others.
 fn files_of(pid: u32) -> Vec<Tie> {
-    let files = ties::far_files(pid).into_iter();
+    let files = ties::far_files(pid, None).into_iter();
     let tie = |file: ties::FarFile| Tie {
         node: file.node,
         pid,

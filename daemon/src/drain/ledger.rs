@@ -3,12 +3,14 @@
 //! What has become of the programs of one drain, and the warnings that follow from that.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use ssi::proto::id::NodeId;
 
+use super::ends::Gone;
 use super::local_files::Temporary;
 use crate::process::list::Listed;
-use crate::transport::messages::ties::{TieKind, Ties};
+use crate::transport::messages::ties::{Dependent, Dependents, TieKind, Ties};
 use crate::transport::messages::{Drained, Place, Progress};
 
 /// Files that one warning names.
@@ -22,6 +24,9 @@ pub struct Ledger {
     own: NodeId,
     /// The programs that have to be alive in the end, each with the node to which the drain has moved it.
     watched: BTreeMap<u32, Drained>,
+    /// For each that it has moved, the names of the other processes by their PIDs.
+    members: BTreeMap<u32, BTreeMap<u32, String>>,
+    began: Instant,
     /// The processes whose losses were named.
     warned: BTreeSet<u32>,
     /// The users of the programs. `None` stands for one whom a node of protocol 13 has not named.
@@ -37,26 +42,14 @@ pub fn listed(names: &BTreeSet<String>) -> Option<String> {
     (!named.is_empty()).then(|| named.join(", "))
 }
 
-/// The report about a program that has not outlived its move to the node `to`.
-pub fn ended(program: Drained) -> Drained {
-    let why = format!(
-        "it was gone after its move; `journalctl -b` on n{} may say why",
-        program.to
-    );
-    Drained {
-        to: 0,
-        ended: true,
-        why,
-        ..program
-    }
-}
-
 impl Ledger {
     /// An empty one for the node that is drained.
     pub fn new(own: NodeId) -> Self {
         Self {
             own,
             watched: BTreeMap::new(),
+            members: BTreeMap::new(),
+            began: Instant::now(),
             warned: BTreeSet::new(),
             users: BTreeSet::new(),
         }
@@ -65,10 +58,36 @@ impl Ledger {
     /// Notes a program, or what has become of it.
     pub fn watch(&mut self, program: &Drained) {
         self.users.insert(Some(program.uid));
-        match program.ended {
-            true => self.watched.remove(&program.pid),
-            false => self.watched.insert(program.pid, program.clone()),
-        };
+        self.watched.insert(program.pid, program.clone());
+    }
+
+    /// Whether a program was noted.
+    pub fn watches(&self, pid: u32) -> bool {
+        self.watched.contains_key(&pid)
+    }
+
+    /// Notes the processes that have moved with a program, with their names.
+    pub fn watch_members(&mut self, program: u32, mut members: BTreeMap<u32, String>) {
+        members.remove(&program);
+        self.members.insert(program, members);
+    }
+
+    /// The warning that a program of another node loses its files here, and `more`, unless it has had one.
+    pub fn dependent(
+        &mut self,
+        program: &Dependent,
+        mut more: BTreeSet<String>,
+    ) -> Option<Progress> {
+        if self.own.allocates(program.pid) {
+            self.users.extend(program.uid.map(Some));
+        }
+        if program.members.iter().any(|pid| self.warned.contains(pid)) {
+            return None;
+        }
+        more.extend(program.files.iter().cloned());
+        let warning = self.loss(program.pid, &program.comm, "loses", &more)?;
+        self.warned.extend(&program.members);
+        Some(warning)
     }
 
     /// Notes the user of a program that has left this node earlier.
@@ -81,7 +100,10 @@ impl Ledger {
         let mut here = ties.ties;
         let own = u32::from(self.own.get());
         here.retain(|t| {
-            t.node == own && t.kind() == TieKind::File && !self.warned.contains(&t.pid)
+            t.node == own
+                && t.kind() == TieKind::File
+                && t.name != RECONNECTS
+                && !self.warned.contains(&t.pid)
         });
         self.warned.extend(here.iter().map(|t| t.pid));
         here.into_iter().map(|t| t.name).collect()
@@ -89,17 +111,15 @@ impl Ledger {
 
     /// The warning that a program `loses`, or `may lose`, these things, if there are some.
     pub fn loss(
-        &self,
+        &mut self,
         pid: u32,
         comm: &str,
         verb: &str,
         names: &BTreeSet<String>,
     ) -> Option<Progress> {
-        Some(self.at_reboot(format!(
-            "{pid} {} {verb} {}",
-            comm.escape_debug(),
-            listed(names)?
-        )))
+        let names = listed(names)?;
+        self.warned.insert(pid);
+        Some(self.at_reboot(format!("{pid} {} {verb} {names}", comm.escape_debug())))
     }
 
     fn at_reboot(&self, loss: String) -> Progress {
@@ -130,41 +150,56 @@ impl Ledger {
             .collect()
     }
 
-    /// The reports about the programs that run nowhere in any of these lists. One list may miss a process that is moving.
-    ///
-    /// That is a failure of the drain if it has moved the program with all that it had open. A shell whose terminal has hung up, or a
-    /// job that has finished before its turn, only gets a warning.
-    pub fn missing(&self, lists: &[Listed]) -> Vec<Progress> {
+    /// The reports about the processes that run nowhere in any of these lists. One list may miss a process that is moving. `told`
+    /// is what the nodes have answered after that.
+    pub fn missing(&self, lists: &[Listed], told: &BTreeMap<NodeId, Dependents>) -> Vec<Progress> {
         let rows = lists.iter().flat_map(|all| &all.processes);
         let running = BTreeSet::from_iter(rows.filter(|p| p.place() != Place::Away).map(|p| p.pid));
-        let gone = self
-            .watched
-            .values()
-            .filter(|p| !running.contains(&p.pid) && p.why.is_empty());
-        let report = |p: &Drained| {
-            let hides_it = |all: &Listed| {
-                all.with_unlisted_guests()
-                    .any(|node| u32::from(node.get()) == p.to)
-            };
-            if lists.iter().all(hides_it) {
-                let (pid, comm) = (p.pid, p.comm.escape_debug());
-                let warning = format!("n{} does not say whether {pid} {comm} still runs", p.to);
-                return Progress {
-                    warning,
-                    ..Progress::default()
-                };
-            }
-            if p.to != 0 && !self.warned.contains(&p.pid) {
-                return ended(p.clone()).into();
-            }
-            let loss = format!("{} {} has ended", p.pid, p.comm.escape_debug());
-            Progress {
-                warning: format!("{loss} during the drain"),
-                loss,
-                ..Progress::default()
-            }
+        // An earlier process may have had the same PID.
+        let oldest_s = self.began.elapsed().as_secs() + 1;
+        let status_of = |pid| {
+            let fates = told.values().flat_map(|node| &node.fates);
+            let its = fates.filter(|f| f.pid == pid && u64::from(f.age_s) <= oldest_s);
+            its.min_by_key(|f| f.age_s).map(|f| f.status)
         };
-        gone.map(report).collect()
+        let mut reports = Vec::new();
+        for program in self.watched.values().filter(|p| p.why.is_empty()) {
+            let is_host = |node: NodeId| u32::from(node.get()) == program.to;
+            let members = self.members.get(&program.pid).into_iter().flatten();
+            let all = [(&program.pid, &program.comm)].into_iter().chain(members);
+            for (&pid, comm) in all.filter(|p| !running.contains(p.0)) {
+                if lists
+                    .iter()
+                    .all(|all| all.with_unlisted_guests().any(is_host))
+                {
+                    let warning = format!(
+                        "n{} does not say whether {pid} {} still runs",
+                        program.to,
+                        comm.escape_debug()
+                    );
+                    reports.push(Progress {
+                        warning,
+                        ..Progress::default()
+                    });
+                    break;
+                }
+                let gone = Gone {
+                    process: Drained {
+                        pid,
+                        comm: comm.clone(),
+                        ..program.clone()
+                    },
+                    is_first: pid == program.pid,
+                    has_loss: self.warned.contains(&program.pid),
+                    status: status_of(pid),
+                    host_tells: told
+                        .iter()
+                        .any(|(node, its)| is_host(*node) && its.knows_fates),
+                };
+                reports.extend(gone.report());
+            }
+        }
+        reports
     }
 }
 
@@ -191,7 +226,8 @@ mod tests {
             });
         }
         ledger.warned.insert(6);
-        let [early, hung_up, killed] = &ledger.missing(&[Listed::default()])[..] else {
+        let [early, hung_up, killed] = &ledger.missing(&[Listed::default()], &BTreeMap::new())[..]
+        else {
             panic!("all three are gone");
         };
         assert_eq!(

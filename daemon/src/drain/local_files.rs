@@ -8,7 +8,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nix::sys::stat::makedev;
+use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
+use nix::sys::stat::{fstat, makedev};
 
 use crate::migration::shared_mounts;
 use crate::process::{mounts, proc, programs};
@@ -124,27 +125,39 @@ impl Temporary {
     }
 }
 
-/// The working directories of these processes that belong to a person and are on a disk of this machine. A directory of the same
-/// name on another node has other files.
-pub fn working_directories(pids: &[u32]) -> BTreeSet<String> {
+/// The working directories of a process tree that are on no shared file system.
+pub fn unshared_directories(pids: &[u32]) -> Vec<Vec<u8>> {
     let all = pids
         .first()
         .map(|root| mounts::of(*root))
         .unwrap_or_default();
-    let local = |pid: &u32| {
-        let path = proc::path(&proc::working_directory(*pid)?);
-        // The server of a FUSE mount might never answer.
-        let is_fuse = |m: &mounts::Mounted| {
-            m.fs_type.starts_with("fuse") && path.starts_with(proc::path(&m.path))
-        };
+    let paths = BTreeSet::from_iter(pids.iter().filter_map(|pid| proc::working_directory(*pid)));
+    paths
+        .into_iter()
+        .filter(|path| !is_shared(&proc::path(path), &all))
+        .collect()
+}
+
+/// Names those of these working directories that belong to a person and are on a disk of this machine, for the mounts of the
+/// process `seen_by`. A directory of the same name on another node has other files.
+pub fn lost_directories(paths: &[Vec<u8>], seen_by: u32) -> BTreeSet<String> {
+    let all = mounts::of(seen_by);
+    let is_lost = |path: &PathBuf| {
+        let above = || all.iter().filter(|m| path.starts_with(proc::path(&m.path)));
+        // The server of a mount might never answer, and a symbolic link may lead to one.
+        let how = OpenHow::new()
+            .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
+            .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
         let is_personal = || {
-            proc::living(*pid)
-                .join("cwd")
-                .metadata()
-                .is_ok_and(|m| programs::is_person(m.uid()))
+            openat2(AT_FDCWD, path, how)
+                .and_then(fstat)
+                .is_ok_and(|s| programs::is_person(s.st_uid))
         };
-        let is_lost = !is_shared(&path, &all) && (all.iter().any(is_fuse) || is_personal());
-        is_lost.then(|| format!("its working directory {}", path.display()))
+        let is_far = |m: &mounts::Mounted| shared_mounts::is_shared(m) || m.fs_type == "autofs";
+        !above().max_by_key(|m| m.path.len()).is_some_and(is_far)
+            && (above().any(|m| m.fs_type.starts_with("fuse")) || is_personal())
     };
-    pids.iter().filter_map(local).collect()
+    let lost = paths.iter().map(|path| proc::path(path)).filter(is_lost);
+    lost.map(|path| format!("its working directory {}", path.display()))
+        .collect()
 }

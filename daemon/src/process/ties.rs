@@ -83,13 +83,14 @@ pub struct FarFile {
     pub descriptors: Vec<u32>,
 }
 
-/// The files of a process that are open on other nodes.
-pub fn far_files(pid: u32) -> Vec<FarFile> {
+/// The files of a process that are open on other nodes, or `only` on one.
+pub fn far_files(pid: u32, only: Option<u32>) -> Vec<FarFile> {
     let directory = proc::living(pid);
     let mut files: BTreeMap<(u32, String), Vec<u32>> = BTreeMap::new();
     let mut named = 0..MAX_NAMED;
     for fd in descriptors(&directory) {
-        let Some(node) = node_of(&directory.join("fdinfo").join(fd.to_string())) else {
+        let node = node_of(&directory.join("fdinfo").join(fd.to_string()));
+        let Some(node) = node.filter(|node| only.is_none_or(|only| only == *node)) else {
             continue;
         };
         let name = fs::read_link(directory.join("fd").join(fd.to_string()));
@@ -265,6 +266,6 @@ mod tests {
         assert_eq!(node_in(&format!("{local}ssi-node:\t2\n")), Some(2));
         assert_eq!(node_in("ssi-node:\tn2\n"), None);
         assert_eq!(node_in("ssi-node:\t0\n"), None);
-        assert_eq!(far_files(std::process::id()), []);
+        assert_eq!(far_files(std::process::id(), None), []);
     }
 }

@@ -228,6 +228,9 @@ impl Process {
             status: U32::new(status as u32),
             usage: zerocopy::transmute!(usage),
         };
+        if self.role() == Role::Guest {
+            super::fates::note(self.pid, status);
+        }
         let role = {
             let mut s = self.state.lock();
             let role = s.role;
@@ -291,6 +294,8 @@ pub fn task_ended(tid: u32, tgid: u32, last: bool, status: i32) {
                 task::say_core_dumped();
             }
             p.exited(status, task::usage());
+        } else if returned::of(tgid).is_some() {
+            super::fates::note(tgid, status);
         }
         forget_program(tgid);
     }

@@ -10,6 +10,7 @@ pub mod children;
 pub mod detach;
 pub mod devices;
 mod end;
+pub mod fates;
 mod files;
 pub mod groups;
 mod list;

@@ -208,6 +208,9 @@ pub enum Attr {
     Segments = 62,
     /// `u64`, with [`Attr::Segments`]: the bytes that the target has left for segments.
     SegmentRoom = 63,
+    /// Array of triples of `u32`, for the last processes that have ended here after a move: the PID, the wait status, and the
+    /// seconds since then. A [`Cmd::Stat`] that has it without a value gets only this as its answer.
+    Fates = 64,
 }
 
 /// Maximum number of [`ProcRecord`]s in one answer to [`Cmd::Ps`].

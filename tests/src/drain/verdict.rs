@@ -4,30 +4,59 @@
 
 use anyhow::{Result, ensure};
 
-use super::{as_user, end_jobs, job, must_say, remove_leftovers};
-use crate::cluster::{Cluster, N1, REFUSED};
+use super::{as_user, end_jobs, job, job_on, must_say, remove_leftovers};
+use crate::cluster::{Cluster, N1, N2, REFUSED};
+use crate::ssictl::migrate;
 
-/// Losses keep a strict drain from beginning, and any drain from calling the reboot safe, also the second one.
+/// A directory of the user that each node has on its own disk.
+const LOCAL: &str = "/var/local/verdict";
+/// Python that waits until it has left the node `home`.
+const UNTIL_MOVED: &str = "while os.uname() == home: time.sleep(0.01)";
+
+/// Checks that a last line names exactly these things after `lead`, in any order.
+fn must_name(last: &str, lead: &str, wanted: &[String]) -> Result<()> {
+    let named = Vec::from_iter(last.split_once(lead).unwrap_or_default().1.split("; "));
+    ensure!(
+        named.len() == wanted.len() && wanted.iter().all(|one| named.contains(&&**one)),
+        "not {wanted:?}: {last}"
+    );
+    Ok(())
+}
+
+/// Losses keep a strict drain from beginning, and any drain from calling the reboot safe, also the second one. One is that
+/// of a program which was a guest of the node, and is back at home.
 pub(super) fn losses(cluster: &Cluster) -> Result<()> {
     remove_leftovers(cluster, N1)?;
     as_user(cluster, N1, "mkdir /tmp/later; echo 1 >/dev/shm/result")?;
-    let writer = job(cluster, "log = open('/var/tmp/log', 'w')", "")?;
-    let files = "user 1000 loses /dev/shm/result, /tmp/later, /var/tmp/log";
+    cluster.on_all(&cluster.nodes(), |on| {
+        cluster.sh(on, &format!("install -d -o user {LOCAL}"))
+    })?;
+    let writer = job(
+        cluster,
+        &format!("log = open('/var/tmp/log', 'w'); os.chdir('{LOCAL}')"),
+        "",
+    )?;
+    let opens = format!("{UNTIL_MOVED}\nlog = open('{LOCAL}/far', 'w')");
+    let visitor = job_on(cluster, N2, "home = os.uname()", &opens)?;
+    migrate(cluster, N2, visitor, N1)?;
+    cluster.sh(N1, &format!("until [ -e {LOCAL}/far ]; do sleep 0.2; done"))?;
+    migrate(cluster, N2, visitor, N2)?;
+    let all = |loses: &str| {
+        [
+            format!("{writer} job {loses} /var/tmp/log, its working directory {LOCAL}"),
+            format!("{visitor} job loses {LOCAL}/far"),
+            "user 1000 loses /dev/shm/result, /tmp/later, /var/tmp/log".to_owned(),
+        ]
+    };
     let last = must_say(cluster, "drain n1 --strict", REFUSED, &[])?;
-    ensure!(
-        last.ends_with(&format!(": {writer} job may lose /var/tmp/log; {files}")),
-        "{last}"
-    );
+    must_name(&last, "would do harm: ", &all("may lose"))?;
     cluster.sh(
         N1,
         &format!("grep -x job /proc/{writer}/comm && ! ssictl node ls | grep cordoned"),
     )?;
     for _ in 0..2 {
         let last = must_say(cluster, "drain n1", 0, &[])?;
-        ensure!(
-            last == format!("n1 is empty, but {writer} job loses /var/tmp/log; {files}"),
-            "{last}"
-        );
+        must_name(&last, "n1 is empty, but ", &all("loses"))?;
     }
     has_whole_lines(cluster)?;
     end_jobs(cluster)?;
@@ -45,7 +74,7 @@ shared = os.open('/dev/shm/mapped', os.O_RDWR | os.O_CREAT); os.ftruncate(shared
     )?;
     ensure!(last == "n1 is empty: safe to reboot", "{last}");
     end_jobs(cluster)?;
-    let remove = "rm -f /dev/shm/mapped /home/user/verdict";
+    let remove = &format!("rm -rf /dev/shm/mapped /home/user/verdict {LOCAL}");
     cluster
         .on_all(&cluster.nodes(), |on| cluster.sh(on, remove))
         .map(drop)
@@ -61,17 +90,38 @@ assert len(writes) > 2 and all(one[-1] == 10 for one in writes), writes'";
     cluster.sh(N1, script).map(drop)
 }
 
-/// A program is killed as soon as it has arrived.
+/// A program, and the worker of another one, end as soon as they have arrived. That fails the drain only if they are killed.
 pub(super) fn ended(cluster: &Cluster) -> Result<()> {
-    let dies = "while os.uname() == home: time.sleep(0.01)\nos.kill(os.getpid(), 9)";
-    let pid = job(cluster, "home = os.uname(); data = b'x' * (8 << 20)", dies)?;
-    let last = must_say(cluster, "drain n1", 1, &[])?;
-    ensure!(
-        last.contains(&format!(
-            "n1 is not ready for a reboot: {pid} job has ended"
-        )),
-        "{last}"
-    );
+    remove_leftovers(cluster, N1)?;
+    let start = |end: &str| -> Result<(u32, String)> {
+        let begin = "home = os.uname(); data = b'x' * (8 << 20)";
+        let alone = job(cluster, begin, &format!("{UNTIL_MOVED}\n{end}"))?;
+        let pool = job(
+            cluster,
+            &format!("{begin}\nif not os.fork():\n {UNTIL_MOVED}\n {end}"),
+            "",
+        )?;
+        Ok((alone, cluster.sh(N1, &format!("pgrep -P {pool}"))?))
+    };
+    let (alone, _) = start("os._exit(0)")?;
+    let last = must_say(cluster, "drain n1", 0, &[])?;
+    must_name(
+        &last,
+        "n1 is empty, but ",
+        &[format!("{alone} job has exited with status 0")],
+    )?;
+    let (alone, worker) = start("os.kill(os.getpid(), 9)")?;
+    let last = must_say(
+        cluster,
+        "drain n1",
+        1,
+        &["it was killed by SIGKILL after its move"],
+    )?;
+    let both = [
+        format!("{alone} job has ended"),
+        format!("{worker} python3 has ended"),
+    ];
+    must_name(&last, "n1 is not ready for a reboot: ", &both)?;
     end_jobs(cluster)
 }
 

@@ -165,6 +165,7 @@ fn requests() -> Vec<Request> {
         Request::AskTies(ties::AskTies {
             about: Some(migrate),
             only_of_home: true,
+            of_all: false,
         }),
         Request::SendHome(ties::SendHome { uid: 0, home: 1 }),
         Request::IsAddressFree(Address { ipv4: 0x0a4d_0064 }),
@@ -275,6 +276,7 @@ fn answers() -> Vec<Answer> {
         }),
         Answer::Ties(ties::Ties {
             uid: None,
+            dependents: None,
             node: 2,
             ties: vec![ties::Tie {
                 node: 1,

@@ -16,6 +16,9 @@ pub struct AskTies {
     /// Whether only that is meant which no other node than its home knows. The receiver is its home then.
     #[prost(bool, tag = "2")]
     pub only_of_home: bool,
+    /// Asks for [`Ties::dependents`] instead. A node of protocol 13 answers with a failure, because no process is named.
+    #[prost(bool, tag = "30")]
+    pub of_all: bool,
 }
 
 /// What a process and its descendants need on other nodes.
@@ -33,6 +36,63 @@ pub struct Ties {
     /// The real UID of the process. Nodes of protocol 13 do not say it.
     #[prost(uint32, optional, tag = "30")]
     pub uid: Option<u32>,
+    /// The answer to [`AskTies::of_all`].
+    #[prost(message, optional, tag = "31")]
+    pub dependents: Option<Dependents>,
+}
+
+/// What a node tells one that is being drained.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Dependents {
+    /// Its programs that have their home on that node, or files open there.
+    #[prost(message, repeated, tag = "1")]
+    pub programs: Vec<Dependent>,
+    /// Whether there are more than fit into the answer.
+    #[prost(bool, tag = "2")]
+    pub is_cut: bool,
+    /// The last processes that have ended after a move to it.
+    #[prost(message, repeated, tag = "3")]
+    pub fates: Vec<Fate>,
+    /// Whether its module tells these.
+    #[prost(bool, tag = "4")]
+    pub knows_fates: bool,
+}
+
+/// A program that may lose something with the drained node.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Dependent {
+    /// PID of its first process.
+    #[prost(uint32, tag = "1")]
+    pub pid: u32,
+    /// Name of that process.
+    #[prost(string, tag = "2")]
+    pub comm: String,
+    /// Its real UID.
+    #[prost(uint32, optional, tag = "3")]
+    pub uid: Option<u32>,
+    /// The PIDs of all its processes.
+    #[prost(uint32, repeated, tag = "4")]
+    pub members: Vec<u32>,
+    /// The names of the first files that they have open there.
+    #[prost(string, repeated, tag = "5")]
+    pub files: Vec<String>,
+    /// If that node is its home: their working directories that are on no shared file system.
+    #[prost(bytes = "vec", repeated, tag = "6")]
+    pub directories: Vec<Vec<u8>>,
+}
+
+/// How a process has ended.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Fate {
+    /// Its PID.
+    #[prost(uint32, tag = "1")]
+    pub pid: u32,
+    /// Its wait status.
+    #[prost(int32, tag = "2")]
+    pub status: i32,
+    /// The time since then, in seconds.
+    #[prost(uint32, tag = "3")]
+    pub age_s: u32,
 }
 
 /// Something that a process needs on another node.

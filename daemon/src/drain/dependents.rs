@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Finds the programs of this node that may lose something with another one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Message;
+use ssi::proto::id::NodeId;
+
+use super::local_files;
+use crate::process::{proc, programs, ties};
+use crate::transport::messages::MAX_MESSAGE_BYTES;
+use crate::transport::messages::ties::{Dependent, Dependents};
+
+/// Files of one program in the answer. A warning names fewer.
+const MAX_FILES: usize = 16;
+
+/// Looks at the processes that run here. One that is `at_home` may have opened files on the node `drained` as a guest, or have
+/// inherited some. Blocks.
+pub fn find(
+    drained: NodeId,
+    guests: &BTreeSet<u32>,
+    at_home: impl Iterator<Item = u32>,
+) -> Dependents {
+    // This daemon opens the sockets of others to name them.
+    let running = at_home
+        .filter(|pid| *pid != std::process::id())
+        .chain(guests.iter().copied());
+    let mut files = BTreeMap::from_iter(
+        running.map(|pid| (pid, ties::far_files(pid, Some(drained.get().into())))),
+    );
+    files.retain(|pid, files| guests.contains(pid) || !files.is_empty());
+    let (mut found, mut bytes) = (Dependents::default(), 0);
+    for pid in programs::tops_among(&files.keys().copied().collect()) {
+        let members = proc::family(pid);
+        let open = members
+            .iter()
+            .filter_map(|member| files.remove(member))
+            .flatten();
+        let names = BTreeSet::from_iter(open.map(|file| file.name));
+        let directories = match drained.allocates(pid) {
+            true => local_files::unshared_directories(&members),
+            false if names.is_empty() => continue,
+            false => Vec::new(),
+        };
+        let program = Dependent {
+            pid,
+            comm: proc::comm(pid),
+            uid: proc::uids(pid).first().copied(),
+            members,
+            files: names.into_iter().take(MAX_FILES).collect(),
+            directories,
+        };
+        bytes += program.encoded_len();
+        if bytes > MAX_MESSAGE_BYTES / 2 {
+            found.is_cut = true;
+            break;
+        }
+        found.programs.push(program);
+    }
+    found
+}
