@@ -17,6 +17,7 @@ use unum_api::varlink::Client;
 use unum_api::{INTERFACE, NodesReply};
 
 use crate::fail::{Fail, printable};
+use crate::migrate::noted;
 use crate::out::Output;
 use crate::{ask, out};
 
@@ -266,7 +267,9 @@ fn describe(p: &DrainedProgram, dry_run: bool) -> String {
     let comm = p.comm.escape_debug();
     let who = format!("{} {comm} (user {})", p.pid, p.uid);
     match (p.to, &p.why) {
-        (Some(to), _) if dry_run => format!("{who} would move to n{to}"),
+        (Some(to), _) if dry_run => {
+            format!("{who} would move to n{to}{}", noted(p.note.as_deref()))
+        }
         (Some(to), _) => format!(
             "{who} moved to n{to}: stopped for {}.{:03} ms",
             p.stopped_us / 1000,
@@ -316,6 +319,7 @@ mod tests {
             why: None,
             memory_bytes: None,
             ended: None,
+            note: None,
         };
         assert_eq!(
             describe(&program, false),

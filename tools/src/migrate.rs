@@ -189,6 +189,12 @@ fn describe(m: &Migration) -> String {
     )
 }
 
+/// The end of a line about a move that has this note.
+pub(crate) fn noted(note: Option<&str>) -> String {
+    note.map(|text| format!(": {}", text.escape_debug()))
+        .unwrap_or_default()
+}
+
 /// Tells whether a process could move.
 pub(crate) fn why(socket: &Path, a: &Why) -> Result<(), Fail> {
     if a.left {
@@ -206,8 +212,10 @@ pub(crate) fn why(socket: &Path, a: &Why) -> Result<(), Fail> {
     match a.output {
         Output::Json => out::json(&reply),
         Output::Text => out::line(&format!(
-            "{} runs on n{} and can move",
-            reply.pid, reply.node
+            "{} runs on n{} and can move{}",
+            reply.pid,
+            reply.node,
+            noted(reply.note.as_deref())
         )),
     }
 }

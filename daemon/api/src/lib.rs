@@ -137,6 +137,9 @@ pub struct WhyReply {
     pub node: u32,
     /// Always true.
     pub movable: bool,
+    /// What would be different after the move without being lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 /// Parameters of `Choose`.

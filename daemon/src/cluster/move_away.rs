@@ -200,6 +200,7 @@ impl Cluster {
                 let warning = moves.ledger().loss(pid, &program.comm, "may lose", &lost);
                 send_all(to, warning).await;
                 report.memory_bytes = plan.fit.bytes;
+                report.note = plan.note;
                 return Ok(report);
             }
             match self.migrate(about, plan.to, true, &on_phase).await {

@@ -343,7 +343,7 @@ impl Cluster {
         about: About,
         to: Option<NodeId>,
     ) -> Result<Movable, Failure> {
-        let node = self.why(about, to).await?;
+        let (node, note) = self.why_with_note(about, to).await?;
         let memory_bytes = match node == self.own() {
             true => blocking(move || memory::of_tree(about.pid)).await?,
             false => 0,
@@ -351,6 +351,7 @@ impl Cluster {
         Ok(Movable {
             node: node.get().into(),
             memory_bytes,
+            note,
         })
     }
 
@@ -359,10 +360,25 @@ impl Cluster {
     /// # Errors
     /// Returns the reason if it would not.
     pub async fn why(&self, about: About, to: Option<NodeId>) -> Result<NodeId, Failure> {
+        Ok(self.why_with_note(about, to).await?.0)
+    }
+
+    /// Also returns [`MovePlan::note`].
+    ///
+    /// # Errors
+    /// As for [`Self::why`].
+    pub async fn why_with_note(
+        &self,
+        about: About,
+        to: Option<NodeId>,
+    ) -> Result<(NodeId, String), Failure> {
         match self.route(about.pid).await? {
             Route::Here => {
                 if let Some(to) = to {
-                    return self.rehearse(about, to).await.map(|_| self.own());
+                    return self
+                        .rehearse(about, to)
+                        .await
+                        .map(|plan| (self.own(), plan.note));
                 }
                 self.permitted(about)?;
                 let question = self.question(about).await?;
@@ -375,16 +391,16 @@ impl Cluster {
                 let pids = blocking(move || proc::moving(about.pid, about.leave_children)).await?;
                 members::owner(pids).await?;
                 drop(question);
-                Ok(self.own())
+                Ok((self.own(), String::new()))
             }
             Route::Node(node) => {
                 let peer = self.next(about, node)?;
                 let request = about.pass_on(to, false);
                 let within = to.map_or(ASK_IN, |_| REHEARSE_IN);
                 match peer.ask_once(Request::Why(request), within).await? {
-                    Answer::Movable(m) => {
-                        messages::node(m.node).ok_or_else(|| Failure::unreachable(node))
-                    }
+                    Answer::Movable(m) => messages::node(m.node)
+                        .zip(Some(m.note))
+                        .ok_or_else(|| Failure::unreachable(node)),
                     _ => Err(Failure::unreachable(node)),
                 }
             }

@@ -30,4 +30,6 @@ pub struct MovePlan {
     pub losses: BTreeSet<String>,
     /// Whether some of them stay because of this target.
     pub may_be_improved: bool,
+    /// What is different after the move without being lost; empty if nothing is.
+    pub note: String,
 }

@@ -52,13 +52,19 @@ pub(super) fn on_the_machine(cluster: &Cluster) -> Result<()> {
         fallocate -l $(awk '/MemAvailable/ { print $2 - 60000 }' /proc/meminfo)K /run/full/file; ssictl node cordon n3";
     cluster.sh(N2, fill)?;
     let maps = "import mmap; data = mmap.mmap(os.open('/var/tmp/large', 0), 0, mmap.MAP_PRIVATE)";
-    let stays = format!(
-        "{} job (user 1000) stays: n2 {NO_ROOM} 10",
-        job(cluster, maps, "")?
-    );
+    let pid = job(cluster, maps, "")?;
+    let stays = format!("{pid} job (user 1000) stays: n2 {NO_ROOM} 10");
     must_say(cluster, "drain n1 --dry-run", 0, &[&stays])?;
     must_say(cluster, "drain n1", 1, &[&stays])?;
     cluster.sh(N2, "umount /run/full; ssictl node uncordon n3")?;
+    for question in [&*format!("why {pid} --to n3"), "drain n1 --dry-run"] {
+        must_say(
+            cluster,
+            question,
+            0,
+            &[": it gets a copy of /var/tmp/large"],
+        )?;
+    }
     cluster.sh(N1, "rm /var/tmp/large")?;
     end_jobs(cluster)
 }

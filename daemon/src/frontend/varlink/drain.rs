@@ -112,6 +112,7 @@ fn from_message(p: Drained) -> DrainedProgram {
         ended: p.ended.then_some(true),
         stopped_us: p.stopped_us,
         why: (!p.why.is_empty()).then_some(p.why),
+        note: (!p.note.is_empty()).then_some(p.note),
         memory_bytes: (p.memory_bytes != 0).then_some(p.memory_bytes),
     }
 }

@@ -70,13 +70,14 @@ impl Connection {
             let cluster = self.lifecycle.cluster()?;
             let to = p.to.as_deref().map(|t| cluster.find(t)).transpose()?;
             let about = About::new(p.pid, self.user, p.leave_children.unwrap_or(false));
-            cluster.why(about, to).await
+            cluster.why_with_note(about, to).await
         };
         match result.await {
-            Ok(node) => Outcome::done(&unum_api::WhyReply {
+            Ok((node, note)) => Outcome::done(&unum_api::WhyReply {
                 pid: p.pid,
                 node: node.get().into(),
                 movable: true,
+                note: (!note.is_empty()).then_some(note),
             }),
             Err(f) => f.into(),
         }

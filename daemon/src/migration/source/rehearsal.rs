@@ -2,7 +2,7 @@
 
 //! Goes through a move up to the point where its processes would be stopped.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use ssi::proto::uapi::{FileId, Reason};
 use unum_api::failure::Failure;
@@ -76,6 +76,25 @@ fn must_need_no_copy(
     Ok(())
 }
 
+/// Names the files that others can still change, and of which the target gets a copy.
+fn note_on_copies(ids: &[FileId], files: &[File], equal: &[bool]) -> String {
+    let mut names = BTreeSet::new();
+    for ((id, file), is_equal) in ids.iter().zip(files).zip(equal) {
+        let is_named = id.major.get() & FileId::DELETED == 0 && file.path != b"/";
+        if !is_equal && is_named {
+            names.insert(String::from_utf8_lossy(&file.path));
+        }
+    }
+    let Some(first) = names.pop_first() else {
+        return String::new();
+    };
+    let more = match names.len() {
+        0 => String::new(),
+        count => format!(" and of {count} more"),
+    };
+    format!("it gets a copy of {first}{more}, which will not show later writes")
+}
+
 impl OutgoingMigrations {
     /// Finds out what [`Self::migrate`] would do. Losses are listed only for a move for good.
     ///
@@ -111,6 +130,7 @@ impl OutgoingMigrations {
             .forecast(&pids, order.to, &devices, &manner)
             .await;
         let forecast = forecast.map_err(|e| failure(order.pid, e))?;
+        let note = note_on_copies(&ids, &request.files, &answer.equal);
         if forecast.refuses_copies {
             // A home that prepares would end the keeper of the process.
             let equal = match answer.fit.is_none() && order.to != order.home {
@@ -142,6 +162,7 @@ impl OutgoingMigrations {
             segments: forecast.segments,
             losses,
             may_be_improved,
+            note,
         })
     }
 }

@@ -301,6 +301,9 @@ pub struct Drained {
     /// Whether it has ended after its move.
     #[prost(bool, tag = "30")]
     pub ended: bool,
+    /// What would be different after the move without being lost.
+    #[prost(string, tag = "31")]
+    pub note: String,
 }
 
 /// A migration has entered a new phase, or a node that is being drained has done with a program.
@@ -461,4 +464,7 @@ pub struct Movable {
     /// About how much memory moves with it. 0 if the node that answers does not run it, or has an earlier release.
     #[prost(uint64, tag = "2")]
     pub memory_bytes: u64,
+    /// What would be different after the move without being lost.
+    #[prost(string, tag = "31")]
+    pub note: String,
 }
