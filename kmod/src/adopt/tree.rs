@@ -19,7 +19,7 @@ use crate::puppet::{act_of, Expect, Next, Puppet, Syscall, ORDER_MS};
 use crate::sys::caller::Caller;
 use crate::sys::family::{family, set_exit_signal};
 use crate::sys::nr;
-use crate::sys::pids::Choice;
+use crate::sys::pids::{self, Choice};
 use crate::sys::prelude::*;
 use crate::sys::task::{self, Queue, SigInfo, TaskRef};
 use core::sync::atomic::{AtomicU32, Ordering};
@@ -342,7 +342,11 @@ impl Tree {
             };
             match start_child(&parent, pid, exit_signal, self.choice.as_ref()) {
                 Err(e) if e == EEXIST => {
-                    task::sleep_ms(if child & ANY == 0 { TAKEN_PAUSE_MS } else { 0 })
+                    task::sleep_ms(if child & ANY == 0 { TAKEN_PAUSE_MS } else { 0 });
+                    // At home, deputies and processes that never moved may be in that group.
+                    if child & ANY == 0 && !self.here.allocates(self.root()) {
+                        pids::reclaim(pid);
+                    }
                 }
                 new => {
                     let new = new?;

@@ -13,6 +13,7 @@ use crate::proto::uapi::{Attr, Cmd};
 use crate::proto::wire::{self, Class, Kind};
 use crate::puppet::{puppets, Puppet};
 use crate::sys::calls::WaitProbe;
+use crate::sys::pids;
 use crate::sys::prelude::*;
 use crate::sys::table::table;
 use crate::sys::task;
@@ -29,6 +30,9 @@ const COMMIT_MS: u32 = 60_000;
 /// How long a target waits for the beginning of an image, ms. This is longer than ssid needs to start a stub and a
 /// source needs to stop its process, including [`super::movers::FILL_MS`].
 const IDLE_MS: u32 = 60_000;
+
+/// How often a target looks why it has no stub yet, ms.
+const RECLAIM_MS: u32 = 50;
 
 table! {
     /// Migrations to this node, by token.
@@ -120,6 +124,25 @@ impl Arriving {
         })
     }
 
+    /// Until ssid has started the stub: frees its PID, if deputies or orphans from an earlier stay are in its group or session.
+    fn free_pid(&self) {
+        let pid = self.expected.pid;
+        // At its home, the group is a real one, which a shell may know by its number.
+        if link::me().is_some_and(|me| me.allocates(pid)) {
+            return;
+        }
+        let is_over = || {
+            let s = self.state.lock();
+            s.stub.is_some() || s.verdict.is_some()
+        };
+        for _ in 0..STUB_MS / RECLAIM_MS {
+            if self.changed.wait(Until::Kill, RECLAIM_MS, is_over) == Woken::Ready {
+                return;
+            }
+            pids::reclaim(pid);
+        }
+    }
+
     /// Waits for the stub that becomes the process.
     pub(super) fn wait_for_stub(&self) -> Result<Stub> {
         let came = self.changed.wait(Until::Kill, STUB_MS, || {
@@ -206,6 +229,7 @@ pub fn expect(token: u64, expected: Expected) -> Result {
     // If nothing ever arrives, this removes the migration.
     let watch = a.clone();
     work::spawn_in(Queue::Migrations, move || {
+        watch.free_pid();
         let came = watch.changed.wait(Until::Kill, IDLE_MS, || {
             let s = watch.state.lock();
             s.from.is_some() || s.verdict.is_some()

@@ -44,6 +44,7 @@ unsigned int ssi_pids_cursor(void);
 void ssi_pids_cursor_set(unsigned int at);
 int ssi_pids_max(void);
 unsigned int ssi_task_number(struct task_struct *t);
+void ssi_pids_renumber(u32 nr, u32 first, u32 end);
 unsigned int ssi_pids_next(unsigned int nr, char *comm);
 
 /* trace.c */

@@ -19,6 +19,7 @@ unsafe extern "C" {
     fn ssi_pids_choice_set(nr: u32);
     fn ssi_pids_choice_for(t: *mut bindings::task_struct);
     fn ssi_pids_choice_end();
+    safe fn ssi_pids_renumber(nr: u32, first: u32, end: u32);
     fn ssi_pids_cursor() -> c_uint;
     fn ssi_pids_cursor_set(at: c_uint);
     fn ssi_pids_max() -> c_int;
@@ -152,6 +153,12 @@ impl Drop for Choice {
         // SAFETY: The choice has begun, and only this ends it.
         unsafe { ssi_pids_choice_end() }
     }
+}
+
+/// Tries to free the PID `nr` for a process that returns, if only the group or the session that it has left here still has it.
+/// These get a new number, for which all CPUs stop for a moment.
+pub fn reclaim(nr: u32) {
+    ssi_pids_renumber(nr, FIRST.load(Relaxed), END.load(Relaxed));
 }
 
 /// One more than the largest possible PID.
