@@ -95,6 +95,22 @@ fn note_on_copies(ids: &[FileId], files: &[File], equal: &[bool]) -> String {
     format!("it gets a copy of {first}{more}, which will not show later writes")
 }
 
+/// The CPUs that are online. `/proc/stat` has a line for each, after one with their sum.
+fn own_cpus() -> u32 {
+    let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+    let lines = stat.lines().skip(1).filter(|line| line.starts_with("cpu"));
+    u32::try_from(lines.count()).unwrap_or(u32::MAX)
+}
+
+/// Adds to a note that the target has another number of CPUs. Programs choose the number of their threads by it.
+fn with_cpus(note: String, here: u32, there: Option<u32>) -> String {
+    let Some(there) = there.filter(|there| *there != here) else {
+        return note;
+    };
+    let between = if note.is_empty() { "" } else { "; " };
+    format!("{note}{between}the number of CPUs changes from {here} to {there}")
+}
+
 impl OutgoingMigrations {
     /// Finds out what [`Self::migrate`] would do. Losses are listed only for a move for good.
     ///
@@ -131,6 +147,8 @@ impl OutgoingMigrations {
             .await;
         let forecast = forecast.map_err(|e| failure(order.pid, e))?;
         let note = note_on_copies(&ids, &request.files, &answer.equal);
+        let cpus = target.load().map(|load| load.0.processors);
+        let note = with_cpus(note, own_cpus(), cpus);
         if forecast.refuses_copies {
             // A home that prepares would end the keeper of the process.
             let equal = match answer.fit.is_none() && order.to != order.home {
@@ -164,5 +182,19 @@ impl OutgoingMigrations {
             may_be_improved,
             note,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_number_of_cpus_is_noted() {
+        let notes = [None, Some(8), Some(64)].map(|there| with_cpus("a".to_owned(), 8, there));
+        assert_eq!(
+            notes,
+            ["a", "a", "a; the number of CPUs changes from 8 to 64"]
+        );
     }
 }
