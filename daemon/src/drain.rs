@@ -1,9 +1,356 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The bookkeeping of a drain: the room that it has given away on other nodes, and what a reboot would cost the users.
+//! Drains a node: the programs of users move to other nodes and live on there without it, so that it can be rebooted.
 
+mod after_boot;
+mod bring_back;
+mod cordon;
 pub mod dependents;
+mod detach_rest;
+pub mod detached;
 pub mod ends;
+mod gather;
 pub mod ledger;
+mod leftovers;
 pub mod local_files;
-pub mod room;
+mod losses;
+mod move_away;
+mod moves_of_drain;
+mod services;
+mod turns;
+mod untied;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ssi::proto::id::NodeId;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use unum_api::admin::NOT_SAFE;
+use unum_api::failure::Failure;
+
+use self::detach_rest::Occasion;
+use self::detached::DetachedProcesses;
+use self::leftovers::{Settled, only_callers};
+use self::local_files::Temporary;
+use self::moves_of_drain::Moves;
+use self::turns::Turns;
+use crate::base::next_kernel;
+use crate::base::user::User;
+use crate::migration::logins;
+use crate::placement::Placement;
+use crate::placement::reports::{
+    Reports, ToCaller, answer_with, collecting, move_each, noting_who_stays, reporting, send_all,
+    stays, stays_in_unit, warns,
+};
+use crate::process::proc;
+use crate::process::programs::Program;
+use crate::process::service::Service;
+use crate::this_node::{ThisNode, blocking};
+use crate::transport::messages::{Answer, Drain, Drained, Progress, Request};
+use crate::transport::peer::Replies;
+
+/// How a node is to be drained.
+#[derive(Clone, Debug, Default)]
+pub struct Plan {
+    /// Only say which programs would move.
+    pub dry_run: bool,
+    /// Refuse before anything moves, unless a dry run has no warning and no program that stays.
+    pub strict: bool,
+    /// A process whose program stays; 0 if there is none.
+    pub spare: u32,
+    /// After this time, no other move begins.
+    pub within: Option<Duration>,
+    /// Whether the node takes programs again, and gets these back, when it has booted.
+    pub until_boot: bool,
+    /// Names of the services of the machine that move, too.
+    pub services: Vec<String>,
+}
+
+/// Drains this node, and looks after the processes and services that do without it.
+#[derive(Debug)]
+pub struct Drainer {
+    node: Arc<ThisNode>,
+    placement: Arc<Placement>,
+    turns: Turns,
+    pub(crate) detached: DetachedProcesses,
+    /// Directory with the units of systemd.
+    units: PathBuf,
+    /// Notified when a service has left in a drain.
+    service_held: Notify,
+    /// Notified when a process may have left this node.
+    pub(crate) departed: Notify,
+}
+
+impl Drainer {
+    pub(crate) fn new(
+        node: &Arc<ThisNode>,
+        placement: &Arc<Placement>,
+        detached: DetachedProcesses,
+        units: PathBuf,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            placement: Arc::clone(placement),
+            turns: Turns::default(),
+            detached,
+            units,
+            service_held: Notify::new(),
+            departed: Notify::new(),
+        })
+    }
+
+    /// Drains a node on behalf of the administrator `user`. This continues if nobody receives the reports any more.
+    pub fn drain(self: &Arc<Self>, user: User, node: NodeId, plan: Plan) -> Reports {
+        let drainer = Arc::clone(self);
+        reporting(|to| async move {
+            match node == drainer.node.own() {
+                true => drainer.drain_this(user, plan, &to).await,
+                false => drainer.drain_other(user, node, plan, &to).await,
+            }
+        })
+    }
+
+    /// Has the processes that are away do without this node, which is shutting down, and waits for their memory. Reports those that
+    /// end with it nevertheless. Nothing moves, and no majority is needed.
+    pub fn detach_for_shutdown(self: &Arc<Self>) -> Reports {
+        let drainer = Arc::clone(self);
+        reporting(|to| async move {
+            if drainer.node.roles().await?.away.is_empty() {
+                return Ok(());
+            }
+            // A process is detached only when its host has all its private memory.
+            let detached = drainer.detach_rest(&[], Occasion::Shutdown, &to).await;
+            let followed = drainer.wait_for_segments().await;
+            detached.and(followed)
+        })
+    }
+
+    /// Drains this node for an administrator of another one.
+    pub(crate) async fn drain_for(
+        self: &Arc<Self>,
+        d: Drain,
+        replies: &Replies,
+    ) -> Result<Answer, Failure> {
+        // The node of the user has checked that he is an administrator.
+        let user = User {
+            uid: d.uid,
+            is_admin: true,
+        };
+        let plan = Plan {
+            dry_run: d.dry_run,
+            strict: d.strict,
+            spare: d.spare,
+            until_boot: d.until_boot,
+            services: d.services,
+            within: (d.seconds > 0).then(|| Duration::from_secs(d.seconds.into())),
+        };
+        answer_with(self.drain(user, self.node.own(), plan), replies).await
+    }
+
+    async fn drain_other(
+        &self,
+        user: User,
+        node: NodeId,
+        plan: Plan,
+        to: &ToCaller,
+    ) -> Result<(), Failure> {
+        if losses::is_older(self, node) {
+            let warning = format!("{node} runs an older release, which does not name all losses");
+            send_all(to, [warns(warning)]).await;
+        }
+        let seconds = plan.within.map_or(0, |d| d.as_secs().max(1));
+        let request = Drain {
+            uid: user.uid,
+            dry_run: plan.dry_run,
+            strict: plan.strict,
+            spare: plan.spare,
+            until_boot: plan.until_boot,
+            seconds: u32::try_from(seconds).unwrap_or(u32::MAX),
+            services: plan.services,
+        };
+        self.placement
+            .relay_reports(node, Request::Drain(request), to)
+            .await
+    }
+
+    async fn drain_this(
+        self: &Arc<Self>,
+        user: User,
+        plan: Plan,
+        to: &ToCaller,
+    ) -> Result<(), Failure> {
+        let until = plan.within.map(|within| Instant::now() + within);
+        if plan.strict {
+            let dry = Plan {
+                dry_run: true,
+                ..plan.clone()
+            };
+            let rehearse = |to| async move { self.drain_once(user, dry, None, &to).await };
+            let (done, mut reports) = collecting(rehearse).await;
+            let is_obstacle = |r: &Progress| r.program.as_ref().is_none_or(|p| p.to == 0);
+            let is_safe = !reports.iter().any(is_obstacle);
+            reports.retain(|report| plan.dry_run || is_obstacle(report));
+            send_all(to, reports).await;
+            done?;
+            if !is_safe {
+                let text = format!(
+                    "nothing has moved, because a reboot of {} would do harm",
+                    self.node.own()
+                );
+                return Err(Failure::declined(NOT_SAFE, text));
+            }
+            if plan.dry_run {
+                return Ok(());
+            }
+        }
+        self.drain_once(user, plan, until, to).await
+    }
+
+    async fn drain_once(
+        self: &Arc<Self>,
+        user: User,
+        plan: Plan,
+        until: Option<Instant>,
+        to: &ToCaller,
+    ) -> Result<(), Failure> {
+        let moves = &Arc::new(Moves::new(
+            self.node.own(),
+            user,
+            plan.dry_run,
+            plan.strict,
+            until,
+        ));
+        let named = self.named_services(&plan.services).await?;
+        if let Ok(Some(release)) = blocking(next_kernel::without_module).await {
+            let own = self.node.own();
+            let warning = format!(
+                "{own} boots Linux {release} next, which has no module ssi: it will be no node until it has"
+            );
+            let _ = to.send(Ok(warns(warning))).await;
+        }
+        if !plan.dry_run {
+            self.cordon_for_drain(&plan).await?;
+        }
+        let (roles, services) = (self.node.roles().await?, named.clone());
+        let look = move || {
+            let (mut found, programs) = (Temporary::default(), roles.here(services).programs());
+            let moving = Vec::from_iter(programs.iter().flat_map(|p| proc::family(p.pid)));
+            found.look(&moving);
+            (found, moving)
+        };
+        let (mut temporary, moving) = blocking(look).await?;
+        // A service manager must not stop before its services have left.
+        let _kept = logins::keep_all().await;
+        let (plan, services) = (&plan, &named);
+        let work = |to| async move {
+            // A node that is slow to answer must not use up the time for moves.
+            let (asked, moved) = tokio::join!(
+                losses::report_earlier(self, moves, &to),
+                self.move_programs(moves, plan.spare, services, &to)
+            );
+            moved.and(asked)?;
+            if plan.dry_run {
+                return Ok(BTreeSet::new());
+            }
+            self.must_be_cordoned()?;
+            self.detach_rest(services, Occasion::Drain, &to).await
+        };
+        let (left, staying) = noting_who_stays(to, work).await;
+        let settled = Settled {
+            spare: plan.spare,
+            left: left?,
+            named,
+            staying,
+        };
+        if !plan.dry_run {
+            self.report_leftovers(settled, to).await?;
+            losses::report_ended(self, moves, to).await?;
+            // Programs make files until they move, and logind removes some when they have left.
+            temporary = blocking(move || {
+                temporary.look(&moving);
+                temporary
+            })
+            .await?;
+        }
+        let warnings = moves.ledger().temporary(&temporary);
+        send_all(to, warnings).await;
+        Ok(())
+    }
+
+    /// Moves the programs that run here now, and reports what becomes of each.
+    async fn move_programs(
+        self: &Arc<Self>,
+        moves: &Arc<Moves>,
+        spare: u32,
+        named: &[Service],
+        to: &ToCaller,
+    ) -> Result<(), Failure> {
+        let (programs, staying) = self.programs(spare, named).await?;
+        send_all(to, Vec::from_iter(staying.into_iter().map(Progress::from))).await;
+        let (programs, scattered) = self.movable(moves, programs, to).await;
+        let move_one = move |program: Program| {
+            let (drainer, moves, to) = (Arc::clone(self), Arc::clone(moves), to.clone());
+            async move { drainer.drain_one(&moves, program, &to).await }
+        };
+        move_each(programs, to, move_one).await;
+        // Now this node has the most room for their parts.
+        for program in scattered {
+            if let Some(report) = self.drain_scattered(moves, program, to).await {
+                let _ = to.send(Ok(report.into())).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// The programs that users run here, and the reports about those that no drain moves: the ones in other units of the machine,
+    /// and the one to which the process `spare` belongs, unless it has only started that.
+    async fn programs(
+        &self,
+        spare: u32,
+        named: &[Service],
+    ) -> Result<(Vec<Program>, Vec<Drained>), Failure> {
+        let (roles, named) = (self.node.roles().await?, named.to_vec());
+        let find = move || {
+            let here = roles.here(named);
+            let all = here.programs().into_iter();
+            let is_spared = |p: &Program| spare != 0 && proc::family(p.pid).contains(&spare);
+            let (spared, others): (Vec<_>, Vec<_>) = all.partition(is_spared);
+            let why = "the command that drains the node runs in it";
+            let spared = spared.into_iter().map(|program| stays(program, why));
+            let staying = spared.chain(here.in_other_units().into_iter().map(stays_in_unit));
+            let callers = only_callers(spare);
+            (
+                others,
+                staying.filter(|p| !callers.contains(&p.pid)).collect(),
+            )
+        };
+        blocking(find).await
+    }
+
+    /// Reports the programs that can move to no node at all, before any other moves. Returns the others: those that are
+    /// all here, and those that have processes on other nodes.
+    async fn movable(
+        &self,
+        moves: &Moves,
+        programs: Vec<Program>,
+        to: &ToCaller,
+    ) -> (Vec<Program>, Vec<Program>) {
+        let (mut movable, mut scattered) = (Vec::new(), Vec::new());
+        for program in programs {
+            match self.placement.why(moves.about(program.pid), None).await {
+                Ok(node) if node == self.node.own() => movable.push(program),
+                // It has left or ended meanwhile.
+                Ok(_) | Err(Failure::NoProcess(_)) => {}
+                Err(f) if self.is_scattered(program.pid, &f).await => scattered.push(program),
+                Err(f) => drop(to.send(Ok(stays(program, &f.to_string()).into())).await),
+            }
+        }
+        for program in movable.iter().chain(&scattered) {
+            moves.ledger().watch(&stays(program.clone(), ""));
+        }
+        (movable, scattered)
+    }
+}

@@ -3,6 +3,8 @@
 //! The node daemon of a Unum cluster.
 #![deny(unsafe_code)]
 
+pub mod accounts;
+pub mod addresses;
 pub mod base;
 pub mod cluster;
 pub mod drain;
@@ -10,14 +12,17 @@ pub mod frontend;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod load;
+pub mod locks;
 pub mod membership;
 pub mod migration;
 pub mod module;
 pub mod node;
 pub mod pki;
+pub mod placement;
 pub mod ports;
 pub mod process;
 pub mod sys;
+pub mod this_node;
 pub mod transport;
 
 /// Says that the present test shows nothing on this machine. The test harness would hide the output of `eprintln!`.

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Measures how loaded each node is, and chooses the best node for a program.
+//! Measures how loaded each node is.
 //!
 //! The nodes add their load to messages that they send anyway, every two seconds. So the measurement causes no traffic
 //! of its own in an idle cluster.
 
 pub mod anomaly;
 mod btf;
-pub mod choice;
 pub mod measure;
+pub mod nodes;
 pub mod probes;
 
 /// Converts thousandths, in which a [`Load`](crate::transport::messages::load::Load) gives fractions, into a fraction.

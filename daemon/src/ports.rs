@@ -6,6 +6,7 @@
 pub mod config;
 pub mod engine;
 pub mod other;
+pub mod servers;
 pub mod signer;
 pub mod survey;
 pub mod trust;

@@ -12,6 +12,15 @@ const FORMER: &[(&str, &str)] = &[
     ("ssid::agree::lease", "unum_raft::lock_client"),
     ("ssid::arrive", "ssid::migration::target"),
     ("ssid::audit", "ssid::base::audit"),
+    ("ssid::cluster", "ssid::accounts"),
+    ("ssid::cluster", "ssid::addresses"),
+    ("ssid::cluster", "ssid::drain"),
+    ("ssid::cluster", "ssid::locks"),
+    ("ssid::cluster", "ssid::placement"),
+    ("ssid::cluster", "ssid::ports::servers"),
+    ("ssid::cluster::accounts", "ssid::accounts"),
+    ("ssid::cluster::addresses", "ssid::addresses"),
+    ("ssid::cluster::ports", "ssid::ports::servers"),
     ("ssid::conn", "ssid::transport::control_stream"),
     ("ssid::council", "ssid::membership"),
     ("ssid::council::certify", "ssid::membership::certificates"),
@@ -39,26 +48,30 @@ const FORMER: &[(&str, &str)] = &[
 /// the administrator uses today's name decides.
 pub fn with_current_names(filter: &str) -> String {
     let directives = filter.split(',').map(str::trim);
-    let added = directives.clone().filter_map(|directive| {
-        let end = directive.find(['=', '[']).unwrap_or(directive.len());
-        let (target, rest) = directive.split_at(end);
-        let current = current(target)?;
-        Some(format!("{current}{rest}"))
-    });
+    let split = directives
+        .clone()
+        .map(|d| d.split_at(d.find(['=', '[']).unwrap_or(d.len())));
+    let mut split = Vec::from_iter(split);
+    // If a part and one below it lead to the same name, the one below decides.
+    split.sort_by_key(|(target, _)| target.len());
+    let added = split
+        .iter()
+        .flat_map(|(target, rest)| current(target).into_iter().map(move |name| name + *rest));
     let all = added.chain(directives.map(str::to_owned));
     all.collect::<Vec<_>>().join(",")
 }
 
-/// Today's name of a part with a former name, or of a part below it.
-fn current(target: &str) -> Option<String> {
+/// Today's names of a part with a former name, or of a part below it.
+fn current(target: &str) -> Vec<String> {
     let found = FORMER.iter().filter_map(|(former, current)| {
         let below = target.strip_prefix(former)?;
         // Parts below `ssid` itself have names of their own.
         let is_below = below.starts_with("::") && *former != "ssid";
         (below.is_empty() || is_below).then(|| (former, format!("{current}{below}")))
     });
-    let longest = found.max_by_key(|(former, _)| former.len());
-    longest.map(|(_, name)| name)
+    let longest = found.clone().map(|(former, _)| former.len()).max();
+    let found = found.filter(|(former, _)| Some(former.len()) == longest);
+    found.map(|(_, name)| name).collect()
 }
 
 #[cfg(test)]
@@ -86,6 +99,12 @@ mod tests {
         assert!(!shows!("ssid=info", "openraft", ERROR));
         assert!(!shows!("ssid=info,unum_raft=error", "unum_raft", WARN));
         assert!(shows!("ssid::agree=debug", "unum_raft::recovery", DEBUG));
+        assert!(shows!("ssid::cluster=info", "ssid::drain::untied", INFO));
+        assert!(shows!(
+            "ssid::cluster::moves",
+            "ssid::placement::moves",
+            INFO
+        ));
         assert!(shows!(
             "warn, ssid::council::seal=debug",
             "ssid::membership::ca_key",

@@ -21,11 +21,11 @@ use crate::transport::peer::task::Waiting;
 impl Cluster {
     /// Changes what this node knows about the liveness epochs. Links that do not fit it any more end.
     fn change_fencing(&self, change: impl FnOnce(&mut Fencing)) {
-        self.peer_table().with_fencing(|fencing| {
+        self.node.peer_table().with_fencing(|fencing| {
             change(fencing);
-            self.incoming.set_fenced(fencing.is_fenced());
+            self.placement.incoming.set_fenced(fencing.is_fenced());
         });
-        for peer in self.peer_table().peers() {
+        for peer in self.node.peer_table().peers() {
             peer.tell(Input::EpochChanged);
         }
     }
@@ -33,37 +33,38 @@ impl Cluster {
 
 impl NodeControl for Cluster {
     fn net(&self) -> &Net {
-        &self.net
+        &self.node.net
     }
 
     fn enter(self: Arc<Self>, node: Node) {
         let waiting = Waiting::new(node.clone());
-        if self.peer_table().enter(node.clone(), waiting.handle()) {
+        if self.node.peer_table().enter(node.clone(), waiting.handle()) {
             waiting.start(
-                self.own(),
+                self.node.own(),
                 self.dead_after,
-                Arc::clone(&self.net),
-                self.module.clone(),
+                Arc::clone(&self.node.net),
+                self.node.module.clone(),
                 Arc::clone(&self) as _,
-                self.peer_table().peer_epoch(node.id),
+                self.node.peer_table().peer_epoch(node.id),
             );
         }
     }
 
     fn readdress(&self, node: NodeId, addr: SocketAddr) {
-        if self.peer_table().set_addr(node, addr) {
+        if self.node.peer_table().set_addr(node, addr) {
             self.tell(node, Input::Readdressed(addr));
         }
     }
 
     fn leave(&self, node: NodeId) {
-        if let Some(peer) = self.peer_table().leave(node) {
+        if let Some(peer) = self.node.peer_table().leave(node) {
             peer.tell(Input::Removed);
         }
     }
 
     fn set_self_fenced(&self, fenced: bool) {
-        self.audit
+        self.node
+            .audit
             .record(audit::Event::Isolated { isolated: fenced });
         self.change_fencing(|fencing| fencing.set_self_fenced(fenced));
     }
@@ -71,7 +72,7 @@ impl NodeControl for Cluster {
     fn renew_lease(&self, lease: Lease) {
         // If the module has not taken the last lease yet, it would not take this one either.
         if let Ok(turn) = Arc::clone(&self.renewing).try_acquire_owned() {
-            let module = self.module.clone();
+            let module = self.node.module.clone();
             tokio::spawn(async move {
                 if let Err(e) = module.renew_lease(lease).await {
                     tracing::error!("the module does not renew the lease: {e}");
@@ -86,9 +87,9 @@ impl NodeControl for Cluster {
     }
 
     fn set_cordoned(&self, cordoned: bool) {
-        let was_cordoned = self.incoming.set_cordoned(cordoned);
+        let was_cordoned = self.placement.incoming.set_cordoned(cordoned);
         if was_cordoned && !cordoned {
-            self.forget_drain();
+            self.drainer.forget_drain();
         }
     }
 }

@@ -10,7 +10,8 @@ use unum_api::failure::Failure;
 use unum_state::State;
 use unum_state::health::{self, Problem, View};
 
-use super::{Cluster, LOOK_IN};
+use super::Cluster;
+use crate::this_node::LOOK_IN;
 use crate::transport::messages::{Look, Request, Seen, SeenNode};
 use crate::transport::scatter_gather;
 
@@ -41,17 +42,17 @@ impl Cluster {
     /// [`Failure::Unavailable`] while the node is starting.
     pub async fn health(&self) -> Result<Health, Failure> {
         let views = self.look().await;
-        let membership = self.membership()?;
+        let membership = self.node.membership()?;
         let (status, state) = (membership.status(), membership.state());
         // The views of quarantined nodes are ignored, and so are the views of the others about them: the quarantine is
         // reported separately.
         let mut heeded = views.clone();
         heeded.retain(|node, _| !state.is_quarantined(*node));
-        let mut problems = health::problems(self.own(), &heeded);
+        let mut problems = health::problems(self.node.own(), &heeded);
         problems.extend(health::accusations(&state));
-        problems.extend(health::other_times(self.own(), &state));
+        problems.extend(health::other_times(self.node.own(), &state));
         if !status.has_majority {
-            problems.push(Problem::NoMajority(self.own()));
+            problems.push(Problem::NoMajority(self.node.own()));
         }
         Ok(Health {
             problems,
@@ -63,9 +64,12 @@ impl Cluster {
 
     /// The view that each node has of the others; `None` for nodes that do not answer.
     async fn look(&self) -> BTreeMap<NodeId, Option<View>> {
-        let others =
-            scatter_gather::ask_all(self.peer_table(), &Request::Look(Look::default()), LOOK_IN)
-                .await;
+        let others = scatter_gather::ask_all(
+            self.node.peer_table(),
+            &Request::Look(Look::default()),
+            LOOK_IN,
+        )
+        .await;
         let mut views: BTreeMap<_, _> = others
             .into_iter()
             .map(|(node, asked)| (node, asked.and_then(scatter_gather::view)))
@@ -74,16 +78,21 @@ impl Cluster {
             states: scatter_gather::states(self.seen().nodes),
             clock: None,
         };
-        views.insert(self.own(), Some(own));
+        views.insert(self.node.own(), Some(own));
         views
     }
 
     /// This node's view of the others.
     pub(super) fn seen(&self) -> Seen {
-        let nodes = self.peer_table().peers().into_iter().map(|p| SeenNode {
-            node: p.node.get().into(),
-            state: p.state_name().to_owned(),
-        });
+        let nodes = self
+            .node
+            .peer_table()
+            .peers()
+            .into_iter()
+            .map(|p| SeenNode {
+                node: p.node.get().into(),
+                state: p.state_name().to_owned(),
+            });
         Seen {
             nodes: nodes.collect(),
             realtime_ns: scatter_gather::realtime_ns(),

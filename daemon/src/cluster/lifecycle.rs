@@ -27,9 +27,9 @@ use crate::base::config::{Config, address};
 use crate::base::guest_policy::Policy;
 use crate::base::sockets::{self, Sockets};
 use crate::base::ssh;
-use crate::cluster::detached::DetachedProcesses;
-use crate::cluster::sessions::Sessions;
 use crate::cluster::{Cluster, Parts};
+use crate::drain::detached::DetachedProcesses;
+use crate::locks::sessions::Sessions;
 use crate::membership::join::{self, JoinRequest};
 use crate::membership::local_state::{self, Content, JoinAttempt, LocalNode, Other, Store};
 use crate::membership::{self, Founding, NodeControl, recovery};
@@ -178,7 +178,7 @@ impl Lifecycle {
         // The order matters: a node that is starting at this moment takes the stored policy.
         *self.policy.write().unwrap_or_else(PoisonError::into_inner) = policy.clone();
         if let Ok(cluster) = self.cluster() {
-            cluster.set_policy(policy);
+            cluster.placement.incoming.set_policy(policy);
         }
     }
 
@@ -261,7 +261,7 @@ impl Lifecycle {
         let config = Arc::clone(&self.config);
         let (cluster, tasks) = start_on(&runtime, config, place, parts, events).await?;
         let policy = self.policy.read().unwrap_or_else(PoisonError::into_inner);
-        cluster.set_policy(policy.clone());
+        cluster.placement.incoming.set_policy(policy.clone());
         let running = RunningNode {
             cluster: Arc::clone(&cluster),
             tasks,
@@ -326,7 +326,7 @@ impl Lifecycle {
             let local_node = founding.local_node.clone();
             let cluster = self.start_node(local_node, credentials).await;
             let cluster = cluster.map_err(|e| failed(&e))?;
-            let local_node = cluster.membership()?.found(founding).await;
+            let local_node = cluster.node.membership()?.found(founding).await;
             let local_node = local_node.map_err(membership_failed)?;
             self.store.save(&local_node).map_err(|e| failed(&e))?;
             Ok(cluster)
@@ -429,7 +429,11 @@ impl Lifecycle {
     pub async fn leave(&self, force: bool) -> Result<(), Failure> {
         let _alone = self.changing.lock().await;
         let cluster = self.cluster()?;
-        let retired = cluster.membership()?.retire(cluster.own(), Why::Left).await;
+        let retired = cluster
+            .node
+            .membership()?
+            .retire(cluster.node.own(), Why::Left)
+            .await;
         match retired {
             Err(f) if !force => return Err(f),
             Err(f) => {
@@ -442,7 +446,7 @@ impl Lifecycle {
             }
             Ok(()) => self.dissolve().await,
         }
-        cluster.drop_holds().await;
+        cluster.drainer.drop_holds().await;
         // The other nodes vouch for nobody here any more.
         if let Err(e) = ssh::clear(&self.config.ssh) {
             tracing::warn!("the settings of ssh still name nodes of the cluster: {e}");
@@ -456,7 +460,7 @@ impl Lifecycle {
     /// Returns the reason if that failed. Either nothing has changed, or the daemon has to be restarted.
     pub async fn recover(&self, lost: &BTreeSet<NodeId>) -> Result<(), Failure> {
         let _alone = self.changing.lock().await;
-        let membership = Arc::clone(self.cluster()?.membership()?);
+        let membership = Arc::clone(self.cluster()?.node.membership()?);
         membership.may_go_on_without(lost).await?;
         let kept = self.store.load().map_err(|e| failed(&e))?;
         let (local_node, credentials) = kept.ok_or_else(no_cluster)?;
@@ -469,14 +473,14 @@ impl Lifecycle {
             .await
             .map_err(|e| failed(&e))?;
         done.map_err(|e| failed(&e))?.map_err(membership_failed)?;
-        cluster.membership()?.read().await.map(drop)
+        cluster.node.membership()?.read().await.map(drop)
     }
 
     /// Transfers the leadership to another node before this daemon stops, so that the others can continue without a
     /// pause.
     pub async fn hand_over(&self) {
         if let Ok(cluster) = self.cluster()
-            && let Ok(membership) = cluster.membership()
+            && let Ok(membership) = cluster.node.membership()
         {
             membership.hand_over().await;
         }
@@ -488,12 +492,12 @@ impl Lifecycle {
         let running = running.unwrap_or_else(PoisonError::into_inner).take();
         if let Some(mut running) = running {
             running.tasks.shutdown().await;
-            running.cluster.end_ports().await;
-            for peer in running.cluster.peer_table().peers() {
+            running.cluster.ports.stop().await;
+            for peer in running.cluster.node.peer_table().peers() {
                 running.cluster.leave(peer.node);
                 peer.ended().await;
             }
-            if let Ok(membership) = running.cluster.membership() {
+            if let Ok(membership) = running.cluster.node.membership() {
                 membership.stop().await;
             }
         }

@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use ssi::proto::id::NodeId;
+use unum_api::failure::Failure;
 
-use super::local_files;
+use super::{Drainer, local_files};
 use crate::process::{proc, programs, ties};
+use crate::this_node::blocking;
 use crate::transport::messages::MAX_MESSAGE_BYTES;
-use crate::transport::messages::ties::{Dependent, Dependents};
+use crate::transport::messages::ties::{Dependent, Dependents, Fate, Ties};
 
 /// Files of one program in the answer. A warning names fewer.
 const MAX_FILES: usize = 16;
@@ -59,4 +61,30 @@ pub fn find(
         found.programs.push(program);
     }
     found
+}
+
+impl Drainer {
+    /// What the programs of this node would lose with the node `drained`.
+    pub(crate) async fn ties_to(&self, drained: NodeId) -> Result<Ties, Failure> {
+        let (own, roles) = (self.node.own(), self.node.roles().await?);
+        let look = move || {
+            let at_home =
+                proc::all().filter(|pid| own.allocates(*pid) && !roles.away.contains(pid));
+            find(drained, &roles.guests, at_home)
+        };
+        let mut found = blocking(look).await?;
+        if let Some(fates) = self.node.module.fates().await {
+            let fate = |[pid, status, age_s]: [u32; 3]| Fate {
+                pid,
+                status: status.cast_signed(),
+                age_s,
+            };
+            found.fates = fates.into_iter().map(fate).collect();
+            found.knows_fates = true;
+        }
+        Ok(Ties {
+            dependents: Some(found),
+            ..self.placement.told(Vec::new())
+        })
+    }
 }

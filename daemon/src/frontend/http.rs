@@ -134,10 +134,10 @@ async fn answer(request: &Request<Incoming>, lifecycle: &Lifecycle) -> Response<
         "/metrics" => {
             let text = match &cluster {
                 Ok(c) => {
-                    let state = c.membership().map(|c| c.state()).unwrap_or_default();
+                    let state = c.node.membership().map(|c| c.state()).unwrap_or_default();
                     let stats = stats(c).await.unwrap_or_default();
                     encoded(
-                        &c.peer_table().entries(),
+                        &c.node.peer_table().entries(),
                         &state,
                         &stats,
                         Loaded::now(Some(c)),
@@ -171,7 +171,7 @@ async fn answer(request: &Request<Incoming>, lifecycle: &Lifecycle) -> Response<
 
 /// The counters of the module.
 async fn stats(cluster: &Cluster) -> Result<Vec<(&'static str, u64)>, String> {
-    match timeout(MODULE_IN, cluster.stats()).await {
+    match timeout(MODULE_IN, cluster.node.module.stats()).await {
         Ok(Ok(stats)) => Ok(stats),
         Ok(Err(e)) => Err(format!("error of the module: {e}")),
         Err(_) => Err("the module does not answer".to_owned()),
@@ -180,7 +180,7 @@ async fn stats(cluster: &Cluster) -> Result<Vec<(&'static str, u64)>, String> {
 
 /// Checks that this node has contact with a majority of the voters.
 fn has_majority(cluster: &Cluster) -> Result<(), String> {
-    let membership = cluster.membership().map_err(|f| f.to_string())?;
+    let membership = cluster.node.membership().map_err(|f| f.to_string())?;
     if membership.status().has_majority {
         Ok(())
     } else {

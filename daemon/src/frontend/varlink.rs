@@ -270,11 +270,14 @@ impl Connection {
             (INTERFACE, "Version") => Outcome::done(&unum_api::VersionReply {
                 daemon: env!("CARGO_PKG_VERSION").to_owned(),
                 netlink: match self.lifecycle.cluster() {
-                    Ok(cluster) => cluster.module().version(),
+                    Ok(cluster) => cluster.node.module.version(),
                     Err(_) => ssi::proto::uapi::VERSION.into(),
                 },
                 protocol: OwnRelease::PRESENT.versions.newest,
-                node: self.lifecycle.cluster().map_or(0, |c| c.own().get().into()),
+                node: self
+                    .lifecycle
+                    .cluster()
+                    .map_or(0, |c| c.node.own().get().into()),
             }),
             (SERVICE, "GetInfo") => Outcome::Done(json!({
                 "vendor": "Unum",
@@ -298,6 +301,6 @@ impl Connection {
 
     /// The current replicated state, confirmed by a majority.
     async fn read_state(&self) -> Result<Arc<State>, Failure> {
-        self.lifecycle.cluster()?.membership()?.read().await
+        self.lifecycle.cluster()?.node.membership()?.read().await
     }
 }

@@ -104,7 +104,7 @@ impl Node {
     /// The replicated state.
     pub(super) fn replicated_state(&self) -> State {
         let cluster = self.lifecycle.cluster().expect("a cluster");
-        State::clone(&cluster.membership().expect("a node").state())
+        State::clone(&cluster.node.membership().expect("a node").state())
     }
 
     /// Hash of the CA certificate.

@@ -49,7 +49,11 @@ fn tell(states: &[NotifyState<'_>]) {
 /// The status text: this machine's node number and the size of the cluster.
 fn status(lifecycle: &Lifecycle) -> String {
     match lifecycle.cluster() {
-        Ok(c) => format!("{} of {} nodes", c.own(), c.peer_table().entries().len()),
+        Ok(c) => format!(
+            "{} of {} nodes",
+            c.node.own(),
+            c.node.peer_table().entries().len()
+        ),
         Err(f) => f.to_string(),
     }
 }

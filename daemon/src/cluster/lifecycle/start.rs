@@ -15,7 +15,7 @@ use unum_raft::Timing;
 use crate::base::audit;
 use crate::base::config::Config;
 use crate::base::sockets::Sockets;
-use crate::cluster::{Cluster, Parts, Settings};
+use crate::cluster::{Cluster, Parts};
 use crate::load::measure;
 use crate::membership::join;
 use crate::membership::local_state::{self, LocalNode, Store};
@@ -130,14 +130,8 @@ async fn start(
         .await
         .map_err(|source| Error::Listen { port, source })?;
 
-    let settings = Settings {
-        dead_after: config.peer_dead_after,
-        ports: config.ports,
-        ports_dir: &config.socket.with_file_name("ports"),
-        units: &config.units,
-    };
-    let cluster = Cluster::new(Arc::clone(&net), &settings, parts);
-    cluster.set_policy(config.guests.clone());
+    let cluster = Cluster::new(Arc::clone(&net), config, parts);
+    cluster.placement.incoming.set_policy(config.guests.clone());
     let (node, others) = (local_node.node, local_node.others.clone());
     let control: Weak<Cluster> = Arc::downgrade(&cluster);
     let membership = Membership::open(
@@ -150,8 +144,8 @@ async fn start(
         tasks,
     )
     .await?;
-    tasks.spawn(Arc::clone(cluster.sessions()).restore(Arc::clone(&membership)));
-    cluster.set_membership(membership);
+    tasks.spawn(Arc::clone(&cluster.locks).restore(Arc::clone(&membership)));
+    cluster.node.set_membership(membership);
     for other in others {
         Arc::clone(&cluster).enter(other.into());
     }
@@ -159,12 +153,12 @@ async fn start(
     let (sender, callers) = mpsc::channel(MAX_OPENED);
     tasks.spawn(Arc::clone(&net).accept(listener, sender));
     tasks.spawn(dispatch(callers, Arc::clone(&cluster)));
-    tasks.spawn(Arc::clone(&cluster).compare_loads());
-    tasks.spawn(Arc::clone(&cluster).tend_detached());
-    tasks.spawn(Arc::clone(&cluster).tend_services());
-    tasks.spawn(Arc::clone(&cluster).detach_untied());
-    tasks.spawn(Arc::clone(&cluster).return_after_boot());
-    tasks.spawn(Arc::clone(&cluster).tend_ports());
+    tasks.spawn(Arc::clone(&cluster.loads).compare_loads());
+    tasks.spawn(Arc::clone(&cluster.drainer).tend_detached());
+    tasks.spawn(Arc::clone(&cluster.drainer).tend_services());
+    tasks.spawn(Arc::clone(&cluster.drainer).detach_untied());
+    tasks.spawn(Arc::clone(&cluster.drainer).return_after_boot());
+    tasks.spawn(Arc::clone(&cluster.ports).tend_ports());
     let on_event = Arc::clone(&cluster);
     tasks.spawn(async move {
         while let Some(event) = events.recv().await {
@@ -182,13 +176,13 @@ async fn dispatch(mut callers: mpsc::Receiver<Caller>, cluster: Arc<Cluster>) {
     while let Some(caller) = callers.recv().await {
         match caller {
             Caller::Node(node, opened) => {
-                if let Some(peer) = cluster.peer_table().peer(node) {
+                if let Some(peer) = cluster.node.peer_table().peer(node) {
                     peer.tell(Input::Opened(opened));
                 }
             }
-            Caller::Offender(node, offence) => cluster.offended(node, offence),
+            Caller::Offender(node, offence) => cluster.node.offended(node, offence),
             Caller::Named(node, epoch) => {
-                if let Ok(membership) = cluster.membership() {
+                if let Ok(membership) = cluster.node.membership() {
                     membership.named(node, epoch);
                 }
             }
@@ -206,7 +200,7 @@ async fn dispatch(mut callers: mpsc::Receiver<Caller>, cluster: Arc<Cluster>) {
 
 /// Answers a machine that wants to join, and records the outcome.
 async fn let_in(session: TlsStream, from: SocketAddr, cluster: Arc<Cluster>) {
-    let Ok(membership) = cluster.membership() else {
+    let Ok(membership) = cluster.node.membership() else {
         return;
     };
     let (addr, outcome) = match join::answer(session, membership).await {
@@ -216,7 +210,7 @@ async fn let_in(session: TlsStream, from: SocketAddr, cluster: Arc<Cluster>) {
     if let Err(why) = &outcome {
         tracing::warn!(%from, "a machine was not admitted: {why}");
     }
-    cluster.audit().record(audit::Event::Join {
+    cluster.node.audit.record(audit::Event::Join {
         from: from.to_string(),
         addr,
         outcome: outcome.map_or_else(|why| why, |node| format!("n{node}")),

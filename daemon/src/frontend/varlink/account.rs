@@ -20,7 +20,7 @@ use unum_api::failure::Failure;
 use unum_state::accounts::{Command, PasswordHash, Refusal, User};
 
 use super::{Connection, Nothing, Outcome, answer, from_value, invalid, password};
-use crate::cluster::Added;
+use crate::accounts::new_accounts::Added;
 
 /// The shell of users for whom no other one is named.
 const SHELL: &str = "/bin/bash";
@@ -108,7 +108,7 @@ impl Connection {
                 groups: p.groups.unwrap_or_default().into_iter().collect(),
             };
             let cluster = self.lifecycle.cluster()?;
-            Ok(reply(cluster.add_user(&name, user).await?))
+            Ok(reply(cluster.accounts.add_user(&name, user).await?))
         };
         let result = result.await;
         (p.name, result)
@@ -172,7 +172,7 @@ impl Connection {
             self.administrator()?;
             let wanted = Some(number(p.gid)?).filter(|gid| *gid != 0);
             let cluster = self.lifecycle.cluster()?;
-            Ok(reply(cluster.add_group(&p.name, wanted).await?))
+            Ok(reply(cluster.accounts.add_group(&p.name, wanted).await?))
         };
         let result = result.await;
         (p.name, result)
@@ -196,7 +196,10 @@ impl Connection {
         let result = async {
             self.administrator()?;
             let cluster = self.lifecycle.cluster()?;
-            cluster.set_member(&p.user, &p.group, p.member).await?;
+            cluster
+                .accounts
+                .set_member(&p.user, &p.group, p.member)
+                .await?;
             Ok(Nothing {})
         };
         let sign = if p.member { '+' } else { '-' };
@@ -211,7 +214,7 @@ impl Connection {
         let result = async {
             self.administrator()?;
             let cluster = self.lifecycle.cluster()?;
-            cluster.membership()?.set_ssh_logins(p.on).await?;
+            cluster.node.membership()?.set_ssh_logins(p.on).await?;
             Ok(Nothing {})
         };
         (p.on.to_string(), result.await)
@@ -219,7 +222,7 @@ impl Connection {
 
     async fn ssh_authority(&self) -> Result<SshAuthorityReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
-        let known_hosts = cluster.membership()?.known_hosts().await?;
+        let known_hosts = cluster.node.membership()?.known_hosts().await?;
         Ok(SshAuthorityReply { known_hosts })
     }
 
@@ -232,13 +235,18 @@ impl Connection {
     /// Changes a user, and finds the nodes that have such a user of their own.
     async fn change_user(&self, name: &str, change: Command) -> Result<UserChangedReply, Failure> {
         self.change_accounts(change).await?;
-        let own = self.lifecycle.cluster()?.nodes_with_own_user(name).await?;
+        let own = self
+            .lifecycle
+            .cluster()?
+            .accounts
+            .nodes_with_own_user(name)
+            .await?;
         Ok(UserChangedReply { own: numbers(&own) })
     }
 
     async fn change_accounts(&self, change: Command) -> Result<Nothing, Failure> {
         let cluster = self.lifecycle.cluster()?;
-        cluster.membership()?.change_accounts(change).await?;
+        cluster.node.membership()?.change_accounts(change).await?;
         Ok(Nothing {})
     }
 }

@@ -10,7 +10,10 @@ use super::{Connection, Nothing, Outcome};
 impl Connection {
     pub(super) async fn take_address(&self, p: TakeAddressParameters) -> Result<Outcome, Failure> {
         let cluster = self.lifecycle.cluster()?;
-        cluster.take_address(&p.address, p.pid, self.user).await?;
+        cluster
+            .addresses
+            .take_address(&p.address, p.pid, self.user)
+            .await?;
         Ok(Outcome::done(&Nothing {}))
     }
 }

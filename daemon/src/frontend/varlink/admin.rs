@@ -130,7 +130,7 @@ impl Connection {
         uses: u16,
     ) -> Result<InvitationReply, Failure> {
         let unmade = |e: &(dyn std::error::Error + 'static)| Failure::Unavailable(in_full(e));
-        let membership = cluster.membership()?;
+        let membership = cluster.node.membership()?;
         let token = pki::Token::new().map_err(|e| unmade(&e))?;
         let now_ms = now_ms();
         let expires_ms = now_ms.saturating_add(ttl_s.saturating_mul(1000));
@@ -145,7 +145,7 @@ impl Connection {
         membership.propose(add).await?;
         let state = membership.state();
         let ca = state.authorities().next().unwrap_or_default();
-        let own = cluster.peer_table().node(cluster.own());
+        let own = cluster.node.peer_table().node(cluster.node.own());
         Ok(InvitationReply {
             addr: own.map(|n| n.addr.to_string()).unwrap_or_default(),
             token: token.reveal(),
@@ -168,7 +168,7 @@ impl Connection {
             };
             let cluster = self.lifecycle.join(invitation).await?;
             Ok(JoinReply {
-                node: cluster.own().get().into(),
+                node: cluster.node.own().get().into(),
                 set_aside: self.lifecycle.take_set_aside(),
             })
         };
@@ -197,14 +197,14 @@ impl Connection {
     async fn change(&self, command: Command) -> Result<Nothing, Failure> {
         self.administrator()?;
         let cluster = self.lifecycle.cluster()?;
-        cluster.membership()?.propose(command).await?;
+        cluster.node.membership()?.propose(command).await?;
         Ok(Nothing {})
     }
 
     async fn tokens(&self) -> Result<TokensReply, Failure> {
         self.administrator()?;
         let cluster = self.lifecycle.cluster()?;
-        let state = cluster.membership()?.read().await?;
+        let state = cluster.node.membership()?.read().await?;
         let now_ms = now_ms();
         let good = state
             .tokens
@@ -242,7 +242,7 @@ impl Connection {
     async fn leave_cluster(&self, force: bool) -> Result<(), Failure> {
         let cluster = self.lifecycle.cluster()?;
         if !force {
-            let all = cluster.list_own().await?;
+            let all = cluster.node.list_own().await?;
             let away = all
                 .processes
                 .iter()
@@ -263,8 +263,8 @@ impl Connection {
         let result = async {
             self.administrator()?;
             let cluster = self.lifecycle.cluster()?;
-            let node = cluster.find(&p.node)?;
-            let Some(peer) = cluster.peer_table().peer(node) else {
+            let node = cluster.node.find(&p.node)?;
+            let Some(peer) = cluster.node.peer_table().peer(node) else {
                 let text = format!("{node} is this node: `ssictl node leave` takes it out");
                 return Err(Failure::declined("this-node", text));
             };
@@ -272,7 +272,11 @@ impl Connection {
                 let text = format!("{node} is {}", peer.state_name());
                 return Err(Failure::declined("node-alive", text));
             }
-            cluster.membership()?.retire(node, Why::Removed).await?;
+            cluster
+                .node
+                .membership()?
+                .retire(node, Why::Removed)
+                .await?;
             Ok(Nothing {})
         };
         (subject, result.await)
@@ -282,7 +286,7 @@ impl Connection {
         let subject = format!("{} {}", p.node, p.cordoned);
         let result = async {
             self.administrator()?;
-            let node: NodeId = self.lifecycle.cluster()?.find(&p.node)?;
+            let node: NodeId = self.lifecycle.cluster()?.node.find(&p.node)?;
             self.change(if p.cordoned {
                 Command::Cordon { node }
             } else {
@@ -310,9 +314,9 @@ impl Connection {
                 let ip = text.parse().map_err(|_| {
                     Failure::declined("bad-request", format!("{text:?} is not an IP address"))
                 })?;
-                addresses.insert(cluster.find(node)?, ip);
+                addresses.insert(cluster.node.find(node)?, ip);
             }
-            let committed = cluster.membership()?.readdress(&addresses).await?;
+            let committed = cluster.node.membership()?.readdress(&addresses).await?;
             Ok(SetAddressesReply { committed })
         };
         (subject.join(" "), result.await)
@@ -323,8 +327,8 @@ impl Connection {
         let result = async {
             self.administrator()?;
             let cluster = self.lifecycle.cluster()?;
-            let node = cluster.find(&p.node)?;
-            let state = cluster.membership()?.read().await?;
+            let node = cluster.node.find(&p.node)?;
+            let state = cluster.node.membership()?.read().await?;
             let member = state.nodes.get(&node);
             let member = member.ok_or_else(|| Failure::NoNode(p.node.clone()))?;
             let since = member.answers_since();
@@ -337,7 +341,7 @@ impl Connection {
         let result = async {
             self.administrator()?;
             let cluster = self.lifecycle.cluster()?;
-            cluster.membership()?.rotate().await?;
+            cluster.node.membership()?.rotate().await?;
             Ok(Nothing {})
         };
         (String::new(), result.await)
@@ -348,7 +352,7 @@ impl Connection {
         let result = async {
             self.administrator()?;
             let cluster = self.lifecycle.cluster()?;
-            let lost = p.without.iter().map(|node| cluster.find(node));
+            let lost = p.without.iter().map(|node| cluster.node.find(node));
             let lost = lost.collect::<Result<_, _>>()?;
             drop(cluster);
             self.lifecycle.recover(&lost).await?;
@@ -359,11 +363,11 @@ impl Connection {
 
     fn show(&self, p: ShowNodeParameters) -> Result<ShowNodeReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
-        let node = cluster.find(&p.node)?;
-        let entries = cluster.peer_table().entries();
+        let node = cluster.node.find(&p.node)?;
+        let entries = cluster.node.peer_table().entries();
         let entry = entries.iter().find(|e| e.node.id == node);
         let entry = entry.ok_or_else(|| Failure::NoNode(p.node.clone()))?;
-        let membership = cluster.membership()?;
+        let membership = cluster.node.membership()?;
         let state = membership.state();
         let unknown =
             || Failure::Unavailable(format!("{node} is not in the replicated state here yet"));

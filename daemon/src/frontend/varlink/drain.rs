@@ -9,7 +9,8 @@ use unum_api::failure::Failure;
 use unum_api::varlink::{self, Reply};
 
 use super::{Connection, Outcome};
-use crate::cluster::{Plan, Reports};
+use crate::drain::Plan;
+use crate::placement::reports::Reports;
 use crate::transport::messages::Drained;
 
 impl Connection {
@@ -21,8 +22,8 @@ impl Connection {
         let found = self.administrator().and_then(|()| {
             let cluster = self.lifecycle.cluster()?;
             let node = match &p.node {
-                Some(name) => cluster.find(name)?,
-                None => cluster.own(),
+                Some(name) => cluster.node.find(name)?,
+                None => cluster.node.own(),
             };
             Ok((cluster, node))
         });
@@ -40,7 +41,7 @@ impl Connection {
             services: p.services.unwrap_or_default(),
         };
         let subject = format!("{node}{}", if plan.dry_run { " dry run" } else { "" });
-        let reports = cluster.drain(self.user, node, plan);
+        let reports = cluster.drainer.drain(self.user, node, plan);
         let done = self.pass_on(reports, more).await?;
         Ok(self.done("Drain", subject, done))
     }
@@ -48,7 +49,10 @@ impl Connection {
     pub(super) async fn detach(&mut self, more: bool) -> Result<Outcome, varlink::Error> {
         let found = self.administrator().and_then(|()| self.lifecycle.cluster());
         let done = match found {
-            Ok(cluster) => self.pass_on(cluster.detach_for_shutdown(), more).await?,
+            Ok(cluster) => {
+                self.pass_on(cluster.drainer.detach_for_shutdown(), more)
+                    .await?
+            }
             Err(f) => Err(f),
         };
         Ok(self.done("Detach", String::new(), done))
@@ -61,11 +65,11 @@ impl Connection {
     ) -> Result<Outcome, varlink::Error> {
         let found = self.administrator().and_then(|()| {
             let cluster = self.lifecycle.cluster()?;
-            Ok((cluster.find(&p.node)?, cluster))
+            Ok((cluster.node.find(&p.node)?, cluster))
         });
         let done = match found {
             Ok((node, cluster)) => {
-                let reports = cluster.bring_back(self.user, node);
+                let reports = cluster.drainer.bring_back(self.user, node);
                 self.pass_on(reports, more).await?
             }
             Err(f) => Err(f),

@@ -114,7 +114,7 @@ async fn ask(cluster: &Cluster, known: &Known) -> Vec<(NodeId, Option<Answer>)> 
             after: after.bits(),
         })
     };
-    let told = scatter_gather::ask_each(cluster.peer_table(), request, TOLD_IN).await;
+    let told = scatter_gather::ask_each(cluster.node.peer_table(), request, TOLD_IN).await;
     let told = told
         .into_iter()
         .map(|(node, a)| (node, a.map(|a| a.answer)));

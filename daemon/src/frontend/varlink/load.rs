@@ -8,8 +8,9 @@ use unum_api::failure::Failure;
 
 use super::{Connection, Outcome};
 
-use crate::cluster::{About, Note};
+use crate::load::nodes::Note;
 use crate::load::part;
+use crate::placement::About;
 use crate::transport::messages::load::Anomaly;
 
 impl Connection {
@@ -25,7 +26,7 @@ impl Connection {
         })?;
         let leave_children = p.leave_children.unwrap_or(false);
         let about = p.pid.map(|pid| About::new(pid, self.user, leave_children));
-        let all = cluster.choose(self.user, about, policy).await?;
+        let all = cluster.placement.choose(self.user, about, policy).await?;
         let considered = all.into_iter().map(|c| unum_api::Considered {
             node: c.node.get().into(),
             score: c.score,
@@ -38,7 +39,7 @@ impl Connection {
     }
 
     pub(super) fn loads(&self) -> Result<Outcome, Failure> {
-        let loads = self.lifecycle.cluster()?.loads();
+        let loads = self.lifecycle.cluster()?.loads.all();
         let nodes = loads.into_iter().filter_map(|(node, load)| {
             let (l, age) = load?;
             Some(unum_api::NodeLoad {
@@ -64,7 +65,7 @@ impl Connection {
 
     pub(super) async fn usage(&self) -> Result<Outcome, Failure> {
         let (mut processes, mut missing) = (Vec::new(), Vec::new());
-        for (node, told) in self.lifecycle.cluster()?.usage().await {
+        for (node, told) in self.lifecycle.cluster()?.loads.usage().await {
             let node = node.get().into();
             let Some(told) = told else {
                 missing.push(node);

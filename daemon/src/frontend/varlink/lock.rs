@@ -24,7 +24,7 @@ use unum_state::Unique;
 use unum_state::lock::{self, Hold, Owner, Waiter};
 
 use super::{Connection, Nothing, Outcome, answer, from_value, invalid};
-use crate::cluster::sessions::{Guarded, Turn, Used};
+use crate::locks::sessions::{Guarded, Turn, Used};
 use crate::process::proc;
 
 /// Lifetime of a session without renewal, in milliseconds, if the client names none.
@@ -117,12 +117,12 @@ impl Connection {
         let parent = p.parent.map(|text| text.parse::<Unique>()).transpose();
         let parent = parent.map_err(|e| Failure::declined("session-unknown", e))?;
         let cluster = self.lifecycle.cluster()?;
-        let sessions = cluster.sessions();
+        let sessions = &cluster.locks;
         let used = match &self.lock_session.used {
             Some(used) => used,
             None => {
                 let ttl = Duration::from_millis(p.ttl_ms.unwrap_or(TTL_MS));
-                let membership = cluster.membership()?;
+                let membership = cluster.node.membership()?;
                 let opened = membership.session(self.user.uid, parent, ttl)?;
                 &*self
                     .lock_session
@@ -189,7 +189,7 @@ impl Connection {
         let id = p.session.parse::<Unique>();
         let id = id.map_err(|e| Failure::declined("session-unknown", e))?;
         let cluster = self.lifecycle.cluster()?;
-        self.lock_session.used = Some(cluster.sessions().resume(id, self.user.uid).await?);
+        self.lock_session.used = Some(cluster.locks.resume(id, self.user.uid).await?);
         Ok(Nothing {})
     }
 
@@ -203,7 +203,7 @@ impl Connection {
             Some(mut session) => session.renew().await,
             None => {
                 let cluster = self.lifecycle.cluster()?;
-                cluster.membership()?.renew_session(used.id()).await?;
+                cluster.node.membership()?.renew_session(used.id()).await?;
                 return Ok(Nothing {});
             }
         };
@@ -223,9 +223,9 @@ impl Connection {
             .as_ref()
             .ok_or(lock::Refusal::SessionEnded)?;
         let cluster = self.lifecycle.cluster()?;
-        let present = cluster.sessions().resume(used.id(), self.user.uid).await?;
+        let present = cluster.locks.resume(used.id(), self.user.uid).await?;
         if present.is_same(used) {
-            cluster.sessions().leave(present).await;
+            cluster.locks.leave(present).await;
             return Err(unum_raft::Error::Stopped.into());
         }
         let renewed = present.turn().await.renew().await;
@@ -245,7 +245,7 @@ impl Connection {
         }
         if let Some(used) = &self.lock_session.used {
             let cluster = self.lifecycle.cluster()?;
-            cluster.sessions().record(used, Some(&guarded))?;
+            cluster.locks.record(used, Some(&guarded))?;
         }
         self.lock_session.guarded = Some(guarded);
         Ok(Nothing {})
@@ -269,12 +269,12 @@ impl Connection {
         let cluster = self.lifecycle.cluster()?;
         let owner = |session: &Unique| Some(state.locks.session(*session)?.opening.owner.node);
         let mut owners = lock.holds.keys().filter_map(owner);
-        if let Some(other) = owners.find(|node| *node != cluster.own()) {
+        if let Some(other) = owners.find(|node| *node != cluster.node.own()) {
             let text = format!("the holder is on {other}: run this command there");
             return Err(Failure::declined("other-node", text));
         }
         for &session in lock.holds.keys() {
-            cluster.membership()?.end_session(session).await?;
+            cluster.node.membership()?.end_session(session).await?;
         }
         Ok(Nothing {})
     }
@@ -312,7 +312,7 @@ impl Connection {
         if let Some(used) = self.lock_session.used.take()
             && let Ok(cluster) = self.lifecycle.cluster()
         {
-            cluster.sessions().leave(used).await;
+            cluster.locks.leave(used).await;
         }
     }
 }

@@ -7,8 +7,8 @@ use super::{Connection, Outcome, answer};
 impl Connection {
     /// Calls a method if it belongs to this module.
     pub(super) async fn port(&self, method: &str) -> Option<Outcome> {
-        let access = async || self.lifecycle.cluster()?.port_access(self.user).await;
-        let ports = async || self.lifecycle.cluster()?.ports(self.user).await;
+        let access = async || self.lifecycle.cluster()?.ports.port_access(self.user).await;
+        let ports = async || self.lifecycle.cluster()?.ports.ports(self.user).await;
         Some(match method {
             "PortAccess" => answer(access().await),
             "Ports" => answer(ports().await),

@@ -9,7 +9,7 @@ use unum_api::varlink::{self, Reply};
 use unum_api::{MigrateReply, Migration, Times};
 
 use super::{Connection, Outcome};
-use crate::cluster::About;
+use crate::placement::About;
 use crate::transport::messages::ties::{Tie, TieKind};
 use crate::transport::messages::{self, Migrated, Place};
 
@@ -25,7 +25,7 @@ impl Connection {
         let found = self
             .lifecycle
             .cluster()
-            .and_then(|c| Ok((c.find(&p.to)?, c)));
+            .and_then(|c| Ok((c.node.find(&p.to)?, c)));
         let (to, cluster) = match found {
             Ok(found) => found,
             Err(f) => return Ok(f.into()),
@@ -36,6 +36,7 @@ impl Connection {
         // A separate task, so that the migration continues if the client disconnects.
         let task = tokio::spawn(async move {
             cluster
+                .placement
                 .migrate(about, to, wait, &|phase| {
                     let _ = sender.try_send(phase.to_owned());
                 })
@@ -68,9 +69,9 @@ impl Connection {
     pub(super) async fn why(&self, p: unum_api::WhyParameters) -> Outcome {
         let result = async {
             let cluster = self.lifecycle.cluster()?;
-            let to = p.to.as_deref().map(|t| cluster.find(t)).transpose()?;
+            let to = p.to.as_deref().map(|t| cluster.node.find(t)).transpose()?;
             let about = About::new(p.pid, self.user, p.leave_children.unwrap_or(false));
-            cluster.why_with_note(about, to).await
+            cluster.placement.why_with_note(about, to).await
         };
         match result.await {
             Ok((node, note)) => Outcome::done(&unum_api::WhyReply {
@@ -86,7 +87,10 @@ impl Connection {
     pub(super) async fn ties(&self, p: unum_api::TiesParameters) -> Outcome {
         let result = async {
             let cluster = self.lifecycle.cluster()?;
-            cluster.ties(About::new(p.pid, self.user, false)).await
+            cluster
+                .placement
+                .ties(About::new(p.pid, self.user, false))
+                .await
         };
         match result.await {
             Ok(told) => Outcome::done(&unum_api::TiesReply {
@@ -100,7 +104,7 @@ impl Connection {
     }
 
     pub(super) async fn ps(&self) -> Result<Outcome, Failure> {
-        let all = self.lifecycle.cluster()?.list().await?;
+        let all = self.lifecycle.cluster()?.node.list().await?;
         let reply = move || {
             let numbers = |nodes: Vec<NodeId>| nodes.into_iter().map(|n| n.get().into()).collect();
             let reply = Outcome::done(&unum_api::PsReply {

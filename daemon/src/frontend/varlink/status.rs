@@ -17,7 +17,7 @@ impl Connection {
         let cluster = self.lifecycle.cluster()?;
         let found = cluster.health().await?;
         let state = &found.state;
-        let entries = cluster.peer_table().entries();
+        let entries = cluster.node.peer_table().entries();
         let nodes = entries.iter().map(|e| {
             let view = found.views.get(&e.node.id).and_then(Option::as_ref);
             let clock = view.and_then(|v| v.clock);
@@ -35,9 +35,9 @@ impl Connection {
         } else {
             unum_api::DEGRADED
         };
-        let notes = cluster.notes().into_iter().map(load::note);
-        let upgrade = cluster.membership()?.upgrade(state);
-        let notes = notes.chain(upgrade.map(|u| upgrade::note(cluster.own(), &u)));
+        let notes = cluster.loads.notes().into_iter().map(load::note);
+        let upgrade = cluster.node.membership()?.upgrade(state);
+        let notes = notes.chain(upgrade.map(|u| upgrade::note(cluster.node.own(), &u)));
         Ok(Outcome::done(&unum_api::StatusReply {
             health: health.to_owned(),
             leader: found.leader.map(|n| n.get().into()),
@@ -49,9 +49,9 @@ impl Connection {
 
     pub(super) fn nodes(&self) -> Result<Outcome, Failure> {
         let cluster = self.lifecycle.cluster()?;
-        let membership = cluster.membership()?;
+        let membership = cluster.node.membership()?;
         let state = membership.state();
-        let entries = cluster.peer_table().entries();
+        let entries = cluster.node.peer_table().entries();
         let nodes = entries.iter().map(|e| unum_api::Node {
             id: e.node.id.get().into(),
             name: e.node.name.clone(),

@@ -84,7 +84,11 @@ impl Connection {
     ) -> Result<RevisionReply, Failure> {
         self.administrator()?;
         let cluster = self.lifecycle.cluster()?;
-        let revision = cluster.membership()?.write(name, expected, value).await?;
+        let revision = cluster
+            .node
+            .membership()?
+            .write(name, expected, value)
+            .await?;
         Ok(RevisionReply { revision })
     }
 
@@ -109,7 +113,7 @@ impl Connection {
     ) -> Result<Outcome, varlink::Error> {
         let begun = async {
             let cluster = self.lifecycle.cluster()?;
-            let membership = cluster.membership()?;
+            let membership = cluster.node.membership()?;
             // After this read, the state known here is not older than the call.
             let now = membership.read().await?.kv.revision();
             Ok::<_, Failure>((membership.watch(), now))

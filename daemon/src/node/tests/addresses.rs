@@ -63,7 +63,7 @@ fn nodes_find_each_other_at_their_new_addresses() {
     // It was off, and its own list of nodes is old.
     let three = machines.start(3);
     wait_for("the third learns it", || {
-        let entry = three.cluster().peer_table().node(id(2));
+        let entry = three.cluster().node.peer_table().node(id(2));
         entry.is_some_and(|node| node.addr == addr)
     });
     wait_for("a majority", || three.membership().status().has_majority);

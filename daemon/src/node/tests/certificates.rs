@@ -143,7 +143,7 @@ fn who_is_revoked_is_cut_off_before_it_would_count_as_dead() {
             assert!(said.elapsed() < WITHIN, "{name} still has to do with it");
             std::thread::sleep(Duration::from_millis(5));
         }
-        assert!(of.cluster().peer_table().peer(id(3)).is_none());
+        assert!(of.cluster().node.peer_table().peer(id(3)).is_none());
     }
     // No node answers it any more.
     let runtime = Runtime::new().unwrap();

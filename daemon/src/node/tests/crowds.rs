@@ -74,7 +74,7 @@ fn questions_that_the_module_does_not_answer_hold_up_no_link() {
     linked(&one, &two, 1);
     let _hanging = Hanging::new(&one.notes, Cmd::Why);
     let pid = std::process::id();
-    let module = one.cluster().module().clone();
+    let module = one.cluster().node.module.clone();
     for _ in 0..32 {
         let module = module.clone();
         one._runtime

@@ -60,8 +60,9 @@ fn the_numbers_of_a_family_stay_stored_until_its_host_answers() {
     let runtime = Runtime::new().unwrap();
     let detach = |errno| {
         *node.notes.untied.lock().unwrap() = errno;
-        let asked =
-            async { tokio::time::timeout(PATIENCE, node.cluster().detach_family(&[pid])).await };
+        let asked = async {
+            tokio::time::timeout(PATIENCE, node.cluster().drainer.detach_family(&[pid])).await
+        };
         runtime.block_on(asked).expect("the wait ends")
     };
     let store = Store::open(&machines.config(1).state).unwrap();

@@ -333,7 +333,7 @@ impl Running {
     }
 
     pub(super) fn membership(&self) -> Arc<Membership> {
-        Arc::clone(self.cluster().membership().unwrap())
+        Arc::clone(self.cluster().node.membership().unwrap())
     }
 
     /// The whole audit log, with all that was recorded before this call. A thread of its own writes it.
@@ -441,7 +441,7 @@ pub(super) fn formed_of<const N: usize>(machines: Machines) -> (Machines, [Runni
 
 /// The handle with which one node sends requests to another.
 pub(super) fn way(from: &Running, to: u16) -> Peer {
-    from.cluster().peer_table().peer(id(to)).unwrap()
+    from.cluster().node.peer_table().peer(id(to)).unwrap()
 }
 
 #[track_caller]

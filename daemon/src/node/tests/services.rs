@@ -16,7 +16,7 @@ fn both(pair: &Pair) -> (Running, Running) {
         let cluster = daemon.lifecycle.cluster();
         let status = cluster
             .ok()
-            .and_then(|c| Some(c.membership().ok()?.status()));
+            .and_then(|c| Some(c.node.membership().ok()?.status()));
         status.is_some_and(|s| s.has_majority)
     };
     wait_for("both agree", || agrees(&one) && agrees(&two));

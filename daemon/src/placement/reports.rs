@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use unum_api::failure::Failure;
 
-use super::Cluster;
+use super::Placement;
 use crate::process::proc;
 use crate::process::programs::Program;
 use crate::process::service::Service;
@@ -30,10 +30,10 @@ const REPORT_IN: Duration = Duration::from_secs(900);
 pub type Reports = mpsc::Receiver<Result<Progress, Failure>>;
 
 /// Where the reports go.
-pub(super) type ToCaller = mpsc::Sender<Result<Progress, Failure>>;
+pub(crate) type ToCaller = mpsc::Sender<Result<Progress, Failure>>;
 
 /// Begins work that reports what it has done. It continues if nobody receives the reports any more.
-pub(super) fn reporting<F>(work: impl FnOnce(ToCaller) -> F) -> Reports
+pub(crate) fn reporting<F>(work: impl FnOnce(ToCaller) -> F) -> Reports
 where
     F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
@@ -48,7 +48,7 @@ where
 }
 
 /// Does a part of such work, and passes its reports on. Also returns the programs that it has reported as staying.
-pub(super) async fn noting_who_stays<F: Future>(
+pub(crate) async fn noting_who_stays<F: Future>(
     to: &ToCaller,
     work: impl FnOnce(ToCaller) -> F,
 ) -> (F::Output, BTreeSet<u32>) {
@@ -66,7 +66,7 @@ pub(super) async fn noting_who_stays<F: Future>(
 }
 
 /// Does a part of such work, and returns its reports instead of passing them on.
-pub(super) async fn collecting<F: Future>(
+pub(crate) async fn collecting<F: Future>(
     work: impl FnOnce(ToCaller) -> F,
 ) -> (F::Output, Vec<Progress>) {
     let (sender, mut reports): (ToCaller, Reports) = mpsc::channel(MAX_REPORTS);
@@ -80,14 +80,14 @@ pub(super) async fn collecting<F: Future>(
     tokio::join!(work(sender), collect)
 }
 
-pub(super) async fn send_all(to: &ToCaller, reports: impl IntoIterator<Item = Progress>) {
+pub(crate) async fn send_all(to: &ToCaller, reports: impl IntoIterator<Item = Progress>) {
     for report in reports {
         let _ = to.send(Ok(report)).await;
     }
 }
 
 /// Passes the reports on to the node that has asked for the work.
-pub(super) async fn answer_with(
+pub(crate) async fn answer_with(
     mut reports: Reports,
     replies: &Replies,
 ) -> Result<Answer, Failure> {
@@ -98,7 +98,7 @@ pub(super) async fn answer_with(
 }
 
 /// Moves programs, several at the same time, and reports what became of each. `move_one` returns nothing for one that has ended.
-pub(super) async fn move_each<T, F>(programs: Vec<T>, to: &ToCaller, move_one: impl Fn(T) -> F)
+pub(crate) async fn move_each<T, F>(programs: Vec<T>, to: &ToCaller, move_one: impl Fn(T) -> F)
 where
     F: Future<Output = Option<Drained>> + Send + 'static,
 {
@@ -117,7 +117,7 @@ where
 }
 
 /// The beginning of the report about a process of which this node has a task.
-pub(super) fn describe(pid: u32) -> Drained {
+pub(crate) fn describe(pid: u32) -> Drained {
     Drained {
         pid,
         comm: proc::comm(pid),
@@ -127,7 +127,7 @@ pub(super) fn describe(pid: u32) -> Drained {
 }
 
 /// The report about a program that does not move.
-pub(super) fn stays(program: Program, why: &str) -> Drained {
+pub(crate) fn stays(program: Program, why: &str) -> Drained {
     Drained {
         pid: program.pid,
         comm: program.comm,
@@ -138,7 +138,7 @@ pub(super) fn stays(program: Program, why: &str) -> Drained {
 }
 
 /// The report about a person's program in a unit of the machine.
-pub(super) fn stays_in_unit((program, cgroup): (Program, String)) -> Drained {
+pub(crate) fn stays_in_unit((program, cgroup): (Program, String)) -> Drained {
     let why = match Service::of_cgroup(&cgroup) {
         Some(service) => format!(
             "it runs in {service}, which moves only with `--service {}`",
@@ -149,23 +149,23 @@ pub(super) fn stays_in_unit((program, cgroup): (Program, String)) -> Drained {
     stays(program, &why)
 }
 
-pub(super) fn warns(warning: String) -> Progress {
+pub(crate) fn warns(warning: String) -> Progress {
     Progress {
         warning,
         ..Progress::default()
     }
 }
 
-impl Cluster {
+impl Placement {
     /// Has another node move programs, and passes its reports on.
-    pub(super) async fn relay_reports(
+    pub(crate) async fn relay_reports(
         &self,
         node: NodeId,
         request: Request,
         to: &ToCaller,
     ) -> Result<(), Failure> {
         let unknown = || Failure::NoNode(node.to_string());
-        let peer = self.peer_table().peer(node).ok_or_else(unknown)?;
+        let peer = self.node.peer_table().peer(node).ok_or_else(unknown)?;
         let mut answers = peer.ask(request).await?;
         loop {
             match timeout(REPORT_IN, answers.recv()).await {

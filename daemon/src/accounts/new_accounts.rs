@@ -8,9 +8,10 @@ use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 use unum_state::accounts::{Accounts as OfCluster, Command as Change, User};
 
-use super::{Cluster, LOOK_IN};
+use super::ClusterAccounts;
 use crate::base::accounts::{Accounts, Kind, List};
 use crate::base::name_service;
+use crate::this_node::LOOK_IN;
 use crate::transport::messages::{Answer, Look, Request};
 use crate::transport::scatter_gather;
 
@@ -124,7 +125,7 @@ fn is_number_taken(failure: &Failure) -> bool {
     matches!(failure, Failure::Declined { code, .. } if code == taken)
 }
 
-impl Cluster {
+impl ClusterAccounts {
     /// Asks all nodes for the accounts that they have of their own.
     async fn accounts_of_nodes(&self) -> Result<OfNodes, Failure> {
         let request = Request::Look(Look {
@@ -132,7 +133,9 @@ impl Cluster {
             without_cluster: true,
         });
         let mut found = OfNodes::default();
-        for (node, asked) in scatter_gather::ask_all(self.peer_table(), &request, LOOK_IN).await {
+        for (node, asked) in
+            scatter_gather::ask_all(self.node.peer_table(), &request, LOOK_IN).await
+        {
             let accounts = asked.and_then(|asked| match asked.answer {
                 Answer::Seen(seen) => seen.accounts,
                 _ => None,
@@ -149,7 +152,7 @@ impl Cluster {
             }
             found.all.insert(node, accounts.into());
         }
-        let own = self.own();
+        let own = self.node.own();
         if !name_service::reads_records() {
             found.unread.push(own);
         }
@@ -161,8 +164,8 @@ impl Cluster {
     }
 
     /// The accounts that this node has of its own.
-    pub(super) async fn own_accounts(&self) -> Result<Accounts, Failure> {
-        self.membership()?.own_accounts().await
+    pub(crate) async fn own_accounts(&self) -> Result<Accounts, Failure> {
+        self.node.membership()?.own_accounts().await
     }
 
     /// The nodes that have a user with this name of their own, as far as they answer. Changes of the cluster's user do not
@@ -179,7 +182,7 @@ impl Cluster {
     /// # Errors
     /// Returns the reason if the user was not added.
     pub async fn add_user(&self, name: &str, user: User) -> Result<Added, Failure> {
-        let membership = self.membership()?;
+        let membership = self.node.membership()?;
         let wanted = Some(user.uid).filter(|uid| *uid != 0);
         let mut tries = 1..TRIES;
         loop {
@@ -219,7 +222,7 @@ impl Cluster {
     /// # Errors
     /// Returns the reason if the group was not added.
     pub async fn add_group(&self, name: &str, wanted: Option<u32>) -> Result<Added, Failure> {
-        let membership = self.membership()?;
+        let membership = self.node.membership()?;
         let mut tries = 1..TRIES;
         loop {
             let accounts = membership.read().await?;
@@ -249,7 +252,7 @@ impl Cluster {
         group: &str,
         is_member: bool,
     ) -> Result<(), Failure> {
-        let membership = self.membership()?;
+        let membership = self.node.membership()?;
         if is_member {
             let accounts = membership.read().await?;
             let nodes = self.accounts_of_nodes().await?;

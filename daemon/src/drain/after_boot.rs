@@ -8,16 +8,17 @@ use std::time::Duration;
 use tokio::time::sleep;
 use unum_api::failure::{Failure, in_full};
 
-use super::{Cluster, blocking};
+use super::Drainer;
 use crate::base::user::User;
 use crate::base::{machine, user_records};
+use crate::this_node::blocking;
 
 /// Pause before the next attempt.
 const PAUSE: Duration = Duration::from_secs(2);
 /// Number of attempts to get programs back: other nodes may still be connecting, or down.
 const ATTEMPTS: usize = 30;
 
-impl Cluster {
+impl Drainer {
     /// Notes that this node is being drained only until it boots.
     pub(super) async fn note_drain_until_boot(&self) -> Result<(), Failure> {
         let boot = machine::boot_id().map_err(|e| Failure::Unavailable(e.to_string()))?;
@@ -53,7 +54,7 @@ impl Cluster {
             sleep(PAUSE).await;
         }
         if !are_back {
-            let own = self.own();
+            let own = self.node.own();
             tracing::warn!(
                 "some programs stay away after the reboot: try `ssictl node uncordon {own} --bring-back`"
             );
@@ -65,7 +66,7 @@ impl Cluster {
 
     /// Brings programs back. Returns whether none is left elsewhere, as far as the other nodes say.
     async fn all_came_back(self: &Arc<Self>) -> bool {
-        let mut reports = self.bring_back(User::ROOT, self.own());
+        let mut reports = self.bring_back(User::ROOT, self.node.own());
         let mut are_back = true;
         while let Some(report) = reports.recv().await {
             match report.map(|progress| progress.program) {
@@ -85,7 +86,7 @@ impl Cluster {
     }
 
     /// Forgets that this node is to take programs again after its next boot, because somebody has let it do so before.
-    pub(super) fn forget_drain(&self) {
+    pub(crate) fn forget_drain(&self) {
         let store = self.detached.store();
         let this_boot = machine::boot_id().ok();
         if this_boot.is_some()

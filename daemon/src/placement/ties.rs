@@ -8,16 +8,16 @@ use ssi::proto::id::NodeId;
 use ssi::proto::uapi::{HOME_DEPUTIES, ProcRecord, STATE_AWAY, STATE_GUEST};
 use unum_api::failure::Failure;
 
-use super::{ASK_IN, About, Cluster, blocking};
+use super::{About, Placement};
 use crate::base::user::User;
-use crate::drain::dependents;
 use crate::migration::route::Route;
 use crate::module::failure;
 use crate::process::{proc, programs, ties};
-use crate::transport::messages::ties::{AskTies, Fate, MAX_TIES, Tie, TieKind, Ties};
+use crate::this_node::{ASK_IN, blocking};
+use crate::transport::messages::ties::{AskTies, MAX_TIES, Tie, TieKind, Ties};
 use crate::transport::messages::{Answer, Request};
 
-impl Cluster {
+impl Placement {
     /// What the process and its descendants need on other nodes than the one that runs it.
     ///
     /// # Errors
@@ -54,7 +54,12 @@ impl Cluster {
     async fn ties_of_own(&self, about: About) -> Result<Ties, Failure> {
         let pid = about.pid;
         let members = blocking(move || proc::family(pid)).await?;
-        let mut records = self.module.processes().await.map_err(|e| failure(pid, e))?;
+        let mut records = self
+            .node
+            .module
+            .processes()
+            .await
+            .map_err(|e| failure(pid, e))?;
         let is_member: BTreeSet<u32> = members.iter().copied().collect();
         records.retain(|r| is_member.contains(&r.pid.get()));
         let root = records.iter().find(|r| r.pid.get() == pid);
@@ -84,7 +89,7 @@ impl Cluster {
             only_of_home: true,
             of_all: false,
         };
-        let peer = self.peer_table().peer(home);
+        let peer = self.node.peer_table().peer(home);
         let peer = peer.ok_or_else(|| Failure::NoNode(home.to_string()))?;
         match peer.ask_once(Request::AskTies(ask), ASK_IN).await? {
             Answer::Ties(told) => Ok(told.ties),
@@ -95,7 +100,7 @@ impl Cluster {
     /// What this node, its home, knows of a process that is away: who waits for its end, and its terminal. The name of another
     /// user's program is left out.
     pub(super) async fn ties_at_home(&self, pid: u32, user: User) -> Result<Ties, Failure> {
-        let node = self.own().get().into();
+        let node = self.node.own().get().into();
         let find = move || {
             let tie = |kind: TieKind, name: String| Tie {
                 node,
@@ -124,36 +129,12 @@ impl Cluster {
         Ok(self.told(blocking(find).await?))
     }
 
-    /// What the programs of this node would lose with the node `drained`.
-    pub(super) async fn ties_to(&self, drained: NodeId) -> Result<Ties, Failure> {
-        let (own, roles) = (self.own(), self.roles().await?);
-        let find = move || {
-            let at_home =
-                proc::all().filter(|pid| own.allocates(*pid) && !roles.away.contains(pid));
-            dependents::find(drained, &roles.guests, at_home)
-        };
-        let mut found = blocking(find).await?;
-        if let Some(fates) = self.module.fates().await {
-            let fate = |[pid, status, age_s]: [u32; 3]| Fate {
-                pid,
-                status: status.cast_signed(),
-                age_s,
-            };
-            found.fates = fates.into_iter().map(fate).collect();
-            found.knows_fates = true;
-        }
-        Ok(Ties {
-            dependents: Some(found),
-            ..self.told(Vec::new())
-        })
-    }
-
-    fn told(&self, mut ties: Vec<Tie>) -> Ties {
+    pub(crate) fn told(&self, mut ties: Vec<Tie>) -> Ties {
         ties.sort_unstable();
         let left_out = ties.len().saturating_sub(MAX_TIES);
         ties.truncate(MAX_TIES);
         Ties {
-            node: self.own().get().into(),
+            node: self.node.own().get().into(),
             ties,
             uid: None,
             dependents: None,

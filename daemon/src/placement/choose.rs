@@ -10,10 +10,11 @@ use unum_api::choice::Policy;
 use unum_api::failure::Failure;
 use unum_state::facts::Series;
 
-use super::{ASK_IN, About, Cluster};
+use super::choice::{Candidate, Considered, rank};
+use super::{About, Placement};
 use crate::base::accounts::Owner;
 use crate::base::user::User;
-use crate::load::choice::{Candidate, Considered, rank};
+use crate::this_node::ASK_IN;
 use crate::transport::messages::{Host, Request};
 
 /// Time after which a program that was sent to a node shows in that node's load.
@@ -38,7 +39,7 @@ struct Inner {
 
 /// A counter for taking turns, and the programs that were sent to nodes recently.
 #[derive(Debug, Default)]
-pub(super) struct Chosen(Mutex<Inner>);
+pub(crate) struct Chosen(Mutex<Inner>);
 
 impl Chosen {
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -61,7 +62,7 @@ impl Chosen {
 
     /// Records that a program of a user was sent to a node. A user who only asks for nodes, and starts nothing, must not
     /// make them look busy to others.
-    pub(super) fn note(&self, node: NodeId, uid: u32) {
+    pub(crate) fn note(&self, node: NodeId, uid: u32) {
         let mut inner = self.inner();
         let of_user = inner.sent.iter().filter(|s| s.uid == uid && s.node == node);
         if of_user.count() < MAX_OF_USER {
@@ -71,7 +72,7 @@ impl Chosen {
     }
 }
 
-impl Cluster {
+impl Placement {
     /// Checks whether a node accepts a program.
     async fn would_take(
         &self,
@@ -83,12 +84,13 @@ impl Cluster {
             return self.why(about, Some(node)).await.map(drop);
         }
         // The program is started on this node, and stays here if it does not move.
-        let Some(peer) = self.peer_table().peer(node) else {
+        let Some(peer) = self.node.peer_table().peer(node) else {
             return Ok(());
         };
-        let state = self.membership()?.state();
+        let state = self.node.membership()?.state();
         let there = state.nodes.get(&node).map(|n| n.facts.machine());
         if let Some(misfit) = self
+            .node
             .net
             .facts()
             .machine()
@@ -102,7 +104,7 @@ impl Cluster {
         };
         let owner = owner.named_here().await;
         let request = Host {
-            home: self.own().get().into(),
+            home: self.node.own().get().into(),
             uids: vec![user.uid],
             series: self.own_series().map_or(0, Series::number),
             owner: Some(Box::new(owner.map_err(Failure::Unavailable)?.into())),
@@ -115,13 +117,13 @@ impl Cluster {
     }
 
     /// The nodes that take programs, and the one on which a program `runs_on`, the best first.
-    pub(super) fn ranked(
+    pub(crate) fn ranked(
         &self,
         runs_on: Option<NodeId>,
         policy: Policy,
     ) -> Result<Vec<Considered>, Failure> {
-        let state = self.membership()?.state();
-        let entries = self.peer_table().entries();
+        let state = self.node.membership()?.state();
+        let entries = self.node.peer_table().entries();
         let takes = |node: NodeId| {
             let member = state.nodes.get(&node);
             let up = entries
@@ -130,7 +132,11 @@ impl Cluster {
             Some(node) == runs_on
                 || up && member.is_some_and(|m| !m.cordoned && !m.misbehaviour.quarantined)
         };
-        let known = self.loads().into_iter().filter(|(node, _)| takes(*node));
+        let known = self
+            .loads
+            .all()
+            .into_iter()
+            .filter(|(node, _)| takes(*node));
         let candidates: Vec<Candidate> = known
             .filter_map(|(node, load)| {
                 let (load, age) = load?;

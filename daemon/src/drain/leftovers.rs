@@ -11,12 +11,13 @@ use ssi::proto::id::NodeId;
 use tokio::time::{Instant, sleep};
 use unum_api::failure::Failure;
 
-use super::reports::{ToCaller, describe, stays, stays_in_unit};
-use super::{Cluster, blocking};
+use super::Drainer;
 use crate::module::failure;
+use crate::placement::reports::{ToCaller, describe, stays, stays_in_unit};
 use crate::process::proc;
 use crate::process::programs::{self, Here, Program};
 use crate::process::service::Service;
+use crate::this_node::blocking;
 use crate::transport::liveness::State;
 use crate::transport::messages::{Drained, Process};
 
@@ -48,7 +49,7 @@ pub(super) fn only_callers(spare: u32) -> BTreeSet<u32> {
     callers.iter().copied().filter(has_no_other).collect()
 }
 
-impl Cluster {
+impl Drainer {
     /// Waits until no other node needs memory of this one. Then reports what would end with it, and was not reported yet.
     pub(super) async fn report_leftovers(
         &self,
@@ -82,8 +83,8 @@ impl Cluster {
         gone: &mut BTreeSet<u32>,
     ) -> Result<Option<Vec<Drained>>, Failure> {
         // Read the expected arrivals before the roles: a process that arrives in between is then in at least one of them.
-        let mut coming = self.incoming.arriving();
-        let before = self.roles().await?;
+        let mut coming = self.placement.incoming.arriving();
+        let before = self.node.roles().await?;
         let (away, gone_before) = (before.away.clone(), gone.len());
         let (spare, named) = (settled.spare, settled.named.clone());
         let look = move || {
@@ -104,8 +105,8 @@ impl Cluster {
         in_units.retain(|found| is_new(&found.0));
         let running = self.running(here, is_new, gone).await;
         // The cordon keeps new guests out, but a process of this node may set out for home at any time.
-        coming.extend(self.incoming.arriving());
-        let after = self.roles().await?;
+        coming.extend(self.placement.incoming.arriving());
+        let after = self.node.roles().await?;
         if gone.len() > gone_before || away.difference(&after.away).any(|pid| proc::exists(*pid)) {
             return Ok(None);
         }
@@ -152,7 +153,7 @@ impl Cluster {
                 return running;
             }
             for program in programs {
-                let answer = self.module.why(program.pid, None, false, &[]).await;
+                let answer = self.node.module.why(program.pid, None, false, &[]).await;
                 match answer.map_err(|e| failure(program.pid, e)) {
                     // Its children are programs of their own then.
                     Err(Failure::NoProcess(_)) => {
@@ -172,7 +173,7 @@ impl Cluster {
 
     /// Which shared memory has yet to follow the programs that use it, if any.
     async fn segments_needed(&self) -> Result<Option<String>, Failure> {
-        let left = self.module.leaving_segments().await;
+        let left = self.node.module.leaving_segments().await;
         let left = left.map_err(|e| failure(0, e))?;
         let text = || format!("other nodes still need pages of shared memory ({left} objects)");
         Ok((left > 0).then(text))
@@ -180,8 +181,8 @@ impl Cluster {
 
     /// Which shared memory of other nodes cannot leave, because processes that stay here use it, if any.
     async fn segments_kept_open(&self) -> Result<Option<String>, Failure> {
-        let open = self.module.kept_open_segments().await;
-        let (open, own) = (open.map_err(|e| failure(0, e))?, self.own());
+        let open = self.node.module.kept_open_segments().await;
+        let (open, own) = (open.map_err(|e| failure(0, e))?, self.node.own());
         Ok((open > 0).then(|| {
             format!(
                 "other nodes would lose pages of shared memory that processes on {own} keep open ({open} objects): \
@@ -192,15 +193,15 @@ impl Cluster {
 
     /// Which process on another node lacks memory that is still here, if any. Guests that have left count too.
     async fn memory_needed(&self) -> Result<Option<String>, Failure> {
-        let all = self.list().await?;
-        let own = u32::from(self.own().get());
+        let all = self.node.list().await?;
+        let own = u32::from(self.node.own().get());
         let is_here = |p: &&Process| p.memory_at == own || p.memory_at == 0;
         let lacks = |p: &&Process| p.missing_pages > 0 && p.node != own && is_here(p);
         if let Some(one) = all.processes.iter().find(lacks) {
             return Ok(Some(format!("process {} still lacks memory", one.pid)));
         }
         let may_live = |node: &NodeId| {
-            let peer = self.peer_table().peer(*node);
+            let peer = self.node.peer_table().peer(*node);
             peer.is_some_and(|p| p.state() != State::Dead)
         };
         let silent = all.with_unlisted_guests().find(may_live);

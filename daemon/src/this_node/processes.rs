@@ -8,7 +8,7 @@ use ssi::proto::uapi::{HOME_DEPUTIES, STATE_AWAY};
 use unum_api::failure::Failure;
 use unum_state::misbehaviour::Offence;
 
-use super::{ASK_IN, Cluster, blocking};
+use super::{ASK_IN, ThisNode, blocking};
 use crate::module::failure;
 use crate::process::list::{self, Listed};
 use crate::process::proc;
@@ -19,25 +19,25 @@ use crate::transport::scatter_gather;
 
 /// The processes that have a role on this node, at one moment.
 #[derive(Debug, Default)]
-pub(super) struct Roles {
+pub(crate) struct Roles {
     /// Those of this node that run on others.
-    pub(super) away: BTreeSet<u32>,
+    pub(crate) away: BTreeSet<u32>,
     /// Those among them that would end with this node.
-    pub(super) deputies: BTreeSet<u32>,
+    pub(crate) deputies: BTreeSet<u32>,
     /// Those of other nodes that run here.
-    pub(super) guests: BTreeSet<u32>,
+    pub(crate) guests: BTreeSet<u32>,
 }
 
 impl Roles {
     /// Looks at the processes that run here. The `named` services of the machine count as programs. Blocks.
-    pub(super) fn here(&self, named: Vec<Service>) -> Here {
+    pub(crate) fn here(&self, named: Vec<Service>) -> Here {
         Here::look(&self.away, &self.guests, named)
     }
 }
 
-impl Cluster {
+impl ThisNode {
     /// Asks the module which processes have a role on this node.
-    pub(super) async fn roles(&self) -> Result<Roles, Failure> {
+    pub(crate) async fn roles(&self) -> Result<Roles, Failure> {
         let mut roles = Roles::default();
         for record in self.module.processes().await.map_err(|e| failure(0, e))? {
             let pid = record.pid.get();

@@ -11,14 +11,16 @@ use unum_api::choice::Policy;
 use unum_api::failure::Failure;
 
 use super::moves_of_drain::Moves;
-use super::reports::{ToCaller, send_all, stays};
-use super::{About, Cluster, blocking, losses};
+use super::{Drainer, losses};
 use crate::drain::{ledger, local_files};
 use crate::migration::plan::MovePlan;
 use crate::migration::steps::Phase;
+use crate::placement::About;
+use crate::placement::reports::{ToCaller, send_all, stays};
 use crate::process::proc;
 use crate::process::programs::Program;
 use crate::process::stat::Stat;
+use crate::this_node::blocking;
 use crate::transport::messages::Drained;
 
 pub(super) fn no_other_node() -> Failure {
@@ -50,7 +52,7 @@ pub(super) fn without_sockets(failed: About, failure: &Failure) -> Option<About>
 /// The other nodes, in the order in which a drain and its dry run try them for a program: the least loaded first, but those last
 /// where it would lose more than it has to.
 struct Targets<'a> {
-    cluster: &'a Cluster,
+    drainer: &'a Drainer,
     moves: &'a Moves,
     program: &'a Program,
     untried: VecDeque<NodeId>,
@@ -60,17 +62,19 @@ struct Targets<'a> {
 }
 
 impl<'a> Targets<'a> {
-    fn new(cluster: &'a Cluster, moves: &'a Moves, program: &'a Program) -> Result<Self, Failure> {
-        let nodes = cluster
+    fn new(drainer: &'a Drainer, moves: &'a Moves, program: &'a Program) -> Result<Self, Failure> {
+        let nodes = drainer
+            .placement
             .ranked(None, Policy::default())?
             .into_iter()
             .map(|c| c.node);
-        let untried = VecDeque::from_iter(nodes.filter(|node| *node != cluster.own()));
-        cluster
+        let untried = VecDeque::from_iter(nodes.filter(|node| *node != drainer.node.own()));
+        drainer
+            .placement
             .chosen
             .note(*untried.front().ok_or_else(no_other_node)?, moves.user.uid);
         Ok(Self {
-            cluster,
+            drainer,
             moves,
             program,
             untried,
@@ -86,7 +90,7 @@ impl<'a> Targets<'a> {
             ..self.moves.about(self.program.pid)
         };
         while let Some(node) = self.untried.pop_front() {
-            match self.cluster.rehearse(about, node).await {
+            match self.drainer.placement.rehearse(about, node).await {
                 Ok(plan) if plan.may_be_improved => self.second_best.push((about, plan)),
                 Ok(plan) if self.take(&plan) => return Ok((about, plan)),
                 Ok(_) => {}
@@ -139,7 +143,7 @@ impl<'a> Targets<'a> {
     }
 }
 
-impl Cluster {
+impl Drainer {
     /// Moves a program away, or says where it would go. Returns nothing for one that has ended before.
     pub(super) async fn drain_one(
         &self,
@@ -203,7 +207,11 @@ impl Cluster {
                 report.note = plan.note;
                 return Ok(report);
             }
-            match self.migrate(about, plan.to, true, &on_phase).await {
+            match self
+                .placement
+                .migrate(about, plan.to, true, &on_phase)
+                .await
+            {
                 Ok(moved) => break moved.committed_us,
                 Err(f) => targets.failed(about, plan, f)?,
             }
@@ -224,7 +232,9 @@ impl Cluster {
         // A service may have several programs, and is detached as a whole.
         if program.service.is_none() {
             let _turn = self.turns.take().await;
-            let own = family.into_keys().filter(|pid| self.own().allocates(*pid));
+            let own = family
+                .into_keys()
+                .filter(|pid| self.node.own().allocates(*pid));
             self.detach(&own.collect::<Vec<_>>()).await?;
         }
         Ok(report)

@@ -8,18 +8,18 @@ use tokio::time::{Instant, sleep};
 use unum_api::failure::Failure;
 use unum_state::Command;
 
-use super::{Cluster, Plan};
+use super::{Drainer, Plan};
 use crate::transport::liveness::State;
 
 /// How long the cluster may take to do without the vote of a node.
 const VOTE_IN: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(200);
 
-impl Cluster {
+impl Drainer {
     /// Cordons this node, and hands its vote over. If that fails, the node is cordoned only if it was before.
     pub(super) async fn cordon_for_drain(&self, plan: &Plan) -> Result<(), Failure> {
         // This fails without a majority. A proposal would stay in the log then, and might take effect later.
-        let (state, own) = (self.membership()?.read().await?, self.own());
+        let (state, own) = (self.node.membership()?.read().await?, self.node.own());
         if state.nodes.get(&own).is_some_and(|n| n.cordoned) {
             // Who has cordoned it may want that to last, also after a boot.
             return self.hand_over_vote().await;
@@ -40,7 +40,7 @@ impl Cluster {
     }
 
     async fn cordon_and_hand_over(&self) -> Result<(), Failure> {
-        let (membership, node) = (self.membership()?, self.own());
+        let (membership, node) = (self.node.membership()?, self.node.own());
         membership.propose(Command::Cordon { node }).await?;
         // From here on, this node knows that it is cordoned.
         membership.read().await?;
@@ -49,7 +49,7 @@ impl Cluster {
 
     /// Lets programs move to this node again.
     pub(super) async fn uncordon_this(&self) -> Result<(), Failure> {
-        let (membership, node) = (self.membership()?, self.own());
+        let (membership, node) = (self.node.membership()?, self.node.own());
         let state = membership.read().await?;
         if state.nodes.get(&node).is_some_and(|n| n.cordoned) {
             membership.propose(Command::Uncordon { node }).await?;
@@ -59,7 +59,7 @@ impl Cluster {
 
     /// A drain ends when somebody uncordons the node.
     pub(super) fn must_be_cordoned(&self) -> Result<(), Failure> {
-        let (state, own) = (self.membership()?.state(), self.own());
+        let (state, own) = (self.node.membership()?.state(), self.node.own());
         match state.nodes.get(&own).is_some_and(|n| n.cordoned) {
             true => Ok(()),
             false => Err(Failure::Unavailable(format!(
@@ -71,8 +71,8 @@ impl Cluster {
     /// Waits until the other nodes can decide without this one. The leader takes the vote from a cordoned node if another node
     /// can have it.
     async fn hand_over_vote(&self) -> Result<(), Failure> {
-        let membership = self.membership()?;
-        if self.peer_table().peers().is_empty() {
+        let membership = self.node.membership()?;
+        if self.node.peer_table().peers().is_empty() {
             return Err(Failure::declined(
                 "no-majority",
                 "the cluster has no other node",
@@ -82,7 +82,7 @@ impl Cluster {
         loop {
             let voters = membership.status().voters;
             let up = voters.iter().filter(|node| {
-                let peer = self.peer_table().peer(**node);
+                let peer = self.node.peer_table().peer(**node);
                 peer.is_some_and(|p| p.state() == State::Up)
             });
             if 2 * up.count() > voters.len() {
@@ -92,7 +92,7 @@ impl Cluster {
             if Instant::now() >= until {
                 let text = format!(
                     "without {} the others have no majority: see `ssictl node ls`",
-                    self.own()
+                    self.node.own()
                 );
                 return Err(Failure::declined("no-majority", text));
             }

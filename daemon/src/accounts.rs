@@ -4,17 +4,19 @@
 //! answer, and again when they have changed: beside its load, each node tells the others a number that changes with its
 //! accounts.
 
+pub mod new_accounts;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::join_all;
 use ssi::proto::id::NodeId;
 use tokio::task::spawn_blocking;
 use unum_api::failure::Failure;
 
-use super::{Cluster, LOOK_IN};
 use crate::base::accounts::{self, Accounts};
 use crate::base::user::User;
+use crate::this_node::{LOOK_IN, ThisNode};
 use crate::transport::liveness::State;
 use crate::transport::messages::{Answer, Look, Migrate, Request};
 use crate::transport::peer::Peer;
@@ -25,8 +27,9 @@ const NOBODY: u32 = u32::MAX;
 const NAMED: usize = 4;
 
 /// The accounts of the other nodes, compared with those of this node.
-#[derive(Debug, Default)]
-pub struct Compared {
+#[derive(Debug)]
+pub struct ClusterAccounts {
+    node: Arc<ThisNode>,
     all: Mutex<All>,
     /// Held while the module is told whose numbers differ, so that it hears the latest last.
     telling: tokio::sync::Mutex<()>,
@@ -49,12 +52,6 @@ struct Other {
     strangers: Option<BTreeSet<u32>>,
     /// What to tell people.
     differences: Vec<String>,
-}
-
-impl Compared {
-    fn lock(&self) -> MutexGuard<'_, All> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl All {
@@ -93,28 +90,40 @@ impl All {
     }
 }
 
-impl Cluster {
+impl ClusterAccounts {
+    pub(crate) fn new(node: &Arc<ThisNode>) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            all: Mutex::default(),
+            telling: tokio::sync::Mutex::default(),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, All> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Asks a node for its accounts, and compares them with those of this node.
-    pub(super) async fn meet(&self, node: NodeId) {
-        if let Some(peer) = self.peer_table().peer(node) {
+    pub(crate) async fn meet(&self, node: NodeId) {
+        if let Some(peer) = self.node.peer_table().peer(node) {
             self.ask_for_accounts(&peer).await;
             self.tell_strangers().await;
         }
     }
 
     /// Compares the accounts of this node with those of the others again, where they have changed.
-    pub(super) async fn compare_accounts(&self) {
-        let peers = self.peer_table().peers();
+    pub(crate) async fn compare_accounts(&self) {
+        let peers = self.node.peer_table().peers();
         let nodes: BTreeSet<NodeId> = peers.iter().map(|peer| peer.node).collect();
         {
-            let mut all = self.accounts.lock();
+            let mut all = self.lock();
             all.is_new |= all.others.keys().any(|node| !nodes.contains(node));
             all.others.retain(|node, _| nodes.contains(node));
         }
         let has_changed = |peer: &Peer| {
             let version = peer.load().map(|(load, _)| load.accounts);
             let version = version.filter(|v| *v != 0);
-            peer.state() == State::Up && self.accounts.lock().lacks(peer.node, version)
+            peer.state() == State::Up && self.lock().lacks(peer.node, version)
         };
         let changed = peers.iter().filter(|peer| has_changed(peer));
         join_all(changed.map(|peer| self.ask_for_accounts(peer))).await;
@@ -131,7 +140,7 @@ impl Cluster {
         if let Ok(Answer::Seen(seen)) = peer.ask_once(request, LOOK_IN).await {
             // A node of an older release does not tell them.
             let accounts = seen.accounts.map(Into::into).unwrap_or_default();
-            let mut all = self.accounts.lock();
+            let mut all = self.lock();
             all.others.entry(peer.node).or_default().accounts = (version, accounts);
             all.is_new = true;
         }
@@ -139,16 +148,16 @@ impl Cluster {
 
     /// Compares the accounts that are known, and tells the module whose numbers differ.
     async fn tell_strangers(&self) {
-        let _telling = self.accounts.telling.lock().await;
+        let _telling = self.telling.lock().await;
         let version = accounts::version();
-        let has_changed = self.accounts.lock().own.0 != version;
+        let has_changed = self.lock().own.0 != version;
         if has_changed && let Ok(own) = spawn_blocking(Accounts::here).await {
-            let mut all = self.accounts.lock();
+            let mut all = self.lock();
             all.own = (version, own);
             all.is_new = true;
         }
         let changed = {
-            let mut all = self.accounts.lock();
+            let mut all = self.lock();
             if !std::mem::take(&mut all.is_new) {
                 return;
             }
@@ -167,18 +176,18 @@ impl Cluster {
         };
         for (node, strangers) in changed {
             let list: Vec<u32> = strangers.iter().copied().collect();
-            if let Err(e) = self.module.strangers(node, &list).await {
+            if let Err(e) = self.node.module.strangers(node, &list).await {
                 tracing::warn!(peer = %node, "cannot tell the module whose numbers differ: {e}");
-                self.accounts.lock().is_new = true;
-            } else if let Some(other) = self.accounts.lock().others.get_mut(&node) {
+                self.lock().is_new = true;
+            } else if let Some(other) = self.lock().others.get_mut(&node) {
                 other.strangers = Some(strangers);
             }
         }
     }
 
     /// The differences between the accounts of this node and those of each other node, in one sentence.
-    pub(super) fn account_notes(&self) -> Vec<(NodeId, String)> {
-        let all = self.accounts.lock();
+    pub(crate) fn account_notes(&self) -> Vec<(NodeId, String)> {
+        let all = self.lock();
         let other = all.others.iter().filter(|(_, o)| !o.differences.is_empty());
         let told = other.map(|(node, o)| {
             let named = o.differences.iter().take(NAMED).cloned();
@@ -196,12 +205,12 @@ impl Cluster {
     ///
     /// # Errors
     /// [`Failure::Unavailable`] until the accounts of both nodes are compared.
-    pub(super) fn user_from(&self, from: NodeId, request: &Migrate) -> Result<User, Failure> {
-        let is_same = self.accounts.lock().is_same_user(from, request.uid);
+    pub(crate) fn user_from(&self, from: NodeId, request: &Migrate) -> Result<User, Failure> {
+        let is_same = self.lock().is_same_user(from, request.uid);
         // An administrator may do the same as any user.
         let is_same = is_same.or(request.is_admin.then_some(false));
         let is_same = is_same.ok_or_else(|| {
-            let own = self.own();
+            let own = self.node.own();
             Failure::Unavailable(format!(
                 "{own} is still comparing its accounts with those of {from}: try again"
             ))

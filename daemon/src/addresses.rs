@@ -11,6 +11,7 @@ use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -18,10 +19,12 @@ use tokio::time::{Instant, sleep};
 use unum_api::address::{OFFERS, offer};
 use unum_api::failure::Failure;
 
-use super::{ASK_IN, Cluster, blocking};
 use crate::base::files::remove;
+use crate::base::quota::Quota;
 use crate::base::user::User;
 use crate::migration::network::{self, Begin};
+use crate::migration::target::IncomingMigrations;
+use crate::this_node::{ASK_IN, ThisNode, blocking};
 use crate::transport::liveness::State;
 use crate::transport::messages::version::OLDER_RELEASE;
 use crate::transport::messages::{Address, Request};
@@ -38,19 +41,37 @@ const ENTER_IN: Duration = Duration::from_secs(30);
 /// Pause between two looks for either.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-impl Cluster {
+/// The addresses of programs.
+#[derive(Debug)]
+pub struct Addresses {
+    node: Arc<ThisNode>,
+    incoming: Arc<IncomingMigrations>,
+    /// Addresses that this node is about to give to programs.
+    claimed: Quota<Ipv4Addr>,
+}
+
+impl Addresses {
+    pub(crate) fn new(node: &Arc<ThisNode>, incoming: &Arc<IncomingMigrations>) -> Self {
+        Self {
+            node: Arc::clone(node),
+            incoming: Arc::clone(incoming),
+            claimed: Quota::new(1, usize::MAX),
+        }
+    }
+
     /// Creates a network with this address, and offers it to the process `pid` of `user`.
     ///
     /// # Errors
     /// When the address is in use or not for programs, or a node does not answer.
     pub async fn take_address(&self, text: &str, pid: u32, user: User) -> Result<(), Failure> {
-        let unusable = |why: String| Failure::declined(UNUSABLE, format!("{}: {why}", self.own()));
+        let unusable =
+            |why: String| Failure::declined(UNUSABLE, format!("{}: {why}", self.node.own()));
         let address: Ipv4Addr = text
             .parse()
             .map_err(|_| Failure::declined(UNUSABLE, format!("{text:?} is no IPv4 address")))?;
         self.incoming.allows_address(address).map_err(unusable)?;
-        if self.peer_table().with_fencing(|f| f.is_fenced()) {
-            let text = format!("{} is fenced off", self.own());
+        if self.node.peer_table().with_fencing(|f| f.is_fenced()) {
+            let text = format!("{} is fenced off", self.node.own());
             return Err(Failure::Unavailable(text));
         }
         let claim = self.claimed.enter(address, false);
@@ -76,7 +97,7 @@ impl Cluster {
     }
 
     fn in_use(&self, address: Ipv4Addr) -> Failure {
-        let text = format!("{address} is in use by a program of {}", self.own());
+        let text = format!("{address} is in use by a program of {}", self.node.own());
         Failure::declined(IN_USE, text)
     }
 
@@ -89,7 +110,7 @@ impl Cluster {
     }
 
     /// Checks for another node that no program has this address here, or is about to get it.
-    pub(super) fn is_free_here(&self, address: Ipv4Addr) -> Result<(), Failure> {
+    pub(crate) fn is_free_here(&self, address: Ipv4Addr) -> Result<(), Failure> {
         // A claim ends only when its namespace exists, so it is looked for first.
         let claim = self.claimed.enter(address, false);
         drop(claim.ok_or_else(|| self.in_use(address))?);
@@ -106,7 +127,7 @@ impl Cluster {
                 answer => answer.map(drop),
             }
         };
-        let peers = self.peer_table().peers().into_iter();
+        let peers = self.node.peer_table().peers().into_iter();
         let living = peers.filter(|peer| peer.state() != State::Dead);
         join_all(living.map(ask)).await.into_iter().collect()
     }

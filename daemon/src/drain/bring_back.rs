@@ -10,43 +10,48 @@ use ssi::proto::uapi::{HOME_DEPUTIES, ProcRecord, STATE_GUEST};
 use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
+use super::Drainer;
 use super::move_away::without_sockets;
-use super::reports::{Reports, ToCaller, answer_with, describe, move_each, reporting};
-use super::{About, Cluster, blocking};
 use crate::base::user::User;
 use crate::module::failure;
+use crate::placement::About;
+use crate::placement::reports::{Reports, ToCaller, answer_with, describe, move_each, reporting};
 use crate::process::programs;
+use crate::this_node::blocking;
 use crate::transport::liveness::State;
 use crate::transport::messages::ties::SendHome;
 use crate::transport::messages::version::OLDER_RELEASE;
 use crate::transport::messages::{self, Answer, Drained, Request};
 use crate::transport::peer::Replies;
 
-impl Cluster {
+impl Drainer {
     /// Moves the programs home that live on without their home `node`, on behalf of the administrator `user`. This continues if
     /// nobody receives the reports any more.
     pub fn bring_back(self: &Arc<Self>, user: User, node: NodeId) -> Reports {
-        let cluster = Arc::clone(self);
+        let drainer = Arc::clone(self);
         reporting(|sender| async move {
             let mut asked = JoinSet::new();
-            for peer in cluster.peer_table().peers() {
+            for peer in drainer.node.peer_table().peers() {
                 // A node that is down has no programs. It is named if it is only silent: they may come back later.
                 if peer.node == node || peer.state() == State::Dead {
                     continue;
                 }
-                let (cluster, sender, host) = (Arc::clone(&cluster), sender.clone(), peer.node);
+                let (drainer, sender, host) = (Arc::clone(&drainer), sender.clone(), peer.node);
                 asked.spawn(async move {
                     let request = SendHome {
                         uid: user.uid,
                         home: node.get().into(),
                     };
                     let request = Request::SendHome(request);
-                    cluster.relay_reports(host, request, &sender).await
+                    drainer
+                        .placement
+                        .relay_reports(host, request, &sender)
+                        .await
                 });
             }
-            let mut done = match node == cluster.own() {
+            let mut done = match node == drainer.node.own() {
                 true => Ok(()),
-                false => cluster.send_home(user, node, &sender).await,
+                false => drainer.send_home(user, node, &sender).await,
             };
             while let Some(answer) = asked.join_next().await {
                 let answer = answer.map_err(|e| Failure::Unavailable(e.to_string()));
@@ -61,7 +66,7 @@ impl Cluster {
     }
 
     /// Sends programs home for an administrator of another node.
-    pub(super) async fn send_home_for(
+    pub(crate) async fn send_home_for(
         self: &Arc<Self>,
         request: SendHome,
         replies: &Replies,
@@ -73,8 +78,8 @@ impl Cluster {
             uid: request.uid,
             is_admin: true,
         };
-        let cluster = Arc::clone(self);
-        let reports = reporting(|to| async move { cluster.send_home(user, home, &to).await });
+        let drainer = Arc::clone(self);
+        let reports = reporting(|to| async move { drainer.send_home(user, home, &to).await });
         answer_with(reports, replies).await
     }
 
@@ -85,7 +90,12 @@ impl Cluster {
         home: NodeId,
         to: &ToCaller,
     ) -> Result<(), Failure> {
-        let records = self.module.processes().await.map_err(|e| failure(0, e))?;
+        let records = self
+            .node
+            .module
+            .processes()
+            .await
+            .map_err(|e| failure(0, e))?;
         let is_meant = |r: &&ProcRecord| {
             r.state.get() == STATE_GUEST
                 && r.home.get() == home.get()
@@ -95,7 +105,7 @@ impl Cluster {
         let guests: BTreeSet<u32> = guests.map(|r| r.pid.get()).collect();
         let tops = blocking(move || programs::tops_among(&guests)).await?;
         let move_one = move |pid: u32| {
-            let cluster = Arc::clone(self);
+            let drainer = Arc::clone(self);
             async move {
                 let report = describe(pid);
                 let mut about = About {
@@ -103,7 +113,7 @@ impl Cluster {
                     ..About::new(pid, user, false)
                 };
                 let moved = loop {
-                    let moved = cluster.migrate(about, home, false, &|_| {}).await;
+                    let moved = drainer.placement.migrate(about, home, false, &|_| {}).await;
                     match moved.as_ref().err().and_then(|f| without_sockets(about, f)) {
                         Some(again) => about = again,
                         None => break moved,

@@ -10,11 +10,12 @@ use ssi::proto::id::NodeId;
 use tokio::time::{Instant, sleep, timeout_at};
 use unum_api::failure::Failure;
 
+use super::Drainer;
 use super::moves_of_drain::Moves;
-use super::reports::{ToCaller, describe, send_all, warns};
-use super::{ASK_IN, Cluster, blocking};
 use crate::drain::local_files;
+use crate::placement::reports::{ToCaller, describe, send_all, warns};
 use crate::process::{proc, programs};
+use crate::this_node::{ASK_IN, blocking};
 use crate::transport::liveness::State;
 use crate::transport::messages::ties::{AskTies, Dependent, Dependents};
 use crate::transport::messages::{Answer, Place, Progress, Request};
@@ -32,24 +33,24 @@ const SETTLED_IN: Duration = Duration::from_secs(1);
 /// # Errors
 /// Only if it has ended.
 pub(super) async fn of_moved(
-    cluster: &Cluster,
+    drainer: &Drainer,
     moves: &Moves,
     (pid, comm): (u32, &str),
     mut more: BTreeSet<String>,
 ) -> Result<Option<Progress>, Failure> {
-    let mut ties = cluster.ties(moves.about(pid)).await;
+    let mut ties = drainer.placement.ties(moves.about(pid)).await;
     if matches!(ties, Err(Failure::Unavailable(_))) {
         sleep(SETTLED_IN).await;
-        ties = cluster.ties(moves.about(pid)).await;
+        ties = drainer.placement.ties(moves.about(pid)).await;
     }
     match ties {
         // Its parent has not waited for it yet.
-        Ok(ties) if ties.node == u32::from(cluster.own().get()) && !proc::is_alive(pid) => {
+        Ok(ties) if ties.node == u32::from(drainer.node.own().get()) && !proc::is_alive(pid) => {
             Err(Failure::NoProcess(pid))
         }
         Ok(ties) => {
             let mut ledger = moves.ledger();
-            if cluster.own().allocates(pid) {
+            if drainer.node.own().allocates(pid) {
                 ledger.concerns(ties.uid);
             }
             more.extend(ledger.files_here(ties));
@@ -66,8 +67,9 @@ pub(super) async fn of_moved(
 }
 
 /// Whether a node runs a release that does not name all losses.
-pub(super) fn is_older(cluster: &Cluster, node: NodeId) -> bool {
-    let release = cluster
+pub(super) fn is_older(drainer: &Drainer, node: NodeId) -> bool {
+    let release = drainer
+        .node
         .peer_table()
         .peer(node)
         .and_then(|peer| peer.release());
@@ -87,7 +89,7 @@ fn silence(node: NodeId) -> Progress {
 
 /// Asks all nodes at once. Returns their answers, and warnings about those that are missing or not whole.
 async fn ask_nodes(
-    cluster: &Cluster,
+    drainer: &Drainer,
     moves: &Moves,
 ) -> (BTreeMap<NodeId, Dependents>, Vec<Progress>) {
     let request = Request::AskTies(AskTies {
@@ -95,16 +97,17 @@ async fn ask_nodes(
         ..AskTies::default()
     });
     let (mut told, mut warnings) = (BTreeMap::new(), Vec::new());
-    for (node, asked) in ask_all(cluster.peer_table(), &request, patience(moves)).await {
+    for (node, asked) in ask_all(drainer.node.peer_table(), &request, patience(moves)).await {
         let answer = match asked.map(|asked| asked.answer) {
             Some(Answer::Ties(ties)) => ties.dependents,
             _ => None,
         };
-        let may_live = cluster
+        let may_live = drainer
+            .node
             .peer_table()
             .peer(node)
             .is_some_and(|p| p.state() != State::Dead);
-        if may_live && !is_older(cluster, node) && answer.as_ref().is_none_or(|a| a.is_cut) {
+        if may_live && !is_older(drainer, node) && answer.as_ref().is_none_or(|a| a.is_cut) {
             warnings.push(silence(node));
         }
         told.extend(answer.map(|answer| (node, answer)));
@@ -133,18 +136,18 @@ async fn report_dependents(
 
 /// Asks the nodes of protocol 13 about one process after the other. `tops` are the first processes of this node's programs.
 async fn ask_older(
-    cluster: &Cluster,
+    drainer: &Drainer,
     moves: &Moves,
     tops: &[u32],
     to: &ToCaller,
 ) -> Result<(), Failure> {
-    let mut older = cluster.peer_table().peers();
-    older.retain(|p| p.state() != State::Dead && is_older(cluster, p.node));
+    let mut older = drainer.node.peer_table().peers();
+    older.retain(|p| p.state() != State::Dead && is_older(drainer, p.node));
     if older.is_empty() {
         return Ok(());
     }
     let until = Instant::now() + patience(moves);
-    let mut all = cluster.list().await?;
+    let mut all = drainer.node.list().await?;
     // The answer for a process includes its descendants, as those of ssid are all guests. At home, the parents come last.
     all.processes
         .retain(|p| p.place() != Place::Home || p.comm != "ssid");
@@ -161,7 +164,7 @@ async fn ask_older(
                 .iter()
                 .filter(|p| p.node == u32::from(node.get())),
         ) {
-            let asked = of_moved(cluster, moves, (p.pid, &p.comm), BTreeSet::new());
+            let asked = of_moved(drainer, moves, (p.pid, &p.comm), BTreeSet::new());
             let Ok(warning) = timeout_at(until, asked).await else {
                 is_whole = false;
                 break;
@@ -175,16 +178,16 @@ async fn ask_older(
 
 /// Reports what the programs of other nodes lose. They may have left this node long ago, or in an earlier drain.
 pub(super) async fn report_earlier(
-    cluster: &Cluster,
+    drainer: &Drainer,
     moves: &Moves,
     to: &ToCaller,
 ) -> Result<(), Failure> {
-    let deputies = cluster.roles().await?.deputies;
+    let deputies = drainer.node.roles().await?.deputies;
     let tops = blocking(move || programs::tops_among(&deputies)).await?;
     let away = Vec::from_iter(tops.iter().copied().map(describe));
     let (asked, (told, warnings)) = tokio::join!(
-        ask_older(cluster, moves, &tops, to),
-        ask_nodes(cluster, moves)
+        ask_older(drainer, moves, &tops, to),
+        ask_nodes(drainer, moves)
     );
     // A drain asks again at its end.
     if moves.dry_run {
@@ -204,12 +207,12 @@ pub(super) async fn report_earlier(
 
 /// Reports the processes that have ended since the drain has found them, and the losses that it has not named yet.
 pub(super) async fn report_ended(
-    cluster: &Cluster,
+    drainer: &Drainer,
     moves: &Moves,
     to: &ToCaller,
 ) -> Result<(), Failure> {
-    let lists = [cluster.list().await?, cluster.list().await?];
-    let (told, mut reports) = ask_nodes(cluster, moves).await;
+    let lists = [drainer.node.list().await?, drainer.node.list().await?];
+    let (told, mut reports) = ask_nodes(drainer, moves).await;
     reports.extend(moves.ledger().missing(&lists, &told));
     send_all(to, reports).await;
     let all = told.into_values().flat_map(|node| node.programs).collect();

@@ -19,12 +19,13 @@ use tokio::sync::{Mutex, Notify, RwLock};
 use tokio::time::{Instant, sleep, timeout};
 use unum_api::failure::{Failure, in_full};
 
-use super::{Cluster, blocking};
+use super::Drainer;
 use crate::membership::local_state::{Detached, Store};
 use crate::migration::logins;
 use crate::migration::stub::{Error, Stubs, is_left_keeper};
 use crate::module::failure;
 use crate::process::proc;
+use crate::this_node::blocking;
 use crate::transport::messages::{self, Place};
 
 /// Maximum number of such processes. Each keeper needs 90 KB.
@@ -103,7 +104,7 @@ impl DetachedProcesses {
     }
 
     /// One of them has come home, and its number needs no keeper any more.
-    pub(super) fn look_again(&self) {
+    pub(crate) fn look_again(&self) {
         self.changed.notify_one();
     }
 
@@ -185,7 +186,7 @@ fn comm(record: &ProcRecord) -> String {
     String::from_utf8_lossy(comm).into_owned()
 }
 
-impl Cluster {
+impl Drainer {
     /// Has processes of this node that are away do without it: they live on when this node goes down. Waits until all of their
     /// memory has left. What they still use here ends for them, as if a cable had been pulled.
     ///
@@ -222,7 +223,7 @@ impl Cluster {
     }
 
     /// Detaches a whole family at once, whose root is the first of `members`. Returns false if the modules find that it needs this
-    /// node. Then [`Cluster::tend_detached`] forgets its numbers again.
+    /// node. Then [`Drainer::tend_detached`] forgets its numbers again.
     pub(crate) async fn detach_family(&self, members: &[u32]) -> Result<bool, Failure> {
         let root = members.first().copied().unwrap_or_default();
         let uids = blocking(move || proc::uids(root)).await?;
@@ -248,7 +249,7 @@ impl Cluster {
     async fn ask_host(&self, members: &[u32]) -> Result<Option<bool>, Failure> {
         let until = Instant::now() + ANSWER_IN;
         while Instant::now() < until {
-            match self.module.detach_untied(members).await {
+            match self.node.module.detach_untied(members).await {
                 Ok(true) => return Ok(Some(true)),
                 Ok(false) => sleep(PAUSE).await,
                 Err(e) if e.errno() == Some(libc::EBUSY) => return Ok(Some(false)),
@@ -267,7 +268,7 @@ impl Cluster {
         logins::keep_for(pids).await;
         let mut all = Vec::new();
         for &pid in pids {
-            let record = self.module.process(pid).await;
+            let record = self.node.module.process(pid).await;
             let record = record.map_err(|e| failure(pid, e))?;
             // Others have ended meanwhile, or are at home.
             let Some(away) = record.filter(|r| r.state.get() == STATE_AWAY) else {
@@ -297,7 +298,7 @@ impl Cluster {
     async fn detach_one(&self, pid: u32, until: Instant) -> Result<(), Failure> {
         let mut pause = FIRST_PAUSE;
         loop {
-            match self.module.detach(pid).await {
+            match self.node.module.detach(pid).await {
                 Ok(true) => return Ok(()),
                 Ok(false) if Instant::now() < until => {
                     sleep(pause).await;
@@ -348,7 +349,7 @@ impl Cluster {
         let (mut gone, mut needs_more) = (Vec::new(), false);
         for process in known.values() {
             let pid = process.pid;
-            let Ok(record) = self.module.process(pid).await else {
+            let Ok(record) = self.node.module.process(pid).await else {
                 needs_more = true;
                 continue;
             };
@@ -362,14 +363,14 @@ impl Cluster {
                         Err(_) => needs_more = true,
                     }
                 }
-                _ if self.incoming.expects(pid) => {}
+                _ if self.placement.incoming.expects(pid) => {}
                 Some((STATE_AWAY, HOME_NOTHING)) | None
                     if self.detached.untold.lock().await.remove(&pid) =>
                 {
                     self.tell_of_keeper(process, process.host).await;
                 }
                 // Its number may just have become free for it.
-                Some((STATE_AWAY, HOME_NOTHING)) if self.incoming.expects_family() => {
+                Some((STATE_AWAY, HOME_NOTHING)) if self.placement.incoming.expects_family() => {
                     needs_more = true;
                 }
                 Some((STATE_AWAY, HOME_NOTHING)) => {
@@ -404,7 +405,7 @@ impl Cluster {
         {
             tracing::warn!(pid = process.pid, "no new keeper: {}", in_full(&e));
         }
-        let told = self.module.keep(process.pid, host, &process.comm);
+        let told = self.node.module.keep(process.pid, host, &process.comm);
         if let Err(e) = told.await {
             tracing::warn!(pid = process.pid, "the module refuses a keeper: {e}");
         }
@@ -417,10 +418,11 @@ impl Cluster {
             let Some(host) = hosts.get(&process.pid) else {
                 continue;
             };
-            let record = self.module.process(process.pid).await.ok().flatten();
+            let record = self.node.module.process(process.pid).await.ok().flatten();
             let is_kept = record.filter(|r| r.at_home.get() == HOME_KEEPER);
             // A new keeper would be in the way of a process that comes home.
-            let may_arrive = self.incoming.expects(process.pid) || self.incoming.expects_family();
+            let may_arrive = self.placement.incoming.expects(process.pid)
+                || self.placement.incoming.expects_family();
             if is_kept.is_some_and(|r| r.node.get() != host.get()) && !may_arrive {
                 self.tell_of_keeper(process, *host).await;
             }
@@ -430,7 +432,7 @@ impl Cluster {
     /// Ends the keepers of processes that have ended while this node was down. `suspects` were nowhere at the last look, and the
     /// result at this one: a process that is just moving may be missed once.
     async fn end_keepers(&self, suspects: &BTreeSet<u32>) -> BTreeSet<u32> {
-        let Ok(all) = self.list().await else {
+        let Ok(all) = self.node.list().await else {
             return BTreeSet::new();
         };
         let guests = all.processes.iter().filter(|p| p.place() == Place::Guest);
@@ -449,7 +451,7 @@ impl Cluster {
             .collect();
         drop(known);
         for pid in nowhere.intersection(suspects) {
-            match self.module.unkeep(*pid, None).await {
+            match self.node.module.unkeep(*pid, None).await {
                 Ok(()) => {
                     tracing::info!(pid, "a process has ended that had outlived this node");
                 }

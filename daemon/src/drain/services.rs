@@ -12,11 +12,12 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use unum_api::failure::Failure;
 
-use super::{Cluster, blocking};
+use super::Drainer;
 use crate::migration::user_scope;
 use crate::process::hold::{Hold, MANAGER_IN, Manager};
 use crate::process::service::Service;
 use crate::process::{proc, programs};
+use crate::this_node::blocking;
 
 /// The service of this daemon. Keepers run in it, and so do programs that have returned if systemd has made no scope for them.
 const OWN_UNIT: &str = "ssid.service";
@@ -27,10 +28,10 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// How often the processes of held services are looked for.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
-impl Cluster {
+impl Drainer {
     /// The services of this machine that an administrator has named for a drain.
     pub(super) async fn named_services(&self, names: &[String]) -> Result<Vec<Service>, Failure> {
-        let (own, names, units) = (self.own(), names.to_vec(), self.units.clone());
+        let (own, names, units) = (self.node.own(), names.to_vec(), self.units.clone());
         let find = move |name: &String| {
             let refusal = |text| Failure::declined("no-service", text);
             match Service::named(name) {
@@ -100,7 +101,7 @@ impl Cluster {
 
     /// Ends all holds, because this machine has left the cluster and cannot watch their processes any more. These may still live,
     /// so no service is started.
-    pub(super) async fn drop_holds(&self) {
+    pub(crate) async fn drop_holds(&self) {
         let units = self.units.clone();
         let remove = move || {
             let mut users = BTreeSet::new();

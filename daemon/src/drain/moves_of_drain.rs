@@ -8,11 +8,11 @@ use ssi::proto::id::NodeId;
 use tokio::time::Instant;
 use unum_api::failure::Failure;
 
-use super::About;
 use crate::base::user::User;
 use crate::drain::ledger::Ledger;
-use crate::drain::room::{Room, Segments};
 use crate::migration::plan::MovePlan;
+use crate::placement::About;
+use crate::placement::room::{Room, Segments};
 
 #[derive(Debug)]
 pub(super) struct Moves {

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
-use super::processes::Roles;
-use super::reports::{ToCaller, describe};
-use super::{Cluster, blocking};
+use super::Drainer;
+use crate::placement::reports::{ToCaller, describe};
 use crate::process::hold::Hold;
 use crate::process::proc;
 use crate::process::programs;
 use crate::process::service::Service;
+use crate::this_node::blocking;
+use crate::this_node::processes::Roles;
 use crate::transport::messages::Drained;
 
 /// Why processes are detached.
@@ -113,7 +114,7 @@ impl Deputies {
     }
 }
 
-impl Cluster {
+impl Drainer {
     /// Detaches the processes that still have deputies, and reports those that need them. Returns the services that have left, or
     /// the first failure when all others have been tried.
     pub(super) async fn detach_rest(
@@ -122,7 +123,7 @@ impl Cluster {
         occasion: Occasion,
         to: &ToCaller,
     ) -> Result<BTreeSet<Service>, Failure> {
-        let (roles, named) = (self.roles().await?, named.to_vec());
+        let (roles, named) = (self.node.roles().await?, named.to_vec());
         let deputies = blocking(move || Deputies::sort(&roles, named, occasion)).await?;
         for (program, why) in deputies.staying {
             report(program, &why, to).await;
@@ -130,8 +131,8 @@ impl Cluster {
         let mut first = self.detach(&Vec::from_iter(deputies.plain)).await.err();
         let mut managers = JoinSet::new();
         for (user, services) in deputies.of_managers {
-            let (cluster, to) = (Arc::clone(self), to.clone());
-            managers.spawn(async move { cluster.detach_services(user, services, &to).await });
+            let (drainer, to) = (Arc::clone(self), to.clone());
+            managers.spawn(async move { drainer.detach_services(user, services, &to).await });
         }
         let mut left = BTreeSet::new();
         while let Some(done) = managers.join_next().await {

@@ -5,7 +5,7 @@
 use ssi::proto::id::NodeId;
 use unum_api::choice::Policy;
 
-use super::part;
+use crate::load::part;
 use crate::transport::messages::load::Load;
 
 /// What is known of a node that may be chosen.

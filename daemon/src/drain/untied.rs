@@ -13,11 +13,13 @@ use ssi::proto::uapi::{HOME_DEPUTIES, HOME_NOTHING, ProcRecord, STATE_AWAY};
 use tokio::time::{Instant, sleep};
 use unum_api::failure::Failure;
 
-use super::{About, Cluster, blocking};
+use super::Drainer;
 use crate::base::audit;
 use crate::base::user::User;
 use crate::module::failure;
+use crate::placement::About;
 use crate::process::{orphans, programs};
+use crate::this_node::blocking;
 use crate::transport::messages::ties::{Tie, TieKind};
 
 /// Pause between two looks, while processes of this node have deputies.
@@ -65,7 +67,7 @@ impl Quiet {
     }
 }
 
-impl Cluster {
+impl Drainer {
     /// Detaches untied families, for as long as the daemon runs. Does nothing while no process has deputies here.
     pub async fn detach_untied(self: Arc<Self>) {
         let mut quiet = BTreeMap::new();
@@ -81,7 +83,12 @@ impl Cluster {
 
     /// Examines the families that are due. `quiet` has them by their roots. Returns whether some process had deputies here.
     async fn look_for_untied(&self, quiet: &mut BTreeMap<u32, Quiet>) -> Result<bool, Failure> {
-        let mut away = self.module.processes().await.map_err(|e| failure(0, e))?;
+        let mut away = self
+            .node
+            .module
+            .processes()
+            .await
+            .map_err(|e| failure(0, e))?;
         away.retain(|r| r.state.get() == STATE_AWAY);
         // A host may have agreed when nobody waited for its answer any more. This gives such processes their keepers.
         let unkept = away.iter().filter(|r| r.at_home.get() == HOME_NOTHING);
@@ -107,7 +114,7 @@ impl Cluster {
             match self.detach_if_untied(&one.family).await {
                 Ok(true) => {
                     tracing::info!(pid, host, "a family is untied, and does without this node");
-                    self.audit.record(audit::Event::Detached { pid, host });
+                    self.node.audit.record(audit::Event::Detached { pid, host });
                 }
                 Ok(false) => one.put_off(),
                 Err(f) => {
@@ -142,6 +149,7 @@ impl Cluster {
             return Ok(false);
         }
         let told = self
+            .placement
             .ties(About::new(family.members[0], User::ROOT, false))
             .await?;
         // The parent was judged here.

@@ -20,7 +20,6 @@ use unum_api::failure::{Failure, in_full};
 use unum_api::port::{Port, PortAccessReply, PortsReply};
 use unum_ports::name::Owner;
 
-use super::{Cluster, blocking};
 use crate::base::clock::now_ms;
 use crate::base::config;
 use crate::base::user::User;
@@ -32,6 +31,7 @@ use crate::ports::signer::Signer;
 use crate::ports::survey::{Survey, address};
 use crate::ports::trust;
 use crate::sys;
+use crate::this_node::{ThisNode, blocking};
 use crate::transport::liveness::State;
 use crate::transport::messages::version::OLDER_RELEASE;
 use crate::transport::messages::{Answer, PortServer, Request};
@@ -65,7 +65,8 @@ struct Own {
 
 /// The message servers of the cluster, as this node knows them.
 #[derive(Debug)]
-pub(super) struct Ports {
+pub struct Ports {
+    node: Arc<ThisNode>,
     numbers: config::Ports,
     engine: Engine,
     own: Mutex<Option<Own>>,
@@ -85,8 +86,9 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Ports {
     /// `dir` is the directory for the files of the server.
-    pub(super) fn new(numbers: config::Ports, dir: &Path) -> Self {
+    pub(crate) fn new(node: &Arc<ThisNode>, numbers: config::Ports, dir: &Path) -> Self {
         Self {
+            node: Arc::clone(node),
             numbers,
             engine: Engine::new(dir.to_owned(), numbers),
             own: Mutex::default(),
@@ -131,7 +133,7 @@ impl Ports {
     }
 
     /// Ends the server of this node, which leaves the cluster.
-    pub(super) async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         let mut process = self.process.lock().await;
         *lock(&self.own) = None;
         let running = process.take().or_else(|| self.engine.find());
@@ -176,26 +178,30 @@ fn unusable(e: &Error) -> Failure {
     }
 }
 
-impl Cluster {
+impl Ports {
     /// Creates the directory of the message server. It must exist before a server is started, and for its keys.
     async fn prepare_message_server(&self) -> Result<(), Failure> {
-        let engine = self.ports.engine.clone();
+        let engine = self.engine.clone();
         let prepared = blocking(move || engine.prepare()).await?;
         prepared.map_err(|e| unusable(&e))
     }
 
     /// The certificate and the key of this node's message server, for its present address.
     async fn own_message_server(&self) -> Result<Own, Failure> {
-        let addr = self.peer_table().node(self.own()).map(|node| node.addr);
+        let addr = self
+            .node
+            .peer_table()
+            .node(self.node.own())
+            .map(|node| node.addr);
         let ip = addr
-            .ok_or_else(|| Failure::NoNode(self.own().to_string()))?
+            .ok_or_else(|| Failure::NoNode(self.node.own().to_string()))?
             .ip();
-        let engine = self.ports.engine.clone();
+        let engine = self.engine.clone();
         let made = blocking(move || Ok::<_, Error>((engine.certificate(ip)?, engine.signer()?)));
         let (certificate, signer) = made.await?.map_err(|e| unusable(&e))?;
         Ok(Own {
             server: Server {
-                addr: SocketAddr::new(ip, self.ports.numbers.nodes),
+                addr: SocketAddr::new(ip, self.numbers.nodes),
                 certificate,
             },
             signer: Arc::new(signer),
@@ -204,31 +210,31 @@ impl Cluster {
 
     /// The message server of this node. It is started if it does not run.
     async fn message_server(&self) -> Result<Own, Failure> {
-        let mut process = self.ports.process.lock().await;
+        let mut process = self.process.lock().await;
         if process.is_some_and(|p| p.is_alive())
-            && let Some(own) = self.ports.own()
+            && let Some(own) = self.own()
         {
             return Ok(own);
         }
         self.prepare_message_server().await?;
-        if let Some(outdated) = self.ports.engine.find().filter(Process::is_outdated) {
+        if let Some(outdated) = self.engine.find().filter(Process::is_outdated) {
             tracing::info!("the message server is started again, because it was updated");
             end(outdated).await?;
         }
         let own = self.own_message_server().await?;
-        *lock(&self.ports.own) = Some(own.clone());
+        *lock(&self.own) = Some(own.clone());
         self.meet_ports(&own).await;
-        let found = self.ports.engine.find();
+        let found = self.engine.find();
         if found.is_none() {
             self.review_ports()?;
-            self.ports.configure(self.own(), own.clone()).await?;
+            self.configure(self.node.own(), own.clone()).await?;
         }
         let started = self.start_message_server(&own, found).await;
         if started.is_err() {
-            *lock(&self.ports.own) = None;
+            *lock(&self.own) = None;
         }
         *process = Some(started?);
-        self.ports.changed.notify_one();
+        self.changed.notify_one();
         Ok(own)
     }
 
@@ -239,13 +245,13 @@ impl Cluster {
         own: &Own,
         found: Option<Process>,
     ) -> Result<Process, Failure> {
-        let (engine, programs) = (self.ports.engine.clone(), self.ports.numbers.programs);
+        let (engine, programs) = (self.engine.clone(), self.numbers.programs);
         let signer = Arc::clone(&own.signer);
         let up = |node: &NodeId| {
-            let peer = self.peer_table().peer(*node);
+            let peer = self.node.peer_table().peer(*node);
             peer.is_some_and(|p| p.state() == State::Up)
         };
-        let others: BTreeSet<NodeId> = self.ports.servers().into_keys().filter(up).collect();
+        let others: BTreeSet<NodeId> = self.servers().into_keys().filter(up).collect();
         let started = blocking(move || {
             let start = || engine.start().map_err(|e| unusable(&e.into()));
             let process = found.map_or_else(start, Ok)?;
@@ -279,7 +285,7 @@ impl Cluster {
             port: own.server.addr.port().into(),
             certificate: own.server.certificate.clone(),
         });
-        let before = self.ports.servers();
+        let before = self.servers();
         let mut asked = JoinSet::new();
         for peer in self.strangers() {
             let request = request.clone();
@@ -301,15 +307,15 @@ impl Cluster {
 
     /// The nodes that may not know of this node's message server, and can be asked.
     fn strangers(&self) -> Vec<Peer> {
-        let mut peers = self.peer_table().peers();
+        let mut peers = self.node.peer_table().peers();
         peers.retain(|peer| peer.state() != State::Dead && !self.is_shut_out(peer.node));
-        let others = lock(&self.ports.others);
+        let others = lock(&self.others);
         peers.retain(|peer| others.get(&peer.node).is_none_or(|o| !o.has_met));
         peers
     }
 
     fn is_shut_out(&self, node: NodeId) -> bool {
-        let membership = self.membership();
+        let membership = self.node.membership();
         membership.is_ok_and(|m| is_shut_out(&m.state(), node))
     }
 
@@ -323,7 +329,7 @@ impl Cluster {
         if self.is_shut_out(node) {
             return;
         }
-        let addr = self.peer_table().node(node).map(|node| node.addr.ip());
+        let addr = self.node.peer_table().node(node).map(|node| node.addr.ip());
         let port = u16::try_from(theirs.port).ok().filter(|port| *port != 0);
         let is_valid = theirs.certificate.len() <= MAX_CERTIFICATE_BYTES
             && certificate::expires(&theirs.certificate).is_ok();
@@ -331,17 +337,17 @@ impl Cluster {
             addr: addr.into(),
             certificate: theirs.certificate.clone(),
         });
-        let mut others = lock(&self.ports.others);
+        let mut others = lock(&self.others);
         let known = others.remove(&node).and_then(|other| other.server);
         others.insert(node, merge(known, server));
     }
 
     /// Answers a node that starts its message server.
-    pub(super) fn met_ports(&self, from: NodeId, theirs: &PortServer) -> PortServer {
-        let own = self.ports.own();
+    pub(crate) fn met_ports(&self, from: NodeId, theirs: &PortServer) -> PortServer {
+        let own = self.own();
         let has_met = own.is_some();
         self.note_ports(from, theirs, |_, server| Other { server, has_met });
-        self.ports.changed.notify_one();
+        self.changed.notify_one();
         own.map_or_else(PortServer::default, |own| PortServer {
             port: own.server.addr.port().into(),
             certificate: own.server.certificate,
@@ -349,27 +355,27 @@ impl Cluster {
     }
 
     /// What this node knows about the message server of a node may be wrong when the node is there again.
-    pub(super) fn doubt_ports(&self, node: NodeId) {
-        if let Some(other) = lock(&self.ports.others).get_mut(&node) {
+    pub(crate) fn doubt_ports(&self, node: NodeId) {
+        if let Some(other) = lock(&self.others).get_mut(&node) {
             other.has_met = false;
         }
-        self.ports.changed.notify_one();
+        self.changed.notify_one();
     }
 
     /// Keeps the message server running from its first use on, and connected to those of the other nodes.
-    pub(super) async fn tend_ports(self: Arc<Self>) {
-        if self.ports.engine.find().is_some()
+    pub(crate) async fn tend_ports(self: Arc<Self>) {
+        if self.engine.find().is_some()
             && let Err(e) = self.message_server().await
         {
             tracing::warn!("the message server of the last run cannot be used: {e}");
         }
         let mut complaint = String::new();
         loop {
-            let Some(own) = self.ports.own() else {
-                self.ports.changed.notified().await;
+            let Some(own) = self.own() else {
+                self.changed.notified().await;
                 continue;
             };
-            let state = self.membership().map(|m| m.state());
+            let state = self.node.membership().map(|m| m.state());
             let known = state.map(|state| members(&state)).unwrap_or_default();
             let said = match self.adjust_ports(own).await {
                 Ok(()) => String::new(),
@@ -389,21 +395,21 @@ impl Cluster {
 
     /// Waits until there may be something to do for the message server. The members were `known` when it was looked after.
     async fn until_ports_change(&self, known: &[Member]) {
-        let process = *self.ports.process.lock().await;
+        let process = *self.process.lock().await;
         let ended = async {
             match process.map(|p| sys::pidfd(p.pid)) {
                 Some(Ok(process)) => drop(process.readable().await),
                 _ => sleep(AGAIN).await,
             }
         };
-        let Ok(membership) = self.membership() else {
+        let Ok(membership) = self.node.membership() else {
             return;
         };
         let mut state = membership.watch();
         let is_alone = self.strangers().is_empty();
         tokio::select! {
             () = ended => {}
-            () = self.ports.changed.notified() => {}
+            () = self.changed.notified() => {}
             _ = state.wait_for(|state| members(state) != known) => {}
             () = sleep(MEET_EVERY), if !is_alone => {}
         }
@@ -411,30 +417,28 @@ impl Cluster {
 
     /// Starts the message server again if it has ended, and changes its configuration if the cluster has changed.
     async fn adjust_ports(&self, own: Own) -> Result<(), Failure> {
-        let process = *self.ports.process.lock().await;
+        let process = *self.process.lock().await;
         if !process.is_some_and(|p| p.is_alive()) {
             self.prepare_message_server().await?;
         }
         let present = self.own_message_server().await?;
         if present.server != own.server {
             // The others do not know the certificate for the new address yet.
-            for other in lock(&self.ports.others).values_mut() {
+            for other in lock(&self.others).values_mut() {
                 other.has_met = false;
             }
-            *lock(&self.ports.own) = Some(present.clone());
+            *lock(&self.own) = Some(present.clone());
         }
         self.meet_ports(&present).await;
-        let mut process = self.ports.process.lock().await;
+        let mut process = self.process.lock().await;
         let has_asked_all =
-            self.ports.has_asked_all.load(Ordering::Relaxed) || self.strangers().is_empty();
-        self.ports
-            .has_asked_all
-            .store(has_asked_all, Ordering::Relaxed);
+            self.has_asked_all.load(Ordering::Relaxed) || self.strangers().is_empty();
+        self.has_asked_all.store(has_asked_all, Ordering::Relaxed);
         // What follows uses one state of the cluster, which is not older than what `strangers` has seen.
         let state = self.review_ports()?;
-        let engine = self.ports.engine.clone();
+        let engine = self.engine.clone();
         let trusted = blocking(move || engine.trusted_nodes()).await?;
-        let mut others = trusted.into_iter().filter(|node| *node != self.own());
+        let mut others = trusted.into_iter().filter(|node| *node != self.node.own());
         let trusts_too_many = others.any(|node| is_shut_out(&state, node));
         if let Some(running) = process.filter(Process::is_alive) {
             if trusts_too_many {
@@ -445,7 +449,7 @@ impl Cluster {
                 return Ok(());
             }
         }
-        let has_changed = self.ports.configure(self.own(), present.clone()).await?;
+        let has_changed = self.configure(self.node.own(), present.clone()).await?;
         match process.filter(Process::is_alive) {
             Some(running) if has_changed => running.reload(),
             Some(_) => {}
@@ -460,8 +464,8 @@ impl Cluster {
     /// Forgets the message servers of nodes that are shut out, and notes the addresses of the others. Returns the state of
     /// the cluster that says this.
     fn review_ports(&self) -> Result<Arc<unum_state::State>, Failure> {
-        let state = self.membership()?.state();
-        let mut others = lock(&self.ports.others);
+        let state = self.node.membership()?.state();
+        let mut others = lock(&self.others);
         others.retain(|node, _| !is_shut_out(&state, *node));
         for (node, other) in others.iter_mut() {
             if let (Some(server), Some(member)) = (&mut other.server, state.nodes.get(node)) {
@@ -472,11 +476,6 @@ impl Cluster {
         Ok(state)
     }
 
-    /// Ends the message server, because this node leaves the cluster.
-    pub(super) async fn end_ports(&self) {
-        self.ports.stop().await;
-    }
-
     /// How a user of this node reaches its message server.
     ///
     /// # Errors
@@ -485,7 +484,7 @@ impl Cluster {
         let own = self.message_server().await?;
         let token = own.signer.token(user.uid, user.is_admin, now_ms());
         Ok(PortAccessReply {
-            address: address(self.ports.numbers.programs),
+            address: address(self.numbers.programs),
             token: token.text,
             expires_ms: token.expires_ms,
             uid: user.uid,
@@ -499,9 +498,9 @@ impl Cluster {
     /// When the message server of this node does not run or answer.
     pub async fn ports(&self, user: User) -> Result<PortsReply, Failure> {
         let own = self.message_server().await?;
-        let others = self.ports.servers().into_keys();
-        let wanted: BTreeSet<NodeId> = others.chain([self.own()]).collect();
-        let (nodes, programs) = (wanted.clone(), self.ports.numbers.programs);
+        let others = self.servers().into_keys();
+        let wanted: BTreeSet<NodeId> = others.chain([self.node.own()]).collect();
+        let (nodes, programs) = (wanted.clone(), self.numbers.programs);
         let served = blocking(move || {
             let survey = Survey::open(programs, &own.signer, now_ms())?;
             survey.served(&nodes, SURVEY_IN)
@@ -533,7 +532,7 @@ impl Cluster {
             let asks = Request::MeetPorts(PortServer::default());
             release.is_some_and(|r| asks.is_known_to(peer.node, r.protocol).is_err())
         };
-        let older = self.peer_table().peers().into_iter().filter(is_older);
+        let older = self.node.peer_table().peers().into_iter().filter(is_older);
         Ok(PortsReply {
             ports: ports
                 .into_iter()

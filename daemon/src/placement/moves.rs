@@ -11,12 +11,12 @@ use unum_api::failure::Failure;
 use unum_state::facts::Series;
 use unum_state::health::INCOMPATIBLE;
 
-use super::{ASK_IN, Cluster, blocking, outcome};
+use super::{Placement, outcome};
 use crate::base::audit;
 use crate::base::quota::Permit;
 use crate::base::user::User;
 use crate::migration::members;
-use crate::migration::plan::{MovePlan, memory};
+use crate::migration::plan::MovePlan;
 use crate::migration::route::{MAX_FORWARDS, Route, route};
 use crate::migration::shared_mounts;
 use crate::migration::source::Order;
@@ -24,15 +24,16 @@ use crate::migration::steps::Phase;
 use crate::module::failure;
 use crate::process::ipc;
 use crate::process::proc::{self, Mark};
+use crate::this_node::{ASK_IN, blocking};
 use crate::transport::liveness::State;
-use crate::transport::messages::{self, Answer, Migrate, Migrated, Movable, Place, Request};
+use crate::transport::messages::{self, Answer, Migrate, Migrated, Place, Request};
 use crate::transport::peer::Peer;
 
 /// Longest wait between two messages of the node that moves a process.
 const MIGRATE_IN: Duration = Duration::from_secs(900);
 
 /// Longest wait for the answer whether a process would move to a certain node. Both nodes may have to read its files.
-pub(super) const REHEARSE_IN: Duration = Duration::from_secs(50);
+pub(crate) const REHEARSE_IN: Duration = Duration::from_secs(50);
 
 /// Pause before another try to ask the module for a user who has too many open questions.
 const QUESTION_PAUSE: Duration = Duration::from_millis(50);
@@ -67,9 +68,9 @@ impl About {
         }
     }
 
-    /// Converts the request for another node, which may forward it once less. `forwards_left` must not be 0; [`Cluster::next`]
+    /// Converts the request for another node, which may forward it once less. `forwards_left` must not be 0; [`Placement::next`]
     /// checks that.
-    pub(super) fn pass_on(self, to: Option<NodeId>, wait: bool) -> Migrate {
+    pub(crate) fn pass_on(self, to: Option<NodeId>, wait: bool) -> Migrate {
         Migrate {
             pid: self.pid,
             to: to.map_or(0, |n| n.get().into()),
@@ -97,22 +98,23 @@ impl About {
 /// Called with the name of each phase of a migration.
 pub type OnPhase<'a> = &'a (dyn Fn(&str) + Send + Sync);
 
-impl Cluster {
-    pub(super) async fn route(&self, pid: u32) -> Result<Route, Failure> {
+impl Placement {
+    pub(crate) async fn route(&self, pid: u32) -> Result<Route, Failure> {
         let record = self
+            .node
             .module
             .process(pid)
             .await
             .map_err(|e| failure(pid, e))?;
-        let route = route(self.own(), pid, record.as_ref(), proc::exists);
+        let route = route(self.node.own(), pid, record.as_ref(), proc::exists);
         let is_down = |node| {
-            let peer = self.peer_table().peer(node);
+            let peer = self.node.peer_table().peer(node);
             peer.is_none_or(|p| p.state() != State::Up)
         };
         match route {
             // The process may do without its home.
             Route::Node(home) if is_down(home) => {
-                let all = self.list().await?.processes;
+                let all = self.node.list().await?.processes;
                 let found = all
                     .iter()
                     .find(|p| p.pid == pid && p.place() == Place::Guest);
@@ -124,7 +126,7 @@ impl Cluster {
     }
 
     /// The peer to which a request is forwarded.
-    pub(super) fn next(&self, about: About, node: NodeId) -> Result<Peer, Failure> {
+    pub(crate) fn next(&self, about: About, node: NodeId) -> Result<Peer, Failure> {
         if about.forwards_left == 0 {
             return Err(Failure::Unavailable(format!(
                 "process {} moves too often to be found",
@@ -132,7 +134,8 @@ impl Cluster {
             )));
         }
         // No such node exists, so no process can have this number.
-        self.peer_table()
+        self.node
+            .peer_table()
             .peer(node)
             .ok_or(Failure::NoProcess(about.pid))
     }
@@ -192,7 +195,7 @@ impl Cluster {
         on_phase: OnPhase<'_>,
     ) -> Result<Migrated, Failure> {
         let result = self.move_from_here(about, to, wait, on_phase).await;
-        self.audit.record(audit::Event::Migrate {
+        self.node.audit.record(audit::Event::Migrate {
             pid: about.pid,
             to: to.get(),
             uid: about.user.uid,
@@ -211,7 +214,8 @@ impl Cluster {
         let pid = about.pid;
         let seen = Mark::now(pid).ok_or(Failure::NoProcess(pid))?;
         let target = self.may_go(about, to)?;
-        self.module
+        self.node
+            .module
             .why(
                 pid,
                 Some(to),
@@ -225,7 +229,7 @@ impl Cluster {
         let order = Order {
             pid,
             home,
-            from: self.own(),
+            from: self.node.own(),
             to,
             series: self.series(pid).await?,
             leave_children: about.leave_children,
@@ -238,7 +242,7 @@ impl Cluster {
     }
 
     /// Finds out what the move of a process that runs here would need and lose.
-    pub(super) async fn rehearse(&self, about: About, to: NodeId) -> Result<MovePlan, Failure> {
+    pub(crate) async fn rehearse(&self, about: About, to: NodeId) -> Result<MovePlan, Failure> {
         let question = self.question(about).await?;
         let (order, seen, target) = self.order(about, to, false).await?;
         drop(question);
@@ -269,18 +273,20 @@ impl Cluster {
     fn may_go(&self, about: About, to: NodeId) -> Result<Peer, Failure> {
         self.permitted(about)?;
         if self
+            .node
             .peer_table()
             .with_fencing(|fencing| fencing.is_fenced())
         {
             return Err(Failure::refused(
                 Reason::NoMajority,
-                format!("{} is fenced off", self.own()),
+                format!("{} is fenced off", self.node.own()),
             ));
         }
-        if to == self.own() {
+        if to == self.node.own() {
             return Err(Failure::refused(Reason::AlreadyThere, ""));
         }
         let target = self
+            .node
             .peer_table()
             .peer(to)
             .ok_or_else(|| Failure::NoNode(to.to_string()))?;
@@ -296,14 +302,14 @@ impl Cluster {
 
     /// The kernel series on which a process of this node was started, as a number.
     async fn series(&self, pid: u32) -> Result<u32, Failure> {
-        let record = self.module.process(pid).await;
+        let record = self.node.module.process(pid).await;
         let record = record.map_err(|e| failure(pid, e))?;
         let here = || self.own_series().map_or(0, Series::number);
         Ok(record.map_or_else(here, |r| r.series.get()))
     }
 
     pub(super) fn own_series(&self) -> Option<Series> {
-        Series::of(&self.net.facts().kernel)
+        Series::of(&self.node.net.facts().kernel)
     }
 
     /// Checks whether this node can run a process with this home node, whose program was started on this kernel series.
@@ -311,11 +317,11 @@ impl Cluster {
         if let (Some(had), Some(has)) = (Series::from_number(series), self.own_series())
             && has < had
         {
-            let own = self.own();
+            let own = self.node.own();
             let text = format!("{own} runs Linux {has}, the program was started on {had}");
             return Err(Failure::refused(Reason::OlderKernel, text));
         }
-        match home.and_then(|home| self.peer_table().peer(home)) {
+        match home.and_then(|home| self.node.peer_table().peer(home)) {
             Some(home) => is_compatible(&home),
             None => Ok(()),
         }
@@ -335,24 +341,6 @@ impl Cluster {
             }
             tokio::time::sleep(QUESTION_PAUSE).await;
         }
-    }
-
-    /// Like [`Cluster::why`], for another node.
-    pub(super) async fn why_for(
-        &self,
-        about: About,
-        to: Option<NodeId>,
-    ) -> Result<Movable, Failure> {
-        let (node, note) = self.why_with_note(about, to).await?;
-        let memory_bytes = match node == self.own() {
-            true => blocking(move || memory::of_tree(about.pid)).await?,
-            false => 0,
-        };
-        Ok(Movable {
-            node: node.get().into(),
-            memory_bytes,
-            note,
-        })
     }
 
     /// Checks whether a process would move. Returns the node that runs it.
@@ -378,12 +366,13 @@ impl Cluster {
                     return self
                         .rehearse(about, to)
                         .await
-                        .map(|plan| (self.own(), plan.note));
+                        .map(|plan| (self.node.own(), plan.note));
                 }
                 self.permitted(about)?;
                 let question = self.question(about).await?;
                 let devices = shared_mounts::devices();
-                self.module
+                self.node
+                    .module
                     .why(about.pid, to, about.leave_children, &devices)
                     .await
                     .map_err(|e| failure(about.pid, e))?;
@@ -391,7 +380,7 @@ impl Cluster {
                 let pids = blocking(move || proc::moving(about.pid, about.leave_children)).await?;
                 members::owner(pids).await?;
                 drop(question);
-                Ok((self.own(), String::new()))
+                Ok((self.node.own(), String::new()))
             }
             Route::Node(node) => {
                 let peer = self.next(about, node)?;

@@ -11,11 +11,13 @@ use ssi::proto::id::NodeId;
 use unum_ebpf::record::{Machine, SPANS_NS};
 use unum_raft::rhythm;
 
-use super::Cluster;
+use crate::accounts::ClusterAccounts;
 use crate::base::audit;
+use crate::base::single_flight::SingleFlight;
 use crate::load::anomaly::Past;
 use crate::load::measure::{self, Compared};
 use crate::load::probes;
+use crate::this_node::ThisNode;
 use crate::transport::messages::load::Anomaly;
 use crate::transport::messages::load::Load;
 use crate::transport::messages::{Answer, Request, Usage, Usages, Uses};
@@ -43,14 +45,30 @@ pub enum Note {
     Accounts(String),
 }
 
-impl Cluster {
+/// The loads of all nodes, as this one knows them.
+#[derive(Debug)]
+pub struct Loads {
+    node: Arc<ThisNode>,
+    accounts: Arc<ClusterAccounts>,
+    used: SingleFlight<Usages>,
+}
+
+impl Loads {
+    pub(crate) fn new(node: &Arc<ThisNode>, accounts: &Arc<ClusterAccounts>) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            accounts: Arc::clone(accounts),
+            used: SingleFlight::default(),
+        })
+    }
+
     /// The load of each node and its age; `None` if a node has not reported any.
-    pub fn loads(&self) -> Vec<(NodeId, Option<(Load, Duration)>)> {
+    pub fn all(&self) -> Vec<(NodeId, Option<(Load, Duration)>)> {
         let load = |peer: Option<&crate::transport::peer::Peer>| match peer {
             Some(peer) => peer.load(),
             None => Some((measure::now(), Duration::ZERO)),
         };
-        let entries = self.peer_table().entries();
+        let entries = self.node.peer_table().entries();
         entries
             .iter()
             .map(|e| (e.node.id, load(e.peer.as_ref())))
@@ -60,7 +78,7 @@ impl Cluster {
     /// Everything noteworthy about the loads of the nodes.
     pub fn notes(&self) -> Vec<(NodeId, Note)> {
         let mut notes = Vec::new();
-        for (node, load) in self.loads() {
+        for (node, load) in self.all() {
             match load {
                 Some((load, _)) => {
                     if !load.is_probed {
@@ -69,6 +87,7 @@ impl Cluster {
                     notes.extend(load.anomalies.into_iter().map(|a| (node, Note::Anomaly(a))));
                 }
                 None if self
+                    .node
                     .peer_table()
                     .peer(node)
                     .is_some_and(|p| p.tells_nonsense()) =>
@@ -78,7 +97,7 @@ impl Cluster {
                 None => {}
             }
         }
-        let accounts = self.account_notes().into_iter();
+        let accounts = self.accounts.account_notes().into_iter();
         notes.extend(accounts.map(|(node, text)| (node, Note::Accounts(text))));
         notes
     }
@@ -89,7 +108,7 @@ impl Cluster {
         let (mut past, mut resent, mut told) = (Past::default(), 0, Vec::new());
         loop {
             rhythm::sleep(COMPARE_EVERY).await;
-            self.compare_accounts().await;
+            self.accounts.compare_accounts().await;
             let heard = self.heard_of_peers();
             let now = heard.iter().map(|(_, machine)| machine.resent).sum::<u64>();
             let resent_before = std::mem::replace(&mut resent, now);
@@ -98,9 +117,9 @@ impl Cluster {
             let a_second = u32::try_from(a_second).unwrap_or(u32::MAX);
 
             let loads = self
-                .loads()
+                .all()
                 .into_iter()
-                .filter(|(node, _)| *node != self.own());
+                .filter(|(node, _)| *node != self.node.own());
             let others: Vec<Load> = loads
                 .filter_map(|(_, load)| load.filter(|(_, age)| *age < FRESH))
                 .map(|(load, _)| load)
@@ -113,7 +132,7 @@ impl Cluster {
             let kinds: Vec<i32> = anomalies.iter().map(|a| a.measure).collect();
             if kinds != told {
                 let what = anomalies.iter().map(Anomaly::to_string);
-                self.audit.record(audit::Event::Load {
+                self.node.audit.record(audit::Event::Load {
                     unusual: what.collect::<Vec<_>>().join("; "),
                 });
                 told = kinds;
@@ -130,7 +149,7 @@ impl Cluster {
         let Some(probes) = probes::get() else {
             return Vec::new();
         };
-        let peers = self.peer_table().entries().into_iter();
+        let peers = self.node.peer_table().entries().into_iter();
         let peers: Vec<_> = peers
             .filter(|e| e.peer.is_some())
             .map(|e| (e.node.id, e.node.addr.ip()))
@@ -143,7 +162,7 @@ impl Cluster {
     /// The processes that use the processors of each node; `None` for nodes that do not answer.
     pub async fn usage(&self) -> BTreeMap<NodeId, Option<Usages>> {
         let others =
-            scatter_gather::ask_all(self.peer_table(), &Request::Uses(Uses {}), ASK_IN).await;
+            scatter_gather::ask_all(self.node.peer_table(), &Request::Uses(Uses {}), ASK_IN).await;
         let told = others.into_iter().map(|(node, asked)| {
             let usages = asked.and_then(|a| match a.answer {
                 Answer::Usages(usages) => Some(usages),
@@ -152,12 +171,12 @@ impl Cluster {
             (node, usages)
         });
         let own = self.own_usage().await;
-        told.chain([(self.own(), Some(own))]).collect()
+        told.chain([(self.node.own(), Some(own))]).collect()
     }
 
     /// What uses the processors of this node. Thousands of entries of eBPF maps are read for that, so callers share the
     /// result, and the threads with the heartbeats do not read them.
-    pub(super) async fn own_usage(&self) -> Usages {
+    pub(crate) async fn own_usage(&self) -> Usages {
         let read = async {
             tokio::task::spawn_blocking(usage_here)
                 .await

@@ -10,17 +10,18 @@ use ssi::proto::uapi::Reason;
 use unum_api::choice::Policy;
 use unum_api::failure::Failure;
 
+use super::Drainer;
 use super::move_away::no_other_node;
-use super::moves::REHEARSE_IN;
 use super::moves_of_drain::Moves;
-use super::reports::{ToCaller, stays, warns};
-use super::{Cluster, blocking};
 use crate::base::user::User;
-use crate::drain::room::Room;
 use crate::migration::plan::memory;
 use crate::migration::route::Route;
+use crate::placement::moves::REHEARSE_IN;
+use crate::placement::reports::{ToCaller, stays, warns};
+use crate::placement::room::Room;
 use crate::process::proc;
 use crate::process::programs::{self, Program};
+use crate::this_node::blocking;
 use crate::transport::messages::plan::Fit;
 use crate::transport::messages::{Answer, Drained, Request};
 
@@ -38,7 +39,7 @@ fn cannot_come(pid: u32, why: &Failure) -> Failure {
     ))
 }
 
-impl Cluster {
+impl Drainer {
     /// Whether a program was refused because some of its processes run on other nodes.
     pub(super) async fn is_scattered(&self, pid: u32, refusal: &Failure) -> bool {
         matches!(refusal, Failure::Refused(r) if r.reason == Reason::Moving)
@@ -48,7 +49,7 @@ impl Cluster {
                 .is_ok_and(|away| !away.is_empty())
     }
 
-    /// Like [`Cluster::drain_one`], for such a program. If it stays, its parts go back to where they were, while moves may begin.
+    /// Like [`Drainer::drain_one`], for such a program. If it stays, its parts go back to where they were, while moves may begin.
     /// One such program may be drained at a time: this node needs room for it.
     pub(super) async fn drain_scattered(
         &self,
@@ -86,7 +87,10 @@ impl Cluster {
                     break;
                 }
                 // If that fails, it stays as a part of its program.
-                let _ = self.migrate(moves.about(pid), host, true, &|_| {}).await;
+                let _ = self
+                    .placement
+                    .migrate(moves.about(pid), host, true, &|_| {})
+                    .await;
             }
         }
         report
@@ -95,7 +99,9 @@ impl Cluster {
     /// Takes room by the last load of a node. A program that is not in one place cannot be rehearsed.
     fn take_room(&self, room: &Room, node: NodeId, uid: u32, bytes: u64) -> Result<(), Failure> {
         let load = self
-            .loads()
+            .placement
+            .loads
+            .all()
             .into_iter()
             .find_map(|(of, load)| load.filter(|_| of == node));
         let machine_room = load.map_or(0, |load| load.0.available_bytes);
@@ -112,7 +118,7 @@ impl Cluster {
 
     /// The descendants of a process that have moved without their parents.
     async fn away_below(&self, pid: u32) -> Result<Vec<u32>, Failure> {
-        let deputies = self.roles().await?.deputies;
+        let deputies = self.node.roles().await?.deputies;
         let find =
             move || programs::tops_among(&(&BTreeSet::from_iter(proc::family(pid)) & &deputies));
         blocking(find).await
@@ -143,12 +149,12 @@ impl Cluster {
             uid: program.uid,
             is_admin: false,
         };
-        let nodes = self.choose(user, None, Policy::default()).await?;
+        let nodes = self.placement.choose(user, None, Policy::default()).await?;
         let mut refused = no_other_node();
         for node in nodes
             .iter()
             .map(|c| c.node)
-            .filter(|node| *node != self.own())
+            .filter(|node| *node != self.node.own())
         {
             match self.take_room(&moves.room, node, program.uid, bytes) {
                 Ok(()) => return Ok((parts, node, bytes)),
@@ -160,12 +166,13 @@ impl Cluster {
 
     /// Asks the host of a process whether it could come home, and takes room for it `here`.
     async fn part(&self, moves: &Moves, pid: u32, here: &Room) -> Result<Part, Failure> {
-        let Route::Node(host) = self.route(pid).await? else {
+        let Route::Node(host) = self.placement.route(pid).await? else {
             return Err(Failure::NoProcess(pid));
         };
         let about = moves.about(pid);
-        let request = Request::Why(about.pass_on(Some(self.own()), false));
+        let request = Request::Why(about.pass_on(Some(self.node.own()), false));
         let Answer::Movable(movable) = self
+            .placement
             .next(about, host)?
             .ask_once(request, REHEARSE_IN)
             .await?
@@ -173,7 +180,7 @@ impl Cluster {
             return Err(Failure::unreachable(host));
         };
         let memory_bytes = movable.memory_bytes;
-        self.take_room(here, self.own(), moves.user.uid, memory_bytes)?;
+        self.take_room(here, self.node.own(), moves.user.uid, memory_bytes)?;
         Ok(Part {
             pid,
             host,
@@ -191,7 +198,8 @@ impl Cluster {
         for part in parts {
             self.may_begin(moves)?;
             match self
-                .migrate(moves.about(part.pid), self.own(), true, &|_| {})
+                .placement
+                .migrate(moves.about(part.pid), self.node.own(), true, &|_| {})
                 .await
             {
                 Ok(_) => at_home.push(*part),

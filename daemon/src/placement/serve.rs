@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Answers the requests of other nodes about moves.
+
+use ssi::proto::id::NodeId;
+use unum_api::failure::Failure;
+
+use super::{About, Placement, outcome};
+use crate::base::audit;
+use crate::migration::plan::memory;
+use crate::this_node::blocking;
+use crate::transport::messages::ties::{AskTies, Ties};
+use crate::transport::messages::{self, Answer, Done, Failed, Host, Migrate, Movable, Prepare};
+use crate::transport::peer::Replies;
+
+impl Placement {
+    pub(crate) async fn prepare_for(&self, from: NodeId, p: Prepare, replies: Replies) {
+        let (token, pid) = (p.token, p.pid);
+        let answer = match self.can_run(messages::node(p.home), p.series) {
+            Ok(()) => self.incoming.prepare(from, p).await.map(Answer::Prepared),
+            Err(f) => Err(f),
+        };
+        let ready = answer.is_ok();
+        self.node.audit.record(audit::Event::Arrival {
+            pid,
+            from: from.get(),
+            outcome: outcome(&answer, audit::READY),
+        });
+        let answer = answer.unwrap_or_else(|f| Answer::Failed(Failed::from(&f)));
+        // If the connection of the source is gone, the source has given up and will send nothing.
+        if !replies.finish(answer).await && ready {
+            self.incoming.cancel(from, token).await;
+        }
+    }
+
+    pub(crate) async fn host_for(&self, from: NodeId, mut h: Host) -> Result<Answer, Failure> {
+        let home = messages::node(h.home).ok_or_else(|| Failure::NoNode(h.home.to_string()))?;
+        self.can_run(Some(home), h.series)?;
+        self.incoming.may_come(home, &h.uids)?;
+        if let Some(p) = h.rehearsal.take() {
+            return self.incoming.rehearse(from, *p).await.map(Answer::Prepared);
+        }
+        self.incoming.would_fit(home, h).await?;
+        Ok(Answer::Done(Done {}))
+    }
+
+    pub(crate) async fn migrate_for(
+        &self,
+        from: NodeId,
+        m: Migrate,
+        replies: &Replies,
+    ) -> Result<Answer, Failure> {
+        let to = messages::node(m.to).ok_or_else(|| Failure::NoNode(m.to.to_string()))?;
+        let about = About::passed_on(&m, self.accounts.user_from(from, &m)?);
+        let on_phase = |phase: &str| replies.progress(phase);
+        let moved = self.migrate(about, to, m.wait, &on_phase).await;
+        moved.map(Answer::Migrated)
+    }
+
+    /// Like [`Placement::why`], for another node.
+    pub(crate) async fn why_for(&self, from: NodeId, m: Migrate) -> Result<Movable, Failure> {
+        let about = About::passed_on(&m, self.accounts.user_from(from, &m)?);
+        let (node, note) = self.why_with_note(about, messages::node(m.to)).await?;
+        let memory_bytes = match node == self.node.own() {
+            true => blocking(move || memory::of_tree(about.pid)).await?,
+            false => 0,
+        };
+        Ok(Movable {
+            node: node.get().into(),
+            memory_bytes,
+            note,
+        })
+    }
+
+    pub(crate) async fn tell_ties(&self, from: NodeId, ask: AskTies) -> Result<Ties, Failure> {
+        let about = ask.about.unwrap_or_default();
+        let user = self.accounts.user_from(from, &about)?;
+        if ask.only_of_home {
+            return self.ties_at_home(about.pid, user).await;
+        }
+        self.ties(About::passed_on(&about, user)).await
+    }
+}

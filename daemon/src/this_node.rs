@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What every subject needs of the node on which it runs: the module, the other nodes, and the audit log.
+
+pub(crate) mod processes;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use ssi::proto::id::NodeId;
+use unum_api::failure::Failure;
+use unum_state::misbehaviour::Offence;
+
+use crate::base::audit::Audit;
+use crate::base::single_flight::SingleFlight;
+use crate::membership::Membership;
+use crate::module::Kmod;
+use crate::transport::messages::Processes;
+use crate::transport::network::Net;
+use crate::transport::peer_table::PeerTable;
+
+/// Longest wait for another node's list of processes, or its answer to whether a process may move.
+pub(crate) const ASK_IN: Duration = Duration::from_secs(10);
+/// Longest wait for another node's view of its peers.
+pub(crate) const LOOK_IN: Duration = Duration::from_secs(3);
+
+/// This node. It knows none of the subjects.
+#[derive(Debug)]
+pub struct ThisNode {
+    pub(crate) net: Arc<Net>,
+    pub(crate) module: Kmod,
+    pub(crate) audit: Arc<Audit>,
+    listed: SingleFlight<Result<Processes, Failure>>,
+    membership: OnceLock<Arc<Membership>>,
+}
+
+impl ThisNode {
+    pub(crate) fn new(net: Arc<Net>, module: Kmod, audit: Arc<Audit>) -> Arc<Self> {
+        Arc::new(Self {
+            net,
+            module,
+            audit,
+            listed: SingleFlight::default(),
+            membership: OnceLock::new(),
+        })
+    }
+
+    /// Sets the membership. Called once, while the node starts.
+    pub fn set_membership(&self, membership: Arc<Membership>) {
+        drop(self.membership.set(membership));
+    }
+
+    /// Membership of this node.
+    ///
+    /// # Errors
+    /// [`Failure::Unavailable`] while the node is starting.
+    pub fn membership(&self) -> Result<&Arc<Membership>, Failure> {
+        let begins = || Failure::Unavailable(format!("{} is still starting", self.own()));
+        self.membership.get().ok_or_else(begins)
+    }
+
+    /// The nodes of the cluster.
+    pub fn peer_table(&self) -> &PeerTable {
+        self.net.peer_table()
+    }
+
+    /// Finds a node by its name or number.
+    ///
+    /// # Errors
+    /// [`Failure::NoNode`].
+    pub fn find(&self, text: &str) -> Result<NodeId, Failure> {
+        self.peer_table()
+            .find(text)
+            .ok_or_else(|| Failure::NoNode(text.to_owned()))
+    }
+
+    /// This node.
+    pub fn own(&self) -> NodeId {
+        self.peer_table().own()
+    }
+
+    /// Reports that another node, whose identity is proven, committed an offence: something that no correct node does.
+    pub fn offended(&self, node: NodeId, offence: Offence) {
+        if let Ok(membership) = self.membership() {
+            membership.offended(node, offence);
+        }
+    }
+}
+
+/// Has a thread for that carry out work which blocks.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Failure> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|e| Failure::Unavailable(e.to_string()))
+}
