@@ -21,6 +21,7 @@ pub mod pki;
 pub mod placement;
 pub mod ports;
 pub mod process;
+mod service;
 pub mod sys;
 pub mod this_node;
 pub mod transport;

@@ -12,8 +12,6 @@ mod ties;
 
 use std::sync::Arc;
 
-use unum_api::failure::Failure;
-
 use self::choose::Chosen;
 pub use self::moves::About;
 use crate::accounts::ClusterAccounts;
@@ -58,13 +56,5 @@ impl Placement {
             questions: Quota::new(QUESTIONS_OF_USER, usize::MAX),
             chosen: Chosen::default(),
         })
-    }
-}
-
-/// Describes a result in the words of the audit log.
-fn outcome<T>(result: &Result<T, Failure>, done: &str) -> String {
-    match result {
-        Ok(_) => done.to_owned(),
-        Err(f) => f.to_string(),
     }
 }

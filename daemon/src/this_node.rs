@@ -94,3 +94,11 @@ pub(crate) async fn blocking<T: Send + 'static>(
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|e| Failure::Unavailable(e.to_string()))
 }
+
+/// Describes a result in the words of the audit log.
+pub(crate) fn outcome<T>(result: &Result<T, Failure>, done: &str) -> String {
+    match result {
+        Ok(_) => done.to_owned(),
+        Err(f) => f.to_string(),
+    }
+}

@@ -2,44 +2,31 @@
 
 //! The Varlink server on the daemon's socket.
 
-mod account;
-mod address;
-mod admin;
-mod drain;
-mod events;
-mod load;
-mod lock;
 mod outcome;
-mod password;
-mod port;
-mod processes;
-mod status;
-mod upgrade;
-mod value;
 
 use std::fs::{self, Permissions};
 use std::io;
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::json;
+use nix::sys::socket::{MsgFlags, getsockopt, recv, sockopt::PeerCredentials};
+use serde::Serialize;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
-use unum_api::failure::Failure;
-use unum_api::varlink::{self, Call, Frames, MAX_CALL_BYTES, Reply};
+use unum_api::varlink::{self, Call, Frames, MAX_CALL_BYTES, Reply, is_closed};
 use unum_api::{DESCRIPTION, INTERFACE};
-use unum_state::State;
 
-use self::lock::LockSession;
-use self::outcome::{Nothing, Outcome, answer, from_value, invalid};
+use self::outcome::{Empty, Outcome, answer, from_value, invalid, long_answer, nothing};
 use crate::base::administrators::Administrators;
 use crate::base::quota::Quota;
-use crate::base::release::OwnRelease;
 use crate::base::sockets::{self, Sockets};
 use crate::base::user::{User, uid_of};
 use crate::cluster::lifecycle::Lifecycle;
+use crate::service::{Caller, Client};
 use crate::transport::network::accepted;
 
 /// The interface that every Varlink service has.
@@ -141,38 +128,58 @@ pub(crate) async fn converse(
     lifecycle: Arc<Lifecycle>,
     user: User,
 ) -> Result<(), varlink::Error> {
-    let connection = Connection {
-        stream,
-        lifecycle,
-        user,
-        lock_session: LockSession::default(),
-    };
-    connection.run().await
+    let (mut caller, more) = (Caller::new(lifecycle, user), false);
+    let mut connection = Connection { stream, more };
+    let ended = connection.talk(&mut caller).await;
+    caller.end_session().await;
+    ended
 }
 
 struct Connection {
     stream: UnixStream,
-    lifecycle: Arc<Lifecycle>,
-    user: User,
-    lock_session: LockSession,
+    /// Whether the present call may get several replies.
+    more: bool,
+}
+
+impl<T: Serialize + Send> Client<T> for Connection {
+    type Error = varlink::Error;
+    const CLOSED: varlink::Error = varlink::Error::Closed;
+
+    fn wants_more(&self) -> bool {
+        self.more
+    }
+
+    async fn send(&mut self, reply: T) -> Result<(), varlink::Error> {
+        let reply = Reply {
+            parameters: Some(serde_json::to_value(reply)?),
+            continues: Some(true),
+            error: None,
+        };
+        self.send_bytes(&varlink::encode(&reply)?).await
+    }
+
+    fn has_hung_up(&self) -> bool {
+        let flags = MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT;
+        let read = recv(self.stream.as_fd().as_raw_fd(), &mut [0], flags);
+        !matches!(read, Ok(1) | Err(nix::Error::EAGAIN))
+    }
+
+    fn is_closed(&self) -> bool {
+        is_closed(&self.stream)
+    }
 }
 
 impl Connection {
-    async fn run(mut self) -> Result<(), varlink::Error> {
-        let ended = self.talk().await;
-        self.end_session().await;
-        ended
-    }
-
-    async fn talk(&mut self) -> Result<(), varlink::Error> {
+    async fn talk(&mut self, caller: &mut Caller) -> Result<(), varlink::Error> {
         let mut frames = Frames::new(MAX_CALL_BYTES);
         let mut chunk = vec![0; 4096];
         loop {
             while let Some(call) = frames.take::<Call>()? {
                 let oneway = call.oneway == Some(true);
-                let outcome = self.call(call).await?;
+                self.more = call.more == Some(true) && !oneway;
+                let outcome = self.call(caller, call).await?;
                 if !oneway {
-                    self.finish(outcome).await?;
+                    self.send_bytes(&outcome.written()?).await?;
                 }
             }
             let n = self
@@ -187,10 +194,6 @@ impl Connection {
         }
     }
 
-    async fn send(&mut self, reply: &Reply) -> Result<(), varlink::Error> {
-        self.send_bytes(&varlink::encode(reply)?).await
-    }
-
     async fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), varlink::Error> {
         tokio::time::timeout(WRITE_IN, self.stream.write_all(bytes))
             .await
@@ -198,109 +201,106 @@ impl Connection {
             .map_err(varlink::Error::Io)
     }
 
-    async fn finish(&mut self, outcome: Outcome) -> Result<(), varlink::Error> {
-        self.send_bytes(&outcome.written()?).await
+    /// The process that has connected.
+    fn pid(&self) -> Option<u32> {
+        let peer = getsockopt(&self.stream, PeerCredentials).ok()?;
+        u32::try_from(peer.pid()).ok()
     }
 
-    async fn call(&mut self, call: Call) -> Result<Outcome, varlink::Error> {
-        let Some((interface, method)) = call.method.rsplit_once('.') else {
-            return Ok(Outcome::service_error(
-                "InterfaceNotFound",
-                "interface",
-                &call.method,
-            ));
-        };
+    async fn call(&mut self, caller: &mut Caller, call: Call) -> Result<Outcome, varlink::Error> {
         let parameters = call.parameters.unwrap_or_else(|| json!({}));
-        if interface == INTERFACE
-            && let Some(outcome) = self.govern(method, parameters.clone()).await
-        {
-            return Ok(outcome);
+        let method = match call.method.rsplit_once('.') {
+            Some((INTERFACE, method)) => method,
+            _ => return Ok(introspect(&call.method, &parameters)),
+        };
+        // The parameters, in the type that the method takes.
+        macro_rules! p {
+            () => {
+                match from_value(parameters) {
+                    Ok(p) => p,
+                    Err(e) => return Ok(invalid(&e)),
+                }
+            };
         }
-        let more = call.more == Some(true) && call.oneway != Some(true);
-        if interface == INTERFACE {
-            if let Some(outcome) = self.lock(method, &parameters).await {
-                return Ok(outcome);
+        Ok(match method {
+            "Init" => answer(caller.init(p!()).await),
+            "Join" => answer(caller.join(p!()).await),
+            "CreateToken" => answer(caller.create_token(p!()).await),
+            "DropToken" => nothing(caller.drop_token(p!()).await),
+            "Tokens" => answer(caller.tokens().await),
+            "Leave" => answer(caller.leave(p!()).await),
+            "Remove" => nothing(caller.remove(p!()).await),
+            "Cordon" => nothing(caller.cordon(p!()).await),
+            "SetAddresses" => answer(caller.set_addresses(p!()).await),
+            "Pardon" => nothing(caller.pardon(p!()).await),
+            "Recover" => nothing(caller.recover(p!()).await),
+            "RotateAuthority" => {
+                let Empty {} = p!();
+                nothing(caller.rotate().await)
             }
-            if let Some(outcome) = self.value(method, &parameters, more).await? {
-                return Ok(outcome);
-            }
-            if let Some(outcome) = self.account(method, &parameters).await {
-                return Ok(outcome);
-            }
-            if let Some(outcome) = self.port(method).await {
-                return Ok(outcome);
-            }
-        }
-        Ok(match (interface, method) {
-            (INTERFACE, "Migrate") => match from_value(parameters) {
-                Ok(p) => self.migrate(p, more).await?,
-                Err(e) => invalid(&e),
-            },
-            (INTERFACE, "Drain") => match from_value(parameters) {
-                Ok(p) => self.drain(p, more).await?,
-                Err(e) => invalid(&e),
-            },
-            (INTERFACE, "Detach") => self.detach(more).await?,
-            (INTERFACE, "BringBack") => match from_value(parameters) {
-                Ok(p) => self.bring_back(p, more).await?,
-                Err(e) => invalid(&e),
-            },
-            (INTERFACE, "Ties") => match from_value(parameters) {
-                Ok(p) => self.ties(p).await,
-                Err(e) => invalid(&e),
-            },
-            (INTERFACE, "Why") => match from_value(parameters) {
-                Ok(p) => self.why(p).await,
-                Err(e) => invalid(&e),
-            },
-            (INTERFACE, "Choose") => match from_value(parameters) {
-                Ok(p) => self.choose(p).await.unwrap_or_else(Outcome::from),
-                Err(e) => invalid(&e),
-            },
-            (INTERFACE, "TakeAddress") => match from_value(parameters) {
-                Ok(p) => self.take_address(p).await.unwrap_or_else(Outcome::from),
-                Err(e) => invalid(&e),
-            },
-            (INTERFACE, "Loads") => self.loads().unwrap_or_else(Outcome::from),
-            (INTERFACE, "Usage") => self.usage().await.unwrap_or_else(Outcome::from),
-            (INTERFACE, "Ps") => self.ps().await.unwrap_or_else(Outcome::from),
-            (INTERFACE, "Nodes") => self.nodes().unwrap_or_else(Outcome::from),
-            (INTERFACE, "Status") => self.status().await.unwrap_or_else(Outcome::from),
-            (INTERFACE, "Events") => self.events(more).await?,
-            (INTERFACE, "Version") => Outcome::done(&unum_api::VersionReply {
-                daemon: env!("CARGO_PKG_VERSION").to_owned(),
-                netlink: match self.lifecycle.cluster() {
-                    Ok(cluster) => cluster.node.module.version(),
-                    Err(_) => ssi::proto::uapi::VERSION.into(),
-                },
-                protocol: OwnRelease::PRESENT.versions.newest,
-                node: self
-                    .lifecycle
-                    .cluster()
-                    .map_or(0, |c| c.node.own().get().into()),
-            }),
-            (SERVICE, "GetInfo") => Outcome::Done(json!({
-                "vendor": "Unum",
-                "product": "ssid",
-                "version": env!("CARGO_PKG_VERSION"),
-                "url": "",
-                "interfaces": [SERVICE, INTERFACE],
-            })),
-            (SERVICE, "GetInterfaceDescription") => match parameters["interface"].as_str() {
-                Some(INTERFACE) => Outcome::Done(json!({ "description": DESCRIPTION })),
-                Some(SERVICE) => Outcome::Done(json!({ "description": SERVICE_DESCRIPTION })),
-                Some(other) => Outcome::service_error("InterfaceNotFound", "interface", other),
-                None => Outcome::service_error("InvalidParameter", "parameter", "interface"),
-            },
-            (INTERFACE | SERVICE, _) => {
-                Outcome::service_error("MethodNotFound", "method", &call.method)
-            }
-            _ => Outcome::service_error("InterfaceNotFound", "interface", interface),
+            "ShowNode" => answer(caller.show(p!())),
+            "Acquire" => answer(caller.acquire(p!(), || !is_closed(&self.stream)).await),
+            "Guard" => nothing(caller.guard(p!(), self.pid())),
+            "Release" => nothing(caller.release(p!()).await),
+            "Resume" => nothing(caller.resume(p!()).await),
+            "Renew" => nothing(caller.renew().await),
+            "EndHolders" => nothing(caller.end_holders(p!()).await),
+            "Locks" => answer(caller.locks().await),
+            "GetValue" => answer(caller.get_value(p!()).await),
+            "SetValue" => answer(caller.set_value(p!()).await),
+            "DeleteValue" => answer(caller.delete_value(p!()).await),
+            "ListValues" => answer(caller.list_values(p!()).await),
+            "WatchValues" => answer(caller.watch_values(p!(), self).await?),
+            "Accounts" => answer(caller.accounts().await),
+            "AddUser" => answer(caller.add_user(p!()).await),
+            "RemoveUser" => answer(caller.remove_user(p!()).await),
+            "SetPassword" => answer(caller.set_password(p!()).await),
+            "AddGroup" => answer(caller.add_group(p!()).await),
+            "RemoveGroup" => nothing(caller.remove_group(p!()).await),
+            "SetMember" => nothing(caller.set_member(p!()).await),
+            "SetSshLogins" => nothing(caller.set_ssh_logins(p!()).await),
+            "SshAuthority" => answer(caller.ssh_authority().await),
+            "PortAccess" => answer(caller.port_access().await),
+            "Ports" => answer(caller.ports().await),
+            "Migrate" => answer(caller.migrate(p!(), self).await?),
+            "Drain" => answer(caller.drain(p!(), self).await?),
+            "Detach" => answer(caller.detach(self).await?),
+            "BringBack" => answer(caller.bring_back(p!(), self).await?),
+            "Ties" => answer(caller.ties(p!()).await),
+            "Why" => answer(caller.why(p!()).await),
+            "Choose" => answer(caller.choose(p!()).await),
+            "TakeAddress" => nothing(caller.take_address(p!()).await),
+            "Loads" => answer(caller.loads()),
+            "Usage" => answer(caller.usage().await),
+            "Nodes" => answer(caller.nodes()),
+            "Status" => answer(caller.status().await),
+            "Events" => answer(caller.events(self).await?),
+            "Ps" => long_answer(caller.ps().await).await,
+            "Version" => Outcome::done(&caller.version()),
+            _ => Outcome::service_error("MethodNotFound", "method", &call.method),
         })
     }
+}
 
-    /// The current replicated state, confirmed by a majority.
-    async fn read_state(&self) -> Result<Arc<State>, Failure> {
-        self.lifecycle.cluster()?.node.membership()?.read().await
+/// Answers a call that is not for the interface of the cluster.
+fn introspect(method: &str, parameters: &Value) -> Outcome {
+    let unknown = |name| Outcome::service_error("InterfaceNotFound", "interface", name);
+    match method.rsplit_once('.') {
+        Some((SERVICE, "GetInfo")) => Outcome::Done(json!({
+            "vendor": "Unum",
+            "product": "ssid",
+            "version": env!("CARGO_PKG_VERSION"),
+            "url": "",
+            "interfaces": [SERVICE, INTERFACE],
+        })),
+        Some((SERVICE, "GetInterfaceDescription")) => match parameters["interface"].as_str() {
+            Some(INTERFACE) => Outcome::Done(json!({ "description": DESCRIPTION })),
+            Some(SERVICE) => Outcome::Done(json!({ "description": SERVICE_DESCRIPTION })),
+            Some(other) => unknown(other),
+            None => Outcome::service_error("InvalidParameter", "parameter", "interface"),
+        },
+        Some((SERVICE, _)) => Outcome::service_error("MethodNotFound", "method", method),
+        Some((interface, _)) => unknown(interface),
+        None => unknown(method),
     }
 }

@@ -11,7 +11,7 @@ use unum_api::failure::Failure;
 use unum_state::facts::Series;
 use unum_state::health::INCOMPATIBLE;
 
-use super::{Placement, outcome};
+use super::Placement;
 use crate::base::audit;
 use crate::base::quota::Permit;
 use crate::base::user::User;
@@ -24,7 +24,7 @@ use crate::migration::steps::Phase;
 use crate::module::failure;
 use crate::process::ipc;
 use crate::process::proc::{self, Mark};
-use crate::this_node::{ASK_IN, blocking};
+use crate::this_node::{ASK_IN, blocking, outcome};
 use crate::transport::liveness::State;
 use crate::transport::messages::{self, Answer, Migrate, Migrated, Place, Request};
 use crate::transport::peer::Peer;

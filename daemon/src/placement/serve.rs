@@ -5,10 +5,10 @@
 use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
-use super::{About, Placement, outcome};
+use super::{About, Placement};
 use crate::base::audit;
 use crate::migration::plan::memory;
-use crate::this_node::blocking;
+use crate::this_node::{blocking, outcome};
 use crate::transport::messages::ties::{AskTies, Ties};
 use crate::transport::messages::{self, Answer, Done, Failed, Host, Migrate, Movable, Prepare};
 use crate::transport::peer::Replies;

@@ -11,6 +11,7 @@ use unum_api::varlink::{self, Reply};
 use unum_api::{ErrorParameters, INTERFACE};
 
 use super::SERVICE;
+use crate::this_node::blocking;
 
 /// The result of a call.
 pub(super) enum Outcome {
@@ -161,13 +162,30 @@ fn advice(code: &str) -> Option<&'static str> {
 }
 
 /// The answer of a method that returns nothing.
-#[derive(Serialize)]
-pub(super) struct Nothing {}
+pub(super) fn nothing(result: Result<(), Failure>) -> Outcome {
+    answer(result.map(|()| json!({})))
+}
 
 /// Converts a result into an answer.
 pub(super) fn answer(result: Result<impl Serialize, Failure>) -> Outcome {
     result.map_or_else(Outcome::from, |reply| Outcome::done(&reply))
 }
+
+/// Like [`answer`], for a reply that takes long to write.
+pub(super) async fn long_answer(
+    result: Result<impl Serialize + Send + 'static, Failure>,
+) -> Outcome {
+    match blocking(move || answer(result).written()).await {
+        Ok(Ok(bytes)) => Outcome::Written(bytes),
+        Ok(Err(e)) => Failure::Unavailable(e.to_string()).into(),
+        Err(f) => f.into(),
+    }
+}
+
+/// The parameters of a method that has none.
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Empty {}
 
 /// Parameters that do not fit the method.
 pub(super) struct Invalid {

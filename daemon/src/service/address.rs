@@ -5,15 +5,14 @@
 use unum_api::address::TakeAddressParameters;
 use unum_api::failure::Failure;
 
-use super::{Connection, Nothing, Outcome};
+use super::Caller;
 
-impl Connection {
-    pub(super) async fn take_address(&self, p: TakeAddressParameters) -> Result<Outcome, Failure> {
+impl Caller {
+    pub(crate) async fn take_address(&self, p: TakeAddressParameters) -> Result<(), Failure> {
         let cluster = self.lifecycle.cluster()?;
         cluster
             .addresses
             .take_address(&p.address, p.pid, self.user)
-            .await?;
-        Ok(Outcome::done(&Nothing {}))
+            .await
     }
 }

@@ -5,17 +5,15 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
 use tokio::time::timeout;
 use unum_api::failure::Failure;
 use unum_api::value::{
     self, Change, DeleteValueParameters, GetValueParameters, ListValuesParameters, ListValuesReply,
     RevisionReply, SetValueParameters, WatchValuesParameters, WatchValuesReply,
 };
-use unum_api::varlink::{self, Reply};
 use unum_state::kv::{Compacted, Kv};
 
-use super::{Connection, Outcome, answer, from_value, invalid};
+use super::{Caller, Client, Last};
 
 /// How often a connection is checked for having been closed.
 const LOOK: Duration = Duration::from_secs(1);
@@ -24,36 +22,8 @@ const NO_VALUE: &str = "no-value";
 /// Code for changes that are no longer kept.
 const COMPACTED: &str = "compacted";
 
-impl Connection {
-    /// Calls a method if it belongs to this module.
-    ///
-    /// # Errors
-    /// When the connection fails.
-    pub(super) async fn value(
-        &mut self,
-        method: &str,
-        parameters: &Value,
-        more: bool,
-    ) -> Result<Option<Outcome>, varlink::Error> {
-        macro_rules! with {
-            ($p:ident => $answer:expr) => {
-                match from_value(parameters.clone()) {
-                    Ok($p) => $answer,
-                    Err(e) => invalid(&e),
-                }
-            };
-        }
-        Ok(Some(match method {
-            "GetValue" => with!(p => answer(self.get_value(p).await)),
-            "SetValue" => with!(p => self.set_value(p).await),
-            "DeleteValue" => with!(p => self.delete_value(p).await),
-            "ListValues" => with!(p => answer(self.list_values(p).await)),
-            "WatchValues" => with!(p => self.watch_values(p, more).await?),
-            _ => return Ok(None),
-        }))
-    }
-
-    async fn get_value(&self, p: GetValueParameters) -> Result<value::Value, Failure> {
+impl Caller {
+    pub(crate) async fn get_value(&self, p: GetValueParameters) -> Result<value::Value, Failure> {
         let state = self.read_state().await?;
         let none = || Failure::declined(NO_VALUE, format!("there is no value {}", p.name));
         let value = state.kv.get(&p.name).ok_or_else(none)?;
@@ -64,16 +34,17 @@ impl Connection {
         })
     }
 
-    async fn set_value(&self, p: SetValueParameters) -> Outcome {
-        let subject = p.name.clone();
-        let result = self.write(p.name, p.expected, Some(p.value)).await;
-        self.done("SetValue", subject, result)
+    pub(crate) async fn set_value(&self, p: SetValueParameters) -> Result<RevisionReply, Failure> {
+        let work = self.write(p.name.clone(), p.expected, Some(p.value));
+        self.govern("SetValue", &p.name, work).await
     }
 
-    async fn delete_value(&self, p: DeleteValueParameters) -> Outcome {
-        let subject = p.name.clone();
-        let result = self.write(p.name, p.expected, None).await;
-        self.done("DeleteValue", subject, result)
+    pub(crate) async fn delete_value(
+        &self,
+        p: DeleteValueParameters,
+    ) -> Result<RevisionReply, Failure> {
+        let work = self.write(p.name.clone(), p.expected, None);
+        self.govern("DeleteValue", &p.name, work).await
     }
 
     async fn write(
@@ -82,7 +53,6 @@ impl Connection {
         expected: Option<u64>,
         value: Option<Vec<u8>>,
     ) -> Result<RevisionReply, Failure> {
-        self.administrator()?;
         let cluster = self.lifecycle.cluster()?;
         let revision = cluster
             .node
@@ -92,7 +62,10 @@ impl Connection {
         Ok(RevisionReply { revision })
     }
 
-    async fn list_values(&self, p: ListValuesParameters) -> Result<ListValuesReply, Failure> {
+    pub(crate) async fn list_values(
+        &self,
+        p: ListValuesParameters,
+    ) -> Result<ListValuesReply, Failure> {
         let state = self.read_state().await?;
         let values = state.kv.list(&p.prefix).map(|(name, v)| value::Value {
             name: name.to_owned(),
@@ -105,12 +78,12 @@ impl Connection {
         })
     }
 
-    /// Reports changes until the client disconnects. If the client did not call with `more`, there is only one answer.
-    async fn watch_values(
-        &mut self,
+    /// Reports changes until the client disconnects. If the client wants no more, there is only one answer.
+    pub(crate) async fn watch_values<C: Client<WatchValuesReply>>(
+        &self,
         p: WatchValuesParameters,
-        more: bool,
-    ) -> Result<Outcome, varlink::Error> {
+        client: &mut C,
+    ) -> Last<WatchValuesReply, C> {
         let begun = async {
             let cluster = self.lifecycle.cluster()?;
             let membership = cluster.node.membership()?;
@@ -120,34 +93,29 @@ impl Connection {
         };
         let (mut state, now) = match begun.await {
             Ok(begun) => begun,
-            Err(f) => return Ok(f.into()),
+            Err(f) => return Ok(Err(f)),
         };
         let mut after = p.after.unwrap_or(now);
         loop {
             let told = changes(&state.borrow_and_update().kv, after, &p.prefix);
             let reply = match told {
                 Ok(reply) => reply,
-                Err(e) => return Ok(Failure::declined(COMPACTED, e.to_string()).into()),
+                Err(e) => return Ok(Err(Failure::declined(COMPACTED, e.to_string()))),
             };
-            if !more {
-                return Ok(Outcome::done(&reply));
+            if !client.wants_more() {
+                return Ok(Ok(reply));
             }
             after = reply.revision;
             if !reply.changes.is_empty() {
-                self.send(&Reply {
-                    parameters: Some(serde_json::to_value(reply)?),
-                    continues: Some(true),
-                    error: None,
-                })
-                .await?;
+                client.send(reply).await?;
             }
             let changed = timeout(LOOK, state.changed()).await;
-            if varlink::is_closed(&self.stream) {
-                return Err(varlink::Error::Closed);
+            if client.is_closed() {
+                return Err(C::CLOSED);
             }
             if let Ok(Err(_)) = changed {
                 let gone = "this node has stopped".to_owned();
-                return Ok(Failure::Unavailable(gone).into());
+                return Ok(Err(Failure::Unavailable(gone)));
             }
         }
     }

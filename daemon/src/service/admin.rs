@@ -6,8 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::Serialize;
-use serde_json::Value;
 use ssi::proto::id::{MAX_NODE, NodeId};
 use unum_api::admin::{
     Accusation, CordonParameters, CreateTokenParameters, DropTokenParameters, InitParameters,
@@ -18,9 +16,8 @@ use unum_api::admin::{
 use unum_api::failure::{Failure, in_full};
 use unum_state::{Command, Why};
 
+use super::Caller;
 use super::status::state_name;
-use super::{Connection, Nothing, Outcome, answer, from_value, invalid};
-use crate::base::audit::{DONE, Event};
 use crate::base::clock::now_ms;
 use crate::cluster::Cluster;
 use crate::cluster::lifecycle::{ClusterSettings, Invitation};
@@ -31,82 +28,10 @@ use crate::transport::messages::Place;
 /// Lifetime of the token that `Init` creates, in seconds.
 const FIRST_TOKEN_S: u64 = 24 * 3600;
 
-impl Connection {
-    /// Calls a method if it belongs to this module.
-    pub(super) async fn govern(&self, method: &str, parameters: Value) -> Option<Outcome> {
-        macro_rules! with {
-            ($($name:literal $call:ident,)*) => {
-                match method {
-                    $($name => match from_value(parameters) {
-                        Ok(p) => {
-                            let (subject, result) = self.$call(p).await;
-                            self.done($name, subject, result)
-                        }
-                        Err(e) => invalid(&e),
-                    },)*
-                    "Tokens" => match self.tokens().await {
-                        Err(refused @ Failure::NotAdministrator) => {
-                            self.done("Tokens", String::new(), Err::<Nothing, _>(refused))
-                        }
-                        result => answer(result),
-                    },
-                    "ShowNode" => match from_value(parameters) {
-                        Ok(p) => self.show(p).map_or_else(Outcome::from, |r| Outcome::done(&r)),
-                        Err(e) => invalid(&e),
-                    },
-                    _ => return None,
-                }
-            };
-        }
-        Some(with! {
-            "Init" init,
-            "Join" join,
-            "CreateToken" create_token,
-            "DropToken" drop_token,
-            "Leave" leave,
-            "Remove" remove,
-            "Cordon" cordon,
-            "SetAddresses" set_addresses,
-            "Pardon" pardon,
-            "RotateAuthority" rotate,
-            "Recover" recover,
-        })
-    }
-
-    /// Records the result of a call in the audit log, and converts it into an answer.
-    pub(super) fn done(
-        &self,
-        action: &'static str,
-        subject: String,
-        result: Result<impl Serialize, Failure>,
-    ) -> Outcome {
-        self.lifecycle.audit().record(Event::Governed {
-            uid: self.user.uid,
-            action,
-            subject,
-            outcome: match &result {
-                Ok(_) => DONE.to_owned(),
-                Err(f) => f.to_string(),
-            },
-        });
-        match result {
-            Ok(reply) => Outcome::done(&reply),
-            Err(f) => f.into(),
-        }
-    }
-
-    pub(super) fn administrator(&self) -> Result<(), Failure> {
-        if self.user.is_admin {
-            Ok(())
-        } else {
-            Err(Failure::NotAdministrator)
-        }
-    }
-
-    async fn init(&self, p: InitParameters) -> (String, Result<InvitationReply, Failure>) {
+impl Caller {
+    pub(crate) async fn init(&self, p: InitParameters) -> Result<InvitationReply, Failure> {
         let subject = p.name.clone().unwrap_or_default();
-        let result = async {
-            self.administrator()?;
+        let work = async {
             let settings = ClusterSettings {
                 name: p.name,
                 node_name: p.node_name,
@@ -119,7 +44,7 @@ impl Connection {
                 ..invitation
             })
         };
-        (subject, result.await)
+        self.govern("Init", &subject, work).await
     }
 
     /// Creates a token, and returns all that a machine needs to join.
@@ -155,10 +80,9 @@ impl Connection {
         })
     }
 
-    async fn join(&self, p: JoinParameters) -> (String, Result<JoinReply, Failure>) {
+    pub(crate) async fn join(&self, p: JoinParameters) -> Result<JoinReply, Failure> {
         let subject = p.door.clone();
-        let result = async {
-            self.administrator()?;
+        let work = async {
             let invitation = Invitation {
                 contact_address: p.door,
                 token: p.token,
@@ -172,39 +96,39 @@ impl Connection {
                 set_aside: self.lifecycle.take_set_aside(),
             })
         };
-        (subject, result.await)
+        self.govern("Join", &subject, work).await
     }
 
-    async fn create_token(
+    pub(crate) async fn create_token(
         &self,
         p: CreateTokenParameters,
-    ) -> (String, Result<InvitationReply, Failure>) {
-        let result = async {
-            self.administrator()?;
+    ) -> Result<InvitationReply, Failure> {
+        let work = async {
             let cluster = self.lifecycle.cluster()?;
             self.invitation(&cluster, p.ttl_s, p.uses.unwrap_or(MAX_NODE))
                 .await
         };
-        (format!("{} s", p.ttl_s), result.await)
+        let subject = format!("{} s", p.ttl_s);
+        self.govern("CreateToken", &subject, work).await
     }
 
-    async fn drop_token(&self, p: DropTokenParameters) -> (String, Result<Nothing, Failure>) {
-        let id = p.id.clone();
-        (p.id, self.change(Command::DropToken { id }).await)
+    pub(crate) async fn drop_token(&self, p: DropTokenParameters) -> Result<(), Failure> {
+        let work = self.change(Command::DropToken { id: p.id.clone() });
+        self.govern("DropToken", &p.id, work).await
     }
 
-    /// Commits a command if the user is an administrator.
-    async fn change(&self, command: Command) -> Result<Nothing, Failure> {
-        self.administrator()?;
+    /// Commits a command.
+    async fn change(&self, command: Command) -> Result<(), Failure> {
         let cluster = self.lifecycle.cluster()?;
         cluster.node.membership()?.propose(command).await?;
-        Ok(Nothing {})
+        Ok(())
     }
 
-    async fn tokens(&self) -> Result<TokensReply, Failure> {
-        self.administrator()?;
-        let cluster = self.lifecycle.cluster()?;
-        let state = cluster.node.membership()?.read().await?;
+    pub(crate) async fn tokens(&self) -> Result<TokensReply, Failure> {
+        if let Err(refused) = self.administrator() {
+            return self.done("Tokens", "", Err(refused));
+        }
+        let state = self.read_state().await?;
         let now_ms = now_ms();
         let good = state
             .tokens
@@ -221,9 +145,8 @@ impl Connection {
         })
     }
 
-    async fn leave(&self, p: LeaveParameters) -> (String, Result<LeaveReply, Failure>) {
-        let result = async {
-            self.administrator()?;
+    pub(crate) async fn leave(&self, p: LeaveParameters) -> Result<LeaveReply, Failure> {
+        let work = async {
             let remove_accounts = p.remove_accounts == Some(true);
             // An earlier call may have left the cluster, and then failed to remove the accounts.
             if !(remove_accounts && self.lifecycle.has_left_with_accounts()) {
@@ -236,7 +159,7 @@ impl Connection {
                 set_aside: self.lifecycle.take_set_aside(),
             })
         };
-        (String::new(), result.await)
+        self.govern("Leave", "", work).await
     }
 
     async fn leave_cluster(&self, force: bool) -> Result<(), Failure> {
@@ -258,10 +181,8 @@ impl Connection {
         self.lifecycle.leave(force).await
     }
 
-    async fn remove(&self, p: RemoveParameters) -> (String, Result<Nothing, Failure>) {
-        let subject = p.node.clone();
-        let result = async {
-            self.administrator()?;
+    pub(crate) async fn remove(&self, p: RemoveParameters) -> Result<(), Failure> {
+        let work = async {
             let cluster = self.lifecycle.cluster()?;
             let node = cluster.node.find(&p.node)?;
             let Some(peer) = cluster.node.peer_table().peer(node) else {
@@ -277,15 +198,14 @@ impl Connection {
                 .membership()?
                 .retire(node, Why::Removed)
                 .await?;
-            Ok(Nothing {})
+            Ok(())
         };
-        (subject, result.await)
+        self.govern("Remove", &p.node, work).await
     }
 
-    async fn cordon(&self, p: CordonParameters) -> (String, Result<Nothing, Failure>) {
+    pub(crate) async fn cordon(&self, p: CordonParameters) -> Result<(), Failure> {
         let subject = format!("{} {}", p.node, p.cordoned);
-        let result = async {
-            self.administrator()?;
+        let work = async {
             let node: NodeId = self.lifecycle.cluster()?.node.find(&p.node)?;
             self.change(if p.cordoned {
                 Command::Cordon { node }
@@ -294,20 +214,19 @@ impl Connection {
             })
             .await
         };
-        (subject, result.await)
+        self.govern("Cordon", &subject, work).await
     }
 
-    async fn set_addresses(
+    pub(crate) async fn set_addresses(
         &self,
         p: SetAddressesParameters,
-    ) -> (String, Result<SetAddressesReply, Failure>) {
+    ) -> Result<SetAddressesReply, Failure> {
         let subject: Vec<String> = p
             .addresses
             .iter()
             .map(|(n, a)| format!("{n}={a}"))
             .collect();
-        let result = async {
-            self.administrator()?;
+        let work = async {
             let cluster = self.lifecycle.cluster()?;
             let mut addresses = BTreeMap::new();
             for (node, text) in &p.addresses {
@@ -319,13 +238,12 @@ impl Connection {
             let committed = cluster.node.membership()?.readdress(&addresses).await?;
             Ok(SetAddressesReply { committed })
         };
-        (subject.join(" "), result.await)
+        let subject = subject.join(" ");
+        self.govern("SetAddresses", &subject, work).await
     }
 
-    async fn pardon(&self, p: PardonParameters) -> (String, Result<Nothing, Failure>) {
-        let subject = p.node.clone();
-        let result = async {
-            self.administrator()?;
+    pub(crate) async fn pardon(&self, p: PardonParameters) -> Result<(), Failure> {
+        let work = async {
             let cluster = self.lifecycle.cluster()?;
             let node = cluster.node.find(&p.node)?;
             let state = cluster.node.membership()?.read().await?;
@@ -334,34 +252,32 @@ impl Connection {
             let since = member.answers_since();
             self.change(Command::Pardon { node, since }).await
         };
-        (subject, result.await)
+        self.govern("Pardon", &p.node, work).await
     }
 
-    async fn rotate(&self, _: Empty) -> (String, Result<Nothing, Failure>) {
-        let result = async {
-            self.administrator()?;
+    pub(crate) async fn rotate(&self) -> Result<(), Failure> {
+        let work = async {
             let cluster = self.lifecycle.cluster()?;
             cluster.node.membership()?.rotate().await?;
-            Ok(Nothing {})
+            Ok(())
         };
-        (String::new(), result.await)
+        self.govern("RotateAuthority", "", work).await
     }
 
-    async fn recover(&self, p: RecoverParameters) -> (String, Result<Nothing, Failure>) {
+    pub(crate) async fn recover(&self, p: RecoverParameters) -> Result<(), Failure> {
         let subject = p.without.join(" ");
-        let result = async {
-            self.administrator()?;
+        let work = async {
             let cluster = self.lifecycle.cluster()?;
             let lost = p.without.iter().map(|node| cluster.node.find(node));
             let lost = lost.collect::<Result<_, _>>()?;
             drop(cluster);
             self.lifecycle.recover(&lost).await?;
-            Ok(Nothing {})
+            Ok(())
         };
-        (subject, result.await)
+        self.govern("Recover", &subject, work).await
     }
 
-    fn show(&self, p: ShowNodeParameters) -> Result<ShowNodeReply, Failure> {
+    pub(crate) fn show(&self, p: ShowNodeParameters) -> Result<ShowNodeReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
         let node = cluster.node.find(&p.node)?;
         let entries = cluster.node.peer_table().entries();
@@ -398,8 +314,3 @@ impl Connection {
         })
     }
 }
-
-/// The parameters of a method that has none.
-#[derive(serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Empty {}

@@ -3,17 +3,13 @@
 //! The method `Events`, which collects the audit records of all nodes.
 
 use std::collections::BTreeMap;
-use std::os::fd::{AsFd, AsRawFd};
 use std::time::Duration;
 
-use nix::sys::socket::{MsgFlags, recv};
 use ssi::proto::id::NodeId;
-use unum_api::failure::Failure;
-use unum_api::varlink::{self, Reply};
 use unum_api::{Event, EventsReply};
 use unum_state::hlc::Stamp;
 
-use super::{Connection, Outcome};
+use super::{Caller, Client, Last};
 use crate::cluster::Cluster;
 use crate::transport::messages::{Answer, Recent, Request};
 use crate::transport::scatter_gather;
@@ -26,41 +22,31 @@ const TOLD_IN: Duration = Duration::from_secs(3);
 /// For each node, the time stamp of the last record that was read. The key `None` stands for this machine.
 type Known = BTreeMap<Option<NodeId>, Stamp>;
 
-impl Connection {
-    /// Answers with the latest events. If the client called with `more`, later events follow until it disconnects.
-    pub(super) async fn events(&mut self, more: bool) -> Result<Outcome, varlink::Error> {
-        if !self.user.is_admin {
-            let refused: Result<(), Failure> = Err(Failure::NotAdministrator);
-            return Ok(self.done("Events", String::new(), refused));
+impl Caller {
+    /// Answers with the latest events. If the client wants more, later events follow until it disconnects.
+    pub(crate) async fn events<C: Client<EventsReply>>(
+        &self,
+        client: &mut C,
+    ) -> Last<EventsReply, C> {
+        if let Err(refused) = self.administrator() {
+            return Ok(self.done("Events", "", Err(refused)));
         }
         let mut known = Known::new();
         let mut first = true;
         loop {
             let events = self.news(&mut known).await;
-            if !more {
-                return Ok(Outcome::done(&EventsReply { events }));
+            if !client.wants_more() {
+                return Ok(Ok(EventsReply { events }));
             }
             if first || !events.is_empty() {
-                let parameters = serde_json::to_value(EventsReply { events })?;
-                self.send(&Reply {
-                    parameters: Some(parameters),
-                    continues: Some(true),
-                    error: None,
-                })
-                .await?;
+                client.send(EventsReply { events }).await?;
             }
             first = false;
             tokio::time::sleep(EVERY).await;
-            if self.has_hung_up() {
-                return Err(varlink::Error::Closed);
+            if client.has_hung_up() {
+                return Err(C::CLOSED);
             }
         }
-    }
-
-    fn has_hung_up(&self) -> bool {
-        let flags = MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT;
-        let read = recv(self.stream.as_fd().as_raw_fd(), &mut [0], flags);
-        !matches!(read, Ok(1) | Err(nix::Error::EAGAIN))
     }
 
     /// Reads the events of all nodes that are newer than `known`, in order.

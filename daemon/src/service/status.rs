@@ -6,14 +6,30 @@ use unum_api::failure::Failure;
 use unum_state::State;
 use unum_state::health::Problem;
 
-use super::{Connection, Outcome, load, upgrade};
+use super::{Caller, load, upgrade};
+use crate::base::release::OwnRelease;
 use crate::transport::peer_table::Entry;
 
 /// State name of a quarantined node.
 const QUARANTINED: &str = "quarantined";
 
-impl Connection {
-    pub(super) async fn status(&self) -> Result<Outcome, Failure> {
+impl Caller {
+    pub(crate) fn version(&self) -> unum_api::VersionReply {
+        unum_api::VersionReply {
+            daemon: env!("CARGO_PKG_VERSION").to_owned(),
+            netlink: match self.lifecycle.cluster() {
+                Ok(cluster) => cluster.node.module.version(),
+                Err(_) => ssi::proto::uapi::VERSION.into(),
+            },
+            protocol: OwnRelease::PRESENT.versions.newest,
+            node: self
+                .lifecycle
+                .cluster()
+                .map_or(0, |c| c.node.own().get().into()),
+        }
+    }
+
+    pub(crate) async fn status(&self) -> Result<unum_api::StatusReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
         let found = cluster.health().await?;
         let state = &found.state;
@@ -38,16 +54,16 @@ impl Connection {
         let notes = cluster.loads.notes().into_iter().map(load::note);
         let upgrade = cluster.node.membership()?.upgrade(state);
         let notes = notes.chain(upgrade.map(|u| upgrade::note(cluster.node.own(), &u)));
-        Ok(Outcome::done(&unum_api::StatusReply {
+        Ok(unum_api::StatusReply {
             health: health.to_owned(),
             leader: found.leader.map(|n| n.get().into()),
             problems: found.problems.iter().map(problem).collect(),
             notes: notes.collect(),
             nodes: nodes.collect(),
-        }))
+        })
     }
 
-    pub(super) fn nodes(&self) -> Result<Outcome, Failure> {
+    pub(crate) fn nodes(&self) -> Result<unum_api::NodesReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
         let membership = cluster.node.membership()?;
         let state = membership.state();
@@ -60,9 +76,9 @@ impl Connection {
             role: membership.role(e.node.id).to_owned(),
             cordoned: state.nodes.get(&e.node.id).is_some_and(|m| m.cordoned),
         });
-        Ok(Outcome::done(&unum_api::NodesReply {
+        Ok(unum_api::NodesReply {
             nodes: nodes.collect(),
-        }))
+        })
     }
 }
 

@@ -6,15 +6,18 @@ use ssi::proto::id::NodeId;
 use unum_api::choice::Policy;
 use unum_api::failure::Failure;
 
-use super::{Connection, Outcome};
+use super::Caller;
 
 use crate::load::nodes::Note;
 use crate::load::part;
 use crate::placement::About;
 use crate::transport::messages::load::Anomaly;
 
-impl Connection {
-    pub(super) async fn choose(&self, p: unum_api::ChooseParameters) -> Result<Outcome, Failure> {
+impl Caller {
+    pub(crate) async fn choose(
+        &self,
+        p: unum_api::ChooseParameters,
+    ) -> Result<unum_api::ChooseReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
         let name = p.policy.as_deref().unwrap_or(Policy::ALL[0].0);
         let policy = Policy::named(name).ok_or_else(|| {
@@ -33,12 +36,12 @@ impl Connection {
             because: c.because,
             has_it: c.has_it,
         });
-        Ok(Outcome::done(&unum_api::ChooseReply {
+        Ok(unum_api::ChooseReply {
             considered: considered.collect(),
-        }))
+        })
     }
 
-    pub(super) fn loads(&self) -> Result<Outcome, Failure> {
+    pub(crate) fn loads(&self) -> Result<unum_api::LoadsReply, Failure> {
         let loads = self.lifecycle.cluster()?.loads.all();
         let nodes = loads.into_iter().filter_map(|(node, load)| {
             let (l, age) = load?;
@@ -58,12 +61,12 @@ impl Connection {
                 anomalies: l.anomalies.iter().map(Anomaly::to_string).collect(),
             })
         });
-        Ok(Outcome::done(&unum_api::LoadsReply {
+        Ok(unum_api::LoadsReply {
             nodes: nodes.collect(),
-        }))
+        })
     }
 
-    pub(super) async fn usage(&self) -> Result<Outcome, Failure> {
+    pub(crate) async fn usage(&self) -> Result<unum_api::UsageReply, Failure> {
         let (mut processes, mut missing) = (Vec::new(), Vec::new());
         for (node, told) in self.lifecycle.cluster()?.loads.usage().await {
             let node = node.get().into();
@@ -81,7 +84,7 @@ impl Connection {
             }));
         }
         processes.sort_by(|a, b| b.ran_10s.total_cmp(&a.ran_10s));
-        Ok(Outcome::done(&unum_api::UsageReply { processes, missing }))
+        Ok(unum_api::UsageReply { processes, missing })
     }
 }
 

@@ -5,20 +5,18 @@
 use std::time::Duration;
 
 use unum_api::admin::{BringBackParameters, DrainParameters, DrainReply, DrainedProgram};
-use unum_api::failure::Failure;
-use unum_api::varlink::{self, Reply};
 
-use super::{Connection, Outcome};
+use super::{Caller, Client, Last};
 use crate::drain::Plan;
 use crate::placement::reports::Reports;
 use crate::transport::messages::Drained;
 
-impl Connection {
-    pub(super) async fn drain(
-        &mut self,
+impl Caller {
+    pub(crate) async fn drain<C: Client<DrainReply>>(
+        &self,
         p: DrainParameters,
-        more: bool,
-    ) -> Result<Outcome, varlink::Error> {
+        client: &mut C,
+    ) -> Last<DrainReply, C> {
         let found = self.administrator().and_then(|()| {
             let cluster = self.lifecycle.cluster()?;
             let node = match &p.node {
@@ -30,7 +28,7 @@ impl Connection {
         let subject = p.node.clone().unwrap_or_default();
         let (cluster, node) = match found {
             Ok(found) => found,
-            Err(f) => return Ok(self.done("Drain", subject, Err::<DrainReply, _>(f))),
+            Err(f) => return Ok(self.done("Drain", &subject, Err(f))),
         };
         let plan = Plan {
             dry_run: p.dry_run.unwrap_or(false),
@@ -42,27 +40,27 @@ impl Connection {
         };
         let subject = format!("{node}{}", if plan.dry_run { " dry run" } else { "" });
         let reports = cluster.drainer.drain(self.user, node, plan);
-        let done = self.pass_on(reports, more).await?;
-        Ok(self.done("Drain", subject, done))
+        let done = pass_on(reports, client).await?;
+        Ok(self.done("Drain", &subject, done))
     }
 
-    pub(super) async fn detach(&mut self, more: bool) -> Result<Outcome, varlink::Error> {
+    pub(crate) async fn detach<C: Client<DrainReply>>(
+        &self,
+        client: &mut C,
+    ) -> Last<DrainReply, C> {
         let found = self.administrator().and_then(|()| self.lifecycle.cluster());
         let done = match found {
-            Ok(cluster) => {
-                self.pass_on(cluster.drainer.detach_for_shutdown(), more)
-                    .await?
-            }
+            Ok(cluster) => pass_on(cluster.drainer.detach_for_shutdown(), client).await?,
             Err(f) => Err(f),
         };
-        Ok(self.done("Detach", String::new(), done))
+        Ok(self.done("Detach", "", done))
     }
 
-    pub(super) async fn bring_back(
-        &mut self,
+    pub(crate) async fn bring_back<C: Client<DrainReply>>(
+        &self,
         p: BringBackParameters,
-        more: bool,
-    ) -> Result<Outcome, varlink::Error> {
+        client: &mut C,
+    ) -> Last<DrainReply, C> {
         let found = self.administrator().and_then(|()| {
             let cluster = self.lifecycle.cluster()?;
             Ok((cluster.node.find(&p.node)?, cluster))
@@ -70,41 +68,35 @@ impl Connection {
         let done = match found {
             Ok((node, cluster)) => {
                 let reports = cluster.drainer.bring_back(self.user, node);
-                self.pass_on(reports, more).await?
+                pass_on(reports, client).await?
             }
             Err(f) => Err(f),
         };
-        Ok(self.done("BringBack", p.node, done))
+        Ok(self.done("BringBack", &p.node, done))
     }
+}
 
-    /// Sends each program to the caller as soon as it is reported. Returns the last answer.
-    async fn pass_on(
-        &mut self,
-        mut reports: Reports,
-        more: bool,
-    ) -> Result<Result<DrainReply, Failure>, varlink::Error> {
-        let mut done = Ok(DrainReply::default());
-        while let Some(report) = reports.recv().await {
-            match report {
-                Ok(progress) if more => {
-                    let reply = DrainReply {
-                        program: progress.program.map(from_message),
-                        loss: (!progress.loss.is_empty()).then_some(progress.loss),
-                        warning: (!progress.warning.is_empty()).then_some(progress.warning),
-                    };
-                    self.send(&Reply {
-                        parameters: Some(serde_json::to_value(reply)?),
-                        continues: Some(true),
-                        error: None,
-                    })
-                    .await?;
-                }
-                Ok(_) => {}
-                Err(f) => done = Err(f),
+/// Sends each program to the caller as soon as it is reported. Returns the last answer.
+async fn pass_on<C: Client<DrainReply>>(
+    mut reports: Reports,
+    client: &mut C,
+) -> Last<DrainReply, C> {
+    let mut done = Ok(DrainReply::default());
+    while let Some(report) = reports.recv().await {
+        match report {
+            Ok(progress) if client.wants_more() => {
+                let reply = DrainReply {
+                    program: progress.program.map(from_message),
+                    loss: (!progress.loss.is_empty()).then_some(progress.loss),
+                    warning: (!progress.warning.is_empty()).then_some(progress.warning),
+                };
+                client.send(reply).await?;
             }
+            Ok(_) => {}
+            Err(f) => done = Err(f),
         }
-        Ok(done)
     }
+    Ok(done)
 }
 
 fn from_message(p: Drained) -> DrainedProgram {

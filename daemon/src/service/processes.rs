@@ -5,30 +5,30 @@
 use ssi::proto::id::NodeId;
 use tokio::sync::mpsc;
 use unum_api::failure::Failure;
-use unum_api::varlink::{self, Reply};
 use unum_api::{MigrateReply, Migration, Times};
 
-use super::{Connection, Outcome};
+use super::{Caller, Client, Last};
 use crate::placement::About;
+use crate::this_node::blocking;
 use crate::transport::messages::ties::{Tie, TieKind};
 use crate::transport::messages::{self, Migrated, Place};
 
 /// Names of phases that can wait to be sent.
 const MAX_PHASES: usize = 16;
 
-impl Connection {
-    pub(super) async fn migrate(
-        &mut self,
+impl Caller {
+    pub(crate) async fn migrate<C: Client<MigrateReply>>(
+        &self,
         p: unum_api::MigrateParameters,
-        more: bool,
-    ) -> Result<Outcome, varlink::Error> {
+        client: &mut C,
+    ) -> Last<MigrateReply, C> {
         let found = self
             .lifecycle
             .cluster()
             .and_then(|c| Ok((c.node.find(&p.to)?, c)));
         let (to, cluster) = match found {
             Ok(found) => found,
-            Err(f) => return Ok(f.into()),
+            Err(f) => return Ok(Err(f)),
         };
         let about = About::new(p.pid, self.user, p.leave_children.unwrap_or(false));
         let wait = p.wait.unwrap_or(false);
@@ -43,82 +43,68 @@ impl Connection {
                 .await
         });
         while let Some(phase) = phases.recv().await {
-            if more {
-                let parameters = serde_json::to_value(MigrateReply {
+            if client.wants_more() {
+                let reply = MigrateReply {
                     phase: Some(phase),
                     migration: None,
-                })?;
-                self.send(&Reply {
-                    parameters: Some(parameters),
-                    continues: Some(true),
-                    error: None,
-                })
-                .await?;
+                };
+                client.send(reply).await?;
             }
         }
         Ok(match task.await {
-            Ok(Ok(m)) => Outcome::done(&MigrateReply {
+            Ok(Ok(m)) => Ok(MigrateReply {
                 phase: None,
                 migration: Some(migration(m)),
             }),
-            Ok(Err(f)) => f.into(),
-            Err(e) => Failure::Unavailable(e.to_string()).into(),
+            Ok(Err(f)) => Err(f),
+            Err(e) => Err(Failure::Unavailable(e.to_string())),
         })
     }
 
-    pub(super) async fn why(&self, p: unum_api::WhyParameters) -> Outcome {
-        let result = async {
-            let cluster = self.lifecycle.cluster()?;
-            let to = p.to.as_deref().map(|t| cluster.node.find(t)).transpose()?;
-            let about = About::new(p.pid, self.user, p.leave_children.unwrap_or(false));
-            cluster.placement.why_with_note(about, to).await
-        };
-        match result.await {
-            Ok((node, note)) => Outcome::done(&unum_api::WhyReply {
-                pid: p.pid,
-                node: node.get().into(),
-                movable: true,
-                note: (!note.is_empty()).then_some(note),
-            }),
-            Err(f) => f.into(),
-        }
+    pub(crate) async fn why(
+        &self,
+        p: unum_api::WhyParameters,
+    ) -> Result<unum_api::WhyReply, Failure> {
+        let cluster = self.lifecycle.cluster()?;
+        let to = p.to.as_deref().map(|t| cluster.node.find(t)).transpose()?;
+        let about = About::new(p.pid, self.user, p.leave_children.unwrap_or(false));
+        let (node, note) = cluster.placement.why_with_note(about, to).await?;
+        Ok(unum_api::WhyReply {
+            pid: p.pid,
+            node: node.get().into(),
+            movable: true,
+            note: (!note.is_empty()).then_some(note),
+        })
     }
 
-    pub(super) async fn ties(&self, p: unum_api::TiesParameters) -> Outcome {
-        let result = async {
-            let cluster = self.lifecycle.cluster()?;
-            cluster
-                .placement
-                .ties(About::new(p.pid, self.user, false))
-                .await
-        };
-        match result.await {
-            Ok(told) => Outcome::done(&unum_api::TiesReply {
-                pid: p.pid,
-                node: told.node,
-                ties: told.ties.into_iter().filter_map(tie).collect(),
-                left_out: told.left_out,
-            }),
-            Err(f) => f.into(),
-        }
+    pub(crate) async fn ties(
+        &self,
+        p: unum_api::TiesParameters,
+    ) -> Result<unum_api::TiesReply, Failure> {
+        let cluster = self.lifecycle.cluster()?;
+        let told = cluster
+            .placement
+            .ties(About::new(p.pid, self.user, false))
+            .await?;
+        Ok(unum_api::TiesReply {
+            pid: p.pid,
+            node: told.node,
+            ties: told.ties.into_iter().filter_map(tie).collect(),
+            left_out: told.left_out,
+        })
     }
 
-    pub(super) async fn ps(&self) -> Result<Outcome, Failure> {
+    pub(crate) async fn ps(&self) -> Result<unum_api::PsReply, Failure> {
         let all = self.lifecycle.cluster()?.node.list().await?;
         let reply = move || {
             let numbers = |nodes: Vec<NodeId>| nodes.into_iter().map(|n| n.get().into()).collect();
-            let reply = Outcome::done(&unum_api::PsReply {
+            unum_api::PsReply {
                 processes: all.processes.into_iter().map(process).collect(),
                 missing: numbers(all.missing),
                 incomplete: numbers(all.incomplete),
-            });
-            reply.written()
+            }
         };
-        tokio::task::spawn_blocking(reply)
-            .await
-            .map_err(|e| Failure::Unavailable(e.to_string()))?
-            .map(Outcome::Written)
-            .map_err(|e| Failure::Unavailable(e.to_string()))
+        blocking(reply).await
     }
 }
 

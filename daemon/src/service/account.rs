@@ -7,7 +7,6 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use serde_json::Value;
 use ssi::proto::id::NodeId;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -19,7 +18,7 @@ use unum_api::account::{
 use unum_api::failure::Failure;
 use unum_state::accounts::{Command, PasswordHash, Refusal, User};
 
-use super::{Connection, Nothing, Outcome, answer, from_value, invalid, password};
+use super::{Caller, password};
 use crate::accounts::new_accounts::Added;
 
 /// The shell of users for whom no other one is named.
@@ -27,37 +26,8 @@ const SHELL: &str = "/bin/bash";
 /// Longest wait for the file server on which a shell is.
 const LOOK_IN: Duration = Duration::from_secs(5);
 
-impl Connection {
-    /// Calls a method if it belongs to this module.
-    pub(super) async fn account(&self, method: &str, parameters: &Value) -> Option<Outcome> {
-        macro_rules! with {
-            ($($name:literal $call:ident,)*) => {
-                match method {
-                    $($name => match from_value(parameters.clone()) {
-                        Ok(p) => {
-                            let (subject, result) = self.$call(p).await;
-                            self.done($name, subject, result)
-                        }
-                        Err(e) => invalid(&e),
-                    },)*
-                    "Accounts" => answer(self.accounts().await),
-                    "SshAuthority" => answer(self.ssh_authority().await),
-                    _ => return None,
-                }
-            };
-        }
-        Some(with! {
-            "AddUser" add_user,
-            "RemoveUser" remove_user,
-            "SetPassword" set_password,
-            "AddGroup" add_group,
-            "RemoveGroup" remove_group,
-            "SetMember" set_member,
-            "SetSshLogins" set_ssh_logins,
-        })
-    }
-
-    async fn accounts(&self) -> Result<AccountsReply, Failure> {
+impl Caller {
+    pub(crate) async fn accounts(&self) -> Result<AccountsReply, Failure> {
         let state = self.read_state().await?;
         let users = state.accounts.users();
         let groups = state.accounts.groups().iter().map(|(name, gid)| {
@@ -84,10 +54,9 @@ impl Connection {
         })
     }
 
-    async fn add_user(&self, p: AddUserParameters) -> (String, Result<AddedReply, Failure>) {
+    pub(crate) async fn add_user(&self, p: AddUserParameters) -> Result<AddedReply, Failure> {
         let name = p.name.clone();
-        let result = async {
-            self.administrator()?;
+        let work = async {
             let shell = p.shell.unwrap_or_else(|| SHELL.to_owned());
             if !is_program(&shell).await {
                 let text = format!("{shell:?} is no program on this node");
@@ -110,29 +79,26 @@ impl Connection {
             let cluster = self.lifecycle.cluster()?;
             Ok(reply(cluster.accounts.add_user(&name, user).await?))
         };
-        let result = result.await;
-        (p.name, result)
+        self.govern("AddUser", &p.name, work).await
     }
 
-    async fn remove_user(
+    pub(crate) async fn remove_user(
         &self,
         p: RemoveAccountParameters,
-    ) -> (String, Result<UserChangedReply, Failure>) {
-        let result = async {
-            self.administrator()?;
+    ) -> Result<UserChangedReply, Failure> {
+        let work = async {
             let uid = self.uid_of(&p.name).await?;
             let name = p.name.clone();
             self.change_user(&p.name, Command::RemoveUser { name, uid })
                 .await
         };
-        let result = result.await;
-        (p.name, result)
+        self.govern("RemoveUser", &p.name, work).await
     }
 
-    async fn set_password(
+    pub(crate) async fn set_password(
         &self,
         p: SetPasswordParameters,
-    ) -> (String, Result<UserChangedReply, Failure>) {
+    ) -> Result<UserChangedReply, Failure> {
         let result = async {
             if let Err(refused) = self.administrator() {
                 self.may_set_own_password(&p, refused).await?;
@@ -144,8 +110,7 @@ impl Connection {
             };
             self.change_user(&p.name, change).await
         };
-        let result = result.await;
-        (p.name, result)
+        self.done("SetPassword", &p.name, result.await)
     }
 
     /// Whether this user, who is no administrator, may set this password: it is the user's own, and is replaced by another one.
@@ -167,20 +132,17 @@ impl Connection {
         password::check(present.clone(), hash).await
     }
 
-    async fn add_group(&self, p: AddGroupParameters) -> (String, Result<AddedReply, Failure>) {
-        let result = async {
-            self.administrator()?;
+    pub(crate) async fn add_group(&self, p: AddGroupParameters) -> Result<AddedReply, Failure> {
+        let work = async {
             let wanted = Some(number(p.gid)?).filter(|gid| *gid != 0);
             let cluster = self.lifecycle.cluster()?;
             Ok(reply(cluster.accounts.add_group(&p.name, wanted).await?))
         };
-        let result = result.await;
-        (p.name, result)
+        self.govern("AddGroup", &p.name, work).await
     }
 
-    async fn remove_group(&self, p: RemoveAccountParameters) -> (String, Result<Nothing, Failure>) {
-        let result = async {
-            self.administrator()?;
+    pub(crate) async fn remove_group(&self, p: RemoveAccountParameters) -> Result<(), Failure> {
+        let work = async {
             let state = self.read_state().await?;
             let gid = state.accounts.groups().get(&p.name);
             let gid = *gid.ok_or_else(|| refused(Refusal::NoGroup))?;
@@ -188,39 +150,33 @@ impl Connection {
             self.change_accounts(Command::RemoveGroup { name, gid })
                 .await
         };
-        let result = result.await;
-        (p.name, result)
+        self.govern("RemoveGroup", &p.name, work).await
     }
 
-    async fn set_member(&self, p: SetMemberParameters) -> (String, Result<Nothing, Failure>) {
-        let result = async {
-            self.administrator()?;
+    pub(crate) async fn set_member(&self, p: SetMemberParameters) -> Result<(), Failure> {
+        let work = async {
             let cluster = self.lifecycle.cluster()?;
             cluster
                 .accounts
                 .set_member(&p.user, &p.group, p.member)
-                .await?;
-            Ok(Nothing {})
+                .await
         };
         let sign = if p.member { '+' } else { '-' };
-        let result = result.await;
-        (format!("{} {sign}{}", p.user, p.group), result)
+        let subject = format!("{} {sign}{}", p.user, p.group);
+        self.govern("SetMember", &subject, work).await
     }
 
-    async fn set_ssh_logins(
-        &self,
-        p: SetSshLoginsParameters,
-    ) -> (String, Result<Nothing, Failure>) {
-        let result = async {
-            self.administrator()?;
+    pub(crate) async fn set_ssh_logins(&self, p: SetSshLoginsParameters) -> Result<(), Failure> {
+        let work = async {
             let cluster = self.lifecycle.cluster()?;
             cluster.node.membership()?.set_ssh_logins(p.on).await?;
-            Ok(Nothing {})
+            Ok(())
         };
-        (p.on.to_string(), result.await)
+        let subject = p.on.to_string();
+        self.govern("SetSshLogins", &subject, work).await
     }
 
-    async fn ssh_authority(&self) -> Result<SshAuthorityReply, Failure> {
+    pub(crate) async fn ssh_authority(&self) -> Result<SshAuthorityReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
         let known_hosts = cluster.node.membership()?.known_hosts().await?;
         Ok(SshAuthorityReply { known_hosts })
@@ -244,10 +200,9 @@ impl Connection {
         Ok(UserChangedReply { own: numbers(&own) })
     }
 
-    async fn change_accounts(&self, change: Command) -> Result<Nothing, Failure> {
+    async fn change_accounts(&self, change: Command) -> Result<(), Failure> {
         let cluster = self.lifecycle.cluster()?;
-        cluster.node.membership()?.change_accounts(change).await?;
-        Ok(Nothing {})
+        cluster.node.membership()?.change_accounts(change).await
     }
 }
 

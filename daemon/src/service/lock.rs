@@ -9,8 +9,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
-use serde_json::Value;
 use tokio::time::sleep;
 use unum_api::failure::Failure;
 use unum_api::lock::Mode;
@@ -18,12 +16,11 @@ use unum_api::lock::{
     AcquireParameters, AcquireReply, EndHoldersParameters, GuardParameters, Lock, LocksReply,
     Party, ReleaseParameters, ResumeParameters,
 };
-use unum_api::varlink::is_closed;
 use unum_raft::lock_client;
 use unum_state::Unique;
 use unum_state::lock::{self, Hold, Owner, Waiter};
 
-use super::{Connection, Nothing, Outcome, answer, from_value, invalid};
+use super::Caller;
 use crate::locks::sessions::{Guarded, Turn, Used};
 use crate::process::proc;
 
@@ -58,47 +55,19 @@ pub(super) struct LockSession {
     guarded: Option<Guarded>,
 }
 
-impl Connection {
-    /// Calls a method if it belongs to this module.
-    pub(super) async fn lock(&mut self, method: &str, parameters: &Value) -> Option<Outcome> {
-        Some(match method {
-            "Acquire" => match from_value(parameters.clone()) {
-                Ok(p) => self.acquired(p).await,
-                Err(e) => invalid(&e),
-            },
-            "Release" => match from_value(parameters.clone()) {
-                Ok(p) => answer(self.release(p).await),
-                Err(e) => invalid(&e),
-            },
-            "Resume" => match from_value(parameters.clone()) {
-                Ok(p) => answer(self.resume(p).await),
-                Err(e) => invalid(&e),
-            },
-            "Renew" => answer(self.renew().await),
-            "Guard" => match from_value(parameters.clone()) {
-                Ok(p) => answer(self.guard(&p)),
-                Err(e) => invalid(&e),
-            },
-            "EndHolders" => match from_value::<EndHoldersParameters>(parameters.clone()) {
-                Ok(p) => {
-                    let ended = self.end_holders(&p.name).await;
-                    self.done("EndHolders", p.name, ended)
-                }
-                Err(e) => invalid(&e),
-            },
-            "Locks" => answer(self.locks().await),
-            _ => return None,
-        })
-    }
-
-    /// Acquires a lock. Records the attempt in the audit log if the user may not use the name.
-    async fn acquired(&mut self, p: AcquireParameters) -> Outcome {
+impl Caller {
+    /// Acquires a lock while it is `wanted`. Records the attempt in the audit log if the user may not use the name.
+    pub(crate) async fn acquire(
+        &mut self,
+        p: AcquireParameters,
+        wanted: impl Fn() -> bool,
+    ) -> Result<AcquireReply, Failure> {
         let is_anothers = lock::check_name(&p.name).is_ok() && !self.may_lock(&p.name);
         let name = p.name.clone();
-        let result = self.acquire(p).await;
+        let result = self.try_acquire(p, wanted).await;
         match is_anothers {
-            true => self.done("Acquire", name, result),
-            false => answer(result),
+            true => self.done("Acquire", &name, result),
+            false => result,
         }
     }
 
@@ -107,7 +76,11 @@ impl Connection {
         self.user.is_admin || name.starts_with(&format!("u{}/", self.user.uid))
     }
 
-    async fn acquire(&mut self, p: AcquireParameters) -> Result<AcquireReply, Failure> {
+    async fn try_acquire(
+        &mut self,
+        p: AcquireParameters,
+        wanted: impl Fn() -> bool,
+    ) -> Result<AcquireReply, Failure> {
         lock::check_name(&p.name)?;
         if !self.may_lock(&p.name) {
             let own = format!("u{}/", self.user.uid);
@@ -131,8 +104,6 @@ impl Connection {
             }
         };
         let wait = p.wait_ms.map(|ms| Duration::from_millis(ms).min(MAX_WAIT));
-        let stream = &self.stream;
-        let wanted = || !is_closed(stream);
         let mut session = match wait {
             Some(_) => used.turn().await,
             None => used.short_turn().await.ok_or_else(busy)?,
@@ -170,7 +141,7 @@ impl Connection {
         })
     }
 
-    async fn release(&mut self, p: ReleaseParameters) -> Result<Nothing, Failure> {
+    pub(crate) async fn release(&mut self, p: ReleaseParameters) -> Result<(), Failure> {
         let used = self
             .lock_session
             .used
@@ -178,10 +149,10 @@ impl Connection {
             .ok_or(lock::Refusal::NotHeld)?;
         let mut session = used.short_turn().await.ok_or_else(busy)?;
         session.release(&p.name).await?;
-        Ok(Nothing {})
+        Ok(())
     }
 
-    async fn resume(&mut self, p: ResumeParameters) -> Result<Nothing, Failure> {
+    pub(crate) async fn resume(&mut self, p: ResumeParameters) -> Result<(), Failure> {
         if self.lock_session.used.is_some() {
             let text = "this connection has a session already";
             return Err(Failure::declined("bad-request", text));
@@ -190,10 +161,10 @@ impl Connection {
         let id = id.map_err(|e| Failure::declined("session-unknown", e))?;
         let cluster = self.lifecycle.cluster()?;
         self.lock_session.used = Some(cluster.locks.resume(id, self.user.uid).await?);
-        Ok(Nothing {})
+        Ok(())
     }
 
-    async fn renew(&mut self) -> Result<Nothing, Failure> {
+    pub(crate) async fn renew(&mut self) -> Result<(), Failure> {
         let used = self
             .lock_session
             .used
@@ -204,14 +175,14 @@ impl Connection {
             None => {
                 let cluster = self.lifecycle.cluster()?;
                 cluster.node.membership()?.renew_session(used.id()).await?;
-                return Ok(Nothing {});
+                return Ok(());
             }
         };
         match renewed {
             Err(lock_client::Error::Raft(unum_raft::Error::Stopped)) => self.move_on().await?,
             renewed => renewed?,
         }
-        Ok(Nothing {})
+        Ok(())
     }
 
     /// Continues the session with the daemon's present cluster. After `cluster recover` the session of this connection
@@ -233,9 +204,10 @@ impl Connection {
         Ok(renewed?)
     }
 
-    fn guard(&mut self, p: &GuardParameters) -> Result<Nothing, Failure> {
+    /// `client` is the PID of the caller, if the front end knows it.
+    pub(crate) fn guard(&mut self, p: GuardParameters, client: Option<u32>) -> Result<(), Failure> {
         let guarded = Guarded::find(p.pid).ok_or(Failure::NoProcess(p.pid))?;
-        let is_own = self.user.is_admin || self.has_started(p.pid);
+        let is_own = self.user.is_admin || self.has_started(p.pid, client);
         // Otherwise this was said of another process.
         if !guarded.has_number() {
             return Err(Failure::NoProcess(p.pid));
@@ -248,21 +220,22 @@ impl Connection {
             cluster.locks.record(used, Some(&guarded))?;
         }
         self.lock_session.guarded = Some(guarded);
-        Ok(Nothing {})
+        Ok(())
     }
 
     /// Whether the user has started a process. If it runs a program like `sudo`, it has the user IDs of root by now, but
     /// the client is still its parent.
-    fn has_started(&self, pid: u32) -> bool {
+    fn has_started(&self, pid: u32, client: Option<u32>) -> bool {
         let is_users = |pid| proc::uids(pid).first() == Some(&self.user.uid);
-        let client = getsockopt(&self.stream, PeerCredentials).map(|peer| peer.pid());
-        let client = client.ok().and_then(|pid| u32::try_from(pid).ok());
         is_users(pid) || client.is_some_and(|c| proc::parent(pid) == Some(c) && is_users(c))
     }
 
+    pub(crate) async fn end_holders(&self, p: EndHoldersParameters) -> Result<(), Failure> {
+        self.govern("EndHolders", &p.name, self.end(&p.name)).await
+    }
+
     /// Ends the sessions that hold a lock. A node may end only its own.
-    async fn end_holders(&self, name: &str) -> Result<Nothing, Failure> {
-        self.administrator()?;
+    async fn end(&self, name: &str) -> Result<(), Failure> {
         let state = self.read_state().await?;
         let lock = state.locks.locks().get(name);
         let lock = lock.ok_or_else(|| Failure::declined("not-held", "nobody holds that lock"))?;
@@ -276,10 +249,10 @@ impl Connection {
         for &session in lock.holds.keys() {
             cluster.node.membership()?.end_session(session).await?;
         }
-        Ok(Nothing {})
+        Ok(())
     }
 
-    async fn locks(&self) -> Result<LocksReply, Failure> {
+    pub(crate) async fn locks(&self) -> Result<LocksReply, Failure> {
         let state = self.read_state().await?;
         let all = state.locks.locks().iter();
         let visible = all.filter(|(name, _)| self.may_lock(name));
@@ -308,7 +281,7 @@ impl Connection {
     }
 
     /// Called when the connection has ended.
-    pub(super) async fn end_session(&mut self) {
+    pub(crate) async fn end_session(&mut self) {
         if let Some(used) = self.lock_session.used.take()
             && let Ok(cluster) = self.lifecycle.cluster()
         {
