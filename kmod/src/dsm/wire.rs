@@ -2,12 +2,14 @@
 
 //! The formats of the frames about segments. shim/segment.h has the same layouts for those that C uses, too.
 
+mod record;
+
+pub use self::record::*;
+
 use super::nodes::Nodes;
-use super::page::Message;
 use super::recovery::{Content, Holding, Placement};
 use crate::formats::{numbered, unaligned};
 use crate::proto::id::NodeId;
-use crate::proto::wire::{split, Error};
 use zerocopy::little_endian::{I32, I64, U16, U32, U64};
 
 /// Size of a page.
@@ -258,19 +260,6 @@ unaligned! {
         pub epoch: U64,
     }
 
-    /// A [`Message`]. The contents of the page follow if it has data, unless they are all zero.
-    #[derive(Default)]
-    pub struct Record {
-        page: U64,
-        version: U64,
-        stamp: U64,
-        sharers: U32,
-        writers: U32,
-        node: U16,
-        kind: u8,
-        is_followed_by_page: u8,
-    }
-
     /// [`Kind::SegmentWake`](crate::proto::wire::Kind): wake threads that wait for a futex.
     pub struct Wake {
         /// The ID of the segment.
@@ -516,100 +505,5 @@ impl Assigned {
             stamp: self.stamp.get(),
             keepers: Nodes::from_bits(self.keepers.get()),
         }
-    }
-}
-
-/// A message in a frame.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Received<'a> {
-    /// The number of its page.
-    pub page: u64,
-    /// The message.
-    pub message: Message,
-    /// The contents of the page. A message that has data without them stands for zeros.
-    pub data: Option<&'a [u8]>,
-}
-
-impl Record {
-    /// The record of a message.
-    pub fn new(page: u64, message: Message, is_followed_by_page: bool) -> Self {
-        let mut r = Self {
-            page: page.into(),
-            is_followed_by_page: is_followed_by_page.into(),
-            ..Self::default()
-        };
-        let (kind, version) = match message {
-            Message::Request { node, writes } => {
-                r.node.set(node.get());
-                (1 + u8::from(writes), 0)
-            }
-            Message::Copy { version, stamp } => {
-                r.stamp.set(stamp);
-                (3, version)
-            }
-            Message::Grant {
-                version,
-                stamp,
-                sharers,
-                writers,
-                has_data,
-            } => {
-                r.stamp.set(stamp);
-                r.sharers.set(sharers.bits());
-                r.writers.set(writers.bits());
-                (4 + u8::from(has_data), version)
-            }
-            Message::Invalidate { version } => (6, version),
-            Message::Invalidated => (7, 0),
-            Message::Lost => (8, 0),
-            Message::Save { version } => (9, version),
-            Message::Saved { is_kept } => (10 + u8::from(is_kept), 0),
-        };
-        r.kind = kind;
-        r.version.set(version);
-        r
-    }
-
-    /// Takes the first message off these bytes.
-    ///
-    /// # Errors
-    /// [`Error::Length`], [`Error::Kind`], [`Error::Value`].
-    pub fn take<'a>(bytes: &mut &'a [u8]) -> Result<Received<'a>, Error> {
-        let (r, rest) = split::<Self>(bytes)?;
-        let (page, version, stamp) = (r.page.get(), r.version.get(), r.stamp.get());
-        let message = match r.kind {
-            1 | 2 => Message::Request {
-                node: NodeId::new(r.node.get()).ok_or(Error::Value)?,
-                writes: r.kind == 2,
-            },
-            3 => Message::Copy { version, stamp },
-            4 | 5 => Message::Grant {
-                version,
-                stamp,
-                sharers: Nodes::from_bits(r.sharers.get()),
-                writers: Nodes::from_bits(r.writers.get()),
-                has_data: r.kind == 5,
-            },
-            6 => Message::Invalidate { version },
-            7 => Message::Invalidated,
-            8 => Message::Lost,
-            9 => Message::Save { version },
-            10 | 11 => Message::Saved {
-                is_kept: r.kind == 11,
-            },
-            _ => return Err(Error::Kind),
-        };
-        let has_page = r.is_followed_by_page != 0;
-        if page >= MAX_BYTES / PAGE_BYTES as u64 || has_page && !message.has_data() {
-            return Err(Error::Value);
-        }
-        let length = if has_page { PAGE_BYTES } else { 0 };
-        let (data, rest) = rest.split_at_checked(length).ok_or(Error::Length)?;
-        *bytes = rest;
-        Ok(Received {
-            page,
-            message,
-            data: has_page.then_some(data),
-        })
     }
 }
