@@ -1,47 +1,85 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //
-// mappings   has 65,000 mappings of one page, nearly as many as Linux allows. Every second one is writable, and a few
-//            of those have data
-
+// What mappings keep besides their contents: mappings KIND.
 #include "guest.h"
+
+#include <linux/mempolicy.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
 
-#define COUNT 65000
-#define PAGE 4096l
-#define TOUCHED_EVERY 250
+#define PAGE 4096
+#define SIZE (16 * PAGE)
+#define READ_WRITE (PROT_READ | PROT_WRITE)
 
-int main(void)
+static char *map(int fd, int prot, int flags)
 {
-	char *base = mmap(NULL, (COUNT + 1) * PAGE, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-	char line[PATH_MAX + 128];
-	long next = 1;
-	FILE *maps;
+	char *at = mmap(NULL, SIZE, prot, flags | (fd < 0 ? MAP_ANONYMOUS : 0), fd, 0);
 
-	must(base != MAP_FAILED);
-	for (long k = 1; k < COUNT; k += 2)
-		must(mprotect(base + k * PAGE, PAGE, PROT_READ | PROT_WRITE) == 0);
-	for (long k = 1; k < COUNT; k += TOUCHED_EVERY)
-		fill(base + k * PAGE, PAGE, k);
+	must(at != MAP_FAILED);
+	if (prot & PROT_WRITE)
+		*at = 'x';
+	return at;
+}
+
+static int sized(int fd)
+{
+	must(fd >= 0 && ftruncate(fd, SIZE) == 0);
+	return fd;
+}
+
+static char *flags_of(void *at)
+{
+	FILE *maps = fopen("/proc/self/smaps", "r");
+	bool is_it = false;
+	void *start, *end;
+	char line[512];
+
+	while (maps && fgets(line, sizeof(line), maps)) {
+		if (sscanf(line, "%p-%p ", &start, &end) == 2)
+			is_it = start <= at && at < end;
+		else if (is_it && strncmp(line, "VmFlags", 7) == 0 && fclose(maps) == 0)
+			return strdup(line);
+	}
+	fail("nothing is mapped at %p", at);
+}
+
+static void flags(void)
+{
+	char path[32], *at[5], *before[5];
+
+	snprintf(path, sizeof(path), "/proc/self/fd/%d", sized(memfd_create("view", 0)));
+	at[0] = map(-1, READ_WRITE, MAP_PRIVATE | MAP_LOCKED);
+	at[1] = map(-1, READ_WRITE, MAP_SHARED | MAP_LOCKED);
+	at[2] = map(open(path, O_RDONLY), PROT_READ, MAP_SHARED);
+	must(mprotect(at[3] = map(-1, READ_WRITE, MAP_PRIVATE), SIZE, PROT_READ) == 0);
+	must(mlock2(at[4] = map(-1, READ_WRITE, MAP_PRIVATE), SIZE, MLOCK_ONFAULT) == 0);
+	for (int i = 0; i < 5; i++)
+		before[i] = flags_of(at[i]);
 	ready();
 	work_until_told();
+	must(msync(at[0], SIZE, MS_INVALIDATE) && errno == EBUSY);
+	for (int i = 0; i < 5; i++)
+		if (strcmp(flags_of(at[i]), before[i]) != 0)
+			fail("mapping %d has %s and had %s", i, flags_of(at[i]), before[i]);
+}
 
-	for (long k = 1; k < COUNT; k += TOUCHED_EVERY) {
-		check_fill("a touched page", base + k * PAGE, PAGE, k);
-		check_zero("an untouched page", base + (k + 2) * PAGE, PAGE);
-	}
-	// The first page and the last one may be parts of their neighbours.
-	must((maps = fopen("/proc/self/maps", "r")));
-	while (next < COUNT && fgets(line, sizeof(line), maps)) {
-		char *rest;
-		uintptr_t start = strtoul(line, &rest, 16), end = strtoul(rest + 1, &rest, 16);
+static void unlocked(void)
+{
+	char *at = map(-1, READ_WRITE, MAP_PRIVATE | MAP_LOCKED);
 
-		if (start <= (uintptr_t)base)
-			continue;
-		same(start, (uintptr_t)base + next * PAGE);
-		same(end - start, PAGE);
-		must(strncmp(rest, next % 2 ? " rw-p" : " ---p", 5) == 0);
-		next++;
-	}
-	same(next, COUNT);
-	passed();
+	ready();
+	work_until_told();
+	must(munlock(at, SIZE) == 0 && madvise(at, SIZE, MADV_DONTNEED) == 0);
+}
+
+int main(int argc, char **argv)
+{
+	static const struct kind kinds[] = {
+		{ "flags", flags },
+		{ "unlocked", unlocked },
+		{},
+	};
+
+	run_kind(argc, argv, kinds);
+	fail("no such kind");
 }

@@ -18,7 +18,13 @@ use crate::suite::{Leg, Test};
 /// The tests.
 pub fn tests() -> Vec<Test> {
     let calls = |c: &Cluster| trip(c, &Start::guest("missing calls"), Doing::Computing, &[N2]);
+    let mappings = |name, words: &'static str| {
+        let moves = move |c: &Cluster| trip(c, &Start::guest(words), Doing::Computing, &[N2]);
+        Test::new(name, moves).calm().on(Leg::Lazy)
+    };
     vec![
+        mappings("missing-flags", "mappings flags"),
+        mappings("missing-unlocked", "mappings unlocked"),
         Test::new("missing-calls", calls).calm().on(Leg::Lazy),
         Test::new("missing-backlog", backlog).on(Leg::Lazy),
         Test::new("missing-unreadable", unreadable).on(Leg::Lazy),

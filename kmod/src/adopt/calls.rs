@@ -65,7 +65,7 @@ pub(super) fn of_process(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall
                 push(hint.expecting(Expect::Anything))?;
             }
         }
-        if m.flags & Mapping::LOCKED != 0 && !m.is_paged() {
+        if m.is_locked_last() {
             const MLOCK_ONFAULT: u64 = 1;
             push(Syscall::new(nr::MLOCK2, &[m.start, len, MLOCK_ONFAULT]))?;
         }

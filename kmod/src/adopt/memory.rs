@@ -83,12 +83,10 @@ pub(super) fn build(
     progress: &Progress,
 ) -> Result {
     let me = Caller::new()?;
-    // Mappings whose pages follow come first. Otherwise they would be merged with a neighbour whose pages do not
-    // follow.
-    let those = |paged| p.mappings.iter().filter(move |m| m.0.is_paged() == paged);
-    let mut last = None;
-    for (m, path) in [true, false].into_iter().flat_map(those) {
-        if let Err(e) = build_one(&me, m, path, pager, expected, own_files, &mut last) {
+    let (mut last, mut flags_before) = (None, 0);
+    for (m, path) in &p.mappings {
+        let how = how_of(m, core::mem::replace(&mut flags_before, m.flags));
+        if let Err(e) = build_one(&me, (m, how), path, pager, expected, own_files, &mut last) {
             pr_info!(
                 "process {}: mapping {:#x}-{:#x} of {:?}: {:?}\n",
                 p.process.pid,
@@ -125,10 +123,28 @@ pub(super) fn build(
     Ok(())
 }
 
+/// Mappings stay as many as they were, which mremap(2) notices. Only guard pages divide one into several records.
+fn how_of(m: &Mapping, flags_before: u32) -> How {
+    let has = |flag| m.flags & flag != 0;
+    How {
+        prot: m.prot,
+        shared: has(Mapping::SHARED),
+        growsdown: has(Mapping::GROWSDOWN),
+        noreserve: has(Mapping::NORESERVE),
+        droppable: has(Mapping::DROPPABLE),
+        apart: m.is_paged() || (m.flags | flags_before) & Mapping::GUARD == 0,
+        locked: has(Mapping::LOCKED) && !m.is_locked_last(),
+        on_fault: !has(Mapping::POPULATED),
+        accounted: has(Mapping::ACCOUNTED),
+        never_exec: has(Mapping::NEVER_EXEC),
+        view: has(Mapping::VIEW),
+    }
+}
+
 /// `last` is the file that was opened last, with its path. A program may map one file thousands of times.
 fn build_one<'a>(
     me: &Caller,
-    m: &Mapping,
+    (m, how): (&Mapping, How),
     path: &'a [u8],
     pager: &Option<Arc<Pager>>,
     expected: &Expected,
@@ -139,14 +155,6 @@ fn build_one<'a>(
     if way == Way::Kernel {
         return Ok(());
     }
-    let has = |flag| m.flags & flag != 0;
-    let how = How {
-        prot: m.prot,
-        shared: has(Mapping::SHARED),
-        growsdown: has(Mapping::GROWSDOWN),
-        noreserve: has(Mapping::NORESERVE),
-        droppable: has(Mapping::DROPPABLE),
-    };
     if how.shared && !matches!(way, Way::Eager | Way::File) || how.droppable && way != Way::Fresh {
         return Err(EBADMSG);
     }
@@ -166,7 +174,7 @@ fn build_one<'a>(
     }
     if m.is_paged() {
         let pager = pager.as_ref().ok_or(EBADMSG)?;
-        me.hook(m.start, m.end, pager, has(Mapping::LOCKED))?;
+        me.hook(m.start, m.end, pager)?;
     }
     Ok(())
 }

@@ -5,6 +5,10 @@
 use crate::image::{Mapping, Way};
 use crate::sys::mm::Vma;
 
+const VM_WRITE: u64 = 0x2;
+const VM_MAYEXEC: u64 = 0x40;
+const VM_LOCKONFAULT: u64 = 1 << 19;
+const VM_ACCOUNT: u64 = 1 << 20;
 pub(super) const VM_MAYWRITE: u64 = 0x20;
 pub(super) const VM_SHARED: u64 = 0x8;
 /// Also set for a shared mapping of a file that was opened for reading.
@@ -59,4 +63,16 @@ pub(super) fn flags_of(v: &Vma, way: Way) -> u32 {
         }
     }
     flags
+}
+
+/// The further flags for a target that knows them.
+pub(super) fn later_flags_of(v: &Vma, way: Way) -> u32 {
+    // Each stands for a mapping that has the first flags and lacks the second.
+    const FLAGS: [(u64, u64, u32); 3] = [
+        (VM_LOCKED, VM_LOCKONFAULT, Mapping::POPULATED),
+        (VM_ACCOUNT, VM_WRITE, Mapping::ACCOUNTED),
+        (0, VM_MAYEXEC, Mapping::NEVER_EXEC),
+    ];
+    let fits = |f: &&(u64, u64, u32)| way != Way::Kernel && v.flags & (f.0 | f.1) == f.0;
+    FLAGS.iter().filter(fits).fold(0, |all, f| all | f.2)
 }

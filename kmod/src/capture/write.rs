@@ -2,7 +2,7 @@
 
 //! Writing an image: the recorded state of the threads, the mappings, and the first pages.
 
-use super::flags::{flags_of, VM_MAYSHARE};
+use super::flags::{flags_of, later_flags_of, VM_MAYSHARE};
 use super::mappings::{mappings, path_of, way_of};
 use super::notes::{Collected, Noted};
 use super::own::{Holder, Original, OwnFiles};
@@ -293,6 +293,12 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
         let is_shared_file = way == Way::File && shown.is_none() && v.flags & VM_MAYSHARE != 0;
         if is_shared_file && c.target.has(since::COPIES) {
             flags |= Mapping::SHARED;
+        }
+        if c.target.has(since::MAPPING_STATE) {
+            flags |= later_flags_of(v, way);
+            if v.flags & VM_MAYSHARE != 0 && flags & Mapping::SHARED == 0 && way == Way::File {
+                flags |= Mapping::VIEW;
+            }
         }
         // The offset of anonymous memory is that in its file only if a family shares it.
         let offset = if name.is_some() {

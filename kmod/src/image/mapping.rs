@@ -74,6 +74,14 @@ impl Mapping {
     pub const NOT_HUGE: u32 = 4096;
     /// In [`Mapping::flags`]: equal pages may be merged.
     pub const MERGEABLE: u32 = 8192;
+    /// In [`Mapping::flags`]: locked without `MLOCK_ONFAULT`.
+    pub const POPULATED: u32 = 16_384;
+    /// In [`Mapping::flags`]: counted against overcommit, although it is no longer writable.
+    pub const ACCOUNTED: u32 = 32_768;
+    /// In [`Mapping::flags`]: it cannot be made executable.
+    pub const NEVER_EXEC: u32 = 65_536;
+    /// In [`Mapping::flags`]: shared, through a descriptor for reading only. The file of its number may be open for writing.
+    pub const VIEW: u32 = 131_072;
 
     /// Flags that are set with madvise(2), each with its advice value.
     pub const ADVICE: [(u32, u64); 4] = [
@@ -96,7 +104,12 @@ impl Mapping {
     pub fn calls(&self) -> usize {
         let advice = Self::ADVICE.iter().chain(&Self::HINTS);
         let advised = advice.filter(|(flag, _)| self.flags & flag != 0).count();
-        advised + usize::from(self.flags & Self::LOCKED != 0)
+        advised + usize::from(self.is_locked_last())
+    }
+
+    /// Whether it is locked only after it has got its advice: locked memory takes no guard pages.
+    pub fn is_locked_last(&self) -> bool {
+        self.flags & Self::LOCKED != 0 && self.flags & Self::GUARD != 0
     }
 
     /// The value of [`Mapping::special`] for the vdso; its data areas have 2.

@@ -68,6 +68,8 @@ pub mod since {
     pub const PAGES_PAUSE: u16 = 7;
     /// The target makes copies of the files that it lacks, and keeps mappings of files shared that are only read.
     pub const COPIES: u16 = 7;
+    /// Mappings keep all their flags and their memory policies, and small ones of files come with their private pages.
+    pub const MAPPING_STATE: u16 = 7;
     /// Images have the record [`Later`](crate::image::Later).
     pub const LATER_STATE: u16 = 6;
     /// Timers of timer_create(2), and those of setitimer(2) for processor time.

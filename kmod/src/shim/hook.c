@@ -44,7 +44,7 @@ struct hook {
 	void *backing;		/* provides the pages */
 	const void *owner;	/* the object that backs these mappings, only to compare it */
 	const struct vm_operations_struct *file_ops;	/* NULL: anonymous */
-	bool locked;	/* mlock(2) applies when all pages are here */
+	bool populates;	/* it is locked, and VM_LOCKONFAULT ends when all pages are here */
 
 	/* The task that is installing pages, and these pages, for faults of that task itself. */
 	struct task_struct *giver;
@@ -197,7 +197,7 @@ static const struct vm_operations_struct hook_vm_ops = {
 };
 
 /* Has `backing` provide the pages of the caller's mapping [start, end), and takes it over unless there is an error. */
-int ssi_hook(u64 start, u64 end, void *backing, const void *owner, int locked)
+int ssi_hook(u64 start, u64 end, void *backing, const void *owner)
 {
 	struct mm_struct *mm = current->mm;
 	struct vm_area_struct *vma;
@@ -209,7 +209,6 @@ int ssi_hook(u64 start, u64 end, void *backing, const void *owner, int locked)
 	refcount_set(&h->refs, 1);
 	h->backing = backing;
 	h->owner = owner;
-	h->locked = locked;
 	mmap_write_lock(mm);
 	vma = find_vma(mm, start);
 	/* Its pages are taken only where there are none yet. */
@@ -220,6 +219,10 @@ int ssi_hook(u64 start, u64 end, void *backing, const void *owner, int locked)
 		vma->vm_private_data = h;
 		/* Meanwhile this prevents merging, and keeps reclaim, khugepaged and others away. */
 		vm_flags_set(vma, VM_MIXEDMAP);
+		/* Otherwise mprotect(2) would wait for all its pages, with the lock that their installer needs. */
+		h->populates = (vma->vm_flags & VM_LOCKED_MASK) == VM_LOCKED;
+		if (h->populates)
+			vm_flags_set(vma, VM_LOCKONFAULT);
 		vma->vm_ops = &hook_vm_ops;
 		r = 0;
 	}
@@ -246,11 +249,9 @@ int ssi_unhook(struct mm_struct *mm, const void *owner)
 		vma->vm_ops = h->file_ops;
 		vma->vm_private_data = NULL;
 		vm_flags_clear(vma, VM_MIXEDMAP);
-		if (h->locked && !(vma->vm_flags & VM_LOCKED)) {
-			/* Reclaim marks the pages as locked when it finds them, as after MLOCK_ONFAULT. */
-			vm_flags_set(vma, VM_LOCKED | VM_LOCKONFAULT);
-			mm->locked_vm += vma_pages(vma);
-		}
+		/* Reclaim marks the pages as locked when it finds them. */
+		if (h->populates)
+			vm_flags_clear(vma, VM_LOCKONFAULT);
 		hook_put(h);
 		n++;
 	}

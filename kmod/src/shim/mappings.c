@@ -6,6 +6,7 @@
 #include <linux/hash.h>
 #include <linux/swap.h>	/* leafops.h of Linux 7.2 does not include it */
 #include <linux/leafops.h>
+#include <linux/magic.h>
 #include <linux/mm.h>
 #include <linux/slab.h>
 #include "copy.h"
@@ -17,7 +18,7 @@ static_assert(sizeof(struct ssi_vma) == 88);
 /* capture/flags.rs has these values of the flags, which may be different in another kernel. */
 static_assert(VM_MAYWRITE == 0x20 && VM_SHARED == 0x8 && VM_GROWSDOWN == 0x100 && VM_PFNMAP == 0x400);
 static_assert(VM_IO == 0x4000 && VM_LOCKED == 0x2000 && VM_DONTCOPY == 1 << 17 && VM_NORESERVE == 1 << 21);
-static_assert(VM_MAYBE_GUARD == 1 << 11);
+static_assert(VM_MAYBE_GUARD == 1 << 11 && VM_MAYEXEC == 0x40 && VM_LOCKONFAULT == 1 << 19 && VM_ACCOUNT == 1 << 20);
 static_assert(VM_WIPEONFORK == 1 << 25 && VM_DONTDUMP == 1 << 26 && VM_MIXEDMAP == 1 << 28);
 static_assert(VM_SEQ_READ == 0x8000 && VM_RAND_READ == 0x10000 && VM_HUGEPAGE == 1 << 29);
 static_assert(VM_NOHUGEPAGE == 1 << 30 && VM_MERGEABLE == 1ul << 31);
@@ -251,4 +252,12 @@ struct file *ssi_mapped_file(struct mm_struct *mm, u64 addr)
 		f = get_file(vma->vm_file);
 	mmap_read_unlock(mm);
 	return f;
+}
+
+bool ssi_fd_is_smaps(u32 fd)
+{
+	CLASS(fd, f)(fd);
+
+	return !fd_empty(f) && file_inode(fd_file(f))->i_sb->s_magic == PROC_SUPER_MAGIC &&
+	       !strcmp(fd_file(f)->f_path.dentry->d_name.name, "smaps");
 }

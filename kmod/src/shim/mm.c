@@ -35,20 +35,78 @@ u32 ssi_future_locks_set(u32 flags)
 	return old;
 }
 
-/* Maps anonymous memory if `file` is NULL. Returns the address or an errno. */
-long ssi_map(struct file *file, u64 at, u64 len, u32 prot, u32 shared, u32 growsdown, u32 noreserve,
-	     u32 droppable, u64 offset)
+/* The kernel merges only neighbours with equal flags. No mapping has this one before it gets its advice. */
+static void mark_neighbour(u64 at, bool is_marked)
 {
-	unsigned long flags = MAP_FIXED_NOREPLACE;
+	struct vm_area_struct *vma;
 
-	flags |= droppable ? MAP_DROPPABLE : shared ? MAP_SHARED : MAP_PRIVATE;
+	mmap_write_lock(current->mm);
+	vma = vma_lookup(current->mm, at - 1);
+	if (vma)
+		vm_flags_mod(vma, is_marked ? VM_SEQ_READ : 0, is_marked ? 0 : VM_SEQ_READ);
+	mmap_write_unlock(current->mm);
+}
+
+/* Gives a new mapping the flags that mmap(2) cannot. The tracer of a deputy may have put another one in its place. */
+static int adjust(struct file *file, u64 at, u64 len, const struct ssi_how *how)
+{
+	struct mm_struct *mm = current->mm;
+	struct vm_area_struct *vma;
+	int r = -EINVAL;
+
+	mmap_write_lock(mm);
+	vma = vma_lookup(mm, at);
+	if (!vma || vma->vm_start != at || vma->vm_end != at + len || vma->anon_vma || vma->vm_flags & (VM_SPECIAL | VM_HUGETLB))
+		goto unlock;
+	if (how->view) {
+		if (!file || vma->vm_flags & (VM_WRITE | VM_SHARED) || !vma->vm_file || vma->vm_file->f_mapping != file->f_mapping)
+			goto unlock;
+		vm_flags_mod(vma, VM_MAYSHARE, VM_MAYWRITE);
+	}
+	if (how->accounted && (vma->vm_flags & (VM_WRITE | VM_SHARED)) == VM_WRITE) {
+		vm_flags_clear(vma, VM_WRITE);
+		WRITE_ONCE(vma->vm_page_prot, vm_get_page_prot(vma->vm_flags));
+		if (!(vma->vm_flags & VM_STACK)) {
+			mm->data_vm -= vma_pages(vma);
+			mm->exec_vm += vma->vm_flags & VM_EXEC ? vma_pages(vma) : 0;
+		}
+	}
+	if (how->locked && !(vma->vm_flags & (VM_LOCKED | VM_DROPPABLE)) && !vma_is_dax(vma)) {
+		vm_flags_set(vma, VM_LOCKED | (how->on_fault ? VM_LOCKONFAULT : 0));
+		mm->locked_vm += vma_pages(vma);
+	}
+	if (how->never_exec)
+		vm_flags_clear(vma, VM_MAYEXEC);
+	r = 0;
+unlock:
+	mmap_write_unlock(mm);
+	return r;
+}
+
+/* Maps anonymous memory if `file` is NULL. Returns the address or an errno. */
+long ssi_map(struct file *file, u64 at, u64 len, const struct ssi_how *how, u64 offset)
+{
+	const bool is_adjusted = how->view || how->accounted || how->locked || how->never_exec;
+	const u32 prot = how->prot & (PROT_READ | PROT_WRITE | PROT_EXEC);
+	unsigned long flags = MAP_FIXED_NOREPLACE;
+	long r;
+
+	flags |= how->droppable ? MAP_DROPPABLE : how->shared ? MAP_SHARED : MAP_PRIVATE;
 	if (!file)
 		flags |= MAP_ANONYMOUS;
-	if (growsdown)
+	if (how->growsdown)
 		flags |= MAP_GROWSDOWN;
-	if (noreserve)
+	if (how->noreserve)
 		flags |= MAP_NORESERVE;
-	return vm_mmap(file, at, len, prot & (PROT_READ | PROT_WRITE | PROT_EXEC), flags, offset);
+	if (how->apart || is_adjusted)
+		mark_neighbour(at, true);
+	/* Only writable memory begins to count. RLIMIT_DATA or a security module may forbid that. */
+	r = how->accounted && !how->shared ? vm_mmap(file, at, len, prot | PROT_WRITE, flags, offset) : -EACCES;
+	if (r < 0)
+		r = vm_mmap(file, at, len, prot, flags, offset);
+	if (how->apart || is_adjusted)
+		mark_neighbour(at, false);
+	return r == at && is_adjusted ? adjust(file, at, len, how) ?: r : r;
 }
 
 struct file *ssi_open(const char *path, int flags)

@@ -29,6 +29,7 @@ u32 ssi_special_of(struct vm_area_struct *vma);
 int ssi_vmas(struct mm_struct *mm, struct ssi_vma *v, int max, char *paths, u32 paths_len);
 int ssi_exe_path(struct mm_struct *mm, char *buf, int len, u32 *major, u32 *minor, u64 *ino);
 struct file *ssi_mapped_file(struct mm_struct *mm, u64 addr);
+bool ssi_fd_is_smaps(u32 fd);
 
 /* page.c */
 pmd_t *ssi_pmd_at(struct mm_struct *mm, unsigned long addr, bool *hole, unsigned long *bytes);
@@ -39,9 +40,14 @@ void ssi_page_put(struct page *page);
 int ssi_page_is_zero(const void *p);
 int ssi_mm_unstable(struct mm_struct *mm);
 
+/* How in sys/mm.rs. */
+struct ssi_how {
+	u32 prot;
+	bool shared, growsdown, noreserve, droppable, apart, locked, on_fault, accounted, never_exec, view;
+};
+
 /* mm.c */
-long ssi_map(struct file *file, u64 at, u64 len, u32 prot, u32 shared, u32 growsdown, u32 noreserve,
-	     u32 droppable, u64 offset);
+long ssi_map(struct file *file, u64 at, u64 len, const struct ssi_how *how, u64 offset);
 u32 ssi_future_locks(const struct mm_struct *mm);
 u32 ssi_future_locks_set(u32 flags);
 u32 ssi_uses(struct file *f);
@@ -71,7 +77,7 @@ void ssi_rs_backing_free(void *backing);
 vm_fault_t ssi_map_alone(struct vm_fault *vmf, struct page *page);
 bool ssi_has_plenty(struct mem_cgroup *group);
 vm_fault_t ssi_fault_with(struct vm_fault *vmf, struct page *page);
-int ssi_hook(u64 start, u64 end, void *backing, const void *owner, int locked);
+int ssi_hook(u64 start, u64 end, void *backing, const void *owner);
 int ssi_unhook(struct mm_struct *mm, const void *owner);
 int ssi_install(struct mm_struct *mm, u64 addr, int count, const void *owner);
 int ssi_give(struct mm_struct *mm, u64 addr, const void *data, int count, const void *owner);

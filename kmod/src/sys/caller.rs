@@ -19,28 +19,12 @@ unsafe extern "C" {
     fn ssi_unmap(start: u64, len: u64) -> c_long;
     fn ssi_unmap_all(keep: u64, keep_end: u64) -> c_int;
     fn ssi_mapping_after(at: u64, start: *mut u64, end: *mut u64) -> c_int;
-    fn ssi_map(
-        file: *mut RawFile,
-        at: u64,
-        len: u64,
-        prot: u32,
-        shared: u32,
-        growsdown: u32,
-        noreserve: u32,
-        droppable: u32,
-        offset: u64,
-    ) -> c_long;
+    fn ssi_map(file: *mut RawFile, at: u64, len: u64, how: *const How, offset: u64) -> c_long;
     fn ssi_future_locks_set(flags: u32) -> u32;
     fn ssi_areas_copied(copied: bool);
     fn ssi_exe_set(f: *mut RawFile) -> c_int;
     fn ssi_write_forced(to: u64, from: *const c_void, len: u32) -> c_int;
-    fn ssi_hook(
-        start: u64,
-        end: u64,
-        backing: *mut c_void,
-        owner: *const c_void,
-        locked: c_int,
-    ) -> c_int;
+    fn ssi_hook(start: u64, end: u64, backing: *mut c_void, owner: *const c_void) -> c_int;
     fn ssi_process_get(p: *mut ProcessState);
     fn ssi_auxv_get(auxv: *mut u64, max: c_int) -> c_int;
     fn ssi_xstate_get(buf: *mut *mut c_void) -> c_int;
@@ -119,11 +103,7 @@ impl Caller {
                 file.map_or(core::ptr::null_mut(), |f| f.as_ptr()),
                 at,
                 len,
-                how.prot,
-                how.shared.into(),
-                how.growsdown.into(),
-                how.noreserve.into(),
-                how.droppable.into(),
+                &how,
                 offset,
             )
         })?;
@@ -161,22 +141,15 @@ impl Caller {
         to_result(unsafe { ssi_write_forced(to, from.as_ptr().cast(), from.len() as u32) })
     }
 
-    /// Lets a pager provide the pages of one private mapping. `locked`: the mapping stays in memory, as after mlock(2),
-    /// once all its pages are there.
+    /// Lets a pager provide the pages of one private mapping.
     ///
     /// # Errors
     /// `EINVAL` when there is no such mapping; `ENOMEM`.
-    pub fn hook<B: Backing + 'static>(
-        &self,
-        start: u64,
-        end: u64,
-        backing: &Arc<B>,
-        locked: bool,
-    ) -> Result {
+    pub fn hook<B: Backing + 'static>(&self, start: u64, end: u64, backing: &Arc<B>) -> Result {
         let owner = Arc::as_ptr(backing).cast();
         let backing = KBox::into_raw(KBox::new(backing.clone() as Arc<dyn Backing>, GFP_KERNEL)?);
         // SAFETY: By the type invariant. The box goes to the mapping, or stays ours on an error.
-        let hooked = unsafe { ssi_hook(start, end, backing.cast(), owner, locked.into()) };
+        let hooked = unsafe { ssi_hook(start, end, backing.cast(), owner) };
         to_result(hooked).inspect_err(|_| {
             // SAFETY: No mapping has it, so it is still ours.
             drop(unsafe { KBox::from_raw(backing) });

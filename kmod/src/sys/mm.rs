@@ -51,6 +51,7 @@ pub(super) type RawFile = bindings::file;
 unsafe extern "C" {
     fn ssi_mm_init() -> c_int;
     fn ssi_mm_exit();
+    safe fn ssi_fd_is_smaps(fd: u32) -> bool;
     fn ssi_vmas(mm: *mut RawMm, v: *mut Vma, max: c_int, paths: *mut u8, paths_len: u32) -> c_int;
     fn ssi_mapped_file(mm: *mut RawMm, addr: u64) -> *mut RawFile;
     fn ssi_exe_path(
@@ -460,7 +461,8 @@ impl FileRef {
     }
 }
 
-/// How a range is mapped.
+/// How a range is mapped; see shim/mm.h.
+#[repr(C)]
 #[derive(Clone, Copy, Default, Debug)]
 #[allow(missing_docs)]
 pub struct How {
@@ -470,6 +472,21 @@ pub struct How {
     pub growsdown: bool,
     pub noreserve: bool,
     pub droppable: bool,
+    /// It is not merged with the mapping before it.
+    pub apart: bool,
+    /// Pages stay in memory once they are there.
+    pub locked: bool,
+    /// As after `MLOCK_ONFAULT`.
+    pub on_fault: bool,
+    /// The last three are flags of [`Mapping`](crate::image::Mapping).
+    pub accounted: bool,
+    pub never_exec: bool,
+    pub view: bool,
+}
+
+/// Whether a descriptor of the caller is a file `smaps` of `/proc`.
+pub fn is_smaps(fd: u32) -> bool {
+    ssi_fd_is_smaps(fd)
 }
 
 /// Whether the flags are those of a mapping of huge pages.

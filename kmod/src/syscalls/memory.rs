@@ -13,7 +13,7 @@
 use crate::memory::pager::{self, Pager};
 use crate::memory::shared;
 use crate::sys::wait::Until;
-use crate::sys::{calls, nr, task};
+use crate::sys::{calls, mm, nr, task};
 use kernel::sync::Arc;
 
 /// Maximum time of one wait, ms. After that the call is made again, and delayed again.
@@ -29,7 +29,9 @@ pub fn holds(number: u64, flags: &dyn Fn(bool) -> Option<u64>) -> bool {
         | nr::MADVISE
         | nr::FORK
         | nr::MLOCK
+        | nr::MUNLOCK
         | nr::MLOCKALL
+        | nr::MUNLOCKALL
         | nr::REMAP_FILE_PAGES
         | nr::MBIND
         | nr::MIGRATE_PAGES
@@ -41,9 +43,15 @@ pub fn holds(number: u64, flags: &dyn Fn(bool) -> Option<u64>) -> bool {
         // A thread, or a vfork child, shares the memory.
         nr::CLONE => flags(false).is_none_or(|f| f & CLONE_VM == 0),
         nr::CLONE3 => flags(true).is_none_or(|f| f & CLONE_VM == 0),
-        _ => false,
+        _ => reads_smaps(number),
     };
     wide && own_pager().is_some() || shared_pager(number).is_some()
+}
+
+/// That file counts the pages of all mappings, and would show the flags of the pager.
+fn reads_smaps(number: u64) -> bool {
+    matches!(number, nr::READ | nr::PREAD64 | nr::READV)
+        && mm::is_smaps(calls::arguments()[0] as u32)
 }
 
 fn own_pager() -> Option<Arc<Pager>> {
@@ -71,6 +79,7 @@ fn shared_pager(number: u64) -> Option<Arc<Pager>> {
         | nr::MOVE_PAGES
         | nr::USERFAULTFD
         | nr::PROCESS_MADVISE => shared::ANYWHERE,
+        _ if reads_smaps(number) => shared::ANYWHERE,
         _ => return None,
     })
 }
