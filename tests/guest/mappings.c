@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 //
-// What mappings keep besides their contents: mappings KIND.
+// What mappings keep besides their contents: mappings KIND [FILE].
 #include "guest.h"
 
 #include <linux/mempolicy.h>
@@ -10,6 +10,8 @@
 #define PAGE 4096
 #define SIZE (16 * PAGE)
 #define READ_WRITE (PROT_READ | PROT_WRITE)
+
+static const char *file;
 
 static char *map(int fd, int prot, int flags)
 {
@@ -72,14 +74,69 @@ static void unlocked(void)
 	must(munlock(at, SIZE) == 0 && madvise(at, SIZE, MADV_DONTNEED) == 0);
 }
 
+// A private mapping shows what is written to its file, and loses its own pages with the end of the file.
+static void written(void)
+{
+	int fd = sized(file ? open(file, O_RDWR | O_CREAT | O_TRUNC, 0600) : memfd_create("written", 0));
+	char *at = map(fd, READ_WRITE, MAP_PRIVATE);
+
+	at[SIZE - 1] = 'x';
+	ready();
+	work_until_told();
+	must(ftruncate(fd, PAGE) == 0 && pwrite(sized(fd), "y", 1, PAGE) == 1);
+	same(at[0], 'x');
+	same(at[PAGE], 'y');
+	same(at[SIZE - 1], 0);
+}
+
+// Nobody can write to the first file any more. The second is open for writing, but deleted.
+static void plugins(void)
+{
+	const char *path = "/var/tmp/plugin";
+	char *at[3];
+	int fd, writer;
+
+	for (int i = 0; i < 2; i++) {
+		at[i] = map(fd = sized(open(path, O_RDWR | O_CREAT, 0600)), PROT_READ, MAP_PRIVATE);
+		must(write(fd, "x", 1) == 1 && close(fd) == 0);
+	}
+	must(unlink(path) == 0);
+	writer = sized(open(path, O_RDWR | O_CREAT, 0600));
+	at[2] = map(fd = open(path, O_RDONLY), PROT_READ, MAP_PRIVATE);
+	must(close(fd) == 0 && unlink(path) == 0);
+	ready();
+	work_until_told();
+	must(write(writer, "x", 1) == 1);
+	for (int i = 0; i < 3; i++)
+		same(*at[i], 'x');
+}
+
+static void tail(void)
+{
+	int fd = sized(memfd_create("tail", 0));
+	char *at = map(fd, READ_WRITE, MAP_SHARED);
+
+	must(ftruncate(fd, 100) == 0);
+	at[200] = 'y';
+	ready();
+	work_until_told();
+	same(at[200], 'y');
+	same(lseek(fd, 0, SEEK_END), 100);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "flags", flags },
 		{ "unlocked", unlocked },
+		{ "written", written },
+		{ "plugins", plugins },
+		{ "tail", tail },
 		{},
 	};
 
-	run_kind(argc, argv, kinds);
+	must(argc >= 2);
+	file = argv[2];
+	run_kind(2, argv, kinds);
 	fail("no such kind");
 }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use crate::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node};
 use crate::host::eventually;
 use crate::members::{SOON, ok};
-use crate::moves::hop;
+use crate::moves::{hop, trip};
 use crate::nfs;
 use crate::place::{Doing, task};
 use crate::proc::{Proc, Start};
@@ -22,6 +22,10 @@ pub fn tests() -> Vec<Test> {
         Test::new("copies-upgraded", upgraded).calm(),
         Test::new("copies-other-owner", other_owner).calm(),
         Test::new("copies-unreadable", unreadable),
+        Test::new("copies-plugins", plugins).calm(),
+        Test::new("copies-written", written).calm(),
+        Test::new("written-mapping", |c| written_in(c, nfs::HOME)).on(Leg::Nfs),
+        Test::new("written-mapping", |c| written_in(c, "/run/ssi_shm")).on(Leg::Shm),
         Test::new("copies-accounts", accounts),
         Test::new("copies-drain", drained),
         Test::new("large-mapping", common).on(Leg::Nfs).calm(),
@@ -88,6 +92,34 @@ fn common(cluster: &Cluster) -> Result<()> {
     hop(&proc, NAME, Doing::Computing, N2)?;
     check(&mut proc, 1)?;
     must_map(&proc, N2, "/copies/large")
+}
+
+/// A copy would not show what the program writes to a local file.
+fn written(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("mappings written /var/tmp/written"))?;
+    proc.ready()?;
+    let asked = cluster.ssictl(N1, &["why", &proc.pid().to_string(), "-o", "json"])?;
+    must_refuse(&asked, "shared-mapping")?;
+    must_refuse(&try_migrate(cluster, N1, proc.pid(), N2)?, "shared-mapping")?;
+    proc.must_pass()?;
+    cluster.sh(N1, "rm /var/tmp/written").map(drop)
+}
+
+/// Temporary libraries do not keep a program from moving.
+fn plugins(cluster: &Cluster) -> Result<()> {
+    trip(
+        cluster,
+        &Start::guest("mappings plugins"),
+        Doing::Computing,
+        &[N2, N3],
+    )
+}
+
+/// On a common file system, the target maps the file itself.
+fn written_in(cluster: &Cluster, place: &str) -> Result<()> {
+    let words = format!("mappings written {place}/written");
+    trip(cluster, &Start::guest(&words), Doing::Computing, &[N2])?;
+    ok(cluster.exec_as_user(N2, &["rm", &format!("{place}/written")], COMMAND)?).map(drop)
 }
 
 /// An equal file does not count if another user owns it, who could change it later.

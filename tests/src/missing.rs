@@ -25,6 +25,8 @@ pub fn tests() -> Vec<Test> {
     vec![
         mappings("missing-flags", "mappings flags"),
         mappings("missing-unlocked", "mappings unlocked"),
+        mappings("missing-truncated", "mappings written"),
+        mappings("missing-tail", "mappings tail"),
         Test::new("missing-calls", calls).calm().on(Leg::Lazy),
         Test::new("missing-backlog", backlog).on(Leg::Lazy),
         Test::new("missing-unreadable", unreadable).on(Leg::Lazy),

@@ -108,12 +108,15 @@ pub(super) fn build(
                 own_files.write(m.special, m.offset + (*a - m.start), data)?;
             }
             Some(Way::Eager) => me.write_forced(*a, data)?,
-            Some(Way::Paged | Way::FilePaged) => {
+            Some(Way::Paged | Way::FilePaged | Way::File) => {
                 let offset = *a & (PAGE64 - 1);
                 let part = offset as usize..offset as usize + data.len();
                 page.fill(0);
                 page.get_mut(part).ok_or(EBADMSG)?.copy_from_slice(data);
-                pager.as_ref().ok_or(EBADMSG)?.preload(*a - offset, &page)?;
+                match m.is_paged() {
+                    true => pager.as_ref().ok_or(EBADMSG)?.preload(*a - offset, &page)?,
+                    false => me.write_forced(*a - offset, &page)?,
+                }
             }
             // The vdso is in its place.
             Some(Way::Kernel) => {}

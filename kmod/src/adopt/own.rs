@@ -146,6 +146,12 @@ impl OwnFiles {
                     match head.follows {
                         0 if own.has_files(&head) => own.queue(&head, data, &by)?,
                         0 => own.fill(&head, data)?,
+                        OwnData::BEHIND_END => own
+                            .ends
+                            .get(&head.number)
+                            .ok_or(EBADMSG)?
+                            .file
+                            .write_tail(data)?,
                         OwnData::AFTER_COMMIT
                             if own.await_pages(&head, data, root, &mut names)? => {}
                         _ => own.fetch(head.number, root, requests)?,

@@ -8,6 +8,7 @@ use super::flags::{
 };
 use super::own::{Original, OwnFiles};
 use super::refusal::{Judged, Refusal};
+use crate::base::bytes::joined;
 use crate::image::Way;
 use crate::proto::uapi::Reason;
 use crate::sys::mm::{self, Memory, Vma};
@@ -98,13 +99,17 @@ pub(super) fn way_of(v: &Vma, path: &[u8], own: &OwnFiles) -> Judged<Way> {
         }
         return Ok(Way::File);
     }
-    let others_write = v.is_written != 0 || v.writers != 0 && own.shown_in(v).is_none();
-    if v.flags & VM_MAYSHARE != 0 && (path.starts_with(b"/dev/shm/") || others_write) {
+    // A private mapping of that device is anonymous memory.
+    let file = file && path != b"/dev/zero";
+    if v.flags & VM_MAYSHARE != 0 && path.starts_with(b"/dev/shm/") {
         // Somebody may write to it, which the process would not see any more.
         return Err(Refusal::named(Reason::SharedMapping, v.start, path));
     }
-    // A private mapping of that device is anonymous memory.
-    Ok(match (file && path != b"/dev/zero", v.has_anon != 0) {
+    if file && own.would_miss_writes(v) {
+        let why: KVec<u8> = joined(&[path, b", which stays here and may be written to"])?;
+        return Err(Refusal::named(Reason::SharedMapping, v.start, &why));
+    }
+    Ok(match (file, v.has_anon != 0) {
         (true, false) => Way::File,
         (true, true) => Way::FilePaged,
         (false, _) if v.flags & VM_DROPPABLE != 0 => Way::Fresh,

@@ -11,6 +11,7 @@ mod copies;
 mod epoll;
 mod find;
 mod large;
+mod mapped;
 mod network;
 mod numbers;
 mod queued;
@@ -23,6 +24,7 @@ pub use self::find::Together;
 use self::areas::{Areas, Shared};
 use self::copies::Copies;
 use self::large::{Large, IN_IMAGE_BYTES};
+use self::mapped::Mapped;
 use self::read::Read;
 use super::ipc::OwnIpc;
 use super::refusal::{Judged, Refusal};
@@ -122,6 +124,7 @@ pub struct OwnFiles {
     network: Option<(u32, Stopped)>,
     areas: Areas,
     large: Large,
+    mapped: Mapped,
     /// The files that the target lacks.
     pub(super) copies: Copies,
     read: KVVec<Read>,
@@ -159,6 +162,7 @@ impl Default for OwnFiles {
             network: None,
             areas: Areas(KVVec::new()),
             large: Large::new(),
+            mapped: Mapped::default(),
             copies: Copies::default(),
             read: KVVec::new(),
             open: KVVec::new(),
@@ -283,16 +287,6 @@ impl OwnFiles {
     /// The number by which images name the file of a shared mapping.
     pub(super) fn number_of(&self, v: &Vma) -> Option<u32> {
         self.areas.number_of(Shared::of(v))
-    }
-
-    /// The number of the file in memory that a private mapping shows, as far as the process has not written to it.
-    pub(super) fn shown_in(&self, v: &Vma) -> Option<u32> {
-        if v.file_refs == 0 {
-            return None;
-        }
-        let shared = Shared::of(v);
-        let is_it = |o: &&Open| o.kind == OwnKind::Memory && o.shared == shared;
-        self.open.iter().find(is_it).map(|o| o.number)
     }
 
     /// Whether the record of a file is that of this end.

@@ -99,14 +99,25 @@ impl Contents<'_> {
 
 /// The mappings of an image, by how their pages get to the target.
 struct Layout {
-    /// All their pages are in the image.
+    /// All their pages are in the image, except those of a known file.
     eager: KVVec<Range>,
     /// Most of their pages follow the image.
     paged: KVVec<Range>,
-    /// Whether one of these shows memory that the processes share, and change.
-    shown: bool,
+    /// For how many more pages of small mappings the image has room.
+    room: u64,
     /// Where this kernel's vdso is, if the program uses it directly.
     vdso: Option<u64>,
+}
+
+impl Layout {
+    /// Whether a mapping of this length is small, and goes into the image.
+    fn takes(room: &mut u64, bytes: u64) -> bool {
+        let takes = bytes / PAGE64 <= SMALL_PAGES.min(*room);
+        if takes {
+            *room -= bytes / PAGE64;
+        }
+        takes
+    }
 }
 
 /// Writes the image. Also returns the mappings whose pages follow it. Neither this nor its parts are inlined, so that their stack
@@ -150,6 +161,9 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     later::record(out)?;
     if c.has_own {
         write_own(out, own)?;
+        if c.target.has(since::MAPPING_STATE) {
+            own.write_tails(&mut |kind, parts| out.record(kind, parts))?;
+        }
         own.write_read(c.equal, &mut |kind, parts| out.record(kind, parts))?;
     }
     let known = processes::get(c.pid.into()).and_then(|p| p.groups());
@@ -252,10 +266,16 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
     let has_vdso = |v: &Vma| (v.start..v.end).contains(&vdso);
     // The program was started on another kernel. It uses this kernel's vdso areas only through its old vdso.
     let is_foreign = vmas.iter().any(|v| v.special == 0 && has_vdso(v));
+    // Most members of a family need nothing for a while, and their small mappings would hold up those that do.
+    let is_idle = |n: &Noted| n.state.is_idle(c.shared.state.monotonic_ns);
     let mut layout = Layout {
         eager: KVVec::new(),
         paged: KVVec::new(),
-        shown: false,
+        room: if c.threads.iter().all(is_idle) {
+            0
+        } else {
+            MAX_SMALL_PAGES
+        },
         vdso: None,
     };
     let mut advised = 0;
@@ -268,6 +288,12 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
         let way = match way_of(v, path, own)? {
             // The old vdso must be in the image, because the target changes it before the process runs.
             Way::Fresh | Way::Paged if is_foreign && has_vdso(v) => Way::Eager,
+            Way::FilePaged if c.target.has(since::MAPPING_STATE) => {
+                match own.takes_pages_of(v) || Layout::takes(&mut layout.room, v.end - v.start) {
+                    true => Way::File,
+                    false => Way::FilePaged,
+                }
+            }
             way => way,
         };
         // The offset of a private mapping is not limited.
@@ -327,13 +353,11 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
         let r = Range {
             start: v.start,
             end: v.end,
-            file_known: way == Way::FilePaged,
+            file_known: matches!(way, Way::File | Way::FilePaged),
         };
         match way {
-            Way::Paged | Way::FilePaged => {
-                layout.shown |= shown.is_some();
-                layout.paged.push(r, GFP_KERNEL)?;
-            }
+            Way::Paged | Way::FilePaged => layout.paged.push(r, GFP_KERNEL)?,
+            Way::File if v.has_anon != 0 => layout.eager.push(r, GFP_KERNEL)?,
             Way::Eager => own.write_pages(v, |start, end| {
                 let part = Range { start, end, ..r };
                 Ok(layout.eager.push(part, GFP_KERNEL)?)
@@ -375,13 +399,13 @@ fn write_threads(out: &mut Out, c: &Contents<'_>) -> Judged<()> {
 #[inline(never)]
 fn write_pages(out: &mut Out, c: &Contents<'_>, layout: &Layout) -> Judged<()> {
     let mut buf = KVVec::with_capacity(PAGE, GFP_KERNEL)?;
-    let mut page = |out: &mut Out, a: u64, file_known: bool| -> Judged<bool> {
+    let mut page = |out: &mut Out, a: u64, file_known: bool, may_follow: bool| -> Judged<bool> {
         let end_ns = task::now_ns() + BUSY_MS * 1_000_000;
         loop {
             buf.clear();
             match c.memory.read(a, &mut buf, file_known, false) {
                 // The process may never touch this page of its file.
-                Err(_) if file_known => return Ok(false),
+                Err(_) if file_known && may_follow => return Ok(false),
                 Err(e) if e == EAGAIN && task::now_ns() < end_ns => task::sleep_ms(1),
                 Err(e) => return Err(e.into()),
                 Ok(Content::Data) => {
@@ -396,7 +420,7 @@ fn write_pages(out: &mut Out, c: &Contents<'_>, layout: &Layout) -> Judged<()> {
     for r in &layout.eager {
         // All pages of these mappings that contain data are in the image.
         for a in (r.start..r.end).step_by(PAGE) {
-            pages += usize::from(page(out, a, false)?);
+            pages += usize::from(page(out, a, r.file_known, false)?);
             if pages > image::MAX_PAGES / 2 {
                 return Err(Refusal::about(Reason::TooLarge, r.start));
             }
@@ -425,30 +449,21 @@ fn write_pages(out: &mut Out, c: &Contents<'_>, layout: &Layout) -> Judged<()> {
     }
     for a in &hot {
         if let Some(r) = layout.paged.iter().find(|r| *a >= r.start && *a < r.end) {
-            page(out, *a, r.file_known)?;
+            page(out, *a, r.file_known, true)?;
         }
     }
     // Small mappings are mostly variables of the program and its libraries, which it needs next. To request them takes
     // longer than to send them now.
-    // But most members of a family need nothing for a while, and would hold up those that do.
-    let is_idle = |n: &Noted| n.state.is_idle(c.shared.state.monotonic_ns);
-    let mut room = if c.threads.iter().all(is_idle) {
-        0
-    } else {
-        MAX_SMALL_PAGES
-    };
-    for r in &layout.paged {
-        let pages = (r.end - r.start) / PAGE64;
-        if pages > SMALL_PAGES.min(room) {
-            continue;
-        }
-        room -= pages;
+    let mut room = layout.room;
+    for r in layout
+        .paged
+        .iter()
+        .filter(|r| Layout::takes(&mut room, r.end - r.start))
+    {
         for a in (r.start..r.end).step_by(PAGE).filter(|a| !hot.contains(a)) {
             buf.clear();
-            // Even an unchanged page of a file: the target does not know that it is unchanged, and would ask. A page for
-            // which this would have to wait is sent later.
-            let is_known = layout.shown && r.file_known;
-            if let Ok(Content::Data) = c.memory.read(a, &mut buf, is_known, true) {
+            // A page for which this would have to wait is sent later.
+            if let Ok(Content::Data) = c.memory.read(a, &mut buf, r.file_known, true) {
                 out.page(a, &buf)?;
             }
         }

@@ -13,7 +13,7 @@ numbered! {
         Paged = 1,
         /// Anonymous memory; the pages are in the image.
         Eager = 2,
-        /// A file that the target also has, or gets a copy of, without private pages.
+        /// A file that the target also has, or gets a copy of. Any private pages are in the image.
         File = 3,
         /// Such a file; the private pages follow after the process.
         FilePaged = 4,

@@ -377,6 +377,8 @@ impl OwnData {
     /// In [`OwnData::follows`]: it may also request them as pages, by the token in [`OwnData::offset`]. In place of data, the number
     /// of pages that are no holes follows (`u64`).
     pub const AFTER_COMMIT: u32 = 2;
+    /// In [`OwnData::follows`]: the data is the rest of the last page of a file in memory, which only mappings show.
+    pub const BEHIND_END: u32 = 3;
 }
 
 impl SegmentState {

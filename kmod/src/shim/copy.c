@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /* Files that processes only read, and the copies that a target makes of them. */
 #include <linux/file.h>
+#include <linux/highmem.h>
 #include <linux/mm_types.h>
 #include <linux/net.h>
 #include <linux/shmem_fs.h>
@@ -47,6 +48,30 @@ bool ssi_file_has_peer(struct file *f, const char *path)
 		return false;
 	return kernel_getpeername(s, (struct sockaddr *)&name) > 0 &&
 	       !strncmp(((struct sockaddr_un *)&name)->sun_path, path, UNIX_PATH_MAX);
+}
+
+/* Reads or writes the last `bytes` of the last page of a file in memory. Does nothing for another file, or to read a hole. */
+int ssi_file_tail(struct file *f, char *tail, size_t bytes, bool writes)
+{
+	struct inode *inode = file_inode(f);
+	const loff_t size = i_size_read(inode);
+	struct folio *folio;
+	int r;
+
+	if (!bytes || !shmem_mapping(inode->i_mapping) || bytes != offset_in_page(-size))
+		return 0;
+	r = shmem_get_folio(inode, size >> PAGE_SHIFT, 0, &folio, writes ? SGP_CACHE : SGP_READ);
+	if (r || !folio)
+		return r;
+	if (writes) {
+		memcpy_to_folio(folio, offset_in_folio(folio, size), tail, bytes);
+		folio_mark_dirty(folio);
+	} else {
+		memcpy_from_folio(tail, folio, offset_in_folio(folio, size), bytes);
+	}
+	folio_unlock(folio);
+	folio_put(folio);
+	return 0;
 }
 
 /* The file of /proc/PID/exe, with a reference. */

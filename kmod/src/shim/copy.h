@@ -11,6 +11,7 @@ u64 ssi_file_cached_size(struct file *f);
 bool ssi_file_has_writer(struct file *f);
 bool ssi_file_is_on_fuse(const struct file *f);
 bool ssi_file_has_peer(struct file *f, const char *path);
+int ssi_file_tail(struct file *f, char *tail, size_t bytes, bool writes);
 struct file *ssi_program_file(struct mm_struct *mm);
 
 #endif

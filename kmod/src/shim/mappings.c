@@ -10,6 +10,7 @@
 #include <linux/mm.h>
 #include <linux/slab.h>
 #include "copy.h"
+#include "file.h"
 #include "mm.h"
 #include "segment.h"
 
@@ -84,6 +85,14 @@ static unsigned long find_guard(struct mm_struct *mm, unsigned long addr, unsign
 	return end;
 }
 
+/* How often a file is open for writing. The kernel does not count the first open file of a memfd, or a forwarded one. */
+static u32 writing_files(struct file *f)
+{
+	if (!S_ISREG(file_inode(f)->i_mode) || ssi_file_seals(f) & F_SEAL_WRITE)
+		return 0;
+	return max(atomic_read(&file_inode(f)->i_writecount), 0) + ((f->f_mode & (FMODE_WRITE | FMODE_WRITER)) == FMODE_WRITE);
+}
+
 /* Room for the paths of mapped files. */
 struct paths {
 	char *to;
@@ -122,7 +131,9 @@ static bool vma_get(struct vm_area_struct *vma, struct ssi_vma *r, u64 start, u6
 	r->file_key = hash_ptr(vma->vm_file, 64);
 	r->file_vmas = start == vma->vm_start;
 	r->writers = max(atomic_read(&vma->vm_file->f_mapping->i_mmap_writable), 0);
-	r->is_written = inode_is_open_for_write(file_inode(vma->vm_file));
+	/* The home of a forwarded file may have further ones. */
+	r->writers += vma->vm_flags & VM_MAYSHARE && ssi_file_proxy(vma->vm_file);
+	r->writing_files = writing_files(vma->vm_file);
 	if (vma->vm_file == p->last_file) {
 		r->file_refs = p->last->file_refs;
 		r->special = p->last->special;

@@ -120,7 +120,7 @@ struct ssi_vma {
 	u64 file_key;		/* only to distinguish files */
 	u32 file_refs, file_vmas;	/* references to it, 0 if it has a name; those from mappings of this memory */
 	u32 writers;		/* how many mappings may write to the file, here and elsewhere */
-	u32 is_written;		/* somebody has the file open for writing */
+	u32 writing_files;	/* how often the file is open for writing */
 };
 
 /* image::Later */

@@ -4,9 +4,11 @@
 
 use super::file::{Held, RawFile};
 use super::mm::Memory;
+use crate::sys::prelude::*;
 use core::ffi::CStr;
 use core::ptr::NonNull;
 use kernel::bindings;
+use kernel::error::to_result;
 
 #[allow(
     improper_ctypes,
@@ -19,6 +21,7 @@ unsafe extern "C" {
     fn ssi_file_has_writer(f: *mut RawFile) -> bool;
     fn ssi_file_is_on_fuse(f: *mut RawFile) -> bool;
     fn ssi_file_has_peer(f: *mut RawFile, path: *const u8) -> bool;
+    fn ssi_file_tail(f: *mut RawFile, tail: *mut u8, bytes: usize, writes: bool) -> c_int;
     fn ssi_program_file(mm: *mut bindings::mm_struct) -> *mut RawFile;
 }
 
@@ -39,6 +42,24 @@ impl Held {
     pub fn cached_size(&self) -> u64 {
         // SAFETY: The file is referenced.
         unsafe { ssi_file_cached_size(self.raw()) }
+    }
+
+    /// Reads what lies behind the end of a file in memory, in its last page. `tail` has that length, and contains zeros.
+    ///
+    /// # Errors
+    /// `ENOMEM`, `EIO`.
+    pub fn read_tail(&self, tail: &mut [u8]) -> Result {
+        // SAFETY: The file is referenced, and the buffer has this length.
+        to_result(unsafe { ssi_file_tail(self.raw(), tail.as_mut_ptr(), tail.len(), false) })
+    }
+
+    /// Writes there. The file keeps its size.
+    ///
+    /// # Errors
+    /// `ENOMEM`, `ENOSPC`.
+    pub fn write_tail(&self, tail: &[u8]) -> Result {
+        // SAFETY: As above. The buffer is only read.
+        to_result(unsafe { ssi_file_tail(self.raw(), tail.as_ptr().cast_mut(), tail.len(), true) })
     }
 
     /// Whether anybody on this node has its inode open for writing.

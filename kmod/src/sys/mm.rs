@@ -35,7 +35,7 @@ pub struct Vma {
     pub file_refs: u32,
     pub file_vmas: u32,
     pub writers: u32,
-    pub is_written: u32,
+    pub writing_files: u32,
 }
 const _: () = assert!(size_of::<Vma>() == 88);
 

@@ -55,7 +55,7 @@ impl Used {
             link,
             path: shown.strip_suffix(DELETED).unwrap_or(&shown).to_vec(),
             is_deleted: shown.ends_with(DELETED),
-            may_be_equal: !shown.starts_with(b"/memfd:"),
+            may_be_equal: !shown.starts_with(b"/memfd:") && !is_deleted_on_nfs(&shown),
             metadata,
         })
     }
@@ -73,7 +73,8 @@ impl Used {
         let content = content.flatten();
         let identity = servers.identity(self.device(), &self.metadata);
         let file = messages::File {
-            identity: identity.filter(|_| content.is_none() && !self.is_deleted),
+            identity: identity
+                .filter(|_| content.is_none() && !self.is_deleted && self.may_be_equal),
             path: self.path,
             sha256: content.map(|c| c.sha256.to_vec()).unwrap_or_default(),
             size: content.map_or(self.metadata.len(), |c| c.size_bytes),
@@ -88,6 +89,13 @@ impl Used {
     }
 }
 
+/// Whether this is the name that a client of NFS gives to a deleted file. It removes the file when its last user has left.
+fn is_deleted_on_nfs(path: &[u8]) -> bool {
+    let name = path.rsplit(|b| *b == b'/').next();
+    let number = name.and_then(|name| name.strip_prefix(b".nfs"));
+    number.is_some_and(|number| number.iter().all(u8::is_ascii_hexdigit))
+}
+
 fn numbers(id: FileId) -> (u32, u32, u64) {
     (id.major.get(), id.minor.get(), id.ino.get())
 }
@@ -100,11 +108,9 @@ fn is_only_read(link: &Path) -> bool {
 
 /// The file of a mapping, unless it is shared memory.
 fn mapped(pid: u32, mapping: &proc::Mapped, segments: Option<(u64, u64)>) -> Option<Used> {
-    let mut file = Used::at(proc::mapping(pid, &mapping.range), Some(mapping.id))?;
-    let is_segment = segments == Some(file.device());
-    // Reading a segment would fetch all its pages.
-    file.may_be_equal &= !is_segment;
-    let is_shared = mapping.is_shared && (is_segment || !is_only_read(&file.link));
+    let file = Used::at(proc::mapping(pid, &mapping.range), Some(mapping.id))?;
+    let is_shared =
+        segments == Some(file.device()) || mapping.is_shared && !is_only_read(&file.link);
     (!is_shared).then_some(file)
 }
 

@@ -90,6 +90,11 @@ impl Together<'_> {
         self.devices.iter().any(is_it)
     }
 
+    /// The same, or whether it is that of segments and the target has these.
+    pub(super) fn is_common(&self, device: (u32, u32)) -> bool {
+        self.has_mounted(device) || self.target.has_segments && segment::is_device(device)
+    }
+
     /// The state of an inotify file, if it moves. Then its file systems are added to `watched`. `is_own`: only these processes
     /// use it.
     ///
@@ -314,7 +319,8 @@ impl OwnFiles {
         let is_alone = look.uses == mine;
         Ok(match kind {
             OwnKind::Memory | OwnKind::Segment => {
-                let is_memory = look.on_disk == 0 || known != f.descriptors;
+                let is_memory =
+                    look.on_disk == 0 || known != f.descriptors || self.mapped.has(shared);
                 let has_all = self.sharers.get(&shared) == Some(&look.files);
                 let is_alone = (mine..=mine + self.busy).contains(&look.uses);
                 // Files with names are left where they are, unless others could not see what is written to them.
@@ -334,7 +340,8 @@ impl OwnFiles {
             }
             // Others that share the open file would share its offset, too. With a mapped file, that is given up.
             OwnKind::ClusterMemory => {
-                let moves = is_alone || self.areas.number_of(shared).is_some();
+                let moves =
+                    is_alone || f.descriptors == 0 || self.areas.number_of(shared).is_some();
                 if moves && alias::exists(f.file.segment()) {
                     judge_alias(f, look.owner == together.user())?;
                 }
@@ -441,7 +448,7 @@ impl OwnFiles {
     }
 
     /// Notes the shared mappings of a process whose files only these processes use, and counts all mappings. Returns those files
-    /// that have names at the target, each once.
+    /// that have names at the target.
     fn note_areas(
         &mut self,
         tid: u32,
@@ -454,6 +461,9 @@ impl OwnFiles {
         for v in vmas.iter().filter(|v| v.file_key != 0) {
             add(&mut self.known, v.file_key, v.file_vmas)?;
             self.large.note(v)?;
+            if let Some(file) = self.mapped.note(v, memory, together)? {
+                files.push(file, GFP_KERNEL)?;
+            }
             let shared = Shared::of(v);
             if v.file_refs != 0 && nameless.get(&v.file_key).is_none() {
                 nameless.try_create_and_insert(v.file_key, shared, GFP_KERNEL)?;
