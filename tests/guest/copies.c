@@ -16,12 +16,16 @@
 #include <sys/syscall.h>
 #include <sys/un.h>
 #include <sys/wait.h>
+#include <sys/xattr.h>
 
 #define PAGE 4096
 #define SIZE (40 * PAGE)
+#define ACL "system.posix_acl_access"
 #define FAR (5ll << 30)
 
 static unsigned char buffer[SIZE];
+// The mode 0750, of which a user has the middle part, and the group nothing.
+static const int acl[] = { 2, 0x70001, -1, 0x50002, 4711, 0x4, -1, 0x50010, -1, 0x20, -1 };
 
 static bool next_round(void)
 {
@@ -65,6 +69,7 @@ static void install_self(char **argv)
 {
 	int from = open("/proc/self/exe", O_RDONLY), to = creat("copies", 0700);
 
+	must(fsetxattr(to, ACL, acl, sizeof(acl), 0) == 0);
 	must(sendfile(to, from, NULL, 1 << 30) > 0 && !fchmod(to, 04750) && !close(from) && !close(to));
 	execl("./copies", "copies", "upgraded", argv[2], NULL);
 }
@@ -101,6 +106,7 @@ static void upgraded(void)
 		must(stat("/proc/self/exe", &now) == 0);
 		same(now.st_size, before.st_size);
 		same(now.st_mtime, before.st_mtime);
+		must(getxattr("/proc/self/exe", ACL, buffer, SIZE) == sizeof(acl) && !memcmp(buffer, acl, sizeof(acl)));
 		if (!fork())
 			_exit(execl("/proc/self/exe", "copies", NULL));
 		must(wait(&status) > 0);

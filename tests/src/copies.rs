@@ -130,9 +130,15 @@ fn other_owner(cluster: &Cluster) -> Result<()> {
         cluster.sh(node, &create)?;
     }
     let mut proc = start(cluster, &format!("first-page {PLACE}"))?;
-    for (to, name) in [(N2, "/data (deleted)"), (N3, "/data")] {
+    for (to, links) in [(N2, "0"), (N3, "1")] {
         migrate(cluster, N1, proc.pid(), to)?;
-        must_map(&proc, to, name)?;
+        must_map(&proc, to, &format!(" {PLACE}/data"))?;
+        let look = format!(
+            "stat -Lc %h $(find /proc/{}/map_files -lname '*/data')",
+            proc.pid()
+        );
+        let seen = cluster.sh(to, &look)?;
+        ensure!(seen.trim() == links, "on {to} it has {seen} links");
     }
     check(&mut proc, 1)
 }
@@ -220,7 +226,9 @@ fn drained(cluster: &Cluster) -> Result<()> {
         ensure!(left == stays, "on {on} it needs {left}");
         cluster.write(on, &format!("{NOTES}.{round}"), 0o644, b"")?;
         has_said(&format!("CHECKED {round}"))?;
-        let names = format!("cd /proc/{pid}; readlink exe fd/[345] | sed 's,.*/,,' | xargs");
+        let names = format!(
+            "cd /proc/{pid}; {{ readlink exe fd/[345]; stat -Lc %h exe fd/[345]; }} | sed 's,.*/,,' | xargs"
+        );
         let names = cluster.sh(on, &names)?;
         ensure!(names.trim() == want, "on {on} it has {names}");
         Ok(())
@@ -230,12 +238,12 @@ fn drained(cluster: &Cluster) -> Result<()> {
     let install = format!("install -D -o user {NOTES}.equal {PLACE}/equal");
     cluster.on_all(&[N2, N3], |node| cluster.sh(node, &install))?;
     let body = || -> Result<()> {
-        const AWAY: &str = "copies (deleted) local (deleted) replaced (deleted) equal";
+        const AWAY: &str = "copies local replaced (deleted) equal 0 0 0 1";
         ok(cluster.ssictl(N1, &["drain", "n1"])?)?;
         let host = task(cluster, N2, pid)?.map_or(N3, |_| N2);
         must_read(1, host, AWAY)?;
         ok(cluster.ssictl(N1, &["node", "uncordon", "n1", "--bring-back"])?)?;
-        must_read(2, N1, "copies local replaced (deleted) equal")
+        must_read(2, N1, "copies local replaced (deleted) equal 1 1 0 1")
     };
     let result = body();
     cluster.sh(

@@ -130,7 +130,7 @@ aligned! {
         pub gid: u32,
     }
 
-    /// State of [`OwnKind::Copy`]. The path of the original follows.
+    /// State of [`OwnKind::Copy`]. The ACL and the path of the original follow.
     #[derive(Default)]
     pub struct CopyState {
         /// When its contents were changed last, seconds.
@@ -143,6 +143,10 @@ aligned! {
         pub uid: u32,
         /// Its group.
         pub gid: u32,
+        /// 1 unless it was deleted.
+        pub has_name: u32,
+        /// The length of its ACL, which has the format of `system.posix_acl_access`.
+        pub acl_bytes: u32,
     }
 
     /// State of [`OwnKind::Segment`].

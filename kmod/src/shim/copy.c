@@ -4,7 +4,9 @@
 #include <linux/highmem.h>
 #include <linux/mm_types.h>
 #include <linux/net.h>
+#include <linux/posix_acl_xattr.h>
 #include <linux/shmem_fs.h>
+#include <linux/slab.h>
 #include <linux/un.h>
 #include "copy.h"
 #include "file.h"
@@ -13,6 +15,56 @@
 void ssi_copy_mark(struct file *f)
 {
 	inode_set_flags(file_inode(f), S_NOCMTIME, S_NOCMTIME);
+}
+
+/*
+ * Has /proc show a new file in memory without "(deleted)". No path leads to the top directory of these files, and a tmpfs drops
+ * the entry with its last user.
+ */
+int ssi_copy_name(struct file *f)
+{
+	struct dentry *old = f->f_path.dentry, *new = d_alloc_name(old->d_sb->s_root, old->d_name.name);
+
+	if (!new)
+		return -ENOMEM;
+	ihold(file_inode(f));
+	d_add(new, file_inode(f));
+	f->__f_path.dentry = new;
+	dput(old);
+	return 0;
+}
+
+/* Returns the length of a file's ACL, and copies it if it fits. A file server may no longer know that of a deleted file. */
+int ssi_copy_acl_get(struct file *f, void *to, size_t max)
+{
+	struct posix_acl *acl = get_inode_acl(file_inode(f), ACL_TYPE_ACCESS);
+	size_t bytes;
+	void *value;
+
+	if (IS_ERR_OR_NULL(acl))
+		return acl == ERR_PTR(-ENOMEM) ? -ENOMEM : 0;
+	value = posix_acl_to_xattr(&init_user_ns, acl, &bytes, GFP_KERNEL);
+	posix_acl_release(acl);
+	if (!value)
+		return -ENOMEM;
+	if (bytes <= max)
+		memcpy(to, value, bytes);
+	kfree(value);
+	return bytes;
+}
+
+int ssi_copy_acl_set(struct file *f, const void *from, size_t bytes)
+{
+	struct posix_acl *acl = posix_acl_from_xattr(&init_user_ns, from, bytes);
+	int r;
+
+	if (IS_ERR_OR_NULL(acl))
+		return PTR_ERR(acl);
+	r = posix_acl_valid(&init_user_ns, acl);
+	if (!r)
+		set_cached_acl(file_inode(f), ACL_TYPE_ACCESS, acl);
+	posix_acl_release(acl);
+	return r;
 }
 
 bool ssi_is_copy(struct file *f)

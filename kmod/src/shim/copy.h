@@ -6,6 +6,9 @@
 #include <linux/fs.h>
 
 void ssi_copy_mark(struct file *f);
+int ssi_copy_name(struct file *f);
+int ssi_copy_acl_get(struct file *f, void *to, size_t max);
+int ssi_copy_acl_set(struct file *f, const void *from, size_t bytes);
 bool ssi_is_copy(struct file *f);
 u64 ssi_file_cached_size(struct file *f);
 bool ssi_file_has_writer(struct file *f);

@@ -2,7 +2,7 @@
 
 //! Files that processes only read, and the copies that a target makes of them.
 
-use super::file::{Held, RawFile};
+use super::file::{length, Held, RawFile};
 use super::mm::Memory;
 use crate::sys::prelude::*;
 use core::ffi::CStr;
@@ -16,6 +16,9 @@ use kernel::error::to_result;
 )]
 unsafe extern "C" {
     fn ssi_copy_mark(f: *mut RawFile);
+    fn ssi_copy_name(f: *mut RawFile) -> c_int;
+    fn ssi_copy_acl_get(f: *mut RawFile, to: *mut u8, max: usize) -> c_int;
+    fn ssi_copy_acl_set(f: *mut RawFile, from: *const u8, bytes: usize) -> c_int;
     fn ssi_is_copy(f: *mut RawFile) -> bool;
     fn ssi_file_cached_size(f: *mut RawFile) -> u64;
     fn ssi_file_has_writer(f: *mut RawFile) -> bool;
@@ -26,6 +29,44 @@ unsafe extern "C" {
 }
 
 impl Held {
+    /// A file in memory that is marked as a copy. Without `has_name`, `/proc` shows it as deleted.
+    ///
+    /// # Errors
+    /// Those of [`Held::in_memory`].
+    pub fn new_copy(path: &[u8], bytes: u64, has_name: bool) -> Result<Self> {
+        let file = Self::in_memory(path, bytes)?;
+        file.mark_as_copy();
+        if has_name {
+            // SAFETY: Nobody else has the file yet.
+            to_result(unsafe { ssi_copy_name(file.raw()) })?;
+        }
+        Ok(file)
+    }
+
+    /// Its POSIX ACL; empty if it has none.
+    ///
+    /// # Errors
+    /// `EAGAIN` when that grows meanwhile; `ENOMEM`.
+    pub fn acl(&self) -> Result<KVec<u8>> {
+        let get = |to: &mut [u8]| {
+            // SAFETY: The file is referenced, and the buffer has this length.
+            length(unsafe { ssi_copy_acl_get(self.raw(), to.as_mut_ptr(), to.len()) } as isize)
+        };
+        let mut acl = KVec::of_zeros(get(&mut [])?)?;
+        let bytes = get(&mut acl)?;
+        acl.truncate(bytes);
+        (acl.len() == bytes).then_some(acl).ok_or(EAGAIN)
+    }
+
+    /// Gives a copy such an ACL.
+    ///
+    /// # Errors
+    /// `EINVAL`, `ENOMEM`.
+    pub fn set_acl(&self, acl: &[u8]) -> Result {
+        // SAFETY: The file is referenced, and the buffer has this length.
+        to_result(unsafe { ssi_copy_acl_set(self.raw(), acl.as_ptr(), acl.len()) })
+    }
+
     /// Notes that a new file in memory, or a new socket, replaces one of another node. Writing does not change its times.
     pub fn mark_as_copy(&self) {
         // SAFETY: The file is referenced.

@@ -144,7 +144,7 @@ fn used_by(pids: &[u32], for_good: bool, servers: &Servers) -> Vec<Used> {
             let data = file.metadata.blocks().saturating_mul(512);
             let is_local = !servers.has(file.device()) && segments != Some(file.device());
             is_local
-                && (for_good || file.is_deleted && file.is_in_memory())
+                && (for_good || file.metadata.nlink() == 0 && file.is_in_memory())
                 && (1..=MAX_READ_BYTES).contains(&data.min(file.metadata.len()))
                 && known.insert(numbers(file.id))
         }));

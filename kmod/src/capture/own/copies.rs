@@ -150,7 +150,10 @@ impl Copies {
         if !file.is_regular() || file.is_on_fuse() {
             return Err(Refusal::named(Reason::SpecialMapping, 0, of.path));
         }
-        let (state, bytes, data_bytes) = describe(&file)?;
+        let (mut state, bytes, data_bytes) = describe(&file)?;
+        let acl = file.acl()?;
+        state.acl_bytes = acl.len() as u32;
+        state.has_name = (!of.is_cache && of.name() == of.path).into();
         let invalid = account_cache::invalid(of.path).filter(|_| of.is_cache);
         if invalid.is_none() {
             self.data_bytes = self.data_bytes.saturating_add(data_bytes);
@@ -167,7 +170,7 @@ impl Copies {
         };
         record(
             Kind::OwnFile,
-            &[head.as_bytes(), state.as_bytes(), of.name()],
+            &[head.as_bytes(), state.as_bytes(), &acl, of.name()],
         )?;
         let data = OwnData {
             number,

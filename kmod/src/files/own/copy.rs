@@ -22,12 +22,16 @@ pub(super) struct SealedCopy;
 impl Kind for SealedCopy {
     fn create(&self, _by: &Creator<'_>, bytes: u64, state: &[u8]) -> Result<KVec<Held>> {
         let s: CopyState = state_in(state)?;
-        let path = state.get(size_of::<CopyState>()..).unwrap_or_default();
+        let rest = state.get(size_of::<CopyState>()..).unwrap_or_default();
+        let (acl, path) = rest.split_at_checked(s.acl_bytes as usize).ok_or(EBADMSG)?;
         if path.len() > MAX_PATH_BYTES || s.modified_ns >= 1_000_000_000 {
             return Err(EBADMSG);
         }
-        let file = Held::in_memory(path.strip_prefix(b"/").unwrap_or(path), bytes)?;
-        file.mark_as_copy();
+        let file = Held::new_copy(
+            path.strip_prefix(b"/").unwrap_or(path),
+            bytes,
+            s.has_name != 0,
+        )?;
         file.setattr(&SetAttr {
             valid: U32::new(SetAttr::UID | SetAttr::GID),
             uid: U32::new(s.uid),
@@ -41,6 +45,9 @@ impl Kind for SealedCopy {
             nsec: [U32::new(s.modified_ns); 2],
             ..SetAttr::default()
         })?;
+        if !acl.is_empty() {
+            file.set_acl(acl)?;
+        }
         only(file)
     }
 
