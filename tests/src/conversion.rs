@@ -109,9 +109,9 @@ impl<'c> Sharers<'c> {
 
     /// Whether the parent has a segment mapped.
     fn is_converted(&self) -> Result<bool> {
-        let script = format!("cat /proc/{}/maps", self.parent.pid());
-        let maps = self.parent.cluster().sh(N1, &script)?;
-        Ok(maps.contains("/run/ssi_shm/"))
+        let script = format!("stat -fLc %t /proc/{}/map_files/*", self.parent.pid());
+        let types = self.parent.cluster().sh(N1, &script)?;
+        Ok(types.contains("7373686d"))
     }
 
     pub(crate) fn move_worker(&self, which: usize, to: Node) -> Result<()> {

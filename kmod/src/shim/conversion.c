@@ -294,7 +294,7 @@ struct copy {
 	u64 end_ns;
 };
 
-/* A segment without a name that looks like the file `old`, as a deleted file below `top`. */
+/* A segment without a name that looks like the file `old`. */
 static struct dentry *segment_like(struct file *old, struct dentry *top)
 {
 	const struct inode *was = file_inode(old);
@@ -309,7 +309,8 @@ static struct dentry *segment_like(struct file *old, struct dentry *top)
 		.ctime_ns = ktime_get_real_ns(),
 	};
 	struct ssi_sysv_facts sysv;
-	char name[NAME_MAX + 1];
+	char *buffer __free(kfree) = kmalloc(PATH_MAX, GFP_KERNEL);
+	const char *path = buffer ? file_path(old, buffer, PATH_MAX) : ERR_PTR(-ENOMEM);
 	struct dentry *dentry;
 	struct inode *inode;
 	int r;
@@ -322,8 +323,9 @@ static struct dentry *segment_like(struct file *old, struct dentry *top)
 		a.uid = sysv.uid;
 		a.gid = sysv.gid;
 	}
-	snprintf(name, sizeof(name), "%pd", old->f_path.dentry);
-	dentry = d_alloc_name(top, strreplace(name, '/', '-'));
+	if (IS_ERR(path))
+		return ERR_CAST(path);
+	dentry = ssi_segment_dentry(top, path);
 	if (!dentry)
 		return ERR_PTR(-ENOMEM);
 	r = ssi_rs_segment_create(NULL, &a);

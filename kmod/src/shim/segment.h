@@ -116,6 +116,7 @@ u64 ssi_segment_limit_bytes(void);
 extern const struct inode_operations ssi_segment_dir_iops;
 extern const struct file_operations ssi_segment_dir_fops;
 extern const struct dentry_operations ssi_segment_dops;
+struct dentry *ssi_segment_dentry(struct dentry *top, const char *path);
 int ssi_segment_permission(struct mnt_idmap *idmap, struct inode *inode, int mask);
 struct inode *ssi_segment_iget(const struct ssi_segment_attributes *a);
 void ssi_segment_update(struct inode *inode, const struct ssi_segment_attributes *a);

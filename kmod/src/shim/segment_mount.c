@@ -278,7 +278,7 @@ static int find(const char *name, struct path *path)
 
 /*
  * Opens the segment `id` for a process that had it open on another node, under the path `name`. If that leads elsewhere,
- * it becomes a deleted file below `top`, where the file system must be mounted. Checks no permission.
+ * it is only shown so. The file system must be mounted at `top`. Checks no permission.
  */
 struct file *ssi_segment_reopen(u64 id, const char *name, const char *top, int flags)
 {
@@ -303,7 +303,7 @@ struct file *ssi_segment_reopen(u64 id, const char *name, const char *top, int f
 			path_put(&path);
 			return ERR_CAST(inode);
 		}
-		deleted = S_ISREG(inode->i_mode) ? d_alloc_name(path.dentry, kbasename(name)) : NULL;
+		deleted = S_ISREG(inode->i_mode) ? ssi_segment_dentry(path.dentry, name) : NULL;
 		if (!deleted) {
 			iput(inode);
 			path_put(&path);

@@ -11,6 +11,7 @@ static_assert(sizeof(struct ssi_segment_name) == 264 && sizeof(struct ssi_segmen
 
 /* Number of names that are asked for at a time. */
 #define LISTED 112
+#define DELETED " (deleted)"
 
 /* Takes over the attributes of a segment, unless the inode has later ones. It keeps their serial in place of a pointer. */
 void ssi_segment_update(struct inode *inode, const struct ssi_segment_attributes *a)
@@ -141,6 +142,35 @@ const struct dentry_operations ssi_segment_dops = {
 	.d_revalidate = revalidate,
 	.d_release = release_dentry,
 };
+
+/* The segment of an alias has a hidden name until that is removed. */
+static char *show_path(struct dentry *dentry, char *buffer, int bytes)
+{
+	const char *path = dentry->d_fsdata;
+	const bool is_alias = d_inode(dentry)->i_nlink && strstarts(path, "/dev/shm/");
+	const int n = snprintf(buffer, bytes, "%s%s", path, is_alias || strends(path, DELETED) ? "" : DELETED) + 1;
+
+	return n > bytes ? ERR_PTR(-ENAMETOOLONG) : memmove(buffer + bytes - n, buffer, n);
+}
+
+static void free_path(struct dentry *dentry)
+{
+	kfree(dentry->d_fsdata);
+}
+
+/* A new dentry below `top` that no lookup finds, and that /proc shows as `path`. NULL without memory. */
+struct dentry *ssi_segment_dentry(struct dentry *top, const char *path)
+{
+	static const struct dentry_operations ops = { .d_revalidate = revalidate, .d_release = free_path, .d_dname = show_path };
+	char *copy __free(kfree) = kstrdup(path, GFP_KERNEL_ACCOUNT);
+	struct dentry *dentry = copy ? d_alloc_name(top, kbasename(path)) : NULL;
+
+	if (dentry) {
+		dentry->d_fsdata = no_free_ptr(copy);
+		dentry->d_op = &ops;
+	}
+	return dentry;
+}
 
 /* Creates a segment, with the name `text` unless that is NULL. */
 static struct inode *new_segment(struct mnt_idmap *idmap, struct inode *dir, const struct qstr *text, umode_t mode)
