@@ -11,9 +11,13 @@
 #include "alias.h"
 #include "segment.h"
 
+/* The same on all nodes, so that a file keeps it in a move. The kernel would give it to the millionth mount. */
+#define DEVICE MKDEV(0, MINORMASK)
+
 /* Not NULL while it is mounted. */
 struct super_block *ssi_segment_sb;
-static dev_t device;
+/* The number that the kernel has given to it, which it does not use. */
+static dev_t given_device;
 static atomic_long_t used_pages;
 static unsigned long limit_pages;
 static u32 new_copies;
@@ -100,7 +104,7 @@ u32 ssi_segment_new_copies(void)
 /* Whether this is the device of the file system. */
 int ssi_segment_is_device(u32 major, u32 minor)
 {
-	return MKDEV(major, minor) && MKDEV(major, minor) == READ_ONCE(device);
+	return MKDEV(major, minor) == DEVICE;
 }
 
 u64 ssi_segment_of(struct file *f)
@@ -196,7 +200,8 @@ static int fill_super(struct super_block *sb, struct fs_context *fc)
 	new_copies = 1;
 	reconfigure(fc);
 	WRITE_ONCE(ssi_segment_sb, sb);
-	WRITE_ONCE(device, sb->s_dev);
+	given_device = sb->s_dev;
+	sb->s_dev = DEVICE;
 	inode = ssi_segment_iget(&root);
 	if (IS_ERR(inode))
 		return PTR_ERR(inode);
@@ -238,7 +243,7 @@ static void kill_sb(struct super_block *sb)
 	ssi_segment_futex_stop();
 	ssi_segment_pages_stop();
 	WRITE_ONCE(ssi_segment_sb, NULL);
-	WRITE_ONCE(device, 0);
+	sb->s_dev = given_device;
 	kill_anon_super(sb);
 }
 

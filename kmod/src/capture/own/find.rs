@@ -14,6 +14,7 @@ use crate::process::processes;
 use crate::proto::file::{flag, MAX_FDS, MAX_PATH_BYTES};
 use crate::proto::uapi::{Device, FileId, Reason};
 use crate::proto::wire::since;
+use crate::sys::conversion::Segments;
 use crate::sys::file::{self, Held, OpenFd};
 use crate::sys::inotify::Inotify;
 use crate::sys::mm::Memory;
@@ -114,11 +115,11 @@ impl Together<'_> {
             return Ok(None);
         }
         // It stays in any case, and may have too many watches to list.
-        if has_watches && self.devices.is_empty() {
+        if has_watches && self.devices.is_empty() && Segments::open().is_none() {
             return Ok(None);
         }
         let devices = watched_by(&f.file)?;
-        let common = devices.iter().filter(|d| self.has_mounted(**d)).count();
+        let common = devices.iter().filter(|d| self.is_common(**d)).count();
         let why: &[u8] = if !is_own {
             b"inotify of a file system that both nodes have, which others use, too"
         } else if common < devices.len() {
