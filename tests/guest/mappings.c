@@ -124,6 +124,26 @@ static void tail(void)
 	same(lseek(fd, 0, SEEK_END), 100);
 }
 
+static void policies(void)
+{
+	char *bound = map(-1, READ_WRITE, MAP_PRIVATE), *local = map(-1, READ_WRITE, MAP_SHARED);
+	unsigned long nodes = 5;
+	int mode;
+
+	must(syscall(SYS_set_mempolicy, MPOL_INTERLEAVE | MPOL_F_STATIC_NODES, &nodes, 64) == 0);
+	must(syscall(SYS_mbind, bound, SIZE, MPOL_BIND, &nodes, 64, 0) == 0);
+	must(syscall(SYS_mbind, local, SIZE, MPOL_LOCAL, NULL, 0, 0) == 0);
+	ready();
+	work_until_told();
+	must(syscall(SYS_get_mempolicy, &mode, &nodes, 64, NULL, 0) == 0);
+	same(mode, MPOL_INTERLEAVE | MPOL_F_STATIC_NODES);
+	same(nodes, 5);
+	must(syscall(SYS_get_mempolicy, &mode, NULL, 0, bound, MPOL_F_ADDR) == 0);
+	same(mode, MPOL_BIND);
+	must(syscall(SYS_get_mempolicy, &mode, NULL, 0, local, MPOL_F_ADDR) == 0);
+	same(mode, MPOL_LOCAL);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
@@ -132,6 +152,7 @@ int main(int argc, char **argv)
 		{ "written", written },
 		{ "plugins", plugins },
 		{ "tail", tail },
+		{ "policies", policies },
 		{},
 	};
 

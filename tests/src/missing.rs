@@ -27,6 +27,7 @@ pub fn tests() -> Vec<Test> {
         mappings("missing-unlocked", "mappings unlocked"),
         mappings("missing-truncated", "mappings written"),
         mappings("missing-tail", "mappings tail"),
+        mappings("missing-policies", "mappings policies"),
         Test::new("missing-calls", calls).calm().on(Leg::Lazy),
         Test::new("missing-backlog", backlog).on(Leg::Lazy),
         Test::new("missing-unreadable", unreadable).on(Leg::Lazy),

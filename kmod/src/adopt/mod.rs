@@ -18,6 +18,7 @@ mod names;
 mod network;
 mod own;
 mod parse;
+mod policies;
 mod progress;
 mod release;
 mod rights;

@@ -7,6 +7,7 @@ use super::homecoming::Homecoming;
 use super::memory::{build, name_program, place_area};
 use super::own::OwnFiles;
 use super::parse::Parsed;
+use super::policies;
 use super::progress::Progress;
 use super::release::LastStep;
 use super::rights;
@@ -89,6 +90,7 @@ pub(super) fn carry_out(
     let Threads {
         mut present, area, ..
     } = threads;
+    policies::restore(site.image.bytes(), site.p, &present, site.progress)?;
     restore_threads(site, &present)?;
     let groups = if site.at_home {
         None

@@ -131,6 +131,9 @@ pub(super) fn write_image(
     write_process(&mut out, c, own)?;
     let layout = write_mappings(&mut out, c, own)?;
     write_threads(&mut out, c)?;
+    if c.target.has(since::MAPPING_STATE) {
+        write_policies(&mut out, c)?;
+    }
     write_pages(&mut out, c, &layout)?;
     out.record(image::Kind::End, &[])?;
     if out.0.len() as u64 > MAX_IMAGE_BYTES {
@@ -393,6 +396,29 @@ fn write_threads(out: &mut Out, c: &Contents<'_>) -> Judged<()> {
         }
     }
     Ok(())
+}
+
+/// Writes the memory policies of the threads and of the mappings.
+#[inline(never)]
+fn write_policies(out: &mut Out, c: &Contents<'_>) -> Result {
+    for t in c
+        .threads
+        .iter()
+        .filter_map(|n| task::TaskRef::find(n.puppet.tid))
+    {
+        if let Some(policy) = t.memory_policy() {
+            out.record(image::Kind::Policy, &[policy.as_bytes()])?;
+        }
+    }
+    let mut at = 0;
+    for _ in c.threads.len()..image::policy::MAX_POLICIES {
+        let Some(policy) = c.memory.policy_from(at) else {
+            return Ok(());
+        };
+        out.record(image::Kind::Policy, &[policy.as_bytes()])?;
+        at = policy.end;
+    }
+    Err(E2BIG)
 }
 
 /// Writes the pages that must be in the image, and those that the process needs first.

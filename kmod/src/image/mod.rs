@@ -21,6 +21,7 @@ mod later;
 mod machine;
 mod mapping;
 mod own;
+pub mod policy;
 mod terminal;
 mod thread;
 pub mod vdso;
@@ -119,6 +120,8 @@ numbered! {
         Timers = 19,
         /// The thread ID (`u64`), then the processors on which it may run, one bit for each.
         Affinity = 20,
+        /// [`policy::Policy`].
+        Policy = 58,
         /// [`history::History`].
         History = 44,
         /// [`history::Zombie`]. These records follow the last image of a family.

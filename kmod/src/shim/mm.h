@@ -31,6 +31,11 @@ int ssi_exe_path(struct mm_struct *mm, char *buf, int len, u32 *major, u32 *mino
 struct file *ssi_mapped_file(struct mm_struct *mm, u64 addr);
 bool ssi_fd_is_smaps(u32 fd);
 
+/* policy.c */
+struct ssi_policy;
+bool ssi_policy_of_thread(struct task_struct *t, struct ssi_policy *p);
+bool ssi_policy_from(struct mm_struct *mm, u64 at, struct ssi_policy *p);
+
 /* page.c */
 pmd_t *ssi_pmd_at(struct mm_struct *mm, unsigned long addr, bool *hole, unsigned long *bytes);
 int ssi_page_read(struct mm_struct *mm, u64 addr, void *to, int file_is_known, int nowait);

@@ -32,6 +32,7 @@ pub mod nfs;
 pub mod nr;
 pub mod own;
 pub mod pids;
+mod policy;
 pub mod prelude;
 pub mod remote;
 pub mod running;

@@ -69,6 +69,7 @@ pub const EXIT_GROUP: u64 = 231;
 pub const EPOLL_CTL: u64 = 233;
 pub const TGKILL: u64 = 234;
 pub const MBIND: u64 = 237;
+pub const SET_MEMPOLICY: u64 = 238;
 pub const WAITID: u64 = 247;
 pub const INOTIFY_ADD_WATCH: u64 = 254;
 pub const INOTIFY_RM_WATCH: u64 = 255;
