@@ -53,8 +53,17 @@ fn backlog(cluster: &Cluster) -> Result<()> {
         let last = std::mem::replace(&mut mib, received_mib()? - before);
         Ok((mib < 4 || mib != last).then(|| format!("{mib} MiB have arrived")))
     })?;
+    let kernel_pages = "awk '/^kernel / { n += $2 } /^(slab|pagetables) / { n -= $2 } END { print int(n / 4096) }'";
+    let charged = cluster.sh(
+        N2,
+        &format!("{kernel_pages} /sys/fs/cgroup/guest/memory.stat"),
+    )?;
     limit(cluster, pid, "max", "0")?;
     proc.must_end(End::Exit(PASSED))?;
+    ensure!(
+        charged.trim().parse::<i64>()? >= 32,
+        "only {charged} waiting pages count"
+    );
     ensure!(mib <= 16, "n2 took {mib} of 32 MiB, with room for 2");
     Ok(())
 }

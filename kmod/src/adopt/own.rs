@@ -23,10 +23,11 @@ use crate::proto::file::File;
 use crate::puppet::{Next, Puppet, Syscall};
 use crate::sys::caller::Caller;
 use crate::sys::file::Held;
-use crate::sys::mm::FileRef;
+use crate::sys::mm::{FileRef, Memory};
 use crate::sys::nr;
 use crate::sys::own::{silence, Socket};
 use crate::sys::prelude::*;
+use crate::sys::segment::Payer;
 use crate::sys::task;
 use crate::sys::terminal::Tty;
 use kernel::rbtree::RBTree;
@@ -109,6 +110,8 @@ impl OwnFiles {
         let mut names = Findable::default();
         let mut network = Described::default();
         let groups = root.groups(images)?;
+        let memory = task::TaskRef::find(root.puppet.tid).and_then(|t| Memory::of(&t));
+        let payer = Payer::of(&memory.ok_or(ESRCH)?);
         let mut by = Creator {
             puppet: &root.puppet,
             creds: None,
@@ -145,7 +148,7 @@ impl OwnFiles {
                     let (head, data) = fixed::<OwnData>(body).map_err(bad)?;
                     match head.follows {
                         0 if own.has_files(&head) => own.queue(&head, data, &by)?,
-                        0 => own.fill(&head, data)?,
+                        0 => payer.pay_for(|| own.fill(&head, data))?,
                         OwnData::BEHIND_END => own
                             .ends
                             .get(&head.number)

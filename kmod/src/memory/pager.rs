@@ -19,6 +19,7 @@
 //! Lock order: a pager's `receiving` comes before the locks of the memory. Its `inner` is taken under those, and held
 //! only briefly.
 
+mod books;
 mod installer;
 mod place;
 mod requests;
@@ -62,6 +63,8 @@ enum Slot {
 
 struct Inner {
     slots: RBTree<u64, Slot>,
+    /// A bit for each page that is done, and has no slot any more.
+    installed: RBTree<u64, u64>,
     /// Addresses of pages that must be installed in the process's memory.
     install: KVVec<u64>,
     backlog: Backlog,
@@ -179,6 +182,7 @@ impl Pager {
                 source,
                 inner <- new_spinlock!(Inner {
                     slots: RBTree::new(),
+                    installed: RBTree::new(),
                     install: KVVec::new(),
                     backlog: Backlog::default(),
                     data: 0,
@@ -280,6 +284,7 @@ impl Pager {
 
     fn try_receive(&self, pages: PageRuns<'_>, news: &mut i64, kept: &mut usize) -> Result {
         let memory = self.memory.lock().clone();
+        let mut payer = None;
         for run in pages {
             let given = match &memory {
                 Some(m) if run.kind == PageKind::Data => self.install_now(&**m, &run)?,
@@ -292,7 +297,11 @@ impl Pager {
                     PageKind::Data => {
                         *kept += 1;
                         let page = run.data.get(k * PAGE..(k + 1) * PAGE).ok_or(EINVAL)?;
-                        Slot::Data(DataPage::new(self.spare(), page)?)
+                        let find = || memory.as_deref().and_then(books::payer_of);
+                        Slot::Data(match payer.get_or_insert_with(find) {
+                            Some(payer) => payer.page(self.spare(), page)?,
+                            None => DataPage::new(self.spare(), page)?,
+                        })
                     }
                 };
                 *news += i64::from(self.store(run.addr + (k * PAGE) as u64, slot)?);
@@ -308,13 +317,13 @@ impl Pager {
         let at = |k: usize| run.addr + (k * PAGE) as u64;
         let news = {
             let i = self.inner.lock();
-            let is_new = |k: &usize| matches!(i.slots.get(&at(*k)), None | Some(Slot::Asked));
+            let is_new = |k: &usize| matches!(i.slot(at(*k)), None | Some(Slot::Asked));
             (0..run.count).take_while(is_new).count()
         };
         let data = run.data.get(..news * PAGE).ok_or(EINVAL)?;
         let given = memory.give(run.addr, data, self);
         for k in 0..given {
-            self.store(at(k), Slot::Done)?;
+            self.note_installed(at(k))?;
         }
         Ok(given)
     }
@@ -329,6 +338,9 @@ impl Pager {
         let mut room = None;
         loop {
             let mut i = self.inner.lock();
+            if i.is_installed(addr) {
+                return Ok(false);
+            }
             if has_data {
                 i.install.reserve(1, GFP_ATOMIC)?;
             }
@@ -436,7 +448,7 @@ impl Pager {
 impl Backing for Pager {
     fn lookup(&self, addr: u64, _writes: bool) -> Found {
         let i = self.inner.lock();
-        match i.slots.get(&addr) {
+        match i.slot(addr) {
             Some(Slot::Data(p)) => Found::Data(p.clone()),
             Some(Slot::Zero) => Found::Zero,
             Some(Slot::File) => Found::File,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only OR MIT
 
 //! Flow control for pages. A process at its memory limit takes them only as fast as others go to swap. Those that wait
-//! meanwhile count for no cgroup, so the target has the source pause while there are many.
+//! meanwhile cannot be swapped, so the target has the source pause while there are many.
 
 /// Number of waiting pages at which the source pauses. Those that are on their way still come.
 const HIGH: usize = 1024;

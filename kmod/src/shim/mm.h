@@ -20,6 +20,14 @@ void ssi_area_close(void);
 extern const struct vm_operations_struct ssi_area_vm_ops;
 long ssi_area_map(u64 at, u64 slots_bytes);
 
+/* charge.c */
+struct ssi_filling;
+struct mem_cgroup *ssi_payer_of(struct mm_struct *mm);
+struct mem_cgroup *ssi_payer_of_filling(struct ssi_filling *f);
+struct mem_cgroup *ssi_payer_swap(struct mem_cgroup *payer);
+u64 ssi_payer_limit(struct mem_cgroup *payer);
+struct page *ssi_page_charged(void);
+
 /* device.c */
 int ssi_mm_init(void);
 void ssi_mm_exit(void);

@@ -40,7 +40,7 @@ unsafe extern "C" {
 
 /// A file in memory that is being filled. When this is dropped, which may sleep, it is an ordinary file. So it must be whole
 /// then, or nobody may use it.
-pub struct Filling(NonNull<c_void>);
+pub struct Filling(pub(super) NonNull<c_void>);
 
 // SAFETY: Any task may use and free it.
 unsafe impl Send for Filling {}

@@ -333,7 +333,7 @@ pub trait Backing: Send + Sync {
 
 /// A page of data that was received. Clones share it. Its contents never change: mappings get it read-only, or get a
 /// copy.
-pub struct DataPage(NonNull<bindings::page>);
+pub struct DataPage(pub(super) NonNull<bindings::page>);
 
 // SAFETY: Any task may use a page and release references to it.
 unsafe impl Send for DataPage {}

@@ -7,6 +7,7 @@ pub mod alarm;
 pub mod alias;
 pub mod caller;
 pub mod calls;
+mod charge;
 pub mod conversion;
 mod copy;
 pub mod directory;

@@ -294,7 +294,7 @@ impl Drop for Inode {
 /// # Invariants
 ///
 /// The pointer is null, or a reference is owned.
-pub struct Payer(*mut c_void);
+pub struct Payer(pub(super) *mut c_void);
 
 // SAFETY: Any task may charge a cgroup and release references to it.
 unsafe impl Send for Payer {}

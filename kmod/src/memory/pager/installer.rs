@@ -90,6 +90,9 @@ impl Pager {
                                 let _ = i.spare.push(page, GFP_ATOMIC);
                             }
                         }
+                        drop(i);
+                        // Without memory, it keeps its slot.
+                        let _ = self.note_installed(at(k));
                     }
                     n
                 }

@@ -6,9 +6,13 @@ use super::Pager;
 use crate::sys::filling::Filling;
 use crate::sys::mm::Memory;
 use crate::sys::prelude::*;
+use crate::sys::segment::Payer;
 
 /// The memory of a process, or a file in memory whose offsets serve as addresses.
 pub trait Place: Send + Sync {
+    /// The cgroup towards which its pages count.
+    fn payer(&self) -> Payer;
+
     /// Copies new pages for good, as long as that needs no waiting. Returns their number.
     fn give(&self, addr: u64, data: &[u8], pager: &Pager) -> usize;
 
@@ -23,6 +27,10 @@ pub trait Place: Send + Sync {
 }
 
 impl Place for Memory {
+    fn payer(&self) -> Payer {
+        Payer::of(self)
+    }
+
     fn give(&self, addr: u64, data: &[u8], pager: &Pager) -> usize {
         Memory::give(self, addr, data, pager)
     }
@@ -37,6 +45,10 @@ impl Place for Memory {
 }
 
 impl Place for Filling {
+    fn payer(&self) -> Payer {
+        Payer::of_filling(self)
+    }
+
     fn give(&self, addr: u64, data: &[u8], _pager: &Pager) -> usize {
         Filling::give(self, addr, data)
     }

@@ -23,7 +23,7 @@ const BACKLOG_MS: u32 = 100;
 impl Pager {
     fn known(&self, addr: u64) -> bool {
         let i = self.inner.lock();
-        i.dead || i.complete || !matches!(i.slots.get(&addr), None | Some(Slot::Asked))
+        i.dead || i.complete || !matches!(i.slot(addr), None | Some(Slot::Asked))
     }
 
     /// Chooses which pages to request for a fault at `addr`, in a mapping that ends at `end`, and marks them as
@@ -35,7 +35,7 @@ impl Pager {
         let (first, window) = {
             let mut i = self.inner.lock();
             let near = i.expected.wrapping_sub(addr) <= u64::from(i.window / 2) * page;
-            let (first, window) = match i.slots.get(&addr) {
+            let (first, window) = match i.slot(addr) {
                 None if addr == i.expected => (addr, i.window * 2),
                 None => (addr, ALONG),
                 Some(Slot::Asked) if near => (i.expected, i.window * 2),
@@ -57,7 +57,7 @@ impl Pager {
                 break;
             };
             let mut i = self.inner.lock();
-            if i.slots.get(&a).is_some() {
+            if i.slot(a).is_some() {
                 break;
             }
             i.slots.insert(node);
