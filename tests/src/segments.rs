@@ -46,6 +46,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("room", room::target),
         Test::new("directories", directories::follow),
         Test::new("left-behind", room::left_behind),
+        Test::new("saved", room::saved),
         Test::new("many", room::many),
         Test::new("visit", rounds::visit),
         Test::new("visit-busy", rounds::busy),

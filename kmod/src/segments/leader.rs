@@ -140,7 +140,7 @@ fn renamed(state: &State, change: &Change, names: &[Name]) -> Result<Meta> {
         if meta.names.len() >= MAX_NAMES {
             return Err(EMLINK);
         }
-        meta.names.push(*new, GFP_KERNEL)?;
+        meta.names.push(*new, GFP_KERNEL_ACCOUNT)?;
     }
     meta.description
         .attributes

@@ -65,7 +65,7 @@ impl Names {
 
     pub(super) fn add(&mut self, entry: &Listed) -> Result {
         self.all
-            .try_create_and_insert(*entry, (), GFP_KERNEL)
+            .try_create_and_insert(*entry, (), GFP_KERNEL_ACCOUNT)
             .map(drop)
     }
 

@@ -6,6 +6,7 @@
 mod saving;
 
 use super::outbox::Outbox;
+use super::payers::Payers;
 use super::segment::{segments, Entry, Mount, Phase, Segment, State, MS};
 use crate::dsm::page::{Access, Event, Host, Message, Page};
 use crate::dsm::wire::{Figures, Pages, Record};
@@ -38,6 +39,7 @@ struct OnPage<'a> {
     me: NodeId,
     leader: NodeId,
     inode: &'a Inode,
+    payers: &'a Payers,
     outbox: &'a mut Outbox,
     figures: &'a mut Figures,
     index: u64,
@@ -75,7 +77,7 @@ impl Host for OnPage<'_> {
     /// Whoever has asked for the page has allocated it. Only the contents that another node saves may find no memory.
     fn store(&mut self) -> bool {
         self.figures.received += u64::from(!self.received.is_empty());
-        let Ok(folio) = self.inode.allocate(self.index) else {
+        let Ok(folio) = self.payers.allocate(self.inode, self.index) else {
             return false;
         };
         folio.fill(self.received);
@@ -167,6 +169,7 @@ impl Steps<'_> {
             me,
             leader: state.meta.description.leader().unwrap_or(me),
             inode: &self.segment.inode,
+            payers: &state.payers,
             outbox: &mut self.outbox,
             figures: &mut state.figures,
             index,

@@ -166,7 +166,7 @@ pub(super) struct Meta {
 impl Meta {
     pub(super) fn new(description: Description, names: &[Name]) -> Result<Self> {
         let mut all = KVec::new();
-        all.extend_from_slice(names, GFP_KERNEL)?;
+        all.extend_from_slice(names, GFP_KERNEL_ACCOUNT)?;
         Ok(Self {
             description,
             names: all,

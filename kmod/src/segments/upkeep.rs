@@ -12,6 +12,7 @@ use super::futex;
 use super::leader;
 use super::member::ROUND_NS;
 use super::pages;
+use super::payers::SPARE_PAGES;
 use super::round;
 use super::segment::{due, segments, Mount, Phase, Segment, MS};
 use super::users;
@@ -45,9 +46,8 @@ const COLLECT_NS: u64 = 5 * MS;
 const COLLECTED: usize = 256;
 /// Number of pages that it looks at for that.
 const SEARCHED: usize = 8192;
-/// It leaves this part of its room for segments to programs, and so many pages of the cgroup that pays.
+/// It leaves this part of its room for segments to programs.
 const SPARE_PART: u64 = 8;
-const SPARE_PAGES: u32 = 1024;
 /// The longest sleep while any segment is due.
 const LOOK_NS: u64 = 100 * MS;
 

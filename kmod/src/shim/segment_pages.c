@@ -40,7 +40,7 @@ struct folio *ssi_segment_find_page(struct inode *inode, u64 index)
 }
 
 /* The same, but a missing page is added, full of zeros. It counts towards the caller's cgroup. */
-static struct folio *find_or_add(struct inode *inode, u64 index, gfp_t gfp)
+static struct folio *find_or_add(struct inode *inode, u64 index, gfp_t gfp, gfp_t of_charge)
 {
 	struct folio *folio;
 	int r;
@@ -52,7 +52,7 @@ static struct folio *find_or_add(struct inode *inode, u64 index, gfp_t gfp)
 		if (!ssi_segment_charge(inode))
 			return ERR_PTR(-ENOSPC);
 		folio = folio_alloc(gfp | __GFP_ZERO, 0);
-		r = folio ? filemap_add_folio(inode->i_mapping, folio, index, gfp) : -ENOMEM;
+		r = folio ? filemap_add_folio(inode->i_mapping, folio, index, of_charge) : -ENOMEM;
 		if (!r) {
 			/* The kernel would drop a clean page. */
 			folio_mark_dirty(folio);
@@ -68,7 +68,21 @@ static struct folio *find_or_add(struct inode *inode, u64 index, gfp_t gfp)
 
 struct folio *ssi_segment_get_page(struct inode *inode, u64 index)
 {
-	return find_or_add(inode, index, mapping_gfp_mask(inode->i_mapping));
+	return find_or_add(inode, index, mapping_gfp_mask(inode->i_mapping), mapping_gfp_mask(inode->i_mapping));
+}
+
+/* Never waits for the cgroup. The caller has made sure that it has room. */
+struct folio *ssi_segment_force_page(struct inode *inode, u64 index)
+{
+	return find_or_add(inode, index, mapping_gfp_mask(inode->i_mapping), GFP_NOWAIT | __GFP_HIGH);
+}
+
+bool ssi_segment_payer_has(struct mem_cgroup *payer, u64 pages)
+{
+	for (; payer; payer = parent_mem_cgroup(payer))
+		if (page_counter_read(&payer->memory) + pages > READ_ONCE(payer->memory.max))
+			return false;
+	return true;
 }
 
 /* sys/segment.rs describes the next three. */
@@ -85,13 +99,12 @@ void ssi_segment_payer_put(struct mem_cgroup *payer)
 bool ssi_segment_allocate_for(struct mem_cgroup *payer, struct inode *inode, const u64 *indices, size_t count, u32 spare)
 {
 	const gfp_t may_fail = __GFP_RETRY_MAYFAIL | __GFP_NOWARN;
-	struct mem_cgroup *before = set_active_memcg(payer), *group;
-	bool is_tight = false, has_all = true;
+	struct mem_cgroup *before = set_active_memcg(payer);
+	const bool is_tight = !ssi_segment_payer_has(payer, count + spare);
+	bool has_all = true;
 	struct folio *folio, *next;
 	LIST_HEAD(spared);
 
-	for (group = payer; group; group = parent_mem_cgroup(group))
-		is_tight |= page_counter_read(&group->memory) + count + spare > READ_ONCE(group->memory.max);
 	/* Only an attempt shows how much of what the cgroup has can be reclaimed. */
 	for (; is_tight && has_all && spare; spare--) {
 		folio = folio_alloc(GFP_KERNEL_ACCOUNT | may_fail, 0);
@@ -100,7 +113,7 @@ bool ssi_segment_allocate_for(struct mem_cgroup *payer, struct inode *inode, con
 			list_add(&folio->lru, &spared);
 	}
 	for (; has_all && count; count--) {
-		folio = find_or_add(inode, *indices++, mapping_gfp_mask(inode->i_mapping) | may_fail);
+		folio = find_or_add(inode, *indices++, mapping_gfp_mask(inode->i_mapping) | may_fail, GFP_KERNEL | may_fail);
 		has_all = !IS_ERR(folio);
 		if (has_all)
 			folio_put(folio);

@@ -25,6 +25,7 @@ unsafe extern "C" {
     fn ssi_segment_update(inode: *mut bindings::inode, attributes: *const Aligned);
     fn ssi_segment_find_page(inode: *mut bindings::inode, index: u64) -> *mut bindings::folio;
     fn ssi_segment_get_page(inode: *mut bindings::inode, index: u64) -> *mut bindings::folio;
+    fn ssi_segment_force_page(inode: *mut bindings::inode, index: u64) -> *mut bindings::folio;
     fn ssi_segment_put_page(folio: *mut bindings::folio);
     fn ssi_segment_offer_page(folio: *mut bindings::folio);
     fn ssi_segment_page_address(folio: *mut bindings::folio) -> *mut u8;
@@ -37,6 +38,7 @@ unsafe extern "C" {
     fn ssi_segment_unmap(inode: *mut bindings::inode);
     fn ssi_segment_cut(inode: *mut bindings::inode, first: u64, end: u64);
     safe fn ssi_segment_payer_get() -> *mut c_void;
+    fn ssi_segment_payer_has(payer: *mut c_void, pages: u64) -> bool;
     fn ssi_segment_payer_put(payer: *mut c_void);
     fn ssi_segment_allocate_for(
         payer: *mut c_void,
@@ -245,6 +247,19 @@ impl Inode {
         Ok(Folio(NonNull::new(folio).ok_or(ENOMEM)?, self))
     }
 
+    /// The same at the cost of `payer`, without waiting for that cgroup, even beyond its limit.
+    ///
+    /// # Errors
+    /// `ENOSPC`, `ENOMEM`.
+    pub fn allocate_for(&self, payer: &Payer, index: u64) -> Result<Folio<'_>> {
+        // SAFETY: The inode is referenced.
+        let folio = payer.pay_for(|| unsafe { ssi_segment_force_page(self.raw.as_ptr(), index) });
+        Ok(Folio(
+            NonNull::new(from_err_ptr(folio)?).ok_or(ENOMEM)?,
+            self,
+        ))
+    }
+
     /// Number of its pages that have memory on this node, or for which room is reserved.
     pub fn room(&self) -> u64 {
         // SAFETY: The inode is referenced.
@@ -305,6 +320,12 @@ impl Payer {
     /// The one that pays for the memory of the caller.
     pub fn current() -> Self {
         Self(ssi_segment_payer_get())
+    }
+
+    /// Whether it can get so many pages without reclaiming any.
+    pub fn has_room(&self, pages: u32) -> bool {
+        // SAFETY: The cgroup is referenced.
+        unsafe { ssi_segment_payer_has(self.0, pages.into()) }
     }
 
     /// Gives pages memory that counts towards it, if it can afford `spare` more. Returns whether all have some. No process is

@@ -106,6 +106,41 @@ pub(super) fn left_behind(cluster: &Cluster) -> Result<()> {
         .map(drop)
 }
 
+/// Second copies count towards the job that keeps them, but leave it some memory.
+pub(super) fn saved(cluster: &Cluster) -> Result<()> {
+    const JOB: &str = "/sys/fs/cgroup/saver";
+    must_print(cluster, &[(N1, "ssictl shm create saved --copies 2", "")])?;
+    let mut writer = keep_open(cluster, N1, "saved")?;
+    let script = format!(
+        "mkdir {JOB}; echo +memory >{JOB}/../cgroup.subtree_control; echo 0 >{JOB}/cgroup.procs; echo 6M >{JOB}/memory.max
+        exec 3</run/ssi_shm/saved; echo READY; exec cat"
+    );
+    let mut job = Proc::start(
+        cluster,
+        &Start::system(&["sh", "-c", &script]).root().home(N2),
+    )?;
+    job.ready()?;
+    let used = || -> Result<u64> {
+        Ok(cluster
+            .sh(N2, &format!("cat {JOB}/memory.current"))?
+            .trim()
+            .parse()?)
+    };
+    let before = used()?;
+    let write =
+        "dd if=/dev/urandom of=saved bs=64k count=48 status=none; sync saved; echo $?; rm saved";
+    must_print(cluster, &[(N1, write, "0")])?;
+    let more = used()?.saturating_sub(before);
+    ensure!(
+        (512 << 10..2560 << 10).contains(&more),
+        "the job has {more} bytes more"
+    );
+    close(&mut job)?;
+    close(&mut writer)?;
+    cluster.sh(N2, &format!("rmdir {JOB}"))?;
+    must_all_have_none(cluster)
+}
+
 /// A user has a limited number of segments and names, and leaves others theirs.
 pub(super) fn many(cluster: &Cluster) -> Result<()> {
     must_all_have_none(cluster)?;
