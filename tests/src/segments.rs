@@ -45,6 +45,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("holes", room::holes),
         Test::new("room", room::target),
         Test::new("directories", directories::follow),
+        Test::new("directories-lost", directories::lost),
         Test::new("left-behind", room::left_behind),
         Test::new("saved", room::saved),
         Test::new("many", room::many),

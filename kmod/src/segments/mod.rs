@@ -41,6 +41,7 @@ mod holes;
 mod leader;
 mod member;
 mod names;
+mod orphans;
 mod outbox;
 mod pages;
 mod payers;

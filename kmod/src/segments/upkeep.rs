@@ -11,6 +11,7 @@ use super::calls;
 use super::futex;
 use super::leader;
 use super::member::ROUND_NS;
+use super::orphans;
 use super::pages;
 use super::payers::SPARE_PAGES;
 use super::round;
@@ -69,6 +70,12 @@ pub(super) fn run(mount: &Mount) {
                 due::remove_exact(id, &segment);
                 let retry_ns = users::use_directories(&segment)
                     .err()
+                    .inspect(|e| {
+                        if *e == ESTALE {
+                            // If it fails, it is tried again.
+                            let _ = orphans::remove_names(&segment);
+                        }
+                    })
                     .map(|e| match e == EAGAIN {
                         true => REPAIR_NS,
                         false => DIRECTORY_NS,

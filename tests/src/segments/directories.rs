@@ -5,7 +5,10 @@
 use anyhow::{Result, ensure};
 
 use super::room::{close, keep_open};
-use super::{RUNS, boot, must_all_have_none, must_exit, must_have_none, must_print};
+use super::{
+    RUNS, boot, must_all_have_none, must_exit, must_have_none, must_print, set_common_shm,
+    with_option,
+};
 use crate::cluster::{Cluster, N1, N2, N3};
 use crate::proc::{Proc, Start};
 
@@ -69,6 +72,21 @@ fn outlive(cluster: &Cluster, lose: impl FnOnce() -> Result<()>) -> Result<()> {
 
 pub(super) fn follow(cluster: &Cluster) -> Result<()> {
     outlive(cluster, || must_have_none(cluster, N3))
+}
+
+/// n2 has no room for the directory of a file that it uses, and the directory is lost. The file ends with its last user.
+pub(super) fn lost(cluster: &Cluster) -> Result<()> {
+    must_all_have_none(cluster)?;
+    must_print(cluster, &[(N3, "mkdir lost; touch lost/data", "")])?;
+    let mut user = with_option(cluster, N2, "size=4k", || {
+        let user = keep_open(cluster, N2, "lost/data")?;
+        set_common_shm(cluster, N3, false)?;
+        Ok(user)
+    })?;
+    set_common_shm(cluster, N3, true)?;
+    must_print(cluster, &[(N2, "ls", "")])?;
+    close(&mut user)?;
+    must_all_have_none(cluster)
 }
 
 pub(super) fn reboot(cluster: &Cluster) -> Result<()> {
