@@ -43,6 +43,8 @@ const MAX_THREADS: usize = 16;
 const LONGEST_TURN: Duration = Duration::from_secs(60);
 /// A job that reads nothing for this time has failed.
 const STALLED: Duration = Duration::from_secs(20);
+/// One that may trigger an automount has so many times as long. The source of a move waits for 90 s.
+const MOUNT_STALLS: u32 = 4;
 /// Longest wait for other jobs to finish.
 const TURN_IN: Duration = Duration::from_secs(30);
 /// A file is cached only if its last change is older than this, in seconds.
@@ -145,6 +147,7 @@ impl Reading<'_> {
     /// When the file cannot be opened or read, is not a regular file, changes while it is read, or exceeds the limit
     /// for one file or for the whole migration.
     pub fn of(&mut self, path: &Path) -> io::Result<Content> {
+        self.progress.fetch_add(1, Relaxed);
         let not_regular = || io::Error::other("not a regular file");
         // Checked before opening, because opening a device may have side effects.
         if !path.metadata()?.is_file() {
@@ -217,6 +220,22 @@ impl FileHashes {
         self: &Arc<Self>,
         job: impl FnOnce(&mut Reading<'_>) -> T + Send + 'static,
     ) -> Option<T> {
+        self.run(1, job).await
+    }
+
+    /// The same for a job that looks up paths on which nothing may be mounted yet.
+    pub async fn mounting_job<T: Send + 'static>(
+        self: &Arc<Self>,
+        job: impl FnOnce(&mut Reading<'_>) -> T + Send + 'static,
+    ) -> Option<T> {
+        self.run(MOUNT_STALLS, job).await
+    }
+
+    async fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        mut stalls: u32,
+        job: impl FnOnce(&mut Reading<'_>) -> T + Send + 'static,
+    ) -> Option<T> {
         let thread = Arc::clone(&self.threads).try_acquire_owned().ok()?;
         let turn = timeout(TURN_IN, self.jobs.acquire()).await.ok()?.ok()?;
         let progress = Arc::new(AtomicU64::new(0));
@@ -238,6 +257,9 @@ impl FileHashes {
             turn = turn.filter(|_| began.elapsed() < LONGEST_TURN);
             let now = progress.load(Relaxed);
             if now == std::mem::replace(&mut seen, now) {
+                (turn, stalls) = (None, stalls - 1);
+            }
+            if stalls == 0 {
                 return None;
             }
         }
@@ -364,6 +386,21 @@ mod tests {
             assert_eq!(next, (waiting < MAX_THREADS).then_some(7));
         }
         drop(server);
+    }
+
+    #[tokio::test]
+    async fn a_job_waits_for_a_mount_without_its_turn() {
+        let file_hashes = Arc::new(FileHashes {
+            stalled: Duration::from_millis(300),
+            ..FileHashes::default()
+        });
+        let jobs = Arc::clone(&file_hashes.jobs);
+        let mounts = file_hashes.mounting_job(move |_| {
+            while jobs.available_permits() < MAX_JOBS {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        assert_eq!(mounts.await, Some(()));
     }
 
     #[test]

@@ -179,7 +179,7 @@ impl IncomingMigrations {
         // reach them, that its user may not read.
         let (marks, found, claim, mounted) = self
             .file_hashes
-            .job(move |reading| {
+            .mounting_job(move |reading| {
                 let place = |path: &[u8]| match &own_root {
                     Some(root) => proc::path(&[root.as_os_str().as_encoded_bytes(), path].concat()),
                     None => directories::place(seen.as_ref(), path),
