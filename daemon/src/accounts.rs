@@ -105,7 +105,7 @@ impl ClusterAccounts {
 
     /// Asks a node for its accounts, and compares them with those of this node.
     pub(crate) async fn meet(&self, node: NodeId) {
-        if let Some(peer) = self.node.peer_table().peer(node) {
+        if let Some(peer) = self.node.peer(node) {
             self.ask_for_accounts(&peer).await;
             self.tell_strangers().await;
         }
@@ -113,7 +113,7 @@ impl ClusterAccounts {
 
     /// Compares the accounts of this node with those of the others again, where they have changed.
     pub(crate) async fn compare_accounts(&self) {
-        let peers = self.node.peer_table().peers();
+        let peers = self.node.peers();
         let nodes: BTreeSet<NodeId> = peers.iter().map(|peer| peer.node).collect();
         {
             let mut all = self.lock();

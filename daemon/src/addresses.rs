@@ -70,7 +70,7 @@ impl Addresses {
             .parse()
             .map_err(|_| Failure::declined(UNUSABLE, format!("{text:?} is no IPv4 address")))?;
         self.incoming.allows_address(address).map_err(unusable)?;
-        if self.node.peer_table().with_fencing(|f| f.is_fenced()) {
+        if self.node.is_fenced() {
             let text = format!("{} is fenced off", self.node.own());
             return Err(Failure::Unavailable(text));
         }
@@ -127,7 +127,7 @@ impl Addresses {
                 answer => answer.map(drop),
             }
         };
-        let peers = self.node.peer_table().peers().into_iter();
+        let peers = self.node.peers().into_iter();
         let living = peers.filter(|peer| peer.state() != State::Dead);
         join_all(living.map(ask)).await.into_iter().collect()
     }

@@ -111,7 +111,7 @@ impl Cluster {
                 tracing::warn!("events of the module were lost");
                 self.placement.outgoing.doubt();
                 self.drainer.departed.notify_one();
-                for peer in self.node.peer_table().peers() {
+                for peer in self.node.peers() {
                     // If the link still works, it is merely replaced.
                     for class in ssi::proto::wire::Class::ALL {
                         peer.tell(Input::LinkWorn(class));
@@ -122,7 +122,7 @@ impl Cluster {
     }
 
     fn tell(&self, peer: NodeId, input: Input) {
-        if let Some(peer) = self.node.peer_table().peer(peer) {
+        if let Some(peer) = self.node.peer(peer) {
             peer.tell(input);
         }
     }

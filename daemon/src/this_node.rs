@@ -15,8 +15,10 @@ use crate::base::audit::Audit;
 use crate::base::single_flight::SingleFlight;
 use crate::membership::Membership;
 use crate::module::Kmod;
+use crate::transport::liveness::State;
 use crate::transport::messages::Processes;
 use crate::transport::network::Net;
+use crate::transport::peer::Peer;
 use crate::transport::peer_table::PeerTable;
 
 /// Longest wait for another node's list of processes, or its answer to whether a process may move.
@@ -62,6 +64,26 @@ impl ThisNode {
     /// The nodes of the cluster.
     pub fn peer_table(&self) -> &PeerTable {
         self.net.peer_table()
+    }
+
+    pub(crate) fn peer(&self, node: NodeId) -> Option<Peer> {
+        self.peer_table().peer(node)
+    }
+
+    pub(crate) fn peers(&self) -> Vec<Peer> {
+        self.peer_table().peers()
+    }
+
+    pub(crate) fn is_up(&self, node: NodeId) -> bool {
+        self.peer(node).is_some_and(|p| p.state() == State::Up)
+    }
+
+    pub(crate) fn may_live(&self, node: NodeId) -> bool {
+        self.peer(node).is_some_and(|p| p.state() != State::Dead)
+    }
+
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.peer_table().with_fencing(|f| f.is_fenced())
     }
 
     /// Finds a node by its name or number.

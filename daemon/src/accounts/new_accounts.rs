@@ -189,7 +189,7 @@ impl ClusterAccounts {
             let accounts = membership.read().await?;
             let nodes = self.accounts_of_nodes().await?;
             for group in &user.groups {
-                self.check_group(&accounts.accounts, &nodes, group)?;
+                Self::check_group(&accounts.accounts, &nodes, group)?;
             }
             nodes.check(Kind::User, name, wanted)?;
             nodes.check(Kind::Group, name, wanted.map(|_| user.gid))?;
@@ -256,7 +256,7 @@ impl ClusterAccounts {
         if is_member {
             let accounts = membership.read().await?;
             let nodes = self.accounts_of_nodes().await?;
-            self.check_group(&accounts.accounts, &nodes, group)?;
+            Self::check_group(&accounts.accounts, &nodes, group)?;
         }
         let (user, group) = (user.to_owned(), group.to_owned());
         let change = Change::SetMember {
@@ -268,12 +268,7 @@ impl ClusterAccounts {
     }
 
     /// Checks that there is a group of the cluster with this name, or one that a node has of its own, such as `sudo`.
-    fn check_group(
-        &self,
-        cluster: &OfCluster,
-        nodes: &OfNodes,
-        group: &str,
-    ) -> Result<(), Failure> {
+    fn check_group(cluster: &OfCluster, nodes: &OfNodes, group: &str) -> Result<(), Failure> {
         if cluster.groups().contains_key(group) || nodes.has_group(group) {
             return Ok(());
         }

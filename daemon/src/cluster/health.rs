@@ -84,15 +84,10 @@ impl Cluster {
 
     /// This node's view of the others.
     pub(super) fn seen(&self) -> Seen {
-        let nodes = self
-            .node
-            .peer_table()
-            .peers()
-            .into_iter()
-            .map(|p| SeenNode {
-                node: p.node.get().into(),
-                state: p.state_name().to_owned(),
-            });
+        let nodes = self.node.peers().into_iter().map(|p| SeenNode {
+            node: p.node.get().into(),
+            state: p.state_name().to_owned(),
+        });
         Seen {
             nodes: nodes.collect(),
             realtime_ns: scatter_gather::realtime_ns(),

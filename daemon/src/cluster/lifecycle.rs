@@ -429,12 +429,8 @@ impl Lifecycle {
     pub async fn leave(&self, force: bool) -> Result<(), Failure> {
         let _alone = self.changing.lock().await;
         let cluster = self.cluster()?;
-        let retired = cluster
-            .node
-            .membership()?
-            .retire(cluster.node.own(), Why::Left)
-            .await;
-        match retired {
+        let membership = cluster.node.membership()?;
+        match membership.retire(cluster.node.own(), Why::Left).await {
             Err(f) if !force => return Err(f),
             Err(f) => {
                 tracing::warn!("the other nodes were not told that this node leaves: {f}");
@@ -493,7 +489,7 @@ impl Lifecycle {
         if let Some(mut running) = running {
             running.tasks.shutdown().await;
             running.cluster.ports.stop().await;
-            for peer in running.cluster.node.peer_table().peers() {
+            for peer in running.cluster.node.peers() {
                 running.cluster.leave(peer.node);
                 peer.ended().await;
             }

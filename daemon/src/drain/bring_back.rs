@@ -13,7 +13,6 @@ use unum_api::failure::Failure;
 use super::Drainer;
 use super::move_away::without_sockets;
 use crate::base::user::User;
-use crate::module::failure;
 use crate::placement::About;
 use crate::placement::reports::{Reports, ToCaller, answer_with, describe, move_each, reporting};
 use crate::process::programs;
@@ -31,7 +30,7 @@ impl Drainer {
         let drainer = Arc::clone(self);
         reporting(|sender| async move {
             let mut asked = JoinSet::new();
-            for peer in drainer.node.peer_table().peers() {
+            for peer in drainer.node.peers() {
                 // A node that is down has no programs. It is named if it is only silent: they may come back later.
                 if peer.node == node || peer.state() == State::Dead {
                     continue;
@@ -90,12 +89,7 @@ impl Drainer {
         home: NodeId,
         to: &ToCaller,
     ) -> Result<(), Failure> {
-        let records = self
-            .node
-            .module
-            .processes()
-            .await
-            .map_err(|e| failure(0, e))?;
+        let records = self.node.records().await?;
         let is_meant = |r: &&ProcRecord| {
             r.state.get() == STATE_GUEST
                 && r.home.get() == home.get()

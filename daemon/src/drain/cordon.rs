@@ -9,7 +9,6 @@ use unum_api::failure::Failure;
 use unum_state::Command;
 
 use super::{Drainer, Plan};
-use crate::transport::liveness::State;
 
 /// How long the cluster may take to do without the vote of a node.
 const VOTE_IN: Duration = Duration::from_secs(30);
@@ -72,7 +71,7 @@ impl Drainer {
     /// can have it.
     async fn hand_over_vote(&self) -> Result<(), Failure> {
         let membership = self.node.membership()?;
-        if self.node.peer_table().peers().is_empty() {
+        if self.node.peers().is_empty() {
             return Err(Failure::declined(
                 "no-majority",
                 "the cluster has no other node",
@@ -81,10 +80,7 @@ impl Drainer {
         let until = Instant::now() + VOTE_IN;
         loop {
             let voters = membership.status().voters;
-            let up = voters.iter().filter(|node| {
-                let peer = self.node.peer_table().peer(**node);
-                peer.is_some_and(|p| p.state() == State::Up)
-            });
+            let up = voters.iter().filter(|node| self.node.is_up(**node));
             if 2 * up.count() > voters.len() {
                 membership.hand_over().await;
                 return Ok(());

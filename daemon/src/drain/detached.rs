@@ -140,10 +140,8 @@ impl DetachedProcesses {
         }
         let all: Vec<Detached> = new.values().cloned().collect();
         let store = self.store.clone();
-        let saved = tokio::task::spawn_blocking(move || store.save_detached(&all)).await;
-        saved
-            .map_err(|e| Failure::Unavailable(e.to_string()))?
-            .map_err(|e| Failure::Unavailable(in_full(&e)))?;
+        let saved = blocking(move || store.save_detached(&all)).await?;
+        saved.map_err(|e| Failure::Unavailable(in_full(&e)))?;
         self.unanswered
             .lock()
             .await

@@ -87,10 +87,8 @@ impl Drainer {
                     break;
                 }
                 // If that fails, it stays as a part of its program.
-                let _ = self
-                    .placement
-                    .migrate(moves.about(pid), host, true, &|_| {})
-                    .await;
+                let about = moves.about(pid);
+                let _ = self.placement.migrate(about, host, true, &|_| {}).await;
             }
         }
         report
@@ -98,12 +96,8 @@ impl Drainer {
 
     /// Takes room by the last load of a node. A program that is not in one place cannot be rehearsed.
     fn take_room(&self, room: &Room, node: NodeId, uid: u32, bytes: u64) -> Result<(), Failure> {
-        let load = self
-            .placement
-            .loads
-            .all()
-            .into_iter()
-            .find_map(|(of, load)| load.filter(|_| of == node));
+        let mut loads = self.placement.loads.all().into_iter();
+        let load = loads.find_map(|(of, load)| load.filter(|_| of == node));
         let machine_room = load.map_or(0, |load| load.0.available_bytes);
         room.take(
             node,
@@ -151,11 +145,8 @@ impl Drainer {
         };
         let nodes = self.placement.choose(user, None, Policy::default()).await?;
         let mut refused = no_other_node();
-        for node in nodes
-            .iter()
-            .map(|c| c.node)
-            .filter(|node| *node != self.node.own())
-        {
+        let nodes = nodes.iter().map(|c| c.node);
+        for node in nodes.filter(|node| *node != self.node.own()) {
             match self.take_room(&moves.room, node, program.uid, bytes) {
                 Ok(()) => return Ok((parts, node, bytes)),
                 Err(f) => refused = f,
@@ -171,12 +162,8 @@ impl Drainer {
         };
         let about = moves.about(pid);
         let request = Request::Why(about.pass_on(Some(self.node.own()), false));
-        let Answer::Movable(movable) = self
-            .placement
-            .next(about, host)?
-            .ask_once(request, REHEARSE_IN)
-            .await?
-        else {
+        let peer = self.placement.next(about, host)?;
+        let Answer::Movable(movable) = peer.ask_once(request, REHEARSE_IN).await? else {
             return Err(Failure::unreachable(host));
         };
         let memory_bytes = movable.memory_bytes;
@@ -197,11 +184,8 @@ impl Drainer {
     ) -> Result<(), Failure> {
         for part in parts {
             self.may_begin(moves)?;
-            match self
-                .placement
-                .migrate(moves.about(part.pid), self.node.own(), true, &|_| {})
-                .await
-            {
+            let (about, own) = (moves.about(part.pid), self.node.own());
+            match self.placement.migrate(about, own, true, &|_| {}).await {
                 Ok(_) => at_home.push(*part),
                 Err(Failure::NoProcess(_)) => {}
                 Err(f) => return Err(cannot_come(part.pid, &f)),

@@ -18,7 +18,6 @@ use crate::process::proc;
 use crate::process::programs::{self, Here, Program};
 use crate::process::service::Service;
 use crate::this_node::blocking;
-use crate::transport::liveness::State;
 use crate::transport::messages::{Drained, Process};
 
 /// Longest wait for memory that is on its way.
@@ -200,10 +199,7 @@ impl Drainer {
         if let Some(one) = all.processes.iter().find(lacks) {
             return Ok(Some(format!("process {} still lacks memory", one.pid)));
         }
-        let may_live = |node: &NodeId| {
-            let peer = self.node.peer_table().peer(*node);
-            peer.is_some_and(|p| p.state() != State::Dead)
-        };
+        let may_live = |node: &NodeId| self.node.may_live(*node);
         let silent = all.with_unlisted_guests().find(may_live);
         let text = |node| format!("{node} does not say whether its guests have all their memory");
         Ok(silent.map(text))

@@ -68,11 +68,7 @@ pub(super) async fn of_moved(
 
 /// Whether a node runs a release that does not name all losses.
 pub(super) fn is_older(drainer: &Drainer, node: NodeId) -> bool {
-    let release = drainer
-        .node
-        .peer_table()
-        .peer(node)
-        .and_then(|peer| peer.release());
+    let release = drainer.node.peer(node).and_then(|peer| peer.release());
     release.is_some_and(|r| r.protocol < NAMES_ALL_LOSSES)
 }
 
@@ -102,11 +98,7 @@ async fn ask_nodes(
             Some(Answer::Ties(ties)) => ties.dependents,
             _ => None,
         };
-        let may_live = drainer
-            .node
-            .peer_table()
-            .peer(node)
-            .is_some_and(|p| p.state() != State::Dead);
+        let may_live = drainer.node.may_live(node);
         if may_live && !is_older(drainer, node) && answer.as_ref().is_none_or(|a| a.is_cut) {
             warnings.push(silence(node));
         }
@@ -141,7 +133,7 @@ async fn ask_older(
     tops: &[u32],
     to: &ToCaller,
 ) -> Result<(), Failure> {
-    let mut older = drainer.node.peer_table().peers();
+    let mut older = drainer.node.peers();
     older.retain(|p| p.state() != State::Dead && is_older(drainer, p.node));
     if older.is_empty() {
         return Ok(());

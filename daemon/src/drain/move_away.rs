@@ -63,16 +63,11 @@ struct Targets<'a> {
 
 impl<'a> Targets<'a> {
     fn new(drainer: &'a Drainer, moves: &'a Moves, program: &'a Program) -> Result<Self, Failure> {
-        let nodes = drainer
-            .placement
-            .ranked(None, Policy::default())?
-            .into_iter()
-            .map(|c| c.node);
+        let ranked = drainer.placement.ranked(None, Policy::default())?;
+        let nodes = ranked.into_iter().map(|c| c.node);
         let untried = VecDeque::from_iter(nodes.filter(|node| *node != drainer.node.own()));
-        drainer
-            .placement
-            .chosen
-            .note(*untried.front().ok_or_else(no_other_node)?, moves.user.uid);
+        let best = *untried.front().ok_or_else(no_other_node)?;
+        drainer.placement.chosen.note(best, moves.user.uid);
         Ok(Self {
             drainer,
             moves,
@@ -207,11 +202,8 @@ impl Drainer {
                 report.note = plan.note;
                 return Ok(report);
             }
-            match self
-                .placement
-                .migrate(about, plan.to, true, &on_phase)
-                .await
-            {
+            let moved = self.placement.migrate(about, plan.to, true, &on_phase);
+            match moved.await {
                 Ok(moved) => break moved.committed_us,
                 Err(f) => targets.failed(about, plan, f)?,
             }

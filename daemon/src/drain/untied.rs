@@ -16,7 +16,6 @@ use unum_api::failure::Failure;
 use super::Drainer;
 use crate::base::audit;
 use crate::base::user::User;
-use crate::module::failure;
 use crate::placement::About;
 use crate::process::{orphans, programs};
 use crate::this_node::blocking;
@@ -83,12 +82,7 @@ impl Drainer {
 
     /// Examines the families that are due. `quiet` has them by their roots. Returns whether some process had deputies here.
     async fn look_for_untied(&self, quiet: &mut BTreeMap<u32, Quiet>) -> Result<bool, Failure> {
-        let mut away = self
-            .node
-            .module
-            .processes()
-            .await
-            .map_err(|e| failure(0, e))?;
+        let mut away = self.node.records().await?;
         away.retain(|r| r.state.get() == STATE_AWAY);
         // A host may have agreed when nobody waited for its answer any more. This gives such processes their keepers.
         let unkept = away.iter().filter(|r| r.at_home.get() == HOME_NOTHING);
@@ -148,10 +142,8 @@ impl Drainer {
         if !blocking(move || orphans::is_alone(&members)).await? {
             return Ok(false);
         }
-        let told = self
-            .placement
-            .ties(About::new(family.members[0], User::ROOT, false))
-            .await?;
+        let about = About::new(family.members[0], User::ROOT, false);
+        let told = self.placement.ties(about).await?;
         // The parent was judged here.
         let is_no_tie = |t: &Tie| matches!(t.kind(), TieKind::Home | TieKind::Parent);
         if told.left_out > 0 || !told.ties.iter().all(is_no_tie) {

@@ -17,7 +17,7 @@ use crate::base::single_flight::SingleFlight;
 use crate::load::anomaly::Past;
 use crate::load::measure::{self, Compared};
 use crate::load::probes;
-use crate::this_node::ThisNode;
+use crate::this_node::{ThisNode, blocking};
 use crate::transport::messages::load::Anomaly;
 use crate::transport::messages::load::Load;
 use crate::transport::messages::{Answer, Request, Usage, Usages, Uses};
@@ -86,12 +86,7 @@ impl Loads {
                     }
                     notes.extend(load.anomalies.into_iter().map(|a| (node, Note::Anomaly(a))));
                 }
-                None if self
-                    .node
-                    .peer_table()
-                    .peer(node)
-                    .is_some_and(|p| p.tells_nonsense()) =>
-                {
+                None if self.node.peer(node).is_some_and(|p| p.tells_nonsense()) => {
                     notes.push((node, Note::Impossible));
                 }
                 None => {}
@@ -177,11 +172,7 @@ impl Loads {
     /// What uses the processors of this node. Thousands of entries of eBPF maps are read for that, so callers share the
     /// result, and the threads with the heartbeats do not read them.
     pub(crate) async fn own_usage(&self) -> Usages {
-        let read = async {
-            tokio::task::spawn_blocking(usage_here)
-                .await
-                .unwrap_or_default()
-        };
+        let read = async { blocking(usage_here).await.unwrap_or_default() };
         self.used.get(read).await
     }
 }

@@ -84,18 +84,13 @@ impl Placement {
             return self.why(about, Some(node)).await.map(drop);
         }
         // The program is started on this node, and stays here if it does not move.
-        let Some(peer) = self.node.peer_table().peer(node) else {
+        let Some(peer) = self.node.peer(node) else {
             return Ok(());
         };
         let state = self.node.membership()?.state();
         let there = state.nodes.get(&node).map(|n| n.facts.machine());
-        if let Some(misfit) = self
-            .node
-            .net
-            .facts()
-            .machine()
-            .misfit(&there.unwrap_or_default())
-        {
+        let facts = self.node.net.facts();
+        if let Some(misfit) = facts.machine().misfit(&there.unwrap_or_default()) {
             return Err(Failure::Unavailable(format!("{node} {misfit}")));
         }
         let owner = Owner {
@@ -132,11 +127,8 @@ impl Placement {
             Some(node) == runs_on
                 || up && member.is_some_and(|m| !m.cordoned && !m.misbehaviour.quarantined)
         };
-        let known = self
-            .loads
-            .all()
-            .into_iter()
-            .filter(|(node, _)| takes(*node));
+        let loads = self.loads.all().into_iter();
+        let known = loads.filter(|(node, _)| takes(*node));
         let candidates: Vec<Candidate> = known
             .filter_map(|(node, load)| {
                 let (load, age) = load?;

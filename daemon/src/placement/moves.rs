@@ -85,12 +85,8 @@ impl About {
     /// Converts a request that another node forwarded for `user`.
     pub(super) fn passed_on(m: &Migrate, user: User) -> Self {
         Self {
-            pid: m.pid,
-            user,
             forwards_left: m.forwards_left.min(MAX_FORWARDS),
-            leave_children: m.leave_children,
-            could_not_listen: false,
-            for_good: false,
+            ..Self::new(m.pid, user, m.leave_children)
         }
     }
 }
@@ -100,20 +96,12 @@ pub type OnPhase<'a> = &'a (dyn Fn(&str) + Send + Sync);
 
 impl Placement {
     pub(crate) async fn route(&self, pid: u32) -> Result<Route, Failure> {
-        let record = self
-            .node
-            .module
-            .process(pid)
-            .await
-            .map_err(|e| failure(pid, e))?;
+        let record = self.node.module.process(pid).await;
+        let record = record.map_err(|e| failure(pid, e))?;
         let route = route(self.node.own(), pid, record.as_ref(), proc::exists);
-        let is_down = |node| {
-            let peer = self.node.peer_table().peer(node);
-            peer.is_none_or(|p| p.state() != State::Up)
-        };
         match route {
             // The process may do without its home.
-            Route::Node(home) if is_down(home) => {
+            Route::Node(home) if !self.node.is_up(home) => {
                 let all = self.node.list().await?.processes;
                 let found = all
                     .iter()
@@ -134,10 +122,7 @@ impl Placement {
             )));
         }
         // No such node exists, so no process can have this number.
-        self.node
-            .peer_table()
-            .peer(node)
-            .ok_or(Failure::NoProcess(about.pid))
+        self.node.peer(node).ok_or(Failure::NoProcess(about.pid))
     }
 
     /// Checks that the user may move the process.
@@ -204,6 +189,14 @@ impl Placement {
         result
     }
 
+    /// Checks whether the process has something that cannot move.
+    async fn can_move(&self, about: About, to: Option<NodeId>) -> Result<(), Failure> {
+        let (module, devices) = (&self.node.module, shared_mounts::devices());
+        let asked = module.why(about.pid, to, about.leave_children, &devices);
+        asked.await.map_err(|e| failure(about.pid, e))?;
+        uses_ipc(about).await
+    }
+
     /// Checks what this node alone can tell about the move of a process that runs here.
     async fn order(
         &self,
@@ -214,17 +207,7 @@ impl Placement {
         let pid = about.pid;
         let seen = Mark::now(pid).ok_or(Failure::NoProcess(pid))?;
         let target = self.may_go(about, to)?;
-        self.node
-            .module
-            .why(
-                pid,
-                Some(to),
-                about.leave_children,
-                &shared_mounts::devices(),
-            )
-            .await
-            .map_err(|e| failure(pid, e))?;
-        uses_ipc(about).await?;
+        self.can_move(about, Some(to)).await?;
         let home = NodeId::of_pid(pid).ok_or(Failure::NoProcess(pid))?;
         let order = Order {
             pid,
@@ -272,11 +255,7 @@ impl Placement {
     /// Checks whether a process that runs here may move to `to`, as far as the daemon can tell without the module.
     fn may_go(&self, about: About, to: NodeId) -> Result<Peer, Failure> {
         self.permitted(about)?;
-        if self
-            .node
-            .peer_table()
-            .with_fencing(|fencing| fencing.is_fenced())
-        {
+        if self.node.is_fenced() {
             return Err(Failure::refused(
                 Reason::NoMajority,
                 format!("{} is fenced off", self.node.own()),
@@ -285,11 +264,8 @@ impl Placement {
         if to == self.node.own() {
             return Err(Failure::refused(Reason::AlreadyThere, ""));
         }
-        let target = self
-            .node
-            .peer_table()
-            .peer(to)
-            .ok_or_else(|| Failure::NoNode(to.to_string()))?;
+        let target = self.node.peer(to);
+        let target = target.ok_or_else(|| Failure::NoNode(to.to_string()))?;
         if target.state() != State::Up {
             return Err(Failure::refused(
                 Reason::NoLink,
@@ -321,7 +297,7 @@ impl Placement {
             let text = format!("{own} runs Linux {has}, the program was started on {had}");
             return Err(Failure::refused(Reason::OlderKernel, text));
         }
-        match home.and_then(|home| self.node.peer_table().peer(home)) {
+        match home.and_then(|home| self.node.peer(home)) {
             Some(home) => is_compatible(&home),
             None => Ok(()),
         }
@@ -363,20 +339,12 @@ impl Placement {
         match self.route(about.pid).await? {
             Route::Here => {
                 if let Some(to) = to {
-                    return self
-                        .rehearse(about, to)
-                        .await
-                        .map(|plan| (self.node.own(), plan.note));
+                    let plan = self.rehearse(about, to).await?;
+                    return Ok((self.node.own(), plan.note));
                 }
                 self.permitted(about)?;
                 let question = self.question(about).await?;
-                let devices = shared_mounts::devices();
-                self.node
-                    .module
-                    .why(about.pid, to, about.leave_children, &devices)
-                    .await
-                    .map_err(|e| failure(about.pid, e))?;
-                uses_ipc(about).await?;
+                self.can_move(about, None).await?;
                 let pids = blocking(move || proc::moving(about.pid, about.leave_children)).await?;
                 members::owner(pids).await?;
                 drop(question);

@@ -165,7 +165,7 @@ impl Placement {
         to: &ToCaller,
     ) -> Result<(), Failure> {
         let unknown = || Failure::NoNode(node.to_string());
-        let peer = self.node.peer_table().peer(node).ok_or_else(unknown)?;
+        let peer = self.node.peer(node).ok_or_else(unknown)?;
         let mut answers = peer.ask(request).await?;
         loop {
             match timeout(REPORT_IN, answers.recv()).await {

@@ -54,12 +54,8 @@ impl Placement {
     async fn ties_of_own(&self, about: About) -> Result<Ties, Failure> {
         let pid = about.pid;
         let members = blocking(move || proc::family(pid)).await?;
-        let mut records = self
-            .node
-            .module
-            .processes()
-            .await
-            .map_err(|e| failure(pid, e))?;
+        let records = self.node.module.processes().await;
+        let mut records = records.map_err(|e| failure(pid, e))?;
         let is_member: BTreeSet<u32> = members.iter().copied().collect();
         records.retain(|r| is_member.contains(&r.pid.get()));
         let root = records.iter().find(|r| r.pid.get() == pid);
@@ -89,7 +85,7 @@ impl Placement {
             only_of_home: true,
             of_all: false,
         };
-        let peer = self.node.peer_table().peer(home);
+        let peer = self.node.peer(home);
         let peer = peer.ok_or_else(|| Failure::NoNode(home.to_string()))?;
         match peer.ask_once(Request::AskTies(ask), ASK_IN).await? {
             Answer::Ties(told) => Ok(told.ties),

@@ -188,14 +188,9 @@ impl Ports {
 
     /// The certificate and the key of this node's message server, for its present address.
     async fn own_message_server(&self) -> Result<Own, Failure> {
-        let addr = self
-            .node
-            .peer_table()
-            .node(self.node.own())
-            .map(|node| node.addr);
-        let ip = addr
-            .ok_or_else(|| Failure::NoNode(self.node.own().to_string()))?
-            .ip();
+        let own = self.node.own();
+        let addr = self.node.peer_table().node(own).map(|node| node.addr);
+        let ip = addr.ok_or_else(|| Failure::NoNode(own.to_string()))?.ip();
         let engine = self.engine.clone();
         let made = blocking(move || Ok::<_, Error>((engine.certificate(ip)?, engine.signer()?)));
         let (certificate, signer) = made.await?.map_err(|e| unusable(&e))?;
@@ -247,10 +242,7 @@ impl Ports {
     ) -> Result<Process, Failure> {
         let (engine, programs) = (self.engine.clone(), self.numbers.programs);
         let signer = Arc::clone(&own.signer);
-        let up = |node: &NodeId| {
-            let peer = self.node.peer_table().peer(*node);
-            peer.is_some_and(|p| p.state() == State::Up)
-        };
+        let up = |node: &NodeId| self.node.is_up(*node);
         let others: BTreeSet<NodeId> = self.servers().into_keys().filter(up).collect();
         let started = blocking(move || {
             let start = || engine.start().map_err(|e| unusable(&e.into()));
@@ -307,7 +299,7 @@ impl Ports {
 
     /// The nodes that may not know of this node's message server, and can be asked.
     fn strangers(&self) -> Vec<Peer> {
-        let mut peers = self.node.peer_table().peers();
+        let mut peers = self.node.peers();
         peers.retain(|peer| peer.state() != State::Dead && !self.is_shut_out(peer.node));
         let others = lock(&self.others);
         peers.retain(|peer| others.get(&peer.node).is_none_or(|o| !o.has_met));
@@ -532,7 +524,7 @@ impl Ports {
             let asks = Request::MeetPorts(PortServer::default());
             release.is_some_and(|r| asks.is_known_to(peer.node, r.protocol).is_err())
         };
-        let older = self.node.peer_table().peers().into_iter().filter(is_older);
+        let older = self.node.peers().into_iter().filter(is_older);
         Ok(PortsReply {
             ports: ports
                 .into_iter()

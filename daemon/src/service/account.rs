@@ -191,12 +191,8 @@ impl Caller {
     /// Changes a user, and finds the nodes that have such a user of their own.
     async fn change_user(&self, name: &str, change: Command) -> Result<UserChangedReply, Failure> {
         self.change_accounts(change).await?;
-        let own = self
-            .lifecycle
-            .cluster()?
-            .accounts
-            .nodes_with_own_user(name)
-            .await?;
+        let cluster = self.lifecycle.cluster()?;
+        let own = cluster.accounts.nodes_with_own_user(name).await?;
         Ok(UserChangedReply { own: numbers(&own) })
     }
 

@@ -185,7 +185,7 @@ impl Caller {
         let work = async {
             let cluster = self.lifecycle.cluster()?;
             let node = cluster.node.find(&p.node)?;
-            let Some(peer) = cluster.node.peer_table().peer(node) else {
+            let Some(peer) = cluster.node.peer(node) else {
                 let text = format!("{node} is this node: `ssictl node leave` takes it out");
                 return Err(Failure::declined("this-node", text));
             };
@@ -193,11 +193,8 @@ impl Caller {
                 let text = format!("{node} is {}", peer.state_name());
                 return Err(Failure::declined("node-alive", text));
             }
-            cluster
-                .node
-                .membership()?
-                .retire(node, Why::Removed)
-                .await?;
+            let membership = cluster.node.membership()?;
+            membership.retire(node, Why::Removed).await?;
             Ok(())
         };
         self.govern("Remove", &p.node, work).await
@@ -221,11 +218,8 @@ impl Caller {
         &self,
         p: SetAddressesParameters,
     ) -> Result<SetAddressesReply, Failure> {
-        let subject: Vec<String> = p
-            .addresses
-            .iter()
-            .map(|(n, a)| format!("{n}={a}"))
-            .collect();
+        let pairs = p.addresses.iter().map(|(n, a)| format!("{n}={a}"));
+        let subject = Vec::from_iter(pairs).join(" ");
         let work = async {
             let cluster = self.lifecycle.cluster()?;
             let mut addresses = BTreeMap::new();
@@ -238,7 +232,6 @@ impl Caller {
             let committed = cluster.node.membership()?.readdress(&addresses).await?;
             Ok(SetAddressesReply { committed })
         };
-        let subject = subject.join(" ");
         self.govern("SetAddresses", &subject, work).await
     }
 
@@ -271,8 +264,7 @@ impl Caller {
             let lost = p.without.iter().map(|node| cluster.node.find(node));
             let lost = lost.collect::<Result<_, _>>()?;
             drop(cluster);
-            self.lifecycle.recover(&lost).await?;
-            Ok(())
+            self.lifecycle.recover(&lost).await
         };
         self.govern("Recover", &subject, work).await
     }

@@ -5,6 +5,7 @@
 use ssi::proto::id::NodeId;
 use unum_api::choice::Policy;
 use unum_api::failure::Failure;
+use unum_api::{ChooseParameters, ChooseReply};
 
 use super::Caller;
 
@@ -14,10 +15,7 @@ use crate::placement::About;
 use crate::transport::messages::load::Anomaly;
 
 impl Caller {
-    pub(crate) async fn choose(
-        &self,
-        p: unum_api::ChooseParameters,
-    ) -> Result<unum_api::ChooseReply, Failure> {
+    pub(crate) async fn choose(&self, p: ChooseParameters) -> Result<ChooseReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
         let name = p.policy.as_deref().unwrap_or(Policy::ALL[0].0);
         let policy = Policy::named(name).ok_or_else(|| {
@@ -36,7 +34,7 @@ impl Caller {
             because: c.because,
             has_it: c.has_it,
         });
-        Ok(unum_api::ChooseReply {
+        Ok(ChooseReply {
             considered: considered.collect(),
         })
     }

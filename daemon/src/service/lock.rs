@@ -142,11 +142,8 @@ impl Caller {
     }
 
     pub(crate) async fn release(&mut self, p: ReleaseParameters) -> Result<(), Failure> {
-        let used = self
-            .lock_session
-            .used
-            .as_ref()
-            .ok_or(lock::Refusal::NotHeld)?;
+        let used = self.lock_session.used.as_ref();
+        let used = used.ok_or(lock::Refusal::NotHeld)?;
         let mut session = used.short_turn().await.ok_or_else(busy)?;
         session.release(&p.name).await?;
         Ok(())
@@ -165,11 +162,8 @@ impl Caller {
     }
 
     pub(crate) async fn renew(&mut self) -> Result<(), Failure> {
-        let used = self
-            .lock_session
-            .used
-            .as_ref()
-            .ok_or(lock::Refusal::SessionEnded)?;
+        let used = self.lock_session.used.as_ref();
+        let used = used.ok_or(lock::Refusal::SessionEnded)?;
         let renewed = match used.short_turn().await {
             Some(mut session) => session.renew().await,
             None => {
@@ -188,11 +182,8 @@ impl Caller {
     /// Continues the session with the daemon's present cluster. After `cluster recover` the session of this connection
     /// belongs to one that has stopped.
     async fn move_on(&mut self) -> Result<(), Failure> {
-        let used = self
-            .lock_session
-            .used
-            .as_ref()
-            .ok_or(lock::Refusal::SessionEnded)?;
+        let used = self.lock_session.used.as_ref();
+        let used = used.ok_or(lock::Refusal::SessionEnded)?;
         let cluster = self.lifecycle.cluster()?;
         let present = cluster.locks.resume(used.id(), self.user.uid).await?;
         if present.is_same(used) {

@@ -5,7 +5,9 @@
 use ssi::proto::id::NodeId;
 use tokio::sync::mpsc;
 use unum_api::failure::Failure;
-use unum_api::{MigrateReply, Migration, Times};
+use unum_api::{
+    MigrateReply, Migration, TiesParameters, TiesReply, Times, WhyParameters, WhyReply,
+};
 
 use super::{Caller, Client, Last};
 use crate::placement::About;
@@ -61,15 +63,12 @@ impl Caller {
         })
     }
 
-    pub(crate) async fn why(
-        &self,
-        p: unum_api::WhyParameters,
-    ) -> Result<unum_api::WhyReply, Failure> {
+    pub(crate) async fn why(&self, p: WhyParameters) -> Result<WhyReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
         let to = p.to.as_deref().map(|t| cluster.node.find(t)).transpose()?;
         let about = About::new(p.pid, self.user, p.leave_children.unwrap_or(false));
         let (node, note) = cluster.placement.why_with_note(about, to).await?;
-        Ok(unum_api::WhyReply {
+        Ok(WhyReply {
             pid: p.pid,
             node: node.get().into(),
             movable: true,
@@ -77,16 +76,11 @@ impl Caller {
         })
     }
 
-    pub(crate) async fn ties(
-        &self,
-        p: unum_api::TiesParameters,
-    ) -> Result<unum_api::TiesReply, Failure> {
+    pub(crate) async fn ties(&self, p: TiesParameters) -> Result<TiesReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
-        let told = cluster
-            .placement
-            .ties(About::new(p.pid, self.user, false))
-            .await?;
-        Ok(unum_api::TiesReply {
+        let about = About::new(p.pid, self.user, false);
+        let told = cluster.placement.ties(about).await?;
+        Ok(TiesReply {
             pid: p.pid,
             node: told.node,
             ties: told.ties.into_iter().filter_map(tie).collect(),

@@ -15,17 +15,15 @@ const QUARANTINED: &str = "quarantined";
 
 impl Caller {
     pub(crate) fn version(&self) -> unum_api::VersionReply {
+        let cluster = self.lifecycle.cluster();
         unum_api::VersionReply {
             daemon: env!("CARGO_PKG_VERSION").to_owned(),
-            netlink: match self.lifecycle.cluster() {
+            netlink: match &cluster {
                 Ok(cluster) => cluster.node.module.version(),
                 Err(_) => ssi::proto::uapi::VERSION.into(),
             },
             protocol: OwnRelease::PRESENT.versions.newest,
-            node: self
-                .lifecycle
-                .cluster()
-                .map_or(0, |c| c.node.own().get().into()),
+            node: cluster.map_or(0, |c| c.node.own().get().into()),
         }
     }
 

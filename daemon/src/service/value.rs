@@ -54,11 +54,8 @@ impl Caller {
         value: Option<Vec<u8>>,
     ) -> Result<RevisionReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
-        let revision = cluster
-            .node
-            .membership()?
-            .write(name, expected, value)
-            .await?;
+        let membership = cluster.node.membership()?;
+        let revision = membership.write(name, expected, value).await?;
         Ok(RevisionReply { revision })
     }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use ssi::proto::uapi::{HOME_DEPUTIES, STATE_AWAY};
+use ssi::proto::uapi::{HOME_DEPUTIES, ProcRecord, STATE_AWAY};
 use unum_api::failure::Failure;
 use unum_state::misbehaviour::Offence;
 
@@ -36,10 +36,15 @@ impl Roles {
 }
 
 impl ThisNode {
+    /// What the module knows of processes that have moved.
+    pub(crate) async fn records(&self) -> Result<Vec<ProcRecord>, Failure> {
+        self.module.processes().await.map_err(|e| failure(0, e))
+    }
+
     /// Asks the module which processes have a role on this node.
     pub(crate) async fn roles(&self) -> Result<Roles, Failure> {
         let mut roles = Roles::default();
-        for record in self.module.processes().await.map_err(|e| failure(0, e))? {
+        for record in self.records().await? {
             let pid = record.pid.get();
             if record.state.get() == STATE_AWAY {
                 roles.away.insert(pid);
@@ -62,12 +67,10 @@ impl ThisNode {
     }
 
     async fn make_list(&self) -> Result<Processes, Failure> {
-        let records = self.module.processes().await.map_err(|e| failure(0, e))?;
+        let records = self.records().await?;
         let own = self.own();
-        let local = tokio::task::spawn_blocking(move || proc::local_processes(own))
-            .await
-            .unwrap_or_default();
-        Ok(list::of_this_node(own, &records, local))
+        let local = blocking(move || proc::local_processes(own)).await;
+        Ok(list::of_this_node(own, &records, local.unwrap_or_default()))
     }
 
     /// The processes of the cluster.

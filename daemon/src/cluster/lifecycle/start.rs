@@ -176,7 +176,7 @@ async fn dispatch(mut callers: mpsc::Receiver<Caller>, cluster: Arc<Cluster>) {
     while let Some(caller) = callers.recv().await {
         match caller {
             Caller::Node(node, opened) => {
-                if let Some(peer) = cluster.node.peer_table().peer(node) {
+                if let Some(peer) = cluster.node.peer(node) {
                     peer.tell(Input::Opened(opened));
                 }
             }

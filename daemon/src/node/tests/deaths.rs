@@ -235,11 +235,7 @@ fn one_that_only_the_leader_does_not_hear_stays_in_the_cluster() {
     wait_for("the leader gives it up", || one.state(3) == "dead");
     let until = Instant::now() + Duration::from_secs(15);
     while Instant::now() < until {
-        let is_fenced = three
-            .cluster()
-            .node
-            .peer_table()
-            .with_fencing(|f| f.is_fenced());
+        let is_fenced = three.cluster().node.is_fenced();
         assert!(!is_fenced, "no leader has answered node 3");
         std::thread::sleep(Duration::from_millis(100));
     }
@@ -341,12 +337,7 @@ fn lease_of_the_module_ends_with_the_contact_to_the_majority() {
     // Only the first node votes.
     drop(one);
     let last = boot_clock::now() + machines.timing.fence_after(Duration::from_secs(5));
-    wait_for("the second is fenced", || {
-        two.cluster()
-            .node
-            .peer_table()
-            .with_fencing(|f| f.is_fenced())
-    });
+    wait_for("the second is fenced", || two.cluster().node.is_fenced());
     let ended = Duration::from_nanos(*leases(&two).last().unwrap());
     assert!(ended <= last, "{ended:?}, {last:?}");
 }
