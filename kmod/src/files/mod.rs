@@ -43,7 +43,6 @@ impl Service {
     /// # Errors
     /// `ENOMEM`.
     pub fn new() -> Result<Self> {
-        let _detours = Detours::new()?;
         guest::init();
         home::init();
         op::init();
@@ -51,7 +50,7 @@ impl Service {
         forward::survey::surveys::init();
         relay::init();
         pool::open()?;
-        Ok(Self { _detours })
+        Ok(Self { _detours: Detours })
     }
 }
 

@@ -13,6 +13,7 @@ use crate::proto::uapi::{Attr, Cmd};
 use crate::proto::wire::{self, Class, Kind};
 use crate::puppet::{puppets, Puppet};
 use crate::sys::calls::WaitProbe;
+use crate::sys::file::Detours;
 use crate::sys::pids;
 use crate::sys::prelude::*;
 use crate::sys::table::table;
@@ -200,6 +201,8 @@ pub fn expect(token: u64, expected: Expected) -> Result {
     let progress = Progress::new()?;
     let requests = Requests::new(token, expected.from)?;
     let probe = WaitProbe::new()?;
+    // Its first proxy would do that while the process stands still.
+    Detours::install()?;
     let a = Arc::pin_init(
         pin_init!(Arriving {
             token,

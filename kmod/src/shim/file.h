@@ -290,13 +290,9 @@ void ssi_fcntl_answer_later(struct file *f, u32 cmd, u32 arg, ssi_fcntl_answer *
 void ssi_file_signals_get(struct file *f, struct ssi_file_signals *r);
 void ssi_file_signals_end(struct file *f);
 int ssi_proxy_setlease(struct file *f, int type, struct file_lease **lease, void **priv);
-int ssi_leases_probe(void);
-void ssi_leases_unprobe(void);
 
-/* pipe_size.c */
+/* pipe.c */
 long ssi_pipe_size(struct file *f);
-int ssi_pipes_probe(void);
-void ssi_pipes_unprobe(void);
 
 /* proxy.c */
 bool ssi_is_regular_proxy(const struct file *f);
@@ -358,6 +354,7 @@ ssize_t ssi_rs_file_read(void *proxy, struct file *f, s64 pos, struct iov_iter *
 ssize_t ssi_rs_file_write(void *proxy, struct file *f, s64 pos, int how, struct iov_iter *from);
 u32 ssi_rs_file_poll(void *proxy, struct file *f, u32 events, int notify);
 long ssi_rs_file_ioctl(void *proxy, struct file *f, u32 cmd, u64 arg);
+s64 ssi_rs_file_fcntl(void *proxy, struct file *f, u32 cmd, u64 arg, s64 here);
 s64 ssi_rs_file_seek(void *proxy, struct file *f, s64 offset, int whence);
 s64 ssi_rs_file_position(void *proxy);
 int ssi_rs_file_lock_from(void *proxy, struct file *f, int whence, s64 start, s64 len, struct ssi_lock *l);

@@ -2,7 +2,6 @@
 /* Files that send signals: because of O_ASYNC, or because another process wants a file on which there is a lease. */
 #include <linux/file.h>
 #include <linux/filelock.h>
-#include <linux/fprobe.h>
 #include <linux/fs.h>
 #include <linux/sched/signal.h>
 #include "file.h"
@@ -55,35 +54,4 @@ int ssi_proxy_setlease(struct file *f, int type, struct file_lease **lease, void
 	if (!r && lease && !file_f_owner_allocate(f))
 		__f_setown(f, task_tgid(current), PIDTYPE_TGID, 0);
 	return r;
-}
-
-static long ask_for_lease(struct file *f, u32 cmd, u32 arg, long here)
-{
-	struct ssi_lock l = { .cmd = F_GETLK, .type = F_UNLCK, .owner = SSI_LOCK_LEASE };
-
-	return ssi_rs_file_lock(f->private_data, f, &l) ? here : l.type;
-}
-
-/* Probes fcntl_getlease(file), which asks no operation of the file. Its result is replaced when the system call returns. */
-static int lease_asked(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *regs, void *data)
-{
-	struct file *f = (struct file *)ftrace_regs_get_argument(regs, 0);
-
-	if (f->f_op->setlease == ssi_proxy_setlease)
-		ssi_fcntl_answer_later(f, F_GETLEASE, 0, ask_for_lease);
-	return 0;
-}
-
-static struct fprobe probe = { .entry_handler = lease_asked };
-
-int ssi_leases_probe(void)
-{
-	const char *name = "fcntl_getlease";
-
-	return register_fprobe_syms(&probe, &name, 1);
-}
-
-void ssi_leases_unprobe(void)
-{
-	unregister_fprobe(&probe);
 }

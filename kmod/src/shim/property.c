@@ -3,6 +3,7 @@
 #include <linux/fs.h>
 #include <linux/fileattr.h>
 #include <linux/mount.h>
+#include <linux/shmem_fs.h>
 #include <linux/slab.h>
 #include <linux/statfs.h>
 #include <linux/xattr.h>
@@ -86,6 +87,8 @@ ssize_t ssi_file_property(struct file *f, u32 which, const char *name, void *to,
 		return vfs_statfs(&f->f_path, &s) ?: give(to, room, &s, sizeof(s));
 	case SSI_FILE_FLAGS:
 		return vfs_fileattr_get(dentry, &a) ?: give(to, room, &a.flags, sizeof(a.flags));
+	case SSI_SEALS:
+		return shmem_mapping(f->f_mapping) ? (int)ssi_file_seals(f) : -EINVAL;
 	case SSI_XATTR_LIST:
 		return vfs_listxattr(dentry, room ? to : NULL, room);
 	default:

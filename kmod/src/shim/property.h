@@ -6,7 +6,7 @@
 #include <linux/fs.h>
 
 /* proto::file::Property */
-enum { SSI_FILE_SYSTEM, SSI_FILE_FLAGS, SSI_XATTR_LIST, SSI_XATTR_GET, SSI_XATTR_SET, SSI_XATTR_REMOVE };
+enum { SSI_FILE_SYSTEM, SSI_FILE_FLAGS, SSI_XATTR_LIST, SSI_XATTR_GET, SSI_XATTR_SET, SSI_XATTR_REMOVE, SSI_SEALS };
 
 /* property.c */
 extern const struct xattr_handler *const ssi_proxy_xattrs[];

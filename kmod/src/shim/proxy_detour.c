@@ -17,12 +17,11 @@
 #define ARGUMENT(type, n) ((type)ftrace_regs_get_argument(regs, n))
 
 /* Defines the handler of a probe that leads to `function` if the condition holds. */
-#define DETOUR(function, condition)										\
-static int to_##function(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *regs, void *data) \
-{														\
-	if (condition)												\
-		ftrace_regs_set_instruction_pointer(regs, (unsigned long)function);				\
-	return 0;												\
+#define DETOUR(function, condition)							\
+static void to_##function(struct ftrace_regs *regs)					\
+{											\
+	if (condition)									\
+		ftrace_regs_set_instruction_pointer(regs, (unsigned long)function);	\
 }
 
 static bool is_relative(struct file *f, const struct flock *wanted)
@@ -123,21 +122,20 @@ static ssize_t send_from_position(struct file *out, struct file *in, loff_t *non
 }
 
 /* do_sendfile(out_fd, in_fd, ppos, count) adds `count` to the position of the input, and compares with the output's largest size. */
-static int sendfile_begins(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *regs, void *data)
+static void sendfile_begins(struct ftrace_regs *regs)
 {
 	struct pt_regs *arguments = &arch_ftrace_regs(regs)->regs;
 	struct file *in __free(fput) = ARGUMENT(loff_t *, 2) ? NULL : fget(ARGUMENT(int, 1));
 	struct file *out __free(fput) = in && ssi_is_regular_proxy(in) ? fget(ARGUMENT(int, 0)) : NULL;
 
 	if (!out || ARGUMENT(ssize_t, 3) < 0)
-		return 0;
+		return;
 	arguments->cx = min_t(size_t, arguments->cx, MAX_RW_COUNT);
 	if (file_inode(out)->i_sb->s_maxbytes < MAX_LFS_FILESIZE) {
 		arguments->di = (unsigned long)no_free_ptr(out);
 		arguments->si = (unsigned long)no_free_ptr(in);
 		ftrace_regs_set_instruction_pointer(regs, (unsigned long)send_from_position);
 	}
-	return 0;
 }
 
 /* The mode of fallocate(2) for which an ioctl stands, or 0. */
@@ -182,41 +180,65 @@ DETOUR(ioctl, ssi_is_regular_proxy(ARGUMENT(struct file *, 0)) &&
 
 DETOUR(ssi_far_take_error, ARGUMENT(int, 2) == SO_ERROR && ssi_is_far_sock(ARGUMENT(struct sock *, 0)))
 
-static struct {
+static long fcntl(struct file *f, unsigned int cmd, unsigned int arg)
+{
+	return ssi_rs_file_fcntl(ssi_file_proxy(f), f, cmd, arg, 0);
+}
+DETOUR(fcntl, ssi_file_proxy(ARGUMENT(struct file *, 0)))
+
+static int get_lease(struct file *f)
+{
+	return fcntl(f, F_GETLEASE, 0);
+}
+DETOUR(get_lease, ssi_is_regular_proxy(ARGUMENT(struct file *, 0)))
+
+/* Sorted by name, as the probe keeps their addresses. There is one probe for all, because each takes long to register. */
+static const struct {
 	const char *name;
-	struct fprobe probe;
+	void (*handler)(struct ftrace_regs *regs);
 } detours[] = {
-	{ "fcntl_getlk", { .entry_handler = to_lock } },
-	{ "fcntl_setlk", { .entry_handler = to_set_lock } },
-	{ "vfs_copy_file_range", { .entry_handler = to_copy_range } },
-	{ "do_splice_direct", { .entry_handler = to_send_file } },
-	{ "do_sendfile", { .entry_handler = sendfile_begins } },
-	{ "do_vfs_ioctl", { .entry_handler = to_ioctl } },
-	{ "sk_getsockopt", { .entry_handler = to_ssi_far_take_error } },
+	{ "do_sendfile", sendfile_begins },
+	{ "do_splice_direct", to_send_file },
+	{ "do_vfs_ioctl", to_ioctl },
+	{ "fcntl_getlease", to_get_lease },
+	{ "fcntl_getlk", to_lock },
+	{ "fcntl_setlk", to_set_lock },
+	{ "memfd_fcntl", to_fcntl },
+	{ "pipe_fcntl", to_fcntl },
+	{ "sk_getsockopt", to_ssi_far_take_error },
+	{ "vfs_copy_file_range", to_copy_range },
 };
 
-static void close_first(int count)
+static int entered(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *regs, void *data)
 {
-	while (count--)
-		unregister_fprobe(&detours[count].probe);
+	const struct fprobe_hlist *places = READ_ONCE(fp->hlist_array);
+
+	for (int i = 0; places && i < ARRAY_SIZE(detours); i++)
+		if (places->array[i].addr == ip)
+			detours[i].handler(regs);
+	return 0;
 }
 
+static struct fprobe probe = { .entry_handler = entered };
+static DEFINE_MUTEX(opening);
+
+/* Registers the probe, unless that is done. */
 int ssi_detours_open(void)
 {
-	int i, r;
+	const char *names[ARRAY_SIZE(detours)];
 
-	for (i = 0; i < ARRAY_SIZE(detours); i++) {
-		r = register_fprobe_syms(&detours[i].probe, &detours[i].name, 1);
-		if (r) {
-			pr_err("ssi: cannot probe %s: error %d\n", detours[i].name, r);
-			close_first(i);
-			return r;
-		}
+	for (int i = 0; i < ARRAY_SIZE(detours); i++) {
+		names[i] = detours[i].name;
+		if (WARN_ON(i && strcmp(names[i - 1], names[i]) >= 0))
+			return -EINVAL;
 	}
-	return 0;
+	guard(mutex)(&opening);
+	return probe.hlist_array ? 0 : register_fprobe_syms(&probe, names, ARRAY_SIZE(names));
 }
 
 void ssi_detours_close(void)
 {
-	close_first(ARRAY_SIZE(detours));
+	guard(mutex)(&opening);
+	if (probe.hlist_array)
+		unregister_fprobe(&probe);
 }

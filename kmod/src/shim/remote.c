@@ -253,21 +253,9 @@ int ssi_remote_open(void)
 		if (IS_ENABLED(CONFIG_IA32_EMULATION) && calls[i].compat_number >= 0)
 			names[n++] = calls[i].compat;
 	}
-	r = ssi_leases_probe();
-	if (r)
-		return r;
-	r = ssi_pipes_probe();
-	if (r) {
-		ssi_leases_unprobe();
-		return r;
-	}
 	r = register_fprobe_syms(&owner_probe, &owner, 1);
 	if (!r && (r = register_fprobe_syms(&probe, names, n)))
 		unregister_fprobe(&owner_probe);
-	if (r) {
-		ssi_pipes_unprobe();
-		ssi_leases_unprobe();
-	}
 	return r;
 }
 
@@ -275,8 +263,6 @@ void ssi_remote_close(void)
 {
 	unregister_fprobe(&probe);
 	unregister_fprobe(&owner_probe);
-	ssi_pipes_unprobe();
-	ssi_leases_unprobe();
 }
 
 /* The number of the process group, or of the session, of a process; 0 if there is no such process. */

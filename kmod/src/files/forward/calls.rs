@@ -6,7 +6,7 @@ use super::guest::{proxies, tell_closed, Proxy};
 use super::polls::with_question;
 use super::ranges::at;
 use super::request::{again, exchange, frame, new_req, OnSignal, OP_BYTES};
-use super::{lease, pipe_size, property, ranges, socket, survey};
+use super::{fcntl, lease, property, ranges, socket, survey};
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP, SEEK_CUR};
 use crate::process::{count_forwarded, processes, returned};
@@ -271,8 +271,8 @@ impl Forwarded for Proxy {
         Ok(a.result)
     }
 
-    fn pipe_size(&self, command: u32, bytes: u32) -> Result<i64> {
-        pipe_size::ask(self, command, bytes)
+    fn fcntl(&self, file: &Held, command: u32, arg: u64, here: i64) -> Result<i64> {
+        fcntl::call(self, file, command.into(), arg, here)
     }
 
     fn seek(&self, file: &Held, offset: i64, whence: i32) -> Result<i64> {

@@ -43,6 +43,14 @@ pub(super) fn ask(
     Ok(bytes)
 }
 
+/// Like [`ask`], for a property without a name.
+///
+/// # Errors
+/// Those of [`ask`].
+pub(super) fn get(file: &Proxy, which: Property, to: &mut [u8]) -> Result<usize> {
+    ask(file, which as u32, [&[], &[]], 0, to)
+}
+
 /// Carries that out on a file of this node.
 ///
 /// # Errors

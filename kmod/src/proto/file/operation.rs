@@ -88,6 +88,8 @@ numbered! {
         Set = 4,
         /// Remove one.
         Remove = 5,
+        /// Get the seals, in place of a size.
+        Seals = 6,
     }
 }
 
@@ -102,7 +104,7 @@ pub fn property<'a>(o: &Op, data: &'a [u8]) -> Result<(Property, &'a [u8], &'a [
     let which = u32::try_from(o.arg.get()).ok().and_then(Property::from_u32);
     let which = which.ok_or(Error::Value)?;
     let name_bytes = match which {
-        Property::FileSystem | Property::Flags | Property::List => 0,
+        Property::FileSystem | Property::Flags | Property::List | Property::Seals => 0,
         // The others need rights that the home cannot check for the caller.
         _ if !data.starts_with(b"user.") => return Err(Error::Value),
         _ => data.iter().position(|&b| b == 0).ok_or(Error::Value)? + 1,

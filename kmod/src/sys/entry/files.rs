@@ -93,12 +93,17 @@ extern "C" fn ssi_rs_file_ioctl(proxy: *mut c_void, f: *mut RawFile, cmd: u32, a
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_pipe_size(proxy: *mut c_void, cmd: u32, bytes: u32) -> c_long {
-    // SAFETY: The shim passes the proxy of a file, and holds it during the call.
-    match unsafe { borrow(proxy) }.pipe_size(cmd, bytes) {
-        Ok(n) => n as c_long,
-        Err(e) => e.to_errno() as c_long,
-    }
+extern "C" fn ssi_rs_file_fcntl(
+    proxy: *mut c_void,
+    f: *mut RawFile,
+    cmd: u32,
+    arg: u64,
+    here: i64,
+) -> i64 {
+    // SAFETY: The shim passes a file with its proxy, and holds both during the call.
+    let (proxy, file) = unsafe { (borrow(proxy), Held::lent(f)) };
+    let result = proxy.fcntl(&file, cmd, arg, here);
+    result.unwrap_or_else(|e| e.to_errno().into())
 }
 
 #[no_mangle]

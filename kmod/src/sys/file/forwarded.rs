@@ -50,8 +50,8 @@ pub trait Forwarded: Send + Sync {
     fn node(&self) -> u16;
     /// ioctl(2).
     fn ioctl(&self, file: &Held, cmd: u32, arg: u64) -> Result<i64>;
-    /// fcntl(2) with `F_GETPIPE_SZ` or `F_SETPIPE_SZ`.
-    fn pipe_size(&self, command: u32, bytes: u32) -> Result<i64>;
+    /// A command of fcntl(2) that calls no operation of a file. `here` is its result, if this kernel has carried it out.
+    fn fcntl(&self, file: &Held, command: u32, arg: u64, here: i64) -> Result<i64>;
     /// lseek(2).
     fn seek(&self, file: &Held, offset: i64, whence: i32) -> Result<i64>;
     /// The position, for `/proc`. Its reader may be any process, and must not wait for long.

@@ -5,7 +5,6 @@
 use super::{zero_ended, Forwarded, Held, RawFile};
 use crate::sys::handlers::handlers;
 use crate::sys::prelude::*;
-use crate::sys::single::{Claim, Single};
 use core::ptr::NonNull;
 use kernel::error::{from_err_ptr, to_result};
 use kernel::sync::Arc;
@@ -53,29 +52,24 @@ impl Held {
     }
 }
 
-/// While this exists, the kernel asks the module where it would compute with the fields of a proxy.
-pub struct Detours {
-    _claim: Claim,
-}
-
-static DETOURS: Single = Single::new();
+/// Removes the probe of [`Detours::install`] when it is dropped.
+pub struct Detours;
 
 impl Detours {
-    /// Installs the probes.
+    /// From now on, the kernel asks the module where it would compute with the fields of a proxy. The first call is slow.
     ///
     /// # Errors
-    /// `EBUSY` when it exists already; `ENOENT` when this kernel lacks one of the functions.
-    pub fn new() -> Result<Self> {
-        let claim = DETOURS.claim()?;
-        // SAFETY: The claim proves that the probes are not registered.
-        to_result(unsafe { ssi_detours_open() })?;
-        Ok(Self { _claim: claim })
+    /// `ENOENT` when this kernel lacks one of the functions; `ENOMEM`.
+    pub fn install() -> Result {
+        // SAFETY: The C side has a lock.
+        let installed = to_result(unsafe { ssi_detours_open() });
+        installed.inspect_err(|e| pr_err!("files: cannot probe the kernel: {e:?}\n"))
     }
 }
 
 impl Drop for Detours {
     fn drop(&mut self) {
-        // SAFETY: They are registered, and only this function removes them.
+        // SAFETY: The C side has a lock.
         unsafe { ssi_detours_close() }
     }
 }
@@ -104,6 +98,7 @@ pub fn new_forwarded<P: Forwarded + 'static>(
     if !handlers().forwarded.is::<P>() {
         return Err(EINVAL);
     }
+    Detours::install()?;
     let name = zero_ended(name)?;
     let raw = Arc::into_raw(proxy).cast_mut().cast::<c_void>();
     let (major, minor) = s.rdev;
