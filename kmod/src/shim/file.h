@@ -316,6 +316,7 @@ void ssi_raise(int sig);
 int ssi_tty_signals(void);
 
 /* proxy_detour.c */
+int ssi_lock_as_given(struct file *f, struct ssi_lock *l);
 int ssi_detours_open(void);
 void ssi_detours_close(void);
 

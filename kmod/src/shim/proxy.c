@@ -131,6 +131,8 @@ static int proxy_lock(struct file *f, int cmd, struct file_lock *fl)
 
 	if (cmd != F_GETLK && cmd != F_SETLK && cmd != F_SETLKW)
 		return -EINVAL;
+	if (cmd != F_GETLK && l.start == HERE && ssi_is_regular_proxy(f))
+		return ssi_lock_as_given(f, &l);
 	r = ssi_rs_file_lock(f->private_data, f, &l);
 	if (r || cmd != F_GETLK)
 		return r;

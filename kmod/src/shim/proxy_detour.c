@@ -4,11 +4,13 @@
  * proxy these are at home. So a probe has the caller enter a function of the module instead, with the same arguments. The caller
  * holds the proxy, which keeps the module loaded.
  */
+#include <linux/compat.h>
 #include <linux/fs.h>
 #include <linux/falloc.h>
 #include <linux/file.h>
 #include <linux/fprobe.h>
 #include <linux/ftrace.h>
+#include <linux/sched/task_stack.h>
 #include <linux/uaccess.h>
 #include <asm/ioctls.h>
 #include "far_call.h"
@@ -29,18 +31,18 @@ static bool is_relative(struct file *f, const struct flock *wanted)
 	return ssi_is_regular_proxy(f) && (wanted->l_whence == SEEK_CUR || wanted->l_whence == SEEK_END);
 }
 
-static int lock(struct file *f, unsigned int cmd, struct flock *wanted)
+static int get_lock(struct file *f, unsigned int cmd, struct flock *wanted)
 {
 	const bool of_file = cmd >= F_OFD_GETLK;
 	struct ssi_lock l = {
-		.cmd = of_file ? cmd - F_OFD_GETLK + F_GETLK : cmd,
+		.cmd = F_GETLK,
 		.type = wanted->l_type,
 		.owner = of_file ? SSI_LOCK_OF_OPEN_FILE : SSI_LOCK_OF_PROCESS,
 		.pid = of_file ? wanted->l_pid : 0,
 	};
 	int r = ssi_rs_file_lock_from(f->private_data, f, wanted->l_whence, wanted->l_start, wanted->l_len, &l);
 
-	if (r || l.cmd != F_GETLK)
+	if (r)
 		return r;
 	wanted->l_type = l.type;
 	if (l.type != F_UNLCK) {
@@ -51,13 +53,29 @@ static int lock(struct file *f, unsigned int cmd, struct flock *wanted)
 	}
 	return 0;
 }
-DETOUR(lock, is_relative(ARGUMENT(struct file *, 0), ARGUMENT(struct flock *, 2)))
+DETOUR(get_lock, is_relative(ARGUMENT(struct file *, 0), ARGUMENT(struct flock *, 2)))
 
-static int set_lock(unsigned int fd, struct file *f, unsigned int cmd, struct flock *wanted)
+/* The kernel and its security modules check the lock at this place instead. The proxy then reads the caller's own. */
+static void lock_begins(struct ftrace_regs *regs)
 {
-	return lock(f, cmd, wanted);
+	struct flock *wanted = ARGUMENT(struct flock *, 3);
+
+	if (is_relative(ARGUMENT(struct file *, 1), wanted))
+		*wanted = (struct flock){ .l_type = wanted->l_type, .l_start = SSI_POSITION, .l_pid = wanted->l_pid };
 }
-DETOUR(set_lock, is_relative(ARGUMENT(struct file *, 1), ARGUMENT(struct flock *, 3)))
+
+/* Sets `l` at the place that the caller has given to fcntl(2). */
+int ssi_lock_as_given(struct file *f, struct ssi_lock *l)
+{
+	const struct pt_regs *regs = current_pt_regs();
+	union { struct flock native; struct compat_flock small; struct compat_flock64 large; } given;
+
+#define LOCK(form, at) (copy_from_user(&form, at, sizeof(form)) ? -EFAULT : \
+			ssi_rs_file_lock_from(f->private_data, f, form.l_whence, form.l_start, form.l_len, l))
+	if (!in_ia32_syscall())
+		return LOCK(given.native, (void __user *)regs->dx);
+	return (u32)regs->cx <= F_SETLKW ? LOCK(given.small, compat_ptr(regs->dx)) : LOCK(given.large, compat_ptr(regs->dx));
+}
 
 /* Where a copy begins; -1 for the position at home, and for a file that has none. */
 static s64 start_in(struct file *f, loff_t pos)
@@ -201,8 +219,8 @@ static const struct {
 	{ "do_splice_direct", to_send_file },
 	{ "do_vfs_ioctl", to_ioctl },
 	{ "fcntl_getlease", to_get_lease },
-	{ "fcntl_getlk", to_lock },
-	{ "fcntl_setlk", to_set_lock },
+	{ "fcntl_getlk", to_get_lock },
+	{ "fcntl_setlk", lock_begins },
 	{ "memfd_fcntl", to_fcntl },
 	{ "pipe_fcntl", to_fcntl },
 	{ "sk_getsockopt", to_ssi_far_take_error },

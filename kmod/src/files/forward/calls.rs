@@ -302,12 +302,7 @@ impl Forwarded for Proxy {
 
     fn lock_from(&self, file: &Held, whence: i32, start: i64, len: i64, lock: &mut Lock) -> Result {
         ranges::place_lock(file, whence, start, len, lock)?;
-        self.lock(file, lock)?;
-        let is_taken = lock.cmd.get() != Lock::GET && lock.kind.get() != Lock::UNLOCK;
-        if is_taken && lock.owner.get() == Lock::OF_PROCESS && !file.has_descriptor() {
-            return Err(EBADF);
-        }
-        Ok(())
+        self.lock(file, lock)
     }
 
     fn copy(

@@ -4,7 +4,7 @@
 
 use super::guest::Proxy;
 use crate::linux::{SEEK_CUR, SEEK_END};
-use crate::proto::file::{flag, Attr, Lock, Op, Property, MAX_DATA_BYTES};
+use crate::proto::file::{Attr, Lock, Op, Property, MAX_DATA_BYTES};
 use crate::sys::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::wait::signal_pending;
@@ -50,7 +50,8 @@ pub(super) fn place_lock(
     }
     let base = match whence {
         SEEK_END => file.getattr()?.size.get() as i64,
-        _ => file.seek(0, SEEK_CUR)?,
+        SEEK_CUR => file.seek(0, SEEK_CUR)?,
+        _ => 0,
     };
     let start = base.checked_add(start).ok_or(EOVERFLOW)?;
     let (first, last) = match len {
@@ -62,11 +63,6 @@ pub(super) fn place_lock(
     (lock.start, lock.end) = (I64::new(first), I64::new(last));
     if !lock.is_valid() {
         return Err(EINVAL);
-    }
-    // `F_RDLCK` and `F_WRLCK` have the numbers of `O_RDONLY` and `O_WRONLY`.
-    let is_allowed = [kind, flag::READ_WRITE].contains(&(file.flags() & flag::ACCMODE));
-    if !is_allowed && !only_asks && kind != Lock::UNLOCK {
-        return Err(EBADF);
     }
     match lock.pid.get() {
         0 => Ok(()),

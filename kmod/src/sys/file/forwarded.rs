@@ -56,7 +56,7 @@ pub trait Forwarded: Send + Sync {
     fn seek(&self, file: &Held, offset: i64, whence: i32) -> Result<i64>;
     /// The position, for `/proc`. Its reader may be any process, and must not wait for long.
     fn position(&self) -> Result<i64>;
-    /// Like [`Self::lock`], for `len` bytes at `start` from `SEEK_CUR` or `SEEK_END`. The kernel has checked nothing yet.
+    /// Like [`Self::lock`], for `len` bytes at `start` from `SEEK_CUR` or `SEEK_END`. The kernel has not checked these.
     fn lock_from(&self, file: &Held, whence: i32, start: i64, len: i64, lock: &mut Lock) -> Result;
     /// copy_file_range(2) if `is_range`, or else sendfile(2), between two files at these positions. One of them is this one.
     fn copy(
