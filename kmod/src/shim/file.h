@@ -348,6 +348,7 @@ void ssi_creds_revert(const struct cred *old);
 int ssi_take_signal(int sig);
 void *ssi_watch_new(struct file *f, u64 id);
 void ssi_watch_free(void *watch);
+int ssi_file_await(struct file *f, u32 events);
 u32 ssi_file_poll(struct file *f);
 
 /* Implemented in sys/entry/files.rs. */
@@ -356,6 +357,8 @@ ssize_t ssi_rs_file_write(void *proxy, struct file *f, s64 pos, int how, struct 
 u32 ssi_rs_file_poll(void *proxy, struct file *f, u32 events, int notify);
 long ssi_rs_file_ioctl(void *proxy, struct file *f, u32 cmd, u64 arg);
 s64 ssi_rs_file_fcntl(void *proxy, struct file *f, u32 cmd, u64 arg, s64 here);
+bool ssi_rs_file_can_splice(void *proxy);
+ssize_t ssi_rs_file_splice(void *proxy, u32 number, const u64 *arguments);
 s64 ssi_rs_file_seek(void *proxy, struct file *f, s64 offset, int whence);
 s64 ssi_rs_file_position(void *proxy);
 int ssi_rs_file_lock_from(void *proxy, struct file *f, int whence, s64 start, s64 len, struct ssi_lock *l);

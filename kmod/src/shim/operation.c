@@ -393,3 +393,20 @@ u32 ssi_file_poll(struct file *f)
 {
 	return (__force u32)vfs_poll(f, NULL);
 }
+
+/* Sleeps until one of the events may be there, or a signal. */
+int ssi_file_await(struct file *f, u32 events)
+{
+	struct poll_wqueues table;
+
+	poll_initwait(&table);
+	table.pt._key = (__force __poll_t)events | EPOLLERR | EPOLLHUP;
+	if (!(vfs_poll(f, &table.pt) & table.pt._key) && !table.error) {
+		set_current_state(TASK_INTERRUPTIBLE);
+		if (!READ_ONCE(table.triggered))
+			schedule();
+		__set_current_state(TASK_RUNNING);
+	}
+	poll_freewait(&table);
+	return signal_pending(current) ? -ERESTARTSYS : table.error;
+}

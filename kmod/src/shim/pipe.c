@@ -18,3 +18,37 @@ long ssi_pipe_size(struct file *f)
 {
 	return pipe_of(f) ? READ_ONCE(pipe_of(f)->max_usage) * PAGE_SIZE : -EBADF;
 }
+
+/* Like a read that does not wait, but the bytes stay. */
+ssize_t ssi_pipe_content(struct file *f, char *to, size_t room)
+{
+	struct pipe_inode_info *pipe = pipe_of(f);
+	ssize_t done = 0;
+
+	if (!pipe || !(f->f_mode & FMODE_READ) || pipe_has_watch_queue(pipe))
+		return -EBADF;
+	guard(mutex)(&pipe->mutex);
+	for (unsigned int at = pipe->tail; !pipe_empty(pipe->head, at) && done < room; at++) {
+		struct pipe_buffer *b = pipe_buf(pipe, at);
+		const size_t n = min_t(size_t, b->len, room - done);
+		const int r = pipe_buf_confirm(pipe, b);
+
+		if (r)
+			return done ?: r;
+		memcpy(to + done, page_address(b->page) + b->offset, n);
+		done += n;
+	}
+	return done ?: pipe->writers ? -EAGAIN : 0;
+}
+
+ssize_t ssi_pipe_room(struct file *f)
+{
+	struct pipe_inode_info *pipe = pipe_of(f);
+
+	if (!pipe)
+		return -EBADF;
+	guard(mutex)(&pipe->mutex);
+	if (!pipe->readers)
+		return -EPIPE;
+	return pipe_is_full(pipe) ? -EAGAIN : (pipe->max_usage - pipe_buf_usage(pipe)) * PAGE_SIZE;
+}

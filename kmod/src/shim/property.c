@@ -89,6 +89,10 @@ ssize_t ssi_file_property(struct file *f, u32 which, const char *name, void *to,
 		return vfs_fileattr_get(dentry, &a) ?: give(to, room, &a.flags, sizeof(a.flags));
 	case SSI_SEALS:
 		return shmem_mapping(f->f_mapping) ? (int)ssi_file_seals(f) : -EINVAL;
+	case SSI_PIPE_CONTENT:
+		return ssi_pipe_content(f, to, room);
+	case SSI_PIPE_ROOM:
+		return ssi_pipe_room(f);
 	case SSI_XATTR_LIST:
 		return vfs_listxattr(dentry, room ? to : NULL, room);
 	default:

@@ -6,7 +6,8 @@
 #include <linux/fs.h>
 
 /* proto::file::Property */
-enum { SSI_FILE_SYSTEM, SSI_FILE_FLAGS, SSI_XATTR_LIST, SSI_XATTR_GET, SSI_XATTR_SET, SSI_XATTR_REMOVE, SSI_SEALS };
+enum { SSI_FILE_SYSTEM, SSI_FILE_FLAGS, SSI_XATTR_LIST, SSI_XATTR_GET, SSI_XATTR_SET, SSI_XATTR_REMOVE, SSI_SEALS, SSI_PIPE_CONTENT,
+       SSI_PIPE_ROOM };
 
 /* property.c */
 extern const struct xattr_handler *const ssi_proxy_xattrs[];
@@ -15,6 +16,10 @@ int ssi_proxy_flags(struct dentry *dentry, struct file_kattr *a);
 ssize_t ssi_proxy_listxattr(struct dentry *dentry, char *to, size_t room);
 ssize_t ssi_file_property(struct file *f, u32 which, const char *name, void *to, size_t room);
 int ssi_file_set_xattr(struct file *f, const char *name, const void *value, size_t n, int flags);
+
+/* pipe.c */
+ssize_t ssi_pipe_content(struct file *f, char *to, size_t room);
+ssize_t ssi_pipe_room(struct file *f);
 
 /* proxy.c */
 struct ssi_attr;

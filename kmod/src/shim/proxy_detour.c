@@ -13,6 +13,7 @@
 #include <linux/sched/task_stack.h>
 #include <linux/uaccess.h>
 #include <asm/ioctls.h>
+#include <asm/unistd.h>
 #include "far_call.h"
 #include "file.h"
 
@@ -210,11 +211,44 @@ static int get_lease(struct file *f)
 }
 DETOUR(get_lease, ssi_is_regular_proxy(ARGUMENT(struct file *, 0)))
 
+/* Stands for a system call, and drops the reference to the pipe. */
+static long splice(const struct pt_regs *call, struct file *pipe)
+{
+	const u64 arguments[] = { call->di, call->si, call->dx, call->r10, call->r8, call->r9 };
+	const long r = ssi_rs_file_splice(ssi_file_proxy(pipe), call->orig_ax, arguments);
+
+	fput(pipe);
+	return r;
+}
+
+static struct file *forwarded_pipe(unsigned int fd)
+{
+	struct file *f __free(fput) = fget(fd);
+
+	return f && ssi_file_proxy(f) && ssi_rs_file_can_splice(ssi_file_proxy(f)) ? no_free_ptr(f) : NULL;
+}
+
+static void splice_begins(struct ftrace_regs *regs)
+{
+	const struct pt_regs *call = ARGUMENT(struct pt_regs *, 0);
+	struct file *pipe = forwarded_pipe(call->di);
+
+	if (!pipe && call->orig_ax != __NR_vmsplice)
+		pipe = forwarded_pipe(call->orig_ax == __NR_tee ? call->si : call->dx);
+	if (!pipe)
+		return;
+	arch_ftrace_regs(regs)->regs.si = (unsigned long)pipe;
+	ftrace_regs_set_instruction_pointer(regs, (unsigned long)splice);
+}
+
 /* Sorted by name, as the probe keeps their addresses. There is one probe for all, because each takes long to register. */
 static const struct {
 	const char *name;
 	void (*handler)(struct ftrace_regs *regs);
 } detours[] = {
+	{ "__x64_sys_splice", splice_begins },
+	{ "__x64_sys_tee", splice_begins },
+	{ "__x64_sys_vmsplice", splice_begins },
 	{ "do_sendfile", sendfile_begins },
 	{ "do_splice_direct", to_send_file },
 	{ "do_vfs_ioctl", to_ioctl },

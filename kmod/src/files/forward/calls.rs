@@ -6,12 +6,13 @@ use super::guest::{proxies, tell_closed, Proxy};
 use super::polls::with_question;
 use super::ranges::at;
 use super::request::{again, exchange, frame, new_req, OnSignal, OP_BYTES};
-use super::{fcntl, lease, property, ranges, socket, survey};
+use super::{fcntl, lease, property, ranges, socket, splice, survey};
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP, SEEK_CUR};
 use crate::process::{count_forwarded, processes, returned};
 use crate::proto::file::{
-    self as wire_file, flag, Attr, Lock, Op, SetAttr, What, MAX_DATA_BYTES, MAX_IOCTL_BYTES,
+    self as wire_file, flag, Attr, FileKind, Lock, Op, SetAttr, What, MAX_DATA_BYTES,
+    MAX_IOCTL_BYTES,
 };
 use crate::proto::id::MAX_NODE;
 use crate::proto::polls::Question;
@@ -316,6 +317,14 @@ impl Forwarded for Proxy {
             true => ranges::copy_range(from, to, bytes),
             false => ranges::copy(from, to, bytes),
         }
+    }
+
+    fn can_splice(&self) -> bool {
+        self.kind.number() == FileKind::Fifo && self.version >= since::PROPERTIES
+    }
+
+    fn splice(&self, number: u64, arguments: [u64; 6]) -> Result<usize> {
+        splice::call(number, arguments)
     }
 
     fn fsync(&self, file: &Held, start: i64, end: i64, datasync: bool) -> Result {

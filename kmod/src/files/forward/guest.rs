@@ -38,6 +38,8 @@ pub struct Proxy {
     pub home: NodeId,
     /// The kind of the file.
     pub kind: &'static dyn kinds::Kind,
+    /// The version of the link to its home.
+    pub(super) version: u16,
     /// The flags of the file that both nodes know.
     synced: Atomic<u32>,
     /// Whether its home is dead.
@@ -119,12 +121,13 @@ impl Proxy {
     ) -> Result<Arc<Self>> {
         // Its process may have written to it on another node.
         let may_be_written = kind.number() == FileKind::Regular && flags & flag::ACCMODE != 0;
-        let synced = shared_flags(home, flags);
+        let (synced, version) = (shared_flags(home, flags), link::version(home));
         let p = Arc::pin_init(
             pin_init!(Self {
                 id,
                 home,
                 kind,
+                version,
                 synced: Atomic::new(synced),
                 dead: Atomic::new(false),
                 locked: Atomic::new(false),
@@ -153,6 +156,7 @@ impl Proxy {
                 id: 0,
                 home,
                 kind,
+                version: 0,
                 synced: Atomic::new(flags & flag::SETTABLE),
                 dead: Atomic::new(true),
                 locked: Atomic::new(false),

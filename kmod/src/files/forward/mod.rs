@@ -32,5 +32,6 @@ mod ranges;
 pub mod request;
 mod sigio;
 pub mod socket;
+mod splice;
 pub mod survey;
 pub mod watch;

@@ -90,6 +90,10 @@ numbered! {
         Remove = 5,
         /// Get the seals, in place of a size.
         Seals = 6,
+        /// Get the first bytes of a pipe, and leave them there. Fails with `EAGAIN` if a read would wait.
+        Content = 7,
+        /// Get the room in a pipe, in place of a size. Fails with `EAGAIN` if it is full, and with `EPIPE` without readers.
+        Room = 8,
     }
 }
 
@@ -105,6 +109,7 @@ pub fn property<'a>(o: &Op, data: &'a [u8]) -> Result<(Property, &'a [u8], &'a [
     let which = which.ok_or(Error::Value)?;
     let name_bytes = match which {
         Property::FileSystem | Property::Flags | Property::List | Property::Seals => 0,
+        Property::Content | Property::Room => 0,
         // The others need rights that the home cannot check for the caller.
         _ if !data.starts_with(b"user.") => return Err(Error::Value),
         _ => data.iter().position(|&b| b == 0).ok_or(Error::Value)? + 1,

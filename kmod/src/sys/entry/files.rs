@@ -307,3 +307,15 @@ extern "C" fn ssi_rs_socket_accepted(proxy: *mut c_void, id: u64) -> *mut c_void
         Err(e) => e.to_ptr(),
     }
 }
+
+#[no_mangle]
+extern "C" fn ssi_rs_file_can_splice(proxy: *mut c_void) -> bool {
+    // SAFETY: The shim passes the proxy of a file, and holds it during the call.
+    unsafe { borrow(proxy) }.can_splice()
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_file_splice(proxy: *mut c_void, number: u32, arguments: &[u64; 6]) -> isize {
+    // SAFETY: The shim passes the proxy of a file, and holds it during the call.
+    bytes(unsafe { borrow(proxy) }.splice(number.into(), *arguments))
+}

@@ -66,6 +66,10 @@ pub trait Forwarded: Send + Sync {
         bytes: usize,
         is_range: bool,
     ) -> Result<usize>;
+    /// Whether it is a pipe for [`Self::splice`]. Does not sleep.
+    fn can_splice(&self) -> bool;
+    /// splice(2), tee(2) or vmsplice(2), one of whose files is this one. The kernel has checked nothing.
+    fn splice(&self, number: u64, arguments: [u64; 6]) -> Result<usize>;
     /// fsync(2) of a range.
     fn fsync(&self, file: &Held, start: i64, end: i64, datasync: bool) -> Result;
     /// fallocate(2).

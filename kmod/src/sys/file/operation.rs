@@ -51,6 +51,7 @@ unsafe extern "C" {
     fn ssi_take_signal(sig: c_int) -> c_int;
     fn ssi_watch_new(f: *mut RawFile, id: u64) -> *mut c_void;
     fn ssi_watch_free(watch: *mut c_void);
+    fn ssi_file_await(f: *mut RawFile, events: u32) -> c_int;
     fn ssi_file_poll(f: *mut RawFile) -> u32;
 }
 
@@ -181,6 +182,12 @@ impl Held {
     pub fn poll(&self) -> u32 {
         // SAFETY: The file is referenced.
         unsafe { ssi_file_poll(self.raw()) }
+    }
+
+    /// Sleeps until one of these events may be ready. Fails with `ERESTARTSYS` when the caller has a signal.
+    pub fn wait_for(&self, events: u32) -> Result {
+        // SAFETY: The file is referenced.
+        to_result(unsafe { ssi_file_await(self.raw(), events) })
     }
 
     /// Runs `f` with the credentials with which the file was opened.
