@@ -100,6 +100,8 @@ pub mod since {
     pub const PIPE_SIZE: u16 = 6;
     /// The home of a file tells its file system and its flags, and has its extended attributes.
     pub const PROPERTIES: u16 = 7;
+    /// The home of a terminal sets its exclusive mode, and sends breaks.
+    pub const EXCLUSIVE_TERMINALS: u16 = 7;
     /// One request polls many files.
     pub const SURVEYS: u16 = 7;
     /// The error of a socket stays at its home until the program gets it.

@@ -6,13 +6,12 @@ use super::guest::{proxies, tell_closed, Proxy};
 use super::polls::with_question;
 use super::ranges::at;
 use super::request::{again, exchange, frame, new_req, OnSignal, OP_BYTES};
-use super::{fcntl, lease, property, ranges, socket, splice, survey};
+use super::{fcntl, ioctl, lease, property, ranges, socket, splice, survey};
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP, SEEK_CUR};
 use crate::process::{count_forwarded, processes, returned};
 use crate::proto::file::{
     self as wire_file, flag, Attr, FileKind, Lock, Op, SetAttr, What, MAX_DATA_BYTES,
-    MAX_IOCTL_BYTES,
 };
 use crate::proto::id::MAX_NODE;
 use crate::proto::polls::Question;
@@ -127,8 +126,9 @@ impl Forwarded for Proxy {
             };
             // A page of a mapping may come from here, and must not be missing because of a signal.
             let on = match self.kind.is_stream() {
-                true if file.flags() & flag::NONBLOCK != 0 => OnSignal::CancelLate,
-                true => OnSignal::Cancel,
+                true if file.flags() & flag::NONBLOCK == 0 => OnSignal::Cancel,
+                true if self.kind.has_job_control() => OnSignal::CancelLate,
+                true => OnSignal::Restart,
                 false => OnSignal::Wait,
             };
             let a = match self.ask(Some(file), on, fill, &[], What::Read) {
@@ -245,31 +245,7 @@ impl Forwarded for Proxy {
     }
 
     fn ioctl(&self, file: &Held, cmd: u32, arg: u64) -> Result<i64> {
-        let i = wire_file::ioctl(cmd).ok_or(ENOTTY)?;
-        if !self.kind.has_ioctl(cmd) {
-            return Err(ENOTTY);
-        }
-        let mut buf = [0u8; MAX_IOCTL_BYTES];
-        let input = buf.get_mut(..i.input.into()).ok_or(EINVAL)?;
-        if !input.is_empty() {
-            file::user_read(input, arg)?;
-        }
-        let fill = |o: &mut Op| {
-            o.arg = U64::new(cmd.into());
-            o.offset = I64::new(if i.plain { arg as i64 } else { 0 });
-        };
-        let on = match i.output {
-            0 => OnSignal::CancelLate,
-            _ => OnSignal::Restart,
-        };
-        let a = self.ask(Some(file), on, fill, input, What::Ioctl)?;
-        if a.data().len() != usize::from(i.output) {
-            return Err(EIO);
-        }
-        if i.output != 0 {
-            task::user_write(arg, a.data())?;
-        }
-        Ok(a.result)
+        ioctl::call(self, file, cmd, arg)
     }
 
     fn fcntl(&self, file: &Held, command: u32, arg: u64, here: i64) -> Result<i64> {

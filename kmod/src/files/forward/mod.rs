@@ -8,7 +8,7 @@
 //! chooses who carries out each operation. [`socket`] has what only sockets need, on both sides, with [`ahead`] for streams and
 //! [`quick`] for short messages. [`watch`] has what only inotify needs, [`lease`] leases, [`lock`] and [`claim`] locks,
 //! [`pipe_size`] the capacity of pipes, [`ranges`] the calls that need the position or the size of a file,
-//! [`fcntl`] flags and seals, [`owner`] the owner of a file, [`splice`] the calls that need a pipe,
+//! [`ioctl`] terminals, [`fcntl`] flags and seals, [`owner`] the owner of a file, [`splice`] the calls that need a pipe,
 //! [`property`] extended attributes, [`survey`] polls of many files, and [`sigio`] the signals of `O_ASYNC`.
 
 mod ahead;
@@ -20,6 +20,7 @@ pub mod entry;
 mod fcntl;
 pub mod guest;
 pub mod home;
+mod ioctl;
 mod lease;
 pub mod lock;
 pub mod op;
