@@ -55,6 +55,20 @@ void ssi_far_learn(struct sock *sk, const struct ssi_socket_facts *f)
 		ssi_peer_set(sk, f->peer_pid, f->peer_uid, f->peer_gid);
 }
 
+/* Notes what fstat(2) reads, if the answer has it. That of an earlier release has no data. */
+void ssi_far_learn_inode(struct socket *s, const struct ssi_socket_call *c)
+{
+	const struct ssi_attr *a = (const struct ssi_attr *)c->data;
+	struct inode *inode = SOCK_INODE(s);
+
+	if (c->data_bytes != sizeof(*a))
+		return;
+	inode->i_ino = a->ino;
+	inode->i_mode = S_IFSOCK | (a->mode & 07777);
+	i_uid_write(inode, a->uid);
+	i_gid_write(inode, a->gid);
+}
+
 /* Whether the call names a unix socket by its path. */
 static bool has_path(const struct socket *s, const struct ssi_socket_call *c)
 {
@@ -115,13 +129,14 @@ void ssi_far_call_free(struct ssi_socket_call *c)
 /* A call that has no data but a plain argument. */
 long ssi_far_plain(struct socket *s, u32 op, u32 argument)
 {
-	struct ssi_socket_call *c = ssi_far_call_new(0, 0);
+	struct ssi_socket_call *c = ssi_far_call_new(sizeof(struct ssi_attr), 0);
 	long r;
 
 	if (!c)
 		return -ENOMEM;
 	c->flags = argument;
 	r = ssi_far_call(s, c, op);
+	ssi_far_learn_inode(s, c);
 	ssi_far_call_free(c);
 	return r;
 }

@@ -36,6 +36,7 @@ static inline struct far_sock *far(const struct socket *s)
 
 /* far_call.c */
 void ssi_far_learn(struct sock *sk, const struct ssi_socket_facts *f);
+void ssi_far_learn_inode(struct socket *s, const struct ssi_socket_call *c);
 struct ssi_socket_call *ssi_far_call_new(u32 data, u32 control);
 void ssi_far_call_free(struct ssi_socket_call *c);
 long ssi_far_call(struct socket *s, struct ssi_socket_call *c, u32 op);

@@ -200,7 +200,7 @@ static void far_fdinfo(struct seq_file *m, struct socket *s)
 static int far_accept(struct socket *s, struct socket *new, struct proto_accept_arg *arg)
 {
 	long timeout = sock_rcvtimeo(s->sk, arg->flags & O_NONBLOCK);
-	struct ssi_socket_call *c = ssi_far_call_new(0, 0);
+	struct ssi_socket_call *c = ssi_far_call_new(sizeof(struct ssi_attr), 0);
 	void *proxy;
 	long r;
 
@@ -220,6 +220,7 @@ static int far_accept(struct socket *s, struct socket *new, struct proto_accept_
 		r = IS_ERR(proxy) ? PTR_ERR(proxy) :
 				    attach(new, s->sk->sk_family, c->flags_or_protocol, proxy, &c->facts);
 		if (!r) {
+			ssi_far_learn_inode(new, c);
 			far(new)->peer_bytes = c->name_bytes;
 			memcpy(&far(new)->peer, &c->name, c->name_bytes);
 		} else if (!IS_ERR(proxy)) {

@@ -127,6 +127,13 @@ static void note_facts(struct sock *sk, struct ssi_socket_facts *f)
 	ssi_peer_get(sk, &f->peer_pid, &f->peer_uid, &f->peer_gid);
 }
 
+/* Returns the attributes of a socket as data, if the caller has room for them. */
+static void note_inode(struct file *f, struct ssi_socket_call *c)
+{
+	if (c->data_room >= sizeof(struct ssi_attr) && !ssi_file_getattr(f, (struct ssi_attr *)c->data))
+		c->data_bytes = sizeof(struct ssi_attr);
+}
+
 /* Descriptors that come with a message are those of the caller, which `has_caller` says. */
 static long send(struct socket *s, struct ssi_socket_call *c, bool has_caller)
 {
@@ -257,6 +264,7 @@ static long accept(struct socket *s, struct ssi_socket_call *c, struct file **ac
 	c->name_bytes = max(r, 0l);
 	c->flags_or_protocol = new->sk->sk_protocol;
 	note_facts(new->sk, &c->facts);
+	note_inode(f, c);
 	*accepted = f;
 	return 0;
 }
@@ -307,6 +315,7 @@ static long carry_out(struct file *f, struct ssi_socket_call *c, u64 scratch, st
 	c->name_bytes = c->data_bytes = c->control_bytes = 0;
 	switch (c->op) {
 	case SSI_SOCKET_LOOK:
+		note_inode(f, c);
 		if (!c->flags)
 			c->facts.error = -sock_error(s->sk);
 		else if (c->flags < ERESTARTSYS && !cmpxchg(&s->sk->sk_err, 0, c->flags))
