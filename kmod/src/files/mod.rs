@@ -31,6 +31,7 @@ use crate::proto::id::NodeId;
 use crate::proto::wire::Kind;
 use crate::sys::file::Detours;
 use crate::sys::prelude::*;
+use kernel::sync::{new_mutex, Arc};
 
 /// The service for open files, which exists while the module is loaded.
 pub struct Service {
@@ -49,8 +50,11 @@ impl Service {
         deputy::init();
         forward::survey::surveys::init();
         relay::init();
+        forward::lockers::lockers::init();
         pool::open()?;
-        Ok(Self { _detours: Detours })
+        let service = Self { _detours: Detours };
+        forward::lock::CLAIMING.put(Arc::pin_init(new_mutex!(()), GFP_KERNEL)?)?;
+        Ok(service)
     }
 }
 
@@ -60,6 +64,7 @@ impl Drop for Service {
         pool::close();
         // Files may have been added meanwhile.
         home::close();
+        drop(forward::lock::CLAIMING.take());
     }
 }
 

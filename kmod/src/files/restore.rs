@@ -2,7 +2,7 @@
 
 //! Restoring: the process of an image gets the open files of the image.
 
-use super::forward::{entry, guest};
+use super::forward::{entry, guest, lockers};
 use super::kinds::{self, Kind};
 use crate::proto::file::{self as wire_file, can, flag, Fd, File, Files, Way};
 use crate::proto::id::NodeId;
@@ -183,12 +183,14 @@ fn forwarded(
         return Ok(held);
     }
     let p = guest::Proxy::new(id, home, kind, f.flags.get())?;
+    let held = file::new_forwarded(p.clone(), path, &shape_of(f)).inspect_err(|_| {
+        guest::proxies::remove_exact(id, &p);
+    })?;
     if u32::from(f.can.get()) & can::LOCKED != 0 {
         p.note_lock();
+        lockers::note(id, lockers::RETURNED)?;
     }
-    file::new_forwarded(p.clone(), path, &shape_of(f)).inspect_err(|_| {
-        guest::proxies::remove_exact(id, &p);
-    })
+    Ok(held)
 }
 
 /// What a proxy shows of the file.

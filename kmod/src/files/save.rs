@@ -2,7 +2,7 @@
 
 //! Saving: the open files of a process are written to its image.
 
-use super::forward::claim::{Claim, Owner};
+use super::forward::claim::{Claim, Claims, Owner};
 use super::forward::{entry, guest};
 use super::kinds::{self, Kind, Saved};
 use super::relay;
@@ -434,7 +434,7 @@ impl Captured {
             true => Some(self.claim(held)?),
             false => None,
         };
-        let id = entry::add_claimed(held.clone(), claim, kind, to, here, here)?;
+        let id = entry::add_claimed(held.clone(), Claims::new(claim)?, kind, to, here, here)?;
         if drops(Carried::Offset) {
             let _ = held.seek(0, 0);
         }

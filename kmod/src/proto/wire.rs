@@ -102,6 +102,8 @@ pub mod since {
     pub const PROPERTIES: u16 = 7;
     /// The home of a terminal sets its exclusive mode, and sends breaks.
     pub const EXCLUSIVE_TERMINALS: u16 = 7;
+    /// The home of a file keeps what all its users share: its owner, the mode of a socket, and the locks of any process.
+    pub const SHARED_STATE: u16 = 7;
     /// One request polls many files.
     pub const SURVEYS: u16 = 7;
     /// The error of a socket stays at its home until the program gets it.

@@ -5,6 +5,7 @@
 #include <linux/hash.h>
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
+#include <linux/umh.h>
 #include <linux/version.h>
 #include "task.h"
 
@@ -90,6 +91,24 @@ void *ssi_file_table_get(void *table)
 	if (files)
 		atomic_inc(&files->count);
 	return files;
+}
+
+static int keep_table(struct subprocess_info *helper, struct cred *unused)
+{
+	*(void **)helper->data = ssi_file_table_get(NULL);
+	return -ECANCELED;
+}
+
+/* An empty table, or NULL. Only a new task gets one. This one ends before it runs a program. */
+void *ssi_file_table_new(void)
+{
+	void *table = NULL;
+	char *none[] = { NULL };
+	struct subprocess_info *helper = call_usermodehelper_setup("/", none, none, GFP_KERNEL, keep_table, NULL, &table);
+
+	if (helper)
+		call_usermodehelper_exec(helper, UMH_WAIT_PROC);
+	return table;
 }
 
 /* Releases such a reference and returns 1, unless it is the last one. */

@@ -60,6 +60,7 @@ impl Tables {
 unsafe extern "C" {
     fn ssi_tables_get(t: *mut task_struct, r: *mut Tables);
     fn ssi_tables_share(t: *mut task_struct, from: *mut task_struct, which: u32) -> c_int;
+    fn ssi_file_table_new() -> *mut c_void;
     fn ssi_file_table_get(table: *mut c_void) -> *mut c_void;
     fn ssi_file_table_put(table: *mut c_void) -> c_int;
     fn ssi_file_table_is_unshared(table: *mut c_void) -> bool;
@@ -122,6 +123,16 @@ unsafe impl Send for FileTable {}
 unsafe impl Sync for FileTable {}
 
 impl FileTable {
+    /// A new one, which no task uses.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn empty() -> Result<Self> {
+        // SAFETY: No preconditions.
+        let table = unsafe { ssi_file_table_new() };
+        NonNull::new(table).map(Self).ok_or(ENOMEM)
+    }
+
     /// That of the caller.
     ///
     /// # Errors

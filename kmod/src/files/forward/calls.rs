@@ -6,7 +6,7 @@ use super::guest::{proxies, tell_closed, Proxy};
 use super::polls::with_question;
 use super::ranges::at;
 use super::request::{again, exchange, frame, new_req, OnSignal, OP_BYTES};
-use super::{fcntl, ioctl, lease, property, ranges, socket, splice, survey};
+use super::{fcntl, ioctl, lease, lockers, property, ranges, socket, splice, survey};
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP, SEEK_CUR};
 use crate::process::{count_forwarded, processes, returned};
@@ -82,19 +82,29 @@ impl Proxy {
 
     /// Ends the locks of the calling process, which has closed a descriptor: its last one here if `last`.
     fn end_locks(&self, file: &Held, last: bool) {
-        let process = processes::get(file::tgid().into());
+        let pid = file::tgid();
+        let process = processes::get(pid.into());
         let has_deputies = process.as_ref().is_some_and(|p| p.home == self.home);
         let is_locked = !has_deputies && self.may_be_locked();
         let must_end = match &process {
             // Not when the process has left: then its locks stay.
             Some(p) => p.role().runs_here() && (is_locked || p.may_have_locks()),
             // Not for a task in which an arrival has failed: the process goes on elsewhere.
-            None => is_locked && returned::of(file::tgid()).is_some(),
+            None => {
+                lockers::has(pid) || returned::of(pid).is_some() && lockers::has(lockers::RETURNED)
+            }
         };
+        let is_done = (must_end || is_locked) && !file.has_descriptor();
+        if is_done {
+            lockers::forget(self.id, pid);
+        }
         if !must_end {
             return;
         }
-        let fill = |o: &mut Op| o.arg = U64::new(last.into());
+        let fill = |o: &mut Op| {
+            o.arg = U64::new(last.into());
+            o.len = U32::new((is_done && self.version >= since::SHARED_STATE).into());
+        };
         if !task::exiting() {
             let _ = self.ask(Some(file), OnSignal::Wait, fill, &[], What::Unlock);
         } else if last || !has_deputies {
@@ -338,8 +348,9 @@ impl Forwarded for Proxy {
                 _ => Err(ENOLCK),
             };
         }
-        if let Some(p) = processes::get(file::tgid().into()) {
-            p.note_locks();
+        match processes::get(file::tgid().into()) {
+            Some(p) => p.note_locks(),
+            None => lockers::note(self.id, file::tgid())?,
         }
         self.note_lock();
         let data = wire::bytes(&*lock);
@@ -380,6 +391,7 @@ impl Forwarded for Proxy {
 
     fn closed(self: Arc<Self>) {
         proxies::remove_exact(self.id, &self);
+        drop(lockers::lockers::remove(self.id));
         if self.is_lost() {
             return;
         }

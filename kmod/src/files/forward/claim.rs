@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! What keeps the POSIX locks of a guest that has left this node.
+//! What keeps the POSIX locks of a process that has no deputy here: a guest that has left, or a child that was born elsewhere.
 //!
-//! Lock order: no other lock is held when an owner's `table` is taken, and it is held only briefly.
+//! Lock order: the table of entries, a list of [`Claims`], an owner's `table`. All are held only briefly.
 
 use crate::sys::file::{self, Held};
 use crate::sys::prelude::*;
@@ -10,10 +10,13 @@ use crate::sys::tables::FileTable;
 use kernel::sync::atomic::{Atomic, Relaxed};
 use kernel::sync::{new_spinlock, Arc, SpinLock, UniqueArc};
 
+/// Maximum number of processes with a claim on one open file.
+const MAX_CLAIMS: usize = 1024;
+
 /// Number of claims on this node.
 static CLAIMS: Atomic<usize> = Atomic::new(0);
 
-/// The owner of the POSIX locks of a guest that has left this node.
+/// The owner of the POSIX locks of such a process.
 #[pin_data]
 pub struct Owner {
     pub(super) pid: u32,
@@ -28,7 +31,11 @@ impl Owner {
     /// # Errors
     /// `ESRCH` when the caller is ending; `ENOMEM`.
     pub fn of_caller() -> Result<Arc<Self>> {
-        let (pid, kept) = (file::tgid(), Some(FileTable::of_caller()?));
+        Self::new(file::tgid(), FileTable::of_caller()?)
+    }
+
+    pub(super) fn new(pid: u32, table: FileTable) -> Result<Arc<Self>> {
+        let kept = Some(table);
         Arc::pin_init(
             pin_init!(Self {
                 pid,
@@ -36,6 +43,11 @@ impl Owner {
             }),
             GFP_KERNEL,
         )
+    }
+
+    /// Whether it keeps the locks of this process now. Does not sleep.
+    pub(super) fn is_for(&self, pid: u32) -> bool {
+        self.pid == pid && self.table.lock().is_some()
     }
 
     pub(super) fn table(&self) -> Option<FileTable> {
@@ -48,7 +60,7 @@ impl Owner {
     }
 }
 
-/// An open file through which an [`Owner`] may have locks. All IDs that the file gets on the way of its process share the claim.
+/// An open file through which an [`Owner`] may have locks.
 pub struct Claim {
     pub(super) file: Held,
     pub(super) owner: Arc<Owner>,
@@ -71,11 +83,6 @@ impl Claim {
     pub(super) fn any() -> bool {
         CLAIMS.load(Relaxed) != 0
     }
-
-    /// A claim of the same owner on another open file.
-    pub(super) fn on(&self, file: &Held) -> Result<Arc<Self>> {
-        Self::new(file, &self.owner)
-    }
 }
 
 impl Drop for Claim {
@@ -87,5 +94,57 @@ impl Drop for Claim {
             table.end_locks(&self.file);
         }
         CLAIMS.fetch_sub(1, Relaxed);
+    }
+}
+
+/// The claims on a file. All IDs that the file gets on the way of its process, and of that one's children, share them.
+#[pin_data]
+pub struct Claims {
+    #[pin]
+    all: SpinLock<KVec<Arc<Claim>>>,
+}
+
+impl Claims {
+    /// A list with at most one claim.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn new(first: Option<Arc<Claim>>) -> Result<Arc<Self>> {
+        let new = Arc::pin_init(
+            pin_init!(Self { all <- new_spinlock!(KVec::new()) }),
+            GFP_KERNEL,
+        )?;
+        first.map_or(Ok(()), |claim| new.add(&claim))?;
+        Ok(new)
+    }
+
+    pub(super) fn add(&self, claim: &Arc<Claim>) -> Result {
+        let mut all = self.all.lock();
+        if all.len() >= MAX_CLAIMS {
+            return Err(ENOLCK);
+        }
+        Ok(all.push(claim.clone(), GFP_ATOMIC)?)
+    }
+
+    /// That of a process. Does not sleep.
+    pub(super) fn of(&self, pid: u32) -> Option<Arc<Claim>> {
+        self.all
+            .lock()
+            .iter()
+            .find(|c| c.owner.is_for(pid))
+            .cloned()
+    }
+
+    pub(super) fn list(&self) -> Result<KVec<Arc<Claim>>> {
+        let mut list = KVec::new();
+        list.extend_from_slice(&self.all.lock(), GFP_ATOMIC)?;
+        Ok(list)
+    }
+
+    /// Takes out that of a process. Dropping it may sleep.
+    pub(super) fn remove(&self, pid: u32) -> Option<Arc<Claim>> {
+        let mut all = self.all.lock();
+        let at = all.iter().position(|c| c.owner.is_for(pid))?;
+        all.remove(at).ok()
     }
 }

@@ -5,7 +5,7 @@
 //! Lock order: no other lock is held when an entry's `armed` is taken, and it is held only briefly.
 
 use super::ahead::Sent;
-use super::claim::Claim;
+use super::claim::Claims;
 use super::pool::{self, Place};
 use crate::base::count::{Counted, Counts};
 use crate::files::kinds;
@@ -39,8 +39,8 @@ pub struct Entry {
     pub kind: &'static dyn kinds::Kind,
     /// The file.
     pub file: Held,
-    /// If a guest has left the file here: what keeps its locks on it.
-    pub(super) claim: Option<Arc<Claim>>,
+    /// What keeps the locks of processes without a deputy here.
+    pub(super) claims: Arc<Claims>,
     /// The user who has opened it.
     pub user: u32,
     /// Whether a job to look for events, or to close the file, is queued. So there is at most one of each.
@@ -89,7 +89,7 @@ pub fn add(
     origin: NodeId,
     here: NodeId,
 ) -> Result<u64> {
-    add_claimed(file, None, kind, host, origin, here)
+    add_claimed(file, Claims::new(None)?, kind, host, origin, here)
 }
 
 /// Like [`add`], for a file on which there may be a claim.
@@ -98,7 +98,7 @@ pub fn add(
 /// Those of [`add`].
 pub fn add_claimed(
     file: Held,
-    claim: Option<Arc<Claim>>,
+    claims: Arc<Claims>,
     kind: &'static dyn kinds::Kind,
     host: NodeId,
     origin: NodeId,
@@ -106,7 +106,7 @@ pub fn add_claimed(
 ) -> Result<u64> {
     loop {
         let id = wire_file::id_of(here, NEXT_ID.fetch_add(1, Relaxed));
-        let (file, claim) = (file.clone(), claim.clone());
+        let (file, claims) = (file.clone(), claims.clone());
         let user = file.user();
         let granted = if origin == here {
             None
@@ -120,7 +120,7 @@ pub fn add_claimed(
                 origin,
                 kind,
                 file,
-                claim,
+                claims,
                 user,
                 looks: Atomic::new(false),
                 closes: Atomic::new(false),

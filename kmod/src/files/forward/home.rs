@@ -9,7 +9,7 @@
 
 use super::answer::{answer, Outcome};
 use super::deputy;
-use super::entry::{add_claimed, close_soon, release_soon};
+use super::entry::{add, add_claimed, close_soon, release_soon};
 use super::op;
 use super::pool::{self, Place};
 use super::{lease, pipe_size, quick, socket, watch};
@@ -148,8 +148,7 @@ fn open_again(peer: NodeId, entry: &Entry, head: &Op) -> Result<Outcome> {
     let open = || entry.file.reopen(flags | flag::NONBLOCK, head.len.get());
     let file = entry.file.as_opener(open)?;
     file.set_flags(flags, flag::NONBLOCK);
-    let claim = entry.claim.as_ref().map(|c| c.on(&file)).transpose()?;
-    let id = add_claimed(file, claim, entry.kind, peer, peer, here)?;
+    let id = add(file, entry.kind, peer, peer, here)?;
     Outcome::with(0, &id.to_le_bytes())
 }
 
@@ -161,7 +160,7 @@ fn grant(peer: NodeId, ids: &[U64], to: NodeId) -> Result<Outcome> {
     for id in ids {
         let e = entries::get(id.get()).filter(|e| e.host == peer);
         let n = e.ok_or(EBADF).and_then(|e| {
-            let n = add_claimed(e.file.clone(), e.claim.clone(), e.kind, to, peer, here);
+            let n = add_claimed(e.file.clone(), e.claims.clone(), e.kind, to, peer, here);
             release(e);
             n
         });

@@ -4,31 +4,54 @@
 //!
 //! The kernel knows the owner of a POSIX lock by its table of open files, and NFS derives from that the owner that its server
 //! knows. So a lock never changes its owner here. At the home of a process, its deputies keep that table. When a process leaves
-//! any other node, an [`Owner`](super::claim::Owner) keeps the table, without descriptors, and each regular file that stays has a
-//! [`Claim`]. If the process comes back, it gets the table again ([`KeptLocks`]).
+//! any other node, an [`Owner`] keeps the table, without descriptors, and each regular file that stays has a
+//! [`Claim`]. If the process comes back, it gets the table again ([`KeptLocks`]). A process that was born elsewhere gets an
+//! owner with an empty table when it first asks for a lock.
 
 use super::answer::Outcome;
-use super::claim::Claim;
-use super::entry::{entries, release, Entry};
+use super::claim::{Claim, Owner};
+use super::entry::{entries, Entry};
 use crate::process::processes;
-use crate::proto::file::{Lock, MAX_FDS};
+use crate::proto::file::{Lock, Op, MAX_FDS};
 use crate::proto::wire;
 use crate::puppet::{Next, Puppet};
 use crate::sys::file::{self, Held};
 use crate::sys::prelude::*;
+use crate::sys::slot::Slot;
 use crate::sys::tables::FileTable;
 use crate::sys::task;
-use kernel::sync::Arc;
+use kernel::sync::{Arc, Mutex};
 use zerocopy::FromBytes;
 
 /// How often, and how long each time, to wait for the other users of a table.
 const UNSHARED_TRIES: u32 = 1000;
 const UNSHARED_PAUSE_MS: u32 = 10;
 
-/// The table that owns the locks of `pid` on this file, if that process has left it here as a guest.
-fn table_of(e: &Entry, pid: u32) -> Option<FileTable> {
-    let claim = e.claim.as_ref().filter(|c| c.owner.pid == pid)?;
-    claim.owner.table()
+/// Held while a claim is added, so that no process gets two owners.
+pub static CLAIMING: Slot<Mutex<()>> = Slot::new();
+
+/// The owner of the locks that `pid` has on any file of this node.
+fn owner_of(e: &Entry, pid: u32) -> Option<Arc<Owner>> {
+    let mut ids = entries::keys().take_while(|_| Claim::any());
+    let elsewhere = || ids.find_map(|id| entries::peek(id, |e| e.claims.of(pid))?);
+    Some(e.claims.of(pid).or_else(elsewhere)?.owner.clone())
+}
+
+/// The claim of `pid` on this file, which may be a new one.
+#[inline(never)]
+fn claim_of(e: &Entry, pid: u32) -> Result<Arc<Claim>> {
+    if let Some(claim) = e.claims.of(pid) {
+        return Ok(claim);
+    }
+    let claiming = CLAIMING.get().ok_or(ENOLCK)?;
+    let _alone = claiming.lock();
+    if let Some(claim) = e.claims.of(pid) {
+        return Ok(claim);
+    }
+    let owner = owner_of(e, pid).map_or_else(|| Owner::new(pid, FileTable::empty()?), Ok)?;
+    let claim = Claim::new(&e.file, &owner)?;
+    e.claims.add(&claim)?;
+    Ok(claim)
 }
 
 /// Sets, removes or looks for the lock in `data` for the process `pid`. The caller is its deputy, or a thread of the pool.
@@ -45,7 +68,8 @@ pub(super) fn change(e: &Entry, pid: u32, is_deputy: bool, data: &[u8]) -> Resul
     } else if is_deputy {
         change_as_deputy(&e.file, pid, &mut lock)?;
     } else {
-        let table = table_of(e, pid).ok_or(ENOLCK)?;
+        let claim = claim_of(e, pid)?;
+        let table = claim.owner.table().ok_or(ENOLCK)?;
         table.lock(&e.file, &mut lock, pid)?;
     }
     match lock.cmd.get() {
@@ -66,12 +90,16 @@ fn change_as_deputy(f: &Held, pid: u32, lock: &mut Lock) -> Result {
     f.keep_open().inspect_err(|_| f.was_closed(false))
 }
 
-/// The process `pid` has closed a descriptor of the file, its last one if `last`. That ends its locks.
-pub(super) fn closed(e: &Entry, pid: u32, is_deputy: bool, last: bool) {
+/// A process has closed a descriptor of the file. That ends its locks.
+#[inline(never)]
+pub(super) fn closed(e: &Entry, o: &Op, is_deputy: bool) {
     if is_deputy {
-        e.file.was_closed(last);
-    } else if let Some(table) = table_of(e, pid) {
+        e.file.was_closed(o.arg.get() != 0);
+    } else if let Some(table) = owner_of(e, o.pid.get()).and_then(|owner| owner.table()) {
         table.end_locks(&e.file);
+        if o.len.get() != 0 {
+            drop(e.claims.remove(o.pid.get()));
+        }
     }
 }
 
@@ -90,10 +118,8 @@ impl KeptLocks {
         if !Claim::any() {
             return Ok(Self(claims));
         }
-        for (_, e) in entries::all() {
-            let claim = e.claim.clone().filter(|c| arrives(c.owner.pid));
-            release(e);
-            if let Some(claim) = claim {
+        for list in entries::keys().filter_map(|id| entries::peek(id, |e| e.claims.list())) {
+            for claim in list?.into_iter().filter(|c| arrives(c.owner.pid)) {
                 claims.push(claim, GFP_KERNEL)?;
             }
         }

@@ -6,7 +6,7 @@
 //! requests, and [`polls`] those requests whose callers did not wait. The home's side is [`home`], which has the requests
 //! carried out: [`pool`] has threads, [`entry`] the files, [`op`] the operations on them, [`answer`] their answers, and [`deputy`]
 //! chooses who carries out each operation. [`socket`] has what only sockets need, on both sides, with [`ahead`] for streams and
-//! [`quick`] for short messages. [`watch`] has what only inotify needs, [`lease`] leases, [`lock`] and [`claim`] locks,
+//! [`quick`] for short messages. [`watch`] has what only inotify needs, [`lease`] leases, [`lock`], [`lockers`] and [`claim`] locks,
 //! [`pipe_size`] the capacity of pipes, [`ranges`] the calls that need the position or the size of a file,
 //! [`ioctl`] terminals, [`fcntl`] flags and seals, [`owner`] the owner of a file, [`splice`] the calls that need a pipe,
 //! [`property`] extended attributes, [`survey`] polls of many files, and [`sigio`] the signals of `O_ASYNC`.
@@ -23,6 +23,7 @@ pub mod home;
 mod ioctl;
 mod lease;
 pub mod lock;
+pub mod lockers;
 pub mod op;
 mod pipe_size;
 mod polls;

@@ -437,7 +437,7 @@ impl Operation {
             }
             What::Lock => lock::change(e, h.pid.get(), puppet.is_some(), self.data()),
             What::Unlock => {
-                lock::closed(e, h.pid.get(), puppet.is_some(), arg != 0);
+                lock::closed(e, h, puppet.is_some());
                 Outcome::number(0)
             }
             What::Socket => {

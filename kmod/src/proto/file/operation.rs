@@ -41,7 +41,7 @@ numbered! {
         /// `fcntl` or `flock`: the data is a [`Lock`]. Reply for `F_GETLK`: a [`Lock`]. Only for nodes whose families move.
         Lock = 13,
         /// The process has closed a descriptor of the file, its last one if `arg` is 1. That ends its locks. Only for nodes
-        /// whose families move.
+        /// whose families move. From the version `since::SHARED_STATE` on, `len` is 1 if only other processes still have one.
         Unlock = 14,
         /// A call on a socket: the data begins with a [`SocketCall`](super::SocketCall). With [`Op::PERSONAL`] in `arg`, the
         /// deputy of the caller carries it out. Only for nodes whose families move.
