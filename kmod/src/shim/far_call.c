@@ -81,6 +81,8 @@ long ssi_far_call(struct socket *s, struct ssi_socket_call *c, u32 op)
 {
 	long r;
 
+	if (!s->file)
+		return -EBADF;
 	/* At home, the path would lead out of the directory in which the caller is shut. */
 	if (has_path(s, c) && ssi_has_other_paths())
 		return -EACCES;
@@ -95,7 +97,7 @@ long ssi_far_call(struct socket *s, struct ssi_socket_call *c, u32 op)
 	c->gid = from_kgid(&init_user_ns, current_egid());
 	/* In a user namespace of its own, the caller has capabilities that mean nothing at home. */
 	c->capabilities = current_user_ns() == &init_user_ns ? current_cred()->cap_effective.val : 0;
-	r = ssi_rs_socket_call(far(s)->proxy, c);
+	r = ssi_rs_socket_call(far(s)->proxy, s->file, c);
 	/* A socket that was accepted has facts of its own. */
 	if (c->facts.sndbuf && op != SSI_SOCKET_ACCEPT)
 		ssi_far_learn(s->sk, &c->facts);

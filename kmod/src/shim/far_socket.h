@@ -88,7 +88,7 @@ bool ssi_socket_has_memory_limit(struct file *f);
 void ssi_socket_close_soon(struct file *f);
 
 /* Implemented in sys/entry/files.rs. */
-long ssi_rs_socket_call(void *proxy, struct ssi_socket_call *c);
+long ssi_rs_socket_call(void *proxy, struct file *f, struct ssi_socket_call *c);
 void *ssi_rs_socket_accepted(void *proxy, u64 id);
 
 #endif

@@ -282,12 +282,12 @@ void ssi_fds_close_unlocked(void);
 int ssi_task_has_locks(struct task_struct *t);
 
 /* fcntl.c */
-/* Returns the result of fcntl(2) on a proxy. `here` is the result of this kernel. May sleep. */
-typedef long ssi_fcntl_answer(struct file *f, u32 cmd, u32 arg, long here);
-void ssi_fcntl_answer_later(struct file *f, u32 cmd, u32 arg, ssi_fcntl_answer *answer);
+void ssi_fcntl_share_later(struct file *f, u32 cmd, u64 arg);
 
 /* file_signals.c */
 void ssi_file_signals_get(struct file *f, struct ssi_file_signals *r);
+int ssi_file_set_signal(struct file *f, u32 signal);
+int ssi_file_set_owner(struct file *f, u32 type, u32 owner);
 void ssi_file_signals_end(struct file *f);
 int ssi_proxy_setlease(struct file *f, int type, struct file_lease **lease, void **priv);
 
@@ -344,6 +344,7 @@ int ssi_tty_termios(struct file *f, struct termios2 *to);
 int ssi_tty_winsize(struct file *f, struct winsize *to);
 int ssi_pipe_bytes(struct file *f);
 const struct cred *ssi_creds_of_file(struct file *f);
+const struct cred *ssi_creds_of_task(struct task_struct *t);
 void ssi_creds_revert(const struct cred *old);
 int ssi_take_signal(int sig);
 void *ssi_watch_new(struct file *f, u64 id);

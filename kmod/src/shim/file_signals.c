@@ -8,7 +8,7 @@
 
 static_assert(sizeof(struct ssi_file_signals) == 24);
 
-/* Fills all but `pid` and `fd`. */
+/* Fills all but `fd`. `pid` is the owner, even if that has ended. */
 void ssi_file_signals_get(struct file *f, struct ssi_file_signals *r)
 {
 	struct fown_struct *owner = file_f_owner(f);
@@ -19,12 +19,33 @@ void ssi_file_signals_get(struct file *f, struct ssi_file_signals *r)
 		return;
 	read_lock_irq(&owner->lock);
 	r->signal = owner->signum;
+	r->pid = pid_nr(owner->pid);
 	rcu_read_lock();
 	if (pid_task(owner->pid, owner->pid_type))
 		r->owner = pid_nr(owner->pid);
 	rcu_read_unlock();
 	r->owner_type = owner->pid_type == PIDTYPE_PID ? F_OWNER_TID : owner->pid_type == PIDTYPE_TGID ? F_OWNER_PID : F_OWNER_PGRP;
 	read_unlock_irq(&owner->lock);
+}
+
+int ssi_file_set_signal(struct file *f, u32 signal)
+{
+	const int r = valid_signal(signal) ? file_f_owner_allocate(f) : -EINVAL;
+
+	if (!r)
+		file_f_owner(f)->signum = signal;
+	return r;
+}
+
+/* Like F_SETOWN_EX. */
+int ssi_file_set_owner(struct file *f, u32 type, u32 owner)
+{
+	const int r = file_f_owner_allocate(f);
+
+	guard(rcu)();
+	if (!r)
+		__f_setown(f, find_vpid(owner), type == F_OWNER_TID ? PIDTYPE_PID : type == F_OWNER_PID ? PIDTYPE_TGID : PIDTYPE_PGID, 1);
+	return r;
 }
 
 /* Nobody gets the signals of the file any more. */

@@ -302,6 +302,12 @@ const struct cred *ssi_creds_of_file(struct file *f)
 	return override_creds(f->f_cred);
 }
 
+/* The same with those of a task, until ssi_creds_act_as_self(). */
+const struct cred *ssi_creds_of_task(struct task_struct *t)
+{
+	return override_creds(get_task_cred(t));
+}
+
 void ssi_creds_revert(const struct cred *old)
 {
 	revert_creds(old);

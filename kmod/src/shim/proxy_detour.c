@@ -205,6 +205,23 @@ static long fcntl(struct file *f, unsigned int cmd, unsigned int arg)
 }
 DETOUR(fcntl, ssi_file_proxy(ARGUMENT(struct file *, 0)))
 
+static void fcntl_begins(struct ftrace_regs *regs)
+{
+	const u32 cmd = ARGUMENT(u32, 1);
+
+	if (cmd == F_GETFL || cmd == F_SETFL || (cmd >= F_SETOWN && cmd <= F_GETSIG) || cmd == F_SETOWN_EX || cmd == F_GETOWN_EX)
+		ssi_fcntl_share_later(ARGUMENT(struct file *, 0), cmd, ARGUMENT(u64, 2));
+}
+
+static void ioctl_begins(struct ftrace_regs *regs)
+{
+	const u32 cmd = ARGUMENT(u32, 2);
+
+	if (cmd == FIONBIO || cmd == FIOSETOWN || cmd == SIOCSPGRP)
+		ssi_fcntl_share_later(ARGUMENT(struct file *, 0), cmd == FIONBIO ? cmd : F_SETOWN, 0);
+	to_ioctl(regs);
+}
+
 static int get_lease(struct file *f)
 {
 	return fcntl(f, F_GETLEASE, 0);
@@ -251,12 +268,13 @@ static const struct {
 	{ "__x64_sys_vmsplice", splice_begins },
 	{ "do_sendfile", sendfile_begins },
 	{ "do_splice_direct", to_send_file },
-	{ "do_vfs_ioctl", to_ioctl },
+	{ "do_vfs_ioctl", ioctl_begins },
 	{ "fcntl_getlease", to_get_lease },
 	{ "fcntl_getlk", to_get_lock },
 	{ "fcntl_setlk", lock_begins },
 	{ "memfd_fcntl", to_fcntl },
 	{ "pipe_fcntl", to_fcntl },
+	{ "security_file_fcntl", fcntl_begins },
 	{ "sk_getsockopt", to_ssi_far_take_error },
 	{ "vfs_copy_file_range", to_copy_range },
 };

@@ -30,6 +30,8 @@ unsafe extern "C" {
     fn ssi_locks_refer_to(f: *mut RawFile, owner: *mut c_void) -> c_int;
     fn ssi_locks_end(f: *mut RawFile, owner: *mut c_void);
     fn ssi_file_signals_get(f: *mut RawFile, r: *mut FileSignals);
+    fn ssi_file_set_signal(f: *mut RawFile, signal: u32) -> c_int;
+    fn ssi_file_set_owner(f: *mut RawFile, kind: u32, owner: u32) -> c_int;
     fn ssi_file_signals_end(f: *mut RawFile);
     fn ssi_fd_exists(f: *mut RawFile) -> c_int;
     fn ssi_fd_keep(f: *mut RawFile) -> c_int;
@@ -68,12 +70,24 @@ impl FileTable {
 }
 
 impl Held {
-    /// Who gets which signal from the file. The process and the descriptor are 0.
+    /// Who gets which signal from the file. The descriptor is 0, and `pid` is the owner even if that has ended.
     pub fn signals(&self) -> FileSignals {
         let mut r = FileSignals::default();
         // SAFETY: The file is referenced.
         unsafe { ssi_file_signals_get(self.raw(), &mut r) };
         r
+    }
+
+    /// Like `F_SETSIG`.
+    pub fn set_signal(&self, signal: u32) -> Result {
+        // SAFETY: The file is referenced, and the number is checked.
+        to_result(unsafe { ssi_file_set_signal(self.raw(), signal) })
+    }
+
+    /// Like `F_SETOWN_EX`. The signals are sent with the rights that the caller has now.
+    pub fn set_signal_owner(&self, kind: u32, owner: u32) -> Result {
+        // SAFETY: The file is referenced.
+        to_result(unsafe { ssi_file_set_owner(self.raw(), kind, owner) })
     }
 
     /// From now on, nobody gets signals from the file.

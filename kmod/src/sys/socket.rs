@@ -52,6 +52,18 @@ impl Rights {
     }
 }
 
+impl super::task::TaskRef {
+    /// Calls `f` with the credentials of this task.
+    pub fn acting<T>(&self, f: impl FnOnce() -> T) -> T {
+        // SAFETY: The task is referenced. The rights end below.
+        let own = unsafe { ssi_creds_of_task(self.as_ptr()) };
+        let done = f();
+        // SAFETY: This is what the call above has returned in this task.
+        unsafe { ssi_creds_act_as_self(own.cast()) };
+        done
+    }
+}
+
 /// Whether the caller has a network of its own.
 pub fn has_other_network() -> bool {
     // SAFETY: No preconditions.
@@ -124,6 +136,7 @@ unsafe extern "C" {
         capabilities: u64,
     ) -> *mut RawFile;
     fn ssi_socket_act_as(uid: u32, gid: u32, capabilities: u64) -> *const bindings::cred;
+    fn ssi_creds_of_task(t: *mut kernel::bindings::task_struct) -> *const kernel::bindings::cred;
     fn ssi_creds_act_as_self(own: *const bindings::cred);
     fn ssi_socket_prefetch(f: *mut RawFile, bytes: u32) -> u32;
     fn ssi_socket_waiting_if_unshared(f: *mut RawFile) -> c_int;

@@ -414,6 +414,7 @@ impl OwnFiles {
                 let place = known.get(&identity).copied();
                 if let Some(f) = place.and_then(|k| found.get_mut(k)) {
                     f.descriptors += 1;
+                    self.note_signals_again(&d.file, *pid, d.fd)?;
                     continue;
                 }
                 known.try_create_and_insert(identity, found.len(), GFP_KERNEL)?;

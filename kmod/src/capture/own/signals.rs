@@ -3,6 +3,7 @@
 //! The signals that open files send to the processes that move together: those of `O_ASYNC`, and those about leases.
 
 use super::{Judged, OwnFiles, Refusal, Together};
+use crate::files::forward::owner::signals_of;
 use crate::image::FileSignals;
 use crate::proto::uapi::Reason;
 use crate::sys::file::Held;
@@ -25,10 +26,31 @@ fn owner_moves(s: &FileSignals, together: &Together<'_>) -> bool {
 impl OwnFiles {
     /// Notes the signals of a file that the process `pid` has open as `fd`, if it sends any.
     pub(super) fn note_signals(&mut self, file: &Held, pid: u32, fd: u32) -> Result {
-        let s = file.signals();
+        let s = signals_of(file)?;
         if s.owner != 0 || s.signal != 0 || s.is_async != 0 {
             let one = (file.identity(), FileSignals { pid, fd, ..s });
             self.signals.push(one, GFP_KERNEL)?;
+        }
+        Ok(())
+    }
+
+    /// Another descriptor leads to the same open file. If that stays, each process gets a proxy of its own.
+    pub(super) fn note_signals_again(&mut self, file: &Held, pid: u32, fd: u32) -> Result {
+        let last = self.signals.iter().rfind(|s| s.0 == file.identity());
+        if let Some(&(identity, s)) = last.filter(|s| s.1.pid != pid) {
+            let is_async = 0;
+            self.signals.push(
+                (
+                    identity,
+                    FileSignals {
+                        pid,
+                        fd,
+                        is_async,
+                        ..s
+                    },
+                ),
+                GFP_KERNEL,
+            )?;
         }
         Ok(())
     }

@@ -41,6 +41,7 @@ impl Proxy {
         let new = new.inspect_err(|_| {
             let _ = tell_closed(self.home, id);
         })?;
+        new.shared.store(false, Relaxed);
         Ok(Arc::into_raw(new).cast_mut().cast())
     }
 
@@ -431,14 +432,14 @@ impl Forwarded for Proxy {
         }
     }
 
-    fn socket(&self, call: &mut FarCall<'_>) -> i64 {
+    fn socket(&self, file: &Held, call: &mut FarCall<'_>) -> i64 {
         if self.is_lost() {
             return EIO.to_errno().into();
         }
         count_forwarded(file::tgid());
         let mut o = self.op(None, What::Socket);
         o.req = U64::new(new_req());
-        socket::call(self, o, call).unwrap_or_else(|e| e.to_errno().into())
+        socket::call(self, file, o, call).unwrap_or_else(|e| e.to_errno().into())
     }
 
     fn again(&self, flags: u32) -> Result<*mut c_void> {

@@ -41,6 +41,8 @@ pub struct Entry {
     pub file: Held,
     /// What keeps the locks of processes without a deputy here.
     pub(super) claims: Arc<Claims>,
+    /// The owner of the open file, if this kernel was not told of it.
+    pub(super) owner: Atomic<u32>,
     /// The user who has opened it.
     pub user: u32,
     /// Whether a job to look for events, or to close the file, is queued. So there is at most one of each.
@@ -122,6 +124,7 @@ pub fn add_claimed(
                 file,
                 claims,
                 user,
+                owner: Atomic::new(0),
                 looks: Atomic::new(false),
                 closes: Atomic::new(false),
                 operations: Atomic::new(0),

@@ -3,12 +3,19 @@
 //! The commands of fcntl(2) for which the kernel calls no operation of a file.
 
 use super::guest::Proxy;
-use super::{lease, pipe_size, property};
+use super::request::{shared_flags, OnSignal};
+use super::{lease, owner, pipe_size, property};
 use crate::linux::{F_GETPIPE_SZ, F_SETPIPE_SZ};
-use crate::proto::file::{flag, FileKind, Lock, Property};
+use crate::proto::file::{flag, FileKind, Lock, Op, Property, What};
+use crate::puppet::puppets;
 use crate::sys::file::Held;
 use crate::sys::prelude::*;
+use crate::sys::task;
 
+const F_GETFL: u64 = 3;
+const F_SETFL: u64 = 4;
+/// This ioctl counts as a command.
+const FIONBIO: u64 = 0x5421;
 const F_GETLEASE: u64 = 1025;
 const F_ADD_SEALS: u64 = 1033;
 const F_GET_SEALS: u64 = 1034;
@@ -33,8 +40,25 @@ pub(super) fn call(proxy: &Proxy, file: &Held, command: u64, arg: u64, here: i64
         F_ADD_SEALS if arg & !ALL_SEALS != 0 => Err(EINVAL),
         // Only files of memfd_create(2) take more, and these are never forwarded.
         F_ADD_SEALS => seals(proxy).and(Err(EPERM)),
-        _ => Ok(here),
+        // A puppet only gives the proxy what the file has.
+        _ if proxy.is_lost() || puppets::get(task::tid().into()).is_some() => Ok(here),
+        F_GETFL | F_SETFL | FIONBIO if here < 0 || !proxy.is_shared() => Ok(here),
+        F_GETFL => share_flags(proxy, file, 0).map(|()| file.flags().into()),
+        F_SETFL => share_flags(proxy, file, flag::ALL_SETTABLE).map(|()| here),
+        FIONBIO => share_flags(proxy, file, flag::NONBLOCK).map(|()| here),
+        _ => owner::call(proxy, file, command, arg, here),
     }
+}
+
+/// Sends the flags `changed` to the home, where other processes may use the open file, and gets the others from there.
+fn share_flags(proxy: &Proxy, file: &Held, changed: u32) -> Result {
+    let fill = |o: &mut Op| {
+        o.changed
+            .set(o.changed.get() | shared_flags(proxy.home, changed))
+    };
+    proxy
+        .ask(Some(file), OnSignal::Wait, fill, &[], What::Poll)
+        .map(drop)
 }
 
 fn seals(proxy: &Proxy) -> Result<i64> {

@@ -42,6 +42,8 @@ pub struct Proxy {
     pub(super) version: u16,
     /// The flags of the file that both nodes know.
     synced: Atomic<u32>,
+    /// Whether anybody may use the open file without this proxy.
+    pub(super) shared: Atomic<bool>,
     /// Whether its home is dead.
     dead: Atomic<bool>,
     /// Whether it may have locks.
@@ -129,6 +131,7 @@ impl Proxy {
                 kind,
                 version,
                 synced: Atomic::new(synced),
+                shared: Atomic::new(true),
                 dead: Atomic::new(false),
                 locked: Atomic::new(false),
                 written: Atomic::new(may_be_written),
@@ -158,6 +161,7 @@ impl Proxy {
                 kind,
                 version: 0,
                 synced: Atomic::new(flags & flag::SETTABLE),
+                shared: Atomic::new(false),
                 dead: Atomic::new(true),
                 locked: Atomic::new(false),
                 written: Atomic::new(false),
@@ -171,6 +175,11 @@ impl Proxy {
             }),
             GFP_KERNEL,
         )
+    }
+
+    /// Whether anybody may use the open file without this proxy.
+    pub(super) fn is_shared(&self) -> bool {
+        self.shared.load(Relaxed)
     }
 
     /// It may have locks from now on.
@@ -307,6 +316,7 @@ pub(super) fn tell_closed(home: NodeId, id: u64) -> Result {
 /// # Errors
 /// `EIO` when the home is dead; `ETIMEDOUT` when it does not answer soon; `ENOBUFS`, `ENOMEM`.
 pub fn settle(p: &Proxy, file: &Held) -> Result {
+    p.shared.store(true, Relaxed);
     if shared_flags(p.home, file.flags()) == p.synced.load(Relaxed) {
         return Ok(());
     }

@@ -21,6 +21,7 @@ use crate::proto::file::{self as wire_file, flag, Cancel, Op, What};
 use crate::proto::id::{NodeId, MAX_NODE};
 use crate::proto::wire;
 use crate::sys::prelude::*;
+use kernel::sync::atomic::Relaxed;
 use zerocopy::little_endian::U64;
 
 pub use super::entry::{drop_all, entries, init, release, retire, Entry};
@@ -70,6 +71,12 @@ pub fn arrived(peer: NodeId, payload: KVVec<u8>) -> Result {
     let Some(entry) = entries::get(id).filter(|e| e.host == peer) else {
         return refuse(EBADF);
     };
+    let flags = entry.file.flags() & flag::ALL_SETTABLE;
+    if head.how.get() & Op::SAME_MODE != 0 && (flags ^ head.flags.get()) & flag::NONBLOCK != 0 {
+        release_soon(entry);
+        answer(peer, req, Err(ERESTARTNOINTR), flags, 0);
+        return Ok(());
+    }
     if matches!(what, What::Watch | What::Lease | What::PipeSize) {
         // The user may have frozen the deputy that does it.
         pool::push(Place::Blocked(entry.user), move |thread| {
@@ -161,6 +168,9 @@ fn grant(peer: NodeId, ids: &[U64], to: NodeId) -> Result<Outcome> {
         let e = entries::get(id.get()).filter(|e| e.host == peer);
         let n = e.ok_or(EBADF).and_then(|e| {
             let n = add_claimed(e.file.clone(), e.claims.clone(), e.kind, to, peer, here);
+            if let Ok(id) = n {
+                entries::peek(id, |new| new.owner.store(e.owner.load(Relaxed), Relaxed));
+            }
             release(e);
             n
         });

@@ -25,6 +25,7 @@ mod lease;
 pub mod lock;
 pub mod lockers;
 pub mod op;
+pub mod owner;
 mod pipe_size;
 mod polls;
 pub mod pool;

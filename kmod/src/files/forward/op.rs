@@ -10,7 +10,7 @@ use super::entry::{release, release_soon, Entry};
 use super::lock;
 use super::pool::{self, Place};
 use super::request::{shared_flags, OP_BYTES, REPLY_BYTES};
-use super::{property, socket, survey};
+use super::{owner, property, socket, survey};
 use crate::base::count::{Counted, Counts};
 use crate::files::kinds::{self, Ioctl};
 use crate::link;
@@ -406,6 +406,7 @@ impl Operation {
                 Outcome::number(held.into())
             }
             What::Property => property::answer(f, h, self.data()),
+            What::Owner => owner::answer(self.peer, e, h),
             What::Survey => survey::answer(self.peer, self.data(), arg as u32),
             What::Ioctl => self.ioctl(f, puppet),
             What::Seek => Outcome::number(f.seek(offset, i32::try_from(arg).map_err(|_| EINVAL)?)?),

@@ -14,20 +14,36 @@ use crate::proto::file::{
 };
 use crate::proto::id::NodeId;
 use crate::proto::wire::{self, since};
+use crate::puppet::interrupt;
 use crate::sys::file::{self, Held, Shape};
 use crate::sys::prelude::*;
 use crate::sys::socket::{FarCall, Rights};
 use crate::sys::task;
+use kernel::sync::atomic::Relaxed;
 use zerocopy::little_endian::{I64, U32, U64};
 
 /// Has the home of a socket carry out a call, with the operation `o`. Returns its result, or a negative errno.
 ///
 /// # Errors
 /// `EIO` when the home is dead; `EINTR` when the caller is killed; `ENOMEM`.
-pub fn call(socket: &Proxy, mut o: Op, call: &mut FarCall<'_>) -> Result<i64> {
+pub fn call(socket: &Proxy, file: &Held, mut o: Op, call: &mut FarCall<'_>) -> Result<i64> {
     let (home, mut head) = (socket.home, call.head());
     if head.op.get() == SocketOp::Look as u32 && link::version(home) < since::SOCKET_ERRORS {
         head.flags = U32::ZERO;
+    }
+    let waiting = [
+        SocketOp::Send,
+        SocketOp::Receive,
+        SocketOp::Accept,
+        SocketOp::Connect,
+    ];
+    let may_wait = waiting.iter().any(|op| *op as u32 == head.op.get());
+    if may_wait && socket.is_shared() && socket.version >= since::SHARED_STATE {
+        // Unless a change of this node is still on its way.
+        let now = socket.op(Some(file), What::Socket);
+        if now.changed.get() == 0 {
+            (o.flags, o.how) = (now.flags, o.how | Op::SAME_MODE);
+        }
     }
     let mut offer = socket.ahead.offer(home, &o, &mut head);
     if call.is_personal() {
@@ -61,6 +77,11 @@ pub fn call(socket: &Proxy, mut o: Op, call: &mut FarCall<'_>) -> Result<i64> {
     })?;
     if let Some(passed) = passed.filter(|_| answer.result < 0) {
         passed.release();
+    }
+    if answer.result == i64::from(ERESTARTNOINTR.to_errno()) {
+        // The call begins anew, with the flags that the socket has now.
+        interrupt(task::tid());
+        return socket.asked(Some(file), &o, answer).map(|a| a.result);
     }
     if !answer.data().is_empty() {
         let (a, parts) = socket_answer(answer.data()).map_err(|_| EIO)?;
@@ -103,6 +124,7 @@ pub fn new_socket(home: NodeId, owner: u32, family: u32, kind: u32, protocol: u3
     }
     let id = wire_file::ids(a.data()).first().ok_or(EIO)?.get();
     let proxy = Proxy::new(id, home, kinds::of(FileKind::Socket), 0)?;
+    proxy.shared.store(false, Relaxed);
     let shape = Shape {
         mode: FileKind::Socket.type_bits(),
         uid: 0,

@@ -70,6 +70,10 @@ numbered! {
         /// Get or change the [`Property`] `arg`, with the flags in `offset`. Reply: its size, and its value if `len` is not 0. Only
         /// from the version `since::PROPERTIES` on.
         Property = 28,
+        /// `fcntl` with the command `arg`. For `F_SETSIG`, the signal is in `len`. For `F_SETOWN`, the owner is in `len`, and the user
+        /// of the caller and the type of the owner are in the upper bits and the lowest byte of `offset`. Reply: [`Ownership`]. Only
+        /// from the version `since::SHARED_STATE` on.
+        Owner = 29,
     }
 }
 
@@ -174,6 +178,8 @@ impl Op {
     pub const NO_TTIN: u16 = 32;
     /// In [`Op::how`]: the caller blocks or ignores SIGTTOU.
     pub const NO_TTOU: u16 = 64;
+    /// In [`Op::how`]: fail with `ERESTARTNOINTR` if `O_NONBLOCK` is not as in `flags`. From the version `since::SHARED_STATE` on.
+    pub const SAME_MODE: u16 = 128;
     /// In [`Op::arg`] of a call on a socket: it depends on the process that calls it.
     pub const PERSONAL: u64 = 1;
 
@@ -292,6 +298,20 @@ unaligned! {
     pub struct Cancel {
         /// ID of the operation to cancel.
         pub req: U64,
+    }
+}
+
+unaligned! {
+    /// Who gets which signal from an open file.
+    pub struct Ownership {
+        /// As in `struct f_owner_ex`.
+        pub kind: U32,
+        /// The thread, process or group.
+        pub owner: U32,
+        /// 1 if the home of the file has the owner, or its deputy. Otherwise it is on another node, or has ended.
+        pub is_present: U32,
+        /// As `F_GETSIG` returns it.
+        pub signal: U32,
     }
 }
 

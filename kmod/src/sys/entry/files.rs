@@ -292,10 +292,10 @@ extern "C" fn ssi_rs_file_ready(id: u64) {
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_socket_call(proxy: *mut c_void, c: *mut RawCall) -> c_long {
-    // SAFETY: The shim passes the proxy of a socket and a call with its buffers, and holds all during the call.
-    let (proxy, mut call) = unsafe { (borrow(proxy), FarCall::from_raw(c)) };
-    proxy.socket(&mut call) as c_long
+extern "C" fn ssi_rs_socket_call(proxy: *mut c_void, f: *mut RawFile, c: *mut RawCall) -> c_long {
+    // SAFETY: The shim passes a socket with its proxy and a call with its buffers, and holds all during the call.
+    let (proxy, file, mut call) = unsafe { (borrow(proxy), Held::lent(f), FarCall::from_raw(c)) };
+    proxy.socket(&file, &mut call) as c_long
 }
 
 #[no_mangle]

@@ -92,7 +92,7 @@ pub trait Forwarded: Send + Sync {
     /// The errors of open(2).
     fn again(&self, flags: u32) -> Result<*mut c_void>;
     /// A call on a socket. Returns its result, or a negative errno.
-    fn socket(&self, call: &mut FarCall<'_>) -> i64;
+    fn socket(&self, file: &Held, call: &mut FarCall<'_>) -> i64;
     /// A reference for the C side to the object that represents a socket which this one has accepted.
     ///
     /// # Errors

@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The owner and the signal of a forwarded file (`F_SETOWN`, `F_SETSIG`). All who have the open file share them, so its home keeps
+//! them. A proxy has a copy, for the signals of `O_ASYNC`.
+
+use super::answer::Outcome;
+use super::entry::{entries, Entry};
+use super::guest::Proxy;
+use super::request::OnSignal;
+use crate::image::FileSignals;
+use crate::process::processes;
+use crate::proto::file::{Op, Ownership, What};
+use crate::proto::id::NodeId;
+use crate::proto::wire::{self, since};
+use crate::sys::file::{self, Held};
+use crate::sys::prelude::*;
+use crate::sys::remote::leader_of;
+use crate::sys::socket::Rights;
+use crate::sys::task::{self, TaskRef};
+use kernel::sync::atomic::Relaxed;
+use zerocopy::{FromBytes, IntoBytes};
+
+const F_SETOWN: u64 = 8;
+const F_GETOWN: u64 = 9;
+const F_SETSIG: u64 = 10;
+const F_GETSIG: u64 = 11;
+const F_SETOWN_EX: u64 = 15;
+const F_OWNER_PGRP: u32 = 2;
+const NO_GROUP: u32 = 65534;
+
+/// Shares with the home what this kernel has done for one of these commands. Returns the result.
+///
+/// # Errors
+/// `EIO` when the home is dead; `EFAULT`.
+#[inline(never)]
+pub(super) fn call(proxy: &Proxy, file: &Held, command: u64, arg: u64, here: i64) -> Result<i64> {
+    if proxy.version < since::SHARED_STATE || here < 0 && command != F_GETOWN {
+        return Ok(here);
+    }
+    let copy = file.signals();
+    if matches!(command, F_SETSIG | F_SETOWN | F_SETOWN_EX) {
+        let (command, value) = match command {
+            F_SETSIG => (F_SETSIG, copy.signal),
+            _ => (F_SETOWN, copy.owner),
+        };
+        let user = task::creds()?.0.euid;
+        let fill = |o: &mut Op| {
+            o.pid.set(file::tgid());
+            o.arg.set(command);
+            o.len.set(value);
+            o.offset
+                .set(i64::from(user) << 8 | i64::from(copy.owner_type));
+        };
+        return proxy
+            .ask(None, OnSignal::Wait, fill, &[], What::Owner)
+            .map(|_| here);
+    }
+    let s = ask(proxy, copy, OnSignal::Wait)?;
+    match command {
+        F_GETSIG => Ok(s.signal.into()),
+        _ if (s.owner, s.owner_type) == (copy.owner, copy.owner_type) => Ok(here),
+        F_GETOWN if s.owner_type == F_OWNER_PGRP => Ok(-i64::from(s.owner)),
+        F_GETOWN => Ok(s.owner.into()),
+        _ => task::user_write(arg, [s.owner_type, s.owner].as_bytes()).map(|()| 0),
+    }
+}
+
+fn ask(proxy: &Proxy, copy: FileSignals, on: OnSignal) -> Result<FileSignals> {
+    // These signals are sent here, and a terminal may have chosen their receiver itself.
+    if copy.is_async != 0 {
+        return Ok(copy);
+    }
+    let answer = proxy.ask(None, on, |o| o.arg.set(F_GETOWN), &[], What::Owner)?;
+    let got = Ownership::read_from_bytes(answer.data()).map_err(|_| EIO)?;
+    let owner = got.owner.get();
+    let lives = got.is_present.get() != 0 || owner == copy.owner || TaskRef::find(owner).is_some();
+    Ok(FileSignals {
+        owner_type: got.kind.get(),
+        owner: if lives { owner } else { 0 },
+        signal: got.signal.get(),
+        ..copy
+    })
+}
+
+/// Who gets which signal from a file of a process that moves. The copy of a proxy may be outdated.
+///
+/// # Errors
+/// `EIO` or `ETIMEDOUT` when the home of the file does not answer.
+#[inline(never)]
+pub fn signals_of(file: &Held) -> Result<FileSignals> {
+    let copy = file.signals();
+    let proxy = file
+        .forwarded::<Proxy>()
+        .filter(|_| copy.owner != 0 || copy.signal != 0);
+    match proxy.filter(|p| p.version >= since::SHARED_STATE && !p.is_lost()) {
+        Some(proxy) => ask(&proxy, copy, OnSignal::WaitBriefly),
+        None => Ok(copy),
+    }
+}
+
+/// Carries out a [`What::Owner`] on a file of this node.
+///
+/// # Errors
+/// Those of fcntl(2).
+#[inline(never)]
+pub(super) fn answer(peer: NodeId, e: &Entry, o: &Op) -> Result<Outcome> {
+    match o.arg.get() {
+        F_SETSIG => e.file.set_signal(o.len.get())?,
+        F_SETOWN => set_owner(peer, e, o)?,
+        F_GETOWN => {}
+        _ => return Err(EINVAL),
+    }
+    let s = e.file.signals();
+    let now = Ownership {
+        kind: s.owner_type.into(),
+        owner: if s.pid != 0 {
+            s.pid
+        } else {
+            e.owner.load(Relaxed)
+        }
+        .into(),
+        is_present: u32::from(s.owner != 0).into(),
+        signal: s.signal.into(),
+    };
+    Outcome::with(0, wire::bytes(&now))
+}
+
+/// This kernel is told only of the caller's own deputies and their group. Whether it may signal others is not known here.
+fn set_owner(peer: NodeId, e: &Entry, o: &Op) -> Result {
+    let (pid, owner, kind) = (o.pid.get(), o.len.get(), o.offset.get() as u32 & 0xff);
+    let is_caller = match kind {
+        F_OWNER_PGRP => leader_of(pid as i32, false) == Some(owner),
+        _ => TaskRef::find(owner).is_some_and(|t| t.tgid() == pid),
+    };
+    let process = processes::get(pid.into()).filter(|p| is_caller && p.may_run_on(peer));
+    let deputy = process.and_then(|p| TaskRef::find(p.leader()?.tid));
+    let rights = Rights {
+        uid: (o.offset.get() >> 8) as u32,
+        gid: NO_GROUP,
+        capabilities: 0,
+    };
+    match &deputy {
+        Some(t) => t.acting(|| rights.acting(|| e.file.set_signal_owner(kind, owner)))??,
+        None => e.file.set_signal_owner(kind, 0)?,
+    }
+    let untold = if deputy.is_some() { 0 } else { owner };
+    if e.owner.load(Relaxed) != untold {
+        for id in entries::keys() {
+            entries::peek(id, |other| {
+                if other.file.identity() == e.file.identity() {
+                    other.owner.store(untold, Relaxed);
+                }
+            });
+        }
+    }
+    Ok(())
+}
