@@ -104,6 +104,8 @@ pub mod since {
     pub const EXCLUSIVE_TERMINALS: u16 = 7;
     /// The home of a file keeps what all its users share: its owner, the mode of a socket, and the locks of any process.
     pub const SHARED_STATE: u16 = 7;
+    /// The home of a file confirms a close, copies to it, and notes a write that has failed.
+    pub const FILE_EFFECTS: u16 = 7;
     /// One request polls many files.
     pub const SURVEYS: u16 = 7;
     /// The error of a socket stays at its home until the program gets it.

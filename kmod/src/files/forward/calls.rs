@@ -17,6 +17,7 @@ use crate::proto::id::MAX_NODE;
 use crate::proto::polls::Question;
 use crate::proto::wire::{self, since, Class};
 use crate::puppet::puppets;
+use crate::sys::caller::Caller;
 use crate::sys::file::{self, Fasync, Forwarded, Held, Iter, PollHead};
 use crate::sys::prelude::*;
 use crate::sys::socket::FarCall;
@@ -28,7 +29,7 @@ use kernel::sync::Arc;
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::FromBytes;
 
-/// For each node that has not told a position in time: until when it is not asked for more, ns. A reader of `/proc` would wait
+/// For each node that has not answered in time: until when it is not asked for more, ns. A reader of `/proc` would wait
 /// once for each file.
 static SILENT_UNTIL: [Atomic<u64>; MAX_NODE as usize + 1] =
     [const { Atomic::new(0) }; MAX_NODE as usize + 1];
@@ -43,6 +44,26 @@ impl Proxy {
         })?;
         new.shared.store(false, Relaxed);
         Ok(Arc::into_raw(new).cast_mut().cast())
+    }
+
+    /// Asks the home, unless it has just been silent.
+    fn ask_briefly(&self, o: Op) -> Result<i64> {
+        let silent_until = SILENT_UNTIL.get(usize::from(self.home.get())).ok_or(EIO)?;
+        if self.is_lost() || task::now_ns() < silent_until.load(Relaxed) {
+            return Err(EIO);
+        }
+        let answer = self.ask_once(None, &OnSignal::WaitBriefly, o, &[]);
+        if matches!(answer, Err(e) if e == ETIMEDOUT) {
+            silent_until.store(task::now_ns() + SILENT_NS, Relaxed);
+        }
+        Ok(answer?.result)
+    }
+
+    /// When close(2) returns, the other end of a pipe has noticed it, and a port is free. Returns whether the file is closed.
+    fn close_at_home(&self) -> bool {
+        let is_program = Caller::new().is_ok() && puppets::get(task::tid().into()).is_none();
+        let waits = is_program && self.version >= since::FILE_EFFECTS;
+        waits && self.ask_briefly(Op::new(What::Release, self.id)).is_ok()
     }
 
     /// Gets a lock for `/proc`. Its reader may be any process, and must not wait for long.
@@ -275,17 +296,9 @@ impl Forwarded for Proxy {
     }
 
     fn position(&self) -> Result<i64> {
-        let silent_until = SILENT_UNTIL.get(usize::from(self.home.get())).ok_or(EIO)?;
-        if self.is_lost() || task::now_ns() < silent_until.load(Relaxed) {
-            return Err(EIO);
-        }
         let mut o = self.op(None, What::Seek);
         (o.offset, o.arg) = (I64::ZERO, U64::new(SEEK_CUR as u64));
-        let answer = self.ask_once(None, &OnSignal::WaitBriefly, o, &[]);
-        if matches!(answer, Err(e) if e == ETIMEDOUT) {
-            silent_until.store(task::now_ns() + SILENT_NS, Relaxed);
-        }
-        Ok(answer?.result)
+        self.ask_briefly(o)
     }
 
     fn lock_from(&self, file: &Held, whence: i32, start: i64, len: i64, lock: &mut Lock) -> Result {
@@ -393,7 +406,7 @@ impl Forwarded for Proxy {
     fn closed(self: Arc<Self>) {
         proxies::remove_exact(self.id, &self);
         drop(lockers::lockers::remove(self.id));
-        if self.is_lost() {
+        if self.is_lost() || self.close_at_home() {
             return;
         }
         let (home, id) = (self.home, self.id);

@@ -93,6 +93,14 @@ pub fn arrived(peer: NodeId, payload: KVVec<u8>) -> Result {
         });
         return Ok(());
     }
+    if what == What::Release {
+        pool::push(Place::Brief(entry.user), move |thread| {
+            let closed = thread.map(|_| retire(&entry));
+            release(entry);
+            answer(peer, req, closed.and_then(|()| Outcome::number(0)), 0, 0);
+        });
+        return Ok(());
+    }
     if what == What::Open {
         pool::push(Place::Brief(entry.user), move |thread| {
             let opened = thread.and_then(|_| open_again(peer, &entry, &head));

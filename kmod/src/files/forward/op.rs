@@ -6,7 +6,7 @@
 //! Lock order: no other lock is held when an operation's `state` is taken, and it is held only briefly.
 
 use super::answer::{try_answer, Outcome};
-use super::entry::{release, release_soon, Entry};
+use super::entry::{entries, release, release_soon, Entry};
 use super::lock;
 use super::pool::{self, Place};
 use super::request::{shared_flags, OP_BYTES, REPLY_BYTES};
@@ -320,11 +320,14 @@ impl Operation {
             Err(e) if is_interruption(e) => Err(ERESTARTSYS),
             o => o,
         };
+        // Before the answer, after which the caller may close the file.
+        entry.into_iter().for_each(release);
         let is_sent = try_answer(self.peer, self.head.req.get(), outcome, flags, signal);
-        if let Some(e) = entry {
-            if !is_sent {
-                e.ahead.forget();
-            }
+        if is_sent {
+            return;
+        }
+        if let Some(e) = entries::get(self.head.file.get()) {
+            e.ahead.forget();
             release(e);
         }
     }
@@ -447,6 +450,7 @@ impl Operation {
                 socket::perform(self.peer, h.pid.get(), e, call, parts, scratch)
             }
             What::Close
+            | What::Release
             | What::Grant
             | What::Revoke
             | What::NewSocket

@@ -74,6 +74,8 @@ numbered! {
         /// of the caller and the type of the owner are in the upper bits and the lowest byte of `offset`. Reply: [`Ownership`]. Only
         /// from the version `since::SHARED_STATE` on.
         Owner = 29,
+        /// Like [`What::Close`], with a reply when it is done. Only from the version `since::FILE_EFFECTS` on.
+        Release = 30,
     }
 }
 
