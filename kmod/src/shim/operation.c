@@ -5,11 +5,13 @@
 #include <linux/falloc.h>
 #include <linux/file.h>
 #include <linux/fs.h>
+#include <linux/fsnotify.h>
 #include <linux/mount.h>
 #include <linux/pipe_fs_i.h>
 #include <linux/poll.h>
 #include <linux/sched/signal.h>
 #include <linux/slab.h>
+#include <linux/splice.h>
 #include <linux/tty.h>
 #include <linux/uio.h>
 #include <linux/vmalloc.h>
@@ -106,6 +108,32 @@ ssize_t ssi_file_read_to(struct file *f, u64 to, size_t n)
 ssize_t ssi_file_write(struct file *f, const void *buf, size_t n, s64 pos, int how)
 {
 	return transfer(f, (void *)buf, n, pos, how, true);
+}
+
+/* Like sendfile(2) between regular files. */
+ssize_t ssi_file_send(struct file *in, loff_t from, struct file *out, loff_t to, size_t n)
+{
+	const ssize_t r = rw_verify_area(READ, in, &from, n) ?: rw_verify_area(WRITE, out, &to, n) ?:
+			  do_splice_direct(in, &from, out, &to, n, 0);
+
+	if (r > 0)
+		fsnotify_modify(out);
+	return r;
+}
+
+/* What a local file system does before it looks at the data of a write. */
+int ssi_file_touch(struct file *f)
+{
+	int r;
+
+	if (!(f->f_mode & FMODE_WRITE) || ssi_file_is_on_nfs(f))
+		return 0;
+	file_start_write(f);
+	inode_lock(file_inode(f));
+	r = file_modified(f);
+	inode_unlock(file_inode(f));
+	file_end_write(f);
+	return r;
 }
 
 s64 ssi_file_seek(struct file *f, s64 offset, int whence)

@@ -113,6 +113,8 @@ static ssize_t send_file(struct file *in, loff_t *from, struct file *out, loff_t
 	if (out->f_flags & O_APPEND || !(in->f_mode & FMODE_LSEEK) || !in->f_op->splice_read || !out->f_op->splice_write)
 		return -EINVAL;
 	r = ssi_rs_file_copy(ssi_file_proxy(in) ?: ssi_file_proxy(out), in, start[0], out, start[1], n, false);
+	if (r > 0 && ssi_is_regular_proxy(out))
+		ssi_proxy_changed(file_inode(out), out->private_data);
 	if (r > 0 && start[0] >= 0)
 		*from += r;
 	if (r > 0 && start[1] >= 0)

@@ -206,6 +206,9 @@ impl Forwarded for Proxy {
             let mut v = frame(&o, want)?;
             let n = from.take(v.get_mut(OP_BYTES..).unwrap_or(&mut []));
             if n == 0 {
+                if total == 0 && !self.kind.is_stream() && self.version >= since::FILE_EFFECTS {
+                    self.ask(None, OnSignal::Restart, |_| {}, &[], What::Touch)?;
+                }
                 return if total == 0 { Err(EFAULT) } else { Ok(total) };
             }
             v.truncate(OP_BYTES + n);
@@ -315,7 +318,7 @@ impl Forwarded for Proxy {
     ) -> Result<usize> {
         match is_range {
             true => ranges::copy_range(from, to, bytes),
-            false => ranges::copy(from, to, bytes),
+            false => ranges::send(from, to, bytes),
         }
     }
 

@@ -10,7 +10,7 @@ use super::entry::{entries, release, release_soon, Entry};
 use super::lock;
 use super::pool::{self, Place};
 use super::request::{shared_flags, OP_BYTES, REPLY_BYTES};
-use super::{owner, property, socket, survey};
+use super::{owner, property, ranges, socket, survey};
 use crate::base::count::{Counted, Counts};
 use crate::files::kinds::{self, Ioctl};
 use crate::link;
@@ -410,6 +410,8 @@ impl Operation {
             }
             What::Property => property::answer(f, h, self.data()),
             What::Owner => owner::answer(self.peer, e, h),
+            What::Copy => ranges::answer(self.peer, e, h, self.data()),
+            What::Touch => f.touch().and_then(|()| Outcome::number(0)),
             What::Survey => survey::answer(self.peer, self.data(), arg as u32),
             What::Ioctl => self.ioctl(f, puppet),
             What::Seek => Outcome::number(f.seek(offset, i32::try_from(arg).map_err(|_| EINVAL)?)?),

@@ -2,12 +2,18 @@
 
 //! Calls on ranges of a proxy file, for which the kernel would compute with its position and size. Both are at home.
 
+use super::answer::Outcome;
+use super::entry::{entries, release, Entry};
 use super::guest::Proxy;
+use super::request::OnSignal;
 use crate::linux::{SEEK_CUR, SEEK_END};
-use crate::proto::file::{Attr, Lock, Op, Property, MAX_DATA_BYTES};
+use crate::proto::file::{ids, Attr, Lock, Op, Property, What, MAX_DATA_BYTES, MAX_PATH_BYTES};
+use crate::proto::id::NodeId;
+use crate::proto::wire::since;
 use crate::sys::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::wait::signal_pending;
+use kernel::sync::atomic::Relaxed;
 use zerocopy::little_endian::I64;
 
 /// The most that one system call copies: `MAX_RW_COUNT`.
@@ -77,6 +83,13 @@ fn file_system(file: &Held) -> Result<[u8; 4]> {
     statfs.first_chunk().copied().ok_or(EIO)
 }
 
+/// Whether a file is on the kernel's own tmpfs, where no forwarded file is.
+fn is_memfd(file: &Held) -> Result<bool> {
+    let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
+    let (facts, _) = file.look(None, &mut path)?;
+    Ok(facts.internal != 0 && path.starts_with(b"/memfd:"))
+}
+
 /// Copies between two regular files. File systems of different nodes count as one if they have the same type.
 ///
 /// # Errors
@@ -89,7 +102,7 @@ pub(super) fn copy_range(from: Place<'_>, to: Place<'_>, bytes: usize) -> Result
     let is_one_node = home(from.0) == home(to.0);
     let is_apart = match is_one_node {
         true => device(&input) != device(&output),
-        false => file_system(from.0)? != file_system(to.0)?,
+        false => is_memfd(from.0)? || is_memfd(to.0)? || file_system(from.0)? != file_system(to.0)?,
     };
     if is_apart {
         return Err(EXDEV);
@@ -106,15 +119,79 @@ pub(super) fn copy_range(from: Place<'_>, to: Place<'_>, bytes: usize) -> Result
     copy(from, to, bytes as usize)
 }
 
+/// sendfile(2). A home that has both files does that itself, so ranges that overlap end up as without a move.
+///
+/// # Errors
+/// Those of sendfile(2).
+#[inline(never)]
+pub(super) fn send(from: Place<'_>, to: Place<'_>, bytes: usize) -> Result<usize> {
+    let proxy = |file: &Held| {
+        file.forwarded::<Proxy>()
+            .filter(|p| !p.kind.is_stream() && !p.is_lost() && p.version >= since::FILE_EFFECTS)
+    };
+    let both = proxy(from.0).zip(proxy(to.0));
+    let Some((input, output)) = both.filter(|(a, b)| a.home == b.home) else {
+        return copy(from, to, bytes);
+    };
+    output.written.store(true, Relaxed);
+    let mut total = 0;
+    while total < bytes && (total < UNBROKEN_BYTES || !signal_pending()) {
+        let (start, target) = (at(from.1, total)?, at(to.1, total)?);
+        let fill = |o: &mut Op| {
+            o.arg.set(start as u64);
+            o.offset.set(target);
+            o.len.set(UNBROKEN_BYTES.min(bytes - total) as u32);
+        };
+        match output.ask(
+            Some(to.0),
+            OnSignal::Wait,
+            fill,
+            &input.id.to_le_bytes(),
+            What::Copy,
+        ) {
+            Ok(a) if a.result > 0 => total += (a.result as usize).min(bytes - total),
+            Err(e) if total == 0 => return Err(e),
+            _ => break,
+        }
+    }
+    Ok(total)
+}
+
+/// Carries out a [`What::Copy`] to a file of this node.
+///
+/// # Errors
+/// Those of sendfile(2).
+#[inline(never)]
+pub(super) fn answer(peer: NodeId, output: &Entry, o: &Op, data: &[u8]) -> Result<Outcome> {
+    let input = entries::get(ids(data).first().ok_or(EINVAL)?.get()).ok_or(EBADF)?;
+    let send = || {
+        if input.host != peer || input.kind.is_stream() || output.kind.is_stream() {
+            return Err(EBADF);
+        }
+        let (from, to) = (
+            (&input.file, o.arg.get() as i64),
+            (&output.file, o.offset.get()),
+        );
+        let (start, target) = (offset(from)?, offset(to)?);
+        let most = UNBROKEN_BYTES.min(o.len.get() as usize);
+        let bytes = from.0.send_to(start, to.0, target, most)?;
+        for ((file, pos), began) in [(to, target), (from, start)] {
+            if pos < 0 {
+                file.seek(at(began, bytes)?, 0)?;
+            }
+        }
+        Outcome::number(bytes as i64)
+    };
+    let sent = send();
+    release(input);
+    sent
+}
+
 /// Copies until the input ends, or the output takes no more. The position of the input moves only by what was written.
 ///
 /// # Errors
 /// Those of read(2) and write(2), if nothing was copied.
-pub(super) fn copy(
-    (input, from): Place<'_>,
-    (output, to): Place<'_>,
-    bytes: usize,
-) -> Result<usize> {
+fn copy((input, from): Place<'_>, (output, to): Place<'_>, bytes: usize) -> Result<usize> {
     let bytes = bytes.min(MAX_COPY_BYTES);
     let mut buffer = KVVec::of_zeros(bytes.min(MAX_DATA_BYTES))?;
     let mut total = 0;
@@ -122,6 +199,9 @@ pub(super) fn copy(
         while total < bytes && (total < UNBROKEN_BYTES || !signal_pending()) {
             buffer.truncate(bytes - total);
             let got = input.read(&mut buffer, at(from, total)?)?;
+            if got == 0 {
+                break;
+            }
             let written = output.write(buffer.get(..got).ok_or(EIO)?, at(to, total)?, 0);
             let taken = written.unwrap_or(0);
             total += taken;

@@ -27,7 +27,14 @@ impl Kind for Regular {
     fn is_personal(&self, what: What, _cmd: u32) -> bool {
         matches!(
             what,
-            What::Read | What::Write | What::Fallocate | What::Fsync | What::Lock | What::Unlock
+            What::Read
+                | What::Write
+                | What::Copy
+                | What::Touch
+                | What::Fallocate
+                | What::Fsync
+                | What::Lock
+                | What::Unlock
         )
     }
 

@@ -76,6 +76,11 @@ numbered! {
         Owner = 29,
         /// Like [`What::Close`], with a reply when it is done. Only from the version `since::FILE_EFFECTS` on.
         Release = 30,
+        /// `sendfile` of `len` bytes to `offset`. The data is the ID of the input, and `arg` the offset there. Reply: how many bytes.
+        /// Only from the version `since::FILE_EFFECTS` on.
+        Copy = 31,
+        /// Change the times and the mode as a write does before it fails. Only from the version `since::FILE_EFFECTS` on.
+        Touch = 32,
     }
 }
 
@@ -224,6 +229,7 @@ pub fn op(payload: &[u8]) -> Result<(&Op, What, &[u8]), Error> {
             usize::from(i.input)
         }
         What::Setattr => size_of::<SetAttr>(),
+        What::Copy => size_of::<U64>(),
         What::Lock => size_of::<Lock>(),
         What::Grant | What::Revoke | What::Survey
             if data.len() % 8 == 0 && data.len() / 8 <= MAX_GRANTED =>

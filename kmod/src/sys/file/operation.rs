@@ -21,6 +21,8 @@ unsafe extern "C" {
     fn ssi_file_read_to(f: *mut RawFile, to: u64, n: usize) -> isize;
     fn ssi_file_write(f: *mut RawFile, buf: *const c_void, n: usize, pos: i64, how: c_int)
         -> isize;
+    fn ssi_file_send(f: *mut RawFile, from: i64, out: *mut RawFile, to: i64, n: usize) -> isize;
+    fn ssi_file_touch(f: *mut RawFile) -> c_int;
     fn ssi_file_seek(f: *mut RawFile, offset: i64, whence: c_int) -> i64;
     fn ssi_file_fsync(f: *mut RawFile, start: i64, end: i64, datasync: c_int) -> c_int;
     fn ssi_file_flush(f: *mut RawFile) -> c_int;
@@ -80,6 +82,18 @@ impl Held {
                 how.into(),
             )
         })
+    }
+
+    /// Copies to another regular file, like sendfile(2).
+    pub fn send_to(&self, from: i64, output: &Self, to: i64, bytes: usize) -> Result<usize> {
+        // SAFETY: The files are referenced; the kernel checks the numbers.
+        length(unsafe { ssi_file_send(self.raw(), from, output.raw(), to, bytes) })
+    }
+
+    /// Changes its times and its mode as a write does.
+    pub fn touch(&self) -> Result {
+        // SAFETY: The file is referenced.
+        to_result(unsafe { ssi_file_touch(self.raw()) })
     }
 
     /// Sets its position.
