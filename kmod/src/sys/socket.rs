@@ -53,6 +53,25 @@ impl Rights {
 }
 
 impl super::task::TaskRef {
+    /// Calls `f` in a new thread that has the credentials and the cgroups of this task, unless it cannot get them.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn stand_in(self, f: impl FnOnce() + Send + 'static) -> Result {
+        let done = kernel::sync::Arc::pin_init(kernel::sync::Completion::new(), GFP_KERNEL)?;
+        let ends = done.clone();
+        // Dropping it waits for its end.
+        let _thread = super::work::Thread::start_busy(c"ssi-stand-in", move |_| {
+            // SAFETY: The task is referenced, and the other one is the caller.
+            if unsafe { cgroup_attach_task_all(self.as_ptr(), current!().as_ptr()) } == 0 {
+                self.acting(f);
+            }
+            ends.complete_all();
+        })?;
+        done.wait_for_completion();
+        Ok(())
+    }
+
     /// Calls `f` with the credentials of this task.
     pub fn acting<T>(&self, f: impl FnOnce() -> T) -> T {
         // SAFETY: The task is referenced. The rights end below.
@@ -136,6 +155,10 @@ unsafe extern "C" {
         capabilities: u64,
     ) -> *mut RawFile;
     fn ssi_socket_act_as(uid: u32, gid: u32, capabilities: u64) -> *const bindings::cred;
+    fn cgroup_attach_task_all(
+        from: *mut kernel::bindings::task_struct,
+        t: *mut kernel::bindings::task_struct,
+    ) -> c_int;
     fn ssi_creds_of_task(t: *mut kernel::bindings::task_struct) -> *const kernel::bindings::cred;
     fn ssi_creds_act_as_self(own: *const bindings::cred);
     fn ssi_socket_prefetch(f: *mut RawFile, bytes: u32) -> u32;

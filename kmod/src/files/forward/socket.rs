@@ -6,6 +6,7 @@ use super::answer::Outcome;
 use super::entry::{add, Entry};
 use super::guest::Proxy;
 use super::request::{exchange, frame, new_req, OnSignal, OP_BYTES, REPLY_BYTES};
+use crate::base::mailbox::mailbox;
 use crate::files::{self, kinds};
 use crate::link;
 use crate::process::processes;
@@ -14,13 +15,16 @@ use crate::proto::file::{
 };
 use crate::proto::id::NodeId;
 use crate::proto::wire::{self, since};
-use crate::puppet::interrupt;
+use crate::puppet::{act_of, interrupt, Next};
 use crate::sys::file::{self, Held, Shape};
 use crate::sys::prelude::*;
 use crate::sys::socket::{FarCall, Rights};
-use crate::sys::task;
+use crate::sys::task::{self, TaskRef};
 use kernel::sync::atomic::Relaxed;
 use zerocopy::little_endian::{I64, U32, U64};
+
+/// How long a new socket waits for the deputy, ms.
+const DEPUTY_MS: u32 = 200;
 
 /// Has the home of a socket carry out a call, with the operation `o`. Returns its result, or a negative errno.
 ///
@@ -207,13 +211,20 @@ pub fn create(peer: NodeId, o: &Op) -> Result<u64> {
         capabilities: o.offset.get() as u64,
     };
     let numbers = [o.len.get(), rest & 15, rest >> 4];
-    loop {
-        let process = processes::get(pid.into()).filter(|p| p.may_run_on(peer));
-        let deputy = process.and_then(|p| p.leader()).ok_or(ESRCH)?;
-        match deputy.ask(move || Held::new_socket(numbers, rights)) {
-            // Its user has stopped it. The wait ends when it continues or ends.
-            Err(e) if e == ETIMEDOUT => {}
-            new => return lend(new?, peer),
-        }
+    let process = processes::get(pid.into()).filter(|p| p.may_run_on(peer));
+    let deputy = process.and_then(|p| p.leader()).ok_or(ESRCH)?;
+    let made = mailbox()?;
+    let out = made.clone();
+    let make = move || out.set(Held::new_socket(numbers, rights));
+    let instead = make.clone();
+    let order = deputy.post(act_of(move |_| {
+        make();
+        Ok(Next::Stay)
+    })?)?;
+    if deputy.outcome_within(&order, DEPUTY_MS) == Err(ETIMEDOUT) {
+        // Its user may have stopped it, and a child of its process still runs.
+        let task = TaskRef::find(deputy.tid).filter(|_| !deputy.is_gone());
+        task.ok_or(ESRCH)?.stand_in(instead)?;
     }
+    lend(made.get().ok_or(ESRCH)??, peer)
 }
