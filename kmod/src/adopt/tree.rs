@@ -6,6 +6,7 @@
 
 use super::parse::bad;
 use crate::base::bytes::joined;
+use crate::files::forward::lock::leave_to_owner;
 use crate::image::births::{
     self, find_usable, is_same, NoOrder, Node, Present, Room, Step, Temporary, ANY,
 };
@@ -230,7 +231,7 @@ impl Tree {
         };
         if TaskRef::first_of(pid).is_some_and(|deputy| deputy.has_locks()) {
             // They would end with the deputies.
-            return Err(ENOLCK);
+            p.leader().ok_or(ENOLCK)?.ask(leave_to_owner)?;
         }
         let is_detached = p.is_detached();
         p.replace_deputies()?;

@@ -16,6 +16,7 @@ use crate::proto::file::{Lock, Op, MAX_FDS};
 use crate::proto::wire;
 use crate::puppet::{Next, Puppet};
 use crate::sys::file::{self, Held};
+use crate::sys::file_lock::close_keeping_locks;
 use crate::sys::prelude::*;
 use crate::sys::slot::Slot;
 use crate::sys::tables::FileTable;
@@ -101,6 +102,30 @@ pub(super) fn closed(e: &Entry, o: &Op, is_deputy: bool) {
             drop(e.claims.remove(o.pid.get()));
         }
     }
+}
+
+/// The caller is a deputy that is about to end, although its process lives. An [`Owner`] keeps its locks from now on.
+///
+/// # Errors
+/// `ENOLCK`, `ENOMEM`: the deputy keeps them then.
+pub fn leave_to_owner() -> Result {
+    let owner = Owner::of_caller()?;
+    let fds = file::descriptors(None, MAX_FDS)?;
+    // A claim that is dropped before its owner has resigned ends locks.
+    let mut claims = KVVec::with_capacity(fds.len(), GFP_KERNEL)?;
+    let claimed = fds.iter().try_for_each(|d| -> Result {
+        let claim = Claim::new(&d.file, &owner)?;
+        claims.push(claim.clone(), GFP_KERNEL)?;
+        let lacks =
+            |e: &Entry| e.file.identity() == d.file.identity() && e.claims.of(owner.pid).is_none();
+        let add = |id| entries::peek(id, |e| lacks(e).then(|| e.claims.add(&claim)))?;
+        entries::keys().filter_map(add).collect()
+    });
+    match claimed {
+        Ok(()) => close_keeping_locks(),
+        Err(_) => drop(owner.resign()),
+    }
+    claimed
 }
 
 /// The claims of processes that are coming back to this node. Their locks stay while this exists, even if the source dies.
