@@ -9,12 +9,14 @@
 #include <sys/file.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/sendfile.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/time.h>
 #include <sys/vfs.h>
+#include <sys/wait.h>
 #include <sys/xattr.h>
 
 #define fails(call, error) same((call) == -1 ? errno : 0, error)
@@ -347,12 +349,128 @@ static void full_fifo(void)
 	same(write(fd, block, 1), 1);
 }
 
+static void join(pid_t child)
+{
+	int result;
+
+	same(waitpid(child, &result, 0), child);
+	same(result, 0);
+}
+
+static void splices(void)
+{
+	int fifo = create_in("/var/tmp", S_IFIFO, O_RDWR), file = create_in("/tmp", S_IFREG, O_RDWR), near[2];
+	int reader = open_again("fd", fifo, O_RDONLY);
+	off_t at = 1;
+
+	wait_for_move();
+	must(pipe(near) == 0);
+	fails(splice(fifo, NULL, near[1], NULL, 9, SPLICE_F_NONBLOCK), EAGAIN);
+	fails(splice(fifo, &at, near[1], NULL, 9, 0), ESPIPE);
+	fails(tee(reader, fifo, 9, 0), EINVAL);
+	if (fork() == 0) {
+		nap(200);
+		_exit(vmsplice(fifo, &(struct iovec){ "abcdef", 6 }, 1, 0) != 6);
+	}
+	same(tee(fifo, near[1], 2, 0), 2);
+	same(splice(fifo, NULL, file, &at, 4, 0), 4);
+	same(at, 5);
+	same(splice(near[0], NULL, fifo, NULL, 9, 0), 2);
+	same(splice(file, NULL, fifo, NULL, 9, 0), 5);
+	same(vmsplice(reader, &(struct iovec){ block, 99 }, 1, 0), 9);
+	must(memcmp(block, "efab\0abcd", 9) == 0);
+	same(fcntl(file, F_GET_SEALS), F_SEAL_SEAL);
+	fails(fcntl(file, F_ADD_SEALS, F_SEAL_GROW), EPERM);
+	fails(fcntl(fifo, F_GET_SEALS), EINVAL);
+}
+
+/* A child that has moved along changes an open file. */
+static void shares(void)
+{
+	struct sockaddr_in name;
+	int fd = bound(SOCK_DGRAM, &name), go[2];
+	const ino_t ino = status(fd).st_ino;
+	pid_t child;
+
+	must(pipe(go) == 0 && fcntl(fd, F_SETOWN, getpid()) == 0);
+	if ((child = fork()) == 0) {
+		same(read(go[0], block, 1), 1);
+		same(fcntl(fd, F_GETOWN), getppid());
+		_exit(fcntl(fd, F_SETOWN, 0) || fcntl(fd, F_SETSIG, SIGUSR2) || fcntl(fd, F_SETFL, O_NONBLOCK));
+	}
+	wait_for_move();
+	same(status(fd).st_ino, ino);
+	same(write(go[1], "x", 1), 1);
+	join(child);
+	same(fcntl(fd, F_GETOWN), 0);
+	same(fcntl(fd, F_GETSIG), SIGUSR2);
+	fails(read(fd, block, 1), EAGAIN);
+}
+
+/* An old child and a new one take locks while they are away, and bring them home. */
+static void heirs(void)
+{
+	int fd = create(O_RDWR), go[2], done[2];
+	pid_t children[2];
+
+	must(pipe(go) == 0 && pipe(done) == 0);
+	for (int i = 0; i < 2; i++) {
+		if ((children[i] = fork()) == 0) {
+			same(read(go[0], block, 1), 1);
+			must(fcntl(fd, F_SETLK, &(struct flock){ F_WRLCK, SEEK_SET, i, 1, 0 }) == 0);
+			same(write(done[1], "x", 1), 1);
+			while (status(fd).st_size == 0)
+				nap(100);
+			_exit(fcntl(fd, F_SETLK, &(struct flock){ F_WRLCK, SEEK_SET, i, 1, 0 }) != 0);
+		}
+		if (i == 0)
+			wait_for_move();
+		must(write(go[1], "x", 1) == 1 && read(done[0], block, 1) == 1);
+	}
+	say("DONE");
+	tell_wait();
+	for (int i = 0; i < 2; i++) {
+		struct flock found = { F_WRLCK, SEEK_SET, i, 1, 0 };
+
+		must(fcntl(fd, F_GETLK, &found) == 0);
+		same(found.l_pid, children[i]);
+	}
+	must(ftruncate(fd, 1) == 0);
+	join(children[0]);
+	join(children[1]);
+	must(lockf(fd, F_TLOCK, 0) == 0);
+}
+
+/* A new child creates a socket while its parent is stopped. */
+static void stopped(void)
+{
+	struct sockaddr_in name;
+	char path[64];
+
+	bound(SOCK_DGRAM, &name);
+	wait_for_move();
+	snprintf(path, sizeof(path), "/proc/%d/stat", getpid());
+	if (fork() == 0) {
+		int fd = open(path, O_RDONLY);
+
+		say("BORN");
+		while (pread(fd, block, 999, 0) > 0 && !strstr(block, ") T "))
+			nap(50);
+		must(listen(bound(SOCK_STREAM, &name), 1) == 0);
+		must(prctl(PR_SET_PDEATHSIG, SIGKILL) == 0);
+		say("DONE");
+		pause();
+	}
+	tell_wait();
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "set-ids", set_ids }, { "set-ids-of-other", set_ids_of_other }, { "copies", copies }, { "locks", locks },
 		{ "signals", signals }, { "direct", direct }, { "reset", reset }, { "connects", connects }, { "polls", polls },
-		{ "humble", humble }, { "full-fifo", full_fifo }, { "properties", properties }, {},
+		{ "humble", humble }, { "full-fifo", full_fifo }, { "properties", properties }, { "splices", splices },
+		{ "shares", shares }, { "heirs", heirs }, { "stopped", stopped }, {},
 	};
 
 	run_kind(argc, argv, kinds);

@@ -30,6 +30,8 @@ pub fn answers() -> Vec<Test> {
         ("locks", Start::guest("forwarded locks")),
         ("signals", Start::guest("forwarded signals")),
         ("properties", Start::guest("forwarded properties").root()),
+        ("splices", Start::guest("forwarded splices")),
+        ("shares", Start::guest("forwarded shares")),
         ("direct", Start::guest("forwarded direct")),
     ];
     let test = |(name, start): (&str, Start<'static>)| {
@@ -42,7 +44,9 @@ pub fn answers() -> Vec<Test> {
 /// The other tests.
 pub fn tests() -> Vec<Test> {
     vec![
-        Test::new("forwarded-reset", reset).calm(),
+        Test::new("forwarded-reset", |c| and_back(c, "forwarded reset")).calm(),
+        Test::new("forwarded-heirs", |c| and_back(c, "forwarded heirs")).calm(),
+        Test::new("forwarded-stopped", stopped),
         Test::new("forwarded-cgroup", cgroup),
         Test::new("forwarded-polls", polls),
         Test::new("forwarded-nice", nice),
@@ -65,8 +69,8 @@ fn growth(cluster: &Cluster, line: &str, count: impl Fn() -> Result<u64>) -> Res
     Ok(count()? - before)
 }
 
-fn reset(cluster: &Cluster) -> Result<()> {
-    let mut proc = moved(cluster, "forwarded reset")?;
+fn and_back(cluster: &Cluster, line: &str) -> Result<()> {
+    let mut proc = moved(cluster, line)?;
     proc.tell()?;
     proc.wait_line("DONE", STEP)?;
     hop(&proc, "forwarded", Doing::Sleeping, N1)?;
@@ -95,6 +99,22 @@ fn cgroup(cluster: &Cluster) -> Result<()> {
     })?;
     proc.must_pass()?;
     cluster.sh(N1, &format!("rmdir {top}/sockets")).map(drop)
+}
+
+/// A socket that is created while the deputy is stopped has its user and its cgroup.
+fn stopped(cluster: &Cluster) -> Result<()> {
+    let mut proc = moved(cluster, "forwarded stopped")?;
+    let (pid, group) = (proc.pid(), "/sys/fs/cgroup/stopped");
+    proc.tell()?;
+    proc.wait_line("BORN", STEP)?;
+    let stop = format!("mkdir {group} && echo {pid} >{group}/cgroup.procs && kill -STOP {pid}");
+    cluster.sh(N1, &stop)?;
+    proc.wait_line("DONE", STEP)?;
+    let sockets = cluster.sh(N1, &format!("ss -Hltne --cgroup; kill -CONT {pid}"))?;
+    let is_ours = |line: &str| line.contains("cgroup:/stopped") && line.contains("uid:");
+    ensure!(sockets.lines().any(is_ours), "{sockets}");
+    proc.must_pass()?;
+    cluster.sh(N1, &format!("rmdir {group}")).map(drop)
 }
 
 fn polls(cluster: &Cluster) -> Result<()> {
