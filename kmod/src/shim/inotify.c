@@ -7,27 +7,8 @@
 #include <linux/idr.h>
 #include <linux/inotify.h>
 #include <linux/magic.h>
-#include <linux/version.h>
+#include <../fs/notify/inotify/inotify.h>
 #include "file.h"
-
-#if LINUX_VERSION_CODE >= KERNEL_VERSION(7, 4, 0)
-#error "compare the two structures below with fs/notify/inotify/inotify.h of this kernel, then admit it here"
-#endif
-
-/* struct inotify_event_info and struct inotify_inode_mark of fs/notify/inotify/inotify.h. */
-struct queued_event {
-	struct fsnotify_event head;
-	u32 mask;
-	int wd;
-	u32 cookie;
-	int name_len;
-	char name[];
-};
-
-struct watch_mark {
-	struct fsnotify_mark mark;
-	int wd;
-};
 
 static_assert(sizeof(struct ssi_inotify_entry) == 24);
 
@@ -115,12 +96,12 @@ void ssi_inotify_watch(struct file *f, u32 from, struct file *top, struct ssi_in
 int ssi_inotify_events(struct file *f, u8 *to, int max)
 {
 	struct fsnotify_group *group = f->private_data;
-	struct queued_event *q;
+	struct inotify_event_info *q;
 	int n = 0;
 
 	guard(spinlock)(&group->notification_lock);
-	list_for_each_entry(q, &group->notification_list, head.list) {
-		struct ssi_inotify_entry e = { .wd = q->wd, .mask = q->mask, .cookie = q->cookie, .name_bytes = q->name_len };
+	list_for_each_entry(q, &group->notification_list, fse.list) {
+		struct ssi_inotify_entry e = { .wd = q->wd, .mask = q->mask, .cookie = q->sync_cookie, .name_bytes = q->name_len };
 
 		if (sizeof(e) + e.name_bytes > max - n)
 			return -E2BIG;
@@ -136,11 +117,11 @@ int ssi_inotify_queue(struct file *f, const struct ssi_inotify_entry *e, const c
 {
 	struct fsnotify_group *group = f->private_data;
 	/* The watch may be gone. The kernel needs only its descriptor and its group. */
-	struct watch_mark watch = { .mark.group = group, .wd = e->wd };
+	struct inotify_inode_mark watch = { .fsn_mark.group = group, .wd = e->wd };
 	struct qstr text = QSTR_INIT(name, strlen(name));
 
 	if (!(e->mask & IN_Q_OVERFLOW))
-		return group->ops->handle_inode_event(&watch.mark, e->mask, NULL, NULL, text.len ? &text : NULL, e->cookie);
+		return group->ops->handle_inode_event(&watch.fsn_mark, e->mask, NULL, NULL, text.len ? &text : NULL, e->cookie);
 	spin_lock(&group->notification_lock);
 	if (list_empty(&group->overflow_event->list)) {
 		list_add_tail(&group->overflow_event->list, &group->notification_list);

@@ -8,6 +8,7 @@
 #include <linux/security.h>
 #include <net/af_unix.h>
 #include <net/scm.h>
+#include <../net/unix/af_unix.h>
 #include "far_socket.h"
 #include "file.h"
 #include "network.h"
@@ -18,18 +19,6 @@ static_assert(sizeof(struct ssi_socket_end) == 64);
 static_assert(sizeof(struct ssi_queue_size) == 24);
 static_assert(sizeof(struct ssi_message) == 8);
 static_assert(SCM_MAX_FD == SSI_SOCKET_FILES);
-
-/* What a unix socket notes in each message: struct unix_skb_parms of net/unix/af_unix.h, which modules cannot include. */
-struct message_notes {
-	struct pid *pid;
-	kuid_t uid;
-	kgid_t gid;
-	struct scm_fp_list *fp;
-#ifdef CONFIG_SECURITY_NETWORK
-	u32 secid;
-#endif
-	u32 consumed;
-};
 
 /* Sockets that are bound, listen, or hold something that is neither data nor an ordinary option are not copied. */
 static bool is_plain(const struct sock *sk)
@@ -281,7 +270,7 @@ static int copy_queue(struct sk_buff_head *queue, struct ssi_message *messages, 
 	struct sk_buff *skb;
 
 	skb_queue_walk(queue, skb) {
-		const struct message_notes *notes = (const void *)skb->cb;
+		const struct unix_skb_parms *notes = &UNIXCB(skb);
 		const struct ssi_message one = { skb->len - notes->consumed, notes->fp ? notes->fp->count : 0 };
 
 		if (data && one.bytes) {
@@ -308,16 +297,13 @@ int ssi_socket_queue(struct file *f, struct ssi_queue_size *size, struct ssi_mes
 	struct sk_buff *skb;
 	int r = -ENOSPC;
 
-	/* Then the layout of the notes is not known. */
-	if (IS_ENABLED(CONFIG_RANDSTRUCT))
-		return -EOPNOTSUPP;
 	/* The reader of a stream takes the files of a message that is still in the queue. */
 	if (!mutex_trylock(&unix_sk(sk)->iolock))
 		return -EBUSY;
 	*size = (struct ssi_queue_size){};
 	spin_lock(&sk->sk_receive_queue.lock);
 	skb_queue_walk(&sk->sk_receive_queue, skb) {
-		const struct message_notes *notes = (const void *)skb->cb;
+		const struct unix_skb_parms *notes = &UNIXCB(skb);
 
 		size->messages++;
 		size->files += notes->fp ? notes->fp->count : 0;
