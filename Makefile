@@ -69,6 +69,7 @@ lint: ebpf ## the same as check, without the tests
 # The tests of whole daemons mostly wait for timeouts, so at least four run at a time.
 host-test: ebpf ## run the tests that need no VM
 	@echo "unum: host tests" >&2
+	@tests/private-parts
 	@vm/rust env RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($$(nproc) > 4 ? $$(nproc) : 4))} \
 		cargo test --quiet --workspace --locked
 

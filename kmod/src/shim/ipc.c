@@ -1,9 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-only
-/*
- * System V semaphores and message queues. A process that stands still makes no system calls, so they are read here.
- *
- * The structs below are copies of those in ipc/sem.c, ipc/msg.c and ipc/msgutil.c.
- */
+/* System V semaphores and message queues. A process that stands still makes no system calls, so they are read here. */
 #include <linux/cred.h>
 #include <linux/ipc_namespace.h>
 #include <linux/msg.h>
@@ -11,56 +7,11 @@
 #include <linux/sched/signal.h>
 #include <linux/sem.h>
 #include <linux/timekeeping.h>
+#include "../../private/copies.h"
 #include "ipc.h"
-
-#ifndef CONFIG_RANDSTRUCT_NONE
-#error "the copies of the kernel's structs need its order of fields"
-#endif
 
 static_assert(sizeof(struct ssi_ipc) == 72);
 static_assert(sizeof(struct ssi_ipc_use) == 24);
-
-struct sem {
-	int semval;
-	struct pid *sempid;
-	spinlock_t lock;
-	struct list_head pending_alter, pending_const;
-	time64_t sem_otime;
-} ____cacheline_aligned_in_smp;
-
-struct sem_array {
-	struct kern_ipc_perm sem_perm;
-	time64_t sem_ctime;
-	struct list_head pending_alter, pending_const, list_id;
-	int sem_nsems, complex_count;
-	unsigned int use_global_lock;
-	struct sem sems[];
-};
-
-struct sem_undo {
-	struct list_head list_proc;
-	struct rcu_head rcu;
-	struct sem_undo_list *ulp;
-	struct list_head list_id;
-	int semid;
-	short semadj[];
-};
-
-struct sem_undo_list {
-	refcount_t refcnt;
-};
-
-struct msg_queue {
-	struct kern_ipc_perm q_perm;
-	time64_t q_stime, q_rtime, q_ctime;
-	unsigned long q_cbytes, q_qnum, q_qbytes;
-	struct pid *q_lspid, *q_lrpid;
-	struct list_head q_messages, q_receivers, q_senders;
-};
-
-struct msg_msgseg {
-	struct msg_msgseg *next;
-};
 
 #define SET(perm) container_of(perm, struct sem_array, sem_perm)
 #define QUEUE(perm) container_of(perm, struct msg_queue, q_perm)

@@ -1,0 +1,99 @@
+/* SPDX-License-Identifier: GPL-2.0-only */
+/*
+ * Copies of structs that the kernel defines in C files, with the kernel's names and types. `check` compares them with the kernel.
+ * A struct in a private header needs no copy: #include <../net/unix/af_unix.h>.
+ */
+#ifndef SSI_COPIES_H
+#define SSI_COPIES_H
+
+#include <linux/fs.h>
+#include <linux/ipc.h>
+#include <linux/uaccess.h>
+
+/* It needs the headers above. */
+#include <linux/eventpoll.h>
+
+/* ---- fs/eventpoll.c ---- */
+
+struct eventpoll {
+	struct mutex mtx;
+	wait_queue_head_t wq, poll_wait;
+	struct list_head rdllist;
+	spinlock_t lock;
+};
+
+struct epitem {
+	struct rb_node rbn;
+	struct list_head rdllink;
+	struct epitem *ovflist_next;
+	struct epoll_key ffd;
+	struct eppoll_entry *pwqlist;
+	struct eventpoll *ep;
+	struct hlist_node fllink;
+	struct wakeup_source *ws;
+	struct epoll_event event;
+};
+
+/* ---- ipc/sem.c, ipc/msg.c and ipc/msgutil.c ---- */
+
+struct sem {
+	int semval;
+	struct pid *sempid;
+	spinlock_t lock;
+	struct list_head pending_alter, pending_const;
+	time64_t sem_otime;
+} ____cacheline_aligned_in_smp;
+
+struct sem_array {
+	struct kern_ipc_perm sem_perm;
+	time64_t sem_ctime;
+	struct list_head pending_alter, pending_const, list_id;
+	int sem_nsems, complex_count;
+	unsigned int use_global_lock;
+	struct sem sems[];
+};
+
+struct sem_undo {
+	struct list_head list_proc;
+	struct rcu_head rcu;
+	struct sem_undo_list *ulp;
+	struct list_head list_id;
+	int semid;
+	short semadj[];
+};
+
+struct sem_undo_list {
+	refcount_t refcnt;
+};
+
+struct msg_queue {
+	struct kern_ipc_perm q_perm;
+	time64_t q_stime, q_rtime, q_ctime;
+	unsigned long q_cbytes, q_qnum, q_qbytes;
+	struct pid *q_lspid, *q_lrpid;
+	struct list_head q_messages, q_receivers, q_senders;
+};
+
+struct msg_msgseg {
+	struct msg_msgseg *next;
+};
+
+/* ---- ipc/shm.c ---- */
+
+struct shmid_kernel {
+	struct kern_ipc_perm shm_perm;
+	struct file *shm_file;
+	unsigned long shm_nattch, shm_segsz;
+	time64_t shm_atim, shm_dtim, shm_ctim;
+	struct pid *shm_cprid;
+};
+
+/* The private data of each file that shmat(2) makes. */
+struct shm_file_data {
+	int id;
+	struct ipc_namespace *ns;
+	struct file *file;
+	const struct vm_operations_struct *vm_ops;
+};
+
+#endif
