@@ -49,7 +49,7 @@ fn wait(end_ns: u64, mut is_over: impl FnMut() -> bool) -> bool {
 }
 
 /// Waits until processes that were released can be stopped again.
-pub(super) fn wait_for_release(pids: impl Iterator<Item = u32>) {
+pub fn wait_for_release(pids: impl Iterator<Item = u32>) {
     let end_ns = in_ms(PASSING_MS);
     let is_free = |tid: &u32| puppets::get((*tid).into()).is_none();
     for t in pids.filter_map(TaskRef::first_of) {

@@ -28,7 +28,7 @@ mod why;
 mod write;
 
 pub use collect::Snapshot;
-pub use conversion::{convert, converting, wait_for_conversion};
+pub use conversion::{convert, converting, wait_for_conversion, wait_for_release};
 pub use ipc::{IpcId, OwnIpc};
 pub use judge::{at_home, check, is_away, judge, judge_address, judge_machine, settled, Children};
 pub use notes::Sent;

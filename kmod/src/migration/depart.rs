@@ -13,8 +13,8 @@ use super::report::tell_moved;
 use crate::base::params::push;
 use crate::base::stat::{self, Counter};
 use crate::capture::{
-    at_home, check, convert, wait_for_conversion, Children, Judged, Move, OwnFiles, Refusal,
-    Snapshot,
+    at_home, check, convert, wait_for_conversion, wait_for_release, Children, Judged, Move,
+    OwnFiles, Refusal, Snapshot,
 };
 use crate::link::{self, Target, Urgency};
 use crate::linux::{SIGKILL, WALL, WNOHANG};
@@ -27,6 +27,7 @@ use crate::proto::process::Notice;
 use crate::proto::uapi::{Device, FileId, Reason};
 use crate::proto::wire::{self, Class, Kind};
 use crate::puppet::{puppets, Expect, Syscall};
+use crate::sys::family::family;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task::{self, SigInfo, TaskRef};
@@ -167,6 +168,20 @@ fn move_of(m: &Leaving) -> Move<'_> {
     }
 }
 
+/// Waits for the members of a family that the last attempt has released, and that have not had a CPU since.
+#[inline(never)]
+fn wait_until_running(root: u32) {
+    let runs_here =
+        |pid: &u32| processes::peek((*pid).into(), |p| p.role().runs_here()) != Some(false);
+    wait_for_release(
+        family(root)
+            .iter()
+            .flatten()
+            .map(|m| m.pid)
+            .filter(runs_here),
+    );
+}
+
 /// All threads of all processes are stopped.
 struct Stopped<'a> {
     m: &'a Leaving,
@@ -207,6 +222,7 @@ impl<'a> Written<'a> {
             task::sleep_ms(PASSING_MS);
             leader = TaskRef::first_of(m.process.pid).ok_or(Refusal::new(Reason::Ending))?;
             wait_for_conversion(&leader);
+            wait_until_running(m.process.pid);
         }
         Movers::stop(m, leader).and_then(|movers| Stopped { m, movers }.write(equal))
     }
