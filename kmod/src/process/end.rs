@@ -271,8 +271,9 @@ impl Process {
 
 /// Gives the deputy of a process that has ended the [`Counts`] that follow the report, for its parent.
 #[inline(never)]
-pub(super) fn note_counts(pid: u32, bytes: &[u8]) {
-    let is_ours = processes::peek(pid.into(), |p| p.home).is_some_and(|h| Some(h) == link::me());
+pub(super) fn note_counts(peer: NodeId, pid: u32, bytes: &[u8]) {
+    let is_ours = processes::peek(pid.into(), |p| (p.home, p.may_run_on(peer)))
+        .is_some_and(|(home, is_host)| is_host && Some(home) == link::me());
     let deputy = TaskRef::find(pid).filter(|_| is_ours);
     if let (Some(deputy), Ok((counts, _))) = (deputy, fixed::<Counts>(bytes)) {
         deputy.set_counts(counts);

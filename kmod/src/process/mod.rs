@@ -388,7 +388,7 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
         Kind::DetachUntied | Kind::DetachedUntied => untied::frame(peer, kind, payload),
         Kind::Ended => {
             let (e, counts) = wire::split::<Ended>(payload).map_err(|_| EINVAL)?;
-            end::note_counts(e.pid.get(), counts);
+            end::note_counts(peer, e.pid.get(), counts);
             let end = End {
                 status: e.status.get() as i32,
                 usage: zerocopy::transmute!(e.usage),
