@@ -3,6 +3,7 @@
 //! What holds for each process of a family: the root, a child that has moved with it, and a child that was born on the host.
 
 mod history;
+mod relations;
 mod rights;
 mod signals;
 mod unfinished;
@@ -18,6 +19,7 @@ use crate::suite::Test;
 pub fn tests() -> Vec<Test> {
     let parts = [
         history::tests(),
+        relations::tests(),
         rights::tests(),
         signals::tests(),
         unfinished::tests(),

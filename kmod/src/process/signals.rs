@@ -182,6 +182,13 @@ fn born_away(guest: &Process) -> Result<KVVec<TaskRef>> {
     Ok(all)
 }
 
+/// Whether a process leads a group that has other members on this node.
+pub fn leads_others(pid: u32) -> bool {
+    let is_member = |other: u32| leader_of(other as i32, false) == Some(pid);
+    let mut all = core::iter::successors(next_process(1), |t| next_process(t.tgid() + 1));
+    is_member(pid) && all.any(|t| t.tgid() != pid && is_member(t.tgid()))
+}
+
 /// Delivers a signal to a process that runs here. `process` is `None` if it has come home.
 ///
 /// # Errors

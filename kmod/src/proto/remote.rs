@@ -49,11 +49,13 @@ numbered! {
         /// Have its deputy call waitid(2) with `WNOHANG`: `code` is the type of ID, `value` the ID, and `arg` has the options.
         /// [`Waited`] follows the answer if a child has changed. `ENOENT`: it has no children at all. `EAGAIN`: ask again.
         Wait = 18,
-        /// Get the signal that the deputy of the thread gets when its parent ends. If `arg` is not 0, clear it.
+        /// Get the signal that the deputy of the thread gets when its parent ends. If `arg` is not 0, set it to `code`.
         DeathSignal = 19,
         /// Like [`Op::SignalGroup`], without the members that the guest `tid` leads on the sender's node. Group 0 is that of this
         /// guest.
         SignalRestOfGroup = 20,
+        /// Have its deputy start a process group, or a session if `arg` is not 0. `code`: whether others are in its group on the host.
+        Lead = 21,
     }
 }
 

@@ -54,6 +54,8 @@ pub mod since {
     pub const UNFINISHED_CALLS: u16 = 7;
     /// The node on which kill(2) is called for a process group tells the other nodes with members.
     pub const GROUP_SIGNALS: u16 = 7;
+    /// A deputy starts a group or a session for its process, and takes a new signal for the end of its parent.
+    pub const DEPUTY_CALLS: u16 = 7;
     /// Images and [`Ended`](super::Kind::Ended) say what children and zombies have used.
     pub const HISTORY: u16 = 7;
     /// The target creates files that only the moving processes use, and the terminal of their session.

@@ -72,10 +72,10 @@ void ssi_parent_death_signal_set(int sig)
 	current->pdeath_signal = sig;
 }
 
-/* Returns that signal of `t`, and clears it if that is wanted. */
-int ssi_parent_death_signal_of(struct task_struct *t, bool clear)
+/* Returns that signal of `t`, and replaces it unless `new` is negative. */
+int ssi_parent_death_signal_of(struct task_struct *t, int new)
 {
-	return clear ? xchg(&t->pdeath_signal, 0) : READ_ONCE(t->pdeath_signal);
+	return valid_signal(new) ? xchg(&t->pdeath_signal, new) : READ_ONCE(t->pdeath_signal);
 }
 
 /* Sets the signal that the parent of the caller gets when its process ends. There is no system call for that. */

@@ -41,8 +41,8 @@ enum call { KILL, TKILL, TGKILL, QUEUE, PIDFD_OPEN, PIDFD_SEND, GET_PRIORITY, SE
 	    GET_IO_PRIORITY, GET_SCHEDULER, GET_GROUP, GET_SESSION, QUEUE_THREAD, LIMIT, GET_PARAMETERS, GET_ATTRIBUTES,
 	    SET_AFFINITY, SET_IO_PRIORITY, SET_SCHEDULER, SET_PARAMETERS, SET_ATTRIBUTES, LOCAL, LOCAL_PIDFD,
 	    LOCAL_EINVAL, OWN_PARENT, OWN_GROUP, OWN_SESSION, OWN_SOCKET, OWN_WATCH,
-	    OWN_UNWATCH, OWN_WAIT4, OWN_WAITID, OWN_DEATH_SIGNAL, CALLS };
-static_assert(CALLS == 34);
+	    OWN_UNWATCH, OWN_WAIT4, OWN_WAITID, OWN_DEATH_SIGNAL, OWN_NEW_GROUP, OWN_NEW_SESSION, CALLS };
+static_assert(CALLS == 36);
 
 /*
  * Implemented in sys/entry/mod.rs. `pid` is the process that the call names. Must not sleep. If the kernel must not
@@ -106,6 +106,8 @@ static const struct {
 	CALL(LOCAL_EINVAL, 1, prctl, -1),
 	CALL(OWN_PARENT, 0, getppid, 64),
 	CALL(OWN_GROUP, 0, getpgrp, 65),
+	CALL(OWN_NEW_GROUP, 0, setpgid, 57),
+	CALL(OWN_NEW_SESSION, 0, setsid, -1),
 	CALL(OWN_SOCKET, 0, socket, -1),
 	CALL(OWN_WATCH, 0, inotify_add_watch, -1),
 	CALL(OWN_UNWATCH, 0, inotify_rm_watch, -1),
@@ -212,7 +214,7 @@ static int entered(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, st
 		kind = OWN_GROUP;
 	if (kind == GET_SESSION && !args[0])
 		kind = OWN_SESSION;
-	if (calls[i].number == __NR_prctl && (args[0] == PR_GET_PDEATHSIG || (args[0] == PR_SET_PDEATHSIG && !args[1])))
+	if (calls[i].number == __NR_prctl && (args[0] == PR_GET_PDEATHSIG || args[0] == PR_SET_PDEATHSIG))
 		kind = OWN_DEATH_SIGNAL;
 	pid = kind >= OWN_PARENT ? current->tgid : named(kind, calls[i].number, calls[i].at, args);
 	other = (pid || kind == KILL) && pid != -1 ? ssi_rs_call_entered(kind, pid, args) : NULL;

@@ -251,7 +251,7 @@ void ssi_exit_probe_remove(void);
 int ssi_family(u32 root, struct ssi_member *v, int max);
 void ssi_exit_signal_set(int sig);
 void ssi_parent_death_signal_set(int sig);
-int ssi_parent_death_signal_of(struct task_struct *t, bool clear);
+int ssi_parent_death_signal_of(struct task_struct *t, int new);
 struct ssi_waiter;
 struct ssi_waiter *ssi_waiter_new(u32 ms);
 void ssi_waiter_free(struct ssi_waiter *w);

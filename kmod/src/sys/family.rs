@@ -11,7 +11,7 @@ unsafe extern "C" {
     fn ssi_family(root: u32, v: *mut Member, max: c_int) -> c_int;
     fn ssi_exit_signal_set(sig: c_int);
     fn ssi_parent_death_signal_set(sig: c_int);
-    fn ssi_parent_death_signal_of(task: *mut c_void, clear: bool) -> c_int;
+    fn ssi_parent_death_signal_of(task: *mut c_void, new: c_int) -> c_int;
     fn ssi_waiter_new(ms: u32) -> *mut c_void;
     fn ssi_waiter_free(w: *mut c_void);
     fn ssi_waiters_wake(task: *mut c_void);
@@ -47,10 +47,10 @@ pub fn set_parent_death_signal(sig: u32) {
     unsafe { ssi_parent_death_signal_set(sig as c_int) }
 }
 
-/// The signal that a thread gets when its parent ends; 0 for none. With `clear`, it gets none from now on.
-pub fn parent_death_signal(thread: &TaskRef, clear: bool) -> i32 {
+/// The signal that a thread gets when its parent ends; 0 for none. From now on it gets `new`.
+pub fn parent_death_signal(thread: &TaskRef, new: Option<i32>) -> i32 {
     // SAFETY: The task is referenced.
-    unsafe { ssi_parent_death_signal_of(thread.as_ptr().cast(), clear) }
+    unsafe { ssi_parent_death_signal_of(thread.as_ptr().cast(), new.unwrap_or(-1)) }
 }
 
 /// Sets the signal that the parent of the caller gets when the caller ends.

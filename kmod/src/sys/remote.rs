@@ -91,13 +91,17 @@ numbered! {
         OwnWait4,
         /// The same with waitid(2).
         OwnWaitId,
-        /// The caller reads or clears the signal that it gets when its parent ends.
+        /// The caller reads or sets the signal that it gets when its parent ends.
         OwnDeathSignal,
+        /// The caller may start a process group, with setpgid(2).
+        OwnNewGroup,
+        /// The caller starts a session.
+        OwnNewSession,
     }
 }
 
 // enum call of shim/remote.c has the same order, and asserts the same number.
-const _: () = assert!(Named::COUNT == 34);
+const _: () = assert!(Named::COUNT == 36);
 
 impl Named {
     /// Whether the call, with these arguments, changes how a process runs.

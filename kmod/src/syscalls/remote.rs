@@ -13,10 +13,11 @@ use super::route::{is_away, is_detached, is_for_host, node_for, process_of, reac
 use super::serve::serve;
 use super::{at_home, state, wait};
 use crate::link;
-use crate::process::{may_be_guest, processes, strangers, untied, Process};
+use crate::process::signals::leads_others;
+use crate::process::{may_be_guest, processes, returned, strangers, untied, Process};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Gone, Op};
-use crate::proto::wire::{self, Kind};
+use crate::proto::wire::{self, since, Kind};
 use crate::sys::family::parent_death_signal;
 use crate::sys::prelude::*;
 use crate::sys::remote::{self, CallProbe, Named, Pidfd};
@@ -56,6 +57,7 @@ pub fn may_be_elsewhere(call: Named, pid: i32) -> bool {
     // What a guest sees here may only stand for something at its home. So may the group and session that it leads.
     let leader = match as_own(call) {
         Named::OwnParent | Named::OwnDeathSignal => Some(pid.unsigned_abs()),
+        Named::OwnNewGroup | Named::OwnNewSession => Some(pid.unsigned_abs()),
         Named::OwnGroup => remote::leader_of(pid, false),
         Named::OwnSession => remote::leader_of(pid, true),
         Named::OwnSocket | Named::OwnWatch | Named::OwnUnwatch => {
@@ -77,6 +79,7 @@ pub fn may_be_elsewhere(call: Named, pid: i32) -> bool {
 fn is_about_caller(call: Named) -> bool {
     is_own(call)
         || call.is_wait()
+        || matches!(call, Named::OwnNewGroup | Named::OwnNewSession)
         || matches!(
             call,
             Named::OwnSocket | Named::OwnWatch | Named::OwnUnwatch | Named::OwnDeathSignal
@@ -132,37 +135,74 @@ fn finish_own(call: Named, pid: u32) {
     }
 }
 
-/// Finishes a prctl(2) that reads or clears the signal for the end of the parent. If the parent has not moved with the guest, the
+/// Has the home of a guest carry out a call on its deputy.
+fn ask_deputy(home: NodeId, mut c: Call) -> Result<i64> {
+    c.uid.set(remote::caller().uid);
+    for _ in 0..ARRIVAL_TRIES {
+        match ask(home, &c, &[]) {
+            Err(e) if e == EAGAIN => work::sleep(ARRIVAL_PAUSE_MS),
+            answer => return answer.map(|(value, _)| value),
+        }
+    }
+    Err(ETIMEDOUT)
+}
+
+/// Finishes a prctl(2) that reads or sets the signal for the end of the parent. If the parent has not moved with the guest, the
 /// deputy has that signal.
 fn finish_death_signal(pid: u32, [option, at, ..]: [u64; 4]) {
     const PR_SET_PDEATHSIG: u64 = 1;
-    let clears = option == PR_SET_PDEATHSIG;
-    let has_one_here =
-        TaskRef::find(task::tid()).is_some_and(|t| parent_death_signal(&t, false) != 0);
-    if remote::result() != 0 || has_one_here || remote::parent_of(pid).and_then(guest).is_some() {
+    let sets = option == PR_SET_PDEATHSIG;
+    let (Some(home), Some(me)) = (guest(pid).map(|p| p.home), TaskRef::find(task::tid())) else {
+        return;
+    };
+    let here = parent_death_signal(&me, None);
+    let stays_here = here != 0 && !(sets && link::version(home) >= since::DEPUTY_CALLS);
+    let is_member = |parent: u32| {
+        processes::peek(parent.into(), |_| ()).is_some() || returned::of(parent).is_some()
+    };
+    if remote::result() != 0 || stays_here || remote::parent_of(pid).is_some_and(is_member) {
         return;
     }
-    let Some(home) = guest(pid).map(|p| p.home) else {
+    let c = Call {
+        tid: U32::new(task::tid()),
+        arg: I32::new(sets.into()),
+        code: I32::new(here),
+        ..Call::new(random_nonzero(), Op::DeathSignal, pid)
+    };
+    // A thread that was started here has no deputy.
+    let Ok(signal) = ask_deputy(home, c) else {
+        return;
+    };
+    if sets {
+        // Its parent here is ssid.
+        parent_death_signal(&me, Some(0));
+    } else {
+        // This kernel has just written there.
+        let _ = task::user_write(at, &(signal as i32).to_ne_bytes());
+    }
+}
+
+/// Finishes a setsid(2) or setpgid(2) that has failed because the root of a family leads a session on its host. Its group and its
+/// session stand for those of its deputy, so that makes the call.
+fn finish_lead(call: Named, pid: u32, [who, group, ..]: [u64; 4]) {
+    let is_session = call == Named::OwnNewSession;
+    let is_self = |number: u64| [0, pid].contains(&(number as u32));
+    if remote::result() != i64::from(EPERM.to_errno())
+        || !(is_session || is_self(who) && is_self(group))
+    {
+        return;
+    }
+    let knows_it = |home: &NodeId| link::version(*home) >= since::DEPUTY_CALLS;
+    let Some(home) = guest(pid).map(|p| p.home).filter(knows_it) else {
         return;
     };
     let c = Call {
-        tid: U32::new(task::tid()),
-        arg: I32::new(clears.into()),
-        uid: U32::new(remote::caller().uid),
-        ..Call::new(random_nonzero(), Op::DeathSignal, pid)
+        arg: I32::new(is_session.into()),
+        code: I32::new(leads_others(pid).into()),
+        ..Call::new(random_nonzero(), Op::Lead, pid)
     };
-    let mut answer = ask(home, &c, &[]);
-    for _ in 0..ARRIVAL_TRIES {
-        if !matches!(answer, Err(e) if e == EAGAIN) {
-            break;
-        }
-        work::sleep(ARRIVAL_PAUSE_MS);
-        answer = ask(home, &c, &[]);
-    }
-    // A thread that was started here has no deputy.
-    if let (Ok((signal, _)), false) = (answer, clears) {
-        // This kernel has just written there.
-        let _ = task::user_write(at, &(signal as i32).to_ne_bytes());
+    if let Ok(value) = ask_deputy(home, c) {
+        remote::set_result(value);
     }
 }
 
@@ -172,6 +212,9 @@ pub fn finish(call: Named, pid: i32, a: [u64; 4]) {
     match call {
         Named::OwnSocket => return at_home::new_socket(pid.unsigned_abs(), a),
         Named::OwnWatch | Named::OwnUnwatch => return at_home::watch(call, a),
+        Named::OwnNewGroup | Named::OwnNewSession => {
+            return finish_lead(call, pid.unsigned_abs(), a)
+        }
         Named::OwnDeathSignal => return finish_death_signal(pid.unsigned_abs(), a),
         _ => {}
     }
@@ -299,6 +342,8 @@ fn reach_out(call: Named, to: NodeId, pid: i32, a: [u64; 4]) -> Result<i64> {
         | Named::OwnWatch
         | Named::OwnUnwatch
         | Named::OwnDeathSignal
+        | Named::OwnNewGroup
+        | Named::OwnNewSession
         | Named::OwnWait4
         | Named::OwnWaitId => return Err(EINVAL),
     }

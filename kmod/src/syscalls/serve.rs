@@ -8,7 +8,7 @@ use super::group::{part_of, parts, signal_parts};
 use super::route::process_of;
 use crate::base::count::{Counted, Counts};
 use crate::process::signals::effective;
-use crate::process::{processes, Process, Role};
+use crate::process::{processes, root_of, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{
     is_io_priority, Answer, Call, Gone, Limit, Op, Scheduling, ASKS_AGAIN, CAN_NICE, KEEP_NICE,
@@ -17,7 +17,9 @@ use crate::proto::remote::{
 use crate::proto::share::{group_of, GROUPS};
 use crate::proto::view::Record;
 use crate::proto::wire::{Class, Kind};
+use crate::puppet::Syscall;
 use crate::sys::family::parent_death_signal;
+use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::remote::leader_of;
 use crate::sys::running::most_files;
@@ -36,6 +38,8 @@ table! {
     watched: Watchers
 }
 
+/// How long a deputy may take, ms. Its user may have stopped it.
+const DEPUTY_MS: u32 = 2_000;
 /// How often to try to set a limit that others are setting, too.
 const LIMIT_TRIES: u32 = 100;
 /// The nodes that watch a process, one bit for each.
@@ -172,11 +176,12 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
         Op::GetGroup => Ok(me.known_elsewhere(r.pgrp).into()),
         Op::GetSession => Ok(me.known_elsewhere(r.session).into()),
         Op::GetParent => Ok(me.known_elsewhere(r.ppid).into()),
-        Op::DeathSignal if place == Some((Role::Away(peer), me)) => {
-            Ok(parent_death_signal(&t, c.arg.get() != 0).into())
-        }
         // The report of its last move may be on its way.
-        Op::DeathSignal => Err(EAGAIN),
+        Op::DeathSignal | Op::Lead if place != Some((Role::Away(peer), me)) => Err(EAGAIN),
+        Op::DeathSignal => {
+            Ok(parent_death_signal(&t, (c.arg.get() != 0).then_some(c.code.get())).into())
+        }
+        Op::Lead => lead(&*process.ok_or(ESRCH)?, c),
         Op::Watch => watch(peer, pid).map(|()| 0),
         _ if op.is_change() => change(op, c, &t, &r, input, data).map_err(|e| match e {
             e if e == EINVAL => UNFIT,
@@ -191,6 +196,23 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
         Op::GetScheduler => Ok(t.scheduling().policy_with_flag().into()),
         _ => Err(EINVAL),
     }
+}
+
+/// Has the deputy of the root of a family start a process group or a session.
+#[inline(never)]
+fn lead(p: &Process, c: &Call) -> Result<i64> {
+    let takes_others_along = c.code.get() != 0 && leader_of(p.pid as i32, false) != Some(p.pid);
+    if takes_others_along || root_of(p.pid) != Some(p.pid) {
+        return Err(EPERM);
+    }
+    let number = if c.arg.get() == 0 {
+        nr::SETPGID
+    } else {
+        nr::SETSID
+    };
+    let deputy = p.leader().ok_or(ESRCH)?;
+    let order = deputy.post_call(Syscall::new(number, &[0, 0]), 0)?;
+    Ok(deputy.outcome_within(&order, DEPUTY_MS)? as i64)
 }
 
 /// Changes how the thread `t` runs, which has the record `r`.
