@@ -20,7 +20,7 @@ use crate::link::{self, Target, Urgency};
 use crate::linux::{SIGKILL, WALL, WNOHANG};
 use crate::memory::lull::Lull;
 use crate::memory::source::Source;
-use crate::process::{lost, processes, Role};
+use crate::process::{lost, processes, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::migration::{Begin, Contents, Step, CHUNK_BYTES};
 use crate::proto::process::Notice;
@@ -40,6 +40,8 @@ use zerocopy::IntoBytes;
 
 /// How long the target may take to report that it is ready, ms.
 const READY_MS: u32 = 30_000;
+/// How long to wait for a remnant, ms. Its user may have stopped it.
+const REMNANT_MS: u32 = 2_000;
 /// Before this time is over, a node that does not answer is declared dead.
 const DEAD_MS: u32 = u32::MAX / 2;
 
@@ -355,6 +357,7 @@ impl Committed<'_> {
             }
         }
         view::outdate();
+        self.isolate_remnants();
         for one in &self.movers.all {
             self.serve_memory(one);
         }
@@ -415,6 +418,22 @@ impl Committed<'_> {
                 p.pid,
                 e
             );
+        }
+    }
+
+    /// At the home of a family, takes the remnants of members that were born elsewhere out of their groups. Their host is told of
+    /// signals for a group, so they would get them twice.
+    #[inline(never)]
+    fn isolate_remnants(&self) {
+        let is_ours = |p: &Process| p.home == self.m.here;
+        let all = self.movers.all.iter().map(|one| &*one.process);
+        let remnants = all.filter(|p| is_ours(&self.m.process) && !is_ours(p));
+        let mut waits = true;
+        for remnant in remnants.filter_map(Process::leader) {
+            let order = remnant.post_call(Syscall::new(nr::SETSID, &[]), 0);
+            if let (Ok(order), true) = (order, waits) {
+                waits = remnant.outcome_within(&order, REMNANT_MS) != Err(ETIMEDOUT);
+            }
         }
     }
 

@@ -8,13 +8,13 @@ use crate::linux::SIGCHLD;
 use crate::process;
 use crate::proto::file::MAX_FDS;
 use crate::puppet::{act_of, Expect, Next, Puppet, Syscall};
-use crate::sys::family::{set_exit_signal, set_parent_death_signal};
+use crate::sys::family::{parent_death_signal, set_exit_signal};
 use crate::sys::file;
 use crate::sys::file_lock::close_keeping_locks;
 use crate::sys::later::{continue_again, stop_again, stop_cpu_timers, stop_once};
 use crate::sys::nr;
 use crate::sys::prelude::*;
-use crate::sys::task::{self, Queue};
+use crate::sys::task::{self, Queue, TaskRef};
 use kernel::sync::Arc;
 
 /// Turns every thread into a puppet that waits at its park page and receives signals for `process`.
@@ -68,6 +68,10 @@ pub(super) fn turn_into_deputies(
         Ok(Next::Stay)
     })?;
     for p in &puppets {
+        if let Some(t) = TaskRef::find(p.tid).filter(|_| with_parent) {
+            // The end of the deputy above it is no news for the process.
+            parent_death_signal(&t, Some(0));
+        }
         p.set_owner(Some(process.clone()));
         p.set_open(true);
         let own = threads
@@ -82,10 +86,6 @@ pub(super) fn turn_into_deputies(
             // Other signals wait until the puppet is at its page.
             task::set_mask(!0, None);
             task::seccomp_off();
-            if with_parent {
-                // The end of the deputy above it is no news for the process.
-                set_parent_death_signal(0);
-            }
             task::forget_user_memory();
             p.point_at_park();
             Ok(Next::Leave)

@@ -18,7 +18,7 @@ use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task::{self, Ending, TaskRef, Usage};
 use crate::sys::work;
-use core::sync::atomic::Ordering;
+use core::sync::atomic::{AtomicU32, Ordering};
 use kernel::sync::Arc;
 use zerocopy::little_endian::U32;
 use zerocopy::{FromZeros, IntoBytes};
@@ -33,6 +33,25 @@ const END_PAUSE_MS: u32 = 5;
 const KILL_TRIES: u32 = 12_000;
 const KILL_PAUSE_MS: u32 = 5;
 const RLIMIT_CORE: u32 = 4;
+
+/// The PIDs of the latest remnants that have ended. Their tasks outlive their entries for a moment.
+static REMNANTS: [AtomicU32; 256] = [const { AtomicU32::new(0) }; 256];
+
+fn remnant_slot(pid: u32) -> &'static AtomicU32 {
+    &REMNANTS[pid as usize % REMNANTS.len()]
+}
+
+/// Whether the last task with this PID was a remnant, and has ended. Does not sleep.
+pub fn was_remnant(pid: u32) -> bool {
+    remnant_slot(pid).load(Ordering::SeqCst) == pid
+}
+
+/// A new task has this PID. Does not sleep.
+pub(super) fn forget_remnant(pid: u32) {
+    if was_remnant(pid) {
+        remnant_slot(pid).store(0, Ordering::SeqCst);
+    }
+}
 
 /// Has a thread of a process end the process with this wait status, which is not that of SIGKILL.
 ///
@@ -257,7 +276,10 @@ impl Process {
             Role::Ending if crate::link::me() != Some(self.home) => {}
             Role::Ending => stat::add(Counter::Deputies, -1),
             // The memory that the target still fetches is held by the source, not by the task.
-            Role::Remnant(_) => self.set_source(None),
+            Role::Remnant(_) => {
+                remnant_slot(self.pid).store(self.pid, Ordering::SeqCst);
+                self.set_source(None);
+            }
             // The migration notices the end, and reports it to the home in `stays`.
             Role::Leaving => {
                 if crate::link::me() != Some(self.home) {

@@ -9,7 +9,7 @@ use crate::memory::shared;
 use crate::memory::source::Source;
 use crate::proto::id::NodeId;
 use crate::proto::view::MAX_CMDLINE_BYTES;
-use crate::puppet::{act_of, Next, Puppet, Syscall};
+use crate::puppet::{act_of, Next, Owner, Puppet, Syscall};
 use crate::sys::caller::Caller;
 use crate::sys::nr;
 use crate::sys::prelude::*;
@@ -37,6 +37,12 @@ impl Process {
     /// The source of its memory on this node, while another node still fetches it.
     pub fn source(&self) -> Option<Arc<Source>> {
         self.state.lock().source.clone()
+    }
+
+    /// Whether it has moved on, and what is left of it here is ending. Does not sleep.
+    pub fn is_last_remnant(&self) -> bool {
+        let s = self.state.lock();
+        matches!(s.role, Role::Remnant(_)) && s.source.is_none()
     }
 
     /// Sets the source that serves its memory from here.
@@ -86,6 +92,11 @@ impl Process {
                 })?)?;
             }
             Role::Remnant(_) => {
+                let me = self.clone();
+                leader.post(act_of(move |p: &Arc<Puppet>| {
+                    me.take_signals(p);
+                    Ok(Next::Stay)
+                })?)?;
                 leader.post_call(Syscall::new(nr::EXIT_GROUP, &[0]), 0)?;
             }
             _ => {}

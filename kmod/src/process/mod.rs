@@ -26,7 +26,7 @@ pub mod strangers;
 pub mod untied;
 
 pub use ancestor::{root_of, with_deputy};
-pub use end::{end_as, find_missed_ends, is_ours, task_ended};
+pub use end::{end_as, find_missed_ends, is_ours, task_ended, was_remnant};
 pub use list::list;
 pub use memory::filled;
 pub use program::{executed, started_on};

@@ -75,6 +75,7 @@ fn has_place(me: NodeId, nr: u32) -> bool {
 /// Called when a task was created; `chosen` if its parent chose the PID. Preemption is off.
 pub fn born(nr: u32, chosen: bool) {
     super::devices::inherit(nr);
+    super::end::forget_remnant(nr);
     let me = u16::try_from(ME.load(Relaxed)).ok().and_then(NodeId::new);
     if chosen || me.is_none_or(|me| me.allocates(nr)) {
         return;

@@ -2,7 +2,7 @@
 
 //! The node that carries out a system call about a process: its home, or the node that runs it.
 
-use crate::process::{processes, untied, Role};
+use crate::process::{processes, untied, was_remnant, Role};
 use crate::proto::id::NodeId;
 use crate::puppet::puppets;
 use crate::sys::remote::Named;
@@ -73,7 +73,8 @@ pub fn is_away(tid: i32) -> bool {
 /// Whether kill(2) and similar calls must skip the task that has this PID here, because it only stands in for the process. The
 /// signal is then sent as if this node had no such task. Does not sleep.
 ///
-/// There are two cases:
+/// There are three cases:
+/// - The process has moved on, and its remnant is ending.
 /// - The process is detached, but its deputies have not ended yet. They would forward a signal that its host also gets directly,
 ///   so it would arrive twice.
 /// - The task is a puppet from which an arriving process is being built. If the move fails, the signal would be lost with it.
@@ -81,5 +82,12 @@ pub fn takes_no_signals(pid: u32) -> bool {
     let is_puppet = |tid: u32| puppets::peek(tid.into(), |_| ()).is_some();
     let is_unknown = || processes::peek(process_of(pid).into(), |_| ()).is_none();
     // Signals from puppets do arrive: one that is to become a zombie has to kill itself.
-    untied::has_last_deputies(pid) || is_puppet(pid) && is_unknown() && !is_puppet(task::tid())
+    untied::has_last_deputies(pid)
+        || is_ending_remnant(pid)
+        || is_puppet(pid) && is_unknown() && !is_puppet(task::tid())
+}
+
+fn is_ending_remnant(pid: u32) -> bool {
+    let known = processes::peek(pid.into(), |p| p.is_last_remnant());
+    known.unwrap_or_else(|| was_remnant(pid) && TaskRef::find(pid).is_some())
 }
