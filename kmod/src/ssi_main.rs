@@ -80,7 +80,7 @@ static SSI_HANDLERS: Handlers = Handlers {
     may_be_elsewhere: syscalls::remote::may_be_elsewhere,
     is_away: syscalls::route::is_away,
     takes_no_signals: syscalls::route::takes_no_signals,
-    group_kill_begins: syscalls::group::kill_begins,
+    kill_begins: syscalls::group::kill_begins,
     finish_call: syscalls::remote::finish,
     wait_begins: syscalls::wait::begin,
     finds_no_memory: base::params::finds_no_memory,

@@ -21,7 +21,8 @@ use crate::sys::view::next_process;
 use kernel::sync::Arc;
 use zerocopy::little_endian::{I32, U32, U64};
 
-const SIGSTOP: i32 = 19;
+/// The stop signal that nobody can catch.
+pub const SIGSTOP: i32 = 19;
 /// The signals that a terminal sends to its foreground process group: SIGHUP, SIGINT, SIGQUIT, SIGTSTP, SIGWINCH.
 const OF_TERMINALS: [i32; 5] = [1, 2, 3, SIGTSTP, SIGWINCH];
 
@@ -149,6 +150,33 @@ impl Process {
             Ok(Next::Stay)
         })?)?;
         Ok(())
+    }
+}
+
+/// The caller has sent SIGSTOP to this PID. If that has stopped a deputy, tells its host: a deputy forwards this signal only if
+/// it comes while it waits for orders.
+pub fn pass_stop(pid: u32) {
+    let Some(p) = processes::get(pid.into()).filter(|p| !p.is_detached()) else {
+        return;
+    };
+    // The lock keeps this ahead of a later SIGCONT. A deputy that holds it looks for SIGSTOP next.
+    let (Role::Away(host), Some(_order)) = (p.role(), p.forwarding.try_lock()) else {
+        return;
+    };
+    if TaskRef::find(pid).is_some_and(|t| t.is_stopping()) {
+        let stop = to_wire(
+            pid,
+            0,
+            &SigInfo {
+                signo: SIGSTOP,
+                ..SigInfo::default()
+            },
+        );
+        p.sent(
+            host,
+            Kind::Signal,
+            link::say(host, Class::Control, Kind::Signal, wire::bytes(&stop)),
+        );
     }
 }
 

@@ -47,6 +47,21 @@ static bool is_stopped(void)
 	return (current->signal->flags & SIGNAL_STOP_STOPPED) || current->signal->group_stop_count;
 }
 
+/* Whether the process of `t` is stopped, or has got SIGSTOP and no SIGCONT since. */
+bool ssi_is_stopping(struct task_struct *t)
+{
+	unsigned long flags;
+	struct sighand_struct *h = ssi_signals_lock(t, &flags);
+	bool is;
+
+	if (!h)
+		return false;
+	is = (t->signal->flags & SIGNAL_STOP_STOPPED) || t->signal->group_stop_count ||
+	     sigismember(&t->signal->shared_pending.signal, SIGSTOP);
+	spin_unlock_irqrestore(&h->siglock, flags);
+	return is;
+}
+
 /* If the caller's process is stopped, the caller stops when it returns to user mode. */
 void ssi_stop_again(void)
 {

@@ -141,6 +141,7 @@ struct ssi_timer {
 
 /* The functions that sys/task.rs, its parts and sys/wait.rs call. */
 int ssi_stopped_wake(struct task_struct *t, u64 *mask);
+bool ssi_is_stopping(struct task_struct *t);
 void ssi_stop_again(void);
 void ssi_stop_once(void);
 void ssi_later_get(struct ssi_later *l);

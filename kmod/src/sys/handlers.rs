@@ -56,8 +56,8 @@ pub struct Handlers {
     pub is_away: fn(i32) -> bool,
     /// Whether the task with this PID must not get the signals for its process. Does not sleep.
     pub takes_no_signals: fn(u32) -> bool,
-    /// The caller begins to send this process group that signal. Returns whether the kernel must not find it. Must not sleep.
-    pub group_kill_begins: fn(u32, i32) -> bool,
+    /// The caller begins to send this process, or group, that signal. Returns whether the kernel must not find it. Must not sleep.
+    pub kill_begins: fn(i32, i32) -> bool,
     /// Finishes a system call that names such a process, after this kernel has carried it out. The last argument has
     /// the first four arguments of the call. Runs in the caller.
     pub finish_call: fn(Named, i32, [u64; 4]),

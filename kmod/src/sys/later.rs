@@ -16,6 +16,7 @@ pub const MAX_MASK_BYTES: usize = 1024;
 )]
 unsafe extern "C" {
     fn ssi_stopped_wake(t: *mut bindings::task_struct, mask: *mut u64) -> c_int;
+    fn ssi_is_stopping(t: *mut bindings::task_struct) -> bool;
     fn ssi_stop_again();
     fn ssi_stop_once();
     fn ssi_continue_again();
@@ -28,6 +29,12 @@ unsafe extern "C" {
 }
 
 impl TaskRef {
+    /// Whether its process is stopped, or has got SIGSTOP and no SIGCONT since.
+    pub fn is_stopping(&self) -> bool {
+        // SAFETY: The task is referenced.
+        unsafe { ssi_is_stopping(self.as_ptr()) }
+    }
+
     /// If a signal has stopped the task, wakes it to run task work. Its process counts as stopped all the time. Returns the signal
     /// mask that the task must get back, because it takes no signals until then.
     pub fn wake_stopped(&self) -> Option<u64> {

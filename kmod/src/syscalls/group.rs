@@ -8,6 +8,7 @@
 
 use super::ask::{ask, call_of_caller};
 use crate::link;
+use crate::process::signals::{pass_stop, SIGSTOP};
 use crate::process::{processes, root_of, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Op};
@@ -75,9 +76,29 @@ pub(super) fn signal_parts(parts: &[Part], c: &Call) {
     }
 }
 
+/// The caller begins a kill(2). Returns whether this kernel must not find whom it names. Does not sleep.
+pub fn kill_begins(pid: i32, signal: i32) -> bool {
+    let named = pid.unsigned_abs();
+    if pid > 0 && signal == SIGSTOP && processes::peek(named.into(), |_| ()).is_some() {
+        // Without memory, it is left to the deputy.
+        let _ = afterwards(signal, move |_| pass_stop(named));
+    }
+    pid <= 0 && group_kill_begins(named, signal)
+}
+
+/// The caller has sent a signal to a group of this node, which has these parts elsewhere.
+fn finish_kill(group: u32, parts: &[Part], c: &Call) {
+    if c.arg.get() == SIGSTOP {
+        let all = processes::keys().map(|pid| pid as u32);
+        all.filter(|pid| part_of(*pid, group).is_some())
+            .for_each(pass_stop);
+    }
+    signal_parts(parts, c);
+}
+
 /// The caller begins to send a signal to a group, which is its own if `named` is 0. Returns whether this kernel must not find the
 /// group, because only deputies of its members are here: then its node is asked. Does not sleep.
-pub fn kill_begins(named: u32, signal: i32) -> bool {
+fn group_kill_begins(named: u32, signal: i32) -> bool {
     let group = match named {
         0 => leader_of(task::tgid() as i32, false).unwrap_or(0),
         named => named,
@@ -89,7 +110,7 @@ pub fn kill_begins(named: u32, signal: i32) -> bool {
         // Now, because the signal may end the deputies.
         parts(group).and_then(|parts| match parts.is_empty() {
             true => Ok(()),
-            false => afterwards(signal, move |c| signal_parts(&parts, &c)),
+            false => afterwards(signal, move |c| finish_kill(group, &parts, &c)),
         })
     } else if processes::peek(group.into(), is_guest) == Some(true) {
         afterwards(signal, move |c| signal_at_home(group, named, c))

@@ -7,7 +7,7 @@ use super::ask::{ask, ask_once, DATA_BYTES, DATA_WORDS, TOO_MANY, UNFIT};
 use super::group::{part_of, parts, signal_parts};
 use super::route::process_of;
 use crate::base::count::{Counted, Counts};
-use crate::process::signals::effective;
+use crate::process::signals::{effective, pass_stop, SIGSTOP};
 use crate::process::{processes, root_of, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{
@@ -315,6 +315,9 @@ fn send(c: &Call, t: &TaskRef, thread: bool) -> Result {
     } else {
         t.signal(&i)
     };
+    if i.signo == SIGSTOP {
+        pass_stop(t.tgid());
+    }
     // A zombie is still there, but takes no signals.
     r.or_else(|e| if e == ESRCH { Ok(()) } else { Err(e) })
 }

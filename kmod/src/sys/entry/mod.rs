@@ -115,9 +115,7 @@ unsafe extern "C" fn ssi_rs_call_entered(
     };
     // SAFETY: The C side passes the arguments of the call, which live until this returns.
     let arguments = unsafe { *arguments };
-    let spares_group = call == Named::Kill
-        && pid <= 0
-        && (handlers().group_kill_begins)(pid.unsigned_abs(), arguments[1] as i32);
+    let spares_group = call == Named::Kill && (handlers().kill_begins)(pid, arguments[1] as i32);
     if pid == 0 || !(handlers().may_be_elsewhere)(call, pid) {
         return none;
     }
