@@ -92,12 +92,31 @@ static void comes_back(void)
 	reap(SIGTERM);
 }
 
+/* The leader of a job ends on the host, where it has started a worker. */
+static void group(void)
+{
+	const pid_t leader = fork();
+
+	if (!leader) {
+		must(setpgid(0, 0) == 0);
+		move();
+		sleeper();
+		_exit(0);
+	}
+	reap(0);
+	must(kill(-leader, 0) == 0 && kill(-leader, SIGKILL) == 0);
+	for (int tries = 0; kill(-leader, 0) == 0; nap(50))
+		must(tries++ < 400);
+	same(errno, ESRCH);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "parent", parent },
 		{ "session", session },
 		{ "return", comes_back },
+		{ "group", group },
 		{ 0 },
 	};
 

@@ -3,6 +3,7 @@
 //! The end of processes: deputies end in the same way as their process, and a host tells the home how its guest ended.
 
 use super::role::Role;
+use super::signals::leads_others;
 use super::{processes, returned, started_on, Process};
 use crate::base::bytes::joined;
 use crate::base::stat::{self, Counter};
@@ -16,6 +17,7 @@ use crate::proto::wire::{self, since, Kind};
 use crate::puppet::{act_of, puppets, Next, Puppet, Syscall};
 use crate::sys::nr;
 use crate::sys::prelude::*;
+use crate::sys::remote::leader_of;
 use crate::sys::task::{self, Ending, TaskRef, Usage};
 use crate::sys::work;
 use core::sync::atomic::{AtomicU32, Ordering};
@@ -223,11 +225,13 @@ impl Process {
         }
     }
 
-    /// Tells the home of a guest that it has ended, and what its children have used.
+    /// Tells the home of a guest that it has ended, what its children have used, and in one byte whether its group lives on.
     #[inline(never)]
     fn report_end(&self, e: &Ended) {
         let task = TaskRef::find(self.pid).filter(|_| link::version(self.home) >= since::HISTORY);
-        let with_counts = |t: TaskRef| joined(&[e.as_bytes(), t.history().counts.as_bytes()]).ok();
+        let orphans = [u8::from(leads_others(self.pid))];
+        let with_counts =
+            |t: TaskRef| joined(&[e.as_bytes(), t.history().counts.as_bytes(), &orphans]).ok();
         let whole: Option<KVec<u8>> = task.and_then(with_counts);
         self.report(
             self.home,
@@ -291,14 +295,19 @@ impl Process {
     }
 }
 
-/// Gives the deputy of a process that has ended the [`Counts`] that follow the report, for its parent.
+/// Gives the deputy of a process that has ended the [`Counts`] that follow the report, for its parent, and notes its orphans.
 #[inline(never)]
 pub(super) fn note_counts(peer: NodeId, pid: u32, bytes: &[u8]) {
     let is_ours = processes::peek(pid.into(), |p| (p.home, p.may_run_on(peer)))
         .is_some_and(|(home, is_host)| is_host && Some(home) == link::me());
     let deputy = TaskRef::find(pid).filter(|_| is_ours);
-    if let (Some(deputy), Ok((counts, _))) = (deputy, fixed::<Counts>(bytes)) {
+    if let (Some(deputy), Ok((counts, rest))) = (deputy, fixed::<Counts>(bytes)) {
         deputy.set_counts(counts);
+        if let (Some(1), Some(group)) = (rest.first(), leader_of(pid as i32, false)) {
+            // Only the group of a root stands for another one.
+            let is_root = super::root_of(pid) == Some(pid);
+            super::orphans::note(if is_root { group } else { pid }, peer, pid);
+        }
     }
 }
 

@@ -17,6 +17,7 @@ mod list;
 pub mod lost;
 mod memory;
 pub mod numbers;
+pub mod orphans;
 mod program;
 pub mod returned;
 mod role;

@@ -76,6 +76,7 @@ fn has_place(me: NodeId, nr: u32) -> bool {
 pub fn born(nr: u32, chosen: bool) {
     super::devices::inherit(nr);
     super::end::forget_remnant(nr);
+    super::orphans::forget(nr);
     let me = u16::try_from(ME.load(Relaxed)).ok().and_then(NodeId::new);
     if chosen || me.is_none_or(|me| me.allocates(nr)) {
         return;

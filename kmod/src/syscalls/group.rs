@@ -9,7 +9,7 @@
 use super::ask::{ask, call_of_caller};
 use crate::link;
 use crate::process::signals::{pass_stop, SIGSTOP};
-use crate::process::{processes, root_of, Process, Role};
+use crate::process::{orphans, processes, root_of, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Op};
 use crate::proto::wire::{since, Kind};
@@ -32,13 +32,16 @@ pub(super) fn part_of(pid: u32, group: u32) -> Option<Part> {
     is_member(&pid).then(|| (host, root_of(pid).filter(is_member).unwrap_or(group)))
 }
 
-/// The parts of a group on other nodes, at most one for each process that is away. Does not sleep.
+/// The parts of a group on other nodes that a signal concerns. Deputies answer for signal 0. Does not sleep.
 ///
 /// # Errors
 /// `ENOMEM`.
-pub(super) fn parts(group: u32) -> Result<KVec<Part>> {
+pub(super) fn parts(group: u32, signal: i32) -> Result<KVec<Part>> {
     let mut all = KVec::new();
-    for pid in processes::keys() {
+    for part in orphans::of(group) {
+        all.push(part, GFP_ATOMIC)?;
+    }
+    for pid in processes::keys().take_while(|_| signal != 0) {
         // The host of a guest's child does not know that it has a deputy here.
         let is_ours = |_: &Part| !leader_of(pid as i32, true).is_some_and(is_foreign);
         if let Some(part) = part_of(pid as u32, group)
@@ -56,7 +59,9 @@ fn is_foreign(pid: u32) -> bool {
 }
 
 /// Has the hosts send the signal of a call to the members without a deputy. Waits for that, so that signals keep their order.
-pub(super) fn signal_parts(parts: &[Part], c: &Call) {
+/// Returns the result of kill(2), which is `here` for the members on this node.
+pub(super) fn signal_parts(parts: &[Part], c: &Call, here: Result<i64>) -> Result<i64> {
+    let mut all = here;
     let mut silent = 0u64;
     for &(host, group) in parts {
         let for_host = Call {
@@ -70,10 +75,18 @@ pub(super) fn signal_parts(parts: &[Part], c: &Call) {
         if silent & bit != 0 {
             // This fails only if the host is dead.
             let _ = link::report_soon(host, Kind::Call, for_host);
-        } else if ask(host, &for_host, &[]).is_err_and(|e| e == ETIMEDOUT) {
-            silent |= bit;
+            continue;
+        }
+        match ask(host, &for_host, &[]) {
+            Ok(_) => all = Ok(0),
+            Err(e) if e == ETIMEDOUT => silent |= bit,
+            Err(e) if e == ESRCH && here == Err(ESRCH) && link::is_up(host) => {
+                orphans::forget(group)
+            }
+            Err(_) => {}
         }
     }
+    all
 }
 
 /// The caller begins a kill(2). Returns whether this kernel must not find whom it names. Does not sleep.
@@ -93,7 +106,10 @@ fn finish_kill(group: u32, parts: &[Part], c: &Call) {
         all.filter(|pid| part_of(*pid, group).is_some())
             .for_each(pass_stop);
     }
-    signal_parts(parts, c);
+    let here = (remote::result() == 0).then_some(0).ok_or(ESRCH);
+    if signal_parts(parts, c, here).is_ok() {
+        remote::set_result(0);
+    }
 }
 
 /// The caller begins to send a signal to a group, which is its own if `named` is 0. Returns whether this kernel must not find the
@@ -104,14 +120,14 @@ fn group_kill_begins(named: u32, signal: i32) -> bool {
         named => named,
     };
     let is_guest = |p: &Process| p.role().runs_here() && p.needs_home();
-    let queued = if signal == 0 {
-        Ok(())
-    } else if !is_foreign(group) {
+    let queued = if !is_foreign(group) {
         // Now, because the signal may end the deputies.
-        parts(group).and_then(|parts| match parts.is_empty() {
+        parts(group, signal).and_then(|parts| match parts.is_empty() {
             true => Ok(()),
             false => afterwards(signal, move |c| finish_kill(group, &parts, &c)),
         })
+    } else if signal == 0 {
+        Ok(())
     } else if processes::peek(group.into(), is_guest) == Some(true) {
         afterwards(signal, move |c| signal_at_home(group, named, c))
     } else {
@@ -123,10 +139,11 @@ fn group_kill_begins(named: u32, signal: i32) -> bool {
     false
 }
 
-/// Has the caller run `send` when this kernel has sent the signal. Does not sleep.
+/// Has the caller run `send` when this kernel has sent the signal, or has found nobody. Does not sleep.
 fn afterwards(signal: i32, send: impl FnOnce(Call) + Send + 'static) -> Result {
     let job = task::job_atomic(move || {
-        if let (0, Ok(mut c)) = (remote::result(), call_of_caller(Op::SignalGroup, 0)) {
+        let is_valid = [0, ESRCH.to_errno().into()].contains(&remote::result());
+        if let (true, Ok(mut c)) = (is_valid, call_of_caller(Op::SignalGroup, 0)) {
             c.arg = I32::new(signal);
             send(c);
         }

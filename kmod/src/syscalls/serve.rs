@@ -346,8 +346,8 @@ fn signal_group(peer: NodeId, c: &Call, group: u32) -> Result<i64> {
         return Err(EINVAL);
     }
     let signalled = (peer, c.tid.get());
-    let mut parts = parts(group)?;
-    parts.retain(|part| *part != signalled && c.arg.get() != 0);
+    let mut parts = parts(group, c.arg.get())?;
+    parts.retain(|part| *part != signalled);
     let _counted = (!parts.is_empty())
         .then(|| count(&PASSED_ON, c))
         .transpose()?;
@@ -379,8 +379,7 @@ fn signal_group(peer: NodeId, c: &Call, group: u32) -> Result<i64> {
             all = sent;
         }
     }
-    signal_parts(&parts, c);
-    all
+    signal_parts(&parts, c, all)
 }
 
 /// Has a node told when a process here ends.

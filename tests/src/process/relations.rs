@@ -15,6 +15,7 @@ pub(super) fn tests() -> Vec<Test> {
         Test::new("relations-parent", |c| tour(c, "parent", &[N2, N3])).calm(),
         Test::new("relations-session", |c| tour(c, "session", &[N2, N1])).calm(),
         Test::new("relations-return", |c| tour(c, "return", &[N2, N3, N2])).calm(),
+        Test::new("relations-group", |c| tour(c, "group", &[N2])).calm(),
     ]
 }
 
