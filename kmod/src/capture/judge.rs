@@ -81,8 +81,15 @@ pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
     if f.seccomp != 0 {
         return Err(Refusal::named(Reason::Seccomp, 0, b"syscall user dispatch"));
     }
-    if f.confined != 0 {
+    if f.confined & 1 != 0 {
         return no(Reason::Confined);
+    }
+    if f.confined != 0 {
+        return Err(Refusal::named(
+            Reason::Confined,
+            0,
+            b"PR_SET_SPECULATION_CTRL",
+        ));
     }
     if f.mixed_rights != 0 {
         return Err(Refusal::named(Reason::Rights, 0, b"its threads differ"));

@@ -165,7 +165,9 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 		if (!same_rights(t, p))
 			f->mixed_rights = 1;
 		if (ssi_is_confined(__task_cred(p)) || p->io_uring_restrict)
-			f->confined = 1;
+			f->confined |= 1;
+		if (task_spec_ssb_disable(p) || task_spec_ib_disable(p) || test_tsk_thread_flag(p, TIF_SPEC_L1D_FLUSH))
+			f->confined |= 2;
 	}
 	f->real_parent = task_ppid_nr(t);
 	cred = __task_cred(t);

@@ -34,7 +34,7 @@ pub struct Facts {
     pub tracing_others: u32,
     pub cpu_timers: u32,
     pub real_parent: u32,
-    /// Whether AppArmor, Landlock or another security module confines it.
+    /// Bit 0: AppArmor, Landlock or another security module confines it; bit 1: it has restricted speculation.
     pub confined: u32,
     /// Whether its threads have different credentials.
     pub mixed_rights: u32,
