@@ -56,12 +56,15 @@ static void child(void)
 	const pid_t zombie = worker(WNOWAIT);
 	cpu_set_t all, one = { { 1 } };
 	struct rusage used;
+	siginfo_t info;
 
 	must(sched_getaffinity(0, sizeof(all), &all) == 0 && sched_setaffinity(0, sizeof(one), &one) == 0);
 	worker(0);
 	rest("BOUND");
 	must(sched_setaffinity(0, sizeof(all), &all) == 0);
 	rest("UNBOUND");
+	must(kill(zombie, 0) == 0 && waitid(P_PID, zombie, &info, WEXITED | WNOWAIT) == 0);
+	same(info.si_uid, getuid());
 	must(wait4(zombie, NULL, 0, &used) == zombie && ms(&used) >= WORK_MS);
 	worker(0);
 	must(getrusage(RUSAGE_SELF, &used) == 0);

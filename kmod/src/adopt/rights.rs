@@ -2,11 +2,12 @@
 
 //! The credentials of the threads into which an image is turned.
 
-use super::parse::Parsed;
+use super::parse::{bad, Parsed};
 use super::Expected;
 use crate::base::bytes::joined;
 use crate::image::credentials::{change, Step};
-use crate::image::Creds;
+use crate::image::history::Zombie;
+use crate::image::{fixed, Creds, Kind, Records};
 use crate::process::groups::Groups;
 use crate::process::Process;
 use crate::puppet::{Chain, Puppet, Syscall};
@@ -176,4 +177,36 @@ fn capabilities(effective: u64, permitted: u64, inheritable: u64) -> Result<KVec
         }
     }
     Ok(v)
+}
+
+/// For each zombie of the images whose IDs are admitted here: its PID, and the calls with which a stub takes these before it ends.
+///
+/// # Errors
+/// `EBADMSG`, `ENOMEM`.
+#[inline(never)]
+pub(super) fn of_zombies(images: &[u8], expected: &Expected) -> Result<KVec<(u64, KVec<Syscall>)>> {
+    let mut records = Records::new(images);
+    let mut all = KVec::new();
+    while let Some((kind, body)) = records.next_record().map_err(bad)? {
+        if kind != Kind::Zombie {
+            continue;
+        }
+        let (z, _) = fixed::<Zombie>(body).map_err(bad)?;
+        let gids = expected.gids.as_deref().unwrap_or_default();
+        if z.uids.iter().all(|id| expected.uids.contains(id))
+            && z.gids.iter().all(|id| gids.contains(id))
+        {
+            let mut calls = KVec::new();
+            for (number, ids) in [
+                (nr::CLOSE_RANGE, [0, u32::MAX, 0]),
+                (nr::SETGROUPS, [0; 3]),
+                (nr::SETRESGID, z.gids),
+                (nr::SETRESUID, z.uids),
+            ] {
+                calls.push(Syscall::new(number, &ids.map(u64::from)), GFP_KERNEL)?;
+            }
+            all.push((z.pid, calls), GFP_KERNEL)?;
+        }
+    }
+    Ok(all)
 }

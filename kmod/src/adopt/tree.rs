@@ -5,6 +5,7 @@
 //! At the home of the family, most of its deputies are still there, with the right parents. They become the members again.
 
 use super::parse::bad;
+use super::{rights, Expected};
 use crate::base::bytes::joined;
 use crate::files::forward::lock::leave_to_owner;
 use crate::image::births::{
@@ -71,11 +72,12 @@ impl Tree {
     #[inline(never)]
     pub fn on_host(
         root: &Arc<Puppet>,
-        members: &[Member],
+        (members, images): (&[Member], &[u8]),
         here: NodeId,
-        from: NodeId,
+        expected: &Expected,
     ) -> Result<Self> {
-        let mut tree = Self::new(root.tid, root, here, from)?;
+        let mut tree = Self::new(root.tid, root, here, expected.from)?;
+        let mut owners = rights::of_zombies(images, expected)?;
         let steps = order(members, &|_| None)?;
         for m in members {
             tree.replace_deputies(m.pid)?;
@@ -84,7 +86,13 @@ impl Tree {
             Caller::new()?.set_areas_copied(true);
             Ok(Next::Stay)
         })?;
-        tree.carry_out(&steps)?;
+        for step in &steps {
+            let ends = |pid: u64| matches!(*step, Step::End { by, .. } if u64::from(by) == pid);
+            if let Some((pid, calls)) = owners.iter_mut().find(|o| ends(o.0)) {
+                tree.puppet(*pid as u32)?.calls(core::mem::take(calls))?;
+            }
+            tree.carry_out(&[*step])?;
+        }
         tree.check(members)?;
         Ok(tree)
     }

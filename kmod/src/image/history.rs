@@ -35,6 +35,10 @@ aligned! {
         pub usage: Usage,
         /// What else its parent gets when it waits.
         pub counts: Counts,
+        /// Its real, effective and saved user IDs.
+        pub uids: [u32; 3],
+        /// The same group IDs.
+        pub gids: [u32; 3],
     }
 }
-const _: () = assert!(size_of::<Counts>() == 136 && size_of::<Zombie>() == 240);
+const _: () = assert!(size_of::<Counts>() == 136 && size_of::<Zombie>() == 264);

@@ -115,8 +115,7 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     let (tree, mut all, mut names) = match family::members(&image).map_err(|_| EBADMSG)? {
         Some((members, images)) => {
             let terminal = terminal.clone();
-            let (tree, all, names) =
-                adopt_family(a, &image, (members, images), tasks, from, terminal)?;
+            let (tree, all, names) = adopt_family(a, &image, (members, images), tasks, terminal)?;
             (Some(tree), all, names)
         }
         None => {
@@ -252,10 +251,9 @@ fn adopt_family(
     image: &Arc<KVVec<u8>>,
     (members, images): (&[Member], &[u8]),
     root: Tasks,
-    from: NodeId,
     terminal: Option<Arc<SessionTerminal>>,
 ) -> Result<(Tree, KVec<Arrived>, Findable)> {
-    let tree = tree_below(&root, (members, images), from)?;
+    let tree = tree_below(&root, (members, images), a)?;
     let at_home = !matches!(root, Tasks::Stub(_));
     // Prepared first, because the root gives up its own state when it is adopted.
     let tasks = tasks_of(members, root, &tree)?;
@@ -274,11 +272,11 @@ fn adopt_family(
 
 /// Creates the processes of a family, and its zombies.
 #[inline(never)]
-fn tree_below(root: &Tasks, (members, images): (&[Member], &[u8]), from: NodeId) -> Result<Tree> {
+fn tree_below(root: &Tasks, (members, images): (&[Member], &[u8]), a: &Arriving) -> Result<Tree> {
     let here = link::me().ok_or(ENOTCONN)?;
     let tree = match root {
-        Tasks::Stub(stub) => Tree::on_host(&stub.puppet, members, here, from)?,
-        Tasks::Deputies(d) => Tree::at_home(d, members, here, from)?,
+        Tasks::Stub(stub) => Tree::on_host(&stub.puppet, (members, images), here, &a.expected)?,
+        Tasks::Deputies(d) => Tree::at_home(d, members, here, a.expected.from)?,
         Tasks::Child(_) => return Err(EINVAL),
     };
     tree.restore_zombies(images)?;

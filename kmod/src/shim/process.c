@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /* The state that the threads of a process share. */
+#include <linux/cred.h>
 #include <linux/fs_struct.h>
 #include <linux/mm.h>
 #include <linux/namei.h>
@@ -207,6 +208,14 @@ void ssi_zombie_get(struct task_struct *t, struct ssi_zombie *z)
 	z->pid = t->pid;
 	ssi_copy_comm(t, z->comm);
 	ssi_counts_get(t, &z->counts);
+	scoped_guard(rcu) {
+		const struct cred *c = __task_cred(t);
+		const u32 uids[] = { __kuid_val(c->uid), __kuid_val(c->euid), __kuid_val(c->suid) };
+		const u32 gids[] = { __kgid_val(c->gid), __kgid_val(c->egid), __kgid_val(c->sgid) };
+
+		memcpy(z->uids, uids, sizeof(uids));
+		memcpy(z->gids, gids, sizeof(gids));
+	}
 }
 
 void ssi_zombie_set(struct task_struct *t, const struct ssi_zombie *z)

@@ -47,6 +47,7 @@ struct ssi_zombie {
 	char comm[16];
 	struct ssi_usage usage;
 	struct ssi_counts counts;
+	u32 uids[3], gids[3];
 };
 
 struct ssi_process {
