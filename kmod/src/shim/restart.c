@@ -261,7 +261,8 @@ void ssi_restart_interrupted(void)
 
 	if (regs->ax != (unsigned long)-EINTR || (long)regs->orig_ax < 0 || task_sigpending(current))
 		return;
-	regs->ax = -ERESTARTNOINTR;
+	/* A handler for a signal that comes during the move ends these waits, as always. */
+	regs->ax = is_timed_wait(regs) || regs->orig_ax == __NR_semop ? -ERESTARTNOHAND : -ERESTARTNOINTR;
 	if (is_timed_wait(regs) && has_note())
 		regs->orig_ax |= RESUMED_CALL;
 }
