@@ -17,11 +17,12 @@
 
 enum { BYTES = 300000, PART = BYTES / 3, FIRST = 1000 };
 /* From RECV on, the child receives. */
-enum call { WRITE, WRITEV, TERMINAL, SEND, TCP, SENDMSG, SENDMMSG, SENDFILE, SIGNALLED, RECV, RECVMSG, RECVMMSG, CALLS };
+enum call { WRITE, WRITEV, FLAGS, TERMINAL, SEND, TCP, SENDMSG, SENDMMSG, SENDFILE, SIGNALLED, RECV, RECVMSG, RECVMMSG, CALLS };
 
 static char data[BYTES], got[CALLS][BYTES];
 /* The ends of the parent and of the child. */
 static int ends[CALLS][2];
+static bool is_together;
 static _Atomic pid_t tids[CALLS];
 
 static void connect_ends(enum call call, int *two)
@@ -31,7 +32,7 @@ static void connect_ends(enum call call, int *two)
 	const int room = 16384;
 	struct termios raw = { 0 };
 
-	if (call == WRITE || call == WRITEV || call == SIGNALLED) {
+	if (call == WRITE || call == WRITEV || call == FLAGS || call == SIGNALLED) {
 		must(pipe(two) == 0);
 	} else if (call == TERMINAL) {
 		cfmakeraw(&raw);
@@ -69,6 +70,9 @@ static void *make_call(void *which)
 	case WRITEV:
 		n = writev(fd, parts, 3);
 		break;
+	case FLAGS:
+		n = pwritev2(fd, parts, 3, -1, RWF_DSYNC);
+		break;
 	case SEND:
 		n = send(fd, at, BYTES, 0);
 		break;
@@ -93,7 +97,7 @@ static void *make_call(void *which)
 		n = recvmsg(fd, &whole, MSG_WAITALL);
 		break;
 	case RECVMMSG:
-		same(recvmmsg(fd, each, 3, 0, NULL), 3);
+		same(recvmmsg(fd, each, 3, 0, is_together ? NULL : &(struct timespec){ 900, 0 }), 3);
 		same(each[2].msg_len, FIRST);
 		must(memcmp(parts[2].iov_base, data + PART, FIRST) == 0);
 		return NULL;
@@ -159,6 +163,7 @@ static void blocked(bool together)
 	int status;
 	pid_t pid;
 
+	is_together = together;
 	fill(data, BYTES, 1);
 	for (int call = 0; call < CALLS; call++)
 		connect_ends(call, ends[call]);

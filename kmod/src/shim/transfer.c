@@ -11,9 +11,11 @@
 #include <linux/sched/task_stack.h>
 #include <linux/sched/xacct.h>
 #include <linux/splice.h>
+#include <linux/tty.h>
 #include <linux/uio.h>
 #include <net/sock.h>
 #include <asm/compat.h>
+#include "file.h"
 #include "transfer.h"
 
 /* Returns false unless the caller is about to return from a 64-bit system call. */
@@ -62,6 +64,19 @@ bool ssi_has_signal(void)
 	return task_sigpending(current);
 }
 
+/* VMIN, if this is a pseudoterminal, a console or a serial line of this node whose reads wait for so many bytes. */
+static u32 least_of_terminal(struct file *f)
+{
+	const dev_t device = file_inode(f)->i_rdev;
+	struct tty_struct *tty;
+
+	if (!S_ISCHR(file_inode(f)->i_mode) || ssi_file_proxy(f) || !f->private_data ||
+	    (MAJOR(device) != UNIX98_PTY_SLAVE_MAJOR && MAJOR(device) != TTY_MAJOR && device != MKDEV(TTYAUX_MAJOR, 0)))
+		return 0;
+	tty = ((struct tty_file_private *)f->private_data)->tty;
+	return L_ICANON(tty) || TIME_CHAR(tty) ? 0 : MIN_CHAR(tty);
+}
+
 /* Leaves `d` as it is if there is no such descriptor. */
 void ssi_descriptor_get(u32 fd, struct ssi_descriptor *d)
 {
@@ -75,6 +90,7 @@ void ssi_descriptor_get(u32 fd, struct ssi_descriptor *d)
 	d->device = new_encode_dev(file_inode(fd_file(f))->i_rdev);
 	d->flags = fd_file(f)->f_flags;
 	d->socket_type = s ? s->type : 0;
+	d->least = s && s->sk ? READ_ONCE(s->sk->sk_rcvlowat) : least_of_terminal(fd_file(f));
 }
 
 /* recvmmsg(2) keeps an interruption as the error of the socket. */
@@ -129,8 +145,8 @@ static int through_socket(struct socket *s, bool is_write, struct msghdr *m, u32
 	return r;
 }
 
-/* Reads or writes a file without a position, and leaves out the first `skip` bytes of the buffers. `flags` are for sockets. */
-ssize_t ssi_transfer(u32 fd, bool is_write, const struct ssi_buffers *b, u64 skip, u32 flags)
+/* Reads or writes a file without a position, with the bytes of the buffers from `skip` to `end`. `flags` are for sockets. */
+ssize_t ssi_transfer(u32 fd, bool is_write, const struct ssi_buffers *b, u64 skip, u64 end, u32 flags)
 {
 	struct iovec *vector __free(kfree) = NULL;
 	struct msghdr m = {};
@@ -141,6 +157,7 @@ ssize_t ssi_transfer(u32 fd, bool is_write, const struct ssi_buffers *b, u64 ski
 		return r;
 	if (fd_empty(f) || S_ISREG(file_inode(fd_file(f))->i_mode))
 		return -EBADF;
+	iov_iter_truncate(&m.msg_iter, end);
 	iov_iter_advance(&m.msg_iter, skip);
 	if (sock_from_file(fd_file(f)))
 		return through_socket(sock_from_file(fd_file(f)), is_write, &m, flags);

@@ -12,7 +12,7 @@ struct ssi_returning {
 
 /* Descriptor of sys/transfer.rs. */
 struct ssi_descriptor {
-	u32 mode, flags, device, socket_type;
+	u32 mode, flags, device, socket_type, least;
 };
 
 /* Buffers of sys/transfer.rs: `count` bytes at `at`, or as many struct iovec. */
@@ -28,7 +28,7 @@ bool ssi_has_signal(void);
 void ssi_descriptor_get(u32 fd, struct ssi_descriptor *d);
 void ssi_socket_interrupt_clear(u32 fd);
 ssize_t ssi_buffers_bytes(const struct ssi_buffers *b);
-ssize_t ssi_transfer(u32 fd, bool is_write, const struct ssi_buffers *b, u64 skip, u32 flags);
+ssize_t ssi_transfer(u32 fd, bool is_write, const struct ssi_buffers *b, u64 skip, u64 end, u32 flags);
 ssize_t ssi_transfer_message(u32 fd, bool is_write, u64 at, u32 flags);
 ssize_t ssi_transfer_files(u32 from, u64 from_at, u32 to, u64 to_at, u64 bytes, bool is_copy);
 ssize_t ssi_transfer_random(u64 at, u64 bytes);

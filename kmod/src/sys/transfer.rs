@@ -26,6 +26,8 @@ pub struct Descriptor {
     pub flags: u32,
     pub device: u32,
     pub socket_type: u32,
+    /// A read waits for so many bytes: `SO_RCVLOWAT` or `VMIN`.
+    pub least: u32,
 }
 
 /// `count` bytes of the caller's memory, or as many `struct iovec`: struct ssi_buffers of the C side.
@@ -59,7 +61,14 @@ unsafe extern "C" {
     fn ssi_descriptor_get(fd: u32, d: *mut Descriptor);
     fn ssi_socket_interrupt_clear(fd: u32);
     fn ssi_buffers_bytes(b: *const Buffers) -> isize;
-    fn ssi_transfer(fd: u32, is_write: bool, b: *const Buffers, skip: u64, flags: u32) -> isize;
+    fn ssi_transfer(
+        fd: u32,
+        is_write: bool,
+        b: *const Buffers,
+        skip: u64,
+        end: u64,
+        flags: u32,
+    ) -> isize;
     fn ssi_transfer_message(fd: u32, is_write: bool, at: u64, flags: u32) -> isize;
     fn ssi_transfer_files(from: u32, at: u64, to: u32, to_at: u64, n: u64, is_copy: bool) -> isize;
     fn ssi_transfer_random(at: u64, bytes: u64) -> isize;
@@ -115,10 +124,10 @@ impl Caller {
         count(unsafe { ssi_buffers_bytes(b) })
     }
 
-    /// Reads or writes a file that has no position, and leaves out the first `skip` bytes of the buffers.
-    pub fn transfer(&self, c: Channel, b: &Buffers, skip: u64) -> Result<u64> {
+    /// Reads or writes a file that has no position, with the bytes of the buffers from `skip` to `end`.
+    pub fn transfer(&self, c: Channel, b: &Buffers, skip: u64, end: u64) -> Result<u64> {
         // SAFETY: The descriptor and the addresses are checked.
-        count(unsafe { ssi_transfer(c.fd, c.is_write, b, skip, c.flags) })
+        count(unsafe { ssi_transfer(c.fd, c.is_write, b, skip, end, c.flags) })
     }
 
     /// Like sendmsg(2) or recvmsg(2).

@@ -33,6 +33,9 @@ const S_IFIFO: u32 = 0o10_000;
 const S_IFCHR: u32 = 0o20_000;
 const S_IFREG: u32 = 0o100_000;
 const O_NONBLOCK: u32 = 0o4000;
+const RWF_NOWAIT: u64 = 8;
+const RWF_NOSIGNAL: u64 = 0x100;
+const NS: u64 = 1_000_000_000;
 const SOCK_STREAM: u32 = 1;
 const MSG_DONTWAIT: u32 = 0x40;
 const MSG_WAITALL: u32 = 0x100;
@@ -42,11 +45,12 @@ const MSG_FASTOPEN: u32 = 0x2000_0000;
 
 /// What a call has to do next.
 enum Rest {
-    /// Transfer the buffers from the byte `done` on. With `length_at`, the count is stored there, and is not the result.
+    /// Transfer the buffers from the byte `done` to `end`. With `length_at`, the count is stored there, and is not the result.
     Bytes {
         channel: Channel,
         buffers: Buffers,
         done: u64,
+        end: u64,
         length_at: Option<u64>,
     },
     /// Transfer the `struct mmsghdr` at this address.
@@ -129,21 +133,30 @@ fn carry_out(me: &Caller, rest: Rest, call: &mut Returning) -> Result<bool> {
             channel,
             buffers,
             done,
+            end,
             length_at,
         } => {
-            let done = done + me.transfer(channel, &buffers, done)?;
+            let done = done + me.transfer(channel, &buffers, done, end)?;
             match length_at {
                 Some(at) => store(at, done)?,
                 None => call.result = call.result.max(done),
             }
-            Ok(done == me.bytes_of(&buffers)?)
+            if done == end && !channel.is_write && me.descriptor(channel.fd).socket_type != 0 {
+                take_what_is_there(me, channel, &buffers, call)?;
+            }
+            Ok(done == end)
         }
         Rest::Message(channel, at) => {
+            let (since_ns, timeout) = (task::now_ns(), call.arguments[4]);
             store(
                 at.wrapping_add(LENGTH_AT),
                 me.transfer_message(channel, at)?,
             )?;
             call.result += 1;
+            if !channel.is_write && timeout != 0 {
+                let left = timeout_at(timeout)?.saturating_sub(task::now_ns() - since_ns);
+                task::user_write(timeout, [left / NS, left % NS].as_bytes())?;
+            }
             Ok(true)
         }
         Rest::Files(from, to, bytes) => {
@@ -155,6 +168,27 @@ fn carry_out(me: &Caller, rest: Rest, call: &mut Returning) -> Result<bool> {
             Ok(true)
         }
     }
+}
+
+/// A read of a socket that has its `SO_RCVLOWAT` bytes also gets those that have come with them.
+fn take_what_is_there(
+    me: &Caller,
+    mut from: Channel,
+    to: &Buffers,
+    call: &mut Returning,
+) -> Result {
+    if call.result < me.bytes_of(to)? {
+        from.flags |= MSG_DONTWAIT;
+        let done = if from.flags & MSG_PEEK == 0 {
+            call.result
+        } else {
+            0
+        };
+        call.result = call
+            .result
+            .max(done + me.transfer(from, to, done, MAX_BYTES)?);
+    }
+    Ok(())
 }
 
 /// What is left of a call that returns early only after a signal, an error or a timeout. Those on regular files never do.
@@ -178,8 +212,9 @@ fn rest_of(me: &Caller, call: &Returning) -> Option<Rest> {
     let (channel, buffers) = match call.number {
         nr::WRITE => (channel(true, 0), plain(false)),
         nr::WRITEV => (channel(true, 0), plain(true)),
-        nr::PWRITEV2 if a[5] as u32 == 0 => (channel(true, 0), plain(true)),
+        nr::PWRITEV2 if a[5] & (RWF_NOWAIT | RWF_NOSIGNAL) == 0 => (channel(true, 0), plain(true)),
         nr::READ | nr::PREAD64 => (channel(false, 0), plain(false)),
+        nr::PREADV2 if a[5] & RWF_NOWAIT != 0 => return None,
         nr::READV | nr::PREADV | nr::PREADV2 => (channel(false, 0), plain(true)),
         nr::SENDTO => (channel(true, a[3]), plain(false)),
         nr::RECVFROM => (channel(false, a[3]), plain(false)),
@@ -190,7 +225,9 @@ fn rest_of(me: &Caller, call: &Returning) -> Option<Rest> {
             (channel(false, a[2]), header.buffers)
         }
         nr::SENDMMSG => return rest_of_messages(me, channel(true, a[3]), call),
-        nr::RECVMMSG if a[4] == 0 => return rest_of_messages(me, channel(false, a[3]), call),
+        nr::RECVMMSG if a[4] == 0 || timeout_at(a[4]).ok()? != 0 => {
+            return rest_of_messages(me, channel(false, a[3]), call)
+        }
         nr::SENDFILE => {
             let to = me.descriptor(fd);
             let kind = to.mode & S_IFMT;
@@ -205,6 +242,13 @@ fn rest_of(me: &Caller, call: &Returning) -> Option<Rest> {
         _ => return None,
     };
     rest_of_bytes(me, channel, buffers, done, None)
+}
+
+/// What is left of the timeout of recvmmsg(2), ns. The kernel stores it there, and looks at it only after each message.
+fn timeout_at(address: u64) -> Result<u64> {
+    let mut time = [0u64; 2];
+    user_read(time.as_mut_bytes(), address)?;
+    Ok(time[0].saturating_mul(NS).saturating_add(time[1]))
 }
 
 fn blocks(file: &Descriptor, flags: u32) -> bool {
@@ -225,7 +269,13 @@ fn rest_of_bytes(
         _ if file.socket_type != SOCK_STREAM => false,
         _ => channel.is_write || channel.flags & MSG_WAITALL != 0,
     };
-    if !wants_all || !blocks(&file, channel.flags) || done >= me.bytes_of(&buffers).ok()? {
+    let wanted = match file.socket_type {
+        _ if wants_all => MAX_BYTES,
+        0 | SOCK_STREAM => file.least.into(),
+        _ => 0,
+    };
+    let end = wanted.min(me.bytes_of(&buffers).ok()?);
+    if !blocks(&file, channel.flags) || done >= end {
         return None;
     }
     if channel.is_write {
@@ -238,6 +288,7 @@ fn rest_of_bytes(
         channel,
         buffers,
         done,
+        end,
         length_at,
     })
 }
