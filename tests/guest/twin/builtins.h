@@ -47,6 +47,36 @@ static long do_spawn(const long *a)
 	return pid;
 }
 
+/* What `execute` runs: it closes the descriptor that says so, and rests. */
+__attribute__((constructor)) static void rest_if_executed(void)
+{
+	const char *fd = getenv("TWIN_EXECUTED");
+
+	if (fd)
+		_exit(close(atoi(fd)) ?: (int)sleep(900));
+}
+
+/* execute: a child that has executed this program anew, and waits to be killed. */
+static long do_execute(const long *)
+{
+	char setting[32];
+	int ends[2];
+	pid_t pid;
+
+	if (pipe(ends) != 0)
+		return -1;
+	sprintf(setting, "TWIN_EXECUTED=%d", ends[1]);
+	pid = fork();
+	if (pid == 0) {
+		close(ends[0]);
+		_exit(execle("/proc/self/exe", "twin", NULL, (char *[]){ setting, NULL }));
+	}
+	close(ends[1]);
+	TEMP_FAILURE_RETRY(read(ends[0], setting, 1));
+	close(ends[0]);
+	return pid;
+}
+
 /* peek ADDRESS LENGTH */
 static long do_peek(const long *a)
 {
@@ -249,6 +279,7 @@ static const struct builtin {
 	{ "collect", do_collect },
 	{ "contents", do_contents },
 	{ "drain", do_drain },
+	{ "execute", do_execute },
 	{ "fields", do_fields },
 	/* Does nothing. Like every line, it waits for the calls that its actor has started. */
 	{ "finish", do_value },
