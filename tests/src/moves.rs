@@ -133,6 +133,15 @@ pub fn tests() -> Vec<Test> {
             trip(cluster, &spin(), Doing::Computing, &[N2])
         })
         .calm(),
+        Test::new("attributes", |cluster| {
+            trip(
+                cluster,
+                &Start::guest("attributes"),
+                Doing::Computing,
+                &[N2, N1],
+            )
+        })
+        .calm(),
         Test::new("static-third", |cluster| {
             trip(cluster, &spin(), Doing::Computing, &[N2, N3, N1, N3])
         })

@@ -2,6 +2,7 @@
 
 //! Files that only the arriving processes use. They are created before the first process needs them, and all get the same.
 
+mod attributes;
 mod queued;
 
 use super::contents::Requests;
@@ -57,6 +58,7 @@ struct End {
 pub struct OwnFiles {
     terminal: Option<Arc<SessionTerminal>>,
     ends: RBTree<u32, End>,
+    attributes: kinds::Attributes,
     epoll_entries: KVVec<EpollEntry>,
     sessions: KVVec<Session>,
     signals: KVVec<FileSignals>,
@@ -94,6 +96,7 @@ impl OwnFiles {
         let mut own = Self {
             terminal,
             ends: RBTree::new(),
+            attributes: kinds::Attributes::default(),
             epoll_entries: KVVec::new(),
             sessions: KVVec::new(),
             signals: KVVec::new(),
@@ -143,6 +146,7 @@ impl OwnFiles {
                     }
                     states.push((f.number, state), GFP_KERNEL)?;
                 }
+                Kind::Attribute => own.add_attribute(body)?,
                 Kind::Network => network.add(body)?,
                 Kind::OwnData => {
                     let (head, data) = fixed::<OwnData>(body).map_err(bad)?;
@@ -357,6 +361,7 @@ impl OwnFiles {
             }
         }
         self.set_queued()?;
+        self.set_attributes()?;
         // The mappings are there.
         for number in &self.readers {
             self.ends.get(number).ok_or(EBADMSG)?.file.only_read();

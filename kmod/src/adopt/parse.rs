@@ -218,7 +218,7 @@ impl<'a> Parsed<'a> {
                 Kind::Network => {}
                 Kind::OwnFile | Kind::OwnData | Kind::Terminal | Kind::Session => {}
                 // These are created for all processes together.
-                Kind::Ipc | Kind::FileSignals => {}
+                Kind::Ipc | Kind::Attribute | Kind::FileSignals => {}
                 // The migration has taken the images of a family apart.
                 Kind::Family | Kind::Zombie => return Err(EBADMSG),
                 Kind::End => ended = true,

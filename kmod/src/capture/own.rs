@@ -7,6 +7,7 @@
 //! told by its references, because all processes stand still.
 
 mod areas;
+mod attributes;
 mod copies;
 mod epoll;
 mod find;
@@ -95,6 +96,9 @@ impl Open {
             OwnKind::Process => b"pidfd of a thread",
             OwnKind::Socket => b"unix socket with descriptors or credentials on their way",
             OwnKind::Epoll => b"epoll with an entry whose descriptor was closed",
+            OwnKind::Memory if self.has_shared_name => {
+                b"file in /dev/shm that has an ACL or is only read"
+            }
             kind => kind.name().as_bytes(),
         };
         Refusal {
@@ -129,6 +133,7 @@ pub struct OwnFiles {
     pub(super) copies: Copies,
     read: KVVec<Read>,
     open: KVVec<Open>,
+    attributes: kinds::Attributes,
     /// How many references to open files the processes have, by [`Vma::file_key`].
     known: RBTree<u64, u32>,
     /// How many open files lead to an inode without a name.
@@ -166,6 +171,7 @@ impl Default for OwnFiles {
             copies: Copies::default(),
             read: KVVec::new(),
             open: KVVec::new(),
+            attributes: kinds::Attributes::default(),
             known: RBTree::new(),
             sharers: RBTree::new(),
             sessions: KVVec::new(),
@@ -317,7 +323,7 @@ impl OwnFiles {
                 o.state = state;
             }
         }
-        Ok(())
+        self.note_attributes(puppet)
     }
 
     /// The processes whose terminals are among these files.

@@ -11,6 +11,7 @@
 //! The module's C code fills and reads the fixed structures (kmod/src/shim/task.h). They are plain numbers without
 //! padding, little endian because x86-64 is.
 
+mod attributes;
 pub mod births;
 pub mod credentials;
 pub mod family;
@@ -26,6 +27,7 @@ mod terminal;
 mod thread;
 pub mod vdso;
 
+pub use attributes::*;
 pub use later::*;
 pub use machine::*;
 pub use mapping::*;
@@ -108,6 +110,8 @@ numbered! {
         OwnFile = 14,
         /// [`OwnData`], then a part of the contents of such a file.
         OwnData = 15,
+        /// [`Attribute`] of such a file, then its value.
+        Attribute = 50,
         /// [`NetworkPart`]: the processes have an address of their own.
         Network = 30,
         /// [`Terminal`]: the terminal of the session that the root of a family leads, then text.

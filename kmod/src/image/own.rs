@@ -102,7 +102,7 @@ aligned! {
         /// [`OwnData::IN_PAUSE`] or [`OwnData::AFTER_COMMIT`] if the contents are too large for an image; otherwise 0.
         pub follows: u32,
         /// Where the data belongs in memory. Other files get their data in the order of the records. For
-        /// [`OwnKind::Socket`], the number of [`QueuedFile`]s before the data.
+        /// [`OwnKind::Socket`], the number of [`QueuedFile`]s before the data. For a pipe, 0 or [`OwnData::BUFFER`].
         pub offset: u64,
     }
 
@@ -376,6 +376,9 @@ impl EpollEntry {
 }
 
 impl OwnData {
+    /// In [`OwnData::offset`] of a pipe: the data is one buffer. Bits 0 to 15 say where it begins in its page, and bits 16 to 31
+    /// are its flags. Version 6 ignores the offset, and joins the buffers.
+    pub const BUFFER: u64 = 1 << 32;
     /// In [`OwnData::follows`]: the target must ask for the contents before it reports that it is ready.
     pub const IN_PAUSE: u32 = 1;
     /// In [`OwnData::follows`]: it may also request them as pages, by the token in [`OwnData::offset`]. In place of data, the number

@@ -62,6 +62,8 @@ pub mod since {
     pub const OWN_FILES: u16 = 6;
     /// Such terminals keep their [`TerminalModes`](crate::image::TerminalModes).
     pub const TERMINAL_MODES: u16 = 7;
+    /// Such files keep their [`Attribute`](crate::image::Attribute)s.
+    pub const ATTRIBUTES: u16 = 7;
     /// More files of `/proc` are opened again, such as `io`.
     pub const MORE_OF_PROC: u16 = 7;
     /// Processes keep the device numbers of NFS.

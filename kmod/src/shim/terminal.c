@@ -224,6 +224,8 @@ void ssi_terminal_type(struct tty_struct *tty, const u8 *text, int n)
 		int some = tty_insert_flip_string(tty->port, text + done, n - done);
 
 		tty_flip_buffer_push(tty->port);
+		/* The present settings must apply to it. */
+		flush_work(&tty->port->buf.work);
 		done += some;
 		tries = some ? 0 : tries + 1;
 		if (done < n)

@@ -5,6 +5,7 @@
 
 pub mod alarm;
 pub mod alias;
+pub mod attributes;
 pub mod caller;
 pub mod calls;
 mod charge;

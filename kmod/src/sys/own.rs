@@ -345,13 +345,18 @@ impl Held {
     ///
     /// # Errors
     /// `EBUSY` while somebody reads, or keeps writing; `EOPNOTSUPP` when this kernel does not show them; `E2BIG`; `ENOMEM`.
-    #[inline(never)]
     pub fn queued(&self, with_data: bool) -> Result<Queued> {
+        match self.has_queued_files() {
+            true => self.queue(with_data),
+            false => Ok(Queued::default()),
+        }
+    }
+
+    /// The file must be a unix socket of this node.
+    #[inline(never)]
+    fn queue(&self, with_data: bool) -> Result<Queued> {
         /// The first attempt only finds the size. The queue may grow before the next one.
         const ATTEMPTS: u32 = 4;
-        if !self.has_queued_files() {
-            return Ok(Queued::default());
-        }
         let mut size = QueueSize::default();
         for _ in 0..ATTEMPTS {
             let mut messages = KVVec::from_elem(Message::default(), size.messages, GFP_KERNEL)?;
@@ -487,7 +492,8 @@ impl<'a> Socket<'a> {
         unsafe { ssi_socket_set_peer(self.0.raw(), e) }
     }
 
-    /// Passes the messages that wait to be read to `f`, and leaves them there. A stream is one message.
+    /// Passes the messages that wait to be read to `f`, and leaves them there. A stream keeps the pieces in which it was written,
+    /// because they decide when it is full, unless there are more than [`MAX_MESSAGES`].
     ///
     /// # Errors
     /// `EOPNOTSUPP` when descriptors or credentials come with one; `E2BIG` for more than `max` bytes; the errors of `f`.
@@ -499,6 +505,15 @@ impl<'a> Socket<'a> {
         };
         if bytes > max {
             return Err(E2BIG);
+        }
+        // A peek skips an empty message that an earlier one has seen.
+        if let Some(queued) = self.0.queue(true).ok().filter(|q| q.files.is_empty()) {
+            let mut rest = queued.data.as_slice();
+            return queued.messages.iter().try_for_each(|m| {
+                let (data, later) = rest.split_at_checked(m.bytes as usize).ok_or(EINVAL)?;
+                rest = later;
+                f(data)
+            });
         }
         let mut buffer = KVVec::of_zeros(bytes + 1)?;
         // SAFETY: The file is a socket.

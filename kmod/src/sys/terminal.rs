@@ -113,11 +113,8 @@ impl Tty {
 
     /// Adds text to its input.
     pub fn insert(&self, text: &[u8]) {
-        /// The kernel handles input a little later, ms.
-        const INPUT_MS: u32 = 10;
         // SAFETY: It is referenced; the text has the length given.
         unsafe { ssi_terminal_type(self.0.as_ptr(), text.as_ptr(), text.len() as c_int) }
-        crate::sys::task::sleep_ms(INPUT_MS);
     }
 }
 

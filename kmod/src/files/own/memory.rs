@@ -19,7 +19,46 @@ const PART_BYTES: usize = 256 * 1024;
 /// What `/proc` appends to the path of a file that has no name any more.
 pub(super) const DELETED: &[u8] = b" (deleted)";
 
+const SEEK_DATA: i32 = 3;
+const SEEK_HOLE: i32 = 4;
+const NOATIME: u32 = 0o1_000_000;
+
 pub(super) struct Memory;
+
+fn pass_data(file: &Held, bytes: i64, part: Part<'_>) -> Result {
+    let mut buffer = KVVec::of_zeros(PART_BYTES)?;
+    let mut at = 0;
+    while at < bytes {
+        at = match file.seek(at, SEEK_DATA) {
+            Err(e) if e == ENXIO => break,
+            at => at?,
+        };
+        let wanted = ((file.seek(at, SEEK_HOLE)? - at) as usize).min(PART_BYTES);
+        let n = file.read(buffer.get_mut(..wanted).unwrap_or_default(), at)?;
+        if n == 0 {
+            return Err(EOPNOTSUPP);
+        }
+        let data = buffer.get(..n).unwrap_or_default();
+        // Zeros would fill the image. A whole part of them becomes a hole.
+        if n < PART_BYTES || data.iter().any(|b| *b != 0) {
+            part(at as u64, data)?;
+        }
+        at += n as i64;
+    }
+    Ok(())
+}
+
+/// Creates a deleted file of `/tmp` on that file system, so that copy_file_range(2) works between it and the others there. A large
+/// one is not: its pages may come after the commit, and must find room.
+fn in_tmp(path: &[u8], bytes: u64) -> Option<Held> {
+    const MAX_BYTES: u64 = 4 << 20;
+    if !path.starts_with(b"tmp/") || bytes > MAX_BYTES {
+        return None;
+    }
+    Held::open_here(b"/tmp", flag::PATH)
+        .ok()?
+        .new_in_tmpfs(path, bytes)
+}
 
 impl Kind for Memory {
     fn state(&self, [end, _]: Ends<'_>, _puppet: &Arc<Puppet>) -> Result<KVec<u8>> {
@@ -49,22 +88,13 @@ impl Kind for Memory {
         Ok(v)
     }
 
-    /// Parts that contain only zeros are left out.
+    /// Holes stay holes.
     fn contents(&self, end: &Held, bytes: u64, part: Part<'_>) -> Result {
-        let mut buffer = KVVec::of_zeros(PART_BYTES)?;
-        let mut at = 0;
-        while at < bytes {
-            let n = end.read(&mut buffer, at as i64)?;
-            if n == 0 {
-                return Err(EOPNOTSUPP);
-            }
-            let data = buffer.get(..n).unwrap_or_default();
-            if data.iter().any(|b| *b != 0) {
-                part(at, data)?;
-            }
-            at += n as u64;
-        }
-        Ok(())
+        // The position of the file itself is that of the process.
+        let twin = end.again(flag::LARGE | NOATIME)?;
+        let passed = pass_data(&twin, bytes as i64, part);
+        twin.put_now();
+        passed
     }
 
     fn create(&self, by: &Creator<'_>, bytes: u64, state: &[u8]) -> Result<KVec<Held>> {
@@ -80,7 +110,7 @@ impl Kind for Memory {
         if path.len() > MAX_PATH_BYTES {
             return Err(EBADMSG);
         }
-        let file = Held::in_memory(path, bytes)?;
+        let file = in_tmp(path, bytes).map_or_else(|| Held::in_memory(path, bytes), Ok)?;
         file.setattr(&SetAttr {
             valid: U32::new(SetAttr::MODE | SetAttr::UID | SetAttr::GID),
             mode: U32::new(s.mode & MemoryState::MODE),
@@ -106,10 +136,9 @@ impl Kind for Memory {
 /// # Errors
 /// The errors of opening and reading it.
 pub fn next_data(file: &Held, offset: u64, to: &mut [u8]) -> Result<(u64, usize)> {
-    const SEEK_DATA: i32 = 3;
     let from = i64::try_from(offset).map_err(|_| EINVAL)?;
     // The position of the file itself is that of the process.
-    let twin = file.again(flag::LARGE)?;
+    let twin = file.again(flag::LARGE | NOATIME)?;
     let found = match twin.seek(from, SEEK_DATA) {
         Err(e) if e == ENXIO => Ok((offset, 0)),
         at => at.and_then(|at| Ok((at as u64, twin.read(to, at)?))),

@@ -5,6 +5,7 @@
 
 mod alias;
 mod attachment;
+mod attributes;
 mod cluster_memory;
 mod copy;
 mod epoll;
@@ -16,6 +17,7 @@ mod inotify;
 mod listener;
 mod memory;
 mod object;
+mod options;
 mod path;
 mod pipe;
 mod proc;
@@ -29,6 +31,7 @@ mod timer;
 
 pub use alias::aliasing;
 pub use attachment::Attaching;
+pub use attributes::{set_attribute, Attributes};
 pub use copy::next_to_copy;
 pub use epoll::{entries_of, Descriptors};
 pub use inotify::{has_same_events, watch_again, watched_by, watcher_state};

@@ -3,9 +3,13 @@
 //! Anonymous pipes.
 
 use super::{Creator, Kind, Part};
+use crate::image::OwnData;
 use crate::linux::F_SETPIPE_SZ;
+use crate::proto::file::flag;
 use crate::puppet::{Expect, Syscall};
+use crate::sys::attributes::PipeBuffer;
 use crate::sys::file::{user_read, Held};
+use crate::sys::mm::PAGE;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 
@@ -14,6 +18,22 @@ const PART_BYTES: usize = 256 * 1024;
 
 pub(super) struct Pipe;
 
+/// Adds the data as a buffer of its own. A write of a whole page always begins one.
+fn add_buffer(write: &Held, shape: u32, data: &[u8]) -> Result {
+    let buffer = PipeBuffer {
+        offset: shape & 0xffff,
+        bytes: data.len() as u32,
+        flags: shape >> 16,
+    };
+    let (mut page, from) = (KVec::of_zeros(PAGE)?, buffer.offset as usize);
+    let place = page
+        .get_mut(from..from + data.len())
+        .filter(|place| !place.is_empty());
+    place.ok_or(EBADMSG)?.copy_from_slice(data);
+    write.write(&page, -1, 0)?;
+    write.trim_pipe(&buffer)
+}
+
 impl Kind for Pipe {
     fn contents(&self, end: &Held, _bytes: u64, part: Part<'_>) -> Result {
         // Only the end for reading has contents.
@@ -21,8 +41,24 @@ impl Kind for Pipe {
             return Ok(());
         }
         let contents = end.peek()?;
-        let mut parts = contents.chunks(PART_BYTES);
-        parts.try_for_each(|bytes| part(0, bytes))
+        // A pipe is full when all its buffers are in use, however little they contain. Only splice(2) makes larger ones.
+        let small = end
+            .pipe_buffers()
+            .map(|b| b.bytes as usize)
+            .filter(|n| *n <= PAGE);
+        if small.sum::<usize>() != contents.len() {
+            return contents
+                .chunks(PART_BYTES)
+                .try_for_each(|bytes| part(0, bytes));
+        }
+        let mut rest = contents.as_slice();
+        for b in end.pipe_buffers().filter(|b| b.bytes != 0) {
+            let (bytes, later) = rest.split_at_checked(b.bytes as usize).ok_or(E2BIG)?;
+            let offset = b.offset.min((PAGE as u32).saturating_sub(b.bytes));
+            part(OwnData::BUFFER | u64::from(b.flags << 16 | offset), bytes)?;
+            rest = later;
+        }
+        Ok(())
     }
 
     fn create(&self, by: &Creator<'_>, bytes: u64, _state: &[u8]) -> Result<KVec<Held>> {
@@ -57,9 +93,13 @@ impl Kind for Pipe {
         Ok(ends)
     }
 
-    fn fill(&self, end: &Held, other: Option<&Held>, _offset: u64, data: &[u8]) -> Result {
+    fn fill(&self, end: &Held, other: Option<&Held>, offset: u64, data: &[u8]) -> Result {
         let write = other.ok_or(EBADMSG)?;
-        // Otherwise writing to it would wait for ever.
+        // Its descriptors bring their own flags.
+        write.set_flags(flag::NONBLOCK, flag::NONBLOCK);
+        if offset & OwnData::BUFFER != 0 {
+            return add_buffer(write, offset as u32, data);
+        }
         let room = end.own().bytes.saturating_sub(end.pipe_bytes()?.into());
         if data.len() as u64 > room {
             return Err(EBADMSG);

@@ -36,7 +36,7 @@ impl Kind for Terminal {
     fn contents(&self, end: &Held, _bytes: u64, part: Part<'_>) -> Result {
         let tty = Tty::of_file(end).ok_or(EOPNOTSUPP)?;
         // The text is read without status bytes. Taking it out and putting it back changes the status, and starts output.
-        let modes = end.terminal_modes();
+        let (lines, modes) = (end.lines()?, end.terminal_modes());
         end.set_terminal_modes(&TerminalModes { packet: 0, ..modes });
         let written = end.take_input(MAX_BYTES).and_then(|text| {
             if text.is_empty() {
@@ -46,6 +46,7 @@ impl Kind for Terminal {
             tty.retype(&text, &tty.state());
             part(0, &text)
         });
+        end.set_lines(&lines);
         end.set_terminal_modes(&modes);
         written
     }

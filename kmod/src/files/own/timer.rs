@@ -129,6 +129,9 @@ impl Kind for Timer {
             // An absolute time keeps a short period exact. The program would only see it in `/proc`.
             let flags = t.flags & CANCEL_ON_SET | ABSOLUTE;
             puppet.call(set(flags).with(s, bytes_of(&times(t.interval_ns, t.expires_ns))?))?;
+        } else if t.interval_ns != 0 || t.flags != 0 {
+            // A timer that is not armed still shows these.
+            puppet.call(set(t.flags).with(s, bytes_of(&times(t.interval_ns, 0))?))?;
         }
         only(puppet.ask(move || {
             let file = Held::remove(fd as u32)?;
