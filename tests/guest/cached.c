@@ -75,10 +75,41 @@ static void followed(void)
 	must(wait(&status) > 0 && status == 0);
 }
 
+/* Looks at two names, changes them when it is told, and looks again when it is told once more. */
+static void names(void)
+{
+	char directory[] = "/nfs/user/namesXXXXXX";
+	struct stat s;
+
+	must(mkdtemp(directory) && chdir(directory) == 0 && mknod("old", 0600, 0) == 0);
+	must(stat("new", &s) < 0 && stat("old", &s) == 0);
+	ready();
+	work_until_told();
+	must(mknod("new", 0600, 0) == 0 && truncate("old", 7) == 0);
+	say("changed");
+	work_until_told();
+	must(stat("new", &s) == 0 && stat("old", &s) == 0);
+	same(s.st_size, 7);
+}
+
+/* Sets the time of a file that it has written, as `cp -p` does. */
+static void dated(void)
+{
+	int fd = creat("/nfs/user/dated", 0600);
+	struct stat s;
+
+	must(write(fd, "x", 1) == 1 && futimens(fd, (struct timespec[]){ { 5, 0 }, { 6, 0 } }) == 0);
+	ready();
+	work_until_told();
+	must(fstat(fd, &s) == 0);
+	same(s.st_mtime, 6);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
-		{ "late-error", late_error }, { "unmapped", unmapped }, { "append", append }, { "followed", followed }, {},
+		{ "late-error", late_error }, { "unmapped", unmapped }, { "append", append }, { "followed", followed },
+		{ "names", names }, { "dated", dated }, {},
 	};
 
 	run_kind(argc, argv, kinds);

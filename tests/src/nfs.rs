@@ -4,7 +4,7 @@
 
 use anyhow::{Result, ensure};
 
-use crate::cluster::{COMMAND, Cluster, Kind, N1, N2, N3};
+use crate::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node};
 use crate::moves::{hop, travel, trip};
 use crate::place::Doing;
 use crate::proc::{Proc, Start};
@@ -13,15 +13,17 @@ use crate::suite::{Leg, Test};
 /// The directory of the ordinary user.
 pub const HOME: &str = "/nfs/user";
 
-/// Starts the kernel's server. In place of mountd, this fills its caches with exports that are
-/// `rw,sync,root_squash,no_subtree_check`. `small` has 1 MiB, and clients mount `project` at its first use.
-const SERVE: &str = r#"set -e
+const EXPORTS: &str = "set -e
 modprobe nfsd
 mount -t nfsd nfsd /proc/fs/nfsd
 mkdir -p /srv/user /srv/small /srv/project
 chown user: /srv/user
 mount -t tmpfs -o size=1m,mode=1777 small /srv/small
-mount -t tmpfs -o mode=1777 project /srv/project
+mount -t tmpfs -o mode=1777 project /srv/project";
+
+/// Starts the kernel's server. In place of mountd, this fills its caches with exports that are
+/// `rw,sync,root_squash,no_subtree_check`. `small` has 1 MiB, and clients mount `project` at its first use.
+const SERVE: &str = r#"set -e
 cd /proc/fs/nfsd
 echo 10 >nfsv4gracetime
 echo -3 >versions
@@ -39,19 +41,22 @@ done"#;
 /// Makes n3 a file server, from which n1 and n2 mount `/nfs` and `/small`. They do so in different orders: as on real
 /// machines, a file system does not have the same device number on both.
 pub fn prepare(cluster: &Cluster) -> Result<()> {
-    cluster.sh(N3, SERVE)?;
-    let mount = |node| {
-        let mut mounts = ["/ /nfs", "/small /small"];
-        if node == N2 {
-            mounts.reverse();
-        }
-        let mount = "mount -t nfs4 -o vers=4.2,addr=10.77.0.3,clientaddr=0.0.0.0 10.77.0.3:";
-        let [first, second] = mounts;
-        let script =
-            format!("modprobe nfsv4 && mkdir /nfs /small && {mount}{first} && {mount}{second}");
-        cluster.sh(node, &script)
-    };
-    cluster.on_all(&[N1, N2], mount).map(drop)
+    cluster.sh(N3, &format!("{EXPORTS}\n{SERVE}"))?;
+    cluster
+        .on_all(&[N1, N2], |node| mount(cluster, node))
+        .map(drop)
+}
+
+fn mount(cluster: &Cluster, node: Node) -> Result<()> {
+    let mut mounts = ["/ /nfs", "/small /small"];
+    if node == N2 {
+        mounts.reverse();
+    }
+    let mount = "mount -t nfs4 -o vers=4.2,addr=10.77.0.3,clientaddr=0.0.0.0 10.77.0.3:";
+    let [first, second] = mounts;
+    let script =
+        format!("modprobe nfsv4 && mkdir -p /nfs /small && {mount}{first} && {mount}{second}");
+    cluster.sh(node, &script).map(drop)
 }
 
 /// The tests.
@@ -64,8 +69,65 @@ pub fn tests() -> Vec<Test> {
         Test::new("unmapped", away("cached unmapped")),
         Test::new("followed", followed),
         Test::new("append", append),
+        Test::new("names", names),
+        Test::new("dated", away("cached dated")),
     ];
-    tests.map(|test| test.calm().on(Leg::Nfs)).into()
+    let alone = [
+        Test::new("reloaded", reloaded),
+        Test::new("server-down", server_down),
+    ];
+    let all = tests.map(Test::calm).into_iter().chain(alone);
+    all.map(|test| test.on(Leg::Nfs)).collect()
+}
+
+/// A program that returns finds what it has changed meanwhile, although its home has the old state in its cache.
+fn names(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("cached names"))?;
+    proc.ready()?;
+    hop(&proc, "cached", Doing::Computing, N2)?;
+    proc.tell()?;
+    proc.wait_line("changed", COMMAND)?;
+    hop(&proc, "cached", Doing::Computing, N1)?;
+    proc.must_pass()
+}
+
+/// Files also keep their device number on a node that has loaded the module of NFS again.
+fn reloaded(cluster: &Cluster) -> Result<()> {
+    let follow = || {
+        trip(
+            cluster,
+            &Start::guest("cached followed"),
+            Doing::Computing,
+            &[N2],
+        )
+    };
+    follow()?;
+    let unload = "umount -l /nfs /small
+        for _ in $(seq 20); do rmmod nfsv4; rmmod nfs && exit; sleep 0.5; done; exit 1";
+    let unloaded = cluster.sh(N2, unload);
+    mount(cluster, N2)?;
+    unloaded?;
+    follow()
+}
+
+/// A server that is down, and has yet to get a file of one user, does not hold up the programs of another.
+fn server_down(cluster: &Cluster) -> Result<()> {
+    let mut writer = Proc::start(cluster, &Start::guest("cached unmapped"))?;
+    writer.ready()?;
+    cluster.sh(N3, "echo 0 >/proc/fs/nfsd/threads")?;
+    let moved = trip(
+        cluster,
+        &Start::guest("spin").root(),
+        Doing::Computing,
+        &[N2],
+    );
+    cluster.sh(N3, SERVE)?;
+    // This waits for the end of the server's grace period.
+    cluster.on_all(&[N1, N2], |node| {
+        cluster.sh(node, &format!(": >/small/{node}"))
+    })?;
+    moved?;
+    writer.must_pass()
 }
 
 /// Files keep their device number. The program itself is on NFS, too, and the target must still recognise its file.

@@ -109,6 +109,7 @@ impl OwnFiles {
             first: root.expected.pid,
             progress: root.progress.clone(),
         };
+        expire_caches(images)?;
         let mut states = KVVec::<(u32, &[u8])>::new();
         let mut names = Findable::default();
         let mut network = Described::default();
@@ -407,6 +408,23 @@ impl OwnFiles {
         }
         Ok(())
     }
+}
+
+/// Keeps this node from answering the processes with what it knew of their files on NFS before they changed them.
+#[inline(never)]
+fn expire_caches(images: &[u8]) -> Result {
+    let (mut records, mut done) = (Records::new(images), KVec::new());
+    while let Some((kind, body)) = records.next_record().map_err(bad)? {
+        if kind != Kind::Process {
+            continue;
+        }
+        let user = fixed::<ProcessRecord>(body).map_err(bad)?.0.creds.fsuid;
+        if !done.contains(&user) {
+            done.push(user, GFP_KERNEL)?;
+            crate::files::nfs::expire(user)?;
+        }
+    }
+    Ok(())
 }
 
 /// Keeps new entries of epoll files from repeating what they have reported before the move.

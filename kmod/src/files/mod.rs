@@ -14,6 +14,7 @@
 
 pub mod forward;
 pub mod kinds;
+pub mod nfs;
 pub mod own;
 pub mod relay;
 mod restore;

@@ -153,7 +153,7 @@ impl Movers {
         }
         judge(&settled(&leader, pid), m.children, &m.there)?;
         // Once before the pause, which then has little left to write.
-        write_closed_files()?;
+        write_closed_files(&[(pid, &leader)])?;
         m.timing.start();
         let root = Mover {
             process: m.process.clone(),
@@ -180,7 +180,7 @@ impl Movers {
                 .map_err(|r| movers.blame(one.process.pid, r))?;
         }
         judge_tables(&movers.processes()?)?;
-        write_closed_files()?;
+        write_closed_files(&movers.processes()?)?;
         Ok(movers)
     }
 

@@ -30,9 +30,30 @@ bool ssi_file_has_write_error(struct file *f)
 	return filemap_check_wb_err(f->f_mapping, READ_ONCE(f->f_wb_err));
 }
 
-/* An inode is on one of these lists until the server has committed its data. NFS has no lists for single cgroups. */
-static void write_closed(struct super_block *sb, void *has_more)
+struct walk {
+	kuid_t user;
+	bool has_more;
+};
+
+/* Unwritten pages keep the context of the file through which they were changed. */
+static bool was_changed_by(struct inode *inode, kuid_t user)
 {
+	struct nfs_open_context *c;
+
+	guard(rcu)();
+	list_for_each_entry_rcu(c, &NFS_I(inode)->open_files, list) {
+		/* A context that is ending may have released its credentials. */
+		if (c->mode & FMODE_WRITE && refcount_read(&c->lock_context.count) &&
+		    (uid_eq(c->cred->uid, user) || uid_eq(c->cred->fsuid, user)))
+			return true;
+	}
+	return false;
+}
+
+/* An inode is on one of these lists until the server has committed its data. NFS has no lists for single cgroups. */
+static void write_closed(struct super_block *sb, void *arg)
+{
+	struct walk *w = arg;
 	struct bdi_writeback *wb = &sb->s_bdi->wb;
 	struct list_head *lists[] = { &wb->b_io, &wb->b_more_io, &wb->b_dirty };
 	struct inode *closed[64], *inode;
@@ -41,10 +62,11 @@ static void write_closed(struct super_block *sb, void *has_more)
 	spin_lock(&wb->list_lock);
 	for (int i = 0; i < ARRAY_SIZE(lists); i++) {
 		list_for_each_entry_reverse(inode, lists[i], i_io_list) {
-			if (inode->i_sb != sb || inode_is_open_for_write(inode) || !nfs_have_writebacks(inode))
+			if (inode->i_sb != sb || inode_is_open_for_write(inode) || !S_ISREG(inode->i_mode) ||
+			    !nfs_have_writebacks(inode) || !was_changed_by(inode, w->user))
 				continue;
 			if (n == ARRAY_SIZE(closed))
-				*(bool *)has_more = true;
+				w->has_more = true;
 			else if (igrab(inode))
 				closed[n++] = inode;
 		}
@@ -64,18 +86,78 @@ bool ssi_nfs_is_loaded(void)
 	return true;
 }
 
-bool ssi_nfs_write_closed(void)
+static bool for_each_mount(void (*f)(struct super_block *, void *), u32 user)
 {
 	struct file_system_type *types[] = { symbol_get(nfs_fs_type), symbol_get(nfs4_fs_type) };
-	bool has_more = false;
+	struct walk w = { .user = make_kuid(&init_user_ns, user) };
 
 	for (int i = 0; i < ARRAY_SIZE(types); i++) {
 		if (!types[i])
 			continue;
-		iterate_supers_type(types[i], write_closed, &has_more);
+		iterate_supers_type(types[i], f, &w);
 		module_put(types[i]->owner);
 	}
-	return has_more;
+	return w.has_more;
+}
+
+bool ssi_nfs_write_closed(u32 user)
+{
+	return for_each_mount(write_closed, user);
+}
+
+static void expire(struct super_block *sb, void *arg)
+{
+	const struct walk *w = arg;
+	struct inode *inode, *kept = NULL;
+
+	spin_lock(&sb->s_inode_list_lock);
+	list_for_each_entry(inode, &sb->s_inodes, i_sb_list) {
+		if (uid_eq(inode->i_uid, w->user) || inode->i_mode & (S_IWGRP | S_IWOTH) || uid_eq(w->user, GLOBAL_ROOT_UID)) {
+			spin_lock(&inode->i_lock);
+			NFS_I(inode)->read_cache_jiffies = jiffies - MAX_JIFFY_OFFSET;
+			/* A client that gets a delegation with the new attributes takes the change for its own, and keeps the names. */
+			if (S_ISDIR(inode->i_mode)) {
+				NFS_I(inode)->cache_change_attribute += 2;
+				if (inode->i_mapping->nrpages)
+					NFS_I(inode)->cache_validity |= NFS_INO_INVALID_DATA;
+			}
+			spin_unlock(&inode->i_lock);
+		}
+		if (need_resched() && igrab(inode)) {
+			spin_unlock(&sb->s_inode_list_lock);
+			iput(kept);
+			kept = inode;
+			cond_resched();
+			spin_lock(&sb->s_inode_list_lock);
+		}
+	}
+	spin_unlock(&sb->s_inode_list_lock);
+	iput(kept);
+}
+
+void ssi_nfs_expire(u32 user)
+{
+	for_each_mount(expire, user);
+}
+
+/* With a delegation, even utimensat(2) stays in the client. When that is returned, the server ignores times that go back. */
+void ssi_nfs_return_delegation(struct file *f)
+{
+	struct iattr times = { .ia_valid = ATTR_ATIME | ATTR_ATIME_SET | ATTR_MTIME | ATTR_MTIME_SET };
+	struct inode *inode = file_inode(f);
+	struct kstat here, there;
+
+	if (!NFS_PROTO(inode)->have_delegation(inode, FMODE_WRITE, 0) || vfs_getattr_nosec(&f->f_path, &here, STATX_BASIC_STATS, 0))
+		return;
+	NFS_PROTO(inode)->return_delegation(inode);
+	if (vfs_getattr_nosec(&f->f_path, &there, STATX_BASIC_STATS, AT_STATX_FORCE_SYNC) || here.size != there.size ||
+	    timespec64_equal(&here.mtime, &there.mtime) || inode_lock_killable(inode))
+		return;
+	times.ia_atime = here.atime;
+	times.ia_mtime = here.mtime;
+	/* Without an event for inotify. The server checks the rights. */
+	inode->i_op->setattr(file_mnt_idmap(f), f->f_path.dentry, &times);
+	inode_unlock(inode);
 }
 
 static ssize_t append_through(struct kiocb *call, struct iov_iter *from)
@@ -157,16 +239,43 @@ static struct fprobe probe = {
 	.entry_data_size = sizeof(struct stat_call),
 };
 
+static DEFINE_MUTEX(probe_lock);
+static bool is_probed;
+
+static void remove_probe(void)
+{
+	guard(mutex)(&probe_lock);
+	if (is_probed)
+		unregister_fprobe(&probe);
+	is_probed = false;
+}
+
+/* The probe does not come back with the module. No mount is left that needs it, and the next arrival adds it again. */
+static int module_changes(struct notifier_block *block, unsigned long state, void *module)
+{
+	if (state == MODULE_STATE_GOING && !strcmp(((struct module *)module)->name, "nfs"))
+		remove_probe();
+	return NOTIFY_DONE;
+}
+
+static struct notifier_block modules = { .notifier_call = module_changes, .priority = 1 };
+
 int ssi_nfs_probe(void)
 {
-	static DEFINE_MUTEX(once);
 	const char *name = "nfs_getattr";
+	static bool is_notified;
+	int r;
 
-	guard(mutex)(&once);
-	return probe.hlist_array ? 0 : register_fprobe_syms(&probe, &name, 1);
+	guard(mutex)(&probe_lock);
+	r = is_probed ? 0 : register_fprobe_syms(&probe, &name, 1);
+	is_probed = !r;
+	if (is_probed && !is_notified)
+		is_notified = !register_module_notifier(&modules);
+	return r;
 }
 
 void ssi_nfs_unprobe(void)
 {
-	unregister_fprobe(&probe);
+	unregister_module_notifier(&modules);
+	remove_probe();
 }

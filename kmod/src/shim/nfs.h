@@ -8,7 +8,9 @@
 void ssi_file_write_back(struct file *f);
 bool ssi_file_has_write_error(struct file *f);
 bool ssi_nfs_is_loaded(void);
-bool ssi_nfs_write_closed(void);
+bool ssi_nfs_write_closed(u32 user);
+void ssi_nfs_expire(u32 user);
+void ssi_nfs_return_delegation(struct file *f);
 void ssi_nfs_append_through(struct file *f);
 int ssi_nfs_mount_of(struct task_struct *t, struct file *f, char *to, int max, u32 *dev);
 int ssi_nfs_probe(void);

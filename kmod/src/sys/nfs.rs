@@ -19,7 +19,9 @@ unsafe extern "C" {
     fn ssi_file_write_back(f: *mut RawFile);
     fn ssi_file_has_write_error(f: *mut RawFile) -> bool;
     fn ssi_nfs_is_loaded() -> bool;
-    fn ssi_nfs_write_closed() -> bool;
+    fn ssi_nfs_write_closed(user: u32) -> bool;
+    fn ssi_nfs_expire(user: u32);
+    fn ssi_nfs_return_delegation(f: *mut RawFile);
     fn ssi_nfs_append_through(f: *mut RawFile);
     fn ssi_nfs_mount_of(
         t: *mut bindings::task_struct,
@@ -38,14 +40,29 @@ pub fn is_loaded() -> bool {
     unsafe { ssi_nfs_is_loaded() }
 }
 
-/// Writes back some files of NFS that nobody has open for writing any more. Returns whether there are more. Waits for as long
-/// as their servers do not answer.
-pub fn write_closed() -> bool {
+/// Writes back some files of NFS that a user has changed, and that nobody has open for writing any more. Returns whether there are
+/// more. Waits for as long as their servers do not answer.
+pub fn write_closed(user: u32) -> bool {
     // SAFETY: No preconditions.
-    unsafe { ssi_nfs_write_closed() }
+    unsafe { ssi_nfs_write_closed(user) }
+}
+
+/// Ends the time for which the client believes the attributes of what a user may change, and with them the names in directories.
+/// Waits for mounts that begin or end.
+pub fn expire(user: u32) {
+    // SAFETY: No preconditions.
+    unsafe { ssi_nfs_expire(user) }
 }
 
 impl Held {
+    /// If this file is on NFS, and only this client knows its times, hands them to the server.
+    pub fn return_delegation(&self) {
+        if self.is_on_nfs() && self.is_regular() {
+            // SAFETY: It is a regular file of NFS.
+            self.as_opener(|| unsafe { ssi_nfs_return_delegation(self.raw()) });
+        }
+    }
+
     /// Whether it is a regular file that is open for writing.
     pub fn is_written(&self) -> bool {
         self.is_regular() && self.flags() & flag::ACCMODE != 0 && self.flags() & flag::PATH == 0
@@ -85,8 +102,8 @@ pub fn mount_of<'a>(t: &TaskRef, file: Option<&Held>, to: &'a mut [u8]) -> Optio
 
 static IS_WATCHED: AtomicBool = AtomicBool::new(false);
 
-/// From now on, stat(2) on NFS shows what [`super::handlers::Handlers::shown_device`] returns. The probe stays, because to add
-/// and remove it takes longer than the rest of a move.
+/// From now on, stat(2) on NFS shows what [`super::handlers::Handlers::shown_device`] returns. The probe stays as long as the
+/// module of NFS, because to add and remove it takes longer than the rest of a move.
 ///
 /// # Errors
 /// Those of the probe.
@@ -108,7 +125,7 @@ pub struct StatWatch;
 impl Drop for StatWatch {
     fn drop(&mut self) {
         if IS_WATCHED.swap(false, Ordering::AcqRel) {
-            // SAFETY: It is registered.
+            // SAFETY: No preconditions.
             unsafe { ssi_nfs_unprobe() }
         }
     }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{AtFlags, OFlag, open, openat};
 use nix::sys::stat::{Mode, fstat, fstatat, makedev};
+use nix::unistd::{AccessFlags, faccessat};
 use ssi::proto::uapi::{Device, Reason};
 use unum_api::failure::Failure;
 
@@ -89,7 +90,7 @@ fn directory(path: &Path, flags: OFlag) -> Option<OwnedFd> {
     .ok()
 }
 
-/// Whether `path` leads to this file on one of the `shared` file systems, and opens.
+/// Whether `path` leads to this file on one of the `shared` file systems, and the caller may open it.
 fn can_open(path: &Path, file: &OpenFile, shared: &[Device]) -> bool {
     let ino = || {
         // A symbolic link must not make this daemon open a device, or a file in /proc.
@@ -98,18 +99,21 @@ fn can_open(path: &Path, file: &OpenFile, shared: &[Device]) -> bool {
         shared
             .iter()
             .find(|d| makedev(d.major.get().into(), d.minor.get().into()) == device)?;
+        // This has an NFS client check the names that it remembers.
+        drop(openat(&parent, ".", OFlag::O_CLOEXEC, Mode::empty()));
         let found = fstatat(&parent, path.file_name()?, AtFlags::AT_SYMLINK_NOFOLLOW).ok()?;
-        // Others would notice that a named pipe is opened.
         if found.st_mode & libc::S_IFMT != libc::S_IFREG {
             return Some(found.st_ino);
         }
-        let flags = OFlag::from_bits_truncate(file.flags & ACCESS)
-            | OFlag::O_NOFOLLOW
-            | OFlag::O_NONBLOCK
-            | OFlag::O_NOCTTY
-            | OFlag::O_CLOEXEC;
-        let opened = openat(&parent, path.file_name()?, flags, Mode::empty()).ok()?;
-        Some(fstat(&opened).ok()?.st_ino)
+        // An open would recall the source's delegation, and with it NFS would drop the times that only the source knows.
+        let access = match file.flags & libc::O_ACCMODE {
+            libc::O_RDONLY => AccessFlags::R_OK,
+            libc::O_WRONLY => AccessFlags::W_OK,
+            _ => AccessFlags::R_OK | AccessFlags::W_OK,
+        };
+        let how = AtFlags::AT_EACCESS | AtFlags::AT_SYMLINK_NOFOLLOW;
+        faccessat(&parent, path.file_name()?, access, how).ok()?;
+        Some(found.st_ino)
     };
     ino() == Some(file.ino) || {
         // An NFS client remembers that a name was missing until it looks at the directory again.

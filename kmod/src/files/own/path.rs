@@ -49,8 +49,9 @@ impl Kind for Path {
         let file = end.ok_or(EINVAL)?;
         let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
         let (_, n) = file.look(None, &mut path)?;
-        if file.is_written() {
-            // Some file systems need more than a write-back. That has found no error, so this takes none from the program.
+        file.return_delegation();
+        if file.is_written() && !file.is_on_nfs() {
+            // Other file systems need more than a write-back. That has found no error, so this takes none from the program.
             file.fsync(0, i64::MAX, false)?;
         }
         let (bytes, changed_ns) = contents(file)?;

@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The caches of NFS. A program that moves changes its client, and must still find what it has done itself.
+//!
+//! Nobody knows which files a program has changed, so this deals with all those of its user.
+
+use crate::base::count::Counts;
+use crate::sys::nfs;
+use crate::sys::prelude::*;
+use crate::sys::wait::{Until, WaitQueue, Woken};
+use crate::sys::work::{self, Hold};
+use core::sync::atomic::{AtomicBool, Ordering};
+use kernel::sync::Arc;
+
+/// How long a move waits for the servers, ms. The other node waits meanwhile.
+const SERVER_MS: u32 = 10_000;
+const SHARES: usize = 61;
+/// The jobs, by their users. They cannot be interrupted, and stay while a server is down.
+static JOBS: Counts<SHARES> = Counts::new(128);
+
+/// Repeats `step` in another thread while it returns true.
+fn run(user: u32, step: impl Fn() -> bool + Send + 'static) -> Result {
+    if !nfs::is_loaded() {
+        return Ok(());
+    }
+    let counted = JOBS.add(user as usize % SHARES).map_err(|_| ETIMEDOUT)?;
+    let kept = (counted, Hold::new()?);
+    let is_over = Arc::new(AtomicBool::new(false), GFP_KERNEL)?;
+    let waiting = Arc::pin_init(WaitQueue::new(), GFP_KERNEL)?;
+    let (over, waiter) = (is_over.clone(), waiting.clone());
+    work::spawn(move || {
+        let _kept = kept;
+        while step() && !over.load(Ordering::Acquire) {}
+        over.store(true, Ordering::Release);
+        waiter.wake();
+    })?;
+    let woken = waiting.wait(Until::Kill, SERVER_MS, || is_over.load(Ordering::Acquire));
+    is_over.store(true, Ordering::Release);
+    (woken == Woken::Ready).then_some(()).ok_or(ETIMEDOUT)
+}
+
+/// Writes back what a user has changed in files that nobody has open for writing any more.
+///
+/// # Errors
+/// `ETIMEDOUT`, `ENOMEM`.
+#[inline(never)]
+pub fn write_closed(user: u32) -> Result {
+    run(user, move || nfs::write_closed(user))
+}
+
+/// Has this node ask the server again about the files and directories that a user may have changed on another node.
+///
+/// # Errors
+/// `ETIMEDOUT`, `ENOMEM`.
+#[inline(never)]
+pub fn expire(user: u32) -> Result {
+    run(user, move || {
+        nfs::expire(user);
+        false
+    })
+}
