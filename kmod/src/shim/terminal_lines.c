@@ -2,32 +2,14 @@
 /* Where the lines end that wait in a terminal. No call tells or sets that. */
 #include <linux/bitmap.h>
 #include <linux/tty.h>
-#include <linux/version.h>
+#include "../../private/copies.h"
 #include "attributes.h"
 
-#if LINUX_VERSION_CODE >= KERNEL_VERSION(7, 4, 0)
-#error "compare the structure below with drivers/tty/n_tty.c of this kernel, then admit it here"
-#endif
-
-#define RING 4096
+#define RING sizeof_field(struct n_tty_data, read_buf)
 
 static_assert(sizeof(struct ssi_terminal_lines) == 24 + RING / 8);
 
-/* The layout of the beginning of struct n_tty_data. */
-struct discipline {
-	size_t read_head, commit_head, canon_head, echo_places[3];
-	unsigned long special[4], overrun_time;
-	unsigned int overruns;
-	bool no_room;
-	unsigned char lnext:1, erasing:1, modes:3, push:1;
-	u8 input[RING];
-	DECLARE_BITMAP(ends, RING);
-	u8 echo[RING];
-	size_t read_tail, line_start, lookahead;
-	unsigned int column, canon_column;
-};
-
-static void get_lines(const struct discipline *d, struct ssi_terminal_lines *l, bool has_lines)
+static void get_lines(const struct n_tty_data *d, struct ssi_terminal_lines *l, bool has_lines)
 {
 	l->column = d->column;
 	l->first_column = d->canon_column;
@@ -38,10 +20,10 @@ static void get_lines(const struct discipline *d, struct ssi_terminal_lines *l, 
 	l->is_quoting = d->lnext;
 	l->is_erasing = d->erasing;
 	for (u32 i = 0; i < l->complete && i < RING; i++)
-		__assign_bit(i, l->ends, test_bit((d->read_tail + i) % RING, d->ends));
+		__assign_bit(i, l->ends, test_bit((d->read_tail + i) % RING, d->read_flags));
 }
 
-static void set_lines(struct discipline *d, const struct ssi_terminal_lines *l, bool has_lines)
+static void set_lines(struct n_tty_data *d, const struct ssi_terminal_lines *l, bool has_lines)
 {
 	d->column = l->column;
 	d->canon_column = l->first_column;
@@ -51,9 +33,9 @@ static void set_lines(struct discipline *d, const struct ssi_terminal_lines *l, 
 	d->lnext = l->is_quoting;
 	d->erasing = l->is_erasing;
 	d->push = 0;
-	bitmap_zero(d->ends, RING);
+	bitmap_zero(d->read_flags, RING);
 	for (u32 i = 0; i < l->complete && i < RING; i++)
-		__assign_bit((d->read_tail + i) % RING, d->ends, test_bit(i, l->ends));
+		__assign_bit((d->read_tail + i) % RING, d->read_flags, test_bit(i, l->ends));
 }
 
 /* Fills `l`, which is zero, or sets it for the same input. Returns false if the terminal has another line discipline. */
