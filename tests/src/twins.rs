@@ -3,9 +3,9 @@
 //! Twins: a random program of system calls runs twice, with and without moves, and must get the same answers.
 //! `tests/guest/twin/README.md` says how to run them, and how to add a call or a kind of file.
 
+mod allowed;
 mod compare;
 mod generate;
-mod lists;
 mod program;
 mod shrink;
 mod table;
@@ -21,9 +21,9 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::cluster::{Cluster, Kind, N1, top};
 use crate::host::{self, Output};
 use crate::suite::{Leg, Test};
+use allowed::Allowed;
 use compare::{Counts, INSIDE_CALLS, MOVES, REFUSED, Trace, Twins};
 use generate::{Place, generate};
-use lists::Expected;
 use program::Program;
 use table::Table;
 
@@ -92,14 +92,6 @@ fn with_new_seeds(cluster: &Cluster, places: &[Place<'_>], share: u64) -> Result
     agree(cluster, places, &Vec::from_iter(first..first + count))
 }
 
-/// The differences that do not fail a test.
-fn expected() -> Result<Expected> {
-    match setting("TWINS_UNMENDED")? {
-        Some(1) => Expected::read(&["allowed"]),
-        _ => Expected::read(&["allowed", "unmended"]),
-    }
-}
-
 /// The seconds after which a wait in a program has failed.
 fn patience() -> Result<u64> {
     let usual = host::stretched(Duration::from_secs(30)).as_secs() / 3;
@@ -112,8 +104,8 @@ fn run_by(programs: &[Program], twin: impl Fn(&[u8]) -> Result<Output>) -> Resul
     let output = twin(programs.iter().map(both).collect::<String>().as_bytes())?;
     ensure!(output.status == 0, "twin: {}", output.evidence());
     let mut traces = Trace::parse_all(&output.text())?.into_iter();
-    let lists = expected()?;
-    let compare = |p| Some(Twins::compare(p, traces.next()?, traces.next()?, &lists));
+    let allowed = Allowed::read()?;
+    let compare = |p| Some(Twins::compare(p, traces.next()?, traces.next()?, &allowed));
     let all: Option<_> = programs.iter().map(compare).collect();
     all.context("twin has left out a program")
 }
@@ -143,14 +135,13 @@ fn run_seeds(
     seeds: &[u64],
     mut take: impl FnMut(u64, Twins) -> Result<bool>,
 ) -> Result<()> {
-    let (lists, table) = (expected()?, Table::read()?);
+    let table = Table::read()?;
     let next = AtomicUsize::new(0);
     let run_next = || {
         let batch = seeds
             .chunks(BATCH)
             .nth(next.fetch_add(1, Ordering::Relaxed))?;
-        let program = |seed: &u64| lists.trim(&generate(&table, places, *seed)).0;
-        let programs = Vec::from_iter(batch.iter().map(program));
+        let programs = Vec::from_iter(batch.iter().map(|seed| generate(&table, places, *seed)));
         Some((batch, patience().and_then(|p| run(cluster, &programs, p))))
     };
     thread::scope(|scope| {

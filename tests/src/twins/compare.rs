@@ -8,7 +8,7 @@ use std::fmt;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::lists::Expected;
+use super::allowed::Allowed;
 use super::program::{Program, target_of};
 
 /// How a program ends whose processes have all exited with 0.
@@ -102,7 +102,7 @@ pub struct Twins {
     pub program: Program,
     pub unmoved: Trace,
     moved: Trace,
-    /// Those that are in no list, in the order of the lines.
+    /// Those that are not allowed, in the order of the lines.
     pub differences: Vec<Difference>,
     pub counts: Counts,
 }
@@ -148,7 +148,7 @@ fn refusal_in(answer: &str) -> Result<Option<String>, &str> {
 }
 
 impl Twins {
-    pub fn compare(program: &Program, unmoved: Trace, moved: Trace, lists: &Expected) -> Self {
+    pub fn compare(program: &Program, unmoved: Trace, moved: Trace, allowed: &Allowed) -> Self {
         let (mut differences, mut counts) = (Vec::new(), Counts::new());
         let mut count = |what: &str| *counts.entry(what.into()).or_default() += 1;
         // Where the family has to be after a move.
@@ -188,7 +188,7 @@ impl Twins {
                         continue;
                     }
                     for (field, [unmoved, moved]) in unequal(&expected.text, &answer.text) {
-                        match lists.find(program, line, &field) {
+                        match allowed.find(program, line, &field) {
                             Some(title) => count(title),
                             None => differs(&field, unmoved, moved),
                         }
@@ -241,8 +241,8 @@ mod tests {
         let program = Program::parse("in /tmp\nmove n2\nroot: names");
         let unmoved = "2 n1 n1 0 nodename=n1 machine=a\nend well";
         let traces = Trace::parse_all(&format!("{unmoved}\n1 - - {answer}\n{rest}")).unwrap();
-        let lists = Expected::read(&["allowed"]).unwrap();
-        let twins = Twins::compare(&program, traces[0].clone(), traces[1].clone(), &lists);
+        let allowed = Allowed::read().unwrap();
+        let twins = Twins::compare(&program, traces[0].clone(), traces[1].clone(), &allowed);
         twins.differences.iter().map(|d| d.to_string()).collect()
     }
 
