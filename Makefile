@@ -79,6 +79,7 @@ quick: all vm ## run the most telling tests in VMs: five minutes
 	@tests/run $(call TESTS_IN,tests/quick)
 
 test: all vm host-test ## run the tests that every change must pass; the last line counts those in VMs
+	@packaging/build --quick
 	@tests/run $(call TESTS_IN,tests/quick tests/default)
 
 test-all: deb vm host-test ## run all tests
