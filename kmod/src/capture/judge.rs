@@ -344,7 +344,7 @@ fn look(t: &TaskRef, pid: u32, own: &OwnFiles, target: &Target, converted: &[Ino
     let find = |f: &Held| {
         names
             .find(f)
-            .or(converted.contains(&f.inode()).then_some(0))
+            .or_else(|| (converted.contains(&f.inode()) || own.may_gain(f)).then_some(0))
     };
     files::check(t, &find, target)?;
     if pager::of_process(pid).is_some() {

@@ -273,6 +273,12 @@ impl OwnFiles {
         Ok(Arc::new(Names(names), GFP_KERNEL)?)
     }
 
+    /// Whether processes that still run have opened this file since the search, and a later search may find it.
+    pub(super) fn may_gain(&self, file: &Held) -> bool {
+        let look = file.own();
+        look.kind != 0 && self.known.get(&look.key).is_none()
+    }
+
     /// The number of references to the file of a mapping that the processes have, if they share it.
     pub(super) fn references(&self, v: &Vma) -> Option<u32> {
         let shared = self.areas.find(v)?.shared;
