@@ -40,6 +40,7 @@ static void describe(FILE *to, int fd)
 	fprintf(to, "%d: mode %o, times %ld %ld %ld.%ld, flags %o %x, unsent %d, xattrs %zd %zd\n", fd, s.st_mode, s.st_atime,
 		s.st_mtime, s.st_ctime, s.st_ctim.tv_nsec, fcntl(fd, F_GETFL), flags, unsent, fgetxattr(fd, "user.a", NULL, 0),
 		fgetxattr(fd, "system.posix_acl_access", NULL, 0));
+	fprintf(to, "%d: %ld blocks\n", fd, s.st_blocks);
 	for (int name = 1; name < 128; name++) {
 		long value = 0;
 
@@ -86,7 +87,7 @@ static void create(void)
 	must(pwrite(memory, "x", 1, 8192) == 1 && fcntl(memory, F_SETFL, O_NOATIME) == 0);
 	must(fsetxattr(memory, "user.a", "abc", 3, 0) == 0 && ioctl(memory, FS_IOC_SETFLAGS, &(int){ FS_NODUMP_FL }) == 0);
 	deleted = mkostemp(name, O_SYNC);
-	must(unlink(name) == 0 && write(deleted, "x", 1) == 1);
+	must(unlink(name) == 0 && write(deleted, "x", 1) == 1 && fallocate(deleted, 0, 0, 20000) == 0);
 	must(fsetxattr(deleted, "system.posix_acl_access", acl, sizeof(acl), 0) == 0);
 	timer = timerfd_create(CLOCK_MONOTONIC, 0);
 	must(timerfd_settime(timer, 0, &(struct itimerspec){ .it_interval.tv_sec = 7 }, NULL) == 0);

@@ -147,7 +147,7 @@ impl OwnFiles {
                     }
                     states.push((f.number, state), GFP_KERNEL)?;
                 }
-                Kind::Attribute => own.add_attribute(body)?,
+                Kind::Attribute => own.add_attribute(body, &root.puppet)?,
                 Kind::Network => network.add(body)?,
                 Kind::OwnData => {
                     let (head, data) = fixed::<OwnData>(body).map_err(bad)?;

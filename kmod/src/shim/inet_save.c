@@ -31,8 +31,10 @@ static const char *obstacle(struct sock *sk)
 		return "socket in a multicast group";
 	if (rcu_access_pointer(inet_sk(sk)->inet_opt) || (six && rcu_access_pointer(six->opt)) || sk->sk_tsflags)
 		return "socket with IP options or SO_TIMESTAMPING";
+	if (inet_sk(sk)->mc_index && !inet_sk(sk)->mc_addr && sk_is_udp(sk))
+		return "socket that is bound to an interface";
 	if (!sk_is_tcp(sk))
-		return NULL;
+		return udp_sk(sk)->pending ? "socket with an unfinished datagram" : NULL;
 	if (inet_csk_has_ulp(sk))
 		return "socket that encrypts in the kernel";
 #ifdef CONFIG_TCP_MD5SIG

@@ -2,20 +2,44 @@
 
 //! The attributes of the files that only the arriving processes use.
 
-use super::OwnFiles;
+use super::{of_any_size, OwnFiles};
 use crate::files::own::set_attribute;
-use crate::image::{fixed, Attribute, AttributeKind};
+use crate::image::{fixed, Attribute, AttributeKind, OwnKind};
+use crate::proto::file::Attr;
+use crate::puppet::Puppet;
 use crate::sys::prelude::*;
 
 impl OwnFiles {
     /// Takes a record. Sockets need some options before they are bound. All else waits until nothing changes the files any more.
     #[inline(never)]
-    pub(super) fn add_attribute(&mut self, body: &[u8]) -> Result {
+    pub(super) fn add_attribute(&mut self, body: &[u8], puppet: &Puppet) -> Result {
         let (head, value) = fixed::<Attribute>(body).map_err(|_| EBADMSG)?;
+        if head.kind == AttributeKind::Inode as u32 {
+            self.reserve(head.number, value, puppet)?;
+        }
         match AttributeKind::from_u32(head.kind).ok_or(EBADMSG)? {
             AttributeKind::SocketOption => self.set_one(&head, value),
             kind => self.attributes.add(head.number, kind, &[value]),
         }
+    }
+
+    /// Gives a small file in memory all its pages, if it had them. Those of fallocate(2) have looked like holes.
+    fn reserve(&self, number: u32, value: &[u8], puppet: &Puppet) -> Result {
+        const MAX_BYTES: u64 = 4 << 20;
+        const KEEP_SIZE: i32 = 1;
+        let (a, _) = fixed::<Attr>(value).map_err(|_| EBADMSG)?;
+        let (end, bytes) = (self.ends.get(&number).ok_or(EBADMSG)?, a.size.get());
+        let is_whole = |a: &Attr| a.blocks.get() >= bytes.div_ceil(512);
+        if end.kind != OwnKind::Memory
+            || bytes > MAX_BYTES
+            || !is_whole(&a)
+            || is_whole(&end.file.getattr()?)
+        {
+            return Ok(());
+        }
+        // The pages count against the limits of the task that asks for them.
+        let file = end.file.clone();
+        puppet.ask(move || of_any_size(|| file.fallocate(KEEP_SIZE, 0, bytes as i64)))
     }
 
     /// Sets those that have waited.
