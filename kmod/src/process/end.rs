@@ -229,7 +229,7 @@ impl Process {
     #[inline(never)]
     fn report_end(&self, e: &Ended) {
         let task = TaskRef::find(self.pid).filter(|_| link::version(self.home) >= since::HISTORY);
-        let orphans = [u8::from(leads_others(self.pid))];
+        let orphans = [u8::from(leads_others(self.pid, false))];
         let with_counts =
             |t: TaskRef| joined(&[e.as_bytes(), t.history().counts.as_bytes(), &orphans]).ok();
         let whole: Option<KVec<u8>> = task.and_then(with_counts);

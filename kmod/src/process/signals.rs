@@ -210,9 +210,9 @@ fn born_away(guest: &Process) -> Result<KVVec<TaskRef>> {
     Ok(all)
 }
 
-/// Whether a process leads a group that has other members on this node.
-pub fn leads_others(pid: u32) -> bool {
-    let is_member = |other: u32| leader_of(other as i32, false) == Some(pid);
+/// Whether a process leads a group, or a session, that has other members on this node.
+pub fn leads_others(pid: u32, session: bool) -> bool {
+    let is_member = |other: u32| leader_of(other as i32, session) == Some(pid);
     let mut all = core::iter::successors(next_process(1), |t| next_process(t.tgid() + 1));
     is_member(pid) && all.any(|t| t.tgid() != pid && is_member(t.tgid()))
 }

@@ -198,7 +198,7 @@ fn finish_lead(call: Named, pid: u32, [who, group, ..]: [u64; 4]) {
     };
     let c = Call {
         arg: I32::new(is_session.into()),
-        code: I32::new(leads_others(pid).into()),
+        code: I32::new(leads_others(pid, is_session).into()),
         ..Call::new(random_nonzero(), Op::Lead, pid)
     };
     if let Ok(value) = ask_deputy(home, c) {
