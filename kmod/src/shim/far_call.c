@@ -55,7 +55,7 @@ void ssi_far_learn(struct sock *sk, const struct ssi_socket_facts *f)
 		ssi_peer_set(sk, f->peer_pid, f->peer_uid, f->peer_gid);
 }
 
-/* Notes what fstat(2) reads, if the answer has it. That of an earlier release has no data. */
+/* Notes the protocol and what fstat(2) reads, if the answer has them. That of an earlier release has no data. */
 void ssi_far_learn_inode(struct socket *s, const struct ssi_socket_call *c)
 {
 	const struct ssi_attr *a = (const struct ssi_attr *)c->data;
@@ -63,6 +63,7 @@ void ssi_far_learn_inode(struct socket *s, const struct ssi_socket_call *c)
 
 	if (c->data_bytes != sizeof(*a))
 		return;
+	s->sk->sk_protocol = c->flags_or_protocol;
 	inode->i_ino = a->ino;
 	inode->i_mode = S_IFSOCK | (a->mode & 07777);
 	i_uid_write(inode, a->uid);

@@ -127,9 +127,10 @@ static void note_facts(struct sock *sk, struct ssi_socket_facts *f)
 	ssi_peer_get(sk, &f->peer_pid, &f->peer_uid, &f->peer_gid);
 }
 
-/* Returns the attributes of a socket as data, if the caller has room for them. */
+/* Returns the protocol of a socket, and its attributes as data if the caller has room for them. */
 static void note_inode(struct file *f, struct ssi_socket_call *c)
 {
+	c->flags_or_protocol = sock_from_file(f)->sk->sk_protocol;
 	if (c->data_room >= sizeof(struct ssi_attr) && !ssi_file_getattr(f, (struct ssi_attr *)c->data))
 		c->data_bytes = sizeof(struct ssi_attr);
 }
@@ -262,7 +263,6 @@ static long accept(struct socket *s, struct ssi_socket_call *c, struct file **ac
 	/* Most callers ask for it at once. */
 	r = new->ops->getname(new, (struct sockaddr *)&c->name, 1);
 	c->name_bytes = max(r, 0l);
-	c->flags_or_protocol = new->sk->sk_protocol;
 	note_facts(new->sk, &c->facts);
 	note_inode(f, c);
 	*accepted = f;
