@@ -19,8 +19,8 @@ long ssi_pipe_size(struct file *f)
 	return pipe_of(f) ? READ_ONCE(pipe_of(f)->max_usage) * PAGE_SIZE : -EBADF;
 }
 
-/* Like a read that does not wait, but the bytes stay. */
-ssize_t ssi_pipe_content(struct file *f, char *to, size_t room)
+/* Like a read that does not wait, and leaves the rest of a packet. The bytes stay unless it `takes` them. */
+ssize_t ssi_pipe_content(struct file *f, char *to, size_t room, bool takes)
 {
 	struct pipe_inode_info *pipe = pipe_of(f);
 	ssize_t done = 0;
@@ -33,10 +33,22 @@ ssize_t ssi_pipe_content(struct file *f, char *to, size_t room)
 		const size_t n = min_t(size_t, b->len, room - done);
 		const int r = pipe_buf_confirm(pipe, b);
 
+		if (r && !done)
+			return r;
 		if (r)
-			return done ?: r;
+			break;
 		memcpy(to + done, page_address(b->page) + b->offset, n);
 		done += n;
+		if (!takes)
+			continue;
+		b->offset += n;
+		b->len -= n;
+		if (!b->len) {
+			pipe_buf_release(pipe, b);
+			pipe->tail++;
+			wake_up_interruptible(&pipe->wr_wait);
+			kill_fasync(&pipe->fasync_writers, SIGIO, POLL_OUT);
+		}
 	}
 	return done ?: pipe->writers ? -EAGAIN : 0;
 }
@@ -51,4 +63,10 @@ ssize_t ssi_pipe_room(struct file *f)
 	if (!pipe->readers)
 		return -EPIPE;
 	return pipe_is_full(pipe) ? -EAGAIN : (pipe->max_usage - pipe_buf_usage(pipe)) * PAGE_SIZE;
+}
+
+/* Whether splice(2) takes this file at the other end of a pipe. */
+bool ssi_file_splices(struct file *f, bool is_output)
+{
+	return is_output ? !!f->f_op->splice_write : !!f->f_op->splice_read;
 }

@@ -90,7 +90,8 @@ ssize_t ssi_file_property(struct file *f, u32 which, const char *name, void *to,
 	case SSI_SEALS:
 		return shmem_mapping(f->f_mapping) ? (int)ssi_file_seals(f) : -EINVAL;
 	case SSI_PIPE_CONTENT:
-		return ssi_pipe_content(f, to, room);
+	case SSI_PIPE_TAKE:
+		return ssi_pipe_content(f, to, room, which == SSI_PIPE_TAKE);
 	case SSI_PIPE_ROOM:
 		return ssi_pipe_room(f);
 	case SSI_XATTR_LIST:

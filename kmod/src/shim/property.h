@@ -7,7 +7,7 @@
 
 /* proto::file::Property */
 enum { SSI_FILE_SYSTEM, SSI_FILE_FLAGS, SSI_XATTR_LIST, SSI_XATTR_GET, SSI_XATTR_SET, SSI_XATTR_REMOVE, SSI_SEALS, SSI_PIPE_CONTENT,
-       SSI_PIPE_ROOM };
+       SSI_PIPE_ROOM, SSI_PIPE_TAKE };
 
 /* property.c */
 extern const struct xattr_handler *const ssi_proxy_xattrs[];
@@ -18,8 +18,9 @@ ssize_t ssi_file_property(struct file *f, u32 which, const char *name, void *to,
 int ssi_file_set_xattr(struct file *f, const char *name, const void *value, size_t n, int flags);
 
 /* pipe.c */
-ssize_t ssi_pipe_content(struct file *f, char *to, size_t room);
+ssize_t ssi_pipe_content(struct file *f, char *to, size_t room, bool takes);
 ssize_t ssi_pipe_room(struct file *f);
+bool ssi_file_splices(struct file *f, bool is_output);
 
 /* proxy.c */
 struct ssi_attr;

@@ -51,7 +51,7 @@ pub(super) fn call(proxy: &Proxy, file: &Held, command: u64, arg: u64, here: i64
 }
 
 /// Sends the flags `changed` to the home, where other processes may use the open file, and gets the others from there.
-fn share_flags(proxy: &Proxy, file: &Held, changed: u32) -> Result {
+pub(super) fn share_flags(proxy: &Proxy, file: &Held, changed: u32) -> Result {
     let fill = |o: &mut Op| {
         o.changed
             .set(o.changed.get() | shared_flags(proxy.home, changed))

@@ -5,6 +5,7 @@
 //! No byte leaves the input that the output does not take. If the output is a pipe, no more is read than it has room for.
 //! Otherwise the input is one, and its bytes are taken out after they were written.
 
+use super::fcntl::share_flags;
 use super::guest::Proxy;
 use super::property;
 use crate::linux::{POLLIN, POLLOUT, SIGPIPE};
@@ -15,6 +16,7 @@ use crate::sys::task;
 use crate::sys::wait::fatal_signal_pending;
 use zerocopy::IntoBytes;
 
+const AF_UNIX: u32 = 1;
 const TEE: u64 = 276;
 const VMSPLICE: u64 = 278;
 const SPLICE_F_NONBLOCK: u32 = 2;
@@ -32,6 +34,9 @@ struct End {
 impl End {
     fn of(fd: u64) -> Result<Self> {
         let file = Held::of_caller(fd as u32).ok_or(EBADF)?;
+        if let Some(proxy) = file.forwarded::<Proxy>().filter(|p| p.is_shared()) {
+            share_flags(&proxy, &file, 0)?;
+        }
         let (facts, _) = file.look(None, &mut KVec::of_zeros(MAX_PATH_BYTES + 1)?)?;
         Ok(Self { file, facts })
     }
@@ -86,13 +91,11 @@ impl End {
     /// Takes these bytes out of the pipe. Fails with `EIO` if another reader was faster.
     fn take(&self, data: &[u8]) -> Result<usize> {
         let mut taken = KVVec::of_zeros(data.len())?;
-        let mut done = 0;
-        // A pipe with packets gives one at a time.
-        while let Some(rest @ [_, ..]) = taken.get_mut(done..) {
-            let got = self.file.read(rest, Op::CURRENT);
-            done += got.ok().filter(|n| *n != 0).ok_or(EIO)?;
-        }
-        (*taken == *data).then_some(done).ok_or(EIO)
+        let is_taken = data.is_empty()
+            || self.ask(Property::Take, POLLIN, &mut taken, false) == Ok(data.len());
+        (is_taken && *taken == *data)
+            .then_some(data.len())
+            .ok_or(EIO)
     }
 
     /// Writes bytes that have left their input. So it waits if another writer has taken the room.
@@ -147,13 +150,14 @@ pub(super) fn call(number: u64, a: [u64; 6]) -> Result<usize> {
             input.ask(Property::Content, POLLIN, &mut [0], waits)?;
             data.truncate(output.room(waits)?);
             if number != TEE {
-                return pour(&input, Op::CURRENT, &output, data);
+                let got = input.ask(Property::Take, POLLIN, &mut data, waits)?;
+                return output.put(data.get(..got).ok_or(EIO)?);
             }
             input.peek(&mut data, waits)?;
             output.file.write(&data, Op::CURRENT, 0)
         }
         _ if number == TEE => Err(EINVAL),
-        (true, false) if output.facts.flags & flag::APPEND == 0 => {
+        (true, false) if output.file.splices(true) && output.facts.flags & flag::APPEND == 0 => {
             with_offset(to, output.can(can::PWRITE), |pos| {
                 input.peek(&mut data, waits)?;
                 if !data.is_empty() {
@@ -163,18 +167,21 @@ pub(super) fn call(number: u64, a: [u64; 6]) -> Result<usize> {
                 input.take(&data)
             })
         }
-        (false, true) => with_offset(from, input.can(can::PREAD), |pos| {
-            data.truncate(output.room(waits)?);
-            pour(&input, pos, &output, data)
-        }),
+        (false, true) if input.file.splices(false) => {
+            with_offset(from, input.can(can::PREAD), |pos| {
+                data.truncate(output.room(waits)?);
+                // Of all inputs, only a unix socket heeds SPLICE_F_NONBLOCK.
+                let is_unix =
+                    FileKind::Socket.admits(input.facts.mode) && input.facts.rdev_major == AF_UNIX;
+                if !waits && is_unix && input.file.poll() & POLLIN == 0 {
+                    return Err(EAGAIN);
+                }
+                let got = input.file.read(&mut data, pos)?;
+                output.put(data.get(..got).ok_or(EIO)?)
+            })
+        }
         _ => Err(EINVAL),
     }
-}
-
-fn pour(input: &End, pos: i64, pipe: &End, mut data: KVVec<u8>) -> Result<usize> {
-    let got = input.file.read(&mut data, pos)?;
-    data.truncate(got);
-    pipe.put(&data)
 }
 
 /// Calls `copy` with the offset at an address of the caller, and advances it. Without an address, the file's position counts.

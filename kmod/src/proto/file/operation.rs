@@ -105,6 +105,8 @@ numbered! {
         Content = 7,
         /// Get the room in a pipe, in place of a size. Fails with `EAGAIN` if it is full, and with `EPIPE` without readers.
         Room = 8,
+        /// Like [`Property::Content`], but the bytes leave the pipe. The rest of a packet stays.
+        Take = 9,
     }
 }
 
@@ -120,7 +122,7 @@ pub fn property<'a>(o: &Op, data: &'a [u8]) -> Result<(Property, &'a [u8], &'a [
     let which = which.ok_or(Error::Value)?;
     let name_bytes = match which {
         Property::FileSystem | Property::Flags | Property::List | Property::Seals => 0,
-        Property::Content | Property::Room => 0,
+        Property::Content | Property::Room | Property::Take => 0,
         // The others need rights that the home cannot check for the caller.
         _ if !data.starts_with(b"user.") => return Err(Error::Value),
         _ => data.iter().position(|&b| b == 0).ok_or(Error::Value)? + 1,

@@ -22,6 +22,7 @@ unsafe extern "C" {
     fn ssi_file_write(f: *mut RawFile, buf: *const c_void, n: usize, pos: i64, how: c_int)
         -> isize;
     fn ssi_file_send(f: *mut RawFile, from: i64, out: *mut RawFile, to: i64, n: usize) -> isize;
+    fn ssi_file_splices(f: *mut RawFile, is_output: bool) -> bool;
     fn ssi_file_touch(f: *mut RawFile) -> c_int;
     fn ssi_file_seek(f: *mut RawFile, offset: i64, whence: c_int) -> i64;
     fn ssi_file_fsync(f: *mut RawFile, start: i64, end: i64, datasync: c_int) -> c_int;
@@ -94,6 +95,12 @@ impl Held {
     pub fn touch(&self) -> Result {
         // SAFETY: The file is referenced.
         to_result(unsafe { ssi_file_touch(self.raw()) })
+    }
+
+    /// Whether splice(2) takes it as the output, or as the input.
+    pub fn splices(&self, is_output: bool) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { ssi_file_splices(self.raw(), is_output) }
     }
 
     /// Sets its position.
