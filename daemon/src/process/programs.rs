@@ -4,6 +4,7 @@
 //! counts only if it is among those that are `named`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use super::proc;
 use super::service::{Service, Unit};
@@ -130,12 +131,25 @@ impl Here {
     }
 
     /// The programs of people in units of the machine that are not drained, such as the notebooks of JupyterHub, with their cgroups.
-    /// An account that cannot log in is that of a daemon, whatever its UID. Blocks.
+    /// An account is that of a daemon, whatever its UID, if an installed service runs as it and it cannot log in. People who use only
+    /// a browser may have no shell either, but their programs are children of a server, or transient units. Blocks.
     pub fn in_other_units(&self) -> Vec<(Program, String)> {
-        let found = self.in_units_except(&BTreeSet::new());
-        self.in_units_except(&accounts::without_login(
-            &found.iter().map(|p| p.0.uid).collect(),
-        ))
+        let transient = Path::new("/run/systemd/transient");
+        let mut of_services = BTreeSet::new();
+        for (program, _) in self.in_units_except(&BTreeSet::new()) {
+            let is_main = self
+                .all
+                .get(&program.pid)
+                .is_some_and(|seen| seen.parent == 1);
+            if is_main
+                && program
+                    .service
+                    .is_some_and(|s| !transient.join(s.unit()).exists())
+            {
+                of_services.insert(program.uid);
+            }
+        }
+        self.in_units_except(&accounts::without_login(&of_services))
     }
 
     fn in_units_except(&self, daemons: &BTreeSet<u32>) -> Vec<(Program, String)> {

@@ -4,6 +4,7 @@
 
 use anyhow::{Result, ensure};
 
+use super::services::Manager;
 use super::{as_user, end_jobs, job, job_on, must_say, remove_leftovers};
 use crate::cluster::{Cluster, N1, N2, REFUSED};
 use crate::ssictl::migrate;
@@ -125,11 +126,13 @@ pub(super) fn ended(cluster: &Cluster) -> Result<()> {
     end_jobs(cluster)
 }
 
-/// A person's program in a service of the machine is named, and a daemon is not, whatever its UID.
+/// A person's program in a service of the machine is named, also if he has no shell, and a daemon is not, whatever its UID.
 pub(super) fn people_in_services(cluster: &Cluster) -> Result<()> {
-    let start = "systemd-run -q -p Type=exec -u notebooks --uid user sleep 7003 &&
-        echo exporter:x:1700:65534::/:/usr/sbin/nologin >>/etc/passwd &&
-        systemd-run -q -p Type=exec -u exporter --uid exporter sleep 7004 &&
+    let accounts =
+        "printf '%s:65534::/:/usr/sbin/nologin\\n' exporter:x:1700 student:x:1701 >>/etc/passwd";
+    cluster.sh(N1, accounts)?;
+    Manager::System.start(cluster, "exporter", "User=exporter\nExecStart=sleep 7004")?;
+    let start = "systemd-run -q -p Type=exec -u notebooks --uid student sleep 7003 &&
         systemd-run -q -p Type=exec -u web --uid www-data sleep 7004 && systemctl show -P MainPID notebooks";
     let pid = cluster.sh(N1, start)?;
     let last = must_say(cluster, "drain n1", 1, &["`--service notebooks.service`"])?;
@@ -138,6 +141,10 @@ pub(super) fn people_in_services(cluster: &Cluster) -> Result<()> {
         "{last}"
     );
     cluster
-        .sh(N1, "systemctl stop notebooks web exporter; sed -i /^exporter:/d /etc/passwd; ssictl node uncordon n1")
+        .sh(
+            N1,
+            "systemctl stop notebooks web exporter; rm /etc/systemd/system/exporter.service
+            sed -i '/:x:170[01]:/d' /etc/passwd; ssictl node uncordon n1",
+        )
         .map(drop)
 }
