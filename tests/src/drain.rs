@@ -525,8 +525,15 @@ fn stop(cluster: &Cluster) -> Result<()> {
     let end = command.wait_end(SHUT_DOWN)?;
     ensure!(end != End::Exit(0), "{}", command.evidence());
 
+    let audited = || {
+        cluster.sh(
+            N1,
+            "cat /var/lib/ssid/audit/*.jsonl | grep -c '\"Drain\"' || true",
+        )
+    };
     let mut command = Proc::start(cluster, &start)?;
     command.wait_line("moved to", SHUT_DOWN)?;
+    let before = audited()?;
     command.input(b"\x03")?;
     command.wait_line(
         "the drain goes on; `ssictl node uncordon n1` stops it",
@@ -536,6 +543,9 @@ fn stop(cluster: &Cluster) -> Result<()> {
     eventually(SHUT_DOWN, || {
         let here = cluster.sh(N1, "pgrep -fx 'sleep 3000' || true")?;
         Ok((!here.is_empty()).then(|| format!("n1 still has {here}")))
+    })?;
+    eventually(SOON, || {
+        Ok((audited()? == before).then(|| "the audit log lacks this drain".to_owned()))
     })?;
     let back = ["node", "uncordon", "n1", "--bring-back"];
     let said = ok(cluster.ssictl_within(N1, &back, SHUT_DOWN)?)?;

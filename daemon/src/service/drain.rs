@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use unum_api::admin::{BringBackParameters, DrainParameters, DrainReply, DrainedProgram};
+use unum_api::failure::Failure;
 
 use super::{Caller, Client, Last};
 use crate::drain::Plan;
@@ -40,7 +41,7 @@ impl Caller {
         };
         let subject = format!("{node}{}", if plan.dry_run { " dry run" } else { "" });
         let reports = cluster.drainer.drain(self.user, node, plan);
-        let done = pass_on(reports, client).await?;
+        let done = pass_on(reports, client).await;
         Ok(self.done("Drain", &subject, done))
     }
 
@@ -50,7 +51,7 @@ impl Caller {
     ) -> Last<DrainReply, C> {
         let found = self.administrator().and_then(|()| self.lifecycle.cluster());
         let done = match found {
-            Ok(cluster) => pass_on(cluster.drainer.detach_for_shutdown(), client).await?,
+            Ok(cluster) => pass_on(cluster.drainer.detach_for_shutdown(), client).await,
             Err(f) => Err(f),
         };
         Ok(self.done("Detach", "", done))
@@ -68,7 +69,7 @@ impl Caller {
         let done = match found {
             Ok((node, cluster)) => {
                 let reports = cluster.drainer.bring_back(self.user, node);
-                pass_on(reports, client).await?
+                pass_on(reports, client).await
             }
             Err(f) => Err(f),
         };
@@ -76,27 +77,29 @@ impl Caller {
     }
 }
 
-/// Sends each program to the caller as soon as it is reported. Returns the last answer.
+/// Sends each program to the caller as soon as it is reported. Returns the last answer, also if the caller has gone: the work
+/// goes on then, and the audit log needs its outcome.
 async fn pass_on<C: Client<DrainReply>>(
     mut reports: Reports,
     client: &mut C,
-) -> Last<DrainReply, C> {
+) -> Result<DrainReply, Failure> {
+    let mut listens = client.wants_more();
     let mut done = Ok(DrainReply::default());
     while let Some(report) = reports.recv().await {
         match report {
-            Ok(progress) if client.wants_more() => {
+            Ok(progress) if listens => {
                 let reply = DrainReply {
                     program: progress.program.map(from_message),
                     loss: (!progress.loss.is_empty()).then_some(progress.loss),
                     warning: (!progress.warning.is_empty()).then_some(progress.warning),
                 };
-                client.send(reply).await?;
+                listens = client.send(reply).await.is_ok();
             }
             Ok(_) => {}
             Err(f) => done = Err(f),
         }
     }
-    Ok(done)
+    done
 }
 
 fn from_message(p: Drained) -> DrainedProgram {
