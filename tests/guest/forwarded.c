@@ -379,6 +379,13 @@ static void splices(void)
 	same(splice(file, NULL, fifo, NULL, 9, 0), 5);
 	same(vmsplice(reader, &(struct iovec){ block, 99 }, 1, 0), 9);
 	must(memcmp(block, "efab\0abcd", 9) == 0);
+	/* The rest of a packet stays. */
+	must(fcntl(fifo, F_SETFL, O_DIRECT | O_NONBLOCK) == 0);
+	same(write(fifo, block, 100), 100);
+	same(splice(fifo, NULL, near[1], NULL, 10, 0), 10);
+	same(read(fifo, block, 200), 90);
+	must(socketpair(AF_UNIX, SOCK_STREAM, 0, near) == 0);
+	fails(splice(near[0], NULL, fifo, NULL, 9, SPLICE_F_NONBLOCK), EAGAIN);
 	same(fcntl(file, F_GET_SEALS), F_SEAL_SEAL);
 	fails(fcntl(file, F_ADD_SEALS, F_SEAL_GROW), EPERM);
 	fails(fcntl(fifo, F_GET_SEALS), EINVAL);
