@@ -99,6 +99,7 @@ static void dated(void)
 	struct stat s;
 
 	must(write(fd, "x", 1) == 1 && futimens(fd, (struct timespec[]){ { 5, 0 }, { 6, 0 } }) == 0);
+	must(fsync(fd) == 0 && fstat(fd, &s) == 0 && s.st_mtime == 6);
 	ready();
 	work_until_told();
 	must(fstat(fd, &s) == 0);
