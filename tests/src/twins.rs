@@ -60,8 +60,8 @@ pub fn tests() -> Vec<Test> {
             &[2, 3, 5, 6, 7, 10, 12, 13, 16, 17, 18],
             60,
         ),
-        (Leg::Nfs, NFS, &[2, 3], 25),
-        (Leg::Shm, SEGMENTS, &[2, 3], 15),
+        (Leg::Nfs, NFS, &[2, 3, 4, 5, 6], 25),
+        (Leg::Shm, SEGMENTS, &[2, 3, 4, 5, 6], 15),
     ];
     let of_leg = |(leg, places, fixed, share)| {
         let tests = [
