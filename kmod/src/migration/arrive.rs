@@ -258,16 +258,28 @@ fn adopt_family(
     // Prepared first, because the root gives up its own state when it is adopted.
     let tasks = tasks_of(members, root, &tree)?;
     let all = KVec::with_capacity(members.len(), GFP_KERNEL)?;
+    let (own_files, names) = create_files(a, images, &tree, at_home, terminal)?;
+    let jobs = jobs_for(a, image, (members, images), tasks, &own_files)?;
+    let all = all_or_none(side_by_side(jobs)?, all)?;
+    Ok((tree, connected(&own_files, all)?, names))
+}
+
+/// Has the root of the family create the files that move.
+#[inline(never)]
+fn create_files(
+    a: &Arc<Arriving>,
+    images: &[u8],
+    tree: &Tree,
+    at_home: bool,
+    terminal: Option<Arc<SessionTerminal>>,
+) -> Result<(Arc<OwnFiles>, Findable)> {
     let creator = Root {
         puppet: tree.puppet(a.expected.pid)?,
         at_home,
         expected: a.expected.clone(),
         progress: a.progress.clone(),
     };
-    let (own_files, names) = OwnFiles::create(images, &creator, &a.requests, terminal)?;
-    let jobs = jobs_for(a, image, (members, images), tasks, &own_files)?;
-    let all = all_or_none(side_by_side(jobs)?, all)?;
-    Ok((tree, connected(&own_files, all)?, names))
+    OwnFiles::create(images, &creator, &a.requests, terminal)
 }
 
 /// Creates the processes of a family, and its zombies.
