@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /* The attributes of files that a target creates anew. */
+#include <linux/fs.h> /* fileattr.h needs it first */
 #include <linux/fileattr.h>
 #include <linux/mount.h>
 #include <linux/pipe_fs_i.h>
