@@ -196,7 +196,7 @@ pub(crate) fn remove_leftovers(cluster: &Cluster, on: Node) -> Result<()> {
 /// The programs that `ssictl drain` has reported.
 fn drain(cluster: &Cluster, words: &[&str]) -> Result<Vec<Value>> {
     let words = [&["drain", "n1", "-o", "json"], words].concat();
-    let output = cluster.ssictl_within(N2, &words, Duration::from_secs(120))?;
+    let output = cluster.ssictl_within(N2, &words, SHUT_DOWN)?;
     ensure!(output.status == 0, "{}", output.evidence());
     let text = output.text();
     let lines = text.lines().map(serde_json::from_str);

@@ -120,6 +120,14 @@ pub(super) fn for_segments(cluster: &Cluster) -> Result<()> {
 
 /// The user's `MemoryMax` on the target counts, whether or not the slice exists there.
 pub(super) fn in_the_slice(cluster: &Cluster) -> Result<()> {
+    let checked = exceeds_the_slice(cluster);
+    // Also after a failure: the job and the limit would fail each later drain of this cluster.
+    let undo =
+        "systemctl stop holds; systemctl set-property --runtime user-1000.slice MemoryMax=infinity";
+    checked.and(cluster.sh(N2, undo)).and(end_jobs(cluster))
+}
+
+fn exceeds_the_slice(cluster: &Cluster) -> Result<()> {
     let limit = |max| {
         cluster.sh(
             N2,
@@ -144,15 +152,13 @@ pub(super) fn in_the_slice(cluster: &Cluster) -> Result<()> {
             .with_context(|| {
                 let show =
                     "systemctl show -p MemoryMax user-1000.slice; cd /sys/fs/cgroup/user.slice
-                    grep . user-1000.slice/{memory.max,cgroup.events} 2>&1; true";
+                    grep . user-1000.slice/memory.max user-1000.slice/cgroup.events /proc/swaps 2>&1; true";
                 format!("after `{prepare}`: {:?}", cluster.sh(N2, show))
             })?;
         }
     }
     limit("infinity")?;
-    must_say(cluster, &format!("why {pid} --to n2"), 0, &[])?;
-    cluster.sh(N2, "systemctl stop holds")?;
-    end_jobs(cluster)
+    must_say(cluster, &format!("why {pid} --to n2"), 0, &[]).map(drop)
 }
 
 /// `ssid` is protected from the OOM killer. A guest, which is its child, is not, and cannot ask for that.
