@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use ssi::proto::id::NodeId;
+use ssi::proto::uapi::FATE_OF_DESCENDANT;
 use unum_api::failure::Failure;
 
 use super::{Drainer, local_files};
@@ -76,7 +77,8 @@ impl Drainer {
         if let Some(fates) = self.node.module.fates().await {
             let fate = |[pid, status, age_s]: [u32; 3]| Fate {
                 pid,
-                status: status.cast_signed(),
+                status: (status & !FATE_OF_DESCENDANT).cast_signed(),
+                of_descendant: status & FATE_OF_DESCENDANT != 0,
                 age_s,
             };
             found.fates = fates.into_iter().map(fate).collect();

@@ -66,11 +66,27 @@ impl Gone {
         }
         let how = self.status.map_or("has ended", |_| &how);
         let loss = format!("{pid} {} {how}", self.process.comm.escape_debug());
-        (self.is_first || !is_usual).then(|| Progress {
-            warning: format!("{loss} during the drain"),
-            loss,
-            ..Progress::default()
-        })
+        (self.is_first || !is_usual).then(|| during_the_drain(loss))
+    }
+}
+
+/// The warning that a process which a program has started after its move has crashed or was killed, if this wait status says so.
+/// It is no failure: some programs kill their own children all the time.
+pub fn of_descendant(program: &Drained, status: i32) -> Option<Progress> {
+    let signal = FATAL
+        .into_iter()
+        .find(|s| *s as i32 == libc::WTERMSIG(status))?;
+    let (pid, comm) = (program.pid, program.comm.escape_debug());
+    Some(during_the_drain(format!(
+        "a new process of {pid} {comm} was killed by {signal}"
+    )))
+}
+
+fn during_the_drain(loss: String) -> Progress {
+    Progress {
+        warning: format!("{loss} during the drain"),
+        loss,
+        ..Progress::default()
     }
 }
 

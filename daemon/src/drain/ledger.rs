@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use ssi::proto::id::NodeId;
 
-use super::ends::Gone;
+use super::ends::{self, Gone};
 use super::local_files::Temporary;
 use crate::process::list::Listed;
 use crate::transport::messages::ties::{Dependent, Dependents, TieKind, Ties};
@@ -157,15 +157,20 @@ impl Ledger {
         let running = BTreeSet::from_iter(rows.filter(|p| p.place() != Place::Away).map(|p| p.pid));
         // An earlier process may have had the same PID.
         let oldest_s = self.began.elapsed().as_secs() + 1;
+        let fates = told.values().flat_map(|node| &node.fates);
+        let fates = fates.filter(|f| u64::from(f.age_s) <= oldest_s);
         let status_of = |pid| {
-            let fates = told.values().flat_map(|node| &node.fates);
-            let its = fates.filter(|f| f.pid == pid && u64::from(f.age_s) <= oldest_s);
+            let its = fates.clone().filter(|f| f.pid == pid && !f.of_descendant);
             its.min_by_key(|f| f.age_s).map(|f| f.status)
         };
         let mut reports = Vec::new();
         for program in self.watched.values().filter(|p| p.why.is_empty()) {
             let is_host = |node: NodeId| u32::from(node.get()) == program.to;
-            let members = self.members.get(&program.pid).into_iter().flatten();
+            let members = self.members.get(&program.pid);
+            let has = |pid| pid == program.pid || members.is_some_and(|all| all.contains_key(&pid));
+            let mut below = fates.clone().filter(|f| f.of_descendant && has(f.pid));
+            reports.extend(below.find_map(|f| ends::of_descendant(program, f.status)));
+            let members = members.into_iter().flatten();
             let all = [(&program.pid, &program.comm)].into_iter().chain(members);
             for (&pid, comm) in all.filter(|p| !running.contains(p.0)) {
                 if lists

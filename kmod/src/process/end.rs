@@ -328,6 +328,8 @@ pub fn task_ended(tid: u32, tgid: u32, last: bool, status: i32) {
             p.exited(status, task::usage());
         } else if returned::of(tgid).is_some() {
             super::fates::note(tgid, status);
+        } else {
+            super::fates::note_unmoved(tgid, status);
         }
         forget_program(tgid);
     }
@@ -387,4 +389,5 @@ pub fn is_ours(tid: u32, tgid: u32) -> bool {
         || returned::of(tgid).is_some()
         || super::devices::has(tgid)
         || crate::memory::pager::has_one(tgid)
+        || TaskRef::find(tid).is_some_and(|t| super::fates::bereaved(tgid, t.exit_code()).is_some())
 }

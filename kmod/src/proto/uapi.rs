@@ -213,6 +213,9 @@ pub enum Attr {
     Fates = 64,
 }
 
+/// In a status of [`Attr::Fates`]: it is that of a descendant which the process has started after its move.
+pub const FATE_OF_DESCENDANT: u32 = 1 << 16;
+
 /// Maximum number of [`ProcRecord`]s in one answer to [`Cmd::Ps`].
 pub const MAX_PROCS: usize = 256;
 

@@ -92,6 +92,7 @@ assert len(writes) > 2 and all(one[-1] == 10 for one in writes), writes'";
 }
 
 /// A program, and the worker of another one, end as soon as they have arrived. That fails the drain only if they are killed.
+/// A child that is born there is named if it is killed, but not if it is terminated.
 pub(super) fn ended(cluster: &Cluster) -> Result<()> {
     remove_leftovers(cluster, N1)?;
     let start = |end: &str| -> Result<(u32, String)> {
@@ -104,12 +105,21 @@ pub(super) fn ended(cluster: &Cluster) -> Result<()> {
         )?;
         Ok((alone, cluster.sh(N1, &format!("pgrep -P {pool}"))?))
     };
+    let with_child = |signal| {
+        let rest = format!("{UNTIL_MOVED}\nos.fork() or os.kill(os.getpid(), {signal})\nos.wait()");
+        job(cluster, "home = os.uname()", &rest)
+    };
+    let parent = with_child(9)?;
+    with_child(15)?;
     let (alone, _) = start("os._exit(0)")?;
     let last = must_say(cluster, "drain n1", 0, &[])?;
     must_name(
         &last,
         "n1 is empty, but ",
-        &[format!("{alone} job has exited with status 0")],
+        &[
+            format!("{alone} job has exited with status 0"),
+            format!("a new process of {parent} job was killed by SIGKILL"),
+        ],
     )?;
     let (alone, worker) = start("os.kill(os.getpid(), 9)")?;
     let last = must_say(

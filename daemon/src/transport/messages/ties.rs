@@ -93,6 +93,9 @@ pub struct Fate {
     /// The time since then, in seconds.
     #[prost(uint32, tag = "3")]
     pub age_s: u32,
+    /// Whether the status is not its own, but that of a descendant which it has started after its move.
+    #[prost(bool, tag = "4")]
+    pub of_descendant: bool,
 }
 
 /// Something that a process needs on another node.
