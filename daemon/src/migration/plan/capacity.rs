@@ -49,6 +49,7 @@ pub struct Claim {
     cgroup: PathBuf,
     bytes: u64,
     private_bytes: u64,
+    shared_bytes: u64,
     may_swap: bool,
     since: Instant,
 }
@@ -68,6 +69,7 @@ impl Claim {
             cgroup: format!("{CGROUPS}{cgroup}").into(),
             bytes: bytes.saturating_add(copied_bytes),
             private_bytes: needs.private_bytes,
+            shared_bytes: needs.shared_bytes,
             may_swap: !needs.for_good,
             since: Instant::now(),
         }
@@ -85,12 +87,12 @@ impl Claim {
             }
             false => records.any(|r| r.missing_pages.get() != 0),
         };
-        match is_filling {
-            true => self
-                .private_bytes
-                .saturating_sub(memory::private_bytes(&tree)),
+        let lacking = |needed: u64, present: fn(&[u32]) -> u64| match is_filling && needed > 0 {
+            true => needed.saturating_sub(present(&tree)),
             false => 0,
-        }
+        };
+        lacking(self.private_bytes, memory::private_bytes)
+            .saturating_add(lacking(self.shared_bytes, memory::shared_bytes))
     }
 
     /// Compares it with what is free, less the bytes that are `reserved` in cgroups. Blocks.
@@ -258,6 +260,27 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn shared_memory_is_reserved_until_it_has_arrived() {
+        let pid = std::process::id();
+        let mut nodes = [1, 2].into_iter().filter_map(NodeId::new);
+        let host = nodes.find(|node| !node.allocates(pid)).unwrap();
+        let needs = Needs {
+            shared_bytes: 1 << 40,
+            ..Needs::default()
+        };
+        let claim = Claim::new(pid, None, &needs, 0);
+        let outstanding = |missing: u64| {
+            let record = ProcRecord {
+                pid: pid.into(),
+                missing_pages: missing.into(),
+                ..zerocopy::FromZeros::new_zeroed()
+            };
+            claim.outstanding(host, &[record])
+        };
+        assert!(outstanding(1) > 1 << 39 && outstanding(0) == 0);
+    }
 
     #[test]
     fn room_is_what_the_machine_and_each_cgroup_have_left() {

@@ -2,13 +2,14 @@
 
 //! How much memory a process tree needs on another node. Everything here blocks.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use crate::module::segments;
-use crate::process::{proc, ties};
+use crate::process::{mounts, proc, ties};
 
 /// How the names of shared memory begin in `/proc/PID/maps`.
 const SHARED: [&str; 5] = [MEMFD, "/dev/zero", "/SYSV", "/dev/shm/", "[anon_shmem:"];
@@ -37,8 +38,8 @@ pub fn private_bytes(pids: &[u32]) -> u64 {
     pids.iter().flat_map(of).sum::<u64>() * 1024
 }
 
-/// The shared memory that these processes have mapped, and their memfds, each object once. Segments are left out: a node gets only
-/// those of their pages that it uses.
+/// The shared memory that these processes have mapped, and their open files that are only in memory, each object once. Segments
+/// are left out: a node gets only those of their pages that it uses.
 pub fn shared_bytes(pids: &[u32]) -> u64 {
     let (mut links, mut seen) = (Vec::new(), BTreeSet::new());
     for &pid in pids {
@@ -49,10 +50,13 @@ pub fn shared_bytes(pids: &[u32]) -> u64 {
                 links.push(proc::mapping(pid, &range));
             }
         }
+        let table = LazyCell::new(|| mounts::of(pid));
         let open = ties::open_here(pid).into_iter();
         links.extend(
-            open.filter(|f| f.name.starts_with(MEMFD.as_bytes()))
-                .map(|f| f.link),
+            open.filter(|f| {
+                f.name.starts_with(MEMFD.as_bytes()) || is_scratch(f) && is_in_memory(f, &table)
+            })
+            .map(|f| f.link),
         );
     }
     let segments = segments::device().map(|(major, minor)| nix::sys::stat::makedev(major, minor));
@@ -62,6 +66,17 @@ pub fn shared_bytes(pids: &[u32]) -> u64 {
     blocks
         .values()
         .fold(0, |sum: u64, n| sum.saturating_add(n.saturating_mul(512)))
+}
+
+/// Whether a file is deleted, and open for writing. One that is only read counts as a copy.
+fn is_scratch(file: &ties::Open) -> bool {
+    file.name.ends_with(proc::DELETED) && file.flags & libc::O_ACCMODE != libc::O_RDONLY
+}
+
+/// After a move, such a file may be on the kernel's own tmpfs, which no table lists.
+fn is_in_memory(file: &ties::Open, table: &[mounts::Mounted]) -> bool {
+    let mount = table.iter().find(|m| m.id == file.mount);
+    mount.is_none_or(|m| m.fs_type == "tmpfs")
 }
 
 /// The private and the shared memory of a process and its descendants. The copies of files depend on the target, and are left out.
@@ -95,7 +110,15 @@ mod tests {
 
     #[test]
     fn a_memfd_counts_once_and_without_its_holes() {
-        let mut file = fs::File::from(memfd_create("data", MFdFlags::MFD_CLOEXEC).unwrap());
+        counts_once(memfd_create("data", MFdFlags::MFD_CLOEXEC).unwrap().into());
+    }
+
+    #[test]
+    fn a_deleted_file_of_a_tmpfs_counts_too() {
+        counts_once(tempfile::tempfile_in("/dev/shm").unwrap());
+    }
+
+    fn counts_once(mut file: fs::File) {
         file.write_all(&vec![1; 4 << 20]).unwrap();
         file.set_len(1 << 30).unwrap();
         let mut sleep = std::process::Command::new("sleep");
