@@ -47,6 +47,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-scattered", scattered),
         Test::new("drain-no-room", no_room),
         Test::new("drain-verdict", verdict::losses),
+        Test::new("drain-directory", verdict::open_directory),
         Test::new("drain-ended", verdict::ended),
         Test::new("drain-people", verdict::people_in_services).on(Leg::Systemd),
         Test::new("drain-room", room::on_the_machine),

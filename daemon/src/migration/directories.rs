@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The working directories of processes that move. Their target must have them under the same paths.
+//! The working and open directories of processes that move. Their target must have them under the same paths.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use unum_api::failure::Failure;
 
 use crate::migration::sessions::GuestMounts;
-use crate::process::proc;
+use crate::process::{proc, ties};
 use crate::sys::{self, FileUser};
 use crate::transport::messages::{self, Directories};
 
@@ -33,6 +33,25 @@ pub fn working(pids: &[u32]) -> Vec<Vec<u8>> {
         }
     }
     all
+}
+
+/// Adds the directories that these processes have open. The move itself creates some: those of processes, of a user's session, and
+/// above the sockets `listeners`. Blocks.
+pub fn add_open(all: &mut Vec<Vec<u8>>, pids: &[u32], listeners: &[Vec<u8>]) {
+    for open in pids.iter().flat_map(|pid| ties::open_here(*pid)) {
+        let path = proc::path(&open.name);
+        let is_created = path.starts_with("/proc")
+            || path.starts_with("/run/user")
+            || listeners
+                .iter()
+                .any(|name| proc::path(name).starts_with(&path));
+        let is_new =
+            all.len() < messages::MAX_DIRS && is_path(&open.name) && !all.contains(&open.name);
+        // The dot spares other files a stat(2), for which NFS would write them back.
+        if is_new && !is_created && open.link.join(".").is_dir() {
+            all.extend(proc::name_of(&open.link));
+        }
+    }
 }
 
 /// Whether a peer may name this path.

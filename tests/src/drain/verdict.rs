@@ -81,6 +81,31 @@ shared = os.open('/dev/shm/mapped', os.O_RDWR | os.O_CREAT); os.ftruncate(shared
         .map(drop)
 }
 
+/// A dry run knows that the other nodes lack a directory which is open.
+pub(super) fn open_directory(cluster: &Cluster) -> Result<()> {
+    let pid = job(
+        cluster,
+        "os.mkdir('/tmp/opened'); os.open('/tmp/opened', 0)",
+        "",
+    )?;
+    for command in ["why", "migrate"] {
+        must_say(
+            cluster,
+            &format!("{command} {pid} --to n2"),
+            REFUSED,
+            &["/tmp/opened"],
+        )?;
+    }
+    must_say(
+        cluster,
+        "drain n1 --dry-run",
+        0,
+        &[&format!("{pid} job (user 1000) stays")],
+    )?;
+    cluster.sh(N1, "rmdir /tmp/opened")?;
+    end_jobs(cluster)
+}
+
 /// A pipe in packet mode shows each write by itself.
 fn has_whole_lines(cluster: &Cluster) -> Result<()> {
     let script = "python3 -Sc 'import os

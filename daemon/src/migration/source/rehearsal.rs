@@ -9,7 +9,7 @@ use unum_api::failure::Failure;
 
 use super::{Order, OutgoingMigrations, PREPARE_IN, busy, cancel};
 use crate::migration::plan::MovePlan;
-use crate::migration::shared_mounts;
+use crate::migration::{directories, shared_mounts};
 use crate::module::failure;
 use crate::process::proc::{self, Mark};
 use crate::process::ties;
@@ -126,7 +126,17 @@ impl OutgoingMigrations {
         let departure = self.under_way.begin(order.limited)?;
         let _turn = self.under_way.turn(order.limited).await;
         let (ids, files, around) = self.survey(order).await?;
-        let request = Self::request(order, departure.token, files, &around, &seen).await?;
+        let mut request = Self::request(order, departure.token, files, &around, &seen).await?;
+        // A move leaves these to the module, because they may be closed until the processes stand still.
+        let (members, listeners) = (
+            order.processes().await,
+            around.survey.needs.listeners.clone(),
+        );
+        let request = self.file_hashes.job(move |_| {
+            directories::add_open(&mut request.dirs, &members, &listeners);
+            request
+        });
+        let request = request.await.ok_or_else(busy)?;
         let answer = match target
             .ask_once(question(request.clone()), PREPARE_IN)
             .await?
