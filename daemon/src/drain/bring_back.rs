@@ -11,16 +11,19 @@ use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
 use super::Drainer;
+use super::ledger::{Ledger, listed};
 use super::move_away::without_sockets;
 use crate::base::user::User;
 use crate::placement::About;
-use crate::placement::reports::{Reports, ToCaller, answer_with, describe, move_each, reporting};
+use crate::placement::reports::{
+    Reports, ToCaller, answer_with, describe, move_each, reporting, send_all, warns,
+};
 use crate::process::programs;
 use crate::this_node::blocking;
 use crate::transport::liveness::State;
 use crate::transport::messages::ties::SendHome;
 use crate::transport::messages::version::OLDER_RELEASE;
-use crate::transport::messages::{self, Answer, Drained, Request};
+use crate::transport::messages::{self, Answer, Drained, Progress, Request};
 use crate::transport::peer::Replies;
 
 impl Drainer {
@@ -82,6 +85,18 @@ impl Drainer {
         answer_with(reports, replies).await
     }
 
+    /// The warning that a program which has gone home still has files open on this node.
+    async fn left_behind(&self, user: User, program: &Drained) -> Option<Progress> {
+        let (own, pid, comm) = (self.node.own(), program.pid, program.comm.escape_debug());
+        let ties = self
+            .placement
+            .ties(About::new(pid, user, false))
+            .await
+            .ok()?;
+        let names = listed(&Ledger::new(own).files_here(ties))?;
+        Some(warns(format!("{pid} {comm} still needs {own} for {names}")))
+    }
+
     /// Moves the programs that run here and live on without their home `home` to that node.
     async fn send_home(
         self: &Arc<Self>,
@@ -99,7 +114,7 @@ impl Drainer {
         let guests: BTreeSet<u32> = guests.map(|r| r.pid.get()).collect();
         let tops = blocking(move || programs::tops_among(&guests)).await?;
         let move_one = move |pid: u32| {
-            let drainer = Arc::clone(self);
+            let (drainer, to) = (Arc::clone(self), to.clone());
             async move {
                 let report = describe(pid);
                 let mut about = About {
@@ -113,6 +128,9 @@ impl Drainer {
                         None => break moved,
                     }
                 };
+                if moved.is_ok() {
+                    send_all(&to, drainer.left_behind(user, &report).await).await;
+                }
                 match moved {
                     Ok(moved) => Some(Drained {
                         to: home.get().into(),

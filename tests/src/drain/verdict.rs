@@ -25,7 +25,7 @@ fn must_name(last: &str, lead: &str, wanted: &[String]) -> Result<()> {
 }
 
 /// Losses keep a strict drain from beginning, and any drain from calling the reboot safe, also the second one. One is that
-/// of a program which was a guest of the node, and is back at home.
+/// of a program which was a guest of the node, and is back at home. `--bring-back` names such a file.
 pub(super) fn losses(cluster: &Cluster) -> Result<()> {
     remove_leftovers(cluster, N1)?;
     as_user(cluster, N1, "mkdir /tmp/later; echo 1 >/dev/shm/result")?;
@@ -66,7 +66,7 @@ pub(super) fn losses(cluster: &Cluster) -> Result<()> {
     let own = "import _socket, mmap
 kept = os.pipe(), os.openpty(), _socket.socketpair(), open('/home/user/verdict', 'w'), os.open('/usr', 0)
 shared = os.open('/dev/shm/mapped', os.O_RDWR | os.O_CREAT); os.ftruncate(shared, 4096); mapped = mmap.mmap(shared, 0)";
-    job(cluster, own, "")?;
+    let pid = job(cluster, &format!("{own}\nhome = os.uname()"), &opens)?;
     let last = must_say(
         cluster,
         "drain n1 --strict",
@@ -74,6 +74,11 @@ shared = os.open('/dev/shm/mapped', os.O_RDWR | os.O_CREAT); os.ftruncate(shared
         &["job (user 1000) moved to"],
     )?;
     ensure!(last == "n1 is empty: safe to reboot", "{last}");
+    let parts = [
+        &*format!("{pid} job still needs n"),
+        &format!(" for {LOCAL}/far\n"),
+    ];
+    must_say(cluster, "node uncordon n1 --bring-back", 0, &parts)?;
     end_jobs(cluster)?;
     let remove = &format!("rm -rf /dev/shm/mapped /home/user/verdict {LOCAL}");
     cluster
