@@ -5,6 +5,7 @@
 #include <arpa/inet.h>
 #include <linux/fs.h>
 #include <poll.h>
+#include <pthread.h>
 #include <signal.h>
 #include <sys/file.h>
 #include <sys/ioctl.h>
@@ -146,6 +147,29 @@ static void finds(int other, off_t start, off_t bytes)
 		same(l.l_len, bytes);
 }
 
+static void *change_whence(void *lock)
+{
+	for (;;)
+		((volatile struct flock *)lock)->l_whence ^= 64;
+	return NULL;
+}
+
+/* The position is 100. The call sees a valid argument or an invalid one, but never both. */
+static void lock_while_changing(int fd, int other)
+{
+	static struct flock l = { .l_type = F_WRLCK, .l_whence = SEEK_CUR, .l_len = 10 };
+	pthread_t thread;
+
+	must(pthread_create(&thread, NULL, change_whence, &l) == 0);
+	for (int done = 0; done < 100;) {
+		if (fcntl(fd, F_SETLK, &l) == 0)
+			done++;
+		else
+			same(errno, EINVAL);
+	}
+	finds(other, 100, 10);
+}
+
 static void locks(void)
 {
 	int fd = create(O_RDWR), other = open_again("fd", fd, O_RDONLY);
@@ -163,6 +187,9 @@ static void locks(void)
 	fails(lockf(other, F_LOCK, 1), EBADF);
 	must(lockf(fd, F_ULOCK, 0) == 0 && fcntl(fd, F_OFD_SETLK, &l) == 0);
 	finds(other, 990, 5);
+	l.l_type = F_UNLCK;
+	must(fcntl(fd, F_OFD_SETLK, &l) == 0);
+	lock_while_changing(fd, other);
 }
 
 static void nothing(int signal)

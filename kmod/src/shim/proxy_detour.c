@@ -4,13 +4,14 @@
  * proxy these are at home. So a probe has the caller enter a function of the module instead, with the same arguments. The caller
  * holds the proxy, which keeps the module loaded.
  */
-#include <linux/compat.h>
 #include <linux/fs.h>
 #include <linux/falloc.h>
 #include <linux/file.h>
 #include <linux/fprobe.h>
 #include <linux/ftrace.h>
 #include <linux/sched/task_stack.h>
+#include <linux/slab.h>
+#include <linux/task_work.h>
 #include <linux/uaccess.h>
 #include <asm/ioctls.h>
 #include <asm/unistd.h>
@@ -56,26 +57,59 @@ static int get_lock(struct file *f, unsigned int cmd, struct flock *wanted)
 }
 DETOUR(get_lock, is_relative(ARGUMENT(struct file *, 0), ARGUMENT(struct flock *, 2)))
 
-/* The kernel and its security modules check the lock at this place instead. The proxy then reads the caller's own. */
-static void lock_begins(struct ftrace_regs *regs)
-{
-	struct flock *wanted = ARGUMENT(struct flock *, 3);
+/* The kernel's copy of the argument of fcntl(2). It is among the caller's task work until that call returns. */
+struct given_lock {
+	struct callback_head work;
+	struct file *file;
+	struct flock lock;
+};
 
-	if (is_relative(ARGUMENT(struct file *, 1), wanted))
-		*wanted = (struct flock){ .l_type = wanted->l_type, .l_start = SSI_POSITION, .l_pid = wanted->l_pid };
+static void forget_lock(struct callback_head *work)
+{
+	struct given_lock *given = container_of(work, struct given_lock, work);
+
+	/* The file keeps the module loaded, and is released only after this function. */
+	fput(given->file);
+	kfree(given);
 }
 
-/* Sets `l` at the place that the caller has given to fcntl(2). */
+/* The kernel checks a relative lock at SSI_POSITION instead. Without memory to keep its place, it fails with EINVAL. */
+static void lock_begins(struct ftrace_regs *regs)
+{
+	struct file *f = ARGUMENT(struct file *, 1);
+	struct flock *wanted = ARGUMENT(struct flock *, 3);
+	struct given_lock *given;
+
+	if (!is_relative(f, wanted))
+		return;
+	given = kmalloc(sizeof(*given), GFP_ATOMIC);
+	if (!given) {
+		wanted->l_whence = -1;
+		return;
+	}
+	*given = (struct given_lock){ .work.func = forget_lock, .file = get_file(f), .lock = *wanted };
+	*wanted = (struct flock){ .l_type = wanted->l_type, .l_start = SSI_POSITION, .l_pid = wanted->l_pid };
+	/* This fails only for a task that is ending, which makes no system call. */
+	task_work_add(current, &given->work, TWA_RESUME);
+}
+
+static const struct flock *given_lock(void)
+{
+	guard(raw_spinlock_irq)(&current->pi_lock);
+	for (struct callback_head *work = READ_ONCE(current->task_works); work; work = work->next)
+		if (work->func == forget_lock)
+			return &container_of(work, struct given_lock, work)->lock;
+	return NULL;
+}
+
+/* Sets `l`, which begins at SSI_POSITION, at the place that the caller has given to fcntl(2). */
 int ssi_lock_as_given(struct file *f, struct ssi_lock *l)
 {
-	const struct pt_regs *regs = current_pt_regs();
-	union { struct flock native; struct compat_flock small; struct compat_flock64 large; } given;
+	const struct flock *given = given_lock();
 
-#define LOCK(form, at) (copy_from_user(&form, at, sizeof(form)) ? -EFAULT : \
-			ssi_rs_file_lock_from(f->private_data, f, form.l_whence, form.l_start, form.l_len, l))
-	if (!in_ia32_syscall())
-		return LOCK(given.native, (void __user *)regs->dx);
-	return (u32)regs->cx <= F_SETLKW ? LOCK(given.small, compat_ptr(regs->dx)) : LOCK(given.large, compat_ptr(regs->dx));
+	if (!given)
+		return ssi_rs_file_lock(f->private_data, f, l);
+	return ssi_rs_file_lock_from(f->private_data, f, given->l_whence, given->l_start, given->l_len, l);
 }
 
 /* Where a copy begins; -1 for the position at home, and for a file that has none. */
