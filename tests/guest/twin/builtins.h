@@ -260,6 +260,23 @@ static long do_mapping(const long *a)
 	return -1;
 }
 
+/* share FD BYTES: maps a file shared, for reading. Only a forwarded file that refuses this is mapped privately instead. */
+static long do_share(const long *a)
+{
+	void *at = mmap(NULL, a[1], PROT_READ, MAP_SHARED, a[0], 0);
+	char path[64];
+
+	if (at != MAP_FAILED || errno != ENODEV)
+		return (long)at;
+	sprintf(path, "/proc/self/fdinfo/%ld", a[0]);
+	if (!strstr(text_of(path, 4096) ?: "", "ssi-node:")) {
+		errno = ENODEV;
+		return -1;
+	}
+	show(" forwarded=private");
+	return (long)mmap(NULL, a[1], PROT_READ, MAP_PRIVATE, a[0], 0);
+}
+
 /* names: uname. */
 static long do_names(const long *)
 {
@@ -289,6 +306,7 @@ static const struct builtin {
 	{ "names", do_names },
 	{ "peek", do_peek },
 	{ "poke", do_poke },
+	{ "share", do_share },
 	{ "spawn", do_spawn },
 	{ "status", do_status },
 	{ "target", do_target },
