@@ -15,13 +15,23 @@
 #include <sys/uio.h>
 #include <sys/wait.h>
 
+#ifndef RWF_NOSIGNAL
+#define RWF_NOSIGNAL 0x100
+#endif
+
 enum { BYTES = 300000, PART = BYTES / 3, FIRST = 1000 };
 /* From RECV on, the child receives. */
-enum call { WRITE, WRITEV, FLAGS, TERMINAL, SEND, TCP, SENDMSG, SENDMMSG, SENDFILE, SIGNALLED, RECV, RECVMSG, RECVMMSG, CALLS };
+enum call {
+	WRITE, WRITEV, FLAGS, TERMINAL, SEND, TCP, SENDMSG, SENDMMSG, SENDFILE, SPLICE, SIGNALLED,
+	RECV, RECVMSG, CONTROL, RECVMMSG, TYPED, TYPED_MANY, TYPED_TIMED, CALLS
+};
+/* So many bytes are typed at a time. The kernel waits for no more than a piece. */
+enum { KEYS = 25, PIECE = 64 };
 
 static char data[BYTES], got[CALLS][BYTES];
 /* The ends of the parent and of the child. */
 static int ends[CALLS][2];
+static int spliced[2];
 static bool is_together;
 static _Atomic pid_t tids[CALLS];
 
@@ -34,8 +44,10 @@ static void connect_ends(enum call call, int *two)
 
 	if (call == WRITE || call == WRITEV || call == FLAGS || call == SIGNALLED) {
 		must(pipe(two) == 0);
-	} else if (call == TERMINAL) {
+	} else if (call == TERMINAL || call >= TYPED) {
 		cfmakeraw(&raw);
+		raw.c_cc[VMIN] = call == TYPED_MANY ? 200 : 2 * KEYS + 1;
+		raw.c_cc[VTIME] = call == TYPED_TIMED ? 255 : 0;
 		must(openpty(two, two + 1, NULL, &raw, NULL) == 0);
 	} else if (call == TCP) {
 		int listener = socket(AF_INET, SOCK_STREAM, 0);
@@ -56,6 +68,7 @@ static void *make_call(void *which)
 	char *at = call >= RECV ? got[call] : data;
 	struct iovec parts[] = { { at, FIRST }, { at + FIRST, 2 * PART - FIRST }, { at + 2 * PART, PART } };
 	struct msghdr whole = { .msg_iov = parts, .msg_iovlen = 3 };
+	struct cmsghdr control[4];
 	struct mmsghdr each[3];
 	int fd = ends[call][1], file = -1;
 	off_t offset = 0;
@@ -71,7 +84,7 @@ static void *make_call(void *which)
 		n = writev(fd, parts, 3);
 		break;
 	case FLAGS:
-		n = pwritev2(fd, parts, 3, -1, RWF_DSYNC);
+		n = pwritev2(fd, parts, 3, -1, RWF_DSYNC | RWF_NOSIGNAL);
 		break;
 	case SEND:
 		n = send(fd, at, BYTES, 0);
@@ -87,6 +100,9 @@ static void *make_call(void *which)
 		n = sendfile(fd, file, &offset, BYTES);
 		same(offset, n);
 		break;
+	case SPLICE:
+		n = splice(spliced[0], NULL, fd, NULL, 2 * BYTES, 0);
+		break;
 	case SIGNALLED:
 		same(write(fd, at, BYTES), fcntl(fd, F_GETPIPE_SZ));
 		return NULL;
@@ -96,6 +112,21 @@ static void *make_call(void *which)
 	case RECVMSG:
 		n = recvmsg(fd, &whole, MSG_WAITALL);
 		break;
+	case CONTROL:
+		whole.msg_control = control;
+		whole.msg_controllen = sizeof(control);
+		/* The descriptor ends the call. */
+		same(recvmsg(fd, &whole, MSG_WAITALL), PART + FIRST);
+		same(whole.msg_controllen, CMSG_SPACE(sizeof(int)));
+		same(whole.msg_flags, 0);
+		memcpy(&file, CMSG_DATA(control), sizeof(file));
+		must(control->cmsg_type == SCM_RIGHTS && close(file) == 0 && memcmp(at, data, PART + FIRST) == 0);
+		return NULL;
+	case TYPED ... TYPED_TIMED:
+		if ((n = read(fd, at, BYTES)) != (call == TYPED_MANY ? PIECE : 3 * KEYS))
+			fail("call %d has returned %zd (errno %d)", call, n, errno);
+		must(memcmp(at + KEYS, data + FIRST, KEYS) == 0 && memcmp(at + 2 * KEYS, data + PART, n - 2 * KEYS) == 0);
+		return NULL;
 	case RECVMMSG:
 		same(recvmmsg(fd, each, 3, 0, is_together ? NULL : &(struct timespec){ 900, 0 }), 3);
 		same(each[2].msg_len, FIRST);
@@ -145,13 +176,24 @@ static void child(void)
 	exit(PASSED);
 }
 
+static void send_with_descriptor(int fd, char *at)
+{
+	struct cmsghdr control[2] = { { CMSG_LEN(sizeof(int)), SOL_SOCKET, SCM_RIGHTS } };
+	struct msghdr m = { NULL, 0, &(struct iovec){ at, FIRST }, 1, control, CMSG_SPACE(sizeof(int)), 0 };
+
+	memcpy(CMSG_DATA(control), spliced, sizeof(int));
+	same(sendmsg(fd, &m, 0), FIRST);
+}
+
 /* Lets these bytes of each call through. */
 static void serve(size_t from, size_t to)
 {
 	for (int call = 0; call < CALLS; call++) {
-		ssize_t n = call == RECVMMSG ? FIRST : to - from;
+		ssize_t n = call >= TYPED ? KEYS : call == RECVMMSG ? FIRST : to - from;
 
-		if (call >= RECV)
+		if (call == CONTROL && to == BYTES)
+			send_with_descriptor(ends[call][0], data + from);
+		else if (call >= RECV)
 			same(write(ends[call][0], data + from, n), n);
 		for (size_t at = from; call < SIGNALLED && at < to; at += n)
 			must((n = read(ends[call][0], got[call], to - at)) > 0 && memcmp(got[call], data + at, n) == 0);
@@ -165,6 +207,8 @@ static void blocked(bool together)
 
 	is_together = together;
 	fill(data, BYTES, 1);
+	must(pipe(spliced) == 0 && fcntl(spliced[1], F_SETPIPE_SZ, BYTES) > 0);
+	same(write(spliced[1], data, BYTES), BYTES);
 	for (int call = 0; call < CALLS; call++)
 		connect_ends(call, ends[call]);
 	if ((pid = fork()) == 0)

@@ -210,6 +210,7 @@ impl Standstill {
                 q.ended();
             }
         })?;
+        unfinished::prepare(t);
         if t.work(When::Interrupt, first).is_err() {
             p.ended();
         }

@@ -58,6 +58,8 @@ const CLOCK_BOOTTIME: u64 = 7;
 const RESUMED_CALL: u64 = 1 << 32;
 /// Set in the number of a system call that has done only a part of its work, and does the rest before it returns.
 pub const UNFINISHED_CALL: u64 = 1 << 33;
+/// These bits of the number of an unfinished recvmsg(2) have the size of its buffer for control messages.
+pub const CONTROL_ROOM: u64 = 0xffff << 44;
 
 /// How far one set of clocks is ahead of another.
 #[derive(Clone, Copy, Default, Debug, PartialEq, Eq)]
@@ -89,7 +91,7 @@ impl ThreadState {
 
     /// The number of the system call in which the thread was stopped.
     pub fn call(&self) -> u64 {
-        self.regs[reg::ORIG_AX] & !(RESUMED_CALL | UNFINISHED_CALL)
+        self.regs[reg::ORIG_AX] & !(RESUMED_CALL | UNFINISHED_CALL | CONTROL_ROOM)
     }
 
     /// Whether that call has [`UNFINISHED_CALL`].

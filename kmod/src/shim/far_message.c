@@ -100,14 +100,22 @@ static void give_control(struct msghdr *m, struct ssi_socket_call *c, bool passe
 	}
 }
 
+static void take_control_back(struct msghdr *m, size_t room)
+{
+	m->msg_control -= room - m->msg_controllen;
+	m->msg_controllen = room;
+	m->msg_flags &= ~MSG_CTRUNC;
+}
+
 int ssi_far_recvmsg(struct socket *s, struct msghdr *m, size_t length, int flags)
 {
 	const bool stream = s->type == SOCK_STREAM, waits = !(flags & MSG_ERRQUEUE);
 	const bool all = stream && (flags & MSG_WAITALL) && !(flags & MSG_PEEK);
 	long timeout = sock_rcvtimeo(s->sk, flags & MSG_DONTWAIT);
 	struct ssi_socket_call *c;
+	const size_t control_room = m->msg_controllen;
 	size_t done = 0;
-	bool has_more, is_unwritable;
+	bool has_more, has_files, is_unwritable;
 	long r;
 
 	c = ssi_far_call_new(min_t(size_t, length, SSI_SOCKET_DATA), min_t(size_t, m->msg_controllen, SSI_SOCKET_CONTROL));
@@ -139,7 +147,10 @@ int ssi_far_recvmsg(struct socket *s, struct msghdr *m, size_t length, int flags
 			if (!r)
 				continue;
 		}
-		if (r < 0)
+		/* A unix socket gives no control messages to a call that a signal ends. */
+		if ((r == -ERESTARTSYS || r == -EINTR) && s->sk->sk_family == PF_UNIX)
+			take_control_back(m, control_room);
+		if (r < 0 || (done && !r))
 			break;
 		if ((is_unwritable && c->data_bytes) || copy_to_iter(c->data, c->data_bytes, &m->msg_iter) != c->data_bytes) {
 			r = -EFAULT;
@@ -149,13 +160,16 @@ int ssi_far_recvmsg(struct socket *s, struct msghdr *m, size_t length, int flags
 			memcpy(m->msg_name, &c->name, c->name_bytes);
 			m->msg_namelen = c->name_bytes;
 		}
+		/* A call gets the control messages of its last piece, and a piece with files is the last one. */
+		take_control_back(m, control_room);
+		has_files = c->file_count;
 		m->msg_flags |= c->flags_or_protocol & ~MSG_CMSG_COMPAT;
 		give_control(m, c, c->file_count && !ssi_passed_give(c, flags & MSG_CMSG_CLOEXEC));
 		ssi_passed_put(c);
 		done += r;
 		/* Who gets less than he has asked for may believe that there is no more, and wait for an edge. */
 		has_more = stream && r == SSI_SOCKET_DATA && !c->control_bytes && !(flags & (MSG_PEEK | MSG_ERRQUEUE));
-		if (!(all || has_more) || !r || done >= length)
+		if (!(all || has_more) || has_files || !r || done >= length)
 			break;
 	}
 	ssi_far_call_free(c);

@@ -351,7 +351,7 @@ void ssi_creds_revert(const struct cred *old);
 int ssi_take_signal(int sig);
 void *ssi_watch_new(struct file *f, u64 id);
 void ssi_watch_free(void *watch);
-int ssi_file_await(struct file *f, u32 events);
+int ssi_file_await(struct file *f, u32 events, u32 ms);
 u32 ssi_file_poll(struct file *f);
 
 /* Implemented in sys/entry/files.rs. */

@@ -428,8 +428,8 @@ u32 ssi_file_poll(struct file *f)
 	return (__force u32)vfs_poll(f, NULL);
 }
 
-/* Sleeps until one of the events may be there, or a signal. */
-int ssi_file_await(struct file *f, u32 events)
+/* Sleeps until one of the events may be there, or a signal, and at most `ms` unless that is U32_MAX. */
+int ssi_file_await(struct file *f, u32 events, u32 ms)
 {
 	struct poll_wqueues table;
 
@@ -438,7 +438,7 @@ int ssi_file_await(struct file *f, u32 events)
 	if (!(vfs_poll(f, &table.pt) & table.pt._key) && !table.error) {
 		set_current_state(TASK_INTERRUPTIBLE);
 		if (!READ_ONCE(table.triggered))
-			schedule();
+			schedule_timeout(ms == U32_MAX ? MAX_SCHEDULE_TIMEOUT : msecs_to_jiffies(ms));
 		__set_current_state(TASK_RUNNING);
 	}
 	poll_freewait(&table);

@@ -6,6 +6,8 @@
 #include <linux/file.h>
 #include <linux/fs.h>
 #include <linux/fsnotify.h>
+#include <linux/mm.h>
+#include <linux/pipe_fs_i.h>
 #include <linux/random.h>
 #include <linux/sched/signal.h>
 #include <linux/sched/task_stack.h>
@@ -15,6 +17,8 @@
 #include <linux/uio.h>
 #include <net/sock.h>
 #include <asm/compat.h>
+#include <asm/unistd.h>
+#include "../../private/copies.h"
 #include "file.h"
 #include "transfer.h"
 
@@ -32,6 +36,19 @@ void ssi_returning_set(u64 number, u64 result)
 {
 	current_pt_regs()->orig_ax = number;
 	current_pt_regs()->ax = result;
+}
+
+/* If the last system call of another thread is recvmsg(2): the address of its header, and msg_controllen. Waits for no page. */
+u64 ssi_control_room(struct task_struct *t, u64 *header)
+{
+	u64 room;
+
+	/* A task that has its memory also has its stack. */
+	task_lock(t);
+	*header = t->mm && READ_ONCE(task_pt_regs(t)->orig_ax) == __NR_recvmsg ? READ_ONCE(task_pt_regs(t)->si) : 0;
+	task_unlock(t);
+	return *header && access_process_vm(t, *header + offsetof(struct user_msghdr, msg_controllen), &room, sizeof(room),
+					    FOLL_NOFAULT) == sizeof(room) ? room : 0;
 }
 
 void ssi_interrupt_clear(void)
@@ -64,17 +81,29 @@ bool ssi_has_signal(void)
 	return task_sigpending(current);
 }
 
-/* VMIN, if this is a pseudoterminal, a console or a serial line of this node whose reads wait for so many bytes. */
-static u32 least_of_terminal(struct file *f)
+/* The bytes that wait in a pseudoterminal, a console or a serial line of this node that is not in canonical mode. */
+int ssi_terminal_unread(struct file *f)
 {
 	const dev_t device = file_inode(f)->i_rdev;
 	struct tty_struct *tty;
+	struct tty_ldisc *ld;
+	int r = -ENOTTY;
 
 	if (!S_ISCHR(file_inode(f)->i_mode) || ssi_file_proxy(f) || !f->private_data ||
 	    (MAJOR(device) != UNIX98_PTY_SLAVE_MAJOR && MAJOR(device) != TTY_MAJOR && device != MKDEV(TTYAUX_MAJOR, 0)))
-		return 0;
+		return r;
 	tty = ((struct tty_file_private *)f->private_data)->tty;
-	return L_ICANON(tty) || TIME_CHAR(tty) ? 0 : MIN_CHAR(tty);
+	ld = tty_hung_up_p(f) ? NULL : tty_ldisc_ref_wait(tty);
+	if (!ld)
+		return -EIO;
+	scoped_guard(rwsem_write, &tty->termios_rwsem) {
+		const struct n_tty_data *d = tty->disc_data;
+
+		if (ld->ops->num == N_TTY && !L_ICANON(tty))
+			r = d->commit_head - d->read_tail;
+	}
+	tty_ldisc_deref(ld);
+	return r;
 }
 
 /* Leaves `d` as it is if there is no such descriptor. */
@@ -90,7 +119,8 @@ void ssi_descriptor_get(u32 fd, struct ssi_descriptor *d)
 	d->device = new_encode_dev(file_inode(fd_file(f))->i_rdev);
 	d->flags = fd_file(f)->f_flags;
 	d->socket_type = s ? s->type : 0;
-	d->least = s && s->sk ? READ_ONCE(s->sk->sk_rcvlowat) : least_of_terminal(fd_file(f));
+	d->least = s && s->sk ? READ_ONCE(s->sk->sk_rcvlowat) : 0;
+	d->socket_family = s && s->sk ? s->sk->sk_family : 0;
 }
 
 /* recvmmsg(2) keeps an interruption as the error of the socket. */
@@ -145,7 +175,25 @@ static int through_socket(struct socket *s, bool is_write, struct msghdr *m, u32
 	return r;
 }
 
-/* Reads or writes a file without a position, with the bytes of the buffers from `skip` to `end`. `flags` are for sockets. */
+/* Continues recvmsg(2). Its control messages take the place of those that the call has got so far. */
+static int receive_rest(struct socket *s, struct msghdr *m, const struct ssi_buffers *b, u32 flags)
+{
+	struct user_msghdr __user *at = u64_to_user_ptr(b->header);
+	void __user *control;
+	int r;
+
+	if (get_user(control, &at->msg_control))
+		return -EFAULT;
+	m->msg_control_is_user = true;
+	m->msg_control_user = control;
+	m->msg_controllen = b->control_room;
+	r = through_socket(s, false, m, flags);
+	if (r <= 0)
+		return r;
+	return put_user(m->msg_flags, &at->msg_flags) ?: put_user(m->msg_control_user - control, &at->msg_controllen) ?: r;
+}
+
+/* Reads or writes a file without a position, with the bytes of the buffers from `skip` to `end`. `flags` are MSG_*. */
 ssize_t ssi_transfer(u32 fd, bool is_write, const struct ssi_buffers *b, u64 skip, u64 end, u32 flags)
 {
 	struct iovec *vector __free(kfree) = NULL;
@@ -159,9 +207,12 @@ ssize_t ssi_transfer(u32 fd, bool is_write, const struct ssi_buffers *b, u64 ski
 		return -EBADF;
 	iov_iter_truncate(&m.msg_iter, end);
 	iov_iter_advance(&m.msg_iter, skip);
+	if (sock_from_file(fd_file(f)) && b->header && !is_write)
+		return receive_rest(sock_from_file(fd_file(f)), &m, b, flags);
 	if (sock_from_file(fd_file(f)))
 		return through_socket(sock_from_file(fd_file(f)), is_write, &m, flags);
-	r = is_write ? vfs_iter_write(fd_file(f), &m.msg_iter, NULL, 0) : vfs_iter_read(fd_file(f), &m.msg_iter, NULL, 0);
+	r = is_write ? vfs_iter_write(fd_file(f), &m.msg_iter, NULL, flags & MSG_NOSIGNAL ? RWF_NOSIGNAL : 0) :
+		       vfs_iter_read(fd_file(f), &m.msg_iter, NULL, 0);
 	if (r > 0 && is_write)
 		add_wchar(current, r);
 	else if (r > 0)
@@ -276,6 +327,33 @@ ssize_t ssi_transfer_files(u32 from, u64 from_at, u32 to, u64 to_at, u64 bytes, 
 		fsnotify_modify(sink);
 	}
 	return offset_put(source, from_at, read_at) ?: offset_put(sink, to_at, write_at) ?: r;
+}
+
+/* Like splice(2) from a pipe of this node to a file that is none. */
+ssize_t ssi_transfer_pipe(u32 from, u32 to, u64 to_at, u64 bytes, u32 flags)
+{
+	CLASS(fd, in)(from);
+	CLASS(fd, out)(to);
+	struct file *source = fd_file(in), *sink = fd_file(out);
+	struct pipe_inode_info *pipe = source && S_ISFIFO(file_inode(source)->i_mode) ? file_inode(source)->i_pipe : NULL;
+	loff_t write_at;
+	ssize_t r;
+
+	if (!pipe || source->private_data != pipe || !sink || !(source->f_mode & FMODE_READ) || !(sink->f_mode & FMODE_WRITE))
+		return -EBADF;
+	if (pipe_has_watch_queue(pipe) || S_ISFIFO(file_inode(sink)->i_mode) || !sink->f_op->splice_write ||
+	    sink->f_flags & O_APPEND || (to_at && !(sink->f_mode & FMODE_PWRITE)))
+		return -EINVAL;
+	r = offset_get(sink, to_at, &write_at) ?: rw_verify_area(WRITE, sink, &write_at, bytes);
+	if (r)
+		return r;
+	file_start_write(sink);
+	r = sink->f_op->splice_write(pipe, sink, &write_at, bytes, flags & SPLICE_F_ALL);
+	file_end_write(sink);
+	if (r <= 0)
+		return r;
+	fsnotify_modify(sink);
+	return offset_put(sink, to_at, write_at) ?: r;
 }
 
 /* Like getrandom(2), for at most 256 bytes. */

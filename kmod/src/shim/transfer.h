@@ -5,24 +5,30 @@
 
 #include <linux/types.h>
 
+struct file;
+struct task_struct;
+
 /* Returning of sys/transfer.rs. */
 struct ssi_returning {
-	u64 number, result, arguments[6];
+	u64 number, result, arguments[6], control_room;
 };
 
 /* Descriptor of sys/transfer.rs. */
 struct ssi_descriptor {
-	u32 mode, flags, device, socket_type, least;
+	u32 mode, flags, device, socket_family, socket_type, least;
 };
 
 /* Buffers of sys/transfer.rs: `count` bytes at `at`, or as many struct iovec. */
 struct ssi_buffers {
 	u64 at, count;
 	bool is_vector;
+	u64 header, control_room;
 };
 
 bool ssi_returning_get(struct ssi_returning *r);
 void ssi_returning_set(u64 number, u64 result);
+u64 ssi_control_room(struct task_struct *t, u64 *header);
+int ssi_terminal_unread(struct file *f);
 void ssi_interrupt_clear(void);
 bool ssi_has_signal(void);
 void ssi_descriptor_get(u32 fd, struct ssi_descriptor *d);
@@ -31,6 +37,7 @@ ssize_t ssi_buffers_bytes(const struct ssi_buffers *b);
 ssize_t ssi_transfer(u32 fd, bool is_write, const struct ssi_buffers *b, u64 skip, u64 end, u32 flags);
 ssize_t ssi_transfer_message(u32 fd, bool is_write, u64 at, u32 flags);
 ssize_t ssi_transfer_files(u32 from, u64 from_at, u32 to, u64 to_at, u64 bytes, bool is_copy);
+ssize_t ssi_transfer_pipe(u32 from, u32 to, u64 to_at, u64 bytes, u32 flags);
 ssize_t ssi_transfer_random(u64 at, u64 bytes);
 
 #endif

@@ -76,6 +76,7 @@ pub const INOTIFY_RM_WATCH: u64 = 255;
 pub const MIGRATE_PAGES: u64 = 256;
 pub const UNSHARE: u64 = 272;
 pub const SET_ROBUST_LIST: u64 = 273;
+pub const SPLICE: u64 = 275;
 pub const MOVE_PAGES: u64 = 279;
 pub const TIMERFD_CREATE: u64 = 283;
 pub const TIMERFD_SETTIME: u64 = 286;

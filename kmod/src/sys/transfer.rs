@@ -5,7 +5,9 @@
 
 use super::caller::Caller;
 use super::file::length;
+use super::task::TaskRef;
 use crate::sys::prelude::*;
+use core::ffi::c_void;
 
 /// A system call from which the caller is about to return: struct ssi_returning of the C side.
 #[repr(C)]
@@ -15,6 +17,8 @@ pub struct Returning {
     pub number: u64,
     pub result: u64,
     pub arguments: [u64; 6],
+    /// For recvmsg(2): `msg_controllen` before the call, or 0 if that is not known.
+    pub control_room: u64,
 }
 
 /// An open file: struct ssi_descriptor of the C side.
@@ -25,19 +29,23 @@ pub struct Descriptor {
     pub mode: u32,
     pub flags: u32,
     pub device: u32,
+    pub socket_family: u32,
     pub socket_type: u32,
-    /// A read waits for so many bytes: `SO_RCVLOWAT` or `VMIN`.
+    /// A read waits for so many bytes: `SO_RCVLOWAT`.
     pub least: u32,
 }
 
 /// `count` bytes of the caller's memory, or as many `struct iovec`: struct ssi_buffers of the C side.
 #[repr(C)]
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 #[allow(missing_docs)]
 pub struct Buffers {
     pub at: u64,
     pub count: u64,
     pub is_vector: bool,
+    /// The address of the `struct msghdr` that names them, or 0. A read stores its flags and control messages there.
+    pub header: u64,
+    pub control_room: u64,
 }
 
 /// A descriptor, and what is done with it.
@@ -46,7 +54,7 @@ pub struct Buffers {
 pub struct Channel {
     pub fd: u32,
     pub is_write: bool,
-    /// For a socket.
+    /// Those of send(2) and recv(2).
     pub flags: u32,
 }
 
@@ -71,11 +79,23 @@ unsafe extern "C" {
     ) -> isize;
     fn ssi_transfer_message(fd: u32, is_write: bool, at: u64, flags: u32) -> isize;
     fn ssi_transfer_files(from: u32, at: u64, to: u32, to_at: u64, n: u64, is_copy: bool) -> isize;
+    fn ssi_transfer_pipe(from: u32, to: u32, to_at: u64, bytes: u64, flags: u32) -> isize;
+    fn ssi_control_room(t: *mut c_void, header: *mut u64) -> u64;
     fn ssi_transfer_random(at: u64, bytes: u64) -> isize;
 }
 
 fn count(r: isize) -> Result<u64> {
     length(r).map(|n| n as u64)
+}
+
+impl TaskRef {
+    /// If its last system call is recvmsg(2): the address of the header, and the `msg_controllen` in it unless that is 0.
+    pub fn control_room(&self) -> Option<(u64, u64)> {
+        let mut header = 0;
+        // SAFETY: The task is referenced.
+        let room = unsafe { ssi_control_room(self.as_ptr().cast(), &mut header) };
+        (room != 0).then_some((header, room))
+    }
 }
 
 impl Caller {
@@ -140,6 +160,12 @@ impl Caller {
     pub fn transfer_files(&self, from: FileAt, to: FileAt, n: u64, is_copy: bool) -> Result<u64> {
         // SAFETY: The descriptors and the addresses are checked.
         count(unsafe { ssi_transfer_files(from.0, from.1, to.0, to.1, n, is_copy) })
+    }
+
+    /// Like splice(2) from a pipe of this node to a file that is none.
+    pub fn transfer_pipe(&self, from: u32, to: FileAt, bytes: u64, flags: u32) -> Result<u64> {
+        // SAFETY: The descriptors and the address are checked.
+        count(unsafe { ssi_transfer_pipe(from, to.0, to.1, bytes, flags) })
     }
 
     /// Like getrandom(2), but fills only the start of a large buffer.

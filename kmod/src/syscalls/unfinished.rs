@@ -8,15 +8,20 @@
 //!
 //! While the number of the call has the bit [`UNFINISHED_CALL`], the thread has exactly one such job.
 
-use crate::image::UNFINISHED_CALL;
+use crate::files::forward::guest::Proxy;
+use crate::files::forward::splice;
+use crate::files::forward::typed::{Typed, PIECE_BYTES};
+use crate::image::{CONTROL_ROOM, UNFINISHED_CALL};
 use crate::linux::MSG_PEEK;
 use crate::sys::caller::Caller;
-use crate::sys::file::user_read;
+use crate::sys::file::{user_read, Held};
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task::{self, TaskRef, When};
 use crate::sys::transfer::{Buffers, Channel, Descriptor, FileAt, Returning};
 use crate::sys::wait::{has_work, signal_pending};
+use kernel::sync::atomic::{Atomic, Relaxed};
+use kernel::sync::Arc;
 use zerocopy::IntoBytes;
 
 /// No call transfers more: `MAX_RW_COUNT`.
@@ -37,8 +42,14 @@ const RWF_NOWAIT: u64 = 8;
 const RWF_NOSIGNAL: u64 = 0x100;
 const NS: u64 = 1_000_000_000;
 const SOCK_STREAM: u32 = 1;
+const AF_UNIX: u32 = 1;
+const SPLICE_F_NONBLOCK: u64 = 2;
+const ROOM_SHIFT: u32 = CONTROL_ROOM.trailing_zeros();
+const MSG_OOB: u32 = 1;
+const MSG_CTRUNC: u64 = 8;
 const MSG_DONTWAIT: u32 = 0x40;
 const MSG_WAITALL: u32 = 0x100;
+const MSG_ERRQUEUE: u32 = 0x2000;
 const MSG_NOSIGNAL: u32 = 0x4000;
 const MSG_WAITFORONE: u32 = 0x1_0000;
 const MSG_FASTOPEN: u32 = 0x2000_0000;
@@ -57,15 +68,48 @@ enum Rest {
     Message(Channel, u64),
     /// Copy so many bytes from one file to another.
     Files(FileAt, FileAt, u64),
+    /// Splice up to so many bytes, as long as the pipe has some.
+    Splice(u64),
+    /// Read on if the device is a terminal that waits for more. Its home may have to be asked, which a stop does not wait for.
+    Typed(Channel, Buffers),
     /// Put so many random bytes at this address.
     Random(u64, u64),
 }
 
-/// The module has interrupted the caller. If that has cut a system call short, it continues when the caller does.
-pub fn note(me: &Caller) {
-    let Some(call) = me.returning().filter(|c| c.number & UNFINISHED_CALL == 0) else {
+/// The module is about to interrupt this thread. If it is in recvmsg(2), the kernel will overwrite `msg_controllen`.
+pub fn prepare(thread: &TaskRef) {
+    let Some(seen @ (header, room)) = thread.control_room() else {
         return;
     };
+    let Ok(is_confirmed) = Arc::new(Atomic::new(false), GFP_KERNEL) else {
+        return;
+    };
+    let confirmed = is_confirmed.clone();
+    let job = task::job(move || {
+        let Ok(me) = Caller::new() else {
+            return;
+        };
+        let is_that = |c: Returning| c.number == nr::RECVMSG && c.arguments[1] == header;
+        if is_confirmed.load(Relaxed) && me.returning().is_some_and(is_that) {
+            note_with(&me, room.min(CONTROL_ROOM >> ROOM_SHIFT));
+        }
+    });
+    // The job runs before the thread makes another call. So what is seen until then belongs to this one.
+    if job.and_then(|job| thread.work(When::OnReturn, job)).is_ok() {
+        confirmed.store(thread.control_room() == Some(seen), Relaxed);
+    }
+}
+
+/// The module has interrupted the caller. If that has cut a system call short, it continues when the caller does.
+pub fn note(me: &Caller) {
+    note_with(me, 0);
+}
+
+fn note_with(me: &Caller, control_room: u64) {
+    let Some(mut call) = me.returning().filter(|c| c.number & UNFINISHED_CALL == 0) else {
+        return;
+    };
+    call.control_room = control_room;
     if call.number == nr::RECVMMSG {
         me.clear_socket_interrupt(call.arguments[0] as u32);
     }
@@ -84,7 +128,8 @@ pub fn take_over() {
 fn unfinished() -> Option<(Caller, Returning)> {
     let me = Caller::new().ok()?;
     let mut call = me.returning().filter(|c| c.number & UNFINISHED_CALL != 0)?;
-    call.number &= !UNFINISHED_CALL;
+    call.control_room = (call.number & CONTROL_ROOM) >> ROOM_SHIFT;
+    call.number &= !(UNFINISHED_CALL | CONTROL_ROOM);
     Some((me, call))
 }
 
@@ -95,7 +140,7 @@ fn queue(me: &Caller, mut call: Returning, may_wait: bool) {
         thread.work(When::OnReturn, job)
     });
     if queued.is_ok() {
-        call.number |= UNFINISHED_CALL;
+        call.number |= UNFINISHED_CALL | call.control_room << ROOM_SHIFT;
     }
     me.set_returning(&call);
 }
@@ -141,7 +186,12 @@ fn carry_out(me: &Caller, rest: Rest, call: &mut Returning) -> Result<bool> {
                 Some(at) => store(at, done)?,
                 None => call.result = call.result.max(done),
             }
-            if done == end && !channel.is_write && me.descriptor(channel.fd).socket_type != 0 {
+            let file = me.descriptor(channel.fd);
+            if done == end
+                && !channel.is_write
+                && file.socket_type != 0
+                && !has_ended(&file, &buffers)
+            {
                 take_what_is_there(me, channel, &buffers, call)?;
             }
             Ok(done == end)
@@ -163,11 +213,43 @@ fn carry_out(me: &Caller, rest: Rest, call: &mut Returning) -> Result<bool> {
             call.result += me.transfer_files(from, to, bytes, call.number != nr::SENDFILE)?;
             Ok(false)
         }
+        Rest::Splice(bytes) => {
+            let [from, _, to, to_at, _, flags] = call.arguments;
+            let flags = flags | SPLICE_F_NONBLOCK;
+            let pipe = Held::of_caller(from as u32).ok_or(EBADF)?;
+            let done = match pipe.forwarded::<Proxy>() {
+                Some(_) => splice::call(nr::SPLICE, [from, 0, to, to_at, bytes, flags])? as u64,
+                None => me.transfer_pipe(from as u32, (to as u32, to_at), bytes, flags as u32)?,
+            };
+            call.result += done;
+            Ok(done != 0)
+        }
+        Rest::Typed(channel, buffers) => read_typed(me, channel, &buffers, call).map(|()| false),
         Rest::Random(at, bytes) => {
             call.result += me.transfer_random(at, bytes)?;
             Ok(true)
         }
     }
+}
+
+/// Reads until the call has its `VMIN` bytes, and once more for those that have come with them.
+fn read_typed(me: &Caller, from: Channel, to: &Buffers, call: &mut Returning) -> Result {
+    let (terminal, room) = (Typed::of(from.fd)?, me.bytes_of(to)?);
+    let mut goes_on = terminal.waits_after(call.result);
+    while goes_on && call.result < room {
+        let done = call.result;
+        let end = done + terminal.next_bytes(done)?;
+        call.result += me.transfer(from, to, done, end)?;
+        goes_on = call.result > done && terminal.waits_after(done);
+    }
+    Ok(())
+}
+
+/// Whether a recvmsg(2) has ended by itself. A unix socket gives control messages only then.
+fn has_ended(socket: &Descriptor, to: &Buffers) -> bool {
+    socket.socket_family == AF_UNIX
+        && to.header != 0
+        && Header::at(to.header).is_none_or(|h| h.got_control)
 }
 
 /// A read of a socket that has its `SO_RCVLOWAT` bytes also gets those that have come with them.
@@ -208,32 +290,36 @@ fn rest_of(me: &Caller, call: &Returning) -> Option<Rest> {
         at: a[1],
         count: a[2],
         is_vector,
+        ..Buffers::default()
     };
     let (channel, buffers) = match call.number {
         nr::WRITE => (channel(true, 0), plain(false)),
-        nr::WRITEV => (channel(true, 0), plain(true)),
-        nr::PWRITEV2 if a[5] & (RWF_NOWAIT | RWF_NOSIGNAL) == 0 => (channel(true, 0), plain(true)),
+        nr::PREADV2 | nr::PWRITEV2 if a[5] & RWF_NOWAIT != 0 => return None,
+        nr::PWRITEV2 if a[5] & RWF_NOSIGNAL != 0 => {
+            (channel(true, MSG_NOSIGNAL.into()), plain(true))
+        }
+        nr::WRITEV | nr::PWRITEV2 => (channel(true, 0), plain(true)),
         nr::READ | nr::PREAD64 => (channel(false, 0), plain(false)),
-        nr::PREADV2 if a[5] & RWF_NOWAIT != 0 => return None,
         nr::READV | nr::PREADV | nr::PREADV2 => (channel(false, 0), plain(true)),
         nr::SENDTO => (channel(true, a[3]), plain(false)),
         nr::RECVFROM => (channel(false, a[3]), plain(false)),
         nr::SENDMSG => (channel(true, a[2]), Header::at(a[1])?.buffers),
-        // The kernel has overwritten the size of the room for control messages, and later ones must not be lost.
         nr::RECVMSG => {
-            let header = Header::at(a[1]).filter(|h| !h.has_control)?;
+            // Control messages would be lost if the room for them is not known.
+            let mut header =
+                Header::at(a[1]).filter(|h| !h.has_control || call.control_room != 0)?;
+            header.buffers.control_room = call.control_room;
             (channel(false, a[2]), header.buffers)
         }
         nr::SENDMMSG => return rest_of_messages(me, channel(true, a[3]), call),
         nr::RECVMMSG if a[4] == 0 || timeout_at(a[4]).ok()? != 0 => {
             return rest_of_messages(me, channel(false, a[3]), call)
         }
-        nr::SENDFILE => {
-            let to = me.descriptor(fd);
-            let kind = to.mode & S_IFMT;
-            // A pipe takes only what it has room for.
-            let takes_all = kind == S_IFREG || kind != S_IFIFO && blocks(&to, 0);
-            return takes_all.then_some(Rest::Files((a[1] as u32, a[2]), (fd, 0), left(a[3])?));
+        nr::SENDFILE if takes_all(&me.descriptor(fd)) => {
+            return Some(Rest::Files((a[1] as u32, a[2]), (fd, 0), left(a[3])?))
+        }
+        nr::SPLICE if takes_all(&me.descriptor(a[2] as u32)) => {
+            return left(a[4]).map(Rest::Splice)
         }
         nr::COPY_FILE_RANGE => {
             return Some(Rest::Files((fd, a[1]), (a[2] as u32, a[3]), left(a[4])?))
@@ -249,6 +335,12 @@ fn timeout_at(address: u64) -> Result<u64> {
     let mut time = [0u64; 2];
     user_read(time.as_mut_bytes(), address)?;
     Ok(time[0].saturating_mul(NS).saturating_add(time[1]))
+}
+
+/// Whether sendfile(2) and splice(2) wait until this file has taken all. A pipe takes only what it has room for.
+fn takes_all(file: &Descriptor) -> bool {
+    let kind = file.mode & S_IFMT;
+    kind == S_IFREG || kind != S_IFIFO && blocks(file, 0)
 }
 
 fn blocks(file: &Descriptor, flags: u32) -> bool {
@@ -269,16 +361,26 @@ fn rest_of_bytes(
         _ if file.socket_type != SOCK_STREAM => false,
         _ => channel.is_write || channel.flags & MSG_WAITALL != 0,
     };
+    let is_typed = !wants_all && file.mode & S_IFMT == S_IFCHR;
     let wanted = match file.socket_type {
         _ if wants_all => MAX_BYTES,
-        0 | SOCK_STREAM => file.least.into(),
+        _ if is_typed => PIECE_BYTES,
+        SOCK_STREAM => file.least.into(),
         _ => 0,
     };
     let end = wanted.min(me.bytes_of(&buffers).ok()?);
     if !blocks(&file, channel.flags) || done >= end {
         return None;
     }
-    if channel.is_write {
+    if is_typed {
+        return Some(Rest::Typed(channel, buffers));
+    }
+    if !channel.is_write
+        && (channel.flags & (MSG_OOB | MSG_ERRQUEUE) != 0 || has_ended(&file, &buffers))
+    {
+        return None;
+    }
+    if channel.is_write && file.socket_type != 0 {
         // It is connected, and has sent something.
         channel.flags = (channel.flags & !MSG_FASTOPEN) | MSG_NOSIGNAL;
     } else if channel.flags & MSG_PEEK != 0 {
@@ -316,20 +418,25 @@ fn rest_of_messages(me: &Caller, channel: Channel, call: &Returning) -> Option<R
 struct Header {
     buffers: Buffers,
     has_control: bool,
+    /// After recvmsg(2): whether there were control messages.
+    got_control: bool,
 }
 
 impl Header {
     fn at(address: u64) -> Option<Self> {
-        let mut words = [0u64; 5];
+        let mut words = [0u64; 7];
         user_read(words.as_mut_bytes(), address).ok()?;
-        let [_, _, at, count, control] = words;
+        let [_, _, at, count, control, control_bytes, flags] = words;
         Some(Self {
             buffers: Buffers {
                 at,
                 count,
                 is_vector: true,
+                header: address,
+                control_room: 0,
             },
             has_control: control != 0,
+            got_control: control_bytes != 0 || flags & MSG_CTRUNC != 0,
         })
     }
 }

@@ -8,7 +8,7 @@
 //! chooses who carries out each operation. [`socket`] has what only sockets need, on both sides, with [`ahead`] for streams and
 //! [`quick`] for short messages. [`watch`] has what only inotify needs, [`lease`] leases, [`lock`], [`lockers`] and [`claim`] locks,
 //! [`pipe_size`] the capacity of pipes, [`ranges`] the calls that need the position or the size of a file,
-//! [`ioctl`] terminals, [`fcntl`] flags and seals, [`owner`] the owner of a file, [`splice`] the calls that need a pipe,
+//! [`ioctl`] and [`typed`] terminals, [`fcntl`] flags and seals, [`owner`] the owner of a file, [`splice`] the calls that need a pipe,
 //! [`property`] extended attributes, [`survey`] polls of many files, and [`sigio`] the signals of `O_ASYNC`.
 
 mod ahead;
@@ -35,6 +35,7 @@ mod ranges;
 pub mod request;
 mod sigio;
 pub mod socket;
-mod splice;
+pub mod splice;
 pub mod survey;
+pub mod typed;
 pub mod watch;

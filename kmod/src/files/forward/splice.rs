@@ -119,7 +119,7 @@ impl End {
 ///
 /// # Errors
 /// Those of that call.
-pub(super) fn call(number: u64, a: [u64; 6]) -> Result<usize> {
+pub fn call(number: u64, a: [u64; 6]) -> Result<usize> {
     let (bytes, flags) = match number {
         TEE | VMSPLICE => (a[2], a[3] as u32),
         _ => (a[4], a[5] as u32),

@@ -167,7 +167,7 @@ pub struct Ioctl<'a> {
     pub scratch: Option<u64>,
 }
 
-const FIONREAD: u32 = 0x541b;
+pub(super) const FIONREAD: u32 = 0x541b;
 
 /// Fills `answer` with the start of `data`.
 fn answer_with(answer: &mut [u8], data: &[u8]) -> Result<i64> {

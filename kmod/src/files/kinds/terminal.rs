@@ -3,7 +3,7 @@
 //! Terminals. What a process may do with one depends on its session and its process group, which are at home. So its
 //! deputy carries out these operations.
 
-use super::{answer_with, Ioctl, Kind};
+use super::{answer_with, Ioctl, Kind, FIONREAD};
 use crate::linux::{TCGETS2, TIOCGWINSZ};
 use crate::proto::file::{FileKind, What, MAX_IOCTL_BYTES};
 use crate::sys::file::{self, Held};
@@ -48,6 +48,9 @@ impl Kind for Terminal {
         match call.cmd {
             TCGETS | TCGETS2 => return answer_with(answer, &file.termios()?),
             TIOCGWINSZ => return answer_with(answer, &file.winsize()?),
+            FIONREAD if call.scratch.is_none() => {
+                return answer_with(answer, &file.unread()?.to_le_bytes())
+            }
             _ => {}
         }
         let Some(at) = call.scratch else {

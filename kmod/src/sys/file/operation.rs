@@ -54,7 +54,8 @@ unsafe extern "C" {
     fn ssi_take_signal(sig: c_int) -> c_int;
     fn ssi_watch_new(f: *mut RawFile, id: u64) -> *mut c_void;
     fn ssi_watch_free(watch: *mut c_void);
-    fn ssi_file_await(f: *mut RawFile, events: u32) -> c_int;
+    fn ssi_file_await(f: *mut RawFile, events: u32, ms: u32) -> c_int;
+    fn ssi_terminal_unread(f: *mut RawFile) -> c_int;
     fn ssi_file_poll(f: *mut RawFile) -> u32;
 }
 
@@ -179,6 +180,12 @@ impl Held {
         Ok(t)
     }
 
+    /// How many bytes wait in a terminal of this node. Fails with `ENOTTY` for other files, and in canonical mode.
+    pub fn unread(&self) -> Result<u32> {
+        // SAFETY: The file is referenced, and the function checks that it is a terminal.
+        Ok(length(unsafe { ssi_terminal_unread(self.raw()) } as isize)? as u32)
+    }
+
     /// A terminal's size as TIOCGWINSZ returns it.
     pub fn winsize(&self) -> Result<[u8; 8]> {
         let mut t = [0; 8];
@@ -207,8 +214,13 @@ impl Held {
 
     /// Sleeps until one of these events may be ready. Fails with `ERESTARTSYS` when the caller has a signal.
     pub fn wait_for(&self, events: u32) -> Result {
+        self.wait_at_most(events, u32::MAX)
+    }
+
+    /// Like [`Self::wait_for`], but also returns after this time.
+    pub fn wait_at_most(&self, events: u32, ms: u32) -> Result {
         // SAFETY: The file is referenced.
-        to_result(unsafe { ssi_file_await(self.raw(), events) })
+        to_result(unsafe { ssi_file_await(self.raw(), events, ms) })
     }
 
     /// Runs `f` with the credentials with which the file was opened.
