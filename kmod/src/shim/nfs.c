@@ -263,14 +263,20 @@ static struct notifier_block modules = { .notifier_call = module_changes, .prior
 int ssi_nfs_probe(void)
 {
 	const char *name = "nfs_getattr";
-	static bool is_notified;
+	static atomic_t is_notified;
 	int r;
 
-	guard(mutex)(&probe_lock);
+	/* It must not go before the notifier is there. */
+	if (!symbol_get(nfs_fs_type))
+		return -ENODEV;
+	mutex_lock(&probe_lock);
 	r = is_probed ? 0 : register_fprobe_syms(&probe, &name, 1);
 	is_probed = !r;
-	if (is_probed && !is_notified)
-		is_notified = !register_module_notifier(&modules);
+	mutex_unlock(&probe_lock);
+	/* This takes the lock under which the notifier takes probe_lock. */
+	if (!r && !atomic_xchg(&is_notified, 1))
+		register_module_notifier(&modules);
+	symbol_put(nfs_fs_type);
 	return r;
 }
 
