@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 /* cached KIND: leaves something in the cache of its NFS client. */
 #include "guest.h"
+#include <glob.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
@@ -80,9 +81,10 @@ static void names(void)
 {
 	char directory[] = "/nfs/user/namesXXXXXX";
 	struct stat s;
+	glob_t all;
 
 	must(mkdtemp(directory) && chdir(directory) == 0 && mknod("old", 0600, 0) == 0);
-	must(stat("new", &s) < 0 && stat("old", &s) == 0);
+	must(stat("new", &s) < 0 && stat("old", &s) == 0 && glob("*", 0, NULL, &all) == 0);
 	ready();
 	work_until_told();
 	must(mknod("new", 0600, 0) == 0 && truncate("old", 7) == 0);
@@ -90,6 +92,8 @@ static void names(void)
 	work_until_told();
 	must(stat("new", &s) == 0 && stat("old", &s) == 0);
 	same(s.st_size, 7);
+	must(glob("*", 0, NULL, &all) == 0);
+	same(all.gl_pathc, 2);
 }
 
 /* Sets the time of a file that it has written, as `cp -p` does. */

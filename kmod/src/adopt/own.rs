@@ -421,7 +421,7 @@ fn expire_caches(images: &[u8]) -> Result {
         let user = fixed::<ProcessRecord>(body).map_err(bad)?.0.creds.fsuid;
         if !done.contains(&user) {
             done.push(user, GFP_KERNEL)?;
-            crate::files::nfs::expire(user)?;
+            crate::sys::nfs::expire(user)?;
         }
     }
     Ok(())

@@ -47,15 +47,3 @@ fn run(user: u32, step: impl Fn() -> bool + Send + 'static) -> Result {
 pub fn write_closed(user: u32) -> Result {
     run(user, move || nfs::write_closed(user))
 }
-
-/// Has this node ask the server again about the files and directories that a user may have changed on another node.
-///
-/// # Errors
-/// `ETIMEDOUT`, `ENOMEM`.
-#[inline(never)]
-pub fn expire(user: u32) -> Result {
-    run(user, move || {
-        nfs::expire(user);
-        false
-    })
-}

@@ -86,7 +86,7 @@ bool ssi_nfs_is_loaded(void)
 	return true;
 }
 
-static bool for_each_mount(void (*f)(struct super_block *, void *), u32 user)
+bool ssi_nfs_write_closed(u32 user)
 {
 	struct file_system_type *types[] = { symbol_get(nfs_fs_type), symbol_get(nfs4_fs_type) };
 	struct walk w = { .user = make_kuid(&init_user_ns, user) };
@@ -94,50 +94,10 @@ static bool for_each_mount(void (*f)(struct super_block *, void *), u32 user)
 	for (int i = 0; i < ARRAY_SIZE(types); i++) {
 		if (!types[i])
 			continue;
-		iterate_supers_type(types[i], f, &w);
+		iterate_supers_type(types[i], write_closed, &w);
 		module_put(types[i]->owner);
 	}
 	return w.has_more;
-}
-
-bool ssi_nfs_write_closed(u32 user)
-{
-	return for_each_mount(write_closed, user);
-}
-
-static void expire(struct super_block *sb, void *arg)
-{
-	const struct walk *w = arg;
-	struct inode *inode, *kept = NULL;
-
-	spin_lock(&sb->s_inode_list_lock);
-	list_for_each_entry(inode, &sb->s_inodes, i_sb_list) {
-		if (uid_eq(inode->i_uid, w->user) || inode->i_mode & (S_IWGRP | S_IWOTH) || uid_eq(w->user, GLOBAL_ROOT_UID)) {
-			spin_lock(&inode->i_lock);
-			NFS_I(inode)->read_cache_jiffies = jiffies - MAX_JIFFY_OFFSET;
-			/* A client that gets a delegation with the new attributes takes the change for its own, and keeps the names. */
-			if (S_ISDIR(inode->i_mode)) {
-				NFS_I(inode)->cache_change_attribute += 2;
-				if (inode->i_mapping->nrpages)
-					NFS_I(inode)->cache_validity |= NFS_INO_INVALID_DATA;
-			}
-			spin_unlock(&inode->i_lock);
-		}
-		if (need_resched() && igrab(inode)) {
-			spin_unlock(&sb->s_inode_list_lock);
-			iput(kept);
-			kept = inode;
-			cond_resched();
-			spin_lock(&sb->s_inode_list_lock);
-		}
-	}
-	spin_unlock(&sb->s_inode_list_lock);
-	iput(kept);
-}
-
-void ssi_nfs_expire(u32 user)
-{
-	for_each_mount(expire, user);
 }
 
 /* With a delegation, even utimensat(2) stays in the client. When that is returned, the server ignores times that go back. */
@@ -210,20 +170,66 @@ int ssi_nfs_mount_of(struct task_struct *t, struct file *f, char *to, int max, u
 	return IS_ERR_OR_NULL(name) ? -1 : name - to;
 }
 
+/*
+ * The names in a directory are valid while its counter stays the same. Any larger even number will do, so its upper bits can
+ * say when it was raised here.
+ */
+#define RAISED_AT(time) ((time) << 20)
+
+/* Ends the trust in what the client has learnt about an inode before a process of the caller's user has arrived. */
+static void expire(struct inode *inode)
+{
+	const unsigned long arrival = ssi_rs_nfs_arrival(__kuid_val(current_fsuid()), __kuid_val(inode->i_uid), inode->i_mode);
+	struct nfs_inode *n = NFS_I(inode);
+
+	if (!arrival)
+		return;
+	if (time_in_range(READ_ONCE(n->read_cache_jiffies), jiffies - n->attrtimeo, arrival))
+		WRITE_ONCE(n->read_cache_jiffies, jiffies - MAX_JIFFY_OFFSET);
+	/* A client that gets a delegation with the new attributes takes the change for its own, and keeps the names. */
+	if (S_ISDIR(inode->i_mode) && READ_ONCE(n->cache_change_attribute) < RAISED_AT(arrival + 1)) {
+		guard(spinlock)(&inode->i_lock);
+		n->cache_change_attribute = max(n->cache_change_attribute + 2, RAISED_AT(jiffies));
+		if (inode->i_mapping->nrpages)
+			n->cache_validity |= NFS_INO_INVALID_DATA;
+	}
+}
+
+unsigned long ssi_nfs_now(void)
+{
+	return jiffies;
+}
+
 struct stat_call {
 	struct kstat *stat;
 	u32 dev;
 };
 
-/* Probes nfs_getattr(idmap, path, stat, ...). Its return is probed only if the result is 0. */
-static int stat_begins(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *regs, void *data)
+/* The probed functions, in the order of their names. The client calls one of them before it relies on its cache. */
+enum { PROBED_REVALIDATE, PROBED_GETATTR, PROBED_PERMISSION, PROBED_MAPPING };
+
+/* The return is probed only if the result is 0. */
+static int use_begins(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *regs, void *data)
 {
-	const u32 dev = ((struct path *)ftrace_regs_get_argument(regs, 1))->dentry->d_sb->s_dev;
+	const struct fprobe_hlist *places = READ_ONCE(fp->hlist_array);
+	void *object = (void *)ftrace_regs_get_argument(regs, 1);
 	struct stat_call *c = data;
 
-	c->stat = (struct kstat *)ftrace_regs_get_argument(regs, 2);
-	c->dev = ssi_rs_shown_device(current->tgid, dev);
-	return c->dev == dev;
+	if (!places)
+		return 1;
+	if (ip == places->array[PROBED_GETATTR].addr) {
+		struct inode *inode = d_inode(((struct path *)object)->dentry);
+
+		expire(inode);
+		c->stat = (struct kstat *)ftrace_regs_get_argument(regs, 2);
+		c->dev = ssi_rs_shown_device(current->tgid, inode->i_sb->s_dev);
+		return c->dev == inode->i_sb->s_dev;
+	}
+	if (ip == places->array[PROBED_MAPPING].addr)
+		expire((struct inode *)ftrace_regs_get_argument(regs, 0));
+	else if (ip == places->array[PROBED_REVALIDATE].addr || ip == places->array[PROBED_PERMISSION].addr)
+		expire(object);
+	return 1;
 }
 
 static void stat_ends(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, struct ftrace_regs *regs, void *data)
@@ -234,7 +240,7 @@ static void stat_ends(struct fprobe *fp, unsigned long ip, unsigned long ret_ip,
 }
 
 static struct fprobe probe = {
-	.entry_handler = stat_begins,
+	.entry_handler = use_begins,
 	.exit_handler = stat_ends,
 	.entry_data_size = sizeof(struct stat_call),
 };
@@ -262,7 +268,7 @@ static struct notifier_block modules = { .notifier_call = module_changes, .prior
 
 int ssi_nfs_probe(void)
 {
-	const char *name = "nfs_getattr";
+	const char *names[] = { "__nfs_revalidate_inode", "nfs_getattr", "nfs_permission", "nfs_revalidate_mapping" };
 	static atomic_t is_notified;
 	int r;
 
@@ -270,7 +276,7 @@ int ssi_nfs_probe(void)
 	if (!symbol_get(nfs_fs_type))
 		return -ENODEV;
 	mutex_lock(&probe_lock);
-	r = is_probed ? 0 : register_fprobe_syms(&probe, &name, 1);
+	r = is_probed ? 0 : register_fprobe_syms(&probe, names, ARRAY_SIZE(names));
 	is_probed = !r;
 	mutex_unlock(&probe_lock);
 	/* This takes the lock under which the notifier takes probe_lock. */

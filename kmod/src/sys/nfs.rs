@@ -7,7 +7,7 @@ use super::handlers::handlers;
 use super::task::TaskRef;
 use crate::proto::file::flag;
 use crate::sys::prelude::*;
-use core::sync::atomic::{AtomicBool, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use kernel::bindings;
 use kernel::error::to_result;
 
@@ -20,7 +20,7 @@ unsafe extern "C" {
     fn ssi_file_has_write_error(f: *mut RawFile) -> bool;
     fn ssi_nfs_is_loaded() -> bool;
     fn ssi_nfs_write_closed(user: u32) -> bool;
-    fn ssi_nfs_expire(user: u32);
+    fn ssi_nfs_now() -> usize;
     fn ssi_nfs_return_delegation(f: *mut RawFile);
     fn ssi_nfs_append_through(f: *mut RawFile);
     fn ssi_nfs_mount_of(
@@ -47,11 +47,31 @@ pub fn write_closed(user: u32) -> bool {
     unsafe { ssi_nfs_write_closed(user) }
 }
 
-/// Ends the time for which the client believes the attributes of what a user may change, and with them the names in directories.
-/// Waits for mounts that begin or end.
-pub fn expire(user: u32) {
-    // SAFETY: No preconditions.
-    unsafe { ssi_nfs_expire(user) }
+/// When a process of a user has last arrived, in jiffies, or 0. Users who share an entry only ask the server more often.
+fn arrival_of(user: u32) -> Option<&'static AtomicUsize> {
+    static ALL: [AtomicUsize; 251] = [const { AtomicUsize::new(0) }; 251];
+    ALL.get(user as usize % ALL.len())
+}
+
+/// Has this node ask the server again about each file and directory that a user may have changed on another node, when he next
+/// uses it. So an arrival takes no longer with a large cache.
+///
+/// # Errors
+/// Those of the probe.
+pub fn expire(user: u32) -> Result {
+    if let Some(arrival) = arrival_of(user).filter(|_| is_loaded()) {
+        watch_stat()?;
+        // SAFETY: No preconditions.
+        arrival.fetch_max(unsafe { ssi_nfs_now() }, Ordering::Release);
+    }
+    Ok(())
+}
+
+#[no_mangle]
+extern "C" fn ssi_rs_nfs_arrival(user: u32, owner: u32, mode: u32) -> usize {
+    let may_change = user == owner || user == 0 || mode & 0o022 != 0;
+    let arrival = arrival_of(user).filter(|_| may_change);
+    arrival.map_or(0, |at| at.load(Ordering::Acquire))
 }
 
 impl Held {
