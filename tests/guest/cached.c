@@ -96,18 +96,35 @@ static void names(void)
 	same(all.gl_pathc, 2);
 }
 
-/* Sets the time of a file that it has written, as `cp -p` does. */
-static void dated(void)
+static int create_dated(const char *path)
 {
-	int fd = creat("/nfs/user/dated", 0600);
-	struct stat s;
+	int fd = creat(path, 0600);
 
 	must(write(fd, "x", 1) == 1 && futimens(fd, (struct timespec[]){ { 5, 0 }, { 6, 0 } }) == 0);
-	must(fsync(fd) == 0 && fstat(fd, &s) == 0 && s.st_mtime == 6);
+	return fd;
+}
+
+static time_t time_of(int fd)
+{
+	struct stat s;
+
+	must(fstat(fd, &s) == 0);
+	return s.st_mtime;
+}
+
+/* Sets the times of files that it has written, as `cp -p` does. The locked one stays, and to open it recalls a delegation. */
+static void dated(void)
+{
+	const char *path = "/nfs/user/dated-locked";
+	int dirty = create_dated("/nfs/user/dated"), synced = create_dated("/nfs/user/dated-synced"), locked = create_dated(path);
+
+	must(fsync(synced) == 0 && time_of(synced) == 6 && lockf(locked, F_LOCK, 0) == 0);
 	ready();
 	work_until_told();
-	must(fstat(fd, &s) == 0);
-	same(s.st_mtime, 6);
+	same(time_of(synced), 6);
+	same(time_of(dirty), 6);
+	same(time_of(open(path, O_RDONLY)), 6);
+	same(time_of(locked), 6);
 }
 
 int main(int argc, char **argv)

@@ -70,10 +70,9 @@ pub fn tests() -> Vec<Test> {
         Test::new("followed", followed),
         Test::new("append", append),
         Test::new("names", names),
+        Test::new("dated", away("cached dated")),
     ];
     let alone = [
-        // The server recalls the delegation if n1 does not answer a question of n2 within 30 ms.
-        Test::new("dated", away("cached dated")),
         Test::new("reloaded", reloaded),
         Test::new("server-down", server_down),
     ];

@@ -5,6 +5,7 @@
 //! Nobody knows which files a program has changed, so this deals with all those of its user.
 
 use crate::base::count::Counts;
+use crate::sys::file::Held;
 use crate::sys::nfs;
 use crate::sys::prelude::*;
 use crate::sys::wait::{Until, WaitQueue, Woken};
@@ -19,7 +20,7 @@ const SHARES: usize = 61;
 static JOBS: Counts<SHARES> = Counts::new(128);
 
 /// Repeats `step` in another thread while it returns true.
-fn run(user: u32, step: impl Fn() -> bool + Send + 'static) -> Result {
+fn run(user: u32, mut step: impl FnMut() -> bool + Send + 'static) -> Result {
     if !nfs::is_loaded() {
         return Ok(());
     }
@@ -46,4 +47,15 @@ fn run(user: u32, step: impl Fn() -> bool + Send + 'static) -> Result {
 #[inline(never)]
 pub fn write_closed(user: u32) -> Result {
     run(user, move || nfs::write_closed(user))
+}
+
+/// Hands the times of these open files of a user to their servers.
+///
+/// # Errors
+/// `ETIMEDOUT`, `ENOMEM`.
+#[inline(never)]
+pub fn send_times(user: u32, mut files: KVVec<Held>) -> Result {
+    run(user, move || {
+        files.pop().inspect(Held::return_delegation).is_some()
+    })
 }

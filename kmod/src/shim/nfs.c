@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /* The caches and device numbers of an NFS client. This module does not depend on that of NFS: it uses only its structs. */
 #include <linux/backing-dev.h>
+#include <linux/filelock.h>
 #include <linux/fprobe.h>
 #include <linux/fs_struct.h>
 #include <linux/magic.h>
@@ -100,23 +101,38 @@ bool ssi_nfs_write_closed(u32 user)
 	return w.has_more;
 }
 
-/* With a delegation, even utimensat(2) stays in the client. When that is returned, the server ignores times that go back. */
+/* With a delegation, even utimensat(2) stays in the client. A write makes both times equal. A lease ends with the delegation. */
+bool ssi_nfs_has_unsent_time(struct file *f)
+{
+	struct inode *inode = file_inode(f);
+	const struct timespec64 mtime = inode_get_mtime(inode), ctime = inode_get_ctime(inode);
+	const struct file_lock_context *locks = locks_inode_context(inode);
+
+	return !timespec64_equal(&mtime, &ctime) && NFS_PROTO(inode)->have_delegation(inode, FMODE_WRITE, 0) &&
+	       (!locks || list_empty_careful(&locks->flc_lease));
+}
+
+/* With a delegation, the server takes back only times between its grant and now. Others have to be set again afterwards. */
 void ssi_nfs_return_delegation(struct file *f)
 {
 	struct iattr times = { .ia_valid = ATTR_ATIME | ATTR_ATIME_SET | ATTR_MTIME | ATTR_MTIME_SET };
 	struct inode *inode = file_inode(f);
 	struct kstat here, there;
 
-	if (!NFS_PROTO(inode)->have_delegation(inode, FMODE_WRITE, 0) || vfs_getattr_nosec(&f->f_path, &here, STATX_BASIC_STATS, 0))
+	/* The lock keeps programs from changing the times in between. */
+	if (!NFS_PROTO(inode)->have_delegation(inode, FMODE_WRITE, 0) || inode_lock_killable(inode))
 		return;
+	if (vfs_getattr_nosec(&f->f_path, &here, STATX_BASIC_STATS, 0))
+		goto unlock;
 	NFS_PROTO(inode)->return_delegation(inode);
 	if (vfs_getattr_nosec(&f->f_path, &there, STATX_BASIC_STATS, AT_STATX_FORCE_SYNC) || here.size != there.size ||
-	    timespec64_equal(&here.mtime, &there.mtime) || inode_lock_killable(inode))
-		return;
+	    timespec64_equal(&here.mtime, &there.mtime))
+		goto unlock;
 	times.ia_atime = here.atime;
 	times.ia_mtime = here.mtime;
 	/* Without an event for inotify. The server checks the rights. */
 	inode->i_op->setattr(file_mnt_idmap(f), f->f_path.dentry, &times);
+unlock:
 	inode_unlock(inode);
 }
 

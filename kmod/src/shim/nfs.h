@@ -10,6 +10,7 @@ bool ssi_file_has_write_error(struct file *f);
 bool ssi_nfs_is_loaded(void);
 bool ssi_nfs_write_closed(u32 user);
 unsigned long ssi_nfs_now(void);
+bool ssi_nfs_has_unsent_time(struct file *f);
 void ssi_nfs_return_delegation(struct file *f);
 void ssi_nfs_append_through(struct file *f);
 int ssi_nfs_mount_of(struct task_struct *t, struct file *f, char *to, int max, u32 *dev);

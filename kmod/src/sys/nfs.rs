@@ -21,6 +21,7 @@ unsafe extern "C" {
     fn ssi_nfs_is_loaded() -> bool;
     fn ssi_nfs_write_closed(user: u32) -> bool;
     fn ssi_nfs_now() -> usize;
+    fn ssi_nfs_has_unsent_time(f: *mut RawFile) -> bool;
     fn ssi_nfs_return_delegation(f: *mut RawFile);
     fn ssi_nfs_append_through(f: *mut RawFile);
     fn ssi_nfs_mount_of(
@@ -75,6 +76,12 @@ extern "C" fn ssi_rs_nfs_arrival(user: u32, owner: u32, mode: u32) -> usize {
 }
 
 impl Held {
+    /// Whether this file is on NFS, and a program may have given it a time that only this client knows.
+    pub fn has_unsent_time(&self) -> bool {
+        // SAFETY: It is a regular file of NFS.
+        self.is_on_nfs() && self.is_regular() && unsafe { ssi_nfs_has_unsent_time(self.raw()) }
+    }
+
     /// If this file is on NFS, and only this client knows its times, hands them to the server.
     pub fn return_delegation(&self) {
         if self.is_on_nfs() && self.is_regular() {

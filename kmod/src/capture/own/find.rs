@@ -190,6 +190,10 @@ impl OwnFiles {
     /// # Errors
     /// [`Reason::FileKind`] when an epoll file or a file that waits in a socket cannot be carried; [`Reason::TooLarge`].
     pub fn of(together: &Together<'_>) -> Judged<Self> {
+        // ssid has the running processes judged before it asks their target.
+        if !together.stand_still && together.target.node.is_some() {
+            crate::capture::unwritten::send_times(together.processes)?;
+        }
         let mut queues = Queues::default();
         for _ in 0..ROUNDS {
             if let Some(mut own) = Self::attempt(together, &mut queues)? {
