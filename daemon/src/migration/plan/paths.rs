@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::{AtFlags, OFlag, open, openat};
+use nix::fcntl::{AtFlags, OFlag, open};
 use nix::sys::stat::{Mode, fstat, fstatat, makedev};
 use nix::unistd::{AccessFlags, faccessat};
 use ssi::proto::uapi::{Device, Reason};
@@ -99,13 +99,11 @@ fn can_open(path: &Path, file: &OpenFile, shared: &[Device]) -> bool {
         shared
             .iter()
             .find(|d| makedev(d.major.get().into(), d.minor.get().into()) == device)?;
-        // This has an NFS client check the names that it remembers.
-        drop(openat(&parent, ".", OFlag::O_CLOEXEC, Mode::empty()));
         let found = fstatat(&parent, path.file_name()?, AtFlags::AT_SYMLINK_NOFOLLOW).ok()?;
         if found.st_mode & libc::S_IFMT != libc::S_IFREG {
             return Some(found.st_ino);
         }
-        // An open would recall the source's delegation, and with it NFS would drop the times that only the source knows.
+        // An open would recall the source's delegation and end its leases, even in a dry run or for a file that stays.
         let access = match file.flags & libc::O_ACCMODE {
             libc::O_RDONLY => AccessFlags::R_OK,
             libc::O_WRONLY => AccessFlags::W_OK,
