@@ -200,9 +200,10 @@ impl Generator<'_> {
     /// Creates an object of some kind. `origin` says who has it: see the tags in the manual of the tables.
     fn create(&mut self, origin: &str) {
         let tags: Vec<String> = self.tags.iter().cloned().chain(words(origin)).collect();
-        let mut kinds = self.table.suiting(&[Role::Kind], &tags);
-        let exists = |kind: &Entry| self.objects.iter().any(|o| o.tags.contains(&kind.name));
-        kinds.retain(|kind| !(kind.tags.contains("single") && exists(kind)));
+        let others = self.objects.iter().flat_map(|object| &object.tags);
+        let beside = others.map(|tag| format!("beside_{tag}"));
+        let around = Vec::from_iter(beside.chain(tags.clone()));
+        let kinds = self.table.suiting(&[Role::Kind], &around);
         if let Some(kind) = self.random.weighted(&kinds) {
             self.create_as(kind, tags);
         }
