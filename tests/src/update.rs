@@ -45,7 +45,7 @@ const FINISH: &str = "finish_upgrade_after_s = 2";
 /// Names of the nodes.
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 /// Tests that are repeated with nodes of both releases. Between them, they need most kinds of frames and records.
-const MIXED: [&str; 16] = [
+const MIXED: [&str; 17] = [
     "regs",
     "identity",
     "signals-state",
@@ -53,6 +53,7 @@ const MIXED: [&str; 16] = [
     "threads-mixed",
     "files",
     "family-places",
+    "family-full-pipes",
     "held-epoll",
     "held-socket",
     "held-memfd",
