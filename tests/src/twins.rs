@@ -31,6 +31,9 @@ const LOCAL: &[Place<'_>] = &[place("/var/tmp", "ext4", 3), place("/tmp", "tmpfs
 const NFS: &[Place<'_>] = &[place(crate::nfs::HOME, "nfs common", 2)];
 const SEGMENTS: &[Place<'_>] = &[place("/run/ssi_shm", "segments common", 3)];
 
+/// Programs that the tables cannot give, because their steps depend on each other.
+const PROGRAMS: &[&str] = &["member-groups", "root-group", "root-session"];
+
 /// How many twins one command runs.
 const BATCH: usize = 2;
 /// How many commands run at a time. A single one would leave the CPUs idle while the nodes wait for each other.
@@ -70,7 +73,13 @@ pub fn tests() -> Vec<Test> {
         ];
         tests.map(|test| if leg == Leg::Main { test } else { test.on(leg) })
     };
-    legs.into_iter().flat_map(of_leg).collect()
+    let written = PROGRAMS.iter().map(|name| {
+        let path = format!("tests/guest/twin/programs/{name}.txt");
+        Test::new(format!("twin-{name}"), move |c| {
+            replay(c, [&path].into_iter())
+        })
+    });
+    legs.into_iter().flat_map(of_leg).chain(written).collect()
 }
 
 fn setting(name: &str) -> Result<Option<u64>> {

@@ -15,7 +15,7 @@ use crate::image::family::Member;
 use crate::image::history::Zombie;
 use crate::image::{fixed, Kind, Records};
 use crate::linux::{PR_SET_CHILD_SUBREAPER, SIGCHLD, SIGKILL, WALL, WNOHANG};
-use crate::process::{end_as, processes, Process, Role};
+use crate::process::{end_as, processes, signals, Process, Role};
 use crate::proto::id::{NodeId, GUARD};
 use crate::puppet::{act_of, Expect, Next, Puppet, Syscall, ORDER_MS};
 use crate::sys::caller::Caller;
@@ -130,13 +130,14 @@ impl Tree {
                 usable.get(k).copied().flatten()
             })
         };
-        let steps = match with(&usable) {
+        let mut steps = match with(&usable) {
             Err(e) if e == EPROTOTYPE => {
                 usable.iter_mut().skip(1).for_each(|one| *one = None);
                 with(&usable)?
             }
             steps => steps?,
         };
+        keep_groups(&mut steps, members, here);
         // First, while their parents still ignore the ends of their children: these leave no zombies then.
         for (m, _) in members.iter().zip(&usable).filter(|m| m.1.is_none()) {
             tree.replace_deputies(m.pid)?;
@@ -488,6 +489,24 @@ fn order(members: &[Member], present: &dyn Fn(u32) -> Option<Present>) -> Result
     let mut push = |step| steps.push(step, GFP_KERNEL).map_err(|_| NoOrder);
     births::order(members, present, room, &mut push).map_err(|_| EPROTOTYPE)?;
     Ok(steps)
+}
+
+/// Removes the steps that would create a process group in which processes have stayed at home. Members can simply join it.
+#[inline(never)]
+fn keep_groups(steps: &mut KVVec<Step>, members: &[Member], here: NodeId) {
+    let has_stayed =
+        |pid: u32| here.allocates(pid) && processes::peek(pid.into(), |_| ()).is_none();
+    for group in members.iter().map(|m| m.group) {
+        let is_temporary = members.iter().all(|m| m.pid != group)
+            && steps.contains(&Step::Group { by: group, group });
+        if is_temporary && signals::members(group, false).any(has_stayed) {
+            steps.retain(|step| match *step {
+                Step::Fork { child, .. } | Step::Reap { child, .. } => child != group,
+                Step::Group { by, .. } | Step::End { by, .. } => by != group,
+                _ => true,
+            });
+        }
+    }
 }
 
 /// Has a puppet fork another one, which waits in a copy of its memory.

@@ -7,7 +7,6 @@ use super::processes;
 use crate::link;
 use crate::proto::id::NodeId;
 use crate::sys::remote::parent_of;
-use core::sync::atomic::Ordering;
 
 /// How many generations to look for such an ancestor.
 const GENERATIONS: u32 = 64;
@@ -33,7 +32,7 @@ pub(super) fn lineage(pid: u32) -> impl Iterator<Item = u32> {
 /// The root of the family with which a process has left this node, if its deputy is still below that one's. Does not sleep.
 pub fn root_of(member: u32) -> Option<u32> {
     for pid in lineage(member) {
-        if !processes::peek(pid.into(), |p| p.unobserved.load(Ordering::Relaxed))? {
+        if !processes::peek(pid.into(), |p| p.has_left_with_parent())? {
             return Some(pid);
         }
     }

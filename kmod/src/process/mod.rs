@@ -110,6 +110,8 @@ pub struct Process {
     reaping: Mutex<()>,
     /// The children that it has left at its home.
     pub left_children: LeftChildren,
+    /// At its home: the process group in which it has left members of its family while it was away, or 0.
+    pub former_group: AtomicU32,
     forwarded: AtomicU64,
     was_open_to_its_user: AtomicBool,
     /// Whether it ends when the session with its home ends.
@@ -192,6 +194,7 @@ impl Process {
                 forwarding <- new_mutex!(()),
                 reaping <- new_mutex!(()),
                 left_children: LeftChildren::default(),
+                former_group: AtomicU32::new(0),
                 forwarded: AtomicU64::new(0),
                 was_open_to_its_user: AtomicBool::new(false),
                 needs_home: AtomicBool::new(true),
@@ -288,6 +291,11 @@ impl Process {
     /// From now on, its parent is away with it.
     pub fn set_unobserved(&self) {
         self.unobserved.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether its parent is away with it.
+    pub fn has_left_with_parent(&self) -> bool {
+        self.unobserved.load(Ordering::Relaxed)
     }
 
     /// Whether the user of the process could trace it, and open its memory, before it left.

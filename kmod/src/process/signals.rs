@@ -212,9 +212,14 @@ fn born_away(guest: &Process) -> Result<KVVec<TaskRef>> {
 
 /// Whether a process leads a group, or a session, that has other members on this node.
 pub fn leads_others(pid: u32, session: bool) -> bool {
-    let is_member = |other: u32| leader_of(other as i32, session) == Some(pid);
-    let mut all = core::iter::successors(next_process(1), |t| next_process(t.tgid() + 1));
-    is_member(pid) && all.any(|t| t.tgid() != pid && is_member(t.tgid()))
+    leader_of(pid as i32, session) == Some(pid) && members(pid, session).any(|other| other != pid)
+}
+
+/// The processes of this node in a group, or in a session.
+pub fn members(number: u32, session: bool) -> impl Iterator<Item = u32> {
+    let all = core::iter::successors(next_process(1), |t| next_process(t.tgid() + 1));
+    all.map(|t| t.tgid())
+        .filter(move |pid| leader_of(*pid as i32, session) == Some(number))
 }
 
 /// Delivers a signal to a process that runs here. `process` is `None` if it has come home.

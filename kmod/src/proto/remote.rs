@@ -54,7 +54,8 @@ numbered! {
         /// Like [`Op::SignalGroup`], without the members that the guest `tid` leads on the sender's node. Group 0 is that of this
         /// guest.
         SignalRestOfGroup = 20,
-        /// Have its deputy start a process group, or a session if `arg` is not 0. `code`: whether others are in its group on the host.
+        /// Have its deputy start a session if `arg` is not 0, or else join the group that has the number `value` on the host.
+        /// `code`: whether others on the host stay in the group that the root of a family leaves.
         Lead = 21,
     }
 }
@@ -104,6 +105,8 @@ pub const CAN_LIMIT: u32 = 4;
 /// The node of the caller asks again if it is told that there are too many calls. An earlier release does not, and returns
 /// whatever it is told to the caller.
 pub const ASKS_AGAIN: u32 = 8;
+/// The sender of [`Op::SignalGroup`] has signalled its deputies in that group. An earlier release ignores this.
+pub const PAST_DEPUTIES: u32 = 16;
 
 /// In [`Call::arg`] of [`Op::SetScheduling`]: sched_setscheduler(2) and sched_setparam(2) leave these values alone.
 pub const KEEP_NICE: i32 = 1;
@@ -221,7 +224,7 @@ unaligned! {
         pub uid: U32,
         /// Effective user ID of the caller.
         pub euid: U32,
-        /// [`CAN_KILL`], [`CAN_NICE`], [`CAN_LIMIT`], [`ASKS_AGAIN`].
+        /// [`CAN_KILL`], [`CAN_NICE`], [`CAN_LIMIT`], [`ASKS_AGAIN`], [`PAST_DEPUTIES`].
         pub rights: U32,
         /// PID of the caller.
         pub sender: U32,

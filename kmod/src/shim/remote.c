@@ -217,6 +217,8 @@ static int entered(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, st
 	if (calls[i].number == __NR_prctl && (args[0] == PR_GET_PDEATHSIG || args[0] == PR_SET_PDEATHSIG))
 		kind = OWN_DEATH_SIGNAL;
 	pid = kind >= OWN_PARENT ? current->tgid : named(kind, calls[i].number, calls[i].at, args);
+	if (kind == OWN_NEW_GROUP && (s32)args[0])
+		pid = args[0];
 	other = (pid || kind == KILL) && pid != -1 ? ssi_rs_call_entered(kind, pid, args) : NULL;
 	if (other)
 		hide_process(fregs, other, calls[i].at);

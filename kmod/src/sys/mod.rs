@@ -20,6 +20,7 @@ pub mod file;
 pub mod file_lock;
 pub mod filling;
 pub mod genl;
+pub mod groups;
 pub mod handlers;
 pub mod inotify;
 pub mod ipc;

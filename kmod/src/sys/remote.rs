@@ -93,7 +93,7 @@ numbered! {
         OwnWaitId,
         /// The caller reads or sets the signal that it gets when its parent ends.
         OwnDeathSignal,
-        /// The caller may start a process group, with setpgid(2).
+        /// The caller changes its process group, or that of a child, with setpgid(2).
         OwnNewGroup,
         /// The caller starts a session.
         OwnNewSession,

@@ -9,14 +9,16 @@
 use super::ask::{ask, call_of_caller};
 use crate::link;
 use crate::process::signals::{pass_stop, SIGSTOP};
-use crate::process::{orphans, processes, root_of, Process, Role};
+use crate::process::{orphans, processes, root_of, with_deputy, Process, Role};
 use crate::proto::id::NodeId;
-use crate::proto::remote::{Call, Op};
+use crate::proto::remote::{Call, Op, PAST_DEPUTIES};
 use crate::proto::wire::{since, Kind};
+use crate::sys::groups;
 use crate::sys::prelude::*;
 use crate::sys::remote::{self, leader_of};
 use crate::sys::task::{self, TaskRef, When};
 use crate::sys::work::random_nonzero;
+use core::sync::atomic::Ordering::Relaxed;
 use zerocopy::little_endian::{I32, U32, U64};
 
 /// A host, and the number that a process group has there.
@@ -42,16 +44,30 @@ pub(super) fn parts(group: u32, signal: i32) -> Result<KVec<Part>> {
         all.push(part, GFP_ATOMIC)?;
     }
     for pid in processes::keys().take_while(|_| signal != 0) {
-        // The host of a guest's child does not know that it has a deputy here.
-        let is_ours = |_: &Part| !leader_of(pid as i32, true).is_some_and(is_foreign);
+        // The home of a family answers for the group of its root.
+        let is_member = || processes::peek(pid, |p| p.has_left_with_parent()) == Some(true);
+        let is_ours = |_: &Part| !is_among_guests(pid as u32) || !is_foreign(group) && is_member();
         if let Some(part) = part_of(pid as u32, group)
             .filter(is_ours)
+            .or_else(|| left_by(pid as u32, group))
             .filter(|p| !all.contains(p))
         {
             all.push(part, GFP_ATOMIC)?;
         }
     }
     Ok(all)
+}
+
+/// Where the family of `root` is, if that has left members in `group`. Does not sleep.
+fn left_by(root: u32, group: u32) -> Option<Part> {
+    match processes::peek(root.into(), |p| (p.role(), p.former_group.load(Relaxed)))? {
+        (Role::Away(host), former) if former == group && group != 0 => Some((host, group)),
+        _ => None,
+    }
+}
+
+fn is_among_guests(pid: u32) -> bool {
+    leader_of(pid as i32, true).is_some_and(is_foreign)
 }
 
 fn is_foreign(pid: u32) -> bool {
@@ -64,7 +80,12 @@ pub(super) fn signal_parts(parts: &[Part], c: &Call, here: Result<i64>) -> Resul
     let mut all = here;
     let mut silent = 0u64;
     for &(host, group) in parts {
+        if link::version(host) < since::GROUP_SIGNALS && is_among_guests(group) {
+            // It would signal those again that have deputies here.
+            continue;
+        }
         let for_host = Call {
+            rights: U32::new(c.rights.get() | PAST_DEPUTIES),
             id: U64::new(random_nonzero()),
             op: U32::new(Op::SignalGroup as u32),
             pid: U32::new(group),
@@ -130,8 +151,14 @@ fn group_kill_begins(named: u32, signal: i32) -> bool {
         Ok(())
     } else if processes::peek(group.into(), is_guest) == Some(true) {
         afterwards(signal, move |c| signal_at_home(group, named, c))
+    } else if processes::keys().any(|pid| part_of(pid as u32, group).is_some()) {
+        return named != 0;
+    } else if groups::exists(group)
+        && with_deputy(task::tgid()).map(|d| d.1) == NodeId::of_pid(group)
+    {
+        afterwards(signal, move |c| signal_at_home(group, group, c))
     } else {
-        return named != 0 && processes::keys().any(|pid| part_of(pid as u32, group).is_some());
+        Ok(())
     };
     if queued.is_err() {
         pr_warn!("signal for group {group}: not sent to other nodes\n");
@@ -152,7 +179,7 @@ fn afterwards(signal: i32, send: impl FnOnce(Call) + Send + 'static) -> Result {
     me.work_atomic(When::OnReturn, job)
 }
 
-/// Signals the members that have not moved with the guest `leader`.
+/// Signals the members that are not in the group with the number `leader` on this node.
 fn signal_at_home(leader: u32, named: u32, mut c: Call) {
     let knows_it = |home: &NodeId| link::version(*home) >= since::GROUP_SIGNALS;
     if let Some(home) = NodeId::of_pid(leader).filter(knows_it) {

@@ -6,6 +6,7 @@ pub mod ask;
 mod at_home;
 pub mod group;
 pub mod memory;
+mod relations;
 pub mod remote;
 pub mod route;
 pub mod serve;

@@ -9,12 +9,12 @@
 //! has found no such process, or only a deputy.
 
 use super::ask::{self, ask, call_of_caller};
+use super::relations::{self, ask_deputy, guest, is_with_parent};
 use super::route::{is_away, is_detached, is_for_host, node_for, process_of, reachable_node_for};
 use super::serve::serve;
 use super::{at_home, state, wait};
 use crate::link;
-use crate::process::signals::leads_others;
-use crate::process::{may_be_guest, processes, returned, strangers, untied, Process};
+use crate::process::{may_be_guest, processes, strangers, untied};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Gone, Op};
 use crate::proto::wire::{self, since, Kind};
@@ -22,14 +22,10 @@ use crate::sys::family::parent_death_signal;
 use crate::sys::prelude::*;
 use crate::sys::remote::{self, CallProbe, Named, Pidfd};
 use crate::sys::task::{self, TaskRef};
-use crate::sys::work::{self, random_nonzero};
-use kernel::sync::Arc;
+use crate::sys::work::random_nonzero;
 use zerocopy::little_endian::{I32, U32, U64};
 
 const SI_TKILL: i32 = -6;
-/// How often, and after what pause, a home is asked again that does not know yet where its process runs.
-const ARRIVAL_TRIES: u32 = 100;
-const ARRIVAL_PAUSE_MS: u32 = 10;
 
 /// Has other nodes carry out such calls, until it is dropped.
 pub struct Service {
@@ -57,7 +53,9 @@ pub fn may_be_elsewhere(call: Named, pid: i32) -> bool {
     // What a guest sees here may only stand for something at its home. So may the group and session that it leads.
     let leader = match as_own(call) {
         Named::OwnParent | Named::OwnDeathSignal => Some(pid.unsigned_abs()),
-        Named::OwnNewGroup | Named::OwnNewSession => Some(pid.unsigned_abs()),
+        Named::OwnNewGroup | Named::OwnNewSession => {
+            return relations::node_of_deputy(pid.unsigned_abs()).is_some();
+        }
         Named::OwnGroup => remote::leader_of(pid, false),
         Named::OwnSession => remote::leader_of(pid, true),
         Named::OwnSocket | Named::OwnWatch | Named::OwnUnwatch => {
@@ -79,7 +77,7 @@ pub fn may_be_elsewhere(call: Named, pid: i32) -> bool {
 fn is_about_caller(call: Named) -> bool {
     is_own(call)
         || call.is_wait()
-        || matches!(call, Named::OwnNewGroup | Named::OwnNewSession)
+        || call == Named::OwnNewSession
         || matches!(
             call,
             Named::OwnSocket | Named::OwnWatch | Named::OwnUnwatch | Named::OwnDeathSignal
@@ -89,13 +87,6 @@ fn is_about_caller(call: Named) -> bool {
 /// Whether the caller asks about itself.
 fn is_own(call: Named) -> bool {
     matches!(call, Named::OwnParent | Named::OwnGroup | Named::OwnSession)
-}
-
-/// The guest with this PID.
-fn guest(pid: u32) -> Option<Arc<Process>> {
-    let p = processes::get(pid.into());
-    // One that is about to leave still runs here.
-    p.filter(|p| p.role().runs_here() && p.needs_home() && link::me() != Some(p.home))
 }
 
 /// If a call asks for the process group or the session of a process: the same question by the process itself.
@@ -122,6 +113,7 @@ fn finish_own(call: Named, pid: u32) {
     let (of, op) = match call {
         Named::OwnParent if guest(here).is_some() => return,
         Named::OwnParent => (pid, Op::GetParent),
+        _ if is_with_parent(here) => return,
         Named::OwnGroup => (here, Op::GetGroup),
         _ => (here, Op::GetSession),
     };
@@ -135,18 +127,6 @@ fn finish_own(call: Named, pid: u32) {
     }
 }
 
-/// Has the home of a guest carry out a call on its deputy.
-fn ask_deputy(home: NodeId, mut c: Call) -> Result<i64> {
-    c.uid.set(remote::caller().uid);
-    for _ in 0..ARRIVAL_TRIES {
-        match ask(home, &c, &[]) {
-            Err(e) if e == EAGAIN => work::sleep(ARRIVAL_PAUSE_MS),
-            answer => return answer.map(|(value, _)| value),
-        }
-    }
-    Err(ETIMEDOUT)
-}
-
 /// Finishes a prctl(2) that reads or sets the signal for the end of the parent. If the parent has not moved with the guest, the
 /// deputy has that signal.
 fn finish_death_signal(pid: u32, [option, at, ..]: [u64; 4]) {
@@ -157,10 +137,7 @@ fn finish_death_signal(pid: u32, [option, at, ..]: [u64; 4]) {
     };
     let here = parent_death_signal(&me, None);
     let stays_here = here != 0 && !(sets && link::version(home) >= since::DEPUTY_CALLS);
-    let is_member = |parent: u32| {
-        processes::peek(parent.into(), |_| ()).is_some() || returned::of(parent).is_some()
-    };
-    if remote::result() != 0 || stays_here || remote::parent_of(pid).is_some_and(is_member) {
+    if remote::result() != 0 || stays_here || is_with_parent(pid) {
         return;
     }
     let c = Call {
@@ -182,30 +159,6 @@ fn finish_death_signal(pid: u32, [option, at, ..]: [u64; 4]) {
     }
 }
 
-/// Finishes a setsid(2) or setpgid(2) that has failed because the root of a family leads a session on its host. Its group and its
-/// session stand for those of its deputy, so that makes the call.
-fn finish_lead(call: Named, pid: u32, [who, group, ..]: [u64; 4]) {
-    let is_session = call == Named::OwnNewSession;
-    let is_self = |number: u64| [0, pid].contains(&(number as u32));
-    if remote::result() != i64::from(EPERM.to_errno())
-        || !(is_session || is_self(who) && is_self(group))
-    {
-        return;
-    }
-    let knows_it = |home: &NodeId| link::version(*home) >= since::DEPUTY_CALLS;
-    let Some(home) = guest(pid).map(|p| p.home).filter(knows_it) else {
-        return;
-    };
-    let c = Call {
-        arg: I32::new(is_session.into()),
-        code: I32::new(leads_others(pid, is_session).into()),
-        ..Call::new(random_nonzero(), Op::Lead, pid)
-    };
-    if let Ok(value) = ask_deputy(home, c) {
-        remote::set_result(value);
-    }
-}
-
 /// Finishes a system call of the caller. The kernel has carried it out, and has found no process here, or only a
 /// deputy.
 pub fn finish(call: Named, pid: i32, a: [u64; 4]) {
@@ -213,7 +166,7 @@ pub fn finish(call: Named, pid: i32, a: [u64; 4]) {
         Named::OwnSocket => return at_home::new_socket(pid.unsigned_abs(), a),
         Named::OwnWatch | Named::OwnUnwatch => return at_home::watch(call, a),
         Named::OwnNewGroup | Named::OwnNewSession => {
-            return finish_lead(call, pid.unsigned_abs(), a)
+            return relations::finish(call, pid.unsigned_abs(), a)
         }
         Named::OwnDeathSignal => return finish_death_signal(pid.unsigned_abs(), a),
         _ => {}

@@ -5,21 +5,20 @@
 
 use super::ask::{ask, ask_once, DATA_BYTES, DATA_WORDS, TOO_MANY, UNFIT};
 use super::group::{part_of, parts, signal_parts};
+use super::relations;
 use super::route::process_of;
 use crate::base::count::{Counted, Counts};
 use crate::process::signals::{effective, pass_stop, SIGSTOP};
-use crate::process::{processes, root_of, Process, Role};
+use crate::process::{processes, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{
     is_io_priority, Answer, Call, Gone, Limit, Op, Scheduling, ASKS_AGAIN, CAN_NICE, KEEP_NICE,
-    RLIMIT_NOFILE,
+    PAST_DEPUTIES, RLIMIT_NOFILE,
 };
 use crate::proto::share::{group_of, GROUPS};
 use crate::proto::view::Record;
 use crate::proto::wire::{Class, Kind};
-use crate::puppet::Syscall;
 use crate::sys::family::parent_death_signal;
-use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::remote::leader_of;
 use crate::sys::running::most_files;
@@ -38,8 +37,6 @@ table! {
     watched: Watchers
 }
 
-/// How long a deputy may take, ms. Its user may have stopped it.
-const DEPUTY_MS: u32 = 2_000;
 /// How often to try to set a limit that others are setting, too.
 const LIMIT_TRIES: u32 = 100;
 /// The nodes that watch a process, one bit for each.
@@ -173,15 +170,15 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
             send(c, &t, tid != 0)?;
             Ok(0)
         }
-        Op::GetGroup => Ok(me.known_elsewhere(r.pgrp).into()),
-        Op::GetSession => Ok(me.known_elsewhere(r.session).into()),
+        Op::GetGroup => relation(peer, c, t.tgid(), r.pgrp),
+        Op::GetSession => relation(peer, c, t.tgid(), r.session),
         Op::GetParent => Ok(me.known_elsewhere(r.ppid).into()),
         // The report of its last move may be on its way.
         Op::DeathSignal | Op::Lead if place != Some((Role::Away(peer), me)) => Err(EAGAIN),
         Op::DeathSignal => {
             Ok(parent_death_signal(&t, (c.arg.get() != 0).then_some(c.code.get())).into())
         }
-        Op::Lead => lead(&*process.ok_or(ESRCH)?, c),
+        Op::Lead => relations::lead(&*process.ok_or(ESRCH)?, c),
         Op::Watch => watch(peer, pid).map(|()| 0),
         _ if op.is_change() => change(op, c, &t, &r, input, data).map_err(|e| match e {
             e if e == EINVAL => UNFIT,
@@ -198,21 +195,26 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
     }
 }
 
-/// Has the deputy of the root of a family start a process group or a session.
+/// The process group or the session of a process, which is `here` for its task on this node. Another node may know better.
 #[inline(never)]
-fn lead(p: &Process, c: &Call) -> Result<i64> {
-    let takes_others_along = c.code.get() != 0 && leader_of(p.pid as i32, false) != Some(p.pid);
-    if takes_others_along || root_of(p.pid) != Some(p.pid) {
-        return Err(EPERM);
-    }
-    let number = if c.arg.get() == 0 {
-        nr::SETPGID
-    } else {
-        nr::SETSID
+fn relation(peer: NodeId, c: &Call, pid: u32, here: u32) -> Result<i64> {
+    let known = link::me().ok_or(ESRCH)?.known_elsewhere(here).into();
+    let host = relations::host_of_member(pid).filter(|host| *host != peer);
+    let home = || Some((relations::stands_in(here)?, here));
+    let Some((node, about)) = host.map(|host| (host, pid)).or_else(home) else {
+        return Ok(known);
     };
-    let deputy = p.leader().ok_or(ESRCH)?;
-    let order = deputy.post_call(Syscall::new(number, &[0, 0]), 0)?;
-    Ok(deputy.outcome_within(&order, DEPUTY_MS)? as i64)
+    let _counted = count(&PASSED_ON, c)?;
+    let passed_on = Call {
+        id: U64::new(random_nonzero()),
+        pid: U32::new(about),
+        ..*c
+    };
+    match ask_once(node, &passed_on, &[]) {
+        // It is on its way.
+        Err(e) if e == ESRCH => Ok(known),
+        answer => answer.map(|(value, _)| value),
+    }
 }
 
 /// Changes how the thread `t` runs, which has the record `r`.
@@ -351,13 +353,15 @@ fn signal_group(peer: NodeId, c: &Call, group: u32) -> Result<i64> {
     let _counted = (!parts.is_empty())
         .then(|| count(&PASSED_ON, c))
         .transpose()?;
+    let stands_in = is_from_home && processes::peek(group.into(), |p| p.needs_home()) == Some(true);
+    // Those that were born on an earlier host have deputies there, but do not need them.
+    let all_have_deputies = !stands_in && c.rights.get() & PAST_DEPUTIES != 0;
     // A keeper is no member, and the home of the group has signalled the deputies of its guests.
     let is_left_out = |p: Arc<Process>| {
         p.is_detached()
-            || (is_from_home && p.home == peer && p.needs_home())
+            || (is_from_home && p.home == peer && (p.needs_home() || all_have_deputies))
             || part_of(p.pid, group) == Some(signalled)
     };
-    let stands_in = is_from_home && processes::peek(group.into(), |p| p.needs_home()) == Some(true);
     let mut r = KBox::new(no_record(), GFP_KERNEL)?;
     let (mut from, mut all) = (1, Err(ESRCH));
     while let Some(t) = next_process(from) {
