@@ -112,6 +112,8 @@ pub struct Process {
     pub left_children: LeftChildren,
     /// At its home: the process group in which it has left members of its family while it was away, or 0.
     pub former_group: AtomicU32,
+    /// At its home: the process group on its host to which it has tried to give its terminal, or 0.
+    pub foreground: AtomicU32,
     forwarded: AtomicU64,
     was_open_to_its_user: AtomicBool,
     /// Whether it ends when the session with its home ends.
@@ -195,6 +197,7 @@ impl Process {
                 reaping <- new_mutex!(()),
                 left_children: LeftChildren::default(),
                 former_group: AtomicU32::new(0),
+                foreground: AtomicU32::new(0),
                 forwarded: AtomicU64::new(0),
                 was_open_to_its_user: AtomicBool::new(false),
                 needs_home: AtomicBool::new(true),

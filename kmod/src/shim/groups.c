@@ -16,6 +16,14 @@ bool ssi_group_exists(u32 nr)
 	return pid_task(find_pid_ns(nr, &init_pid_ns), PIDTYPE_PGID);
 }
 
+void ssi_group_interrupt(int signal)
+{
+	guard(rcu)();
+	kill_pgrp(task_pgrp(current), signal, 1);
+	/* Another thread may take the signal. */
+	set_thread_flag(TIF_SIGPENDING);
+}
+
 /* Modules can take neither pidmap_lock nor tasklist_lock. Nobody holds them while all CPUs are stopped, except with PREEMPT_RT. */
 bool ssi_group_can_create(u32 nr)
 {

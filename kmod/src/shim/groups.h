@@ -6,6 +6,7 @@
 #include <linux/types.h>
 
 bool ssi_group_exists(u32 nr);
+void ssi_group_interrupt(int signal);
 bool ssi_group_can_create(u32 nr);
 int ssi_group_leave_behind(u32 group, u32 session);
 

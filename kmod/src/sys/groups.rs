@@ -9,6 +9,7 @@ unsafe extern "C" {
     safe fn ssi_group_exists(nr: u32) -> bool;
     safe fn ssi_group_can_create(nr: u32) -> bool;
     safe fn ssi_group_leave_behind(group: u32, session: u32) -> c_int;
+    safe fn ssi_group_interrupt(signal: c_int);
 }
 
 /// Whether a process group has members on this node. Does not sleep.
@@ -28,4 +29,10 @@ pub fn can_create(number: u32) -> bool {
 /// `ENOSPC` when a number is taken; `EAGAIN`, `ENOMEM`.
 pub fn leave_behind(group: u32, session: Option<u32>) -> Result {
     to_result(ssi_group_leave_behind(group, session.unwrap_or(0)))
+}
+
+/// Signals the caller's group as a terminal does. Returns the error with which the system call must end.
+pub fn interrupt(signal: i32) -> Error {
+    ssi_group_interrupt(signal);
+    ERESTARTSYS
 }

@@ -141,6 +141,7 @@ impl Proxy {
 
 impl Forwarded for Proxy {
     fn read(&self, file: &Held, pos: i64, to: &mut Iter<'_>) -> Result<usize> {
+        super::jobs::check_read(self)?;
         let mut total = 0usize;
         loop {
             let want = to.count().min(MAX_DATA_BYTES);

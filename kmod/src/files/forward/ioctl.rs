@@ -3,6 +3,7 @@
 //! ioctl(2) on a proxy. Most are those of terminals, which only a deputy can carry out.
 
 use super::guest::Proxy;
+use super::jobs;
 use super::request::OnSignal;
 use crate::process::with_deputy;
 use crate::proto::file::{ioctl, Op, What, MAX_IOCTL_BYTES};
@@ -37,6 +38,7 @@ pub(super) fn call(proxy: &Proxy, file: &Held, cmd: u32, arg: u64) -> Result<i64
     if !is_known || !proxy.kind.has_ioctl(cmd) || OF_SESSION.contains(&cmd) && has_left(true) {
         return Err(ENOTTY);
     }
+    jobs::check_ioctl(proxy, cmd)?;
     let mut buf = [0u8; MAX_IOCTL_BYTES];
     let input = buf.get_mut(..i.input.into()).ok_or(EINVAL)?;
     if !input.is_empty() {

@@ -21,6 +21,7 @@ mod fcntl;
 pub mod guest;
 pub mod home;
 mod ioctl;
+mod jobs;
 mod lease;
 pub mod lock;
 pub mod lockers;

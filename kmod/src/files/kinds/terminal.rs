@@ -5,10 +5,12 @@
 
 use super::{answer_with, Ioctl, Kind, FIONREAD};
 use crate::linux::{TCGETS2, TIOCGWINSZ};
+use crate::process::processes;
 use crate::proto::file::{FileKind, What, MAX_IOCTL_BYTES};
 use crate::sys::file::{self, Held};
 use crate::sys::prelude::*;
 use crate::sys::task;
+use core::sync::atomic::Ordering::Relaxed;
 
 /// A terminal returns no more in one read.
 const MAX_READ_BYTES: usize = 4096;
@@ -71,9 +73,30 @@ impl Kind for Terminal {
             input.copy_from_slice(call.input);
         }
         task::user_write(at, buf)?;
-        let result = file.ioctl(call.cmd, at)?;
+        let result = file.ioctl(call.cmd, at);
         file::user_read(buf, at)?;
+        if let Ok(group) = <&mut [u8; 4]>::try_from(&mut *buf) {
+            track_foreground(call, result, group);
+        }
+        let result = result?;
         answer_with(answer, buf)?;
         Ok(result)
     }
+}
+
+/// A terminal cannot be given to a group that exists only on a host. A job that was meant to have it must not be stopped, though.
+/// So it counts as the foreground when its host asks for it, with the group as the argument of `TIOCGPGRP`.
+fn track_foreground(call: &Ioctl<'_>, result: Result<i64>, group: &mut [u8; 4]) {
+    processes::peek(task::tgid().into(), |p| match (call.cmd, result) {
+        (TIOCSPGRP, Ok(_)) => p.foreground.store(0, Relaxed),
+        (TIOCSPGRP, Err(e)) if e == ESRCH || e == EPERM => {
+            p.foreground.store(u32::from_ne_bytes(*group), Relaxed)
+        }
+        (TIOCGPGRP, Ok(_))
+            if call.arg != 0 && call.arg == u64::from(p.foreground.load(Relaxed)) =>
+        {
+            *group = (call.arg as u32).to_ne_bytes();
+        }
+        _ => {}
+    });
 }
