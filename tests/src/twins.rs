@@ -32,7 +32,13 @@ const NFS: &[Place<'_>] = &[place(crate::nfs::HOME, "nfs common", 2)];
 const SEGMENTS: &[Place<'_>] = &[place("/run/ssi_shm", "segments common", 3)];
 
 /// Programs that the tables cannot give, because their steps depend on each other.
-const PROGRAMS: &[&str] = &["background", "member-groups", "root-group", "root-session"];
+const PROGRAMS: &[&str] = &[
+    "background",
+    "member-groups",
+    "owner",
+    "root-group",
+    "root-session",
+];
 
 /// How many twins one command runs.
 const BATCH: usize = 2;

@@ -288,6 +288,7 @@ void ssi_fcntl_share_later(struct file *f, u32 cmd, u64 arg);
 void ssi_file_signals_get(struct file *f, struct ssi_file_signals *r);
 int ssi_file_set_signal(struct file *f, u32 signal);
 int ssi_file_set_owner(struct file *f, u32 type, u32 owner);
+int ssi_file_name_owner(struct file *f, u32 type, u32 nr);
 void ssi_file_signals_end(struct file *f);
 int ssi_proxy_setlease(struct file *f, int type, struct file_lease **lease, void **priv);
 

@@ -3,10 +3,29 @@
 #include <linux/file.h>
 #include <linux/filelock.h>
 #include <linux/fs.h>
+#include <linux/pid_namespace.h>
 #include <linux/sched/signal.h>
+#include <linux/slab.h>
 #include "file.h"
 
 static_assert(sizeof(struct ssi_file_signals) == 24);
+
+/* Stands for an owner that has no struct pid here. Like that of a process that has ended, it has a number and leads to no task. */
+static struct pid *absent(u32 nr)
+{
+	struct pid *pid = kmem_cache_zalloc(init_pid_ns.pid_cachep, GFP_KERNEL);
+
+	if (pid) {
+		refcount_set(&pid->count, 1);
+		pid->numbers[0] = (struct upid){ .nr = nr, .ns = get_pid_ns(&init_pid_ns) };
+	}
+	return pid;
+}
+
+static enum pid_type pid_type_of(u32 type)
+{
+	return type == F_OWNER_TID ? PIDTYPE_PID : type == F_OWNER_PID ? PIDTYPE_TGID : PIDTYPE_PGID;
+}
 
 /* Fills all but `fd`. `pid` is the owner, even if that has ended. */
 void ssi_file_signals_get(struct file *f, struct ssi_file_signals *r)
@@ -44,8 +63,29 @@ int ssi_file_set_owner(struct file *f, u32 type, u32 owner)
 
 	guard(rcu)();
 	if (!r)
-		__f_setown(f, find_vpid(owner), type == F_OWNER_TID ? PIDTYPE_PID : type == F_OWNER_PID ? PIDTYPE_TGID : PIDTYPE_PGID, 1);
+		__f_setown(f, find_vpid(owner), pid_type_of(type), 1);
 	return r;
+}
+
+/* The same with the rights of nobody. */
+int ssi_file_name_owner(struct file *f, u32 type, u32 nr)
+{
+	const int r = file_f_owner_allocate(f);
+	struct fown_struct *owner = file_f_owner(f);
+	struct pid *pid;
+
+	if (r)
+		return r;
+	pid = find_get_pid(nr) ?: absent(nr);
+	if (!pid)
+		return -ENOMEM;
+	write_lock_irq(&owner->lock);
+	owner->pid_type = pid_type_of(type);
+	owner->uid = owner->euid = INVALID_UID;
+	swap(owner->pid, pid);
+	write_unlock_irq(&owner->lock);
+	put_pid(pid);
+	return 0;
 }
 
 /* Nobody gets the signals of the file any more. */

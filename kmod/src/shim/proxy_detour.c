@@ -17,6 +17,7 @@
 #include <asm/unistd.h>
 #include "far_call.h"
 #include "file.h"
+#include "remote.h"
 
 #define ARGUMENT(type, n) ((type)ftrace_regs_get_argument(regs, n))
 
@@ -245,6 +246,8 @@ static void fcntl_begins(struct ftrace_regs *regs)
 {
 	const u32 cmd = ARGUMENT(u32, 1);
 
+	if ((cmd == F_GETOWN || cmd == F_GETOWN_EX) && !ssi_file_proxy(ARGUMENT(struct file *, 0)))
+		ssi_remote_get_owner(ARGUMENT(struct file *, 0), cmd, ARGUMENT(u64, 2));
 	if (cmd == F_GETFL || cmd == F_SETFL || (cmd >= F_SETOWN && cmd <= F_GETSIG) || cmd == F_SETOWN_EX || cmd == F_GETOWN_EX)
 		ssi_fcntl_share_later(ARGUMENT(struct file *, 0), cmd, ARGUMENT(u64, 2));
 }

@@ -41,8 +41,8 @@ enum call { KILL, TKILL, TGKILL, QUEUE, PIDFD_OPEN, PIDFD_SEND, GET_PRIORITY, SE
 	    GET_IO_PRIORITY, GET_SCHEDULER, GET_GROUP, GET_SESSION, QUEUE_THREAD, LIMIT, GET_PARAMETERS, GET_ATTRIBUTES,
 	    SET_AFFINITY, SET_IO_PRIORITY, SET_SCHEDULER, SET_PARAMETERS, SET_ATTRIBUTES, LOCAL, LOCAL_PIDFD,
 	    LOCAL_EINVAL, OWN_PARENT, OWN_GROUP, OWN_SESSION, OWN_SOCKET, OWN_WATCH,
-	    OWN_UNWATCH, OWN_WAIT4, OWN_WAITID, OWN_DEATH_SIGNAL, OWN_NEW_GROUP, OWN_NEW_SESSION, CALLS };
-static_assert(CALLS == 36);
+	    OWN_UNWATCH, OWN_WAIT4, OWN_WAITID, OWN_DEATH_SIGNAL, OWN_NEW_GROUP, OWN_NEW_SESSION, GET_OWNER, CALLS };
+static_assert(CALLS == 37);
 
 /*
  * Implemented in sys/entry/mod.rs. `pid` is the process that the call names. Must not sleep. If the kernel must not
@@ -243,6 +243,16 @@ static int owner_set(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, 
 }
 
 static struct fprobe owner_probe = { .entry_handler = owner_set };
+
+/* The caller begins F_GETOWN or F_GETOWN_EX on a file of this node. Does not sleep. */
+void ssi_remote_get_owner(struct file *f, u32 cmd, u64 arg)
+{
+	struct ssi_file_signals s;
+
+	ssi_file_signals_get(f, &s);
+	if (s.pid && !s.owner && task_active_pid_ns(current) == &init_pid_ns)
+		ssi_rs_call_entered(GET_OWNER, s.pid, (const u64[4]){ s.owner_type, cmd == F_GETOWN_EX, arg });
+}
 
 int ssi_remote_open(void)
 {

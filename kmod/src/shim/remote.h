@@ -15,6 +15,7 @@ struct ssi_caller {
 
 int ssi_remote_open(void);
 void ssi_remote_close(void);
+void ssi_remote_get_owner(struct file *f, u32 cmd, u64 arg);
 void ssi_caller_get(struct ssi_caller *c);
 u32 ssi_leader_of(s32 pid, int session);
 u32 ssi_parent_of(u32 pid);

@@ -32,6 +32,8 @@ unsafe extern "C" {
     fn ssi_file_signals_get(f: *mut RawFile, r: *mut FileSignals);
     fn ssi_file_set_signal(f: *mut RawFile, signal: u32) -> c_int;
     fn ssi_file_set_owner(f: *mut RawFile, kind: u32, owner: u32) -> c_int;
+    fn ssi_file_name_owner(f: *mut RawFile, kind: u32, owner: u32) -> c_int;
+    fn ssi_detours_open() -> c_int;
     fn ssi_file_signals_end(f: *mut RawFile);
     fn ssi_fd_exists(f: *mut RawFile) -> c_int;
     fn ssi_fd_keep(f: *mut RawFile) -> c_int;
@@ -90,6 +92,12 @@ impl Held {
         to_result(unsafe { ssi_file_set_owner(self.raw(), kind, owner) })
     }
 
+    /// Sets an owner that gets no signals from this kernel, and need not be on this node.
+    pub fn name_signal_owner(&self, kind: u32, owner: u32) -> Result {
+        // SAFETY: The file is referenced.
+        to_result(unsafe { ssi_file_name_owner(self.raw(), kind, owner) })
+    }
+
     /// From now on, nobody gets signals from the file.
     pub fn end_signals(&self) {
         // SAFETY: The file is referenced.
@@ -131,4 +139,10 @@ pub fn close_unlocked() {
 pub fn close_keeping_locks() {
     // SAFETY: The caller is a user task.
     unsafe { ssi_fds_close_keeping_locks() }
+}
+
+/// From now on, `F_GETOWN` looks on other nodes for an owner that is not on this one.
+pub fn show_absent_owners() -> Result {
+    // SAFETY: No preconditions.
+    to_result(unsafe { ssi_detours_open() })
 }

@@ -97,11 +97,13 @@ numbered! {
         OwnNewGroup,
         /// The caller starts a session.
         OwnNewSession,
+        /// The caller asks for the owner of a file, which is not here.
+        GetOwner,
     }
 }
 
 // enum call of shim/remote.c has the same order, and asserts the same number.
-const _: () = assert!(Named::COUNT == 36);
+const _: () = assert!(Named::COUNT == 37);
 
 impl Named {
     /// Whether the call, with these arguments, changes how a process runs.

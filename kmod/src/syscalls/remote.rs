@@ -159,6 +159,32 @@ fn finish_death_signal(pid: u32, [option, at, ..]: [u64; 4]) {
     }
 }
 
+/// Finishes `F_GETOWN`, or `F_GETOWN_EX` with its struct `at`. This kernel has taken an owner on another node for one that has ended.
+#[inline(never)]
+fn finish_owner(owner: u32, [kind, is_extended, at, _]: [u64; 4]) {
+    const F_OWNER_PGRP: u64 = 2;
+    let Some(to) = reachable_node_for(Named::GetOwner, owner).filter(|_| remote::result() == 0)
+    else {
+        return;
+    };
+    let (op, tid, sign) = match kind {
+        F_OWNER_PGRP => (Op::SignalGroup, 0, -1),
+        _ => (Op::Signal, owner, 1),
+    };
+    // Signal 0 only tests.
+    let mut c = Call::new(random_nonzero(), op, owner);
+    c.tid.set(tid);
+    c.uid.set(remote::caller().uid);
+    match ask(to, &c, &[]) {
+        Err(e) if e != EPERM => {}
+        _ if is_extended == 0 => remote::set_result(sign * i64::from(owner)),
+        _ => {
+            // This kernel has just written there.
+            let _ = task::user_write(at.wrapping_add(4), &owner.to_ne_bytes());
+        }
+    }
+}
+
 /// Finishes a system call of the caller. The kernel has carried it out, and has found no process here, or only a
 /// deputy.
 pub fn finish(call: Named, pid: i32, a: [u64; 4]) {
@@ -168,6 +194,7 @@ pub fn finish(call: Named, pid: i32, a: [u64; 4]) {
         Named::OwnNewGroup | Named::OwnNewSession => {
             return relations::finish(call, pid.unsigned_abs(), a)
         }
+        Named::GetOwner => return finish_owner(pid.unsigned_abs(), a),
         Named::OwnDeathSignal => return finish_death_signal(pid.unsigned_abs(), a),
         _ => {}
     }
@@ -297,6 +324,7 @@ fn reach_out(call: Named, to: NodeId, pid: i32, a: [u64; 4]) -> Result<i64> {
         | Named::OwnDeathSignal
         | Named::OwnNewGroup
         | Named::OwnNewSession
+        | Named::GetOwner
         | Named::OwnWait4
         | Named::OwnWaitId => return Err(EINVAL),
     }

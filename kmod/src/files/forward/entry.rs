@@ -41,8 +41,6 @@ pub struct Entry {
     pub file: Held,
     /// What keeps the locks of processes without a deputy here.
     pub(super) claims: Arc<Claims>,
-    /// The owner of the open file, if this kernel was not told of it.
-    pub(super) owner: Atomic<u32>,
     /// The user who has opened it.
     pub user: u32,
     /// Whether a job to look for events, or to close the file, is queued. So there is at most one of each.
@@ -124,7 +122,6 @@ pub fn add_claimed(
                 file,
                 claims,
                 user,
-                owner: Atomic::new(0),
                 looks: Atomic::new(false),
                 closes: Atomic::new(false),
                 operations: Atomic::new(0),
@@ -134,6 +131,7 @@ pub fn add_claimed(
             }),
             GFP_KERNEL,
         )?;
+        e.show_owner()?;
         match entries::insert(id, e) {
             Err(e) if e == EEXIST => {}
             Err(e) => return Err(e),
@@ -143,6 +141,17 @@ pub fn add_claimed(
 }
 
 impl Entry {
+    /// Lets processes here see the owner of the file (`F_GETOWN`), if that has a PID of another node.
+    ///
+    /// # Errors
+    /// Those of the probe.
+    pub(super) fn show_owner(&self) -> Result {
+        match NodeId::of_pid(self.file.signals().pid) {
+            Some(node) if Some(node) != link::me() => crate::sys::file_lock::show_absent_owners(),
+            _ => Ok(()),
+        }
+    }
+
     /// Which of `events` are ready. With `notify`, the host is told when one becomes ready.
     pub fn poll(&self, events: u32, notify: bool) -> Result<u32> {
         if notify {

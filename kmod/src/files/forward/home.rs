@@ -21,7 +21,6 @@ use crate::proto::file::{self as wire_file, flag, Cancel, Op, What};
 use crate::proto::id::{NodeId, MAX_NODE};
 use crate::proto::wire;
 use crate::sys::prelude::*;
-use kernel::sync::atomic::Relaxed;
 use zerocopy::little_endian::U64;
 
 pub use super::entry::{drop_all, entries, init, release, retire, Entry};
@@ -176,9 +175,6 @@ fn grant(peer: NodeId, ids: &[U64], to: NodeId) -> Result<Outcome> {
         let e = entries::get(id.get()).filter(|e| e.host == peer);
         let n = e.ok_or(EBADF).and_then(|e| {
             let n = add_claimed(e.file.clone(), e.claims.clone(), e.kind, to, peer, here);
-            if let Ok(id) = n {
-                entries::peek(id, |new| new.owner.store(e.owner.load(Relaxed), Relaxed));
-            }
             release(e);
             n
         });

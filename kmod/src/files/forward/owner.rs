@@ -4,7 +4,7 @@
 //! them. A proxy has a copy, for the signals of `O_ASYNC`.
 
 use super::answer::Outcome;
-use super::entry::{entries, Entry};
+use super::entry::Entry;
 use super::guest::Proxy;
 use super::request::OnSignal;
 use crate::image::FileSignals;
@@ -14,10 +14,9 @@ use crate::proto::id::NodeId;
 use crate::proto::wire::{self, since};
 use crate::sys::file::{self, Held};
 use crate::sys::prelude::*;
-use crate::sys::remote::leader_of;
+use crate::sys::remote::{caller, leader_of};
 use crate::sys::socket::Rights;
 use crate::sys::task::{self, TaskRef};
-use kernel::sync::atomic::Relaxed;
 use zerocopy::{FromBytes, IntoBytes};
 
 const F_SETOWN: u64 = 8;
@@ -26,6 +25,9 @@ const F_SETSIG: u64 = 10;
 const F_GETSIG: u64 = 11;
 const F_SETOWN_EX: u64 = 15;
 const F_OWNER_PGRP: u32 = 2;
+/// In the offset of an operation, below the user: the kind of the owner, and that no security module confines the caller.
+const KIND: i64 = 0x7f;
+const UNCONFINED: i64 = 0x80;
 const NO_GROUP: u32 = 65534;
 
 /// Shares with the home what this kernel has done for one of these commands. Returns the result.
@@ -44,12 +46,17 @@ pub(super) fn call(proxy: &Proxy, file: &Held, command: u64, arg: u64, here: i64
             _ => (F_SETOWN, copy.owner),
         };
         let user = task::creds()?.0.euid;
+        let free = if caller().confined == 0 {
+            UNCONFINED
+        } else {
+            0
+        };
         let fill = |o: &mut Op| {
             o.pid.set(file::tgid());
             o.arg.set(command);
             o.len.set(value);
             o.offset
-                .set(i64::from(user) << 8 | i64::from(copy.owner_type));
+                .set(i64::from(user) << 8 | free | i64::from(copy.owner_type));
         };
         return proxy
             .ask(None, OnSignal::Wait, fill, &[], What::Owner)
@@ -113,26 +120,26 @@ pub(super) fn answer(peer: NodeId, e: &Entry, o: &Op) -> Result<Outcome> {
     let s = e.file.signals();
     let now = Ownership {
         kind: s.owner_type.into(),
-        owner: if s.pid != 0 {
-            s.pid
-        } else {
-            e.owner.load(Relaxed)
-        }
-        .into(),
+        owner: s.pid.into(),
         is_present: u32::from(s.owner != 0).into(),
         signal: s.signal.into(),
     };
     Outcome::with(0, wire::bytes(&now))
 }
 
-/// This kernel is told only of the caller's own deputies and their group. Whether it may signal others is not known here.
+/// This kernel sends signals only to the caller's own deputies and their group, and for a caller that is not confined to the
+/// deputies of others on its host. Whether it may signal anybody else is not known here.
 fn set_owner(peer: NodeId, e: &Entry, o: &Op) -> Result {
-    let (pid, owner, kind) = (o.pid.get(), o.len.get(), o.offset.get() as u32 & 0xff);
+    let (pid, owner, kind) = (o.pid.get(), o.len.get(), (o.offset.get() & KIND) as u32);
     let is_caller = match kind {
         F_OWNER_PGRP => leader_of(pid as i32, false) == Some(owner),
         _ => TaskRef::find(owner).is_some_and(|t| t.tgid() == pid),
     };
-    let process = processes::get(pid.into()).filter(|p| is_caller && p.may_run_on(peer));
+    let is_there =
+        |t: TaskRef| processes::peek(t.tgid().into(), |p| p.may_run_on(peer)) == Some(true);
+    let may_signal =
+        is_caller || o.offset.get() & UNCONFINED != 0 && TaskRef::find(owner).is_some_and(is_there);
+    let process = processes::get(pid.into()).filter(|p| may_signal && p.may_run_on(peer));
     let deputy = process.and_then(|p| TaskRef::find(p.leader()?.tid));
     let rights = Rights {
         uid: (o.offset.get() >> 8) as u32,
@@ -140,18 +147,11 @@ fn set_owner(peer: NodeId, e: &Entry, o: &Op) -> Result {
         capabilities: 0,
     };
     match &deputy {
-        Some(t) => t.acting(|| rights.acting(|| e.file.set_signal_owner(kind, owner)))??,
-        None => e.file.set_signal_owner(kind, 0)?,
+        Some(t) => t.acting(|| rights.acting(|| e.file.set_signal_owner(kind, owner)))?,
+        None if owner == 0 => e.file.set_signal_owner(kind, 0),
+        None => e
+            .file
+            .name_signal_owner(kind, owner)
+            .and_then(|()| e.show_owner()),
     }
-    let untold = if deputy.is_some() { 0 } else { owner };
-    if e.owner.load(Relaxed) != untold {
-        for id in entries::keys() {
-            entries::peek(id, |other| {
-                if other.file.identity() == e.file.identity() {
-                    other.owner.store(untold, Relaxed);
-                }
-            });
-        }
-    }
-    Ok(())
 }
