@@ -50,6 +50,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("saved", room::saved),
         Test::new("many", room::many),
         Test::new("visit", rounds::visit),
+        Test::new("visit-saved", rounds::saved),
+        Test::new("parts", rounds::parts),
         Test::new("visit-busy", rounds::busy),
         Test::new("figures", figures),
         Test::new("copies", copies),

@@ -85,6 +85,8 @@ numbered! {
         Pause = 20,
         /// In a short round: the [`Reported`] pages of a member that leaves. Stop these. Answer: the node's own reports of them.
         Recover = 21,
+        /// In a short round, to a member that leaves: drop these pages, as [`U64`]. No entry of another node names it for them.
+        Forget = 22,
         /// To the leader: make the caller a member.
         Join = 32,
         /// To the leader: no program of the caller uses the segment.

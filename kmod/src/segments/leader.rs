@@ -21,6 +21,8 @@ use zerocopy::{FromBytes, IntoBytes};
 const PATIENCE_NS: u64 = 90_000 * MS;
 /// The longest pause between two tries, ms.
 const PAUSE_MS: u64 = 200;
+/// For how long no member may leave after there was no room for the pages of one. It asks at once after the last part of them.
+const NO_ROOM_NS: u64 = 500 * MS;
 /// `F_SEAL_SHRINK`, `F_SEAL_GROW` and `F_SEAL_EXEC` in the mode of a segment.
 const SEAL_SHRINK: u32 = 0x2 << 16;
 const SEAL_GROW: u32 = 0x4 << 16;
@@ -100,7 +102,8 @@ pub(super) fn serve(from: NodeId, op: Op, id: u64, data: &[u8]) -> Result<Data> 
         Op::Lead if runs && state.users != 0 => Nodes::NONE,
         Op::Lead => return Err(EBUSY),
         _ if !runs || !state.is_leader() => return Err(EAGAIN),
-        Op::Leave if !state.leavers.0.is_empty() => return Err(EAGAIN),
+        Op::Leave if !state.leavers.0.is_empty() || state.parting.is_some() => return Err(EAGAIN),
+        Op::Leave if now_ns() < state.lacked_room_ns + NO_ROOM_NS => return Err(EAGAIN),
         Op::Leave => Nodes::NONE,
         Op::Join => Nodes::of(from).without(segment.mount.me),
         _ => {

@@ -4,8 +4,10 @@
 
 use super::calls::Data;
 use super::pages::entry_of;
+use super::parting::PART_PAGES;
 use super::segment::{segments, Meta, Mount, Phase, Segment, State, MOUNT, MS};
 use crate::base::bytes::joined;
+use crate::dsm::batch::Stage;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::page::{Access, Safety};
 use crate::dsm::wire::{Assigned, Attributes, Call, Figures, Frozen, HotPage, Name, Op, Reported};
@@ -15,6 +17,7 @@ use crate::sys::prelude::*;
 use crate::sys::segment::recheck_futexes;
 use crate::sys::task::{now_ns, thread_ending, Ending};
 use crate::sys::wait::{Until, Woken};
+use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
 /// Maximum number of pages in one call or answer of a round.
@@ -84,7 +87,19 @@ fn about(segment: &Segment, from: NodeId, op: Op, call: &Call, data: &[u8]) -> R
                 entry.page.assign(segment.mount.me, one.placement());
             }
         }
-        Op::Install if is_stopped => {
+        Op::Forget if is_in(Phase::Paused) && !state.is_leader() => {
+            let pages = <[U64]>::ref_from_bytes(data).map_err(|_| EPROTO)?;
+            for page in pages {
+                state.pages.remove(&page.get());
+            }
+            state.is_cutting = true;
+            drop(state);
+            for page in pages {
+                segment.inode.cut(page.get(), page.get().saturating_add(1));
+            }
+            segment.state.lock().is_cutting = false;
+        }
+        Op::Install if is_stopped && state.saving.batch.stage() != Stage::Sent => {
             let meta = Meta::read(segment.id, data)?;
             let [first, end] = meta.description.cut.map(|page| page.get());
             if !meta.description.members().has(segment.mount.me) {
@@ -121,7 +136,9 @@ fn about(segment: &Segment, from: NodeId, op: Op, call: &Call, data: &[u8]) -> R
                 recheck_futexes(segment.id);
             }
         }
-        Op::Recover | Op::Report | Op::Assign | Op::Install | Op::Go => return Err(EAGAIN),
+        Op::Recover | Op::Report | Op::Assign | Op::Forget | Op::Install | Op::Go => {
+            return Err(EAGAIN)
+        }
         _ if !state.is_member() => return Err(ENOENT),
         Op::Find => return state.meta.write(&[]),
         Op::Figures => return joined(&[figures(segment, &state).as_bytes()]),
@@ -149,6 +166,7 @@ fn freeze(segment: &Segment, state: &mut State, call: &Call) -> Result<Data> {
         state.ballot = ballot;
         state.enter(Phase::Frozen);
         state.leavers = (Nodes::NONE, 0);
+        state.parting = None;
         // The requests for the pages ahead are dropped.
         *state.streams = Default::default();
         freeze_pages(state);
@@ -172,7 +190,7 @@ fn pause(segment: &Segment, call: &Call) -> Result<Data> {
     let begun_ns = now_ns();
     state.due_ns = begun_ns + ROUND_NS;
     segment.needs_upkeep();
-    while state.requested != 0 {
+    while state.requested != 0 || state.saving.batch.stage() == Stage::Sent {
         let seen = segment.changed.rings();
         drop(state);
         let left_ms = u64::from(PAUSE_MS).saturating_sub(now_ns().saturating_sub(begun_ns) / MS);
@@ -194,7 +212,7 @@ fn recover(state: &mut State, theirs: &[u8]) -> Result<Data> {
         };
         entry.page.freeze();
         entry.page.thaw();
-        state.recovered += 1;
+        state.recovered.all += 1;
         if let Some(holding) = entry.page.holding() {
             all.extend_from_slice(
                 Reported::new(one.page.get(), holding).as_bytes(),
@@ -223,7 +241,7 @@ fn freeze_pages(state: &mut State) {
     state.saving.batch.take_back();
     for (index, entry) in state.pages.iter_mut() {
         entry.page.freeze();
-        state.recovered += 1;
+        state.recovered.all += 1;
         // Programs may have written to it at any time, so its last save does not fit those of the other pages.
         if entry.page.is_unsaved() && !state.saving.batch.pages().contains(index) {
             entry.page.outdate_saves();
@@ -243,14 +261,20 @@ fn resume_saving(state: &mut State) {
         .saving
         .batch
         .remove(|index| !has_keeper || !is_unsaved(index));
-    state.saving.next_single = has_keeper.then_some(0);
-    state.saving.has_refused = false;
+    if state.was_frozen {
+        state.saving.next_single = has_keeper.then_some(0);
+        state.saving.has_refused = false;
+    }
 }
 
 fn report(state: &State, mut next: u64) -> Result<Data> {
+    let most = match state.phase {
+        Phase::Paused => PART_PAGES,
+        _ => PAGES_AT_ONCE,
+    };
     let mut all = Data::new();
     while let Some((index, page)) = state.page_from(next) {
-        if all.len() == PAGES_AT_ONCE * size_of::<Reported>() {
+        if all.len() == most * size_of::<Reported>() {
             break;
         }
         if let Some(holding) = page.holding() {

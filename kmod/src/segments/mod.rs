@@ -16,6 +16,7 @@
 //! | `pages`, `outbox` | page faults, the messages about pages, and their second copies |
 //! | `member` | the answers for which a node asks nobody else |
 //! | `round` | a round, at the node that has begun it |
+//! | `parting` | how far a member is that leaves in several rounds |
 //! | `leader` | requests to the leader, on both sides |
 //! | `append` | the turns of writers that append |
 //! | `holes` | the pages that no node has touched |
@@ -44,6 +45,7 @@ mod names;
 mod orphans;
 mod outbox;
 mod pages;
+mod parting;
 mod payers;
 pub mod room;
 mod round;
@@ -168,9 +170,13 @@ fn serve(peer: NodeId, op: Op, call: &Call, data: &[u8]) -> Result {
         Op::Extent => calls::reply(peer, call, holes::answer(peer, call)),
         Op::Room => calls::reply(peer, call, room::answer(call.segment.get())),
         Op::Futex => calls::reply(peer, call, futex::answer(data)),
-        Op::Freeze | Op::Pause | Op::Recover | Op::Report | Op::Assign | Op::Install => {
-            STEPS.serve(peer, call, data, answer)
-        }
+        Op::Freeze
+        | Op::Pause
+        | Op::Recover
+        | Op::Report
+        | Op::Assign
+        | Op::Forget
+        | Op::Install => STEPS.serve(peer, call, data, answer),
         Op::Figures => REQUESTS.serve(peer, call, data, answer),
         Op::RemoveAlias | Op::Attachments | Op::Follow => {
             REQUESTS.serve(peer, call, data, move |call, _| {
@@ -232,14 +238,15 @@ pub fn describe(text: &mut Text<'_>) {
     for (id, s) in segments::all() {
         let state = s.state.lock();
         text.line(format_args!(
-            "segment {id}: {:?}, ballot {}, members {:#x}, leader n{}, {} users, {} names, {} pages stopped by rounds",
+            "segment {id}: {:?}, ballot {}, members {:#x}, leader n{}, {} users, {} names, {} pages stopped by rounds, {} at once",
             state.phase,
             state.ballot,
             state.members().bits(),
             state.meta.description.leader,
             state.users,
             state.meta.names.len(),
-            state.recovered,
+            state.recovered.all,
+state.recovered.most,
         ));
     }
 }

@@ -100,6 +100,8 @@ pub(super) struct Steps<'a> {
     now_ns: u64,
     has_arrived: bool,
     has_failed: bool,
+    /// Whether a request waits for the batch. Only then may it be sent in a short round, which waits for all requests.
+    is_save_awaited: bool,
 }
 
 /// Lets `f` take steps, and sends their messages. If anything goes wrong, a round sorts it out.
@@ -119,6 +121,7 @@ pub(super) fn with_steps<R>(
         now_ns: now_ns(),
         has_arrived: false,
         has_failed: false,
+        is_save_awaited: false,
     };
     let result = f(&mut steps);
     if steps.has_arrived {
@@ -145,6 +148,16 @@ impl Steps<'_> {
     fn entry(&mut self, index: u64) -> Result<&mut Entry> {
         let (me, is_leader) = (self.segment.mount.me, self.state.is_leader());
         let may_be_lost = index < self.state.meta.description.lost_below.get();
+        if let Some(parting) = &mut self.state.parting {
+            if self
+                .state
+                .pages
+                .get(&index)
+                .is_none_or(|e| e.page.is_unknown())
+            {
+                parting.touch(index);
+            }
+        }
         let entry = entry_of(self.state, index)?;
         if is_leader && entry.page.is_unknown() {
             entry.page = if may_be_lost {
@@ -202,7 +215,9 @@ impl Steps<'_> {
         }
         if entry.page.is_unsaved() {
             self.state.saving.batch.add(index);
+            self.is_save_awaited = true;
             self.save_soon();
+            self.is_save_awaited = false;
             return Some(LOOK_NS.1);
         }
         self.step(index, Event::Serve, &[]);
@@ -310,6 +325,9 @@ pub(super) fn obtain(segment: &Segment, state: &mut State, index: u64, need: Nee
     match state.pages.get(&index) {
         Some(entry) if entry.page.access() >= access => return Ok(()),
         None if state.is_leader() && index >= state.meta.description.lost_below.get() => {
+            if let Some(parting) = &mut state.parting {
+                parting.touch(index);
+            }
             let entry = Entry {
                 page: Page::untouched(segment.mount.me),
                 ..Entry::default()

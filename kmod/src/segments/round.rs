@@ -11,7 +11,7 @@
 //!
 //! A *short* round takes no time for each page. It begins with `Pause`: members ask for nothing more, and answer when they have what
 //! they asked for. Each message belongs to a request, so none is on its way then, and the directory stays right. Steps 2 and 3 concern
-//! only the pages that a leaving member knows: the entries of no others can name it.
+//! only the pages that a leaving member knows: the entries of no others can name it. [`super::parting`] limits their number.
 //!
 //! A round may fail at any step, and two nodes may begin one at the same time. The segment then stays stopped until a
 //! round with a higher ballot succeeds.
@@ -19,26 +19,30 @@
 use super::alive::is_given_up;
 use super::calls::{self, Data};
 use super::member::{self, PAGES_AT_ONCE};
+use super::parting::{Parting, PART_PAGES};
 use super::segment::{Meta, Segment};
 use crate::dsm::nodes::Nodes;
 use crate::dsm::recovery::{Saves, Tally};
-use crate::dsm::wire::{next_ballot, Assigned, Call, Change, Frozen, Op, Reported};
+use crate::dsm::wire::{next_ballot, Assigned, Call, Change, Description, Frozen, Op, Reported};
 use crate::link;
 use crate::proto::id::{NodeId, MAX_NODE};
 use crate::proto::wire;
 use crate::sys::prelude::*;
 use core::cmp::Ordering;
 use kernel::rbtree::RBTree;
+use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
 /// By how much a round raises the serial of the attributes. A leader that has died may have shown later ones to somebody.
 const SERIAL_STEP: u64 = 1 << 10;
 
+type Tallies = RBTree<u64, Tally>;
+
 struct Round<'a> {
     segment: &'a Segment,
     me: NodeId,
     ballot: u64,
-    /// In a short round: the members that may leave.
+    /// In a short round: the member that may leave, if any.
     leavers: Option<Nodes>,
     /// The latest members, attributes and names that any node has.
     meta: Meta,
@@ -64,6 +68,15 @@ pub(super) fn run(segment: &Segment, joiners: Nodes, change: Option<&Change>) ->
     result.map_err(|e| failed(segment, e))
 }
 
+/// Whether `me` can carry out a short round. With two copies, each page may need another keeper when a member leaves, and each
+/// needs one when the second member joins.
+pub(super) fn may_be_short(d: &Description, me: NodeId, leavers: Nodes) -> bool {
+    let others = d.members().without(me);
+    d.leader() == Some(me)
+        && others.iter().all(calls::is_recent)
+        && (d.copies() == 1 || leavers.is_empty() && !others.is_empty())
+}
+
 /// Like [`run`] at the leader, but as a short round if that is possible. Then only `leavers` may leave.
 pub(super) fn run_short(
     segment: &Segment,
@@ -73,8 +86,8 @@ pub(super) fn run_short(
 ) -> Result {
     let mut round = Round::new(segment, joiners, Some(leavers))?;
     let d = &round.meta.description;
-    let (members, leads) = (d.members(), d.leader() == Some(round.me));
-    if !leads || d.copies() > 1 || !members.without(round.me).iter().all(calls::is_recent) {
+    let members = d.members();
+    if !may_be_short(d, round.me, leavers) {
         return run(segment, joiners, change);
     }
     match round.freeze(joiners).is_ok() && round.survivors == members {
@@ -92,6 +105,24 @@ fn failed(segment: &Segment, e: Error) -> Error {
     } else {
         e
     }
+}
+
+fn add_reports(tallies: &mut Tallies, node: NodeId, reports: &[u8]) -> Result {
+    for one in <[Reported]>::ref_from_bytes(reports).map_err(|_| EPROTO)? {
+        let mut tally = tallies.get(&one.page.get()).copied().unwrap_or_default();
+        tally.add(node, one.holding());
+        tallies.try_create_and_insert(one.page.get(), tally, GFP_KERNEL)?;
+    }
+    Ok(())
+}
+
+/// The page behind the reports from `first` on, if they are the `most` that an answer has.
+fn next_to_report(reports: &[u8], first: u64, most: usize) -> Result<Option<u64>> {
+    let all = <[Reported]>::ref_from_bytes(reports).map_err(|_| EPROTO)?;
+    let last = all.get(most - 1).map(|last| last.page.get());
+    Ok(last
+        .filter(|last| *last >= first)
+        .and_then(|last| last.checked_add(1)))
 }
 
 impl<'a> Round<'a> {
@@ -236,15 +267,21 @@ impl<'a> Round<'a> {
         let is_needed = !self.users.is_empty() || !self.meta.names.is_empty();
         let may_leave = self.leavers.unwrap_or(Nodes::ALL);
         let stay = self.users.with(self.me) | (self.survivors - may_leave);
-        let members = match is_needed {
-            true => stay | self.place_pages(stay, cut, dead, saves)?,
-            false => Nodes::NONE,
+        let (members, leader) = match self.leavers.map(|leavers| leavers.first()) {
+            _ if !is_needed => (Nodes::NONE, self.me),
+            None => {
+                let owners = self.place_pages(&self.tallies()?, None, stay, cut, dead, saves)?;
+                (stay | owners, self.me)
+            }
+            Some(Some(node)) if node == self.me => (stay, self.hand_over_part()?),
+            Some(Some(node)) if self.release_part(node, stay)? => (stay.with(node), self.me),
+            Some(_) => (stay, self.me),
         };
         let d = &mut self.meta.description;
         (d.epoch, d.members, d.leader) = (
             self.ballot.into(),
             members.bits().into(),
-            self.me.get().into(),
+            leader.get().into(),
         );
         let meta = self.meta.write(&[])?;
         for node in self.in_order(self.frozen) {
@@ -254,53 +291,118 @@ impl<'a> Round<'a> {
             self.ask(node, Op::Go, 0, &[])?;
         }
         if !may_leave.is_empty() {
-            self.segment.state.lock().leavers = (members - stay, 0);
+            let mut state = self.segment.state.lock();
+            if state.parting.is_none() {
+                state.leavers = (members - stay, 0);
+            }
         }
         self.segment.needs_upkeep();
         Ok(())
     }
 
-    /// The reports of all survivors; in a short round, about the pages of those that do not `stay`.
-    fn tallies(&self, stay: Nodes) -> Result<RBTree<u64, Tally>> {
-        let mut tallies = RBTree::<u64, Tally>::new();
-        let mut add = |node, answer: &[u8]| -> Result {
-            for one in <[Reported]>::ref_from_bytes(answer).map_err(|_| EPROTO)? {
-                let mut tally = tallies.get(&one.page.get()).copied().unwrap_or_default();
-                tally.add(node, one.holding());
-                tallies.try_create_and_insert(one.page.get(), tally, GFP_KERNEL)?;
-            }
-            Ok(())
-        };
-        for node in (self.survivors - self.leavers.map_or(Nodes::NONE, |_| stay)).iter() {
+    /// The reports of all survivors.
+    fn tallies(&self) -> Result<Tallies> {
+        let mut tallies = Tallies::new();
+        for node in self.survivors.iter() {
             let mut next = Some(0);
             while let Some(first) = next {
                 let answer = self.ask(node, Op::Report, first, &[])?;
-                let all = <[Reported]>::ref_from_bytes(&answer).map_err(|_| EPROTO)?;
-                if self.leavers.is_none() {
-                    add(node, &answer)?;
-                } else if !all.is_empty() {
-                    for member in self.survivors.iter() {
-                        add(member, &self.ask(member, Op::Recover, 0, &answer)?)?;
-                    }
-                }
-                let last = all.get(PAGES_AT_ONCE - 1).map(|last| last.page.get());
-                next = last
-                    .filter(|last| *last >= first)
-                    .and_then(|last| last.checked_add(1));
+                add_reports(&mut tallies, node, &answer)?;
+                next = next_to_report(&answer, first, PAGES_AT_ONCE)?;
             }
         }
         Ok(tallies)
     }
 
-    /// Finds an owner for each page outside `cut`, and tells it. Returns the owners.
+    /// Finds owners for the pages of the next part. Returns the reports of them, and where the part after it begins.
+    fn place_part(&self, parting: &Parting, stay: Nodes) -> Result<(Tallies, Option<u64>)> {
+        let part = self.ask(parting.node, Op::Report, parting.next, &[])?;
+        let mut tallies = Tallies::new();
+        for pages in [&*part, parting.touched.as_slice().as_bytes()] {
+            for node in self.survivors.iter().filter(|_| !pages.is_empty()) {
+                add_reports(&mut tallies, node, &self.ask(node, Op::Recover, 0, pages)?)?;
+            }
+        }
+        self.place_pages(
+            &tallies,
+            parting.heir,
+            stay,
+            (0, 0),
+            Nodes::NONE,
+            Saves::None,
+        )?;
+        Ok((tallies, next_to_report(&part, parting.next, PART_PAGES)?))
+    }
+
+    fn take_parting(&self, node: NodeId) -> Option<KBox<Parting>> {
+        let parting = self.segment.state.lock().parting.take();
+        parting.filter(|parting| parting.node == node)
+    }
+
+    /// Has the thread of upkeep go on at the page `next`, unless a full round has come in between.
+    fn keep_parting(&self, mut parting: KBox<Parting>, next: u64) {
+        parting.next = next;
+        parting.touched.clear();
+        let mut state = self.segment.state.lock();
+        if state.ballot == self.ballot {
+            state.parting = Some(parting);
+        }
+    }
+
+    /// Tells a user of the segment of the next part of its pages. Returns the leader after this round.
+    #[inline(never)]
+    fn hand_over_part(&self) -> Result<NodeId> {
+        let begun = self.take_parting(self.me);
+        let parting = begun.map_or_else(|| Parting::new(self.me, self.users.first()), Ok)?;
+        let is_better = |heir: &NodeId| self.users.has(*heir) && !self.users.has(self.me);
+        let Some(heir) = parting.heir.filter(is_better) else {
+            return Ok(self.me);
+        };
+        let Some(next) = self.place_part(&parting, self.survivors)?.1 else {
+            return Ok(heir);
+        };
+        self.keep_parting(parting, next);
+        Ok(self.me)
+    }
+
+    /// Takes the next part of its pages from a member that leaves. Returns whether it has any left.
+    #[inline(never)]
+    fn release_part(&self, node: NodeId, stay: Nodes) -> Result<bool> {
+        let begun = self.take_parting(node);
+        if !(self.survivors - stay).has(node) {
+            return Ok(false);
+        }
+        let mut parting = begun.map_or_else(|| Parting::new(node, None), Ok)?;
+        let (tallies, next) = self.place_part(&parting, stay)?;
+        let mut spare = KVVec::new();
+        for (page, tally) in &tallies {
+            match tally.placement(self.survivors, stay, Saves::None).owner == Some(node) {
+                true => parting.has_kept = true,
+                false => spare.push(U64::new(*page), GFP_KERNEL)?,
+            }
+        }
+        if parting.next == 0 && next.is_none() && !parting.has_kept {
+            return Ok(false);
+        }
+        self.ask(node, Op::Forget, 0, spare.as_slice().as_bytes())?;
+        // It may have used the segment again between two parts, so only a round that sees all its pages leaves it out.
+        if let Some(next) = next.or((!parting.has_kept).then_some(0)) {
+            self.keep_parting(parting, next);
+        }
+        Ok(true)
+    }
+
+    /// Finds an owner for each page outside `cut`, and tells it and the `heir`. Returns the owners.
+    #[inline(never)]
     fn place_pages(
         &self,
+        tallies: &Tallies,
+        heir: Option<NodeId>,
         stay: Nodes,
         cut: (u64, u64),
         dead: Nodes,
         saves: Saves,
     ) -> Result<Nodes> {
-        let tallies = self.tallies(stay)?;
         let placements = || {
             let kept = tallies
                 .iter()
@@ -310,7 +412,7 @@ impl<'a> Round<'a> {
         let owners: Nodes = placements().filter_map(|(_, p)| p.owner).collect();
         let mut batch = KVVec::new();
         let hear_all = match saves {
-            Saves::None => Nodes::of(self.me),
+            Saves::None => Nodes::of(self.me).with(heir.unwrap_or(self.me)),
             Saves::Known | Saves::Unknown => stay | owners,
         };
         for node in self.in_order(owners | hear_all) {
@@ -319,7 +421,11 @@ impl<'a> Round<'a> {
             loop {
                 batch.clear();
                 for (page, mut placement) in theirs.by_ref().take(PAGES_AT_ONCE) {
-                    placement.sharers = placement.sharers & (stay | owners);
+                    let remain = match self.leavers {
+                        Some(_) => stay.with(placement.owner.unwrap_or(self.me)),
+                        None => stay | owners,
+                    };
+                    placement.sharers = placement.sharers & remain;
                     placement.keepers = placement.keepers & (stay | owners);
                     batch.push(Assigned::new(page, placement), GFP_KERNEL)?;
                 }

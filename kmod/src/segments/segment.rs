@@ -4,6 +4,7 @@
 
 use super::calls::{self, Data};
 use super::names::Names;
+use super::parting::Parting;
 use super::payers::Payers;
 use crate::base::bytes::joined;
 use crate::dsm::batch::Batch;
@@ -233,6 +234,16 @@ pub(super) struct Saving {
     pub(super) has_refused: bool,
 }
 
+/// Numbers of the pages that rounds have stopped.
+#[derive(Default)]
+pub(super) struct Recovered {
+    pub(super) all: u64,
+    /// The most between two times at which programs ran.
+    pub(super) most: u64,
+    /// All, when they last began to run.
+    before: u64,
+}
+
 pub(super) struct State {
     me: NodeId,
     pub(super) phase: Phase,
@@ -242,8 +253,7 @@ pub(super) struct State {
     pub(super) pages: RBTree<u64, Entry>,
     /// Number of these that it has asked for, and not got yet.
     pub(super) requested: u64,
-    /// Number of pages that rounds have stopped.
-    pub(super) recovered: u64,
+    pub(super) recovered: KBox<Recovered>,
     /// Whether a full round has begun since it last ran.
     pub(super) was_frozen: bool,
     /// The pages of which the leader has last said that they are no holes.
@@ -270,6 +280,9 @@ pub(super) struct State {
     pub(super) leavers: (Nodes, u64),
     /// Whether a task is getting memory for such pages.
     pub(super) is_collecting: bool,
+    /// When there last was none.
+    pub(super) lacked_room_ns: u64,
+    pub(super) parting: Option<KBox<Parting>>,
     /// Only the counts of faults and of received and sent pages are kept.
     pub(super) figures: KBox<Figures>,
 }
@@ -341,6 +354,8 @@ impl State {
         self.phase = phase;
         if phase == Phase::Running {
             self.stopped_ns = 0;
+            let r = &mut *self.recovered;
+            (r.most, r.before) = (r.most.max(r.all - r.before), r.all);
         } else if self.stopped_ns == 0 {
             self.stopped_ns = now_ns();
         }
@@ -393,7 +408,7 @@ impl Segment {
             meta,
             pages: RBTree::new(),
             requested: 0,
-            recovered: 0,
+            recovered: boxed_default()?,
             was_frozen: false,
             no_holes: 0..0,
             users: 0,
@@ -410,6 +425,8 @@ impl Segment {
             is_cutting: false,
             leavers: (Nodes::NONE, 0),
             is_collecting: false,
+            lacked_room_ns: 0,
+            parting: None,
             figures: boxed_default()?,
         };
         let (inode, of_segment) = (Inode::get(&mount.mounted, attributes)?, mount.clone());

@@ -13,6 +13,7 @@ use super::leader;
 use super::member::ROUND_NS;
 use super::orphans;
 use super::pages;
+use super::parting::PART_PAGES;
 use super::payers::SPARE_PAGES;
 use super::round;
 use super::segment::{due, segments, Mount, Phase, Segment, MS};
@@ -49,6 +50,8 @@ const COLLECTED: usize = 256;
 const SEARCHED: usize = 8192;
 /// It leaves this part of its room for segments to programs.
 const SPARE_PART: u64 = 8;
+/// How long programs run between two parts of a member that leaves.
+const PART_NS: u64 = 10 * MS;
 /// The longest sleep while any segment is due.
 const LOOK_NS: u64 = 100 * MS;
 
@@ -108,6 +111,7 @@ fn tend(segment: &Segment) -> Option<u64> {
     let has_orphans = state.meta.description.has_lost_member.get() != 0;
     let (phase, has_leavers) = (state.phase, !state.leavers.0.is_empty());
     let stopped_ns = now_ns().saturating_sub(state.stopped_ns);
+    let parting = state.parting.as_ref().map(|parting| parting.node);
     let has_name = !state.meta.names.is_empty();
     drop(state);
     match phase {
@@ -120,6 +124,9 @@ fn tend(segment: &Segment) -> Option<u64> {
             // An error means that it is too early.
             let _ = repair(segment, ballot);
             Some(REPAIR_NS + work::random_nonzero() % (2 * REPAIR_NS))
+        }
+        _ if parting.is_some() => {
+            Some(next_part(segment, parting.into_iter().collect()).map_or(REPAIR_NS, |()| PART_NS))
         }
         _ if has_leavers => Some(collect(segment)),
         _ if is_used => {
@@ -140,7 +147,10 @@ fn tend(segment: &Segment) -> Option<u64> {
         _ => {
             // If it fails, it is tried again.
             let _ = leave(segment, is_leader, others);
-            Some((unused_ns / 8).clamp(LEAVE_NS.0, LEAVE_NS.1))
+            match segment.state.lock().parting {
+                Some(_) => Some(PART_NS),
+                None => Some((unused_ns / 8).clamp(LEAVE_NS.0, LEAVE_NS.1)),
+            }
         }
     }
 }
@@ -148,6 +158,11 @@ fn tend(segment: &Segment) -> Option<u64> {
 fn begin_round(segment: &Segment) -> Result {
     let _leading = segment.leading.try_lock().ok_or(EAGAIN)?;
     round::run(segment, Nodes::NONE, None)
+}
+
+fn next_part(segment: &Segment, leaver: Nodes) -> Result {
+    let _leading = segment.leading.try_lock().ok_or(EAGAIN)?;
+    round::run_short(segment, Nodes::NONE, leaver, None)
 }
 
 /// Has a round carried out: by the node that has begun the last one if it still can, so that two seldom hinder each other.
@@ -162,6 +177,13 @@ fn repair(segment: &Segment, ballot: u64) -> Result {
 fn leave(segment: &Segment, is_leader: bool, others: Nodes) -> Result {
     if !is_leader {
         return leader::request(&segment.mount, segment.id, Op::Leave, &[]).map(drop);
+    }
+    let (state, me) = (segment.state.lock(), Nodes::of(segment.mount.me));
+    let has_parts = state.pages.keys().nth(PART_PAGES).is_some();
+    let description = state.meta.description;
+    drop(state);
+    if has_parts && round::may_be_short(&description, segment.mount.me, me) {
+        return next_part(segment, me);
     }
     let lead = calls::call(Op::Lead, segment.id);
     match others
@@ -221,5 +243,6 @@ fn take_over(segment: &Segment, batch: &[u64]) {
     if !has_asked {
         // They stay members, and ask again later.
         state.leavers = (Nodes::NONE, 0);
+        state.lacked_room_ns = now_ns();
     }
 }

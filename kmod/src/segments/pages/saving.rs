@@ -88,10 +88,10 @@ impl Steps<'_> {
 
     /// Sends the batch if it is closed, or if pages without a second copy are left. Returns after what time to go on.
     pub(super) fn save(&mut self) -> Option<u64> {
-        let keeper = self
-            .state
-            .keeper()
-            .filter(|_| self.state.phase == Phase::Running)?;
+        let phase = self.state.phase;
+        let keeper = self.state.keeper().filter(|_| {
+            phase == Phase::Running || phase == Phase::Paused && self.is_save_awaited
+        })?;
         let passed_ns = self.now_ns.saturating_sub(self.state.saving.since_ns);
         let has_more = self.state.saving.next_single.is_some();
         match self.state.saving.batch.stage() {
