@@ -4,12 +4,21 @@
 //! node saves here.
 
 use crate::sys::prelude::*;
-use crate::sys::segment::{Folio, Inode, Payer};
+use crate::sys::segment::{free_pages, limit_pages, Folio, Inode, Payer};
 use kernel::rbtree::RBTree;
 use kernel::sync::Arc;
 
 /// Such pages leave so many pages of the cgroup to its programs.
 pub(super) const SPARE_PAGES: u32 = 1024;
+/// And this part of the node's room for segments.
+const SPARE_PART: u64 = 8;
+/// Number of open files among whose cgroups one with room for a second copy is searched.
+const MAX_ASKED: usize = 8;
+
+/// For how many such pages of a segment this node has room.
+pub(super) fn room(inode: &Inode) -> u64 {
+    inode.reserved() + free_pages().saturating_sub(limit_pages() / SPARE_PART)
+}
 
 /// The cgroups of those who have opened a segment on this node.
 #[derive(Default)]
@@ -34,15 +43,18 @@ impl Payers {
         self.closed_last = self.open.remove(&number).or(self.closed_last.take());
     }
 
-    /// The page for contents that have arrived. The link waits meanwhile, so a cgroup that would have to reclaim does not pay.
+    /// The page for contents that have arrived. One that is missing is for a second copy.
+    ///
+    /// # Errors
+    /// `ENOSPC` when this node cannot afford it, or none of the cgroups; `ENOMEM`.
     pub(super) fn allocate<'a>(&self, inode: &'a Inode, index: u64) -> Result<Folio<'a>> {
         if let Some(folio) = inode.page(index) {
             return Ok(folio);
         }
-        match self.first().filter(|payer| payer.has_room(SPARE_PAGES)) {
-            Some(payer) => inode.allocate_for(&payer, index),
-            None => inode.allocate(index),
-        }
+        let closed = self.closed_last.iter().filter(|_| self.open.is_empty());
+        let mut asked = Iterator::chain(self.open.values().take(MAX_ASKED), closed);
+        let payer = asked.find(|payer| payer.has_room(SPARE_PAGES));
+        inode.allocate_for(payer.filter(|_| room(inode) != 0).ok_or(ENOSPC)?, index)
     }
 
     /// That of the oldest open file, or else of the one that was closed last.

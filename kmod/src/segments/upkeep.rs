@@ -14,7 +14,7 @@ use super::member::ROUND_NS;
 use super::orphans;
 use super::pages;
 use super::parting::PART_PAGES;
-use super::payers::SPARE_PAGES;
+use super::payers::{room, SPARE_PAGES};
 use super::round;
 use super::segment::{due, segments, Mount, Phase, Segment, MS};
 use super::users;
@@ -22,7 +22,6 @@ use crate::dsm::nodes::Nodes;
 use crate::dsm::page::Access;
 use crate::dsm::wire::{coordinator, Op};
 use crate::sys::prelude::*;
-use crate::sys::segment::{free_pages, limit_pages};
 use crate::sys::task::now_ns;
 use crate::sys::wait::Until;
 use crate::sys::work::{self, Thread};
@@ -48,8 +47,6 @@ const COLLECT_NS: u64 = 5 * MS;
 const COLLECTED: usize = 256;
 /// Number of pages that it looks at for that.
 const SEARCHED: usize = 8192;
-/// It leaves this part of its room for segments to programs.
-const SPARE_PART: u64 = 8;
 /// How long programs run between two parts of a member that leaves.
 const PART_NS: u64 = 10 * MS;
 /// The longest sleep while any segment is due.
@@ -234,9 +231,9 @@ fn take_over(segment: &Segment, batch: &[u64]) {
         .iter()
         .filter(|index| inode.page(**index).is_none())
         .count() as u64;
-    let room = inode.reserved() + free_pages().saturating_sub(limit_pages() / SPARE_PART);
     let has_memory = missing == 0
-        || missing <= room && payer.is_none_or(|payer| payer.allocate(inode, batch, SPARE_PAGES));
+        || missing <= room(inode)
+            && payer.is_none_or(|payer| payer.allocate(inode, batch, SPARE_PAGES));
     let has_asked = has_memory && pages::fetch_all(segment, batch.iter().copied(), Access::Shared);
     let mut state = segment.state.lock();
     state.is_collecting = false;

@@ -165,7 +165,7 @@ struct folio *ssi_segment_find_page(struct inode *inode, u64 index);
 struct folio *ssi_segment_get_page(struct inode *inode, u64 index);
 struct folio *ssi_segment_force_page(struct inode *inode, u64 index);
 struct mem_cgroup *ssi_segment_payer_get(void);
-bool ssi_segment_payer_has(struct mem_cgroup *payer, u64 pages);
+bool ssi_segment_payer_has(struct mem_cgroup *payer, u64 pages, bool with_cache);
 void ssi_segment_payer_put(struct mem_cgroup *payer);
 bool ssi_segment_allocate_for(struct mem_cgroup *payer, struct inode *inode, const u64 *indices, size_t count, u32 spare);
 void ssi_segment_put_page(struct folio *folio);

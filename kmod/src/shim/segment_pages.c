@@ -11,6 +11,7 @@
  * `owner_2` says that it was mapped for writing, so that whoever holds a reference may still write to it. Its `private`
  * counts the faults that hold one while they wait.
  */
+#include <linux/cgroup.h>
 #include <linux/file.h>
 #include <linux/highmem.h>
 #include <linux/memcontrol.h>
@@ -77,11 +78,46 @@ struct folio *ssi_segment_force_page(struct inode *inode, u64 index)
 	return find_or_add(inode, index, mapping_gfp_mask(inode->i_mapping), GFP_NOWAIT | __GFP_HIGH);
 }
 
-bool ssi_segment_payer_has(struct mem_cgroup *payer, u64 pages)
+/* The statistics of a cgroup are not exported. Its pages are in the classic lists, or in generations. */
+static long cached_pages(struct lruvec *lists)
 {
-	for (; payer; payer = parent_mem_cgroup(payer))
-		if (page_counter_read(&payer->memory) + pages > READ_ONCE(payer->memory.max))
+	long pages = 0;
+
+	for (int zone = 0; zone < MAX_NR_ZONES; zone++) {
+		pages += mem_cgroup_get_zone_lru_size(lists, LRU_INACTIVE_FILE, zone);
+		pages += mem_cgroup_get_zone_lru_size(lists, LRU_ACTIVE_FILE, zone);
+#ifdef CONFIG_LRU_GEN
+		for (int generation = 0; generation < MAX_NR_GENS; generation++)
+			pages += READ_ONCE(lists->lrugen.nr_pages[generation][LRU_GEN_FILE][zone]);
+#endif
+	}
+	return pages;
+}
+
+/* Whether the first 256 cgroups from `top` down have so many pages of files that can be reclaimed. */
+static bool has_cached(struct mem_cgroup *top, long pages)
+{
+	struct cgroup_subsys_state *css;
+	int node, left = 256;
+
+	guard(rcu)();
+	css_for_each_descendant_pre(css, &top->css) {
+		for_each_node_state(node, N_MEMORY)
+			pages -= cached_pages(&mem_cgroup_from_css(css)->nodeinfo[node]->lruvec);
+		if (pages <= 0 || !--left)
+			break;
+	}
+	return pages <= 0;
+}
+
+bool ssi_segment_payer_has(struct mem_cgroup *payer, u64 pages, bool with_cache)
+{
+	for (; payer; payer = parent_mem_cgroup(payer)) {
+		const long lacking = page_counter_read(&payer->memory) + pages - READ_ONCE(payer->memory.max);
+
+		if (lacking > 0 && !(with_cache && has_cached(payer, lacking)))
 			return false;
+	}
 	return true;
 }
 
@@ -100,7 +136,7 @@ bool ssi_segment_allocate_for(struct mem_cgroup *payer, struct inode *inode, con
 {
 	const gfp_t may_fail = __GFP_RETRY_MAYFAIL | __GFP_NOWARN;
 	struct mem_cgroup *before = set_active_memcg(payer);
-	const bool is_tight = !ssi_segment_payer_has(payer, count + spare);
+	const bool is_tight = !ssi_segment_payer_has(payer, count + spare, false);
 	bool has_all = true;
 	struct folio *folio, *next;
 	LIST_HEAD(spared);

@@ -38,7 +38,7 @@ unsafe extern "C" {
     fn ssi_segment_unmap(inode: *mut bindings::inode);
     fn ssi_segment_cut(inode: *mut bindings::inode, first: u64, end: u64);
     safe fn ssi_segment_payer_get() -> *mut c_void;
-    fn ssi_segment_payer_has(payer: *mut c_void, pages: u64) -> bool;
+    fn ssi_segment_payer_has(payer: *mut c_void, pages: u64, with_cache: bool) -> bool;
     fn ssi_segment_payer_put(payer: *mut c_void);
     fn ssi_segment_allocate_for(
         payer: *mut c_void,
@@ -322,10 +322,10 @@ impl Payer {
         Self(ssi_segment_payer_get())
     }
 
-    /// Whether it can get so many pages without reclaiming any.
+    /// Whether it can get so many pages, if need be in place of cached files. Reclaims nothing, and does not wait.
     pub fn has_room(&self, pages: u32) -> bool {
         // SAFETY: The cgroup is referenced.
-        unsafe { ssi_segment_payer_has(self.0, pages.into()) }
+        unsafe { ssi_segment_payer_has(self.0, pages.into(), true) }
     }
 
     /// Gives pages memory that counts towards it, if it can afford `spare` more. Returns whether all have some. No process is

@@ -106,7 +106,7 @@ pub(super) fn left_behind(cluster: &Cluster) -> Result<()> {
         .map(drop)
 }
 
-/// Second copies count towards the job that keeps them, but leave it some memory.
+/// Second copies count towards the job that keeps them, but leave it some memory. Its cached files are no obstacle.
 pub(super) fn saved(cluster: &Cluster) -> Result<()> {
     const JOB: &str = "/sys/fs/cgroup/saver";
     must_print(cluster, &[(N1, "ssictl shm create saved --copies 2", "")])?;
@@ -127,17 +127,27 @@ pub(super) fn saved(cluster: &Cluster) -> Result<()> {
             .parse()?)
     };
     let before = used()?;
-    let write =
-        "dd if=/dev/urandom of=saved bs=64k count=48 status=none; sync saved; echo $?; rm saved";
-    must_print(cluster, &[(N1, write, "0")])?;
+    let write = "dd if=/dev/urandom of=saved bs=64k count=48 conv=notrunc status=none; sync saved 2>/dev/null; echo $?";
+    must_print(cluster, &[(N1, write, "1")])?;
     let more = used()?.saturating_sub(before);
     ensure!(
         (512 << 10..2560 << 10).contains(&more),
         "the job has {more} bytes more"
     );
+    let kept: u64 = cluster
+        .sh(N2, &format!("cd /run/ssi_shm; {USED}"))?
+        .trim()
+        .parse()?;
+    ensure!(kept < 2560, "n2 has kept {kept} KiB");
+    let fill = format!(
+        "echo 12M >{JOB}/memory.max; echo 0 >{JOB}/cgroup.procs; truncate -s 12M /var/tmp/cached; dd if=/var/tmp/cached of=/dev/null bs=64k"
+    );
+    cluster.sh(N2, &fill)?;
+    ensure!(used()? > 8 << 20, "the job has no full cache");
+    must_print(cluster, &[(N1, &format!("{write}; rm saved"), "0")])?;
     close(&mut job)?;
     close(&mut writer)?;
-    cluster.sh(N2, &format!("rmdir {JOB}"))?;
+    cluster.sh(N2, &format!("rm /var/tmp/cached; rmdir {JOB}"))?;
     must_all_have_none(cluster)
 }
 
