@@ -197,14 +197,14 @@ fn must_have_seen(parent: &Proc<'_>, wanted: u64) -> Result<()> {
     Ok(())
 }
 
-fn must_be_refused(cluster: &Cluster, pid: u32, to: Node) -> Result<()> {
+fn must_be_refused(cluster: &Cluster, pid: u32, to: Node) -> Result<Output> {
     let answer = try_migrate(cluster, N1, pid, to)?;
     ensure!(
         answer.status == REFUSED,
         "the move of {pid} to {to} was not refused: {}",
         answer.evidence()
     );
-    Ok(())
+    Ok(answer)
 }
 
 /// Runs a test with a file, and with System V memory.
@@ -321,7 +321,12 @@ fn taken(cluster: &Cluster) -> Result<()> {
 fn must_keep_apart(object: Object<'_>) -> Result<()> {
     object.must_count(&[N1, N1], 0)?;
     let mut all = object.start("join")?;
-    must_be_refused(object.cluster, all.workers[0], N2)?;
+    let said = must_be_refused(object.cluster, all.workers[0], N2)?.evidence();
+    let named = match object.name {
+        FILE => FILE,
+        _ => "shared memory with the key or the ID of",
+    };
+    ensure!(said.contains(named), "{said}");
     object.must_count(&[N2], 0)?;
     object.visit(N2, "remove")?;
     object.must_count(&[N1], 2)?;

@@ -6,7 +6,7 @@ use super::names::Findable;
 use super::parse::bad;
 use super::root::Root;
 use crate::base::bytes::joined;
-use crate::files::own::Object;
+use crate::files::own::{memory_in, path_in, Object};
 use crate::image::ipc::{first_message, room_for, IpcKind, IpcObject, Semaphore, MAX_OBJECTS};
 use crate::image::{fixed, Kind, Records};
 use crate::puppet::{Puppet, Syscall, SCRATCH_BYTES};
@@ -50,7 +50,7 @@ pub fn create_ipc(
                 .create(&root.puppet, o.key, o.count.into())
                 .inspect_err(|e| {
                     if *e == EEXIST {
-                        blame(root, kind, o.id);
+                        blame(root, object);
                     }
                 })?;
             names.add_object(object, false, root)?;
@@ -84,11 +84,21 @@ pub fn create_ipc(
     Ok(())
 }
 
+/// Tells the user which file of this kind and state could not be created.
+#[inline(never)]
+pub(super) fn blame_file(root: &Root, kind: u32, state: &[u8], e: Error) {
+    match memory_in(kind, state).filter(|_| e == EEXIST) {
+        Some(object) => blame(root, object),
+        None => root.progress.blame(path_in(kind, state)),
+    }
+}
+
 /// Tells the user which ID is taken here.
-fn blame(root: &Root, kind: IpcKind, id: u32) {
-    let what = match kind {
-        IpcKind::Set => "semaphores",
-        IpcKind::Queue => "a message queue",
+fn blame(root: &Root, object: Object) {
+    let (what, id) = match object {
+        Object::Segment(id) => ("shared memory", id),
+        Object::Set(id) => ("semaphores", id),
+        Object::Queue(id) => ("a message queue", id),
     };
     if let Ok(text) = CString::try_from_fmt(fmt!("{what} with the key or the ID of {id}")) {
         root.progress.blame(text.to_bytes());

@@ -6,6 +6,7 @@ mod attributes;
 mod queued;
 
 use super::contents::Requests;
+use super::ipc::blame_file;
 use super::names::Findable;
 use super::network::Described;
 use super::parse::bad;
@@ -139,7 +140,7 @@ impl OwnFiles {
                         names.add_attaching(&by, state)?;
                     }
                     own.add(&f, state, &by)
-                        .inspect_err(|_| root.progress.blame(kinds::path_in(f.kind, state)))?;
+                        .inspect_err(|e| blame_file(root, f.kind, state, *e))?;
                     let end = own.ends.get(&f.number).ok_or(EBADMSG)?;
                     names.add(end.kind, &end.file, state, root)?;
                     if end.kind == OwnKind::Inet {

@@ -7,7 +7,7 @@ use super::cluster_memory::open;
 use super::object::Object;
 use super::segment::{attach, Segment};
 use super::{bytes_of, only, state_in, Creator, Ends, Kind};
-use crate::image::{ClusterMemoryState, SegmentState};
+use crate::image::{ClusterMemoryState, OwnKind, SegmentState};
 use crate::proto::file::flag;
 use crate::puppet::Puppet;
 use crate::segments::room;
@@ -37,6 +37,17 @@ impl Drop for Attaching {
     fn drop(&mut self) {
         alias::remove_if_late(self.0.segment());
     }
+}
+
+/// The System V memory that a file of this kind and state is, or is attached to.
+pub fn memory_in(kind: u32, state: &[u8]) -> Option<Object> {
+    let before = match OwnKind::from_u32(kind)? {
+        OwnKind::Segment => 0,
+        OwnKind::Attachment => size_of::<ClusterMemoryState>() + size_of::<[u32; 2]>(),
+        _ => return None,
+    };
+    let memory: SegmentState = state_in(state.get(before..)?).ok()?;
+    Some(Object::Segment(memory.id))
 }
 
 /// An attachment of System V memory that is an alias.

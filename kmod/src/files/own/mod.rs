@@ -30,7 +30,7 @@ mod terminal;
 mod timer;
 
 pub use alias::aliasing;
-pub use attachment::Attaching;
+pub use attachment::{memory_in, Attaching};
 pub use attributes::{set_attribute, Attributes};
 pub use copy::next_to_copy;
 pub use epoll::{entries_of, Descriptors};
