@@ -10,7 +10,7 @@ use crate::members::{SOON, ok};
 use crate::moves::{hop, trip};
 use crate::nfs;
 use crate::place::{Doing, task};
-use crate::proc::{Proc, Start};
+use crate::proc::{End, Proc, Start};
 use crate::ssictl::{migrate, must_refuse, try_migrate};
 use crate::suite::{Leg, Test};
 
@@ -27,6 +27,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("written-mapping", |c| written_in(c, nfs::HOME)).on(Leg::Nfs),
         Test::new("written-mapping", |c| written_in(c, "/run/ssi_shm")).on(Leg::Shm),
         Test::new("copies-accounts", accounts),
+        Test::new("copies-lookups", lookups),
         Test::new("copies-drain", drained),
         Test::new("large-mapping", common).on(Leg::Nfs).calm(),
     ]
@@ -198,6 +199,26 @@ fn accounts(cluster: &Cluster) -> Result<()> {
     let is_kept = must_map(&proc, N3, "/nscd/passwd (deleted)").is_ok();
     ensure!(!is_kept, "the C library still trusts its cache");
     Ok(())
+}
+
+/// A program moves while sssd writes to its cache, and looks up more. Nothing says that it could do without any other such file.
+fn lookups(cluster: &Cluster) -> Result<()> {
+    let script = cluster.program(Kind::Script, "lookups.py", &[N1])?;
+    let run = |path: &str, moves: bool| {
+        let mut proc = Proc::start(cluster, &Start::system(&["python3", &script, path]))?;
+        proc.ready()?;
+        if moves {
+            migrate(cluster, N1, proc.pid(), N2)?;
+        } else {
+            must_refuse(&try_migrate(cluster, N1, proc.pid(), N2)?, "shared-mapping")?;
+        }
+        proc.close_input()?;
+        proc.must_end(End::Exit(0))
+    };
+    cluster.sh(N1, "install -d -o user /var/lib/sss/mc")?;
+    let result = run("/var/lib/sss/mc/passwd", true).and_then(|()| run("/var/tmp/lookups", false));
+    cluster.sh(N1, "rm -rf /var/lib/sss /var/tmp/lookups")?;
+    result
 }
 
 /// In a drain, a program takes the local files along that it only reads. At home it gets the files themselves again.
