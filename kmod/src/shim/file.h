@@ -334,7 +334,7 @@ ssize_t ssi_file_read(struct file *f, void *buf, size_t n, s64 pos);
 ssize_t ssi_file_read_to(struct file *f, u64 to, size_t n);
 ssize_t ssi_file_write(struct file *f, const void *buf, size_t n, s64 pos, int how);
 ssize_t ssi_file_send(struct file *in, loff_t from, struct file *out, loff_t to, size_t n);
-int ssi_file_touch(struct file *f);
+int ssi_file_touch(struct file *f, s64 pos, int how);
 s64 ssi_file_seek(struct file *f, s64 offset, int whence);
 int ssi_file_fsync(struct file *f, s64 start, s64 end, int datasync);
 int ssi_file_flush(struct file *f);

@@ -6,6 +6,7 @@
 #include <linux/file.h>
 #include <linux/fs.h>
 #include <linux/fsnotify.h>
+#include <linux/magic.h>
 #include <linux/mount.h>
 #include <linux/pipe_fs_i.h>
 #include <linux/poll.h>
@@ -122,12 +123,23 @@ ssize_t ssi_file_send(struct file *in, loff_t from, struct file *out, loff_t to,
 }
 
 /* What a local file system does before it looks at the data of a write. */
-int ssi_file_touch(struct file *f)
+int ssi_file_touch(struct file *f, s64 pos, int how)
 {
+	struct iov_iter unreadable;
+	struct kiocb k;
 	int r;
 
 	if (!(f->f_mode & FMODE_WRITE) || ssi_file_is_on_nfs(f))
 		return 0;
+	init_sync_kiocb(&k, f);
+	/* ext4 also extends the file to the position. Other ways of writing may pin pages, and this thread may have no memory. */
+	if (file_inode(f)->i_sb->s_magic == EXT4_SUPER_MAGIC && !(k.ki_flags & IOCB_DIRECT) && !(how & SSI_HOW_APPEND)) {
+		k.ki_pos = pos < 0 ? READ_ONCE(f->f_pos) : pos;
+		iov_iter_ubuf(&unreadable, ITER_SOURCE, (void __user *)TASK_SIZE_MAX, 1);
+		r = IS_DAX(file_inode(f)) ? 0 : read_or_write(&k, &unreadable);
+		if (r)
+			return r == -EFAULT ? 0 : r;
+	}
 	file_start_write(f);
 	inode_lock(file_inode(f));
 	r = file_modified(f);

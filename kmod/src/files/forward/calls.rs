@@ -208,7 +208,8 @@ impl Forwarded for Proxy {
             let n = from.take(v.get_mut(OP_BYTES..).unwrap_or(&mut []));
             if n == 0 {
                 if total == 0 && !self.kind.is_stream() && self.version >= since::FILE_EFFECTS {
-                    self.ask(None, OnSignal::Restart, |_| {}, &[], What::Touch)?;
+                    let fill = |touch: &mut Op| (touch.offset, touch.how) = (o.offset, o.how);
+                    self.ask(Some(file), OnSignal::Restart, fill, &[], What::Touch)?;
                 }
                 return if total == 0 { Err(EFAULT) } else { Ok(total) };
             }

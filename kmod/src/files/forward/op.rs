@@ -411,7 +411,7 @@ impl Operation {
             What::Property => property::answer(f, h, self.data()),
             What::Owner => owner::answer(self.peer, e, h),
             What::Copy => ranges::answer(self.peer, e, h, self.data()),
-            What::Touch => f.touch().and_then(|()| Outcome::number(0)),
+            What::Touch => f.touch(offset, how).and_then(|()| Outcome::number(0)),
             What::Survey => survey::answer(self.peer, self.data(), arg as u32),
             What::Ioctl => self.ioctl(f, puppet),
             What::Seek => Outcome::number(f.seek(offset, i32::try_from(arg).map_err(|_| EINVAL)?)?),

@@ -23,7 +23,7 @@ unsafe extern "C" {
         -> isize;
     fn ssi_file_send(f: *mut RawFile, from: i64, out: *mut RawFile, to: i64, n: usize) -> isize;
     fn ssi_file_splices(f: *mut RawFile, is_output: bool) -> bool;
-    fn ssi_file_touch(f: *mut RawFile) -> c_int;
+    fn ssi_file_touch(f: *mut RawFile, pos: i64, how: c_int) -> c_int;
     fn ssi_file_seek(f: *mut RawFile, offset: i64, whence: c_int) -> i64;
     fn ssi_file_fsync(f: *mut RawFile, start: i64, end: i64, datasync: c_int) -> c_int;
     fn ssi_file_flush(f: *mut RawFile) -> c_int;
@@ -92,10 +92,10 @@ impl Held {
         length(unsafe { ssi_file_send(self.raw(), from, output.raw(), to, bytes) })
     }
 
-    /// Changes its times and its mode as a write does.
-    pub fn touch(&self) -> Result {
+    /// Changes it as a write does whose data cannot be read.
+    pub fn touch(&self, pos: i64, how: u16) -> Result {
         // SAFETY: The file is referenced.
-        to_result(unsafe { ssi_file_touch(self.raw()) })
+        to_result(unsafe { ssi_file_touch(self.raw(), pos, how.into()) })
     }
 
     /// Whether splice(2) takes it as the output, or as the input.
