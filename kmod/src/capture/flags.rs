@@ -4,35 +4,11 @@
 
 use crate::image::{Mapping, Way};
 use crate::sys::mm::Vma;
-
-const VM_WRITE: u64 = 0x2;
-const VM_MAYEXEC: u64 = 0x40;
-const VM_LOCKONFAULT: u64 = 1 << 19;
-const VM_ACCOUNT: u64 = 1 << 20;
-pub(super) const VM_MAYWRITE: u64 = 0x20;
-pub(super) const VM_SHARED: u64 = 0x8;
-/// Also set for a shared mapping of a file that was opened for reading.
-pub(super) const VM_MAYSHARE: u64 = 0x80;
-pub(super) const VM_GROWSDOWN: u64 = 0x100;
-pub(super) const VM_PFNMAP: u64 = 0x400;
-pub(super) const VM_IO: u64 = 0x4000;
-const VM_NORESERVE: u64 = 0x20_0000;
-pub(super) const VM_MIXEDMAP: u64 = 0x1000_0000;
-pub(super) const VM_LOCKED: u64 = 0x2000;
-/// Set only for ranges that consist of guard pages; see `ssi_vmas()`.
-pub(super) const VM_MAYBE_GUARD: u64 = 1 << 11;
-const VM_DONTCOPY: u64 = 1 << 17;
-pub(super) const VM_WIPEONFORK: u64 = 1 << 25;
-const VM_DONTDUMP: u64 = 1 << 26;
-pub(super) const VM_DROPPABLE: u64 = 1 << 40;
-const VM_SEQ_READ: u64 = 0x8000;
-const VM_RAND_READ: u64 = 0x1_0000;
-const VM_HUGEPAGE: u64 = 1 << 29;
-const VM_NOHUGEPAGE: u64 = 1 << 30;
-const VM_MERGEABLE: u64 = 1 << 31;
+pub(super) use crate::sys::vm_flags::*;
 
 /// Flags of protection keys, seals and userfaultfd, which a migration does not carry.
-pub(super) const VM_NOT_CARRIED: u64 = 0x1f << 32 | 1 << 42 | 1 << 9 | 1 << 12 | 1 << 41 | 1 << 43;
+pub(super) const VM_NOT_CARRIED: u64 =
+    0x1f << 32 | VM_SEALED | 1 << 9 | 1 << 12 | 1 << 41 | 1 << 43;
 
 /// Flags of a mapping in the kernel, and the same flags in an image.
 const FLAGS: [(u64, u32); 13] = [

@@ -6,7 +6,7 @@ use crate::formats::unaligned;
 use zerocopy::little_endian::{U32, U64};
 
 unaligned! {
-    /// Wakes some of the threads that wait for a futex, and requeues the next ones. shim/segment.h has the same layout.
+    /// Wakes some of the threads that wait for a futex, and requeues the next ones.
     #[derive(Default)]
     pub struct FutexOrder {
         /// The ID of the segment.

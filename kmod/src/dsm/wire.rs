@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only OR MIT
 
-//! The formats of the frames about segments. shim/segment.h has the same layouts for those that C uses, too.
+//! The formats of the frames about segments.
 
 mod record;
 

@@ -8,7 +8,7 @@
 //! written only for modules that know it, and processes that need it do not move to others:
 //! [`since`](crate::proto::wire::since) has the version of each feature.
 //!
-//! The module's C code fills and reads the fixed structures (kmod/src/shim/task.h). They are plain numbers without
+//! The module's C code fills and reads the fixed structures (kmod/bindings/shared). They are plain numbers without
 //! padding, little endian because x86-64 is.
 
 mod attributes;

@@ -5,9 +5,6 @@
 #include <linux/workqueue.h>
 #include "link.h"
 
-/* Implemented in sys/entry/mod.rs. */
-void ssi_rs_alarm(u32 alarm);
-
 static struct ssi_alarm {
 	struct hrtimer timer;
 	struct work_struct work;

@@ -9,9 +9,6 @@
 #include <linux/sched/signal.h>
 #include "mm.h"
 
-/* Implemented in sys/entry/memory.rs. Returns a `Parked` of sys/mm.rs: 0 to fault again, 1 to run, 2 for an unknown task. */
-int ssi_rs_park(void);
-
 static struct page *code_page;
 
 static vm_fault_t area_fault(struct vm_fault *vmf)
@@ -25,9 +22,9 @@ static vm_fault_t area_fault(struct vm_fault *vmf)
 		release_fault_lock(vmf);
 		/* Nothing below may use vmf->vma, because the callee may have unmapped it. */
 		switch (ssi_rs_park()) {
-		case 0:
+		case SSI_PARKED_RETRY:
 			return VM_FAULT_RETRY;
-		case 1:
+		case SSI_PARKED_RUN:
 			return VM_FAULT_NOPAGE | VM_FAULT_COMPLETED;
 		}
 		force_sig(SIGKILL);

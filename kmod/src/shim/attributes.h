@@ -4,14 +4,7 @@
 #define SSI_ATTRIBUTES_H
 
 #include <linux/fs.h>
-
-struct ssi_attr;
-
-/* image::TerminalLines */
-struct ssi_terminal_lines {
-	u32 bytes, complete, column, first_column, is_quoting, is_erasing;
-	unsigned long ends[64];
-};
+#include "generated/shared.h"
 
 /* attributes.c */
 void ssi_inode_set_times(struct file *f, const struct ssi_attr *a);

@@ -5,6 +5,7 @@
  * does not exist yet.
  */
 #include <linux/moduleparam.h>
+#include "break.h"
 
 unsigned int ssi_break;
 module_param_named(break, ssi_break, uint, 0444);

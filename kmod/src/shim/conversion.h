@@ -6,7 +6,7 @@
 #include <linux/fs.h>
 #include <linux/sched.h>
 
-/* A mapping or a descriptor: RawUse there. */
+/* A mapping or a descriptor. */
 struct ssi_use {
 	struct file *file;
 	u64 object, address;

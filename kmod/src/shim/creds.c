@@ -6,8 +6,6 @@
 #include <linux/user_namespace.h>
 #include "task.h"
 
-static_assert(sizeof(struct ssi_creds) == 88);
-
 void ssi_creds_get(struct ssi_creds *c, u32 *groups, u32 max)
 {
 	const struct cred *cred = current_cred();

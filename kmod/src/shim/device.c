@@ -7,10 +7,6 @@
 #include <linux/slab.h>
 #include "mm.h"
 
-/* Implemented in sys/entry/memory.rs. */
-long ssi_rs_become(u64 token);
-size_t ssi_rs_describe(char *to, size_t size);
-
 static long dev_ioctl(struct file *file, unsigned int cmd, unsigned long arg)
 {
 	if (cmd != 0xb501)

@@ -22,8 +22,6 @@
 #include "task.h"
 #include "view.h"
 
-static_assert(sizeof(struct ssi_facts) == 108);
-
 /* Whether two threads have the same credentials. The caller holds the RCU read lock. */
 static bool same_rights(struct task_struct *a, struct task_struct *b)
 {

@@ -8,8 +8,6 @@
 #include <linux/wait.h>
 #include "task.h"
 
-static_assert(sizeof(struct ssi_member) == 40);
-
 static struct task_struct *parent_of(struct task_struct *t)
 {
 	return rcu_dereference(t->real_parent)->group_leader;

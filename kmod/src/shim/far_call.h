@@ -9,9 +9,9 @@
 #include <linux/tcp.h>
 #include <net/af_unix.h>
 #include <net/sock.h>
+#include "generated/shared.h"
 
 struct ssi_socket_call;
-struct ssi_socket_facts;
 
 /* Security modules look at fields behind struct sock, for which only the family counts. So there is room for them. */
 struct far_sock {

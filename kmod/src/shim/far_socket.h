@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* Calls on sockets of another node. Records and numbers that are also defined in proto/file/socket.rs. */
+/* Calls on sockets of another node. */
 #ifndef SSI_FAR_SOCKET_H
 #define SSI_FAR_SOCKET_H
 
 #include <linux/socket.h>
 #include <linux/types.h>
+#include "generated/shared.h"
 
 struct file;
 
@@ -14,31 +15,11 @@ struct file;
 			  BIT(SOCK_LOCALROUTE) | BIT(SOCK_RCVMARK) | BIT(SOCK_RCVPRIORITY) | BIT(SOCK_RXQ_OVFL) | \
 			  BIT(SOCK_WIFI_STATUS) | BIT(SOCK_NOFCS) | BIT(SOCK_SELECT_ERR_QUEUE))
 
-/* proto::file::SocketOp */
-enum { SSI_SOCKET_LOOK, SSI_SOCKET_SEND, SSI_SOCKET_RECEIVE, SSI_SOCKET_BIND, SSI_SOCKET_CONNECT, SSI_SOCKET_LISTEN,
-       SSI_SOCKET_ACCEPT, SSI_SOCKET_NAME, SSI_SOCKET_SHUTDOWN, SSI_SOCKET_SET, SSI_SOCKET_GET, SSI_SOCKET_IOCTL };
-
 /* The argument of SSI_SOCKET_LOOK that neither takes an error nor gives one back. */
 #define SSI_KEEP_ERROR U32_MAX
 
-/* The same as MAX_MESSAGE_BYTES and MAX_CONTROL_BYTES there. */
-#define SSI_SOCKET_DATA (128 * 1024)
-#define SSI_SOCKET_CONTROL 4096
 /* The most that one call sends. Its frame fits into 128 KiB: the kernel would round a little more up to twice as much, and clear it. */
 #define SSI_SOCKET_SENT (120 * 1024)
-
-/* What getsockopt(SOL_SOCKET) reads from the socket here, without asking anybody. */
-struct ssi_socket_facts {
-	u64 flags;
-	s64 rcvtimeo_ms, sndtimeo_ms;		/* negative for none */
-	s32 error, state, sndbuf, rcvbuf, rcvlowat, priority, mark, linger, interface;
-	u32 reuse, accepts;
-	u32 peer_pid, peer_uid, peer_gid;
-	u64 cookie, pacing;			/* a cookie of 0: nobody has asked for it */
-	u32 sums, locks;			/* what SO_NO_CHECK and SO_BUF_LOCK say */
-	u32 stamps;
-	s32 clock, peek_off, polls;
-};
 
 /* One call, with room for its result. */
 struct ssi_socket_call {

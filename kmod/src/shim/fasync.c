@@ -6,8 +6,6 @@
 #include <linux/sched/signal.h>
 #include "fasync.h"
 
-static_assert(sizeof(struct ssi_fasync) == 16);
-
 /* The caller holds rcu_read_lock(), which keeps a socket. */
 static struct fasync_struct **list_of(struct ssi_fasync *a)
 {

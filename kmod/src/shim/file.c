@@ -14,9 +14,6 @@
 #include "far_socket.h"
 #include "file.h"
 
-static_assert(sizeof(struct ssi_fd) == 16);
-static_assert(sizeof(struct ssi_file_facts) == 72);
-
 /* ---- Descriptors. ---- */
 
 struct fd_walk {

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* Records and numbers that are also defined in sys/file.rs and proto/file/. Both sides assert the sizes. */
+/* Open files, and the proxies of files of other nodes. */
 #ifndef SSI_FILE_H
 #define SSI_FILE_H
 
 #include <linux/types.h>
 #include <linux/wait.h>
+#include "generated/shared.h"
 
 struct cred;
 struct file;
@@ -27,76 +28,9 @@ static inline bool ssi_is_own_position(loff_t pos)
 	return pos >> 48 == SSI_POSITION >> 48;
 }
 
-/* proto::file::can */
-#define SSI_CAN_READ 1
-#define SSI_CAN_WRITE 2
-#define SSI_CAN_SEEK 4
-#define SSI_CAN_PREAD 8
-#define SSI_CAN_PWRITE 16
-
-/* proto::file::Op */
-#define SSI_HOW_APPEND 4
-#define SSI_HOW_DSYNC 8
-#define SSI_HOW_SYNC 16
-#define SSI_HOW_NO_TTIN 32
-#define SSI_HOW_NO_TTOU 64
-
-/* How a family can own a file. */
-struct ssi_own {
-	u64 key;		/* identifies the file, as in struct ssi_vma */
-	u64 pair;		/* identifies the pipe, or the pair of sockets */
-	u64 bytes;		/* size of a file in memory, capacity of a pipe */
-	u32 kind;		/* SSI_OWN_, 0 if it cannot */
-	u32 uses;		/* references */
-	u32 files;		/* how many open files lead to it */
-	u32 end;		/* 1 for one of two ends: that for writing to a pipe */
-	u32 process;		/* for a pidfd */
-	u32 on_disk;		/* for memory: only its mappings are */
-	u32 opens;		/* for a named pipe: grows with each open */
-	u32 segment;		/* for System V shared memory: its ID */
-	u32 owner;		/* the user who owns the file */
-	u32 writers;		/* for a file with a path: how often it is open for writing */
-	u32 has_data;		/* for a named pipe */
-	u32 has_name;		/* for a pipe */
-};
-
-/* image::OwnKind */
-#define SSI_OWN_MEMORY 1
-#define SSI_OWN_PIPE 2
-#define SSI_OWN_EVENT 3
-#define SSI_OWN_TIMER 4
-#define SSI_OWN_SIGNALS 5
-#define SSI_OWN_EPOLL 6
-#define SSI_OWN_SOCKET 7
-#define SSI_OWN_INET 21
-#define SSI_OWN_PROCESS 8
-#define SSI_OWN_TERMINAL 9
-#define SSI_OWN_PATH 10
-#define SSI_OWN_CLUSTER_MEMORY 20
-#define SSI_OWN_ATTACHMENT 22
-/* 11: decided in capture/own/numbers.rs */
-#define SSI_OWN_PROC 12
-#define SSI_OWN_SEGMENT 13
-#define SSI_OWN_LISTENER 14
-#define SSI_OWN_INOTIFY 15
-#define SSI_OWN_FIFO 16
-
-/* image::SocketEnd */
-struct ssi_socket_end {
-	u32 type, shutdown, sndbuf, rcvbuf, locks, accepts, rcvlowat;
-	s32 peek_off;
-	s64 rcvtimeo_ms, sndtimeo_ms;
-	u32 peer_pid, peer_uid, peer_gid, reserved;
-};
-
-/* sys::own::QueueSize */
+/* How much waits in a unix socket. */
 struct ssi_queue_size {
 	size_t messages, files, bytes;
-};
-
-/* sys::own::Message */
-struct ssi_message {
-	u32 bytes, files;
 };
 
 bool ssi_is_attached(struct file *f);
@@ -130,12 +64,7 @@ bool ssi_file_is_on_nfs(struct file *f);
 u32 ssi_epoll_reported(struct file *epoll, struct file *f, u32 fd);
 void ssi_epoll_silence(u32 epoll, u32 file, u32 fd, bool is_spent, u32 reported);
 
-/* inotify.c, and image::InotifyEntry */
-struct ssi_inotify_entry {
-	u64 ino;
-	u32 wd, mask, cookie, name_bytes;
-};
-
+/* inotify.c */
 bool ssi_is_inotify(struct file *f);
 void ssi_inotify_watch(struct file *f, u32 from, struct file *top, struct ssi_inotify_entry *e, char *path, int max);
 int ssi_inotify_events(struct file *f, u8 *to, int max);
@@ -161,23 +90,9 @@ bool ssi_socket_has_files(struct file *f);
 int ssi_socket_queue(struct file *f, struct ssi_queue_size *size, struct ssi_message *messages, struct file **files, u8 *data);
 int ssi_socket_send_files(struct file *f, const u8 *data, int n, const u32 *fds, u32 count);
 
-/* listener.c, and image::ListenerState */
-struct ssi_listener {
-	u32 backlog, mode, directory_mode, name_bytes;
-	char name[112];
-};
-
+/* listener.c */
 bool ssi_listener_get(struct file *f, struct ssi_listener *l);
 struct file *ssi_listener_new(int type, const struct ssi_listener *l);
-
-/* image::Terminal */
-struct ssi_terminal {
-	u32 major, minor, foreground;
-	u32 iflag, oflag, cflag, lflag, ispeed, ospeed;
-	u16 rows, columns, width, height;
-	u8 cc[24];
-	u32 mode, uid, gid;
-};
 
 /* terminal.c */
 struct tty_struct;
@@ -206,44 +121,7 @@ struct ssi_fd {
 	u32 fd, cloexec;
 };
 
-struct ssi_file_facts {
-	u64 pos;
-	u32 mode, rdev_major, rdev_minor, uid, gid, flags, can;
-	u32 anonymous, internal, unlinked, path_only, plain_io, locked;
-	u32 watches;		/* of inotify */
-	u32 reserved[2];
-};
-
-/* proto::file::Attr */
-struct ssi_attr {
-	u64 ino, size, blocks, attributes, attributes_mask;
-	s64 sec[4];
-	u32 nsec[4];
-	u32 dev_major, dev_minor, rdev_major, rdev_minor;
-	u32 mode, nlink, uid, gid, blksize, mask;
-};
-
-/* proto::file::SetAttr */
-struct ssi_setattr {
-	u64 size;
-	s64 sec[2];
-	u32 nsec[2];
-	u32 valid, mode, uid, gid;
-};
-
-/* proto::file::Lock */
-struct ssi_lock {
-	s64 start, end;
-	u32 cmd, type, owner, pid;
-};
-
-enum { SSI_LOCK_OF_PROCESS, SSI_LOCK_OF_OPEN_FILE, SSI_LOCK_OF_WHOLE_FILE, SSI_LOCK_LISTED, SSI_LOCK_LEASE };
 enum { SSI_LOCKED_BY_FILE = 1, SSI_LOCKED_BY_PROCESS = 2, SSI_LOCKED_ASYNC = 4, SSI_LOCKED_LEASE = 8 };
-
-/* image::FileSignals */
-struct ssi_file_signals {
-	u32 pid, fd, owner_type, owner, signal, is_async;
-};
 
 /* file.c */
 int ssi_fds_get(struct task_struct *t, struct ssi_fd *v, int max);
@@ -328,7 +206,6 @@ void ssi_proxy_changed(struct inode *inode, void *proxy);
 
 /* operation.c */
 #define SSI_ATTR_BITS 8
-#define SSI_ATTR_MODE 2
 extern const u32 ssi_attr_bits[SSI_ATTR_BITS];
 ssize_t ssi_file_read(struct file *f, void *buf, size_t n, s64 pos);
 ssize_t ssi_file_read_to(struct file *f, u64 to, size_t n);
@@ -374,7 +251,7 @@ int ssi_rs_file_again(void *proxy, u32 flags, void **new);
 int ssi_rs_file_setattr(void *proxy, const struct ssi_setattr *a);
 int ssi_rs_file_lock(void *proxy, struct file *f, struct ssi_lock *l);
 int ssi_rs_file_flush(void *proxy, struct file *f, int last);
-void *ssi_rs_file_poll_head(void *proxy);
+wait_queue_head_t *ssi_rs_file_poll_head(void *proxy);
 u32 ssi_rs_file_node(void *proxy);
 void ssi_rs_file_get(void *proxy);
 void ssi_rs_file_put(void *proxy);

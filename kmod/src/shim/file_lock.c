@@ -12,8 +12,6 @@
 #include <linux/fs.h>
 #include "file.h"
 
-static_assert(sizeof(struct ssi_lock) == 32);
-
 /* The locks that prevent a move, or that stay at home: bits of SSI_LOCKED_*. */
 u32 ssi_locks_of(struct file *f, fl_owner_t owner)
 {
@@ -48,7 +46,7 @@ static bool describe(const struct file_lock_core *c, const struct file *f, s64 *
 
 	if (c->flc_file != f || (*left)--)
 		return false;
-	l->type = c->flc_type;
+	l->kind = c->flc_type;
 	l->start = fl->fl_start;
 	l->end = fl->fl_end;
 	l->pid = c->flc_pid;
@@ -65,7 +63,7 @@ static void look_up(struct file *f, struct ssi_lock *l)
 	struct file_lock_core *c;
 	s64 left = l->start;
 
-	l->type = F_UNLCK;
+	l->kind = F_UNLCK;
 	if (!ctx)
 		return;
 	spin_lock(&ctx->flc_lock);
@@ -90,7 +88,7 @@ int ssi_file_lock_for(struct file *f, struct ssi_lock *l, fl_owner_t owner, u32 
 		return 0;
 	}
 	locks_init_lock(&fl);
-	fl.c.flc_type = l->type;
+	fl.c.flc_type = l->kind;
 	fl.c.flc_pid = pid;
 	fl.c.flc_file = f;
 	fl.c.flc_owner = l->owner == SSI_LOCK_OF_PROCESS ? owner : f;
@@ -103,7 +101,7 @@ int ssi_file_lock_for(struct file *f, struct ssi_lock *l, fl_owner_t owner, u32 
 	fl.fl_end = l->end;
 	if (l->cmd == F_GETLK) {
 		r = vfs_test_lock(f, &fl);
-		l->type = fl.c.flc_type;
+		l->kind = fl.c.flc_type;
 		l->start = fl.fl_start;
 		l->end = fl.fl_end;
 		l->pid = fl.c.flc_flags & FL_OFDLCK ? (u32)-1 : fl.c.flc_pid;
@@ -194,7 +192,7 @@ void ssi_fd_closed(struct file *f, int last)
 	}
 	locks_remove_posix(f, current->files);
 	if (last && file_count(f) == 1) {
-		struct ssi_lock all = { .end = OFFSET_MAX, .cmd = F_SETLK, .type = F_UNLCK };
+		struct ssi_lock all = { .end = OFFSET_MAX, .cmd = F_SETLK, .kind = F_UNLCK };
 
 		all.owner = SSI_LOCK_OF_WHOLE_FILE;
 		ssi_file_lock(f, &all);

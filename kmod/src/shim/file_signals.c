@@ -8,8 +8,6 @@
 #include <linux/slab.h>
 #include "file.h"
 
-static_assert(sizeof(struct ssi_file_signals) == 24);
-
 /* Stands for an owner that has no struct pid here. Like that of a process that has ended, it has a number and leads to no task. */
 static struct pid *absent(u32 nr)
 {
@@ -100,7 +98,7 @@ void ssi_file_signals_end(struct file *f)
 /* The kernel frees `*lease` and `*priv`. */
 int ssi_proxy_setlease(struct file *f, int type, struct file_lease **lease, void **priv)
 {
-	struct ssi_lock l = { .cmd = F_SETLK, .type = type, .owner = SSI_LOCK_LEASE };
+	struct ssi_lock l = { .cmd = F_SETLK, .kind = type, .owner = SSI_LOCK_LEASE };
 	const struct fown_struct *owner = file_f_owner(f);
 	int r;
 

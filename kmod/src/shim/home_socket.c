@@ -18,8 +18,6 @@
 #include "task.h"
 #include "timeout.h"
 
-static_assert(sizeof(struct ssi_socket_facts) == 120);
-
 /* The user that owns nothing. */
 #define NOBODY 65534
 

@@ -10,8 +10,6 @@
 #include <../fs/notify/inotify/inotify.h>
 #include "file.h"
 
-static_assert(sizeof(struct ssi_inotify_entry) == 24);
-
 bool ssi_is_inotify(struct file *f)
 {
 	return file_inode(f)->i_sb->s_magic == ANON_INODE_FS_MAGIC && !(f->f_mode & FMODE_PATH) &&

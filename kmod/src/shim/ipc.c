@@ -10,9 +10,6 @@
 #include "../../private/copies.h"
 #include "ipc.h"
 
-static_assert(sizeof(struct ssi_ipc) == 72);
-static_assert(sizeof(struct ssi_ipc_use) == 24);
-
 #define SET(perm) container_of(perm, struct sem_array, sem_perm)
 #define QUEUE(perm) container_of(perm, struct msg_queue, q_perm)
 

@@ -1,35 +1,13 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* Records that are also defined in image/ipc.rs and sys/ipc.rs. Both sides assert the sizes. */
+/* System V semaphores and message queues. */
 #ifndef SSI_IPC_H
 #define SSI_IPC_H
 
 #include <linux/types.h>
+#include "generated/shared.h"
 
 struct pid;
 struct task_struct;
-
-/* image::ipc::IpcKind. The kernel has its tables in the same order. */
-enum { SSI_IPC_SET, SSI_IPC_QUEUE };
-
-/* image::ipc::IpcObject */
-struct ssi_ipc {
-	u32 kind, id, key, mode, gid, creator_gid, count, continues;
-	u64 room;
-	s64 changed, used[2];
-	u32 users[2];
-};
-
-/* image::ipc::Semaphore */
-struct ssi_semaphore {
-	u32 index;
-	s32 value;
-	u32 pid;
-};
-
-/* sys::ipc::Use */
-struct ssi_ipc_use {
-	u32 id, theirs, others, waits, may_be_made, is_inherited;
-};
 
 int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, struct ssi_ipc_use *use);
 int ssi_ipc_describe(u32 kind, u32 id, struct task_struct *const *tasks, int n, char *to, int max);

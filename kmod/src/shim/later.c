@@ -10,9 +10,6 @@
 #include <linux/wait.h>
 #include "task.h"
 
-static_assert(sizeof(struct ssi_later) == 64);
-static_assert(sizeof(struct ssi_timer) == 48);
-
 /* ---- Processes that a signal has stopped. ---- */
 
 /*

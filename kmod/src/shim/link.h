@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* Functions of the shim for links, commands, PIDs and locks. kmod/src/sys declares them again for Rust. */
+/* Links, commands, PIDs and locks. */
 #ifndef SSI_LINK_H
 #define SSI_LINK_H
 
@@ -75,5 +75,11 @@ void ssi_module_put(void);
 void ssi_text_left(void);
 u32 ssi_linux_series(void);
 unsigned int ssi_processors(void);
+
+/* Implemented in sys/entry/mod.rs. */
+void ssi_rs_alarm(u32 alarm);
+
+/* Implemented in sys/entry/mod.rs. */
+void ssi_rs_alloc_pid(unsigned long task, int chosen);
 
 #endif

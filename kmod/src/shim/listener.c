@@ -11,7 +11,6 @@
 #include "file.h"
 #include "network.h"
 
-static_assert(sizeof(struct ssi_listener) == 128);
 static_assert(sizeof_field(struct ssi_listener, name) >= UNIX_PATH_MAX);
 
 #define NAME_AT offsetof(struct sockaddr_un, sun_path)

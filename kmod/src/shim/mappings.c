@@ -14,17 +14,6 @@
 #include "mm.h"
 #include "segment.h"
 
-static_assert(sizeof(struct ssi_vma) == 88);
-
-/* capture/flags.rs has these values of the flags, which may be different in another kernel. */
-static_assert(VM_MAYWRITE == 0x20 && VM_SHARED == 0x8 && VM_GROWSDOWN == 0x100 && VM_PFNMAP == 0x400);
-static_assert(VM_IO == 0x4000 && VM_LOCKED == 0x2000 && VM_DONTCOPY == 1 << 17 && VM_NORESERVE == 1 << 21);
-static_assert(VM_MAYBE_GUARD == 1 << 11 && VM_MAYEXEC == 0x40 && VM_LOCKONFAULT == 1 << 19 && VM_ACCOUNT == 1 << 20);
-static_assert(VM_WIPEONFORK == 1 << 25 && VM_DONTDUMP == 1 << 26 && VM_MIXEDMAP == 1 << 28);
-static_assert(VM_SEQ_READ == 0x8000 && VM_RAND_READ == 0x10000 && VM_HUGEPAGE == 1 << 29);
-static_assert(VM_NOHUGEPAGE == 1 << 30 && VM_MERGEABLE == 1ul << 31);
-static_assert(VM_DROPPABLE == 1ul << 40 && VM_SEALED == 1ul << 42);
-
 /* 1 for the vdso, 2 for one of its data areas, 3 for another mapping made by the kernel, 0 for an ordinary one. */
 u32 ssi_special_of(struct vm_area_struct *vma)
 {

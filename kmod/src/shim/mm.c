@@ -8,8 +8,6 @@
 #include <linux/mman.h>
 #include "mm.h"
 
-static_assert(sizeof(struct ssi_file_mark) == 32);
-
 /* Whether new mappings are locked: flags of mlockall(2). */
 u32 ssi_future_locks(const struct mm_struct *mm)
 {

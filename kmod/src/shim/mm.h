@@ -5,6 +5,7 @@
 
 #include <linux/fs.h>
 #include <linux/mm_types.h>
+#include "generated/shared.h"
 #include "task.h"
 
 /* pseudo.c */
@@ -40,7 +41,6 @@ struct file *ssi_mapped_file(struct mm_struct *mm, u64 addr);
 bool ssi_fd_is_smaps(u32 fd);
 
 /* policy.c */
-struct ssi_policy;
 bool ssi_policy_of_thread(struct task_struct *t, struct ssi_policy *p);
 bool ssi_policy_from(struct mm_struct *mm, u64 at, struct ssi_policy *p);
 
@@ -52,12 +52,6 @@ void ssi_page_get(struct page *page);
 void ssi_page_put(struct page *page);
 int ssi_page_is_zero(const void *p);
 int ssi_mm_unstable(struct mm_struct *mm);
-
-/* How in sys/mm.rs. */
-struct ssi_how {
-	u32 prot;
-	bool shared, growsdown, noreserve, droppable, apart, locked, on_fault, accounted, never_exec, view;
-};
 
 /* mm.c */
 long ssi_map(struct file *file, u64 at, u64 len, const struct ssi_how *how, u64 offset);
@@ -94,5 +88,12 @@ int ssi_hook(u64 start, u64 end, void *backing, const void *owner);
 int ssi_unhook(struct mm_struct *mm, const void *owner);
 int ssi_install(struct mm_struct *mm, u64 addr, int count, const void *owner);
 int ssi_give(struct mm_struct *mm, u64 addr, const void *data, int count, const void *owner);
+
+/* Implemented in sys/entry/memory.rs. Returns a `Parked` of sys/mm.rs. */
+int ssi_rs_park(void);
+
+/* Implemented in sys/entry/memory.rs. */
+long ssi_rs_become(u64 token);
+size_t ssi_rs_describe(char *to, size_t size);
 
 #endif

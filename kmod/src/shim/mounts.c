@@ -10,15 +10,6 @@
 #include "../../proc/view.h"
 #include "view.h"
 
-/* Implemented in sys/entry/view.rs. */
-void ssi_rs_view_refresh(u32 wanted);
-int ssi_rs_view_place(u32 pid);
-u32 ssi_rs_view_next(u32 from);
-u32 ssi_rs_view_next_thread(u32 pid, u32 from);
-int ssi_rs_view_owner(u32 pid, u32 tid, struct ssi_view_owner *o);
-int ssi_rs_view_show_machine(struct seq_file *m, u32 file);
-int ssi_rs_view_show(struct seq_file *m, u32 pid, u32 tid, u32 file);
-
 #define VIEW(owner_of)                                                                                                \
 	{                                                                                                             \
 		.refresh = ssi_rs_view_refresh, .place = ssi_rs_view_place, .next = ssi_rs_view_next,                 \

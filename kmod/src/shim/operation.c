@@ -19,9 +19,6 @@
 #include <linux/workqueue.h>
 #include "file.h"
 
-static_assert(sizeof(struct ssi_attr) == 128);
-static_assert(sizeof(struct ssi_setattr) == 48);
-
 /* The meaning of the bits in ssi_setattr.valid. */
 const u32 ssi_attr_bits[SSI_ATTR_BITS] = { ATTR_SIZE, ATTR_MODE, ATTR_UID, ATTR_GID, ATTR_ATIME, ATTR_MTIME,
 				 ATTR_ATIME_SET, ATTR_MTIME_SET };

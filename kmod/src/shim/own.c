@@ -19,8 +19,6 @@
 #include "remote.h"
 #include "segment.h"
 
-static_assert(sizeof(struct ssi_own) == 72);
-
 /* Whether this is a file that was deleted, or never had a name. A copy counts as the file that it replaces. */
 static bool is_nameless(struct file *f)
 {

@@ -16,9 +16,6 @@
 #include <linux/string.h>
 #include "link.h"
 
-/* Implemented in sys/entry/mod.rs. */
-void ssi_rs_alloc_pid(unsigned long task, int chosen);
-
 /*
  * Above this number of PIDs in use, no task gets one that it has not chosen. Otherwise the kernel would take one from the
  * range of the next node. Not all of them are in the range of this node. So while this permits one more, that range and its

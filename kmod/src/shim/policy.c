@@ -5,13 +5,6 @@
 #include <linux/sched/task.h>
 #include "mm.h"
 
-/* image::policy::Policy */
-struct ssi_policy {
-	u64 start, end, tid;
-	u32 mode;
-	s32 home_node;
-	u64 nodes[16];
-};
 static_assert(sizeof(nodemask_t) <= sizeof_field(struct ssi_policy, nodes));
 
 /* What get_mempolicy(2) would say. */

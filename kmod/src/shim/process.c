@@ -12,9 +12,6 @@
 #include <uapi/linux/membarrier.h>
 #include "mm.h"
 
-static_assert(sizeof(struct ssi_usage) == 80);
-static_assert(sizeof(struct ssi_process) == 472);
-
 /* The commands of membarrier(2) with which the user of `mm` has registered. */
 static u32 membarriers_of(const struct mm_struct *mm)
 {

@@ -31,7 +31,7 @@ static ssize_t ask(struct inode *inode, u32 which, int access, const char *name,
 
 int ssi_proxy_statfs(struct dentry *dentry, struct kstatfs *s)
 {
-	const int r = ask(d_inode(dentry), SSI_FILE_SYSTEM, 0, "", s, sizeof(*s), 0);
+	const int r = ask(d_inode(dentry), SSI_PROPERTY_FILE_SYSTEM, 0, "", s, sizeof(*s), 0);
 
 	return r == -EOPNOTSUPP ? simple_statfs(dentry, s) : min(r, 0);
 }
@@ -39,7 +39,7 @@ int ssi_proxy_statfs(struct dentry *dentry, struct kstatfs *s)
 int ssi_proxy_flags(struct dentry *dentry, struct file_kattr *a)
 {
 	u32 flags = 0;
-	const int r = ask(d_inode(dentry), SSI_FILE_FLAGS, 0, "", &flags, sizeof(flags), 0);
+	const int r = ask(d_inode(dentry), SSI_PROPERTY_FLAGS, 0, "", &flags, sizeof(flags), 0);
 
 	fileattr_fill_flags(a, flags);
 	return min(r, 0);
@@ -47,19 +47,19 @@ int ssi_proxy_flags(struct dentry *dentry, struct file_kattr *a)
 
 ssize_t ssi_proxy_listxattr(struct dentry *dentry, char *to, size_t room)
 {
-	return ask(d_inode(dentry), SSI_XATTR_LIST, 0, "", to, room, 0);
+	return ask(d_inode(dentry), SSI_PROPERTY_LIST, 0, "", to, room, 0);
 }
 
 static int get_xattr(const struct xattr_handler *handler, struct dentry *dentry, struct inode *inode, const char *name,
 		     void *to, size_t room)
 {
-	return ask(inode, SSI_XATTR_GET, MAY_READ, xattr_full_name(handler, name), to, room, 0);
+	return ask(inode, SSI_PROPERTY_GET, MAY_READ, xattr_full_name(handler, name), to, room, 0);
 }
 
 static int set_xattr(const struct xattr_handler *handler, struct mnt_idmap *idmap, struct dentry *dentry, struct inode *inode,
 		     const char *name, const void *value, size_t n, int flags)
 {
-	return ask(inode, value ? SSI_XATTR_SET : SSI_XATTR_REMOVE, MAY_WRITE, xattr_full_name(handler, name), (void *)value, n,
+	return ask(inode, value ? SSI_PROPERTY_SET : SSI_PROPERTY_REMOVE, MAY_WRITE, xattr_full_name(handler, name), (void *)value, n,
 		   flags);
 }
 
@@ -83,18 +83,18 @@ ssize_t ssi_file_property(struct file *f, u32 which, const char *name, void *to,
 	struct kstatfs s;
 
 	switch (which) {
-	case SSI_FILE_SYSTEM:
+	case SSI_PROPERTY_FILE_SYSTEM:
 		return vfs_statfs(&f->f_path, &s) ?: give(to, room, &s, sizeof(s));
-	case SSI_FILE_FLAGS:
+	case SSI_PROPERTY_FLAGS:
 		return vfs_fileattr_get(dentry, &a) ?: give(to, room, &a.flags, sizeof(a.flags));
-	case SSI_SEALS:
+	case SSI_PROPERTY_SEALS:
 		return shmem_mapping(f->f_mapping) ? (int)ssi_file_seals(f) : -EINVAL;
-	case SSI_PIPE_CONTENT:
-	case SSI_PIPE_TAKE:
-		return ssi_pipe_content(f, to, room, which == SSI_PIPE_TAKE);
-	case SSI_PIPE_ROOM:
+	case SSI_PROPERTY_CONTENT:
+	case SSI_PROPERTY_TAKE:
+		return ssi_pipe_content(f, to, room, which == SSI_PROPERTY_TAKE);
+	case SSI_PROPERTY_ROOM:
 		return ssi_pipe_room(f);
-	case SSI_XATTR_LIST:
+	case SSI_PROPERTY_LIST:
 		return vfs_listxattr(dentry, room ? to : NULL, room);
 	default:
 		return vfs_getxattr(file_mnt_idmap(f), dentry, name, room ? to : NULL, room);

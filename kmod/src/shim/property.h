@@ -4,10 +4,7 @@
 #define SSI_PROPERTY_H
 
 #include <linux/fs.h>
-
-/* proto::file::Property */
-enum { SSI_FILE_SYSTEM, SSI_FILE_FLAGS, SSI_XATTR_LIST, SSI_XATTR_GET, SSI_XATTR_SET, SSI_XATTR_REMOVE, SSI_SEALS, SSI_PIPE_CONTENT,
-       SSI_PIPE_ROOM, SSI_PIPE_TAKE };
+#include "generated/shared.h"
 
 /* property.c */
 extern const struct xattr_handler *const ssi_proxy_xattrs[];
@@ -23,7 +20,6 @@ ssize_t ssi_pipe_room(struct file *f);
 bool ssi_file_splices(struct file *f, bool is_output);
 
 /* proxy.c */
-struct ssi_attr;
 void *ssi_inode_proxy(struct inode *inode);
 int ssi_inode_refresh(struct inode *inode, void *proxy, struct ssi_attr *now);
 

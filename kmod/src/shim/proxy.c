@@ -122,7 +122,7 @@ static int proxy_lock(struct file *f, int cmd, struct file_lock *fl)
 		.start = fl->fl_start,
 		.end = fl->fl_end,
 		.cmd = cmd,
-		.type = fl->c.flc_type,
+		.kind = fl->c.flc_type,
 		.owner = flags & FL_FLOCK  ? SSI_LOCK_OF_WHOLE_FILE :
 			 flags & FL_OFDLCK ? SSI_LOCK_OF_OPEN_FILE :
 					     SSI_LOCK_OF_PROCESS,
@@ -136,8 +136,8 @@ static int proxy_lock(struct file *f, int cmd, struct file_lock *fl)
 	r = ssi_rs_file_lock(f->private_data, f, &l);
 	if (r || cmd != F_GETLK)
 		return r;
-	fl->c.flc_type = l.type;
-	if (l.type != F_UNLCK) {
+	fl->c.flc_type = l.kind;
+	if (l.kind != F_UNLCK) {
 		fl->fl_start = l.start;
 		fl->fl_end = l.end;
 		fl->c.flc_pid = l.pid;
@@ -167,11 +167,11 @@ static void show_locks(struct seq_file *m, struct file *f)
 	for (i = 0; i < MAX_LOCKS && !seq_has_overflowed(m); i++) {
 		struct ssi_lock l = { .start = i, .end = OFFSET_MAX, .cmd = F_GETLK, .owner = SSI_LOCK_LISTED };
 
-		if (ssi_rs_file_lock(f->private_data, f, &l) || l.type == F_UNLCK || l.owner >= ARRAY_SIZE(kinds) ||
+		if (ssi_rs_file_lock(f->private_data, f, &l) || l.kind == F_UNLCK || l.owner >= ARRAY_SIZE(kinds) ||
 		    (!i && ssi_rs_file_getattr(f->private_data, &a)))
 			return;
 		seq_printf(m, "lock:\t%d: %s %s %d %02x:%02x:%llu %lld ", i + 1, kinds[l.owner],
-			   l.type == F_WRLCK ? "WRITE" : "READ", l.pid, a.dev_major, a.dev_minor, a.ino, l.start);
+			   l.kind == F_WRLCK ? "WRITE" : "READ", l.pid, a.dev_major, a.dev_minor, a.ino, l.start);
 		if (l.end == OFFSET_MAX)
 			seq_puts(m, "EOF\n");
 		else

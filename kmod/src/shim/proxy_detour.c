@@ -39,7 +39,7 @@ static int get_lock(struct file *f, unsigned int cmd, struct flock *wanted)
 	const bool of_file = cmd >= F_OFD_GETLK;
 	struct ssi_lock l = {
 		.cmd = F_GETLK,
-		.type = wanted->l_type,
+		.kind = wanted->l_type,
 		.owner = of_file ? SSI_LOCK_OF_OPEN_FILE : SSI_LOCK_OF_PROCESS,
 		.pid = of_file ? wanted->l_pid : 0,
 	};
@@ -47,8 +47,8 @@ static int get_lock(struct file *f, unsigned int cmd, struct flock *wanted)
 
 	if (r)
 		return r;
-	wanted->l_type = l.type;
-	if (l.type != F_UNLCK) {
+	wanted->l_type = l.kind;
+	if (l.kind != F_UNLCK) {
 		wanted->l_whence = SEEK_SET;
 		wanted->l_start = l.start;
 		wanted->l_len = l.end == OFFSET_MAX ? 0 : l.end - l.start + 1;

@@ -16,7 +16,6 @@
 #include <asm/vdso.h>
 #include "task.h"
 
-static_assert(sizeof(struct ssi_thread) == 424);
 static_assert(sizeof(struct user_regs_struct) == sizeof(u64) * 27);
 
 static const struct user_regset *regset_of(struct task_struct *t, unsigned int type)

@@ -33,33 +33,14 @@
 #include "task.h"
 #include "view.h"
 
-/* Number of PID bits below the node ID; see proto/id.rs. */
-#define SSI_PID_BITS 17
-
-/* In the order of Named in sys/remote.rs, which has the same number of calls. */
-enum call { KILL, TKILL, TGKILL, QUEUE, PIDFD_OPEN, PIDFD_SEND, GET_PRIORITY, SET_PRIORITY, GET_AFFINITY,
-	    GET_IO_PRIORITY, GET_SCHEDULER, GET_GROUP, GET_SESSION, QUEUE_THREAD, LIMIT, GET_PARAMETERS, GET_ATTRIBUTES,
-	    SET_AFFINITY, SET_IO_PRIORITY, SET_SCHEDULER, SET_PARAMETERS, SET_ATTRIBUTES, LOCAL, LOCAL_PIDFD,
-	    LOCAL_EINVAL, OWN_PARENT, OWN_GROUP, OWN_SESSION, OWN_SOCKET, OWN_WATCH,
-	    OWN_UNWATCH, OWN_WAIT4, OWN_WAITID, OWN_DEATH_SIGNAL, OWN_NEW_GROUP, OWN_NEW_SESSION, GET_OWNER, CALLS };
-static_assert(CALLS == 37);
-
-/*
- * Implemented in sys/entry/mod.rs. `pid` is the process that the call names. Must not sleep. If the kernel must not
- * find that process, returns room for other registers, which stays until the call has returned; otherwise NULL.
- */
-struct pt_regs *ssi_rs_call_entered(u32 call, s32 pid, const u64 *args);
-/* Size of this room. */
-static_assert(sizeof(struct pt_regs) == 21 * sizeof(u64));
-
 /*
  * The calls, and which of their arguments is the process. 32-bit programs use other numbers. -1: their arguments have
  * another form, so the call only reaches processes of this node.
  */
-#define CALL(kind, at, name, compat) { kind, at, "__x64_sys_" #name, "__ia32_sys_" #name, __NR_##name, compat }
+#define CALL(kind, at, name, compat) { SSI_CALL_##kind, at, "__x64_sys_" #name, "__ia32_sys_" #name, __NR_##name, compat }
 
 static const struct {
-	enum call kind;
+	u32 kind;
 	int at;
 	const char *native, *compat;
 	int number, compat_number;
@@ -112,7 +93,7 @@ static const struct {
 	CALL(OWN_WATCH, 0, inotify_add_watch, -1),
 	CALL(OWN_UNWATCH, 0, inotify_rm_watch, -1),
 	CALL(OWN_WAIT4, 0, wait4, -1),
-	CALL(OWN_WAITID, 0, waitid, -1),
+	CALL(OWN_WAIT_ID, 0, waitid, -1),
 };
 
 /* Programs make some of these calls all the time. So their places in `calls`, from 1, are found by their numbers. */
@@ -138,30 +119,30 @@ static u32 process_of(unsigned int fd)
 }
 
 /* The process that a call names, or 0. The caller must not sleep. */
-static s32 named(enum call kind, int number, int at, const u64 *args)
+static s32 named(u32 kind, int number, int at, const u64 *args)
 {
 	s32 pid = args[at];
 
 	switch (kind) {
-	case PIDFD_SEND:
-	case LOCAL_PIDFD:
+	case SSI_CALL_PIDFD_SEND:
+	case SSI_CALL_LOCAL_PIDFD:
 		rcu_read_lock();
 		pid = process_of(args[0]);
 		rcu_read_unlock();
 		return pid;
-	case GET_PRIORITY:
-	case SET_PRIORITY:
+	case SSI_CALL_GET_PRIORITY:
+	case SSI_CALL_SET_PRIORITY:
 		/* The priority of a process group or of a user concerns only this node. */
 		return args[0] ? 0 : pid;
-	case GET_IO_PRIORITY:
-	case SET_IO_PRIORITY:
+	case SSI_CALL_GET_IO_PRIORITY:
+	case SSI_CALL_SET_IO_PRIORITY:
 		return args[0] == IOPRIO_WHO_PROCESS ? pid : 0;
-	case LOCAL_EINVAL:
+	case SSI_CALL_LOCAL_EINVAL:
 		if (number == __NR_prctl)
 			return args[0] == PR_SET_PTRACER ? pid : 0;
 		/* The clock of a process has its PID, inverted, above three bits that select one of its clocks. */
 		return pid < 0 && (pid & CLOCKFD_MASK) != CLOCKFD ? ~(pid >> 3) : 0;
-	case LOCAL:
+	case SSI_CALL_LOCAL:
 		/* This call compares two processes. */
 		if (number == __NR_kcmp && pid == task_tgid_nr(current))
 			return args[1];
@@ -199,7 +180,7 @@ static int entered(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, st
 		compat ? (u32)regs->dx : regs->dx, compat ? (u32)regs->si : regs->r10,
 	};
 	struct pt_regs *other;
-	enum call kind;
+	u32 kind;
 	s32 pid;
 	int i;
 
@@ -210,16 +191,16 @@ static int entered(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, st
 		return 0;
 	i = places[compat][regs->orig_ax] - 1;
 	kind = calls[i].kind;
-	if (kind == GET_GROUP && !args[0])
-		kind = OWN_GROUP;
-	if (kind == GET_SESSION && !args[0])
-		kind = OWN_SESSION;
+	if (kind == SSI_CALL_GET_GROUP && !args[0])
+		kind = SSI_CALL_OWN_GROUP;
+	if (kind == SSI_CALL_GET_SESSION && !args[0])
+		kind = SSI_CALL_OWN_SESSION;
 	if (calls[i].number == __NR_prctl && (args[0] == PR_GET_PDEATHSIG || args[0] == PR_SET_PDEATHSIG))
-		kind = OWN_DEATH_SIGNAL;
-	pid = kind >= OWN_PARENT ? current->tgid : named(kind, calls[i].number, calls[i].at, args);
-	if (kind == OWN_NEW_GROUP && (s32)args[0])
+		kind = SSI_CALL_OWN_DEATH_SIGNAL;
+	pid = kind >= SSI_CALL_OWN_PARENT ? current->tgid : named(kind, calls[i].number, calls[i].at, args);
+	if (kind == SSI_CALL_OWN_NEW_GROUP && (s32)args[0])
 		pid = args[0];
-	other = (pid || kind == KILL) && pid != -1 ? ssi_rs_call_entered(kind, pid, args) : NULL;
+	other = (pid || kind == SSI_CALL_KILL) && pid != -1 ? ssi_rs_call_entered(kind, pid, args) : NULL;
 	if (other)
 		hide_process(fregs, other, calls[i].at);
 	return 0;
@@ -238,7 +219,7 @@ static int owner_set(struct fprobe *fp, unsigned long ip, unsigned long ret_ip, 
 
 	if (who > 0 && !(current->flags & (PF_KTHREAD | PF_USER_WORKER)) &&
 	    task_active_pid_ns(current) == &init_pid_ns)
-		ssi_rs_call_entered(LOCAL, who, args);
+		ssi_rs_call_entered(SSI_CALL_LOCAL, who, args);
 	return 0;
 }
 
@@ -251,7 +232,7 @@ void ssi_remote_get_owner(struct file *f, u32 cmd, u64 arg)
 
 	ssi_file_signals_get(f, &s);
 	if (s.pid && !s.owner && task_active_pid_ns(current) == &init_pid_ns)
-		ssi_rs_call_entered(GET_OWNER, s.pid, (const u64[4]){ s.owner_type, cmd == F_GETOWN_EX, arg });
+		ssi_rs_call_entered(SSI_CALL_GET_OWNER, s.pid, (const u64[4]){ s.owner_type, cmd == F_GETOWN_EX, arg });
 }
 
 int ssi_remote_open(void)

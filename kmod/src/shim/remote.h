@@ -4,14 +4,10 @@
 #define SSI_REACH_H
 
 #include <linux/types.h>
+#include "generated/shared.h"
 
 struct file;
-
-/* The calling task and its privileges. */
-struct ssi_caller {
-	u32 uid, euid, gid, can_kill, can_nice, can_limit, session, confined;
-	u64 permitted;
-};
+struct pt_regs;
 
 int ssi_remote_open(void);
 void ssi_remote_close(void);
@@ -29,5 +25,11 @@ bool ssi_pidfd_is_remote(struct file *file, u32 *pid);
 void ssi_pidfd_install(int fd, struct file *file);
 void ssi_pidfd_drop(int fd, struct file *file);
 void ssi_pidfd_ended(u32 first, u32 end);
+
+/*
+ * Implemented in sys/entry/mod.rs. `pid` is the process that the call names. Must not sleep. If the kernel must not
+ * find that process, returns room for other registers, which stays until the call has returned; otherwise NULL.
+ */
+struct pt_regs *ssi_rs_call_entered(u32 call, s32 pid, const u64 *args);
 
 #endif

@@ -1,72 +1,22 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* The file system of segments, whose pages all nodes share. dsm/wire.rs describes these structs. */
+/* The file system of segments, whose pages all nodes share. */
 #ifndef SSI_SEGMENT_H
 #define SSI_SEGMENT_H
 
 #include <linux/fs.h>
 #include <linux/mm_types.h>
+#include "generated/shared.h"
 
 #define SSI_SEGMENT_MAGIC 0x7373686d
-#define SSI_SEGMENT_HIDDEN 0
-#define SSI_SEGMENT_ROOT 1
-#define SSI_SEGMENT_MAX_BYTES (1LL << 46)
 #define SSI_SEGMENT_ID_BITS 56
 /* The bits above the ID in the key of a futex. The kernel numbers other inodes from 1 on. */
 #define SSI_SEGMENT_FUTEX_MARK 0xf7ULL
 /* From this bit on, the mode of a segment has what it keeps of the memory that it has replaced: its seals. */
 #define SSI_SEGMENT_ORIGIN_SHIFT 16
 
-struct ssi_segment_name {
-	u64 directory;
-	char text[NAME_MAX + 1];
-};
-
-struct ssi_segment_listed {
-	struct ssi_segment_name name;
-	u64 id, kind;
-};
-
-struct ssi_segment_attributes {
-	u64 id, serial, size;
-	s64 atime_ns, mtime_ns, ctime_ns;
-	u32 mode, uid, gid, links;
-};
-
-struct ssi_segment_change {
-	u32 what, mode, uid, gid;
-	u64 start, end;
-	s64 atime_ns, mtime_ns, now_ns;
-};
-
 /* A futex. The segment is 0 if it lies in other memory. */
 struct ssi_futex {
 	u64 segment, offset;
-};
-
-struct ssi_futex_order {
-	struct ssi_futex from, to;
-	u32 wakes, requeues, bitset;
-} __packed;
-
-enum {
-	SSI_CHANGE_MODE = 1 << 0,
-	SSI_CHANGE_UID = 1 << 1,
-	SSI_CHANGE_GID = 1 << 2,
-	SSI_CHANGE_ATIME = 1 << 3,
-	SSI_CHANGE_MTIME = 1 << 4,
-	SSI_CHANGE_RESIZE = 1 << 5,
-	SSI_CHANGE_EXTEND = 1 << 6,
-	SSI_CHANGE_APPEND = 1 << 7,
-	SSI_CHANGE_PUNCH = 1 << 8,
-	SSI_CHANGE_UNRESERVE = 1 << 11,
-	SSI_CHANGE_COPIES = 1 << 12,
-};
-
-/* The calls about aliases. */
-enum {
-	SSI_ASK_REMOVE_ALIAS = 14,
-	SSI_ASK_ATTACHMENTS = 15,
-	SSI_ASK_FOLLOW = 16,
 };
 
 /* How a page is needed: Need in sys/segment.rs. */

@@ -17,8 +17,6 @@
 
 #define BUCKET_BITS 8
 
-static_assert(sizeof(struct ssi_futex_order) == 44);
-
 struct waiter {
 	struct list_head in_bucket;	/* empty once it is woken */
 	struct hlist_node of_task;
@@ -60,7 +58,7 @@ static void interrupt(struct waiter *w)
 
 u32 ssi_segment_futex_order(const struct ssi_futex_order *order)
 {
-	struct list_head *bucket = bucket_of(order->from);
+	struct list_head *bucket = bucket_of((struct ssi_futex){ order->segment, order->offset });
 	struct waiter *w, *next;
 	LIST_HEAD(requeued);
 	u32 n = 0;
@@ -69,18 +67,18 @@ u32 ssi_segment_futex_order(const struct ssi_futex_order *order)
 	list_for_each_entry_safe(w, next, bucket, in_bucket) {
 		if (n == (u64)order->wakes + order->requeues)
 			break;
-		if (w->word.segment != order->from.segment || w->word.offset != order->from.offset ||
+		if (w->word.segment != order->segment || w->word.offset != order->offset ||
 		    !(w->bitset & order->bitset))
 			continue;
 		list_del_init(&w->in_bucket);
-		if (n++ < order->wakes || !order->to.segment)
+		if (n++ < order->wakes || !order->to_segment)
 			interrupt(w);
 		else
 			list_add_tail(&w->in_bucket, &requeued);
 	}
 	list_for_each_entry_safe(w, next, &requeued, in_bucket) {
 		list_del(&w->in_bucket);
-		w->word = order->to;
+		w->word = (struct ssi_futex){ order->to_segment, order->to_offset };
 		w->is_requeued = true;
 		w->is_robust = false;
 		enqueue(w);
@@ -90,7 +88,7 @@ u32 ssi_segment_futex_order(const struct ssi_futex_order *order)
 
 void ssi_segment_futex_wake(u64 segment, u64 offset, u32 count, u32 bitset)
 {
-	ssi_segment_futex_order(&(struct ssi_futex_order){ .from = { segment, offset }, .wakes = count, .bitset = bitset });
+	ssi_segment_futex_order(&(struct ssi_futex_order){ segment, offset, .wakes = count, .bitset = bitset });
 }
 
 /* Has all threads that wait in a segment read their words again, because wake-ups may have been lost. */

@@ -70,7 +70,7 @@ static bool find_words(const struct waker *w, struct ssi_futex words[2])
 
 static u32 wake(struct ssi_futex word, int count, u32 bitset, u32 done)
 {
-	return ssi_rs_segment_futex(&(struct ssi_futex_order){ .from = word, .wakes = max(count, 1), .bitset = bitset }, done);
+	return ssi_rs_segment_futex(&(struct ssi_futex_order){ word.segment, word.offset, .wakes = max(count, 1), .bitset = bitset }, done);
 }
 
 static long finish_wake(struct waker *w, u32 done)
@@ -85,7 +85,8 @@ static long finish_requeue(struct waker *w, u32 done)
 
 	if (!find_words(w, words))
 		return -EINTR;
-	done = ssi_rs_segment_futex(&(struct ssi_futex_order){ words[0], words[1], w->counts[0], w->counts[1], ANY }, done);
+	done = ssi_rs_segment_futex(&(struct ssi_futex_order){ words[0].segment, words[0].offset, words[1].segment, words[1].offset,
+							       w->counts[0], w->counts[1], ANY }, done);
 	/* If the word has changed since the kernel compared it, a thread may have been requeued that came too late for that. */
 	if (w->compares && done > w->counts[0] && (get_user(value, (u32 __user *)w->addresses[0]) || value != w->value))
 		wake(words[1], INT_MAX, ANY, 0);

@@ -6,9 +6,6 @@
 #include <linux/version.h>
 #include "segment.h"
 
-static_assert(sizeof(struct ssi_segment_attributes) == 64 && sizeof(struct ssi_segment_change) == 56);
-static_assert(sizeof(struct ssi_segment_name) == 264 && sizeof(struct ssi_segment_listed) == 280);
-
 /* Number of names that are asked for at a time. */
 #define LISTED 112
 #define DELETED " (deleted)"

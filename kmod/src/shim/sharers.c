@@ -14,8 +14,6 @@
 #include "conversion.h"
 #include "file.h"
 
-static_assert(sizeof(struct ssi_use) == 24);
-
 struct search {
 	/* The addresses of the inodes that are wanted, in ascending order. */
 	const u64 *objects;

@@ -14,9 +14,7 @@
 #include <linux/uaccess.h>
 #include "task.h"
 
-static_assert(sizeof(struct ssi_siginfo) == 56);
 static_assert(offsetof(struct ssi_siginfo, thread_directed) == sizeof(kernel_siginfo_t));
-static_assert(sizeof(struct ssi_action) == 32);
 
 void ssi_mask_set(u64 blocked, u64 saved, int saved_set)
 {

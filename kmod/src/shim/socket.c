@@ -15,9 +15,6 @@
 #include "task.h"
 #include "timeout.h"
 
-static_assert(sizeof(struct ssi_socket_end) == 64);
-static_assert(sizeof(struct ssi_queue_size) == 24);
-static_assert(sizeof(struct ssi_message) == 8);
 static_assert(SCM_MAX_FD == SSI_SOCKET_FILES);
 
 /* Sockets that are bound, listen, or hold something that is neither data nor an ordinary option are not copied. */
@@ -124,7 +121,7 @@ void ssi_socket_get(struct file *f, struct ssi_socket_end *e)
 	struct sock *sk = sock_from_file(f)->sk;
 
 	*e = (struct ssi_socket_end){
-		.type = sk->sk_type,
+		.kind = sk->sk_type,
 		.shutdown = sk->sk_shutdown,
 		.sndbuf = sk->sk_sndbuf,
 		.rcvbuf = sk->sk_rcvbuf,
@@ -185,7 +182,7 @@ void ssi_peer_set(struct sock *sk, u32 pid, u32 uid, u32 gid)
 void ssi_socket_set_peer(struct file *f, const struct ssi_socket_end *e)
 {
 	/* An end that was closed has no type. */
-	if (e->type)
+	if (e->kind)
 		ssi_peer_set(sock_from_file(f)->sk, e->peer_pid, e->peer_uid, e->peer_gid);
 }
 

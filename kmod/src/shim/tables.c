@@ -9,8 +9,6 @@
 #include <linux/version.h>
 #include "task.h"
 
-static_assert(sizeof(struct ssi_tables) == 32);
-
 void ssi_tables_get(struct task_struct *t, struct ssi_tables *r)
 {
 	struct task_struct *p;

@@ -11,9 +11,6 @@
 #include <linux/uaccess.h>
 #include "task.h"
 
-/* Implemented in sys/entry/mod.rs. */
-void ssi_rs_task_work(void *arg);
-
 struct task_struct *ssi_task_find(u32 tid)
 {
 	struct task_struct *t;
@@ -249,10 +246,6 @@ void ssi_mm_put(struct mm_struct *mm)
 }
 
 /* ---- The end of tasks, and of their programs. ---- */
-
-/* Implemented in sys/entry/mod.rs; called in the task itself, inside tracepoint_srcu. */
-void ssi_rs_exiting(struct task_struct *t, u32 tid, u32 tgid, int last);
-void ssi_rs_executed(struct task_struct *t, u32 tgid);
 
 static struct tracepoint *exit_tracepoint, *exec_tracepoint;
 

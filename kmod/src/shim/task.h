@@ -1,144 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* Plain records that the shim fills and sys/ reads. Both sides assert the sizes. */
+/* Tasks, and the state of processes. */
 #ifndef SSI_TASK_H
 #define SSI_TASK_H
 
 #include <linux/types.h>
-
-/* The facts that decide whether a process may move. */
-struct ssi_facts {
-	u32 kthread, exiting, threads, mm_users;
-	u32 ptraced, seccomp, ns_other, compat;	/* seccomp: 1 filter, 2 syscall user dispatch */
-	u32 vfork_child, children;
-	u32 shm_attached, io_uring, aio;
-	u32 posix_timers, policy, shstk, frozen;	/* frozen: 1 by its cgroup, 2 by a signal */
-	u32 uid, tracing_others, cpu_timers, real_parent;
-	u32 confined, mixed_rights;	/* by a security module; its threads have different credentials */
-	u8 comm[16];
-};
-
-/* What tasks can share: first the table of open files, then the working directory and the umask. */
-struct ssi_tables {
-	u64 key[2];		/* only to distinguish them */
-	u32 users[2];		/* tasks of all processes */
-	u32 threads, differ;	/* of this process; whether some of them have others */
-};
-
-struct ssi_creds {
-	u32 uid, euid, suid, fsuid, gid, egid, sgid, fsgid;
-	u64 cap_inheritable, cap_permitted, cap_effective, cap_bset, cap_ambient;
-	u32 securebits, no_new_privs, ngroups, pad;
-};
-
-/* Of all threads of a process, including those that have ended. */
-struct ssi_usage {
-	u64 utime_ns, stime_ns, runtime_ns;
-	u64 minflt, majflt, nvcsw, nivcsw, inblock, oublock;
-	u64 maxrss_pages;
-};
-
-struct ssi_counts {
-	struct ssi_usage children;
-	u64 io[7];
-};
-
-struct ssi_zombie {
-	u64 pid;
-	char comm[16];
-	struct ssi_usage usage;
-	struct ssi_counts counts;
-	u32 uids[3], gids[3];
-};
-
-struct ssi_process {
-	u64 mm[11];		/* start_code .. env_end, see ssi_process_get() */
-	u64 rlim[16][2];
-	u32 umask, personality, dumpable, exit_signal;
-	s32 oom_score_adj;
-	u32 future_locks;	/* flags of mlockall(2): what happens to new mappings */
-	u64 monotonic_ns, boottime_ns;
-	struct ssi_usage usage;
-	u32 membarriers;	/* commands of membarrier(2) with which it has registered */
-	u32 amx;		/* whether it may use AMX */
-};
-
-struct ssi_thread {
-	u64 regs[27];		/* struct user_regs_struct */
-	u64 blocked, saved;
-	u32 saved_set, rseq_version;
-	u64 robust, ctid;
-	u64 sas_sp, sas_size;
-	u64 rseq_ptr;
-	u64 restart[6];
-	u32 restart_kind, sas_flags, rseq_len, rseq_sig;
-	u32 rseq_cpu, rseq_mm_cid, rseq_node;	/* as last written to its area */
-	u32 io_priority;
-	u64 slack_ns;
-	s32 nice;
-	u32 policy;
-	u8 comm[16];
-	u32 tsc;		/* PR_SET_TSC */
-	u32 parent_death;	/* PR_SET_PDEATHSIG */
-	u64 used_ns[3];		/* processor time: user, system, exact total */
-};
-
-/* A process and its place among its relatives. */
-struct ssi_member {
-	u32 pid, parent, group, session, exit_signal;
-	u32 state;		/* SSI_MEMBER_ */
-	u32 status, reaper;
-	u64 token;		/* not filled by the shim */
-};
-
-#define SSI_MEMBER_ALIVE 0
-#define SSI_MEMBER_ENDING 1
-#define SSI_MEMBER_ZOMBIE 2
-#define SSI_MAX_MEMBERS 1024
-
-struct ssi_action {
-	u64 handler, flags, restorer, mask;
-};
-
-struct ssi_siginfo {
-	s32 signo, err, code;		/* up to `more`, this is a kernel_siginfo_t */
-	u32 gap;
-	s32 pid;
-	u32 uid;
-	u64 value, more[2];
-	u32 thread_directed, reserved;
-};
-
-/* Identifies a file and its last change. */
-struct ssi_file_mark {
-	u32 major, minor;
-	u64 ino, size_bytes, changed_ns;
-};
-
-struct ssi_vma {
-	u64 start, end, pgoff, flags, ino;
-	u32 major, minor, has_anon, special;
-	u32 path_offset, path_len;
-	u64 file_key;		/* only to distinguish files */
-	u32 file_refs, file_vmas;	/* references to it, 0 if it has a name; those from mappings of this memory */
-	u32 writers;		/* how many mappings may write to the file, here and elsewhere */
-	u32 writing_files;	/* how often the file is open for writing */
-};
-
-/* image::Later */
-struct ssi_later {
-	u32 stopped, no_huge_pages, has_locks, reaper;
-	u64 cpu_timers[2][2];
-	u32 login_uid, login_session;
-	u32 has_left_children, reserved;
-};
-
-/* image::PosixTimer */
-struct ssi_timer {
-	u32 id, clock, notify, signo;
-	u64 value;
-	u32 tid, is_armed;
-	u64 expires_ns, interval_ns;
-};
+#include "generated/shared.h"
 
 /* The functions that sys/task.rs, its parts and sys/wait.rs call. */
 int ssi_stopped_wake(struct task_struct *t, u64 *mask);
@@ -293,5 +159,12 @@ int ssi_signal_take(struct ssi_siginfo *i);
 int ssi_waiting_put(int common, const struct ssi_siginfo *in, int n);
 void ssi_itimer_take(u64 *t);
 void ssi_itimer_put(const u64 *t);
+
+/* Implemented in sys/entry/mod.rs. */
+void ssi_rs_task_work(void *arg);
+
+/* Implemented in sys/entry/mod.rs; called in the task itself, inside tracepoint_srcu. */
+void ssi_rs_exiting(struct task_struct *t, u32 tid, u32 tgid, int last);
+void ssi_rs_executed(struct task_struct *t, u32 tgid);
 
 #endif

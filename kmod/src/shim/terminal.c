@@ -17,8 +17,6 @@
 #include "task.h"
 #include "terminal.h"
 
-static_assert(sizeof(struct ssi_terminal) == 80);
-
 /* How many terminals to open at most, to get one with a certain index. */
 #define MAX_OTHERS 64
 

@@ -4,11 +4,7 @@
 #define SSI_TERMINAL_H
 
 #include <linux/fs.h>
-
-/* TerminalModes in image/terminal.rs. */
-struct ssi_terminal_modes {
-	u8 packet, status, stopped, suspended, exclusive, master_exclusive, locked, reserved;
-};
+#include "generated/shared.h"
 
 void ssi_terminal_modes(struct file *f, struct ssi_terminal_modes *m);
 void ssi_terminal_set_modes(struct file *f, const struct ssi_terminal_modes *m);

@@ -20,7 +20,7 @@ static void get_lines(const struct n_tty_data *d, struct ssi_terminal_lines *l, 
 	l->is_quoting = d->lnext;
 	l->is_erasing = d->erasing;
 	for (u32 i = 0; i < l->complete && i < RING; i++)
-		__assign_bit(i, l->ends, test_bit((d->read_tail + i) % RING, d->read_flags));
+		__assign_bit(i, (unsigned long *)l->ends, test_bit((d->read_tail + i) % RING, d->read_flags));
 }
 
 static void set_lines(struct n_tty_data *d, const struct ssi_terminal_lines *l, bool has_lines)
@@ -35,7 +35,7 @@ static void set_lines(struct n_tty_data *d, const struct ssi_terminal_lines *l, 
 	d->push = 0;
 	bitmap_zero(d->read_flags, RING);
 	for (u32 i = 0; i < l->complete && i < RING; i++)
-		__assign_bit((d->read_tail + i) % RING, d->read_flags, test_bit(i, l->ends));
+		__assign_bit((d->read_tail + i) % RING, d->read_flags, test_bit(i, (unsigned long *)l->ends));
 }
 
 /* Fills `l`, which is zero, or sets it for the same input. Returns false if the terminal has another line discipline. */

@@ -4,26 +4,10 @@
 #define SSI_TRANSFER_H
 
 #include <linux/types.h>
+#include "generated/shared.h"
 
 struct file;
 struct task_struct;
-
-/* Returning of sys/transfer.rs. */
-struct ssi_returning {
-	u64 number, result, arguments[6], control_room;
-};
-
-/* Descriptor of sys/transfer.rs. */
-struct ssi_descriptor {
-	u32 mode, flags, device, socket_family, socket_type, least;
-};
-
-/* Buffers of sys/transfer.rs: `count` bytes at `at`, or as many struct iovec. */
-struct ssi_buffers {
-	u64 at, count;
-	bool is_vector;
-	u64 header, control_room;
-};
 
 bool ssi_returning_get(struct ssi_returning *r);
 void ssi_returning_set(u64 number, u64 result);

@@ -28,8 +28,6 @@
 #include "task.h"
 #include "view.h"
 
-static_assert(sizeof(struct ssi_record) == 496);
-
 /* The process with the lowest PID from `from` on, with a reference. */
 struct task_struct *ssi_process_next(u32 from)
 {

@@ -4,28 +4,12 @@
 #define SSI_SHIM_VIEW_H
 
 #include <linux/types.h>
+#include "generated/shared.h"
 
 struct file;
 struct seq_file;
+struct ssi_view_owner;
 struct task_struct;
-
-/* A task, in the form in which other nodes get it; see Record in proto/view.rs. */
-struct ssi_record {
-	u32 tid, tgid, ppid, pgrp, session, tty;
-	s32 tty_pgrp;
-	u32 tracer, host, program, flags, threads, processor, policy, rt_priority;
-	s32 exit_signal, priority, nice;
-	u32 uid[4], gid[4], umask;
-	s32 oom_score_adj;
-	u32 no_new_privs, seccomp, dumpable, fd_size, state, has_memory;
-	u8 comm[16];
-	u64 user_ns, system_ns, children_user_ns, children_system_ns, started_ns;
-	u64 minor_faults, major_faults, children_minor_faults, children_major_faults;
-	u64 voluntary_switches, involuntary_switches, rss_limit_bytes;
-	u64 size, peak_size, locked, pinned, peak_rss, anon, file, shmem, data, stack, code, library, swap;
-	u64 tables_bytes, pending, shared_pending, blocked, ignored, caught;
-	u64 capabilities[5], io[7];
-};
 
 struct task_struct *ssi_process_next(u32 from);
 void ssi_record_get(struct task_struct *t, int whole, struct ssi_record *r);
@@ -49,5 +33,14 @@ void ssi_own_proc_close(void);
 u32 ssi_most_files(void);
 int ssi_view_open(void);
 void ssi_view_close(void);
+
+/* Implemented in sys/entry/view.rs. */
+void ssi_rs_view_refresh(u32 wanted);
+int ssi_rs_view_place(u32 pid);
+u32 ssi_rs_view_next(u32 from);
+u32 ssi_rs_view_next_thread(u32 pid, u32 from);
+int ssi_rs_view_owner(u32 pid, u32 tid, struct ssi_view_owner *o);
+int ssi_rs_view_show_machine(struct seq_file *m, u32 file);
+int ssi_rs_view_show(struct seq_file *m, u32 pid, u32 tid, u32 file);
 
 #endif

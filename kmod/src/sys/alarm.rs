@@ -5,14 +5,8 @@
 
 use super::single::{Claim, Single};
 use crate::formats::numbered;
+use crate::sys::c;
 use crate::sys::prelude::*;
-
-unsafe extern "C" {
-    fn ssi_alarms_start();
-    fn ssi_alarms_stop();
-    fn ssi_alarm_set(i: c_uint, at_ns: u64);
-    fn ssi_boottime_ns() -> u64;
-}
 
 numbered! {
     /// The alarms of the module. [`super::handlers::Handlers::alarm`] is called when one rings.
@@ -26,11 +20,13 @@ numbered! {
     }
 }
 
+const _: () = assert!(Alarm::COUNT <= c::SSI_ALARMS as usize);
+
 impl Alarm {
     /// Has the alarm ring at this time of [`now_ns`] instead of the time that was set before.
     pub fn set(self, at_ns: u64) {
         // SAFETY: The timers are valid while `Alarms` exists, and nothing sets one before or after.
-        unsafe { ssi_alarm_set(self as c_uint, at_ns) }
+        unsafe { c::ssi_alarm_set(self as c_uint, at_ns) }
     }
 
     /// Has the alarm ring after this time.
@@ -54,7 +50,7 @@ impl Alarms {
     pub fn new() -> Result<Self> {
         let claim = ALARMS.claim()?;
         // SAFETY: The claim proves that no timer is in use.
-        unsafe { ssi_alarms_start() };
+        unsafe { c::ssi_alarms_start() };
         Ok(Self { _claim: claim })
     }
 }
@@ -62,12 +58,12 @@ impl Alarms {
 impl Drop for Alarms {
     fn drop(&mut self) {
         // SAFETY: The timers are initialised. None runs any more when this returns.
-        unsafe { ssi_alarms_stop() }
+        unsafe { c::ssi_alarms_stop() }
     }
 }
 
 /// Time since the machine has started, including the time that it slept, ns.
 pub fn now_ns() -> u64 {
     // SAFETY: No preconditions.
-    unsafe { ssi_boottime_ns() }
+    unsafe { c::ssi_boottime_ns() }
 }

@@ -2,41 +2,13 @@
 
 //! The attributes of files that a target creates anew.
 
-use super::file::{zero_ended, Held, RawFile};
+use super::file::{zero_ended, Held};
 use crate::image::{OwnKind, SocketOption, TerminalLines};
 use crate::proto::file::Attr;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::error::to_result;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_inode_set_times(f: *mut RawFile, a: *const Attr);
-    fn ssi_inode_set_flags(f: *mut RawFile, flags: u32) -> c_int;
-    fn ssi_own_option(
-        f: *mut RawFile,
-        level: u32,
-        name: u32,
-        value: *mut u64,
-        bytes: u32,
-        scratch: u64,
-    ) -> c_int;
-    fn ssi_own_set_option(f: *mut RawFile, level: u32, name: u32, value: u64, bytes: u32) -> c_int;
-    fn ssi_socket_charge(f: *mut RawFile, at_least: u32) -> u32;
-    fn ssi_pipe_buffer(
-        f: *mut RawFile,
-        index: u32,
-        offset: *mut u32,
-        bytes: *mut u32,
-        flags: *mut u32,
-    ) -> bool;
-    fn ssi_pipe_trim(f: *mut RawFile, offset: u32, bytes: u32, flags: u32) -> c_int;
-    fn ssi_file_in_tmpfs(directory: *mut RawFile, path: *const u8, bytes: u64) -> *mut RawFile;
-    fn ssi_terminal_lines(f: *mut RawFile, l: *mut TerminalLines, sets: bool) -> bool;
-}
 
 /// One of the buffers of a pipe.
 #[derive(Clone, Copy, Default)]
@@ -53,35 +25,51 @@ impl Held {
     /// Sets all times of an inode that exists only in memory.
     pub fn set_times(&self, a: &Attr) {
         // SAFETY: The file is referenced.
-        unsafe { ssi_inode_set_times(self.raw(), a) }
+        unsafe { c::ssi_inode_set_times(self.raw(), a) }
     }
 
     /// Sets the flags of chattr(1).
     pub fn set_inode_flags(&self, flags: u32) -> Result {
         // SAFETY: The file is referenced.
-        to_result(unsafe { ssi_inode_set_flags(self.raw(), flags) })
+        to_result(unsafe { c::ssi_inode_set_flags(self.raw(), flags) })
     }
 
     /// The value of an option, if the socket has it. Levels other than `SOL_SOCKET` need 8 bytes of the caller's memory.
     pub fn option_value(&self, level: u32, name: u32, bytes: u32, scratch: u64) -> Option<u64> {
         let mut value = 0;
         // SAFETY: The file is referenced, and there is room for 8 bytes.
-        let r =
-            unsafe { ssi_own_option(self.raw(), level, name, &mut value, bytes.min(8), scratch) };
+        let r = unsafe {
+            c::ssi_own_option(
+                self.raw(),
+                level as c_int,
+                name as c_int,
+                &mut value,
+                bytes.min(8) as c_int,
+                scratch,
+            )
+        };
         (r == 0).then_some(value)
     }
 
     /// Sets an option of a socket with the caller's rights.
     pub fn set_option_value(&self, o: &SocketOption, bytes: u32) -> Result {
         // SAFETY: As above.
-        to_result(unsafe { ssi_own_set_option(self.raw(), o.level, o.name, o.value, bytes.min(8)) })
+        to_result(unsafe {
+            c::ssi_own_set_option(
+                self.raw(),
+                o.level as c_int,
+                o.name as c_int,
+                o.value,
+                bytes.min(8) as c_int,
+            )
+        })
     }
 
     /// Raises what the oldest message in a unix socket takes of its sender's buffer, and returns it; 0 if there is none.
     pub fn charge(&self, at_least: u32) -> u32 {
         const MAX_BYTES: u32 = 1 << 20;
         // SAFETY: The file is referenced. The C side checks its kind.
-        unsafe { ssi_socket_charge(self.raw(), at_least.min(MAX_BYTES)) }
+        unsafe { c::ssi_socket_charge(self.raw(), at_least.min(MAX_BYTES)) }
     }
 
     fn is_own_pipe(&self) -> bool {
@@ -99,7 +87,7 @@ impl Held {
             // SAFETY: The file is a pipe.
             (is_pipe
                 && unsafe {
-                    ssi_pipe_buffer(self.raw(), k, &mut b.offset, &mut b.bytes, &mut b.flags)
+                    c::ssi_pipe_buffer(self.raw(), k, &mut b.offset, &mut b.bytes, &mut b.flags)
                 })
             .then_some(b)
         })
@@ -111,14 +99,14 @@ impl Held {
             return Err(EINVAL);
         }
         // SAFETY: The file is a pipe. The C side checks the numbers.
-        to_result(unsafe { ssi_pipe_trim(self.raw(), b.offset, b.bytes, b.flags) })
+        to_result(unsafe { c::ssi_pipe_trim(self.raw(), b.offset, b.bytes, b.flags) })
     }
 
     /// Like [`Held::in_memory`], on the file system of this directory, if that is a tmpfs with room for the file.
     pub fn new_in_tmpfs(&self, path: &[u8], bytes: u64) -> Option<Self> {
         let path = zero_ended(path).ok()?;
         // SAFETY: The directory is referenced, and the path ends with a zero.
-        let f = NonNull::new(unsafe { ssi_file_in_tmpfs(self.raw(), path.as_ptr(), bytes) })?;
+        let f = NonNull::new(unsafe { c::ssi_file_in_tmpfs(self.raw(), path.as_ptr(), bytes) })?;
         // SAFETY: The reference is ours.
         Some(unsafe { Self::from_raw(f) })
     }
@@ -126,7 +114,7 @@ impl Held {
     fn exchange_lines(&self, lines: &mut TerminalLines, sets: bool) -> bool {
         // SAFETY: The file is a terminal. The C side checks the numbers.
         self.own().kind == OwnKind::Terminal as u32
-            && unsafe { ssi_terminal_lines(self.raw(), lines, sets) }
+            && unsafe { c::ssi_terminal_lines(self.raw(), lines, sets) }
     }
 
     /// The [`TerminalLines`] of one end of a pseudoterminal; empty for another file.

@@ -2,38 +2,13 @@
 
 //! The calling task as a user task: its memory, and all that depends on it.
 
-use super::mm::{address, Backing, FileRef, How, Memory, RawFile};
+use super::mm::{address, Backing, FileRef, How, Memory};
 use crate::image::{xstate_features, Cut, ProcessState, AMX_DATA};
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::marker::PhantomData;
 use kernel::error::to_result;
 use kernel::sync::Arc;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_has_memory() -> c_int;
-    fn ssi_area_map(at: u64, slots_bytes: u64) -> c_long;
-    fn ssi_unmap(start: u64, len: u64) -> c_long;
-    fn ssi_unmap_all(keep: u64, keep_end: u64) -> c_int;
-    fn ssi_mapping_after(at: u64, start: *mut u64, end: *mut u64) -> c_int;
-    fn ssi_map(file: *mut RawFile, at: u64, len: u64, how: *const How, offset: u64) -> c_long;
-    fn ssi_future_locks_set(flags: u32) -> u32;
-    fn ssi_areas_copied(copied: bool);
-    fn ssi_exe_set(f: *mut RawFile) -> c_int;
-    fn ssi_write_forced(to: u64, from: *const c_void, len: u32) -> c_int;
-    fn ssi_hook(start: u64, end: u64, backing: *mut c_void, owner: *const c_void) -> c_int;
-    fn ssi_process_get(p: *mut ProcessState);
-    fn ssi_auxv_get(auxv: *mut u64, max: c_int) -> c_int;
-    fn ssi_xstate_get(buf: *mut *mut c_void) -> c_int;
-    fn ssi_kvfree(p: *mut c_void);
-    fn ssi_may_use_amx() -> bool;
-    fn ssi_in_vdso() -> c_int;
-    fn ssi_vdso() -> u64;
-    fn ssi_frames_cut(registers: u64, size: u32) -> c_int;
-}
 
 /// The calling task, which has memory of its own.
 ///
@@ -50,7 +25,7 @@ impl Caller {
     /// `EINVAL` in a kernel thread, and in a task that is ending and has released its memory.
     pub fn new() -> Result<Self> {
         // SAFETY: No preconditions.
-        if unsafe { ssi_has_memory() } == 0 {
+        if unsafe { c::ssi_has_memory() } == 0 {
             return Err(EINVAL);
         }
         // INVARIANT: Checked just now.
@@ -66,19 +41,19 @@ impl Caller {
     /// Maps a park area at `at`, or at any address if `at` is 0. Returns its base address.
     pub fn map_area(&self, at: u64, slots_bytes: u64) -> Result<u64> {
         // SAFETY: By the type invariant.
-        address(unsafe { ssi_area_map(at, slots_bytes) })
+        address(unsafe { c::ssi_area_map(at, slots_bytes) })
     }
 
     /// Unmaps a range.
     pub fn unmap(&self, start: u64, len: u64) -> Result {
         // SAFETY: By the type invariant.
-        address(unsafe { ssi_unmap(start, len) }).map(|_| ())
+        address(unsafe { c::ssi_unmap(start, len) }).map(|_| ())
     }
 
     /// Unmaps everything except the given range and the kernel's own mappings.
     pub fn unmap_all(&self, keep: u64, keep_end: u64) -> Result {
         // SAFETY: By the type invariant.
-        to_result(unsafe { ssi_unmap_all(keep, keep_end) })
+        to_result(unsafe { c::ssi_unmap_all(keep, keep_end) })
     }
 
     /// Start and end of the first mapping that ends after `at`. Unlike [`Memory::vmas`], this includes park areas.
@@ -88,7 +63,7 @@ impl Caller {
     pub fn mapping_after(&self, at: u64) -> Result<Option<(u64, u64)>> {
         let (mut start, mut end) = (0, 0);
         // SAFETY: By the type invariant; both numbers are filled when there is a mapping.
-        match unsafe { ssi_mapping_after(at, &mut start, &mut end) } {
+        match unsafe { c::ssi_mapping_after(at, &mut start, &mut end) } {
             0 => Ok(None),
             n if n < 0 => Err(Error::from_errno(n)),
             _ => Ok(Some((start, end))),
@@ -99,7 +74,7 @@ impl Caller {
     pub fn map(&self, file: Option<&FileRef>, at: u64, len: u64, how: How, offset: u64) -> Result {
         // SAFETY: By the type invariant; the file is referenced.
         let a = address(unsafe {
-            ssi_map(
+            c::ssi_map(
                 file.map_or(core::ptr::null_mut(), |f| f.as_ptr()),
                 at,
                 len,
@@ -117,13 +92,13 @@ impl Caller {
     /// Sets whether children of the process begin with a copy of its park area, as puppets need it and programs do not.
     pub fn set_areas_copied(&self, copied: bool) {
         // SAFETY: By the type invariant.
-        unsafe { ssi_areas_copied(copied) };
+        unsafe { c::ssi_areas_copied(copied) };
     }
 
     /// Sets whether new mappings are locked in memory, with the flags of mlockall(2).
     pub fn set_future_locks(&self, flags: u32) {
         // SAFETY: By the type invariant.
-        unsafe { ssi_future_locks_set(flags) };
+        unsafe { c::ssi_future_locks_set(flags) };
     }
 
     /// Sets the program of the process, which `/proc/PID/exe` shows.
@@ -132,13 +107,13 @@ impl Caller {
     /// `ETXTBSY` when the file is open for writing.
     pub fn set_exe(&self, f: &FileRef) -> Result {
         // SAFETY: By the type invariant; the file is referenced.
-        to_result(unsafe { ssi_exe_set(f.as_ptr()) })
+        to_result(unsafe { c::ssi_exe_set(f.as_ptr()) })
     }
 
     /// Writes to the caller's memory, even where it is write-protected.
     pub fn write_forced(&self, to: u64, from: &[u8]) -> Result {
         // SAFETY: By the type invariant; the kernel checks the range.
-        to_result(unsafe { ssi_write_forced(to, from.as_ptr().cast(), from.len() as u32) })
+        to_result(unsafe { c::ssi_write_forced(to, from.as_ptr().cast(), from.len() as u32) })
     }
 
     /// Lets a pager provide the pages of one private mapping.
@@ -149,7 +124,7 @@ impl Caller {
         let owner = Arc::as_ptr(backing).cast();
         let backing = KBox::into_raw(KBox::new(backing.clone() as Arc<dyn Backing>, GFP_KERNEL)?);
         // SAFETY: By the type invariant. The box goes to the mapping, or stays ours on an error.
-        let hooked = unsafe { ssi_hook(start, end, backing.cast(), owner) };
+        let hooked = unsafe { c::ssi_hook(start, end, backing.cast(), owner) };
         to_result(hooked).inspect_err(|_| {
             // SAFETY: No mapping has it, so it is still ours.
             drop(unsafe { KBox::from_raw(backing) });
@@ -160,7 +135,7 @@ impl Caller {
     pub fn process_state(&self) -> ProcessState {
         let mut p = ProcessState::default();
         // SAFETY: By the type invariant.
-        unsafe { ssi_process_get(&mut p) };
+        unsafe { c::ssi_process_get(&mut p) };
         p
     }
 
@@ -171,7 +146,7 @@ impl Caller {
     pub fn auxv(&self) -> Result<KVec<u64>> {
         let mut a = KVec::from_elem(0, 64, GFP_KERNEL)?;
         // SAFETY: By the type invariant; 64 numbers.
-        unsafe { ssi_auxv_get(a.as_mut_ptr(), 64) };
+        unsafe { c::ssi_auxv_get(a.as_mut_ptr(), 64) };
         Ok(a)
     }
 
@@ -182,7 +157,7 @@ impl Caller {
     pub fn xstate(&self, there: u64) -> Result<KVec<u8>> {
         let mut p = core::ptr::null_mut();
         // SAFETY: By the type invariant; `p` is filled.
-        let n = unsafe { ssi_xstate_get(&mut p) };
+        let n = unsafe { c::ssi_xstate_get(&mut p) };
         if n < 0 {
             return Err(Error::from_errno(n));
         }
@@ -193,7 +168,7 @@ impl Caller {
             GFP_KERNEL,
         );
         // SAFETY: The C side has allocated it for this caller.
-        unsafe { ssi_kvfree(p) };
+        unsafe { c::ssi_kvfree(p) };
         r?;
         #[cfg(SSI_BENCH)]
         if super::task::broken() & 16 != 0 {
@@ -208,19 +183,19 @@ impl Caller {
     /// Whether the caller was interrupted in the code of its vdso.
     pub fn in_vdso(&self) -> bool {
         // SAFETY: By the type invariant.
-        unsafe { ssi_in_vdso() != 0 }
+        unsafe { c::ssi_in_vdso() != 0 }
     }
 
     /// Address of its vdso, 0 if it has none.
     pub fn vdso(&self) -> u64 {
         // SAFETY: By the type invariant.
-        unsafe { ssi_vdso() }
+        unsafe { c::ssi_vdso() }
     }
 
     /// Whether its process has permission to use AMX.
     pub fn may_use_amx(&self) -> bool {
         // SAFETY: No preconditions.
-        unsafe { ssi_may_use_amx() }
+        unsafe { c::ssi_may_use_amx() }
     }
 
     /// Prepares the caller's signal frames for a machine, or a thread, that keeps the same vector registers, but others
@@ -230,6 +205,6 @@ impl Caller {
     /// `EBUSY` while the code that a signal has interrupted uses AMX.
     pub fn cut_signal_frames(&self, cut: Cut) -> Result {
         // SAFETY: By the type invariant; the kernel checks the addresses.
-        to_result(unsafe { ssi_frames_cut(cut.registers, cut.bytes) })
+        to_result(unsafe { c::ssi_frames_cut(cut.registers, cut.bytes) })
     }
 }

@@ -6,18 +6,9 @@ use super::handlers::handlers;
 use super::single::Initialised;
 use super::task::{self, When};
 use super::trace;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use kernel::bindings;
-
-// Some structs behind these pointers have no fields in this configuration.
-#[allow(improper_ctypes)]
-unsafe extern "C" {
-    fn ssi_call_is_native() -> c_int;
-    fn ssi_call_skip(regs: *mut bindings::pt_regs, ax: c_long);
-    fn ssi_call_arguments(two: *mut [u64; 2]);
-    fn ssi_call_again(number: c_long);
-    fn ssi_call_flags(regs: *mut bindings::pt_regs, indirect: c_int, flags: *mut u64) -> c_int;
-}
 
 struct Shared {
     users: usize,
@@ -72,7 +63,7 @@ impl Drop for WaitProbe {
 pub fn arguments() -> [u64; 2] {
     let mut two = [0; 2];
     // SAFETY: There is room for two numbers, and each task has saved registers.
-    unsafe { ssi_call_arguments(&mut two) };
+    unsafe { c::ssi_call_arguments(two.as_mut_ptr()) };
     two
 }
 
@@ -81,17 +72,17 @@ unsafe extern "C" fn entered(_data: *mut c_void, regs: *mut bindings::pt_regs, n
     let flags = |indirect: bool| {
         let mut flags = 0;
         // SAFETY: The registers are the caller's own, and a failed read of user memory is handled.
-        let r = unsafe { ssi_call_flags(regs, indirect.into(), &mut flags) };
+        let r = unsafe { c::ssi_call_flags(regs, indirect.into(), &mut flags) };
         (r == 0).then_some(flags)
     };
     // SAFETY: No preconditions.
-    if !(handlers().call_waits)(number as u64, &flags) || unsafe { ssi_call_is_native() } == 0 {
+    if !(handlers().call_waits)(number as u64, &flags) || unsafe { c::ssi_call_is_native() } == 0 {
         return;
     }
     let held = task::job(move || {
         (handlers().wait_for_call)(number as u64);
         // SAFETY: The caller returns from the call that was skipped.
-        unsafe { ssi_call_again(number) };
+        unsafe { c::ssi_call_again(number) };
     })
     .and_then(|job| {
         let me = task::TaskRef::find(task::tid()).ok_or(ESRCH)?;
@@ -99,5 +90,5 @@ unsafe extern "C" fn entered(_data: *mut c_void, regs: *mut bindings::pt_regs, n
     });
     let ax = held.map_or_else(|e| e.to_errno(), |()| 0);
     // SAFETY: The registers are the caller's own. If the call cannot be delayed, it fails with this error.
-    unsafe { ssi_call_skip(regs, ax as c_long) };
+    unsafe { c::ssi_call_skip(regs, ax as c_long) };
 }

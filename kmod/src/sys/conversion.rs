@@ -2,60 +2,19 @@
 
 //! Finds the users of files in memory, and puts segments in the place of such files.
 
-use super::file::{Held, RawFile};
+use super::file::Held;
 use super::task::TaskRef;
 use crate::dsm::wire::MOUNT_POINT;
 use crate::proto::file::flag;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::{null_mut, NonNull};
-use kernel::bindings::task_struct;
 use kernel::error::to_result;
 
 /// Maximum number of mappings and descriptors that a search finds in one process.
 const MAX_USES: usize = 8192;
 /// How long a search waits for the locks of all memories together, ms.
 const PATIENCE_MS: u32 = 1_000;
-
-/// struct ssi_use of shim/conversion.h.
-#[repr(C)]
-#[derive(Clone, Copy, Default)]
-struct RawUse {
-    file: u64,
-    object: u64,
-    address: u64,
-}
-const _: () = assert!(size_of::<RawUse>() == 24);
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_memory_uses(
-        t: *mut task_struct,
-        objects: *const u64,
-        object_count: u32,
-        found: *mut RawUse,
-        max: c_int,
-        patience_ms: *mut u32,
-    ) -> c_int;
-    fn ssi_memory_is_observed(f: *mut RawFile) -> bool;
-    fn ssi_memory_is_linkable(f: *mut RawFile) -> bool;
-    fn ssi_memory_has_acl(f: *mut RawFile) -> bool;
-    fn ssi_memory_alias_owner(f: *mut RawFile, uid: *mut u32) -> bool;
-    fn ssi_task_age_ns(t: *mut task_struct) -> u64;
-    fn ssi_same_user(a: *mut task_struct, b: *mut task_struct) -> bool;
-    fn ssi_conversion_room(top: *mut RawFile) -> u64;
-    fn ssi_convert(
-        top: *mut RawFile,
-        tasks: *const *mut task_struct,
-        task_count: u32,
-        files: *const *mut RawFile,
-        count: u32,
-        end_ns: u64,
-        culprit: *mut *mut RawFile,
-    ) -> c_int;
-}
 
 /// A mapping or a descriptor of a file in memory.
 pub struct Use {
@@ -69,7 +28,7 @@ pub struct Use {
 
 /// Looks into one process after the other. It misses what exceeds its limits.
 pub struct Search {
-    room: KVVec<RawUse>,
+    room: KVVec<c::ssi_use>,
     patience_ms: u32,
 }
 
@@ -80,7 +39,7 @@ impl Search {
     /// `ENOMEM`.
     pub fn new() -> Result<Self> {
         Ok(Self {
-            room: KVVec::from_elem(RawUse::default(), MAX_USES, GFP_KERNEL)?,
+            room: KVVec::from_elem(c::ssi_use::default(), MAX_USES, GFP_KERNEL)?,
             patience_ms: PATIENCE_MS,
         })
     }
@@ -107,7 +66,7 @@ impl Search {
     fn find(&mut self, t: &TaskRef, objects: &[u64]) -> Result<KVVec<Use>> {
         // SAFETY: The task is referenced, and both lists have the lengths given.
         let count = unsafe {
-            ssi_memory_uses(
+            c::ssi_memory_uses(
                 t.as_ptr(),
                 objects.as_ptr(),
                 objects.len() as u32,
@@ -119,7 +78,7 @@ impl Search {
         let (mut all, mut pushed) = (KVVec::new(), Ok(()));
         // Also after an error, so that all references are dropped.
         for raw in self.room.iter().take(count as usize) {
-            let Some(file) = NonNull::new(raw.file as *mut RawFile) else {
+            let Some(file) = NonNull::new(raw.file) else {
                 continue;
             };
             let one = Use {
@@ -139,26 +98,26 @@ impl Held {
     /// Whether the file has locks or leases, inotify(7) watches it, or it is System V memory with `SHM_LOCK`.
     pub fn is_observed(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { ssi_memory_is_observed(self.raw()) }
+        unsafe { c::ssi_memory_is_observed(self.raw()) }
     }
 
     /// Whether the file has a name, and an access control list.
     pub fn has_acl(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { ssi_memory_has_acl(self.raw()) }
+        unsafe { c::ssi_memory_has_acl(self.raw()) }
     }
 
     /// The owner of memory that others can find, and that would leave an alias behind.
     pub fn alias_owner(&self) -> Option<u32> {
         let mut uid = 0;
         // SAFETY: The file is referenced.
-        unsafe { ssi_memory_alias_owner(self.raw(), &mut uid) }.then_some(uid)
+        unsafe { c::ssi_memory_alias_owner(self.raw(), &mut uid) }.then_some(uid)
     }
 
     /// Whether linkat(2) can give the file its first name.
     pub fn is_linkable(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { ssi_memory_is_linkable(self.raw()) }
+        unsafe { c::ssi_memory_is_linkable(self.raw()) }
     }
 }
 
@@ -166,13 +125,13 @@ impl TaskRef {
     /// The time since it was created.
     pub fn age_ns(&self) -> u64 {
         // SAFETY: The task is referenced.
-        unsafe { ssi_task_age_ns(self.as_ptr()) }
+        unsafe { c::ssi_task_age_ns(self.as_ptr()) }
     }
 
     /// Whether another task has the same real, effective and saved user IDs.
     pub fn has_user_of(&self, other: &Self) -> bool {
         // SAFETY: Both are referenced.
-        unsafe { ssi_same_user(self.as_ptr(), other.as_ptr()) }
+        unsafe { c::ssi_same_user(self.as_ptr(), other.as_ptr()) }
     }
 }
 
@@ -189,7 +148,7 @@ impl Segments {
     /// How many more bytes segments may have on this node.
     pub fn room_bytes(&self) -> u64 {
         // SAFETY: The file is referenced.
-        unsafe { ssi_conversion_room(self.0.raw()) }
+        unsafe { c::ssi_conversion_room(self.0.raw()) }
     }
 
     /// Puts segments with the same contents in the place of these files, in all mappings and descriptors of these processes.
@@ -220,7 +179,7 @@ impl Segments {
         let mut blamed = null_mut();
         // SAFETY: The tasks and the files are referenced for `'a`, and both lists have the lengths given.
         let result = unsafe {
-            ssi_convert(
+            c::ssi_convert(
                 self.0.raw(),
                 raw_tasks.as_ptr(),
                 raw_tasks.len() as u32,

@@ -2,31 +2,13 @@
 
 //! Files that processes only read, and the copies that a target makes of them.
 
-use super::file::{length, Held, RawFile};
+use super::file::{length, Held};
 use super::mm::Memory;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ffi::CStr;
 use core::ptr::NonNull;
-use kernel::bindings;
 use kernel::error::to_result;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_copy_mark(f: *mut RawFile);
-    fn ssi_copy_name(f: *mut RawFile) -> c_int;
-    fn ssi_copy_acl_get(f: *mut RawFile, to: *mut u8, max: usize) -> c_int;
-    fn ssi_copy_acl_set(f: *mut RawFile, from: *const u8, bytes: usize) -> c_int;
-    fn ssi_is_copy(f: *mut RawFile) -> bool;
-    fn ssi_file_cached_size(f: *mut RawFile) -> u64;
-    fn ssi_file_has_writer(f: *mut RawFile) -> bool;
-    fn ssi_file_is_on_fuse(f: *mut RawFile) -> bool;
-    fn ssi_file_has_peer(f: *mut RawFile, path: *const u8) -> bool;
-    fn ssi_file_tail(f: *mut RawFile, tail: *mut u8, bytes: usize, writes: bool) -> c_int;
-    fn ssi_program_file(mm: *mut bindings::mm_struct) -> *mut RawFile;
-}
 
 impl Held {
     /// A file in memory that is marked as a copy. Without `has_name`, `/proc` shows it as deleted.
@@ -38,7 +20,7 @@ impl Held {
         file.mark_as_copy();
         if has_name {
             // SAFETY: Nobody else has the file yet.
-            to_result(unsafe { ssi_copy_name(file.raw()) })?;
+            to_result(unsafe { c::ssi_copy_name(file.raw()) })?;
         }
         Ok(file)
     }
@@ -50,7 +32,10 @@ impl Held {
     pub fn acl(&self) -> Result<KVec<u8>> {
         let get = |to: &mut [u8]| {
             // SAFETY: The file is referenced, and the buffer has this length.
-            length(unsafe { ssi_copy_acl_get(self.raw(), to.as_mut_ptr(), to.len()) } as isize)
+            length(
+                unsafe { c::ssi_copy_acl_get(self.raw(), to.as_mut_ptr().cast(), to.len()) }
+                    as isize,
+            )
         };
         let mut acl = KVec::of_zeros(get(&mut [])?)?;
         let bytes = get(&mut acl)?;
@@ -64,25 +49,25 @@ impl Held {
     /// `EINVAL`, `ENOMEM`.
     pub fn set_acl(&self, acl: &[u8]) -> Result {
         // SAFETY: The file is referenced, and the buffer has this length.
-        to_result(unsafe { ssi_copy_acl_set(self.raw(), acl.as_ptr(), acl.len()) })
+        to_result(unsafe { c::ssi_copy_acl_set(self.raw(), acl.as_ptr().cast(), acl.len()) })
     }
 
     /// Notes that a new file in memory, or a new socket, replaces one of another node. Writing does not change its times.
     pub fn mark_as_copy(&self) {
         // SAFETY: The file is referenced.
-        unsafe { ssi_copy_mark(self.raw()) }
+        unsafe { c::ssi_copy_mark(self.raw()) }
     }
 
     /// Whether its inode has that mark.
     pub fn is_copy(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { ssi_is_copy(self.raw()) }
+        unsafe { c::ssi_is_copy(self.raw()) }
     }
 
     /// Its length, without a question to a file server.
     pub fn cached_size(&self) -> u64 {
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_cached_size(self.raw()) }
+        unsafe { c::ssi_file_cached_size(self.raw()) }
     }
 
     /// Reads what lies behind the end of a file in memory, in its last page. `tail` has that length, and contains zeros.
@@ -91,7 +76,7 @@ impl Held {
     /// `ENOMEM`, `EIO`.
     pub fn read_tail(&self, tail: &mut [u8]) -> Result {
         // SAFETY: The file is referenced, and the buffer has this length.
-        to_result(unsafe { ssi_file_tail(self.raw(), tail.as_mut_ptr(), tail.len(), false) })
+        to_result(unsafe { c::ssi_file_tail(self.raw(), tail.as_mut_ptr(), tail.len(), false) })
     }
 
     /// Writes there. The file keeps its size.
@@ -100,25 +85,27 @@ impl Held {
     /// `ENOMEM`, `ENOSPC`.
     pub fn write_tail(&self, tail: &[u8]) -> Result {
         // SAFETY: As above. The buffer is only read.
-        to_result(unsafe { ssi_file_tail(self.raw(), tail.as_ptr().cast_mut(), tail.len(), true) })
+        to_result(unsafe {
+            c::ssi_file_tail(self.raw(), tail.as_ptr().cast_mut(), tail.len(), true)
+        })
     }
 
     /// Whether anybody on this node has its inode open for writing.
     pub fn has_writer(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_has_writer(self.raw()) }
+        unsafe { c::ssi_file_has_writer(self.raw()) }
     }
 
     /// Whether a program of some user answers for it.
     pub fn is_on_fuse(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_is_on_fuse(self.raw()) }
+        unsafe { c::ssi_file_is_on_fuse(self.raw()) }
     }
 
     /// Whether this is a unix socket of this node that was connected to `path`.
     pub fn has_peer(&self, path: &CStr) -> bool {
         // SAFETY: The file is referenced, and the path ends with a zero.
-        unsafe { ssi_file_has_peer(self.raw(), path.to_bytes_with_nul().as_ptr()) }
+        unsafe { c::ssi_file_has_peer(self.raw(), path.to_bytes_with_nul().as_ptr()) }
     }
 }
 
@@ -126,7 +113,7 @@ impl Memory {
     /// The file of the program.
     pub fn program(&self) -> Option<Held> {
         // SAFETY: The memory is referenced.
-        let f = NonNull::new(unsafe { ssi_program_file(self.raw()) })?;
+        let f = NonNull::new(unsafe { c::ssi_program_file(self.raw()) })?;
         // SAFETY: The reference is ours.
         Some(unsafe { Held::from_raw(f) })
     }

@@ -2,19 +2,10 @@
 
 //! What is left to read of an open directory.
 
-use super::file::{Held, RawFile};
+use super::file::Held;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use kernel::error::to_result;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_directory_seek(f: *mut RawFile, pos: i64) -> c_int;
-    fn ssi_directory_rest(f: *mut RawFile) -> i64;
-    fn ssi_directory_finish(f: *mut RawFile) -> c_int;
-}
 
 impl Held {
     /// Sets the position in a directory, as a 64-bit program does.
@@ -23,7 +14,7 @@ impl Held {
     /// `EINVAL` when it has no such position.
     pub fn seek_name(&self, pos: i64) -> Result {
         // SAFETY: The file is referenced.
-        to_result(unsafe { ssi_directory_seek(self.raw(), pos) })
+        to_result(unsafe { c::ssi_directory_seek(self.raw(), pos) })
     }
 
     /// A hash of the names that come next in a directory; 0 at its end. Its position stays as it is.
@@ -32,7 +23,7 @@ impl Held {
     /// `EOPNOTSUPP` in `/proc`, whose positions hold on all nodes; the errors of reading it.
     pub fn next_names(&self) -> Result<u64> {
         // SAFETY: The file is referenced.
-        let r = unsafe { ssi_directory_rest(self.raw()) };
+        let r = unsafe { c::ssi_directory_rest(self.raw()) };
         u64::try_from(r).map_err(|_| Error::from_errno(r as c_int))
     }
 
@@ -42,6 +33,6 @@ impl Held {
     /// The errors of reading it.
     pub fn skip_names(&self) -> Result {
         // SAFETY: The file is referenced.
-        to_result(unsafe { ssi_directory_finish(self.raw()) })
+        to_result(unsafe { c::ssi_directory_finish(self.raw()) })
     }
 }

@@ -4,12 +4,8 @@
 
 use super::work::linux_series;
 use crate::image::Machine;
+use crate::sys::c;
 use kernel::sync::SetOnce;
-
-unsafe extern "C" {
-    fn ssi_cpuid(leaf: u32, subleaf: u32, registers: *mut u32);
-    fn ssi_xcr0() -> u64;
-}
 
 /// This machine, once it was read. That takes dozens of CPUID instructions, and each one stops a virtual machine.
 static MACHINE: SetOnce<Machine> = SetOnce::new();
@@ -22,7 +18,7 @@ pub fn machine() -> Machine {
     let cpuid = |leaf, subleaf| {
         let mut r = [0; 4];
         // SAFETY: There are four registers.
-        unsafe { ssi_cpuid(leaf, subleaf, r.as_mut_ptr()) };
+        unsafe { c::ssi_cpuid(leaf, subleaf, r.as_mut_ptr()) };
         r
     };
     let machine = Machine::read(linux_series(), xcr0(), cpuid);
@@ -33,5 +29,5 @@ pub fn machine() -> Machine {
 /// The registers that this kernel saves for programs.
 pub fn xcr0() -> u64 {
     // SAFETY: No preconditions.
-    unsafe { ssi_xcr0() }
+    unsafe { c::ssi_xcr0() }
 }

@@ -15,6 +15,7 @@ pub use self::operation::*;
 pub use self::proxy::*;
 
 use super::task::TaskRef;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::bindings;
@@ -22,16 +23,7 @@ use kernel::error::from_err_ptr;
 
 pub(super) type RawFile = bindings::file;
 
-#[repr(C)]
-#[derive(Clone, Copy, Default)]
-struct RawFd {
-    file: u64,
-    fd: u32,
-    cloexec: u32,
-}
-const _: () = assert!(size_of::<RawFd>() == 16);
-
-/// The properties of a file; see shim/file.h.
+/// The properties of a file.
 #[repr(C)]
 #[derive(Clone, Copy, Default, Debug)]
 #[allow(missing_docs)]
@@ -50,37 +42,9 @@ pub struct Facts {
     pub path_only: u32,
     pub plain_io: u32,
     pub locked: u32,
+    /// Those of inotify.
     pub watches: u32,
     pub reserved: [u32; 2],
-}
-const _: () = assert!(size_of::<Facts>() == 72);
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_fds_get(t: *mut bindings::task_struct, v: *mut RawFd, max: c_int) -> c_int;
-    fn ssi_fds_close();
-    fn ssi_fd_take(cloexec: c_int) -> c_int;
-    fn ssi_fd_drop(fd: c_int);
-    fn ssi_fd_install(fd: c_int, f: *mut RawFile);
-    fn ssi_fd_limit(limit: u64) -> u64;
-    fn ssi_filp_get(f: *mut RawFile);
-    fn ssi_filp_put(f: *mut RawFile);
-    fn ssi_filp_put_now(f: *mut RawFile);
-    fn ssi_filp_open(path: *const u8, flags: c_int) -> *mut RawFile;
-    fn ssi_filp_open_here(path: *const u8, flags: c_int) -> *mut RawFile;
-    fn ssi_file_look(
-        t: *mut bindings::task_struct,
-        f: *mut RawFile,
-        r: *mut Facts,
-        path: *mut u8,
-        len: c_int,
-    ) -> c_int;
-    fn ssi_file_flags(f: *mut RawFile) -> u32;
-    fn ssi_file_user(f: *mut RawFile) -> u32;
-    fn ssi_file_set_flags(f: *mut RawFile, value: u32, mask: u32) -> u32;
 }
 
 /// A reference to an open file. It may be dropped anywhere; if it is the last one, the kernel releases the file a
@@ -100,7 +64,7 @@ unsafe impl Sync for Held {}
 impl Clone for Held {
     fn clone(&self) -> Self {
         // SAFETY: The file is referenced.
-        unsafe { ssi_filp_get(self.0.as_ptr()) };
+        unsafe { c::ssi_filp_get(self.0.as_ptr()) };
         Self(self.0)
     }
 }
@@ -108,7 +72,7 @@ impl Clone for Held {
 impl Drop for Held {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { ssi_filp_put(self.0.as_ptr()) }
+        unsafe { c::ssi_filp_put(self.0.as_ptr()) }
     }
 }
 
@@ -145,7 +109,7 @@ impl Held {
         let raw = self.raw();
         core::mem::forget(self);
         // SAFETY: The reference is ours and was not dropped.
-        unsafe { ssi_filp_put_now(raw) }
+        unsafe { c::ssi_filp_put_now(raw) }
     }
 
     /// Gives the file a free descriptor of the caller, which an exec closes if `cloexec`.
@@ -154,12 +118,12 @@ impl Held {
     /// `EMFILE`.
     pub fn install(self, cloexec: bool) -> Result<u32> {
         // SAFETY: The caller is a user task.
-        let fd = unsafe { ssi_fd_take(cloexec.into()) };
+        let fd = unsafe { c::ssi_fd_take(cloexec.into()) };
         let free = u32::try_from(fd).map_err(|_| Error::from_errno(fd))?;
         let raw = self.raw();
         core::mem::forget(self);
         // SAFETY: The descriptor was taken just now; the reference goes to it.
-        unsafe { ssi_fd_install(fd, raw) };
+        unsafe { c::ssi_fd_install(fd, raw) };
         Ok(free)
     }
 
@@ -167,7 +131,7 @@ impl Held {
     pub fn open(path: &[u8], flags: u32) -> Result<Self> {
         let p = zero_ended(path)?;
         // SAFETY: `p` ends in a zero.
-        let f = from_err_ptr(unsafe { ssi_filp_open(p.as_ptr(), flags as c_int) })?;
+        let f = from_err_ptr(unsafe { c::ssi_filp_open(p.as_ptr(), flags as c_int) })?;
         NonNull::new(f).map(Self).ok_or(ENOENT)
     }
 
@@ -178,7 +142,7 @@ impl Held {
     pub fn open_here(path: &[u8], flags: u32) -> Result<Self> {
         let p = zero_ended(path)?;
         // SAFETY: `p` ends in a zero.
-        let f = from_err_ptr(unsafe { ssi_filp_open_here(p.as_ptr(), flags as c_int) })?;
+        let f = from_err_ptr(unsafe { c::ssi_filp_open_here(p.as_ptr(), flags as c_int) })?;
         NonNull::new(f).map(Self).ok_or(ENOENT)
     }
 
@@ -188,7 +152,7 @@ impl Held {
         let t = task.map_or(core::ptr::null_mut(), |t| t.as_ptr());
         // SAFETY: All are valid for the call, the buffer has the length given.
         let n = unsafe {
-            ssi_file_look(
+            c::ssi_file_look(
                 t,
                 self.raw(),
                 &mut f,
@@ -202,19 +166,19 @@ impl Held {
     /// Its flags.
     pub fn flags(&self) -> u32 {
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_flags(self.raw()) }
+        unsafe { c::ssi_file_flags(self.raw()) }
     }
 
     /// The ID of the user who has opened it.
     pub fn user(&self) -> u32 {
         // SAFETY: The file is referenced, and keeps its credentials.
-        unsafe { ssi_file_user(self.raw()) }
+        unsafe { c::ssi_file_user(self.raw()) }
     }
 
     /// Sets the flags in `mask` to their state in `value`; returns all flags.
     pub fn set_flags(&self, value: u32, mask: u32) -> u32 {
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_set_flags(self.raw(), value, mask) }
+        unsafe { c::ssi_file_set_flags(self.raw(), value, mask) }
     }
 }
 
@@ -249,10 +213,10 @@ pub fn descriptors(task: Option<&TaskRef>, max: usize) -> Result<KVVec<OpenFd>> 
     let t = task.map_or(core::ptr::null_mut(), |t| t.as_ptr());
     let mut room = 64.min(max);
     loop {
-        let mut raw = KVVec::from_elem(RawFd::default(), room, GFP_KERNEL)?;
+        let mut raw = KVVec::from_elem(c::ssi_fd::default(), room, GFP_KERNEL)?;
         let mut out = KVVec::with_capacity(room, GFP_KERNEL)?;
         // SAFETY: `raw` has room for as many.
-        let n = unsafe { ssi_fds_get(t, raw.as_mut_ptr(), room as c_int) } as usize;
+        let n = unsafe { c::ssi_fds_get(t, raw.as_mut_ptr(), room as c_int) } as usize;
         for r in raw.iter().take(n) {
             // INVARIANT: ssi_fds_get() has taken this reference.
             let Some(f) = NonNull::new(r.file as *mut RawFile) else {
@@ -285,29 +249,29 @@ pub fn descriptors(task: Option<&TaskRef>, max: usize) -> Result<KVVec<OpenFd>> 
 pub fn install(fds: KVVec<OpenFd>) -> Result {
     let Some(last) = fds.last().map(|d| d.fd) else {
         // SAFETY: The caller is a user task.
-        unsafe { ssi_fds_close() };
+        unsafe { c::ssi_fds_close() };
         return Ok(());
     };
     let mut holes = KVVec::<c_int>::new();
     holes.reserve(last as usize + 1, GFP_KERNEL)?;
     // SAFETY: The caller is a user task.
     let limit = unsafe {
-        ssi_fds_close();
-        ssi_fd_limit(u64::from(last) + 1)
+        c::ssi_fds_close();
+        c::ssi_fd_limit(u64::from(last) + 1)
     };
     let mut fds = fds.into_iter().peekable();
     let mut r = Ok(());
     for n in 0..=last as c_int {
         let wanted = fds.peek().filter(|d| d.fd as c_int == n);
         // SAFETY: As above.
-        let got = unsafe { ssi_fd_take(wanted.is_some_and(|d| d.cloexec).into()) };
+        let got = unsafe { c::ssi_fd_take(wanted.is_some_and(|d| d.cloexec).into()) };
         if got < 0 {
             r = Err(Error::from_errno(got));
             break;
         }
         if got != n {
             // SAFETY: It was taken just now.
-            unsafe { ssi_fd_drop(got) };
+            unsafe { c::ssi_fd_drop(got) };
             r = Err(EMFILE);
             break;
         }
@@ -316,16 +280,16 @@ pub fn install(fds: KVVec<OpenFd>) -> Result {
             let raw = d.file.raw();
             core::mem::forget(d.file);
             // SAFETY: The descriptor is taken and empty; the reference goes to it.
-            unsafe { ssi_fd_install(n, raw) };
+            unsafe { c::ssi_fd_install(n, raw) };
         } else {
             holes.push(n, GFP_KERNEL)?;
         }
     }
     for n in &holes {
         // SAFETY: Taken above and still empty.
-        unsafe { ssi_fd_drop(*n) };
+        unsafe { c::ssi_fd_drop(*n) };
     }
     // SAFETY: As above.
-    unsafe { ssi_fd_limit(limit) };
+    unsafe { c::ssi_fd_limit(limit) };
     r
 }

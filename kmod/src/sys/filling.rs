@@ -2,45 +2,19 @@
 
 //! Files in memory whose pages are still on another node; see shim/filling.h.
 
-use super::file::{length, Held, RawFile};
+use super::file::{length, Held};
 use super::mm::{appended, Backing, Content, Memory, PAGE};
 use super::task::TaskRef;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ops::Range;
 use core::ptr::NonNull;
-use kernel::bindings::{mm_struct, task_struct};
 use kernel::error::{from_err_ptr, to_result};
 use kernel::sync::Arc;
 
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_filling_can(f: *mut RawFile, pages: *mut u64) -> bool;
-    fn ssi_filling_new(
-        files: *const *mut RawFile,
-        count: c_int,
-        pages: u64,
-        payer: *mut mm_struct,
-        backing: *mut c_void,
-    ) -> *mut c_void;
-    fn ssi_filling_guard(f: *mut c_void) -> c_int;
-    fn ssi_filling_complete(f: *mut c_void);
-    fn ssi_filling_lose(f: *mut c_void, kill: bool);
-    fn ssi_filling_is_used(f: *mut c_void) -> bool;
-    fn ssi_filling_is_open(f: *mut c_void, t: *mut task_struct) -> bool;
-    fn ssi_filling_is_mapped(f: *mut c_void, t: *mut task_struct, start: u64, end: u64) -> bool;
-    fn ssi_filling_give(f: *mut c_void, offset: u64, data: *const u8, count: c_int) -> c_int;
-    fn ssi_filling_install(f: *mut c_void, offset: u64, count: c_int) -> c_int;
-    fn ssi_filling_free(f: *mut c_void);
-    fn ssi_file_page_read(f: *mut RawFile, offset: u64, to: *mut c_void, nowait: bool) -> c_int;
-    fn ssi_file_page_next(f: *mut RawFile, offset: *mut u64) -> bool;
-}
-
 /// A file in memory that is being filled. When this is dropped, which may sleep, it is an ordinary file. So it must be whole
 /// then, or nobody may use it.
-pub struct Filling(pub(super) NonNull<c_void>);
+pub struct Filling(pub(super) NonNull<c::ssi_filling>);
 
 // SAFETY: Any task may use and free it.
 unsafe impl Send for Filling {}
@@ -75,7 +49,7 @@ impl Filling {
         let count = c_int::try_from(raw.len()).map_err(|_| EINVAL)?;
         let backing = KBox::into_raw(KBox::new(backing, GFP_KERNEL)?).cast();
         // SAFETY: There are as many files, which are referenced, as is the memory. The box goes to the callee.
-        let new = unsafe { ssi_filling_new(raw.as_ptr(), count, pages, payer.raw(), backing) };
+        let new = unsafe { c::ssi_filling_new(raw.as_ptr(), count, pages, payer.raw(), backing) };
         NonNull::new(from_err_ptr(new)?).map(Self).ok_or(ENOMEM)
     }
 
@@ -85,14 +59,15 @@ impl Filling {
     /// `EBUSY` when somebody else has attached it; `EBADMSG` when it has a private mapping; `ECANCELED`.
     pub fn guard(&self) -> Result {
         // SAFETY: It is referenced.
-        to_result(unsafe { ssi_filling_guard(self.0.as_ptr()) })
+        to_result(unsafe { c::ssi_filling_guard(self.0.as_ptr()) })
     }
 
     /// Copies whole pages of which its backing knows nothing yet, until that would have to wait. Returns their number.
     pub fn give(&self, offset: u64, data: &[u8]) -> usize {
         let (offset, count) = (offset & !(PAGE as u64 - 1), (data.len() / PAGE) as c_int);
         // SAFETY: It is referenced, and there are as many pages of data.
-        let n = unsafe { ssi_filling_give(self.0.as_ptr(), offset, data.as_ptr(), count) };
+        let n =
+            unsafe { c::ssi_filling_give(self.0.as_ptr(), offset, data.as_ptr().cast(), count) };
         usize::try_from(n).unwrap_or(0)
     }
 
@@ -103,44 +78,44 @@ impl Filling {
     pub fn install(&self, offset: u64, count: usize) -> Result<usize> {
         let offset = offset & !(PAGE as u64 - 1);
         // SAFETY: It is referenced.
-        length(unsafe { ssi_filling_install(self.0.as_ptr(), offset, count as c_int) } as isize)
+        length(unsafe { c::ssi_filling_install(self.0.as_ptr(), offset, count as c_int) } as isize)
     }
 
     /// All pages are there: the file and its mappings become ordinary ones.
     pub fn complete(&self) {
         // SAFETY: It is referenced.
-        unsafe { ssi_filling_complete(self.0.as_ptr()) }
+        unsafe { c::ssi_filling_complete(self.0.as_ptr()) }
     }
 
     /// Unless it is complete, the missing pages will never come. What has waited for them fails with `EIO`.
     pub fn lose(&self, mappers: Mappers) {
         // SAFETY: It is referenced.
-        unsafe { ssi_filling_lose(self.0.as_ptr(), mappers == Mappers::End) }
+        unsafe { c::ssi_filling_lose(self.0.as_ptr(), mappers == Mappers::End) }
     }
 
     /// Whether it is not complete, and somebody has it open or mapped, or can find it.
     pub fn is_used(&self) -> bool {
         // SAFETY: It is referenced.
-        unsafe { ssi_filling_is_used(self.0.as_ptr()) }
+        unsafe { c::ssi_filling_is_used(self.0.as_ptr()) }
     }
 
     /// Whether pages are on their way, and this task has a descriptor of it.
     pub fn is_open_in(&self, t: &TaskRef) -> bool {
         // SAFETY: Both are referenced.
-        unsafe { ssi_filling_is_open(self.0.as_ptr(), t.as_ptr()) }
+        unsafe { c::ssi_filling_is_open(self.0.as_ptr(), t.as_ptr()) }
     }
 
     /// Whether pages are on their way, and this task has it mapped at one of these addresses.
     pub fn is_mapped_in(&self, t: &TaskRef, at: &Range<u64>) -> bool {
         // SAFETY: Both are referenced.
-        unsafe { ssi_filling_is_mapped(self.0.as_ptr(), t.as_ptr(), at.start, at.end) }
+        unsafe { c::ssi_filling_is_mapped(self.0.as_ptr(), t.as_ptr(), at.start, at.end) }
     }
 }
 
 impl Drop for Filling {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { ssi_filling_free(self.0.as_ptr()) }
+        unsafe { c::ssi_filling_free(self.0.as_ptr()) }
     }
 }
 
@@ -149,7 +124,7 @@ impl Held {
     pub fn pages_to_fill(&self) -> Option<u64> {
         let mut pages = 0;
         // SAFETY: The file is referenced.
-        unsafe { ssi_filling_can(self.raw(), &mut pages) }.then_some(pages)
+        unsafe { c::ssi_filling_can(self.raw(), &mut pages) }.then_some(pages)
     }
 
     /// Reads a page of such a file like [`Memory::read`].
@@ -162,7 +137,7 @@ impl Held {
         let offset = offset & !(PAGE as u64 - 1);
         // SAFETY: The file is referenced, and there is room for a page. The result is 1 only if one was written there.
         unsafe {
-            let result = ssi_file_page_read(self.raw(), offset, spare.cast(), nowait);
+            let result = c::ssi_file_page_read(self.raw(), offset, spare.cast(), nowait);
             appended(to, result, false)
         }
     }
@@ -170,6 +145,6 @@ impl Held {
     /// The first page of such a file from `offset` on that is no hole.
     pub fn next_page(&self, mut offset: u64) -> Option<u64> {
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_page_next(self.raw(), &mut offset) }.then_some(offset)
+        unsafe { c::ssi_file_page_next(self.raw(), &mut offset) }.then_some(offset)
     }
 }

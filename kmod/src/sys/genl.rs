@@ -7,6 +7,7 @@
 
 use super::single::{Claim, Single};
 use crate::proto::uapi;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use kernel::error::to_result;
 
@@ -30,14 +31,7 @@ static NAME: [u8; 16] = name16(uapi::FAMILY);
 static EVENTS: [u8; 16] = name16(uapi::EVENTS);
 
 /// The request that is being handled. Only the shim uses its contents.
-pub(super) type RawRequest = c_void;
-
-unsafe extern "C" {
-    fn ssi_genl_register(name: *const u8, version: u32, events: *const u8, commands: u8) -> c_int;
-    fn ssi_genl_unregister();
-    fn ssi_genl_answer(request: *const RawRequest, attributes: *const c_void, len: usize) -> c_int;
-    fn ssi_genl_multicast(cmd: u8, attributes: *const c_void, len: usize) -> c_int;
-}
+pub(super) type RawRequest = c::genl_info;
 
 /// The family, registered until this is dropped.
 pub struct Registration {
@@ -54,7 +48,7 @@ pub fn register() -> Result<Registration> {
     let claim = REGISTERED.claim()?;
     // SAFETY: The claim proves that it is not registered. Both names end with a zero and are copied.
     to_result(unsafe {
-        ssi_genl_register(
+        c::ssi_genl_register(
             NAME.as_ptr(),
             uapi::VERSION.into(),
             EVENTS.as_ptr(),
@@ -67,7 +61,7 @@ pub fn register() -> Result<Registration> {
 impl Drop for Registration {
     fn drop(&mut self) {
         // SAFETY: It is registered. This waits for requests that are being handled.
-        unsafe { ssi_genl_unregister() };
+        unsafe { c::ssi_genl_unregister() };
     }
 }
 
@@ -113,7 +107,7 @@ impl<'a> Request<'a> {
     pub fn answer(&self, attributes: &[u8]) -> Result {
         // SAFETY: By the type invariant; the attributes are copied.
         to_result(unsafe {
-            ssi_genl_answer(self.raw, attributes.as_ptr().cast(), attributes.len())
+            c::ssi_genl_answer(self.raw, attributes.as_ptr().cast(), attributes.len())
         })
     }
 }
@@ -124,7 +118,7 @@ impl<'a> Request<'a> {
 /// `ENOMEM`, `ENOBUFS`: the event is lost.
 pub fn multicast(cmd: u8, attributes: &[u8]) -> Result<bool> {
     // SAFETY: The attributes are copied.
-    let r = unsafe { ssi_genl_multicast(cmd, attributes.as_ptr().cast(), attributes.len()) };
+    let r = unsafe { c::ssi_genl_multicast(cmd, attributes.as_ptr().cast(), attributes.len()) };
     if r == ESRCH.to_errno() {
         return Ok(false);
     }

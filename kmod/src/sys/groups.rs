@@ -2,24 +2,20 @@
 
 //! Process groups and sessions.
 
+use crate::sys::c;
 use crate::sys::prelude::*;
 use kernel::error::to_result;
 
-unsafe extern "C" {
-    safe fn ssi_group_exists(nr: u32) -> bool;
-    safe fn ssi_group_can_create(nr: u32) -> bool;
-    safe fn ssi_group_leave_behind(group: u32, session: u32) -> c_int;
-    safe fn ssi_group_interrupt(signal: c_int);
-}
-
 /// Whether a process group has members on this node. Does not sleep.
 pub fn exists(group: u32) -> bool {
-    ssi_group_exists(group)
+    // SAFETY: No requirements.
+    unsafe { c::ssi_group_exists(group) }
 }
 
 /// Whether [`leave_behind`] can use this number.
 pub fn can_create(number: u32) -> bool {
-    ssi_group_can_create(number)
+    // SAFETY: No requirements.
+    unsafe { c::ssi_group_can_create(number) }
 }
 
 /// Puts the other members of the group that the caller leads into a new one, and likewise those of its session. This stops all
@@ -28,11 +24,13 @@ pub fn can_create(number: u32) -> bool {
 /// # Errors
 /// `ENOSPC` when a number is taken; `EAGAIN`, `ENOMEM`.
 pub fn leave_behind(group: u32, session: Option<u32>) -> Result {
-    to_result(ssi_group_leave_behind(group, session.unwrap_or(0)))
+    // SAFETY: No requirements.
+    to_result(unsafe { c::ssi_group_leave_behind(group, session.unwrap_or(0)) })
 }
 
 /// Signals the caller's group as a terminal does. Returns the error with which the system call must end.
 pub fn interrupt(signal: i32) -> Error {
-    ssi_group_interrupt(signal);
+    // SAFETY: No requirements.
+    unsafe { c::ssi_group_interrupt(signal) };
     ERESTARTSYS
 }

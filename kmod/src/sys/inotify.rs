@@ -2,30 +2,11 @@
 
 //! Files of inotify(7): their watches, and the events that wait in them.
 
-use super::file::{length, zero_ended, Held, RawFile};
+use super::file::{length, zero_ended, Held};
 use crate::image::{InotifyEntry, OwnKind};
+use crate::sys::c;
 use crate::sys::prelude::*;
 use kernel::error::to_result;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_inotify_watch(
-        f: *mut RawFile,
-        from: u32,
-        top: *mut RawFile,
-        e: *mut InotifyEntry,
-        path: *mut u8,
-        max: c_int,
-    );
-    fn ssi_inotify_events(f: *mut RawFile, to: *mut u8, max: c_int) -> c_int;
-    fn ssi_inotify_queue(f: *mut RawFile, e: *const InotifyEntry, name: *const u8) -> c_int;
-    fn ssi_inotify_next(f: *mut RawFile) -> u32;
-    fn ssi_inotify_set_next(f: *mut RawFile, wd: u32);
-    fn ssi_inotify_swap_users(f: *mut RawFile, other: *mut RawFile) -> c_int;
-}
 
 /// An inotify file of this node.
 pub struct Inotify<'a>(&'a Held);
@@ -46,7 +27,7 @@ impl<'a> Inotify<'a> {
         let top = top.map_or(core::ptr::null_mut(), |top| top.raw());
         let (to, max) = (path.as_mut_ptr(), path.len() as c_int);
         // SAFETY: The file is one of inotify; `top` is referenced or null; the buffer has the length given.
-        unsafe { ssi_inotify_watch(self.0.raw(), from, top, &mut e, to, max) };
+        unsafe { c::ssi_inotify_watch(self.0.raw(), from, top, &mut e, to, max) };
         (e.wd != 0).then_some(e)
     }
 
@@ -59,7 +40,7 @@ impl<'a> Inotify<'a> {
         loop {
             let mut v = KVVec::of_zeros(room)?;
             // SAFETY: The file is one of inotify; the buffer has the length given.
-            let n = unsafe { ssi_inotify_events(self.0.raw(), v.as_mut_ptr(), room as c_int) };
+            let n = unsafe { c::ssi_inotify_events(self.0.raw(), v.as_mut_ptr(), room as c_int) };
             match length(n as isize) {
                 Err(e) if e == E2BIG && room < max => room *= 4,
                 n => {
@@ -77,19 +58,19 @@ impl<'a> Inotify<'a> {
     pub fn queue(&self, event: &InotifyEntry, name: &[u8]) -> Result {
         let name = zero_ended(name)?;
         // SAFETY: The file is one of inotify; the name ends with a zero.
-        to_result(unsafe { ssi_inotify_queue(self.0.raw(), event, name.as_ptr()) })
+        to_result(unsafe { c::ssi_inotify_queue(self.0.raw(), event, name.as_ptr()) })
     }
 
     /// Where the search for the next free watch descriptor begins.
     pub fn next_wd(&self) -> u32 {
         // SAFETY: The file is one of inotify.
-        unsafe { ssi_inotify_next(self.0.raw()) }
+        unsafe { c::ssi_inotify_next(self.0.raw()) }
     }
 
     /// Sets that.
     pub fn set_next_wd(&self, wd: u32) {
         // SAFETY: The file is one of inotify.
-        unsafe { ssi_inotify_set_next(self.0.raw(), wd) }
+        unsafe { c::ssi_inotify_set_next(self.0.raw(), wd) }
     }
 
     /// Swaps the users against whose limits this file and `other` count.
@@ -98,6 +79,6 @@ impl<'a> Inotify<'a> {
     /// `EBUSY` when one of them has had a watch, or somebody else has `other`.
     pub fn swap_users(&self, other: &Inotify<'_>) -> Result {
         // SAFETY: Both are files of inotify.
-        to_result(unsafe { ssi_inotify_swap_users(self.0.raw(), other.0.raw()) })
+        to_result(unsafe { c::ssi_inotify_swap_users(self.0.raw(), other.0.raw()) })
     }
 }

@@ -6,6 +6,7 @@ use super::file::length;
 use super::single::{Claim, Single};
 use super::task::TaskRef;
 use crate::image::ipc::{IpcKind, IpcObject, Semaphore, MAX_OBJECT_BYTES};
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::marker::PhantomData;
 use kernel::bindings::task_struct;
@@ -28,28 +29,6 @@ pub struct Use {
     /// Whether it is theirs, and another process may have inherited its ID from one of them.
     pub is_inherited: u32,
 }
-const _: () = assert!(size_of::<Use>() == 24);
-
-type Tasks = *const *mut task_struct;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_ipc_next(kind: u32, index: c_int, tasks: Tasks, n: c_int, found: *mut Use) -> c_int;
-    fn ssi_ipc_describe(
-        kind: u32,
-        id: u32,
-        tasks: Tasks,
-        n: c_int,
-        to: *mut u8,
-        max: c_int,
-    ) -> c_int;
-    fn ssi_ipc_ids_open() -> c_int;
-    fn ssi_ipc_ids_close();
-    fn ssi_ipc_restore(o: *const IpcObject, values: *const Semaphore) -> c_int;
-}
 
 /// While this exists, the module notes which processes ask for the ID of an object.
 pub struct IdWatch {
@@ -66,7 +45,7 @@ impl IdWatch {
     pub fn new() -> Result<Self> {
         let claim = ID_WATCH.claim()?;
         // SAFETY: The claim proves that the probes are not registered.
-        to_result(unsafe { ssi_ipc_ids_open() })?;
+        to_result(unsafe { c::ssi_ipc_ids_open() })?;
         Ok(Self { _claim: claim })
     }
 }
@@ -74,7 +53,7 @@ impl IdWatch {
 impl Drop for IdWatch {
     fn drop(&mut self) {
         // SAFETY: They are registered, and only this function removes them.
-        unsafe { ssi_ipc_ids_close() }
+        unsafe { c::ssi_ipc_ids_close() }
     }
 }
 
@@ -103,7 +82,7 @@ impl<'a> Users<'a> {
         core::iter::from_fn(move || {
             let (mut found, n) = (Use::default(), self.0.len() as c_int);
             // SAFETY: There are as many tasks, which are referenced.
-            let at = unsafe { ssi_ipc_next(kind as u32, index, self.0.as_ptr(), n, &mut found) };
+            let at = unsafe { c::ssi_ipc_next(kind as u32, index, self.0.as_ptr(), n, &mut found) };
             index = at + 1;
             (at >= 0).then_some(found)
         })
@@ -120,7 +99,7 @@ impl<'a> Users<'a> {
             let mut room = KVVec::of_zeros(max)?;
             let to = room.as_mut_ptr();
             // SAFETY: As above; the buffer has that size.
-            let bytes = unsafe { ssi_ipc_describe(kind as u32, id, tasks, n, to, max as c_int) };
+            let bytes = unsafe { c::ssi_ipc_describe(kind as u32, id, tasks, n, to, max as c_int) };
             match length(bytes as isize) {
                 Err(e) if e == E2BIG && max < MAX_OBJECT_BYTES => max *= 2,
                 bytes => {
@@ -142,5 +121,5 @@ pub fn restore(o: &IpcObject, values: &[Semaphore]) -> Result {
         return Err(EBADMSG);
     }
     // SAFETY: The kind is known, and there are as many values as a set is said to have.
-    to_result(unsafe { ssi_ipc_restore(o, values.as_ptr()) })
+    to_result(unsafe { c::ssi_ipc_restore(o, values.as_ptr()) })
 }

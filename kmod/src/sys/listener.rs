@@ -2,28 +2,20 @@
 
 //! Listening unix sockets: their names, and how new ones are bound.
 
-use super::file::{Held, RawFile};
+use super::file::Held;
 use crate::image::ListenerState;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::error::from_err_ptr;
 use zerocopy::FromZeros;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_listener_get(f: *mut RawFile, l: *mut ListenerState) -> bool;
-    fn ssi_listener_new(kind: c_int, l: *const ListenerState) -> *mut RawFile;
-}
 
 impl Held {
     /// If this is a listening unix socket that others find by a name: that name, and how it listens.
     pub fn listener(&self) -> Option<ListenerState> {
         let mut state = ListenerState::new_zeroed();
         // SAFETY: The file is referenced.
-        unsafe { ssi_listener_get(self.raw(), &mut state) }.then_some(state)
+        unsafe { c::ssi_listener_get(self.raw(), &mut state) }.then_some(state)
     }
 
     /// Creates a unix socket of this type that listens, with the rights of the caller, which is a user task. Creates the directory
@@ -34,7 +26,7 @@ impl Held {
     pub fn listen(kind: u32, state: &ListenerState) -> Result<Self> {
         let kind = c_int::try_from(kind).map_err(|_| EBADMSG)?;
         // SAFETY: The C side checks the length of the name.
-        let f = from_err_ptr(unsafe { ssi_listener_new(kind, state) })?;
+        let f = from_err_ptr(unsafe { c::ssi_listener_new(kind, state) })?;
         // SAFETY: The reference is ours.
         Ok(unsafe { Self::from_raw(NonNull::new(f).ok_or(ENOMEM)?) })
     }

@@ -2,6 +2,7 @@
 
 //! A mutex for tasks of different priority.
 
+use crate::sys::c;
 use crate::sys::prelude::*;
 use kernel::bindings;
 use kernel::sync::lock::{Backend, Lock};
@@ -29,18 +30,10 @@ macro_rules! new_inheriting_mutex {
 }
 pub use new_inheriting_mutex;
 
-// Some structs behind these pointers have no fields in this configuration.
-#[allow(improper_ctypes)]
-unsafe extern "C" {
-    fn ssi_has_low_priority() -> bool;
-    fn ssi_rt_mutex_lock(lock: *mut bindings::rt_mutex);
-    fn ssi_rt_mutex_assert_held(lock: *mut bindings::rt_mutex);
-}
-
 /// Whether ordinary programs may keep the caller from running for long, also while it holds a lock.
 pub fn has_low_priority() -> bool {
     // SAFETY: No preconditions.
-    unsafe { ssi_has_low_priority() }
+    unsafe { c::ssi_has_low_priority() }
 }
 
 /// How an [`InheritingMutex`] is locked.
@@ -58,7 +51,7 @@ unsafe impl Backend for Inheriting {
 
     unsafe fn lock(ptr: *mut Self::State) -> Self::GuardState {
         // SAFETY: The caller guarantees that the lock is initialised.
-        unsafe { ssi_rt_mutex_lock(ptr) }
+        unsafe { c::ssi_rt_mutex_lock(ptr) }
     }
 
     unsafe fn try_lock(ptr: *mut Self::State) -> Option<Self::GuardState> {
@@ -73,6 +66,6 @@ unsafe impl Backend for Inheriting {
 
     unsafe fn assert_is_held(ptr: *mut Self::State) {
         // SAFETY: The caller guarantees that the lock is initialised.
-        unsafe { ssi_rt_mutex_assert_held(ptr) }
+        unsafe { c::ssi_rt_mutex_assert_held(ptr) }
     }
 }

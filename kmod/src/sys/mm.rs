@@ -4,6 +4,7 @@
 
 use super::single::{Claim, Single};
 use crate::image::MAX_MAPPINGS;
+use crate::sys::c;
 use crate::sys::file::Held;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
@@ -15,7 +16,7 @@ pub const PAGE: usize = 4096;
 /// The same number, for addresses.
 pub const PAGE64: u64 = PAGE as u64;
 
-/// One mapping; see shim/task.h.
+/// One mapping.
 #[repr(C)]
 #[derive(Clone, Copy, Default, Debug)]
 #[allow(missing_docs)]
@@ -31,67 +32,22 @@ pub struct Vma {
     pub special: u32,
     pub path_offset: u32,
     pub path_len: u32,
+    /// Only to distinguish files.
     pub file_key: u64,
+    /// References to the file, 0 if it has a name.
     pub file_refs: u32,
+    /// Those from mappings of this memory.
     pub file_vmas: u32,
+    /// How many mappings may write to the file, here and elsewhere.
     pub writers: u32,
+    /// How often the file is open for writing.
     pub writing_files: u32,
 }
-const _: () = assert!(size_of::<Vma>() == 88);
 
 pub use crate::proto::uapi::FileMark;
 
 type RawMm = bindings::mm_struct;
 pub(super) type RawFile = bindings::file;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_mm_init() -> c_int;
-    fn ssi_mm_exit();
-    safe fn ssi_fd_is_smaps(fd: u32) -> bool;
-    fn ssi_vmas(mm: *mut RawMm, v: *mut Vma, max: c_int, paths: *mut u8, paths_len: u32) -> c_int;
-    fn ssi_mapped_file(mm: *mut RawMm, addr: u64) -> *mut RawFile;
-    fn ssi_exe_path(
-        mm: *mut RawMm,
-        buf: *mut u8,
-        len: c_int,
-        major: *mut u32,
-        minor: *mut u32,
-        ino: *mut u64,
-    ) -> c_int;
-    fn ssi_page_read(
-        mm: *mut RawMm,
-        addr: u64,
-        to: *mut c_void,
-        file_is_known: c_int,
-        nowait: c_int,
-    ) -> c_int;
-    fn ssi_page_new(old: *mut bindings::page, from: *const c_void) -> *mut bindings::page;
-    fn ssi_page_get(p: *mut bindings::page);
-    fn ssi_page_put(p: *mut bindings::page);
-    fn ssi_page_is_zero(p: *const c_void) -> c_int;
-    fn ssi_mm_unstable(mm: *mut RawMm) -> c_int;
-    fn ssi_open(path: *const u8, flags: c_int) -> *mut RawFile;
-    fn ssi_file_put(f: *mut RawFile);
-    fn ssi_file_mark(f: *mut RawFile, m: *mut FileMark) -> c_int;
-    fn ssi_unhook(mm: *mut RawMm, owner: *const c_void) -> c_int;
-    fn ssi_install(mm: *mut RawMm, addr: u64, count: c_int, owner: *const c_void) -> c_int;
-    fn ssi_give(
-        mm: *mut RawMm,
-        addr: u64,
-        data: *const c_void,
-        count: c_int,
-        owner: *const c_void,
-    ) -> c_int;
-    fn ssi_task_size() -> u64;
-    fn ssi_mm_current_get() -> *mut RawMm;
-    fn ssi_mm_of(t: *mut bindings::task_struct) -> *mut RawMm;
-    fn ssi_mm_put(mm: *mut RawMm);
-    fn ssi_hugetlb_flag(flags: u64) -> c_int;
-}
 
 /// The control device and the pseudo file system, which exist until this is dropped.
 pub struct Device {
@@ -108,7 +64,7 @@ impl Device {
     pub fn new() -> Result<Self> {
         let claim = DEVICE.claim()?;
         // SAFETY: The claim proves that they do not exist.
-        to_result(unsafe { ssi_mm_init() })?;
+        to_result(unsafe { c::ssi_mm_init() })?;
         Ok(Self { _claim: claim })
     }
 }
@@ -116,7 +72,7 @@ impl Device {
 impl Drop for Device {
     fn drop(&mut self) {
         // SAFETY: They exist, and only this function removes them.
-        unsafe { ssi_mm_exit() }
+        unsafe { c::ssi_mm_exit() }
     }
 }
 
@@ -131,7 +87,7 @@ unsafe impl Sync for Memory {}
 impl Drop for Memory {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { ssi_mm_put(self.0.as_ptr()) }
+        unsafe { c::ssi_mm_put(self.0.as_ptr()) }
     }
 }
 
@@ -142,13 +98,13 @@ impl Memory {
     /// The caller has memory; see [`super::caller::Caller`].
     pub(super) unsafe fn current() -> Self {
         // SAFETY: The caller guarantees this: it is not null.
-        Self(unsafe { NonNull::new_unchecked(ssi_mm_current_get()) })
+        Self(unsafe { NonNull::new_unchecked(c::ssi_mm_current_get()) })
     }
 
     /// The memory of another task, if it still has one.
     pub fn of(t: &super::task::TaskRef) -> Option<Self> {
         // SAFETY: The task is referenced.
-        NonNull::new(unsafe { ssi_mm_of(t.as_ptr()) }).map(Self)
+        NonNull::new(unsafe { c::ssi_mm_of(t.as_ptr()) }).map(Self)
     }
 
     pub(super) fn raw(&self) -> *mut RawMm {
@@ -174,7 +130,7 @@ impl Memory {
         let mut paths = KVVec::of_zeros(max * 128)?;
         // SAFETY: The buffers have the sizes given.
         let n = unsafe {
-            ssi_vmas(
+            c::ssi_vmas(
                 self.0.as_ptr(),
                 v.as_mut_ptr(),
                 max as c_int,
@@ -189,7 +145,7 @@ impl Memory {
     /// The file that is mapped at an address.
     pub fn file_at(&self, addr: u64) -> Option<Held> {
         // SAFETY: The memory is referenced.
-        let f = NonNull::new(unsafe { ssi_mapped_file(self.0.as_ptr(), addr) })?;
+        let f = NonNull::new(unsafe { c::ssi_mapped_file(self.0.as_ptr(), addr) })?;
         // SAFETY: The reference is ours.
         Some(unsafe { Held::from_raw(f) })
     }
@@ -200,7 +156,7 @@ impl Memory {
         let mut id = (0, 0, 0);
         // SAFETY: The buffer has PAGE bytes.
         let n = unsafe {
-            ssi_exe_path(
+            c::ssi_exe_path(
                 self.0.as_ptr(),
                 buf.as_mut_ptr(),
                 PAGE as c_int,
@@ -233,7 +189,7 @@ impl Memory {
         let spare = to.spare_capacity_mut().as_mut_ptr();
         // SAFETY: There is room for a page.
         let n = unsafe {
-            ssi_page_read(
+            c::ssi_page_read(
                 self.0.as_ptr(),
                 addr,
                 spare.cast(),
@@ -242,7 +198,7 @@ impl Memory {
             )
         };
         // SAFETY: The memory is held.
-        if unsafe { ssi_mm_unstable(self.0.as_ptr()) } != 0 {
+        if unsafe { c::ssi_mm_unstable(self.0.as_ptr()) } != 0 {
             return Err(EFAULT);
         }
         // SAFETY: The result is 1 only if a page was written there.
@@ -254,7 +210,7 @@ impl Memory {
     pub fn install<B: Backing>(&self, addr: u64, count: usize, owner: &B) -> Result<usize> {
         let owner = core::ptr::from_ref(owner).cast();
         // SAFETY: The owner is only compared.
-        let n = unsafe { ssi_install(self.0.as_ptr(), addr, count as c_int, owner) };
+        let n = unsafe { c::ssi_install(self.0.as_ptr(), addr, count as c_int, owner) };
         usize::try_from(n).map_err(|_| Error::from_errno(n))
     }
 
@@ -264,14 +220,14 @@ impl Memory {
         let count = (data.len() / PAGE) as c_int;
         let owner = core::ptr::from_ref(owner).cast();
         // SAFETY: There are `count` pages of data; the owner is only compared.
-        let n = unsafe { ssi_give(self.0.as_ptr(), addr, data.as_ptr().cast(), count, owner) };
+        let n = unsafe { c::ssi_give(self.0.as_ptr(), addr, data.as_ptr().cast(), count, owner) };
         usize::try_from(n).unwrap_or(0)
     }
 
     /// Turns the mappings of `owner` into ordinary mappings.
     pub fn unhook<B: Backing>(&self, owner: &B) {
         // SAFETY: As in `install`.
-        unsafe { ssi_unhook(self.0.as_ptr(), core::ptr::from_ref(owner).cast()) };
+        unsafe { c::ssi_unhook(self.0.as_ptr(), core::ptr::from_ref(owner).cast()) };
     }
 }
 
@@ -290,7 +246,9 @@ pub(super) unsafe fn appended(
         // Zeros in the mapping of a known file stay data, because a missing page there stands for the page of the
         // file.
         // SAFETY: A page was written there.
-        1 if !file_is_known && unsafe { ssi_page_is_zero(spare.cast()) } != 0 => Ok(Content::Zero),
+        1 if !file_is_known && unsafe { c::ssi_page_is_zero(spare.cast()) } != 0 => {
+            Ok(Content::Zero)
+        }
         1 => {
             // SAFETY: The capacity has room for a page, and one was written there.
             unsafe { to.inc_len(PAGE) };
@@ -348,7 +306,7 @@ impl DataPage {
         }
         let old = old.map_or(core::ptr::null_mut(), |p| p.into_raw());
         // SAFETY: There is a page of data, and `old` is null or our reference.
-        NonNull::new(unsafe { ssi_page_new(old, data.as_ptr().cast()) })
+        NonNull::new(unsafe { c::ssi_page_new(old, data.as_ptr().cast()) })
             .map(Self)
             .ok_or(ENOMEM)
     }
@@ -362,7 +320,7 @@ impl DataPage {
 impl Clone for DataPage {
     fn clone(&self) -> Self {
         // SAFETY: We own a reference.
-        unsafe { ssi_page_get(self.0.as_ptr()) };
+        unsafe { c::ssi_page_get(self.0.as_ptr()) };
         Self(self.0)
     }
 }
@@ -370,7 +328,7 @@ impl Clone for DataPage {
 impl Drop for DataPage {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { ssi_page_put(self.0.as_ptr()) }
+        unsafe { c::ssi_page_put(self.0.as_ptr()) }
     }
 }
 
@@ -408,10 +366,10 @@ pub(super) fn address(r: c_long) -> Result<u64> {
 /// The first address that user space cannot have.
 pub fn task_size() -> u64 {
     // SAFETY: No preconditions.
-    unsafe { ssi_task_size() }
+    unsafe { c::ssi_task_size() as u64 }
 }
 
-const O_NONBLOCK: c_int = 0o4000;
+const O_NONBLOCK: c_int = c::O_NONBLOCK as c_int;
 
 /// An open file.
 pub struct FileRef(NonNull<RawFile>);
@@ -424,7 +382,7 @@ unsafe impl Sync for FileRef {}
 impl Drop for FileRef {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { ssi_file_put(self.0.as_ptr()) }
+        unsafe { c::ssi_file_put(self.0.as_ptr()) }
     }
 }
 
@@ -445,7 +403,7 @@ impl FileRef {
         p.extend_from_slice(path, GFP_KERNEL)?;
         p.push(0, GFP_KERNEL)?;
         // SAFETY: `p` ends in a zero.
-        let f = unsafe { ssi_open(p.as_ptr(), O_NONBLOCK) };
+        let f = unsafe { c::ssi_open(p.as_ptr(), O_NONBLOCK) };
         if (f as isize) < 0 && (f as isize) > -4096 {
             return Err(Error::from_errno(f as isize as c_int));
         }
@@ -456,12 +414,12 @@ impl FileRef {
     pub fn mark(&self) -> Result<FileMark> {
         let mut m = FileMark::default();
         // SAFETY: The file is referenced.
-        to_result(unsafe { ssi_file_mark(self.as_ptr(), &mut m) })?;
+        to_result(unsafe { c::ssi_file_mark(self.as_ptr(), &mut m) })?;
         Ok(m)
     }
 }
 
-/// How a range is mapped; see shim/mm.h.
+/// How a range is mapped.
 #[repr(C)]
 #[derive(Clone, Copy, Default, Debug)]
 #[allow(missing_docs)]
@@ -486,11 +444,12 @@ pub struct How {
 
 /// Whether a descriptor of the caller is a file `smaps` of `/proc`.
 pub fn is_smaps(fd: u32) -> bool {
-    ssi_fd_is_smaps(fd)
+    // SAFETY: No requirements.
+    unsafe { c::ssi_fd_is_smaps(fd) }
 }
 
 /// Whether the flags are those of a mapping of huge pages.
 pub fn is_hugetlb(flags: u64) -> bool {
     // SAFETY: No preconditions.
-    unsafe { ssi_hugetlb_flag(flags) != 0 }
+    unsafe { c::ssi_hugetlb_flag(flags) != 0 }
 }

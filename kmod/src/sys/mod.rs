@@ -6,6 +6,7 @@
 pub mod alarm;
 pub mod alias;
 pub mod attributes;
+mod c;
 pub mod caller;
 pub mod calls;
 mod charge;
@@ -51,6 +52,7 @@ pub mod terminal;
 pub mod trace;
 pub mod transfer;
 pub mod view;
+pub mod vm_flags;
 pub mod wait;
 pub mod work;
 mod zeros;

@@ -2,6 +2,7 @@
 
 //! Stream sockets that ssid has connected and handed down: plain TCP, or with kernel TLS.
 
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::alloc::Allocator;
@@ -17,39 +18,25 @@ const UNSENT_BYTES: u32 = 128 * 1024;
 /// Maximum size of a TLS record.
 const RECORD_BYTES: usize = 16 * 1024;
 
-const SOL_TLS: c_int = 282;
-const TLS_GET_RECORD_TYPE: c_int = 2;
+const SOL_TLS: c_int = c::SOL_TLS as c_int;
+const TLS_GET_RECORD_TYPE: c_int = c::TLS_GET_RECORD_TYPE as c_int;
 const RECORD_ALERT: u8 = 21;
 const RECORD_DATA: u8 = 23;
 const ALERT_CLOSE_NOTIFY: u8 = 0;
 
-// Some structs behind these pointers have no fields in this configuration.
-#[allow(improper_ctypes)]
-unsafe extern "C" {
-    fn ssi_sock_is_tcp(sock: *mut bindings::socket) -> c_int;
-    fn ssi_sock_is_established(sock: *mut bindings::socket) -> c_int;
-    fn ssi_sock_adopt(sock: *mut bindings::socket, send_ms: c_uint, notsent: c_uint);
-    fn ssi_sock_open_window(sock: *mut bindings::socket, bytes: u32);
-    fn ssi_sock_leave_cgroup(sock: *mut bindings::socket) -> c_int;
-}
-
-#[cfg(SSI_BENCH)]
-unsafe extern "C" {
-    safe static ssi_renew_records: c_uint;
-    safe static ssi_next: c_uint;
-}
-
 /// The module parameter `next` of test builds: whether the module behaves like the next release.
 #[cfg(SSI_BENCH)]
 pub fn speaks_next() -> bool {
-    ssi_next != 0
+    // SAFETY: The parameter does not change while the module is loaded.
+    unsafe { c::ssi_next != 0 }
 }
 
 /// The module parameter `renew` of test builds: the number of TLS records after which a socket is replaced; 0: the
 /// default.
 #[cfg(SSI_BENCH)]
 pub fn renew_records() -> u32 {
-    ssi_renew_records
+    // SAFETY: The parameter does not change while the module is loaded.
+    unsafe { c::ssi_renew_records }
 }
 
 /// Whether a send may wait for room.
@@ -102,15 +89,15 @@ impl Socket {
             received: Atomic::new(0),
         };
         // SAFETY: The socket is valid by the reference.
-        if unsafe { ssi_sock_is_tcp(raw.as_ptr()) } == 0 {
+        if unsafe { c::ssi_sock_is_tcp(raw.as_ptr()) } == 0 {
             return Err(EPROTOTYPE);
         }
         // SAFETY: It has an `sk`, as the last check says.
-        if unsafe { ssi_sock_is_established(raw.as_ptr()) } == 0 {
+        if unsafe { c::ssi_sock_is_established(raw.as_ptr()) } == 0 {
             return Err(ENOTCONN);
         }
         // SAFETY: It is TCP.
-        unsafe { ssi_sock_adopt(raw.as_ptr(), SEND_MS, UNSENT_BYTES) };
+        unsafe { c::ssi_sock_adopt(raw.as_ptr(), SEND_MS, UNSENT_BYTES) };
         Ok(s)
     }
 
@@ -137,7 +124,7 @@ impl Socket {
     /// frame may be half sent.
     pub fn leave_cgroup(&self) -> bool {
         // SAFETY: It is TCP by the invariant.
-        unsafe { ssi_sock_leave_cgroup(self.raw.as_ptr()) != 0 }
+        unsafe { c::ssi_sock_leave_cgroup(self.raw.as_ptr()) != 0 }
     }
 
     /// The numbers of TLS records sent (an upper bound) and received (an estimate).
@@ -153,7 +140,7 @@ impl Socket {
         let len = a.len().checked_add(b.len()).ok_or(EINVAL)?;
         if len > RECORD_BYTES {
             // SAFETY: It is TCP by the invariant.
-            unsafe { ssi_sock_open_window(self.raw.as_ptr(), len as u32) };
+            unsafe { c::ssi_sock_open_window(self.raw.as_ptr(), len as u32) };
         }
         let part = |p: &[u8]| bindings::kvec {
             iov_base: p.as_ptr().cast_mut().cast(),
@@ -246,7 +233,7 @@ impl Drop for Socket {
     fn drop(&mut self) {
         // SAFETY: The reference is ours, and is released once. A socket that turned out not to be TCP is not shut down.
         unsafe {
-            if ssi_sock_is_tcp(self.raw.as_ptr()) != 0 {
+            if c::ssi_sock_is_tcp(self.raw.as_ptr()) != 0 {
                 self.shut();
             }
             bindings::fput((*self.raw.as_ptr()).file);

@@ -5,48 +5,14 @@
 use super::file::{length, Held, RawFile};
 use super::task::TaskRef;
 use crate::image::InetSocket;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
-use kernel::bindings;
 use kernel::error::{from_err_ptr, to_result};
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_network_of(t: *mut bindings::task_struct) -> *mut c_void;
-    fn ssi_network_put(net: *mut c_void);
-    fn ssi_network_address(net: *mut c_void) -> u32;
-    fn ssi_network_has(net: *mut c_void, f: *mut RawFile) -> bool;
-    fn ssi_network_stranger(net: *mut c_void, root: u32, alone: bool) -> u32;
-    fn ssi_network_answer(net: *mut c_void, answers: bool);
-    fn ssi_network_resume(net: *mut c_void);
-    fn ssi_network_clear(net: *mut c_void);
-    fn ssi_gate_close(net: *mut c_void) -> *mut c_void;
-    fn ssi_gate_open(gate: *mut c_void);
-    fn ssi_inet_obstacle(f: *mut RawFile) -> *const core::ffi::c_char;
-    fn ssi_inet_kind(f: *mut RawFile, family: *mut u32, kind: *mut u32);
-    fn ssi_inet_create(family: u32, kind: u32) -> *mut RawFile;
-    fn ssi_inet_save(
-        net: *mut c_void,
-        files: *const *mut RawFile,
-        count: u32,
-        to: *mut u8,
-        room: usize,
-    ) -> isize;
-    fn ssi_inet_restore(
-        net: *mut c_void,
-        files: *const *mut RawFile,
-        count: u32,
-        from: *const u8,
-        bytes: usize,
-    ) -> c_int;
-}
 
 /// A reference to such a namespace.
 #[derive(PartialEq, Eq)]
-pub struct Network(NonNull<c_void>);
+pub struct Network(NonNull<c::net>);
 
 // SAFETY: Any task may use and release the reference.
 unsafe impl Send for Network {}
@@ -55,35 +21,35 @@ impl Network {
     /// That of a task, if it has an address of its own.
     pub fn of(task: &TaskRef) -> Option<Self> {
         // SAFETY: The task is referenced. The new reference is ours.
-        NonNull::new(unsafe { ssi_network_of(task.as_ptr()) }).map(Self)
+        NonNull::new(unsafe { c::ssi_network_of(task.as_ptr()) }).map(Self)
     }
 
-    fn raw(&self) -> *mut c_void {
+    fn raw(&self) -> *mut c::net {
         self.0.as_ptr()
     }
 
     /// Its address, in the byte order of the network.
     pub fn address(&self) -> u32 {
         // SAFETY: The namespace is referenced.
-        unsafe { ssi_network_address(self.raw()) }
+        unsafe { c::ssi_network_address(self.raw()) }
     }
 
     /// Whether the file is one of its sockets.
     pub fn has(&self, file: &Held) -> bool {
         // SAFETY: Both are referenced.
-        unsafe { ssi_network_has(self.raw(), file.raw()) }
+        unsafe { c::ssi_network_has(self.raw(), file.raw()) }
     }
 
     /// Whether the file is a socket of the node's own network.
     pub fn node_has(file: &Held) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { ssi_network_has(core::ptr::null_mut(), file.raw()) }
+        unsafe { c::ssi_network_has(core::ptr::null_mut(), file.raw()) }
     }
 
     /// A process in it that is neither `root` nor, unless that is `alone`, a descendant of it.
     pub fn stranger(&self, root: u32, alone: bool) -> Option<u32> {
         // SAFETY: The namespace is referenced.
-        Some(unsafe { ssi_network_stranger(self.raw(), root, alone) }).filter(|pid| *pid != 0)
+        Some(unsafe { c::ssi_network_stranger(self.raw(), root, alone) }).filter(|pid| *pid != 0)
     }
 
     /// Stops its traffic. `is_here` says whether the address belongs to this node.
@@ -92,7 +58,7 @@ impl Network {
     /// `EBUSY` when a handshake cannot end because the queue of its listener is full; `ENOMEM`.
     pub fn stop(self, is_here: bool) -> Result<Stopped> {
         // SAFETY: The namespace is referenced for as long as the gate exists.
-        let gate = from_err_ptr(unsafe { ssi_gate_close(self.raw()) })?;
+        let gate = from_err_ptr(unsafe { c::ssi_gate_close(self.raw()) })?;
         Ok(Stopped {
             gate: NonNull::new(gate).ok_or(ENOMEM)?,
             network: self,
@@ -104,14 +70,14 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { ssi_network_put(self.raw()) }
+        unsafe { c::ssi_network_put(self.raw()) }
     }
 }
 
 /// A namespace that no packet enters or leaves. When this is dropped, its connections go on if the address belongs to this node.
 /// Otherwise they end, and no peer hears of that.
 pub struct Stopped {
-    gate: NonNull<c_void>,
+    gate: NonNull<c::ssi_gate>,
     network: Network,
     is_here: bool,
 }
@@ -123,7 +89,7 @@ impl Stopped {
     /// From now on, and until this is dropped, neighbours that ask for the address get no answer from here.
     pub fn fall_silent(&self) {
         // SAFETY: The namespace is referenced.
-        unsafe { ssi_network_answer(self.network.raw(), false) }
+        unsafe { c::ssi_network_answer(self.network.raw(), false) }
     }
 
     /// Ends the stop. `is_here` says whether the address belongs to this node now.
@@ -153,7 +119,15 @@ impl Stopped {
         let write = |to: &mut [u8]| {
             let (net, count) = (self.network.raw(), files.len() as u32);
             // SAFETY: The files are referenced IP sockets; the buffer has the length given.
-            length(unsafe { ssi_inet_save(net, files.as_ptr(), count, to.as_mut_ptr(), to.len()) })
+            length(unsafe {
+                c::ssi_inet_save(
+                    net,
+                    files.as_ptr().cast_mut(),
+                    count,
+                    to.as_mut_ptr(),
+                    to.len(),
+                )
+            })
         };
         let bytes = write(&mut [])?;
         if bytes > max {
@@ -175,7 +149,13 @@ impl Stopped {
         let (net, count) = (self.network.raw(), files.len() as u32);
         // SAFETY: The files are referenced IP sockets; the states have the length given.
         to_result(unsafe {
-            ssi_inet_restore(net, files.as_ptr(), count, states.as_ptr(), states.len())
+            c::ssi_inet_restore(
+                net,
+                files.as_ptr().cast_mut(),
+                count,
+                states.as_ptr(),
+                states.len(),
+            )
         })
     }
 }
@@ -187,12 +167,12 @@ impl Drop for Stopped {
         unsafe {
             if self.is_here {
                 // In this order: a packet that is sent while ARP is off leaves a wrong neighbour, which ARP never corrects.
-                ssi_network_answer(net, true);
-                ssi_gate_open(self.gate.as_ptr());
-                ssi_network_resume(net);
+                c::ssi_network_answer(net, true);
+                c::ssi_gate_open(self.gate.as_ptr());
+                c::ssi_network_resume(net);
             } else {
-                ssi_network_clear(net);
-                ssi_gate_open(self.gate.as_ptr());
+                c::ssi_network_clear(net);
+                c::ssi_gate_open(self.gate.as_ptr());
             }
         }
     }
@@ -217,7 +197,7 @@ impl<'a> Inet<'a> {
     /// `EBADMSG` unless it is one of TCP or UDP; the errors of socket(2).
     pub fn create(like: InetSocket) -> Result<Held> {
         // SAFETY: The caller is a user task. The C side checks the numbers.
-        let f = from_err_ptr(unsafe { ssi_inet_create(like.family, like.kind) })?;
+        let f = from_err_ptr(unsafe { c::ssi_inet_create(like.family, like.kind) })?;
         // SAFETY: This is a new file with one reference.
         Ok(unsafe { Held::from_raw(NonNull::new(f).ok_or(ENOMEM)?) })
     }
@@ -226,15 +206,15 @@ impl<'a> Inet<'a> {
     pub fn kind(&self) -> InetSocket {
         let mut s = InetSocket::default();
         // SAFETY: The file is a socket.
-        unsafe { ssi_inet_kind(self.0.raw(), &mut s.family, &mut s.kind) };
+        unsafe { c::ssi_inet_kind(self.0.raw(), &mut s.family, &mut s.kind) };
         s
     }
 
     /// Why it cannot move, if that is so.
     pub fn obstacle(&self) -> Option<&'static [u8]> {
         // SAFETY: The file is an IP socket.
-        let text = unsafe { ssi_inet_obstacle(self.0.raw()) };
+        let text = unsafe { c::ssi_inet_obstacle(self.0.raw()) };
         // SAFETY: It is a constant of the module that ends with a zero.
-        (!text.is_null()).then(|| unsafe { core::ffi::CStr::from_ptr(text) }.to_bytes())
+        (!text.is_null()).then(|| unsafe { core::ffi::CStr::from_ptr(text.cast()) }.to_bytes())
     }
 }

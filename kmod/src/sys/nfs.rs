@@ -2,50 +2,26 @@
 
 //! The caches and device numbers of an NFS client.
 
-use super::file::{Held, RawFile};
+use super::file::Held;
 use super::handlers::handlers;
 use super::task::TaskRef;
 use crate::proto::file::flag;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use kernel::bindings;
 use kernel::error::to_result;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_file_write_back(f: *mut RawFile);
-    fn ssi_file_has_write_error(f: *mut RawFile) -> bool;
-    fn ssi_nfs_is_loaded() -> bool;
-    fn ssi_nfs_write_closed(user: u32) -> bool;
-    fn ssi_nfs_now() -> usize;
-    fn ssi_nfs_has_unsent_time(f: *mut RawFile) -> bool;
-    fn ssi_nfs_return_delegation(f: *mut RawFile);
-    fn ssi_nfs_append_through(f: *mut RawFile);
-    fn ssi_nfs_mount_of(
-        t: *mut bindings::task_struct,
-        f: *mut RawFile,
-        to: *mut u8,
-        max: c_int,
-        dev: *mut u32,
-    ) -> c_int;
-    fn ssi_nfs_probe() -> c_int;
-    fn ssi_nfs_unprobe();
-}
 
 /// Whether this node may have NFS mounted.
 pub fn is_loaded() -> bool {
     // SAFETY: No preconditions.
-    unsafe { ssi_nfs_is_loaded() }
+    unsafe { c::ssi_nfs_is_loaded() }
 }
 
 /// Writes back some files of NFS that a user has changed, and that nobody has open for writing any more. Returns whether there are
 /// more. Waits for as long as their servers do not answer.
 pub fn write_closed(user: u32) -> bool {
     // SAFETY: No preconditions.
-    unsafe { ssi_nfs_write_closed(user) }
+    unsafe { c::ssi_nfs_write_closed(user) }
 }
 
 /// When a process of a user has last arrived, in jiffies, or 0. Users who share an entry only ask the server more often.
@@ -63,13 +39,13 @@ pub fn expire(user: u32) -> Result {
     if let Some(arrival) = arrival_of(user).filter(|_| is_loaded()) {
         watch_stat()?;
         // SAFETY: No preconditions.
-        arrival.fetch_max(unsafe { ssi_nfs_now() }, Ordering::Release);
+        arrival.fetch_max(unsafe { c::ssi_nfs_now() }, Ordering::Release);
     }
     Ok(())
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_nfs_arrival(user: u32, owner: u32, mode: u32) -> usize {
+pub(crate) extern "C" fn ssi_rs_nfs_arrival(user: u32, owner: u32, mode: u32) -> usize {
     let may_change = user == owner || user == 0 || mode & 0o022 != 0;
     let arrival = arrival_of(user).filter(|_| may_change);
     arrival.map_or(0, |at| at.load(Ordering::Acquire))
@@ -79,14 +55,14 @@ impl Held {
     /// Whether this file is on NFS, and a program may have given it a time that only this client knows.
     pub fn has_unsent_time(&self) -> bool {
         // SAFETY: It is a regular file of NFS.
-        self.is_on_nfs() && self.is_regular() && unsafe { ssi_nfs_has_unsent_time(self.raw()) }
+        self.is_on_nfs() && self.is_regular() && unsafe { c::ssi_nfs_has_unsent_time(self.raw()) }
     }
 
     /// If this file is on NFS, and only this client knows its times, hands them to the server.
     pub fn return_delegation(&self) {
         if self.is_on_nfs() && self.is_regular() {
             // SAFETY: It is a regular file of NFS.
-            self.as_opener(|| unsafe { ssi_nfs_return_delegation(self.raw()) });
+            self.as_opener(|| unsafe { c::ssi_nfs_return_delegation(self.raw()) });
         }
     }
 
@@ -98,13 +74,13 @@ impl Held {
     /// Writes its changes back, and leaves an error for the program to find.
     pub fn write_back(&self) {
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_write_back(self.raw()) }
+        unsafe { c::ssi_file_write_back(self.raw()) }
     }
 
     /// Whether the next fsync(2) will report that an earlier write has failed.
     pub fn has_write_error(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_has_write_error(self.raw()) }
+        unsafe { c::ssi_file_has_write_error(self.raw()) }
     }
 
     /// If this new file is on NFS, each append asks the server for the end, and goes there at once. Such a file keeps the module
@@ -112,7 +88,7 @@ impl Held {
     pub fn append_through(&self) {
         if self.is_on_nfs() && self.is_written() {
             // SAFETY: It is a regular file of NFS, with the operations of one.
-            unsafe { ssi_nfs_append_through(self.raw()) }
+            unsafe { c::ssi_nfs_append_through(self.raw()) }
         }
     }
 }
@@ -122,7 +98,7 @@ pub fn mount_of<'a>(t: &TaskRef, file: Option<&Held>, to: &'a mut [u8]) -> Optio
     let (f, mut dev) = (file.map_or(core::ptr::null_mut(), Held::raw), 0);
     // SAFETY: Task and file are referenced; the buffer has the length given.
     let at =
-        unsafe { ssi_nfs_mount_of(t.as_ptr(), f, to.as_mut_ptr(), to.len() as c_int, &mut dev) };
+        unsafe { c::ssi_nfs_mount_of(t.as_ptr(), f, to.as_mut_ptr(), to.len() as c_int, &mut dev) };
     let (_zero, path) = to.get(usize::try_from(at).ok()?..)?.split_last()?;
     Some((dev, path))
 }
@@ -136,7 +112,7 @@ static IS_WATCHED: AtomicBool = AtomicBool::new(false);
 /// Those of the probe.
 pub fn watch_stat() -> Result {
     // SAFETY: May be called any number of times.
-    to_result(unsafe { ssi_nfs_probe() })?;
+    to_result(unsafe { c::ssi_nfs_probe() })?;
     IS_WATCHED.store(true, Ordering::Release);
     Ok(())
 }
@@ -153,12 +129,12 @@ impl Drop for StatWatch {
     fn drop(&mut self) {
         if IS_WATCHED.swap(false, Ordering::AcqRel) {
             // SAFETY: No preconditions.
-            unsafe { ssi_nfs_unprobe() }
+            unsafe { c::ssi_nfs_unprobe() }
         }
     }
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_shown_device(pid: u32, dev: u32) -> u32 {
+pub(crate) extern "C" fn ssi_rs_shown_device(pid: u32, dev: u32) -> u32 {
     (handlers().shown_device)(pid, dev)
 }

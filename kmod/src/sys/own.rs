@@ -5,6 +5,7 @@
 use super::file::{length, zero_ended, Held, RawFile};
 use super::mm::FileRef;
 use crate::image::{EpollEntry, OwnKind, SocketEnd, MAX_QUEUED_FILES};
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::{null_mut, NonNull};
 use kernel::bindings;
@@ -45,7 +46,6 @@ pub struct Own {
     /// For a pipe: 1 if it has a name.
     pub has_name: u32,
 }
-const _: () = assert!(size_of::<Own>() == 72);
 
 /// The inode of a file, as the text of an epoll file names it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -67,16 +67,8 @@ impl Inode {
 const MAX_MESSAGES: usize = 4096;
 /// Maximum size of their data. A sender may exceed its buffer, `SSI_SOCKET_BYTES` at most, by one message.
 const MAX_QUEUED_BYTES: usize = 64 << 20;
-
-/// How much waits in a unix socket: struct ssi_queue_size of the C side.
-#[repr(C)]
-#[derive(Default)]
-struct QueueSize {
-    messages: usize,
-    files: usize,
-    bytes: usize,
-}
-const _: () = assert!(size_of::<QueueSize>() == 24);
+/// The largest buffer that a socket may have.
+pub const MAX_SOCKET_BUFFER_BYTES: u32 = c::SSI_SOCKET_BYTES;
 
 /// A message that waits in a unix socket: struct ssi_message of the C side.
 #[repr(C)]
@@ -87,7 +79,6 @@ pub struct Message {
     /// Number of its files.
     pub files: u32,
 }
-const _: () = assert!(size_of::<Message>() == 8);
 
 /// What waits in a unix socket.
 #[derive(Default)]
@@ -100,61 +91,10 @@ pub struct Queued {
     pub data: KVVec<u8>,
 }
 
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_own_look(f: *mut RawFile, o: *mut Own);
-    fn ssi_file_is_on_nfs(f: *mut RawFile) -> bool;
-    fn ssi_fifo_unused(f: *mut RawFile) -> c_int;
-    fn ssi_pipe_peek(f: *mut RawFile, to: *mut u8, max: c_int) -> c_int;
-    fn ssi_file_in_memory(path: *const u8, bytes: u64) -> *mut RawFile;
-    fn ssi_idle_start() -> *mut bindings::task_struct;
-    fn ssi_idle_stop(t: *mut bindings::task_struct);
-    fn ssi_file_again(f: *mut RawFile, flags: u32) -> *mut RawFile;
-    fn ssi_file_reopen(f: *mut RawFile, flags: u32, user: u32) -> *mut RawFile;
-    fn ssi_file_seals(f: *mut RawFile) -> u32;
-    fn ssi_file_seal(f: *mut RawFile, seals: u32);
-    fn ssi_file_text(f: *mut RawFile, to: *mut u8, max: c_int) -> c_int;
-    fn ssi_seq_read(f: *mut RawFile, to: *mut u8, max: c_int, at: u64) -> c_int;
-    fn ssi_file_watchers(f: *mut RawFile) -> u32;
-    fn ssi_file_is_regular(f: *mut RawFile) -> bool;
-    fn ssi_epoll_reported(epoll: *mut RawFile, f: *mut RawFile, fd: u32) -> u32;
-    fn ssi_epoll_silence(epoll: u32, file: u32, fd: u32, is_spent: bool, reported: u32);
-    fn ssi_file_inode(f: *mut RawFile, ino: *mut u64, dev: *mut u32);
-    fn ssi_file_only_read(f: *mut RawFile);
-    fn ssi_fd_remove(fd: u32, cloexec: *mut c_int) -> *mut RawFile;
-    fn ssi_socket_pair(kind: c_int, ends: *mut *mut RawFile) -> c_int;
-    fn ssi_socket_get(f: *mut RawFile, e: *mut SocketEnd);
-    fn ssi_socket_set(f: *mut RawFile, e: *const SocketEnd) -> c_int;
-    fn ssi_socket_set_peer(f: *mut RawFile, e: *const SocketEnd);
-    fn ssi_socket_bytes(f: *mut RawFile) -> c_int;
-    fn ssi_socket_peek(f: *mut RawFile, to: *mut u8, max: c_int) -> c_int;
-    fn ssi_socket_peek_from(f: *mut RawFile, offset: i32) -> c_int;
-    fn ssi_socket_send(f: *mut RawFile, data: *const u8, n: c_int) -> c_int;
-    fn ssi_socket_has_files(f: *mut RawFile) -> bool;
-    fn ssi_socket_queue(
-        f: *mut RawFile,
-        size: *mut QueueSize,
-        messages: *mut Message,
-        files: *mut *mut RawFile,
-        data: *mut u8,
-    ) -> c_int;
-    fn ssi_socket_send_files(
-        f: *mut RawFile,
-        data: *const u8,
-        n: c_int,
-        fds: *const u32,
-        count: u32,
-    ) -> c_int;
-    fn ssi_clock_ns(clock: c_int) -> u64;
-}
-
 /// Keeps an entry that the caller has just added to an epoll file from repeating what it has reported before the move.
 pub fn silence(w: &EpollEntry) {
     // SAFETY: The caller is a user task. The C side checks the descriptors.
-    unsafe { ssi_epoll_silence(w.epoll, w.file, w.fd, w.is_spent(), w.reported) }
+    unsafe { c::ssi_epoll_silence(w.epoll, w.file, w.fd, w.is_spent(), w.reported) }
 }
 
 impl Held {
@@ -162,7 +102,7 @@ impl Held {
     pub fn own(&self) -> Own {
         let mut o = Own::default();
         // SAFETY: The file is referenced.
-        unsafe { ssi_own_look(self.raw(), &mut o) };
+        unsafe { c::ssi_own_look(self.raw(), &mut o) };
         o
     }
 
@@ -172,7 +112,7 @@ impl Held {
     /// `EBUSY`; `ESTALE` for another kind of file.
     pub fn must_be_unused_fifo(&self) -> Result {
         // SAFETY: The file is referenced.
-        to_result(unsafe { ssi_fifo_unused(self.raw()) })
+        to_result(unsafe { c::ssi_fifo_unused(self.raw()) })
     }
 
     /// What a pipe contains, which stays there.
@@ -183,7 +123,7 @@ impl Held {
         let room = self.pipe_bytes()?;
         let mut v = KVVec::of_zeros(room as usize)?;
         // SAFETY: The file is a pipe, because it has a number of bytes; the buffer has the length given.
-        let n = unsafe { ssi_pipe_peek(self.raw(), v.as_mut_ptr(), room as c_int) };
+        let n = unsafe { c::ssi_pipe_peek(self.raw(), v.as_mut_ptr(), room as c_int) };
         v.truncate(length(n as isize)?);
         Ok(v)
     }
@@ -197,7 +137,7 @@ impl Held {
         loop {
             let mut v = KVVec::of_zeros(room)?;
             // SAFETY: The file is referenced; the buffer has the length given.
-            let n = unsafe { ssi_file_text(self.raw(), v.as_mut_ptr(), room as c_int) };
+            let n = unsafe { c::ssi_file_text(self.raw(), v.as_mut_ptr(), room as c_int) };
             match length(n as isize) {
                 Err(e) if e == E2BIG && room < max => room *= 4,
                 n => {
@@ -219,7 +159,7 @@ impl Held {
         loop {
             let (to, room) = (part.as_mut_ptr(), part.len() as c_int);
             // SAFETY: The kernel describes it line by line; the buffer has the length given.
-            let n = unsafe { ssi_seq_read(file.raw(), to, room, text.len() as u64) };
+            let n = unsafe { c::ssi_seq_read(file.raw(), to, room, text.len() as u64) };
             let n = length(n as isize)?;
             if n == 0 {
                 return Ok(text);
@@ -234,33 +174,33 @@ impl Held {
     /// How many entries in epoll files it has.
     pub fn watchers(&self) -> u32 {
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_watchers(self.raw()) }
+        unsafe { c::ssi_file_watchers(self.raw()) }
     }
 
     /// The events that are ready, and that its entry with descriptor `fd` in `epoll` will not report.
     pub fn reported_by(&self, epoll: &Self, fd: u32) -> u32 {
         // SAFETY: Both files are referenced. The C side checks the kind of the first.
-        unsafe { ssi_epoll_reported(epoll.raw(), self.raw(), fd) }
+        unsafe { c::ssi_epoll_reported(epoll.raw(), self.raw(), fd) }
     }
 
     /// Whether it is a regular file.
     pub fn is_regular(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_is_regular(self.raw()) }
+        unsafe { c::ssi_file_is_regular(self.raw()) }
     }
 
     /// Its inode.
     pub fn inode(&self) -> Inode {
         let mut i = Inode { ino: 0, dev: 0 };
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_inode(self.raw(), &mut i.ino, &mut i.dev) };
+        unsafe { c::ssi_file_inode(self.raw(), &mut i.ino, &mut i.dev) };
         i
     }
 
     /// Whether its file system is NFS.
     pub fn is_on_nfs(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_is_on_nfs(self.raw()) }
+        unsafe { c::ssi_file_is_on_nfs(self.raw()) }
     }
 
     /// Creates a file that exists only in memory. `/proc` shows its `path`, without the first `/`.
@@ -270,7 +210,7 @@ impl Held {
     pub fn in_memory(path: &[u8], bytes: u64) -> Result<Self> {
         let path = zero_ended(path)?;
         // SAFETY: The path ends with a zero.
-        let f = unsafe { ssi_file_in_memory(path.as_ptr(), bytes) };
+        let f = unsafe { c::ssi_file_in_memory(path.as_ptr(), bytes) };
         let f = kernel::error::from_err_ptr(f)?;
         // SAFETY: The reference is ours.
         Ok(unsafe { Self::from_raw(NonNull::new(f).ok_or(ENOMEM)?) })
@@ -282,7 +222,7 @@ impl Held {
     /// The errors of open(2).
     pub fn again(&self, flags: u32) -> Result<Self> {
         // SAFETY: The file is referenced.
-        let f = kernel::error::from_err_ptr(unsafe { ssi_file_again(self.raw(), flags) })?;
+        let f = kernel::error::from_err_ptr(unsafe { c::ssi_file_again(self.raw(), flags) })?;
         // SAFETY: The reference is ours.
         Ok(unsafe { Self::from_raw(NonNull::new(f).ok_or(ENOMEM)?) })
     }
@@ -293,7 +233,7 @@ impl Held {
     /// The errors of open(2).
     pub fn reopen(&self, flags: u32, user: u32) -> Result<Self> {
         // SAFETY: The file is referenced.
-        let f = unsafe { ssi_file_reopen(self.raw(), flags, user) };
+        let f = unsafe { c::ssi_file_reopen(self.raw(), flags, user) };
         let f = NonNull::new(kernel::error::from_err_ptr(f)?);
         // SAFETY: The reference is ours.
         Ok(unsafe { Self::from_raw(f.ok_or(ENOMEM)?) })
@@ -302,19 +242,19 @@ impl Held {
     /// What fcntl(F_ADD_SEALS) has forbidden for a file in memory.
     pub fn seals(&self) -> u32 {
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_seals(self.raw()) }
+        unsafe { c::ssi_file_seals(self.raw()) }
     }
 
     /// Forbids exactly this.
     pub fn seal(&self, seals: u32) {
         // SAFETY: The file is referenced.
-        unsafe { ssi_file_seal(self.raw(), seals) }
+        unsafe { c::ssi_file_seal(self.raw(), seals) }
     }
 
     /// If this is a file in memory, nobody may write to it any more through this file.
     pub fn only_read(&self) {
         // SAFETY: The file is referenced, and nobody writes to it now.
-        unsafe { ssi_file_only_read(self.raw()) }
+        unsafe { c::ssi_file_only_read(self.raw()) }
     }
 
     /// Takes the file of a descriptor of the caller, and whether an exec would close that. The descriptor is free then, but no
@@ -322,7 +262,7 @@ impl Held {
     pub fn take(fd: u32) -> Option<(Self, bool)> {
         let mut cloexec = 0;
         // SAFETY: The caller is a user task; the reference is ours.
-        let f = NonNull::new(unsafe { ssi_fd_remove(fd, &mut cloexec) })?;
+        let f = NonNull::new(unsafe { c::ssi_fd_remove(fd, &mut cloexec) })?;
         // SAFETY: As above.
         Some((unsafe { Self::from_raw(f) }, cloexec != 0))
     }
@@ -338,7 +278,7 @@ impl Held {
     /// Whether it is a unix socket of this node in which descriptors wait to be received.
     pub fn has_queued_files(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { ssi_socket_has_files(self.raw()) }
+        unsafe { c::ssi_socket_has_files(self.raw()) }
     }
 
     /// The messages that wait in such a socket, and stay there. Any other file has none.
@@ -357,7 +297,7 @@ impl Held {
     fn queue(&self, with_data: bool) -> Result<Queued> {
         /// The first attempt only finds the size. The queue may grow before the next one.
         const ATTEMPTS: u32 = 4;
-        let mut size = QueueSize::default();
+        let mut size = c::ssi_queue_size::default();
         for _ in 0..ATTEMPTS {
             let mut messages = KVVec::from_elem(Message::default(), size.messages, GFP_KERNEL)?;
             let mut raw = KVVec::from_elem(null_mut::<RawFile>(), size.files, GFP_KERNEL)?;
@@ -370,7 +310,7 @@ impl Held {
             };
             // SAFETY: The file is a unix socket, and the three buffers have the room that `size` says.
             let done = to_result(unsafe {
-                ssi_socket_queue(
+                c::ssi_socket_queue(
                     self.raw(),
                     &mut size,
                     messages.as_mut_ptr(),
@@ -422,7 +362,7 @@ impl Idle {
     /// `ENOMEM`.
     pub fn start() -> Result<Self> {
         // SAFETY: No preconditions.
-        let t = kernel::error::from_err_ptr(unsafe { ssi_idle_start() })?;
+        let t = kernel::error::from_err_ptr(unsafe { c::ssi_idle_start() })?;
         NonNull::new(t).map(Self).ok_or(ENOMEM)
     }
 
@@ -436,7 +376,7 @@ impl Idle {
 impl Drop for Idle {
     fn drop(&mut self) {
         // SAFETY: As above, and nothing uses it afterwards.
-        unsafe { ssi_idle_stop(self.0.as_ptr()) }
+        unsafe { c::ssi_idle_stop(self.0.as_ptr()) }
     }
 }
 
@@ -462,7 +402,7 @@ impl<'a> Socket<'a> {
         let mut ends = [null_mut(); 2];
         let kind = c_int::try_from(kind).map_err(|_| EINVAL)?;
         // SAFETY: There is room for two files.
-        to_result(unsafe { ssi_socket_pair(kind, ends.as_mut_ptr()) })?;
+        to_result(unsafe { c::ssi_socket_pair(kind, ends.as_mut_ptr()) })?;
         let [first, second] = ends.map(NonNull::new);
         let (first, second) = (first.ok_or(ENOMEM)?, second.ok_or(ENOMEM)?);
         // SAFETY: Both are new files, whose references are ours.
@@ -473,7 +413,7 @@ impl<'a> Socket<'a> {
     pub fn state(&self) -> SocketEnd {
         let mut e = SocketEnd::default();
         // SAFETY: The file is a socket.
-        unsafe { ssi_socket_get(self.0.raw(), &mut e) };
+        unsafe { c::ssi_socket_get(self.0.raw(), &mut e) };
         e
     }
 
@@ -483,13 +423,13 @@ impl<'a> Socket<'a> {
     /// The errors of shutdown(2).
     pub fn set_state(&self, e: &SocketEnd) -> Result {
         // SAFETY: The file is a socket.
-        to_result(unsafe { ssi_socket_set(self.0.raw(), e) })
+        to_result(unsafe { c::ssi_socket_set(self.0.raw(), e) })
     }
 
     /// Sets what it says about the process that has created it.
     pub fn set_peer(&self, e: &SocketEnd) {
         // SAFETY: The file is a socket.
-        unsafe { ssi_socket_set_peer(self.0.raw(), e) }
+        unsafe { c::ssi_socket_set_peer(self.0.raw(), e) }
     }
 
     /// Passes the messages that wait to be read to `f`, and leaves them there. A stream keeps the pieces in which it was written,
@@ -499,7 +439,7 @@ impl<'a> Socket<'a> {
     /// `EOPNOTSUPP` when descriptors or credentials come with one; `E2BIG` for more than `max` bytes; the errors of `f`.
     pub fn messages(&self, max: usize, mut f: impl FnMut(&[u8]) -> Result) -> Result {
         // SAFETY: The file is a socket.
-        let bytes = match length(unsafe { ssi_socket_bytes(self.0.raw()) } as isize) {
+        let bytes = match length(unsafe { c::ssi_socket_bytes(self.0.raw()) } as isize) {
             Err(e) if e == EAGAIN => return Ok(()),
             bytes => bytes?,
         };
@@ -517,11 +457,12 @@ impl<'a> Socket<'a> {
         }
         let mut buffer = KVVec::of_zeros(bytes + 1)?;
         // SAFETY: The file is a socket.
-        let before = unsafe { ssi_socket_peek_from(self.0.raw(), 0) };
+        let before = unsafe { c::ssi_socket_peek_from(self.0.raw(), 0) };
         let mut all = || loop {
             // SAFETY: As above; the buffer has the length given.
-            let n =
-                unsafe { ssi_socket_peek(self.0.raw(), buffer.as_mut_ptr(), bytes as c_int + 1) };
+            let n = unsafe {
+                c::ssi_socket_peek(self.0.raw(), buffer.as_mut_ptr(), bytes as c_int + 1)
+            };
             let n = match length(n as isize) {
                 Err(e) if e == EAGAIN => return Ok(()),
                 n => n?,
@@ -534,7 +475,7 @@ impl<'a> Socket<'a> {
         };
         let done = all();
         // SAFETY: The file is a socket.
-        unsafe { ssi_socket_peek_from(self.0.raw(), before) };
+        unsafe { c::ssi_socket_peek_from(self.0.raw(), before) };
         done
     }
 
@@ -551,7 +492,7 @@ impl<'a> Socket<'a> {
             let (n, count) = (data.len() as c_int, fds.len() as u32);
             // SAFETY: The file is a socket; the data and the descriptors have the lengths given.
             let sent = unsafe {
-                ssi_socket_send_files(self.0.raw(), data.as_ptr(), n, fds.as_ptr(), count)
+                c::ssi_socket_send_files(self.0.raw(), data.as_ptr(), n, fds.as_ptr(), count)
             };
             length(sent as isize)
         };
@@ -572,7 +513,7 @@ impl<'a> Socket<'a> {
     pub fn send(&self, mut data: &[u8]) -> Result {
         loop {
             // SAFETY: The file is a socket; the data has the length given.
-            let n = unsafe { ssi_socket_send(self.0.raw(), data.as_ptr(), data.len() as c_int) };
+            let n = unsafe { c::ssi_socket_send(self.0.raw(), data.as_ptr(), data.len() as c_int) };
             let n = length(n as isize)?;
             data = data.get(n..).unwrap_or_default();
             if data.is_empty() {
@@ -585,5 +526,5 @@ impl<'a> Socket<'a> {
 /// The time of one of the caller's clocks, ns.
 pub fn clock_ns(clock: u32) -> u64 {
     // SAFETY: The caller is a user task.
-    unsafe { ssi_clock_ns(clock as c_int) }
+    unsafe { c::ssi_clock_ns(clock as c_int) }
 }

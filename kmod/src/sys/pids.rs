@@ -5,27 +5,11 @@
 use super::handlers::handlers;
 use super::single::{Claim, Single};
 use super::trace;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use kernel::bindings;
 use kernel::error::to_result;
 use kernel::sync::atomic::{Atomic, Relaxed};
-
-// Some structs behind these pointers have no fields in this configuration.
-#[allow(improper_ctypes)]
-unsafe extern "C" {
-    fn ssi_pids_probe(most: c_uint) -> c_int;
-    fn ssi_pids_unprobe();
-    fn ssi_pids_choice(t: *mut bindings::task_struct) -> c_int;
-    fn ssi_pids_choice_set(nr: u32);
-    fn ssi_pids_choice_for(t: *mut bindings::task_struct);
-    fn ssi_pids_choice_end();
-    safe fn ssi_pids_renumber(nr: u32, first: u32, end: u32);
-    fn ssi_pids_cursor() -> c_uint;
-    fn ssi_pids_cursor_set(at: c_uint);
-    fn ssi_pids_max() -> c_int;
-    fn ssi_pids_next(nr: c_uint, comm: *mut u8) -> c_uint;
-    fn ssi_task_number(t: *mut bindings::task_struct) -> c_uint;
-}
 
 /// The range from which new PIDs are taken; empty while there is none.
 static FIRST: Atomic<u32> = Atomic::new(0);
@@ -59,7 +43,7 @@ impl Steering {
         FIRST.store(first, Relaxed);
         END.store(end, Relaxed);
         // SAFETY: The claim proves that the probe is not registered.
-        to_result(unsafe { ssi_pids_probe(most) })?;
+        to_result(unsafe { c::ssi_pids_probe(most) })?;
         let mut s = Self {
             probe: None,
             _claim: claim,
@@ -76,7 +60,7 @@ impl Drop for Steering {
         drop(self.probe.take());
         trace::synchronize();
         // SAFETY: It is registered. This waits for handlers that are running.
-        unsafe { ssi_pids_unprobe() };
+        unsafe { c::ssi_pids_unprobe() };
     }
 }
 
@@ -85,9 +69,9 @@ fn steer() {
     let (first, end) = (FIRST.load(Relaxed), END.load(Relaxed));
     // SAFETY: The cursor may be read and set at any time: the search for a free PID only starts there.
     unsafe {
-        let at = ssi_pids_cursor();
+        let at = c::ssi_pids_cursor();
         if at < first || at >= end {
-            ssi_pids_cursor_set(first);
+            c::ssi_pids_cursor_set(first);
         }
     }
 }
@@ -112,7 +96,7 @@ unsafe extern "C" fn forked(
     child: *mut bindings::task_struct,
 ) {
     // SAFETY: The tracepoint gives valid tasks.
-    let number = unsafe { ssi_task_number(child) };
+    let number = unsafe { c::ssi_task_number(child) };
     let chosen = mark(parent as u64).load(Relaxed) == parent as u64;
     (handlers().task_born)(number, chosen);
 }
@@ -130,58 +114,55 @@ impl Choice {
     /// `EBUSY` when other callers do the same for a long time; `ENOMEM`; the errors of the probe.
     pub fn new(task: super::task::TaskRef) -> Result<Self> {
         // SAFETY: The task is referenced until the end.
-        to_result(unsafe { ssi_pids_choice(task.as_ptr()) })?;
+        to_result(unsafe { c::ssi_pids_choice(task.as_ptr()) })?;
         Ok(Self { task })
     }
 
     /// From now on, `task` may choose instead of the one before.
     pub fn give_to(&mut self, task: super::task::TaskRef) {
         // SAFETY: The choice has begun. Both tasks are referenced until this returns.
-        unsafe { ssi_pids_choice_for(task.as_ptr()) }
+        unsafe { c::ssi_pids_choice_for(task.as_ptr()) }
         self.task = task;
     }
 
     /// Allows the PID `nr`, and no other any more.
     pub fn allow(&self, nr: u32) {
         // SAFETY: No preconditions.
-        unsafe { ssi_pids_choice_set(nr) }
+        unsafe { c::ssi_pids_choice_set(nr) }
     }
 }
 
 impl Drop for Choice {
     fn drop(&mut self) {
         // SAFETY: The choice has begun, and only this ends it.
-        unsafe { ssi_pids_choice_end() }
+        unsafe { c::ssi_pids_choice_end() }
     }
 }
 
 /// Tries to free the PID `nr` for a process that returns, if only the group or the session that it has left here still has it.
 /// These get a new number, for which all CPUs stop for a moment.
 pub fn reclaim(nr: u32) {
-    ssi_pids_renumber(nr, FIRST.load(Relaxed), END.load(Relaxed));
+    // SAFETY: The pointer is to two numbers.
+    unsafe { c::ssi_pids_renumber(nr, FIRST.load(Relaxed), END.load(Relaxed)) };
 }
 
 /// One more than the largest possible PID.
 pub fn max() -> u32 {
     // SAFETY: No preconditions.
-    u32::try_from(unsafe { ssi_pids_max() }).unwrap_or(0)
+    u32::try_from(unsafe { c::ssi_pids_max() }).unwrap_or(0)
 }
 
 /// The first PID in use from `nr` on, and the name of its task, padded with zeros.
 pub fn next_used(nr: u32) -> Option<(u32, [u8; 16])> {
     let mut comm = [0; 16];
     // SAFETY: There is room for a name.
-    let found = unsafe { ssi_pids_next(nr, comm.as_mut_ptr()) };
+    let found = unsafe { c::ssi_pids_next(nr, comm.as_mut_ptr()) };
     (found != 0).then_some((found, comm))
-}
-
-#[cfg(SSI_BENCH)]
-unsafe extern "C" {
-    safe static ssi_most_numbers: c_uint;
 }
 
 /// The module parameter `numbers` of test builds; 0: the default.
 #[cfg(SSI_BENCH)]
 pub fn most_numbers() -> u32 {
-    ssi_most_numbers
+    // SAFETY: The parameter does not change while the module is loaded.
+    unsafe { c::ssi_most_numbers }
 }

@@ -5,23 +5,14 @@
 use super::mm::Memory;
 use super::task::TaskRef;
 use crate::image::policy::Policy;
-use kernel::bindings::{mm_struct, task_struct};
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_policy_of_thread(t: *mut task_struct, p: *mut Policy) -> bool;
-    fn ssi_policy_from(mm: *mut mm_struct, at: u64, p: *mut Policy) -> bool;
-}
+use crate::sys::c;
 
 impl TaskRef {
     /// Its memory policy, unless that is the default.
     pub fn memory_policy(&self) -> Option<Policy> {
         let mut p = Policy::default();
         // SAFETY: The task is referenced.
-        unsafe { ssi_policy_of_thread(self.as_ptr(), &mut p) }.then_some(p)
+        unsafe { c::ssi_policy_of_thread(self.as_ptr(), &mut p) }.then_some(p)
     }
 }
 
@@ -30,6 +21,6 @@ impl Memory {
     pub fn policy_from(&self, at: u64) -> Option<Policy> {
         let mut p = Policy::default();
         // SAFETY: The memory is referenced.
-        unsafe { ssi_policy_from(self.raw(), at, &mut p) }.then_some(p)
+        unsafe { c::ssi_policy_from(self.raw(), at, &mut p) }.then_some(p)
     }
 }

@@ -5,6 +5,7 @@
 use super::single::{Claim, Single};
 use crate::formats::numbered;
 use crate::proto::id::NodeId;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use kernel::error::to_result;
 
@@ -24,23 +25,6 @@ pub struct Caller {
     pub confined: u32,
     /// Its permitted capabilities.
     pub permitted: u64,
-}
-
-unsafe extern "C" {
-    fn ssi_remote_open() -> c_int;
-    fn ssi_remote_close();
-    fn ssi_caller_get(c: *mut Caller);
-    fn ssi_leader_of(pid: i32, session: c_int) -> u32;
-    fn ssi_parent_of(pid: u32) -> u32;
-    fn ssi_is_with_guests(own: u32) -> bool;
-    fn ssi_call_result() -> c_long;
-    fn ssi_call_result_set(value: c_long);
-    fn ssi_call_fifth_argument() -> u64;
-    fn ssi_call_repeat();
-    fn ssi_pidfd_make(pid: u32, flags: u32, file: *mut *mut c_void) -> c_int;
-    fn ssi_pidfd_install(fd: c_int, file: *mut c_void);
-    fn ssi_pidfd_drop(fd: c_int, file: *mut c_void);
-    fn ssi_pidfd_ended(first: u32, end: u32);
 }
 
 numbered! {
@@ -102,9 +86,6 @@ numbered! {
     }
 }
 
-// enum call of shim/remote.c has the same order, and asserts the same number.
-const _: () = assert!(Named::COUNT == 37);
-
 impl Named {
     /// Whether the call, with these arguments, changes how a process runs.
     pub fn is_change(self, arguments: &[u64; 4]) -> bool {
@@ -144,7 +125,7 @@ impl CallProbe {
     pub fn new() -> Result<Self> {
         let claim = PROBE.claim()?;
         // SAFETY: The claim proves that it is not open.
-        to_result(unsafe { ssi_remote_open() })?;
+        to_result(unsafe { c::ssi_remote_open() })?;
         Ok(Self { _claim: claim })
     }
 }
@@ -152,7 +133,7 @@ impl CallProbe {
 impl Drop for CallProbe {
     fn drop(&mut self) {
         // SAFETY: It was opened; waits for handlers that are running.
-        unsafe { ssi_remote_close() }
+        unsafe { c::ssi_remote_close() }
     }
 }
 
@@ -160,56 +141,56 @@ impl Drop for CallProbe {
 pub fn caller() -> Caller {
     let mut c = Caller::default();
     // SAFETY: The caller is a user task.
-    unsafe { ssi_caller_get(&mut c) };
+    unsafe { c::ssi_caller_get(&mut c) };
     c
 }
 
 /// The number of the process group, or of the session, of a process of this node. Does not sleep.
 pub fn leader_of(pid: i32, session: bool) -> Option<u32> {
     // SAFETY: The number may be that of any process or none.
-    Some(unsafe { ssi_leader_of(pid, session.into()) }).filter(|leader| *leader != 0)
+    Some(unsafe { c::ssi_leader_of(pid, session.into()) }).filter(|leader| *leader != 0)
 }
 
 /// Whether the caller may be a guest of the node `own`, or may have been started by one. Does not sleep.
 pub fn is_with_guests(own: NodeId) -> bool {
     // SAFETY: The caller is a user task.
-    unsafe { ssi_is_with_guests(own.get().into()) }
+    unsafe { c::ssi_is_with_guests(own.get().into()) }
 }
 
 /// The parent of a process of this node. Does not sleep.
 pub fn parent_of(pid: u32) -> Option<u32> {
     // SAFETY: The number may be that of any process or none.
-    Some(unsafe { ssi_parent_of(pid) }).filter(|parent| *parent != 0)
+    Some(unsafe { c::ssi_parent_of(pid) }).filter(|parent| *parent != 0)
 }
 
 /// The value that the caller's system call is about to return.
 pub fn result() -> i64 {
     // SAFETY: Only the caller's own registers.
-    unsafe { ssi_call_result() as i64 }
+    unsafe { c::ssi_call_result() as i64 }
 }
 
 /// Sets the value that the caller's system call returns.
 pub fn set_result(value: i64) {
     // SAFETY: As above.
-    unsafe { ssi_call_result_set(value as c_long) }
+    unsafe { c::ssi_call_result_set(value as c_long) }
 }
 
 /// The fifth argument of the caller's 64-bit system call.
 pub fn fifth_argument() -> u64 {
     // SAFETY: Only the caller's own registers.
-    unsafe { ssi_call_fifth_argument() }
+    unsafe { c::ssi_call_fifth_argument() }
 }
 
 /// Has the caller make its system call again.
 pub fn repeat() {
     // SAFETY: Only the caller's own registers.
-    unsafe { ssi_call_repeat() }
+    unsafe { c::ssi_call_repeat() }
 }
 
 /// A pidfd for a process on another node, which the caller does not have yet.
 pub struct Pidfd {
     fd: c_int,
-    file: *mut c_void,
+    file: *mut c::file,
 }
 
 impl Pidfd {
@@ -220,7 +201,7 @@ impl Pidfd {
     pub fn new(pid: u32, flags: u32) -> Result<Self> {
         let mut file = core::ptr::null_mut();
         // SAFETY: The caller is a user task; `file` is set if there is a descriptor.
-        match unsafe { ssi_pidfd_make(pid, flags, &mut file) } {
+        match unsafe { c::ssi_pidfd_make(pid, flags, &mut file) } {
             fd @ 0.. => Ok(Self { fd, file }),
             e => Err(Error::from_errno(e)),
         }
@@ -230,7 +211,7 @@ impl Pidfd {
     pub fn install(self) -> i64 {
         let this = core::mem::ManuallyDrop::new(self);
         // SAFETY: Both come from ssi_pidfd_make() in this task, and go nowhere else.
-        unsafe { ssi_pidfd_install(this.fd, this.file) };
+        unsafe { c::ssi_pidfd_install(this.fd, this.file) };
         this.fd.into()
     }
 }
@@ -238,12 +219,12 @@ impl Pidfd {
 impl Drop for Pidfd {
     fn drop(&mut self) {
         // SAFETY: As above: it was not installed.
-        unsafe { ssi_pidfd_drop(self.fd, self.file) }
+        unsafe { c::ssi_pidfd_drop(self.fd, self.file) }
     }
 }
 
 /// Reports on their pidfds that the processes with these PIDs have ended.
 pub fn pidfds_ended(numbers: core::ops::Range<u32>) {
     // SAFETY: No preconditions.
-    unsafe { ssi_pidfd_ended(numbers.start, numbers.end) }
+    unsafe { c::ssi_pidfd_ended(numbers.start, numbers.end) }
 }

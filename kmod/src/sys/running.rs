@@ -4,55 +4,30 @@
 
 use super::task::TaskRef;
 use crate::proto::remote::{Limit, Limits, Scheduling, LIMITS};
+use crate::sys::c;
 use crate::sys::prelude::*;
-use kernel::bindings;
 use kernel::error::to_result;
 use zerocopy::FromZeros;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_io_priority_get(t: *mut bindings::task_struct) -> c_int;
-    fn ssi_io_priority_set(t: *mut bindings::task_struct, priority: c_int) -> c_int;
-    fn ssi_nice_get(t: *mut bindings::task_struct) -> c_int;
-    fn ssi_nice_set(t: *mut bindings::task_struct, nice: c_int, any: c_int) -> c_int;
-    fn ssi_affinity_get(t: *mut bindings::task_struct, mask: *mut u64, words: u32) -> u32;
-    fn ssi_affinity_set(t: *mut bindings::task_struct, mask: *const u64, words: u32) -> c_int;
-    fn ssi_limits_get(t: *mut bindings::task_struct, limits: *mut [u64; 2]) -> c_int;
-    fn ssi_limit_replace(
-        t: *mut bindings::task_struct,
-        which: u32,
-        from: *const u64,
-        to: *const u64,
-    ) -> c_int;
-    fn ssi_scheduling_get(t: *mut bindings::task_struct, into: *mut Scheduling);
-    fn ssi_scheduling_set(
-        t: *mut bindings::task_struct,
-        like: *const Scheduling,
-        keep_slice: c_int,
-    ) -> c_int;
-    fn ssi_most_files() -> u32;
-}
 
 /// The highest limit for open files that a process of this node may have, or 0 if that is unknown. Reads a file.
 pub fn most_files() -> u32 {
     // SAFETY: The module's own instance of procfs exists as long as system calls are carried out for other nodes.
-    unsafe { ssi_most_files() }
+    unsafe { c::ssi_most_files() }
 }
+
+const _: () = assert!(size_of::<Scheduling>() == size_of::<c::sched_attr>());
 
 impl TaskRef {
     /// Its nice value.
     pub fn nice(&self) -> i32 {
         // SAFETY: The task is referenced.
-        unsafe { ssi_nice_get(self.as_ptr()) }
+        unsafe { c::ssi_nice_get(self.as_ptr()) }
     }
 
     /// Its I/O priority, as ioprio_get(2) returns it.
     pub fn io_priority(&self) -> i32 {
         // SAFETY: The task is referenced.
-        unsafe { ssi_io_priority_get(self.as_ptr()) }
+        unsafe { c::ssi_io_priority_get(self.as_ptr()) }
     }
 
     /// Sets its nice value. `any` also allows a value that the task could not set itself.
@@ -61,13 +36,13 @@ impl TaskRef {
     /// `EACCES`.
     pub fn set_nice(&self, nice: i32, any: bool) -> Result {
         // SAFETY: The task is referenced.
-        to_result(unsafe { ssi_nice_set(self.as_ptr(), nice, any.into()) })
+        to_result(unsafe { c::ssi_nice_set(self.as_ptr(), nice, any.into()) })
     }
 
     /// The processors on which it may run, one bit for each. Returns the number of valid bytes.
     pub fn affinity(&self, mask: &mut [u64]) -> usize {
         // SAFETY: The task is referenced, the mask has that many words.
-        unsafe { ssi_affinity_get(self.as_ptr(), mask.as_mut_ptr(), mask.len() as u32) as usize }
+        unsafe { c::ssi_affinity_get(self.as_ptr(), mask.as_mut_ptr(), mask.len() as u32) as usize }
     }
 
     /// The resource limits of its process.
@@ -77,7 +52,7 @@ impl TaskRef {
     pub fn limits(&self) -> Result<Limits> {
         let mut limits = [[0; 2]; LIMITS];
         // SAFETY: The task is referenced, and there is room for all limits.
-        match unsafe { ssi_limits_get(self.as_ptr(), limits.as_mut_ptr()) } {
+        match unsafe { c::ssi_limits_get(self.as_ptr(), limits.as_mut_ptr()) } {
             0 => Err(ESRCH),
             _ => Ok(limits),
         }
@@ -87,7 +62,7 @@ impl TaskRef {
     pub fn scheduling(&self) -> Scheduling {
         let mut into = Scheduling::new_zeroed();
         // SAFETY: The task is referenced, and `into` has the layout of struct sched_attr.
-        unsafe { ssi_scheduling_get(self.as_ptr(), &mut into) };
+        unsafe { c::ssi_scheduling_get(self.as_ptr(), (&raw mut into).cast()) };
         into
     }
     /// Schedules it like this. `keep_slice`: its time slice stays.
@@ -96,7 +71,13 @@ impl TaskRef {
     /// `EINVAL` for values that no thread can have, or not this one; `EOPNOTSUPP` when this kernel lacks a feature.
     pub fn schedule(&self, like: &Scheduling, keep_slice: bool) -> Result {
         // SAFETY: The task is referenced, and `like` has the layout of struct sched_attr.
-        to_result(unsafe { ssi_scheduling_set(self.as_ptr(), like, keep_slice.into()) })
+        to_result(unsafe {
+            c::ssi_scheduling_set(
+                self.as_ptr(),
+                core::ptr::from_ref(like).cast(),
+                keep_slice.into(),
+            )
+        })
     }
 
     /// Sets its I/O priority, which the caller has checked.
@@ -105,7 +86,7 @@ impl TaskRef {
     /// `ENOMEM`.
     pub fn set_io_priority(&self, priority: i32) -> Result {
         // SAFETY: The task is referenced.
-        to_result(unsafe { ssi_io_priority_set(self.as_ptr(), priority) })
+        to_result(unsafe { c::ssi_io_priority_set(self.as_ptr(), priority) })
     }
 
     /// Sets the processors on which it may run. It gets only those that its cpuset permits.
@@ -114,7 +95,7 @@ impl TaskRef {
     /// `EINVAL` when there is none left; `EPERM` with deadline scheduling; `ENOMEM`.
     pub fn set_affinity(&self, mask: &[u64]) -> Result {
         // SAFETY: The task is referenced, the mask has that many words.
-        to_result(unsafe { ssi_affinity_set(self.as_ptr(), mask.as_ptr(), mask.len() as u32) })
+        to_result(unsafe { c::ssi_affinity_set(self.as_ptr(), mask.as_ptr(), mask.len() as u32) })
     }
 
     /// Replaces a resource limit of its process. Returns false if it is not `from` any more.
@@ -123,7 +104,7 @@ impl TaskRef {
     /// `ESRCH` when it has ended; `EINVAL` when there is no such limit.
     pub fn replace_limit(&self, which: u32, from: Limit, to: Limit) -> Result<bool> {
         // SAFETY: The task is referenced, and both have two numbers.
-        match unsafe { ssi_limit_replace(self.as_ptr(), which, from.as_ptr(), to.as_ptr()) } {
+        match unsafe { c::ssi_limit_replace(self.as_ptr(), which, from.as_ptr(), to.as_ptr()) } {
             replaced @ 0.. => Ok(replaced != 0),
             e => Err(Error::from_errno(e)),
         }

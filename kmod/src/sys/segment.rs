@@ -2,10 +2,11 @@
 
 //! The file system of segments, their pages in the page cache, and the threads that wait for futexes in them.
 
-use super::file::{zero_ended, Held, RawFile};
+use super::file::{zero_ended, Held};
 use super::single::{Claim, Single};
 use crate::dsm::futex::FutexOrder;
 use crate::dsm::wire::{Attributes, Change, Figures, Listed, Name, Op, PAGE_BYTES};
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use core::sync::atomic::AtomicU32;
@@ -13,67 +14,13 @@ use kernel::bindings;
 use kernel::error::{from_err_ptr, to_result};
 use kernel::sync::Arc;
 
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_segment_register() -> c_int;
-    fn ssi_segment_unregister();
-    fn ssi_segment_reopen(id: u64, name: *const u8, top: *const u8, flags: c_int) -> *mut RawFile;
-    fn ssi_segment_iget(attributes: *const Aligned) -> *mut bindings::inode;
-    fn ssi_segment_update(inode: *mut bindings::inode, attributes: *const Aligned);
-    fn ssi_segment_find_page(inode: *mut bindings::inode, index: u64) -> *mut bindings::folio;
-    fn ssi_segment_get_page(inode: *mut bindings::inode, index: u64) -> *mut bindings::folio;
-    fn ssi_segment_force_page(inode: *mut bindings::inode, index: u64) -> *mut bindings::folio;
-    fn ssi_segment_put_page(folio: *mut bindings::folio);
-    fn ssi_segment_offer_page(folio: *mut bindings::folio);
-    fn ssi_segment_page_address(folio: *mut bindings::folio) -> *mut u8;
-    fn ssi_segment_restrict(
-        inode: *mut bindings::inode,
-        folio: *mut bindings::folio,
-        may_read: c_int,
-        minds_pins: c_int,
-    ) -> c_int;
-    fn ssi_segment_unmap(inode: *mut bindings::inode);
-    fn ssi_segment_cut(inode: *mut bindings::inode, first: u64, end: u64);
-    safe fn ssi_segment_payer_get() -> *mut c_void;
-    fn ssi_segment_payer_has(payer: *mut c_void, pages: u64, with_cache: bool) -> bool;
-    fn ssi_segment_payer_put(payer: *mut c_void);
-    fn ssi_segment_allocate_for(
-        payer: *mut c_void,
-        inode: *mut bindings::inode,
-        indices: *const u64,
-        count: usize,
-        spare: u32,
-    ) -> bool;
-    safe fn ssi_segment_limit_bytes() -> u64;
-    fn ssi_segment_reserved(inode: *mut bindings::inode) -> u64;
-    fn ssi_segment_room(inode: *mut bindings::inode) -> u64;
-    fn ssi_segment_reserve(inode: *mut bindings::inode, pages: u64) -> bool;
-    fn ssi_segment_unreserve(inode: *mut bindings::inode, left: u64);
-    safe fn ssi_segment_free_pages() -> u64;
-    safe fn ssi_segment_is_device(major: u32, minor: u32) -> c_int;
-    safe fn ssi_segment_new_copies() -> u32;
-    safe fn ssi_segment_instruction() -> u64;
-    safe fn ssi_segment_now_ns() -> i64;
-    safe fn ssi_segment_futex_wake(segment: u64, offset: u64, count: u32, bitset: u32);
-    safe fn ssi_segment_futex_order(order: &FutexOrder) -> u32;
-    safe fn ssi_segment_futex_recheck(segment: u64);
-    safe fn ssi_segment_futex_next_robust(segment: u64, from: u64) -> u64;
-}
-
-/// [`Attributes`] as C aligns them.
-#[repr(C, align(8))]
-struct Aligned(Attributes);
-
 /// How a program needs a page; see shim/segment.h.
 #[derive(Clone, Copy)]
 pub struct Need(pub(super) u32);
 
 impl Need {
     /// To write to it.
-    pub const WRITE: Self = Self(1);
+    pub const WRITE: Self = Self(c::SSI_NEED_WRITE);
 
     /// Whether it writes.
     pub fn writes(self) -> bool {
@@ -82,27 +29,27 @@ impl Need {
 
     /// Whether the page may lie behind the end, because the segment is about to grow.
     pub fn may_extend(self) -> bool {
-        self.0 & 2 != 0
+        self.0 & c::SSI_NEED_BEYOND_END != 0
     }
 
     /// Whether any signal ends a wait for it, and not only a fatal one.
     pub fn is_interruptible(self) -> bool {
-        self.0 & 4 != 0
+        self.0 & c::SSI_NEED_INTERRUPTIBLE != 0
     }
 
     /// Whether the caller would read ahead if that is due.
     pub fn reads_ahead(self) -> bool {
-        self.0 & 8 != 0
+        self.0 & c::SSI_NEED_AHEAD != 0
     }
 
     /// Whether the caller holds a lock that other threads may want, and so waits only for a moment.
     pub fn is_brief(self) -> bool {
-        self.0 & 16 != 0
+        self.0 & c::SSI_NEED_BRIEFLY != 0
     }
 
     /// Whether the caller does without pages that no node has touched.
     pub fn skips_holes(self) -> bool {
-        self.0 & 32 != 0
+        self.0 & c::SSI_NEED_NO_HOLES != 0
     }
 }
 
@@ -159,7 +106,7 @@ impl Registration {
     /// `EBUSY` when it is registered already.
     pub fn new() -> Result<Self> {
         // SAFETY: No preconditions.
-        to_result(unsafe { ssi_segment_register() })?;
+        to_result(unsafe { c::ssi_segment_register() })?;
         Ok(Self(()))
     }
 }
@@ -167,7 +114,7 @@ impl Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         // SAFETY: It is registered.
-        unsafe { ssi_segment_unregister() }
+        unsafe { c::ssi_segment_unregister() }
     }
 }
 
@@ -217,7 +164,7 @@ impl Inode {
     /// `ENOMEM`.
     pub fn get(mounted: &Mounted, attributes: &Attributes) -> Result<Self> {
         // SAFETY: `mounted` keeps the superblock.
-        let inode = from_err_ptr(unsafe { ssi_segment_iget(&Aligned(*attributes)) })?;
+        let inode = from_err_ptr(unsafe { c::ssi_segment_iget(attributes) })?;
         Ok(Self {
             raw: NonNull::new(inode).ok_or(ENOMEM)?,
             _mounted: mounted.clone(),
@@ -227,13 +174,13 @@ impl Inode {
     /// Shows these attributes to programs, unless it has later ones.
     pub fn update(&self, attributes: &Attributes) {
         // SAFETY: The inode is referenced.
-        unsafe { ssi_segment_update(self.raw.as_ptr(), &Aligned(*attributes)) }
+        unsafe { c::ssi_segment_update(self.raw.as_ptr(), attributes) }
     }
 
     /// A page, if this node has memory for it. Otherwise it contains zeros.
     pub fn page(&self, index: u64) -> Option<Folio<'_>> {
         // SAFETY: The inode is referenced.
-        NonNull::new(unsafe { ssi_segment_find_page(self.raw.as_ptr(), index) })
+        NonNull::new(unsafe { c::ssi_segment_find_page(self.raw.as_ptr(), index) })
             .map(|f| Folio(f, self))
     }
 
@@ -243,7 +190,7 @@ impl Inode {
     /// `ENOSPC` at the size limit of this node; `ENOMEM`.
     pub fn allocate(&self, index: u64) -> Result<Folio<'_>> {
         // SAFETY: The inode is referenced.
-        let folio = from_err_ptr(unsafe { ssi_segment_get_page(self.raw.as_ptr(), index) })?;
+        let folio = from_err_ptr(unsafe { c::ssi_segment_get_page(self.raw.as_ptr(), index) })?;
         Ok(Folio(NonNull::new(folio).ok_or(ENOMEM)?, self))
     }
 
@@ -253,7 +200,8 @@ impl Inode {
     /// `ENOSPC`, `ENOMEM`.
     pub fn allocate_for(&self, payer: &Payer, index: u64) -> Result<Folio<'_>> {
         // SAFETY: The inode is referenced.
-        let folio = payer.pay_for(|| unsafe { ssi_segment_force_page(self.raw.as_ptr(), index) });
+        let folio =
+            payer.pay_for(|| unsafe { c::ssi_segment_force_page(self.raw.as_ptr(), index) });
         Ok(Folio(
             NonNull::new(from_err_ptr(folio)?).ok_or(ENOMEM)?,
             self,
@@ -263,37 +211,37 @@ impl Inode {
     /// Number of its pages that have memory on this node, or for which room is reserved.
     pub fn room(&self) -> u64 {
         // SAFETY: The inode is referenced.
-        unsafe { ssi_segment_room(self.raw.as_ptr()) }
+        unsafe { c::ssi_segment_room(self.raw.as_ptr()) }
     }
 
     /// Number of further pages for which room is reserved.
     pub fn reserved(&self) -> u64 {
         // SAFETY: The inode is referenced.
-        unsafe { ssi_segment_reserved(self.raw.as_ptr()) }
+        unsafe { c::ssi_segment_reserved(self.raw.as_ptr()) }
     }
 
     /// Raises [`Inode::room`] to so many pages. Returns whether the limit of this node allows that.
     pub fn reserve(&self, pages: u64) -> bool {
         // SAFETY: The inode is referenced.
-        unsafe { ssi_segment_reserve(self.raw.as_ptr(), pages) }
+        unsafe { c::ssi_segment_reserve(self.raw.as_ptr(), pages) }
     }
 
     /// Gives the reserved room back.
     pub fn unreserve(&self) {
         // SAFETY: The inode is referenced.
-        unsafe { ssi_segment_unreserve(self.raw.as_ptr(), 0) }
+        unsafe { c::ssi_segment_unreserve(self.raw.as_ptr(), 0) }
     }
 
     /// Removes all pages from all mappings. Waits for page faults that are under way.
     pub fn unmap(&self) {
         // SAFETY: The inode is referenced.
-        unsafe { ssi_segment_unmap(self.raw.as_ptr()) }
+        unsafe { c::ssi_segment_unmap(self.raw.as_ptr()) }
     }
 
     /// Frees the pages from `first` up to `end`. Waits for page faults that are under way.
     pub fn cut(&self, first: u64, end: u64) {
         // SAFETY: The inode is referenced.
-        unsafe { ssi_segment_cut(self.raw.as_ptr(), first, end) }
+        unsafe { c::ssi_segment_cut(self.raw.as_ptr(), first, end) }
     }
 }
 
@@ -309,7 +257,7 @@ impl Drop for Inode {
 /// # Invariants
 ///
 /// The pointer is null, or a reference is owned.
-pub struct Payer(pub(super) *mut c_void);
+pub struct Payer(pub(super) *mut c::mem_cgroup);
 
 // SAFETY: Any task may charge a cgroup and release references to it.
 unsafe impl Send for Payer {}
@@ -319,13 +267,14 @@ unsafe impl Sync for Payer {}
 impl Payer {
     /// The one that pays for the memory of the caller.
     pub fn current() -> Self {
-        Self(ssi_segment_payer_get())
+        // SAFETY: No requirements.
+        Self(unsafe { c::ssi_segment_payer_get() })
     }
 
     /// Whether it can get so many pages, if need be in place of cached files. Reclaims nothing, and does not wait.
     pub fn has_room(&self, pages: u32) -> bool {
         // SAFETY: The cgroup is referenced.
-        unsafe { ssi_segment_payer_has(self.0, pages.into(), true) }
+        unsafe { c::ssi_segment_payer_has(self.0, pages.into(), true) }
     }
 
     /// Gives pages memory that counts towards it, if it can afford `spare` more. Returns whether all have some. No process is
@@ -333,7 +282,7 @@ impl Payer {
     pub fn allocate(&self, inode: &Inode, pages: &[u64], spare: u32) -> bool {
         // SAFETY: The cgroup and the inode are referenced, and the list has this length.
         unsafe {
-            ssi_segment_allocate_for(
+            c::ssi_segment_allocate_for(
                 self.0,
                 inode.raw.as_ptr(),
                 pages.as_ptr(),
@@ -347,7 +296,7 @@ impl Payer {
 impl Drop for Payer {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { ssi_segment_payer_put(self.0) }
+        unsafe { c::ssi_segment_payer_put(self.0) }
     }
 }
 
@@ -361,7 +310,7 @@ pub struct Folio<'a>(NonNull<bindings::folio>, &'a Inode);
 impl Folio<'_> {
     fn address(&self) -> *mut u8 {
         // SAFETY: The folio is referenced.
-        unsafe { ssi_segment_page_address(self.0.as_ptr()) }
+        unsafe { c::ssi_segment_page_address(self.0.as_ptr()).cast() }
     }
 
     /// Appends its contents to a buffer.
@@ -392,7 +341,7 @@ impl Folio<'_> {
     /// Lets page faults nearby map it for reading, until [`Folio::restrict`] or [`Inode::unmap`] takes that right away.
     pub fn offer(&self) {
         // SAFETY: The folio is referenced.
-        unsafe { ssi_segment_offer_page(self.0.as_ptr()) }
+        unsafe { c::ssi_segment_offer_page(self.0.as_ptr()) }
     }
 
     /// The word at this offset in a segment.
@@ -412,14 +361,14 @@ impl Folio<'_> {
     pub fn restrict(&self, may_read: bool, minds_pins: bool) -> bool {
         let (inode, folio) = (self.1.raw.as_ptr(), self.0.as_ptr());
         // SAFETY: Both are referenced.
-        unsafe { ssi_segment_restrict(inode, folio, may_read.into(), minds_pins.into()) != 0 }
+        unsafe { c::ssi_segment_restrict(inode, folio, may_read.into(), minds_pins.into()) != 0 }
     }
 }
 
 impl Drop for Folio<'_> {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { ssi_segment_put_page(self.0.as_ptr()) }
+        unsafe { c::ssi_segment_put_page(self.0.as_ptr()) }
     }
 }
 
@@ -431,7 +380,7 @@ pub fn reopen(id: u64, name: &[u8], top: &str, flags: u32) -> Result<Held> {
     let (name, top) = (zero_ended(name)?, zero_ended(top.as_bytes())?);
     // SAFETY: Both texts end in a zero.
     let f = from_err_ptr(unsafe {
-        ssi_segment_reopen(id, name.as_ptr(), top.as_ptr(), flags as c_int)
+        c::ssi_segment_reopen(id, name.as_ptr(), top.as_ptr(), flags as c_int)
     })?;
     // SAFETY: The reference is ours.
     Ok(unsafe { Held::from_raw(NonNull::new(f).ok_or(ENOENT)?) })
@@ -439,50 +388,61 @@ pub fn reopen(id: u64, name: &[u8], top: &str, flags: u32) -> Result<Held> {
 
 /// Whether files of this device are segments.
 pub fn is_device((major, minor): (u32, u32)) -> bool {
-    ssi_segment_is_device(major, minor) != 0
+    // SAFETY: No requirements.
+    unsafe { c::ssi_segment_is_device(major, minor) != 0 }
 }
 
 /// The limit of this node for the pages of all segments.
 pub fn limit_pages() -> u64 {
-    ssi_segment_limit_bytes() / PAGE_BYTES as u64
+    // SAFETY: No requirements.
+    unsafe { c::ssi_segment_limit_bytes() / PAGE_BYTES as u64 }
 }
 
 /// For how many more pages of segments this node has room.
 pub fn free_pages() -> u64 {
-    ssi_segment_free_pages()
+    // SAFETY: No requirements.
+    unsafe { c::ssi_segment_free_pages() }
 }
 
 /// The number of copies for new segments: the mount option `copies`.
 pub fn new_copies() -> u32 {
-    ssi_segment_new_copies()
+    // SAFETY: No requirements.
+    unsafe { c::ssi_segment_new_copies() }
 }
 
 /// The calling thread, and the address at which its program has entered the kernel.
 pub fn instruction() -> (u32, u64) {
-    (super::task::tid(), ssi_segment_instruction())
+    // SAFETY: No requirements.
+    (super::task::tid(), unsafe { c::ssi_segment_instruction() })
 }
 
 /// The time of day, ns since 1970.
 pub fn real_time_ns() -> i64 {
-    ssi_segment_now_ns()
+    // SAFETY: No requirements.
+    unsafe { c::ssi_segment_now_ns() }
 }
 
 /// Carries out an order for the threads of this node. Returns their number.
 pub fn order_futex(order: &FutexOrder) -> u32 {
-    ssi_segment_futex_order(order)
+    // SAFETY: The order is valid.
+    unsafe { c::ssi_segment_futex_order(order) }
 }
 
 /// Wakes at most `count` threads of this node that wait for the futex at this offset.
 pub fn wake_futex(segment: u64, offset: u64, count: u32, bitset: u32) {
-    ssi_segment_futex_wake(segment, offset, count, bitset);
+    // SAFETY: No requirements.
+    unsafe { c::ssi_segment_futex_wake(segment, offset, count, bitset) };
 }
 
 /// Has all threads of this node that wait for futexes in a segment read their words again.
 pub fn recheck_futexes(segment: u64) {
-    ssi_segment_futex_recheck(segment);
+    // SAFETY: No requirements.
+    unsafe { c::ssi_segment_futex_recheck(segment) };
 }
 
 /// The lowest offset from `from` on of a robust mutex for which a thread of this node waits.
 pub fn next_robust_mutex(segment: u64, from: u64) -> Option<u64> {
-    Some(ssi_segment_futex_next_robust(segment, from)).filter(|offset| *offset != u64::MAX)
+    // SAFETY: No requirements.
+    Some(unsafe { c::ssi_segment_futex_next_robust(segment, from) })
+        .filter(|offset| *offset != u64::MAX)
 }

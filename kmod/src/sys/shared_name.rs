@@ -2,19 +2,9 @@
 
 //! The names of files that shm_open(3) and sem_open(3) have made.
 
-use super::file::{Held, RawFile};
+use super::file::Held;
+use crate::sys::c;
 use crate::sys::prelude::*;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_shared_name(f: *mut RawFile, to: *mut u8, max: c_int) -> c_int;
-    fn ssi_name_hide(f: *mut RawFile) -> bool;
-    fn ssi_name_show(f: *mut RawFile);
-    fn ssi_name_delete(f: *mut RawFile);
-}
 
 /// Longest path of such a file: `/dev/shm/` and its name.
 const MAX_BYTES: usize = 9 + 255;
@@ -27,7 +17,7 @@ impl Held {
     pub fn shared_name(&self) -> Result<Option<KVec<u8>>> {
         let mut path = KVec::of_zeros(MAX_BYTES)?;
         // SAFETY: The file is referenced; the buffer has the length given.
-        let n = unsafe { ssi_shared_name(self.raw(), path.as_mut_ptr(), MAX_BYTES as c_int) };
+        let n = unsafe { c::ssi_shared_name(self.raw(), path.as_mut_ptr(), MAX_BYTES as c_int) };
         path.truncate(n as usize);
         Ok((n > 0).then_some(path))
     }
@@ -35,7 +25,7 @@ impl Held {
     /// Whether there is such a path.
     pub fn has_shared_name(&self) -> bool {
         // SAFETY: The file is referenced; nothing is written.
-        unsafe { ssi_shared_name(self.raw(), core::ptr::null_mut(), MAX_BYTES as c_int) > 0 }
+        unsafe { c::ssi_shared_name(self.raw(), core::ptr::null_mut(), MAX_BYTES as c_int) > 0 }
     }
 }
 
@@ -51,7 +41,7 @@ impl HiddenNames {
     pub fn add(&mut self, file: &Held, key: u64) -> Result<bool> {
         self.0.reserve(1, GFP_KERNEL)?;
         // SAFETY: The file is referenced.
-        let is_hidden = unsafe { ssi_name_hide(file.raw()) };
+        let is_hidden = unsafe { c::ssi_name_hide(file.raw()) };
         if is_hidden {
             self.0.push((file.clone(), key), GFP_KERNEL)?;
         }
@@ -67,7 +57,7 @@ impl HiddenNames {
     pub fn delete(mut self) {
         for (file, _) in core::mem::take(&mut self.0) {
             // SAFETY: The file is referenced.
-            unsafe { ssi_name_delete(file.raw()) };
+            unsafe { c::ssi_name_delete(file.raw()) };
         }
     }
 }
@@ -76,7 +66,7 @@ impl Drop for HiddenNames {
     fn drop(&mut self) {
         for (file, _) in &self.0 {
             // SAFETY: The file is referenced, and its name was hidden.
-            unsafe { ssi_name_show(file.raw()) };
+            unsafe { c::ssi_name_show(file.raw()) };
         }
     }
 }
@@ -94,7 +84,7 @@ impl NewNames {
         let pushed = self.0.push(file.clone(), GFP_KERNEL);
         if pushed.is_err() {
             // SAFETY: The file is referenced.
-            unsafe { ssi_name_delete(file.raw()) };
+            unsafe { c::ssi_name_delete(file.raw()) };
         }
         Ok(pushed?)
     }
@@ -109,7 +99,7 @@ impl Drop for NewNames {
     fn drop(&mut self) {
         for file in &self.0 {
             // SAFETY: The file is referenced.
-            unsafe { ssi_name_delete(file.raw()) };
+            unsafe { c::ssi_name_delete(file.raw()) };
         }
     }
 }

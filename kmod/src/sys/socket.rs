@@ -2,14 +2,14 @@
 
 //! Calls on sockets of other nodes, as the kernel passes them here, and how they are carried out where the socket is.
 
-use super::file::{Held, RawFile};
+use super::file::Held;
 use crate::proto::file::{
     Parts, SocketAnswer, SocketCall, SocketFacts, SocketOp, MAX_CONTROL_BYTES, MAX_MESSAGE_BYTES,
     MAX_NAME_BYTES,
 };
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
-use kernel::bindings;
 use kernel::error::{from_err_ptr, to_result};
 use zerocopy::little_endian::{U32, U64};
 
@@ -41,12 +41,12 @@ impl Rights {
     pub fn acting<T>(self, f: impl FnOnce() -> T) -> Result<T> {
         // SAFETY: The kernel checks the numbers. The rights end below, before this task does anything else.
         let own = from_err_ptr(
-            unsafe { ssi_socket_act_as(self.uid, self.gid, self.capabilities) }.cast_mut(),
+            unsafe { c::ssi_socket_act_as(self.uid, self.gid, self.capabilities) }.cast_mut(),
         )?;
         let done = f();
         if !own.is_null() {
             // SAFETY: This is what the call above has returned in this task.
-            unsafe { ssi_creds_act_as_self(own) };
+            unsafe { c::ssi_creds_act_as_self(own) };
         }
         Ok(done)
     }
@@ -63,7 +63,7 @@ impl super::task::TaskRef {
         // Dropping it waits for its end.
         let _thread = super::work::Thread::start_busy(c"ssi-stand-in", move |_| {
             // SAFETY: The task is referenced, and the other one is the caller.
-            if unsafe { cgroup_attach_task_all(self.as_ptr(), current!().as_ptr()) } == 0 {
+            if unsafe { c::cgroup_attach_task_all(self.as_ptr(), current!().as_ptr()) } == 0 {
                 self.acting(f);
             }
             ends.complete_all();
@@ -75,10 +75,10 @@ impl super::task::TaskRef {
     /// Calls `f` with the credentials of this task.
     pub fn acting<T>(&self, f: impl FnOnce() -> T) -> T {
         // SAFETY: The task is referenced. The rights end below.
-        let own = unsafe { ssi_creds_of_task(self.as_ptr()) };
+        let own = unsafe { c::ssi_creds_of_task(self.as_ptr()) };
         let done = f();
         // SAFETY: This is what the call above has returned in this task.
-        unsafe { ssi_creds_act_as_self(own.cast()) };
+        unsafe { c::ssi_creds_act_as_self(own.cast()) };
         done
     }
 }
@@ -86,39 +86,25 @@ impl super::task::TaskRef {
 /// Whether the caller has a network of its own.
 pub fn has_other_network() -> bool {
     // SAFETY: No preconditions.
-    unsafe { ssi_has_other_network() }
+    unsafe { c::ssi_has_other_network() }
 }
-
-/// struct ssi_socket_call of the C side.
-#[repr(C)]
-pub(super) struct RawCall {
-    op: u32,
-    flags: u32,
-    option: u32,
-    name_bytes: u32,
-    control_bytes: u32,
-    data_bytes: u32,
-    control_room: u32,
-    data_room: u32,
-    flags_or_protocol: u32,
-    personal: u32,
-    uid: u32,
-    gid: u32,
-    capabilities: u64,
-    accepted: u64,
-    facts: SocketFacts,
-    name: [u8; MAX_NAME_BYTES],
-    control: *mut u8,
-    data: *mut u8,
-    files: *mut *mut RawFile,
-    file_count: u64,
-}
-const _: () = assert!(size_of::<RawCall>() == 344);
 
 /// Maximum number of files that one message carries.
-pub const MAX_PASSED: usize = 253;
+pub const MAX_PASSED: usize = c::SSI_SOCKET_FILES as usize;
 
-impl RawCall {
+const _: () = assert!(size_of::<c::__kernel_sockaddr_storage>() == MAX_NAME_BYTES);
+
+impl c::ssi_socket_call {
+    fn name(&self) -> &[u8; MAX_NAME_BYTES] {
+        // SAFETY: The field has this size, and no padding.
+        unsafe { &*(&raw const self.name).cast() }
+    }
+
+    fn name_mut(&mut self) -> &mut [u8; MAX_NAME_BYTES] {
+        // SAFETY: The field has this size, and any bytes are valid in it.
+        unsafe { &mut *(&raw mut self.name).cast() }
+    }
+
     /// The files of the descriptors in its control messages.
     fn passed(&self) -> Result<KVVec<Held>> {
         let mut v = KVVec::new();
@@ -131,45 +117,6 @@ impl RawCall {
     }
 }
 
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_passed_put(c: *mut RawCall);
-    fn ssi_passed_add(c: *mut RawCall, f: *mut RawFile) -> c_int;
-    fn ssi_far_sockets_open() -> c_int;
-    fn ssi_far_sockets_close();
-    fn ssi_socket_carry_out(
-        f: *mut RawFile,
-        c: *mut RawCall,
-        scratch: u64,
-        accepted: *mut *mut RawFile,
-    ) -> c_long;
-    fn ssi_socket_create(
-        family: c_int,
-        kind: c_int,
-        protocol: c_int,
-        uid: u32,
-        gid: u32,
-        capabilities: u64,
-    ) -> *mut RawFile;
-    fn ssi_socket_act_as(uid: u32, gid: u32, capabilities: u64) -> *const bindings::cred;
-    fn cgroup_attach_task_all(
-        from: *mut kernel::bindings::task_struct,
-        t: *mut kernel::bindings::task_struct,
-    ) -> c_int;
-    fn ssi_creds_of_task(t: *mut kernel::bindings::task_struct) -> *const kernel::bindings::cred;
-    fn ssi_creds_act_as_self(own: *const bindings::cred);
-    fn ssi_socket_prefetch(f: *mut RawFile, bytes: u32) -> u32;
-    fn ssi_socket_waiting_if_unshared(f: *mut RawFile) -> c_int;
-    fn ssi_socket_copy_waiting(f: *mut RawFile, skipped: u32, to: *mut u8, room: u32) -> u32;
-    fn ssi_far_socket_settle(f: *mut RawFile) -> c_int;
-    fn ssi_socket_has_memory_limit(f: *mut RawFile) -> bool;
-    fn ssi_socket_close_soon(f: *mut RawFile);
-    fn ssi_has_other_network() -> bool;
-}
-
 /// The protocol of sockets that stand for others. It exists until this is dropped.
 pub struct Protocol(());
 
@@ -180,7 +127,7 @@ impl Protocol {
     /// `ENOMEM`.
     pub fn new() -> Result<Self> {
         // SAFETY: Only the root of the module calls this, when it is loaded.
-        to_result(unsafe { ssi_far_sockets_open() })?;
+        to_result(unsafe { c::ssi_far_sockets_open() })?;
         Ok(Self(()))
     }
 }
@@ -188,12 +135,12 @@ impl Protocol {
 impl Drop for Protocol {
     fn drop(&mut self) {
         // SAFETY: It is registered. Its sockets keep the module loaded.
-        unsafe { ssi_far_sockets_close() }
+        unsafe { c::ssi_far_sockets_close() }
     }
 }
 
 /// A call of a process of this node on a socket of another one.
-pub struct FarCall<'a>(&'a mut RawCall);
+pub struct FarCall<'a>(&'a mut c::ssi_socket_call);
 
 impl<'a> FarCall<'a> {
     /// Wraps a call from the kernel.
@@ -201,7 +148,7 @@ impl<'a> FarCall<'a> {
     /// # Safety
     /// `c` is valid, and nothing else uses it, for as long as the result lives. Its buffers have the given lengths, and room for
     /// the answer.
-    pub(super) unsafe fn from_raw(c: *mut RawCall) -> Self {
+    pub(super) unsafe fn from_raw(c: *mut c::ssi_socket_call) -> Self {
         // SAFETY: The caller guarantees this.
         Self(unsafe { &mut *c })
     }
@@ -246,7 +193,7 @@ impl<'a> FarCall<'a> {
         // SAFETY: See `from_raw`.
         unsafe {
             [
-                c.name.get(..c.name_bytes as usize).unwrap_or_default(),
+                c.name().get(..c.name_bytes as usize).unwrap_or_default(),
                 core::slice::from_raw_parts(c.control, control),
                 core::slice::from_raw_parts(c.data, data),
             ]
@@ -273,7 +220,11 @@ impl<'a> FarCall<'a> {
         }
         let bytes = ahead.len() + data.len();
         let fits = control.len() <= c.control_room as usize && bytes <= c.data_room as usize;
-        let to = c.name.get_mut(..name.len()).filter(|_| fits).ok_or(EIO)?;
+        let to = c
+            .name_mut()
+            .get_mut(..name.len())
+            .filter(|_| fits)
+            .ok_or(EIO)?;
         to.copy_from_slice(name);
         // SAFETY: There is room; see `from_raw`.
         unsafe {
@@ -287,10 +238,10 @@ impl<'a> FarCall<'a> {
         c.flags_or_protocol = a.flags_or_protocol.get();
         c.accepted = a.accepted.get();
         // SAFETY: The C side releases the list and its files.
-        unsafe { ssi_passed_put(c) };
+        unsafe { c::ssi_passed_put(c) };
         for file in files.into_iter().take(MAX_PASSED) {
             // SAFETY: As above; the reference goes to the list.
-            to_result(unsafe { ssi_passed_add(c, file.raw()) })?;
+            to_result(unsafe { c::ssi_passed_add(c, file.raw()) })?;
             core::mem::forget(file);
         }
         Ok(())
@@ -361,7 +312,7 @@ impl Held {
             control: buffer(control, call.control_room)?,
             data: buffer(data, call.data_room)?,
         };
-        let mut raw = RawCall {
+        let mut raw = c::ssi_socket_call {
             op: call.op.get(),
             flags: call.flags.get(),
             option: call.option.get(),
@@ -377,7 +328,7 @@ impl Held {
             capabilities: call.capabilities.get(),
             accepted: 0,
             facts: SocketFacts::default(),
-            name: [0; MAX_NAME_BYTES],
+            name: Default::default(),
             control: carried.control.as_mut_ptr(),
             data: carried.data.as_mut_ptr(),
             files: core::ptr::null_mut(),
@@ -385,28 +336,29 @@ impl Held {
         };
         for file in files.into_iter().take(MAX_PASSED) {
             // SAFETY: The list belongs to the call; the reference goes to the list.
-            let added = to_result(unsafe { ssi_passed_add(&mut raw, file.raw()) });
+            let added = to_result(unsafe { c::ssi_passed_add(&mut raw, file.raw()) });
             added.inspect_err(|_| {
                 // SAFETY: As above.
-                unsafe { ssi_passed_put(&mut raw) }
+                unsafe { c::ssi_passed_put(&mut raw) }
             })?;
             core::mem::forget(file);
         }
-        if let Some(to) = raw.name.get_mut(..name.len()) {
+        if let Some(to) = raw.name_mut().get_mut(..name.len()) {
             to.copy_from_slice(name);
         }
         let mut accepted = core::ptr::null_mut();
         // SAFETY: The file is referenced; the buffers have the lengths given.
         carried.result = unsafe {
-            ssi_socket_carry_out(self.raw(), &mut raw, scratch.unwrap_or(0), &mut accepted) as i64
+            c::ssi_socket_carry_out(self.raw(), &mut raw, scratch.unwrap_or(0), &mut accepted)
+                as i64
         };
         // SAFETY: If it is set, the reference is ours.
         carried.accepted = NonNull::new(accepted).map(|f| unsafe { Self::from_raw(f) });
         let files = raw.passed();
         // SAFETY: The list belongs to the call.
-        unsafe { ssi_passed_put(&mut raw) };
+        unsafe { c::ssi_passed_put(&mut raw) };
         carried.files = files?;
-        carried.name = raw.name;
+        carried.name = *raw.name();
         carried.answer = SocketAnswer {
             flags_or_protocol: U32::new(raw.flags_or_protocol),
             name_bytes: U32::new(raw.name_bytes),
@@ -422,26 +374,26 @@ impl Held {
     /// 0 for any other file.
     pub fn prefetch(&self, bytes: usize) -> usize {
         // SAFETY: The file is referenced.
-        unsafe { ssi_socket_prefetch(self.raw(), bytes.min(MAX_MESSAGE_BYTES) as u32) as usize }
+        unsafe { c::ssi_socket_prefetch(self.raw(), bytes.min(MAX_MESSAGE_BYTES) as u32) as usize }
     }
 
     /// How many bytes wait in this file, if it is an established TCP connection that nobody else has open, and whose memory
     /// has no limit.
     pub fn waiting_if_unshared(&self) -> Option<usize> {
         // SAFETY: The file is referenced.
-        usize::try_from(unsafe { ssi_socket_waiting_if_unshared(self.raw()) }).ok()
+        usize::try_from(unsafe { c::ssi_socket_waiting_if_unshared(self.raw()) }).ok()
     }
 
     /// If this stands for a socket of another node, gives that node an error that waits here. Returns false if it still does.
     pub fn return_socket_error(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { ssi_far_socket_settle(self.raw()) == 0 }
+        unsafe { c::ssi_far_socket_settle(self.raw()) == 0 }
     }
 
     /// Whether this is a socket whose buffers count towards the limit of a cgroup.
     pub fn has_memory_limit(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { ssi_socket_has_memory_limit(self.raw()) }
+        unsafe { c::ssi_socket_has_memory_limit(self.raw()) }
     }
 
     /// Appends the bytes that wait in a TCP socket after `skipped` others, as far as `to` has capacity. The socket does not
@@ -451,7 +403,7 @@ impl Held {
         let room = spare.len().min(MAX_MESSAGE_BYTES) as u32;
         // SAFETY: The file is referenced. The C side writes at most `room` bytes, and returns their number.
         unsafe {
-            let n = ssi_socket_copy_waiting(
+            let n = c::ssi_socket_copy_waiting(
                 self.raw(),
                 skipped as u32,
                 spare.as_mut_ptr().cast(),
@@ -470,7 +422,7 @@ impl Held {
         let (family, kind, protocol) = (number(family)?, number(kind)?, number(protocol)?);
         // SAFETY: The kernel checks the numbers.
         let f = from_err_ptr(unsafe {
-            ssi_socket_create(
+            c::ssi_socket_create(
                 family,
                 kind,
                 protocol,
@@ -486,6 +438,6 @@ impl Held {
     /// If this is a socket that nobody else has open, closing it does not wait until all is sent.
     pub fn close_without_waiting(&self) {
         // SAFETY: The file is open.
-        unsafe { ssi_socket_close_soon(self.raw()) }
+        unsafe { c::ssi_socket_close_soon(self.raw()) }
     }
 }

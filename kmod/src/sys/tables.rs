@@ -4,9 +4,9 @@
 
 use super::own::Idle;
 use super::task::{self, TaskRef};
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::{null_mut, NonNull};
-use kernel::bindings::task_struct;
 use kernel::error::to_result;
 
 /// One of the two.
@@ -27,14 +27,13 @@ impl Table {
 #[repr(C)]
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Tables {
-    key: [u64; 2],
-    users: [u32; 2],
+    pub(in crate::sys) key: [u64; 2],
+    pub(in crate::sys) users: [u32; 2],
     /// Number of the threads of its process.
     pub threads: u32,
     /// Whether some of these have others.
     pub differ: u32,
 }
-const _: () = assert!(size_of::<Tables>() == 32);
 
 impl Tables {
     /// A number that is the same for all tasks that share it.
@@ -53,26 +52,12 @@ impl Tables {
     }
 }
 
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_tables_get(t: *mut task_struct, r: *mut Tables);
-    fn ssi_tables_share(t: *mut task_struct, from: *mut task_struct, which: u32) -> c_int;
-    fn ssi_file_table_new() -> *mut c_void;
-    fn ssi_file_table_get(table: *mut c_void) -> *mut c_void;
-    fn ssi_file_table_put(table: *mut c_void) -> c_int;
-    fn ssi_file_table_is_unshared(table: *mut c_void) -> bool;
-    fn ssi_file_table_give(t: *mut task_struct, table: *mut c_void);
-}
-
 impl TaskRef {
     /// Who uses its tables.
     pub fn tables(&self) -> Tables {
         let mut r = Tables::default();
         // SAFETY: The task is referenced.
-        unsafe { ssi_tables_get(self.as_ptr(), &mut r) };
+        unsafe { c::ssi_tables_get(self.as_ptr(), &mut r) };
         r
     }
 }
@@ -92,11 +77,11 @@ impl OldTables {
         let task = Idle::start()?;
         for which in Table::ALL {
             // SAFETY: Both tasks are there. The idle one uses no tables, and shares its own with the kernel's other threads.
-            to_result(unsafe { ssi_tables_share(task.0.as_ptr(), t.as_ptr(), which as u32) })?;
+            to_result(unsafe { c::ssi_tables_share(task.0.as_ptr(), t.as_ptr(), which as u32) })?;
         }
         let mut keys = Tables::default();
         // SAFETY: The task is there.
-        unsafe { ssi_tables_get(task.0.as_ptr(), &mut keys) };
+        unsafe { c::ssi_tables_get(task.0.as_ptr(), &mut keys) };
         Ok(Self { _task: task, keys })
     }
 
@@ -110,7 +95,7 @@ impl OldTables {
             return Err(EINVAL);
         }
         // SAFETY: Both tasks are referenced, and the idle task goes on using the old table.
-        to_result(unsafe { ssi_tables_share(me.as_ptr(), from.as_ptr(), which as u32) })
+        to_result(unsafe { c::ssi_tables_share(me.as_ptr(), from.as_ptr(), which as u32) })
     }
 }
 
@@ -129,7 +114,7 @@ impl FileTable {
     /// `ENOMEM`.
     pub fn empty() -> Result<Self> {
         // SAFETY: No preconditions.
-        let table = unsafe { ssi_file_table_new() };
+        let table = unsafe { c::ssi_file_table_new() };
         NonNull::new(table).map(Self).ok_or(ENOMEM)
     }
 
@@ -139,14 +124,14 @@ impl FileTable {
     /// `ESRCH` when the caller is ending.
     pub fn of_caller() -> Result<Self> {
         // SAFETY: No preconditions.
-        let table = unsafe { ssi_file_table_get(null_mut()) };
+        let table = unsafe { c::ssi_file_table_get(null_mut()) };
         NonNull::new(table).map(Self).ok_or(ESRCH)
     }
 
     /// Whether no task uses it, and this is the only reference.
     pub fn is_unshared(&self) -> bool {
         // SAFETY: The table is referenced.
-        unsafe { ssi_file_table_is_unshared(self.0.as_ptr()) }
+        unsafe { c::ssi_file_table_is_unshared(self.0.as_ptr()) }
     }
 
     /// The caller gives up the table `old`, and uses this one.
@@ -158,7 +143,7 @@ impl FileTable {
             return Err(EINVAL);
         }
         // SAFETY: The caller gets a new reference, and `old` keeps its old table.
-        unsafe { ssi_file_table_give(null_mut(), ssi_file_table_get(self.0.as_ptr())) };
+        unsafe { c::ssi_file_table_give(null_mut(), c::ssi_file_table_get(self.0.as_ptr())) };
         Ok(())
     }
 }
@@ -166,7 +151,7 @@ impl FileTable {
 impl Clone for FileTable {
     fn clone(&self) -> Self {
         // SAFETY: The table is referenced.
-        unsafe { ssi_file_table_get(self.0.as_ptr()) };
+        unsafe { c::ssi_file_table_get(self.0.as_ptr()) };
         Self(self.0)
     }
 }
@@ -174,13 +159,13 @@ impl Clone for FileTable {
 impl Drop for FileTable {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        if unsafe { ssi_file_table_put(self.0.as_ptr()) } != 0 {
+        if unsafe { c::ssi_file_table_put(self.0.as_ptr()) } != 0 {
             return;
         }
         // Only the end of a task frees a table.
         match Idle::start() {
             // SAFETY: The reference is still ours. The idle task shares its own table with the kernel's other threads.
-            Ok(task) => unsafe { ssi_file_table_give(task.0.as_ptr(), self.0.as_ptr()) },
+            Ok(task) => unsafe { c::ssi_file_table_give(task.0.as_ptr(), self.0.as_ptr()) },
             Err(e) => pr_warn!("a table of files cannot be freed: {:?}\n", e),
         }
     }

@@ -21,41 +21,13 @@ pub use crate::image::{Action, Creds, ProcessState, Shift, SigInfo, ThreadState,
 
 use super::single::{Claim, Single};
 use super::work::Hold;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::to_result;
 
 type RawTask = bindings::task_struct;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_task_find(tid: u32) -> *mut RawTask;
-    fn ssi_process_find(pid: u32) -> *mut RawTask;
-    fn ssi_task_put(t: *mut RawTask);
-    fn ssi_task_tgid(t: *mut RawTask) -> u32;
-    fn ssi_current_tid() -> u32;
-    fn ssi_current_tgid() -> u32;
-    fn ssi_task_threads(t: *mut RawTask, tids: *mut u32, max: c_int) -> c_int;
-    fn ssi_thread_ending(tid: u32) -> c_int;
-    fn ssi_process_ending(pid: u32) -> c_int;
-    fn ssi_task_work_add(t: *mut RawTask, arg: *mut c_void, mode: c_int, gfp: u32) -> c_int;
-    fn ssi_twa_signal() -> c_int;
-    fn ssi_twa_resume() -> c_int;
-    fn ssi_twa_none() -> c_int;
-    fn ssi_pass_signals() -> c_int;
-    fn ssi_exiting() -> c_int;
-    fn ssi_exit_probe_add() -> c_int;
-    fn ssi_exit_probe_remove();
-    fn ssi_exit_code(t: *mut RawTask) -> c_int;
-    fn ssi_copy_comm(t: *mut RawTask, comm: *mut u8);
-    fn ssi_user_write(to: u64, from: *const c_void, n: usize) -> c_int;
-    fn ssi_ktime_ns() -> u64;
-    fn ssi_msleep(ms: u32);
-}
 
 /// When another task runs a job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -92,13 +64,13 @@ impl Ending {
 /// Whether a thread ends.
 pub fn thread_ending(tid: u32) -> Ending {
     // SAFETY: Any number is fine.
-    Ending::from_c(unsafe { ssi_thread_ending(tid) })
+    Ending::from_c(unsafe { c::ssi_thread_ending(tid) })
 }
 
 /// Whether all threads of a process end.
 pub fn process_ending(pid: u32) -> Ending {
     // SAFETY: Any number is fine.
-    Ending::from_c(unsafe { ssi_process_ending(pid) })
+    Ending::from_c(unsafe { c::ssi_process_ending(pid) })
 }
 
 /// A reference to a task.
@@ -113,7 +85,7 @@ unsafe impl Sync for TaskRef {}
 impl Drop for TaskRef {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { ssi_task_put(self.0.as_ptr()) }
+        unsafe { c::ssi_task_put(self.0.as_ptr()) }
     }
 }
 
@@ -156,13 +128,13 @@ impl TaskRef {
     /// The task with this thread ID in the initial PID namespace.
     pub fn find(tid: u32) -> Option<Self> {
         // SAFETY: Any number is fine; the reference is ours.
-        NonNull::new(unsafe { ssi_task_find(tid) }).map(Self)
+        NonNull::new(unsafe { c::ssi_task_find(tid) }).map(Self)
     }
 
     /// The first thread of a process: its main thread, unless that has ended before the others.
     pub fn first_of(pid: u32) -> Option<Self> {
         // SAFETY: Any number is fine; the reference is ours.
-        NonNull::new(unsafe { ssi_process_find(pid) }).map(Self)
+        NonNull::new(unsafe { c::ssi_process_find(pid) }).map(Self)
     }
 
     /// Takes over a reference to a task.
@@ -186,7 +158,7 @@ impl TaskRef {
     /// The PID of its process.
     pub fn tgid(&self) -> u32 {
         // SAFETY: The task is referenced.
-        unsafe { ssi_task_tgid(self.as_ptr()) }
+        unsafe { c::ssi_task_tgid(self.as_ptr()) }
     }
 
     /// The IDs of the threads of its process that are not ending.
@@ -195,8 +167,8 @@ impl TaskRef {
         loop {
             let mut v = KVec::from_elem(0u32, max, GFP_KERNEL)?;
             // SAFETY: `v` has room for `max` numbers.
-            let n =
-                unsafe { ssi_task_threads(self.as_ptr(), v.as_mut_ptr(), max as c_int) } as usize;
+            let n = unsafe { c::ssi_task_threads(self.as_ptr(), v.as_mut_ptr(), max as c_int) }
+                as usize;
             if n <= max {
                 v.truncate(n);
                 return Ok(v);
@@ -227,14 +199,14 @@ impl TaskRef {
         // SAFETY: No preconditions.
         let mode = unsafe {
             match when {
-                When::Interrupt => ssi_twa_signal(),
-                When::OnReturn => ssi_twa_resume(),
-                When::Whenever => ssi_twa_none(),
+                When::Interrupt => c::ssi_twa_signal(),
+                When::OnReturn => c::ssi_twa_resume(),
+                When::Whenever => c::ssi_twa_none(),
             }
         };
         let raw = KBox::into_raw(queued);
         // SAFETY: The task is referenced. `raw` goes to run_queued(), or stays ours on an error.
-        let r = to_result(unsafe { ssi_task_work_add(self.as_ptr(), raw.cast(), mode, gfp) });
+        let r = to_result(unsafe { c::ssi_task_work_add(self.as_ptr(), raw.cast(), mode, gfp) });
         if r.is_err() {
             // SAFETY: It was not queued.
             drop(unsafe { KBox::from_raw(raw) });
@@ -245,14 +217,14 @@ impl TaskRef {
     /// The wait status of its process, which has ended or is ending.
     pub fn exit_code(&self) -> i32 {
         // SAFETY: The task is referenced.
-        unsafe { ssi_exit_code(self.as_ptr()) }
+        unsafe { c::ssi_exit_code(self.as_ptr()) }
     }
 
     /// Its name.
     pub fn comm(&self) -> [u8; 16] {
         let mut c = [0; 16];
         // SAFETY: The task is referenced, the buffer has TASK_COMM_LEN bytes.
-        unsafe { ssi_copy_comm(self.as_ptr(), c.as_mut_ptr()) };
+        unsafe { c::ssi_copy_comm(self.as_ptr(), c.as_mut_ptr()) };
         c
     }
 }
@@ -273,25 +245,25 @@ pub(super) unsafe fn run_queued(arg: *mut c_void) {
 /// The caller's thread ID.
 pub fn tid() -> u32 {
     // SAFETY: No preconditions.
-    unsafe { ssi_current_tid() }
+    unsafe { c::ssi_current_tid() }
 }
 
 /// Makes the caller handle signals and restart system calls before it returns to user mode.
 pub fn pass_signals() -> Result {
     // SAFETY: No preconditions.
-    to_result(unsafe { ssi_pass_signals() })
+    to_result(unsafe { c::ssi_pass_signals() })
 }
 
 /// The PID of the caller's process.
 pub fn tgid() -> u32 {
     // SAFETY: No preconditions.
-    unsafe { ssi_current_tgid() }
+    unsafe { c::ssi_current_tgid() }
 }
 
 /// Whether the caller is exiting.
 pub fn exiting() -> bool {
     // SAFETY: Only the caller's own flags.
-    unsafe { ssi_exiting() != 0 }
+    unsafe { c::ssi_exiting() != 0 }
 }
 
 /// While an `ExitWatch` exists, the module is told when tasks and their programs end.
@@ -309,7 +281,7 @@ impl ExitWatch {
     pub fn new() -> Result<Self> {
         let claim = EXIT_WATCH.claim()?;
         // SAFETY: The claim proves that the probes are not registered.
-        to_result(unsafe { ssi_exit_probe_add() })?;
+        to_result(unsafe { c::ssi_exit_probe_add() })?;
         Ok(Self { _claim: claim })
     }
 }
@@ -317,42 +289,38 @@ impl ExitWatch {
 impl Drop for ExitWatch {
     fn drop(&mut self) {
         // SAFETY: The probes are registered. None runs any more when this returns.
-        unsafe { ssi_exit_probe_remove() }
+        unsafe { c::ssi_exit_probe_remove() }
     }
 }
 
 /// Writes to the caller's memory.
 pub fn user_write(to: u64, from: &[u8]) -> Result {
     // SAFETY: The copy checks the user address.
-    to_result(unsafe { ssi_user_write(to, from.as_ptr().cast(), from.len()) })
+    to_result(unsafe { c::ssi_user_write(to, from.as_ptr().cast(), from.len()) })
 }
 
 /// This kernel's monotonic clock, ns.
 pub fn now_ns() -> u64 {
     // SAFETY: No preconditions.
-    unsafe { ssi_ktime_ns() }
+    unsafe { c::ssi_ktime_ns() }
 }
 
 /// Sleeps for this time.
 pub fn sleep_ms(ms: u32) {
     // SAFETY: Callers may sleep.
-    unsafe { ssi_msleep(ms) }
-}
-
-#[cfg(SSI_BENCH)]
-unsafe extern "C" {
-    safe static ssi_break: c_uint;
-    safe static ssi_no_memory: c_uint;
+    unsafe { c::ssi_msleep(ms) }
 }
 
 /// The module parameter `no_memory` of test builds.
 #[cfg(SSI_BENCH)]
 pub fn finds_no_memory() -> bool {
-    ssi_no_memory != 0
+    // SAFETY: The parameter does not change while the module is loaded.
+    unsafe { c::ssi_no_memory != 0 }
 }
 
 /// The parts of a migration that this test build was told to drop.
 #[cfg(SSI_BENCH)]
 pub fn broken() -> u32 {
-    ssi_break
+    // SAFETY: The parameter does not change while the module is loaded.
+    unsafe { c::ssi_break }
 }

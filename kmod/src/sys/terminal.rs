@@ -2,44 +2,17 @@
 
 //! Terminals of sessions.
 
-use super::file::{length, Held, RawFile};
+use super::file::{length, Held};
 use crate::image::{OwnKind, Terminal, TerminalModes};
 use crate::proto::file::SetAttr;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 use core::ptr::NonNull;
-use kernel::bindings;
 use kernel::error::to_result;
 use zerocopy::little_endian::U32;
 
-type Raw = bindings::tty_struct;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_terminal_mine() -> *mut Raw;
-    fn ssi_terminal_hold(tty: *mut Raw);
-    fn ssi_terminal_put(tty: *mut Raw);
-    fn ssi_terminal_key(tty: *mut Raw) -> u64;
-    fn ssi_terminal_key_of(f: *mut RawFile) -> u64;
-    fn ssi_terminal_look(tty: *mut Raw, s: *mut Terminal);
-    fn ssi_terminal_device(master: *mut RawFile, s: *mut Terminal);
-    fn ssi_terminal_set(tty: *mut Raw, s: *const Terminal);
-    fn ssi_terminal_modes(f: *mut RawFile, m: *mut TerminalModes);
-    fn ssi_terminal_set_modes(f: *mut RawFile, m: *const TerminalModes);
-    fn ssi_terminal_resize(tty: *mut Raw, s: *const Terminal);
-    fn ssi_terminal_type(tty: *mut Raw, text: *const u8, n: c_int);
-    fn ssi_terminal_take(f: *mut RawFile, to: *mut u8, max: c_int) -> c_int;
-    fn ssi_terminal_open(ends: *mut *mut RawFile, index: c_int, take: c_int) -> c_int;
-    fn ssi_terminal_pair_of_task(t: *mut bindings::task_struct, leads: *mut c_int) -> u64;
-    fn ssi_terminal_join(f: *mut RawFile, leads: c_int);
-    fn ssi_terminal_forget(f: *mut RawFile);
-    fn ssi_terminal_of_file(f: *mut RawFile) -> *mut Raw;
-    fn ssi_terminal_hang_up(master: *mut RawFile);
-    fn ssi_terminal_wait(f: *mut RawFile) -> c_int;
-}
+type Raw = c::tty_struct;
 
 /// A reference to a terminal.
 pub struct Tty(NonNull<Raw>);
@@ -52,7 +25,7 @@ unsafe impl Sync for Tty {}
 impl Clone for Tty {
     fn clone(&self) -> Self {
         // SAFETY: It is referenced.
-        unsafe { ssi_terminal_hold(self.0.as_ptr()) };
+        unsafe { c::ssi_terminal_hold(self.0.as_ptr()) };
         Self(self.0)
     }
 }
@@ -60,7 +33,7 @@ impl Clone for Tty {
 impl Drop for Tty {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { ssi_terminal_put(self.0.as_ptr()) }
+        unsafe { c::ssi_terminal_put(self.0.as_ptr()) }
     }
 }
 
@@ -68,40 +41,40 @@ impl Tty {
     /// The terminal of the session that the caller leads.
     pub fn of_caller() -> Option<Self> {
         // SAFETY: The caller is a user task; the reference is ours.
-        NonNull::new(unsafe { ssi_terminal_mine() }).map(Self)
+        NonNull::new(unsafe { c::ssi_terminal_mine() }).map(Self)
     }
 
     /// The terminal to which a file leads.
     pub fn of_file(file: &Held) -> Option<Self> {
         file.terminal_key()?;
         // SAFETY: The file is a terminal; the reference is ours.
-        NonNull::new(unsafe { ssi_terminal_of_file(file.raw()) }).map(Self)
+        NonNull::new(unsafe { c::ssi_terminal_of_file(file.raw()) }).map(Self)
     }
 
     /// Identifies it in comparisons.
     pub fn key(&self) -> u64 {
         // SAFETY: It is referenced.
-        unsafe { ssi_terminal_key(self.0.as_ptr()) }
+        unsafe { c::ssi_terminal_key(self.0.as_ptr()) }
     }
 
     /// Its settings, size and foreground process group.
     pub fn state(&self) -> Terminal {
         let mut s = Terminal::default();
         // SAFETY: It is referenced.
-        unsafe { ssi_terminal_look(self.0.as_ptr(), &mut s) };
+        unsafe { c::ssi_terminal_look(self.0.as_ptr(), &mut s) };
         s
     }
 
     /// Sets all but its size.
     pub fn set(&self, s: &Terminal) {
         // SAFETY: It is referenced; the kernel checks the values.
-        unsafe { ssi_terminal_set(self.0.as_ptr(), s) }
+        unsafe { c::ssi_terminal_set(self.0.as_ptr(), s) }
     }
 
     /// Sets its size, and tells its foreground process group.
     pub fn resize(&self, s: &Terminal) {
         // SAFETY: It is referenced.
-        unsafe { ssi_terminal_resize(self.0.as_ptr(), s) }
+        unsafe { c::ssi_terminal_resize(self.0.as_ptr(), s) }
     }
 
     /// Adds text to its input that was typed before, and so is not shown again. Then sets it to `state`.
@@ -114,7 +87,7 @@ impl Tty {
     /// Adds text to its input.
     pub fn insert(&self, text: &[u8]) {
         // SAFETY: It is referenced; the text has the length given.
-        unsafe { ssi_terminal_type(self.0.as_ptr(), text.as_ptr(), text.len() as c_int) }
+        unsafe { c::ssi_terminal_type(self.0.as_ptr(), text.as_ptr(), text.len() as c_int) }
     }
 }
 
@@ -122,7 +95,7 @@ impl Held {
     /// Identifies the terminal to which the file leads, as [`Tty::key`]. `None` for another file.
     pub fn terminal_key(&self) -> Option<u64> {
         // SAFETY: The file is referenced.
-        Some(unsafe { ssi_terminal_key_of(self.raw()) }).filter(|key| *key != 0)
+        Some(unsafe { c::ssi_terminal_key_of(self.raw()) }).filter(|key| *key != 0)
     }
 
     /// Makes this terminal that of the caller, and of its session if the caller `leads` that.
@@ -132,7 +105,7 @@ impl Held {
     pub fn join_terminal(&self, leads: bool) -> Result {
         self.terminal_key().ok_or(ENOTTY)?;
         // SAFETY: The file is a terminal, and the caller is a user task.
-        unsafe { ssi_terminal_join(self.raw(), leads.into()) };
+        unsafe { c::ssi_terminal_join(self.raw(), leads.into()) };
         Ok(())
     }
 
@@ -141,7 +114,7 @@ impl Held {
         let mut m = TerminalModes::default();
         if self.own().kind == OwnKind::Terminal as u32 {
             // SAFETY: The file is one end of a pair, and keeps both.
-            unsafe { ssi_terminal_modes(self.raw(), &mut m) }
+            unsafe { c::ssi_terminal_modes(self.raw(), &mut m) }
         }
         m
     }
@@ -150,7 +123,7 @@ impl Held {
     pub fn set_terminal_modes(&self, m: &TerminalModes) {
         if self.own().kind == OwnKind::Terminal as u32 {
             // SAFETY: As above.
-            unsafe { ssi_terminal_set_modes(self.raw(), m) }
+            unsafe { c::ssi_terminal_set_modes(self.raw(), m) }
         }
     }
 
@@ -158,7 +131,7 @@ impl Held {
     pub fn note_terminal_owner(&self, s: &mut Terminal) {
         if self.terminal_key().is_some() {
             // SAFETY: The file is a terminal.
-            unsafe { ssi_terminal_device(self.raw(), s) }
+            unsafe { c::ssi_terminal_device(self.raw(), s) }
         }
     }
 
@@ -183,7 +156,7 @@ impl Held {
     pub fn forget_session(&self) {
         if self.terminal_key().is_some() {
             // SAFETY: The file is a terminal.
-            unsafe { ssi_terminal_forget(self.raw()) }
+            unsafe { c::ssi_terminal_forget(self.raw()) }
         }
     }
 
@@ -195,7 +168,7 @@ impl Held {
         self.terminal_key().ok_or(ENOTTY)?;
         let mut v = KVVec::of_zeros(max)?;
         // SAFETY: The file is a terminal; the buffer has the length given.
-        let n = unsafe { ssi_terminal_take(self.raw(), v.as_mut_ptr(), max as c_int) };
+        let n = unsafe { c::ssi_terminal_take(self.raw(), v.as_mut_ptr(), max as c_int) };
         v.truncate(length(n as isize)?);
         Ok(v)
     }
@@ -206,7 +179,7 @@ impl Held {
 pub fn terminal_of(task: &TaskRef) -> Option<(u64, bool)> {
     let mut leads = 0;
     // SAFETY: The task is referenced.
-    let key = unsafe { ssi_terminal_pair_of_task(task.as_ptr(), &mut leads) };
+    let key = unsafe { c::ssi_terminal_pair_of_task(task.as_ptr(), &mut leads) };
     (key != 0).then_some((key, leads != 0))
 }
 
@@ -219,7 +192,7 @@ pub fn open_pair(index: u32, take: bool) -> Result<[Held; 2]> {
     let mut ends = [core::ptr::null_mut(); 2];
     let index = c_int::try_from(index).map_err(|_| EINVAL)?;
     // SAFETY: There is room for two files.
-    to_result(unsafe { ssi_terminal_open(ends.as_mut_ptr(), index, take.into()) })?;
+    to_result(unsafe { c::ssi_terminal_open(ends.as_mut_ptr(), index, take.into()) })?;
     let [master, slave] = ends.map(NonNull::new);
     let (master, slave) = (master.ok_or(ENODEV)?, slave.ok_or(ENODEV)?);
     // SAFETY: Both are new files, whose references are ours.
@@ -246,7 +219,7 @@ impl Master {
     /// `EINTR` when the caller is interrupted.
     pub fn read(&self, to: &mut [u8], begin: impl FnOnce()) -> Result<usize> {
         // SAFETY: The file is a terminal.
-        to_result(unsafe { ssi_terminal_wait(self.0.raw()) })?;
+        to_result(unsafe { c::ssi_terminal_wait(self.0.raw()) })?;
         begin();
         self.read_now(to)
     }
@@ -284,6 +257,6 @@ impl Master {
     /// Tells the programs that nobody reads or types any more.
     pub fn hang_up(&self) {
         // SAFETY: The file is the first end of a pair.
-        unsafe { ssi_terminal_hang_up(self.0.raw()) }
+        unsafe { c::ssi_terminal_hang_up(self.0.raw()) }
     }
 }

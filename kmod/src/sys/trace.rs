@@ -2,17 +2,11 @@
 
 //! Probes on the kernel's tracepoints.
 
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::{self, NonNull};
 use kernel::bindings;
 use kernel::error::to_result;
-
-// Some structs behind these pointers have no fields in this configuration.
-#[allow(improper_ctypes)]
-unsafe extern "C" {
-    fn ssi_tracepoint_find(name: *const c_char) -> *mut bindings::tracepoint;
-    fn ssi_tracepoint_synchronize();
-}
 
 /// A function that runs at a tracepoint until this is dropped.
 ///
@@ -40,7 +34,7 @@ impl Probe {
     /// `ENOENT` when this kernel has no such tracepoint; `ENOMEM`, `EEXIST`.
     pub unsafe fn register(name: &CStr, function: *const (), data: *mut c_void) -> Result<Self> {
         // SAFETY: `name` ends with zero.
-        let found = unsafe { ssi_tracepoint_find(name.as_char_ptr()) };
+        let found = unsafe { c::ssi_tracepoint_find(name.as_char_ptr()) };
         let tracepoint = NonNull::new(found).ok_or(ENOENT)?;
         let function = function.cast_mut().cast::<c_void>();
         // SAFETY: The tracepoint belongs to the kernel itself, so it stays. The caller guarantees the rest.
@@ -84,5 +78,5 @@ impl Drop for Probe {
 /// before it frees anything that probes use.
 pub fn synchronize() {
     // SAFETY: No preconditions.
-    unsafe { ssi_tracepoint_synchronize() }
+    unsafe { c::ssi_tracepoint_synchronize() }
 }

@@ -6,8 +6,8 @@
 use super::caller::Caller;
 use super::file::length;
 use super::task::TaskRef;
+use crate::sys::c;
 use crate::sys::prelude::*;
-use core::ffi::c_void;
 
 /// A system call from which the caller is about to return: struct ssi_returning of the C side.
 #[repr(C)]
@@ -61,29 +61,6 @@ pub struct Channel {
 /// A descriptor, and the address of an offset, which is 0 for the position of the file.
 pub type FileAt = (u32, u64);
 
-unsafe extern "C" {
-    fn ssi_returning_get(r: *mut Returning) -> bool;
-    fn ssi_returning_set(number: u64, result: u64);
-    fn ssi_interrupt_clear();
-    fn ssi_has_signal() -> bool;
-    fn ssi_descriptor_get(fd: u32, d: *mut Descriptor);
-    fn ssi_socket_interrupt_clear(fd: u32);
-    fn ssi_buffers_bytes(b: *const Buffers) -> isize;
-    fn ssi_transfer(
-        fd: u32,
-        is_write: bool,
-        b: *const Buffers,
-        skip: u64,
-        end: u64,
-        flags: u32,
-    ) -> isize;
-    fn ssi_transfer_message(fd: u32, is_write: bool, at: u64, flags: u32) -> isize;
-    fn ssi_transfer_files(from: u32, at: u64, to: u32, to_at: u64, n: u64, is_copy: bool) -> isize;
-    fn ssi_transfer_pipe(from: u32, to: u32, to_at: u64, bytes: u64, flags: u32) -> isize;
-    fn ssi_control_room(t: *mut c_void, header: *mut u64) -> u64;
-    fn ssi_transfer_random(at: u64, bytes: u64) -> isize;
-}
-
 fn count(r: isize) -> Result<u64> {
     length(r).map(|n| n as u64)
 }
@@ -93,7 +70,7 @@ impl TaskRef {
     pub fn control_room(&self) -> Option<(u64, u64)> {
         let mut header = 0;
         // SAFETY: The task is referenced.
-        let room = unsafe { ssi_control_room(self.as_ptr().cast(), &mut header) };
+        let room = unsafe { c::ssi_control_room(self.as_ptr(), &mut header) };
         (room != 0).then_some((header, room))
     }
 }
@@ -103,74 +80,74 @@ impl Caller {
     pub fn returning(&self) -> Option<Returning> {
         let mut r = Returning::default();
         // SAFETY: The caller is a user task.
-        unsafe { ssi_returning_get(&mut r) }.then_some(r)
+        unsafe { c::ssi_returning_get(&mut r) }.then_some(r)
     }
 
     /// Sets the number and the result of that call.
     pub fn set_returning(&self, r: &Returning) {
         // SAFETY: This changes only its user-mode registers.
-        unsafe { ssi_returning_set(r.number, r.result) }
+        unsafe { c::ssi_returning_set(r.number, r.result) }
     }
 
     /// The task work that is queued so far does not interrupt its waits. It must be running task work, so that none is left out.
     pub fn clear_interrupt(&self) {
         // SAFETY: This is a flag of its own task.
-        unsafe { ssi_interrupt_clear() }
+        unsafe { c::ssi_interrupt_clear() }
     }
 
     /// Whether a signal is pending that it neither blocks nor ignores. Drops those that it ignores.
     pub fn has_signal(&self) -> bool {
         // SAFETY: The caller is a user task.
-        unsafe { ssi_has_signal() }
+        unsafe { c::ssi_has_signal() }
     }
 
     /// One of its open files. All is 0 if there is none.
     pub fn descriptor(&self, fd: u32) -> Descriptor {
         let mut d = Descriptor::default();
         // SAFETY: A task that has its memory also has its files.
-        unsafe { ssi_descriptor_get(fd, &mut d) };
+        unsafe { c::ssi_descriptor_get(fd, &mut d) };
         d
     }
 
     /// Removes the error that an interrupted recvmmsg(2) has left in a socket.
     pub fn clear_socket_interrupt(&self, fd: u32) {
         // SAFETY: A task that has its memory also has its files.
-        unsafe { ssi_socket_interrupt_clear(fd) }
+        unsafe { c::ssi_socket_interrupt_clear(fd) }
     }
 
     /// How much of these buffers one system call transfers.
     pub fn bytes_of(&self, b: &Buffers) -> Result<u64> {
         // SAFETY: The addresses are checked.
-        count(unsafe { ssi_buffers_bytes(b) })
+        count(unsafe { c::ssi_buffers_bytes(b) })
     }
 
     /// Reads or writes a file that has no position, with the bytes of the buffers from `skip` to `end`.
     pub fn transfer(&self, c: Channel, b: &Buffers, skip: u64, end: u64) -> Result<u64> {
         // SAFETY: The descriptor and the addresses are checked.
-        count(unsafe { ssi_transfer(c.fd, c.is_write, b, skip, end, c.flags) })
+        count(unsafe { c::ssi_transfer(c.fd, c.is_write, b, skip, end, c.flags) })
     }
 
     /// Like sendmsg(2) or recvmsg(2).
     pub fn transfer_message(&self, c: Channel, at: u64) -> Result<u64> {
         // SAFETY: The descriptor and the addresses are checked.
-        count(unsafe { ssi_transfer_message(c.fd, c.is_write, at, c.flags) })
+        count(unsafe { c::ssi_transfer_message(c.fd, c.is_write, at, c.flags) })
     }
 
     /// Like copy_file_range(2) or sendfile(2).
     pub fn transfer_files(&self, from: FileAt, to: FileAt, n: u64, is_copy: bool) -> Result<u64> {
         // SAFETY: The descriptors and the addresses are checked.
-        count(unsafe { ssi_transfer_files(from.0, from.1, to.0, to.1, n, is_copy) })
+        count(unsafe { c::ssi_transfer_files(from.0, from.1, to.0, to.1, n, is_copy) })
     }
 
     /// Like splice(2) from a pipe of this node to a file that is none.
     pub fn transfer_pipe(&self, from: u32, to: FileAt, bytes: u64, flags: u32) -> Result<u64> {
         // SAFETY: The descriptors and the address are checked.
-        count(unsafe { ssi_transfer_pipe(from, to.0, to.1, bytes, flags) })
+        count(unsafe { c::ssi_transfer_pipe(from, to.0, to.1, bytes, flags) })
     }
 
     /// Like getrandom(2), but fills only the start of a large buffer.
     pub fn transfer_random(&self, at: u64, bytes: u64) -> Result<u64> {
         // SAFETY: The address is checked.
-        count(unsafe { ssi_transfer_random(at, bytes) })
+        count(unsafe { c::ssi_transfer_random(at, bytes) })
     }
 }

@@ -6,35 +6,17 @@ use super::single::{Claim, Single};
 use super::task::TaskRef;
 use crate::procfs::sums::{condense, File, MAX_STAT_BYTES};
 use crate::proto::view::{Hiding, Record};
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::to_result;
 use zerocopy::FromZeros;
 
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_process_next(from: u32) -> *mut bindings::task_struct;
-    fn ssi_record_get(t: *mut bindings::task_struct, whole: c_int, r: *mut Record);
-    fn ssi_cmdline_get(t: *mut bindings::task_struct, buf: *mut u8, max: c_int) -> c_int;
-    fn ssi_exe_get(t: *mut bindings::task_struct, buf: *mut u8, max: c_int) -> c_int;
-    fn ssi_cwd_get(t: *mut bindings::task_struct, buf: *mut u8, max: c_int) -> c_int;
-    fn ssi_cgroup_get(t: *mut bindings::task_struct, buf: *mut u8, max: c_int) -> c_int;
-    fn ssi_terminal_get() -> u32;
-    fn ssi_booted_ns() -> u64;
-    fn ssi_hiding_get(hidepid: *mut u32, gid: *mut u32);
-    fn ssi_machine_read(file: u32, buf: *mut u8, max: c_int) -> c_int;
-    fn ssi_view_open() -> c_int;
-    fn ssi_view_close();
-}
-
 /// The process with the lowest PID from `from` on.
 pub fn next_process(from: u32) -> Option<TaskRef> {
     // SAFETY: Any number is fine.
-    let t = NonNull::new(unsafe { ssi_process_next(from) })?;
+    let t = NonNull::new(unsafe { c::ssi_process_next(from) })?;
     // SAFETY: The reference is ours.
     Some(unsafe { TaskRef::from_raw(t) })
 }
@@ -43,27 +25,27 @@ impl TaskRef {
     /// Fills the record of the task. With `whole`, it contains the sums over all threads of the process.
     pub fn record(&self, whole: bool, into: &mut Record) {
         // SAFETY: The task is referenced, and `into` is a record.
-        unsafe { ssi_record_get(self.as_ptr(), whole.into(), into) }
+        unsafe { c::ssi_record_get(self.as_ptr(), whole.into(), into) }
     }
 
     /// Its arguments. Reads its memory, which may have to be fetched from another node.
     pub fn cmdline<'a>(&self, buffer: &'a mut [u8]) -> &'a [u8] {
-        self.text(ssi_cmdline_get, buffer)
+        self.text(c::ssi_cmdline_get, buffer)
     }
 
     /// The path of its program.
     pub fn exe<'a>(&self, buffer: &'a mut [u8]) -> &'a [u8] {
-        self.text(ssi_exe_get, buffer)
+        self.text(c::ssi_exe_get, buffer)
     }
 
     /// The path of its working directory.
     pub fn cwd<'a>(&self, buffer: &'a mut [u8]) -> &'a [u8] {
-        self.text(ssi_cwd_get, buffer)
+        self.text(c::ssi_cwd_get, buffer)
     }
 
     /// The path of its cgroup.
     pub fn cgroup<'a>(&self, buffer: &'a mut [u8]) -> &'a [u8] {
-        self.text(ssi_cgroup_get, buffer)
+        self.text(c::ssi_cgroup_get, buffer)
     }
 
     fn text<'a>(
@@ -81,20 +63,20 @@ impl TaskRef {
 /// The caller's terminal, in the format of /proc/PID/stat; 0 for none.
 pub fn own_terminal() -> u32 {
     // SAFETY: The caller is a user task.
-    unsafe { ssi_terminal_get() }
+    unsafe { c::ssi_terminal_get() }
 }
 
 /// How far the wall clock is ahead of the boot-time clock, ns.
 pub fn booted_ns() -> u64 {
     // SAFETY: No preconditions.
-    unsafe { ssi_booted_ns() }
+    unsafe { c::ssi_booted_ns() }
 }
 
 /// What this machine's /proc hides.
 pub fn hiding() -> Hiding {
     let (mut hidepid, mut gid) = (0, 0);
     // SAFETY: Both are numbers that may be written. This may sleep.
-    unsafe { ssi_hiding_get(&mut hidepid, &mut gid) };
+    unsafe { c::ssi_hiding_get(&mut hidepid, &mut gid) };
     Hiding {
         hidepid: hidepid.into(),
         gid: gid.into(),
@@ -116,7 +98,7 @@ impl Mounts {
     pub fn new() -> Result<Self> {
         let claim = MOUNTS.claim()?;
         // SAFETY: The claim proves that they are not served.
-        to_result(unsafe { ssi_view_open() })?;
+        to_result(unsafe { c::ssi_view_open() })?;
         Ok(Self { _claim: claim })
     }
 }
@@ -124,7 +106,7 @@ impl Mounts {
 impl Drop for Mounts {
     fn drop(&mut self) {
         // SAFETY: They are served. This may sleep.
-        unsafe { ssi_view_close() }
+        unsafe { c::ssi_view_close() }
     }
 }
 
@@ -133,13 +115,13 @@ impl Drop for Mounts {
 #[repr(i32)]
 pub enum Place {
     /// As the kernel shows it, if there is such a process.
-    Here = 0,
+    Here = c::SSI_VIEW_HERE as i32,
     /// As the kernel shows it, except for parent, process group, session and terminal, which are those at its home.
-    Guest = 1,
+    Guest = c::SSI_VIEW_GUEST as i32,
     /// With the data of other nodes.
-    Elsewhere = 2,
+    Elsewhere = c::SSI_VIEW_ELSEWHERE as i32,
     /// No process has this PID.
-    Nowhere = 3,
+    Nowhere = c::SSI_VIEW_NOWHERE as i32,
 }
 
 /// Reads a file of this node's own /proc, as far as sums need it.
@@ -157,7 +139,7 @@ pub fn read_machine(file: File, buffer: &mut [u8]) -> Result<&[u8]> {
 fn read(file: File, buffer: &mut [u8]) -> Result<&[u8]> {
     let max = buffer.len().min(i32::MAX as usize) as c_int;
     // SAFETY: The buffer has that many bytes.
-    match unsafe { ssi_machine_read(file as u32, buffer.as_mut_ptr(), max) } {
+    match unsafe { c::ssi_machine_read(file as u32, buffer.as_mut_ptr(), max) } {
         n @ 0.. => Ok(buffer.get(..n as usize).unwrap_or_default()),
         e => Err(Error::from_errno(e)),
     }
@@ -166,4 +148,23 @@ fn read(file: File, buffer: &mut [u8]) -> Result<&[u8]> {
 /// An empty record.
 pub fn no_record() -> Record {
     Record::new_zeroed()
+}
+
+/// Files of a process on another node.
+#[allow(missing_docs)]
+pub mod file {
+    use super::c;
+
+    pub const STAT: u32 = c::SSI_VIEW_STAT;
+    pub const STATUS: u32 = c::SSI_VIEW_STATUS;
+    pub const STATM: u32 = c::SSI_VIEW_STATM;
+    pub const CMDLINE: u32 = c::SSI_VIEW_CMDLINE;
+    pub const COMM: u32 = c::SSI_VIEW_COMM;
+    pub const CGROUP: u32 = c::SSI_VIEW_CGROUP;
+    pub const IO: u32 = c::SSI_VIEW_IO;
+    pub const WCHAN: u32 = c::SSI_VIEW_WCHAN;
+    pub const OOM_SCORE_ADJ: u32 = c::SSI_VIEW_OOM_SCORE_ADJ;
+    pub const EXE: u32 = c::SSI_VIEW_EXE;
+    pub const CWD: u32 = c::SSI_VIEW_CWD;
+    pub const LIMITS: u32 = c::SSI_VIEW_LIMITS;
 }

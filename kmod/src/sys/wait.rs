@@ -2,6 +2,7 @@
 
 //! Wait queues with timeouts. The sleeping task chooses which signals wake it.
 
+use crate::sys::c;
 use crate::sys::prelude::*;
 use kernel::bindings;
 use kernel::types::Opaque;
@@ -26,17 +27,6 @@ pub enum Woken {
     Signal,
     /// The time is over.
     Timeout,
-}
-
-unsafe extern "C" {
-    fn ssi_has_work() -> c_int;
-    fn ssi_signal_pending() -> c_int;
-    fn ssi_fatal_signal_pending() -> c_int;
-    fn ssi_wait_last_first(
-        head: *mut bindings::wait_queue_head,
-        entry: *mut bindings::wait_queue_entry,
-        state: c_int,
-    );
 }
 
 /// A wait queue.
@@ -85,7 +75,7 @@ impl WaitQueue {
     /// must wake the next task.
     pub fn wait_idle(&self, until: Until, timeout_ms: u32, ready: impl FnMut() -> bool) -> Woken {
         // SAFETY: As above.
-        let prepare = |head, entry, state| unsafe { ssi_wait_last_first(head, entry, state) };
+        let prepare = |head, entry, state| unsafe { c::ssi_wait_last_first(head, entry, state) };
         self.wait_by(prepare, until, timeout_ms, ready)
     }
 
@@ -172,17 +162,17 @@ impl WaitQueue {
 /// Whether the caller has a pending signal, or other work that counts as one before it returns to user mode.
 pub fn signal_pending() -> bool {
     // SAFETY: No preconditions.
-    unsafe { ssi_signal_pending() != 0 }
+    unsafe { c::ssi_signal_pending() != 0 }
 }
 
 /// Whether the caller is being killed.
 pub fn fatal_signal_pending() -> bool {
     // SAFETY: No preconditions.
-    unsafe { ssi_fatal_signal_pending() != 0 }
+    unsafe { c::ssi_fatal_signal_pending() != 0 }
 }
 
 /// Whether something waits until the caller returns to user mode, like the end of a file that it has closed.
 pub fn has_work() -> bool {
     // SAFETY: No preconditions.
-    unsafe { ssi_has_work() != 0 }
+    unsafe { c::ssi_has_work() != 0 }
 }

@@ -3,6 +3,7 @@
 //! The queues of jobs, which may block for a long time, and the kernel threads of the module.
 
 use crate::proto::share::{group_of, GROUPS};
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::{self, NonNull};
 use kernel::bindings;
@@ -53,34 +54,10 @@ impl Queue {
     }
 }
 
-// Some structs behind these pointers have no fields in this configuration.
-#[allow(improper_ctypes)]
-unsafe extern "C" {
-    fn ssi_workqueue(max_active: c_int, urgent: c_int) -> *mut bindings::workqueue_struct;
-    fn ssi_work_init(
-        work: *mut bindings::work_struct,
-        f: unsafe extern "C" fn(*mut bindings::work_struct),
-    );
-    fn ssi_work_queue(wq: *mut bindings::workqueue_struct, work: *mut bindings::work_struct);
-    fn ssi_noio_save() -> c_uint;
-    fn ssi_noio_restore(flags: c_uint);
-    fn ssi_thread_stopping() -> c_int;
-    fn ssi_sleep_us(us: u32);
-    fn ssi_thread_interruptible();
-    fn ssi_thread_interrupt(t: *mut bindings::task_struct);
-    fn ssi_thread_settle();
-    fn ssi_current_get() -> *mut bindings::task_struct;
-    fn ssi_module_get() -> c_int;
-    fn ssi_module_put();
-    fn ssi_text_left();
-    fn ssi_linux_series() -> u32;
-    fn ssi_processors() -> c_uint;
-}
-
 /// The number of processors that run tasks now.
 pub fn processors() -> usize {
     // SAFETY: No preconditions.
-    unsafe { ssi_processors() as usize }
+    unsafe { c::ssi_processors() as usize }
 }
 
 /// Keeps the module loaded. A `Hold` is needed wherever a task may run code of the module, or return to it, without
@@ -94,7 +71,7 @@ impl Hold {
     /// `ENODEV` when the module is being unloaded.
     pub fn new() -> Result<Self> {
         // SAFETY: No preconditions.
-        if unsafe { ssi_module_get() } == 0 {
+        if unsafe { c::ssi_module_get() } == 0 {
             return Err(ENODEV);
         }
         Ok(Self(()))
@@ -105,7 +82,7 @@ impl Drop for Hold {
     fn drop(&mut self) {
         // SAFETY: new() has taken the reference, and it is released once. The caller still runs code of the module for
         // a moment: `Text` waits for that.
-        unsafe { ssi_module_put() }
+        unsafe { c::ssi_module_put() }
     }
 }
 
@@ -123,7 +100,7 @@ impl Text {
 impl Drop for Text {
     fn drop(&mut self) {
         // SAFETY: May sleep; no preconditions.
-        unsafe { ssi_text_left() }
+        unsafe { c::ssi_text_left() }
     }
 }
 
@@ -142,7 +119,7 @@ impl Queues {
             let is_urgent = n == Queue::Migrations.index();
             // INVARIANT: It is null, or new.
             // SAFETY: No preconditions.
-            *q = unsafe { ssi_workqueue(max, is_urgent.into()) };
+            *q = unsafe { c::ssi_workqueue(max, is_urgent.into()) };
             if q.is_null() {
                 return Err(ENOMEM);
             }
@@ -204,7 +181,7 @@ pub(super) fn synchronize_rcu() {
 /// The version of this kernel: 0x703 for 7.3.
 pub fn linux_series() -> u32 {
     // SAFETY: No preconditions.
-    unsafe { ssi_linux_series() }
+    unsafe { c::ssi_linux_series() }
 }
 
 #[repr(C)]
@@ -248,8 +225,8 @@ pub fn spawn_in<F: FnOnce() + Send + 'static>(queue: Queue, f: F) -> Result {
     };
     // SAFETY: `job` is valid and stays until run() takes it; the queue is held by the guard.
     unsafe {
-        ssi_work_init(&raw mut (*job).work, run::<F>);
-        ssi_work_queue(*q, &raw mut (*job).work);
+        c::ssi_work_init(&raw mut (*job).work, Some(run::<F>));
+        c::ssi_work_queue(*q, &raw mut (*job).work);
     }
     drop(guard);
     Ok(())
@@ -267,7 +244,7 @@ impl NoIo {
     pub fn enter() -> Self {
         // SAFETY: drop() undoes this in the same task.
         Self {
-            flags: unsafe { ssi_noio_save() },
+            flags: unsafe { c::ssi_noio_save() },
             _task: core::marker::PhantomData,
         }
     }
@@ -276,7 +253,7 @@ impl NoIo {
 impl Drop for NoIo {
     fn drop(&mut self) {
         // SAFETY: The flags come from ssi_noio_save() in this task, because the type is not `Send`.
-        unsafe { ssi_noio_restore(self.flags) }
+        unsafe { c::ssi_noio_restore(self.flags) }
     }
 }
 
@@ -290,7 +267,7 @@ pub fn sleep(ms: u32) {
 /// Like [`sleep`], for times that may be shorter than a tick.
 pub fn sleep_us(us: u32) {
     // SAFETY: May be called wherever sleeping is allowed.
-    unsafe { ssi_sleep_us(us) }
+    unsafe { c::ssi_sleep_us(us) }
 }
 
 /// A random number other than 0.
@@ -397,7 +374,7 @@ impl Thread {
     /// Whether the calling thread, which must be one of these, is being stopped.
     pub fn should_stop() -> bool {
         // SAFETY: The C side answers no for other tasks.
-        unsafe { ssi_thread_stopping() != 0 }
+        unsafe { c::ssi_thread_stopping() != 0 }
     }
 }
 
@@ -432,8 +409,8 @@ impl Worker {
         // SAFETY: The caller is a kernel thread of the module, as `thread` proves. The reference is ours; it is never
         // null.
         let interrupter = unsafe {
-            ssi_thread_interruptible();
-            Interrupter(NonNull::new_unchecked(ssi_current_get()))
+            c::ssi_thread_interruptible();
+            Interrupter(NonNull::new_unchecked(c::ssi_current_get()))
         };
         Ok(Self {
             interrupter: Arc::new(interrupter, GFP_KERNEL)?,
@@ -449,7 +426,7 @@ impl Worker {
     /// Clears pending interruptions.
     pub fn settle(&self) {
         // SAFETY: The caller is a kernel thread of the module, as the type proves.
-        unsafe { ssi_thread_settle() }
+        unsafe { c::ssi_thread_settle() }
     }
 }
 
@@ -465,7 +442,7 @@ impl Interrupter {
     /// Interrupts the current wait of the thread. Does not sleep.
     pub fn interrupt(&self) {
         // SAFETY: The task is referenced.
-        unsafe { ssi_thread_interrupt(self.0.as_ptr()) }
+        unsafe { c::ssi_thread_interrupt(self.0.as_ptr()) }
     }
 }
 

@@ -23,28 +23,14 @@ use crate::proto::view::{machine, strings, Ask, Hiding, Record, MAX_CMDLINE_BYTE
 use crate::proto::wire::{self, Kind};
 use crate::sys::prelude::*;
 use crate::sys::task::{clock_offsets, TaskRef};
-use crate::sys::view::{booted_ns, no_record, own_terminal, read_machine, Mounts, Place};
+use crate::sys::view::{booted_ns, file, no_record, own_terminal, read_machine, Mounts, Place};
 use kernel::sync::Arc;
 
 use others::Known;
 pub use others::{known, refresh};
 
-/// Files of a process on another node: enum ssi_view_file of the C side.
-mod file {
-    pub(super) const STAT: u32 = 0;
-    pub(super) const STATUS: u32 = 1;
-    pub(super) const STATM: u32 = 2;
-    pub(super) const CMDLINE: u32 = 3;
-    pub(super) const COMM: u32 = 4;
-    pub(super) const CGROUP: u32 = 5;
-    pub(super) const IO: u32 = 6;
-    pub(super) const WCHAN: u32 = 7;
-    pub(super) const OOM_SCORE_ADJ: u32 = 8;
-    pub(super) const EXE: u32 = 9;
-    pub(super) const CWD: u32 = 10;
-}
 /// The file `limits`, which is not printed from records.
-pub const LIMITS: u32 = 11;
+pub const LIMITS: u32 = file::LIMITS;
 
 /// Sends records to other nodes, and serves the mounts, until it is dropped.
 pub struct Service {

@@ -14,9 +14,9 @@ use zerocopy::IntoBytes;
 
 /// `SO_PASSRIGHTS` in [`SocketEnd::accepts`].
 const ACCEPTS_FILES: u32 = 1 << 3;
-/// The send buffer of an end while its messages are sent again: `SSI_SOCKET_BYTES`. Its own size may be too small, because the
+/// The send buffer of an end while its messages are sent again. Its own size may be too small, because the
 /// kernel cuts a stream into other pieces than the first time. That of an end that was closed is not known.
-const FILLING_BYTES: u32 = 32 << 20;
+const FILLING_BYTES: u32 = crate::sys::own::MAX_SOCKET_BUFFER_BYTES;
 
 pub(super) struct Socket;
 

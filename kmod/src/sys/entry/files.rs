@@ -5,10 +5,11 @@
 
 use super::errno;
 use crate::proto::file::{Attr, Lock, Property, SetAttr};
-use crate::sys::file::{Fasync, Forwarded, Held, Iter, RawFile, RawHead, RawIter};
+use crate::sys::c;
+use crate::sys::file::{Forwarded, Held, Iter, RawFile, RawHead, RawIter};
 use crate::sys::handlers::handlers;
 use crate::sys::prelude::*;
-use crate::sys::socket::{FarCall, RawCall};
+use crate::sys::socket::FarCall;
 use core::mem::ManuallyDrop;
 use core::slice::{from_raw_parts, from_raw_parts_mut};
 use kernel::sync::Arc;
@@ -27,7 +28,7 @@ fn bytes(r: Result<usize>) -> isize {
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_read(
+pub(crate) extern "C" fn ssi_rs_file_read(
     proxy: *mut c_void,
     f: *mut RawFile,
     pos: i64,
@@ -39,7 +40,7 @@ extern "C" fn ssi_rs_file_read(
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_write(
+pub(crate) extern "C" fn ssi_rs_file_write(
     proxy: *mut c_void,
     f: *mut RawFile,
     pos: i64,
@@ -52,7 +53,7 @@ extern "C" fn ssi_rs_file_write(
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_poll(
+pub(crate) extern "C" fn ssi_rs_file_poll(
     proxy: *mut c_void,
     f: *mut RawFile,
     events: u32,
@@ -64,26 +65,31 @@ extern "C" fn ssi_rs_file_poll(
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_fasync(proxy: *mut c_void) -> *const Fasync {
+pub(crate) extern "C" fn ssi_rs_file_fasync(proxy: *mut c_void) -> *mut c::ssi_fasync {
     // SAFETY: The shim passes the proxy of a file, and holds it while it uses the result.
     let proxy = unsafe { borrow(proxy) };
-    core::ptr::from_ref(proxy.fasync())
+    proxy.fasync().0.get()
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_start_signals(proxy: *mut c_void) {
+pub(crate) extern "C" fn ssi_rs_file_start_signals(proxy: *mut c_void) {
     // SAFETY: The shim passes the proxy of a file, and holds it during the call.
     unsafe { borrow(proxy) }.start_signals();
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_signal_room(proxy: *mut c_void) {
+pub(crate) extern "C" fn ssi_rs_file_signal_room(proxy: *mut c_void) {
     // SAFETY: The shim passes the proxy of a file, and holds it during the call.
     unsafe { borrow(proxy) }.signal_room();
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_ioctl(proxy: *mut c_void, f: *mut RawFile, cmd: u32, arg: u64) -> c_long {
+pub(crate) extern "C" fn ssi_rs_file_ioctl(
+    proxy: *mut c_void,
+    f: *mut RawFile,
+    cmd: u32,
+    arg: u64,
+) -> c_long {
     // SAFETY: The shim passes a file with its proxy, and holds both during the call.
     let (proxy, file) = unsafe { (borrow(proxy), Held::lent(f)) };
     match proxy.ioctl(&file, cmd, arg) {
@@ -93,7 +99,7 @@ extern "C" fn ssi_rs_file_ioctl(proxy: *mut c_void, f: *mut RawFile, cmd: u32, a
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_fcntl(
+pub(crate) extern "C" fn ssi_rs_file_fcntl(
     proxy: *mut c_void,
     f: *mut RawFile,
     cmd: u32,
@@ -107,7 +113,7 @@ extern "C" fn ssi_rs_file_fcntl(
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_seek(
+pub(crate) extern "C" fn ssi_rs_file_seek(
     proxy: *mut c_void,
     f: *mut RawFile,
     offset: i64,
@@ -122,14 +128,14 @@ extern "C" fn ssi_rs_file_seek(
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_position(proxy: *mut c_void) -> i64 {
+pub(crate) extern "C" fn ssi_rs_file_position(proxy: *mut c_void) -> i64 {
     // SAFETY: The shim passes the proxy of a file, and holds it during the call.
     let position = unsafe { borrow(proxy) }.position();
     position.unwrap_or_else(|e| e.to_errno().into())
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_lock_from(
+pub(crate) extern "C" fn ssi_rs_file_lock_from(
     proxy: *mut c_void,
     f: *mut RawFile,
     whence: c_int,
@@ -143,7 +149,7 @@ extern "C" fn ssi_rs_file_lock_from(
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_copy(
+pub(crate) extern "C" fn ssi_rs_file_copy(
     proxy: *mut c_void,
     input: *mut RawFile,
     from: i64,
@@ -158,7 +164,7 @@ extern "C" fn ssi_rs_file_copy(
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_fsync(
+pub(crate) extern "C" fn ssi_rs_file_fsync(
     proxy: *mut c_void,
     f: *mut RawFile,
     start: i64,
@@ -171,7 +177,7 @@ extern "C" fn ssi_rs_file_fsync(
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_fallocate(
+pub(crate) extern "C" fn ssi_rs_file_fallocate(
     proxy: *mut c_void,
     f: *mut RawFile,
     mode: c_int,
@@ -184,21 +190,29 @@ extern "C" fn ssi_rs_file_fallocate(
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_lock(proxy: *mut c_void, f: *mut RawFile, l: *mut Lock) -> c_int {
+pub(crate) extern "C" fn ssi_rs_file_lock(
+    proxy: *mut c_void,
+    f: *mut RawFile,
+    l: *mut Lock,
+) -> c_int {
     // SAFETY: The shim passes a file with its proxy, and holds both during the call. `l` is a variable of the shim.
     let (proxy, file, lock) = unsafe { (borrow(proxy), Held::lent(f), &mut *l) };
     errno(proxy.lock(&file, lock))
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_flush(proxy: *mut c_void, f: *mut RawFile, last: c_int) -> c_int {
+pub(crate) extern "C" fn ssi_rs_file_flush(
+    proxy: *mut c_void,
+    f: *mut RawFile,
+    last: c_int,
+) -> c_int {
     // SAFETY: The shim passes a file with its proxy, and holds both during the call.
     let (proxy, file) = unsafe { (borrow(proxy), Held::lent(f)) };
     errno(proxy.flush(&file, last != 0))
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_getattr(proxy: *mut c_void, a: *mut Attr) -> c_int {
+pub(crate) extern "C" fn ssi_rs_file_getattr(proxy: *mut c_void, a: *mut Attr) -> c_int {
     // SAFETY: The shim passes the proxy of a file, and holds it during the call.
     match unsafe { borrow(proxy) }.getattr() {
         Ok(got) => {
@@ -211,24 +225,25 @@ extern "C" fn ssi_rs_file_getattr(proxy: *mut c_void, a: *mut Attr) -> c_int {
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_setattr(proxy: *mut c_void, a: *const SetAttr) -> c_int {
+pub(crate) extern "C" fn ssi_rs_file_setattr(proxy: *mut c_void, a: *const SetAttr) -> c_int {
     // SAFETY: The shim passes the proxy of a file and a variable of its own, and holds both during the call.
     let (proxy, a) = unsafe { (borrow(proxy), &*a) };
     errno(proxy.setattr(a))
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_property(
+pub(crate) extern "C" fn ssi_rs_file_property(
     proxy: *mut c_void,
     which: u32,
     name: *const u8,
     name_bytes: usize,
-    value: *mut u8,
+    value: *mut c_void,
     n: usize,
     flags: u32,
 ) -> isize {
     // SAFETY: The shim passes the proxy of a file and a name of this length, and holds both during the call.
     let (proxy, name) = unsafe { (borrow(proxy), from_raw_parts(name, name_bytes)) };
+    let value = value.cast::<u8>();
     bytes(if which == Property::Set as u32 {
         // SAFETY: `value` is not null, and has `n` bytes.
         let value = unsafe { from_raw_parts(value, n) };
@@ -244,19 +259,23 @@ extern "C" fn ssi_rs_file_property(
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_poll_head(proxy: *mut c_void) -> *mut RawHead {
+pub(crate) extern "C" fn ssi_rs_file_poll_head(proxy: *mut c_void) -> *mut RawHead {
     // SAFETY: The shim passes the proxy of a file, and holds it during the call.
     unsafe { borrow(proxy) }.poll_head().as_ptr()
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_node(proxy: *mut c_void) -> u32 {
+pub(crate) extern "C" fn ssi_rs_file_node(proxy: *mut c_void) -> u32 {
     // SAFETY: The shim passes the proxy of a file, and holds it during the call.
     unsafe { borrow(proxy) }.node().into()
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_again(proxy: *mut c_void, flags: u32, new: *mut *mut c_void) -> c_int {
+pub(crate) extern "C" fn ssi_rs_file_again(
+    proxy: *mut c_void,
+    flags: u32,
+    new: *mut *mut c_void,
+) -> c_int {
     // SAFETY: The shim passes the proxy of a file, and holds it during the call.
     match unsafe { borrow(proxy) }.again(flags) {
         Ok(opened) => {
@@ -269,37 +288,41 @@ extern "C" fn ssi_rs_file_again(proxy: *mut c_void, flags: u32, new: *mut *mut c
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_get(proxy: *mut c_void) {
+pub(crate) extern "C" fn ssi_rs_file_get(proxy: *mut c_void) {
     // SAFETY: As in `borrow`.
     unsafe { handlers().forwarded.get(proxy) }
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_put(proxy: *mut c_void) {
+pub(crate) extern "C" fn ssi_rs_file_put(proxy: *mut c_void) {
     // SAFETY: Pairs with ssi_rs_file_get(), or with new_forwarded().
     drop(unsafe { handlers().forwarded.take(proxy) });
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_closed(proxy: *mut c_void) {
+pub(crate) extern "C" fn ssi_rs_file_closed(proxy: *mut c_void) {
     // SAFETY: The shim passes the reference of a file that nobody uses any more.
     unsafe { handlers().forwarded.take(proxy) }.closed();
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_ready(id: u64) {
+pub(crate) extern "C" fn ssi_rs_file_ready(id: u64) {
     (handlers().file_ready)(id);
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_socket_call(proxy: *mut c_void, f: *mut RawFile, c: *mut RawCall) -> c_long {
+pub(crate) extern "C" fn ssi_rs_socket_call(
+    proxy: *mut c_void,
+    f: *mut RawFile,
+    c: *mut c::ssi_socket_call,
+) -> c_long {
     // SAFETY: The shim passes a socket with its proxy and a call with its buffers, and holds all during the call.
     let (proxy, file, mut call) = unsafe { (borrow(proxy), Held::lent(f), FarCall::from_raw(c)) };
     proxy.socket(&file, &mut call) as c_long
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_socket_accepted(proxy: *mut c_void, id: u64) -> *mut c_void {
+pub(crate) extern "C" fn ssi_rs_socket_accepted(proxy: *mut c_void, id: u64) -> *mut c_void {
     // SAFETY: As above.
     let proxy = unsafe { borrow(proxy) };
     match proxy.accepted(id) {
@@ -309,13 +332,19 @@ extern "C" fn ssi_rs_socket_accepted(proxy: *mut c_void, id: u64) -> *mut c_void
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_can_splice(proxy: *mut c_void) -> bool {
+pub(crate) extern "C" fn ssi_rs_file_can_splice(proxy: *mut c_void) -> bool {
     // SAFETY: The shim passes the proxy of a file, and holds it during the call.
     unsafe { borrow(proxy) }.can_splice()
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_file_splice(proxy: *mut c_void, number: u32, arguments: &[u64; 6]) -> isize {
+pub(crate) extern "C" fn ssi_rs_file_splice(
+    proxy: *mut c_void,
+    number: u32,
+    arguments: *const u64,
+) -> isize {
+    // SAFETY: A system call has six arguments.
+    let arguments = unsafe { &*arguments.cast::<[u64; 6]>() };
     // SAFETY: The shim passes the proxy of a file, and holds it during the call.
     bytes(unsafe { borrow(proxy) }.splice(number.into(), *arguments))
 }

@@ -3,6 +3,7 @@
 //! Calls from shim/area.c about park pages, from shim/hook.c about faults in mappings whose pages are elsewhere, and from
 //! shim/device.c.
 
+use crate::sys::c;
 use crate::sys::handlers::handlers;
 use crate::sys::mm::{Backing, Found};
 use crate::sys::prelude::*;
@@ -10,19 +11,19 @@ use kernel::bindings;
 use kernel::sync::Arc;
 
 #[no_mangle]
-extern "C" fn ssi_rs_park() -> c_int {
+pub(crate) extern "C" fn ssi_rs_park() -> c_int {
     (handlers().park)() as c_int
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_become(token: u64) -> c_long {
+pub(crate) extern "C" fn ssi_rs_become(token: u64) -> c_long {
     super::errno((handlers().become_guest)(token)) as c_long
 }
 
 /// # Safety
 /// `to` has room for `size` bytes, which are initialised.
 #[no_mangle]
-unsafe extern "C" fn ssi_rs_describe(to: *mut u8, size: usize) -> usize {
+pub(crate) unsafe extern "C" fn ssi_rs_describe(to: *mut u8, size: usize) -> usize {
     // SAFETY: The caller guarantees this, and uses the buffer for nothing else meanwhile.
     (handlers().describe)(unsafe { core::slice::from_raw_parts_mut(to, size) })
 }
@@ -36,31 +37,30 @@ unsafe fn borrow<'a>(backing: *mut c_void) -> &'a Arc<dyn Backing> {
     unsafe { &*backing.cast() }
 }
 
-/// Returns a number of `enum found` in shim/hook.c.
 #[no_mangle]
-extern "C" fn ssi_rs_backing_lookup(
+pub(crate) extern "C" fn ssi_rs_backing_lookup(
     backing: *mut c_void,
     addr: u64,
     writes: c_int,
     page: *mut *mut bindings::page,
-) -> c_int {
+) -> c::found {
     // SAFETY: The shim passes what a mapping has, and keeps it during the call.
     match unsafe { borrow(backing) }.lookup(addr, writes != 0) {
-        Found::Zero => 0,
+        Found::Zero => c::FOUND_ZERO,
         Found::Data(p) => {
             // SAFETY: The shim provides room for the pointer, and takes over the reference.
             unsafe { *page = p.into_raw() };
-            1
+            c::FOUND_DATA
         }
-        Found::File => 2,
-        Found::Absent => 3,
-        Found::Rest => 4,
-        Found::Lost => 5,
+        Found::File => c::FOUND_FILE,
+        Found::Absent => c::FOUND_ABSENT,
+        Found::Rest => c::FOUND_REST,
+        Found::Lost => c::FOUND_LOST,
     }
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_backing_fetch(
+pub(crate) extern "C" fn ssi_rs_backing_fetch(
     backing: *mut c_void,
     addr: u64,
     end: u64,
@@ -72,19 +72,19 @@ extern "C" fn ssi_rs_backing_fetch(
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_backing_fetch_all(backing: *mut c_void) {
+pub(crate) extern "C" fn ssi_rs_backing_fetch_all(backing: *mut c_void) {
     // SAFETY: The shim passes what a file has, and keeps it during the call.
     unsafe { borrow(backing) }.fetch_all();
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_backing_forget(backing: *mut c_void, start: u64, end: u64) {
+pub(crate) extern "C" fn ssi_rs_backing_forget(backing: *mut c_void, start: u64, end: u64) {
     // SAFETY: The shim passes what a mapping has, and keeps it during the call.
     unsafe { borrow(backing) }.forget(start, end);
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_backing_free(backing: *mut c_void) {
+pub(crate) extern "C" fn ssi_rs_backing_free(backing: *mut c_void) {
     // SAFETY: The shim passes the box that ssi_hook() got, and does not use it again.
     drop(unsafe { KBox::<Arc<dyn Backing>>::from_raw(backing.cast()) });
 }

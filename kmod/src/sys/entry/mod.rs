@@ -3,16 +3,17 @@
 //! The functions that the module's C side calls by name. Most call those in [`super::handlers`]. Functions that the kernel gets
 //! as pointers stand where they are registered: see `pids.rs`, `calls.rs` and `work.rs`.
 
-mod files;
-mod memory;
-mod segments;
-mod view;
+pub(super) mod files;
+pub(super) mod memory;
+pub(super) mod segments;
+pub(super) mod view;
 
 use super::alarm::Alarm;
 use super::genl::{self, RawRequest};
 use super::handlers::handlers;
 use super::remote::Named;
 use super::task::{self, TaskRef, When};
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::bindings;
@@ -26,28 +27,38 @@ fn errno(r: Result) -> c_int {
 
 /// Handles a generic netlink request.
 #[no_mangle]
-unsafe extern "C" fn ssi_rs_request(
+pub(crate) unsafe extern "C" fn ssi_rs_request(
     request: *const RawRequest,
     cmd: u8,
-    attributes: *const u8,
+    attributes: *const c_void,
     len: usize,
 ) -> c_int {
     // SAFETY: Both are valid for as long as this runs, and the request is the argument of the handler that is running.
-    let request =
-        unsafe { genl::Request::new(&*request, cmd, core::slice::from_raw_parts(attributes, len)) };
+    let request = unsafe {
+        genl::Request::new(
+            &*request,
+            cmd,
+            core::slice::from_raw_parts(attributes.cast(), len),
+        )
+    };
     errno((handlers().request)(&request))
 }
 
 /// Runs a piece of work that was queued for the calling task.
 #[no_mangle]
-extern "C" fn ssi_rs_task_work(arg: *mut c_void) {
+pub(crate) extern "C" fn ssi_rs_task_work(arg: *mut c_void) {
     // SAFETY: The C side passes on what ssi_task_work_add() got, and does so once.
     unsafe { task::run_queued(arg) }
 }
 
 /// Called by a task that is ending.
 #[no_mangle]
-extern "C" fn ssi_rs_exiting(t: *mut bindings::task_struct, tid: u32, tgid: u32, last: c_int) {
+pub(crate) extern "C" fn ssi_rs_exiting(
+    t: *mut bindings::task_struct,
+    tid: u32,
+    tgid: u32,
+    last: c_int,
+) {
     if !(handlers().matters)(tid, tgid) {
         return;
     }
@@ -65,7 +76,7 @@ extern "C" fn ssi_rs_exiting(t: *mut bindings::task_struct, tid: u32, tgid: u32,
 
 /// Called when a process has executed another program.
 #[no_mangle]
-extern "C" fn ssi_rs_executed(t: *mut bindings::task_struct, tgid: u32) {
+pub(crate) extern "C" fn ssi_rs_executed(t: *mut bindings::task_struct, tgid: u32) {
     if !(handlers().executed)(tgid) {
         return;
     }
@@ -85,7 +96,7 @@ fn later(me: *mut bindings::task_struct, when: When, f: impl FnOnce() + Send + '
 
 /// Called when an alarm rings. May sleep.
 #[no_mangle]
-extern "C" fn ssi_rs_alarm(alarm: u32) {
+pub(crate) extern "C" fn ssi_rs_alarm(alarm: u32) {
     if let Some(alarm) = Alarm::from_u32(alarm) {
         (handlers().alarm)(alarm);
     }
@@ -93,28 +104,25 @@ extern "C" fn ssi_rs_alarm(alarm: u32) {
 
 /// Called before a PID is allocated for a new task; preemption is off.
 #[no_mangle]
-extern "C" fn ssi_rs_alloc_pid(task: c_ulong, chosen: c_int) {
+pub(crate) extern "C" fn ssi_rs_alloc_pid(task: c_ulong, chosen: c_int) {
     super::pids::allocating(task as u64, chosen != 0);
 }
-
-/// Room for struct pt_regs of the C side.
-type Registers = [u64; 21];
 
 /// Called when a system call that names the process `pid` begins; preemption is off. If that process may be on another
 /// node, the caller runs the handler `finish_call` after the call. If the call would change a deputy, the kernel must
 /// find no such process. Then this returns room for other registers, which stays until the call has returned.
 #[no_mangle]
-unsafe extern "C" fn ssi_rs_call_entered(
+pub(crate) unsafe extern "C" fn ssi_rs_call_entered(
     call: u32,
     pid: i32,
-    arguments: *const [u64; 4],
-) -> *mut Registers {
+    arguments: *const u64,
+) -> *mut c::pt_regs {
     let none = core::ptr::null_mut();
     let Some(call) = Named::from_u32(call) else {
         return none;
     };
     // SAFETY: The C side passes the arguments of the call, which live until this returns.
-    let arguments = unsafe { *arguments };
+    let arguments = unsafe { *arguments.cast::<[u64; 4]>() };
     let spares_group = call == Named::Kill && (handlers().kill_begins)(pid, arguments[1] as i32);
     if pid == 0 || !(handlers().may_be_elsewhere)(call, pid) {
         return none;
@@ -139,9 +147,9 @@ fn finish_later(
     pid: i32,
     arguments: [u64; 4],
     needs_room: bool,
-) -> Result<*mut Registers> {
+) -> Result<*mut c::pt_regs> {
     let mut room = needs_room
-        .then(|| KBox::new([0; 21], GFP_ATOMIC))
+        .then(|| KBox::new(c::pt_regs::default(), GFP_ATOMIC))
         .transpose()?;
     let at = room
         .as_mut()

@@ -20,26 +20,30 @@ fn segments() -> &'static SegmentHandlers {
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_mount() -> c_int {
+pub(crate) extern "C" fn ssi_rs_segment_mount() -> c_int {
     // SAFETY: The C side has set the superblock up, and calls the next function before it frees it.
     errno(unsafe { Mounted::new() }.and_then(segments().mount))
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_unmount() {
+pub(crate) extern "C" fn ssi_rs_segment_unmount() {
     (segments().unmount)();
     Mounted::wait_for_all();
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_lookup(name: &Name, found: &mut Attributes) -> c_int {
+pub(crate) extern "C" fn ssi_rs_segment_lookup(name: &Name, found: &mut Attributes) -> c_int {
     errno((segments().lookup)(name).map(|attributes| *found = attributes))
 }
 
 /// # Safety
 /// `to` has room for `count` entries.
 #[no_mangle]
-unsafe extern "C" fn ssi_rs_segment_list(after: &Name, to: *mut Listed, count: &mut u32) -> c_int {
+pub(crate) unsafe extern "C" fn ssi_rs_segment_list(
+    after: &Name,
+    to: *mut Listed,
+    count: &mut u32,
+) -> c_int {
     errno((segments().list)(after, *count as usize).map(|all| {
         *count = (*count).min(all.len() as u32);
         // SAFETY: Both have that many.
@@ -48,12 +52,15 @@ unsafe extern "C" fn ssi_rs_segment_list(after: &Name, to: *mut Listed, count: &
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_create(name: Option<&Name>, attributes: &mut Attributes) -> c_int {
+pub(crate) extern "C" fn ssi_rs_segment_create(
+    name: Option<&Name>,
+    attributes: &mut Attributes,
+) -> c_int {
     errno((segments().create)(name, *attributes).map(|created| *attributes = created))
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_rename(
+pub(crate) extern "C" fn ssi_rs_segment_rename(
     id: u64,
     from: Option<&Name>,
     to: Option<&Name>,
@@ -64,22 +71,26 @@ extern "C" fn ssi_rs_segment_rename(
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_change(id: u64, change: &Change, offset: &mut u64) -> c_int {
+pub(crate) extern "C" fn ssi_rs_segment_change(
+    id: u64,
+    change: &Change,
+    offset: &mut u64,
+) -> c_int {
     errno((segments().change)(id, change).map(|reserved| *offset = reserved))
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_refresh(id: u64) -> c_int {
+pub(crate) extern "C" fn ssi_rs_segment_refresh(id: u64) -> c_int {
     errno((segments().refresh)(id))
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_copies(id: u64, copies: &mut u16) -> c_int {
+pub(crate) extern "C" fn ssi_rs_segment_copies(id: u64, copies: &mut u16) -> c_int {
     errno((segments().copies)(id).map(|found| *copies = found))
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_next_unnamed(after: u64, found: &mut Attributes) -> c_int {
+pub(crate) extern "C" fn ssi_rs_segment_next_unnamed(after: u64, found: &mut Attributes) -> c_int {
     errno((segments().next_unnamed)(after).map(|attributes| *found = attributes))
 }
 
@@ -88,28 +99,32 @@ extern "C" fn ssi_rs_segment_next_unnamed(after: u64, found: &mut Attributes) ->
 /// # Safety
 /// `to` has room for `bytes`.
 #[no_mangle]
-unsafe extern "C" fn ssi_rs_segment_figures(id: u64, to: *mut u8, bytes: &mut usize) -> c_int {
+pub(crate) unsafe extern "C" fn ssi_rs_segment_figures(
+    id: u64,
+    to: *mut c_void,
+    bytes: &mut usize,
+) -> c_int {
     errno((segments().figures)(id).and_then(|figures| {
         let all = figures.as_slice().as_bytes();
         match core::mem::replace(bytes, all.len()) {
             0 => {}
             room if room < all.len() => return Err(ERANGE),
             // SAFETY: The caller guarantees the room.
-            _ => unsafe { to.copy_from_nonoverlapping(all.as_ptr(), all.len()) },
+            _ => unsafe { to.copy_from_nonoverlapping(all.as_ptr().cast(), all.len()) },
         }
         Ok(())
     }))
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_ask_all(id: u64, op: u32, sum: &mut u64) -> c_int {
+pub(crate) extern "C" fn ssi_rs_segment_ask_all(id: u64, op: u32, sum: &mut u64) -> c_int {
     let op = Op::from_u32(op).ok_or(EINVAL);
     let asked = op.and_then(|op| (segments().ask_all)(id, op));
     errno(asked.map(|answer| *sum = answer))
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_open(id: u64, to: &mut *mut c_void) -> c_int {
+pub(crate) extern "C" fn ssi_rs_segment_open(id: u64, to: &mut *mut c_void) -> c_int {
     errno((segments().open)(id).and_then(|open| {
         *to = KBox::into_raw(KBox::new(open, GFP_KERNEL)?).cast();
         Ok(())
@@ -119,7 +134,7 @@ extern "C" fn ssi_rs_segment_open(id: u64, to: &mut *mut c_void) -> c_int {
 /// # Safety
 /// `open` is from [`ssi_rs_segment_open`], and is not used again.
 #[no_mangle]
-unsafe extern "C" fn ssi_rs_segment_close(open: *mut c_void) {
+pub(crate) unsafe extern "C" fn ssi_rs_segment_close(open: *mut c_void) {
     // SAFETY: The caller guarantees this.
     drop(unsafe { KBox::<Open>::from_raw(open.cast()) });
 }
@@ -127,7 +142,11 @@ unsafe extern "C" fn ssi_rs_segment_close(open: *mut c_void) {
 /// # Safety
 /// `open` is from [`ssi_rs_segment_open`].
 #[no_mangle]
-unsafe extern "C" fn ssi_rs_segment_try(open: *mut c_void, page: u64, need: u32) -> c_int {
+pub(crate) unsafe extern "C" fn ssi_rs_segment_try(
+    open: *mut c_void,
+    page: u64,
+    need: u32,
+) -> c_int {
     // SAFETY: The caller guarantees this.
     errno(unsafe { &*open.cast::<Open>() }.try_page(page, Need(need)))
 }
@@ -135,7 +154,11 @@ unsafe extern "C" fn ssi_rs_segment_try(open: *mut c_void, page: u64, need: u32)
 /// # Safety
 /// `open` is from [`ssi_rs_segment_open`].
 #[no_mangle]
-unsafe extern "C" fn ssi_rs_segment_wait(open: *mut c_void, page: u64, need: u32) -> c_int {
+pub(crate) unsafe extern "C" fn ssi_rs_segment_wait(
+    open: *mut c_void,
+    page: u64,
+    need: u32,
+) -> c_int {
     // SAFETY: The caller guarantees this.
     errno(unsafe { &*open.cast::<Open>() }.wait(page, Need(need)))
 }
@@ -143,7 +166,7 @@ unsafe extern "C" fn ssi_rs_segment_wait(open: *mut c_void, page: u64, need: u32
 /// # Safety
 /// `open` is from [`ssi_rs_segment_open`].
 #[no_mangle]
-unsafe extern "C" fn ssi_rs_segment_read_ahead(open: *mut c_void, page: u64, need: u32) {
+pub(crate) unsafe extern "C" fn ssi_rs_segment_read_ahead(open: *mut c_void, page: u64, need: u32) {
     // SAFETY: The caller guarantees this.
     unsafe { &*open.cast::<Open>() }.read_ahead(page, Need(need));
 }
@@ -151,38 +174,58 @@ unsafe extern "C" fn ssi_rs_segment_read_ahead(open: *mut c_void, page: u64, nee
 /// # Safety
 /// `open` is from [`ssi_rs_segment_open`].
 #[no_mangle]
-unsafe extern "C" fn ssi_rs_segment_sync(open: *mut c_void) -> c_int {
+pub(crate) unsafe extern "C" fn ssi_rs_segment_sync(open: *mut c_void) -> c_int {
     // SAFETY: The caller guarantees this.
     errno(unsafe { &*open.cast::<Open>() }.sync())
 }
 
+/// # Safety
+/// `open` is from [`ssi_rs_segment_open`].
 #[no_mangle]
-extern "C" fn ssi_rs_segment_begin_append(open: &Open, reserves: &mut bool) -> c_int {
-    errno(open.begin_append().map(|must| *reserves = must))
+pub(crate) unsafe extern "C" fn ssi_rs_segment_begin_append(
+    open: *mut c_void,
+    reserves: &mut bool,
+) -> c_int {
+    // SAFETY: The caller guarantees this.
+    errno(
+        unsafe { &*open.cast::<Open>() }
+            .begin_append()
+            .map(|must| *reserves = must),
+    )
+}
+
+/// # Safety
+/// `open` is from [`ssi_rs_segment_open`].
+#[no_mangle]
+pub(crate) unsafe extern "C" fn ssi_rs_segment_end_append(open: *mut c_void) {
+    // SAFETY: The caller guarantees this.
+    unsafe { &*open.cast::<Open>() }.end_append();
+}
+
+/// # Safety
+/// `open` is from [`ssi_rs_segment_open`].
+#[no_mangle]
+pub(crate) unsafe extern "C" fn ssi_rs_segment_seek(
+    open: *mut c_void,
+    page: u64,
+    is_hole: bool,
+) -> u64 {
+    // SAFETY: The caller guarantees this.
+    unsafe { &*open.cast::<Open>() }.seek(page, is_hole)
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_end_append(open: &Open) {
-    open.end_append();
-}
-
-#[no_mangle]
-extern "C" fn ssi_rs_segment_seek(open: &Open, page: u64, is_hole: bool) -> u64 {
-    open.seek(page, is_hole)
-}
-
-#[no_mangle]
-extern "C" fn ssi_rs_segment_futex(order: &FutexOrder, done: u32) -> u32 {
+pub(crate) extern "C" fn ssi_rs_segment_futex(order: &FutexOrder, done: u32) -> u32 {
     (segments().carry_out)(order, done)
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_segment_wake_others(id: u64, offset: u64) {
+pub(crate) extern "C" fn ssi_rs_segment_wake_others(id: u64, offset: u64) {
     (segments().wake_others)(id, offset);
 }
 
 /// Called in a probe, which must not sleep.
 #[no_mangle]
-extern "C" fn ssi_rs_segment_wake_missed() {
+pub(crate) extern "C" fn ssi_rs_segment_wake_missed() {
     (segments().wake_missed)();
 }

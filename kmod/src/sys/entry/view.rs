@@ -3,60 +3,48 @@
 //! Calls from ssi_proc.ko, through shim/mounts.c, about what its mounts show.
 
 use crate::procfs::listing::is_kernel_thread;
+use crate::sys::c;
 use crate::sys::handlers::handlers;
 use crate::sys::prelude::*;
 
-unsafe extern "C" {
-    fn ssi_view_write(m: *mut c_void, text: *const u8, len: usize) -> c_int;
-}
-
-/// The owner of a process: struct ssi_view_owner of the C side.
-#[repr(C)]
-#[derive(Clone, Copy, Default)]
-struct Owner {
-    uid: [u32; 4],
-    gid: [u32; 4],
-    dumpable: u32,
-    kthread: u32,
-    capabilities: u64,
-    hidepid: u32,
-    hidepid_gid: u32,
-}
-
 #[no_mangle]
-extern "C" fn ssi_rs_view_show_machine(m: *mut c_void, file: u32) -> c_int {
+pub(crate) extern "C" fn ssi_rs_view_show_machine(m: *mut c::seq_file, file: u32) -> c_int {
     let r = (handlers().view.show_machine)(file, &mut |text| {
         // SAFETY: `m` is the file that is being read; the text has that many bytes.
-        let _ = unsafe { ssi_view_write(m, text.as_ptr(), text.len()) };
+        let _ = unsafe { c::ssi_view_write(m, text.as_ptr().cast(), text.len()) };
     });
     r.map_or_else(|e| e.to_errno(), |()| 0)
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_view_refresh(wanted: u32) {
+pub(crate) extern "C" fn ssi_rs_view_refresh(wanted: u32) {
     (handlers().view.refresh)(wanted);
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_view_place(pid: u32) -> c_int {
+pub(crate) extern "C" fn ssi_rs_view_place(pid: u32) -> c_int {
     (handlers().view.place)(pid) as c_int
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_view_next(from: u32) -> u32 {
+pub(crate) extern "C" fn ssi_rs_view_next(from: u32) -> u32 {
     (handlers().view.next)(from).unwrap_or(0)
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_view_next_thread(pid: u32, from: u32) -> u32 {
+pub(crate) extern "C" fn ssi_rs_view_next_thread(pid: u32, from: u32) -> u32 {
     (handlers().view.next_thread)(pid, from).unwrap_or(0)
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_view_owner(pid: u32, tid: u32, owner: *mut Owner) -> c_int {
-    let mut found = Owner::default();
+pub(crate) extern "C" fn ssi_rs_view_owner(
+    pid: u32,
+    tid: u32,
+    owner: *mut c::ssi_view_owner,
+) -> c_int {
+    let mut found = c::ssi_view_owner::default();
     let known = (handlers().view.with_record)(pid, tid, &mut |r, hiding| {
-        found = Owner {
+        found = c::ssi_view_owner {
             uid: r.uid,
             gid: r.gid,
             // Nobody here is its user then.
@@ -79,10 +67,15 @@ extern "C" fn ssi_rs_view_owner(pid: u32, tid: u32, owner: *mut Owner) -> c_int 
 }
 
 #[no_mangle]
-extern "C" fn ssi_rs_view_show(m: *mut c_void, pid: u32, tid: u32, file: u32) -> c_int {
+pub(crate) extern "C" fn ssi_rs_view_show(
+    m: *mut c::seq_file,
+    pid: u32,
+    tid: u32,
+    file: u32,
+) -> c_int {
     let r = (handlers().view.show)(pid, tid, file, &mut |text| {
         // SAFETY: `m` is the file that is being read; the text has that many bytes.
-        let _ = unsafe { ssi_view_write(m, text.as_ptr(), text.len()) };
+        let _ = unsafe { c::ssi_view_write(m, text.as_ptr().cast(), text.len()) };
     });
     r.map_or_else(|e| e.to_errno(), |()| 0)
 }

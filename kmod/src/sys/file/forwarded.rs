@@ -4,6 +4,7 @@
 
 use super::Held;
 use crate::proto::file::{Attr, Lock, SetAttr};
+use crate::sys::c;
 use crate::sys::prelude::*;
 use crate::sys::socket::FarCall;
 use crate::sys::wait::WaitQueue;
@@ -13,19 +14,6 @@ use kernel::types::Opaque;
 
 pub(in crate::sys) type RawIter = bindings::iov_iter;
 pub(in crate::sys) type RawHead = bindings::wait_queue_head;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_poll_wake(head: *mut RawHead, events: u32);
-    fn ssi_iter_count(i: *mut RawIter) -> usize;
-    fn ssi_iter_from(to: *mut c_void, n: usize, i: *mut RawIter) -> usize;
-    fn ssi_iter_to(from: *const c_void, n: usize, i: *mut RawIter) -> usize;
-    fn ssi_iter_revert(i: *mut RawIter, n: usize);
-    fn ssi_iter_writable(i: *const RawIter, n: usize) -> c_int;
-}
 
 /// Represents a file that is open on another node: the operations that user space can call on it.
 ///
@@ -122,7 +110,7 @@ impl PollHead {
     /// Wakes the tasks that wait for these events, which are ready now.
     pub fn wake(&self, events: u32) {
         // SAFETY: The head is valid.
-        unsafe { ssi_poll_wake(self.as_ptr(), events) }
+        unsafe { c::ssi_poll_wake(self.as_ptr(), events) }
     }
 }
 
@@ -146,30 +134,30 @@ impl Iter<'_> {
     /// Number of bytes left.
     pub fn count(&self) -> usize {
         // SAFETY: Valid while it is borrowed.
-        unsafe { ssi_iter_count(self.raw()) }
+        unsafe { c::ssi_iter_count(self.raw()) }
     }
 
     /// Copies the next bytes to `to`. Returns how many could be copied.
     pub fn take(&mut self, to: &mut [u8]) -> usize {
         // SAFETY: Valid while it is borrowed; the buffer has the length given.
-        unsafe { ssi_iter_from(to.as_mut_ptr().cast(), to.len(), self.raw()) }
+        unsafe { c::ssi_iter_from(to.as_mut_ptr().cast(), to.len(), self.raw()) }
     }
 
     /// Copies `from` to the next bytes. Returns how many could be copied.
     pub fn put(&mut self, from: &[u8]) -> usize {
         // SAFETY: Valid while it is borrowed; the buffer has the length given.
-        unsafe { ssi_iter_to(from.as_ptr().cast(), from.len(), self.raw()) }
+        unsafe { c::ssi_iter_to(from.as_ptr().cast(), from.len(), self.raw()) }
     }
 
     /// Goes back by `n` bytes.
     pub fn revert(&mut self, n: usize) {
         // SAFETY: Valid while it is borrowed; callers have copied at least that many bytes.
-        unsafe { ssi_iter_revert(self.raw(), n) }
+        unsafe { c::ssi_iter_revert(self.raw(), n) }
     }
 
     /// Whether the next `n` bytes can probably be written.
     pub fn is_writable(&self, n: usize) -> bool {
         // SAFETY: Valid while it is borrowed.
-        unsafe { ssi_iter_writable(self.raw(), n) != 0 }
+        unsafe { c::ssi_iter_writable(self.raw(), n) != 0 }
     }
 }

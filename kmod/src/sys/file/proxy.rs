@@ -2,46 +2,19 @@
 
 //! Files that represent a file on another node, and what their operations need of the caller.
 
-use super::{zero_ended, Forwarded, Held, RawFile};
+use super::{zero_ended, Forwarded, Held};
+use crate::sys::c;
 use crate::sys::handlers::handlers;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::error::{from_err_ptr, to_result};
 use kernel::sync::Arc;
 
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_file_proxy(f: *mut RawFile) -> *mut c_void;
-    fn ssi_proxy_new(
-        name: *const u8,
-        mode: u32,
-        uid: u32,
-        gid: u32,
-        major: u32,
-        minor: u32,
-        flags: u32,
-        can: u32,
-        proxy: *mut c_void,
-    ) -> *mut RawFile;
-    fn ssi_detours_open() -> c_int;
-    fn ssi_detours_close();
-    fn ssi_raise(sig: c_int);
-    fn ssi_caller_tgid() -> u32;
-    fn ssi_caller_polls() -> bool;
-    fn ssi_caller_text(to: *mut u8, from: u64, n: c_int) -> c_int;
-    fn ssi_caller_file(fd: u32) -> *mut RawFile;
-    fn ssi_caller_read(to: *mut c_void, from: u64, n: usize) -> c_int;
-    fn ssi_tty_signals() -> c_int;
-}
-
 impl Held {
     /// The object that represents the file here, if it is open on another node.
     pub fn forwarded<P: Forwarded + 'static>(&self) -> Option<Arc<P>> {
         // SAFETY: The file is referenced.
-        let p = unsafe { ssi_file_proxy(self.raw()) };
+        let p = unsafe { c::ssi_file_proxy(self.raw()) };
         if p.is_null() || !handlers().forwarded.is::<P>() {
             return None;
         }
@@ -62,7 +35,7 @@ impl Detours {
     /// `ENOENT` when this kernel lacks one of the functions; `ENOMEM`.
     pub fn install() -> Result {
         // SAFETY: The C side has a lock.
-        let installed = to_result(unsafe { ssi_detours_open() });
+        let installed = to_result(unsafe { c::ssi_detours_open() });
         installed.inspect_err(|e| pr_err!("files: cannot probe the kernel: {e:?}\n"))
     }
 }
@@ -70,7 +43,7 @@ impl Detours {
 impl Drop for Detours {
     fn drop(&mut self) {
         // SAFETY: The C side has a lock.
-        unsafe { ssi_detours_close() }
+        unsafe { c::ssi_detours_close() }
     }
 }
 
@@ -104,7 +77,7 @@ pub fn new_forwarded<P: Forwarded + 'static>(
     let (major, minor) = s.rdev;
     // SAFETY: The name ends in a zero. The reference to the proxy goes to the file, or stays ours on an error.
     let f = from_err_ptr(unsafe {
-        ssi_proxy_new(
+        c::ssi_proxy_new(
             name.as_ptr(),
             s.mode,
             s.uid,
@@ -130,31 +103,31 @@ pub fn new_forwarded<P: Forwarded + 'static>(
 /// The PID of the caller's process.
 pub fn tgid() -> u32 {
     // SAFETY: No preconditions.
-    unsafe { ssi_caller_tgid() }
+    unsafe { c::ssi_caller_tgid() }
 }
 
 /// Whether the caller is in poll(2) or select(2).
 pub fn caller_polls() -> bool {
     // SAFETY: No preconditions.
-    unsafe { ssi_caller_polls() }
+    unsafe { c::ssi_caller_polls() }
 }
 
 /// Reads from the caller's memory.
 pub fn user_read(to: &mut [u8], from: u64) -> Result {
     // SAFETY: The copy checks the user address.
-    to_result(unsafe { ssi_caller_read(to.as_mut_ptr().cast(), from, to.len()) })
+    to_result(unsafe { c::ssi_caller_read(to.as_mut_ptr().cast(), from, to.len()) })
 }
 
 /// Sends the caller a signal as the kernel does, for something that the caller did itself.
 pub fn raise(sig: i32) {
     // SAFETY: The caller checks the number.
-    unsafe { ssi_raise(sig) }
+    unsafe { c::ssi_raise(sig) }
 }
 
 /// [`crate::proto::file::Op::NO_TTIN`] and `NO_TTOU`, if the caller blocks or ignores these signals.
 pub fn tty_signals() -> u16 {
     // SAFETY: The caller is a task with signal handlers.
-    unsafe { ssi_tty_signals() as u16 }
+    unsafe { c::ssi_tty_signals() as u16 }
 }
 
 /// Reads text of the caller that ends with a zero, of at most `max` bytes.
@@ -164,7 +137,7 @@ pub fn tty_signals() -> u16 {
 pub fn user_text(from: u64, max: usize) -> Result<KVec<u8>> {
     let mut text = KVec::of_zeros(max + 1)?;
     // SAFETY: The buffer has the length given; the copy checks the address.
-    let n = unsafe { ssi_caller_text(text.as_mut_ptr(), from, max as c_int + 1) };
+    let n = unsafe { c::ssi_caller_text(text.as_mut_ptr(), from, max as c_int + 1) };
     let n = usize::try_from(n).map_err(|_| EFAULT)?;
     if n > max {
         return Err(ENAMETOOLONG);
@@ -177,6 +150,6 @@ impl Held {
     /// The file of a descriptor of the caller.
     pub fn of_caller(fd: u32) -> Option<Self> {
         // SAFETY: The caller is a user task; the reference is ours.
-        unsafe { NonNull::new(ssi_caller_file(fd)).map(|f| Self::from_raw(f)) }
+        unsafe { NonNull::new(c::ssi_caller_file(fd)).map(|f| Self::from_raw(f)) }
     }
 }

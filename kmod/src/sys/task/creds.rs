@@ -3,24 +3,10 @@
 //! Credentials, and who may trace a process.
 
 use crate::image::Creds;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::bindings;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_creds_get(c: *mut Creds, groups: *mut u32, max: u32);
-    fn ssi_groups_get() -> *mut bindings::group_info;
-    fn ssi_groups_put(g: *mut bindings::group_info);
-    fn ssi_creds_act_as(c: *const Creds, groups: *const u32) -> *const bindings::cred;
-    fn ssi_creds_act_as_self(own: *const bindings::cred);
-    fn ssi_dumpable_get() -> u32;
-    fn ssi_dumpable_set(value: u32);
-    fn ssi_seccomp_off();
-}
 
 /// Maximum number of supplementary groups that a migration carries.
 pub const MAX_GROUPS: usize = 1024;
@@ -30,7 +16,7 @@ pub fn creds() -> Result<(Creds, KVec<u32>)> {
     let mut c = Creds::default();
     let mut g = KVec::from_elem(0u32, MAX_GROUPS, GFP_KERNEL)?;
     // SAFETY: `g` has room for MAX_GROUPS numbers.
-    unsafe { ssi_creds_get(&mut c, g.as_mut_ptr(), MAX_GROUPS as u32) };
+    unsafe { c::ssi_creds_get(&mut c, g.as_mut_ptr(), MAX_GROUPS as u32) };
     if c.ngroups as usize > MAX_GROUPS {
         return Err(E2BIG);
     }
@@ -52,14 +38,14 @@ impl GroupList {
     /// The list of the caller.
     pub fn of_caller() -> Self {
         // SAFETY: Each task has a list, so it is not null.
-        Self(unsafe { NonNull::new_unchecked(ssi_groups_get()) })
+        Self(unsafe { NonNull::new_unchecked(c::ssi_groups_get()) })
     }
 }
 
 impl Drop for GroupList {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { ssi_groups_put(self.0.as_ptr()) }
+        unsafe { c::ssi_groups_put(self.0.as_ptr()) }
     }
 }
 
@@ -76,13 +62,13 @@ pub fn acting_as<R>(c: &Creds, groups: &[u32], f: impl FnOnce() -> R) -> Result<
         ..*c
     };
     // SAFETY: There are `ngroups` groups.
-    let own = unsafe { ssi_creds_act_as(&c, groups.as_ptr()) };
+    let own = unsafe { c::ssi_creds_act_as(&c, groups.as_ptr()) };
     if own.is_null() {
         return Err(EINVAL);
     }
     let r = f();
     // SAFETY: `own` are the credentials that this task had, and it has not returned to user mode since.
-    unsafe { ssi_creds_act_as_self(own) };
+    unsafe { c::ssi_creds_act_as_self(own) };
     Ok(r)
 }
 
@@ -92,17 +78,17 @@ pub const DUMPABLE_BY_OWNER: u32 = 1;
 /// Who may trace the caller's process: with [`DUMPABLE_BY_OWNER`] its user, otherwise only root.
 pub fn dumpable() -> u32 {
     // SAFETY: The caller is a user task.
-    unsafe { ssi_dumpable_get() }
+    unsafe { c::ssi_dumpable_get() }
 }
 
 /// Sets who may trace the caller's process, see [`dumpable`].
 pub fn set_dumpable(value: u32) {
     // SAFETY: The caller is a user task; the value is bounded.
-    unsafe { ssi_dumpable_set(value) }
+    unsafe { c::ssi_dumpable_set(value) }
 }
 
 /// Ends the filtering of the caller's system calls: from now on the module makes them, not the program.
 pub fn seccomp_off() {
     // SAFETY: No preconditions.
-    unsafe { ssi_seccomp_off() }
+    unsafe { c::ssi_seccomp_off() }
 }

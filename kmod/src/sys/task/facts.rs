@@ -3,10 +3,9 @@
 //! The facts that decide whether a process may move.
 
 use super::TaskRef;
-use crate::sys::prelude::*;
-use kernel::bindings;
+use crate::sys::c;
 
-/// The facts that decide whether a process may move; see shim/task.h.
+/// The facts that decide whether a process may move.
 #[repr(C)]
 #[derive(Clone, Copy, Default, Debug)]
 #[allow(missing_docs)]
@@ -40,45 +39,31 @@ pub struct Facts {
     pub mixed_rights: u32,
     pub comm: [u8; 16],
 }
-const _: () = assert!(size_of::<Facts>() == 108);
-
-type RawTask = bindings::task_struct;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_task_facts(t: *mut RawTask, f: *mut Facts);
-    fn ssi_task_has_pidfd(t: *mut RawTask) -> bool;
-    fn ssi_task_may_map_proxy(t: *mut RawTask) -> bool;
-    fn ssi_task_has_proxy(t: *mut RawTask) -> bool;
-}
 
 impl TaskRef {
     /// The facts that decide whether the process may move.
     pub fn facts(&self) -> Facts {
         let mut f = Facts::default();
         // SAFETY: The task is referenced.
-        unsafe { ssi_task_facts(self.as_ptr(), &mut f) };
+        unsafe { c::ssi_task_facts(self.as_ptr(), &mut f) };
         f
     }
 
     /// Whether somebody has a pidfd of the task.
     pub fn has_pidfd(&self) -> bool {
         // SAFETY: The task is referenced.
-        unsafe { ssi_task_has_pidfd(self.as_ptr()) }
+        unsafe { c::ssi_task_has_pidfd(self.as_ptr()) }
     }
 
     /// Whether it has mapped a file that is open on another node. Also true if that cannot be told without waiting.
     pub fn may_map_far_file(&self) -> bool {
         // SAFETY: The task is referenced.
-        unsafe { ssi_task_may_map_proxy(self.as_ptr()) }
+        unsafe { c::ssi_task_may_map_proxy(self.as_ptr()) }
     }
 
     /// Whether a thread of its process has a descriptor of a file or a socket of another node.
     pub fn has_far_file(&self) -> bool {
         // SAFETY: The task is referenced.
-        unsafe { ssi_task_has_proxy(self.as_ptr()) }
+        unsafe { c::ssi_task_has_proxy(self.as_ptr()) }
     }
 }

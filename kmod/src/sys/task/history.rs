@@ -4,21 +4,14 @@
 
 use super::TaskRef;
 use crate::image::history::{Counts, History, Zombie};
-use crate::sys::prelude::*;
-
-unsafe extern "C" {
-    fn ssi_counts_get(task: *mut c_void, c: *mut Counts);
-    fn ssi_counts_set(task: *mut c_void, c: *const Counts);
-    fn ssi_zombie_get(task: *mut c_void, z: *mut Zombie);
-    fn ssi_zombie_set(task: *mut c_void, z: *const Zombie);
-}
+use crate::sys::c;
 
 impl TaskRef {
     /// The history of its process.
     pub fn history(&self) -> History {
         let mut counts = Counts::default();
         // SAFETY: The task is referenced, and with it what its threads share.
-        unsafe { ssi_counts_get(self.as_ptr().cast(), &mut counts) };
+        unsafe { c::ssi_counts_get(self.as_ptr(), &mut counts) };
         let cpus = kernel::cpu::nr_cpu_ids().into();
         History { counts, cpus }
     }
@@ -27,14 +20,14 @@ impl TaskRef {
     pub fn set_counts(&self, mut c: Counts) {
         c.children = c.children.bounded();
         // SAFETY: The task is referenced, and with it what its threads share.
-        unsafe { ssi_counts_set(self.as_ptr().cast(), &c) }
+        unsafe { c::ssi_counts_set(self.as_ptr(), &c) }
     }
 
     /// What is left of its process, which has ended.
     pub fn zombie(&self) -> Zombie {
         let mut z = Zombie::default();
         // SAFETY: The task is referenced.
-        unsafe { ssi_zombie_get(self.as_ptr().cast(), &mut z) };
+        unsafe { c::ssi_zombie_get(self.as_ptr(), &mut z) };
         z
     }
 
@@ -42,6 +35,6 @@ impl TaskRef {
     pub fn set_zombie(&self, mut z: Zombie) {
         (z.usage, z.counts.children) = (z.usage.bounded(), z.counts.children.bounded());
         // SAFETY: The task is referenced.
-        unsafe { ssi_zombie_set(self.as_ptr().cast(), &z) }
+        unsafe { c::ssi_zombie_set(self.as_ptr(), &z) }
     }
 }

@@ -3,50 +3,35 @@
 //! The state that the threads of a process share. All functions are about the caller's process.
 
 use crate::image::{Shift, Usage};
+use crate::sys::c;
 use crate::sys::prelude::*;
 use kernel::error::to_result;
-
-unsafe extern "C" {
-    fn ssi_usage_get(u: *mut Usage);
-    fn ssi_usage_raise(u: *const Usage);
-    fn ssi_thread_time_raise(tid: u32, used_ns: *const u64);
-    fn ssi_processor_time_count();
-    fn ssi_say_core_dumped();
-    fn ssi_clock_offsets(monotonic_ns: *mut i64, boottime_ns: *mut i64);
-    fn ssi_started_get() -> u64;
-    fn ssi_started_set(ns: u64);
-    fn ssi_rlimits_set(rlim: *const [u64; 2]);
-    fn ssi_rlimit_set(which: u32, soft: u64, hard: u64);
-    fn ssi_oom_score_adj_set(adj: i32);
-    fn ssi_cwd(buf: *mut u8, len: c_int) -> c_int;
-    fn ssi_cwd_set(name: *const u8) -> c_int;
-}
 
 /// How far the caller's clocks are ahead of this kernel's own.
 pub fn clock_offsets() -> Shift {
     let mut s = Shift::default();
     // SAFETY: The caller is a user task.
-    unsafe { ssi_clock_offsets(&mut s.monotonic_ns, &mut s.boottime_ns) };
+    unsafe { c::ssi_clock_offsets(&mut s.monotonic_ns, &mut s.boottime_ns) };
     s
 }
 
 /// When the caller's process was started, on its own boot-time clock, ns.
 pub fn started_ns() -> u64 {
     // SAFETY: The caller is a user task.
-    unsafe { ssi_started_get() }
+    unsafe { c::ssi_started_get() }
 }
 
 /// Sets when the caller's process was started, on its own boot-time clock, ns.
 pub fn set_started_ns(ns: u64) {
     // SAFETY: The caller is a user task.
-    unsafe { ssi_started_set(ns) }
+    unsafe { c::ssi_started_set(ns) }
 }
 
 /// The resources that the caller's process has used so far.
 pub fn usage() -> Usage {
     let mut u = Usage::default();
     // SAFETY: The caller is a user task.
-    unsafe { ssi_usage_get(&mut u) };
+    unsafe { c::ssi_usage_get(&mut u) };
     u
 }
 
@@ -54,7 +39,7 @@ pub fn usage() -> Usage {
 pub fn raise_usage(u: Usage) {
     let u = u.bounded();
     // SAFETY: The caller is a user task.
-    unsafe { ssi_usage_raise(&u) };
+    unsafe { c::ssi_usage_raise(&u) };
 }
 
 /// Like [`raise_usage`], for a process that goes on: its clock of processor time goes on, too, and so does its limit.
@@ -69,42 +54,42 @@ pub fn continue_usage(u: Usage, threads: &[(u32, [u64; 3])]) {
             *rest -= *used;
         }
         // SAFETY: The caller is a user task, and there are three numbers.
-        unsafe { ssi_thread_time_raise(tid, used_ns.as_ptr()) };
+        unsafe { c::ssi_thread_time_raise(tid, used_ns.as_ptr()) };
     }
     raise_usage(u);
     // SAFETY: The caller is a user task.
-    unsafe { ssi_processor_time_count() };
+    unsafe { c::ssi_processor_time_count() };
 }
 
 /// Reports a core dump to the parent of the caller, which a signal is ending.
 pub fn say_core_dumped() {
     // SAFETY: The caller is a user task.
-    unsafe { ssi_say_core_dumped() }
+    unsafe { c::ssi_say_core_dumped() }
 }
 
 /// Sets the caller's resource limits.
 pub fn set_rlimits(r: &[[u64; 2]; 16]) {
     // SAFETY: There are 16 pairs.
-    unsafe { ssi_rlimits_set(r.as_ptr()) }
+    unsafe { c::ssi_rlimits_set(r.as_ptr()) }
 }
 
 /// Sets one of the caller's resource limits: soft and hard.
 pub fn set_rlimit(which: u32, [soft, hard]: [u64; 2]) {
     // SAFETY: An invalid number of a limit changes nothing.
-    unsafe { ssi_rlimit_set(which, soft, hard) }
+    unsafe { c::ssi_rlimit_set(which, soft, hard) }
 }
 
 /// Sets the caller's OOM score adjustment.
 pub fn set_oom_score_adj(adj: i32) {
     // SAFETY: No preconditions.
-    unsafe { ssi_oom_score_adj_set(adj) }
+    unsafe { c::ssi_oom_score_adj_set(adj) }
 }
 
 /// Path of the caller's working directory.
 pub fn cwd() -> Result<KVec<u8>> {
     let mut buf = KVec::of_zeros(4096)?;
     // SAFETY: The buffer has that many bytes.
-    let n = unsafe { ssi_cwd(buf.as_mut_ptr(), 4096) };
+    let n = unsafe { c::ssi_cwd(buf.as_mut_ptr(), 4096) };
     if n < 0 {
         return Err(Error::from_errno(n));
     }
@@ -121,5 +106,5 @@ pub fn set_cwd(path: &[u8]) -> Result {
     name.extend_from_slice(path, GFP_KERNEL)?;
     name.push(0, GFP_KERNEL)?;
     // SAFETY: It ends in a zero; the caller is a user task.
-    to_result(unsafe { ssi_cwd_set(name.as_ptr()) })
+    to_result(unsafe { c::ssi_cwd_set(name.as_ptr()) })
 }

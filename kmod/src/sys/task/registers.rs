@@ -6,26 +6,16 @@ use super::process::clock_offsets;
 use crate::image::{
     set_xstate_features, xstate_features, xstate_parts, ThreadState, KEY_RIGHTS, XSTATE_HEAD_BYTES,
 };
+use crate::sys::c;
 use crate::sys::facts::xcr0;
 use crate::sys::prelude::*;
 use kernel::error::to_result;
-
-unsafe extern "C" {
-    fn ssi_thread_get(t: *mut ThreadState) -> c_int;
-    fn ssi_regs_set(r: *const u64);
-    fn ssi_puppet_regs(ip: *mut u64, sp: *mut u64, ax: *mut u64, di: *mut u64, si: *mut u64);
-    fn ssi_puppet_park(ip: u64, sp: u64);
-    fn ssi_puppet_call(ip: u64, sp: u64, nr: u64, a: *const u64);
-    fn ssi_forget_user_memory();
-    fn ssi_rseq_set(t: *const ThreadState);
-    fn ssi_xstate_place(feature: u32, offset: *mut u32, size: *mut u32);
-}
 
 /// Offset and size of the registers of a feature in a signal frame, for [`crate::image::xstate_parts`].
 fn place(feature: u32) -> (usize, usize) {
     let (mut offset, mut size) = (0, 0);
     // SAFETY: Both are filled.
-    unsafe { ssi_xstate_place(feature, &mut offset, &mut size) };
+    unsafe { c::ssi_xstate_place(feature, &mut offset, &mut size) };
     (offset as usize, size as usize)
 }
 
@@ -72,7 +62,7 @@ pub fn xstate_for_frame(image: &[u8]) -> Result<KVec<u8>> {
 pub fn thread_state() -> Result<ThreadState> {
     let mut t = ThreadState::default();
     // SAFETY: The caller is a user task.
-    to_result(unsafe { ssi_thread_get(&mut t) })?;
+    to_result(unsafe { c::ssi_thread_get(&mut t) })?;
     t.shift_restart(clock_offsets());
     Ok(t)
 }
@@ -80,7 +70,7 @@ pub fn thread_state() -> Result<ThreadState> {
 /// Sets the registers with which the caller leaves the kernel. Bits that ptrace forbids are masked.
 pub fn set_regs(r: &[u64; 27]) {
     // SAFETY: 27 numbers; flags and segments are forced to what user mode may have.
-    unsafe { ssi_regs_set(r.as_ptr()) }
+    unsafe { c::ssi_regs_set(r.as_ptr()) }
 }
 
 /// The registers of a puppet when it stops: ip, sp, ax, di, si.
@@ -98,31 +88,31 @@ pub struct PuppetRegs {
 pub fn puppet_regs() -> PuppetRegs {
     let mut r = PuppetRegs::default();
     // SAFETY: There are five numbers.
-    unsafe { ssi_puppet_regs(&mut r.ip, &mut r.sp, &mut r.ax, &mut r.di, &mut r.si) };
+    unsafe { c::ssi_puppet_regs(&mut r.ip, &mut r.sp, &mut r.ax, &mut r.di, &mut r.si) };
     r
 }
 
 /// Has the caller continue at a park page.
 pub fn puppet_park(ip: u64, sp: u64) {
     // SAFETY: This changes only user-mode registers.
-    unsafe { ssi_puppet_park(ip, sp) }
+    unsafe { c::ssi_puppet_park(ip, sp) }
 }
 
 /// Has the caller continue at a `syscall` instruction, with a call in its registers.
 pub fn puppet_call(ip: u64, sp: u64, nr: u64, args: &[u64; 6]) {
     // SAFETY: There are six numbers; this changes only user-mode registers.
-    unsafe { ssi_puppet_call(ip, sp, nr, args.as_ptr()) }
+    unsafe { c::ssi_puppet_call(ip, sp, nr, args.as_ptr()) }
 }
 
 /// Drops the caller's registrations in user memory (futexes, signal stack, rseq), because the memory lives on
 /// elsewhere.
 pub fn forget_user_memory() {
     // SAFETY: Only the caller's own fields.
-    unsafe { ssi_forget_user_memory() }
+    unsafe { c::ssi_forget_user_memory() }
 }
 
 /// Sets the caller's rseq area to that of `t`.
 pub fn set_rseq(t: &ThreadState) {
     // SAFETY: Only the caller's own fields; the kernel checks the address at each use.
-    unsafe { ssi_rseq_set(t) }
+    unsafe { c::ssi_rseq_set(t) }
 }

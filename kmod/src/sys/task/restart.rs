@@ -2,18 +2,10 @@
 
 //! Interrupted system calls of the caller, which continue through a restart block or are made again.
 
+use crate::sys::c;
 use crate::sys::prelude::*;
 use crate::sys::single::{Claim, Single};
 use kernel::error::to_result;
-
-unsafe extern "C" {
-    fn ssi_restart_learn(kind: u32) -> c_int;
-    fn ssi_restart_known(kind: u32) -> c_int;
-    fn ssi_restart_set(kind: u32, a: *const u64);
-    fn ssi_restart_interrupted();
-    fn ssi_deadlines_open() -> c_int;
-    fn ssi_deadlines_close();
-}
 
 /// While this exists, sigtimedwait(2), semtimedop(2) and epoll_wait(2) keep their deadlines when the module interrupts them.
 pub struct DeadlineWatch {
@@ -30,7 +22,7 @@ impl DeadlineWatch {
     pub fn new() -> Result<Self> {
         let claim = DEADLINE_WATCH.claim()?;
         // SAFETY: The claim proves that the probe is not registered.
-        to_result(unsafe { ssi_deadlines_open() })?;
+        to_result(unsafe { c::ssi_deadlines_open() })?;
         Ok(Self { _claim: claim })
     }
 }
@@ -38,7 +30,7 @@ impl DeadlineWatch {
 impl Drop for DeadlineWatch {
     fn drop(&mut self) {
         // SAFETY: It is registered, and only this function removes it.
-        unsafe { ssi_deadlines_close() }
+        unsafe { c::ssi_deadlines_close() }
     }
 }
 
@@ -46,7 +38,7 @@ impl Drop for DeadlineWatch {
 /// that block as the one of `kind`, and returns true.
 pub fn learn_restart(kind: u32) -> bool {
     // SAFETY: Only the caller's own fields.
-    unsafe { ssi_restart_learn(kind) != 0 }
+    unsafe { c::ssi_restart_learn(kind) != 0 }
 }
 
 /// Like [`learn_restart`], but the number of the system call determines the kind.
@@ -57,19 +49,19 @@ pub fn learn_restart_by_call() {
 /// Whether restarts of `kind` can be set up on this node.
 pub fn restart_known(kind: u32) -> bool {
     // SAFETY: No preconditions.
-    unsafe { ssi_restart_known(kind) != 0 }
+    unsafe { c::ssi_restart_known(kind) != 0 }
 }
 
 /// Sets the caller's restart block, if `kind` is known. Times are on this kernel's clocks.
 pub fn set_restart(kind: u32, a: &[u64; 6]) {
     if restart_known(kind) {
         // SAFETY: There are six numbers, and the kind is known.
-        unsafe { ssi_restart_set(kind, a.as_ptr()) }
+        unsafe { c::ssi_restart_set(kind, a.as_ptr()) }
     }
 }
 
 /// Has a system call that only the module has interrupted be made again, instead of failing.
 pub fn restart_interrupted() {
     // SAFETY: Only the caller's own registers.
-    unsafe { ssi_restart_interrupted() }
+    unsafe { c::ssi_restart_interrupted() }
 }

@@ -9,44 +9,13 @@
 use super::{job, TaskRef, When};
 use crate::image::{Action, SigInfo, MAX_SIGNALS};
 use crate::linux::SIGKILL;
+use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
-use kernel::bindings;
 use kernel::error::to_result;
 
 /// Number of signals, and so of dispositions.
 pub const SIGNALS: usize = 64;
-
-type RawTask = bindings::task_struct;
-
-#[allow(
-    improper_ctypes,
-    reason = "only pointers to them cross, and their layout is bindgen's"
-)]
-unsafe extern "C" {
-    fn ssi_mask_set(blocked: u64, saved: u64, saved_set: c_int);
-    fn ssi_actions_get(a: *mut Action);
-    fn ssi_actions_set(a: *const Action);
-    fn ssi_actions_all(a: *const Action);
-    fn ssi_action_default(sig: c_int);
-    fn ssi_child_signals_ignore();
-    fn ssi_signal_disposition(t: *mut RawTask, sig: c_int) -> c_int;
-    fn ssi_signal_send(t: *mut RawTask, i: *const SigInfo) -> c_int;
-    fn ssi_signal_process(
-        leader: *mut RawTask,
-        i: *const SigInfo,
-        look: *mut *mut RawTask,
-    ) -> c_int;
-    fn ssi_signal_look();
-    fn ssi_pending(sig: c_int) -> c_int;
-    fn ssi_siginfo_read(at: u64, i: *mut SigInfo) -> c_int;
-    fn ssi_waiting_get(t: *mut RawTask, common: c_int, out: *mut SigInfo, max: c_int) -> c_int;
-    fn ssi_waiting_drop(common: c_int, sig: c_int);
-    fn ssi_signal_take(i: *mut SigInfo) -> c_int;
-    fn ssi_waiting_put(common: c_int, list: *const SigInfo, n: c_int) -> c_int;
-    fn ssi_itimer_take(t: *mut u64);
-    fn ssi_itimer_put(t: *const u64);
-}
 
 /// The queue of a pending signal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,7 +39,7 @@ impl TaskRef {
     /// `ESRCH` when it has ended; `EAGAIN` when its user has too many pending signals.
     pub fn signal_thread(&self, i: &SigInfo) -> Result {
         // SAFETY: The task is referenced.
-        to_result(unsafe { ssi_signal_send(self.as_ptr(), i) })
+        to_result(unsafe { c::ssi_signal_send(self.as_ptr(), i) })
     }
 
     /// Sends a signal to the process whose main thread this is.
@@ -80,12 +49,12 @@ impl TaskRef {
     pub fn signal(&self, i: &SigInfo) -> Result {
         let mut look = core::ptr::null_mut();
         // SAFETY: The task is referenced; `look` becomes null or a reference of ours.
-        let r = to_result(unsafe { ssi_signal_process(self.as_ptr(), i, &mut look) });
+        let r = to_result(unsafe { c::ssi_signal_process(self.as_ptr(), i, &mut look) });
         if let Some(t) = NonNull::new(look) {
             // SAFETY: The reference is ours, and not used again.
             let t = unsafe { TaskRef::from_raw(t) };
             // SAFETY: The thread that runs this is a user task.
-            let looks = job(|| unsafe { ssi_signal_look() })?;
+            let looks = job(|| unsafe { c::ssi_signal_look() })?;
             // A thread that has ended meanwhile takes no signal. Another thread did, or will.
             let _ = t.work(When::Interrupt, looks);
         }
@@ -104,7 +73,7 @@ impl TaskRef {
             v.resize(room, SigInfo::default(), GFP_KERNEL)?;
             let (out, max) = (v.as_mut_ptr(), room as c_int);
             // SAFETY: The task is referenced, and there is room for `room` signals.
-            let n = unsafe { ssi_waiting_get(self.as_ptr(), queue.common(), out, max) } as usize;
+            let n = unsafe { c::ssi_waiting_get(self.as_ptr(), queue.common(), out, max) } as usize;
             if n <= room {
                 v.truncate(n);
                 return Ok(v);
@@ -119,7 +88,7 @@ impl TaskRef {
     /// Whether the signal has the default disposition.
     pub fn defaults(&self, sig: i32) -> bool {
         // SAFETY: The task is referenced.
-        unsafe { ssi_signal_disposition(self.as_ptr(), sig) == 0 }
+        unsafe { c::ssi_signal_disposition(self.as_ptr(), sig) == 0 }
     }
 }
 
@@ -136,7 +105,7 @@ pub fn kill(pid: u32) {
 /// Sets the caller's signal mask.
 pub fn set_mask(blocked: u64, saved: Option<u64>) {
     // SAFETY: SIGKILL and SIGSTOP are removed from the masks.
-    unsafe { ssi_mask_set(blocked, saved.unwrap_or(0), saved.is_some().into()) }
+    unsafe { c::ssi_mask_set(blocked, saved.unwrap_or(0), saved.is_some().into()) }
 }
 
 /// The caller's signal dispositions.
@@ -146,7 +115,7 @@ pub fn set_mask(blocked: u64, saved: Option<u64>) {
 pub fn actions() -> Result<KVec<Action>> {
     let mut a = KVec::from_elem(Action::default(), SIGNALS, GFP_KERNEL)?;
     // SAFETY: There are that many records.
-    unsafe { ssi_actions_get(a.as_mut_ptr()) };
+    unsafe { c::ssi_actions_get(a.as_mut_ptr()) };
     Ok(a)
 }
 
@@ -155,39 +124,39 @@ pub fn actions() -> Result<KVec<Action>> {
 pub fn set_actions(a: &[Action]) {
     if a.len() == SIGNALS {
         // SAFETY: There are that many records.
-        unsafe { ssi_actions_set(a.as_ptr()) }
+        unsafe { c::ssi_actions_set(a.as_ptr()) }
     }
 }
 
 /// Sets one disposition for all signals of the caller. SIGCHLD keeps the flags that decide about zombies.
 pub fn set_all_actions(a: &Action) {
     // SAFETY: There is one record.
-    unsafe { ssi_actions_all(a) }
+    unsafe { c::ssi_actions_all(a) }
 }
 
 /// Sets the default disposition for one signal of the caller, or for all.
 pub fn set_default_action(sig: Option<i32>) {
     // SAFETY: An invalid signal number changes nothing.
-    unsafe { ssi_action_default(sig.unwrap_or(0)) }
+    unsafe { c::ssi_action_default(sig.unwrap_or(0)) }
 }
 
 /// From now on, the children of the caller leave no zombies, and it gets no signal when they end.
 pub fn ignore_child_signals() {
     // SAFETY: The caller is a user task.
-    unsafe { ssi_child_signals_ignore() }
+    unsafe { c::ssi_child_signals_ignore() }
 }
 
 /// Whether `sig` is pending for the caller.
 pub fn pending(sig: i32) -> bool {
     // SAFETY: No preconditions.
-    unsafe { ssi_pending(sig) != 0 }
+    unsafe { c::ssi_pending(sig) != 0 }
 }
 
 /// Reads the siginfo at an address in the caller's memory.
 pub fn read_siginfo(at: u64) -> Result<SigInfo> {
     let mut i = SigInfo::default();
     // SAFETY: The copy checks the address.
-    to_result(unsafe { ssi_siginfo_read(at, &mut i) })?;
+    to_result(unsafe { c::ssi_siginfo_read(at, &mut i) })?;
     Ok(i)
 }
 
@@ -196,7 +165,7 @@ pub fn read_siginfo(at: u64) -> Result<SigInfo> {
 pub fn drop_waiting(queue: Queue, signals: &[SigInfo]) {
     for s in signals {
         // SAFETY: Any number is allowed.
-        unsafe { ssi_waiting_drop(queue.common(), s.signo) }
+        unsafe { c::ssi_waiting_drop(queue.common(), s.signo) }
     }
 }
 
@@ -205,7 +174,7 @@ pub fn drop_waiting(queue: Queue, signals: &[SigInfo]) {
 pub fn take_signal() -> Option<SigInfo> {
     let mut i = SigInfo::default();
     // SAFETY: There is one record.
-    (unsafe { ssi_signal_take(&mut i) } != 0).then_some(i)
+    (unsafe { c::ssi_signal_take(&mut i) } != 0).then_some(i)
 }
 
 /// Puts signals into a queue of the caller, in this order and before those that are already there. The caller must
@@ -216,7 +185,7 @@ pub fn take_signal() -> Option<SigInfo> {
 pub fn put_waiting(queue: Queue, signals: &[SigInfo]) -> Result {
     let n = c_int::try_from(signals.len()).map_err(|_| E2BIG)?;
     // SAFETY: There are that many records.
-    match unsafe { ssi_waiting_put(queue.common(), signals.as_ptr(), n) } {
+    match unsafe { c::ssi_waiting_put(queue.common(), signals.as_ptr(), n) } {
         0 => Ok(()),
         _ => Err(ENOMEM),
     }
@@ -227,7 +196,7 @@ pub fn put_waiting(queue: Queue, signals: &[SigInfo]) -> Result {
 pub fn take_itimer() -> [u64; 2] {
     let mut t = [0; 2];
     // SAFETY: There are two numbers.
-    unsafe { ssi_itimer_take(t.as_mut_ptr()) };
+    unsafe { c::ssi_itimer_take(t.as_mut_ptr()) };
     t
 }
 
@@ -236,6 +205,6 @@ pub fn put_itimer(t: [u64; 2]) {
     if t[0] != 0 {
         let t = t.map(|ns| ns.min(i64::MAX as u64));
         // SAFETY: There are two numbers.
-        unsafe { ssi_itimer_put(t.as_ptr()) }
+        unsafe { c::ssi_itimer_put(t.as_ptr()) }
     }
 }
