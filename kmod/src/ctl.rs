@@ -21,9 +21,9 @@ use crate::proto::id::NodeId;
 use crate::proto::lease::Lease;
 use crate::proto::uapi::{self, Attr, Attrs, Cmd, Device, FileId, Writer};
 use crate::proto::wire::Class;
-use crate::sys::genl::{self, Registration, Request};
+use crate::sys::net::genl::{self, Registration, Request};
 use crate::sys::prelude::*;
-use crate::sys::slot::Slot;
+use crate::sys::sync::slot::Slot;
 use crate::syscalls::serve;
 use crate::{dispatch, link, process, segments};
 use kernel::sync::{new_mutex, Arc, Mutex};
@@ -62,7 +62,7 @@ impl Service {
     pub fn start() -> Result<Self> {
         let control = Arc::pin_init(
             pin_init!(Control {
-                incarnation: crate::sys::work::random_nonzero(),
+                incarnation: crate::sys::sync::work::random_nonzero(),
                 node <- new_mutex!(Node::Nameless),
             }),
             GFP_KERNEL,

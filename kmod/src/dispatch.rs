@@ -7,9 +7,9 @@ use crate::memory::{pager, source};
 use crate::procfs::text::Text;
 use crate::proto::id::NodeId;
 use crate::proto::wire::{Class, Kind};
-use crate::sys::alarm::Alarm;
 use crate::sys::prelude::*;
-use crate::sys::work::{self, Queue};
+use crate::sys::sync::alarm::Alarm;
+use crate::sys::sync::work::{self, Queue};
 use crate::syscalls::{remote, serve};
 use crate::{files, migration, process, puppet, segments, view};
 

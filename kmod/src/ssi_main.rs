@@ -108,20 +108,20 @@ struct Ssi {
     _deadlines: sys::task::DeadlineWatch,
     _returned: process::returned::Records,
     _files: files::Service,
-    _pool: sys::work::Pool,
+    _pool: sys::sync::work::Pool,
     _devices: process::devices::Table,
-    _sockets: sys::socket::Protocol,
+    _sockets: sys::net::socket::Protocol,
     // Work items of the pool use the view, so the pool is dropped first.
     _view: view::Service,
     _memory: sys::mm::Device,
-    _alarms: sys::alarm::Alarms,
-    _text: sys::work::Text,
+    _alarms: sys::sync::alarm::Alarms,
+    _text: sys::sync::work::Text,
 }
 
 impl kernel::Module for Ssi {
     fn init(_module: &'static ThisModule) -> Result<Self> {
-        sys::calls::init();
-        let _text = sys::work::Text::new();
+        sys::probe::calls::init();
+        let _text = sys::sync::work::Text::new();
         puppet::puppets::init();
         capture::converting::init();
         files::own::aliasing::init();
@@ -136,10 +136,10 @@ impl kernel::Module for Ssi {
         syscalls::ask::calls::init();
         syscalls::serve::watched::init();
         process::strangers::strangers::init();
-        let _alarms = sys::alarm::Alarms::new()?;
-        let _pool = sys::work::Pool::new()?;
+        let _alarms = sys::sync::alarm::Alarms::new()?;
+        let _pool = sys::sync::work::Pool::new()?;
         let _memory = sys::mm::Device::new()?;
-        let _sockets = sys::socket::Protocol::new()?;
+        let _sockets = sys::net::socket::Protocol::new()?;
         let _devices = process::devices::Table::new();
         let _returned = process::returned::Records::new();
         let _exits = sys::task::ExitWatch::new()?;

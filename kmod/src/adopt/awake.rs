@@ -6,8 +6,8 @@ use super::settled;
 use crate::process::{processes, Role};
 use crate::proto::id::NodeId;
 use crate::puppet::{act_of, Next, Puppet};
-use crate::sys::later::stop_again;
 use crate::sys::prelude::*;
+use crate::sys::task::later::stop_again;
 use crate::sys::task::TaskRef;
 use kernel::sync::Arc;
 

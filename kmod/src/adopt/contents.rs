@@ -7,7 +7,7 @@ use crate::proto::id::NodeId;
 use crate::proto::migration::Contents;
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::prelude::*;
-use crate::sys::wait::{Until, WaitQueue};
+use crate::sys::sync::wait::{Until, WaitQueue};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 
 /// How long the source may take for one part, ms.

@@ -8,7 +8,7 @@ use crate::memory::shared::ArrivingFile;
 use crate::proto::id::NodeId;
 use crate::proto::process::Notice;
 use crate::proto::wire::Kind;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 

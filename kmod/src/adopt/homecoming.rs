@@ -7,7 +7,7 @@
 
 use crate::process::Process;
 use crate::puppet::{act_of, Next, Puppet, Syscall};
-use crate::sys::caller::Caller;
+use crate::sys::mm::caller::Caller;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task;

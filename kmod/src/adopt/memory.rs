@@ -9,7 +9,7 @@ use super::{Expected, Image};
 use crate::image::{Mapping, Way};
 use crate::memory::pager::Pager;
 use crate::puppet::Puppet;
-use crate::sys::caller::Caller;
+use crate::sys::mm::caller::Caller;
 use crate::sys::mm::{self, FileRef, How, PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::task;

@@ -53,9 +53,9 @@ use crate::process::Process;
 use crate::proto::id::NodeId;
 use crate::proto::migration::Step;
 use crate::puppet::Puppet;
-use crate::sys::facts;
 use crate::sys::mm::{FileMark, FileRef};
 use crate::sys::prelude::*;
+use crate::sys::task::machine;
 use crate::sys::task::TaskRef;
 use kernel::sync::Arc;
 
@@ -286,7 +286,7 @@ pub fn adopt(
         // It has left without its main thread, and has got one by exec. Its deputies cannot get one.
         return Err(ENOEXEC);
     }
-    if let Some(misfit) = p.process.started_on.misfit(&facts::machine()) {
+    if let Some(misfit) = p.process.started_on.misfit(&machine::machine()) {
         pr_info!("process {pid}: {here} {misfit}\n");
         return Err(ENOEXEC);
     }

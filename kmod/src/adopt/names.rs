@@ -7,10 +7,10 @@ use super::root::Root;
 use crate::files::own::{shared_name_in, Attaching, Creator, Object};
 use crate::image::{fixed, OwnKind, SegmentState};
 use crate::puppet::{Expect, Puppet};
-use crate::sys::file::Held;
-use crate::sys::network::Stopped;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::shared_name::NewNames;
+use crate::sys::net::network::Stopped;
 use crate::sys::prelude::*;
-use crate::sys::shared_name::NewNames;
 use kernel::sync::Arc;
 
 /// A System V object that a puppet has created.

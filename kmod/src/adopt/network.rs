@@ -6,8 +6,8 @@
 use super::parse::bad;
 use super::root::Root;
 use crate::image::{fixed, NetworkPart};
-use crate::sys::file::Held;
-use crate::sys::network::{Network, Stopped};
+use crate::sys::fs::file::Held;
+use crate::sys::net::network::{Network, Stopped};
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 

@@ -23,15 +23,15 @@ use crate::image::{
 };
 use crate::proto::file::File;
 use crate::puppet::{Next, Puppet, Syscall};
-use crate::sys::caller::Caller;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::own::{silence, Socket};
+use crate::sys::fs::terminal::Tty;
+use crate::sys::mm::caller::Caller;
+use crate::sys::mm::segment::Payer;
 use crate::sys::mm::{FileRef, Memory};
 use crate::sys::nr;
-use crate::sys::own::{silence, Socket};
 use crate::sys::prelude::*;
-use crate::sys::segment::Payer;
 use crate::sys::task;
-use crate::sys::terminal::Tty;
 use kernel::rbtree::RBTree;
 use kernel::sync::Arc;
 use zerocopy::FromBytes;
@@ -422,7 +422,7 @@ fn expire_caches(images: &[u8]) -> Result {
         let user = fixed::<ProcessRecord>(body).map_err(bad)?.0.creds.fsuid;
         if !done.contains(&user) {
             done.push(user, GFP_KERNEL)?;
-            crate::sys::nfs::expire(user)?;
+            crate::sys::fs::nfs::expire(user)?;
         }
     }
     Ok(())

@@ -11,7 +11,7 @@ use crate::image::{fixed, Creds, Kind, Records};
 use crate::process::groups::Groups;
 use crate::process::Process;
 use crate::puppet::{Chain, Puppet, Syscall};
-use crate::sys::caller::Caller;
+use crate::sys::mm::caller::Caller;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task::{self, GroupList};

@@ -22,12 +22,12 @@ use crate::process::Process;
 use crate::proto::id::NodeId;
 use crate::proto::migration::Step;
 use crate::puppet::{Chain, Next, Puppet, SLOT_BYTES};
-use crate::sys::caller::Caller;
-use crate::sys::later::{affinity, MAX_MASK_BYTES};
+use crate::sys::mm::caller::Caller;
 use crate::sys::mm::PAGE64;
-use crate::sys::pids::Choice;
 use crate::sys::prelude::*;
+use crate::sys::probe::pids::Choice;
 use crate::sys::task;
+use crate::sys::task::later::{affinity, MAX_MASK_BYTES};
 use kernel::sync::Arc;
 
 /// `RLIMIT_MEMLOCK`.

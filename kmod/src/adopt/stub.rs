@@ -6,7 +6,7 @@
 use super::parse::Parsed;
 use super::vdso::Native;
 use crate::puppet::{Puppet, SLOT_BYTES};
-use crate::sys::caller::Caller;
+use crate::sys::mm::caller::Caller;
 use crate::sys::mm::PAGE64;
 use crate::sys::prelude::*;
 use crate::sys::task;

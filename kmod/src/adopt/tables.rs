@@ -12,7 +12,7 @@ use crate::process::Process;
 use crate::puppet::{Next, Puppet, Syscall};
 use crate::sys::nr;
 use crate::sys::prelude::*;
-use crate::sys::tables::{OldTables, Table};
+use crate::sys::task::tables::{OldTables, Table};
 use crate::sys::task::TaskRef;
 use kernel::sync::Arc;
 

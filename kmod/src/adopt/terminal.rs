@@ -7,10 +7,10 @@ use super::root::Root;
 use crate::files::relay::{New, Relay};
 use crate::image::{fixed, Creds, Kind, ProcessRecord, Records, Terminal};
 use crate::proto::file::{File, FileKind, Files};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::terminal::{Master, Tty};
 use crate::sys::prelude::*;
 use crate::sys::task;
-use crate::sys::terminal::{Master, Tty};
 use kernel::sync::{new_mutex, Arc, Mutex};
 
 /// The terminal of an arriving session.

@@ -3,7 +3,7 @@
 //! Events: messages that the module sends to ssid without a request.
 
 use crate::proto::uapi::{self, Cmd, Writer};
-use crate::sys::genl;
+use crate::sys::net::genl;
 use crate::sys::prelude::*;
 use kernel::sync::atomic::{Atomic, Relaxed};
 

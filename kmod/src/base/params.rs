@@ -40,7 +40,7 @@ pub fn renew_records() -> u64 {
 /// Number of PIDs in use at which this node creates no task any more. Only builds with `SSI_BENCH` can set another number.
 pub fn most_numbers() -> u32 {
     #[cfg(SSI_BENCH)]
-    if let told @ 1.. = crate::sys::pids::most_numbers() {
+    if let told @ 1.. = crate::sys::probe::pids::most_numbers() {
         return told;
     }
     OWN_NUMBERS

@@ -3,10 +3,10 @@
 //! What was changed in a process when it stopped, and is undone if it continues on this node.
 
 use crate::image::{self, PosixTimer};
-use crate::sys::caller::Caller;
-use crate::sys::later::resume_timers;
+use crate::sys::mm::caller::Caller;
 use crate::sys::prelude::*;
 use crate::sys::task;
+use crate::sys::task::later::resume_timers;
 
 /// These changes. Each one is noted when it is made, because the next one may fail.
 #[derive(Default)]

@@ -21,12 +21,12 @@ use crate::proto::process::Signal;
 use crate::proto::uapi::{FileId, Reason};
 use crate::proto::wire::since;
 use crate::puppet::{act_of, Next, Order, Puppet, SLOT_BYTES};
-use crate::sys::caller::Caller;
-use crate::sys::file::user_read;
-use crate::sys::later::{later, pause_timers};
+use crate::sys::fs::file::user_read;
+use crate::sys::mm::caller::Caller;
 use crate::sys::mm::{Memory, PAGE64};
 use crate::sys::prelude::*;
-use crate::sys::tables::Table;
+use crate::sys::task::later::{later, pause_timers};
+use crate::sys::task::tables::Table;
 use crate::sys::task::{self, GroupList, Queue, SigInfo, TaskRef};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 

@@ -3,8 +3,8 @@
 //! The flags of mappings, in the kernel and in an image.
 
 use crate::image::{Mapping, Way};
+pub(super) use crate::sys::mm::vm_flags::*;
 use crate::sys::mm::Vma;
-pub(super) use crate::sys::vm_flags::*;
 
 /// Flags of protection keys, seals and userfaultfd, which a migration does not carry.
 pub(super) const VM_NOT_CARRIED: u64 =

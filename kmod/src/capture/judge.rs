@@ -17,13 +17,13 @@ use crate::proto::uapi::{Device, Reason};
 use crate::proto::wire::since;
 #[cfg(SSI_BENCH)]
 use crate::proto::wire::SPOKEN;
-use crate::sys::facts;
-use crate::sys::family::family;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::own::Inode;
 use crate::sys::mm::Memory;
-use crate::sys::network::Network;
-use crate::sys::own::Inode;
+use crate::sys::net::network::Network;
 use crate::sys::prelude::*;
+use crate::sys::task::family::family;
+use crate::sys::task::machine;
 use crate::sys::task::{self, Facts, TaskRef};
 use crate::{files, image};
 use kernel::str::CString;
@@ -213,7 +213,7 @@ pub(super) fn judge_registers(
             "{to} lacks processor registers that it uses now: {missing:#x}"
         ));
     }
-    let here = facts::machine();
+    let here = machine::machine();
     if may_use_amx && here.cut_for(&there).is_some() {
         return no(fmt!(
             "it may use AMX, and {to} has other processor registers"

@@ -11,8 +11,8 @@ use super::refusal::{Judged, Refusal};
 use crate::base::bytes::joined;
 use crate::image::Way;
 use crate::proto::uapi::Reason;
+use crate::sys::fs::own::Inode;
 use crate::sys::mm::{self, Memory, Vma};
-use crate::sys::own::Inode;
 use crate::sys::prelude::*;
 use kernel::rbtree::RBTree;
 

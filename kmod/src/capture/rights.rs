@@ -6,10 +6,10 @@ use super::refusal::{Judged, Refusal};
 use crate::link::Target;
 use crate::proto::uapi::Reason;
 use crate::proto::wire::since;
-use crate::sys::keys::any_key;
 use crate::sys::prelude::*;
+use crate::sys::task::keys::any_key;
+use crate::sys::task::view::no_record;
 use crate::sys::task::TaskRef;
-use crate::sys::view::no_record;
 
 /// Checks the rights of a process that moves with `root`, or is the root.
 ///

@@ -13,12 +13,12 @@ use crate::image::Cut;
 use crate::link::Target;
 use crate::proto::uapi::Reason;
 use crate::puppet::{act_of, puppets, Next, Puppet};
-use crate::sys::caller::Caller;
-use crate::sys::facts;
-use crate::sys::later::{affinity, stop_again};
+use crate::sys::mm::caller::Caller;
 use crate::sys::prelude::*;
+use crate::sys::sync::work;
+use crate::sys::task::later::{affinity, stop_again};
+use crate::sys::task::machine;
 use crate::sys::task::{self, Queue, TaskRef, When};
-use crate::sys::work;
 use crate::syscalls::unfinished;
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 
@@ -62,7 +62,7 @@ impl Standstill {
     /// # Errors
     /// `ENOMEM`.
     pub(super) fn new(pid: u32, target: &Target) -> Result<Arc<Self>> {
-        let here = facts::machine();
+        let here = machine::machine();
         let there = target.machine.unwrap_or(here);
         Arc::pin_init(
             pin_init!(Self {
@@ -284,7 +284,7 @@ impl Standstill {
             return;
         }
         let cut = match me.may_use_amx() {
-            true => Some(facts::machine().cut_without_tiles()),
+            true => Some(machine::machine().cut_without_tiles()),
             false => self.cut,
         };
         let xstate = me.xstate(self.registers).and_then(|xstate| {

@@ -6,7 +6,7 @@ use super::refusal::{Judged, Refusal};
 use crate::image::SharedTables;
 use crate::proto::uapi::Reason;
 use crate::sys::prelude::*;
-use crate::sys::tables::Table;
+use crate::sys::task::tables::Table;
 use crate::sys::task::{self, TaskRef};
 
 /// How often, and how long each time, to look again: a new thread uses the tables before it counts as a thread.

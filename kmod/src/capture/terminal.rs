@@ -9,10 +9,10 @@ use crate::image::Terminal;
 use crate::proto::file::MAX_FDS;
 use crate::proto::uapi::Reason;
 use crate::puppet::{Next, Puppet};
-use crate::sys::file;
+use crate::sys::fs::file;
+use crate::sys::fs::terminal::Tty;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
-use crate::sys::terminal::Tty;
 use kernel::sync::Arc;
 
 /// Maximum number of bytes that were typed and not read.

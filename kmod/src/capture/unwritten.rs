@@ -11,8 +11,8 @@ use super::refusal::{Judged, Refusal};
 use crate::files::nfs;
 use crate::proto::file::MAX_FDS;
 use crate::proto::uapi::Reason;
-use crate::sys::file;
-use crate::sys::nfs::is_loaded;
+use crate::sys::fs::file;
+use crate::sys::fs::nfs::is_loaded;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 

@@ -30,7 +30,7 @@ use self::forward::{deputy, guest, home, op, pool, request};
 use crate::procfs::text::Text;
 use crate::proto::id::NodeId;
 use crate::proto::wire::Kind;
-use crate::sys::file::Detours;
+use crate::sys::fs::file::Detours;
 use crate::sys::prelude::*;
 use kernel::sync::{new_mutex, Arc};
 

@@ -5,11 +5,11 @@
 //! Nobody knows which files a program has changed, so this deals with all those of its user.
 
 use crate::base::count::Counts;
-use crate::sys::file::Held;
-use crate::sys::nfs;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::nfs;
 use crate::sys::prelude::*;
-use crate::sys::wait::{Until, WaitQueue, Woken};
-use crate::sys::work::{self, Hold};
+use crate::sys::sync::wait::{Until, WaitQueue, Woken};
+use crate::sys::sync::work::{self, Hold};
 use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::sync::Arc;
 

@@ -6,7 +6,7 @@ use super::forward::{entry, guest, lockers};
 use super::kinds::{self, Kind};
 use crate::proto::file::{self as wire_file, can, flag, Fd, File, Files, Way};
 use crate::proto::id::NodeId;
-use crate::sys::file::{self, Held, OpenFd, Shape};
+use crate::sys::fs::file::{self, Held, OpenFd, Shape};
 use crate::sys::prelude::*;
 use kernel::str::BStr;
 use kernel::sync::Arc;

@@ -18,8 +18,8 @@ use crate::proto::file::{
 use crate::proto::id::NodeId;
 use crate::proto::uapi::Reason;
 use crate::proto::wire::{self, since};
-use crate::sys::file::{self, Facts, Held, OpenFd};
-use crate::sys::file_lock::{ASYNC, BY_FILE, BY_PROCESS, LEASE};
+use crate::sys::fs::file::{self, Facts, Held, OpenFd};
+use crate::sys::fs::file_lock::{ASYNC, BY_FILE, BY_PROCESS, LEASE};
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 use kernel::rbtree::RBTree;

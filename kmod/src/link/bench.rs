@@ -7,7 +7,7 @@ use super::{send, wait_room, Urgency};
 use crate::proto::id::NodeId;
 use crate::proto::wire::{Class, Kind, MAX_PAYLOAD_BYTES};
 use crate::sys::prelude::*;
-use crate::sys::work::{self, Queue};
+use crate::sys::sync::work::{self, Queue};
 
 /// Handles a frame from such a test. Returns false for all other frames.
 ///

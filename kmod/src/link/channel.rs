@@ -6,12 +6,12 @@ use crate::base::stat::{self, Counter};
 use crate::image::Machine;
 use crate::proto::session::{Entry, Life, Queue, Session, Urgency};
 use crate::proto::wire::{self, Class, Header, Hello, Kind, HEADER_BYTES};
-use crate::sys::facts;
-use crate::sys::lock::{has_low_priority, new_inheriting_mutex, InheritingMutex};
 use crate::sys::net::{Socket, Wait};
 use crate::sys::prelude::*;
-use crate::sys::wait::{Until, WaitQueue, Woken};
-use crate::sys::work::Thread;
+use crate::sys::sync::lock::{has_low_priority, new_inheriting_mutex, InheritingMutex};
+use crate::sys::sync::wait::{Until, WaitQueue, Woken};
+use crate::sys::sync::work::Thread;
+use crate::sys::task::machine;
 use kernel::sync::atomic::{Acquire, Atomic, Full, Release};
 use kernel::sync::{new_mutex, Arc, Mutex};
 
@@ -369,7 +369,7 @@ impl Channel {
             st.session.taken(),
         );
         tx.id = id;
-        tx.current = Some(Current::hello(&header, &hello, &facts::machine()));
+        tx.current = Some(Current::hello(&header, &hello, &machine::machine()));
         let old = tx.socket.replace(socket.clone());
         drop(st);
         drop(tx);

@@ -3,9 +3,9 @@
 //! Ends all sessions when ssid has not renewed its lease: see [`crate::proto::lease`].
 
 use crate::proto::lease::Lease;
-use crate::sys::alarm::{self, Alarm};
 use crate::sys::prelude::*;
-use crate::sys::slot::Slot;
+use crate::sys::sync::alarm::{self, Alarm};
+use crate::sys::sync::slot::Slot;
 use kernel::sync::atomic::{Acquire, Atomic, Relaxed, Release};
 use kernel::sync::{new_mutex, Arc, Mutex};
 

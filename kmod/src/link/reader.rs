@@ -5,7 +5,7 @@
 use crate::proto::wire::HEADER_BYTES;
 use crate::sys::net::Socket;
 use crate::sys::prelude::*;
-use crate::sys::work::{self, Thread};
+use crate::sys::sync::work::{self, Thread};
 use kernel::alloc::Allocator;
 
 /// How much is read ahead: enough for a frame with one page. The rest of a longer one is not copied twice.

@@ -2,7 +2,7 @@
 
 //! Where a [`Source`](super::source::Source) reads pages.
 
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::mm::{Content, Memory, PAGE64};
 use crate::sys::prelude::*;
 

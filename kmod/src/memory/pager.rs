@@ -33,13 +33,13 @@ use crate::proto::id::NodeId;
 use crate::proto::pages::{PageKind, PageRun, PageRuns};
 use crate::proto::process::Notice;
 use crate::proto::wire::{self, Class, Kind};
-use crate::sys::calls;
 use crate::sys::mm::{Backing, DataPage, Found, PAGE};
 use crate::sys::prelude::*;
-use crate::sys::table::table;
+use crate::sys::probe::calls;
+use crate::sys::sync::table::table;
+use crate::sys::sync::wait::{Until, WaitQueue, Woken};
+use crate::sys::sync::work::Hold;
 use crate::sys::task;
-use crate::sys::wait::{Until, WaitQueue, Woken};
-use crate::sys::work::Hold;
 use kernel::rbtree::{RBTree, RBTreeNodeReservation};
 use kernel::sync::{new_mutex, new_spinlock, Arc, Mutex, SpinLock};
 

@@ -20,8 +20,8 @@ use crate::proto::process::Notice;
 use crate::proto::wire::{self, Kind};
 use crate::puppet::Puppet;
 use crate::sys::prelude::*;
+use crate::sys::sync::work::{self, Queue};
 use crate::sys::task;
-use crate::sys::work::{self, Queue};
 use kernel::sync::Arc;
 
 /// Handles a part of an image. After the last part, another thread creates the process.

@@ -8,12 +8,12 @@ use crate::linux::SIGCHLD;
 use crate::process;
 use crate::proto::file::MAX_FDS;
 use crate::puppet::{act_of, Expect, Next, Puppet, Syscall};
-use crate::sys::family::{parent_death_signal, set_exit_signal};
-use crate::sys::file;
-use crate::sys::file_lock::close_keeping_locks;
-use crate::sys::later::{continue_again, stop_again, stop_cpu_timers, stop_once};
+use crate::sys::fs::file;
+use crate::sys::fs::file_lock::close_keeping_locks;
 use crate::sys::nr;
 use crate::sys::prelude::*;
+use crate::sys::task::family::{parent_death_signal, set_exit_signal};
+use crate::sys::task::later::{continue_again, stop_again, stop_cpu_timers, stop_once};
 use crate::sys::task::{self, Queue, TaskRef};
 use kernel::sync::Arc;
 

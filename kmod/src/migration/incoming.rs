@@ -12,14 +12,14 @@ use crate::proto::process::{Notice, Signal};
 use crate::proto::uapi::{Attr, Cmd};
 use crate::proto::wire::{self, Class, Kind};
 use crate::puppet::{puppets, Puppet};
-use crate::sys::calls::WaitProbe;
-use crate::sys::file::Detours;
-use crate::sys::pids;
+use crate::sys::fs::file::Detours;
 use crate::sys::prelude::*;
-use crate::sys::table::table;
+use crate::sys::probe::calls::WaitProbe;
+use crate::sys::probe::pids;
+use crate::sys::sync::table::table;
+use crate::sys::sync::wait::{Until, WaitQueue, Woken};
+use crate::sys::sync::work::{self, Queue};
 use crate::sys::task;
-use crate::sys::wait::{Until, WaitQueue, Woken};
-use crate::sys::work::{self, Queue};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 
 /// How long a target waits for its stub, in ms.

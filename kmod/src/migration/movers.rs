@@ -19,12 +19,12 @@ use crate::proto::id::NodeId;
 use crate::proto::migration::MAX_IMAGE_BYTES;
 use crate::proto::uapi::{FileId, Reason};
 use crate::proto::wire::since;
-use crate::sys::family::family;
 use crate::sys::mm::{Backing, Memory, PAGE64};
 use crate::sys::prelude::*;
+use crate::sys::sync::wait::Until;
+use crate::sys::sync::work;
+use crate::sys::task::family::family;
 use crate::sys::task::{self, TaskRef};
-use crate::sys::wait::Until;
-use crate::sys::work;
 use kernel::sync::Arc;
 use zerocopy::IntoBytes;
 

@@ -13,8 +13,8 @@ use crate::proto::process::Notice;
 use crate::proto::uapi::{Device, FileId};
 use crate::proto::wire::Kind;
 use crate::sys::prelude::*;
-use crate::sys::table::table;
-use crate::sys::wait::{Until, WaitQueue, Woken};
+use crate::sys::sync::table::table;
+use crate::sys::sync::wait::{Until, WaitQueue, Woken};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 
 table! {

@@ -3,8 +3,8 @@
 //! Work for each member of a family, which several processors do at the same time.
 
 use crate::sys::prelude::*;
-use crate::sys::wait::{Until, WaitQueue};
-use crate::sys::work::{self, Queue};
+use crate::sys::sync::wait::{Until, WaitQueue};
+use crate::sys::sync::work::{self, Queue};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 
 /// Maximum number of threads that work for one migration.

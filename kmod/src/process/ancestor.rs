@@ -6,7 +6,7 @@
 use super::processes;
 use crate::link;
 use crate::proto::id::NodeId;
-use crate::sys::remote::parent_of;
+use crate::sys::probe::remote::parent_of;
 
 /// How many generations to look for such an ancestor.
 const GENERATIONS: u32 = 64;

@@ -12,10 +12,10 @@ use crate::linux::{WALL, WCONTINUED, WEXITED, WNOHANG, WNOTHREAD, WNOWAIT, WSTOP
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Waited};
 use crate::puppet::{act_of, Chain, Next, Owner, Puppet, Syscall};
-use crate::sys::family::wake_waiters;
-use crate::sys::file::user_read;
+use crate::sys::fs::file::user_read;
 use crate::sys::nr;
 use crate::sys::prelude::*;
+use crate::sys::task::family::wake_waiters;
 use crate::sys::task::{self, TaskRef};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use kernel::sync::Arc;

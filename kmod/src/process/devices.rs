@@ -6,10 +6,10 @@
 
 use crate::base::bytes::joined;
 use crate::proto::file::{flag, MAX_FDS};
-use crate::sys::file::{self, Held};
-use crate::sys::nfs;
+use crate::sys::fs::file::{self, Held};
+use crate::sys::fs::nfs;
 use crate::sys::prelude::*;
-use crate::sys::table::table;
+use crate::sys::sync::table::table;
 use crate::sys::task::{self, TaskRef};
 use kernel::sync::Arc;
 

@@ -4,7 +4,7 @@
 
 use super::Process;
 use crate::puppet::{act_of, Next, Puppet, Syscall};
-use crate::sys::file_lock::close_unlocked;
+use crate::sys::fs::file_lock::close_unlocked;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use core::sync::atomic::Ordering;

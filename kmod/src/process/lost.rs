@@ -12,7 +12,7 @@ use super::{processes, Process};
 use crate::link::lease;
 use crate::proto::id::NodeId;
 use crate::proto::location::Lost;
-use crate::sys::alarm::{self, Alarm};
+use crate::sys::sync::alarm::{self, Alarm};
 use crate::sys::task;
 use kernel::sync::Arc;
 
@@ -91,6 +91,6 @@ pub fn settled(peer: NodeId) {
 pub fn wait_until_ended() {
     let until_ns = alarm::now_ns().saturating_add(lease::hosts_end_ns());
     while alarm::now_ns() < until_ns {
-        crate::sys::work::sleep(WAIT_MS);
+        crate::sys::sync::work::sleep(WAIT_MS);
     }
 }

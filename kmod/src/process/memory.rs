@@ -10,7 +10,7 @@ use crate::memory::source::Source;
 use crate::proto::id::NodeId;
 use crate::proto::view::MAX_CMDLINE_BYTES;
 use crate::puppet::{act_of, Next, Owner, Puppet, Syscall};
-use crate::sys::caller::Caller;
+use crate::sys::mm::caller::Caller;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;

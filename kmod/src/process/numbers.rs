@@ -6,8 +6,8 @@
 
 use crate::base::params;
 use crate::proto::id::{NodeId, ALIASES, MAX_NODE, PID_BITS};
-use crate::sys::pids::{self, Steering};
 use crate::sys::prelude::*;
+use crate::sys::probe::pids::{self, Steering};
 use kernel::sync::atomic::{Atomic, Relaxed};
 
 /// The number of PIDs that the kernel must support: the ranges of all nodes.

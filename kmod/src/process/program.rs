@@ -5,19 +5,19 @@
 use super::{processes, returned};
 use crate::image::Machine;
 use crate::memory::pager;
-use crate::sys::facts;
+use crate::sys::task::machine;
 
 /// The machine on which the program of a process was started that runs on this node.
 pub fn started_on(pid: u32) -> Machine {
     let returned = returned::of(pid);
     // A process that executes a program while it begins to leave may only have its old record.
     if returned.as_ref().is_some_and(|r| r.start.has_executed()) {
-        return facts::machine();
+        return machine::machine();
     }
     let known = processes::get(u64::from(pid)).map(|p| p.start.machine());
     known
         .or_else(|| returned.map(|r| r.start.machine()))
-        .unwrap_or_else(facts::machine)
+        .unwrap_or_else(machine::machine)
 }
 
 /// The process has executed another program, on this node. Returns whether pages of the old program are still

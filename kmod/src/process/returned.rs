@@ -10,7 +10,7 @@ use super::start::Start;
 use crate::image::Machine;
 use crate::proto::id::NodeId;
 use crate::sys::prelude::*;
-use crate::sys::table::table;
+use crate::sys::sync::table::table;
 use kernel::sync::Arc;
 
 table! {

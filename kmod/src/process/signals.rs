@@ -15,9 +15,9 @@ use crate::proto::wire::{self, since, Class, Kind};
 use crate::puppet::{act_of, Next, Owner, Puppet, Syscall};
 use crate::sys::nr;
 use crate::sys::prelude::*;
-use crate::sys::remote::leader_of;
+use crate::sys::probe::remote::leader_of;
+use crate::sys::task::view::next_process;
 use crate::sys::task::{self, SigInfo, TaskRef};
-use crate::sys::view::next_process;
 use kernel::sync::Arc;
 use zerocopy::little_endian::{I32, U32, U64};
 

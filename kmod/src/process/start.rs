@@ -3,7 +3,7 @@
 //! The machine on which the program of a process was started.
 
 use crate::image::Machine;
-use crate::sys::facts;
+use crate::sys::task::machine;
 use core::sync::atomic::{AtomicBool, Ordering};
 
 /// Where the program of a process was started that came to this node, or is about to leave it.
@@ -35,7 +35,7 @@ impl Start {
     /// The machine on which the program that it runs now was started.
     pub(super) fn machine(&self) -> Machine {
         if self.has_executed() {
-            return facts::machine();
+            return machine::machine();
         }
         self.before
     }

@@ -7,7 +7,7 @@ use crate::link;
 use crate::proto::id::NodeId;
 use crate::proto::remote::{is_stranger, Call};
 use crate::sys::prelude::*;
-use crate::sys::table::table;
+use crate::sys::sync::table::table;
 use kernel::sync::Arc;
 
 table! {

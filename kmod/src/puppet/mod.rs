@@ -29,10 +29,10 @@ use crate::base::line::Line;
 use crate::procfs::text::Text;
 use crate::sys::mm::{Parked, PAGE64};
 use crate::sys::prelude::*;
-use crate::sys::table::table;
+use crate::sys::sync::table::table;
+use crate::sys::sync::wait::{signal_pending, Until, WaitQueue, Woken};
+use crate::sys::sync::work::Hold;
 use crate::sys::task::{self, Action, SigInfo, TaskRef, When};
-use crate::sys::wait::{signal_pending, Until, WaitQueue, Woken};
-use crate::sys::work::Hold;
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 
 /// Size of a thread's slot. The lower half is scratch memory; the stack grows down from the top.

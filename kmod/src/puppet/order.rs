@@ -5,9 +5,9 @@
 use super::{interrupt, Inner, Puppet};
 use crate::base::line::Line;
 use crate::base::mailbox::mailbox;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
-use crate::sys::wait::{Until, Woken};
+use crate::sys::sync::wait::{Until, Woken};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 
 /// How long a controller waits for one order, ms.

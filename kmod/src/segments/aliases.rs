@@ -8,9 +8,9 @@ use super::segment::Mount;
 use crate::base::bytes::joined;
 use crate::dsm::wire::Op;
 use crate::proto::wire;
-use crate::sys::alias;
+use crate::sys::mm::alias;
+use crate::sys::mm::segment::Inode;
 use crate::sys::prelude::*;
-use crate::sys::segment::Inode;
 use zerocopy::little_endian::U64;
 use zerocopy::IntoBytes;
 

@@ -13,7 +13,7 @@ use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::Op;
 use crate::link;
 use crate::sys::prelude::*;
-use crate::sys::work;
+use crate::sys::sync::work;
 use zerocopy::IntoBytes;
 
 /// A node that has had to wait keeps its claim while it asks up to so many times. So one that appends all the time has to give way.

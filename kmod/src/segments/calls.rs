@@ -9,9 +9,9 @@ use crate::link::{self, Urgency};
 use crate::proto::id::NodeId;
 use crate::proto::wire::{self, since, Class, Kind};
 use crate::sys::prelude::*;
-use crate::sys::table::table;
-use crate::sys::wait::{Until, WaitQueue, Woken};
-use crate::sys::work;
+use crate::sys::sync::table::table;
+use crate::sys::sync::wait::{Until, WaitQueue, Woken};
+use crate::sys::sync::work;
 use kernel::sync::atomic::{Atomic, Relaxed};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 

@@ -19,9 +19,9 @@ use crate::dsm::wire::{
     ID_BITS, ROOT,
 };
 use crate::proto::wire;
+use crate::sys::mm::segment::{new_copies, real_time_ns, Inode, Need, OpenSegment};
 use crate::sys::prelude::*;
-use crate::sys::segment::{new_copies, real_time_ns, Inode, Need, OpenSegment};
-use crate::sys::work;
+use crate::sys::sync::work;
 use kernel::sync::Arc;
 use zerocopy::{FromBytes, IntoBytes};
 

@@ -10,7 +10,7 @@ use crate::dsm::wire::{Call, Op, MAX_BYTES, PAGE_BYTES};
 use crate::proto::id::NodeId;
 use crate::proto::wire;
 use crate::sys::prelude::*;
-use crate::sys::wait::fatal_signal_pending;
+use crate::sys::sync::wait::fatal_signal_pending;
 use core::ops::Range;
 use zerocopy::little_endian::U64;
 

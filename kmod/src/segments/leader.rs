@@ -12,9 +12,9 @@ use crate::process::strangers::is_other_user;
 use crate::proto::id::NodeId;
 use crate::proto::wire;
 use crate::sys::prelude::*;
+use crate::sys::sync::wait::fatal_signal_pending;
+use crate::sys::sync::work;
 use crate::sys::task::now_ns;
-use crate::sys::wait::fatal_signal_pending;
-use crate::sys::work;
 use zerocopy::{FromBytes, IntoBytes};
 
 /// How long a program waits for a segment that is in a round. That is enough to give a dead node up.

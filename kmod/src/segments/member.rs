@@ -13,10 +13,10 @@ use crate::dsm::page::{Access, Safety};
 use crate::dsm::wire::{Assigned, Attributes, Call, Figures, Frozen, HotPage, Name, Op, Reported};
 use crate::proto::id::NodeId;
 use crate::proto::wire;
+use crate::sys::mm::segment::recheck_futexes;
 use crate::sys::prelude::*;
-use crate::sys::segment::recheck_futexes;
+use crate::sys::sync::wait::{Until, Woken};
 use crate::sys::task::{now_ns, thread_ending, Ending};
-use crate::sys::wait::{Until, Woken};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 

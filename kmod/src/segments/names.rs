@@ -3,8 +3,8 @@
 //! The names of the segments of which this node is a member. No node has all names: to look one up, a node asks all others.
 
 use crate::dsm::wire::{Listed, Name};
+use crate::sys::mm::segment::limit_pages;
 use crate::sys::prelude::*;
-use crate::sys::segment::limit_pages;
 use kernel::rbtree::RBTree;
 
 /// Maximum number of segments and further names that one user has on a node: half of the segments that it can have.

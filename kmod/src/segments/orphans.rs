@@ -9,8 +9,8 @@ use crate::base::bytes::joined;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::{Change, Op, ROOT};
 use crate::link;
+use crate::sys::mm::segment::real_time_ns;
 use crate::sys::prelude::*;
-use crate::sys::segment::real_time_ns;
 use zerocopy::IntoBytes;
 
 /// Removes those of a segment, unless a node is silent that may still have the directory.

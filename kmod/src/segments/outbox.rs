@@ -7,8 +7,8 @@ use crate::dsm::wire::{Pages, Record, PAGE_BYTES};
 use crate::link::{self, Urgency};
 use crate::proto::id::NodeId;
 use crate::proto::wire::{self, Class, Kind};
+use crate::sys::mm::segment::Folio;
 use crate::sys::prelude::*;
-use crate::sys::segment::Folio;
 
 /// Size from which on a frame is sent. The receiver can use its pages while the next one is on its way.
 const FRAME_BYTES: usize = 30 * PAGE_BYTES;

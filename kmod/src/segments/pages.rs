@@ -12,11 +12,11 @@ use crate::dsm::page::{Access, Event, Host, Message, Page};
 use crate::dsm::wire::{Figures, Pages, Record};
 use crate::proto::id::NodeId;
 use crate::proto::wire;
+use crate::sys::mm::segment::{instruction, Inode, Need};
 use crate::sys::prelude::*;
-use crate::sys::segment::{instruction, Inode, Need};
+use crate::sys::sync::wait::{Until, Woken};
+use crate::sys::sync::work::{self, Thread};
 use crate::sys::task::now_ns;
-use crate::sys::wait::{Until, Woken};
-use crate::sys::work::{self, Thread};
 use core::ops::Range;
 
 pub(super) use saving::{begin_save, save_all, sync};

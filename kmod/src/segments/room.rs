@@ -10,8 +10,8 @@ use crate::dsm::wire::{Figures, Op};
 use crate::proto::id::NodeId;
 use crate::proto::wire;
 use crate::sys::errno::EXFULL;
+use crate::sys::mm::segment::free_pages;
 use crate::sys::prelude::*;
-use crate::sys::segment::free_pages;
 use zerocopy::little_endian::U64;
 
 /// The error of a target that has too little room. Nothing else that it does for a move fails with this one.

@@ -18,13 +18,13 @@ use crate::dsm::wire::{
 };
 use crate::proto::id::NodeId;
 use crate::proto::wire;
-use crate::sys::lock::{new_inheriting_mutex, InheritingMutex};
+use crate::sys::mm::segment::{recheck_futexes, Inode, Mounted};
 use crate::sys::prelude::*;
-use crate::sys::segment::{recheck_futexes, Inode, Mounted};
-use crate::sys::slot::Slot;
-use crate::sys::table::table;
+use crate::sys::sync::lock::{new_inheriting_mutex, InheritingMutex};
+use crate::sys::sync::slot::Slot;
+use crate::sys::sync::table::table;
+use crate::sys::sync::wait::{Until, WaitQueue, Woken};
 use crate::sys::task::now_ns;
-use crate::sys::wait::{Until, WaitQueue, Woken};
 use kernel::rbtree::RBTree;
 use kernel::sync::atomic::{Acquire, Atomic, Full, Relaxed, Release};
 use kernel::sync::{new_mutex, Arc, Mutex};
@@ -135,7 +135,7 @@ impl Bell {
 
     /// Waits until it has rung more often than `seen`, or a thread of the module is stopped.
     pub(super) fn wait(&self, seen: u64, until: Until, timeout_ms: u32) -> Woken {
-        let is_over = || self.rings() != seen || crate::sys::work::Thread::should_stop();
+        let is_over = || self.rings() != seen || crate::sys::sync::work::Thread::should_stop();
         self.queue.wait(until, timeout_ms, is_over)
     }
 }

@@ -22,9 +22,9 @@ use crate::dsm::nodes::Nodes;
 use crate::dsm::page::Access;
 use crate::dsm::wire::{coordinator, Op};
 use crate::sys::prelude::*;
+use crate::sys::sync::wait::Until;
+use crate::sys::sync::work::{self, Thread};
 use crate::sys::task::now_ns;
-use crate::sys::wait::Until;
-use crate::sys::work::{self, Thread};
 use kernel::sync::atomic::Full;
 
 /// How long a node stays a member after its last user has gone. Programs often open a file several times in a row.

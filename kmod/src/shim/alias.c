@@ -9,7 +9,7 @@
 #include <linux/slab.h>
 #include "alias.h"
 #include "conversion.h"
-#include "file.h"
+#include "sys/fs/file.h"
 
 /* Maximum number of aliases on a node. */
 #define MAX_ALIASES 65536

@@ -62,7 +62,7 @@ int ssi_alias_name(u64 segment, char *to);
 int ssi_aliases_follow(u64 segment);
 DEFINE_FREE(alias, struct ssi_alias *, if (_T) ssi_alias_put(_T))
 
-/* The same file, for sys/alias.rs. */
+/* The same file, for sys/mm/alias.rs. */
 int ssi_alias_adopt(struct file *f, struct file *segment);
 bool ssi_alias_exists(u64 segment);
 int ssi_alias_path(u64 segment, char *to, int max);

@@ -16,7 +16,7 @@
 #include <linux/sched/mm.h>
 #include <linux/slab.h>
 #include "alias.h"
-#include "sysv.h"
+#include "sys/ipc/sysv.h"
 
 #define MEMORIES (&init_ipc_ns.ids[SSI_SYSV_MEMORIES])
 

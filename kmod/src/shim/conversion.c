@@ -22,9 +22,9 @@
 #include <linux/userfaultfd_k.h>
 #include "alias.h"
 #include "conversion.h"
-#include "file.h"
-#include "mm.h"
 #include "segment.h"
+#include "sys/fs/file.h"
+#include "sys/mm/mm.h"
 
 /* How long to wait for the locks of all memories. With a file system of their own, users can hold one for any time. */
 #define LOCK_MS 1000
@@ -515,7 +515,7 @@ u64 ssi_conversion_room(struct file *top)
 	return vfs_statfs(&top->f_path, &s) || s.f_type != SSI_SEGMENT_MAGIC ? 0 : s.f_bavail << PAGE_SHIFT;
 }
 
-/* sys/conversion.rs describes this. */
+/* sys/mm/conversion.rs describes this. */
 int ssi_convert(struct file *top, struct task_struct *const *tasks, u32 task_count, struct file *const *files,
 		u32 count, u64 end_ns, struct file **culprit)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* The functions that sys/conversion.rs calls. */
+/* The functions that sys/mm/conversion.rs calls. */
 #ifndef SSI_CONVERSION_H
 #define SSI_CONVERSION_H
 

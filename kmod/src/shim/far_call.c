@@ -10,9 +10,10 @@
 #include <net/tcp_states.h>
 #include "far_call.h"
 #include "far_socket.h"
-#include "file.h"
-#include "task.h"
-#include "timeout.h"
+#include "sys/fs/file.h"
+#include "sys/net/socket.h"
+#include "sys/net/timeout.h"
+#include "sys/task/task.h"
 
 /* How long to wait before the next attempt to connect to a unix socket whose queue is full, ms. */
 #define FULL_MS 10

@@ -13,7 +13,7 @@
 #include "far_call.h"
 #include "far_socket.h"
 #include "fasync.h"
-#include "file.h"
+#include "sys/fs/file.h"
 
 static void start_signals(struct callback_head *work)
 {

@@ -7,7 +7,7 @@
 
 struct socket;
 
-/* sys::file::Fasync: the list of fasync_helper() for one file. */
+/* sys::fs::file::Fasync: the list of fasync_helper() for one file. */
 struct ssi_fasync {
 	struct fasync_struct *list;
 	struct socket __rcu *socket;	/* if the file is a socket, which has a list of its own */

@@ -7,7 +7,7 @@
 #include <linux/slab.h>
 #include <linux/task_work.h>
 #include <asm/syscall.h>
-#include "file.h"
+#include "sys/fs/file.h"
 
 struct fcntl_call {
 	struct callback_head work;

@@ -6,7 +6,7 @@
 #include <linux/pid_namespace.h>
 #include <linux/sched/signal.h>
 #include <linux/slab.h>
-#include "file.h"
+#include "sys/fs/file.h"
 
 /* Stands for an owner that has no struct pid here. Like that of a process that has ended, it has a number and leads to no task. */
 static struct pid *absent(u32 nr)

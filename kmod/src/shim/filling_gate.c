@@ -8,10 +8,10 @@
 #include <linux/sched/task.h>
 #include <linux/shmem_fs.h>
 #include <linux/slab.h>
-#include "file.h"
 #include "filling.h"
-#include "mm.h"
-#include "sysv.h"
+#include "sys/fs/file.h"
+#include "sys/ipc/sysv.h"
+#include "sys/mm/mm.h"
 
 static LIST_HEAD(fillings);
 static DEFINE_SPINLOCK(fillings_lock);

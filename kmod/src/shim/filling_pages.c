@@ -8,7 +8,7 @@
 #include <linux/sched/signal.h>
 #include <linux/shmem_fs.h>
 #include "filling.h"
-#include "mm.h"
+#include "sys/mm/mm.h"
 
 /* For a caller who holds i_mmap_rwsem. The kernel does not export the functions of this tree. */
 #define for_each_mapping(vma, space)										\

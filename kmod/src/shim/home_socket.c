@@ -14,9 +14,10 @@
 #include <net/sock.h>
 #include <net/tcp.h>
 #include "far_socket.h"
-#include "file.h"
-#include "task.h"
-#include "timeout.h"
+#include "sys/fs/file.h"
+#include "sys/net/socket.h"
+#include "sys/net/timeout.h"
+#include "sys/task/task.h"
 
 /* The user that owns nothing. */
 #define NOBODY 65534

@@ -9,7 +9,7 @@
 #include <linux/slab.h>
 #include <linux/vmalloc.h>
 #include <linux/vmstat.h>
-#include "mm.h"
+#include "sys/mm/mm.h"
 
 /* Maps `page` at the address of the fault, and no page beside it. */
 vm_fault_t ssi_map_alone(struct vm_fault *vmf, struct page *page)

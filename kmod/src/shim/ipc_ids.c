@@ -13,7 +13,7 @@
 #include <linux/sched/task_stack.h>
 #include <linux/slab.h>
 #include <linux/task_work.h>
-#include "ipc.h"
+#include "sys/ipc/ipc.h"
 
 /* Users whose IDs have the same remainder share a limit, as in proto/share.rs. */
 #define USER_GROUPS 32

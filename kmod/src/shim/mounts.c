@@ -8,7 +8,7 @@
 #include <linux/seq_file.h>
 #include <linux/string.h>
 #include "../../proc/view.h"
-#include "view.h"
+#include "sys/task/view.h"
 
 #define VIEW(owner_of)                                                                                                \
 	{                                                                                                             \

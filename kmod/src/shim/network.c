@@ -10,7 +10,7 @@
 #include <linux/user_namespace.h>
 #include <net/inet_hashtables.h>
 #include <net/tcp.h>
-#include "network.h"
+#include "sys/net/network.h"
 
 /* The interfaces that ssid gives such a namespace: to the wire, and to the node. As in proto/uapi.rs. */
 #define WIRE "unum0"

@@ -14,10 +14,11 @@
 #include <linux/seq_file.h>
 #include <linux/shmem_fs.h>
 #include <linux/uio.h>
-#include "copy.h"
-#include "file.h"
 #include "remote.h"
 #include "segment.h"
+#include "sys/fs/copy.h"
+#include "sys/fs/file.h"
+#include "sys/net/socket.h"
 
 /* Whether this is a file that was deleted, or never had a name. A copy counts as the file that it replaces. */
 static bool is_nameless(struct file *f)

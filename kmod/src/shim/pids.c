@@ -14,7 +14,7 @@
 #include <linux/slab.h>
 #include <linux/stop_machine.h>
 #include <linux/string.h>
-#include "link.h"
+#include "pids.h"
 
 /*
  * Above this number of PIDs in use, no task gets one that it has not chosen. Otherwise the kernel would take one from the

@@ -7,8 +7,8 @@
 #include <linux/slab.h>
 #include <linux/statfs.h>
 #include <linux/xattr.h>
-#include "file.h"
 #include "property.h"
+#include "sys/fs/file.h"
 
 static_assert(sizeof(struct kstatfs) == sizeof(struct statfs));
 

@@ -16,9 +16,9 @@
 #include <asm/syscall.h>
 #include "far_socket.h"
 #include "fasync.h"
-#include "file.h"
-#include "mm.h"
 #include "property.h"
+#include "sys/fs/file.h"
+#include "sys/mm/mm.h"
 
 /* The position of every proxy file, because the real one is at home. */
 #define HERE SSI_POSITION

@@ -16,8 +16,8 @@
 #include <asm/ioctls.h>
 #include <asm/unistd.h>
 #include "far_call.h"
-#include "file.h"
 #include "remote.h"
+#include "sys/fs/file.h"
 
 #define ARGUMENT(type, n) ((type)ftrace_regs_get_argument(regs, n))
 

@@ -5,7 +5,7 @@
 #include <linux/mm.h>
 #include <linux/pagemap.h>
 #include <linux/uio.h>
-#include "file.h"
+#include "sys/fs/file.h"
 
 static int proxy_read_folio(struct file *f, struct folio *folio)
 {

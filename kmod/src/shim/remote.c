@@ -28,10 +28,10 @@
 #include <linux/uaccess.h>
 #include <asm/syscall.h>
 #include <asm/unistd.h>
-#include "file.h"
 #include "remote.h"
-#include "task.h"
-#include "view.h"
+#include "sys/fs/file.h"
+#include "sys/task/task.h"
+#include "sys/task/view.h"
 
 /*
  * The calls, and which of their arguments is the process. 32-bit programs use other numbers. -1: their arguments have

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* The functions that sys/remote.rs calls. */
+/* The functions that sys/probe/remote.rs calls. */
 #ifndef SSI_REACH_H
 #define SSI_REACH_H
 

@@ -19,7 +19,7 @@ struct ssi_futex {
 	u64 segment, offset;
 };
 
-/* How a page is needed: Need in sys/segment.rs. */
+/* How a page is needed: Need in sys/mm/segment.rs. */
 enum {
 	SSI_NEED_WRITE = 1 << 0,
 	SSI_NEED_BEYOND_END = 1 << 1,
@@ -97,7 +97,7 @@ void ssi_segment_futex_wait(struct ssi_futex word, unsigned long address, u32 va
 int ssi_segment_futex_start(void);
 void ssi_segment_futex_stop(void);
 
-/* For sys/segment.rs. */
+/* For sys/mm/segment.rs. */
 int ssi_segment_register(void);
 void ssi_segment_unregister(void);
 struct file *ssi_segment_reopen(u64 id, const char *name, const char *top, int flags);

@@ -57,7 +57,7 @@ void ssi_segment_uncharge(void)
 	atomic_long_dec(&used_pages);
 }
 
-/* sys/segment.rs describes the next five. */
+/* sys/mm/segment.rs describes the next five. */
 u64 ssi_segment_free_pages(void)
 {
 	return max((long)READ_ONCE(limit_pages) - atomic_long_read(&used_pages), 0L);

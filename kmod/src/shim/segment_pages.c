@@ -121,7 +121,7 @@ bool ssi_segment_payer_has(struct mem_cgroup *payer, u64 pages, bool with_cache)
 	return true;
 }
 
-/* sys/segment.rs describes the next three. */
+/* sys/mm/segment.rs describes the next three. */
 struct mem_cgroup *ssi_segment_payer_get(void)
 {
 	return get_mem_cgroup_from_mm(NULL);

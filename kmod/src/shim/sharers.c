@@ -12,7 +12,7 @@
 #include <linux/sort.h>
 #include "alias.h"
 #include "conversion.h"
-#include "file.h"
+#include "sys/fs/file.h"
 
 struct search {
 	/* The addresses of the inodes that are wanted, in ascending order. */
@@ -115,7 +115,7 @@ static bool sysv_facts(struct file *f, struct ssi_sysv_facts *facts)
 	return ssi_is_attached(f) && ssi_sysv_facts(file_inode(f)->i_ino, file_inode(f), facts);
 }
 
-/* sys/conversion.rs describes the next three. */
+/* sys/mm/conversion.rs describes the next three. */
 bool ssi_memory_has_acl(struct file *f)
 {
 	return file_inode(f)->i_nlink && ssi_has_acl(file_inode(f));

@@ -5,13 +5,13 @@
 //! `sys` is the lowest layer, and knows nothing of the others. So it passes these calls to the functions in
 //! [`Handlers`], which the root of the module fills in.
 
-use super::alarm::Alarm;
-use super::file::Forwarded;
-use super::genl;
+use super::fs::file::Forwarded;
+use super::mm::segment::SegmentHandlers;
 use super::mm::Parked;
-use super::remote::Named;
-use super::segment::SegmentHandlers;
-use super::view::Place;
+use super::net::genl;
+use super::probe::remote::Named;
+use super::sync::alarm::Alarm;
+use super::task::view::Place;
 use crate::proto::view::{Hiding, Record};
 use crate::sys::prelude::*;
 use core::any::TypeId;
@@ -42,7 +42,7 @@ pub struct Handlers {
     pub program_ended: fn(u32),
     /// Whether the caller's system call must wait. The arguments are its number and a function that reads its flags:
     /// with `true` from the structure to which the first argument points. Runs before every system call while a
-    /// [`super::calls::WaitProbe`] exists.
+    /// [`super::probe::calls::WaitProbe`] exists.
     pub call_waits: fn(u64, &dyn Fn(bool) -> Option<u64>) -> bool,
     /// Waits until the caller may make that system call.
     pub wait_for_call: fn(u64),

@@ -8,10 +8,10 @@ use crate::link;
 use crate::process::{untied, with_deputy};
 use crate::proto::file::MAX_PATH_BYTES;
 use crate::proto::wire::since;
-use crate::sys::file::{user_text, Held};
+use crate::sys::fs::file::{user_text, Held};
+use crate::sys::net::socket::has_other_network;
 use crate::sys::prelude::*;
-use crate::sys::remote::{self, Named};
-use crate::sys::socket::has_other_network;
+use crate::sys::probe::remote::{self, Named};
 use crate::sys::task;
 
 /// The families of sockets that another node can have: `AF_UNIX`, `AF_INET`, `AF_INET6` and `AF_NETLINK`.

@@ -13,11 +13,11 @@ use crate::process::{orphans, processes, root_of, with_deputy, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Op, PAST_DEPUTIES};
 use crate::proto::wire::{since, Kind};
-use crate::sys::groups;
 use crate::sys::prelude::*;
-use crate::sys::remote::{self, leader_of};
+use crate::sys::probe::remote::{self, leader_of};
+use crate::sys::sync::work::random_nonzero;
+use crate::sys::task::groups;
 use crate::sys::task::{self, TaskRef, When};
-use crate::sys::work::random_nonzero;
 use core::sync::atomic::Ordering::Relaxed;
 use zerocopy::little_endian::{I32, U32, U64};
 

@@ -12,8 +12,9 @@
 
 use crate::memory::pager::{self, Pager};
 use crate::memory::shared;
-use crate::sys::wait::Until;
-use crate::sys::{calls, mm, nr, task};
+use crate::sys::probe::calls;
+use crate::sys::sync::wait::Until;
+use crate::sys::{mm, nr, task};
 use kernel::sync::Arc;
 
 /// Maximum time of one wait, ms. After that the call is made again, and delayed again.

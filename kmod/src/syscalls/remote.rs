@@ -18,11 +18,11 @@ use crate::process::{may_be_guest, processes, strangers, untied};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Gone, Op};
 use crate::proto::wire::{self, since, Kind};
-use crate::sys::family::parent_death_signal;
 use crate::sys::prelude::*;
-use crate::sys::remote::{self, CallProbe, Named, Pidfd};
+use crate::sys::probe::remote::{self, CallProbe, Named, Pidfd};
+use crate::sys::sync::work::random_nonzero;
+use crate::sys::task::family::parent_death_signal;
 use crate::sys::task::{self, TaskRef};
-use crate::sys::work::random_nonzero;
 use zerocopy::little_endian::{I32, U32, U64};
 
 const SI_TKILL: i32 = -6;

@@ -5,7 +5,7 @@
 use crate::process::{processes, untied, was_remnant, Role};
 use crate::proto::id::NodeId;
 use crate::puppet::puppets;
-use crate::sys::remote::Named;
+use crate::sys::probe::remote::Named;
 use crate::sys::task::{self, TaskRef};
 use crate::{link, view};
 

@@ -12,13 +12,13 @@ use crate::linux::{SIGCHLD, WEXITED, WNOHANG, WNOWAIT};
 use crate::process::children::{has_ended, wait_status, P_ALL, P_PGID, P_PID};
 use crate::process::{processes, Process};
 use crate::proto::remote::{Call, Op, Waited};
-use crate::sys::family::{add_children_times, interrupt_caller, sleep_interruptible, Waiter};
-use crate::sys::file::user_read;
+use crate::sys::fs::file::user_read;
 use crate::sys::prelude::*;
-use crate::sys::remote::{self, Named};
+use crate::sys::probe::remote::{self, Named};
+use crate::sys::sync::wait::{has_work, signal_pending};
+use crate::sys::sync::work::{self, random_nonzero};
+use crate::sys::task::family::{add_children_times, interrupt_caller, sleep_interruptible, Waiter};
 use crate::sys::task::{self, TaskRef, When};
-use crate::sys::wait::{has_work, signal_pending};
-use crate::sys::work::{self, random_nonzero};
 use zerocopy::little_endian::{I32, U32, U64};
 use zerocopy::{FromBytes, IntoBytes};
 

@@ -17,10 +17,10 @@ use crate::proto::view::{
 };
 use crate::proto::wire::{Class, Kind};
 use crate::sys::prelude::*;
-use crate::sys::slot::Slot;
+use crate::sys::sync::slot::Slot;
+use crate::sys::sync::work;
+use crate::sys::task::view::{booted_ns, hiding, next_process, no_record, read_machine};
 use crate::sys::task::{now_ns, TaskRef};
-use crate::sys::view::{booted_ns, hiding, next_process, no_record, read_machine};
-use crate::sys::work;
 use core::sync::atomic::{AtomicBool, Ordering};
 use kernel::rbtree::RBTree;
 use kernel::sync::{new_mutex, Arc, Mutex};

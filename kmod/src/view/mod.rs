@@ -22,8 +22,10 @@ use crate::proto::id::{NodeId, ALIASES, PID_BITS};
 use crate::proto::view::{machine, strings, Ask, Hiding, Record, MAX_CMDLINE_BYTES};
 use crate::proto::wire::{self, Kind};
 use crate::sys::prelude::*;
+use crate::sys::task::view::{
+    booted_ns, file, no_record, own_terminal, read_machine, Mounts, Place,
+};
 use crate::sys::task::{clock_offsets, TaskRef};
-use crate::sys::view::{booted_ns, file, no_record, own_terminal, read_machine, Mounts, Place};
 use kernel::sync::Arc;
 
 use others::Known;

@@ -6,9 +6,9 @@ use super::OwnFiles;
 use crate::files::own::Creator;
 use crate::image::{OwnData, OwnKind, QueuedFile, MAX_QUEUED_FILES};
 use crate::proto::file::flag;
-use crate::sys::own::Socket;
+use crate::sys::fs::own::Socket;
+use crate::sys::net::socket::MAX_PASSED;
 use crate::sys::prelude::*;
-use crate::sys::socket::MAX_PASSED;
 use crate::sys::task;
 use zerocopy::FromBytes;
 

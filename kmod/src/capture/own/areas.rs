@@ -3,7 +3,7 @@
 //! The shared mappings of files that only the processes use that move together.
 
 use super::super::flags::VM_SHARED;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::mm::{Memory, Vma, PAGE};
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;

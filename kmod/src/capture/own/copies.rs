@@ -10,7 +10,7 @@ use crate::image::{CopyState, Kind, OwnData, OwnFile, OwnKind};
 use crate::proto::account_cache;
 use crate::proto::file::{Attr, MAX_PATH_BYTES};
 use crate::proto::uapi::{FileId, Reason, MAX_COPIED_BYTES};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::mm::{Memory, Vma};
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;

@@ -14,15 +14,15 @@ use crate::process::processes;
 use crate::proto::file::{flag, MAX_FDS, MAX_PATH_BYTES};
 use crate::proto::uapi::{Device, FileId, Reason};
 use crate::proto::wire::since;
-use crate::sys::conversion::Segments;
-use crate::sys::file::{self, Held, OpenFd};
-use crate::sys::inotify::Inotify;
+use crate::sys::fs::file::{self, Held, OpenFd};
+use crate::sys::fs::inotify::Inotify;
+use crate::sys::fs::own::{Inode, Own};
+use crate::sys::fs::terminal::terminal_of;
+use crate::sys::mm::conversion::Segments;
 use crate::sys::mm::Memory;
-use crate::sys::own::{Inode, Own};
+use crate::sys::mm::{alias, segment};
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
-use crate::sys::terminal::terminal_of;
-use crate::sys::{alias, segment};
 use kernel::rbtree::RBTree;
 
 /// Maximum number of open files.

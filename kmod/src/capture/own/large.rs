@@ -8,10 +8,10 @@ use super::areas::Shared;
 use super::{Judged, OwnFiles};
 use crate::files::own as kinds;
 use crate::image::OwnData;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::mm::Vma;
 use crate::sys::prelude::*;
-use crate::sys::work;
+use crate::sys::sync::work;
 use kernel::rbtree::RBTree;
 
 /// A file in memory that is larger is not in the image.

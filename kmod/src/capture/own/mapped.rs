@@ -7,10 +7,10 @@ use super::areas::Shared;
 use super::copies::Record;
 use super::{add, Open, OwnFiles, Together};
 use crate::image::{Kind, OwnData, OwnKind};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
+use crate::sys::mm::segment;
 use crate::sys::mm::{Memory, Vma, PAGE, PAGE64};
 use crate::sys::prelude::*;
-use crate::sys::segment;
 use kernel::rbtree::RBTree;
 use zerocopy::IntoBytes;
 

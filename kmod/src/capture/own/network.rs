@@ -5,8 +5,8 @@
 use super::{Judged, OwnFiles, Refusal};
 use crate::image::{NetworkPart, OwnKind, MAX_RECORD_BYTES};
 use crate::proto::uapi::Reason;
-use crate::sys::file::Held;
-use crate::sys::network::{Inet, Network, Stopped};
+use crate::sys::fs::file::Held;
+use crate::sys::net::network::{Inet, Network, Stopped};
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 use kernel::str::CString;

@@ -11,7 +11,7 @@ use crate::files::own::Part;
 use crate::image::{OwnKind, QueuedFile, MAX_QUEUED_FILES};
 use crate::proto::file::MAX_PATH_BYTES;
 use crate::proto::uapi::Reason;
-use crate::sys::file::{Facts, Held};
+use crate::sys::fs::file::{Facts, Held};
 use crate::sys::prelude::*;
 use kernel::rbtree::RBTree;
 use zerocopy::IntoBytes;

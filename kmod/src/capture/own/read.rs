@@ -10,7 +10,7 @@ use crate::linux::{POLLERR, POLLIN};
 use crate::proto::account_cache::{self, SSSD_SOCKET};
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::proto::uapi::{FileId, MAX_COPIED_BYTES, MAX_READ_BYTES};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::mm::Memory;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;

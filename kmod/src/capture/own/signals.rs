@@ -6,9 +6,9 @@ use super::{Judged, OwnFiles, Refusal, Together};
 use crate::files::forward::owner::signals_of;
 use crate::image::FileSignals;
 use crate::proto::uapi::Reason;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
-use crate::sys::remote::leader_of;
+use crate::sys::probe::remote::leader_of;
 use crate::sys::task::TaskRef;
 
 const THREAD: u32 = 0;

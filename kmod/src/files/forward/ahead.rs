@@ -19,7 +19,7 @@ use crate::linux::{MSG_ERRQUEUE, MSG_OOB, MSG_PEEK, MSG_TRUNC};
 use crate::proto::file::{Op, Reply, SocketAnswer, SocketCall, SocketOp};
 use crate::proto::id::NodeId;
 use crate::proto::wire;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 use zerocopy::little_endian::{U32, U64};

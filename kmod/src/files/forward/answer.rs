@@ -9,7 +9,7 @@ use crate::proto::file::Reply;
 use crate::proto::id::NodeId;
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::prelude::*;
-use crate::sys::work::{self, Queue};
+use crate::sys::sync::work::{self, Queue};
 use kernel::sync::{Arc, UniqueArc};
 use zerocopy::little_endian::{I64, U32, U64};
 

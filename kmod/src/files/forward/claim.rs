@@ -4,9 +4,9 @@
 //!
 //! Lock order: the table of entries, a list of [`Claims`], an owner's `table`. All are held only briefly.
 
-use crate::sys::file::{self, Held};
+use crate::sys::fs::file::{self, Held};
 use crate::sys::prelude::*;
-use crate::sys::tables::FileTable;
+use crate::sys::task::tables::FileTable;
 use kernel::sync::atomic::{Atomic, Relaxed};
 use kernel::sync::{new_spinlock, Arc, SpinLock, UniqueArc};
 

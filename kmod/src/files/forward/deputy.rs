@@ -13,10 +13,10 @@ use super::op::{Operation, Ran};
 use super::pool::{self, Place};
 use crate::puppet::{interrupt, Act, Next, Puppet};
 use crate::sys::prelude::*;
-use crate::sys::table::table;
+use crate::sys::sync::table::table;
+use crate::sys::sync::wait::has_work;
+use crate::sys::sync::work;
 use crate::sys::task;
-use crate::sys::wait::has_work;
-use crate::sys::work;
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 
 /// Number of interruptions in a row, each within a millisecond, after which a deputy pauses.

@@ -15,10 +15,10 @@ use crate::procfs::text::Text;
 use crate::proto::file::{self as wire_file, Reply};
 use crate::proto::id::{NodeId, MAX_NODE};
 use crate::proto::wire::{self, Kind};
-use crate::sys::file::{Held, Watch};
+use crate::sys::fs::file::{Held, Watch};
 use crate::sys::prelude::*;
-use crate::sys::table::table;
-use crate::sys::work;
+use crate::sys::sync::table::table;
+use crate::sys::sync::work;
 use kernel::sync::atomic::{Atomic, Full, Relaxed};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 use zerocopy::little_endian::{I64, U32, U64};
@@ -147,7 +147,9 @@ impl Entry {
     /// Those of the probe.
     pub(super) fn show_owner(&self) -> Result {
         match NodeId::of_pid(self.file.signals().pid) {
-            Some(node) if Some(node) != link::me() => crate::sys::file_lock::show_absent_owners(),
+            Some(node) if Some(node) != link::me() => {
+                crate::sys::fs::file_lock::show_absent_owners()
+            }
             _ => Ok(()),
         }
     }

@@ -8,7 +8,7 @@ use super::{lease, owner, pipe_size, property};
 use crate::linux::{F_GETPIPE_SZ, F_SETPIPE_SZ};
 use crate::proto::file::{flag, FileKind, Lock, Op, Property, What};
 use crate::puppet::puppets;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::task;
 

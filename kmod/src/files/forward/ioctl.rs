@@ -8,9 +8,9 @@ use super::request::OnSignal;
 use crate::process::with_deputy;
 use crate::proto::file::{ioctl, Op, What, MAX_IOCTL_BYTES};
 use crate::proto::wire::since;
-use crate::sys::file::{self, Held};
+use crate::sys::fs::file::{self, Held};
 use crate::sys::prelude::*;
-use crate::sys::remote::leader_of;
+use crate::sys::probe::remote::leader_of;
 use crate::sys::task;
 
 /// TIOCGPGRP, TIOCSPGRP and TIOCGSID, which work only on the terminal of the caller's session.

@@ -9,9 +9,10 @@ use crate::process::signals::members;
 use crate::process::with_deputy;
 use crate::proto::file::{Op, What};
 use crate::proto::wire::since;
+use crate::sys::fs::file;
 use crate::sys::prelude::*;
-use crate::sys::remote::{leader_of, parent_of};
-use crate::sys::{file, groups};
+use crate::sys::probe::remote::{leader_of, parent_of};
+use crate::sys::task::groups;
 
 const TIOCGPGRP: u32 = 0x540f;
 const TIOCSPGRP: u32 = 0x5410;

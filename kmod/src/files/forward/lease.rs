@@ -11,7 +11,7 @@ use crate::proto::file::{Lock, Op, What};
 use crate::proto::id::NodeId;
 use crate::proto::wire::since;
 use crate::puppet::Syscall;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use zerocopy::little_endian::{I64, U32, U64};

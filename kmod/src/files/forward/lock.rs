@@ -15,12 +15,12 @@ use crate::process::processes;
 use crate::proto::file::{Lock, Op, MAX_FDS};
 use crate::proto::wire;
 use crate::puppet::{Next, Puppet};
-use crate::sys::file::{self, Held};
-use crate::sys::file_lock::close_keeping_locks;
+use crate::sys::fs::file::{self, Held};
+use crate::sys::fs::file_lock::close_keeping_locks;
 use crate::sys::prelude::*;
-use crate::sys::slot::Slot;
-use crate::sys::tables::FileTable;
+use crate::sys::sync::slot::Slot;
 use crate::sys::task;
+use crate::sys::task::tables::FileTable;
 use kernel::sync::{Arc, Mutex};
 use zerocopy::FromBytes;
 

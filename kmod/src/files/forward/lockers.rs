@@ -4,7 +4,7 @@
 //! must learn it: the process may have locked the same file through another proxy.
 
 use crate::sys::prelude::*;
-use crate::sys::table::table;
+use crate::sys::sync::table::table;
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 
 /// The processes that may have locks through one proxy, and still have it open.

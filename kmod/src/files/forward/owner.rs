@@ -12,10 +12,10 @@ use crate::process::processes;
 use crate::proto::file::{Op, Ownership, What};
 use crate::proto::id::NodeId;
 use crate::proto::wire::{self, since};
-use crate::sys::file::{self, Held};
+use crate::sys::fs::file::{self, Held};
+use crate::sys::net::socket::Rights;
 use crate::sys::prelude::*;
-use crate::sys::remote::{caller, leader_of};
-use crate::sys::socket::Rights;
+use crate::sys::probe::remote::{caller, leader_of};
 use crate::sys::task::{self, TaskRef};
 use zerocopy::{FromBytes, IntoBytes};
 

@@ -11,7 +11,7 @@ use crate::proto::file::{Op, What};
 use crate::proto::id::NodeId;
 use crate::proto::wire::since;
 use crate::puppet::Syscall;
-use crate::sys::file::{self, Held};
+use crate::sys::fs::file::{self, Held};
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task;

@@ -6,7 +6,7 @@ use super::guest::Proxy;
 use super::request::{ask_unattended, Polled};
 use crate::proto::file::{Op, What};
 use crate::proto::polls::Question;
-use crate::sys::wait::{Until, Woken};
+use crate::sys::sync::wait::{Until, Woken};
 use kernel::sync::Arc;
 use zerocopy::little_endian::U64;
 

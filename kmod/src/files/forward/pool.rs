@@ -11,9 +11,9 @@
 
 use crate::proto::share::{Places, Turns};
 use crate::sys::prelude::*;
-use crate::sys::slot::Slot;
-use crate::sys::wait::{Until, WaitQueue, Woken};
-use crate::sys::work::{self, ThisThread, Thread, Worker};
+use crate::sys::sync::slot::Slot;
+use crate::sys::sync::wait::{Until, WaitQueue, Woken};
+use crate::sys::sync::work::{self, ThisThread, Thread, Worker};
 use kernel::rbtree::{RBTree, RBTreeNodeReservation};
 use kernel::sync::atomic::{Acquire, Atomic, Release};
 use kernel::sync::{new_mutex, new_spinlock, Arc, Mutex, SpinLock};

@@ -8,7 +8,7 @@ use super::request::OnSignal;
 use crate::link;
 use crate::proto::file::{property, Op, Property, What, MAX_DATA_BYTES};
 use crate::proto::wire::since;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 
 /// Has the home of a file get a property into `to`, or change it. Returns its size.

@@ -10,9 +10,9 @@ use crate::linux::{SEEK_CUR, SEEK_END};
 use crate::proto::file::{ids, Attr, Lock, Op, Property, What, MAX_DATA_BYTES, MAX_PATH_BYTES};
 use crate::proto::id::NodeId;
 use crate::proto::wire::since;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
-use crate::sys::wait::signal_pending;
+use crate::sys::sync::wait::signal_pending;
 use kernel::sync::atomic::Relaxed;
 use zerocopy::little_endian::I64;
 

@@ -12,8 +12,8 @@ use crate::proto::file::{self as wire_file, flag, Cancel, Op, Reply, What, REQ_E
 use crate::proto::id::NodeId;
 use crate::proto::wire::{self, since, Class, Kind};
 use crate::sys::prelude::*;
-use crate::sys::table::table;
-use crate::sys::wait::{signal_pending, Until, WaitQueue, Woken};
+use crate::sys::sync::table::table;
+use crate::sys::sync::wait::{signal_pending, Until, WaitQueue, Woken};
 use kernel::sync::atomic::{Atomic, Relaxed};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 use zerocopy::little_endian::U64;

@@ -15,7 +15,7 @@ use crate::linux::{POLLERR, POLLHUP, POLLIN, POLLOUT};
 use crate::proto::file::{Op, What};
 use crate::proto::polls::Question;
 use crate::sys::prelude::*;
-use crate::sys::work::{self, Queue};
+use crate::sys::sync::work::{self, Queue};
 use kernel::sync::atomic::{Full, Relaxed};
 use kernel::sync::Arc;
 

@@ -16,9 +16,9 @@ use crate::proto::file::{
 use crate::proto::id::NodeId;
 use crate::proto::wire::{self, since};
 use crate::puppet::{act_of, interrupt, Next};
-use crate::sys::file::{self, Held, Shape};
+use crate::sys::fs::file::{self, Held, Shape};
+use crate::sys::net::socket::{FarCall, Rights};
 use crate::sys::prelude::*;
-use crate::sys::socket::{FarCall, Rights};
 use crate::sys::task::{self, TaskRef};
 use kernel::sync::atomic::Relaxed;
 use zerocopy::little_endian::{I64, U32, U64};

@@ -10,10 +10,10 @@ use super::guest::Proxy;
 use super::property;
 use crate::linux::{POLLIN, POLLOUT, SIGPIPE};
 use crate::proto::file::{can, flag, FileKind, Op, Property, MAX_DATA_BYTES, MAX_PATH_BYTES};
-use crate::sys::file::{self, Facts, Held};
+use crate::sys::fs::file::{self, Facts, Held};
 use crate::sys::prelude::*;
+use crate::sys::sync::wait::fatal_signal_pending;
 use crate::sys::task;
-use crate::sys::wait::fatal_signal_pending;
 use zerocopy::IntoBytes;
 
 const AF_UNIX: u32 = 1;

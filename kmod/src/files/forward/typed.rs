@@ -7,7 +7,7 @@ use super::request::OnSignal;
 use crate::files::kinds::FIONREAD;
 use crate::linux::{POLLIN, TCGETS2};
 use crate::proto::file::{FileKind, Op, What};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::task;
 

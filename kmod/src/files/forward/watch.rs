@@ -9,7 +9,7 @@ use crate::process::processes;
 use crate::proto::file::{FileKind, Op, What};
 use crate::proto::id::NodeId;
 use crate::puppet::Syscall;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task;

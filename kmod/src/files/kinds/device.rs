@@ -4,7 +4,7 @@
 
 use super::{reopen, Kind};
 use crate::proto::file::{File, FileKind};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 
 pub(super) struct Device;

@@ -7,7 +7,7 @@
 
 use super::{reopen, Kind};
 use crate::proto::file::{flag, File, FileKind};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 
 pub(super) struct Directory;

@@ -16,7 +16,7 @@ mod watches;
 
 use crate::proto::file::{flag, File, FileKind, What, MAX_DATA_BYTES, MAX_PATH_BYTES};
 use crate::proto::uapi::Reason;
-use crate::sys::file::{Facts, Held};
+use crate::sys::fs::file::{Facts, Held};
 use crate::sys::prelude::*;
 
 /// One kind of open file.

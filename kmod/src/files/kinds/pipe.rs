@@ -4,7 +4,7 @@
 
 use super::{answer_with, Ioctl, Kind, FIONREAD};
 use crate::proto::file::FileKind;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 
 pub(super) struct Pipe;

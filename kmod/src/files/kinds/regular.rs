@@ -4,7 +4,7 @@
 
 use super::Kind;
 use crate::proto::file::{FileKind, What};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 
 pub(super) struct Regular;

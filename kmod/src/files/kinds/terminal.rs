@@ -7,7 +7,7 @@ use super::{answer_with, Ioctl, Kind, FIONREAD};
 use crate::linux::{TCGETS2, TIOCGWINSZ};
 use crate::process::processes;
 use crate::proto::file::{FileKind, What, MAX_IOCTL_BYTES};
-use crate::sys::file::{self, Held};
+use crate::sys::fs::file::{self, Held};
 use crate::sys::prelude::*;
 use crate::sys::task;
 use core::sync::atomic::Ordering::Relaxed;

@@ -5,7 +5,7 @@
 
 use super::{answer_with, Ioctl, Kind, FIONREAD};
 use crate::proto::file::{FileKind, What};
-use crate::sys::file::{self, Held};
+use crate::sys::fs::file::{self, Held};
 use crate::sys::prelude::*;
 
 /// Many events, each with the name of a file. The deputy has room for that.

@@ -6,11 +6,12 @@ use super::memory::with_name;
 use super::Creator;
 use crate::image::MemoryState;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::shared_name::NewNames;
+use crate::sys::mm::{alias, segment};
 use crate::sys::prelude::*;
-use crate::sys::shared_name::NewNames;
-use crate::sys::table::table;
-use crate::sys::{alias, segment, task};
+use crate::sys::sync::table::table;
+use crate::sys::task;
 use kernel::sync::Arc;
 
 /// Longest wait for another arrival that makes the same alias, ms.

@@ -11,8 +11,8 @@ use crate::image::{ClusterMemoryState, OwnKind, SegmentState};
 use crate::proto::file::flag;
 use crate::puppet::Puppet;
 use crate::segments::room;
-use crate::sys::alias;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
+use crate::sys::mm::alias;
 use crate::sys::prelude::*;
 use kernel::sync::Arc;
 

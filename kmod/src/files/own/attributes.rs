@@ -6,7 +6,7 @@ use super::{options, state_in};
 use crate::base::bytes::joined;
 use crate::image::{Attribute, AttributeKind, OwnKind};
 use crate::proto::file::{flag, Attr, Property, SetAttr};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use zerocopy::little_endian::U32;
 use zerocopy::IntoBytes;

@@ -10,9 +10,10 @@ use crate::image::ClusterMemoryState;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::puppet::Puppet;
 use crate::segments::room;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
+use crate::sys::mm::{alias, segment};
 use crate::sys::prelude::*;
-use crate::sys::{alias, segment, task};
+use crate::sys::task;
 use kernel::sync::Arc;
 
 pub(super) struct ClusterMemory;

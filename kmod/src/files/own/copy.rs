@@ -7,7 +7,7 @@ use super::{only, state_in, Creator, Kind};
 use crate::files::forward::guest::Proxy;
 use crate::image::CopyState;
 use crate::proto::file::{SetAttr, MAX_PATH_BYTES};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::mm::PAGE;
 use crate::sys::prelude::*;
 use zerocopy::little_endian::{I64, U32};

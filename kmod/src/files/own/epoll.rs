@@ -6,9 +6,9 @@
 use super::{created, only, Creator, Kind};
 use crate::image::{fdinfo, EpollEntry};
 use crate::puppet::Syscall;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::own::Inode;
 use crate::sys::nr;
-use crate::sys::own::Inode;
 use crate::sys::prelude::*;
 use kernel::rbtree::RBTree;
 

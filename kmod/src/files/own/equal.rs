@@ -5,7 +5,7 @@
 use super::{only, state_in, Creator, Kind};
 use crate::base::bytes::joined;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::task;
 

@@ -5,7 +5,7 @@
 use super::{bytes_of, only, state_in, Creator, Ends, Kind, MAX_TEXT_BYTES};
 use crate::image::{fdinfo, EventState};
 use crate::puppet::{Expect, Puppet, Syscall};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use kernel::sync::Arc;

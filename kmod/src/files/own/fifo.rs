@@ -14,7 +14,7 @@ use crate::image::{OwnKind, PathState};
 use crate::linux::F_SETPIPE_SZ;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::puppet::{Puppet, Syscall};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task;

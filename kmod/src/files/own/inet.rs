@@ -5,8 +5,8 @@
 
 use super::{bytes_of, only, state_in, Creator, Ends, Kind};
 use crate::puppet::Puppet;
-use crate::sys::file::Held;
-use crate::sys::network::Inet as Socket;
+use crate::sys::fs::file::Held;
+use crate::sys::net::network::Inet as Socket;
 use crate::sys::prelude::*;
 use crate::sys::task;
 use kernel::sync::Arc;

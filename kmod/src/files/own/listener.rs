@@ -6,8 +6,8 @@
 use super::{bytes_of, only, state_in, Creator, Ends, Kind};
 use crate::image::{ListenerState, SocketEnd};
 use crate::puppet::Puppet;
-use crate::sys::file::Held;
-use crate::sys::own::Socket;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::own::Socket;
 use crate::sys::prelude::*;
 use crate::sys::task;
 use kernel::sync::Arc;

@@ -7,7 +7,7 @@ use super::{bytes_of, only, state_in, Creator, Ends, Kind, Part};
 use crate::image::MemoryState;
 use crate::proto::file::{flag, SetAttr, MAX_PATH_BYTES};
 use crate::puppet::Puppet;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::task;
 use kernel::sync::Arc;

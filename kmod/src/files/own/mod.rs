@@ -44,7 +44,7 @@ pub use socket::states_in as sockets_in;
 use crate::image::{Creds, OwnKind};
 use crate::proto::uapi::FileMark;
 use crate::puppet::{Puppet, Syscall};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use kernel::sync::Arc;
 

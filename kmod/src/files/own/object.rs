@@ -4,7 +4,7 @@
 
 use crate::image::ipc::IpcKind;
 use crate::puppet::{Puppet, Syscall};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::{nr, task};
 use kernel::str::CString;

@@ -3,7 +3,7 @@
 //! The options of sockets that their states do not contain.
 
 use crate::image::{OwnKind, SocketOption};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 
 const IP: u32 = 0;

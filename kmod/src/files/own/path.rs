@@ -8,7 +8,7 @@ use crate::image::PathState;
 use crate::link;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::puppet::Puppet;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::task;
 use kernel::sync::Arc;

@@ -6,7 +6,7 @@ use super::{Creator, Ends, Kind};
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::proto::wire::{since, SPOKEN};
 use crate::puppet::Puppet;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::task;
 use kernel::sync::Arc;

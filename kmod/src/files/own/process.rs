@@ -4,9 +4,9 @@
 
 use super::{bytes_of, created, only, state_in, Creator, Ends, Kind};
 use crate::puppet::{Puppet, Syscall};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::own::Idle;
 use crate::sys::nr;
-use crate::sys::own::Idle;
 use crate::sys::prelude::*;
 use kernel::sync::Arc;
 

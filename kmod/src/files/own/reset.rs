@@ -3,8 +3,8 @@
 //! Connections to sssd. They arrive as if the service had ended; see [`crate::proto::account_cache`].
 
 use super::{only, Creator, Kind};
-use crate::sys::file::Held;
-use crate::sys::own::Socket;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::own::Socket;
 use crate::sys::prelude::*;
 use crate::sys::task;
 

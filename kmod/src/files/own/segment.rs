@@ -8,7 +8,7 @@ use super::{bytes_of, only, state_in, Creator, Ends, Kind, Part};
 use crate::image::{ipc, SegmentState};
 use crate::proto::file::flag;
 use crate::puppet::{Puppet, Syscall};
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::{mm, nr, task};
 use kernel::sync::Arc;

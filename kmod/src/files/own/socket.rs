@@ -5,8 +5,8 @@
 use super::{state_in, Creator, Ends, Kind, Part, MAX_BYTES};
 use crate::image::SocketEnd;
 use crate::puppet::Puppet;
-use crate::sys::file::Held;
-use crate::sys::own::Socket as Pair;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::own::Socket as Pair;
 use crate::sys::prelude::*;
 use crate::sys::task;
 use kernel::sync::Arc;
@@ -16,7 +16,7 @@ use zerocopy::IntoBytes;
 const ACCEPTS_FILES: u32 = 1 << 3;
 /// The send buffer of an end while its messages are sent again. Its own size may be too small, because the
 /// kernel cuts a stream into other pieces than the first time. That of an end that was closed is not known.
-const FILLING_BYTES: u32 = crate::sys::own::MAX_SOCKET_BUFFER_BYTES;
+const FILLING_BYTES: u32 = crate::sys::fs::own::MAX_SOCKET_BUFFER_BYTES;
 
 pub(super) struct Socket;
 

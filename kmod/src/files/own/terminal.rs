@@ -5,10 +5,10 @@
 use super::{bytes_of, state_in, Creator, Ends, Kind, Part};
 use crate::image::{Terminal as State, TerminalModes};
 use crate::puppet::Puppet;
-use crate::sys::file::Held;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::terminal::{open_pair, Tty};
 use crate::sys::prelude::*;
 use crate::sys::task;
-use crate::sys::terminal::{open_pair, Tty};
 use kernel::sync::Arc;
 use zerocopy::IntoBytes;
 

@@ -3,9 +3,9 @@
 //! The memory that a pager needs itself: for pages that wait for the installer, and to remember those that are installed.
 
 use super::{pagers, Inner, Pager, Place, Slot};
+use crate::sys::mm::segment::Payer;
 use crate::sys::mm::PAGE64;
 use crate::sys::prelude::*;
-use crate::sys::segment::Payer;
 use kernel::rbtree::RBTreeNode;
 
 /// Waiting pages take at most this part of the limit of a cgroup. They cannot be swapped, so more could get its processes killed.

@@ -9,8 +9,8 @@ use crate::proto::process::Notice;
 use crate::proto::wire::{since, Kind};
 use crate::sys::mm::PAGE;
 use crate::sys::prelude::*;
+use crate::sys::sync::work::{self, Queue};
 use crate::sys::task;
-use crate::sys::work::{self, Queue};
 use kernel::sync::Arc;
 
 /// How long the pages of a file may fail to be installed before it is lost, ns.

@@ -3,10 +3,10 @@
 //! Where a pager puts its pages.
 
 use super::Pager;
-use crate::sys::filling::Filling;
+use crate::sys::mm::filling::Filling;
+use crate::sys::mm::segment::Payer;
 use crate::sys::mm::Memory;
 use crate::sys::prelude::*;
-use crate::sys::segment::Payer;
 
 /// The memory of a process, or a file in memory whose offsets serve as addresses.
 pub trait Place: Send + Sync {

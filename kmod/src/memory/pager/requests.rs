@@ -8,8 +8,8 @@ use crate::proto::pages::PageRequest;
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::mm::PAGE;
 use crate::sys::prelude::*;
+use crate::sys::sync::wait::{Until, Woken};
 use crate::sys::task;
-use crate::sys::wait::{Until, Woken};
 use kernel::rbtree::RBTreeNode;
 use zerocopy::little_endian::{U32, U64};
 

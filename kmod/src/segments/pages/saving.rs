@@ -15,8 +15,8 @@ use crate::dsm::wire::Record;
 use crate::proto::id::NodeId;
 use crate::segments::segment::{Phase, Segment, State, MS};
 use crate::sys::prelude::*;
+use crate::sys::sync::wait::{Until, Woken};
 use crate::sys::task::now_ns;
-use crate::sys::wait::{Until, Woken};
 
 /// Maximum number of pages that are looked at to fill one batch up.
 const SEARCHED: usize = 4096;

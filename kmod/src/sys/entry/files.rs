@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Calls from shim/proxy.c about files that are open on another node, and from shim/operation.c about events on files
+//! Calls from shim/proxy.c about files that are open on another node, and from sys/fs/file/operation.c about events on files
 //! of this node.
 
 use super::errno;
 use crate::proto::file::{Attr, Lock, Property, SetAttr};
 use crate::sys::c;
-use crate::sys::file::{Forwarded, Held, Iter, RawFile, RawHead, RawIter};
+use crate::sys::fs::file::{Forwarded, Held, Iter, RawFile, RawHead, RawIter};
 use crate::sys::handlers::handlers;
+use crate::sys::net::socket::FarCall;
 use crate::sys::prelude::*;
-use crate::sys::socket::FarCall;
 use core::mem::ManuallyDrop;
 use core::slice::{from_raw_parts, from_raw_parts_mut};
 use kernel::sync::Arc;

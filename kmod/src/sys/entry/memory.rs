@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Calls from shim/area.c about park pages, from shim/hook.c about faults in mappings whose pages are elsewhere, and from
-//! shim/device.c.
+//! Calls from sys/mm/area.c about park pages, from shim/hook.c about faults in mappings whose pages are elsewhere, and from
+//! sys/mm/device.c.
 
 use crate::sys::c;
 use crate::sys::handlers::handlers;

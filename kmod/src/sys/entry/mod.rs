@@ -8,10 +8,10 @@ pub(super) mod memory;
 pub(super) mod segments;
 pub(super) mod view;
 
-use super::alarm::Alarm;
-use super::genl::{self, RawRequest};
 use super::handlers::handlers;
-use super::remote::Named;
+use super::net::genl::{self, RawRequest};
+use super::probe::remote::Named;
+use super::sync::alarm::Alarm;
 use super::task::{self, TaskRef, When};
 use crate::sys::c;
 use crate::sys::prelude::*;
@@ -105,7 +105,7 @@ pub(crate) extern "C" fn ssi_rs_alarm(alarm: u32) {
 /// Called before a PID is allocated for a new task; preemption is off.
 #[no_mangle]
 pub(crate) extern "C" fn ssi_rs_alloc_pid(task: c_ulong, chosen: c_int) {
-    super::pids::allocating(task as u64, chosen != 0);
+    super::probe::pids::allocating(task as u64, chosen != 0);
 }
 
 /// Called when a system call that names the process `pid` begins; preemption is off. If that process may be on another

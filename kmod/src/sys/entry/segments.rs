@@ -7,8 +7,8 @@ use super::errno;
 use crate::dsm::futex::FutexOrder;
 use crate::dsm::wire::{Attributes, Change, Listed, Name, Op};
 use crate::sys::handlers::handlers;
+use crate::sys::mm::segment::{Mounted, Need, OpenSegment, SegmentHandlers};
 use crate::sys::prelude::*;
-use crate::sys::segment::{Mounted, Need, OpenSegment, SegmentHandlers};
 use kernel::sync::Arc;
 use zerocopy::IntoBytes;
 

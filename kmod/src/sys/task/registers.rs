@@ -7,8 +7,8 @@ use crate::image::{
     set_xstate_features, xstate_features, xstate_parts, ThreadState, KEY_RIGHTS, XSTATE_HEAD_BYTES,
 };
 use crate::sys::c;
-use crate::sys::facts::xcr0;
 use crate::sys::prelude::*;
+use crate::sys::task::machine::xcr0;
 use kernel::error::to_result;
 
 /// Offset and size of the registers of a feature in a signal frame, for [`crate::image::xstate_parts`].

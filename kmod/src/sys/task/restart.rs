@@ -4,7 +4,7 @@
 
 use crate::sys::c;
 use crate::sys::prelude::*;
-use crate::sys::single::{Claim, Single};
+use crate::sys::sync::single::{Claim, Single};
 use kernel::error::to_result;
 
 /// While this exists, sigtimedwait(2), semtimedop(2) and epoll_wait(2) keep their deadlines when the module interrupts them.

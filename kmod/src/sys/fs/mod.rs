@@ -1,0 +1,14 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Open files, terminals and file systems.
+
+pub mod attributes;
+mod copy;
+pub mod directory;
+pub mod file;
+pub mod file_lock;
+pub mod inotify;
+pub mod nfs;
+pub mod own;
+pub mod shared_name;
+pub mod terminal;

@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! System V semaphores and message queues of this node.
+
+use super::fs::file::length;
+use super::sync::single::{Claim, Single};
+use super::task::TaskRef;
+use crate::image::ipc::{IpcKind, IpcObject, Semaphore, MAX_OBJECT_BYTES};
+use crate::sys::c;
+use crate::sys::prelude::*;
+use core::marker::PhantomData;
+use kernel::bindings::task_struct;
+use kernel::error::to_result;
+
+/// What some processes have to do with an object: struct ssi_ipc_use of the C side. All but the ID are 0 or 1.
+#[repr(C)]
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Use {
+    /// Its ID.
+    pub id: u32,
+    /// Whether one of them has asked for its ID or may have inherited that, has used it last, or has to adjust it when it ends.
+    pub theirs: u32,
+    /// The same for another process that lives.
+    pub others: u32,
+    /// Whether some process waits for it.
+    pub waits: u32,
+    /// Whether they may have created it: it belongs to their user, and is not older than the first of them.
+    pub may_be_made: u32,
+    /// Whether it is theirs, and another process may have inherited its ID from one of them.
+    pub is_inherited: u32,
+}
+
+/// While this exists, the module notes which processes ask for the ID of an object.
+pub struct IdWatch {
+    _claim: Claim,
+}
+
+static ID_WATCH: Single = Single::new();
+
+impl IdWatch {
+    /// Starts to note which processes ask for an ID.
+    ///
+    /// # Errors
+    /// `EBUSY` when it exists already; `ENOENT` when this kernel lacks the functions that are watched.
+    pub fn new() -> Result<Self> {
+        let claim = ID_WATCH.claim()?;
+        // SAFETY: The claim proves that the probes are not registered.
+        to_result(unsafe { c::ssi_ipc_ids_open() })?;
+        Ok(Self { _claim: claim })
+    }
+}
+
+impl Drop for IdWatch {
+    fn drop(&mut self) {
+        // SAFETY: They are registered, and only this function removes them.
+        unsafe { c::ssi_ipc_ids_close() }
+    }
+}
+
+/// Processes, of which there is at least one.
+pub struct Users<'a>(KVVec<*mut task_struct>, PhantomData<&'a TaskRef>);
+
+impl<'a> Users<'a> {
+    /// The processes of these threads, their root first.
+    ///
+    /// # Errors
+    /// `ESRCH` when there is none; `ENOMEM`.
+    pub fn new(threads: impl Iterator<Item = &'a TaskRef>) -> Result<Self> {
+        let mut tasks = KVVec::new();
+        for t in threads {
+            tasks.push(t.as_ptr(), GFP_KERNEL)?;
+        }
+        match tasks.is_empty() {
+            true => Err(ESRCH),
+            false => Ok(Self(tasks, PhantomData)),
+        }
+    }
+
+    /// What they have to do with each object of a kind.
+    pub fn uses(&self, kind: IpcKind) -> impl Iterator<Item = Use> + '_ {
+        let mut index = 0;
+        core::iter::from_fn(move || {
+            let (mut found, n) = (Use::default(), self.0.len() as c_int);
+            // SAFETY: There are as many tasks, which are referenced.
+            let at = unsafe { c::ssi_ipc_next(kind as u32, index, self.0.as_ptr(), n, &mut found) };
+            index = at + 1;
+            (at >= 0).then_some(found)
+        })
+    }
+
+    /// An [`IpcObject`], then all that is in it.
+    ///
+    /// # Errors
+    /// `EIDRM`; `E2BIG`; `ENOMEM`.
+    pub fn describe(&self, kind: IpcKind, id: u32) -> Result<KVVec<u8>> {
+        let (tasks, n) = (self.0.as_ptr(), self.0.len() as c_int);
+        let mut max = 4096;
+        loop {
+            let mut room = KVVec::of_zeros(max)?;
+            let to = room.as_mut_ptr();
+            // SAFETY: As above; the buffer has that size.
+            let bytes = unsafe { c::ssi_ipc_describe(kind as u32, id, tasks, n, to, max as c_int) };
+            match length(bytes as isize) {
+                Err(e) if e == E2BIG && max < MAX_OBJECT_BYTES => max *= 2,
+                bytes => {
+                    room.truncate(bytes?);
+                    return Ok(room);
+                }
+            }
+        }
+    }
+}
+
+/// Gives an object that the caller has created what no system call can give it. A set gets these values.
+///
+/// # Errors
+/// `EIDRM` when there is no such object of the caller; `EBADMSG`.
+pub fn restore(o: &IpcObject, values: &[Semaphore]) -> Result {
+    let kind = IpcKind::from_u32(o.kind).ok_or(EBADMSG)?;
+    if kind == IpcKind::Set && values.len() != o.count as usize {
+        return Err(EBADMSG);
+    }
+    // SAFETY: The kind is known, and there are as many values as a set is said to have.
+    to_result(unsafe { c::ssi_ipc_restore(o, values.as_ptr()) })
+}

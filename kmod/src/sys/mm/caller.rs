@@ -1,0 +1,210 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The calling task as a user task: its memory, and all that depends on it.
+
+use crate::image::{xstate_features, Cut, ProcessState, AMX_DATA};
+use crate::sys::c;
+use crate::sys::mm::{address, Backing, FileRef, How, Memory};
+use crate::sys::prelude::*;
+use core::marker::PhantomData;
+use kernel::error::to_result;
+use kernel::sync::Arc;
+
+/// The calling task, which has memory of its own.
+///
+/// # Invariants
+///
+/// The caller is not a kernel thread, and has memory. That cannot change: the type is not `Send`, and a task keeps its
+/// memory while it runs a function of this module.
+pub struct Caller(PhantomData<*mut ()>);
+
+impl Caller {
+    /// The calling task.
+    ///
+    /// # Errors
+    /// `EINVAL` in a kernel thread, and in a task that is ending and has released its memory.
+    pub fn new() -> Result<Self> {
+        // SAFETY: No preconditions.
+        if unsafe { c::ssi_has_memory() } == 0 {
+            return Err(EINVAL);
+        }
+        // INVARIANT: Checked just now.
+        Ok(Self(PhantomData))
+    }
+
+    /// The caller's memory.
+    pub fn memory(&self) -> Memory {
+        // SAFETY: By the type invariant.
+        unsafe { Memory::current() }
+    }
+
+    /// Maps a park area at `at`, or at any address if `at` is 0. Returns its base address.
+    pub fn map_area(&self, at: u64, slots_bytes: u64) -> Result<u64> {
+        // SAFETY: By the type invariant.
+        address(unsafe { c::ssi_area_map(at, slots_bytes) })
+    }
+
+    /// Unmaps a range.
+    pub fn unmap(&self, start: u64, len: u64) -> Result {
+        // SAFETY: By the type invariant.
+        address(unsafe { c::ssi_unmap(start, len) }).map(|_| ())
+    }
+
+    /// Unmaps everything except the given range and the kernel's own mappings.
+    pub fn unmap_all(&self, keep: u64, keep_end: u64) -> Result {
+        // SAFETY: By the type invariant.
+        to_result(unsafe { c::ssi_unmap_all(keep, keep_end) })
+    }
+
+    /// Start and end of the first mapping that ends after `at`. Unlike [`Memory::vmas`], this includes park areas.
+    ///
+    /// # Errors
+    /// `EINTR` when the caller is being killed.
+    pub fn mapping_after(&self, at: u64) -> Result<Option<(u64, u64)>> {
+        let (mut start, mut end) = (0, 0);
+        // SAFETY: By the type invariant; both numbers are filled when there is a mapping.
+        match unsafe { c::ssi_mapping_after(at, &mut start, &mut end) } {
+            0 => Ok(None),
+            n if n < 0 => Err(Error::from_errno(n)),
+            _ => Ok(Some((start, end))),
+        }
+    }
+
+    /// Maps exactly `[at, at + len)`, where nothing is mapped yet.
+    pub fn map(&self, file: Option<&FileRef>, at: u64, len: u64, how: How, offset: u64) -> Result {
+        // SAFETY: By the type invariant; the file is referenced.
+        let a = address(unsafe {
+            c::ssi_map(
+                file.map_or(core::ptr::null_mut(), |f| f.as_ptr()),
+                at,
+                len,
+                &how,
+                offset,
+            )
+        })?;
+        if a != at {
+            let _ = self.unmap(a, len);
+            return Err(EEXIST);
+        }
+        Ok(())
+    }
+
+    /// Sets whether children of the process begin with a copy of its park area, as puppets need it and programs do not.
+    pub fn set_areas_copied(&self, copied: bool) {
+        // SAFETY: By the type invariant.
+        unsafe { c::ssi_areas_copied(copied) };
+    }
+
+    /// Sets whether new mappings are locked in memory, with the flags of mlockall(2).
+    pub fn set_future_locks(&self, flags: u32) {
+        // SAFETY: By the type invariant.
+        unsafe { c::ssi_future_locks_set(flags) };
+    }
+
+    /// Sets the program of the process, which `/proc/PID/exe` shows.
+    ///
+    /// # Errors
+    /// `ETXTBSY` when the file is open for writing.
+    pub fn set_exe(&self, f: &FileRef) -> Result {
+        // SAFETY: By the type invariant; the file is referenced.
+        to_result(unsafe { c::ssi_exe_set(f.as_ptr()) })
+    }
+
+    /// Writes to the caller's memory, even where it is write-protected.
+    pub fn write_forced(&self, to: u64, from: &[u8]) -> Result {
+        // SAFETY: By the type invariant; the kernel checks the range.
+        to_result(unsafe { c::ssi_write_forced(to, from.as_ptr().cast(), from.len() as u32) })
+    }
+
+    /// Lets a pager provide the pages of one private mapping.
+    ///
+    /// # Errors
+    /// `EINVAL` when there is no such mapping; `ENOMEM`.
+    pub fn hook<B: Backing + 'static>(&self, start: u64, end: u64, backing: &Arc<B>) -> Result {
+        let owner = Arc::as_ptr(backing).cast();
+        let backing = KBox::into_raw(KBox::new(backing.clone() as Arc<dyn Backing>, GFP_KERNEL)?);
+        // SAFETY: By the type invariant. The box goes to the mapping, or stays ours on an error.
+        let hooked = unsafe { c::ssi_hook(start, end, backing.cast(), owner) };
+        to_result(hooked).inspect_err(|_| {
+            // SAFETY: No mapping has it, so it is still ours.
+            drop(unsafe { KBox::from_raw(backing) });
+        })
+    }
+
+    /// The state that all threads of its process share.
+    pub fn process_state(&self) -> ProcessState {
+        let mut p = ProcessState::default();
+        // SAFETY: By the type invariant.
+        unsafe { c::ssi_process_get(&mut p) };
+        p
+    }
+
+    /// Its auxiliary vector.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn auxv(&self) -> Result<KVec<u64>> {
+        let mut a = KVec::from_elem(0, 64, GFP_KERNEL)?;
+        // SAFETY: By the type invariant; 64 numbers.
+        unsafe { c::ssi_auxv_get(a.as_mut_ptr(), 64) };
+        Ok(a)
+    }
+
+    /// Its extended registers in the layout of an image, for a machine that saves the registers `there`.
+    ///
+    /// # Errors
+    /// `EBUSY` while there is data in its AMX registers; `ENOMEM`.
+    pub fn xstate(&self, there: u64) -> Result<KVec<u8>> {
+        let mut p = core::ptr::null_mut();
+        // SAFETY: By the type invariant; `p` is filled.
+        let n = unsafe { c::ssi_xstate_get(&mut p) };
+        if n < 0 {
+            return Err(Error::from_errno(n));
+        }
+        let mut v = KVec::new();
+        // SAFETY: `p` has `n` bytes.
+        let r = v.extend_from_slice(
+            unsafe { core::slice::from_raw_parts(p.cast::<u8>(), n as usize) },
+            GFP_KERNEL,
+        );
+        // SAFETY: The C side has allocated it for this caller.
+        unsafe { c::ssi_kvfree(p) };
+        r?;
+        #[cfg(SSI_BENCH)]
+        if crate::sys::task::broken() & 16 != 0 {
+            v.pad_to(v.len() + 8192)?;
+        }
+        if xstate_features(&v) & AMX_DATA != 0 {
+            return Err(EBUSY);
+        }
+        crate::sys::task::xstate_for_image(&v, there)
+    }
+
+    /// Whether the caller was interrupted in the code of its vdso.
+    pub fn in_vdso(&self) -> bool {
+        // SAFETY: By the type invariant.
+        unsafe { c::ssi_in_vdso() != 0 }
+    }
+
+    /// Address of its vdso, 0 if it has none.
+    pub fn vdso(&self) -> u64 {
+        // SAFETY: By the type invariant.
+        unsafe { c::ssi_vdso() }
+    }
+
+    /// Whether its process has permission to use AMX.
+    pub fn may_use_amx(&self) -> bool {
+        // SAFETY: No preconditions.
+        unsafe { c::ssi_may_use_amx() }
+    }
+
+    /// Prepares the caller's signal frames for a machine, or a thread, that keeps the same vector registers, but others
+    /// behind them.
+    ///
+    /// # Errors
+    /// `EBUSY` while the code that a signal has interrupted uses AMX.
+    pub fn cut_signal_frames(&self, cut: Cut) -> Result {
+        // SAFETY: By the type invariant; the kernel checks the addresses.
+        to_result(unsafe { c::ssi_frames_cut(cut.registers, cut.bytes) })
+    }
+}

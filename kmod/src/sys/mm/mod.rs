@@ -1,0 +1,464 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The memory of user tasks: their mappings and pages, and the pagers for pages that are still on another node.
+
+pub mod alias;
+pub mod caller;
+mod charge;
+pub mod conversion;
+pub mod filling;
+mod policy;
+pub mod segment;
+pub mod vm_flags;
+
+use super::sync::single::{Claim, Single};
+use crate::image::MAX_MAPPINGS;
+use crate::sys::c;
+use crate::sys::fs::file::Held;
+use crate::sys::prelude::*;
+use core::ptr::NonNull;
+use kernel::bindings;
+use kernel::error::to_result;
+
+/// Size of a page.
+pub const PAGE: usize = 4096;
+/// The same number, for addresses.
+pub const PAGE64: u64 = PAGE as u64;
+
+/// One mapping.
+#[repr(C)]
+#[derive(Clone, Copy, Default, Debug)]
+#[allow(missing_docs)]
+pub struct Vma {
+    pub start: u64,
+    pub end: u64,
+    pub pgoff: u64,
+    pub flags: u64,
+    pub ino: u64,
+    pub major: u32,
+    pub minor: u32,
+    pub has_anon: u32,
+    pub special: u32,
+    pub path_offset: u32,
+    pub path_len: u32,
+    /// Only to distinguish files.
+    pub file_key: u64,
+    /// References to the file, 0 if it has a name.
+    pub file_refs: u32,
+    /// Those from mappings of this memory.
+    pub file_vmas: u32,
+    /// How many mappings may write to the file, here and elsewhere.
+    pub writers: u32,
+    /// How often the file is open for writing.
+    pub writing_files: u32,
+}
+
+pub use crate::proto::uapi::FileMark;
+
+type RawMm = bindings::mm_struct;
+pub(super) type RawFile = bindings::file;
+
+/// The control device and the pseudo file system, which exist until this is dropped.
+pub struct Device {
+    _claim: Claim,
+}
+
+static DEVICE: Single = Single::new();
+
+impl Device {
+    /// Creates both.
+    ///
+    /// # Errors
+    /// `EBUSY` when they exist already; the errors of their registration.
+    pub fn new() -> Result<Self> {
+        let claim = DEVICE.claim()?;
+        // SAFETY: The claim proves that they do not exist.
+        to_result(unsafe { c::ssi_mm_init() })?;
+        Ok(Self { _claim: claim })
+    }
+}
+
+impl Drop for Device {
+    fn drop(&mut self) {
+        // SAFETY: They exist, and only this function removes them.
+        unsafe { c::ssi_mm_exit() }
+    }
+}
+
+/// A reference to the memory of a process. Its pages stay even when its last task ends.
+pub struct Memory(NonNull<RawMm>);
+
+// SAFETY: Any task may use a memory and release references to it.
+unsafe impl Send for Memory {}
+// SAFETY: All functions take the locks of the memory.
+unsafe impl Sync for Memory {}
+
+impl Drop for Memory {
+    fn drop(&mut self) {
+        // SAFETY: The reference is ours.
+        unsafe { c::ssi_mm_put(self.0.as_ptr()) }
+    }
+}
+
+impl Memory {
+    /// The memory of the caller.
+    ///
+    /// # Safety
+    /// The caller has memory; see [`super::mm::caller::Caller`].
+    pub(super) unsafe fn current() -> Self {
+        // SAFETY: The caller guarantees this: it is not null.
+        Self(unsafe { NonNull::new_unchecked(c::ssi_mm_current_get()) })
+    }
+
+    /// The memory of another task, if it still has one.
+    pub fn of(t: &super::task::TaskRef) -> Option<Self> {
+        // SAFETY: The task is referenced.
+        NonNull::new(unsafe { c::ssi_mm_of(t.as_ptr()) }).map(Self)
+    }
+
+    pub(super) fn raw(&self) -> *mut RawMm {
+        self.0.as_ptr()
+    }
+
+    /// All mappings except park areas, and the text to which their paths refer.
+    ///
+    /// # Errors
+    /// `E2BIG` when there are more than a migration carries; `ETIMEDOUT`, `ENOMEM`.
+    pub fn vmas(&self) -> Result<(KVVec<Vma>, KVVec<u8>)> {
+        let mut max = 64;
+        loop {
+            match self.vmas_up_to(max) {
+                Err(e) if e == E2BIG && max < MAX_MAPPINGS => max = (max * 4).min(MAX_MAPPINGS),
+                r => return r,
+            }
+        }
+    }
+
+    fn vmas_up_to(&self, max: usize) -> Result<(KVVec<Vma>, KVVec<u8>)> {
+        let mut v = KVVec::from_elem(Vma::default(), max, GFP_KERNEL)?;
+        let mut paths = KVVec::of_zeros(max * 128)?;
+        // SAFETY: The buffers have the sizes given.
+        let n = unsafe {
+            c::ssi_vmas(
+                self.0.as_ptr(),
+                v.as_mut_ptr(),
+                max as c_int,
+                paths.as_mut_ptr(),
+                paths.len() as u32,
+            )
+        };
+        v.truncate(usize::try_from(n).map_err(|_| Error::from_errno(n))?);
+        Ok((v, paths))
+    }
+
+    /// The file that is mapped at an address.
+    pub fn file_at(&self, addr: u64) -> Option<Held> {
+        // SAFETY: The memory is referenced.
+        let f = NonNull::new(unsafe { c::ssi_mapped_file(self.0.as_ptr(), addr) })?;
+        // SAFETY: The reference is ours.
+        Some(unsafe { Held::from_raw(f) })
+    }
+
+    /// Path and identity (major, minor, inode) of the program's file.
+    pub fn exe(&self) -> Result<(KVec<u8>, (u32, u32, u64))> {
+        let mut buf = KVec::of_zeros(PAGE)?;
+        let mut id = (0, 0, 0);
+        // SAFETY: The buffer has PAGE bytes.
+        let n = unsafe {
+            c::ssi_exe_path(
+                self.0.as_ptr(),
+                buf.as_mut_ptr(),
+                PAGE as c_int,
+                &mut id.0,
+                &mut id.1,
+                &mut id.2,
+            )
+        };
+        if n < 0 {
+            return Err(Error::from_errno(n));
+        }
+        buf.truncate(n as usize);
+        Ok((buf, id))
+    }
+
+    /// Reads a page, and appends it to `to` if it contains data. With `file_is_known`, unchanged pages of a mapped file
+    /// are not copied. With `nowait`, this sleeps neither for the page nor for the lock of the memory.
+    ///
+    /// # Errors
+    /// `EAGAIN`: try again. `EFAULT`: this page is lost, or another one is, so that this memory cannot be trusted any
+    /// more.
+    pub fn read(
+        &self,
+        addr: u64,
+        to: &mut KVVec<u8>,
+        file_is_known: bool,
+        nowait: bool,
+    ) -> Result<Content> {
+        to.reserve(PAGE, GFP_KERNEL)?;
+        let spare = to.spare_capacity_mut().as_mut_ptr();
+        // SAFETY: There is room for a page.
+        let n = unsafe {
+            c::ssi_page_read(
+                self.0.as_ptr(),
+                addr,
+                spare.cast(),
+                file_is_known.into(),
+                nowait.into(),
+            )
+        };
+        // SAFETY: The memory is held.
+        if unsafe { c::ssi_mm_unstable(self.0.as_ptr()) } != 0 {
+            return Err(EFAULT);
+        }
+        // SAFETY: The result is 1 only if a page was written there.
+        unsafe { appended(to, n, file_is_known) }
+    }
+
+    /// Installs up to `count` pages of `owner` for good, from `addr` on. Returns their number, or 0 if the mapping is
+    /// gone.
+    pub fn install<B: Backing>(&self, addr: u64, count: usize, owner: &B) -> Result<usize> {
+        let owner = core::ptr::from_ref(owner).cast();
+        // SAFETY: The owner is only compared.
+        let n = unsafe { c::ssi_install(self.0.as_ptr(), addr, count as c_int, owner) };
+        usize::try_from(n).map_err(|_| Error::from_errno(n))
+    }
+
+    /// Copies whole pages of data for good to `addr` and after it, where there are no pages yet. Stops at the end of a
+    /// mapping of `owner`, or when it would have to wait, even for free memory. Returns the number of pages.
+    pub fn give<B: Backing>(&self, addr: u64, data: &[u8], owner: &B) -> usize {
+        let count = (data.len() / PAGE) as c_int;
+        let owner = core::ptr::from_ref(owner).cast();
+        // SAFETY: There are `count` pages of data; the owner is only compared.
+        let n = unsafe { c::ssi_give(self.0.as_ptr(), addr, data.as_ptr().cast(), count, owner) };
+        usize::try_from(n).unwrap_or(0)
+    }
+
+    /// Turns the mappings of `owner` into ordinary mappings.
+    pub fn unhook<B: Backing>(&self, owner: &B) {
+        // SAFETY: As in `install`.
+        unsafe { c::ssi_unhook(self.0.as_ptr(), core::ptr::from_ref(owner).cast()) };
+    }
+}
+
+/// What a page contains, by the `result` of reading it. Data becomes a part of `to`.
+///
+/// # Safety
+/// If `result` is 1, a page was written to the spare capacity of `to`.
+pub(super) unsafe fn appended(
+    to: &mut KVVec<u8>,
+    result: c_int,
+    file_is_known: bool,
+) -> Result<Content> {
+    let spare = to.spare_capacity_mut().as_mut_ptr();
+    match result {
+        0 => Ok(Content::Zero),
+        // Zeros in the mapping of a known file stay data, because a missing page there stands for the page of the
+        // file.
+        // SAFETY: A page was written there.
+        1 if !file_is_known && unsafe { c::ssi_page_is_zero(spare.cast()) } != 0 => {
+            Ok(Content::Zero)
+        }
+        1 => {
+            // SAFETY: The capacity has room for a page, and one was written there.
+            unsafe { to.inc_len(PAGE) };
+            Ok(Content::Data)
+        }
+        2 => Ok(Content::File),
+        e => Err(Error::from_errno(e)),
+    }
+}
+
+/// The state of a page, as its [`Backing`] knows it.
+pub enum Found {
+    /// Zeros.
+    Zero,
+    /// Data.
+    Data(DataPage),
+    /// The contents of the mapped file.
+    File,
+    /// Not on this node yet.
+    Absent,
+    /// What the mapping itself defines: zeros, or the contents of the file.
+    Rest,
+    /// It will never arrive.
+    Lost,
+}
+
+/// Provides the pages of a mapping whose pages come from another node. `writes` tells whether the fault wants to change the
+/// page.
+pub trait Backing: Send + Sync {
+    /// What is known of the page at `addr`. Takes a spinlock at most.
+    fn lookup(&self, addr: u64, writes: bool) -> Found;
+    /// Requests the page at `addr`, in a mapping that ends at `end`. Waits until its state is known, or a signal
+    /// arrives.
+    fn fetch(&self, addr: u64, end: u64, writes: bool, interruptible: bool);
+    /// Requests all pages, and does not wait.
+    fn fetch_all(&self);
+    /// Called when the pages of a range are not needed any more: they were unmapped, or are in their file.
+    fn forget(&self, start: u64, end: u64);
+}
+
+/// A page of data that was received. Clones share it. Its contents never change: mappings get it read-only, or get a
+/// copy.
+pub struct DataPage(pub(super) NonNull<bindings::page>);
+
+// SAFETY: Any task may use a page and release references to it.
+unsafe impl Send for DataPage {}
+// SAFETY: As above.
+unsafe impl Sync for DataPage {}
+
+impl DataPage {
+    /// A page with a copy of `data`. Uses `old` again if nothing else uses that page.
+    pub fn new(old: Option<Self>, data: &[u8]) -> Result<Self> {
+        if data.len() != PAGE {
+            return Err(EINVAL);
+        }
+        let old = old.map_or(core::ptr::null_mut(), |p| p.into_raw());
+        // SAFETY: There is a page of data, and `old` is null or our reference.
+        NonNull::new(unsafe { c::ssi_page_new(old, data.as_ptr().cast()) })
+            .map(Self)
+            .ok_or(ENOMEM)
+    }
+
+    /// The raw page, together with the reference.
+    pub(super) fn into_raw(self) -> *mut bindings::page {
+        core::mem::ManuallyDrop::new(self).0.as_ptr()
+    }
+}
+
+impl Clone for DataPage {
+    fn clone(&self) -> Self {
+        // SAFETY: We own a reference.
+        unsafe { c::ssi_page_get(self.0.as_ptr()) };
+        Self(self.0)
+    }
+}
+
+impl Drop for DataPage {
+    fn drop(&mut self) {
+        // SAFETY: The reference is ours.
+        unsafe { c::ssi_page_put(self.0.as_ptr()) }
+    }
+}
+
+/// What a page contains.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Content {
+    /// Zeros.
+    Zero,
+    /// Data that is in no mapped file.
+    Data,
+    /// The contents of the mapped file.
+    File,
+}
+
+/// What a task does after a fault on a park page.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(i32)]
+pub enum Parked {
+    /// Return, so that signals are handled, and fault again.
+    Retry = 0,
+    /// Continue in user mode.
+    Run = 1,
+    /// The module does not know this task.
+    Stray = 2,
+}
+
+/// Converts the result of a call that maps memory: an address, or a negative errno.
+pub(super) fn address(r: c_long) -> Result<u64> {
+    if r < 0 && r > -4096 {
+        return Err(Error::from_errno(r as c_int));
+    }
+    Ok(r as u64)
+}
+
+/// The first address that user space cannot have.
+pub fn task_size() -> u64 {
+    // SAFETY: No preconditions.
+    unsafe { c::ssi_task_size() as u64 }
+}
+
+const O_NONBLOCK: c_int = c::O_NONBLOCK as c_int;
+
+/// An open file.
+pub struct FileRef(NonNull<RawFile>);
+
+// SAFETY: Any task may use a file and release references to it.
+unsafe impl Send for FileRef {}
+// SAFETY: As above.
+unsafe impl Sync for FileRef {}
+
+impl Drop for FileRef {
+    fn drop(&mut self) {
+        // SAFETY: The reference is ours.
+        unsafe { c::ssi_file_put(self.0.as_ptr()) }
+    }
+}
+
+impl FileRef {
+    /// Takes over a reference.
+    pub(super) fn from_raw(f: *mut RawFile) -> Option<Self> {
+        NonNull::new(f).map(Self)
+    }
+
+    pub(super) fn as_ptr(&self) -> *mut RawFile {
+        self.0.as_ptr()
+    }
+
+    /// Opens `path` for reading, with the caller's credentials. Does not wait, even if it has become a pipe or is
+    /// leased.
+    pub fn open(path: &[u8]) -> Result<Self> {
+        let mut p = KVec::with_capacity(path.len() + 1, GFP_KERNEL)?;
+        p.extend_from_slice(path, GFP_KERNEL)?;
+        p.push(0, GFP_KERNEL)?;
+        // SAFETY: `p` ends in a zero.
+        let f = unsafe { c::ssi_open(p.as_ptr(), O_NONBLOCK) };
+        if (f as isize) < 0 && (f as isize) > -4096 {
+            return Err(Error::from_errno(f as isize as c_int));
+        }
+        Self::from_raw(f).ok_or(ENOENT)
+    }
+
+    /// Identifies the file and its last change.
+    pub fn mark(&self) -> Result<FileMark> {
+        let mut m = FileMark::default();
+        // SAFETY: The file is referenced.
+        to_result(unsafe { c::ssi_file_mark(self.as_ptr(), &mut m) })?;
+        Ok(m)
+    }
+}
+
+/// How a range is mapped.
+#[repr(C)]
+#[derive(Clone, Copy, Default, Debug)]
+#[allow(missing_docs)]
+pub struct How {
+    /// `PROT_` bits.
+    pub prot: u32,
+    pub shared: bool,
+    pub growsdown: bool,
+    pub noreserve: bool,
+    pub droppable: bool,
+    /// It is not merged with the mapping before it.
+    pub apart: bool,
+    /// Pages stay in memory once they are there.
+    pub locked: bool,
+    /// As after `MLOCK_ONFAULT`.
+    pub on_fault: bool,
+    /// The last three are flags of [`Mapping`](crate::image::Mapping).
+    pub accounted: bool,
+    pub never_exec: bool,
+    pub view: bool,
+}
+
+/// Whether a descriptor of the caller is a file `smaps` of `/proc`.
+pub fn is_smaps(fd: u32) -> bool {
+    // SAFETY: No requirements.
+    unsafe { c::ssi_fd_is_smaps(fd) }
+}
+
+/// Whether the flags are those of a mapping of huge pages.
+pub fn is_hugetlb(flags: u64) -> bool {
+    // SAFETY: No preconditions.
+    unsafe { c::ssi_hugetlb_flag(flags) != 0 }
+}

@@ -1,0 +1,336 @@
+// SPDX-License-Identifier: GPL-2.0-only
+/* Pairs of unix sockets that only one family uses. */
+#include <linux/file.h>
+#include <linux/hash.h>
+#include <linux/net.h>
+#include <linux/pid.h>
+#include <linux/pid_namespace.h>
+#include <linux/security.h>
+#include <net/af_unix.h>
+#include <net/scm.h>
+#include <../net/unix/af_unix.h>
+#include "network.h"
+#include "shim/far_socket.h"
+#include "socket.h"
+#include "sys/fs/file.h"
+#include "sys/task/task.h"
+#include "timeout.h"
+
+static_assert(SCM_MAX_FD == SSI_SOCKET_FILES);
+
+/* Sockets that are bound, listen, or hold something that is neither data nor an ordinary option are not copied. */
+static bool is_plain(const struct sock *sk)
+{
+	return sk->sk_family == PF_UNIX && sk->sk_state == TCP_ESTABLISHED && !unix_sk(sk)->addr &&
+#if IS_ENABLED(CONFIG_AF_UNIX_OOB)
+	       !unix_sk(sk)->oob_skb &&
+#endif
+	       !sk->sk_err && !rcu_access_pointer(sk->sk_filter) && !sock_flag(sk, SOCK_ZEROCOPY) &&
+	       !sock_flag(sk, SOCK_RCVTSTAMP);
+}
+
+/* Whether credentials wait in the socket. Then it stays where it is, and so do they. */
+static bool has_credentials(struct sock *sk)
+{
+	const bool wants_more = sk->sk_scm_credentials || sk->sk_scm_security || sk->sk_scm_pidfd;
+
+	return wants_more && !skb_queue_empty_lockless(&sk->sk_receive_queue);
+}
+
+void ssi_socket_look(struct file *f, struct ssi_own *o)
+{
+	struct socket *s = sock_from_file(f);
+	struct sock *sk = s ? s->sk : NULL;
+	struct ssi_listener listener;
+	struct sock *peer;
+
+	if (ssi_listener_get(f, &listener)) {
+		o->kind = SSI_OWN_LISTENER;
+		o->files = 1;
+		return;
+	}
+	if (sk && sk_is_inet(sk) && ssi_network_is_own(sock_net(sk))) {
+		o->kind = SSI_OWN_INET;
+		o->files = 1;
+		return;
+	}
+	if (!sk || !is_plain(sk))
+		return;
+	unix_state_lock(sk);
+	peer = unix_peer(sk);
+	/* A datagram socket may be connected to one that is connected elsewhere. */
+	if (peer && peer != sk && (sock_flag(peer, SOCK_DEAD) || unix_peer(peer) == sk) &&
+	    !has_credentials(sk) && !has_credentials(peer)) {
+		o->kind = SSI_OWN_SOCKET;
+		o->pair = hash_ptr(min(sk, peer), 64);
+		o->end = sk > peer;
+		o->files = sock_flag(peer, SOCK_DEAD) ? 1 : 2;
+	}
+	unix_state_unlock(sk);
+}
+
+/* Creates two connected sockets that belong to the caller's user, whose operations do not wait. */
+int ssi_socket_pair(int type, struct file **ends)
+{
+	struct socket *s[2];
+	int i, r;
+
+	for (i = 0; i < 2; i++) {
+		r = sock_create(PF_UNIX, type, 0, &s[i]);
+		if (r)
+			goto fail;
+	}
+	r = security_socket_socketpair(s[0], s[1]);
+	if (!r)
+		r = s[0]->ops->socketpair(s[0], s[1]);
+	if (r)
+		goto fail;
+	ends[0] = sock_alloc_file(s[0], O_NONBLOCK, NULL);
+	if (IS_ERR(ends[0])) {
+		sock_release(s[1]);
+		return PTR_ERR(ends[0]);
+	}
+	ends[1] = sock_alloc_file(s[1], O_NONBLOCK, NULL);
+	if (IS_ERR(ends[1])) {
+		fput(ends[0]);
+		return PTR_ERR(ends[1]);
+	}
+	return 0;
+fail:
+	while (i--)
+		sock_release(s[i]);
+	return r;
+}
+
+/* What SO_PEERCRED says. Without a peer, nothing is set. */
+void ssi_peer_get(struct sock *sk, u32 *pid, u32 *uid, u32 *gid)
+{
+	const struct cred *peer;
+
+	spin_lock(&sk->sk_peer_lock);
+	peer = sk->sk_peer_cred;
+	if (peer) {
+		*pid = pid_nr(sk->sk_peer_pid);
+		*uid = from_kuid(&init_user_ns, peer->euid);
+		*gid = from_kgid(&init_user_ns, peer->egid);
+	}
+	spin_unlock(&sk->sk_peer_lock);
+}
+
+void ssi_socket_get(struct file *f, struct ssi_socket_end *e)
+{
+	struct sock *sk = sock_from_file(f)->sk;
+
+	*e = (struct ssi_socket_end){
+		.kind = sk->sk_type,
+		.shutdown = sk->sk_shutdown,
+		.sndbuf = sk->sk_sndbuf,
+		.rcvbuf = sk->sk_rcvbuf,
+		.locks = sk->sk_userlocks,
+		.accepts = sk->sk_scm_recv_flags,
+		.rcvlowat = sk->sk_rcvlowat,
+		.peek_off = sk->sk_peek_off,
+		.rcvtimeo_ms = ssi_ms_of(sk->sk_rcvtimeo),
+		.sndtimeo_ms = ssi_ms_of(sk->sk_sndtimeo),
+	};
+	ssi_peer_get(sk, &e->peer_pid, &e->peer_uid, &e->peer_gid);
+}
+
+/*
+ * A PID like that of a process that was reaped: it has a number, but no task, and no lookup finds it. put_pid() frees it. NULL if
+ * there is no memory.
+ */
+static struct pid *pid_without_task(u32 nr)
+{
+	struct pid *pid = kmem_cache_zalloc(init_pid_ns.pid_cachep, GFP_KERNEL);
+
+	if (!pid)
+		return NULL;
+	refcount_set(&pid->count, 1);
+	spin_lock_init(&pid->lock);
+	init_waitqueue_head(&pid->wait_pidfd);
+	/* PIDFS_PID_DEAD of fs/pidfs.c. With it, SO_PEERPIDFD fails, and gives no pidfd that says that the peer has ended. */
+	pid->attr = ERR_PTR(-ESRCH);
+	pid->numbers[0].nr = nr;
+	pid->numbers[0].ns = get_pid_ns(&init_pid_ns);
+	return pid;
+}
+
+/* Sets what SO_PEERCRED says. The process may run on another node, or have ended. */
+void ssi_peer_set(struct sock *sk, u32 pid, u32 uid, u32 gid)
+{
+	struct cred *new = ssi_creds_without_groups();
+	const struct cred *old;
+	struct pid *number;
+
+	if (!new)
+		return;
+	new->euid = make_kuid(&init_user_ns, uid);
+	new->egid = make_kgid(&init_user_ns, gid);
+	number = find_get_pid(pid);
+	if (!number && pid && pid < PID_MAX_LIMIT)
+		number = pid_without_task(pid);
+	spin_lock(&sk->sk_peer_lock);
+	old = sk->sk_peer_cred;
+	sk->sk_peer_cred = new;
+	swap(sk->sk_peer_pid, number);
+	spin_unlock(&sk->sk_peer_lock);
+	put_pid(number);
+	put_cred(old);
+}
+
+/* The processes that move must be here already. */
+void ssi_socket_set_peer(struct file *f, const struct ssi_socket_end *e)
+{
+	/* An end that was closed has no type. */
+	if (e->kind)
+		ssi_peer_set(sock_from_file(f)->sk, e->peer_pid, e->peer_uid, e->peer_gid);
+}
+
+/* Sets the options of a socket from ssi_socket_pair(), and shuts it down as far as the other one was. */
+int ssi_socket_set(struct file *f, const struct ssi_socket_end *e)
+{
+	struct socket *s = sock_from_file(f);
+	struct sock *sk = s->sk;
+
+	lock_sock(sk);
+	/* Its user may have less here. */
+	WRITE_ONCE(sk->sk_sndbuf, clamp_t(int, e->sndbuf, SOCK_MIN_SNDBUF, SSI_SOCKET_BYTES));
+	WRITE_ONCE(sk->sk_rcvbuf, clamp_t(int, e->rcvbuf, SOCK_MIN_RCVBUF, SSI_SOCKET_BYTES));
+	sk->sk_userlocks |= e->locks & (SOCK_SNDBUF_LOCK | SOCK_RCVBUF_LOCK);
+	sk->sk_scm_recv_flags = e->accepts;
+	WRITE_ONCE(sk->sk_rcvlowat, max_t(int, e->rcvlowat, 1));
+	WRITE_ONCE(sk->sk_peek_off, max(e->peek_off, -1));
+	WRITE_ONCE(sk->sk_rcvtimeo, ssi_timeout_of(e->rcvtimeo_ms));
+	WRITE_ONCE(sk->sk_sndtimeo, ssi_timeout_of(e->sndtimeo_ms));
+	release_sock(sk);
+	return e->shutdown & SHUTDOWN_MASK ? kernel_sock_shutdown(s, (e->shutdown & SHUTDOWN_MASK) - 1) : 0;
+}
+
+/* An upper limit for the bytes that wait to be read, or EAGAIN if there is no message. */
+int ssi_socket_bytes(struct file *f)
+{
+	struct sk_buff_head *queue = &sock_from_file(f)->sk->sk_receive_queue;
+	struct sk_buff *skb;
+	int n = 0, r = -EAGAIN;
+
+	spin_lock(&queue->lock);
+	skb_queue_walk(queue, skb) {
+		n = min(n + skb->len, INT_MAX / 2);
+		r = n;
+	}
+	spin_unlock(&queue->lock);
+	return r;
+}
+
+/* Sets where the next ssi_socket_peek() begins, and returns what was set before. */
+int ssi_socket_peek_from(struct file *f, s32 offset)
+{
+	return xchg(&sock_from_file(f)->sk->sk_peek_off, offset);
+}
+
+/*
+ * Copies the next message, or all that a stream contains, and leaves it there. Returns the number of bytes; EAGAIN if there is
+ * none; EOPNOTSUPP if descriptors or credentials come with it.
+ */
+int ssi_socket_peek(struct file *f, u8 *to, int max)
+{
+	struct kvec v = { .iov_base = to, .iov_len = max };
+	struct msghdr m = {};
+	int r = kernel_recvmsg(sock_from_file(f), &m, &v, 1, max, MSG_PEEK | MSG_DONTWAIT);
+
+	if (r >= 0 && (m.msg_flags & MSG_CTRUNC))
+		return -EOPNOTSUPP;
+	return r >= 0 && (m.msg_flags & MSG_TRUNC) ? -E2BIG : r;
+}
+
+/* Sends one message. Returns how much of it was sent, which is less only for a stream. */
+int ssi_socket_send(struct file *f, const u8 *data, int n)
+{
+	struct kvec v = { .iov_base = (void *)data, .iov_len = n };
+	struct msghdr m = { .msg_flags = MSG_DONTWAIT | MSG_NOSIGNAL };
+
+	return kernel_sendmsg(sock_from_file(f), &m, &v, 1, n);
+}
+
+/* Whether this is a unix socket of this node in which descriptors wait to be received. */
+bool ssi_socket_has_files(struct file *f)
+{
+	struct socket *s = sock_from_file(f);
+	struct sock *sk = s && !ssi_far_socket_proxy(f) ? s->sk : NULL;
+
+	return sk && sk->sk_family == PF_UNIX && sk->sk_state != TCP_LISTEN && atomic_read(&unix_sk(sk)->scm_stat.nr_fds);
+}
+
+/* The caller has locked the queue, and there is room for all of it. */
+static int copy_queue(struct sk_buff_head *queue, struct ssi_message *messages, struct file **files, u8 *data)
+{
+	struct sk_buff *skb;
+
+	skb_queue_walk(queue, skb) {
+		const struct unix_skb_parms *notes = &UNIXCB(skb);
+		const struct ssi_message one = { skb->len - notes->consumed, notes->fp ? notes->fp->count : 0 };
+
+		if (data && one.bytes) {
+			if (skb_copy_bits(skb, notes->consumed, data, one.bytes))
+				return -EFAULT;
+			data += one.bytes;
+		}
+		for (u32 k = 0; k < one.files; k++)
+			*files++ = get_file(notes->fp->fp[k]);
+		*messages++ = one;
+	}
+	return 0;
+}
+
+/*
+ * Looks at all messages of such a socket, and leaves them there. Takes references to their files, and copies their data unless
+ * `data` is NULL. `size` says how much room there is, and gets the size of the queue. Returns ENOSPC and takes nothing if the
+ * room is too small; EBUSY while somebody reads.
+ */
+int ssi_socket_queue(struct file *f, struct ssi_queue_size *size, struct ssi_message *messages, struct file **files, u8 *data)
+{
+	struct sock *sk = sock_from_file(f)->sk;
+	const struct ssi_queue_size room = *size;
+	struct sk_buff *skb;
+	int r = -ENOSPC;
+
+	/* The reader of a stream takes the files of a message that is still in the queue. */
+	if (!mutex_trylock(&unix_sk(sk)->iolock))
+		return -EBUSY;
+	*size = (struct ssi_queue_size){};
+	spin_lock(&sk->sk_receive_queue.lock);
+	skb_queue_walk(&sk->sk_receive_queue, skb) {
+		const struct unix_skb_parms *notes = &UNIXCB(skb);
+
+		size->messages++;
+		size->files += notes->fp ? notes->fp->count : 0;
+		size->bytes += data ? skb->len - notes->consumed : 0;
+	}
+	if (size->messages <= room.messages && size->files <= room.files && size->bytes <= room.bytes)
+		r = copy_queue(&sk->sk_receive_queue, messages, files, data);
+	spin_unlock(&sk->sk_receive_queue.lock);
+	mutex_unlock(&unix_sk(sk)->iolock);
+	return r;
+}
+
+/* Like ssi_socket_send(), with `count` descriptors of the caller. */
+int ssi_socket_send_files(struct file *f, const u8 *data, int n, const u32 *fds, u32 count)
+{
+	const size_t bytes = count * sizeof(*fds);
+	struct kvec v = { .iov_base = (void *)data, .iov_len = n };
+	struct msghdr m = { .msg_flags = MSG_DONTWAIT | MSG_NOSIGNAL, .msg_controllen = CMSG_SPACE(bytes) };
+	struct cmsghdr *control = kzalloc(CMSG_SPACE(bytes), GFP_KERNEL);
+	int r;
+
+	if (!control)
+		return -ENOMEM;
+	control->cmsg_len = CMSG_LEN(bytes);
+	control->cmsg_level = SOL_SOCKET;
+	control->cmsg_type = SCM_RIGHTS;
+	memcpy(CMSG_DATA(control), fds, bytes);
+	m.msg_control = control;
+	r = kernel_sendmsg(sock_from_file(f), &m, &v, 1, n);
+	kfree(control);
+	return r;
+}

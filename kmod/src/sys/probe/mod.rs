@@ -1,0 +1,8 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Probes on functions, tracepoints and system calls of the kernel.
+
+pub mod calls;
+pub mod pids;
+pub mod remote;
+pub mod trace;
