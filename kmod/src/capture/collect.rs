@@ -19,7 +19,6 @@ use crate::proto::id::NodeId;
 use crate::proto::migration::MAX_LATE;
 use crate::proto::process::Signal;
 use crate::proto::uapi::{FileId, Reason};
-use crate::proto::wire::since;
 use crate::puppet::{act_of, Next, Order, Puppet, SLOT_BYTES};
 use crate::sys::fs::file::user_read;
 use crate::sys::mm::caller::Caller;
@@ -189,10 +188,6 @@ impl Snapshot {
             c.later.has_left_children = has_left_children.into();
         }
         if process.is_some_and(|p| p.may_have_locks()) {
-            if !target.has(since::FILE_LOCKS) {
-                files.release();
-                return Err(Refusal::new(Reason::FileLock));
-            }
             // The locks belong to the table of its deputy, which may get another one when it comes home.
             if is_shared {
                 files.release();

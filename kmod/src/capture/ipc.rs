@@ -8,9 +8,7 @@
 use super::refusal::{Judged, Refusal};
 use crate::image::ipc::{first_message, first_part, IpcKind, IpcObject, MAX_OBJECTS};
 use crate::image::{fixed, reg, ThreadState};
-use crate::link::Target;
 use crate::proto::uapi::Reason;
-use crate::proto::wire::since;
 use crate::sys::ipc::Users;
 use crate::sys::nr;
 use crate::sys::prelude::*;
@@ -53,11 +51,7 @@ impl OwnIpc {
     ///
     /// # Errors
     /// [`Reason::SysvIpc`] when they use one that cannot move; [`Reason::TooLarge`].
-    pub fn of(
-        processes: &[(u32, &TaskRef)],
-        awaited: Option<&[IpcId]>,
-        target: &Target,
-    ) -> Judged<Self> {
+    pub fn of(processes: &[(u32, &TaskRef)], awaited: Option<&[IpcId]>) -> Judged<Self> {
         let users = Users::new(processes.iter().map(|p| p.1))?;
         let mut own = Self::default();
         for kind in IpcKind::ALL {
@@ -71,9 +65,6 @@ impl OwnIpc {
                     (found.waits != 0 || found.is_inherited != 0) && awaited.is_some();
                 if found.others != 0 || others_need || found.may_be_made == 0 {
                     return Err(refusal(id, ", which others use or have created"));
-                }
-                if !target.has(since::IPC) {
-                    return Err(refusal(id, ""));
                 }
                 if own.0.len() >= MAX_OBJECTS {
                     return Err(E2BIG.into());

@@ -14,13 +14,10 @@ use crate::memory::pager;
 use crate::process::{processes, returned, started_on, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::uapi::{Device, Reason};
-use crate::proto::wire::since;
-#[cfg(SSI_BENCH)]
-use crate::proto::wire::SPOKEN;
+use crate::proto::wire::{since, SPOKEN};
 use crate::sys::fs::file::Held;
 use crate::sys::fs::own::Inode;
 use crate::sys::mm::Memory;
-use crate::sys::net::network::Network;
 use crate::sys::prelude::*;
 use crate::sys::task::family::family;
 use crate::sys::task::machine;
@@ -44,26 +41,15 @@ pub enum Children {
     Stay,
 }
 
-/// What the process has that only newer modules than that of the target can take.
-fn too_new(f: &Facts, target: &Target, children: Children) -> Option<&'static [u8]> {
-    if f.children != 0 && children == Children::Move && !target.has(since::FAMILIES) {
-        return Some(b"a process with children");
-    }
-    // For tests, the next version adds programs whose names begin like this.
-    #[cfg(SSI_BENCH)]
-    if target.version <= SPOKEN.newest && f.comm.starts_with(b"later-") {
-        return Some(b"a program of the next version");
-    }
-    None
-}
-
 /// Checks everything that does not need its files and memory.
 ///
 /// # Errors
 /// The reason why it cannot move.
 pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
     let no = |r| Err(Refusal::new(r));
-    if let Some(what) = too_new(f, target, children) {
+    // For tests, the next version adds programs whose names begin like this.
+    if cfg!(SSI_BENCH) && target.version <= SPOKEN.newest && f.comm.starts_with(b"later-") {
+        let what = b"a program of the next version";
         return Err(Refusal::named(Reason::OlderModule, 0, what));
     }
     if f.kthread != 0 {
@@ -109,25 +95,14 @@ pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
     if f.mm_users > f.threads {
         return no(Reason::SharedMemory);
     }
-    if f.shm_attached != 0 && !target.has(since::OWN_FILES) {
-        return no(Reason::SysvIpc);
-    }
     if f.io_uring != 0 || f.aio != 0 {
         return no(Reason::AsyncIo);
-    }
-    if (f.posix_timers != 0 || f.cpu_timers != 0) && !target.has(since::TIMERS) {
-        return no(Reason::Timer);
     }
     if f.shstk != 0 {
         return no(Reason::ProcessorFeature);
     }
-    if f.frozen & 1 != 0 || f.frozen != 0 && !target.has(since::STOPPED) {
-        let by: &[u8] = if f.frozen & 1 != 0 {
-            b"by its cgroup"
-        } else {
-            b"by a signal"
-        };
-        return Err(Refusal::named(Reason::Frozen, 0, by));
+    if f.frozen & 1 != 0 {
+        return Err(Refusal::named(Reason::Frozen, 0, b"by its cgroup"));
     }
     if f.policy != 0 && f.policy != 3 && f.policy != 5 {
         return no(Reason::Scheduling);
@@ -237,13 +212,6 @@ pub fn check(
     target: &Target,
 ) -> Judged<(TaskRef, Option<Arc<Process>>, NodeId)> {
     let t = TaskRef::first_of(pid).ok_or(Refusal::new(Reason::NoProcess))?;
-    if t.tid() != pid && !target.has(since::ENDED_MAIN) {
-        return Err(Refusal::named(
-            Reason::Ending,
-            0,
-            b"its main thread has ended",
-        ));
-    }
     let known = processes::get(u64::from(pid));
     if let Some(p) = &known {
         match p.role() {
@@ -258,10 +226,6 @@ pub fn check(
         if processes::get(parent.into()).is_some() || returned::of(parent).is_some() {
             return Err(Refusal::about(Reason::Parent, parent.into()));
         }
-        if known.as_ref().is_some_and(|p| !p.needs_home()) && !target.has(since::DETACHED) {
-            // An earlier release would end it without its home.
-            return Err(Refusal::named(Reason::Parent, 0, b"it has ended"));
-        }
     }
     let facts = settled(&t, pid);
     judge(&facts, at_home(children, home == here), target)?;
@@ -272,21 +236,8 @@ pub fn check(
         return Err(Refusal::new(Reason::TooOld));
     }
     judge_rights(&t, &t, target)?;
-    judge_address(&t, target)?;
     judge_machine(pid, target)?;
     Ok((t, known, home))
-}
-
-/// Checks whether the target can take the address of a process, if that has one.
-///
-/// # Errors
-/// [`Reason::OlderModule`].
-pub fn judge_address(t: &TaskRef, target: &Target) -> Judged<()> {
-    if Network::of(t).is_some() && !target.has(since::OWN_FILES) {
-        let what = b"a program with an address of its own";
-        return Err(Refusal::named(Reason::OlderModule, 0, what));
-    }
-    Ok(())
 }
 
 /// What happens to the children of a process that moves, if only its home allows that they stay.
@@ -312,7 +263,7 @@ pub(super) fn look_ahead(
         return look_at_family(pid, here, target, devices, converted);
     }
     let own = own_files(&[(pid, &t)], target, devices, converted)?;
-    look(&t, pid, &own, target, converted)
+    look(&t, pid, &own, converted)
 }
 
 /// The files that only these processes use, which run.
@@ -322,10 +273,7 @@ pub(super) fn own_files(
     devices: &[Device],
     converted: &[Inode],
 ) -> Judged<OwnFiles> {
-    OwnIpc::of(processes, None, target)?;
-    if !target.has(since::OWN_FILES) {
-        return Ok(OwnFiles::default());
-    }
+    OwnIpc::of(processes, None)?;
     OwnFiles::of(&Together {
         processes,
         has: &|pid| processes.iter().any(|p| p.0 == pid),
@@ -338,7 +286,7 @@ pub(super) fn own_files(
 }
 
 /// Checks the open files and the memory of a process.
-fn look(t: &TaskRef, pid: u32, own: &OwnFiles, target: &Target, converted: &[Inode]) -> Judged<()> {
+fn look(t: &TaskRef, pid: u32, own: &OwnFiles, converted: &[Inode]) -> Judged<()> {
     let names = own.names()?;
     // Only an image needs the right number.
     let find = |f: &Held| {
@@ -346,7 +294,7 @@ fn look(t: &TaskRef, pid: u32, own: &OwnFiles, target: &Target, converted: &[Ino
             .find(f)
             .or_else(|| (converted.contains(&f.inode()) || own.may_gain(f)).then_some(0))
     };
-    files::check(t, &find, target)?;
+    files::check(t, &find)?;
     if pager::of_process(pid).is_some() {
         // It could move here with these mappings, which are not in their final state yet.
         return Ok(());
@@ -389,7 +337,7 @@ fn look_at_family(
     judge_tables(&processes)?;
     let own = own_files(&processes, target, devices, converted)?;
     for (pid, t) in &members {
-        match look(t, *pid, &own, target, converted) {
+        match look(t, *pid, &own, converted) {
             Err(r) if *pid == root => return Err(r),
             // It is not there any more when the family moves.
             Err(r) if r.reason == Reason::Ending => {}

@@ -9,7 +9,6 @@ use crate::process::processes;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::proto::id::NodeId;
 use crate::proto::uapi::{Device, Reason};
-use crate::proto::wire::since;
 use crate::sys::fs::file::Held;
 use crate::sys::mm::conversion::{Search, Segments, Use};
 use crate::sys::prelude::*;
@@ -65,7 +64,7 @@ impl Move<'_> {
         matches!(
             refusal.reason,
             Reason::SharedMapping | Reason::FileKind | Reason::SysvIpc
-        ) && self.target.has(since::SEGMENTS)
+        )
     }
 }
 

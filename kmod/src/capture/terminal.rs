@@ -30,13 +30,11 @@ pub struct SessionTerminal {
 }
 
 impl SessionTerminal {
-    /// The terminal of the session that `leader` leads, whose threads are stopped, as is `puppet`, its main thread. `target_can`:
-    /// whether the target can create a terminal.
+    /// The terminal of the session that `leader` leads, whose threads are stopped, as is `puppet`, its main thread.
     ///
     /// # Errors
-    /// [`Reason::OlderModule`] when the session has a terminal that needs more than the target has; [`Reason::NoLink`] when the
-    /// home of the terminal does not answer.
-    pub fn of(leader: &TaskRef, puppet: &Arc<Puppet>, target_can: bool) -> Judged<Option<Self>> {
+    /// [`Reason::NoLink`] when the home of the terminal does not answer.
+    pub fn of(leader: &TaskRef, puppet: &Arc<Puppet>) -> Judged<Option<Self>> {
         let mailbox = mailbox()?;
         let out = mailbox.clone();
         puppet.act_stopped(move |_| {
@@ -57,12 +55,8 @@ impl SessionTerminal {
             has_left: false,
         };
         let Some(relay) = relay::relays::get(leader.tgid().into()) else {
-            return Ok(Some(terminal).filter(|_| target_can));
+            return Ok(Some(terminal));
         };
-        if !target_can {
-            let why = b"a session with a terminal of its own";
-            return Err(Refusal::named(Reason::OlderModule, 0, why));
-        }
         let (_, record, _) = relay.at_home();
         terminal.state.major = record.rdev_major.get();
         terminal.state.minor = record.rdev_minor.get();

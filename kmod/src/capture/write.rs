@@ -173,14 +173,12 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     let known = processes::get(c.pid.into()).and_then(|p| p.groups());
     let groups = Groups::to_send(known.as_ref(), &shared.groups, &shared.group_list);
     out.record(image::Kind::Groups, &[groups.as_bytes()])?;
-    if c.target.has(since::LATER_STATE) {
-        out.record(image::Kind::Later, &[shared.later.as_bytes()])?;
-    }
+    out.record(image::Kind::Later, &[shared.later.as_bytes()])?;
     if c.target.has(since::HISTORY) {
         let history = task::TaskRef::find(c.pid).ok_or(ESRCH)?.history();
         out.record(image::Kind::History, &[history.as_bytes()])?;
     }
-    if c.target.has(since::TIMERS) && !shared.timers.is_empty() {
+    if !shared.timers.is_empty() {
         out.record(image::Kind::Timers, &[shared.timers.as_bytes()])?;
     }
     // Only a member of a family has this.
@@ -377,9 +375,6 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
 #[inline(never)]
 fn write_threads(out: &mut Out, c: &Contents<'_>) -> Judged<()> {
     if c.threads.iter().all(|n| n.puppet.tid != c.pid) {
-        if !c.target.has(since::ENDED_MAIN) {
-            return Err(Refusal::new(Reason::Ending));
-        }
         let name = task::TaskRef::find(c.pid).ok_or(ESRCH)?.comm();
         out.record(image::Kind::EndedMain, &[&name])?;
     }
@@ -391,7 +386,7 @@ fn write_threads(out: &mut Out, c: &Contents<'_>) -> Judged<()> {
         };
         out.record(image::Kind::Thread, &[t.as_bytes(), &n.xstate])?;
         out.signals(n.puppet.tid, &n.signals)?;
-        if c.target.has(since::AFFINITY) && !n.affinity.is_empty() {
+        if !n.affinity.is_empty() {
             let tid = u64::from(n.puppet.tid).to_le_bytes();
             out.record(image::Kind::Affinity, &[&tid, &n.affinity])?;
         }

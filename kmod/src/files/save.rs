@@ -17,7 +17,7 @@ use crate::proto::file::{
 };
 use crate::proto::id::NodeId;
 use crate::proto::uapi::Reason;
-use crate::proto::wire::{self, since};
+use crate::proto::wire::{self};
 use crate::sys::fs::file::{self, Facts, Held, OpenFd};
 use crate::sys::fs::file_lock::{ASYNC, BY_FILE, BY_PROCESS, LEASE};
 use crate::sys::prelude::*;
@@ -126,7 +126,7 @@ fn judge(
     d: &OpenFd,
     path: &mut [u8],
     own: Find<'_>,
-    leaves: Option<u32>,
+    leaves: u32,
 ) -> Judged<(Facts, usize, &'static dyn Kind)> {
     let (mut f, n) = match d.file.look(task, path) {
         Ok(v) => v,
@@ -174,11 +174,8 @@ fn judge(
         .kind()
         .map(kinds::of)
         .map_err(|what| FileRefusal::new(Reason::FileKind, d.fd, what.as_bytes(), name))?;
-    if kind.number() == FileKind::Socket && leaves.is_none() {
-        return Err(FileRefusal::new(Reason::FileKind, d.fd, b"socket", name));
-    }
     // Only at the home of the process is there a deputy that can read it.
-    let keeps_deputy = leaves.is_some_and(|locks| locks & BY_PROCESS != 0);
+    let keeps_deputy = leaves & BY_PROCESS != 0;
     if kind.number() == FileKind::Watches && !keeps_deputy {
         let why = b"inotify of another node than its home";
         return Err(FileRefusal::new(Reason::FileKind, d.fd, why, name));
@@ -188,9 +185,9 @@ fn judge(
         f.locked &= !LEASE;
     }
     let mut judged = f;
-    if let Some(locks) = leaves.filter(|_| kind.keeps_locks()) {
+    if kind.keeps_locks() {
         // Where no deputy keeps the locks of the process, an `Owner` does.
-        judged.locked &= !(locks | BY_PROCESS);
+        judged.locked &= !(leaves | BY_PROCESS);
     }
     kind.look(&judged)
         .map_err(|reason| FileRefusal::new(reason, d.fd, b"", name))?;
@@ -210,23 +207,22 @@ fn judge_async(open: &[OpenFd], own: Find<'_>) -> Judged<()> {
 }
 
 /// The locks on files of this node that stay here by themselves when a process moves. Those of the process need its tasks, and
-/// only at its home there are some until it ends. An earlier release does not know that files may have locks.
-fn staying_locks(pid: u32, target: &Target) -> Option<u32> {
+/// only at its home there are some until it ends.
+fn staying_locks(pid: u32) -> u32 {
     let is_home = processes::get(pid.into()).is_none_or(|p| link::me() == Some(p.home));
-    let locks = if is_home {
+    if is_home {
         BY_FILE | BY_PROCESS
     } else {
         BY_FILE
-    };
-    target.has(since::FILE_LOCKS).then_some(locks)
+    }
 }
 
-/// Checks whether the open files of `task` could move to `target`. Nothing is changed.
+/// Checks whether the open files of `task` could move. Nothing is changed.
 ///
 /// # Errors
 /// The reason why a file cannot move.
-pub fn check(task: &TaskRef, own: Find<'_>, target: &Target) -> Judged<()> {
-    let leaves = staying_locks(task.tgid(), target);
+pub fn check(task: &TaskRef, own: Find<'_>) -> Judged<()> {
+    let leaves = staying_locks(task.tgid());
     let fds = file::descriptors(Some(task), MAX_FDS)?;
     let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
     for d in &fds {
@@ -277,7 +273,7 @@ pub fn can_be_received(file: Held, pid: u32) -> Result<bool> {
         cloexec: false,
         file,
     };
-    Ok(is_home && judge(None, &d, &mut path, &|_| None, Some(BY_FILE | BY_PROCESS)).is_ok())
+    Ok(is_home && judge(None, &d, &mut path, &|_| None, BY_FILE | BY_PROCESS).is_ok())
 }
 
 impl Captured {
@@ -310,7 +306,7 @@ impl Captured {
     ) -> Judged<()> {
         // Files can only be lent to a node.
         let to = target.node.ok_or(EINVAL)?;
-        let leaves = staying_locks(file::tgid(), target);
+        let leaves = staying_locks(file::tgid());
         let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
         // Duplicates of a descriptor refer to the same file.
         let mut known = RBTree::<usize, u16>::new();
@@ -326,8 +322,7 @@ impl Captured {
                     }
                     let (f, len, kind) = judge(None, d, &mut path, own, leaves)?;
                     self.has_locks |= f.locked != 0;
-                    let can_be_lost = target.has(since::LOST_FILES);
-                    let proxy = proxy_of(&d.file).filter(|p| !can_be_lost || !p.is_lost());
+                    let proxy = proxy_of(&d.file).filter(|p| !p.is_lost());
                     if let Some(p) = proxy {
                         self.has_locks |= kind.keeps_locks() && p.may_be_locked();
                         guest::settle(&p, &d.file)?;
@@ -341,7 +336,7 @@ impl Captured {
                     let own = own(&d.file);
                     let mut noted = self.note(&d.file, &f, kind, name, here, to, own)?;
                     let is_being_read = kind.number() == FileKind::Directory && f.pos != 0;
-                    if is_being_read && target.has(since::DIRECTORIES) {
+                    if is_being_read {
                         noted.file.id = U64::new(d.file.next_names().map_or(0, |hash| hash + 1));
                     }
                     self.files.push(noted, GFP_KERNEL)?;

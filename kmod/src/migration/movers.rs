@@ -4,9 +4,9 @@
 
 use super::outgoing::Leaving;
 use crate::capture::{
-    is_away, judge, judge_address, judge_machine, judge_rights, judge_tables, settled,
-    shared_tables, write_closed_files, Children, Judged, Names, OwnFiles, OwnIpc, Refusal,
-    SessionTerminal, Snapshot, Together,
+    is_away, judge, judge_machine, judge_rights, judge_tables, settled, shared_tables,
+    write_closed_files, Children, Judged, Names, OwnFiles, OwnIpc, Refusal, SessionTerminal,
+    Snapshot, Together,
 };
 use crate::image::family::Member;
 use crate::image::{self, Head};
@@ -126,7 +126,6 @@ impl Mover {
     fn judge(&self, m: &Leaving) -> Judged<()> {
         let pid = self.process.pid;
         judge(&settled(&self.leader, pid), m.children, &m.there)?;
-        judge_address(&self.leader, &m.there)?;
         judge_machine(pid, &m.there)
     }
 }
@@ -301,11 +300,10 @@ impl Movers {
         let root = self.all.first().ok_or(Refusal::new(Reason::Ending))?;
         let threads = root.snapshot.threads()?;
         let puppet = threads.first().ok_or(Refusal::new(Reason::Ending))?.clone();
-        let target_can = m.there.has(since::OWN_FILES);
-        let terminal = SessionTerminal::of(&root.leader, &puppet, target_can)?;
-        let mut own = self.own_files(target_can, m)?;
+        let terminal = SessionTerminal::of(&root.leader, &puppet)?;
+        let mut own = self.own_files(m)?;
         own.terminal = terminal;
-        own.ipc = self.own_ipc(m)?;
+        own.ipc = self.own_ipc()?;
         self.collect(m, own.names()?)?;
         own.note_states(&puppet)?;
         if self.members.is_empty() {
@@ -401,11 +399,8 @@ impl Movers {
         outcome
     }
 
-    /// The files that only these processes use. A target that cannot create them gets none.
-    fn own_files(&self, target_can: bool, m: &Leaving) -> Judged<OwnFiles> {
-        if !target_can {
-            return Ok(OwnFiles::default());
-        }
+    /// The files that only these processes use.
+    fn own_files(&self, m: &Leaving) -> Judged<OwnFiles> {
         let processes = self.processes()?;
         let has = |pid| self.find(pid).is_some() || self.members.iter().any(|m| m.pid == pid);
         OwnFiles::of(&Together {
@@ -420,12 +415,12 @@ impl Movers {
     }
 
     /// The System V semaphores and queues that only these processes use.
-    fn own_ipc(&self, m: &Leaving) -> Judged<OwnIpc> {
+    fn own_ipc(&self) -> Judged<OwnIpc> {
         let mut awaited = KVec::new();
         for one in &self.all {
             one.snapshot.awaited(&mut awaited)?;
         }
-        OwnIpc::of(&self.processes()?, Some(&awaited), &m.there)
+        OwnIpc::of(&self.processes()?, Some(&awaited))
     }
 
     /// Checks that no other process has begun to use their System V objects since the image was written.

@@ -25,7 +25,7 @@ use crate::linux::SIGKILL;
 use crate::proto::id::NodeId;
 use crate::proto::process::Notice;
 use crate::proto::uapi;
-use crate::proto::wire::{self, since, Class, Kind};
+use crate::proto::wire::{self, Class, Kind};
 use crate::sys::prelude::*;
 use crate::sys::task::{self, SigInfo, TaskRef};
 use core::sync::atomic::Ordering;
@@ -35,7 +35,7 @@ use kernel::sync::Arc;
 ///
 /// # Errors
 /// `EINPROGRESS` when the host was asked; `EBUSY` while it still fetches the memory of the process; `ESRCH` when the process is
-/// not away; `EOPNOTSUPP` when the host runs an earlier release; the errors of [`link::say`].
+/// not away; the errors of [`link::say`].
 pub fn detach(pid: u32) -> Result {
     let p = processes::get(pid.into()).ok_or(ESRCH)?;
     let Role::Away(host) = p.role() else {
@@ -47,9 +47,6 @@ pub fn detach(pid: u32) -> Result {
     if let Some(source) = p.source() {
         source.hurry();
         return Err(EBUSY);
-    }
-    if link::version(host) < since::DETACHED {
-        return Err(EOPNOTSUPP);
     }
     // The answer may be lost with the link.
     p.is_detaching.store(true, Ordering::Relaxed);

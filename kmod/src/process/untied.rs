@@ -20,9 +20,9 @@ use super::role::Role;
 use super::{processes, Process};
 use crate::image::family::MAX_MEMBERS;
 use crate::link;
-use crate::proto::id::{NodeId, MAX_NODE};
+use crate::proto::id::NodeId;
 use crate::proto::process::Untied;
-use crate::proto::wire::{self, since, Class, Kind};
+use crate::proto::wire::{self, Class, Kind};
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::{leader_of, parent_of};
 use crate::sys::sync::work::{self, Queue};
@@ -71,7 +71,7 @@ pub struct Relations {
 ///
 /// # Errors
 /// `EINPROGRESS` until the host has answered; `EBUSY` when the family needs this node; `ESRCH` when a member is not away;
-/// `EOPNOTSUPP` when a node runs an earlier release; `EINVAL`; the errors of [`link::say`].
+/// `EINVAL`; the errors of [`link::say`].
 pub fn detach(members: &[U32], is_watched: impl Fn(u32) -> bool) -> Result {
     let root = find(members.first().ok_or(EINVAL)?).ok_or(ESRCH)?;
     let (role, request) = {
@@ -90,11 +90,6 @@ pub fn detach(members: &[U32], is_watched: impl Fn(u32) -> bool) -> Result {
         Request::Open(asked) if asked == host => return Err(EINPROGRESS),
         Request::Refused => return Err(EBUSY),
         _ => {}
-    }
-    // A detached process could no longer move to such a node.
-    let is_older = |node: NodeId| (1..since::DETACHED).contains(&link::version(node));
-    if (1..=MAX_NODE).filter_map(NodeId::new).any(is_older) {
-        return Err(EOPNOTSUPP);
     }
     let family = find_all(members)?;
     let is_needed = |p: &Arc<Process>| !p.is_only_away_on(host) || is_watched(p.pid);

@@ -39,15 +39,13 @@ pub struct Versions {
 
 /// The versions that this module speaks.
 pub const SPOKEN: Versions = Versions {
-    oldest: 5,
+    oldest: 6,
     newest: 7,
 };
 
 /// The first version that has each feature. Without it, a module does not know the frames or records of that feature, so it
 /// gets none. A process that needs the feature does not move there.
 pub mod since {
-    /// Processes move with their descendants.
-    pub const FAMILIES: u16 = 6;
     /// The target checks the group IDs of each member.
     pub const MEMBER_GROUPS: u16 = 7;
     /// Threads finish a system call that has done a part of its work.
@@ -58,8 +56,6 @@ pub mod since {
     pub const DEPUTY_CALLS: u16 = 7;
     /// Images and [`Ended`](super::Kind::Ended) say what children and zombies have used.
     pub const HISTORY: u16 = 7;
-    /// The target creates files that only the moving processes use, and the terminal of their session.
-    pub const OWN_FILES: u16 = 6;
     /// Such terminals keep their [`TerminalModes`](crate::image::TerminalModes).
     pub const TERMINAL_MODES: u16 = 7;
     /// Such files keep their [`Attribute`](crate::image::Attribute)s.
@@ -74,34 +70,6 @@ pub mod since {
     pub const COPIES: u16 = 7;
     /// Mappings keep all their flags and their memory policies, and small ones of files come with their private pages.
     pub const MAPPING_STATE: u16 = 7;
-    /// Images have the record [`Later`](crate::image::Later).
-    pub const LATER_STATE: u16 = 6;
-    /// Timers of timer_create(2), and those of setitimer(2) for processor time.
-    pub const TIMERS: u16 = 6;
-    /// Processes move while a signal has stopped them.
-    pub const STOPPED: u16 = 6;
-    /// Threads keep the processors on which they may run.
-    pub const AFFINITY: u16 = 6;
-    /// Files keep their locks at their home, and get new ones.
-    pub const FILE_LOCKS: u16 = 6;
-    /// Processes move although the home of an open file is dead.
-    pub const LOST_FILES: u16 = 6;
-    /// A file at its home is opened once more.
-    pub const REOPENED_FILES: u16 = 6;
-    /// The home of a process creates its new sockets.
-    pub const NEW_SOCKETS: u16 = 6;
-    /// Images say what is left to read of a directory.
-    pub const DIRECTORIES: u16 = 6;
-    /// System V semaphores and message queues.
-    pub const IPC: u16 = 6;
-    /// Processes move although their main thread has ended.
-    pub const ENDED_MAIN: u16 = 6;
-    /// The home of a file changes its lease.
-    pub const LEASES: u16 = 6;
-    /// The home of a file flushes it when a descriptor is closed.
-    pub const FLUSH: u16 = 6;
-    /// The home of a pipe tells and changes its capacity.
-    pub const PIPE_SIZE: u16 = 6;
     /// The home of a file tells its file system and its flags, and has its extended attributes.
     pub const PROPERTIES: u16 = 7;
     /// The home of a terminal sets its exclusive mode, and sends breaks.
@@ -116,10 +84,6 @@ pub mod since {
     pub const SOCKET_ERRORS: u16 = 7;
     /// The home of a file changes its `O_DIRECT` and `O_NOATIME`.
     pub const DIRECT_FILES: u16 = 7;
-    /// Processes do without their home.
-    pub const DETACHED: u16 = 6;
-    /// Nodes share segments, and processes move with them.
-    pub const SEGMENTS: u16 = 6;
     /// The calls about segments from [`Op::Futex`](crate::dsm::wire::Op) up to those for the leader.
     pub const SEGMENT_CALLS: u16 = 7;
 }

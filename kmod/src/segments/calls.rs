@@ -71,7 +71,7 @@ pub(super) fn is_recent(node: NodeId) -> bool {
 }
 
 fn send(to: NodeId, call: &Call, data: &[u8]) -> Result {
-    if link::version(to) < since::SEGMENTS {
+    if link::version(to) == 0 {
         return Err(ENOTCONN);
     }
     let frame = joined(&[wire::bytes(call), data])?;
@@ -154,7 +154,7 @@ pub(super) fn ask_around<T>(
     data: &[u8],
     mut take: impl FnMut(NodeId, Data) -> Result<Option<T>>,
 ) -> Result<Option<T>> {
-    let linked = |node: &NodeId| link::version(*node) >= since::SEGMENTS;
+    let linked = |node: &NodeId| link::version(*node) != 0;
     let others = Nodes::ALL.without(me).iter().filter(linked).collect();
     ask_all(others, call, data, |node, answer| match answer {
         Err(e) if e == ENOENT || e == ENOTCONN => Ok(None),

@@ -7,7 +7,6 @@ use crate::files;
 use crate::link;
 use crate::process::{untied, with_deputy};
 use crate::proto::file::MAX_PATH_BYTES;
-use crate::proto::wire::since;
 use crate::sys::fs::file::{user_text, Held};
 use crate::sys::net::socket::has_other_network;
 use crate::sys::prelude::*;
@@ -42,8 +41,7 @@ pub(super) fn new_socket(pid: u32, [family, kind, protocol, _]: [u64; 4]) {
     let Some((owner, home)) = with_deputy(pid).filter(|_| is_wanted) else {
         return;
     };
-    // An earlier release cannot do it.
-    if !FAMILIES_AT_HOME.contains(&family) || link::version(home) < since::NEW_SOCKETS {
+    if !FAMILIES_AT_HOME.contains(&family) || link::version(home) == 0 {
         return;
     }
     if has_other_network() {

@@ -91,9 +91,6 @@ impl Proxy {
         if self.is_lost() {
             return Err(EIO);
         }
-        if link::version(self.home) < since::FLUSH {
-            return Ok(());
-        }
         let on_signal = match task::exiting() {
             true => OnSignal::WaitBriefly,
             false => OnSignal::Wait,
@@ -361,12 +358,6 @@ impl Forwarded for Proxy {
         if lock.owner.get() == Lock::LEASE {
             return lease::ask(self, lock);
         }
-        if link::version(self.home) < since::FILE_LOCKS {
-            return match lock.kind.get() {
-                Lock::UNLOCK => Ok(()),
-                _ => Err(ENOLCK),
-            };
-        }
         match processes::get(file::tgid().into()) {
             Some(p) => p.note_locks(),
             None => lockers::note(self.id, file::tgid())?,
@@ -461,9 +452,6 @@ impl Forwarded for Proxy {
     }
 
     fn again(&self, flags: u32) -> Result<*mut c_void> {
-        if link::version(self.home) < since::REOPENED_FILES {
-            return Err(ENXIO);
-        }
         let flags = flags & flag::CARRIED;
         let (mine, _) = task::creds()?;
         let fill = |o: &mut Op| {

@@ -5,11 +5,9 @@
 
 use super::guest::Proxy;
 use super::request::OnSignal;
-use crate::link;
 use crate::process::processes;
 use crate::proto::file::{Lock, Op, What};
 use crate::proto::id::NodeId;
-use crate::proto::wire::since;
 use crate::puppet::Syscall;
 use crate::sys::fs::file::Held;
 use crate::sys::nr;
@@ -57,9 +55,6 @@ pub(super) fn change(peer: NodeId, o: &Op, file: &Held) -> Result<i64> {
 /// # Errors
 /// Those of [`change`].
 pub(super) fn ask(proxy: &Proxy, lease: &mut Lock) -> Result {
-    if link::version(proxy.home) < since::LEASES {
-        return Err(EINVAL);
-    }
     let is_question = lease.cmd.get() == Lock::GET;
     let fill = |o: &mut Op| {
         o.arg = U64::new(if is_question { GET_LEASE } else { SET_LEASE });

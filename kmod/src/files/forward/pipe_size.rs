@@ -4,12 +4,10 @@
 
 use super::guest::Proxy;
 use super::request::OnSignal;
-use crate::link;
 use crate::linux::{F_GETPIPE_SZ, F_SETPIPE_SZ};
 use crate::process::{processes, with_deputy};
 use crate::proto::file::{Op, What};
 use crate::proto::id::NodeId;
-use crate::proto::wire::since;
 use crate::puppet::Syscall;
 use crate::sys::fs::file::{self, Held};
 use crate::sys::nr;
@@ -47,11 +45,8 @@ pub(super) fn change(peer: NodeId, o: &Op, pipe: &Held) -> Result<i64> {
 /// Asks the home of a pipe to do that. `command` and `bytes` are the arguments of fcntl(2).
 ///
 /// # Errors
-/// Those of [`change`]; `EBADF` when the home runs an earlier release.
+/// Those of [`change`].
 pub(super) fn ask(proxy: &Proxy, command: u32, bytes: u32) -> Result<i64> {
-    if link::version(proxy.home) < since::PIPE_SIZE {
-        return Err(EBADF);
-    }
     let (mine, _) = task::creds()?;
     // A process that was born here has no deputy of its own.
     let pid = with_deputy(file::tgid()).map_or(file::tgid(), |(pid, _)| pid);

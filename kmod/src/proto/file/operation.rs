@@ -38,31 +38,30 @@ numbered! {
         Grant = 11,
         /// The IDs from [`What::Grant`] will not be used. No reply.
         Revoke = 12,
-        /// `fcntl` or `flock`: the data is a [`Lock`]. Reply for `F_GETLK`: a [`Lock`]. Only for nodes whose families move.
+        /// `fcntl` or `flock`: the data is a [`Lock`]. Reply for `F_GETLK`: a [`Lock`].
         Lock = 13,
         /// The process has closed a descriptor of the file, its last one if `arg` is 1. That ends its locks. Only for nodes
         /// whose families move. From the version `since::SHARED_STATE` on, `len` is 1 if only other processes still have one.
         Unlock = 14,
         /// A call on a socket: the data begins with a [`SocketCall`](super::SocketCall). With [`Op::PERSONAL`] in `arg`, the
-        /// deputy of the caller carries it out. Only for nodes whose families move.
+        /// deputy of the caller carries it out.
         Socket = 15,
         /// Create a socket on the home of the process, without a file: its family is in `len`, type and protocol are in `arg`. The
         /// user, the group and the capabilities of the caller are in `flags`, `changed` and `offset`.
-        /// Reply: its ID. Only for nodes whose families move.
+        /// Reply: its ID.
         NewSocket = 16,
         /// `inotify_add_watch` with the mask `arg`; the data is the path. Without a path: `inotify_rm_watch` of `arg`. The user and
-        /// the capabilities of the caller are in `len` and `offset`. Reply: the number of the watch. Only for nodes whose families move.
+        /// the capabilities of the caller are in `len` and `offset`. Reply: the number of the watch.
         Watch = 17,
-        /// Open the file once more, with the flags in `arg`, for the user in `len`. Reply: its ID. Only for nodes whose families move.
+        /// Open the file once more, with the flags in `arg`, for the user in `len`. Reply: its ID.
         Open = 18,
         /// `fcntl` with the command `arg` for a lease, whose type is in `len`. The signal about it and the descriptor of the caller are
-        /// in the upper and the lower half of `offset`. Reply: its result. Only for nodes whose families move.
+        /// in the upper and the lower half of `offset`. Reply: its result.
         Lease = 24,
-        /// Have the file system do what it does at `close`, and leave the file open: NFS writes the data to its server. Only from
-        /// the version `since::FLUSH` on.
+        /// Have the file system do what it does at `close`, and leave the file open: NFS writes the data to its server.
         Flush = 25,
         /// `fcntl` with the command `arg` for the capacity of a pipe, whose new value is in `len`. The capabilities of the caller that
-        /// matter are in `offset`. Reply: the capacity. Only from the version `since::PIPE_SIZE` on.
+        /// matter are in `offset`. Reply: the capacity.
         PipeSize = 26,
         /// [`What::Poll`] with [`Op::NOTIFY`] for all files whose IDs are the data. Reply: the events of each, in four bytes. Only
         /// from the version `since::SURVEYS` on.
