@@ -23,6 +23,7 @@ static INITIALISED: Initialised = Initialised::new();
 
 /// Must be called when the module is loaded. Before that, [`WaitProbe::new`] fails.
 pub fn init() {
+    super::function::init();
     // SAFETY: This runs once, and nothing uses the lock before it has returned.
     INITIALISED.once(|| unsafe { SHARED.init() });
 }

@@ -3,6 +3,8 @@
 //! Probes on functions, tracepoints and system calls of the kernel.
 
 pub mod calls;
+pub mod function;
 pub mod pids;
 pub mod remote;
+pub mod syscall;
 pub mod trace;

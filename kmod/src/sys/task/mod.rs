@@ -33,6 +33,7 @@ use super::sync::work::Hold;
 use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
+use kernel::alloc::flags::__GFP_NOWARN;
 use kernel::bindings;
 use kernel::error::to_result;
 
@@ -332,4 +333,64 @@ pub fn finds_no_memory() -> bool {
 pub fn broken() -> u32 {
     // SAFETY: The parameter does not change while the module is loaded.
     unsafe { c::ssi_break }
+}
+
+/// The calling task.
+pub(in crate::sys) fn current() -> *mut RawTask {
+    kernel::task::Task::current_raw()
+}
+
+/// Whether the caller has one of these `PF_*` flags.
+pub(in crate::sys) fn has_flag(flags: u32) -> bool {
+    // SAFETY: Only the caller itself changes them.
+    unsafe { (*current()).flags & flags != 0 }
+}
+
+/// Has the caller run `f` later, when it may sleep. Does not sleep.
+///
+/// # Errors
+/// `ESRCH` when it has run its last work; `ENOMEM`, `ENODEV`.
+pub fn defer(when: When, f: impl FnOnce() + 'static) -> Result {
+    // SAFETY: The task is the caller.
+    unsafe { add_work(current(), when, f, GFP_ATOMIC | __GFP_NOWARN) }
+}
+
+/// A function that waits for its task, which may take any time until it runs it.
+#[repr(C)]
+struct Work<F> {
+    head: c::callback_head,
+    f: F,
+    _hold: Hold,
+}
+
+/// # Safety
+/// The task is referenced. `F` is `Send`, unless that is the caller.
+unsafe fn add_work<F: FnOnce() + 'static>(
+    task: *mut RawTask,
+    when: When,
+    f: F,
+    flags: kernel::alloc::Flags,
+) -> Result {
+    unsafe extern "C" fn run<F: FnOnce()>(head: *mut c::callback_head) {
+        // SAFETY: This is the first field of the box that was queued, and runs once.
+        let Work { f, _hold, .. } =
+            KBox::into_inner(unsafe { KBox::from_raw(head.cast::<Work<F>>()) });
+        f();
+    }
+    let head = c::callback_head {
+        next: core::ptr::null_mut(),
+        func: Some(run::<F>),
+    };
+    let mode = match when {
+        When::Interrupt => c::TWA_SIGNAL,
+        When::OnReturn => c::TWA_RESUME,
+        When::Whenever => c::TWA_NONE,
+    };
+    let _hold = Hold::new()?;
+    let raw = KBox::into_raw(KBox::new(Work { head, f, _hold }, flags)?);
+    // SAFETY: The box goes to run(), or stays ours after an error.
+    unsafe {
+        to_result(c::task_work_add(task, raw.cast(), mode))
+            .inspect_err(|_| drop(KBox::from_raw(raw)))
+    }
 }

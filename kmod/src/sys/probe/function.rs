@@ -1,0 +1,266 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Probes on functions of the kernel. Their handlers run with preemption off.
+
+use crate::sys::c;
+use crate::sys::prelude::*;
+use crate::sys::sync::single::Initialised;
+use core::cell::UnsafeCell;
+use core::ptr::NonNull;
+use kernel::error::to_result;
+use kernel::types::Opaque;
+
+/// Runs before a function. It may rely on the prototype of the function with whose name it was registered.
+pub(in crate::sys) type Handler = unsafe fn(&mut Entry);
+/// Runs after a function, with what [`Entry::watch_return`] has got.
+pub(in crate::sys) type ReturnHandler = unsafe fn(Kept);
+type Kept = [usize; 2];
+
+/// A call of a probed function, before its first instruction.
+pub(in crate::sys) struct Entry {
+    regs: *mut c::pt_regs,
+    kept: Option<Kept>,
+}
+
+impl Entry {
+    #[inline(always)]
+    fn register(&self, n: usize) -> *mut usize {
+        let r = self.regs;
+        // SAFETY: The registers are valid while the handler runs.
+        unsafe {
+            match n {
+                0 => &raw mut (*r).di,
+                1 => &raw mut (*r).si,
+                2 => &raw mut (*r).dx,
+                3 => &raw mut (*r).cx,
+                4 => &raw mut (*r).r8,
+                _ => &raw mut (*r).r9,
+            }
+        }
+    }
+
+    /// One of the first six arguments. Above a narrower one, the bits are undefined.
+    pub(in crate::sys) fn argument(&self, n: usize) -> usize {
+        // SAFETY: ftrace has saved these registers.
+        unsafe { *self.register(n) }
+    }
+
+    /// An argument that is a pointer.
+    pub(in crate::sys) fn pointer<T>(&self, n: usize) -> *mut T {
+        self.argument(n) as *mut T
+    }
+
+    /// Replaces an argument.
+    ///
+    /// # Safety
+    /// The function can use the value until it returns.
+    pub(in crate::sys) unsafe fn set_argument(&mut self, n: usize, value: usize) {
+        // SAFETY: ftrace restores these registers.
+        unsafe { *self.register(n) = value }
+    }
+
+    /// Has `function` run instead, which may sleep.
+    ///
+    /// # Safety
+    /// It is `extern "C"` with the same arguments and result, and the module stays loaded until it returns.
+    pub(in crate::sys) unsafe fn divert(&mut self, function: *const ()) {
+        // SAFETY: ftrace continues there.
+        unsafe { (*self.regs).ip = function as usize }
+    }
+
+    /// Has the [`ReturnHandler`] run after this call.
+    pub(in crate::sys) fn watch_return(&mut self, kept: Kept) {
+        self.kept = Some(kept);
+    }
+}
+
+#[repr(C)]
+struct Registered {
+    fprobe: Opaque<c::fprobe>,
+    /// One for all functions, or one for each in the order of their names, in which the kernel keeps their addresses.
+    handlers: KVec<Handler>,
+    on_return: Option<ReturnHandler>,
+}
+
+/// A registered fprobe. Each one takes some 20 ms to add and remove, however many functions it has. The drop waits for its handlers.
+pub struct Probe(NonNull<Registered>);
+
+// SAFETY: Any task may unregister it.
+unsafe impl Send for Probe {}
+// SAFETY: `&self` offers nothing.
+unsafe impl Sync for Probe {}
+
+impl Probe {
+    /// Probes functions, each with its handler. A probe with `on_return` makes every fork on this machine slower.
+    ///
+    /// # Safety
+    /// Each handler suits its function.
+    ///
+    /// # Errors
+    /// `ENOENT` when this kernel lacks a function; `ENOMEM`.
+    pub(in crate::sys) unsafe fn new(
+        functions: &[(&CStr, Handler)],
+        on_return: Option<ReturnHandler>,
+    ) -> Result<Self> {
+        let mut handlers = KVec::new();
+        let rank = |name: &CStr| functions.iter().filter(|other| other.0 < name).count();
+        for k in 0..functions.len() {
+            let (_, handler) = functions.iter().find(|f| rank(f.0) == k).ok_or(EINVAL)?;
+            handlers.push(*handler, GFP_KERNEL)?;
+        }
+        Self::register(&mut functions.iter().map(|f| f.0), handlers, on_return)
+    }
+
+    /// Like [`Probe::new`], with one handler for all functions.
+    ///
+    /// # Safety
+    /// It suits all of them.
+    pub(in crate::sys) unsafe fn all<'a>(
+        names: impl IntoIterator<Item = &'a CStr>,
+        handler: Handler,
+    ) -> Result<Self> {
+        Self::register(
+            &mut names.into_iter(),
+            KVec::from_elem(handler, 1, GFP_KERNEL)?,
+            None,
+        )
+    }
+
+    fn register(
+        names: &mut dyn Iterator<Item = &CStr>,
+        handlers: KVec<Handler>,
+        on_return: Option<ReturnHandler>,
+    ) -> Result<Self> {
+        let mut symbols = KVec::new();
+        for name in names {
+            symbols.push(name.as_char_ptr(), GFP_KERNEL)?;
+        }
+        // SAFETY: All its fields may be zero.
+        let mut fprobe: c::fprobe = unsafe { core::mem::zeroed() };
+        fprobe.entry_handler = Some(entered);
+        if on_return.is_some() {
+            fprobe.exit_handler = Some(returned);
+            fprobe.entry_data_size = size_of::<Kept>();
+        }
+        let fprobe = Opaque::new(fprobe);
+        let new = KBox::new(
+            Registered {
+                fprobe,
+                handlers,
+                on_return,
+            },
+            GFP_KERNEL,
+        )?;
+        // SAFETY: The names end with zero. The probe stays in its place until it is unregistered.
+        to_result(unsafe {
+            c::register_fprobe_syms(
+                new.fprobe.get(),
+                symbols.as_mut_ptr(),
+                symbols.len() as c_int,
+            )
+        })?;
+        NonNull::new(KBox::into_raw(new)).map(Self).ok_or(ENOMEM)
+    }
+}
+
+impl Drop for Probe {
+    fn drop(&mut self) {
+        // SAFETY: It is registered, and no handler runs any more when it is freed.
+        unsafe {
+            c::unregister_fprobe(self.0.as_ptr().cast());
+            drop(KBox::from_raw(self.0.as_ptr()));
+        }
+    }
+}
+
+unsafe extern "C" fn entered(
+    fprobe: *mut c::fprobe,
+    ip: c_ulong,
+    _caller: c_ulong,
+    regs: *mut c::ftrace_regs,
+    data: *mut c_void,
+) -> c_int {
+    // SAFETY: The fprobe is the first field of a `Registered`, whose creator vouches for the handlers. With a handler for the
+    // return, `data` has room for a `Kept`.
+    unsafe {
+        let this = &*fprobe.cast::<Registered>();
+        let mut entry = Entry {
+            regs: c::ssi_probe_registers(regs),
+            kept: None,
+        };
+        let index = match this.handlers.len() {
+            1 => 0,
+            _ => c::ssi_probe_index(fprobe, ip),
+        };
+        if let Some(handler) = this.handlers.get(index) {
+            handler(&mut entry);
+        }
+        let Some(kept) = entry
+            .kept
+            .filter(|_| this.on_return.is_some() && !data.is_null())
+        else {
+            return 1;
+        };
+        data.cast::<Kept>().write(kept);
+        0
+    }
+}
+
+unsafe extern "C" fn returned(
+    fprobe: *mut c::fprobe,
+    _ip: c_ulong,
+    _caller: c_ulong,
+    _regs: *mut c::ftrace_regs,
+    data: *mut c_void,
+) {
+    // SAFETY: As in `entered`, which has written the data.
+    unsafe {
+        if let Some(handler) = (*fprobe.cast::<Registered>()).on_return {
+            handler(data.cast::<Kept>().read());
+        }
+    }
+}
+
+kernel::sync::global_lock! {
+    // SAFETY: Used only when `INITIALISED` says so.
+    unsafe(uninit) static OPENING: Mutex<()> = ();
+}
+static INITIALISED: Initialised = Initialised::new();
+
+/// Must be called when the module is loaded.
+pub(super) fn init() {
+    // SAFETY: This runs once, and nothing uses the lock before it has returned.
+    INITIALISED.once(|| unsafe { OPENING.init() });
+}
+
+/// A probe that is registered when it is first needed. It must be closed before the module is unloaded.
+pub(in crate::sys) struct OnDemand(UnsafeCell<Option<Probe>>);
+
+// SAFETY: `OPENING` protects the cell.
+unsafe impl Sync for OnDemand {}
+
+impl OnDemand {
+    pub(in crate::sys) const fn new() -> Self {
+        Self(UnsafeCell::new(None))
+    }
+
+    fn with<R>(&self, f: impl FnOnce(&mut Option<Probe>) -> R) -> Option<R> {
+        let _lock = INITIALISED.is_done().then(|| OPENING.lock())?;
+        // SAFETY: The lock is held.
+        Some(f(unsafe { &mut *self.0.get() }))
+    }
+
+    /// Has `register` create the probe, unless it exists.
+    pub(in crate::sys) fn open(&self, register: impl FnOnce() -> Result<Probe>) -> Result {
+        let opened = self.with(|probe| match probe {
+            Some(_) => Ok(()),
+            None => register().map(|new| *probe = Some(new)),
+        });
+        opened.ok_or(ENODEV)?
+    }
+
+    /// Removes the probe, if it exists.
+    pub(in crate::sys) fn close(&self) {
+        self.with(|probe| *probe = None);
+    }
+}

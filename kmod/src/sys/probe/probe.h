@@ -1,0 +1,37 @@
+/* SPDX-License-Identifier: GPL-2.0-only */
+/* Macros and flexible arrays that probes use. */
+#include <linux/compat.h>
+#include <linux/fprobe.h>
+#include <linux/ftrace.h>
+#include <linux/ptrace.h>
+#include <linux/sched/task_stack.h>
+#include <linux/task_work.h>
+#include <linux/tracepoint.h>
+#include <linux/uaccess.h>
+
+static inline struct pt_regs *ssi_user_registers(void)
+{
+	return current_pt_regs();
+}
+
+/* Only those of the arguments, and the instruction pointer, are valid. */
+static inline struct pt_regs *ssi_probe_registers(struct ftrace_regs *regs)
+{
+	return &arch_ftrace_regs(regs)->regs;
+}
+
+/* Which of its functions a probe has met. */
+static inline size_t ssi_probe_index(struct fprobe *fp, unsigned long ip)
+{
+	const struct fprobe_hlist *places = READ_ONCE(fp->hlist_array);
+
+	for (int i = 0; places && i < places->size; i++)
+		if (places->array[i].addr == ip)
+			return i;
+	return SIZE_MAX;
+}
+
+static inline bool ssi_is_compat_call(void)
+{
+	return in_ia32_syscall();
+}
