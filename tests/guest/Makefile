@@ -4,9 +4,13 @@
 # OUT/dynamic/NAME is position independent and dynamic, as Debian builds, OUT/static/NAME static.
 
 OUT ?= out
-CFLAGS := -std=gnu17 -O2 -g -pthread -Wall -Wextra -Werror
+CFLAGS := -std=gnu17 -O2 -g -pthread -Wall -Wextra -Werror -iquote .
 
-programs := $(basename $(wildcard *.c))
+# A name may occur in only one folder.
+sources := $(filter-out m32/%,$(wildcard *.c */*.c))
+programs := $(basename $(notdir $(sources)))
+$(if $(filter $(words $(programs)),$(words $(sort $(programs)))),,$(error two programs have the same name))
+VPATH := $(sort $(dir $(sources)))
 
 all: $(programs:%=$(OUT)/dynamic/%) $(programs:%=$(OUT)/static/%) $(OUT)/static/compat
 

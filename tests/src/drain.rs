@@ -2,6 +2,7 @@
 
 //! A node is drained: the programs of users move away from it, and live on when it goes down.
 
+mod counter;
 mod detach;
 mod empty;
 pub(crate) mod logins;
@@ -9,23 +10,26 @@ mod mounts;
 mod room;
 pub(crate) mod services;
 mod trouble;
+pub mod untied;
 mod verdict;
+pub mod work;
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node};
-use crate::failures::{DEAD_WITHIN, bring_back};
-use crate::host::{Output, eventually};
-use crate::members::{SOON, ok, whole};
+pub use self::counter::Counter;
+use crate::cluster::tool::metric;
+use crate::harness::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node};
+use crate::harness::host::{Output, eventually};
+use crate::harness::members::{SOON, ok, whole};
+use crate::harness::place::{Doing, task};
+use crate::harness::proc::{End, Io, Proc, Start};
+use crate::harness::ssictl::migrate;
+use crate::harness::suite::{Leg, Test};
+use crate::moves::fail::{DEAD_WITHIN, bring_back};
 use crate::moves::hop;
-use crate::place::{Doing, task};
-use crate::proc::{End, Io, Proc, Start};
-use crate::ssictl::migrate;
-use crate::suite::{Leg, Test};
-use crate::tool::metric;
 
 /// Longest duration of a shutdown, or of the return of programs after a boot, on a busy host.
 const SHUT_DOWN: Duration = Duration::from_secs(240);
@@ -69,78 +73,6 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-logins", logins::stay).on(Leg::Systemd),
         Test::new("drain-trouble", trouble::trouble).on(Leg::Systemd),
     ]
-}
-
-/// A counter of the ordinary user that nobody waits for.
-#[derive(Debug)]
-pub struct Counter {
-    /// The number of its first process.
-    pub pid: u32,
-    path: String,
-}
-
-impl Counter {
-    /// Starts one on a node, in a login of its user. It counts in a file called `name` in the common home directory.
-    ///
-    /// # Errors
-    /// When it does not count.
-    pub fn start(cluster: &Cluster, node: Node, name: &str) -> Result<Self> {
-        let path = format!("/home/user/{name}");
-        let script = cluster.program(Kind::Script, "counter.py", &[node])?;
-        let line = format!(
-            "rm -f {path} {path}.child; setsid python3 {script} {path} </dev/null >/dev/null 2>&1 & echo $!; sleep 0.5"
-        );
-        let words = ["su", "-", "user", "-c", &line];
-        let output = cluster.exec_with(node, &words, b"", Duration::from_secs(60))?;
-        let pid = output.text().trim().parse();
-        let counter = Self {
-            pid: pid.with_context(|| output.evidence())?,
-            path,
-        };
-        counter.must_count(cluster, node)?;
-        Ok(counter)
-    }
-
-    /// The numbers in both files. None may be missing.
-    fn counts(&self, cluster: &Cluster, on: Node) -> Result<[usize; 2]> {
-        let mut counts = [0; 2];
-        for (count, path) in counts
-            .iter_mut()
-            .zip([self.path.clone(), self.path.clone() + ".child"])
-        {
-            let text = cluster.read(on, &path)?.unwrap_or_default();
-            for (k, line) in (1..).zip(text.lines()) {
-                ensure!(line == k.to_string(), "{path}, line {k}: {line:?}");
-                *count = k;
-            }
-        }
-        Ok(counts)
-    }
-
-    /// Checks that both processes go on counting, and have left out no number.
-    ///
-    /// # Errors
-    /// What was seen instead.
-    pub fn must_count(&self, cluster: &Cluster, on: Node) -> Result<()> {
-        let before = self.counts(cluster, on)?;
-        eventually(Duration::from_secs(30), || {
-            let now = self.counts(cluster, on)?;
-            let grew = now
-                .iter()
-                .zip(before)
-                .all(|(now, before)| *now > before + 5);
-            Ok((!grew).then(|| format!("{before:?} became only {now:?}")))
-        })
-    }
-
-    /// Ends both processes.
-    ///
-    /// # Errors
-    /// When that node does not answer.
-    pub fn end(&self, cluster: &Cluster, on: Node) -> Result<()> {
-        let kill = format!("kill {}; pkill -f {}", self.pid, self.path);
-        cluster.sh(on, &kill).map(drop)
-    }
 }
 
 /// Runs a line of the shell as the ordinary user. It must succeed.

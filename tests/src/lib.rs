@@ -2,81 +2,23 @@
 
 //! Runs programs on a cluster of test VMs, moves them, and asks each kernel where they really run.
 //!
-//! - [`host`]: commands on this host, with a time limit; [`cluster`]: controls `vm/cluster`; [`ssictl`]: parses its
-//!   answers;
-//! - [`proc`]: a program under test; [`place`]: proves on which node it runs;
-//! - [`suite`]: tests and their clusters; [`runner`]: runs them. Every other module is a table of tests.
-//!
-//! The programs under test are in `tests/guest`.
+//! [`harness`] does that. Every other folder has the tests of one subject, whose programs are in the same folder of `tests/guest`.
 
 #![forbid(unsafe_code)]
 
-pub mod accounts;
-pub mod aliases;
-pub mod attacks;
 pub mod cluster;
-pub mod connections;
-pub mod controls;
-pub mod conversion;
-mod copies;
 pub mod drain;
-pub mod everyday;
-pub mod failures;
-pub mod families;
-pub mod family_faults;
-mod following;
-pub mod forming;
-mod forwarded;
-pub mod garbage;
-mod guide;
-pub mod held;
-pub mod host;
-pub mod in_flight;
-pub mod installed;
-pub mod limits;
-pub mod lines;
-pub mod load;
-pub mod long;
-mod members;
-mod missing;
-pub mod mixed;
-pub mod module;
+pub mod files;
+pub mod harness;
+pub mod install;
+pub mod memory;
 pub mod moves;
-pub mod next;
-pub mod nfs;
-pub mod others;
-mod packages;
-pub mod place;
-pub mod pressure;
-pub mod proc;
-mod process;
-pub mod programs;
-pub mod refusals;
-pub mod remote;
-pub mod rights;
-pub mod rounds;
-pub mod runner;
-pub mod scarce;
-pub mod segments;
-pub mod servers;
-pub mod service;
-pub mod session;
-pub mod silent;
-pub mod ssictl;
-pub mod state;
-pub mod suite;
-pub mod systemd;
-pub mod terminal;
-pub mod tool;
+pub mod process;
+pub mod shm;
 pub mod twins;
-pub mod untied;
-pub mod update;
 pub mod view;
-pub mod voters;
-pub mod work;
-pub mod worn;
 
-use suite::{Leg, Test};
+use harness::suite::{Leg, Test};
 
 /// Tests that also run with kernels that check themselves.
 const CHECKED: [&str; 23] = [
@@ -152,39 +94,39 @@ pub fn all() -> Vec<Test> {
     let unmoved = || {
         let parts = [
             moves::simple(),
-            state::tests(),
-            programs::tests(),
-            forwarded::answers(),
-            terminal::tests(),
+            process::state::tests(),
+            moves::programs::tests(),
+            files::forwarded::answers(),
+            files::terminal::tests(),
         ];
         parts.into_iter().flatten()
     };
     let others = || {
         let parts = [
-            tool::tests(),
-            rights::tests(),
-            attacks::tests(),
+            cluster::tool::tests(),
+            cluster::rights::tests(),
+            process::attack::tests(),
             view::tests(),
-            remote::tests(),
-            others::tests(),
-            load::tests(),
-            refusals::tests(),
-            module::tests(),
-            garbage::tests(),
-            service::tests(),
-            failures::tests(),
+            view::remote::tests(),
+            view::others::tests(),
+            cluster::load::tests(),
+            moves::refuse::tests(),
+            install::module::tests(),
+            cluster::garbage::tests(),
+            cluster::service::tests(),
+            moves::fail::tests(),
             drain::tests(),
-            untied::tests(),
-            families::tests(),
+            drain::untied::tests(),
+            process::family::tests(),
             process::tests(),
-            held::tests(),
-            following::tests(),
-            connections::tests(),
-            forwarded::tests(),
-            in_flight::tests(),
-            family_faults::tests(),
-            silent::tests(),
-            long::tests(),
+            files::held::tests(),
+            memory::following::tests(),
+            files::connections::tests(),
+            files::forwarded::tests(),
+            moves::in_flight::tests(),
+            moves::family_faults::tests(),
+            cluster::silent::tests(),
+            moves::long::tests(),
         ];
         parts.into_iter().flatten()
     };
@@ -200,42 +142,43 @@ pub fn all() -> Vec<Test> {
         .chain(unmoved())
         .chain(others())
         .chain(again(Leg::Lazy, &LAZY))
-        .chain(following::lazy())
-        .chain(missing::tests())
-        .chain(nfs::tests())
-        .chain(segments::tests())
-        .chain(conversion::tests())
-        .chain(copies::tests())
-        .chain(aliases::tests())
+        .chain(memory::following::lazy())
+        .chain(memory::missing::tests())
+        .chain(files::nfs::tests())
+        .chain(shm::tests())
+        .chain(shm::convert::tests())
+        .chain(memory::copies::tests())
+        .chain(shm::aliases::tests())
         .chain(twins::tests())
-        .chain(pressure::tests())
+        .chain(memory::pressure::tests())
         .chain(again(Leg::Checkers, &CHECKED))
         .chain(again(Leg::Apart, &APART))
         .chain(again(Leg::Mixed, &MIXED))
-        .chain(mixed::tests())
-        .chain(everyday::tests())
-        .chain(servers::tests())
-        .chain(forming::tests())
-        .chain(voters::tests())
-        .chain(rounds::tests())
+        .chain(moves::mixed::tests())
+        .chain(moves::everyday::tests())
+        .chain(files::servers::tests())
+        .chain(cluster::forming::tests())
+        .chain(cluster::voters::tests())
+        .chain(cluster::rounds::tests())
         .chain(again(Leg::Systemd, &WITH_LOGIND))
-        .chain(systemd::tests())
-        .chain(session::tests())
-        .chain(accounts::tests())
-        .chain(limits::tests())
-        .chain([systemd::last_test()])
-        .chain(installed::tests())
-        .chain(update::tests())
-        .chain(controls::tests())
-        .chain(worn::tests())
-        .chain(next::tests())
-        .chain(scarce::tests())
+        .chain(install::systemd::tests())
+        .chain(view::session::tests())
+        .chain(cluster::accounts::tests())
+        .chain(cluster::limits::tests())
+        .chain([install::systemd::last_test()])
+        .chain(install::installed::tests())
+        .chain(install::update::tests())
+        .chain(moves::controls::tests())
+        .chain(cluster::worn::tests())
+        .chain(install::next::tests())
+        .chain(moves::scarce::tests())
         .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::harness::suite;
 
     #[test]
     fn names_are_distinct_and_lists_name_tests() {
@@ -244,8 +187,12 @@ mod tests {
         let count = |leg| all.iter().filter(|test| test.leg == leg).count();
         assert_eq!(count(Leg::Checkers), CHECKED.len());
         assert_eq!(count(Leg::Apart), APART.len());
-        assert_eq!(count(Leg::Mixed), MIXED.len() + mixed::tests().len());
-        let own = [following::lazy(), missing::tests(), drain::tests()];
+        assert_eq!(count(Leg::Mixed), MIXED.len() + moves::mixed::tests().len());
+        let own = [
+            memory::following::lazy(),
+            memory::missing::tests(),
+            drain::tests(),
+        ];
         let own = own.iter().flatten().filter(|test| test.leg == Leg::Lazy);
         assert_eq!(count(Leg::Lazy), LAZY.len() + own.count());
     }

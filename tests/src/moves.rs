@@ -2,15 +2,26 @@
 
 //! Programs that move to another node, back, and on to a third one. The simplest tests come first.
 
+pub mod controls;
+pub mod everyday;
+pub mod fail;
+pub mod family_faults;
+pub mod in_flight;
+pub mod long;
+pub mod mixed;
+pub mod programs;
+pub mod refuse;
+pub mod scarce;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::cluster::{Cluster, Kind, N1, N2, N3, Node};
-use crate::place::{Doing, prove_runs, prove_runs_among, task};
-use crate::proc::{End, Io, PASSED, Proc, Start};
-use crate::ssictl;
-use crate::suite::Test;
+use crate::harness::cluster::{Cluster, Kind, N1, N2, N3, Node};
+use crate::harness::place::{Doing, prove_runs, prove_runs_among, task};
+use crate::harness::proc::{End, Io, PASSED, Proc, Start};
+use crate::harness::ssictl;
+use crate::harness::suite::Test;
 
 /// Moves a program, and proves that it moved. The request is made on the program's home node, as a user would do it.
 pub fn hop(proc: &Proc<'_>, comm: &str, doing: Doing, to: Node) -> Result<()> {
@@ -306,7 +317,7 @@ fn files_idle(cluster: &Cluster) -> Result<()> {
         proc.ready()?;
         readers.push(proc);
     }
-    crate::host::eventually(std::time::Duration::from_secs(60), || {
+    crate::harness::host::eventually(std::time::Duration::from_secs(60), || {
         let count = "cat /proc/[0-9]*/comm 2>/dev/null | grep -cx ssi-file";
         let count: usize = cluster.sh(N1, count)?.trim().parse()?;
         Ok((count < MOST).then(|| format!("only {count} reads wait on n1")))
@@ -328,7 +339,7 @@ fn proof(cluster: &Cluster) -> Result<()> {
     };
     prove(&spinning, "spin", N1, N1, Doing::Computing)?;
     // Before it sleeps, it computes.
-    crate::host::eventually(std::time::Duration::from_secs(30), || {
+    crate::harness::host::eventually(std::time::Duration::from_secs(30), || {
         let state = task(cluster, N1, sleeping.pid())?.map(|task| task.state);
         Ok((state != Some('S')).then(|| format!("it is {state:?}")))
     })?;

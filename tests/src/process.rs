@@ -2,18 +2,21 @@
 
 //! What holds for each process of a family: the root, a child that has moved with it, and a child that was born on the host.
 
+pub mod attack;
+pub mod family;
 mod history;
 mod relations;
 mod rights;
 mod signals;
+pub mod state;
 mod unfinished;
 
 use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::proc::Proc;
-use crate::suite::Test;
+use crate::harness::proc::Proc;
+use crate::harness::suite::Test;
 
 /// The tests.
 pub fn tests() -> Vec<Test> {

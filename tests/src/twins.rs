@@ -18,9 +18,9 @@ use std::{env, fs, thread};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::cluster::{Cluster, Kind, N1, top};
-use crate::host::{self, Output};
-use crate::suite::{Leg, Test};
+use crate::harness::cluster::{Cluster, Kind, N1, top};
+use crate::harness::host::{self, Output};
+use crate::harness::suite::{Leg, Test};
 use allowed::Allowed;
 use compare::{Counts, INSIDE_CALLS, MOVES, REFUSED, Trace, Twins};
 use generate::{Place, generate};
@@ -28,7 +28,7 @@ use program::Program;
 use table::Table;
 
 const LOCAL: &[Place<'_>] = &[place("/var/tmp", "ext4", 3), place("/tmp", "tmpfs", 3)];
-const NFS: &[Place<'_>] = &[place(crate::nfs::HOME, "nfs common", 2)];
+const NFS: &[Place<'_>] = &[place(crate::files::nfs::HOME, "nfs common", 2)];
 const SEGMENTS: &[Place<'_>] = &[place("/run/ssi_shm", "segments common", 3)];
 
 /// Programs that the tables cannot give, because their steps depend on each other.

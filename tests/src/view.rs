@@ -2,17 +2,21 @@
 
 //! Cluster sessions: ordinary process tools work unchanged on the processes of all nodes, for an ordinary user.
 
+pub mod others;
+pub mod remote;
+pub mod session;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::cluster::{Cluster, N1, N2, N3, Node};
-use crate::host::eventually;
+use crate::cluster::tool::spin_at;
+use crate::harness::cluster::{Cluster, N1, N2, N3, Node};
+use crate::harness::host::eventually;
+use crate::harness::place::Doing;
+use crate::harness::proc::{End, Io, Proc, Start};
+use crate::harness::suite::Test;
 use crate::moves::hop;
-use crate::place::Doing;
-use crate::proc::{End, Io, Proc, Start};
-use crate::suite::Test;
-use crate::tool::spin_at;
 
 /// Longest duration of one command, on a busy host.
 const LOOK: Duration = Duration::from_secs(60);

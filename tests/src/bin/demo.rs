@@ -16,12 +16,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use ssi_tests::cluster::{Cluster, Kind, N1, N2, N3, Node, Shape};
-use ssi_tests::lines;
-use ssi_tests::place::{Doing, prove_runs, task};
-use ssi_tests::proc::{End, Io, PASSED, Proc, Start};
-use ssi_tests::ssictl::{find, last_json};
-use ssi_tests::work::{PROCESSES, WINDOWS, Work};
+use ssi_tests::drain::work::{PROCESSES, WINDOWS, Work};
+use ssi_tests::harness::cluster::{Cluster, Kind, N1, N2, N3, Node, Shape};
+use ssi_tests::harness::lines;
+use ssi_tests::harness::place::{Doing, prove_runs, task};
+use ssi_tests::harness::proc::{End, Io, PASSED, Proc, Start};
+use ssi_tests::harness::ssictl::{find, last_json};
 
 /// Steps of the computation between two lines. An emulated processor prints a few lines per second.
 const STEPS: u32 = 50_000;

@@ -11,8 +11,8 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
-use ssi_tests::runner;
-use ssi_tests::suite::{self, Test};
+use ssi_tests::harness::runner;
+use ssi_tests::harness::suite::{self, Test};
 
 fn main() -> ExitCode {
     match run() {

@@ -5,12 +5,12 @@
 use anyhow::{Result, ensure};
 
 use super::SHUT_DOWN;
-use crate::cluster::{Cluster, Kind, N1, N2};
-use crate::failures::bring_back;
-use crate::host::eventually;
-use crate::members::{SOON, ok, whole};
-use crate::place::task;
-use crate::ssictl::migrate;
+use crate::harness::cluster::{Cluster, Kind, N1, N2};
+use crate::harness::host::eventually;
+use crate::harness::members::{SOON, ok, whole};
+use crate::harness::place::task;
+use crate::harness::ssictl::migrate;
+use crate::moves::fail::bring_back;
 
 /// Where `tied.py` says what it has seen.
 const NOTES: &str = "/home/user/tied";

@@ -8,12 +8,12 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 
 use super::{KEEPER, drain, spawn};
-use crate::cluster::{Cluster, Kind, N1, N2, N3, Node, USER};
-use crate::host::eventually;
-use crate::members::{SOON, ok};
-use crate::place::task;
-use crate::ssictl::migrate;
-use crate::tool::metric;
+use crate::cluster::tool::metric;
+use crate::harness::cluster::{Cluster, Kind, N1, N2, N3, Node, USER};
+use crate::harness::host::eventually;
+use crate::harness::members::{SOON, ok};
+use crate::harness::place::task;
+use crate::harness::ssictl::migrate;
 
 /// A file system that each home has for itself. It can be unmounted only when nobody has a file of it open or mapped.
 const LOCAL: &str = "/run/holder";

@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use super::{SHUT_DOWN, as_user};
-use crate::cluster::{Cluster, N1, N2, Node, USER};
-use crate::host::eventually;
-use crate::members::{SOON, ok};
+use crate::harness::cluster::{Cluster, N1, N2, Node, USER};
+use crate::harness::host::eventually;
+use crate::harness::members::{SOON, ok};
 
 /// A little more than logind waits after a user's last session: `UserStopDelaySec=`.
 const STOP_DELAY: Duration = Duration::from_secs(13);

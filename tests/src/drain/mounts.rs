@@ -5,7 +5,7 @@
 use anyhow::{Result, ensure};
 
 use super::{as_user, end_jobs, job, must_say, remove_leftovers, spawn};
-use crate::cluster::{Cluster, N1, N2, N3, REFUSED};
+use crate::harness::cluster::{Cluster, N1, N2, N3, REFUSED};
 
 /// No program leaves for good to a node that has only a directory of the same name, or comes back to one.
 pub(super) fn missing(cluster: &Cluster) -> Result<()> {

@@ -5,11 +5,11 @@
 use anyhow::{Context, Result, ensure};
 
 use super::{as_user, end_jobs, job, must_say, spawn};
-use crate::cluster::{Cluster, N1, N2, REFUSED};
-use crate::host::eventually;
-use crate::members::SOON;
-use crate::segments::with_option;
-use crate::ssictl::{migrate, must_refuse, try_migrate};
+use crate::harness::cluster::{Cluster, N1, N2, REFUSED};
+use crate::harness::host::eventually;
+use crate::harness::members::SOON;
+use crate::harness::ssictl::{migrate, must_refuse, try_migrate};
+use crate::shm::with_option;
 
 const NO_ROOM: &str = "has no room for its";
 

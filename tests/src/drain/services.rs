@@ -5,9 +5,9 @@
 use anyhow::{Context, Result, ensure};
 
 use super::{Counter, SHUT_DOWN, drain, find};
-use crate::cluster::{Cluster, Kind, N1, N2};
-use crate::host::eventually;
-use crate::members::{SOON, ok};
+use crate::harness::cluster::{Cluster, Kind, N1, N2};
+use crate::harness::host::eventually;
+use crate::harness::members::{SOON, ok};
 
 /// The program of the services, in a place that outlives a reboot.
 const SCRIPT: &str = "/usr/local/lib/counter.py";

@@ -9,11 +9,11 @@ use anyhow::{Context, Result, anyhow, ensure};
 
 use super::services::Manager;
 use super::{KEEPER, SHUT_DOWN, as_user, spawn};
-use crate::cluster::{Cluster, Kind, N1, N2, N3};
-use crate::host::{Output, eventually};
-use crate::members::{SOON, ok};
-use crate::place::task;
-use crate::ssictl::migrate;
+use crate::harness::cluster::{Cluster, Kind, N1, N2, N3};
+use crate::harness::host::{Output, eventually};
+use crate::harness::members::{SOON, ok};
+use crate::harness::place::task;
+use crate::harness::ssictl::migrate;
 
 /// Where `trouble.py` names its processes, and how many these are.
 const NOTES: &str = "/tmp/trouble";

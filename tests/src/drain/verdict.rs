@@ -6,8 +6,8 @@ use anyhow::{Result, ensure};
 
 use super::services::Manager;
 use super::{as_user, end_jobs, job, job_on, must_say, remove_leftovers};
-use crate::cluster::{Cluster, N1, N2, REFUSED};
-use crate::ssictl::migrate;
+use crate::harness::cluster::{Cluster, N1, N2, REFUSED};
+use crate::harness::ssictl::migrate;
 
 /// A directory of the user that each node has on its own disk.
 const LOCAL: &str = "/var/local/verdict";

@@ -5,10 +5,10 @@
 use anyhow::{Result, ensure};
 
 use super::number_after;
-use crate::cluster::{Cluster, N1, N2, N3};
-use crate::proc::{Proc, Start};
-use crate::ssictl::migrate;
-use crate::suite::Test;
+use crate::harness::cluster::{Cluster, N1, N2, N3};
+use crate::harness::proc::{Proc, Start};
+use crate::harness::ssictl::migrate;
+use crate::harness::suite::Test;
 
 pub(super) fn tests() -> Vec<Test> {
     vec![

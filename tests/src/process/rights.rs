@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::cluster::{Cluster, Kind, N1, N2, N3};
-use crate::proc::{Proc, Start};
-use crate::ssictl::{migrate, must_refuse, try_migrate};
-use crate::suite::Test;
+use crate::harness::cluster::{Cluster, Kind, N1, N2, N3};
+use crate::harness::proc::{Proc, Start};
+use crate::harness::ssictl::{migrate, must_refuse, try_migrate};
+use crate::harness::suite::Test;
 
 const USER: &str = "setpriv --reuid user --regid user --init-groups";
 const WAITS: &str = "sh -c 'echo READY; read line; exit 33'";
@@ -44,7 +44,7 @@ fn finish(mut proc: Proc<'_>) -> Result<()> {
     proc.must_pass()
 }
 
-/// A program of tests/guest/refuse.c is refused alone, and as a child.
+/// A program of tests/guest/moves/refuse.c is refused alone, and as a child.
 fn has(cluster: &Cluster, kind: &str, reason: &str) -> Result<()> {
     let path = cluster.program(Kind::Dynamic, "refuse", &cluster.nodes())?;
     for how in ["exec", ""] {

@@ -7,12 +7,12 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use super::number_after;
-use crate::cluster::{Cluster, N1, N2, N3, Node};
-use crate::host::eventually;
-use crate::place::{Doing, prove_runs, task};
-use crate::proc::{End, Io, PASSED, Proc, Start};
-use crate::ssictl::migrate;
-use crate::suite::Test;
+use crate::harness::cluster::{Cluster, N1, N2, N3, Node};
+use crate::harness::host::eventually;
+use crate::harness::place::{Doing, prove_runs, task};
+use crate::harness::proc::{End, Io, PASSED, Proc, Start};
+use crate::harness::ssictl::migrate;
+use crate::harness::suite::Test;
 
 const SOON: Duration = Duration::from_secs(30);
 const MEMBERS: usize = 4;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use super::number_after;
-use crate::cluster::{Cluster, N1, N2, N3};
+use crate::harness::cluster::{Cluster, N1, N2, N3};
+use crate::harness::place::Doing;
+use crate::harness::proc::{Proc, Start};
+use crate::harness::ssictl::{migrate, must_refuse, try_migrate};
+use crate::harness::suite::Test;
 use crate::moves::trip;
-use crate::place::Doing;
-use crate::proc::{Proc, Start};
-use crate::ssictl::{migrate, must_refuse, try_migrate};
-use crate::suite::Test;
 
 const SOON: Duration = Duration::from_secs(60);
 

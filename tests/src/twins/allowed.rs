@@ -7,7 +7,7 @@ use std::fs;
 use anyhow::{Context, Result};
 
 use super::program::Program;
-use crate::cluster::top;
+use crate::harness::cluster::top;
 
 /// These fields may differ in the result of a line that contains one of these texts.
 struct Pattern {

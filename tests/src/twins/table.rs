@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 
-use crate::cluster::top;
+use crate::harness::cluster::top;
 
 /// When the lines of an entry run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 //! What the connections of a program cost that has moved with an address of its own.
 
 use anyhow::Result;
-use ssi_tests::cluster::{N1, N2, Node};
+use ssi_tests::harness::cluster::{N1, N2, Node};
+use ssi_tests::harness::place::{Doing, prove_runs};
+use ssi_tests::harness::proc::{Proc, Start};
 use ssi_tests::moves::hop;
-use ssi_tests::place::{Doing, prove_runs};
-use ssi_tests::proc::{Proc, Start};
 
 use super::sockets::OWN_PORT;
 use super::{Aim, Bench, Figure, divide, median};

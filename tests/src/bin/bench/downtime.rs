@@ -6,9 +6,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use ssi_tests::cluster::{N1, N2, Node};
-use ssi_tests::proc::{End, PASSED, Proc, Start};
-use ssi_tests::ssictl::migrate;
+use ssi_tests::harness::cluster::{N1, N2, Node};
+use ssi_tests::harness::proc::{End, PASSED, Proc, Start};
+use ssi_tests::harness::ssictl::migrate;
 
 use super::{Aim, Bench, Figure, LONG, PEER, PORT, divide, median, numbers};
 

@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use ssi_tests::cluster::{COMMAND, N1, N2, Node};
-use ssi_tests::host::eventually;
-use ssi_tests::ssictl::{find, last_json, try_migrate_with};
+use ssi_tests::harness::cluster::{COMMAND, N1, N2, Node};
+use ssi_tests::harness::host::eventually;
+use ssi_tests::harness::ssictl::{find, last_json, try_migrate_with};
 
 use super::{Aim, Bench, Figure, LONG, divide, median, numbers};
 

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use ssi_tests::cluster::Node;
+use ssi_tests::harness::cluster::Node;
 
 use super::{Aim, Bench, Figure, numbers};
 

@@ -6,8 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use ssi_tests::cluster::{N1, N2};
-use ssi_tests::tool::get;
+use ssi_tests::cluster::tool::get;
+use ssi_tests::harness::cluster::{N1, N2};
 
 use super::{Aim, Bench, Figure, LONG, idle, median, numbers};
 

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use ssi_tests::cluster::{N1, N2, N3, Node};
+use ssi_tests::harness::cluster::{N1, N2, N3, Node};
 
 use super::{Aim, Bench, Figure, median};
 

@@ -26,10 +26,10 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use ssi_tests::cluster::{Cluster, Kind, N1, N2, Node, Shape};
-use ssi_tests::place::{Doing, prove_runs};
-use ssi_tests::proc::{End, PASSED, Proc, Start};
-use ssi_tests::ssictl::migrate;
+use ssi_tests::harness::cluster::{Cluster, Kind, N1, N2, Node, Shape};
+use ssi_tests::harness::place::{Doing, prove_runs};
+use ssi_tests::harness::proc::{End, PASSED, Proc, Start};
+use ssi_tests::harness::ssictl::migrate;
 
 const LONG: Duration = Duration::from_secs(400);
 const PORT: &str = "7999";

@@ -3,9 +3,9 @@
 //! What it costs to share memory between two nodes.
 
 use anyhow::Result;
-use ssi_tests::cluster::{N1, N2};
-use ssi_tests::proc::{End, PASSED, Proc, Start};
-use ssi_tests::segments::set_common_shm;
+use ssi_tests::harness::cluster::{N1, N2};
+use ssi_tests::harness::proc::{End, PASSED, Proc, Start};
+use ssi_tests::shm::set_common_shm;
 
 use super::{Aim, Bench, Figure, LONG, PEER, divide, median, numbers};
 

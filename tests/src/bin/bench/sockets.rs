@@ -3,10 +3,10 @@
 //! What the connections of a program cost that runs on another node than its home.
 
 use anyhow::Result;
-use ssi_tests::cluster::{N1, N2};
+use ssi_tests::harness::cluster::{N1, N2};
+use ssi_tests::harness::place::Doing;
+use ssi_tests::harness::proc::{Proc, Start};
 use ssi_tests::moves::hop;
-use ssi_tests::place::Doing;
-use ssi_tests::proc::{Proc, Start};
 
 use super::{Aim, Bench, Figure, PEER, PORT, median};
 

@@ -3,9 +3,9 @@
 //! How long a program that has just moved takes to touch all its memory, with the default settings.
 
 use anyhow::{Context, Result};
-use ssi_tests::cluster::{N1, N2};
-use ssi_tests::proc::{End, PASSED, Proc, Start};
-use ssi_tests::ssictl::migrate;
+use ssi_tests::harness::cluster::{N1, N2};
+use ssi_tests::harness::proc::{End, PASSED, Proc, Start};
+use ssi_tests::harness::ssictl::migrate;
 
 use super::{Aim, Bench, Figure, LONG, median, numbers};
 

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use ssi_tests::cluster::{N1, N2, N3, Node};
+use ssi_tests::harness::cluster::{N1, N2, N3, Node};
 
 use super::{Aim, Bench, Figure, LONG, median, numbers};
 

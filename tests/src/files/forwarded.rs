@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Files and sockets that stay at home give a moved program the same answers, and cost others nothing.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use crate::cluster::tool::metric;
+use crate::harness::cluster::{Cluster, N1, N2};
+use crate::harness::host::eventually;
+use crate::harness::place::Doing;
+use crate::harness::proc::{Proc, Start};
+use crate::harness::suite::Test;
+use crate::moves::{hop, trip};
+
+/// Longest duration of one step, on a busy host.
+const STEP: Duration = Duration::from_secs(60);
+
+/// The tests that also pass without a move.
+pub fn answers() -> Vec<Test> {
+    let all = [
+        ("set-ids", Start::guest("forwarded set-ids")),
+        ("set-ids-root", Start::guest("forwarded set-ids").root()),
+        (
+            "set-ids-other",
+            Start::guest("forwarded set-ids-of-other").root(),
+        ),
+        ("copies", Start::guest("forwarded copies")),
+        ("locks", Start::guest("forwarded locks")),
+        ("signals", Start::guest("forwarded signals")),
+        ("properties", Start::guest("forwarded properties").root()),
+        ("splices", Start::guest("forwarded splices")),
+        ("shares", Start::guest("forwarded shares")),
+        ("direct", Start::guest("forwarded direct")),
+    ];
+    let test = |(name, start): (&str, Start<'static>)| {
+        let body = move |cluster: &Cluster| trip(cluster, &start, Doing::Sleeping, &[N2]);
+        Test::new(format!("forwarded-{name}"), body).calm()
+    };
+    all.map(test).into()
+}
+
+/// The other tests.
+pub fn tests() -> Vec<Test> {
+    vec![
+        Test::new("forwarded-reset", |c| and_back(c, "forwarded reset")).calm(),
+        Test::new("forwarded-heirs", |c| and_back(c, "forwarded heirs")).calm(),
+        Test::new("forwarded-stopped", stopped),
+        Test::new("forwarded-cgroup", cgroup),
+        Test::new("forwarded-polls", polls),
+        Test::new("forwarded-nice", nice),
+        Test::new("forwarded-freeze", freeze),
+    ]
+}
+
+fn moved<'c>(cluster: &'c Cluster, line: &str) -> Result<Proc<'c>> {
+    let proc = Proc::start(cluster, &Start::guest(line))?;
+    proc.ready()?;
+    hop(&proc, "forwarded", Doing::Sleeping, N2)?;
+    Ok(proc)
+}
+
+/// By how much a counter grows while a moved program does its work.
+fn growth(cluster: &Cluster, line: &str, count: impl Fn() -> Result<u64>) -> Result<u64> {
+    let mut proc = moved(cluster, line)?;
+    let before = count()?;
+    proc.must_pass()?;
+    Ok(count()? - before)
+}
+
+fn and_back(cluster: &Cluster, line: &str) -> Result<()> {
+    let mut proc = moved(cluster, line)?;
+    proc.tell()?;
+    proc.wait_line("DONE", STEP)?;
+    hop(&proc, "forwarded", Doing::Sleeping, N1)?;
+    proc.must_pass()
+}
+
+/// New sockets belong to the cgroup that the program has at home, and their buffers count for its memory.
+fn cgroup(cluster: &Cluster) -> Result<()> {
+    let mut proc = moved(cluster, "forwarded connects")?;
+    let (pid, top) = (proc.pid(), "/sys/fs/cgroup");
+    let enter = format!(
+        "cd {top} && echo +memory >cgroup.subtree_control && mkdir sockets &&
+        echo 100M >sockets/memory.max && echo {pid} >sockets/cgroup.procs"
+    );
+    cluster.sh(N1, &enter)?;
+    proc.tell()?;
+    proc.wait_line("DONE", STEP)?;
+    let sockets = cluster.sh(N1, "ss -Htn --cgroup")?;
+    ensure!(sockets.matches("cgroup:/sockets").count() == 2, "{sockets}");
+    eventually(STEP, || {
+        let bytes = cluster.sh(
+            N1,
+            &format!("sed -n 's/^sock //p' {top}/sockets/memory.stat"),
+        )?;
+        Ok((bytes.trim().parse::<u64>()? < 30_000).then_some(bytes))
+    })?;
+    proc.must_pass()?;
+    cluster.sh(N1, &format!("rmdir {top}/sockets")).map(drop)
+}
+
+/// A socket that is created while the deputy is stopped has its user and its cgroup.
+fn stopped(cluster: &Cluster) -> Result<()> {
+    let mut proc = moved(cluster, "forwarded stopped")?;
+    let (pid, group) = (proc.pid(), "/sys/fs/cgroup/stopped");
+    proc.tell()?;
+    proc.wait_line("BORN", STEP)?;
+    let stop = format!("mkdir {group} && echo {pid} >{group}/cgroup.procs && kill -STOP {pid}");
+    cluster.sh(N1, &stop)?;
+    proc.wait_line("DONE", STEP)?;
+    let sockets = cluster.sh(N1, &format!("ss -Hltne --cgroup; kill -CONT {pid}"))?;
+    let is_ours = |line: &str| line.contains("cgroup:/stopped") && line.contains("uid:");
+    ensure!(sockets.lines().any(is_ours), "{sockets}");
+    proc.must_pass()?;
+    cluster.sh(N1, &format!("rmdir {group}")).map(drop)
+}
+
+fn polls(cluster: &Cluster) -> Result<()> {
+    let operations = || metric(cluster, N1, "unum_forwarded_operations_total");
+    let asked = growth(cluster, "forwarded polls", operations)?;
+    ensure!(asked < 120, "{asked} requests for 11 polls of 100 sockets");
+    Ok(())
+}
+
+/// A task that may lose its CPU for long does not write to the socket of the link: the thread wakes up for each of its calls.
+fn nice(cluster: &Cluster) -> Result<()> {
+    let script = "sed -n 's/^voluntary_ctxt_switches://p' /proc/$(pgrep -x ssi-txc/2-1)/status";
+    let sleeps = || Ok(cluster.sh(N2, script)?.trim().parse()?);
+    let woken = growth(cluster, "forwarded humble", sleeps)?;
+    ensure!(woken >= 70, "the thread woke up {woken} times in 100 calls");
+    Ok(())
+}
+
+/// A file system freezes while a program waits to write to a named pipe in it.
+fn freeze(cluster: &Cluster) -> Result<()> {
+    let mut proc = moved(cluster, "forwarded full-fifo")?;
+    proc.tell()?;
+    proc.wait_line("DONE", STEP)?;
+    // Reading from the pipe lets a freeze that waits go on.
+    let script = format!(
+        "exec 3</var/tmp/forwarded.{0}.0
+        until grep -q 'Write of process {0} .*thread' /dev/ssi; do sleep 0.1; done
+        fsfreeze -f / && fsfreeze -u / && touch /tmp/thawed.{0} &
+        for i in $(seq 100); do [ -e /tmp/thawed.{0} ] && echo thawed && break; sleep 0.2; done
+        head -c 65537 <&3 >/dev/null; wait",
+        proc.pid()
+    );
+    let said = cluster.sh(N1, &script)?;
+    ensure!(said.contains("thawed"), "the freeze waited for the writer");
+    proc.must_pass()
+}

@@ -1,0 +1,15 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What all tests use: clusters of VMs, programs on them, and the runner.
+
+pub mod cluster;
+pub(crate) mod guide;
+pub mod host;
+pub mod lines;
+pub(crate) mod members;
+pub(crate) mod packages;
+pub mod place;
+pub mod proc;
+pub mod runner;
+pub mod ssictl;
+pub mod suite;

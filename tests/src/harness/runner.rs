@@ -1,0 +1,235 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Runs the tests, each leg on its own cluster. Tests that disturb nothing run in parallel.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Mutex, MutexGuard};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+
+use crate::harness::cluster::Cluster;
+use crate::harness::suite::{Leg, Test};
+
+/// Number of tests that run in parallel. They mostly wait for the processor of a VM or for time to pass.
+const SIDE_BY_SIDE: usize = 3;
+/// Number of tests in the list of the slowest.
+const SLOWEST: usize = 10;
+
+/// The result of a run.
+#[derive(Debug, Default)]
+pub struct Count {
+    /// Tests that passed.
+    pub passed: usize,
+    /// Names of the failed tests.
+    pub failed: Vec<String>,
+    /// Duration of each test, and the start time of each cluster.
+    took: Vec<(Duration, String)>,
+}
+
+impl Count {
+    /// The slowest tests and cluster starts, in seconds, the slowest first.
+    pub fn slowest(&self) -> String {
+        let mut took = self.took.clone();
+        took.sort_by(|a, b| b.cmp(a));
+        let lines = took.iter().take(SLOWEST);
+        let lines = lines.map(|(time, name)| format!("{:7.1}  {name}\n", time.as_secs_f64()));
+        lines.collect()
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex
+        .lock()
+        .unwrap_or_else(|poisoned| poisoned.into_inner())
+}
+
+/// The state that parallel workers share.
+struct Shared {
+    queue: VecDeque<Test>,
+    running: Vec<String>,
+    count: Count,
+    /// Name of a test that has failed. No other test starts on this cluster then.
+    failed: Option<String>,
+}
+
+/// Runs tests, each leg on a cluster called `name`, and counts the results. With `keep`, the run ends with the first failure, and
+/// its cluster stays up.
+pub fn run(name: &str, mut tests: Vec<Test>, keep: bool) -> Count {
+    tests.sort_by_key(|test| (test.leg, !test.calm));
+    let shared = Mutex::new(Shared {
+        queue: tests.into(),
+        running: Vec::new(),
+        count: Count::default(),
+        failed: None,
+    });
+    let mut clusters = Clusters {
+        name,
+        current: None,
+        lost: None,
+    };
+    loop {
+        let Some((leg, calm)) = locked(&shared)
+            .queue
+            .front()
+            .map(|test| (test.leg, test.calm))
+        else {
+            break;
+        };
+        let start = Instant::now();
+        let cluster = match clusters.of(leg) {
+            Ok((cluster, new)) => {
+                if new {
+                    let name = format!("(cluster of {})", leg.name());
+                    locked(&shared).count.took.push((start.elapsed(), name));
+                }
+                cluster
+            }
+            Err(error) => {
+                let mut shared = locked(&shared);
+                if let Some(test) = shared.queue.pop_front() {
+                    println!("FAIL  {}\n      {error:#}", test.name);
+                    shared.count.failed.push(test.name);
+                }
+                continue;
+            }
+        };
+        thread::scope(|scope| {
+            for _ in 0..if calm { SIDE_BY_SIDE } else { 1 } {
+                scope.spawn(|| while run_next(&shared, cluster, leg, calm) {});
+            }
+        });
+        let Some(failed) = locked(&shared).failed.take() else {
+            continue;
+        };
+        // The next test gets a new cluster, so that the remains of the failed one cannot affect it.
+        if let Some((_, cluster)) = clusters.current.take() {
+            if keep {
+                println!("the cluster {name} is kept: CLUSTER={name} vm/cluster exec 1 -t -- bash");
+                std::mem::forget(cluster);
+                break;
+            }
+            println!("      logs: {}", cluster.down_after(&failed).display());
+        }
+    }
+    if let Err(error) = clusters.end() {
+        println!("FAIL  {error:#}");
+        locked(&shared).count.failed.push("offences".to_owned());
+    }
+    let mut shared = locked(&shared);
+    std::mem::take(&mut shared.count)
+}
+
+/// Runs the next test if it belongs to this leg and kind. Returns whether the caller may continue with another one.
+fn run_next(shared: &Mutex<Shared>, cluster: &Cluster, leg: Leg, calm: bool) -> bool {
+    let test = {
+        let mut shared = locked(shared);
+        if shared.failed.is_some() {
+            return false;
+        }
+        let Some(test) = shared
+            .queue
+            .pop_front_if(|test| (test.leg, test.calm) == (leg, calm))
+        else {
+            return false;
+        };
+        shared.running.push(test.name.clone());
+        test
+    };
+    let start = Instant::now();
+    let result = catch_unwind(AssertUnwindSafe(|| (test.body)(cluster)))
+        .unwrap_or_else(|_| Err(anyhow!("the test panicked")));
+    let result = match (result, cluster.check_news()) {
+        (result, Ok(())) => result,
+        (Ok(()), complaint) => complaint,
+        // A problem that a kernel reports explains more than its consequences.
+        (Err(error), Err(complaint)) => Err(anyhow!("{complaint:#}\nand {error:#}")),
+    };
+    let took = start.elapsed();
+    let words = match &result {
+        Ok(()) => String::new(),
+        Err(_) => cluster.last_words(),
+    };
+
+    let mut shared = locked(shared);
+    shared.running.retain(|name| *name != test.name);
+    shared.count.took.push((took, test.name.clone()));
+    let seconds = took.as_secs_f64();
+    match result {
+        Ok(()) => {
+            println!("ok    {} ({seconds:.1} s)", test.name);
+            shared.count.passed += 1;
+        }
+        Err(error) => {
+            let mut text = format!("{error:#}\n{words}");
+            if !shared.running.is_empty() {
+                text += &format!("running in parallel: {}", shared.running.join(" "));
+            }
+            let text = text.trim_end().replace('\n', "\n      ");
+            println!("FAIL  {} ({seconds:.1} s)\n      {text}", test.name);
+            shared.failed.get_or_insert(test.name.clone());
+            shared.count.failed.push(test.name);
+        }
+    }
+    calm
+}
+
+/// The running cluster. There is only one at a time.
+struct Clusters<'a> {
+    name: &'a str,
+    current: Option<(Leg, Cluster)>,
+    /// The leg whose cluster could not be started. It is not tried again for each test of that leg.
+    lost: Option<Leg>,
+}
+
+impl Clusters<'_> {
+    /// Shuts the present cluster down. No kernel may have reported a problem, and no node may have recorded an offence
+    /// of another.
+    fn end(&mut self) -> Result<()> {
+        let Some((leg, cluster)) = self.current.take() else {
+            return Ok(());
+        };
+        let all = cluster.check().and_then(|()| match cluster.has_ssi() {
+            true => cluster.offences(),
+            false => Ok(()),
+        });
+        all.with_context(|| format!("on the cluster of {}, which is over", leg.name()))
+    }
+
+    /// The cluster for a leg, and whether it was started or changed for it.
+    fn of(&mut self, leg: Leg) -> Result<(&Cluster, bool)> {
+        let new = self.current.as_ref().is_none_or(|(have, _)| *have != leg);
+        if new {
+            ensure!(self.lost != Some(leg), "its cluster did not come up before");
+            if let Some(obstacle) = leg.obstacle()? {
+                bail!("it cannot run here: {obstacle}");
+            }
+            let start = Instant::now();
+            let shape = leg.shape();
+            // After the `forming` tests, machine 1 is no longer the node n1. After the `lazy` ones, no pages are pushed.
+            let same = self.current.take_if(|(before, have)| {
+                !matches!(before, Leg::Forming | Leg::Lazy) && *have.shape() == shape
+            });
+            // The old cluster ends first, because there is room for one only.
+            self.end()?;
+            let made = match same {
+                Some((_, cluster)) => Ok(cluster),
+                None => Cluster::up(self.name, shape),
+            };
+            let ready = made.and_then(|cluster| leg.prepare(&cluster).map(|()| cluster));
+            let cluster = ready.inspect_err(|_| self.lost = Some(leg))?;
+            println!(
+                "--    {} up ({:.1} s)",
+                leg.name(),
+                start.elapsed().as_secs_f64()
+            );
+            self.current = Some((leg, cluster));
+        }
+        let current = self.current.as_ref();
+        current
+            .map(|(_, cluster)| (cluster, new))
+            .ok_or_else(|| anyhow!("no cluster"))
+    }
+}

@@ -1,0 +1,202 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Tests, and the clusters they run on.
+
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use crate::harness::cluster::{Cluster, Shape};
+use crate::install::update;
+use crate::shm::set_common_shm;
+
+/// The environment that a test needs. The tests of one leg share a cluster. Legs run in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Leg {
+    /// One node without module and daemon, to check the test programs on an ordinary machine.
+    Plain,
+    /// Three nodes, started in the fastest way.
+    Main,
+    /// Like `Main`; n1 and n2 have `/nfs` from n3.
+    Nfs,
+    /// Three nodes that transfer pages only on request, one at a time.
+    Lazy,
+    /// Like `Lazy`, with little memory.
+    Small,
+    /// Three nodes whose sessions have a common `/dev/shm`.
+    Shm,
+    /// Three nodes whose kernels check themselves and panic at the first problem. Their root file system is an overlay.
+    Checkers,
+    /// Three nodes that were booted separately, at different times.
+    Apart,
+    /// Three nodes with kernels of different series and different processors. The home of most programs has the oldest
+    /// kernel, and only the processor of n2 has protection keys.
+    Mixed,
+    /// Two nodes with applications that the other machines lack: databases, tmux, an editor.
+    Apps,
+    /// Three nodes with systemd as Debian ships it, which runs ssid as a service.
+    Systemd,
+    /// Three machines as Debian installs them: two on which the tests install Unum, and a file server.
+    Installed,
+    /// Four machines that are in no cluster.
+    Forming,
+    /// Four machines that the tests make a cluster. One of them is lost in each round.
+    Rounds,
+    /// Three nodes of the last release, which the test updates.
+    Update,
+    /// Three nodes with a module that can cause defects on request, or replace its links very often.
+    Broken,
+}
+
+impl Leg {
+    /// Name of the leg, for names of tests.
+    pub fn name(self) -> &'static str {
+        match self {
+            Leg::Plain => "plain",
+            Leg::Main => "main",
+            Leg::Nfs => "nfs",
+            Leg::Lazy => "lazy",
+            Leg::Small => "small",
+            Leg::Shm => "shm",
+            Leg::Checkers => "checkers",
+            Leg::Apart => "apart",
+            Leg::Mixed => "mixed",
+            Leg::Apps => "apps",
+            Leg::Systemd => "systemd",
+            Leg::Installed => "installed",
+            Leg::Forming => "forming",
+            Leg::Rounds => "rounds",
+            Leg::Update => "update",
+            Leg::Broken => "broken",
+        }
+    }
+
+    pub(crate) fn shape(self) -> Shape {
+        let (nodes, options): (u16, &[&'static str]) = match self {
+            Leg::Plain => (1, &["--no-ssi"]),
+            Leg::Main | Leg::Nfs | Leg::Lazy | Leg::Shm => (3, &["--template"]),
+            Leg::Small => (3, &["--template", "--mem", "320"]),
+            // Slabs with checks need several times their normal size.
+            Leg::Checkers => (3, &["--checkers", "--overlay", "--mem", "1024"]),
+            Leg::Apart => (3, &[]),
+            Leg::Mixed => (3, &["--mixed"]),
+            Leg::Apps => (2, &["--template", "--apps", "--mem", "768"]),
+            Leg::Systemd => (3, &["--systemd"]),
+            Leg::Installed => (3, &["--stock"]),
+            Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
+            Leg::Update => (3, &["--template", "--released", update::LAST]),
+            Leg::Broken => (3, &["--template", "--bench"]),
+        };
+        Shape {
+            nodes,
+            options: options.to_vec(),
+        }
+    }
+
+    /// The reason why the tests of this leg cannot run in this tree, if there is one.
+    pub(crate) fn obstacle(self) -> Result<Option<String>> {
+        match self {
+            Leg::Update => Ok(update::last_release()?.err()),
+            _ => Ok(None),
+        }
+    }
+
+    /// Prepares a cluster for the first test of this leg.
+    pub(crate) fn prepare(self, cluster: &Cluster) -> Result<()> {
+        match self {
+            Leg::Nfs => crate::files::nfs::prepare(cluster),
+            Leg::Lazy | Leg::Small => cluster.make_lazy(),
+            Leg::Shm => cluster
+                .on_all(&cluster.nodes(), |node| set_common_shm(cluster, node, true))
+                .map(drop),
+            Leg::Apart => {
+                // The nodes are booted one by one, so that they have nothing in common because of a common start.
+                for node in cluster.nodes() {
+                    cluster.kill(node)?;
+                    thread::sleep(Duration::from_secs(15));
+                    cluster.start(node)?;
+                }
+                cluster.wait_linked(&cluster.nodes())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+type Body = Box<dyn Fn(&Cluster) -> Result<()> + Send + Sync>;
+
+/// A test.
+pub struct Test {
+    /// Name for the command line.
+    pub name: String,
+    /// The environment of the test.
+    pub leg: Leg,
+    /// Whether the test disturbs no node and no daemon. Such tests run in parallel.
+    pub calm: bool,
+    pub(crate) body: Body,
+}
+
+impl Test {
+    /// Creates a test of [`Leg::Main`].
+    pub fn new(
+        name: impl Into<String>,
+        body: impl Fn(&Cluster) -> Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            name: name.into(),
+            leg: Leg::Main,
+            calm: false,
+            body: Box::new(body),
+        }
+    }
+
+    /// Marks the test as one that may run in parallel with others.
+    pub fn calm(mut self) -> Self {
+        self.calm = true;
+        self
+    }
+
+    /// Assigns the test to another leg, whose name becomes a prefix of the test's name.
+    pub fn on(mut self, leg: Leg) -> Self {
+        self.name = format!("{}-{}", leg.name(), self.name);
+        self.leg = leg;
+        self
+    }
+}
+
+/// Whether a word of the command line selects a test. The word is a name, or a pattern with one `*`.
+pub fn is_meant(name: &str, word: &str) -> bool {
+    match word.split_once('*') {
+        Some((begin, end)) => {
+            name.len() >= begin.len() + end.len() && name.starts_with(begin) && name.ends_with(end)
+        }
+        None => name == word,
+    }
+}
+
+/// Checks that the names of the tests are distinct.
+pub fn verify(tests: &[Test]) -> Result<()> {
+    for (i, test) in tests.iter().enumerate() {
+        ensure!(
+            tests[..i].iter().all(|other| other.name != test.name),
+            "two tests are called {}",
+            test.name
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns() {
+        assert!(is_meant("memory-hold", "memory-hold"));
+        assert!(is_meant("memory-hold", "memory-*"));
+        assert!(is_meant("memory-hold", "*-hold"));
+        assert!(!is_meant("memory-hold", "memory"));
+        assert!(!is_meant("ab", "ab*b"));
+    }
+}
