@@ -2,6 +2,7 @@
 
 //! What all tests use: clusters of VMs, programs on them, and the runner.
 
+pub mod changed;
 pub mod cluster;
 pub(crate) mod guide;
 pub mod host;

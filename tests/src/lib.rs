@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(count(Leg::Lazy), LAZY.len() + own.count());
     }
 
-    /// `make test` runs the tests of two lists. For all others, a table in README.md says when to run them.
+    /// `make test` runs the tests of two lists. For all others, `tests/changed` says when to run them.
     #[test]
     fn every_test_is_in_one_list_or_in_the_table() {
         let read = |name: &str| {
@@ -206,9 +206,8 @@ mod tests {
         };
         let lists = read("quick") + &read("default");
         let listed: Vec<&str> = lists.lines().filter(|l| !l.starts_with('#')).collect();
-        let readme = read("README.md");
-        let rows = readme.lines().filter(|line| line.starts_with("| `"));
-        let words: Vec<&str> = rows.flat_map(|row| row.split([' ', '`', '\''])).collect();
+        let rows = harness::changed::rows();
+        let words: Vec<&str> = rows.flat_map(|row| row.1.split(' ')).collect();
         let all = all();
         for test in &all {
             let times = listed.iter().filter(|name| **name == test.name).count();

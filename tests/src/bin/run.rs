@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The test runner: `tests/run [--list] [--keep] [--times N] [NAME...]`.
+//! The test runner: `tests/run [--list | --where] [--keep] [--times N] [--changed[=COMMIT]] [NAME...]`.
 //!
 //! A name may contain one `*`. `--keep` stops at the first failure and leaves its cluster running. The tests are
 //! ordered by what they demand of the system, and each can run alone.
@@ -11,8 +11,8 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
-use ssi_tests::harness::runner;
 use ssi_tests::harness::suite::{self, Test};
+use ssi_tests::harness::{changed, runner};
 
 fn main() -> ExitCode {
     match run() {
@@ -26,11 +26,16 @@ fn main() -> ExitCode {
 
 fn run() -> Result<ExitCode> {
     let (mut list, mut keep, mut times) = (false, false, 1u32);
-    let mut names = Vec::new();
+    let (mut names, mut paths, mut with_files) = (Vec::new(), None, false);
     let mut args = std::env::args().skip(1);
     while let Some(word) = args.next() {
         match word.as_str() {
             "--list" => list = true,
+            "--where" => (list, with_files) = (true, true),
+            "--changed" => paths = Some(changed::paths(None)?),
+            _ if word.starts_with("--changed=") => {
+                paths = Some(changed::paths(word.strip_prefix("--changed="))?)
+            }
             "--keep" => keep = true,
             "--times" => {
                 let text = args.next().and_then(|text| text.parse().ok());
@@ -40,14 +45,30 @@ fn run() -> Result<ExitCode> {
             _ => names.push(word),
         }
     }
-    suite::verify(&ssi_tests::all())?;
+    let all = ssi_tests::all();
+    suite::verify(&all)?;
+    if let Some(paths) = paths {
+        let is_concerned = |test: &&Test| paths.iter().any(|p| changed::concerns(p, test, &all));
+        names.extend(
+            all.iter()
+                .filter(is_concerned)
+                .map(|test| test.name.clone()),
+        );
+        if names.is_empty() {
+            eprintln!("tests: no change calls for a test");
+            return Ok(ExitCode::SUCCESS);
+        }
+    }
     let mut tests = chosen(&names)?;
     for _ in 1..times {
         tests.extend(chosen(&names)?);
     }
     if list {
         for test in &tests {
-            println!("{}", test.name);
+            match with_files {
+                true => println!("{} {}", test.name, test.file),
+                false => println!("{}", test.name),
+            }
         }
         return Ok(ExitCode::SUCCESS);
     }
@@ -70,7 +91,9 @@ fn run() -> Result<ExitCode> {
 /// The tests that these words select; all tests if there are no words.
 fn chosen(words: &[String]) -> Result<Vec<Test>> {
     let mut tests = ssi_tests::all();
-    let meant = |test: &Test, word: &String| suite::is_meant(&test.name, word);
+    let meant = |test: &Test, word: &String| {
+        suite::is_meant(&test.name, word) || word.ends_with('/') && test.is_in(word)
+    };
     for word in words {
         if !tests.iter().any(|test| meant(test, word)) {
             bail!("no test is called {word}; tests/run --list names them");

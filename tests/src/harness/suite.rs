@@ -130,6 +130,8 @@ type Body = Box<dyn Fn(&Cluster) -> Result<()> + Send + Sync>;
 pub struct Test {
     /// Name for the command line.
     pub name: String,
+    /// The file that defines it, from the top of the tree.
+    pub file: &'static str,
     /// The environment of the test.
     pub leg: Leg,
     /// Whether the test disturbs no node and no daemon. Such tests run in parallel.
@@ -139,16 +141,24 @@ pub struct Test {
 
 impl Test {
     /// Creates a test of [`Leg::Main`].
+    #[track_caller]
     pub fn new(
         name: impl Into<String>,
         body: impl Fn(&Cluster) -> Result<()> + Send + Sync + 'static,
     ) -> Self {
         Self {
             name: name.into(),
+            file: std::panic::Location::caller().file(),
             leg: Leg::Main,
             calm: false,
             body: Box::new(body),
         }
+    }
+
+    /// Whether it belongs to this folder of `tests/src`.
+    pub fn is_in(&self, folder: &str) -> bool {
+        let module = std::path::Path::new(self.file).with_extension("");
+        module.starts_with(format!("tests/src/{folder}"))
     }
 
     /// Marks the test as one that may run in parallel with others.
