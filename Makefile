@@ -63,6 +63,7 @@ lint: ebpf ## the same as check, without the tests
 	@$(CARGO) metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml >/dev/null
 	@echo "unum: lints" >&2
 	@$(CARGO) clippy --quiet --workspace --all-targets --all-features --locked -- -D warnings
+	@.ci/clippy
 	@echo "unum: licences and bans" >&2
 	@vm/cargo-deny --log-level error check --hide-inclusion-graph licenses bans sources
 
