@@ -10,7 +10,7 @@ use crate::base::line::Line;
 use crate::base::params::{drops, Carried};
 use crate::image::MAX_RECORD_BYTES;
 use crate::link::{self, Target};
-use crate::process::processes;
+use crate::process::{devices, processes};
 use crate::proto::file::{
     self as wire_file, can, flag, Fd, File, FileKind, Head, Look, MAX_FD, MAX_FDS, MAX_FILES,
     MAX_GRANTED, MAX_PATH_BYTES,
@@ -429,7 +429,8 @@ impl Captured {
             true => Some(self.claim(held)?),
             false => None,
         };
-        let id = entry::add_claimed(held.clone(), Claims::new(claim)?, kind, to, here, here)?;
+        let (claims, device) = (Claims::new(claim)?, devices::shown_for(held));
+        let id = entry::add_claimed(held.clone(), claims, device, kind, to, here, here)?;
         if drops(Carried::Offset) {
             let _ = held.seek(0, 0);
         }

@@ -65,6 +65,15 @@ pub fn shown(pid: u32, here: u32) -> u32 {
     by_pid::peek(pid.into(), |mounts| shown_among(mounts, here)).unwrap_or(here)
 }
 
+/// The major and minor number that the caller sees for a file, if that is on NFS.
+pub fn shown_for(file: &Held) -> Option<(u32, u32)> {
+    file.is_on_nfs().then(|| {
+        let mut inode = file.inode();
+        inode.dev = shown(task::tgid(), inode.dev);
+        inode.device()
+    })
+}
+
 /// The mounts on which a process has open files or its working directory, and those whose numbers it has brought along.
 ///
 /// # Errors

@@ -82,18 +82,23 @@ static void names(void)
 	char directory[] = "/nfs/user/namesXXXXXX";
 	struct stat s;
 	glob_t all;
+	int locked;
 
 	must(mkdtemp(directory) && chdir(directory) == 0 && mknod("old", 0600, 0) == 0);
 	must(stat("new", &s) < 0 && stat("old", &s) == 0 && glob("*", 0, NULL, &all) == 0);
 	ready();
 	work_until_told();
 	must(mknod("new", 0600, 0) == 0 && truncate("old", 7) == 0);
+	/* This one stays on the host, which has another number for the device. */
+	locked = creat("../names-locked", 0600);
+	must(lockf(locked, F_LOCK, 0) == 0);
 	say("changed");
 	work_until_told();
 	must(stat("new", &s) == 0 && stat("old", &s) == 0);
 	same(s.st_size, 7);
 	must(glob("*", 0, NULL, &all) == 0);
 	same(all.gl_pathc, 2);
+	same(device_of(locked, ""), s.st_dev);
 }
 
 static int create_dated(const char *path)

@@ -41,6 +41,8 @@ pub struct Entry {
     pub file: Held,
     /// What keeps the locks of processes without a deputy here.
     pub(super) claims: Arc<Claims>,
+    /// The device number that stat(2) shows in place of that of this node: the one that its process has seen here.
+    pub(super) device: Option<(u32, u32)>,
     /// The user who has opened it.
     pub user: u32,
     /// Whether a job to look for events, or to close the file, is queued. So there is at most one of each.
@@ -89,16 +91,17 @@ pub fn add(
     origin: NodeId,
     here: NodeId,
 ) -> Result<u64> {
-    add_claimed(file, Claims::new(None)?, kind, host, origin, here)
+    add_claimed(file, Claims::new(None)?, None, kind, host, origin, here)
 }
 
-/// Like [`add`], for a file on which there may be a claim.
+/// Like [`add`], for a file on which there may be a claim, or that shows another `device`.
 ///
 /// # Errors
 /// Those of [`add`].
 pub fn add_claimed(
     file: Held,
     claims: Arc<Claims>,
+    device: Option<(u32, u32)>,
     kind: &'static dyn kinds::Kind,
     host: NodeId,
     origin: NodeId,
@@ -121,6 +124,7 @@ pub fn add_claimed(
                 kind,
                 file,
                 claims,
+                device,
                 user,
                 looks: Atomic::new(false),
                 closes: Atomic::new(false),
@@ -141,6 +145,15 @@ pub fn add_claimed(
 }
 
 impl Entry {
+    /// What stat(2) shows of the file.
+    pub(super) fn getattr(&self) -> Result<wire_file::Attr> {
+        let mut a = self.file.getattr()?;
+        if let Some((major, minor)) = self.device {
+            (a.dev_major, a.dev_minor) = (U32::new(major), U32::new(minor));
+        }
+        Ok(a)
+    }
+
     /// Lets processes here see the owner of the file (`F_GETOWN`), if that has a PID of another node.
     ///
     /// # Errors

@@ -8,8 +8,9 @@
 //! interrupted, and the answer tells what was done until then; see [`super::op`].
 
 use super::answer::{answer, Outcome};
+use super::claim::Claims;
 use super::deputy;
-use super::entry::{add, add_claimed, close_soon, release_soon};
+use super::entry::{add_claimed, close_soon, release_soon};
 use super::op;
 use super::pool::{self, Place};
 use super::{lease, pipe_size, quick, socket, watch};
@@ -162,7 +163,8 @@ fn open_again(peer: NodeId, entry: &Entry, head: &Op) -> Result<Outcome> {
     let open = || entry.file.reopen(flags | flag::NONBLOCK, head.len.get());
     let file = entry.file.as_opener(open)?;
     file.set_flags(flags, flag::NONBLOCK);
-    let id = add(file, entry.kind, peer, peer, here)?;
+    let claims = Claims::new(None)?;
+    let id = add_claimed(file, claims, entry.device, entry.kind, peer, peer, here)?;
     Outcome::with(0, &id.to_le_bytes())
 }
 
@@ -174,7 +176,15 @@ fn grant(peer: NodeId, ids: &[U64], to: NodeId) -> Result<Outcome> {
     for id in ids {
         let e = entries::get(id.get()).filter(|e| e.host == peer);
         let n = e.ok_or(EBADF).and_then(|e| {
-            let n = add_claimed(e.file.clone(), e.claims.clone(), e.kind, to, peer, here);
+            let n = add_claimed(
+                e.file.clone(),
+                e.claims.clone(),
+                e.device,
+                e.kind,
+                to,
+                peer,
+                here,
+            );
             release(e);
             n
         });

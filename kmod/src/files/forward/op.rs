@@ -415,7 +415,7 @@ impl Operation {
             What::Survey => survey::answer(self.peer, self.data(), arg as u32),
             What::Ioctl => self.ioctl(f, puppet),
             What::Seek => Outcome::number(f.seek(offset, i32::try_from(arg).map_err(|_| EINVAL)?)?),
-            What::Getattr => Outcome::with(0, wire::bytes(&f.getattr()?)),
+            What::Getattr => Outcome::with(0, wire::bytes(&e.getattr()?)),
             What::Flush => f.flush().and_then(|()| Outcome::number(0)),
             What::Fsync => {
                 let end = i64::try_from(arg).map_err(|_| EINVAL)?;
