@@ -84,7 +84,6 @@ static SSI_HANDLERS: Handlers = Handlers {
     finish_call: syscalls::remote::finish,
     wait_begins: syscalls::wait::begin,
     finds_no_memory: base::params::finds_no_memory,
-    alarm: dispatch::alarm,
     view: ViewHandlers {
         refresh: view::refresh,
         place: view::place,
@@ -118,6 +117,12 @@ struct Ssi {
     _text: sys::sync::work::Text,
 }
 
+impl sys::sync::alarm::Ring for Ssi {
+    fn ring(alarm: sys::sync::alarm::Alarm) {
+        dispatch::alarm(alarm);
+    }
+}
+
 impl kernel::Module for Ssi {
     fn init(_module: &'static ThisModule) -> Result<Self> {
         sys::probe::calls::init();
@@ -136,7 +141,7 @@ impl kernel::Module for Ssi {
         syscalls::ask::calls::init();
         syscalls::serve::watched::init();
         process::strangers::strangers::init();
-        let _alarms = sys::sync::alarm::Alarms::new()?;
+        let _alarms = sys::sync::alarm::Alarms::new::<Self>()?;
         let _pool = sys::sync::work::Pool::new()?;
         let _memory = sys::mm::Device::new()?;
         let _sockets = sys::net::socket::Protocol::new()?;

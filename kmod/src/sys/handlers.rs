@@ -10,7 +10,6 @@ use super::mm::segment::SegmentHandlers;
 use super::mm::Parked;
 use super::net::genl;
 use super::probe::remote::Named;
-use super::sync::alarm::Alarm;
 use super::task::view::Place;
 use crate::proto::view::{Hiding, Record};
 use crate::sys::prelude::*;
@@ -65,8 +64,6 @@ pub struct Handlers {
     pub wait_begins: fn(Named, [u64; 4]),
     /// Whether this build was told to behave as if there were no memory.
     pub finds_no_memory: fn() -> bool,
-    /// An alarm rings. May sleep.
-    pub alarm: fn(Alarm),
     /// What the mounts of ssi_proc.ko show.
     pub view: ViewHandlers,
     /// The file system of segments.

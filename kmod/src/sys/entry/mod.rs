@@ -94,14 +94,6 @@ fn later(me: *mut bindings::task_struct, when: When, f: impl FnOnce() + Send + '
     me.work_atomic(when, task::job_atomic(f)?)
 }
 
-/// Called when an alarm rings. May sleep.
-#[no_mangle]
-pub(crate) extern "C" fn ssi_rs_alarm(alarm: u32) {
-    if let Some(alarm) = Alarm::from_u32(alarm) {
-        (handlers().alarm)(alarm);
-    }
-}
-
 /// Called before a PID is allocated for a new task; preemption is off.
 #[no_mangle]
 pub(crate) extern "C" fn ssi_rs_alloc_pid(task: c_ulong, chosen: c_int) {

@@ -7,9 +7,11 @@ use super::single::{Claim, Single};
 use crate::formats::numbered;
 use crate::sys::c;
 use crate::sys::prelude::*;
+use kernel::sync::atomic::{Acquire, Atomic, Release};
+use kernel::types::Opaque;
 
 numbered! {
-    /// The alarms of the module. [`crate::sys::handlers::Handlers::alarm`] is called when one rings.
+    /// The alarms of the module.
     pub enum Alarm: u32 {
         /// The lease of ssid ends.
         Lease = 0,
@@ -20,13 +22,54 @@ numbered! {
     }
 }
 
-const _: () = assert!(Alarm::COUNT <= c::SSI_ALARMS as usize);
+#[repr(C)]
+struct Clock {
+    timer: Opaque<c::hrtimer>,
+    work: Opaque<c::work_struct>,
+}
+
+// SAFETY: The kernel has locks for both.
+unsafe impl Sync for Clock {}
+
+static CLOCKS: [Clock; Alarm::COUNT] = [const {
+    Clock {
+        timer: Opaque::uninit(),
+        work: Opaque::uninit(),
+    }
+}; Alarm::COUNT];
+/// Whether the clocks are initialised, and may be set.
+static ARE_ON: Atomic<bool> = Atomic::new(false);
+
+/// What alarms do.
+pub trait Ring {
+    /// An alarm rings. May sleep.
+    fn ring(alarm: Alarm);
+}
+
+/// After a sleep this runs before any program does, and so does the work: neither can be frozen.
+unsafe extern "C" fn due(timer: *mut c::hrtimer) -> kernel::bindings::hrtimer_restart {
+    // SAFETY: The timer is the first field of an initialised clock.
+    unsafe { c::schedule_work((*timer.cast::<Clock>()).work.get()) };
+    // SAFETY: Zero is HRTIMER_NORESTART, whether the bindings have a number or a struct for it.
+    unsafe { core::mem::zeroed() }
+}
+
+extern "C" fn ring<R: Ring>(work: *mut c::work_struct) {
+    let number = CLOCKS.iter().position(|clock| clock.work.get() == work);
+    if let Some(alarm) = number.and_then(|n| Alarm::from_u32(n as u32)) {
+        R::ring(alarm);
+    }
+}
 
 impl Alarm {
     /// Has the alarm ring at this time of [`now_ns`] instead of the time that was set before.
     pub fn set(self, at_ns: u64) {
-        // SAFETY: The timers are valid while `Alarms` exists, and nothing sets one before or after.
-        unsafe { c::ssi_alarm_set(self as c_uint, at_ns) }
+        if let Some(clock) = CLOCKS.get(self as usize).filter(|_| ARE_ON.load(Acquire)) {
+            // SAFETY: The timer is initialised.
+            unsafe {
+                c::hrtimer_start_range_ns(clock.timer.get(), at_ns as i64, 0, c::HRTIMER_MODE_ABS)
+            }
+        }
     }
 
     /// Has the alarm ring after this time.
@@ -47,23 +90,45 @@ impl Alarms {
     ///
     /// # Errors
     /// `EBUSY` when it exists already.
-    pub fn new() -> Result<Self> {
+    pub fn new<R: Ring>() -> Result<Self> {
         let claim = ALARMS.claim()?;
-        // SAFETY: The claim proves that no timer is in use.
-        unsafe { c::ssi_alarms_start() };
+        let (name, key) = (
+            c"ssi alarm".as_char_ptr(),
+            kernel::static_lock_class!().as_ptr(),
+        );
+        for Clock { timer, work } in &CLOCKS {
+            // SAFETY: The claim proves that neither is in use. Name and key are static.
+            unsafe {
+                c::hrtimer_setup(
+                    timer.get(),
+                    Some(due),
+                    c::CLOCK_BOOTTIME as c_int,
+                    c::HRTIMER_MODE_ABS,
+                );
+                c::init_work_with_key(work.get(), Some(ring::<R>), false, name, key);
+            }
+        }
+        ARE_ON.store(true, Release);
         Ok(Self { _claim: claim })
     }
 }
 
 impl Drop for Alarms {
     fn drop(&mut self) {
-        // SAFETY: The timers are initialised. None runs any more when this returns.
-        unsafe { c::ssi_alarms_stop() }
+        ARE_ON.store(false, Release);
+        // Twice, because work that was running may have set a timer again.
+        for clock in CLOCKS.iter().cycle().take(2 * Alarm::COUNT) {
+            // SAFETY: Both are initialised.
+            unsafe {
+                c::hrtimer_cancel(clock.timer.get());
+                c::cancel_work_sync(clock.work.get());
+            }
+        }
     }
 }
 
 /// Time since the machine has started, including the time that it slept, ns.
 pub fn now_ns() -> u64 {
     // SAFETY: No preconditions.
-    unsafe { c::ssi_boottime_ns() }
+    unsafe { c::ktime_get_boottime_ns() }
 }

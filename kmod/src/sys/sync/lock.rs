@@ -32,8 +32,8 @@ pub use new_inheriting_mutex;
 
 /// Whether ordinary programs may keep the caller from running for long, also while it holds a lock.
 pub fn has_low_priority() -> bool {
-    // SAFETY: No preconditions.
-    unsafe { c::ssi_has_low_priority() }
+    // SAFETY: The current task is valid.
+    unsafe { c::task_nice(c::get_current()) > 0 || (*c::get_current()).policy == c::SCHED_IDLE }
 }
 
 /// How an [`InheritingMutex`] is locked.

@@ -1,32 +1,48 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
+/* What is a macro in the kernel, at least in one with lockdep. */
 #ifndef SSI_WORK_H
 #define SSI_WORK_H
 
-#include <linux/types.h>
+#include <linux/delay.h>
+#include <linux/kthread.h>
+#include <linux/module.h>
+#include <linux/rtmutex.h>
+#include <linux/sched/mm.h>
+#include <linux/version.h>
 #include <linux/workqueue.h>
 
-struct task_struct;
-struct wait_queue_entry;
-struct wait_queue_head;
-struct work_struct;
-struct workqueue_struct;
+static inline struct module *ssi_this_module(void)
+{
+	return THIS_MODULE;
+}
 
-struct workqueue_struct *ssi_workqueue(int max_active, int urgent);
-void ssi_work_init(struct work_struct *work, work_func_t f);
-void ssi_work_queue(struct workqueue_struct *wq, struct work_struct *work);
-unsigned int ssi_noio_save(void);
-void ssi_noio_restore(unsigned int flags);
-void ssi_sleep_us(u32 us);
-int ssi_thread_stopping(void);
-void ssi_thread_interruptible(void);
-void ssi_thread_interrupt(struct task_struct *t);
-void ssi_thread_settle(void);
-struct task_struct *ssi_current_get(void);
-void ssi_wait_last_first(struct wait_queue_head *head, struct wait_queue_entry *entry, int state);
-int ssi_module_get(void);
-void ssi_module_put(void);
-void ssi_text_left(void);
-u32 ssi_linux_series(void);
-unsigned int ssi_processors(void);
+static inline struct workqueue_struct *ssi_workqueue(int max_active, bool is_urgent)
+{
+	return alloc_workqueue("ssi", WQ_UNBOUND | (is_urgent ? WQ_HIGHPRI : 0), max_active);
+}
+
+static inline void ssi_rt_mutex_lock(struct rt_mutex *lock)
+{
+	rt_mutex_lock(lock);
+}
+
+static inline void ssi_rt_mutex_assert_held(struct rt_mutex *lock)
+{
+	lockdep_assert_held(lock);
+}
+
+static inline void ssi_synchronize_rcu_tasks(void)
+{
+	synchronize_rcu_tasks();
+}
+
+/* Like prepare_to_wait_exclusive(), but the task that came last is woken first. */
+static inline void ssi_wait_last_first(struct wait_queue_head *head, struct wait_queue_entry *entry, int state)
+{
+	guard(spinlock_irqsave)(&head->lock);
+	if (list_empty(&entry->entry))
+		__add_wait_queue_exclusive(head, entry);
+	set_current_state(state);
+}
 
 #endif

@@ -57,7 +57,7 @@ impl Queue {
 /// The number of processors that run tasks now.
 pub fn processors() -> usize {
     // SAFETY: No preconditions.
-    unsafe { c::ssi_processors() as usize }
+    unsafe { c::num_online_cpus() as usize }
 }
 
 /// Keeps the module loaded. A `Hold` is needed wherever a task may run code of the module, or return to it, without
@@ -71,7 +71,7 @@ impl Hold {
     /// `ENODEV` when the module is being unloaded.
     pub fn new() -> Result<Self> {
         // SAFETY: No preconditions.
-        if unsafe { c::ssi_module_get() } == 0 {
+        if !unsafe { c::try_module_get(c::ssi_this_module()) } {
             return Err(ENODEV);
         }
         Ok(Self(()))
@@ -82,7 +82,7 @@ impl Drop for Hold {
     fn drop(&mut self) {
         // SAFETY: new() has taken the reference, and it is released once. The caller still runs code of the module for
         // a moment: `Text` waits for that.
-        unsafe { c::ssi_module_put() }
+        unsafe { c::module_put(c::ssi_this_module()) }
     }
 }
 
@@ -100,7 +100,10 @@ impl Text {
 impl Drop for Text {
     fn drop(&mut self) {
         // SAFETY: May sleep; no preconditions.
-        unsafe { c::ssi_text_left() }
+        unsafe {
+            c::ssi_synchronize_rcu_tasks();
+            c::rcu_barrier();
+        }
     }
 }
 
@@ -119,7 +122,7 @@ impl Queues {
             let is_urgent = n == Queue::Migrations.index();
             // INVARIANT: It is null, or new.
             // SAFETY: No preconditions.
-            *q = unsafe { c::ssi_workqueue(max, is_urgent.into()) };
+            *q = unsafe { c::ssi_workqueue(max, is_urgent) };
             if q.is_null() {
                 return Err(ENOMEM);
             }
@@ -180,8 +183,7 @@ pub(in crate::sys) fn synchronize_rcu() {
 
 /// The version of this kernel: 0x703 for 7.3.
 pub fn linux_series() -> u32 {
-    // SAFETY: No preconditions.
-    unsafe { c::ssi_linux_series() }
+    c::LINUX_VERSION_CODE >> 8
 }
 
 #[repr(C)]
@@ -225,8 +227,14 @@ pub fn spawn_in<F: FnOnce() + Send + 'static>(queue: Queue, f: F) -> Result {
     };
     // SAFETY: `job` is valid and stays until run() takes it; the queue is held by the guard.
     unsafe {
-        c::ssi_work_init(&raw mut (*job).work, Some(run::<F>));
-        c::ssi_work_queue(*q, &raw mut (*job).work);
+        c::init_work_with_key(
+            &raw mut (*job).work,
+            Some(run::<F>),
+            false,
+            c"ssi job".as_char_ptr(),
+            kernel::static_lock_class!().as_ptr(),
+        );
+        c::queue_work(*q, &raw mut (*job).work);
     }
     drop(guard);
     Ok(())
@@ -244,7 +252,7 @@ impl NoIo {
     pub fn enter() -> Self {
         // SAFETY: drop() undoes this in the same task.
         Self {
-            flags: unsafe { c::ssi_noio_save() },
+            flags: unsafe { c::memalloc_noio_save() },
             _task: core::marker::PhantomData,
         }
     }
@@ -252,8 +260,8 @@ impl NoIo {
 
 impl Drop for NoIo {
     fn drop(&mut self) {
-        // SAFETY: The flags come from ssi_noio_save() in this task, because the type is not `Send`.
-        unsafe { c::ssi_noio_restore(self.flags) }
+        // SAFETY: The flags come from memalloc_noio_save() in this task, because the type is not `Send`.
+        unsafe { c::memalloc_noio_restore(self.flags) }
     }
 }
 
@@ -267,7 +275,7 @@ pub fn sleep(ms: u32) {
 /// Like [`sleep`], for times that may be shorter than a tick.
 pub fn sleep_us(us: u32) {
     // SAFETY: May be called wherever sleeping is allowed.
-    unsafe { c::ssi_sleep_us(us) }
+    unsafe { c::usleep_range_idle(us as usize, us as usize * 9 / 8) }
 }
 
 /// A random number other than 0.
@@ -373,8 +381,8 @@ impl Thread {
 
     /// Whether the calling thread, which must be one of these, is being stopped.
     pub fn should_stop() -> bool {
-        // SAFETY: The C side answers no for other tasks.
-        unsafe { c::ssi_thread_stopping() != 0 }
+        // SAFETY: The current task is valid, and only a kernel thread is asked.
+        unsafe { (*c::get_current()).flags & c::PF_KTHREAD != 0 && c::kthread_should_stop() }
     }
 }
 
@@ -394,6 +402,8 @@ impl Drop for Thread {
 /// The calling thread, which is a [`Thread`]. Not `Send`, because it is meaningless in another task.
 pub struct ThisThread(core::marker::PhantomData<*mut ()>);
 
+const INTERRUPT: c_int = c::SIGUSR1 as c_int;
+
 /// The calling thread, whose waits other tasks can interrupt.
 pub struct Worker {
     interrupter: Arc<Interrupter>,
@@ -401,7 +411,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Makes the calling thread a worker.
+    /// Makes the calling thread a worker, with the priority of an ordinary thread.
     ///
     /// # Errors
     /// `ENOMEM`.
@@ -409,8 +419,11 @@ impl Worker {
         // SAFETY: The caller is a kernel thread of the module, as `thread` proves. The reference is ours; it is never
         // null.
         let interrupter = unsafe {
-            c::ssi_thread_interruptible();
-            Interrupter(NonNull::new_unchecked(c::ssi_current_get()))
+            let me = c::get_current();
+            c::sched_set_normal(me, 0);
+            c::allow_kernel_signal(INTERRUPT);
+            c::get_task_struct(me);
+            Interrupter(NonNull::new_unchecked(me))
         };
         Ok(Self {
             interrupter: Arc::new(interrupter, GFP_KERNEL)?,
@@ -426,7 +439,7 @@ impl Worker {
     /// Clears pending interruptions.
     pub fn settle(&self) {
         // SAFETY: The caller is a kernel thread of the module, as the type proves.
-        unsafe { c::ssi_thread_settle() }
+        unsafe { c::flush_signals(c::get_current()) }
     }
 }
 
@@ -442,7 +455,7 @@ impl Interrupter {
     /// Interrupts the current wait of the thread. Does not sleep.
     pub fn interrupt(&self) {
         // SAFETY: The task is referenced.
-        unsafe { c::ssi_thread_interrupt(self.0.as_ptr()) }
+        unsafe { c::send_sig(INTERRUPT, self.0.as_ptr(), 1) };
     }
 }
 
