@@ -16,6 +16,8 @@ use crate::puppet::puppets;
 use crate::sys::mm::conversion::Segments;
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
+use crate::sys::sync::turn::Releases;
+use crate::sys::sync::wait::Until;
 use crate::sys::task::{self, TaskRef};
 use kernel::rbtree::RBTree;
 use kernel::sync::Arc;
@@ -31,6 +33,8 @@ table! {
     /// The process for which memory is being converted, by its user. Two conversions of one user could wait for each other.
     converting: u32
 }
+
+static ENDED: Releases = Releases::new();
 
 /// The time of the monotonic clock so many ms from now.
 fn in_ms(ms: u32) -> u64 {
@@ -62,26 +66,28 @@ pub fn wait_for_release(pids: impl Iterator<Item = u32>) {
 /// Waits for a conversion that may have stopped the process of this task.
 pub fn wait_for_conversion(t: &TaskRef) {
     let user = t.facts().uid.into();
-    wait(in_ms(CONVERT_MS), || converting::get(user).is_none());
+    let _ = ENDED.wait(Until::KillHoldingLock, CONVERT_MS, || {
+        converting::get(user).is_none()
+    });
 }
 
 /// The right to convert memory of a user.
 struct Turn(u64);
 
 impl Turn {
-    fn take(pid: u32, end_ns: u64) -> Result<Self> {
+    fn take(pid: u32) -> Result<Self> {
         let user = TaskRef::first_of(pid).ok_or(ESRCH)?.facts().uid.into();
         let pid = Arc::new(pid, GFP_KERNEL)?;
-        match wait(end_ns, || converting::insert(user, pid.clone()).is_ok()) {
-            true => Ok(Self(user)),
-            false => Err(ETIMEDOUT),
-        }
+        let take = || converting::insert(user, pid.clone()).is_ok();
+        ENDED.wait(Until::KillHoldingLock, CONVERT_MS, take)?;
+        Ok(Self(user))
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
         converting::remove(self.0);
+        ENDED.notify();
     }
 }
 
@@ -147,7 +153,7 @@ pub fn convert(of: &Move<'_>, refusal: Refusal) -> Judged<()> {
         Some(segments) => segments,
     };
     let end_ns = in_ms(CONVERT_MS);
-    let _turn = Turn::take(of.pid, end_ns)?;
+    let _turn = Turn::take(of.pid)?;
     wait_for_release(of.movers()?.into_iter());
     let sharers = Sharers::find(of)?;
     if sharers.is_empty() {

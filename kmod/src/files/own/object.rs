@@ -5,10 +5,11 @@
 use crate::image::ipc::IpcKind;
 use crate::puppet::{Puppet, Syscall};
 use crate::sys::fs::file::Held;
+use crate::sys::nr;
 use crate::sys::prelude::*;
-use crate::sys::{nr, task};
+use crate::sys::sync::turn::TimedLock;
+use crate::sys::sync::wait::Until;
 use kernel::str::CString;
-use kernel::sync::atomic::{Atomic, Full, Release};
 
 const WRITE: u32 = 1;
 /// `IPC_CREAT | IPC_EXCL`, and all rights for the owner.
@@ -37,27 +38,7 @@ impl From<(IpcKind, u32)> for Object {
 }
 
 /// The right to say which ID the next object gets. There is one such number of each kind for the whole machine.
-struct Turn(());
-
-static TAKEN: Atomic<bool> = Atomic::new(false);
-
-impl Turn {
-    fn take() -> Result<Self> {
-        for _ in 0..TURN_MS {
-            if !TAKEN.xchg(true, Full) {
-                return Ok(Self(()));
-            }
-            task::sleep_ms(1);
-        }
-        Err(EBUSY)
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        TAKEN.store(false, Release);
-    }
-}
+static NEXT_ID: TimedLock = TimedLock::new();
 
 impl Object {
     /// Its ID, the number of the system call that controls it, and where the kernel is told the ID of the next one.
@@ -96,7 +77,9 @@ impl Object {
         let (id, control, next_id) = self.parts();
         let text = CString::try_from_fmt(fmt!("{id}"))?;
         let made = {
-            let _turn = Turn::take()?;
+            let _turn = NEXT_ID
+                .lock(Until::KillHoldingLock, TURN_MS)
+                .map_err(|_| EBUSY)?;
             Held::open_here(next_id, WRITE)?.write(text.to_bytes(), 0, 0)?;
             puppet.call(self.get(key, size, NEW))?
         };

@@ -7,5 +7,6 @@ pub mod lock;
 pub mod single;
 pub mod slot;
 pub mod table;
+pub mod turn;
 pub mod wait;
 pub mod work;

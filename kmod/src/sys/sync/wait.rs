@@ -31,6 +31,7 @@ pub enum Woken {
 
 /// A wait queue.
 #[pin_data]
+#[repr(transparent)]
 pub struct WaitQueue {
     #[pin]
     head: Opaque<bindings::wait_queue_head>,
