@@ -138,7 +138,7 @@ impl kernel::Module for Ssi {
         migration::outgoing::leaving::init();
         migration::incoming::arriving::init();
         view::known::init();
-        syscalls::ask::calls::init();
+        link::rpc::calls::init();
         syscalls::serve::watched::init();
         process::strangers::strangers::init();
         let _alarms = sys::sync::alarm::Alarms::new::<Self>()?;

@@ -49,6 +49,7 @@ mod bench;
 mod channel;
 pub mod lease;
 mod reader;
+pub mod rpc;
 mod serve;
 mod target;
 

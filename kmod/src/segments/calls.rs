@@ -5,15 +5,12 @@
 use crate::base::bytes::joined;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::{Answer, Call, Op};
-use crate::link::{self, Urgency};
+use crate::link::{self, rpc, Urgency};
 use crate::proto::id::NodeId;
 use crate::proto::wire::{self, since, Class, Kind};
 use crate::sys::prelude::*;
-use crate::sys::sync::table::table;
-use crate::sys::sync::wait::{Until, WaitQueue, Woken};
 use crate::sys::sync::work;
 use kernel::sync::atomic::{Atomic, Relaxed};
-use kernel::sync::{new_spinlock, Arc, SpinLock};
 
 /// How long another node may take, ms. The session with a silent one usually ends before.
 const WAIT_MS: u32 = 40_000;
@@ -23,38 +20,6 @@ const PLACES: i32 = 128;
 
 /// The data of an answer.
 pub(super) type Data = KVVec<u8>;
-
-table! {
-    /// Calls that wait for other nodes, by their numbers.
-    waiting: Waiting
-}
-
-struct Answers {
-    /// The nodes that have not answered yet.
-    missing: Nodes,
-    /// Answers that the caller has not taken yet. There is room for all.
-    new: KVec<(NodeId, Result<Data>)>,
-}
-
-/// A call, until all nodes have answered it.
-#[pin_data]
-pub struct Waiting {
-    #[pin]
-    answers: SpinLock<Answers>,
-    #[pin]
-    answered: WaitQueue,
-}
-
-impl Waiting {
-    fn add(&self, node: NodeId, answer: Result<Data>) {
-        let mut answers = self.answers.lock();
-        if answers.missing.has(node) {
-            answers.missing = answers.missing.without(node);
-            let _ = answers.new.push_within_capacity((node, answer));
-            self.answered.wake();
-        }
-    }
-}
 
 /// A call about a segment.
 pub(super) fn call(op: Op, segment: u64) -> Call {
@@ -101,42 +66,18 @@ pub(super) fn ask_all<T>(
     if count == 0 {
         return Ok(None);
     }
-    let answers = Answers {
-        missing: nodes,
-        new: KVec::with_capacity(count, GFP_KERNEL)?,
-    };
-    let w = Arc::pin_init(
-        pin_init!(Waiting {
-            answers <- new_spinlock!(answers),
-            answered <- WaitQueue::new(),
-        }),
-        GFP_KERNEL,
-    )?;
-    let number = work::random_nonzero();
-    waiting::insert(number, w.clone())?;
+    let id = work::random_nonzero();
     let call = Call {
-        number: number.into(),
+        number: id.into(),
         ..*call
     };
-    for node in nodes.iter() {
-        if let Err(e) = send(node, &call, data) {
-            w.add(node, Err(e));
-        }
-    }
+    let pending = rpc::Pending::start(Kind::SegmentCall, id, nodes, |to| send(to, &call, data))?;
     let mut next = || {
-        let has_one = || !w.answers.lock().new.is_empty();
-        let woken = w.answered.wait(Until::Kill, WAIT_MS, has_one);
-        let answer = w.answers.lock().new.pop();
-        let (node, answer) = answer.ok_or(if woken == Woken::Signal {
-            EINTR
-        } else {
-            ETIMEDOUT
-        })?;
-        take(node, answer)
+        pending
+            .next(WAIT_MS)
+            .and_then(|(node, answer)| take(node, answer))
     };
-    let result = (0..count).find_map(|_| next().transpose()).transpose();
-    waiting::remove(number);
-    result
+    (0..count).find_map(|_| next().transpose()).transpose()
 }
 
 /// Asks one node.
@@ -215,20 +156,16 @@ impl Places {
 pub(super) fn answered(peer: NodeId, payload: &[u8]) -> Result {
     const MAX_ERRNO: i32 = 133;
     let (answer, data) = wire::split::<Answer>(payload)?;
-    if let Some(w) = waiting::get(answer.number.get()) {
-        let result = match answer.error.get() {
-            0 => joined(&[data]),
-            e if (-MAX_ERRNO..0).contains(&e) => Err(Error::from_errno(e)),
-            _ => Err(EPROTO),
-        };
-        w.add(peer, result);
-    }
+    let result = match answer.error.get() {
+        0 => joined(&[data]),
+        e if (-MAX_ERRNO..0).contains(&e) => Err(Error::from_errno(e)),
+        _ => Err(EPROTO),
+    };
+    rpc::answer(Kind::SegmentCall, answer.number.get(), peer, result);
     Ok(())
 }
 
 /// Ends all waits for the answers of a node.
 pub(super) fn peer_dead(peer: NodeId) {
-    for (_, w) in waiting::all() {
-        w.add(peer, Err(ENOTCONN));
-    }
+    rpc::peer_dead(Kind::SegmentCall, peer);
 }

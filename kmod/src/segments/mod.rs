@@ -103,7 +103,6 @@ impl Service {
     pub fn new() -> Result<Self> {
         segments::init();
         segment::due::init();
-        calls::waiting::init();
         let _registration = Registration::new()?;
         Ok(Self { _registration })
     }

@@ -2,23 +2,20 @@
 
 //! Requests to another node to carry out a system call, and the wait for its answer.
 
+use crate::base::bytes::joined;
+use crate::dsm::nodes::Nodes;
+use crate::link::rpc;
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Answer, Call, Op, ASKS_AGAIN, CAN_KILL, CAN_LIMIT, CAN_NICE};
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::caller;
-use crate::sys::sync::table::table;
-use crate::sys::sync::wait::{fatal_signal_pending, Until, WaitQueue};
+use crate::sys::sync::wait::fatal_signal_pending;
 use crate::sys::sync::work;
 use crate::sys::task::{now_ns, tgid};
 use crate::{link, view};
-use kernel::sync::{new_spinlock, Arc, SpinLock};
 use zerocopy::little_endian::U32;
 
-table! {
-    /// Calls that wait for another node, by ID.
-    calls: Waiting
-}
 /// How long another node may take, ms. By then, a dead node is about to be declared dead.
 const WAIT_MS: u32 = 10_000;
 /// The same for a request that is repeated. If it were shorter, a node could carry out a call of which the caller has heard that
@@ -37,16 +34,6 @@ pub(super) const DATA_BYTES: usize = DATA_WORDS * 8;
 pub(super) const UNFIT: Error = EDOM;
 /// The answer when a node has too many calls to carry out, which no system call may return. The call was not carried out.
 pub(super) const TOO_MANY: Error = EUSERS;
-
-/// A call of a task of this node, until it is answered.
-#[pin_data]
-pub struct Waiting {
-    to: NodeId,
-    #[pin]
-    answer: SpinLock<Option<(i64, KVec<u8>)>>,
-    #[pin]
-    answered: WaitQueue,
-}
 
 /// A call with the identity and the rights of the calling task.
 ///
@@ -111,39 +98,21 @@ pub(super) fn ask_until_dead(to: NodeId, c: &Call) -> Result<(i64, KVec<u8>)> {
 }
 
 fn ask_within(limit_ms: u32, to: NodeId, c: &Call, data: &[u8]) -> Result<(i64, KVec<u8>)> {
-    let mut frame = KVec::with_capacity(size_of::<Call>() + data.len(), GFP_KERNEL)?;
-    frame.extend_from_slice(wire::bytes(c), GFP_KERNEL)?;
-    frame.extend_from_slice(data, GFP_KERNEL)?;
-    let waiting = Arc::pin_init(
-        pin_init!(Waiting {
-            to,
-            answer <- new_spinlock!(None),
-            answered <- WaitQueue::new(),
-        }),
-        GFP_KERNEL,
-    )?;
-    let id = c.id.get();
-    calls::insert(id, waiting.clone())?;
-    let said = link::say(to, Class::Control, Kind::Call, &frame);
-    if said.is_ok() {
-        waiting
-            .answered
-            .wait(Until::Kill, limit_ms, || waiting.answer.lock().is_some());
+    let frame: KVec<u8> = joined(&[wire::bytes(c), data])?;
+    let send = |to| link::say(to, Class::Control, Kind::Call, &frame);
+    let pending = rpc::Pending::start(Kind::Call, c.id.get(), Nodes::of(to), send)?;
+    let (_, reply) = pending.next(limit_ms).map_err(|_| ETIMEDOUT)?;
+    let reply = reply.map_err(|_| ESRCH)?;
+    let (answer, rest) = wire::split::<Answer>(&reply)?;
+    let value = answer.value.get();
+    if value < 0 {
+        return Err(Error::from_errno(value as i32));
     }
-    calls::remove(id);
-    said.map_err(|_| ESRCH)?;
-    let answer = waiting.answer.lock().take();
-    match answer {
-        Some((value, _)) if value < 0 => Err(Error::from_errno(value as i32)),
-        Some(answer) => {
-            // New records cost all nodes something, so a refused call must not ask for them.
-            if c.changes_something() {
-                view::outdate();
-            }
-            Ok(answer)
-        }
-        None => Err(ETIMEDOUT),
+    // New records cost all nodes something, so a refused call must not ask for them.
+    if c.changes_something() {
+        view::outdate();
     }
+    Ok((value, joined(&[rest])?))
 }
 
 /// Handles the answer of another node.
@@ -151,24 +120,15 @@ fn ask_within(limit_ms: u32, to: NodeId, c: &Call, data: &[u8]) -> Result<(i64, 
 /// # Errors
 /// `EMSGSIZE` for an invalid frame; `ENOMEM`.
 pub(super) fn answered(peer: NodeId, payload: &[u8]) -> Result {
-    let (a, rest) = wire::split::<Answer>(payload)?;
-    let Some(waiting) = calls::get(a.id.get()).filter(|w| w.to == peer) else {
-        return Ok(());
-    };
-    let mut data = KVec::new();
-    let rest = rest.get(..rest.len().min(DATA_BYTES));
-    data.extend_from_slice(rest.unwrap_or_default(), GFP_KERNEL)?;
-    *waiting.answer.lock() = Some((a.value.get(), data));
-    waiting.answered.wake();
+    let (a, _) = wire::split::<Answer>(payload)?;
+    let kept = payload
+        .get(..size_of::<Answer>() + DATA_BYTES)
+        .unwrap_or(payload);
+    rpc::answer(Kind::Call, a.id.get(), peer, Ok(joined(&[kept])?));
     Ok(())
 }
 
 /// A node is dead: ends all waits for its answers.
 pub(super) fn peer_dead(peer: NodeId) {
-    for (_, w) in calls::all() {
-        if w.to == peer {
-            *w.answer.lock() = Some((ESRCH.to_errno().into(), KVec::new()));
-            w.answered.wake();
-        }
-    }
+    rpc::peer_dead(Kind::Call, peer);
 }
