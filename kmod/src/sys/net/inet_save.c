@@ -243,7 +243,7 @@ static int save_orphans(struct net *net, struct out *out)
 
 	if (!found)
 		return -ENOMEM;
-	n = ssi_network_collect(net, SSI_OWES_FIN, true, found, SSI_INET_ORPHANS);
+	n = ssi_network_collect(net, SSI_OWES_FIN, true, found, SSI_INET_ORPHANS, &(u32){ 0 });
 	r = n == SSI_INET_ORPHANS ? -E2BIG : 0;
 	while (n--) {
 		r = r ?: save(found[n], 0, out);

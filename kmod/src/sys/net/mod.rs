@@ -2,8 +2,10 @@
 
 //! Stream sockets that ssid has connected and handed down: plain TCP, or with kernel TLS.
 
+mod gate;
 pub mod genl;
 pub mod listener;
+mod namespace;
 pub mod network;
 pub mod socket;
 

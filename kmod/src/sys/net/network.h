@@ -6,14 +6,8 @@
 #ifndef SSI_NETWORK_H
 #define SSI_NETWORK_H
 
-#include <linux/in6.h>
-#include <linux/types.h>
-
-struct file;
-struct net;
-struct sock;
-struct ssi_gate;
-struct task_struct;
+#include <linux/netfilter.h>
+#include <net/tcp.h>
 
 /* Closed connections that still send, at most. */
 #define SSI_INET_ORPHANS 8192
@@ -73,17 +67,14 @@ struct ssi_inet {
 /* network.c */
 bool ssi_network_is_own(struct net *net);
 struct net *ssi_network_of(struct task_struct *t);
-void ssi_network_put(struct net *net);
 u32 ssi_network_address(struct net *net);
-bool ssi_network_has(struct net *net, struct file *f);
 u32 ssi_network_stranger(struct net *net, u32 root, bool alone);
-int ssi_network_collect(struct net *net, u32 states, bool orphans, struct sock **found, int max);
+int ssi_network_collect(struct net *net, u32 states, bool orphans, struct sock **found, int max, u32 *at);
 u32 ssi_network_open_connections(struct net *net);
-struct ssi_gate *ssi_gate_close(struct net *net);
-void ssi_gate_open(struct ssi_gate *gate);
 void ssi_network_answer(struct net *net, bool answers);
-void ssi_network_resume(struct net *net);
-void ssi_network_clear(struct net *net);
+bool ssi_begins_connection(struct sk_buff *skb);
+void ssi_connection_resume(struct sock *sk);
+bool ssi_listener_is_full(struct sock *request);
 
 /* inet_save.c */
 const char *ssi_inet_obstacle(struct file *f);

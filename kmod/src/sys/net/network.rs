@@ -1,89 +1,39 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! The network namespace of a program that has an address of its own, and its TCP and UDP sockets.
+//! The TCP and UDP sockets of a program that has an address of its own.
 
+use super::gate::Gate;
+pub use super::namespace::Network;
 use crate::image::InetSocket;
 use crate::sys::c;
 use crate::sys::fs::file::{length, Held, RawFile};
 use crate::sys::prelude::*;
-use crate::sys::task::TaskRef;
 use core::ptr::NonNull;
 use kernel::error::{from_err_ptr, to_result};
 
-/// A reference to such a namespace.
-#[derive(PartialEq, Eq)]
-pub struct Network(NonNull<c::net>);
-
-// SAFETY: Any task may use and release the reference.
-unsafe impl Send for Network {}
-
 impl Network {
-    /// That of a task, if it has an address of its own.
-    pub fn of(task: &TaskRef) -> Option<Self> {
-        // SAFETY: The task is referenced. The new reference is ours.
-        NonNull::new(unsafe { c::ssi_network_of(task.as_ptr()) }).map(Self)
-    }
-
-    fn raw(&self) -> *mut c::net {
-        self.0.as_ptr()
-    }
-
-    /// Its address, in the byte order of the network.
-    pub fn address(&self) -> u32 {
-        // SAFETY: The namespace is referenced.
-        unsafe { c::ssi_network_address(self.raw()) }
-    }
-
-    /// Whether the file is one of its sockets.
-    pub fn has(&self, file: &Held) -> bool {
-        // SAFETY: Both are referenced.
-        unsafe { c::ssi_network_has(self.raw(), file.raw()) }
-    }
-
-    /// Whether the file is a socket of the node's own network.
-    pub fn node_has(file: &Held) -> bool {
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_network_has(core::ptr::null_mut(), file.raw()) }
-    }
-
-    /// A process in it that is neither `root` nor, unless that is `alone`, a descendant of it.
-    pub fn stranger(&self, root: u32, alone: bool) -> Option<u32> {
-        // SAFETY: The namespace is referenced.
-        Some(unsafe { c::ssi_network_stranger(self.raw(), root, alone) }).filter(|pid| *pid != 0)
-    }
-
     /// Stops its traffic. `is_here` says whether the address belongs to this node.
     ///
     /// # Errors
     /// `EBUSY` when a handshake cannot end because the queue of its listener is full; `ENOMEM`.
     pub fn stop(self, is_here: bool) -> Result<Stopped> {
-        // SAFETY: The namespace is referenced for as long as the gate exists.
-        let gate = from_err_ptr(unsafe { c::ssi_gate_close(self.raw()) })?;
+        // SAFETY: The namespace is referenced. The gate gets the new reference.
+        unsafe { c::get_net(self.raw()) };
         Ok(Stopped {
-            gate: NonNull::new(gate).ok_or(ENOMEM)?,
+            gate: Some(Gate::close(Self(self.0))?),
             network: self,
             is_here,
         })
     }
 }
 
-impl Drop for Network {
-    fn drop(&mut self) {
-        // SAFETY: The reference is ours.
-        unsafe { c::ssi_network_put(self.raw()) }
-    }
-}
-
 /// A namespace that no packet enters or leaves. When this is dropped, its connections go on if the address belongs to this node.
 /// Otherwise they end, and no peer hears of that.
 pub struct Stopped {
-    gate: NonNull<c::ssi_gate>,
+    gate: Option<Gate>,
     network: Network,
     is_here: bool,
 }
-
-// SAFETY: Any task may open the gate.
-unsafe impl Send for Stopped {}
 
 impl Stopped {
     /// From now on, and until this is dropped, neighbours that ask for the address get no answer from here.
@@ -162,19 +112,14 @@ impl Stopped {
 
 impl Drop for Stopped {
     fn drop(&mut self) {
-        let net = self.network.raw();
-        // SAFETY: The namespace is referenced, and nothing uses the gate afterwards.
-        unsafe {
-            if self.is_here {
-                // In this order: a packet that is sent while ARP is off leaves a wrong neighbour, which ARP never corrects.
-                c::ssi_network_answer(net, true);
-                c::ssi_gate_open(self.gate.as_ptr());
-                c::ssi_network_resume(net);
-            } else {
-                c::ssi_network_clear(net);
-                c::ssi_gate_open(self.gate.as_ptr());
-            }
+        if !self.is_here {
+            return self.network.clear();
         }
+        // In this order: a packet that is sent while ARP is off leaves a wrong neighbour, which ARP never corrects.
+        // SAFETY: The namespace is referenced.
+        unsafe { c::ssi_network_answer(self.network.raw(), true) };
+        self.gate = None;
+        let _ = self.network.resume();
     }
 }
 

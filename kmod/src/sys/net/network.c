@@ -1,27 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0-only
-/* The network namespace of a program that has an address of its own: how it is recognized, and how its traffic stops and goes on. */
-#include <linux/delay.h>
+/* The network namespace of a program that has an address of its own: how it is recognized, its interfaces and its connections. */
 #include <linux/inetdevice.h>
 #include <linux/netdevice.h>
-#include <linux/netfilter.h>
 #include <linux/nsproxy.h>
 #include <linux/rtnetlink.h>
 #include <linux/sched/signal.h>
 #include <linux/user_namespace.h>
 #include <net/inet_hashtables.h>
 #include <net/tcp.h>
-#include "sys/net/network.h"
+#include "network.h"
 
 /* The interfaces that ssid gives such a namespace: to the wire, and to the node. As in proto/uapi.rs. */
 #define WIRE "unum0"
 #define HOST "unum1"
-
-/* Longest wait for handshakes that have begun, and the pause between two looks. */
-#define HANDSHAKE_MS 1000
-#define LOOK_MS 2
-
-/* How many sockets are handled at a time. */
-#define BATCH 32
 
 /* Only root can name the interfaces of a namespace that belongs to the initial user namespace. */
 bool ssi_network_is_own(struct net *net)
@@ -48,11 +39,6 @@ struct net *ssi_network_of(struct task_struct *t)
 	return net;
 }
 
-void ssi_network_put(struct net *net)
-{
-	put_net(net);
-}
-
 /* In the byte order of the network; 0 if there is none. */
 u32 ssi_network_address(struct net *net)
 {
@@ -65,14 +51,6 @@ u32 ssi_network_address(struct net *net)
 		address = inet_select_addr(dev, 0, RT_SCOPE_UNIVERSE);
 	rcu_read_unlock();
 	return (__force u32)address;
-}
-
-/* Whether the file is a socket of this namespace; for NULL, of that of the node. */
-bool ssi_network_has(struct net *net, struct file *f)
-{
-	struct socket *s = sock_from_file(f);
-
-	return s && s->sk && net_eq(sock_net(s->sk), net ?: &init_net);
 }
 
 static bool descends(struct task_struct *p, u32 root)
@@ -144,14 +122,13 @@ static bool collect(struct sock *sk, void *data)
 
 /*
  * Finds at most `max` TCP connections in one of these states; with `orphans` only those that were closed. Returns their number. Each
- * has a reference for sock_gen_put().
+ * has a reference for sock_gen_put(). Goes on at the bucket `*at`.
  */
-int ssi_network_collect(struct net *net, u32 states, bool orphans, struct sock **found, int max)
+int ssi_network_collect(struct net *net, u32 states, bool orphans, struct sock **found, int max, u32 *at)
 {
 	struct collection c = { .found = found, .max = max, .orphans = orphans };
-	u32 at = 0;
 
-	scan(net, states, &at, collect, &c);
+	scan(net, states, at, collect, &c);
 	return c.count;
 }
 
@@ -170,15 +147,7 @@ u32 ssi_network_open_connections(struct net *net)
 	return n;
 }
 
-/* While it exists, no IP packet enters or leaves the namespace, not even through its loopback interface. */
-struct ssi_gate {
-	struct net *net;
-	/* Until this is set, only new connections are kept out. */
-	bool is_shut;
-	struct nf_hook_ops hooks[4];
-};
-
-static bool begins_connection(struct sk_buff *skb)
+bool ssi_begins_connection(struct sk_buff *skb)
 {
 	const struct tcphdr *tcp;
 	struct tcphdr room;
@@ -187,74 +156,6 @@ static bool begins_connection(struct sk_buff *skb)
 		return false;
 	tcp = skb_header_pointer(skb, skb_network_offset(skb) + ip_hdrlen(skb), sizeof(room), &room);
 	return tcp && tcp->syn && !tcp->ack;
-}
-
-static unsigned int filter(void *data, struct sk_buff *skb, const struct nf_hook_state *state)
-{
-	const struct ssi_gate *gate = data;
-
-	if (READ_ONCE(gate->is_shut))
-		return NF_DROP;
-	return state->pf == NFPROTO_IPV4 && state->hook == NF_INET_LOCAL_IN && begins_connection(skb) ? NF_DROP : NF_ACCEPT;
-}
-
-/*
- * A peer that has got the answer to its SYN believes in a connection that no image could contain yet. Returns false if that
- * has to wait until the program accepts another one.
- */
-static bool finish_handshakes(struct net *net)
-{
-	const unsigned long end = jiffies + msecs_to_jiffies(HANDSHAKE_MS);
-	struct sock *one;
-
-	while (time_before(jiffies, end) && ssi_network_collect(net, TCPF_NEW_SYN_RECV, false, &one, 1)) {
-		const bool is_full = sk_acceptq_is_full(inet_reqsk(one)->rsk_listener);
-
-		sock_gen_put(one);
-		if (is_full)
-			return false;
-		msleep(LOOK_MS);
-	}
-	return true;
-}
-
-/* Stops all traffic. Peers send again what is dropped meanwhile. */
-struct ssi_gate *ssi_gate_close(struct net *net)
-{
-	struct ssi_gate *gate = kzalloc(sizeof(*gate), GFP_KERNEL);
-	int i, r;
-
-	if (!gate)
-		return ERR_PTR(-ENOMEM);
-	gate->net = net;
-	for (i = 0; i < ARRAY_SIZE(gate->hooks); i++)
-		gate->hooks[i] = (struct nf_hook_ops){
-			.hook = filter,
-			.priv = gate,
-			.pf = i & 1 ? NFPROTO_IPV6 : NFPROTO_IPV4,
-			.hooknum = i & 2 ? NF_INET_LOCAL_OUT : NF_INET_LOCAL_IN,
-		};
-	r = nf_register_net_hooks(net, gate->hooks, ARRAY_SIZE(gate->hooks));
-	/* Packets that have passed a hook, or missed it, are handled to the end. */
-	synchronize_rcu_expedited();
-	if (r) {
-		kfree(gate);
-		return ERR_PTR(r);
-	}
-	if (!finish_handshakes(net)) {
-		ssi_gate_open(gate);
-		return ERR_PTR(-EBUSY);
-	}
-	WRITE_ONCE(gate->is_shut, true);
-	synchronize_rcu_expedited();
-	return gate;
-}
-
-void ssi_gate_open(struct ssi_gate *gate)
-{
-	nf_unregister_net_hooks(gate->net, gate->hooks, ARRAY_SIZE(gate->hooks));
-	synchronize_rcu_expedited();
-	kfree(gate);
 }
 
 static void set_flag(struct net_device *dev, unsigned int flag, bool on)
@@ -282,52 +183,19 @@ void ssi_network_answer(struct net *net, bool answers)
 	rtnl_unlock();
 }
 
-static bool count(struct sock *sk, void *data)
+/* Has a connection ask its peer for an acknowledgement. */
+void ssi_connection_resume(struct sock *sk)
 {
-	++*(int *)data;
-	return true;
+	const int off = TCP_REPAIR_OFF, reuse = sk->sk_reuse;
+
+	sk->sk_prot->setsockopt(sk, SOL_TCP, TCP_REPAIR, KERNEL_SOCKPTR((void *)&off), sizeof(off));
+	lock_sock(sk);
+	sk->sk_reuse = reuse;
+	release_sock(sk);
 }
 
-/* Has each connection ask its peer for an acknowledgement. Without that, it would go on only when a timer rings. */
-void ssi_network_resume(struct net *net)
+/* For a connection in the state TCP_NEW_SYN_RECV. */
+bool ssi_listener_is_full(struct sock *request)
 {
-	const int off = TCP_REPAIR_OFF;
-	struct sock **found;
-	int n = 0;
-	u32 at = 0;
-
-	scan(net, TCPF_ESTABLISHED, &at, count, &n);
-	found = n ? kvcalloc(n, sizeof(*found), GFP_KERNEL) : NULL;
-	if (!found)
-		return;
-	n = ssi_network_collect(net, TCPF_ESTABLISHED, false, found, n);
-	while (n--) {
-		struct sock *sk = found[n];
-		const int reuse = sk->sk_reuse;
-
-		sk->sk_prot->setsockopt(sk, SOL_TCP, TCP_REPAIR, KERNEL_SOCKPTR((void *)&off), sizeof(off));
-		lock_sock(sk);
-		sk->sk_reuse = reuse;
-		release_sock(sk);
-		sock_gen_put(sk);
-	}
-	kvfree(found);
-}
-
-/* Ends all TCP connections. The gate must be closed, so that no peer hears of it. */
-void ssi_network_clear(struct net *net)
-{
-	struct sock *found[BATCH];
-	struct collection c = { .found = found, .max = BATCH };
-	u32 at = 0;
-	int i;
-
-	do {
-		c.count = 0;
-		scan(net, ~TCPF_CLOSE, &at, collect, &c);
-		for (i = 0; i < c.count; i++) {
-			tcp_abort(found[i], ECONNABORTED);
-			sock_gen_put(found[i]);
-		}
-	} while (c.count == BATCH);
+	return sk_acceptq_is_full(inet_reqsk(request)->rsk_listener);
 }

@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! How the traffic of a program's network namespace stops and goes on.
+
+use super::namespace::Network;
+use crate::sys::prelude::*;
+use crate::sys::{c, task};
+use core::ptr::NonNull;
+use kernel::error::to_result;
+use kernel::sync::atomic::{Atomic, Relaxed};
+
+/// Longest wait for handshakes that have begun, and the pause between two looks.
+const HANDSHAKE_NS: u64 = 1_000_000_000;
+const LOOK_MS: u32 = 2;
+/// How many connections are handled at a time.
+const BATCH: usize = 32;
+const HOOKS: [(u32, u32); 4] = [
+    (c::NFPROTO_IPV4, c::NF_INET_LOCAL_IN),
+    (c::NFPROTO_IPV6, c::NF_INET_LOCAL_IN),
+    (c::NFPROTO_IPV4, c::NF_INET_LOCAL_OUT),
+    (c::NFPROTO_IPV6, c::NF_INET_LOCAL_OUT),
+];
+
+/// A reference to a TCP connection.
+#[repr(transparent)]
+struct Connection(NonNull<c::sock>);
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // SAFETY: The reference is ours.
+        unsafe { c::sock_gen_put(self.0.as_ptr()) }
+    }
+}
+
+impl Network {
+    /// Puts connections in these states into the empty places `to`, from the bucket `at` on. Returns whether they fill them.
+    fn collect(&self, states: u32, at: &mut u32, to: &mut [Option<Connection>]) -> bool {
+        let (found, max) = (to.as_mut_ptr().cast(), to.len() as c_int);
+        // SAFETY: The namespace is referenced. Each place has the layout of a pointer, and gets a reference.
+        max == 0
+            || max == unsafe { c::ssi_network_collect(self.raw(), states, false, found, max, at) }
+    }
+
+    /// A peer that has got the answer to its SYN believes in a connection that no image could contain yet. Fails if that has to
+    /// wait until the program accepts another one.
+    fn finish_handshakes(&self) -> Result {
+        let (end_ns, mut one) = (task::now_ns() + HANDSHAKE_NS, [None]);
+        while task::now_ns() < end_ns && self.collect(c::TCPF_NEW_SYN_RECV, &mut 0, &mut one) {
+            // SAFETY: It is referenced, and a request stays one.
+            let is_stuck =
+                |request: Connection| unsafe { c::ssi_listener_is_full(request.0.as_ptr()) };
+            if one[0].take().is_some_and(is_stuck) {
+                return Err(EBUSY);
+            }
+            task::sleep_ms(LOOK_MS);
+        }
+        Ok(())
+    }
+
+    /// Has each connection ask its peer for an acknowledgement. Without that, it would go on only when a timer rings.
+    pub(super) fn resume(&self) -> Result {
+        let mut found = KVVec::new();
+        while self.collect(c::TCPF_ESTABLISHED, &mut 0, &mut found) {
+            let room = BATCH * found.len().max(BATCH);
+            found = KVVec::with_capacity(room, GFP_KERNEL)?;
+            (0..room).try_for_each(|_| found.push(None, GFP_KERNEL))?;
+        }
+        for one in found.iter().flatten() {
+            // SAFETY: It is referenced, and a full socket because it was established.
+            unsafe { c::ssi_connection_resume(one.0.as_ptr()) }
+        }
+        Ok(())
+    }
+
+    /// Ends all TCP connections. The gate must be closed, so that no peer hears of it.
+    #[inline(never)]
+    pub(super) fn clear(&self) {
+        let (mut at, mut has_more) = (0, true);
+        while has_more {
+            let mut found = [const { None }; BATCH];
+            has_more = self.collect(!c::TCPF_CLOSE, &mut at, &mut found);
+            for one in found.iter().flatten() {
+                // SAFETY: It is referenced. Any state will do.
+                unsafe { c::tcp_abort(one.0.as_ptr(), -ECONNABORTED.to_errno()) };
+            }
+        }
+    }
+}
+
+/// While this exists, no IP packet enters or leaves the namespace, not even through its loopback interface.
+pub(super) struct Gate {
+    network: Network,
+    /// Until this is set, only new connections are kept out.
+    is_shut: KBox<Atomic<bool>>,
+    /// Those that are registered. They point to `is_shut`, and never move.
+    hooks: KVec<c::nf_hook_ops>,
+}
+
+// SAFETY: Any task may remove the hooks.
+unsafe impl Send for Gate {}
+
+unsafe extern "C" fn filter(
+    is_shut: *mut c_void,
+    packet: *mut c::sk_buff,
+    state: *const c::nf_hook_state,
+) -> c_uint {
+    // SAFETY: The gate outlives the calls of its hooks. The first hook gets packets of IPv4.
+    let drops = unsafe {
+        (*is_shut.cast::<Atomic<bool>>()).load(Relaxed)
+            || (u32::from((*state).pf), u32::from((*state).hook)) == HOOKS[0]
+                && c::ssi_begins_connection(packet)
+    };
+    if drops {
+        c::NF_DROP
+    } else {
+        c::NF_ACCEPT
+    }
+}
+
+/// Waits until packets that have passed a hook, or missed it, are handled to the end.
+fn finish_packets() {
+    // SAFETY: The caller may sleep.
+    unsafe { c::synchronize_rcu_expedited() }
+}
+
+impl Gate {
+    /// Stops all traffic. Peers send again what is dropped meanwhile.
+    #[inline(never)]
+    pub(super) fn close(network: Network) -> Result<Self> {
+        let is_shut = KBox::new(Atomic::new(false), GFP_KERNEL)?;
+        let mut hooks = KVec::with_capacity(HOOKS.len(), GFP_KERNEL)?;
+        for (family, hooknum) in HOOKS {
+            let hook = c::nf_hook_ops {
+                hook: Some(filter),
+                priv_: is_shut.as_ptr().cast(),
+                pf: family as u8,
+                hooknum,
+                ..Default::default()
+            };
+            hooks.push(hook, GFP_KERNEL)?;
+        }
+        // SAFETY: The namespace, the hooks and their flag stay until the hooks are removed and no longer run.
+        let added =
+            unsafe { c::nf_register_net_hooks(network.raw(), hooks.as_ptr(), HOOKS.len() as u32) };
+        finish_packets();
+        to_result(added)?;
+        let gate = Self {
+            network,
+            is_shut,
+            hooks,
+        };
+        gate.network.finish_handshakes()?;
+        gate.is_shut.store(true, Relaxed);
+        finish_packets();
+        Ok(gate)
+    }
+}
+
+impl Drop for Gate {
+    fn drop(&mut self) {
+        // SAFETY: They are registered in this namespace.
+        unsafe {
+            c::nf_unregister_net_hooks(self.network.raw(), self.hooks.as_ptr(), HOOKS.len() as u32)
+        };
+        finish_packets();
+    }
+}

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The network namespace of a program that has an address of its own.
+
+use crate::sys::c;
+use crate::sys::fs::file::Held;
+use crate::sys::task::TaskRef;
+use core::ptr::NonNull;
+
+/// A reference to such a namespace.
+#[derive(PartialEq, Eq)]
+pub struct Network(pub(super) NonNull<c::net>);
+
+// SAFETY: Any task may use and release the reference.
+unsafe impl Send for Network {}
+
+fn namespace_of(file: &Held) -> Option<*mut c::net> {
+    // SAFETY: The file is referenced, and keeps its socket.
+    unsafe {
+        let socket = NonNull::new(c::sock_from_file(file.raw()))?;
+        NonNull::new((*socket.as_ptr()).sk).map(|sk| c::sock_net(sk.as_ptr().cast()))
+    }
+}
+
+impl Network {
+    /// That of a task, if it has an address of its own.
+    pub fn of(task: &TaskRef) -> Option<Self> {
+        // SAFETY: The task is referenced. The new reference is ours.
+        NonNull::new(unsafe { c::ssi_network_of(task.as_ptr()) }).map(Self)
+    }
+
+    pub(super) fn raw(&self) -> *mut c::net {
+        self.0.as_ptr()
+    }
+
+    /// Its address, in the byte order of the network.
+    pub fn address(&self) -> u32 {
+        // SAFETY: The namespace is referenced.
+        unsafe { c::ssi_network_address(self.raw()) }
+    }
+
+    /// Whether the file is one of its sockets.
+    pub fn has(&self, file: &Held) -> bool {
+        namespace_of(file) == Some(self.raw())
+    }
+
+    /// Whether the file is a socket of the node's own network.
+    pub fn node_has(file: &Held) -> bool {
+        namespace_of(file) == Some(&raw mut c::init_net)
+    }
+
+    /// A process in it that is neither `root` nor, unless that is `alone`, a descendant of it.
+    pub fn stranger(&self, root: u32, alone: bool) -> Option<u32> {
+        // SAFETY: The namespace is referenced.
+        Some(unsafe { c::ssi_network_stranger(self.raw(), root, alone) }).filter(|pid| *pid != 0)
+    }
+}
+
+impl Drop for Network {
+    fn drop(&mut self) {
+        // SAFETY: The reference is ours.
+        unsafe { c::put_net(self.raw()) }
+    }
+}
