@@ -2,13 +2,14 @@
 
 //! Files that processes only read, and the copies that a target makes of them.
 
-use super::file::{length, Held};
+use super::file::Held;
 use crate::sys::c;
 use crate::sys::mm::Memory;
 use crate::sys::prelude::*;
 use core::ffi::CStr;
 use core::ptr::NonNull;
-use kernel::error::to_result;
+use kernel::error::{from_err_ptr, to_result};
+use zerocopy::IntoBytes;
 
 impl Held {
     /// A file in memory that is marked as a copy. Without `has_name`, `/proc` shows it as deleted.
@@ -25,22 +26,28 @@ impl Held {
         Ok(file)
     }
 
-    /// Its POSIX ACL; empty if it has none.
+    /// Its POSIX ACL; empty if it has none. A file server may no longer know that of a deleted file.
     ///
     /// # Errors
-    /// `EAGAIN` when that grows meanwhile; `ENOMEM`.
+    /// `ENOMEM`.
     pub fn acl(&self) -> Result<KVec<u8>> {
-        let get = |to: &mut [u8]| {
-            // SAFETY: The file is referenced, and the buffer has this length.
-            length(
-                unsafe { c::ssi_copy_acl_get(self.raw(), to.as_mut_ptr().cast(), to.len()) }
-                    as isize,
-            )
+        // SAFETY: The file keeps its inode.
+        let acl = match from_err_ptr(unsafe {
+            c::get_inode_acl(self.raw_inode(), c::ACL_TYPE_ACCESS as c_int)
+        }) {
+            Ok(acl) if !acl.is_null() => acl,
+            Err(e) if e == ENOMEM => return Err(e),
+            _ => return Ok(KVec::new()),
         };
-        let mut acl = KVec::of_zeros(get(&mut [])?)?;
-        let bytes = get(&mut acl)?;
-        acl.truncate(bytes);
-        (acl.len() == bytes).then_some(acl).ok_or(EAGAIN)
+        let mut bytes = 0;
+        // SAFETY: The reference to the ACL is ours. So is the value, which is from kmalloc() and has that many bytes.
+        unsafe {
+            let value =
+                c::posix_acl_to_xattr(&raw mut c::init_user_ns, acl, &mut bytes, c::GFP_KERNEL);
+            c::posix_acl_release(acl);
+            let value = NonNull::new(value).ok_or(ENOMEM)?;
+            Ok(KVec::from_raw_parts(value.as_ptr().cast(), bytes, bytes))
+        }
     }
 
     /// Gives a copy such an ACL.
@@ -48,14 +55,30 @@ impl Held {
     /// # Errors
     /// `EINVAL`, `ENOMEM`.
     pub fn set_acl(&self, acl: &[u8]) -> Result {
-        // SAFETY: The file is referenced, and the buffer has this length.
-        to_result(unsafe { c::ssi_copy_acl_set(self.raw(), acl.as_ptr().cast(), acl.len()) })
+        let users = &raw mut c::init_user_ns;
+        // SAFETY: The buffer has this length.
+        let acl = from_err_ptr(unsafe {
+            c::posix_acl_from_xattr(users, acl.as_ptr().cast(), acl.len())
+        })?;
+        if acl.is_null() {
+            return Ok(());
+        }
+        // SAFETY: The reference to the ACL is ours, and the inode takes its own.
+        unsafe {
+            let valid = to_result(c::posix_acl_valid(users, acl));
+            if valid.is_ok() {
+                c::set_cached_acl(self.raw_inode(), c::ACL_TYPE_ACCESS as c_int, acl);
+            }
+            c::posix_acl_release(acl);
+            valid
+        }
     }
 
     /// Notes that a new file in memory, or a new socket, replaces one of another node. Writing does not change its times.
+    /// Nothing else gives this flag to those.
     pub fn mark_as_copy(&self) {
         // SAFETY: The file is referenced.
-        unsafe { c::ssi_copy_mark(self.raw()) }
+        unsafe { c::inode_set_flags(self.raw_inode(), c::S_NOCMTIME, c::S_NOCMTIME) }
     }
 
     /// Whether its inode has that mark.
@@ -67,7 +90,7 @@ impl Held {
     /// Its length, without a question to a file server.
     pub fn cached_size(&self) -> u64 {
         // SAFETY: The file is referenced.
-        unsafe { c::ssi_file_cached_size(self.raw()) }
+        unsafe { c::i_size_read(self.raw_inode()) as u64 }
     }
 
     /// Reads what lies behind the end of a file in memory, in its last page. `tail` has that length, and contains zeros.
@@ -93,7 +116,7 @@ impl Held {
     /// Whether anybody on this node has its inode open for writing.
     pub fn has_writer(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { c::ssi_file_has_writer(self.raw()) }
+        unsafe { c::inode_is_open_for_write(self.raw_inode()) }
     }
 
     /// Whether a program of some user answers for it.
@@ -103,9 +126,19 @@ impl Held {
     }
 
     /// Whether this is a unix socket of this node that was connected to `path`.
+    #[inline(never)]
     pub fn has_peer(&self, path: &CStr) -> bool {
-        // SAFETY: The file is referenced, and the path ends with a zero.
-        unsafe { c::ssi_file_has_peer(self.raw(), path.to_bytes_with_nul().as_ptr()) }
+        let mut name = [0u16; 64];
+        // SAFETY: The file keeps its socket. The buffer has the size of any address.
+        let is_connected = unsafe {
+            let s = c::sock_from_file(self.raw());
+            !s.is_null()
+                && c::ssi_file_proxy(self.raw()).is_null()
+                && (*(*s).ops).family == c::AF_UNIX as c_int
+                && c::kernel_getpeername(s, name.as_mut_ptr().cast()) > 0
+        };
+        let [_family, name @ ..] = &name;
+        is_connected && name.as_bytes().starts_with(path.to_bytes_with_nul())
     }
 }
 

@@ -29,16 +29,17 @@ static inline bool ssi_is_own_position(loff_t pos)
 }
 
 bool ssi_is_attached(struct file *f);
-void ssi_own_look(struct file *f, struct ssi_own *o);
-int ssi_fifo_unused(struct file *f);
 int ssi_pipe_peek(struct file *f, char *to, int max);
 struct file *ssi_file_in_memory(const char *path, u64 bytes);
-struct file *ssi_file_again(struct file *f, u32 flags);
-struct file *ssi_file_reopen(struct file *f, u32 flags, u32 user);
 u32 ssi_file_seals(struct file *f);
 void ssi_file_seal(struct file *f, u32 seals);
 void ssi_file_only_read(struct file *f);
 struct file *ssi_fd_remove(u32 fd, int *cloexec);
+bool ssi_is_nameless(struct file *f);
+u32 ssi_files_of(struct file *f, bool shared);
+u64 ssi_own_key(const void *object);
+struct pipe_inode_info *ssi_fifo_pipe(struct file *f);
+struct task_struct *ssi_idle_start(void);
 u32 ssi_uses(struct file *f);
 int ssi_shared_name(struct file *f, char *to, int max);
 int ssi_shared_name_of(struct vfsmount *mnt, struct inode *inode, char *to, int max);
@@ -47,12 +48,7 @@ u32 ssi_shared_files(struct file *f);
 bool ssi_name_hide(struct file *f);
 void ssi_name_show(struct file *f);
 void ssi_name_delete(struct file *f);
-struct task_struct *ssi_idle_start(void);
-void ssi_idle_stop(struct task_struct *t);
-int ssi_file_text(struct file *f, char *to, int max);
 u32 ssi_file_watchers(struct file *f);
-bool ssi_file_is_regular(struct file *f);
-void ssi_file_inode(struct file *f, u64 *ino, u32 *dev);
 bool ssi_file_is_on_nfs(struct file *f);
 
 /* epoll.c */
@@ -110,7 +106,6 @@ void ssi_filp_put(struct file *f);
 void ssi_filp_put_now(struct file *f);
 struct file *ssi_filp_open(const char *path, int flags);
 struct file *ssi_filp_open_here(const char *path, int flags);
-int ssi_seq_read(struct file *f, char *to, int max, u64 at);
 int ssi_file_look(struct task_struct *t, struct file *f, struct ssi_file_facts *r, char *path, int len);
 u32 ssi_file_flags(struct file *f);
 u32 ssi_file_user(struct file *f);

@@ -8,6 +8,7 @@ pub mod directory;
 pub mod file;
 pub mod file_lock;
 pub mod inotify;
+mod look;
 pub mod nfs;
 pub mod own;
 pub mod shared_name;

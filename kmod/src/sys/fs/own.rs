@@ -98,12 +98,21 @@ pub fn silence(w: &EpollEntry) {
 }
 
 impl Held {
-    /// The properties that decide whether a family can own the file.
-    pub fn own(&self) -> Own {
-        let mut o = Own::default();
+    /// Valid as long as `self`.
+    pub(in crate::sys) fn raw_path(&self) -> *const c::path {
         // SAFETY: The file is referenced.
-        unsafe { c::ssi_own_look(self.raw(), &mut o) };
-        o
+        unsafe { &raw const (*self.raw()).__bindgen_anon_1.f_path }
+    }
+
+    /// Valid as long as `self`.
+    pub(in crate::sys) fn raw_inode(&self) -> *mut c::inode {
+        // SAFETY: The file is referenced.
+        unsafe { (*self.raw()).f_inode }
+    }
+
+    fn has_format(&self, format: u32) -> bool {
+        // SAFETY: The file keeps its inode.
+        u32::from(unsafe { (*self.raw_inode()).i_mode }) & c::S_IFMT == format
     }
 
     /// Checks that this is a named pipe that nobody on this node has open or waits to open. `O_PATH` does not count.
@@ -111,8 +120,12 @@ impl Held {
     /// # Errors
     /// `EBUSY`; `ESTALE` for another kind of file.
     pub fn must_be_unused_fifo(&self) -> Result {
-        // SAFETY: The file is referenced.
-        to_result(unsafe { c::ssi_fifo_unused(self.raw()) })
+        if !self.has_format(c::S_IFIFO) {
+            return Err(ESTALE);
+        }
+        // SAFETY: The file is a referenced FIFO.
+        let pipe = unsafe { c::ssi_fifo_pipe(self.raw()) };
+        pipe.is_null().then_some(()).ok_or(EBUSY)
     }
 
     /// What a pipe contains, which stays there.
@@ -132,19 +145,28 @@ impl Held {
     ///
     /// # Errors
     /// `E2BIG` when there is more; `EOPNOTSUPP` when it says nothing; `ENOMEM`.
+    #[inline(never)]
     pub fn text(&self, max: usize) -> Result<KVVec<u8>> {
-        let mut room = 4096;
+        // SAFETY: The file keeps its operations.
+        let show = unsafe { (*(*self.raw()).f_op).show_fdinfo }.ok_or(EOPNOTSUPP)?;
+        let mut size = 4096;
         loop {
-            let mut v = KVVec::of_zeros(room)?;
-            // SAFETY: The file is referenced; the buffer has the length given.
-            let n = unsafe { c::ssi_file_text(self.raw(), v.as_mut_ptr(), room as c_int) };
-            match length(n as isize) {
-                Err(e) if e == E2BIG && room < max => room *= 4,
-                n => {
-                    v.truncate(n?);
-                    return Ok(v);
-                }
+            let mut v = KVVec::of_zeros(size)?;
+            let mut text = c::seq_file {
+                buf: v.as_mut_ptr(),
+                size,
+                ..Default::default()
+            };
+            // SAFETY: It only prints to the buffer, which has this size.
+            unsafe { show(&mut text, self.raw()) };
+            if text.count < size {
+                v.truncate(text.count);
+                return Ok(v);
             }
+            if size >= max {
+                return Err(E2BIG);
+            }
+            size *= 4;
         }
     }
 
@@ -152,15 +174,24 @@ impl Held {
     ///
     /// # Errors
     /// `E2BIG` when there is more; `ENOMEM`; the errors of open(2).
+    #[inline(never)]
     pub fn segments(max: usize) -> Result<KVVec<u8>> {
         const PART_BYTES: usize = 64 * 1024;
         let file = Self::open_here(b"/proc/sysvipc/shm", 0)?;
-        let (mut text, mut part) = (KVVec::new(), KVVec::of_zeros(PART_BYTES)?);
+        let (mut text, mut part) = (KVVec::new(), KVVec::<u8>::of_zeros(PART_BYTES)?);
         loop {
-            let (to, room) = (part.as_mut_ptr(), part.len() as c_int);
+            let room = c::kvec {
+                iov_base: part.as_mut_ptr().cast(),
+                iov_len: PART_BYTES,
+            };
+            let (mut call, mut to) = (c::kiocb::default(), c::iov_iter::default());
             // SAFETY: The kernel describes it line by line; the buffer has the length given.
-            let n = unsafe { c::ssi_seq_read(file.raw(), to, room, text.len() as u64) };
-            let n = length(n as isize)?;
+            let n = length(unsafe {
+                c::init_sync_kiocb(&mut call, file.raw());
+                call.ki_pos = text.len() as i64;
+                c::iov_iter_kvec(&mut to, c::ITER_DEST, &room, 1, PART_BYTES);
+                c::seq_read_iter(&mut call, &mut to)
+            })?;
             if n == 0 {
                 return Ok(text);
             }
@@ -185,16 +216,15 @@ impl Held {
 
     /// Whether it is a regular file.
     pub fn is_regular(&self) -> bool {
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_file_is_regular(self.raw()) }
+        self.has_format(c::S_IFREG)
     }
 
     /// Its inode.
     pub fn inode(&self) -> Inode {
-        let mut i = Inode { ino: 0, dev: 0 };
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_file_inode(self.raw(), &mut i.ino, &mut i.dev) };
-        i
+        let inode = self.raw_inode();
+        // SAFETY: The file keeps its inode.
+        let (ino, dev) = unsafe { ((*inode).i_ino, (*(*inode).i_sb).s_dev) };
+        Inode { ino, dev }
     }
 
     /// Whether its file system is NFS.
@@ -222,21 +252,40 @@ impl Held {
     /// The errors of open(2).
     pub fn again(&self, flags: u32) -> Result<Self> {
         // SAFETY: The file is referenced.
-        let f = kernel::error::from_err_ptr(unsafe { c::ssi_file_again(self.raw(), flags) })?;
+        let f =
+            unsafe { c::dentry_open(self.raw_path(), flags as c_int, (*c::get_current()).cred) };
+        let f = kernel::error::from_err_ptr(f)?;
         // SAFETY: The reference is ours.
         Ok(unsafe { Self::from_raw(NonNull::new(f).ok_or(ENOMEM)?) })
     }
 
-    /// The same for a user on another node, whose rights were checked there, as far as the mode of the file tells them.
+    /// The same for a user on another node, whose rights were checked there, as far as the mode of the file tells them. With the
+    /// credentials with which it was opened, he may get more access only if these are his own.
     ///
     /// # Errors
     /// The errors of open(2).
     pub fn reopen(&self, flags: u32, user: u32) -> Result<Self> {
-        // SAFETY: The file is referenced.
-        let f = unsafe { c::ssi_file_reopen(self.raw(), flags, user) };
-        let f = NonNull::new(kernel::error::from_err_ptr(f)?);
-        // SAFETY: The reference is ours.
-        Ok(unsafe { Self::from_raw(f.ok_or(ENOMEM)?) })
+        let (f, inode, mode) = (self.raw(), self.raw_inode(), flags & c::O_ACCMODE);
+        let (reads, writes) = (mode != c::O_WRONLY, mode != c::O_RDONLY);
+        // SAFETY: The file keeps its credentials and its inode.
+        let (has, opener, marks) =
+            unsafe { ((*f).f_mode, (*(*f).f_cred).fsuid.val, (*inode).i_flags) };
+        if reads && has & c::FMODE_READ == 0 || writes && has & c::FMODE_WRITE == 0 {
+            if opener != user {
+                return Err(EACCES);
+            }
+            let wanted =
+                c::MAY_OPEN | (u32::from(reads) * c::MAY_READ) | (u32::from(writes) * c::MAY_WRITE);
+            // SAFETY: As above.
+            to_result(unsafe {
+                c::inode_permission(c::file_mnt_idmap(f), inode, wanted as c_int)
+            })?;
+        }
+        let must_append = marks & c::S_APPEND != 0 && flags & c::O_APPEND == 0;
+        if writes && (marks & c::S_IMMUTABLE != 0 || must_append) {
+            return Err(EPERM);
+        }
+        self.again(flags)
     }
 
     /// What fcntl(F_ADD_SEALS) has forbidden for a file in memory.
@@ -376,7 +425,7 @@ impl Idle {
 impl Drop for Idle {
     fn drop(&mut self) {
         // SAFETY: As above, and nothing uses it afterwards.
-        unsafe { c::ssi_idle_stop(self.0.as_ptr()) }
+        unsafe { c::kthread_stop(self.0.as_ptr()) };
     }
 }
 
