@@ -7,7 +7,7 @@
 #![crate_name = "ssi"]
 
 use kernel::prelude::*;
-use sys::handlers::{Handlers, Pointee, ViewHandlers};
+use sys::handlers::{Handlers, ViewHandlers};
 
 // Also compiled for user space.
 #[forbid(unsafe_code)]
@@ -67,8 +67,6 @@ static SSI_HANDLERS: Handlers = Handlers {
     park: puppet::park,
     become_guest: migration::become_guest,
     describe: dispatch::describe,
-    forwarded: Pointee::forwarded::<files::forward::guest::Proxy>(),
-    file_ready: files::forward::entry::ready,
     matters: dispatch::matters,
     task_ended: dispatch::task_ended,
     executed: process::executed,

@@ -5,7 +5,6 @@
 //! `sys` is the lowest layer, and knows nothing of the others. So it passes these calls to the functions in
 //! [`Handlers`], which the root of the module fills in.
 
-use super::fs::file::Forwarded;
 use super::mm::segment::SegmentHandlers;
 use super::mm::Parked;
 use super::net::genl;
@@ -13,8 +12,6 @@ use super::probe::remote::Named;
 use super::task::view::Place;
 use crate::proto::view::{Hiding, Record};
 use crate::sys::prelude::*;
-use core::any::TypeId;
-use kernel::sync::Arc;
 
 /// The functions that handle calls from the C side.
 pub struct Handlers {
@@ -26,10 +23,6 @@ pub struct Handlers {
     pub become_guest: fn(u64) -> Result,
     /// Describes the state of the module in this buffer, and returns the length of the text.
     pub describe: fn(&mut [u8]) -> usize,
-    /// The type that represents files that are open on another node.
-    pub forwarded: Pointee<dyn Forwarded>,
-    /// Called when something has happened to the watched file with this ID. Called often, with locks held.
-    pub file_ready: fn(u64),
     /// Whether the module must know when this thread of this process ends. Must not sleep.
     pub matters: fn(u32, u32) -> bool,
     /// Handles the end of a thread. The arguments are thread ID, process ID, whether it is the last thread, and the
@@ -93,60 +86,4 @@ unsafe extern "Rust" {
 /// The table of handlers.
 pub(super) fn handlers() -> &'static Handlers {
     &SSI_HANDLERS
-}
-
-/// The type behind the untyped pointers that the C side keeps, seen as the trait `T`.
-pub struct Pointee<T: ?Sized + 'static> {
-    id: fn() -> TypeId,
-    restore: unsafe fn(*mut c_void) -> Arc<T>,
-}
-
-impl<T: ?Sized> Pointee<T> {
-    /// Whether the type is `U`. The C side may get only pointers to this type.
-    pub(super) fn is<U: 'static>(&self) -> bool {
-        (self.id)() == TypeId::of::<U>()
-    }
-
-    /// Borrows the object behind a pointer.
-    ///
-    /// # Safety
-    /// `raw` is from [`Arc::as_ptr`] or [`Arc::into_raw`] of the type for which [`Self::is`] is true, and a reference
-    /// exists for as long as the result lives.
-    pub(super) unsafe fn borrow(&self, raw: *mut c_void) -> core::mem::ManuallyDrop<Arc<T>> {
-        // SAFETY: The caller guarantees this; the reference is not released.
-        core::mem::ManuallyDrop::new(unsafe { (self.restore)(raw) })
-    }
-
-    /// Takes another reference, which belongs to the C side.
-    ///
-    /// # Safety
-    /// The requirements of [`Self::borrow`].
-    pub(super) unsafe fn get(&self, raw: *mut c_void) {
-        // SAFETY: The caller guarantees this.
-        let held = unsafe { self.borrow(raw) };
-        core::mem::forget(Arc::clone(&held));
-    }
-
-    /// Takes over a reference that belonged to the C side.
-    ///
-    /// # Safety
-    /// The requirements of [`Self::borrow`], and the C side does not use the reference again.
-    pub(super) unsafe fn take(&self, raw: *mut c_void) -> Arc<T> {
-        // SAFETY: The caller guarantees this.
-        unsafe { (self.restore)(raw) }
-    }
-}
-
-impl Pointee<dyn Forwarded> {
-    /// For a C side that keeps pointers to `U`.
-    pub const fn forwarded<U: Forwarded + 'static>() -> Self {
-        unsafe fn restore<U: Forwarded + 'static>(raw: *mut c_void) -> Arc<dyn Forwarded> {
-            // SAFETY: The caller guarantees this.
-            unsafe { Arc::from_raw(raw.cast::<U>().cast_const()) }
-        }
-        Self {
-            id: TypeId::of::<U>,
-            restore: restore::<U>,
-        }
-    }
 }

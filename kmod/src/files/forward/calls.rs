@@ -6,24 +6,26 @@ use super::guest::{proxies, tell_closed, Proxy};
 use super::polls::with_question;
 use super::ranges::at;
 use super::request::{again, exchange, frame, new_req, OnSignal, OP_BYTES};
-use super::{fcntl, ioctl, lease, lockers, property, ranges, socket, splice, survey};
+use super::{attributes, fcntl, ioctl, lease, lockers, property, ranges, splice, survey};
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP, SEEK_CUR};
 use crate::process::{count_forwarded, processes, returned};
 use crate::proto::file::{
-    self as wire_file, flag, Attr, FileKind, Lock, Op, SetAttr, What, MAX_DATA_BYTES,
+    self as wire_file, flag, Attr, FileKind, Lock, Op, Property, What, MAX_DATA_BYTES,
 };
 use crate::proto::id::MAX_NODE;
 use crate::proto::polls::Question;
 use crate::proto::wire::{self, since, Class};
 use crate::puppet::puppets;
-use crate::sys::fs::file::{self, Fasync, Forwarded, Held, Iter, PollHead};
+use crate::sys::fs::file::{
+    self, Change, Fasync, Forwarded, Held, Inode, Iter, LockRange, PollHead,
+};
 use crate::sys::mm::caller::Caller;
-use crate::sys::net::socket::FarCall;
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::signal_pending;
 use crate::sys::sync::work::{self, Queue};
 use crate::sys::task;
+use kernel::seq_file::{seq_print, SeqFile};
 use kernel::sync::atomic::{Atomic, Relaxed};
 use kernel::sync::Arc;
 use zerocopy::little_endian::{I64, U32, U64};
@@ -34,16 +36,18 @@ use zerocopy::FromBytes;
 static SILENT_UNTIL: [Atomic<u64>; MAX_NODE as usize + 1] =
     [const { Atomic::new(0) }; MAX_NODE as usize + 1];
 const SILENT_NS: u64 = 5_000_000_000;
+/// /proc/PID/fdinfo shows no more locks of a file that is open elsewhere. Each is a request.
+const MAX_SHOWN_LOCKS: i64 = 64;
 
 impl Proxy {
-    /// A reference for the C side to the proxy of a file that the home has just opened.
-    fn opened(&self, id: u64, flags: u32) -> Result<*mut c_void> {
+    /// The proxy of a file that the home has just opened.
+    pub(super) fn opened(&self, id: u64, flags: u32) -> Result<Arc<Self>> {
         let new = Self::new(id, self.home, self.kind, flags);
         let new = new.inspect_err(|_| {
             let _ = tell_closed(self.home, id);
         })?;
         new.shared.store(false, Relaxed);
-        Ok(Arc::into_raw(new).cast_mut().cast())
+        Ok(new)
     }
 
     /// Asks the home, unless it has just been silent.
@@ -66,16 +70,39 @@ impl Proxy {
         waits && self.ask_briefly(Op::new(What::Release, self.id)).is_ok()
     }
 
-    /// Gets a lock for `/proc`. Its reader may be any process, and must not wait for long.
-    fn list_lock(&self, lock: &mut Lock) -> Result {
-        lock.kind = U32::new(Lock::UNLOCK);
-        if !self.may_be_locked() || self.is_lost() {
-            return Ok(());
+    /// Shows the locks as the kernel shows those of its own files. The reader may be any process, and must not wait for long.
+    fn list_locks(&self, to: &SeqFile, is_full: &dyn Fn() -> bool) -> Option<()> {
+        let goes_on = || self.may_be_locked() && !self.is_lost() && !is_full();
+        let mut attr = Attr::default();
+        for index in (0..MAX_SHOWN_LOCKS).take_while(|_| goes_on()) {
+            let (mut lock, o) = (Lock::default(), self.op(None, What::Lock));
+            (lock.start, lock.end) = (index.into(), i64::MAX.into());
+            [lock.cmd, lock.kind, lock.owner] =
+                [Lock::GET, Lock::UNLOCK, Lock::LISTED].map(U32::new);
+            let answer = self.ask_once(None, &OnSignal::WaitBriefly, o, wire::bytes(&lock));
+            lock = Lock::read_from_bytes(answer.ok()?.data()).ok()?;
+            let owner = *["POSIX ", "OFDLCK", "FLOCK "].get(lock.owner.get() as usize)?;
+            let kind = *["READ", "WRITE"].get(lock.kind.get() as usize)?;
+            if index == 0 {
+                attr = self.getattr().ok()?;
+            }
+            let (number, pid) = (index + 1, lock.pid.get() as i32);
+            seq_print!(
+                to,
+                "lock:\t{}: {} ADVISORY  {} {} ",
+                number,
+                owner,
+                kind,
+                pid
+            );
+            let (major, minor) = (attr.dev_major.get(), attr.dev_minor.get());
+            seq_print!(to, "{:02x}:{:02x}:{} ", major, minor, attr.ino.get());
+            match lock.end.get() {
+                i64::MAX => seq_print!(to, "{} EOF\n", lock.start.get()),
+                end => seq_print!(to, "{} {}\n", lock.start.get(), end),
+            }
         }
-        let o = self.op(None, What::Lock);
-        let a = self.ask_once(None, &OnSignal::WaitBriefly, o, wire::bytes(&*lock))?;
-        *lock = Lock::read_from_bytes(a.data()).map_err(|_| EIO)?;
-        Ok(())
+        Some(())
     }
 
     /// After close(2), all clients of NFS must see what was written. The home closes its file only later, so it flushes it now.
@@ -279,7 +306,19 @@ impl Forwarded for Proxy {
     }
 
     fn ioctl(&self, file: &Held, cmd: u32, arg: u64) -> Result<i64> {
-        ioctl::call(self, file, cmd, arg)
+        match ranges::has_ioctl(file, cmd) {
+            true => ranges::ioctl(file, cmd, arg).map(|()| 0),
+            false => ioctl::call(self, file, cmd, arg),
+        }
+    }
+
+    fn ioctl_begins(&self, file: &Held, command: u32) -> bool {
+        fcntl::ioctl_begins(file, command.into());
+        ranges::has_ioctl(file, command)
+    }
+
+    fn fcntl_begins(&self, file: &Held, command: u32, arg: u64) {
+        fcntl::begins(file, command.into(), arg);
     }
 
     fn fcntl(&self, file: &Held, command: u32, arg: u64, here: i64) -> Result<i64> {
@@ -303,8 +342,16 @@ impl Forwarded for Proxy {
         self.ask_briefly(o)
     }
 
-    fn lock_from(&self, file: &Held, whence: i32, start: i64, len: i64, lock: &mut Lock) -> Result {
-        ranges::place_lock(file, whence, start, len, lock)?;
+    fn show_locks(&self, to: &SeqFile, is_full: &dyn Fn() -> bool) {
+        self.list_locks(to, is_full);
+    }
+
+    fn lock_begins(self: Arc<Self>, range: LockRange) -> Result {
+        ranges::keep_lock_range(&self, range)
+    }
+
+    fn lock_from(&self, file: &Held, range: LockRange, lock: &mut Lock) -> Result {
+        ranges::place_lock(file, range, lock)?;
         self.lock(file, lock)
     }
 
@@ -352,8 +399,9 @@ impl Forwarded for Proxy {
     }
 
     fn lock(&self, file: &Held, lock: &mut Lock) -> Result {
-        if lock.owner.get() == Lock::LISTED {
-            return self.list_lock(lock);
+        let may_be_relative = lock.start.get() == file::POSITION;
+        if let Some(range) = ranges::kept_lock_range(self).filter(|_| may_be_relative) {
+            ranges::place_lock(file, range, lock)?;
         }
         if lock.owner.get() == Lock::LEASE {
             return lease::ask(self, lock);
@@ -390,12 +438,22 @@ impl Forwarded for Proxy {
         Attr::read_from_bytes(a.data()).map_err(|_| EIO)
     }
 
-    fn setattr(&self, s: &SetAttr) -> Result {
-        self.ask(None, OnSignal::Wait, |_| {}, wire::bytes(s), What::Setattr)
-            .map(|_| ())
+    fn setattr(&self, inode: &Inode, change: &mut Change<'_>) -> Result {
+        attributes::change(self, inode, change)
     }
 
-    fn property(&self, which: u32, data: [&[u8]; 2], flags: u32, to: &mut [u8]) -> Result<usize> {
+    fn permits(&self, inode: &Inode, access: u32) -> Result {
+        attributes::refresh(self, inode)?;
+        inode.permits(access)
+    }
+
+    fn property(
+        &self,
+        which: Property,
+        data: [&[u8]; 2],
+        flags: u32,
+        to: &mut [u8],
+    ) -> Result<usize> {
         property::ask(self, which, data, flags, to)
     }
 
@@ -441,17 +499,7 @@ impl Forwarded for Proxy {
         }
     }
 
-    fn socket(&self, file: &Held, call: &mut FarCall<'_>) -> i64 {
-        if self.is_lost() {
-            return EIO.to_errno().into();
-        }
-        count_forwarded(file::tgid());
-        let mut o = self.op(None, What::Socket);
-        o.req = U64::new(new_req());
-        socket::call(self, file, o, call).unwrap_or_else(|e| e.to_errno().into())
-    }
-
-    fn again(&self, flags: u32) -> Result<*mut c_void> {
+    fn again(&self, flags: u32) -> Result<Arc<dyn Forwarded>> {
         let flags = flags & flag::CARRIED;
         let (mine, _) = task::creds()?;
         let fill = |o: &mut Op| {
@@ -460,10 +508,6 @@ impl Forwarded for Proxy {
         };
         let a = self.ask(None, OnSignal::Borrow, fill, &[], What::Open)?;
         let id = wire_file::ids(a.data()).first().ok_or(EIO)?.get();
-        self.opened(id, flags)
-    }
-
-    fn accepted(&self, id: u64) -> Result<*mut c_void> {
-        self.opened(id, 0)
+        Ok(self.opened(id, flags)?)
     }
 }

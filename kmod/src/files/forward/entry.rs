@@ -160,9 +160,7 @@ impl Entry {
     /// Those of the probe.
     pub(super) fn show_owner(&self) -> Result {
         match NodeId::of_pid(self.file.signals().pid) {
-            Some(node) if Some(node) != link::me() => {
-                crate::sys::fs::file_lock::show_absent_owners()
-            }
+            Some(node) if Some(node) != link::me() => crate::sys::fs::file::Detours::install(),
             _ => Ok(()),
         }
     }
@@ -176,7 +174,7 @@ impl Entry {
                 a.watch.is_none() && !a.closed
             };
             if fresh {
-                let mut w = Some(Watch::new(&self.file, self.id)?);
+                let mut w = Some(Watch::new(&self.file, self.id, ready)?);
                 {
                     let mut a = self.armed.lock();
                     if a.watch.is_none() && !a.closed {

@@ -10,16 +10,53 @@ use crate::proto::file::{flag, FileKind, Lock, Op, Property, What};
 use crate::puppet::puppets;
 use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
+use crate::sys::probe::syscall;
 use crate::sys::task;
 
 const F_GETFL: u64 = 3;
 const F_SETFL: u64 = 4;
+const F_SETOWN: u64 = 8;
+const F_GETSIG: u64 = 11;
+const F_SETOWN_EX: u64 = 15;
+const F_GETOWN_EX: u64 = 16;
+const FIOSETOWN: u64 = 0x8901;
+const SIOCSPGRP: u64 = 0x8902;
 /// This ioctl counts as a command.
 const FIONBIO: u64 = 0x5421;
 const F_GETLEASE: u64 = 1025;
 const F_ADD_SEALS: u64 = 1033;
 const F_GET_SEALS: u64 = 1034;
 const ALL_SEALS: u64 = 0x3f;
+
+/// The caller begins a command on a proxy. Does not sleep.
+pub(super) fn begins(file: &Held, command: u64, arg: u64) {
+    if let F_GETFL | F_SETFL | F_SETOWN..=F_GETSIG | F_SETOWN_EX | F_GETOWN_EX = command {
+        share_later(file, command, arg);
+    }
+}
+
+/// The same for an ioctl.
+pub(super) fn ioctl_begins(file: &Held, command: u64) {
+    match command {
+        FIONBIO => share_later(file, FIONBIO, 0),
+        FIOSETOWN | SIOCSPGRP => share_later(file, F_SETOWN, 0),
+        _ => {}
+    }
+}
+
+/// This command uses only the fields of the open file. The home is asked when the system call returns, if there is memory.
+fn share_later(file: &Held, command: u64, arg: u64) {
+    if !syscall::is_from_user() {
+        return;
+    }
+    let file = file.clone();
+    let _ = syscall::on_return(move || {
+        if let (Some(proxy), true) = (file.forwarded::<Proxy>(), syscall::is_returning()) {
+            let result = call(&proxy, &file, command, arg, syscall::result());
+            syscall::set_result(result.unwrap_or_else(|e| e.to_errno().into()));
+        }
+    });
+}
 
 /// Returns the result of a command on a proxy. `here` is that of this kernel, if it has carried out the command.
 ///

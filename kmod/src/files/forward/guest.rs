@@ -59,6 +59,9 @@ pub struct Proxy {
     /// Where tasks wait that poll the file.
     #[pin]
     pub poll_head: PollHead,
+    /// The ranges of the relative locks that threads are setting, by their IDs.
+    #[pin]
+    pub(super) lock_ranges: SpinLock<KVec<(u32, file::LockRange)>>,
     /// Polls whose callers have left. No other lock is taken under this one.
     #[pin]
     pub(super) left_polls: SpinLock<LeftPolls>,
@@ -139,6 +142,7 @@ impl Proxy {
                 wants_room: Atomic::new(false),
                 reports: Atomic::new(0),
                 poll_head <- PollHead::new(),
+                lock_ranges <- new_spinlock!(KVec::new()),
                 left_polls <- new_spinlock!(LeftPolls::default()),
                 poll_turn <- WaitQueue::new(),
                 ahead <- Received::new(),
@@ -169,6 +173,7 @@ impl Proxy {
                 wants_room: Atomic::new(false),
                 reports: Atomic::new(0),
                 poll_head <- PollHead::new(),
+                lock_ranges <- new_spinlock!(KVec::new()),
                 left_polls <- new_spinlock!(LeftPolls::default()),
                 poll_turn <- WaitQueue::new(),
                 ahead <- Received::new(),

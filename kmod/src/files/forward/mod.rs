@@ -9,10 +9,11 @@
 //! [`quick`] for short messages. [`watch`] has what only inotify needs, [`lease`] leases, [`lock`], [`lockers`] and [`claim`] locks,
 //! [`pipe_size`] the capacity of pipes, [`ranges`] the calls that need the position or the size of a file,
 //! [`ioctl`] and [`typed`] terminals, [`fcntl`] flags and seals, [`owner`] the owner of a file, [`splice`] the calls that need a pipe,
-//! [`property`] extended attributes, [`survey`] polls of many files, and [`sigio`] the signals of `O_ASYNC`.
+//! [`attributes`] modes and times, [`property`] extended attributes, [`survey`] polls of many files, and [`sigio`] the signals of `O_ASYNC`.
 
 mod ahead;
 mod answer;
+mod attributes;
 mod calls;
 pub mod claim;
 pub mod deputy;

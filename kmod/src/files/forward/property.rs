@@ -17,7 +17,7 @@ use crate::sys::prelude::*;
 /// `EOPNOTSUPP` when the home runs an earlier release; those of [`answer`].
 pub(super) fn ask(
     file: &Proxy,
-    which: u32,
+    which: Property,
     parts: [&[u8]; 2],
     flags: u32,
     to: &mut [u8],
@@ -30,7 +30,7 @@ pub(super) fn ask(
         data.extend_from_slice(part, GFP_KERNEL)?;
     }
     let fill = |o: &mut Op| {
-        o.arg.set(which.into());
+        o.arg.set(which as u64);
         o.offset.set(flags.into());
         o.len.set(to.len().min(MAX_DATA_BYTES) as u32);
     };
@@ -48,7 +48,7 @@ pub(super) fn ask(
 /// # Errors
 /// Those of [`ask`].
 pub(super) fn get(file: &Proxy, which: Property, to: &mut [u8]) -> Result<usize> {
-    ask(file, which as u32, [&[], &[]], 0, to)
+    ask(file, which, [&[], &[]], 0, to)
 }
 
 /// Carries that out on a file of this node.

@@ -6,20 +6,37 @@ use super::answer::Outcome;
 use super::entry::{entries, release, Entry};
 use super::guest::Proxy;
 use super::request::OnSignal;
+use crate::files::kinds::FIONREAD;
 use crate::linux::{SEEK_CUR, SEEK_END};
 use crate::proto::file::{ids, Attr, Lock, Op, Property, What, MAX_DATA_BYTES, MAX_PATH_BYTES};
 use crate::proto::id::NodeId;
 use crate::proto::wire::since;
-use crate::sys::fs::file::Held;
+use crate::sys::fs::file::{user_read, Held, LockRange};
 use crate::sys::prelude::*;
+use crate::sys::probe::syscall;
 use crate::sys::sync::wait::signal_pending;
+use crate::sys::task;
 use kernel::sync::atomic::Relaxed;
+use kernel::sync::Arc;
 use zerocopy::little_endian::I64;
+use zerocopy::IntoBytes;
 
 /// The most that one system call copies: `MAX_RW_COUNT`.
 const MAX_COPY_BYTES: usize = 0x7fff_f000;
 /// A signal ends a copy only after this much, which one machine copies between two ticks of a fast timer.
 const UNBROKEN_BYTES: usize = 1 << 20;
+const FIOQSIZE: u32 = 0x5460;
+/// The ioctls with a `struct space_resv`, and the modes of fallocate(2) for which they stand.
+const RESERVATIONS: [(u32, i32); 5] = [
+    (0x4030_5828, KEEP_SIZE),
+    (0x4030_5829, KEEP_SIZE | PUNCH_HOLE),
+    (0x4030_582a, KEEP_SIZE),
+    (0x4030_582b, KEEP_SIZE | PUNCH_HOLE),
+    (0x4030_5839, KEEP_SIZE | ZERO_RANGE),
+];
+const KEEP_SIZE: i32 = 1;
+const PUNCH_HOLE: i32 = 2;
+const ZERO_RANGE: i32 = 0x10;
 
 /// A file and an offset in it, which is negative for its own position.
 type Place<'a> = (&'a Held, i64);
@@ -39,17 +56,49 @@ fn offset((file, pos): Place<'_>) -> Result<i64> {
     }
 }
 
+/// Whether this is an [`ioctl`].
+pub(super) fn has_ioctl(file: &Held, cmd: u32) -> bool {
+    let is_known = matches!(cmd, FIONREAD | FIOQSIZE) || RESERVATIONS.iter().any(|r| r.0 == cmd);
+    is_known && file.is_regular_proxy()
+}
+
+/// An ioctl that the kernel answers itself for regular files.
+#[inline(never)]
+pub(super) fn ioctl(file: &Held, cmd: u32, arg: u64) -> Result {
+    let (pos, now) = (file.seek(0, SEEK_CUR)?, file.getattr()?);
+    let size = now.size.get() as i64;
+    let Some((_, mode)) = RESERVATIONS.iter().find(|r| r.0 == cmd) else {
+        return match cmd {
+            FIONREAD => task::user_write(arg, (size.wrapping_sub(pos) as i32).as_bytes()),
+            _ => task::user_write(arg, now.blocks.get().wrapping_mul(512).as_bytes()),
+        };
+    };
+    let mut space = [0i64; 6];
+    user_read(space.as_mut_bytes(), arg)?;
+    let [type_and_whence, start, len, ..] = space;
+    let whence = usize::from((type_and_whence >> 16) as u16);
+    let base = *[0, pos, size].get(whence).ok_or(EINVAL)?;
+    file.fallocate(*mode, start.wrapping_add(base), len)
+}
+
+/// Keeps the range of the caller's lock until its system call returns. Does not sleep; the caller holds the file.
+pub(super) fn keep_lock_range(proxy: &Arc<Proxy>, range: LockRange) -> Result {
+    let (tid, later) = (task::tid(), proxy.clone());
+    syscall::on_return(move || later.lock_ranges.lock().retain(|kept| kept.0 != tid))?;
+    Ok(proxy.lock_ranges.lock().push((tid, range), GFP_ATOMIC)?)
+}
+
+/// The range that is kept for the caller.
+pub(super) fn kept_lock_range(proxy: &Proxy) -> Option<LockRange> {
+    let all = proxy.lock_ranges.lock();
+    Some(all.iter().find(|kept| kept.0 == task::tid())?.1)
+}
+
 /// Checks the arguments of fcntl(2), and sets the first and the last byte of `lock`.
 ///
 /// # Errors
 /// Those of fcntl(2).
-pub(super) fn place_lock(
-    file: &Held,
-    whence: i32,
-    start: i64,
-    len: i64,
-    lock: &mut Lock,
-) -> Result {
+pub(super) fn place_lock(file: &Held, (whence, start, len): LockRange, lock: &mut Lock) -> Result {
     let (kind, only_asks) = (lock.kind.get(), lock.cmd.get() == Lock::GET);
     if only_asks && kind >= Lock::UNLOCK && lock.owner.get() == Lock::OF_PROCESS {
         return Err(EINVAL);

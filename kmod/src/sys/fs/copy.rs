@@ -133,7 +133,7 @@ impl Held {
         let is_connected = unsafe {
             let s = c::sock_from_file(self.raw());
             !s.is_null()
-                && c::ssi_file_proxy(self.raw()).is_null()
+                && self.object().is_none()
                 && (*(*s).ops).family == c::AF_UNIX as c_int
                 && c::kernel_getpeername(s, name.as_mut_ptr().cast()) > 0
         };

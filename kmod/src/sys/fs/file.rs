@@ -4,15 +4,24 @@
 //! processes of other nodes. [`proxy`] has the files that represent a file on another node, and [`forwarded`] what user
 //! space can call on them.
 
+mod caller;
+mod detour;
 mod fasync;
 mod forwarded;
+mod inode;
 mod operation;
-mod proxy;
+pub(in crate::sys) mod proxy;
+pub(in crate::sys) mod proxy_inode;
+mod watch;
 
+pub use self::caller::*;
+pub use self::detour::*;
 pub use self::fasync::*;
 pub use self::forwarded::*;
+pub use self::inode::*;
 pub use self::operation::*;
 pub use self::proxy::*;
+pub use self::watch::*;
 
 use crate::sys::c;
 use crate::sys::prelude::*;
@@ -97,6 +106,17 @@ impl Held {
 
     pub(in crate::sys) fn raw(&self) -> *mut RawFile {
         self.0.as_ptr()
+    }
+
+    /// Whether it has one of these `FMODE_*`.
+    pub(in crate::sys) fn has_mode(&self, bits: u32) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { (*self.raw()).f_mode & bits != 0 }
+    }
+
+    fn operations(&self) -> &c::file_operations {
+        // SAFETY: The file is referenced, and keeps the owner of its table.
+        unsafe { &*(&raw const (*self.raw()).f_op).read_volatile() }
     }
 
     /// Identifies the file in comparisons.
@@ -186,6 +206,23 @@ impl Held {
 pub(in crate::sys) fn length(r: isize) -> Result<usize> {
     usize::try_from(r).map_err(|_| Error::from_errno(r as c_int))
 }
+
+/// The reverse, for a callback.
+pub(in crate::sys) fn count(r: Result<usize>) -> isize {
+    r.map_or_else(|e| e.to_errno() as isize, |n| n as isize)
+}
+
+/// What a callback returns: 0, or a negative errno.
+pub(in crate::sys) fn status(r: Result) -> c_int {
+    r.map_or_else(Error::to_errno, |()| 0)
+}
+
+/// A table of operations with a fixed address.
+#[repr(transparent)]
+pub(in crate::sys) struct Table<T>(pub(in crate::sys) T);
+
+// SAFETY: Nothing changes a table, or follows its pointers without `unsafe`.
+unsafe impl<T> Sync for Table<T> {}
 
 /// A copy of `text` with a zero at its end.
 pub(in crate::sys) fn zero_ended(text: &[u8]) -> Result<KVec<u8>> {

@@ -117,9 +117,3 @@ pub fn close_keeping_locks() {
     // SAFETY: The caller is a user task.
     unsafe { c::ssi_fds_close_keeping_locks() }
 }
-
-/// From now on, `F_GETOWN` looks on other nodes for an owner that is not on this one.
-pub fn show_absent_owners() -> Result {
-    // SAFETY: No preconditions.
-    to_result(unsafe { c::ssi_detours_open() })
-}

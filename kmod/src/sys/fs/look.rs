@@ -152,8 +152,7 @@ impl Held {
 
     /// Whether another node can open the file by its path as well.
     fn is_reopenable(&self, b: &Basics) -> bool {
-        // SAFETY: The file is referenced.
-        if b.is_nameless || b.is_renamed || !unsafe { c::ssi_file_proxy(self.raw()) }.is_null() {
+        if b.is_nameless || b.is_renamed || self.object().is_some() {
             return false;
         }
         // It only stands for the path.

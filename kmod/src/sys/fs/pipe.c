@@ -4,7 +4,6 @@
 #include <linux/highmem.h>
 #include <linux/pipe_fs_i.h>
 #include "file.h"
-#include "shim/property.h"
 
 static struct pipe_inode_info *pipe_of(struct file *f)
 {
@@ -65,8 +64,18 @@ ssize_t ssi_pipe_room(struct file *f)
 	return pipe_is_full(pipe) ? -EAGAIN : (pipe->max_usage - pipe_buf_usage(pipe)) * PAGE_SIZE;
 }
 
-/* Whether splice(2) takes this file at the other end of a pipe. */
-bool ssi_file_splices(struct file *f, bool is_output)
+/* Number of bytes in a pipe. */
+int ssi_pipe_bytes(struct file *f)
 {
-	return is_output ? !!f->f_op->splice_write : !!f->f_op->splice_read;
+	struct pipe_inode_info *pipe = f->private_data;
+	unsigned int at;
+	int n = 0;
+
+	if (!S_ISFIFO(file_inode(f)->i_mode) || !pipe)
+		return -ENOTTY;
+	mutex_lock(&pipe->mutex);
+	for (at = pipe->tail; !pipe_empty(pipe->head, at); at++)
+		n += pipe_buf(pipe, at)->len;
+	mutex_unlock(&pipe->mutex);
+	return n;
 }

@@ -6,7 +6,7 @@
 #include <linux/mount.h>
 #include <linux/pagemap.h>
 #include <linux/pseudo_fs.h>
-#include "shim/property.h"
+#include "sys/fs/file.h"
 #include "sys/mm/mm.h"
 
 static struct vfsmount *ssi_mnt;
@@ -21,7 +21,7 @@ static void ssi_evict(struct inode *inode)
 }
 
 static const struct super_operations ssi_super_ops = {
-	.statfs = ssi_proxy_statfs,
+	.statfs = ssi_rs_proxy_statfs,
 	.evict_inode = ssi_evict,
 };
 
@@ -65,7 +65,7 @@ static int ssi_fs_init_context(struct fs_context *fc)
 		return -ENOMEM;
 	c->dops = &ssi_dentry_ops;
 	c->ops = &ssi_super_ops;
-	c->xattr = ssi_proxy_xattrs;
+	c->xattr = ssi_rs_proxy_xattrs();
 	/* The park area is executable, and terminals of other nodes can be opened by the names of their descriptors. */
 	fc->s_iflags &= ~(SB_I_NOEXEC | SB_I_NODEV);
 	return 0;

@@ -56,7 +56,7 @@ u64 ssi_terminal_key_of(struct file *f)
 		       major < UNIX98_PTY_SLAVE_MAJOR + UNIX98_PTY_MAJOR_COUNT);
 
 	if (!S_ISCHR(file_inode(f)->i_mode) || !is_tty || (f->f_mode & FMODE_PATH) || !f->private_data ||
-	    ssi_file_proxy(f))
+	    ssi_rs_is_proxy(f))
 		return 0;
 	return hash_ptr(tty_of(f), 64);
 }
@@ -237,8 +237,12 @@ static int read_all(struct file *f, u8 *to, int max)
 	int done = 0, tries = 0;
 
 	while (done < max && tries < 2) {
-		ssize_t r = ssi_file_poll(f) & (__force u32)EPOLLIN ? ssi_file_read(f, to + done, max - done, -1) : 0;
+		struct kvec rest = { to + done, max - done };
+		struct iov_iter i;
+		ssize_t r;
 
+		iov_iter_kvec(&i, ITER_DEST, &rest, 1, rest.iov_len);
+		r = vfs_poll(f, NULL) & EPOLLIN ? vfs_iter_read(f, &i, NULL, 0) : 0;
 		if (r < 0)
 			return done ? done : r;
 		done += r;
@@ -413,7 +417,7 @@ int ssi_terminal_wait(struct file *f)
 	int r = 0;
 
 	add_wait_queue(&tty->read_wait, &wait);
-	while (!r && !(ssi_file_poll(f) & ready)) {
+	while (!r && !((__force u32)vfs_poll(f, NULL) & ready)) {
 		if (signal_pending(current))
 			r = -EINTR;
 		else

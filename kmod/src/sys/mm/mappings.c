@@ -104,7 +104,7 @@ static bool vma_get(struct vm_area_struct *vma, struct ssi_vma *r, u64 start, u6
 	r->file_vmas = start == vma->vm_start;
 	r->writers = max(atomic_read(&vma->vm_file->f_mapping->i_mmap_writable), 0);
 	/* The home of a forwarded file may have further ones. */
-	r->writers += vma->vm_flags & VM_MAYSHARE && ssi_file_proxy(vma->vm_file);
+	r->writers += vma->vm_flags & VM_MAYSHARE && ssi_rs_is_proxy(vma->vm_file);
 	r->writing_files = writing_files(vma->vm_file);
 	if (vma->vm_file == p->last_file) {
 		r->file_refs = p->last->file_refs;

@@ -75,7 +75,7 @@ impl crate::sys::task::TaskRef {
     /// Calls `f` with the credentials of this task.
     pub fn acting<T>(&self, f: impl FnOnce() -> T) -> T {
         // SAFETY: The task is referenced. The rights end below.
-        let own = unsafe { c::ssi_creds_of_task(self.as_ptr()) };
+        let own = unsafe { c::override_creds(c::get_task_cred(self.as_ptr())) };
         let done = f();
         // SAFETY: This is what the call above has returned in this task.
         unsafe { c::ssi_creds_act_as_self(own.cast()) };

@@ -255,7 +255,7 @@ bool ssi_task_may_map_proxy(struct task_struct *t)
 
 		may = false;
 		for_each_vma(vmi, vma)
-			may |= vma->vm_file && ssi_file_proxy(vma->vm_file);
+			may |= vma->vm_file && ssi_rs_is_proxy(vma->vm_file);
 		mmap_read_unlock(mm);
 	}
 	mmput_async(mm);
@@ -264,7 +264,7 @@ bool ssi_task_may_map_proxy(struct task_struct *t)
 
 static int fd_is_proxy(const void *unused, struct file *f, unsigned int fd)
 {
-	return ssi_file_proxy(f) != NULL;
+	return ssi_rs_is_proxy(f);
 }
 
 /* Whether a thread of the task's process has a descriptor of a proxy file. No table changes while it is read. */

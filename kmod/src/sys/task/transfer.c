@@ -89,7 +89,7 @@ int ssi_terminal_unread(struct file *f)
 	struct tty_ldisc *ld;
 	int r = -ENOTTY;
 
-	if (!S_ISCHR(file_inode(f)->i_mode) || ssi_file_proxy(f) || !f->private_data ||
+	if (!S_ISCHR(file_inode(f)->i_mode) || ssi_rs_is_proxy(f) || !f->private_data ||
 	    (MAJOR(device) != UNIX98_PTY_SLAVE_MAJOR && MAJOR(device) != TTY_MAJOR && device != MKDEV(TTYAUX_MAJOR, 0)))
 		return r;
 	tty = ((struct tty_file_private *)f->private_data)->tty;

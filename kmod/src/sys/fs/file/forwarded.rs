@@ -2,23 +2,39 @@
 
 //! What user space can call on a file that represents one of another node.
 
-use super::Held;
-use crate::proto::file::{Attr, Lock, SetAttr};
+use super::{Change, Held, Inode};
+use crate::proto::file::{Attr, Lock, Property};
 use crate::sys::c;
-use crate::sys::net::socket::FarCall;
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::WaitQueue;
 use kernel::bindings;
+use kernel::seq_file::{seq_print, SeqFile};
 use kernel::sync::Arc;
 use kernel::types::Opaque;
 
 pub(in crate::sys) type RawIter = bindings::iov_iter;
 pub(in crate::sys) type RawHead = bindings::wait_queue_head;
 
+/// The position of every proxy file, because the real one is at home. No real file reaches it, and no program chooses it.
+pub const POSITION: i64 = 0x1d5e << 48;
+
+/// Where a lock is, as given to fcntl(2): `l_whence`, `l_start` and `l_len`. The kernel has not checked these.
+pub type LockRange = (i32, i64, i64);
+
+/// Says in /proc/PID/fdinfo on which node a file is open.
+///
+/// # Safety
+/// `m` is the argument of `show_fdinfo`.
+pub(in crate::sys) unsafe fn show_node(m: *mut c::seq_file, proxy: &dyn Forwarded) {
+    // SAFETY: The caller guarantees this.
+    let m = unsafe { SeqFile::from_raw(m) };
+    seq_print!(m, "ssi-node:\t{}\n", proxy.node());
+}
+
 /// Represents a file that is open on another node: the operations that user space can call on it.
 ///
 /// A negative position means the file's own position.
-pub trait Forwarded: Send + Sync {
+pub trait Forwarded: core::any::Any + Send + Sync {
     /// read(2).
     fn read(&self, file: &Held, pos: i64, to: &mut Iter<'_>) -> Result<usize>;
     /// write(2), with the flags of [`crate::proto::file::Op::how`].
@@ -44,8 +60,16 @@ pub trait Forwarded: Send + Sync {
     fn seek(&self, file: &Held, offset: i64, whence: i32) -> Result<i64>;
     /// The position, for `/proc`. Its reader may be any process, and must not wait for long.
     fn position(&self) -> Result<i64>;
-    /// Like [`Self::lock`], for `len` bytes at `start` from `SEEK_CUR` or `SEEK_END`. The kernel has not checked these.
-    fn lock_from(&self, file: &Held, whence: i32, start: i64, len: i64, lock: &mut Lock) -> Result;
+    /// Lists its locks for `/proc`, until the text `is_full`.
+    fn show_locks(&self, to: &SeqFile, is_full: &dyn Fn() -> bool);
+    /// The caller begins fcntl(2). Does not sleep.
+    fn fcntl_begins(&self, file: &Held, command: u32, arg: u64);
+    /// The caller begins ioctl(2). Returns whether [`Self::ioctl`] must answer in place of the kernel. Does not sleep.
+    fn ioctl_begins(&self, file: &Held, command: u32) -> bool;
+    /// The lock at [`POSITION`] that the caller is about to set is meant for this range. Does not sleep.
+    fn lock_begins(self: Arc<Self>, range: LockRange) -> Result;
+    /// Like [`Self::lock`], for a range from `SEEK_CUR` or `SEEK_END`.
+    fn lock_from(&self, file: &Held, range: LockRange, lock: &mut Lock) -> Result;
     /// copy_file_range(2) if `is_range`, or else sendfile(2), between two files at these positions. One of them is this one.
     fn copy(
         &self,
@@ -69,23 +93,24 @@ pub trait Forwarded: Send + Sync {
     /// stat(2).
     fn getattr(&self) -> Result<Attr>;
     /// chmod(2), chown(2), utimensat(2), ftruncate(2).
-    fn setattr(&self, s: &SetAttr) -> Result;
-    /// Gets the [`Property`](crate::proto::file::Property) `which` into `to`, or changes it. `data` is a name and a value.
-    fn property(&self, which: u32, data: [&[u8]; 2], flags: u32, to: &mut [u8]) -> Result<usize>;
+    fn setattr(&self, inode: &Inode, change: &mut Change<'_>) -> Result;
+    /// Checks the caller's access with the attributes that the file has now. The kernel has used what was known before.
+    fn permits(&self, inode: &Inode, access: u32) -> Result;
+    /// Gets a property into `to`, or changes it. `data` is a name and a value.
+    fn property(
+        &self,
+        which: Property,
+        data: [&[u8]; 2],
+        flags: u32,
+        to: &mut [u8],
+    ) -> Result<usize>;
     /// The last user of the file has closed it.
     fn closed(self: Arc<Self>);
-    /// Opens the file once more with these flags. Returns a reference for the C side to the object that represents the new file.
+    /// Opens the file once more with these flags. Returns the object that represents the new file.
     ///
     /// # Errors
     /// The errors of open(2).
-    fn again(&self, flags: u32) -> Result<*mut c_void>;
-    /// A call on a socket. Returns its result, or a negative errno.
-    fn socket(&self, file: &Held, call: &mut FarCall<'_>) -> i64;
-    /// A reference for the C side to the object that represents a socket which this one has accepted.
-    ///
-    /// # Errors
-    /// `ENOMEM`.
-    fn accepted(&self, id: u64) -> Result<*mut c_void>;
+    fn again(&self, flags: u32) -> Result<Arc<dyn Forwarded>>;
 }
 
 /// Wakes the tasks that poll a file of the module.
@@ -110,7 +135,7 @@ impl PollHead {
     /// Wakes the tasks that wait for these events, which are ready now.
     pub fn wake(&self, events: u32) {
         // SAFETY: The head is valid.
-        unsafe { c::ssi_poll_wake(self.as_ptr(), events) }
+        unsafe { c::__wake_up(self.as_ptr(), c::TASK_NORMAL, 1, events as *mut c_void) };
     }
 }
 
@@ -134,30 +159,30 @@ impl Iter<'_> {
     /// Number of bytes left.
     pub fn count(&self) -> usize {
         // SAFETY: Valid while it is borrowed.
-        unsafe { c::ssi_iter_count(self.raw()) }
+        unsafe { c::iov_iter_count(self.raw()) }
     }
 
     /// Copies the next bytes to `to`. Returns how many could be copied.
     pub fn take(&mut self, to: &mut [u8]) -> usize {
         // SAFETY: Valid while it is borrowed; the buffer has the length given.
-        unsafe { c::ssi_iter_from(to.as_mut_ptr().cast(), to.len(), self.raw()) }
+        unsafe { c::copy_from_iter(to.as_mut_ptr().cast(), to.len(), self.raw()) }
     }
 
     /// Copies `from` to the next bytes. Returns how many could be copied.
     pub fn put(&mut self, from: &[u8]) -> usize {
         // SAFETY: Valid while it is borrowed; the buffer has the length given.
-        unsafe { c::ssi_iter_to(from.as_ptr().cast(), from.len(), self.raw()) }
+        unsafe { c::copy_to_iter(from.as_ptr().cast(), from.len(), self.raw()) }
     }
 
     /// Goes back by `n` bytes.
     pub fn revert(&mut self, n: usize) {
         // SAFETY: Valid while it is borrowed; callers have copied at least that many bytes.
-        unsafe { c::ssi_iter_revert(self.raw(), n) }
+        unsafe { c::iov_iter_revert(self.raw(), n) }
     }
 
     /// Whether the next `n` bytes can probably be written.
     pub fn is_writable(&self, n: usize) -> bool {
         // SAFETY: Valid while it is borrowed.
-        unsafe { c::ssi_iter_writable(self.raw(), n) != 0 }
+        unsafe { c::fault_in_iov_iter_writeable(self.raw(), n) != n }
     }
 }

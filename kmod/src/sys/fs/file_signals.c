@@ -92,25 +92,3 @@ void ssi_file_signals_end(struct file *f)
 	if (file_f_owner(f))
 		__f_setown(f, NULL, PIDTYPE_PID, 1);
 }
-
-/* ---- Leases on a file that is open on another node. They are there, where others open the file. ---- */
-
-/* The kernel frees `*lease` and `*priv`. */
-int ssi_proxy_setlease(struct file *f, int type, struct file_lease **lease, void **priv)
-{
-	struct ssi_lock l = { .cmd = F_SETLK, .kind = type, .owner = SSI_LOCK_LEASE };
-	const struct fown_struct *owner = file_f_owner(f);
-	int r;
-
-	if (lease) {
-		if ((*lease)->c.flc_flags != FL_LEASE || !priv)
-			return -EINVAL;
-		l.start = ((const struct fasync_struct *)*priv)->fa_fd;
-	}
-	l.end = owner ? owner->signum : 0;
-	r = ssi_rs_file_lock(f->private_data, f, &l);
-	/* As for any lease. Its deputy, which owns the file at home, may be gone when the process returns. */
-	if (!r && lease && !file_f_owner_allocate(f))
-		__f_setown(f, task_tgid(current), PIDTYPE_TGID, 0);
-	return r;
-}
