@@ -68,7 +68,7 @@ impl Service {
             GFP_KERNEL,
         )?;
         CONTROL.put(control)?;
-        match genl::register() {
+        match genl::register(handle) {
             Ok(family) => Ok(Self { _family: family }),
             Err(e) => {
                 drop(CONTROL.take());
@@ -101,7 +101,7 @@ fn answer(req: &Request<'_>, attributes: impl FnOnce(&mut Writer<'_>) -> Attribu
 ///
 /// # Errors
 /// The errno that the sender of the request gets.
-pub fn handle(req: &Request<'_>) -> Result {
+fn handle(req: &Request<'_>) -> Result {
     let control = CONTROL.get().ok_or(ESHUTDOWN)?;
     let cmd = Cmd::from_u8(req.command()).ok_or(EOPNOTSUPP)?;
     let a = Attrs::parse(req.attributes())?;

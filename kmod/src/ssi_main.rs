@@ -63,7 +63,6 @@ module! {
 /// The functions that the C side of the module calls.
 #[no_mangle]
 static SSI_HANDLERS: Handlers = Handlers {
-    request: ctl::handle,
     park: puppet::park,
     become_guest: migration::become_guest,
     describe: dispatch::describe,
@@ -107,7 +106,7 @@ struct Ssi {
     _files: files::Service,
     _pool: sys::sync::work::Pool,
     _devices: process::devices::Table,
-    _sockets: sys::net::socket::Protocol,
+    _sockets: sys::net::proxy::Protocol,
     // Work items of the pool use the view, so the pool is dropped first.
     _view: view::Service,
     _memory: sys::mm::Device,
@@ -142,7 +141,7 @@ impl kernel::Module for Ssi {
         let _alarms = sys::sync::alarm::Alarms::new::<Self>()?;
         let _pool = sys::sync::work::Pool::new()?;
         let _memory = sys::mm::Device::new()?;
-        let _sockets = sys::net::socket::Protocol::new()?;
+        let _sockets = sys::net::proxy::Protocol::new()?;
         let _devices = process::devices::Table::new();
         let _returned = process::returned::Records::new();
         let _exits = sys::task::ExitWatch::new()?;

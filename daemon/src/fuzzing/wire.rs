@@ -104,6 +104,8 @@ fn of_operations(payload: &[u8]) {
     if let Ok((_, data)) = file::reply(payload) {
         assert!(data.len() <= file::MAX_SOCKET_BYTES);
     }
+    let mut control = payload.to_vec();
+    assert!(file::ControlMessages(&mut control).count() <= payload.len() / 16);
     // The files that come with a message of a socket are parsed like those of an image.
     let passed = [
         file::socket_call(payload).map(|(_, _, parts)| parts[3]),

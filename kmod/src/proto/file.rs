@@ -19,12 +19,14 @@
 mod ioctl;
 mod kind;
 mod operation;
+pub mod request;
 mod socket;
 
 use crate::formats::unaligned;
 pub use ioctl::{ioctl, Ioctl};
 pub use kind::*;
 pub use operation::*;
+pub use request::Caller;
 pub use socket::*;
 
 use super::wire::Error;

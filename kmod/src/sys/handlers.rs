@@ -7,7 +7,6 @@
 
 use super::mm::segment::SegmentHandlers;
 use super::mm::Parked;
-use super::net::genl;
 use super::probe::remote::Named;
 use super::task::view::Place;
 use crate::proto::view::{Hiding, Record};
@@ -15,8 +14,6 @@ use crate::sys::prelude::*;
 
 /// The functions that handle calls from the C side.
 pub struct Handlers {
-    /// Handles a generic netlink request, in the task that sent it. This task has the right to command the module.
-    pub request: fn(&genl::Request<'_>) -> Result,
     /// Handles a fault on a park page. No lock is held.
     pub park: fn() -> Parked,
     /// Handles `ioctl(BECOME)` of a stub, which waits for the image with this token from now on.

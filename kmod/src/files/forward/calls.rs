@@ -10,6 +10,7 @@ use super::{attributes, fcntl, ioctl, lease, lockers, property, ranges, splice, 
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP, SEEK_CUR};
 use crate::process::{count_forwarded, processes, returned};
+use crate::proto::file::request::Open;
 use crate::proto::file::{
     self as wire_file, flag, Attr, FileKind, Lock, Op, Property, What, MAX_DATA_BYTES,
 };
@@ -502,11 +503,8 @@ impl Forwarded for Proxy {
     fn again(&self, flags: u32) -> Result<Arc<dyn Forwarded>> {
         let flags = flags & flag::CARRIED;
         let (mine, _) = task::creds()?;
-        let fill = |o: &mut Op| {
-            o.arg = U64::new(flags.into());
-            o.len = U32::new(mine.fsuid);
-        };
-        let a = self.ask(None, OnSignal::Borrow, fill, &[], What::Open)?;
+        let caller = wire_file::Caller::user(mine.fsuid, 0);
+        let a = self.request(&Open { caller, flags }, OnSignal::Borrow, &[])?;
         let id = wire_file::ids(a.data()).first().ok_or(EIO)?.get();
         Ok(self.opened(id, flags)?)
     }

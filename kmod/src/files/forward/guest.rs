@@ -16,6 +16,7 @@ use crate::files::kinds;
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP};
 use crate::process::{count_forwarded, with_deputy};
+use crate::proto::file::request::Request;
 use crate::proto::file::{self as wire_file, flag, FileKind, Op, What};
 use crate::proto::id::NodeId;
 use crate::proto::polls::LeftPolls;
@@ -272,6 +273,11 @@ impl Proxy {
         } else {
             Err(EIO)
         }
+    }
+
+    /// Like [`Proxy::ask`], for a request that has a type.
+    pub(super) fn request<R: Request>(&self, r: &R, on: OnSignal, data: &[u8]) -> Result<Answer> {
+        self.ask(None, on, |o| r.write(o), data, R::WHAT)
     }
 
     /// Sends an operation until the answer is not to try again. `fill` completes the operation.

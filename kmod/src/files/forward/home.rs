@@ -18,6 +18,7 @@ use crate::base::count::Counts;
 use crate::base::stat::{self, Counter};
 use crate::link;
 use crate::process::count_forwarded;
+use crate::proto::file::request::{NewSocket, Open, Request};
 use crate::proto::file::{self as wire_file, flag, Cancel, Op, What};
 use crate::proto::id::{NodeId, MAX_NODE};
 use crate::proto::wire;
@@ -54,9 +55,10 @@ pub fn arrived(peer: NodeId, payload: KVVec<u8>) -> Result {
             return Ok(());
         }
         What::NewSocket => {
+            let request = NewSocket::read(&head);
             // The user may have frozen the deputy that does it.
-            pool::push(Place::Blocked(head.flags.get()), move |thread| {
-                let id = thread.and_then(|_| socket::create(peer, &head));
+            pool::push(Place::Blocked(request.caller.uid), move |thread| {
+                let id = thread.and_then(|_| socket::create(peer, head.pid.get(), request));
                 let outcome = id.and_then(|id| Outcome::with(0, &id.to_le_bytes()));
                 answer(peer, req, outcome, 0, 0);
             });
@@ -103,7 +105,7 @@ pub fn arrived(peer: NodeId, payload: KVVec<u8>) -> Result {
     }
     if what == What::Open {
         pool::push(Place::Brief(entry.user), move |thread| {
-            let opened = thread.and_then(|_| open_again(peer, &entry, &head));
+            let opened = thread.and_then(|_| open_again(peer, &entry, Open::read(&head)));
             release(entry);
             answer(peer, req, opened, 0, 0);
         });
@@ -156,11 +158,11 @@ fn answer_soon(
 }
 
 /// Opens a file once more for a process on `peer`. Returns its ID.
-fn open_again(peer: NodeId, entry: &Entry, head: &Op) -> Result<Outcome> {
+fn open_again(peer: NodeId, entry: &Entry, Open { caller, flags }: Open) -> Result<Outcome> {
     let here = link::me().ok_or(ENOTCONN)?;
-    let flags = head.arg.get() as u32 & flag::CARRIED & !(flag::PATH | flag::NOFOLLOW);
+    let flags = flags & flag::CARRIED & !(flag::PATH | flag::NOFOLLOW);
     // A pipe whose other end nobody has open would hold up the thread.
-    let open = || entry.file.reopen(flags | flag::NONBLOCK, head.len.get());
+    let open = || entry.file.reopen(flags | flag::NONBLOCK, caller.uid);
     let file = entry.file.as_opener(open)?;
     file.set_flags(flags, flag::NONBLOCK);
     let claims = Claims::new(None)?;

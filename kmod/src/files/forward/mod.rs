@@ -14,6 +14,7 @@
 mod ahead;
 mod answer;
 mod attributes;
+mod caller;
 mod calls;
 pub mod claim;
 pub mod deputy;

@@ -4,16 +4,17 @@
 //! them. A proxy has a copy, for the signals of `O_ASYNC`.
 
 use super::answer::Outcome;
+use super::caller::acting_for;
 use super::entry::Entry;
 use super::guest::Proxy;
 use super::request::OnSignal;
 use crate::image::FileSignals;
 use crate::process::processes;
+use crate::proto::file::request::{Caller, Owner, Request};
 use crate::proto::file::{Op, Ownership, What};
 use crate::proto::id::NodeId;
 use crate::proto::wire::{self, since};
 use crate::sys::fs::file::{self, Held};
-use crate::sys::net::socket::Rights;
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::{caller, leader_of};
 use crate::sys::task::{self, TaskRef};
@@ -25,10 +26,6 @@ const F_SETSIG: u64 = 10;
 const F_GETSIG: u64 = 11;
 const F_SETOWN_EX: u64 = 15;
 const F_OWNER_PGRP: u32 = 2;
-/// In the offset of an operation, below the user: the kind of the owner, and that no security module confines the caller.
-const KIND: i64 = 0x7f;
-const UNCONFINED: i64 = 0x80;
-const NO_GROUP: u32 = 65534;
 
 /// Shares with the home what this kernel has done for one of these commands. Returns the result.
 ///
@@ -45,18 +42,16 @@ pub(super) fn call(proxy: &Proxy, file: &Held, command: u64, arg: u64, here: i64
             F_SETSIG => (F_SETSIG, copy.signal),
             _ => (F_SETOWN, copy.owner),
         };
-        let user = task::creds()?.0.euid;
-        let free = if caller().confined == 0 {
-            UNCONFINED
-        } else {
-            0
+        let request = Owner {
+            caller: Caller::user(task::creds()?.0.euid, 0),
+            is_unconfined: caller().confined == 0,
+            command,
+            value,
+            owner_type: copy.owner_type,
         };
         let fill = |o: &mut Op| {
             o.pid.set(file::tgid());
-            o.arg.set(command);
-            o.len.set(value);
-            o.offset
-                .set(i64::from(user) << 8 | free | i64::from(copy.owner_type));
+            request.write(o);
         };
         return proxy
             .ask(None, OnSignal::Wait, fill, &[], What::Owner)
@@ -111,9 +106,10 @@ pub fn signals_of(file: &Held) -> Result<FileSignals> {
 /// Those of fcntl(2).
 #[inline(never)]
 pub(super) fn answer(peer: NodeId, e: &Entry, o: &Op) -> Result<Outcome> {
-    match o.arg.get() {
-        F_SETSIG => e.file.set_signal(o.len.get())?,
-        F_SETOWN => set_owner(peer, e, o)?,
+    let request = Owner::read(o);
+    match request.command {
+        F_SETSIG => e.file.set_signal(request.value)?,
+        F_SETOWN => set_owner(peer, e, o.pid.get(), &request)?,
         F_GETOWN => {}
         _ => return Err(EINVAL),
     }
@@ -129,25 +125,19 @@ pub(super) fn answer(peer: NodeId, e: &Entry, o: &Op) -> Result<Outcome> {
 
 /// This kernel sends signals only to the caller's own deputies and their group, and for a caller that is not confined to the
 /// deputies of others on its host. Whether it may signal anybody else is not known here.
-fn set_owner(peer: NodeId, e: &Entry, o: &Op) -> Result {
-    let (pid, owner, kind) = (o.pid.get(), o.len.get(), (o.offset.get() & KIND) as u32);
+fn set_owner(peer: NodeId, e: &Entry, pid: u32, r: &Owner) -> Result {
+    let (owner, kind) = (r.value, r.owner_type);
     let is_caller = match kind {
         F_OWNER_PGRP => leader_of(pid as i32, false) == Some(owner),
         _ => TaskRef::find(owner).is_some_and(|t| t.tgid() == pid),
     };
     let is_there =
         |t: TaskRef| processes::peek(t.tgid().into(), |p| p.may_run_on(peer)) == Some(true);
-    let may_signal =
-        is_caller || o.offset.get() & UNCONFINED != 0 && TaskRef::find(owner).is_some_and(is_there);
+    let may_signal = is_caller || r.is_unconfined && TaskRef::find(owner).is_some_and(is_there);
     let process = processes::get(pid.into()).filter(|p| may_signal && p.may_run_on(peer));
     let deputy = process.and_then(|p| TaskRef::find(p.leader()?.tid));
-    let rights = Rights {
-        uid: (o.offset.get() >> 8) as u32,
-        gid: NO_GROUP,
-        capabilities: 0,
-    };
     match &deputy {
-        Some(t) => t.acting(|| rights.acting(|| e.file.set_signal_owner(kind, owner)))?,
+        Some(t) => t.acting(|| acting_for(r.caller, || e.file.set_signal_owner(kind, owner)))?,
         None if owner == 0 => e.file.set_signal_owner(kind, 0),
         None => e
             .file

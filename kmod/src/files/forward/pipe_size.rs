@@ -6,6 +6,7 @@ use super::guest::Proxy;
 use super::request::OnSignal;
 use crate::linux::{F_GETPIPE_SZ, F_SETPIPE_SZ};
 use crate::process::{processes, with_deputy};
+use crate::proto::file::request::{Caller, PipeSize, Request};
 use crate::proto::file::{Op, What};
 use crate::proto::id::NodeId;
 use crate::puppet::Syscall;
@@ -13,7 +14,6 @@ use crate::sys::fs::file::{self, Held};
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task;
-use zerocopy::little_endian::{I64, U32, U64};
 
 /// `CAP_SYS_ADMIN` and `CAP_SYS_RESOURCE`, which lift the limits for pipes.
 const UNLIMITED: u64 = (1 << 21) | (1 << 24);
@@ -23,7 +23,8 @@ const UNLIMITED: u64 = (1 << 21) | (1 << 24);
 /// # Errors
 /// `EPERM` when the caller has no deputy here, or one with more rights than its own; the errors of fcntl(2).
 pub(super) fn change(peer: NodeId, o: &Op, pipe: &Held) -> Result<i64> {
-    match o.arg.get() {
+    let request = PipeSize::read(o);
+    match request.command {
         F_GETPIPE_SZ => return pipe.pipe_size().map(i64::from),
         F_SETPIPE_SZ => {}
         _ => return Err(EINVAL),
@@ -32,11 +33,11 @@ pub(super) fn change(peer: NodeId, o: &Op, pipe: &Held) -> Result<i64> {
     let puppet = process.and_then(|p| p.leader()).ok_or(EPERM)?;
     // The process may have given up rights since it left its deputy.
     let (has, _) = puppet.ask(task::creds)?;
-    if has.cap_effective & UNLIMITED & !(o.offset.get() as u64) != 0 {
+    if has.cap_effective & UNLIMITED & !request.caller.capabilities != 0 {
         return Err(EPERM);
     }
     let done = puppet.lend(pipe.clone(), |fd| {
-        let args = [fd.into(), F_SETPIPE_SZ, o.len.get().into()];
+        let args = [fd.into(), F_SETPIPE_SZ, request.bytes.into()];
         puppet.call(Syscall::new(nr::FCNTL, &args))
     });
     done.map(|bytes| bytes as i64)
@@ -50,11 +51,14 @@ pub(super) fn ask(proxy: &Proxy, command: u32, bytes: u32) -> Result<i64> {
     let (mine, _) = task::creds()?;
     // A process that was born here has no deputy of its own.
     let pid = with_deputy(file::tgid()).map_or(file::tgid(), |(pid, _)| pid);
+    let request = PipeSize {
+        caller: Caller::user(mine.euid, mine.cap_effective & UNLIMITED),
+        command: command.into(),
+        bytes,
+    };
     let fill = |o: &mut Op| {
-        o.pid = U32::new(pid);
-        o.arg = U64::new(command.into());
-        o.len = U32::new(bytes);
-        o.offset = I64::new((mine.cap_effective & UNLIMITED) as i64);
+        o.pid.set(pid);
+        request.write(o);
     };
     let answer = proxy.ask(None, OnSignal::Wait, fill, &[], What::PipeSize)?;
     Ok(answer.result)

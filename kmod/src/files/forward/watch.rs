@@ -6,14 +6,14 @@
 use super::guest::Proxy;
 use super::request::OnSignal;
 use crate::process::processes;
-use crate::proto::file::{FileKind, Op, What};
+use crate::proto::file::request::{Caller, Request, Watch};
+use crate::proto::file::{FileKind, Op};
 use crate::proto::id::NodeId;
 use crate::puppet::Syscall;
 use crate::sys::fs::file::Held;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task;
-use zerocopy::little_endian::{I64, U32, U64};
 
 /// Adds a watch for `path`, or removes one if that is empty. Returns the number of the watch, or 0.
 ///
@@ -21,27 +21,27 @@ use zerocopy::little_endian::{I64, U32, U64};
 /// `ESRCH` when the caller has no deputy here; `EACCES` when the deputy has more rights than the caller; the errors of the system
 /// calls.
 pub fn change(peer: NodeId, o: &Op, file: &Held, path: &[u8]) -> Result<i64> {
-    let pid = u64::from(o.pid.get());
+    let (pid, r) = (u64::from(o.pid.get()), Watch::read(o));
     let process = processes::get(pid);
     let process = process.filter(|p| p.may_run_on(peer)).ok_or(ESRCH)?;
     let puppet = process.leader().ok_or(ESRCH)?;
     if !path.is_empty() {
         // The process may have given up rights since it left its deputy.
         let (has, _) = puppet.ask(task::creds)?;
-        let more = has.cap_effective & !(o.offset.get() as u64) != 0;
-        if more || has.fsuid != o.len.get() && o.len.get() != 0 {
+        let more = has.cap_effective & !r.caller.capabilities != 0;
+        if more || has.fsuid != r.caller.uid && r.caller.uid != 0 {
             return Err(EACCES);
         }
     }
     let s = puppet.scratch();
     let done = puppet.lend(file.clone(), |fd| {
         let call = if path.is_empty() {
-            Syscall::new(nr::INOTIFY_RM_WATCH, &[fd.into(), o.arg.get()])
+            Syscall::new(nr::INOTIFY_RM_WATCH, &[fd.into(), r.mask_or_watch])
         } else {
             let mut text = KVec::with_capacity(path.len() + 1, GFP_KERNEL)?;
             text.extend_from_slice(path, GFP_KERNEL)?;
             text.push(0, GFP_KERNEL)?;
-            let add = Syscall::new(nr::INOTIFY_ADD_WATCH, &[fd.into(), s, o.arg.get()]);
+            let add = Syscall::new(nr::INOTIFY_ADD_WATCH, &[fd.into(), s, r.mask_or_watch]);
             add.with(s, text)
         };
         puppet.call(call)
@@ -59,11 +59,9 @@ pub fn watch(file: &Held, arg: u32, path: &[u8]) -> Result<i64> {
     let proxy = proxy.filter(|p| p.kind.number() == FileKind::Watches);
     let proxy = proxy.ok_or(EINVAL)?;
     let (mine, _) = task::creds()?;
-    let fill = |o: &mut Op| {
-        o.arg = U64::new(arg.into());
-        o.len = U32::new(mine.fsuid);
-        o.offset = I64::new(mine.cap_effective as i64);
+    let request = Watch {
+        caller: Caller::user(mine.fsuid, mine.cap_effective),
+        mask_or_watch: arg.into(),
     };
-    let answer = proxy.ask(None, OnSignal::Wait, fill, path, What::Watch)?;
-    Ok(answer.result)
+    Ok(proxy.request(&request, OnSignal::Wait, path)?.result)
 }

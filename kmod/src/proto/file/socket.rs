@@ -196,3 +196,34 @@ pub fn socket_answer(data: &[u8]) -> Result<(&SocketAnswer, Parts<'_>), Error> {
     )?;
     Ok((a, parts))
 }
+
+/// The control messages in a buffer, up to the first one with a wrong length: the level and the type of each, and its data.
+#[derive(Debug)]
+pub struct ControlMessages<'a>(pub &'a mut [u8]);
+
+impl ControlMessages<'_> {
+    /// Size of a `struct cmsghdr`.
+    const HEAD_BYTES: usize = 16;
+
+    /// Whether none has a wrong length.
+    pub fn are_valid(mut self) -> bool {
+        self.by_ref().for_each(drop);
+        self.0.len() < Self::HEAD_BYTES
+    }
+}
+
+impl<'a> Iterator for ControlMessages<'a> {
+    type Item = ((u32, u32), &'a mut [u8]);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let (length, rest) = split::<U64>(self.0).ok()?;
+        let (&[level, kind], _) = split::<[U32; 2]>(rest).ok()?;
+        let length = usize::try_from(length.get()).ok()?;
+        self.0.get(Self::HEAD_BYTES..length)?;
+        let padded = length.next_multiple_of(8).min(self.0.len());
+        let (one, rest) = core::mem::take(&mut self.0).split_at_mut(padded);
+        self.0 = rest;
+        let data = one.get_mut(Self::HEAD_BYTES..length)?;
+        Some(((level.get(), kind.get()), data))
+    }
+}

@@ -502,3 +502,22 @@ fn only_extended_attributes_of_users_are_properties() {
     assert!(!is_valid(&[b"security.capability\0"]));
     assert!(op(&frame(What::Property, MAX_DATA_BYTES + 1, 0)).is_err());
 }
+
+#[test]
+fn control_messages_end_at_a_wrong_length() {
+    // The first one is padded, and the second has room for 8 bytes.
+    for (length, is_valid) in [
+        (15, false),
+        (16, true),
+        (24, true),
+        (25, false),
+        (u64::MAX, false),
+    ] {
+        let mut words = [20, 1 | (2 << 32), 7, length, 0, 0];
+        let bytes = words.as_mut_bytes();
+        assert_eq!(ControlMessages(bytes).are_valid(), is_valid);
+        let mut all = ControlMessages(bytes);
+        assert_eq!(all.next(), Some(((1, 2), &mut [7, 0, 0, 0][..])));
+        assert_eq!(all.count(), usize::from(is_valid));
+    }
+}

@@ -8,7 +8,6 @@ pub(super) mod segments;
 pub(super) mod view;
 
 use super::handlers::handlers;
-use super::net::genl::{self, RawRequest};
 use super::probe::remote::Named;
 use super::sync::alarm::Alarm;
 use super::task::{self, TaskRef, When};
@@ -22,25 +21,6 @@ const MISSED_MS: u32 = 100;
 
 fn errno(r: Result) -> c_int {
     r.map_or_else(|e| e.to_errno(), |()| 0)
-}
-
-/// Handles a generic netlink request.
-#[no_mangle]
-pub(crate) unsafe extern "C" fn ssi_rs_request(
-    request: *const RawRequest,
-    cmd: u8,
-    attributes: *const c_void,
-    len: usize,
-) -> c_int {
-    // SAFETY: Both are valid for as long as this runs, and the request is the argument of the handler that is running.
-    let request = unsafe {
-        genl::Request::new(
-            &*request,
-            cmd,
-            core::slice::from_raw_parts(attributes.cast(), len),
-        )
-    };
-    errno((handlers().request)(&request))
 }
 
 /// Runs a piece of work that was queued for the calling task.

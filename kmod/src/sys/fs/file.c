@@ -12,7 +12,6 @@
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 #include "file.h"
-#include "shim/far_socket.h"
 
 /* ---- Descriptors. ---- */
 
@@ -190,8 +189,6 @@ int ssi_file_look(struct task_struct *t, struct file *f, struct ssi_file_facts *
 	r->mode = inode->i_mode;
 	r->rdev_major = MAJOR(inode->i_rdev);
 	r->rdev_minor = MINOR(inode->i_rdev);
-	if (S_ISSOCK(inode->i_mode))
-		r->rdev_major = ssi_socket_family(f, &r->rdev_minor);
 	r->uid = from_kuid(&init_user_ns, inode->i_uid);
 	r->gid = from_kgid(&init_user_ns, inode->i_gid);
 	r->flags = f->f_flags;

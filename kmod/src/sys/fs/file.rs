@@ -180,6 +180,9 @@ impl Held {
                 path.len() as c_int,
             )
         };
+        if let Some(socket) = self.as_socket() {
+            (f.rdev_major, f.rdev_minor) = socket.device();
+        }
         Ok((f, length(n as isize)?))
     }
 

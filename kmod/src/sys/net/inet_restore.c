@@ -7,7 +7,6 @@
 #include <linux/udp.h>
 #include <net/tcp.h>
 #include "network.h"
-#include "shim/far_socket.h"
 #include "socket.h"
 #include "sys/fs/file.h"
 #include "timeout.h"

@@ -4,7 +4,7 @@
 #include <linux/udp.h>
 #include <net/tcp.h>
 #include "network.h"
-#include "shim/far_socket.h"
+#include "socket.h"
 #include "timeout.h"
 
 static_assert(sizeof(struct ssi_inet) == 392);

@@ -5,10 +5,16 @@
 mod gate;
 pub mod genl;
 pub mod listener;
+pub mod message;
 mod namespace;
 pub mod network;
+pub mod proxy;
 pub mod socket;
+mod tcp;
+pub mod timeout;
 
+use self::socket::Sock;
+use self::tcp::Tcp;
 use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
@@ -95,17 +101,17 @@ impl Socket {
             sent: Atomic::new(0),
             received: Atomic::new(0),
         };
-        // SAFETY: The socket is valid by the reference.
-        if unsafe { c::ssi_sock_is_tcp(raw.as_ptr()) } == 0 {
-            return Err(EPROTOTYPE);
-        }
-        // SAFETY: It has an `sk`, as the last check says.
-        if unsafe { c::ssi_sock_is_established(raw.as_ptr()) } == 0 {
+        let tcp = s.tcp().ok_or(EPROTOTYPE)?;
+        if !tcp.is_established() {
             return Err(ENOTCONN);
         }
-        // SAFETY: It is TCP.
-        unsafe { c::ssi_sock_adopt(raw.as_ptr(), SEND_MS, UNSENT_BYTES) };
+        tcp.adopt(SEND_MS, UNSENT_BYTES);
         Ok(s)
+    }
+
+    fn tcp(&self) -> Option<Tcp<'_>> {
+        // SAFETY: Its file is referenced.
+        Tcp::of(unsafe { Sock::from_raw(self.raw.as_ptr()) }?)
     }
 
     /// Ends the connection in both directions. All tasks that wait in it return.
@@ -146,8 +152,7 @@ impl Socket {
     pub fn send(&self, a: &[u8], b: &[u8], wait: Wait) -> Result<usize> {
         let len = a.len().checked_add(b.len()).ok_or(EINVAL)?;
         if len > RECORD_BYTES {
-            // SAFETY: It is TCP by the invariant.
-            unsafe { c::ssi_sock_open_window(self.raw.as_ptr(), len as u32) };
+            self.tcp().ok_or(EPROTOTYPE)?.open_window(len as u32);
         }
         let part = |p: &[u8]| bindings::kvec {
             iov_base: p.as_ptr().cast_mut().cast(),
@@ -240,7 +245,7 @@ impl Drop for Socket {
     fn drop(&mut self) {
         // SAFETY: The reference is ours, and is released once. A socket that turned out not to be TCP is not shut down.
         unsafe {
-            if c::ssi_sock_is_tcp(self.raw.as_ptr()) != 0 {
+            if self.tcp().is_some() {
                 self.shut();
             }
             bindings::fput((*self.raw.as_ptr()).file);

@@ -10,13 +10,10 @@
 #include <net/scm.h>
 #include <../net/unix/af_unix.h>
 #include "network.h"
-#include "shim/far_socket.h"
 #include "socket.h"
 #include "sys/fs/file.h"
 #include "sys/task/task.h"
 #include "timeout.h"
-
-static_assert(SCM_MAX_FD == SSI_SOCKET_FILES);
 
 /* Sockets that are bound, listen, or hold something that is neither data nor an ordinary option are not copied. */
 static bool is_plain(const struct sock *sk)
@@ -257,9 +254,9 @@ int ssi_socket_send(struct file *f, const u8 *data, int n)
 bool ssi_socket_has_files(struct file *f)
 {
 	struct socket *s = sock_from_file(f);
-	struct sock *sk = s && !ssi_far_socket_proxy(f) ? s->sk : NULL;
+	struct sock *sk = s && s->ops->family == PF_UNIX ? s->sk : NULL;
 
-	return sk && sk->sk_family == PF_UNIX && sk->sk_state != TCP_LISTEN && atomic_read(&unix_sk(sk)->scm_stat.nr_fds);
+	return sk && sk->sk_state != TCP_LISTEN && atomic_read(&unix_sk(sk)->scm_stat.nr_fds);
 }
 
 /* The caller has locked the queue, and there is room for all of it. */

@@ -8,6 +8,12 @@
 struct file;
 struct sock;
 
+/* Those flags of a socket that getsockopt(2) shows. */
+#define SSI_SOCKET_FLAGS (BIT(SOCK_KEEPOPEN) | BIT(SOCK_LINGER) | BIT(SOCK_BROADCAST) | BIT(SOCK_URGINLINE) | \
+			  BIT(SOCK_RCVTSTAMP) | BIT(SOCK_RCVTSTAMPNS) | BIT(SOCK_TSTAMP_NEW) | BIT(SOCK_DBG) | \
+			  BIT(SOCK_LOCALROUTE) | BIT(SOCK_RCVMARK) | BIT(SOCK_RCVPRIORITY) | BIT(SOCK_RXQ_OVFL) | \
+			  BIT(SOCK_WIFI_STATUS) | BIT(SOCK_NOFCS) | BIT(SOCK_SELECT_ERR_QUEUE))
+
 /* How much waits in a unix socket. */
 struct ssi_queue_size {
 	size_t messages, files, bytes;

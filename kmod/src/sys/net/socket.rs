@@ -1,87 +1,34 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Calls on sockets of other nodes, as the kernel passes them here, and how they are carried out where the socket is.
+//! The sockets of processes, and calls on them that do not wait.
 
-use crate::proto::file::{
-    Parts, SocketAnswer, SocketCall, SocketFacts, SocketOp, MAX_CONTROL_BYTES, MAX_MESSAGE_BYTES,
-    MAX_NAME_BYTES,
-};
+use super::message::Returned;
+use super::timeout::{with_waiter, Timeout, Waiter};
+use crate::proto::file::{SocketFacts, MAX_NAME_BYTES};
 use crate::sys::c;
-use crate::sys::fs::file::Held;
+use crate::sys::fs::file::{length, Held};
 use crate::sys::prelude::*;
-use core::ptr::NonNull;
+use core::ptr::{null, null_mut, NonNull};
 use kernel::error::{from_err_ptr, to_result};
-use zerocopy::little_endian::{U32, U64};
+use kernel::sync::atomic::{Atomic, Full, Relaxed};
+use kernel::types::Opaque;
 
-/// The rights of a process on another node that calls.
-#[derive(Clone, Copy)]
-pub struct Rights {
-    /// Its effective user.
-    pub uid: u32,
-    /// Its effective group.
-    pub gid: u32,
-    /// Its effective capabilities.
-    pub capabilities: u64,
+/// The numbers in calls on sockets.
+pub mod abi {
+    pub use crate::sys::c::{
+        EPOLLRDHUP, MPTCP_FULL_INFO, MSG_CMSG_CLOEXEC, MSG_CMSG_COMPAT, MSG_CTRUNC, MSG_DONTWAIT,
+        MSG_EOR, MSG_MORE, MSG_NOSIGNAL, MSG_SPLICE_PAGES, MSG_WAITALL, MSG_ZEROCOPY, PF_NETLINK,
+        SCM_RIGHTS, SIOCATMARK, SIOCGIFCONF, SIOCGIFCOUNT, SIOCGIFNAME, SIOCINQ, SIOCOUTQ,
+        SIOCOUTQNSD, SOCK_DGRAM, SOCK_STREAM, SOL_MPTCP, SOL_SOCKET, SOL_TCP, SO_ATTACH_BPF,
+        SO_ATTACH_FILTER, SO_ATTACH_REUSEPORT_CBPF, SO_ATTACH_REUSEPORT_EBPF, SO_ZEROCOPY,
+        SSI_IFREQ_BYTES, TCP_SYN_SENT, TCP_ZEROCOPY_RECEIVE,
+    };
 }
 
-impl Rights {
-    /// Those of the process that makes this call.
-    pub fn of(call: &SocketCall) -> Self {
-        Self {
-            uid: call.uid.get(),
-            gid: call.gid.get(),
-            capabilities: call.capabilities.get(),
-        }
-    }
+/// Maximum number of files that one message carries.
+pub const MAX_PASSED: usize = c::SCM_MAX_FD as usize;
 
-    /// Calls `f` with these rights, but never with more than this task has.
-    ///
-    /// # Errors
-    /// `EPERM` when there is no such user; `ENOMEM`.
-    pub fn acting<T>(self, f: impl FnOnce() -> T) -> Result<T> {
-        // SAFETY: The kernel checks the numbers. The rights end below, before this task does anything else.
-        let own = from_err_ptr(
-            unsafe { c::ssi_socket_act_as(self.uid, self.gid, self.capabilities) }.cast_mut(),
-        )?;
-        let done = f();
-        if !own.is_null() {
-            // SAFETY: This is what the call above has returned in this task.
-            unsafe { c::ssi_creds_act_as_self(own) };
-        }
-        Ok(done)
-    }
-}
-
-impl crate::sys::task::TaskRef {
-    /// Calls `f` in a new thread that has the credentials and the cgroups of this task, unless it cannot get them.
-    ///
-    /// # Errors
-    /// `ENOMEM`.
-    pub fn stand_in(self, f: impl FnOnce() + Send + 'static) -> Result {
-        let done = kernel::sync::Arc::pin_init(kernel::sync::Completion::new(), GFP_KERNEL)?;
-        let ends = done.clone();
-        // Dropping it waits for its end.
-        let _thread = crate::sys::sync::work::Thread::start_busy(c"ssi-stand-in", move |_| {
-            // SAFETY: The task is referenced, and the other one is the caller.
-            if unsafe { c::cgroup_attach_task_all(self.as_ptr(), current!().as_ptr()) } == 0 {
-                self.acting(f);
-            }
-            ends.complete_all();
-        })?;
-        done.wait_for_completion();
-        Ok(())
-    }
-
-    /// Calls `f` with the credentials of this task.
-    pub fn acting<T>(&self, f: impl FnOnce() -> T) -> T {
-        // SAFETY: The task is referenced. The rights end below.
-        let own = unsafe { c::override_creds(c::get_task_cred(self.as_ptr())) };
-        let done = f();
-        // SAFETY: This is what the call above has returned in this task.
-        unsafe { c::ssi_creds_act_as_self(own.cast()) };
-        done
-    }
-}
+const _: () = assert!(size_of::<c::__kernel_sockaddr_storage>() == MAX_NAME_BYTES);
 
 /// Whether the caller has a network of its own.
 pub fn has_other_network() -> bool {
@@ -89,355 +36,365 @@ pub fn has_other_network() -> bool {
     unsafe { c::ssi_has_other_network() }
 }
 
-/// Maximum number of files that one message carries.
-pub const MAX_PASSED: usize = c::SSI_SOCKET_FILES as usize;
+/// Whether the caller has a root directory or mounts of its own.
+pub fn has_other_paths() -> bool {
+    // SAFETY: No preconditions.
+    unsafe { c::ssi_has_other_paths() }
+}
 
-const _: () = assert!(size_of::<c::__kernel_sockaddr_storage>() == MAX_NAME_BYTES);
+/// The umask of the caller.
+pub fn umask() -> u32 {
+    // SAFETY: No preconditions.
+    unsafe { c::current_umask() as u32 }
+}
 
-impl c::ssi_socket_call {
-    fn name(&self) -> &[u8; MAX_NAME_BYTES] {
-        // SAFETY: The field has this size, and no padding.
-        unsafe { &*(&raw const self.name).cast() }
-    }
+/// Sets it, also for all tasks that share it.
+pub fn set_umask(mask: u32) {
+    // SAFETY: A task has its `fs` until it exits. The field has no lock.
+    unsafe { (*(*current!().as_ptr()).fs.cast::<c::fs_struct>()).umask = mask as c_int & 0o777 };
+}
 
-    fn name_mut(&mut self) -> &mut [u8; MAX_NAME_BYTES] {
-        // SAFETY: The field has this size, and any bytes are valid in it.
-        unsafe { &mut *(&raw mut self.name).cast() }
-    }
+fn name_length(name: &[u8]) -> Result<c_int> {
+    let fits = name.len() <= MAX_NAME_BYTES;
+    fits.then_some(name.len() as c_int).ok_or(EINVAL)
+}
 
-    /// The files of the descriptors in its control messages.
-    fn passed(&self) -> Result<KVVec<Held>> {
-        let mut v = KVVec::new();
-        for k in 0..(self.file_count as usize).min(MAX_PASSED) {
-            // SAFETY: There are `file_count` files, which are referenced while the call exists.
-            let file = unsafe { Held::lent(*self.files.add(k)) };
-            v.push(Held::clone(&file), GFP_KERNEL)?;
-        }
-        Ok(v)
+/// Gives a socket a file, or else releases it.
+///
+/// # Safety
+/// The caller gives up the socket, which is new.
+pub(super) unsafe fn into_file(socket: *mut c::socket, flags: u32) -> Result<Held> {
+    // SAFETY: The caller guarantees this. The new file has one reference.
+    unsafe {
+        let file = from_err_ptr(c::sock_alloc_file(socket, flags as c_int, null()))?;
+        Ok(Held::from_raw(NonNull::new(file).ok_or(ENOMEM)?))
     }
 }
 
-/// The protocol of sockets that stand for others. It exists until this is dropped.
-pub struct Protocol(());
+/// An open socket, which has an `sk`.
+#[repr(transparent)]
+pub struct Sock(Opaque<c::socket>);
 
-impl Protocol {
-    /// Registers it, once.
-    ///
-    /// # Errors
-    /// `ENOMEM`.
-    pub fn new() -> Result<Self> {
-        // SAFETY: Only the root of the module calls this, when it is loaded.
-        to_result(unsafe { c::ssi_far_sockets_open() })?;
-        Ok(Self(()))
-    }
-}
-
-impl Drop for Protocol {
-    fn drop(&mut self) {
-        // SAFETY: It is registered. Its sockets keep the module loaded.
-        unsafe { c::ssi_far_sockets_close() }
-    }
-}
-
-/// A call of a process of this node on a socket of another one.
-pub struct FarCall<'a>(&'a mut c::ssi_socket_call);
-
-impl<'a> FarCall<'a> {
-    /// Wraps a call from the kernel.
-    ///
+#[allow(
+    clippy::missing_errors_doc,
+    reason = "they are those of the system calls"
+)]
+impl Sock {
     /// # Safety
-    /// `c` is valid, and nothing else uses it, for as long as the result lives. Its buffers have the given lengths, and room for
-    /// the answer.
-    pub(in crate::sys) unsafe fn from_raw(c: *mut c::ssi_socket_call) -> Self {
-        // SAFETY: The caller guarantees this.
-        Self(unsafe { &mut *c })
+    /// `raw` is null, or a socket that is not released during `'a`.
+    pub(super) unsafe fn from_raw<'a>(raw: *mut c::socket) -> Option<&'a Self> {
+        // SAFETY: The caller guarantees this, and the type is transparent.
+        unsafe { raw.cast::<Self>().as_ref() }.filter(|s| !s.sk().is_null())
     }
 
-    /// Whether it depends on the process that calls it.
-    pub fn is_personal(&self) -> bool {
-        self.0.personal != 0
-    }
-
-    /// The call.
-    pub fn head(&self) -> SocketCall {
-        let c = &*self.0;
-        SocketCall {
-            op: U32::new(c.op),
-            flags: U32::new(c.flags),
-            option: U32::new(c.option),
-            name_bytes: U32::new(c.name_bytes),
-            control_bytes: U32::new(c.control_bytes),
-            data_bytes: U32::new(c.data_bytes),
-            files_bytes: U32::new(0),
-            uid: U32::new(c.uid),
-            gid: U32::new(c.gid),
-            capabilities: U64::new(c.capabilities),
-            control_room: U32::new(c.control_room),
-            data_room: U32::new(c.data_room),
-            ..SocketCall::default()
-        }
-    }
-
-    /// The files of the descriptors in its control messages.
-    ///
-    /// # Errors
-    /// `ENOMEM`.
-    pub fn files(&self) -> Result<KVVec<Held>> {
-        self.0.passed()
-    }
-
-    /// Its name, control messages and data.
-    pub fn parts(&self) -> [&[u8]; 3] {
-        let c = &*self.0;
-        let (control, data) = (c.control_bytes as usize, c.data_bytes as usize);
-        // SAFETY: See `from_raw`.
+    /// socket(2).
+    pub fn create(family: u32, kind: u32, protocol: u32) -> Result<Held> {
+        let mut new = null_mut();
+        // SAFETY: The kernel checks the numbers. The new socket is ours.
         unsafe {
-            [
-                c.name().get(..c.name_bytes as usize).unwrap_or_default(),
-                core::slice::from_raw_parts(c.control, control),
-                core::slice::from_raw_parts(c.data, data),
-            ]
+            to_result(c::sock_create(
+                family.try_into()?,
+                kind.try_into()?,
+                protocol.try_into()?,
+                &mut new,
+            ))?;
+            into_file(new, 0)
         }
     }
 
-    /// Passes the answer to the caller, with the files to which the descriptors in its control messages lead. `ahead` comes
-    /// before its data.
-    ///
-    /// # Errors
-    /// `EIO` when there is no room for it; `ENOMEM`.
-    pub fn answer(
-        &mut self,
-        a: &SocketAnswer,
-        ahead: &[u8],
-        [name, control, data, _]: Parts<'_>,
-        files: KVVec<Held>,
-    ) -> Result {
-        let c = &mut *self.0;
-        c.facts = a.facts;
-        if c.op == SocketOp::Send as u32 {
-            // It may have to send the same again.
-            return Ok(());
-        }
-        let bytes = ahead.len() + data.len();
-        let fits = control.len() <= c.control_room as usize && bytes <= c.data_room as usize;
-        let to = c
-            .name_mut()
-            .get_mut(..name.len())
-            .filter(|_| fits)
-            .ok_or(EIO)?;
-        to.copy_from_slice(name);
-        // SAFETY: There is room; see `from_raw`.
-        unsafe {
-            core::ptr::copy_nonoverlapping(control.as_ptr(), c.control, control.len());
-            core::ptr::copy_nonoverlapping(ahead.as_ptr(), c.data, ahead.len());
-            core::ptr::copy_nonoverlapping(data.as_ptr(), c.data.add(ahead.len()), data.len());
-        }
-        c.name_bytes = name.len() as u32;
-        c.control_bytes = control.len() as u32;
-        c.data_bytes = bytes as u32;
-        c.flags_or_protocol = a.flags_or_protocol.get();
-        c.accepted = a.accepted.get();
-        // SAFETY: The C side releases the list and its files.
-        unsafe { c::ssi_passed_put(c) };
-        for file in files.into_iter().take(MAX_PASSED) {
-            // SAFETY: As above; the reference goes to the list.
-            to_result(unsafe { c::ssi_passed_add(c, file.raw()) })?;
-            core::mem::forget(file);
-        }
-        Ok(())
+    pub(super) fn raw(&self) -> *mut c::socket {
+        self.0.get()
     }
-}
 
-/// What a call has led to.
-pub struct Carried {
-    /// The result, or a negative errno.
-    pub result: i64,
-    /// The new socket.
-    pub accepted: Option<Held>,
-    /// The files that came with a message.
-    pub files: KVVec<Held>,
-    answer: SocketAnswer,
-    name: [u8; MAX_NAME_BYTES],
-    control: KVVec<u8>,
-    data: KVVec<u8>,
-}
+    pub(super) fn sk(&self) -> *mut c::sock {
+        // SAFETY: The field is constant while the socket is open.
+        unsafe { (*self.raw()).sk.cast() }
+    }
 
-impl Carried {
-    /// The answer, in which the new socket has this ID, and with these records of files.
-    pub fn answer<'a>(&'a self, accepted: u64, files: &'a [u8]) -> (SocketAnswer, Parts<'a>) {
-        let a = SocketAnswer {
-            accepted: U64::new(accepted),
-            files_bytes: U32::new(files.len() as u32),
-            ..self.answer
+    pub(super) fn ops(&self) -> &c::proto_ops {
+        // SAFETY: The socket keeps the module of its operations loaded.
+        unsafe { &*(&raw const (*self.raw()).ops).read_volatile() }
+    }
+
+    pub(super) fn locked<T>(&self, f: impl FnOnce(*mut c::sock) -> T) -> T {
+        // SAFETY: It is open.
+        unsafe { c::lock_sock(self.sk()) };
+        let done = f(self.sk());
+        // SAFETY: This task has locked it.
+        unsafe { c::release_sock(self.sk()) };
+        done
+    }
+
+    /// Its family.
+    pub fn family(&self) -> u32 {
+        // SAFETY: It is open.
+        unsafe { (*self.sk()).__sk_common.skc_family.into() }
+    }
+
+    /// Whether it is a unix socket.
+    pub fn is_unix(&self) -> bool {
+        self.family() == c::PF_UNIX
+    }
+
+    /// Its type.
+    pub fn kind(&self) -> u32 {
+        // SAFETY: It is open.
+        unsafe { (*self.sk()).sk_type.into() }
+    }
+
+    /// Its protocol.
+    pub fn protocol(&self) -> u32 {
+        // SAFETY: It is open.
+        unsafe { (*self.sk()).sk_protocol.into() }
+    }
+
+    /// Its state, with the numbers of TCP.
+    pub fn state(&self) -> u32 {
+        // SAFETY: It is open. The field may be read without the lock.
+        unsafe { (&raw const (*self.sk()).__sk_common.skc_state).read_volatile() }.into()
+    }
+
+    /// Whether it is shut down for receiving.
+    pub fn is_shut_down(&self) -> bool {
+        // SAFETY: It is open. The field may be read without the lock.
+        let how = unsafe { (&raw const (*self.sk()).sk_shutdown).read_volatile() };
+        u32::from(how) & c::RCV_SHUTDOWN != 0
+    }
+
+    /// Whether another node can use it through this one. Some sockets keep parts of their state in the memory of the process.
+    pub fn can_be_forwarded(&self) -> bool {
+        let sk = self.sk();
+        let is_plain = match self.family() {
+            c::PF_UNIX | c::PF_NETLINK => true,
+            // Its options contain addresses in memory, and create descriptors.
+            _ if self.protocol() == c::IPPROTO_SCTP && self.kind() != c::SOCK_RAW => false,
+            // SAFETY: It is open, and a TCP socket has these fields.
+            c::PF_INET | c::PF_INET6 => unsafe { !c::sk_is_tcp(sk) || !c::inet_csk_has_ulp(sk) },
+            _ => false,
         };
-        let length = |n: U32| n.get() as usize;
-        let parts = [
-            self.name.get(..length(a.name_bytes)).unwrap_or_default(),
-            self.control
-                .get(..length(a.control_bytes))
-                .unwrap_or_default(),
-            self.data.get(..length(a.data_bytes)).unwrap_or_default(),
-            files,
-        ];
-        (a, parts)
+        // Only here could a program read its filter back.
+        // SAFETY: It is open, and the filter is not used.
+        is_plain && unsafe { (*sk).sk_filter.is_null() && !c::sock_flag(sk, c::SOCK_ZEROCOPY) }
+    }
+
+    /// The device number in its record: the family, or 0 if it cannot be forwarded; and the type with the protocol.
+    pub(in crate::sys) fn device(&self) -> (u32, u32) {
+        let family = self.can_be_forwarded().then(|| self.family());
+        (family.unwrap_or(0), self.kind() | (self.protocol() << 4))
+    }
+
+    /// Whether its buffers count towards the limit of a cgroup. At that limit, a call would have to reclaim memory or wait for a kill.
+    pub fn has_memory_limit(&self) -> bool {
+        // SAFETY: It is open.
+        unsafe { c::ssi_sock_has_memory_limit(self.sk()) }
+    }
+
+    /// Fills in all of `facts` but the error.
+    pub fn get_facts(&self, facts: &mut SocketFacts) {
+        // SAFETY: It is open.
+        unsafe { c::ssi_sock_get_facts(self.sk(), facts) }
+    }
+
+    /// The positive errno that waits for the next call, or 0.
+    pub fn error(&self) -> &Atomic<i32> {
+        // SAFETY: It is open, and the kernel uses the field like an atomic one.
+        unsafe { Atomic::from_ptr(&raw mut (*self.sk()).sk_err) }
+    }
+
+    /// Whether an error waits.
+    pub fn has_error(&self) -> bool {
+        self.error().load(Relaxed) != 0
+    }
+
+    /// Takes the error that waits.
+    pub fn take_error(&self) -> Result {
+        // SAFETY: It is open.
+        to_result(unsafe { c::sock_error(self.sk()) })
+    }
+
+    /// Leaves an error and wakes those who wait, unless there is one already.
+    pub fn report_error(&self, errno: i32) {
+        if self.error().cmpxchg(0, errno, Full).is_ok() {
+            // SAFETY: It is open.
+            unsafe { c::sk_error_report(self.sk()) };
+        }
+    }
+
+    /// How long a call may wait for room.
+    pub fn send_timeout(&self, nonblocking: bool) -> Timeout {
+        // SAFETY: It is open.
+        Timeout(unsafe { c::sock_sndtimeo(self.sk(), nonblocking) })
+    }
+
+    /// How long a call may wait for data.
+    pub fn receive_timeout(&self, nonblocking: bool) -> Timeout {
+        // SAFETY: It is open.
+        Timeout(unsafe { c::sock_rcvtimeo(self.sk(), nonblocking) })
+    }
+
+    /// Calls `f` with a waiter that each event of the socket wakes.
+    pub fn waiting<T>(&self, f: impl FnOnce(&Waiter) -> T) -> T {
+        // SAFETY: The queue is part of the socket.
+        unsafe { with_waiter(&raw mut (*self.raw()).wq.wait, f) }
+    }
+
+    /// bind(2).
+    pub fn bind(&self, name: &[u8]) -> Result {
+        let (at, bytes) = (name.as_ptr().cast_mut(), name_length(name)?);
+        // SAFETY: The name fits into the copy that the kernel makes.
+        to_result(unsafe { c::kernel_bind(self.raw(), at.cast(), bytes) })
+    }
+
+    /// connect(2).
+    pub fn connect(&self, name: &[u8]) -> Result {
+        let (at, bytes) = (name.as_ptr().cast_mut(), name_length(name)?);
+        // SAFETY: The name fits into the copy that the kernel makes.
+        to_result(unsafe { c::kernel_connect(self.raw(), at.cast(), bytes, c::O_NONBLOCK as i32) })
+    }
+
+    /// listen(2).
+    pub fn listen(&self, backlog: u32) -> Result {
+        // SAFETY: It is open.
+        to_result(unsafe { c::kernel_listen(self.raw(), backlog as c_int) })
+    }
+
+    /// shutdown(2).
+    pub fn shutdown(&self, how: u32) -> Result {
+        // SAFETY: It is open, and the protocol checks the number.
+        to_result(unsafe { c::kernel_sock_shutdown(self.raw(), how) })
+    }
+
+    /// accept(2). `kernel_accept` would not do: it gives the new socket the operations of the listener afterwards. A listener of
+    /// MPTCP returns a socket of TCP if the peer knows only that.
+    pub fn accept(&self) -> Result<Held> {
+        let (ops, mut new) = (self.ops(), null_mut());
+        let accept = ops.accept.ok_or(EOPNOTSUPP)?;
+        let mut arg = c::proto_accept_arg {
+            flags: c::O_NONBLOCK as c_int,
+            ..Default::default()
+        };
+        let [family, kind, protocol] =
+            [self.family(), self.kind(), self.protocol()].map(|n| n as i32);
+        // SAFETY: The new socket is ours. Its release drops the reference to the module.
+        unsafe {
+            to_result(c::sock_create_lite(family, kind, protocol, &mut new))?;
+            (*new).ops = ops;
+            c::__module_get(ops.owner);
+            let accepted = to_result(accept(self.raw(), new, (&raw mut arg).cast()));
+            accepted.inspect_err(|_| c::sock_release(new))?;
+            into_file(new, 0)
+        }
+    }
+
+    /// getsockname(2) if `peer` is 0, or else getpeername(2).
+    pub fn name(&self, peer: u32, to: &mut Returned) -> Result {
+        let getname = self.ops().getname.ok_or(EOPNOTSUPP)?;
+        // SAFETY: There is room for any name.
+        let bytes = unsafe { getname(self.raw(), to.name.as_mut_ptr().cast(), peer as c_int) };
+        to_result(bytes).map(|()| to.head.name_bytes.set(bytes as u32))
+    }
+
+    /// sendmsg(2).
+    pub fn send(&self, name: &[u8], control: &mut [u8], data: &[u8], flags: u32) -> Result<usize> {
+        let mut m = c::msghdr {
+            msg_namelen: name_length(name)?,
+            msg_controllen: control.len(),
+            msg_flags: flags | c::MSG_DONTWAIT | c::MSG_NOSIGNAL,
+            ..Default::default()
+        };
+        if !name.is_empty() {
+            m.msg_name = name.as_ptr().cast_mut().cast();
+        }
+        if !control.is_empty() {
+            m.__bindgen_anon_1.msg_control = control.as_mut_ptr().cast();
+        }
+        let (iov_base, iov_len) = (data.as_ptr().cast_mut().cast(), data.len());
+        let mut part = c::kvec { iov_base, iov_len };
+        // SAFETY: The buffers have these lengths. The name and the data are only read.
+        length(unsafe { c::kernel_sendmsg(self.raw(), &mut m, &mut part, 1, iov_len) } as isize)
+    }
+
+    /// recvmsg(2). With `scratch`, the control messages are written to this address of the caller, and `to` only gets their length.
+    pub fn receive(&self, to: &mut Returned, scratch: Option<u64>, flags: u32) -> Result<usize> {
+        let mut m = c::msghdr {
+            msg_name: to.name.as_mut_ptr().cast(),
+            msg_controllen: to.control.len(),
+            ..Default::default()
+        };
+        if !to.control.is_empty() {
+            let at = scratch.map_or(to.control.as_mut_ptr(), |at| at as *mut u8);
+            m.__bindgen_anon_1.msg_control = at.cast();
+            m.set_msg_control_is_user(scratch.is_some());
+        }
+        let (iov_base, iov_len) = (to.data.as_mut_ptr().cast(), to.data.len());
+        let part = c::kvec { iov_base, iov_len };
+        let flags = (flags & !c::MSG_WAITALL) | c::MSG_DONTWAIT;
+        // SAFETY: The buffers have these lengths, and the kernel checks an address of the caller.
+        let (result, left) = unsafe {
+            c::iov_iter_kvec(&mut m.msg_iter, c::ITER_DEST, &part, 1, iov_len);
+            let result = c::sock_recvmsg(self.raw(), &mut m, flags as c_int);
+            (length(result as isize)?, c::iov_iter_count(&m.msg_iter))
+        };
+        let control = to.control.len().saturating_sub(m.msg_controllen);
+        // With MSG_TRUNC, this may be less than the result.
+        to.head.data_bytes.set(iov_len.saturating_sub(left) as u32);
+        to.head.control_bytes.set(control as u32);
+        to.head.name_bytes.set(m.msg_namelen as u32);
+        to.head.flags_or_protocol.set(m.msg_flags);
+        Ok(result)
+    }
+
+    /// setsockopt(2).
+    pub fn set_option(&self, level: u32, option: u32, value: &mut [u8]) -> Result<usize> {
+        let bytes = value.len().try_into()?;
+        // SAFETY: The value has this length.
+        length(unsafe {
+            let at = c::KERNEL_SOCKPTR(value.as_mut_ptr().cast());
+            c::do_sock_setsockopt(self.raw(), false, level as i32, option as i32, at, bytes)
+        } as isize)
+    }
+
+    /// getsockopt(2), with the addresses of the value and of its length in the memory of the caller.
+    pub fn get_option(&self, level: u32, option: u32, addresses: [u64; 2]) -> Result<usize> {
+        // SAFETY: The kernel checks the addresses.
+        length(unsafe {
+            let [at, bytes] = addresses.map(|at| c::USER_SOCKPTR(at as *mut c_void));
+            c::do_sock_getsockopt(self.raw(), false, level as i32, option as i32, at, bytes)
+        } as isize)
     }
 }
 
 impl Held {
-    /// Carries out a call on a socket of this node. `files` are those to which descriptors in the control messages lead. `scratch` is
-    /// memory of the caller, if that is the deputy of the process.
-    ///
-    /// # Errors
-    /// `ENOMEM`. The errors of the call are in its result.
-    pub fn carry_out(
-        &self,
-        call: &SocketCall,
-        [name, control, data, _]: Parts<'_>,
-        files: KVVec<Held>,
-        scratch: Option<u64>,
-    ) -> Result<Carried> {
-        let buffer = |given: &[u8], room: U32| -> Result<KVVec<u8>> {
-            let mut v = KVVec::of_zeros(given.len().max(room.get() as usize))?;
-            v.get_mut(..given.len())
-                .ok_or(EINVAL)?
-                .copy_from_slice(given);
-            Ok(v)
-        };
-        let mut carried = Carried {
-            result: 0,
-            accepted: None,
-            files: KVVec::new(),
-            answer: SocketAnswer::default(),
-            name: [0; MAX_NAME_BYTES],
-            control: buffer(control, call.control_room)?,
-            data: buffer(data, call.data_room)?,
-        };
-        let mut raw = c::ssi_socket_call {
-            op: call.op.get(),
-            flags: call.flags.get(),
-            option: call.option.get(),
-            name_bytes: name.len() as u32,
-            control_bytes: control.len() as u32,
-            data_bytes: data.len() as u32,
-            control_room: call.control_room.get().min(MAX_CONTROL_BYTES as u32),
-            data_room: call.data_room.get(),
-            flags_or_protocol: 0,
-            personal: 0,
-            uid: call.uid.get(),
-            gid: call.gid.get(),
-            capabilities: call.capabilities.get(),
-            accepted: 0,
-            facts: SocketFacts::default(),
-            name: Default::default(),
-            control: carried.control.as_mut_ptr(),
-            data: carried.data.as_mut_ptr(),
-            files: core::ptr::null_mut(),
-            file_count: 0,
-        };
-        for file in files.into_iter().take(MAX_PASSED) {
-            // SAFETY: The list belongs to the call; the reference goes to the list.
-            let added = to_result(unsafe { c::ssi_passed_add(&mut raw, file.raw()) });
-            added.inspect_err(|_| {
-                // SAFETY: As above.
-                unsafe { c::ssi_passed_put(&mut raw) }
-            })?;
-            core::mem::forget(file);
-        }
-        if let Some(to) = raw.name_mut().get_mut(..name.len()) {
-            to.copy_from_slice(name);
-        }
-        let mut accepted = core::ptr::null_mut();
-        // SAFETY: The file is referenced; the buffers have the lengths given.
-        carried.result = unsafe {
-            c::ssi_socket_carry_out(self.raw(), &mut raw, scratch.unwrap_or(0), &mut accepted)
-                as i64
-        };
-        // SAFETY: If it is set, the reference is ours.
-        carried.accepted = NonNull::new(accepted).map(|f| unsafe { Self::from_raw(f) });
-        let files = raw.passed();
-        // SAFETY: The list belongs to the call.
-        unsafe { c::ssi_passed_put(&mut raw) };
-        carried.files = files?;
-        carried.name = *raw.name();
-        carried.answer = SocketAnswer {
-            flags_or_protocol: U32::new(raw.flags_or_protocol),
-            name_bytes: U32::new(raw.name_bytes),
-            control_bytes: U32::new(raw.control_bytes),
-            data_bytes: U32::new(raw.data_bytes),
-            facts: raw.facts,
-            ..SocketAnswer::default()
-        };
-        Ok(carried)
+    /// The socket, if this is one.
+    pub fn as_socket(&self) -> Option<&Sock> {
+        // SAFETY: The file is referenced, and keeps its socket.
+        unsafe { Sock::from_raw(c::sock_from_file(self.raw())) }
     }
 
-    /// Lets the buffer of a TCP socket grow for a reader that takes this many bytes at a time. Returns how many bytes wait in it;
-    /// 0 for any other file.
-    pub fn prefetch(&self, bytes: usize) -> usize {
+    /// The same, if nobody else has it open.
+    pub(super) fn unshared_socket(&self) -> Option<&Sock> {
         // SAFETY: The file is referenced.
-        unsafe { c::ssi_socket_prefetch(self.raw(), bytes.min(MAX_MESSAGE_BYTES) as u32) as usize }
+        let users = unsafe { c::file_ref_read(&raw mut (*self.raw()).f_ref) };
+        self.as_socket().filter(|_| users <= 1)
     }
 
-    /// How many bytes wait in this file, if it is an established TCP connection that nobody else has open, and whose memory
-    /// has no limit.
-    pub fn waiting_if_unshared(&self) -> Option<usize> {
-        // SAFETY: The file is referenced.
-        usize::try_from(unsafe { c::ssi_socket_waiting_if_unshared(self.raw()) }).ok()
+    /// The file of a descriptor that the caller passes in a message. It may have `O_PATH`.
+    pub fn to_pass(fd: u32) -> Option<Self> {
+        // SAFETY: The kernel checks the number, and the reference is ours.
+        unsafe { NonNull::new(c::fget_raw(fd)).map(|f| Self::from_raw(f)) }
     }
 
-    /// If this stands for a socket of another node, gives that node an error that waits here. Returns false if it still does.
-    pub fn return_socket_error(&self) -> bool {
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_far_socket_settle(self.raw()) == 0 }
-    }
-
-    /// Whether this is a socket whose buffers count towards the limit of a cgroup.
-    pub fn has_memory_limit(&self) -> bool {
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_socket_has_memory_limit(self.raw()) }
-    }
-
-    /// Appends the bytes that wait in a TCP socket after `skipped` others, as far as `to` has capacity. The socket does not
-    /// change.
-    pub fn copy_waiting(&self, skipped: usize, to: &mut KVVec<u8>) {
-        let spare = to.spare_capacity_mut();
-        let room = spare.len().min(MAX_MESSAGE_BYTES) as u32;
-        // SAFETY: The file is referenced. The C side writes at most `room` bytes, and returns their number.
-        unsafe {
-            let n = c::ssi_socket_copy_waiting(
-                self.raw(),
-                skipped as u32,
-                spare.as_mut_ptr().cast(),
-                room,
-            );
-            to.inc_len(n as usize);
-        }
-    }
-
-    /// Creates a socket for the process of the caller, a deputy. The process has these rights now.
-    ///
-    /// # Errors
-    /// The errors of socket(2).
-    pub fn new_socket([family, kind, protocol]: [u32; 3], rights: Rights) -> Result<Self> {
-        let number = |n: u32| c_int::try_from(n).map_err(|_| EINVAL);
-        let (family, kind, protocol) = (number(family)?, number(kind)?, number(protocol)?);
-        // SAFETY: The kernel checks the numbers.
-        let f = from_err_ptr(unsafe {
-            c::ssi_socket_create(
-                family,
-                kind,
-                protocol,
-                rights.uid,
-                rights.gid,
-                rights.capabilities,
-            )
-        })?;
-        // SAFETY: This is a new file with one reference.
-        Ok(unsafe { Self::from_raw(NonNull::new(f).ok_or(ENOMEM)?) })
-    }
-
-    /// If this is a socket that nobody else has open, closing it does not wait until all is sent.
+    /// Closing a socket can wait until all is sent, as its user may want (`SO_LINGER`). If nobody else has this one open, nobody
+    /// waits for that, so it is sent afterwards.
     pub fn close_without_waiting(&self) {
-        // SAFETY: The file is open.
-        unsafe { c::ssi_socket_close_soon(self.raw()) }
+        if let Some(socket) = self.unshared_socket() {
+            // SAFETY: It is open and locked.
+            socket.locked(|sk| unsafe {
+                // Without such a time, closing does not wait, and drops what was not sent.
+                if (*sk).sk_lingertime != 0 {
+                    c::sock_reset_flag(sk, c::SOCK_LINGER);
+                }
+            });
+        }
     }
 }

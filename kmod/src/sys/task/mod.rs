@@ -8,6 +8,7 @@ mod facts;
 pub mod family;
 pub mod groups;
 mod history;
+pub mod identity;
 pub mod keys;
 pub mod later;
 pub mod machine;

@@ -1,0 +1,228 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! How a proxy socket makes calls at its home, and waits here.
+
+use super::{joined, passed, put};
+use crate::files::forward::caller;
+use crate::files::forward::guest::Proxy;
+use crate::files::forward::request::{exchange, new_req, Answer, OnSignal};
+use crate::linux::{POLLERR, POLLHUP};
+use crate::process::count_forwarded;
+use crate::proto::file::SocketOp::{Accept, Connect, Get, Ioctl, Look, Receive, Send};
+use crate::proto::file::{socket_answer, Attr, Op, SocketCall, SocketOp, What};
+use crate::proto::wire::{self, since};
+use crate::puppet::interrupt;
+use crate::sys::fs::file::{self, Held};
+use crate::sys::net::message::Returned;
+use crate::sys::net::proxy::ProxySocket;
+use crate::sys::net::socket::{abi, has_other_paths};
+use crate::sys::net::timeout::Timeout;
+use crate::sys::prelude::*;
+use crate::sys::task;
+use crate::{files, link};
+use kernel::sync::atomic::Relaxed;
+use zerocopy::little_endian::U32;
+use zerocopy::FromBytes;
+
+/// The argument of [`Look`] that neither takes an error nor gives one back.
+pub(super) const KEEP_ERROR: u32 = u32::MAX;
+/// Nothing tells when there is room in the queue of a unix socket. So a call tries again after this time, ms.
+pub(super) const FULL_MS: u32 = 10;
+
+/// The arguments of a call. [`SocketCall`] explains them.
+#[derive(Default)]
+pub(super) struct Call<'a> {
+    pub(super) flags: u32,
+    pub(super) option: u32,
+    pub(super) name: &'a [u8],
+    pub(super) control: &'a [u8],
+    pub(super) data: &'a [u8],
+    pub(super) files: &'a [Held],
+}
+
+impl Call<'_> {
+    pub(super) fn with(flags: u32) -> Self {
+        Self {
+            flags,
+            ..Self::default()
+        }
+    }
+
+    fn head(&self, op: SocketOp, to: &Returned) -> SocketCall {
+        let length = |bytes: &[u8]| U32::new(bytes.len() as u32);
+        let caller = caller::current();
+        SocketCall {
+            op: U32::new(op as u32),
+            flags: self.flags.into(),
+            option: self.option.into(),
+            name_bytes: length(self.name),
+            control_bytes: length(self.control),
+            data_bytes: length(self.data),
+            uid: caller.uid.into(),
+            gid: caller.gid.into(),
+            capabilities: caller.capabilities.into(),
+            control_room: length(&to.control),
+            data_room: length(&to.data),
+            ..SocketCall::default()
+        }
+    }
+}
+
+/// A socket of another node: its proxy, and the socket that stands for it here.
+#[derive(Clone, Copy)]
+pub(super) struct Remote<'a>(pub(super) &'a Proxy, pub(super) &'a ProxySocket);
+
+impl Remote<'_> {
+    fn operation(self, op: SocketOp, file: &Held) -> Op {
+        let Self(proxy, s) = self;
+        let mut o = proxy.op(None, What::Socket);
+        o.req.set(new_req());
+        let may_wait = matches!(op, Send | Receive | Accept | Connect);
+        if may_wait && proxy.is_shared() && proxy.version >= since::SHARED_STATE {
+            // Unless a change of this node is still on its way.
+            let now = proxy.op(Some(file), What::Socket);
+            if now.changed.get() == 0 {
+                (o.flags, o.how) = (now.flags, o.how | Op::SAME_MODE);
+            }
+        }
+        // The other end of these may ask who the caller is. Some options are read in its memory. While the process arrives, its
+        // deputy cannot do anything yet.
+        let is_local = s.is_unix() || s.family() == abi::PF_NETLINK;
+        if op != Look && is_local || matches!(op, Get | Ioctl) {
+            o.arg.set(Op::PERSONAL);
+        }
+        o
+    }
+
+    #[inline(never)]
+    fn exchange(self, o: &Op, head: &mut SocketCall, call: &Call<'_>) -> Result<Answer> {
+        let (home, mut passed) = (self.0.home, None);
+        if !call.files.is_empty() {
+            let (here, mut files) = (link::me().ok_or(ENOTCONN)?, KVVec::new());
+            files.extend_from_slice(call.files, GFP_KERNEL)?;
+            passed = Some(files::pass(files, here, home).map_err(|_| EOPNOTSUPP)?);
+        }
+        let records = passed.as_ref().map_or(Ok(KVVec::new()), |p| p.encode())?;
+        head.files_bytes.set(records.len() as u32);
+        let on = match head.op.get() == Accept as u32 {
+            true => OnSignal::Borrow,
+            false => OnSignal::Wait,
+        };
+        let (op, head) = (wire::bytes(o), wire::bytes(&*head));
+        let frame = joined(&[op, head, call.name, call.control, call.data, &records])?;
+        let answer = exchange(home, o.req.get(), frame, &on);
+        if let Some(passed) = passed.filter(|_| !matches!(&answer, Ok(a) if a.result >= 0)) {
+            passed.release();
+        }
+        answer
+    }
+
+    /// Has the home serve a call. It also fails with `EIO` when the home is dead, and with `EINTR` when the caller is killed.
+    #[inline(never)]
+    pub(super) fn call(self, op: SocketOp, call: &Call<'_>, to: &mut Returned) -> Result<usize> {
+        let Self(proxy, s) = self;
+        let file = s.file().ok_or(EBADF)?;
+        // At home, a path would lead out of the directory in which the caller is shut.
+        if s.is_unix() && matches!(call.name, [_, _, 1..=u8::MAX, ..]) && has_other_paths() {
+            return Err(EACCES);
+        }
+        if proxy.is_lost() {
+            return Err(EIO);
+        }
+        count_forwarded(file::tgid());
+        let (o, mut head) = (self.operation(op, &file), call.head(op, to));
+        if op == Look && link::version(proxy.home) < since::SOCKET_ERRORS {
+            head.flags = U32::ZERO;
+        }
+        let mut offer = proxy.ahead.offer(proxy.home, &o, &mut head);
+        let answer = self.exchange(&o, &mut head, call)?;
+        let result = usize::try_from(answer.result);
+        let result = result.map_err(|_| Error::from_errno(answer.result as i32));
+        to.head = Default::default();
+        if result == Err(ERESTARTNOINTR) {
+            // The call begins anew, with the flags that the socket has now.
+            interrupt(task::tid());
+            proxy.asked(Some(&file), &o, answer)?;
+        } else if !answer.data().is_empty() {
+            let (a, [name, control, data, files]) = socket_answer(answer.data()).or(Err(EIO))?;
+            // The caller gets the data even if a file cannot be used here.
+            to.files = passed::open(files, o.pid.get()).unwrap_or_default();
+            let ahead = offer.take(a.piece_bytes.get() as usize)?;
+            if op != Send {
+                put(&mut to.name, name)?;
+                put(&mut to.control, control)?;
+                put(put(&mut to.data, ahead)?, data)?;
+            }
+            to.head = *a;
+            to.head.data_bytes.set((ahead.len() + data.len()) as u32);
+            proxy.ahead.keep(offer, a.pieces);
+            let facts = &mut to.head.facts;
+            facts.peer_pid = proxy.home.known_elsewhere(facts.peer_pid.get()).into();
+            // A socket that was accepted has facts of its own.
+            if facts.sndbuf.get() != 0 && op != Accept {
+                s.set_facts(facts);
+            }
+        }
+        result
+    }
+
+    /// A call that has only a plain argument.
+    pub(super) fn plain(self, op: SocketOp, argument: u32) -> Result<usize> {
+        let mut got = Returned::new(size_of::<Attr>(), 0)?;
+        let result = self.call(op, &Call::with(argument), &mut got);
+        note_attributes(self.1, &got);
+        result
+    }
+
+    /// A call that has a name.
+    pub(super) fn named(self, op: SocketOp, name: &[u8], flags: u32) -> Result<usize> {
+        let mut call = Call::with(flags);
+        call.name = name;
+        self.call(op, &call, &mut *Returned::new(0, 0)?)
+    }
+
+    /// Leaves an error for the next call: at home, where it outlives a move, or else here.
+    pub(super) fn keep_error(self, error: Error) {
+        let errno = -error.to_errno();
+        if !matches!(self.plain(Look, errno as u32), Ok(1..)) {
+            self.1.error().store(errno, Relaxed);
+        }
+    }
+
+    /// The events that are there now, and whether an error waits. With `notify`, pollers are woken when more come.
+    pub(super) fn events(self, wanted: u32, notify: bool) -> (u32, bool) {
+        let s = self.1;
+        let ready = s.poll(wanted, notify);
+        // POLLERR also stands for the queue of errors. The end of an attempt to connect changes the facts.
+        let looks = ready & POLLERR != 0 || ready != 0 && s.state() == abi::TCP_SYN_SENT;
+        let has_error = looks && matches!(self.plain(Look, KEEP_ERROR), Ok(1..)) || s.has_error();
+        (if has_error { ready | POLLERR } else { ready }, has_error)
+    }
+
+    /// Waits until one of the events is there. Fails with `EAGAIN` when the time is over, or like a call that a signal ends.
+    pub(super) fn wait(self, events: u32, timeout: &mut Timeout) -> Result {
+        self.1.polling(|waiter| loop {
+            let (ready, has_error) = self.events(events, true);
+            if ready & (events | POLLHUP) != 0 || has_error {
+                return Ok(());
+            }
+            if timeout.is_over() {
+                return Err(EAGAIN);
+            }
+            timeout.check_signals()?;
+            match ready & POLLERR {
+                0 => *timeout = waiter.sleep(*timeout),
+                // Only the queue of errors has something, which ends no call.
+                _ => timeout.pause(FULL_MS)?,
+            }
+        })
+    }
+}
+
+/// Notes the protocol and the attributes, if the answer has them. That of an earlier release has no data.
+pub(super) fn note_attributes(s: &ProxySocket, got: &Returned) {
+    let [.., data] = got.parts();
+    if let Ok(attributes) = Attr::ref_from_bytes(data) {
+        s.set_attributes(got.head.flags_or_protocol.get(), attributes);
+    }
+}

@@ -1,0 +1,255 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Calls of a process on another node on a socket of this one.
+
+use super::new::lend;
+use super::{joined, passed, put};
+use crate::files::forward::answer::Outcome;
+use crate::files::forward::caller::acting_for;
+use crate::files::forward::entry::Entry;
+use crate::files::forward::request::{OP_BYTES, REPLY_BYTES};
+use crate::linux::MSG_ERRQUEUE;
+use crate::proto::file::{socket_call, Attr, Parts, SocketCall, SocketOp, MAX_CONTROL_BYTES};
+use crate::proto::id::NodeId;
+use crate::proto::wire;
+use crate::sys::errno::ENOTSOCK;
+use crate::sys::fs::file::{user_read, Held};
+use crate::sys::net::message::Returned;
+use crate::sys::net::socket::{abi, set_umask, umask, Sock};
+use crate::sys::net::timeout::Timeout;
+use crate::sys::prelude::*;
+use crate::sys::sync::wait::signal_pending;
+use crate::sys::task::user_write;
+use crate::{files, link};
+use kernel::sync::atomic::Relaxed;
+use zerocopy::IntoBytes;
+
+/// How long a call waits here for data, ms. Signals and a move of the caller are delayed by that.
+const SOON_MS: u32 = 4;
+
+/// A call that is being served.
+struct Serving<'a> {
+    file: &'a Held,
+    socket: &'a Sock,
+    flags: u32,
+    option: u32,
+    /// Memory of this task, if it is the deputy of the caller.
+    scratch: Option<u64>,
+    out: KBox<Returned>,
+    accepted: Option<Held>,
+}
+
+impl Serving<'_> {
+    #[inline(never)]
+    fn serve(&mut self, op: SocketOp, parts: Parts<'_>, files: KVVec<Held>) -> Result<usize> {
+        let (s, flags, [name, _, data, _]) = (self.socket, self.flags, parts);
+        let result = match op {
+            SocketOp::Look => Ok(self.look()),
+            SocketOp::Send => self.send(parts, &files),
+            SocketOp::Receive if self.option != 0 && self.scratch.is_none() => self.receive_soon(),
+            SocketOp::Receive => self.receive(),
+            SocketOp::Bind => self.bind(name).map(|()| 0),
+            SocketOp::Connect => s.connect(name).map(|()| 0),
+            SocketOp::Listen => s.listen(flags).map(|()| 0),
+            // The facts are those of the new socket.
+            SocketOp::Accept => return self.accept().map(|()| 0),
+            SocketOp::Name => s.name(flags, &mut self.out).map(|()| 0),
+            SocketOp::Shutdown => s.shutdown(flags).map(|()| 0),
+            SocketOp::Set => s.set_option(flags, self.option, &mut joined(&[data])?),
+            SocketOp::Get => self.get_option(data),
+            SocketOp::Ioctl => self.ioctl(data),
+        };
+        s.get_facts(&mut self.out.head.facts);
+        result
+    }
+
+    /// Returns the protocol of a socket, and its attributes as data if the caller has room for them.
+    #[inline(never)]
+    fn describe(&mut self, file: &Held, socket: &Sock) {
+        self.out.head.flags_or_protocol.set(socket.protocol());
+        let to = &mut self.out.data;
+        if file.getattr().is_ok_and(|a| put(to, a.as_bytes()).is_ok()) {
+            self.out.head.data_bytes.set(size_of::<Attr>() as u32);
+        }
+    }
+
+    fn look(&mut self) -> usize {
+        let s = self.socket;
+        self.describe(self.file, s);
+        if self.flags == 0 {
+            let errno = s.take_error().err().map_or(0, |e| -e.to_errno());
+            self.out.head.facts.error.set(errno);
+            return 0;
+        }
+        if self.flags < ERESTARTSYS.to_errno().unsigned_abs() {
+            s.report_error(self.flags as i32);
+        }
+        s.error().load(Relaxed) as usize
+    }
+
+    fn send(&self, [name, control, data, _]: Parts<'_>, files: &[Held]) -> Result<usize> {
+        let mut control = joined(&[control])?;
+        if !files.is_empty() {
+            // Only a process has descriptors.
+            self.scratch.ok_or(EOPNOTSUPP)?;
+            passed::install(&mut control, files, true)?;
+        }
+        let sent = self.socket.send(name, &mut control, data, self.flags);
+        passed::close(&mut control, files.len());
+        sent
+    }
+
+    fn receive(&mut self) -> Result<usize> {
+        let s = self.socket;
+        // Only a process can receive files. The kernel also writes some other control messages only to the memory of one.
+        if s.is_unix() && self.scratch.is_none() {
+            self.out.control.clear();
+        }
+        let waits = self.flags & (abi::MSG_DONTWAIT | MSG_ERRQUEUE) == 0;
+        let bytes = match s.receive(&mut self.out, self.scratch, self.flags) {
+            // The kernel ends the waits of others when a socket is shut down, but nobody waits here.
+            Err(e) if e == EAGAIN && waits && s.is_shut_down() => return Ok(0),
+            result => result?,
+        };
+        let (control, files) = self.out.passed();
+        if let Some(scratch) = self.scratch.filter(|_| !control.is_empty()) {
+            user_read(control, scratch)?;
+            if s.is_unix() {
+                let _ = passed::take(control, files, |fd| Held::remove(fd).ok());
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// For a thread of the pool and a caller that would wait. If nothing is there, the next request of a busy peer is about to
+    /// come. Waiting a moment for it here saves the caller two round trips.
+    fn receive_soon(&mut self) -> Result<usize> {
+        self.socket.waiting(|waiter| {
+            let is_woken = || !waiter.sleep(Timeout::at_least(SOON_MS)).is_over();
+            match self.receive() {
+                // A signal means that the caller was killed. The data is left to others then.
+                Err(e) if e == EAGAIN && is_woken() && !signal_pending() => self.receive(),
+                result => result,
+            }
+        })
+    }
+
+    /// The argument is the umask of the caller. Only a deputy, which has its own, may take it.
+    fn bind(&self, name: &[u8]) -> Result {
+        let own = umask();
+        if self.scratch.is_none() || self.flags == own {
+            return self.socket.bind(name);
+        }
+        set_umask(self.flags);
+        let bound = self.socket.bind(name);
+        set_umask(own);
+        bound
+    }
+
+    fn accept(&mut self) -> Result {
+        let waits = self.flags & abi::MSG_DONTWAIT == 0;
+        let file = match self.socket.accept() {
+            Err(e) if e == EAGAIN && waits && self.socket.is_shut_down() => return Err(EINVAL),
+            accepted => accepted?,
+        };
+        let new = file.as_socket().ok_or(ENOTSOCK)?;
+        // Most callers ask for it at once.
+        let _ = new.name(1, &mut self.out);
+        new.get_facts(&mut self.out.head.facts);
+        self.describe(&file, new);
+        self.accepted = Some(file);
+        Ok(())
+    }
+
+    /// Copies a value to the memory of the deputy, and returns its address.
+    fn lay_out(&mut self, value: &[u8]) -> Result<u64> {
+        let at = self.scratch.ok_or(EOPNOTSUPP)?;
+        put(&mut self.out.data, value)?;
+        if self.out.data.len() > MAX_CONTROL_BYTES {
+            return Err(EFAULT);
+        }
+        user_write(at, &self.out.data).map(|()| at)
+    }
+
+    /// Returns so many bytes of what that value has become.
+    fn read_back(&mut self, at: u64, bytes: u32) -> Result {
+        user_read(self.out.data.get_mut(..bytes as usize).ok_or(EFAULT)?, at)?;
+        self.out.head.data_bytes.set(bytes);
+        Ok(())
+    }
+
+    /// TCP and UDP read and write an option only in the memory of a process. Its length follows after it.
+    fn get_option(&mut self, value: &[u8]) -> Result<usize> {
+        let (s, at) = (self.socket, self.lay_out(value)?);
+        let (length_at, mut bytes) = (at + MAX_CONTROL_BYTES as u64, self.out.data.len() as u32);
+        user_write(length_at, bytes.as_bytes())?;
+        let result = s.get_option(self.flags, self.option, [at, length_at]);
+        user_read(bytes.as_mut_bytes(), length_at)?;
+        self.read_back(at, bytes).and(result)
+    }
+
+    fn ioctl(&mut self, value: &[u8]) -> Result<usize> {
+        let at = self.lay_out(value)?;
+        let result = self.file.ioctl(self.option, at).map(|n| n as usize);
+        self.read_back(at, self.out.data.len() as u32).and(result)
+    }
+}
+
+/// Serves a call of `peer` on a socket of this node. `scratch` is memory of the deputy of the caller, if that serves it.
+///
+/// # Errors
+/// `ENOTSOCK`, `ENOMEM`. The errors of the call are in its result.
+#[inline(never)]
+pub fn perform(
+    peer: NodeId,
+    pid: u32,
+    entry: &Entry,
+    call: &SocketCall,
+    parts: Parts<'_>,
+    scratch: Option<u64>,
+) -> Result<Outcome> {
+    let op = SocketOp::from_u32(call.op.get()).ok_or(EOPNOTSUPP)?;
+    // Directories are opened by their paths.
+    let files = acting_for(call.caller(), || passed::open(parts[3], pid))??;
+    let mut s = Serving {
+        file: &entry.file,
+        socket: entry.file.as_socket().ok_or(ENOTSOCK)?,
+        flags: call.flags.get(),
+        option: call.option.get(),
+        scratch,
+        out: Returned::new(call.data_room.get() as usize, call.control_room.get() as usize)?,
+        accepted: None,
+    };
+    let result = match op {
+        SocketOp::Look => s.serve(op, parts, files),
+        _ => acting_for(call.caller(), || s.serve(op, parts, files))?,
+    };
+    let mut head = s.out.head;
+    if let Some(new) = s.accepted {
+        head.accepted.set(lend(new, peer)?);
+    }
+    let files = core::mem::take(&mut s.out.files);
+    let mut records = KVVec::new();
+    if !files.is_empty() {
+        // A file that cannot be used there is lost, as if the caller had no room for it.
+        if let Ok(passed) = files::pass(files, link::me().ok_or(ENOTCONN)?, peer) {
+            records = passed.encode()?;
+        }
+    }
+    head.files_bytes.set(records.len() as u32);
+    let [name, control, data] = s.out.parts();
+    let (data, ahead) = entry.ahead.shorten(&entry.file, call, &mut head, data);
+    let head = wire::bytes(&head);
+    Ok(Outcome {
+        result: result.map_or_else(|e| e.to_errno().into(), |n| n as i64),
+        frame: joined(&[&[0; REPLY_BYTES], head, name, control, data, &records])?,
+        ahead,
+    })
+}
+
+/// Whether the deputy must serve the call in this frame: a connection counts for the memory of the task that accepts it.
+pub fn needs_cgroup(entry: &Entry, frame: &[u8]) -> bool {
+    let call = socket_call(frame.get(OP_BYTES..).unwrap_or_default());
+    matches!(call, Ok((_, SocketOp::Accept, _)))
+        && entry.file.as_socket().is_some_and(Sock::has_memory_limit)
+}

@@ -1,0 +1,177 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Messages through a proxy socket.
+
+use super::call::{Call, Remote, FULL_MS};
+use super::{joined, passed};
+use crate::linux::{MSG_ERRQUEUE, MSG_PEEK, MSG_TRUNC, POLLIN, POLLOUT, SIGPIPE};
+use crate::proto::file::{ControlMessages, SocketOp, MAX_CONTROL_BYTES, MAX_MESSAGE_BYTES};
+use crate::sys::errno::{EHOSTUNREACH, ENETUNREACH};
+use crate::sys::fs::file::{self, Held};
+use crate::sys::net::message::{Incoming, Outgoing, Returned};
+use crate::sys::net::socket::abi;
+use crate::sys::net::timeout::Timeout;
+use crate::sys::prelude::*;
+
+/// The most that one call sends. Its frame fits into 128 KiB: the kernel would round a little more up to twice as much, and clear it.
+const MAX_SENT_BYTES: usize = 120 * 1024;
+/// A timeout from which on it does not matter that the home waits, too, ms.
+const PATIENT_MS: u32 = 100;
+
+impl Remote<'_> {
+    /// A call that has transferred something does not report the end of its connection. The next one does.
+    fn finish(self, done: usize, end: Result) -> Result<usize> {
+        let is_lost = |e| [ECONNRESET, ETIMEDOUT, ECONNABORTED].contains(&e);
+        match end {
+            Err(e) if done == 0 => return Err(e),
+            Err(e) if is_lost(e) || e == EHOSTUNREACH || e == ENETUNREACH => self.keep_error(e),
+            _ => {}
+        }
+        Ok(done)
+    }
+
+    /// sendmsg(2).
+    pub(super) fn send(self, mut m: Outgoing<'_>, length: usize) -> Result<usize> {
+        let mut done = 0;
+        let end = self.send_pieces(&mut m, length, &mut done);
+        let signals = self.1.kind() != abi::SOCK_DGRAM && m.flags & abi::MSG_NOSIGNAL == 0;
+        if end == Err(EPIPE) && done == 0 && signals {
+            file::raise(SIGPIPE);
+        }
+        self.finish(done, end)
+    }
+
+    fn send_pieces(self, m: &mut Outgoing<'_>, length: usize, done: &mut usize) -> Result {
+        let s = self.1;
+        let is_stream = s.kind() == abi::SOCK_STREAM;
+        let mut timeout = s.send_timeout(m.flags & abi::MSG_DONTWAIT != 0);
+        let pending = s.take_error();
+        if !is_stream && length > MAX_SENT_BYTES {
+            return Err(EMSGSIZE);
+        }
+        let control = m.control.filter(|c| c.len() <= MAX_CONTROL_BYTES);
+        let (mut control, mut files) = (joined(&[control.ok_or(ENOBUFS)?])?, KVVec::new());
+        let mut data = KVVec::of_zeros(length.min(MAX_SENT_BYTES))?;
+        let mut got = Returned::new(0, 0)?;
+        pending?;
+        if s.is_unix() {
+            passed::check(&mut control)?;
+            passed::take(&mut control, &mut files, Held::to_pass)?;
+        }
+        loop {
+            data.truncate(length - *done);
+            let taken = m.data.take(&mut data);
+            if taken < data.len() {
+                m.data.revert(taken);
+                return Err(EFAULT);
+            }
+            if *done > 0 {
+                control.clear();
+                files.clear();
+            }
+            let mut call = Call::with(m.flags & !(abi::MSG_SPLICE_PAGES | abi::MSG_ZEROCOPY));
+            if taken < length - *done {
+                call.flags = (call.flags | abi::MSG_MORE) & !abi::MSG_EOR;
+            }
+            (call.name, call.control, call.data, call.files) = (m.name, &control, &data, &files);
+            let sent = self.call(SocketOp::Send, &call, &mut got);
+            m.data.revert(taken.saturating_sub(sent.unwrap_or(0)));
+            if sent != Err(EAGAIN) {
+                *done += sent?;
+                if *done >= length || !is_stream {
+                    return Ok(());
+                }
+                continue;
+            }
+            match s.is_unix() && !is_stream {
+                true => timeout.pause(FULL_MS)?,
+                false => self.wait(POLLOUT, &mut timeout)?,
+            }
+            if *done == 0 {
+                s.take_error()?;
+            } else if s.has_error() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// recvmsg(2).
+    pub(super) fn receive(self, m: Incoming<'_>, length: usize, flags: u32) -> Result<usize> {
+        let mut done = 0;
+        let end = self.receive_pieces(m, length, flags, &mut done);
+        self.finish(done, end)
+    }
+
+    fn receive_pieces(
+        self,
+        mut m: Incoming<'_>,
+        length: usize,
+        flags: u32,
+        done: &mut usize,
+    ) -> Result {
+        let (s, has) = (self.1, |flag: u32| flags & flag != 0);
+        let (is_stream, wants_data) = (s.kind() == abi::SOCK_STREAM, !has(MSG_ERRQUEUE));
+        let wants_all = is_stream && has(abi::MSG_WAITALL) && !has(MSG_PEEK);
+        let mut timeout = s.receive_timeout(has(abi::MSG_DONTWAIT));
+        let control_room = m.control_room().min(MAX_CONTROL_BYTES);
+        let mut got = Returned::new(length.min(MAX_MESSAGE_BYTES), control_room)?;
+        let reads_stream = is_stream && length > 0;
+        loop {
+            // A stream has its data before its error.
+            if wants_data && !is_stream {
+                s.take_error()?;
+            }
+            // A stream keeps its bytes if the buffer is invalid from its start.
+            let is_unwritable = reads_stream && !has(MSG_TRUNC) && !m.data().is_writable(1);
+            let waits = wants_data && (wants_all || *done == 0) && !timeout.is_over();
+            let mut call = Call::with(flags | if is_unwritable { MSG_PEEK } else { 0 });
+            call.option = (waits && timeout >= Timeout::of_ms(PATIENT_MS)).into();
+            got.data.truncate(length - *done);
+            let result = self.call(SocketOp::Receive, &call, &mut got);
+            let is_empty = result == Ok(0) || result == Err(EAGAIN);
+            if wants_data && reads_stream && is_empty && s.has_error() {
+                return if *done > 0 { Ok(()) } else { s.take_error() };
+            }
+            if result == Err(EAGAIN) && waits {
+                let woken = self.wait(POLLIN | abi::EPOLLRDHUP, &mut timeout);
+                // A unix socket gives no control messages to a call that a signal ends.
+                if s.is_unix() && woken.is_err_and(|e| e != EAGAIN) {
+                    m.clear_control();
+                }
+                woken?;
+                continue;
+            }
+            let (bytes, [name, control, data]) = (result?, got.parts());
+            if bytes == 0 && *done > 0 {
+                return Ok(());
+            }
+            if is_unwritable && !data.is_empty() || m.data().put(data) != data.len() {
+                return Err(EFAULT);
+            }
+            m.set_name(name);
+            *done += bytes;
+            // A caller that gets less than it has asked for may believe that there is no more, and wait for an edge.
+            let is_full = is_stream && bytes == MAX_MESSAGE_BYTES && control.is_empty();
+            let goes_on = wants_all || is_full && !has(MSG_PEEK | MSG_ERRQUEUE);
+            // A call gets the control messages of its last piece, and a piece with files is the last one.
+            replace_control(&mut m, &mut got, has(abi::MSG_CMSG_CLOEXEC));
+            if !goes_on || !got.files.is_empty() || bytes == 0 || *done >= length {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Gives the caller the flags, the control messages and the files of a piece.
+fn replace_control(m: &mut Incoming<'_>, got: &mut Returned, cloexec: bool) {
+    m.clear_control();
+    m.add_flags(got.head.flags_or_protocol.get() & !abi::MSG_CMSG_COMPAT);
+    let (control, files) = got.passed();
+    let has_files = !files.is_empty() && passed::install(control, files, cloexec).is_ok();
+    for (kind, data) in ControlMessages(control) {
+        match kind {
+            passed::RIGHTS if !has_files => m.add_flags(abi::MSG_CTRUNC),
+            _ => m.add_control(kind, data),
+        }
+    }
+}

@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Sockets that are open on another node. The calls of a process are served there ([`home`]), and none of them waits there for
+//! long: a process waits where it runs, so that its timeouts and signals work as usual.
+//!
+//! [`proxy`] and [`message`] have the system calls, and [`call`] their requests and waits. [`new`] makes new sockets, and
+//! [`passed`] has the files in messages, each for both sides.
+
+mod call;
+mod home;
+mod message;
+mod new;
+mod passed;
+mod proxy;
+
+pub use self::home::{needs_cgroup, perform};
+pub use self::new::{create, new_socket};
+use crate::sys::prelude::*;
+
+/// A buffer with these parts.
+fn joined(parts: &[&[u8]]) -> Result<KVVec<u8>> {
+    let mut all = KVVec::with_capacity(parts.iter().map(|p| p.len()).sum(), GFP_KERNEL)?;
+    for part in parts {
+        all.extend_from_slice(part, GFP_KERNEL)?;
+    }
+    Ok(all)
+}
+
+/// Copies `from` to the start of `to`, and returns the rest of that.
+fn put<'a>(to: &'a mut [u8], from: &[u8]) -> Result<&'a mut [u8]> {
+    let (start, rest) = to.split_at_mut_checked(from.len()).ok_or(EIO)?;
+    start.copy_from_slice(from);
+    Ok(rest)
+}

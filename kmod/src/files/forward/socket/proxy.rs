@@ -1,0 +1,171 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The system calls on a proxy socket.
+
+use super::call::{note_attributes, Call, Remote, FULL_MS, KEEP_ERROR};
+use super::put;
+use crate::files::forward::guest::Proxy;
+use crate::linux::{POLLIN, POLLOUT};
+use crate::proto::file::{Attr, SocketOp, MAX_CONTROL_BYTES};
+use crate::sys::errno::EALREADY;
+use crate::sys::fs::file::{user_read, Forwarded};
+use crate::sys::net::message::{Incoming, OptionValue, Outgoing, Returned};
+use crate::sys::net::proxy::{Blank, ForwardedSocket, ProxySocket};
+use crate::sys::net::socket::{abi, umask};
+use crate::sys::prelude::*;
+use crate::sys::task::user_write;
+use zerocopy::IntoBytes;
+
+/// Options that contain addresses in the memory of the process, or lead to some.
+const UNSETTABLE: [u32; 5] = [
+    abi::SO_ZEROCOPY,
+    abi::SO_ATTACH_FILTER,
+    abi::SO_ATTACH_BPF,
+    abi::SO_ATTACH_REUSEPORT_CBPF,
+    abi::SO_ATTACH_REUSEPORT_EBPF,
+];
+const UNREADABLE: [(u32, u32); 2] = [
+    (abi::SOL_TCP, abi::TCP_ZEROCOPY_RECEIVE),
+    (abi::SOL_MPTCP, abi::MPTCP_FULL_INFO),
+];
+
+fn with_value((level, option): (u32, u32), data: &[u8]) -> Call<'_> {
+    Call {
+        option,
+        data,
+        ..Call::with(level)
+    }
+}
+
+impl ForwardedSocket for Proxy {
+    fn created(&self, s: &ProxySocket) {
+        let _ = Remote(self, s).plain(SocketOp::Look, KEEP_ERROR);
+    }
+
+    fn bind(&self, s: &ProxySocket, name: &[u8]) -> Result<usize> {
+        // A new unix socket has a file.
+        Remote(self, s).named(SocketOp::Bind, name, umask())
+    }
+
+    fn connect(&self, s: &ProxySocket, name: &[u8], nonblocking: bool) -> Result<usize> {
+        let attempt = || Remote(self, s).named(SocketOp::Connect, name, 0);
+        let mut timeout = s.send_timeout(nonblocking);
+        s.forget_peer();
+        let mut result = attempt();
+        while result == Err(EAGAIN) && !timeout.is_over() {
+            timeout.pause(FULL_MS)?;
+            result = attempt();
+        }
+        if result == Err(EINPROGRESS) && timeout.is_over() {
+            self.watch_for_room();
+        }
+        // It may go on with an attempt that a signal has interrupted.
+        if result != Err(EINPROGRESS) && result != Err(EALREADY) || timeout.is_over() {
+            return result;
+        }
+        let ended = Remote(self, s).wait(POLLOUT, &mut timeout);
+        ended.map_err(|e| if e == EAGAIN { EINPROGRESS } else { e })?;
+        // Also after an error, so that the home notes the end of the attempt.
+        s.take_error().and(attempt())
+    }
+
+    fn accept(&self, s: &ProxySocket, new: Blank<'_>, nonblocking: bool) -> Result {
+        let mut timeout = s.receive_timeout(nonblocking);
+        let mut got = Returned::new(size_of::<Attr>(), 0)?;
+        let call = Call::with(u32::from(timeout.is_over()) * abi::MSG_DONTWAIT);
+        while let Err(e) = Remote(self, s).call(SocketOp::Accept, &call, &mut got) {
+            if e != EAGAIN || timeout.is_over() {
+                return Err(e);
+            }
+            Remote(self, s).wait(POLLIN, &mut timeout)?;
+        }
+        let ([peer, ..], protocol) = (got.parts(), got.head.flags_or_protocol.get());
+        let proxy = self.opened(got.head.accepted.get(), 0)?;
+        let new = new.attach(proxy.clone(), (s.family(), protocol), peer);
+        let new = new.inspect_err(|_| proxy.closed())?;
+        new.set_facts(&got.head.facts);
+        note_attributes(new, &got);
+        Ok(())
+    }
+
+    fn change(&self, s: &ProxySocket, op: SocketOp, argument: u32) -> Result<usize> {
+        Remote(self, s).plain(op, argument)
+    }
+
+    fn name(&self, s: &ProxySocket, peer: u32, to: &mut [u8]) -> Result<usize> {
+        if let Some(name) = s.peer().filter(|_| peer != 0) {
+            return put(to, name).map(|_| name.len());
+        }
+        let mut got = Returned::new(0, 0)?;
+        Remote(self, s).call(SocketOp::Name, &Call::with(peer), &mut got)?;
+        let [name, ..] = got.parts();
+        put(to, name).map(|_| name.len())
+    }
+
+    fn events(&self, s: &ProxySocket, wanted: u32, notify: bool) -> u32 {
+        Remote(self, s).events(wanted, notify).0
+    }
+
+    fn send(&self, s: &ProxySocket, m: Outgoing<'_>, length: usize) -> Result<usize> {
+        let sent = Remote(self, s).send(m, length);
+        if sent == Err(EAGAIN) || sent.is_ok_and(|bytes| bytes < length) {
+            self.watch_for_room();
+        }
+        sent
+    }
+
+    fn receive(&self, s: &ProxySocket, m: Incoming<'_>, room: usize, flags: u32) -> Result<usize> {
+        Remote(self, s).receive(m, room, flags)
+    }
+
+    fn set_option(&self, s: &ProxySocket, option: (u32, u32), to: &OptionValue) -> Result<usize> {
+        if matches!(option, (abi::SOL_SOCKET, name) if UNSETTABLE.contains(&name)) {
+            return Err(EOPNOTSUPP);
+        }
+        let (value, mut got) = (to.read(MAX_CONTROL_BYTES)?, Returned::new(0, 0)?);
+        Remote(self, s).call(SocketOp::Set, &with_value(option, &value), &mut got)
+    }
+
+    fn get_option(&self, s: &ProxySocket, option: (u32, u32), at: [u64; 2]) -> Result<usize> {
+        if s.is_unix() || UNREADABLE.contains(&option) {
+            return Err(EOPNOTSUPP);
+        }
+        let ([value_at, length_at], mut room) = (at, 0i32);
+        user_read(room.as_mut_bytes(), length_at)?;
+        let room = usize::try_from(room)?.min(MAX_CONTROL_BYTES);
+        let (mut value, mut got) = (KVVec::of_zeros(room)?, Returned::new(room, 0)?);
+        user_read(&mut value, value_at)?;
+        let result = Remote(self, s).call(SocketOp::Get, &with_value(option, &value), &mut got)?;
+        if let (0, [.., value]) = (result, got.parts()) {
+            user_write(value_at, value)?;
+            user_write(length_at, (value.len() as u32).as_bytes())?;
+        }
+        Ok(result)
+    }
+
+    fn take_error(&self, s: &ProxySocket) -> Result {
+        let fetched = (!s.has_error()).then(|| Remote(self, s).plain(SocketOp::Look, 0));
+        s.take_error().and(fetched.transpose().map(drop))
+    }
+
+    fn keep_error(&self, s: &ProxySocket, error: Error) {
+        Remote(self, s).keep_error(error);
+    }
+
+    fn socket_ioctl(&self, s: &ProxySocket, cmd: u32, arg: u64) -> Result<usize> {
+        let mut request = [0; abi::SSI_IFREQ_BYTES];
+        let given: &[u8] = match cmd {
+            // The answer is only as large as a number, and so may be the memory for it.
+            abi::SIOCINQ | abi::SIOCOUTQ | abi::SIOCATMARK | abi::SIOCOUTQNSD => &[0; 4],
+            abi::SIOCGIFNAME..=abi::SIOCGIFCOUNT if cmd != abi::SIOCGIFCONF => {
+                user_read(&mut request, arg)?;
+                &request
+            }
+            _ => return Err(ENOTTY),
+        };
+        let (call, mut got) = (with_value((0, cmd), given), Returned::new(given.len(), 0)?);
+        let result = Remote(self, s).call(SocketOp::Ioctl, &call, &mut got)?;
+        let [.., value] = got.parts();
+        user_write(arg, value).map(|()| result)
+    }
+}

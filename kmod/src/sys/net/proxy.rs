@@ -1,0 +1,449 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Sockets that stand for sockets of another node.
+
+use super::message::{bytes, Incoming, OptionValue, Outgoing};
+use super::socket::{into_file, Sock};
+use super::timeout::{with_waiter, Waiter};
+use crate::proto::file::{Attr, SocketFacts, SocketOp, MAX_NAME_BYTES};
+use crate::sys::c;
+use crate::sys::fs::file::{show_node, Forwarded, Held};
+use crate::sys::prelude::*;
+use crate::sys::probe::syscall::on_return;
+use core::mem::zeroed;
+use core::ops::Deref;
+use core::ptr::{null_mut, NonNull};
+use kernel::error::to_result;
+use kernel::sync::atomic::{Atomic, Relaxed};
+use kernel::sync::Arc;
+use kernel::types::Opaque;
+
+type Raw = *mut c::socket;
+
+/// The system calls on a proxy socket. Their results and errors go to the process.
+#[allow(missing_docs, clippy::missing_errors_doc)]
+pub trait ForwardedSocket: Forwarded {
+    /// The socket has got its file, and has none of the options of the real one yet.
+    fn created(&self, s: &ProxySocket);
+    fn bind(&self, s: &ProxySocket, name: &[u8]) -> Result<usize>;
+    fn connect(&self, s: &ProxySocket, name: &[u8], nonblocking: bool) -> Result<usize>;
+    fn accept(&self, s: &ProxySocket, new: Blank<'_>, nonblocking: bool) -> Result;
+    /// listen(2) or shutdown(2).
+    fn change(&self, s: &ProxySocket, op: SocketOp, argument: u32) -> Result<usize>;
+    fn name(&self, s: &ProxySocket, peer: u32, to: &mut [u8]) -> Result<usize>;
+    /// Like [`Forwarded::poll`].
+    fn events(&self, s: &ProxySocket, wanted: u32, notify: bool) -> u32;
+    fn send(&self, s: &ProxySocket, m: Outgoing<'_>, length: usize) -> Result<usize>;
+    fn receive(&self, s: &ProxySocket, m: Incoming<'_>, length: usize, flags: u32)
+        -> Result<usize>;
+    /// `option` has the level first.
+    fn set_option(&self, s: &ProxySocket, option: (u32, u32), to: &OptionValue) -> Result<usize>;
+    /// `at` has the addresses of the value and of its length.
+    fn get_option(&self, s: &ProxySocket, option: (u32, u32), at: [u64; 2]) -> Result<usize>;
+    /// getsockopt(2) of `SO_ERROR`.
+    fn take_error(&self, s: &ProxySocket) -> Result;
+    /// Leaves an error for the next call.
+    fn keep_error(&self, s: &ProxySocket, error: Error);
+    fn socket_ioctl(&self, s: &ProxySocket, cmd: u32, arg: u64) -> Result<usize>;
+}
+
+/// The `sk` of an open proxy socket.
+#[repr(C)]
+pub struct ProxySocket {
+    /// Security modules look at fields behind `struct sock`, for which only the family counts. So there is room for them.
+    sk: Opaque<[u8; c::SSI_SOCK_BYTES]>,
+    socket: Raw,
+    /// One object, as each of its traits.
+    object: Arc<dyn Forwarded>,
+    calls: Arc<dyn ForwardedSocket>,
+    peer: [u8; MAX_NAME_BYTES],
+    peer_bytes: Atomic<usize>,
+    /// Whether it had `O_ASYNC` when it was last unlocked.
+    is_async: Atomic<bool>,
+}
+
+impl Deref for ProxySocket {
+    type Target = Sock;
+
+    fn deref(&self) -> &Sock {
+        // SAFETY: The socket is open and has this `sk`. The type is transparent.
+        unsafe { &*self.socket.cast() }
+    }
+}
+
+impl ProxySocket {
+    /// # Safety
+    /// As for [`Sock::from_raw`].
+    unsafe fn from_raw<'a>(s: Raw) -> Option<&'a Self> {
+        // SAFETY: The caller guarantees this. Only `Blank::attach` gives an `sk` to a socket with these operations.
+        unsafe {
+            let s = Sock::from_raw(s).filter(|s| core::ptr::eq(s.ops(), &OPERATIONS.0))?;
+            Some(&*s.sk().cast())
+        }
+    }
+
+    /// Its file. One that the kernel has accepted for itself has none.
+    pub fn file(&self) -> Option<impl Deref<Target = Held> + '_> {
+        // SAFETY: The field is constant while the socket is open, and its user holds the file.
+        unsafe { NonNull::new((*self.socket).file).map(|file| Held::lent(file.as_ptr())) }
+    }
+
+    /// [`Forwarded::poll`] of its file.
+    pub fn poll(&self, wanted: u32, notify: bool) -> u32 {
+        let poll = |file: &Held| self.object.clone().poll(file, wanted, notify);
+        self.file().map_or(c::EPOLLERR, |file| poll(&file))
+    }
+
+    /// Calls `f` with a waiter that is woken like those who poll the file.
+    pub fn polling<T>(&self, f: impl FnOnce(&Waiter) -> T) -> T {
+        // SAFETY: The head is part of the object.
+        unsafe { with_waiter(self.object.poll_head().as_ptr(), f) }
+    }
+
+    /// The name of the peer, if it is known.
+    pub fn peer(&self) -> Option<&[u8]> {
+        let name = self.peer.get(..self.peer_bytes.load(Relaxed));
+        name.filter(|name| !name.is_empty())
+    }
+
+    /// The peer may change.
+    pub fn forget_peer(&self) {
+        self.peer_bytes.store(0, Relaxed);
+    }
+
+    /// Notes what getsockopt(2) reads without asking the home.
+    pub fn set_facts(&self, facts: &SocketFacts) {
+        // SAFETY: It is open, and no protocol relies on these fields.
+        unsafe { c::ssi_sock_set_facts(self.sk(), facts) }
+    }
+
+    /// Notes the protocol, and what fstat(2) reads.
+    pub fn set_attributes(&self, protocol: u32, a: &Attr) {
+        // SAFETY: It is open, and so has its inode, which is in no hash table.
+        unsafe {
+            let inode = c::SOCK_INODE(self.socket);
+            (*self.sk()).sk_protocol = protocol as u16;
+            (*inode).i_ino = a.ino.get();
+            (*inode).i_mode = (c::S_IFSOCK | (a.mode.get() & 0o7777)) as u16;
+            c::i_uid_write(inode, a.uid.get());
+            c::i_gid_write(inode, a.gid.get());
+        }
+    }
+}
+
+impl Held {
+    /// If this is a proxy socket, gives its home an error that waits here, as recvmmsg(2) leaves it. Returns false if it still does.
+    pub fn return_socket_error(&self) -> bool {
+        // SAFETY: The file keeps its socket.
+        unsafe { ProxySocket::from_raw(c::sock_from_file(self.raw())) }.is_none_or(|s| {
+            let taken = s.take_error().map_err(|e| s.calls.keep_error(s, e));
+            taken.is_ok() || !s.has_error()
+        })
+    }
+}
+
+/// A new socket with [`OPERATIONS`] that has no `sk`, and that no other task uses.
+pub struct Blank<'a>(&'a Opaque<c::socket>);
+
+impl<'a> Blank<'a> {
+    /// Makes it a proxy, whose release calls [`Forwarded::closed`]. `peer` may be empty.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn attach<P: ForwardedSocket + 'static>(
+        self,
+        object: Arc<P>,
+        (family, protocol): (u32, u32),
+        peer: &[u8],
+    ) -> Result<&'a ProxySocket> {
+        let (s, peer_bytes) = (self.0.get(), peer.len().min(MAX_NAME_BYTES));
+        // SAFETY: An `sk` of this protocol is a zeroed `ProxySocket`, which is complete before anything else can use it. `release`
+        // takes the socket away from the object.
+        unsafe {
+            let net = (&raw mut c::init_net).cast();
+            let sk = c::sk_alloc(net, family as c_int, c::GFP_KERNEL, &raw mut PROTOCOL, 0);
+            if sk.is_null() {
+                return Err(ENOMEM);
+            }
+            let new = sk.cast::<ProxySocket>();
+            (*new).socket = s;
+            (&raw mut (*new).object).write(object.clone());
+            (&raw mut (*new).calls).write(object);
+            (*new).peer[..peer_bytes].copy_from_slice(&peer[..peer_bytes]);
+            (*new).peer_bytes.store(peer_bytes, Relaxed);
+            c::sock_init_data(s, sk);
+            c::ssi_sock_init_unix_lock(sk);
+            (*sk).sk_protocol = protocol as u16;
+            // Options of the level SOL_SOCKET are set at home, too.
+            (*s).flags |= 1 << c::SOCK_CUSTOM_SOCKOPT;
+            (*s).state = c::SS_CONNECTED;
+            (*new).object.fasync().set_socket(s);
+            Ok(&*new)
+        }
+    }
+}
+
+/// A file for a socket of another node, with the numbers of [`Sock::device`].
+pub(in crate::sys) fn new<P: ForwardedSocket + 'static>(
+    object: Arc<P>,
+    (family, rest): (u32, u32),
+    flags: u32,
+) -> Result<Held> {
+    let (kind, protocol, mut s) = (rest & 15, rest >> 4, null_mut());
+    // SAFETY: The new socket is ours until it has a file. Its release drops the reference to the module.
+    unsafe {
+        to_result(c::sock_create_lite(
+            family as i32,
+            kind as i32,
+            protocol as i32,
+            &mut s,
+        ))?;
+        c::__module_get(OPERATIONS.0.owner);
+        (*s).ops = &OPERATIONS.0;
+        let new = Blank(&*s.cast()).attach(object, (family, protocol), &[]);
+        let new = new.inspect_err(|_| c::sock_release(s))?;
+        into_file(s, flags).inspect(|_| new.calls.created(new))
+    }
+}
+
+/// The object of a file that is a proxy socket. Does not sleep.
+///
+/// # Safety
+/// The file is referenced during `'a`.
+pub(in crate::sys) unsafe fn object_of<'a>(file: *mut c::file) -> Option<&'a Arc<dyn Forwarded>> {
+    // SAFETY: The file keeps its socket.
+    unsafe { ProxySocket::from_raw(c::sock_from_file(file)) }.map(|s| &s.object)
+}
+
+/// # Safety
+/// `sk` is valid.
+pub(in crate::sys) unsafe fn is_proxy(sk: *mut c::sock) -> bool {
+    // SAFETY: The caller guarantees this.
+    unsafe { (*sk).__sk_common.skc_prot == &raw mut PROTOCOL }
+}
+
+static mut PROTOCOL: c::proto = {
+    // SAFETY: It has only numbers, raw pointers and optional functions.
+    let mut p: c::proto = unsafe { zeroed() };
+    [p.name[0], p.name[1], p.name[2], p.name[3]] = *b"UNUM";
+    p.owner = &raw mut c::__this_module;
+    p.release_cb = Some(unlocked);
+    p.obj_size = size_of::<ProxySocket>() as u32;
+    p
+};
+
+/// The protocol of sockets that stand for others. It exists until this is dropped.
+pub struct Protocol(());
+
+impl Protocol {
+    /// Registers it, once.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn new() -> Result<Self> {
+        // SAFETY: Only the root of the module calls this, when it is loaded.
+        to_result(unsafe { c::proto_register(&raw mut PROTOCOL, 0) })?;
+        Ok(Self(()))
+    }
+}
+
+impl Drop for Protocol {
+    fn drop(&mut self) {
+        // SAFETY: It is registered. Its sockets keep the module loaded.
+        unsafe { c::proto_unregister(&raw mut PROTOCOL) }
+    }
+}
+
+/// No operation of a socket is told about `O_ASYNC`, but `sock_fasync` sets it with the socket locked. This is called when the
+/// socket is unlocked, and must not sleep. So the home is asked when the system call returns.
+///
+/// # Safety
+/// `sk` is valid.
+unsafe extern "C" fn unlocked(sk: *mut c::sock) {
+    // SAFETY: The kernel passes an `sk` that it has locked. Its socket is open, or null.
+    let Some(s) = (unsafe { ProxySocket::from_raw((*sk).sk_socket) }) else {
+        return;
+    };
+    let is_async = s.object.fasync().is_on();
+    if s.is_async.xchg(is_async, Relaxed) || !is_async {
+        return;
+    }
+    let (object, file) = (s.object.clone(), s.file().map(|file| Held::clone(&file)));
+    let start = move || {
+        object.start_signals();
+        drop(file);
+    };
+    s.is_async.store(on_return(start).is_ok(), Relaxed);
+}
+
+struct Operations(c::proto_ops);
+
+// SAFETY: The table never changes.
+unsafe impl Sync for Operations {}
+
+/// The kernel calls these with a socket that stays open meanwhile, and with arguments that are valid until they return. It has
+/// checked the length of a name.
+static OPERATIONS: Operations = Operations(c::proto_ops {
+    // Not PF_UNIX: the kernel would take the sockets for its own when it looks for lost ones.
+    family: c::PF_UNSPEC as c_int,
+    owner: &raw mut c::__this_module,
+    release: Some(release),
+    bind: Some(bind),
+    connect: Some(connect),
+    accept: Some(accept),
+    getname: Some(getname),
+    poll: Some(poll),
+    ioctl: Some(ioctl),
+    listen: Some(listen),
+    shutdown: Some(shutdown),
+    setsockopt: Some(setsockopt),
+    getsockopt: Some(getsockopt),
+    sendmsg: Some(sendmsg),
+    recvmsg: Some(recvmsg),
+    show_fdinfo: Some(show_fdinfo),
+    set_peek_off: Some(set_peek_off),
+    socketpair: Some(c::sock_no_socketpair),
+    mmap: Some(c::sock_no_mmap),
+    // SAFETY: The others are optional functions.
+    ..unsafe { zeroed() }
+});
+
+/// # Safety
+/// `s` stays open during the call.
+unsafe fn serve(s: Raw, call: impl FnOnce(&ProxySocket) -> Result<usize>) -> c_int {
+    // SAFETY: The caller guarantees this.
+    let s = unsafe { ProxySocket::from_raw(s) }.ok_or(EBADF);
+    s.and_then(call).map_or_else(Error::to_errno, |n| n as i32)
+}
+
+fn is_nonblocking(flags: c_int) -> bool {
+    flags as u32 & c::O_NONBLOCK != 0
+}
+
+/// # Safety
+/// See [`OPERATIONS`].
+unsafe extern "C" fn release(s: Raw) -> c_int {
+    // SAFETY: Nothing else uses the socket. Nothing reads the objects of an orphaned `sk`, so they are moved out.
+    unsafe {
+        let sk = (*s).sk.cast::<ProxySocket>();
+        if !sk.is_null() {
+            let object = (&raw const (*sk).object).read();
+            object.fasync().set_socket(null_mut());
+            c::sock_orphan(sk.cast());
+            (&raw mut (*sk).calls).drop_in_place();
+            (*s).sk = null_mut();
+            c::sock_put(sk.cast());
+            object.closed();
+        }
+    }
+    0
+}
+
+/// Defines operations that only convert their arguments for a method of [`ForwardedSocket`].
+macro_rules! operations {
+    ($($name:ident($($arg:ident: $type:ty),*) => $method:ident($($value:expr),*);)*) => {$(
+        /// # Safety
+        /// See [`OPERATIONS`].
+        unsafe extern "C" fn $name(s: Raw, $($arg: $type),*) -> c_int {
+            // SAFETY: See `OPERATIONS`.
+            unsafe { serve(s, |s| s.calls.$method(s, $($value),*)) }
+        }
+    )*};
+}
+
+operations! {
+    bind(name: *mut c::sockaddr_unsized, length: c_int) => bind(bytes(name, length as usize));
+    connect(name: *mut c::sockaddr_unsized, length: c_int, flags: c_int)
+        => connect(bytes(name, length as usize), is_nonblocking(flags));
+    ioctl(cmd: u32, arg: c_ulong) => socket_ioctl(cmd, arg as u64);
+    listen(backlog: c_int) => change(SocketOp::Listen, backlog as u32);
+    shutdown(how: c_int) => change(SocketOp::Shutdown, how as u32);
+    setsockopt(level: c_int, name: c_int, value: c::sockptr_t, length: u32)
+        => set_option((level as u32, name as u32), &OptionValue(value, length as usize));
+    getsockopt(level: c_int, name: c_int, value: *mut c_char, length: *mut c_int)
+        => get_option((level as u32, name as u32), [value as u64, length as u64]);
+    sendmsg(m: *mut c::msghdr, length: usize) => send(Outgoing::from_raw(m), length);
+    recvmsg(m: *mut c::msghdr, length: usize, flags: c_int)
+        => receive(Incoming::from_raw(m), length, flags as u32);
+}
+
+/// # Safety
+/// See [`OPERATIONS`].
+unsafe extern "C" fn accept<A>(s: Raw, new: Raw, arg: *mut A) -> c_int {
+    // SAFETY: See `OPERATIONS`. The kernel has given `new` the operations of `s`. `A` is this struct without its fields.
+    unsafe {
+        let nonblocking = is_nonblocking((*arg.cast::<c::proto_accept_arg>()).flags);
+        let new = Blank(&*new.cast());
+        serve(s, |s| s.calls.accept(s, new, nonblocking).map(|()| 0))
+    }
+}
+
+/// # Safety
+/// See [`OPERATIONS`].
+unsafe extern "C" fn getname(s: Raw, to: *mut c::sockaddr, peer: c_int) -> c_int {
+    let mut name = [0; MAX_NAME_BYTES];
+    // SAFETY: See `OPERATIONS`. There is room for a name of the socket's family.
+    unsafe {
+        let result = serve(s, |s| s.calls.name(s, peer as u32, &mut name));
+        let name = name.get(..result as usize).unwrap_or_default();
+        to.cast::<u8>().copy_from(name.as_ptr(), name.len());
+        result
+    }
+}
+
+/// # Safety
+/// See [`OPERATIONS`].
+unsafe extern "C" fn poll(file: *mut c::file, s: Raw, table: *mut c::poll_table) -> u32 {
+    // SAFETY: See `OPERATIONS`. The head lives as long as the file.
+    unsafe {
+        ProxySocket::from_raw(s).map_or(c::EPOLLERR, |s| {
+            let head = s.object.poll_head().as_ptr();
+            c::poll_wait(file, head, table);
+            let notify = c::waitqueue_active(head) != 0;
+            s.calls.events(s, c::poll_requested_events(table), notify)
+        })
+    }
+}
+
+/// # Safety
+/// See [`OPERATIONS`].
+unsafe extern "C" fn show_fdinfo(m: *mut c::seq_file, s: Raw) {
+    // SAFETY: See `OPERATIONS`.
+    unsafe { ProxySocket::from_raw(s).inspect(|s| show_node(m, &*s.object)) };
+}
+
+/// Without this, the option `SO_PEEK_OFF` cannot be read.
+///
+/// # Safety
+/// See [`OPERATIONS`].
+unsafe extern "C" fn set_peek_off<S>(sk: *mut S, offset: c_int) -> c_int {
+    // SAFETY: See `OPERATIONS`. `S` is `struct sock` without its fields.
+    unsafe { c::sk_set_peek_off(sk.cast(), offset) }
+}
+
+/// Stands for `sk_getsockopt` with `SO_ERROR`.
+///
+/// # Safety
+/// The arguments are those of that function.
+pub(in crate::sys) unsafe extern "C" fn take_error(
+    sk: *mut c::sock,
+    _level: c_int,
+    _name: c_int,
+    value: c::sockptr_t,
+    length: c::sockptr_t,
+) -> c_int {
+    let mut room: c_int = 0;
+    // SAFETY: The socket is open. `length` is a number, which says how much room `value` has.
+    unsafe {
+        serve((*sk).sk_socket, |s| {
+            if c::copy_from_sockptr((&raw mut room).cast(), length, 4) != 0 {
+                return Err(EFAULT);
+            }
+            let room = u32::try_from(room)?.min(4);
+            let error = s.calls.take_error(s).err().map_or(0, |e| -e.to_errno());
+            let is_copied = c::copy_to_sockptr(value, (&raw const error).cast(), room as usize) == 0
+                && c::copy_to_sockptr(length, (&raw const room).cast(), 4) == 0;
+            is_copied.then_some(0).ok_or(EFAULT)
+        })
+    }
+}
