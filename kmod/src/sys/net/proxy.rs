@@ -441,7 +441,8 @@ pub(in crate::sys) unsafe extern "C" fn take_error(
             }
             let room = u32::try_from(room)?.min(4);
             let error = s.calls.take_error(s).err().map_or(0, |e| -e.to_errno());
-            let is_copied = c::copy_to_sockptr(value, (&raw const error).cast(), room as usize) == 0
+            let is_copied = c::copy_to_sockptr(value, (&raw const error).cast(), room as usize)
+                == 0
                 && c::copy_to_sockptr(length, (&raw const room).cast(), 4) == 0;
             is_copied.then_some(0).ok_or(EFAULT)
         })

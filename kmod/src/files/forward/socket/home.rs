@@ -217,7 +217,10 @@ pub fn perform(
         flags: call.flags.get(),
         option: call.option.get(),
         scratch,
-        out: Returned::new(call.data_room.get() as usize, call.control_room.get() as usize)?,
+        out: Returned::new(
+            call.data_room.get() as usize,
+            call.control_room.get() as usize,
+        )?,
         accepted: None,
     };
     let result = match op {

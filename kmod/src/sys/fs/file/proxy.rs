@@ -328,8 +328,8 @@ unsafe extern "C" fn lock(f: *mut c::file, cmd: c_int, given: *mut bindings::fil
     (lock.start, lock.end) = (given.fl_start.into(), given.fl_end.into());
     (lock.cmd, lock.kind) = (cmd.into(), u32::from(given.c.flc_type).into());
     lock.owner.set(match given.c.flc_flags {
-        flags if flags & c::FL_FLOCK != 0 => Lock::OF_WHOLE_FILE,
-        flags if flags & c::FL_OFDLCK != 0 => Lock::OF_OPEN_FILE,
+        flags if flags & c::FL_FLOCK as u32 != 0 => Lock::OF_WHOLE_FILE,
+        flags if flags & c::FL_OFDLCK as u32 != 0 => Lock::OF_OPEN_FILE,
         _ => Lock::OF_PROCESS,
     });
     let r = status(proxy.lock(&file, &mut lock));
@@ -339,7 +339,8 @@ unsafe extern "C" fn lock(f: *mut c::file, cmd: c_int, given: *mut bindings::fil
             let pid = lock.pid.get() as i32;
             (given.fl_start, given.fl_end, given.c.flc_pid) =
                 (lock.start.get(), lock.end.get(), pid);
-            given.c.flc_flags = c::FL_POSIX | if pid == -1 { c::FL_OFDLCK } else { 0 };
+            given.c.flc_flags =
+                c::FL_POSIX as u32 | if pid == -1 { c::FL_OFDLCK as u32 } else { 0 };
         }
     }
     r
@@ -369,7 +370,9 @@ unsafe extern "C" fn set_lease(
     // SAFETY: The kernel passes a proxy. With a lease of fcntl(2), `entry` leads to the descriptor for its signal.
     let (proxy, file) = unsafe {
         if !lease.is_null() {
-            if (*(*lease).cast::<c::file_lease>()).c.flc_flags != c::FL_LEASE || entry.is_null() {
+            if (*(*lease).cast::<c::file_lease>()).c.flc_flags != c::FL_LEASE as u32
+                || entry.is_null()
+            {
                 return EINVAL.to_errno();
             }
             lock.start = i64::from((*(*entry).cast::<c::fasync_struct>()).fa_fd).into();

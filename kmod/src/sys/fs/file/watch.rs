@@ -68,7 +68,8 @@ impl Watch {
     /// Starts calling `ready` with this ID.
     pub fn new(file: &Held, id: u64, ready: fn(u64)) -> Result<Self> {
         let mut new = KBox::new(Waiter::default(), GFP_KERNEL)?;
-        (new.table._qproc, new.table._key) = (Some(enqueue), !0);
+        new.table._qproc = Some(enqueue);
+        new.table._key = !0;
         new.ready = Some((ready, id));
         let (waiter, _file) = (KBox::into_raw(new), file.clone());
         // SAFETY: The waiter stays in its place, and the file open, until the drop.
