@@ -2,14 +2,17 @@
 
 //! Passes each frame to the subject that handles its kind, and reports the end of a task or a node to all subjects.
 
+use crate::base::params;
 use crate::link::{self, Receivers};
 use crate::memory::{pager, source};
 use crate::procfs::text::Text;
 use crate::proto::id::NodeId;
 use crate::proto::wire::{Class, Kind};
 use crate::sys::prelude::*;
+use crate::sys::probe::exits::Exits;
 use crate::sys::sync::alarm::Alarm;
 use crate::sys::sync::work::{self, Queue};
+use crate::sys::task::{self, TaskRef, When};
 use crate::syscalls::{remote, serve};
 use crate::{files, migration, process, puppet, segments, view};
 
@@ -117,13 +120,40 @@ fn warn(peer: NodeId, kind: Kind, r: Result) {
     }
 }
 
-/// Whether anything needs to know when this thread of process `tgid` ends. Does not sleep.
-pub fn matters(tid: u32, tgid: u32) -> bool {
-    process::is_ours(tid, tgid) || serve::is_watched(tgid)
+/// Handles the end of tasks and of their programs. That may sleep, so the task does it a little later.
+pub struct Ends;
+
+impl Exits for Ends {
+    fn exits(is_last: bool) {
+        /// How soon to look for ends that could not be handled when they came, ms.
+        const MISSED_MS: u32 = 100;
+        let (tid, tgid) = (task::tid(), task::tgid());
+        if !process::is_ours(tid, tgid) && !serve::is_watched(tgid) {
+            return;
+        }
+        // This runs after the task has closed its files.
+        let handle = move || {
+            let status = TaskRef::find(tid).map_or(0, |t| t.exit_code());
+            task_ended(tid, tgid, is_last, status);
+        };
+        if params::finds_no_memory() || task::defer(When::Whenever, handle).is_err() {
+            // The kernel may be ending the task for the very reason that there is no memory.
+            Alarm::Ends.set_within(MISSED_MS);
+        }
+    }
+
+    fn executed() {
+        let tgid = task::tgid();
+        // This runs before the new program starts.
+        let handle = move || crate::memory::pager::program_ended(tgid);
+        if process::executed(tgid) && task::defer(When::OnReturn, handle).is_err() {
+            pr_err!("process {tgid}: cannot handle its exec\n");
+        }
+    }
 }
 
 /// Handles the end of a thread, in that thread, on its last way out of the kernel. May sleep.
-pub fn task_ended(tid: u32, tgid: u32, last: bool, status: i32) {
+fn task_ended(tid: u32, tgid: u32, last: bool, status: i32) {
     if last {
         // Before its home learns that it has ended, and closes the terminal.
         files::relay::flush(tgid);

@@ -66,21 +66,7 @@ static SSI_HANDLERS: Handlers = Handlers {
     park: puppet::park,
     become_guest: migration::become_guest,
     describe: dispatch::describe,
-    matters: dispatch::matters,
-    task_ended: dispatch::task_ended,
-    executed: process::executed,
-    program_ended: memory::pager::program_ended,
-    call_waits: syscalls::memory::holds,
-    wait_for_call: syscalls::memory::wait,
-    task_born: process::numbers::born,
     shown_device: process::devices::shown,
-    may_be_elsewhere: syscalls::remote::may_be_elsewhere,
-    is_away: syscalls::route::is_away,
-    takes_no_signals: syscalls::route::takes_no_signals,
-    kill_begins: syscalls::group::kill_begins,
-    finish_call: syscalls::remote::finish,
-    wait_begins: syscalls::wait::begin,
-    finds_no_memory: base::params::finds_no_memory,
     view: ViewHandlers {
         refresh: view::refresh,
         place: view::place,
@@ -99,9 +85,9 @@ struct Ssi {
     _segments: segments::Service,
     _service: ctl::Service,
     _remote: syscalls::remote::Service,
-    _exits: sys::task::ExitWatch,
-    _ipc: sys::ipc::IdWatch,
-    _deadlines: sys::task::DeadlineWatch,
+    _exits: sys::probe::exits::ExitWatch,
+    _ipc: sys::ipc::askers::IdWatch,
+    _deadlines: sys::probe::function::Probe,
     _returned: process::returned::Records,
     _files: files::Service,
     _pool: sys::sync::work::Pool,
@@ -122,7 +108,7 @@ impl sys::sync::alarm::Ring for Ssi {
 
 impl kernel::Module for Ssi {
     fn init(_module: &'static ThisModule) -> Result<Self> {
-        sys::probe::calls::init();
+        sys::probe::calls::init::<syscalls::memory::Missing>();
         let _text = sys::sync::work::Text::new();
         puppet::puppets::init();
         capture::converting::init();
@@ -144,9 +130,9 @@ impl kernel::Module for Ssi {
         let _sockets = sys::net::proxy::Protocol::new()?;
         let _devices = process::devices::Table::new();
         let _returned = process::returned::Records::new();
-        let _exits = sys::task::ExitWatch::new()?;
-        let _deadlines = sys::task::DeadlineWatch::new()?;
-        let _ipc = sys::ipc::IdWatch::new()?;
+        let _exits = sys::probe::exits::ExitWatch::new::<dispatch::Ends>()?;
+        let _deadlines = sys::task::watch_deadlines()?;
+        let _ipc = sys::ipc::askers::IdWatch::new()?;
         let _files = files::Service::new()?;
         let _view = view::Service::new()?;
         let _remote = syscalls::remote::Service::new()?;

@@ -171,14 +171,11 @@ pub(super) fn learn_restarts(leader: &Arc<Puppet>) -> Result {
                 break;
             }
             let t = task::TaskRef::find(leader.tid).ok_or(ESRCH)?;
-            t.work(
-                task::When::Interrupt,
-                task::job(move || {
-                    if task::learn_restart(kind) {
-                        task::puppet_park(ip, sp);
-                    }
-                })?,
-            )?;
+            t.work(task::When::Interrupt, move || {
+                if task::learn_restart(kind) {
+                    task::puppet_park(ip, sp);
+                }
+            })?;
         }
         leader.outcome(&o)?;
     }

@@ -199,20 +199,22 @@ impl Standstill {
         let (me, q) = (self.clone(), p.clone());
         // Task work that was queued before this in the same batch must run before the thread waits. So the thread waits
         // in the next batch.
-        let first = task::job(move || {
+        let first = move || {
             let q2 = q.clone();
-            let done = task::job(move || self.note(&q2)).and_then(|again| {
-                TaskRef::find(task::tid())
-                    .ok_or(ESRCH)?
-                    .work(When::OnReturn, again)
-            });
-            if done.is_err() {
+            let thread = TaskRef::find(task::tid()).ok_or(ESRCH);
+            if thread
+                .and_then(|t| t.work(When::OnReturn, move || self.note(&q2)))
+                .is_err()
+            {
                 q.ended();
             }
-        })?;
+        };
         unfinished::prepare(t);
-        if t.work(When::Interrupt, first).is_err() {
+        if let Err(e) = t.work(When::Interrupt, first) {
             p.ended();
+            if e == ENOMEM {
+                return Err(e);
+            }
         }
         me.wake(t, p.tid)
     }

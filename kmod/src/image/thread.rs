@@ -55,7 +55,7 @@ pub(super) const WALL_CLOCK_NS: u64 = 1_000_000_000_000_000_000;
 const CLOCK_BOOTTIME: u64 = 7;
 
 /// Set in the number of a system call that is made again and keeps its deadline. The kernel ignores this bit.
-const RESUMED_CALL: u64 = 1 << 32;
+pub const RESUMED_CALL: u64 = 1 << 32;
 /// Set in the number of a system call that has done only a part of its work, and does the rest before it returns.
 pub const UNFINISHED_CALL: u64 = 1 << 33;
 /// These bits of the number of an unfinished recvmsg(2) have the size of its buffer for control messages.

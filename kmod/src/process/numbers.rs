@@ -36,7 +36,7 @@ impl Range {
             return Err(ERANGE);
         }
         // First the probes, then the check: processes that are created after it are in the range.
-        let steering = Steering::start(me.first_pid(), me.end_pid(), params::most_numbers())?;
+        let steering = Steering::start(me.first_pid(), me.end_pid(), params::most_numbers(), born)?;
         let mut from = 1;
         while let Some((nr, comm)) = pids::next_used(from) {
             if !has_place(me, nr) {
@@ -73,7 +73,7 @@ fn has_place(me: NodeId, nr: u32) -> bool {
 }
 
 /// Called when a task was created; `chosen` if its parent chose the PID. Preemption is off.
-pub fn born(nr: u32, chosen: bool) {
+fn born(nr: u32, chosen: bool) {
     super::devices::inherit(nr);
     super::end::forget_remnant(nr);
     super::orphans::forget(nr);

@@ -558,8 +558,7 @@ pub fn park() -> Parked {
 /// Brings a task to the edge of user mode, out of any interruptible wait. Does not sleep.
 pub fn interrupt(tid: u32) {
     let Some(t) = TaskRef::find(tid) else { return };
-    let done = KBox::new(|| {}, GFP_ATOMIC).map_err(Error::from);
-    if let Err(e) = done.and_then(|f| t.work_atomic(When::Interrupt, f)) {
+    if let Err(e) = t.work_atomic(When::Interrupt, || {}) {
         if e != ESRCH {
             pr_warn!("thread {}: not interrupted: {:?}\n", tid, e);
         }

@@ -7,7 +7,6 @@
 
 use super::mm::segment::SegmentHandlers;
 use super::mm::Parked;
-use super::probe::remote::Named;
 use super::task::view::Place;
 use crate::proto::view::{Hiding, Record};
 use crate::sys::prelude::*;
@@ -20,40 +19,8 @@ pub struct Handlers {
     pub become_guest: fn(u64) -> Result,
     /// Describes the state of the module in this buffer, and returns the length of the text.
     pub describe: fn(&mut [u8]) -> usize,
-    /// Whether the module must know when this thread of this process ends. Must not sleep.
-    pub matters: fn(u32, u32) -> bool,
-    /// Handles the end of a thread. The arguments are thread ID, process ID, whether it is the last thread, and the
-    /// wait status. Runs in that thread; may sleep.
-    pub task_ended: fn(u32, u32, bool, i32),
-    /// A process has executed another program. Returns whether [`Handlers::program_ended`] must follow. Must not sleep.
-    pub executed: fn(u32) -> bool,
-    /// The old program of a process has ended, and the new one has not started. Runs in that process; may sleep.
-    pub program_ended: fn(u32),
-    /// Whether the caller's system call must wait. The arguments are its number and a function that reads its flags:
-    /// with `true` from the structure to which the first argument points. Runs before every system call while a
-    /// [`super::probe::calls::WaitProbe`] exists.
-    pub call_waits: fn(u64, &dyn Fn(bool) -> Option<u64>) -> bool,
-    /// Waits until the caller may make that system call.
-    pub wait_for_call: fn(u64),
-    /// A task was created with this PID; `true` if its parent chose the PID. Preemption is off.
-    pub task_born: fn(u32, bool),
     /// The number that this process sees for this device of NFS. Must not sleep.
     pub shown_device: fn(u32, u32) -> u32,
-    /// Whether a process, or a process group if the number is negative, may be on another node. Must not sleep.
-    pub may_be_elsewhere: fn(Named, i32) -> bool,
-    /// Whether the threads of this process are deputies here. Must not sleep.
-    pub is_away: fn(i32) -> bool,
-    /// Whether the task with this PID must not get the signals for its process. Does not sleep.
-    pub takes_no_signals: fn(u32) -> bool,
-    /// The caller begins to send this process, or group, that signal. Returns whether the kernel must not find it. Must not sleep.
-    pub kill_begins: fn(i32, i32) -> bool,
-    /// Finishes a system call that names such a process, after this kernel has carried it out. The last argument has
-    /// the first four arguments of the call. Runs in the caller.
-    pub finish_call: fn(Named, i32, [u64; 4]),
-    /// The caller begins to wait for a child, with these arguments, and has children on another node. Must not sleep.
-    pub wait_begins: fn(Named, [u64; 4]),
-    /// Whether this build was told to behave as if there were no memory.
-    pub finds_no_memory: fn() -> bool,
     /// What the mounts of ssi_proc.ko show.
     pub view: ViewHandlers,
     /// The file system of segments.

@@ -11,6 +11,7 @@ use crate::sys::fs::file::{user_text, Held};
 use crate::sys::net::socket::has_other_network;
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::{self, Named};
+use crate::sys::probe::syscall;
 use crate::sys::task;
 
 /// The families of sockets that another node can have: `AF_UNIX`, `AF_INET`, `AF_INET6` and `AF_NETLINK`.
@@ -31,12 +32,12 @@ pub(super) fn is_asked(pid: u32) -> bool {
 fn is_refused_ping(kind: u64, protocol: u64) -> bool {
     let is_ping = kind & 15 == DATAGRAMS && ICMP.contains(&protocol);
     // The refusal of a security module holds.
-    is_ping && remote::result() == i64::from(EACCES.to_errno()) && remote::caller().confined == 0
+    is_ping && syscall::result() == i64::from(EACCES.to_errno()) && remote::caller().confined == 0
 }
 
 /// The caller has created a socket of this node: replaces it by one of its home.
 pub(super) fn new_socket(pid: u32, [family, kind, protocol, _]: [u64; 4]) {
-    let here = u32::try_from(remote::result()).ok();
+    let here = u32::try_from(syscall::result()).ok();
     let is_wanted = here.is_some() || is_refused_ping(kind, protocol);
     let Some((owner, home)) = with_deputy(pid).filter(|_| is_wanted) else {
         return;
@@ -62,17 +63,17 @@ pub(super) fn new_socket(pid: u32, [family, kind, protocol, _]: [u64; 4]) {
         new.install(flags & CLOEXEC != 0)
     });
     match installed {
-        Ok(fd) => remote::set_result(fd.into()),
+        Ok(fd) => syscall::set_result(fd.into()),
         Err(e) => {
             drop(here.map(Held::remove));
-            remote::set_result(e.to_errno().into());
+            syscall::set_result(e.to_errno().into());
         }
     }
 }
 
 /// The caller has failed to add or to remove a watch of inotify(7), because the file is at its home: does that there.
 pub(super) fn watch(call: Named, [fd, second, mask, _]: [u64; 4]) {
-    if remote::result() != i64::from(EINVAL.to_errno()) {
+    if syscall::result() != i64::from(EINVAL.to_errno()) {
         return;
     }
     let Some(file) = Held::of_caller(fd as u32) else {
@@ -82,7 +83,7 @@ pub(super) fn watch(call: Named, [fd, second, mask, _]: [u64; 4]) {
         Named::OwnWatch => path_at(second).and_then(|path| files::watch(&file, mask as u32, &path)),
         _ => files::watch(&file, second as u32, &[]),
     };
-    remote::set_result(watched.unwrap_or_else(|e| e.to_errno().into()));
+    syscall::set_result(watched.unwrap_or_else(|e| e.to_errno().into()));
 }
 
 /// The path at an address of the caller, from the root: the deputy has another working directory.

@@ -14,10 +14,11 @@ use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Op, PAST_DEPUTIES};
 use crate::proto::wire::{since, Kind};
 use crate::sys::prelude::*;
-use crate::sys::probe::remote::{self, leader_of};
+use crate::sys::probe::remote::leader_of;
+use crate::sys::probe::syscall;
 use crate::sys::sync::work::random_nonzero;
+use crate::sys::task;
 use crate::sys::task::groups;
-use crate::sys::task::{self, TaskRef, When};
 use core::sync::atomic::Ordering::Relaxed;
 use zerocopy::little_endian::{I32, U32, U64};
 
@@ -127,9 +128,9 @@ fn finish_kill(group: u32, parts: &[Part], c: &Call) {
         all.filter(|pid| part_of(*pid, group).is_some())
             .for_each(pass_stop);
     }
-    let here = (remote::result() == 0).then_some(0).ok_or(ESRCH);
+    let here = (syscall::result() == 0).then_some(0).ok_or(ESRCH);
     if signal_parts(parts, c, here).is_ok() {
-        remote::set_result(0);
+        syscall::set_result(0);
     }
 }
 
@@ -168,15 +169,13 @@ fn group_kill_begins(named: u32, signal: i32) -> bool {
 
 /// Has the caller run `send` when this kernel has sent the signal, or has found nobody. Does not sleep.
 fn afterwards(signal: i32, send: impl FnOnce(Call) + Send + 'static) -> Result {
-    let job = task::job_atomic(move || {
-        let is_valid = [0, ESRCH.to_errno().into()].contains(&remote::result());
+    syscall::on_return(move || {
+        let is_valid = [0, ESRCH.to_errno().into()].contains(&syscall::result());
         if let (true, Ok(mut c)) = (is_valid, call_of_caller(Op::SignalGroup, 0)) {
             c.arg = I32::new(signal);
             send(c);
         }
-    })?;
-    let me = TaskRef::find(task::tid()).ok_or(ESRCH)?;
-    me.work_atomic(When::OnReturn, job)
+    })
 }
 
 /// Signals the members that are not in the group with the number `leader` on this node.

@@ -12,7 +12,7 @@
 
 use crate::memory::pager::{self, Pager};
 use crate::memory::shared;
-use crate::sys::probe::calls;
+use crate::sys::probe::{calls::Delays, syscall};
 use crate::sys::sync::wait::Until;
 use crate::sys::{mm, nr, task};
 use kernel::sync::Arc;
@@ -22,8 +22,8 @@ const WAIT_MS: u32 = 10_000;
 const CLONE_VM: u64 = 0x100;
 
 /// Whether the caller's system call `number` must wait. Runs before every system call of the machine while there is a
-/// pager. `flags` reads the first argument or, with `true`, the flags to which it points.
-pub fn holds(number: u64, flags: &dyn Fn(bool) -> Option<u64>) -> bool {
+/// pager.
+fn holds(number: u64) -> bool {
     let wide = match number {
         nr::MREMAP
         | nr::MINCORE
@@ -42,8 +42,8 @@ pub fn holds(number: u64, flags: &dyn Fn(bool) -> Option<u64>) -> bool {
         | nr::PROCESS_MADVISE
         | nr::SET_MEMPOLICY_HOME_NODE => true,
         // A thread, or a vfork child, shares the memory.
-        nr::CLONE => flags(false).is_none_or(|f| f & CLONE_VM == 0),
-        nr::CLONE3 => flags(true).is_none_or(|f| f & CLONE_VM == 0),
+        nr::CLONE => syscall::arguments()[0] & CLONE_VM == 0,
+        nr::CLONE3 => syscall::peek(syscall::arguments()[0]).is_none_or(|f: u64| f & CLONE_VM == 0),
         _ => reads_smaps(number),
     };
     wide && own_pager().is_some() || shared_pager(number).is_some()
@@ -52,7 +52,7 @@ pub fn holds(number: u64, flags: &dyn Fn(bool) -> Option<u64>) -> bool {
 /// That file counts the pages of all mappings, and would show the flags of the pager.
 fn reads_smaps(number: u64) -> bool {
     matches!(number, nr::READ | nr::PREAD64 | nr::READV)
-        && mm::is_smaps(calls::arguments()[0] as u32)
+        && mm::is_smaps(syscall::arguments()[0] as u32)
 }
 
 fn own_pager() -> Option<Arc<Pager>> {
@@ -70,7 +70,7 @@ fn shared_pager(number: u64) -> Option<Arc<Pager>> {
         | nr::REMAP_FILE_PAGES
         | nr::MBIND
         | nr::SET_MEMPOLICY_HOME_NODE => {
-            let [start, bytes] = calls::arguments();
+            let [start, bytes, ..] = syscall::arguments();
             // With a length of 0, mremap(2) maps the same pages once more.
             start..start.saturating_add(bytes.max(1))
         }
@@ -85,10 +85,19 @@ fn shared_pager(number: u64) -> Option<Arc<Pager>> {
     })
 }
 
-/// Waits until the memory is complete for which the caller's system call `number` was delayed, a signal arrives, or the time is over.
-pub fn wait(number: u64) {
-    if let Some(p) = shared_pager(number).or_else(own_pager) {
-        // In each case the call is made again, and delayed again if necessary.
-        let _ = p.wait_filled(Until::Signal, WAIT_MS);
+/// The delays of these calls.
+pub struct Missing;
+
+impl Delays for Missing {
+    fn holds(number: u64) -> bool {
+        holds(number)
+    }
+
+    /// Waits until the memory is complete for which the caller's system call `number` was delayed, a signal arrives, or the time is over.
+    fn wait(number: u64) {
+        if let Some(p) = shared_pager(number).or_else(own_pager) {
+            // In each case the call is made again, and delayed again if necessary.
+            let _ = p.wait_filled(Until::Signal, WAIT_MS);
+        }
     }
 }

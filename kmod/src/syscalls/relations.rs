@@ -15,6 +15,7 @@ use crate::proto::wire::since;
 use crate::puppet::Syscall;
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::{self, leader_of, Named};
+use crate::sys::probe::syscall;
 use crate::sys::sync::work::{self, random_nonzero};
 use crate::sys::task::groups;
 use crate::sys::{nr, task};
@@ -93,13 +94,13 @@ pub(super) fn finish(call: Named, pid: u32, [_, group, ..]: [u64; 4]) {
         ..Call::new(random_nonzero(), Op::Lead, pid)
     };
     let wants_to_lead = pid == task::tgid() && (is_session || [0, pid].contains(&(group as u32)));
-    let here = remote::result();
+    let here = syscall::result();
     if here >= 0 {
         // It may have no deputy any more.
         let _ = ask_deputy(home, c);
     } else if here == i64::from(EPERM.to_errno()) && wants_to_lead && stands_in(pid).is_some() {
         if let Ok(value) = lead_as_root(home, c) {
-            remote::set_result(value);
+            syscall::set_result(value);
         }
     }
 }

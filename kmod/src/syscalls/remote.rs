@@ -12,14 +12,16 @@ use super::ask::{self, ask, call_of_caller};
 use super::relations::{self, ask_deputy, guest, is_with_parent};
 use super::route::{is_away, is_detached, is_for_host, node_for, process_of, reachable_node_for};
 use super::serve::serve;
-use super::{at_home, state, wait};
+use super::{at_home, group, route, state, wait};
 use crate::link;
 use crate::process::{may_be_guest, processes, strangers, untied};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Gone, Op};
 use crate::proto::wire::{self, since, Kind};
+use crate::sys::fs::pidfd::{self, Pidfd};
 use crate::sys::prelude::*;
-use crate::sys::probe::remote::{self, CallProbe, Named, Pidfd};
+use crate::sys::probe::remote::{self, CallProbe, Course, Hooks, Named};
+use crate::sys::probe::syscall;
 use crate::sys::sync::work::random_nonzero;
 use crate::sys::task::family::parent_death_signal;
 use crate::sys::task::{self, TaskRef};
@@ -39,13 +41,32 @@ impl Service {
     /// `ENOENT` when this kernel lacks the tracepoint; `ENOMEM`.
     pub fn new() -> Result<Self> {
         Ok(Self {
-            _probe: CallProbe::new()?,
+            _probe: CallProbe::new(&Hooks { begin, finish })?,
         })
     }
 }
 
+/// The caller begins a call that names the process `pid`. Does not sleep.
+fn begin(call: Named, pid: i32, a: [u64; 4]) -> Course {
+    let spares_group = call == Named::Kill && group::kill_begins(pid, a[1] as i32);
+    if pid == 0 || !may_be_elsewhere(call, pid) {
+        return Course::Usual;
+    }
+    if call.is_wait() {
+        wait::begin(call, a);
+        return Course::Usual;
+    }
+    let spares_deputy = spares_group
+        || (call.is_change(&a) && is_away(pid))
+        || (call.is_signal() && route::takes_no_signals(pid.unsigned_abs()));
+    match spares_deputy {
+        true => Course::Hidden,
+        false => Course::Finished,
+    }
+}
+
 /// Whether the process that a call names, or the group if `pid` is negative, may be on another node. Does not sleep.
-pub fn may_be_elsewhere(call: Named, pid: i32) -> bool {
+fn may_be_elsewhere(call: Named, pid: i32) -> bool {
     // Programs that have nothing to do with the cluster make these calls, too.
     if is_about_caller(call) && !may_be_guest() {
         return false;
@@ -101,14 +122,14 @@ fn as_own(call: Named) -> Named {
 /// Finishes a call in which a guest asks for its own parent, process group or session. The one that it sees here may only stand
 /// for another one at its home.
 fn finish_own(call: Named, pid: u32) {
-    let here = remote::result() as u32;
+    let here = syscall::result() as u32;
     let as_before = match call {
         Named::OwnParent => untied::relations(pid).map(|r| r.parent),
         Named::OwnSession => untied::relations(here).map(|r| r.session),
         _ => None,
     };
     if let Some(number) = as_before {
-        return remote::set_result(number.into());
+        return syscall::set_result(number.into());
     }
     let (of, op) = match call {
         Named::OwnParent if guest(here).is_some() => return,
@@ -123,7 +144,7 @@ fn finish_own(call: Named, pid: u32) {
     let c = Call::new(random_nonzero(), op, of);
     // An earlier release does not know all of these operations.
     if let Ok((number, _)) = ask(home, &c, &[]) {
-        remote::set_result(home.known_here(number as u32).into());
+        syscall::set_result(home.known_here(number as u32).into());
     }
 }
 
@@ -137,7 +158,7 @@ fn finish_death_signal(pid: u32, [option, at, ..]: [u64; 4]) {
     };
     let here = parent_death_signal(&me, None);
     let stays_here = here != 0 && !(sets && link::version(home) >= since::DEPUTY_CALLS);
-    if remote::result() != 0 || stays_here || is_with_parent(pid) {
+    if syscall::result() != 0 || stays_here || is_with_parent(pid) {
         return;
     }
     let c = Call {
@@ -163,7 +184,7 @@ fn finish_death_signal(pid: u32, [option, at, ..]: [u64; 4]) {
 #[inline(never)]
 fn finish_owner(owner: u32, [kind, is_extended, at, _]: [u64; 4]) {
     const F_OWNER_PGRP: u64 = 2;
-    let Some(to) = reachable_node_for(Named::GetOwner, owner).filter(|_| remote::result() == 0)
+    let Some(to) = reachable_node_for(Named::GetOwner, owner).filter(|_| syscall::result() == 0)
     else {
         return;
     };
@@ -177,7 +198,7 @@ fn finish_owner(owner: u32, [kind, is_extended, at, _]: [u64; 4]) {
     c.uid.set(remote::caller().uid);
     match ask(to, &c, &[]) {
         Err(e) if e != EPERM => {}
-        _ if is_extended == 0 => remote::set_result(sign * i64::from(owner)),
+        _ if is_extended == 0 => syscall::set_result(sign * i64::from(owner)),
         _ => {
             // This kernel has just written there.
             let _ = task::user_write(at.wrapping_add(4), &owner.to_ne_bytes());
@@ -187,7 +208,7 @@ fn finish_owner(owner: u32, [kind, is_extended, at, _]: [u64; 4]) {
 
 /// Finishes a system call of the caller. The kernel has carried it out, and has found no process here, or only a
 /// deputy.
-pub fn finish(call: Named, pid: i32, a: [u64; 4]) {
+fn finish(call: Named, pid: i32, a: [u64; 4]) {
     match call {
         Named::OwnSocket => return at_home::new_socket(pid.unsigned_abs(), a),
         Named::OwnWatch | Named::OwnUnwatch => return at_home::watch(call, a),
@@ -201,7 +222,7 @@ pub fn finish(call: Named, pid: i32, a: [u64; 4]) {
     if is_own(call) {
         return finish_own(call, pid.unsigned_abs());
     }
-    let here = remote::result();
+    let here = syscall::result();
     let stands_for_another = |pid| guest(pid).is_some() || untied::relations(pid).is_some();
     if is_own(as_own(call)) && here > 0 && stands_for_another(here as u32) {
         return finish_own(as_own(call), pid.unsigned_abs());
@@ -216,7 +237,7 @@ pub fn finish(call: Named, pid: i32, a: [u64; 4]) {
     let Some(to) = reachable_node_for(call, pid.unsigned_abs()) else {
         if is_away && call.is_change(&a) && here == i64::from(nobody.to_errno()) {
             // The process was away when the call began, so the kernel was not to find it. Now it is back, or has ended.
-            remote::repeat();
+            syscall::repeat();
         }
         return;
     };
@@ -230,7 +251,7 @@ pub fn finish(call: Named, pid: i32, a: [u64; 4]) {
         return;
     }
     let r = reach_out(call, to, pid, a);
-    remote::set_result(r.unwrap_or_else(|e| e.to_errno().into()));
+    syscall::set_result(r.unwrap_or_else(|e| e.to_errno().into()));
 }
 
 fn reach_out(call: Named, to: NodeId, pid: i32, a: [u64; 4]) -> Result<i64> {
@@ -366,7 +387,7 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
             let (g, _) = wire::split::<Gone>(payload)?;
             let pid = g.pid.get();
             if NodeId::of_pid(pid) == Some(peer) {
-                remote::pidfds_ended(pid..pid + 1);
+                pidfd::ended(pid..pid + 1);
             }
             Ok(())
         }
@@ -377,5 +398,5 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
 pub fn peer_dead(peer: NodeId) {
     ask::peer_dead(peer);
     let first = u32::from(peer.get()) << crate::proto::id::PID_BITS;
-    remote::pidfds_ended(first..first + (1 << crate::proto::id::PID_BITS));
+    pidfd::ended(first..first + (1 << crate::proto::id::PID_BITS));
 }

@@ -85,7 +85,7 @@ pub fn prepare(thread: &TaskRef) {
         return;
     };
     let confirmed = is_confirmed.clone();
-    let job = task::job(move || {
+    let job = move || {
         let Ok(me) = Caller::new() else {
             return;
         };
@@ -93,9 +93,9 @@ pub fn prepare(thread: &TaskRef) {
         if is_confirmed.load(Relaxed) && me.returning().is_some_and(is_that) {
             note_with(&me, room.min(CONTROL_ROOM >> ROOM_SHIFT));
         }
-    });
+    };
     // The job runs before the thread makes another call. So what is seen until then belongs to this one.
-    if job.and_then(|job| thread.work(When::OnReturn, job)).is_ok() {
+    if thread.work(When::OnReturn, job).is_ok() {
         confirmed.store(thread.control_room() == Some(seen), Relaxed);
     }
 }
@@ -135,10 +135,8 @@ fn unfinished() -> Option<(Caller, Returning)> {
 
 /// Without memory for the job, the call returns its count so far.
 fn queue(me: &Caller, mut call: Returning, may_wait: bool) {
-    let queued = task::job(move || go_on(may_wait)).and_then(|job| {
-        let thread = TaskRef::find(task::tid()).ok_or(ESRCH)?;
-        thread.work(When::OnReturn, job)
-    });
+    let thread = TaskRef::find(task::tid()).ok_or(ESRCH);
+    let queued = thread.and_then(|t| t.work(When::OnReturn, move || go_on(may_wait)));
     if queued.is_ok() {
         call.number |= UNFINISHED_CALL | call.control_room << ROOM_SHIFT;
     }

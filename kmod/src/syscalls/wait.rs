@@ -15,10 +15,11 @@ use crate::proto::remote::{Call, Op, Waited};
 use crate::sys::fs::file::user_read;
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::{self, Named};
+use crate::sys::probe::syscall;
 use crate::sys::sync::wait::{has_work, signal_pending};
 use crate::sys::sync::work::{self, random_nonzero};
+use crate::sys::task;
 use crate::sys::task::family::{add_children_times, interrupt_caller, sleep_interruptible, Waiter};
-use crate::sys::task::{self, TaskRef, When};
 use zerocopy::little_endian::{I32, U32, U64};
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -80,13 +81,9 @@ pub fn begin(call: Named, arguments: [u64; 4]) {
         // This kernel must not wait for its children before the home was asked.
         interrupt_caller();
     }
-    let queued = task::job_atomic(move || {
+    let queued = syscall::on_return(move || {
         finish(&w);
         drop(waiter);
-    })
-    .and_then(|job| {
-        let me = TaskRef::find(task::tid()).ok_or(ESRCH)?;
-        me.work_atomic(When::OnReturn, job)
     });
     if queued.is_err() {
         pr_warn!("process {}: waits without its home\n", task::tgid());
@@ -98,7 +95,7 @@ fn finish(w: &Wait) {
     let Some(p) = processes::get(task::tgid().into()) else {
         return;
     };
-    let here = remote::result();
+    let here = syscall::result();
     let has_none_here = here == i64::from(ECHILD.to_errno());
     let was_interrupted = here == i64::from(ERESTARTSYS.to_errno());
     if !(has_none_here || was_interrupted || (here == 0 && w.has_reported_nothing())) {
@@ -124,7 +121,7 @@ fn finish(w: &Wait) {
     match found {
         Found::Child(child) => {
             let reported = w.report(&child);
-            remote::set_result(reported.unwrap_or_else(|e| e.to_errno().into()));
+            syscall::set_result(reported.unwrap_or_else(|e| e.to_errno().into()));
         }
         Found::Nobody | Found::Unchanged if was_interrupted => {
             // After a signal handler, the next call may be another one.
@@ -136,13 +133,13 @@ fn finish(w: &Wait) {
         _ if w.blocks() => restart(ERESTARTSYS),
         Found::Unknown if signal_pending() => restart(ERESTARTNOINTR),
         // The kernel has cleared the siginfo.
-        _ => remote::set_result(0),
+        _ => syscall::set_result(0),
     }
 }
 
 /// Ends the call as a signal does, with the rule for its restart.
 fn restart(rule: Error) {
-    remote::set_result(rule.to_errno().into());
+    syscall::set_result(rule.to_errno().into());
     interrupt_caller();
 }
 
@@ -192,7 +189,7 @@ impl Wait {
                 id: a[1] as u32,
                 options: (a[3] as u32).into(),
                 status_at: a[2],
-                usage_at: remote::fifth_argument(),
+                usage_at: syscall::arguments()[4],
             };
         }
         let pid = a[0] as i32;

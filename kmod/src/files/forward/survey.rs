@@ -78,7 +78,7 @@ pub(super) fn asked(file: &Proxy, events: u32) -> Result {
     let (asked, findings) =
         match surveys::peek(key, |s| s.asked.fetch_add(1, Relaxed).wrapping_add(1)) {
             None => {
-                let end = task::job(move || drop(surveys::remove(key)))?;
+                let end = move || drop(surveys::remove(key));
                 let caller = TaskRef::find(task::tid()).ok_or(ESRCH)?;
                 caller.work(When::OnReturn, end)?;
                 (1, KVVec::new())

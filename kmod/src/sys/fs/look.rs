@@ -79,7 +79,9 @@ impl Held {
         // SAFETY: The file is referenced.
         let files = |is_shared| unsafe { c::ssi_files_of(f, is_shared) };
         // SAFETY: As above.
-        let is_remote_pidfd = unsafe { c::ssi_pidfd_is_remote(f, &mut o.process) };
+        let is_remote_pidfd = unsafe { super::pidfd::remote(f) }
+            .inspect(|pid| o.process = *pid)
+            .is_some();
         let kind = if format == c::S_IFIFO {
             return self.pipe_kind(b, o);
         } else if b.is_segment && !is_path {

@@ -11,5 +11,6 @@ pub mod inotify;
 mod look;
 pub mod nfs;
 pub mod own;
+pub mod pidfd;
 pub mod shared_name;
 pub mod terminal;

@@ -122,17 +122,10 @@ static bool may_use(struct task_struct *t, const struct kern_ipc_perm *p)
 	return p->mode & (is_member ? 0066 : 0006);
 }
 
-struct askers {
-	const struct kern_ipc_perm *object;
-	struct ssi_ipc_use *use;
-	struct task_struct *const *tasks;
-	int n;
-};
-
-static void count_asker(struct pid *process, void *data)
+static void count_asker(struct ssi_ipc_use *use, struct pid *process, const struct kern_ipc_perm *object,
+			struct task_struct *const *tasks, int n)
 {
 	struct task_struct *t = pid_task(process, PIDTYPE_PID);
-	struct askers *a = data;
 
 	if (!t)
 		return;
@@ -140,10 +133,10 @@ static void count_asker(struct pid *process, void *data)
 	 * semget and msgget need no permission, so ignore an outsider without access. An ancestor may still have passed the ID on
 	 * by fork.
 	 */
-	if (is_among(t->tgid, a->tasks, a->n) || may_use(t, a->object))
-		count_user(a->use, process, a->tasks, a->n);
+	if (is_among(t->tgid, tasks, n) || may_use(t, object))
+		count_user(use, process, tasks, n);
 	else
-		a->use->theirs |= is_copy_of(a->tasks[0], t->tgid);
+		use->theirs |= is_copy_of(tasks[0], t->tgid);
 }
 
 /* The one of these tasks whose process alone has these adjustments; NULL if there is none. */
@@ -210,7 +203,8 @@ int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, s
 		count_user(use, QUEUE(p)->q_lspid, tasks, n);
 		count_user(use, QUEUE(p)->q_lrpid, tasks, n);
 	}
-	ssi_ipc_for_each_asker(kind, p->id, count_asker, &(struct askers){ p, use, tasks, n });
+	for (u32 pid = 0; (pid = ssi_rs_next_asker(kind, p->id, pid));)
+		count_asker(use, find_pid_ns(pid, &init_pid_ns), p, tasks, n);
 	use->may_be_made = uid_eq(p->uid, user) && uid_eq(p->cuid, user) &&
 			   (kind == SSI_IPC_SET ? SET(p)->sem_ctime : QUEUE(p)->q_ctime) >= started;
 	spin_unlock(&p->lock);

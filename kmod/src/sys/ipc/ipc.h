@@ -3,7 +3,7 @@
 #ifndef SSI_IPC_H
 #define SSI_IPC_H
 
-#include <linux/types.h>
+#include <linux/ipc_namespace.h>
 #include "generated/shared.h"
 
 struct pid;
@@ -13,9 +13,12 @@ int ssi_ipc_next(u32 kind, int index, struct task_struct *const *tasks, int n, s
 int ssi_ipc_describe(u32 kind, u32 id, struct task_struct *const *tasks, int n, char *to, int max);
 int ssi_ipc_restore(const struct ssi_ipc *o, const struct ssi_semaphore *values);
 
-/* ipc_ids.c */
-int ssi_ipc_ids_open(void);
-void ssi_ipc_ids_close(void);
-void ssi_ipc_for_each_asker(u32 kind, u32 id, void (*f)(struct pid *process, void *data), void *data);
+static inline void *ssi_ipc_table(u32 kind)
+{
+	return &init_ipc_ns.ids[kind];
+}
+
+/* Implemented in askers.rs. */
+u32 ssi_rs_next_asker(u32 kind, u32 id, u32 pid);
 
 #endif

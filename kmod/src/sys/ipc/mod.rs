@@ -2,8 +2,9 @@
 
 //! System V semaphores and message queues of this node.
 
+pub mod askers;
+
 use super::fs::file::length;
-use super::sync::single::{Claim, Single};
 use super::task::TaskRef;
 use crate::image::ipc::{IpcKind, IpcObject, Semaphore, MAX_OBJECT_BYTES};
 use crate::sys::c;
@@ -28,33 +29,6 @@ pub struct Use {
     pub may_be_made: u32,
     /// Whether it is theirs, and another process may have inherited its ID from one of them.
     pub is_inherited: u32,
-}
-
-/// While this exists, the module notes which processes ask for the ID of an object.
-pub struct IdWatch {
-    _claim: Claim,
-}
-
-static ID_WATCH: Single = Single::new();
-
-impl IdWatch {
-    /// Starts to note which processes ask for an ID.
-    ///
-    /// # Errors
-    /// `EBUSY` when it exists already; `ENOENT` when this kernel lacks the functions that are watched.
-    pub fn new() -> Result<Self> {
-        let claim = ID_WATCH.claim()?;
-        // SAFETY: The claim proves that the probes are not registered.
-        to_result(unsafe { c::ssi_ipc_ids_open() })?;
-        Ok(Self { _claim: claim })
-    }
-}
-
-impl Drop for IdWatch {
-    fn drop(&mut self) {
-        // SAFETY: They are registered, and only this function removes them.
-        unsafe { c::ssi_ipc_ids_close() }
-    }
 }
 
 /// Processes, of which there is at least one.

@@ -24,8 +24,7 @@ impl Caller {
     /// # Errors
     /// `EINVAL` in a kernel thread, and in a task that is ending and has released its memory.
     pub fn new() -> Result<Self> {
-        // SAFETY: No preconditions.
-        if unsafe { c::ssi_has_memory() } == 0 {
+        if kernel::current!().mm().is_none() {
             return Err(EINVAL);
         }
         // INVARIANT: Checked just now.

@@ -96,7 +96,7 @@ unsafe impl Sync for Memory {}
 impl Drop for Memory {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { c::ssi_mm_put(self.0.as_ptr()) }
+        unsafe { c::mmput(self.0.as_ptr()) }
     }
 }
 
@@ -107,13 +107,13 @@ impl Memory {
     /// The caller has memory; see [`super::mm::caller::Caller`].
     pub(super) unsafe fn current() -> Self {
         // SAFETY: The caller guarantees this: it is not null.
-        Self(unsafe { NonNull::new_unchecked(c::ssi_mm_current_get()) })
+        Self(unsafe { NonNull::new_unchecked(c::get_task_mm(super::task::current())) })
     }
 
     /// The memory of another task, if it still has one.
     pub fn of(t: &super::task::TaskRef) -> Option<Self> {
         // SAFETY: The task is referenced.
-        NonNull::new(unsafe { c::ssi_mm_of(t.as_ptr()) }).map(Self)
+        NonNull::new(unsafe { c::get_task_mm(t.as_ptr()) }).map(Self)
     }
 
     pub(super) fn raw(&self) -> *mut RawMm {

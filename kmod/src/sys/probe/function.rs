@@ -173,6 +173,8 @@ impl Drop for Probe {
     }
 }
 
+/// # Safety
+/// Only the kernel calls this.
 unsafe extern "C" fn entered(
     fprobe: *mut c::fprobe,
     ip: c_ulong,
@@ -206,6 +208,8 @@ unsafe extern "C" fn entered(
     }
 }
 
+/// # Safety
+/// Only the kernel calls this.
 unsafe extern "C" fn returned(
     fprobe: *mut c::fprobe,
     _ip: c_ulong,

@@ -3,6 +3,7 @@
 //! Probes on functions, tracepoints and system calls of the kernel.
 
 pub mod calls;
+pub mod exits;
 pub mod function;
 pub mod pids;
 pub mod remote;

@@ -2,18 +2,28 @@
 
 //! The range from which the kernel takes new PIDs.
 
+use super::function::{Entry, Probe};
 use super::trace;
 use crate::sys::c;
-use crate::sys::handlers::handlers;
 use crate::sys::prelude::*;
 use crate::sys::sync::single::{Claim, Single};
-use kernel::bindings;
-use kernel::error::to_result;
-use kernel::sync::atomic::{Atomic, Relaxed};
+use crate::sys::sync::turn::{TimedLock, Turn};
+use crate::sys::sync::wait::Until;
+use crate::sys::sync::work::synchronize_rcu;
+use crate::sys::task::{self, TaskRef};
+use kernel::sync::atomic::{Acquire, Atomic, Relaxed, Release};
+use kernel::sync::rcu;
 
 /// The range from which new PIDs are taken; empty while there is none.
 static FIRST: Atomic<u32> = Atomic::new(0);
 static END: Atomic<u32> = Atomic::new(0);
+/// Above this number of PIDs in use, no task gets one that it has not chosen. Otherwise the kernel would take one from the range of the
+/// next node. Not all of them are in the range of this node. So while this permits one more, that range and its margin have free
+/// PIDs: as many as the margin has, at least.
+static MOST: Atomic<u32> = Atomic::new(0);
+/// A namespace without PIDs. If alloc_pid() gets it in place of the caller's, it fails with `EAGAIN`, as when no PID is free.
+static EMPTY: Atomic<usize> = Atomic::new(0);
+static IS_EMPTY_USED: Atomic<bool> = Atomic::new(false);
 
 const MARKS: usize = 4096;
 /// Tasks that chose the PID of their last child themselves, by a hash of the task.
@@ -24,32 +34,48 @@ fn mark(task: u64) -> &'static Atomic<u64> {
     &CHOSEN[(hash as usize) % MARKS]
 }
 
+/// Gets the PID of a new task before that runs, and whether its parent chose it. Preemption is off.
+pub type Born = fn(u32, bool);
+
 /// Keeps new PIDs in a range until it is dropped.
 pub struct Steering {
-    probe: Option<trace::Probe>,
+    probes: Option<(trace::Probe, trace::Grace, Probe)>,
     _claim: Claim,
 }
 
 static STEERING: Single = Single::new();
 
 impl Steering {
-    /// From now on, new PIDs are in `first..end`, and [`crate::sys::handlers::Handlers::task_born`] is called for each of them. When
+    /// From now on, new PIDs are in `first..end`, and `born` is called for each of them. When
     /// `most` PIDs are in use, no task is created any more.
     ///
     /// # Errors
     /// `EBUSY` when there is another one; the errors of the probes: `ENOENT` when this kernel lacks them, `ENOMEM`.
-    pub fn start(first: u32, end: u32, most: u32) -> Result<Self> {
+    pub fn start(first: u32, end: u32, most: u32, born: Born) -> Result<Self> {
         let claim = STEERING.claim()?;
         FIRST.store(first, Relaxed);
         END.store(end, Relaxed);
-        // SAFETY: The claim proves that the probe is not registered.
-        to_result(unsafe { c::ssi_pids_probe(most) })?;
+        MOST.store(most, Relaxed);
+        IS_EMPTY_USED.store(false, Relaxed);
+        // SAFETY: No preconditions.
+        EMPTY.store(unsafe { c::ssi_pids_none() } as usize, Relaxed);
+        if EMPTY.load(Relaxed) == 0 {
+            return Err(ENOMEM);
+        }
         let mut s = Self {
-            probe: None,
+            probes: None,
             _claim: claim,
         };
-        // SAFETY: `forked` has the arguments of this tracepoint.
-        s.probe = Some(unsafe { trace::Probe::on(c"sched_process_fork", forked as *const ())? });
+        // SAFETY: The handlers are for this function, and for this tracepoint with this data.
+        unsafe {
+            let before = Probe::all([c"alloc_pid"], allocates)?;
+            let after = trace::Probe::register(
+                c"sched_process_fork",
+                forked as *const (),
+                born as *mut c_void,
+            )?;
+            s.probes = Some((after, trace::Grace, before));
+        }
         steer();
         Ok(s)
     }
@@ -57,10 +83,12 @@ impl Steering {
 
 impl Drop for Steering {
     fn drop(&mut self) {
-        drop(self.probe.take());
-        trace::synchronize();
-        // SAFETY: It is registered. This waits for handlers that are running.
-        unsafe { c::ssi_pids_unprobe() };
+        self.probes = None;
+        // A task that got it may still sleep in alloc_pid(), and nothing tells when it has left.
+        if !IS_EMPTY_USED.load(Relaxed) {
+            // SAFETY: Nobody has it, and the handler runs no more.
+            unsafe { c::kfree(EMPTY.load(Relaxed) as *const c_void) }
+        }
     }
 }
 
@@ -69,15 +97,30 @@ fn steer() {
     let (first, end) = (FIRST.load(Relaxed), END.load(Relaxed));
     // SAFETY: The cursor may be read and set at any time: the search for a free PID only starts there.
     unsafe {
-        let at = c::ssi_pids_cursor();
+        let at = c::idr_get_cursor(c::ssi_pids());
         if at < first || at >= end {
-            c::ssi_pids_cursor_set(first);
+            c::idr_set_cursor(c::ssi_pids(), first);
         }
     }
 }
 
-/// Called before a PID is allocated for a child of `task`. `chosen`: the task chose the PID. Preemption is off.
-pub(in crate::sys) fn allocating(task: u64, chosen: bool) {
+/// Probes alloc_pid(ns, set_tid, set_tid_size). The caller has chosen the PID in the initial namespace only if it names one for
+/// every level.
+///
+/// # Safety
+/// It is the handler of that function.
+unsafe fn allocates(call: &mut Entry) {
+    // SAFETY: The first argument is a namespace.
+    let chosen = call.argument(2) > unsafe { c::ssi_pids_level(call.pointer(0)) };
+    // SAFETY: The empty namespace is never freed once it was used.
+    unsafe {
+        if !chosen && c::ssi_pids_in_use() >= MOST.load(Relaxed) {
+            IS_EMPTY_USED.store(true, Relaxed);
+            call.set_argument(0, EMPTY.load(Relaxed));
+            return call.set_argument(2, 0);
+        }
+    }
+    let task = task::current() as u64;
     let mark = mark(task);
     if chosen {
         mark.store(task, Relaxed);
@@ -89,22 +132,54 @@ pub(in crate::sys) fn allocating(task: u64, chosen: bool) {
     steer();
 }
 
-/// Called after a task has got its PID and before it runs, with preemption off.
-unsafe extern "C" fn forked(
-    _data: *mut c_void,
-    parent: *mut bindings::task_struct,
-    child: *mut bindings::task_struct,
-) {
-    // SAFETY: The tracepoint gives valid tasks.
-    let number = unsafe { c::ssi_task_number(child) };
+/// # Safety
+/// Only the kernel calls this.
+#[expect(improper_ctypes_definitions, reason = "C only passes it on")]
+unsafe extern "C" fn forked(born: Born, parent: *mut c::task_struct, child: *mut c::task_struct) {
     let chosen = mark(parent as u64).load(Relaxed) == parent as u64;
-    (handlers().task_born)(number, chosen);
+    // SAFETY: The tracepoint gives valid tasks.
+    born(unsafe { (*child).pid } as u32, chosen);
 }
 
 /// While a `Choice` exists, one task at a time can be allowed to choose the PID of a new task, without the privilege for
 /// that.
 pub struct Choice {
-    task: crate::sys::task::TaskRef,
+    task: TaskRef,
+    probe: Option<Probe>,
+    _turn: Turn<'static>,
+}
+
+static CHOICES: TimedLock = TimedLock::new();
+const CHOICE_WAIT_MS: u32 = 20_000;
+/// The task that may choose, the PID or 0, and the credentials that allow it.
+static CHOOSER: Atomic<usize> = Atomic::new(0);
+static ALLOWED: Atomic<u32> = Atomic::new(0);
+static RIGHTS: Atomic<usize> = Atomic::new(0);
+static IS_CHOOSING: Atomic<bool> = Atomic::new(false);
+
+/// This and the next function run around alloc_pid(). In there, only one check uses the credentials, and nothing returns to user
+/// mode. The credentials of the new task were copied before.
+///
+/// # Safety
+/// It is the handler of that function.
+unsafe fn choice_begins(call: &mut Entry) {
+    let may = task::current() as usize == CHOOSER.load(Acquire) && call.argument(2) == 1;
+    // SAFETY: The second argument has as many PIDs as the third says. The credentials outlive the probe.
+    unsafe {
+        if may && *call.pointer::<u32>(1) == ALLOWED.load(Relaxed) {
+            IS_CHOOSING.store(true, Relaxed);
+            let own = c::override_creds(RIGHTS.load(Relaxed) as *const c::cred);
+            call.watch_return([own as usize, 0]);
+        }
+    }
+}
+
+/// # Safety
+/// It gets what [`choice_begins`] has kept.
+unsafe fn choice_ends([own, _]: [usize; 2]) {
+    // SAFETY: These are the credentials that the caller had.
+    unsafe { c::revert_creds(own as *const c::cred) };
+    IS_CHOOSING.store(false, Release);
 }
 
 impl Choice {
@@ -112,37 +187,61 @@ impl Choice {
     ///
     /// # Errors
     /// `EBUSY` when other callers do the same for a long time; `ENOMEM`; the errors of the probe.
-    pub fn new(task: crate::sys::task::TaskRef) -> Result<Self> {
-        // SAFETY: The task is referenced until the end.
-        to_result(unsafe { c::ssi_pids_choice(task.as_ptr()) })?;
-        Ok(Self { task })
+    pub fn new(task: TaskRef) -> Result<Self> {
+        let _turn = CHOICES
+            .lock(Until::Kill, CHOICE_WAIT_MS)
+            .map_err(|_| EBUSY)?;
+        // SAFETY: The task is referenced, and nobody else has the new credentials.
+        let rights = unsafe { c::prepare_kernel_cred(task.as_ptr()).as_mut() }.ok_or(ENOMEM)?;
+        rights.cap_effective.val |= 1 << c::CAP_CHECKPOINT_RESTORE;
+        RIGHTS.store(core::ptr::from_mut(rights) as usize, Relaxed);
+        let mut this = Self {
+            task,
+            probe: None,
+            _turn,
+        };
+        this.announce();
+        // SAFETY: The handlers are for this function.
+        this.probe =
+            Some(unsafe { Probe::new(&[(c"alloc_pid", choice_begins)], Some(choice_ends))? });
+        Ok(this)
     }
 
     /// From now on, `task` may choose instead of the one before.
-    pub fn give_to(&mut self, task: crate::sys::task::TaskRef) {
-        // SAFETY: The choice has begun. Both tasks are referenced until this returns.
-        unsafe { c::ssi_pids_choice_for(task.as_ptr()) }
-        self.task = task;
+    pub fn give_to(&mut self, task: TaskRef) {
+        let _before = core::mem::replace(&mut self.task, task);
+        self.announce();
+    }
+
+    fn announce(&self) {
+        self.allow(0);
+        CHOOSER.store(self.task.as_ptr() as usize, Release);
     }
 
     /// Allows the PID `nr`, and no other any more.
     pub fn allow(&self, nr: u32) {
-        // SAFETY: No preconditions.
-        unsafe { c::ssi_pids_choice_set(nr) }
+        ALLOWED.store(nr, Relaxed);
     }
 }
 
 impl Drop for Choice {
     fn drop(&mut self) {
-        // SAFETY: The choice has begun, and only this ends it.
-        unsafe { c::ssi_pids_choice_end() }
+        // A task inside alloc_pid() must leave it with its own credentials, so the probe stays until then.
+        CHOOSER.store(0, Relaxed);
+        synchronize_rcu();
+        while IS_CHOOSING.load(Acquire) {
+            task::sleep_ms(1);
+        }
+        self.probe = None;
+        // SAFETY: The reference is ours, and no task acts with them.
+        unsafe { c::put_cred(RIGHTS.load(Relaxed) as *const c::cred) }
     }
 }
 
 /// Tries to free the PID `nr` for a process that returns, if only the group or the session that it has left here still has it.
 /// These get a new number, for which all CPUs stop for a moment.
 pub fn reclaim(nr: u32) {
-    // SAFETY: The pointer is to two numbers.
+    // SAFETY: Any numbers are fine.
     unsafe { c::ssi_pids_renumber(nr, FIRST.load(Relaxed), END.load(Relaxed)) };
 }
 
@@ -154,10 +253,11 @@ pub fn max() -> u32 {
 
 /// The first PID in use from `nr` on, and the name of its task, padded with zeros.
 pub fn next_used(nr: u32) -> Option<(u32, [u8; 16])> {
-    let mut comm = [0; 16];
-    // SAFETY: There is room for a name.
-    let found = unsafe { c::ssi_pids_next(nr, comm.as_mut_ptr()) };
-    (found != 0).then_some((found, comm))
+    let rcu = rcu::read_lock();
+    // SAFETY: The RCU read lock is held, and the PID may be null.
+    let found = unsafe { c::pid_nr(c::find_ge_pid(nr as i32, &raw mut c::init_pid_ns)) } as u32;
+    drop(rcu);
+    (found != 0).then(|| (found, TaskRef::find(found).map_or([0; 16], |t| t.comm())))
 }
 
 /// The module parameter `numbers` of test builds; 0: the default.

@@ -1,8 +1,13 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
 /* Macros and flexible arrays that probes use. */
+#include <linux/anon_inodes.h>
 #include <linux/compat.h>
+#include <linux/fdtable.h>
 #include <linux/fprobe.h>
 #include <linux/ftrace.h>
+#include <linux/ioprio.h>
+#include <linux/posix-timers.h>
+#include <linux/prctl.h>
 #include <linux/ptrace.h>
 #include <linux/sched/task_stack.h>
 #include <linux/task_work.h>

@@ -82,3 +82,13 @@ pub(super) fn repeat_as(number: usize) {
     let r = unsafe { &mut *registers() };
     (r.ax, r.ip) = (number, r.ip.wrapping_sub(2));
 }
+
+/// A value in the caller's memory, if that can be read without a page fault.
+pub fn peek<T: zerocopy::FromBytes>(at: u64) -> Option<T> {
+    let mut value = T::new_zeroed();
+    // SAFETY: The address is checked, and any bytes are a value.
+    let r = unsafe {
+        c::copy_from_user_nofault((&raw mut value).cast(), at as *const c_void, size_of::<T>())
+    };
+    (r == 0).then_some(value)
+}

@@ -33,9 +33,7 @@ impl Probe {
     /// # Errors
     /// `ENOENT` when this kernel has no such tracepoint; `ENOMEM`, `EEXIST`.
     pub unsafe fn register(name: &CStr, function: *const (), data: *mut c_void) -> Result<Self> {
-        // SAFETY: `name` ends with zero.
-        let found = unsafe { c::ssi_tracepoint_find(name.as_char_ptr()) };
-        let tracepoint = NonNull::new(found).ok_or(ENOENT)?;
+        let tracepoint = find(name).ok_or(ENOENT)?;
         let function = function.cast_mut().cast::<c_void>();
         // SAFETY: The tracepoint belongs to the kernel itself, so it stays. The caller guarantees the rest.
         to_result(unsafe {
@@ -78,5 +76,34 @@ impl Drop for Probe {
 /// before it frees anything that probes use.
 pub fn synchronize() {
     // SAFETY: No preconditions.
-    unsafe { c::ssi_tracepoint_synchronize() }
+    unsafe { c::tracepoint_synchronize_unregister() }
+}
+
+/// Most tracepoints are not exported, so they must be searched for.
+fn find(name: &CStr) -> Option<NonNull<c::tracepoint>> {
+    type Search<'a> = (&'a CStr, *mut c::tracepoint);
+    /// # Safety
+    /// Only the kernel calls this.
+    unsafe extern "C" fn look(tracepoint: *mut c::tracepoint, search: *mut c_void) {
+        // SAFETY: The kernel passes a tracepoint, and the argument from below.
+        unsafe {
+            let (name, found) = &mut *search.cast::<Search<'_>>();
+            if CStr::from_char_ptr((*tracepoint).name) == *name {
+                *found = tracepoint;
+            }
+        }
+    }
+    let mut search: Search<'_> = (name, ptr::null_mut());
+    // SAFETY: The search lives until this returns.
+    unsafe { c::for_each_kernel_tracepoint(Some(look), (&raw mut search).cast()) };
+    NonNull::new(search.1)
+}
+
+/// Calls [`synchronize`] when it is dropped. It is the field behind the probes.
+pub(super) struct Grace;
+
+impl Drop for Grace {
+    fn drop(&mut self) {
+        synchronize();
+    }
 }

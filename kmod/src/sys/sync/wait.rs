@@ -163,17 +163,17 @@ impl WaitQueue {
 /// Whether the caller has a pending signal, or other work that counts as one before it returns to user mode.
 pub fn signal_pending() -> bool {
     // SAFETY: No preconditions.
-    unsafe { c::ssi_signal_pending() != 0 }
+    unsafe { c::signal_pending(kernel::task::Task::current_raw()) != 0 }
 }
 
 /// Whether the caller is being killed.
 pub fn fatal_signal_pending() -> bool {
     // SAFETY: No preconditions.
-    unsafe { c::ssi_fatal_signal_pending() != 0 }
+    unsafe { c::fatal_signal_pending(kernel::task::Task::current_raw()) != 0 }
 }
 
 /// Whether something waits until the caller returns to user mode, like the end of a file that it has closed.
 pub fn has_work() -> bool {
     // SAFETY: No preconditions.
-    unsafe { c::ssi_has_work() != 0 }
+    unsafe { c::task_work_pending(kernel::task::Task::current_raw()) }
 }

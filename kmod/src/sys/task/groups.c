@@ -125,3 +125,41 @@ int ssi_group_leave_behind(u32 group, u32 session)
 	founder_end(&p.session);
 	return r;
 }
+
+/* The PID `nr`, if no task has it, but a process group or a session. */
+static struct pid *leaderless(u32 nr)
+{
+	struct pid *pid;
+
+	guard(rcu)();
+	pid = find_pid_ns(nr, &init_pid_ns);
+	if (!pid || pid_has_task(pid, PIDTYPE_PID) || pid_has_task(pid, PIDTYPE_TGID))
+		return NULL;
+	return pid_has_task(pid, PIDTYPE_PGID) || pid_has_task(pid, PIDTYPE_SID) ? pid : NULL;
+}
+
+struct renumbering {
+	u32 nr, first, end;
+};
+
+static int renumber(void *data)
+{
+	const struct renumbering *r = data;
+	struct pid *pid = leaderless(r->nr);
+	int nr = pid ? idr_alloc_cyclic(&init_pid_ns.idr, pid, r->first, r->end, GFP_NOWAIT) : -ESRCH;
+
+	if (nr < 0)
+		return nr;
+	WRITE_ONCE(pid->numbers[0].nr, nr);
+	idr_remove(&init_pid_ns.idr, r->nr);
+	return 0;
+}
+
+/* If only a process group or a session has the number `nr`, gives it one in `first..end`. */
+void ssi_pids_renumber(u32 nr, u32 first, u32 end)
+{
+	struct renumbering r = { nr, first, end };
+
+	if (!IS_ENABLED(CONFIG_PREEMPT_RT) && first < end && leaderless(nr))
+		stop_machine(renumber, &r, NULL);
+}

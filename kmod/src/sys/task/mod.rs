@@ -29,7 +29,6 @@ pub use self::restart::*;
 pub use self::signal::*;
 pub use crate::image::{Action, Creds, ProcessState, Shift, SigInfo, ThreadState, Usage};
 
-use super::sync::single::{Claim, Single};
 use super::sync::work::Hold;
 use crate::sys::c;
 use crate::sys::prelude::*;
@@ -37,6 +36,8 @@ use core::ptr::NonNull;
 use kernel::alloc::flags::__GFP_NOWARN;
 use kernel::bindings;
 use kernel::error::to_result;
+use kernel::sync::rcu;
+use kernel::uaccess::{UserPtr, UserSlice};
 
 type RawTask = bindings::task_struct;
 
@@ -52,7 +53,7 @@ pub enum When {
 }
 
 /// Whether a task ends.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Ending {
     /// It runs.
     No,
@@ -62,26 +63,89 @@ pub enum Ending {
     Over,
 }
 
-impl Ending {
-    fn from_c(number: c_int) -> Self {
-        match number {
-            0 => Self::No,
-            1 => Self::Soon,
-            _ => Self::Over,
+/// A task that stays while the RCU read lock is held.
+#[derive(Clone, Copy)]
+pub(in crate::sys) struct Seen<'a>(NonNull<RawTask>, &'a rcu::Guard);
+
+impl<'a> Seen<'a> {
+    /// The task that has this number in the initial PID namespace.
+    pub(in crate::sys) fn find(
+        rcu: &'a rcu::Guard,
+        number: u32,
+        kind: c::pid_type,
+    ) -> Option<Self> {
+        // SAFETY: The RCU read lock is held, and the PID may be null.
+        let task =
+            unsafe { c::pid_task(c::find_pid_ns(number as i32, &raw mut c::init_pid_ns), kind) };
+        NonNull::new(task).map(|task| Self(task, rcu))
+    }
+
+    pub(in crate::sys) fn current(rcu: &'a rcu::Guard) -> Self {
+        // SAFETY: There always is a current task.
+        Self(unsafe { NonNull::new_unchecked(current()) }, rcu)
+    }
+
+    fn get(self) -> TaskRef {
+        // SAFETY: The kernel keeps a reference until a grace period has passed.
+        unsafe { c::get_task_struct(self.0.as_ptr()) };
+        TaskRef(self.0)
+    }
+
+    fn threads(self) -> impl Iterator<Item = Self> {
+        // SAFETY: RCU protects this list.
+        let first = NonNull::new(unsafe { c::ssi_first_thread(self.0.as_ptr()) });
+        // SAFETY: As above.
+        let next = |t: &NonNull<RawTask>| NonNull::new(unsafe { c::__next_thread(t.as_ptr()) });
+        core::iter::successors(first, next).map(move |t| Self(t, self.1))
+    }
+
+    fn ending(self) -> Ending {
+        let t = self.0.as_ptr();
+        // SAFETY: The task stays.
+        match unsafe {
+            (
+                (&raw const (*t).exit_state).read_volatile(),
+                (*t).flags & c::PF_EXITING,
+            )
+        } {
+            (0, 0) => Ending::No,
+            (0, _) => Ending::Soon,
+            _ => Ending::Over,
         }
+    }
+
+    /// Its thread ID and its PID.
+    pub(in crate::sys) fn ids(self) -> (u32, u32) {
+        let t = self.0.as_ptr();
+        // SAFETY: The task stays.
+        unsafe { ((*t).pid as u32, (*t).tgid as u32) }
+    }
+
+    pub(in crate::sys) fn parent(self) -> Option<Self> {
+        // SAFETY: The task was found under this lock, so RCU protects its parent.
+        let parent = unsafe { (&raw const (*self.0.as_ptr()).real_parent).read_volatile() };
+        NonNull::new(parent).map(|parent| Self(parent, self.1))
+    }
+
+    /// The number of its group or session, or 0.
+    pub(in crate::sys) fn number(self, kind: c::pid_type) -> u32 {
+        // SAFETY: The task stays.
+        unsafe { c::__task_pid_nr_ns(self.0.as_ptr(), kind, &raw mut c::init_pid_ns) as u32 }
     }
 }
 
 /// Whether a thread ends.
 pub fn thread_ending(tid: u32) -> Ending {
-    // SAFETY: Any number is fine.
-    Ending::from_c(unsafe { c::ssi_thread_ending(tid) })
+    Seen::find(&rcu::read_lock(), tid, c::PIDTYPE_PID).map_or(Ending::Over, Seen::ending)
 }
 
 /// Whether all threads of a process end.
 pub fn process_ending(pid: u32) -> Ending {
-    // SAFETY: Any number is fine.
-    Ending::from_c(unsafe { c::ssi_process_ending(pid) })
+    let rcu = rcu::read_lock();
+    let leader = Seen::find(&rcu, pid, c::PIDTYPE_PID);
+    leader
+        .and_then(|t| t.threads().map(Seen::ending).min())
+        .unwrap_or(Ending::Over)
 }
 
 /// A reference to a task.
@@ -90,62 +154,29 @@ pub struct TaskRef(NonNull<RawTask>);
 // SAFETY: A reference to a task may be held and dropped anywhere.
 unsafe impl Send for TaskRef {}
 
-// SAFETY: All functions with `&self` take their locks on the C side.
+// SAFETY: All functions with `&self` take the kernel's locks.
 unsafe impl Sync for TaskRef {}
 
 impl Drop for TaskRef {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { c::ssi_task_put(self.0.as_ptr()) }
+        unsafe { c::put_task_struct(self.0.as_ptr()) }
     }
-}
-
-/// A function that another task runs once.
-pub type Job = KBox<dyn FnMut() + Send>;
-
-/// A job that waits for its task, which may take any time until it runs the job.
-struct Queued {
-    job: Job,
-    _hold: Hold,
-}
-
-/// Makes a job of `f`.
-///
-/// # Errors
-/// `ENOMEM`.
-pub fn job(f: impl FnOnce() + Send + 'static) -> Result<Job> {
-    job_with(f, GFP_KERNEL)
-}
-
-/// Like [`job`], for contexts that must not sleep.
-///
-/// # Errors
-/// `ENOMEM`.
-pub fn job_atomic(f: impl FnOnce() + Send + 'static) -> Result<Job> {
-    job_with(f, GFP_ATOMIC)
-}
-
-fn job_with(f: impl FnOnce() + Send + 'static, flags: kernel::alloc::Flags) -> Result<Job> {
-    let mut f = Some(f);
-    let once = move || {
-        if let Some(f) = f.take() {
-            f();
-        }
-    };
-    Ok(KBox::new(once, flags)? as Job)
 }
 
 impl TaskRef {
     /// The task with this thread ID in the initial PID namespace.
     pub fn find(tid: u32) -> Option<Self> {
-        // SAFETY: Any number is fine; the reference is ours.
-        NonNull::new(unsafe { c::ssi_task_find(tid) }).map(Self)
+        Seen::find(&rcu::read_lock(), tid, c::PIDTYPE_PID).map(Seen::get)
     }
 
     /// The first thread of a process: its main thread, unless that has ended before the others.
     pub fn first_of(pid: u32) -> Option<Self> {
-        // SAFETY: Any number is fine; the reference is ours.
-        NonNull::new(unsafe { c::ssi_process_find(pid) }).map(Self)
+        let rcu = rcu::read_lock();
+        let leader = Seen::find(&rcu, pid, c::PIDTYPE_TGID)?;
+        let other = || leader.threads().find(|t| t.ending() == Ending::No);
+        let first = (leader.ending() == Ending::Over).then(other).flatten();
+        Some(first.unwrap_or(leader).get())
     }
 
     /// Takes over a reference to a task.
@@ -169,22 +200,25 @@ impl TaskRef {
     /// The PID of its process.
     pub fn tgid(&self) -> u32 {
         // SAFETY: The task is referenced.
-        unsafe { c::ssi_task_tgid(self.as_ptr()) }
+        unsafe { (*self.as_ptr()).tgid as u32 }
     }
 
     /// The IDs of the threads of its process that are not ending.
     pub fn threads(&self) -> Result<KVec<u32>> {
-        let mut max = 64usize;
+        let mut all = KVec::with_capacity(64, GFP_KERNEL)?;
         loop {
-            let mut v = KVec::from_elem(0u32, max, GFP_KERNEL)?;
-            // SAFETY: `v` has room for `max` numbers.
-            let n = unsafe { c::ssi_task_threads(self.as_ptr(), v.as_mut_ptr(), max as c_int) }
-                as usize;
-            if n <= max {
-                v.truncate(n);
-                return Ok(v);
+            let rcu = rcu::read_lock();
+            let running = Seen(self.0, &rcu)
+                .threads()
+                .filter(|t| t.ending() == Ending::No);
+            let missing = running
+                .filter(|t| all.push_within_capacity(t.ids().0).is_err())
+                .count();
+            drop(rcu);
+            if missing == 0 {
+                return Ok(all);
             }
-            max = n.checked_add(16).ok_or(EOVERFLOW)?;
+            all = KVec::with_capacity(all.len() + missing + 16, GFP_KERNEL)?;
         }
     }
 
@@ -192,134 +226,83 @@ impl TaskRef {
     ///
     /// # Errors
     /// `ESRCH` when it is ending; `ENOMEM`.
-    pub fn work(&self, when: When, job: Job) -> Result {
-        self.add(when, job, GFP_KERNEL, bindings::GFP_KERNEL)
+    pub fn work(&self, when: When, job: impl FnOnce() + Send + 'static) -> Result {
+        // SAFETY: The task is referenced.
+        unsafe { add_work(self.as_ptr(), when, job, GFP_KERNEL) }
     }
 
     /// Like [`TaskRef::work`], for contexts that must not sleep.
     ///
     /// # Errors
     /// The errors of [`TaskRef::work`].
-    pub fn work_atomic(&self, when: When, job: Job) -> Result {
-        self.add(when, job, GFP_ATOMIC, bindings::GFP_ATOMIC)
-    }
-
-    fn add(&self, when: When, job: Job, flags: kernel::alloc::Flags, gfp: u32) -> Result {
-        let _hold = Hold::new()?;
-        let queued = KBox::new(Queued { job, _hold }, flags)?;
-        // SAFETY: No preconditions.
-        let mode = unsafe {
-            match when {
-                When::Interrupt => c::ssi_twa_signal(),
-                When::OnReturn => c::ssi_twa_resume(),
-                When::Whenever => c::ssi_twa_none(),
-            }
-        };
-        let raw = KBox::into_raw(queued);
-        // SAFETY: The task is referenced. `raw` goes to run_queued(), or stays ours on an error.
-        let r = to_result(unsafe { c::ssi_task_work_add(self.as_ptr(), raw.cast(), mode, gfp) });
-        if r.is_err() {
-            // SAFETY: It was not queued.
-            drop(unsafe { KBox::from_raw(raw) });
-        }
-        r
+    pub fn work_atomic(&self, when: When, job: impl FnOnce() + Send + 'static) -> Result {
+        // SAFETY: The task is referenced.
+        unsafe { add_work(self.as_ptr(), when, job, GFP_ATOMIC) }
     }
 
     /// The wait status of its process, which has ended or is ending.
     pub fn exit_code(&self) -> i32 {
-        // SAFETY: The task is referenced.
-        unsafe { c::ssi_exit_code(self.as_ptr()) }
+        let t = self.as_ptr();
+        // SAFETY: The task is referenced, and its main thread is released last.
+        unsafe {
+            match (*(*t).signal).flags & c::SIGNAL_GROUP_EXIT {
+                0 => (*(*t).group_leader).exit_code,
+                _ => (*(*t).signal).group_exit_code,
+            }
+        }
     }
 
     /// Its name.
     pub fn comm(&self) -> [u8; 16] {
-        let mut c = [0; 16];
-        // SAFETY: The task is referenced, the buffer has TASK_COMM_LEN bytes.
-        unsafe { c::ssi_copy_comm(self.as_ptr(), c.as_mut_ptr()) };
-        c
+        // SAFETY: The task is referenced. The last byte is zero, also while the name changes.
+        let mut name = unsafe { (&raw const (*self.as_ptr()).comm).read_volatile() };
+        name.iter_mut()
+            .skip_while(|b| **b != 0)
+            .for_each(|b| *b = 0);
+        name
     }
-}
-
-/// Runs a job in the task for which it was queued.
-///
-/// # Safety
-/// `arg` is what [`TaskRef::work`] gave to the C side, and it is not used again.
-pub(super) unsafe fn run_queued(arg: *mut c_void) {
-    // SAFETY: The caller guarantees this: it came from KBox::into_raw() in TaskRef::add().
-    let queued = unsafe { KBox::from_raw(arg.cast::<Queued>()) };
-    let Queued { mut job, _hold } = KBox::into_inner(queued);
-    job();
-    // The closure is dropped before the module may be unloaded.
-    drop(job);
 }
 
 /// The caller's thread ID.
 pub fn tid() -> u32 {
-    // SAFETY: No preconditions.
-    unsafe { c::ssi_current_tid() }
+    // SAFETY: The task is the caller.
+    unsafe { (*current()).pid as u32 }
 }
 
 /// Makes the caller handle signals and restart system calls before it returns to user mode.
 pub fn pass_signals() -> Result {
-    // SAFETY: No preconditions.
-    to_result(unsafe { c::ssi_pass_signals() })
+    // SAFETY: The task is the caller.
+    unsafe { add_work(current(), When::Interrupt, || {}, GFP_KERNEL) }
 }
 
 /// The PID of the caller's process.
 pub fn tgid() -> u32 {
-    // SAFETY: No preconditions.
-    unsafe { c::ssi_current_tgid() }
+    // SAFETY: The task is the caller.
+    unsafe { (*current()).tgid as u32 }
 }
 
 /// Whether the caller is exiting.
 pub fn exiting() -> bool {
-    // SAFETY: Only the caller's own flags.
-    unsafe { c::ssi_exiting() != 0 }
-}
-
-/// While an `ExitWatch` exists, the module is told when tasks and their programs end.
-pub struct ExitWatch {
-    _claim: Claim,
-}
-
-static EXIT_WATCH: Single = Single::new();
-
-impl ExitWatch {
-    /// Starts to watch.
-    ///
-    /// # Errors
-    /// `EBUSY` when there is another one; `ENOENT` when this kernel lacks the tracepoints; `ENOMEM`.
-    pub fn new() -> Result<Self> {
-        let claim = EXIT_WATCH.claim()?;
-        // SAFETY: The claim proves that the probes are not registered.
-        to_result(unsafe { c::ssi_exit_probe_add() })?;
-        Ok(Self { _claim: claim })
-    }
-}
-
-impl Drop for ExitWatch {
-    fn drop(&mut self) {
-        // SAFETY: The probes are registered. None runs any more when this returns.
-        unsafe { c::ssi_exit_probe_remove() }
-    }
+    has_flag(c::PF_EXITING)
 }
 
 /// Writes to the caller's memory.
 pub fn user_write(to: u64, from: &[u8]) -> Result {
-    // SAFETY: The copy checks the user address.
-    to_result(unsafe { c::ssi_user_write(to, from.as_ptr().cast(), from.len()) })
+    UserSlice::new(UserPtr::from_addr(to as usize), from.len())
+        .writer()
+        .write_slice(from)
 }
 
 /// This kernel's monotonic clock, ns.
 pub fn now_ns() -> u64 {
     // SAFETY: No preconditions.
-    unsafe { c::ssi_ktime_ns() }
+    unsafe { c::ktime_get() as u64 }
 }
 
 /// Sleeps for this time.
 pub fn sleep_ms(ms: u32) {
     // SAFETY: Callers may sleep.
-    unsafe { c::ssi_msleep(ms) }
+    unsafe { c::fsleep(1000 * ms as usize) }
 }
 
 /// The module parameter `no_memory` of test builds.
@@ -372,6 +355,8 @@ unsafe fn add_work<F: FnOnce() + 'static>(
     f: F,
     flags: kernel::alloc::Flags,
 ) -> Result {
+    /// # Safety
+    /// Only the kernel calls this.
     unsafe extern "C" fn run<F: FnOnce()>(head: *mut c::callback_head) {
         // SAFETY: This is the first field of the box that was queued, and runs once.
         let Work { f, _hold, .. } =

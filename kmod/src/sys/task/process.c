@@ -5,6 +5,7 @@
 #include <linux/mm.h>
 #include <linux/namei.h>
 #include <linux/nsproxy.h>
+#include <linux/pid_namespace.h>
 #include <linux/sched/mm.h>
 #include <linux/sched/signal.h>
 #include <linux/task_io_accounting_ops.h>
@@ -203,7 +204,7 @@ void ssi_zombie_get(struct task_struct *t, struct ssi_zombie *z)
 		spin_unlock_irqrestore(&h->siglock, flags);
 	}
 	z->pid = t->pid;
-	ssi_copy_comm(t, z->comm);
+	strscpy_pad(z->comm, t->comm, TASK_COMM_LEN);
 	ssi_counts_get(t, &z->counts);
 	scoped_guard(rcu) {
 		const struct cred *c = __task_cred(t);
@@ -246,11 +247,11 @@ static u64 raise_time(u64 *time, u64 *rest, u64 least)
 void ssi_thread_time_raise(u32 tid, const u64 *used_ns)
 {
 	struct signal_struct *sig = current->signal;
-	struct task_struct *t = ssi_task_find(tid);
+	struct task_struct *t;
 
-	if (!t)
-		return;
-	if (same_thread_group(t, current)) {
+	guard(rcu)();
+	t = pid_task(find_pid_ns(tid, &init_pid_ns), PIDTYPE_PID);
+	if (t && same_thread_group(t, current)) {
 		spin_lock_irq(&current->sighand->siglock);
 		write_seqlock(&sig->stats_lock);
 		raise_time(&t->utime, &sig->utime, used_ns[0]);
@@ -260,7 +261,6 @@ void ssi_thread_time_raise(u32 tid, const u64 *used_ns)
 		write_sequnlock(&sig->stats_lock);
 		spin_unlock_irq(&current->sighand->siglock);
 	}
-	ssi_task_put(t);
 }
 
 /*

@@ -98,7 +98,6 @@ int ssi_thread_get(struct ssi_thread *t)
 	t->slack_ns = current->timer_slack_ns;
 	t->nice = task_nice(current);
 	t->policy = current->policy | (current->sched_reset_on_fork ? SCHED_RESET_ON_FORK : 0);
-	ssi_restart_get(t);
 	strscpy_pad(t->comm, current->comm, sizeof(t->comm));
 	return 0;
 }

@@ -63,6 +63,7 @@ pub fn thread_state() -> Result<ThreadState> {
     let mut t = ThreadState::default();
     // SAFETY: The caller is a user task.
     to_result(unsafe { c::ssi_thread_get(&mut t) })?;
+    (t.restart_kind, t.restart) = super::restart::restart();
     t.shift_restart(clock_offsets());
     Ok(t)
 }

@@ -1,67 +1,289 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
 //! Interrupted system calls of the caller, which continue through a restart block or are made again.
+//!
+//! sigtimedwait(2), semtimedop(2) and epoll_wait(2) have no restart block, and keep their deadline on the kernel stack. So a probe notes
+//! it when they go to sleep, and shortens the sleep of a call that is made again. The note is in the futex fields of the task's unused
+//! restart block.
 
+use super::{current, now_ns, ThreadState};
+use crate::image::RESUMED_CALL;
 use crate::sys::c;
 use crate::sys::prelude::*;
-use crate::sys::sync::single::{Claim, Single};
-use kernel::error::to_result;
+use crate::sys::probe::function::{Entry, Probe};
+use crate::sys::probe::syscall;
+use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 
-/// While this exists, sigtimedwait(2), semtimedop(2) and epoll_wait(2) keep their deadlines when the module interrupts them.
-pub struct DeadlineWatch {
-    _claim: Claim,
+/// The kinds of restart. 0 is any other call.
+const SLEEP: u32 = 1;
+const POLL: u32 = 2;
+const FUTEX: u32 = 3;
+const TIMED_WAIT: u32 = ThreadState::TIMED_WAIT;
+
+/// The functions that restart the first three, with their addresses once these are known. Sleeps on a CPU-time clock are interrupted
+/// in the same system calls as others, but have another function.
+static FUNCTIONS: [(&CStr, AtomicUsize); 3] = [
+    (c"hrtimer_nanosleep_restart", AtomicUsize::new(0)),
+    (c"do_restart_poll", AtomicUsize::new(0)),
+    (c"futex_wait_restart", AtomicUsize::new(0)),
+];
+
+/// Tells a note from other contents of the block, and from the notes of a module that was loaded earlier.
+static NOTE_MARK: AtomicU32 = AtomicU32::new(0);
+
+fn function_of(kind: u32) -> Option<usize> {
+    let (_, address) = FUNCTIONS.get(kind.checked_sub(1)? as usize)?;
+    Some(address.load(Relaxed)).filter(|address| *address != 0)
 }
 
-static DEADLINE_WATCH: Single = Single::new();
-
-impl DeadlineWatch {
-    /// Starts to note the deadlines.
-    ///
-    /// # Errors
-    /// `EBUSY` when it exists already; `ENOENT` when this kernel lacks the functions that are watched.
-    pub fn new() -> Result<Self> {
-        let claim = DEADLINE_WATCH.claim()?;
-        // SAFETY: The claim proves that the probe is not registered.
-        to_result(unsafe { c::ssi_deadlines_open() })?;
-        Ok(Self { _claim: claim })
+/// The function and the arguments in the caller's restart block, which no other task uses. Any bits are valid arguments.
+fn block() -> (*mut usize, *mut c::restart_block__bindgen_ty_1) {
+    // SAFETY: The task is the caller.
+    unsafe {
+        let block = &raw mut (*current()).restart_block;
+        (
+            (&raw mut (*block).fn_).cast(),
+            &raw mut (*block).__bindgen_anon_1,
+        )
     }
 }
 
-impl Drop for DeadlineWatch {
-    fn drop(&mut self) {
-        // SAFETY: It is registered, and only this function removes it.
-        unsafe { c::ssi_deadlines_close() }
+/// do_no_restart_syscall(), which is not exported. restart_syscall(2) must not use a note.
+fn no_restart() -> usize {
+    // SAFETY: This field never changes.
+    unsafe { c::init_task.restart_block.fn_ }.map_or(0, |f| f as usize)
+}
+
+/// The stack pointer, which tells the call from one that a signal handler makes meanwhile, and the deadline.
+fn note() -> Option<(usize, i64)> {
+    // SAFETY: See block().
+    let (function, futex) = unsafe { (*block().0, (*block().1).futex) };
+    (function == no_restart() && futex.flags == NOTE_MARK.load(Relaxed))
+        .then_some((futex.uaddr as usize, futex.time))
+}
+
+fn set_note(sp: usize, deadline: i64) {
+    // SAFETY: See block().
+    let (function, futex) = unsafe { (&mut *block().0, &mut (*block().1).futex) };
+    *function = no_restart();
+    (futex.flags, futex.uaddr, futex.time) = (NOTE_MARK.load(Relaxed), sp as *mut u32, deadline);
+}
+
+fn drop_note() {
+    if note().is_some() {
+        // SAFETY: See block().
+        unsafe { (*block().1).futex.flags = 0 }
+    }
+}
+
+fn is_timed_wait() -> bool {
+    let number = syscall::number() as u32;
+    let is_epoll = matches!(
+        number,
+        c::__NR_epoll_wait | c::__NR_epoll_pwait | c::__NR_epoll_pwait2
+    );
+    (is_epoll || matches!(number, c::__NR_rt_sigtimedwait | c::__NR_semtimedop))
+        && !syscall::is_compat()
+}
+
+/// The number of the caller's system call, with the marks in the upper half, which the kernel ignores.
+fn marked_number() -> u64 {
+    // SAFETY: The registers are the caller's own.
+    unsafe { (*syscall::registers()).orig_ax as u64 }
+}
+
+/// epoll_wait(2) can fail with `EINTR` before it sleeps. Then the note of an earlier call must not be taken for its own.
+fn epoll_begins(_: &mut Entry) {
+    if marked_number() & RESUMED_CALL == 0 {
+        drop_note();
+    }
+}
+
+/// schedule_hrtimeout_range(expires, slack, mode). The other two calls get here before they can fail with `EINTR`.
+///
+/// # Safety
+/// It is the handler of that function.
+unsafe fn sleeps(call: &mut Entry) {
+    if !syscall::is_from_user() || !is_timed_wait() {
+        return;
+    }
+    // SAFETY: These are the caller's own fields.
+    let (state, sp) = unsafe {
+        (
+            (&raw const (*current()).__state).read_volatile(),
+            (*syscall::registers()).sp,
+        )
+    };
+    // Another sleep: after the call has returned, or in a driver during a page fault.
+    if syscall::result() != -i64::from(c::ENOSYS) || state & c::TASK_UNINTERRUPTIBLE != 0 {
+        return;
+    }
+    // SAFETY: The argument is null, or a time on the caller's stack.
+    let Some(expires) = (unsafe { call.pointer::<i64>(0).as_mut() }) else {
+        return drop_note();
+    };
+    let is_relative = call.argument(2) as u32 & c::HRTIMER_MODE_REL != 0;
+    let base = if is_relative { now_ns() as i64 } else { 0 };
+    if let Some((_, deadline)) =
+        note().filter(|note| note.0 == sp && marked_number() & RESUMED_CALL != 0)
+    {
+        *expires = deadline.saturating_sub(base).max(0).min(*expires);
+    }
+    set_note(sp, base.saturating_add(*expires));
+}
+
+/// While the result exists, those three calls keep their deadlines when the module interrupts them.
+///
+/// # Errors
+/// `ENOENT` when this kernel lacks the functions that are watched.
+pub fn watch_deadlines() -> Result<Probe> {
+    // SAFETY: The handlers are for these functions.
+    unsafe {
+        // No other use of the block sets the top bit there.
+        NOTE_MARK.store(c::get_random_u32() | (1 << 31), Relaxed);
+        Probe::new(
+            &[
+                (c"schedule_hrtimeout_range", sleeps),
+                (c"__x64_sys_epoll_wait", epoll_begins),
+                (c"__x64_sys_epoll_pwait", epoll_begins),
+                (c"__x64_sys_epoll_pwait2", epoll_begins),
+            ],
+            None,
+        )
     }
 }
 
 /// If the caller is about to continue an interrupted system call through its restart block, remembers the function of
 /// that block as the one of `kind`, and returns true.
 pub fn learn_restart(kind: u32) -> bool {
-    // SAFETY: Only the caller's own fields.
-    unsafe { c::ssi_restart_learn(kind) != 0 }
+    if syscall::result() != i64::from(ERESTART_RESTARTBLOCK.to_errno()) {
+        return false;
+    }
+    let unknown = FUNCTIONS
+        .get(kind.wrapping_sub(1) as usize)
+        .filter(|_| !restart_known(kind));
+    if let Some((wanted, address)) = unknown {
+        let mut name = [0; 32];
+        // SAFETY: See block(). The format suits its argument, and the buffer has that size.
+        unsafe {
+            c::snprintf(
+                name.as_mut_ptr(),
+                name.len(),
+                c"%ps".as_char_ptr(),
+                *block().0,
+            );
+            if name.starts_with(wanted.to_bytes_with_nul()) {
+                address.store(*block().0, Relaxed);
+            }
+        }
+    }
+    true
 }
 
 /// Like [`learn_restart`], but the number of the system call determines the kind.
 pub fn learn_restart_by_call() {
-    let _ = learn_restart(0);
+    learn_restart(match syscall::number() as u32 {
+        c::__NR_nanosleep | c::__NR_clock_nanosleep => SLEEP,
+        c::__NR_poll => POLL,
+        c::__NR_futex => FUTEX,
+        _ => 0,
+    });
 }
 
 /// Whether restarts of `kind` can be set up on this node.
 pub fn restart_known(kind: u32) -> bool {
-    // SAFETY: No preconditions.
-    unsafe { c::ssi_restart_known(kind) != 0 }
+    kind == TIMED_WAIT || function_of(kind).is_some()
+}
+
+/// The kind and the arguments of the caller's restart block.
+pub(super) fn restart() -> (u32, [u64; 6]) {
+    // SAFETY: See block().
+    unsafe {
+        let from = *block().1;
+        let (s, p, f) = (from.nanosleep, from.poll, from.futex);
+        let kind = (SLEEP..=FUTEX).find(|kind| function_of(*kind) == Some(*block().0));
+        let kind = kind.or(note().map(|_| TIMED_WAIT)).unwrap_or(0);
+        let (left, end) = (s.__bindgen_anon_1.rmtp, || c::timespec64_to_ns(&p.end_time));
+        let arguments = match kind {
+            SLEEP => [
+                s.clockid as u64,
+                s.type_.into(),
+                left as u64,
+                s.expires as u64,
+                0,
+                0,
+            ],
+            POLL => [
+                p.ufds as u64,
+                p.nfds as u64,
+                p.has_timeout as u64,
+                end() as u64,
+                0,
+                0,
+            ],
+            FUTEX => [
+                f.uaddr as u64,
+                f.val.into(),
+                f.flags.into(),
+                f.bitset.into(),
+                f.time as u64,
+                f.uaddr2 as u64,
+            ],
+            TIMED_WAIT => [f.uaddr as u64, 0, 0, 0, f.time as u64, 0],
+            _ => [0u64; 6],
+        };
+        (kind, arguments)
+    }
 }
 
 /// Sets the caller's restart block, if `kind` is known. Times are on this kernel's clocks.
 pub fn set_restart(kind: u32, a: &[u64; 6]) {
-    if restart_known(kind) {
-        // SAFETY: There are six numbers, and the kind is known.
-        unsafe { c::ssi_restart_set(kind, a.as_ptr()) }
+    if kind == TIMED_WAIT {
+        return set_note(a[0] as usize, a[4].try_into().unwrap_or(i64::MAX));
+    }
+    let Some(function) = function_of(kind) else {
+        return;
+    };
+    // SAFETY: See block(). The function is the kernel's own for these arguments.
+    unsafe {
+        *block().0 = function;
+        let to = &mut *block().1;
+        match kind {
+            SLEEP => {
+                let s = &mut to.nanosleep;
+                (s.clockid, s.type_) = (a[0] as i32, a[1] as u32);
+                (s.__bindgen_anon_1.rmtp, s.expires) = (a[2] as *mut _, a[3] as i64);
+            }
+            POLL => {
+                let p = &mut to.poll;
+                (p.ufds, p.nfds, p.has_timeout) = (a[0] as *mut _, a[1] as i32, (a[2] != 0).into());
+                p.end_time = c::ns_to_timespec64(a[3] as i64);
+            }
+            _ => {
+                let f = &mut to.futex;
+                (f.uaddr, f.val, f.flags) = (a[0] as *mut u32, a[1] as u32, a[2] as u32);
+                (f.bitset, f.time, f.uaddr2) = (a[3] as u32, a[4] as i64, a[5] as *mut u32);
+            }
+        }
     }
 }
 
 /// Has a system call that only the module has interrupted be made again, instead of failing.
 pub fn restart_interrupted() {
-    // SAFETY: Only the caller's own registers.
-    unsafe { c::ssi_restart_interrupted() }
+    // SAFETY: The task is the caller.
+    let has_signal = unsafe { c::task_sigpending(current()) } != 0;
+    if syscall::result() != i64::from(EINTR.to_errno())
+        || (marked_number() as i64) < 0
+        || has_signal
+    {
+        return;
+    }
+    // A handler for a signal that comes during the move ends these waits, as always.
+    let ends = is_timed_wait() || marked_number() == u64::from(c::__NR_semop);
+    let restart = if ends { ERESTARTNOHAND } else { ERESTARTNOINTR };
+    syscall::set_result(restart.to_errno().into());
+    if is_timed_wait() && note().is_some() {
+        // SAFETY: The registers are the caller's own.
+        unsafe { (*syscall::registers()).orig_ax |= RESUMED_CALL as usize }
+    }
 }

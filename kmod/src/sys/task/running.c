@@ -26,30 +26,6 @@ int ssi_io_priority_get(struct task_struct *t)
 	return r;
 }
 
-int ssi_nice_get(struct task_struct *t)
-{
-	return task_nice(t);
-}
-
-/* `any` allows every priority; otherwise only those that the task could set itself. */
-int ssi_nice_set(struct task_struct *t, int nice, int any)
-{
-	nice = clamp(nice, MIN_NICE, MAX_NICE);
-	if (nice < task_nice(t) && !any && 20 - nice > task_rlimit(t, RLIMIT_NICE))
-		return -EACCES;
-	set_user_nice(t, nice);
-	return 0;
-}
-
-/* The processors on which a task may run, one bit for each. Returns the number of valid bytes in the mask. */
-u32 ssi_affinity_get(struct task_struct *t, u64 *mask, u32 words)
-{
-	u32 n = min_t(u32, cpumask_size() / sizeof(u64), words);
-
-	memcpy(mask, cpumask_bits(&t->cpus_mask), n * sizeof(u64));
-	return n * sizeof(u64);
-}
-
 /* All resource limits of a process, soft and hard. Returns 0 if it has ended. */
 int ssi_limits_get(struct task_struct *t, u64 (*limits)[2])
 {
@@ -97,30 +73,6 @@ void ssi_scheduling_get(struct task_struct *t, struct sched_attr *a)
 	a->sched_util_min = t->uclamp_req[UCLAMP_MIN].value;
 	a->sched_util_max = t->uclamp_req[UCLAMP_MAX].value;
 #endif
-}
-
-/*
- * Schedules a task like this. `keep_slice`: its time slice stays, as after sched_setscheduler(2). The kernel trusts
- * callers of sched_setattr_nocheck() with the values that it checks in system calls.
- */
-int ssi_scheduling_set(struct task_struct *t, const struct sched_attr *wanted, int keep_slice)
-{
-	struct sched_attr a = *wanted;
-
-	if (a.sched_flags & ~(u64)SCHED_FLAG_ALL)
-		return -EINVAL;
-	a.size = sizeof(a);
-	a.sched_nice = clamp(a.sched_nice, MIN_NICE, MAX_NICE);
-	if (keep_slice)
-		a.sched_runtime = t->se.custom_slice ? t->se.slice : 0;
-	if (a.sched_flags & SCHED_FLAG_KEEP_POLICY)
-		a.sched_policy = -1;
-	return sched_setattr_nocheck(t, &a);
-}
-
-int ssi_io_priority_set(struct task_struct *t, int priority)
-{
-	return set_task_ioprio(t, priority);
 }
 
 /*

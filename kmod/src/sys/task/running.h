@@ -9,14 +9,9 @@ struct sched_attr;
 struct task_struct;
 
 int ssi_io_priority_get(struct task_struct *t);
-int ssi_io_priority_set(struct task_struct *t, int priority);
-int ssi_nice_get(struct task_struct *t);
-int ssi_nice_set(struct task_struct *t, int nice, int any);
-u32 ssi_affinity_get(struct task_struct *t, u64 *mask, u32 words);
 int ssi_affinity_set(struct task_struct *t, const u64 *mask, u32 words);
 int ssi_limits_get(struct task_struct *t, u64 (*limits)[2]);
 int ssi_limit_replace(struct task_struct *t, u32 which, const u64 *from, const u64 *to);
 void ssi_scheduling_get(struct task_struct *t, struct sched_attr *a);
-int ssi_scheduling_set(struct task_struct *t, const struct sched_attr *wanted, int keep_slice);
 
 #endif

@@ -17,11 +17,15 @@ pub fn most_files() -> u32 {
 
 const _: () = assert!(size_of::<Scheduling>() == size_of::<c::sched_attr>());
 
+fn clamped(nice: i32) -> i32 {
+    nice.clamp(c::MIN_NICE, c::MAX_NICE as i32)
+}
+
 impl TaskRef {
     /// Its nice value.
     pub fn nice(&self) -> i32 {
         // SAFETY: The task is referenced.
-        unsafe { c::ssi_nice_get(self.as_ptr()) }
+        unsafe { c::task_nice(self.as_ptr()) }
     }
 
     /// Its I/O priority, as ioprio_get(2) returns it.
@@ -35,14 +39,26 @@ impl TaskRef {
     /// # Errors
     /// `EACCES`.
     pub fn set_nice(&self, nice: i32, any: bool) -> Result {
+        let nice = clamped(nice);
         // SAFETY: The task is referenced.
-        to_result(unsafe { c::ssi_nice_set(self.as_ptr(), nice, any.into()) })
+        let limit = unsafe { c::task_rlimit(self.as_ptr(), c::RLIMIT_NICE) };
+        if nice < self.nice() && !any && (20 - nice) as usize > limit {
+            return Err(EACCES);
+        }
+        // SAFETY: As above.
+        unsafe { c::set_user_nice(self.as_ptr(), nice as c_long) };
+        Ok(())
     }
 
     /// The processors on which it may run, one bit for each. Returns the number of valid bytes.
     pub fn affinity(&self, mask: &mut [u64]) -> usize {
-        // SAFETY: The task is referenced, the mask has that many words.
-        unsafe { c::ssi_affinity_get(self.as_ptr(), mask.as_mut_ptr(), mask.len() as u32) as usize }
+        // SAFETY: The task is referenced, and both masks have that many words.
+        unsafe {
+            let words = mask.len().min(c::cpumask_size() as usize / 8);
+            mask.as_mut_ptr()
+                .copy_from((&raw const (*self.as_ptr()).cpus_mask).cast(), words);
+            words * 8
+        }
     }
 
     /// The resource limits of its process.
@@ -70,14 +86,21 @@ impl TaskRef {
     /// # Errors
     /// `EINVAL` for values that no thread can have, or not this one; `EOPNOTSUPP` when this kernel lacks a feature.
     pub fn schedule(&self, like: &Scheduling, keep_slice: bool) -> Result {
-        // SAFETY: The task is referenced, and `like` has the layout of struct sched_attr.
-        to_result(unsafe {
-            c::ssi_scheduling_set(
-                self.as_ptr(),
-                core::ptr::from_ref(like).cast(),
-                keep_slice.into(),
-            )
-        })
+        // The kernel trusts callers of this function with the values that it checks in system calls.
+        if like.flags & !u64::from(c::SCHED_FLAG_ALL) != 0 {
+            return Err(EINVAL);
+        }
+        let (t, mut new) = (self.as_ptr(), *like);
+        (new.size, new.nice) = (size_of::<Scheduling>() as u32, clamped(like.nice));
+        if keep_slice {
+            // SAFETY: The task is referenced.
+            new.runtime_ns = unsafe { u64::from((*t).se.custom_slice != 0) * (*t).se.slice };
+        }
+        if like.flags & Scheduling::KEEP_POLICY != 0 {
+            new.policy = u32::MAX;
+        }
+        // SAFETY: The task is referenced, and `new` has the layout of struct sched_attr.
+        to_result(unsafe { c::sched_setattr_nocheck(t, (&raw const new).cast()) })
     }
 
     /// Sets its I/O priority, which the caller has checked.
@@ -86,7 +109,7 @@ impl TaskRef {
     /// `ENOMEM`.
     pub fn set_io_priority(&self, priority: i32) -> Result {
         // SAFETY: The task is referenced.
-        to_result(unsafe { c::ssi_io_priority_set(self.as_ptr(), priority) })
+        to_result(unsafe { c::set_task_ioprio(self.as_ptr(), priority) })
     }
 
     /// Sets the processors on which it may run. It gets only those that its cpuset permits.

@@ -6,7 +6,7 @@
 //! A pending signal is in one of two queues: that of a thread, or the common one of its process. The queue decides
 //! which threads may take the signal, so every function here names the queue that it uses.
 
-use super::{job, TaskRef, When};
+use super::{TaskRef, When};
 use crate::image::{Action, SigInfo, MAX_SIGNALS};
 use crate::linux::SIGKILL;
 use crate::sys::c;
@@ -54,7 +54,7 @@ impl TaskRef {
             // SAFETY: The reference is ours, and not used again.
             let t = unsafe { TaskRef::from_raw(t) };
             // SAFETY: The thread that runs this is a user task.
-            let looks = job(|| unsafe { c::ssi_signal_look() })?;
+            let looks = || unsafe { c::ssi_signal_look() };
             // A thread that has ended meanwhile takes no signal. Another thread did, or will.
             let _ = t.work(When::Interrupt, looks);
         }

@@ -6,7 +6,7 @@
 #include <linux/types.h>
 #include "generated/shared.h"
 
-/* The functions that sys/task/mod.rs, its parts and sys/sync/wait.rs call. */
+/* The functions that sys/task/mod.rs and its parts call. */
 int ssi_stopped_wake(struct task_struct *t, u64 *mask);
 bool ssi_is_stopping(struct task_struct *t);
 void ssi_stop_again(void);
@@ -23,10 +23,6 @@ struct task_struct;
 struct cred;
 struct group_info;
 struct sighand_struct;
-struct task_struct *ssi_task_find(u32 tid);
-struct task_struct *ssi_process_find(u32 pid);
-void ssi_task_put(struct task_struct *t);
-u32 ssi_task_tgid(struct task_struct *t);
 void ssi_counts_get(struct task_struct *t, struct ssi_counts *c);
 void ssi_counts_set(struct task_struct *t, const struct ssi_counts *c);
 void ssi_zombie_get(struct task_struct *t, struct ssi_zombie *z);
@@ -36,19 +32,6 @@ void ssi_usage_raise(const struct ssi_usage *u);
 void ssi_thread_time_raise(u32 tid, const u64 *used_ns);
 void ssi_processor_time_count(void);
 void ssi_say_core_dumped(void);
-u32 ssi_current_tid(void);
-u32 ssi_current_tgid(void);
-int ssi_has_work(void);
-int ssi_signal_pending(void);
-int ssi_fatal_signal_pending(void);
-int ssi_task_threads(struct task_struct *leader, u32 *tids, int max);
-int ssi_thread_ending(u32 tid);
-int ssi_process_ending(u32 pid);
-int ssi_task_work_add(struct task_struct *t, void *arg, int mode, gfp_t gfp);
-int ssi_twa_signal(void);
-int ssi_twa_resume(void);
-int ssi_twa_none(void);
-int ssi_pass_signals(void);
 bool ssi_is_confined(const struct cred *cred);
 size_t ssi_keyring_list(struct task_struct *t, u32 which, s32 *serials, size_t max);
 size_t ssi_key_name(s32 serial, char *name, size_t max);
@@ -73,7 +56,6 @@ void ssi_clock_offsets(s64 *monotonic_ns, s64 *boottime_ns);
 u64 ssi_clock_ns(int clock);
 u64 ssi_started_get(void);
 void ssi_started_set(u64 ns);
-int ssi_exiting(void);
 void ssi_rlimits_set(const u64 (*rlim)[2]);
 void ssi_rlimit_set(u32 which, u64 soft, u64 hard);
 void ssi_oom_score_adj_set(s32 adj);
@@ -82,38 +64,19 @@ int ssi_xstate_get(void **buf);
 void ssi_xstate_place(u32 feature, u32 *offset, u32 *size);
 bool ssi_may_use_amx(void);
 void ssi_kvfree(void *p);
-int ssi_deadlines_open(void);
-void ssi_deadlines_close(void);
-int ssi_restart_learn(u32 kind);
-int ssi_restart_known(u32 kind);
-u32 ssi_restart_kind(void);
-void ssi_restart_get(struct ssi_thread *t);
-void ssi_restart_set(u32 kind, const u64 *a);
 int ssi_thread_get(struct ssi_thread *t);
 void ssi_regs_set(const u64 *r);
 void ssi_puppet_regs(u64 *ip, u64 *sp, u64 *ax, u64 *di, u64 *si);
 void ssi_puppet_park(u64 ip, u64 sp);
 void ssi_puppet_call(u64 ip, u64 sp, u64 nr, const u64 *a);
 void ssi_seccomp_off(void);
-int ssi_exit_code(struct task_struct *t);
-void ssi_copy_comm(struct task_struct *t, u8 *comm);
 int ssi_in_vdso(void);
 u64 ssi_vdso(void);
 int ssi_frames_cut(u64 registers, u32 size);
-int ssi_user_write(u64 to, const void *from, size_t n);
-u64 ssi_ktime_ns(void);
-void ssi_msleep(u32 ms);
-int ssi_has_memory(void);
-struct mm_struct *ssi_mm_current_get(void);
-struct mm_struct *ssi_mm_of(struct task_struct *t);
-void ssi_mm_put(struct mm_struct *mm);
 void ssi_forget_user_memory(void);
 void ssi_rseq_set(const struct ssi_thread *t);
-void ssi_restart_interrupted(void);
 int ssi_cwd(char *buf, int len);
 int ssi_cwd_set(const char *name);
-int ssi_exit_probe_add(void);
-void ssi_exit_probe_remove(void);
 
 /* The functions that sys/task/family.rs calls. */
 int ssi_family(u32 root, struct ssi_member *v, int max);
@@ -159,12 +122,5 @@ int ssi_signal_take(struct ssi_siginfo *i);
 int ssi_waiting_put(int common, const struct ssi_siginfo *in, int n);
 void ssi_itimer_take(u64 *t);
 void ssi_itimer_put(const u64 *t);
-
-/* Implemented in sys/entry/mod.rs. */
-void ssi_rs_task_work(void *arg);
-
-/* Implemented in sys/entry/mod.rs; called in the task itself, inside tracepoint_srcu. */
-void ssi_rs_exiting(struct task_struct *t, u32 tid, u32 tgid, int last);
-void ssi_rs_executed(struct task_struct *t, u32 tgid);
 
 #endif

@@ -15,6 +15,7 @@ use crate::proto::file::Lock;
 use crate::sys::net::proxy::ForwardedSocket;
 use crate::sys::prelude::*;
 use crate::sys::probe::function::{Entry, Handler, OnDemand, Probe};
+use crate::sys::probe::remote::asks_for_owner;
 use crate::sys::probe::syscall;
 use crate::sys::{c, net};
 use core::mem::ManuallyDrop;
@@ -313,8 +314,7 @@ unsafe fn fcntl_begins(call: &mut Entry) {
     if let Some(proxy) = file.object() {
         proxy.fcntl_begins(&file, cmd, arg);
     } else if matches!(cmd, c::F_GETOWN | c::F_GETOWN_EX) {
-        // SAFETY: The caller holds the file.
-        unsafe { c::ssi_remote_get_owner(file.raw(), cmd, arg) };
+        asks_for_owner(&file.signals(), cmd == c::F_GETOWN_EX, arg);
     }
 }
 

@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The processes that have got the ID of semaphores or of a message queue from semget(2) or msgget(2). The kernel does not note them,
+//! and a process that has not used the object yet would leave it behind.
+
+use crate::image::ipc::IpcKind;
+use crate::proto::share::{group_of, GROUPS};
+use crate::sys::prelude::*;
+use crate::sys::probe::function::{Entry, Probe};
+use crate::sys::probe::syscall;
+use crate::sys::sync::table::table;
+use crate::sys::{c, task};
+use core::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use kernel::sync::Arc;
+
+/// The most notes of one group of users. Beyond it, a process counts as a user of an object only when it has used that.
+const MAX_NOTES: u32 = 16384;
+static COUNTS: [AtomicU32; GROUPS] = [const { AtomicU32::new(0) }; GROUPS];
+/// The second in which the notes of all processes that have ended were last dropped.
+static SWEPT_AT: AtomicU64 = AtomicU64::new(0);
+
+table! {
+    /// By [`key`]. The lock is taken under that of an object.
+    notes: Note
+}
+
+fn key(kind: u32, id: u32, pid: u32) -> u64 {
+    (u64::from(kind) << 63) | (u64::from(id) << 32) | u64::from(pid)
+}
+
+/// The notes about the same object that follow this key.
+fn after(key: u64) -> impl Iterator<Item = (u64, Arc<Note>)> {
+    let all = core::iter::successors(notes::next(Some(key)), |note| notes::next(Some(note.0)));
+    all.take_while(move |note| note.0 >> 32 == key >> 32)
+}
+
+/// A process, with a reference to its PID. Its drop does not sleep.
+pub struct Note(*mut c::pid, &'static AtomicU32);
+
+// SAFETY: Any task may use and release a reference to a PID.
+unsafe impl Send for Note {}
+// SAFETY: As above.
+unsafe impl Sync for Note {}
+
+impl Note {
+    /// One for the caller, if there is room.
+    fn new() -> Option<Self> {
+        let count = &COUNTS[group_of(kernel::current!().uid().into_raw().val)];
+        count
+            .fetch_update(Relaxed, Relaxed, |n| (n < MAX_NOTES).then_some(n + 1))
+            .ok()?;
+        // SAFETY: The task is the caller, so it has a PID.
+        Some(Self(
+            unsafe { c::get_task_pid(task::current(), c::PIDTYPE_TGID) },
+            count,
+        ))
+    }
+
+    fn lives(&self) -> bool {
+        // SAFETY: The PID is referenced.
+        unsafe { c::pid_has_task(self.0, c::PIDTYPE_TGID) }
+    }
+}
+
+impl Drop for Note {
+    fn drop(&mut self) {
+        self.1.fetch_sub(1, Relaxed);
+        // SAFETY: The reference is ours.
+        unsafe { c::put_pid(self.0) }
+    }
+}
+
+fn drop_ended(some: impl Iterator<Item = (u64, Arc<Note>)>) {
+    for (key, note) in some.filter(|(_, note)| !note.lives()) {
+        notes::remove_exact(key, &note);
+    }
+}
+
+/// Notes the ID that the caller's system call returns.
+fn note_result(kind: u32) -> Option<()> {
+    let id = u32::try_from(syscall::result() as i32).ok()?;
+    let own = key(kind, id, task::tgid());
+    if notes::peek(own, Note::lives) == Some(true) {
+        return None;
+    }
+    drop_ended(after(key(kind, id, 0)));
+    let note = Note::new().or_else(|| {
+        let second = task::now_ns() / 1_000_000_000;
+        (SWEPT_AT.swap(second, Relaxed) != second).then(|| drop_ended(notes::all()))?;
+        Note::new()
+    })?;
+    notes::insert(own, Arc::new(note, GFP_KERNEL).ok()?).ok()
+}
+
+/// The kind of the objects in a table of the kernel, if they matter.
+fn kind_of(table: usize) -> Option<u32> {
+    let mut kinds = [IpcKind::Set as u32, IpcKind::Queue as u32].into_iter();
+    // SAFETY: There is a table for each kind.
+    kinds.find(|kind| unsafe { c::ssi_ipc_table(*kind) } as usize == table)
+}
+
+/// ipcget(ns, ids, ops, params). A probe on its return would make every fork on this machine slower.
+fn asks(call: &mut Entry) {
+    if let Some(kind) = kind_of(call.argument(1)) {
+        let _ = syscall::on_return(move || _ = note_result(kind));
+    }
+}
+
+/// ipc_rmid(ids, object). An object that arrives from another node may get the same ID.
+///
+/// # Safety
+/// It is the handler of that function.
+unsafe fn removes(call: &mut Entry) {
+    if let Some(kind) = kind_of(call.argument(0)) {
+        // SAFETY: The caller has locked the object.
+        let id = unsafe { (*call.pointer::<c::kern_ipc_perm>(1)).id };
+        after(key(kind, id as u32, 0)).for_each(|(key, _)| drop(notes::remove(key)));
+    }
+}
+
+/// The next process after `pid` that has got the ID of an object, or 0. Does not sleep.
+#[no_mangle]
+pub(crate) extern "C" fn ssi_rs_next_asker(kind: u32, id: u32, pid: u32) -> u32 {
+    after(key(kind, id, pid))
+        .find(|(_, note)| note.lives())
+        .map_or(0, |(key, _)| key as u32)
+}
+
+/// While this exists, the module notes which processes ask for the ID of an object.
+pub struct IdWatch(Option<Probe>);
+
+impl IdWatch {
+    /// Starts that.
+    ///
+    /// # Errors
+    /// `ENOENT` when this kernel lacks the functions that are watched.
+    pub fn new() -> Result<Self> {
+        notes::init();
+        // SAFETY: The handlers are for these functions.
+        let probe = unsafe { Probe::new(&[(c"ipc_rmid", removes), (c"ipcget", asks)], None)? };
+        Ok(Self(Some(probe)))
+    }
+}
+
+impl Drop for IdWatch {
+    fn drop(&mut self) {
+        drop(self.0.take());
+        notes::keys().for_each(|key| drop(notes::remove(key)));
+    }
+}
