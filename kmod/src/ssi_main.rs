@@ -63,9 +63,6 @@ module! {
 /// The functions that the C side of the module calls.
 #[no_mangle]
 static SSI_HANDLERS: Handlers = Handlers {
-    park: puppet::park,
-    become_guest: migration::become_guest,
-    describe: dispatch::describe,
     shown_device: process::devices::shown,
     view: ViewHandlers {
         refresh: view::refresh,
@@ -95,7 +92,8 @@ struct Ssi {
     _sockets: sys::net::proxy::Protocol,
     // Work items of the pool use the view, so the pool is dropped first.
     _view: view::Service,
-    _memory: sys::mm::Device,
+    _device: sys::mm::device::Device,
+    _areas: sys::mm::area::ParkAreas,
     _alarms: sys::sync::alarm::Alarms,
     _text: sys::sync::work::Text,
 }
@@ -116,6 +114,7 @@ impl kernel::Module for Ssi {
         process::processes::init();
         memory::pager::pagers::init();
         memory::pager::by_pid::init();
+        memory::filling::fillings::init();
         memory::shared::shared_files::init();
         memory::source::sources::init();
         migration::outgoing::leaving::init();
@@ -126,7 +125,11 @@ impl kernel::Module for Ssi {
         process::strangers::strangers::init();
         let _alarms = sys::sync::alarm::Alarms::new::<Self>()?;
         let _pool = sys::sync::work::Pool::new()?;
-        let _memory = sys::mm::Device::new()?;
+        let _areas = sys::mm::area::ParkAreas::new(puppet::park)?;
+        let _device = sys::mm::device::Device::new(sys::mm::device::Control {
+            become_guest: migration::become_guest,
+            describe: dispatch::describe,
+        })?;
         let _sockets = sys::net::proxy::Protocol::new()?;
         let _devices = process::devices::Table::new();
         let _returned = process::returned::Records::new();
@@ -151,7 +154,8 @@ impl kernel::Module for Ssi {
             _pool,
             _devices,
             _sockets,
-            _memory,
+            _device,
+            _areas,
             _alarms,
             _text,
         })

@@ -177,7 +177,7 @@ fn build_one<'a>(
     }
     if m.is_paged() {
         let pager = pager.as_ref().ok_or(EBADMSG)?;
-        me.hook(m.start, m.end, pager)?;
+        crate::memory::private::hook(&me.memory(), m.start, m.end, pager)?;
     }
     Ok(())
 }

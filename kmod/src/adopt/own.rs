@@ -27,7 +27,7 @@ use crate::sys::fs::file::Held;
 use crate::sys::fs::own::{silence, Socket};
 use crate::sys::fs::terminal::Tty;
 use crate::sys::mm::caller::Caller;
-use crate::sys::mm::segment::Payer;
+use crate::sys::mm::charge::Payer;
 use crate::sys::mm::{FileRef, Memory};
 use crate::sys::nr;
 use crate::sys::prelude::*;

@@ -8,7 +8,7 @@ use crate::formats::aligned;
 pub const MAX_POLICIES: usize = 16_384;
 
 aligned! {
-    /// Body of [`super::Kind::Policy`]: struct ssi_policy of the C side.
+    /// Body of [`super::Kind::Policy`].
     #[derive(Default)]
     pub struct Policy {
         /// The first address of the mapping.

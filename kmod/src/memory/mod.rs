@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
 //! Memory that arrives after its process: [`pager`] receives it, and [`source`] writes it to a [`sink`]. Large files in memory
-//! arrive in the same way: [`shared`].
+//! arrive in the same way: [`shared`]. Faults ask for missing pages in [`private`] and [`filling`].
 
+pub mod filling;
 pub mod lull;
 pub mod origin;
 pub mod pager;
+pub mod private;
+mod reservation;
 pub mod shared;
 pub mod sink;
 pub mod source;

@@ -33,7 +33,7 @@ use crate::proto::id::NodeId;
 use crate::proto::pages::{PageKind, PageRun, PageRuns};
 use crate::proto::process::Notice;
 use crate::proto::wire::{self, Class, Kind};
-use crate::sys::mm::{Backing, DataPage, Found, PAGE};
+use crate::sys::mm::{DataPage, PAGE};
 use crate::sys::prelude::*;
 use crate::sys::probe::calls;
 use crate::sys::sync::table::table;
@@ -51,6 +51,22 @@ table! {
     /// The same by PID, because each exec and each end of a process asks for them. Of two pagers of a process, the
     /// earlier one is about to end.
     by_pid: Pager
+}
+
+/// The state of a page, as its pager knows it.
+pub(super) enum Found {
+    /// Zeros.
+    Zero,
+    /// Data.
+    Data(DataPage),
+    /// The contents of the mapped file.
+    File,
+    /// Not on this node yet.
+    Absent,
+    /// What the mapping itself defines: zeros, or the contents of the file.
+    Rest,
+    /// It will never arrive.
+    Lost,
 }
 
 enum Slot {
@@ -251,7 +267,7 @@ impl Pager {
     }
 
     /// Asks the source to send all pages, even if it does not push pages otherwise.
-    fn ask_all(&self) {
+    pub fn ask_all(&self) {
         if core::mem::replace(&mut self.inner.lock().asked_all, true) {
             return;
         }
@@ -443,10 +459,9 @@ impl Pager {
         }
         self.wait.wake();
     }
-}
 
-impl Backing for Pager {
-    fn lookup(&self, addr: u64, _writes: bool) -> Found {
+    /// What is known of the page at `addr`. Does not sleep.
+    pub(super) fn lookup(&self, addr: u64) -> Found {
         let i = self.inner.lock();
         match i.slot(addr) {
             Some(Slot::Data(p)) => Found::Data(p.clone()),
@@ -459,15 +474,8 @@ impl Backing for Pager {
         }
     }
 
-    fn fetch(&self, addr: u64, end: u64, _writes: bool, interruptible: bool) {
-        self.request(addr, end, interruptible);
-    }
-
-    fn fetch_all(&self) {
-        self.ask_all();
-    }
-
-    fn forget(&self, start: u64, end: u64) {
+    /// The pages of a range are not needed any more: they were unmapped, or are in their file.
+    pub(super) fn forget(&self, start: u64, end: u64) {
         let mut from = start;
         loop {
             // One page at a time, because pages are freed outside the lock.

@@ -6,13 +6,13 @@
 //! Each file has a [`Pager`] of its own, because it may outlive each of these processes. A thread watches it until it is whole, or
 //! nobody uses it any more.
 
+use super::filling::{Filling, Mappers};
 use super::pager::Pager;
 use crate::base::count::{Counted, Counts};
-use crate::image::OwnKind;
 use crate::proto::id::NodeId;
 use crate::sys::fs::file::Held;
-use crate::sys::mm::filling::{Filling, Mappers};
-use crate::sys::mm::{Backing, Memory};
+use crate::sys::mm::charge::Payer;
+use crate::sys::mm::Memory;
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
 use crate::sys::sync::work::{self, Queue};
@@ -38,8 +38,6 @@ pub const ANYWHERE: Range<u64> = 0..u64::MAX;
 pub struct SharedFile {
     pager: Arc<Pager>,
     file: Arc<Filling>,
-    /// Whether it is System V shared memory.
-    is_segment: bool,
     /// Whether its processes have arrived.
     is_kept: AtomicBool,
     _counted: Counted,
@@ -86,16 +84,15 @@ impl ArrivingFile {
         root: &TaskRef,
     ) -> Result<Self> {
         let counted = FILES.add(0)?;
-        let payer = Memory::of(root).ok_or(ESRCH)?;
+        let payer = Payer::of(&Memory::of(root).ok_or(ESRCH)?);
         let pager = Pager::of_file(token, root.tgid(), source)?;
         let watched = || -> Result<Self> {
-            let backing = pager.clone() as Arc<dyn Backing>;
             let file = SharedFile {
                 pager: pager.clone(),
-                file: Arc::new(Filling::new(files, pages, &payer, backing)?, GFP_KERNEL)?,
-                is_segment: files
-                    .iter()
-                    .any(|f| f.own().kind == OwnKind::Segment as u32),
+                file: Arc::new(
+                    Filling::new(files, pages, payer, pager.clone())?,
+                    GFP_KERNEL,
+                )?,
                 is_kept: AtomicBool::new(false),
                 _counted: counted,
             };
@@ -157,7 +154,7 @@ pub fn mapped_at(at: &Range<u64>) -> Option<Arc<Pager>> {
 
 /// The same for System V shared memory that the caller has attached.
 pub fn attached() -> Option<Arc<Pager>> {
-    of_caller(&ANYWHERE, |f| f.is_segment)
+    of_caller(&ANYWHERE, |f| f.file.is_segment)
 }
 
 /// The pagers of the files whose pages are on their way, and that a process has mapped or open.

@@ -19,7 +19,7 @@ use crate::proto::id::NodeId;
 use crate::proto::migration::MAX_IMAGE_BYTES;
 use crate::proto::uapi::{FileId, Reason};
 use crate::proto::wire::since;
-use crate::sys::mm::{Backing, Memory, PAGE64};
+use crate::sys::mm::{Memory, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::Until;
 use crate::sys::sync::work;
@@ -498,6 +498,6 @@ impl Mover {
 /// The memory of a process may be on two nodes at most.
 fn wait_for_pages(pid: u32) -> Judged<()> {
     let pagers = || Iterator::chain(pager::of_process(pid).into_iter(), shared::used_by(pid));
-    pagers().for_each(|pager| pager.fetch_all());
+    pagers().for_each(|pager| pager.ask_all());
     Ok(pagers().try_for_each(|pager| pager.wait_filled(Until::Kill, FILL_MS))?)
 }

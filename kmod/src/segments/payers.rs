@@ -3,7 +3,8 @@
 //! The cgroup towards which the pages count that a leader takes over from a member that leaves, and those that another
 //! node saves here.
 
-use crate::sys::mm::segment::{free_pages, limit_pages, Folio, Inode, Payer};
+use crate::sys::mm::charge::Payer;
+use crate::sys::mm::segment::{free_pages, limit_pages, Folio, Inode};
 use crate::sys::prelude::*;
 use kernel::rbtree::RBTree;
 use kernel::sync::Arc;

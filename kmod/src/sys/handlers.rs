@@ -6,19 +6,12 @@
 //! [`Handlers`], which the root of the module fills in.
 
 use super::mm::segment::SegmentHandlers;
-use super::mm::Parked;
 use super::task::view::Place;
 use crate::proto::view::{Hiding, Record};
 use crate::sys::prelude::*;
 
 /// The functions that handle calls from the C side.
 pub struct Handlers {
-    /// Handles a fault on a park page. No lock is held.
-    pub park: fn() -> Parked,
-    /// Handles `ioctl(BECOME)` of a stub, which waits for the image with this token from now on.
-    pub become_guest: fn(u64) -> Result,
-    /// Describes the state of the module in this buffer, and returns the length of the text.
-    pub describe: fn(&mut [u8]) -> usize,
     /// The number that this process sees for this device of NFS. Must not sleep.
     pub shown_device: fn(u32, u32) -> u32,
     /// What the mounts of ssi_proc.ko show.

@@ -3,7 +3,7 @@
 //! The memory that a pager needs itself: for pages that wait for the installer, and to remember those that are installed.
 
 use super::{pagers, Inner, Pager, Place, Slot};
-use crate::sys::mm::segment::Payer;
+use crate::sys::mm::charge::Payer;
 use crate::sys::mm::PAGE64;
 use crate::sys::prelude::*;
 use kernel::rbtree::RBTreeNode;

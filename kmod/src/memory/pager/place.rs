@@ -3,9 +3,7 @@
 //! Where a pager puts its pages.
 
 use super::Pager;
-use crate::sys::mm::filling::Filling;
-use crate::sys::mm::segment::Payer;
-use crate::sys::mm::Memory;
+use crate::sys::mm::charge::Payer;
 use crate::sys::prelude::*;
 
 /// The memory of a process, or a file in memory whose offsets serve as addresses.
@@ -24,40 +22,4 @@ pub trait Place: Send + Sync {
 
     /// All pages are installed: nothing asks the pager any more.
     fn complete(&self, pager: &Pager);
-}
-
-impl Place for Memory {
-    fn payer(&self) -> Payer {
-        Payer::of(self)
-    }
-
-    fn give(&self, addr: u64, data: &[u8], pager: &Pager) -> usize {
-        Memory::give(self, addr, data, pager)
-    }
-
-    fn install(&self, addr: u64, count: usize, pager: &Pager) -> Result<usize> {
-        Memory::install(self, addr, count, pager)
-    }
-
-    fn complete(&self, pager: &Pager) {
-        self.unhook(pager);
-    }
-}
-
-impl Place for Filling {
-    fn payer(&self) -> Payer {
-        Payer::of_filling(self)
-    }
-
-    fn give(&self, addr: u64, data: &[u8], _pager: &Pager) -> usize {
-        Filling::give(self, addr, data)
-    }
-
-    fn install(&self, addr: u64, count: usize, _pager: &Pager) -> Result<usize> {
-        Filling::install(self, addr, count)
-    }
-
-    fn complete(&self, _pager: &Pager) {
-        Filling::complete(self);
-    }
 }

@@ -79,7 +79,7 @@ impl Pager {
     }
 
     /// Requests the page at `addr`, in a mapping that ends at `end`. Waits until its state is known, or a signal arrives.
-    pub(super) fn request(&self, addr: u64, end: u64, interruptible: bool) {
+    pub(in crate::memory) fn request(&self, addr: u64, end: u64, interruptible: bool) {
         let began_ns = task::now_ns();
         let has_room = || !self.inner.lock().backlog.is_full();
         let _ = self.wait.wait(Until::Kill, BACKLOG_MS, has_room);

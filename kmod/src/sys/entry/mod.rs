@@ -3,7 +3,6 @@
 //! The functions that the module's C side calls by name. Most call those in [`super::handlers`]. Functions that the kernel gets
 //! as pointers stand where they are registered: see `pids.rs`, `calls.rs` and `work.rs`.
 
-pub(super) mod memory;
 pub(super) mod segments;
 pub(super) mod view;
 

@@ -22,7 +22,19 @@ impl Held {
         Ok((n > 0).then_some(path))
     }
 
-    /// Whether there is such a path.
+    /// Deletes that path.
+    pub fn delete_name(&self) {
+        // SAFETY: The file is referenced.
+        unsafe { c::ssi_name_delete(self.raw()) };
+    }
+
+    /// How many open files lead to its inode, under any name.
+    pub fn files_of_inode(&self) -> u32 {
+        // SAFETY: The file is referenced.
+        unsafe { c::ssi_shared_files(self.raw()) }
+    }
+
+    /// Whether it has a [`Self::shared_name`].
     pub fn has_shared_name(&self) -> bool {
         // SAFETY: The file is referenced; nothing is written.
         unsafe { c::ssi_shared_name(self.raw(), core::ptr::null_mut(), MAX_BYTES as c_int) > 0 }
@@ -56,8 +68,7 @@ impl HiddenNames {
     /// The files have their names on another node now.
     pub fn delete(mut self) {
         for (file, _) in core::mem::take(&mut self.0) {
-            // SAFETY: The file is referenced.
-            unsafe { c::ssi_name_delete(file.raw()) };
+            file.delete_name();
         }
     }
 }
@@ -83,8 +94,7 @@ impl NewNames {
     pub fn add(&mut self, file: &Held) -> Result {
         let pushed = self.0.push(file.clone(), GFP_KERNEL);
         if pushed.is_err() {
-            // SAFETY: The file is referenced.
-            unsafe { c::ssi_name_delete(file.raw()) };
+            file.delete_name();
         }
         Ok(pushed?)
     }
@@ -98,8 +108,7 @@ impl NewNames {
 impl Drop for NewNames {
     fn drop(&mut self) {
         for file in &self.0 {
-            // SAFETY: The file is referenced.
-            unsafe { c::ssi_name_delete(file.raw()) };
+            file.delete_name();
         }
     }
 }

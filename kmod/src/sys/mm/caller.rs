@@ -4,11 +4,10 @@
 
 use crate::image::{xstate_features, Cut, ProcessState, AMX_DATA};
 use crate::sys::c;
-use crate::sys::mm::{address, Backing, FileRef, How, Memory};
+use crate::sys::mm::{address, FileRef, How, Memory};
 use crate::sys::prelude::*;
 use core::marker::PhantomData;
 use kernel::error::to_result;
-use kernel::sync::Arc;
 
 /// The calling task, which has memory of its own.
 ///
@@ -35,12 +34,6 @@ impl Caller {
     pub fn memory(&self) -> Memory {
         // SAFETY: By the type invariant.
         unsafe { Memory::current() }
-    }
-
-    /// Maps a park area at `at`, or at any address if `at` is 0. Returns its base address.
-    pub fn map_area(&self, at: u64, slots_bytes: u64) -> Result<u64> {
-        // SAFETY: By the type invariant.
-        address(unsafe { c::ssi_area_map(at, slots_bytes) })
     }
 
     /// Unmaps a range.
@@ -88,12 +81,6 @@ impl Caller {
         Ok(())
     }
 
-    /// Sets whether children of the process begin with a copy of its park area, as puppets need it and programs do not.
-    pub fn set_areas_copied(&self, copied: bool) {
-        // SAFETY: By the type invariant.
-        unsafe { c::ssi_areas_copied(copied) };
-    }
-
     /// Sets whether new mappings are locked in memory, with the flags of mlockall(2).
     pub fn set_future_locks(&self, flags: u32) {
         // SAFETY: By the type invariant.
@@ -113,21 +100,6 @@ impl Caller {
     pub fn write_forced(&self, to: u64, from: &[u8]) -> Result {
         // SAFETY: By the type invariant; the kernel checks the range.
         to_result(unsafe { c::ssi_write_forced(to, from.as_ptr().cast(), from.len() as u32) })
-    }
-
-    /// Lets a pager provide the pages of one private mapping.
-    ///
-    /// # Errors
-    /// `EINVAL` when there is no such mapping; `ENOMEM`.
-    pub fn hook<B: Backing + 'static>(&self, start: u64, end: u64, backing: &Arc<B>) -> Result {
-        let owner = Arc::as_ptr(backing).cast();
-        let backing = KBox::into_raw(KBox::new(backing.clone() as Arc<dyn Backing>, GFP_KERNEL)?);
-        // SAFETY: By the type invariant. The box goes to the mapping, or stays ours on an error.
-        let hooked = unsafe { c::ssi_hook(start, end, backing.cast(), owner) };
-        to_result(hooked).inspect_err(|_| {
-            // SAFETY: No mapping has it, so it is still ours.
-            drop(unsafe { KBox::from_raw(backing) });
-        })
     }
 
     /// The state that all threads of its process share.

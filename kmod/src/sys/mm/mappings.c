@@ -131,14 +131,14 @@ static bool vma_get(struct vm_area_struct *vma, struct ssi_vma *r, u64 start, u6
 }
 
 /* Whether `mm` has more than `max` mappings, apart from park areas. */
-static bool has_more_vmas(struct mm_struct *mm, int max)
+static bool has_more_vmas(struct mm_struct *mm, const struct vm_operations_struct *park_ops, int max)
 {
 	struct vm_area_struct *vma;
 	VMA_ITERATOR(vmi, mm, 0);
 	int n = 0;
 
 	for_each_vma(vmi, vma) {
-		n += vma->vm_ops != &ssi_area_vm_ops;
+		n += vma->vm_ops != park_ops;
 		if (n > max)
 			return true;
 	}
@@ -149,7 +149,7 @@ static bool has_more_vmas(struct mm_struct *mm, int max)
  * Records of the mappings of `mm`, except for park areas. Ranges of guard pages have records of their own. The paths of
  * files go to `paths`. Returns the number of records, or -E2BIG if there are more than `max`, or their paths do not fit.
  */
-int ssi_vmas(struct mm_struct *mm, struct ssi_vma *v, int max, char *paths, u32 paths_len)
+int ssi_vmas(struct mm_struct *mm, const struct vm_operations_struct *park_ops, struct ssi_vma *v, int max, char *paths, u32 paths_len)
 {
 	struct paths p = { .to = paths, .size = paths_len, .tmp = kmalloc(PATH_MAX, GFP_KERNEL) };
 	struct vm_area_struct *vma;
@@ -169,12 +169,12 @@ int ssi_vmas(struct mm_struct *mm, struct ssi_vma *v, int max, char *paths, u32 
 		fsleep(1000);
 	}
 	/* Before the first path is looked up, because that takes the most time. */
-	if (has_more_vmas(mm, max)) {
+	if (has_more_vmas(mm, park_ops, max)) {
 		n = -E2BIG;
 		goto unlock;
 	}
 	for_each_vma(vmi, vma) {
-		if (vma->vm_ops == &ssi_area_vm_ops)
+		if (vma->vm_ops == park_ops)
 			continue;
 		for (start = vma->vm_start; start < vma->vm_end; start = end) {
 			/* A user can have as many ranges of guard pages as pages. */

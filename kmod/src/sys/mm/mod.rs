@@ -1,17 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! The memory of user tasks: their mappings and pages, and the pagers for pages that are still on another node.
+//! The memory of user tasks: their mappings and pages.
 
 pub mod alias;
+pub mod area;
 pub mod caller;
-mod charge;
+pub mod charge;
 pub mod conversion;
-pub mod filling;
+pub mod device;
+pub mod fault;
+pub mod gate;
+pub mod hook;
 mod policy;
 pub mod segment;
+pub mod tmpfs;
 pub mod vm_flags;
+pub mod vma;
 
-use super::sync::single::{Claim, Single};
 use crate::image::MAX_MAPPINGS;
 use crate::sys::c;
 use crate::sys::fs::file::Held;
@@ -58,32 +63,11 @@ pub use crate::proto::uapi::FileMark;
 type RawMm = bindings::mm_struct;
 pub(super) type RawFile = bindings::file;
 
-/// The control device and the pseudo file system, which exist until this is dropped.
-pub struct Device {
-    _claim: Claim,
-}
+/// A table of operations in a static.
+struct Operations<T>(T);
 
-static DEVICE: Single = Single::new();
-
-impl Device {
-    /// Creates both.
-    ///
-    /// # Errors
-    /// `EBUSY` when they exist already; the errors of their registration.
-    pub fn new() -> Result<Self> {
-        let claim = DEVICE.claim()?;
-        // SAFETY: The claim proves that they do not exist.
-        to_result(unsafe { c::ssi_mm_init() })?;
-        Ok(Self { _claim: claim })
-    }
-}
-
-impl Drop for Device {
-    fn drop(&mut self) {
-        // SAFETY: They exist, and only this function removes them.
-        unsafe { c::ssi_mm_exit() }
-    }
-}
+// SAFETY: Nothing changes such a table.
+unsafe impl<T> Sync for Operations<T> {}
 
 /// A reference to the memory of a process. Its pages stay even when its last task ends.
 pub struct Memory(NonNull<RawMm>);
@@ -141,6 +125,7 @@ impl Memory {
         let n = unsafe {
             c::ssi_vmas(
                 self.0.as_ptr(),
+                &area::OF_MAPPING.0,
                 v.as_mut_ptr(),
                 max as c_int,
                 paths.as_mut_ptr(),
@@ -206,37 +191,17 @@ impl Memory {
                 nowait.into(),
             )
         };
-        // SAFETY: The memory is held.
-        if unsafe { c::ssi_mm_unstable(self.0.as_ptr()) } != 0 {
+        if self.is_unstable() {
             return Err(EFAULT);
         }
         // SAFETY: The result is 1 only if a page was written there.
         unsafe { appended(to, n, file_is_known) }
     }
 
-    /// Installs up to `count` pages of `owner` for good, from `addr` on. Returns their number, or 0 if the mapping is
-    /// gone.
-    pub fn install<B: Backing>(&self, addr: u64, count: usize, owner: &B) -> Result<usize> {
-        let owner = core::ptr::from_ref(owner).cast();
-        // SAFETY: The owner is only compared.
-        let n = unsafe { c::ssi_install(self.0.as_ptr(), addr, count as c_int, owner) };
-        usize::try_from(n).map_err(|_| Error::from_errno(n))
-    }
-
-    /// Copies whole pages of data for good to `addr` and after it, where there are no pages yet. Stops at the end of a
-    /// mapping of `owner`, or when it would have to wait, even for free memory. Returns the number of pages.
-    pub fn give<B: Backing>(&self, addr: u64, data: &[u8], owner: &B) -> usize {
-        let count = (data.len() / PAGE) as c_int;
-        let owner = core::ptr::from_ref(owner).cast();
-        // SAFETY: There are `count` pages of data; the owner is only compared.
-        let n = unsafe { c::ssi_give(self.0.as_ptr(), addr, data.as_ptr().cast(), count, owner) };
-        usize::try_from(n).unwrap_or(0)
-    }
-
-    /// Turns the mappings of `owner` into ordinary mappings.
-    pub fn unhook<B: Backing>(&self, owner: &B) {
-        // SAFETY: As in `install`.
-        unsafe { c::ssi_unhook(self.0.as_ptr(), core::ptr::from_ref(owner).cast()) };
+    /// Whether it has lost pages to the OOM reaper, or is that of a fork that has failed.
+    pub fn is_unstable(&self) -> bool {
+        // SAFETY: It is referenced.
+        unsafe { c::ssi_mm_unstable(self.raw()) != 0 }
     }
 }
 
@@ -268,36 +233,6 @@ pub(super) unsafe fn appended(
     }
 }
 
-/// The state of a page, as its [`Backing`] knows it.
-pub enum Found {
-    /// Zeros.
-    Zero,
-    /// Data.
-    Data(DataPage),
-    /// The contents of the mapped file.
-    File,
-    /// Not on this node yet.
-    Absent,
-    /// What the mapping itself defines: zeros, or the contents of the file.
-    Rest,
-    /// It will never arrive.
-    Lost,
-}
-
-/// Provides the pages of a mapping whose pages come from another node. `writes` tells whether the fault wants to change the
-/// page.
-pub trait Backing: Send + Sync {
-    /// What is known of the page at `addr`. Takes a spinlock at most.
-    fn lookup(&self, addr: u64, writes: bool) -> Found;
-    /// Requests the page at `addr`, in a mapping that ends at `end`. Waits until its state is known, or a signal
-    /// arrives.
-    fn fetch(&self, addr: u64, end: u64, writes: bool, interruptible: bool);
-    /// Requests all pages, and does not wait.
-    fn fetch_all(&self);
-    /// Called when the pages of a range are not needed any more: they were unmapped, or are in their file.
-    fn forget(&self, start: u64, end: u64);
-}
-
 /// A page of data that was received. Clones share it. Its contents never change: mappings get it read-only, or get a
 /// copy.
 pub struct DataPage(pub(super) NonNull<bindings::page>);
@@ -308,16 +243,43 @@ unsafe impl Send for DataPage {}
 unsafe impl Sync for DataPage {}
 
 impl DataPage {
-    /// A page with a copy of `data`. Uses `old` again if nothing else uses that page.
+    /// A page with a copy of `data`. Uses `old` again if nothing else uses that page: the kernel would have to zero a new one.
     pub fn new(old: Option<Self>, data: &[u8]) -> Result<Self> {
         if data.len() != PAGE {
             return Err(EINVAL);
         }
-        let old = old.map_or(core::ptr::null_mut(), |p| p.into_raw());
-        // SAFETY: There is a page of data, and `old` is null or our reference.
-        NonNull::new(unsafe { c::ssi_page_new(old, data.as_ptr().cast()) })
-            .map(Self)
-            .ok_or(ENOMEM)
+        // SAFETY: The page is referenced.
+        let old = old.filter(|page| unsafe { c::page_count(page.0.as_ptr()) } == 1);
+        let new = || Self::allocate(c::GFP_HIGHUSER | c::__GFP_NOWARN);
+        let page = old.or_else(new).ok_or(ENOMEM)?;
+        // SAFETY: There is a page of data, and nobody else has this one.
+        unsafe { c::copy_page(page.address(), data.as_ptr().cast_mut().cast()) };
+        Ok(page)
+    }
+
+    /// A new page, which must be cleared by these flags or be passed to [`Self::new`].
+    fn allocate(flags: c::gfp_t) -> Option<Self> {
+        // SAFETY: No requirements. The reference is ours.
+        NonNull::new(unsafe { c::alloc_pages(flags, 0) }).map(Self)
+    }
+
+    /// Takes another reference.
+    ///
+    /// # Safety
+    /// `page` is null or referenced, and does not change while the result lives.
+    unsafe fn share(page: *mut c::page) -> Option<Self> {
+        NonNull::new(page).map(|page| Self::clone(&core::mem::ManuallyDrop::new(Self(page))))
+    }
+
+    fn address(&self) -> *mut c_void {
+        // SAFETY: The page is referenced.
+        unsafe { c::lowmem_page_address(self.0.as_ptr()) }
+    }
+
+    /// Its contents.
+    pub fn bytes(&self) -> &[u8] {
+        // SAFETY: The page is referenced, and does not change.
+        unsafe { core::slice::from_raw_parts(self.address().cast(), PAGE) }
     }
 
     /// The raw page, together with the reference.
@@ -329,7 +291,7 @@ impl DataPage {
 impl Clone for DataPage {
     fn clone(&self) -> Self {
         // SAFETY: We own a reference.
-        unsafe { c::ssi_page_get(self.0.as_ptr()) };
+        unsafe { c::get_page(self.0.as_ptr()) };
         Self(self.0)
     }
 }
@@ -337,7 +299,7 @@ impl Clone for DataPage {
 impl Drop for DataPage {
     fn drop(&mut self) {
         // SAFETY: The reference is ours.
-        unsafe { c::ssi_page_put(self.0.as_ptr()) }
+        unsafe { c::put_page(self.0.as_ptr()) }
     }
 }
 
@@ -354,14 +316,13 @@ pub enum Content {
 
 /// What a task does after a fault on a park page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(i32)]
 pub enum Parked {
     /// Return, so that signals are handled, and fault again.
-    Retry = 0,
+    Retry,
     /// Continue in user mode.
-    Run = 1,
+    Run,
     /// The module does not know this task.
-    Stray = 2,
+    Stray,
 }
 
 /// Converts the result of a call that maps memory: an address, or a negative errno.

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0-only
-/* Reading the pages of a process, and pages that were received. */
+/* Reading the pages of a process, and the number of free ones. */
 #include <linux/fs.h>
 #include <linux/highmem.h>
 #include <linux/mm.h>
 #include <linux/pagemap.h>
+#include <linux/vmstat.h>
 #include "mm.h"
 
 /*
@@ -147,32 +148,23 @@ unlock:
 }
 
 /*
- * A page with a copy of `from`. Takes over the reference to `old`, and uses that page if nobody else has it: the kernel
- * would have to zero a new one.
+ * Whether the kernel can give out `count` pages without reclaiming others first. It fills all memory with files, down
+ * to these marks. See __zone_watermark_ok().
  */
-struct page *ssi_page_new(struct page *old, const void *from)
+bool ssi_has_free_pages(unsigned long count)
 {
-	struct page *page = old;
+	struct zone *z;
+	int node, i;
 
-	if (page && page_count(page) != 1) {
-		put_page(page);
-		page = NULL;
+	for_each_online_node(node) {
+		for (i = 0; i < MAX_NR_ZONES; i++) {
+			z = &NODE_DATA(node)->node_zones[i];
+			if (populated_zone(z) && zone_page_state(z, NR_FREE_PAGES) >
+						 low_wmark_pages(z) + z->lowmem_reserve[ZONE_MOVABLE] + count)
+				return true;
+		}
 	}
-	if (!page)
-		page = alloc_page(GFP_HIGHUSER | __GFP_NOWARN);
-	if (page)
-		copy_page(page_address(page), (void *)from);
-	return page;
-}
-
-void ssi_page_get(struct page *page)
-{
-	get_page(page);
-}
-
-void ssi_page_put(struct page *page)
-{
-	put_page(page);
+	return false;
 }
 
 int ssi_page_is_zero(const void *p)

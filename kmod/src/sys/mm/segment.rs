@@ -6,6 +6,7 @@ use crate::dsm::futex::FutexOrder;
 use crate::dsm::wire::{Attributes, Change, Figures, Listed, Name, Op, PAGE_BYTES};
 use crate::sys::c;
 use crate::sys::fs::file::{zero_ended, Held};
+use crate::sys::mm::charge::Payer;
 use crate::sys::prelude::*;
 use crate::sys::sync::single::{Claim, Single};
 use core::ptr::NonNull;
@@ -252,25 +253,7 @@ impl Drop for Inode {
     }
 }
 
-/// A memory cgroup.
-///
-/// # Invariants
-///
-/// The pointer is null, or a reference is owned.
-pub struct Payer(pub(in crate::sys) *mut c::mem_cgroup);
-
-// SAFETY: Any task may charge a cgroup and release references to it.
-unsafe impl Send for Payer {}
-// SAFETY: As above.
-unsafe impl Sync for Payer {}
-
 impl Payer {
-    /// The one that pays for the memory of the caller.
-    pub fn current() -> Self {
-        // SAFETY: No requirements.
-        Self(unsafe { c::ssi_segment_payer_get() })
-    }
-
     /// Whether it can get so many pages, if need be in place of cached files. Reclaims nothing, and does not wait.
     pub fn has_room(&self, pages: u32) -> bool {
         // SAFETY: The cgroup is referenced.
@@ -290,13 +273,6 @@ impl Payer {
                 spare,
             )
         }
-    }
-}
-
-impl Drop for Payer {
-    fn drop(&mut self) {
-        // SAFETY: The reference is ours.
-        unsafe { c::ssi_segment_payer_put(self.0) }
     }
 }
 

@@ -4,6 +4,7 @@
 
 pub mod alarm;
 pub mod lock;
+pub mod rwsem;
 pub mod single;
 pub mod slot;
 pub mod table;

@@ -1,0 +1,202 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Mappings of programs whose faults the module handles for a while.
+
+use super::fault::{Fault, Outcome};
+use super::vm_flags::{VM_LOCKED, VM_LOCKONFAULT, VM_MIXEDMAP, VM_SHARED};
+use super::vma::{AreaMut, MmapGuard, VmArea};
+use super::{DataPage, PAGE};
+use crate::sys::c;
+use crate::sys::prelude::*;
+use core::cell::Cell;
+use core::marker::PhantomData;
+use core::ptr;
+use core::sync::atomic::AtomicPtr;
+use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use kernel::sync::{Arc, ArcBorrow};
+
+/// Handles the faults of mappings. It must keep the module loaded.
+pub trait Hook: Send + Sync + 'static {
+    /// Whether it is for shared mappings, or for private ones.
+    const IS_SHARED: bool;
+    /// Handles a fault.
+    fn fault(&self, fault: Fault<'_>) -> Outcome;
+    /// A mapping has ended.
+    fn unmapped(&self, _area: &VmArea) {}
+}
+
+/// What a hooked mapping shares with its parts and copies. Each has a reference in `vm_private_data`.
+struct Hooked<H> {
+    hook: Arc<H>,
+    /// The operations that it has otherwise. Its file keeps them.
+    plain: Option<&'static c::vm_operations_struct>,
+    added_flags: u64,
+    /// The task in [`Hooks::give`]. Only that one uses `given`: the address and the data.
+    giver: AtomicPtr<c::task_struct>,
+    given: Cell<(u64, *const [u8])>,
+}
+
+impl<H: Hook> Hooked<H> {
+    /// # Safety
+    /// The mapping has the operations of a `Hooks<H>`, and is locked while the result lives.
+    unsafe fn of<'a>(area: *mut c::vm_area_struct) -> ArcBorrow<'a, Self> {
+        // SAFETY: Such a mapping owns a reference.
+        unsafe { ArcBorrow::from_raw(VmArea::from_raw(area).private().cast()) }
+    }
+
+    /// The page that the caller itself is giving for this fault.
+    fn given_page(&self, fault: &Fault<'_>) -> Option<DataPage> {
+        if !fault.writes() || self.giver.load(Relaxed) != current!().as_ptr() {
+            return None;
+        }
+        let (start, data) = self.given.get();
+        let offset = fault.address().checked_sub(start)? as usize;
+        // SAFETY: The caller is within give(), which borrows the data, and has found it to be from vmalloc().
+        unsafe {
+            DataPage::share(c::vmalloc_to_page(
+                ptr::from_ref((&*data).get(offset)?).cast(),
+            ))
+        }
+    }
+
+    unsafe extern "C" fn fault(raw: *mut c::vm_fault) -> c::vm_fault_t {
+        // SAFETY: This is its handler.
+        let mut fault = unsafe { Fault::from_raw(raw) };
+        // SAFETY: The mapping has these operations. It may go away while the fault waits, hence the reference.
+        let this = Arc::from(unsafe { Self::of(fault.area().raw()) });
+        fault.of_file = this.plain.and_then(|ops| ops.fault);
+        match this.given_page(&fault) {
+            Some(page) => fault.with_page(page).0,
+            None => this.hook.fault(fault).0,
+        }
+    }
+
+    unsafe extern "C" fn open(area: *mut c::vm_area_struct) {
+        // SAFETY: The kernel passes the locked copy of a mapping with these operations, which needs its own reference.
+        unsafe {
+            let this = core::mem::ManuallyDrop::new(Arc::from(Self::of(area)));
+            if let Some(open) = this.plain.and_then(|ops| ops.open).filter(|_| H::IS_SHARED) {
+                open(area);
+            }
+        }
+    }
+
+    unsafe extern "C" fn close(area: *mut c::vm_area_struct) {
+        // SAFETY: The kernel passes a mapping with these operations that nobody else uses any more. Its reference ends.
+        unsafe {
+            let this = Arc::<Self>::from_raw((*area).vm_private_data.cast());
+            this.hook.unmapped(VmArea::from_raw(area));
+            if let Some(close) = this.plain.and_then(|ops| ops.close) {
+                close(area);
+            }
+        }
+    }
+}
+
+/// The operations of the mappings that have a hook of this type.
+pub struct Hooks<H>(pub(super) c::vm_operations_struct, PhantomData<H>);
+
+// SAFETY: The table never changes.
+unsafe impl<H: Hook> Sync for Hooks<H> {}
+
+impl<H: Hook> Hooks<H> {
+    /// The value of a static.
+    pub const NEW: Self = Self(
+        c::vm_operations_struct {
+            open: Some(Hooked::<H>::open),
+            close: Some(Hooked::<H>::close),
+            fault: Some(Hooked::<H>::fault),
+            // SAFETY: All operations may be null.
+            ..unsafe { core::mem::zeroed() }
+        },
+        PhantomData,
+    );
+
+    fn hooked<'a>(&self, area: &'a VmArea, hook: &H) -> Option<ArcBorrow<'a, Hooked<H>>> {
+        // SAFETY: It has these operations.
+        let hooked = ptr::eq(area.ops(), &self.0).then(|| unsafe { Hooked::<H>::of(area.raw()) });
+        hooked.filter(|hooked| ptr::eq(&*hooked.hook, hook))
+    }
+
+    /// Whether a mapping has this hook.
+    pub fn has(&self, area: &VmArea, hook: &H) -> bool {
+        self.hooked(area, hook).is_some()
+    }
+
+    /// Has `hook` handle the faults of a mapping.
+    ///
+    /// # Errors
+    /// `EINVAL` when the mapping does not suit; `ENOMEM`.
+    pub fn attach(&'static self, mut area: AreaMut<'_>, hook: Arc<H>) -> Result {
+        // SAFETY: The mapping is locked.
+        let (plain, has_pages) =
+            unsafe { (area.ops().as_ref(), !(*area.raw()).anon_vma.is_null()) };
+        let suits = if H::IS_SHARED {
+            !area.has(c::VM_SPECIAL as u64) && area.private().is_null()
+        } else {
+            // Pages are taken only where there are none yet.
+            let has_file = !area.raw_file().is_null();
+            !has_pages && plain.is_none_or(|o| has_file && o.fault.is_some() && o.close.is_none())
+        };
+        if !suits || area.has(VM_SHARED) != H::IS_SHARED {
+            return Err(EINVAL);
+        }
+        // This prevents merging, and keeps reclaim away. Also khugepaged and MADV_COLLAPSE, which would fill holes with zeros.
+        let mut added_flags = VM_MIXEDMAP;
+        if !H::IS_SHARED && area.has(VM_LOCKED) && !area.has(VM_LOCKONFAULT) {
+            // Otherwise mprotect(2) would wait for all its pages, with the lock that their installer needs. Later, reclaim marks
+            // the pages as locked when it finds them.
+            added_flags |= VM_LOCKONFAULT;
+        }
+        let hooked = Hooked {
+            hook,
+            plain,
+            added_flags,
+            giver: AtomicPtr::default(),
+            given: Cell::new((0, ptr::from_ref::<[u8]>(&[]))),
+        };
+        let hooked = Arc::new(hooked, GFP_KERNEL)?;
+        area.switch(added_flags, true);
+        // SAFETY: No fault runs after switch(). The reference goes to the mapping.
+        unsafe {
+            (*area.raw()).vm_private_data = Arc::into_raw(hooked).cast_mut().cast();
+            (&raw mut (*area.raw()).vm_ops).write_volatile(&self.0);
+        }
+        Ok(())
+    }
+
+    /// Turns a mapping into an ordinary one, if it has this hook.
+    pub fn detach(&self, mut area: AreaMut<'_>, hook: &H) {
+        if !self.has(&area, hook) {
+            return;
+        }
+        // SAFETY: The memory is locked for writing, and no fault runs after vma_start_write(). The mapping's reference ends.
+        unsafe {
+            c::vma_start_write(area.raw());
+            let hooked = Arc::<Hooked<H>>::from_raw(area.private().cast());
+            let plain = hooked.plain.map_or(ptr::null(), ptr::from_ref);
+            (&raw mut (*area.raw()).vm_ops).write_volatile(plain);
+            (*area.raw()).vm_private_data = ptr::null_mut();
+            area.switch(hooked.added_flags, false);
+        }
+    }
+
+    /// Copies pages from vmalloc() to `addr` and after it, where a private mapping with this hook has none yet. Returns their number.
+    pub fn give(&self, memory: &MmapGuard<'_>, hook: &H, addr: u64, data: &[u8]) -> Option<usize> {
+        // SAFETY: Any address is fine.
+        let is_vmalloc = unsafe { c::is_vmalloc_addr(data.as_ptr().cast()) };
+        if H::IS_SHARED || !is_vmalloc || data.as_ptr().addr() & (PAGE - 1) != 0 {
+            return None;
+        }
+        let area = memory.lookup(addr)?;
+        let hooked = self.hooked(area, hook)?;
+        let pages = area.pages_from(addr).min(data.len() / PAGE);
+        let (giver, me, nobody) = (&hooked.giver, current!().as_ptr(), ptr::null_mut());
+        giver.compare_exchange(nobody, me, Acquire, Relaxed).ok()?;
+        hooked.given.set((addr, &data[..pages * PAGE]));
+        // SAFETY: With a null pointer the lock is kept.
+        let given = unsafe { memory.write_faults(addr, pages, ptr::null_mut()) };
+        giver.store(nobody, Release);
+        given.ok()
+    }
+}
