@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
 //! Futexes in segments: wake-ups for other nodes, and robust mutexes whose owners have died with their nodes.
-//! shim/segment_futex.c knows the threads of this node that wait.
+//! [`waiters`] knows the threads of this node that wait.
 
 use super::calls::{self, Data};
 use super::pages;
 use super::segment::{segments, Phase, Segment, MOUNT};
+use super::waiters;
 use crate::base::bytes::joined;
 use crate::dsm::futex::FutexOrder;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::{Call, Op, Wake, PAGE_BYTES};
 use crate::link;
 use crate::proto::wire::{self, Class, Kind};
-use crate::sys::mm::segment::{next_robust_mutex, order_futex, wake_futex, Need};
+use crate::sys::mm::segment::Need;
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::Until;
 use crate::sys::task::{thread_ending, Ending};
@@ -35,7 +36,7 @@ const ALL_THREADS: u32 = 1 << 30;
 pub(super) fn carry_out(order: &FutexOrder, done: u32) -> u32 {
     let mut left = *order;
     left.count_off(done);
-    left.count_off(order_futex(&left));
+    left.count_off(waiters::carry_out(&left));
     if let Some(segment) = segments::get(order.segment.get()).filter(|_| left.left() != 0) {
         let mut unreached = segment.state.lock().others();
         let mut next: Nodes = unreached.iter().filter(|n| calls::is_recent(*n)).collect();
@@ -76,7 +77,7 @@ pub(super) fn answer(data: &[u8]) -> Result<Data> {
     if !segments::get(order.to_segment.get()).is_some_and(|to| to.state.lock().is_member()) {
         order.to_segment.set(0);
     }
-    joined(&[&order_futex(&order).to_le_bytes()])
+    joined(&[&waiters::carry_out(&order).to_le_bytes()])
 }
 
 /// Has the other members wake all threads that wait for a futex. Does not wait for them.
@@ -118,7 +119,7 @@ pub(super) fn wake_missed() {
 /// Handles the wake-up of another node.
 pub(super) fn frame(payload: &[u8]) -> Result {
     let (w, _) = wire::split::<Wake>(payload)?;
-    wake_futex(
+    waiters::wake(
         w.segment.get(),
         w.offset.get(),
         w.count.get(),
@@ -176,7 +177,7 @@ fn lives(tid: u32, nodes: Nodes) -> Result<bool> {
 /// Does what the kernel of a dead node would have done when its threads ended, for the mutexes that somebody waits for.
 pub(super) fn release_orphans(segment: &Segment) {
     let mut from = 0;
-    while let Some(offset) = next_robust_mutex(segment.id, from) {
+    while let Some(offset) = waiters::next_robust_mutex(segment.id, from) {
         from = offset + 1;
         let owner = update_word(segment, offset, |_| None).map_or(0, |word| word & OWNER);
         // Its owner has the segment mapped, so it runs on a member.
@@ -189,7 +190,7 @@ pub(super) fn release_orphans(segment: &Segment) {
         }
         let orphaned = |word: u32| (word & OWNER == owner).then_some(word & WAITERS | OWNER_DIED);
         if update_word(segment, offset, orphaned).is_ok() {
-            wake_futex(segment.id, offset, u32::MAX, u32::MAX);
+            waiters::wake(segment.id, offset, u32::MAX, u32::MAX);
             wake_others(segment.id, offset);
         }
     }

@@ -13,7 +13,6 @@ use crate::dsm::page::{Access, Safety};
 use crate::dsm::wire::{Assigned, Attributes, Call, Figures, Frozen, HotPage, Name, Op, Reported};
 use crate::proto::id::NodeId;
 use crate::proto::wire;
-use crate::sys::mm::segment::recheck_futexes;
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::{Until, Woken};
 use crate::sys::task::{now_ns, thread_ending, Ending};
@@ -133,7 +132,7 @@ fn about(segment: &Segment, from: NodeId, op: Op, call: &Call, data: &[u8]) -> R
             segment.needs_upkeep();
             segment.changed.ring();
             if core::mem::take(&mut state.was_frozen) {
-                recheck_futexes(segment.id);
+                super::waiters::recheck(segment.id);
             }
         }
         Op::Recover | Op::Report | Op::Assign | Op::Forget | Op::Install | Op::Go => {

@@ -25,6 +25,7 @@
 //! | `files` | the operations of the file system |
 //! | `aliases` | calls about the names and System V IDs of single nodes that lead to a segment |
 //! | `futex` | wake-ups between nodes, and mutexes whose owners have died with their nodes |
+//! | `futex_calls`, `waiters` | system calls on futexes, and the threads of this node that wait in them |
 //! | `upkeep` | the thread that repairs segments, and lets this node leave those that it does not use |
 //!
 //! # Lock order
@@ -38,6 +39,7 @@ mod append;
 pub mod calls;
 mod files;
 mod futex;
+mod futex_calls;
 mod holes;
 mod leader;
 mod member;
@@ -52,6 +54,7 @@ mod round;
 pub mod segment;
 mod upkeep;
 mod users;
+mod waiters;
 
 use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::{Call, Op};
@@ -93,6 +96,7 @@ static THREADS: Slot<[Thread; 2]> = Slot::new();
 /// The file system can be mounted until this is dropped.
 pub struct Service {
     _registration: Registration,
+    _waiters: waiters::Queue,
 }
 
 impl Service {
@@ -103,13 +107,18 @@ impl Service {
     pub fn new() -> Result<Self> {
         segments::init();
         segment::due::init();
+        let _waiters = waiters::Queue::new()?;
         let _registration = Registration::new()?;
-        Ok(Self { _registration })
+        Ok(Self {
+            _registration,
+            _waiters,
+        })
     }
 }
 
 /// The file system is mounted for the first time. That fails with `ENXIO` until this machine is a node.
 fn mount(mounted: Mounted) -> Result {
+    futex_calls::start()?;
     let mount = Mount::new(link::me().ok_or(ENXIO)?, mounted)?;
     let (of_turns, of_upkeep) = (mount.clone(), mount.clone());
     let threads = [

@@ -18,7 +18,7 @@ use crate::dsm::wire::{
 };
 use crate::proto::id::NodeId;
 use crate::proto::wire;
-use crate::sys::mm::segment::{recheck_futexes, Inode, Mounted};
+use crate::sys::mm::segment::{Inode, Mounted};
 use crate::sys::prelude::*;
 use crate::sys::sync::lock::{new_inheriting_mutex, InheritingMutex};
 use crate::sys::sync::slot::Slot;
@@ -559,7 +559,7 @@ impl Segment {
         self.mount.count.fetch_add(u32::MAX, Relaxed);
         self.mount.names.lock().recount(self.user, 1, 0);
         self.changed.ring();
-        recheck_futexes(self.id);
+        super::waiters::recheck(self.id);
     }
 
     /// Drops it without a round, and tells the other members.

@@ -47,6 +47,8 @@ impl Drop for ParkAreas {
     }
 }
 
+/// # Safety
+/// The kernel calls it for a park area.
 unsafe extern "C" fn fault(raw: *mut c::vm_fault) -> c::vm_fault_t {
     const JUMP: u32 = c::FAULT_FLAG_USER | c::FAULT_FLAG_INSTRUCTION | c::FAULT_FLAG_ALLOW_RETRY;
     // SAFETY: This is its handler.
@@ -72,12 +74,14 @@ unsafe extern "C" fn fault(raw: *mut c::vm_fault) -> c::vm_fault_t {
     outcome.0
 }
 
+/// # Safety
+/// The kernel calls it for a park area.
 unsafe extern "C" fn mmap(_file: *mut c::file, area: *mut c::vm_area_struct) -> c_int {
     let flags = c::VM_DONTCOPY | c::VM_DONTDUMP | c::VM_DONTEXPAND | c::VM_MIXEDMAP;
     // SAFETY: The kernel passes a new mapping, and has locked its memory for writing.
     unsafe {
         (*area).vm_ops = &OF_MAPPING.0;
-        c::vm_flags_mod(area, flags, 0);
+        c::vm_flags_set(area, flags);
     }
     0
 }
@@ -110,10 +114,10 @@ impl Caller {
             Held::from_raw(NonNull::new_unchecked(file))
         };
         let map = |at: u64, offset: u64, prot: u32, flags: u32| {
-            let (prot, flags) = ((c::PROT_READ | prot) as _, (c::MAP_PRIVATE | flags) as _);
-            let len = (bytes - offset) as usize;
+            let [prot, flags] = [c::PROT_READ | prot, c::MAP_PRIVATE | flags].map(|n| n as usize);
+            let [at, len, offset] = [at, bytes - offset, offset].map(|n| n as usize);
             // SAFETY: The caller has memory, and the file is referenced.
-            address(unsafe { c::vm_mmap(file.raw(), at as _, len, prot, flags, offset as _) } as _)
+            address(unsafe { c::vm_mmap(file.raw(), at, len, prot, flags, offset) } as isize)
         };
         // The area does not count against the limit of locked memory, nor are its pages needed at once.
         // SAFETY: The caller has memory.

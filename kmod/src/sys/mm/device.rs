@@ -31,6 +31,8 @@ extern "C" fn ioctl(_file: *mut c::file, command: u32, token: usize) -> isize {
     result.map_or_else(|e| e.to_errno() as isize, |()| 0)
 }
 
+/// # Safety
+/// `at` is valid.
 unsafe extern "C" fn read(_file: *mut c::file, to: *mut u8, room: usize, at: *mut i64) -> isize {
     let Ok(mut text) = KVVec::<u8>::of_zeros(STATE_BYTES) else {
         return ENOMEM.to_errno() as isize;

@@ -122,7 +122,8 @@ impl Gate {
             && file.unlocked_ioctl.is_none()
             && file.copy_file_range.is_none()
             && file.remap_file_range.is_none()
-            && file.splice_write.map(|f| f as *const ()) == Some(c::iter_file_splice_write as _);
+            && file.splice_write.map(|f| f as *const ())
+                == Some(c::iter_file_splice_write as *const ());
         if !is_known || files.iter().any(|f| kind(f) != kind(first)) {
             return None;
         }

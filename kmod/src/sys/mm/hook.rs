@@ -3,7 +3,7 @@
 //! Mappings of programs whose faults the module handles for a while.
 
 use super::fault::{Fault, Outcome};
-use super::vm_flags::{VM_LOCKED, VM_LOCKONFAULT, VM_MIXEDMAP, VM_SHARED};
+use super::vm_flags::{VM_IO, VM_LOCKED, VM_LOCKONFAULT, VM_MIXEDMAP, VM_PFNMAP, VM_SHARED};
 use super::vma::{AreaMut, MmapGuard, VmArea};
 use super::{DataPage, PAGE};
 use crate::sys::c;
@@ -59,6 +59,8 @@ impl<H: Hook> Hooked<H> {
         }
     }
 
+    /// # Safety
+    /// The kernel calls it for a mapping with these operations.
     unsafe extern "C" fn fault(raw: *mut c::vm_fault) -> c::vm_fault_t {
         // SAFETY: This is its handler.
         let mut fault = unsafe { Fault::from_raw(raw) };
@@ -71,6 +73,8 @@ impl<H: Hook> Hooked<H> {
         }
     }
 
+    /// # Safety
+    /// The kernel calls it for a mapping with these operations.
     unsafe extern "C" fn open(area: *mut c::vm_area_struct) {
         // SAFETY: The kernel passes the locked copy of a mapping with these operations, which needs its own reference.
         unsafe {
@@ -81,6 +85,8 @@ impl<H: Hook> Hooked<H> {
         }
     }
 
+    /// # Safety
+    /// The kernel calls it for a mapping with these operations.
     unsafe extern "C" fn close(area: *mut c::vm_area_struct) {
         // SAFETY: The kernel passes a mapping with these operations that nobody else uses any more. Its reference ends.
         unsafe {
@@ -132,7 +138,8 @@ impl<H: Hook> Hooks<H> {
         let (plain, has_pages) =
             unsafe { (area.ops().as_ref(), !(*area.raw()).anon_vma.is_null()) };
         let suits = if H::IS_SHARED {
-            !area.has(c::VM_SPECIAL as u64) && area.private().is_null()
+            !area.has(VM_IO | VM_PFNMAP | VM_MIXEDMAP | c::VM_DONTEXPAND as u64)
+                && area.private().is_null()
         } else {
             // Pages are taken only where there are none yet.
             let has_file = !area.raw_file().is_null();

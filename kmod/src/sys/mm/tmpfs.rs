@@ -59,6 +59,8 @@ impl Tmpfs {
 
     /// Whether a task has a descriptor of it.
     pub fn is_open_in(&self, task: &TaskRef) -> bool {
+        /// # Safety
+        /// The file is valid.
         unsafe extern "C" fn leads_to(inode: *const c_void, file: *mut c::file, _fd: u32) -> c_int {
             // SAFETY: The table of descriptors is locked.
             ptr::eq(unsafe { (*file).f_inode }, inode.cast()).into()

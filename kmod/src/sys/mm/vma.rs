@@ -98,9 +98,13 @@ impl core::ops::Deref for AreaMut<'_> {
 impl AreaMut<'_> {
     /// Sets or clears flags. Faults in the mapping wait from now on, until the memory is unlocked.
     pub(super) fn switch(&mut self, flags: u64, is_on: bool) {
-        let (set, clear) = if is_on { (flags, 0) } else { (0, flags) };
+        let change = if is_on {
+            c::vm_flags_set
+        } else {
+            c::vm_flags_clear
+        };
         // SAFETY: The memory is locked for writing.
-        unsafe { c::vm_flags_mod(self.raw(), set as usize, clear as usize) }
+        unsafe { change(self.raw(), flags as usize) }
     }
 }
 

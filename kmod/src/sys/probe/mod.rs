@@ -5,6 +5,7 @@
 pub mod calls;
 pub mod exits;
 pub mod function;
+pub mod futex;
 pub mod pids;
 pub mod remote;
 pub mod syscall;

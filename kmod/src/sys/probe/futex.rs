@@ -1,0 +1,289 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Notices the use of futexes in segments, and reaches the threads that wait for them.
+
+use super::syscall;
+use crate::dsm::wire::ID_BITS;
+use crate::sys::c;
+use crate::sys::fs::file::{zero_ended, Held};
+use crate::sys::mm::segment::FUTEX_MARK;
+use crate::sys::mm::vm_flags::{VM_MAYSHARE, VM_WRITE};
+use crate::sys::mm::vma::MmapGuard;
+use crate::sys::mm::PAGE64;
+use crate::sys::prelude::*;
+use crate::sys::task::{self, has_flag};
+use kernel::error::to_result;
+use kernel::sync::aref::ARef;
+use kernel::task::Task;
+use kernel::types::Opaque;
+
+pub use c::{
+    FUTEX2_PRIVATE, FUTEX_CMD_MASK, FUTEX_CMP_REQUEUE, FUTEX_OP_ADD, FUTEX_OP_CMP_GE,
+    FUTEX_OP_OPARG_SHIFT, FUTEX_PRIVATE_FLAG, FUTEX_REQUEUE, FUTEX_WAIT, FUTEX_WAITV_MAX,
+    FUTEX_WAIT_BITSET, FUTEX_WAKE, FUTEX_WAKE_BITSET, FUTEX_WAKE_OP,
+};
+
+/// A futex.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Word {
+    /// The ID of its segment; 0 if it lies in other memory.
+    pub segment: u64,
+    /// Where it lies, bytes.
+    pub offset: u64,
+}
+
+impl Word {
+    /// The one at an address.
+    pub fn at(memory: &MmapGuard<'_>, address: u64) -> Self {
+        let area = memory.lookup(address).filter(|a| !a.raw_file().is_null());
+        let area = area.filter(|a| a.has(VM_MAYSHARE) || !a.has(VM_WRITE));
+        area.map_or_else(Self::default, |area| Self {
+            // SAFETY: The mapping keeps its file.
+            segment: unsafe { Held::lent(area.raw_file()) }.segment(),
+            offset: (address - area.start()).wrapping_add(area.pgoff().wrapping_mul(PAGE64)),
+        })
+    }
+}
+
+/// Runs in the threads that use futexes, and must not sleep.
+pub trait Observer {
+    /// The caller uses a futex in a segment. Returns whether it waits. Then it gets a key under which no waker looks.
+    fn touches(word: Word) -> bool;
+    /// The caller begins `FUTEX_WAKE_OP` with this operation. Returns another one for the kernel.
+    fn operates(code: u32) -> Option<u32>;
+}
+
+/// All other futexes of the machine pay for the first test only.
+///
+/// # Safety
+/// ftrace calls it for its function.
+unsafe extern "C" fn hashed<O: Observer>(
+    _: usize,
+    _: usize,
+    _: *mut c::ftrace_ops,
+    regs: *mut c::ftrace_regs,
+) {
+    // SAFETY: The arguments were saved, and the first one is a key that the caller keeps. It is only changed before a wait, while no
+    // other task knows it.
+    unsafe {
+        let key = (*regs.cast::<c::__arch_ftrace_regs>()).regs.di as *mut c::futex_key;
+        let shared = (*key).shared;
+        if shared.offset & c::FUT_OFF_INODE == 0 || shared.i_seq & !ID_BITS != FUTEX_MARK {
+            return;
+        }
+        let word = Word {
+            segment: shared.i_seq & ID_BITS,
+            offset: (shared.pgoff as u64).wrapping_mul(PAGE64) | u64::from(shared.offset & !3),
+        };
+        if !has_flag(c::PF_KTHREAD) && O::touches(word) {
+            (*key).shared.i_seq ^= ID_BITS + 1;
+        }
+    }
+}
+
+/// # Safety
+/// ftrace calls it for its function.
+unsafe extern "C" fn operates<O: Observer>(
+    _: usize,
+    _: usize,
+    _: *mut c::ftrace_ops,
+    regs: *mut c::ftrace_regs,
+) {
+    // SAFETY: The arguments were saved. The sixth comes from the program, so it may have any value.
+    let code = unsafe { &mut (*regs.cast::<c::__arch_ftrace_regs>()).regs.r9 };
+    if let Some(other) = O::operates(*code as u32) {
+        *code = other as usize;
+    }
+}
+
+/// A function is traced until this is dropped. That costs its callers less than an fprobe.
+pub struct Tracer {
+    ops: KBox<Opaque<c::ftrace_ops>>,
+    is_registered: bool,
+}
+
+// SAFETY: Any task may unregister it.
+unsafe impl Send for Tracer {}
+// SAFETY: It has no methods.
+unsafe impl Sync for Tracer {}
+
+impl Tracer {
+    /// Begins to call `O`.
+    ///
+    /// # Errors
+    /// Those of ftrace.
+    pub fn for_futexes<O: Observer>() -> Result<[Self; 2]> {
+        Ok([
+            Self::new(c"futex_hash", Some(hashed::<O>))?,
+            Self::new(c"futex_wake_op", Some(operates::<O>))?,
+        ])
+    }
+
+    fn new(name: &CStr, func: c::ftrace_func_t) -> Result<Self> {
+        let ops = c::ftrace_ops {
+            func,
+            flags: c::FTRACE_OPS_FL_SAVE_ARGS as usize,
+            ..Default::default()
+        };
+        let (mut text, len) = (zero_ended(name.to_bytes())?, name.count_bytes() as c_int);
+        let mut this = Self {
+            ops: KBox::new(Opaque::new(ops), GFP_KERNEL)?,
+            is_registered: false,
+        };
+        // SAFETY: It stays at its address until it is unregistered. The filter admits only the function that the handler suits.
+        unsafe {
+            to_result(c::ftrace_set_filter(
+                this.ops.get(),
+                text.as_mut_ptr(),
+                len,
+                1,
+            ))?;
+            to_result(c::register_ftrace_function(this.ops.get()))?;
+        }
+        this.is_registered = true;
+        Ok(this)
+    }
+}
+
+impl Drop for Tracer {
+    fn drop(&mut self) {
+        // SAFETY: It is ours. The kernel waits for the handlers that run.
+        unsafe {
+            if self.is_registered {
+                c::unregister_ftrace_function(self.ops.get());
+            }
+            c::ftrace_free_filter(self.ops.get());
+        }
+    }
+}
+
+/// A system call on futexes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Call {
+    Futex,
+    Restart,
+    Wait,
+    WaitVector,
+    Wake,
+    Requeue,
+}
+
+impl Call {
+    /// That of the caller, unless it uses a futex for another reason.
+    pub fn current() -> Option<Self> {
+        let is_compat = syscall::is_compat();
+        // SAFETY: Only the caller changes this field.
+        let has_ring = unsafe { !(*task::current()).io_uring.is_null() };
+        // A thread that ends releases its robust mutexes. io_uring also works while another call returns.
+        let is_returning = has_ring && !is_compat && syscall::result() != -i64::from(c::ENOSYS);
+        match (syscall::number() as u32, is_compat) {
+            _ if is_returning || has_flag(c::PF_EXITING | c::PF_IO_WORKER) => None,
+            (c::__NR_futex, false) => Some(Self::Futex),
+            (c::__NR_ia32_futex | c::__NR_ia32_futex_time64, true) => Some(Self::Futex),
+            (c::__NR_restart_syscall, false) => Some(Self::Restart),
+            (c::__NR_ia32_restart_syscall, true) => Some(Self::Restart),
+            (c::__NR_futex_wait, _) => Some(Self::Wait),
+            (c::__NR_futex_waitv, _) => Some(Self::WaitVector),
+            (c::__NR_futex_wake, _) => Some(Self::Wake),
+            (c::__NR_futex_requeue, _) => Some(Self::Requeue),
+            _ => None,
+        }
+    }
+}
+
+/// The number and the address of the caller's system call, to notice if a debugger changes the registers.
+pub fn call_site() -> (usize, usize) {
+    // SAFETY: The registers are the caller's own.
+    let registers = unsafe { &*syscall::registers() };
+    (registers.orig_ax, registers.ip)
+}
+
+/// The address, the value and the bitset of the wait that the caller restarts.
+pub fn restarted_wait() -> (u64, u32, u32) {
+    let (mut value, mut bitset) = (0, 0);
+    // SAFETY: No requirements.
+    let address = unsafe { c::ssi_futex_restarted(&mut value, &mut bitset) };
+    (address, value, bitset)
+}
+
+/// Reads the caller's memory, unless that needs a fault.
+pub fn peek<const N: usize>(address: u64) -> Option<[u64; N]> {
+    let mut to = [0; N];
+    // SAFETY: The buffer has this size, and the copy checks the user address.
+    let failed = unsafe {
+        c::copy_from_user_nofault(to.as_mut_ptr().cast(), address as *const c_void, N * 8)
+    };
+    (failed == 0).then_some(to)
+}
+
+/// Whether a word of the caller can be read, and has this value.
+pub fn has_value(address: u64, value: u32) -> bool {
+    // SAFETY: The access checks the user address.
+    unsafe { c::ssi_futex_has_value(address, value) }
+}
+
+/// The same without a fault.
+pub fn has_value_now(address: u64, value: u32) -> bool {
+    // SAFETY: Faults are enabled again.
+    unsafe {
+        c::pagefault_disable();
+        let has = has_value(address, value);
+        c::pagefault_enable();
+        has
+    }
+}
+
+/// Changes a word of the caller by a `FUTEX_OP_*`, and returns its old value.
+///
+/// # Errors
+/// `EFAULT`, `ENOSYS`.
+pub fn change(address: u64, operation: u32, operand: i32) -> Result<i32> {
+    let (mut old, operation) = (0, operation as c_int);
+    // SAFETY: The access checks the user address.
+    to_result(unsafe {
+        c::arch_futex_atomic_op_inuser(operation, operand, &mut old, address as *mut u32)
+    })?;
+    Ok(old)
+}
+
+/// The address of the caller's list of robust mutexes, or 0.
+pub fn robust_list() -> u64 {
+    // SAFETY: Only the caller changes this field.
+    unsafe { (*task::current()).futex.robust_list as u64 }
+}
+
+/// Whether the caller has a real signal, and not only work that counts as one.
+pub fn has_signal() -> bool {
+    // SAFETY: No requirements.
+    unsafe { c::task_sigpending(task::current()) != 0 }
+}
+
+/// Has the caller restart its system call instead of sleeping.
+pub fn skip_sleep() {
+    // SAFETY: The flag may be set at any time.
+    unsafe { c::set_tsk_thread_flag(task::current(), c::TIF_NOTIFY_SIGNAL as c_int) }
+}
+
+/// A thread that sleeps in a system call.
+pub struct Sleeper(ARef<Task>);
+
+impl Sleeper {
+    /// The caller.
+    pub fn current() -> Self {
+        Self(ARef::from(&**current!()))
+    }
+
+    /// Its real-time priority, the lower the more urgent. All other threads have the same.
+    pub fn priority(&self) -> i32 {
+        // SAFETY: The task is referenced.
+        unsafe { (*self.0.as_ptr()).normal_prio }.min(c::MAX_RT_PRIO as c_int)
+    }
+
+    /// Ends its sleep as a signal without a handler does.
+    pub fn interrupt(&self) {
+        // SAFETY: The task is referenced, and the flag may be set at any time.
+        unsafe { c::set_tsk_thread_flag(self.0.as_ptr(), c::TIF_NOTIFY_SIGNAL as c_int) };
+        self.0.wake_up();
+    }
+}
