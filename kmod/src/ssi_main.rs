@@ -74,7 +74,6 @@ static SSI_HANDLERS: Handlers = Handlers {
         show: syscalls::state::show,
         show_machine: view::show_machine,
     },
-    segments: segments::HANDLERS,
 };
 
 struct Ssi {

@@ -159,7 +159,7 @@ unaligned! {
         pub mtime_ns: I64,
         /// Time of the last change of these attributes.
         pub ctime_ns: I64,
-        /// Its type and its permissions. From bit 16 on: see `ssi_segment_origin()`.
+        /// Its type and its permissions. From bit 16 on: its seals.
         pub mode: U32,
         /// Its owner.
         pub uid: U32,

@@ -3,15 +3,12 @@
 //! The operations of the file system. The kernel has checked the rights of the caller. Where another node has changed
 //! something since, they fail with `ESTALE`, and the kernel looks the path up again.
 
-use super::append;
 use super::calls::{self, Data};
-use super::holes;
 use super::leader::{self, patiently};
 use super::member::{self, NAMES_AT_ONCE};
 use super::names::removal_of;
 use super::pages;
 use super::segment::{segments, Meta, Mount, Phase, Segment};
-use super::users;
 use crate::base::bytes::joined;
 use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::{
@@ -19,10 +16,10 @@ use crate::dsm::wire::{
     ID_BITS, ROOT,
 };
 use crate::proto::wire;
-use crate::sys::mm::segment::{new_copies, real_time_ns, Inode, Need, OpenSegment};
+use crate::sys::fs::segment::new_copies;
+use crate::sys::mm::segment::{real_time_ns, Inode};
 use crate::sys::prelude::*;
 use crate::sys::sync::work;
-use kernel::sync::Arc;
 use zerocopy::{FromBytes, IntoBytes};
 
 /// The segment with this name. `EBUSY`: another node is just giving the name to one.
@@ -280,77 +277,4 @@ pub(super) fn figures(id: u64) -> Result<KVec<Figures>> {
     }
     calls::ask_around(mount.me, &call, &[], |_, data| add(&data))?;
     Ok(all)
-}
-
-/// An open file, and its number among the payers. It keeps this node a member.
-struct Use(Arc<Segment>, u64);
-
-impl Use {
-    fn new(mount: &Arc<Mount>, id: u64) -> Result<Self> {
-        let mut new = Self(users::add(mount, id)?, 0);
-        new.1 = new.0.state.lock().payers.add()?;
-        Ok(new)
-    }
-}
-
-impl Drop for Use {
-    fn drop(&mut self) {
-        self.0.state.lock().payers.remove(self.1);
-        if !self.0.drop_user() {
-            return;
-        }
-        if let Some(_leading) = self.0.leading.try_lock() {
-            leader::release(&self.0);
-        }
-        self.0.needs_upkeep();
-    }
-}
-
-impl OpenSegment for Use {
-    fn try_page(&self, page: u64, need: Need) -> Result {
-        pages::try_page(&self.0, page, need)
-    }
-
-    fn read_ahead(&self, page: u64, need: Need) {
-        pages::read_ahead(&self.0, page, need, |from| match need.skips_holes() {
-            true => holes::extent(&self.0, from),
-            false => from..u64::MAX,
-        });
-    }
-
-    fn seek(&self, page: u64, is_hole: bool) -> u64 {
-        match is_hole {
-            true => holes::next_hole(&self.0, page),
-            false => holes::next_data(&self.0, page),
-        }
-    }
-
-    fn wait(&self, page: u64, need: Need) -> Result {
-        pages::wait(&self.0, page, need)
-    }
-
-    fn begin_append(&self) -> Result<bool> {
-        append::begin(&self.0)
-    }
-
-    fn end_append(&self) {
-        append::end(&self.0);
-    }
-
-    fn sync(&self) -> Result {
-        pages::sync(&self.0)
-    }
-}
-
-pub(super) fn open(id: u64) -> Result<Arc<dyn OpenSegment>> {
-    let mount = Mount::get()?;
-    let mut kept: Option<Use> = None;
-    patiently(|| {
-        let still_there = kept
-            .take()
-            .filter(|u| u.0.state.lock().phase != Phase::Gone);
-        let open = kept.insert(still_there.map_or_else(|| Use::new(&mount, id), Ok)?);
-        users::join(&open.0)
-    })?;
-    Ok(Arc::new(kept.ok_or(EIO)?, GFP_KERNEL)?)
 }

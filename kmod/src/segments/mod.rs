@@ -22,10 +22,11 @@
 //! | `holes` | the pages that no node has touched |
 //! | `room` | the room that the target of a move reserves |
 //! | `users` | what keeps this node a member of a segment, and of its directories |
-//! | `files` | the operations of the file system |
+//! | `files` | creating, finding, naming and changing segments |
 //! | `aliases` | calls about the names and System V IDs of single nodes that lead to a segment |
 //! | `futex` | wake-ups between nodes, and mutexes whose owners have died with their nodes |
 //! | `futex_calls`, `waiters` | system calls on futexes, and the threads of this node that wait in them |
+//! | `fs` | the system calls on the file system |
 //! | `upkeep` | the thread that repairs segments, and lets this node leave those that it does not use |
 //!
 //! # Lock order
@@ -38,6 +39,7 @@ mod alive;
 mod append;
 pub mod calls;
 mod files;
+mod fs;
 mod futex;
 mod futex_calls;
 mod holes;
@@ -62,33 +64,14 @@ use crate::link;
 use crate::procfs::text::Text;
 use crate::proto::id::NodeId;
 use crate::proto::wire::{self, Kind};
-use crate::sys::mm::segment::{Mounted, Registration, SegmentHandlers};
+use crate::sys::fs::segment::Registration;
+use crate::sys::mm::segment::Mounted;
 use crate::sys::prelude::*;
 use crate::sys::sync::slot::Slot;
 use crate::sys::sync::work::Thread;
 use calls::Places;
 use kernel::sync::Arc;
 use segment::{segments, Mount, MOUNT};
-
-/// The functions that the file system calls.
-pub const HANDLERS: SegmentHandlers = SegmentHandlers {
-    mount,
-    unmount,
-    lookup: files::lookup,
-    list: files::list,
-    create: files::create,
-    rename: files::rename,
-    change: files::change,
-    refresh: files::refresh,
-    copies: files::copies,
-    next_unnamed: files::next_unnamed,
-    figures: files::figures,
-    ask_all: aliases::ask_all,
-    open: files::open,
-    carry_out: futex::carry_out,
-    wake_others: futex::wake_others,
-    wake_missed: futex::wake_missed,
-};
 
 /// The threads that run while the file system is mounted.
 static THREADS: Slot<[Thread; 2]> = Slot::new();
@@ -108,7 +91,7 @@ impl Service {
         segments::init();
         segment::due::init();
         let _waiters = waiters::Queue::new()?;
-        let _registration = Registration::new()?;
+        let _registration = Registration::new(&fs::Segments)?;
         Ok(Self {
             _registration,
             _waiters,
@@ -140,6 +123,9 @@ fn unmount() {
         mount.close();
     }
 }
+
+/// The last inode is gone, too. Also after a mount has failed.
+fn unmounted() {}
 
 /// Handles a frame about segments.
 ///

@@ -294,7 +294,7 @@ impl Steps<'_> {
 }
 
 fn access_for(need: Need) -> Access {
-    match need.writes() {
+    match need.writes {
         true => Access::Modified,
         false => Access::Shared,
     }
@@ -311,11 +311,11 @@ pub(super) fn obtain(segment: &Segment, state: &mut State, index: u64, need: Nee
         _ if now_ns().saturating_sub(state.stopped_ns) > STOPPED_NS => return Err(EIO),
         _ => return Err(EAGAIN),
     }
-    if !need.may_extend() && index >= state.meta.description.attributes.pages() {
+    if !need.may_extend && index >= state.meta.description.attributes.pages() {
         return Err(ENXIO);
     }
     let access = access_for(need);
-    if need.writes() && state.has_two_copies() {
+    if need.writes && state.has_two_copies() {
         return with_steps(segment, state, |steps| {
             steps.obtain(index, access)?;
             steps.admit_write(index)
@@ -342,13 +342,13 @@ pub(super) fn obtain(segment: &Segment, state: &mut State, index: u64, need: Nee
     with_steps(segment, state, |steps| steps.obtain(index, access))
 }
 
-/// Like [`obtain`], for a program that is about to use the page. The caller holds its lock. `EINPROGRESS`: it is time for
+/// Like [`obtain`], for a program that is about to use the page. The caller holds its lock. Returns whether it is time for
 /// [`read_ahead`].
-pub(super) fn try_page(segment: &Segment, index: u64, need: Need) -> Result {
+pub(super) fn try_page(segment: &Segment, index: u64, need: Need) -> Result<bool> {
     let mut state = segment.state.lock();
     let obtained = obtain(segment, &mut state, index, need);
     if state.others().is_empty() {
-        return obtained;
+        return obtained.map(|()| false);
     }
     let (state, access, by, now_ns) = (&mut *state, access_for(need), instruction(), now_ns());
     if obtained == Err(EAGAIN) {
@@ -366,10 +366,7 @@ pub(super) fn try_page(segment: &Segment, index: u64, need: Need) -> Result {
     if let Some(entry) = lower.and_then(|lower| state.pages.get_mut(&lower)) {
         entry.habit.end_keeping(turn_ns, now_ns);
     }
-    match state.streams.touch(index, access) && need.reads_ahead() {
-        true => Err(EINPROGRESS),
-        false => Ok(()),
-    }
+    Ok(state.streams.touch(index, access))
 }
 
 /// Asks for the pages that a program will need after this one. `extent` finds the next ones that are worth it.
@@ -422,19 +419,12 @@ pub(super) fn fetch_all(
     count == pages.count()
 }
 
-/// Waits until it is worth calling [`try_page`] again.
+/// Waits until it is worth calling [`try_page`] again; only briefly if the caller holds a lock.
 ///
 /// # Errors
 /// `EINTR`; `ETIMEDOUT` when a brief wait is over.
-pub(super) fn wait(segment: &Segment, index: u64, need: Need) -> Result {
-    let until = if need.is_brief() {
-        Until::KillHoldingLock
-    } else if need.is_interruptible() {
-        Until::Signal
-    } else {
-        Until::Kill
-    };
-    let end_ns = need.is_brief().then(|| now_ns() + u64::from(BRIEF_MS) * MS);
+pub(super) fn wait(segment: &Segment, index: u64, need: Need, until: Until) -> Result {
+    let end_ns = (until == Until::KillHoldingLock).then(|| now_ns() + u64::from(BRIEF_MS) * MS);
     loop {
         let seen = segment.changed.rings();
         if obtain(segment, &mut segment.state.lock(), index, need) != Err(EAGAIN) {

@@ -505,7 +505,7 @@ impl Segment {
         let mut state = self.state.lock();
         self.recount(&mut state, |state| state.users -= 1);
         if state.users == 0 {
-            self.inode.unreserve();
+            self.inode.unreserve(0);
             (state.unused_ns, state.due_ns) = (now_ns(), 0);
         }
         state.users == 0

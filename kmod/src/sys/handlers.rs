@@ -5,7 +5,6 @@
 //! `sys` is the lowest layer, and knows nothing of the others. So it passes these calls to the functions in
 //! [`Handlers`], which the root of the module fills in.
 
-use super::mm::segment::SegmentHandlers;
 use super::task::view::Place;
 use crate::proto::view::{Hiding, Record};
 use crate::sys::prelude::*;
@@ -16,8 +15,6 @@ pub struct Handlers {
     pub shown_device: fn(u32, u32) -> u32,
     /// What the mounts of ssi_proc.ko show.
     pub view: ViewHandlers,
-    /// The file system of segments.
-    pub segments: SegmentHandlers,
 }
 
 /// What the mounts of ssi_proc.ko show. `show` and `show_machine` print to their last argument. Like `refresh`, they

@@ -12,5 +12,6 @@ mod look;
 pub mod nfs;
 pub mod own;
 pub mod pidfd;
+pub mod segment;
 pub mod shared_name;
 pub mod terminal;

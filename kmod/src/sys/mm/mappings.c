@@ -10,7 +10,7 @@
 #include <linux/mm.h>
 #include <linux/slab.h>
 #include "mm.h"
-#include "shim/segment.h"
+#include "segment.h"
 #include "sys/fs/copy.h"
 #include "sys/fs/file.h"
 

@@ -1,0 +1,394 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Directories of segments, and their dentries.
+
+use super::inode::{permission, setattr};
+use super::{free, fs, fsuid, open, status, Open};
+use crate::dsm::wire::{Attributes, Name};
+use crate::sys::c;
+use crate::sys::mm::segment::{iget, real_time_ns, Node};
+use crate::sys::prelude::*;
+use core::ptr::null_mut;
+use core::sync::atomic::{AtomicPtr, Ordering::SeqCst};
+use kernel::error::{from_err_ptr, from_result};
+use zerocopy::FromZeros;
+
+type Map = *mut c::mnt_idmap;
+type Inode = *mut c::inode;
+type Dentry = *mut c::dentry;
+
+pub(super) const OF_INODE: &c::inode_operations = &c::inode_operations {
+    permission: Some(permission),
+    lookup: Some(lookup),
+    create: Some(Create::OPERATION),
+    mkdir: Some(mkdir),
+    tmpfile: Some(tmpfile),
+    link: Some(link),
+    unlink: Some(unlink),
+    rmdir: Some(unlink),
+    rename: Some(rename),
+    setattr: Some(setattr),
+    // SAFETY: Each operation may be missing.
+    ..unsafe { core::mem::zeroed() }
+};
+
+pub(super) const OF_FILE: &c::file_operations = &c::file_operations {
+    open: Some(open_directory),
+    release: Some(close_directory),
+    read: Some(c::generic_read_dir),
+    iterate_shared: Some(read_directory),
+    llseek: Some(c::generic_file_llseek),
+    fsync: Some(c::noop_fsync),
+    // SAFETY: Each operation may be missing.
+    ..unsafe { core::mem::zeroed() }
+};
+
+pub(super) const OF_DENTRY: &c::dentry_operations = &c::dentry_operations {
+    d_revalidate: Some(revalidate),
+    d_release: Some(release::<Open>),
+    // SAFETY: Each operation may be missing.
+    ..unsafe { core::mem::zeroed() }
+};
+
+/// Fills in a name that has only zeros.
+///
+/// # Safety
+/// Both pointers are valid, and the text does not change.
+unsafe fn name_in(to: &mut Name, directory: Inode, text: *const c::qstr) -> Result<&Name> {
+    // SAFETY: The caller guarantees this.
+    unsafe {
+        let text =
+            core::slice::from_raw_parts((*text).name, c::ssi_segment_name_bytes(text) as usize);
+        let room = to.text[..c::NAME_MAX as usize].get_mut(..text.len());
+        room.ok_or(ENAMETOOLONG)?.copy_from_slice(text);
+        to.directory.set((*directory).i_ino);
+    }
+    Ok(to)
+}
+
+/// The same for a dentry, if there is one.
+///
+/// # Safety
+/// It is null, or the caller holds the lock of its directory.
+unsafe fn name_of(to: &mut Name, of: Dentry) -> Result<Option<&Name>> {
+    match of.is_null() {
+        true => Ok(None),
+        // SAFETY: The caller guarantees this.
+        false => {
+            unsafe { name_in(to, (*(*of).d_parent).d_inode, c::ssi_segment_name_of(of)) }.map(Some)
+        }
+    }
+}
+
+/// # Safety
+/// As for [`name_in`], in an operation of the file system.
+unsafe fn find(directory: Inode, text: *const c::qstr) -> Result<Option<Attributes>> {
+    // SAFETY: The caller guarantees this.
+    match unsafe { fs().lookup(name_in(&mut Name::new_zeroed(), directory, text)?) } {
+        Err(e) if e == ENOENT => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+/// A directory that is opened or entered stays on this node for as long as its dentry, which is not cached.
+///
+/// # Safety
+/// The caller holds the dentry, which has the operations [`OF_DENTRY`].
+unsafe fn keep_directory(dentry: Dentry, flags: u32) {
+    let is_entered =
+        flags as usize & (c::LOOKUP_DIRECTORY | c::LOOKUP_PARENT) == c::LOOKUP_DIRECTORY;
+    // SAFETY: The caller guarantees this. Only this function writes to the field.
+    unsafe {
+        let kept = AtomicPtr::from_ptr(&raw mut (*dentry).d_fsdata);
+        if is_entered && c::d_is_dir(dentry) && kept.load(SeqCst).is_null() {
+            let new = open((*dentry).d_inode).unwrap_or(null_mut());
+            if kept
+                .compare_exchange(null_mut(), new, SeqCst, SeqCst)
+                .is_err()
+            {
+                free::<Open>(new);
+            }
+        }
+    }
+}
+
+unsafe extern "C" fn release<T>(dentry: Dentry) {
+    // SAFETY: Each table names the type that its dentries have.
+    unsafe { free::<T>((*dentry).d_fsdata) }
+}
+
+unsafe extern "C" fn lookup(directory: Inode, dentry: Dentry, flags: u32) -> Dentry {
+    // SAFETY: The kernel holds both. The dentry gets the reference to the inode.
+    let look = || unsafe {
+        let found = find(directory, c::ssi_segment_name_of(dentry))?;
+        let inode = found.map_or(Ok(null_mut()), |a| iget((*directory).i_sb, &a))?;
+        let other = from_err_ptr(c::d_splice_alias(inode, dentry))?;
+        keep_directory(if other.is_null() { dentry } else { other }, flags);
+        Ok(other)
+    };
+    look().unwrap_or_else(Error::to_ptr)
+}
+
+unsafe extern "C" fn revalidate(
+    directory: Inode,
+    text: *const c::qstr,
+    dentry: Dentry,
+    flags: u32,
+) -> c_int {
+    if flags as usize & c::LOOKUP_RCU != 0 {
+        return ECHILD.to_errno();
+    }
+    // SAFETY: Outside of RCU, the kernel holds all three.
+    from_result(|| unsafe {
+        let Some(node) = (*dentry).d_inode.cast::<Node>().as_ref() else {
+            return Ok(0);
+        };
+        let Some(found) = find(directory, text)?.filter(|a| a.id.get() == node.id()) else {
+            return Ok(0);
+        };
+        node.update(&found);
+        keep_directory(dentry, flags);
+        Ok(1)
+    })
+}
+
+unsafe extern "C" fn show_path(dentry: Dentry, buffer: *mut u8, room: c_int) -> *mut u8 {
+    // SAFETY: The dentry is from `nameless_dentry`. The text is written to the end of the buffer, if it fits.
+    unsafe {
+        let path = (*(*dentry).d_fsdata.cast::<KVec<u8>>()).as_slice();
+        let path = path.strip_suffix(b"\0").unwrap_or(path);
+        // The segment of an alias has a hidden name until that is removed.
+        let is_alias =
+            c::ssi_segment_links((*dentry).d_inode) != 0 && path.starts_with(b"/dev/shm/");
+        let end: &[u8] = match is_alias || path.ends_with(b" (deleted)") {
+            true => b"\0",
+            false => b" (deleted)\0",
+        };
+        let Some(at) = (room.max(0) as usize).checked_sub(path.len() + end.len()) else {
+            return ENAMETOOLONG.to_ptr();
+        };
+        let to = buffer.add(at);
+        to.copy_from_nonoverlapping(path.as_ptr(), path.len());
+        to.add(path.len())
+            .copy_from_nonoverlapping(end.as_ptr(), end.len());
+        to
+    }
+}
+
+/// A new dentry of a segment that no lookup finds, and that `/proc` shows as `path`.
+///
+/// # Safety
+/// The caller holds `top`, a directory of this file system.
+pub(in crate::sys) unsafe fn nameless_dentry(
+    top: Dentry,
+    path: &[u8],
+    node: &Node,
+) -> Result<Dentry> {
+    const OPERATIONS: &c::dentry_operations = &c::dentry_operations {
+        d_release: Some(release::<KVec<u8>>),
+        d_dname: Some(show_path),
+        ..*OF_DENTRY
+    };
+    let mut copy = KBox::new(
+        KVec::with_capacity(path.len() + 1, GFP_KERNEL_ACCOUNT)?,
+        GFP_KERNEL_ACCOUNT,
+    )?;
+    copy.extend_from_slice(path, GFP_KERNEL_ACCOUNT)?;
+    copy.push(0u8, GFP_KERNEL_ACCOUNT)?;
+    // SAFETY: The copy ends in a zero, and nobody else has the dentry yet.
+    unsafe {
+        let dentry = c::d_alloc_name(top, c::kbasename(copy.as_slice().as_ptr()));
+        if dentry.is_null() {
+            return Err(ENOMEM);
+        }
+        (*dentry).d_fsdata = KBox::into_raw(copy).cast();
+        (*dentry).d_op = OPERATIONS;
+        c::ihold(node.raw());
+        c::d_instantiate(dentry, node.raw());
+        Ok(dentry)
+    }
+}
+
+/// The attributes of something that root creates now.
+pub(super) fn new_attributes(mode: u32) -> Attributes {
+    let (mut a, now_ns) = (Attributes::default(), real_time_ns().into());
+    (a.mode, a.atime_ns, a.mtime_ns, a.ctime_ns) = (mode.into(), now_ns, now_ns, now_ns);
+    a
+}
+
+/// Creates a segment, with the name of `dentry` unless that is null. Returns a reference.
+///
+/// # Safety
+/// As for [`name_of`], in an operation of this directory.
+unsafe fn new_segment(directory: Inode, dentry: Dentry, mode: u32) -> Result<Inode> {
+    let mut a = new_attributes(mode);
+    // SAFETY: The caller guarantees this.
+    unsafe {
+        (a.uid, a.gid) = (fsuid().into(), (*c::ssi_segment_cred()).fsgid.val.into());
+        if u32::from((*directory).i_mode) & c::S_ISGID != 0 {
+            a.gid.set((*directory).i_gid.val);
+            a.mode.set(if a.is_directory() {
+                mode | c::S_ISGID
+            } else {
+                mode
+            });
+        }
+        iget(
+            (*directory).i_sb,
+            &fs().create(name_of(&mut Name::new_zeroed(), dentry)?, a)?,
+        )
+    }
+}
+
+/// Before Linux 7.3, this operation has one more argument.
+trait Create {
+    const OPERATION: Self;
+}
+
+impl Create for unsafe extern "C" fn(Map, Inode, Dentry, u16) -> c_int {
+    const OPERATION: Self = create;
+}
+
+impl Create for unsafe extern "C" fn(Map, Inode, Dentry, u16, bool) -> c_int {
+    const OPERATION: Self = create_before;
+}
+
+unsafe extern "C" fn create_before(
+    map: Map,
+    directory: Inode,
+    new: Dentry,
+    mode: u16,
+    _: bool,
+) -> c_int {
+    // SAFETY: The same operation.
+    unsafe { create(map, directory, new, mode) }
+}
+
+unsafe extern "C" fn create(_: Map, directory: Inode, new: Dentry, mode: u16) -> c_int {
+    // SAFETY: The kernel has locked the directory.
+    status(|| unsafe {
+        new_segment(directory, new, u32::from(mode) | c::S_IFREG)
+            .map(|inode| c::d_instantiate(new, inode))
+    })
+}
+
+unsafe extern "C" fn mkdir(_: Map, directory: Inode, new: Dentry, mode: u16) -> Dentry {
+    // SAFETY: The kernel has locked the directory.
+    let made = unsafe {
+        new_segment(directory, new, u32::from(mode) | c::S_IFDIR)
+            .map(|inode| c::d_instantiate(new, inode))
+    };
+    made.map_or_else(Error::to_ptr, |()| null_mut())
+}
+
+unsafe extern "C" fn tmpfile(_: Map, directory: Inode, file: *mut c::file, mode: u16) -> c_int {
+    // SAFETY: The kernel holds the directory, and nobody else has the file yet.
+    from_result(|| unsafe {
+        let inode = new_segment(directory, null_mut(), mode.into())?;
+        c::d_mark_tmpfile(file, inode);
+        c::d_instantiate(c::ssi_segment_dentry_of(file), inode);
+        Ok(c::finish_open_simple(file, 0))
+    })
+}
+
+/// Gives the segment of `of` the name `new` instead of `old`. The segment that `new` names now loses this name.
+///
+/// # Safety
+/// As for [`name_of`], in an operation of the file system.
+unsafe fn set_name(of: Dentry, old: Dentry, new: Dentry) -> Result {
+    let [from, to] = &mut <[Name; 2]>::new_zeroed();
+    // SAFETY: The caller guarantees this.
+    unsafe {
+        let is_taken = !new.is_null() && !(*new).d_inode.is_null();
+        let replaced = if is_taken { (*(*new).d_inode).i_ino } else { 0 };
+        fs().rename(
+            Node::from_raw((*of).d_inode),
+            name_of(from, old)?,
+            name_of(to, new)?,
+            replaced,
+        )
+    }
+}
+
+unsafe extern "C" fn link(old: Dentry, _: Inode, new: Dentry) -> c_int {
+    // SAFETY: The kernel has locked the directory of the new name.
+    status(|| unsafe {
+        set_name(old, null_mut(), new)?;
+        c::ihold((*old).d_inode);
+        c::d_instantiate(new, (*old).d_inode);
+        Ok(())
+    })
+}
+
+unsafe extern "C" fn unlink(_: Inode, dentry: Dentry) -> c_int {
+    // SAFETY: The kernel has locked the directory.
+    status(|| unsafe { set_name(dentry, dentry, null_mut()) })
+}
+
+unsafe extern "C" fn rename(
+    _: Map,
+    from: Inode,
+    old: Dentry,
+    to: Inode,
+    new: Dentry,
+    flags: u32,
+) -> c_int {
+    // SAFETY: The kernel has locked both directories.
+    status(|| unsafe {
+        match flags & !c::RENAME_NOREPLACE {
+            // Two nodes could move two directories into each other. mv(1) copies instead.
+            0 if c::d_is_dir(old) && from != to => Err(EXDEV),
+            0 => set_name(old, old, new),
+            _ => Err(EINVAL),
+        }
+    })
+}
+
+/// How far a directory was read: a position, and the name before it. So removing some entries skips no others.
+type Cursor = (i64, Name);
+
+unsafe extern "C" fn open_directory(_: Inode, file: *mut c::file) -> c_int {
+    status(|| {
+        let cursor = KBox::<Cursor>::new((0, Name::new_zeroed()), GFP_KERNEL_ACCOUNT)?;
+        // SAFETY: Nobody else has the file yet.
+        unsafe { (*file).private_data = KBox::into_raw(cursor).cast() };
+        Ok(())
+    })
+}
+
+unsafe extern "C" fn close_directory(_: Inode, file: *mut c::file) -> c_int {
+    // SAFETY: `open_directory` has set it, and this is the last call.
+    unsafe { free::<Cursor>((*file).private_data) };
+    0
+}
+
+unsafe extern "C" fn read_directory(file: *mut c::file, to: *mut c::dir_context) -> c_int {
+    // SAFETY: The kernel holds the lock of the file's position, which also guards the cursor.
+    status(|| unsafe {
+        let (position, last) = &mut *(*file).private_data.cast::<Cursor>();
+        if !c::dir_emit_dots(file, to) {
+            return Ok(());
+        }
+        // After a seek, the entries before the position are counted again.
+        if !(2..=(*to).pos).contains(position) {
+            *position = 2;
+            last.text.fill(0);
+            last.directory.set((*(*file).f_inode).i_ino);
+        }
+        fs().list(last, &mut |one| {
+            if *position == (*to).pos {
+                let (text, kind) = (
+                    &one.name.text[..c::NAME_MAX as usize],
+                    c::fs_umode_to_dtype(one.kind.get() as u16),
+                );
+                let bytes = text.iter().take_while(|byte| **byte != 0).count();
+                if !c::dir_emit(to, text.as_ptr(), bytes as c_int, one.id.get(), kind.into()) {
+                    return false;
+                }
+                (*to).pos += 1;
+            }
+            *position += 1;
+            true
+        })
+    })
+}

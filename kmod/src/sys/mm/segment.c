@@ -1,0 +1,160 @@
+// SPDX-License-Identifier: GPL-2.0-only
+/* The pages of segments in the kernel's lists and page tables. segment/folio.rs explains their flags. */
+#include <linux/cgroup.h>
+#include <linux/memcontrol.h>
+#include <linux/rmap.h>
+#include "segment.h"
+
+/* The statistics of a cgroup are not exported. Its pages are in the classic lists, or in generations. */
+static long cached_pages(struct lruvec *lists)
+{
+	long pages = 0;
+
+	for (int zone = 0; zone < MAX_NR_ZONES; zone++) {
+		pages += mem_cgroup_get_zone_lru_size(lists, LRU_INACTIVE_FILE, zone);
+		pages += mem_cgroup_get_zone_lru_size(lists, LRU_ACTIVE_FILE, zone);
+#ifdef CONFIG_LRU_GEN
+		for (int generation = 0; generation < MAX_NR_GENS; generation++)
+			pages += READ_ONCE(lists->lrugen.nr_pages[generation][LRU_GEN_FILE][zone]);
+#endif
+	}
+	return pages;
+}
+
+/* Whether the first 256 cgroups from `top` down have so many pages of files that can be reclaimed. */
+static bool has_cached(struct mem_cgroup *top, long pages)
+{
+	struct cgroup_subsys_state *css;
+	int node, left = 256;
+
+	guard(rcu)();
+	css_for_each_descendant_pre(css, &top->css) {
+		for_each_node_state(node, N_MEMORY)
+			pages -= cached_pages(&mem_cgroup_from_css(css)->nodeinfo[node]->lruvec);
+		if (pages <= 0 || !--left)
+			break;
+	}
+	return pages <= 0;
+}
+
+bool ssi_segment_payer_has(struct mem_cgroup *payer, u64 pages, bool with_cache)
+{
+	for (; payer; payer = parent_mem_cgroup(payer)) {
+		const long lacking = page_counter_read(&payer->memory) + pages - READ_ONCE(payer->memory.max);
+
+		if (lacking > 0 && !(with_cache && has_cached(payer, lacking)))
+			return false;
+	}
+	return true;
+}
+
+/* Has the next fault on a locked page ask again: one for writing, or any. */
+static void forget_rights(struct folio *folio, bool may_read)
+{
+	folio_clear_checked(folio);
+	if (!may_read)
+		folio_clear_uptodate(folio);
+}
+
+static long drain_cpu(void *unused)
+{
+	struct folio_batch none;
+
+	/* This is the exported way to lru_add_drain(). */
+	folio_batch_init(&none);
+	__folio_batch_release(&none);
+	return 0;
+}
+
+/* Each CPU keeps references to the pages that it is about to move between the kernel's lists, for any time. */
+static void drain_cpus(struct work_struct *work)
+{
+	int cpu;
+
+	for_each_online_cpu(cpu)
+		work_on_cpu(cpu, drain_cpu, NULL);
+}
+
+static DECLARE_DELAYED_WORK(draining, drain_cpus);
+
+void ssi_segment_pages_stop(void)
+{
+	cancel_delayed_work_sync(&draining);
+}
+
+/* Whether a locked page has other references than those of the caller, of waiting faults, and of its way into the LRU list. */
+static bool has_other_references(struct folio *folio)
+{
+	const bool was_listed = folio_test_lru(folio);
+	const int others = folio_ref_count(folio) - folio_expected_ref_count(folio) - 1 - (long)folio->private;
+
+	return others > (was_listed || folio_test_lru(folio) ? 0 : 1);
+}
+
+/* Direct I/O of NFS and CephFS, and debuggers, write to pages that they have not pinned. */
+static bool is_held(struct folio *folio, bool was_mlocked)
+{
+	if (!has_other_references(folio))
+		return false;
+	drain_cpu(NULL);
+	if (!has_other_references(folio))
+		return false;
+	if (was_mlocked)
+		mod_delayed_work(system_dfl_wq, &draining, 0);
+	else
+		queue_delayed_work(system_dfl_wq, &draining, HZ / 10);
+	return true;
+}
+
+/* Takes the right to write from all mappings of a locked page, or all rights. Returns whether no device or system call can write to it. */
+bool ssi_segment_restrict(struct inode *inode, struct folio *folio, bool may_read)
+{
+	const bool was_mlocked = folio_test_mlocked(folio);
+	bool done;
+
+	forget_rights(folio, may_read);
+	/* Also if it counts as unmapped: another thread may have cleared an entry, and not flushed the TLBs yet. */
+	if (folio->mapping && !may_read)
+		unmap_mapping_pages(inode->i_mapping, folio->index, 1, false);
+	/* The entries must become clean, too: mprotect(2) makes dirty ones writable without a fault. */
+	else if (folio->mapping)
+		folio_mkclean(folio);
+	done = !folio_maybe_dma_pinned(folio) && !(folio_test_owner_2(folio) && is_held(folio, was_mlocked));
+	if (done)
+		folio_clear_owner_2(folio);
+	return done;
+}
+
+/* Removes all pages from all mappings. The caller has made sure that no fault succeeds any more. */
+void ssi_segment_unmap(struct inode *inode)
+{
+	struct folio_batch batch;
+	pgoff_t next = 0;
+	unsigned int i;
+
+	folio_batch_init(&batch);
+	while (filemap_get_folios(inode->i_mapping, &next, ULONG_MAX - 1, &batch)) {
+		/* A fault that has succeeded just before holds the lock until it has mapped the page. */
+		for (i = 0; i < folio_batch_count(&batch); i++) {
+			folio_lock(batch.folios[i]);
+			forget_rights(batch.folios[i], false);
+			folio_unlock(batch.folios[i]);
+		}
+		folio_batch_release(&batch);
+		cond_resched();
+	}
+	unmap_mapping_range(inode->i_mapping, 0, 0, 0);
+}
+
+u64 ssi_segment_count_pages(struct inode *inode, u64 first, u64 last)
+{
+	struct folio *folio;
+	unsigned long index;
+	u64 count = 0;
+
+	xa_for_each_range(&inode->i_mapping->i_pages, index, folio, first, last) {
+		count++;
+		cond_resched();
+	}
+	return count;
+}
