@@ -2,7 +2,7 @@
 
 //! Conversion: memory that a process shares with others which stay becomes segments, so that it can leave them.
 //!
-//! All sharers stand still, `shim/conversion.c` copies the memory and exchanges it in all of them or in none, and they
+//! All sharers stand still, `segments::convert` copies the memory and exchanges it in all of them or in none, and they
 //! continue. The stop has interrupted their waits for futexes, which begin again on the segment. The move itself follows, and
 //! finds nothing special.
 
@@ -13,7 +13,7 @@ use super::stop::Standstill;
 use crate::link::Target;
 use crate::proto::uapi::Reason;
 use crate::puppet::puppets;
-use crate::sys::mm::conversion::Segments;
+use crate::segments::convert::Segments;
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
 use crate::sys::sync::turn::Releases;

@@ -9,8 +9,10 @@ use crate::process::processes;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::proto::id::NodeId;
 use crate::proto::uapi::{Device, Reason};
+use crate::segments::alias;
+use crate::segments::convert::{Search, Segments, Use};
 use crate::sys::fs::file::Held;
-use crate::sys::mm::conversion::{Search, Segments, Use};
+use crate::sys::mm::shmem::Shmem;
 use crate::sys::prelude::*;
 use crate::sys::probe::pids;
 use crate::sys::task::family::family;
@@ -264,22 +266,19 @@ impl Sharers {
         let (room_bytes, mut all_bytes) = (segments.room_bytes(), 0);
         for object in self.objects.values() {
             let file = &self.files.get(&object.file).ok_or(ENOENT)?.file;
-            let attributes = file.getattr()?;
+            let (attributes, memory) = (file.getattr()?, Shmem::of(file));
             let bytes = attributes.blocks.get().saturating_mul(BLOCK_BYTES);
             let why = if attributes.nlink.get() != 0 && !is_in_dev_shm(file) {
                 "has a name that is not directly in /dev/shm, or several"
-            } else if file
-                .alias_owner()
-                .is_some_and(|uid| uid != mover.facts().uid)
-            {
+            } else if alias::owner(file).is_some_and(|uid| uid != mover.facts().uid) {
                 "is not owned by the user"
-            } else if file.has_acl() {
+            } else if memory.is_some_and(Shmem::has_acl) {
                 "has an ACL"
-            } else if file.is_linkable() {
+            } else if memory.is_some_and(Shmem::is_linkable) {
                 "can still get a name"
             } else if file.seals() & (SEAL_WRITE | SEAL_FUTURE_WRITE) == SEAL_FUTURE_WRITE {
                 "is sealed with F_SEAL_FUTURE_WRITE"
-            } else if file.is_observed() {
+            } else if memory.is_some_and(Shmem::is_observed) {
                 "is locked or watched"
             } else if bytes > room_bytes - all_bytes {
                 "is larger than the room for segments"

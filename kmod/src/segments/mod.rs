@@ -23,7 +23,8 @@
 //! | `room` | the room that the target of a move reserves |
 //! | `users` | what keeps this node a member of a segment, and of its directories |
 //! | `files` | creating, finding, naming and changing segments |
-//! | `aliases` | calls about the names and System V IDs of single nodes that lead to a segment |
+//! | `alias` | the names and System V IDs of single nodes that lead to a segment |
+//! | `convert` | putting segments in the place of shared memory |
 //! | `futex` | wake-ups between nodes, and mutexes whose owners have died with their nodes |
 //! | `futex_calls`, `waiters` | system calls on futexes, and the threads of this node that wait in them |
 //! | `fs` | the system calls on the file system |
@@ -34,10 +35,11 @@
 //! `Segment::leading` > the lock of a page > `Segment::state` > `Mount::names`, `Mount::turns`, and the locks of links.
 //! Only `leading` is held while waiting for another node. Under `state`, the lock of a page is only tried.
 
-mod aliases;
+pub mod alias;
 mod alive;
 mod append;
 pub mod calls;
+pub mod convert;
 mod files;
 mod fs;
 mod futex;
@@ -79,6 +81,7 @@ static THREADS: Slot<[Thread; 2]> = Slot::new();
 /// The file system can be mounted until this is dropped.
 pub struct Service {
     _registration: Registration,
+    _aliases: alias::Service,
     _waiters: waiters::Queue,
 }
 
@@ -91,9 +94,11 @@ impl Service {
         segments::init();
         segment::due::init();
         let _waiters = waiters::Queue::new()?;
+        let _aliases = alias::Service::new()?;
         let _registration = Registration::new(&fs::Segments)?;
         Ok(Self {
             _registration,
+            _aliases,
             _waiters,
         })
     }
@@ -102,6 +107,7 @@ impl Service {
 /// The file system is mounted for the first time. That fails with `ENXIO` until this machine is a node.
 fn mount(mounted: Mounted) -> Result {
     futex_calls::start()?;
+    alias::start_probe()?;
     let mount = Mount::new(link::me().ok_or(ENXIO)?, mounted)?;
     let (of_turns, of_upkeep) = (mount.clone(), mount.clone());
     let threads = [
@@ -125,7 +131,10 @@ fn unmount() {
 }
 
 /// The last inode is gone, too. Also after a mount has failed.
-fn unmounted() {}
+fn unmounted() {
+    alias::stop_probe();
+    futex_calls::stop();
+}
 
 /// Handles a frame about segments.
 ///
@@ -174,7 +183,7 @@ fn serve(peer: NodeId, op: Op, call: &Call, data: &[u8]) -> Result {
         Op::Figures => REQUESTS.serve(peer, call, data, answer),
         Op::RemoveAlias | Op::Attachments | Op::Follow => {
             REQUESTS.serve(peer, call, data, move |call, _| {
-                aliases::answer(call.segment.get(), op)
+                alias::answer(call.segment.get(), op)
             })
         }
         Op::Join | Op::Leave | Op::Lead | Op::Repair | Op::Change => {

@@ -6,9 +6,10 @@ use super::memory::with_name;
 use super::Creator;
 use crate::image::MemoryState;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
+use crate::segments::alias;
 use crate::sys::fs::file::Held;
 use crate::sys::fs::shared_name::NewNames;
-use crate::sys::mm::{alias, segment};
+use crate::sys::mm::segment;
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
 use crate::sys::sync::turn::Releases;
@@ -58,7 +59,7 @@ pub(super) fn provide_file(by: &Creator<'_>, file: &Held, path: &[u8]) -> Result
         let new = with_name(by, path.strip_prefix(b"/").ok_or(EBADMSG)?, &private, 0)?;
         let mut names = NewNames::default();
         names.add(&new)?;
-        new.become_alias(file)?;
+        alias::create(&new, file)?;
         names.keep();
         Ok(())
     })?;

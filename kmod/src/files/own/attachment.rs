@@ -10,9 +10,9 @@ use super::{bytes_of, only, state_in, Creator, Ends, Kind};
 use crate::image::{ClusterMemoryState, OwnKind, SegmentState};
 use crate::proto::file::flag;
 use crate::puppet::Puppet;
+use crate::segments::alias;
 use crate::segments::room;
 use crate::sys::fs::file::Held;
-use crate::sys::mm::alias;
 use crate::sys::prelude::*;
 use kernel::sync::Arc;
 
@@ -61,7 +61,8 @@ impl Kind for Attachment {
             flags: file.flags() & flag::ACCMODE,
             has_alias: 1,
         })?;
-        let creator = alias::creator(file.segment()).ok_or(EOPNOTSUPP)?;
+        let stat = alias::shm(file.segment()).and_then(|shm| shm.stat());
+        let creator = stat.ok_or(EOPNOTSUPP)?.creator;
         state.extend_from_slice(&bytes_of(&creator)?, GFP_KERNEL)?;
         state.extend_from_slice(&Segment.state(ends, puppet)?, GFP_KERNEL)?;
         Ok(state)
@@ -77,9 +78,9 @@ impl Kind for Attachment {
         provide(s.id, || {
             let segment = open(by, &s, SYSV_NAME)?;
             let new = Segment.create(by, 0, of_memory)?;
-            let made = new.first().ok_or(EINVAL)?.become_alias(&segment);
+            let made = alias::create(new.first().ok_or(EINVAL)?, &segment);
             match made {
-                Ok(()) => alias::set_creator(s.id, creator, memory.creator),
+                Ok(()) => alias::shm(s.id).map_or((), |m| m.set_creator(creator, memory.creator)),
                 Err(_) => drop(by.puppet.call(Object::Segment(memory.id).removal())),
             }
             made

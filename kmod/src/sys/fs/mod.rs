@@ -7,6 +7,7 @@ mod copy;
 pub mod directory;
 pub mod file;
 pub mod file_lock;
+pub mod inode;
 pub mod inotify;
 mod look;
 pub mod nfs;

@@ -7,7 +7,7 @@
 #include <linux/pipe_fs_i.h>
 #include "copy.h"
 #include "file.h"
-#include "shim/segment.h"
+#include "sys/mm/segment.h"
 
 /* Whether this is a file that was deleted, or never had a name. A copy counts as the file that it replaces. */
 bool ssi_is_nameless(struct file *f)

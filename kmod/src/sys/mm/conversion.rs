@@ -1,195 +1,182 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Finds the users of files in memory, and puts segments in the place of such files.
+//! Finds and replaces the files in the mappings and descriptors of other processes.
 
-use crate::dsm::wire::MOUNT_POINT;
-use crate::proto::file::flag;
+use super::alias::attachment;
+use super::charge::Payer;
+use super::vma::{AreaMut, MmapGuard, VmArea};
 use crate::sys::c;
 use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
-use crate::sys::task::TaskRef;
-use core::ptr::{null_mut, NonNull};
-use kernel::error::to_result;
+use crate::sys::sync::turn::retry;
+use crate::sys::task::{self, TaskRef};
+use core::marker::PhantomData;
+use kernel::sync::atomic::{atomic_store, Release};
 
-/// Maximum number of mappings and descriptors that a search finds in one process.
-const MAX_USES: usize = 8192;
-/// How long a search waits for the locks of all memories together, ms.
-const PATIENCE_MS: u32 = 1_000;
+/// A reference to the memory of another process. If it is the last one, another task frees the memory.
+pub struct ForeignMemory(*mut c::mm_struct);
 
-/// A mapping or a descriptor of a file in memory.
-pub struct Use {
-    /// The open file.
-    pub file: Held,
-    /// Identifies its inode for as long as a file of that is held.
-    pub object: u64,
-    /// Where it is mapped; 0 for a descriptor.
-    pub address: u64,
-}
+impl ForeignMemory {
+    /// `None` if the task has none any more.
+    pub fn of(t: &TaskRef) -> Option<Self> {
+        // SAFETY: The task is referenced.
+        let mm = unsafe { c::get_task_mm(t.as_ptr()) };
+        (!mm.is_null()).then(|| Self(mm))
+    }
 
-/// Looks into one process after the other. It misses what exceeds its limits.
-pub struct Search {
-    room: KVVec<c::ssi_use>,
-    patience_ms: u32,
-}
+    /// Its cgroup.
+    pub fn payer(self) -> Payer {
+        // SAFETY: It is referenced.
+        Payer(unsafe { c::get_mem_cgroup_from_mm(self.0) })
+    }
 
-impl Search {
-    /// A new search.
-    ///
-    /// # Errors
-    /// `ENOMEM`.
-    pub fn new() -> Result<Self> {
-        Ok(Self {
-            room: KVVec::from_elem(c::ssi_use::default(), MAX_USES, GFP_KERNEL)?,
-            patience_ms: PATIENCE_MS,
+    /// Locks it with a time limit. With a file system of their own, users can hold the lock for any time.
+    pub fn lock<const WRITES: bool>(self, patience_ms: &mut u32) -> Option<LockedMemory<WRITES>> {
+        // SAFETY: It is referenced.
+        let try_lock = || unsafe {
+            match WRITES {
+                true => c::ssi_mmap_write_trylock(self.0),
+                false => c::mmap_read_trylock(self.0),
+            }
+        };
+        retry(patience_ms, try_lock).then(|| LockedMemory {
+            guard: MmapGuard(self.0, PhantomData),
+            _memory: self,
         })
     }
+}
 
-    /// The shared mappings of files in memory that a task has.
-    ///
-    /// # Errors
-    /// `ENOMEM`.
-    pub fn shared_memory(&mut self, t: &TaskRef) -> Result<KVVec<Use>> {
-        self.find(t, &[])
-    }
-
-    /// Its mappings and descriptors of these objects, which are in ascending order.
-    ///
-    /// # Errors
-    /// `ENOMEM`.
-    pub fn uses(&mut self, t: &TaskRef, objects: &[u64]) -> Result<KVVec<Use>> {
-        match objects.is_empty() {
-            true => Ok(KVVec::new()),
-            false => self.find(t, objects),
-        }
-    }
-
-    fn find(&mut self, t: &TaskRef, objects: &[u64]) -> Result<KVVec<Use>> {
-        // SAFETY: The task is referenced, and both lists have the lengths given.
-        let count = unsafe {
-            c::ssi_memory_uses(
-                t.as_ptr(),
-                objects.as_ptr(),
-                objects.len() as u32,
-                self.room.as_mut_ptr(),
-                self.room.len() as c_int,
-                &mut self.patience_ms,
-            )
-        };
-        let (mut all, mut pushed) = (KVVec::new(), Ok(()));
-        // Also after an error, so that all references are dropped.
-        for raw in self.room.iter().take(count as usize) {
-            let Some(file) = NonNull::new(raw.file) else {
-                continue;
-            };
-            let one = Use {
-                // SAFETY: ssi_memory_uses() has taken this reference.
-                file: unsafe { Held::from_raw(file) },
-                object: raw.object,
-                address: raw.address,
-            };
-            pushed = pushed.and(all.push(one, GFP_KERNEL));
-        }
-        pushed?;
-        Ok(all)
+impl Drop for ForeignMemory {
+    fn drop(&mut self) {
+        // SAFETY: The reference is ours.
+        unsafe { c::mmput_async(self.0) }
     }
 }
 
-impl Held {
-    /// Whether the file has locks or leases, inotify(7) watches it, or it is System V memory with `SHM_LOCK`.
-    pub fn is_observed(&self) -> bool {
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_memory_is_observed(self.raw()) }
+/// Such a memory and its lock, which is released first.
+pub struct LockedMemory<const WRITES: bool> {
+    guard: MmapGuard<'static, WRITES>,
+    _memory: ForeignMemory,
+}
+
+impl LockedMemory<false> {
+    /// Its mappings.
+    pub fn areas(&self) -> impl Iterator<Item = &VmArea> {
+        self.guard.areas(0)
+    }
+}
+
+impl LockedMemory<true> {
+    /// Its mappings.
+    pub fn areas_mut(&mut self) -> impl Iterator<Item = AreaMut<'_>> {
+        self.guard.areas_mut(0)
+    }
+}
+
+impl VmArea {
+    /// Runs `f` with its file, if it has one. Takes no reference.
+    pub fn with_file<T>(&self, f: impl FnOnce(&Held) -> T) -> Option<T> {
+        // SAFETY: The mapping keeps its file.
+        (!self.raw_file().is_null()).then(|| f(&*unsafe { Held::lent(self.raw_file()) }))
+    }
+}
+
+impl AreaMut<'_> {
+    /// Has page faults wait until the memory is unlocked. They need only the lock of their mapping.
+    pub fn block_faults(&mut self) {
+        // SAFETY: The memory is locked for writing.
+        unsafe { c::vma_start_write(self.raw()) }
     }
 
-    /// Whether the file has a name, and an access control list.
-    pub fn has_acl(&self) -> bool {
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_memory_has_acl(self.raw()) }
+    /// Whether it maps a file, and no driver or userfaultfd(2) has a part in that.
+    pub fn is_ordinary(&self) -> bool {
+        // SAFETY: It is locked, and keeps its file and its operations.
+        unsafe {
+            self.tmpfs().is_some()
+                && ((*self.ops()).close.is_none() || c::ssi_is_attached(self.raw_file()))
+                && !c::ssi_vma_is_special(self.raw())
+        }
     }
 
-    /// The owner of memory that others can find, and that would leave an alias behind.
-    pub fn alias_owner(&self) -> Option<u32> {
-        let mut uid = 0;
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_memory_alias_owner(self.raw(), &mut uid) }.then_some(uid)
-    }
-
-    /// Whether linkat(2) can give the file its first name.
-    pub fn is_linkable(&self) -> bool {
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_memory_is_linkable(self.raw()) }
+    /// Has it map a segment. It must be ordinary, have its faults blocked, and have no page of its old file. It keeps its flags, its
+    /// guard pages, and the pages that it has copied.
+    pub fn exchange(&mut self, segment: &Held) {
+        let (vma, new) = (self.raw(), segment.raw());
+        // SAFETY: The mapping is locked for writing, and both files are referenced.
+        unsafe {
+            c::ssi_vma_unlink(vma, (*(*self.raw_file()).f_inode).i_mapping);
+            // Only attachments of System V memory have this operation here.
+            if (*self.ops()).close.is_some() {
+                attachment::exchange(vma, segment);
+            } else {
+                c::ssi_vma_map_instead(vma, new);
+                c::ssi_vma_report_writes(vma);
+            }
+            c::ssi_vma_link(vma, (*new).f_mapping);
+        }
     }
 }
 
 impl TaskRef {
+    /// Calls `f` for each of its descriptors, under the spinlocks of the task and of its table.
+    pub fn for_each_file<F: FnMut(&Held, u32)>(&self, mut f: F) {
+        /// # Safety
+        /// iterate_fd() calls it.
+        unsafe extern "C" fn visit<F: FnMut(&Held, u32)>(
+            f: *const c_void,
+            file: *mut c::file,
+            fd: u32,
+        ) -> c_int {
+            // SAFETY: This is the closure from below. The locked table keeps the file.
+            unsafe { (*f.cast::<F>().cast_mut())(&Held::lent(file), fd) };
+            0
+        }
+        let t = self.as_ptr();
+        // SAFETY: The task is referenced, and its lock keeps its table.
+        unsafe {
+            c::task_lock(t);
+            c::iterate_fd((*t).files.cast(), 0, Some(visit::<F>), (&raw mut f).cast());
+            c::task_unlock(t);
+        }
+    }
+
+    /// Replaces the files of descriptors. The caller keeps the old ones, and all tasks that have this table must be frozen.
+    pub fn exchange_files<'a>(&self, successor: impl Fn(&Held) -> Option<&'a Held>) {
+        self.for_each_file(|old, fd| {
+            let Some(new) = successor(old) else { return };
+            // SAFETY: The table is locked. It has this descriptor, with a reference to its file.
+            unsafe {
+                let table = (*(*self.as_ptr()).files.cast::<c::files_struct>()).fdt;
+                atomic_store(
+                    (*table).fd.add(fd as usize),
+                    c::get_file(new.raw()),
+                    Release,
+                );
+                c::fput(old.raw());
+            }
+        });
+    }
+
     /// The time since it was created.
     pub fn age_ns(&self) -> u64 {
         // SAFETY: The task is referenced.
-        unsafe { c::ssi_task_age_ns(self.as_ptr()) }
+        task::now_ns().wrapping_sub(unsafe { (*self.as_ptr()).start_time })
     }
 
-    /// Whether another task has the same real, effective and saved user IDs.
+    /// Whether another task has the same real, effective and saved UIDs.
     pub fn has_user_of(&self, other: &Self) -> bool {
-        // SAFETY: Both are referenced.
-        unsafe { c::ssi_same_user(self.as_ptr(), other.as_ptr()) }
+        let _guard = kernel::sync::rcu::read_lock();
+        // SAFETY: The task is referenced, and RCU keeps its credentials.
+        let uids = |t: &Self| unsafe {
+            let cred = (&raw const (*t.as_ptr()).real_cred).read_volatile();
+            [(*cred).uid.val, (*cred).euid.val, (*cred).suid.val]
+        };
+        uids(self) == uids(other)
     }
 }
 
-/// The top directory of the file system of segments.
-pub struct Segments(Held);
-
-impl Segments {
-    /// `None` unless ssid has mounted the file system.
-    pub fn open() -> Option<Self> {
-        let top = Held::open_here(MOUNT_POINT.as_bytes(), flag::PATH).ok()?;
-        super::segment::is_device(top.inode().device()).then(|| Self(top))
-    }
-
-    /// How many more bytes segments may have on this node.
-    pub fn room_bytes(&self) -> u64 {
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_conversion_room(self.0.raw()) }
-    }
-
-    /// Puts segments with the same contents in the place of these files, in all mappings and descriptors of these processes.
-    /// All their threads must stand still, and none may share its memory or its descriptors with another process. The caller
-    /// has exactly one reference to each file. The pages count towards the cgroup of the first process. A name or a System V ID
-    /// becomes an alias of its segment.
-    ///
-    /// # Errors
-    /// Nothing has changed then. `culprit` may be set to the [`Held::identity`] of the file that is the reason.
-    /// - `EAGAIN`: something else has a reference to it.
-    /// - `EBUSY`: something else uses its pages, or one of the processes has ended.
-    /// - `EOPNOTSUPP`: a mapping of it is no ordinary one.
-    /// - `ENOSPC`, `ENOMEM`: there is no room for the copy. `ETIMEDOUT`: that was not complete at `end_ns`.
-    pub fn convert<'a>(
-        &self,
-        processes: impl Iterator<Item = &'a TaskRef>,
-        files: impl Iterator<Item = &'a Held>,
-        end_ns: u64,
-        culprit: &mut usize,
-    ) -> Result {
-        let (mut raw_tasks, mut raw_files) = (KVVec::new(), KVVec::new());
-        for t in processes {
-            raw_tasks.push(t.as_ptr(), GFP_KERNEL)?;
-        }
-        for f in files {
-            raw_files.push(f.raw(), GFP_KERNEL)?;
-        }
-        let mut blamed = null_mut();
-        // SAFETY: The tasks and the files are referenced for `'a`, and both lists have the lengths given.
-        let result = unsafe {
-            c::ssi_convert(
-                self.0.raw(),
-                raw_tasks.as_ptr(),
-                raw_tasks.len() as u32,
-                raw_files.as_ptr(),
-                raw_files.len() as u32,
-                end_ns,
-                &mut blamed,
-            )
-        };
-        *culprit = blamed as usize;
-        to_result(result)
-    }
+/// Lets other tasks run, if that is due.
+pub fn cond_resched() {
+    // SAFETY: The caller may sleep.
+    unsafe { c::_cond_resched() };
 }

@@ -13,6 +13,7 @@ pub mod gate;
 pub mod hook;
 mod policy;
 pub mod segment;
+pub mod shmem;
 pub mod tmpfs;
 pub mod vm_flags;
 pub mod vma;

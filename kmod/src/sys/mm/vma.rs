@@ -109,7 +109,10 @@ impl AreaMut<'_> {
 }
 
 /// Holds the lock of a memory.
-pub struct MmapGuard<'a, const WRITES: bool = false>(*mut c::mm_struct, PhantomData<&'a Memory>);
+pub struct MmapGuard<'a, const WRITES: bool = false>(
+    pub(super) *mut c::mm_struct,
+    pub(super) PhantomData<&'a Memory>,
+);
 
 impl<const WRITES: bool> MmapGuard<'_, WRITES> {
     /// The mapping at an address.

@@ -1,0 +1,165 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! One inode that becomes a segment, with all its open files.
+
+use crate::dsm::wire::{Attributes, MAX_BYTES};
+use crate::proto::uapi::FileMark;
+use crate::segments::alias::Pending;
+use crate::segments::files;
+use crate::segments::segment::Mount;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::inode::InodeRef;
+use crate::sys::mm::alias::sysv::Shm;
+use crate::sys::mm::segment::{real_time_ns, Inode, ORIGIN_SHIFT};
+use crate::sys::mm::shmem::{Shmem, F_SEAL_FUTURE_WRITE, F_SEAL_WRITE};
+use crate::sys::mm::PAGE64;
+use crate::sys::prelude::*;
+use crate::sys::task;
+use core::cell::Cell;
+use kernel::rbtree::RBTree;
+
+/// An open file, and the one that takes its place.
+pub(super) struct Pair<'a> {
+    pub(super) old: Shmem<'a>,
+    pub(super) new: Option<Held>,
+    /// The mappings and descriptors that were counted since the last check.
+    pub(super) uses: Cell<usize>,
+}
+
+impl Drop for Pair<'_> {
+    /// At once, because a cgroup that is full needs the pages of a failed copy before its processes continue.
+    fn drop(&mut self) {
+        if let Some(new) = self.new.take() {
+            new.put_now();
+        }
+    }
+}
+
+pub(super) struct Object<'a> {
+    pub(super) first: Shmem<'a>,
+    /// What its name or its System V ID becomes.
+    pub(super) alias: Option<Pending<'a>>,
+    /// By the identity of the old file.
+    pub(super) pairs: RBTree<usize, Pair<'a>>,
+    /// Its last change before the copy.
+    mark: Option<FileMark>,
+    /// The seals that its segment has got.
+    seals: u32,
+}
+
+impl<'a> Object<'a> {
+    pub(super) fn new(first: Shmem<'a>) -> Self {
+        Self {
+            first,
+            alias: None,
+            pairs: RBTree::new(),
+            mark: None,
+            seals: 0,
+        }
+    }
+
+    pub(super) fn add(&mut self, old: Shmem<'a>) -> Result {
+        let (key, new, uses) = (old.identity(), None, Cell::new(0));
+        self.pairs
+            .try_create_and_insert(key, Pair { old, new, uses }, GFP_KERNEL)
+            .map(drop)
+    }
+
+    /// If others can find it, has them wait from now on.
+    pub(super) fn begin_alias(&mut self) -> Result {
+        if Shm::of(&self.first).is_some() || InodeRef::of(&self.first).has_name() {
+            self.alias = Some(Pending::begin(self.first)?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn must_have_no_others(&mut self) -> Result {
+        // The caller has one reference.
+        let is_counted = |pair: &Pair<'_>| pair.old.references() == pair.uses.take() + 1;
+        // Whoever has opened or attached it since the first count waits for the alias.
+        let others_wait = self.alias.is_some() && self.mark.is_some();
+        let is_alone = self.pairs.values().all(is_counted)
+            && (others_wait || self.first.open_files() as usize == self.pairs.keys().count());
+        is_alone.then_some(()).ok_or(EAGAIN)
+    }
+
+    /// Some writers are not frozen: devices, debuggers, and whoever opens a file through `/proc`. This unmaps all pages, so that a
+    /// later access shows for as long as its page stays mapped.
+    pub(super) fn begin_watch(&mut self) -> Result {
+        self.first.unmap();
+        if self.first.has_pages_in_use() {
+            return Err(EBUSY);
+        }
+        self.mark = Some(self.first.mark()?);
+        Ok(())
+    }
+
+    pub(super) fn end_watch(&mut self) -> Result {
+        let seals = self.first.seals();
+        // A seal may have been added since the caller has judged them, or since the segment was made.
+        if seals & (F_SEAL_WRITE | F_SEAL_FUTURE_WRITE) == F_SEAL_FUTURE_WRITE
+            || seals != self.seals
+            || self.first.has_pages_in_use()
+            || self.first.mark().ok() != self.mark
+        {
+            return Err(EBUSY);
+        }
+        // A page that the kernel is just moving has entries, but does not count as mapped.
+        self.first.unmap();
+        Ok(())
+    }
+
+    /// Creates the segment, opens it once for each old file, and fills it.
+    #[inline(never)]
+    pub(super) fn make_segment(&mut self, top: &Held, end_ns: u64) -> Result {
+        self.seals = self.first.seals();
+        let segment = self.first.open_successor(top, || self.create())?;
+        let filled = self.fill(&segment, end_ns);
+        segment.put_now();
+        filled
+    }
+
+    /// A segment without a name that looks like the old file.
+    #[inline(never)]
+    fn create(&self) -> Result<Inode> {
+        let of_inode = InodeRef::of(&self.first).permissions();
+        // The inode of System V memory does not have its permissions.
+        let stat = Shm::of(&self.first).and_then(Shm::stat);
+        let real = stat.map_or(of_inode, |stat| stat.permissions);
+        let attributes = Attributes {
+            mode: ((of_inode.mode & !0o777) | real.mode | (self.seals << ORIGIN_SHIFT)).into(),
+            uid: real.uid.into(),
+            gid: real.gid.into(),
+            ctime_ns: real_time_ns().into(),
+            ..self.first.size_and_times()
+        };
+        if attributes.size.get() > MAX_BYTES {
+            return Err(ENOSPC);
+        }
+        Inode::get(&Mount::get()?.mounted, &files::create(None, attributes)?)
+    }
+
+    fn fill(&mut self, segment: &Held, end_ns: u64) -> Result {
+        for pair in self.pairs.values_mut() {
+            pair.new = Some(pair.old.open_alike(segment)?);
+        }
+        copy_pages(self.first, segment, end_ns)?;
+        self.alias
+            .as_mut()
+            .map_or(Ok(()), |alias| alias.prepare_first(segment))
+    }
+}
+
+/// Takes time only for the pages that exist, in memory or swapped out.
+fn copy_pages(from: Shmem<'_>, to: &Held, end_ns: u64) -> Result {
+    let _may_fail = [&*from, to].map(|file| InodeRef::of(file).allow_failure());
+    let (mut next, size) = (0, InodeRef::of(to).as_segment()?.size());
+    while let Some(offset) = from.next_page(next).filter(|offset| *offset < size) {
+        if task::now_ns() > end_ns {
+            return Err(ETIMEDOUT);
+        }
+        from.copy_page(offset / PAGE64, to)?;
+        next = offset + PAGE64;
+    }
+    Ok(())
+}

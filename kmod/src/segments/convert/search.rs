@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Finds the mappings and descriptors through which a process uses shared memory.
+
+use crate::sys::fs::file::Held;
+use crate::sys::fs::inode::InodeRef;
+use crate::sys::mm::conversion::{cond_resched, ForeignMemory};
+use crate::sys::mm::shmem::Shmem;
+use crate::sys::mm::vm_flags::{VM_MAYSHARE, VM_SHARED};
+use crate::sys::mm::vma::VmArea;
+use crate::sys::prelude::*;
+use crate::sys::task::TaskRef;
+
+/// Maximum number of mappings and descriptors that a search finds in one process.
+const MAX_USES: usize = 8192;
+
+/// A mapping or a descriptor of a file in memory.
+pub struct Use {
+    /// The open file.
+    pub file: Held,
+    /// Identifies its inode for as long as a file of that is held.
+    pub object: u64,
+    /// Where it is mapped; 0 for a descriptor.
+    pub address: u64,
+}
+
+/// Looks into one process after the other. It misses what exceeds its limits. Its only error is `ENOMEM`.
+pub struct Search {
+    found: KVVec<Use>,
+    patience_ms: u32,
+}
+
+fn is_memory(file: &Held) -> bool {
+    Shmem::of(file).is_some_and(Shmem::is_ordinary)
+}
+
+impl Search {
+    /// A new search.
+    pub fn new() -> Result<Self> {
+        Ok(Self {
+            found: KVVec::with_capacity(MAX_USES, GFP_KERNEL)?,
+            patience_ms: super::LOCK_MS,
+        })
+    }
+
+    /// The shared mappings of files in memory that a task has.
+    pub fn shared_memory(&mut self, t: &TaskRef) -> Result<KVVec<Use>> {
+        // A file outside /dev/shm that a process only reads, such as a locale, does not keep it from moving.
+        self.note_mappings(t, |area, file| {
+            area.has(VM_MAYSHARE)
+                && is_memory(file)
+                && (area.has(VM_SHARED) || !InodeRef::of(file).has_name() || file.has_shared_name())
+        });
+        self.take()
+    }
+
+    /// Its mappings and descriptors of these objects, which are in ascending order.
+    pub fn uses(&mut self, t: &TaskRef, objects: &[u64]) -> Result<KVVec<Use>> {
+        let is_wanted =
+            |f: &Held| is_memory(f) && objects.binary_search(&InodeRef::of(f).identity()).is_ok();
+        if !objects.is_empty() {
+            self.note_mappings(t, |_, file| is_wanted(file));
+            t.for_each_file(|file, _| {
+                if is_wanted(file) {
+                    self.note(file, 0);
+                }
+            });
+        }
+        self.take()
+    }
+
+    fn note_mappings(&mut self, t: &TaskRef, is_wanted: impl Fn(&VmArea, &Held) -> bool) {
+        let memory = ForeignMemory::of(t).and_then(|m| m.lock::<false>(&mut self.patience_ms));
+        for area in memory.iter().flat_map(|memory| memory.areas()) {
+            area.with_file(|file| is_wanted(area, file).then(|| self.note(file, area.start())));
+        }
+    }
+
+    /// Does not sleep.
+    fn note(&mut self, file: &Held, address: u64) {
+        if self.found.last().map(|last| last.file.identity()) != Some(file.identity()) {
+            let (file, object) = (file.clone(), InodeRef::of(file).identity());
+            let _ = self.found.push_within_capacity(Use {
+                file,
+                object,
+                address,
+            });
+        }
+    }
+
+    fn take(&mut self) -> Result<KVVec<Use>> {
+        cond_resched();
+        let mut all = KVVec::new();
+        for one in self.found.drain_all() {
+            all.push(one, GFP_KERNEL)?;
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: GPL-2.0-only */
+#ifndef SSI_CONVERSION_H
+#define SSI_CONVERSION_H
+
+#include <linux/fdtable.h>
+#include <linux/filelock.h>
+#include <linux/shmem_fs.h>
+#include <linux/userfaultfd_k.h>
+
+void ssi_vma_unlink(struct vm_area_struct *vma, struct address_space *from);
+void ssi_vma_link(struct vm_area_struct *vma, struct address_space *to);
+
+static inline bool ssi_mmap_write_trylock(struct mm_struct *mm)
+{
+	if (!down_write_trylock(&mm->mmap_lock))
+		return false;
+	mm_lock_seqcount_begin(mm);
+	return true;
+}
+
+static inline void ssi_vma_map_instead(struct vm_area_struct *vma, struct file *f)
+{
+	vma_set_file(vma, f);
+	WARN_ON_ONCE(f->f_op->mmap(f, vma));
+}
+
+static inline bool ssi_vma_is_special(struct vm_area_struct *vma)
+{
+	return vma->vm_flags & VM_SPECIAL || userfaultfd_armed(vma);
+}
+
+static inline bool ssi_inode_has_leases(struct inode *inode)
+{
+	struct file_lock_context *locks = locks_inode_context(inode);
+
+	return locks && !list_empty(&locks->flc_lease);
+}
+
+#endif

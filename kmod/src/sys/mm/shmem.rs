@@ -1,0 +1,254 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Shared memory that may become a segment: what else uses it, its attributes and its pages.
+
+use super::alias::sysv::Shm;
+use super::segment::{Inode, Need, Node};
+use super::PAGE;
+use crate::dsm::wire::Attributes;
+use crate::proto::uapi::FileMark;
+use crate::sys::c;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::inode::{InodeRef, PathRef};
+use crate::sys::fs::segment::nameless_dentry;
+use crate::sys::prelude::*;
+use kernel::error::{from_err_ptr, to_result};
+use kernel::types::ScopeGuard;
+
+pub use c::{F_SEAL_FUTURE_WRITE, F_SEAL_WRITE};
+
+/// An open file of a tmpfs, a memfd, shared anonymous memory, or attached System V memory.
+#[derive(Clone, Copy)]
+pub struct Shmem<'a>(&'a Held);
+
+impl core::ops::Deref for Shmem<'_> {
+    type Target = Held;
+
+    fn deref(&self) -> &Held {
+        self.0
+    }
+}
+
+impl<'a> Shmem<'a> {
+    /// The file, if it has the pages of a tmpfs.
+    pub fn of(file: &'a Held) -> Option<Self> {
+        // SAFETY: The file is referenced, and keeps its pages.
+        (file.tmpfs().is_some() && unsafe { c::shmem_mapping((*file.raw()).f_mapping) })
+            .then_some(Self(file))
+    }
+
+    fn raw_inode(self) -> *mut c::inode {
+        InodeRef::of(self.0).0
+    }
+
+    fn pages(self) -> *mut c::address_space {
+        // SAFETY: The file keeps its inode.
+        unsafe { (*self.raw_inode()).i_mapping }
+    }
+
+    /// Whether nothing but shmat(2) has given it other operations than those of its inode.
+    pub fn is_ordinary(self) -> bool {
+        let f = self.raw();
+        // SAFETY: The file is referenced, and keeps its inode.
+        unsafe {
+            (*f).f_op == *c::ssi_inode_fops((*f).f_inode)
+                || (*f).f_mode & c::FMODE_PATH != 0
+                || c::ssi_is_attached(f)
+        }
+    }
+
+    /// The number of references to this open file.
+    pub fn references(self) -> usize {
+        // SAFETY: The file is referenced.
+        unsafe { c::file_ref_read(&raw mut (*self.raw()).f_ref) }
+    }
+
+    /// How many open files lead to its inode, beside the one that System V memory has itself.
+    pub fn open_files(self) -> u32 {
+        // SAFETY: The file is referenced.
+        unsafe { c::ssi_shared_files(self.raw()) }.saturating_sub(Shm::of(self.0).is_some().into())
+    }
+
+    /// Whether it has locks or leases, inotify(7) watches it, or it is System V memory with `SHM_LOCK`.
+    pub fn is_observed(self) -> bool {
+        let inode = self.raw_inode();
+        // SAFETY: The file keeps its inode.
+        unsafe {
+            c::vfs_inode_has_locks(inode)
+                || c::ssi_inode_has_leases(inode)
+                || (&raw const (*inode).i_fsnotify_mask).read_volatile() != 0
+                || Shm::of(self.0)
+                    .and_then(Shm::stat)
+                    .is_some_and(|s| s.is_locked)
+        }
+    }
+
+    /// Whether it has a name, and an access control list, which a segment cannot have. A tmpfs keeps all its lists in the inode.
+    pub fn has_acl(self) -> bool {
+        // SAFETY: The file keeps its inode. Only the address of the list is used.
+        unsafe {
+            let acl = (&raw const (*self.raw_inode()).i_acl).read_volatile();
+            InodeRef::of(self.0).has_name() && !acl.is_null() && !c::is_uncached_acl(acl.cast())
+        }
+    }
+
+    /// Whether linkat(2) can give it its first name: it was opened with `O_TMPFILE`, and without `O_EXCL`.
+    pub fn is_linkable(self) -> bool {
+        // SAFETY: The file keeps its inode.
+        unsafe { c::inode_state_read_once(self.raw_inode()) & c::I_LINKABLE != 0 }
+    }
+
+    /// Identifies its last change.
+    pub fn mark(self) -> Result<FileMark> {
+        self.to_map()?.mark()
+    }
+
+    /// Its size, and the times of its last access and of its last write.
+    pub fn size_and_times(self) -> Attributes {
+        let inode = self.raw_inode();
+        // SAFETY: The file keeps its inode.
+        unsafe {
+            Attributes {
+                size: (c::i_size_read(inode) as u64).into(),
+                atime_ns: c::timespec64_to_ns(&c::inode_get_atime(inode)).into(),
+                mtime_ns: c::timespec64_to_ns(&c::inode_get_mtime(inode)).into(),
+                ..Attributes::default()
+            }
+        }
+    }
+
+    /// Removes all its pages from all mappings.
+    pub fn unmap(self) {
+        self.tmpfs().inspect(|inode| inode.unmap());
+    }
+
+    /// Whether one of its pages is mapped or pinned.
+    pub fn has_pages_in_use(self) -> bool {
+        let (mut batch, mut next, mut has) = (c::folio_batch::default(), 0, false);
+        // SAFETY: Zeros are an empty batch. It has references to the first `nr` folios.
+        unsafe {
+            while !has
+                && c::filemap_get_folios(self.pages(), &mut next, usize::MAX - 1, &mut batch) != 0
+            {
+                let mut found = batch.folios.iter().take(batch.nr.into());
+                has = found.any(|f| c::folio_mapped(*f) || c::folio_maybe_dma_pinned(*f));
+                c::folio_batch_release(&mut batch);
+                c::_cond_resched();
+            }
+        }
+        has
+    }
+
+    /// Frees all its pages, which nothing uses any more.
+    pub fn free_pages(self, keeps_size: bool) {
+        // SAFETY: The file keeps its inode, which is one of a tmpfs.
+        unsafe {
+            if !keeps_size {
+                c::i_size_write(self.raw_inode(), 0);
+            }
+            c::shmem_truncate_range(self.raw_inode(), 0, !0);
+        }
+    }
+
+    /// Copies a page to a segment, unless it has only zeros. All of it, because mappings also show what lies behind the end of a file.
+    pub fn copy_page(self, index: u64, to: &Held) -> Result {
+        let mut old = core::ptr::null_mut();
+        // SAFETY: The inode is one of a tmpfs, which returns a locked and referenced folio with this page.
+        unsafe {
+            c::_cond_resched();
+            to_result(c::shmem_get_folio(
+                self.raw_inode(),
+                index as usize,
+                0,
+                &mut old,
+                c::SGP_READ,
+            ))?;
+            if old.is_null() {
+                return Ok(());
+            }
+            c::folio_unlock(old);
+            let _put = ScopeGuard::new(|| c::folio_put(old));
+            let page = c::folio_file_page(old, index as usize);
+            if c::PageHWPoison(page) != 0 {
+                return Err(EIO);
+            }
+            let from = c::lowmem_page_address(page);
+            if !c::memchr_inv(from, 0, PAGE).is_null() {
+                let new = to
+                    .open_segment()
+                    .ok_or(EINVAL)?
+                    .lock_page(index, Need::WRITE)?;
+                from.copy_to_nonoverlapping(c::folio_address(new.raw()), PAGE);
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the segment that `create` makes, for reading and writing. `/proc` shows it with the path of this file. `top` is a
+    /// directory of its file system.
+    pub fn open_successor(
+        self,
+        top: &Held,
+        create: impl FnOnce() -> Result<Inode>,
+    ) -> Result<Held> {
+        let (mut text, top) = (
+            KVec::<u8>::of_zeros(c::PATH_MAX as usize)?,
+            PathRef::of(top).0,
+        );
+        // SAFETY: Both files are referenced, and the text in the buffer ends in a zero. Both references of the path are new.
+        unsafe {
+            let name = from_err_ptr(c::file_path(
+                self.raw(),
+                text.as_mut_ptr(),
+                text.len() as c_int,
+            ))?;
+            let (name, inode) = (CStr::from_char_ptr(name).to_bytes(), create()?);
+            if (*inode.raw()).i_sb != (*top.dentry).d_sb {
+                return Err(EINVAL);
+            }
+            let (dentry, mnt) = (
+                nameless_dentry(top.dentry, name, &inode)?,
+                c::mntget(top.mnt),
+            );
+            PathRef(c::path { mnt, dentry }).open(c::O_RDWR | c::O_LARGEFILE, None)
+        }
+    }
+
+    /// Opens a segment again, with the flags, the credentials and the position of this file.
+    pub fn open_alike(self, segment: &Held) -> Result<Held> {
+        const KEPT: u32 = c::O_ACCMODE
+            | c::O_APPEND
+            | c::O_NONBLOCK
+            | c::O_SYNC
+            | c::O_DIRECT
+            | c::O_NOATIME
+            | c::O_PATH;
+        // SAFETY: The old file is referenced, and nobody else has the new one.
+        unsafe {
+            let flags = ((*self.raw()).f_flags & KEPT) | c::O_LARGEFILE;
+            let new = PathRef::of(segment).open(flags, Some(self.0))?;
+            (*new.raw()).f_pos = (*self.raw()).f_pos;
+            Ok(new)
+        }
+    }
+}
+
+impl InodeRef {
+    /// # Errors
+    /// `EINVAL` unless it is the inode of a segment.
+    pub fn as_segment(&self) -> Result<&Node> {
+        // SAFETY: It is referenced.
+        unsafe { c::ssi_is_cluster_memory(self.0).then(|| Node::from_raw(self.0)) }.ok_or(EINVAL)
+    }
+
+    /// Until the result is dropped, the kernel fails instead of killing a process if it finds no memory for one of its pages.
+    pub fn allow_failure(&self) -> impl Sized + '_ {
+        // SAFETY: The inode is borrowed until the mask is restored.
+        unsafe {
+            let pages = (*self.0).i_mapping;
+            let mask = c::mapping_gfp_mask(pages);
+            c::mapping_set_gfp_mask(pages, mask | c::__GFP_RETRY_MAYFAIL | c::__GFP_NOWARN);
+            ScopeGuard::new(move || c::mapping_set_gfp_mask(pages, mask))
+        }
+    }
+}
