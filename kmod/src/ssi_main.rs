@@ -63,7 +63,6 @@ module! {
 /// The functions that the C side of the module calls.
 #[no_mangle]
 static SSI_HANDLERS: Handlers = Handlers {
-    shown_device: process::devices::shown,
     view: ViewHandlers {
         refresh: view::refresh,
         place: view::place,
@@ -130,7 +129,7 @@ impl kernel::Module for Ssi {
             describe: dispatch::describe,
         })?;
         let _sockets = sys::net::proxy::Protocol::new()?;
-        let _devices = process::devices::Table::new();
+        let _devices = process::devices::Table::new()?;
         let _returned = process::returned::Records::new();
         let _exits = sys::probe::exits::ExitWatch::new::<dispatch::Ends>()?;
         let _deadlines = sys::task::watch_deadlines()?;

@@ -422,7 +422,7 @@ fn expire_caches(images: &[u8]) -> Result {
         let user = fixed::<ProcessRecord>(body).map_err(bad)?.0.creds.fsuid;
         if !done.contains(&user) {
             done.push(user, GFP_KERNEL)?;
-            crate::sys::fs::nfs::expire(user)?;
+            crate::sys::fs::nfs::expire::<crate::process::devices::Table>(user)?;
         }
     }
     Ok(())

@@ -36,10 +36,18 @@ pub struct Table(Option<nfs::StatWatch>);
 
 impl Table {
     /// Starts without any process.
-    #[expect(clippy::new_without_default, reason = "there is one, and no default")]
-    pub fn new() -> Self {
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn new() -> Result<Self> {
         by_pid::init();
-        Self(Some(nfs::StatWatch))
+        Ok(Self(Some(nfs::StatWatch::new()?)))
+    }
+}
+
+impl nfs::Devices for Table {
+    fn shown(here: u32) -> u32 {
+        shown(task::tgid(), here)
     }
 }
 
@@ -125,7 +133,7 @@ pub fn keep(numbers: &[(u32, &[u8])]) -> Result {
         forget(task::tgid());
         return Ok(());
     }
-    nfs::watch_stat()?;
+    nfs::watch_stat::<Table>()?;
     by_pid::replace(task::tgid().into(), Arc::new(mounts, GFP_KERNEL)?)
 }
 

@@ -11,8 +11,6 @@ use crate::sys::prelude::*;
 
 /// The functions that handle calls from the C side.
 pub struct Handlers {
-    /// The number that this process sees for this device of NFS. Must not sleep.
-    pub shown_device: fn(u32, u32) -> u32,
     /// What the mounts of ssi_proc.ko show.
     pub view: ViewHandlers,
 }

@@ -10,6 +10,7 @@ pub mod fs;
 pub mod handlers;
 pub mod ipc;
 pub mod mm;
+mod modules;
 pub mod net;
 pub mod nr;
 pub mod prelude;

@@ -5,16 +5,20 @@
 use super::file::Held;
 use crate::proto::file::flag;
 use crate::sys::c;
-use crate::sys::handlers::handlers;
+use crate::sys::modules::{Symbol, Watch};
 use crate::sys::prelude::*;
+use crate::sys::probe::function::{Entry, Handler, OnDemand, Probe};
 use crate::sys::task::TaskRef;
 use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use kernel::error::to_result;
 
 /// Whether this node may have NFS mounted.
 pub fn is_loaded() -> bool {
-    // SAFETY: No preconditions.
-    unsafe { c::ssi_nfs_is_loaded() }
+    module().is_some()
+}
+
+fn module() -> Option<Symbol<*mut c_void>> {
+    // SAFETY: The type is a raw pointer.
+    unsafe { Symbol::get(c"nfs_fs_type") }
 }
 
 /// Writes back some files of NFS that a user has changed, and that nobody has open for writing any more. Returns whether there are
@@ -35,35 +39,117 @@ fn arrival_of(user: u32) -> Option<&'static AtomicUsize> {
 ///
 /// # Errors
 /// Those of the probe.
-pub fn expire(user: u32) -> Result {
+pub fn expire<D: Devices>(user: u32) -> Result {
     if let Some(arrival) = arrival_of(user).filter(|_| is_loaded()) {
-        watch_stat()?;
+        watch_stat::<D>()?;
         // SAFETY: No preconditions.
-        arrival.fetch_max(unsafe { c::ssi_nfs_now() }, Ordering::Release);
+        arrival.fetch_max(unsafe { c::get_jiffies_64() } as usize, Ordering::Release);
     }
     Ok(())
 }
 
-#[no_mangle]
-pub(crate) extern "C" fn ssi_rs_nfs_arrival(user: u32, owner: u32, mode: u32) -> usize {
-    let may_change = user == owner || user == 0 || mode & 0o022 != 0;
-    let arrival = arrival_of(user).filter(|_| may_change);
-    arrival.map_or(0, |at| at.load(Ordering::Acquire))
+/// Precedes each use of what the client knows of an inode.
+///
+/// # Safety
+/// It is an inode of NFS, whose `i_lock` the caller does not hold.
+unsafe fn check_age(inode: *mut c::inode) {
+    // SAFETY: The caller guarantees this.
+    unsafe {
+        let user = (*(*c::get_current()).cred).fsuid.val;
+        let may_change = user == (*inode).i_uid.val || user == 0 || (*inode).i_mode & 0o022 != 0;
+        let arrival = arrival_of(user).map_or(0, |at| at.load(Ordering::Acquire));
+        if may_change && arrival != 0 {
+            c::ssi_nfs_expire(inode, arrival);
+        }
+    }
+}
+
+fn are_equal(a: c::timespec64, b: c::timespec64) -> bool {
+    (a.tv_sec, a.tv_nsec) == (b.tv_sec, b.tv_nsec)
+}
+
+unsafe extern "C" fn append_through(call: *mut c::kiocb, from: *mut c::iov_iter) -> isize {
+    // SAFETY: This is `write_iter` of a regular file of NFS, whose inode has the original.
+    unsafe {
+        let file = Held::lent((*call).ki_filp);
+        // The write itself reports errors. With a delegation, no other client has the file open.
+        if (*call).ki_flags as u32 & c::IOCB_APPEND != 0 && !file.has_delegation() {
+            // The client would send the whole last page, with zeros in place of what others have appended.
+            let last = file.cached_size() as usize / crate::sys::mm::PAGE;
+            c::invalidate_inode_pages2_range((*file.raw()).f_mapping, last, usize::MAX);
+            file.size_and_times(c::STATX_SIZE, c::AT_STATX_FORCE_SYNC);
+            (*call).ki_flags |= c::IOCB_DSYNC as c_int;
+        }
+        let write = (*(*file.raw_inode()).__bindgen_anon_3.i_fop).write_iter;
+        write.map_or(EINVAL.to_errno() as isize, |write| write(call, from))
+    }
 }
 
 impl Held {
-    /// Whether this file is on NFS, and a program may have given it a time that only this client knows.
-    pub fn has_unsent_time(&self) -> bool {
+    /// Whether it is a file on NFS for which this client has a delegation to write.
+    fn has_delegation(&self) -> bool {
         // SAFETY: It is a regular file of NFS.
-        self.is_on_nfs() && self.is_regular() && unsafe { c::ssi_nfs_has_unsent_time(self.raw()) }
+        self.is_on_nfs()
+            && self.is_regular()
+            && unsafe { c::ssi_nfs_has_delegation(self.raw_inode()) }
     }
 
-    /// If this file is on NFS, and only this client knows its times, hands them to the server.
+    /// The times are those of the last access and of the last change.
+    #[inline(never)]
+    fn size_and_times(&self, mask: u32, how: u32) -> Option<(i64, c::timespec64, c::timespec64)> {
+        let mut s = c::kstat::default();
+        // SAFETY: The file is referenced.
+        let error = unsafe { c::vfs_getattr_nosec(self.raw_path(), &mut s, mask, how) };
+        (error == 0).then_some((s.size, s.atime, s.mtime))
+    }
+
+    /// Whether a program may have given this file a time that only this client knows: with a delegation, even utimensat(2) stays
+    /// here. A write makes both times equal. Files with leases do not count, because these would end with the delegation.
+    pub fn has_unsent_time(&self) -> bool {
+        let inode = self.raw_inode();
+        // SAFETY: The file keeps its inode.
+        self.has_delegation()
+            && unsafe {
+                !are_equal(c::inode_get_mtime(inode), c::inode_get_ctime(inode))
+                    && !c::ssi_nfs_has_leases(inode)
+            }
+    }
+
+    /// If this file is on NFS, and only this client knows its times, hands them to the server. With a delegation, that takes back
+    /// only times between its grant and now. Others have to be set again afterwards.
+    #[inline(never)]
     pub fn return_delegation(&self) {
-        if self.is_on_nfs() && self.is_regular() {
-            // SAFETY: It is a regular file of NFS.
-            self.as_opener(|| unsafe { c::ssi_nfs_return_delegation(self.raw()) });
+        let inode = self.raw_inode();
+        // The lock keeps programs from changing the times in between.
+        // SAFETY: The file keeps its inode.
+        if !self.has_delegation() || unsafe { c::inode_lock_killable(inode) } != 0 {
+            return;
         }
+        self.as_opener(|| {
+            let (size, ia_atime, ia_mtime) = self.size_and_times(c::STATX_BASIC_STATS, 0)?;
+            // SAFETY: It is a regular file of NFS.
+            unsafe { c::ssi_nfs_return_delegation(inode) };
+            self.size_and_times(c::STATX_BASIC_STATS, c::AT_STATX_FORCE_SYNC)
+                .filter(|there| there.0 == size && !are_equal(there.2, ia_mtime))?;
+            let ia_valid = c::ATTR_ATIME | c::ATTR_ATIME_SET | c::ATTR_MTIME | c::ATTR_MTIME_SET;
+            let mut times = c::iattr {
+                ia_valid,
+                ia_atime,
+                ia_mtime,
+                ..Default::default()
+            };
+            // Without an event for inotify. The server checks the rights.
+            // SAFETY: The inode is locked.
+            Some(unsafe {
+                (*(*inode).i_op).setattr?(
+                    c::file_mnt_idmap(self.raw()),
+                    (*self.raw_path()).dentry,
+                    &mut times,
+                )
+            })
+        });
+        // SAFETY: It was locked above.
+        unsafe { c::inode_unlock(inode) }
     }
 
     /// Whether it is a regular file that is open for writing.
@@ -74,21 +160,35 @@ impl Held {
     /// Writes its changes back, and leaves an error for the program to find.
     pub fn write_back(&self) {
         // SAFETY: The file is referenced.
-        unsafe { c::ssi_file_write_back(self.raw()) }
+        unsafe { c::ssi_write_back(self.raw_inode()) }
     }
 
     /// Whether the next fsync(2) will report that an earlier write has failed.
     pub fn has_write_error(&self) -> bool {
         // SAFETY: The file is referenced.
-        unsafe { c::ssi_file_has_write_error(self.raw()) }
+        unsafe { c::filemap_check_wb_err((*self.raw()).f_mapping, (*self.raw()).f_wb_err) != 0 }
     }
 
     /// If this new file is on NFS, each append asks the server for the end, and goes there at once. Such a file keeps the module
     /// loaded.
+    #[inline(never)]
     pub fn append_through(&self) {
-        if self.is_on_nfs() && self.is_written() {
-            // SAFETY: It is a regular file of NFS, with the operations of one.
-            unsafe { c::ssi_nfs_append_through(self.raw()) }
+        /// NFS 4 has operations of its own.
+        static mut TABLES: [c::file_operations; 2] = pin_init::zeroed();
+        // SAFETY: It is a regular file of NFS that nobody uses yet. While a file uses one of the tables, that only gets the same
+        // contents again. The mount keeps the module of NFS.
+        unsafe {
+            let (owner, old) = (c::ssi_this_module(), (*self.raw()).f_op);
+            if self.is_on_nfs() && self.is_written() && c::try_module_get(owner) {
+                let table = &raw mut TABLES[usize::from(c::ssi_nfs_is_version_4(self.raw_inode()))];
+                table.write_volatile(c::file_operations {
+                    owner,
+                    write_iter: Some(append_through),
+                    ..*old
+                });
+                (*self.raw()).f_op = table;
+                c::module_put((*old).owner);
+            }
         }
     }
 }
@@ -105,14 +205,50 @@ pub fn mount_of<'a>(t: &TaskRef, file: Option<&Held>, to: &'a mut [u8]) -> Optio
 
 static IS_WATCHED: AtomicBool = AtomicBool::new(false);
 
-/// From now on, stat(2) on NFS shows what [`crate::sys::handlers::Handlers::shown_device`] returns. The probe stays as long as the
-/// module of NFS, because to add and remove it takes longer than the rest of a move.
+static PROBE: OnDemand = OnDemand::new();
+
+/// Decides what stat(2) shows.
+pub trait Devices {
+    /// The number that the caller sees for this device of NFS. Must not sleep.
+    fn shown(here: u32) -> u32;
+}
+
+/// # Safety
+/// The function is nfs_getattr().
+unsafe fn stat_begins<D: Devices>(call: &mut Entry) {
+    // SAFETY: Its caller keeps the path.
+    let here = unsafe {
+        let inode = (*(*call.pointer::<c::path>(1)).dentry).d_inode;
+        check_age(inode);
+        (*(*inode).i_sb).s_dev
+    };
+    let shown = D::shown(here);
+    if shown != here {
+        call.watch_return([call.argument(2), shown as usize]);
+    }
+}
+
+/// From now on, stat(2) on NFS shows what `D` says. The probe stays as long as the module of NFS, because to add and remove it
+/// takes longer than the rest of a move.
 ///
 /// # Errors
 /// Those of the probe.
-pub fn watch_stat() -> Result {
-    // SAFETY: May be called any number of times.
-    to_result(unsafe { c::ssi_nfs_probe() })?;
+pub fn watch_stat<D: Devices>() -> Result {
+    let _stays = module().ok_or(ENODEV)?;
+    // SAFETY: These arguments are inodes of NFS, and the result of nfs_getattr() is still valid when that returns.
+    PROBE.open(|| unsafe {
+        // The client calls one of these before it relies on its cache.
+        let functions: [(&CStr, Handler); 4] = [
+            (c"__nfs_revalidate_inode", |call| check_age(call.pointer(1))),
+            (c"nfs_getattr", stat_begins::<D>),
+            (c"nfs_permission", |call| check_age(call.pointer(1))),
+            (c"nfs_revalidate_mapping", |call| check_age(call.pointer(0))),
+        ];
+        Probe::new(
+            &functions,
+            Some(|[stat, shown]| (*(stat as *mut c::kstat)).dev = shown as u32),
+        )
+    })?;
     IS_WATCHED.store(true, Ordering::Release);
     Ok(())
 }
@@ -122,19 +258,25 @@ pub fn is_stat_watched() -> bool {
     IS_WATCHED.load(Ordering::Acquire)
 }
 
-/// Removes that probe when it is dropped.
-pub struct StatWatch;
+/// Removes that probe when it is dropped, or when the module of NFS goes, with which the probe would not come back. No mount is
+/// left that needs it then, and the next arrival adds it again.
+pub struct StatWatch {
+    _module: Watch,
+}
 
-impl Drop for StatWatch {
-    fn drop(&mut self) {
-        if IS_WATCHED.swap(false, Ordering::AcqRel) {
-            // SAFETY: No preconditions.
-            unsafe { c::ssi_nfs_unprobe() }
-        }
+impl StatWatch {
+    /// Adds no probe yet.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn new() -> Result<Self> {
+        Watch::new(b"nfs", c::MODULE_STATE_GOING, || PROBE.close()).map(|_module| Self { _module })
     }
 }
 
-#[no_mangle]
-pub(crate) extern "C" fn ssi_rs_shown_device(pid: u32, dev: u32) -> u32 {
-    (handlers().shown_device)(pid, dev)
+impl Drop for StatWatch {
+    fn drop(&mut self) {
+        IS_WATCHED.store(false, Ordering::Release);
+        PROBE.close();
+    }
 }
