@@ -7,7 +7,8 @@
 #![crate_name = "ssi"]
 
 use kernel::prelude::*;
-use sys::handlers::{Handlers, ViewHandlers};
+use sys::handlers::Handlers;
+use sys::task::mounts::{View, ViewHandlers};
 
 // Also compiled for user space.
 #[forbid(unsafe_code)]
@@ -62,18 +63,7 @@ module! {
 
 /// The functions that the C side of the module calls.
 #[no_mangle]
-static SSI_HANDLERS: Handlers = Handlers {
-    view: ViewHandlers {
-        refresh: view::refresh,
-        place: view::place,
-        next: view::next,
-        next_thread: view::next_thread,
-        with_record: view::with_record,
-        is_strangers: process::strangers::is_strangers,
-        show: syscalls::state::show,
-        show_machine: view::show_machine,
-    },
-};
+static SSI_HANDLERS: Handlers = Handlers {};
 
 struct Ssi {
     // Fields are dropped in this order: first the sources of new work stop, then the work in progress ends.
@@ -100,6 +90,19 @@ impl sys::sync::alarm::Ring for Ssi {
     fn ring(alarm: sys::sync::alarm::Alarm) {
         dispatch::alarm(alarm);
     }
+}
+
+impl View for Ssi {
+    const OF: ViewHandlers = ViewHandlers {
+        refresh: view::refresh,
+        place: view::place,
+        next: view::next,
+        next_thread: view::next_thread,
+        with_record: view::with_record,
+        is_strangers: process::strangers::is_strangers,
+        show: syscalls::state::show,
+        show_machine: view::show_machine,
+    };
 }
 
 impl kernel::Module for Ssi {
@@ -135,7 +138,7 @@ impl kernel::Module for Ssi {
         let _deadlines = sys::task::watch_deadlines()?;
         let _ipc = sys::ipc::askers::IdWatch::new()?;
         let _files = files::Service::new()?;
-        let _view = view::Service::new()?;
+        let _view = view::Service::new::<Self>()?;
         let _remote = syscalls::remote::Service::new()?;
         let _segments = segments::Service::new()?;
         let _service = ctl::Service::start()?;

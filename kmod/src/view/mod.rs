@@ -22,9 +22,8 @@ use crate::proto::id::{NodeId, ALIASES, PID_BITS};
 use crate::proto::view::{machine, strings, Ask, Hiding, Record, MAX_CMDLINE_BYTES};
 use crate::proto::wire::{self, Kind};
 use crate::sys::prelude::*;
-use crate::sys::task::view::{
-    booted_ns, file, no_record, own_terminal, read_machine, Mounts, Place,
-};
+use crate::sys::task::mounts::{Mounts, View};
+use crate::sys::task::view::{booted_ns, file, no_record, own_terminal, read_machine, Place};
 use crate::sys::task::{clock_offsets, TaskRef};
 use kernel::sync::Arc;
 
@@ -46,11 +45,11 @@ impl Service {
     ///
     /// # Errors
     /// `ENOMEM`; `EBUSY` when there is one already.
-    pub fn new() -> Result<Self> {
+    pub fn new<V: View>() -> Result<Self> {
         let _local = local::Service::new()?;
         let _others = others::Service::new()?;
         Ok(Self {
-            _mounts: Mounts::new()?,
+            _mounts: Mounts::new::<V>()?,
             _others,
             _local,
         })

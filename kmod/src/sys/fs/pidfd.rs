@@ -119,7 +119,7 @@ pub(in crate::sys) fn process_of(fd: u32) -> u32 {
         match key(file) {
             Some(key) => pidfds::peek(key, Watch::shown).unwrap_or(0),
             // killall(1) uses directories of /proc as pidfds.
-            None => c::ssi_view_directory(file),
+            None => crate::sys::task::mounts::directory_of(file),
         }
     }
 }

@@ -17,6 +17,9 @@
 #include <asm/cpufeature.h>
 #include <asm/cpuid/api.h>
 #include <asm/fpu/xcr.h>
+#include <linux/module.h>
+#include <linux/namei.h>
+#include "../../../proc/view.h"
 #include "sys/fs/file.h"
 #include "sys/net/network.h"
 #include "task.h"
@@ -87,12 +90,19 @@ static bool is_jailed(struct task_struct *t)
 	return r;
 }
 
-/* Whether `t` has its own mount namespace only because it is in a cluster session. */
+/* Whether `t` has its own mount namespace only because it is in a cluster session: its /proc is a mount of ssi_proc.ko. */
 static bool is_in_session(struct task_struct *t)
 {
-	struct path root = root_of(t);
-	bool r = root.dentry && ssi_view_is_session(&root);
+	typeof(&ssi_proc_is_view) is_view = symbol_get(ssi_proc_is_view);
+	struct path root = root_of(t), proc;
+	bool r = false;
 
+	if (is_view && root.dentry && !vfs_path_lookup(root.dentry, root.mnt, "proc", 0, &proc)) {
+		r = is_view(proc.dentry->d_sb);
+		path_put(&proc);
+	}
+	if (is_view)
+		symbol_put_addr(is_view);
 	if (root.dentry)
 		path_put(&root);
 	return r;

@@ -12,6 +12,7 @@ pub mod identity;
 pub mod keys;
 pub mod later;
 pub mod machine;
+pub mod mounts;
 mod process;
 mod registers;
 mod restart;

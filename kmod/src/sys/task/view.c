@@ -405,7 +405,3 @@ void ssi_hiding_get(u32 *hidepid, u32 *gid)
 	path_put(&root);
 }
 
-int ssi_view_write(struct seq_file *m, const void *text, size_t len)
-{
-	return seq_write(m, text, len);
-}

@@ -1,16 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! The records of this node's tasks, and the functions that ssi_proc.ko calls.
+//! The records of this node's tasks.
 
 use crate::procfs::sums::{condense, File, MAX_STAT_BYTES};
 use crate::proto::view::{Hiding, Record};
 use crate::sys::c;
 use crate::sys::prelude::*;
-use crate::sys::sync::single::{Claim, Single};
 use crate::sys::task::TaskRef;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::error::to_result;
 use zerocopy::FromZeros;
 
 /// The process with the lowest PID from `from` on.
@@ -80,33 +78,6 @@ pub fn hiding() -> Hiding {
     Hiding {
         hidepid: hidepid.into(),
         gid: gid.into(),
-    }
-}
-
-/// Serves the mounts of ssi_proc.ko until this is dropped. That module may be loaded at any time.
-pub struct Mounts {
-    _claim: Claim,
-}
-
-static MOUNTS: Single = Single::new();
-
-impl Mounts {
-    /// Starts to serve them.
-    ///
-    /// # Errors
-    /// `EBUSY` when they are served already; `EEXIST`.
-    pub fn new() -> Result<Self> {
-        let claim = MOUNTS.claim()?;
-        // SAFETY: The claim proves that they are not served.
-        to_result(unsafe { c::ssi_view_open() })?;
-        Ok(Self { _claim: claim })
-    }
-}
-
-impl Drop for Mounts {
-    fn drop(&mut self) {
-        // SAFETY: They are served. This may sleep.
-        unsafe { c::ssi_view_close() }
     }
 }
 
