@@ -136,7 +136,5 @@ int ssi_file_await(struct file *f, u32 events, u32 ms);
 bool ssi_rs_is_proxy(struct file *f);
 
 /* file/proxy_inode.rs */
-const struct xattr_handler *const *ssi_rs_proxy_xattrs(void);
-int ssi_rs_proxy_statfs(struct dentry *dentry, struct kstatfs *to);
 
 #endif

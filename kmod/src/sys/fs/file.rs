@@ -21,6 +21,7 @@ pub use self::forwarded::*;
 pub use self::inode::*;
 pub use self::operation::*;
 pub use self::proxy::*;
+pub(in crate::sys) use self::proxy_inode::mount_pseudo;
 pub use self::watch::*;
 
 use crate::sys::c;

@@ -13,6 +13,7 @@ mod look;
 pub mod nfs;
 pub mod own;
 pub mod pidfd;
+pub(super) mod pseudo;
 pub mod segment;
 pub mod shared_name;
 pub mod terminal;

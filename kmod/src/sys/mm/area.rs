@@ -8,10 +8,10 @@ use super::vm_flags::VM_DONTCOPY;
 use super::{address, DataPage, Operations, Parked, PAGE};
 use crate::sys::c;
 use crate::sys::fs::file::Held;
+use crate::sys::fs::pseudo;
 use crate::sys::prelude::*;
 use crate::sys::sync::slot::Slot;
 use core::ptr::NonNull;
-use kernel::error::from_err_ptr;
 use kernel::sync::Arc;
 
 const INT3: u8 = 0xcc;
@@ -33,8 +33,7 @@ impl ParkAreas {
         code[PAGE - SYSCALL.len()..].copy_from_slice(&SYSCALL);
         PAGES.put(Arc::new((DataPage::new(None, &code)?, park), GFP_KERNEL)?)?;
         // SAFETY: The slot proves that the pseudo file system does not exist.
-        kernel::error::to_result(unsafe { c::ssi_pseudo_open() })
-            .inspect_err(|_| drop(PAGES.take()))?;
+        unsafe { crate::sys::fs::file::mount_pseudo() }.inspect_err(|_| drop(PAGES.take()))?;
         Ok(Self(()))
     }
 }
@@ -42,7 +41,7 @@ impl ParkAreas {
 impl Drop for ParkAreas {
     fn drop(&mut self) {
         // SAFETY: It exists, and only this function removes it.
-        unsafe { c::ssi_pseudo_close() };
+        unsafe { pseudo::close() };
         PAGES.take();
     }
 }
@@ -107,10 +106,9 @@ impl Caller {
         let bytes = slots_bytes.checked_add(SLOTS).ok_or(ENOMEM)?;
         // SAFETY: The reference to the inode goes to the file, and that to the file is ours.
         let file = unsafe {
-            let inode =
-                NonNull::new(c::ssi_pseudo_inode(c::S_IFREG as u16 | 0o600)).ok_or(ENOMEM)?;
+            let inode = pseudo::inode(c::S_IFREG as u16 | 0o600)?;
             let (name, flags) = (c"[ssi]".as_char_ptr(), c::O_RDWR as c_int);
-            let file = from_err_ptr(c::ssi_pseudo_file(inode.as_ptr(), name, flags, &OF_FILE.0))?;
+            let file = pseudo::file(inode.as_ptr(), name, flags, &OF_FILE.0)?;
             Held::from_raw(NonNull::new_unchecked(file))
         };
         let map = |at: u64, offset: u64, prot: u32, flags: u32| {

@@ -8,13 +8,6 @@
 #include "generated/shared.h"
 #include "sys/task/task.h"
 
-/* pseudo.c */
-int ssi_pseudo_open(void);
-void ssi_pseudo_close(void);
-struct inode *ssi_pseudo_inode(umode_t mode);
-struct file *ssi_pseudo_file(struct inode *inode, const char *name, int flags,
-			     const struct file_operations *fops);
-
 /* mappings.c */
 int ssi_vmas(struct mm_struct *mm, const struct vm_operations_struct *park_ops, struct ssi_vma *v, int max, char *paths, u32 paths_len);
 int ssi_exe_path(struct mm_struct *mm, char *buf, int len, u32 *major, u32 *minor, u64 *ino);

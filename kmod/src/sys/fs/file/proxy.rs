@@ -10,13 +10,13 @@ use super::proxy_inode::{parts, Object, INODE, PAGES};
 use super::{count, raise, status, zero_ended, Held, Table};
 use crate::linux::SIGPIPE;
 use crate::proto::file::{can, Lock, Op};
+use crate::sys::fs::pseudo;
 use crate::sys::prelude::*;
 use crate::sys::{c, net, task};
 use core::any::{Any, TypeId};
 use core::mem::zeroed;
 use core::ptr::{self, NonNull};
 use kernel::bindings;
-use kernel::error::from_err_ptr;
 use kernel::seq_file::SeqFile;
 use kernel::str::CString;
 use kernel::sync::Arc;
@@ -154,21 +154,14 @@ pub(super) fn create(object: Object, name: &[u8], s: &Shape) -> Result<Held> {
     let mode = |can: u32, mode: u32| if s.can & can != 0 { mode } else { 0 };
     // SAFETY: The inode and the file are new, and the file takes the inode over. The name ends in a zero.
     unsafe {
-        let inode = NonNull::new(c::ssi_pseudo_inode(s.mode as u16))
-            .ok_or(ENOMEM)?
-            .as_ptr();
+        let inode = pseudo::inode(s.mode as u16)?.as_ptr();
         ((*inode).i_uid.val, (*inode).i_gid.val) = (s.uid, s.gid);
         (*inode).i_rdev = device(s.rdev.0, s.rdev.1);
         (*inode).i_op = &INODE.0;
         (*inode).__bindgen_anon_3.i_fop = &REOPEN.0;
         (*inode).i_generation = 0;
         (*inode).i_data.a_ops = &PAGES.0;
-        let f = from_err_ptr(c::ssi_pseudo_file(
-            inode,
-            name.as_ptr(),
-            flags as i32,
-            table,
-        ))?;
+        let f = pseudo::file(inode, name.as_ptr(), flags as i32, table)?;
         (*f).f_flags = s.flags;
         (*f).f_mode &= !(c::FMODE_LSEEK | c::FMODE_PREAD | c::FMODE_PWRITE);
         (*f).f_mode |= mode(can::SEEK, c::FMODE_LSEEK);

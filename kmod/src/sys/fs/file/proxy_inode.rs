@@ -12,6 +12,7 @@ use super::inode::{fill_stat, Change, Inode, MAY_READ, MAY_WRITE};
 use super::{count, status, Forwarded, Held, Iter, Table};
 use crate::proto::file::Property;
 use crate::sys::c;
+use crate::sys::fs::pseudo;
 use crate::sys::prelude::*;
 use core::mem::{zeroed, ManuallyDrop};
 use core::slice::{from_raw_parts, from_raw_parts_mut};
@@ -129,16 +130,16 @@ unsafe fn get(inode: *mut c::inode, which: Property, name: &[u8], to: *mut u8, n
     }))
 }
 
-#[no_mangle]
-pub(crate) extern "C" fn ssi_rs_proxy_xattrs() -> *const *const c::xattr_handler {
-    PROXY_XATTRS.0.as_ptr()
+/// Mounts the pseudo file system.
+///
+/// # Safety
+/// It is not mounted.
+pub(in crate::sys) unsafe fn mount_pseudo() -> Result {
+    // SAFETY: The caller guarantees this.
+    unsafe { pseudo::open(statfs, &PROXY_XATTRS.0) }
 }
 
-#[no_mangle]
-pub(crate) unsafe extern "C" fn ssi_rs_proxy_statfs(
-    dentry: *mut c::dentry,
-    to: *mut c::kstatfs,
-) -> c_int {
+unsafe extern "C" fn statfs(dentry: *mut c::dentry, to: *mut c::kstatfs) -> c_int {
     let n = size_of::<c::kstatfs>();
     // SAFETY: The kernel passes a dentry of the pseudo file system, and room for the answer.
     unsafe {
