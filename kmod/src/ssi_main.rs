@@ -7,7 +7,6 @@
 #![crate_name = "ssi"]
 
 use kernel::prelude::*;
-use sys::handlers::Handlers;
 use sys::task::mounts::{View, ViewHandlers};
 
 // Also compiled for user space.
@@ -60,10 +59,6 @@ module! {
         },
     },
 }
-
-/// The functions that the C side of the module calls.
-#[no_mangle]
-static SSI_HANDLERS: Handlers = Handlers {};
 
 struct Ssi {
     // Fields are dropped in this order: first the sources of new work stop, then the work in progress ends.

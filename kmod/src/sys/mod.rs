@@ -4,10 +4,8 @@
 //! the functions of its own C.
 
 mod c;
-mod entry;
 pub mod errno;
 pub mod fs;
-pub mod handlers;
 pub mod ipc;
 pub mod mm;
 mod modules;
