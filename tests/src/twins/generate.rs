@@ -387,7 +387,7 @@ mod tests {
         }
         let places = [LOCAL, crate::twins::NFS, crate::twins::SEGMENTS].concat();
         let mut unused: Vec<_> = table.entries.iter().map(Some).collect();
-        for seed in 0..3000 {
+        for seed in 0..5000 {
             let program = generate(&table, &places, seed);
             for (_, number) in program.lines().filter_map(|line| line.split_once('#')) {
                 unused[number.parse::<usize>().unwrap()] = None;
