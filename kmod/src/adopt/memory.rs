@@ -9,8 +9,9 @@ use super::{Expected, Image};
 use crate::image::{Mapping, Way};
 use crate::memory::pager::Pager;
 use crate::puppet::Puppet;
+use crate::sys::fs::file::Held;
 use crate::sys::mm::caller::Caller;
-use crate::sys::mm::{self, FileRef, How, PAGE, PAGE64};
+use crate::sys::mm::{self, How, PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::task;
 use kernel::sync::Arc;
@@ -152,7 +153,7 @@ fn build_one<'a>(
     pager: &Option<Arc<Pager>>,
     expected: &Expected,
     own_files: &OwnFiles,
-    last: &mut Option<(&'a [u8], FileRef)>,
+    last: &mut Option<(&'a [u8], Held)>,
 ) -> Result {
     let way = Way::from_u32(m.way).ok_or(EBADMSG)?;
     if way == Way::Kernel {

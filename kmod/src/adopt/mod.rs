@@ -53,7 +53,8 @@ use crate::process::Process;
 use crate::proto::id::NodeId;
 use crate::proto::migration::Step;
 use crate::puppet::Puppet;
-use crate::sys::mm::{FileMark, FileRef};
+use crate::sys::fs::file::Held;
+use crate::sys::mm::FileMark;
 use crate::sys::prelude::*;
 use crate::sys::task::machine;
 use crate::sys::task::TaskRef;
@@ -172,8 +173,8 @@ impl Expected {
     /// # Errors
     /// The errors of opening it, such as `EACCES`; `ESTALE` when it is not the file whose contents were compared, or
     /// has changed since.
-    fn open(&self, path: &[u8]) -> Result<FileRef> {
-        let f = FileRef::open(path)?;
+    fn open(&self, path: &[u8]) -> Result<Held> {
+        let f = Held::open_to_map(path)?;
         let mark = f.mark()?;
         if self.marks.contains(&mark) {
             Ok(f)

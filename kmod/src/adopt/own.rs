@@ -28,7 +28,7 @@ use crate::sys::fs::own::{silence, Socket};
 use crate::sys::fs::terminal::Tty;
 use crate::sys::mm::caller::Caller;
 use crate::sys::mm::charge::Payer;
-use crate::sys::mm::{FileRef, Memory};
+use crate::sys::mm::Memory;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task;
@@ -319,7 +319,7 @@ impl OwnFiles {
     ///
     /// # Errors
     /// `EBADMSG` when the images do not describe it.
-    pub(super) fn map(&self, number: u32) -> Result<FileRef> {
+    pub(super) fn map(&self, number: u32) -> Result<Held> {
         let can = |e: &&End| {
             matches!(
                 e.kind,
@@ -332,7 +332,7 @@ impl OwnFiles {
             )
         };
         let end = self.ends.get(&number).filter(can);
-        end.ok_or(EBADMSG)?.file.to_map()
+        Ok(end.ok_or(EBADMSG)?.file.clone())
     }
 
     /// Connects the processes with the files, which all of them have now: they get their terminals, and watch again what they

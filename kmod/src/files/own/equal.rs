@@ -35,7 +35,7 @@ impl Kind for Equal {
                 None => open(),
             }
         })?;
-        if file.is_on_fuse() || !by.marks.contains(&file.to_map()?.mark()?) {
+        if file.is_on_fuse() || !by.marks.contains(&file.mark()?) {
             return Err(ESTALE);
         }
         only(file)

@@ -5,7 +5,6 @@
 use super::file::{length, zero_ended, Held, RawFile};
 use crate::image::{EpollEntry, OwnKind, SocketEnd, MAX_QUEUED_FILES};
 use crate::sys::c;
-use crate::sys::mm::FileRef;
 use crate::sys::prelude::*;
 use core::ptr::{null_mut, NonNull};
 use kernel::bindings;
@@ -387,12 +386,6 @@ impl Held {
             }
         }
         Err(EBUSY)
-    }
-
-    /// The same file for mappings.
-    pub fn to_map(&self) -> Result<FileRef> {
-        let held = core::mem::ManuallyDrop::new(self.clone());
-        FileRef::from_raw(held.raw()).ok_or(EBADF)
     }
 }
 

@@ -5,7 +5,7 @@
 use super::caller::Caller;
 use super::fault::{Fault, Outcome};
 use super::vm_flags::VM_DONTCOPY;
-use super::{address, DataPage, Operations, Parked, PAGE};
+use super::{DataPage, Operations, Parked, PAGE};
 use crate::sys::c;
 use crate::sys::fs::file::Held;
 use crate::sys::fs::pseudo;
@@ -112,10 +112,8 @@ impl Caller {
             Held::from_raw(NonNull::new_unchecked(file))
         };
         let map = |at: u64, offset: u64, prot: u32, flags: u32| {
-            let [prot, flags] = [c::PROT_READ | prot, c::MAP_PRIVATE | flags].map(|n| n as usize);
-            let [at, len, offset] = [at, bytes - offset, offset].map(|n| n as usize);
-            // SAFETY: The caller has memory, and the file is referenced.
-            address(unsafe { c::vm_mmap(file.raw(), at, len, prot, flags, offset) } as isize)
+            let (prot, flags) = (c::PROT_READ | prot, c::MAP_PRIVATE | flags);
+            self.mmap(Some(&file), (at, bytes - offset), prot, flags, offset)
         };
         // The area does not count against the limit of locked memory, nor are its pages needed at once.
         // SAFETY: The caller has memory.

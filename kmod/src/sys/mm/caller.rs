@@ -4,7 +4,8 @@
 
 use crate::image::{xstate_features, Cut, ProcessState, AMX_DATA};
 use crate::sys::c;
-use crate::sys::mm::{address, FileRef, How, Memory};
+use crate::sys::fs::file::Held;
+use crate::sys::mm::Memory;
 use crate::sys::prelude::*;
 use core::marker::PhantomData;
 use kernel::error::to_result;
@@ -36,51 +37,6 @@ impl Caller {
         unsafe { Memory::current() }
     }
 
-    /// Unmaps a range.
-    pub fn unmap(&self, start: u64, len: u64) -> Result {
-        // SAFETY: By the type invariant.
-        address(unsafe { c::ssi_unmap(start, len) }).map(|_| ())
-    }
-
-    /// Unmaps everything except the given range and the kernel's own mappings.
-    pub fn unmap_all(&self, keep: u64, keep_end: u64) -> Result {
-        // SAFETY: By the type invariant.
-        to_result(unsafe { c::ssi_unmap_all(keep, keep_end) })
-    }
-
-    /// Start and end of the first mapping that ends after `at`. Unlike [`Memory::vmas`], this includes park areas.
-    ///
-    /// # Errors
-    /// `EINTR` when the caller is being killed.
-    pub fn mapping_after(&self, at: u64) -> Result<Option<(u64, u64)>> {
-        let (mut start, mut end) = (0, 0);
-        // SAFETY: By the type invariant; both numbers are filled when there is a mapping.
-        match unsafe { c::ssi_mapping_after(at, &mut start, &mut end) } {
-            0 => Ok(None),
-            n if n < 0 => Err(Error::from_errno(n)),
-            _ => Ok(Some((start, end))),
-        }
-    }
-
-    /// Maps exactly `[at, at + len)`, where nothing is mapped yet.
-    pub fn map(&self, file: Option<&FileRef>, at: u64, len: u64, how: How, offset: u64) -> Result {
-        // SAFETY: By the type invariant; the file is referenced.
-        let a = address(unsafe {
-            c::ssi_map(
-                file.map_or(core::ptr::null_mut(), |f| f.as_ptr()),
-                at,
-                len,
-                &how,
-                offset,
-            )
-        })?;
-        if a != at {
-            let _ = self.unmap(a, len);
-            return Err(EEXIST);
-        }
-        Ok(())
-    }
-
     /// Sets whether new mappings are locked in memory, with the flags of mlockall(2).
     pub fn set_future_locks(&self, flags: u32) {
         // SAFETY: By the type invariant.
@@ -91,15 +47,18 @@ impl Caller {
     ///
     /// # Errors
     /// `ETXTBSY` when the file is open for writing.
-    pub fn set_exe(&self, f: &FileRef) -> Result {
+    pub fn set_exe(&self, f: &Held) -> Result {
         // SAFETY: By the type invariant; the file is referenced.
-        to_result(unsafe { c::ssi_exe_set(f.as_ptr()) })
+        to_result(unsafe { c::ssi_exe_set(f.raw()) })
     }
 
     /// Writes to the caller's memory, even where it is write-protected.
     pub fn write_forced(&self, to: u64, from: &[u8]) -> Result {
-        // SAFETY: By the type invariant; the kernel checks the range.
-        to_result(unsafe { c::ssi_write_forced(to, from.as_ptr().cast(), from.len() as u32) })
+        let (data, len) = (from.as_ptr().cast_mut().cast(), from.len() as c_int);
+        let flags = c::FOLL_FORCE | c::FOLL_WRITE;
+        // SAFETY: The data has this length, and is only read; the kernel checks the range.
+        let n = unsafe { c::access_process_vm(c::get_current(), to as usize, data, len, flags) };
+        (n == len).then_some(()).ok_or(EFAULT)
     }
 
     /// The state that all threads of its process share.

@@ -107,6 +107,7 @@ impl Gate {
 
     /// The gate for these open files, if they are alike, have one inode, and have no operation that would pass by it. All callers give
     /// the same `wait`.
+    #[inline(never)]
     pub fn of(files: &[Held], wait: Wait) -> Option<&'static Self> {
         let first = files.first()?;
         let raw = first.tmpfs()?.raw();

@@ -3,7 +3,7 @@
 //! Mappings of programs whose faults the module handles for a while.
 
 use super::fault::{Fault, Outcome};
-use super::vm_flags::{VM_IO, VM_LOCKED, VM_LOCKONFAULT, VM_MIXEDMAP, VM_PFNMAP, VM_SHARED};
+use super::vm_flags::{VM_LOCKED, VM_LOCKONFAULT, VM_MIXEDMAP, VM_SHARED, VM_SPECIAL};
 use super::vma::{AreaMut, MmapGuard, VmArea};
 use super::{DataPage, PAGE};
 use crate::sys::c;
@@ -135,15 +135,14 @@ impl<H: Hook> Hooks<H> {
     /// `EINVAL` when the mapping does not suit; `ENOMEM`.
     pub fn attach(&'static self, mut area: AreaMut<'_>, hook: Arc<H>) -> Result {
         // SAFETY: The mapping is locked.
-        let (plain, has_pages) =
-            unsafe { (area.ops().as_ref(), !(*area.raw()).anon_vma.is_null()) };
+        let plain = unsafe { area.ops().as_ref() };
         let suits = if H::IS_SHARED {
-            !area.has(VM_IO | VM_PFNMAP | VM_MIXEDMAP | c::VM_DONTEXPAND as u64)
-                && area.private().is_null()
+            !area.has(VM_SPECIAL) && area.private().is_null()
         } else {
             // Pages are taken only where there are none yet.
             let has_file = !area.raw_file().is_null();
-            !has_pages && plain.is_none_or(|o| has_file && o.fault.is_some() && o.close.is_none())
+            !area.has_own_pages()
+                && plain.is_none_or(|o| has_file && o.fault.is_some() && o.close.is_none())
         };
         if !suits || area.has(VM_SHARED) != H::IS_SHARED {
             return Err(EINVAL);

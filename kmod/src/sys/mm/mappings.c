@@ -203,40 +203,6 @@ unlock:
 	return n;
 }
 
-int ssi_exe_path(struct mm_struct *mm, char *buf, int len, u32 *major, u32 *minor, u64 *ino)
-{
-	struct file *file = ssi_program_file(mm);
-	char *path;
-	int n = -ENOENT;
-
-	if (!file)
-		return n;
-	path = d_path(file_user_path(file), buf, len);
-	if (!IS_ERR(path)) {
-		n = strlen(path);
-		memmove(buf, path, n);
-	}
-	*major = MAJOR(file_user_inode(file)->i_sb->s_dev);
-	*minor = MINOR(file_user_inode(file)->i_sb->s_dev);
-	*ino = file_user_inode(file)->i_ino;
-	fput(file);
-	return n;
-}
-
-/* The file that is mapped at `addr`, with a reference. */
-struct file *ssi_mapped_file(struct mm_struct *mm, u64 addr)
-{
-	struct vm_area_struct *vma;
-	struct file *f = NULL;
-
-	mmap_read_lock(mm);
-	vma = find_vma(mm, addr);
-	if (vma && vma->vm_start <= addr && vma->vm_file)
-		f = get_file(vma->vm_file);
-	mmap_read_unlock(mm);
-	return f;
-}
-
 bool ssi_fd_is_smaps(u32 fd)
 {
 	CLASS(fd, f)(fd);

@@ -11,6 +11,7 @@ pub mod device;
 pub mod fault;
 pub mod gate;
 pub mod hook;
+mod map;
 mod policy;
 pub mod segment;
 pub mod shmem;
@@ -24,7 +25,7 @@ use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::error::to_result;
+use kernel::error::{from_err_ptr, to_result};
 
 /// Size of a page.
 pub const PAGE: usize = 4096;
@@ -62,7 +63,6 @@ pub struct Vma {
 pub use crate::proto::uapi::FileMark;
 
 type RawMm = bindings::mm_struct;
-pub(super) type RawFile = bindings::file;
 
 /// A table of operations in a static.
 struct Operations<T>(T);
@@ -139,32 +139,25 @@ impl Memory {
 
     /// The file that is mapped at an address.
     pub fn file_at(&self, addr: u64) -> Option<Held> {
-        // SAFETY: The memory is referenced.
-        let f = NonNull::new(unsafe { c::ssi_mapped_file(self.0.as_ptr(), addr) })?;
-        // SAFETY: The reference is ours.
-        Some(unsafe { Held::from_raw(f) })
+        self.lock_read().lookup(addr)?.with_file(Held::clone)
     }
 
     /// Path and identity (major, minor, inode) of the program's file.
     pub fn exe(&self) -> Result<(KVec<u8>, (u32, u32, u64))> {
-        let mut buf = KVec::of_zeros(PAGE)?;
-        let mut id = (0, 0, 0);
-        // SAFETY: The buffer has PAGE bytes.
-        let n = unsafe {
-            c::ssi_exe_path(
-                self.0.as_ptr(),
-                buf.as_mut_ptr(),
-                PAGE as c_int,
-                &mut id.0,
-                &mut id.1,
-                &mut id.2,
-            )
-        };
-        if n < 0 {
-            return Err(Error::from_errno(n));
+        let (mut room, mut path) = (KVec::<u8>::of_zeros(PAGE)?, KVec::new());
+        let file = self.program().ok_or(ENOENT)?;
+        // SAFETY: The file keeps its path and its inode. The buffer has this size, and the text in it ends with a zero.
+        unsafe {
+            let (shown, inode) = (
+                c::file_user_path(file.raw()),
+                c::file_user_inode(file.raw()),
+            );
+            let text = from_err_ptr(c::d_path(shown, room.as_mut_ptr(), PAGE as c_int));
+            let text = CStr::from_char_ptr(text.map_err(|_| ENOENT)?);
+            path.extend_from_slice(text.to_bytes(), GFP_KERNEL)?;
+            let (major, minor) = split_device((*(*inode).i_sb).s_dev);
+            Ok((path, (major, minor, (*inode).i_ino)))
         }
-        buf.truncate(n as usize);
-        Ok((buf, id))
     }
 
     /// Reads a page, and appends it to `to` if it contains data. With `file_is_known`, unchanged pages of a mapped file
@@ -221,7 +214,7 @@ pub(super) unsafe fn appended(
         // Zeros in the mapping of a known file stay data, because a missing page there stands for the page of the
         // file.
         // SAFETY: A page was written there.
-        1 if !file_is_known && unsafe { c::ssi_page_is_zero(spare.cast()) } != 0 => {
+        1 if !file_is_known && unsafe { c::memchr_inv(spare.cast(), 0, PAGE) }.is_null() => {
             Ok(Content::Zero)
         }
         1 => {
@@ -326,72 +319,47 @@ pub enum Parked {
     Stray,
 }
 
-/// Converts the result of a call that maps memory: an address, or a negative errno.
-pub(super) fn address(r: c_long) -> Result<u64> {
-    if r < 0 && r > -4096 {
-        return Err(Error::from_errno(r as c_int));
-    }
-    Ok(r as u64)
-}
-
 /// The first address that user space cannot have.
 pub fn task_size() -> u64 {
     // SAFETY: No preconditions.
     unsafe { c::ssi_task_size() as u64 }
 }
 
-const O_NONBLOCK: c_int = c::O_NONBLOCK as c_int;
-
-/// An open file.
-pub struct FileRef(NonNull<RawFile>);
-
-// SAFETY: Any task may use a file and release references to it.
-unsafe impl Send for FileRef {}
-// SAFETY: As above.
-unsafe impl Sync for FileRef {}
-
-impl Drop for FileRef {
-    fn drop(&mut self) {
-        // SAFETY: The reference is ours.
-        unsafe { c::ssi_file_put(self.0.as_ptr()) }
-    }
+fn split_device(device: u32) -> (u32, u32) {
+    (device >> c::MINORBITS, device & c::MINORMASK)
 }
 
-impl FileRef {
-    /// Takes over a reference.
-    pub(super) fn from_raw(f: *mut RawFile) -> Option<Self> {
-        NonNull::new(f).map(Self)
-    }
-
-    pub(super) fn as_ptr(&self) -> *mut RawFile {
-        self.0.as_ptr()
-    }
-
+impl Held {
     /// Opens `path` for reading, with the caller's credentials. Does not wait, even if it has become a pipe or is
     /// leased.
-    pub fn open(path: &[u8]) -> Result<Self> {
-        let mut p = KVec::with_capacity(path.len() + 1, GFP_KERNEL)?;
-        p.extend_from_slice(path, GFP_KERNEL)?;
-        p.push(0, GFP_KERNEL)?;
-        // SAFETY: `p` ends in a zero.
-        let f = unsafe { c::ssi_open(p.as_ptr(), O_NONBLOCK) };
-        if (f as isize) < 0 && (f as isize) > -4096 {
-            return Err(Error::from_errno(f as isize as c_int));
-        }
-        Self::from_raw(f).ok_or(ENOENT)
+    pub fn open_to_map(path: &[u8]) -> Result<Self> {
+        Self::open(path, c::O_NONBLOCK)
     }
 
-    /// Identifies the file and its last change.
+    /// Identifies the file and its last change, with the values of stat(2).
+    #[inline(never)]
     pub fn mark(&self) -> Result<FileMark> {
-        let mut m = FileMark::default();
-        // SAFETY: The file is referenced.
-        to_result(unsafe { c::ssi_file_mark(self.as_ptr(), &mut m) })?;
-        Ok(m)
+        let (mut s, how) = (c::kstat::default(), c::AT_STATX_SYNC_AS_STAT);
+        // SAFETY: The file keeps its path.
+        to_result(unsafe { c::vfs_getattr(self.raw_path(), &mut s, c::STATX_BASIC_STATS, how) })?;
+        // The caller may see the number of another node: process/devices.rs.
+        let (major, minor) = split_device(if self.is_on_nfs() {
+            self.inode().dev
+        } else {
+            s.dev
+        });
+        Ok(FileMark {
+            major,
+            minor,
+            ino: s.ino,
+            size_bytes: s.size as u64,
+            // SAFETY: No requirements.
+            changed_ns: unsafe { c::timespec64_to_ns(&s.ctime) } as u64,
+        })
     }
 }
 
 /// How a range is mapped.
-#[repr(C)]
 #[derive(Clone, Copy, Default, Debug)]
 #[allow(missing_docs)]
 pub struct How {
@@ -421,6 +389,5 @@ pub fn is_smaps(fd: u32) -> bool {
 
 /// Whether the flags are those of a mapping of huge pages.
 pub fn is_hugetlb(flags: u64) -> bool {
-    // SAFETY: No preconditions.
-    unsafe { c::ssi_hugetlb_flag(flags) != 0 }
+    flags & c::VM_HUGETLB as u64 != 0
 }

@@ -167,11 +167,6 @@ bool ssi_has_free_pages(unsigned long count)
 	return false;
 }
 
-int ssi_page_is_zero(const void *p)
-{
-	return !memchr_inv(p, 0, PAGE_SIZE);
-}
-
 /* A memory that has lost pages to the OOM reaper can no longer be trusted. */
 int ssi_mm_unstable(struct mm_struct *mm)
 {

@@ -6,7 +6,6 @@ use super::alias::sysv::Shm;
 use super::segment::{Inode, Need, Node};
 use super::PAGE;
 use crate::dsm::wire::Attributes;
-use crate::proto::uapi::FileMark;
 use crate::sys::c;
 use crate::sys::fs::file::Held;
 use crate::sys::fs::inode::{InodeRef, PathRef};
@@ -96,11 +95,6 @@ impl<'a> Shmem<'a> {
     pub fn is_linkable(self) -> bool {
         // SAFETY: The file keeps its inode.
         unsafe { c::inode_state_read_once(self.raw_inode()) & c::I_LINKABLE != 0 }
-    }
-
-    /// Identifies its last change.
-    pub fn mark(self) -> Result<FileMark> {
-        self.to_map()?.mark()
     }
 
     /// Its size, and the times of its last access and of its last write.

@@ -32,3 +32,4 @@ pub const VM_HUGEPAGE: u64 = c::VM_HUGEPAGE as u64;
 pub const VM_NOHUGEPAGE: u64 = c::VM_NOHUGEPAGE as u64;
 pub const VM_MERGEABLE: u64 = c::VM_MERGEABLE as u64;
 pub const VM_SEALED: u64 = c::VM_SEALED as u64;
+pub const VM_SPECIAL: u64 = VM_IO | VM_PFNMAP | VM_MIXEDMAP | c::VM_DONTEXPAND as u64;

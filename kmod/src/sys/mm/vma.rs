@@ -63,6 +63,12 @@ impl VmArea {
         unsafe { (*self.raw()).vm_pgoff as u64 }
     }
 
+    /// Whether it may have anonymous pages.
+    pub(super) fn has_own_pages(&self) -> bool {
+        // SAFETY: It is locked.
+        unsafe { !(*self.raw()).anon_vma.is_null() }
+    }
+
     /// Its operations, which are null for anonymous memory.
     pub fn ops(&self) -> *const c::vm_operations_struct {
         // SAFETY: It is locked.
@@ -134,6 +140,11 @@ impl<const WRITES: bool> MmapGuard<'_, WRITES> {
 }
 
 impl MmapGuard<'_, true> {
+    /// Like [`Self::lookup`], to change it.
+    pub fn lookup_mut(&mut self, addr: u64) -> Option<AreaMut<'_>> {
+        self.lookup(addr).map(AreaMut)
+    }
+
     /// Like [`Self::areas`], to change them.
     pub fn areas_mut(&mut self, from: u64) -> impl Iterator<Item = AreaMut<'_>> {
         self.areas(from).map(AreaMut)
