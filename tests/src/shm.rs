@@ -77,7 +77,10 @@ pub fn set_common_shm(cluster: &Cluster, node: Node, is_on: bool) -> Result<()> 
     let wanted = if is_on { "until" } else { "while" };
     let script = format!(
         "sed -i -e '/^common_shm/d' /etc/ssid/ssid.toml; sed -i '1i common_shm = {is_on}' /etc/ssid/ssid.toml
-        pkill -HUP -x ssid; {wanted} mountpoint -q /run/ssi_shm; do sleep 0.2; done"
+        pkill -HUP -x ssid; {wanted} mountpoint -q /run/ssi_shm; do
+            sleep 0.2
+            if ((++tries == 150)); then tail -n 5 /var/log/ssid.log; grep -l mount /proc/[0-9]*/task/*/stack | xargs -r cat >&2; fi
+        done"
     );
     cluster.sh(node, &script).map(drop)
 }
