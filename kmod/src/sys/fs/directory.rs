@@ -1,30 +1,108 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! What is left to read of an open directory.
+//! What is left to read of an open directory. A position in one says nothing about a directory of another node.
 
-use super::file::Held;
+use super::file::{length, Held};
 use crate::sys::c;
 use crate::sys::prelude::*;
+use crate::sys::probe::syscall::registers;
+use crate::sys::task::has_flag;
 use kernel::error::to_result;
 
+/// Number of entries that are compared.
+const COMPARED: u32 = 1024;
+
+/// A task that is in no system call has -1 in place of its number. The kernel takes that for a call of an x32 program, to which ext4
+/// gives positions of 32 bits. So the caller has this number during `f`.
+fn as_call<T>(number: u32, f: impl FnOnce() -> T) -> T {
+    if has_flag(c::PF_KTHREAD) {
+        return f();
+    }
+    // SAFETY: The registers are the caller's own.
+    let set = |number| unsafe { (&raw mut (*registers()).orig_ax).replace(number) };
+    let before = set(number as usize);
+    let done = f();
+    set(before);
+    done
+}
+
+#[repr(C)]
+#[derive(Default)]
+struct Reading {
+    context: c::dir_context,
+    hash: u32,
+    entries: u32,
+    most: u32,
+}
+
+/// # Safety
+/// `context` is that of a [`Reading`], and the name has this length.
+unsafe extern "C" fn note(
+    context: *mut c::dir_context,
+    name: *const c_char,
+    length: c_int,
+    _position: i64,
+    _inode: u64,
+    _kind: u32,
+) -> bool {
+    // SAFETY: The caller guarantees this.
+    let r = unsafe { &mut *context.cast::<Reading>() };
+    if r.entries >= r.most {
+        return false;
+    }
+    // SAFETY: The caller guarantees this.
+    r.hash = unsafe { c::jhash(name.cast(), length as u32, r.hash) };
+    r.entries += 1;
+    true
+}
+
 impl Held {
+    /// Reads up to `most` entries. Returns their number in the upper half, and a hash of their names in the lower.
+    fn read_names(&self, most: u32) -> Result<u64> {
+        let mut r = Reading {
+            most,
+            ..Reading::default()
+        };
+        r.context.actor = Some(note);
+        r.context.count = c_int::MAX;
+        as_call(c::__NR_getdents64, || loop {
+            let before = r.entries;
+            // SAFETY: The file is referenced, and the context is the first field.
+            to_result(unsafe { c::iterate_dir(self.raw(), (&raw mut r).cast()) })?;
+            if r.entries == before || r.entries >= most {
+                return Ok((u64::from(r.entries) << 32) | u64::from(r.hash));
+            }
+        })
+    }
+
     /// Sets the position in a directory, as a 64-bit program does.
     ///
     /// # Errors
     /// `EINVAL` when it has no such position.
     pub fn seek_name(&self, pos: i64) -> Result {
         // SAFETY: The file is referenced.
-        to_result(unsafe { c::ssi_directory_seek(self.raw(), pos) })
+        let seek = || unsafe { c::vfs_llseek(self.raw(), pos, c::SEEK_SET as c_int) };
+        length(as_call(c::__NR_lseek, seek) as isize).map(drop)
     }
 
     /// A hash of the names that come next in a directory; 0 at its end. Its position stays as it is.
     ///
     /// # Errors
-    /// `EOPNOTSUPP` in `/proc`, whose positions hold on all nodes; the errors of reading it.
+    /// `EOPNOTSUPP` in `/proc`, whose positions are PIDs and descriptors, which hold on all nodes; the errors of reading it.
     pub fn next_names(&self) -> Result<u64> {
         // SAFETY: The file is referenced.
-        let r = unsafe { c::ssi_directory_rest(self.raw()) };
-        u64::try_from(r).map_err(|_| Error::from_errno(r as c_int))
+        let (magic, pos) = unsafe {
+            (
+                (*(*(*self.raw()).f_inode).i_sb).s_magic,
+                (*self.raw()).f_pos,
+            )
+        };
+        if magic == c::PROC_SUPER_MAGIC as usize {
+            return Err(EOPNOTSUPP);
+        }
+        let twin = self.again(c::O_RDONLY | c::O_DIRECTORY | c::O_LARGEFILE)?;
+        twin.seek_name(pos)?;
+        twin.read_names(COMPARED)
     }
 
     /// Reads a directory to its end.
@@ -32,7 +110,6 @@ impl Held {
     /// # Errors
     /// The errors of reading it.
     pub fn skip_names(&self) -> Result {
-        // SAFETY: The file is referenced.
-        to_result(unsafe { c::ssi_directory_finish(self.raw()) })
+        self.read_names(c_int::MAX as u32).map(drop)
     }
 }

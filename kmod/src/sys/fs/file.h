@@ -95,11 +95,6 @@ u32 ssi_file_flags(struct file *f);
 u32 ssi_file_user(struct file *f);
 u32 ssi_file_set_flags(struct file *f, u32 value, u32 mask);
 
-/* directory.c */
-int ssi_directory_seek(struct file *f, s64 pos);
-s64 ssi_directory_rest(struct file *f);
-int ssi_directory_finish(struct file *f);
-
 /* file_lock.c */
 u32 ssi_locks_of(struct file *f, fl_owner_t owner);
 int ssi_file_lock(struct file *f, struct ssi_lock *l);

@@ -5,10 +5,13 @@
 use super::file::{length, zero_ended, Held, RawFile};
 use crate::image::{EpollEntry, OwnKind, SocketEnd, MAX_QUEUED_FILES};
 use crate::sys::c;
+use crate::sys::net::message::Returned;
+use crate::sys::net::socket::Sock;
 use crate::sys::prelude::*;
 use core::ptr::{null_mut, NonNull};
 use kernel::bindings;
 use kernel::error::to_result;
+use zerocopy::IntoBytes;
 
 /// The properties that decide whether a family can own the file: struct ssi_own of the C side.
 #[repr(C)]
@@ -423,7 +426,7 @@ impl Drop for Idle {
 }
 
 /// A unix socket of a pair, or one that listens.
-pub struct Socket<'a>(&'a Held);
+pub struct Socket<'a>(&'a Held, &'a Sock);
 
 impl<'a> Socket<'a> {
     /// Wraps a file that is such a socket.
@@ -433,7 +436,8 @@ impl<'a> Socket<'a> {
     pub fn of(file: &'a Held) -> Result<Self> {
         let kind = OwnKind::from_u32(file.own().kind);
         let is_socket = matches!(kind, Some(OwnKind::Socket | OwnKind::Listener));
-        is_socket.then_some(Self(file)).ok_or(EINVAL)
+        let socket = file.as_socket().filter(|_| is_socket);
+        Ok(Self(file, socket.ok_or(EINVAL)?))
     }
 
     /// Creates two connected sockets of this type, which belong to the caller's user.
@@ -441,14 +445,7 @@ impl<'a> Socket<'a> {
     /// # Errors
     /// The errors of socketpair(2).
     pub fn pair(kind: u32) -> Result<[Held; 2]> {
-        let mut ends = [null_mut(); 2];
-        let kind = c_int::try_from(kind).map_err(|_| EINVAL)?;
-        // SAFETY: There is room for two files.
-        to_result(unsafe { c::ssi_socket_pair(kind, ends.as_mut_ptr()) })?;
-        let [first, second] = ends.map(NonNull::new);
-        let (first, second) = (first.ok_or(ENOMEM)?, second.ok_or(ENOMEM)?);
-        // SAFETY: Both are new files, whose references are ours.
-        Ok(unsafe { [Held::from_raw(first), Held::from_raw(second)] })
+        Sock::pair(kind)
     }
 
     /// Its state.
@@ -497,27 +494,27 @@ impl<'a> Socket<'a> {
                 f(data)
             });
         }
-        let mut buffer = KVVec::of_zeros(bytes + 1)?;
-        // SAFETY: The file is a socket.
-        let before = unsafe { c::ssi_socket_peek_from(self.0.raw(), 0) };
+        let mut got = Returned::new(bytes + 1, 0)?;
+        let before = self.1.peek_from(0);
         let mut all = || loop {
-            // SAFETY: As above; the buffer has the length given.
-            let n = unsafe {
-                c::ssi_socket_peek(self.0.raw(), buffer.as_mut_ptr(), bytes as c_int + 1)
-            };
-            let n = match length(n as isize) {
+            // The next message, or all that a stream contains.
+            let n = match self.1.receive(&mut got, None, c::MSG_PEEK) {
                 Err(e) if e == EAGAIN => return Ok(()),
                 n => n?,
             };
+            match got.head.flags_or_protocol.get() {
+                flags if flags & c::MSG_CTRUNC != 0 => return Err(EOPNOTSUPP),
+                flags if flags & c::MSG_TRUNC != 0 => return Err(E2BIG),
+                _ => {}
+            }
             // A socket whose other end was closed has no further message, which looks like an empty one.
             if n == 0 && self.state().shutdown & 1 != 0 {
                 return Ok(());
             }
-            f(buffer.get(..n).unwrap_or_default())?;
+            f(got.data.get(..n).unwrap_or_default())?;
         };
         let done = all();
-        // SAFETY: The file is a socket.
-        unsafe { c::ssi_socket_peek_from(self.0.raw(), before) };
+        self.1.peek_from(before);
         done
     }
 
@@ -531,12 +528,17 @@ impl<'a> Socket<'a> {
             for file in files {
                 fds.push(file.clone().install(true)?, GFP_KERNEL)?;
             }
-            let (n, count) = (data.len() as c_int, fds.len() as u32);
-            // SAFETY: The file is a socket; the data and the descriptors have the lengths given.
-            let sent = unsafe {
-                c::ssi_socket_send_files(self.0.raw(), data.as_ptr(), n, fds.as_ptr(), count)
-            };
-            length(sent as isize)
+            let fds = fds.as_slice().as_bytes();
+            let bytes = size_of::<c::cmsghdr>() + fds.len();
+            let mut control = KVec::new();
+            for part in [
+                bytes.as_bytes(),
+                [c::SOL_SOCKET, c::SCM_RIGHTS].as_bytes(),
+                fds,
+            ] {
+                control.extend_from_slice(part, GFP_KERNEL)?;
+            }
+            self.1.send(&[], &mut control, data, 0)
         };
         let sent = send();
         for fd in &fds {
@@ -554,9 +556,7 @@ impl<'a> Socket<'a> {
     /// `EAGAIN` when there is no room for it; the errors of sendmsg(2).
     pub fn send(&self, mut data: &[u8]) -> Result {
         loop {
-            // SAFETY: The file is a socket; the data has the length given.
-            let n = unsafe { c::ssi_socket_send(self.0.raw(), data.as_ptr(), data.len() as c_int) };
-            let n = length(n as isize)?;
+            let n = self.1.send(&[], &mut [], data, 0)?;
             data = data.get(n..).unwrap_or_default();
             if data.is_empty() {
                 return Ok(());

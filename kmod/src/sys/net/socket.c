@@ -5,7 +5,6 @@
 #include <linux/net.h>
 #include <linux/pid.h>
 #include <linux/pid_namespace.h>
-#include <linux/security.h>
 #include <net/af_unix.h>
 #include <net/scm.h>
 #include <../net/unix/af_unix.h>
@@ -64,39 +63,6 @@ void ssi_socket_look(struct file *f, struct ssi_own *o)
 		o->files = sock_flag(peer, SOCK_DEAD) ? 1 : 2;
 	}
 	unix_state_unlock(sk);
-}
-
-/* Creates two connected sockets that belong to the caller's user, whose operations do not wait. */
-int ssi_socket_pair(int type, struct file **ends)
-{
-	struct socket *s[2];
-	int i, r;
-
-	for (i = 0; i < 2; i++) {
-		r = sock_create(PF_UNIX, type, 0, &s[i]);
-		if (r)
-			goto fail;
-	}
-	r = security_socket_socketpair(s[0], s[1]);
-	if (!r)
-		r = s[0]->ops->socketpair(s[0], s[1]);
-	if (r)
-		goto fail;
-	ends[0] = sock_alloc_file(s[0], O_NONBLOCK, NULL);
-	if (IS_ERR(ends[0])) {
-		sock_release(s[1]);
-		return PTR_ERR(ends[0]);
-	}
-	ends[1] = sock_alloc_file(s[1], O_NONBLOCK, NULL);
-	if (IS_ERR(ends[1])) {
-		fput(ends[0]);
-		return PTR_ERR(ends[1]);
-	}
-	return 0;
-fail:
-	while (i--)
-		sock_release(s[i]);
-	return r;
 }
 
 /* What SO_PEERCRED says. Without a peer, nothing is set. */
@@ -184,7 +150,7 @@ void ssi_socket_set_peer(struct file *f, const struct ssi_socket_end *e)
 		ssi_peer_set(sock_from_file(f)->sk, e->peer_pid, e->peer_uid, e->peer_gid);
 }
 
-/* Sets the options of a socket from ssi_socket_pair(), and shuts it down as far as the other one was. */
+/* Sets the options of a socket of a new pair, and shuts it down as far as the other one was. */
 int ssi_socket_set(struct file *f, const struct ssi_socket_end *e)
 {
 	struct socket *s = sock_from_file(f);
@@ -218,36 +184,6 @@ int ssi_socket_bytes(struct file *f)
 	}
 	spin_unlock(&queue->lock);
 	return r;
-}
-
-/* Sets where the next ssi_socket_peek() begins, and returns what was set before. */
-int ssi_socket_peek_from(struct file *f, s32 offset)
-{
-	return xchg(&sock_from_file(f)->sk->sk_peek_off, offset);
-}
-
-/*
- * Copies the next message, or all that a stream contains, and leaves it there. Returns the number of bytes; EAGAIN if there is
- * none; EOPNOTSUPP if descriptors or credentials come with it.
- */
-int ssi_socket_peek(struct file *f, u8 *to, int max)
-{
-	struct kvec v = { .iov_base = to, .iov_len = max };
-	struct msghdr m = {};
-	int r = kernel_recvmsg(sock_from_file(f), &m, &v, 1, max, MSG_PEEK | MSG_DONTWAIT);
-
-	if (r >= 0 && (m.msg_flags & MSG_CTRUNC))
-		return -EOPNOTSUPP;
-	return r >= 0 && (m.msg_flags & MSG_TRUNC) ? -E2BIG : r;
-}
-
-/* Sends one message. Returns how much of it was sent, which is less only for a stream. */
-int ssi_socket_send(struct file *f, const u8 *data, int n)
-{
-	struct kvec v = { .iov_base = (void *)data, .iov_len = n };
-	struct msghdr m = { .msg_flags = MSG_DONTWAIT | MSG_NOSIGNAL };
-
-	return kernel_sendmsg(sock_from_file(f), &m, &v, 1, n);
 }
 
 /* Whether this is a unix socket of this node in which descriptors wait to be received. */
@@ -308,26 +244,5 @@ int ssi_socket_queue(struct file *f, struct ssi_queue_size *size, struct ssi_mes
 		r = copy_queue(&sk->sk_receive_queue, messages, files, data);
 	spin_unlock(&sk->sk_receive_queue.lock);
 	mutex_unlock(&unix_sk(sk)->iolock);
-	return r;
-}
-
-/* Like ssi_socket_send(), with `count` descriptors of the caller. */
-int ssi_socket_send_files(struct file *f, const u8 *data, int n, const u32 *fds, u32 count)
-{
-	const size_t bytes = count * sizeof(*fds);
-	struct kvec v = { .iov_base = (void *)data, .iov_len = n };
-	struct msghdr m = { .msg_flags = MSG_DONTWAIT | MSG_NOSIGNAL, .msg_controllen = CMSG_SPACE(bytes) };
-	struct cmsghdr *control = kzalloc(CMSG_SPACE(bytes), GFP_KERNEL);
-	int r;
-
-	if (!control)
-		return -ENOMEM;
-	control->cmsg_len = CMSG_LEN(bytes);
-	control->cmsg_level = SOL_SOCKET;
-	control->cmsg_type = SCM_RIGHTS;
-	memcpy(CMSG_DATA(control), fds, bytes);
-	m.msg_control = control;
-	r = kernel_sendmsg(sock_from_file(f), &m, &v, 1, n);
-	kfree(control);
 	return r;
 }

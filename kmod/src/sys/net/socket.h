@@ -22,19 +22,14 @@ struct ssi_queue_size {
 /* socket.c: the largest buffer that a socket may have */
 #define SSI_SOCKET_BYTES (32 << 20)
 void ssi_socket_look(struct file *f, struct ssi_own *o);
-int ssi_socket_pair(int type, struct file **ends);
 void ssi_socket_get(struct file *f, struct ssi_socket_end *e);
 int ssi_socket_set(struct file *f, const struct ssi_socket_end *e);
 void ssi_peer_get(struct sock *sk, u32 *pid, u32 *uid, u32 *gid);
 void ssi_peer_set(struct sock *sk, u32 pid, u32 uid, u32 gid);
 void ssi_socket_set_peer(struct file *f, const struct ssi_socket_end *e);
 int ssi_socket_bytes(struct file *f);
-int ssi_socket_peek(struct file *f, u8 *to, int max);
-int ssi_socket_peek_from(struct file *f, s32 offset);
-int ssi_socket_send(struct file *f, const u8 *data, int n);
 bool ssi_socket_has_files(struct file *f);
 int ssi_socket_queue(struct file *f, struct ssi_queue_size *size, struct ssi_message *messages, struct file **files, u8 *data);
-int ssi_socket_send_files(struct file *f, const u8 *data, int n, const u32 *fds, u32 count);
 
 /* listener.c */
 bool ssi_listener_get(struct file *f, struct ssi_listener *l);

@@ -11,7 +11,7 @@ use crate::sys::prelude::*;
 use core::ptr::{null, null_mut, NonNull};
 use kernel::error::{from_err_ptr, to_result};
 use kernel::sync::atomic::{Atomic, Full, Relaxed};
-use kernel::types::Opaque;
+use kernel::types::{Opaque, ScopeGuard};
 
 /// The numbers in calls on sockets.
 pub mod abi {
@@ -99,6 +99,30 @@ impl Sock {
                 &mut new,
             ))?;
             into_file(new, 0)
+        }
+    }
+
+    /// socketpair(2) for unix sockets, whose operations do not wait.
+    pub(in crate::sys) fn pair(kind: u32) -> Result<[Held; 2]> {
+        let create = || -> Result<_> {
+            let mut new = null_mut();
+            // SAFETY: The kernel checks the numbers.
+            to_result(unsafe {
+                c::sock_create(c::PF_UNIX as c_int, kind.try_into()?, 0, &mut new)
+            })?;
+            // SAFETY: The socket is ours until the guard is dismissed.
+            Ok(ScopeGuard::new_with_data(new, |s| unsafe {
+                c::sock_release(s)
+            }))
+        };
+        let (first, second) = (create()?, create()?);
+        // SAFETY: Both are new, and have the same operations.
+        unsafe {
+            let connect = (*(**first).ops).socketpair.ok_or(EOPNOTSUPP)?;
+            to_result(c::security_socket_socketpair(*first, *second))?;
+            to_result(connect(*first, *second))?;
+            let first = into_file(first.dismiss(), c::O_NONBLOCK)?;
+            Ok([first, into_file(second.dismiss(), c::O_NONBLOCK)?])
         }
     }
 
@@ -218,6 +242,12 @@ impl Sock {
             // SAFETY: It is open.
             unsafe { c::sk_error_report(self.sk()) };
         }
+    }
+
+    /// Sets where the next peek begins, and returns what was set before.
+    pub(in crate::sys) fn peek_from(&self, offset: i32) -> i32 {
+        // SAFETY: It is open, and the kernel uses the field like an atomic one.
+        unsafe { Atomic::from_ptr(&raw mut (*self.sk()).sk_peek_off) }.xchg(offset, Full)
     }
 
     /// How long a call may wait for room.
