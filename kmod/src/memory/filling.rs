@@ -319,7 +319,7 @@ impl Filling {
         (0..2).any(|_| {
             inode_of(&files).is_some_and(Tmpfs::is_linked)
                 || other_files(&files) > 0
-                || files.iter().any(Held::has_other_references)
+                || files.iter().any(|file| file.references() > 1)
         })
     }
 

@@ -4,11 +4,12 @@
 
 use crate::sys::fs::file::Held;
 use crate::sys::fs::inode::InodeRef;
-use crate::sys::mm::conversion::{cond_resched, ForeignMemory};
+use crate::sys::mm::conversion::ForeignMemory;
 use crate::sys::mm::shmem::Shmem;
 use crate::sys::mm::vm_flags::{VM_MAYSHARE, VM_SHARED};
 use crate::sys::mm::vma::VmArea;
 use crate::sys::prelude::*;
+use crate::sys::sync::work::cond_resched;
 use crate::sys::task::TaskRef;
 
 /// Maximum number of mappings and descriptors that a search finds in one process.

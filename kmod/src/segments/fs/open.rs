@@ -10,11 +10,12 @@ use crate::segments::leader::{self, patiently};
 use crate::segments::segment::{Mount, Phase, Segment};
 use crate::segments::{append, files, holes, pages, users};
 use crate::sys::fs::file::Iter;
-use crate::sys::fs::segment::{relax, OpenSegment, Write, SEAL_GROW, SEAL_WRITE};
+use crate::sys::fs::segment::{OpenSegment, Write, SEAL_GROW, SEAL_WRITE};
 use crate::sys::mm::segment::{free_pages, real_time_ns, Locked, Need};
 use crate::sys::mm::{PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::{fatal_signal_pending, Until};
+use crate::sys::sync::work::cond_resched;
 use kernel::sync::Arc;
 
 /// Changes a segment, and the time of its last modification with its contents. Returns the offset that was reserved, if any.
@@ -53,7 +54,7 @@ fn copy(
             Ok(0) | Err(_) => break,
             Ok(n) => (*position, done) = (*position + n as u64, done + n),
         }
-        relax();
+        cond_resched();
     }
     Ok(done)
 }
@@ -271,7 +272,7 @@ impl OpenSegment for Use {
         for index in first..=last {
             must_live()?;
             inode.allocate(index)?;
-            relax();
+            cond_resched();
         }
         if extends {
             change_range(self.0.id, Change::EXTEND, start, end)?;

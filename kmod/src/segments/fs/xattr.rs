@@ -6,9 +6,10 @@ use super::open::change_range;
 use crate::base::bytes::joined;
 use crate::dsm::wire::{Attributes, Change, COPIES, FIGURES, FIGURES_OF, ROOT, UNNAMED};
 use crate::segments::{alias, files};
-use crate::sys::fs::segment::{fsuid, relax};
+use crate::sys::fs::segment::fsuid;
 use crate::sys::mm::segment::Node;
 use crate::sys::prelude::*;
+use crate::sys::sync::work::cond_resched;
 use zerocopy::IntoBytes;
 
 /// The first segment without a path above the ID `after` that the caller may know of.
@@ -19,7 +20,7 @@ fn next_unnamed(mut after: u64) -> Result<Attributes> {
             return Ok(found);
         }
         after = found.id.get();
-        relax();
+        cond_resched();
     }
 }
 

@@ -30,6 +30,7 @@ use crate::sys::task::TaskRef;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::from_err_ptr;
+use kernel::sync::atomic::{atomic_store, Release};
 
 pub(in crate::sys) type RawFile = bindings::file;
 
@@ -118,6 +119,12 @@ impl Held {
     fn operations(&self) -> &c::file_operations {
         // SAFETY: The file is referenced, and keeps the owner of its table.
         unsafe { &*(&raw const (*self.raw()).f_op).read_volatile() }
+    }
+
+    /// The number of references to this open file.
+    pub fn references(&self) -> usize {
+        // SAFETY: The file is referenced.
+        unsafe { c::file_ref_read(&raw mut (*self.raw()).f_ref) }
     }
 
     /// Identifies the file in comparisons.
@@ -227,6 +234,22 @@ pub(in crate::sys) struct Table<T>(pub(in crate::sys) T);
 
 // SAFETY: Nothing changes a table, or follows its pointers without `unsafe`.
 unsafe impl<T> Sync for Table<T> {}
+// SAFETY: As above.
+unsafe impl<T> Send for Table<T> {}
+
+/// Gives a file other operations.
+///
+/// # Safety
+/// The file is referenced, the operations suit it, and their module cannot be unloaded now.
+pub(in crate::sys) unsafe fn replace_fops(file: *mut c::file, new: &'static c::file_operations) {
+    // SAFETY: The caller guarantees this. A file keeps the module of its operations.
+    unsafe {
+        let old = (*(*file).f_op).owner;
+        c::__module_get(new.owner);
+        atomic_store(&raw mut (*file).f_op, new, Release);
+        c::module_put(old);
+    }
+}
 
 /// A copy of `text` with a zero at its end.
 pub(in crate::sys) fn zero_ended(text: &[u8]) -> Result<KVec<u8>> {

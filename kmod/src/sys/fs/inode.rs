@@ -107,12 +107,13 @@ impl InodeRef {
     }
 
     /// Runs `f` under its spinlock.
-    pub fn locked(&self, f: impl FnOnce()) {
+    pub fn locked<T>(&self, f: impl FnOnce() -> T) -> T {
         // SAFETY: It is referenced.
         unsafe {
             c::spin_lock(&raw mut (*self.0).i_lock);
-            f();
+            let result = f();
             c::spin_unlock(&raw mut (*self.0).i_lock);
+            result
         }
     }
 }
@@ -142,7 +143,7 @@ impl PathRef {
     /// The path of a file.
     pub fn of(file: &Held) -> &Self {
         // SAFETY: An open file keeps its path, and the type is transparent.
-        unsafe { &*(&raw const (*file.raw()).__bindgen_anon_1.f_path).cast() }
+        unsafe { &*from_ref(file.vfs_path()).cast() }
     }
 
     /// Its inode.

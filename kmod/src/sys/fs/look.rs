@@ -33,7 +33,7 @@ impl Held {
         let f = self.raw();
         // SAFETY: The file is referenced, and keeps its inode and its dentry.
         unsafe {
-            let (inode, dentry) = ((*f).f_inode, (*self.raw_path()).dentry);
+            let (inode, dentry) = ((*f).f_inode, self.vfs_path().dentry);
             Basics {
                 inode,
                 mode: (*inode).i_mode.into(),
@@ -59,7 +59,7 @@ impl Held {
         // SAFETY: The file is referenced.
         unsafe {
             o.key = c::ssi_own_key(self.raw().cast());
-            o.uses = c::file_ref_read(&raw mut (*self.raw()).f_ref) as u32;
+            o.uses = self.references() as u32;
             o.owner = c::from_kuid_munged(&raw mut c::init_user_ns, (*b.inode).i_uid);
         }
         if let Some((kind, files)) = self.own_kind(&b, &mut o) {
@@ -139,9 +139,8 @@ impl Held {
     /// For a file that has no inode of its own. The kernel gives it such a name, and user space cannot.
     fn anonymous_kind(&self) -> Option<OwnKind> {
         // SAFETY: The file keeps its dentry, which is never renamed.
-        let name = unsafe {
-            CStr::from_char_ptr((*(*self.raw_path()).dentry).__bindgen_anon_1.d_name.name)
-        };
+        let name =
+            unsafe { CStr::from_char_ptr((*self.vfs_path().dentry).__bindgen_anon_1.d_name.name) };
         match name.to_bytes() {
             b"[eventfd]" => Some(OwnKind::Event),
             b"[timerfd]" => Some(OwnKind::Timer),

@@ -99,7 +99,7 @@ impl Held {
     fn size_and_times(&self, mask: u32, how: u32) -> Option<(i64, c::timespec64, c::timespec64)> {
         let mut s = c::kstat::default();
         // SAFETY: The file is referenced.
-        let error = unsafe { c::vfs_getattr_nosec(self.raw_path(), &mut s, mask, how) };
+        let error = unsafe { c::vfs_getattr_nosec(self.vfs_path(), &mut s, mask, how) };
         (error == 0).then_some((s.size, s.atime, s.mtime))
     }
 
@@ -143,7 +143,7 @@ impl Held {
             Some(unsafe {
                 (*(*inode).i_op).setattr?(
                     c::file_mnt_idmap(self.raw()),
-                    (*self.raw_path()).dentry,
+                    self.vfs_path().dentry,
                     &mut times,
                 )
             })
@@ -178,7 +178,7 @@ impl Held {
         // SAFETY: It is a regular file of NFS that nobody uses yet. While a file uses one of the tables, that only gets the same
         // contents again. The mount keeps the module of NFS.
         unsafe {
-            let (owner, old) = (c::ssi_this_module(), (*self.raw()).f_op);
+            let (owner, old) = (&raw mut c::__this_module, (*self.raw()).f_op);
             if self.is_on_nfs() && self.is_written() && c::try_module_get(owner) {
                 let table = &raw mut TABLES[usize::from(c::ssi_nfs_is_version_4(self.raw_inode()))];
                 table.write_volatile(c::file_operations {

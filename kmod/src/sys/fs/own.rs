@@ -101,12 +101,6 @@ pub fn silence(w: &EpollEntry) {
 
 impl Held {
     /// Valid as long as `self`.
-    pub(in crate::sys) fn raw_path(&self) -> *const c::path {
-        // SAFETY: The file is referenced.
-        unsafe { &raw const (*self.raw()).__bindgen_anon_1.f_path }
-    }
-
-    /// Valid as long as `self`.
     pub(in crate::sys) fn raw_inode(&self) -> *mut c::inode {
         // SAFETY: The file is referenced.
         unsafe { (*self.raw()).f_inode }
@@ -255,7 +249,7 @@ impl Held {
     pub fn again(&self, flags: u32) -> Result<Self> {
         // SAFETY: The file is referenced.
         let f =
-            unsafe { c::dentry_open(self.raw_path(), flags as c_int, (*c::get_current()).cred) };
+            unsafe { c::dentry_open(self.vfs_path(), flags as c_int, (*c::get_current()).cred) };
         let f = kernel::error::from_err_ptr(f)?;
         // SAFETY: The reference is ours.
         Ok(unsafe { Self::from_raw(NonNull::new(f).ok_or(ENOMEM)?) })

@@ -45,7 +45,7 @@ extern "C" fn evict(inode: *mut c::inode) {
         c::truncate_inode_pages_final(&raw mut (*inode).i_data);
         c::clear_inode(inode);
         if u32::from((*inode).i_mode) & c::S_IFMT != c::S_IFDIR {
-            c::module_put(c::ssi_this_module());
+            c::module_put(&raw mut c::__this_module);
         }
     }
 }
@@ -101,7 +101,7 @@ pub(in crate::sys) unsafe fn inode(mode: u16) -> Result<NonNull<c::inode>> {
     // SAFETY: The caller guarantees this, and the inode is new.
     unsafe {
         let new = NonNull::new(c::new_inode((*MOUNT).mnt_sb)).ok_or(ENOMEM)?;
-        c::__module_get(c::ssi_this_module());
+        c::__module_get(&raw mut c::__this_module);
         ((*new.as_ptr()).i_ino, (*new.as_ptr()).i_mode) = (c::get_next_ino().into(), mode);
         c::simple_inode_init_ts(new.as_ptr());
         Ok(new)
@@ -122,7 +122,7 @@ pub(in crate::sys) unsafe fn file(
     unsafe {
         let new = from_err_ptr(c::alloc_file_pseudo(inode, MOUNT, name, flags, operations));
         // That takes no reference to the module, but the last fput() drops one.
-        new.inspect(|_| c::__module_get(c::ssi_this_module()))
+        new.inspect(|_| c::__module_get(&raw mut c::__this_module))
             .inspect_err(|_| c::iput(inode))
     }
 }

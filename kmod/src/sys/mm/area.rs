@@ -5,9 +5,9 @@
 use super::caller::Caller;
 use super::fault::{Fault, Outcome};
 use super::vm_flags::VM_DONTCOPY;
-use super::{DataPage, Operations, Parked, PAGE};
+use super::{DataPage, Parked, PAGE};
 use crate::sys::c;
-use crate::sys::fs::file::Held;
+use crate::sys::fs::file::{Held, Table};
 use crate::sys::fs::pseudo;
 use crate::sys::prelude::*;
 use crate::sys::sync::slot::Slot;
@@ -85,14 +85,13 @@ unsafe extern "C" fn mmap(_file: *mut c::file, area: *mut c::vm_area_struct) -> 
     0
 }
 
-pub(super) static OF_MAPPING: Operations<c::vm_operations_struct> =
-    Operations(c::vm_operations_struct {
-        fault: Some(fault),
-        // SAFETY: All operations may be null.
-        ..unsafe { core::mem::zeroed() }
-    });
+pub(super) static OF_MAPPING: Table<c::vm_operations_struct> = Table(c::vm_operations_struct {
+    fault: Some(fault),
+    // SAFETY: All operations may be null.
+    ..unsafe { core::mem::zeroed() }
+});
 
-static OF_FILE: Operations<c::file_operations> = Operations(c::file_operations {
+static OF_FILE: Table<c::file_operations> = Table(c::file_operations {
     owner: &raw mut c::__this_module,
     mmap: Some(mmap),
     // SAFETY: All operations may be null.

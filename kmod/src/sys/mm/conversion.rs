@@ -174,9 +174,3 @@ impl TaskRef {
         uids(self) == uids(other)
     }
 }
-
-/// Lets other tasks run, if that is due.
-pub fn cond_resched() {
-    // SAFETY: The caller may sleep.
-    unsafe { c::_cond_resched() };
-}

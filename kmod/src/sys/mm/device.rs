@@ -2,8 +2,8 @@
 
 //! The control device, through which stubs become guests, and through which a developer reads the state of the module.
 
-use super::Operations;
 use crate::sys::c;
+use crate::sys::fs::file::{status, Table};
 use crate::sys::prelude::*;
 use kernel::sync::SetOnce;
 use kernel::types::Opaque;
@@ -28,7 +28,7 @@ extern "C" fn ioctl(_file: *mut c::file, command: u32, token: usize) -> isize {
         Some(_) if !unsafe { c::capable(c::CAP_SYS_ADMIN as c_int) } => Err(EPERM),
         Some(control) => (control.become_guest)(token as u64),
     };
-    result.map_or_else(|e| e.to_errno() as isize, |()| 0)
+    status(result) as isize
 }
 
 /// # Safety
@@ -43,7 +43,7 @@ unsafe extern "C" fn read(_file: *mut c::file, to: *mut u8, room: usize, at: *mu
     unsafe { c::simple_read_from_buffer(to.cast(), room, at, text.as_ptr().cast(), text.len()) }
 }
 
-static OPERATIONS: Operations<c::file_operations> = Operations(c::file_operations {
+static OPERATIONS: Table<c::file_operations> = Table(c::file_operations {
     owner: &raw mut c::__this_module,
     read: Some(read),
     unlocked_ioctl: Some(ioctl),

@@ -4,7 +4,7 @@
 
 use super::tmpfs::Tmpfs;
 use crate::sys::c;
-use crate::sys::fs::file::Held;
+use crate::sys::fs::file::{replace_fops, Held};
 use crate::sys::prelude::*;
 use crate::sys::sync::turn::TimedLock;
 use crate::sys::sync::wait::Until;
@@ -61,7 +61,7 @@ impl Gate {
         let gated_file = c::file_operations {
             owner: &raw mut c::__this_module,
             open: gated!(file.open(inode: *mut c::inode, f: File) -> c_int,
-                |gate| gate.pass(inode, true).map(|()| c::ssi_replace_fops(f, gate.file))),
+                |gate| gate.pass(inode, true).map(|()| replace_fops(f, gate.file))),
             mmap_prepare: gated!(file.mmap_prepare(area: *mut c::vm_area_desc) -> c_int,
                 |gate| gate.pass((*(*area).file).f_inode, true)),
             get_unmapped_area: gated!(file.get_unmapped_area(f: File, at: usize, len: usize, page: usize, flags: usize) -> usize,

@@ -64,12 +64,6 @@ pub use crate::proto::uapi::FileMark;
 
 type RawMm = bindings::mm_struct;
 
-/// A table of operations in a static.
-struct Operations<T>(T);
-
-// SAFETY: Nothing changes such a table.
-unsafe impl<T> Sync for Operations<T> {}
-
 /// A reference to the memory of a process. Its pages stay even when its last task ends.
 pub struct Memory(NonNull<RawMm>);
 
@@ -341,7 +335,7 @@ impl Held {
     pub fn mark(&self) -> Result<FileMark> {
         let (mut s, how) = (c::kstat::default(), c::AT_STATX_SYNC_AS_STAT);
         // SAFETY: The file keeps its path.
-        to_result(unsafe { c::vfs_getattr(self.raw_path(), &mut s, c::STATX_BASIC_STATS, how) })?;
+        to_result(unsafe { c::vfs_getattr(self.vfs_path(), &mut s, c::STATX_BASIC_STATS, how) })?;
         // The caller may see the number of another node: process/devices.rs.
         let (major, minor) = split_device(if self.is_on_nfs() {
             self.inode().dev

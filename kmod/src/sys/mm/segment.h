@@ -35,20 +35,14 @@ static inline struct inode *ssi_segment_behind(const struct file *f)
 }
 
 /* Macros, and members of unions without a name. */
-static inline struct module *ssi_segment_module(void) { return THIS_MODULE; }
-static inline void ssi_segment_relax(void) { cond_resched(); }
 static inline u64 ssi_segment_instruction(void) { return task_pt_regs(current)->ip; }
 static inline const struct cred *ssi_segment_cred(void) { return current_cred(); }
 static inline struct folio *ssi_segment_new_folio(gfp_t gfp) { return folio_alloc(gfp, 0); }
 static inline bool ssi_segment_is_cut(struct folio *folio) { return !folio->mapping; }
 static inline u64 ssi_segment_index(struct folio *folio) { return folio->index; }
 static inline void ssi_segment_add_waiters(struct folio *folio, int count) { folio->private += count; }
-static inline vm_flags_t ssi_segment_vm_flags(struct vm_area_struct *vma) { return vma->vm_flags; }
-static inline void ssi_segment_set_fops(struct inode *inode, const struct file_operations *fops) { inode->i_fop = fops; }
-static inline u32 ssi_segment_links(struct inode *inode) { return inode->i_nlink; }
 static inline const struct qstr *ssi_segment_name_of(struct dentry *dentry) { return &dentry->d_name; }
 static inline u32 ssi_segment_name_bytes(const struct qstr *name) { return name->len; }
-static inline struct dentry *ssi_segment_dentry_of(struct file *f) { return f->f_path.dentry; }
 static inline const char *ssi_segment_option(struct fs_parameter *p) { return p->type == fs_value_is_string ? p->string : NULL; }
 static inline int ssi_segment_bad_option(struct fs_context *fc, const char *why, const char *text) { return invalfc(fc, "%s%s", why, text); }
 

@@ -11,6 +11,7 @@ pub use room::{free_pages, limit_pages};
 use crate::dsm::wire::{Attributes, ID_BITS, MAX_BYTES};
 use crate::sys::c;
 use crate::sys::fs::file::Held;
+use crate::sys::fs::inode::InodeRef;
 use crate::sys::prelude::*;
 use crate::sys::sync::single::{Claim, Single};
 use kernel::sync::Arc;
@@ -103,12 +104,7 @@ impl Node {
     /// Runs `f`, which must not sleep, under the spinlock.
     fn locked<T>(&self, f: impl FnOnce() -> T) -> T {
         // SAFETY: The inode is valid.
-        unsafe {
-            c::spin_lock(&raw mut (*self.raw()).i_lock);
-            let result = f();
-            c::spin_unlock(&raw mut (*self.raw()).i_lock);
-            result
-        }
+        unsafe { InodeRef::lent(&self.raw()).locked(f) }
     }
 
     /// The ID of the segment.
@@ -189,7 +185,7 @@ pub(in crate::sys) unsafe fn iget(
             // The kernel leaves the mode of the last inode in this memory.
             (*inode).i_mode = c::S_IFDIR as u16;
             (*inode).i_op = of_inode;
-            c::ssi_segment_set_fops(inode, of_file);
+            *c::ssi_inode_fops(inode) = of_file;
             (*inode).i_flags |= c::S_NOCMTIME;
         }
         if is_new && !a.is_directory() {

@@ -36,10 +36,6 @@ impl<'a> Shmem<'a> {
             .then_some(Self(file))
     }
 
-    fn raw_inode(self) -> *mut c::inode {
-        InodeRef::of(self.0).0
-    }
-
     fn pages(self) -> *mut c::address_space {
         // SAFETY: The file keeps its inode.
         unsafe { (*self.raw_inode()).i_mapping }
@@ -56,16 +52,10 @@ impl<'a> Shmem<'a> {
         }
     }
 
-    /// The number of references to this open file.
-    pub fn references(self) -> usize {
-        // SAFETY: The file is referenced.
-        unsafe { c::file_ref_read(&raw mut (*self.raw()).f_ref) }
-    }
-
     /// How many open files lead to its inode, beside the one that System V memory has itself.
     pub fn open_files(self) -> u32 {
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_shared_files(self.raw()) }.saturating_sub(Shm::of(self.0).is_some().into())
+        self.files_of_inode()
+            .saturating_sub(Shm::of(self.0).is_some().into())
     }
 
     /// Whether it has locks or leases, inotify(7) watches it, or it is System V memory with `SHM_LOCK`.

@@ -2,11 +2,13 @@
 
 //! The files of a tmpfs: their pages, their mappings, and the blocks of their file system.
 
+use super::alias::attachment::memory_of;
 use super::hook::Hooks;
 use super::vma::VmArea;
 use super::{appended, Content, Memory, PAGE, PAGE64};
 use crate::sys::c;
 use crate::sys::fs::file::Held;
+use crate::sys::fs::inode::InodeRef;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 use core::marker::PhantomData;
@@ -54,25 +56,14 @@ impl Tmpfs {
     /// Whether it has a name.
     pub fn is_linked(&self) -> bool {
         // SAFETY: The inode is kept.
-        unsafe { c::ssi_inode_is_linked(self.raw()) }
+        unsafe { InodeRef::lent(&self.raw()).has_name() }
     }
 
     /// Whether a task has a descriptor of it.
     pub fn is_open_in(&self, task: &TaskRef) -> bool {
-        /// # Safety
-        /// The file is valid.
-        unsafe extern "C" fn leads_to(inode: *const c_void, file: *mut c::file, _fd: u32) -> c_int {
-            // SAFETY: The table of descriptors is locked.
-            ptr::eq(unsafe { (*file).f_inode }, inode.cast()).into()
-        }
-        // SAFETY: The task is referenced, and its lock keeps its descriptors.
-        unsafe {
-            c::task_lock(task.as_ptr());
-            let files = (*task.as_ptr()).files.cast();
-            let found = c::iterate_fd(files, 0, Some(leads_to), self.raw().cast());
-            c::task_unlock(task.as_ptr());
-            found != 0
-        }
+        let mut is_open = false;
+        task.for_each_file(|file, _| is_open |= file.raw_inode() == self.raw());
+        is_open
     }
 
     fn get_page(&self, offset: u64, how: c::sgp_type) -> Result<Option<LockedPage>> {
@@ -235,17 +226,8 @@ impl Held {
 
     /// The file that has the pages, if this one is an attachment of System V shared memory.
     pub fn behind_attachment(&self) -> Option<Self> {
-        // SAFETY: The file is referenced. An attachment has this data, and keeps the other file.
-        unsafe {
-            let data = (*self.raw()).private_data.cast::<c::shm_file_data>();
-            c::ssi_is_attached(self.raw()).then(|| Self::clone(&Self::lent((*data).file)))
-        }
-    }
-
-    /// Whether there are other references to it than this one.
-    pub fn has_other_references(&self) -> bool {
-        // SAFETY: The file is referenced.
-        unsafe { c::file_ref_read(&raw mut (*self.raw()).f_ref) > 1 }
+        // SAFETY: An attachment keeps the other file.
+        memory_of(self).map(|file| Self::clone(&*unsafe { Self::lent(file) }))
     }
 
     /// The number of its pages, if those of a copy can arrive while that is in use. Drivers take the pages of a file that has seals

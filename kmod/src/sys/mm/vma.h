@@ -33,19 +33,9 @@ static inline struct task_struct *ssi_mm_owner(struct mm_struct *mm)
 	return rcu_dereference(mm->owner);
 }
 
-static inline bool ssi_inode_is_linked(struct inode *inode)
-{
-	return inode->i_nlink;
-}
-
 static inline const struct file_operations **ssi_inode_fops(struct inode *inode)
 {
 	return &inode->i_fop;
-}
-
-static inline void ssi_replace_fops(struct file *f, const struct file_operations *ops)
-{
-	replace_fops(f, ops);
 }
 
 #endif

@@ -7,7 +7,7 @@ use super::socket::{into_file, Sock};
 use super::timeout::{with_waiter, Waiter};
 use crate::proto::file::{Attr, SocketFacts, SocketOp, MAX_NAME_BYTES};
 use crate::sys::c;
-use crate::sys::fs::file::{show_node, Forwarded, Held};
+use crate::sys::fs::file::{show_node, Forwarded, Held, Table};
 use crate::sys::prelude::*;
 use crate::sys::probe::syscall::on_return;
 use core::mem::zeroed;
@@ -276,14 +276,9 @@ unsafe extern "C" fn unlocked(sk: *mut c::sock) {
     s.is_async.store(on_return(start).is_ok(), Relaxed);
 }
 
-struct Operations(c::proto_ops);
-
-// SAFETY: The table never changes.
-unsafe impl Sync for Operations {}
-
 /// The kernel calls these with a socket that stays open meanwhile, and with arguments that are valid until they return. It has
 /// checked the length of a name.
-static OPERATIONS: Operations = Operations(c::proto_ops {
+static OPERATIONS: Table<c::proto_ops> = Table(c::proto_ops {
     // Not PF_UNIX: the kernel would take the sockets for its own when it looks for lost ones.
     family: c::PF_UNSPEC as c_int,
     owner: &raw mut c::__this_module,

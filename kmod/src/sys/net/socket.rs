@@ -403,9 +403,7 @@ impl Held {
 
     /// The same, if nobody else has it open.
     pub(super) fn unshared_socket(&self) -> Option<&Sock> {
-        // SAFETY: The file is referenced.
-        let users = unsafe { c::file_ref_read(&raw mut (*self.raw()).f_ref) };
-        self.as_socket().filter(|_| users <= 1)
+        self.as_socket().filter(|_| self.references() <= 1)
     }
 
     /// The file of a descriptor that the caller passes in a message. It may have `O_PATH`.

@@ -11,11 +11,6 @@
 #include <linux/version.h>
 #include <linux/workqueue.h>
 
-static inline struct module *ssi_this_module(void)
-{
-	return THIS_MODULE;
-}
-
 static inline struct workqueue_struct *ssi_workqueue(int max_active, bool is_urgent)
 {
 	return alloc_workqueue("ssi", WQ_UNBOUND | (is_urgent ? WQ_HIGHPRI : 0), max_active);

@@ -71,7 +71,7 @@ impl Hold {
     /// `ENODEV` when the module is being unloaded.
     pub fn new() -> Result<Self> {
         // SAFETY: No preconditions.
-        if !unsafe { c::try_module_get(c::ssi_this_module()) } {
+        if !unsafe { c::try_module_get(&raw mut c::__this_module) } {
             return Err(ENODEV);
         }
         Ok(Self(()))
@@ -82,7 +82,7 @@ impl Drop for Hold {
     fn drop(&mut self) {
         // SAFETY: new() has taken the reference, and it is released once. The caller still runs code of the module for
         // a moment: `Text` waits for that.
-        unsafe { c::module_put(c::ssi_this_module()) }
+        unsafe { c::module_put(&raw mut c::__this_module) }
     }
 }
 
@@ -464,4 +464,10 @@ impl Drop for Interrupter {
         // SAFETY: The reference is ours.
         unsafe { bindings::put_task_struct(self.0.as_ptr()) }
     }
+}
+
+/// Lets other tasks run, if that is due.
+pub fn cond_resched() {
+    // SAFETY: The caller may sleep.
+    unsafe { c::_cond_resched() };
 }

@@ -65,7 +65,7 @@ pub(super) fn fill_stat(s: &mut c::kstat, a: &Attr) {
 }
 
 impl Held {
-    pub(super) fn vfs_path(&self) -> &c::path {
+    pub(in crate::sys) fn vfs_path(&self) -> &c::path {
         // SAFETY: The file is referenced, and its path does not change.
         unsafe { &(*self.raw()).__bindgen_anon_1.f_path }
     }

@@ -20,8 +20,3 @@ static inline void ssi_iter_unreadable(struct iov_iter *i)
 {
 	iov_iter_ubuf(i, ITER_SOURCE, (void __user *)TASK_SIZE_MAX, 1);
 }
-
-static inline bool ssi_vma_may_share(const struct vm_area_struct *vma)
-{
-	return vma->vm_flags & VM_MAYSHARE;
-}

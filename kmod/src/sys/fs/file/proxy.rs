@@ -17,6 +17,7 @@ use core::any::{Any, TypeId};
 use core::mem::zeroed;
 use core::ptr::{self, NonNull};
 use kernel::bindings;
+use kernel::mm::virt::VmaRef;
 use kernel::seq_file::SeqFile;
 use kernel::str::CString;
 use kernel::sync::Arc;
@@ -32,7 +33,7 @@ static REGULAR: Table<c::file_operations> = Table(c::file_operations {
 });
 
 static STREAM: Table<c::file_operations> = Table(c::file_operations {
-    owner: (&raw mut c::__this_module).cast(),
+    owner: &raw mut c::__this_module,
     read_iter: Some(read),
     write_iter: Some(write),
     poll: Some(poll),
@@ -51,7 +52,7 @@ static STREAM: Table<c::file_operations> = Table(c::file_operations {
 });
 
 static REOPEN: Table<c::file_operations> = Table(c::file_operations {
-    owner: (&raw mut c::__this_module).cast(),
+    owner: &raw mut c::__this_module,
     open: Some(open),
     // SAFETY: All fields may be zero.
     ..unsafe { zeroed() }
@@ -293,14 +294,14 @@ unsafe extern "C" fn fallocate(f: *mut c::file, mode: c_int, offset: i64, len: i
 
 unsafe extern "C" fn flush(f: *mut c::file, _: c::fl_owner_t) -> c_int {
     // SAFETY: The kernel passes a proxy.
-    let ((proxy, file), uses) = unsafe { (parts(f), c::file_ref_read(&raw mut (*f).f_ref)) };
-    status(proxy.flush(&file, uses == 1))
+    let (proxy, file) = unsafe { parts(f) };
+    status(proxy.flush(&file, file.references() == 1))
 }
 
 unsafe extern "C" fn mmap(f: *mut c::file, area: *mut c::vm_area_struct) -> c_int {
     // SAFETY: The kernel passes a proxy and its new mapping.
     unsafe {
-        if c::ssi_vma_may_share(area) {
+        if VmaRef::from_raw(area).flags() & c::VM_MAYSHARE != 0 {
             return ENODEV.to_errno();
         }
         parts(f).0.getattr().map_or_else(Error::to_errno, |now| {

@@ -6,6 +6,8 @@ use super::inode::{permission, setattr};
 use super::{free, fs, fsuid, open, status, Open};
 use crate::dsm::wire::{Attributes, Name};
 use crate::sys::c;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::inode::InodeRef;
 use crate::sys::mm::segment::{iget, real_time_ns, Node};
 use crate::sys::prelude::*;
 use core::ptr::null_mut;
@@ -159,7 +161,7 @@ unsafe extern "C" fn show_path(dentry: Dentry, buffer: *mut u8, room: c_int) -> 
         let path = path.strip_suffix(b"\0").unwrap_or(path);
         // The segment of an alias has a hidden name until that is removed.
         let is_alias =
-            c::ssi_segment_links((*dentry).d_inode) != 0 && path.starts_with(b"/dev/shm/");
+            InodeRef::lent(&(*dentry).d_inode).has_name() && path.starts_with(b"/dev/shm/");
         let end: &[u8] = match is_alias || path.ends_with(b" (deleted)") {
             true => b"\0",
             false => b" (deleted)\0",
@@ -286,7 +288,7 @@ unsafe extern "C" fn tmpfile(_: Map, directory: Inode, file: *mut c::file, mode:
     from_result(|| unsafe {
         let inode = new_segment(directory, null_mut(), mode.into())?;
         c::d_mark_tmpfile(file, inode);
-        c::d_instantiate(c::ssi_segment_dentry_of(file), inode);
+        c::d_instantiate(Held::lent(file).vfs_path().dentry, inode);
         Ok(c::finish_open_simple(file, 0))
     })
 }

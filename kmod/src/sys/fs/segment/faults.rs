@@ -9,6 +9,7 @@ use crate::sys::mm::PAGE64;
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::Until;
 use core::mem::ManuallyDrop;
+use kernel::mm::virt::VmaRef;
 
 pub(super) const OPERATIONS: &c::vm_operations_struct = &c::vm_operations_struct {
     fault: Some(fault),
@@ -59,7 +60,7 @@ pub(in crate::sys) unsafe extern "C" fn fault(vmf: *mut c::vm_fault) -> c::vm_fa
         let ((vma, file, index), flags) = (place(vmf), (*vmf).flags);
         let (open, has) = (opened(file), |wanted: u32| flags & wanted == wanted);
         // A write to a private mapping only reads the segment.
-        let writes = has(c::FAULT_FLAG_WRITE) && c::ssi_segment_vm_flags(vma) & c::VM_SHARED != 0;
+        let writes = has(c::FAULT_FLAG_WRITE) && VmaRef::from_raw(vma).flags() & c::VM_SHARED != 0;
         let (need, may_wait) = (
             Need {
                 writes,

@@ -10,6 +10,7 @@ use crate::sys::mm::segment::Node;
 use crate::sys::prelude::*;
 use kernel::bindings;
 use kernel::error::{from_result, to_result};
+use kernel::mm::virt::VmaRef;
 
 pub(super) const OPERATIONS: &c::file_operations = &c::file_operations {
     open: Some(open),
@@ -48,7 +49,7 @@ unsafe extern "C" fn mmap(file: *mut c::file, vma: *mut c::vm_area_struct) -> c_
     // SAFETY: The mapping is being set up, under the lock of its memory.
     unsafe {
         (*vma).vm_ops = faults::OPERATIONS;
-        let flags = c::ssi_segment_vm_flags(vma);
+        let flags = VmaRef::from_raw(vma).flags();
         if Node::from_raw((*file).f_inode).origin() & SEAL_WRITE != 0 && flags & c::VM_SHARED != 0 {
             if flags & c::VM_WRITE != 0 {
                 return EPERM.to_errno();

@@ -168,9 +168,3 @@ pub fn fsuid() -> u32 {
     // SAFETY: Only the caller changes its credentials.
     unsafe { (*c::ssi_segment_cred()).fsuid.val }
 }
-
-/// Lets other tasks run, in a long loop.
-pub fn relax() {
-    // SAFETY: No requirements.
-    unsafe { c::ssi_segment_relax() }
-}

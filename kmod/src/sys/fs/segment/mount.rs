@@ -72,7 +72,7 @@ impl Registration {
         // SAFETY: It is not registered, so nothing reads these.
         to_result(unsafe {
             FILE_SYSTEM = Some(file_system);
-            TYPE.owner = c::ssi_segment_module();
+            TYPE.owner = &raw mut c::__this_module;
             c::register_filesystem(&raw mut TYPE)
         })?;
         Ok(Self { _claim })

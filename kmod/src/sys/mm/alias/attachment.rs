@@ -6,10 +6,10 @@
 //! shmat(2) gives each mapping operations of its own, which do not report the first write to a page that was read. So they are
 //! replaced when the call returns, or before that if the mapping is touched or split. shmdt(2) no longer knows such a mapping.
 
-use super::{replace_fops, Learned, Operations, Table, MODULE, TMPFS_FOPS};
+use super::{Learned, Operations, TMPFS_FOPS};
 use crate::sys::c;
 use crate::sys::errno::EIDRM;
-use crate::sys::fs::file::Held;
+use crate::sys::fs::file::{replace_fops, Held, Table};
 use crate::sys::fs::inode::InodeRef;
 use crate::sys::fs::segment;
 use crate::sys::mm::vma::{self, VmArea};
@@ -274,7 +274,7 @@ unsafe extern "C" fn sync<A: Operations>(
 }
 
 /// The kernel's file of the memory, if this is an attachment that leads to no segment. The attachment keeps it.
-pub(super) fn memory_of(file: &Held) -> Option<*mut c::file> {
+pub(in crate::sys) fn memory_of(file: &Held) -> Option<*mut c::file> {
     let f = file.raw();
     // SAFETY: The file is referenced, and shmat(2) gives its files such private data. One that was opened through /proc has none.
     unsafe {
@@ -291,7 +291,7 @@ pub(super) fn gate<A: Operations>(file: &Held) -> Result<bool> {
     // It has each operation that an attachment calls in a tmpfs, because a caller may look at both tables in turn.
     let fops = &const {
         c::file_operations {
-            owner: MODULE,
+            owner: &raw mut c::__this_module,
             mmap_prepare: Some(map::<A>),
             get_unmapped_area: Some(c::mm_get_unmapped_area),
             fallocate: Some(allocate::<A>),
@@ -303,7 +303,7 @@ pub(super) fn gate<A: Operations>(file: &Held) -> Result<bool> {
     // SAFETY: The file is referenced, and the table of shmat(2) is static.
     let shm = *SHM_FOPS.get_or(|| unsafe { &*(*file.raw()).f_op })?;
     ALIAS_FOPS.get_or(|| c::file_operations {
-        owner: MODULE,
+        owner: &raw mut c::__this_module,
         mmap: Some(map_again),
         ..*shm
     })?;

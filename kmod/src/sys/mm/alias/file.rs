@@ -2,9 +2,9 @@
 
 //! The inode of an alias. Whoever opens it gets a file of the segment, and calls with its path concern the segment, too.
 
-use super::{attachment, replace_fops, Learned, Operations, MODULE, TMPFS_FOPS};
+use super::{attachment, Learned, Operations, TMPFS_FOPS};
 use crate::sys::c;
-use crate::sys::fs::file::Held;
+use crate::sys::fs::file::{replace_fops, Held};
 use crate::sys::fs::inode::{InodeRef, PathRef};
 use crate::sys::fs::segment;
 use crate::sys::prelude::*;
@@ -122,7 +122,7 @@ pub fn gate<A: Operations>(file: &Held) -> Result {
     unsafe {
         let (fops, iops) = ((*inode).__bindgen_anon_3.i_fop, (*inode).i_op);
         if !c::shmem_mapping((*inode).i_mapping)
-            || (*fops).owner == MODULE
+            || (*fops).owner == &raw mut c::__this_module
             || !ptr::eq(fops, *TMPFS_FOPS.get_or(|| &*fops)?)
             || !ptr::eq(iops, *TMPFS_IOPS.get_or(|| &*iops)?)
         {
@@ -130,7 +130,7 @@ pub fn gate<A: Operations>(file: &Held) -> Result {
         }
         let alias_fops = &const {
             c::file_operations {
-                owner: MODULE,
+                owner: &raw mut c::__this_module,
                 open: Some(open::<A>),
                 ..core::mem::zeroed()
             }

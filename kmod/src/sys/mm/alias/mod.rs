@@ -8,9 +8,9 @@ pub mod sysv;
 pub mod watch;
 
 use crate::sys::c;
+use crate::sys::fs::file::Table;
 use crate::sys::fs::inode::{InodeRef, PathRef};
 use crate::sys::prelude::*;
-use kernel::sync::atomic::{atomic_store, Release};
 use kernel::sync::{Arc, SetOnce};
 
 /// What the kernel asks and tells about aliases. All may sleep.
@@ -26,14 +26,6 @@ pub trait Operations: Send + Sync + Sized + 'static {
     /// Nothing leads to the watched inode any more, or the watch was cancelled.
     fn ended(this: &Arc<Self>, inode: &InodeRef);
 }
-
-/// A table of operations, or a reference to one.
-struct Table<T>(T);
-
-// SAFETY: Such a table never changes, and points only to functions and modules.
-unsafe impl<T> Send for Table<T> {}
-// SAFETY: As above.
-unsafe impl<T> Sync for Table<T> {}
 
 /// A table that the kernel does not export, or a changed copy of it. The first alias sets it.
 struct Learned<T>(SetOnce<Table<T>>);
@@ -59,19 +51,3 @@ impl<T> Learned<T> {
 
 /// The operations of all files of a tmpfs.
 static TMPFS_FOPS: Learned<&c::file_operations> = Learned::new();
-
-const MODULE: *mut c::module = &raw mut c::__this_module;
-
-/// Gives a file other operations.
-///
-/// # Safety
-/// The file is referenced, the operations suit it, and their module cannot be unloaded now.
-unsafe fn replace_fops(file: *mut c::file, new: &'static c::file_operations) {
-    // SAFETY: The caller guarantees this. A file keeps the module of its operations.
-    unsafe {
-        let old = (*(*file).f_op).owner;
-        c::__module_get(new.owner);
-        atomic_store(&raw mut (*file).f_op, new, Release);
-        c::module_put(old);
-    }
-}
