@@ -409,7 +409,7 @@ unaligned! {
 const _: () = assert!(size_of::<Attr>() == 128);
 
 unaligned! {
-    /// Attributes to change: struct ssi_setattr of the C side.
+    /// Attributes to change.
     #[derive(Default)]
     #[allow(missing_docs)]
     pub struct SetAttr {
