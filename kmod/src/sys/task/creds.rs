@@ -2,6 +2,7 @@
 
 //! Credentials, and who may trace a process.
 
+use super::identity::{has_other_users, overriding, own};
 use crate::image::Creds;
 use crate::sys::c;
 use crate::sys::prelude::*;
@@ -13,15 +14,45 @@ pub const MAX_GROUPS: usize = 1024;
 
 /// The caller's credentials and supplementary groups.
 pub fn creds() -> Result<(Creds, KVec<u32>)> {
-    let mut c = Creds::default();
-    let mut g = KVec::from_elem(0u32, MAX_GROUPS, GFP_KERNEL)?;
-    // SAFETY: `g` has room for MAX_GROUPS numbers.
-    unsafe { c::ssi_creds_get(&mut c, g.as_mut_ptr(), MAX_GROUPS as u32) };
-    if c.ngroups as usize > MAX_GROUPS {
+    // SAFETY: Only the caller replaces its credentials, and these fields are constant. The list has that many groups.
+    let (own, groups, no_new_privs) = unsafe {
+        let list = (*own()).group_info;
+        let groups = core::slice::from_raw_parts(
+            (&raw const (*list).gid).cast::<u32>(),
+            (*list).ngroups as usize,
+        );
+        (&*own(), groups, c::task_no_new_privs(super::current()))
+    };
+    if groups.len() > MAX_GROUPS {
         return Err(E2BIG);
     }
-    g.truncate(c.ngroups as usize);
-    Ok((c, g))
+    let mut copy = KVec::new();
+    copy.extend_from_slice(groups, GFP_KERNEL)?;
+    let creds = Creds {
+        uid: own.uid.val,
+        euid: own.euid.val,
+        suid: own.suid.val,
+        fsuid: own.fsuid.val,
+        gid: own.gid.val,
+        egid: own.egid.val,
+        sgid: own.sgid.val,
+        fsgid: own.fsgid.val,
+        cap_inheritable: own.cap_inheritable.val,
+        cap_permitted: own.cap_permitted.val,
+        cap_bset: own.cap_bset.val,
+        cap_ambient: own.cap_ambient.val,
+        // Those in a user namespace of its own mean nothing elsewhere.
+        cap_effective: if has_other_users() {
+            0
+        } else {
+            own.cap_effective.val
+        },
+        securebits: own.securebits,
+        no_new_privs: no_new_privs.into(),
+        ngroups: groups.len() as u32,
+        pad: 0,
+    };
+    Ok((creds, copy))
 }
 
 /// The list in which the kernel keeps the supplementary groups of a task. The children of the task, and the programs that
@@ -38,7 +69,7 @@ impl GroupList {
     /// The list of the caller.
     pub fn of_caller() -> Self {
         // SAFETY: Each task has a list, so it is not null.
-        Self(unsafe { NonNull::new_unchecked(c::ssi_groups_get()) })
+        Self(unsafe { NonNull::new_unchecked(c::get_group_info((*own()).group_info)) })
     }
 }
 
@@ -49,7 +80,7 @@ impl Drop for GroupList {
     }
 }
 
-/// Runs `f` with the credentials `c` and these `groups` in place of the caller's own.
+/// Runs `f` with the credentials `c` and these `groups` in place of the caller's own. Other tasks still see those.
 ///
 /// # Errors
 /// `ENOMEM`; `EINVAL` when a user or group does not exist; `E2BIG`.
@@ -57,19 +88,27 @@ pub fn acting_as<R>(c: &Creds, groups: &[u32], f: impl FnOnce() -> R) -> Result<
     if groups.len() > MAX_GROUPS {
         return Err(E2BIG);
     }
-    let c = Creds {
-        ngroups: groups.len() as u32,
-        ..*c
-    };
-    // SAFETY: There are `ngroups` groups.
-    let own = unsafe { c::ssi_creds_act_as(&c, groups.as_ptr()) };
-    if own.is_null() {
+    if [c.uid, c.euid, c.fsuid, c.gid, c.egid, c.fsgid].contains(&u32::MAX) {
         return Err(EINVAL);
     }
-    let r = f();
-    // SAFETY: `own` are the credentials that this task had, and it has not returned to user mode since.
-    unsafe { c::ssi_creds_act_as_self(own) };
-    Ok(r)
+    // SAFETY: The list has room for the groups. Nobody else has it or the new credentials, and the references are ours.
+    unsafe {
+        let list = GroupList(NonNull::new(c::groups_alloc(groups.len() as c_int)).ok_or(ENOMEM)?);
+        let to = (&raw mut (*list.0.as_ptr()).gid).cast::<u32>();
+        to.copy_from(groups.as_ptr(), groups.len());
+        c::groups_sort(list.0.as_ptr());
+        let new = c::prepare_creds().as_mut().ok_or(ENOMEM)?;
+        c::set_groups(new, list.0.as_ptr());
+        [new.uid.val, new.euid.val, new.suid.val, new.fsuid.val] = [c.uid, c.euid, c.suid, c.fsuid];
+        [new.gid.val, new.egid.val, new.sgid.val, new.fsgid.val] = [c.gid, c.egid, c.sgid, c.fsgid];
+        new.cap_inheritable.val = c.cap_inheritable & c::CAP_VALID_MASK;
+        new.cap_permitted.val = c.cap_permitted & c::CAP_VALID_MASK;
+        new.cap_effective.val = c.cap_effective & c::CAP_VALID_MASK;
+        new.cap_bset.val = c.cap_bset & c::CAP_VALID_MASK;
+        new.cap_ambient.val = c.cap_ambient & c::CAP_VALID_MASK;
+        new.securebits = c.securebits;
+        Ok(overriding(&raw mut *new, f))
+    }
 }
 
 /// [`dumpable`]: the user of the process may trace it and read its memory.

@@ -5,8 +5,66 @@
 use crate::image::family::{Member, MAX_MEMBERS};
 use crate::sys::c;
 use crate::sys::prelude::*;
-use crate::sys::task::TaskRef;
+use crate::sys::task::{current, Seen, TaskRef};
 use core::ptr::NonNull;
+use core::sync::atomic::{AtomicI32, Ordering::SeqCst};
+use kernel::sync::rcu;
+
+/// All processes, the oldest first. Modules cannot take the lock of the lists of children.
+fn processes(rcu: &rcu::Guard) -> impl Iterator<Item = Seen<'_>> {
+    let head = &raw mut c::init_task;
+    // SAFETY: RCU protects this list.
+    let next = move |t| NonNull::new(unsafe { c::ssi_next_task(t) }).filter(|t| t.as_ptr() != head);
+    core::iter::successors(next(head), move |t| next(t.as_ptr())).map(|t| Seen(t, rcu))
+}
+
+impl Seen<'_> {
+    /// Whether it is `root` or below that. With more ancestors in between, there are too many members anyway.
+    fn descends_from(self, root: u32) -> bool {
+        let above = |t: &Self| t.parent().filter(|_| t.ids().1 > 1);
+        let lineage = core::iter::successors(Some(self), above);
+        lineage.take(MAX_MEMBERS + 2).any(|t| t.ids().1 == root)
+    }
+
+    /// `None` if it was waited for, so that its PID becomes free.
+    fn member(self) -> Option<Member> {
+        let t = self.0.as_ptr();
+        // SAFETY: The task stays, and with it what its threads share.
+        unsafe {
+            let shared = (*t).signal;
+            let all_exit = (*shared).flags & c::SIGNAL_GROUP_EXIT != 0;
+            let others_end =
+                all_exit || !(*shared).group_exec_task.is_null() || (*shared).live.counter == 0;
+            let state = match (&raw const (*t).exit_state).read_volatile() as u32 {
+                c::EXIT_DEAD => return None,
+                c::EXIT_ZOMBIE if c::thread_group_empty(t) != 0 => Member::ZOMBIE,
+                c::EXIT_ZOMBIE if others_end => Member::ENDING,
+                // Only its main thread has ended.
+                c::EXIT_ZOMBIE => Member::ALIVE,
+                // A child of vfork() must run until it has memory of its own, because its parent waits for that.
+                _ if (*t).flags & c::PF_EXITING != 0 || !(*t).vfork_done.is_null() => {
+                    Member::ENDING
+                }
+                _ => Member::ALIVE,
+            };
+            Some(Member {
+                pid: self.ids().0,
+                parent: self.parent()?.ids().1,
+                group: self.number(c::PIDTYPE_PGID),
+                session: self.number(c::PIDTYPE_SID),
+                exit_signal: (*t).exit_signal as u32,
+                state,
+                status: if all_exit {
+                    (*shared).group_exit_code
+                } else {
+                    (*t).exit_code
+                } as u32,
+                reaper: c::ssi_is_subreaper(shared),
+                token: 0,
+            })
+        }
+    }
+}
 
 /// The process `root` and its descendants, parents first. Empty if there is no such process.
 ///
@@ -15,36 +73,46 @@ use core::ptr::NonNull;
 pub fn family(root: u32) -> Result<KVVec<Member>> {
     let mut room = 16;
     loop {
-        let mut v = KVVec::from_elem(Member::default(), room, GFP_KERNEL)?;
-        // SAFETY: `v` has room for as many.
-        let n = unsafe { c::ssi_family(root, v.as_mut_ptr(), room as c_int) } as usize;
-        if n <= room {
-            v.truncate(n);
-            return Ok(v);
-        }
+        let mut all = KVVec::with_capacity(room, GFP_KERNEL)?;
+        let rcu = rcu::read_lock();
+        let members = processes(&rcu)
+            .filter(|t| t.descends_from(root))
+            .filter_map(Seen::member);
+        let missing = members
+            .filter(|m| all.push_within_capacity(*m).is_err())
+            .count();
+        drop(rcu);
+        let n = all.len() + missing;
         if n > MAX_MEMBERS {
             return Err(E2BIG);
+        }
+        if missing == 0 {
+            return Ok(all);
         }
         room = (n + n / 4).min(MAX_MEMBERS);
     }
 }
 
-/// Sets the signal that the caller gets when its parent ends; 0 for none.
+/// Sets the signal that the caller gets when its parent ends; 0 for none. Changes of credentials clear it.
 pub fn set_parent_death_signal(sig: u32) {
     // SAFETY: This is a field of the caller's own task.
-    unsafe { c::ssi_parent_death_signal_set(sig as c_int) }
+    unsafe { (*current()).pdeath_signal = sig as c_int }
 }
 
 /// The signal that a thread gets when its parent ends; 0 for none. From now on it gets `new`.
 pub fn parent_death_signal(thread: &TaskRef, new: Option<i32>) -> i32 {
-    // SAFETY: The task is referenced.
-    unsafe { c::ssi_parent_death_signal_of(thread.as_ptr(), new.unwrap_or(-1)) }
+    // SAFETY: The task is referenced, and the kernel uses this field without a lock, too.
+    let signal = unsafe { AtomicI32::from_ptr(&raw mut (*thread.as_ptr()).pdeath_signal) };
+    match new.filter(|new| *new as u32 <= c::_NSIG) {
+        Some(new) => signal.swap(new, SeqCst),
+        None => signal.load(SeqCst),
+    }
 }
 
-/// Sets the signal that the parent of the caller gets when the caller ends.
+/// Sets the signal that the parent of the caller gets when the caller ends. There is no system call for that.
 pub fn set_exit_signal(sig: u32) {
     // SAFETY: This is a field of the caller's own task.
-    unsafe { c::ssi_exit_signal_set(sig as c_int) }
+    unsafe { (*(*current()).group_leader).exit_signal = sig as c_int }
 }
 
 /// While it exists, a thread is interrupted when a child of its process changes, by [`wake_waiters`], and once by a timer.
@@ -83,7 +151,7 @@ pub fn interrupt_caller() {
 /// Sleeps until the caller gets a signal or is interrupted, but at most for `ms`.
 pub fn sleep_interruptible(ms: u32) {
     // SAFETY: No preconditions.
-    unsafe { c::ssi_sleep_interruptible(ms) }
+    unsafe { c::schedule_timeout_interruptible(kernel::time::msecs_to_jiffies(ms) as c_long) };
 }
 
 /// Adds to the processor time of the children that the caller's process has reaped.

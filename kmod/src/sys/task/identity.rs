@@ -7,7 +7,7 @@ use crate::proto::file::Caller;
 use crate::sys::c;
 use crate::sys::prelude::*;
 
-fn own() -> *const c::cred {
+pub(super) fn own() -> *const c::cred {
     // SAFETY: Only the task itself changes this field.
     unsafe { (*current!().as_ptr()).cred }
 }
@@ -39,7 +39,7 @@ pub fn is_in_group(gid: u32) -> bool {
 
 /// # Safety
 /// The caller gives up a reference to `creds`.
-unsafe fn overriding<T>(creds: *const c::cred, f: impl FnOnce() -> T) -> T {
+pub(super) unsafe fn overriding<T>(creds: *const c::cred, f: impl FnOnce() -> T) -> T {
     // SAFETY: The reference is held until they are reverted.
     let own = unsafe { c::override_creds(creds) };
     let done = f();

@@ -3,6 +3,7 @@
 //! The connection to ssi_proc.ko, which may be loaded before this module, after it, or not at all.
 
 use super::view::Place;
+use super::view::{OwnProc, OWN_PROC};
 use crate::procfs::listing::is_kernel_thread;
 use crate::proto::view::{Hiding, Record};
 use crate::sys::c;
@@ -10,7 +11,6 @@ use crate::sys::modules::{Symbol, Watch};
 use crate::sys::prelude::*;
 use crate::sys::sync::single::{Claim, Single};
 use crate::sys::sync::slot::Slot;
-use kernel::error::to_result;
 use kernel::sync::Arc;
 
 /// What the mounts of ssi_proc.ko show. `show` and `show_machine` print to their last argument. Like `refresh`, they
@@ -159,8 +159,7 @@ impl Mounts {
     pub fn new<V: View>() -> Result<Self> {
         static MOUNTS: Single = Single::new();
         let _claim = MOUNTS.claim()?;
-        // SAFETY: The claim proves that it is not open.
-        to_result(unsafe { c::ssi_own_proc_open() })?;
+        OWN_PROC.put(OwnProc::new()?)?;
         let mut new = Self {
             watch: None,
             _claim,
@@ -181,7 +180,7 @@ impl Drop for Mounts {
             if let Some(attached) = ATTACHED.take() {
                 (attached.detach.address)();
             }
-            c::ssi_own_proc_close();
         }
+        OWN_PROC.take();
     }
 }

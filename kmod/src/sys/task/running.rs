@@ -2,6 +2,7 @@
 
 //! How threads run: priorities, scheduling, processors and limits.
 
+use super::view::OWN_PROC;
 use crate::proto::remote::{Limit, Limits, Scheduling, LIMITS};
 use crate::sys::c;
 use crate::sys::prelude::*;
@@ -11,8 +12,12 @@ use zerocopy::FromZeros;
 
 /// The highest limit for open files that a process of this node may have, or 0 if that is unknown. Reads a file.
 pub fn most_files() -> u32 {
-    // SAFETY: The module's own instance of procfs exists as long as system calls are carried out for other nodes.
-    unsafe { c::ssi_most_files() }
+    let mut buffer = [0; 16];
+    let text = OWN_PROC
+        .get()
+        .and_then(|proc| proc.read(c"sys/fs/nr_open", &mut buffer).ok());
+    text.and_then(|text| core::str::from_utf8(text.trim_ascii()).ok()?.parse().ok())
+        .unwrap_or(0)
 }
 
 const _: () = assert!(size_of::<Scheduling>() == size_of::<c::sched_attr>());

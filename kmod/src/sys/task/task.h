@@ -43,11 +43,6 @@ bool ssi_has_other_paths(void);
 bool ssi_has_other_network(void);
 void ssi_cpuid(u32 leaf, u32 subleaf, u32 *r);
 u64 ssi_xcr0(void);
-void ssi_creds_get(struct ssi_creds *c, u32 *groups, u32 max);
-struct group_info *ssi_groups_get(void);
-void ssi_groups_put(struct group_info *g);
-const struct cred *ssi_creds_act_as(const struct ssi_creds *c, const u32 *groups);
-void ssi_creds_act_as_self(const struct cred *own);
 struct cred *ssi_creds_without_groups(void);
 u32 ssi_dumpable_get(void);
 void ssi_dumpable_set(u32 value);
@@ -79,16 +74,11 @@ int ssi_cwd(char *buf, int len);
 int ssi_cwd_set(const char *name);
 
 /* The functions that sys/task/family.rs calls. */
-int ssi_family(u32 root, struct ssi_member *v, int max);
-void ssi_exit_signal_set(int sig);
-void ssi_parent_death_signal_set(int sig);
-int ssi_parent_death_signal_of(struct task_struct *t, int new);
 struct ssi_waiter;
 struct ssi_waiter *ssi_waiter_new(u32 ms);
 void ssi_waiter_free(struct ssi_waiter *w);
 void ssi_waiters_wake(struct task_struct *t);
 void ssi_caller_interrupt(void);
-void ssi_sleep_interruptible(u32 ms);
 void ssi_children_times_add(u64 user_ns, u64 system_ns);
 
 /* The functions that sys/task/tables.rs calls. */

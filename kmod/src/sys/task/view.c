@@ -4,11 +4,9 @@
 #include <linux/fdtable.h>
 #include <linux/file.h>
 #include <linux/fs_struct.h>
-#include <linux/kthread.h>
 #include <linux/magic.h>
 #include <linux/math64.h>
 #include <linux/mm.h>
-#include <linux/mmu_context.h>
 #include <linux/module.h>
 #include <linux/mount.h>
 #include <linux/namei.h>
@@ -20,32 +18,10 @@
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 #include <linux/seq_file.h>
-#include <linux/timekeeping.h>
 #include <linux/tty.h>
 #include <linux/tty_driver.h>
-#include <linux/uaccess.h>
-#include "../../../proc/view.h"
 #include "task.h"
 #include "view.h"
-
-/* The process with the lowest PID from `from` on, with a reference. */
-struct task_struct *ssi_process_next(u32 from)
-{
-	struct task_struct *t = NULL;
-	struct pid *pid;
-
-	rcu_read_lock();
-	while ((pid = find_ge_pid(from, &init_pid_ns))) {
-		t = pid_task(pid, PIDTYPE_TGID);
-		if (t) {
-			get_task_struct(t);
-			break;
-		}
-		from = pid_nr(pid) + 1;
-	}
-	rcu_read_unlock();
-	return t;
-}
 
 static void add_thread(struct ssi_record *r, struct task_struct *t, u64 *run)
 {
@@ -224,56 +200,6 @@ void ssi_record_get(struct task_struct *t, int whole, struct ssi_record *r)
 	task_unlock(t);
 }
 
-/* Copies the caller's memory from `at` on, as far as it is present, without waiting. Returns the number of bytes. */
-static int take_present(unsigned long at, char *buf, unsigned long len)
-{
-	unsigned long done = 0, n;
-
-	while (done < len) {
-		n = min(len - done, PAGE_SIZE - offset_in_page(at + done));
-		if (copy_from_user_nofault(buf + done, (void __user *)(at + done), n))
-			break;
-		done += n;
-	}
-	return done;
-}
-
-/*
- * The arguments of a process as /proc/PID/cmdline shows them. Returns their length, 0 if there are none. Users can hold
- * the lock of their memory for any time. So only a reader in a process of its own waits for it; a kernel thread copies
- * what is present.
- */
-int ssi_cmdline_get(struct task_struct *t, char *buf, int max)
-{
-	unsigned long start, end, env_end;
-	struct mm_struct *mm;
-	int n = 0;
-
-	if (t->flags & PF_KTHREAD)
-		return 0;
-	mm = get_task_mm(t);
-	if (!mm)
-		return 0;
-	spin_lock(&mm->arg_lock);
-	start = mm->arg_start;
-	end = mm->arg_end;
-	env_end = mm->env_end;
-	spin_unlock(&mm->arg_lock);
-	if (start < end && !(current->flags & PF_KTHREAD)) {
-		n = max(access_process_vm(t, start, buf, min_t(unsigned long, end - start, max), FOLL_ANON), 0);
-	} else if (start < end) {
-		kthread_use_mm(mm);
-		n = take_present(start, buf, min_t(unsigned long, end - start, max));
-		/* The program has written a title over its arguments, and on into its environment. */
-		if (n && n == end - start && buf[n - 1] && env_end > end)
-			n = strnlen(buf, take_present(start, buf, min_t(unsigned long, env_end - start, max)));
-		kthread_unuse_mm(mm);
-	}
-	/* If the process has ended meanwhile, another task releases its memory. */
-	mmput_async(mm);
-	return n;
-}
-
 static int take_path(const struct path *path, char *buf, int max)
 {
 	char *p = d_path(path, buf, max);
@@ -329,60 +255,6 @@ int ssi_cgroup_get(struct task_struct *t, char *buf, int max)
 	return n > 0 && n < max ? n : 0;
 }
 
-/* How far the wall clock is ahead of the boot-time clock. */
-u64 ssi_booted_ns(void)
-{
-	return ktime_get_real_ns() - ktime_get_boottime_ns();
-}
-
-/* The module's own instance of procfs, which does not depend on the caller's mount namespace. */
-static struct vfsmount *own_proc;
-
-int ssi_own_proc_open(void)
-{
-	struct file_system_type *proc = get_fs_type("proc");
-
-	own_proc = proc ? kern_mount(proc) : ERR_PTR(-ENODEV);
-	return PTR_ERR_OR_ZERO(own_proc);
-}
-
-void ssi_own_proc_close(void)
-{
-	kern_unmount(own_proc);
-}
-
-/* Reads a file of /proc. Returns its length. */
-static int read_proc(const char *name, char *buf, int max)
-{
-	struct path root = { .mnt = own_proc, .dentry = own_proc->mnt_root };
-	struct file *f;
-	loff_t at = 0;
-	ssize_t n = 0;
-
-	f = file_open_root(&root, name, O_RDONLY, 0);
-	if (IS_ERR(f))
-		return PTR_ERR(f);
-	while (at < max && (n = kernel_read(f, buf + at, max - at, &at)) > 0)
-		;
-	fput(f);
-	return n < 0 ? n : at;
-}
-
-/* Reads a file about this machine. Returns its length. */
-int ssi_machine_read(u32 file, char *buf, int max)
-{
-	return file < SSI_VIEW_MACHINE_FILES ? read_proc(ssi_view_machine_names[file], buf, max) : -ENOENT;
-}
-
-/* The highest limit for open files that a process may have here (fs.nr_open), or 0 if that is unknown. */
-u32 ssi_most_files(void)
-{
-	char text[16] = "";
-	u32 most;
-
-	return read_proc("sys/fs/nr_open", text, sizeof(text) - 1) > 0 && !kstrtou32(text, 10, &most) ? most : 0;
-}
-
 /* The mount options of this machine's /proc that hide processes; see Hiding in proto/view.rs. */
 void ssi_hiding_get(u32 *hidepid, u32 *gid)
 {
@@ -404,4 +276,3 @@ void ssi_hiding_get(u32 *hidepid, u32 *gid)
 	}
 	path_put(&root);
 }
-
