@@ -163,6 +163,17 @@ static inline void unum_close(struct unum_ports *p)
 	free(p);
 }
 
+/* A server may refuse connections for a moment while it reads its configuration again, or is started again. */
+static inline natsStatus unum_open(struct unum_ports *p, natsOptions *options)
+{
+	double until = unum_now() + 1;
+	natsStatus s;
+
+	while ((s = natsConnection_Connect(&p->link, options)) != NATS_OK && unum_now() < until)
+		nats_Sleep(10);
+	return s;
+}
+
 /* Connects to the message server of this node. Returns NULL, and says why on stderr, if that is impossible. */
 static inline struct unum_ports *unum_connect(void)
 {
@@ -191,7 +202,7 @@ static inline struct unum_ports *unum_connect(void)
 		if (s == NATS_OK)
 			s = natsOptions_SetReconnectJitter(options, 50, 50);
 		if (s == NATS_OK)
-			s = natsConnection_Connect(&p->link, options);
+			s = unum_open(p, options);
 		if (s == NATS_OK) {
 			snprintf(text, sizeof(text), "%s>", p->replies->subject);
 			s = unum_subscribe(&p->subscription, p->link, text, NULL, unum_replied, p->replies);
