@@ -50,6 +50,8 @@ unsafe impl Send for Watch {}
 // SAFETY: `&self` offers nothing.
 unsafe impl Sync for Watch {}
 
+/// # Safety
+/// Only as the notifier of modules that a [`Watch`] has registered.
 unsafe extern "C" fn changes(
     block: *mut c::notifier_block,
     state: c_ulong,

@@ -68,6 +68,8 @@ fn are_equal(a: c::timespec64, b: c::timespec64) -> bool {
     (a.tv_sec, a.tv_nsec) == (b.tv_sec, b.tv_nsec)
 }
 
+/// # Safety
+/// Only as `write_iter` of a regular file of NFS.
 unsafe extern "C" fn append_through(call: *mut c::kiocb, from: *mut c::iov_iter) -> isize {
     // SAFETY: This is `write_iter` of a regular file of NFS, whose inode has the original.
     unsafe {
@@ -88,9 +90,9 @@ unsafe extern "C" fn append_through(call: *mut c::kiocb, from: *mut c::iov_iter)
 impl Held {
     /// Whether it is a file on NFS for which this client has a delegation to write.
     fn has_delegation(&self) -> bool {
-        // SAFETY: It is a regular file of NFS.
         self.is_on_nfs()
             && self.is_regular()
+            // SAFETY: It is a regular file of NFS.
             && unsafe { c::ssi_nfs_has_delegation(self.raw_inode()) }
     }
 
@@ -107,8 +109,8 @@ impl Held {
     /// here. A write makes both times equal. Files with leases do not count, because these would end with the delegation.
     pub fn has_unsent_time(&self) -> bool {
         let inode = self.raw_inode();
-        // SAFETY: The file keeps its inode.
         self.has_delegation()
+            // SAFETY: The file keeps its inode.
             && unsafe {
                 !are_equal(c::inode_get_mtime(inode), c::inode_get_ctime(inode))
                     && !c::ssi_nfs_has_leases(inode)

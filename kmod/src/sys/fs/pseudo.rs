@@ -11,7 +11,7 @@ const MAGIC: usize = 0x7373_695f;
 
 /// It has no owner, because its mount would keep the module loaded for ever.
 static mut TYPE: c::file_system_type = c::file_system_type {
-    name: c"ssi".as_ptr().cast(),
+    name: kernel::str::as_char_ptr_in_const_context(c"ssi"),
     init_fs_context: Some(init_context),
     kill_sb: Some(c::kill_anon_super),
     ..pin_init::zeroed()

@@ -49,8 +49,8 @@ impl Note {
         count
             .fetch_update(Relaxed, Relaxed, |n| (n < MAX_NOTES).then_some(n + 1))
             .ok()?;
-        // SAFETY: The task is the caller, so it has a PID.
         Some(Self(
+            // SAFETY: The task is the caller, so it has a PID.
             unsafe { c::get_task_pid(task::current(), c::PIDTYPE_TGID) },
             count,
         ))

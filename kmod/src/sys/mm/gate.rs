@@ -37,6 +37,9 @@ const LEARNING_MS: u32 = 10_000;
 /// An operation that evaluates `$first`, and then calls the plain one of the same name.
 macro_rules! gated {
     ($table:ident.$name:ident($($argument:ident: $type:ty),*) -> $result:ty, |$gate:ident| $first:expr) => {{
+        /// # Safety
+        /// Only as this operation of a file of a tmpfs.
+        #[allow(clippy::cast_lossless, reason = "`isize` has no `From<i32>`")]
         unsafe extern "C" fn $name($($argument: $type),*) -> $result {
             // The call may last longer than all else that keeps the module loaded.
             let _hold = Hold::new();

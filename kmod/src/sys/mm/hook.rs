@@ -54,7 +54,7 @@ impl<H: Hook> Hooked<H> {
         // SAFETY: The caller is within give(), which borrows the data, and has found it to be from vmalloc().
         unsafe {
             DataPage::share(c::vmalloc_to_page(
-                ptr::from_ref((&*data).get(offset)?).cast(),
+                ptr::from_ref(data.as_ref()?.get(offset)?).cast(),
             ))
         }
     }

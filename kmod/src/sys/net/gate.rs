@@ -36,8 +36,8 @@ impl Network {
     /// Puts connections in these states into the empty places `to`, from the bucket `at` on. Returns whether they fill them.
     fn collect(&self, states: u32, at: &mut u32, to: &mut [Option<Connection>]) -> bool {
         let (found, max) = (to.as_mut_ptr().cast(), to.len() as c_int);
-        // SAFETY: The namespace is referenced. Each place has the layout of a pointer, and gets a reference.
         max == 0
+            // SAFETY: The namespace is referenced. Each place has the layout of a pointer, and gets a reference.
             || max == unsafe { c::ssi_network_collect(self.raw(), states, false, found, max, at) }
     }
 
@@ -46,8 +46,8 @@ impl Network {
     fn finish_handshakes(&self) -> Result {
         let (end_ns, mut one) = (task::now_ns() + HANDSHAKE_NS, [None]);
         while task::now_ns() < end_ns && self.collect(c::TCPF_NEW_SYN_RECV, &mut 0, &mut one) {
-            // SAFETY: It is referenced, and a request stays one.
             let is_stuck =
+                // SAFETY: It is referenced, and a request stays one.
                 |request: Connection| unsafe { c::ssi_listener_is_full(request.0.as_ptr()) };
             if one[0].take().is_some_and(is_stuck) {
                 return Err(EBUSY);
@@ -99,6 +99,8 @@ pub(super) struct Gate {
 // SAFETY: Any task may remove the hooks.
 unsafe impl Send for Gate {}
 
+/// # Safety
+/// Only as a hook of netfilter that a [`Gate`] has registered.
 unsafe extern "C" fn filter(
     is_shut: *mut c_void,
     packet: *mut c::sk_buff,

@@ -47,6 +47,9 @@ pub trait Ring {
 }
 
 /// After a sleep this runs before any program does, and so does the work: neither can be frozen.
+///
+/// # Safety
+/// The timer is that of an initialised [`Clock`].
 unsafe extern "C" fn due(timer: *mut c::hrtimer) -> kernel::bindings::hrtimer_restart {
     // SAFETY: The timer is the first field of an initialised clock.
     unsafe { c::schedule_work((*timer.cast::<Clock>()).work.get()) };

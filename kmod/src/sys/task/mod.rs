@@ -359,8 +359,8 @@ unsafe fn add_work<F: FnOnce() + 'static>(
     /// # Safety
     /// Only the kernel calls this.
     unsafe extern "C" fn run<F: FnOnce()>(head: *mut c::callback_head) {
-        // SAFETY: This is the first field of the box that was queued, and runs once.
         let Work { f, _hold, .. } =
+            // SAFETY: This is the first field of the box that was queued, and runs once.
             KBox::into_inner(unsafe { KBox::from_raw(head.cast::<Work<F>>()) });
         f();
     }

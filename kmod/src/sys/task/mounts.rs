@@ -13,6 +13,9 @@ use crate::sys::sync::single::{Claim, Single};
 use crate::sys::sync::slot::Slot;
 use kernel::sync::Arc;
 
+type Print<'a> = &'a mut dyn FnMut(&[u8]);
+type Look<'a> = &'a mut dyn FnMut(&Record, Hiding);
+
 /// What the mounts of ssi_proc.ko show. `show` and `show_machine` print to their last argument. Like `refresh`, they
 /// may sleep; the others must not.
 #[allow(missing_docs, reason = "each is a function of the same name in `view`")]
@@ -21,11 +24,11 @@ pub struct ViewHandlers {
     pub place: fn(u32) -> Place,
     pub next: fn(u32) -> Option<u32>,
     pub next_thread: fn(u32, u32) -> Option<u32>,
-    pub with_record: fn(u32, u32, &mut dyn FnMut(&Record, Hiding)) -> Option<()>,
+    pub with_record: fn(u32, u32, Look<'_>) -> Option<()>,
     /// Whether the user ID of a process belongs to somebody else here than at its home.
     pub is_strangers: fn(u32, u32) -> bool,
-    pub show: fn(u32, u32, u32, &mut dyn FnMut(&[u8])) -> Result,
-    pub show_machine: fn(u32, &mut dyn FnMut(&[u8])) -> Result,
+    pub show: fn(u32, u32, u32, Print<'_>) -> Result,
+    pub show_machine: fn(u32, Print<'_>) -> Result,
 }
 
 /// Answers ssi_proc.ko.
@@ -50,6 +53,8 @@ extern "C" fn next_thread<V: View>(pid: u32, from: u32) -> u32 {
     (V::OF.next_thread)(pid, from).unwrap_or(0)
 }
 
+/// # Safety
+/// `to` can be written.
 unsafe extern "C" fn owner<V: View, const BYTES: usize>(
     pid: u32,
     tid: u32,
@@ -75,15 +80,23 @@ unsafe extern "C" fn owner<V: View, const BYTES: usize>(
     known.map_or(ESRCH.to_errno(), |()| 0)
 }
 
+/// # Safety
+/// `m` is a file that is being read.
 unsafe extern "C" fn show<V: View>(m: *mut c::seq_file, pid: u32, tid: u32, file: u32) -> c_int {
-    // SAFETY: `m` is the file that is being read; the text has that many bytes.
-    let mut print = |text: &[u8]| _ = unsafe { c::seq_write(m, text.as_ptr().cast(), text.len()) };
+    let mut print = |text: &[u8]| {
+        // SAFETY: `m` is the file that is being read; the text has that many bytes.
+        unsafe { c::seq_write(m, text.as_ptr().cast(), text.len()) };
+    };
     (V::OF.show)(pid, tid, file, &mut print).map_or_else(Error::to_errno, |()| 0)
 }
 
+/// # Safety
+/// As for [`show`].
 unsafe extern "C" fn show_machine<V: View>(m: *mut c::seq_file, file: u32) -> c_int {
-    // SAFETY: As above.
-    let mut print = |text: &[u8]| _ = unsafe { c::seq_write(m, text.as_ptr().cast(), text.len()) };
+    let mut print = |text: &[u8]| {
+        // SAFETY: As above.
+        unsafe { c::seq_write(m, text.as_ptr().cast(), text.len()) };
+    };
     (V::OF.show_machine)(file, &mut print).map_or_else(Error::to_errno, |()| 0)
 }
 

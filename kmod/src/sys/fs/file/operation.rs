@@ -219,7 +219,11 @@ impl Held {
     #[inline(never)]
     pub fn property(&self, which: Property, name: &[u8], to: &mut [u8]) -> Result<usize> {
         let (f, dentry, room) = (self.raw(), self.vfs_path().dentry, to.len());
-        let at = (room != 0).then_some(to.as_mut_ptr()).unwrap_or(null_mut());
+        let at = if room == 0 {
+            null_mut()
+        } else {
+            to.as_mut_ptr()
+        };
         // SAFETY: The file is referenced; the name ends in a zero; each buffer has the size that its function needs or is told.
         length(unsafe {
             match which {

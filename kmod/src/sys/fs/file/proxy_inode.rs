@@ -37,7 +37,7 @@ pub(super) static PAGES: Table<c::address_space_operations> = Table(c::address_s
 });
 
 static OF_USERS: Table<c::xattr_handler> = Table(c::xattr_handler {
-    prefix: c"user.".as_ptr().cast(),
+    prefix: kernel::str::as_char_ptr_in_const_context(c"user."),
     get: Some(get_xattr),
     set: Some(set_xattr),
     // SAFETY: All fields may be zero.

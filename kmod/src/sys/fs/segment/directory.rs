@@ -75,8 +75,8 @@ unsafe fn name_in(to: &mut Name, directory: Inode, text: *const c::qstr) -> Resu
 unsafe fn name_of(to: &mut Name, of: Dentry) -> Result<Option<&Name>> {
     match of.is_null() {
         true => Ok(None),
-        // SAFETY: The caller guarantees this.
         false => {
+            // SAFETY: The caller guarantees this.
             unsafe { name_in(to, (*(*of).d_parent).d_inode, c::ssi_segment_name_of(of)) }.map(Some)
         }
     }

@@ -131,8 +131,8 @@ unsafe extern "C" fn sync(file: *mut c::file, _: i64, _: i64, _: c_int) -> c_int
 
 /// Locks would hold on one node only, and programs would not notice.
 unsafe extern "C" fn no_lock(_: *mut c::file, _: c_int, lock: *mut bindings::file_lock) -> c_int {
-    // SAFETY: The kernel passes a valid lock.
     status(|| {
+        // SAFETY: The kernel passes a valid lock.
         unsafe { c::lock_is_unlock(lock.cast()) }
             .then_some(())
             .ok_or(ENOLCK)

@@ -20,7 +20,7 @@ pub(super) const OPERATIONS: &c::inode_operations = &c::inode_operations {
 
 pub(super) const XATTRS: &[Option<&c::xattr_handler>; 2] = &[
     Some(&c::xattr_handler {
-        prefix: c"".as_ptr().cast(),
+        prefix: kernel::str::as_char_ptr_in_const_context(c""),
         get: Some(get_xattr),
         set: Some(set_xattr),
         // SAFETY: The rest may be missing.

@@ -4,6 +4,8 @@
 //!
 //! The kernel calls each operation with valid arguments of this file system, and holds the locks that the VFS documents.
 
+#![expect(clippy::missing_safety_doc, reason = "said above for all operations")]
+
 mod directory;
 mod faults;
 mod file;

@@ -18,7 +18,7 @@ use kernel::bindings;
 use kernel::error::{from_err_ptr, to_result};
 
 static mut TYPE: c::file_system_type = c::file_system_type {
-    name: c"ssi_shm".as_ptr().cast(),
+    name: kernel::str::as_char_ptr_in_const_context(c"ssi_shm"),
     init_fs_context: Some(init_context),
     kill_sb: Some(kill_sb),
     // SAFETY: The kernel expects zeros in the rest.

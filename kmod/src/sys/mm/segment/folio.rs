@@ -46,8 +46,8 @@ impl Node {
     }
 
     fn new_folio(&self, gfp: c::gfp_t) -> Result<Folio<'_>> {
-        // SAFETY: No requirements.
         Ok(Folio(
+            // SAFETY: No requirements.
             NonNull::new(unsafe { c::ssi_segment_new_folio(gfp) }).ok_or(ENOMEM)?,
             self,
         ))
@@ -125,7 +125,7 @@ impl Node {
                 self.unreserve(first);
                 c::unmap_mapping_range(self.mapping(), from, 0, 1);
             }
-            c::truncate_inode_pages_range(self.mapping(), from, (to - 1) as _);
+            c::truncate_inode_pages_range(self.mapping(), from, (to - 1) as u64);
         }
     }
 }
