@@ -105,6 +105,7 @@ impl Cluster {
                 self.placement.outgoing.moved(token, outcome);
                 self.drainer.departed.notify_one();
             }
+            Event::Paused { token } => self.placement.outgoing.paused(token),
             Event::Filled { token, report } => self.placement.outgoing.filled(token, report),
             Event::Arrived { token } => {
                 if self.placement.incoming.arrived(token) {

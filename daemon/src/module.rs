@@ -180,7 +180,9 @@ impl Kmod {
         // A request about a process may have to wait for that process, so it must not block the
         // others.
         let room = match command {
-            Cmd::Hello | Cmd::Link | Cmd::PeerDead | Cmd::Cancel | Cmd::Lease => &self.vital,
+            Cmd::Hello | Cmd::Link | Cmd::PeerDead | Cmd::Cancel | Cmd::Lease | Cmd::Proceed => {
+                &self.vital
+            }
             _ => &self.requests,
         };
         let permit = tokio::time::timeout(ANSWER_IN, Arc::clone(room).acquire_owned());
@@ -261,6 +263,21 @@ impl Kmod {
             })
             .await?;
         verdict(Cmd::Migrate, &answer)
+    }
+
+    /// Answers [`Event::Paused`].
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn proceed(&self, token: u64, findings: &[(Attr, Vec<u8>)]) -> Result<(), Error> {
+        self.call(Cmd::Proceed, &|w| {
+            w.u64(Attr::Token, token)?;
+            findings
+                .iter()
+                .try_for_each(|(attr, value)| w.bytes(*attr, value))
+        })
+        .await
+        .map(drop)
     }
 
     /// Checks whether a process on this node can move, to the node `to` if given. With `leave_children`, its children are

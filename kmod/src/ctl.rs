@@ -139,6 +139,7 @@ fn handle(req: &Request<'_>) -> Result {
                 forwarded: files(Attr::Forwarded)?,
                 devices,
                 for_good: a.get(Attr::ForGood).is_some(),
+                pauses: a.get(Attr::Pause).is_some(),
                 has_segments: a.get(Attr::CommonShm).is_some(),
             };
             verdict(
@@ -146,6 +147,7 @@ fn handle(req: &Request<'_>) -> Result {
                 migration::migrate(pid, to, a.u64(Attr::Token)?, known, children(&a))?,
             )
         }
+        Cmd::Proceed => migration::proceed(&a).and_then(|()| req.answer(&[])),
         Cmd::Why => why(req, &a),
         Cmd::Ps => {
             let after = if a.get(Attr::Pid).is_some() {
@@ -223,9 +225,13 @@ fn handle(req: &Request<'_>) -> Result {
             let leaving = segments::leaving().saturating_add(source::leaving_files());
             w.u32(Attr::LeavingSegments, leaving)
         }),
-        Cmd::Hello | Cmd::LinkDown | Cmd::Migrated | Cmd::Filled | Cmd::Renew | Cmd::Arrived => {
-            Err(EOPNOTSUPP)
-        }
+        Cmd::Hello
+        | Cmd::LinkDown
+        | Cmd::Migrated
+        | Cmd::Filled
+        | Cmd::Renew
+        | Cmd::Arrived
+        | Cmd::Paused => Err(EOPNOTSUPP),
     }
 }
 

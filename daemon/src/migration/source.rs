@@ -3,6 +3,7 @@
 //! Migrations at their source node. Carries out the decisions of [`crate::migration::steps`].
 
 mod files;
+mod pause;
 mod rehearsal;
 mod under_way;
 
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 use unum_api::failure::{Failure, Refusal};
 
 use self::files::mapped_files;
+use self::pause::Paused;
 use self::under_way::UnderWay;
 use crate::migration::directories;
 use crate::migration::file_hashes::FileHashes;
@@ -111,6 +113,8 @@ struct AtTarget {
     common_shm: bool,
     /// Open files that it cannot open or bind.
     forwarded: Vec<FileId>,
+    /// Whether more is prepared there while the processes stand still.
+    pauses: bool,
 }
 
 /// What a family has around it on this node.
@@ -177,6 +181,11 @@ impl OutgoingMigrations {
     /// Handles the module's report that a move has succeeded or failed.
     pub fn moved(&self, token: u64, outcome: Result<Report, Refusal>) {
         self.under_way.tell(token, Input::Moved(outcome));
+    }
+
+    /// Handles the module's report that the processes of a move stand still.
+    pub fn paused(&self, token: u64) {
+        self.under_way.tell(token, Input::Paused);
     }
 
     /// Handles the module's report that all memory has reached the target.
@@ -273,6 +282,16 @@ impl OutgoingMigrations {
                             .await
                     }
                 },
+                Some(Output::Work) => {
+                    let paused = Paused {
+                        order,
+                        token: departure.token,
+                        pids: order.processes().await,
+                        target,
+                        around: &around,
+                    };
+                    Input::Worked(paused.finish(&self.module).await)
+                }
                 Some(Output::Look) => Input::Found(self.look(order).await),
                 Some(Output::Cancel) => {
                     cancel(target, departure.token).await;
@@ -386,6 +405,7 @@ impl OutgoingMigrations {
                     files: files.filter(|f| f.1).map(|f| *f.0).collect(),
                     // An earlier release does not answer this.
                     devices: shared_mounts::common(&around.mounts, &p.mounted),
+                    pauses: pause::is_needed(order, around),
                     common_shm: p.common_shm,
                     forwarded: around.survey.forwarded(&fit, order.could_not_listen),
                 })
@@ -401,6 +421,7 @@ impl OutgoingMigrations {
             let (files, devices) = ((&known.files[..], &known.forwarded[..]), &known.devices);
             let (pid, to, mut manner) = (order.pid, order.to, order.manner());
             manner.extend(known.common_shm.then_some(Attr::CommonShm));
+            manner.extend(known.pauses.then_some(Attr::Pause));
             let begun = self.module.migrate(pid, to, token, files, devices, &manner);
             match begun.await {
                 Ok(()) => return Input::Begun(Ok(())),

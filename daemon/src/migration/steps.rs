@@ -49,6 +49,10 @@ pub enum Input {
     NotPrepared,
     /// The module has started the move, or has refused.
     Begun(Result<(), Failure>),
+    /// The module reports that the processes stand still.
+    Paused,
+    /// The work of the pause is done, or has failed.
+    Worked(Result<(), Failure>),
     /// The module reports that the move has succeeded or failed.
     Moved(Result<Report, Refusal>),
     /// The module reports that all memory is at the target.
@@ -80,6 +84,8 @@ pub enum Output {
     Prepare,
     /// Ask the module to move the process.
     Move,
+    /// Do the work of the pause.
+    Work,
     /// Ask the module where the process is.
     Look,
     /// Tell the target to forget the migration.
@@ -99,6 +105,8 @@ pub struct Migration {
     wait: bool,
     last_call: bool,
     report: Report,
+    /// Why the work of the pause has failed. The module does not know that.
+    cause: Option<Failure>,
 }
 
 impl Migration {
@@ -109,6 +117,7 @@ impl Migration {
             wait,
             last_call: false,
             report: Report::default(),
+            cause: None,
         }
     }
 
@@ -135,7 +144,15 @@ impl Migration {
             ),
             (Phase::Moving, Input::Begun(Err(f))) => self.fail(f, true),
             (Phase::Moving, Input::Moved(Ok(report))) => self.moved(report),
-            (Phase::Moving, Input::Moved(Err(r))) => self.fail(Failure::Refused(r), true),
+            (Phase::Moving, Input::Moved(Err(r))) => {
+                let failure = self.cause.take().unwrap_or(Failure::Refused(r));
+                self.fail(failure, true)
+            }
+            (Phase::Moving, Input::Paused) => vec![Output::Work],
+            (Phase::Moving, Input::Worked(done)) => {
+                self.cause = done.err();
+                Vec::new()
+            }
             // This report implies that the process has moved, even if the report of the move was lost.
             (Phase::Moving | Phase::Filling, Input::Filled(report)) => {
                 let report = merge(&self.report, &report);
@@ -290,6 +307,17 @@ mod tests {
         assert_eq!(
             to(Phase::Moving, false).step(Input::Moved(Err(refusal())))[0],
             Output::Cancel
+        );
+    }
+
+    #[test]
+    fn a_failed_pause_is_reported_when_the_processes_run_again() {
+        let (mut m, cause) = (to(Phase::Moving, false), Failure::NoProcess(1));
+        assert_eq!(m.step(Input::Paused), [Output::Work]);
+        assert_eq!(m.step(Input::Worked(Err(cause.clone()))), []);
+        assert_eq!(
+            m.step(Input::Moved(Err(refusal()))),
+            [Output::Cancel, Output::Fail(cause)]
         );
     }
 

@@ -54,6 +54,11 @@ pub enum Event {
         /// Token of the migration.
         token: u64,
     },
+    /// The processes of a migration stand still, and the module waits for this daemon.
+    Paused {
+        /// Token of the migration.
+        token: u64,
+    },
     /// Events were lost. The daemon must ask for the current state.
     Lost,
 }
@@ -151,6 +156,9 @@ pub(crate) fn event(cmd: u8, payload: &[u8]) -> Result<Option<Event>, uapi::Erro
             report: report()?,
         },
         Some(Cmd::Arrived) => Event::Arrived {
+            token: attrs.u64(Attr::Token)?,
+        },
+        Some(Cmd::Paused) => Event::Paused {
             token: attrs.u64(Attr::Token)?,
         },
         _ => return Ok(None),

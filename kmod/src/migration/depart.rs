@@ -62,6 +62,8 @@ pub struct AtTarget<'a> {
     pub for_good: bool,
     /// Whether the file system of segments is mounted there.
     pub has_segments: bool,
+    /// Whether ssid prepares more there while the processes stand still.
+    pub pauses: bool,
 }
 
 /// Starts to move `pid` to `to`, or returns the reason why that is impossible. Events report what follows.
@@ -100,7 +102,7 @@ pub fn migrate(
     devices.extend_from_slice(there.devices, GFP_KERNEL)?;
     let mut forwarded = KVec::new();
     forwarded.extend_from_slice(there.forwarded, GFP_KERNEL)?;
-    let paths = (devices, forwarded);
+    let paths = (devices, forwarded, there.pauses);
     let process = match known {
         Some(p) => {
             if !p.replace_role(Role::Guest, Role::Leaving) {

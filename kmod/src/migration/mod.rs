@@ -5,6 +5,7 @@
 //! ```text
 //! source                                   target
 //!   stop all threads                         a stub (or the deputies) waits
+//!   ssid works, if it asks
 //!   write the image        -- Image -->      adopt
 //!                          <-- ContentsAsk  for each part of a large file in memory whose pages cannot follow
 //!                          -- Contents -->
@@ -25,15 +26,18 @@
 mod arrive;
 mod depart;
 mod deputies;
+mod findings;
 pub mod incoming;
 mod movers;
 pub mod outgoing;
+mod pause;
 mod report;
 mod side_by_side;
 mod take_over;
 
 pub use depart::{migrate, AtTarget};
 pub use incoming::{become_guest, cancel, expect};
+pub use pause::proceed;
 
 use crate::memory::source;
 use crate::procfs::text::Text;

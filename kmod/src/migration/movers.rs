@@ -3,6 +3,7 @@
 //! The processes that leave together: one process, or a family. All of them stand still until the commit.
 
 use super::outgoing::Leaving;
+use super::pause::wait_for_ssid;
 use crate::capture::{
     is_away, judge, judge_machine, judge_rights, judge_tables, settled, shared_tables,
     write_closed_files, Children, Judged, Names, OwnFiles, OwnIpc, Refusal, SessionTerminal,
@@ -400,14 +401,19 @@ impl Movers {
     }
 
     /// The files that only these processes use.
+    #[inline(never)]
     fn own_files(&self, m: &Leaving) -> Judged<OwnFiles> {
+        let mut findings = wait_for_ssid(m)?;
+        findings
+            .forwarded
+            .extend_from_slice(&m.forwarded, GFP_KERNEL)?;
         let processes = self.processes()?;
         let has = |pid| self.find(pid).is_some() || self.members.iter().any(|m| m.pid == pid);
         OwnFiles::of(&Together {
             processes: &processes,
             has: &has,
             stand_still: true,
-            forwarded: &m.forwarded,
+            forwarded: &findings.forwarded,
             devices: &m.devices,
             target: &m.there,
             converted: &[],

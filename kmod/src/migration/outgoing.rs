@@ -2,6 +2,7 @@
 
 //! Migrations from this node: what the target has reported about each of them.
 
+use super::findings::Findings;
 use crate::base::timing::Timing;
 use crate::capture::Children;
 use crate::link::Target;
@@ -59,6 +60,10 @@ pub struct Leaving {
     pub(super) devices: KVec<Device>,
     /// The files that the target cannot open or bind by their names.
     pub(super) forwarded: KVec<FileId>,
+    /// Whether ssid works while the processes stand still.
+    pub(super) pauses: bool,
+    #[pin]
+    findings: SpinLock<Option<KBox<Findings>>>,
     #[pin]
     reported: SpinLock<Reported>,
     #[pin]
@@ -78,7 +83,7 @@ impl Leaving {
         process: Arc<Process>,
         here: NodeId,
         children: Children,
-        (devices, forwarded): (KVec<Device>, KVec<FileId>),
+        (devices, forwarded, pauses): (KVec<Device>, KVec<FileId>, bool),
     ) -> Result<Arc<Self>> {
         let timing = Timing::new()?;
         let reported = Reported {
@@ -95,6 +100,8 @@ impl Leaving {
                 children,
                 devices,
                 forwarded,
+                pauses,
+                findings <- new_spinlock!(None),
                 reported <- new_spinlock!(reported),
                 changed <- WaitQueue::new(),
                 timing,
@@ -138,6 +145,20 @@ impl Leaving {
             return Stage::Failed(ETIMEDOUT.to_errno().unsigned_abs(), 0);
         }
         self.stage()
+    }
+
+    /// Ends the pause.
+    pub(super) fn set_findings(&self, findings: KBox<Findings>) {
+        // Earlier ones are freed without the lock.
+        let _earlier = self.findings.lock().replace(findings);
+        self.changed.wake();
+    }
+
+    /// Waits for the end of the pause, unless the target fails before.
+    pub(super) fn wait_for_findings(&self, timeout_ms: u32) -> Option<KBox<Findings>> {
+        let is_over = || self.stage() != Stage::Sent || self.findings.lock().is_some();
+        let _ = self.changed.wait(Until::Kill, timeout_ms, is_over);
+        self.findings.lock().take()
     }
 
     /// The path with which the target has failed; empty if there is none.

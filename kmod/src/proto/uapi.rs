@@ -100,6 +100,9 @@ numbered! {
         /// Like [`Cmd::Detach`], for the whole family [`Attr::Members`] at once, and only if it does not need this node.
         /// `EINPROGRESS`: its host was asked, and the command must be repeated. `EBUSY`: it needs this node.
         DetachUntied = 16,
+        /// Answers [`Cmd::Paused`]: the migration [`Attr::Token`] goes on, or fails if there is an [`Attr::Errno`].
+        /// [`Attr::Forwarded`] adds to that of [`Cmd::Migrate`].
+        Proceed = 17,
         /// Event: the socket of [`Attr::Peer`] and [`Attr::Class`] broke ([`Attr::Errno`]); ssid must connect again.
         LinkDown = 32,
         /// Event: the migration [`Attr::Token`] of [`Attr::Pid`] has ended at the source. [`Attr::Errno`] is 0 with an
@@ -114,11 +117,17 @@ numbered! {
         /// Event: this node does not wait any more for the process of the migration [`Attr::Token`]. It runs here, or does
         /// not come.
         Arrived = 36,
+        /// Event: the processes of the migration [`Attr::Token`], which has [`Attr::Pause`], stand still. It fails unless
+        /// [`Cmd::Proceed`] comes within [`PAUSE_MS`]. The event is repeated if they have to be stopped again.
+        Paused = 37,
     }
 }
 
 /// Number of commands. They have the numbers from 1 on, without gaps. The kernel passes on no others.
-pub const COMMANDS: u8 = Cmd::DetachUntied as u8;
+pub const COMMANDS: u8 = Cmd::Proceed as u8;
+
+/// How long the module waits for [`Cmd::Proceed`], ms.
+pub const PAUSE_MS: u32 = 22_000;
 
 /// Attribute numbers. Each description begins with the type of the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -211,6 +220,8 @@ pub enum Attr {
     /// Array of triples of `u32`, for the last processes that have ended here after a move: the PID, the wait status, and the
     /// seconds since then. A [`Cmd::Stat`] that has it without a value gets only this as its answer.
     Fates = 64,
+    /// No value. In [`Cmd::Migrate`]: ssid wants [`Cmd::Paused`].
+    Pause = 70,
 }
 
 /// In a status of [`Attr::Fates`]: it is that of a descendant which the process has started after its move.

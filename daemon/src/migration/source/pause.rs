@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The pause of a move: what this daemon does while the processes stand still, before their image is written.
+
+use std::time::Duration;
+
+use ssi::proto::uapi::{Attr, PAUSE_MS};
+use tokio::time::timeout;
+use unum_api::failure::Failure;
+
+use super::{Order, Surroundings};
+use crate::module::{Kmod, failure};
+use crate::transport::peer::Peer;
+
+/// Longest time for the work. The module waits a little longer.
+const WORK_IN: Duration = Duration::from_millis(PAUSE_MS as u64 - 2_000);
+
+/// A move whose processes stand still. It pauses again if the module has to stop them again.
+pub(super) struct Paused<'a> {
+    pub(super) order: Order,
+    pub(super) token: u64,
+    pub(super) pids: Vec<u32>,
+    pub(super) target: &'a Peer,
+    pub(super) around: &'a Surroundings,
+}
+
+/// Whether a move has work for a pause. A module of netlink protocol 6 never pauses.
+pub(super) fn is_needed(_order: Order, _around: &Surroundings) -> bool {
+    false
+}
+
+/// Does the work. Returns attributes for the module.
+async fn work(paused: &Paused<'_>) -> Result<Vec<(Attr, Vec<u8>)>, Failure> {
+    let (processes, mounts) = (paused.pids.len(), paused.around.mounts.len());
+    tracing::debug!(to = %paused.target.node, processes, mounts, "move pauses");
+    std::future::ready(Ok(Vec::new())).await
+}
+
+impl Paused<'_> {
+    /// Does the work, and has the module go on. After an error, the module gives the move up.
+    pub(super) async fn finish(self, module: &Kmod) -> Result<(), Failure> {
+        let late = || Failure::Unavailable("it would have to stand still for too long".to_owned());
+        let done = match timeout(WORK_IN, work(&self))
+            .await
+            .map_err(|_| late())
+            .flatten()
+        {
+            Ok(findings) => {
+                let told = module.proceed(self.token, &findings).await;
+                told.map_err(|e| failure(self.order.pid, e))
+            }
+            Err(f) => Err(f),
+        };
+        if done.is_err() {
+            let errno = (Attr::Errno, libc::ECANCELED.to_ne_bytes().to_vec());
+            // Otherwise the module gives up at its deadline.
+            let _ = module.proceed(self.token, &[errno]).await;
+        }
+        done
+    }
+}

@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The answer with which ssid ends the pause of a migration.
+
+use crate::proto::uapi::{Attr, Attrs, FileId};
+use crate::sys::prelude::*;
+use zerocopy::FromBytes;
+
+/// What ssid has found out in the pause.
+#[derive(Default)]
+pub(super) struct Findings {
+    pub(super) has_failed: bool,
+    /// More files that the target cannot open or bind by their names.
+    pub(super) forwarded: KVVec<FileId>,
+}
+
+impl Findings {
+    pub(super) fn parse(a: &Attrs<'_>) -> Result<Self> {
+        Ok(Self {
+            has_failed: a.get(Attr::Errno).is_some(),
+            forwarded: list(a, Attr::Forwarded)?,
+        })
+    }
+}
+
+/// The records of an attribute, which may be missing.
+fn list<T: FromBytes>(a: &Attrs<'_>, attr: Attr) -> Result<KVVec<T>> {
+    let mut all = KVVec::new();
+    for one in a.get(attr).unwrap_or(&[]).chunks(size_of::<T>()) {
+        all.push(T::read_from_bytes(one).map_err(|_| EINVAL)?, GFP_KERNEL)?;
+    }
+    Ok(all)
+}
