@@ -144,7 +144,14 @@ fn handle(req: &Request<'_>) -> Result {
             };
             verdict(
                 req,
-                migration::migrate(pid, to, a.u64(Attr::Token)?, known, children(&a))?,
+                migration::migrate(
+                    pid,
+                    companions(&a)?,
+                    to,
+                    a.u64(Attr::Token)?,
+                    known,
+                    children(&a),
+                )?,
             )
         }
         Cmd::Proceed => migration::proceed(&a).and_then(|()| req.answer(&[])),
@@ -169,6 +176,7 @@ fn handle(req: &Request<'_>) -> Result {
             let expected = Expected {
                 from: a.node(Attr::Peer)?,
                 pid: a.u32(Attr::Pid)?,
+                companions: companions(&a)?,
                 uids: records(a.bytes(Attr::Uids)?)?,
                 gids: a.get(Attr::Gids).map(records).transpose()?,
                 groups: a.get(Attr::Groups).map(records).transpose()?,
@@ -249,6 +257,10 @@ fn records<T: FromBytes>(bytes: &[u8]) -> Result<KVVec<T>> {
     Ok(v)
 }
 
+fn companions(a: &Attrs<'_>) -> Result<KVVec<u32>> {
+    records(a.get(Attr::Companions).unwrap_or(&[]))
+}
+
 /// File systems that other nodes may have mounted.
 fn devices<'a>(a: &Attrs<'a>) -> Result<&'a [Device]> {
     match a.get(Attr::Devices) {
@@ -322,7 +334,13 @@ fn why(req: &Request<'_>, a: &Attrs<'_>) -> Result {
         for_good: a.get(Attr::ForGood).is_some(),
         ..link::Target::new(to)
     };
-    let judged = capture::why(a.u32(Attr::Pid)?, &target, children(a), devices(a)?)?;
+    let judged = capture::why(
+        a.u32(Attr::Pid)?,
+        &companions(a)?,
+        &target,
+        children(a),
+        devices(a)?,
+    )?;
     let (room, members) = match (judged, a.get(Attr::Members)) {
         (Ok(room), Some(members)) => (room, records::<u32>(members)?),
         (judged, _) => return verdict(req, judged.err()),

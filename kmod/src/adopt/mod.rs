@@ -115,6 +115,8 @@ pub struct Expected {
     pub from: NodeId,
     /// Its PID.
     pub pid: u32,
+    /// The roots of other families that come with it.
+    pub companions: KVVec<u32>,
     /// The user IDs that it may have here.
     pub uids: KVVec<u32>,
     /// The group IDs that it may have here. An ssid of an earlier release names none, and has checked those of the root.
@@ -154,6 +156,11 @@ impl Expected {
             }
         }
         Ok(())
+    }
+
+    /// The process and its companions.
+    pub fn roots(&self) -> impl Iterator<Item = u32> + '_ {
+        Iterator::chain([self.pid].into_iter(), self.companions.iter().copied())
     }
 
     /// Whether a supplementary group counts on this node.

@@ -57,7 +57,7 @@ struct End {
 
 /// The files that only the arriving processes use, by the numbers in their images.
 pub struct OwnFiles {
-    terminal: Option<Arc<SessionTerminal>>,
+    of_roots: KVec<Arc<SessionTerminal>>,
     ends: RBTree<u32, End>,
     attributes: kinds::Attributes,
     epoll_entries: KVVec<EpollEntry>,
@@ -81,7 +81,7 @@ pub struct OwnFiles {
 }
 
 impl OwnFiles {
-    /// Creates the files that these images describe, with their contents. `terminal` is that of their session. Others can
+    /// Creates the files that these images describe, with their contents. `terminals` are those of their roots. Others can
     /// find some of them, which are deleted unless they are kept.
     ///
     /// # Errors
@@ -92,10 +92,10 @@ impl OwnFiles {
         images: &[u8],
         root: &Root,
         requests: &Requests,
-        terminal: Option<Arc<SessionTerminal>>,
+        terminals: &[Arc<SessionTerminal>],
     ) -> Result<(Arc<Self>, Findable)> {
         let mut own = Self {
-            terminal,
+            of_roots: KVec::new(),
             ends: RBTree::new(),
             attributes: kinds::Attributes::default(),
             epoll_entries: KVVec::new(),
@@ -110,6 +110,7 @@ impl OwnFiles {
             first: root.expected.pid,
             progress: root.progress.clone(),
         };
+        own.of_roots.extend_from_slice(terminals, GFP_KERNEL)?;
         expire_caches(images)?;
         let mut states = KVVec::<(u32, &[u8])>::new();
         let mut names = Findable::default();
@@ -507,10 +508,9 @@ impl Common for OwnFiles {
     }
 
     fn terminal(&self, record: &File, path: &[u8], home: Held) -> Result<Held> {
-        match &self.terminal {
-            Some(terminal) => terminal.replace(record, path, home),
-            None => Ok(home),
-        }
+        self.of_roots
+            .iter()
+            .try_fold(home, |file, t| t.replace(record, path, file))
     }
 }
 

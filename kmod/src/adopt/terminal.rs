@@ -115,7 +115,8 @@ impl SessionTerminal {
             slave.set_terminal_owner(&state)?;
             tty.resize(&state);
         }
-        let (leader, user) = (root.expected.pid, creds.uid);
+        let leader = task::TaskRef::find(root.puppet.tid).ok_or(ESRCH)?.tgid();
+        let user = creds.uid;
         let terminal = Arc::pin_init(
             pin_init!(Self {
                 leader,

@@ -19,7 +19,7 @@ use crate::sys::fs::file::Held;
 use crate::sys::fs::own::Inode;
 use crate::sys::mm::Memory;
 use crate::sys::prelude::*;
-use crate::sys::task::family::family;
+use crate::sys::task::family::convoy;
 use crate::sys::task::machine;
 use crate::sys::task::{self, Facts, TaskRef};
 use crate::{files, image};
@@ -252,6 +252,7 @@ pub fn at_home(children: Children, home: bool) -> Children {
 /// that other nodes may have mounted, too. The files in memory with the inodes `converted` count as segments.
 pub(super) fn look_ahead(
     pid: u32,
+    companions: &[u32],
     here: NodeId,
     children: Children,
     target: &Target,
@@ -259,8 +260,8 @@ pub(super) fn look_ahead(
     converted: &[Inode],
 ) -> Judged<()> {
     let t = TaskRef::first_of(pid).ok_or(Refusal::new(Reason::Ending))?;
-    if children == Children::Move && t.facts().children != 0 {
-        return look_at_family(pid, here, target, devices, converted);
+    if children == Children::Move && t.facts().children != 0 || !companions.is_empty() {
+        return look_at_family(pid, companions, here, target, devices, converted);
     }
     let own = own_files(&[(pid, &t)], target, devices, converted)?;
     look(&t, pid, target, &own, converted)
@@ -306,13 +307,14 @@ fn look(t: &TaskRef, pid: u32, target: &Target, own: &OwnFiles, converted: &[Ino
 /// Checks a process and its descendants. They run, so some may be missed, or may have ended.
 fn look_at_family(
     root: u32,
+    companions: &[u32],
     here: NodeId,
     target: &Target,
     devices: &[Device],
     converted: &[Inode],
 ) -> Judged<()> {
     let mut members = KVec::new();
-    for m in &family(root)? {
+    for m in &convoy(root, companions)? {
         if !m.is_alive() {
             continue;
         }

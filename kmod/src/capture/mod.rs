@@ -9,6 +9,7 @@
 mod changes;
 mod collect;
 mod conversion;
+mod convoy;
 mod flags;
 mod ipc;
 mod judge;

@@ -120,8 +120,8 @@ impl Names {
 
 /// The files that only the processes use that move together.
 pub struct OwnFiles {
-    /// The terminal of their session.
-    pub terminal: Option<SessionTerminal>,
+    /// The terminals of the sessions that their roots lead.
+    pub terminals: KVec<SessionTerminal>,
     /// Their System V semaphores and message queues.
     pub ipc: OwnIpc,
     /// Their own address and its network, if they stand still.
@@ -162,7 +162,7 @@ fn add<K: Ord>(numbers: &mut RBTree<K, u32>, key: K, more: u32) -> Result {
 impl Default for OwnFiles {
     fn default() -> Self {
         Self {
-            terminal: None,
+            terminals: KVec::new(),
             ipc: OwnIpc::default(),
             network: None,
             areas: Areas(KVVec::new()),
@@ -241,7 +241,7 @@ impl OwnFiles {
         }
         // The deputies close them, and would pass the signals about that on.
         self.open.iter().for_each(|o| o.file.end_signals());
-        if let Some(terminal) = self.terminal.take() {
+        for terminal in core::mem::take(&mut self.terminals) {
             terminal.leave();
         }
         self.give_up_address();

@@ -53,7 +53,17 @@ fn own_memory(of: &Move<'_>) -> Result<KVec<Inode>> {
 
 /// Like [`look_ahead`], but it does not trust the counts of references alone.
 pub(super) fn look_past_exits(of: &Move<'_>) -> Judged<()> {
-    let look = |own: &[Inode]| look_ahead(of.pid, of.here, of.children, of.target, of.devices, own);
+    let look = |own: &[Inode]| {
+        look_ahead(
+            of.pid,
+            of.companions,
+            of.here,
+            of.children,
+            of.target,
+            of.devices,
+            own,
+        )
+    };
     let (mut looked, mut before) = (look(&[]), KVec::new());
     for _ in 1..LOOKS {
         if !looked.as_ref().is_err_and(|r| of.may_overcome(r)) {

@@ -15,7 +15,7 @@ use crate::sys::fs::file::Held;
 use crate::sys::mm::shmem::Shmem;
 use crate::sys::prelude::*;
 use crate::sys::probe::pids;
-use crate::sys::task::family::family;
+use crate::sys::task::family::convoy;
 use crate::sys::task::tables::Table;
 use crate::sys::task::{now_ns, TaskRef};
 use kernel::fmt::Arguments;
@@ -37,6 +37,8 @@ const BLOCK_BYTES: u64 = 512;
 pub struct Move<'a> {
     /// The process.
     pub pid: u32,
+    /// The roots of other families that move with it.
+    pub companions: &'a [u32],
     /// This node.
     pub here: NodeId,
     /// What happens to its children.
@@ -53,7 +55,10 @@ impl Move<'_> {
         let mut pids = KVVec::new();
         pids.push(self.pid, GFP_KERNEL)?;
         if self.children == Children::Move {
-            for member in family(self.pid)?.iter().filter(|m| m.pid != self.pid) {
+            for member in convoy(self.pid, self.companions)?
+                .iter()
+                .filter(|m| m.pid != self.pid)
+            {
                 pids.push(member.pid, GFP_KERNEL)?;
             }
         }
@@ -301,7 +306,15 @@ impl Sharers {
             let one = self.files.get(&object.file).ok_or(ENOENT)?;
             inodes.push(one.file.inode(), GFP_KERNEL)?;
         }
-        look_ahead(of.pid, of.here, of.children, of.target, of.devices, &inodes)
+        look_ahead(
+            of.pid,
+            of.companions,
+            of.here,
+            of.children,
+            of.target,
+            of.devices,
+            &inodes,
+        )
     }
 
     /// The refusal for a sharer that has this reason against being stopped and changed.

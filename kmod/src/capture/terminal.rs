@@ -79,9 +79,9 @@ impl SessionTerminal {
         Ok(())
     }
 
-    /// What an image says about it.
-    pub fn record(&self) -> (Terminal, &[u8]) {
-        (self.state, &self.typed)
+    /// What the image of the process `pid` says about it.
+    pub fn record(&self, pid: u32) -> Option<(&Terminal, &[u8])> {
+        (pid == self.leader).then_some((&self.state, &self.typed))
     }
 
     /// The session has left.

@@ -23,12 +23,14 @@ use kernel::rbtree::RBTree;
 /// `ENOTCONN` when this machine is no node yet.
 pub fn why(
     pid: u32,
+    companions: &[u32],
     target: &Target,
     children: Children,
     devices: &[Device],
 ) -> Result<Judged<SegmentRoom>> {
     let of = Move {
         pid,
+        companions,
         here: link::me().ok_or(ENOTCONN)?,
         children,
         target,
@@ -70,6 +72,7 @@ pub fn staying(members: &[u32], target: &Target, devices: &[Device]) -> Judged<K
 
 fn look(of: &Move<'_>) -> Judged<SegmentRoom> {
     check(of.pid, of.here, of.children, of.target)?;
+    of.check_companions()?;
     let refusal = match look_past_exits(of) {
         Err(r) if of.may_overcome(&r) => r,
         looked => return looked.and_then(|()| judge_room(of, 0)),

@@ -162,6 +162,9 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
         &[process.as_bytes(), later::field(c.target.version)],
     )?;
     later::record(out)?;
+    if let Some((state, typed)) = own.terminals.iter().find_map(|t| t.record(c.pid)) {
+        out.record(image::Kind::Terminal, &[state.as_bytes(), typed])?;
+    }
     if c.has_own {
         write_own(out, own)?;
         if c.target.has(since::MAPPING_STATE) {
@@ -251,9 +254,6 @@ fn write_own(out: &mut Out, own: &mut OwnFiles) -> Judged<()> {
     own.ipc
         .write(|head, part| out.record(image::Kind::Ipc, &[head.as_bytes(), part]))?;
     own.write_network(|head, part| out.record(image::Kind::Network, &[head.as_bytes(), part]))?;
-    if let Some((state, typed)) = own.terminal.as_ref().map(|t| t.record()) {
-        out.record(image::Kind::Terminal, &[state.as_bytes(), typed])?;
-    }
     for one in own.sessions() {
         out.record(image::Kind::Session, &[one.as_bytes()])?;
     }

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only OR MIT
 
 //! A family: a process that moves with its descendants. Its image begins with a record of its members, followed by the
-//! image of each member that is alive, in the same order.
+//! image of each member that is alive, in the same order. A convoy has the members of several families in that record, one
+//! family after the other.
 
 use super::{Error, Kind, Records};
 use crate::formats::aligned;
@@ -16,7 +17,7 @@ aligned! {
 pub struct Member {
     /// Its PID.
     pub pid: u32,
-    /// The PID of its parent. The parent of the root is no member.
+    /// The PID of its parent. The parent of the root is no member. 0 begins the next family of a convoy.
     pub parent: u32,
     /// Its process group.
     pub group: u32,
@@ -75,15 +76,15 @@ pub fn members(image: &[u8]) -> Result<Option<Members<'_>>, Error> {
     let members = <[Member]>::ref_from_bytes(body).map_err(|_| Error::Length)?;
     let has_parent = |k: usize, m: &Member| {
         // Parents come first.
-        members
-            .iter()
-            .take(k)
-            .any(|p| p.pid == m.parent && p.is_alive())
+        let tree = trees(members.get(..k).unwrap_or(&[])).last().unwrap_or(&[]);
+        tree.iter().any(|p| p.pid == m.parent && p.is_alive())
     };
     let is_new = |k: usize, m: &Member| members.iter().take(k).all(|p| p.pid != m.pid);
-    let sound = (0..)
-        .zip(members)
-        .all(|(k, m)| m.is_sound() && is_new(k, m) && (k == 0 || has_parent(k, m)));
+    let sound = (0..).zip(members).all(|(k, m)| {
+        m.is_sound()
+            && is_new(k, m)
+            && (k == 0 || m.parent == 0 && m.is_alive() || has_parent(k, m))
+    });
     if !sound || members.len() > MAX_MEMBERS || !members.first().is_some_and(Member::is_alive) {
         return Err(Error::Value);
     }
@@ -104,4 +105,25 @@ pub fn first(images: &[u8]) -> Result<(&[u8], &[u8]), Error> {
         }
     }
     Err(Error::Length)
+}
+
+/// The families among these members. Each begins with its root.
+pub fn trees(members: &[Member]) -> impl Iterator<Item = &[Member]> {
+    members.chunk_by(|_, next| next.parent != 0)
+}
+
+/// The PIDs of their roots.
+pub fn roots(members: &[Member]) -> impl Iterator<Item = u32> + '_ {
+    trees(members).filter_map(|tree| Some(tree.first()?.pid))
+}
+
+/// Splits the images of one family from `images`. Returns them and the others.
+///
+/// # Errors
+/// Those of [`first`].
+pub fn images_of<'a>(tree: &[Member], images: &'a [u8]) -> Result<(&'a [u8], &'a [u8]), Error> {
+    let mut living = tree.iter().filter(|m| m.is_alive());
+    let rest = living.try_fold(images, |rest, _| first(rest).map(|split| split.1))?;
+    let len = images.len().saturating_sub(rest.len());
+    Ok((images.get(..len).ok_or(Error::Length)?, rest))
 }

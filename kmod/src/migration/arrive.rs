@@ -3,17 +3,17 @@
 //! Arrival: a migration at its target, from the complete image until the process runs.
 
 use super::incoming::{self, drop_arrival, Arriving, Whole};
+use super::roots;
 use super::side_by_side::side_by_side;
 use super::take_over::{take_over, Arrived};
 use crate::adopt::{
-    self, create_ipc, Awake, Findable, Image, OwnFiles, Place, Progress, Root, SessionTerminal,
-    Tasks, Tree,
+    self, create_ipc, Findable, Image, OwnFiles, Place, Progress, Root, SessionTerminal, Tasks,
+    Tree,
 };
 use crate::base::stat::{self, Counter};
 use crate::files::KeptLocks;
 use crate::image::family::{self, Member};
 use crate::link;
-use crate::process::{processes, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::migration::Step;
 use crate::proto::process::Notice;
@@ -21,7 +21,6 @@ use crate::proto::wire::{self, Kind};
 use crate::puppet::Puppet;
 use crate::sys::prelude::*;
 use crate::sys::sync::work::{self, Queue};
-use crate::sys::task;
 use kernel::sync::Arc;
 
 /// Handles a part of an image. After the last part, another thread creates the process.
@@ -64,17 +63,6 @@ fn tell_failed(from: NodeId, v: &Notice, path: &[u8]) {
     let _ = link::report(from, Kind::Abort, payload);
 }
 
-/// The old memory of the process must be released before the new one is built in its deputy.
-fn wait_for_release(deputies: &Process) -> Result {
-    for _ in 0..200 {
-        if deputies.source().is_none() {
-            return Ok(());
-        }
-        task::sleep_ms(20);
-    }
-    Err(EBUSY)
-}
-
 fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     let Whole {
         image,
@@ -83,49 +71,24 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
         pid,
     } = whole;
     let here = link::me().ok_or(ENOTCONN)?;
-    let deputies = processes::get(u64::from(pid));
-    let mut awake = None;
-    let tasks = if home == here {
-        // Nobody may have told this node where a process went that does without it.
-        let is_it = |d: &&Arc<Process>| d.role() == Role::Away(from) || d.is_detached();
-        let d = deputies.as_ref().filter(is_it);
-        let d = d.ok_or(ESRCH)?;
-        if d.is_asked_of(from) {
-            // The answer may still end its deputies.
-            return Err(EBUSY);
-        }
-        if d.is_detached() {
-            Tasks::Stub(a.wait_for_stub()?)
-        } else {
-            wait_for_release(d)?;
-            awake = Some(Awake::new(pid, from)?);
-            Tasks::Deputies(d.clone())
-        }
-    } else if deputies.is_some() {
-        return Err(EEXIST);
-    } else {
-        Tasks::Stub(a.wait_for_stub()?)
-    };
+    let (mut roots, awake) = roots::wait_for(a, home)?;
+    let tasks = roots.first().ok_or(EBADMSG)?;
     if matches!(tasks, Tasks::Stub(_)) {
         a.expected.admit(&image)?;
     }
     let image = Arc::new(image, GFP_KERNEL)?;
     let creator = tasks.creator(&a.expected, &a.progress)?;
-    let terminal = SessionTerminal::prepare(&image, &creator)?;
-    let (tree, mut all, mut names) = match family::members(&image).map_err(|_| EBADMSG)? {
-        Some((members, images)) => {
-            let terminal = terminal.clone();
-            let (tree, all, names) = adopt_family(a, &image, (members, images), tasks, terminal)?;
-            (Some(tree), all, names)
-        }
+    let terminals = roots::terminals(a, &image, &roots)?;
+    let (trees, mut all, mut names) = match family::members(&image).map_err(|_| EBADMSG)? {
+        Some(family) => adopt_family(a, &image, family, roots, &terminals)?,
         None => {
-            let (own_files, names) =
-                OwnFiles::create(&image, &creator, &a.requests, terminal.clone())?;
+            let (own_files, names) = OwnFiles::create(&image, &creator, &a.requests, &terminals)?;
+            let tasks = roots.pop().ok_or(EBADMSG)?;
             let image = Arc::new(Image::new(image.clone()), GFP_KERNEL)?;
             let mut all = KVec::with_capacity(1, GFP_KERNEL)?;
             let one = adopt_one(a, image, home, tasks, &own_files, a.token, &a.progress)?;
             all.push(one, GFP_KERNEL)?;
-            (None, connected(&own_files, all)?, names)
+            (KVec::new(), connected(&own_files, all)?, names)
         }
     };
     a.progress.begin(Step::Files);
@@ -144,10 +107,10 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
         }
     };
     names.keep();
-    if let Some(tree) = tree {
+    for tree in trees {
         tree.keep();
     }
-    if let Some(awake) = awake {
+    for awake in awake {
         awake.keep();
     }
     stat::add(Counter::MigrationsIn, 1);
@@ -161,7 +124,7 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     }
     all.iter().for_each(|one| one.adopted.end_builder());
     all.iter().for_each(|one| one.adopted.watch_parent());
-    if let Some(terminal) = terminal {
+    for terminal in terminals {
         terminal.begin();
     }
     release(all);
@@ -250,18 +213,18 @@ fn adopt_family(
     a: &Arc<Arriving>,
     image: &Arc<KVVec<u8>>,
     (members, images): (&[Member], &[u8]),
-    root: Tasks,
-    terminal: Option<Arc<SessionTerminal>>,
-) -> Result<(Tree, KVec<Arrived>, Findable)> {
-    let tree = tree_below(&root, (members, images), a)?;
-    let at_home = !matches!(root, Tasks::Stub(_));
-    // Prepared first, because the root gives up its own state when it is adopted.
-    let tasks = tasks_of(members, root, &tree)?;
+    roots: KVec<Tasks>,
+    terminals: &[Arc<SessionTerminal>],
+) -> Result<(KVec<Tree>, KVec<Arrived>, Findable)> {
+    let at_home = !matches!(roots.first(), Some(Tasks::Stub(_)));
+    // Prepared first, because a root gives up its own state when it is adopted.
+    let (trees, tasks) = trees_below(roots, (members, images), a)?;
+    let tree = trees.first().ok_or(EBADMSG)?;
     let all = KVec::with_capacity(members.len(), GFP_KERNEL)?;
-    let (own_files, names) = create_files(a, images, &tree, at_home, terminal)?;
+    let (own_files, names) = create_files(a, images, tree, at_home, terminals)?;
     let jobs = jobs_for(a, image, (members, images), tasks, &own_files)?;
     let all = all_or_none(side_by_side(jobs)?, all)?;
-    Ok((tree, connected(&own_files, all)?, names))
+    Ok((trees, connected(&own_files, all)?, names))
 }
 
 /// Has the root of the family create the files that move.
@@ -271,7 +234,7 @@ fn create_files(
     images: &[u8],
     tree: &Tree,
     at_home: bool,
-    terminal: Option<Arc<SessionTerminal>>,
+    terminals: &[Arc<SessionTerminal>],
 ) -> Result<(Arc<OwnFiles>, Findable)> {
     let creator = Root {
         puppet: tree.puppet(a.expected.pid)?,
@@ -279,7 +242,25 @@ fn create_files(
         expected: a.expected.clone(),
         progress: a.progress.clone(),
     };
-    OwnFiles::create(images, &creator, &a.requests, terminal)
+    OwnFiles::create(images, &creator, &a.requests, terminals)
+}
+
+/// Creates the processes of each family. Also returns the tasks that become the living members, in their order.
+#[inline(never)]
+fn trees_below(
+    roots: KVec<Tasks>,
+    (members, images): (&[Member], &[u8]),
+    a: &Arriving,
+) -> Result<(KVec<Tree>, KVec<Tasks>)> {
+    let (mut trees, mut tasks) = (KVec::new(), KVec::new());
+    for (members, root) in family::trees(members).zip(roots) {
+        let tree = tree_below(&root, (members, images), a)?;
+        for one in tasks_of(members, root, &tree)? {
+            tasks.push(one, GFP_KERNEL)?;
+        }
+        trees.push(tree, GFP_KERNEL)?;
+    }
+    Ok((trees, tasks))
 }
 
 /// Creates the processes of a family, and its zombies.
@@ -328,6 +309,7 @@ fn jobs_for(
         let home = NodeId::of_pid(m.pid).ok_or(EBADMSG)?;
         let (place, token) = match jobs.is_empty() {
             true => (Place::Root, a.token),
+            false if m.parent == 0 => (Place::Root, m.token),
             false => (Place::Below, m.token),
         };
         let part = Arc::new(Image::part(image, first, place), GFP_KERNEL)?;

@@ -30,7 +30,7 @@ use crate::puppet::{puppets, Expect, Syscall};
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::sync::work::{self, Queue};
-use crate::sys::task::family::family;
+use crate::sys::task::family::convoy;
 use crate::sys::task::{self, SigInfo, TaskRef};
 use crate::view;
 use kernel::str::{BStr, CString};
@@ -66,12 +66,13 @@ pub struct AtTarget<'a> {
     pub pauses: bool,
 }
 
-/// Starts to move `pid` to `to`, or returns the reason why that is impossible. Events report what follows.
+/// Starts to move `pid` and its `companions` to `to`, or returns the reason why that is impossible. Events report what follows.
 ///
 /// # Errors
 /// `ENOTCONN` when this machine is no node yet; `ENOMEM`.
 pub fn migrate(
     pid: u32,
+    companions: KVVec<u32>,
     to: NodeId,
     token: u64,
     there: AtTarget<'_>,
@@ -89,7 +90,16 @@ pub fn migrate(
         has_segments: there.has_segments,
         ..Target::new(Some(to))
     };
-    let (leader, known, home) = match check(pid, here, children, &target) {
+    let of = Move {
+        pid,
+        companions: &companions,
+        here,
+        children,
+        target: &target,
+        devices: there.devices,
+    };
+    let checked = check(pid, here, children, &target);
+    let (leader, known, home) = match checked.and_then(|v| of.check_companions().map(|()| v)) {
         Ok(v) => v,
         Err(r) => {
             r.log(pid);
@@ -115,7 +125,10 @@ pub fn migrate(
             p => p?,
         },
     };
-    let (moving, children) = (process.clone(), at_home(children, home == here));
+    let (moving, children) = (
+        (process.clone(), companions),
+        at_home(children, home == here),
+    );
     let m = Leaving::new(token, to, target, moving, here, children, paths);
     let started = m.and_then(|m| {
         leaving::insert(token, m.clone())?;
@@ -162,23 +175,13 @@ fn conclude(m: &Arc<Leaving>, committed: Judged<Committed<'_>>) {
     leaving::remove_exact(m.token, m);
 }
 
-fn move_of(m: &Leaving) -> Move<'_> {
-    Move {
-        pid: m.process.pid,
-        here: m.here,
-        children: m.children,
-        target: &m.there,
-        devices: &m.devices,
-    }
-}
-
 /// Waits for the members of a family that the last attempt has released, and that have not had a CPU since.
 #[inline(never)]
-fn wait_until_running(root: u32) {
+fn wait_until_running(m: &Leaving) {
     let runs_here =
         |pid: &u32| processes::peek((*pid).into(), |p| p.role().runs_here()) != Some(false);
     wait_for_release(
-        family(root)
+        convoy(m.process.pid, &m.companions)
             .iter()
             .flatten()
             .map(|m| m.pid)
@@ -226,7 +229,7 @@ impl<'a> Written<'a> {
             task::sleep_ms(PASSING_MS);
             leader = TaskRef::first_of(m.process.pid).ok_or(Refusal::new(Reason::Ending))?;
             wait_for_conversion(&leader);
-            wait_until_running(m.process.pid);
+            wait_until_running(m);
         }
         Movers::stop(m, leader).and_then(|movers| Stopped { m, movers }.write(equal))
     }
@@ -234,7 +237,7 @@ impl<'a> Written<'a> {
     /// Tries again after a refusal, if the processes share memory only with others that are ending.
     #[inline(never)]
     fn after_exits(m: &'a Leaving, refusal: Refusal, equal: &[FileId]) -> Judged<Self> {
-        let of = move_of(m);
+        let of = m.as_move();
         if !of.may_outwait(&refusal) {
             return Err(refusal);
         }
@@ -251,7 +254,7 @@ impl<'a> Written<'a> {
         equal: &[FileId],
         lull: &mut Lull,
     ) -> Judged<Self> {
-        let of = move_of(m);
+        let of = m.as_move();
         lull.lifted_for(|| convert(&of, refusal))?;
         let leader = TaskRef::first_of(of.pid).ok_or(Refusal::new(Reason::Ending))?;
         Self::prepare(m, leader, equal)
@@ -442,7 +445,7 @@ impl Committed<'_> {
     /// Turns the threads of a process into its deputies, or into a remnant.
     fn make_deputies(&self, one: &Mover) -> Result {
         let p = &one.process;
-        let has_parent = p.pid != self.m.process.pid;
+        let has_parent = !self.m.is_root(p.pid);
         if has_parent {
             p.set_unobserved();
         }

@@ -58,9 +58,10 @@ pub struct Arriving {
 }
 
 struct Arrival {
-    stub: Option<Arc<Puppet>>,
-    /// The same stub, until the process is created.
-    prepared: Option<Stub>,
+    /// Has room for one of each root.
+    stubs: KVec<Arc<Puppet>>,
+    /// The same stubs, until the processes are created.
+    prepared: KVec<Stub>,
     from: Option<NodeId>,
     image: KVVec<u8>,
     total: usize,
@@ -128,15 +129,14 @@ impl Arriving {
     }
 
     /// Until ssid has started the stub: frees its PID, if deputies or orphans from an earlier stay are in its group or session.
-    fn free_pid(&self) {
-        let pid = self.expected.pid;
+    fn free_pid(&self, pid: u32) {
         // At its home, the group is a real one, which a shell may know by its number.
         if link::me().is_some_and(|me| me.allocates(pid)) {
             return;
         }
         let is_over = || {
             let s = self.state.lock();
-            s.stub.is_some() || s.verdict.is_some()
+            s.stubs.iter().any(|stub| stub.tid == pid) || s.verdict.is_some()
         };
         for _ in 0..STUB_MS / RECLAIM_MS {
             if self.changed.wait(Until::Kill, RECLAIM_MS, is_over) == Woken::Ready {
@@ -147,15 +147,20 @@ impl Arriving {
     }
 
     /// Waits for the stub that becomes the process.
-    pub(super) fn wait_for_stub(&self) -> Result<Stub> {
+    pub(super) fn wait_for_stub(&self, pid: u32) -> Result<Stub> {
+        let place = |s: &Arrival| s.prepared.iter().position(|stub| stub.puppet.tid == pid);
         let came = self.changed.wait(Until::Kill, STUB_MS, || {
             let s = self.state.lock();
-            s.prepared.is_some() || s.verdict.is_some()
+            place(&s).is_some() || s.verdict.is_some()
         });
         if came != Woken::Ready {
             return Err(ETIMEDOUT);
         }
-        let stub = self.state.lock().prepared.take().ok_or(ECANCELED)?;
+        let stub = {
+            let mut s = self.state.lock();
+            let k = place(&s).ok_or(ECANCELED)?;
+            s.prepared.remove(k)?
+        };
         stub.puppet.wait_parked(STUB_MS)?;
         Ok(stub)
     }
@@ -180,7 +185,7 @@ impl Arriving {
 
     /// The stub is the process now, and does not end with the migration.
     pub(super) fn keep_stub(&self) {
-        self.state.lock().stub = None;
+        let _kept = core::mem::take(&mut self.state.lock().stubs);
     }
 
     /// Whether the process does without its home.
@@ -208,6 +213,8 @@ pub fn expect(token: u64, expected: Expected) -> Result {
     if nfs::is_loaded() {
         nfs::watch_stat::<devices::Table>()?;
     }
+    let stubs = KVec::with_capacity(expected.roots().count(), GFP_KERNEL)?;
+    let prepared = KVec::with_capacity(stubs.capacity(), GFP_KERNEL)?;
     let a = Arc::pin_init(
         pin_init!(Arriving {
             token,
@@ -215,8 +222,8 @@ pub fn expect(token: u64, expected: Expected) -> Result {
             progress,
             requests,
             state <- new_spinlock!(Arrival {
-                stub: None,
-                prepared: None,
+                stubs,
+                prepared,
                 from: None,
                 image: KVVec::new(),
                 total: 0,
@@ -237,7 +244,7 @@ pub fn expect(token: u64, expected: Expected) -> Result {
     // If nothing ever arrives, this removes the migration.
     let watch = a.clone();
     work::spawn_in(Queue::Migrations, move || {
-        watch.free_pid();
+        watch.expected.roots().for_each(|pid| watch.free_pid(pid));
         let came = watch.changed.wait(Until::Kill, IDLE_MS, || {
             let s = watch.state.lock();
             s.from.is_some() || s.verdict.is_some()
@@ -259,7 +266,7 @@ fn end_stub(stub: &Puppet) {
 /// `ioctl(BECOME)`: the caller, a stub, becomes a puppet and waits for the image of `token`.
 ///
 /// # Errors
-/// `EBUSY` when another stub waits for it already; the errors of mapping memory.
+/// `EBUSY` when no such stub is missing; the errors of mapping memory.
 pub fn become_guest(token: u64) -> Result {
     let stub = Stub::of_caller()?;
     let p = stub.puppet.clone();
@@ -275,14 +282,16 @@ fn stub_ready(token: u64, stub: Stub) -> Result {
     let a = arriving::get(token).ok_or(ENOENT)?;
     {
         let mut s = a.state.lock();
-        if s.stub.is_some() {
+        let is_root = a.expected.roots().any(|pid| pid == stub.puppet.tid);
+        if !is_root || s.stubs.iter().any(|other| other.tid == stub.puppet.tid) {
             return Err(EBUSY);
         }
         if s.verdict.is_some() {
             return Err(ECANCELED);
         }
-        s.stub = Some(stub.puppet.clone());
-        s.prepared = Some(stub);
+        // `expect` has reserved the room.
+        s.stubs.push(stub.puppet.clone(), GFP_ATOMIC)?;
+        s.prepared.push(stub, GFP_ATOMIC)?;
     }
     a.changed.wake();
     Ok(())
@@ -346,14 +355,14 @@ pub(super) fn remove(a: &Arc<Arriving>) {
 /// The process will not come: its stub ends.
 pub(super) fn drop_arrival(a: &Arc<Arriving>) {
     remove(a);
-    let stub = {
+    let stubs = {
         let mut s = a.state.lock();
         // A stub that comes only now is refused.
         s.verdict.get_or_insert(false);
-        s.stub.take()
+        core::mem::take(&mut s.stubs)
     };
     a.changed.wake();
-    if let Some(s) = stub {
+    for s in stubs {
         end_stub(&s);
     }
 }
@@ -448,7 +457,7 @@ pub(super) fn describe(text: &mut Text<'_>) {
     for (_, a) in arriving::all() {
         let (has_stub, bytes, total, verdict) = {
             let s = a.state.lock();
-            (s.stub.is_some(), s.image.len(), s.total, s.verdict)
+            (!s.stubs.is_empty(), s.image.len(), s.total, s.verdict)
         };
         text.line(format_args!(
             "process {} comes from {}: {:?}, stub: {has_stub}, image: {bytes} of {total} bytes, verdict: {verdict:?}",

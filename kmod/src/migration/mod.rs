@@ -32,6 +32,7 @@ mod movers;
 pub mod outgoing;
 mod pause;
 mod report;
+mod roots;
 mod side_by_side;
 mod take_over;
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! The processes that leave together: one process, or a family. All of them stand still until the commit.
+//! The processes that leave together: one process, a family, or a convoy. All of them stand still until the commit.
 
 use super::outgoing::Leaving;
 use super::pause::wait_for_ssid;
@@ -24,7 +24,7 @@ use crate::sys::mm::{Memory, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::Until;
 use crate::sys::sync::work;
-use crate::sys::task::family::family;
+use crate::sys::task::family::convoy;
 use crate::sys::task::{self, TaskRef};
 use kernel::sync::Arc;
 use zerocopy::IntoBytes;
@@ -144,8 +144,8 @@ impl Movers {
             file_sources: KVec::new(),
         };
         let with_family = m.children == Children::Move && leader.facts().children != 0;
-        if with_family {
-            for one in &family(pid)? {
+        if with_family || !m.companions.is_empty() {
+            for one in &convoy(pid, &m.companions)? {
                 wait_for_pages(one.pid)?;
             }
         } else {
@@ -209,7 +209,7 @@ impl Movers {
     fn stop_descendants(&mut self, m: &Leaving, root: u32) -> Judged<()> {
         let end_ns = task::now_ns().saturating_add(u64::from(STOP_MS) * 1_000_000);
         loop {
-            let members = family(root)?;
+            let members = convoy(root, &m.companions)?;
             if members.len() <= 1 {
                 break;
             }
@@ -239,6 +239,8 @@ impl Movers {
                 task::sleep_ms(1);
             }
         }
+        // Now that all are leaving, none can be detached any more.
+        m.as_move().must_have_one_home()?;
         self.drop_ended()
     }
 
@@ -301,9 +303,9 @@ impl Movers {
         let root = self.all.first().ok_or(Refusal::new(Reason::Ending))?;
         let threads = root.snapshot.threads()?;
         let puppet = threads.first().ok_or(Refusal::new(Reason::Ending))?.clone();
-        let terminal = SessionTerminal::of(&root.leader, &puppet)?;
+        let terminals = self.terminals(m)?;
         let mut own = self.own_files(m)?;
-        own.terminal = terminal;
+        own.terminals = terminals;
         own.ipc = self.own_ipc()?;
         self.collect(m, own.names()?)?;
         own.note_states(&puppet)?;
@@ -343,6 +345,21 @@ impl Movers {
         }
         if m.there.has(since::HISTORY) {
             self.write_zombies(&mut all)?;
+        }
+        Ok(all)
+    }
+
+    /// The terminals of the sessions that the roots lead.
+    #[inline(never)]
+    fn terminals(&self, m: &Leaving) -> Judged<KVec<SessionTerminal>> {
+        let mut all = KVec::new();
+        for root in self.all.iter().filter(|one| m.is_root(one.process.pid)) {
+            let threads = root.snapshot.threads()?;
+            if let Some(terminal) =
+                SessionTerminal::of(&root.leader, threads.first().ok_or(ESRCH)?)?
+            {
+                all.push(terminal, GFP_KERNEL)?;
+            }
         }
         Ok(all)
     }
@@ -448,9 +465,9 @@ impl Movers {
         self.members.iter().skip(1).any(|m| m.parent == pid)
     }
 
-    /// The members below the root.
+    /// The members below the roots.
     pub(super) fn descendants(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().skip(1)
+        self.members.iter().skip(1).filter(|m| m.parent != 0)
     }
 }
 

@@ -4,7 +4,7 @@
 
 use super::findings::Findings;
 use crate::base::timing::Timing;
-use crate::capture::Children;
+use crate::capture::{Children, Move};
 use crate::link::Target;
 use crate::process::Process;
 use crate::procfs::text::Text;
@@ -54,6 +54,8 @@ pub struct Leaving {
     /// What the target knows and has.
     pub(super) there: Target,
     pub(super) process: Arc<Process>,
+    /// The roots of other families that move with it.
+    pub(super) companions: KVVec<u32>,
     pub(super) here: NodeId,
     pub(super) children: Children,
     /// The file systems that the target has mounted in the same places.
@@ -80,7 +82,7 @@ impl Leaving {
         token: u64,
         target: NodeId,
         there: Target,
-        process: Arc<Process>,
+        (process, companions): (Arc<Process>, KVVec<u32>),
         here: NodeId,
         children: Children,
         (devices, forwarded, pauses): (KVec<Device>, KVec<FileId>, bool),
@@ -96,6 +98,7 @@ impl Leaving {
                 target,
                 there,
                 process,
+                companions,
                 here,
                 children,
                 devices,
@@ -108,6 +111,22 @@ impl Leaving {
             }),
             GFP_KERNEL,
         )
+    }
+
+    pub(super) fn as_move(&self) -> Move<'_> {
+        Move {
+            pid: self.process.pid,
+            companions: &self.companions,
+            here: self.here,
+            children: self.children,
+            target: &self.there,
+            devices: &self.devices,
+        }
+    }
+
+    /// Whether the parent of a process that leaves stays here.
+    pub(super) fn is_root(&self, pid: u32) -> bool {
+        pid == self.process.pid || self.companions.contains(&pid)
     }
 
     fn stage(&self) -> Stage {

@@ -205,6 +205,9 @@ pub enum Attr {
     ForGood = 27,
     /// Array of `u32`, little endian: the PIDs of a family, that of its root first.
     Members = 28,
+    /// Array of `u32`, at most [`MAX_COMPANIONS`]. In [`Cmd::Migrate`], [`Cmd::Why`] and [`Cmd::Expect`]: the roots of other
+    /// families of the same home, which move with [`Attr::Pid`]. Each has a stub or deputies of its own.
+    Companions = 71,
     /// Array of [`FileId`]. In [`Cmd::Migrate`]: files that the target cannot open by their paths, and listening sockets that it
     /// cannot bind. They stay open here.
     Forwarded = 60,
@@ -229,6 +232,9 @@ pub const FATE_OF_DESCENDANT: u32 = 1 << 16;
 
 /// Maximum number of [`ProcRecord`]s in one answer to [`Cmd::Ps`].
 pub const MAX_PROCS: usize = 256;
+
+/// Maximum number of [`Attr::Companions`].
+pub const MAX_COMPANIONS: usize = 63;
 
 /// Maximum number of user IDs in one [`Cmd::Strangers`].
 pub const MAX_STRANGERS: usize = 8192;

@@ -48,6 +48,8 @@ pub const SPOKEN: Versions = Versions {
 pub mod since {
     /// The target checks the group IDs of each member.
     pub const MEMBER_GROUPS: u16 = 7;
+    /// An image has several families.
+    pub const CONVOYS: u16 = 7;
     /// Threads finish a system call that has done a part of its work.
     pub const UNFINISHED_CALLS: u16 = 7;
     /// The node on which kill(2) is called for a process group tells the other nodes with members.

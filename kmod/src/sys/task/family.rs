@@ -93,6 +93,24 @@ pub fn family(root: u32) -> Result<KVVec<Member>> {
     }
 }
 
+/// The family of `root`, followed by those of its `companions`, as an image has them.
+///
+/// # Errors
+/// `ESRCH` when a companion has ended; those of [`family`].
+pub fn convoy(root: u32, companions: &[u32]) -> Result<KVVec<Member>> {
+    let mut all = family(root)?;
+    for &pid in companions {
+        let mut more = family(pid)?;
+        let first = more.first_mut().filter(|m| m.pid == pid && m.is_alive());
+        first.ok_or(ESRCH)?.parent = 0;
+        all.extend_from_slice(&more, GFP_KERNEL)?;
+        if all.len() > MAX_MEMBERS {
+            return Err(E2BIG);
+        }
+    }
+    Ok(all)
+}
+
 /// Sets the signal that the caller gets when its parent ends; 0 for none. Changes of credentials clear it.
 pub fn set_parent_death_signal(sig: u32) {
     // SAFETY: This is a field of the caller's own task.
