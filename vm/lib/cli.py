@@ -13,9 +13,9 @@ from failure import Failure
 USAGE = """\
 usage: vm/cluster VERB ...
   up N [--cpus C] [--mem MIB] [--template | --mixed] [--checkers] [--systemd] [--overlay] [--no-ssi | --no-form]
-       [--apps] [--cockpit] [--bench [--plain] | --released COMMIT]
+       [--apps] [--cockpit] [--everyday] [--bench [--plain] | --released COMMIT]
                           boot nodes n1..nN, load the module, start ssid on each, form a cluster
-  up N --stock [--cpus C] [--mem MIB]
+  up N --stock [--everyday] [--cpus C] [--mem MIB]
                           boot machines as Debian installs them, with systemd as it is shipped, and without Unum;
                           the agent there answers before the boot is over
   up N --grub [--cpus C] [--mem MIB]
@@ -42,6 +42,7 @@ NODE is `2` or `n2`. The environment variable CLUSTER names the cluster (default
   --overlay   the root file system is a tmpfs over a disk that is only read, and not ext4
   --apps      takes a larger disk image, with PostgreSQL, Redis, ZeroMQ, curl, vim and make
   --cockpit   like --systemd, with a disk image that has Cockpit
+  --everyday  takes the largest disk image, with Java, Node.js, Jupyter, R, Open MPI, Octave, Emacs and others
   --no-ssi    only boots; neither module nor ssid
   --no-form   leaves it at ssid on each: they are in no cluster
   --bench     takes module and programs of build/bench/, which are not for use
@@ -149,7 +150,7 @@ def verb_console(args):
 def verb_up(args):
     options = {"cpus": 2, "mem": 512, "ssi": True, "form": True, "released": None}
     options |= dict.fromkeys(("template", "checkers", "systemd", "stock", "overlay", "mixed", "bench", "plain"), False)
-    options["apps"] = options["cockpit"] = False
+    options["apps"] = options["cockpit"] = options["everyday"] = False
     options["grub"] = "--grub" in args
     count = None
     args = list(args)
@@ -163,7 +164,7 @@ def verb_up(args):
             if not args:
                 raise Usage("--released takes a commit")
             options["released"] = args.pop(0)
-        elif word in ("--template", "--checkers", "--systemd", "--overlay", "--mixed", "--bench", "--plain", "--apps"):
+        elif word in ("--template", "--checkers", "--systemd", "--overlay", "--mixed", "--bench", "--plain", "--apps", "--everyday"):
             options[word[2:]] = True
         elif word == "--cockpit":
             options |= {"cockpit": True, "systemd": True}
@@ -186,7 +187,7 @@ def verb_up(args):
     if options["systemd"] and options["template"]:
         raise Usage("--systemd boots every node: there is no template of it")
     if options["stock"] and any(options[word] for word in ("checkers", "overlay", "mixed", "bench", "apps", "cockpit")):
-        raise Usage("--stock and --grub take no other options than --cpus and --mem")
+        raise Usage("--stock and --grub take no other options than --cpus and --mem, and --stock also --everyday")
     if options["mixed"] and options["template"]:
         raise Usage("--mixed boots every node: there is a template of one kernel")
     cluster().up(count, options)

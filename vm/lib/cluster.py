@@ -191,7 +191,8 @@ class Cluster:
             if not os.path.exists(os.path.join(BUILD, program)):
                 raise Failure(f"build/{program} is not built: run make vm")
         line = [os.path.join(TOP, "vm/image"), os.path.join(BUILD, "agent")]
-        line += [f"--{word}" for word in ("systemd", "stock", "apps", "cockpit", "mixed") if options[word] and not options["grub"]]
+        kinds = "systemd", "stock", "apps", "cockpit", "everyday", "mixed"
+        line += [f"--{word}" for word in kinds if options[word] and not options["grub"]]
         images = subprocess.run(line, stdout=subprocess.PIPE, check=False)
         if images.returncode != 0:
             raise Failure("the VM image cannot be made: see the lines above")
