@@ -6,6 +6,7 @@ pub(crate) mod check;
 mod counter;
 mod detach;
 mod empty;
+pub(crate) mod everyday;
 pub(crate) mod logins;
 mod mounts;
 mod oom_score;
@@ -73,6 +74,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("oom-score", oom_score::oom_score).calm(),
         Test::new("drain-mounts", mounts::missing).on(Leg::Nfs),
         Test::new("drain-files", mounts::files).on(Leg::Nfs),
+        Test::new("reboot", everyday::reboot).on(Leg::Everyday),
         Test::new("drain-stale-mount", mounts::stale),
         Test::new("drain-left", left).calm(),
         Test::new("drain-detach", detach::by_command),

@@ -35,12 +35,16 @@ pub enum Leg {
     Mixed,
     /// Two nodes with applications that the other machines lack: databases, tmux, an editor.
     Apps,
+    /// Like `Nfs`, with Java, Node.js, Jupyter and other large programs.
+    Everyday,
     /// Three nodes with systemd as Debian ships it, which runs ssid as a service.
     Systemd,
     /// Like `Systemd`, with Cockpit.
     Cockpit,
     /// Three machines as Debian installs them: two on which the tests install Unum, and a file server.
     Installed,
+    /// Like `Installed`, with the programs of `Everyday`.
+    Site,
     /// Three servers that boot with GRUB, and have Unum from an apt repository.
     Grub,
     /// Four machines that are in no cluster.
@@ -67,9 +71,11 @@ impl Leg {
             Leg::Apart => "apart",
             Leg::Mixed => "mixed",
             Leg::Apps => "apps",
+            Leg::Everyday => "everyday",
             Leg::Systemd => "systemd",
             Leg::Cockpit => "cockpit",
             Leg::Installed => "installed",
+            Leg::Site => "site",
             Leg::Grub => "grub",
             Leg::Forming => "forming",
             Leg::Rounds => "rounds",
@@ -88,9 +94,11 @@ impl Leg {
             Leg::Apart => (3, &[]),
             Leg::Mixed => (3, &["--mixed"]),
             Leg::Apps => (2, &["--template", "--apps", "--mem", "768"]),
+            Leg::Everyday => (3, &["--template", "--everyday", "--mem", "3072"]),
             Leg::Systemd => (3, &["--systemd"]),
             Leg::Cockpit => (3, &["--systemd", "--cockpit", "--mem", "768"]),
-            Leg::Installed => (3, &["--stock"]),
+            Leg::Installed => (3, &["--stock", "--mem", "1024"]),
+            Leg::Site => (3, &["--stock", "--everyday", "--mem", "3072"]),
             Leg::Grub => (3, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
             Leg::Update => (3, &["--template", "--released", update::LAST]),
@@ -113,7 +121,7 @@ impl Leg {
     /// Prepares a cluster for the first test of this leg.
     pub(crate) fn prepare(self, cluster: &Cluster) -> Result<()> {
         match self {
-            Leg::Nfs => crate::files::nfs::prepare(cluster),
+            Leg::Nfs | Leg::Everyday => crate::files::nfs::prepare(cluster),
             Leg::Lazy | Leg::Small => cluster.make_lazy(),
             Leg::Shm => cluster
                 .on_all(&cluster.nodes(), |node| set_common_shm(cluster, node, true))

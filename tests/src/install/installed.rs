@@ -56,6 +56,7 @@ pub fn tests() -> Vec<Test> {
     tests
         .into_iter()
         .map(|test| test.on(Leg::Installed))
+        .chain([Test::new("everyday", site::with_all_programs).on(Leg::Site)])
         .chain(grub::tests())
         .collect()
 }

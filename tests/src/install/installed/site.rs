@@ -11,6 +11,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use super::setup::{
     FILES, NODES, SERVER, TYPED, booted, join, reboot, set_up, type_in, type_script,
 };
+use crate::drain::everyday::{ALL, Programs, administer, must_be_safe};
 use crate::drain::logins::{after_logout, must_forget};
 use crate::harness::cluster::{Cluster, N1, N2, Node};
 use crate::harness::host::eventually;
@@ -223,6 +224,22 @@ pub(super) fn reboot_server(cluster: &Cluster) -> Result<()> {
         "the directory of R is not the only loss: {said}"
     );
     Ok(())
+}
+
+/// All everyday programs outlive the reboot.
+pub(super) fn with_all_programs(cluster: &Cluster) -> Result<()> {
+    set_up_site(cluster, &|_| ())?;
+    let mut programs = Programs::start(cluster, "anna", ALL)?;
+    let drained = administer(cluster, 0)?;
+    reboot(cluster, N1)?;
+    programs.ask(N2, "after the reboot")?;
+    whole(cluster, N2, &["n1", "n2"])?;
+    let back = administer(cluster, 1)?;
+    programs.ask(N1, "after the return")?;
+    programs.must_have_survived()?;
+    ensure!(back.ends_with(" came back to n1"), "not all came back");
+    must_be_safe(&drained)?;
+    programs.end()
 }
 
 /// After the drain, the programs give their `first` answers on n2, and on n1 when they are back.
