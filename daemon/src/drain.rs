@@ -18,6 +18,7 @@ mod losses;
 mod move_away;
 mod moves_of_drain;
 mod services;
+mod terminals;
 mod turns;
 mod untied;
 

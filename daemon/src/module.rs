@@ -528,5 +528,6 @@ mod hello;
 mod lease;
 pub mod netlink;
 pub mod segments;
+mod terminals;
 #[cfg(test)]
 mod tests;

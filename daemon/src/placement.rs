@@ -8,6 +8,7 @@ pub(crate) mod moves;
 pub mod reports;
 pub mod room;
 mod serve;
+mod terminals;
 mod ties;
 
 use std::sync::Arc;

@@ -16,6 +16,7 @@ mod port;
 mod processes;
 mod reboot;
 mod status;
+mod terminal;
 mod upgrade;
 mod value;
 

@@ -12,6 +12,7 @@ use crate::base::params::spoken;
 use crate::base::stat;
 use crate::capture::{self, Children, Refusal};
 use crate::dsm::nodes::Nodes;
+use crate::files::relay::kept;
 use crate::memory::source;
 use crate::migration;
 use crate::process::detach;
@@ -209,6 +210,7 @@ fn handle(req: &Request<'_>) -> Result {
             untied::detach(members.map_err(|_| EINVAL)?, serve::is_watched)?;
             req.answer(&[])
         }
+        Cmd::Terminal => terminal(req, &a),
         Cmd::Keep => {
             let mut comm = [0; 16];
             let name = a.bytes(Attr::Text)?;
@@ -241,6 +243,21 @@ fn handle(req: &Request<'_>) -> Result {
         | Cmd::Arrived
         | Cmd::Paused => Err(EOPNOTSUPP),
     }
+}
+
+#[inline(never)]
+fn terminal(req: &Request<'_>, a: &Attrs<'_>) -> Result {
+    let (attr, value) = match a.u32(Attr::Pid) {
+        Ok(pid) => (
+            Attr::Exchange,
+            kept::exchange(pid, a.bytes(Attr::Exchange)?)?,
+        ),
+        Err(_) => (Attr::Terminals, kept::list(a.u32(Attr::Uids)?)?),
+    };
+    let mut buf = KVVec::of_zeros(value.len() + SMALL_BYTES)?;
+    let mut w = Writer::new(&mut buf);
+    w.bytes(attr, &value)?;
+    req.answer(w.finish())
 }
 
 /// The lease that ssid asks for.

@@ -93,12 +93,17 @@ fn control_frame(peer: NodeId, kind: Kind, payload: &mut KVVec<u8>) {
         // Its host has a terminal of its own for it.
         Kind::Signal if files::relay::is_new_size(payload) => Ok(()),
         Kind::Signal if files::relay::is_hang_up(peer, payload) => Ok(()),
+        Kind::Detach => {
+            let r = process::frame(peer, kind, payload);
+            files::relay::kept::after_detach(payload);
+            r
+        }
         Kind::Ended => {
             let r = process::frame(peer, kind, payload);
             view::outdate();
             r
         }
-        Kind::Signal | Kind::Stopped | Kind::Moved | Kind::Kill | Kind::Detach | Kind::Detached => {
+        Kind::Signal | Kind::Stopped | Kind::Moved | Kind::Kill | Kind::Detached => {
             process::frame(peer, kind, payload)
         }
         Kind::DetachUntied | Kind::DetachedUntied => process::frame(peer, kind, payload),

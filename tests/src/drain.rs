@@ -2,6 +2,7 @@
 
 //! A node is drained: the programs of users move away from it, and live on when it goes down.
 
+mod attach;
 pub(crate) mod check;
 mod counter;
 mod detach;
@@ -49,6 +50,9 @@ const UNIT: &str = include_str!("../../daemon/ssid-drain.service");
 pub fn tests() -> Vec<Test> {
     vec![
         Test::new("drain-reboot", reboot),
+        Test::new("drain-attach", attach::login),
+        Test::new("drain-attach-moves", attach::moves),
+        Test::new("drain-attach-reboot", attach::reboot),
         Test::new("check-kernel", check::kernel),
         Test::new("check-setup", check::setup),
         Test::new("check-signature", check::signature),
@@ -259,13 +263,13 @@ fn losses(cluster: &Cluster) -> Result<()> {
     let mut away = Proc::start(cluster, &Start::guest("count 20"))?;
     away.ready()?;
     hop(&away, "count", Doing::Sleeping, N2)?;
-    let start = Start::system(&["sleep", "1000"]).io(Io::Terminal);
+    let start = Start::system(&["sh", "-c", "exec sleep 1000 3</dev/tty"]).io(Io::Terminal);
     let mut here = Proc::start(cluster, &start)?;
     let output = cluster.ssictl_within(N2, &["drain", "n1", "--dry-run"], SHUT_DOWN)?;
     let warnings = [
         format!("when n1 goes down, {} count loses ", away.pid()),
-        // The program is the leader of the session, which has started `sleep`.
-        "agent may lose /dev/pts/".to_owned(),
+        // The program is the leader of the session, which has started `sleep`. It keeps the terminal itself.
+        "agent may lose /dev/tty".to_owned(),
     ];
     let are_named = warnings.iter().all(|w| output.errors().contains(w));
     ensure!(output.status == 0 && are_named, "{}", output.evidence());

@@ -9,6 +9,7 @@ use clap::{Parser, Subcommand};
 use unum_api::DEFAULT_SOCKET;
 
 use crate::account::{GroupCommand, Ssh, UserCommand};
+use crate::attach::Attach;
 use crate::audit::AuditCommand;
 use crate::check::Check;
 use crate::cluster::ClusterCommand;
@@ -67,6 +68,8 @@ pub(crate) enum Command {
     Top(Top),
     /// Run a command on another node. Its input, output, terminal and exit status stay here
     Run(Run),
+    /// Continue a login that a drain has moved away. Ctrl-] leaves it running
+    Attach(Attach),
     /// Open a shell in which ps, top and all other tools show the processes of all nodes
     Shell(Session),
     /// Set which processes are visible in logins to this machine
@@ -149,6 +152,7 @@ impl Command {
             Command::Group(command) => command.output(),
             Command::Audit(AuditCommand::Verify(a)) => a.output,
             Command::Run(_)
+            | Command::Attach(_)
             | Command::Shell(_)
             | Command::Logins { .. }
             | Command::Ssh { .. }

@@ -52,6 +52,11 @@ impl Fail {
         Self::new(FAILED, message, hint)
     }
 
+    /// What the user has named does not exist.
+    pub(crate) fn not_found(message: &str, hint: &str) -> Self {
+        Self::new(NOT_FOUND, message, hint)
+    }
+
     /// A refusal by this tool, in the form in which the daemon refuses.
     pub(crate) fn refused(reason: &str, message: impl Into<String>) -> Self {
         let mut fail = Self::new(REFUSED, message, "");

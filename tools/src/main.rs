@@ -5,6 +5,7 @@
 
 mod account;
 mod ask;
+mod attach;
 mod audit;
 mod check;
 mod cli;
@@ -82,6 +83,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         Command::Why(a) => migrate::why(socket, &a),
         Command::Ps(a) => show::ps(socket, a.output),
         Command::Run(a) => return run::run(socket, &a),
+        Command::Attach(a) => attach::attach(socket, &a),
         Command::Top(a) => return top::top(socket, &a),
         Command::Shell(a) => return shell::shell(&a),
         Command::Logins { see, force } => shell::logins(see, force),

@@ -18,6 +18,7 @@ pub mod lock;
 pub mod port;
 pub mod reboot;
 pub mod session;
+pub mod terminal;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

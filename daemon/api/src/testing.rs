@@ -186,6 +186,8 @@ pub fn examples() -> BTreeMap<&'static str, Example> {
         "DeleteValue" value::DeleteValueParameters => value::RevisionReply,
         "ListValues" value::ListValuesParameters => value::ListValuesReply,
         "WatchValues" value::WatchValuesParameters => value::WatchValuesReply,
+        "Terminals" Nothing => crate::terminal::TerminalsReply,
+        "Attach" crate::terminal::AttachParameters => crate::terminal::AttachReply,
         "TakeAddress" crate::address::TakeAddressParameters => Nothing,
         "PortAccess" Nothing => port::PortAccessReply,
         "Ports" Nothing => port::PortsReply,

@@ -103,6 +103,10 @@ impl Cluster {
             Request::SendHome(s) => drainer.send_home_for(s, &replies).await,
             Request::AskTies(a) if a.of_all => drainer.ties_to(from).await.map(Answer::Ties),
             Request::AskTies(a) => placement.tell_ties(from, a).await.map(Answer::Ties),
+            Request::AskTerminals(a) => placement
+                .terminals_for(from, a)
+                .await
+                .map(Answer::Terminals),
             Request::List(_) => self.node.list_own().await.map(Answer::Processes),
             Request::Migrate(m) => placement.migrate_for(from, m, &replies).await,
             Request::Why(m) => placement.why_for(from, m).await.map(Answer::Movable),

@@ -201,6 +201,7 @@ impl Drainer {
         let pids = blocking(sort).await?;
         let _detaching = self.detached.detaching.read().await;
         let all = self.store_numbers(&pids, None).await?;
+        self.tell_terminals(pids).await;
         let until = Instant::now() + DETACH_IN;
         let (mut tied, mut first) = (BTreeSet::new(), None);
         for process in &all {

@@ -48,7 +48,11 @@ pub(super) async fn of_moved(
         Ok(ties) if ties.node == u32::from(drainer.node.own().get()) && !proc::is_alive(pid) => {
             Err(Failure::NoProcess(pid))
         }
-        Ok(ties) => {
+        Ok(mut ties) => {
+            if let Some(kept) = drainer.terminals_to_keep(vec![pid]).await.get(&pid) {
+                ties.ties
+                    .retain(|t| t.name != *kept || !t.descriptors.is_empty());
+            }
             let mut ledger = moves.ledger();
             if drainer.node.own().allocates(pid) {
                 ledger.concerns(ties.uid);
@@ -109,14 +113,18 @@ async fn ask_nodes(
 
 /// Reports what these programs of other nodes lose, unless that was done.
 async fn report_dependents(
+    drainer: &Drainer,
     moves: &Moves,
     all: Vec<Dependent>,
     to: &ToCaller,
 ) -> Result<(), Failure> {
-    let look = |program: Dependent| {
+    let kept = drainer
+        .terminals_to_keep(all.iter().map(|p| p.pid).collect())
+        .await;
+    let look = move |program: Dependent| {
         let mut more = local_files::lost_directories(&program.directories, 1);
         // That of its deputy.
-        more.extend(proc::terminal(program.pid));
+        more.extend(proc::terminal(program.pid).filter(|_| !kept.contains_key(&program.pid)));
         (program, more)
     };
     for (program, more) in blocking(move || Vec::from_iter(all.into_iter().map(look))).await? {
@@ -194,7 +202,7 @@ pub(super) async fn report_earlier(
             ledger.watch(program);
         }
     }
-    report_dependents(moves, all, to).await.and(asked)
+    report_dependents(drainer, moves, all, to).await.and(asked)
 }
 
 /// Reports the processes that have ended since the drain has found them, and the losses that it has not named yet.
@@ -208,5 +216,5 @@ pub(super) async fn report_ended(
     reports.extend(moves.ledger().missing(&lists, &told));
     send_all(to, reports).await;
     let all = told.into_values().flat_map(|node| node.programs).collect();
-    report_dependents(moves, all, to).await
+    report_dependents(drainer, moves, all, to).await
 }

@@ -269,6 +269,8 @@ impl Connection {
             "Reboot" => answer(caller.reboot(p!()).await),
             "RebootStatus" => answer(caller.reboot_status().await),
             "CancelReboot" => answer(caller.cancel_reboot().await),
+            "Terminals" => answer(caller.terminals().await),
+            "Attach" => answer(caller.attach(p!()).await),
             "Ties" => answer(caller.ties(p!()).await),
             "Why" => answer(caller.why(p!()).await),
             "Choose" => answer(caller.choose(p!()).await),

@@ -32,6 +32,8 @@ pub struct Forecast {
     pub segments: SegmentRoom,
     /// Whether the module of the target is too old for copies of mapped files.
     pub refuses_copies: bool,
+    /// Whether it keeps the terminal of a session that is detached.
+    pub keeps_terminals: bool,
 }
 
 impl Forecast {
@@ -47,6 +49,9 @@ impl Forecast {
                 needed: needed.iter().map(|pair| pair.map(U64::get)).collect(),
                 free_bytes: answer.u64(Attr::SegmentRoom).unwrap_or(0),
             },
+            keeps_terminals: answer
+                .u32(Attr::Wire)
+                .is_ok_and(|wire| wire >= since::KEPT_TERMINALS.into()),
             refuses_copies: answer
                 .u32(Attr::Wire)
                 .is_ok_and(|wire| (1..since::COPIES.into()).contains(&wire)),

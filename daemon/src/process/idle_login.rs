@@ -12,8 +12,8 @@ pub const TMUX_CLIENT: &str = "tmux: client";
 const LOGINS: [&str; 4] = ["sshd", "sshd-session", "login", "cockpit-bridge"];
 const SHELLS: [&str; 8] = ["sh", "bash", "dash", "zsh", "fish", "ksh", "csh", "tcsh"];
 
-/// Whether the program `pid` is a login that only waits at a prompt, is attached to a tmux, or checks or follows the reboot of the
-/// cluster. Blocks.
+/// Whether the program `pid` is a login that only waits at a prompt, is attached to a tmux or a kept terminal, or checks or
+/// follows the reboot of the cluster. Blocks.
 pub fn is_idle(pid: u32) -> bool {
     let is_login = |parent| LOGINS.contains(&proc::comm(parent).as_str());
     if !proc::parent(pid).is_some_and(is_login) {
@@ -49,7 +49,10 @@ pub fn is_idle(pid: u32) -> bool {
 fn only_waits(comm: &str, arguments: &[&str], has_terminal: bool, is_wrapper: bool) -> bool {
     let is_plain = |word: &&str| ["-i", "-l", "--login"].contains(word);
     match comm {
-        "ssictl" => matches!(arguments, ["cluster", "reboot", ..] | ["check", ..]),
+        "ssictl" => matches!(
+            arguments,
+            ["cluster", "reboot", ..] | ["check" | "attach", ..]
+        ),
         TMUX_CLIENT => {
             let is_of_script =
                 |word: &&str| ["wait", "wait-for", "run", "run-shell"].contains(word);

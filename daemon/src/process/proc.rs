@@ -302,6 +302,11 @@ pub fn terminal(pid: u32) -> Option<String> {
     terminal_of(Stat::of(pid)?.terminal)
 }
 
+/// The same if the process leads its session.
+pub fn terminal_led_by(pid: u32) -> Option<String> {
+    terminal_of(Stat::of(pid).filter(|stat| stat.session == pid)?.terminal)
+}
+
 /// The name of a pseudo-terminal with this device number, as in `/proc/PID/stat`.
 fn terminal_of(device: u32) -> Option<String> {
     let (major, minor) = (device >> 8 & 0xfff, device & 0xff | device >> 12 & 0xfff00);

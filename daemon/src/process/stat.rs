@@ -21,6 +21,8 @@ pub struct Stat {
     pub parent: u32,
     /// Its process group.
     pub group: u32,
+    /// Its session.
+    pub session: u32,
     /// The device number of the terminal that controls it; 0 if it has none.
     pub terminal: u32,
     /// Its threads.
@@ -52,6 +54,7 @@ impl Stat {
             parent: field(&fields, 4)?,
             // It is -1 while the process is being reaped.
             group: field::<i32>(&fields, 5)?.cast_unsigned(),
+            session: field::<i32>(&fields, 6)?.cast_unsigned(),
             terminal: field::<i32>(&fields, 7)?.cast_unsigned(),
             threads,
             started: field(&fields, 22)?,
@@ -84,6 +87,7 @@ mod tests {
             is_stopped: false,
             parent: 1,
             group: 7,
+            session: 5,
             terminal: 34_816,
             threads: 3,
             started: 4711,

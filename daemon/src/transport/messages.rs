@@ -15,6 +15,7 @@ pub mod parts;
 pub mod plan;
 #[cfg(test)]
 mod recorded;
+pub mod terminals;
 pub mod ties;
 pub mod version;
 
@@ -208,7 +209,7 @@ pub struct Call {
     /// The content.
     #[prost(
         oneof = "Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 110"
     )]
     pub request: Option<Request>,
 }
@@ -273,6 +274,9 @@ pub enum Request {
     /// Move those programs to their home that live on without it.
     #[prost(message, tag = "20")]
     SendHome(ties::SendHome),
+    /// List or use the terminals of sessions that have moved.
+    #[prost(message, tag = "110")]
+    AskTerminals(terminals::AskTerminals),
     /// Connect the message servers of the two nodes. The caller starts its own.
     #[prost(message, tag = "21")]
     MeetPorts(PortServer),
@@ -339,7 +343,7 @@ pub struct Reply {
     /// The content. Only an [`Answer::Progress`] is followed by further answers.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 110"
     )]
     pub answer: Option<Answer>,
 }
@@ -392,6 +396,9 @@ pub enum Answer {
     /// What a process needs on other nodes.
     #[prost(message, tag = "16")]
     Ties(ties::Ties),
+    /// The terminals of sessions that have moved, or the output of one.
+    #[prost(message, tag = "110")]
+    Terminals(terminals::Terminals),
     /// The message server of the node.
     #[prost(message, tag = "17")]
     PortServer(PortServer),

@@ -342,6 +342,9 @@ impl OwnFiles {
     /// # Errors
     /// `EBADMSG` when a record is invalid; the errors of epoll_ctl(2) and inotify_add_watch(2).
     pub fn connect(&self, puppet_of: impl Fn(u32) -> Option<Arc<Puppet>>) -> Result {
+        for terminal in &self.of_roots {
+            terminal.connect(&puppet_of)?;
+        }
         for s in &self.sessions {
             let end = self.ends.get(&s.number).ok_or(EBADMSG)?;
             let (file, leads) = (end.file.clone(), s.leads != 0);

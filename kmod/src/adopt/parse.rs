@@ -217,6 +217,7 @@ impl<'a> Parsed<'a> {
                 // These were created before.
                 Kind::Network => {}
                 Kind::OwnFile | Kind::OwnData | Kind::Terminal | Kind::Session => {}
+                Kind::KeptTerminal => {}
                 // These are created for all processes together.
                 Kind::Ipc | Kind::Attribute | Kind::FileSignals => {}
                 // The migration has taken the images of a family apart.

@@ -1,12 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! The terminal of the session that arrives with its leader: a new one on a host, the old one at home.
+//! The terminal of the session that arrives with its leader: a new one on a host, the old one at home. A kept terminal is new
+//! on each node.
 
 use super::parse::bad;
 use super::root::Root;
+use crate::files::relay::kept::Unseen;
 use crate::files::relay::{New, Relay};
 use crate::image::{fixed, Creds, Kind, ProcessRecord, Records, Terminal};
+use crate::process::signals::members;
 use crate::proto::file::{File, FileKind, Files};
+use crate::puppet::{Next, Puppet};
 use crate::sys::fs::file::Held;
 use crate::sys::fs::terminal::{Master, Tty};
 use crate::sys::prelude::*;
@@ -18,6 +22,7 @@ use kernel::sync::{new_mutex, Arc, Mutex};
 pub struct SessionTerminal {
     leader: u32,
     user: u32,
+    at_home: bool,
     state: Terminal,
     typed: KVVec<u8>,
     tty: Tty,
@@ -32,6 +37,7 @@ struct Ends {
     /// Leads to the terminal. It stays open until the session has it open.
     slave: Option<Held>,
     relay: Option<Arc<Relay>>,
+    kept: Option<Unseen>,
 }
 
 /// What the images say about the terminal of the session.
@@ -39,18 +45,20 @@ struct Wanted<'a> {
     state: Terminal,
     typed: &'a [u8],
     creds: Creds,
+    kept: Option<&'a [u8]>,
 }
 
 /// The terminal in these images, if a process has it open.
 fn wanted(images: &[u8]) -> Result<Option<Wanted<'_>>> {
     let mut records = Records::new(images);
-    let (mut creds, mut found) = (None, None);
+    let (mut creds, mut found, mut kept) = (None, None, None);
     while let Some((kind, body)) = records.next_record().map_err(bad)? {
         match (kind, &found) {
             (Kind::Process, _) if creds.is_none() => {
                 creds = Some(fixed::<ProcessRecord>(body).map_err(bad)?.0.creds);
             }
             (Kind::Terminal, None) => found = Some(fixed::<Terminal>(body).map_err(bad)?),
+            (Kind::KeptTerminal, _) => kept = Some(body),
             (Kind::Files, Some((state, typed))) => {
                 let files = Files::parse(body).map_err(bad)?;
                 if let Some((f, _)) = files.files().find(|(f, _)| is_of(state, f)) {
@@ -64,6 +72,7 @@ fn wanted(images: &[u8]) -> Result<Option<Wanted<'_>>> {
                         },
                         typed,
                         creds,
+                        kept,
                     }));
                 }
             }
@@ -84,6 +93,7 @@ impl SessionTerminal {
     ///
     /// # Errors
     /// `EBADMSG` when an image is invalid; the errors of opening a terminal.
+    #[inline(never)]
     pub fn prepare(images: &[u8], root: &Root) -> Result<Option<Arc<Self>>> {
         let Some(wanted) = wanted(images)? else {
             return Ok(None);
@@ -92,21 +102,28 @@ impl SessionTerminal {
             state,
             typed: text,
             creds,
+            kept,
         } = wanted;
+        let kept = kept.map(Unseen::parse).transpose()?;
+        let is_new = !root.at_home || kept.is_some();
         let mut typed = KVVec::new();
         typed.extend_from_slice(text, GFP_KERNEL)?;
         let (at_home, index) = (root.at_home, state.index());
         let opened = root.puppet.ask(move || {
             let mut ends = Ends::default();
-            if !at_home {
-                // It belongs to the user.
-                let (master, slave) = task::acting_as(&creds, &[], || Master::open(index))??;
+            if is_new {
+                let (master, slave) = match at_home {
+                    true => Master::open(index)?,
+                    // It belongs to the user.
+                    false => task::acting_as(&creds, &[], || Master::open(index))??,
+                };
                 ends.master = Some(master);
                 ends.slave = Some(slave);
             }
             Ok((Tty::of_caller(), ends))
         });
-        let (tty, ends) = opened?;
+        let (tty, mut ends) = opened?;
+        ends.kept = kept;
         let Some(tty) = tty else {
             // At home it was hung up meanwhile.
             return Ok(None);
@@ -121,6 +138,7 @@ impl SessionTerminal {
             pin_init!(Self {
                 leader,
                 user,
+                at_home,
                 state,
                 typed,
                 tty,
@@ -147,11 +165,29 @@ impl SessionTerminal {
             let ends = New {
                 tty: self.tty.clone(),
                 master,
+                kept: new.kept.take(),
             };
             let relay = Relay::new(self.leader, self.user, ends, home, *record, path)?;
             new.relay = Some(relay);
         }
         Ok(slave)
+    }
+
+    /// Gives a new terminal to the processes that were deputies, and so have not inherited it.
+    #[inline(never)]
+    pub(super) fn connect(&self, puppet_of: &dyn Fn(u32) -> Option<Arc<Puppet>>) -> Result {
+        let Some(slave) = self.new.lock().slave.clone().filter(|_| self.at_home) else {
+            return Ok(());
+        };
+        for puppet in members(self.leader, true).filter_map(puppet_of) {
+            let file = slave.clone();
+            puppet.act(move |_| {
+                let joined = file.join_terminal(false);
+                file.put_now();
+                joined.map(|()| Next::Stay)
+            })?;
+        }
+        Ok(())
     }
 
     /// The session has arrived, and runs in a moment.

@@ -54,7 +54,7 @@ impl SessionTerminal {
             typed: KVVec::new(),
             has_left: false,
         };
-        let Some(relay) = relay::relays::get(leader.tgid().into()) else {
+        let Some(relay) = relay::of_session(leader.tgid(), &terminal.tty) else {
             return Ok(Some(terminal));
         };
         let (_, record, _) = relay.at_home();
@@ -82,6 +82,15 @@ impl SessionTerminal {
     /// What the image of the process `pid` says about it.
     pub fn record(&self, pid: u32) -> Option<(&Terminal, &[u8])> {
         (pid == self.leader).then_some((&self.state, &self.typed))
+    }
+
+    /// The same if it is kept.
+    pub fn kept_record(&self, pid: u32) -> Option<Result<KVVec<u8>>> {
+        let is_meant = |r: &&Arc<Relay>| pid == self.leader && r.is_kept();
+        self.relay
+            .as_ref()
+            .filter(is_meant)
+            .map(|r| r.kept_record())
     }
 
     /// The session has left.

@@ -165,6 +165,9 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     if let Some((state, typed)) = own.terminals.iter().find_map(|t| t.record(c.pid)) {
         out.record(image::Kind::Terminal, &[state.as_bytes(), typed])?;
     }
+    if let Some(kept) = own.terminals.iter().find_map(|t| t.kept_record(c.pid)) {
+        out.record(image::Kind::KeptTerminal, &[&kept?])?;
+    }
     if c.has_own {
         write_own(out, own)?;
         if c.target.has(since::MAPPING_STATE) {

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Regular files of other nodes that a module of protocol 6 must not be given.
+//! Files that a module of protocol 6 must not be given.
 
 use super::forward::guest::Proxy;
+use super::relay;
 use crate::link::Target;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::proto::wire::since;
@@ -20,6 +21,10 @@ pub(super) fn obstacle(
     target: &Target,
     own: &dyn Fn(&Held) -> Option<u32>,
 ) -> Result<Option<(u32, &'static [u8])>> {
+    let is_lost = |d: &&OpenFd| !target.has(since::KEPT_TERMINALS) && relay::is_kept(&d.file);
+    if let Some(d) = open.iter().find(is_lost) {
+        return Ok(Some((d.fd, b"a kept terminal")));
+    }
     if target.has(since::FILE_EFFECTS) {
         return Ok(None);
     }

@@ -10,10 +10,13 @@
 //!   host: programs <-> terminal <-> master <-> [Relay] <-> proxy file  ...  home: terminal <-> sshd or an emulator
 //! ```
 
+pub mod kept;
+
+use self::kept::Unseen;
 use super::forward::guest::Proxy;
 use super::forward::pool::{self, Place};
 use crate::image::Terminal;
-use crate::linux::{SIGHUP, SIGWINCH, SI_KERNEL, TCGETS2, TIOCGWINSZ};
+use crate::linux::{SIGCONT, SIGHUP, SIGWINCH, SI_KERNEL, TCGETS2, TIOCGWINSZ};
 use crate::process::processes;
 use crate::procfs::text::Text;
 use crate::proto::file::{flag, File};
@@ -29,7 +32,7 @@ use crate::sys::sync::work;
 use crate::sys::sync::work::{Hold, Interrupter, Worker};
 use crate::sys::task;
 use core::sync::atomic::{AtomicBool, Ordering};
-use kernel::sync::{new_spinlock, Arc, SpinLock};
+use kernel::sync::{new_mutex, new_spinlock, Arc, Mutex, SpinLock};
 
 const BUFFER_BYTES: usize = 4096;
 /// How long to wait until the terminal at home passes everything through, until the threads have stopped, and until all
@@ -63,9 +66,11 @@ pub struct Relay {
     /// What was printed and could not be passed on before the session was to leave.
     #[pin]
     printed: SpinLock<KVec<u8>>,
-    /// The terminal at home, and what an image says about it.
-    home: Held,
+    #[pin]
+    unseen: Mutex<Unseen>,
+    /// What an image says about the terminal at home. Once this one is kept, that counts as `lost`.
     proxy: Arc<Proxy>,
+    lost: Arc<Proxy>,
     record: File,
     path: KVec<u8>,
     #[pin]
@@ -79,6 +84,8 @@ pub struct Relay {
 
 #[derive(Default)]
 struct State {
+    /// The terminal at home, until this one is kept.
+    home: Option<Held>,
     threads: [Option<Interrupter>; 2],
     /// Which threads were started and have not ended.
     running: [bool; 2],
@@ -94,10 +101,26 @@ pub struct New {
     pub tty: Tty,
     /// The end that the relay uses.
     pub master: Master,
+    /// The output of a terminal that is kept.
+    pub kept: Option<Unseen>,
 }
 
-/// The relay of the terminal to which a file leads.
+/// The relay of the terminal to which a file leads. For a job that leaves without its session, a kept terminal is an ordinary one.
 pub fn of_file(file: &Held) -> Option<Arc<Relay>> {
+    find(file).filter(|r| !r.is_kept() || r.is_paused())
+}
+
+/// Whether a file leads to a kept terminal.
+pub fn is_kept(file: &Held) -> bool {
+    find(file).is_some_and(|r| r.is_kept())
+}
+
+/// The relay of the terminal `tty`, whose session has this leader.
+pub fn of_session(leader: u32, tty: &Tty) -> Option<Arc<Relay>> {
+    relays::get(leader.into()).filter(|r| r.tty.key() == tty.key())
+}
+
+fn find(file: &Held) -> Option<Arc<Relay>> {
     let key = file.terminal_key()?;
     for (_, r) in relays::all() {
         if r.tty.key() == key {
@@ -115,8 +138,8 @@ pub fn describe(text: &mut Text<'_>) {
             (s.running.iter().filter(|r| **r).count(), s.is_paused)
         };
         text.line(format_args!(
-            "terminal of session {}: belongs to one on {}, threads: {running}, paused: {is_paused}",
-            r.leader, r.proxy.home
+            "terminal of session {}: belongs to one on {}, threads: {running}, paused: {is_paused}, kept: {}",
+            r.leader, r.proxy.home, r.is_kept()
         ));
     }
 }
@@ -138,15 +161,21 @@ pub fn is_new_size(frame: &[u8]) -> bool {
 }
 
 /// Whether this signal from `peer` says that the terminal at home was hung up, and the terminal here tells the session.
-/// Otherwise its leader would get SIGHUP from both.
+/// Otherwise its leader would get SIGHUP from both. A session with a kept terminal hears nothing of it.
 pub fn is_hang_up(peer: NodeId, frame: &[u8]) -> bool {
     let Ok((s, _)) = wire::split::<Signal>(frame) else {
         return false;
     };
-    if s.signo.get() != SIGHUP || s.code.get() != SI_KERNEL {
+    if !matches!(s.signo.get(), SIGHUP | SIGCONT) || s.code.get() != SI_KERNEL {
         return false;
     }
     let pid = u64::from(s.pid.get());
+    if relays::get(pid).is_some_and(|r| r.is_kept()) {
+        return true;
+    }
+    if s.signo.get() != SIGHUP {
+        return false;
+    }
     let Some(leader) = processes::get(pid).filter(|p| p.home == peer) else {
         return false;
     };
@@ -188,33 +217,52 @@ impl Relay {
         home.set_flags(0, flag::NONBLOCK);
         let mut name = KVec::new();
         name.extend_from_slice(path, GFP_KERNEL)?;
-        let New { tty, master } = new;
+        let New { tty, master, kept } = new;
+        let (is_kept, unseen) = (kept.is_some(), kept.unwrap_or_default());
+        let lost = Proxy::lost(proxy.home, proxy.kind, record.flags.get())?;
+        let state = State {
+            home: Some(home),
+            ..State::default()
+        };
         let relay = Arc::pin_init(
             pin_init!(Self {
                 leader,
                 user,
                 tty,
                 master,
-                home,
                 proxy,
+                lost,
+                unseen <- new_mutex!(unseen),
                 record,
                 path: name,
                 typed <- new_spinlock!(KVec::new()),
                 printed <- new_spinlock!(KVec::new()),
-                state <- new_spinlock!(State::default()),
+                state <- new_spinlock!(state),
                 changed <- WaitQueue::new(),
                 is_printing: AtomicBool::new(false),
                 _hold: Hold::new()?,
             }? Error),
             GFP_KERNEL,
         )?;
+        if is_kept {
+            relay.keep();
+        }
         relays::insert(leader.into(), relay.clone())?;
         Ok(relay)
     }
 
     /// The file at home for which the terminal stands, for an image.
     pub fn at_home(&self) -> (&Arc<Proxy>, &File, &[u8]) {
-        (&self.proxy, &self.record, &self.path)
+        let proxy = if self.is_kept() {
+            &self.lost
+        } else {
+            &self.proxy
+        };
+        (proxy, &self.record, &self.path)
+    }
+
+    fn home(&self) -> Option<Held> {
+        self.state.lock().home.clone()
     }
 
     /// Starts to copy.
@@ -279,7 +327,8 @@ impl Relay {
             (other, s.is_paused)
         };
         self.changed.wake();
-        if !is_paused {
+        // A kept terminal needs no thread for input.
+        if !is_paused && (which == 0 || !self.is_kept()) {
             // The terminal is hung up at the latest when the relay closes the master.
             if let Some(leader) = processes::get(self.leader.into()) {
                 leader.set_hung_up();
@@ -300,8 +349,14 @@ impl Relay {
             let printed = self.print_some(&mut buffer);
             self.is_printing.store(false, Ordering::SeqCst);
             match printed {
-                Ok(0) => return Ok(()),
+                Ok(0) => {
+                    self.linger();
+                    return Ok(());
+                }
+                // Nothing else would notice an interruption while output keeps coming.
+                Ok(_) if self.is_paused() => return Ok(()),
                 Ok(_) => {}
+                Err(e) if e == EAGAIN && self.is_kept() => {}
                 Err(e) if is_interruption(e) && !self.is_paused() => me.settle(),
                 Err(e) => return Err(e),
             }
@@ -325,7 +380,12 @@ impl Relay {
     /// Writes to the terminal at home. If that is interrupted, the rest is kept.
     fn show(&self, mut text: &[u8]) -> Result {
         while !text.is_empty() {
-            match self.home.write(text, -1, 0) {
+            let Some(home) = self.home() else {
+                self.collect(text);
+                break;
+            };
+            match home.write(text, -1, 0) {
+                Ok(0) | Err(_) if self.keep_if_detached() => {}
                 Ok(0) => return Err(EIO),
                 Ok(n) => text = text.get(n..).unwrap_or_default(),
                 Err(e) => {
@@ -344,6 +404,8 @@ impl Relay {
         loop {
             let text = core::mem::replace(&mut *self.printed.lock(), KVec::new());
             match self.show(&text) {
+                // A process that stays keeps printing.
+                Ok(()) if self.is_kept() && task::now_ns() >= end_ns => return Err(ETIMEDOUT),
                 Ok(()) if self.master.has_text() => {
                     let n = self.master.read_now(&mut buffer)?;
                     let text = buffer.get(..n).unwrap_or_default();
@@ -369,8 +431,8 @@ impl Relay {
             self.typed.lock().extend_from_slice(rest, GFP_ATOMIC)?;
         }
         let mut buffer = KVec::of_zeros(BUFFER_BYTES)?;
-        while !self.is_paused() {
-            match self.home.read(&mut buffer, -1) {
+        while let Some(home) = self.home().filter(|_| !self.is_paused()) {
+            match home.read(&mut buffer, -1) {
                 Ok(0) => break,
                 Ok(n) => {
                     let text = buffer.get(..n).unwrap_or_default();
@@ -388,7 +450,9 @@ impl Relay {
                 }
             }
         }
-        if !self.is_paused() {
+        if self.keep_if_detached() {
+            self.typed.lock().clear();
+        } else if !self.is_paused() {
             self.master.hang_up();
         }
         Ok(())
@@ -396,7 +460,7 @@ impl Relay {
 
     /// The home sets its terminal when it knows that the session has left.
     fn wait_raw(&self) {
-        for _ in 0..RAW_MS / PAUSE_MS {
+        for _ in (0..RAW_MS / PAUSE_MS).take_while(|_| !self.is_kept()) {
             let settings = self.proxy.query(TCGETS2);
             if settings.is_err() || settings.is_ok_and(|a| is_raw(a.data())) {
                 return;
@@ -440,6 +504,7 @@ impl Relay {
     /// # Errors
     /// `ETIMEDOUT` when the home does not answer, or its terminal takes no text.
     pub fn pause(self: &Arc<Self>) -> Result<KVec<u8>> {
+        self.keep_if_detached();
         let threads = {
             let mut s = self.state.lock();
             s.is_paused = true;
@@ -452,9 +517,15 @@ impl Relay {
         if stopped != Woken::Ready {
             return Err(ETIMEDOUT);
         }
-        self.home.set_flags(flag::NONBLOCK, flag::NONBLOCK);
+        // A viewer may still be typing.
+        drop(self.unseen.lock());
+        let set_flags = |flags| {
+            self.home()
+                .map(|home| home.set_flags(flags, flag::NONBLOCK))
+        };
+        set_flags(flag::NONBLOCK);
         let shown = self.show_rest();
-        self.home.set_flags(0, flag::NONBLOCK);
+        set_flags(0);
         shown?;
         Ok(core::mem::replace(&mut *self.typed.lock(), KVec::new()))
     }

@@ -116,6 +116,9 @@ numbered! {
         Network = 30,
         /// [`Terminal`]: the terminal of the session that the root of a family leads, then text.
         Terminal = 16,
+        /// Follows it if the session does without its terminal at home: a [`Position`](crate::proto::attach::Position), then the
+        /// output that nobody has seen.
+        KeptTerminal = 110,
         /// [`Session`]: a process whose terminal only the family uses.
         Session = 17,
         /// [`Later`].

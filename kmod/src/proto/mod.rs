@@ -7,6 +7,7 @@
 //! for one subject. They also decide what to do when frames arrive late, twice or in another order.
 
 pub mod account_cache;
+pub mod attach;
 pub mod backlog;
 pub mod completion;
 pub mod demand;

@@ -103,6 +103,9 @@ numbered! {
         /// Answers [`Cmd::Paused`]: the migration [`Attr::Token`] goes on, or fails if there is an [`Attr::Errno`].
         /// [`Attr::Forwarded`] adds to that of [`Cmd::Migrate`].
         Proceed = 17,
+        /// Type on the kept terminal of the session [`Attr::Pid`], and get its output: [`Attr::Exchange`]. `EBUSY` while the
+        /// session moves. Without a PID, the answer is [`Attr::Terminals`], of the one user in [`Attr::Uids`].
+        Terminal = 18,
         /// Event: the socket of [`Attr::Peer`] and [`Attr::Class`] broke ([`Attr::Errno`]); ssid must connect again.
         LinkDown = 32,
         /// Event: the migration [`Attr::Token`] of [`Attr::Pid`] has ended at the source. [`Attr::Errno`] is 0 with an
@@ -124,7 +127,7 @@ numbered! {
 }
 
 /// Number of commands. They have the numbers from 1 on, without gaps. The kernel passes on no others.
-pub const COMMANDS: u8 = Cmd::Proceed as u8;
+pub const COMMANDS: u8 = Cmd::Terminal as u8;
 
 /// How long the module waits for [`Cmd::Proceed`], ms.
 pub const PAUSE_MS: u32 = 22_000;
@@ -208,6 +211,11 @@ pub enum Attr {
     /// Array of `u32`, at most [`MAX_COMPANIONS`]. In [`Cmd::Migrate`], [`Cmd::Why`] and [`Cmd::Expect`]: the roots of other
     /// families of the same home, which move with [`Attr::Pid`]. Each has a stub or deputies of its own.
     Companions = 71,
+    /// An [`Exchange`](super::attach::Exchange) and input; in the answer, a [`Position`](super::attach::Position) and output.
+    Exchange = 110,
+    /// Array of triples of `u32`, for the sessions that have got a terminal when they arrived: the PID of the leader, the owner of
+    /// the terminal, and 1 if it is kept. Root gets those of all users. What exceeds [`MAX_VALUE_BYTES`] is left out.
+    Terminals = 111,
     /// Array of [`FileId`]. In [`Cmd::Migrate`]: files that the target cannot open by their paths, and listening sockets that it
     /// cannot bind. They stay open here.
     Forwarded = 60,

@@ -60,6 +60,8 @@ pub mod since {
     pub const HISTORY: u16 = 7;
     /// Such terminals keep their [`TerminalModes`](crate::image::TerminalModes).
     pub const TERMINAL_MODES: u16 = 7;
+    /// A session that does without its home keeps its terminal.
+    pub const KEPT_TERMINALS: u16 = 7;
     /// Such files keep their [`Attribute`](crate::image::Attribute)s.
     pub const ATTRIBUTES: u16 = 7;
     /// More files of `/proc` are opened again, such as `io`.

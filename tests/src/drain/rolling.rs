@@ -116,8 +116,8 @@ fn busy_logins(cluster: &Cluster) -> Result<()> {
         N1,
         "echo 'tmux -L job new cat; true' >/home/user/job.sh",
     )?;
-    log_in(cluster, "script", "exec dash job.sh")?;
-    log_in(cluster, "copy", "exec tee copy")?;
+    log_in(cluster, "script", "exec dash job.sh 3</dev/tty")?;
+    log_in(cluster, "copy", "exec tee copy 3</dev/tty")?;
     until(cluster, N1, all, &["cat", "tee"])?;
     must_say(
         cluster,

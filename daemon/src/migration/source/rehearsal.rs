@@ -190,6 +190,11 @@ impl OutgoingMigrations {
                 .file_hashes
                 .job(move |_| ties::likely_to_stay(&pids, &devices, forecast.staying.as_ref()));
             losses.extend(named.await.ok_or_else(busy)?);
+            if let Some(kept) =
+                proc::terminal_led_by(order.pid).filter(|_| forecast.keeps_terminals)
+            {
+                losses.remove(&kept);
+            }
             losses.extend(
                 forecast
                     .is_cut

@@ -168,6 +168,7 @@ fn requests() -> Vec<Request> {
             only_of_home: true,
             of_all: false,
         }),
+        Request::AskTerminals(terminals::AskTerminals::default()),
         Request::SendHome(ties::SendHome { uid: 0, home: 1 }),
         Request::IsAddressFree(Address { ipv4: 0x0a4d_0064 }),
         Request::MeetPorts(port_server()),
@@ -276,6 +277,7 @@ fn answers() -> Vec<Answer> {
                 waited_10s: 4,
             }],
         }),
+        Answer::Terminals(terminals::Terminals::default()),
         Answer::Ties(ties::Ties {
             uid: None,
             dependents: None,

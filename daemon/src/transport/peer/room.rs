@@ -43,6 +43,7 @@ impl Kind {
             Request::List(_)
             | Request::Why(_)
             | Request::AskTies(_)
+            | Request::AskTerminals(_)
             | Request::Recent(_)
             | Request::Host(_)
             | Request::IsAddressFree(_)

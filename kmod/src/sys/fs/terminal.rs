@@ -4,7 +4,7 @@
 
 use super::file::{length, Held};
 use crate::image::{OwnKind, Terminal, TerminalModes};
-use crate::proto::file::SetAttr;
+use crate::proto::file::{flag, SetAttr};
 use crate::sys::c;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
@@ -222,6 +222,18 @@ impl Master {
         to_result(unsafe { c::ssi_terminal_wait(self.0.raw()) })?;
         begin();
         self.read_now(to)
+    }
+
+    /// The user to whom the terminal belongs.
+    pub fn owner(&self) -> u32 {
+        let mut s = Terminal::default();
+        self.0.note_terminal_owner(&mut s);
+        s.uid
+    }
+
+    /// From now on, [`Self::write`] passes on only what finds room.
+    pub fn never_wait(&self) {
+        self.0.set_flags(flag::NONBLOCK, flag::NONBLOCK);
     }
 
     /// Whether there is something to read.
