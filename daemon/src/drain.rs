@@ -20,6 +20,7 @@ mod moves_of_drain;
 mod services;
 mod terminals;
 mod turns;
+mod unmovable;
 mod untied;
 
 use std::collections::BTreeSet;
@@ -74,6 +75,8 @@ pub struct Plan {
     pub services: Vec<String>,
     /// Whether it is part of a reboot of all nodes. Then idle logins stay and are not named, and the services need not run here.
     pub rolling: bool,
+    /// Whether processes that can never move are ended, so that the rest of their programs can.
+    pub end_unmovable: bool,
 }
 
 /// Drains this node, and looks after the processes and services that do without it.
@@ -150,6 +153,7 @@ impl Drainer {
             dry_run: d.dry_run,
             strict: d.strict,
             rolling: d.rolling,
+            end_unmovable: d.end_unmovable,
             spare: d.spare,
             until_boot: d.until_boot,
             services: d.services,
@@ -174,6 +178,7 @@ impl Drainer {
             uid: user.uid,
             dry_run: plan.dry_run,
             strict: plan.strict,
+            end_unmovable: plan.end_unmovable,
             rolling: plan.rolling,
             spare: plan.spare,
             until_boot: plan.until_boot,
@@ -315,6 +320,8 @@ impl Drainer {
     ) -> Result<(), Failure> {
         let (programs, staying) = self.programs(plan, named).await?;
         send_all(to, Vec::from_iter(staying.into_iter().map(Progress::from))).await;
+        let ends = plan.end_unmovable && !plan.strict;
+        let programs = self.settle_unmovable(moves, programs, ends, to).await;
         let (programs, scattered) = self.movable(moves, programs, to).await;
         let move_one = move |program: Program| {
             let (drainer, moves, to) = (Arc::clone(self), Arc::clone(moves), to.clone());

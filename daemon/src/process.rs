@@ -3,6 +3,7 @@
 //! Lists the processes of this node and of the whole cluster, and the programs of users among them.
 
 pub mod clocks;
+pub(crate) mod fuse;
 pub mod hold;
 pub mod idle_login;
 pub mod ipc;

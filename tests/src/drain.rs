@@ -17,6 +17,7 @@ mod room;
 pub(crate) mod services;
 mod shutdown;
 mod trouble;
+mod unmovable;
 pub mod untied;
 mod verdict;
 pub mod work;
@@ -60,6 +61,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-losses", losses),
         Test::new("drain-sockets", sockets),
         Test::new("drain-jobs", jobs),
+        Test::new("drain-unmovable", unmovable::in_tmux),
+        Test::new("drain-unmovable-fuse", unmovable::on_fuse),
         Test::new("drain-stop", stop),
         Test::new("drain-empty", empty::nothing_is_left),
         Test::new("drain-scattered", scattered),

@@ -43,6 +43,9 @@ pub(crate) struct Drain {
     /// Refuse before anything moves if a program would stay or lose something
     #[arg(long)]
     pub(crate) strict: bool,
+    /// End processes that can never move, such as a job on a GPU, so that the rest of their tmux or login can
+    #[arg(long, conflicts_with_all = ["strict", "detach_only"])]
+    pub(crate) end_unmovable: bool,
     /// Begin no other move after this many seconds
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) deadline: Option<u32>,
@@ -69,6 +72,7 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
         node: a.node.clone(),
         dry_run: a.dry_run.then_some(true),
         strict: a.strict.then_some(true),
+        end_unmovable: a.end_unmovable.then_some(true),
         seconds: a.deadline,
         spare: Some(std::process::id()),
         until_boot: a.until_boot.then_some(true),

@@ -163,6 +163,9 @@ pub struct DrainParameters {
     /// Whether the drain is refused with [`NOT_SAFE`] if a dry run has a warning, or a program that stays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strict: Option<bool>,
+    /// Whether processes that can never move are ended, so that the rest of their programs can. A strict drain ends none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub end_unmovable: Option<bool>,
 }
 
 /// Parameters of `BringBack`.

@@ -22,8 +22,8 @@ use crate::migration::shared_mounts;
 use crate::migration::source::Order;
 use crate::migration::steps::Phase;
 use crate::module::failure;
-use crate::process::ipc;
 use crate::process::proc::{self, Mark};
+use crate::process::{fuse, ipc};
 use crate::this_node::{ASK_IN, blocking, outcome};
 use crate::transport::liveness::State;
 use crate::transport::messages::{self, Answer, Migrate, Migrated, Place, Request};
@@ -194,6 +194,8 @@ impl Placement {
         let (module, devices) = (&self.node.module, shared_mounts::devices());
         let asked = module.why(about.pid, to, about.leave_children, &devices);
         asked.await.map_err(|e| failure(about.pid, e))?;
+        blocking(move || fuse::must_map_none(&proc::moving(about.pid, about.leave_children)))
+            .await??;
         uses_ipc(about).await
     }
 

@@ -39,6 +39,7 @@ impl Caller {
             within: p.seconds.map(|s| Duration::from_secs(s.into())),
             services: p.services.unwrap_or_default(),
             rolling: false,
+            end_unmovable: p.end_unmovable.unwrap_or(false),
         };
         let subject = format!("{node}{}", if plan.dry_run { " dry run" } else { "" });
         let is_real = !plan.dry_run;

@@ -275,6 +275,9 @@ pub struct Drain {
     /// Whether it is part of a reboot of all nodes. Since protocol 14.
     #[prost(bool, tag = "40")]
     pub rolling: bool,
+    /// Whether processes that can never move are ended. Since protocol 14.
+    #[prost(bool, tag = "110")]
+    pub end_unmovable: bool,
 }
 
 /// What a node that is being drained has done with a program.

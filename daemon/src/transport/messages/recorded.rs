@@ -161,6 +161,7 @@ fn requests() -> Vec<Request> {
             until_boot: true,
             strict: false,
             rolling: false,
+            end_unmovable: false,
             services: vec!["gitea.service".to_owned()],
         }),
         Request::AskTies(ties::AskTies {

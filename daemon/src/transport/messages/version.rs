@@ -64,7 +64,7 @@ impl Request {
     /// The version of the protocol that brought this request. A node that speaks only older ones does not get it.
     fn since(&self) -> u32 {
         match self {
-            Request::Drain(drain) if drain.strict => 14,
+            Request::Drain(drain) if drain.strict || drain.end_unmovable => 14,
             Request::AskTerminals(_) | Request::Inspect(_) => 14,
             Request::Migrate(_)
             | Request::Prepare(_)

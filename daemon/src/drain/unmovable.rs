@@ -1,0 +1,258 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Processes that can move to no node, and hold back the program that has started them, such as a job on a GPU in a tmux.
+
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use ssi::proto::id::NodeId;
+use ssi::proto::uapi::Reason;
+use tokio::time::{Instant, sleep};
+use unum_api::choice::Policy;
+use unum_api::failure::{Failure, Refusal};
+
+use super::Drainer;
+use super::moves_of_drain::Moves;
+use crate::placement::About;
+use crate::placement::reports::{ToCaller, send_all, stays, warns};
+use crate::process::proc;
+use crate::process::programs::Program;
+use crate::this_node::blocking;
+use crate::transport::messages::{Drained, Progress};
+
+/// Such processes of one program that are named or ended. It may start them again and again.
+const MAX_FOUND: usize = 16;
+/// Longest wait after each of SIGTERM and SIGKILL.
+const ENDED_IN: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(100);
+
+const GPUS: [&str; 4] = ["/dev/nvidia", "/dev/dri/", "/dev/kfd", "/dev/accel/"];
+const PODMAN: [&str; 6] = [
+    "podman",
+    "conmon",
+    "catatonit",
+    "pasta",
+    "slirp4netns",
+    "fuse-overlayfs",
+];
+const APPTAINER: [&str; 2] = ["starter", "squashfuse"];
+
+/// A process that cannot move, and the refusal of its program.
+struct Unmovable {
+    pid: u32,
+    comm: String,
+    refusal: Refusal,
+}
+
+/// The process to which the refusal of `root` is due, if neither time, another target nor a convoy would help.
+fn culprit(root: u32, refusal: &Refusal) -> Option<u32> {
+    let (pid, what) = match refusal.text.strip_prefix("process ") {
+        Some(rest) => {
+            let (pid, what) = rest.split_once(", ").unwrap_or((rest, ""));
+            (pid.parse().ok()?, what)
+        }
+        None => (root, &*refusal.text),
+    };
+    let lasts = match refusal.reason {
+        Reason::FileKind => ["character device", "block device"]
+            .iter()
+            .any(|kind| what.starts_with(kind)),
+        Reason::SpecialMapping
+        | Reason::Namespace
+        | Reason::Seccomp
+        | Reason::Confined
+        | Reason::Compat
+        | Reason::Scheduling
+        | Reason::Traced => true,
+        _ => false,
+    };
+    lasts.then_some(pid)
+}
+
+impl Unmovable {
+    /// What its user can do.
+    fn advice(&self) -> &'static str {
+        let names = |all: &[&str]| all.iter().any(|one| self.refusal.text.contains(one));
+        let is_one_of = |all: &[&str]| all.iter().any(|one| self.comm.starts_with(one));
+        if names(&GPUS) {
+            "uses a GPU: let it finish or save a checkpoint before the reboot"
+        } else if is_one_of(&PODMAN) {
+            "belongs to podman: stop the containers, run `podman system migrate`, and start them after the reboot"
+        } else if is_one_of(&APPTAINER) || names(&["/dev/fuse", " on FUSE "]) {
+            "uses FUSE or an image: end it and unmount that, or unpack the image into /home and run it from there"
+        } else {
+            "cannot move: let it finish, or end it before the reboot"
+        }
+    }
+
+    /// The warning that it is ended together with its descendants. Blocks.
+    fn loss(&self, verb: &str) -> Progress {
+        let name = |pid| format!("{pid} {}", proc::comm(pid).escape_debug());
+        let family = proc::family(self.pid);
+        let mut names = Vec::from_iter(family.iter().copied().take(MAX_FOUND).map(name));
+        names.extend(family.get(MAX_FOUND).map(|_| "and more".to_owned()));
+        let loss = format!("the drain {verb} {}", names.join(", "));
+        Progress {
+            warning: format!("{loss}, because of {}", self.refusal),
+            loss,
+            ..Progress::default()
+        }
+    }
+}
+
+/// Ends a process and its descendants. Returns whether they are gone.
+async fn end(pid: u32) -> bool {
+    let mut left = vec![(pid, proc::started(pid))];
+    for signals in [&[Signal::SIGTERM, Signal::SIGCONT][..], &[Signal::SIGKILL]] {
+        let all = left.iter().flat_map(|one| proc::family(one.0));
+        left = all.map(|pid| (pid, proc::started(pid))).collect();
+        for (pid, _) in &left {
+            for signal in signals {
+                let _ = kill(Pid::from_raw(pid.cast_signed()), *signal);
+            }
+        }
+        let until = Instant::now() + ENDED_IN;
+        while !left.is_empty() && Instant::now() < until {
+            sleep(PAUSE).await;
+            left.retain(|(pid, started)| proc::is_alive(*pid) && proc::started(*pid) == *started);
+        }
+    }
+    left.is_empty()
+}
+
+impl Drainer {
+    /// Names such processes in a dry run, and otherwise `ends` them or not. Returns the programs that have yet to be reported.
+    pub(super) async fn settle_unmovable(
+        &self,
+        moves: &Moves,
+        programs: Vec<Program>,
+        ends: bool,
+        to: &ToCaller,
+    ) -> Vec<Program> {
+        // Nothing is ended for a program that has nowhere to go.
+        let nodes = self
+            .placement
+            .ranked(None, Policy::default())
+            .unwrap_or_default();
+        let target = nodes
+            .iter()
+            .map(|c| c.node)
+            .find(|node| ends && *node != self.node.own());
+        let mut rest = Vec::new();
+        for program in programs {
+            let mut reports = Vec::new();
+            if moves.dry_run {
+                let (all, program) = (
+                    self.all_unmovable(moves, program.pid).await,
+                    program.clone(),
+                );
+                reports = blocking(move || foretell(program, &all, target))
+                    .await
+                    .unwrap_or_default();
+            } else if target.is_some() {
+                self.end_unmovable(moves, program.pid, to).await;
+            }
+            rest.extend(reports.is_empty().then_some(program));
+            send_all(to, reports).await;
+        }
+        rest
+    }
+
+    async fn end_unmovable(&self, moves: &Moves, root: u32, to: &ToCaller) {
+        for _ in 0..MAX_FOUND {
+            let found = self.first_unmovable(moves, root).await;
+            let Some(one) = found.filter(|one| one.pid != root && self.may_begin(moves).is_ok())
+            else {
+                return;
+            };
+            let (pid, report) = (one.pid, one.loss("has ended"));
+            tracing::warn!(uid = moves.user.uid, "{}", report.warning.escape_debug());
+            let is_gone = end(pid).await;
+            send_all(to, [report]).await;
+            if !is_gone {
+                return;
+            }
+        }
+    }
+
+    async fn first_unmovable(&self, moves: &Moves, root: u32) -> Option<Unmovable> {
+        let about = About {
+            for_good: true,
+            ..moves.about(root)
+        };
+        let Err(Failure::Refused(refusal)) = self.placement.why(about, None).await else {
+            return None;
+        };
+        let pid = culprit(root, &refusal).filter(|pid| proc::ancestors(*pid).contains(&root))?;
+        Some(Unmovable {
+            pid,
+            comm: proc::comm(pid),
+            refusal,
+        })
+    }
+
+    /// A refusal names only one process. So this also asks about the branches beside the way to that.
+    async fn all_unmovable(&self, moves: &Moves, root: u32) -> Vec<Unmovable> {
+        let (mut found, mut branches) = (Vec::new(), vec![root]);
+        while let Some(top) = branches.pop().filter(|_| found.len() < MAX_FOUND) {
+            let Some(one) = self.first_unmovable(moves, top).await else {
+                continue;
+            };
+            let (pid, way) = (one.pid, proc::ancestors(one.pid));
+            let is_beside = move |other: &u32| {
+                !way.contains(other)
+                    && proc::parent(*other).is_some_and(|up| up != pid && way.contains(&up))
+            };
+            let beside =
+                blocking(move || Vec::from_iter(proc::family(top).into_iter().filter(is_beside)));
+            branches.extend(beside.await.unwrap_or_default());
+            found.push(one);
+        }
+        found
+    }
+}
+
+/// What a dry run says about a program with these processes. With a `target`, they would be ended. Blocks.
+fn foretell(program: Program, all: &[Unmovable], target: Option<NodeId>) -> Vec<Progress> {
+    let Some(first) = all.first() else {
+        return Vec::new();
+    };
+    let has_rest = first.pid != program.pid;
+    if let Some(node) = target.filter(|_| has_rest) {
+        let (pid, comm) = (program.pid, program.comm.escape_debug());
+        let doubt = warns(format!(
+            "whether the rest of {pid} {comm} can move shows only then"
+        ));
+        let report = Drained {
+            to: node.get().into(),
+            ..stays(program, "")
+        };
+        return all
+            .iter()
+            .map(|one| one.loss("would end"))
+            .chain([doubt, report.into()])
+            .collect();
+    }
+    let mut parts = vec![Failure::Refused(first.refusal.clone()).to_string()];
+    parts.extend(
+        all.iter()
+            .map(|one| format!("{} {} {}", one.pid, one.comm, one.advice())),
+    );
+    parts.extend(has_rest.then(|| "`ssictl drain --end-unmovable` saves the rest".to_owned()));
+    vec![stays(program, &parts.join("; ")).into()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_is_ended_for_a_reason_that_may_pass() {
+        let of = |reason, text| culprit(5, &Refusal::new(reason, text));
+        assert_eq!(of(Reason::Namespace, "process 7"), Some(7));
+        assert_eq!(of(Reason::FileKind, "character device /process 7"), Some(5));
+        assert_eq!(of(Reason::FileKind, "process 7, anonymous [eventfd]"), None);
+        assert_eq!(of(Reason::VforkChild, "process 7"), None);
+    }
+}
