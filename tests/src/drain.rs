@@ -20,6 +20,7 @@ mod trouble;
 mod unmovable;
 pub mod untied;
 mod verdict;
+mod versions;
 pub mod work;
 
 use std::time::Duration;
@@ -63,6 +64,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-jobs", jobs),
         Test::new("drain-unmovable", unmovable::in_tmux),
         Test::new("drain-unmovable-fuse", unmovable::on_fuse),
+        Test::new("drain-versions", versions::preferred),
         Test::new("drain-stop", stop),
         Test::new("drain-empty", empty::nothing_is_left),
         Test::new("drain-scattered", scattered),

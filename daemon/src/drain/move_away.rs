@@ -51,7 +51,7 @@ pub(super) fn without_sockets(failed: About, failure: &Failure) -> Option<About>
 }
 
 /// The other nodes, in the order in which a drain and its dry run try them for a program: the least loaded first, but those last
-/// where it would lose more than it has to.
+/// where it would lose more than it has to, or find other versions of what it has loaded.
 struct Targets<'a> {
     drainer: &'a Drainer,
     moves: &'a Moves,
@@ -90,14 +90,22 @@ impl<'a> Targets<'a> {
         };
         while let Some(node) = self.untried.pop_front() {
             match self.drainer.placement.rehearse(about, node).await {
-                Ok(plan) if plan.may_be_improved => self.second_best.push((about, plan)),
+                Ok(plan) if plan.may_be_improved || plan.versions.count() > 0 => {
+                    self.second_best.push((about, plan));
+                }
                 Ok(plan) if self.take(&plan) => return Ok((about, plan)),
                 Ok(_) => {}
                 Err(f) => self.refused(f)?,
             }
         }
-        self.second_best
-            .sort_by_key(|(about, plan)| (about.could_not_listen, plan.losses.len()));
+        self.second_best.sort_by_key(|(about, plan)| {
+            (
+                about.could_not_listen,
+                plan.losses.len(),
+                plan.may_be_improved,
+                plan.versions.count(),
+            )
+        });
         while !self.second_best.is_empty() {
             let (about, plan) = self.second_best.remove(0);
             if self.take(&plan) {

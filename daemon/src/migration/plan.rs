@@ -10,6 +10,7 @@ pub mod cpus;
 pub mod memory;
 pub mod paths;
 pub mod survey;
+pub mod versions;
 
 use std::collections::BTreeSet;
 
@@ -29,6 +30,8 @@ pub struct MovePlan {
     pub segments: SegmentRoom,
     /// What it takes of [`Fit::shm_room`].
     pub shm_bytes: u64,
+    /// The loaded software that is different at the target.
+    pub versions: versions::OtherVersions,
     /// The names of the terminals, connections and files that stay open on the source.
     pub losses: BTreeSet<String>,
     /// Whether some of them stay because of this target.

@@ -9,6 +9,7 @@ use unum_api::failure::Failure;
 
 use super::{Order, OutgoingMigrations, PREPARE_IN, busy, cancel};
 use crate::migration::plan::MovePlan;
+use crate::migration::plan::versions::OtherVersions;
 use crate::migration::{directories, shared_mounts};
 use crate::module::failure;
 use crate::process::proc::{self, Mark};
@@ -165,6 +166,8 @@ impl OutgoingMigrations {
             .await;
         let forecast = forecast.map_err(|e| failure(order.pid, e))?;
         let note = note_on_copies(&ids, &request.files, &answer.equal);
+        let versions = OtherVersions::among(&request.files, &answer.equal);
+        let note = versions.add_to(note);
         let cpus = target.load().map(|load| load.0.processors);
         let note = with_cpus(note, own_cpus(), cpus);
         let note = and(note, around.survey.cpus.judge(order.to, &fit.cpus)?);
@@ -206,6 +209,7 @@ impl OutgoingMigrations {
             fit,
             segments: forecast.segments,
             shm_bytes,
+            versions,
             losses,
             may_be_improved,
             note,
