@@ -55,6 +55,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-attach", attach::login),
         Test::new("drain-attach-moves", attach::moves),
         Test::new("drain-attach-reboot", attach::reboot),
+        Test::new("attach-screen", attach::screen).on(Leg::Everyday),
         Test::new("check-kernel", check::kernel),
         Test::new("check-setup", check::setup),
         Test::new("check-signature", check::signature),

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Idle logins that are attached to a tmux. A reboot of the cluster ends them first, so that the server moves without a loss.
+//! Idle logins that are attached to a tmux or a screen. A reboot of the cluster ends them first, so that the server moves without a
+//! loss.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use unum_api::failure::Failure;
 
 use super::Drainer;
 use crate::placement::reports::describe;
-use crate::process::idle_login::{TMUX_CLIENT, is_idle};
+use crate::process::idle_login::{CLIENTS, SCREEN, is_idle};
 use crate::process::proc;
 use crate::this_node::blocking;
 use crate::transport::messages::Drained;
@@ -29,7 +30,9 @@ pub(super) struct Attached(BTreeSet<String>);
 impl Attached {
     /// Removes from the losses of a program what it closes when these clients are detached.
     pub(super) fn discount(&self, comm: &str, losses: &mut BTreeSet<String>) {
-        if comm == TMUX_SERVER && !self.0.is_disjoint(losses) {
+        if comm == SCREEN {
+            losses.retain(|name| !self.0.contains(name));
+        } else if comm == TMUX_SERVER && !self.0.is_disjoint(losses) {
             // The client that has started the server is connected by a pair without a name.
             let is_socket = |name: &str| {
                 name == "unix socket"
@@ -40,19 +43,23 @@ impl Attached {
     }
 }
 
+fn is_client(pid: u32) -> bool {
+    CLIENTS.contains(&&*proc::comm(pid))
+}
+
 /// Hangs up a login. Its shells come first, so that none runs its next command when the client ends. Blocks.
 fn hang_up(mut login: Vec<u32>) {
-    login.sort_by_cached_key(|pid| proc::comm(*pid) == TMUX_CLIENT);
+    login.sort_by_cached_key(|pid| is_client(*pid));
     for pid in login {
         let _ = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGHUP);
     }
 }
 
-/// The first process of each pane of each tmux. Blocks.
+/// The first process of each pane of each tmux or screen. Blocks.
 fn panes() -> Vec<Drained> {
     let is_pane = |pid: &u32| {
         proc::terminal(*pid).is_some()
-            && proc::parent(*pid).is_some_and(|p| proc::comm(p) == TMUX_SERVER)
+            && proc::parent(*pid).is_some_and(|p| [TMUX_SERVER, SCREEN].contains(&&*proc::comm(p)))
     };
     proc::all().filter(is_pane).map(describe).collect()
 }
@@ -72,7 +79,7 @@ impl Drainer {
                 .filter(|p| is_idle(p.pid))
                 .map(|p| proc::family(p.pid))
             {
-                match login.iter().find(|pid| proc::comm(**pid) == TMUX_CLIENT) {
+                match login.iter().find(|pid| is_client(**pid)) {
                     Some(&client) if dry_run => attached.0.extend(proc::terminal(client)),
                     Some(&client) => {
                         watched.get_or_insert_with(panes);

@@ -8,12 +8,16 @@ use super::proc;
 use super::stat::Stat;
 
 /// The name that a client of tmux gives itself.
-pub const TMUX_CLIENT: &str = "tmux: client";
+const TMUX_CLIENT: &str = "tmux: client";
+/// The name of both the client and the server of screen. Only the client has a terminal.
+pub const SCREEN: &str = "screen";
+/// The names of the clients that only show what a server runs.
+pub const CLIENTS: [&str; 2] = [TMUX_CLIENT, SCREEN];
 const LOGINS: [&str; 4] = ["sshd", "sshd-session", "login", "cockpit-bridge"];
 const SHELLS: [&str; 8] = ["sh", "bash", "dash", "zsh", "fish", "ksh", "csh", "tcsh"];
 
-/// Whether the program `pid` is a login that only waits at a prompt, is attached to a tmux or a kept terminal, or checks or
-/// follows the reboot of the cluster. Blocks.
+/// Whether the program `pid` is a login that only waits at a prompt, is attached to a tmux, a screen or a kept terminal, or
+/// checks or follows the reboot of the cluster. Blocks.
 pub fn is_idle(pid: u32) -> bool {
     let is_login = |parent| LOGINS.contains(&proc::comm(parent).as_str());
     if !proc::parent(pid).is_some_and(is_login) {
@@ -21,12 +25,12 @@ pub fn is_idle(pid: u32) -> bool {
     }
     let family = proc::family(pid);
     let has = |name: &str| family.iter().any(|pid| proc::comm(*pid) == name);
-    let (has_tmux, has_ssictl) = (has(TMUX_CLIENT), has("ssictl"));
+    let (has_client, has_ssictl) = (CLIENTS.into_iter().any(has), has("ssictl"));
     let waits = |pid: u32| {
         let comm = proc::comm(pid);
         let status = fs::read_to_string(proc::directory(pid).join("status")).unwrap_or_default();
         let is_asleep = status.contains("\nState:\tS");
-        let may_wait = SHELLS.contains(&comm.as_str()) || comm == TMUX_CLIENT;
+        let may_wait = SHELLS.contains(&comm.as_str()) || CLIENTS.contains(&comm.as_str());
         // Reading the arguments of a process may block for as long as it waits for a file server.
         if comm != "ssictl" && !(is_asleep && may_wait) {
             return ["sudo", "su"].contains(&comm.as_str()) || comm == "tee" && has_ssictl;
@@ -39,7 +43,7 @@ pub fn is_idle(pid: u32) -> bool {
             &arguments,
             Stat::of(pid).is_some_and(|stat| stat.terminal != 0),
             // A script that waits for its tmux has more to do.
-            !has_tmux && proc::family(pid).len() > 1,
+            !has_client && proc::family(pid).len() > 1,
         )
     };
     family.iter().copied().all(waits)
@@ -53,6 +57,7 @@ fn only_waits(comm: &str, arguments: &[&str], has_terminal: bool, is_wrapper: bo
             arguments,
             ["cluster", "reboot", ..] | ["check" | "attach", ..]
         ),
+        SCREEN => has_terminal,
         TMUX_CLIENT => {
             let is_of_script =
                 |word: &&str| ["wait", "wait-for", "run", "run-shell"].contains(word);

@@ -170,3 +170,27 @@ pub(super) fn reboot(cluster: &Cluster) -> Result<()> {
     ask(&mut viewer, "echo $x on $(uname -n)", "42 on n1")?;
     log_out(viewer)
 }
+
+/// A screen is no obstacle for a reboot of the cluster, whether the login has started it or has attached later.
+pub(super) fn screen(cluster: &Cluster) -> Result<()> {
+    cluster.on_all(&cluster.nodes(), |on| {
+        cluster.sh(on, "systemd-tmpfiles --create --prefix /run/screen")
+    })?;
+    for command in ["screen sleep 4003", "screen -r"] {
+        let ssh = ["ssh", "-tt", "n1", &format!("TERM=vt100 exec {command}")];
+        let mut login = Proc::start(cluster, &Start::system(&ssh).home(N3).io(Io::Terminal))?;
+        as_user(
+            cluster,
+            N1,
+            "until screen -ls | grep Attached; do sleep 0.5; done",
+        )?;
+        let said = cluster.sh(N1, "ssictl cluster reboot --dry-run 2>&1")?;
+        ensure!(
+            said.contains("n1: ") && !said.contains("screen"),
+            "{command}: {said}"
+        );
+        cluster.sh(N1, &format!("pkill -HUP -fx '{command}'"))?;
+        login.wait_end(SOON)?;
+    }
+    as_user(cluster, N1, "screen -X quit").map(drop)
+}
