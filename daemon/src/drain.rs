@@ -5,6 +5,7 @@
 mod after_boot;
 mod attached;
 mod bring_back;
+mod convoys;
 mod cordon;
 pub mod dependents;
 mod detach_rest;
@@ -322,12 +323,17 @@ impl Drainer {
         send_all(to, Vec::from_iter(staying.into_iter().map(Progress::from))).await;
         let ends = plan.end_unmovable && !plan.strict;
         let programs = self.settle_unmovable(moves, programs, ends, to).await;
+        let (mut convoys, programs) = self.convoys(moves.user, programs).await?;
+        for program in convoys.iter().flatten() {
+            moves.ledger().watch(&stays(program.clone(), ""));
+        }
         let (programs, scattered) = self.movable(moves, programs, to).await;
-        let move_one = move |program: Program| {
+        convoys.extend(programs.into_iter().map(|alone| vec![alone]));
+        let move_one = move |convoy: Vec<Program>| {
             let (drainer, moves, to) = (Arc::clone(self), Arc::clone(moves), to.clone());
-            async move { drainer.drain_one(&moves, program, &to).await }
+            async move { drainer.drain_convoy(&moves, convoy, &to).await }
         };
-        move_each(programs, to, move_one).await;
+        move_each(convoys, to, move_one).await;
         // Now this node has the most room for their parts.
         for program in scattered {
             if let Some(report) = self.drain_scattered(moves, program, to).await {

@@ -242,7 +242,7 @@ impl Kmod {
     /// [`Error::Refused`] and the rest of [`Error`].
     pub async fn migrate(
         &self,
-        pid: u32,
+        (pid, companions): (u32, &[u32]),
         to: NodeId,
         token: u64,
         (files, forwarded): (&[FileId], &[FileId]),
@@ -251,6 +251,7 @@ impl Kmod {
     ) -> Result<(), Error> {
         let answer = self
             .call(Cmd::Migrate, &|w| {
+                w.bytes(Attr::Companions, companions.as_bytes())?;
                 for attr in manner {
                     w.bytes(*attr, &[])?;
                 }
@@ -287,13 +288,14 @@ impl Kmod {
     /// [`Error::Refused`] and the rest of [`Error`].
     pub async fn why(
         &self,
-        pid: u32,
+        (pid, companions): (u32, &[u32]),
         to: Option<NodeId>,
         leave_children: bool,
         devices: &[Device],
     ) -> Result<(), Error> {
         let answer = self
             .call(Cmd::Why, &|w| {
+                w.bytes(Attr::Companions, companions.as_bytes())?;
                 w.bytes(Attr::Devices, devices.as_bytes())?;
                 if leave_children {
                     w.bytes(Attr::LeaveChildren, &[])?;
@@ -315,11 +317,12 @@ impl Kmod {
     pub async fn expect(
         &self,
         token: u64,
-        (pid, from): (u32, NodeId),
+        (pid, companions, from): (u32, &[u32], NodeId),
         (uids, gids, groups): (&[u32], &[u32], Option<&[u32]>),
         marks: &[FileMark],
     ) -> Result<(), Error> {
         self.call(Cmd::Expect, &|w| {
+            w.bytes(Attr::Companions, companions.as_bytes())?;
             w.u64(Attr::Token, token)?;
             w.u32(Attr::Pid, pid)?;
             w.u32(Attr::Peer, u32::from(from.get()))?;

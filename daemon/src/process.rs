@@ -2,6 +2,7 @@
 
 //! Lists the processes of this node and of the whole cluster, and the programs of users among them.
 
+pub mod bonds;
 pub mod clocks;
 pub(crate) mod fuse;
 pub mod hold;
@@ -16,3 +17,4 @@ pub mod programs;
 pub mod service;
 pub mod stat;
 pub mod ties;
+mod unix_peers;

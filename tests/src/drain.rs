@@ -4,6 +4,7 @@
 
 mod attach;
 pub(crate) mod check;
+mod convoys;
 mod counter;
 mod detach;
 mod empty;
@@ -69,6 +70,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-stop", stop),
         Test::new("drain-empty", empty::nothing_is_left),
         Test::new("drain-scattered", scattered),
+        Test::new("drain-convoy", convoys::bonds),
+        Test::new("drain-convoy-stays", convoys::one_stays),
         Test::new("drain-no-room", no_room),
         Test::new("drain-verdict", verdict::losses),
         Test::new("drain-directory", verdict::open_directory),

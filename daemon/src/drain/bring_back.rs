@@ -10,15 +10,15 @@ use ssi::proto::uapi::{HOME_DEPUTIES, ProcRecord, STATE_GUEST};
 use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
-use super::Drainer;
 use super::ledger::{Ledger, listed};
 use super::move_away::without_sockets;
+use super::{Drainer, convoys};
 use crate::base::user::User;
 use crate::placement::About;
 use crate::placement::reports::{
-    Reports, ToCaller, answer_with, describe, move_each, reporting, send_all, warns,
+    Reports, ToCaller, answer_with, describe, move_each, reporting, send_all, stays, warns,
 };
-use crate::process::programs;
+use crate::process::programs::{self, Program};
 use crate::this_node::blocking;
 use crate::transport::liveness::State;
 use crate::transport::messages::ties::SendHome;
@@ -97,6 +97,34 @@ impl Drainer {
         Some(warns(format!("{pid} {comm} still needs {own} for {names}")))
     }
 
+    /// Moves programs home, in one image.
+    async fn move_home(
+        &self,
+        user: User,
+        convoy: Vec<Program>,
+        home: NodeId,
+        to: &ToCaller,
+    ) -> Result<Vec<Drained>, Failure> {
+        let mut about = convoys::about(user, &convoy)?;
+        let moved = loop {
+            match self.placement.migrate(about, home, false, &|_| {}).await {
+                Ok(moved) => break moved,
+                Err(f) => about = without_sockets(about, &f).ok_or(f)?,
+            }
+        };
+        let mut reports = Vec::new();
+        for program in convoy {
+            let report = Drained {
+                to: home.get().into(),
+                stopped_us: moved.committed_us,
+                ..stays(program, "")
+            };
+            send_all(to, self.left_behind(user, &report).await).await;
+            reports.push(report);
+        }
+        Ok(reports)
+    }
+
     /// Moves the programs that run here and live on without their home `home` to that node.
     async fn send_home(
         self: &Arc<Self>,
@@ -113,40 +141,22 @@ impl Drainer {
         let guests = records.iter().filter(is_meant);
         let guests: BTreeSet<u32> = guests.map(|r| r.pid.get()).collect();
         let tops = blocking(move || programs::tops_among(&guests)).await?;
-        let move_one = move |pid: u32| {
+        let program = |Drained { pid, uid, comm, .. }| Program {
+            pid,
+            uid,
+            comm,
+            service: None,
+        };
+        let programs = tops.into_iter().map(describe).map(program).collect();
+        let (mut all, alone) = self.convoys(user, programs).await?;
+        all.extend(alone.into_iter().map(|program| vec![program]));
+        let move_one = move |convoy| {
             let (drainer, to) = (Arc::clone(self), to.clone());
             async move {
-                let report = describe(pid);
-                let mut about = About {
-                    for_good: true,
-                    ..About::new(pid, user, false)
-                };
-                let moved = loop {
-                    let moved = drainer.placement.migrate(about, home, false, &|_| {}).await;
-                    match moved.as_ref().err().and_then(|f| without_sockets(about, f)) {
-                        Some(again) => about = again,
-                        None => break moved,
-                    }
-                };
-                if moved.is_ok() {
-                    send_all(&to, drainer.left_behind(user, &report).await).await;
-                }
-                match moved {
-                    Ok(moved) => Some(Drained {
-                        to: home.get().into(),
-                        stopped_us: moved.committed_us,
-                        ..report
-                    }),
-                    // It has ended meanwhile.
-                    Err(Failure::NoProcess(_)) => None,
-                    Err(f) => Some(Drained {
-                        why: f.to_string(),
-                        ..report
-                    }),
-                }
+                convoys::or_one_by_one(convoy, |all| drainer.move_home(user, all, home, &to)).await
             }
         };
-        move_each(tops, to, move_one).await;
+        move_each(all, to, move_one).await;
         Ok(())
     }
 }

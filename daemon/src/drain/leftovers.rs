@@ -157,7 +157,11 @@ impl Drainer {
                 return running;
             }
             for program in programs {
-                let answer = self.node.module.why(program.pid, None, false, &[]).await;
+                let answer = self
+                    .node
+                    .module
+                    .why((program.pid, &[]), None, false, &[])
+                    .await;
                 match answer.map_err(|e| failure(program.pid, e)) {
                     // Its children are programs of their own then.
                     Err(Failure::NoProcess(_)) => {

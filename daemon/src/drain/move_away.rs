@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Moves one program of a drain to another node.
+//! Moves one program or convoy of a drain to another node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,7 +11,7 @@ use unum_api::choice::Policy;
 use unum_api::failure::Failure;
 
 use super::moves_of_drain::Moves;
-use super::{Drainer, losses};
+use super::{Drainer, convoys, losses};
 use crate::drain::{ledger, local_files};
 use crate::migration::plan::MovePlan;
 use crate::migration::plan::capacity::NO_ROOM;
@@ -83,11 +83,7 @@ impl<'a> Targets<'a> {
     }
 
     /// The next move to try, for which room is taken.
-    async fn next(&mut self) -> Result<(About, MovePlan), Failure> {
-        let about = About {
-            for_good: true,
-            ..self.moves.about(self.program.pid)
-        };
+    async fn next(&mut self, about: About) -> Result<(About, MovePlan), Failure> {
         while let Some(node) = self.untried.pop_front() {
             match self.drainer.placement.rehearse(about, node).await {
                 Ok(plan) if plan.may_be_improved || plan.versions.count() > 0 => {
@@ -163,13 +159,21 @@ impl Drainer {
         program: Program,
         to: &ToCaller,
     ) -> Option<Drained> {
-        let report = match self.move_away(moves, &program, to).await {
-            Ok(report) => report,
-            Err(Failure::NoProcess(_)) => return None,
-            Err(f) => stays_for(program, &f),
-        };
-        moves.ledger().watch(&report);
-        Some(report)
+        self.drain_convoy(moves, vec![program], to).await.pop()
+    }
+
+    /// The same for programs that belong together.
+    pub(super) async fn drain_convoy(
+        &self,
+        moves: &Moves,
+        convoy: Vec<Program>,
+        to: &ToCaller,
+    ) -> Vec<Drained> {
+        let reports = convoys::or_one_by_one(convoy, |all| self.move_away(moves, all, to)).await;
+        for report in &reports {
+            moves.ledger().watch(report);
+        }
+        reports
     }
 
     /// Checks whether another move may begin.
@@ -180,13 +184,13 @@ impl Drainer {
         self.must_be_cordoned()
     }
 
-    /// Moves a program to the best other node, warns of what it loses, and detaches it unless it is a service.
+    /// Moves programs to the best other node, in one image. After an error, none has moved.
     async fn move_away(
         &self,
         moves: &Moves,
-        program: &Program,
+        convoy: Vec<Program>,
         to: &ToCaller,
-    ) -> Result<Drained, Failure> {
+    ) -> Result<Vec<Drained>, Failure> {
         let turn = self.turns.take().await;
         // The next program can move while the memory of this one follows.
         let on_phase = |phase: &str| {
@@ -194,11 +198,11 @@ impl Drainer {
                 turn.end();
             }
         };
-        let (pid, mut report) = (program.pid, stays(program.clone(), ""));
+        let wanted = convoys::about(moves.user, &convoy)?;
         if !moves.dry_run {
             self.may_begin(moves)?;
         }
-        let look = move || {
+        let look = |pid| {
             let family = proc::family(pid);
             let directories = local_files::unshared_directories(&family);
             (
@@ -206,30 +210,59 @@ impl Drainer {
                 named(family),
             )
         };
-        let (mut lost, mut family) = blocking(look).await?;
-        let mut targets = Targets::new(self, moves, program)?;
-        report.stopped_us = loop {
-            let (about, plan) = targets.next().await?;
-            report.to = plan.to.get().into();
+        let roots = wanted.companions.roots(wanted.pid);
+        let seen = blocking(move || Vec::from_iter(roots.into_iter().map(look))).await?;
+        let mut targets = Targets::new(self, moves, &convoy[0])?;
+        let (plan, mut moved) = loop {
+            let (about, plan) = targets.next(wanted).await?;
             if moves.dry_run {
-                lost.extend(plan.losses);
-                // A listening socket that the target cannot bind has the same name as its connections.
-                if !plan.may_be_improved {
-                    moves.ledger().attached.discount(&program.comm, &mut lost);
-                }
-                let warning = moves.ledger().loss(pid, &program.comm, "may lose", &lost);
-                send_all(to, warning).await;
-                report.memory_bytes = plan.fit.bytes;
-                report.note = plan.note;
-                return Ok(report);
+                break (plan, None);
             }
             let moved = self.placement.migrate(about, plan.to, true, &on_phase);
             match moved.await {
-                Ok(moved) => break moved.committed_us,
+                Ok(moved) => break (plan, Some(moved)),
                 Err(f) => targets.failed(about, plan, f)?,
             }
         };
         turn.end();
+        let mut reports = Vec::new();
+        for (program, (mut lost, family)) in convoy.iter().zip(seen) {
+            let (pid, mut report) = (program.pid, stays(program.clone(), ""));
+            report.to = plan.to.get().into();
+            if let Some(moved) = &mut moved {
+                report.stopped_us = moved.committed_us;
+                let done = self
+                    .after_move(moves, program, report, (lost, family), to)
+                    .await;
+                reports.push(done.unwrap_or_else(|f| stays_for(program.clone(), &f)));
+                continue;
+            }
+            lost.extend(plan.losses_of(pid, pid == wanted.pid));
+            // A listening socket that the target cannot bind has the same name as its connections.
+            if !plan.may_be_improved {
+                moves.ledger().attached.discount(&program.comm, &mut lost);
+            }
+            let warning = moves.ledger().loss(pid, &program.comm, "may lose", &lost);
+            send_all(to, warning).await;
+            if pid == wanted.pid {
+                report.memory_bytes = plan.fit.bytes;
+                report.note.clone_from(&plan.note);
+            }
+            reports.push(report);
+        }
+        Ok(reports)
+    }
+
+    /// Warns of what a program loses, and detaches it unless it is a service.
+    async fn after_move(
+        &self,
+        moves: &Moves,
+        program: &Program,
+        report: Drained,
+        (lost, mut family): (BTreeSet<String>, BTreeMap<u32, String>),
+        to: &ToCaller,
+    ) -> Result<Drained, Failure> {
+        let pid = program.pid;
         // It may have started others until it was stopped.
         for (member, comm) in blocking(move || named(proc::family(pid))).await? {
             family.entry(member).or_insert(comm);

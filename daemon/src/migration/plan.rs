@@ -12,7 +12,7 @@ pub mod paths;
 pub mod survey;
 pub mod versions;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ssi::proto::id::NodeId;
 
@@ -34,8 +34,25 @@ pub struct MovePlan {
     pub versions: versions::OtherVersions,
     /// The names of the terminals, connections and files that stay open on the source.
     pub losses: BTreeSet<String>,
+    /// The names that belong to each program of a convoy, as far as that is known.
+    pub of_programs: BTreeMap<u32, BTreeSet<String>>,
     /// Whether some of them stay because of this target.
     pub may_be_improved: bool,
     /// What is different after the move without being lost; empty if nothing is.
     pub note: String,
+}
+
+impl MovePlan {
+    /// The losses of one program of the convoy. Those of no known program count for the first one.
+    pub fn losses_of(&self, pid: u32, is_first: bool) -> impl Iterator<Item = String> {
+        let is_its = move |name: &&String| {
+            let mut losers = self
+                .of_programs
+                .iter()
+                .filter(|of| of.1.contains(*name))
+                .peekable();
+            is_first && losers.peek().is_none() || losers.any(|of| *of.0 == pid)
+        };
+        self.losses.iter().filter(is_its).cloned()
+    }
 }

@@ -21,6 +21,7 @@ use unum_api::failure::{Failure, Refusal};
 use self::files::mapped_files;
 use self::pause::Paused;
 use self::under_way::UnderWay;
+use crate::migration::companions::Companions;
 use crate::migration::directories;
 use crate::migration::file_hashes::FileHashes;
 use crate::migration::members;
@@ -67,6 +68,8 @@ const CANCEL_PAUSE: Duration = Duration::from_secs(1);
 pub struct Order {
     /// Number of the process.
     pub pid: u32,
+    /// The programs that move with it.
+    pub companions: Companions,
     /// The home node of the process.
     pub home: NodeId,
     /// This node, which is the source.
@@ -95,9 +98,10 @@ impl Order {
         children.into_iter().chain(for_good).collect()
     }
 
-    /// The processes that move: the process itself, and its descendants unless they stay.
+    /// The processes that move: the process itself, its companions, and their descendants unless they stay.
     async fn processes(self) -> Vec<u32> {
-        let found = spawn_blocking(move || proc::moving(self.pid, self.leave_children)).await;
+        let found =
+            spawn_blocking(move || self.companions.moving(self.pid, self.leave_children)).await;
         found.unwrap_or_else(|_| vec![self.pid])
     }
 }
@@ -355,6 +359,17 @@ impl OutgoingMigrations {
         let owner = members::owner(pids.clone()).await?;
         let dirs = spawn_blocking(move || directories::working(&pids)).await;
         let dirs = dirs.unwrap_or_default();
+        let (mut session, mut companions) = (around.session.clone(), Vec::new());
+        if !order.companions.is_empty() {
+            // Each program keeps its own session.
+            let look = move || {
+                (
+                    sessions::of(&proc::family(order.pid)),
+                    order.companions.describe(order.pid),
+                )
+            };
+            (session, companions) = spawn_blocking(look).await.map_err(|_| busy())?;
+        }
         // The clocks are read last: the clocks that the process sees at the target lag by the time that the request
         // takes.
         let clocks = clocks::of(order.pid);
@@ -374,7 +389,8 @@ impl OutgoingMigrations {
             series: order.series,
             owner: Some(Box::new(owner.into())),
             mounts: around.mounts.iter().map(|m| m.1.clone()).collect(),
-            session: around.session.clone().map(Box::new),
+            session: session.map(Box::new),
+            companions,
             address: around.address.map(Into::into),
             needs: Some(Box::new(around.survey.needs.clone())),
         })
@@ -422,7 +438,9 @@ impl OutgoingMigrations {
             let (pid, to, mut manner) = (order.pid, order.to, order.manner());
             manner.extend(known.common_shm.then_some(Attr::CommonShm));
             manner.extend(known.pauses.then_some(Attr::Pause));
-            let begun = self.module.migrate(pid, to, token, files, devices, &manner);
+            let begun =
+                self.module
+                    .migrate((pid, &order.companions), to, token, files, devices, &manner);
             match begun.await {
                 Ok(()) => return Input::Begun(Ok(())),
                 Err(module::Error::Timeout(_)) => return Input::Doubt(false),

@@ -2,6 +2,7 @@
 
 //! Migrations at their target node: prepares for processes, and forgets those that do not arrive.
 
+mod companions;
 mod request;
 
 use std::collections::BTreeSet;
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 use unum_api::failure::Failure;
 use unum_api::session::has_common_shm;
 
+use self::companions::Admitted;
 use self::request::{check, look};
 use crate::base::accounts;
 use crate::base::guest_policy::Policy;
@@ -135,13 +137,14 @@ impl IncomingMigrations {
             session,
             address,
             needs,
+            companions,
         } = request;
         // Computed first: the clocks of the process lag by any time that passes before this line.
         let clocks = Clocks {
             monotonic_ns,
             boottime_ns,
         };
-        let offsets = clocks.offsets_from(&Clocks::now());
+        let now = Clocks::now();
         let home = check(pid, home, &files, &dirs)?;
         self.may_come(home, &uids)?;
         let gids = owner.as_ref().map_or(vec![fsgid], |o| o.gids.clone());
@@ -162,6 +165,9 @@ impl IncomingMigrations {
         }
         let record = records.iter().find(|r| r.pid.get() == pid);
         let stub = self.admit(pid, home, record)?;
+        let companions = self
+            .admit_companions(&companions, (home, stub), (clocks, now), &records)
+            .await?;
         // Deputies that wait here have their mounts.
         let own_root = (!stub && is_apart(pid)).then(|| proc::living(pid).join("root"));
         let guest_mounts = match stub {
@@ -234,7 +240,7 @@ impl IncomingMigrations {
         if let Err(f) = self
             .let_in(
                 token,
-                (pid, from),
+                (pid, &companions, from),
                 (&uids, &gids, counting.as_deref()),
                 &marks,
                 stub.then_some(NewStub {
@@ -242,7 +248,7 @@ impl IncomingMigrations {
                     uid,
                     is_home: home == self.own,
                     token,
-                    clocks: offsets,
+                    clocks: clocks.offsets_from(&now),
                     mounts: guest_mounts,
                     network,
                 }),
@@ -477,26 +483,32 @@ impl IncomingMigrations {
     async fn let_in(
         &self,
         token: u64,
-        (pid, from): (u32, NodeId),
+        (pid, companions, from): (u32, &[Admitted], NodeId),
         owner: (&[u32], &[u32], Option<&[u32]>),
         marks: &[FileMark],
         stub: Option<NewStub>,
     ) -> Result<(), Failure> {
-        let told = self.module.expect(token, (pid, from), owner, marks).await;
+        let others = Vec::from_iter(companions.iter().map(|one| one.pid));
+        let told = self
+            .module
+            .expect(token, (pid, &others, from), owner, marks)
+            .await;
         told.map_err(|e| {
             let text = format!("{:#}", anyhow::Error::from(e));
             Failure::refused(Reason::TargetRefused, text)
         })?;
-        match stub {
-            Some(stub) if self.own.allocates(pid) => {
+        let Some(first) = stub else { return Ok(()) };
+        let mut stubs = Vec::from_iter(companions.iter().map(|one| one.stub(&first)));
+        stubs.insert(0, first);
+        for stub in stubs {
+            if self.own.allocates(stub.pid) {
                 // Its number becomes free for the stub.
-                let ended = self.module.unkeep(pid, Some(from)).await;
+                let ended = self.module.unkeep(stub.pid, Some(from)).await;
                 ended.map_err(|e| Failure::refused(Reason::TargetRefused, e.to_string()))?;
-                self.start_stub(&stub).await
             }
-            Some(stub) => self.start_stub(&stub).await,
-            None => Ok(()),
+            self.start_stub(&stub).await?;
         }
+        Ok(())
     }
 
     async fn start_stub(&self, new: &NewStub) -> Result<(), Failure> {

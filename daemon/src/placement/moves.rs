@@ -15,6 +15,7 @@ use super::Placement;
 use crate::base::audit;
 use crate::base::quota::Permit;
 use crate::base::user::User;
+use crate::migration::companions::Companions;
 use crate::migration::members;
 use crate::migration::plan::MovePlan;
 use crate::migration::route::{MAX_FORWARDS, Route, route};
@@ -43,6 +44,8 @@ const QUESTION_PAUSE: Duration = Duration::from_millis(50);
 pub struct About {
     /// Number of the process.
     pub pid: u32,
+    /// The programs that move with it. Only a drain and the way back name some, and other nodes are not told.
+    pub companions: Companions,
     /// The user who asks.
     pub user: User,
     /// How often the request may still be forwarded.
@@ -60,6 +63,7 @@ impl About {
     pub fn new(pid: u32, user: User, leave_children: bool) -> Self {
         Self {
             pid,
+            companions: Companions::NONE,
             user,
             forwards_left: MAX_FORWARDS,
             leave_children,
@@ -150,6 +154,9 @@ impl Placement {
     ) -> Result<Migrated, Failure> {
         match self.route(about.pid).await? {
             Route::Here => self.migrate_from_here(about, to, wait, on_phase).await,
+            Route::Node(_) if !about.companions.is_empty() => {
+                Err(Failure::refused(Reason::Moving, ""))
+            }
             Route::Node(node) => {
                 let peer = self.next(about, node)?;
                 let request = about.pass_on(Some(to), wait);
@@ -180,19 +187,26 @@ impl Placement {
         on_phase: OnPhase<'_>,
     ) -> Result<Migrated, Failure> {
         let result = self.move_from_here(about, to, wait, on_phase).await;
-        self.node.audit.record(audit::Event::Migrate {
-            pid: about.pid,
-            to: to.get(),
-            uid: about.user.uid,
-            outcome: outcome(&result, audit::MOVED),
-        });
+        for pid in about.companions.roots(about.pid) {
+            self.node.audit.record(audit::Event::Migrate {
+                pid,
+                to: to.get(),
+                uid: about.user.uid,
+                outcome: outcome(&result, audit::MOVED),
+            });
+        }
         result
     }
 
     /// Checks whether the process has something that cannot move.
     async fn can_move(&self, about: About, to: Option<NodeId>) -> Result<(), Failure> {
         let (module, devices) = (&self.node.module, shared_mounts::devices());
-        let asked = module.why(about.pid, to, about.leave_children, &devices);
+        let asked = module.why(
+            (about.pid, &about.companions),
+            to,
+            about.leave_children,
+            &devices,
+        );
         asked.await.map_err(|e| failure(about.pid, e))?;
         blocking(move || fuse::must_map_none(&proc::moving(about.pid, about.leave_children)))
             .await??;
@@ -213,6 +227,7 @@ impl Placement {
         let home = NodeId::of_pid(pid).ok_or(Failure::NoProcess(pid))?;
         let order = Order {
             pid,
+            companions: about.companions,
             home,
             from: self.node.own(),
             to,
@@ -347,7 +362,9 @@ impl Placement {
                 self.permitted(about)?;
                 let question = self.question(about).await?;
                 self.can_move(about, None).await?;
-                let pids = blocking(move || proc::moving(about.pid, about.leave_children)).await?;
+                let pids =
+                    blocking(move || about.companions.moving(about.pid, about.leave_children))
+                        .await?;
                 members::owner(pids).await?;
                 drop(question);
                 Ok((self.node.own(), String::new()))
@@ -373,8 +390,14 @@ impl Placement {
 /// got from its parent, it may use later. If none stays, the module takes along what only they use.
 async fn uses_ipc(about: About) -> Result<(), Failure> {
     let look = move || {
-        let mut users = proc::moving(about.pid, about.leave_children);
-        let mut copies = proc::copies(about.pid);
+        let mut users = about.companions.moving(about.pid, about.leave_children);
+        let mut copies = Vec::from_iter(
+            about
+                .companions
+                .roots(about.pid)
+                .into_iter()
+                .flat_map(proc::copies),
+        );
         copies.retain(|copy| !users.contains(copy));
         if copies.is_empty() {
             return None;

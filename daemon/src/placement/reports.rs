@@ -100,7 +100,7 @@ pub(crate) async fn answer_with(
 /// Moves programs, several at the same time, and reports what became of each. `move_one` returns nothing for one that has ended.
 pub(crate) async fn move_each<T, F>(programs: Vec<T>, to: &ToCaller, move_one: impl Fn(T) -> F)
 where
-    F: Future<Output = Option<Drained>> + Send + 'static,
+    F: Future<Output: IntoIterator<Item = Drained, IntoIter: Send> + Send> + Send + 'static,
 {
     let room = Arc::new(Semaphore::new(AT_ONCE));
     let mut moves = JoinSet::new();
@@ -108,7 +108,7 @@ where
         let (room, to, moved) = (Arc::clone(&room), to.clone(), move_one(program));
         moves.spawn(async move {
             let _turn = room.acquire().await;
-            if let Some(report) = moved.await {
+            for report in moved.await {
                 let _ = to.send(Ok(report.into())).await;
             }
         });

@@ -50,9 +50,14 @@ impl Clocks {
 
 /// The clocks as a process of this node sees them. A guest sees the clocks of its home node.
 pub fn of(pid: u32) -> Clocks {
+    shifted(pid, Clocks::now)
+}
+
+/// The clocks `base`, with the offsets of a process.
+pub fn shifted(pid: u32, base: fn() -> Clocks) -> Clocks {
     let text =
         fs::read_to_string(super::proc::living(pid).join("timens_offsets")).unwrap_or_default();
-    let mut clocks = Clocks::now();
+    let mut clocks = base();
     for line in text.lines() {
         let mut words = line.split_whitespace();
         let (Some(name), Some(Ok(s)), Some(Ok(ns))) = (

@@ -29,9 +29,9 @@ use crate::transport::messages::load::Load;
 
 pub use crate::module::MAX_PROCESSES;
 pub use crate::transport::messages::migration::{
-    Address, Cancel, Directories, Drain, Drained, File, FileIdentity, Host, List, MAX_DIRS,
-    MAX_FILES, Migrate, Migrated, Mount, Movable, Place, Prepare, Prepared, Process, Processes,
-    Progress, Session,
+    Address, Cancel, Companion, Directories, Drain, Drained, File, FileIdentity, Host, List,
+    MAX_DIRS, MAX_FILES, Migrate, Migrated, Mount, Movable, Place, Prepare, Prepared, Process,
+    Processes, Progress, Session,
 };
 pub use failed::{Failed, FailedKind};
 

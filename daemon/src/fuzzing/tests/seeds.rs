@@ -143,6 +143,7 @@ fn messages() -> Vec<Seed> {
         owner: Some(Box::new(owner)),
         address: None,
         needs: Some(Box::default()),
+        companions: vec![Default::default()],
         mounts: vec![Mount {
             path: b"/home".to_vec(),
             fs_type: "nfs4".to_owned(),

@@ -2,7 +2,7 @@
 
 //! Goes through a move up to the point where its processes would be stopped.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use ssi::proto::uapi::{FileId, Reason};
 use unum_api::failure::Failure;
@@ -13,7 +13,6 @@ use crate::migration::plan::versions::OtherVersions;
 use crate::migration::{directories, shared_mounts};
 use crate::module::failure;
 use crate::process::proc::{self, Mark};
-use crate::process::ties;
 use crate::transport::messages::{Answer, Directories, File, Host, Prepare, Prepared, Request};
 use crate::transport::peer::Peer;
 
@@ -162,7 +161,7 @@ impl OutgoingMigrations {
         let (pids, manner) = (order.processes().await, order.manner());
         let forecast = self
             .module
-            .forecast(&pids, order.to, &devices, &manner)
+            .forecast(&pids, &order.companions, order.to, &devices, &manner)
             .await;
         let forecast = forecast.map_err(|e| failure(order.pid, e))?;
         let note = note_on_copies(&ids, &request.files, &answer.equal);
@@ -188,14 +187,17 @@ impl OutgoingMigrations {
         }
         let mut losses = around.survey.losses(&fit);
         let may_be_improved = !losses.is_empty() || answer.mounted.contains(&false);
+        let mut of_programs = BTreeMap::new();
         if order.for_good {
-            let named = self
-                .file_hashes
-                .job(move |_| ties::likely_to_stay(&pids, &devices, forecast.staying.as_ref()));
-            losses.extend(named.await.ok_or_else(busy)?);
-            if let Some(kept) =
-                proc::terminal_led_by(order.pid).filter(|_| forecast.keeps_terminals)
-            {
+            let named = self.file_hashes.job(move |_| {
+                order
+                    .companions
+                    .likely_to_stay(order.pid, &devices, forecast.staying.as_ref())
+            });
+            of_programs = named.await.ok_or_else(busy)?;
+            losses.extend(of_programs.values().flatten().cloned());
+            let roots = of_programs.keys().filter(|_| forecast.keeps_terminals);
+            for kept in roots.filter_map(|root| proc::terminal_led_by(*root)) {
                 losses.remove(&kept);
             }
             losses.extend(
@@ -212,6 +214,7 @@ impl OutgoingMigrations {
             versions,
             losses,
             may_be_improved,
+            of_programs,
             note,
         })
     }

@@ -95,6 +95,27 @@ pub struct Prepare {
     /// Its memory and its open files.
     #[prost(message, optional, boxed, tag = "30")]
     pub needs: Option<Box<Needs>>,
+    /// The other programs of its convoy. Its files, directories, mounts and needs include theirs. A node that skips this field
+    /// has a module to which no convoy is sent.
+    #[prost(message, repeated, tag = "70")]
+    pub companions: Vec<Companion>,
+}
+
+/// A program that moves with another one.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Companion {
+    /// PID of its first process.
+    #[prost(uint32, tag = "1")]
+    pub pid: u32,
+    /// How far its monotonic clock is ahead of the other program's, in nanoseconds.
+    #[prost(int64, tag = "2")]
+    pub monotonic_ns: i64,
+    /// The same for its boot-time clock.
+    #[prost(int64, tag = "3")]
+    pub boottime_ns: i64,
+    /// The cluster session in which it was started.
+    #[prost(message, optional, boxed, tag = "4")]
+    pub session: Option<Box<Session>>,
 }
 
 /// The own address of a program.

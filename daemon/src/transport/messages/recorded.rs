@@ -120,6 +120,7 @@ fn requests() -> Vec<Request> {
             session: None,
             address: None,
             needs: None,
+            companions: Vec::new(),
         }),
         Request::Cancel(Cancel { token: 9 }),
         Request::List(List {}),

@@ -1,0 +1,159 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Forms the convoys of a drain and of the way back. Programs that cannot move together move one by one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ssi::proto::id::NodeId;
+use ssi::proto::uapi::{HOME_DEPUTIES, MAX_COMPANIONS, Reason};
+use unum_api::failure::Failure;
+
+use super::Drainer;
+use crate::base::user::User;
+use crate::migration::companions::Companions;
+use crate::migration::network;
+use crate::placement::About;
+use crate::placement::reports::stays_for;
+use crate::process::bonds::{Tables, groups};
+use crate::process::proc;
+use crate::process::programs::Program;
+use crate::this_node::blocking;
+use crate::transport::messages::Drained;
+
+/// The request to move these programs for good, in one image.
+pub(super) fn about(user: User, convoy: &[Program]) -> Result<About, Failure> {
+    let pids = Vec::from_iter(convoy.iter().map(|p| p.pid));
+    let (first, others) = pids.split_first().ok_or(Failure::NoProcess(0))?;
+    let too_many = || {
+        Failure::Unavailable(format!(
+            "more than {} programs belong together",
+            MAX_COMPANIONS + 1
+        ))
+    };
+    Ok(About {
+        for_good: true,
+        companions: Companions::new(others).ok_or_else(too_many)?,
+        ..About::new(*first, user, false)
+    })
+}
+
+/// Notes in the report about a program with which others it moves, or why it does not.
+fn note(report: &mut Drained, convoy: &[Program], failure: Option<&Failure>) {
+    let others = convoy.iter().filter(|p| p.pid != report.pid);
+    let mut others = others.map(|p| p.pid.to_string());
+    let mut named = Vec::from_iter(others.by_ref().take(5)).join(", ");
+    if others.next().is_some() {
+        named += " and more";
+    }
+    let text = match failure {
+        _ if named.is_empty() => return,
+        None => format!("together with {named}"),
+        Some(why) => format!("not together with {named}: {why}"),
+    };
+    if report.to == 0 {
+        report.why = format!("{}; {text}", report.why);
+    } else {
+        let between = if report.note.is_empty() { "" } else { "; " };
+        report.note = format!("{text}{between}{}", report.note);
+    }
+}
+
+/// Whether a program may have been refused only for what it shares with others.
+fn may_need_others(failure: &Failure) -> bool {
+    let shared = [
+        Reason::SharedMapping,
+        Reason::FileKind,
+        Reason::FileLock,
+        Reason::SysvIpc,
+    ];
+    matches!(failure, Failure::Refused(r) if shared.contains(&r.reason))
+}
+
+impl Drainer {
+    /// Sorts programs that run here into convoys, and those that move alone or not at all.
+    pub(super) async fn convoys(
+        &self,
+        user: User,
+        programs: Vec<Program>,
+    ) -> Result<(Vec<Vec<Program>>, Vec<Program>), Failure> {
+        // A module of netlink protocol 6 would move only the first program.
+        if programs.len() < 2 || self.node.module.version() < 7 {
+            return Ok((Vec::new(), programs));
+        }
+        let records = self.node.records().await?.into_iter();
+        let detached = records.filter(|r| r.at_home.get() != HOME_DEPUTIES);
+        let detached = BTreeSet::from_iter(detached.map(|r| r.pid.get()));
+        let all = programs.clone();
+        let find = move || {
+            let (tables, mut alike) = (Tables::read(), BTreeMap::<_, Vec<_>>::new());
+            for p in all {
+                let home = (NodeId::of_pid(p.pid), detached.contains(&p.pid));
+                let of_machine = p.service.clone().filter(|service| service.user.is_none());
+                let (key, uses) = (
+                    (p.uid, home, of_machine, network::address_of(p.pid)),
+                    tables.uses(p.pid),
+                );
+                alike.entry(key).or_default().push((p, uses));
+            }
+            Vec::from_iter(
+                alike
+                    .into_values()
+                    .flat_map(groups)
+                    .filter(|group| group.len() > 1),
+            )
+        };
+        let mut convoys = Vec::new();
+        for group in blocking(find).await? {
+            // One that stays must not keep the others apart.
+            let mut able = Vec::new();
+            for one in group {
+                let alone = about(user, std::slice::from_ref(&one.0))?;
+                let refusal = self.placement.why(alone, None).await.err();
+                able.extend(refusal.as_ref().is_none_or(may_need_others).then_some(one));
+            }
+            let found = groups(able).into_iter().filter(|group| group.len() > 1);
+            convoys.extend(found.map(|group| Vec::from_iter(group.into_iter().map(|one| one.0))));
+        }
+        let together = BTreeSet::from_iter(convoys.iter().flatten().map(|p| p.pid));
+        let alone = programs.into_iter().filter(|p| !together.contains(&p.pid));
+        Ok((convoys, alone.collect()))
+    }
+}
+
+/// Has `move_all` move a convoy. If that fails, it tries again without the programs that have ended, and then with each alone.
+pub(super) async fn or_one_by_one<F>(
+    mut convoy: Vec<Program>,
+    move_all: impl Fn(Vec<Program>) -> F,
+) -> Vec<Drained>
+where
+    F: Future<Output = Result<Vec<Drained>, Failure>>,
+{
+    let mut failure = None;
+    while convoy.len() > 1 && failure.is_none() {
+        match move_all(convoy.clone()).await {
+            Ok(mut reports) => {
+                reports
+                    .iter_mut()
+                    .for_each(|report| note(report, &convoy, None));
+                return reports;
+            }
+            Err(f) => {
+                let ended = convoy.extract_if(.., |p| !proc::is_alive(p.pid)).count();
+                failure = (ended == 0).then_some(f);
+            }
+        }
+    }
+    let mut reports = Vec::new();
+    for program in &convoy {
+        match move_all(vec![program.clone()]).await {
+            Ok(report) => reports.extend(report),
+            // It has ended meanwhile.
+            Err(Failure::NoProcess(_)) => {}
+            Err(f) => reports.push(stays_for(program.clone(), &f)),
+        }
+    }
+    reports
+        .iter_mut()
+        .for_each(|report| note(report, &convoy, failure.as_ref()));
+    reports
+}

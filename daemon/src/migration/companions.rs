@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The programs that move with another one, in one image. Together they are a convoy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+
+use ssi::proto::uapi::{Device, MAX_COMPANIONS};
+
+use crate::migration::sessions;
+use crate::process::{clocks, proc, ties};
+use crate::transport::messages::Companion;
+
+/// The first process of each.
+#[derive(Clone, Copy, Debug)]
+pub struct Companions([u32; MAX_COMPANIONS]);
+
+impl Deref for Companions {
+    type Target = [u32];
+
+    fn deref(&self) -> &[u32] {
+        self.0.split(|pid| *pid == 0).next().unwrap_or_default()
+    }
+}
+
+impl Companions {
+    /// Those of a program that moves alone.
+    pub const NONE: Self = Self([0; MAX_COMPANIONS]);
+
+    /// `None` if there are too many.
+    pub fn new(pids: &[u32]) -> Option<Self> {
+        let mut all = Self::NONE;
+        all.0.get_mut(..pids.len())?.copy_from_slice(pids);
+        Some(all)
+    }
+
+    /// The first process of each program of the convoy that `first` leads.
+    pub fn roots(&self, first: u32) -> Vec<u32> {
+        [&[first], &**self].concat()
+    }
+
+    /// All processes that move with `first`, beginning with that. Blocks.
+    pub fn moving(&self, first: u32, leave_children: bool) -> Vec<u32> {
+        let roots = self.roots(first).into_iter();
+        roots
+            .flat_map(|root| proc::moving(root, leave_children))
+            .collect()
+    }
+
+    /// What their stubs need. Blocks.
+    pub fn describe(&self, first: u32) -> Vec<Companion> {
+        let describe = |&pid: &u32| {
+            let [own, base] = [pid, first].map(|pid| clocks::shifted(pid, clocks::Clocks::default));
+            Companion {
+                pid,
+                session: sessions::of(&proc::family(pid)).map(Box::new),
+                monotonic_ns: own.monotonic_ns.saturating_sub(base.monotonic_ns),
+                boottime_ns: own.boottime_ns.saturating_sub(base.boottime_ns),
+            }
+        };
+        self.iter().map(describe).collect()
+    }
+
+    /// Like [`ties::likely_to_stay`], for each program of the convoy. Blocks.
+    pub fn likely_to_stay(
+        &self,
+        first: u32,
+        shared: &[Device],
+        staying: Option<&BTreeSet<(u32, u32)>>,
+    ) -> BTreeMap<u32, BTreeSet<String>> {
+        let of = |pids: Vec<u32>| ties::likely_to_stay(&pids, shared, staying);
+        let of_all = of(self.moving(first, false));
+        if self.is_empty() {
+            return [(first, of_all)].into();
+        }
+        let of_one = |root| {
+            let mut names = of(proc::family(root));
+            // The other end may be in another of these programs.
+            names.retain(|name| !name.starts_with("pipe:") || of_all.contains(name));
+            (root, names)
+        };
+        self.roots(first).into_iter().map(of_one).collect()
+    }
+}

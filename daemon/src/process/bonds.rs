@@ -1,0 +1,213 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Finds the programs that belong together: they share a pipe, a connection, or a file that one of them writes or locks.
+//!
+//! No file is touched, because a file server may not answer.
+
+use std::collections::{HashMap, HashSet};
+use std::fs;
+
+use ssi::dsm::wire::FILE_SYSTEM;
+
+use super::{mounts, proc, ties, unix_peers};
+
+/// File systems whose files bind nobody: devices, the kernel's own, and segments, which work across nodes.
+const LOOSE: [&str; 6] = [
+    "devtmpfs",
+    "devpts",
+    "proc",
+    "sysfs",
+    "cgroup2",
+    FILE_SYSTEM,
+];
+/// How an IPv4 address begins in `/proc/net/tcp6`.
+const MAPPED_IPV4: &str = "0000000000000000FFFF0000";
+
+/// Something that several programs may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Thing {
+    Pipe(u64),
+    Socket(u64),
+    /// Its device and its inode number.
+    File((u32, u32), u64),
+}
+
+/// What a program uses, and whether it thereby binds the other users.
+#[derive(Clone, Debug, Default)]
+pub struct Uses(HashMap<Thing, bool>);
+
+/// The connections and locks of this machine.
+#[derive(Debug)]
+pub struct Tables {
+    peers: HashMap<u64, u64>,
+    locked: HashSet<Thing>,
+}
+
+fn read(path: impl AsRef<std::path::Path>) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+}
+
+/// A file as `maps` and `locks` name it.
+fn file(device: &str, ino: &str) -> Option<Thing> {
+    let (major, minor) = device.split_once(':')?;
+    let number = |text| u32::from_str_radix(text, 16).ok();
+    Some(Thing::File(
+        (number(major)?, number(minor)?),
+        ino.parse().ok()?,
+    ))
+}
+
+/// The inode numbers of both ends of the connections within this machine.
+fn tcp_peers(table: &str) -> HashMap<u64, u64> {
+    let mut sockets = HashMap::new();
+    for line in table.lines() {
+        if let [_, own, peer, _, _, _, _, _, _, ino, ..] =
+            Vec::from_iter(line.split_whitespace())[..]
+            && let Ok(ino @ 1..) = ino.parse::<u64>()
+        {
+            sockets.insert(
+                [own, peer].map(|end| end.trim_start_matches(MAPPED_IPV4)),
+                ino,
+            );
+        }
+    }
+    let pairs = sockets
+        .iter()
+        .filter_map(|(&[own, peer], ino)| Some((*ino, *sockets.get(&[peer, own])?)));
+    pairs.collect()
+}
+
+impl Tables {
+    /// Reads them. Blocks.
+    pub fn read() -> Self {
+        let mut peers = tcp_peers(&(read("/proc/net/tcp") + &read("/proc/net/tcp6")));
+        match unix_peers::all() {
+            Ok(more) => peers.extend(more),
+            Err(e) => tracing::warn!("cannot list the connections of unix sockets: {e}"),
+        }
+        let locks = read("/proc/locks");
+        let files = locks
+            .split_whitespace()
+            .filter_map(|word| word.rsplit_once(':'));
+        let locked = files
+            .filter_map(|(device, ino)| file(device, ino))
+            .collect();
+        Self { peers, locked }
+    }
+
+    /// What a process and its descendants use. Blocks.
+    pub fn uses(&self, root: u32) -> Uses {
+        let (mut devices, mut loose) = (HashMap::new(), HashSet::new());
+        let (mut uses, mut namespaces) = (Uses::default(), HashSet::new());
+        let mut add = |thing, binds: bool| {
+            *uses.0.entry(thing).or_default() |= binds || self.locked.contains(&thing);
+        };
+        let family = proc::family(root);
+        // A file may have been opened before its process got mounts of its own.
+        let viewers = family
+            .iter()
+            .chain(&[1])
+            .filter(|pid| namespaces.insert(proc::mount_namespace(**pid)));
+        for mount in viewers.flat_map(|pid| mounts::of(*pid)) {
+            let device = (mount.device.major.get(), mount.device.minor.get());
+            devices.insert(mount.id, device);
+            loose.extend(LOOSE.contains(&&*mount.fs_type).then_some(device));
+        }
+        for pid in family {
+            for open in ties::open_here(pid) {
+                if open.name.starts_with(b"pipe:") {
+                    add(Thing::Pipe(open.ino), true);
+                } else if open.name.starts_with(b"socket:") {
+                    add(Thing::Socket(open.ino), true);
+                    // The clients of one datagram socket, such as the journal's, do not need each other.
+                    if let Some(peer) = self.peers.get(&open.ino) {
+                        add(Thing::Socket(*peer), false);
+                    }
+                } else if let Some(device) = devices.get(&open.mount) {
+                    add(
+                        Thing::File(*device, open.ino),
+                        open.flags & libc::O_ACCMODE != libc::O_RDONLY,
+                    );
+                }
+            }
+            for line in read(proc::living(pid).join("maps")).lines() {
+                if let [_, rights, _, device, ino, ..] = Vec::from_iter(line.split_whitespace())[..]
+                    && let Some(mapped) = file(device, ino).filter(|_| rights.ends_with('s'))
+                {
+                    add(mapped, rights.contains('w'));
+                }
+            }
+        }
+        uses.0
+            .retain(|thing, _| !matches!(thing, Thing::File(device, _) if loose.contains(device)));
+        uses
+    }
+}
+
+/// Sorts programs into groups that share nothing with each other. Their order is kept.
+pub fn groups<T>(programs: Vec<(T, Uses)>) -> Vec<Vec<(T, Uses)>> {
+    let all = || {
+        programs
+            .iter()
+            .enumerate()
+            .flat_map(|(k, p)| p.1.0.iter().map(move |used| (k, used)))
+    };
+    let binders: HashMap<_, _> = all()
+        .filter_map(|(k, (thing, binds))| binds.then_some((thing, k)))
+        .collect();
+    // For each program, the first one of its group.
+    let mut firsts = Vec::from_iter(0..programs.len());
+    for (k, (thing, _)) in all() {
+        let (a, b) = (firsts[k], firsts[*binders.get(thing).unwrap_or(&k)]);
+        if a != b {
+            firsts
+                .iter_mut()
+                .filter(|first| **first == a.max(b))
+                .for_each(|first| *first = a.min(b));
+        }
+    }
+    let mut groups = Vec::from_iter(firsts.iter().map(|_| Vec::new()));
+    for (program, first) in programs.into_iter().zip(firsts) {
+        groups[first].push(program);
+    }
+    groups.retain(|group| !group.is_empty());
+    groups
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_writer_binds_all_users_of_a_file_and_readers_bind_nobody() {
+        let programs: [&[(u64, bool)]; 5] = [
+            &[(1, false), (9, false)],
+            &[(9, false)],
+            &[(2, false)],
+            &[(1, true), (2, true)],
+            &[(3, true)],
+        ];
+        let uses = |all: &[(u64, bool)]| {
+            Uses(
+                all.iter()
+                    .map(|f| (Thing::File((0, 1), f.0), f.1))
+                    .collect(),
+            )
+        };
+        let found = groups(programs.into_iter().map(uses).enumerate().collect());
+        let found = found
+            .iter()
+            .map(|group| Vec::from_iter(group.iter().map(|p| p.0)));
+        assert_eq!(Vec::from_iter(found), [vec![0, 2, 3], vec![1], vec![4]]);
+    }
+
+    #[test]
+    fn an_ipv6_socket_may_be_the_peer_of_an_ipv4_one() {
+        let table = format!(
+            "0: 0100007F:0001 0100007F:0002 01 0 0 0 0 0 7
+            1: {MAPPED_IPV4}0100007F:0002 {MAPPED_IPV4}0100007F:0001 01 0 0 0 0 0 8
+            2: 0100007F:0002 00000000:0000 0A 0 0 0 0 0 9"
+        );
+        assert_eq!(tcp_peers(&table), [(7, 8), (8, 7)].into());
+    }
+}

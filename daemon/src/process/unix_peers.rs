@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Asks the kernel which unix sockets are connected to each other. See sock_diag(7).
+
+use std::collections::HashMap;
+use std::io;
+
+use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NetlinkBuffer, NlasIterator};
+use netlink_sys::{Socket, protocols::NETLINK_SOCK_DIAG};
+use zerocopy::{FromBytes, IntoBytes};
+
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const UDIAG_SHOW_PEER: u32 = 4;
+const UNIX_DIAG_PEER: u16 = 2;
+
+/// The inode number of each connected socket, and that of its peer. Blocks.
+///
+/// # Errors
+/// When the kernel lacks `unix_diag`.
+pub fn all() -> io::Result<HashMap<u64, u64>> {
+    let socket = Socket::new(NETLINK_SOCK_DIAG)?;
+    // The kernel writes each part of its answer before the previous call returns.
+    socket.set_non_blocking(true)?;
+    let kind = u32::from(SOCK_DIAG_BY_FAMILY) | u32::from(NLM_F_REQUEST | NLM_F_DUMP) << 16;
+    let family = libc::AF_UNIX.cast_unsigned();
+    // `struct nlmsghdr` and `struct unix_diag_req`.
+    let request = [40, kind, 0, 0, family, u32::MAX, 0, UDIAG_SHOW_PEER, 0, 0];
+    socket.send(request.as_bytes(), 0)?;
+    let mut peers = HashMap::new();
+    loop {
+        let (part, _) = socket.recv_from_full()?;
+        let mut rest = &part[..];
+        while let Ok(message) = NetlinkBuffer::new_checked(rest) {
+            match message.message_type() {
+                SOCK_DIAG_BY_FAMILY => peers.extend(ends(message.payload())),
+                NLMSG_DONE => return Ok(peers),
+                _ => return Err(io::ErrorKind::Unsupported.into()),
+            }
+            let length = message.length().next_multiple_of(4);
+            rest = rest.get(length as usize..).unwrap_or_default();
+        }
+    }
+}
+
+/// Reads a `struct unix_diag_msg` with its attributes. A peer that is closed or not accepted yet has no inode.
+fn ends(payload: &[u8]) -> Option<(u64, u64)> {
+    let ([_, own, _, _], attributes) = <[u32; 4]>::read_from_prefix(payload).ok()?;
+    let mut attributes = NlasIterator::new(attributes).map_while(Result::ok);
+    let peer = attributes.find(|a| a.kind() == UNIX_DIAG_PEER)?;
+    let peer = u32::read_from_bytes(peer.value()).ok()?;
+    (peer != 0).then_some((own.into(), peer.into()))
+}

@@ -1,0 +1,118 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Programs that belong together move together.
+
+use anyhow::{Result, ensure};
+
+use super::{end_jobs, job, must_say, remove_leftovers, ties};
+use crate::cluster::tool::metric;
+use crate::harness::cluster::{Cluster, N1, N2, N3, Node};
+use crate::harness::host::eventually;
+use crate::harness::members::SOON;
+
+/// `partner` starts a program of its own, which has only these descriptors and a child, and echoes what it reads.
+const PARTNER: &str = "import _socket, fcntl, mmap
+talks = []
+def partner(read, write, mine=None):
+    if os.fork():
+        os.wait(); talks.extend([mine] if mine else [])
+        for fd in {read, write}: os.close(fd)
+        return
+    with open('/proc/self/comm', 'w') as name: name.write('job')
+    os.dup2(read, 0); os.dup2(write, 1); os.closerange(3, 99)
+    if os.fork(): os._exit(0)
+    if not mine or not os.fork(): time.sleep(3000)
+    while os.write(1, os.read(0, 99)): pass
+    os._exit(1)
+def connected(a, b): partner(a, a, (b, b))";
+/// Counts with all partners. The nice value rises when a whole round has succeeded after SIGUSR1.
+const TALK: &str = "import _signal
+_signal.pthread_sigmask(_signal.SIG_BLOCK, [10])
+os.nice(1)
+for n in range(99999):
+    asked = _signal.sigtimedwait([10], 0)
+    for read, write in talks: os.write(write, b'%d' % n)
+    time.sleep(0.2)
+    for read, write in talks: assert os.read(read, 99) == b'%d' % n
+    if asked: os.nice(1)";
+
+fn must_talk(cluster: &Cluster, on: Node, pid: u32) -> Result<()> {
+    let nice = || cluster.sh(on, &format!("cut -d' ' -f19 /proc/{pid}/stat"));
+    let before = nice()?;
+    cluster.sh(on, &format!("kill -USR1 {pid}"))?;
+    eventually(SOON, || {
+        Ok((nice()? == before).then(|| format!("{pid} gets no answers on {on}")))
+    })
+}
+
+/// Starts a program with partners. Returns the PIDs of all, its own first.
+fn start(cluster: &Cluster, code: &str) -> Result<Vec<u32>> {
+    remove_leftovers(cluster, N1)?;
+    let first = job(cluster, &format!("{PARTNER}\n{code}"), TALK)?;
+    let list = format!("pgrep -x job -P $(ps -o ppid= {first})");
+    Ok(cluster
+        .sh(N1, &list)?
+        .lines()
+        .map(str::parse)
+        .collect::<Result<_, _>>()?)
+}
+
+/// They leave in one move and return in one, and need the other node for nothing.
+fn there_and_back(cluster: &Cluster, code: &str, partners: usize) -> Result<()> {
+    let all = start(cluster, code)?;
+    ensure!(all.len() == 1 + partners, "{all:?}");
+    let others = Vec::from_iter(all[1..].iter().map(u32::to_string)).join(", ");
+    let must_be_whole = |on| {
+        for pid in &all {
+            let left = ties(cluster, *pid)?;
+            ensure!(left.is_empty(), "{pid} on {on} still needs {left:?}");
+        }
+        must_talk(cluster, on, all[0])
+    };
+    let moves = || -> Result<_> {
+        let count = |way| metric(cluster, N1, &format!("unum_migrations_{way}_total"));
+        Ok(count("out")? + count("in")?)
+    };
+    let before = moves()?;
+    must_say(
+        cluster,
+        "drain n1 --dry-run --strict",
+        0,
+        &[&format!("together with {others}")],
+    )?;
+    must_say(cluster, "drain n1", 0, &["n1 is empty: safe to reboot"])?;
+    let is_on_n2 = cluster.sh(N2, "pgrep -x job").is_ok();
+    must_be_whole(if is_on_n2 { N2 } else { N3 })?;
+    let came = format!("{} came back", all.len());
+    must_say(cluster, "node uncordon n1 --bring-back", 0, &[&came])?;
+    must_be_whole(N1)?;
+    let moves = moves()? - before;
+    ensure!(moves == 2, "they have taken {moves} moves");
+    end_jobs(cluster)
+}
+
+/// Each partner has another bond: pipes, a unix connection, or a written file.
+pub(super) fn bonds(cluster: &Cluster) -> Result<()> {
+    let code = "a, b = os.pipe(), os.pipe(); partner(a[0], b[1], (b[0], a[1]))
+connected(*[end.detach() for end in _socket.socketpair()])
+a, b = [os.open('/home/user/convoy', os.O_WRONLY | os.O_CREAT | os.O_APPEND) for _ in 'ab']; partner(a, a)";
+    there_and_back(cluster, code, 3)?;
+    cluster.sh(N1, "rm /home/user/convoy").map(drop)
+}
+
+/// One program cannot move. The others still go together, and the connection to it is named as a loss.
+pub(super) fn one_stays(cluster: &Cluster) -> Result<()> {
+    let all = start(
+        cluster,
+        "for _ in 'ab': connected(*[end.detach() for end in _socket.socketpair()])",
+    )?;
+    cluster.sh(N1, &format!("chrt --fifo --pid 1 {}", all[2]))?;
+    let parts = [
+        &*format!("{} job (user 1000) stays", all[2]),
+        &format!("{} job loses unix socket", all[0]),
+    ];
+    must_say(cluster, "drain n1", 1, &parts)?;
+    let left = ties(cluster, all[1])?;
+    ensure!(left.is_empty(), "{} still needs {left:?}", all[1]);
+    end_jobs(cluster)
+}
