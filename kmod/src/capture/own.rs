@@ -18,6 +18,7 @@ mod numbers;
 mod queued;
 mod read;
 mod signals;
+mod watchers;
 
 pub(super) use self::copies::{Holder, Original};
 pub use self::find::Together;

@@ -6,18 +6,16 @@ use super::super::flags::{VM_MAYSHARE, VM_SHARED};
 use super::super::tables::shared_tables;
 use super::areas::Shared;
 use super::queued::{Queues, ROUNDS};
+use super::watchers::judge_watchers;
 use super::{add, network, Found, Judged, Open, OwnFiles, Refusal};
-use crate::files::own::{for_each_segment, process_of, watched_by, watcher_state};
+use crate::files::own::{for_each_segment, process_of};
 use crate::image::{OwnKind, Session, MAX_THREADS};
 use crate::link;
-use crate::process::processes;
 use crate::proto::file::{flag, MAX_FDS, MAX_PATH_BYTES};
 use crate::proto::uapi::{Device, FileId, Reason};
 use crate::proto::wire::since;
 use crate::segments::alias;
-use crate::segments::convert::Segments;
 use crate::sys::fs::file::{self, Held, OpenFd};
-use crate::sys::fs::inotify::Inotify;
 use crate::sys::fs::own::{Inode, Own};
 use crate::sys::fs::terminal::terminal_of;
 use crate::sys::mm::segment;
@@ -28,13 +26,6 @@ use kernel::rbtree::RBTree;
 
 /// Maximum number of open files.
 const MAX_OPEN: usize = 8192;
-
-/// A file system that is watched by an inotify file that moves.
-struct Watched {
-    device: (u32, u32),
-    /// A descriptor of the inotify file, for messages.
-    fd: u32,
-}
 
 /// The processes that move together.
 pub struct Together<'a> {
@@ -57,10 +48,6 @@ pub struct Together<'a> {
 /// Whether the target needs more of a mapped file than its contents.
 fn has_state(file: &Held) -> bool {
     file.has_shared_name() || file.own().kind == OwnKind::Segment as u32
-}
-
-fn is_at_home(pid: u32) -> bool {
-    processes::get(pid.into()).is_none_or(|p| link::me() == Some(p.home))
 }
 
 impl Together<'_> {
@@ -96,50 +83,6 @@ impl Together<'_> {
     pub(super) fn is_common(&self, device: (u32, u32)) -> bool {
         self.has_mounted(device) || self.target.has_segments && segment::is_device(device)
     }
-
-    /// The state of an inotify file, if it moves. Then its file systems are added to `watched`. `is_own`: only these processes
-    /// use it.
-    ///
-    /// # Errors
-    /// [`Reason::FileKind`] when it has to stay, and watches something that the target has mounted, too: it would not see what
-    /// the processes change there.
-    #[inline(never)]
-    fn watches(
-        &self,
-        f: &Found,
-        is_own: bool,
-        watched: &mut KVVec<Watched>,
-    ) -> Judged<Option<KVec<u8>>> {
-        let has_watches = Inotify::of(&f.file)?.watch(1, None, &mut []).is_some();
-        // A later watch may be on a file that only one node has. Only the home of the process can keep such a watch.
-        if !has_watches && is_at_home(f.pid) {
-            return Ok(None);
-        }
-        // It stays in any case, and may have too many watches to list.
-        if has_watches && self.devices.is_empty() && Segments::open().is_none() {
-            return Ok(None);
-        }
-        let devices = watched_by(&f.file)?;
-        let common = devices.iter().filter(|d| self.is_common(**d)).count();
-        let why: &[u8] = if !is_own {
-            b"inotify of a file system that both nodes have, which others use, too"
-        } else if common < devices.len() {
-            b"inotify of a file system that both nodes have, and of another one"
-        } else {
-            let tid = self.processes.first().map_or(0, |p| p.1.tid());
-            if let Some(state) = watcher_state(&f.file, tid, &devices)? {
-                for &device in devices.iter() {
-                    watched.push(Watched { device, fd: f.fd }, GFP_KERNEL)?;
-                }
-                return Ok(Some(state));
-            }
-            b"inotify of a file without a known path, or of too many"
-        };
-        match common {
-            0 => Ok(None),
-            _ => Err(Refusal::named(Reason::FileKind, f.fd.into(), why)),
-        }
-    }
 }
 
 /// Checks whether the target can get the alias of an open segment. The user will own it there, and can remove it for all nodes.
@@ -162,27 +105,6 @@ fn writers_among(found: &[Found]) -> Result<RBTree<Inode, u32>> {
         add(&mut writers, f.file.inode(), 1)?;
     }
     Ok(writers)
-}
-
-/// Checks that the inotify files that move will see what the processes write. A write to a file that stays causes its event
-/// on this node.
-///
-/// # Errors
-/// [`Reason::FileKind`] when such a file is on a watched file system.
-#[inline(never)]
-fn judge_watchers(
-    watched: &[Watched],
-    writers: &RBTree<Inode, u32>,
-    staying: &RBTree<((u32, u32), u64), ()>,
-) -> Judged<()> {
-    let stays = |i: &Inode| staying.get(&(i.device(), i.ino)).is_some();
-    for w in watched {
-        if writers.keys().any(|i| i.device() == w.device && stays(i)) {
-            let why = b"inotify of a file system with a written file that stays";
-            return Err(Refusal::named(Reason::FileKind, w.fd.into(), why));
-        }
-    }
-    Ok(())
 }
 
 impl OwnFiles {
