@@ -193,7 +193,7 @@ impl OwnFiles {
             .find(|o| o.own.key == v.file_key)
             .map(|o| o.kind)
         {
-            Some(OwnKind::Path) => !self.is_written_by_others(v),
+            Some(OwnKind::Path) => self.areas.have_all_writers(v),
             kind => matches!(kind, Some(OwnKind::ClusterMemory | OwnKind::Attachment)),
         }
     }

@@ -41,6 +41,7 @@ pub(super) struct Area {
     /// How many mappings of these processes may write to it, and how many there are in all.
     writers: u32,
     all_writers: u32,
+    inode: Shared,
 }
 
 impl Area {
@@ -107,6 +108,7 @@ impl Areas {
             written: KVVec::new(),
             writers: writes,
             all_writers: v.writers,
+            inode: Shared::Inode((v.major, v.minor), v.ino),
         };
         self.0.push(area, GFP_KERNEL)?;
         Ok(true)
@@ -116,6 +118,14 @@ impl Areas {
     pub(super) fn find(&self, v: &Vma) -> Option<&Area> {
         let shared = Shared::of(v);
         self.0.iter().find(|a| a.shared == shared)
+    }
+
+    /// Whether these processes have all mappings that may write to the inode of this one. Each may have opened it by itself.
+    pub(super) fn have_all_writers(&self, v: &Vma) -> bool {
+        self.find(v).is_none_or(|area| {
+            let same = self.0.iter().filter(|a| a.inode == area.inode);
+            area.all_writers <= same.map(|a| a.writers).sum()
+        })
     }
 
     /// The number of a file.
