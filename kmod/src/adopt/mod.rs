@@ -13,6 +13,7 @@ mod contents;
 mod following;
 mod homecoming;
 mod ipc;
+mod locks;
 mod memory;
 mod names;
 mod network;

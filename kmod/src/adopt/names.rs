@@ -3,6 +3,7 @@
 //! What others can find of that which arrives with the processes: files in `/dev/shm`, System V objects, and their address.
 
 use super::following::Following;
+use super::locks::Locks;
 use super::root::Root;
 use crate::files::own::{shared_name_in, Attaching, Creator, Object};
 use crate::image::{fixed, OwnKind, SegmentState};
@@ -29,6 +30,8 @@ pub struct Findable {
     pub(super) network: Option<Stopped>,
     /// The files whose pages follow. Whoever finds one of them waits.
     pub(super) following: Following,
+    /// The locks on their files.
+    pub locks: Option<KBox<Locks>>,
     files: NewNames,
     objects: KVec<Created>,
     /// The aliases of segments stay in any case, until they are removed on all nodes.
@@ -53,6 +56,15 @@ impl Findable {
             }
             _ => Ok(()),
         }
+    }
+
+    /// The locks, to add one.
+    #[inline(never)]
+    pub(super) fn locks(&mut self) -> Result<&mut Locks> {
+        if self.locks.is_none() {
+            self.locks = Some(KBox::new(Locks::default(), GFP_KERNEL)?);
+        }
+        self.locks.as_deref_mut().ok_or(ENOMEM)
     }
 
     /// Prepares for an attachment with this state.

@@ -150,6 +150,7 @@ impl OwnFiles {
                     states.push((f.number, state), GFP_KERNEL)?;
                 }
                 Kind::Attribute => own.add_attribute(body, &root.puppet)?,
+                Kind::Lock => names.locks()?.add(body, &own)?,
                 Kind::Network => network.add(body)?,
                 Kind::OwnData => {
                     let (head, data) = fixed::<OwnData>(body).map_err(bad)?;

@@ -12,6 +12,7 @@ mod copies;
 mod epoll;
 mod find;
 mod large;
+mod locks;
 mod mapped;
 mod network;
 mod numbers;
@@ -129,6 +130,7 @@ pub struct OwnFiles {
     network: Option<(u32, Stopped)>,
     areas: Areas,
     large: Large,
+    locks: Option<KBox<locks::Locks>>,
     mapped: Mapped,
     /// The files that the target lacks.
     pub(super) copies: Copies,
@@ -168,6 +170,7 @@ impl Default for OwnFiles {
             network: None,
             areas: Areas(KVVec::new()),
             large: Large::new(),
+            locks: None,
             mapped: Mapped::default(),
             copies: Copies::default(),
             read: KVVec::new(),
@@ -210,6 +213,7 @@ impl OwnFiles {
     /// # Errors
     /// [`Reason::SharedMapping`], [`Reason::FileKind`].
     pub fn must_be_alone(&self) -> Judged<()> {
+        self.must_have_no_new_writer()?;
         let segments = self.open.iter().filter(|o| o.kind == OwnKind::Segment);
         for o in segments {
             if o.file.own().files != o.own.files {
@@ -237,6 +241,7 @@ impl OwnFiles {
 
     /// The processes have left. Returns the system calls that remove their System V objects, which still exist here.
     pub fn leave(mut self) -> KVec<Syscall> {
+        self.end_locks();
         for o in self.open.iter().filter(|o| o.kind == OwnKind::Terminal) {
             o.file.forget_session();
         }

@@ -13,6 +13,7 @@
 //! itself. Closing the file releases the ID.
 
 pub mod forward;
+mod handover;
 pub mod kinds;
 pub mod nfs;
 mod older;
@@ -24,6 +25,7 @@ mod save;
 pub use forward::lock::KeptLocks;
 pub use forward::socket::new_socket;
 pub use forward::watch::watch;
+pub use handover::Handover;
 pub use restore::{install, passed, Common};
 pub use save::{can_be_received, capture, check, pass, Captured, FileRefusal, Find};
 

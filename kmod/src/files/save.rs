@@ -127,6 +127,7 @@ fn judge(
     path: &mut [u8],
     own: Find<'_>,
     leaves: u32,
+    takes_locks: bool,
 ) -> Judged<(Facts, usize, &'static dyn Kind)> {
     let (mut f, n) = match d.file.look(task, path) {
         Ok(v) => v,
@@ -155,6 +156,9 @@ fn judge(
         let kind = kinds::of(FileKind::Own);
         // The target sets it again.
         f.locked &= !ASYNC;
+        if takes_locks && d.file.is_regular() {
+            f.locked &= !(BY_FILE | BY_PROCESS);
+        }
         return match kind.look(&f) {
             Ok(()) => Ok((f, n, kind)),
             Err(reason) => Err(FileRefusal::new(reason, d.fd, b"", name)),
@@ -230,7 +234,7 @@ pub fn check(task: &TaskRef, target: &Target, own: Find<'_>) -> Judged<()> {
     let fds = file::descriptors(Some(task), MAX_FDS)?;
     let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
     for d in &fds {
-        judge(Some(task), d, &mut path, own, leaves)?;
+        judge(Some(task), d, &mut path, own, leaves, target.takes_locks())?;
     }
     judge_forwarded(&fds, target, own)
 }
@@ -277,7 +281,7 @@ pub fn can_be_received(file: Held, pid: u32) -> Result<bool> {
         cloexec: false,
         file,
     };
-    Ok(is_home && judge(None, &d, &mut path, &|_| None, BY_FILE | BY_PROCESS).is_ok())
+    Ok(is_home && judge(None, &d, &mut path, &|_| None, BY_FILE | BY_PROCESS, false).is_ok())
 }
 
 impl Captured {
@@ -324,7 +328,8 @@ impl Captured {
                     if self.files.len() >= MAX_FILES {
                         return Err(FileRefusal::new(Reason::TooLarge, d.fd, b"files", b""));
                     }
-                    let (f, len, kind) = judge(None, d, &mut path, own, leaves)?;
+                    let (f, len, kind) =
+                        judge(None, d, &mut path, own, leaves, target.takes_locks())?;
                     self.has_locks |= f.locked != 0;
                     let proxy = proxy_of(&d.file).filter(|p| !p.is_lost());
                     if let Some(p) = proxy {

@@ -19,6 +19,7 @@ pub mod fdinfo;
 pub mod history;
 pub mod ipc;
 mod later;
+mod lock;
 mod machine;
 mod mapping;
 mod own;
@@ -29,6 +30,7 @@ pub mod vdso;
 
 pub use attributes::*;
 pub use later::*;
+pub use lock::*;
 pub use machine::*;
 pub use mapping::*;
 pub use own::*;
@@ -112,6 +114,8 @@ numbered! {
         OwnData = 15,
         /// [`Attribute`] of such a file, then its value.
         Attribute = 50,
+        /// [`FileLock`] on such a file.
+        Lock = 60,
         /// [`NetworkPart`]: the processes have an address of their own.
         Network = 30,
         /// [`Terminal`]: the terminal of the session that the root of a family leads, then text.

@@ -5,7 +5,7 @@
 use crate::base::params::spoken;
 use crate::image::Machine;
 use crate::proto::id::NodeId;
-use crate::proto::wire::Class;
+use crate::proto::wire::{since, Class};
 
 /// The node to which a process is about to move, and what it knows and has. This is read once, so that all parts of an
 /// image are for the same module.
@@ -35,7 +35,12 @@ impl Target {
         }
     }
 
-    /// Whether its module has a feature that came with this version; see [`since`](crate::proto::wire::since).
+    /// Whether locks move there with their files. As long as this node lives, they are safer where they are.
+    pub fn takes_locks(&self) -> bool {
+        self.for_good && self.has(since::LOCKS)
+    }
+
+    /// Whether its module has a feature that came with this version; see [`since`].
     pub fn has(&self, version: u16) -> bool {
         self.version >= version
     }

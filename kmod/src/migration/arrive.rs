@@ -93,14 +93,19 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     };
     a.progress.begin(Step::Files);
     let created = create_ipc(&image, &creator, &mut names, |pid| leader_of(&all, pid));
+    let mut moved_locks = names.locks.take();
     let taken = created.and_then(|()| names.guard()).and_then(|()| {
         let locks = KeptLocks::of(|pid| all.iter().any(|one| one.adopted.pid == pid))?;
+        if let Some(moved) = &mut moved_locks {
+            moved.take(all.iter().map(|one| one.adopted.pid), &locks, &a.progress)?;
+        }
         a.progress.begin(Step::Commit);
         take_over(a, &mut all, from, pid, here).map(|()| locks)
     });
     let locks = match taken {
         Ok(locks) => locks,
         Err(e) => {
+            drop(moved_locks);
             // Refuses a commit that may still be on its way, because nothing of the processes has run.
             undo(all);
             return Err(e);
@@ -116,6 +121,9 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     stat::add(Counter::MigrationsIn, 1);
     let v = Notice::new(a.token, pid);
     let _ = link::report(from, Kind::Committed, wire::bytes(&v));
+    if let Some(mut moved) = moved_locks {
+        moved.complete();
+    }
     all.iter().for_each(|one| one.adopted.take_locks(&locks));
     drop(locks);
     for one in &all {

@@ -263,7 +263,14 @@ impl<'a> Written<'a> {
     /// Sends the image, and waits until the target has created the processes from it.
     #[inline(never)]
     fn send(self) -> Judged<Ready<'a>> {
-        let Self { m, movers, image } = self;
+        let Self {
+            m,
+            mut movers,
+            image,
+        } = self;
+        movers
+            .own
+            .give_locks(m.target, Notice::new(m.token, m.process.pid))?;
         if send_image(m, &image).is_err() {
             return Err(Refusal::new(Reason::TargetLost));
         }
@@ -318,6 +325,7 @@ impl<'a> Ready<'a> {
                 movers.own.give_up_address();
                 lost::wait_until_ended();
                 movers.all.iter().for_each(|one| kill(&one.leader));
+                movers.own.end_locks();
                 // The migration itself does this for the root.
                 let others = movers.all.iter().skip(1);
                 others.for_each(|one| stay(&one.process, m.here));
@@ -515,6 +523,11 @@ fn refused(errno: u32, step: u64, path: &[u8]) -> Refusal {
     }
     if is(&crate::segments::room::NO_ROOM) {
         return Refusal::no_room_for_segments();
+    }
+    if is(&ENOLCK) && !path.is_empty() {
+        let text = CString::try_from_fmt(fmt!("it cannot lock {}", BStr::from_bytes(path)));
+        let text = text.as_ref().map_or(path, |text| text.to_bytes());
+        return Refusal::named(Reason::TargetRefused, errno.into(), text);
     }
     if is(&EPERM) {
         return Refusal::new(Reason::Rights);

@@ -68,6 +68,8 @@ pub mod since {
     pub const MORE_OF_PROC: u16 = 7;
     /// Processes keep the device numbers of NFS.
     pub const DEVICES: u16 = 7;
+    /// Processes that leave for good take their [`FileLock`](crate::image::FileLock)s along.
+    pub const LOCKS: u16 = 7;
     /// A target has pushed pages pause.
     pub const PAGES_PAUSE: u16 = 7;
     /// The target makes copies of the files that it lacks, and keeps mappings of files shared that are only read.

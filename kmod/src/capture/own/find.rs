@@ -7,7 +7,7 @@ use super::super::tables::shared_tables;
 use super::areas::Shared;
 use super::queued::{Queues, ROUNDS};
 use super::watchers::judge_watchers;
-use super::{add, network, Found, Judged, Open, OwnFiles, Refusal};
+use super::{add, locks, network, Found, Judged, Open, OwnFiles, Refusal};
 use crate::files::own::{for_each_segment, process_of};
 use crate::image::{OwnKind, Session, MAX_THREADS};
 use crate::link;
@@ -98,13 +98,13 @@ fn judge_alias(f: &Found, is_owner: bool) -> Judged<()> {
     }
 }
 
-/// How often the processes have opened each regular file for writing.
-fn writers_among(found: &[Found]) -> Result<RBTree<Inode, u32>> {
-    let mut writers = RBTree::new();
-    for f in found.iter().filter(|f| f.file.is_written()) {
-        add(&mut writers, f.file.inode(), 1)?;
+/// How often the processes have opened each file in a certain way.
+fn opens_among(found: &[Found], counts: fn(&Held) -> bool) -> Result<RBTree<Inode, u32>> {
+    let mut opens = RBTree::new();
+    for f in found.iter().filter(|f| counts(&f.file)) {
+        add(&mut opens, f.file.inode(), 1)?;
     }
-    Ok(writers)
+    Ok(opens)
 }
 
 impl OwnFiles {
@@ -140,7 +140,8 @@ impl OwnFiles {
         let found = own.find_open(together, queues)?;
         // Open files that stay here, by device and inode. All others of the same file stay, too.
         let mut staying = RBTree::<((u32, u32), u64), ()>::new();
-        let writers = writers_among(&found)?;
+        let writers = opens_among(&found, Held::is_written)?;
+        let opens = opens_among(&found, |f| f.is_regular() && f.flags() & flag::PATH == 0)?;
         let mut watched = KVVec::new();
         for f in found {
             let look = f.file.own();
@@ -157,9 +158,12 @@ impl OwnFiles {
                 _ => Shared::File(look.key),
             };
             // Others must not change a file that the target opens by its path.
-            let has_all_writers = look.writers <= writers.get(&inode).copied().unwrap_or(0);
+            let has_all_writers = look.writers <= writers.get(&inode).copied().unwrap_or(0)
+                || locks::keeps_writers_apart(&f.file, together.target);
             let mut is_own = has_all_writers && own.is_own(&f, &look, kind, shared, together)?;
             is_own &= !queues.stays(&f.file) && !together.must_forward(&inode);
+            let opens = opens.get(&inode).copied().unwrap_or(0);
+            is_own = is_own && locks::let_move(&f, opens, together);
             if is_own && kind == OwnKind::Path && f.file.is_written() {
                 if together.stand_still {
                     f.file.write_back();
@@ -217,6 +221,7 @@ impl OwnFiles {
             return Ok(None);
         }
         own.number()?;
+        own.note_locks(together)?;
         own.judge_segments(together)?;
         own.judge_signals(together)?;
         own.judge_terminals(together)?;

@@ -111,6 +111,7 @@ impl OwnFiles {
             Some(OwnKind::Path | OwnKind::Memory)
         ) && facts.internal == 0
             && !file.has_shared_name()
+            && !(look.kind == OwnKind::Path as u32 && file.is_locked())
             && !together.has_mounted(file.inode().device());
         // As long as this node lives, the file itself is better than any other.
         let leaves = file.is_copy() || together.target.for_good && is_local && !file.has_writer();

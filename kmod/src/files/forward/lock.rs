@@ -151,6 +151,16 @@ impl KeptLocks {
         Ok(Self(claims))
     }
 
+    /// Whether the process `pid` has any.
+    pub fn has(&self, pid: u32) -> bool {
+        let mut claims = self.0.iter().filter(|c| c.owner.pid == pid);
+        claims.any(|c| {
+            c.owner
+                .table()
+                .is_some_and(|t| t.has_locks_through(&c.file))
+        })
+    }
+
     /// Gives the process `pid` its locks. It is committed, and none of its `threads` runs yet. If that fails, it is killed.
     #[inline(never)]
     pub fn hand_over(&self, pid: u32, threads: &[Arc<Puppet>]) {

@@ -77,7 +77,7 @@ found:
 	spin_unlock(&ctx->flc_lock);
 }
 
-/* Sets, removes or looks for a lock of the file, or of the process `pid` that `owner` stands for. Returns 0 or an errno. */
+/* Sets, removes or looks for a lock of `owner`: an open file, or the table of the process `pid`. Returns 0 or an errno. */
 int ssi_file_lock_for(struct file *f, struct ssi_lock *l, fl_owner_t owner, u32 pid)
 {
 	struct file_lock fl;
@@ -91,7 +91,7 @@ int ssi_file_lock_for(struct file *f, struct ssi_lock *l, fl_owner_t owner, u32 
 	fl.c.flc_type = l->kind;
 	fl.c.flc_pid = pid;
 	fl.c.flc_file = f;
-	fl.c.flc_owner = l->owner == SSI_LOCK_OF_PROCESS ? owner : f;
+	fl.c.flc_owner = owner;
 	fl.c.flc_flags = l->owner == SSI_LOCK_OF_WHOLE_FILE ? FL_FLOCK : FL_POSIX;
 	if (l->owner == SSI_LOCK_OF_OPEN_FILE)
 		fl.c.flc_flags |= FL_OFDLCK;
@@ -125,7 +125,7 @@ int ssi_file_lock_for(struct file *f, struct ssi_lock *l, fl_owner_t owner, u32 
 /* The same for a lock of the caller or of the file. */
 int ssi_file_lock(struct file *f, struct ssi_lock *l)
 {
-	return ssi_file_lock_for(f, l, current->files, current->tgid);
+	return ssi_file_lock_for(f, l, l->owner == SSI_LOCK_OF_PROCESS ? (fl_owner_t)current->files : f, current->tgid);
 }
 
 /* Whether a lock of `owner` refers to this open file, which must not be released then. */
@@ -150,9 +150,28 @@ void ssi_locks_end(struct file *f, fl_owner_t owner)
 	locks_remove_posix(f, owner);
 }
 
+/* Takes them off the list of this node. Its file system is not told. */
+void ssi_locks_forget(struct file *f, fl_owner_t owner)
+{
+	struct file_lock fl;
+
+	locks_init_lock(&fl);
+	fl.c.flc_type = F_UNLCK;
+	fl.c.flc_flags = FL_POSIX;
+	fl.c.flc_file = f;
+	fl.c.flc_owner = owner;
+	fl.fl_end = OFFSET_MAX;
+	posix_lock_file(f, &fl, NULL);
+}
+
 static int fd_of_file(const void *file, struct file *f, unsigned int fd)
 {
 	return f == file ? fd + 1 : 0;
+}
+
+bool ssi_table_has(void *table, struct file *f)
+{
+	return iterate_fd(table, 0, fd_of_file, f);
 }
 
 /* Whether the caller has a descriptor of the file. */

@@ -28,7 +28,56 @@ impl TaskRef {
     }
 }
 
+/// To whom a lock belongs.
+#[derive(Clone, Copy)]
+pub enum LockOwner<'a> {
+    /// The process with this table.
+    Table(&'a FileTable),
+    /// An open file.
+    File(&'a Held),
+}
+
+impl LockOwner<'_> {
+    fn raw(self) -> *mut c_void {
+        match self {
+            Self::Table(table) => table.0.as_ptr(),
+            Self::File(file) => file.raw().cast(),
+        }
+    }
+
+    /// Sets or removes a lock through `file`, which must stay open until that lock has ended.
+    pub fn set(self, file: &Held, mut lock: Lock) -> Result {
+        let pid = lock.pid.get();
+        // SAFETY: The file and the owner are referenced, and the values are checked.
+        to_result(unsafe { c::ssi_file_lock_for(file.raw(), &mut lock, self.raw(), pid) })
+    }
+
+    /// Whether it has a lock of fcntl(2) that was set through this open file.
+    pub fn has_locks_through(self, file: &Held) -> bool {
+        // SAFETY: The file is referenced.
+        unsafe { c::ssi_locks_refer_to(file.raw(), self.raw()) != 0 }
+    }
+
+    /// Ends all its locks of fcntl(2) on the inode of the file.
+    pub fn end(self, file: &Held) {
+        // SAFETY: The file is referenced.
+        unsafe { c::ssi_locks_end(file.raw(), self.raw()) }
+    }
+
+    /// The same, but a server keeps them.
+    pub fn forget(self, file: &Held) {
+        // SAFETY: The file is referenced.
+        unsafe { c::ssi_locks_forget(file.raw(), self.raw()) }
+    }
+}
+
 impl FileTable {
+    /// Whether it has a descriptor of the file.
+    pub fn has(&self, file: &Held) -> bool {
+        // SAFETY: Both are referenced.
+        unsafe { c::ssi_table_has(self.0.as_ptr(), file.raw()) }
+    }
+
     /// Sets, removes or looks for a lock of the process `pid`, whose locks this table owns.
     pub fn lock(&self, file: &Held, lock: &mut Lock, pid: u32) -> Result {
         // SAFETY: The file and the table are referenced, and the values are checked.
@@ -37,18 +86,64 @@ impl FileTable {
 
     /// Whether it owns a lock that was set through this open file. The file must stay open until that lock has ended.
     pub fn has_locks_through(&self, file: &Held) -> bool {
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_locks_refer_to(file.raw(), self.0.as_ptr()) != 0 }
+        LockOwner::Table(self).has_locks_through(file)
     }
 
     /// Ends all locks that it owns on the file, through whichever open file they were set.
     pub fn end_locks(&self, file: &Held) {
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_locks_end(file.raw(), self.0.as_ptr()) }
+        LockOwner::Table(self).end(file);
     }
 }
 
 impl Held {
+    /// Whether anybody on this node has a lock on its inode.
+    pub fn is_locked(&self) -> bool {
+        // SAFETY: The file keeps its inode.
+        unsafe { c::vfs_inode_has_locks(self.raw_inode()) }
+    }
+
+    /// The same for leases.
+    pub fn has_leases(&self) -> bool {
+        // SAFETY: The file keeps its inode, which need not be one of NFS.
+        unsafe { c::ssi_nfs_has_leases(self.raw_inode()) }
+    }
+
+    /// Whether an NFS server keeps its locks that have such a [`Lock::owner`].
+    pub fn has_remote_locks(&self, owner: u32) -> bool {
+        let is_flock = owner == Lock::OF_WHOLE_FILE;
+        // SAFETY: It is a file of NFS.
+        self.is_on_nfs() && !unsafe { c::ssi_nfs_locks_locally(self.raw_inode(), is_flock) }
+    }
+
+    /// How often its inode is open on this node.
+    pub fn opens(&self) -> u32 {
+        let inode = self.raw_inode();
+        // SAFETY: The file keeps its inode.
+        let counts = unsafe {
+            [
+                c::atomic_read(&raw const (*inode).i_readcount),
+                c::atomic_read(&raw const (*inode).i_writecount),
+            ]
+        };
+        counts.iter().map(|n| (*n).max(0) as u32).sum()
+    }
+
+    /// Whether anybody on this node has its inode mapped.
+    pub fn is_mapped(&self) -> bool {
+        // SAFETY: An open file has a mapping.
+        unsafe { c::mapping_mapped((*self.raw()).f_mapping) != 0 }
+    }
+
+    /// Whether he who has opened the file may open it for reading.
+    pub fn may_be_read(&self) -> bool {
+        let (f, wanted) = (self.raw(), c::MAY_READ as c_int);
+        // SAFETY: The file keeps its mount and its inode.
+        self.as_opener(|| unsafe {
+            (*f).f_mode & c::FMODE_READ != 0
+                || c::inode_permission(c::file_mnt_idmap(f), self.raw_inode(), wanted) == 0
+        })
+    }
+
     /// Who gets which signal from the file. The descriptor is 0, and `pid` is the owner even if that has ended.
     pub fn signals(&self) -> FileSignals {
         let mut r = FileSignals::default();

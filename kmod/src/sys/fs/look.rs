@@ -162,13 +162,11 @@ impl Held {
         }
         let allows = |access: u32, bit: u32| b.access & access == 0 || b.mode & bit != 0;
         // SAFETY: The file is referenced.
-        let is_locked = || unsafe {
-            c::vfs_inode_has_locks(b.inode) || c::ssi_locks_of(self.raw(), null_mut()) != 0
-        };
+        let locks = unsafe { c::ssi_locks_of(self.raw(), null_mut()) };
         self.is_regular()
             && allows(c::FMODE_READ, 0o400)
             && allows(c::FMODE_WRITE, 0o200)
-            && !is_locked()
+            && locks & (c::SSI_LOCKED_ASYNC | c::SSI_LOCKED_LEASE) == 0
     }
 
     /// For a FIFO. Neither a proxy nor a file with `O_PATH` has a pipe.

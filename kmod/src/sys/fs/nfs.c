@@ -96,6 +96,11 @@ bool ssi_nfs_is_version_4(struct inode *inode)
 	return NFS_PROTO(inode)->version == 4;
 }
 
+bool ssi_nfs_locks_locally(struct inode *inode, bool is_flock)
+{
+	return NFS_SERVER(inode)->flags & (is_flock ? NFS_MOUNT_LOCAL_FLOCK : NFS_MOUNT_LOCAL_FCNTL);
+}
+
 bool ssi_nfs_has_leases(struct inode *inode)
 {
 	const struct file_lock_context *locks = locks_inode_context(inode);

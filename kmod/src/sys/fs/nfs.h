@@ -10,6 +10,7 @@ bool ssi_nfs_write_closed(u32 user);
 bool ssi_nfs_has_delegation(struct inode *inode);
 void ssi_nfs_return_delegation(struct inode *inode);
 bool ssi_nfs_is_version_4(struct inode *inode);
+bool ssi_nfs_locks_locally(struct inode *inode, bool is_flock);
 bool ssi_nfs_has_leases(struct inode *inode);
 int ssi_nfs_mount_of(struct task_struct *t, struct file *f, char *to, int max, u32 *dev);
 void ssi_nfs_expire(struct inode *inode, unsigned long arrival);

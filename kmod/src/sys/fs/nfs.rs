@@ -157,6 +157,15 @@ impl Held {
         unsafe { c::inode_unlock(inode) }
     }
 
+    /// The same, and returns a delegation to read, too. The server knows all locks then.
+    pub fn return_any_delegation(&self) {
+        self.return_delegation();
+        if self.is_on_nfs() && self.is_regular() {
+            // SAFETY: It is a regular file of NFS.
+            unsafe { c::ssi_nfs_return_delegation(self.raw_inode()) };
+        }
+    }
+
     /// Whether it is a regular file that is open for writing.
     pub fn is_written(&self) -> bool {
         self.is_regular() && self.flags() & flag::ACCMODE != 0 && self.flags() & flag::PATH == 0

@@ -128,6 +128,16 @@ impl FileTable {
         NonNull::new(table).map(Self).ok_or(ESRCH)
     }
 
+    /// That of a task.
+    ///
+    /// # Errors
+    /// `ESRCH` when the task is ending.
+    pub fn of(task: &TaskRef) -> Result<Self> {
+        // SAFETY: The task is referenced.
+        let table = unsafe { c::ssi_file_table_of(task.as_ptr()) };
+        NonNull::new(table).map(Self).ok_or(ESRCH)
+    }
+
     /// Whether no task uses it, and this is the only reference.
     pub fn is_unshared(&self) -> bool {
         // SAFETY: The table is referenced.

@@ -1,0 +1,187 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The locks on the files that processes take along when they leave a node for good.
+
+use super::super::tables::shared_tables;
+use super::copies::Record;
+use super::{Found, Judged, OwnFiles, Refusal, Together};
+use crate::files::Handover;
+use crate::image::{FileLock, Kind, OwnKind, MAX_LOCKS};
+use crate::link::{self, Target};
+use crate::proto::file::{flag, Lock};
+use crate::proto::id::NodeId;
+use crate::proto::process::Notice;
+use crate::proto::uapi::Reason;
+use crate::proto::wire::{self, Class};
+use crate::sys::fs::file::Held;
+use crate::sys::prelude::*;
+use zerocopy::IntoBytes;
+
+/// The locks that move. If this is dropped during the handover, the processes get them back.
+pub(super) struct Locks {
+    /// Each with the place of its file in the list of open files.
+    list: KVVec<(usize, FileLock)>,
+    pids: KVVec<u32>,
+    /// With the target, and what tells it that the move is given up.
+    given: Option<(Handover, NodeId, Notice)>,
+}
+
+impl Drop for Locks {
+    fn drop(&mut self) {
+        if let Some((handover, to, notice)) = self.given.take() {
+            let _ = link::say(to, Class::Control, wire::Kind::Abort, wire::bytes(&notice));
+            handover.complete(&self.pids);
+        }
+    }
+}
+
+/// The locks that were set through an open file, up to one more than can move.
+fn locks_of(file: &Held, number: u32) -> impl Iterator<Item = FileLock> + '_ {
+    (0..=MAX_LOCKS as i64).map_while(move |index| {
+        let mut lock = Lock {
+            start: index.into(),
+            cmd: Lock::GET.into(),
+            owner: Lock::LISTED.into(),
+            ..Lock::default()
+        };
+        file.lock(&mut lock).ok()?;
+        (lock.kind.get() != Lock::UNLOCK).then(|| FileLock {
+            start: lock.start.get(),
+            end: lock.end.get(),
+            number,
+            pid: lock.pid.get(),
+            owner: lock.owner.get(),
+            is_exclusive: (lock.kind.get() == FileLock::WRITE).into(),
+            is_remote: file.has_remote_locks(lock.owner.get()).into(),
+        })
+    })
+}
+
+fn has_only_remote_locks(file: &Held) -> bool {
+    file.has_remote_locks(Lock::OF_PROCESS) && file.has_remote_locks(Lock::OF_WHOLE_FILE)
+}
+
+/// Whether a file can move although others have it open for writing: those who use locks on NFS see each other's changes.
+pub(super) fn keeps_writers_apart(file: &Held, target: &Target) -> bool {
+    target.takes_locks() && file.is_locked() && has_only_remote_locks(file) && !file.is_mapped()
+}
+
+/// Whether the locks on a file, if there are any, let it move. The processes have opened its inode `opens` times.
+#[inline(never)]
+pub(super) fn let_move(f: &Found, opens: u32, together: &Together<'_>) -> bool {
+    let file = &f.file;
+    if !file.is_regular() || file.flags() & flag::PATH != 0 || !file.is_locked() {
+        return true;
+    }
+    let has_path = file.own().kind == OwnKind::Path as u32;
+    if !together.target.takes_locks() {
+        return !has_path;
+    }
+    // Other shared file systems may not change the kind of a lock in one step.
+    let is_unknown = !file.is_on_nfs() && together.has_mounted(file.inode().device());
+    // A lock that only one node knows would no longer keep out those who stay.
+    let is_needed = !has_only_remote_locks(file) && file.opens() > opens;
+    if has_path && (is_unknown || is_needed || file.has_leases()) {
+        return false;
+    }
+    let has_table = |pid: u32| {
+        let mut all = together.processes.iter();
+        all.any(|p| p.0 == pid && !shared_tables(together.processes, pid, p.1).has_no_files())
+    };
+    locks_of(file, 0).all(|lock| match lock.owner {
+        _ if lock.is_divided() && !file.may_be_read() => false,
+        Lock::OF_PROCESS => has_table(lock.pid),
+        // The server does not keep the two families of locks apart.
+        Lock::OF_WHOLE_FILE if lock.is_remote != 0 => locks_of(file, 0).nth(1).is_none(),
+        _ => true,
+    })
+}
+
+impl OwnFiles {
+    /// Notes the locks on the open files, which have their numbers.
+    #[inline(never)]
+    pub(super) fn note_locks(&mut self, together: &Together<'_>) -> Judged<()> {
+        if !together.target.takes_locks() {
+            return Ok(());
+        }
+        let (mut list, mut pids) = (KVVec::new(), KVVec::new());
+        for (k, o) in self
+            .open
+            .iter()
+            .enumerate()
+            .filter(|o| o.1.file.is_regular())
+        {
+            for lock in locks_of(&o.file, o.number) {
+                if list.len() == MAX_LOCKS {
+                    let why = b"more than 1024 locks";
+                    return Err(Refusal::named(Reason::TooLarge, o.fd.into(), why));
+                }
+                list.push((k, lock), GFP_KERNEL)?;
+            }
+        }
+        if !list.is_empty() {
+            for (pid, _) in together.processes {
+                pids.push(*pid, GFP_KERNEL)?;
+            }
+            let given = None;
+            self.locks = Some(KBox::new(Locks { list, pids, given }, GFP_KERNEL)?);
+        }
+        Ok(())
+    }
+
+    /// Writes their records.
+    #[inline(never)]
+    pub(crate) fn write_locks(&self, record: Record<'_>) -> Result {
+        let mut all = self.locks.iter().flat_map(|locks| locks.list.iter());
+        all.try_for_each(|(_, lock)| record(Kind::Lock, &[lock.as_bytes()]))
+    }
+
+    /// Makes room for the locks of the target `to`, which knows the move by `notice`. The image is written.
+    ///
+    /// # Errors
+    /// [`Reason::FileLock`] when a server refuses that.
+    #[inline(never)]
+    pub fn give_locks(&mut self, to: NodeId, notice: Notice) -> Judged<()> {
+        let Some(locks) = &mut self.locks else {
+            return Ok(());
+        };
+        let mut handover = Handover::default();
+        for (k, lock) in &locks.list {
+            handover.add(*lock, self.open.get(*k).ok_or(EINVAL)?.file.clone())?;
+        }
+        let given = handover.give();
+        locks.given = Some((handover, to, notice));
+        given.map_err(|(e, file)| {
+            pr_info!("a lock cannot be handed over: {e:?}\n");
+            let open = self
+                .open
+                .iter()
+                .find(|o| o.file.identity() == file.identity());
+            let why = b"a lock that its NFS server does not let move";
+            Refusal::named(Reason::FileLock, open.map_or(0, |o| o.fd.into()), why)
+        })
+    }
+
+    /// Checks that nobody has opened a locked and mapped file for writing since it was written down. He would take the locks as
+    /// a sign that he shares memory with their holders.
+    #[inline(never)]
+    pub(super) fn must_have_no_new_writer(&self) -> Judged<()> {
+        let all = self.locks.iter().flat_map(|locks| locks.list.iter());
+        let mut open = all.filter_map(|(k, _)| self.open.get(*k));
+        match open.find(|o| o.file.is_mapped() && o.file.own().writers > o.own.writers) {
+            Some(o) => {
+                let why = b"a locked file that another process opens";
+                Err(Refusal::named(Reason::SharedMapping, o.fd.into(), why))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The processes will not run here again.
+    #[inline(never)]
+    pub fn end_locks(&mut self) {
+        if let Some((handover, ..)) = self.locks.as_mut().and_then(|locks| locks.given.take()) {
+            handover.end();
+        }
+    }
+}
