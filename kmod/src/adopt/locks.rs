@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Locks that arrive with their files.
+//! Locks that arrive with their files, and deleted files on NFS. The source holds both until the commit is accepted.
 
 use super::parse::bad;
 use super::progress::Progress;
@@ -16,6 +16,7 @@ pub struct Locks {
     wanted: KVVec<(FileLock, Held)>,
     pids: KVVec<u32>,
     handover: Handover,
+    deleted: KVVec<Held>,
 }
 
 /// Names a file whose lock cannot be had.
@@ -40,6 +41,27 @@ impl Locks {
             return Err(EBADMSG);
         }
         Ok(self.wanted.push((lock, file), GFP_KERNEL)?)
+    }
+
+    /// Adds the deleted file of a record.
+    #[inline(never)]
+    pub(super) fn add_deleted(&mut self, body: &[u8], files: &dyn Common) -> Result {
+        let file = files.own(fixed::<u64>(body).map_err(bad)?.0)?;
+        if !file.is_on_nfs() || !file.is_regular() {
+            return Err(EBADMSG);
+        }
+        file.may_delete()?;
+        Ok(self.deleted.push(file, GFP_KERNEL)?)
+    }
+
+    /// Takes the deleted files over. The commit is accepted, but the source does not know that yet: it would remove them.
+    #[inline(never)]
+    pub fn keep_deleted(&self) {
+        for file in self.deleted.iter().filter(|f| !f.is_deleted_on_nfs()) {
+            if let Err(e) = file.delete() {
+                pr_warn!("a deleted file on NFS is lost: {e:?}\n");
+            }
+        }
     }
 
     /// Takes what the source has left of the locks. The processes are built, so they close no more descriptors.

@@ -151,6 +151,7 @@ impl OwnFiles {
                 }
                 Kind::Attribute => own.add_attribute(body, &root.puppet)?,
                 Kind::Lock => names.locks()?.add(body, &own)?,
+                Kind::Deleted => names.locks()?.add_deleted(body, &own)?,
                 Kind::Network => network.add(body)?,
                 Kind::OwnData => {
                     let (head, data) = fixed::<OwnData>(body).map_err(bad)?;

@@ -219,7 +219,7 @@ impl<'a> Parsed<'a> {
                 Kind::OwnFile | Kind::OwnData | Kind::Terminal | Kind::Session => {}
                 Kind::KeptTerminal => {}
                 // These are created for all processes together.
-                Kind::Ipc | Kind::Attribute | Kind::Lock | Kind::FileSignals => {}
+                Kind::Ipc | Kind::Attribute | Kind::Lock | Kind::Deleted | Kind::FileSignals => {}
                 // The migration has taken the images of a family apart.
                 Kind::Family | Kind::Zombie => return Err(EBADMSG),
                 Kind::End => ended = true,

@@ -9,6 +9,7 @@
 mod areas;
 mod attributes;
 mod copies;
+mod deleted;
 mod epoll;
 mod find;
 mod large;

@@ -175,6 +175,7 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
         }
         own.write_attributes(c.target, |parts| out.record(image::Kind::Attribute, parts))?;
         own.write_locks(&mut |kind, parts| out.record(kind, parts))?;
+        own.write_deleted(c.target, &mut |kind, parts| out.record(kind, parts))?;
         own.write_read(c.equal, &mut |kind, parts| out.record(kind, parts))?;
     }
     let known = processes::get(c.pid.into()).and_then(|p| p.groups());

@@ -8,7 +8,6 @@
 //! singly.
 
 use crate::formats::aligned;
-use crate::proto::file::Lock;
 
 /// Maximum number of locks of the processes that move together.
 pub const MAX_LOCKS: usize = 1024;
@@ -28,7 +27,7 @@ aligned! {
         pub number: u32,
         /// The process that has set it.
         pub pid: u32,
-        /// [`Lock::OF_PROCESS`], [`Lock::OF_OPEN_FILE`] or [`Lock::OF_WHOLE_FILE`].
+        /// [`Self::OF_PROCESS`], [`Self::OF_OPEN_FILE`] or [`Self::OF_WHOLE_FILE`].
         pub owner: u32,
         /// 1 for a write lock.
         pub is_exclusive: u16,
@@ -45,12 +44,19 @@ impl FileLock {
     pub const READ: u32 = 0;
     /// `F_WRLCK`.
     pub const WRITE: u32 = 1;
+    const UNLOCK: u32 = 2;
+    /// In [`Self::owner`], as for a forwarded lock: a POSIX lock.
+    pub const OF_PROCESS: u32 = 0;
+    /// An OFD lock.
+    pub const OF_OPEN_FILE: u32 = 1;
+    /// A lock of flock(2).
+    pub const OF_WHOLE_FILE: u32 = 2;
 
     /// Whether a program can have such a lock.
     pub fn is_valid(&self) -> bool {
         let has_range = match self.owner {
-            Lock::OF_PROCESS | Lock::OF_OPEN_FILE => 0 <= self.start && self.start <= self.end,
-            Lock::OF_WHOLE_FILE => (self.start, self.end) == (0, i64::MAX),
+            Self::OF_PROCESS | Self::OF_OPEN_FILE => 0 <= self.start && self.start <= self.end,
+            Self::OF_WHOLE_FILE => (self.start, self.end) == (0, i64::MAX),
             _ => false,
         };
         has_range && self.is_exclusive <= 1 && self.is_remote <= 1
@@ -68,7 +74,7 @@ impl FileLock {
 
     /// The requests by which the source makes room for the target.
     pub fn given(&self) -> impl Iterator<Item = LockPart> {
-        self.parts(Lock::UNLOCK)
+        self.parts(Self::UNLOCK)
     }
 
     /// The requests by which the target takes that room.

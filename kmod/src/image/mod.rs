@@ -116,6 +116,8 @@ numbered! {
         Attribute = 50,
         /// [`FileLock`] on such a file.
         Lock = 60,
+        /// The number (`u64`) of such a file on NFS that was deleted. The target deletes it again at the commit.
+        Deleted = 61,
         /// [`NetworkPart`]: the processes have an address of their own.
         Network = 30,
         /// [`Terminal`]: the terminal of the session that the root of a family leads, then text.

@@ -118,6 +118,7 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     for awake in awake {
         awake.keep();
     }
+    moved_locks.iter().for_each(|moved| moved.keep_deleted());
     stat::add(Counter::MigrationsIn, 1);
     let v = Notice::new(a.token, pid);
     let _ = link::report(from, Kind::Committed, wire::bytes(&v));

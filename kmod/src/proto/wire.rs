@@ -70,6 +70,8 @@ pub mod since {
     pub const DEVICES: u16 = 7;
     /// Processes that leave for good take their [`FileLock`](crate::image::FileLock)s along.
     pub const LOCKS: u16 = 7;
+    /// They also take their [`Deleted`](crate::image::Kind::Deleted) files along.
+    pub const DELETED_ON_NFS: u16 = 7;
     /// A target has pushed pages pause.
     pub const PAGES_PAUSE: u16 = 7;
     /// The target makes copies of the files that it lacks, and keeps mappings of files shared that are only read.

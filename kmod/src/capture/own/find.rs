@@ -6,8 +6,7 @@ use super::super::flags::{VM_MAYSHARE, VM_SHARED};
 use super::super::tables::shared_tables;
 use super::areas::Shared;
 use super::queued::{Queues, ROUNDS};
-use super::watchers::judge_watchers;
-use super::{add, locks, network, Found, Judged, Open, OwnFiles, Refusal};
+use super::{add, deleted, network, Found, Judged, Open, OwnFiles, Refusal};
 use crate::files::own::{for_each_segment, process_of};
 use crate::image::{OwnKind, Session, MAX_THREADS};
 use crate::link;
@@ -159,11 +158,12 @@ impl OwnFiles {
             };
             // Others must not change a file that the target opens by its path.
             let has_all_writers = look.writers <= writers.get(&inode).copied().unwrap_or(0)
-                || locks::keeps_writers_apart(&f.file, together.target);
+                || together.locks_keep_apart(&f.file);
             let mut is_own = has_all_writers && own.is_own(&f, &look, kind, shared, together)?;
             is_own &= !queues.stays(&f.file) && !together.must_forward(&inode);
             let opens = opens.get(&inode).copied().unwrap_or(0);
-            is_own = is_own && locks::let_move(&f, opens, together);
+            is_own = is_own && together.can_take_locks(&f, opens);
+            is_own &= kind != OwnKind::Path || !deleted::stays(&f.file, opens, together.target);
             if is_own && kind == OwnKind::Path && f.file.is_written() {
                 if together.stand_still {
                     f.file.write_back();
@@ -215,7 +215,7 @@ impl OwnFiles {
         for (device, ino) in staying.keys() {
             own.sharers.remove(&Shared::Inode(*device, *ino));
         }
-        judge_watchers(&watched, &writers, &staying)?;
+        Self::judge_watchers(&watched, &writers, &staying)?;
         own.pair_up()?;
         if !queues.settle(&own.open)? {
             return Ok(None);

@@ -7,7 +7,7 @@ use super::copies::Record;
 use super::{Found, Judged, OwnFiles, Refusal, Together};
 use crate::files::Handover;
 use crate::image::{FileLock, Kind, OwnKind, MAX_LOCKS};
-use crate::link::{self, Target};
+use crate::link;
 use crate::proto::file::{flag, Lock};
 use crate::proto::id::NodeId;
 use crate::proto::process::Notice;
@@ -61,40 +61,45 @@ fn has_only_remote_locks(file: &Held) -> bool {
     file.has_remote_locks(Lock::OF_PROCESS) && file.has_remote_locks(Lock::OF_WHOLE_FILE)
 }
 
-/// Whether a file can move although others have it open for writing: those who use locks on NFS see each other's changes.
-pub(super) fn keeps_writers_apart(file: &Held, target: &Target) -> bool {
-    target.takes_locks() && file.is_locked() && has_only_remote_locks(file) && !file.is_mapped()
-}
+impl Together<'_> {
+    /// Whether a file can move although others have it open for writing: those who use locks on NFS see each other's changes.
+    pub(super) fn locks_keep_apart(&self, file: &Held) -> bool {
+        self.target.takes_locks()
+            && file.is_locked()
+            && has_only_remote_locks(file)
+            && !file.is_mapped()
+    }
 
-/// Whether the locks on a file, if there are any, let it move. The processes have opened its inode `opens` times.
-#[inline(never)]
-pub(super) fn let_move(f: &Found, opens: u32, together: &Together<'_>) -> bool {
-    let file = &f.file;
-    if !file.is_regular() || file.flags() & flag::PATH != 0 || !file.is_locked() {
-        return true;
+    /// Whether the locks on a file, if there are any, let it move. The processes have opened its inode `opens` times.
+    #[inline(never)]
+    pub(super) fn can_take_locks(&self, f: &Found, opens: u32) -> bool {
+        let file = &f.file;
+        if !file.is_regular() || file.flags() & flag::PATH != 0 || !file.is_locked() {
+            return true;
+        }
+        let has_path = file.own().kind == OwnKind::Path as u32;
+        if !self.target.takes_locks() {
+            return !has_path;
+        }
+        // Other shared file systems may not change the kind of a lock in one step.
+        let is_unknown = !file.is_on_nfs() && self.has_mounted(file.inode().device());
+        // A lock that only one node knows would no longer keep out those who stay.
+        let is_needed = !has_only_remote_locks(file) && file.opens() > opens;
+        if has_path && (is_unknown || is_needed || file.has_leases()) {
+            return false;
+        }
+        let has_table = |pid: u32| {
+            let mut all = self.processes.iter();
+            all.any(|p| p.0 == pid && !shared_tables(self.processes, pid, p.1).has_no_files())
+        };
+        locks_of(file, 0).all(|lock| match lock.owner {
+            _ if lock.is_divided() && !file.may_be_read() => false,
+            Lock::OF_PROCESS => has_table(lock.pid),
+            // The server does not keep the two families of locks apart.
+            Lock::OF_WHOLE_FILE if lock.is_remote != 0 => locks_of(file, 0).nth(1).is_none(),
+            _ => true,
+        })
     }
-    let has_path = file.own().kind == OwnKind::Path as u32;
-    if !together.target.takes_locks() {
-        return !has_path;
-    }
-    // Other shared file systems may not change the kind of a lock in one step.
-    let is_unknown = !file.is_on_nfs() && together.has_mounted(file.inode().device());
-    // A lock that only one node knows would no longer keep out those who stay.
-    let is_needed = !has_only_remote_locks(file) && file.opens() > opens;
-    if has_path && (is_unknown || is_needed || file.has_leases()) {
-        return false;
-    }
-    let has_table = |pid: u32| {
-        let mut all = together.processes.iter();
-        all.any(|p| p.0 == pid && !shared_tables(together.processes, pid, p.1).has_no_files())
-    };
-    locks_of(file, 0).all(|lock| match lock.owner {
-        _ if lock.is_divided() && !file.may_be_read() => false,
-        Lock::OF_PROCESS => has_table(lock.pid),
-        // The server does not keep the two families of locks apart.
-        Lock::OF_WHOLE_FILE if lock.is_remote != 0 => locks_of(file, 0).nth(1).is_none(),
-        _ => true,
-    })
 }
 
 impl OwnFiles {

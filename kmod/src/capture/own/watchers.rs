@@ -2,7 +2,7 @@
 
 //! Decides whether inotify files move.
 
-use super::{Found, Judged, Refusal, Together};
+use super::{Found, Judged, OwnFiles, Refusal, Together};
 use crate::files::own::{watched_by, watcher_state};
 use crate::link;
 use crate::process::processes;
@@ -70,23 +70,25 @@ impl Together<'_> {
     }
 }
 
-/// Checks that the inotify files that move will see what the processes write. A write to a file that stays causes its event
-/// on this node.
-///
-/// # Errors
-/// [`Reason::FileKind`] when such a file is on a watched file system.
-#[inline(never)]
-pub(super) fn judge_watchers(
-    watched: &[Watched],
-    writers: &RBTree<Inode, u32>,
-    staying: &RBTree<((u32, u32), u64), ()>,
-) -> Judged<()> {
-    let stays = |i: &Inode| staying.get(&(i.device(), i.ino)).is_some();
-    for w in watched {
-        if writers.keys().any(|i| i.device() == w.device && stays(i)) {
-            let why = b"inotify of a file system with a written file that stays";
-            return Err(Refusal::named(Reason::FileKind, w.fd.into(), why));
+impl OwnFiles {
+    /// Checks that the inotify files that move will see what the processes write. A write to a file that stays causes its event
+    /// on this node.
+    ///
+    /// # Errors
+    /// [`Reason::FileKind`] when such a file is on a watched file system.
+    #[inline(never)]
+    pub(super) fn judge_watchers(
+        watched: &[Watched],
+        writers: &RBTree<Inode, u32>,
+        staying: &RBTree<((u32, u32), u64), ()>,
+    ) -> Judged<()> {
+        let stays = |i: &Inode| staying.get(&(i.device(), i.ino)).is_some();
+        for w in watched {
+            if writers.keys().any(|i| i.device() == w.device && stays(i)) {
+                let why = b"inotify of a file system with a written file that stays";
+                return Err(Refusal::named(Reason::FileKind, w.fd.into(), why));
+            }
         }
+        Ok(())
     }
-    Ok(())
 }

@@ -153,12 +153,12 @@ impl Held {
 
     /// Whether another node can open the file by its path as well.
     fn is_reopenable(&self, b: &Basics) -> bool {
-        if b.is_nameless || b.is_renamed || self.object().is_some() {
+        if b.is_nameless || self.object().is_some() {
             return false;
         }
         // It only stands for the path.
         if b.access & c::FMODE_PATH != 0 {
-            return !b.is_unlinked;
+            return !b.is_unlinked && !b.is_renamed;
         }
         let allows = |access: u32, bit: u32| b.access & access == 0 || b.mode & bit != 0;
         // SAFETY: The file is referenced.

@@ -11,6 +11,7 @@ pub mod inode;
 pub mod inotify;
 mod look;
 pub mod nfs;
+mod nfs_deleted;
 pub mod own;
 pub mod pidfd;
 pub(super) mod pseudo;
