@@ -9,6 +9,7 @@ mod counter;
 mod detach;
 mod empty;
 pub(crate) mod everyday;
+pub(crate) mod locks;
 pub(crate) mod logins;
 mod mounts;
 mod oom_score;

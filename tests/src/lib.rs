@@ -165,6 +165,7 @@ pub fn all() -> Vec<Test> {
         .chain(moves::mixed::tests())
         .chain(moves::apps::tests())
         .chain(files::apps::tests())
+        .chain(drain::locks::tests())
         .chain(cluster::forming::tests())
         .chain(cluster::forming::voters::tests())
         .chain(cluster::rounds::tests())

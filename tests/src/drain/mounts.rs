@@ -38,8 +38,8 @@ pub(super) fn missing(cluster: &Cluster) -> Result<()> {
         .map(drop)
 }
 
-/// The target opens a file that it has to automount first. One that the server has renamed is forwarded, and so is a locked one. The
-/// dry run names exactly these two.
+/// The target opens a file that it has to automount first. One that the server has renamed is forwarded, and a locked one is not.
+/// The dry run names exactly the former.
 pub(super) fn files(cluster: &Cluster) -> Result<()> {
     remove_leftovers(cluster, N1)?;
     cluster.sh(
@@ -52,7 +52,7 @@ os.lockf(logs[2].fileno(), os.F_LOCK, 0)";
     let writes = "while not os.path.exists('/run/write'): time.sleep(0.2)\nfor log in logs: log.write('x'); log.close()";
     let pid = job(cluster, opens, writes)?;
     cluster.sh(N3, "mv /srv/user/plan /srv/user/plan-renamed")?;
-    let lost = "/nfs/user/plan-locked, /nfs/user/plan/log";
+    let lost = "/nfs/user/plan/log";
     must_say(
         cluster,
         "drain n1 --dry-run",

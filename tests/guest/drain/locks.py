@@ -1,0 +1,160 @@
+# SPDX-License-Identifier: MIT OR Apache-2.0
+#
+# Jobs that hold locks or deleted files in their working directory, and their rivals on the file server. The test appends a call.
+# A job is a generator: it yields when it is ready, and after each check.
+
+import fcntl
+import os
+import re
+import signal
+import sqlite3
+import struct
+import threading
+import time
+import traceback
+
+READ, WRITE = fcntl.F_RDLCK, fcntl.F_WRLCK
+MODES = ["delete", "truncate", "persist", "memory", "off", "wal"]
+
+
+def create(name, access=os.O_RDWR):
+    return os.open(name, os.O_CREAT | access, 0o600)
+
+
+def lock(fd, kind, start=0, length=0, command=fcntl.F_SETLK):
+    fcntl.fcntl(fd, command, struct.pack("hhqqq", kind, 0, start, length, 0))
+
+
+def same(got, wanted):
+    assert got == wanted, f"{got} instead of {wanted}"
+
+
+def listed(fd):
+    with open(f"/proc/self/fdinfo/{fd}") as about:
+        return sorted(re.findall(r"lock:\s+\d+: (.*) \w+:\w+:\d+ (.*)", about.read()))
+
+
+def kinds():
+    fds = {name: create(name) for name in ["flock", "posix", "ofd", "ranges", "shared", "unseen"]}
+    fds |= {name: create(name, os.O_WRONLY) for name in ["flock-w", "posix-w"]}
+    for name in ["flock", "flock-w", "unseen"]:
+        fcntl.flock(fds[name], fcntl.LOCK_EX)
+    fcntl.flock(fds["shared"], fcntl.LOCK_SH)
+    lock(fds["posix"], WRITE)
+    lock(fds["posix-w"], WRITE)
+    lock(fds["ofd"], WRITE, 5, command=fcntl.F_OFD_SETLK)
+    lock(fds["ranges"], WRITE, 0, 10)
+    lock(fds["ranges"], READ, 10, 10)
+    before = [listed(fd) for fd in fds.values()]
+    assert all(before)
+    while True:
+        yield
+        same([listed(fd) for fd in fds.values()], before)
+        # Another owner would be refused.
+        lock(fds["posix"], WRITE)
+        for fd in fds.values():
+            os.write(fd, b"x")
+            os.fsync(fd)
+
+
+def connect(mode):
+    db = sqlite3.connect(mode, isolation_level=None)
+    same(db.execute(f"pragma journal_mode={mode}").fetchone(), (mode,))
+    return db
+
+
+def databases():
+    """Each is in the middle of a transaction. A child reads that with the write-ahead log, through a mapping of its own."""
+    asked, answered = os.pipe(), os.pipe()
+    if os.fork() == 0:
+        os.close(asked[1])
+        db = None
+        while os.read(asked[0], 1):
+            db = db or connect("wal")
+            os.write(answered[1], b"%d" % db.execute("select count(*) from t").fetchall()[0])
+        os._exit(0)
+    os.close(answered[1])
+    dbs = [connect(mode) for mode in MODES]
+    for db in dbs:
+        db.executescript("pragma cache_size=2; create table t(a)")
+    for rows in range(100):
+        os.write(asked[1], b"?")
+        same(os.read(answered[0], 9), b"%d" % rows)
+        for db in dbs:
+            db.execute("begin exclusive")
+            db.execute("insert into t values (randomblob(50000))")
+        yield
+        for db in dbs:
+            db.execute("commit")
+            same(db.execute("pragma integrity_check").fetchall(), [("ok",)])
+            same(db.execute("select count(*) from t").fetchall(), [(rows + 1,)])
+
+
+def hdf5():
+    import h5py
+
+    with h5py.File("data", "w") as file:
+        for n in range(100):
+            file[str(n)] = [n] * 1000
+            yield
+            file.flush()
+            same([file[name][-1] for name in file], list(range(n + 1)))
+
+
+def deleted():
+    fd, again = create("deleted"), create("deleted", os.O_RDONLY)
+    os.unlink("deleted")
+    fcntl.flock(fd, fcntl.LOCK_EX)
+    for n in range(1, 100):
+        os.write(fd, b"x")
+        yield
+        os.fsync(fd)
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+        same(os.pread(again, 100, 0), b"x" * n)
+
+
+def record():
+    fd = create("record")
+    lock(fd, WRITE, 0, 10)
+    while True:
+        yield
+        same([words.split()[2] for words, _ in listed(fd)], ["WRITE"])
+
+
+def begin(directory, job):
+    os.chdir(directory)
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+    step(job)
+
+
+def step(job):
+    try:
+        next(job)
+        said = "ok"
+    except Exception:
+        said = traceback.format_exc()
+    with open("answers", "a") as answers:
+        answers.write(said + "\n")
+
+
+def serve(job):
+    while signal.sigwait([signal.SIGUSR1]):
+        step(job)
+
+
+def rivals(directory, wishes):
+    """Waits for these locks, and keeps those that come."""
+
+    def wait(fd, name, *what):
+        lock(fd, *what, command=fcntl.F_OFD_SETLKW)
+        with open("intruded", "a") as log:
+            log.write(f"{name} {what}\n")
+
+    os.chdir(directory)
+    for wish in wishes:
+        threading.Thread(target=wait, args=(os.open(wish[0], os.O_RDWR), *wish)).start()
+    while True:
+        with open("/proc/locks") as locks:
+            if locks.read().count("-> OFDLCK") >= len(wishes):
+                return
+        time.sleep(0.1)

@@ -1,0 +1,250 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Locks and deleted files on NFS go along in a drain, and on the way back. Rivals wait for the locks on the server, n3.
+
+use anyhow::{Context, Result, ensure};
+
+use super::{as_user, end_jobs, job, job_on, must_say, remove_leftovers, spawn};
+use crate::harness::cluster::{Cluster, N1, N2, N3, Node};
+use crate::harness::host::eventually;
+use crate::harness::members::SOON;
+use crate::harness::suite::{Leg, Test};
+
+const SCRIPT: &str = include_str!("../../guest/drain/locks.py");
+const BACK: &str = "node uncordon n1 --bring-back";
+const KINDS: &str = "flock WRITE 0 EOF,flock-w WRITE 0 EOF,ofd WRITE 5 EOF,posix WRITE 0 EOF,posix-w WRITE 0 EOF,\
+    ranges READ 10 19,ranges WRITE 0 9,shared READ 0 EOF,unseen WRITE 0 EOF";
+
+pub(crate) fn tests() -> Vec<Test> {
+    let on = |leg| {
+        [
+            Test::new("locks-kinds", kinds),
+            Test::new("locks-sqlite", sqlite),
+            Test::new("locks-command", command),
+            Test::new("locks-deleted", deleted),
+            Test::new("locks-refused", refused),
+            Test::new("locks-reader", reader),
+        ]
+        .map(|test| test.on(leg))
+    };
+    let all = [Leg::Nfs, Leg::Nfs3].into_iter().flat_map(on);
+    all.chain([Test::new("locks-hdf5", hdf5).on(Leg::Nfs3)])
+        .collect()
+}
+
+/// A new directory on the server.
+struct Site<'c> {
+    cluster: &'c Cluster,
+    /// Below `/srv` there, and below `/nfs` on the clients.
+    path: String,
+}
+
+impl<'c> Site<'c> {
+    fn new(cluster: &'c Cluster) -> Result<Self> {
+        remove_leftovers(cluster, N1)?;
+        let path = as_user(cluster, N1, "cd /nfs; mktemp -d user/locks-XXXXXX")?;
+        Ok(Self { cluster, path })
+    }
+
+    fn sh(&self, line: &str) -> Result<String> {
+        self.cluster
+            .sh(N3, &format!("cd /srv/{}; {line}", self.path))
+    }
+
+    fn must_print(&self, line: &str, wanted: &str) -> Result<()> {
+        eventually(SOON, || {
+            let got = self.sh(line)?;
+            Ok((got != wanted).then(|| format!("{got:?} instead of {wanted:?}")))
+        })
+    }
+
+    fn start(&self, name: &str) -> Result<u32> {
+        let code = format!("{SCRIPT}\njob = {name}\nbegin('/nfs/{}', job)", self.path);
+        let pid = job(self.cluster, &code, "serve(job)")?;
+        self.must_answer(1).map(|()| pid)
+    }
+
+    fn must_answer(&self, times: usize) -> Result<()> {
+        let wait =
+            format!("until [ $(wc -l <answers) -ge {times} ]; do sleep 0.2; done; cat answers");
+        let said = self.sh(&wait)?;
+        ensure!(said.lines().all(|line| line == "ok"), "{said}");
+        Ok(())
+    }
+
+    fn ask(&self, on: Node, pid: u32) -> Result<()> {
+        self.cluster.sh(on, &format!("kill -USR1 {pid}")).map(drop)
+    }
+
+    fn rivals(&self, wishes: &str) -> Result<()> {
+        let code = format!("{SCRIPT}\nrivals('/srv/{}', {wishes})", self.path);
+        job_on(self.cluster, N3, &code, "").map(drop)
+    }
+
+    fn end_rivals(&self) -> Result<()> {
+        self.sh("pkill -KILL -x job || true").map(drop)
+    }
+
+    fn must_keep_out(&self) -> Result<()> {
+        let intruded = self.sh("cat intruded 2>/dev/null || true")?;
+        ensure!(intruded.is_empty(), "rivals have got {intruded}");
+        Ok(())
+    }
+
+    /// Checks the locks that the server knows. To open a file there ends its delegations.
+    fn must_hold(&self, locks: &str) -> Result<()> {
+        let list = r#"stat -c '%i %n' * | while read -r ino name; do : >>$name
+            sed -n "s/^[0-9]*: POSIX *ADVISORY *\([A-Z]*\) .*:$ino /$name \1 /p" /proc/locks
+            done | LC_ALL=C sort | paste -sd,"#;
+        self.must_print(list, locks)
+    }
+
+    /// Drains n1, where nothing may be left.
+    fn drain(&self) -> Result<()> {
+        for words in ["drain n1 --dry-run", "drain n1"] {
+            let said = self.cluster.sh(N2, &format!("ssictl {words} 2>&1"))?;
+            ensure!(
+                said.contains(" n2") && !said.contains(" lose"),
+                "{words}: {said}"
+            );
+        }
+        let none = format!("! ls -l /proc/[0-9]*/fd 2>&1 | grep {}", self.path);
+        eventually(SOON, || {
+            Ok(self.cluster.sh(N1, &none).err().map(|e| format!("{e:#}")))
+        })
+    }
+
+    /// The job goes to n2 and back. In both places, `check` runs before its own.
+    fn round_trip(&self, pid: u32, check: impl Fn() -> Result<()>) -> Result<()> {
+        for (on, times) in [(N2, 2), (N1, 3)] {
+            match on {
+                N2 => self.drain()?,
+                _ => drop(must_say(self.cluster, BACK, 0, &["1 came back"])?),
+            }
+            let checked = check().and_then(|()| self.ask(on, pid));
+            checked
+                .and_then(|()| self.must_answer(times))
+                .with_context(|| format!("on {on}"))?;
+        }
+        Ok(())
+    }
+
+    /// The locks end with the job.
+    fn end(self) -> Result<()> {
+        end_jobs(self.cluster)?;
+        self.must_hold("")?;
+        self.must_print("ls -A | grep ^.nfs || true", "")
+    }
+}
+
+fn kinds(cluster: &Cluster) -> Result<()> {
+    let site = Site::new(cluster)?;
+    let pid = site.start("kinds()")?;
+    site.rivals(
+        "[(name, *what) for name in ['flock', 'flock-w', 'posix', 'posix-w', 'ofd'] for what in [[READ], [WRITE, 7, 1]]] \
+         + [('ranges', WRITE, 9, 1), ('ranges', WRITE, 10, 1), ('shared', WRITE)]",
+    )?;
+    site.round_trip(pid, || {
+        site.must_keep_out().and_then(|()| site.must_hold(KINDS))
+    })?;
+    site.end()
+}
+
+fn sqlite(cluster: &Cluster) -> Result<()> {
+    let site = Site::new(cluster)?;
+    let pid = site.start("databases()")?;
+    site.rivals(
+        "[(name, READ, 0x40000002, 510) for name in MODES[:-1]] + [('wal-shm', WRITE, 120, 1)]",
+    )?;
+    site.round_trip(pid, || {
+        site.must_keep_out().and_then(|()| site.end_rivals())
+    })?;
+    site.end()
+}
+
+/// flock(1) in both its forms. One waits for the other, and gets the lock only when that has ended.
+fn command(cluster: &Cluster) -> Result<()> {
+    let site = Site::new(cluster)?;
+    let script = format!(
+        "sh -c 'cd /nfs/{}; (flock 9; : >ready; exec sleep 7011) 9>lock & \
+         until [ -e ready ]; do sleep 0.2; done; flock lock touch intruded; wait'",
+        site.path
+    );
+    as_user(cluster, N1, &spawn(&script))?;
+    cluster.sh(
+        N1,
+        "until grep -q -e '-> FLOCK' /proc/locks; do sleep 0.2; done",
+    )?;
+    site.drain()?;
+    site.must_hold("lock WRITE 0 EOF")?;
+    site.must_keep_out()?;
+    site.sh("! test -e intruded")?;
+    cluster.sh(N2, "pkill -xf 'sleep 7011'")?;
+    site.must_print("ls intruded || true", "intruded")?;
+    site.end()
+}
+
+/// A rival takes the one byte that the target needs. The job goes on at home, with all its locks.
+fn refused(cluster: &Cluster) -> Result<()> {
+    let site = Site::new(cluster)?;
+    let pid = site.start("kinds()")?;
+    site.rivals("[('posix-w', WRITE, 2**63 - 2, 1), ('flock', READ), ('flock-w', READ)]")?;
+    let count = "dmesg | grep 'a lock cannot be taken over' | wc -l";
+    let before = cluster.sh(N2, count)?;
+    cluster.on_all(&[N1, N2], |on| {
+        if on == N1 {
+            return must_say(cluster, "drain n1", 1, &["it cannot lock /nfs/"]).map(drop);
+        }
+        cluster.sh(
+            N2,
+            &format!("while [ $({count}) = {before} ]; do sleep 0.2; done"),
+        )?;
+        site.must_print("cut -d' ' -f1 intruded", "posix-w")?;
+        site.end_rivals()
+    })?;
+    site.ask(N1, pid)?;
+    site.must_answer(2)?;
+    site.must_hold(KINDS)?;
+    site.end()
+}
+
+/// A reader of some bytes gets in. The job does not run until he has left.
+fn reader(cluster: &Cluster) -> Result<()> {
+    let site = Site::new(cluster)?;
+    let pid = site.start("record()")?;
+    site.rivals("[('record', READ, 0, 10)]")?;
+    cluster.on_all(&[N1, N2], |on| {
+        if on == N1 {
+            return site.drain();
+        }
+        cluster.sh(
+            N1,
+            &format!("while grep -q ' {pid} ' /proc/locks; do sleep 0.2; done"),
+        )?;
+        site.ask(N2, pid)?;
+        site.must_hold("record READ 0 9")?;
+        site.must_print("sleep 1; cat answers", "ok")?;
+        site.end_rivals()
+    })?;
+    site.must_answer(2)?;
+    site.must_hold("record WRITE 0 9")?;
+    site.end()
+}
+
+fn deleted(cluster: &Cluster) -> Result<()> {
+    let site = Site::new(cluster)?;
+    let pid = site.start("deleted()")?;
+    site.round_trip(pid, || site.must_print("ls -A | grep ^.nfs | wc -l", "1"))?;
+    site.end()
+}
+
+fn hdf5(cluster: &Cluster) -> Result<()> {
+    let site = Site::new(cluster)?;
+    let pid = site.start("__import__('site').main() or hdf5()")?;
+    site.rivals("[('data', READ), ('data', WRITE)]")?;
+    site.round_trip(pid, || {
+        site.must_keep_out()
+            .and_then(|()| site.must_hold("data WRITE 0 EOF"))
+    })?;
+    site.end()
+}
