@@ -11,6 +11,7 @@ pub mod dependents;
 mod detach_rest;
 pub mod detached;
 pub mod ends;
+mod fetch;
 mod gather;
 pub mod ledger;
 mod leftovers;
@@ -281,7 +282,8 @@ impl Drainer {
                 losses::report_earlier(self, moves, &to),
                 self.move_programs(moves, plan, services, &to)
             );
-            moved.and(asked)?;
+            self.settle_earlier(moves, moved.and(asked)?, services, &to)
+                .await?;
             if plan.dry_run {
                 return Ok(BTreeSet::new());
             }

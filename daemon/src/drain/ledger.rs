@@ -27,6 +27,8 @@ pub struct Ledger {
     watched: BTreeMap<u32, Drained>,
     /// For each that it has moved, the names of the other processes by their PIDs.
     members: BTreeMap<u32, BTreeMap<u32, String>>,
+    /// The hosts of the programs that have come home for their files.
+    pub(super) fetched_from: BTreeMap<u32, NodeId>,
     began: Instant,
     /// The processes whose losses were named.
     warned: BTreeSet<u32>,
@@ -51,6 +53,7 @@ impl Ledger {
             own,
             watched: BTreeMap::new(),
             members: BTreeMap::new(),
+            fetched_from: BTreeMap::new(),
             began: Instant::now(),
             warned: BTreeSet::new(),
             users: BTreeSet::new(),
@@ -67,6 +70,13 @@ impl Ledger {
     /// Whether a program was noted.
     pub fn watches(&self, pid: u32) -> bool {
         self.watched.contains_key(&pid)
+    }
+
+    /// Whether the drain has moved a process.
+    pub fn has_moved(&self, pid: u32) -> bool {
+        self.members
+            .iter()
+            .any(|(first, others)| *first == pid || others.contains_key(&pid))
     }
 
     /// Notes the processes that have moved with a program, with their names.

@@ -112,7 +112,7 @@ async fn ask_nodes(
 }
 
 /// Reports what these programs of other nodes lose, unless that was done.
-async fn report_dependents(
+pub(super) async fn report_dependents(
     drainer: &Drainer,
     moves: &Moves,
     all: Vec<Dependent>,
@@ -176,12 +176,13 @@ async fn ask_older(
     Ok(())
 }
 
-/// Reports what the programs of other nodes lose. They may have left this node long ago, or in an earlier drain.
+/// Reports what the programs of other nodes lose. They may have left this node long ago, or in an earlier drain. Those that
+/// have deputies here are returned instead, because the drain may still move them.
 pub(super) async fn report_earlier(
     drainer: &Drainer,
     moves: &Moves,
     to: &ToCaller,
-) -> Result<(), Failure> {
+) -> Result<Vec<Dependent>, Failure> {
     let deputies = drainer.node.roles().await?.deputies;
     let tops = blocking(move || programs::tops_among(&deputies)).await?;
     let away = Vec::from_iter(tops.iter().copied().map(describe));
@@ -202,7 +203,9 @@ pub(super) async fn report_earlier(
             ledger.watch(program);
         }
     }
-    report_dependents(drainer, moves, all, to).await.and(asked)
+    let (own, others) = all.into_iter().partition(|p| tops.contains(&p.pid));
+    report_dependents(drainer, moves, others, to).await?;
+    asked.map(|()| own)
 }
 
 /// Reports the processes that have ended since the drain has found them, and the losses that it has not named yet.

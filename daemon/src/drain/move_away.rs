@@ -84,6 +84,10 @@ impl<'a> Targets<'a> {
 
     /// The next move to try, for which room is taken.
     async fn next(&mut self, about: About) -> Result<(About, MovePlan), Failure> {
+        // It may have made local files there.
+        let host = self.moves.ledger().fetched_from.get(&about.pid).copied();
+        self.untried
+            .retain(|node| host.is_none_or(|host| host == *node));
         while let Some(node) = self.untried.pop_front() {
             match self.drainer.placement.rehearse(about, node).await {
                 Ok(plan) if plan.may_be_improved || plan.versions.count() > 0 => {

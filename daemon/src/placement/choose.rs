@@ -74,7 +74,7 @@ impl Chosen {
 
 impl Placement {
     /// Checks whether a node accepts a program.
-    async fn would_take(
+    pub(crate) async fn would_take(
         &self,
         node: NodeId,
         user: User,

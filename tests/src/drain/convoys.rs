@@ -9,6 +9,7 @@ use crate::cluster::tool::metric;
 use crate::harness::cluster::{Cluster, N1, N2, N3, Node};
 use crate::harness::host::eventually;
 use crate::harness::members::SOON;
+use crate::harness::ssictl::migrate;
 
 /// `partner` starts a program of its own, which has only these descriptors and a child, and echoes what it reads.
 const PARTNER: &str = "import _socket, fcntl, mmap
@@ -114,5 +115,28 @@ pub(super) fn one_stays(cluster: &Cluster) -> Result<()> {
     must_say(cluster, "drain n1", 1, &parts)?;
     let left = ties(cluster, all[1])?;
     ensure!(left.is_empty(), "{} still needs {left:?}", all[1]);
+    end_jobs(cluster)
+}
+
+/// A program has left without its listening socket. The drain fetches it, and it returns to its host with the socket.
+pub(super) fn fetched(cluster: &Cluster) -> Result<()> {
+    let pid = start(
+        cluster,
+        "s = _socket.socket(1); s.bind('\\0fetched'); s.listen()",
+    )?[0];
+    migrate(cluster, N1, pid, N3)?;
+    must_say(
+        cluster,
+        "drain n1 --dry-run",
+        0,
+        &["first comes to n1", "job may lose unix socket @fetched"],
+    )?;
+    must_say(
+        cluster,
+        "drain n1",
+        0,
+        &["moved to n3", "n1 is empty: safe to reboot"],
+    )?;
+    cluster.sh(N3, "grep @fetched /proc/net/unix")?;
     end_jobs(cluster)
 }
