@@ -194,3 +194,39 @@ pub(super) fn screen(cluster: &Cluster) -> Result<()> {
     }
     as_user(cluster, N1, "screen -X quit").map(drop)
 }
+
+/// Two logins write to one file, so they move as a convoy. Each keeps its own terminal, also on the way back.
+pub(super) fn convoy(cluster: &Cluster) -> Result<()> {
+    let ssh = ["ssh", "-tt", "n1", "TERM=dumb PS1= exec bash --norc -i"];
+    let mut logins = Vec::new();
+    for _ in 0..2 {
+        let mut login = Proc::start(cluster, &Start::system(&ssh).home(N3).io(Io::Terminal))?;
+        let line = ask(
+            &mut login,
+            "exec 3>>/home/user/logins; echo pid''=$$",
+            "pid=",
+        )?;
+        let pid: u32 = line.rsplit('=').next().context("no PID")?.trim().parse()?;
+        logins.push((pid, login));
+    }
+    super::remove_leftovers(cluster, N1)?;
+    must_say(cluster, "drain n1 --strict", 0, &["safe to reboot"])?;
+    must_say(
+        cluster,
+        "node uncordon n1 --bring-back",
+        0,
+        &["2 came back"],
+    )?;
+    for (pid, mut login) in logins {
+        login.wait_end(SOON)?;
+        let mut viewer = attach(cluster, N3, pid)?;
+        ask(
+            &mut viewer,
+            "echo >&3 && echo is=$$ >/dev/tty",
+            &format!("is={pid}"),
+        )?;
+        ask(&mut viewer, "exit", "has ended]")?;
+        viewer.must_end(End::Exit(0))?;
+    }
+    cluster.sh(N1, "rm /home/user/logins").map(drop)
+}
