@@ -198,7 +198,11 @@ impl OwnFiles {
             let end = self.ends.get(&u32::try_from(n).ok()?)?;
             let can = matches!(
                 end.kind,
-                OwnKind::Memory | OwnKind::Process | OwnKind::Fifo | OwnKind::Copy
+                OwnKind::Memory
+                    | OwnKind::Process
+                    | OwnKind::Terminal
+                    | OwnKind::Fifo
+                    | OwnKind::Copy
             );
             can.then(|| end.file.clone())
         };

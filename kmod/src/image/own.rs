@@ -38,7 +38,7 @@ numbered! {
         Equal = 41,
         /// A unix socket whose connection was reset.
         Reset = 42,
-        /// One of the other [`OwnKind::Memory`], [`OwnKind::Copy`] or [`OwnKind::Fifo`] files, opened once more.
+        /// One of the other [`OwnKind::Memory`], [`OwnKind::Copy`], [`OwnKind::Terminal`] or [`OwnKind::Fifo`] files, opened once more.
         Again = 11,
         /// A file of `/proc` about one of the processes.
         Proc = 12,

@@ -62,6 +62,8 @@ pub mod since {
     pub const TERMINAL_MODES: u16 = 7;
     /// A session that does without its home keeps its terminal.
     pub const KEPT_TERMINALS: u16 = 7;
+    /// Each open file of such a terminal keeps its own flags.
+    pub const TERMINAL_OPENS: u16 = 7;
     /// Such files keep their [`Attribute`](crate::image::Attribute)s.
     pub const ATTRIBUTES: u16 = 7;
     /// More files of `/proc` are opened again, such as `io`.

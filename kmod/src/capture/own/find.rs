@@ -216,7 +216,7 @@ impl OwnFiles {
             own.sharers.remove(&Shared::Inode(*device, *ino));
         }
         Self::judge_watchers(&watched, &writers, &staying)?;
-        own.pair_up()?;
+        own.pair_up(together.target)?;
         if !queues.settle(&own.open)? {
             return Ok(None);
         }

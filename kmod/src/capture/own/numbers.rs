@@ -5,13 +5,15 @@
 use super::areas::Shared;
 use super::OwnFiles;
 use crate::image::OwnKind;
+use crate::link::Target;
+use crate::proto::wire::since;
 use crate::sys::prelude::*;
 use kernel::rbtree::RBTree;
 
 impl OwnFiles {
     /// Finds the ends that belong together. Somebody else may have the other end of a pipe or of a pair of sockets. Then both
     /// ends stay where they are.
-    pub(super) fn pair_up(&mut self) -> Result {
+    pub(super) fn pair_up(&mut self, target: &Target) -> Result {
         // The number of files at each end. One that was opened once more through /proc would need a number of its own.
         let mut pairs = RBTree::<u64, [u32; 2]>::new();
         for o in self.open.iter().filter(|o| o.own.pair != 0) {
@@ -25,7 +27,7 @@ impl OwnFiles {
         }
         self.open.retain(|o| match pairs.get(&o.own.pair) {
             Some([first, second]) => {
-                // A terminal may be open several times, and then once at the target.
+                // A terminal may be open several times.
                 let is_sound = match o.kind {
                     OwnKind::Terminal => *first == 1,
                     OwnKind::Fifo => true,
@@ -35,6 +37,9 @@ impl OwnFiles {
             }
             None => true,
         });
+        if target.has(since::TERMINAL_OPENS) {
+            self.separate_terminals()?;
+        }
         let mut seen = RBTree::<u64, usize>::new();
         for k in 0..self.open.len() {
             // Each open file of a named pipe has a number of its own.
@@ -53,6 +58,31 @@ impl OwnFiles {
             }
         }
         Ok(())
+    }
+
+    /// Has the target open a terminal as often as it is open here. sudo sets `O_NONBLOCK` on its `/dev/tty`, and the shell must not
+    /// get that flag.
+    #[inline(never)]
+    fn separate_terminals(&mut self) -> Result {
+        let (mut seen, mut again) = (RBTree::new(), KVVec::new());
+        for mut o in core::mem::take(&mut self.open) {
+            if o.is_terminal() {
+                o.shared = Shared::Inode((0, 0), o.own.pair);
+                if seen
+                    .try_create_and_insert(o.own.pair, (), GFP_KERNEL)?
+                    .is_some()
+                {
+                    (o.own.pair, o.own.end) = (0, 0);
+                    again.push(o, GFP_KERNEL)?;
+                    continue;
+                }
+            }
+            self.open.push(o, GFP_KERNEL)?;
+        }
+        // Last, because the terminal must exist by then.
+        again
+            .into_iter()
+            .try_for_each(|o| Ok(self.open.push(o, GFP_KERNEL)?))
     }
 
     /// The numbers of areas come first. Each other file has two, for its ends.
