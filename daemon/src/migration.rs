@@ -9,6 +9,7 @@ pub mod file_hashes;
 pub mod logins;
 pub mod members;
 pub mod network;
+pub mod other_users;
 pub mod plan;
 pub mod route;
 pub mod same_file;

@@ -18,6 +18,7 @@ mod rolling;
 mod room;
 pub(crate) mod services;
 mod shutdown;
+mod sudo;
 mod trouble;
 mod unmovable;
 pub mod untied;
@@ -68,6 +69,9 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-unmovable", unmovable::in_tmux),
         Test::new("drain-unmovable-fuse", unmovable::on_fuse),
         Test::new("drain-versions", versions::preferred),
+        Test::new("sudo-tmux", sudo::tmux),
+        Test::new("sudo-guards", sudo::guards),
+        Test::new("sudo-openers", sudo::openers),
         Test::new("drain-stop", stop),
         Test::new("drain-empty", empty::nothing_is_left),
         Test::new("drain-scattered", scattered),

@@ -147,13 +147,24 @@ struct Guests {
     host: bool,
     root: bool,
     uids: Option<Vec<String>>,
+    sudo_groups: Vec<String>,
 }
 
 impl Default for Guests {
     fn default() -> Self {
-        let Policy { host, root, .. } = Policy::default();
+        let Policy {
+            host,
+            root,
+            sudo_groups,
+            ..
+        } = Policy::default();
         let uids = None;
-        Self { host, root, uids }
+        Self {
+            host,
+            root,
+            uids,
+            sudo_groups,
+        }
     }
 }
 
@@ -174,6 +185,7 @@ impl Guests {
         Ok(Policy {
             host: self.host,
             root: self.root,
+            sudo_groups: self.sudo_groups,
             uids,
             addresses,
         })

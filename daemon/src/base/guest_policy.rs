@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Which processes of other nodes this node hosts. A process whose home is this node may always come back.
+//! Which processes of other nodes this node hosts. A process whose home is this node may come back, unless
+//! [`Policy::sudo_groups`] forbids it.
 
 use std::ops::RangeInclusive;
 
@@ -16,6 +17,8 @@ pub struct Policy {
     /// Accepted user IDs. All user IDs of a process must be in these ranges. If the list is empty, all users are
     /// accepted.
     pub uids: Vec<RangeInclusive<u32>>,
+    /// A process tree with members of other users is accepted if its user is root, or is in one of these groups here.
+    pub sudo_groups: Vec<String>,
     /// The addresses that processes may bring along, or get when they start here.
     pub addresses: AddressPool,
 }
@@ -26,6 +29,7 @@ impl Default for Policy {
             host: true,
             root: true,
             uids: Vec::new(),
+            sudo_groups: vec!["sudo".to_owned()],
             addresses: AddressPool::default(),
         }
     }

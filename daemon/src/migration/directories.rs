@@ -106,7 +106,7 @@ pub async fn look_for(needed: Directories, mounts: Option<GuestMounts>) -> Resul
 }
 
 /// Looks with the rights of the process, so that its user learns nothing about the directories of others. Blocks.
-fn must_reach(needed: Directories, mounts: Option<&GuestMounts>) -> Result<(), Failure> {
+pub(super) fn must_reach(needed: Directories, mounts: Option<&GuestMounts>) -> Result<(), Failure> {
     check(&needed.paths)?;
     let user = FileUser {
         uid: needed.fsuid,

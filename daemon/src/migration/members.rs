@@ -7,30 +7,41 @@ use tokio::task::spawn_blocking;
 use unum_api::failure::Failure;
 
 use crate::base::accounts::Owner;
-use crate::migration::sandbox;
+use crate::migration::{other_users, sandbox};
 use crate::process::proc;
+use crate::transport::messages::plan::OtherUsers;
 
-/// The accounts of all these processes, with their names on this node. The root is the first process.
+/// The accounts of all these processes, with their names on this node, and the members of other users, which only an
+/// administrator may move. The root is the first process.
 ///
 /// # Errors
-/// When the root does not exist, a member acts as another user or has mounts of its own, or a directory service does not answer.
-pub async fn owner(pids: Vec<u32>) -> Result<Owner, Failure> {
-    let found = spawn_blocking(move || check(&pids)).await;
-    let owner = found.map_err(|e| Failure::Unavailable(e.to_string()))??;
-    owner.named_here().await.map_err(Failure::Unavailable)
+/// When the root does not exist, a member has to stay, or a directory service does not answer.
+pub async fn owner(pids: Vec<u32>, is_admin: bool) -> Result<(Owner, Option<OtherUsers>), Failure> {
+    let found = spawn_blocking(move || check(&pids, is_admin)).await;
+    let (owner, others) = found.map_err(|e| Failure::Unavailable(e.to_string()))??;
+    Ok((
+        owner.named_here().await.map_err(Failure::Unavailable)?,
+        others,
+    ))
 }
 
 /// Like [`owner`], without the names. Blocks.
-fn check(pids: &[u32]) -> Result<Owner, Failure> {
+fn check(pids: &[u32], is_admin: bool) -> Result<(Owner, Option<OtherUsers>), Failure> {
     let root = pids.first().copied().unwrap_or_default();
     let mut all = proc::owner(root).ok_or(Failure::NoProcess(root))?;
+    let mut others: Option<OtherUsers> = None;
     for &pid in pids.iter().skip(1) {
         let Some(one) = proc::owner(pid).filter(|_| proc::is_alive(pid)) else {
             continue;
         };
-        if !one.uids.iter().all(|uid| all.uids.contains(uid)) {
-            let text = format!("process {pid}, it belongs to another user");
-            return Err(Failure::refused(Reason::Rights, text));
+        if other_users::differs(&one.uids, &all.uids) {
+            if !is_admin {
+                let text = format!(
+                    "process {pid}, it belongs to another user, so only an administrator may move it"
+                );
+                return Err(Failure::refused(Reason::Rights, text));
+            }
+            other_users::add(others.get_or_insert_default(), root, pid, &one.uids)?;
         }
         all.gids.extend(one.gids);
         all.groups.extend(one.groups);
@@ -44,5 +55,6 @@ fn check(pids: &[u32]) -> Result<Owner, Failure> {
         let text = format!("process {pid}, its mounts differ from the machine's at {path}");
         return Err(Failure::refused(Reason::Namespace, text));
     }
-    Ok(all)
+    all.uids.extend(others.iter().flat_map(|o| &o.uids));
+    Ok((all, others))
 }

@@ -26,6 +26,7 @@ use crate::migration::directories;
 use crate::migration::file_hashes::FileHashes;
 use crate::migration::members;
 use crate::migration::network;
+use crate::migration::other_users;
 use crate::migration::plan::capacity::no_room;
 use crate::migration::plan::survey::Survey;
 use crate::migration::sessions;
@@ -356,8 +357,10 @@ impl OutgoingMigrations {
     ) -> Result<Prepare, Failure> {
         let user = proc::file_user(order.pid).ok_or(Failure::NoProcess(order.pid))?;
         let pids = order.processes().await;
-        let owner = members::owner(pids.clone()).await?;
-        let dirs = spawn_blocking(move || directories::working(&pids)).await;
+        let (owner, others) = members::owner(pids.clone(), order.limited.is_none()).await?;
+        let mut needs = Box::new(around.survey.needs.clone());
+        needs.others = others;
+        let dirs = spawn_blocking(move || directories::working(&other_users::without(&pids))).await;
         let dirs = dirs.unwrap_or_default();
         let (mut session, mut companions) = (around.session.clone(), Vec::new());
         if !order.companions.is_empty() {
@@ -392,7 +395,7 @@ impl OutgoingMigrations {
             session: session.map(Box::new),
             companions,
             address: around.address.map(Into::into),
-            needs: Some(Box::new(around.survey.needs.clone())),
+            needs: Some(needs),
         })
     }
 

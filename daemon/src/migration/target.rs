@@ -3,6 +3,7 @@
 //! Migrations at their target node: prepares for processes, and forgets those that do not arrive.
 
 mod companions;
+mod others;
 mod request;
 
 use std::collections::BTreeSet;
@@ -127,7 +128,7 @@ impl IncomingMigrations {
             dirs,
             monotonic_ns,
             boottime_ns,
-            uids,
+            mut uids,
             fsuid,
             fsgid,
             groups,
@@ -179,6 +180,12 @@ impl IncomingMigrations {
             None => None,
         };
 
+        let others = needs.as_ref().and_then(|needs| needs.others.clone());
+        if let Some(others) = &others {
+            self.admit_others(home, &mut uids, others).await?;
+            self.reach_as_others(others, &user, counting.clone(), guest_mounts.clone())
+                .await?;
+        }
         let seen = guest_mounts.clone();
         let uid = uids.first().copied().unwrap_or(0);
         // The files are read with the rights of the process. Otherwise it could learn about files on this node, and
@@ -260,6 +267,7 @@ impl IncomingMigrations {
             return Err(f);
         }
         self.expected().set_started(token);
+        self.tell_shells(pid, others);
         tracing::info!(%from, pid, comm, token, "ready for a process");
         let incoming = Arc::clone(self);
         tokio::spawn(async move {

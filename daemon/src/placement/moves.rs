@@ -365,7 +365,7 @@ impl Placement {
                 let pids =
                     blocking(move || about.companions.moving(about.pid, about.leave_children))
                         .await?;
-                members::owner(pids).await?;
+                members::owner(pids, about.user.is_admin).await?;
                 drop(question);
                 Ok((self.node.own(), String::new()))
             }

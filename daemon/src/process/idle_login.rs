@@ -14,7 +14,8 @@ pub const SCREEN: &str = "screen";
 /// The names of the clients that only show what a server runs.
 pub const CLIENTS: [&str; 2] = [TMUX_CLIENT, SCREEN];
 const LOGINS: [&str; 4] = ["sshd", "sshd-session", "login", "cockpit-bridge"];
-const SHELLS: [&str; 8] = ["sh", "bash", "dash", "zsh", "fish", "ksh", "csh", "tcsh"];
+/// The names of shells.
+pub const SHELLS: [&str; 8] = ["sh", "bash", "dash", "zsh", "fish", "ksh", "csh", "tcsh"];
 
 /// Whether the program `pid` is a login that only waits at a prompt, is attached to a tmux, a screen or a kept terminal, or
 /// checks or follows the reboot of the cluster. Blocks.

@@ -3,8 +3,10 @@
 //! Files that only the arriving processes use. They are created before the first process needs them, and all get the same.
 
 mod attributes;
+mod openers;
 mod queued;
 
+use self::openers::Openers;
 use super::contents::Requests;
 use super::ipc::blame_file;
 use super::names::Findable;
@@ -77,6 +79,7 @@ pub struct OwnFiles {
     watchers: KVVec<(u32, KVVec<u8>)>,
     /// The root of the family, or the only process.
     first: u32,
+    openers: KBox<Openers>,
     progress: Arc<Progress>,
 }
 
@@ -108,6 +111,7 @@ impl OwnFiles {
             queued: KVVec::new(),
             watchers: KVVec::new(),
             first: root.expected.pid,
+            openers: Openers::of(images, root)?,
             progress: root.progress.clone(),
         };
         own.of_roots.extend_from_slice(terminals, GFP_KERNEL)?;
@@ -206,10 +210,11 @@ impl OwnFiles {
             );
             can.then(|| end.file.clone())
         };
-        let by = Creator {
+        let mut by = Creator {
             earlier: &earlier,
             ..*by
         };
+        self.openers.choose(f.number, &mut by)?;
         let files = kinds::of(kind).create(&by, f.bytes, state)?;
         let has_two = files.len() == 2;
         if has_two && is_taken(&next) {
@@ -383,7 +388,8 @@ impl OwnFiles {
         }
         for (number, state) in &self.watchers {
             let file = &self.ends.get(number).ok_or(EBADMSG)?.file;
-            let puppet = puppet_of(self.first).ok_or(EBADMSG)?;
+            let puppet =
+                puppet_of(self.openers.pid(*number).unwrap_or(self.first)).ok_or(EBADMSG)?;
             kinds::watch_again(&puppet, file, state, &|path| self.progress.blame(path))?;
         }
         for s in &self.signals {

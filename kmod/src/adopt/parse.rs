@@ -216,6 +216,7 @@ impl<'a> Parsed<'a> {
                 }
                 // These were created before.
                 Kind::Network => {}
+                Kind::Opener => {}
                 Kind::OwnFile | Kind::OwnData | Kind::Terminal | Kind::Session => {}
                 Kind::KeptTerminal => {}
                 // These are created for all processes together.

@@ -35,6 +35,21 @@ pub(super) fn acting_for<R>(
     task::acting_as(&p.process.creds, &expected.counting(p)?, f)?
 }
 
+/// Enters the working directory. A file server may not let root find the one that it has inherited from the user of its family.
+#[inline(never)]
+pub(super) fn enter_directory(p: &Parsed<'_>, expected: &Expected) -> Result {
+    const SET_IDS: u64 = 1 << 6 | 1 << 7;
+    let creds = p.process.creds;
+    match (task::set_cwd(p.cwd), expected.uids.first()) {
+        (Err(e), Some(&fsuid)) if e == EACCES && creds.cap_effective & SET_IDS == SET_IDS => {
+            let groups = expected.groups.as_ref().or(expected.gids.as_ref());
+            let groups = groups.map_or(&[][..], |all| all);
+            task::acting_as(&Creds { fsuid, ..creds }, groups, || task::set_cwd(p.cwd))?
+        }
+        (entered, _) => entered,
+    }
+}
+
 /// Has the deputies give up the rights that their process has given up while it was away.
 ///
 /// # Errors

@@ -25,17 +25,22 @@ pub struct Root {
 impl Root {
     /// The supplementary groups of the first process that count here.
     pub(super) fn groups(&self, images: &[u8]) -> Result<KVec<u32>> {
-        let mut groups = KVec::new();
         let mut records = Records::new(images);
         while let Some((kind, body)) = records.next_record().map_err(bad)? {
             if kind == Kind::Groups {
-                for g in body.chunks_exact(4) {
-                    let g = u32::from_le_bytes(g.try_into().map_err(bad)?);
-                    if self.expected.counts(g) {
-                        groups.push(g, GFP_KERNEL)?;
-                    }
-                }
-                break;
+                return self.counting(body);
+            }
+        }
+        Ok(KVec::new())
+    }
+
+    /// Those groups of a record that count here.
+    pub(super) fn counting(&self, body: &[u8]) -> Result<KVec<u32>> {
+        let mut groups = KVec::new();
+        for g in body.chunks_exact(4) {
+            let g = u32::from_le_bytes(g.try_into().map_err(bad)?);
+            if self.expected.counts(g) {
+                groups.push(g, GFP_KERNEL)?;
             }
         }
         Ok(groups)

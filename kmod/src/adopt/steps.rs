@@ -184,7 +184,7 @@ fn restore_process(site: &Site<'_>, native: Native) -> Result {
         rights::acting_for(&p, &expected, at_home, || {
             name_program(&p, &expected, &own_files, &progress)?;
             if task::cwd().map_or(true, |now| now != p.cwd) {
-                task::set_cwd(p.cwd).inspect_err(|_| progress.blame(p.cwd))?;
+                rights::enter_directory(&p, &expected).inspect_err(|_| progress.blame(p.cwd))?;
             }
             crate::process::devices::keep(&p.devices)?;
             build(&p, &pager, &expected, &own_files, &progress)

@@ -17,6 +17,7 @@ mod locks;
 mod mapped;
 mod network;
 mod numbers;
+mod openers;
 mod queued;
 mod read;
 mod signals;
@@ -137,6 +138,8 @@ pub struct OwnFiles {
     pub(super) copies: Copies,
     read: KVVec<Read>,
     open: KVVec<Open>,
+    /// The numbers of the files that are created as another user than the first process, and a PID of that user.
+    openers: KVVec<[u32; 2]>,
     attributes: kinds::Attributes,
     /// How many references to open files the processes have, by [`Vma::file_key`].
     known: RBTree<u64, u32>,
@@ -176,6 +179,7 @@ impl Default for OwnFiles {
             copies: Copies::default(),
             read: KVVec::new(),
             open: KVVec::new(),
+            openers: KVVec::new(),
             attributes: kinds::Attributes::default(),
             known: RBTree::new(),
             sharers: RBTree::new(),

@@ -22,8 +22,8 @@ pub fn judge_rights(t: &TaskRef, root: &TaskRef, target: &Target) -> Judged<()> 
     root.record(false, &mut r);
     let (user, groups) = (r.uid[0], r.gid);
     t.record(false, &mut r);
-    if r.uid[0] != user {
-        return no(Reason::Rights, b"it belongs to another user");
+    if r.uid[0] != user && !target.has(since::USERS) {
+        return no(Reason::OlderModule, b"a child of another user");
     }
     if !target.has(since::MEMBER_GROUPS) && !r.gid.iter().all(|id| groups.contains(id)) {
         return no(Reason::OlderModule, b"a child with another group");

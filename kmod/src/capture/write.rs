@@ -170,6 +170,7 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     }
     if c.has_own {
         write_own(out, own)?;
+        own.write_openers(&mut |kind, parts| out.record(kind, parts))?;
         if c.target.has(since::MAPPING_STATE) {
             own.write_tails(&mut |kind, parts| out.record(kind, parts))?;
         }

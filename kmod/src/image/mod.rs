@@ -79,6 +79,9 @@ numbered! {
         Process = 1,
         /// Supplementary groups: `u32` each.
         Groups = 2,
+        /// The number of an [`OwnFile`], and the PID of the member with whose credentials it is created: `u32` each. Other files
+        /// get those of the first process.
+        Opener = 80,
         /// Auxiliary vector: `u64` each.
         Auxv = 3,
         /// Path of the program.

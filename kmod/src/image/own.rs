@@ -38,6 +38,8 @@ numbered! {
         Equal = 41,
         /// A unix socket whose connection was reset.
         Reset = 42,
+        /// A new socket for the system log (size 0) or the audit log (size 1).
+        Log = 80,
         /// One of the other [`OwnKind::Memory`], [`OwnKind::Copy`], [`OwnKind::Terminal`] or [`OwnKind::Fifo`] files, opened once more.
         Again = 11,
         /// A file of `/proc` about one of the processes.
@@ -70,7 +72,7 @@ impl OwnKind {
             Self::Epoll => "epoll",
             Self::Inotify => "inotify",
             Self::Socket | Self::Listener | Self::Reset => "unix socket",
-            Self::Inet => "socket",
+            Self::Inet | Self::Log => "socket",
             Self::Process => "pidfd",
             Self::Terminal => "terminal",
             Self::Path | Self::Proc | Self::Copy | Self::Equal => "file",

@@ -274,6 +274,7 @@ fn every_kind_of_file_is_documented() {
             OwnKind::Equal => ("local file that is only read, in a drain, if the target has an equal one", "opened there"),
             OwnKind::Copy => ("other local file that is only read, in a drain", "copied"),
             OwnKind::Reset => ("connection to sssd", "reset"),
+            OwnKind::Log => ("socket of `sudo` or `su` for a log", "opened there"),
             OwnKind::Pipe => ("pipe", "moves"),
             OwnKind::Fifo => (
                 "named pipe that was deleted, or that a process tree has open at both ends on a shared file system",

@@ -151,7 +151,7 @@ fn itself(cluster: &Cluster) -> Result<()> {
     proc.must_pass()
 }
 
-/// A child that belongs to another user keeps its family where it is, also if an administrator asks.
+/// A child that belongs to another user moves with its family, and stays that user's.
 fn users(cluster: &Cluster) -> Result<()> {
     let script = "setpriv --reuid 65534 --clear-groups sleep 1000 &
         until grep -q sleep /proc/$!/comm; do :; done
@@ -159,7 +159,12 @@ fn users(cluster: &Cluster) -> Result<()> {
         wait";
     let mut proc = Proc::start(cluster, &Start::system(&["bash", "-c", script]).root())?;
     proc.ready()?;
-    must_refuse(&try_migrate(cluster, N1, proc.pid(), N2)?, "rights")?;
+    let ids = format!("ps -o ruid=,euid=,suid= --ppid {} | xargs", proc.pid());
+    for to in [N2, N1] {
+        hop(&proc, "bash", Doing::Sleeping, to)?;
+        let ids = cluster.sh(to, &ids)?;
+        ensure!(ids == "65534 65534 65534", "on {to}, the child has {ids}");
+    }
     cluster.sh(N1, &format!("pkill -P {}", proc.pid()))?;
     proc.must_end(End::Exit(0))
 }

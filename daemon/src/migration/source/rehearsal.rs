@@ -10,7 +10,7 @@ use unum_api::failure::Failure;
 use super::{Order, OutgoingMigrations, PREPARE_IN, busy, cancel};
 use crate::migration::plan::MovePlan;
 use crate::migration::plan::versions::OtherVersions;
-use crate::migration::{directories, shared_mounts};
+use crate::migration::{directories, other_users, shared_mounts};
 use crate::module::failure;
 use crate::process::proc::{self, Mark};
 use crate::transport::messages::{Answer, Directories, File, Host, Prepare, Prepared, Request};
@@ -141,7 +141,11 @@ impl OutgoingMigrations {
             around.survey.needs.listeners.clone(),
         );
         let request = self.file_hashes.job(move |_| {
-            directories::add_open(&mut request.dirs, &members, &listeners);
+            directories::add_open(
+                &mut request.dirs,
+                &other_users::without(&members),
+                &listeners,
+            );
             request
         });
         let request = request.await.ok_or_else(busy)?;

@@ -17,12 +17,46 @@ pub struct Needs {
     /// Whether it leaves for good, as in a drain. Swap is no room then.
     #[prost(bool, tag = "3")]
     pub for_good: bool,
+    /// Its members that belong to other users than its first process.
+    #[prost(message, optional, tag = "130")]
+    pub others: Option<OtherUsers>,
     /// Its open files on shared file systems.
     #[prost(message, repeated, tag = "4")]
     pub open: Vec<OpenFile>,
     /// The names of the listening unix sockets that it takes along, as in `/proc/net/unix`.
     #[prost(bytes = "vec", repeated, tag = "5")]
     pub listeners: Vec<Vec<u8>>,
+}
+
+/// The members of a process tree that sudo, su or a set-user-ID program has given to other users.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct OtherUsers {
+    /// Their user IDs.
+    #[prost(uint32, repeated, tag = "1")]
+    pub uids: Vec<u32>,
+    /// Their working directories.
+    #[prost(message, repeated, tag = "2")]
+    pub directories: Vec<WorkingDirectory>,
+    /// The PIDs of the shells among them.
+    #[prost(uint32, repeated, tag = "3")]
+    pub shells: Vec<u32>,
+}
+
+/// The working directory of such a member, and its rights to files.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WorkingDirectory {
+    /// Absolute path.
+    #[prost(bytes = "vec", tag = "1")]
+    pub path: Vec<u8>,
+    /// Its user ID.
+    #[prost(uint32, tag = "2")]
+    pub fsuid: u32,
+    /// Its group ID.
+    #[prost(uint32, tag = "3")]
+    pub fsgid: u32,
+    /// Its supplementary groups.
+    #[prost(uint32, repeated, tag = "4")]
+    pub groups: Vec<u32>,
 }
 
 /// An open file that the target would open by its path.

@@ -122,6 +122,7 @@ impl OwnFiles {
                 if together.target.has(since::COPIES) {
                     own.find_read(together)?;
                 }
+                own.find_openers(together)?;
                 return Ok(own);
             }
         }
@@ -308,7 +309,9 @@ impl OwnFiles {
                 is_for_reading && process.is_some_and(together.has)
             }
             // Found later.
-            OwnKind::Again | OwnKind::Copy | OwnKind::Equal | OwnKind::Reset => false,
+            OwnKind::Again | OwnKind::Copy | OwnKind::Equal | OwnKind::Reset | OwnKind::Log => {
+                false
+            }
             OwnKind::Event
             | OwnKind::Timer
             | OwnKind::Epoll

@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Open files that need not stay although they belong to this node: those that are only read, and those of sssd's client.
+//! Open files that need not stay although they belong to this node: those that are only read, those of sssd's client, and
+//! sudo's sockets for logs.
 
 use super::copies::{data_bytes, Holder, Original, Record};
 use super::{Judged, OwnFiles, Together};
 use crate::base::bytes::joined;
+use crate::files::own::{is_idle_log, log_of};
 use crate::image::{Kind, OwnFile, OwnKind};
 use crate::linux::{POLLERR, POLLIN};
 use crate::proto::account_cache::{self, SSSD_SOCKET};
@@ -65,15 +67,18 @@ impl OwnFiles {
             for d in together.descriptors(*pid, t)? {
                 let old = seen.try_create_and_insert(d.file.identity(), (), GFP_KERNEL)?;
                 if old.is_none() && names.find(&d.file).is_none() {
-                    staying.push((d.file, *t), GFP_KERNEL)?;
+                    let is_log = d.cloexec && is_idle_log(&d.file, t);
+                    staying.push((d.file, *t, is_log), GFP_KERNEL)?;
                 }
             }
         }
         // The rest is for mapped files, which cannot stay.
         let mut room = MAX_COPIED_BYTES / 2;
-        for (file, t) in staying {
+        for (file, t, is_log) in staying {
             let regular = self.only_read(&file, t, together, &mut room)?;
-            if self.read.len() < MAX_FILES && (regular.is_some() || is_idle_connection(&file)) {
+            if self.read.len() < MAX_FILES
+                && (regular.is_some() || is_log || is_idle_connection(&file))
+            {
                 let one = Read {
                     file,
                     number: FIRST_NUMBER + self.read.len() as u32,
@@ -149,7 +154,10 @@ impl OwnFiles {
                 is_cache: r.is_cache,
             });
             let (kind, copy, path): (_, _, &[u8]) = match original {
-                None => (OwnKind::Reset, 0, &[]),
+                None => match log_of(&one.file) {
+                    Some(index) => (OwnKind::Log, index, &[]),
+                    None => (OwnKind::Reset, 0, &[]),
+                },
                 Some(file) if file.is_among(equal) => (OwnKind::Equal, 0, file.name()),
                 Some(file) => {
                     let holder = Holder::Descriptor(one.file.clone());

@@ -15,6 +15,7 @@ mod fifo;
 mod inet;
 mod inotify;
 mod listener;
+mod log;
 mod memory;
 mod object;
 mod options;
@@ -35,6 +36,7 @@ pub use attributes::{set_attribute, Attributes};
 pub use copy::next_to_copy;
 pub use epoll::{entries_of, Descriptors};
 pub use inotify::{has_same_events, watch_again, watched_by, watcher_state};
+pub use log::{is_idle_log, log_of};
 pub use memory::{next_data, shared_name_in};
 pub use object::Object;
 pub use proc::process_of;
@@ -132,6 +134,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
         OwnKind::Copy => &copy::SealedCopy,
         OwnKind::Equal => &equal::Equal,
         OwnKind::Reset => &reset::Reset,
+        OwnKind::Log => &log::Log,
         OwnKind::Again => &memory::Again,
         OwnKind::ClusterMemory => &cluster_memory::ClusterMemory,
         OwnKind::Attachment => &attachment::Attachment,

@@ -52,6 +52,12 @@ impl Held {
         }
     }
 
+    /// The effective UID with which it was opened.
+    pub fn opened_as(&self) -> u32 {
+        // SAFETY: The file is referenced, and keeps its credentials.
+        unsafe { (*(*self.raw()).f_cred).euid.val }
+    }
+
     /// The properties that decide whether a family can own the file.
     #[inline(never)]
     pub fn own(&self) -> Own {

@@ -1,0 +1,202 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Process trees in which sudo, su or a set-user-ID program has given members to other users. Who may use sudo on one node must not
+//! become root on another. So only an administrator moves such a tree, and only to a node on which its user may use sudo, too.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+
+use ssi::proto::id::NodeId;
+use ssi::proto::uapi::{Reason, STATE_GUEST};
+use tokio::task::spawn_blocking;
+use unum_api::failure::Failure;
+
+use crate::base::accounts::among;
+use crate::base::command;
+use crate::base::guest_policy::Policy;
+use crate::migration::sessions::GuestMounts;
+use crate::migration::{directories, shared_mounts};
+use crate::module::Kmod;
+use crate::process::idle_login::SHELLS;
+use crate::process::{mounts, proc, ties};
+use crate::sys::FileUser;
+use crate::transport::messages::plan::{OtherUsers, WorkingDirectory};
+use crate::transport::messages::{Directories, MAX_DIRS};
+
+/// Longest wait for a directory service, in seconds.
+const LOOK_UP_IN: &str = "5";
+
+/// Whether a member with these user IDs belongs to another user than the first process.
+pub fn differs(uids: &[u32], first: &[u32]) -> bool {
+    uids.first().is_some_and(|real| Some(real) != first.first())
+        || !uids.iter().all(|uid| first.contains(uid))
+}
+
+/// Those of these processes that belong to the user of the first one. Blocks.
+pub fn without(pids: &[u32]) -> Vec<u32> {
+    let first = pids
+        .first()
+        .map(|pid| proc::acts_as(*pid))
+        .unwrap_or_default();
+    pids.iter()
+        .copied()
+        .filter(|pid| !differs(&proc::acts_as(*pid), &first))
+        .collect()
+}
+
+/// Adds such a member of the tree of `root`, which acts as `uids`. Blocks.
+///
+/// # Errors
+/// When it has to stay.
+pub fn add(all: &mut OtherUsers, root: u32, pid: u32, uids: &[u32]) -> Result<(), Failure> {
+    let no = |why| {
+        Err(Failure::refused(
+            Reason::Rights,
+            format!("process {pid}, {why}"),
+        ))
+    };
+    // The whole tree arrives in the slice of one user.
+    let slice = |pid| {
+        Some(
+            proc::cgroup(pid)
+                .strip_prefix("/user.slice/")?
+                .split('/')
+                .next()?
+                .to_owned(),
+        )
+    };
+    if let Some(own) = slice(pid).filter(|own| Some(own) != slice(root).as_ref()) {
+        return no(format!("it would leave the limits of {own}"));
+    }
+    if let Some(path) = uids
+        .contains(&0)
+        .then(|| written_system_file(pid))
+        .flatten()
+    {
+        return no(format!("it writes to {} as root", path.escape_ascii()));
+    }
+    all.uids.extend(uids);
+    all.uids.sort_unstable();
+    all.uids.dedup();
+    if let Some((user, path)) = proc::file_user(pid).zip(proc::working_directory(pid)) {
+        let one = WorkingDirectory {
+            path,
+            fsuid: user.uid,
+            fsgid: user.gid,
+            groups: user.groups,
+        };
+        if !all.directories.contains(&one) && all.directories.len() < MAX_DIRS {
+            all.directories.push(one);
+        }
+    }
+    all.shells
+        .extend(SHELLS.contains(&proc::comm(pid).as_str()).then_some(pid));
+    Ok(())
+}
+
+/// A local file of root that a process has open for writing. A program like dpkg would do the rest of its work on another machine.
+fn written_system_file(pid: u32) -> Option<Vec<u8>> {
+    let table = mounts::of(pid);
+    let is_it = |open: &ties::Open| {
+        open.flags & libc::O_ACCMODE != libc::O_RDONLY
+            && table
+                .iter()
+                .any(|m| m.id == open.mount && !shared_mounts::is_shared(m))
+            && open
+                .link
+                .metadata()
+                .is_ok_and(|f| f.is_file() && f.uid() == 0 && f.nlink() != 0)
+    };
+    ties::open_here(pid)
+        .into_iter()
+        .find(is_it)
+        .map(|open| open.name)
+}
+
+/// Checks whether the node `own` takes such a tree of the user `uid`. That holds for its home, too: it may have used sudo elsewhere.
+///
+/// # Errors
+/// `not-hosted`.
+pub async fn admit(own: NodeId, policy: Policy, uid: u32) -> Result<(), Failure> {
+    if uid == 0 {
+        return Ok(());
+    }
+    let asked =
+        spawn_blocking(move || command::output([LOOK_UP_IN, "id", "-Gnz", &format!("+{uid}")]));
+    let names = asked.await.ok().and_then(Result::ok).unwrap_or_default();
+    let has = |group: &String| {
+        !group.is_empty()
+            && names
+                .split(|b| *b == 0)
+                .any(|name| name == group.as_bytes())
+    };
+    if policy.sudo_groups.iter().any(has) {
+        return Ok(());
+    }
+    let groups = policy.sudo_groups.join(", ");
+    let text = format!(
+        "{own}: it has processes of other users, and user {uid} is in none of the sudo_groups there ({groups})"
+    );
+    Err(Failure::refused(Reason::NotHosted, text))
+}
+
+/// Looks for their directories as the module will: root also tries as the user `first`. Blocks.
+///
+/// # Errors
+/// Names one that they would not find.
+pub fn must_reach(
+    others: &OtherUsers,
+    first: &FileUser,
+    counting: Option<&[u32]>,
+    mounts: Option<&GuestMounts>,
+) -> Result<(), Failure> {
+    others
+        .directories
+        .iter()
+        .take(MAX_DIRS)
+        .try_for_each(|one| {
+            let reach = |fsuid, groups| {
+                directories::must_reach(
+                    Directories {
+                        fsuid,
+                        groups,
+                        paths: vec![one.path.clone()],
+                        fsgid: one.fsgid,
+                        session: None,
+                    },
+                    mounts,
+                )
+            };
+            match reach(one.fsuid, among(one.groups.clone(), counting)) {
+                Err(_) if one.fsuid == 0 => reach(first.uid, first.groups.clone()),
+                reached => reached,
+            }
+        })
+}
+
+/// Tells those who type into these shells, if they have arrived, on which machine a `reboot` would act now.
+pub async fn announce(own: NodeId, module: &Kmod, shells: Vec<u32>) {
+    let mut terminals = BTreeSet::new();
+    for pid in shells {
+        let record = module.process(pid).await;
+        if record.is_ok_and(|r| r.map_or(own.allocates(pid), |r| r.state.get() == STATE_GUEST)) {
+            terminals.extend(proc::terminal(pid));
+        }
+    }
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let text = format!(
+        "\r\nunum: this shell has moved. Its commands now run on {} ({own}).\r\n",
+        name.trim()
+    );
+    for path in terminals {
+        let terminal = File::options()
+            .write(true)
+            .custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY)
+            .open(&path);
+        if let Err(e) = terminal.and_then(|mut t| t.write_all(text.as_bytes())) {
+            tracing::warn!(path, "cannot tell a shell that it has moved: {e}");
+        }
+    }
+}

@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The arrival of a process tree with members of [`other_users`].
+
+use std::sync::{Arc, PoisonError};
+
+use ssi::proto::id::NodeId;
+use ssi::proto::uapi::Reason;
+use unum_api::failure::Failure;
+
+use super::{IncomingMigrations, LOOK_EVERY};
+use crate::migration::other_users;
+use crate::migration::sessions::GuestMounts;
+use crate::sys::FileUser;
+use crate::transport::messages::plan::OtherUsers;
+
+impl IncomingMigrations {
+    /// Adds their IDs to the `uids` of the first process, if they may come.
+    pub(super) async fn admit_others(
+        &self,
+        home: NodeId,
+        uids: &mut Vec<u32>,
+        others: &OtherUsers,
+    ) -> Result<(), Failure> {
+        // One by one, because the ID of root would stand for all.
+        for uid in &others.uids {
+            self.may_come(home, &[*uid])?;
+        }
+        let policy = self
+            .policy
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        other_users::admit(self.own, policy, uids.first().copied().unwrap_or(u32::MAX)).await?;
+        uids.dedup();
+        uids.extend(&others.uids);
+        Ok(())
+    }
+
+    /// Looks for their working directories.
+    pub(super) async fn reach_as_others(
+        &self,
+        others: &OtherUsers,
+        first: &FileUser,
+        counting: Option<Vec<u32>>,
+        mounts: Option<GuestMounts>,
+    ) -> Result<(), Failure> {
+        let (others, first) = (others.clone(), first.clone());
+        let found = self.file_hashes.mounting_job(move |_| {
+            other_users::must_reach(&others, &first, counting.as_deref(), mounts.as_ref())
+        });
+        found
+            .await
+            .ok_or_else(|| Failure::refused(Reason::TargetRefused, "cannot read files"))?
+    }
+
+    /// Writes to the terminals of their shells when the move of `pid` is over.
+    pub(super) fn tell_shells(self: &Arc<Self>, pid: u32, others: Option<OtherUsers>) {
+        let Some(others) = others.filter(|o| !o.shells.is_empty()) else {
+            return;
+        };
+        let incoming = Arc::clone(self);
+        tokio::spawn(async move {
+            while incoming.expects(pid) {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+            other_users::announce(incoming.own, &incoming.module, others.shells).await;
+        });
+    }
+}

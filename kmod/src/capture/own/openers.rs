@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! As whom the target creates the files of a family whose members act as several users.
+
+use super::copies::Record;
+use super::{Judged, OwnFiles, Refusal, Together};
+use crate::image::{Kind, OwnKind};
+use crate::proto::uapi::Reason;
+use crate::proto::wire::since;
+use crate::sys::prelude::*;
+use crate::sys::task::identity::effective;
+use kernel::rbtree::RBTree;
+use zerocopy::IntoBytes;
+
+/// Whether such a file still tells after a move who has opened it. Most others come from a system call of a stub, which is root's.
+fn knows_opener(kind: OwnKind) -> bool {
+    use OwnKind::{Again, ClusterMemory, Equal, Inet, Listener, Path, Socket, Terminal};
+    matches!(
+        kind,
+        Again | ClusterMemory | Equal | Inet | Listener | Path | Socket | Terminal
+    )
+}
+
+impl OwnFiles {
+    /// Chooses a member for each file: one of the user who has opened it, or else one that has it, and root last.
+    ///
+    /// # Errors
+    /// [`Reason::FileLock`] when several users have a file that sends signals. It might get the rights of the wrong one.
+    #[inline(never)]
+    pub(super) fn find_openers(&mut self, together: &Together<'_>) -> Judged<()> {
+        let mut members = KVVec::new();
+        for (pid, t) in together.processes {
+            members.push((*pid, t.acting(effective).uid), GFP_KERNEL)?;
+        }
+        let first = members.first().map_or(0, |m| m.1);
+        if members.iter().all(|m| m.1 == first) || !together.target.has(since::USERS) {
+            return Ok(());
+        }
+        let mut holders = RBTree::<usize, (u32, u32)>::new();
+        for (&(pid, uid), (_, t)) in members.iter().zip(together.processes) {
+            for d in together.descriptors(pid, t)? {
+                let id = d.file.identity();
+                let earlier = holders.get(&id).map(|h| h.1);
+                let sends = || self.signals.iter().any(|s| s.0 == id && s.1.owner != 0);
+                if earlier.is_some_and(|other| other != uid) && sends() {
+                    let why = b"F_SETOWN on a file of several users";
+                    return Err(Refusal::named(Reason::FileLock, d.fd.into(), why));
+                }
+                if earlier.is_none_or(|other| other == 0 && uid != 0) {
+                    holders.try_create_and_insert(id, (pid, uid), GFP_KERNEL)?;
+                }
+            }
+        }
+        let open = self
+            .open
+            .iter()
+            .map(|o| (o.number - o.own.end, o.kind, &o.file));
+        let read = self
+            .read
+            .iter()
+            .map(|r| (r.number, OwnKind::Equal, &r.file));
+        for (number, kind, file) in Iterator::chain(open, read) {
+            let holder = holders.get(&file.identity());
+            let opener =
+                Iterator::chain(holder.into_iter(), &members).find(|m| m.1 == file.opened_as());
+            let chosen = opener.filter(|_| knows_opener(kind)).or(holder).or(opener);
+            if let Some((pid, _)) = chosen.filter(|m| m.1 != first) {
+                self.openers.push([number, *pid], GFP_KERNEL)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes their records.
+    pub(crate) fn write_openers(&self, record: Record<'_>) -> Result {
+        self.openers
+            .iter()
+            .try_for_each(|one| record(Kind::Opener, &[one.as_bytes()]))
+    }
+}

@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Process trees in which the real sudo and su run.
+
+use anyhow::{Context, Result, ensure};
+
+use super::{as_user, drain, find, must_say, remove_leftovers, ties};
+use crate::harness::cluster::{COMMAND, Cluster, N1, N2, N3, Node};
+use crate::harness::host::eventually;
+use crate::harness::members::SOON;
+use crate::harness::proc::{Proc, Start};
+use crate::harness::ssictl::{must_refuse, try_migrate};
+
+const TMUX: &str = "tmux -L sudo";
+
+/// The user may use sudo on n1 and n3, and not on n2.
+fn with_sudo(cluster: &Cluster, body: impl Fn() -> Result<()>) -> Result<()> {
+    let allow = "gpasswd -a user sudo && echo 'user ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/user";
+    cluster.on_all(&[N1, N3], |on| cluster.sh(on, allow))?;
+    let result = body();
+    let undo = "gpasswd -d user sudo; rm /etc/sudoers.d/user";
+    cluster.on_all(&[N1, N3], |on| cluster.sh(on, undo))?;
+    result
+}
+
+/// Types a line into a window, and waits until that shows a text.
+fn ask(cluster: &Cluster, on: Node, window: u32, line: &str, text: &str) -> Result<()> {
+    as_user(
+        cluster,
+        on,
+        &format!("{TMUX} send -t :{window} '{line}' Enter"),
+    )?;
+    eventually(SOON, || {
+        let shown = as_user(
+            cluster,
+            on,
+            &format!("{TMUX} capture-pane -pJS- -t :{window}"),
+        )?;
+        Ok((!shown.contains(text)).then(|| format!("no {text:?} on {on}:\n{shown}")))
+    })
+}
+
+/// The credentials of all processes below one, and the flags of their descriptors.
+fn state(cluster: &Cluster, on: Node, root: u32) -> Result<String> {
+    let script = format!(
+        "cd /proc; all() {{ for p in $(cat $1/task/$1/children); do echo $p/status $p/fdinfo/*; all $p; done; }}
+        grep -E '^(Name|Uid|Gid|Groups|Cap...|flags):' $(all {root}) | sort"
+    );
+    cluster.sh(on, &script)
+}
+
+/// A tmux with `sudo -i` in one window and `su` in another is drained, needs nothing of its home, and comes back.
+pub(super) fn tmux(cluster: &Cluster) -> Result<()> {
+    with_sudo(cluster, || {
+        remove_leftovers(cluster, N1)?;
+        let start = format!("cd /; {TMUX} new -d sh \\; neww sh \\; display -p '#{{pid}}'");
+        let pid: u32 = as_user(cluster, N1, &start)?.parse()?;
+        ask(cluster, N1, 0, "sudo -i", "root@")?;
+        ask(cluster, N1, 1, "sudo su -s /bin/bash nobody", "nobody@")?;
+        let before = state(cluster, N1, pid)?;
+        let check = |on: Node| {
+            let now = state(cluster, on, pid)?;
+            let changed = Vec::from_iter(before.lines().zip(now.lines()).filter(|l| l.0 != l.1));
+            for (window, user) in [(0, "root"), (1, "nobody")] {
+                ask(
+                    cluster,
+                    on,
+                    window,
+                    "echo $(id -un) on $(hostname)",
+                    &format!("{user} on {on}"),
+                )?;
+            }
+            ask(cluster, on, 0, "", &format!("commands now run on {on}"))?;
+            ensure!(now == before, "on {on}: {changed:?}");
+            Ok(())
+        };
+        for words in [&["--dry-run"][..], &[]] {
+            let said = drain(cluster, words)?;
+            ensure!(
+                find(&said, pid)?["to"] == 3 && !format!("{said:?}").contains("lose"),
+                "{words:?}: {said:?}"
+            );
+        }
+        let left = ties(cluster, pid)?;
+        ensure!(left.is_empty(), "it still needs {left:?}");
+        check(N3)?;
+        must_say(
+            cluster,
+            "node uncordon n1 --bring-back",
+            0,
+            &["server (user 1000) moved to n1"],
+        )?;
+        check(N1)?;
+        for window in [0, 1] {
+            ask(cluster, N1, window, "exit 7", "exit")?;
+        }
+        cluster.sh(N1, "while pgrep -x sudo; do sleep 0.2; done")?;
+        for window in [0, 1] {
+            ask(cluster, N1, window, "echo $? for $(id -un)", "7 for user")?;
+        }
+        as_user(cluster, N1, &format!("{TMUX} kill-server")).map(drop)
+    })
+}
+
+fn start<'c>(cluster: &'c Cluster, script: &str) -> Result<Proc<'c>> {
+    let script = format!("cd /; sudo sh -c '{script}'; exit 33");
+    let proc = Proc::start(cluster, &Start::system(&["sh", "-c", &script]))?;
+    proc.ready()?;
+    Ok(proc)
+}
+
+/// Root asks for the move, and whether it would succeed.
+fn must_stay(proc: &Proc<'_>, to: &str, reason: &str) -> Result<()> {
+    ["why", "migrate"].into_iter().try_for_each(|verb| {
+        let words = [verb, &proc.pid().to_string(), "--to", to, "-o", "json"];
+        must_refuse(&proc.cluster().ssictl(N1, &words)?, reason)
+            .with_context(|| format!("{words:?}"))
+    })
+}
+
+fn must_move(proc: &Proc<'_>, to: Node) -> Result<()> {
+    proc.cluster()
+        .sh(N1, &format!("ssictl migrate {} --to {to}", proc.pid()))
+        .map(drop)
+}
+
+/// Nobody becomes root on a node by a move, and what changes the machine stays on it.
+pub(super) fn guards(cluster: &Cluster) -> Result<()> {
+    with_sudo(cluster, || {
+        let mut proc = start(
+            cluster,
+            "exec 3>/run/job.lock; echo READY; read x; rm /run/job.lock; exec 3>&-; echo CLOSED; read x",
+        )?;
+        must_stay(&proc, "n3", "rights")?;
+        proc.input(b"\n")?;
+        proc.wait_line("CLOSED", SOON)?;
+        let words = [
+            "ssictl",
+            "migrate",
+            &proc.pid().to_string(),
+            "--to",
+            "n3",
+            "-o",
+            "json",
+        ];
+        must_refuse(&cluster.exec_as_user(N1, &words, COMMAND)?, "rights")
+            .context("as the user")?;
+        must_stay(&proc, "n2", "not-hosted")?;
+        must_move(&proc, N3)?;
+        cluster.sh(N1, "gpasswd -d user sudo")?;
+        must_stay(&proc, "n1", "not-hosted")?;
+        cluster.sh(N1, "gpasswd -a user sudo")?;
+        must_move(&proc, N1)?;
+        proc.input(b"\n")?;
+        proc.must_pass()
+    })
+}
+
+/// A file of a user's process is not opened again with the rights of root, who has started that process.
+pub(super) fn openers(cluster: &Cluster) -> Result<()> {
+    const DIR: &str = "/home/user/openers";
+    as_user(cluster, N1, &format!("mkdir -p {DIR}"))?;
+    let script = format!(
+        "cd /; setpriv --reuid user --regid user --clear-groups sh -c 'exec 3>{DIR}/file; echo READY; read x'; exit 33"
+    );
+    let mut proc = Proc::start(cluster, &Start::system(&["sh", "-c", &script]).root())?;
+    proc.ready()?;
+    cluster.sh(N2, &format!("chmod 0 {DIR}"))?;
+    let answer = try_migrate(cluster, N1, proc.pid(), N2)?;
+    cluster.sh(N2, &format!("chmod 755 {DIR}"))?;
+    must_refuse(&answer, "forbidden")?;
+    must_move(&proc, N2)?;
+    proc.input(b"\n")?;
+    proc.must_pass()?;
+    cluster.sh(N1, &format!("rm -r {DIR}")).map(drop)
+}
