@@ -8,7 +8,9 @@
 
 #include <linux/fs.h>
 #include <linux/ipc.h>
+#include <linux/seccomp.h>
 #include <linux/uaccess.h>
+#include <asm/unistd.h>
 
 /* It needs the headers above. */
 #include <linux/eventpoll.h>
@@ -92,6 +94,24 @@ struct msg_queue {
 
 struct msg_msgseg {
 	struct msg_msgseg *next;
+};
+
+/* ---- kernel/seccomp.c ---- */
+
+struct action_cache {
+	DECLARE_BITMAP(allow_native, SECCOMP_ARCH_NATIVE_NR);
+#ifdef SECCOMP_ARCH_COMPAT
+	DECLARE_BITMAP(allow_compat, SECCOMP_ARCH_COMPAT_NR);
+#endif
+};
+
+struct seccomp_filter {
+	refcount_t refs, users;
+	bool log, wait_killable_recv;
+	struct action_cache cache;
+	struct seccomp_filter *prev;
+	struct bpf_prog *prog;
+	struct notification *notif;
 };
 
 /* ---- ipc/shm.c ---- */

@@ -76,6 +76,7 @@ struct Ssi {
     // Work items of the pool use the view, so the pool is dropped first.
     _view: view::Service,
     _device: sys::mm::device::Device,
+    _passes: sys::probe::seccomp::Passes,
     _areas: sys::mm::area::ParkAreas,
     _alarms: sys::sync::alarm::Alarms,
     _text: sys::sync::work::Text,
@@ -152,6 +153,7 @@ impl kernel::Module for Ssi {
             _devices,
             _sockets,
             _device,
+            _passes: sys::probe::seccomp::Passes,
             _areas,
             _alarms,
             _text,

@@ -12,6 +12,7 @@ mod history;
 mod member;
 pub mod program;
 mod relations;
+mod seccomp;
 pub mod signal;
 pub mod sleep;
 pub mod state;
@@ -33,6 +34,7 @@ pub fn tests() -> Vec<Test> {
         history::tests(),
         relations::tests(),
         member::tests(),
+        seccomp::tests(),
         group::tests(),
         unfinished::tests(),
     ];

@@ -138,7 +138,9 @@ pub fn hint(reason: Reason) -> &'static str {
         Reason::FileKind => "close that file; `ls -l /proc/PID/fd` shows what it is",
         Reason::FileLock => "release the lock on that file",
         Reason::Traced => "detach the debugger",
-        Reason::Seccomp => "programs whose system calls are filtered or redirected cannot move yet",
+        Reason::Seccomp => {
+            "programs whose system calls are filtered or redirected in this way cannot move"
+        }
         Reason::Namespace => {
             "programs in containers cannot move yet; processes that have the same address move only together"
         }

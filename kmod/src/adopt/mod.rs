@@ -24,6 +24,7 @@ mod progress;
 mod release;
 mod rights;
 mod root;
+mod seccomp;
 mod steps;
 mod stub;
 mod tables;

@@ -18,6 +18,7 @@ use zerocopy::FromBytes;
 pub(super) struct Parsed<'a> {
     pub(super) process: ProcessRecord,
     pub(super) groups: &'a [u8],
+    pub(super) filters: KVVec<&'a [u8]>,
     pub(super) auxv: [u64; 64],
     pub(super) exe: Option<&'a [u8]>,
     /// The number of the program's copy.
@@ -90,6 +91,7 @@ impl<'a> Parsed<'a> {
             Parsed {
                 process: ProcessRecord::default(),
                 groups: &[],
+                filters: KVVec::new(),
                 auxv: [0; 64],
                 exe: None,
                 exe_copy: None,
@@ -217,6 +219,7 @@ impl<'a> Parsed<'a> {
                 // These were created before.
                 Kind::Network => {}
                 Kind::Opener => {}
+                Kind::Seccomp => p.filters.push(body, GFP_KERNEL)?,
                 Kind::OwnFile | Kind::OwnData | Kind::Terminal | Kind::Session => {}
                 Kind::KeptTerminal => {}
                 // These are created for all processes together.

@@ -11,6 +11,7 @@ use super::policies;
 use super::progress::Progress;
 use super::release::LastStep;
 use super::rights;
+use super::seccomp;
 use super::stub::Stub;
 use super::tables::{separate, Sharing};
 use super::vdso::{self, Native};
@@ -80,6 +81,7 @@ pub(super) fn carry_out(
         separate(site.p, site.leader, deputies)?;
     }
     let mut threads = gather(site, homecoming.as_deref_mut())?;
+    seccomp::restore(&site.p.filters, site.leader)?;
     let native = match native {
         Some(native) => native,
         None => vdso::native_of(site.leader)?,

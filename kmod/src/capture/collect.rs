@@ -24,6 +24,7 @@ use crate::sys::fs::file::user_read;
 use crate::sys::mm::caller::Caller;
 use crate::sys::mm::{Memory, PAGE64};
 use crate::sys::prelude::*;
+use crate::sys::probe::seccomp::pass_orders;
 use crate::sys::task::later::{later, pause_timers};
 use crate::sys::task::tables::Table;
 use crate::sys::task::{self, GroupList, Queue, SigInfo, TaskRef};
@@ -346,6 +347,11 @@ fn collect(itimer: [u64; 2]) -> Result<KBox<Collected>> {
     let me = Caller::new()?;
     let task = TaskRef::find(task::tid()).ok_or(ESRCH)?;
     let (creds, groups) = task::creds()?;
+    let filters = task::seccomp::filters()?;
+    if !filters.is_empty() {
+        // For its deputies.
+        pass_orders::<Puppet>()?;
+    }
     let c = Collected {
         state: me.process_state(),
         started_ns: task::started_ns(),
@@ -353,6 +359,7 @@ fn collect(itimer: [u64; 2]) -> Result<KBox<Collected>> {
         creds,
         groups,
         group_list: GroupList::of_caller(),
+        filters,
         auxv: me.auxv()?,
         actions: task::actions()?,
         cwd: task::cwd()?,

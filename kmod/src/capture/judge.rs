@@ -61,12 +61,6 @@ pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
     if f.ptraced != 0 || f.tracing_others != 0 {
         return no(Reason::Traced);
     }
-    if f.seccomp & 1 != 0 {
-        return no(Reason::Seccomp);
-    }
-    if f.seccomp != 0 {
-        return Err(Refusal::named(Reason::Seccomp, 0, b"syscall user dispatch"));
-    }
     if f.confined & 1 != 0 {
         return no(Reason::Confined);
     }

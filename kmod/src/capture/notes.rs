@@ -27,6 +27,7 @@ pub(super) struct Collected {
     pub(super) creds: Creds,
     pub(super) groups: KVec<u32>,
     pub(super) group_list: GroupList,
+    pub(super) filters: KVVec<KVVec<u8>>,
     pub(super) auxv: KVec<u64>,
     pub(super) actions: KVec<Action>,
     pub(super) cwd: KVec<u8>,

@@ -6,6 +6,7 @@ use super::refusal::{Judged, Refusal};
 use crate::link::Target;
 use crate::proto::uapi::Reason;
 use crate::proto::wire::since;
+use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task::keys::any_key;
 use crate::sys::task::view::no_record;
@@ -14,7 +15,7 @@ use crate::sys::task::TaskRef;
 /// Checks the rights of a process that moves with `root`, or is the root.
 ///
 /// # Errors
-/// [`Reason::Rights`], [`Reason::OlderModule`].
+/// [`Reason::Rights`], [`Reason::Seccomp`], [`Reason::OlderModule`].
 #[inline(never)]
 pub fn judge_rights(t: &TaskRef, root: &TaskRef, target: &Target) -> Judged<()> {
     let no = |reason, text: &[u8]| Err(Refusal::named(reason, 0, text));
@@ -32,7 +33,26 @@ pub fn judge_rights(t: &TaskRef, root: &TaskRef, target: &Target) -> Judged<()> 
     if threads.any(|thread| any_key(&thread, is_own_key)) {
         return no(Reason::Rights, b"it has keys in its keyrings (keyctl show)");
     }
-    Ok(())
+    judge_filters(t, target)
+}
+
+/// Checks whether the seccomp filters of a process bear a stop, and can move.
+pub(super) fn judge_filters(t: &TaskRef, target: &Target) -> Judged<()> {
+    let why: &[u8] = match t.facts().seccomp {
+        0 => return Ok(()),
+        bits if bits & 2 != 0 => b"syscall user dispatch",
+        bits if bits & 4 != 0 => b"strict mode",
+        bits if bits & 8 != 0 => b"its threads have different filters",
+        _ if t.has_seccomp_listener() => b"a filter with a supervisor",
+        // A stop causes the first call, and another vdso or clock source the second.
+        _ if !t.may_call(nr::RESTART_SYSCALL, 0) => b"a filter forbids restart_syscall",
+        _ if !(0..2).all(|clock| t.may_call(nr::CLOCK_GETTIME, clock)) => {
+            b"a filter forbids clock_gettime"
+        }
+        _ if target.has(since::SECCOMP) => return Ok(()),
+        _ => return Err(Refusal::named(Reason::OlderModule, 0, b"a seccomp filter")),
+    };
+    Err(Refusal::named(Reason::Seccomp, 0, why))
 }
 
 /// Whether a key is not one that every login or service has: a link to a keyring of the user, which belongs to the machine, or

@@ -383,6 +383,7 @@ fn is_in_dev_shm(file: &Held) -> bool {
 fn judge_sharer(one: &Sharer, here: NodeId) -> Judged<()> {
     let facts = settled(&one.task, one.pid);
     judge(&facts, Children::Stay, &Target::new(None))?;
+    super::rights::judge_filters(&one.task, &Target::new(None))?;
     if one.task.tables().is_shared(Table::Files) {
         return Err(Refusal::new(Reason::SharedFiles));
     }

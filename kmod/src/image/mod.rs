@@ -82,6 +82,8 @@ numbered! {
         /// The number of an [`OwnFile`], and the PID of the member with whose credentials it is created: `u32` each. Other files
         /// get those of the first process.
         Opener = 80,
+        /// A seccomp filter of all threads: its flags for seccomp(2) (`u64`), then its program. The oldest one comes first.
+        Seccomp = 81,
         /// Auxiliary vector: `u64` each.
         Auxv = 3,
         /// Path of the program.

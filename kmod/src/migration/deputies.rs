@@ -85,7 +85,6 @@ pub(super) fn turn_into_deputies(
             }
             // Other signals wait until the puppet is at its page.
             task::set_mask(!0, None);
-            task::seccomp_off();
             task::forget_user_memory();
             p.point_at_park();
             Ok(Next::Leave)

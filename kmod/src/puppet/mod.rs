@@ -68,6 +68,8 @@ struct Inner {
     orders: KVec<Arc<Order>>,
     /// The order whose system call it is making.
     calling: Option<Arc<Order>>,
+    /// The number and the arguments of that call.
+    call: (u64, [u64; 6]),
     /// Where the order was given that it carries out.
     present: Option<Line>,
     /// Whether it does something that may block, and must be interrupted when it gets another order.
@@ -125,6 +127,7 @@ impl Puppet {
                     stopped: KVec::new(),
                     orders,
                     calling: None,
+                    call: (0, [0; 6]),
                     present: None,
                     busy: false,
                     owner: None,
@@ -366,6 +369,7 @@ impl Puppet {
             }
         }
         task::set_mask(mask, None);
+        self.inner.lock().call = (nr, args);
         self.inner.lock().calling = Some(o.clone());
         let a = self.addresses();
         task::puppet_call(

@@ -2,12 +2,15 @@
 
 //! Orders to puppets: what they contain, and how other tasks give, await and withdraw them.
 
-use super::{interrupt, Inner, Puppet};
+use super::{interrupt, puppets, Inner, Puppet};
 use crate::base::line::Line;
 use crate::base::mailbox::mailbox;
 use crate::sys::fs::file::Held;
+use crate::sys::mm::PAGE64;
 use crate::sys::prelude::*;
+use crate::sys::probe::seccomp::Orders;
 use crate::sys::sync::wait::{Until, Woken};
+use crate::sys::{nr, task};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
 
 /// How long a controller waits for one order, ms.
@@ -204,6 +207,19 @@ impl Order {
     pub(super) fn earlier_error(&self) -> Option<Error> {
         let outcome = self.after.as_ref()?.state.lock().outcome;
         outcome.unwrap_or(Err(ECANCELED)).err()
+    }
+}
+
+impl Orders for Puppet {
+    fn is_ordered(ip: u64, number: u64, arguments: [u64; 6]) -> bool {
+        let is_its = |p: &Puppet| {
+            let i = p.inner.lock();
+            let is_same =
+                [i.call.0, nr::RESTART_SYSCALL].contains(&number) && i.call.1 == arguments;
+            i.calling.is_some() && ip == i.base + PAGE64 && is_same
+        };
+        // Hardly any other call ends where a page does, so these take no lock.
+        ip % PAGE64 == 0 && puppets::peek(task::tid().into(), is_its) == Some(true)
     }
 }
 

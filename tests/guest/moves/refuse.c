@@ -119,7 +119,7 @@ int main(int argc, char **argv)
 		struct sock_fprog program = { 1, &allow };
 
 		must(prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0);
-		must(prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) == 0);
+		must(syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_NEW_LISTENER, &program) >= 0);
 		until_told();
 		same(prctl(PR_GET_SECCOMP), SECCOMP_MODE_FILTER);
 	} else if (strcmp(kind, "dispatch") == 0) {

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT OR Apache-2.0 */
 /* What a line can do besides a system call. Each function returns a number, or -1 with errno. */
 
+#include <linux/filter.h>
+#include <linux/seccomp.h>
+
 #define MAX_READ (1 << 20)
 
 static int signal_counts[NSIG];
@@ -277,6 +280,19 @@ static long do_share(const long *a)
 	return (long)mmap(NULL, a[1], PROT_READ, MAP_PRIVATE, a[0], 0);
 }
 
+/* forbid ERRNO: adds a seccomp filter to all threads, with which sched_get_priority_max fails. */
+static long do_forbid(const long *a)
+{
+	struct sock_filter code[] = {
+		BPF_STMT(BPF_LD | BPF_W | BPF_ABS, 0),
+		BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_sched_get_priority_max, 0, 1),
+		BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | a[0]),
+		BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
+	};
+
+	return syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_TSYNC, &(struct sock_fprog){ COUNT(code), code });
+}
+
 /* names: uname. */
 static long do_names(const long *)
 {
@@ -300,6 +316,7 @@ static const struct builtin {
 	{ "fields", do_fields },
 	/* Does nothing. Like every line, it waits for the calls that its actor has started. */
 	{ "finish", do_value },
+	{ "forbid", do_forbid },
 	{ "fork", do_fork },
 	{ "list", do_list },
 	{ "mapping", do_mapping },

@@ -41,7 +41,7 @@ numbered! {
         FileLock = 14,
         /// A debugger traces it.
         Traced = 15,
-        /// It has a seccomp filter, or uses syscall user dispatch, as Wine does.
+        /// It has a seccomp filter that cannot move, is in strict mode, or uses syscall user dispatch, as Wine does.
         Seccomp = 16,
         /// It has its own namespace or root directory, has other mounts than a new session, or would part from a
         /// process with the same floating IP address.

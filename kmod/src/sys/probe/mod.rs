@@ -8,5 +8,6 @@ pub mod function;
 pub mod futex;
 pub mod pids;
 pub mod remote;
+pub mod seccomp;
 pub mod syscall;
 pub mod trace;

@@ -2,7 +2,6 @@
 /* Credentials, and who may trace a process. */
 #include <linux/cred.h>
 #include <linux/sched/exec_state.h>
-#include <linux/seccomp.h>
 #include <linux/user_namespace.h>
 #include "task.h"
 
@@ -31,9 +30,4 @@ u32 ssi_dumpable_get(void)
 void ssi_dumpable_set(u32 value)
 {
 	WRITE_ONCE(rcu_dereference_protected(current->exec_state, true)->dumpable, min(value, 2u));
-}
-
-void ssi_seccomp_off(void)
-{
-	clear_task_syscall_work(current, SECCOMP);
 }

@@ -125,9 +125,3 @@ pub fn set_dumpable(value: u32) {
     // SAFETY: The caller is a user task; the value is bounded.
     unsafe { c::ssi_dumpable_set(value) }
 }
-
-/// Ends the filtering of the caller's system calls: from now on the module makes them, not the program.
-pub fn seccomp_off() {
-    // SAFETY: No preconditions.
-    unsafe { c::ssi_seccomp_off() }
-}

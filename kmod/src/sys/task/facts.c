@@ -153,6 +153,10 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 			f->seccomp |= 1;
 		if (test_task_syscall_work(p, SYSCALL_USER_DISPATCH))
 			f->seccomp |= 2;
+		if (p->seccomp.mode && p->seccomp.mode != SECCOMP_MODE_FILTER)
+			f->seccomp |= 4;
+		if (READ_ONCE(p->seccomp.filter) != READ_ONCE(t->seccomp.filter) && !((p->flags | t->flags) & PF_EXITING))
+			f->seccomp |= 8;
 		if (!list_empty(&p->ptraced))
 			f->tracing_others = 1;
 		if (p->io_uring)

@@ -15,7 +15,8 @@ pub struct Facts {
     pub threads: u32,
     pub mm_users: u32,
     pub ptraced: u32,
-    /// Bit 0: a filter; bit 1: it handles system calls itself (syscall user dispatch).
+    /// Bit 0: a filter; bit 1: it handles system calls itself (syscall user dispatch); bit 2: strict mode; bit 3: its threads
+    /// have different filters.
     pub seccomp: u32,
     pub ns_other: u32,
     pub compat: u32,

@@ -17,6 +17,7 @@ mod process;
 mod registers;
 mod restart;
 pub mod running;
+pub mod seccomp;
 mod signal;
 pub mod tables;
 pub mod transfer;

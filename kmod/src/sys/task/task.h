@@ -64,7 +64,6 @@ void ssi_regs_set(const u64 *r);
 void ssi_puppet_regs(u64 *ip, u64 *sp, u64 *ax, u64 *di, u64 *si);
 void ssi_puppet_park(u64 ip, u64 sp);
 void ssi_puppet_call(u64 ip, u64 sp, u64 nr, const u64 *a);
-void ssi_seccomp_off(void);
 int ssi_in_vdso(void);
 u64 ssi_vdso(void);
 int ssi_frames_cut(u64 registers, u32 size);

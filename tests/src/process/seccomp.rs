@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Seccomp filters move with their processes, and go on holding for their deputies.
+
+use anyhow::{Result, ensure};
+
+use crate::harness::cluster::{Cluster, N1, N2, N3};
+use crate::harness::members::SOON;
+use crate::harness::place::Doing;
+use crate::harness::proc::{End, Proc, Start};
+use crate::harness::ssictl::{must_refuse, try_migrate};
+use crate::harness::suite::Test;
+use crate::moves::hop;
+
+pub(super) fn tests() -> Vec<Test> {
+    vec![
+        Test::new("seccomp-kept", kept).calm(),
+        Test::new("seccomp-deputy", deputy).calm(),
+        Test::new("seccomp-refused", refused).calm(),
+    ]
+}
+
+fn finish(mut proc: Proc<'_>) -> Result<()> {
+    proc.close_input()?;
+    proc.must_end(End::Exit(33))
+}
+
+fn kept(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("seccomp kept"))?;
+    let count = format!(
+        "awk '/^Seccomp_filters/ {{ print $2 }}' /proc/{}/status",
+        proc.pid()
+    );
+    for (step, to) in (1..).zip([N2, N3, N1, N2]) {
+        proc.wait_lines_with("READY", step, SOON)?;
+        hop(&proc, "seccomp", Doing::Sleeping, to)?;
+        let count: usize = cluster.sh(to, &count)?.parse()?;
+        ensure!(count == 4 + 2 * step, "{count} filters after move {step}");
+        proc.input(b"\n")?;
+    }
+    finish(proc)
+}
+
+fn deputy(cluster: &Cluster) -> Result<()> {
+    let proc = Proc::start(cluster, &Start::guest("seccomp kept"))?;
+    proc.ready()?;
+    hop(&proc, "seccomp", Doing::Sleeping, N2)?;
+    let debug = format!("seccomp debug {}", proc.pid());
+    Proc::start(cluster, &Start::guest(&debug).root())?.must_end(End::Exit(33))?;
+    finish(proc)
+}
+
+fn refused(cluster: &Cluster) -> Result<()> {
+    for kind in ["strict", "threads", "restart_syscall", "clock_gettime"] {
+        let proc = Proc::start(cluster, &Start::guest(&format!("seccomp {kind}")))?;
+        proc.ready()?;
+        let answer = try_migrate(cluster, N1, proc.pid(), N2)?;
+        must_refuse(&answer, "seccomp")?;
+        ensure!(answer.text().contains(kind), "{}", answer.evidence());
+        finish(proc)?;
+    }
+    Ok(())
+}
