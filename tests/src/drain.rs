@@ -14,6 +14,7 @@ pub(crate) mod logins;
 mod mounts;
 mod oom_score;
 mod plan;
+mod ports;
 mod rolling;
 mod room;
 pub(crate) mod services;
@@ -88,6 +89,10 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-plan-tmpfs", plan::tmpfs),
         Test::new("drain-plan-stack", plan::stack),
         Test::new("drain-plan-cpus", plan::cpus),
+        Test::new("drain-ports", ports::states),
+        Test::new("drain-ports-taken", ports::taken),
+        Test::new("drain-ports-staying", ports::staying),
+        Test::new("drain-ports", ports::servers).on(Leg::Apps),
         Test::new("drain-reserved", room::reserved).on(Leg::Lazy),
         Test::new("drain-slice", room::in_the_slice).on(Leg::Systemd),
         Test::new("drain-room", room::for_segments).on(Leg::Shm),

@@ -282,9 +282,10 @@ fn describe(p: &DrainedProgram, dry_run: bool) -> String {
             format!("{who} would move to n{to}{}", noted(p.note.as_deref()))
         }
         (Some(to), _) => format!(
-            "{who} moved to n{to}: stopped for {}.{:03} ms",
+            "{who} moved to n{to}: stopped for {}.{:03} ms{}",
             p.stopped_us / 1000,
-            p.stopped_us % 1000
+            p.stopped_us % 1000,
+            noted(p.note.as_deref())
         ),
         (None, why) => {
             let why = why.as_deref().unwrap_or("no reason was given");

@@ -241,7 +241,7 @@ pub struct DrainedProgram {
     /// True if it has ended after its move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<bool>,
-    /// What would be different after the move without being lost.
+    /// What would be different after the move without being lost, and where its ports are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }

@@ -106,7 +106,7 @@ impl Drainer {
         to: &ToCaller,
     ) -> Result<Vec<Drained>, Failure> {
         let mut about = convoys::about(user, &convoy)?;
-        let moved = loop {
+        let mut moved = loop {
             match self.placement.migrate(about, home, false, &|_| {}).await {
                 Ok(moved) => break moved,
                 Err(f) => about = without_sockets(about, &f).ok_or(f)?,
@@ -117,6 +117,7 @@ impl Drainer {
             let report = Drained {
                 to: home.get().into(),
                 stopped_us: moved.committed_us,
+                note: std::mem::take(&mut moved.note),
                 ..stays(program, "")
             };
             send_all(to, self.left_behind(user, &report).await).await;

@@ -235,6 +235,7 @@ impl Drainer {
             report.to = plan.to.get().into();
             if let Some(moved) = &mut moved {
                 report.stopped_us = moved.committed_us;
+                report.note = std::mem::take(&mut moved.note);
                 let done = self
                     .after_move(moves, program, report, (lost, family), to)
                     .await;

@@ -9,6 +9,7 @@ pub mod capacity;
 pub mod cpus;
 pub mod memory;
 pub mod paths;
+pub mod ports;
 pub mod survey;
 pub mod versions;
 
@@ -32,6 +33,8 @@ pub struct MovePlan {
     pub shm_bytes: u64,
     /// The loaded software that is different at the target.
     pub versions: versions::OtherVersions,
+    /// The names of the ports that it takes there.
+    pub ports: BTreeSet<String>,
     /// The names of the terminals, connections and files that stay open on the source.
     pub losses: BTreeSet<String>,
     /// The names that belong to each program of a convoy, as far as that is known.

@@ -28,6 +28,7 @@ use crate::migration::members;
 use crate::migration::network;
 use crate::migration::other_users;
 use crate::migration::plan::capacity::no_room;
+use crate::migration::plan::ports::Ports;
 use crate::migration::plan::survey::Survey;
 use crate::migration::sessions;
 use crate::migration::shared_mounts;
@@ -131,6 +132,7 @@ struct Surroundings {
     /// Its own address.
     address: Option<Ipv4Addr>,
     survey: Survey,
+    ports: Ports,
 }
 
 impl Surroundings {
@@ -140,6 +142,7 @@ impl Surroundings {
         Self {
             survey: Survey::of(pids, &mounts, for_good),
             mounts,
+            ports: Ports::of(if for_good { pids } else { &[] }),
             session: sessions::of(pids),
             address: pids.first().and_then(|pid| network::address_of(*pid)),
         }
@@ -312,7 +315,7 @@ impl OutgoingMigrations {
                     continue;
                 }
                 Some(Output::Done(report)) => {
-                    return Ok(migrated(order, took, &report));
+                    return Ok(migrated(order, took, &report, around.ports).await);
                 }
                 Some(Output::Fail(failure)) => return Err(failure),
             };
@@ -514,7 +517,12 @@ struct Took {
     filled_us: u64,
 }
 
-fn migrated(order: Order, took: Took, r: &Report) -> Migrated {
+async fn migrated(order: Order, took: Took, r: &Report, mut ports: Ports) -> Migrated {
+    if !ports.names().is_empty() {
+        ports = spawn_blocking(move || ports.gone())
+            .await
+            .unwrap_or_default();
+    }
     let filled_us = match r.filled_us.get() {
         0 => took.filled_us,
         us => us,
@@ -533,5 +541,6 @@ fn migrated(order: Order, took: Took, r: &Report) -> Migrated {
         image_bytes: r.image_bytes.get(),
         fetched_bytes: r.fetched_bytes.get(),
         pushed_bytes: r.pushed_bytes.get(),
+        note: ports.note(order.to).unwrap_or_default(),
     }
 }

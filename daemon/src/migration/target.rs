@@ -216,6 +216,7 @@ impl IncomingMigrations {
             fit: Some(Box::new(Fit {
                 unopened: found.unopened,
                 taken: found.taken,
+                taken_ports: found.taken_ports,
                 served: found.served,
                 shm_room: found.shm_room,
                 ..room

@@ -2,7 +2,7 @@
 
 //! Whether nodes have room for all programs of a drain together. A target answers for one move, and a rehearsal reserves nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ssi::dsm::wire::MOUNT_POINT;
@@ -12,6 +12,7 @@ use unum_api::failure::Failure;
 use crate::migration::plan::MovePlan;
 use crate::migration::plan::capacity::no_room;
 use crate::migration::plan::memory::SHM;
+use crate::migration::plan::ports::in_use;
 use crate::transport::messages::plan::Fit;
 
 /// Bytes, for a node or for a user on it.
@@ -63,18 +64,21 @@ impl Room {
 #[derive(Debug, Default)]
 pub struct Segments(Mutex<BTreeMap<NodeId, Taken>>);
 
-/// The bytes of each segment, and those in `/dev/shm`.
-type Taken = (BTreeMap<u64, u64>, u64);
+/// The bytes of each segment, those in `/dev/shm`, and the ports, which programs may have shared so far.
+type Taken = (BTreeMap<u64, u64>, u64, BTreeSet<String>);
 
 impl Segments {
     /// Takes room for the segments of a program, and in `/dev/shm`. A segment that several programs share counts once.
     ///
     /// # Errors
-    /// `no-room`.
+    /// `no-room`, `port-in-use`.
     pub fn take(&self, plan: &MovePlan) -> Result<(), Failure> {
         let (node, room) = (plan.to, &plan.segments);
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (taken, in_shm) = all.entry(node).or_default();
+        let (taken, in_shm, ports) = all.entry(node).or_default();
+        if let Some(name) = ports.intersection(&plan.ports).next() {
+            return Err(in_use(node, name));
+        }
         let left = plan
             .fit
             .shm_room
@@ -93,6 +97,7 @@ impl Segments {
         if bytes > left {
             return Err(no_room(node, bytes, left, Some(MOUNT_POINT)));
         }
+        ports.extend(plan.ports.iter().cloned());
         *in_shm += plan.shm_bytes;
         for [id, bytes] in new {
             *taken.entry(*id).or_default() += bytes;

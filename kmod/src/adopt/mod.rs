@@ -20,6 +20,7 @@ mod network;
 mod own;
 mod parse;
 mod policies;
+mod ports;
 mod progress;
 mod release;
 mod rights;

@@ -4,13 +4,13 @@
 
 use super::following::Following;
 use super::locks::Locks;
+use super::network::Restored;
 use super::root::Root;
 use crate::files::own::{shared_name_in, Attaching, Creator, Object};
 use crate::image::{fixed, OwnKind, SegmentState};
 use crate::puppet::{Expect, Puppet};
 use crate::sys::fs::file::Held;
 use crate::sys::fs::shared_name::NewNames;
-use crate::sys::net::network::Stopped;
 use crate::sys::prelude::*;
 use kernel::sync::Arc;
 
@@ -26,8 +26,8 @@ struct Created {
 /// All of this. It is deleted when this is dropped, unless it is kept.
 #[derive(Default)]
 pub struct Findable {
-    /// The network of their own address.
-    pub(super) network: Option<Stopped>,
+    /// Their TCP and UDP sockets.
+    pub(super) network: Option<Restored>,
     /// The files whose pages follow. Whoever finds one of them waits.
     pub(super) following: Following,
     /// The locks on their files.
@@ -100,10 +100,15 @@ impl Findable {
         self.following.guard()
     }
 
+    /// Whether the processes have left the network of their home for that of this node.
+    pub fn has_ports(&self) -> bool {
+        matches!(self.network, Some(Restored::OfNode(_)))
+    }
+
     /// From now on, it belongs to the processes, which have it mapped.
     pub fn keep(mut self) {
         if let Some(network) = self.network.take() {
-            network.end(true);
+            network.keep();
         }
         core::mem::take(&mut self.files).keep();
         core::mem::take(&mut self.following).keep();

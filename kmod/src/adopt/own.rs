@@ -187,7 +187,7 @@ impl OwnFiles {
         for (number, state) in &states {
             own.complete(*number, state)?;
         }
-        names.network = network.restore(root)?;
+        names.network = network.restore(root, by.creds.as_ref())?;
         Ok((Arc::new(own, GFP_KERNEL)?, names))
     }
 

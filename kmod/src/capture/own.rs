@@ -18,6 +18,7 @@ mod mapped;
 mod network;
 mod numbers;
 mod openers;
+mod ports;
 mod queued;
 mod read;
 mod signals;
@@ -43,6 +44,7 @@ use crate::sys::fs::own::Own;
 use crate::sys::fs::shared_name::HiddenNames;
 use crate::sys::mm::{Vma, PAGE};
 use crate::sys::net::network::Stopped;
+use crate::sys::net::ports::Ports;
 use crate::sys::prelude::*;
 use kernel::rbtree::RBTree;
 use kernel::sync::Arc;
@@ -130,6 +132,8 @@ pub struct OwnFiles {
     pub ipc: OwnIpc,
     /// Their own address and its network, if they stand still.
     network: Option<(u32, Stopped)>,
+    /// Or else the sockets that they take into the network of the target.
+    ports: Option<KBox<Ports>>,
     areas: Areas,
     large: Large,
     locks: Option<KBox<locks::Locks>>,
@@ -172,6 +176,7 @@ impl Default for OwnFiles {
             terminals: KVec::new(),
             ipc: OwnIpc::default(),
             network: None,
+            ports: None,
             areas: Areas(KVVec::new()),
             large: Large::new(),
             locks: None,

@@ -123,7 +123,7 @@ numbered! {
         Lock = 60,
         /// The number (`u64`) of such a file on NFS that was deleted. The target deletes it again at the commit.
         Deleted = 61,
-        /// [`NetworkPart`]: the processes have an address of their own.
+        /// [`NetworkPart`]: the processes take TCP and UDP sockets along.
         Network = 30,
         /// [`Terminal`]: the terminal of the session that the root of a family leads, then text.
         Terminal = 16,

@@ -256,8 +256,8 @@ aligned! {
     pub struct NetworkPart {
         /// The IPv4 address of the processes, in the byte order of the network.
         pub address: u32,
-        /// Zero.
-        pub reserved: u32,
+        /// 1 if they have none, and use the network of the target from now on.
+        pub of_node: u32,
     }
 
     /// State of [`OwnKind::Path`] and [`OwnKind::Fifo`]; the path follows, if there is one.

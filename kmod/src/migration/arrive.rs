@@ -14,6 +14,7 @@ use crate::base::stat::{self, Counter};
 use crate::files::KeptLocks;
 use crate::image::family::{self, Member};
 use crate::link;
+use crate::process::untied;
 use crate::proto::id::NodeId;
 use crate::proto::migration::Step;
 use crate::proto::process::Notice;
@@ -111,6 +112,10 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
             return Err(e);
         }
     };
+    if names.has_ports() {
+        all.iter()
+            .for_each(|one| untied::use_host_network(one.adopted.pid));
+    }
     names.keep();
     for tree in trees {
         tree.keep();

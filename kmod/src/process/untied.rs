@@ -15,7 +15,7 @@
 //! ssid has looked at the parent, the terminal and the open files before. The only tie that a family can make by itself after that
 //! is a new socket. So [`note_socket`] and the agreement of the host exclude each other, by the lock of the root.
 
-use super::ancestor::lineage;
+use super::ancestor::{lineage, with_deputy};
 use super::role::Role;
 use super::{processes, Process};
 use crate::image::family::MAX_MEMBERS;
@@ -53,6 +53,8 @@ pub(super) enum Network {
     Unused,
     /// They have, and may do it again: they would miss the addresses and the services of their home.
     Used,
+    /// They have come for good, with their ports. New sockets belong to this node.
+    Host,
     /// The process is the root of a family that was detached. New sockets belong to this node.
     Left(Relations),
 }
@@ -142,11 +144,11 @@ pub(super) fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
 }
 
 /// The guest `owner`, or a process below it, is about to have its home create a socket. Returns false if it is too late for that,
-/// because the family was just detached.
+/// because the family was just detached, or has come for good.
 pub fn note_socket(owner: u32) -> bool {
     for p in lineage(owner).filter_map(|pid| processes::get(pid.into())) {
         let mut s = p.state.lock();
-        if matches!(s.network, Network::Left(_)) {
+        if matches!(s.network, Network::Left(_) | Network::Host) {
             return false;
         }
         s.network = Network::Used;
@@ -154,11 +156,24 @@ pub fn note_socket(owner: u32) -> bool {
     true
 }
 
+/// A process that does not run yet has brought its ports along.
+pub fn use_host_network(pid: u32) {
+    if let Some(p) = processes::get(pid.into()) {
+        p.state.lock().network = Network::Host;
+    }
+}
+
+/// Whether another node creates the sockets of a process that runs here.
+pub fn uses_home_network(pid: u32) -> bool {
+    let guest = with_deputy(pid).and_then(|(owner, _)| processes::get(owner.into()));
+    guest.is_some_and(|p| p.state.lock().network != Network::Host)
+}
+
 /// What a guest had at its home, if it is the root of a family that was detached in this way. Does not sleep.
 pub fn relations(pid: u32) -> Option<Relations> {
     match processes::peek(pid.into(), |p| p.state.lock().network)? {
         Network::Left(relations) => Some(relations),
-        Network::Unused | Network::Used => None,
+        Network::Unused | Network::Used | Network::Host => None,
     }
 }
 
@@ -205,7 +220,7 @@ fn agree(home: NodeId, members: &[U32], relations: Relations) -> Result {
     }
     // A family that begins to leave takes this lock first, and then tells its target whether it needs its home.
     let mut s = root.state.lock();
-    if s.role != Role::Guest || s.network != Network::Unused {
+    if s.role != Role::Guest || !matches!(s.network, Network::Unused | Network::Host) {
         return Err(EBUSY);
     }
     s.network = Network::Left(relations);

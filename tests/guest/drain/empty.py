@@ -65,7 +65,8 @@ local = os.open(path, os.O_RDONLY)
 log = os.open(f"{path}.log", os.O_RDWR | os.O_CREAT)
 map_file()
 start_child()
-listener = socket.create_server(("127.0.0.1", 0))
+# Sockets on the address of the node stay there.
+listener = socket.create_server((f"10.77.0.{socket.gethostname()[1:]}", 0))
 client = socket.create_connection(listener.getsockname())
 server = listener.accept()[0]
 

@@ -41,6 +41,7 @@ pub fn answer(
         .map(|m| &m.path)
         .chain(needs.open.iter().map(|f| &f.path));
     if needs.open.len().max(needs.listeners.len()) > MAX_PATHS
+        || needs.ports.len() > MAX_PATHS
         || mounts.len() > shared_mounts::MAX_MOUNTS
         || !paths.all(|path| directories::is_path(path))
     {
@@ -58,6 +59,11 @@ pub fn answer(
     let shm = shm.flatten().filter(|fs| fs.blocks() != 0);
     let mut fit = Fit {
         shm_room: shm.map(|fs| fs.blocks_available().saturating_mul(fs.fragment_size())),
+        taken_ports: needs
+            .ports
+            .iter()
+            .map(|port| !super::ports::is_free(port))
+            .collect(),
         served: mounts.iter().map(served).collect(),
         ..Fit::default()
     };

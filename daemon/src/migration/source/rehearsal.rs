@@ -133,7 +133,9 @@ impl OutgoingMigrations {
         // It reads as many files as a move, so it has the same limits.
         let departure = self.under_way.begin(order.limited)?;
         let _turn = self.under_way.turn(order.limited).await;
-        let (ids, files, around) = self.survey(order).await?;
+        let (ids, files, mut around) = self.survey(order).await?;
+        let mut ports = std::mem::take(&mut around.ports);
+        around.survey.needs.ports = ports.wanted();
         let mut request = Self::request(order, departure.token, files, &around, &seen).await?;
         // A move leaves these to the module, because they may be closed until the processes stand still.
         let (members, listeners) = (
@@ -174,6 +176,17 @@ impl OutgoingMigrations {
         let cpus = target.load().map(|load| load.0.processors);
         let note = with_cpus(note, own_cpus(), cpus);
         let note = and(note, around.survey.cpus.judge(order.to, &fit.cpus)?);
+        let (members, staying, taken) = (
+            pids.clone(),
+            forecast.staying.clone(),
+            fit.taken_ports.clone(),
+        );
+        let foreseen = self.file_hashes.job(move |_| {
+            let shared = ports.foresee(&members, staying.as_ref(), (order.to, &taken));
+            shared.map(|shared| (ports, shared))
+        });
+        let (ports, shared_ports) = foreseen.await.ok_or_else(busy)??;
+        let note = and(note, ports.note(order.to));
         let shm_bytes = around
             .survey
             .shm_bytes(order.to, &fit, &forecast.segments)?;
@@ -192,6 +205,7 @@ impl OutgoingMigrations {
         let mut losses = around.survey.losses(&fit);
         let may_be_improved = !losses.is_empty() || answer.mounted.contains(&false);
         let mut of_programs = BTreeMap::new();
+        losses.extend(shared_ports);
         if order.for_good {
             let named = self.file_hashes.job(move |_| {
                 order
@@ -216,6 +230,7 @@ impl OutgoingMigrations {
             segments: forecast.segments,
             shm_bytes,
             versions,
+            ports: ports.names(),
             losses,
             may_be_improved,
             of_programs,

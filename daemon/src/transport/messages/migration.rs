@@ -407,6 +407,9 @@ pub struct Migrated {
     /// See [`ssi::proto::uapi::Report`].
     #[prost(uint64, tag = "13")]
     pub pushed_bytes: u64,
+    /// Where the ports are that it has taken along; empty if there are none.
+    #[prost(string, tag = "90")]
+    pub note: String,
 }
 
 /// The target is ready to receive the process.

@@ -20,6 +20,9 @@ pub struct Needs {
     /// Its members that belong to other users than its first process.
     #[prost(message, optional, tag = "130")]
     pub others: Option<OtherUsers>,
+    /// The ports that it may take along. Only a rehearsal asks for them.
+    #[prost(message, repeated, tag = "90")]
+    pub ports: Vec<Port>,
     /// Its open files on shared file systems.
     #[prost(message, repeated, tag = "4")]
     pub open: Vec<OpenFile>,
@@ -59,6 +62,20 @@ pub struct WorkingDirectory {
     pub groups: Vec<u32>,
 }
 
+/// The name of a TCP listener or a UDP socket.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Port {
+    /// A loopback or wildcard address with the port, like `[::1]:8888`.
+    #[prost(string, tag = "1")]
+    pub address: String,
+    /// Whether it is one of UDP.
+    #[prost(bool, tag = "2")]
+    pub is_udp: bool,
+    /// `IPV6_V6ONLY`.
+    #[prost(bool, tag = "3")]
+    pub is_v6_only: bool,
+}
+
 /// An open file that the target would open by its path.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OpenFile {
@@ -91,6 +108,9 @@ pub struct Fit {
     /// For each of [`Needs::listeners`], whether the name is in use there.
     #[prost(bool, repeated, tag = "5")]
     pub taken: Vec<bool>,
+    /// The same for [`Needs::ports`].
+    #[prost(bool, repeated, tag = "90")]
+    pub taken_ports: Vec<bool>,
     /// For each mount of the request, whether the target is its file server, and has the directory in the same place.
     #[prost(bool, repeated, tag = "6")]
     pub served: Vec<bool>,

@@ -220,6 +220,7 @@ fn answers() -> Vec<Answer> {
             image_bytes: 10,
             fetched_bytes: 11,
             pushed_bytes: 12,
+            ..Migrated::default()
         }),
         Answer::Prepared(Prepared {
             equal: vec![true, false],

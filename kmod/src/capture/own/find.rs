@@ -179,6 +179,7 @@ impl OwnFiles {
                 if is_own {
                     network::judge(&f.file, f.fd, is_shared)?;
                 }
+                is_own |= !is_shared && together.may_take_port(&f.file);
             }
             let mut state = None;
             if kind == OwnKind::Inotify {
@@ -217,6 +218,7 @@ impl OwnFiles {
             own.sharers.remove(&Shared::Inode(*device, *ino));
         }
         Self::judge_watchers(&watched, &writers, &staying)?;
+        let connections = own.choose_ports(together)?;
         own.pair_up(together.target)?;
         if !queues.settle(&own.open)? {
             return Ok(None);
@@ -231,6 +233,7 @@ impl OwnFiles {
             own.note_epoll_entries(together)?;
             own.note_sessions(together)?;
             own.network = network.map(network::stop).transpose()?;
+            own.stop_ports(connections)?;
         }
         Ok(Some(own))
     }

@@ -74,19 +74,28 @@ pub(super) fn keeps_name(network: Option<&Network>, file: &Held) -> bool {
 }
 
 impl OwnFiles {
-    /// Passes the records with the address and the states of the sockets to `part`, if the processes have an address.
-    pub(in crate::capture) fn write_network(
-        &self,
-        mut part: impl FnMut(&NetworkPart, &[u8]) -> Result,
-    ) -> Judged<()> {
-        let Some((address, stopped)) = &self.network else {
-            return Ok(());
-        };
+    /// The IP sockets, in the order of their records.
+    pub(super) fn inet_sockets(&self) -> Result<KVVec<Held>> {
         let mut sockets = KVVec::new();
         for o in self.open.iter().filter(|o| o.kind == OwnKind::Inet) {
             sockets.push(o.file.clone(), GFP_KERNEL)?;
         }
-        let states = stopped.save(&sockets, MAX_BYTES).map_err(|e| match e {
+        Ok(sockets)
+    }
+
+    /// Passes the records with the address and the states of the sockets to `part`, if the processes take any along.
+    pub(in crate::capture) fn write_network(
+        &self,
+        mut part: impl FnMut(&NetworkPart, &[u8]) -> Result,
+    ) -> Judged<()> {
+        let (address, states) = match (&self.network, &self.ports) {
+            (Some((address, stopped)), _) => {
+                (*address, stopped.save(&self.inet_sockets()?, MAX_BYTES))
+            }
+            (None, Some(ports)) => (0, ports.save(MAX_BYTES)),
+            (None, None) => return Ok(()),
+        };
+        let states = states.map_err(|e| match e {
             e if e == EOPNOTSUPP => {
                 let why = b"connection that another process has, or in a state that cannot move";
                 Refusal::named(Reason::FileKind, 0, why)
@@ -94,8 +103,8 @@ impl OwnFiles {
             e => e.into(),
         })?;
         let head = NetworkPart {
-            address: *address,
-            reserved: 0,
+            address,
+            of_node: self.ports.is_some().into(),
         };
         // There is a record also without sockets.
         part(&head, &[])?;
@@ -105,10 +114,13 @@ impl OwnFiles {
         Ok(())
     }
 
-    /// The address is not here any more. Its connections end here, and no peer hears of that.
+    /// The address or the ports are not here any more. Their connections end here, and no peer hears of that.
     pub fn give_up_address(&mut self) {
         if let Some((_, stopped)) = self.network.take() {
             stopped.end(false);
+        }
+        if let Some(mut ports) = self.ports.take() {
+            ports.are_here = false;
         }
     }
 

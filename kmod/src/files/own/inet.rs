@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! TCP and UDP sockets of a program that has an address of its own. They are created here, and get their states together, from
+//! TCP and UDP sockets that move with their addresses and ports. They are created here, and get their states together, from
 //! the records [`Kind::Network`](crate::image::Kind::Network).
 
 use super::{bytes_of, only, state_in, Creator, Ends, Kind};

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! How the traffic of a program's network namespace stops and goes on.
+//! How the traffic of a program's network namespace, or of single connections, stops and goes on.
 
+use super::ends::{Connection, Connections, Ends};
 use super::namespace::Network;
 use crate::sys::prelude::*;
 use crate::sys::{c, task};
-use core::ptr::NonNull;
 use kernel::error::to_result;
 use kernel::sync::atomic::{Atomic, Relaxed};
 
@@ -20,17 +20,6 @@ const HOOKS: [(u32, u32); 4] = [
     (c::NFPROTO_IPV4, c::NF_INET_LOCAL_OUT),
     (c::NFPROTO_IPV6, c::NF_INET_LOCAL_OUT),
 ];
-
-/// A reference to a TCP connection.
-#[repr(transparent)]
-struct Connection(NonNull<c::sock>);
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        // SAFETY: The reference is ours.
-        unsafe { c::sock_gen_put(self.0.as_ptr()) }
-    }
-}
 
 impl Network {
     /// Puts connections in these states into the empty places `to`, from the bucket `at` on. Returns whether they fill them.
@@ -79,20 +68,24 @@ impl Network {
         while has_more {
             let mut found = [const { None }; BATCH];
             has_more = self.collect(!c::TCPF_CLOSE, &mut at, &mut found);
-            for one in found.iter().flatten() {
-                // SAFETY: It is referenced. Any state will do.
-                unsafe { c::tcp_abort(one.0.as_ptr(), -ECONNABORTED.to_errno()) };
-            }
+            found.iter().flatten().for_each(Connection::abort);
         }
     }
 }
 
-/// While this exists, no IP packet enters or leaves the namespace, not even through its loopback interface.
+/// Which packets a gate drops.
+struct Rule {
+    /// Those of these connections. Otherwise all, also those on the loopback interface.
+    only: Option<Connections>,
+    /// Until this is set, a gate for all keeps out only new connections.
+    is_shut: Atomic<bool>,
+}
+
+/// While this exists, IP packets of a namespace are dropped.
 pub(super) struct Gate {
     network: Network,
-    /// Until this is set, only new connections are kept out.
-    is_shut: KBox<Atomic<bool>>,
-    /// Those that are registered. They point to `is_shut`, and never move.
+    rule: KBox<Rule>,
+    /// Those that are registered. They point to `rule`, and never move.
     hooks: KVec<c::nf_hook_ops>,
 }
 
@@ -102,15 +95,23 @@ unsafe impl Send for Gate {}
 /// # Safety
 /// Only as a hook of netfilter that a [`Gate`] has registered.
 unsafe extern "C" fn filter(
-    is_shut: *mut c_void,
+    rule: *mut c_void,
     packet: *mut c::sk_buff,
     state: *const c::nf_hook_state,
 ) -> c_uint {
     // SAFETY: The gate outlives the calls of its hooks. The first hook gets packets of IPv4.
     let drops = unsafe {
-        (*is_shut.cast::<Atomic<bool>>()).load(Relaxed)
-            || (u32::from((*state).pf), u32::from((*state).hook)) == HOOKS[0]
-                && c::ssi_begins_connection(packet)
+        let (rule, mut ends) = (&*rule.cast::<Rule>(), Ends::default());
+        let hook = (u32::from((*state).pf), u32::from((*state).hook));
+        match &rule.only {
+            Some(only) => {
+                c::ssi_packet_ends(packet, hook.0 == c::NFPROTO_IPV6, ends.raw())
+                    && only.get(&ends).is_some()
+            }
+            None => {
+                rule.is_shut.load(Relaxed) || hook == HOOKS[0] && c::ssi_begins_connection(packet)
+            }
+        }
     };
     if drops {
         c::NF_DROP
@@ -126,34 +127,37 @@ fn finish_packets() {
 }
 
 impl Gate {
-    /// Stops all traffic. Peers send again what is dropped meanwhile.
+    /// Stops all traffic, or `only` some connections. Peers send again what is dropped meanwhile.
     #[inline(never)]
-    pub(super) fn close(network: Network) -> Result<Self> {
-        let is_shut = KBox::new(Atomic::new(false), GFP_KERNEL)?;
+    pub(super) fn close(network: Network, only: Option<Connections>) -> Result<Self> {
+        let is_shut = Atomic::new(false);
+        let rule = KBox::new(Rule { only, is_shut }, GFP_KERNEL)?;
         let mut hooks = KVec::with_capacity(HOOKS.len(), GFP_KERNEL)?;
         for (family, hooknum) in HOOKS {
             let hook = c::nf_hook_ops {
                 hook: Some(filter),
-                priv_: is_shut.as_ptr().cast(),
+                priv_: core::ptr::from_ref::<Rule>(&rule).cast_mut().cast(),
                 pf: family as u8,
                 hooknum,
                 ..Default::default()
             };
             hooks.push(hook, GFP_KERNEL)?;
         }
-        // SAFETY: The namespace, the hooks and their flag stay until the hooks are removed and no longer run.
+        // SAFETY: The namespace, the hooks and their rule stay until the hooks are removed and no longer run.
         let added =
             unsafe { c::nf_register_net_hooks(network.raw(), hooks.as_ptr(), HOOKS.len() as u32) };
         finish_packets();
         to_result(added)?;
         let gate = Self {
             network,
-            is_shut,
+            rule,
             hooks,
         };
-        gate.network.finish_handshakes()?;
-        gate.is_shut.store(true, Relaxed);
-        finish_packets();
+        if gate.rule.only.is_none() {
+            gate.network.finish_handshakes()?;
+            gate.rule.is_shut.store(true, Relaxed);
+            finish_packets();
+        }
         Ok(gate)
     }
 }

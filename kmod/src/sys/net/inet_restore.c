@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /*
- * Gives new TCP and UDP sockets the state of those in an image. No traffic enters or leaves their namespace meanwhile. The caller is a
+ * Gives new TCP and UDP sockets the state of those in an image. No traffic reaches their connections meanwhile. The caller is a
  * thread of the kernel, so no task of a user gets the right to repair connections.
  */
 #include <linux/ipv6.h>
@@ -270,6 +270,49 @@ static int restore_tcp(struct socket *sock, const struct ssi_inet *s, const u8 *
 	}
 }
 
+/* Whether it must get its port in the ordinary way, because other programs use the same network. */
+static bool competes(struct socket *sock, const struct ssi_inet *s)
+{
+	return net_eq(sock_net(sock->sk), &init_net) && (s->type == SOCK_DGRAM || s->state == TCP_LISTEN);
+}
+
+static int take_port(struct socket *sock, const struct ssi_inet *s)
+{
+	struct sock *sk = sock->sk;
+	const bool shares = sk->sk_reuseport;
+	int r;
+
+	if (competes(sock, s))
+		sk->sk_reuse = s->type == SOCK_STREAM || s->reuse ? SK_CAN_REUSE : SK_NO_REUSE;
+	else if (net_eq(sock_net(sk), &init_net))
+		/* The kernel would note that its user may share this port, whoever else has it. */
+		sk->sk_reuseport = false;
+	r = bind(sock, s);
+	sk->sk_reuseport = shares;
+	return r;
+}
+
+/* Binds a socket like this one with the rights of the caller, and closes it. Unless it must be `alone`, the port may be in use. */
+int ssi_inet_try_port(const struct ssi_inet *s, bool alone)
+{
+	struct socket *sock;
+	int r;
+
+	if ((s->family != PF_INET && s->family != PF_INET6) || (s->type != SOCK_STREAM && s->type != SOCK_DGRAM))
+		return -EBADMSG;
+	r = __sock_create(&init_net, s->family, s->type, 0, &sock, 0);
+	if (r)
+		return r;
+	set_options(sock, s);
+	sock->sk->sk_reuseport = false;
+	/* The connections of an earlier listener are no obstacle. */
+	if (alone)
+		sock->sk->sk_reuse = s->type == SOCK_STREAM ? SK_CAN_REUSE : SK_NO_REUSE;
+	r = bind(sock, s);
+	sock_release(sock);
+	return r;
+}
+
 static int restore(struct socket *sock, const struct ssi_inet *s, const u8 *data)
 {
 	int r;
@@ -277,7 +320,7 @@ static int restore(struct socket *sock, const struct ssi_inet *s, const u8 *data
 	if (s->family != sock->sk->sk_family || s->type != sock->type)
 		return -EBADMSG;
 	set_options(sock, s);
-	r = bind(sock, s);
+	r = take_port(sock, s);
 	if (!r && s->type == SOCK_STREAM)
 		r = restore_tcp(sock, s, data);
 	else if (!r && s->state == TCP_ESTABLISHED)
@@ -364,19 +407,36 @@ static int restore_loose(struct net *net, struct in *in, struct sock *listener)
 	return r;
 }
 
+/* Restores the sockets that compete for their ports. They come first, because their own connections would be in their way. */
+static noinline int restore_competing(struct file *const *files, u32 count, struct in in)
+{
+	struct ssi_inet s = {};
+	const u8 *data;
+	int r = 0;
+
+	for (u32 i = 0; i < count && !r; i++) {
+		struct socket *sock = sock_from_file(files[i]);
+
+		r = next(&in, &s, &data) ?: competes(sock, &s) ? restore(sock, &s, data) : 0;
+		for (u32 queued = s.queued; queued && !r; queued--)
+			r = next(&in, &s, &data);
+	}
+	return r;
+}
+
 /* Gives new sockets their states, and creates the connections that have no file. */
 int ssi_inet_restore(struct net *net, struct file *const *files, u32 count, const u8 *from, size_t bytes)
 {
 	struct in in = { .from = from, .bytes = bytes };
 	struct ssi_inet s;
 	const u8 *data;
-	int r = 0;
+	int r = restore_competing(files, count, in);
 	u32 i;
 
 	for (i = 0; i < count && !r; i++) {
 		struct socket *sock = sock_from_file(files[i]);
 
-		r = next(&in, &s, &data) ?: restore(sock, &s, data);
+		r = next(&in, &s, &data) ?: competes(sock, &s) ? 0 : restore(sock, &s, data);
 		if (!r && s.queued && (s.type != SOCK_STREAM || s.state != TCP_LISTEN))
 			r = -EBADMSG;
 		while (!r && s.queued--)

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0-only
-/* Writes down the TCP and UDP sockets of a program that has an address of its own. No traffic reaches them, and nothing changes. */
+/* Writes down TCP and UDP sockets. No traffic reaches their connections, and nothing changes. */
 #include <linux/ipv6.h>
 #include <linux/udp.h>
+#include <net/sock_reuseport.h>
 #include <net/tcp.h>
 #include "network.h"
 #include "socket.h"
@@ -14,6 +15,16 @@ struct out {
 	size_t room, bytes;
 };
 
+/* Whether a filter chooses among the sockets that share its port. */
+static bool has_port_filter(struct sock *sk)
+{
+	const struct sock_reuseport *group;
+
+	guard(rcu)();
+	group = rcu_dereference(sk->sk_reuseport_cb);
+	return group && rcu_access_pointer(group->prog);
+}
+
 /* Why this socket of the family PF_INET or PF_INET6 cannot move; NULL if it can. */
 const char *ssi_inet_obstacle(struct sock *sk)
 {
@@ -21,7 +32,7 @@ const char *ssi_inet_obstacle(struct sock *sk)
 
 	if (!sk_is_tcp(sk) && !sk_is_udp(sk))
 		return "socket that is neither TCP nor UDP";
-	if (rcu_access_pointer(sk->sk_filter) || sk->sk_user_data)
+	if (rcu_access_pointer(sk->sk_filter) || sk->sk_user_data || has_port_filter(sk))
 		return "socket with a filter";
 	if (sock_flag(sk, SOCK_ZEROCOPY))
 		return "socket that sends without copies";
@@ -195,24 +206,46 @@ static int save(struct sock *sk, u32 queued, struct out *out)
 	return r;
 }
 
-/* The queue stays as it is: no packet arrives, and all who have the listener stand still. */
-static int save_listener(struct sock *sk, struct out *out)
+/* Like ssi_inet_save(), for one socket. */
+long ssi_inet_save_one(struct sock *sk, u32 queued, u8 *to, size_t room)
 {
-	const u32 max = READ_ONCE(sk->sk_ack_backlog);
-	struct sock **children = kvcalloc(max + 1, sizeof(*children), GFP_KERNEL);
+	struct out out = { .to = to, .room = room };
+
+	return save(sk, queued, &out) ?: (long)out.bytes;
+}
+
+/* Takes references to the first `max` connections that wait in a socket, if it is a TCP listener. Returns their number. */
+u32 ssi_listener_queue(struct sock *sk, struct sock **children, u32 max)
+{
 	struct request_sock_queue *queue = &inet_csk(sk)->icsk_accept_queue;
 	struct request_sock *one;
-	u32 i, n = 0;
-	int r;
+	u32 n = 0;
 
-	if (!children)
-		return -ENOMEM;
+	if (!sk_is_tcp(sk) || inet_sk_state_load(sk) != TCP_LISTEN)
+		return 0;
+	/* listen(2) initializes the lock of the queue. */
+	lock_sock(sk);
 	spin_lock_bh(&queue->rskq_lock);
 	for (one = queue->rskq_accept_head; one && n < max; one = one->dl_next) {
 		sock_hold(one->sk);
 		children[n++] = one->sk;
 	}
 	spin_unlock_bh(&queue->rskq_lock);
+	release_sock(sk);
+	return n;
+}
+
+/* The queue stays as it is: no packet arrives, and all who have the listener stand still. */
+static int save_listener(struct sock *sk, struct out *out)
+{
+	const u32 max = READ_ONCE(sk->sk_ack_backlog);
+	struct sock **children = kvcalloc(max + 1, sizeof(*children), GFP_KERNEL);
+	u32 i, n;
+	int r;
+
+	if (!children)
+		return -ENOMEM;
+	n = ssi_listener_queue(sk, children, max);
 	r = save(sk, n, out);
 	for (i = 0; i < n; i++) {
 		r = r ?: save(children[i], 0, out);

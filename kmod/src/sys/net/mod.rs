@@ -2,12 +2,14 @@
 
 //! Stream sockets that ssid has connected and handed down: plain TCP, or with kernel TLS.
 
+pub mod ends;
 mod gate;
 pub mod genl;
 pub mod listener;
 pub mod message;
 mod namespace;
 pub mod network;
+pub mod ports;
 pub mod proxy;
 pub mod socket;
 mod tcp;

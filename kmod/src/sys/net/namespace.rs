@@ -26,6 +26,12 @@ impl Network {
         NonNull::new(unsafe { c::ssi_network_of(task.as_ptr()) }).map(Self)
     }
 
+    /// The node's own network.
+    pub(super) fn of_node() -> Self {
+        // SAFETY: It always exists. The new reference is ours.
+        unsafe { Self(NonNull::new_unchecked(c::get_net(&raw mut c::init_net))) }
+    }
+
     pub(super) fn raw(&self) -> *mut c::net {
         self.0.as_ptr()
     }

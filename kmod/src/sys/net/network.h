@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
 /*
- * The network of a program that has an address of its own: a namespace that ssid has created. Its TCP and UDP sockets move with the
- * program.
+ * TCP and UDP sockets that move: those of a program that has an address of its own, in a namespace that ssid has created, and those
+ * of the node's own network whose addresses every node has.
  */
 #ifndef SSI_NETWORK_H
 #define SSI_NETWORK_H
@@ -64,6 +64,21 @@ struct ssi_inet {
 #define SSI_GOT_FIN (TCPF_CLOSE_WAIT | TCPF_CLOSING | TCPF_LAST_ACK)
 #define SSI_OWES_FIN (TCPF_FIN_WAIT1 | TCPF_CLOSING | TCPF_LAST_ACK)
 
+/* The names of a socket and of its peer. Addresses of IPv4 are mapped into IPv6. */
+struct ssi_ends {
+	u16 local_port, peer_port;
+	u8 local[16], peer[16];
+};
+
+/* ends.c */
+void ssi_ends_set(struct ssi_ends *e, int family, const void *local, __be16 local_port, const void *peer, __be16 peer_port);
+void ssi_sock_ends(struct sock *sk, struct ssi_ends *e);
+bool ssi_packet_ends(struct sk_buff *skb, bool is_six, struct ssi_ends *e);
+struct sock *ssi_connection_find(const struct ssi_ends *e);
+bool ssi_port_is_privileged(u16 port);
+bool ssi_sock_has_firewall(struct sock *sk);
+void ssi_port_close(struct sock *sk);
+
 /* network.c */
 bool ssi_network_is_own(struct net *net);
 struct net *ssi_network_of(struct task_struct *t);
@@ -78,9 +93,12 @@ bool ssi_listener_is_full(struct sock *request);
 
 /* inet_save.c */
 const char *ssi_inet_obstacle(struct sock *sk);
+u32 ssi_listener_queue(struct sock *sk, struct sock **children, u32 max);
+long ssi_inet_save_one(struct sock *sk, u32 queued, u8 *to, size_t room);
 long ssi_inet_save(struct net *net, struct file *const *files, u32 count, u8 *to, size_t room);
 
 /* inet_restore.c */
+int ssi_inet_try_port(const struct ssi_inet *s, bool alone);
 int ssi_inet_restore(struct net *net, struct file *const *files, u32 count, const u8 *from, size_t bytes);
 
 #endif

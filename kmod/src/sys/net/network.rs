@@ -20,7 +20,7 @@ impl Network {
         // SAFETY: The namespace is referenced. The gate gets the new reference.
         unsafe { c::get_net(self.raw()) };
         Ok(Stopped {
-            gate: Some(Gate::close(Self(self.0))?),
+            gate: Some(Gate::close(Self(self.0), None)?),
             network: self,
             is_here,
         })
@@ -102,8 +102,8 @@ impl Drop for Stopped {
     }
 }
 
-/// An IP socket of such a namespace.
-pub struct Inet<'a>(&'a Sock);
+/// An IP socket of such a namespace, or of the node.
+pub struct Inet<'a>(pub(super) &'a Sock);
 
 impl<'a> Inet<'a> {
     /// Wraps a file that is such a socket.

@@ -44,7 +44,9 @@ void ssi_socket_look(struct file *f, struct ssi_own *o)
 		o->files = 1;
 		return;
 	}
-	if (sk && sk_is_inet(sk) && ssi_network_is_own(sock_net(sk))) {
+	/* The operations of a socket that stands for one of another node have no family. */
+	if (sk && sk_is_inet(sk) && s->ops->family != PF_UNSPEC &&
+	    (net_eq(sock_net(sk), &init_net) || ssi_network_is_own(sock_net(sk)))) {
 		o->kind = SSI_OWN_INET;
 		o->files = 1;
 		return;
