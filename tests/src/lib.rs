@@ -35,7 +35,7 @@ const CHECKED: [&str; 23] = [
     "status-signal",
     "python-pipe",
     "terminal-shell",
-    "refuse-filter",
+    "refuse-zerocopy",
     "held-socket",
     "held-epoll",
     "held-clocks",

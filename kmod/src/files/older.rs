@@ -25,6 +25,17 @@ pub(super) fn obstacle(
     if let Some(d) = open.iter().find(is_lost) {
         return Ok(Some((d.fd, b"a kept terminal")));
     }
+    let has_filter = |d: &&OpenFd| {
+        d.file
+            .as_socket()
+            .is_some_and(|s| s.filter(&mut []) != Ok(0))
+    };
+    if let Some(d) = open
+        .iter()
+        .find(|d| !target.has(since::FILTERS) && has_filter(d))
+    {
+        return Ok(Some((d.fd, b"a socket with a filter")));
+    }
     if target.has(since::FILE_EFFECTS) {
         return Ok(None);
     }

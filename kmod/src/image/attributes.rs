@@ -19,6 +19,8 @@ numbered! {
         Acl = 5,
         /// A [`SocketOption`].
         SocketOption = 6,
+        /// The program of a classic socket filter.
+        Filter = 20,
         /// How much of its sender's buffer the oldest message in a unix socket takes, a `u32`. A part of it may have been read.
         Charge = 7,
         /// [`TerminalLines`].

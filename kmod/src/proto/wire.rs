@@ -98,6 +98,8 @@ pub mod since {
     pub const SOCKET_ERRORS: u16 = 7;
     /// Processes that leave for good get their ports and loopback connections in the network of the target.
     pub const PORTS: u16 = 7;
+    /// Sockets keep their filters, and the home of a socket reads and sets one.
+    pub const FILTERS: u16 = 7;
     /// The home of a file changes its `O_DIRECT` and `O_NOATIME`.
     pub const DIRECT_FILES: u16 = 7;
     /// The calls about segments from [`Op::Futex`](crate::dsm::wire::Op) up to those for the leader.

@@ -5,6 +5,7 @@ Each connection to port 7200 uses up one round of these sockets, and is told `OK
 """
 
 import contextlib
+import ctypes
 import itertools
 import os
 import socket
@@ -13,6 +14,7 @@ import sys
 import time
 import traceback
 
+SO_ATTACH_FILTER = 26
 DATA = os.urandom(3000)
 # Where a server binds, and where its client connects.
 PLACES = [("127.0.0.1", "127.0.0.1"), ("0.0.0.0", "127.0.1.1"), ("::1", "::1"), ("::", "127.0.0.1")]
@@ -113,9 +115,12 @@ def datagrams(place):
     server, client = new(place.own, socket.SOCK_DGRAM), new(place.reached, socket.SOCK_DGRAM)
     server.bind((place.own, 0))
     client.connect((place.reached, server.getsockname()[1]))
+    # The filter keeps the header and 100 bytes.
+    program = ctypes.create_string_buffer(struct.pack("II", 6, 108))
+    server.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(program)))
     yield
     client.send(DATA)
-    assert server.recv(9999) == DATA
+    assert server.recv(9999) == DATA[:100]
 
 
 def keep_busy():

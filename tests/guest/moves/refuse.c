@@ -87,15 +87,7 @@ int main(int argc, char **argv)
 	int status;
 
 	// Nothing that a helper inherits may outlive the test.
-	if (strcmp(kind, "filter") == 0) {
-		struct sock_filter allow = BPF_STMT(BPF_RET | BPF_K, -1);
-		struct sock_fprog program = { 1, &allow };
-		int fd = socket(AF_INET, SOCK_DGRAM, 0);
-
-		must(fd >= 0 && setsockopt(fd, SOL_SOCKET, SO_ATTACH_FILTER, &program, sizeof(program)) == 0);
-		until_told();
-		same(close(fd), 0);
-	} else if (strcmp(kind, "zerocopy") == 0) {
+	if (strcmp(kind, "zerocopy") == 0) {
 		must(setsockopt(socket(AF_INET, SOCK_STREAM, 0), SOL_SOCKET, SO_ZEROCOPY, &(int){ 1 }, sizeof(int)) == 0);
 		until_told();
 	} else if (strcmp(kind, "tls") == 0) {

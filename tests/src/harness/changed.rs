@@ -84,7 +84,11 @@ mod tests {
             ),
             ("tests/guest/memory/wide.c", "memory-wide", "drain-ended"),
             ("tests/src/process/threads.rs", "threads-new", "drain-ended"),
-            ("tests/src/moves/refuse.rs", "refuse-filter", "plain-static"),
+            (
+                "tests/src/moves/refuse.rs",
+                "refuse-zerocopy",
+                "plain-static",
+            ),
             (
                 "tests/guest/drain/trouble.py",
                 "systemd-drain-trouble",

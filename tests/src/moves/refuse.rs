@@ -17,8 +17,7 @@ use crate::moves::hop;
 use crate::process::children;
 
 /// Kinds of processes in tests/guest/moves/refuse.c, and the reason with which each must be refused.
-const KINDS: [(&str, &str); 30] = [
-    ("filter", "file-kind"),
+const KINDS: [(&str, &str); 29] = [
     ("zerocopy", "file-kind"),
     ("tls", "file-kind"),
     ("packet", "file-kind"),

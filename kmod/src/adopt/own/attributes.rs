@@ -19,6 +19,15 @@ impl OwnFiles {
         }
         match AttributeKind::from_u32(head.kind).ok_or(EBADMSG)? {
             AttributeKind::SocketOption => self.set_one(&head, value),
+            // Before it is bound. A unix socket first gets its messages again, which its filter must not see.
+            AttributeKind::Filter
+                if self
+                    .ends
+                    .get(&head.number)
+                    .is_some_and(|e| e.kind == OwnKind::Inet) =>
+            {
+                self.set_one(&head, value)
+            }
             kind => self.attributes.add(head.number, kind, &[value]),
         }
     }

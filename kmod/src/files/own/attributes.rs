@@ -63,13 +63,13 @@ impl Attributes {
     /// # Errors
     /// `E2BIG`, `ENOMEM`.
     pub fn add(&mut self, number: u32, kind: AttributeKind, parts: &[&[u8]]) -> Result {
-        use AttributeKind::{Acl, Extended, InodeFlags, SocketOption};
+        use AttributeKind::{Acl, Extended, Filter, InodeFlags, SocketOption};
         let value: KVVec<u8> = joined(parts)?;
         self.bytes += size_of::<(Attribute, KVVec<u8>)>() + value.len();
         if self.bytes > MAX_BYTES {
             return Err(E2BIG);
         }
-        if matches!(kind, Acl | Extended | InodeFlags | SocketOption) {
+        if matches!(kind, Acl | Extended | Filter | InodeFlags | SocketOption) {
             self.chosen = Some(number);
         }
         let kind = kind as u32;
@@ -78,7 +78,7 @@ impl Attributes {
             .push((Attribute { number, kind }, value), GFP_KERNEL)?)
     }
 
-    /// Adds the options of a socket. For [`OwnKind::Inet`], `scratch` is 8 bytes of the caller's memory.
+    /// Adds the filter and the options of a socket. For [`OwnKind::Inet`], `scratch` is 8 bytes of the caller's memory.
     ///
     /// # Errors
     /// `E2BIG`, `ENOMEM`.
@@ -89,6 +89,11 @@ impl Attributes {
         file: &Held,
         scratch: u64,
     ) -> Result {
+        if let Some((socket, Ok(bytes @ 1..))) = file.as_socket().map(|s| (s, s.filter(&mut []))) {
+            let mut program = KVVec::of_zeros(bytes)?;
+            socket.filter(&mut program)?;
+            self.add(number, AttributeKind::Filter, &[&program])?;
+        }
         let all = options::unusual(kind, file, scratch)?;
         all.iter()
             .try_for_each(|o| self.add(number, AttributeKind::SocketOption, &[o.as_bytes()]))
@@ -167,6 +172,7 @@ pub fn set_attribute(kind: OwnKind, file: &Held, head: &Attribute, value: &[u8])
         }
         _ if !has_own_inode(kind, file) => return Err(EBADMSG),
         AttributeKind::SocketOption => options::set(kind, file, state_in(value)?)?,
+        AttributeKind::Filter => file.as_socket().ok_or(EBADMSG)?.set_filter(value)?,
         AttributeKind::Charge => {
             file.charge(state_in(value)?);
         }

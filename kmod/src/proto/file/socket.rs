@@ -48,6 +48,10 @@ numbered! {
         Get = 10,
         /// `ioctl`.
         Ioctl = 11,
+        /// `SO_GET_FILTER`, from `since::FILTERS` on. The data is the program.
+        GetFilter = 12,
+        /// The same for `SO_ATTACH_FILTER`.
+        SetFilter = 13,
     }
 }
 

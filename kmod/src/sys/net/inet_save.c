@@ -29,10 +29,12 @@ static bool has_port_filter(struct sock *sk)
 const char *ssi_inet_obstacle(struct sock *sk)
 {
 	const struct ipv6_pinfo *six = sk->sk_family == PF_INET6 ? inet6_sk(sk) : NULL;
+	const int filter_bytes = ssi_filter_get(sk, NULL, 0);
 
 	if (!sk_is_tcp(sk) && !sk_is_udp(sk))
 		return "socket that is neither TCP nor UDP";
-	if (rcu_access_pointer(sk->sk_filter) || sk->sk_user_data || has_port_filter(sk))
+	/* Connections inherit the filter of their listener, and those without a file would lose it. */
+	if (filter_bytes < 0 || (filter_bytes && sk_is_tcp(sk)) || sk->sk_user_data || has_port_filter(sk))
 		return "socket with a filter";
 	if (sock_flag(sk, SOCK_ZEROCOPY))
 		return "socket that sends without copies";

@@ -30,7 +30,7 @@ bool ssi_listener_get(struct file *f, struct ssi_listener *l)
 		return false;
 	if (!net_eq(sock_net(s->sk), &init_net) && !ssi_network_is_own(sock_net(s->sk)))
 		return false;
-	if (rcu_access_pointer(s->sk->sk_filter))
+	if (ssi_filter_get(s->sk, NULL, 0) < 0)
 		return false;
 	/* It was bound before it began to listen, and keeps its address until it is closed. */
 	u = unix_sk(s->sk);

@@ -3,6 +3,7 @@
 //! Stream sockets that ssid has connected and handed down: plain TCP, or with kernel TLS.
 
 pub mod ends;
+pub mod filter;
 mod gate;
 pub mod genl;
 pub mod listener;

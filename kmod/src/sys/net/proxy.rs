@@ -2,6 +2,7 @@
 
 //! Sockets that stand for sockets of another node.
 
+use super::filter::INSTRUCTION_BYTES;
 use super::message::{bytes, Incoming, OptionValue, Outgoing};
 use super::socket::{blank, into_file, Sock};
 use super::timeout::{with_waiter, Sleep};
@@ -42,6 +43,8 @@ pub trait ForwardedSocket: Forwarded {
     fn get_option(&self, s: &ProxySocket, option: (u32, u32), at: [u64; 2]) -> Result<usize>;
     /// getsockopt(2) of `SO_ERROR`.
     fn take_error(&self, s: &ProxySocket) -> Result;
+    /// The program of its filter; empty without one.
+    fn filter(&self, s: &ProxySocket) -> Result<KVVec<u8>>;
     /// Leaves an error for the next call.
     fn keep_error(&self, s: &ProxySocket, error: Error);
     fn socket_ioctl(&self, s: &ProxySocket, cmd: u32, arg: u64) -> Result<usize>;
@@ -455,6 +458,37 @@ pub(in crate::sys) unsafe extern "C" fn take_error(
             let is_copied = c::copy_to_sockptr(value, (&raw const error).cast(), room as usize)
                 == 0
                 && c::copy_to_sockptr(length, (&raw const room).cast(), 4) == 0;
+            is_copied.then_some(0).ok_or(EFAULT)
+        })
+    }
+}
+
+/// Stands for `sk_getsockopt` with `SO_GET_FILTER`, which counts in instructions.
+///
+/// # Safety
+/// The arguments are those of that function.
+pub(in crate::sys) unsafe extern "C" fn get_filter(
+    sk: *mut c::sock,
+    _level: c_int,
+    _name: c_int,
+    value: c::sockptr_t,
+    length: c::sockptr_t,
+) -> c_int {
+    let mut room: c_int = 0;
+    // SAFETY: The socket is open. `length` is a number, which says how much room `value` has.
+    unsafe {
+        serve((*sk).sk_socket, |s| {
+            if c::copy_from_sockptr((&raw mut room).cast(), length, 4) != 0 {
+                return Err(EFAULT);
+            }
+            let (room, program) = (u32::try_from(room)?, s.calls.filter(s)?);
+            let count = (program.len() / INSTRUCTION_BYTES) as u32;
+            if (1..count).contains(&room) {
+                return Err(EINVAL);
+            }
+            let is_copied = (room == 0
+                || c::copy_to_sockptr(value, program.as_ptr().cast(), program.len()) == 0)
+                && c::copy_to_sockptr(length, (&raw const count).cast(), 4) == 0;
             is_copied.then_some(0).ok_or(EFAULT)
         })
     }

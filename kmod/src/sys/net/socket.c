@@ -14,13 +14,13 @@
 #include "sys/task/task.h"
 
 /* Sockets that are bound, listen, or hold something that is neither data nor an ordinary option are not copied. */
-static bool is_plain(const struct sock *sk)
+static bool is_plain(struct sock *sk)
 {
 	return sk->sk_family == PF_UNIX && sk->sk_state == TCP_ESTABLISHED && !unix_sk(sk)->addr &&
 #if IS_ENABLED(CONFIG_AF_UNIX_OOB)
 	       !unix_sk(sk)->oob_skb &&
 #endif
-	       !sk->sk_err && !rcu_access_pointer(sk->sk_filter) && !sock_flag(sk, SOCK_ZEROCOPY) &&
+	       !sk->sk_err && ssi_filter_get(sk, NULL, 0) >= 0 && !sock_flag(sk, SOCK_ZEROCOPY) &&
 	       !sock_flag(sk, SOCK_RCVTSTAMP);
 }
 

@@ -19,7 +19,7 @@
 #define SSI_SOCKET_FLAGS (BIT(SOCK_KEEPOPEN) | BIT(SOCK_LINGER) | BIT(SOCK_BROADCAST) | BIT(SOCK_URGINLINE) | \
 			  BIT(SOCK_RCVTSTAMP) | BIT(SOCK_RCVTSTAMPNS) | BIT(SOCK_TSTAMP_NEW) | BIT(SOCK_DBG) | \
 			  BIT(SOCK_LOCALROUTE) | BIT(SOCK_RCVMARK) | BIT(SOCK_RCVPRIORITY) | BIT(SOCK_RXQ_OVFL) | \
-			  BIT(SOCK_WIFI_STATUS) | BIT(SOCK_NOFCS) | BIT(SOCK_SELECT_ERR_QUEUE))
+			  BIT(SOCK_WIFI_STATUS) | BIT(SOCK_NOFCS) | BIT(SOCK_SELECT_ERR_QUEUE) | BIT(SOCK_FILTER_LOCKED))
 
 /* How much waits in a unix socket. */
 struct ssi_queue_size {
@@ -37,6 +37,10 @@ void ssi_socket_set_peer(struct file *f, const struct ssi_socket_end *e);
 int ssi_socket_bytes(struct file *f);
 bool ssi_socket_has_files(struct file *f);
 int ssi_socket_queue(struct file *f, struct ssi_queue_size *size, struct ssi_message *messages, struct file **files, u8 *data);
+
+/* filter.c */
+int ssi_filter_get(struct sock *sk, u8 *to, size_t room);
+int ssi_filter_set(struct sock *sk, const u8 *program, size_t bytes);
 
 /* listener.c */
 bool ssi_listener_get(struct file *f, struct ssi_listener *l);

@@ -193,9 +193,8 @@ impl Sock {
             c::PF_INET | c::PF_INET6 => unsafe { !c::sk_is_tcp(sk) || !c::inet_csk_has_ulp(sk) },
             _ => false,
         };
-        // Only here could a program read its filter back.
-        // SAFETY: It is open, and the filter is not used.
-        is_plain && unsafe { (*sk).sk_filter.is_null() && !c::sock_flag(sk, c::SOCK_ZEROCOPY) }
+        // SAFETY: It is open.
+        is_plain && unsafe { !c::sock_flag(sk, c::SOCK_ZEROCOPY) }
     }
 
     /// The device number in its record: the family, or 0 if it cannot be forwarded; and the type with the protocol.

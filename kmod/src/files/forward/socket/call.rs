@@ -88,7 +88,7 @@ impl Remote<'_> {
         // The other end of these may ask who the caller is. Some options are read in its memory. While the process arrives, its
         // deputy cannot do anything yet.
         let is_local = s.is_unix() || s.family() == abi::PF_NETLINK;
-        if op != Look && is_local || matches!(op, Get | Ioctl) {
+        if op != Look && is_local || matches!(op, Get | Ioctl | SocketOp::SetFilter) {
             o.arg.set(Op::PERSONAL);
         }
         o

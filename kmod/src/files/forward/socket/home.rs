@@ -14,6 +14,7 @@ use crate::proto::id::NodeId;
 use crate::proto::wire;
 use crate::sys::errno::ENOTSOCK;
 use crate::sys::fs::file::{user_read, Held};
+use crate::sys::net::filter::INSTRUCTION_BYTES;
 use crate::sys::net::message::Returned;
 use crate::sys::net::socket::{abi, set_umask, umask, Sock};
 use crate::sys::net::timeout::Timeout;
@@ -59,6 +60,8 @@ impl Serving<'_> {
             SocketOp::Set => s.set_option(flags, self.option, &mut joined::<KVmalloc>(&[data])?),
             SocketOp::Get => self.get_option(data),
             SocketOp::Ioctl => self.ioctl(data),
+            SocketOp::GetFilter => self.get_filter(),
+            SocketOp::SetFilter => self.set_filter(data),
         };
         s.get_facts(&mut self.out.head.facts);
         result
@@ -187,6 +190,22 @@ impl Serving<'_> {
         let result = s.get_option(self.flags, self.option, [at, length_at]);
         user_read(bytes.as_mut_bytes(), length_at)?;
         self.read_back(at, bytes).and(result)
+    }
+
+    fn get_filter(&mut self) -> Result<usize> {
+        let bytes = self.socket.filter(&mut self.out.data)?;
+        self.out.data.get(..bytes).ok_or(EINVAL)?;
+        self.out.head.data_bytes.set(bytes as u32);
+        Ok(0)
+    }
+
+    fn set_filter(&mut self, program: &[u8]) -> Result<usize> {
+        let mut value = [
+            (program.len() / INSTRUCTION_BYTES) as u64,
+            self.lay_out(program)?,
+        ];
+        self.socket
+            .set_option(abi::SOL_SOCKET, abi::SO_ATTACH_FILTER, value.as_mut_bytes())
     }
 
     fn ioctl(&mut self, value: &[u8]) -> Result<usize> {

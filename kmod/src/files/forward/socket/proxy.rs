@@ -7,19 +7,20 @@ use super::put;
 use crate::files::forward::guest::Proxy;
 use crate::linux::{POLLIN, POLLOUT, SIGPIPE};
 use crate::proto::file::{Attr, SocketOp, MAX_CONTROL_BYTES};
+use crate::proto::wire::since;
 use crate::sys::errno::EALREADY;
 use crate::sys::fs::file::{raise, user_read, Forwarded};
+use crate::sys::net::filter::{INSTRUCTION_BYTES, MAX_FILTER_BYTES};
 use crate::sys::net::message::{Incoming, OptionValue, Outgoing, Returned};
 use crate::sys::net::proxy::{Blank, ForwardedSocket, ProxySocket};
 use crate::sys::net::socket::{abi, umask};
 use crate::sys::prelude::*;
 use crate::sys::task::user_write;
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
 /// Options that contain addresses in the memory of the process, or lead to some.
-const UNSETTABLE: [u32; 5] = [
+const UNSETTABLE: [u32; 4] = [
     abi::SO_ZEROCOPY,
-    abi::SO_ATTACH_FILTER,
     abi::SO_ATTACH_BPF,
     abi::SO_ATTACH_REUSEPORT_CBPF,
     abi::SO_ATTACH_REUSEPORT_EBPF,
@@ -35,6 +36,24 @@ fn with_value((level, option): (u32, u32), data: &[u8]) -> Call<'_> {
         data,
         ..Call::with(level)
     }
+}
+
+/// `value` is a `struct sock_fprog` of the caller.
+fn set_filter(socket: Remote<'_>, value: &[u8]) -> Result<usize> {
+    let [count, at] = <[u64; 2]>::read_from_bytes(value).or(Err(EINVAL))?;
+    let bytes = usize::from(count as u16) * INSTRUCTION_BYTES;
+    // The home refuses an empty program in the same way.
+    let bytes = if at == 0 || bytes > MAX_FILTER_BYTES {
+        0
+    } else {
+        bytes
+    };
+    if socket.0.version < since::FILTERS || bytes > MAX_CONTROL_BYTES {
+        return Err(EOPNOTSUPP);
+    }
+    let (mut program, mut got) = (KVVec::of_zeros(bytes)?, Returned::new(bytes, 0)?);
+    user_read(&mut program, at)?;
+    socket.call(SocketOp::SetFilter, &with_value((0, 0), &program), &mut got)
 }
 
 impl ForwardedSocket for Proxy {
@@ -131,6 +150,9 @@ impl ForwardedSocket for Proxy {
             return Err(EOPNOTSUPP);
         }
         let (value, mut got) = (to.read(MAX_CONTROL_BYTES)?, Returned::new(0, 0)?);
+        if option == (abi::SOL_SOCKET, abi::SO_ATTACH_FILTER) {
+            return set_filter(Remote(self, s), &value);
+        }
         Remote(self, s).call(SocketOp::Set, &with_value(option, &value), &mut got)
     }
 
@@ -154,6 +176,16 @@ impl ForwardedSocket for Proxy {
     fn take_error(&self, s: &ProxySocket) -> Result {
         let fetched = (!s.has_error()).then(|| Remote(self, s).plain(SocketOp::Look, 0));
         s.take_error().and(fetched.transpose().map(drop))
+    }
+
+    fn filter(&self, s: &ProxySocket) -> Result<KVVec<u8>> {
+        let mut got = Returned::new(MAX_FILTER_BYTES, 0)?;
+        // An earlier release forwards no socket that has one.
+        if self.version >= since::FILTERS {
+            Remote(self, s).call(SocketOp::GetFilter, &Call::default(), &mut got)?;
+        }
+        let [.., program] = got.parts();
+        super::joined(&[program])
     }
 
     fn keep_error(&self, s: &ProxySocket, error: Error) {

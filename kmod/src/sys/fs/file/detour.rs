@@ -317,10 +317,15 @@ unsafe fn ioctl_begins(call: &mut Entry) {
 /// # Safety
 /// Only as the handler of its functions in [`DETOURS`].
 unsafe fn get_option_begins(call: &mut Entry) {
-    // SAFETY: The arguments are those of `take_error`.
+    // SAFETY: The arguments are those of `take_error` and `get_filter`.
     unsafe {
-        if call.argument(2) as u32 == c::SO_ERROR && net::proxy::is_proxy(call.pointer(0)) {
-            call.divert(net::proxy::take_error as *const ());
+        let function = match call.argument(2) as u32 {
+            c::SO_ERROR => net::proxy::take_error as *const (),
+            c::SO_GET_FILTER => net::proxy::get_filter as *const (),
+            _ => return,
+        };
+        if net::proxy::is_proxy(call.pointer(0)) {
+            call.divert(function);
         }
     }
 }
