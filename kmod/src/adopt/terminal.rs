@@ -23,6 +23,7 @@ pub struct SessionTerminal {
     leader: u32,
     user: u32,
     at_home: bool,
+    is_kept: bool,
     state: Terminal,
     typed: KVVec<u8>,
     tty: Tty,
@@ -105,13 +106,13 @@ impl SessionTerminal {
             kept,
         } = wanted;
         let kept = kept.map(Unseen::parse).transpose()?;
-        let is_new = !root.at_home || kept.is_some();
+        let is_kept = kept.is_some();
         let mut typed = KVVec::new();
         typed.extend_from_slice(text, GFP_KERNEL)?;
         let (at_home, index) = (root.at_home, state.index());
         let opened = root.puppet.ask(move || {
             let mut ends = Ends::default();
-            if is_new {
+            if !at_home || is_kept {
                 let (master, slave) = match at_home {
                     true => Master::open(index)?,
                     // It belongs to the user.
@@ -139,6 +140,7 @@ impl SessionTerminal {
                 leader,
                 user,
                 at_home,
+                is_kept,
                 state,
                 typed,
                 tty,
@@ -154,7 +156,8 @@ impl SessionTerminal {
     /// # Errors
     /// The errors of [`Relay::new`].
     pub(super) fn replace(&self, record: &File, path: &[u8], home: Held) -> Result<Held> {
-        if !is_of(&self.state, record) {
+        // A kept terminal has no file at home.
+        if !is_of(&self.state, record) || self.is_kept != (record.id.get() == 0) {
             return Ok(home);
         }
         let mut new = self.new.lock();

@@ -57,10 +57,10 @@ impl SessionTerminal {
         let Some(relay) = relay::of_session(leader.tgid(), &terminal.tty) else {
             return Ok(Some(terminal));
         };
+        let typed = relay.pause();
         let (_, record, _) = relay.at_home();
         terminal.state.major = record.rdev_major.get();
         terminal.state.minor = record.rdev_minor.get();
-        let typed = relay.pause();
         terminal.relay = Some(relay);
         let late = typed.map_err(|_| Refusal::named(Reason::NoLink, 0, b"its terminal"))?;
         terminal.take_typed(leader)?;

@@ -252,13 +252,15 @@ impl Relay {
     }
 
     /// The file at home for which the terminal stands, for an image.
-    pub fn at_home(&self) -> (&Arc<Proxy>, &File, &[u8]) {
-        let proxy = if self.is_kept() {
-            &self.lost
-        } else {
-            &self.proxy
-        };
-        (proxy, &self.record, &self.path)
+    pub fn at_home(&self) -> (&Arc<Proxy>, File, &[u8]) {
+        if !self.is_kept() {
+            return (&self.proxy, self.record, &self.path);
+        }
+        // Its old device number may be that of another terminal in the same image.
+        let (mut record, here) = (self.record, self.tty.state());
+        record.rdev_major.set(here.major);
+        record.rdev_minor.set(here.minor);
+        (&self.lost, record, &self.path)
     }
 
     fn home(&self) -> Option<Held> {

@@ -417,7 +417,7 @@ impl Captured {
                 mode: file.mode,
                 uid: file.uid,
                 gid: file.gid,
-                ..*record
+                ..record
             };
             return Ok(Noted { file, path });
         }
