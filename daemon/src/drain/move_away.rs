@@ -236,6 +236,9 @@ impl Drainer {
             if let Some(moved) = &mut moved {
                 report.stopped_us = moved.committed_us;
                 report.note = std::mem::take(&mut moved.note);
+                if pid == wanted.pid {
+                    report.note = plan.versions.add_to(report.note);
+                }
                 let done = self
                     .after_move(moves, program, report, (lost, family), to)
                     .await;
