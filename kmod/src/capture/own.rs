@@ -223,7 +223,7 @@ impl OwnFiles {
     /// # Errors
     /// [`Reason::SharedMapping`], [`Reason::FileKind`].
     pub fn must_be_alone(&self) -> Judged<()> {
-        self.must_have_no_new_writer()?;
+        self.must_have_no_new_user()?;
         let segments = self.open.iter().filter(|o| o.kind == OwnKind::Segment);
         for o in segments {
             if o.file.own().files != o.own.files {

@@ -4,7 +4,7 @@
 
 use super::super::tables::shared_tables;
 use super::copies::Record;
-use super::{Found, Judged, OwnFiles, Refusal, Together};
+use super::{Found, Judged, Open, OwnFiles, Refusal, Together};
 use crate::files::Handover;
 use crate::image::{FileLock, Kind, OwnKind, MAX_LOCKS};
 use crate::link;
@@ -68,6 +68,8 @@ impl Together<'_> {
             && file.is_locked()
             && has_only_remote_locks(file)
             && !file.is_mapped()
+            // Others may append without a lock, which is safe only on one node.
+            && file.flags() & flag::APPEND == 0
     }
 
     /// Whether the locks on a file, if there are any, let it move. The processes have opened its inode `opens` times.
@@ -169,14 +171,25 @@ impl OwnFiles {
 
     /// Checks that nobody has opened a locked and mapped file for writing since it was written down. He would take the locks as
     /// a sign that he shares memory with their holders.
+    /// Nor may anybody have opened a file whose locks only this node knows: he would get them when the processes have left.
     #[inline(never)]
-    pub(super) fn must_have_no_new_writer(&self) -> Judged<()> {
+    pub(super) fn must_have_no_new_user(&self) -> Judged<()> {
         let all = self.locks.iter().flat_map(|locks| locks.list.iter());
         let mut open = all.filter_map(|(k, _)| self.open.get(*k));
-        match open.find(|o| o.file.is_mapped() && o.file.own().writers > o.own.writers) {
+        let has_new_user = |o: &&Open| {
+            let ours = self
+                .open
+                .iter()
+                .filter(|x| x.file.inode() == o.file.inode());
+            match has_only_remote_locks(&o.file) {
+                true => o.file.is_mapped() && o.file.own().writers > o.own.writers,
+                false => o.kind == OwnKind::Path && o.file.opens() as usize > ours.count(),
+            }
+        };
+        match open.find(has_new_user) {
             Some(o) => {
                 let why = b"a locked file that another process opens";
-                Err(Refusal::named(Reason::SharedMapping, o.fd.into(), why))
+                Err(Refusal::named(Reason::FileLock, o.fd.into(), why))
             }
             None => Ok(()),
         }
