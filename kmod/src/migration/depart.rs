@@ -9,6 +9,7 @@
 use super::deputies::turn_into_deputies;
 use super::movers::{enter, stay, Mover, Movers};
 use super::outgoing::{leaving, Leaving, Stage};
+use super::refused::refused;
 use super::report::tell_moved;
 use crate::base::params::push;
 use crate::base::stat::{self, Counter};
@@ -22,7 +23,7 @@ use crate::memory::lull::Lull;
 use crate::memory::source::Source;
 use crate::process::{lost, processes, Process, Role};
 use crate::proto::id::NodeId;
-use crate::proto::migration::{Begin, Contents, Step, CHUNK_BYTES};
+use crate::proto::migration::{Begin, Contents, CHUNK_BYTES};
 use crate::proto::process::Notice;
 use crate::proto::uapi::{Device, FileId, Reason};
 use crate::proto::wire::{self, Class, Kind};
@@ -33,7 +34,6 @@ use crate::sys::sync::work::{self, Queue};
 use crate::sys::task::family::convoy;
 use crate::sys::task::{self, SigInfo, TaskRef};
 use crate::view;
-use kernel::str::{BStr, CString};
 use kernel::sync::Arc;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::IntoBytes;
@@ -511,55 +511,6 @@ fn send_commit(m: &Leaving, snapshot: &Snapshot) -> Result {
     v.extend_from_slice(wire::bytes(&verdict), GFP_KERNEL)?;
     v.extend_from_slice(late.as_bytes(), GFP_KERNEL)?;
     link::send(m.target, Class::Control, Kind::Commit, v, Urgency::Now)
-}
-
-/// Converts the target's errno, the number of the step that failed, and the path with which it failed to the reason that the
-/// user gets.
-fn refused(errno: u32, step: u64, path: &[u8]) -> Refusal {
-    let is = |e: &Error| e.to_errno().unsigned_abs() == errno;
-    if [ENOENT, ENOTDIR].iter().any(is) {
-        // A directory, a device or a mapped file that existed a moment ago.
-        return Refusal::named(Reason::MissingPath, 0, path);
-    }
-    if is(&crate::segments::room::NO_ROOM) {
-        return Refusal::no_room_for_segments();
-    }
-    if is(&ENOLCK) && !path.is_empty() {
-        let text = CString::try_from_fmt(fmt!("it cannot lock {}", BStr::from_bytes(path)));
-        let text = text.as_ref().map_or(path, |text| text.to_bytes());
-        return Refusal::named(Reason::TargetRefused, errno.into(), text);
-    }
-    if is(&EPERM) {
-        return Refusal::new(Reason::Rights);
-    }
-    if is(&EACCES) {
-        return Refusal::named(Reason::Forbidden, 0, path);
-    }
-    if is(&ESTALE) && !path.is_empty() {
-        let text = CString::try_from_fmt(fmt!("{} differs there", BStr::from_bytes(path)));
-        let text = text.as_ref().map_or(path, |text| text.to_bytes());
-        return Refusal::named(Reason::TargetRefused, errno.into(), text);
-    }
-    if is(&EEXIST) && !path.is_empty() {
-        // That of a file in `/dev/shm` comes without its first character. A System V object has no path.
-        let top = if path.starts_with(b"dev/") { "/" } else { "" };
-        let text = CString::try_from_fmt(fmt!("it has {top}{} already", BStr::from_bytes(path)));
-        let text = text.as_ref().map_or(path, |text| text.to_bytes());
-        return Refusal::named(Reason::TargetRefused, errno.into(), text);
-    }
-    if is(&EADDRNOTAVAIL) {
-        let text = CString::try_from_fmt(fmt!("it cannot listen on {}", BStr::from_bytes(path)));
-        let text = text.as_ref().map_or(path, |text| text.to_bytes());
-        return Refusal::named(Reason::TargetRefused, errno.into(), text);
-    }
-    if is(&crate::sys::errno::EADDRINUSE) {
-        let port = BStr::from_bytes(if path.is_empty() { b"a port" } else { path });
-        let text = CString::try_from_fmt(fmt!("it cannot bind {port}"));
-        let text = text.as_ref().map_or(path, |text| text.to_bytes());
-        return Refusal::named(Reason::TargetRefused, errno.into(), text);
-    }
-    let what = Step::failed(step);
-    Refusal::named(Reason::TargetRefused, errno.into(), what.as_bytes())
 }
 
 /// Ends a process at the target.

@@ -31,6 +31,7 @@ pub mod incoming;
 mod movers;
 pub mod outgoing;
 mod pause;
+mod refused;
 mod report;
 mod roots;
 mod side_by_side;
