@@ -28,8 +28,11 @@ pub(crate) fn tests() -> Vec<Test> {
         .map(|test| test.on(leg))
     };
     let all = [Leg::Nfs, Leg::Nfs3].into_iter().flat_map(on);
-    all.chain([Test::new("locks-hdf5", hdf5).on(Leg::Nfs3)])
-        .collect()
+    all.chain([
+        Test::new("locks-outsider", outsider).on(Leg::Nfs),
+        Test::new("locks-hdf5", hdf5).on(Leg::Nfs3),
+    ])
+    .collect()
 }
 
 /// A new directory on the server.
@@ -236,6 +239,27 @@ fn deleted(cluster: &Cluster) -> Result<()> {
     let pid = site.start("deleted()")?;
     site.round_trip(pid, || site.must_print("ls -A | grep ^.nfs | wc -l", "1"))?;
     site.end()
+}
+
+/// A deleted file and a locked local one go along only if no outsider has them open.
+fn outsider(cluster: &Cluster) -> Result<()> {
+    let site = Site::new(cluster)?;
+    let opens = "gone, local = open('/nfs/user/gone', 'w+'), open('/tmp/locked', 'w')
+os.unlink(gone.name); import fcntl; fcntl.flock(local, fcntl.LOCK_EX)";
+    let pid = job(cluster, opens, "")?;
+    let plan = format!(
+        "exec 3</proc/{pid}/fd/3 4</tmp/locked; ssictl drain n1 --dry-run 2>&1 | grep '{pid} job may lose'"
+    );
+    let said = cluster.sh(N1, &plan)?;
+    ensure!(
+        said.contains("/.nfs") && said.contains("/tmp/locked"),
+        "{said}"
+    );
+    site.drain()?;
+    as_user(cluster, N2, "! flock -n /tmp/locked true")?;
+    end_jobs(cluster)?;
+    as_user(cluster, N2, "flock /tmp/locked rm /tmp/locked")?;
+    remove_leftovers(cluster, N1)
 }
 
 fn hdf5(cluster: &Cluster) -> Result<()> {
