@@ -6,6 +6,7 @@ mod after_boot;
 mod attached;
 mod bring_back;
 mod convoys;
+mod copies;
 mod cordon;
 pub mod dependents;
 mod detach_rest;
@@ -44,11 +45,11 @@ use self::moves_of_drain::Moves;
 use self::turns::Turns;
 use crate::base::user::User;
 use crate::migration::logins;
-use crate::placement::Placement;
 use crate::placement::reports::{
     Reports, ToCaller, answer_with, collecting, move_each, noting_who_stays, reporting, send_all,
     stays, stays_for, stays_in_unit, warns,
 };
+use crate::placement::{About, Placement};
 use crate::process::idle_login::is_idle;
 use crate::process::proc;
 use crate::process::programs::Program;
@@ -273,6 +274,7 @@ impl Drainer {
             (found, moving)
         };
         let (mut temporary, moving) = blocking(look).await?;
+        moves.ledger().owners.expect(&temporary);
         // A service manager must not stop before its services have left.
         let _kept = logins::keep_all().await;
         let (plan, services) = (&plan, &named);
@@ -382,7 +384,11 @@ impl Drainer {
     ) -> (Vec<Program>, Vec<Program>) {
         let (mut movable, mut scattered) = (Vec::new(), Vec::new());
         for program in programs {
-            match self.placement.why(moves.about(program.pid), None).await {
+            let about = About {
+                for_good: true,
+                ..moves.about(program.pid)
+            };
+            match self.placement.why(about, None).await {
                 Ok(node) if node == self.node.own() => movable.push(program),
                 // It has left or ended meanwhile.
                 Ok(_) | Err(Failure::NoProcess(_)) => {}

@@ -281,8 +281,8 @@ impl Kmod {
         .map(drop)
     }
 
-    /// Checks whether a process on this node can move, to the node `to` if given. With `leave_children`, its children are
-    /// ignored. `devices` are the file systems that other nodes may have mounted, too.
+    /// Checks whether a process on this node can move, to the node `to` if given. `manner` is that of
+    /// [`Kmod::migrate`]. `devices` are the file systems that other nodes may have mounted, too.
     ///
     /// # Errors
     /// [`Error::Refused`] and the rest of [`Error`].
@@ -290,15 +290,15 @@ impl Kmod {
         &self,
         (pid, companions): (u32, &[u32]),
         to: Option<NodeId>,
-        leave_children: bool,
+        manner: &[Attr],
         devices: &[Device],
     ) -> Result<(), Error> {
         let answer = self
             .call(Cmd::Why, &|w| {
                 w.bytes(Attr::Companions, companions.as_bytes())?;
                 w.bytes(Attr::Devices, devices.as_bytes())?;
-                if leave_children {
-                    w.bytes(Attr::LeaveChildren, &[])?;
+                for attr in manner {
+                    w.bytes(*attr, &[])?;
                 }
                 if let Some(to) = to {
                     w.u32(Attr::Peer, u32::from(to.get()))?;

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! System calls that no crate wraps. All unsafe code of the daemon is in this file.
+//! System calls that no crate wraps. All unsafe code of the daemon is in this module.
 #![allow(unsafe_code)]
+
+pub mod limits;
 
 use std::arch::asm;
 use std::ffi::{CString, c_int, c_long};

@@ -140,6 +140,7 @@ fn handle(req: &Request<'_>) -> Result {
                 forwarded: files(Attr::Forwarded)?,
                 devices,
                 for_good: a.get(Attr::ForGood).is_some(),
+                takes_files: a.get(Attr::TakesFiles).is_some(),
                 pauses: a.get(Attr::Pause).is_some(),
                 has_segments: a.get(Attr::CommonShm).is_some(),
             };
@@ -349,6 +350,7 @@ fn why(req: &Request<'_>, a: &Attrs<'_>) -> Result {
     let to = a.get(Attr::Peer).map(|_| a.node(Attr::Peer)).transpose()?;
     let target = link::Target {
         for_good: a.get(Attr::ForGood).is_some(),
+        takes_files: a.get(Attr::TakesFiles).is_some(),
         ..link::Target::new(to)
     };
     let judged = capture::why(

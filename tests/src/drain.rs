@@ -20,6 +20,7 @@ mod room;
 pub(crate) mod services;
 mod shutdown;
 mod sudo;
+mod temporary;
 mod trouble;
 mod unmovable;
 pub mod untied;
@@ -73,6 +74,10 @@ pub fn tests() -> Vec<Test> {
         Test::new("sudo-tmux", sudo::tmux),
         Test::new("sudo-guards", sudo::guards),
         Test::new("sudo-openers", sudo::openers),
+        Test::new("drain-temporary", temporary::files),
+        Test::new("drain-temporary-obstacles", temporary::obstacles),
+        Test::new("drain-temporary-many", temporary::many),
+        Test::new("drain-temporary-target-dies", temporary::target_dies),
         Test::new("drain-stop", stop),
         Test::new("drain-empty", empty::nothing_is_left),
         Test::new("drain-scattered", scattered),

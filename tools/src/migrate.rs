@@ -144,7 +144,16 @@ pub(crate) fn migrate(socket: &Path, a: &Migrate) -> Result<(), Fail> {
         .ok_or_else(|| Fail::call(socket, Error::Closed))?;
     match a.output {
         Output::Json => out::json(&migration),
-        Output::Text => out::line(&describe(&migration)),
+        Output::Text => {
+            if let Some(files) = &migration.files_left {
+                eprintln!(
+                    "note: these files of its user stay on n{}: {}",
+                    migration.from,
+                    files.join(", ").escape_debug()
+                );
+            }
+            out::line(&describe(&migration))
+        }
     }
 }
 

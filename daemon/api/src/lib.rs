@@ -80,6 +80,9 @@ pub struct Migration {
     pub fetched_bytes: u64,
     /// Bytes of pages that the source sent without a request.
     pub pushed_bytes: u64,
+    /// The first temporary files of its user that have stayed at the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files_left: Option<Vec<String>>,
 }
 
 impl Migration {
@@ -93,6 +96,7 @@ impl Migration {
             image_bytes: 0,
             fetched_bytes: 0,
             pushed_bytes: 0,
+            files_left: None,
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::base::accounts::Accounts;
 use crate::base::audit::{self, Audit};
 use crate::check;
 use crate::membership::Membership;
+use crate::migration::carry;
 use crate::transport::messages::{self, Answer, Done, Failed, Record, Records, Request};
 use crate::transport::peer::{Replies, Service};
 
@@ -61,6 +62,11 @@ impl Cluster {
             Request::Cancel(c) => {
                 placement.incoming.cancel(from, c.token).await;
                 Ok(Answer::Done(Done {}))
+            }
+            Request::Carry(step) => {
+                carry::incoming::serve(self.node.own(), &placement.incoming, *step)
+                    .await
+                    .map(Answer::Carried)
             }
             Request::Host(h) => placement.host_for(from, h).await,
             Request::Raft(_)

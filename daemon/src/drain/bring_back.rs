@@ -10,6 +10,7 @@ use ssi::proto::uapi::{HOME_DEPUTIES, ProcRecord, STATE_GUEST};
 use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
+use super::copies::Returning;
 use super::ledger::{Ledger, listed};
 use super::move_away::without_sockets;
 use super::{Drainer, convoys};
@@ -112,6 +113,10 @@ impl Drainer {
                 Err(f) => about = without_sockets(about, &f).ok_or(f)?,
             }
         };
+        if let Some(names) = listed(&moved.files_left.iter().cloned().collect()) {
+            let warning = format!("{} has left {} without {names}", about.pid, self.node.own());
+            send_all(to, [warns(warning)]).await;
+        }
         let mut reports = Vec::new();
         for program in convoy {
             let report = Drained {
@@ -141,6 +146,7 @@ impl Drainer {
         };
         let guests = records.iter().filter(is_meant);
         let guests: BTreeSet<u32> = guests.map(|r| r.pid.get()).collect();
+        let returning = Returning::of(guests.clone()).await?;
         let tops = blocking(move || programs::tops_among(&guests)).await?;
         let program = |Drained { pid, uid, comm, .. }| Program {
             pid,
@@ -158,6 +164,6 @@ impl Drainer {
             }
         };
         move_each(all, to, move_one).await;
-        Ok(())
+        returning.tidy(&self.node, home).await
     }
 }

@@ -9,7 +9,7 @@ use ssi::proto::id::NodeId;
 
 use super::attached::Attached;
 use super::ends::{self, Gone};
-use super::local_files::Temporary;
+use super::local_files::{Owners, Temporary};
 use crate::process::list::Listed;
 use crate::transport::messages::ties::{Dependent, Dependents, TieKind, Ties};
 use crate::transport::messages::{Drained, Place, Progress};
@@ -35,6 +35,7 @@ pub struct Ledger {
     /// The users of the programs. `None` stands for one whom a node of protocol 13 has not named.
     users: BTreeSet<Option<u32>>,
     pub(super) attached: Attached,
+    pub(super) owners: Owners,
 }
 
 /// The first of these names that are a loss, if there are some.
@@ -58,6 +59,7 @@ impl Ledger {
             warned: BTreeSet::new(),
             users: BTreeSet::new(),
             attached: Attached::default(),
+            owners: Owners::default(),
         }
     }
 
@@ -149,8 +151,15 @@ impl Ledger {
     pub fn temporary(&self, found: &Temporary) -> Vec<Progress> {
         let is_concerned = |uid: u32| self.users.contains(&Some(uid)) || self.users.contains(&None);
         let of_users = found.of_users.iter().filter(|of| is_concerned(*of.0));
-        let of_users = of_users
-            .filter_map(|(uid, names)| Some(format!("user {uid} loses {}", listed(names)?)));
+        let of_users = of_users.filter_map(|(uid, names)| {
+            let left = names
+                .iter()
+                .filter(|name| self.owners.is_left(*uid, name.as_ref()));
+            Some(format!(
+                "user {uid} loses {}",
+                listed(&left.cloned().collect())?
+            ))
+        });
         let unread = found.unread.iter().filter(|_| !self.users.is_empty());
         let unread = unread.map(|place| {
             format!(

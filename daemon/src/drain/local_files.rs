@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The files of users that only this machine has, and that their programs may look for by name. They do not move. Everything here
-//! blocks.
+//! The files of users that only this machine has, and that their programs may look for by name. Those that go with
+//! no program are lost. Looking at them blocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,32 +9,17 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
-use nix::sys::stat::{fstat, makedev};
+use nix::sys::stat::makedev;
+use ssi::proto::id::NodeId;
+use ssi::proto::local_files::{PLACES, RUNTIME};
 
+use crate::migration::carry::outgoing::{Delivered, Outcome};
+use crate::migration::carry::places::OF_SESSIONS;
 use crate::migration::shared_mounts;
 use crate::process::{mounts, proc, programs};
 
-/// Where every user may put files.
-const PLACES: [&str; 4] = ["/tmp", "/var/tmp", "/dev/shm", "/run/lock"];
-/// Where each user has a directory of their own.
-const RUNTIME: &str = "/run/user";
-/// What the services of a session keep there. Each machine has its own.
-const OF_SESSIONS: [&str; 12] = [
-    "at-spi",
-    "dbus-1",
-    "dconf",
-    "doc",
-    "gcr",
-    "gnupg",
-    "gvfs",
-    "keyring",
-    "pipewire-0.lock",
-    "pipewire-0-manager.lock",
-    "pulse",
-    "systemd",
-];
 /// Entries that are examined in one place.
-const MAX_ENTRIES: usize = 100_000;
+const MAX_ENTRIES: usize = 400_000;
 
 /// What users have in the places for temporary files.
 #[derive(Debug, Default)]
@@ -43,6 +28,65 @@ pub struct Temporary {
     pub of_users: BTreeMap<u32, BTreeSet<String>>,
     /// The places with more entries than were examined.
     pub unread: BTreeSet<PathBuf>,
+}
+
+/// Where the files of users go in one drain, by UID.
+#[derive(Debug, Default)]
+pub struct Owners {
+    /// For those who have files: the node to which their programs should go, so that they still share them.
+    hosts: BTreeMap<u32, Option<NodeId>>,
+    /// For each program that takes files along, the paths that it passes over.
+    passed: BTreeMap<u32, Vec<BTreeSet<PathBuf>>>,
+}
+
+impl Owners {
+    /// Notes who has files.
+    pub fn expect(&mut self, found: &Temporary) {
+        self.hosts
+            .extend(found.of_users.keys().map(|uid| (*uid, None)));
+    }
+
+    /// The first choice for a program of this user, if the load speaks for `best`.
+    pub fn host(&mut self, uid: u32, best: NodeId) -> NodeId {
+        self.hosts
+            .get_mut(&uid)
+            .map_or(best, |host| *host.get_or_insert(best))
+    }
+
+    /// A program takes files to a node. Its working directories among them are not `lost`.
+    pub fn moves(
+        &mut self,
+        uid: u32,
+        to: NodeId,
+        carried: Option<&Outcome>,
+        lost: &mut BTreeSet<String>,
+    ) {
+        let Some(carried) = carried else {
+            return;
+        };
+        self.hosts.entry(uid).and_modify(|host| *host = Some(to));
+        self.passed
+            .entry(uid)
+            .or_default()
+            .push(carried.passed.clone());
+        for path in &carried.open {
+            lost.remove(&as_loss(path));
+        }
+    }
+
+    /// Whether no program has dealt with all that is at this path.
+    pub fn is_left(&self, uid: u32, path: &Path) -> bool {
+        let mut programs = self.passed.get(&uid).into_iter().flatten();
+        programs.all(|passed| {
+            passed
+                .iter()
+                .any(|p| p.starts_with(path) || path.starts_with(p))
+        })
+    }
+}
+
+fn as_loss(directory: &Path) -> String {
+    format!("its working directory {}", directory.display())
 }
 
 /// Whether a path is on a shared file system, by the table of mounts.
@@ -83,6 +127,7 @@ impl Temporary {
     /// its later files.
     fn walk(&mut self, place: &Path, skipped: &BTreeSet<PathBuf>, moving: &BTreeSet<(u64, u64)>) {
         let mut budget = 0..MAX_ENTRIES;
+        let mut delivered = Delivered::default();
         let mut inside = |path: &Path| {
             let entries = fs::read_dir(path).into_iter().flatten().flatten();
             Vec::from_iter(entries.zip(&mut budget).map(|entry| entry.0.path()))
@@ -110,6 +155,7 @@ impl Temporary {
                 if counts
                     && programs::is_person(file.uid())
                     && !moving.contains(&(file.dev(), file.ino()))
+                    && !delivered.has(&path, &file)
                 {
                     let name = if owns_top { &top } else { &path }.display().to_string();
                     self.of_users.entry(file.uid()).or_default().insert(name);
@@ -150,14 +196,16 @@ pub fn lost_directories(paths: &[Vec<u8>], seen_by: u32) -> BTreeSet<String> {
             .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
         let is_personal = || {
             openat2(AT_FDCWD, path, how)
-                .and_then(fstat)
-                .is_ok_and(|s| programs::is_person(s.st_uid))
+                .ok()
+                .and_then(|found| fs::File::from(found).metadata().ok())
+                .is_some_and(|s| {
+                    programs::is_person(s.uid()) && !Delivered::default().has(path, &s)
+                })
         };
         let is_far = |m: &mounts::Mounted| shared_mounts::is_shared(m) || m.fs_type == "autofs";
         !above().max_by_key(|m| m.path.len()).is_some_and(is_far)
             && (above().any(|m| m.fs_type.starts_with("fuse")) || is_personal())
     };
     let lost = paths.iter().map(|path| proc::path(path)).filter(is_lost);
-    lost.map(|path| format!("its working directory {}", path.display()))
-        .collect()
+    lost.map(|path| as_loss(&path)).collect()
 }

@@ -68,8 +68,10 @@ impl<'a> Targets<'a> {
     fn new(drainer: &'a Drainer, moves: &'a Moves, program: &'a Program) -> Result<Self, Failure> {
         let ranked = drainer.placement.ranked(None, Policy::default())?;
         let nodes = ranked.into_iter().map(|c| c.node);
-        let untried = VecDeque::from_iter(nodes.filter(|node| *node != drainer.node.own()));
+        let mut untried = VecDeque::from_iter(nodes.filter(|node| *node != drainer.node.own()));
         let best = *untried.front().ok_or_else(no_other_node)?;
+        let best = moves.ledger().owners.host(program.uid, best);
+        untried.make_contiguous().sort_by_key(|node| *node != best);
         drainer.placement.chosen.note(best, moves.user.uid);
         Ok(Self {
             drainer,
@@ -233,7 +235,12 @@ impl Drainer {
         for (program, (mut lost, family)) in convoy.iter().zip(seen) {
             let (pid, mut report) = (program.pid, stays(program.clone(), ""));
             report.to = plan.to.get().into();
+            moves
+                .ledger()
+                .owners
+                .moves(program.uid, plan.to, plan.carried.as_ref(), &mut lost);
             if let Some(moved) = &mut moved {
+                lost.extend(std::mem::take(&mut moved.files_left));
                 report.stopped_us = moved.committed_us;
                 report.note = std::mem::take(&mut moved.note);
                 if pid == wanted.pid {

@@ -64,7 +64,8 @@ fn wanted() -> std::sync::MutexGuard<'static, BTreeMap<u32, Attempt>> {
     WANTED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn is_possible() -> bool {
+/// Whether this node makes sessions.
+pub fn is_possible() -> bool {
     IS_TENDED.load(Ordering::Relaxed)
         && user_scope::users_are_limited()
         && Path::new(SESSIONS).exists()

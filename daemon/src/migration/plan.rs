@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ssi::proto::id::NodeId;
 
+use crate::migration::carry::outgoing::Outcome;
 use crate::module::forecast::SegmentRoom;
 use crate::transport::messages::plan::Fit;
 
@@ -41,6 +42,8 @@ pub struct MovePlan {
     pub of_programs: BTreeMap<u32, BTreeSet<String>>,
     /// Whether some of them stay because of this target.
     pub may_be_improved: bool,
+    /// What becomes of the local files of its user, if they go along.
+    pub carried: Option<Outcome>,
     /// What is different after the move without being lost; empty if nothing is.
     pub note: String,
 }

@@ -3,6 +3,7 @@
 //! Migrations at their source node. Carries out the decisions of [`crate::migration::steps`].
 
 mod files;
+mod luggage;
 mod pause;
 mod rehearsal;
 mod under_way;
@@ -21,6 +22,7 @@ use unum_api::failure::{Failure, Refusal};
 use self::files::mapped_files;
 use self::pause::Paused;
 use self::under_way::UnderWay;
+use crate::migration::carry::outgoing::Luggage;
 use crate::migration::companions::Companions;
 use crate::migration::directories;
 use crate::migration::file_hashes::FileHashes;
@@ -84,6 +86,8 @@ pub struct Order {
     pub leave_children: bool,
     /// Whether the process leaves this node for good, and takes its listening unix sockets along.
     pub for_good: bool,
+    /// Whether the local files of its user go along.
+    pub takes_files: bool,
     /// Whether the target could not bind these sockets in an earlier attempt.
     pub could_not_listen: bool,
     /// The user who requested the migration, if the limit per user applies.
@@ -97,7 +101,8 @@ impl Order {
     fn manner(self) -> Vec<Attr> {
         let children = self.leave_children.then_some(Attr::LeaveChildren);
         let for_good = self.for_good.then_some(Attr::ForGood);
-        children.into_iter().chain(for_good).collect()
+        let files = self.takes_files.then_some(Attr::TakesFiles);
+        children.into_iter().chain(for_good).chain(files).collect()
     }
 
     /// The processes that move: the process itself, its companions, and their descendants unless they stay.
@@ -133,6 +138,8 @@ struct Surroundings {
     address: Option<Ipv4Addr>,
     survey: Survey,
     ports: Ports,
+    /// The local files that go along.
+    luggage: Option<Arc<Luggage>>,
 }
 
 impl Surroundings {
@@ -144,6 +151,7 @@ impl Surroundings {
             mounts,
             ports: Ports::of(if for_good { pids } else { &[] }),
             session: sessions::of(pids),
+            luggage: None,
             address: pids.first().and_then(|pid| network::address_of(*pid)),
         }
     }
@@ -226,7 +234,8 @@ impl OutgoingMigrations {
             self.wait_whole(pid).await;
         }
         let mut turn = self.under_way.turn(order.limited).await;
-        let (ids, files, around) = self.survey(order).await?;
+        let (ids, files, mut around) = self.survey(order).await?;
+        around.pack(order, departure.token, target, false).await?;
         let mut took = Took {
             digest_us: micros(start),
             ..Took::default()
@@ -234,7 +243,7 @@ impl OutgoingMigrations {
         let mut moving = start;
         let mut known = AtTarget::default();
         let mut files = Some(files);
-        let mut deadline = None;
+        let (mut deadline, mut has_moved) = (None, false);
 
         let mut todo = VecDeque::from(migration.step(Input::Read));
         loop {
@@ -309,15 +318,29 @@ impl OutgoingMigrations {
                     if phase == Phase::Filling {
                         // The process runs again, so another migration may start.
                         turn.take();
+                        has_moved = true;
+                        around.commit().await;
                         deadline = Some(Instant::now() + FILL_IN);
                     }
                     progress(phase);
                     continue;
                 }
                 Some(Output::Done(report)) => {
-                    return Ok(migrated(order, took, &report, around.ports).await);
+                    if !has_moved {
+                        around.commit().await;
+                    }
+                    let files_left = Vec::from_iter(around.carried().losses);
+                    return Ok(Migrated {
+                        files_left,
+                        ..migrated(order, took, &report, around.ports).await
+                    });
                 }
-                Some(Output::Fail(failure)) => return Err(failure),
+                Some(Output::Fail(failure)) => {
+                    if !has_moved {
+                        self.unpack(order, &around).await;
+                    }
+                    return Err(failure);
+                }
             };
             todo.extend(migration.step(input));
         }
@@ -364,7 +387,8 @@ impl OutgoingMigrations {
         let mut needs = Box::new(around.survey.needs.clone());
         needs.others = others;
         let dirs = spawn_blocking(move || directories::working(&other_users::without(&pids))).await;
-        let dirs = dirs.unwrap_or_default();
+        let mut dirs = dirs.unwrap_or_default();
+        around.omit_carried(&mut dirs);
         let (mut session, mut companions) = (around.session.clone(), Vec::new());
         if !order.companions.is_empty() {
             // Each program keeps its own session.
@@ -542,5 +566,6 @@ async fn migrated(order: Order, took: Took, r: &Report, mut ports: Ports) -> Mig
         fetched_bytes: r.fetched_bytes.get(),
         pushed_bytes: r.pushed_bytes.get(),
         note: ports.note(order.to).unwrap_or_default(),
+        files_left: Vec::new(),
     }
 }

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use ssi::proto::id::NodeId;
-use ssi::proto::uapi::Reason;
+use ssi::proto::uapi::{Attr, Reason};
 use unum_api::failure::Failure;
 use unum_state::facts::Series;
 use unum_state::health::INCOMPATIBLE;
@@ -15,6 +15,7 @@ use super::Placement;
 use crate::base::audit;
 use crate::base::quota::Permit;
 use crate::base::user::User;
+use crate::migration::carry::outgoing as carry;
 use crate::migration::companions::Companions;
 use crate::migration::members;
 use crate::migration::plan::MovePlan;
@@ -24,6 +25,7 @@ use crate::migration::source::Order;
 use crate::migration::steps::Phase;
 use crate::module::failure;
 use crate::process::proc::{self, Mark};
+use crate::process::programs::is_person;
 use crate::process::{fuse, ipc};
 use crate::this_node::{ASK_IN, blocking, outcome};
 use crate::transport::liveness::State;
@@ -198,15 +200,21 @@ impl Placement {
         result
     }
 
+    fn takes_files(&self, about: About, to: Option<NodeId>) -> bool {
+        let target = to.and_then(|to| self.node.peer(to));
+        about.for_good && carry::is_possible(&self.node.module, about.pid, target.as_ref())
+    }
+
     /// Checks whether the process has something that cannot move.
     async fn can_move(&self, about: About, to: Option<NodeId>) -> Result<(), Failure> {
         let (module, devices) = (&self.node.module, shared_mounts::devices());
-        let asked = module.why(
-            (about.pid, &about.companions),
-            to,
-            about.leave_children,
-            &devices,
-        );
+        let manner = [
+            (about.leave_children, Attr::LeaveChildren),
+            (about.for_good, Attr::ForGood),
+            (self.takes_files(about, to), Attr::TakesFiles),
+        ];
+        let manner = Vec::from_iter(manner.into_iter().filter(|m| m.0).map(|m| m.1));
+        let asked = module.why((about.pid, &about.companions), to, &manner, &devices);
         asked.await.map_err(|e| failure(about.pid, e))?;
         blocking(move || fuse::must_map_none(&proc::moving(about.pid, about.leave_children)))
             .await??;
@@ -234,6 +242,7 @@ impl Placement {
             series: self.series(pid).await?,
             leave_children: about.leave_children,
             for_good: about.for_good,
+            takes_files: self.takes_files(about, Some(to)),
             could_not_listen: about.could_not_listen,
             limited: (!about.user.is_admin).then_some(about.user.uid),
             wait,
@@ -258,10 +267,14 @@ impl Placement {
     ) -> Result<Migrated, Failure> {
         let pid = about.pid;
         let (order, seen, target) = self.order(about, to, wait).await?;
-        let result = self
+        let user = proc::file_user(pid).filter(|user| !about.for_good && is_person(user.uid));
+        let mut result = self
             .outgoing
             .migrate(order, seen, &target, &|phase: Phase| on_phase(phase.name()))
             .await;
+        if let (Ok(moved), Some(user)) = (&mut result, user) {
+            moved.files_left = carry::staying(user).await;
+        }
         match &result {
             Ok(m) => tracing::info!(pid, %to, downtime_us = m.committed_us, "process moved"),
             Err(f) => tracing::info!(pid, %to, "process not moved: {f}"),

@@ -119,6 +119,7 @@ fn migration(m: Migrated) -> Migration {
         image_bytes: m.image_bytes,
         fetched_bytes: m.fetched_bytes,
         pushed_bytes: m.pushed_bytes,
+        files_left: Some(m.files_left).filter(|files| !files.is_empty()),
     }
 }
 

@@ -6,6 +6,7 @@
 //! checked when it is converted to an internal type.
 
 pub mod accounts;
+pub mod carry;
 pub mod check;
 mod failed;
 pub mod load;
@@ -209,7 +210,7 @@ pub struct Call {
     /// The content.
     #[prost(
         oneof = "Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 110"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110"
     )]
     pub request: Option<Request>,
 }
@@ -289,6 +290,9 @@ pub enum Request {
     /// Tell how the machine is set up.
     #[prost(message, tag = "50")]
     Inspect(check::Inspect),
+    /// Take local files of a user.
+    #[prost(message, tag = "80")]
+    Carry(Box<carry::Carry>),
 }
 
 /// Asks for the processes that use the processors of a node most.
@@ -343,7 +347,7 @@ pub struct Reply {
     /// The content. Only an [`Answer::Progress`] is followed by further answers.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 110"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 80, 110"
     )]
     pub answer: Option<Answer>,
 }
@@ -408,6 +412,9 @@ pub enum Answer {
     /// How the machine is set up.
     #[prost(message, tag = "50")]
     Inspected(Box<check::Inspected>),
+    /// The answer to [`Request::Carry`].
+    #[prost(message, tag = "80")]
+    Carried(carry::Carried),
 }
 
 /// The message server of a node, through which programs talk by name.

@@ -275,6 +275,7 @@ pub(super) fn own_files(
         stand_still: false,
         target,
         forwarded: &[],
+        carried: &[],
         devices,
         converted,
     })

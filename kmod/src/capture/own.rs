@@ -8,6 +8,7 @@
 
 mod areas;
 mod attributes;
+mod carried;
 mod copies;
 mod deleted;
 mod epoll;
@@ -80,6 +81,8 @@ struct Open {
     epoll_entries: KVVec<EpollEntry>,
     /// Whether shm_open(3) or sem_open(3) finds it. Its name moves with it.
     has_shared_name: bool,
+    /// The inode number of the copy that ssid has made at the target.
+    copy: Option<u64>,
 }
 
 impl Open {
@@ -345,6 +348,7 @@ impl OwnFiles {
                 o.state = state;
             }
         }
+        self.name_copies()?;
         self.note_attributes(puppet)
     }
 

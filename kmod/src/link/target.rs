@@ -19,6 +19,8 @@ pub struct Target {
     pub machine: Option<Machine>,
     /// Whether the process is to stay there when this node is gone.
     pub for_good: bool,
+    /// Whether ssid copies the local files of its user there.
+    pub takes_files: bool,
     /// Whether it has mounted the file system of segments. That is assumed unless ssid has asked.
     pub has_segments: bool,
 }
@@ -31,6 +33,7 @@ impl Target {
             version: node.map_or(spoken().newest, super::version),
             machine: node.and_then(|n| super::state_of(n, Class::Control, |st| st.machine)?),
             for_good: false,
+            takes_files: false,
             has_segments: true,
         }
     }

@@ -60,6 +60,8 @@ pub struct AtTarget<'a> {
     pub forwarded: &'a [FileId],
     /// Whether the process is to stay there when this node is gone.
     pub for_good: bool,
+    /// Whether ssid copies the local files of its user there.
+    pub takes_files: bool,
     /// Whether the file system of segments is mounted there.
     pub has_segments: bool,
     /// Whether ssid prepares more there while the processes stand still.
@@ -87,6 +89,7 @@ pub fn migrate(
     }
     let target = Target {
         for_good: there.for_good,
+        takes_files: there.takes_files,
         has_segments: there.has_segments,
         ..Target::new(Some(to))
     };

@@ -2,6 +2,7 @@
 
 //! The answer with which ssid ends the pause of a migration.
 
+use crate::proto::local_files::CarriedFile;
 use crate::proto::uapi::{Attr, Attrs, FileId};
 use crate::sys::prelude::*;
 use zerocopy::FromBytes;
@@ -12,6 +13,8 @@ pub(super) struct Findings {
     pub(super) has_failed: bool,
     /// More files that the target cannot open or bind by their names.
     pub(super) forwarded: KVVec<FileId>,
+    /// The local files of which it has copies.
+    pub(super) carried: KVVec<CarriedFile>,
 }
 
 impl Findings {
@@ -19,6 +22,7 @@ impl Findings {
         Ok(Self {
             has_failed: a.get(Attr::Errno).is_some(),
             forwarded: list(a, Attr::Forwarded)?,
+            carried: list(a, Attr::Carried)?,
         })
     }
 }

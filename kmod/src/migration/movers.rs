@@ -431,6 +431,7 @@ impl Movers {
             has: &has,
             stand_still: true,
             forwarded: &findings.forwarded,
+            carried: &findings.carried,
             devices: &m.devices,
             target: &m.there,
             converted: &[],

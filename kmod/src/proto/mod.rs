@@ -14,6 +14,7 @@ pub mod demand;
 pub mod file;
 pub mod id;
 pub mod lease;
+pub mod local_files;
 pub mod location;
 pub mod migration;
 pub mod pages;

@@ -233,6 +233,10 @@ pub enum Attr {
     Fates = 64,
     /// No value. In [`Cmd::Migrate`]: ssid wants [`Cmd::Paused`].
     Pause = 70,
+    /// No value. In [`Cmd::Migrate`] and [`Cmd::Why`]: ssid copies the local files of the user to the target.
+    TakesFiles = 80,
+    /// Sorted array of [`CarriedFile`](super::local_files::CarriedFile). In [`Cmd::Proceed`]: those of them that the processes use.
+    Carried = 81,
 }
 
 /// In a status of [`Attr::Fates`]: it is that of a descendant which the process has started after its move.

@@ -28,13 +28,14 @@ fn must_name(last: &str, lead: &str, wanted: &[String]) -> Result<()> {
 /// of a program which was a guest of the node, and is back at home. `--bring-back` names such a file.
 pub(super) fn losses(cluster: &Cluster) -> Result<()> {
     remove_leftovers(cluster, N1)?;
-    as_user(cluster, N1, "mkdir /tmp/later; echo 1 >/dev/shm/result")?;
+    cluster.sh(N1, "mkdir -m 1777 /tmp/roots")?;
+    as_user(cluster, N1, "mkdir /tmp/later; echo 1 >/tmp/roots/result")?;
     cluster.on_all(&cluster.nodes(), |on| {
         cluster.sh(on, &format!("install -d -o user {LOCAL}"))
     })?;
     let writer = job(
         cluster,
-        &format!("log = open('/var/tmp/log', 'w'); os.chdir('{LOCAL}')"),
+        &format!("log = open('{LOCAL}/log', 'w'); os.chdir('{LOCAL}')"),
         "",
     )?;
     let opens = format!("{UNTIL_MOVED}\nlog = open('{LOCAL}/far', 'w')");
@@ -44,9 +45,9 @@ pub(super) fn losses(cluster: &Cluster) -> Result<()> {
     migrate(cluster, N2, visitor, N2)?;
     let all = |loses: &str| {
         [
-            format!("{writer} job {loses} /var/tmp/log, its working directory {LOCAL}"),
+            format!("{writer} job {loses} {LOCAL}/log, its working directory {LOCAL}"),
             format!("{visitor} job loses {LOCAL}/far"),
-            "user 1000 loses /dev/shm/result, /tmp/later, /var/tmp/log".to_owned(),
+            "user 1000 loses /tmp/roots/result".to_owned(),
         ]
     };
     let last = must_say(cluster, "drain n1 --strict", REFUSED, &[])?;
@@ -80,19 +81,17 @@ shared = os.open('/dev/shm/mapped', os.O_RDWR | os.O_CREAT); os.ftruncate(shared
     ];
     must_say(cluster, "node uncordon n1 --bring-back", 0, &parts)?;
     end_jobs(cluster)?;
-    let remove = &format!("rm -rf /dev/shm/mapped /home/user/verdict {LOCAL}");
+    let remove =
+        &format!("rm -rf /tmp/roots /tmp/later /dev/shm/mapped /home/user/verdict {LOCAL}");
     cluster
         .on_all(&cluster.nodes(), |on| cluster.sh(on, remove))
         .map(drop)
 }
 
-/// A dry run knows that the other nodes lack a directory which is open.
+/// A dry run knows that the other nodes lack a directory which is open, and not the user's to take along.
 pub(super) fn open_directory(cluster: &Cluster) -> Result<()> {
-    let pid = job(
-        cluster,
-        "os.mkdir('/tmp/opened'); os.open('/tmp/opened', 0)",
-        "",
-    )?;
+    cluster.sh(N1, "mkdir /tmp/opened")?;
+    let pid = job(cluster, "os.open('/tmp/opened', 0)", "")?;
     for command in ["why", "migrate"] {
         must_say(
             cluster,

@@ -212,11 +212,13 @@ fn lookups(cluster: &Cluster) -> Result<()> {
 
 /// In a drain, a program takes the local files along that it only reads. At home it gets the files themselves again.
 fn drained(cluster: &Cluster) -> Result<()> {
-    const PLACE: &str = "/var/tmp/copies-drain";
+    const PLACE: &str = "/var/tmp/roots/copies-drain";
     const NOTES: &str = "/home/user/copies-drain";
+    // The files in a directory of another user do not go along under their names.
+    cluster.sh(N1, "mkdir -m 1777 /var/tmp/roots")?;
     let program = cluster.program(Kind::Dynamic, NAME, &cluster.nodes())?;
     let line = format!(
-        "rm -f {NOTES}*; cp {program} /tmp/copies; GO={NOTES} setsid /tmp/copies reads {PLACE} </dev/null >{NOTES} 2>&1 & echo $!"
+        "rm -f {NOTES}*; cp {program} /var/tmp/roots/copies; GO={NOTES} setsid /var/tmp/roots/copies reads {PLACE} </dev/null >{NOTES} 2>&1 & echo $!"
     );
     let pid = ok(cluster.exec_as_user(N1, &["sh", "-c", &line], COMMAND)?)?;
     let pid: u32 = pid.trim().parse()?;
@@ -258,7 +260,7 @@ fn drained(cluster: &Cluster) -> Result<()> {
     let result = body();
     cluster.sh(
         N1,
-        &format!("kill {pid}; rm -r {NOTES}* {PLACE} /tmp/copies; ssictl node uncordon n1"),
+        &format!("kill {pid}; rm -r {NOTES}* /var/tmp/roots; ssictl node uncordon n1"),
     )?;
     result
 }

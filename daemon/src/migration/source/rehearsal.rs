@@ -136,6 +136,7 @@ impl OutgoingMigrations {
         let (ids, files, mut around) = self.survey(order).await?;
         let mut ports = std::mem::take(&mut around.ports);
         around.survey.needs.ports = ports.wanted();
+        around.pack(order, departure.token, target, true).await?;
         let mut request = Self::request(order, departure.token, files, &around, &seen).await?;
         // A move leaves these to the module, because they may be closed until the processes stand still.
         let (members, listeners) = (
@@ -150,7 +151,8 @@ impl OutgoingMigrations {
             );
             request
         });
-        let request = request.await.ok_or_else(busy)?;
+        let mut request = request.await.ok_or_else(busy)?;
+        around.omit_carried(&mut request.dirs);
         let answer = match target
             .ask_once(question(request.clone()), PREPARE_IN)
             .await?
@@ -203,7 +205,9 @@ impl OutgoingMigrations {
             judged.await.ok_or_else(busy)??;
         }
         let mut losses = around.survey.losses(&fit);
-        let may_be_improved = !losses.is_empty() || answer.mounted.contains(&false);
+        let carried = around.carried();
+        let may_be_improved =
+            carried.may_be_improved || !losses.is_empty() || answer.mounted.contains(&false);
         let mut of_programs = BTreeMap::new();
         losses.extend(shared_ports);
         if order.for_good {
@@ -224,7 +228,9 @@ impl OutgoingMigrations {
                     .then(|| "more open files than were examined".to_owned()),
             );
         }
+        losses.extend(carried.losses.iter().cloned());
         Ok(MovePlan {
+            carried: order.takes_files.then_some(carried),
             to: order.to,
             fit,
             segments: forecast.segments,

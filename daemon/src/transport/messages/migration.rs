@@ -410,6 +410,9 @@ pub struct Migrated {
     /// Where the ports are that it has taken along; empty if there are none.
     #[prost(string, tag = "90")]
     pub note: String,
+    /// The first local files of its user that have stayed at the source.
+    #[prost(string, repeated, tag = "80")]
+    pub files_left: Vec<String>,
 }
 
 /// The target is ready to receive the process.

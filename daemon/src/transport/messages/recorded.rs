@@ -176,6 +176,7 @@ fn requests() -> Vec<Request> {
         Request::MeetPorts(port_server()),
         Request::CertifyHost(CertifyHost {}),
         Request::Inspect(check::Inspect::default()),
+        Request::Carry(Box::default()),
     ]
 }
 
@@ -298,6 +299,7 @@ fn answers() -> Vec<Answer> {
         }),
         Answer::PortServer(port_server()),
         Answer::Inspected(Box::default()),
+        Answer::Carried(carry::Carried::default()),
         Answer::HostCertified(HostCertified {
             certificate: vec![0, 3],
         }),

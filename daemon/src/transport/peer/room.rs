@@ -38,7 +38,7 @@ impl Kind {
             | Request::GiveSeal(_)
             | Request::Retire(_)
             | Request::Rotate(_) => Kind::Governing,
-            Request::Prepare(_) => Kind::Arrival,
+            Request::Prepare(_) | Request::Carry(_) => Kind::Arrival,
             Request::Migrate(_) | Request::Drain(_) | Request::SendHome(_) => Kind::Move,
             Request::List(_)
             | Request::Why(_)

@@ -11,6 +11,7 @@ use crate::files::own::{for_each_segment, process_of};
 use crate::image::{OwnKind, Session, MAX_THREADS};
 use crate::link;
 use crate::proto::file::{flag, MAX_FDS, MAX_PATH_BYTES};
+use crate::proto::local_files::CarriedFile;
 use crate::proto::uapi::{Device, FileId, Reason};
 use crate::proto::wire::since;
 use crate::segments::alias;
@@ -38,6 +39,8 @@ pub struct Together<'a> {
     pub devices: &'a [Device],
     /// The files that the target cannot open or bind by their names.
     pub forwarded: &'a [FileId],
+    /// The local files of which it has copies, if they stand still.
+    pub carried: &'a [CarriedFile],
     /// Where they go. If they leave this node for good, their listening unix sockets go along.
     pub target: &'a link::Target,
     /// The memory that counts as segments already.
@@ -64,7 +67,7 @@ impl Together<'_> {
     }
 
     /// The user to whom they belong.
-    fn user(&self) -> u32 {
+    pub(super) fn user(&self) -> u32 {
         self.processes.first().map_or(u32::MAX, |p| p.1.facts().uid)
     }
 
@@ -144,7 +147,7 @@ impl OwnFiles {
         let opens = opens_among(&found, |f| f.is_regular() && f.flags() & flag::PATH == 0)?;
         let mut watched = KVVec::new();
         for f in found {
-            let look = f.file.own();
+            let look = own.look_at(&f.file, together);
             let inode = f.file.inode();
             let Some(kind) = OwnKind::from_u32(look.kind) else {
                 staying.try_create_and_insert((inode.device(), inode.ino), (), GFP_KERNEL)?;
@@ -195,6 +198,7 @@ impl OwnFiles {
             }
             let one = Open {
                 has_shared_name: kind == OwnKind::Memory && f.file.has_shared_name(),
+                copy: together.copy_of(&f.file),
                 file: f.file,
                 own: look,
                 shared,
@@ -268,7 +272,7 @@ impl OwnFiles {
             }
             OwnKind::Pipe => is_alone,
             OwnKind::Fifo => {
-                let is_common = together.has_mounted(f.file.inode().device());
+                let is_common = together.has_path(&f.file);
                 // A single process that holds both ends of an empty pipe waits for other processes of this node.
                 let is_needed =
                     together.processes.len() > 1 || look.has_data != 0 || together.target.for_good;
@@ -286,7 +290,7 @@ impl OwnFiles {
             }
             OwnKind::Attachment => true,
             OwnKind::Listener => is_alone && together.target.for_good,
-            OwnKind::Path => is_alone && together.has_mounted(f.file.inode().device()),
+            OwnKind::Path => is_alone && together.has_path(&f.file),
             // It has nothing that several could share.
             OwnKind::Signals => true,
             OwnKind::Process => {
@@ -413,7 +417,10 @@ impl OwnFiles {
                 && v.special == 0
                 && v.flags & VM_MAYSHARE != 0
                 && (together.has_mounted((v.major, v.minor))
-                    || segment::is_device((v.major, v.minor)));
+                    || segment::is_device((v.major, v.minor))
+                    || memory
+                        .file_at(v.start)
+                        .is_some_and(|f| together.carries(&f)));
             if !has_path && (v.flags & VM_SHARED == 0 || v.file_refs == 0) {
                 continue;
             }

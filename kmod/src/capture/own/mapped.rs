@@ -63,7 +63,10 @@ impl Mapped {
             self.other_uses
                 .try_create_and_insert(v.file_key, uses, GFP_KERNEL)?;
         }
-        Ok((v.file_refs == 0 && together.is_common(device)).then_some(file))
+        Ok(
+            (v.file_refs == 0 && (together.is_common(device) || together.carries(&file)))
+                .then_some(file),
+        )
     }
 }
 

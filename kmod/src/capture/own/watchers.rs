@@ -3,7 +3,7 @@
 //! Decides whether inotify files move.
 
 use super::{Found, Judged, OwnFiles, Refusal, Together};
-use crate::files::own::{watched_by, watcher_state};
+use crate::files::own::watched_by;
 use crate::link;
 use crate::process::processes;
 use crate::proto::uapi::Reason;
@@ -44,24 +44,27 @@ impl Together<'_> {
             return Ok(None);
         }
         // It stays in any case, and may have too many watches to list.
-        if has_watches && self.devices.is_empty() && Segments::open().is_none() {
+        if has_watches
+            && self.devices.is_empty()
+            && !self.target.takes_files
+            && Segments::open().is_none()
+        {
             return Ok(None);
         }
         let devices = watched_by(&f.file)?;
         let common = devices.iter().filter(|d| self.is_common(**d)).count();
         let why: &[u8] = if !is_own {
             b"inotify of a file system that both nodes have, which others use, too"
-        } else if common < devices.len() {
+        } else if common < devices.len() && !self.target.takes_files {
             b"inotify of a file system that both nodes have, and of another one"
         } else {
-            let tid = self.processes.first().map_or(0, |p| p.1.tid());
-            if let Some(state) = watcher_state(&f.file, tid, &devices)? {
-                for &device in devices.iter() {
+            if let Some(state) = self.carried_watches(&f.file, &devices)? {
+                for &device in devices.iter().filter(|d| self.is_common(**d)) {
                     watched.push(Watched { device, fd: f.fd }, GFP_KERNEL)?;
                 }
                 return Ok(Some(state));
             }
-            b"inotify of a file without a known path, or of too many"
+            b"inotify of a file without a known path at the target, or of too many"
         };
         match common {
             0 => Ok(None),

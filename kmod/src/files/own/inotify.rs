@@ -31,6 +31,9 @@ const IN_DONT_FOLLOW: u32 = 0x0200_0000;
 /// Major and minor number of the device of a file system.
 type Device = (u32, u32);
 
+/// The inode number that the file with this device, number and path has at the target, if it is there.
+type InodeThere<'a> = &'a dyn Fn(Device, u64, &[u8]) -> Option<u64>;
+
 pub(super) struct Watcher;
 
 impl Kind for Watcher {
@@ -61,7 +64,12 @@ pub fn watched_by(file: &Held) -> Result<KVec<Device>> {
 /// # Errors
 /// `ENOMEM`; `ENOENT` when the thread has ended.
 #[inline(never)]
-pub fn watcher_state(file: &Held, tid: u32, devices: &[Device]) -> Result<Option<KVec<u8>>> {
+pub fn watcher_state(
+    file: &Held,
+    tid: u32,
+    devices: &[Device],
+    there: InodeThere<'_>,
+) -> Result<Option<KVec<u8>>> {
     let inotify = Inotify::of(file)?;
     let tops = tops_of(tid, devices)?;
     let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
@@ -71,7 +79,13 @@ pub fn watcher_state(file: &Held, tid: u32, devices: &[Device]) -> Result<Option
         // The mounts of a session come last, and its user may not be allowed to take another way.
         let named = tops.iter().rev().find_map(|top| {
             let watch = inotify.watch(from, Some(top), &mut path);
-            watch.filter(|w| w.name_bytes != 0)
+            let watch = watch.filter(|w| w.name_bytes != 0)?;
+            let ino = there(
+                top.inode().device(),
+                watch.ino,
+                path.get(..watch.name_bytes as usize)?,
+            )?;
+            Some(InotifyEntry { ino, ..watch })
         });
         let Some(watch) = named.filter(|_| watches.len() < MAX_STATE_BYTES) else {
             return Ok(None);

@@ -124,9 +124,7 @@ impl Held {
         } else if is_regular && b.magic == c::PROC_SUPER_MAGIC {
             OwnKind::Proc
         } else if (is_regular || format == c::S_IFLNK) && self.is_reopenable(b) {
-            // SAFETY: The file keeps its inode.
-            let writers = unsafe { c::atomic_read(&raw const (*b.inode).i_writecount) };
-            o.writers = if is_path { 0 } else { writers.max(0) as u32 };
+            o.writers = if is_path { 0 } else { self.writers() };
             OwnKind::Path
         } else {
             // SAFETY: The file is referenced, and of the kind that each function needs.
@@ -140,6 +138,12 @@ impl Held {
             return None;
         };
         Some((kind, 1))
+    }
+
+    /// How often its inode is open for writing on this node.
+    pub fn writers(&self) -> u32 {
+        // SAFETY: The file keeps its inode.
+        unsafe { c::atomic_read(&raw const (*self.raw_inode()).i_writecount) }.max(0) as u32
     }
 
     /// For a file that has no inode of its own. The kernel gives it such a name, and user space cannot.

@@ -210,6 +210,7 @@ pub(super) fn reboot_server(cluster: &Cluster) -> Result<()> {
     done("her programs run");
     let said = drain(cluster)?;
     done("n1 is drained");
+    cluster.sh(N2, &format!("test -d {of_r}"))?;
     outlive(cluster, &first).with_context(|| format!("after this drain: {said}"))?;
     cluster.on_all(&cluster.nodes(), |on| match on {
         SERVER => cleans_common_tmp(cluster),
@@ -220,8 +221,8 @@ pub(super) fn reboot_server(cluster: &Cluster) -> Result<()> {
     let losses = last.strip_prefix("n1 is empty, but ").unwrap_or_default();
     let hers = losses.split("; ").filter(|l| !l.starts_with("user 1000 "));
     ensure!(
-        Vec::from_iter(hers).join("; ") == format!("user {ANNA} loses {of_r}"),
-        "the directory of R is not the only loss: {said}"
+        last.starts_with("n1 is empty") && String::from_iter(hers).is_empty(),
+        "she loses something: {said}"
     );
     Ok(())
 }

@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What a node remembers about the files of a user that it has sent or received.
+//!
+//! Each copy comes with the versions from which it has developed, and replaces only one of these. So a node may forget everything at
+//! its boot: it then takes what it lacks, and what has developed from the files on its disks.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use prost::Message;
+
+use super::places::bytes;
+use super::versions::MAX_FILES;
+use crate::process::proc;
+
+/// Versions that are kept of one file. The first ones are those that its home may still have.
+const MAX_PAST: usize = 64;
+const FIRST_KEPT: usize = 16;
+/// Moves that follow each other within this time count as parts of one drain.
+const RECENT_S: i64 = 15 * 60;
+
+pub(super) fn now_s() -> i64 {
+    let passed = SystemTime::UNIX_EPOCH.elapsed();
+    passed.map_or(0, |passed| passed.as_secs().cast_signed())
+}
+
+pub(super) fn is_recent(time_s: i64) -> bool {
+    now_s().saturating_sub(time_s) < RECENT_S
+}
+
+/// What is known about one path.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct History {
+    /// The versions that it has had.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub(super) past: Vec<u64>,
+    /// When it was offered to this node, unless it has been sent since.
+    #[prost(int64, tag = "2")]
+    pub(super) received_s: i64,
+    #[prost(int64, tag = "3")]
+    pub(super) sent_s: i64,
+    /// The home of the guests with which it came; 0 if there are none.
+    #[prost(uint32, tag = "4")]
+    pub(super) came_from: u32,
+    /// Whether this node had no such file before.
+    #[prost(bool, tag = "5")]
+    pub(super) is_copy: bool,
+    /// The version that has gone home with a program.
+    #[prost(fixed64, optional, tag = "6")]
+    pub(super) returned: Option<u64>,
+    /// When it has last gone with a program.
+    #[prost(int64, tag = "7")]
+    pub(super) delivered_s: i64,
+}
+
+impl History {
+    pub(super) fn add(&mut self, version: u64) {
+        if !self.past.contains(&version) {
+            self.past.push(version);
+        }
+        if self.past.len() > MAX_PAST {
+            self.past.remove(FIRST_KEPT);
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct StoredJournal {
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    paths: Vec<Vec<u8>>,
+    #[prost(message, repeated, tag = "2")]
+    histories: Vec<History>,
+    #[prost(btree_map = "uint32, int64", tag = "3")]
+    guests_since_s: BTreeMap<u32, i64>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Journal {
+    pub(super) paths: BTreeMap<PathBuf, History>,
+    /// By home: when its first guest came.
+    pub(super) guests_since_s: BTreeMap<u32, i64>,
+}
+
+impl Journal {
+    /// It is empty if the file is missing or damaged.
+    pub(super) fn load(file: &Path) -> Self {
+        let stored =
+            StoredJournal::decode(&fs::read(file).unwrap_or_default()[..]).unwrap_or_default();
+        Self {
+            paths: stored
+                .paths
+                .iter()
+                .map(|path| proc::path(path))
+                .zip(stored.histories)
+                .collect(),
+            guests_since_s: stored.guests_since_s,
+        }
+    }
+
+    pub(super) fn save(&self, file: &Path) -> io::Result<()> {
+        let stored = StoredJournal {
+            paths: self.paths.keys().map(|path| bytes(path)).collect(),
+            histories: self.paths.values().cloned().collect(),
+            guests_since_s: self.guests_since_s.clone(),
+        };
+        DirBuilder::new()
+            .mode(0o700)
+            .recursive(true)
+            .create(file.with_file_name(""))?;
+        let new = file.with_extension("new");
+        fs::write(&new, stored.encode_to_vec())?;
+        fs::rename(new, file)
+    }
+
+    pub(super) fn of(&mut self, path: &Path) -> &mut History {
+        if self.paths.len() >= 2 * MAX_FILES && !self.paths.contains_key(path) {
+            let time = |h: &History| h.received_s.max(h.sent_s);
+            let oldest = self.paths.values().map(time).min();
+            self.paths.retain(|_, h| Some(time(h)) != oldest);
+        }
+        self.paths.entry(path.to_owned()).or_default()
+    }
+}

@@ -1,0 +1,348 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The passes over a user's files that belong to a move from this node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ssi::proto::id::NodeId;
+use ssi::proto::local_files::CarriedFile;
+use ssi::proto::uapi::MAX_VALUE_BYTES;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedMutexGuard, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+use unum_api::failure::Failure;
+use zerocopy::IntoBytes;
+
+use super::journal::Journal;
+use super::receive::LOCAL_FILE;
+use super::scan;
+use super::send::Sender;
+use super::usage::Usage;
+use super::users::{UserFiles, as_user, journal_of, locked, places_of};
+use crate::migration::members;
+use crate::module::Kmod;
+use crate::process::proc;
+use crate::process::programs::is_person;
+use crate::sys::FileUser;
+use crate::this_node::blocking;
+use crate::transport::messages::carry::{Carry, Receipt};
+use crate::transport::messages::{Answer, Request};
+use crate::transport::peer::Peer;
+
+/// Longest wait for one step. The target may have to read large files.
+const STEP_IN: Duration = Duration::from_secs(120);
+/// Longest wait for other moves of the same user, and longest time for a pass.
+const PASS_IN: Duration = Duration::from_secs(900);
+const BUSY_PAUSE: Duration = Duration::from_millis(20);
+/// Longest wait until the target has removed the copies of a failed move.
+const UNDO_IN: Duration = Duration::from_secs(20);
+/// How often a pass is made while files change as they are sent.
+const ATTEMPTS: usize = 2;
+/// Maximum number of losses that are named.
+const MAX_NAMED: usize = 16;
+/// The version of netlink from which on the module opens copies.
+const SINCE_NETLINK: u32 = 7;
+
+/// Whether the files of this process's user go along if it moves for good.
+pub fn is_possible(module: &Kmod, pid: u32, target: Option<&Peer>) -> bool {
+    let knows = |peer: &Peer| {
+        let request = Request::Carry(Box::default());
+        peer.release()
+            .is_some_and(|r| request.is_known_to(peer.node, r.protocol).is_ok())
+    };
+    module.version() >= SINCE_NETLINK
+        && target.is_none_or(knows)
+        && proc::file_user(pid).is_some_and(|user| is_person(user.uid))
+}
+
+/// What a pass has found out.
+#[derive(Clone, Debug, Default)]
+pub struct Outcome {
+    /// The first files that do not go, each with the reason.
+    pub losses: BTreeSet<String>,
+    /// Whether another target may take more.
+    pub may_be_improved: bool,
+    /// The paths that were not meant to go.
+    pub passed: BTreeSet<PathBuf>,
+    /// The open files and working directories that go.
+    pub open: BTreeSet<PathBuf>,
+    /// For the module: an array of [`CarriedFile`].
+    pub copies: Vec<u8>,
+    is_empty: bool,
+}
+
+/// The files that go with one move.
+#[derive(Debug)]
+pub struct Luggage {
+    target: Peer,
+    user: FileUser,
+    /// What all steps have in common.
+    head: Carry,
+    files: Arc<UserFiles>,
+    turn: Mutex<Option<OwnedMutexGuard<()>>>,
+    sender: Mutex<Sender>,
+    outcome: Mutex<Outcome>,
+}
+
+fn late() -> Failure {
+    Failure::declined(LOCAL_FILE, "the files of its user take too long to copy")
+}
+
+impl Luggage {
+    /// Makes the first pass for these processes, which run.
+    ///
+    /// # Errors
+    /// When the target cannot take the files.
+    pub async fn pack(
+        pids: Vec<u32>,
+        home: NodeId,
+        token: u64,
+        target: &Peer,
+        is_dry: bool,
+    ) -> Result<Arc<Self>, Failure> {
+        let root = pids.first().copied().unwrap_or(0);
+        let user = proc::file_user(root).ok_or(Failure::NoProcess(root))?;
+        let head = Carry {
+            token,
+            home: home.get().into(),
+            fsuid: user.uid,
+            fsgid: user.gid,
+            groups: user.groups.clone(),
+            owner: Some(Box::new(members::owner(vec![root], true).await?.0.into())),
+            is_dry,
+            ..Carry::default()
+        };
+        let files = UserFiles::of(user.uid);
+        let turn = timeout(PASS_IN, Arc::clone(&files.leaving).lock_owned()).await;
+        let luggage = Arc::new(Self {
+            target: target.clone(),
+            user,
+            head,
+            files,
+            turn: Mutex::new(Some(turn.map_err(|_| late())?)),
+            sender: Mutex::new(Sender::new(target.node, home, is_dry)),
+            outcome: Mutex::default(),
+        });
+        if let Err(f) = timeout(PASS_IN, luggage.pass(pids, false))
+            .await
+            .map_err(|_| late())
+            .flatten()
+        {
+            luggage.undo().await;
+            return Err(f);
+        }
+        if is_dry || locked(&luggage.outcome).is_empty {
+            locked(&luggage.turn).take();
+        }
+        Ok(luggage)
+    }
+
+    /// What the last pass has found out.
+    pub fn outcome(&self) -> Outcome {
+        locked(&self.outcome).clone()
+    }
+
+    async fn ask(&self, step: Carry) -> Result<Vec<Receipt>, Failure> {
+        let Carry {
+            offers,
+            chunks,
+            ends,
+            undoes,
+            ..
+        } = step;
+        let (count, until) = (offers.len() + chunks.len(), Instant::now() + PASS_IN);
+        let step = Box::new(Carry {
+            offers,
+            chunks,
+            ends,
+            undoes,
+            ..self.head.clone()
+        });
+        while Instant::now() < until {
+            match self
+                .target
+                .ask_once(Request::Carry(step.clone()), STEP_IN)
+                .await?
+            {
+                Answer::Carried(answer) if answer.is_busy => sleep(BUSY_PAUSE).await,
+                Answer::Carried(answer) if answer.receipts.len() == count => {
+                    return Ok(answer.receipts);
+                }
+                _ => return Err(Failure::unreachable(self.target.node)),
+            }
+        }
+        Err(late())
+    }
+
+    /// Copies what has changed. No further step is taken when the future is dropped.
+    ///
+    /// # Errors
+    /// When the target cannot take the files.
+    pub async fn pass(self: &Arc<Self>, pids: Vec<u32>, stand_still: bool) -> Result<(), Failure> {
+        let (this, runtime) = (Arc::clone(self), Handle::current());
+        let (mut caller, _waits) = oneshot::channel::<()>();
+        let work = move || {
+            let mut ask = |step| {
+                runtime.block_on(async {
+                    tokio::select! {
+                        biased;
+                        () = caller.closed() => Err(late()),
+                        receipts = this.ask(step) => receipts,
+                    }
+                })
+            };
+            this.pass_with(&pids, stand_still, &mut ask)
+        };
+        blocking(work).await?
+    }
+
+    fn pass_with(
+        &self,
+        pids: &[u32],
+        stand_still: bool,
+        ask: super::send::Ask<'_>,
+    ) -> Result<(), Failure> {
+        let (places, mut sender) = (places_of(self.user.uid), locked(&self.sender));
+        let has_files = !as_user(&self.user, || {
+            Ok(scan::tops(&places).is_some_and(|tops| tops.is_empty()))
+        })?;
+        let own = Usage::of(pids.iter().copied());
+        let others = match has_files {
+            true => Usage::of_user(self.user.uid, pids),
+            false => Usage::default(),
+        };
+        for _ in 0..ATTEMPTS {
+            self.files.with_store(&self.user, false, |store| {
+                sender.list(store, &places, &own, &others);
+                Ok(())
+            })?;
+            as_user(&self.user, || sender.send(&places, ask))?;
+            if !stand_still || !sender.is_torn() {
+                break;
+            }
+        }
+        let declined = BTreeSet::from_iter(sender.declined().take(MAX_NAMED));
+        if let Some(path) = sender.indispensable(&own) {
+            let (path, to) = (path.to_string_lossy(), self.target.node);
+            let text = format!(
+                "it has mapped {}, which cannot be copied to {to}",
+                path.escape_debug()
+            );
+            return Err(Failure::declined(LOCAL_FILE, text));
+        }
+        let copies = sender
+            .used()
+            .map(|((major, minor, ino), copy)| CarriedFile {
+                major,
+                minor,
+                ino,
+                copy,
+            });
+        let mut copies = Vec::from_iter(copies);
+        copies.sort_unstable_by_key(CarriedFile::key);
+        if copies.as_bytes().len() > MAX_VALUE_BYTES {
+            return Err(Failure::declined(
+                LOCAL_FILE,
+                "it has too many local files open",
+            ));
+        }
+        *locked(&self.outcome) = Outcome {
+            may_be_improved: !declined.is_empty(),
+            losses: sender.losses().take(MAX_NAMED).chain(declined).collect(),
+            passed: sender.scan.passed.clone(),
+            open: own
+                .open
+                .into_iter()
+                .filter(|path| sender.has_sent(path))
+                .collect(),
+            copies: copies.as_bytes().to_vec(),
+            is_empty: sender.is_empty(),
+        };
+        Ok(())
+    }
+
+    /// The processes run at the target.
+    pub async fn commit(self: &Arc<Self>) {
+        let this = Arc::clone(self);
+        let note = move || {
+            let sender = locked(&this.sender);
+            this.files
+                .with_store(&this.user, !sender.is_empty(), |store| {
+                    sender.commit(store);
+                    Ok(())
+                })
+        };
+        let _ = blocking(note).await;
+        locked(&self.turn).take();
+    }
+
+    /// The processes stay here: the target removes the files that it has created for them.
+    pub async fn undo(self: &Arc<Self>) {
+        let _ = timeout(
+            UNDO_IN,
+            self.ask(Carry {
+                undoes: true,
+                ..Carry::default()
+            }),
+        )
+        .await;
+        // The target keeps the versions with which it has replaced older copies.
+        let this = Arc::clone(self);
+        let _ = blocking(move || {
+            this.files
+                .with_store(&this.user, !this.head.is_dry, |_| Ok(()))
+        })
+        .await;
+    }
+}
+
+/// The guests of `user` from `home` have returned there: removes their copies. `is_gone`: he has no other program here.
+pub async fn tidy(user: FileUser, home: NodeId, returned: Vec<u32>, is_gone: bool) {
+    let files = UserFiles::of(user.uid);
+    let work = move || {
+        let (places, usage) = (places_of(user.uid), Usage::of_user(user.uid, &returned));
+        files.with_store(&user, true, |store| {
+            store.tidy(&places, &usage, home.get().into(), is_gone);
+            Ok(())
+        })
+    };
+    let _ = blocking(work).await;
+}
+
+/// The first local files of a user, which stay here in a move that is not for good.
+pub async fn staying(user: FileUser) -> Vec<String> {
+    let look = move || {
+        let places = places_of(user.uid);
+        as_user(&user, || Ok(scan::tops(&places).unwrap_or_default()))
+    };
+    let tops = blocking(look).await.flatten().unwrap_or_default();
+    let more = (tops.len() > MAX_NAMED).then(|| "and more".to_owned());
+    tops.iter()
+        .take(MAX_NAMED)
+        .map(|path| path.display().to_string())
+        .chain(more)
+        .collect()
+}
+
+/// The files that have gone with programs, by UID.
+#[derive(Debug, Default)]
+pub struct Delivered(BTreeMap<u32, Journal>);
+
+impl Delivered {
+    /// Whether this is one of them, and has not changed since. Blocks.
+    pub fn has(&mut self, path: &Path, file: &Metadata) -> bool {
+        let journal = self
+            .0
+            .entry(file.uid())
+            .or_insert_with(|| Journal::load(&journal_of(file.uid())));
+        journal
+            .paths
+            .get(path)
+            .is_some_and(|h| h.delivered_s >= file.ctime())
+    }
+}

@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Lists the local files of a user.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::{DirEntryExt, FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use super::places::{Id, Place, Places};
+use super::versions::{INCOMPLETE_NS, MAX_BYTES, MAX_FILES, modified_ns};
+
+/// Maximum number of names that are examined, those of other users included.
+const MAX_EXAMINED: usize = 4 * MAX_FILES;
+/// Maximum length of a path, and of all together.
+const MAX_PATH_BYTES: usize = 4000;
+const MAX_NAMED_BYTES: usize = 64 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct Scan {
+    /// A directory comes before what it contains.
+    pub(super) files: BTreeMap<PathBuf, (Id, Metadata)>,
+    /// What cannot go, and why.
+    pub(super) stays: BTreeMap<PathBuf, String>,
+    /// What is not meant to go, such as the directories of other users.
+    pub(super) passed: BTreeSet<PathBuf>,
+    examined: usize,
+    named_bytes: usize,
+}
+
+impl Scan {
+    /// The module moves the files in `/dev/shm` for which `is_mapped` holds, and binds sockets again.
+    pub(super) fn of(places: &Places, is_mapped: &dyn Fn(Id) -> bool) -> Self {
+        let mut scan = Self::default();
+        for place in &places.all {
+            let is_memory = |ino| place.path == Path::new("/dev/shm") && is_mapped(place.id(ino));
+            match scan.names(&place.top.path(), &place.path, &is_memory) {
+                Ok(tops) => tops
+                    .iter()
+                    .for_each(|top| scan.add_tree(places, place, top)),
+                Err(e) => scan.leave(&place.path, e.kind()),
+            }
+        }
+        let mut sizes = Vec::from_iter(scan.files.iter().map(|(path, file)| (file.1.len(), path)));
+        sizes.sort_unstable_by_key(|file| file.0);
+        let mut total = 0_u64;
+        let beyond = sizes.into_iter().skip_while(|(size, _)| {
+            total = total.saturating_add(*size);
+            total <= MAX_BYTES
+        });
+        for path in Vec::from_iter(beyond.map(|file| file.1.clone())) {
+            scan.files.remove(&path);
+            scan.leave(
+                &path,
+                format!("only {} GiB of files go along", MAX_BYTES >> 30),
+            );
+        }
+        scan
+    }
+
+    pub(super) fn leave(&mut self, path: &Path, why: impl ToString) {
+        self.stays.insert(path.to_owned(), why.to_string());
+    }
+
+    /// Whether a path may exist although it is not among the files.
+    pub(super) fn omits(&self, path: &Path) -> bool {
+        path.ancestors()
+            .any(|above| self.stays.contains_key(above) || self.passed.contains(above))
+    }
+
+    fn names(
+        &mut self,
+        at: &Path,
+        path: &Path,
+        skips: &dyn Fn(u64) -> bool,
+    ) -> io::Result<Vec<PathBuf>> {
+        let mut names = Vec::new();
+        for entry in fs::read_dir(at)? {
+            let entry = entry?;
+            let name = path.join(entry.file_name());
+            self.examined += 1;
+            self.named_bytes += name.as_os_str().len();
+            if self.examined > MAX_EXAMINED || self.named_bytes > MAX_NAMED_BYTES {
+                return Err(io::ErrorKind::QuotaExceeded.into());
+            }
+            names.extend((!skips(entry.ino())).then_some(name));
+        }
+        Ok(names)
+    }
+
+    fn add_tree(&mut self, places: &Places, place: &Place, top: &Path) {
+        if places.of(top).is_none() {
+            self.passed.insert(top.to_owned());
+            return;
+        }
+        let (mut todo, mut tree) = (vec![top.to_owned()], Vec::new());
+        while let Some(path) = todo.pop() {
+            if self.files.len() + tree.len() + todo.len() >= MAX_FILES {
+                return self.leave(top, format!("only {MAX_FILES} files go along"));
+            }
+            match self.examine(places, place, &path, &mut todo) {
+                Ok(Some(stat)) => tree.push((path, (place.id(stat.ino()), stat))),
+                Ok(None) => {}
+                Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+                Err(e) if e.kind() == io::ErrorKind::CrossesDevices => {
+                    self.passed.insert(path);
+                }
+                Err(e) => self.leave(&path, e.kind()),
+            }
+        }
+        self.files.extend(tree);
+    }
+
+    fn examine(
+        &mut self,
+        places: &Places,
+        place: &Place,
+        path: &Path,
+        todo: &mut Vec<PathBuf>,
+    ) -> io::Result<Option<Metadata>> {
+        let found = place
+            .top
+            .below(path.strip_prefix(&place.path).map_err(io::Error::other)?)?;
+        let (stat, kind) = (&found.stat, found.stat.file_type());
+        let is_own = stat.uid() == places.uid;
+        if kind.is_socket() || place.is_alias(stat) {
+            return Ok(None);
+        }
+        if !is_own && path.parent() == Some(&place.path) || modified_ns(stat) == INCOMPLETE_NS {
+            self.passed.insert(path.to_owned());
+        } else if !is_own {
+            self.leave(path, "it belongs to another user");
+        } else if kind.is_block_device() || kind.is_char_device() {
+            self.leave(path, "it is a device");
+        } else if path.as_os_str().len() > MAX_PATH_BYTES {
+            self.leave(path, "its path is too long");
+        } else {
+            if kind.is_dir() {
+                todo.extend(self.names(&found.path(), path, &|_| false)?);
+            }
+            return Ok(Some(found.stat));
+        }
+        Ok(None)
+    }
+}
+
+/// What the user has directly in the places, without sockets. `None` if nothing was found among too many names.
+pub(super) fn tops(places: &Places) -> Option<BTreeSet<PathBuf>> {
+    const MAX_NAMES: usize = 4096;
+    let (mut tops, mut is_whole) = (BTreeSet::new(), true);
+    for place in &places.all {
+        let mut entries = fs::read_dir(place.top.path())
+            .into_iter()
+            .flatten()
+            .flatten();
+        for name in entries
+            .by_ref()
+            .take(MAX_NAMES)
+            .map(|entry| entry.file_name())
+        {
+            let is_own = place.top.below(&name).is_ok_and(|f| {
+                f.stat.uid() == places.uid
+                    && !f.stat.file_type().is_socket()
+                    && !place.is_alias(&f.stat)
+            });
+            tops.extend(
+                Some(place.path.join(name)).filter(|path| is_own && places.of(path).is_some()),
+            );
+        }
+        is_whole &= entries.next().is_none();
+    }
+    (is_whole || !tops.is_empty()).then_some(tops)
+}

@@ -1,0 +1,279 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Copies between directories of this machine, each of which stands for a node. The home of the programs is n1.
+
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use nix::unistd::{getgid, getuid};
+use prost::Message;
+use ssi::proto::id::NodeId;
+use unum_api::failure::Failure;
+
+use super::journal::Journal;
+use super::places::{Places, checked};
+use super::receive::Receiver;
+use super::send::Sender;
+use super::store::Store;
+use super::usage::Usage;
+use super::users::as_user;
+use super::versions::CHUNK_BYTES;
+use crate::sys::FileUser;
+use crate::transport::messages::MAX_MESSAGE_BYTES;
+use crate::transport::messages::carry::{Carry, Offer};
+
+const LIST: &str =
+    "find . -mindepth 1 -printf '%p %y %m %n %l %T@\n' -type f -exec cksum {} + | sort";
+
+/// Root would be allowed too much.
+fn user() -> FileUser {
+    let groups = nix::unistd::getgroups()
+        .unwrap()
+        .into_iter()
+        .map(u32::from)
+        .collect();
+    let (uid, gid) = if getuid().is_root() {
+        (4321, 4321)
+    } else {
+        (getuid().into(), getgid().into())
+    };
+    FileUser { uid, gid, groups }
+}
+
+struct Machine {
+    id: NodeId,
+    root: tempfile::TempDir,
+    store: Store,
+    usage: Usage,
+}
+
+fn machines() -> [Machine; 3] {
+    [1, 2, 3].map(|id| {
+        let root = tempfile::tempdir().unwrap();
+        for path in [root.path(), &root.path().join("tmp")] {
+            std::fs::create_dir_all(path).unwrap();
+            std::fs::set_permissions(path, PermissionsExt::from_mode(0o1777)).unwrap();
+        }
+        Machine {
+            id: NodeId::new(id).unwrap(),
+            root,
+            store: Store::default(),
+            usage: Usage::default(),
+        }
+    })
+}
+
+impl Machine {
+    /// Runs a script as the user in its `/tmp`.
+    fn sh(&self, script: &str) -> String {
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-ec", script])
+            .current_dir(self.root.path().join("tmp"));
+        let output = shell.uid(user().uid).gid(user().gid).output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+        String::from_utf8_lossy(&output.stdout)
+            .trim()
+            .replace('\n', " ")
+    }
+
+    fn places(&self) -> Places {
+        Places::open(self.root.path(), user().uid)
+    }
+
+    fn receiver(&self, is_dry: bool) -> Receiver {
+        let first = Carry {
+            home: 1,
+            is_dry,
+            ..Carry::default()
+        };
+        Receiver::new(self.id, user(), self.places(), self.usage.clone(), &first)
+    }
+
+    /// One pass, whose connection breaks after `most` bytes of contents. Returns their number, and the losses.
+    fn pass(
+        &mut self,
+        to: &mut Self,
+        receiver: &mut Receiver,
+        is_dry: bool,
+        most: usize,
+    ) -> Result<(usize, Vec<String>), Failure> {
+        let (mut sender, mut sent) = (Sender::new(to.id, NodeId::new(1).unwrap(), is_dry), 0);
+        let places = self.places();
+        as_user(&user(), || {
+            sender.list(&mut self.store, &places, &self.usage, &Usage::default());
+            sender.send(&places, &mut |step| {
+                assert!(step.encoded_len() < MAX_MESSAGE_BYTES);
+                sent += step
+                    .chunks
+                    .iter()
+                    .map(|chunk| chunk.data.len())
+                    .sum::<usize>();
+                if sent > most {
+                    return Err(Failure::unreachable(to.id));
+                }
+                receiver.step(&mut to.store, &step)
+            })
+        })?;
+        if !is_dry {
+            sender.commit(&mut self.store);
+        }
+        Ok((sent, sender.losses().chain(sender.declined()).collect()))
+    }
+
+    /// A dry run, which changes nothing and foresees the outcome, and a move. Then the daemon of the target restarts.
+    fn try_move(&mut self, to: &mut Self) -> Result<(usize, Vec<String>), Failure> {
+        let (before, [mut dry, mut real]) =
+            (to.sh(LIST), [true, false].map(|is_dry| to.receiver(is_dry)));
+        let foreseen = self.pass(to, &mut dry, true, 0);
+        assert_eq!(to.sh(LIST), before);
+        let done = self.pass(to, &mut real, false, usize::MAX);
+        assert_eq!(foreseen.map(|f| f.1), done.clone().map(|d| d.1));
+        if done.is_err() {
+            real.undo(&mut to.store);
+            assert_eq!(to.sh(LIST), before);
+        }
+        let file = to.root.path().join("journal");
+        to.store.journal.save(&file).unwrap();
+        to.store.journal = Journal::load(&file);
+        done
+    }
+
+    fn moves(&mut self, to: &mut Self) -> usize {
+        let (sent, losses) = self.try_move(to).unwrap();
+        assert_eq!(losses, [""; 0]);
+        sent
+    }
+}
+
+#[test]
+fn all_kinds_go_and_come_back_to_a_disk() {
+    let [mut a, mut b, _] = machines();
+    a.sh("mkdir -p d/empty d/closed old/er; echo 1 >d/closed/f; chmod 400 d/closed/f; chmod 500 d/closed; echo 2 >one; ln one d/two
+        ln -s /etc/passwd link; mkfifo pipe; : >\"$(printf 'a\\n\\377')\"; truncate -s 9M sparse; echo 3 >>sparse; echo >old/er/f");
+    let one = |m: &Machine| m.root.path().join("tmp/one");
+    let noted = rustix::fs::setxattr(one(&a), "user.note", b"x", rustix::fs::XattrFlags::empty());
+    assert!(a.moves(&mut b) < 20);
+    assert_eq!(a.sh(LIST), b.sh(LIST));
+    assert_eq!(
+        rustix::fs::getxattr(one(&b), "user.note", &mut [0; 4][..]),
+        noted.map(|()| 1)
+    );
+    b.sh("echo 4 >>one; rm -r old link; echo 5 >old; mkdir link; echo 6 >link/f; truncate -s 5 sparse; chmod 700 d/closed");
+    a.store = Store::default();
+    b.moves(&mut a);
+    assert_eq!(a.sh(LIST), b.sh(LIST));
+    b.sh("echo later >>sparse");
+    b.store.tidy(&b.places(), &b.usage, 1, true);
+    assert_eq!(b.sh("ls"), "sparse");
+}
+
+#[test]
+fn only_changes_are_sent_again() {
+    let [mut a, mut b, _] = machines();
+    a.sh("head -c 2M /dev/urandom >log; seq 600 | xargs touch");
+    assert_eq!([a.moves(&mut b), a.moves(&mut b)], [2 << 20, 0]);
+    a.sh("touch -r log ../time; dd if=/dev/zero of=log bs=256k count=1 conv=notrunc; touch -r ../time log");
+    assert_eq!(a.moves(&mut b), CHUNK_BYTES);
+    assert_eq!(a.sh(LIST), b.sh(LIST));
+}
+
+#[test]
+fn a_later_program_keeps_what_an_earlier_one_has_done() {
+    let [mut a, mut b, _] = machines();
+    a.sh("mkdir -p lock d/e; echo 0 | tee first second gone");
+    a.moves(&mut b);
+    b.sh("echo 1 >first; rm -r lock d");
+    a.sh("echo 2 >second; rm gone; echo 3 >d/e/f");
+    a.moves(&mut b);
+    assert_eq!(b.sh("ls; cat first second d/e/f"), "d first second 1 2 3");
+}
+
+#[test]
+fn two_hosts_bring_back_the_newest_of_each_file() {
+    let [mut a, mut b, mut c] = machines();
+    a.sh("echo 0 | tee b c b2 c2");
+    a.moves(&mut b);
+    a.moves(&mut c);
+    b.sh("echo 1 >b; rm b2");
+    c.sh("echo 2 >c; rm c2");
+    a.sh("rm *");
+    a.store = Store::default();
+    b.moves(&mut a);
+    c.moves(&mut a);
+    assert_eq!(a.sh("ls; cat *"), "b c 1 2");
+}
+
+#[test]
+fn other_files_of_the_user_are_named_and_kept() {
+    let [mut a, mut b, _] = machines();
+    a.sh("echo 0 | tee both deleted open");
+    a.moves(&mut b);
+    a.sh("mkdir -m 700 secret; echo 1 | tee both other open secret/f krb5cc_1; rm deleted");
+    b.sh("mkdir -m 755 secret; echo 2 | tee both other deleted");
+    b.usage.written.insert("/tmp/open".into());
+    let before = b.sh(LIST);
+    let named =
+        ["both", "open", "other", "secret"].map(|name| format!("/tmp/{name} (n2 has another one)"));
+    assert_eq!(a.try_move(&mut b), Ok((0, named.to_vec())));
+    assert_eq!(b.sh(LIST), before);
+}
+
+#[test]
+fn a_link_in_the_way_is_refused() {
+    let [mut a, mut b, _] = machines();
+    a.sh("mkdir a work; echo 1 >work/f");
+    b.sh("mkdir elsewhere; ln -s elsewhere work");
+    let refusal = a.try_move(&mut b).unwrap_err().to_string();
+    assert!(refusal.contains("/tmp/work: a symbolic link"), "{refusal}");
+}
+
+#[test]
+fn half_a_copy_does_not_travel_and_is_completed_after_a_crash() {
+    let [mut a, mut b, mut c] = machines();
+    a.sh("head -c 1M /dev/urandom >data");
+    let mut receiver = b.receiver(false);
+    a.pass(&mut b, &mut receiver, false, CHUNK_BYTES)
+        .unwrap_err();
+    b.store = Store::default();
+    assert_eq!([b.moves(&mut c), a.moves(&mut b)], [0, 3 * CHUNK_BYTES]);
+    assert_eq!(a.sh(LIST), b.sh(LIST));
+}
+
+#[test]
+fn bad_offers_create_nothing() {
+    let [_, mut b, _] = machines();
+    b.sh("ln -s .. up");
+    for (path, mode, space) in [
+        ("/tmp/../x", libc::S_IFDIR, 0),
+        ("/tmp/up/x", libc::S_IFDIR, 0),
+        ("/x", libc::S_IFDIR, 0),
+        ("/tmp/x", libc::S_IFCHR, 0),
+        ("/tmp/x", libc::S_IFDIR, u64::MAX),
+    ] {
+        let offers = vec![Offer {
+            path: path.into(),
+            mode,
+            space,
+            gid: user().gid,
+            ..Offer::default()
+        }];
+        let _ = b.receiver(false).step(
+            &mut b.store,
+            &Carry {
+                offers,
+                ..Carry::default()
+            },
+        );
+        assert_eq!(b.sh("ls . .."), ".: up  ..: tmp", "{path}");
+    }
+}
+
+proptest::proptest! {
+    #[test]
+    fn a_checked_path_only_descends(text in "[/.a\\x00]{0,9}") {
+        let is_name = |part: std::path::Component<'_>| matches!(part, std::path::Component::Normal(_));
+        assert!(checked(text.as_bytes()).is_none_or(|path| path.components().skip(1).all(is_name)));
+    }
+}

@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Which local files processes are using.
+
+use std::collections::HashSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use ssi::proto::local_files::is_local;
+
+use super::places::Id;
+use crate::process::{proc, ties};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Usage {
+    /// Open files and working directories.
+    pub(super) open: HashSet<PathBuf>,
+    pub(super) written: HashSet<PathBuf>,
+    pub(super) mapped: HashSet<Id>,
+    /// Mapped so that a store changes the file.
+    pub(super) shared: HashSet<Id>,
+    pub(super) watched: HashSet<Id>,
+}
+
+/// The file in a line of `/proc/PID/maps`, and the permissions.
+fn mapping(line: &str) -> Option<(Id, &str)> {
+    let mut fields = line.split(' ');
+    let (permissions, (major, minor)) = (fields.nth(1)?, fields.nth(1)?.split_once(':')?);
+    let [major, minor] = [major, minor].map(|hex| u32::from_str_radix(hex, 16).ok());
+    Some(((major?, minor?, fields.next()?.parse().ok()?), permissions))
+}
+
+/// The file in a line of the `fdinfo` of an inotify file.
+fn watch(line: &str) -> Option<Id> {
+    let field = |name| line.split(' ').find_map(|word| word.strip_prefix(name));
+    let device = u32::from_str_radix(field("sdev:")?, 16).ok()?;
+    let ino = u64::from_str_radix(field("ino:")?, 16).ok()?;
+    Some((device >> 20, device & 0xf_ffff, ino))
+}
+
+impl Usage {
+    /// Blocks, but does not touch the files.
+    pub(super) fn of(pids: impl IntoIterator<Item = u32>) -> Self {
+        let mut all = Self::default();
+        for pid in pids {
+            let read = |name: &str| {
+                let text = fs::read(proc::living(pid).join(name)).unwrap_or_default();
+                String::from_utf8_lossy(&text).into_owned()
+            };
+            for (id, permissions) in read("maps").lines().filter_map(mapping) {
+                all.mapped.insert(id);
+                if permissions.contains('w') && permissions.ends_with('s') {
+                    all.shared.insert(id);
+                }
+            }
+            all.open
+                .extend(fs::read_link(proc::living(pid).join("cwd")));
+            for file in ties::open_here(pid) {
+                if file.name == b"anon_inode:inotify" {
+                    all.watched.extend(
+                        read(&format!("fdinfo/{}", file.fd))
+                            .lines()
+                            .filter_map(watch),
+                    );
+                } else if is_local(&file.name) {
+                    all.open.insert(proc::path(&file.name));
+                    if file.flags & libc::O_ACCMODE != libc::O_RDONLY {
+                        all.written.insert(proc::path(&file.name));
+                    }
+                }
+            }
+        }
+        all
+    }
+
+    /// That of all processes of a user, `except` these.
+    pub(super) fn of_user(uid: u32, except: &[u32]) -> Self {
+        Self::of(proc::all().filter(|pid| !except.contains(pid) && proc::uids(*pid).contains(&uid)))
+    }
+
+    pub(super) fn uses(&self, path: &Path, id: Id) -> bool {
+        self.open.contains(path) || self.mapped.contains(&id) || self.watched.contains(&id)
+    }
+
+    pub(super) fn writes(&self, path: &Path, id: Id) -> bool {
+        self.written.contains(path) || self.shared.contains(&id)
+    }
+}

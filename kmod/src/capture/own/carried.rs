@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Local files of the user that ssid has copied to the target. That opens them by their paths, like the files of a file server.
+
+use super::{OwnFiles, Together};
+use crate::files::own::watcher_state;
+use crate::image::{OwnKind, PathState};
+use crate::proto::file::MAX_PATH_BYTES;
+use crate::proto::local_files::{is_local, CarriedFile};
+use crate::sys::fs::file::Held;
+use crate::sys::fs::own::Own;
+use crate::sys::prelude::*;
+use zerocopy::{FromBytes, IntoBytes};
+
+fn copy_among(all: &[CarriedFile], device: (u32, u32), ino: u64) -> Option<u64> {
+    let at = all.binary_search_by_key(&(device, ino), CarriedFile::key);
+    all.get(at.ok()?).map(|file| file.copy)
+}
+
+impl Together<'_> {
+    /// The inode number of the copy of a file.
+    pub(super) fn copy_of(&self, file: &Held) -> Option<u64> {
+        copy_among(self.carried, file.inode().device(), file.inode().ino)
+    }
+
+    /// Whether the target can open a file by its path.
+    pub(super) fn has_path(&self, file: &Held) -> bool {
+        self.has_mounted(file.inode().device()) || self.carries(file)
+    }
+
+    /// Whether the target has a copy of a file. While the processes run: whether ssid will try to make one.
+    #[inline(never)]
+    pub(super) fn carries(&self, file: &Held) -> bool {
+        if self.stand_still || !self.target.takes_files {
+            return self.copy_of(file).is_some();
+        }
+        let Ok(mut path) = KVec::of_zeros(MAX_PATH_BYTES + 1) else {
+            return false;
+        };
+        let named = file.look(None, &mut path);
+        named.is_ok_and(|(_, n)| path.get(..n).is_some_and(is_local))
+            && file.own().owner == self.user()
+    }
+
+    /// The state of an inotify file that watches these file systems, if the target has all its files or copies of them.
+    #[inline(never)]
+    pub(super) fn carried_watches(
+        &self,
+        file: &Held,
+        devices: &[(u32, u32)],
+    ) -> Result<Option<KVec<u8>>> {
+        let tid = self.processes.first().map_or(0, |p| p.1.tid());
+        watcher_state(
+            file,
+            tid,
+            devices,
+            &|device, ino, path| match self.is_common(device) || !self.stand_still && is_local(path)
+            {
+                true => Some(ino),
+                false => copy_among(self.carried, device, ino),
+            },
+        )
+    }
+}
+
+impl OwnFiles {
+    /// The properties of an open file. One in `/dev/shm` that is not mapped is copied like any other.
+    pub(super) fn look_at(&self, file: &Held, together: &Together<'_>) -> Own {
+        let (mut look, inode) = (file.own(), file.inode());
+        let shared = super::areas::Shared::Inode(inode.device(), inode.ino);
+        if look.kind == OwnKind::Memory as u32
+            && file.has_shared_name()
+            && self.areas.number_of(shared).is_none()
+            && !self.mapped.has(shared)
+            && together.carries(file)
+        {
+            (look.kind, look.bytes, look.writers) = (OwnKind::Path as u32, 0, file.writers());
+        }
+        look
+    }
+
+    /// Puts the inode numbers of the copies into the states of the open files.
+    #[inline(never)]
+    pub(super) fn name_copies(&mut self) -> Result {
+        for o in self
+            .open
+            .iter_mut()
+            .filter(|o| matches!(o.kind, OwnKind::Path | OwnKind::Fifo))
+        {
+            if let Some(ino) = o.copy {
+                let (state, _) = PathState::read_from_prefix(&o.state).map_err(|_| EINVAL)?;
+                PathState { ino, ..state }
+                    .write_to_prefix(&mut o.state)
+                    .map_err(|_| EINVAL)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,130 @@
+# SPDX-License-Identifier: MIT OR Apache-2.0
+"""Uses local files in the ways that its arguments name. At each SIGUSR1 it checks them, and writes a report."""
+
+import ctypes
+import fcntl
+import mmap
+import os
+import signal
+import socket
+import sys
+import tempfile
+from pathlib import Path
+
+libc = ctypes.CDLL(None)
+libc.mmap.restype = ctypes.c_void_p
+
+
+def remembered():
+    """Like R, it has nothing open. Each check replaces a file."""
+    folders = [Path(tempfile.mkdtemp(dir=place)) for place in ("/tmp", "/var/tmp", "/dev/shm")]
+    for n in range(99):
+        for folder in folders:
+            (folder / str(n)).write_text(f"part {n}")
+        yield
+        for folder in folders:
+            assert os.listdir(folder) == [str(n)], os.listdir(folder)
+            assert (folder / str(n)).read_text() == f"part {n}"
+            (folder / str(n)).unlink()
+
+
+def opened():
+    """It writes until it is stopped."""
+    files = [tempfile.mkstemp(dir=place) for place in ("/tmp", "/var/tmp", "/dev/shm")]
+    written = []
+    BUSY.append(lambda: written.append([os.write(fd, b"x") for fd, _ in files]))
+    while True:
+        yield
+        for fd, name in files:
+            assert os.path.samestat(os.fstat(fd), os.stat(name)), name
+            assert Path(name).read_bytes() == b"x" * len(written), name
+
+
+def directory():
+    name = tempfile.mkdtemp()
+    os.chdir(name)
+    os.mkfifo("pipe")
+    fd, pipe = os.open(".", os.O_RDONLY), os.open("pipe", os.O_RDWR | os.O_NONBLOCK)
+    while True:
+        os.write(pipe, b"old ")
+        yield
+        assert (os.getcwd(), os.listdir(fd)) == (name, ["pipe"])
+        writer = os.open("pipe", os.O_WRONLY | os.O_NONBLOCK)
+        os.write(writer, b"new")
+        os.close(writer)
+        assert os.read(pipe, 99) == b"old new"
+
+
+def mapped(lock=fcntl.LOCK_UN):
+    """Like the counters of a JVM, the file is mapped shared, and closed."""
+    fd, name = tempfile.mkstemp(dir=tempfile.mkdtemp())
+    os.ftruncate(fd, 32768)
+    fcntl.flock(fd, lock)
+    counter = ctypes.c_long.from_address(libc.mmap(None, 32768, 3, mmap.MAP_SHARED, fd, None))
+    os.close(fd)
+    steps = []
+
+    def count():
+        counter.value += 1
+        steps.append(None)
+
+    BUSY.append(count)
+    while True:
+        yield
+        with open(name, "rb") as tool:
+            assert int.from_bytes(tool.read(8), "little") == counter.value == len(steps)
+            is_locked = libc.flock(tool.fileno(), fcntl.LOCK_SH | fcntl.LOCK_NB) != 0
+            assert is_locked == (lock == fcntl.LOCK_EX), "the lock"
+
+
+def locked():
+    return mapped(fcntl.LOCK_EX)
+
+
+def watched():
+    """Like `tail -F`, it watches a file and its directory."""
+    fd, name = tempfile.mkstemp()
+    inotify, modify, move_self = libc.inotify_init1(os.O_NONBLOCK), 2, 0x800
+    libc.inotify_add_watch(inotify, b"/tmp", move_self)
+    watch = libc.inotify_add_watch(inotify, name.encode(), modify)
+    while True:
+        yield
+        os.write(fd, b"x")
+        assert os.read(inotify, 99)[0] == watch
+
+
+def listening():
+    name = tempfile.mkdtemp(dir=tempfile.mkdtemp()) + "/socket"
+    server = socket.create_server(name, family=socket.AF_UNIX)
+    while True:
+        yield
+        with socket.socket(socket.AF_UNIX) as client:
+            client.connect(name)
+            server.accept()[0].close()
+        with tempfile.TemporaryDirectory() as new, socket.create_server(new + "/s", family=socket.AF_UNIX):
+            assert os.listdir(new) == ["s"]
+
+
+def main():
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
+    uses = {name: globals()[name]() for name in sys.argv[1:]}
+    for use in uses.values():
+        next(use)
+    Path("/proc/self/comm").write_text("job")
+    while True:
+        is_told = signal.sigtimedwait({signal.SIGUSR1}, 0.02)
+        for work in BUSY:
+            work()
+        if is_told:
+            wrong = []
+            for name, use in uses.items():
+                try:
+                    next(use)
+                except Exception as e:
+                    wrong.append(f"{name}: {e!r}")
+            Path("/home/user/temporary").write_text("; ".join(wrong) or "ok")
+
+
+BUSY = []
+if __name__ == "__main__":
+    main()

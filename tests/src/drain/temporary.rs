@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The local files of a user go with his programs in a drain, and come back with them.
+
+use std::thread;
+
+use anyhow::{Result, anyhow, ensure};
+
+use super::{as_user, end_jobs, job, must_say, remove_leftovers, spawn};
+use crate::harness::cluster::{Cluster, Kind, N1, N2, N3, Node};
+use crate::moves::fail::bring_back;
+
+const REPORT: &str = "/home/user/temporary";
+const SAFE: &str = "n1 is empty: safe to reboot";
+const HIS_FILES: &str = "find /tmp /var/tmp /dev/shm -mindepth 1 -user user";
+
+pub(super) fn files(cluster: &Cluster) -> Result<()> {
+    there_and_back(
+        cluster,
+        &["remembered opened mapped", "directory watched listening"],
+    )
+}
+
+fn clear(cluster: &Cluster) -> Result<()> {
+    cluster
+        .on_all(&cluster.nodes(), |on| remove_leftovers(cluster, on))
+        .map(drop)
+}
+
+fn start(cluster: &Cluster, uses: &str) -> Result<String> {
+    let script = cluster.program(Kind::Script, "temporary.py", &cluster.nodes())?;
+    let wait = "; until grep -qx job /proc/$!/comm; do kill -0 $! || exit; sleep 0.2; done";
+    as_user(
+        cluster,
+        N1,
+        &(spawn(&format!("python3 -S {script} {uses}")) + wait),
+    )
+}
+
+fn must_be_well(cluster: &Cluster, on: Node, pid: &str) -> Result<()> {
+    let ask = format!(
+        "grep -qx job /proc/{pid}/comm && kill -USR1 {pid} && until [ -s {REPORT} ]; do sleep 0.1; done && cat {REPORT} && rm {REPORT}"
+    );
+    let said = cluster.sh(on, &ask)?;
+    ensure!(said == "ok", "on {on}: {said}");
+    Ok(())
+}
+
+fn host_of(cluster: &Cluster, pid: &str) -> Node {
+    cluster
+        .sh(N2, &format!("grep -x job /proc/{pid}/comm"))
+        .map_or(N3, |_| N2)
+}
+
+/// The programs stay together. Meanwhile n1 loses what it has in memory, and keeps old versions on its disk.
+fn there_and_back(cluster: &Cluster, programs: &[&str]) -> Result<()> {
+    clear(cluster)?;
+    let pids = programs
+        .iter()
+        .map(|uses| start(cluster, uses))
+        .collect::<Result<Vec<_>>>()?;
+    let are_well = |on| {
+        pids.iter()
+            .try_for_each(|pid| must_be_well(cluster, on, pid))
+    };
+    must_say(cluster, "drain n1 --strict", 0, &[SAFE])?;
+    let host = host_of(cluster, &pids[0]);
+    are_well(host)?;
+    must_say(cluster, "drain n1", 0, &[SAFE])?;
+    cluster.sh(N1, "find /tmp /dev/shm -mindepth 1 -user user -delete")?;
+    let back = format!("{} came back to n1", pids.len());
+    must_say(cluster, "node uncordon n1 --bring-back", 0, &[&back])?;
+    are_well(N1)?;
+    let left = cluster.sh(host, HIS_FILES)?;
+    ensure!(left.is_empty(), "{host} keeps {left}");
+    end_jobs(cluster)?;
+    clear(cluster)
+}
+
+/// A node is refused on which another user or a link has the name, or that has no room. Nothing is changed there.
+pub(super) fn obstacles(cluster: &Cluster) -> Result<()> {
+    clear(cluster)?;
+    as_user(
+        cluster,
+        N1,
+        "mkdir /tmp/work; yes | head -c 300000 >/tmp/work/data; echo 1 >/var/tmp/own",
+    )?;
+    let pid = job(cluster, "", "")?;
+    let note = "these files of its user stay on n1: /tmp/work, /var/tmp/own\n";
+    must_say(cluster, &format!("migrate {pid} --to n2"), 0, &[note])?;
+    must_say(cluster, &format!("migrate {pid} --to n1"), 0, &[])?;
+
+    cluster.sh(N2, "install -d -m 777 -o nobody /tmp/work")?;
+    as_user(cluster, N3, "ln -s /var/tmp /tmp/work")?;
+    let refusals = [
+        "n2 cannot take /tmp/work: another user",
+        "n3 cannot take /tmp/work: a symbolic link",
+    ];
+    must_say(cluster, "drain n1 --dry-run", 0, &refusals)?;
+    must_say(cluster, "drain n1", 1, &refusals)?;
+    cluster.sh(
+        N3,
+        "rm /tmp/work && [ ! -e /var/tmp/data ] && mount -t tmpfs -o size=64k small /var/tmp",
+    )?;
+    as_user(cluster, N1, "cp /tmp/work/data /var/tmp")?;
+    must_say(cluster, "drain n1", 1, &["its /var/tmp has no room"])?;
+    cluster.sh(N3, "[ ! -e /tmp/work ] && umount /var/tmp")?;
+
+    as_user(cluster, N3, "echo 3 >/var/tmp/own")?;
+    cluster.sh(N1, "umask 077; echo secret >/tmp/work/roots")?;
+    let losses =
+        "job loses /tmp/work/roots (it belongs to another user), /var/tmp/own (n3 has another one)";
+    must_say(cluster, "drain n1", 0, &["moved to n3", losses])?;
+    as_user(
+        cluster,
+        N3,
+        "grep 3 /var/tmp/own && cmp /tmp/work/data /var/tmp/data && [ ! -e /tmp/work/roots ]",
+    )?;
+    cluster.sh(N2, "rmdir /tmp/work")?;
+
+    // The way back has no rehearsal, so its first copies have to be removed again.
+    remove_leftovers(cluster, N1)?;
+    cluster.sh(N1, "touch /var/tmp/data")?;
+    let said = cluster.sh(N1, "ssictl node uncordon n1 --bring-back 2>&1; true")?;
+    ensure!(said.contains("n1 cannot take /var/tmp/data"), "{said}");
+    cluster.sh(
+        N1,
+        "[ ! -e /tmp/work ] && [ ! -s /var/tmp/data ] && rm /var/tmp/data",
+    )?;
+    end_jobs(cluster)?;
+    clear(cluster)
+}
+
+/// Their names fill several messages.
+pub(super) fn many(cluster: &Cluster) -> Result<()> {
+    clear(cluster)?;
+    as_user(
+        cluster,
+        N1,
+        "mkdir /tmp/many; seq 2000 | split -l 1 -a 3 - /tmp/many/",
+    )?;
+    let pid = job(cluster, "", "")?;
+    must_say(cluster, "drain n1", 0, &[SAFE])?;
+    as_user(
+        cluster,
+        host_of(cluster, &pid.to_string()),
+        "[ \"$(cat /tmp/many/*)\" = \"$(seq 2000)\" ]",
+    )?;
+    end_jobs(cluster)?;
+    clear(cluster)
+}
+
+/// The target loses power while it gets the files. The program goes to the other node.
+pub(super) fn target_dies(cluster: &Cluster) -> Result<()> {
+    clear(cluster)?;
+    as_user(
+        cluster,
+        N1,
+        "yes | head -c 24M >/var/tmp/large; echo 1 >/tmp/own",
+    )?;
+    // That makes n2 the second choice.
+    as_user(cluster, N2, "echo 2 >/tmp/own")?;
+    let pid = start(cluster, "remembered opened")?;
+    thread::scope(|scope| {
+        let drain = scope.spawn(|| must_say(cluster, "drain n1", 0, &["moved to n2"]));
+        cluster.sh(
+            N3,
+            "until [ -e /var/tmp/large ]; do sleep 0.05; done; pkill -STOP -x ssid",
+        )?;
+        cluster.kill(N3)?;
+        drain.join().map_err(|_| anyhow!("a thread panicked"))?
+    })?;
+    must_be_well(cluster, N2, &pid)?;
+    cluster.sh(N2, "yes | head -c 24M | cmp - /var/tmp/large")?;
+    bring_back(cluster, N3)?;
+    end_jobs(cluster)?;
+    clear(cluster)
+}
