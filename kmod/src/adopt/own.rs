@@ -340,6 +340,7 @@ impl OwnFiles {
                     | OwnKind::Copy
                     | OwnKind::Segment
                     | OwnKind::ClusterMemory
+                    | OwnKind::Ring
                     | OwnKind::Attachment
             )
         };

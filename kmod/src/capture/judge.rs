@@ -89,7 +89,7 @@ pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
     if f.mm_users > f.threads {
         return no(Reason::SharedMemory);
     }
-    if f.io_uring != 0 || f.aio != 0 {
+    if f.io_uring & 2 != 0 || f.aio != 0 {
         return no(Reason::AsyncIo);
     }
     if f.shstk != 0 {

@@ -103,6 +103,7 @@ fn judge_stacks(memory: &Memory, vmas: &[Vma]) -> Judged<()> {
 /// How a mapping gets to another node, or why it cannot. A file stays a file: dropped pages must be read from it again.
 pub(super) fn way_of(v: &Vma, path: &[u8], own: &OwnFiles) -> Judged<Way> {
     match v.special {
+        0 if own.is_ring(v) => return Ok(Way::Eager),
         0 => {}
         1 | 2 => return Ok(Way::Kernel),
         _ => return Err(Refusal::about(Reason::SpecialMapping, v.start)),

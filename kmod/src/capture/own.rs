@@ -22,11 +22,13 @@ mod openers;
 mod ports;
 mod queued;
 mod read;
+mod rings;
 mod signals;
 mod watchers;
 
 pub(super) use self::copies::{Holder, Original};
 pub use self::find::Together;
+pub(super) use self::rings::busy_ring;
 
 use self::areas::{Areas, Shared};
 use self::copies::Copies;

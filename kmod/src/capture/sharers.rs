@@ -384,6 +384,10 @@ fn judge_sharer(one: &Sharer, here: NodeId) -> Judged<()> {
     let facts = settled(&one.task, one.pid);
     judge(&facts, Children::Stay, &Target::new(None))?;
     super::rights::judge_filters(&one.task, &Target::new(None))?;
+    // Nothing judges its rings, whose requests would go on while it is stopped.
+    if facts.io_uring != 0 {
+        return Err(Refusal::new(Reason::AsyncIo));
+    }
     if one.task.tables().is_shared(Table::Files) {
         return Err(Refusal::new(Reason::SharedFiles));
     }

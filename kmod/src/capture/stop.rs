@@ -13,6 +13,7 @@ use crate::image::Cut;
 use crate::link::Target;
 use crate::proto::uapi::Reason;
 use crate::puppet::{act_of, puppets, Next, Puppet};
+use crate::sys::fs::ring;
 use crate::sys::mm::caller::Caller;
 use crate::sys::prelude::*;
 use crate::sys::sync::work;
@@ -105,7 +106,7 @@ impl Standstill {
     pub(super) fn holds(&self, t: &TaskRef) -> Result<bool> {
         let (tids, known) = (t.threads()?, self.puppets()?);
         let is_held = |tid: &u32| known.iter().any(|p| p.tid == *tid && p.is_parked());
-        Ok(!tids.is_empty() && tids.iter().all(is_held))
+        Ok(!tids.is_empty() && tids.iter().all(|t| is_held(t) || ring::is_worker(*t)))
     }
 
     fn stop_all(self: Arc<Self>, leader: &TaskRef) -> Judged<()> {
@@ -238,7 +239,7 @@ impl Standstill {
     fn stop_new(self: Arc<Self>, leader: &TaskRef, known: &mut KVec<Arc<Puppet>>) -> Judged<bool> {
         let mut fresh = false;
         for tid in &leader.threads()? {
-            if known.iter().any(|p| p.tid == *tid) {
+            if known.iter().any(|p| p.tid == *tid) || ring::is_worker(*tid) {
                 continue;
             }
             fresh = true;
@@ -280,7 +281,7 @@ impl Standstill {
                 return;
             }
         };
-        if me.in_vdso() {
+        if me.in_vdso() || ring::is_inside_call() {
             // On another kernel the rest of this vdso function may be different code.
             self.interrupt_later(p.clone());
             return;
@@ -298,6 +299,9 @@ impl Standstill {
             self.inner.lock().uses_amx = p.tid;
             self.interrupt_later(p.clone());
             return;
+        }
+        if ring::has_requests() {
+            self.refuse(super::own::busy_ring(0));
         }
         task::learn_restart_by_call();
         let noted = (|| -> Result<Noted> {

@@ -44,6 +44,8 @@ numbered! {
         Again = 11,
         /// A file of `/proc` about one of the processes.
         Proc = 12,
+        /// An idle ring of io_uring(7). Its contents have the offsets with which it is mapped.
+        Ring = 50,
         /// System V shared memory: shmget(2).
         Segment = 13,
         /// A segment whose pages all nodes share: see [`crate::dsm`].
@@ -73,6 +75,7 @@ impl OwnKind {
             Self::Inotify => "inotify",
             Self::Socket | Self::Listener | Self::Reset => "unix socket",
             Self::Inet | Self::Log => "socket",
+            Self::Ring => "io_uring",
             Self::Process => "pidfd",
             Self::Terminal => "terminal",
             Self::Path | Self::Proc | Self::Copy | Self::Equal => "file",
@@ -177,6 +180,27 @@ aligned! {
         pub count: u64,
         /// 1 if each read takes 1 from the count, and not all of it.
         pub semaphore: u64,
+    }
+
+    /// State of [`OwnKind::Ring`].
+    #[derive(Default)]
+    pub struct RingState {
+        /// The flags of io_uring_setup(2).
+        pub flags: u32,
+        /// Number of entries for submissions.
+        pub sq_entries: u32,
+        /// Number of entries for completions.
+        pub cq_entries: u32,
+        /// Where the completions begin in its memory. The program remembers that.
+        pub cq_offset: u32,
+        /// The same for the indexes of submissions; 0 if it has none.
+        pub array_offset: u32,
+        /// How many submissions the kernel has taken.
+        pub sq_head: u32,
+        /// How many completions it has written.
+        pub cq_tail: u32,
+        /// Zero.
+        pub reserved: u32,
     }
 
     /// State of [`OwnKind::Timer`].

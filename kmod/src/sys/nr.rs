@@ -75,6 +75,7 @@ pub const EPOLL_CTL: u64 = c::__NR_epoll_ctl as u64;
 pub const TGKILL: u64 = c::__NR_tgkill as u64;
 pub const MBIND: u64 = c::__NR_mbind as u64;
 pub const SET_MEMPOLICY: u64 = c::__NR_set_mempolicy as u64;
+pub const IO_URING_SETUP: u64 = c::__NR_io_uring_setup as u64;
 pub const WAITID: u64 = c::__NR_waitid as u64;
 pub const INOTIFY_ADD_WATCH: u64 = c::__NR_inotify_add_watch as u64;
 pub const INOTIFY_RM_WATCH: u64 = c::__NR_inotify_rm_watch as u64;

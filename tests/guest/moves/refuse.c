@@ -195,7 +195,7 @@ int main(int argc, char **argv)
 		must(wait(&status) > 0);
 		same(WEXITSTATUS(status), 46);
 	} else if (strcmp(kind, "io-uring") == 0) {
-		struct io_uring_params params = { 0 };
+		struct io_uring_params params = { .flags = IORING_SETUP_SQPOLL };
 
 		must(syscall(SYS_io_uring_setup, 4, &params) >= 0);
 		until_told();

@@ -289,6 +289,7 @@ impl OwnFiles {
                 moves
             }
             OwnKind::Attachment => true,
+            OwnKind::Ring => super::rings::judge(f, is_alone, together)?,
             OwnKind::Listener => is_alone && together.target.for_good,
             OwnKind::Path => is_alone && together.has_path(&f.file),
             // It has nothing that several could share.
@@ -421,6 +422,7 @@ impl OwnFiles {
                     || memory
                         .file_at(v.start)
                         .is_some_and(|f| together.carries(&f)));
+            let has_path = has_path || super::rings::is_mapped(v, memory);
             if !has_path && (v.flags & VM_SHARED == 0 || v.file_refs == 0) {
                 continue;
             }

@@ -4,6 +4,7 @@
 //! them. Each kind has a file here.
 
 mod alias;
+mod as_user;
 mod attachment;
 mod attributes;
 mod cluster_memory;
@@ -24,6 +25,7 @@ mod pipe;
 mod proc;
 mod process;
 mod reset;
+mod ring;
 mod segment;
 mod signals;
 mod socket;
@@ -139,6 +141,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
         OwnKind::ClusterMemory => &cluster_memory::ClusterMemory,
         OwnKind::Attachment => &attachment::Attachment,
         OwnKind::Proc => &proc::Proc,
+        OwnKind::Ring => &ring::Ring,
         OwnKind::Segment => &segment::Segment,
     }
 }
@@ -151,6 +154,7 @@ pub fn path_in(kind: u32, state: &[u8]) -> &[u8] {
         Some(OwnKind::Equal) => equal::name_in(state),
         Some(OwnKind::Listener) => listener::name_in(state),
         Some(OwnKind::Memory) => memory::shared_name_in(state).unwrap_or_default(),
+        Some(OwnKind::Ring) => b"io_uring",
         _ => &[],
     }
 }

@@ -60,7 +60,7 @@ numbered! {
         Unreachable = 22,
         /// It uses System V semaphores or queues that cannot move, or has created System V memory without attaching it.
         SysvIpc = 23,
-        /// It uses asynchronous I/O or io_uring.
+        /// It uses asynchronous I/O, or a ring of io_uring that is busy or has special features.
         AsyncIo = 24,
         /// It exceeds 512 threads, 65,536 mappings, 8,192 open files, 48 MiB of stack or the limit for copies, or there is too little
         /// memory to describe it.

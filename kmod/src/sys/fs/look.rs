@@ -155,6 +155,7 @@ impl Held {
             b"[eventfd]" => Some(OwnKind::Event),
             b"[timerfd]" => Some(OwnKind::Timer),
             b"[signalfd]" => Some(OwnKind::Signals),
+            b"[io_uring]" => (!self.has_mode(c::FMODE_PATH)).then_some(OwnKind::Ring),
             b"[eventpoll]" => Some(OwnKind::Epoll),
             // SAFETY: The file is referenced.
             _ => unsafe { c::ssi_is_inotify(self.raw()) }.then_some(OwnKind::Inotify),

@@ -15,6 +15,7 @@ mod nfs_deleted;
 pub mod own;
 pub mod pidfd;
 pub(super) mod pseudo;
+pub mod ring;
 pub mod segment;
 pub mod shared_name;
 pub mod terminal;

@@ -11,6 +11,7 @@ use super::vma::{self, VmArea};
 use super::{is_hugetlb, How};
 use crate::sys::c;
 use crate::sys::fs::file::{length, Held};
+use crate::sys::fs::ring::PlainRing;
 use crate::sys::prelude::*;
 use kernel::error::to_result;
 
@@ -35,6 +36,9 @@ impl Caller {
     pub fn map(&self, file: Option<&Held>, at: u64, len: u64, how: How, offset: u64) -> Result {
         let is_adjusted = how.view || how.accounted || how.locked || how.never_exec;
         let prot = how.prot & (c::PROT_READ | c::PROT_WRITE | c::PROT_EXEC);
+        if let Some(ring) = file.and_then(|file| PlainRing::of(file).ok()) {
+            return ring.map(self, (at, len), prot, offset);
+        }
         let kind = match (how.droppable, how.shared) {
             (true, _) => c::MAP_DROPPABLE,
             (false, true) => c::MAP_SHARED,

@@ -111,6 +111,47 @@ pub fn acting_as<R>(c: &Creds, groups: &[u32], f: impl FnOnce() -> R) -> Result<
     }
 }
 
+/// Credentials that a task has had, or is to get.
+pub struct SavedCreds(NonNull<c::cred>);
+
+// SAFETY: Nothing changes them, and any task may release a reference.
+unsafe impl Send for SavedCreds {}
+
+impl SavedCreds {
+    /// A copy of those with which the caller acts.
+    ///
+    /// # Errors
+    /// `ENOMEM`.
+    pub fn of_caller() -> Result<Self> {
+        // SAFETY: No preconditions.
+        NonNull::new(unsafe { c::prepare_creds() })
+            .map(Self)
+            .ok_or(ENOMEM)
+    }
+
+    /// Makes them those of the caller.
+    ///
+    /// # Errors
+    /// `EBUSY` while it acts with other credentials than its own.
+    pub fn commit(self) -> Result {
+        // SAFETY: Only the caller replaces its credentials. The kernel takes the reference.
+        unsafe {
+            if own() != (*super::current()).real_cred {
+                return Err(EBUSY);
+            }
+            c::commit_creds(core::mem::ManuallyDrop::new(self).0.as_ptr());
+        }
+        Ok(())
+    }
+}
+
+impl Drop for SavedCreds {
+    fn drop(&mut self) {
+        // SAFETY: The reference is ours.
+        unsafe { c::put_cred(self.0.as_ptr()) }
+    }
+}
+
 /// [`dumpable`]: the user of the process may trace it and read its memory.
 pub const DUMPABLE_BY_OWNER: u32 = 1;
 
