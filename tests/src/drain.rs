@@ -11,6 +11,7 @@ mod empty;
 pub(crate) mod everyday;
 pub(crate) mod locks;
 pub(crate) mod logins;
+mod machine;
 mod mounts;
 mod oom_score;
 mod plan;
@@ -88,6 +89,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-no-room", no_room),
         Test::new("drain-verdict", verdict::losses),
         Test::new("drain-directory", verdict::open_directory),
+        Test::new("drain-machine-files", machine::files),
+        Test::new("drain-machine-top", machine::top),
         Test::new("drain-ended", verdict::ended),
         Test::new("drain-people", verdict::people_in_services).on(Leg::Systemd),
         Test::new("drain-room", room::on_the_machine),

@@ -22,6 +22,7 @@ mod openers;
 mod ports;
 mod queued;
 mod read;
+mod replaced;
 mod rings;
 mod signals;
 mod watchers;

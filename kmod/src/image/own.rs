@@ -46,6 +46,8 @@ numbered! {
         Proc = 12,
         /// An idle ring of io_uring(7). Its contents have the offsets with which it is mapped.
         Ring = 50,
+        /// A file that each node has for itself, see [`crate::proto::node_file`]. Its state is its flags (`u64`) and its path.
+        NodeFile = 51,
         /// System V shared memory: shmget(2).
         Segment = 13,
         /// A segment whose pages all nodes share: see [`crate::dsm`].
@@ -76,6 +78,7 @@ impl OwnKind {
             Self::Socket | Self::Listener | Self::Reset => "unix socket",
             Self::Inet | Self::Log => "socket",
             Self::Ring => "io_uring",
+            Self::NodeFile => "file of the node",
             Self::Process => "pidfd",
             Self::Terminal => "terminal",
             Self::Path | Self::Proc | Self::Copy | Self::Equal => "file",

@@ -17,6 +17,7 @@ pub mod lease;
 pub mod local_files;
 pub mod location;
 pub mod migration;
+pub mod node_file;
 pub mod pages;
 pub mod polls;
 pub mod process;

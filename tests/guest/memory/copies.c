@@ -146,7 +146,7 @@ static void first_page(void)
 		check_fill("the first page", at, PAGE, 1);
 }
 
-// Reads on in three files. Three others cannot do without their machine.
+// Reads on in three files. Three others cannot be copied.
 static void reads(void)
 {
 	int fds[] = { install("local", 0, 1), install("replaced", 0, 1), install("equal", 0, 1) };

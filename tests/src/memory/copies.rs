@@ -230,11 +230,7 @@ fn drained(cluster: &Cluster) -> Result<()> {
     };
     let must_read = |round: u32, on: Node, want: &str| {
         let left = forwarded(cluster, on, pid)?;
-        let stays = if on == N1 {
-            ""
-        } else {
-            "locked uevent_seqnum written"
-        };
+        let stays = if on == N1 { "" } else { "locked written" };
         ensure!(left == stays, "on {on} it needs {left}");
         cluster.write(on, &format!("{NOTES}.{round}"), 0o644, b"")?;
         has_said(&format!("CHECKED {round}"))?;

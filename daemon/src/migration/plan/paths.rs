@@ -12,6 +12,7 @@ use nix::fcntl::{AtFlags, OFlag, open};
 use nix::sys::stat::{Mode, fstat, fstatat, makedev};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, faccessat};
+use ssi::proto::node_file::is_node_file;
 use ssi::proto::uapi::{Device, Reason};
 use unum_api::failure::Failure;
 
@@ -102,6 +103,12 @@ fn directory(path: &Path, flags: OFlag) -> Option<OwnedFd> {
 
 /// Whether `path` leads to this file on one of the `shared` file systems, and the caller may open it.
 fn can_open(path: &Path, file: &OpenFile, shared: &[Device]) -> bool {
+    // This node's own file takes the place of such a one.
+    if is_node_file(&file.path, file.flags.cast_unsigned()) {
+        let how = AtFlags::AT_EACCESS;
+        return path.is_file()
+            && faccessat(nix::fcntl::AT_FDCWD, path, AccessFlags::R_OK, how).is_ok();
+    }
     let ino = || {
         // A symbolic link must not make this daemon open a device, or a file in /proc.
         let parent = directory(path.parent()?, OFlag::O_PATH)?;

@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt;
 
 use nix::sys::stat::{major, minor};
 use ssi::proto::id::NodeId;
+use ssi::proto::node_file::is_node_file;
 use ssi::proto::uapi::{Device, FileId};
 use unum_api::failure::Failure;
 
@@ -88,6 +89,15 @@ impl Survey {
                 {
                     survey.listeners.push(id_of(&socket));
                     survey.needs.listeners.push(name);
+                }
+            } else if for_good
+                && is_node_file(&file.name, file.flags.cast_unsigned())
+                && let Some(found) = file.link.metadata().ok().filter(Metadata::is_file)
+            {
+                let (path, ino, flags) = (file.name, file.ino, file.flags & libc::O_PATH);
+                if seen.insert((path.clone(), flags)) && has_room(&path) {
+                    survey.open.push(id_of(&found));
+                    survey.needs.open.push(OpenFile { path, ino, flags });
                 }
             } else if let Some(device) = survey.uses(mounts, &file.name)
                 && file.flags & libc::O_PATH == 0

@@ -149,7 +149,8 @@ impl OwnFiles {
         for f in found {
             let look = own.look_at(&f.file, together);
             let inode = f.file.inode();
-            let Some(kind) = OwnKind::from_u32(look.kind) else {
+            let replaced = super::replaced::kind_of(&f.file, together)?;
+            let Some(kind) = replaced.or(OwnKind::from_u32(look.kind)) else {
                 staying.try_create_and_insert((inode.device(), inode.ino), (), GFP_KERNEL)?;
                 continue;
             };
@@ -293,7 +294,7 @@ impl OwnFiles {
             OwnKind::Listener => is_alone && together.target.for_good,
             OwnKind::Path => is_alone && together.has_path(&f.file),
             // It has nothing that several could share.
-            OwnKind::Signals => true,
+            OwnKind::Signals | OwnKind::NodeFile => true,
             OwnKind::Process => {
                 let is_member = look.process == 0 || (together.has)(look.process);
                 if !is_member && together.stand_still {

@@ -18,6 +18,7 @@ mod inotify;
 mod listener;
 mod log;
 mod memory;
+mod node_file;
 mod object;
 mod options;
 mod path;
@@ -142,6 +143,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
         OwnKind::Attachment => &attachment::Attachment,
         OwnKind::Proc => &proc::Proc,
         OwnKind::Ring => &ring::Ring,
+        OwnKind::NodeFile => &node_file::NodeFile,
         OwnKind::Segment => &segment::Segment,
     }
 }
@@ -151,7 +153,7 @@ pub fn path_in(kind: u32, state: &[u8]) -> &[u8] {
     match OwnKind::from_u32(kind) {
         Some(OwnKind::ClusterMemory) => cluster_memory::name_in(state),
         Some(OwnKind::Path | OwnKind::Fifo) => path::name_in(state),
-        Some(OwnKind::Equal) => equal::name_in(state),
+        Some(OwnKind::Equal | OwnKind::NodeFile) => equal::name_in(state),
         Some(OwnKind::Listener) => listener::name_in(state),
         Some(OwnKind::Memory) => memory::shared_name_in(state).unwrap_or_default(),
         Some(OwnKind::Ring) => b"io_uring",

@@ -146,6 +146,11 @@ impl Held {
         unsafe { c::atomic_read(&raw const (*self.raw_inode()).i_writecount) }.max(0) as u32
     }
 
+    /// Whether its file system is that of `/proc` or `/sys`.
+    pub fn is_of_kernel(&self) -> bool {
+        [c::PROC_SUPER_MAGIC, c::SYSFS_MAGIC].contains(&self.magic())
+    }
+
     /// For a file that has no inode of its own. The kernel gives it such a name, and user space cannot.
     fn anonymous_kind(&self) -> Option<OwnKind> {
         // SAFETY: The file keeps its dentry, which is never renamed.

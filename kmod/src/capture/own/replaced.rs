@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Open files that the target replaces with others, which serve the program as well.
+
+use super::Together;
+use crate::image::OwnKind;
+use crate::proto::file::{flag, MAX_PATH_BYTES};
+use crate::proto::node_file::is_node_file;
+use crate::proto::wire::since;
+use crate::sys::fs::file::Held;
+use crate::sys::prelude::*;
+
+const READ_BY_ALL: u32 = 0o004;
+
+/// The kind of such a file. As long as this node lives, a file that can be forwarded is better than any other.
+#[inline(never)]
+pub(super) fn kind_of(file: &Held, together: &Together<'_>) -> Result<Option<OwnKind>> {
+    let (target, only_names) = (together.target, file.flags() & flag::PATH != 0);
+    if !(target.for_good && target.has(since::NODE_FILES) && (only_names || file.is_of_kernel())) {
+        return Ok(None);
+    }
+    let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
+    let Ok((facts, n)) = file.look(None, &mut path) else {
+        return Ok(None);
+    };
+    path.truncate(n);
+    // Reading takes data from some that only root may read, such as /proc/kmsg.
+    let is_public = facts.uid == 0 && facts.mode & READ_BY_ALL != 0;
+    let is_plain = file.is_regular() && facts.unlinked | facts.internal | facts.locked == 0;
+    Ok((is_public && is_plain && is_node_file(&path, facts.flags)).then_some(OwnKind::NodeFile))
+}
