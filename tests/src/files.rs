@@ -5,6 +5,7 @@
 pub mod address;
 pub mod apps;
 pub(crate) mod forwarded;
+pub mod handles;
 pub mod held;
 pub mod nfs;
 pub mod ring;

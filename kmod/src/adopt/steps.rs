@@ -186,7 +186,11 @@ fn restore_process(site: &Site<'_>, native: Native) -> Result {
         rights::acting_for(&p, &expected, at_home, || {
             name_program(&p, &expected, &own_files, &progress)?;
             if task::cwd().map_or(true, |now| now != p.cwd) {
-                rights::enter_directory(&p, &expected).inspect_err(|_| progress.blame(p.cwd))?;
+                let number = crate::image::OwnFile::number_of_cwd(p.process.pid);
+                match files::Common::own(&*own_files, number.into()) {
+                    Ok(deleted) => deleted.enter_deleted()?,
+                    Err(_) => rights::enter_directory(&p, &expected).inspect_err(|_| progress.blame(p.cwd))?,
+                }
             }
             crate::process::devices::keep(&p.devices)?;
             build(&p, &pager, &expected, &own_files, &progress)

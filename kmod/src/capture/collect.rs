@@ -363,6 +363,7 @@ fn collect(itimer: [u64; 2]) -> Result<KBox<Collected>> {
         auxv: me.auxv()?,
         actions: task::actions()?,
         cwd: task::cwd()?,
+        deleted_cwd: crate::sys::fs::file::Held::deleted_cwd()?,
         signals: task.waiting_signals(Queue::Process)?,
         vdso: read_vdso(&me)?,
         later: later(),

@@ -31,6 +31,7 @@ pub(super) struct Collected {
     pub(super) auxv: KVec<u64>,
     pub(super) actions: KVec<Action>,
     pub(super) cwd: KVec<u8>,
+    pub(super) deleted_cwd: Option<crate::sys::fs::file::Held>,
     pub(super) signals: KVVec<SigInfo>,
     pub(super) vdso: KVVec<u8>,
     pub(super) later: Later,

@@ -199,7 +199,7 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     }
     out.record(image::Kind::Auxv, &[shared.auxv.as_bytes()])?;
     write_program(out, c, own)?;
-    out.record(image::Kind::Cwd, &[&shared.cwd])?;
+    write_cwd(out, c)?;
     if c.target.has(since::DEVICES) {
         for m in devices::mounts_of(c.pid)? {
             out.record(image::Kind::Device, &[m.shown.as_bytes(), &m.path])?;
@@ -208,6 +208,22 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     out.record(image::Kind::Actions, &[shared.actions.as_bytes()])?;
     out.signals(0, &shared.signals)?;
     Ok(out.record(image::Kind::Files, &[c.files])?)
+}
+
+/// Writes the working directory.
+#[inline(never)]
+fn write_cwd(out: &mut Out, c: &Contents<'_>) -> Result {
+    let deleted = c.shared.deleted_cwd.as_ref();
+    if let Some(directory) = deleted.filter(|_| c.target.has(since::DELETED_DIRECTORIES)) {
+        let head = image::OwnFile {
+            number: image::OwnFile::number_of_cwd(c.pid),
+            kind: image::OwnKind::Deleted as u32,
+            bytes: 0,
+        };
+        let state = crate::files::own::deleted_state(directory)?;
+        out.record(image::Kind::OwnFile, &[head.as_bytes(), &state])?;
+    }
+    out.record(image::Kind::Cwd, &[&c.shared.cwd])
 }
 
 /// Writes which file `/proc/PID/exe` is.

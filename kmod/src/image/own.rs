@@ -48,6 +48,8 @@ numbered! {
         Ring = 50,
         /// A file that each node has for itself, see [`crate::proto::node_file`]. Its state is its flags (`u64`) and its path.
         NodeFile = 51,
+        /// A directory that was deleted. Its state is its flags and its mode (`u32` each), and its path.
+        Deleted = 52,
         /// System V shared memory: shmget(2).
         Segment = 13,
         /// A segment whose pages all nodes share: see [`crate::dsm`].
@@ -79,6 +81,7 @@ impl OwnKind {
             Self::Inet | Self::Log => "socket",
             Self::Ring => "io_uring",
             Self::NodeFile => "file of the node",
+            Self::Deleted => "deleted directory",
             Self::Process => "pidfd",
             Self::Terminal => "terminal",
             Self::Path | Self::Proc | Self::Copy | Self::Equal => "file",
@@ -384,6 +387,13 @@ aligned! {
         pub reported: u32,
         /// What the program gets with an event.
         pub data: u64,
+    }
+}
+
+impl OwnFile {
+    /// The number of the working directory of a process, if that is an [`OwnKind::Deleted`].
+    pub fn number_of_cwd(pid: u32) -> u32 {
+        1 << 30 | pid
     }
 }
 

@@ -26,10 +26,12 @@ pub(super) fn files(cluster: &Cluster) -> Result<()> {
         "name = '/proc/sys/kernel/hostname'
 fds = [os.open(p, 0) for p in (name, '/proc/stat', '/proc/vmstat', '/sys/devices/system/cpu/online')]
 paths = [os.open(p, os.O_PATH) for p in ('/usr/bin/env', '{ONLY_HERE}')]
+stranger = os.open('/proc/2', 0)
 home = os.read(fds[0], 99)"
     );
     let reads = "while os.pread(fds[0], 99, 0) == home: time.sleep(0.1)
 assert all(os.pread(fd, 9, 0) for fd in fds) and os.path.samestat(os.fstat(paths[0]), os.stat('/usr/bin/env'))
+assert not os.access('stat', 0, dir_fd=stranger)
 os.chdir('/usr')";
     let pid = job(cluster, &opens, reads)?;
     let foreseen = must_say(cluster, "drain n1 --dry-run", 0, &[ONLY_HERE])?;

@@ -294,7 +294,7 @@ impl OwnFiles {
             OwnKind::Listener => is_alone && together.target.for_good,
             OwnKind::Path => is_alone && together.has_path(&f.file),
             // It has nothing that several could share.
-            OwnKind::Signals | OwnKind::NodeFile => true,
+            OwnKind::Signals | OwnKind::NodeFile | OwnKind::Deleted => true,
             OwnKind::Process => {
                 let is_member = look.process == 0 || (together.has)(look.process);
                 if !is_member && together.stand_still {

@@ -4,8 +4,8 @@
 
 use super::Together;
 use crate::image::OwnKind;
-use crate::proto::file::{flag, MAX_PATH_BYTES};
-use crate::proto::node_file::is_node_file;
+use crate::proto::file::{flag, FileKind, MAX_PATH_BYTES};
+use crate::proto::node_file::{is_node_file, process_in};
 use crate::proto::wire::since;
 use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
@@ -16,6 +16,11 @@ const READ_BY_ALL: u32 = 0o004;
 #[inline(never)]
 pub(super) fn kind_of(file: &Held, together: &Together<'_>) -> Result<Option<OwnKind>> {
     let (target, only_names) = (together.target, file.flags() & flag::PATH != 0);
+    if file.is_deleted_directory() {
+        return Ok(target
+            .has(since::DELETED_DIRECTORIES)
+            .then_some(OwnKind::Deleted));
+    }
     if !(target.for_good && target.has(since::NODE_FILES) && (only_names || file.is_of_kernel())) {
         return Ok(None);
     }
@@ -24,6 +29,11 @@ pub(super) fn kind_of(file: &Held, together: &Together<'_>) -> Result<Option<Own
         return Ok(None);
     };
     path.truncate(n);
+    // A program such as htop is looking at a process that the target does not have, as if that had just ended.
+    let is_stranger = process_in(&path).is_some_and(|pid| pid != 1 && !(together.has)(pid));
+    if is_stranger && file.is_of_kernel() && FileKind::Directory.admits(facts.mode) {
+        return Ok(Some(OwnKind::Deleted));
+    }
     // Reading takes data from some that only root may read, such as /proc/kmsg.
     let is_public = facts.uid == 0 && facts.mode & READ_BY_ALL != 0;
     let is_plain = file.is_regular() && facts.unlinked | facts.internal | facts.locked == 0;

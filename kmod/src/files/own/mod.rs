@@ -9,6 +9,7 @@ mod attachment;
 mod attributes;
 mod cluster_memory;
 mod copy;
+mod deleted;
 mod epoll;
 mod equal;
 mod event;
@@ -37,6 +38,7 @@ pub use alias::aliasing;
 pub use attachment::{memory_in, Attaching};
 pub use attributes::{set_attribute, Attributes};
 pub use copy::next_to_copy;
+pub use deleted::deleted_state;
 pub use epoll::{entries_of, Descriptors};
 pub use inotify::{has_same_events, watch_again, watched_by, watcher_state};
 pub use log::{is_idle_log, log_of};
@@ -144,6 +146,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
         OwnKind::Proc => &proc::Proc,
         OwnKind::Ring => &ring::Ring,
         OwnKind::NodeFile => &node_file::NodeFile,
+        OwnKind::Deleted => &deleted::Deleted,
         OwnKind::Segment => &segment::Segment,
     }
 }
@@ -153,7 +156,7 @@ pub fn path_in(kind: u32, state: &[u8]) -> &[u8] {
     match OwnKind::from_u32(kind) {
         Some(OwnKind::ClusterMemory) => cluster_memory::name_in(state),
         Some(OwnKind::Path | OwnKind::Fifo) => path::name_in(state),
-        Some(OwnKind::Equal | OwnKind::NodeFile) => equal::name_in(state),
+        Some(OwnKind::Equal | OwnKind::NodeFile | OwnKind::Deleted) => equal::name_in(state),
         Some(OwnKind::Listener) => listener::name_in(state),
         Some(OwnKind::Memory) => memory::shared_name_in(state).unwrap_or_default(),
         Some(OwnKind::Ring) => b"io_uring",

@@ -4,6 +4,7 @@
 
 pub mod attributes;
 mod copy;
+mod deleted;
 pub mod directory;
 pub mod file;
 pub mod file_lock;

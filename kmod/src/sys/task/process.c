@@ -395,16 +395,37 @@ int ssi_cwd(char *buf, int len)
  */
 int ssi_cwd_set(const char *name)
 {
-	struct fs_struct *fs = current->fs;
-	struct path path, old;
+	struct path path;
 	int r = kern_path(name, LOOKUP_FOLLOW | LOOKUP_DIRECTORY, &path);
 
 	if (r)
 		return r;
+	ssi_cwd_enter(&path);
+	path_put(&path);
+	return 0;
+}
+
+void ssi_cwd_enter(const struct path *path)
+{
+	struct fs_struct *fs = current->fs;
+	struct path old;
+
+	path_get(path);
 	write_seqlock(&fs->seq);
 	old = fs->pwd;
-	fs->pwd = path;
+	fs->pwd = *path;
 	write_sequnlock(&fs->seq);
 	path_put(&old);
-	return 0;
+}
+
+/* The caller's working directory, with O_PATH, if it is deleted. */
+struct file *ssi_cwd_deleted(void)
+{
+	struct path pwd;
+	struct file *f;
+
+	get_fs_pwd(current->fs, &pwd);
+	f = IS_DEADDIR(d_inode(pwd.dentry)) ? dentry_open(&pwd, O_PATH, current_cred()) : NULL;
+	path_put(&pwd);
+	return f;
 }

@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+// Holds descriptors that have no data.
+#include "guest.h"
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/timerfd.h>
+
+static char *link_of(int fd)
+{
+	static char link[64];
+
+	sprintf(link, "/proc/self/fd/%d", fd);
+	return link;
+}
+
+static void must_be_deleted(int fd)
+{
+	char names[256];
+	struct stat s;
+
+	must(fstat(fd, &s) == 0);
+	same(s.st_nlink, 0);
+	same(s.st_mode, S_IFDIR | 0750);
+	same(s.st_uid, getuid());
+	must(syscall(SYS_getdents64, fd, names, sizeof(names)) < 0 && errno == ENOENT);
+	must(openat(fd, "new", O_CREAT | O_WRONLY, 0600) < 0 && errno == ENOENT);
+}
+
+/* It works in a deleted directory whose parent is deleted, too. The name of a third one is in use again. */
+static void deleted(void)
+{
+	char top[] = "/var/tmp/deleted-XXXXXX", reused[] = "/tmp/deleted-XXXXXX", before[99] = "";
+	int inner, old;
+
+	umask(027);
+	must(mkdtemp(top) && !chdir(top) && !mkdir("inner", 0750) && !chdir("inner"));
+	must((inner = open(".", O_RDONLY)) >= 0 && !rmdir("../inner") && !rmdir(top));
+	must(mkdtemp(reused) && !chmod(reused, 0750) && (old = open(reused, O_RDONLY)) >= 0);
+	must(!rmdir(reused) && !mkdir(reused, 0700) && readlink(link_of(inner), before, 98) > 0);
+	ready();
+	for (bool is_last = false; !is_last; work(), nap(20)) {
+		char now[99] = "", cwd[99] = "";
+
+		is_last = told();
+		must_be_deleted(inner);
+		must_be_deleted(old);
+		must(readlink(link_of(inner), now, 98) > 0 && !strcmp(now, before));
+		must(readlink("/proc/self/cwd", cwd, 98) > 0 && !strcmp(cwd, before));
+		must(!getcwd(cwd, 98) && errno == ENOENT && access(top, F_OK) < 0);
+		must(!access("../../../tmp", F_OK));
+		same(umask(027), 027);
+	}
+	must(!rmdir(reused));
+}
+
+int main(int argc, char **argv)
+{
+	static const struct kind kinds[] = {
+		{ "deleted", deleted },
+		{},
+	};
+
+	run_kind(argc, argv, kinds);
+	fail("unknown kind %s", argv[1]);
+}
