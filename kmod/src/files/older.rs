@@ -55,6 +55,8 @@ pub(super) fn obstacle(
         let what: &[u8] = if facts.mode & SET_IDS != 0 {
             // Its ftruncate(2) and fchown(2) hit a BUG() in a home that is as old.
             b"a forwarded setuid or setgid file"
+        } else if facts.path_only != 0 {
+            b"a forwarded file with O_PATH"
         } else if facts.flags & O_DIRECT != 0 {
             b"a forwarded file with O_DIRECT"
         } else if has_input && has_output {

@@ -53,10 +53,36 @@ static void deleted(void)
 	must(!rmdir(reused));
 }
 
+/* The descriptor leads to the same file everywhere, and gives no access that its user lacks. */
+static void path(void)
+{
+	char name[] = "/var/tmp/path-XXXXXX", text[9];
+	int fd = mkstemp(name), secret = open("/var/tmp/handles-secret", O_PATH), again;
+	struct stat before, now;
+
+	must(secret >= 0 && write(fd, "text", 4) == 4 && !close(fd));
+	must((fd = open(name, O_PATH)) >= 0 && !fstat(fd, &before));
+	ready();
+	for (bool is_last = false; !is_last; work(), nap(20)) {
+		is_last = told();
+		same(fcntl(fd, F_GETFL), O_PATH);
+		must(!fstat(fd, &now) && now.st_ino == before.st_ino && now.st_size == 4);
+		must(read(fd, text, 1) < 0 && errno == EBADF);
+		must(fchmod(fd, 0) < 0 && errno == EBADF);
+		must((again = open(link_of(fd), O_RDONLY)) >= 0);
+		must(read(again, text, 9) == 4 && !close(again) && !close(dup(fd)));
+		must(open(link_of(secret), O_RDONLY) < 0 && errno == EACCES);
+		must(truncate(link_of(secret), 1 << 20) < 0 && errno == EACCES);
+		must(chmod(link_of(secret), 0640) < 0 && errno == EPERM);
+	}
+	must(!unlink(name));
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "deleted", deleted },
+		{ "path", path },
 		{},
 	};
 

@@ -12,9 +12,16 @@ use crate::moves::trip;
 
 /// The tests.
 pub fn tests() -> Vec<Test> {
-    let tests = [Test::new("handles-deleted", |c| {
-        round(c, &Start::guest("handles deleted"))
-    })];
+    let tests = [
+        Test::new("handles-path", |c| {
+            c.sh(N1, "install -m 600 /etc/passwd /var/tmp/handles-secret")?;
+            round(c, &Start::guest("handles path"))?;
+            c.sh(N1, "rm /var/tmp/handles-secret").map(drop)
+        }),
+        Test::new("handles-deleted", |c| {
+            round(c, &Start::guest("handles deleted"))
+        }),
+    ];
     tests.into_iter().map(Test::calm).collect()
 }
 

@@ -311,7 +311,7 @@ impl OwnFiles {
                 let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
                 let looked = f.file.look(None, &mut path);
                 let path = looked.ok().and_then(|(_, n)| path.get(..n));
-                let is_for_reading = f.file.flags() & flag::ACCMODE == 0;
+                let is_for_reading = f.file.flags() & (flag::ACCMODE | flag::PATH) == 0;
                 let process = path.and_then(|path| {
                     process_of(&f.file, path, together.first(), together.target.version)
                 });

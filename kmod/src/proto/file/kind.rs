@@ -123,6 +123,7 @@ impl Look {
         };
         match self.mode & S_IFMT {
             S_IFREG if self.internal => Err("memory"),
+            S_IFREG if self.path_only => Ok(FileKind::Regular),
             S_IFREG => forward(FileKind::Regular),
             S_IFIFO => forward(FileKind::Fifo),
             S_IFDIR if self.unlinked => Err("deleted directory"),

@@ -422,7 +422,7 @@ fn file_kind_follows_from_file_properties() {
         },
         Look {
             path_only: true,
-            ..l(S_IFREG, (0, 0))
+            ..l(S_IFIFO, (0, 0))
         },
         Look {
             plain_io: false,

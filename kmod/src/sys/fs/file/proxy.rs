@@ -151,7 +151,11 @@ pub(super) fn create(object: Object, name: &[u8], s: &Shape) -> Result<Held> {
     let (object, name) = (KBox::new(object, GFP_KERNEL)?, zero_ended(name)?);
     let is_regular = s.mode & c::S_IFMT == c::S_IFREG;
     let table = if is_regular { &REGULAR.0 } else { &STREAM.0 };
-    let flags = s.flags & (c::O_ACCMODE | c::O_APPEND | c::O_NONBLOCK);
+    let (flags, only_path) = match s.flags & c::O_PATH {
+        0 => (s.flags & (c::O_ACCMODE | c::O_APPEND | c::O_NONBLOCK), 0),
+        // Neither for reading nor for writing.
+        _ => (c::O_ACCMODE, c::FMODE_PATH),
+    };
     let mode = |can: u32, mode: u32| if s.can & can != 0 { mode } else { 0 };
     // SAFETY: The inode and the file are new, and the file takes the inode over. The name ends in a zero.
     unsafe {
@@ -165,7 +169,7 @@ pub(super) fn create(object: Object, name: &[u8], s: &Shape) -> Result<Held> {
         let f = pseudo::file(inode, name.as_ptr(), flags as i32, table)?;
         (*f).f_flags = s.flags;
         (*f).f_mode &= !(c::FMODE_LSEEK | c::FMODE_PREAD | c::FMODE_PWRITE);
-        (*f).f_mode |= mode(can::SEEK, c::FMODE_LSEEK);
+        (*f).f_mode |= mode(can::SEEK, c::FMODE_LSEEK) | only_path;
         (*f).f_mode |= mode(can::PREAD, c::FMODE_PREAD) | mode(can::PWRITE, c::FMODE_PWRITE);
         attach(f, object, is_regular);
         Ok(Held::from_raw(NonNull::new_unchecked(f)))
