@@ -78,11 +78,38 @@ static void path(void)
 	must(!unlink(name));
 }
 
+/* Only root may use the last two clocks. */
+static void clocks(void)
+{
+	const int all[] = { CLOCK_REALTIME, CLOCK_MONOTONIC, CLOCK_BOOTTIME, CLOCK_REALTIME_ALARM, CLOCK_BOOTTIME_ALARM };
+	const int base[] = { CLOCK_REALTIME, CLOCK_MONOTONIC, CLOCK_BOOTTIME, CLOCK_REALTIME, CLOCK_BOOTTIME };
+	int64_t began = now_ms(CLOCK_BOOTTIME);
+	int slow[5], fast[5];
+	struct itimerspec t;
+	uint64_t ticks;
+
+	for (int i = 0; i < 5; i++) {
+		t = (struct itimerspec){ .it_value = { now_ms(base[i]) / 1000 + 9000 } };
+		must((slow[i] = timerfd_create(all[i], 0)) >= 0 && !timerfd_settime(slow[i], TFD_TIMER_ABSTIME, &t, NULL));
+		t = (struct itimerspec){ { 0, 50000000 }, { 0, 1 } };
+		must((fast[i] = timerfd_create(all[i], 0)) >= 0 && !timerfd_settime(fast[i], 0, &t, NULL));
+	}
+	ready();
+	for (bool is_last = false; !is_last; work()) {
+		is_last = told();
+		for (int i = 0; i < 5; i++) {
+			must(read(fast[i], &ticks, 8) == 8 && !timerfd_gettime(slow[i], &t));
+			must(t.it_value.tv_sec < 9005 && t.it_value.tv_sec > 8995 - (now_ms(CLOCK_BOOTTIME) - began) / 1000);
+		}
+	}
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "deleted", deleted },
 		{ "path", path },
+		{ "clocks", clocks },
 		{},
 	};
 

@@ -13,6 +13,9 @@ use crate::moves::trip;
 /// The tests.
 pub fn tests() -> Vec<Test> {
     let tests = [
+        Test::new("handles-clocks", |c| {
+            round(c, &Start::guest("handles clocks").root())
+        }),
         Test::new("handles-path", |c| {
             c.sh(N1, "install -m 600 /etc/passwd /var/tmp/handles-secret")?;
             round(c, &Start::guest("handles path"))?;
