@@ -9,6 +9,7 @@
 #include <linux/fs.h>
 #include <linux/ipc.h>
 #include <linux/seccomp.h>
+#include <linux/mqueue.h>
 #include <linux/uaccess.h>
 #include <asm/unistd.h>
 
@@ -50,6 +51,25 @@ struct epitem {
 	struct hlist_node fllink;
 	struct wakeup_source *ws;
 	struct epoll_event event;
+};
+
+/* ---- ipc/mqueue.c ---- */
+
+struct posix_msg_tree_node {
+	struct rb_node rb_node;
+	struct list_head msg_list;
+};
+
+struct mqueue_inode_info {
+	spinlock_t lock;
+	struct inode vfs_inode;
+	wait_queue_head_t wait_q;
+	struct rb_root msg_tree;
+	struct rb_node *msg_tree_rightmost;
+	struct posix_msg_tree_node *node_cache;
+	struct mq_attr attr;
+	struct sigevent notify;
+	struct pid *notify_owner;
 };
 
 /* ---- ipc/sem.c, ipc/msg.c and ipc/msgutil.c ---- */

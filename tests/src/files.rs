@@ -7,6 +7,7 @@ pub mod apps;
 pub(crate) mod forwarded;
 pub mod handles;
 pub mod held;
+pub mod mqueue;
 pub mod nfs;
 pub mod ring;
 pub mod socket;

@@ -125,6 +125,7 @@ pub fn all() -> Vec<Test> {
             process::family::tests(),
             process::tests(),
             files::held::tests(),
+            files::mqueue::tests(),
             files::handles::tests(),
             files::ring::tests(),
             memory::following::tests(),

@@ -34,6 +34,7 @@ pub struct Findable {
     pub locks: Option<KBox<Locks>>,
     files: NewNames,
     objects: KVec<Created>,
+    queues: KVec<Held>,
     /// The aliases of segments stay in any case, until they are removed on all nodes.
     attaching: KVVec<Attaching>,
 }
@@ -46,6 +47,7 @@ impl Findable {
     pub(super) fn add(&mut self, kind: OwnKind, file: &Held, state: &[u8], by: &Root) -> Result {
         match kind {
             OwnKind::Memory if shared_name_in(state).is_some() => self.files.add(file),
+            OwnKind::Queue => Ok(self.queues.push(file.clone(), GFP_KERNEL)?),
             OwnKind::Segment => {
                 let (s, _) = fixed::<SegmentState>(state).map_err(|_| EBADMSG)?;
                 self.add_object(
@@ -113,11 +115,13 @@ impl Findable {
         core::mem::take(&mut self.files).keep();
         core::mem::take(&mut self.following).keep();
         self.objects.retain(|s| s.is_doomed);
+        self.queues.clear();
     }
 }
 
 impl Drop for Findable {
     fn drop(&mut self) {
+        self.queues.iter().for_each(Held::delete_queue);
         for s in &self.objects {
             let removal = s.object.removal();
             let removed = match s.is_deputy {

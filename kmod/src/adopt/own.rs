@@ -207,6 +207,7 @@ impl OwnFiles {
                     | OwnKind::Terminal
                     | OwnKind::Fifo
                     | OwnKind::Copy
+                    | OwnKind::Queue
             );
             can.then(|| end.file.clone())
         };

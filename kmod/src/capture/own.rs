@@ -243,6 +243,12 @@ impl OwnFiles {
                 return Err(Refusal::named(Reason::FileKind, o.fd.into(), why));
             }
         }
+        for o in self.open.iter().filter(|o| o.kind == OwnKind::Queue) {
+            if o.file.own().files != o.own.files || *kinds::queue_state(&o.file)? != *o.state {
+                let why = b"message queue that another process uses";
+                return Err(Refusal::named(Reason::FileKind, o.fd.into(), why));
+            }
+        }
         for o in self.open.iter().filter(|o| o.kind == OwnKind::Inotify) {
             if !kinds::has_same_events(&o.file, &o.state)? {
                 let why = b"inotify that got an event during the move";
@@ -268,6 +274,7 @@ impl OwnFiles {
         }
         self.give_up_address();
         self.names.delete();
+        self.open.iter().for_each(|o| o.file.delete_queue());
         let mut left = KVec::new();
         let segments = self.open.iter().filter(|o| o.kind == OwnKind::Segment);
         let segments = segments.map(|o| Object::Segment(o.own.segment));

@@ -50,6 +50,8 @@ numbered! {
         NodeFile = 51,
         /// A directory that was deleted. Its state is its flags and its mode (`u32` each), and its path.
         Deleted = 52,
+        /// A POSIX message queue: mq_open(3).
+        Queue = 53,
         /// System V shared memory: shmget(2).
         Segment = 13,
         /// A segment whose pages all nodes share: see [`crate::dsm`].
@@ -82,6 +84,7 @@ impl OwnKind {
             Self::Ring => "io_uring",
             Self::NodeFile => "file of the node",
             Self::Deleted => "deleted directory",
+            Self::Queue => "message queue",
             Self::Process => "pidfd",
             Self::Terminal => "terminal",
             Self::Path | Self::Proc | Self::Copy | Self::Equal => "file",
@@ -207,6 +210,23 @@ aligned! {
         pub cq_tail: u32,
         /// Zero.
         pub reserved: u32,
+    }
+
+    /// State of [`OwnKind::Queue`]. Its name follows, and then each message after its length and its priority (`u64` each).
+    #[derive(Default)]
+    pub struct QueueState {
+        /// How many messages it can hold.
+        pub capacity: u32,
+        /// The largest size of one.
+        pub message_bytes: u32,
+        /// The flags with which it was opened.
+        pub flags: u32,
+        /// Its permissions.
+        pub mode: u32,
+        /// 1 if it was deleted.
+        pub is_deleted: u32,
+        /// Length of its name.
+        pub name_bytes: u32,
     }
 
     /// State of [`OwnKind::Timer`].

@@ -155,7 +155,9 @@ impl OwnFiles {
                 continue;
             };
             let shared = match kind {
-                OwnKind::Memory | OwnKind::Segment => Shared::Inode(inode.device(), inode.ino),
+                OwnKind::Memory | OwnKind::Segment | OwnKind::Queue => {
+                    Shared::Inode(inode.device(), inode.ino)
+                }
                 OwnKind::Process if look.process == 0 => Shared::Inode(inode.device(), inode.ino),
                 // On 9P, two pipes may have the same inode number.
                 OwnKind::Fifo => Shared::Inode(inode.device(), look.pair),
@@ -290,6 +292,12 @@ impl OwnFiles {
                 moves
             }
             OwnKind::Attachment => true,
+            OwnKind::Queue => {
+                let has_all = self.sharers.get(&shared) == Some(&look.files);
+                let can =
+                    look.owner == together.user() && together.target.has(since::MESSAGE_QUEUES);
+                can && has_all && (is_alone || !together.stand_still)
+            }
             OwnKind::Ring => super::rings::judge(f, is_alone, together)?,
             OwnKind::Listener => is_alone && together.target.for_good,
             OwnKind::Path => is_alone && together.has_path(&f.file),
@@ -379,7 +387,11 @@ impl OwnFiles {
         for f in &found {
             let look = f.file.own();
             add(&mut self.known, look.key, f.descriptors)?;
-            if look.kind == OwnKind::Memory as u32 && nameless.get(&look.key).is_none() {
+            if matches!(
+                OwnKind::from_u32(look.kind),
+                Some(OwnKind::Memory | OwnKind::Queue)
+            ) && nameless.get(&look.key).is_none()
+            {
                 let inode = f.file.inode();
                 add(
                     &mut self.sharers,

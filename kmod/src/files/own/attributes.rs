@@ -40,6 +40,7 @@ fn has_own_inode(kind: OwnKind, file: &Held) -> bool {
             let look = file.own();
             look.kind != 0 && look.has_name == 0
         }
+        OwnKind::Queue => true,
         OwnKind::Terminal => file.own().end != 0,
         _ => false,
     }

@@ -26,6 +26,7 @@ mod path;
 mod pipe;
 mod proc;
 mod process;
+mod queue;
 mod reset;
 mod ring;
 mod segment;
@@ -45,6 +46,7 @@ pub use log::{is_idle_log, log_of};
 pub use memory::{next_data, shared_name_in};
 pub use object::Object;
 pub use proc::process_of;
+pub use queue::queue_state;
 pub use segment::for_each_segment;
 pub use socket::states_in as sockets_in;
 
@@ -147,6 +149,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
         OwnKind::Ring => &ring::Ring,
         OwnKind::NodeFile => &node_file::NodeFile,
         OwnKind::Deleted => &deleted::Deleted,
+        OwnKind::Queue => &queue::Queue,
         OwnKind::Segment => &segment::Segment,
     }
 }
@@ -160,6 +163,7 @@ pub fn path_in(kind: u32, state: &[u8]) -> &[u8] {
         Some(OwnKind::Listener) => listener::name_in(state),
         Some(OwnKind::Memory) => memory::shared_name_in(state).unwrap_or_default(),
         Some(OwnKind::Ring) => b"io_uring",
+        Some(OwnKind::Queue) => queue::parts(state).map_or(&[], |parts| parts.1),
         _ => &[],
     }
 }

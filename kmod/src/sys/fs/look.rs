@@ -90,6 +90,10 @@ impl Held {
             .is_some();
         let kind = if format == c::S_IFIFO {
             return self.pipe_kind(b, o);
+        } else if b.magic == super::queue::MAGIC {
+            // SAFETY: The file keeps its dentry. The name has a reference to that, too.
+            let files = unsafe { c::d_count(self.vfs_path().dentry) }.wrapping_sub(b.links);
+            return self.queue_limits().map(|_| (OwnKind::Queue, files));
         } else if b.is_segment && !is_path {
             OwnKind::ClusterMemory
         } else if b.shows_segment && !b.is_segment {

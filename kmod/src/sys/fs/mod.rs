@@ -16,6 +16,7 @@ mod nfs_deleted;
 pub mod own;
 pub mod pidfd;
 pub(super) mod pseudo;
+pub mod queue;
 pub mod ring;
 pub mod segment;
 pub mod shared_name;

@@ -251,18 +251,11 @@ static void describe_set(struct sem_array *set, struct ssi_ipc *o, struct room *
 	}
 }
 
-static void describe_queue(struct msg_queue *queue, struct ssi_ipc *o, struct room *r)
+static void put_messages(struct room *r, const struct list_head *all)
 {
-	struct msg_msg *m;
+	const struct msg_msg *m;
 
-	o->count = queue->q_qnum;
-	o->room = queue->q_qbytes;
-	o->changed = queue->q_ctime;
-	o->used[0] = queue->q_stime;
-	o->used[1] = queue->q_rtime;
-	o->users[0] = living(queue->q_lspid);
-	o->users[1] = living(queue->q_lrpid);
-	list_for_each_entry(m, &queue->q_messages, m_list) {
+	list_for_each_entry(m, all, m_list) {
 		const s64 head[] = { m->m_ts, m->m_type };
 		size_t part = min(m->m_ts, PAGE_SIZE - sizeof(*m)), left = m->m_ts - part;
 		const struct msg_msgseg *more;
@@ -276,6 +269,18 @@ static void describe_queue(struct msg_queue *queue, struct ssi_ipc *o, struct ro
 			put(r, more + 1, part);
 		}
 	}
+}
+
+static void describe_queue(struct msg_queue *queue, struct ssi_ipc *o, struct room *r)
+{
+	o->count = queue->q_qnum;
+	o->room = queue->q_qbytes;
+	o->changed = queue->q_ctime;
+	o->used[0] = queue->q_stime;
+	o->used[1] = queue->q_rtime;
+	o->users[0] = living(queue->q_lspid);
+	o->users[1] = living(queue->q_lrpid);
+	put_messages(r, &queue->q_messages);
 }
 
 /* Describes an object for an image. Returns its size, or EIDRM or E2BIG. */
@@ -364,4 +369,26 @@ int ssi_ipc_restore(const struct ssi_ipc *o, const struct ssi_semaphore *values)
 	}
 	spin_unlock(&p->lock);
 	return r;
+}
+
+/* The two limits of a POSIX message queue. Returns whether a process has called mq_notify(3). */
+bool ssi_mqueue_look(struct inode *inode, u32 *capacity, u32 *message_bytes)
+{
+	struct mqueue_inode_info *q = container_of(inode, struct mqueue_inode_info, vfs_inode);
+
+	*capacity = q->attr.mq_maxmsg;
+	*message_bytes = q->attr.mq_msgsize;
+	return READ_ONCE(q->notify_owner);
+}
+
+/* Copies its messages, and leaves them there. Returns their size, or E2BIG. */
+int ssi_mqueue_messages(struct inode *inode, char *to, int max)
+{
+	struct mqueue_inode_info *q = container_of(inode, struct mqueue_inode_info, vfs_inode);
+	struct room r = { to, max, 0 };
+
+	guard(spinlock)(&q->lock);
+	for (struct rb_node *n = rb_first(&q->msg_tree); n; n = rb_next(n))
+		put_messages(&r, &rb_entry(n, struct posix_msg_tree_node, rb_node)->msg_list);
+	return r.used > r.bytes ? -E2BIG : r.used;
 }

@@ -20,5 +20,8 @@ static inline void *ssi_ipc_table(u32 kind)
 
 /* Implemented in askers.rs. */
 u32 ssi_rs_next_asker(u32 kind, u32 id, u32 pid);
+struct inode;
+bool ssi_mqueue_look(struct inode *inode, u32 *capacity, u32 *message_bytes);
+int ssi_mqueue_messages(struct inode *inode, char *to, int max);
 
 #endif
