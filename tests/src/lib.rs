@@ -123,6 +123,7 @@ pub fn all() -> Vec<Test> {
             drain::tests(),
             drain::untied::tests(),
             process::family::tests(),
+            process::host_name::tests(),
             process::tests(),
             files::held::tests(),
             files::mqueue::tests(),

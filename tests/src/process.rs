@@ -9,6 +9,7 @@ pub mod exec;
 pub mod family;
 mod group;
 mod history;
+pub mod host_name;
 mod member;
 pub mod program;
 mod relations;

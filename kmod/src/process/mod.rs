@@ -30,7 +30,7 @@ pub use ancestor::{root_of, with_deputy};
 pub use end::{end_as, find_missed_ends, is_ours, task_ended, was_remnant};
 pub use list::list;
 pub use memory::filled;
-pub use program::{executed, started_on};
+pub use program::{executed, has_come_here, started_on};
 pub use role::Role;
 
 use self::children::LeftChildren;

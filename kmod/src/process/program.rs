@@ -5,7 +5,7 @@
 use super::{processes, returned};
 use crate::image::Machine;
 use crate::memory::pager;
-use crate::sys::task::machine;
+use crate::sys::task::{machine, TaskRef};
 
 /// The machine on which the program of a process was started that runs on this node.
 pub fn started_on(pid: u32) -> Machine {
@@ -18,6 +18,19 @@ pub fn started_on(pid: u32) -> Machine {
     known
         .or_else(|| returned.map(|r| r.start.machine()))
         .unwrap_or_else(machine::machine)
+}
+
+/// Whether the program of a process has come to this node by a move, of that process or of one that has forked it.
+pub fn has_come_here(pid: u32) -> bool {
+    let answer = |pid: u32| {
+        let known = processes::peek(pid.into(), |p| !p.start.has_executed());
+        known.or_else(|| {
+            TaskRef::find(pid)
+                .is_none_or(|t| t.has_executed())
+                .then_some(false)
+        })
+    };
+    super::ancestor::lineage(pid).find_map(answer) == Some(true)
 }
 
 /// The process has executed another program, on this node. Returns whether pages of the old program are still

@@ -57,6 +57,8 @@ numbered! {
         /// Have its deputy start a session if `arg` is not 0, or else join the group that has the number `value` on the host.
         /// `code`: whether others on the host stay in the group that the root of a family leaves.
         Lead = 21,
+        /// Get the host name of the node: the field of uname(2) follows the answer.
+        HostName = 50,
     }
 }
 
@@ -91,7 +93,12 @@ impl Op {
     pub fn has_data(self) -> bool {
         matches!(
             self,
-            Op::GetAffinity | Op::GetLimits | Op::GetScheduling | Op::SetLimit | Op::Wait
+            Op::GetAffinity
+                | Op::GetLimits
+                | Op::GetScheduling
+                | Op::SetLimit
+                | Op::Wait
+                | Op::HostName
         )
     }
 }

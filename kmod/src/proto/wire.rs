@@ -72,6 +72,8 @@ pub mod since {
     pub const ATTRIBUTES: u16 = 7;
     /// More files of `/proc` are opened again, such as `io`.
     pub const MORE_OF_PROC: u16 = 7;
+    /// A home tells its guests its host name.
+    pub const HOST_NAME: u16 = 7;
     /// The target creates POSIX message queues.
     pub const MESSAGE_QUEUES: u16 = 7;
     /// The target creates directories that are deleted.

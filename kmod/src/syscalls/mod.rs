@@ -5,6 +5,7 @@
 pub mod ask;
 mod at_home;
 pub mod group;
+mod host_name;
 pub mod memory;
 mod relations;
 pub mod remote;

@@ -79,7 +79,7 @@ fn may_be_elsewhere(call: Named, pid: i32) -> bool {
         }
         Named::OwnGroup => remote::leader_of(pid, false),
         Named::OwnSession => remote::leader_of(pid, true),
-        Named::OwnSocket | Named::OwnWatch | Named::OwnUnwatch => {
+        Named::OwnSocket | Named::OwnWatch | Named::OwnUnwatch | Named::OwnHostName => {
             return at_home::is_asked(pid.unsigned_abs());
         }
         Named::OwnWait4 | Named::OwnWaitId => return wait::is_asked(pid.unsigned_abs()),
@@ -99,6 +99,7 @@ fn is_about_caller(call: Named) -> bool {
     is_own(call)
         || call.is_wait()
         || call == Named::OwnNewSession
+        || call == Named::OwnHostName
         || matches!(
             call,
             Named::OwnSocket | Named::OwnWatch | Named::OwnUnwatch | Named::OwnDeathSignal
@@ -215,6 +216,7 @@ fn finish(call: Named, pid: i32, a: [u64; 4]) {
         Named::OwnNewGroup | Named::OwnNewSession => {
             return relations::finish(call, pid.unsigned_abs(), a)
         }
+        Named::OwnHostName => return super::host_name::finish(pid.unsigned_abs(), a[0]),
         Named::GetOwner => return finish_owner(pid.unsigned_abs(), a),
         Named::OwnDeathSignal => return finish_death_signal(pid.unsigned_abs(), a),
         _ => {}
@@ -340,6 +342,7 @@ fn reach_out(call: Named, to: NodeId, pid: i32, a: [u64; 4]) -> Result<i64> {
         | Named::OwnGroup
         | Named::OwnSession
         | Named::OwnSocket
+        | Named::OwnHostName
         | Named::OwnWatch
         | Named::OwnUnwatch
         | Named::OwnDeathSignal

@@ -179,6 +179,7 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
             Ok(parent_death_signal(&t, (c.arg.get() != 0).then_some(c.code.get())).into())
         }
         Op::Lead => relations::lead(&*process.ok_or(ESRCH)?, c),
+        Op::HostName => Ok(put(&task::host_name::of_machine(), data)),
         Op::Watch => watch(peer, pid).map(|()| 0),
         _ if op.is_change() => change(op, c, &t, &r, input, data).map_err(|e| match e {
             e if e == EINVAL => UNFIT,

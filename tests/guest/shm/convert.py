@@ -18,7 +18,7 @@ named = SharedMemory(create=True, size=JOBS)
 
 def where(_):
     all_there.wait()
-    return os.uname().nodename
+    return open("/proc/sys/kernel/hostname").read().strip()
 
 
 def work(number):

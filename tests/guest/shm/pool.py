@@ -17,7 +17,7 @@ lock, total, found, all_there = mp.Lock(), mp.Value("q", 0, lock=False), mp.Queu
 
 def where(_):
     all_there.wait()
-    return os.uname().nodename
+    return open("/proc/sys/kernel/hostname").read().strip()
 
 
 def work(job):

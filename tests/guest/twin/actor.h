@@ -132,6 +132,16 @@ static const char *interpret(char *number)
 }
 
 /* Reports the result of a line, and the names of the kernels under which it began and ended. */
+/* uname(2) names the home of a program that has moved. */
+static void learn_node(struct utsname *node)
+{
+	int fd = open("/proc/sys/kernel/hostname", O_RDONLY | O_CLOEXEC);
+	ssize_t length = TEMP_FAILURE_RETRY(read(fd, node->nodename, sizeof(node->nodename)));
+
+	node->nodename[length > 0 ? length - 1 : 0] = 0;
+	close(fd);
+}
+
 static void run_line(int number, struct utsname *node)
 {
 	char digits[24], began[sizeof(node->nodename)];
@@ -143,7 +153,7 @@ static void run_line(int number, struct utsname *node)
 	strcpy(began, node->nodename);
 	result = interpret(digits);
 	if (lines[number].is_started)
-		uname(node);
+		learn_node(node);
 	for (size_t i = 0; i < line.large_count; i++)
 		munmap(line.large[i].iov_base, line.large[i].iov_len);
 	if (report.length + line.shown_length + 200 > sizeof(report.text))
@@ -164,7 +174,7 @@ static void *serve(void *actor)
 	report.length = 0;
 	while (TEMP_FAILURE_RETRY(read(orders[report.actor][0], &order, sizeof(order))) == sizeof(order)) {
 		learn_pids(order.pids);
-		uname(&node);
+		learn_node(&node);
 		if (lines[order.from].is_started)
 			send_report(RUNNING);
 		for (int number = order.from; number < order.to; number++)

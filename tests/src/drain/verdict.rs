@@ -12,7 +12,8 @@ use crate::harness::ssictl::migrate;
 /// A directory of the user that each node has on its own disk.
 const LOCAL: &str = "/var/local/verdict";
 /// Python that waits until it has left the node `home`.
-const UNTIL_MOVED: &str = "while os.uname() == home: time.sleep(0.01)";
+const UNTIL_MOVED: &str =
+    "while open('/proc/sys/kernel/hostname').read() == home: time.sleep(0.01)";
 
 /// Checks that a last line names exactly these things after `lead`, in any order.
 fn must_name(last: &str, lead: &str, wanted: &[String]) -> Result<()> {
@@ -39,7 +40,12 @@ pub(super) fn losses(cluster: &Cluster) -> Result<()> {
         "",
     )?;
     let opens = format!("{UNTIL_MOVED}\nlog = open('{LOCAL}/far', 'w')");
-    let visitor = job_on(cluster, N2, "home = os.uname()", &opens)?;
+    let visitor = job_on(
+        cluster,
+        N2,
+        "home = open('/proc/sys/kernel/hostname').read()",
+        &opens,
+    )?;
     migrate(cluster, N2, visitor, N1)?;
     cluster.sh(N1, &format!("until [ -e {LOCAL}/far ]; do sleep 0.2; done"))?;
     migrate(cluster, N2, visitor, N2)?;
@@ -67,7 +73,11 @@ pub(super) fn losses(cluster: &Cluster) -> Result<()> {
     let own = "import _socket, mmap
 kept = os.pipe(), os.openpty(), _socket.socketpair(), open('/home/user/verdict', 'w'), os.open('/usr', 0)
 shared = os.open('/dev/shm/mapped', os.O_RDWR | os.O_CREAT); os.ftruncate(shared, 4096); mapped = mmap.mmap(shared, 0)";
-    let pid = job(cluster, &format!("{own}\nhome = os.uname()"), &opens)?;
+    let pid = job(
+        cluster,
+        &format!("{own}\nhome = open('/proc/sys/kernel/hostname').read()"),
+        &opens,
+    )?;
     let last = must_say(
         cluster,
         "drain n1 --strict",
@@ -125,7 +135,7 @@ assert len(writes) > 2 and all(one[-1] == 10 for one in writes), writes'";
 pub(super) fn ended(cluster: &Cluster) -> Result<()> {
     remove_leftovers(cluster, N1)?;
     let start = |end: &str| -> Result<(u32, String)> {
-        let begin = "home = os.uname(); data = b'x' * (8 << 20)";
+        let begin = "home = open('/proc/sys/kernel/hostname').read(); data = b'x' * (8 << 20)";
         let alone = job(cluster, begin, &format!("{UNTIL_MOVED}\n{end}"))?;
         let pool = job(
             cluster,
@@ -136,7 +146,11 @@ pub(super) fn ended(cluster: &Cluster) -> Result<()> {
     };
     let with_child = |signal| {
         let rest = format!("{UNTIL_MOVED}\nos.fork() or os.kill(os.getpid(), {signal})\nos.wait()");
-        job(cluster, "home = os.uname()", &rest)
+        job(
+            cluster,
+            "home = open('/proc/sys/kernel/hostname').read()",
+            &rest,
+        )
     };
     let parent = with_child(9)?;
     with_child(15)?;

@@ -73,6 +73,8 @@ pub enum Named {
     OwnSession,
     /// The caller creates a socket.
     OwnSocket,
+    /// The caller asks for the name of its machine.
+    OwnHostName,
     /// The caller watches a file with inotify(7).
     OwnWatch,
     /// The caller removes such a watch.
@@ -166,6 +168,7 @@ const CALLS: &[(Named, usize, Function, Option<Function>)] = &[
     (Named::OwnNewGroup, 0, (c::__NR_setpgid, c"__x64_sys_setpgid"), Some((57, c"__ia32_sys_setpgid"))),
     (Named::OwnNewSession, 0, (c::__NR_setsid, c"__x64_sys_setsid"), None),
     (Named::OwnSocket, 0, (c::__NR_socket, c"__x64_sys_socket"), None),
+    (Named::OwnHostName, 0, (c::__NR_uname, c"__x64_sys_newuname"), None),
     (Named::OwnWatch, 0, (c::__NR_inotify_add_watch, c"__x64_sys_inotify_add_watch"), None),
     (Named::OwnUnwatch, 0, (c::__NR_inotify_rm_watch, c"__x64_sys_inotify_rm_watch"), None),
     (Named::OwnWait4, 0, (c::__NR_wait4, c"__x64_sys_wait4"), None),
@@ -281,7 +284,7 @@ fn named(call: Named, number: u32, pid: i32, a: &[u64; 4]) -> (Named, i32) {
         (_, c::__NR_prctl) => only_if(is_first(c::PR_SET_PTRACER)),
         (OwnNewGroup, _) if pid != 0 => pid,
         (OwnParent | OwnGroup | OwnNewGroup | OwnNewSession | OwnSocket, _) => me(),
-        (OwnWatch | OwnUnwatch | OwnWait4 | OwnWaitId, _) => me(),
+        (OwnWatch | OwnUnwatch | OwnWait4 | OwnWaitId | OwnHostName, _) => me(),
         (PidfdSend | LocalPidfd, _) => pidfd::process_of(pid as u32) as i32,
         // The priority of a process group or of a user concerns only this node.
         (GetPriority | SetPriority, _) => only_if(is_first(c::PRIO_PROCESS)),

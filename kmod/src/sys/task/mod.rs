@@ -8,6 +8,7 @@ mod facts;
 pub mod family;
 pub mod groups;
 mod history;
+pub mod host_name;
 pub mod identity;
 pub mod keys;
 pub mod later;
@@ -180,6 +181,12 @@ impl TaskRef {
 
     pub(super) fn as_ptr(&self) -> *mut RawTask {
         self.0.as_ptr()
+    }
+
+    /// Whether it has executed a program since its fork.
+    pub fn has_executed(&self) -> bool {
+        // SAFETY: The task is referenced.
+        unsafe { (&raw const (*self.as_ptr()).flags).read_volatile() & c::PF_FORKNOEXEC == 0 }
     }
 
     /// Its thread ID.

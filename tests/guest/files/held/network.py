@@ -94,7 +94,7 @@ def pass_a_file(one, other):
 
 def main():
     name = f"{tempfile.gettempdir()}/network.{os.getpid()}"
-    machine = os.uname().nodename
+    machine = open("/proc/sys/kernel/hostname").read().strip()
     listening = socket.create_server(TCP)
     early = connected(listening)
     early[0].sendall(b"sent before")
@@ -139,7 +139,7 @@ def main():
         talk(*connected(listening))
         os._exit(7 if os.getpgrp() == group and os.getsid(0) == session else 8)
     assert os.waitpid(child, 0)[1] == 7 << 8
-    print(f"from {machine} on {os.uname().nodename}", flush=True)
+    print(f"from {machine} on {open('/proc/sys/kernel/hostname').read().strip()}", flush=True)
     sys.exit(33)
 
 
