@@ -9,13 +9,17 @@ use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::puppet::{Puppet, Syscall, SCRATCH_BYTES};
 use crate::sys::fs::file::Held;
 use crate::sys::fs::queue::MAX_MESSAGE_BYTES;
+use crate::sys::mm::caller::Caller;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::sync::work::random_nonzero;
+use crate::sys::task;
 use kernel::str::CString;
 use kernel::sync::Arc;
 use zerocopy::{FromBytes, IntoBytes};
 
+const RLIMIT_MSGQUEUE: u32 = 12;
+const USUAL_LIMIT: u64 = 819_200;
 const _: () = assert!(MAX_MESSAGE_BYTES as u64 <= SCRATCH_BYTES);
 
 pub(super) struct Queue;
@@ -60,9 +64,19 @@ fn open(puppet: &Arc<Puppet>, head: &QueueState, name: &[u8]) -> Result<Held> {
         s,
     ];
     let data = joined(&[limits.as_bytes(), name, b"\0"])?;
-    let file = created(puppet, Syscall::new(nr::MQ_OPEN, &arguments).with(s, data))?;
+    // A process may have lowered its limit since it created the queue.
+    let limit = puppet.ask(|| {
+        let limit = Caller::new()?.process_state().rlim[RLIMIT_MSGQUEUE as usize];
+        task::set_rlimit(RLIMIT_MSGQUEUE, limit.map(|bytes| bytes.max(USUAL_LIMIT)));
+        Ok(limit)
+    })?;
+    let file = created(puppet, Syscall::new(nr::MQ_OPEN, &arguments).with(s, data));
+    let user = puppet.ask(move || {
+        task::set_rlimit(RLIMIT_MSGQUEUE, limit);
+        Ok(task::creds()?.0.fsuid)
+    })?;
+    let file = file?;
     // The tracer of a deputy may have put another file in its place.
-    let user = puppet.ask(|| Ok(crate::sys::task::creds()?.0.fsuid))?;
     (file.queue_limits().is_some() && file.own().owner == user)
         .then_some(file)
         .ok_or(EPERM)
