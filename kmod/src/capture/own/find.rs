@@ -149,7 +149,7 @@ impl OwnFiles {
         for f in found {
             let look = own.look_at(&f.file, together);
             let inode = f.file.inode();
-            let replaced = super::replaced::kind_of(&f.file, together)?;
+            let replaced = super::replaced::kind_of(&f.file, together.target, together.has)?;
             let Some(kind) = replaced.or(OwnKind::from_u32(look.kind)) else {
                 staying.try_create_and_insert((inode.device(), inode.ino), (), GFP_KERNEL)?;
                 continue;

@@ -2,8 +2,8 @@
 
 //! Open files that the target replaces with others, which serve the program as well.
 
-use super::Together;
 use crate::image::OwnKind;
+use crate::link::Target;
 use crate::proto::file::{flag, FileKind, MAX_PATH_BYTES};
 use crate::proto::node_file::{is_node_file, process_in};
 use crate::proto::wire::since;
@@ -14,8 +14,12 @@ const READ_BY_ALL: u32 = 0o004;
 
 /// The kind of such a file. As long as this node lives, a file that can be forwarded is better than any other.
 #[inline(never)]
-pub(super) fn kind_of(file: &Held, together: &Together<'_>) -> Result<Option<OwnKind>> {
-    let (target, only_names) = (together.target, file.flags() & flag::PATH != 0);
+pub(super) fn kind_of(
+    file: &Held,
+    target: &Target,
+    moves: &dyn Fn(u32) -> bool,
+) -> Result<Option<OwnKind>> {
+    let only_names = file.flags() & flag::PATH != 0;
     if file.is_deleted_directory() {
         return Ok(target
             .has(since::DELETED_DIRECTORIES)
@@ -30,7 +34,7 @@ pub(super) fn kind_of(file: &Held, together: &Together<'_>) -> Result<Option<Own
     };
     path.truncate(n);
     // A program such as htop is looking at a process that the target does not have, as if that had just ended.
-    let is_stranger = process_in(&path).is_some_and(|pid| pid != 1 && !(together.has)(pid));
+    let is_stranger = process_in(&path).is_some_and(|pid| pid != 1 && !moves(pid));
     if is_stranger && file.is_of_kernel() && FileKind::Directory.admits(facts.mode) {
         return Ok(Some(OwnKind::Deleted));
     }
