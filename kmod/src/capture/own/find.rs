@@ -298,7 +298,9 @@ impl OwnFiles {
                     look.owner == together.user() && together.target.has(since::MESSAGE_QUEUES);
                 can && has_all && (is_alone || !together.stand_still)
             }
-            OwnKind::Ring => super::rings::judge(f, is_alone, together)?,
+            OwnKind::Ring => {
+                super::rings::judge(f, is_alone, together.target, together.stand_still)?
+            }
             OwnKind::Listener => is_alone && together.target.for_good,
             OwnKind::Path => is_alone && together.has_path(&f.file),
             // It has nothing that several could share.

@@ -3,8 +3,9 @@
 //! Which rings of io_uring can move: those that are idle, and consist only of their memory.
 
 use super::super::flags::{VM_MAYSHARE, VM_MIXEDMAP, VM_NOT_CARRIED};
-use super::{Found, Judged, OwnFiles, Refusal, Together};
+use super::{Found, Judged, OwnFiles, Refusal};
 use crate::image::OwnKind;
+use crate::link::Target;
 use crate::proto::uapi::Reason;
 use crate::proto::wire::since;
 use crate::sys::fs::ring::{begins_part, PlainRing};
@@ -30,7 +31,7 @@ pub(crate) fn busy_ring(fd: u32) -> Refusal {
 
 /// Checks that a ring can move. None can stay.
 #[inline(never)]
-pub(super) fn judge(f: &Found, is_alone: bool, together: &Together<'_>) -> Judged<bool> {
+pub(super) fn judge(f: &Found, is_alone: bool, target: &Target, stand_still: bool) -> Judged<bool> {
     let no = |reason, why: &[u8]| Err(Refusal::named(reason, f.fd.into(), why));
     let Ok(ring) = PlainRing::of(&f.file) else {
         return no(
@@ -38,10 +39,10 @@ pub(super) fn judge(f: &Found, is_alone: bool, together: &Together<'_>) -> Judge
             b"io_uring with a flag such as SQPOLL or SINGLE_ISSUER",
         );
     };
-    if !together.target.has(since::RINGS) {
+    if !target.has(since::RINGS) {
         return no(Reason::OlderModule, b"io_uring");
     }
-    if together.stand_still && !is_alone {
+    if stand_still && !is_alone {
         return Err(passing(f.fd, b"io_uring that a process uses which stays"));
     }
     for _ in 0..LOOKS {
@@ -52,7 +53,7 @@ pub(super) fn judge(f: &Found, is_alone: bool, together: &Together<'_>) -> Judge
                     b"io_uring with registered files, buffers or settings",
                 );
             }
-            Err(_) if together.stand_still => break,
+            Err(_) if stand_still => break,
             Err(e) if e == EBUSY => task::sleep_ms(PAUSE_MS),
             _ => return Ok(true),
         }
