@@ -46,7 +46,7 @@ pub(super) fn judge_memory(memory: &Memory, own: &OwnFiles, converted: &[Inode])
     let (vmas, paths) = mappings(memory, own)?;
     for v in &vmas {
         // Mappings whose pages are still on their way have special flags for a while.
-        if v.flags & VM_MIXEDMAP != 0 {
+        if v.flags & VM_MIXEDMAP != 0 && path_of(v, &paths) != b"anon_inode:[io_uring]" {
             continue;
         }
         let is_mapped = |i: &Inode| (i.device(), i.ino) == ((v.major, v.minor), v.ino);
