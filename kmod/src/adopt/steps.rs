@@ -189,7 +189,8 @@ fn restore_process(site: &Site<'_>, native: Native) -> Result {
                 let number = crate::image::OwnFile::number_of_cwd(p.process.pid);
                 match files::Common::own(&*own_files, number.into()) {
                     Ok(deleted) => deleted.enter_deleted()?,
-                    Err(_) => rights::enter_directory(&p, &expected).inspect_err(|_| progress.blame(p.cwd))?,
+                    Err(_) => rights::enter_directory(&p, &expected)
+                        .inspect_err(|_| progress.blame(p.cwd))?,
                 }
             }
             crate::process::devices::keep(&p.devices)?;
