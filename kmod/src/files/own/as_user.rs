@@ -16,6 +16,11 @@ impl Creator<'_> {
     /// trace it.
     pub(super) fn as_user<T>(&self, f: impl FnOnce() -> Result<T>) -> Result<T> {
         let Some(creds) = self.creds else { return f() };
+        // At home, the file of another member may be created by a deputy that its user controls.
+        let (own, _) = self.puppet.ask(task::creds)?;
+        if own.uid != 0 || own.euid != 0 || creds.cap_permitted & !own.cap_permitted != 0 {
+            return Err(EPERM);
+        }
         let mut groups = KVec::new();
         groups.extend_from_slice(self.groups, GFP_KERNEL)?;
         let before = self.puppet.ask(SavedCreds::of_caller)?;
