@@ -39,6 +39,7 @@ const PROGRAMS: &[&str] = &[
     "owner",
     "root-group",
     "root-session",
+    "small-kinds",
 ];
 
 /// How many twins one command runs.
