@@ -85,6 +85,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-convoy", convoys::bonds),
         Test::new("drain-convoy-stays", convoys::one_stays),
         Test::new("drain-convoy-logins", attach::convoy),
+        Test::new("drain-convoy-tcp", convoys::tcp),
         Test::new("drain-fetch", convoys::fetched),
         Test::new("drain-no-room", no_room),
         Test::new("drain-verdict", verdict::losses),

@@ -160,7 +160,10 @@ impl Drainer {
         let move_one = move |convoy| {
             let (drainer, to) = (Arc::clone(self), to.clone());
             async move {
-                convoys::or_one_by_one(convoy, |all| drainer.move_home(user, all, home, &to)).await
+                convoys::or_one_by_one(convoy, convoys::is_impossible, |all| {
+                    drainer.move_home(user, all, home, &to)
+                })
+                .await
             }
         };
         move_each(all, to, move_one).await;

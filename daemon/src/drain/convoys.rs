@@ -25,10 +25,10 @@ pub(super) fn about(user: User, convoy: &[Program]) -> Result<About, Failure> {
     let pids = Vec::from_iter(convoy.iter().map(|p| p.pid));
     let (first, others) = pids.split_first().ok_or(Failure::NoProcess(0))?;
     let too_many = || {
-        Failure::Unavailable(format!(
-            "more than {} programs belong together",
-            MAX_COMPANIONS + 1
-        ))
+        Failure::refused(
+            Reason::TooLarge,
+            format!("more than {} programs belong together", MAX_COMPANIONS + 1),
+        )
     };
     Ok(About {
         for_good: true,
@@ -67,6 +67,11 @@ fn may_need_others(failure: &Failure) -> bool {
         Reason::SysvIpc,
     ];
     matches!(failure, Failure::Refused(r) if shared.contains(&r.reason))
+}
+
+/// Whether a convoy was refused for being one. Nothing else parts programs that can as well stay where they are.
+pub(super) fn is_impossible(failure: &Failure) -> bool {
+    matches!(failure, Failure::Refused(r) if [Reason::TooLarge, Reason::OlderModule].contains(&r.reason))
 }
 
 impl Drainer {
@@ -120,9 +125,11 @@ impl Drainer {
     }
 }
 
-/// Has `move_all` move a convoy. If that fails, it tries again without the programs that have ended, and then with each alone.
+/// Has `move_all` move a convoy. If that fails, it tries again without the programs that have ended, and then with each alone,
+/// if they `may_part` for that reason.
 pub(super) async fn or_one_by_one<F>(
     mut convoy: Vec<Program>,
+    may_part: fn(&Failure) -> bool,
     move_all: impl Fn(Vec<Program>) -> F,
 ) -> Vec<Drained>
 where
@@ -142,6 +149,14 @@ where
                 failure = (ended == 0).then_some(f);
             }
         }
+    }
+    if let Some(f) = failure.as_ref().filter(|f| !may_part(f)) {
+        let stays = |program: &Program| {
+            let mut report = stays_for(program.clone(), f);
+            note(&mut report, &convoy, None);
+            report
+        };
+        return convoy.iter().map(stays).collect();
     }
     let mut reports = Vec::new();
     for program in &convoy {

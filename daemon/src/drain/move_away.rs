@@ -15,6 +15,7 @@ use super::{Drainer, convoys, losses};
 use crate::drain::{ledger, local_files};
 use crate::migration::plan::MovePlan;
 use crate::migration::plan::capacity::NO_ROOM;
+use crate::migration::plan::ports::PORT_IN_USE;
 use crate::migration::steps::Phase;
 use crate::placement::About;
 use crate::placement::reports::{ToCaller, send_all, stays, stays_for};
@@ -62,6 +63,8 @@ struct Targets<'a> {
     refusals: BTreeSet<String>,
     /// Whether one of them lacks room for it.
     lacks_room: bool,
+    /// Whether one of them has a port of it in use.
+    lacks_port: bool,
 }
 
 impl<'a> Targets<'a> {
@@ -81,6 +84,7 @@ impl<'a> Targets<'a> {
             second_best: Vec::new(),
             refusals: BTreeSet::new(),
             lacks_room: false,
+            lacks_port: false,
         })
     }
 
@@ -117,6 +121,7 @@ impl<'a> Targets<'a> {
         let text = Vec::from_iter(std::mem::take(&mut self.refusals)).join("; ");
         Err(match self.lacks_room {
             true => Failure::declined(NO_ROOM, text),
+            false if self.lacks_port => Failure::declined(PORT_IN_USE, text),
             false => Failure::Unavailable(text),
         })
     }
@@ -134,6 +139,7 @@ impl<'a> Targets<'a> {
 
     fn note(&mut self, refusal: &Failure) {
         self.lacks_room |= refusal.declined_as() == Some(NO_ROOM);
+        self.lacks_port |= refusal.declined_as() == Some(PORT_IN_USE);
         self.refusals.insert(refusal.to_string());
     }
 
@@ -175,7 +181,10 @@ impl Drainer {
         convoy: Vec<Program>,
         to: &ToCaller,
     ) -> Vec<Drained> {
-        let reports = convoys::or_one_by_one(convoy, |all| self.move_away(moves, all, to)).await;
+        // A client that went alone would find a stranger at the port of its server.
+        let may_part: fn(&Failure) -> bool = |f| f.declined_as() != Some(PORT_IN_USE);
+        let reports =
+            convoys::or_one_by_one(convoy, may_part, |all| self.move_away(moves, all, to)).await;
         for report in &reports {
             moves.ledger().watch(report);
         }

@@ -140,3 +140,18 @@ pub(super) fn fetched(cluster: &Cluster) -> Result<()> {
     cluster.sh(N3, "grep @fetched /proc/net/unix")?;
     end_jobs(cluster)
 }
+
+/// A client stays with its server while the other nodes have the server's port in use. Then both move.
+pub(super) fn tcp(cluster: &Cluster) -> Result<()> {
+    let listen = "import _socket; s = _socket.socket(); s.setsockopt(1, 2, 1); s.bind(('127.0.0.1', 7451)); s.listen()";
+    let code = format!(
+        "{listen}\nc = _socket.socket(); c.connect(s.getsockname()); connected(c.detach(), s._accept()[0])"
+    );
+    cluster.on_all(&[N2, N3], |on| super::job_on(cluster, on, listen, ""))?;
+    let all = start(cluster, &code)?;
+    let stays = format!("{} job (user 1000) stays", all[1]);
+    must_say(cluster, "drain n1", 1, &[&stays, "is not free"])?;
+    must_talk(cluster, N1, all[0])?;
+    end_jobs(cluster)?;
+    there_and_back(cluster, &code.replace("7451", "7452"), 1)
+}

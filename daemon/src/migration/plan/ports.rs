@@ -20,6 +20,9 @@ use crate::process::{proc, ties};
 use crate::sys;
 use crate::transport::messages::plan::{MAX_PATHS, Port};
 
+/// The code of a refusal because a port is not free at the target.
+pub const PORT_IN_USE: &str = "port-in-use";
+
 /// How many ports of one program a report names.
 const MAX_NAMED: usize = 64;
 
@@ -69,7 +72,7 @@ fn name(port: &Port) -> String {
 
 /// The refusal of a node on which the port with this name is not free.
 pub fn in_use(node: NodeId, name: &str) -> Failure {
-    Failure::declined("port-in-use", format!("{name} is not free on {node}"))
+    Failure::declined(PORT_IN_USE, format!("{name} is not free on {node}"))
 }
 
 /// Whether a socket can be bound like this one on this node, without sharing its port.
