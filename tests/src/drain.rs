@@ -118,6 +118,7 @@ pub fn tests() -> Vec<Test> {
             services::services(cluster, || Ok(()))
         })
         .on(Leg::Systemd),
+        Test::new("drain-journal", services::journal).on(Leg::Systemd),
         Test::new("rolling-reboot", rolling::reboot).on(Leg::Systemd),
         Test::new("drain-logins", logins::stay).on(Leg::Systemd),
         Test::new("drain-trouble", trouble::trouble).on(Leg::Systemd),

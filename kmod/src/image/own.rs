@@ -42,6 +42,8 @@ numbered! {
         Log = 80,
         /// One of the other [`OwnKind::Memory`], [`OwnKind::Copy`], [`OwnKind::Terminal`] or [`OwnKind::Fifo`] files, opened once more.
         Again = 11,
+        /// A new stream to the journal of the target.
+        Journal = 95,
         /// A file of `/proc` about one of the processes.
         Proc = 12,
         /// An idle ring of io_uring(7). Its contents have the offsets with which it is mapped.
@@ -85,6 +87,7 @@ impl OwnKind {
             Self::NodeFile => "file of the node",
             Self::Deleted => "deleted directory",
             Self::Queue => "message queue",
+            Self::Journal => "stream to the journal",
             Self::Process => "pidfd",
             Self::Terminal => "terminal",
             Self::Path | Self::Proc | Self::Copy | Self::Equal => "file",

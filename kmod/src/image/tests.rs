@@ -280,6 +280,7 @@ fn every_kind_of_file_is_documented() {
                 "named pipe that was deleted, or that a process tree has open at both ends on a shared file system",
                 "moves",
             ),
+            OwnKind::Journal => ("output to the journal, in a drain", "opened there"),
             OwnKind::Event => ("`eventfd`", "moves"),
             OwnKind::Timer => ("`timerfd`", "moves"),
             OwnKind::Signals => ("`signalfd`", "moves"),

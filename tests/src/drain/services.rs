@@ -4,7 +4,7 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::{Counter, SHUT_DOWN, drain, find};
+use super::{Counter, SHUT_DOWN, as_user, drain, end_jobs, find, spawn};
 use crate::harness::cluster::{Cluster, Kind, N1, N2};
 use crate::harness::host::eventually;
 use crate::harness::members::{SOON, ok};
@@ -158,6 +158,31 @@ pub(crate) fn services(cluster: &Cluster, meanwhile: impl FnOnce() -> Result<()>
         runuser -u user -- sh -c 'rm -f /home/user/counts-*'; systemctl daemon-reload"
     );
     cluster.sh(N1, &clean).map(drop)
+}
+
+/// Output to the journal goes on in that of the new node, in the name of its user, and is no loss.
+pub(super) fn journal(cluster: &Cluster) -> Result<()> {
+    let talk = r#"systemd-cat perl -e '$| = 1; $SIG{USR1} = sub { print "<4>line ", ++$n, "\n" }; $0 = "job"; sleep while 1'"#;
+    let start = spawn(talk) + "; until grep -qx job /proc/$!/comm; do sleep 0.2; done";
+    let pid = as_user(cluster, N1, &start)?;
+    cluster.sh(N1, "ssictl node cordon n3")?;
+    for (line, words, on) in [
+        ("line 1", "drain --dry-run n1", N1),
+        ("line 2", "drain n1", N2),
+        ("line 3", "node uncordon n1 --bring-back", N1),
+    ] {
+        let command = ["sh", "-c", &format!("ssictl {words} 2>&1")];
+        let said = ok(cluster.exec_with(N2, &command, b"", SHUT_DOWN)?)?;
+        ensure!(said.contains(&pid) && !said.contains("journal"), "{said}");
+        cluster.sh(on, &format!("kill -USR1 {pid}"))?;
+        eventually(SOON, || {
+            let show = format!("journalctl -o cat _PID={pid} _UID=1000 PRIORITY=4");
+            let shown = cluster.sh(on, &show)?;
+            Ok((!shown.ends_with(line)).then(|| format!("after `{words}`, {on} has {shown:?}")))
+        })?;
+    }
+    cluster.sh(N1, "ssictl node uncordon n3")?;
+    end_jobs(cluster)
 }
 
 fn only_named_ones_would_move(

@@ -328,9 +328,8 @@ impl OwnFiles {
                 is_for_reading && process.is_some_and(together.has)
             }
             // Found later.
-            OwnKind::Again | OwnKind::Copy | OwnKind::Equal | OwnKind::Reset | OwnKind::Log => {
-                false
-            }
+            OwnKind::Log | OwnKind::Journal => false,
+            OwnKind::Again | OwnKind::Copy | OwnKind::Equal | OwnKind::Reset => false,
             OwnKind::Event
             | OwnKind::Timer
             | OwnKind::Epoll

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
 //! Open files that need not stay although they belong to this node: those that are only read, those of sssd's client, and
-//! sudo's sockets for logs.
+//! sockets for logs.
 
 use super::copies::{data_bytes, Holder, Original, Record};
 use super::{Judged, OwnFiles, Together};
 use crate::base::bytes::joined;
-use crate::files::own::{is_idle_log, log_of};
+use crate::files::own::{is_idle_log, log_of, JOURNAL_SOCKET};
 use crate::image::{Kind, OwnFile, OwnKind};
 use crate::linux::{POLLERR, POLLIN};
 use crate::proto::account_cache::{self, SSSD_SOCKET};
@@ -67,7 +67,8 @@ impl OwnFiles {
             for d in together.descriptors(*pid, t)? {
                 let old = seen.try_create_and_insert(d.file.identity(), (), GFP_KERNEL)?;
                 if old.is_none() && names.find(&d.file).is_none() {
-                    let is_log = d.cloexec && is_idle_log(&d.file, t);
+                    let is_log = d.cloexec && is_idle_log(&d.file, t)
+                        || together.target.for_good && d.file.has_peer(JOURNAL_SOCKET);
                     staying.push((d.file, *t, is_log), GFP_KERNEL)?;
                 }
             }
@@ -156,6 +157,7 @@ impl OwnFiles {
             let (kind, copy, path): (_, _, &[u8]) = match original {
                 None => match log_of(&one.file) {
                     Some(index) => (OwnKind::Log, index, &[]),
+                    None if one.file.has_peer(JOURNAL_SOCKET) => (OwnKind::Journal, 0, &[]),
                     None => (OwnKind::Reset, 0, &[]),
                 },
                 Some(file) if file.is_among(equal) => (OwnKind::Equal, 0, file.name()),

@@ -16,6 +16,7 @@ mod event;
 mod fifo;
 mod inet;
 mod inotify;
+mod journal;
 mod listener;
 mod log;
 mod memory;
@@ -42,6 +43,7 @@ pub use copy::next_to_copy;
 pub use deleted::deleted_state;
 pub use epoll::{entries_of, Descriptors};
 pub use inotify::{has_same_events, watch_again, watched_by, watcher_state};
+pub use journal::JOURNAL_SOCKET;
 pub use log::{is_idle_log, log_of};
 pub use memory::{next_data, shared_name_in};
 pub use object::Object;
@@ -134,6 +136,7 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
         OwnKind::Inotify => &inotify::Watcher,
         OwnKind::Socket => &socket::Socket,
         OwnKind::Listener => &listener::Listener,
+        OwnKind::Journal => &journal::Journal,
         OwnKind::Inet => &inet::Inet,
         OwnKind::Process => &process::Process,
         OwnKind::Terminal => &terminal::Terminal,
