@@ -54,6 +54,7 @@ impl<'a> Programs<'a> {
             verdicts: verdicts.collect(),
         };
         programs.ask(N1, "at the start")?;
+        programs.quit_bubblewrap()?;
         cluster.on_all(&[N1, N2], |on| cluster.sh(on, UPGRADE))?;
         Ok(programs)
     }
@@ -100,14 +101,27 @@ impl<'a> Programs<'a> {
         Ok(())
     }
 
-    /// Ends all that the person has on n1.
-    pub(crate) fn end(&self) -> Result<()> {
-        let user = self.user;
-        let end = format!(
-            "while pkill -KILL -u {user}; do sleep 1; done
-            find /tmp /var/tmp /dev/shm -mindepth 1 -user {user} -prune -exec rm -rf {{}} +"
-        );
-        self.cluster.sh(N1, &end).map(drop)
+    /// Ends the programs on n1 whose names match a pattern of the shell.
+    pub(crate) fn end(&self, names: &str) -> Result<()> {
+        let find = format!("find /proc/[0-9]*/cwd -lname '*/everyday/{names}' | cut -d / -f 3");
+        self.cluster
+            .sh(N1, &format!("kill -KILL $({find}); true"))
+            .map(drop)
+    }
+
+    /// bubblewrap cannot move. The person learns that beforehand, and quits it.
+    fn quit_bubblewrap(&mut self) -> Result<()> {
+        if let Some(Ok(_)) = self.verdicts.get("bubblewrap") {
+            let why = "ssictl why $(pgrep -ox bwrap) --to n2 2>&1 || true";
+            let said = self.cluster.sh(N1, why)?;
+            eprintln!("      bubblewrap does NOT go on: {said}");
+            match said.contains("namespace") {
+                true => self.verdicts.remove("bubblewrap"),
+                false => self.verdicts.insert("bubblewrap".into(), Err(said)),
+            };
+            self.end("bubblewrap")?;
+        }
+        Ok(())
     }
 }
 

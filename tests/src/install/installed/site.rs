@@ -240,7 +240,7 @@ pub(super) fn with_all_programs(cluster: &Cluster) -> Result<()> {
     programs.must_have_survived()?;
     ensure!(back.ends_with(" came back to n1"), "not all came back");
     must_be_safe(&drained)?;
-    programs.end()
+    programs.end("*")
 }
 
 /// After the drain, the programs give their `first` answers on n2, and on n1 when they are back.
