@@ -21,6 +21,10 @@ use crate::harness::proc::{End, Io, Proc, Start};
 
 const ANNA: u32 = 5000;
 
+/// The everyday programs that she runs besides. They need no larger disk image.
+const BESIDES: &str =
+    "r-tempfile,tempdir,mktemp,manager,r-cluster,sqlite-wal,deleted,flock,top,sudo,service";
+
 const FILE_SERVER: &str = "set -e
     install -d -m 700 -o 5000 -g 5000 /home/anna
     echo '/home n1(rw,sync,no_subtree_check) n2(rw,sync,no_subtree_check)' >/etc/exports
@@ -182,9 +186,9 @@ fn visit(cluster: &Cluster, said: &[String]) -> Result<String> {
 
 /// Drains n1 with the commands of the guide. Returns what they have said.
 fn drain(cluster: &Cluster) -> Result<String> {
-    let said = type_in(cluster, N1, "## Reboot a server", 0)?;
+    let said = administer(cluster, 0)?;
     let parts = [
-        "2 would move, 0 would stay",
+        " would move, 0 would stay",
         "tmux: server (user 5000) moved to n2",
         "screen (user 5000) moved to n2",
     ];
@@ -207,11 +211,15 @@ pub(super) fn reboot_server(cluster: &Cluster) -> Result<()> {
     cluster.sh(N2, "! grep /home/anna /proc/mounts")?;
 
     let of_r = cluster.sh(N1, "ls -d /tmp/Rtmp*")?;
+    let mut programs = Programs::start(cluster, "anna", BESIDES)?;
     done("her programs run");
     let said = drain(cluster)?;
     done("n1 is drained");
     cluster.sh(N2, &format!("test -d {of_r}"))?;
-    outlive(cluster, &first).with_context(|| format!("after this drain: {said}"))?;
+    let moved = said.matches("(user 5000) moved to n2").count();
+    outlive(cluster, &first, &mut programs, moved)?;
+    programs.must_have_survived()?;
+    programs.end("*")?;
     cluster.on_all(&cluster.nodes(), |on| match on {
         SERVER => cleans_common_tmp(cluster),
         _ => must_forget(cluster, on, ANNA),
@@ -244,7 +252,12 @@ pub(super) fn with_all_programs(cluster: &Cluster) -> Result<()> {
 }
 
 /// After the drain, the programs give their `first` answers on n2, and on n1 when they are back.
-fn outlive(cluster: &Cluster, first: &[String]) -> Result<()> {
+fn outlive(
+    cluster: &Cluster,
+    first: &[String],
+    programs: &mut Programs<'_>,
+    moved: usize,
+) -> Result<()> {
     let job = thread::scope(|scope| {
         let back = scope.spawn(|| reboot(cluster, N1));
         let job = visit(cluster, first);
@@ -264,10 +277,14 @@ fn outlive(cluster: &Cluster, first: &[String]) -> Result<()> {
         N2,
         "grep kept /dev/shm/results; rm /dev/shm/results",
     )?;
+    programs.ask(N2, "after the reboot")?;
 
     whole(cluster, N2, &["n1", "n2"])?;
-    let said = type_in(cluster, N1, "## Reboot a server", 1)?;
-    ensure!(said.ends_with("2 came back to n1"), "{said}");
+    let said = administer(cluster, 1)?;
+    ensure!(
+        said.ends_with(&format!("\n{moved} came back to n1")),
+        "{said}"
+    );
     // The job has started under her service manager on n2, which must outlive her guests there.
     let guests = format!("/sys/fs/cgroup/user.slice/user-{ANNA}.slice/unum-guests-{ANNA}.scope");
     type_script(
@@ -278,6 +295,7 @@ fn outlive(cluster: &Cluster, first: &[String]) -> Result<()> {
     after_logout(cluster, &[N2], ANNA)?;
     cluster.sh(N2, &format!("systemctl is-active user@{ANNA}"))?;
     must_be_as_left(N1, "back")?;
+    programs.ask(N1, "after the return")?;
 
     as_anna(cluster, N1, "tmux kill-server; screen -S work -X quit")?;
     eventually(SOON, || {
