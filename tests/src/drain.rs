@@ -13,6 +13,7 @@ pub(crate) mod locks;
 pub(crate) mod logins;
 mod machine;
 mod mounts;
+mod namespaces;
 mod oom_score;
 mod plan;
 mod ports;
@@ -79,6 +80,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-temporary-obstacles", temporary::obstacles),
         Test::new("drain-temporary-many", temporary::many),
         Test::new("drain-temporary-target-dies", temporary::target_dies),
+        Test::new("unshare-kept", namespaces::kept),
+        Test::new("unshare-refused", namespaces::refused),
         Test::new("drain-stop", stop),
         Test::new("drain-empty", empty::nothing_is_left),
         Test::new("drain-scattered", scattered),

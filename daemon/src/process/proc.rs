@@ -156,7 +156,12 @@ pub fn uids(pid: u32) -> Vec<u32> {
 /// The user IDs with which a process may act. These are its own and, if it has capabilities, that of root. Empty if
 /// they cannot be read.
 pub fn acts_as(pid: u32) -> Vec<u32> {
-    parse_acts_as(&status(pid))
+    let users = |pid| fs::read_link(directory(pid).join("ns/user"));
+    match (users(pid), users(std::process::id())) {
+        // Its capabilities count only there.
+        (Ok(own), Ok(all)) if own != all => uids(pid),
+        _ => parse_acts_as(&status(pid)),
+    }
 }
 
 fn status(pid: u32) -> String {
@@ -243,7 +248,8 @@ fn numbers(status: &str, name: &str) -> Option<Vec<u32>> {
 
 /// The accounts that own a process, without their names. `None` if it does not exist.
 pub fn owner(pid: u32) -> Option<Owner> {
-    parse_owner(&status(pid))
+    let uids = acts_as(pid);
+    parse_owner(&status(pid)).map(|owner| Owner { uids, ..owner })
 }
 
 fn parse_owner(status: &str) -> Option<Owner> {

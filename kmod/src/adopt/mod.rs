@@ -16,6 +16,7 @@ mod ipc;
 mod locks;
 mod memory;
 mod names;
+mod namespaces;
 mod network;
 mod own;
 mod parse;
@@ -300,6 +301,10 @@ pub fn adopt(
     if let Some(misfit) = p.process.started_on.misfit(&machine::machine()) {
         pr_info!("process {pid}: {here} {misfit}\n");
         return Err(ENOEXEC);
+    }
+    // Deputies stay in the namespaces that they have.
+    if at_home && p.namespaces.is_some() {
+        return Err(EPERM);
     }
     match deputies {
         None if at_home => rights::of_child(&p, &leader)?,

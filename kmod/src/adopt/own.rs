@@ -10,6 +10,7 @@ use self::openers::Openers;
 use super::contents::Requests;
 use super::ipc::blame_file;
 use super::names::Findable;
+use super::namespaces::Created;
 use super::network::Described;
 use super::parse::bad;
 use super::progress::Progress;
@@ -80,6 +81,7 @@ pub struct OwnFiles {
     /// The root of the family, or the only process.
     first: u32,
     openers: KBox<Openers>,
+    pub(super) namespaces: Arc<Created>,
     progress: Arc<Progress>,
 }
 
@@ -112,6 +114,7 @@ impl OwnFiles {
             watchers: KVVec::new(),
             first: root.expected.pid,
             openers: Openers::of(images, root)?,
+            namespaces: Created::new()?,
             progress: root.progress.clone(),
         };
         own.of_roots.extend_from_slice(terminals, GFP_KERNEL)?;

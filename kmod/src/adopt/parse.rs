@@ -18,6 +18,7 @@ use zerocopy::FromBytes;
 pub(super) struct Parsed<'a> {
     pub(super) process: ProcessRecord,
     pub(super) groups: &'a [u8],
+    pub(super) namespaces: Option<&'a image::Namespaces>,
     pub(super) filters: KVVec<&'a [u8]>,
     pub(super) auxv: [u64; 64],
     pub(super) exe: Option<&'a [u8]>,
@@ -91,6 +92,7 @@ impl<'a> Parsed<'a> {
             Parsed {
                 process: ProcessRecord::default(),
                 groups: &[],
+                namespaces: None,
                 filters: KVVec::new(),
                 auxv: [0; 64],
                 exe: None,
@@ -219,6 +221,9 @@ impl<'a> Parsed<'a> {
                 // These were created before.
                 Kind::Network => {}
                 Kind::Opener => {}
+                Kind::Namespaces => {
+                    p.namespaces = Some(image::Namespaces::ref_from_bytes(body).map_err(bad)?)
+                }
                 Kind::Seccomp => p.filters.push(body, GFP_KERNEL)?,
                 Kind::OwnFile | Kind::OwnData | Kind::Terminal | Kind::Session => {}
                 Kind::KeptTerminal => {}

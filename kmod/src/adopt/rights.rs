@@ -125,6 +125,11 @@ fn become_user(p: &Parsed<'_>, want_groups: &[u8], q: &Arc<Puppet>) -> Result {
     q.run(chain)
 }
 
+/// Gives a stub the credentials of its process before it has threads.
+pub(super) fn of_leader(p: &Parsed<'_>, expected: &Expected, stub: &Arc<Puppet>) -> Result {
+    become_user(p, expected.counting(p)?.as_bytes(), stub)
+}
+
 /// Gives the threads of a guest their credentials. Returns its supplementary groups, if some of them do not count here.
 ///
 /// # Errors
@@ -135,7 +140,8 @@ pub(super) fn of_guest(
     threads: &[Arc<Puppet>],
 ) -> Result<Option<Arc<Groups>>> {
     let here = expected.counting(p)?;
-    for q in threads {
+    // Those in a user namespace have inherited them.
+    for q in threads.iter().filter(|_| p.namespaces.is_none()) {
         become_user(p, here.as_bytes(), q)?;
     }
     if here.as_bytes() == p.groups {

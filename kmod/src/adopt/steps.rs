@@ -230,12 +230,17 @@ fn create_threads(
     if p.threads.iter().any(|t| t.0.state.has_restart_block()) {
         learn_restarts(leader)?;
     }
-    let choice = if site.at_home && !threads.missing.is_empty() {
+    let choice = if (site.at_home || p.namespaces.is_some()) && !threads.missing.is_empty() {
         let leader = task::TaskRef::find(leader.tid).ok_or(ESRCH)?;
         Some(Choice::new(leader)?)
     } else {
         None
     };
+    // After that: the right to choose must be one outside of the namespace.
+    if let Some(wanted) = p.namespaces {
+        rights::of_leader(p, site.expected, leader)?;
+        site.own_files.namespaces.enter(wanted, leader)?;
+    }
     let Threads {
         present,
         missing,

@@ -346,7 +346,8 @@ impl Snapshot {
 fn collect(itimer: [u64; 2]) -> Result<KBox<Collected>> {
     let me = Caller::new()?;
     let task = TaskRef::find(task::tid()).ok_or(ESRCH)?;
-    let (creds, groups) = task::creds()?;
+    let (mut creds, groups) = task::creds()?;
+    let namespaces = namespaces_of(&task, &mut creds)?;
     let filters = task::seccomp::filters()?;
     if !filters.is_empty() {
         // For its deputies.
@@ -360,6 +361,7 @@ fn collect(itimer: [u64; 2]) -> Result<KBox<Collected>> {
         groups,
         group_list: GroupList::of_caller(),
         filters,
+        namespaces,
         auxv: me.auxv()?,
         actions: task::actions()?,
         cwd: task::cwd()?,
@@ -371,6 +373,29 @@ fn collect(itimer: [u64; 2]) -> Result<KBox<Collected>> {
         tables: SharedTables::default(),
     };
     Ok(KBox::new(c, GFP_KERNEL)?)
+}
+
+/// The caller's own namespaces. Its capabilities count only there, so they are taken out of `creds`.
+#[inline(never)]
+fn namespaces_of(
+    me: &TaskRef,
+    creds: &mut image::Creds,
+) -> Result<Option<KBox<image::Namespaces>>> {
+    if !task::identity::has_other_users() {
+        return Ok(None);
+    }
+    [
+        creds.cap_inheritable,
+        creds.cap_permitted,
+        creds.cap_effective,
+        creds.cap_bset,
+        creds.cap_ambient,
+    ] = [0; 5];
+    creds.securebits = 0;
+    Ok(Some(KBox::new(
+        me.namespaces().map_err(|_| EPERM)?,
+        GFP_KERNEL,
+    )?))
 }
 
 /// The vdso that this kernel has mapped into the process. If the program has unmapped it, the result is not used. Runs in the

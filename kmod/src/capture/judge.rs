@@ -77,8 +77,13 @@ pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
     if f.compat != 0 {
         return no(Reason::Compat);
     }
-    if f.ns_other != 0 {
+    if f.ns_other == 1 {
         return no(Reason::Namespace);
+    }
+    // A deputy would translate the IDs in signals once more, and could not enter another namespace.
+    if f.ns_other != 0 && !target.for_good {
+        let why = b"a user namespace, which can move only in a drain";
+        return Err(Refusal::named(Reason::Namespace, 0, why));
     }
     if f.vfork_child != 0 {
         return no(Reason::VforkChild);

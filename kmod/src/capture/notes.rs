@@ -2,7 +2,7 @@
 
 //! What a stopped process has recorded about itself.
 
-use crate::image::{Creds, Later, PosixTimer, ProcessState, SharedTables};
+use crate::image::{Creds, Later, Namespaces, PosixTimer, ProcessState, SharedTables};
 use crate::puppet::Puppet;
 use crate::sys::prelude::*;
 use crate::sys::task::{Action, GroupList, SigInfo, ThreadState};
@@ -27,6 +27,7 @@ pub(super) struct Collected {
     pub(super) creds: Creds,
     pub(super) groups: KVec<u32>,
     pub(super) group_list: GroupList,
+    pub(super) namespaces: Option<KBox<Namespaces>>,
     pub(super) filters: KVVec<KVVec<u8>>,
     pub(super) auxv: KVec<u64>,
     pub(super) actions: KVec<Action>,

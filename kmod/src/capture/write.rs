@@ -182,6 +182,9 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     let known = processes::get(c.pid.into()).and_then(|p| p.groups());
     let groups = Groups::to_send(known.as_ref(), &shared.groups, &shared.group_list);
     out.record(image::Kind::Groups, &[groups.as_bytes()])?;
+    if let Some(n) = &shared.namespaces {
+        out.record(image::Kind::Namespaces, &[n.as_bytes()])?;
+    }
     for filter in &shared.filters {
         out.record(image::Kind::Seccomp, &[filter])?;
     }

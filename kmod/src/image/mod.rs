@@ -22,6 +22,7 @@ mod later;
 mod lock;
 mod machine;
 mod mapping;
+mod namespaces;
 mod own;
 pub mod policy;
 mod terminal;
@@ -33,6 +34,7 @@ pub use later::*;
 pub use lock::*;
 pub use machine::*;
 pub use mapping::*;
+pub use namespaces::*;
 pub use own::*;
 pub use terminal::*;
 pub use thread::*;
@@ -84,6 +86,8 @@ numbered! {
         Opener = 80,
         /// A seccomp filter of all threads: its flags for seccomp(2) (`u64`), then its program. The oldest one comes first.
         Seccomp = 81,
+        /// [`Namespaces`]. The [`Creds`] of such a process have no capabilities.
+        Namespaces = 82,
         /// Auxiliary vector: `u64` each.
         Auxv = 3,
         /// Path of the program.

@@ -85,6 +85,7 @@ pub const INOTIFY_ADD_WATCH: u64 = c::__NR_inotify_add_watch as u64;
 pub const INOTIFY_RM_WATCH: u64 = c::__NR_inotify_rm_watch as u64;
 pub const MIGRATE_PAGES: u64 = c::__NR_migrate_pages as u64;
 pub const UNSHARE: u64 = c::__NR_unshare as u64;
+pub const SETNS: u64 = c::__NR_setns as u64;
 pub const SET_ROBUST_LIST: u64 = c::__NR_set_robust_list as u64;
 pub const SPLICE: u64 = c::__NR_splice as u64;
 pub const MOVE_PAGES: u64 = c::__NR_move_pages as u64;

@@ -126,6 +126,7 @@ impl OwnFiles {
                     own.find_read(together)?;
                 }
                 own.find_openers(together)?;
+                own.judge_namespaces(together)?;
                 return Ok(own);
             }
         }

@@ -23,6 +23,7 @@
 #include "sys/fs/file.h"
 #include "sys/fs/ring.h"
 #include "sys/net/network.h"
+#include "namespaces.h"
 #include "task.h"
 #include "view.h"
 
@@ -186,13 +187,15 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 	cred = __task_cred(t);
 	f->uid = from_kuid(&init_user_ns, cred->uid);
 	if (cred->user_ns != &init_user_ns)
-		f->ns_other = 1;
+		f->ns_other = 2;
 	rcu_read_unlock();
 	if (!f->kthread && is_jailed(t))
 		f->ns_other = 1;
 	task_lock(t);
 	ns = t->nsproxy;
-	if (!ns || ns->uts_ns != init_task.nsproxy->uts_ns || ns->ipc_ns != init_task.nsproxy->ipc_ns ||
+	if (ns && !f->ns_other && (ns->uts_ns != init_task.nsproxy->uts_ns || ns->ipc_ns != init_task.nsproxy->ipc_ns))
+		f->ns_other = 1;
+	if (!ns || !ssi_mounts_are_roots(ns->mnt_ns) ||
 	    (ns->net_ns != init_task.nsproxy->net_ns && !ssi_network_is_own(ns->net_ns)) ||
 	    ns->pid_ns_for_children != init_task.nsproxy->pid_ns_for_children)
 		f->ns_other = 1;
@@ -209,7 +212,7 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 	strscpy_pad(f->comm, t->comm, sizeof(f->comm));
 	task_unlock(t);
 	/* In a user namespace there may be mounts whose lookup never ends, so such tasks are not looked up. */
-	if (other_mounts && !f->ns_other && !is_in_session(t))
+	if (other_mounts && f->ns_other != 1 && !is_in_session(t))
 		f->ns_other = 1;
 }
 

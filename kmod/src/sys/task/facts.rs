@@ -18,6 +18,7 @@ pub struct Facts {
     /// Bit 0: a filter; bit 1: it handles system calls itself (syscall user dispatch); bit 2: strict mode; bit 3: its threads
     /// have different filters.
     pub seccomp: u32,
+    /// 1: it has a namespace or a root directory that cannot move; 2: it has a user namespace, which may.
     pub ns_other: u32,
     pub compat: u32,
     pub vfork_child: u32,

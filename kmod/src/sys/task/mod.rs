@@ -14,6 +14,7 @@ pub mod keys;
 pub mod later;
 pub mod machine;
 pub mod mounts;
+pub mod namespaces;
 mod process;
 mod registers;
 mod restart;
