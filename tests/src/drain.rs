@@ -77,6 +77,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("sudo-guards", sudo::guards),
         Test::new("sudo-openers", sudo::openers),
         Test::new("drain-temporary", temporary::files),
+        Test::new("drain-temporary-fork-server", temporary::fork_server),
+        Test::new("drain-temporary-sockets", temporary::sockets),
         Test::new("drain-temporary-obstacles", temporary::obstacles),
         Test::new("drain-temporary-many", temporary::many),
         Test::new("drain-temporary-target-dies", temporary::target_dies),

@@ -313,6 +313,16 @@ aligned! {
         pub of_node: u32,
     }
 
+    /// Follows the state of [`OwnKind::Socket`] for each end, unless it is a pair without names.
+    pub struct SocketName {
+        /// 1 if it has no other end yet.
+        pub is_unconnected: u16,
+        /// Length of the name.
+        pub name_bytes: u16,
+        /// What getsockname(2) gives as its path.
+        pub name: [u8; 108],
+    }
+
     /// State of [`OwnKind::Path`] and [`OwnKind::Fifo`]; the path follows, if there is one.
     #[derive(Default)]
     pub struct PathState {

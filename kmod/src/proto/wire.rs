@@ -86,6 +86,8 @@ pub mod since {
     pub const RINGS: u16 = 7;
     /// Processes keep the device numbers of NFS.
     pub const DEVICES: u16 = 7;
+    /// Unix sockets move that have a name and a connection, or neither.
+    pub const SOCKET_NAMES: u16 = 7;
     /// Processes that leave for good take their [`FileLock`](crate::image::FileLock)s along.
     pub const LOCKS: u16 = 7;
     /// They also take their [`Deleted`](crate::image::Kind::Deleted) files along.

@@ -105,6 +105,42 @@ def listening():
             assert os.listdir(new) == ["s"]
 
 
+def connected():
+    """Like a manager of `multiprocessing` and its client. Another socket is connected only later."""
+    name = tempfile.mkdtemp() + "/socket"
+    server, client = socket.create_server(name, family=socket.AF_UNIX), socket.socket(socket.AF_UNIX)
+    client.connect(name)
+    accepted = server.accept()[0]
+    while True:
+        client.send(b"old")
+        with socket.socket(socket.AF_UNIX) as later:
+            yield
+            later.connect(name)
+            server.accept()[0].close()
+        assert (client.getpeername(), accepted.getsockname(), client.getsockname()) == (name, name, "")
+        accepted.send(accepted.recv(9))
+        assert client.recv(9) == b"old"
+
+
+def add(lock, counter):
+    with lock:
+        counter.value += 1
+
+
+def served():
+    """Workers come from a fork server, which listens in a temporary directory. They open a semaphore by its name."""
+    from multiprocessing import get_context
+
+    context = get_context("forkserver")
+    lock, counter = context.Lock(), context.RawValue("l", 0)
+    for n in range(1, 99):
+        worker = context.Process(target=add, args=(lock, counter))
+        worker.start()
+        worker.join()
+        assert (worker.exitcode, counter.value) == (0, n)
+        yield
+
+
 def main():
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
     uses = {name: globals()[name]() for name in sys.argv[1:]}

@@ -17,8 +17,16 @@ const HIS_FILES: &str = "find /tmp /var/tmp /dev/shm -mindepth 1 -user user";
 pub(super) fn files(cluster: &Cluster) -> Result<()> {
     there_and_back(
         cluster,
-        &["remembered opened mapped", "directory watched listening"],
+        &["remembered opened locked", "directory watched mapped"],
     )
+}
+
+pub(super) fn sockets(cluster: &Cluster) -> Result<()> {
+    there_and_back(cluster, &["connected listening"])
+}
+
+pub(super) fn fork_server(cluster: &Cluster) -> Result<()> {
+    there_and_back(cluster, &["served"])
 }
 
 fn clear(cluster: &Cluster) -> Result<()> {

@@ -302,6 +302,12 @@ impl OwnFiles {
             OwnKind::Ring => {
                 super::rings::judge(f, is_alone, together.target, together.stand_still)?
             }
+            OwnKind::Socket
+                if look.has_name != 0
+                    && !(together.target.for_good && together.target.has(since::SOCKET_NAMES)) =>
+            {
+                false
+            }
             OwnKind::Listener => is_alone && together.target.for_good,
             OwnKind::Path => is_alone && together.has_path(&f.file),
             // It has nothing that several could share.

@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Pairs of connected unix sockets, as event loops and Python's `multiprocessing` have them.
+//! Pairs of connected unix sockets, as event loops and Python's `multiprocessing` have them. A connection to a listener
+//! becomes such a pair, whose ends show the old names. A socket that has no connection yet is created alone.
 
 use super::{state_in, Creator, Ends, Kind, Part, MAX_BYTES};
-use crate::image::SocketEnd;
+use crate::image::{SocketEnd, SocketName};
 use crate::puppet::Puppet;
 use crate::sys::fs::file::Held;
 use crate::sys::fs::own::Socket as Pair;
 use crate::sys::prelude::*;
 use crate::sys::task;
 use kernel::sync::Arc;
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 /// `SO_PASSRIGHTS` in [`SocketEnd::accepts`].
 const ACCEPTS_FILES: u32 = 1 << 3;
@@ -30,6 +31,12 @@ impl Kind for Socket {
             };
             v.extend_from_slice(state.as_bytes(), GFP_KERNEL)?;
         }
+        if ends.iter().flatten().any(|end| end.own().has_name != 0) {
+            for end in ends {
+                let name = end.map_or(Ok(SocketName::new_zeroed()), Held::socket_name)?;
+                v.extend_from_slice(name.as_bytes(), GFP_KERNEL)?;
+            }
+        }
         Ok(v)
     }
 
@@ -44,12 +51,25 @@ impl Kind for Socket {
         } else {
             second.kind
         };
+        let names = state.get(2 * size_of::<SocketEnd>()..).unwrap_or_default();
+        let names = match names.is_empty() {
+            true => FromZeros::new_zeroed(),
+            false => <[SocketName; 2]>::read_from_bytes(names).map_err(|_| EBADMSG)?,
+        };
+        let is_unconnected = names[0].is_unconnected != 0;
+        let create = move || match is_unconnected {
+            true => Ok([Held::unconnected(kind)?, Held::unconnected(kind)?]),
+            false => Pair::pair(kind),
+        };
         // The kernel notes who has created them. That must not be root, to whom a new task still belongs.
         let creds = by.creds;
         let pair = by.puppet.ask(move || match creds {
-            Some(c) => task::acting_as(&c, &[], || Pair::pair(kind))?,
-            None => Pair::pair(kind),
+            Some(c) => task::acting_as(&c, &[], create)?,
+            None => create(),
         })?;
+        for (end, name) in pair.iter().zip(&names).filter(|end| end.1.name_bytes != 0) {
+            end.set_socket_name(name)?;
+        }
         let mut ends = KVec::with_capacity(2, GFP_KERNEL)?;
         for (end, state) in pair.into_iter().zip([first, second]) {
             let open = SocketEnd {

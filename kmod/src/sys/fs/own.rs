@@ -45,7 +45,7 @@ pub struct Own {
     pub writers: u32,
     /// For a named pipe: 1 if data waits in it.
     pub has_data: u32,
-    /// For a pipe: 1 if it has a name.
+    /// For a pipe: 1 if it has a name. For a unix socket: 1 if it needs a [`SocketName`](crate::image::SocketName).
     pub has_name: u32,
 }
 

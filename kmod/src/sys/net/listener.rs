@@ -1,14 +1,52 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Listening unix sockets: their names, and how new ones are bound.
+//! Unix sockets: their names, and how new ones get them.
 
-use crate::image::ListenerState;
+use crate::image::{ListenerState, SocketName};
 use crate::sys::c;
 use crate::sys::fs::file::Held;
+use crate::sys::fs::own::Socket;
 use crate::sys::prelude::*;
+use kernel::error::to_result;
 use zerocopy::FromZeros;
 
 impl Held {
+    /// The name of a unix socket that can move.
+    ///
+    /// # Errors
+    /// `EINVAL` for another file.
+    pub fn socket_name(&self) -> Result<SocketName> {
+        Socket::of(self)?;
+        let mut name = SocketName::new_zeroed();
+        // SAFETY: The file is a unix socket, and the buffer holds any name.
+        match u16::try_from(unsafe { c::ssi_socket_name(self.raw(), name.name.as_mut_ptr()) }) {
+            Ok(n) => name.name_bytes = n,
+            Err(_) => name.is_unconnected = 1,
+        }
+        Ok(name)
+    }
+
+    /// Gives an end of a new pair a name, by which nobody finds it.
+    ///
+    /// # Errors
+    /// `EBADMSG`, `EINVAL`, `ENOMEM`.
+    pub fn set_socket_name(&self, name: &SocketName) -> Result {
+        Socket::of(self)?;
+        // SAFETY: The file is a unix socket. The C side checks the length.
+        to_result(unsafe {
+            c::ssi_socket_set_name(self.raw(), name.name.as_ptr(), name.name_bytes.into())
+        })
+    }
+
+    /// Creates a unix socket of this type, which belongs to the caller's user.
+    ///
+    /// # Errors
+    /// The errors of socket(2).
+    pub fn unconnected(kind: u32) -> Result<Self> {
+        // SAFETY: The kernel checks the type. The reference is ours.
+        unsafe { Self::from_result(c::ssi_socket_unconnected(kind as c_int)) }
+    }
+
     /// If this is a listening unix socket that others find by a name: that name, and how it listens.
     pub fn listener(&self) -> Option<ListenerState> {
         let mut state = ListenerState::new_zeroed();

@@ -13,10 +13,11 @@
 #include "sys/fs/file.h"
 #include "sys/task/task.h"
 
-/* Sockets that are bound, listen, or hold something that is neither data nor an ordinary option are not copied. */
+/* Sockets that others find by a name, or that hold something that is neither data nor an ordinary option, are not copied. */
 static bool is_plain(struct sock *sk)
 {
-	return sk->sk_family == PF_UNIX && sk->sk_state == TCP_ESTABLISHED && !unix_sk(sk)->addr &&
+	return sk->sk_family == PF_UNIX &&
+	       (!unix_sk(sk)->addr || (sk->sk_state == TCP_ESTABLISHED && sk->sk_type != SOCK_DGRAM)) &&
 #if IS_ENABLED(CONFIG_AF_UNIX_OOB)
 	       !unix_sk(sk)->oob_skb &&
 #endif
@@ -51,7 +52,7 @@ void ssi_socket_look(struct file *f, struct ssi_own *o)
 		o->files = 1;
 		return;
 	}
-	if (!sk || !is_plain(sk))
+	if (!sk || s->ops->family != PF_UNIX || !is_plain(sk))
 		return;
 	unix_state_lock(sk);
 	peer = unix_peer(sk);
@@ -62,8 +63,55 @@ void ssi_socket_look(struct file *f, struct ssi_own *o)
 		o->pair = hash_ptr(min(sk, peer), 64);
 		o->end = sk > peer;
 		o->files = sock_flag(peer, SOCK_DEAD) ? 1 : 2;
+		o->has_name = !!unix_sk(sk)->addr;
+	} else if (!peer && sk->sk_state == TCP_CLOSE && skb_queue_empty_lockless(&sk->sk_receive_queue) &&
+		   net_eq(sock_net(sk), &init_net)) {
+		o->kind = SSI_OWN_SOCKET;
+		o->pair = hash_ptr(sk, 64);
+		o->files = o->has_name = 1;
 	}
 	unix_state_unlock(sk);
+}
+
+/* Copies the name of a unix socket, at most UNIX_PATH_MAX bytes. Returns its length, or ENOTCONN. */
+int ssi_socket_name(struct file *f, u8 *to)
+{
+	struct sock *sk = sock_from_file(f)->sk;
+	const struct unix_address *address = smp_load_acquire(&unix_sk(sk)->addr);
+	const int n = address ? min_t(int, address->len - sizeof(sa_family_t), UNIX_PATH_MAX) : 0;
+
+	if (n)
+		memcpy(to, address->name->sun_path, n);
+	return READ_ONCE(unix_peer(sk)) ? n : -ENOTCONN;
+}
+
+/* Gives an end of a new pair a name, as accept(2) does. Nobody finds it by that. */
+int ssi_socket_set_name(struct file *f, const u8 *name, u32 bytes)
+{
+	struct sock *sk = sock_from_file(f)->sk;
+	struct unix_address *address;
+
+	if (!bytes || bytes > UNIX_PATH_MAX || unix_sk(sk)->addr || !unix_peer(sk) || sk->sk_type == SOCK_DGRAM)
+		return -EBADMSG;
+	address = kzalloc(sizeof(*address) + sizeof(struct sockaddr_storage), GFP_KERNEL);
+	if (!address)
+		return -ENOMEM;
+	refcount_set(&address->refcnt, 1);
+	/* The zero after a path counts, also if the path fills the address. */
+	address->len = sizeof(sa_family_t) + bytes + (name[0] && name[bytes - 1]);
+	address->name->sun_family = AF_UNIX;
+	memcpy(address->name->sun_path, name, bytes);
+	smp_store_release(&unix_sk(sk)->addr, address);
+	return 0;
+}
+
+/* A new unix socket of the caller. */
+struct file *ssi_socket_unconnected(int type)
+{
+	struct socket *s;
+	const int r = sock_create(PF_UNIX, type, 0, &s);
+
+	return r ? ERR_PTR(r) : sock_alloc_file(s, 0, NULL);
 }
 
 /* What SO_PEERCRED says. Without a peer, nothing is set. */
@@ -146,8 +194,8 @@ void ssi_peer_set(struct sock *sk, u32 pid, u32 uid, u32 gid)
 /* The processes that move must be here already. */
 void ssi_socket_set_peer(struct file *f, const struct ssi_socket_end *e)
 {
-	/* An end that was closed has no type. */
-	if (e->kind)
+	/* An end that was closed has no type. connect(2) expects that a new socket has no credentials of a peer. */
+	if (e->kind && sock_from_file(f)->sk->sk_state == TCP_ESTABLISHED)
 		ssi_peer_set(sock_from_file(f)->sk, e->peer_pid, e->peer_uid, e->peer_gid);
 }
 
