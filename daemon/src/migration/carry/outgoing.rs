@@ -212,6 +212,9 @@ impl Luggage {
             Ok(scan::tops(&places).is_some_and(|tops| tops.is_empty()))
         })?;
         let own = Usage::of(pids.iter().copied());
+        if stand_still && !has_files && sender.is_empty() && own.watched.is_empty() {
+            return Ok(());
+        }
         let others = match has_files {
             true => Usage::of_user(self.user.uid, pids),
             false => Usage::default(),
@@ -261,7 +264,7 @@ impl Luggage {
                 .filter(|path| sender.has_sent(path))
                 .collect(),
             copies: copies.as_bytes().to_vec(),
-            is_empty: sender.is_empty(),
+            is_empty: !has_files,
         };
         Ok(())
     }
