@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use ssi::proto::id::NodeId;
+use ssi::proto::local_files::is_local;
 use ssi::proto::uapi::{Attr, Reason};
 use unum_api::failure::Failure;
 use unum_state::facts::Series;
@@ -215,7 +216,27 @@ impl Placement {
         ];
         let manner = Vec::from_iter(manner.into_iter().filter(|m| m.0).map(|m| m.1));
         let asked = module.why((about.pid, &about.companions), to, &manner, &devices);
-        asked.await.map_err(|e| failure(about.pid, e))?;
+        let mut judged = asked.await.map_err(|e| failure(about.pid, e));
+        if let Err(Failure::Refused(r)) = &mut judged
+            && r.reason == Reason::SharedMapping
+            && !about.for_good
+            && !about.leave_children
+            && !r.text.starts_with("/dev/shm")
+            && is_local(r.text.as_bytes())
+            && carry::is_possible(module, about.pid, None)
+            && module
+                .why(
+                    (about.pid, &about.companions),
+                    to,
+                    &[Attr::ForGood, Attr::TakesFiles],
+                    &devices,
+                )
+                .await
+                .is_ok()
+        {
+            r.text.push_str(", which only a drain takes along");
+        }
+        judged?;
         blocking(move || fuse::must_map_none(&proc::moving(about.pid, about.leave_children)))
             .await??;
         uses_ipc(about).await

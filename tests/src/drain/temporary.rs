@@ -7,7 +7,7 @@ use std::thread;
 use anyhow::{Result, anyhow, ensure};
 
 use super::{as_user, end_jobs, job, must_say, remove_leftovers, spawn};
-use crate::harness::cluster::{Cluster, Kind, N1, N2, N3, Node};
+use crate::harness::cluster::{Cluster, Kind, N1, N2, N3, Node, REFUSED};
 use crate::moves::fail::bring_back;
 
 const REPORT: &str = "/home/user/temporary";
@@ -71,6 +71,14 @@ fn there_and_back(cluster: &Cluster, programs: &[&str]) -> Result<()> {
         pids.iter()
             .try_for_each(|pid| must_be_well(cluster, on, pid))
     };
+    for (pid, _) in pids.iter().zip(programs).filter(|p| p.1.contains("mapped")) {
+        must_say(
+            cluster,
+            &format!("why {pid}"),
+            REFUSED,
+            &["only a drain takes along"],
+        )?;
+    }
     must_say(cluster, "drain n1 --strict", 0, &[SAFE])?;
     let host = host_of(cluster, &pids[0]);
     are_well(host)?;
