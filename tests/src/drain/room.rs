@@ -43,8 +43,8 @@ pub(super) fn on_the_machine(cluster: &Cluster) -> Result<()> {
     cluster.sh(N2, "[ $(pgrep -cx job) = 8 ]")?;
     end_jobs(cluster)?;
 
-    as_user(
-        cluster,
+    // A file of the user would go to the disk of the target.
+    cluster.sh(
         N1,
         "dd if=/dev/zero of=/var/tmp/large bs=1M count=100 status=none",
     )?;

@@ -120,6 +120,12 @@ fn take_step(
     if !step.is_dry {
         arriving.created = (step.token, take(&mut receiver.created));
     }
+    if is_last
+        && !step.is_dry
+        && (std::mem::replace(&mut arriving.packed, step.token) == step.token || step.undoes)
+    {
+        arriving.login = None;
+    }
     if done.is_ok() && !is_last {
         arriving.pass = Some((receiver, user, Instant::now()));
     }

@@ -69,7 +69,7 @@ pub struct Outcome {
     pub may_be_improved: bool,
     /// The paths that were not meant to go.
     pub passed: BTreeSet<PathBuf>,
-    /// The open files and working directories that go.
+    /// The open and mapped files and the working directories that go.
     pub open: BTreeSet<PathBuf>,
     /// For the module: an array of [`CarriedFile`].
     pub copies: Vec<u8>,
@@ -258,11 +258,7 @@ impl Luggage {
             may_be_improved: !declined.is_empty(),
             losses: sender.losses().take(MAX_NAMED).chain(declined).collect(),
             passed: sender.scan.passed.clone(),
-            open: own
-                .open
-                .into_iter()
-                .filter(|path| sender.has_sent(path))
-                .collect(),
+            open: sender.used_paths(),
             copies: copies.as_bytes().to_vec(),
             is_empty: !has_files,
         };

@@ -308,6 +308,15 @@ impl Sender {
         used.filter_map(|(path, file)| Some((file.id, self.answers.get(path)?.1.ino)))
     }
 
+    /// Their paths.
+    pub(super) fn used_paths(&self) -> BTreeSet<PathBuf> {
+        let used = self
+            .files
+            .iter()
+            .filter(|(path, file)| file.offer.is_used && self.has_sent(path));
+        used.map(|file| file.0.clone()).collect()
+    }
+
     /// A file that the program has mapped for writing, and that the target does not take.
     pub(super) fn indispensable(&self, own: &Usage) -> Option<&PathBuf> {
         let mut all = self.files.iter();

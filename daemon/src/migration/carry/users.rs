@@ -40,6 +40,8 @@ pub(super) struct Arriving {
     pub(super) created: (u64, Created),
     /// Keeps `/run/user/UID` until the program is here.
     pub(super) login: Option<RwLockReadGuard<'static, ()>>,
+    /// The last real move whose first pass has ended. In its second one, its stub is here.
+    pub(super) packed: u64,
 }
 
 #[derive(Debug, Default)]

@@ -137,6 +137,16 @@ impl OutgoingMigrations {
         let mut ports = std::mem::take(&mut around.ports);
         around.survey.needs.ports = ports.wanted();
         around.pack(order, departure.token, target, true).await?;
+        // In the move, the target has these before it compares files.
+        let carried = around.carried();
+        let (ids, files): (Vec<FileId>, Vec<File>) = ids
+            .into_iter()
+            .zip(files)
+            .filter(|(id, file)| {
+                id.major.get() & FileId::DELETED != 0
+                    || !carried.open.contains(&proc::path(&file.path))
+            })
+            .unzip();
         let mut request = Self::request(order, departure.token, files, &around, &seen).await?;
         // A move leaves these to the module, because they may be closed until the processes stand still.
         let (members, listeners) = (
@@ -205,7 +215,6 @@ impl OutgoingMigrations {
             judged.await.ok_or_else(busy)??;
         }
         let mut losses = around.survey.losses(&fit);
-        let carried = around.carried();
         let may_be_improved =
             carried.may_be_improved || !losses.is_empty() || answer.mounted.contains(&false);
         let mut of_programs = BTreeMap::new();
