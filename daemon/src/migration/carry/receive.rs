@@ -375,6 +375,11 @@ impl Receiver {
         if found.stat.mode() & 0o7777 != 0o600 {
             change::set_mode(&found, 0o600)?;
         }
+        if self.guest_of != 0 && self.created.contains_key(path) {
+            // Another move may be the one that completes it.
+            let history = store.journal.of(path);
+            (history.is_copy, history.came_from) = (true, self.guest_of);
+        }
         let file = found.open(true)?;
         let mut written = file
             .set_len(offer.size)
