@@ -4,18 +4,20 @@
 
 use anyhow::{Result, ensure};
 
-use super::{as_user, end_jobs, job, must_say, spawn};
+use super::{as_user, end_jobs, job, must_say};
 use crate::harness::cluster::{Cluster, N1, N2};
 
 /// Mounts one file for the user, and answers `FUSE_INIT`, `FUSE_GETATTR` and `FUSE_OPEN`.
-const FUSE: &str = r#"import os
+const FUSE: &str = r#"import ctypes, os
 from _struct import pack, unpack_from
-fd = os.open("/dev/fuse", os.O_RDWR); os.set_inheritable(fd, True)
-os.system(f"mount -ci -t fuse -o fd={fd},rootmode=100000,user_id=1000,group_id=1000 image /run/image &")
+fd = os.open("/dev/fuse", os.O_RDWR)
+options = b"fd=%d,rootmode=100000,user_id=1000,group_id=1000" % fd
+libc = ctypes.CDLL(None, use_errno=True)
+assert libc.mount(b"image", b"/run/image", b"fuse", 0, options) == 0, ctypes.get_errno()
+libc.daemon(0, 0)
 answers = {26: pack("II56x", 7, 31), 3: pack("16xQQ44xII20x", 1, 4096, 0o100444, 1), 14: bytes(16)}
 while True:
-    try: what, number = unpack_from("4xIQ", os.read(fd, 1 << 17))
-    except PermissionError: continue
+    what, number = unpack_from("4xIQ", os.read(fd, 1 << 17))
     body = answers.get(what, b"")
     os.write(fd, pack("IiQ", 16 + len(body), 0 if body else -38, number) + body)"#;
 
@@ -71,13 +73,7 @@ pub(super) fn in_tmux(cluster: &Cluster) -> Result<()> {
 
 /// A program that maps a file on FUSE is named. It is not ended, because that would save nothing.
 pub(super) fn on_fuse(cluster: &Cluster) -> Result<()> {
-    let server = spawn(&format!("python3 -Sc '{FUSE}'"));
-    cluster.sh(
-        N1,
-        &format!(
-            "touch /run/image; {server}; until grep /run/image /proc/mounts; do sleep 0.2; done"
-        ),
-    )?;
+    cluster.sh(N1, &format!("touch /run/image; python3 -Sc '{FUSE}'"))?;
     let pid = job(
         cluster,
         "import mmap; data = mmap.mmap(os.open('/run/image', 0), 4096, mmap.MAP_PRIVATE)",
