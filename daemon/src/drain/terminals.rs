@@ -35,8 +35,11 @@ impl Drainer {
                  Log in to any node, and continue with: ssictl attach {pid}\r\n"
             );
             let flags = libc::O_NOCTTY | libc::O_NONBLOCK;
-            let terminal = File::options().write(true).custom_flags(flags).open(name);
-            let _ = terminal.and_then(|mut terminal| terminal.write_all(text.as_bytes()));
+            let terminal = File::options().write(true).custom_flags(flags).open(&name);
+            // The name may have gone to another login meanwhile.
+            if proc::terminal(pid) == Some(name) {
+                let _ = terminal.and_then(|mut terminal| terminal.write_all(text.as_bytes()));
+            }
         };
         let _ = blocking(move || all.into_iter().for_each(tell)).await;
     }
