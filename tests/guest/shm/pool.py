@@ -6,7 +6,6 @@ Each worker is moved to one of the nodes before it gets work. The result must no
 
 import hashlib
 import multiprocessing as mp
-import os
 import subprocess
 import sys
 from multiprocessing import shared_memory
