@@ -281,6 +281,16 @@ fn every_kind_of_file_is_documented() {
                 "moves",
             ),
             OwnKind::Journal => ("output to the journal, in a drain", "opened there"),
+            OwnKind::Ring => ("idle `io_uring`, as Node.js has it", "moves"),
+            OwnKind::Queue => ("POSIX message queue (`mq_open`)", "moves"),
+            OwnKind::NodeFile => (
+                "file of `/proc` or `/sys` about the machine, in a drain or on the way back",
+                "opened there",
+            ),
+            OwnKind::Deleted => (
+                "directory that this node has deleted, also as the working directory",
+                "moves",
+            ),
             OwnKind::Event => ("`eventfd`", "moves"),
             OwnKind::Timer => ("`timerfd`", "moves"),
             OwnKind::Signals => ("`signalfd`", "moves"),

@@ -10,7 +10,7 @@ use crate::harness::host::eventually;
 use crate::harness::members::SOON;
 use crate::harness::suite::{Leg, Test};
 
-const SCRIPT: &str = include_str!("../../guest/drain/locks.py");
+const SCRIPT: &str = include_str!(concat!("../../guest/drain/", "locks.py"));
 const BACK: &str = "node uncordon n1 --bring-back";
 const KINDS: &str = "flock WRITE 0 EOF,flock-w WRITE 0 EOF,ofd WRITE 5 EOF,posix WRITE 0 EOF,posix-w WRITE 0 EOF,\
     ranges READ 10 19,ranges WRITE 0 9,shared READ 0 EOF,unseen WRITE 0 EOF";
