@@ -41,6 +41,7 @@ pub fn run(data: &[u8]) {
     of_operations(payload);
     of_files(payload);
     of_image(payload);
+    of_families(payload);
     of_processes(payload);
     of_machine(payload);
 }
@@ -128,6 +129,23 @@ fn of_files(payload: &[u8]) {
     let fds = files.fds();
     assert!(fds.windows(2).all(|w| w[0].fd.get() < w[1].fd.get()));
     assert!(fds.iter().all(|fd| usize::from(fd.file.get()) < count));
+}
+
+fn of_families(payload: &[u8]) {
+    let Ok(Some((members, images))) = image::family::members(payload) else {
+        return;
+    };
+    for tree in image::family::trees(members) {
+        assert!(tree[0].is_alive());
+        assert!(
+            tree[1..]
+                .iter()
+                .all(|m| tree.iter().any(|up| up.pid == m.parent))
+        );
+        if let Ok((its, rest)) = image::family::images_of(tree, images) {
+            assert_eq!(its.len() + rest.len(), images.len());
+        }
+    }
 }
 
 fn of_image(payload: &[u8]) {
