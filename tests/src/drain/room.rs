@@ -120,11 +120,29 @@ pub(super) fn for_segments(cluster: &Cluster) -> Result<()> {
 
 /// The user's `MemoryMax` on the target counts, whether or not the slice exists there.
 pub(super) fn in_the_slice(cluster: &Cluster) -> Result<()> {
-    let checked = exceeds_the_slice(cluster);
+    let checked = files_exceed_the_slice(cluster).and_then(|()| exceeds_the_slice(cluster));
     // Also after a failure: the job and the limit would fail each later drain of this cluster.
     let undo =
         "systemctl stop holds; systemctl set-property --runtime user-1000.slice MemoryMax=infinity";
     checked.and(cluster.sh(N2, undo)).and(end_jobs(cluster))
+}
+
+/// The program itself would fit.
+fn files_exceed_the_slice(cluster: &Cluster) -> Result<()> {
+    cluster.sh(
+        N2,
+        "systemctl set-property --runtime user-1000.slice MemoryMax=16M",
+    )?;
+    as_user(cluster, N1, "yes | head -c 20M >/dev/shm/large")?;
+    super::services::Manager::System.start(cluster, "small", "User=user\nExecStart=sleep 7007")?;
+    cluster.sh(N1, "ssictl node cordon n3")?;
+    let said = must_say(
+        cluster,
+        "drain n1 --dry-run --service small",
+        0,
+        &["limit of user-1000.slice, for the temporary files"],
+    );
+    cluster.sh(N1, "systemctl stop small; rm /dev/shm/large /etc/systemd/system/small.service; ssictl node uncordon n3").and(said).map(drop)
 }
 
 fn exceeds_the_slice(cluster: &Cluster) -> Result<()> {

@@ -14,6 +14,7 @@ use super::usage::Usage;
 use super::users::{Arriving, IDLE, UserFiles, places_of};
 use crate::base::accounts;
 use crate::migration::logins;
+use crate::migration::plan::capacity::must_hold_files;
 use crate::migration::target::IncomingMigrations;
 use crate::process::programs::is_person;
 use crate::sys::FileUser;
@@ -111,12 +112,16 @@ fn take_step(
         receiver.created = take(&mut arriving.created.1);
     }
     let is_last = step.ends || step.undoes;
-    let done = files.with_store(&user, is_last && !step.is_dry, |store| {
+    let before = receiver.memory_bytes;
+    let mut done = files.with_store(&user, is_last && !step.is_dry, |store| {
         if step.undoes {
             receiver.undo(store);
         }
         receiver.step(store, step)
     });
+    if done.is_ok() && receiver.memory_bytes > before {
+        done = must_hold_files(own, user.uid, receiver.memory_bytes).and(done);
+    }
     if !step.is_dry {
         arriving.created = (step.token, take(&mut receiver.created));
     }

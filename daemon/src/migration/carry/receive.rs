@@ -18,7 +18,6 @@ use super::store::Store;
 use super::usage::Usage;
 use super::versions::{INCOMPLETE_NS, MAX_BYTES, MAX_FILES, Stamp, chunks, stamp};
 use crate::migration::plan::capacity::NO_ROOM;
-use crate::migration::plan::memory;
 use crate::sys::FileUser;
 use crate::transport::messages::carry::{Carry, Chunk, Holding, Offer, Receipt};
 
@@ -45,11 +44,8 @@ fn room_in(place: &Place) -> io::Result<(u64, u64)> {
     let fs = statvfs(place.top.path())?;
     let unless_unlimited = |total, left| if total == 0 { u64::MAX } else { left };
     let bytes = unless_unlimited(fs.f_blocks, fs.f_bavail.saturating_mul(fs.f_frsize));
-    let memory = place.is_in_memory.then(memory::available_bytes).flatten();
-    Ok((
-        bytes.min(memory.unwrap_or(u64::MAX)),
-        unless_unlimited(fs.f_files, fs.f_favail),
-    ))
+
+    Ok((bytes, unless_unlimited(fs.f_files, fs.f_favail)))
 }
 
 /// One pass over the files.
@@ -74,6 +70,8 @@ pub(super) struct Receiver {
     /// What is left on each device.
     room: HashMap<u64, (u64, u64)>,
     pub(super) created: Created,
+    /// What the files that it has accepted will take in file systems in memory.
+    pub(super) memory_bytes: u64,
 }
 
 impl Receiver {
@@ -102,6 +100,7 @@ impl Receiver {
             closed: HashMap::new(),
             room: HashMap::new(),
             created: Created::new(),
+            memory_bytes: 0,
         }
     }
 
@@ -323,6 +322,9 @@ impl Receiver {
             )
         };
         self.room.insert(device, left.ok_or_else(full)?);
+        if place.is_in_memory {
+            self.memory_bytes = self.memory_bytes.saturating_add(needed);
+        }
         if self.is_dry {
             self.closed
                 .extend(old.map(|_| (path.to_owned(), Holding::Same)));

@@ -141,6 +141,21 @@ impl Claim {
     }
 }
 
+/// Checks that a user has room on this node for so many bytes of files in memory. Blocks.
+///
+/// # Errors
+/// `no-room`.
+pub fn must_hold_files(own: NodeId, uid: u32, bytes: u64) -> Result<(), Failure> {
+    let needs = Needs {
+        for_good: true,
+        ..Needs::default()
+    };
+    let fit = Claim::new(0, Some(uid), &needs, bytes).fit(own, &read("/proc/meminfo"), &[]);
+    fit.map(drop).map_err(|f| {
+        Failure::declined(NO_ROOM, format!("{f}, for the temporary files of its user"))
+    })
+}
+
 /// The memory and the swap that a cgroup has left, if they are limited. The kernel drops caches to make room.
 fn left_in(cgroup: &Path) -> [Option<u64>; 2] {
     let value = |name| read(cgroup.join(name)).trim().parse::<u64>().ok();

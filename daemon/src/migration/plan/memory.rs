@@ -32,11 +32,6 @@ pub(super) fn read(path: impl Into<PathBuf>) -> String {
     String::from_utf8_lossy(&fs::read(path.into()).unwrap_or_default()).into_owned()
 }
 
-/// The memory that this machine can still give out.
-pub fn available_bytes() -> Option<u64> {
-    number(&read("/proc/meminfo"), "MemAvailable:")?.checked_mul(1024)
-}
-
 /// The private memory of these processes. Pages that they share since a fork are copied for each of them.
 pub fn private_bytes(pids: &[u32]) -> u64 {
     let of = |pid: &u32| {
