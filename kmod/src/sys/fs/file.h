@@ -101,7 +101,6 @@ int ssi_file_lock(struct file *f, struct ssi_lock *l);
 int ssi_file_lock_for(struct file *f, struct ssi_lock *l, fl_owner_t owner, u32 pid);
 int ssi_locks_refer_to(struct file *f, fl_owner_t owner);
 void ssi_locks_end(struct file *f, fl_owner_t owner);
-void ssi_locks_forget(struct file *f, fl_owner_t owner);
 bool ssi_table_has(void *table, struct file *f);
 int ssi_fd_exists(struct file *f);
 int ssi_fd_keep(struct file *f);

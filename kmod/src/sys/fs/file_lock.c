@@ -150,20 +150,6 @@ void ssi_locks_end(struct file *f, fl_owner_t owner)
 	locks_remove_posix(f, owner);
 }
 
-/* Takes them off the list of this node. Its file system is not told. */
-void ssi_locks_forget(struct file *f, fl_owner_t owner)
-{
-	struct file_lock fl;
-
-	locks_init_lock(&fl);
-	fl.c.flc_type = F_UNLCK;
-	fl.c.flc_flags = FL_POSIX;
-	fl.c.flc_file = f;
-	fl.c.flc_owner = owner;
-	fl.fl_end = OFFSET_MAX;
-	posix_lock_file(f, &fl, NULL);
-}
-
 static int fd_of_file(const void *file, struct file *f, unsigned int fd)
 {
 	return f == file ? fd + 1 : 0;

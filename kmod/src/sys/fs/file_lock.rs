@@ -65,9 +65,17 @@ impl LockOwner<'_> {
     }
 
     /// The same, but a server keeps them.
+    #[inline(never)]
     pub fn forget(self, file: &Held) {
-        // SAFETY: The file is referenced.
-        unsafe { c::ssi_locks_forget(file.raw(), self.raw()) }
+        // SAFETY: The file is referenced. The request stays in place, and nothing keeps it.
+        unsafe {
+            let mut all: c::file_lock = core::mem::zeroed();
+            c::locks_init_lock((&raw mut all).cast());
+            (all.c.flc_type, all.c.flc_flags) = (Lock::UNLOCK as u8, c::FL_POSIX as u32);
+            (all.c.flc_file, all.c.flc_owner) = (file.raw(), self.raw());
+            all.fl_end = i64::MAX;
+            c::posix_lock_file(file.raw(), (&raw mut all).cast(), core::ptr::null_mut());
+        }
     }
 }
 

@@ -6,7 +6,6 @@
 #include <linux/magic.h>
 #include <linux/module.h>
 #include <linux/mount.h>
-#include <linux/namei.h>
 #include <linux/nfs_fs.h>
 #include <linux/pagemap.h>
 #include <../fs/nfs/internal.h>
@@ -107,27 +106,6 @@ bool ssi_nfs_has_leases(struct inode *inode)
 	const struct file_lock_context *locks = locks_inode_context(inode);
 
 	return locks && !list_empty_careful(&locks->flc_lease);
-}
-
-/* Removes the name by which a file was opened. Returns 0 or an errno. */
-int ssi_nfs_unlink(struct file *f, bool only_checks)
-{
-	struct dentry *dir, *name;
-	int r = mnt_want_write(f->f_path.mnt);
-
-	if (r)
-		return r;
-	dir = dget_parent(f->f_path.dentry);
-	name = d_is_dir(dir) ? start_removing_dentry(dir, f->f_path.dentry) : ERR_PTR(-ENOTDIR);
-	r = PTR_ERR_OR_ZERO(name);
-	if (!r) {
-		r = only_checks ? may_delete_dentry(file_mnt_idmap(f), d_inode(dir), name, false) :
-				  vfs_unlink(file_mnt_idmap(f), d_inode(dir), name, NULL);
-		end_removing(name);
-	}
-	dput(dir);
-	mnt_drop_write(f->f_path.mnt);
-	return r;
 }
 
 /* Writes the mount point of `f`, or else of the working directory of `t`, to the end of `to`. Returns where it begins, or -1. */

@@ -12,7 +12,6 @@ void ssi_nfs_return_delegation(struct inode *inode);
 bool ssi_nfs_is_version_4(struct inode *inode);
 bool ssi_nfs_locks_locally(struct inode *inode, bool is_flock);
 bool ssi_nfs_has_leases(struct inode *inode);
-int ssi_nfs_unlink(struct file *f, bool only_checks);
 int ssi_nfs_mount_of(struct task_struct *t, struct file *f, char *to, int max, u32 *dev);
 void ssi_nfs_expire(struct inode *inode, unsigned long arrival);
 

@@ -6,7 +6,7 @@
 use super::file::Held;
 use crate::sys::c;
 use crate::sys::prelude::*;
-use kernel::error::to_result;
+use kernel::error::{from_err_ptr, to_result};
 
 impl Held {
     /// Whether this client removes the file after the last close.
@@ -16,13 +16,36 @@ impl Held {
             && unsafe { (*self.vfs_path().dentry).d_flags } & c::DCACHE_NFSFS_RENAMED != 0
     }
 
+    fn unlink(&self, only_checks: bool) -> Result {
+        // SAFETY: The file keeps its mount and its dentry. The name stays in its directory while that is locked.
+        self.as_opener(|| unsafe {
+            let (dentry, ids) = (self.vfs_path().dentry, c::file_mnt_idmap(self.raw()));
+            to_result(c::mnt_want_write_file(self.raw()))?;
+            let above = c::dget_parent(dentry);
+            let locked = match above == dentry {
+                true => Err(ENOTDIR),
+                false => from_err_ptr(c::start_removing_dentry(above, dentry)),
+            };
+            let done = locked.and_then(|name| {
+                let error = match only_checks {
+                    true => c::may_delete_dentry(ids, (*above).d_inode, name, false),
+                    false => c::vfs_unlink(ids, (*above).d_inode, name, core::ptr::null_mut()),
+                };
+                c::end_dirop(name);
+                to_result(error)
+            });
+            c::dput(above);
+            c::mnt_drop_write_file(self.raw());
+            done
+        })
+    }
+
     /// Checks whether he who has opened the file may delete it.
     ///
     /// # Errors
     /// `EBUSY` if he may, but it is deleted already; the other errors of unlink(2).
     pub fn may_delete(&self) -> Result {
-        // SAFETY: The file is referenced.
-        to_result(self.as_opener(|| unsafe { c::ssi_nfs_unlink(self.raw(), true) }))
+        self.unlink(true)
     }
 
     /// Deletes it with his rights.
@@ -30,7 +53,6 @@ impl Held {
     /// # Errors
     /// Those of unlink(2).
     pub fn delete(&self) -> Result {
-        // SAFETY: The file is referenced.
-        to_result(self.as_opener(|| unsafe { c::ssi_nfs_unlink(self.raw(), false) }))
+        self.unlink(false)
     }
 }

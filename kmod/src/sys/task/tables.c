@@ -91,17 +91,6 @@ void *ssi_file_table_get(void *table)
 	return files;
 }
 
-/* The same for that of a task. */
-void *ssi_file_table_of(struct task_struct *t)
-{
-	void *table;
-
-	task_lock(t);
-	table = t->files ? ssi_file_table_get(t->files) : NULL;
-	task_unlock(t);
-	return table;
-}
-
 static int keep_table(struct subprocess_info *helper, struct cred *unused)
 {
 	*(void **)helper->data = ssi_file_table_get(NULL);

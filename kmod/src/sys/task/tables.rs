@@ -133,9 +133,14 @@ impl FileTable {
     /// # Errors
     /// `ESRCH` when the task is ending.
     pub fn of(task: &TaskRef) -> Result<Self> {
-        // SAFETY: The task is referenced.
-        let table = unsafe { c::ssi_file_table_of(task.as_ptr()) };
-        NonNull::new(table).map(Self).ok_or(ESRCH)
+        // SAFETY: The task is referenced, and keeps its table while it is locked.
+        unsafe {
+            c::task_lock(task.as_ptr());
+            let table = NonNull::new((*task.as_ptr()).files.cast::<c_void>());
+            let table = table.and_then(|t| NonNull::new(c::ssi_file_table_get(t.as_ptr())));
+            c::task_unlock(task.as_ptr());
+            table.map(Self).ok_or(ESRCH)
+        }
     }
 
     /// Whether no task uses it, and this is the only reference.

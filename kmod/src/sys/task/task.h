@@ -86,7 +86,6 @@ void ssi_children_times_add(u64 user_ns, u64 system_ns);
 /* The functions that sys/task/tables.rs calls. */
 void ssi_tables_get(struct task_struct *t, struct ssi_tables *r);
 int ssi_tables_share(struct task_struct *t, struct task_struct *from, u32 which);
-void *ssi_file_table_of(struct task_struct *t);
 void *ssi_file_table_new(void);
 void *ssi_file_table_get(void *table);
 int ssi_file_table_put(void *table);
