@@ -14,9 +14,9 @@ use crate::sys::prelude::*;
 use crate::sys::task::tables::FileTable;
 use crate::sys::task::{self, TaskRef};
 
-/// How long processes wait for the rest of their locks, ns. A server of NFS 4 keeps those of a dead node for 90 s.
-const PATIENCE_NS: u64 = 120_000_000_000;
-const MAX_PAUSE_MS: u32 = 250;
+/// How long processes wait for the rest of their locks, ns. Their user can end a reader who is in the way meanwhile.
+const PATIENCE_NS: u64 = 24 * 3600 * 1_000_000_000;
+const MAX_PAUSE_MS: u32 = 1024;
 
 /// One lock on one node.
 struct Share {
@@ -212,19 +212,29 @@ impl Handover {
         let end_ns = task::now_ns().saturating_add(PATIENCE_NS);
         let begun = self.shares.iter().take(self.begun);
         for s in begun.filter(|s| s.lock.is_divided()) {
+            // Perhaps only a mapping keeps the file open.
+            let is_known = s.table.is_some() || pids.iter().any(|pid| s.is_held_by(*pid));
+            let holders = || {
+                pids.iter().copied().filter(|pid| match is_known {
+                    true => s.is_held_by(*pid),
+                    false => table_of(*pid).is_ok(),
+                })
+            };
             let mut pause_ms = 1;
             while let Err(e) = s.set_whole() {
                 // After other errors of NFS 3, the client has given up its part.
                 let may_come = e == EAGAIN && task::now_ns() < end_ns;
-                if !may_come || !pids.iter().any(|pid| table_of(*pid).is_ok()) {
-                    // Only a mapping may keep the file open.
-                    let is_known = pids.iter().any(|pid| s.is_held_by(*pid)) || s.table.is_some();
-                    for &pid in pids.iter().filter(|pid| !is_known || s.is_held_by(**pid)) {
+                let Some(pid) = holders().next().filter(|_| may_come) else {
+                    for pid in holders() {
                         pr_info!("process {pid}: killed, because it has lost a lock: {e:?}\n");
                         task::kill(pid);
                     }
                     s.end();
                     break;
+                };
+                if pause_ms == MAX_PAUSE_MS / 2 {
+                    let ino = s.file.inode().ino;
+                    pr_info!("process {pid}: waits for its lock on inode {ino}\n");
                 }
                 task::sleep_ms(pause_ms);
                 pause_ms = MAX_PAUSE_MS.min(pause_ms * 2);

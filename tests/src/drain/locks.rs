@@ -140,6 +140,13 @@ impl<'c> Site<'c> {
     }
 }
 
+impl Drop for Site<'_> {
+    /// Also after a failure, so that the next drain finds nothing.
+    fn drop(&mut self) {
+        let _ = end_jobs(self.cluster);
+    }
+}
+
 fn kinds(cluster: &Cluster) -> Result<()> {
     let site = Site::new(cluster)?;
     let pid = site.start("kinds()")?;
