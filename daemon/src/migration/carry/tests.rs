@@ -21,7 +21,7 @@ use super::users::as_user;
 use super::versions::CHUNK_BYTES;
 use crate::sys::FileUser;
 use crate::transport::messages::MAX_MESSAGE_BYTES;
-use crate::transport::messages::carry::{Carry, Offer};
+use crate::transport::messages::carry::{Carry, Chunk, Offer};
 
 const LIST: &str =
     "find . -mindepth 1 -printf '%p %y %m %n %l %T@\n' -type f -exec cksum {} + | sort";
@@ -271,6 +271,27 @@ fn bad_offers_create_nothing() {
 }
 
 proptest::proptest! {
+    #[test]
+    fn random_steps_stay_in_their_place(
+        steps in proptest::collection::vec(("/tmp(/(a|b|\\.\\.)){0,3}", "|\\.\\.|/tmp/a", 0..8_u32, 0..64, proptest::num::i64::ANY), 0..24),
+        journal in proptest::collection::vec(0..40_u8, 0..40),
+    ) {
+        let [_, mut b, _] = machines();
+        let file = b.root.path().join("journal");
+        std::fs::write(&file, journal).unwrap();
+        b.store.journal = Journal::load(&file);
+        let mut receiver = b.receiver(false);
+        for (path, link, kind, shift, modified_ns) in steps {
+            let (path, link, size) = (path.into_bytes(), link.into_bytes(), u64::MAX >> shift >> 20);
+            let chunk = Chunk { path: path.clone(), offset: size, data: link.clone(), completes: true };
+            let (mode, gid) = (kind * 0o20_000 + 0o700, user().gid);
+            let offer = Offer { path, link, mode, gid, size, modified_ns, ..Offer::default() };
+            let step = Carry { offers: vec![offer], chunks: vec![chunk], ..Carry::default() };
+            let _ = as_user(&user(), || receiver.step(&mut b.store, &step));
+        }
+        assert_eq!(b.root.path().read_dir().unwrap().count(), 2);
+    }
+
     #[test]
     fn a_checked_path_only_descends(text in "[/.a\\x00]{0,9}") {
         let is_name = |part: std::path::Component<'_>| matches!(part, std::path::Component::Normal(_));
