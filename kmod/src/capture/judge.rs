@@ -17,6 +17,7 @@ use crate::proto::uapi::{Device, Reason};
 use crate::proto::wire::{since, SPOKEN};
 use crate::sys::fs::file::Held;
 use crate::sys::fs::own::Inode;
+use crate::sys::fs::ring::has_registered_rings;
 use crate::sys::mm::Memory;
 use crate::sys::prelude::*;
 use crate::sys::task::family::convoy;
@@ -120,6 +121,12 @@ pub fn settled(t: &TaskRef, pid: u32) -> Facts {
         // A pager that ends now may have been counted, so it is asked for first.
         let has_pager = pager::of_process(pid).is_some();
         let mut f = t.facts();
+        if f.io_uring != 0
+            && t.threads()
+                .map_or(true, |all| all.into_iter().any(has_registered_rings))
+        {
+            f.io_uring |= 2;
+        }
         if f.kthread == 0 && has_pager {
             f.mm_users = f.mm_users.min(f.threads);
         }

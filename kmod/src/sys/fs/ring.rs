@@ -2,14 +2,14 @@
 
 //! Rings of io_uring(7), and what a task has to do with them.
 
-use super::file::{length, Held};
+use super::file::Held;
 use crate::image::{OwnKind, RingState};
 use crate::sys::c;
 use crate::sys::mm::caller::Caller;
 use crate::sys::mm::PAGE;
 use crate::sys::prelude::*;
 use crate::sys::probe::syscall;
-use crate::sys::task::TaskRef;
+use crate::sys::task::{self, TaskRef};
 
 /// The flags of rings that move. The others tie a ring to a task, a device or memory of the program.
 pub const PLAIN_FLAGS: u32 = c::IORING_SETUP_CQSIZE
@@ -30,16 +30,32 @@ pub fn begins_part(offset: u64) -> bool {
 }
 
 /// A ring with only [`PLAIN_FLAGS`]. Its memory stays in place as long as it is open.
-pub struct PlainRing<'a>(&'a Held);
+pub struct PlainRing<'a>(&'a Held, *mut c::io_ring_ctx);
 
 impl<'a> PlainRing<'a> {
     /// # Errors
     /// `EOPNOTSUPP` for another file.
     pub fn of(file: &'a Held) -> Result<Self> {
-        // SAFETY: The file is a referenced ring.
-        let is_plain =
-            file.is_ring() && unsafe { c::ssi_ring_flags(file.raw()) } & !PLAIN_FLAGS == 0;
-        is_plain.then_some(Self(file)).ok_or(EOPNOTSUPP)
+        // SAFETY: The file is referenced, and a ring keeps its context.
+        unsafe {
+            let ctx = (*file.raw()).private_data.cast::<c::io_ring_ctx>();
+            let is_plain = file.is_ring() && (*ctx).__bindgen_anon_1.flags & !PLAIN_FLAGS == 0;
+            is_plain.then_some(Self(file, ctx)).ok_or(EOPNOTSUPP)
+        }
+    }
+
+    /// Does not wait for the lock: its user can hold that for any time.
+    fn locked<T>(&self, f: impl FnOnce(*mut c::io_ring_ctx) -> Result<T>) -> Result<T> {
+        // SAFETY: The file keeps the context.
+        unsafe {
+            let lock = &raw mut (*self.1).__bindgen_anon_2.uring_lock;
+            if c::mutex_trylock(lock) == 0 {
+                return Err(EAGAIN);
+            }
+            let done = f(self.1);
+            c::mutex_unlock(lock);
+            done
+        }
     }
 
     /// Its state, if it is idle.
@@ -47,23 +63,30 @@ impl<'a> PlainRing<'a> {
     /// # Errors
     /// `EOPNOTSUPP` when something is registered; `EBUSY` while it has requests or waiters; `EAGAIN` while it is locked.
     pub fn state(&self) -> Result<RingState> {
-        let mut r = c::ssi_ring::default();
-        // SAFETY: The file is a plain ring.
-        match unsafe { c::ssi_ring_look(self.0.raw(), &mut r) } {
-            false => Err(EAGAIN),
-            true if r.has_registered => Err(EOPNOTSUPP),
-            true if r.is_busy => Err(EBUSY),
-            true => Ok(RingState {
-                flags: r.flags,
-                sq_entries: r.sq_entries,
-                cq_entries: r.cq_entries,
-                cq_offset: r.cq_offset,
-                array_offset: r.array_offset,
-                sq_head: r.sq_head,
-                cq_tail: r.cq_tail,
+        // SAFETY: The ring is locked.
+        self.locked(|ctx| unsafe {
+            if has_registered(ctx) {
+                return Err(EOPNOTSUPP);
+            }
+            if is_busy(ctx) {
+                return Err(EBUSY);
+            }
+            let (sq, cq) = (
+                &raw const (*ctx).__bindgen_anon_2,
+                &raw const (*ctx).__bindgen_anon_3,
+            );
+            let start = (*ctx).__bindgen_anon_1.rings.addr();
+            Ok(RingState {
+                flags: (*ctx).__bindgen_anon_1.flags,
+                sq_entries: (*sq).sq_entries,
+                cq_entries: (*cq).cq_entries,
+                cq_offset: core::mem::offset_of!(c::io_rings, cqes) as u32,
+                array_offset: (*sq).sq_array.addr().saturating_sub(start) as u32,
+                sq_head: (*sq).cached_sq_head,
+                cq_tail: (*cq).cached_cq_tail,
                 reserved: 0,
-            }),
-        }
+            })
+        })
     }
 
     /// Lets a new ring count on where another one has stopped.
@@ -71,17 +94,29 @@ impl<'a> PlainRing<'a> {
     /// # Errors
     /// `EBUSY` when it has been used.
     pub fn resume(&self, old: &RingState) -> Result {
-        // SAFETY: The file is a plain ring. The kernel masks both numbers before it uses them.
-        let is_set = unsafe { c::ssi_ring_resume(self.0.raw(), old.sq_head, old.cq_tail) };
-        is_set.then_some(()).ok_or(EBUSY)
+        // SAFETY: Both locks are held. The kernel masks the two numbers before it uses them.
+        self.locked(|ctx| unsafe {
+            c::spin_lock(&raw mut (*ctx).completion_lock);
+            let is_new =
+                (*ctx).nr_req_allocated == 0 && (*ctx).__bindgen_anon_3.cqe_cached.is_null();
+            if is_new {
+                (*ctx).__bindgen_anon_2.cached_sq_head = old.sq_head;
+                (*ctx).__bindgen_anon_3.cached_cq_tail = old.cq_tail;
+            }
+            c::spin_unlock(&raw mut (*ctx).completion_lock);
+            is_new.then_some(()).ok_or(EBUSY)
+        })
     }
 
     fn page_at(&self, offset: u64) -> Option<*mut u8> {
-        let (second, mut bytes) = (offset.checked_sub(PARTS[1]), 0);
-        // SAFETY: The file is a plain ring.
-        let start = unsafe { c::ssi_ring_memory(self.0.raw(), second.is_some(), &mut bytes) };
-        let at = second.unwrap_or(offset) as usize;
-        (at.checked_add(PAGE)? <= bytes).then(|| start.cast::<u8>().wrapping_add(at))
+        // SAFETY: A plain ring cannot be resized, so these are constant.
+        let (first, second) = unsafe { (&(*self.1).ring_region, &(*self.1).sq_region) };
+        let (part, at) = match offset.checked_sub(PARTS[1]) {
+            Some(at) => (second, at as usize),
+            None => (first, offset as usize),
+        };
+        let fits = at.checked_add(PAGE)? <= part.nr_pages as usize * PAGE;
+        fits.then(|| part.ptr.cast::<u8>().wrapping_add(at))
     }
 
     /// Reads a page of its memory. Returns false behind the end of a part.
@@ -116,14 +151,88 @@ impl<'a> PlainRing<'a> {
         prot: u32,
         offset: u64,
     ) -> Result {
-        // SAFETY: The caller has memory, and the file is referenced. The kernel checks the place that it finds.
-        let found =
-            length(unsafe { c::ssi_ring_map(self.0.raw(), at, len, prot, offset) } as isize)?;
-        match found as u64 {
+        // SAFETY: The caller has memory. The kernel checks each place that it finds from these two.
+        let search_from = |[down, up]: [usize; 2]| unsafe {
+            let mm = &raw mut (*(*task::current()).mm).__bindgen_anon_1;
+            [
+                (&raw mut (*mm).mmap_base).replace(down),
+                (&raw mut (*mm).mmap_legacy_base).replace(up),
+            ]
+        };
+        // The kernel takes no address for a ring. So its search begins at the wanted one, in either direction.
+        let before = search_from([at.saturating_add(len) as usize, at as usize]);
+        let found = me.mmap(Some(self.0), (0, len), prot, c::MAP_SHARED, offset);
+        search_from(before);
+        match found? {
             place if place == at => Ok(()),
             elsewhere => me.unmap(elsewhere, len).and(Err(EEXIST)),
         }
     }
+}
+
+/// # Safety
+/// The ring is locked.
+unsafe fn has_registered(ctx: *mut c::io_ring_ctx) -> bool {
+    const HARMLESS: u32 = c::IO_RING_F_POLL_ACTIVATED as u32 | c::IO_RING_F_OFF_TIMEOUT_USED as u32;
+    // SAFETY: The caller guarantees this.
+    unsafe {
+        #[cfg(CONFIG_NET_RX_BUSY_POLL)]
+        if u32::from((*ctx).napi_track_mode) != c::IO_URING_NAPI_TRACKING_INACTIVE {
+            return true;
+        }
+        let (head, sq) = (
+            &raw const (*ctx).__bindgen_anon_1,
+            &raw const (*ctx).__bindgen_anon_2,
+        );
+        let tables = [
+            (*sq).io_bl_xa.xa_head,
+            (*ctx).personalities.xa_head,
+            (*ctx).zcrx_ctxs.xa_head,
+        ];
+        (*head).int_flags & !HARMLESS != 0
+            || (*head).clockid as u32 != c::CLOCK_MONOTONIC
+            || (*sq).file_table.data.nr | (*sq).buf_table.nr | (*ctx).param_region.nr_pages != 0
+            || tables.iter().any(|first| !first.is_null())
+            || !((*head).bpf_filters.is_null() && (*ctx).bpf_ops.is_null())
+    }
+}
+
+/// Whether it has requests, waiters, or completions that have found no room.
+///
+/// # Safety
+/// The ring is locked.
+unsafe fn is_busy(ctx: *mut c::io_ring_ctx) -> bool {
+    // SAFETY: The lock also protects the list of unused requests.
+    unsafe {
+        let mut one = (*ctx).__bindgen_anon_2.submit_state.free_list.next;
+        let mut used = (*ctx).nr_req_allocated;
+        while !one.is_null() {
+            (one, used) = ((*one).next, used.wrapping_sub(1));
+            c::_cond_resched();
+        }
+        let waits = &raw mut (*ctx).__bindgen_anon_4;
+        used != 0
+            || (&raw const (*waits).check_cq).read_volatile() != 0
+            || c::wq_has_sleeper(&raw mut (*waits).cq_wait)
+    }
+}
+
+/// Whether a thread has registered the descriptor of a ring. That is certain only if it stands still: its exec frees what is read here.
+pub fn has_registered_rings(tid: u32) -> bool {
+    let Some(t) = TaskRef::find(tid) else {
+        return false;
+    };
+    // SAFETY: The task is referenced.
+    let context =
+        || unsafe { (&raw const (*t.as_ptr()).io_uring).read_volatile() }.cast::<c_void>();
+    let (before, mut rings) = (context(), [0usize; c::IO_RINGFD_REG_MAX as usize]);
+    let from = before.wrapping_byte_add(core::mem::offset_of!(c::io_uring_task, registered_rings));
+    // SAFETY: Any address may be given, and the array has this size.
+    let is_read = !before.is_null()
+        && unsafe {
+            c::copy_from_kernel_nofault(rings.as_mut_ptr().cast(), from, size_of_val(&rings))
+        } == 0;
+    is_read && rings.iter().any(|ring| *ring != 0) && context() == before
 }
 
 impl Held {
@@ -148,8 +257,12 @@ pub fn is_worker(tid: u32) -> bool {
 
 /// Whether requests of the caller are under way, also on rings that it has closed.
 pub fn has_requests() -> bool {
-    // SAFETY: No preconditions.
-    unsafe { c::ssi_has_ring_requests() }
+    // SAFETY: Only the caller frees its context.
+    unsafe {
+        let own = (*task::current()).io_uring.cast::<c::io_uring_task>();
+        !own.is_null()
+            && c::percpu_counter_sum(&raw mut (*own).inflight) != i64::from((*own).cached_refs)
+    }
 }
 
 /// Whether the caller runs its task work in the middle of a system call. io_uring does that, also when an exec cancels requests.

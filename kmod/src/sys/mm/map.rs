@@ -17,7 +17,7 @@ use kernel::error::to_result;
 
 impl Caller {
     /// Like mmap(2).
-    pub(super) fn mmap(
+    pub(in crate::sys) fn mmap(
         &self,
         file: Option<&Held>,
         (at, len): (u64, u64),

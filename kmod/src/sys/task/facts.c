@@ -21,7 +21,6 @@
 #include <linux/namei.h>
 #include "../../../proc/view.h"
 #include "sys/fs/file.h"
-#include "sys/fs/ring.h"
 #include "sys/net/network.h"
 #include "namespaces.h"
 #include "task.h"
@@ -162,7 +161,7 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 		if (!list_empty(&p->ptraced))
 			f->tracing_others = 1;
 		if (p->io_uring)
-			f->io_uring |= ssi_has_registered_rings(p) ? 2 : 1;
+			f->io_uring = 1;
 		if (p->ptrace)
 			f->ptraced = 1;
 		/* A parent that waits for its vfork child counts as frozen, but is not. */

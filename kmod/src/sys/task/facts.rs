@@ -24,7 +24,7 @@ pub struct Facts {
     pub vfork_child: u32,
     pub children: u32,
     pub shm_attached: u32,
-    /// 1: a thread has used a ring. 2: one has registered the descriptor of a ring.
+    /// 1: a thread has used a ring. Its judge adds 2 if one has registered the descriptor of a ring.
     pub io_uring: u32,
     pub aio: u32,
     pub posix_timers: u32,
