@@ -21,8 +21,13 @@ impl Held {
     pub fn deleted_cwd() -> Result<Option<Self>> {
         // SAFETY: The caller is a user task, and the reference is ours.
         unsafe {
-            let f = c::ssi_cwd_deleted();
-            (!f.is_null()).then(|| Self::from_result(f)).transpose()
+            let (me, mut place) = (c::get_current(), c::path::default());
+            c::get_fs_pwd((*me).fs.cast(), &mut place);
+            let is_deleted = (*(*place.dentry).d_inode).i_flags & c::S_DEAD != 0;
+            let opened = is_deleted
+                .then(|| Self::from_result(c::dentry_open(&place, c::O_PATH as c_int, (*me).cred)));
+            c::path_put(&place);
+            opened.transpose()
         }
     }
 

@@ -417,15 +417,3 @@ void ssi_cwd_enter(const struct path *path)
 	write_sequnlock(&fs->seq);
 	path_put(&old);
 }
-
-/* The caller's working directory, with O_PATH, if it is deleted. */
-struct file *ssi_cwd_deleted(void)
-{
-	struct path pwd;
-	struct file *f;
-
-	get_fs_pwd(current->fs, &pwd);
-	f = IS_DEADDIR(d_inode(pwd.dentry)) ? dentry_open(&pwd, O_PATH, current_cred()) : NULL;
-	path_put(&pwd);
-	return f;
-}

@@ -3,6 +3,7 @@
 #ifndef SSI_TASK_H
 #define SSI_TASK_H
 
+#include <linux/fs_struct.h>
 #include <linux/types.h>
 #include "generated/shared.h"
 
@@ -71,9 +72,7 @@ void ssi_forget_user_memory(void);
 void ssi_rseq_set(const struct ssi_thread *t);
 int ssi_cwd(char *buf, int len);
 int ssi_cwd_set(const char *name);
-struct path;
 void ssi_cwd_enter(const struct path *path);
-struct file *ssi_cwd_deleted(void);
 
 /* The functions that sys/task/family.rs calls. */
 struct ssi_waiter;
