@@ -175,6 +175,11 @@ impl Handover {
     /// Those of open(2) and fcntl(2), with the file.
     #[inline(never)]
     pub fn give(&mut self) -> core::result::Result<(), (Error, Held)> {
+        // The process that has set a lock may have another table by now, which would wait for that lock.
+        let is_foreign = |s: &&Share| !s.is_flock() && !s.owner().has_locks_through(&s.file);
+        if let Some(s) = self.shares.iter().find(is_foreign) {
+            return Err((ESRCH, s.file.clone()));
+        }
         self.begin(|s| {
             if !s.lock.is_divided() {
                 return Ok(());

@@ -31,7 +31,9 @@ def same(got, wanted):
 
 def listed(fd):
     with open(f"/proc/self/fdinfo/{fd}") as about:
-        return sorted(re.findall(r"lock:\s+\d+: (.*) \w+:\w+:\d+ (.*)", about.read()))
+        # Also without a move, NFS shows an OFD lock in either way, depending on its delegation.
+        text = about.read().replace("OFDLCK ADVISORY  WRITE -1", f"POSIX  ADVISORY  WRITE {os.getpid()}")
+    return sorted(re.findall(r"lock:\s+\d+: (.*) \w+:\w+:\d+ (.*)", text))
 
 
 def kinds():
@@ -52,6 +54,7 @@ def kinds():
         same([listed(fd) for fd in fds.values()], before)
         # Another owner would be refused.
         lock(fds["posix"], WRITE)
+        lock(fds["ofd"], WRITE, 5, command=fcntl.F_OFD_SETLK)
         for fd in fds.values():
             os.write(fd, b"x")
             os.fsync(fd)

@@ -50,9 +50,10 @@ static bool describe(const struct file_lock_core *c, const struct file *f, s64 *
 	l->start = fl->fl_start;
 	l->end = fl->fl_end;
 	l->pid = c->flc_pid;
-	l->owner = c->flc_flags & FL_FLOCK  ? SSI_LOCK_OF_WHOLE_FILE :
-		   c->flc_flags & FL_OFDLCK ? SSI_LOCK_OF_OPEN_FILE :
-					      SSI_LOCK_OF_PROCESS;
+	/* NFS may drop the flag FL_OFDLCK. */
+	l->owner = c->flc_flags & FL_FLOCK ? SSI_LOCK_OF_WHOLE_FILE :
+		   c->flc_owner == f	   ? SSI_LOCK_OF_OPEN_FILE :
+					     SSI_LOCK_OF_PROCESS;
 	return true;
 }
 
