@@ -4,7 +4,6 @@
 
 pub mod bonds;
 pub mod clocks;
-pub(crate) mod fuse;
 pub mod hold;
 pub mod idle_login;
 pub mod ipc;

@@ -16,8 +16,8 @@ use super::Drainer;
 use super::moves_of_drain::Moves;
 use crate::placement::About;
 use crate::placement::reports::{ToCaller, send_all, stays, warns};
-use crate::process::proc;
 use crate::process::programs::Program;
+use crate::process::{mounts, proc};
 use crate::this_node::blocking;
 use crate::transport::messages::{Drained, Progress};
 
@@ -70,8 +70,18 @@ fn culprit(root: u32, refusal: &Refusal) -> Option<u32> {
     lasts.then_some(pid)
 }
 
+/// Whether a process maps a file on FUSE. Blocks.
+fn maps_fuse(pid: u32) -> bool {
+    let mapped = proc::mapped_with_deleted(pid).unwrap_or_default();
+    mounts::of(pid).iter().any(|mount| {
+        let device = (mount.device.major, mount.device.minor);
+        mount.fs_type.starts_with("fuse")
+            && mapped.iter().any(|m| (m.id.major, m.id.minor) == device)
+    })
+}
+
 impl Unmovable {
-    /// What its user can do.
+    /// What its user can do. Blocks.
     fn advice(&self) -> &'static str {
         let names = |all: &[&str]| all.iter().any(|one| self.refusal.text.contains(one));
         let is_one_of = |all: &[&str]| all.iter().any(|one| self.comm.starts_with(one));
@@ -79,7 +89,7 @@ impl Unmovable {
             "uses a GPU: let it finish or save a checkpoint before the reboot"
         } else if is_one_of(&PODMAN) {
             "belongs to podman: stop the containers, run `podman system migrate`, and start them after the reboot"
-        } else if is_one_of(&APPTAINER) || names(&["/dev/fuse", " on FUSE "]) {
+        } else if is_one_of(&APPTAINER) || names(&["/dev/fuse"]) || maps_fuse(self.pid) {
             "uses FUSE or an image: end it and unmount that, or unpack the image into /home and run it from there"
         } else {
             "cannot move: let it finish, or end it before the reboot"

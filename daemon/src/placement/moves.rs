@@ -25,9 +25,9 @@ use crate::migration::shared_mounts;
 use crate::migration::source::Order;
 use crate::migration::steps::Phase;
 use crate::module::failure;
+use crate::process::ipc;
 use crate::process::proc::{self, Mark};
 use crate::process::programs::is_person;
-use crate::process::{fuse, ipc};
 use crate::this_node::{ASK_IN, blocking, outcome};
 use crate::transport::liveness::State;
 use crate::transport::messages::{self, Answer, Migrate, Migrated, Place, Request};
@@ -237,8 +237,6 @@ impl Placement {
             r.text.push_str(", which only a drain takes along");
         }
         judged?;
-        blocking(move || fuse::must_map_none(&proc::moving(about.pid, about.leave_children)))
-            .await??;
         uses_ipc(about).await
     }
 
