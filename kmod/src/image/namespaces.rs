@@ -5,7 +5,7 @@
 use crate::formats::aligned;
 
 aligned! {
-    /// Those of one process: struct ssi_namespaces of the C side.
+    /// Those of one process.
     #[derive(Default)]
     pub struct Namespaces {
         /// Identify its user, UTS and IPC namespace at the source. 0 stands for that of the machine.

@@ -19,10 +19,10 @@
 #include <asm/fpu/xcr.h>
 #include <linux/module.h>
 #include <linux/namei.h>
+#include <../fs/mount.h>
 #include "../../../proc/view.h"
 #include "sys/fs/file.h"
 #include "sys/net/network.h"
-#include "namespaces.h"
 #include "task.h"
 #include "view.h"
 
@@ -194,7 +194,7 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 	ns = t->nsproxy;
 	if (ns && !f->ns_other && (ns->uts_ns != init_task.nsproxy->uts_ns || ns->ipc_ns != init_task.nsproxy->ipc_ns))
 		f->ns_other = 1;
-	if (!ns || !ssi_mounts_are_roots(ns->mnt_ns) ||
+	if (!ns || ns->mnt_ns->user_ns != &init_user_ns ||
 	    (ns->net_ns != init_task.nsproxy->net_ns && !ssi_network_is_own(ns->net_ns)) ||
 	    ns->pid_ns_for_children != init_task.nsproxy->pid_ns_for_children)
 		f->ns_other = 1;

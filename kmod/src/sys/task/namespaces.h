@@ -1,11 +1,25 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* A user namespace with one ID, and the namespaces that it owns. */
-#include <linux/sched.h>
-#include "generated/shared.h"
+/* The bindings of Linux 7.2 misplace what follows the struct ns_common of a user namespace. */
+#include <linux/ipc_namespace.h>
+#include <linux/time_namespace.h>
+#include <linux/utsname.h>
+#include <uapi/linux/msg.h>
+#include <uapi/linux/shm.h>
 
-struct mnt_namespace;
+static_assert(UCOUNT_RLIMIT_COUNTS == 4);
 
-bool ssi_mounts_are_roots(struct mnt_namespace *ns);
-u32 ssi_namespaces_get(struct task_struct *t, struct ssi_namespaces *n);
-u32 ssi_namespaces_users(u32 key);
-int ssi_namespaces_set(const struct ssi_namespaces *n);
+struct ssi_user_ns_fields {
+	unsigned long *flags;
+	long *counts, *limits;
+	bool has_objects;
+};
+
+static inline void ssi_user_ns_look(struct user_namespace *ns, struct ssi_user_ns_fields *to)
+{
+	*to = (typeof(*to)){ &ns->flags, ns->ucount_max, ns->rlimit_max, ns->binfmt_misc || ns->user_keyring_register };
+}
+
+static inline u32 ssi_ns_number(const void *common)
+{
+	return ((const struct ns_common *)common)->inum;
+}
