@@ -44,6 +44,8 @@ pub(super) fn judge_filters(t: &TaskRef, target: &Target) -> Judged<()> {
         bits if bits & 4 != 0 => b"strict mode",
         bits if bits & 8 != 0 => b"its threads have different filters",
         _ if t.has_seccomp_listener() => b"a filter with a supervisor",
+        // A hardened unit would arrive with only a part of its restrictions.
+        _ if t.has_cgroup_filter() => b"its cgroup filters packets or devices, too",
         // A stop causes the first call, and another vdso or clock source the second.
         _ if !t.may_call(nr::RESTART_SYSCALL, 0) => b"a filter forbids restart_syscall",
         _ if !(0..2).all(|clock| t.may_call(nr::CLOCK_GETTIME, clock)) => {

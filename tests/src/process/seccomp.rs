@@ -9,7 +9,7 @@ use crate::harness::members::SOON;
 use crate::harness::place::Doing;
 use crate::harness::proc::{End, Proc, Start};
 use crate::harness::ssictl::{must_refuse, try_migrate};
-use crate::harness::suite::Test;
+use crate::harness::suite::{Leg, Test};
 use crate::moves::hop;
 
 pub(super) fn tests() -> Vec<Test> {
@@ -17,6 +17,7 @@ pub(super) fn tests() -> Vec<Test> {
         Test::new("seccomp-kept", kept).calm(),
         Test::new("seccomp-deputy", deputy).calm(),
         Test::new("seccomp-refused", refused).calm(),
+        Test::new("seccomp-unit", unit).on(Leg::Systemd),
     ]
 }
 
@@ -58,6 +59,27 @@ fn refused(cluster: &Cluster) -> Result<()> {
         must_refuse(&answer, "seccomp")?;
         ensure!(answer.text().contains(kind), "{}", answer.evidence());
         finish(proc)?;
+    }
+    Ok(())
+}
+
+/// A service keeps its `SystemCallFilter=`, and stays if it would lose the filters of its cgroup.
+fn unit(cluster: &Cluster) -> Result<()> {
+    for (k, setting) in ["Nice=0", "IPAddressDeny=any", "DevicePolicy=closed"]
+        .iter()
+        .enumerate()
+    {
+        let script = format!(
+            "systemd-run -q -u filtered{k} -p Type=exec -p SystemCallFilter=@system-service -p {setting} sleep 999 &&
+            ssictl migrate $(systemctl show -P MainPID filtered{k}) --to n2 2>&1; echo status $?; systemctl stop filtered{k}"
+        );
+        let said = cluster.sh(N1, &script)?;
+        let wanted = if k == 0 {
+            "status 0"
+        } else {
+            "its cgroup filters"
+        };
+        ensure!(said.contains(wanted), "{setting}: {said}");
     }
     Ok(())
 }

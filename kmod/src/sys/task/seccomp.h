@@ -1,11 +1,18 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
-/* Seccomp filters. */
-#include <linux/sched.h>
+#include <linux/audit.h>
+#include <linux/filter.h>
 #include <linux/version.h>
 
 /* What __seccomp_filter() returns for a call that may be made. */
 #define SSI_SECCOMP_PERMIT (LINUX_VERSION_CODE >= KERNEL_VERSION(7, 3, 0) ? 1 : 0)
 
-bool ssi_seccomp_has_listener(struct task_struct *t);
-bool ssi_seccomp_allows(struct task_struct *t, u32 nr, u64 argument);
-const void *ssi_seccomp_earlier(const void *filter, const u8 **program, size_t *bytes, u64 *flags);
+static inline const void *ssi_classic_program(const struct bpf_prog *p, size_t *bytes)
+{
+	*bytes = bpf_classic_proglen(p->orig_prog);
+	return p->orig_prog->filter;
+}
+
+static inline void ssi_seccomp_unlock(struct sighand_struct *h, unsigned long flags)
+{
+	spin_unlock_irqrestore(&h->siglock, flags);
+}
