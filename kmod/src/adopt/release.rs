@@ -29,6 +29,8 @@ pub(super) struct LastStep {
     common: Arc<Order>,
     /// For the main thread, after that: the timers start, if there are some.
     timers: Option<Arc<Order>>,
+    /// For the main thread of a process with seccomp filters, after the last call that passes them: its user may trace it.
+    opening: Option<Arc<Order>>,
     /// For each thread, in their order: it continues as the thread of the image.
     threads: KVec<Arc<Order>>,
     /// For the pager, if there is one.
@@ -75,6 +77,12 @@ impl LastStep {
         for (t, _) in &p.threads {
             times.push((t.tid, t.state.used_ns), GFP_KERNEL)?;
         }
+        let (dumpable, is_filtered) = (p.process.state.dumpable, !p.filters.is_empty());
+        let open = move |_: &Arc<Puppet>| {
+            task::set_dumpable(dumpable);
+            Ok(Next::Stay)
+        };
+        let opening = is_filtered.then(|| Order::new(act_of(open)?)).transpose()?;
         let common = Order::new(act_of(move |_| {
             task::set_actions(&actions);
             task::continue_usage(process.state.usage, &times);
@@ -84,7 +92,7 @@ impl LastStep {
             task::set_oom_score_adj(process.state.oom_score_adj);
             set_later(&later);
             // Only when all threads have their credentials.
-            task::set_dumpable(process.state.dumpable);
+            task::set_dumpable(if is_filtered { 0 } else { dumpable });
             task::set_started_ns(process.started_ns);
             // Only when everything is mapped.
             let me = Caller::new()?;
@@ -128,6 +136,7 @@ impl LastStep {
         Ok(Self {
             common,
             timers,
+            opening,
             threads: orders,
             memory,
             parent_death,
@@ -240,7 +249,10 @@ impl Adopted {
         let Some(first) = self.threads.first() else {
             return;
         };
-        for order in Iterator::chain([&self.last.common].into_iter(), &self.last.timers) {
+        let later = [&self.last.timers, &self.last.opening]
+            .into_iter()
+            .flatten();
+        for order in Iterator::chain([&self.last.common].into_iter(), later) {
             // It has room for these. If it has ended, the wait for them says so.
             let _ = first.give(order.clone());
         }
@@ -256,6 +268,9 @@ impl Adopted {
         }
         if let Some(Err(e)) = self.last.timers.as_ref().map(|timers| l.outcome(timers)) {
             pr_err!("process {}: its timers do not run: {:?}\n", l.tid, e);
+        }
+        if let Some(Err(e)) = self.last.opening.as_ref().map(|opening| l.outcome(opening)) {
+            pr_info!("process {}: it stays hidden: {:?}\n", l.tid, e);
         }
     }
 

@@ -40,6 +40,7 @@ pub(super) fn turn_into_deputies(
         mut threads,
     } = snapshot.take_sent();
     let owner = process.clone();
+    let all = snapshot.threads()?;
     let was_stopped = snapshot.was_stopped();
     let keeps_locks = snapshot.take_files().is_some_and(|f| f.keeps_locks());
     // Before any thread lets signals in: it could take a signal for the process that is also in the image.
@@ -62,6 +63,10 @@ pub(super) fn turn_into_deputies(
         }
         owner.hide_from_its_user(task::dumpable() == task::DUMPABLE_BY_OWNER);
         task::set_dumpable(0);
+        // Its user can attach no more, and no tracer can have got hold of the threads while they stood still.
+        if task::seccomp::is_filtered_and_traced() {
+            all.iter().for_each(|one| one.set_exposed());
+        }
         if keeps_locks {
             empty_table(p);
         }

@@ -70,6 +70,8 @@ struct Inner {
     calling: Option<Arc<Order>>,
     /// The number and the arguments of that call.
     call: (u64, [u64; 6]),
+    /// Whether a tracer may have replaced its park area, to get calls past its seccomp filters.
+    is_exposed: bool,
     /// Where the order was given that it carries out.
     present: Option<Line>,
     /// Whether it does something that may block, and must be interrupted when it gets another order.
@@ -128,6 +130,7 @@ impl Puppet {
                     orders,
                     calling: None,
                     call: (0, [0; 6]),
+is_exposed: false,
                     present: None,
                     busy: false,
                     owner: None,
@@ -362,6 +365,10 @@ impl Puppet {
         let data = c.data.take();
         let (nr, args, stack) = (c.nr, c.args, c.stack);
         drop(s);
+        if nr == crate::sys::nr::CLONE3 && self.inner.lock().is_exposed {
+            self.finish(o, Err(EPERM));
+            return false;
+        }
         if let Some((at, bytes)) = data {
             if let Err(e) = task::user_write(at, &bytes) {
                 self.finish(o, Err(e));

@@ -216,7 +216,7 @@ impl Orders for Puppet {
             let i = p.inner.lock();
             let is_same =
                 [i.call.0, nr::RESTART_SYSCALL].contains(&number) && i.call.1 == arguments;
-            i.calling.is_some() && ip == i.base + PAGE64 && is_same
+            i.calling.is_some() && !i.is_exposed && ip == i.base + PAGE64 && is_same
         };
         // Hardly any other call ends where a page does, so these take no lock.
         ip % PAGE64 == 0 && puppets::peek(task::tid().into(), is_its) == Some(true)
@@ -224,6 +224,11 @@ impl Orders for Puppet {
 }
 
 impl Puppet {
+    /// From now on, its seccomp filters also judge the calls that it is ordered to make.
+    pub fn set_exposed(&self) {
+        self.inner.lock().is_exposed = true;
+    }
+
     fn queue(
         &self,
         orders: &[Arc<Order>],

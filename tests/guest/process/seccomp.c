@@ -90,9 +90,15 @@ static void kept(void)
 static void debug(pid_t deputy)
 {
 	struct user_regs_struct before, regs;
+	char path[32];
+	int memory;
 
 	must(ptrace(PTRACE_SEIZE, deputy, 0, 0) == 0 && ptrace(PTRACE_INTERRUPT, deputy, 0, 0) == 0);
 	must(waitpid(deputy, NULL, __WALL) == deputy && ptrace(PTRACE_GETREGS, deputy, 0, &before) == 0);
+	/* Nor can it change the code, or the arguments of ordered calls behind the park page. */
+	sprintf(path, "/proc/%d/mem", deputy);
+	must((memory = open(path, O_RDWR)) >= 0);
+	must(pwrite(memory, "", 1, before.rip - 3) < 0 && pwrite(memory, "", 1, before.rip + 4096) < 0);
 	regs = before;
 	regs.rip -= 2;
 	regs.rax = SYS_getpriority;

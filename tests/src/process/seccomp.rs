@@ -37,6 +37,8 @@ fn kept(cluster: &Cluster) -> Result<()> {
         hop(&proc, "seccomp", Doing::Sleeping, to)?;
         let count: usize = cluster.sh(to, &count)?.parse()?;
         ensure!(count == 4 + 2 * step, "{count} filters after move {step}");
+        let owner = cluster.sh(to, &format!("stat -c %U /proc/{}/mem", proc.pid()))?;
+        ensure!(owner == "user", "only {owner} may trace it on {to}");
         proc.input(b"\n")?;
     }
     finish(proc)

@@ -76,7 +76,8 @@ unsafe extern "C" fn fault(raw: *mut c::vm_fault) -> c::vm_fault_t {
 /// # Safety
 /// The kernel calls it for a park area.
 unsafe extern "C" fn mmap(_file: *mut c::file, area: *mut c::vm_area_struct) -> c_int {
-    let flags = c::VM_DONTCOPY | c::VM_DONTDUMP | c::VM_DONTEXPAND | c::VM_MIXEDMAP;
+    // VM_IO keeps `/proc/PID/mem` and tracers away from the code and from the arguments of ordered calls.
+    let flags = c::VM_IO | c::VM_DONTCOPY | c::VM_DONTDUMP | c::VM_DONTEXPAND | c::VM_MIXEDMAP;
     // SAFETY: The kernel passes a new mapping, and has locked its memory for writing.
     unsafe {
         (*area).vm_ops = &OF_MAPPING.0;

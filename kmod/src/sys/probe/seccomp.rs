@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Lets the system calls that the module has ordered pass the seccomp filters of a puppet. The filters are never turned off: a user
-//! who can write to the memory of a deputy can make it run his own code.
+//! Lets the system calls that the module has ordered pass the seccomp filters of a puppet. The filters are never turned off.
 
 use super::function::{Entry, OnDemand, Probe};
 use super::syscall;

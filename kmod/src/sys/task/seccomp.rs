@@ -45,6 +45,20 @@ pub fn filters() -> Result<KVVec<KVVec<u8>>> {
     Ok(all)
 }
 
+/// Whether the caller has filters, and a thread of its process has a tracer. Waits for one that is attaching.
+pub fn is_filtered_and_traced() -> bool {
+    // SAFETY: The caller keeps its signal struct, and does not hold this lock.
+    unsafe {
+        if chain(super::current()).next().is_none() {
+            return false;
+        }
+        let attaching = &raw mut (*(*super::current()).signal).cred_guard_mutex;
+        kernel::bindings::mutex_lock(attaching);
+        kernel::bindings::mutex_unlock(attaching);
+    }
+    TaskRef::find(super::tid()).is_none_or(|me| me.facts().ptraced != 0)
+}
+
 impl TaskRef {
     /// `is_it` must not sleep.
     fn any_filter(&self, is_it: impl Fn(&c::seccomp_filter) -> bool) -> bool {
