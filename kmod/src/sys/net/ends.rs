@@ -4,12 +4,14 @@
 
 use crate::sys::c;
 use crate::sys::prelude::*;
-use core::net::Ipv6Addr;
+use core::mem::transmute;
+use core::net::{Ipv4Addr, Ipv6Addr};
 use core::ptr::NonNull;
 use kernel::rbtree::RBTree;
+use kernel::sync::rcu;
+use zerocopy::IntoBytes;
 
-/// The names of a socket and of its peer: struct ssi_ends of the C side. Addresses of IPv4 are mapped into IPv6.
-#[repr(C)]
+/// The names of a socket and of its peer. Addresses of IPv4 are mapped into IPv6.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ends {
     /// Its own port, or 0.
@@ -19,7 +21,6 @@ pub struct Ends {
     local: [u8; 16],
     peer: [u8; 16],
 }
-const _: () = assert!(size_of::<Ends>() == size_of::<c::ssi_ends>());
 
 /// Some TCP connections.
 pub type Connections = RBTree<Ends, ()>;
@@ -32,9 +33,79 @@ fn is_wildcard(address: [u8; 16]) -> bool {
     Ipv6Addr::from(address).to_canonical().is_unspecified()
 }
 
+pub(super) fn octets(address: c::in6_addr) -> [u8; 16] {
+    // SAFETY: It consists of numbers.
+    unsafe { transmute::<c::in6_addr, [u8; 16]>(address) }
+}
+
+/// The address with which `bytes` begin.
+fn address_in(bytes: &[u8], is_six: bool) -> [u8; 16] {
+    let four = |a: &[u8; 4]| Ipv4Addr::from(*a).to_ipv6_mapped().octets();
+    let address = if is_six {
+        bytes.first_chunk().copied()
+    } else {
+        bytes.first_chunk().map(four)
+    };
+    address.unwrap_or_default()
+}
+
 impl Ends {
-    pub(super) fn raw(&mut self) -> *mut c::ssi_ends {
-        core::ptr::from_mut(self).cast()
+    /// Addresses and ports are in the byte order of the network.
+    pub(super) fn new(is_six: bool, local: (&[u8], u16), peer: (&[u8], u16)) -> Self {
+        Self {
+            local_port: u16::from_be(local.1),
+            peer_port: u16::from_be(peer.1),
+            local: address_in(local.0, is_six),
+            peer: address_in(peer.0, is_six),
+        }
+    }
+
+    /// # Safety
+    /// It is an IP socket in any state, and referenced.
+    pub(super) unsafe fn of_socket(sk: *mut c::sock) -> Self {
+        // SAFETY: All of them have this part, whose numbers may be read without the lock.
+        unsafe {
+            let s = &raw const (*sk).__sk_common;
+            let (four, ports) = (
+                (*s).__bindgen_anon_1.__bindgen_anon_1,
+                (*s).__bindgen_anon_3.__bindgen_anon_1,
+            );
+            let (own, other) = (ports.skc_num.to_be(), ports.skc_dport);
+            if u32::from((*s).skc_family) == c::PF_INET6 {
+                return Self::new(
+                    true,
+                    (&octets((*s).skc_v6_rcv_saddr), own),
+                    (&octets((*s).skc_v6_daddr), other),
+                );
+            }
+            Self::new(
+                false,
+                (&four.skc_rcv_saddr.to_ne_bytes(), own),
+                (&four.skc_daddr.to_ne_bytes(), other),
+            )
+        }
+    }
+
+    /// Those of the sender, if the packet is one of TCP without extension headers.
+    ///
+    /// # Safety
+    /// It is a valid packet of that version of IP.
+    pub(super) unsafe fn of_packet(packet: *mut c::sk_buff, is_six: bool) -> Option<Self> {
+        // SAFETY: The caller guarantees this. The kernel checks the range, and the buffer has this length.
+        let copy = |at: c_int, to: &mut [u8]| unsafe {
+            let at = c::skb_network_offset(packet) + at;
+            (c::skb_copy_bits(packet, at, to.as_mut_ptr().cast(), to.len() as c_int) == 0)
+                .then_some(())
+        };
+        let (mut head, mut ports) = ([0u8; 40], [0u16; 2]);
+        copy(0, &mut head)?;
+        let (protocol, bytes, from, to) = match is_six {
+            true => (head[6], 40, &head[8..], &head[24..]),
+            false => (head[9], (head[0] & 15) * 4, &head[12..], &head[16..]),
+        };
+        copy(bytes.into(), ports.as_mut_bytes())?;
+        (u32::from(protocol) == c::IPPROTO_TCP)
+            .then(|| Self::new(is_six, (from, ports[0]), (to, ports[1])))
     }
 
     /// The same, as the peer sees it.
@@ -60,8 +131,9 @@ impl Ends {
 
     /// Whether it takes a capability to bind its port.
     pub fn is_privileged(&self) -> bool {
-        // SAFETY: Any number will do.
-        unsafe { c::ssi_port_is_privileged(self.local_port) }
+        // SAFETY: The namespace always exists.
+        self.local_port != 0
+            && unsafe { c::inet_port_requires_bind_service(&raw mut c::init_net, self.local_port) }
     }
 
     /// Adds both directions to a set.
@@ -105,17 +177,35 @@ impl Drop for Connection {
 
 impl Connection {
     /// Looks for one in the node's own network.
-    pub fn find(mut ends: Ends) -> Option<Self> {
-        // SAFETY: The layouts are the same. The new reference is ours.
-        NonNull::new(unsafe { c::ssi_connection_find(ends.raw()) }).map(Self)
+    pub fn find(ends: Ends) -> Option<Self> {
+        let (net, device) = (&raw const c::init_net, c::LOOPBACK_IFINDEX as c_int);
+        let (port, peer_port) = (ends.local_port, ends.peer_port.to_be());
+        let [local, peer]: [[u32; 4]; 2] = zerocopy::transmute!([ends.local, ends.peer]);
+        let _rcu = rcu::read_lock();
+        // SAFETY: The addresses have the layout of `in6_addr`. The new reference is ours.
+        let found = unsafe {
+            match Ipv6Addr::from(ends.local).to_ipv4_mapped() {
+                Some(_) => {
+                    c::__inet_lookup_established(net, peer[3], peer_port, local[3], port, device, 0)
+                }
+                None => c::__inet6_lookup_established(
+                    net,
+                    peer.as_ptr().cast(),
+                    peer_port,
+                    local.as_ptr().cast(),
+                    port,
+                    device,
+                    0,
+                ),
+            }
+        };
+        NonNull::new(found).map(Self)
     }
 
     /// Its names.
     pub fn ends(&self) -> Ends {
-        let mut ends = Ends::default();
-        // SAFETY: It is referenced, and has these fields in any state.
-        unsafe { c::ssi_sock_ends(self.0.as_ptr(), ends.raw()) };
-        ends
+        // SAFETY: It is referenced.
+        unsafe { Ends::of_socket(self.0.as_ptr()) }
     }
 
     pub(super) fn is_in(&self, states: u32) -> bool {

@@ -14,6 +14,8 @@ const HANDSHAKE_NS: u64 = 1_000_000_000;
 const LOOK_MS: u32 = 2;
 /// How many connections are handled at a time.
 const BATCH: usize = 32;
+/// Closed connections that still send, at most.
+const MAX_ORPHANS: usize = 8192;
 const HOOKS: [(u32, u32); 4] = [
     (c::NFPROTO_IPV4, c::NF_INET_LOCAL_IN),
     (c::NFPROTO_IPV6, c::NF_INET_LOCAL_IN),
@@ -28,6 +30,24 @@ impl Network {
         max == 0
             // SAFETY: The namespace is referenced. Each place has the layout of a pointer, and gets a reference.
             || max == unsafe { c::ssi_network_collect(self.raw(), states, false, found, max, at) }
+    }
+
+    /// The connections that were closed, and still send.
+    pub(super) fn orphans(&self) -> Result<KVVec<Connection>> {
+        let mut all = KVVec::<Connection>::with_capacity(MAX_ORPHANS, GFP_KERNEL)?;
+        let (found, max) = (all.as_mut_ptr().cast(), MAX_ORPHANS as c_int);
+        // SAFETY: The namespace is referenced. There is room for so many pointers, and each comes with a reference.
+        unsafe {
+            all.inc_len(c::ssi_network_collect(
+                self.raw(),
+                c::SSI_OWES_FIN,
+                true,
+                found,
+                max,
+                &mut 0,
+            ) as usize)
+        };
+        (all.len() < MAX_ORPHANS).then_some(all).ok_or(E2BIG)
     }
 
     /// A peer that has got the answer to its SYN believes in a connection that no image could contain yet. Fails if that has to
@@ -101,13 +121,11 @@ unsafe extern "C" fn filter(
 ) -> c_uint {
     // SAFETY: The gate outlives the calls of its hooks. The first hook gets packets of IPv4.
     let drops = unsafe {
-        let (rule, mut ends) = (&*rule.cast::<Rule>(), Ends::default());
+        let rule = &*rule.cast::<Rule>();
         let hook = (u32::from((*state).pf), u32::from((*state).hook));
         match &rule.only {
-            Some(only) => {
-                c::ssi_packet_ends(packet, hook.0 == c::NFPROTO_IPV6, ends.raw())
-                    && only.get(&ends).is_some()
-            }
+            Some(only) => Ends::of_packet(packet, hook.0 == c::NFPROTO_IPV6)
+                .is_some_and(|ends| only.get(&ends).is_some()),
             None => {
                 rule.is_shut.load(Relaxed) || hook == HOOKS[0] && c::ssi_begins_connection(packet)
             }

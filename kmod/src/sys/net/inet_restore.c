@@ -292,27 +292,6 @@ static int take_port(struct socket *sock, const struct ssi_inet *s)
 	return r;
 }
 
-/* Binds a socket like this one with the rights of the caller, and closes it. Unless it must be `alone`, the port may be in use. */
-int ssi_inet_try_port(const struct ssi_inet *s, bool alone)
-{
-	struct socket *sock;
-	int r;
-
-	if ((s->family != PF_INET && s->family != PF_INET6) || (s->type != SOCK_STREAM && s->type != SOCK_DGRAM))
-		return -EBADMSG;
-	r = __sock_create(&init_net, s->family, s->type, 0, &sock, 0);
-	if (r)
-		return r;
-	set_options(sock, s);
-	sock->sk->sk_reuseport = false;
-	/* The connections of an earlier listener are no obstacle. */
-	if (alone)
-		sock->sk->sk_reuse = s->type == SOCK_STREAM ? SK_CAN_REUSE : SK_NO_REUSE;
-	r = bind(sock, s);
-	sock_release(sock);
-	return r;
-}
-
 static int restore(struct socket *sock, const struct ssi_inet *s, const u8 *data)
 {
 	int r;

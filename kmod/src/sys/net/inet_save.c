@@ -9,12 +9,6 @@
 
 static_assert(sizeof(struct ssi_inet) == 392);
 
-/* Where the sockets are written. What has no room is only counted. */
-struct out {
-	u8 *to;
-	size_t room, bytes;
-};
-
 /* Whether a filter chooses among the sockets that share its port. */
 static bool has_port_filter(struct sock *sk)
 {
@@ -177,8 +171,8 @@ static int copy_queues(struct sock *sk, const struct ssi_inet *s, u8 *to)
 	return r;
 }
 
-/* `queued`: the number of connections that follow a listener. */
-static int save(struct sock *sk, u32 queued, struct out *out)
+/* Returns the size of the state, also if it has no room, or an errno. `queued`: the number of connections that follow a listener. */
+long ssi_inet_save(struct sock *sk, u32 queued, u8 *to, size_t room)
 {
 	struct ssi_inet s = { .family = sk->sk_family, .type = sk->sk_type, .queued = queued };
 	size_t bytes;
@@ -198,22 +192,13 @@ static int save(struct sock *sk, u32 queued, struct out *out)
 		note_connection(sk, &s);
 	note_names(sk, &s);
 	bytes = sizeof(s) + s.receive_bytes + s.send_bytes;
-	if (out->bytes + bytes <= out->room) {
-		memcpy(out->to + out->bytes, &s, sizeof(s));
+	if (bytes <= room) {
+		memcpy(to, &s, sizeof(s));
 		if (bytes > sizeof(s))
-			r = copy_queues(sk, &s, out->to + out->bytes + sizeof(s));
+			r = copy_queues(sk, &s, to + sizeof(s));
 	}
-	out->bytes += bytes;
 	release_sock(sk);
-	return r;
-}
-
-/* Like ssi_inet_save(), for one socket. */
-long ssi_inet_save_one(struct sock *sk, u32 queued, u8 *to, size_t room)
-{
-	struct out out = { .to = to, .room = room };
-
-	return save(sk, queued, &out) ?: (long)out.bytes;
+	return r ?: (long)bytes;
 }
 
 /* Takes references to the first `max` connections that wait in a socket, if it is a TCP listener. Returns their number. */
@@ -235,64 +220,4 @@ u32 ssi_listener_queue(struct sock *sk, struct sock **children, u32 max)
 	spin_unlock_bh(&queue->rskq_lock);
 	release_sock(sk);
 	return n;
-}
-
-/* The queue stays as it is: no packet arrives, and all who have the listener stand still. */
-static int save_listener(struct sock *sk, struct out *out)
-{
-	const u32 max = READ_ONCE(sk->sk_ack_backlog);
-	struct sock **children = kvcalloc(max + 1, sizeof(*children), GFP_KERNEL);
-	u32 i, n;
-	int r;
-
-	if (!children)
-		return -ENOMEM;
-	n = ssi_listener_queue(sk, children, max);
-	r = save(sk, n, out);
-	for (i = 0; i < n; i++) {
-		r = r ?: save(children[i], 0, out);
-		sock_put(children[i]);
-	}
-	kvfree(children);
-	return r;
-}
-
-static int save_orphans(struct net *net, struct out *out)
-{
-	struct sock **found = kvcalloc(SSI_INET_ORPHANS, sizeof(*found), GFP_KERNEL);
-	int n, r;
-
-	if (!found)
-		return -ENOMEM;
-	n = ssi_network_collect(net, SSI_OWES_FIN, true, found, SSI_INET_ORPHANS, &(u32){ 0 });
-	r = n == SSI_INET_ORPHANS ? -E2BIG : 0;
-	while (n--) {
-		r = r ?: save(found[n], 0, out);
-		sock_gen_put(found[n]);
-	}
-	kvfree(found);
-	return r;
-}
-
-/*
- * Writes down the sockets of these files, and the connections of the namespace that have no file. Returns how many bytes that takes,
- * also if it is more than `room`, or an errno: EOPNOTSUPP if one of them cannot move.
- */
-long ssi_inet_save(struct net *net, struct file *const *files, u32 count, u8 *to, size_t room)
-{
-	struct out out = { .to = to, .room = room };
-	u32 i, connections = 0;
-	int r = 0;
-
-	for (i = 0; i < count && !r; i++) {
-		struct sock *sk = sock_from_file(files[i])->sk;
-
-		connections += sk_is_tcp(sk) && !(BIT(sk->sk_state) & (TCPF_CLOSE | TCPF_LISTEN));
-		r = sk_is_tcp(sk) && sk->sk_state == TCP_LISTEN ? save_listener(sk, &out) : save(sk, 0, &out);
-	}
-	/* Others were passed to processes that stay, and would end with the move. */
-	if (!r && ssi_network_open_connections(net) > connections)
-		r = -EOPNOTSUPP;
-	r = r ?: save_orphans(net, &out);
-	return r ?: (long)out.bytes;
 }

@@ -6,6 +6,7 @@ pub mod ends;
 pub mod filter;
 mod gate;
 pub mod genl;
+mod inet;
 pub mod listener;
 pub mod message;
 mod namespace;

@@ -185,3 +185,19 @@ bool ssi_listener_is_full(struct sock *request)
 {
 	return sk_acceptq_is_full(inet_reqsk(request)->rsk_listener);
 }
+
+/* Lets a locked listener return to its port while closed connections linger there, as if they had SO_REUSEADDR. */
+void ssi_listener_allow_return(struct sock *sk)
+{
+	struct inet_hashinfo *all = init_net.ipv4.tcp_death_row.hashinfo;
+	struct inet_bind_hashbucket *head = &all->bhash[inet_bhashfn(&init_net, sk->sk_num, all->bhash_size)];
+	struct inet_bind2_bucket *address;
+	struct sock *other;
+
+	spin_lock_bh(&head->lock);
+	hlist_for_each_entry(address, &inet_csk(sk)->icsk_bind_hash->bhash2, bhash_node)
+		sk_for_each_bound(other, &address->owners)
+			if (READ_ONCE(other->sk_state) == TCP_TIME_WAIT)
+				other->sk_reuse = SK_CAN_REUSE;
+	spin_unlock_bh(&head->lock);
+}

@@ -6,11 +6,10 @@
 #ifndef SSI_NETWORK_H
 #define SSI_NETWORK_H
 
+#include <linux/bpf.h>
 #include <linux/netfilter.h>
+#include <net/inet6_hashtables.h>
 #include <net/tcp.h>
-
-/* Closed connections that still send, at most. */
-#define SSI_INET_ORPHANS 8192
 
 /* Flags of inet_sock that stand for options. */
 #define SSI_INET_FLAGS (IP_CMSG_ALL | BIT(INET_FLAGS_RECVERR) | BIT(INET_FLAGS_FREEBIND) | BIT(INET_FLAGS_MC_LOOP) | \
@@ -64,21 +63,6 @@ struct ssi_inet {
 #define SSI_GOT_FIN (TCPF_CLOSE_WAIT | TCPF_CLOSING | TCPF_LAST_ACK)
 #define SSI_OWES_FIN (TCPF_FIN_WAIT1 | TCPF_CLOSING | TCPF_LAST_ACK)
 
-/* The names of a socket and of its peer. Addresses of IPv4 are mapped into IPv6. */
-struct ssi_ends {
-	u16 local_port, peer_port;
-	u8 local[16], peer[16];
-};
-
-/* ends.c */
-void ssi_ends_set(struct ssi_ends *e, int family, const void *local, __be16 local_port, const void *peer, __be16 peer_port);
-void ssi_sock_ends(struct sock *sk, struct ssi_ends *e);
-bool ssi_packet_ends(struct sk_buff *skb, bool is_six, struct ssi_ends *e);
-struct sock *ssi_connection_find(const struct ssi_ends *e);
-bool ssi_port_is_privileged(u16 port);
-bool ssi_sock_has_firewall(struct sock *sk);
-void ssi_port_close(struct sock *sk);
-
 /* network.c */
 bool ssi_network_is_own(struct net *net);
 struct net *ssi_network_of(struct task_struct *t);
@@ -90,15 +74,14 @@ void ssi_network_answer(struct net *net, bool answers);
 bool ssi_begins_connection(struct sk_buff *skb);
 void ssi_connection_resume(struct sock *sk);
 bool ssi_listener_is_full(struct sock *request);
+void ssi_listener_allow_return(struct sock *sk);
 
 /* inet_save.c */
 const char *ssi_inet_obstacle(struct sock *sk);
 u32 ssi_listener_queue(struct sock *sk, struct sock **children, u32 max);
-long ssi_inet_save_one(struct sock *sk, u32 queued, u8 *to, size_t room);
-long ssi_inet_save(struct net *net, struct file *const *files, u32 count, u8 *to, size_t room);
+long ssi_inet_save(struct sock *sk, u32 queued, u8 *to, size_t room);
 
 /* inet_restore.c */
-int ssi_inet_try_port(const struct ssi_inet *s, bool alone);
 int ssi_inet_restore(struct net *net, struct file *const *files, u32 count, const u8 *from, size_t bytes);
 
 #endif

@@ -2,12 +2,13 @@
 
 //! The TCP and UDP sockets of a program that has an address of its own.
 
+use super::ends::Stage;
 use super::gate::Gate;
+use super::inet::save_all;
+pub use super::inet::Inet;
 pub use super::namespace::Network;
-use super::socket::Sock;
-use crate::image::{InetSocket, OwnKind};
 use crate::sys::c;
-use crate::sys::fs::file::{length, Held, RawFile};
+use crate::sys::fs::file::{Held, RawFile};
 use crate::sys::prelude::*;
 use kernel::error::to_result;
 
@@ -62,20 +63,24 @@ impl Stopped {
     /// # Errors
     /// `EOPNOTSUPP` when one of them cannot move; `E2BIG`; `ENOMEM`.
     pub fn save(&self, sockets: &[Held], max: usize) -> Result<KVVec<u8>> {
-        let (net, files, count) = self.raw(sockets)?;
-        let write = |to: &mut [u8]| {
-            // SAFETY: The files are referenced IP sockets; the buffer has the length given.
-            length(unsafe { c::ssi_inet_save(net, files, count, to.as_mut_ptr(), to.len()) })
+        let (net, ..) = self.raw(sockets)?;
+        let is_connection = |s: &Inet<'_>| {
+            matches!(
+                s.stage(),
+                Stage::Connecting | Stage::Connected | Stage::Ending
+            )
         };
-        let bytes = write(&mut [])?;
-        if bytes > max {
-            return Err(E2BIG);
+        let connections = sockets
+            .iter()
+            .flat_map(Inet::of)
+            .filter(is_connection)
+            .count();
+        // Others were passed to processes that stay, and would end with the move.
+        // SAFETY: The namespace is referenced.
+        if unsafe { c::ssi_network_open_connections(net) } as usize > connections {
+            return Err(EOPNOTSUPP);
         }
-        let mut v = KVVec::of_zeros(bytes)?;
-        // A timer may have ended a connection since.
-        let bytes = Some(write(&mut v)?).filter(|now| *now <= bytes);
-        v.truncate(bytes.ok_or(E2BIG)?);
-        Ok(v)
+        save_all(sockets, &|_| true, self.network.orphans()?.into_iter(), max)
     }
 
     /// Gives new sockets the states from [`Stopped::save`], and creates the connections that have no file.
@@ -99,45 +104,5 @@ impl Drop for Stopped {
         unsafe { c::ssi_network_answer(self.network.raw(), true) };
         self.gate = None;
         let _ = self.network.resume();
-    }
-}
-
-/// An IP socket of such a namespace, or of the node.
-pub struct Inet<'a>(pub(super) &'a Sock);
-
-impl<'a> Inet<'a> {
-    /// Wraps a file that is such a socket.
-    ///
-    /// # Errors
-    /// `EINVAL` for another file.
-    pub fn of(file: &'a Held) -> Result<Self> {
-        let is_it = file.own().kind == OwnKind::Inet as u32;
-        file.as_socket().filter(|_| is_it).map(Self).ok_or(EINVAL)
-    }
-
-    /// Creates a socket of the caller.
-    ///
-    /// # Errors
-    /// `EBADMSG` unless it is one of TCP or UDP; the errors of socket(2).
-    pub fn create(like: InetSocket) -> Result<Held> {
-        let (c::PF_INET | c::PF_INET6, c::SOCK_STREAM | c::SOCK_DGRAM) = (like.family, like.kind)
-        else {
-            return Err(EBADMSG);
-        };
-        Sock::create(like.family, like.kind, 0)
-    }
-
-    /// Its family and type.
-    pub fn kind(&self) -> InetSocket {
-        let (family, kind) = (self.0.family(), self.0.kind());
-        InetSocket { family, kind }
-    }
-
-    /// Why it cannot move, if that is so.
-    pub fn obstacle(&self) -> Option<&'static [u8]> {
-        // SAFETY: It is an IP socket.
-        let text = unsafe { c::ssi_inet_obstacle(self.0.sk()) };
-        // SAFETY: It is a constant of the module that ends with a zero.
-        (!text.is_null()).then(|| unsafe { CStr::from_char_ptr(text) }.to_bytes())
     }
 }

@@ -2,62 +2,16 @@
 
 //! Sockets that move from the network of one node into that of another. All other traffic of the nodes goes on meanwhile.
 
-use super::ends::{Connection, Connections, Ends, Stage};
+use super::ends::{octets, Connection, Connections, Ends, Stage};
 use super::gate::Gate;
-use super::network::{Inet, Network};
+use super::inet::{save_all, stage_of, Inet};
+use super::namespace::Network;
 use crate::sys::c;
 use crate::sys::errno::EADDRINUSE;
-use crate::sys::fs::file::{length, Held};
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use kernel::error::to_result;
-
-fn stage_of(kind: u32, state: u32) -> Stage {
-    match state {
-        _ if kind != c::SOCK_STREAM => Stage::Datagrams,
-        c::TCP_CLOSE => Stage::Unconnected,
-        c::TCP_LISTEN => Stage::Listening,
-        c::TCP_SYN_SENT => Stage::Connecting,
-        c::TCP_CLOSE_WAIT | c::TCP_CLOSING | c::TCP_LAST_ACK => Stage::Ending,
-        _ => Stage::Connected,
-    }
-}
-
-impl Inet<'_> {
-    /// Its names.
-    pub fn ends(&self) -> Ends {
-        let mut ends = Ends::default();
-        // SAFETY: It is an IP socket.
-        unsafe { c::ssi_sock_ends(self.0.sk(), ends.raw()) };
-        ends
-    }
-
-    /// What it does.
-    pub fn stage(&self) -> Stage {
-        stage_of(self.0.kind(), self.0.state())
-    }
-
-    /// Whether its cgroup decides who reaches it.
-    pub fn has_firewall(&self) -> bool {
-        // SAFETY: It is open.
-        unsafe { c::ssi_sock_has_firewall(self.0.sk()) }
-    }
-
-    /// The connections that wait to be accepted, the oldest first.
-    ///
-    /// # Errors
-    /// `ENOMEM`.
-    pub fn queue(&self) -> Result<KVVec<Connection>> {
-        // SAFETY: It is open. The field may be read without the lock.
-        let max = unsafe { (&raw const (*self.0.sk()).sk_ack_backlog).read_volatile() };
-        let mut all = KVVec::<Connection>::with_capacity(max as usize, GFP_KERNEL)?;
-        // SAFETY: There is room for so many pointers, and each comes with a reference.
-        unsafe {
-            let count = c::ssi_listener_queue(self.0.sk(), all.as_mut_ptr().cast(), max);
-            all.inc_len(count as usize);
-        }
-        Ok(all)
-    }
-}
+use zerocopy::IntoBytes;
 
 /// A socket in an image.
 #[derive(Clone, Copy)]
@@ -82,20 +36,12 @@ impl Saved {
 
     /// Its names.
     pub fn ends(&self) -> Ends {
-        let (s, mut ends) = (&self.0, Ends::default());
-        let (local, peer) = ((&raw const s.local).cast(), (&raw const s.peer).cast());
-        // SAFETY: Both are long enough for either family.
-        unsafe {
-            c::ssi_ends_set(
-                ends.raw(),
-                s.family as c_int,
-                local,
-                s.local_port,
-                peer,
-                s.peer_port,
-            )
-        };
-        ends
+        let s = &self.0;
+        Ends::new(
+            s.family == c::PF_INET6,
+            (&octets(s.local), s.local_port),
+            (&octets(s.peer), s.peer_port),
+        )
     }
 
     /// What it does. One that was reset has to be connected for a moment, to get its data.
@@ -116,8 +62,38 @@ impl Saved {
     /// # Errors
     /// Those of socket(2) and bind(2).
     pub fn try_port(&self, alone: bool) -> Result {
-        // SAFETY: The C side checks what it uses.
-        to_result(unsafe { c::ssi_inet_try_port(&self.0, alone) })
+        let (s, mut name, mut raw) = (&self.0, [0u8; 28], core::ptr::null_mut());
+        let at = match (s.family, s.type_) {
+            (c::PF_INET, c::SOCK_STREAM | c::SOCK_DGRAM) => 4,
+            (c::PF_INET6, c::SOCK_STREAM | c::SOCK_DGRAM) => 8,
+            _ => return Err(EBADMSG),
+        };
+        name[..4].copy_from_slice([s.family as u16, s.local_port].as_bytes());
+        name[at..at + 16].copy_from_slice(&octets(s.local));
+        let reuse = match (alone, s.type_) {
+            (false, _) => c::SK_FORCE_REUSE,
+            // The connections of an earlier listener are no obstacle.
+            (true, c::SOCK_STREAM) => c::SK_CAN_REUSE,
+            (true, _) => c::SK_NO_REUSE,
+        };
+        let [_, is_v6_only, ..] = s.options;
+        // SAFETY: The socket is ours alone. It has no file, so its port is free again at once. The name has this length.
+        unsafe {
+            to_result(c::__sock_create(
+                &raw mut c::init_net,
+                s.family as c_int,
+                s.type_ as c_int,
+                0,
+                &mut raw,
+                0,
+            ))?;
+            let common = &mut (*(*raw).sk.cast::<c::sock>()).__sk_common;
+            common.set_skc_reuse(reuse as u8);
+            common.set_skc_ipv6only((is_v6_only != 0).into());
+            let bound = c::kernel_bind(raw, name.as_mut_ptr().cast(), name.len() as c_int);
+            c::sock_release(raw);
+            to_result(bound)
+        }
     }
 }
 
@@ -132,24 +108,6 @@ pub struct Ports {
     gate: Option<Gate>,
     /// Whether they belong to this node.
     pub are_here: bool,
-}
-
-/// Appends the state of a socket to at most `max` bytes.
-///
-/// # Safety
-/// It is a full IP socket, and referenced.
-unsafe fn save(sk: *mut c::sock, queued: usize, to: &mut KVVec<u8>, max: usize) -> Result {
-    // SAFETY: The caller guarantees this. The buffer has the length given.
-    let write = |to: &mut [u8]| {
-        length(unsafe { c::ssi_inet_save_one(sk, queued as u32, to.as_mut_ptr(), to.len()) })
-    };
-    let bytes = write(&mut [])?;
-    if to.len() + bytes > max {
-        return Err(E2BIG);
-    }
-    let mut state = KVVec::of_zeros(bytes)?;
-    let bytes = write(&mut state)?;
-    Ok(to.extend_from_slice(state.get(..bytes).ok_or(E2BIG)?, GFP_KERNEL)?)
 }
 
 impl Ports {
@@ -202,27 +160,13 @@ impl Ports {
     /// # Errors
     /// `EOPNOTSUPP` when one of them cannot move; `E2BIG`; `ENOMEM`.
     pub fn save(&self, max: usize) -> Result<KVVec<u8>> {
-        let mut states = KVVec::new();
-        for file in &self.sockets {
-            let socket = Inet::of(file)?;
-            let mut queue = socket.queue()?;
-            queue.retain(|one| self.connections.binary_search(&one.ends()).is_ok());
-            // SAFETY: The file keeps its socket, and a queue has only full ones.
-            unsafe {
-                save(socket.0.sk(), queue.len(), &mut states, max)?;
-                for one in &queue {
-                    save(one.0.as_ptr(), 0, &mut states, max)?;
-                }
-            }
-        }
-        for one in self
-            .found()
-            .filter(|one| one.is_in(c::SSI_OWES_FIN) && one.is_closed())
-        {
-            // SAFETY: Only a full socket has such a state.
-            unsafe { save(one.0.as_ptr(), 0, &mut states, max)? };
-        }
-        Ok(states)
+        let moves = |one: &Connection| self.connections.binary_search(&one.ends()).is_ok();
+        save_all(
+            &self.sockets,
+            &moves,
+            self.found().filter(Connection::is_closed),
+            max,
+        )
     }
 
     /// Gives new sockets the states from [`Ports::save`], and creates the connections that have no file.
@@ -255,9 +199,9 @@ impl Drop for Ports {
             return;
         }
         self.found().for_each(|one| one.abort());
-        for socket in self.sockets.iter().filter_map(Held::as_socket) {
+        for socket in self.sockets.iter().flat_map(Inet::of) {
             // SAFETY: By the invariant, it is one of TCP or UDP.
-            unsafe { c::ssi_port_close(socket.sk()) }
+            unsafe { socket.close_port() }
         }
     }
 }
