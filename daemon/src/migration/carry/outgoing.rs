@@ -230,7 +230,7 @@ impl Luggage {
             }
         }
         let declined = BTreeSet::from_iter(sender.declined().take(MAX_NAMED));
-        if let Some(path) = sender.indispensable(&own) {
+        if let Some(path) = sender.indispensable(&own, stand_still) {
             let (path, to) = (path.to_string_lossy(), self.target.node);
             let text = format!(
                 "it has mapped {}, which cannot be copied to {to}",

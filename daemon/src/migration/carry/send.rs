@@ -318,10 +318,14 @@ impl Sender {
     }
 
     /// A file that the program has mapped for writing, and that the target does not take.
-    pub(super) fn indispensable(&self, own: &Usage) -> Option<&PathBuf> {
+    pub(super) fn indispensable(&self, own: &Usage, stands_still: bool) -> Option<&PathBuf> {
+        // While the program runs, such a file changes as it is sent.
+        let follows = |path: &Path| !stands_still && self.holding(path) == Holding::Wanted;
         let mut all = self.files.iter();
-        all.find(|(path, file)| own.shared.contains(&file.id) && !self.has_sent(path))
-            .map(|file| file.0)
+        all.find(|(path, file)| {
+            own.shared.contains(&file.id) && !self.has_sent(path) && !follows(path)
+        })
+        .map(|file| file.0)
     }
 
     /// What the program loses at this target, but perhaps not at another one. A directory stands for all that is in it.
