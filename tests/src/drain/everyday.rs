@@ -17,9 +17,9 @@ use crate::harness::members::{ok, whole};
 pub(crate) const ALL: &str = "java,node,mpi,sudo,bubblewrap,r-tempfile,tempdir,mktemp,hdf5,manager,r-cluster,jupyter,redis,\
     emacs,top,numpy,sqlite,sqlite-wal,pool,deleted,imports,r,ruby,octave,flock,service,screen,ipython,vim,htop,tail";
 /// Longest time in which all programs start, or move.
-const LONG: Duration = Duration::from_secs(600);
+const LONG: Duration = Duration::from_secs(900);
 /// Longest time in which all programs answer.
-const ANSWER: Duration = Duration::from_secs(60);
+const ANSWER: Duration = Duration::from_secs(120);
 
 /// Like dpkg, it renames new files over those of libc and Python. No node keeps a file with the old content.
 const UPGRADE: &str = r#"dpkg -L libc6 'python3.13-minimal' libpython3.13-{minimal,stdlib} |

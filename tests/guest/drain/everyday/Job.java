@@ -9,7 +9,7 @@ class Job {
         long pid = ProcessHandle.current().pid();
         File counters = new File("/tmp/hsperfdata_" + System.getProperty("user.name"), Long.toString(pid));
         for (int step = 1; ; step++) {
-            while (!new File("ask" + step).exists()) Thread.sleep(1000);
+            while (!new File("ask" + step).exists()) Thread.sleep(8000);
             System.gc();
             System.out.println(step + ": " + Arrays.stream(data).parallel().sum() + " " + pid + " " + counters.length());
         }

@@ -5,7 +5,7 @@ notes <- c()
 if (kind == "tempfile") path <- tempfile()
 if (kind == "cluster") workers <- parallel::makeCluster(2)
 for (step in 1:9) {
-    while (!file.exists(paste0("ask", step))) Sys.sleep(1)
+    while (!file.exists(paste0("ask", step))) Sys.sleep(8)
     notes <- switch(kind,
         plain = c(notes, median(rep(note, 3))),
         tempfile = { write(note, path, append = TRUE); scan(path, quiet = TRUE) },

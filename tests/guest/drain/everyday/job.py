@@ -114,7 +114,7 @@ def mpi():
     while world.rank:
         # A rank that blocks would spin, on CPUs that all test machines share.
         while not world.iprobe(0):
-            time.sleep(0.5)
+            time.sleep(3)
         world.send(world.recv(source=0), 0)
     while True:
         # A long message takes another way than a short one.
@@ -126,7 +126,7 @@ def main():
     job, step = globals()[sys.argv[1].replace("-", "_")](), 1
     while True:
         while not os.path.exists(f"ask{step}"):
-            time.sleep(1)
+            time.sleep(8)
         print(f"{next(job).count(NOTE)}: {NOTE} {os.getpid()}", flush=True)
         step += 1
 

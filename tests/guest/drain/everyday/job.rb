@@ -2,6 +2,6 @@
 $stdout.sync = true
 note = rand(1 << 30)
 (1..).each do |step|
-  sleep 1 until File.exist?("ask#{step}")
+  sleep 8 until File.exist?("ask#{step}")
   puts Thread.new { "#{step}: #{note} #{Process.pid}" }.value
 end

@@ -34,10 +34,10 @@ def run(name, *words):
 
 def wait(look, pattern):
     """Waits until the text that `look` returns has the pattern. Returns its first group."""
-    pause = 0.3
+    pause = 1
     while not (found := re.search(pattern, text := look(), re.MULTILINE)):
         assert time.monotonic() < DEADLINE, f"no {pattern} in: {text[-700:]}"
-        time.sleep(pause := min(5, 1.5 * pause))
+        time.sleep(pause := min(8, 1.5 * pause))
     return found[1]
 
 
@@ -67,6 +67,7 @@ def answer(name):
 
 
 def job(name, line):
+    (TOP / name / "ask1").touch()
     nohup(name, line)
     return answer(name)
 
@@ -196,11 +197,15 @@ def vim(name, line):
 
 
 def monitor(name, line):
-    """top and htop show a process that has just begun on this machine."""
+    """top and htop show a process that has just begun on this machine. Between the steps they rest, to spare the CPU."""
     window = Window(name, line, "PID +USER", 400 if name == "top" else 20)
     with subprocess.Popen(["sleep", "7060"]) as new:
         try:
+            if name == "top" or STEP > 1:
+                window.type("Space" if name == "top" else "Z")
             window.shows(rf"^ *({new.pid}) ")
+            if name == "htop":
+                window.type("Z")
         finally:
             new.kill()
     return window.tmux("display", "-p", "#{pane_pid} #{pane_current_command}")
@@ -245,7 +250,7 @@ PROGRAMS = {name: (job, f"python3 ../job.py {name}") for name in IN_PYTHON} | {
     "sudo": (sudo, "sudo -s"),
     "ipython": (ipython, "ipython3"),
     "vim": (vim, "vim notes"),
-    "top": (monitor, "top -d 8"),
+    "top": (monitor, "top -d 45"),
     "htop": (monitor, "htop -d 80 -F 7060"),
     "tail": (tail, "tail -F log"),
     "screen": (screen, "screen -dmS everyday"),
@@ -262,7 +267,14 @@ def use(name):
     os.write(1, f"{name} {' '.join(verdict.split())}\n".encode())
 
 
-threads = [threading.Thread(target=use, args=[name], daemon=True) for name in sys.argv[3:]]
+def take_turns():
+    for name in names:
+        use(name)
+
+
+# Some programs give up if their start takes minutes. So only three start at a time, the slowest first.
+names = iter(sorted(sys.argv[3:], key=lambda name: name not in ("r-cluster", "jupyter", "java", "ipython")))
+threads = [threading.Thread(target=take_turns, daemon=True) for _ in range(3 if STEP == 1 else len(sys.argv))]
 for thread in threads:
     thread.start()
 for thread in threads:
