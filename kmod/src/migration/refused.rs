@@ -24,6 +24,10 @@ pub(super) fn refused(errno: u32, step: u64, path: &[u8]) -> Refusal {
         let text = text.as_ref().map_or(path, |text| text.to_bytes());
         return Refusal::named(Reason::TargetRefused, errno.into(), text);
     }
+    if is(&EPERM) && path == b"io_uring" {
+        let text = b"it does not let this user have io_uring";
+        return Refusal::named(Reason::TargetRefused, errno.into(), text);
+    }
     if is(&EPERM) {
         return Refusal::new(Reason::Rights);
     }
