@@ -40,6 +40,7 @@ const PROGRAMS: &[&str] = &[
     "root-group",
     "root-session",
     "small-kinds",
+    "socket-filter",
 ];
 
 /// How many twins one command runs.
