@@ -22,8 +22,7 @@ use crate::harness::proc::{End, Io, Proc, Start};
 const ANNA: u32 = 5000;
 
 /// The everyday programs that she runs besides. They need no larger disk image.
-const BESIDES: &str =
-    "r-tempfile,tempdir,mktemp,manager,r-cluster,sqlite-wal,deleted,flock,top,sudo,service";
+const BESIDES: &str = "r-tempfile,tempdir,mktemp,manager,sqlite-wal,deleted,flock,top,sudo,service";
 
 const FILE_SERVER: &str = "set -e
     install -d -m 700 -o 5000 -g 5000 /home/anna
