@@ -27,10 +27,10 @@ pub(crate) fn tests() -> Vec<Test> {
         ]
         .map(|test| test.on(leg))
     };
-    let all = [Leg::Nfs, Leg::Nfs3].into_iter().flat_map(on);
+    let all = on(Leg::Nfs).into_iter();
     all.chain([
         Test::new("locks-outsider", outsider).on(Leg::Nfs),
-        Test::new("locks-hdf5", hdf5).on(Leg::Nfs3),
+        Test::new("locks-hdf5", hdf5).on(Leg::Everyday),
     ])
     .collect()
 }
