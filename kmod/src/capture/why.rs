@@ -12,6 +12,7 @@ use crate::proto::file::MAX_FDS;
 use crate::proto::uapi::{Device, MAX_VALUE_BYTES};
 use crate::segments::convert::Segments;
 use crate::sys::fs::file;
+use crate::sys::net::network::Inet;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 use kernel::rbtree::RBTree;
@@ -57,17 +58,46 @@ pub fn staying(members: &[u32], target: &Target, devices: &[Device]) -> Judged<K
         processes.push((*pid, t), GFP_KERNEL)?;
     }
     let own = own_files(&processes, target, devices, &[])?.names()?;
+    let mut sockets = KVVec::new();
     let (mut staying, mut seen) = (KVVec::new(), RBTree::<usize, ()>::new());
     for (pid, t) in &tasks {
         for d in file::descriptors(Some(t), MAX_FDS)? {
-            let has_room = staying.len() < MAX_VALUE_BYTES / size_of::<[u32; 2]>();
+            let has_room = staying.len() + sockets.len() < MAX_VALUE_BYTES / size_of::<[u32; 2]>();
             if has_room && own.find(&d.file).is_none() && seen.get(&d.file.identity()).is_none() {
                 seen.try_create_and_insert(d.file.identity(), (), GFP_KERNEL)?;
-                staying.push([*pid, d.fd], GFP_KERNEL)?;
+                match target.for_good && Inet::of(&d.file).is_ok_and(|s| s.ends().are_everywhere())
+                {
+                    true => sockets.push(([*pid, d.fd], d.file), GFP_KERNEL)?,
+                    false => staying.push([*pid, d.fd], GFP_KERNEL)?,
+                }
             }
         }
     }
+    let is_cut = staying.len() + sockets.len() >= MAX_VALUE_BYTES / size_of::<[u32; 2]>();
+    // A search misses a connection that is just being made, and the next one an end that is just being accepted.
+    for _ in 0..2 {
+        if !is_cut && !sockets.is_empty() {
+            keep_staying(&mut sockets, &processes, target, devices)?;
+        }
+    }
+    for (place, _) in &sockets {
+        staying.push(*place, GFP_KERNEL)?;
+    }
     Ok(staying)
+}
+
+/// Keeps those sockets that another search finds, and does not take along.
+#[inline(never)]
+fn keep_staying(
+    sockets: &mut KVVec<([u32; 2], file::Held)>,
+    processes: &[(u32, &TaskRef)],
+    target: &Target,
+    devices: &[Device],
+) -> Judged<()> {
+    let own = own_files(processes, target, devices, &[])?;
+    let names = own.names()?;
+    sockets.retain(|(_, file)| names.find(file).is_none() && !own.may_gain(file));
+    Ok(())
 }
 
 fn look(of: &Move<'_>) -> Judged<SegmentRoom> {
