@@ -454,7 +454,10 @@ mod tests {
 
     #[test]
     fn released_settings_remain() {
-        let file = serde_json::json!(File::default());
+        let mut file = serde_json::json!(File::default());
+        // A later key of a released section is a fact of its own.
+        let guests = file["guests"].as_object_mut().unwrap();
+        file["guests.sudo_groups"] = guests.remove("sudo_groups").unwrap();
         let defaults = file.as_object().unwrap().iter();
         let defaults = defaults.map(|(key, value)| format!("default {key} = {value}"));
         // The limits of each key, and every form that a value can have.
