@@ -13,7 +13,6 @@ pub(crate) mod locks;
 pub(crate) mod logins;
 mod machine;
 mod mounts;
-mod namespaces;
 mod oom_score;
 mod plan;
 mod ports;
@@ -25,6 +24,7 @@ mod sudo;
 mod temporary;
 mod trouble;
 mod unmovable;
+mod unshare;
 pub mod untied;
 mod verdict;
 mod versions;
@@ -82,8 +82,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-temporary-obstacles", temporary::obstacles),
         Test::new("drain-temporary-many", temporary::many),
         Test::new("drain-temporary-target-dies", temporary::target_dies),
-        Test::new("unshare-kept", namespaces::kept),
-        Test::new("unshare-refused", namespaces::refused),
+        Test::new("unshare-kept", unshare::kept),
+        Test::new("unshare-refused", unshare::refused),
         Test::new("drain-stop", stop),
         Test::new("drain-empty", empty::nothing_is_left),
         Test::new("drain-scattered", scattered),
