@@ -354,7 +354,7 @@ fn collect(itimer: [u64; 2]) -> Result<KBox<Collected>> {
         pass_orders::<Puppet>()?;
     }
     let c = Collected {
-        state: me.process_state(),
+        state: Default::default(),
         started_ns: task::started_ns(),
         itimer,
         creds,
@@ -368,11 +368,20 @@ fn collect(itimer: [u64; 2]) -> Result<KBox<Collected>> {
         deleted_cwd: crate::sys::fs::file::Held::deleted_cwd()?,
         signals: task.waiting_signals(Queue::Process)?,
         vdso: read_vdso(&me)?,
-        later: later(),
+        later: Default::default(),
         timers: KVVec::new(),
         tables: SharedTables::default(),
     };
-    Ok(KBox::new(c, GFP_KERNEL)?)
+    let mut c = KBox::new(c, GFP_KERNEL)?;
+    add_large_parts(&me, &mut c);
+    Ok(c)
+}
+
+/// Not inlined, so that no stack frame holds these twice.
+#[inline(never)]
+fn add_large_parts(me: &Caller, to: &mut Collected) {
+    to.state = me.process_state();
+    to.later = later();
 }
 
 /// The caller's own namespaces. Its capabilities count only there, so they are taken out of `creds`.
