@@ -11,8 +11,8 @@ use kernel::error::{from_err_ptr, to_result};
 impl Held {
     /// Whether this client removes the file after the last close.
     pub fn is_deleted_on_nfs(&self) -> bool {
-        // SAFETY: The file keeps its dentry.
         self.is_on_nfs()
+            // SAFETY: The file keeps its dentry.
             && unsafe { (*self.vfs_path().dentry).d_flags } & c::DCACHE_NFSFS_RENAMED != 0
     }
 

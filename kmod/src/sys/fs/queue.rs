@@ -22,8 +22,8 @@ impl Held {
     pub fn queue_limits(&self) -> Option<QueueState> {
         let mut s = QueueState::default();
         let is_queue = self.magic() == MAGIC && self.is_regular() && !self.has_mode(c::FMODE_PATH);
-        // SAFETY: The file keeps its inode, which is that of a queue.
         let is_quiet = is_queue
+            // SAFETY: The file keeps its inode, which is that of a queue.
             && !unsafe {
                 c::ssi_mqueue_look(self.raw_inode(), &mut s.capacity, &mut s.message_bytes)
             };

@@ -161,8 +161,8 @@ impl<'a> PlainRing<'a> {
         };
         // The kernel takes no address for a ring. So its search begins at the wanted one, in either direction.
         let before = search_from([at.saturating_add(len) as usize, at as usize]);
-        // SAFETY: The registers are the caller's own.
         let set_call =
+            // SAFETY: The registers are the caller's own.
             |number: usize| unsafe { (&raw mut (*syscall::registers()).orig_ax).replace(number) };
         // Outside a system call, the kernel takes the caller for an x32 program, and searches below 4 GiB.
         let call = set_call(c::__NR_mmap as usize);
@@ -179,7 +179,7 @@ impl<'a> PlainRing<'a> {
 /// # Safety
 /// The ring is locked.
 unsafe fn has_registered(ctx: *mut c::io_ring_ctx) -> bool {
-    const HARMLESS: u32 = c::IO_RING_F_POLL_ACTIVATED as u32 | c::IO_RING_F_OFF_TIMEOUT_USED as u32;
+    const HARMLESS: u32 = c::IO_RING_F_POLL_ACTIVATED | c::IO_RING_F_OFF_TIMEOUT_USED;
     // SAFETY: The caller guarantees this.
     unsafe {
         #[cfg(CONFIG_NET_RX_BUSY_POLL)]
@@ -228,13 +228,13 @@ pub fn has_registered_rings(tid: u32) -> bool {
     let Some(t) = TaskRef::find(tid) else {
         return false;
     };
-    // SAFETY: The task is referenced.
     let context =
+        // SAFETY: The task is referenced.
         || unsafe { (&raw const (*t.as_ptr()).io_uring).read_volatile() }.cast::<c_void>();
     let (before, mut rings) = (context(), [0usize; c::IO_RINGFD_REG_MAX as usize]);
     let from = before.wrapping_byte_add(core::mem::offset_of!(c::io_uring_task, registered_rings));
-    // SAFETY: Any address may be given, and the array has this size.
     let is_read = !before.is_null()
+        // SAFETY: Any address may be given, and the array has this size.
         && unsafe {
             c::copy_from_kernel_nofault(rings.as_mut_ptr().cast(), from, size_of_val(&rings))
         } == 0;

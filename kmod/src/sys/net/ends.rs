@@ -131,8 +131,8 @@ impl Ends {
 
     /// Whether it takes a capability to bind its port.
     pub fn is_privileged(&self) -> bool {
-        // SAFETY: The namespace always exists.
         self.local_port != 0
+            // SAFETY: The namespace always exists.
             && unsafe { c::inet_port_requires_bind_service(&raw mut c::init_net, self.local_port) }
     }
 
@@ -227,8 +227,8 @@ impl Connection {
 
     /// Whether its program has closed it.
     pub fn is_closed(&self) -> bool {
-        // SAFETY: It is referenced, and a full socket in all other states.
         self.is_in(c::TCPF_TIME_WAIT)
+            // SAFETY: It is referenced, and a full socket in all other states.
             || !self.is_request() && unsafe { c::sock_flag(self.0.as_ptr(), c::SOCK_DEAD) }
     }
 

@@ -127,8 +127,8 @@ impl<'a> Inet<'a> {
 /// # Safety
 /// It is a full IP socket, and referenced.
 unsafe fn save(sk: *mut c::sock, queued: usize, to: &mut KVVec<u8>, max: usize) -> Result {
-    // SAFETY: The caller guarantees this. The buffer has the length given.
     let write = |to: &mut [u8]| {
+        // SAFETY: The caller guarantees this. The buffer has the length given.
         length(unsafe { c::ssi_inet_save(sk, queued as u32, to.as_mut_ptr(), to.len()) })
     };
     let bytes = write(&mut [])?;

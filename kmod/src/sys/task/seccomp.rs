@@ -99,13 +99,13 @@ impl TaskRef {
     /// Whether a program of its cgroup decides which packets it sends or gets, or which devices it opens.
     pub fn has_cgroup_filter(&self) -> bool {
         let _rcu = kernel::sync::rcu::read_lock();
-        // SAFETY: The cgroup and its lists stay under that lock. Each list ends with an entry without a program.
         [
             c::CGROUP_INET_INGRESS,
             c::CGROUP_INET_EGRESS,
             c::CGROUP_DEVICE,
         ]
         .iter()
+        // SAFETY: The cgroup and its lists stay under that lock. Each list ends with an entry without a program.
         .any(|kind| unsafe {
             let list = (*c::task_dfl_cgroup(self.as_ptr())).bpf.effective[*kind as usize];
             !list.is_null() && !(*(*list).items.as_ptr()).prog.is_null()
