@@ -23,8 +23,9 @@ const ANSWER: Duration = Duration::from_secs(120);
 
 /// Like dpkg, it renames new files over those of libc and Python. No node keeps a file with the old content.
 const UPGRADE: &str = r#"dpkg -L libc6 'python3.13-minimal' libpython3.13-{minimal,stdlib} |
-    perl -MFile::Copy=cp -lne 'next if -l || !-f || /gconv|^.etc/ || !/\.so|bin\//;
-        cp($_, "$_.new") && open(F, ">>", "$_.new") && print(F "new") && close(F) && rename("$_.new", $_) or die "$_: $!";
+    perl -lne 'next if -l || !-f || /gconv|^.etc/ || !/\.so|bin\//;
+        open(OLD, "<", $_) && defined(read(OLD, $bytes, -s $_)) && open(NEW, ">", "$_.new") && print(NEW $bytes, "new") &&
+            close(NEW) && chmod((stat)[2] & 07777, "$_.new") && rename("$_.new", $_) or die "$_: $!";
         $count++; END { $count > 20 or die "only $count files" }'"#;
 
 /// The programs of a person who logs in from n3.
