@@ -28,6 +28,10 @@ if pid != 0:
     signal.pause()
 
 listener.close()
+# The leader of the session stays. If it moved, the terminal would be kept for `ssictl attach`.
+if os.fork() != 0:
+    os.wait()
+    signal.pause()
 signal.signal(signal.SIGHUP, signal.SIG_IGN)
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
 connection = socket.create_connection(address)
