@@ -40,11 +40,13 @@ def watch(link):
     return bool(poll.poll()[0][1] & select.EPOLLERR)
 
 
+# A drain leaves sockets on the address of the node where they are.
+HOME = "10.77.0.1"
 kept = []
-listener = socket.create_server(("127.0.0.1", 0))
+listener = socket.create_server((HOME, 0))
 quiet, full, watched, later = pair(), pair(), pair(), pair()
 udp = socket.socket(type=socket.SOCK_DGRAM)
-udp.bind(("127.0.0.1", 0))
+udp.bind((HOME, 0))
 calls = {
     "accept": listener.accept,
     "recv": lambda: quiet.recv(1),
