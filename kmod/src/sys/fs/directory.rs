@@ -14,7 +14,7 @@ const COMPARED: u32 = 1024;
 
 /// A task that is in no system call has -1 in place of its number. The kernel takes that for a call of an x32 program, to which ext4
 /// gives positions of 32 bits. So the caller has this number during `f`.
-fn as_call<T>(number: u32, f: impl FnOnce() -> T) -> T {
+pub(in crate::sys) fn as_call<T>(number: u32, f: impl FnOnce() -> T) -> T {
     if has_flag(c::PF_KTHREAD) {
         return f();
     }
