@@ -8,7 +8,7 @@
 use core::ffi::CStr;
 
 /// Where sssd answers. Its clients keep their connection. If that is reset, they repeat their request on a new one.
-pub const SSSD_SOCKET: &CStr = c"/var/lib/sss/pipes/nss";
+pub const SSSD_SOCKETS: [&CStr; 2] = [c"/var/lib/sss/pipes/nss", c"/var/lib/sss/pipes/pam"];
 
 /// The start of a cache of nscd. The zeros say that nscd has ended long ago. The rest is for a lookup that is under way.
 const INVALID_NSCD: [u8; 44] = {

@@ -9,7 +9,7 @@ use crate::base::bytes::joined;
 use crate::files::own::{is_idle_log, log_of, JOURNAL_SOCKET};
 use crate::image::{Kind, OwnFile, OwnKind};
 use crate::linux::{POLLERR, POLLIN};
-use crate::proto::account_cache::{self, SSSD_SOCKET};
+use crate::proto::account_cache::{self, SSSD_SOCKETS};
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::proto::uapi::{FileId, MAX_COPIED_BYTES, MAX_READ_BYTES};
 use crate::sys::fs::file::Held;
@@ -40,7 +40,8 @@ struct Regular {
 
 /// Whether this is a connection to sssd, or what has replaced one, in which no answer waits.
 fn is_idle_connection(file: &Held) -> bool {
-    let is_it = file.has_peer(SSSD_SOCKET) || file.is_copy() && !file.is_regular();
+    let is_it =
+        SSSD_SOCKETS.iter().any(|path| file.has_peer(path)) || file.is_copy() && !file.is_regular();
     is_it && file.poll() & (POLLIN | POLLERR) != POLLIN
 }
 
