@@ -234,6 +234,7 @@ fn handle(req: &Request<'_>) -> Result {
                 w.u32(Attr::KeptOpenSegments, segments::kept_open())?;
             }
             let leaving = segments::leaving().saturating_add(source::leaving_files());
+            let leaving = leaving.saturating_add(process::leaving_guests());
             w.u32(Attr::LeavingSegments, leaving)
         }),
         Cmd::Hello

@@ -98,7 +98,7 @@ impl Drainer {
         Some(warns(format!("{pid} {comm} still needs {own} for {names}")))
     }
 
-    /// Moves programs home, in one image.
+    /// Moves programs home, in one image. It waits for all their pages, because this node may be the next to reboot.
     async fn move_home(
         &self,
         user: User,
@@ -108,7 +108,7 @@ impl Drainer {
     ) -> Result<Vec<Drained>, Failure> {
         let mut about = convoys::about(user, &convoy)?;
         let mut moved = loop {
-            match self.placement.migrate(about, home, false, &|_| {}).await {
+            match self.placement.migrate(about, home, true, &|_| {}).await {
                 Ok(moved) => break moved,
                 Err(f) => about = without_sockets(about, &f).ok_or(f)?,
             }

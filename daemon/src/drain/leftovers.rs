@@ -179,11 +179,11 @@ impl Drainer {
         wait_for(MEMORY_IN, || self.segments_needed()).await
     }
 
-    /// Which shared memory has yet to follow the programs that use it, if any.
+    /// Which memory has yet to follow the programs that use it, if any.
     async fn segments_needed(&self) -> Result<Option<String>, Failure> {
         let left = self.node.module.leaving_segments().await;
         let left = left.map_err(|e| failure(0, e))?;
-        let text = || format!("other nodes still need pages of shared memory ({left} objects)");
+        let text = || format!("other nodes still need pages of {left} processes or shared objects");
         Ok((left > 0).then(text))
     }
 

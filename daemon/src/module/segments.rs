@@ -62,7 +62,7 @@ fn mount_it() -> io::Result<()> {
 
 impl Kmod {
     /// Number of segments that no program of this node uses any more, and whose pages are still on their way to those that do.
-    /// Files in memory whose pages follow a move count, too.
+    /// Guests and files in memory whose pages follow a move count, too.
     ///
     /// # Errors
     /// See [`Error`].

@@ -114,3 +114,9 @@ pub fn filled(pid: u32, pager: &Arc<Pager>) {
         }
     }
 }
+
+/// Number of guests that have left, and still fetch pages from here. One that has gone home is in no list of processes.
+pub fn leaving_guests() -> u32 {
+    let is_leaving = |p: &Process| matches!(p.role(), Role::Remnant(_)) && p.source().is_some();
+    processes::all().filter(|(_, p)| is_leaving(p)).count() as u32
+}

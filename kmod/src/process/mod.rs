@@ -29,7 +29,7 @@ pub mod untied;
 pub use ancestor::{root_of, with_deputy};
 pub use end::{end_as, find_missed_ends, is_ours, task_ended, was_remnant};
 pub use list::list;
-pub use memory::filled;
+pub use memory::{filled, leaving_guests};
 pub use program::{executed, has_come_here, started_on};
 pub use role::Role;
 

@@ -197,7 +197,7 @@ pub enum Attr {
     /// `u64`: names the time in which this node counts as alive, without a break; 0 if it was declared dead.
     AliveSince = 41,
     /// `u32`: the number of segments that no program of this node uses, and that other nodes still share with it.
-    /// Files in memory whose pages follow a move away from this node count, too.
+    /// Guests and files in memory whose pages follow a move away from this node count, too.
     LeavingSegments = 42,
     /// `u32`: the number of segments that programs of this node use, and that other nodes may lose pages of if it goes down.
     KeptOpenSegments = 45,

@@ -7,7 +7,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{KEEPER, drain, spawn};
+use super::{KEEPER, SHUT_DOWN, drain, end_jobs, job, spawn};
 use crate::cluster::tool::metric;
 use crate::harness::cluster::{Cluster, Kind, N1, N2, N3, Node, USER};
 use crate::harness::host::eventually;
@@ -230,4 +230,28 @@ pub(super) fn nothing_is_left(cluster: &Cluster) -> Result<()> {
             .then(|| format!("after their end, n1 has {now:#?}")))
     })?;
     cluster.sh(N1, "ssictl node uncordon n1").map(drop)
+}
+
+/// A program has all its memory at home once it is said to be back, or its former host to be safe to reboot.
+pub(super) fn host_after_return(cluster: &Cluster) -> Result<()> {
+    const KIB: u64 = 96 << 10;
+    let pid = job(cluster, &format!("data = b'x' * ({KIB} << 10)"), "")?;
+    let at_home_after = |trip: &str| -> Result<u64> {
+        let line =
+            format!("set -e; ({trip}) >&2; awk '/RssAnon/ {{ print $2 }}' /proc/{pid}/status");
+        Ok(ok(cluster.exec_with(N1, &["sh", "-c", &line], b"", SHUT_DOWN)?)?.parse()?)
+    };
+    let migrate = format!("ssictl migrate {pid} --to");
+    let kib = [
+        at_home_after(&format!(
+            "{migrate} n2 --wait; {migrate} n1; ssictl drain n2"
+        ))?,
+        at_home_after("ssictl drain n1; ssictl node uncordon n1 --bring-back")?,
+    ];
+    ensure!(
+        kib.iter().all(|k| *k >= KIB),
+        "of {KIB} KiB, {kib:?} were at home"
+    );
+    cluster.sh(N1, "ssictl node uncordon n2")?;
+    end_jobs(cluster)
 }
