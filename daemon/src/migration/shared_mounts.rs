@@ -5,6 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use nix::sys::stat::{major, minor};
 use ssi::proto::uapi::Device;
@@ -71,7 +72,7 @@ pub fn used_by(pids: &[u32]) -> Vec<(Device, messages::Mount)> {
         return Vec::new();
     }
     let mut namespaces = HashMap::from([(proc::mount_namespace(1), all.clone())]);
-    let mut devices = HashSet::new();
+    let (mut devices, mut watched, mut paths) = (HashSet::new(), HashSet::new(), HashSet::new());
     for pid in pids {
         let on = proc::OpenOn::of(*pid);
         // A session may have mounts of its own, and then all of them have other numbers there.
@@ -79,17 +80,33 @@ pub fn used_by(pids: &[u32]) -> Vec<(Device, messages::Mount)> {
         let mounted = namespaces
             .entry(namespace)
             .or_insert_with(|| mounted_for(*pid));
-        let open = mounted.iter().filter(|m| on.mounts.contains(&m.id));
-        devices.extend(open.map(Shared::numbers));
-        devices.extend(on.watched);
-        let mapped = proc::mapped_files(*pid).unwrap_or_default();
-        devices.extend(mapped.iter().map(|m| (m.id.major.get(), m.id.minor.get())));
+        for open in mounted.iter().filter(|m| on.mounts.contains(&m.id)) {
+            devices.insert(open.numbers());
+            paths.insert(proc::path(&open.mount.path));
+        }
+        watched.extend(on.watched);
+        for mapped in proc::mapped_files(*pid).unwrap_or_default() {
+            let device = (mapped.id.major.get(), mapped.id.minor.get());
+            if all.iter().any(|m| m.numbers() == device) {
+                devices.insert(device);
+                paths.extend(proc::mapping(*pid, &mapped.range).read_link());
+            }
+        }
     }
-    // The module knows only the device of a file. So all places count in which it is mounted.
+    let above: HashSet<&Path> = paths.iter().flat_map(|path| path.ancestors()).collect();
     let mut used = Vec::new();
-    for device in devices {
-        let places = all.iter().filter(|m| m.numbers() == device);
-        let places = places.map(|m| Some((m.device, identified(m)?)));
+    for device in devices.union(&watched) {
+        // One device is mounted in many places, such as the home of each user under autofs. The target needs only those that are
+        // in use. But /proc does not show the place of a watch.
+        let (mut places, others): (Vec<_>, Vec<_>) = all
+            .iter()
+            .filter(|m| m.numbers() == *device)
+            .partition(|m| above.contains(proc::path(&m.mount.path).as_path()));
+        let all_fit = used.len() + places.len() + others.len() <= MAX_MOUNTS;
+        if all_fit && (places.is_empty() || watched.contains(device)) {
+            places.extend(others);
+        }
+        let places = places.iter().map(|m| Some((m.device, identified(m)?)));
         let places: Option<Vec<_>> = places.collect();
         let places = places.unwrap_or_default();
         if used.len() + places.len() <= MAX_MOUNTS {
@@ -115,7 +132,7 @@ pub fn all() -> Vec<messages::Mount> {
         .collect()
 }
 
-/// The devices of which the target has all mounts.
+/// The devices of which the target has all these mounts.
 pub fn common(mounts: &[(Device, messages::Mount)], there: &[bool]) -> Vec<Device> {
     let mut common: Vec<Device> = Vec::new();
     for (device, _) in mounts {

@@ -38,6 +38,17 @@ pub(super) fn missing(cluster: &Cluster) -> Result<()> {
         .map(drop)
 }
 
+/// The target does not need the other places in which a file system is mounted, such as the homes of other users.
+pub(super) fn unused(cluster: &Cluster) -> Result<()> {
+    remove_leftovers(cluster, N1)?;
+    cluster.sh(N1, "mkdir -p /data && mount --bind /nfs/user /data")?;
+    job(cluster, "log = open('/nfs/user/unused', 'w')", "")?;
+    must_say(cluster, "drain n1 --strict", 0, &["safe to reboot"])?;
+    end_jobs(cluster)?;
+    cluster.sh(N1, "umount -l /data")?;
+    as_user(cluster, N3, "rm /srv/user/unused").map(drop)
+}
+
 /// The target opens a file that it has to automount first. One that the server has renamed is forwarded, and a locked one is not.
 /// The dry run names exactly the former.
 pub(super) fn files(cluster: &Cluster) -> Result<()> {
