@@ -29,6 +29,7 @@ use crate::base::line::Line;
 use crate::procfs::text::Text;
 use crate::sys::mm::{Parked, PAGE64};
 use crate::sys::prelude::*;
+use crate::sys::probe::syscall::as_64_bit;
 use crate::sys::sync::table::table;
 use crate::sys::sync::wait::{signal_pending, Until, WaitQueue, Woken};
 use crate::sys::sync::work::Hold;
@@ -130,7 +131,7 @@ impl Puppet {
                     orders,
                     calling: None,
                     call: (0, [0; 6]),
-is_exposed: false,
+                    is_exposed: false,
                     present: None,
                     busy: false,
                     owner: None,
@@ -337,7 +338,7 @@ is_exposed: false,
             while let Some(o) = self.pop(|i| &mut i.stopped) {
                 let job = o.state.lock().job.take();
                 let r = match job {
-                    Some(Job::Act(mut f)) => f(self),
+                    Some(Job::Act(mut f)) => as_64_bit(|| f(self)),
                     _ => Err(EINVAL),
                 };
                 self.finish(&o, r.map(|_| 0));
@@ -472,7 +473,7 @@ is_exposed: false,
                 let job = s.job.take();
                 drop(s);
                 let Some(Job::Act(mut f)) = job else { continue };
-                let next = f(self);
+                let next = as_64_bit(|| f(self));
                 self.finish(&o, next.map(|_| 0));
                 match next {
                     Ok(Next::Stay) | Err(_) => {}

@@ -5,26 +5,10 @@
 use super::file::{length, Held};
 use crate::sys::c;
 use crate::sys::prelude::*;
-use crate::sys::probe::syscall::registers;
-use crate::sys::task::has_flag;
 use kernel::error::to_result;
 
 /// Number of entries that are compared.
 const COMPARED: u32 = 1024;
-
-/// A task that is in no system call has -1 in place of its number. The kernel takes that for a call of an x32 program, to which ext4
-/// gives positions of 32 bits. So the caller has this number during `f`.
-pub(in crate::sys) fn as_call<T>(number: u32, f: impl FnOnce() -> T) -> T {
-    if has_flag(c::PF_KTHREAD) {
-        return f();
-    }
-    // SAFETY: The registers are the caller's own.
-    let set = |number| unsafe { (&raw mut (*registers()).orig_ax).replace(number) };
-    let before = set(number as usize);
-    let done = f();
-    set(before);
-    done
-}
 
 #[repr(C)]
 #[derive(Default)]
@@ -65,24 +49,23 @@ impl Held {
         };
         r.context.actor = Some(note);
         r.context.count = c_int::MAX;
-        as_call(c::__NR_getdents64, || loop {
+        loop {
             let before = r.entries;
             // SAFETY: The file is referenced, and the context is the first field.
             to_result(unsafe { c::iterate_dir(self.raw(), (&raw mut r).cast()) })?;
             if r.entries == before || r.entries >= most {
                 return Ok((u64::from(r.entries) << 32) | u64::from(r.hash));
             }
-        })
+        }
     }
 
-    /// Sets the position in a directory, as a 64-bit program does.
+    /// Sets the position in a directory.
     ///
     /// # Errors
     /// `EINVAL` when it has no such position.
     pub fn seek_name(&self, pos: i64) -> Result {
         // SAFETY: The file is referenced.
-        let seek = || unsafe { c::vfs_llseek(self.raw(), pos, c::SEEK_SET as c_int) };
-        length(as_call(c::__NR_lseek, seek) as isize).map(drop)
+        length(unsafe { c::vfs_llseek(self.raw(), pos, c::SEEK_SET as c_int) } as isize).map(drop)
     }
 
     /// A hash of the names that come next in a directory; 0 at its end. Its position stays as it is.

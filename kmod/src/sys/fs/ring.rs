@@ -161,13 +161,7 @@ impl<'a> PlainRing<'a> {
         };
         // The kernel takes no address for a ring. So its search begins at the wanted one, in either direction.
         let before = search_from([at.saturating_add(len) as usize, at as usize]);
-        let set_call =
-            // SAFETY: The registers are the caller's own.
-            |number: usize| unsafe { (&raw mut (*syscall::registers()).orig_ax).replace(number) };
-        // Outside a system call, the kernel takes the caller for an x32 program, and searches below 4 GiB.
-        let call = set_call(c::__NR_mmap as usize);
         let found = me.mmap(Some(self.0), (0, len), prot, c::MAP_SHARED, offset);
-        set_call(call);
         search_from(before);
         match found? {
             place if place == at => Ok(()),

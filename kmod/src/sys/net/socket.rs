@@ -6,7 +6,6 @@ use super::message::Returned;
 use super::timeout::{with_waiter, Sleep, Timeout};
 use crate::proto::file::{SocketFacts, MAX_NAME_BYTES};
 use crate::sys::c;
-use crate::sys::fs::directory::as_call;
 use crate::sys::fs::file::{length, Held};
 use crate::sys::prelude::*;
 use core::ptr::{null, null_mut, NonNull};
@@ -376,12 +375,10 @@ impl Sock {
     pub fn set_option(&self, level: u32, option: u32, value: &mut [u8]) -> Result<usize> {
         let bytes = value.len().try_into()?;
         // SAFETY: The value has this length.
-        let set = || unsafe {
+        length(unsafe {
             let at = c::KERNEL_SOCKPTR(value.as_mut_ptr().cast());
             c::do_sock_setsockopt(self.raw(), false, level as i32, option as i32, at, bytes)
-        };
-        // A filter has another layout for x32.
-        length(as_call(c::__NR_setsockopt, set) as isize)
+        } as isize)
     }
 
     /// getsockopt(2), with the addresses of the value and of its length in the memory of the caller.

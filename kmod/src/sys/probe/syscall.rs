@@ -34,10 +34,32 @@ pub(in crate::sys) fn registers() -> *mut c::pt_regs {
     unsafe { c::ssi_user_registers() }
 }
 
+/// Stands for -1 during [`as_64_bit`]: no call either, but without the bit that marks those of x32.
+const NO_CALL: i32 = !(1 << 30);
+
 /// Its number, or -1.
 pub fn number() -> i32 {
     // SAFETY: The registers are the caller's own.
-    unsafe { (*registers()).orig_ax as i32 }
+    match unsafe { (*registers()).orig_ax as i32 } {
+        NO_CALL => -1,
+        number => number,
+    }
+}
+
+/// Has the kernel take the caller for a 64-bit program during `f`, which may sleep and set the registers. Outside a system call,
+/// in_compat_syscall() reads -1 as a call of x32, with other structs, other positions in directories, and addresses below 4 GiB.
+pub fn as_64_bit<T>(f: impl FnOnce() -> T) -> T {
+    let change = |from: i32, to: i32| {
+        // SAFETY: The registers are the caller's own.
+        let number = unsafe { &mut (*registers()).orig_ax };
+        if *number == from as usize {
+            *number = to as usize;
+        }
+    };
+    change(-1, NO_CALL);
+    let done = f();
+    change(NO_CALL, -1);
+    done
 }
 
 /// Whether it has the numbers and arguments of 32-bit programs.
