@@ -50,7 +50,7 @@ numbered! {
         Ring = 50,
         /// A file that each node has for itself, see [`crate::proto::node_file`]. Its state is its flags (`u64`) and its path.
         NodeFile = 51,
-        /// A directory that was deleted. Its state is its flags and its mode (`u32` each), and its path.
+        /// A directory that was deleted. Its state is its flags and its mode (`u32` each), its attributes or zeros, and its path.
         Deleted = 52,
         /// A POSIX message queue: mq_open(3).
         Queue = 53,

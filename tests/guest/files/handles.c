@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 // Holds descriptors that have no data.
 #include "guest.h"
+#include <netinet/in.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/timerfd.h>
@@ -20,7 +21,8 @@ static void must_be_deleted(int fd)
 
 	must(fstat(fd, &s) == 0);
 	same(s.st_nlink, 0);
-	same(s.st_mode, S_IFDIR | 0750);
+	same(s.st_mode, S_IFDIR | 02770);
+	same(s.st_mtime, 1000);
 	same(s.st_uid, getuid());
 	must(syscall(SYS_getdents64, fd, names, sizeof(names)) < 0 && errno == ENOENT);
 	must(openat(fd, "new", O_CREAT | O_WRONLY, 0600) < 0 && errno == ENOENT);
@@ -30,13 +32,15 @@ static void must_be_deleted(int fd)
 static void deleted(void)
 {
 	char top[] = "/var/tmp/deleted-XXXXXX", reused[] = "/tmp/deleted-XXXXXX", before[99] = "";
+	const struct timespec times[] = { { .tv_sec = 1000 }, { .tv_sec = 1000 } };
 	int inner, old;
 
 	umask(027);
 	must(mkdtemp(top) && !chdir(top) && !mkdir("inner", 0750) && !chdir("inner"));
 	must((inner = open(".", O_RDONLY)) >= 0 && !rmdir("../inner") && !rmdir(top));
-	must(mkdtemp(reused) && !chmod(reused, 0750) && (old = open(reused, O_RDONLY)) >= 0);
+	must(mkdtemp(reused) && (old = open(reused, O_RDONLY)) >= 0);
 	must(!rmdir(reused) && !mkdir(reused, 0700) && readlink(link_of(inner), before, 98) > 0);
+	must(!fchmod(inner, 02770) && !futimens(inner, times) && !fchmod(old, 02770) && !futimens(old, times));
 	ready();
 	for (bool is_last = false; !is_last; work(), nap(20)) {
 		char now[99] = "", cwd[99] = "";
@@ -78,6 +82,19 @@ static void path(void)
 	must(!unlink(name));
 }
 
+/* The kernel has another layout of this option for 32-bit programs. */
+static void layout(void)
+{
+	int fd = socket(AF_INET, SOCK_STREAM, 0);
+	struct cmsghdr got[4];
+
+	must(!setsockopt(fd, SOL_IP, IP_RECVTTL, &(int){ 1 }, sizeof(int)));
+	ready();
+	work_until_told();
+	must(!getsockopt(fd, SOL_IP, IP_PKTOPTIONS, got, &(socklen_t){ sizeof(got) }));
+	same(got->cmsg_len, CMSG_LEN(sizeof(int)));
+}
+
 /* Only root may use the last two clocks. */
 static void clocks(void)
 {
@@ -109,6 +126,7 @@ int main(int argc, char **argv)
 	static const struct kind kinds[] = {
 		{ "deleted", deleted },
 		{ "path", path },
+		{ "layout", layout },
 		{ "clocks", clocks },
 		{},
 	};

@@ -4,7 +4,7 @@
 
 use super::copies::Record;
 use super::{Judged, OwnFiles, Refusal, Together};
-use crate::image::{Kind, OwnKind};
+use crate::image::{Kind, OwnFile, OwnKind};
 use crate::proto::uapi::Reason;
 use crate::proto::wire::since;
 use crate::sys::prelude::*;
@@ -38,6 +38,10 @@ impl OwnFiles {
         }
         let mut holders = RBTree::<usize, (u32, u32)>::new();
         for (&(pid, uid), (_, t)) in members.iter().zip(together.processes) {
+            if uid != first && uid != 0 {
+                self.openers
+                    .push([OwnFile::number_of_cwd(pid), pid], GFP_KERNEL)?;
+            }
             for d in together.descriptors(pid, t)? {
                 let id = d.file.identity();
                 let earlier = holders.get(&id).map(|h| h.1);

@@ -162,7 +162,8 @@ pub fn path_in(kind: u32, state: &[u8]) -> &[u8] {
     match OwnKind::from_u32(kind) {
         Some(OwnKind::ClusterMemory) => cluster_memory::name_in(state),
         Some(OwnKind::Path | OwnKind::Fifo) => path::name_in(state),
-        Some(OwnKind::Equal | OwnKind::NodeFile | OwnKind::Deleted) => equal::name_in(state),
+        Some(OwnKind::Equal | OwnKind::NodeFile) => equal::name_in(state),
+        Some(OwnKind::Deleted) => deleted::name_in(state),
         Some(OwnKind::Listener) => listener::name_in(state),
         Some(OwnKind::Memory) => memory::shared_name_in(state).unwrap_or_default(),
         Some(OwnKind::Ring) => b"io_uring",
