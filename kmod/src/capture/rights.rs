@@ -46,11 +46,12 @@ pub(super) fn judge_filters(t: &TaskRef, target: &Target) -> Judged<()> {
         _ if t.has_seccomp_listener() => b"a filter with a supervisor",
         // A hardened unit would arrive with only a part of its restrictions.
         _ if t.has_cgroup_filter() => b"its cgroup filters packets or devices, too",
-        // A stop causes the first call, and another vdso or clock source the second.
+        // A stop causes the first call, and another vdso or clock source the others.
         _ if !t.may_call(nr::RESTART_SYSCALL, 0) => b"a filter forbids restart_syscall",
         _ if !(0..2).all(|clock| t.may_call(nr::CLOCK_GETTIME, clock)) => {
             b"a filter forbids clock_gettime"
         }
+        _ if !t.may_call(nr::GETTIMEOFDAY, 0) => b"a filter forbids gettimeofday",
         _ if target.has(since::SECCOMP) => return Ok(()),
         _ => return Err(Refusal::named(Reason::OlderModule, 0, b"a seccomp filter")),
     };

@@ -122,6 +122,8 @@ static void refused(const char *kind)
 	} else if (strcmp(kind, "threads") == 0) {
 		same(pthread_create(&thread, NULL, waits, NULL), 0);
 		forbid(SYS_getpriority, SECCOMP_RET_ERRNO, 0, 4);
+	} else if (strcmp(kind, "gettimeofday") == 0) {
+		forbid(SYS_gettimeofday, SECCOMP_RET_KILL_PROCESS, 0, 4);
 	} else {
 		forbid(strcmp(kind, "clock_gettime") ? SYS_restart_syscall : SYS_clock_gettime, SECCOMP_RET_KILL_PROCESS, 0, 4);
 	}

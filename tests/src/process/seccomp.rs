@@ -54,7 +54,13 @@ fn deputy(cluster: &Cluster) -> Result<()> {
 }
 
 fn refused(cluster: &Cluster) -> Result<()> {
-    for kind in ["strict", "threads", "restart_syscall", "clock_gettime"] {
+    for kind in [
+        "strict",
+        "threads",
+        "restart_syscall",
+        "clock_gettime",
+        "gettimeofday",
+    ] {
         let proc = Proc::start(cluster, &Start::guest(&format!("seccomp {kind}")))?;
         proc.ready()?;
         let answer = try_migrate(cluster, N1, proc.pid(), N2)?;
