@@ -76,6 +76,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("sudo-tmux", sudo::tmux),
         Test::new("sudo-guards", sudo::guards),
         Test::new("sudo-openers", sudo::openers),
+        Test::new("sudo-deputy", sudo::deputy),
+        Test::new("sudo-signals", sudo::signals).calm(),
         Test::new("drain-temporary", temporary::files),
         Test::new("drain-temporary-fork-server", temporary::fork_server),
         Test::new("drain-temporary-sockets", temporary::sockets),

@@ -2,6 +2,7 @@
 // Uses io_uring. Kinds: idle worker family steady, and pending files descriptor, which give that up when they are first told.
 #include "guest.h"
 #include <linux/io_uring.h>
+#include <netinet/in.h>
 #include <sys/epoll.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
@@ -121,6 +122,29 @@ static void steady(void)
 			same(run(&r, NOP), 0);
 }
 
+/* Its requests reach a file and a socket that stay at home. */
+static void forwarded(void)
+{
+	char name[] = "/var/tmp/ring-XXXXXX";
+	int fds[] = { mkstemp(name), socket(AF_INET, SOCK_DGRAM, 0) }, got;
+	struct sockaddr_in self = { .sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK) };
+	struct ring r = create(4, 0);
+
+	must(!bind(fds[1], (void *)&self, sizeof(self)) && !getsockname(fds[1], (void *)&self, &(socklen_t){ sizeof(self) }));
+	must(!connect(fds[1], (void *)&self, sizeof(self)));
+	ready();
+	work_until_told();
+	for (int i = 0; i < 2; i++) {
+		struct io_uring_sqe entry = { .opcode = i ? IORING_OP_SEND : IORING_OP_WRITE, .fd = fds[i], .addr = (uintptr_t)&fds[i], .len = 4 };
+
+		same(run(&r, entry), 4);
+		entry.opcode = i ? IORING_OP_RECV : IORING_OP_READ;
+		entry.addr = (uintptr_t)&got;
+		same(run(&r, entry), 4);
+		same(got, fds[i]);
+	}
+}
+
 static void family(void)
 {
 	struct ring r = create(4, 0);
@@ -183,11 +207,29 @@ static void descriptor(void)
 	go_on(&r);
 }
 
+/* A process that has left the family has only mapped the ring. */
+static void outsider(void)
+{
+	struct ring r = create(4, 0);
+	int ends[2];
+	char byte;
+
+	must(socketpair(AF_UNIX, SOCK_STREAM, 0, ends) == 0);
+	if (fork() == 0)
+		_exit(close(r.fd) || close(ends[0]) || (fork() == 0 && read(ends[1], &byte, 1)));
+	must(wait(NULL) > 0 && !close(ends[1]));
+	ready();
+	tell_wait();
+	must(!shutdown(ends[0], SHUT_WR) && !read(ends[0], &byte, 1) && !close(ends[0]));
+	go_on(&r);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "idle", idle }, { "worker", worker }, { "steady", steady }, { "family", family },
-		{ "pending", pending }, { "files", files }, { "descriptor", descriptor }, {},
+		{ "pending", pending }, { "files", files }, { "descriptor", descriptor },
+		{ "forwarded", forwarded }, { "outsider", outsider }, {},
 	};
 
 	run_kind(argc, argv, kinds);

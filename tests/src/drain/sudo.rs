@@ -174,3 +174,47 @@ pub(super) fn openers(cluster: &Cluster) -> Result<()> {
     proc.must_pass()?;
     cluster.sh(N1, &format!("rm -r {DIR}")).map(drop)
 }
+
+/// The deputy of a user does not get the rights of root to create a file for a member.
+pub(super) fn deputy(cluster: &Cluster) -> Result<()> {
+    with_sudo(cluster, || {
+        let mut proc = start(
+            cluster,
+            "d=$(mktemp -d); exec 3<$d; rmdir $d; echo READY; read x; exec 3<&-; echo CLOSED; read x",
+        )?;
+        must_move(&proc, N3)?;
+        let home = [
+            "migrate",
+            &proc.pid().to_string(),
+            "--to",
+            "n1",
+            "-o",
+            "json",
+        ];
+        must_refuse(&cluster.ssictl(N1, &home)?, "rights")?;
+        proc.input(b"\n")?;
+        proc.wait_line("CLOSED", SOON)?;
+        must_move(&proc, N1)?;
+        proc.input(b"\n")?;
+        proc.must_pass()
+    })
+}
+
+/// A file for which a user has asked for signals would send them with the rights of root, who has it too.
+pub(super) fn signals(cluster: &Cluster) -> Result<()> {
+    const PROGRAM: &str = "import fcntl, os
+ends = os.pipe()
+if os.fork() == 0:
+    os.setuid(1000)
+    fcntl.fcntl(ends[0], fcntl.F_SETOWN, os.getppid())
+    print('READY', flush=True)
+    input()
+else:
+    os.wait()
+os._exit(33)";
+    let mut proc = Proc::start(cluster, &Start::system(&["python3", "-Sc", PROGRAM]).root())?;
+    proc.ready()?;
+    must_stay(&proc, "n2", "file-lock")?;
+    proc.input(b"\n")?;
+    proc.must_pass()
+}

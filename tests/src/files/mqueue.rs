@@ -17,7 +17,8 @@ pub fn tests() -> Vec<Test> {
     vec![Test::new("mqueue", moves).calm()]
 }
 
-/// A queue stays while it notifies, is open in an outsider, or its name is in use at the target. Then it moves, and leaves no name.
+/// A queue stays while it notifies, is open in an outsider, belongs to another user, or its name is in use at the target.
+/// Then it moves, and leaves no name.
 fn moves(cluster: &Cluster) -> Result<()> {
     let among_queues = |on, line: &str| {
         cluster.sh(
@@ -36,6 +37,9 @@ fn moves(cluster: &Cluster) -> Result<()> {
         &format!("! ssictl migrate {pid} --to n2 -o json <moving 2>&1"),
     )?;
     ensure!(said.contains("file-kind"), "{said}");
+    among_queues(N1, "chown nobody moving")?;
+    must_refuse(&try_migrate(cluster, N1, pid, N2)?, "file-kind")?;
+    among_queues(N1, "chown user moving")?;
     among_queues(N2, "touch moving")?;
     let answer = try_migrate(cluster, N1, pid, N2)?;
     among_queues(N2, "rm moving")?;

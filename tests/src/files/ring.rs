@@ -25,18 +25,24 @@ pub fn tests() -> Vec<Test> {
             )
         })
     });
-    let refused = ["pending", "files", "descriptor"]
+    let refused = ["pending", "files", "descriptor", "outsider"]
         .map(|kind| Test::new(format!("ring-{kind}"), move |c| refused_until_idle(c, kind)));
     let calm = moving.into_iter().chain(refused).map(Test::calm);
-    calm.chain([Test::new("ring-forbidden", forbidden)])
-        .collect()
+    calm.chain([
+        Test::new("ring-forbidden", forbidden),
+        Test::new("ring-forwarded", forwarded).calm(),
+    ])
+    .collect()
 }
 
 fn refused_until_idle(cluster: &Cluster, kind: &str) -> Result<()> {
     let mut proc = Proc::start(cluster, &Start::guest(&format!("ring {kind}")))?;
     proc.ready()?;
     let why = ["why", &proc.pid().to_string(), "-o", "json"];
-    must_refuse(&cluster.ssictl(N1, &why)?, "async-io")?;
+    // References are counted only while the processes stand still.
+    if kind != "outsider" {
+        must_refuse(&cluster.ssictl(N1, &why)?, "async-io")?;
+    }
     must_refuse(&try_migrate(cluster, N1, proc.pid(), N2)?, "async-io")?;
     proc.tell()?;
     proc.wait_line("IDLE", SOON)?;
@@ -59,4 +65,14 @@ fn forbidden(cluster: &Cluster) -> Result<()> {
     );
     travel(&proc, "ring", Doing::Computing, &[N2])?;
     proc.must_pass()
+}
+
+fn forwarded(cluster: &Cluster) -> Result<()> {
+    trip(
+        cluster,
+        &Start::guest("ring forwarded"),
+        Doing::Computing,
+        &[N2],
+    )?;
+    cluster.sh(N1, "rm /var/tmp/ring-??????").map(drop)
 }
