@@ -4,7 +4,7 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::{Counter, SHUT_DOWN, as_user, drain, end_jobs, find, spawn};
+use super::{Counter, SHUT_DOWN, drain, end_jobs, find, spawn};
 use crate::harness::cluster::{Cluster, Kind, N1, N2};
 use crate::harness::host::eventually;
 use crate::harness::members::{SOON, ok};
@@ -164,7 +164,8 @@ pub(crate) fn services(cluster: &Cluster, meanwhile: impl FnOnce() -> Result<()>
 pub(super) fn journal(cluster: &Cluster) -> Result<()> {
     let talk = r#"systemd-cat perl -e '$| = 1; $SIG{USR1} = sub { print "<4>line ", ++$n, "\n" }; $0 = "job"; sleep while 1'"#;
     let start = spawn(talk) + "; until grep -qx job /proc/$!/comm; do sleep 0.2; done";
-    let pid = as_user(cluster, N1, &start)?;
+    let login = ["su", "-", "user", "-c", &start];
+    let pid = ok(cluster.exec_with(N1, &login, b"", SHUT_DOWN)?)?;
     cluster.sh(N1, "ssictl node cordon n3")?;
     for (line, words, on) in [
         ("line 1", "drain --dry-run n1", N1),
