@@ -60,7 +60,7 @@ pub(super) fn stay(cluster: &Cluster) -> Result<()> {
     let log_in = |on, line: &str| {
         ok(cluster.exec_with(on, &["su", "-", "user", "-c", line], b"", SHUT_DOWN)?)
     };
-    let job = "systemd-run --user -p SystemCallFilter=~@reboot sleep 7002";
+    let job = "systemd-run --user -p SystemCallFilter=~restart_syscall sleep 7002";
     log_in(
         N1,
         &format!("{TMUX} new -d -s work 'exec sleep 7001' && {job}"),

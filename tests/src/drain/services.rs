@@ -207,7 +207,7 @@ fn only_named_ones_would_move(
 
 /// It comes first, and the node is not called safe. The service `moves` leaves nevertheless.
 fn one_that_cannot_move_is_listed(cluster: &Cluster, moves: &Counter) -> Result<()> {
-    let settings = "SystemCallFilter=~@reboot\nExecStart=sleep 4000";
+    let settings = "SystemCallFilter=~restart_syscall\nExecStart=sleep 4000";
     let filtered = Manager::User.start(cluster, "filtered", settings)?;
     let output = cluster.ssictl_within(N2, &["drain", "n1"], SHUT_DOWN)?;
     let said = output.text();
