@@ -3,6 +3,7 @@
 //! Moves processes between this node and others: source, target, and the stubs in which processes arrive.
 
 pub mod carry;
+pub mod cgroup_filters;
 pub mod companions;
 pub mod directories;
 pub mod expected;

@@ -3,6 +3,8 @@
 //! System calls that no crate wraps. All unsafe code of the daemon is in this module.
 #![allow(unsafe_code)]
 
+pub mod bpf;
+
 use std::arch::asm;
 use std::ffi::{CString, c_int, c_long};
 use std::io;

@@ -9,6 +9,7 @@ mod counter;
 mod detach;
 mod empty;
 pub(crate) mod everyday;
+mod filters;
 pub(crate) mod locks;
 pub(crate) mod logins;
 mod machine;
@@ -128,6 +129,7 @@ pub fn tests() -> Vec<Test> {
         })
         .on(Leg::Systemd),
         Test::new("drain-journal", services::journal).on(Leg::Systemd),
+        Test::new("drain-filters", filters::kept_or_refused).on(Leg::Systemd),
         Test::new("rolling-reboot", rolling::reboot).on(Leg::Systemd),
         Test::new("drain-logins", logins::stay).on(Leg::Systemd),
         Test::new("drain-trouble", trouble::trouble).on(Leg::Systemd),

@@ -171,7 +171,9 @@ pub fn hint(reason: Reason) -> &'static str {
         Reason::NoMajority => {
             "`ssictl cluster status` shows which nodes are missing; it is safe to try again when they are back"
         }
-        Reason::Confined => "programs that AppArmor, Landlock or io_uring confines cannot move yet",
+        Reason::Confined => {
+            "programs that AppArmor, Landlock, io_uring or a cgroup confines cannot move yet"
+        }
         Reason::Rights => "it can only stay on the node where it gained or changed its privileges",
         Reason::Forbidden => {
             "let its user read there what it has open or mapped, or let the program close it"

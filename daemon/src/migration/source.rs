@@ -23,6 +23,7 @@ use self::files::mapped_files;
 use self::pause::Paused;
 use self::under_way::UnderWay;
 use crate::migration::carry::outgoing::Luggage;
+use crate::migration::cgroup_filters;
 use crate::migration::companions::Companions;
 use crate::migration::directories;
 use crate::migration::file_hashes::FileHashes;
@@ -159,6 +160,9 @@ impl Surroundings {
     /// Checks the answer of the target. One of protocol 13 does not look for room, so its last load has to do.
     fn judge(&self, target: &Peer, answer: &Prepared) -> Result<Fit, Failure> {
         let needs = &self.survey.needs;
+        if let (None, Some(rule)) = (&answer.fit, needs.filters.first()) {
+            return Err(Failure::refused(Reason::OlderModule, rule.clone()));
+        }
         let fit = answer.fit.as_deref().cloned().unwrap_or_else(|| Fit {
             bytes: needs.private_bytes.saturating_add(needs.shared_bytes),
             machine_room: target
@@ -352,13 +356,18 @@ impl OutgoingMigrations {
         order: Order,
     ) -> Result<(Vec<FileId>, Vec<messages::File>, Surroundings), Failure> {
         let pids = order.processes().await;
+        let filters = cgroup_filters::needed_by(pids.clone()).await?;
         let files = mapped_files(&self.file_hashes, pids.clone(), order.for_good);
         let (ids, files) = files.await.ok_or_else(busy)?;
         let around = self
             .file_hashes
             .job(move |_| Surroundings::of(&pids, order.for_good));
         // Without them, it would see other directories at the target than its session has.
-        Ok((ids, files, around.await.ok_or_else(busy)?))
+        let mut around = around.await.ok_or_else(busy)?;
+        if order.to != order.home {
+            around.survey.needs.filters = filters;
+        }
+        Ok((ids, files, around))
     }
 
     /// Waits until all pages of the process are on this node, so that the target does not have to wait for them. After

@@ -24,7 +24,6 @@ use self::companions::Admitted;
 use self::request::{check, look};
 use crate::base::accounts;
 use crate::base::guest_policy::Policy;
-use crate::migration::directories;
 use crate::migration::expected::{Arrival, Expected};
 use crate::migration::file_hashes::FileHashes;
 use crate::migration::network::{self, Begin};
@@ -32,8 +31,8 @@ use crate::migration::plan::capacity::{Claim, Reservations};
 use crate::migration::plan::paths;
 use crate::migration::same_file::copied_bytes;
 use crate::migration::sessions::{GuestMounts, Sessions};
-use crate::migration::shared_mounts;
 use crate::migration::stub::{self, NewStub, Stubs};
+use crate::migration::{cgroup_filters, directories, shared_mounts};
 use crate::module::Kmod;
 use crate::process::clocks::Clocks;
 use crate::process::proc;
@@ -186,7 +185,7 @@ impl IncomingMigrations {
             self.reach_as_others(others, &user, counting.clone(), guest_mounts.clone())
                 .await?;
         }
-        let seen = guest_mounts.clone();
+        let (own, seen) = (self.own, guest_mounts.clone());
         let uid = uids.first().copied().unwrap_or(0);
         // The files are read with the rights of the process. Otherwise it could learn about files on this node, and
         // reach them, that its user may not read.
@@ -198,6 +197,7 @@ impl IncomingMigrations {
                     None => directories::place(seen.as_ref(), path),
                 };
                 let needs = needs.unwrap_or_default();
+                cgroup_filters::must_have(own, uid, &needs.filters)?;
                 let (found, marks) = directories::as_user(&user, || {
                     let found = paths::answer(&needs, &mounts, place)?;
                     Ok((found, look(reading, &files, &dirs, place)?))

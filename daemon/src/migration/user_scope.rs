@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Where the cgroups are mounted.
-const CGROUPS: &str = "/sys/fs/cgroup";
+pub const CGROUPS: &str = "/sys/fs/cgroup";
 /// What exists if systemd limits users: systemd itself, the system bus, without which there is no logind either, and
 /// cgroups of version 2.
 const NEEDED: [&str; 3] = [

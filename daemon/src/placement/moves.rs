@@ -17,6 +17,7 @@ use crate::base::audit;
 use crate::base::quota::Permit;
 use crate::base::user::User;
 use crate::migration::carry::outgoing as carry;
+use crate::migration::cgroup_filters;
 use crate::migration::companions::Companions;
 use crate::migration::members;
 use crate::migration::plan::MovePlan;
@@ -397,6 +398,7 @@ impl Placement {
                 let pids =
                     blocking(move || about.companions.moving(about.pid, about.leave_children))
                         .await?;
+                cgroup_filters::needed_by(pids.clone()).await?;
                 members::owner(pids, about.user.is_admin).await?;
                 drop(question);
                 Ok((self.node.own(), String::new()))

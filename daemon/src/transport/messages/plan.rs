@@ -20,6 +20,9 @@ pub struct Needs {
     /// Its members that belong to other users than its first process.
     #[prost(message, optional, tag = "130")]
     pub others: Option<OtherUsers>,
+    /// The restrictions that it has from the slices of its user.
+    #[prost(string, repeated, tag = "140")]
+    pub filters: Vec<String>,
     /// The ports that it may take along. Only a rehearsal asks for them.
     #[prost(message, repeated, tag = "90")]
     pub ports: Vec<Port>,

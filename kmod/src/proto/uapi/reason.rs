@@ -83,7 +83,7 @@ numbered! {
         /// This node or the target has no quorum, or the others would have none without the drained node.
         NoMajority = 33,
         /// A move would end its confinement by AppArmor, Landlock, another security module, or restrictions for
-        /// io_uring or speculation.
+        /// io_uring or speculation, or by the filters of its cgroup.
         Confined = 34,
         /// It has keys in a thread, process or session keyring, or threads with different credentials. Or its
         /// credentials changed during the move, or it gained privileges that its deputy cannot get.

@@ -1,0 +1,185 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Restrictions that belong to the cgroup of a process, such as `IPAddressDeny=`. A guest runs in the slice of its user, so the
+//! target must have those of that slice. A process with any other stays.
+//!
+//! The kernel tells whether there are some. Only then is systemd asked what they are.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use aya::maps::loaded_maps;
+use ssi::proto::id::NodeId;
+use ssi::proto::uapi::Reason;
+use unum_api::failure::Failure;
+
+use super::user_scope::{CGROUPS, users_are_limited};
+use crate::base::command;
+use crate::process::proc;
+use crate::sys::bpf;
+use crate::this_node::blocking;
+
+/// The attach types of Linux are below this number. It rejects those that are not for cgroups.
+const ATTACH_TYPES: u32 = 64;
+/// The map in which systemd has the cgroups with `RestrictFileSystems=`.
+const FILE_SYSTEMS: &[u8] = b"cgroup_hash";
+/// Maximum number of maps among which it is looked for. It is one of the first of a boot.
+const MAX_MAPS: usize = 4096;
+/// Its programs only count.
+const ACCOUNTING: &str = "IPAccounting";
+/// The settings of systemd, with the attach types of their programs: for packets, devices and bind(2).
+const SETTINGS: [(&str, &[u32]); 11] = [
+    (ACCOUNTING, &[0, 1]),
+    ("IPAddressAllow", &[0, 1]),
+    ("IPAddressDeny", &[0, 1]),
+    ("IPIngressFilterPath", &[0]),
+    ("IPEgressFilterPath", &[1]),
+    ("RestrictNetworkInterfaces", &[0, 1]),
+    ("DeviceAllow", &[6]),
+    ("DevicePolicy", &[6]),
+    ("SocketBindAllow", &[8, 9]),
+    ("SocketBindDeny", &[8, 9]),
+    ("BPFProgram", &[]),
+];
+
+/// One of [`SETTINGS`] that does not have its default.
+struct Setting {
+    unit: String,
+    name: &'static str,
+    kinds: &'static [u32],
+    value: String,
+}
+
+/// The units around the guests of a user.
+fn slices(uid: u32) -> [String; 3] {
+    ["-", "user", &format!("user-{uid}")].map(|name| format!("{name}.slice"))
+}
+
+/// The settings of these units of the machine. There are none if systemd does not answer. Blocks.
+fn settings(units: &[String]) -> Vec<Setting> {
+    let names = format!("--property=Id,{}", SETTINGS.map(|s| s.0).join(","));
+    let show = ["20", "systemctl", "show", &names, "--"].into_iter();
+    let text = command::output(show.chain(units.iter().map(String::as_str))).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text);
+    let of_unit = |lines: &str| {
+        let unit = lines.lines().find_map(|line| line.strip_prefix("Id="))?;
+        let setting = |line: &str| {
+            let (name, value) = line.split_once('=')?;
+            let (name, kinds) = SETTINGS.into_iter().find(|s| s.0 == name)?;
+            // systemd shows sets in any order.
+            let list = value.trim_start_matches('~');
+            let words = Vec::from_iter(BTreeSet::from_iter(list.split_whitespace())).join(" ");
+            let value = format!("{}{words}", value.strip_suffix(list)?);
+            let unit = unit.to_owned();
+            (!["", "no", "auto"].contains(&list)).then_some(Setting {
+                unit,
+                name,
+                kinds,
+                value,
+            })
+        };
+        Some(Vec::from_iter(lines.lines().filter_map(setting)))
+    };
+    let all = Vec::from_iter(text.split("\n\n").filter_map(of_unit));
+    match all.len() == units.len() {
+        true => all.into_iter().flatten().collect(),
+        false => Vec::new(),
+    }
+}
+
+/// The restrictions among settings, as nodes compare them.
+fn rules(settings: &[Setting]) -> BTreeSet<String> {
+    let restricting = settings.iter().filter(|s| s.name != ACCOUNTING);
+    restricting
+        .map(|s| format!("{}={} of {}", s.name, s.value, s.unit))
+        .collect()
+}
+
+/// The restrictions that a cgroup has from the slices of `uid`, or else one that no guest can have. Blocks.
+fn of_cgroup(cgroup: &str, uid: u32) -> Result<BTreeSet<String>, String> {
+    let (mut attached, mut ids) = (BTreeSet::new(), Vec::new());
+    // Programs at the top are for the whole machine.
+    for group in Path::new(cgroup)
+        .ancestors()
+        .filter(|g| g.parent().is_some())
+    {
+        if let Ok(group) = File::open(format!("{CGROUPS}{}", group.display())) {
+            let has = |kind: &u32| bpf::is_attached(group.as_fd(), *kind).unwrap_or(false);
+            attached.extend((0..ATTACH_TYPES).filter(has));
+            ids.extend(group.metadata().map(|m| m.ino()));
+        }
+    }
+    if cgroup.contains(".service") {
+        let mut maps = loaded_maps()
+            .take(MAX_MAPS)
+            .flatten()
+            .filter(|map| map.name() == FILE_SYSTEMS);
+        if maps.any(|map| ids.iter().any(|id| bpf::has_inner_map(&map, *id))) {
+            return Err("RestrictFileSystems=".to_owned());
+        }
+    }
+    if attached.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    // What is below the first unit that is no slice does not belong to the manager of the machine.
+    let mut units = vec!["-.slice".to_owned()];
+    for name in cgroup.split('/').skip(1) {
+        units.push(name.strip_prefix('_').unwrap_or(name).to_owned());
+        if name.strip_suffix(".slice").is_none() {
+            break;
+        }
+    }
+    let (all, kept) = (settings(&units), slices(uid));
+    attached.retain(|kind| !all.iter().any(|s| s.kinds.contains(kind)));
+    match all
+        .iter()
+        .find(|s| s.name != ACCOUNTING && !kept.contains(&s.unit))
+    {
+        Some(lost) => Err(format!("{}= of {}", lost.name, lost.unit)),
+        None if attached.is_empty() => Ok(rules(&all)),
+        None => Err("a BPF program".to_owned()),
+    }
+}
+
+/// The restrictions that a target must have for these processes. The root is the first one.
+///
+/// # Errors
+/// A refusal, if one of them would be less confined on any other node.
+pub async fn needed_by(pids: Vec<u32>) -> Result<Vec<String>, Failure> {
+    let look = move || {
+        let uid = pids
+            .first()
+            .and_then(|root| proc::uids(*root).first().copied());
+        let (mut seen, mut needed) = (BTreeSet::new(), BTreeSet::new());
+        for pid in pids {
+            let cgroup = proc::cgroup(pid);
+            if seen.insert(cgroup.clone()) {
+                needed.extend(of_cgroup(&cgroup, uid.unwrap_or(0)).map_err(|what| {
+                    let text = format!("process {pid}, its cgroup filters it by {what}");
+                    Failure::refused(Reason::Confined, text)
+                })?);
+            }
+        }
+        Ok(Vec::from_iter(needed))
+    };
+    blocking(look).await?
+}
+
+/// Checks that the guests of `uid` have just these restrictions on the node `own`, if any are needed. A further setting may allow
+/// what another forbids. Blocks.
+///
+/// # Errors
+/// A refusal that names a difference.
+pub fn must_have(own: NodeId, uid: u32, needed: &[String]) -> Result<(), Failure> {
+    let here = match !needed.is_empty() && users_are_limited() {
+        true => rules(&settings(&slices(uid))),
+        false => BTreeSet::new(),
+    };
+    let needed = BTreeSet::from_iter(needed.iter().cloned());
+    let differs = |rule| Failure::refused(Reason::Confined, format!("{own} differs in {rule}"));
+    let first = here.symmetric_difference(&needed).next();
+    first.map_or(Ok(()), |rule| Err(differs(rule)))
+}
