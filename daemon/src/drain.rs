@@ -21,6 +21,7 @@ mod losses;
 mod move_away;
 mod moves_of_drain;
 mod services;
+mod supervision;
 mod terminals;
 mod turns;
 mod unmovable;

@@ -46,6 +46,9 @@ struct Arguments {
     /// Write the manual page into this directory, and exit
     #[arg(long, value_name = "DIR", hide = true)]
     man: Option<PathBuf>,
+    /// Stand for a process that has moved, as the main process of its unit
+    #[arg(long, num_args = 2, value_names = ["PID", "SIGNAL"], hide = true)]
+    anchor: Vec<u32>,
 }
 
 /// Raises the priority of the daemon. The scheduler may weigh sessions (autogroups) before processes, so the session
@@ -76,6 +79,12 @@ fn main() -> ExitCode {
     // Must be called before anything else is opened.
     let sockets = Sockets::inherited();
     let arguments = Arguments::parse();
+    if let [main, to_all] = arguments.anchor[..] {
+        return ssid::process::anchor::run(main, to_all).unwrap_or_else(|e| {
+            eprintln!("error: cannot watch process {main}: {e}");
+            ExitCode::FAILURE
+        });
+    }
     let (config, reload) = match prepare(&arguments) {
         Ok(Some(prepared)) => prepared,
         Ok(None) => return ExitCode::SUCCESS,

@@ -22,4 +22,5 @@ pub mod source;
 pub mod steps;
 pub mod stub;
 pub mod target;
+pub(crate) mod units;
 pub mod user_scope;

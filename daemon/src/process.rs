@@ -2,6 +2,7 @@
 
 //! Lists the processes of this node and of the whole cluster, and the programs of users among them.
 
+pub mod anchor;
 pub mod bonds;
 pub mod clocks;
 pub mod hold;
@@ -16,4 +17,5 @@ pub mod programs;
 pub mod service;
 pub mod stat;
 pub mod ties;
+pub mod unit_file;
 mod unix_peers;

@@ -4,6 +4,7 @@
 #![allow(unsafe_code)]
 
 pub mod bpf;
+pub mod pidfd;
 
 use std::arch::asm;
 use std::ffi::{CString, c_int, c_long};

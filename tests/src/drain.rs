@@ -24,6 +24,7 @@ mod shutdown;
 mod sudo;
 mod temporary;
 mod trouble;
+mod units;
 mod unmovable;
 mod unshare;
 pub mod untied;
@@ -130,6 +131,7 @@ pub fn tests() -> Vec<Test> {
         .on(Leg::Systemd),
         Test::new("drain-journal", services::journal).on(Leg::Systemd),
         Test::new("drain-filters", filters::kept_or_refused).on(Leg::Systemd),
+        Test::new("drain-units", units::stay_units).on(Leg::Systemd),
         Test::new("rolling-reboot", rolling::reboot).on(Leg::Systemd),
         Test::new("drain-logins", logins::stay).on(Leg::Systemd),
         Test::new("drain-trouble", trouble::trouble).on(Leg::Systemd),

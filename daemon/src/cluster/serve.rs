@@ -106,6 +106,7 @@ impl Cluster {
                 let free = self.addresses.is_free_here(a.into());
                 free.map(|()| Answer::Done(Done {}))
             }
+            Request::Supervise(s) => drainer.supervise(from, s).await,
             Request::SendHome(s) => drainer.send_home_for(s, &replies).await,
             Request::AskTies(a) if a.of_all => drainer.ties_to(from).await.map(Answer::Ties),
             Request::AskTies(a) => placement.tell_ties(from, a).await.map(Answer::Ties),

@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 use unum_api::failure::Failure;
 
 use super::Drainer;
+use super::supervision::TAKE_IN;
 use crate::placement::reports::{ToCaller, describe};
 use crate::process::hold::Hold;
 use crate::process::proc;
@@ -107,6 +109,7 @@ impl Deputies {
                 hold: Hold {
                     service,
                     pids: Vec::from_iter(pids),
+                    main: None,
                 },
             });
         }
@@ -132,16 +135,31 @@ impl Drainer {
         let mut managers = JoinSet::new();
         for (user, services) in deputies.of_managers {
             let (drainer, to) = (Arc::clone(self), to.clone());
-            managers.spawn(async move { drainer.detach_services(user, services, &to).await });
+            managers.spawn(async move {
+                let left = drainer.detach_services(user, services, &to).await?;
+                if occasion == Occasion::Drain {
+                    let _ = timeout(TAKE_IN, drainer.offer_all(&left)).await;
+                }
+                Ok(left)
+            });
         }
         let mut left = BTreeSet::new();
         while let Some(done) = managers.join_next().await {
             match done.unwrap_or_else(|e| Err(Failure::Unavailable(e.to_string()))) {
-                Ok(services) => left.extend(services),
+                Ok(holds) => left.extend(holds.into_iter().map(|hold| hold.service)),
                 Err(f) => first = first.or(Some(f)),
             }
         }
         first.map_or(Ok(left), Err)
+    }
+
+    /// Offers services to the units on their new nodes, before this one goes down. [`Drainer::tend_services`] reports failures.
+    async fn offer_all(self: &Arc<Self>, left: &[Hold]) {
+        for hold in left {
+            if let Some(node) = self.place_of(hold).await {
+                let _ = self.offer(hold, node).await;
+            }
+        }
     }
 
     /// Holds and detaches the services of one manager. Returns those that have left.
@@ -150,7 +168,7 @@ impl Drainer {
         user: Option<u32>,
         services: Vec<Leaving>,
         to: &ToCaller,
-    ) -> Result<Vec<Service>, Failure> {
+    ) -> Result<Vec<Hold>, Failure> {
         let holds = services.iter().map(|s| s.hold.clone()).collect();
         let begun = self.hold(user, holds).await;
         let (mut left, mut mains, mut first) = (Vec::new(), Vec::new(), None);
@@ -168,7 +186,10 @@ impl Drainer {
             match self.detach(&Vec::from_iter(leaving.members)).await {
                 Ok(()) => {
                     mains.extend(main);
-                    left.push(leaving.hold.service);
+                    left.push(Hold {
+                        main,
+                        ..leaving.hold
+                    });
                 }
                 Err(f) => first = first.or(Some(f)),
             }
@@ -205,6 +226,7 @@ mod tests {
         let hold = Hold {
             service: Service::named("a").unwrap(),
             pids: vec![5, 6],
+            main: None,
         };
         assert_eq!(main_of(&hold, Ok(Some(5))), Ok(Some(5)));
         assert_eq!(main_of(&hold, Ok(None)), Ok(None));

@@ -255,6 +255,9 @@ impl Drainer {
                 if pid == wanted.pid {
                     report.note = plan.versions.add_to(report.note);
                 }
+                if moves.until.is_none() {
+                    self.note_unit(program, plan.to, &mut report.note).await;
+                }
                 let done = self
                     .after_move(moves, program, report, (lost, family), to)
                     .await;
@@ -272,6 +275,7 @@ impl Drainer {
                 report.memory_bytes = plan.fit.bytes;
                 report.note.clone_from(&plan.note);
             }
+            self.note_unit(program, plan.to, &mut report.note).await;
             reports.push(report);
         }
         Ok(reports)

@@ -8,11 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ssi::proto::id::NodeId;
 use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use unum_api::failure::Failure;
 
 use super::Drainer;
+use super::supervision::Fate;
 use crate::migration::user_scope;
 use crate::process::hold::{Hold, MANAGER_IN, Manager};
 use crate::process::service::Service;
@@ -25,8 +27,18 @@ const OWN_UNIT: &str = "ssid.service";
 const SYSTEMD_IN: Duration = MANAGER_IN.saturating_add(Duration::from_secs(10));
 /// Pause before a manager is asked again that has not taken a service back.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
+/// How often a service is offered to the unit on its node. That may be installed later, or its user may log in.
+const OFFER_EVERY: Duration = Duration::from_secs(60);
 /// How often the processes of held services are looked for.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
+
+/// The holds of one manager for which something is to be done.
+#[derive(Default)]
+struct Due {
+    /// With the node that runs the processes, and whether they are new there.
+    arrived: Vec<(Hold, NodeId, bool)>,
+    ended: Vec<Hold>,
+}
 
 impl Drainer {
     /// The services of this machine that an administrator has named for a drain.
@@ -68,12 +80,13 @@ impl Drainer {
         begun
     }
 
-    /// Gives services back to systemd when their processes have ended, for as long as the daemon runs.
+    /// Gives services back to systemd when their processes have arrived somewhere or ended, for as long as the daemon runs.
     pub async fn tend_services(self: Arc<Self>) {
         // A process that is just leaving or arriving may be missed once.
         let mut missed = BTreeSet::new();
         // By manager, so that none waits for another.
         let mut releases = BTreeMap::<Option<u32>, JoinHandle<()>>::new();
+        let mut offered = BTreeMap::<Service, (NodeId, Instant)>::new();
         loop {
             releases.retain(|_, release| !release.is_finished());
             let units = self.units.clone();
@@ -86,21 +99,66 @@ impl Drainer {
                 self.service_held.notified().await;
                 continue;
             }
-            let mut ended = BTreeMap::<_, Vec<Hold>>::new();
+            offered.retain(|service, _| holds.iter().any(|hold| hold.service == *service));
+            let mut due = BTreeMap::<_, Due>::new();
             for hold in holds {
-                if releases.contains_key(&hold.service.user) || self.lives(&hold).await {
+                if releases.contains_key(&hold.service.user) {
                     continue;
                 }
-                if missed_before.contains(&hold.service) {
-                    ended.entry(hold.service.user).or_default().push(hold);
+                if self.lives(&hold).await {
+                    let Some(node) = self.place_of(&hold).await else {
+                        offered.remove(&hold.service);
+                        continue;
+                    };
+                    let last = offered
+                        .get(&hold.service)
+                        .filter(|last| last.0 == node)
+                        .copied();
+                    if last.is_none_or(|last| last.1.elapsed() >= OFFER_EVERY) {
+                        offered.insert(hold.service.clone(), (node, Instant::now()));
+                        due.entry(hold.service.user).or_default().arrived.push((
+                            hold,
+                            node,
+                            last.is_none(),
+                        ));
+                    }
+                } else if missed_before.contains(&hold.service) {
+                    due.entry(hold.service.user).or_default().ended.push(hold);
                 } else {
                     missed.insert(hold.service);
                 }
             }
-            for (user, holds) in ended {
-                releases.insert(user, tokio::spawn(release(self.units.clone(), user, holds)));
+            for (user, due) in due {
+                releases.insert(
+                    user,
+                    tokio::spawn(Arc::clone(&self).settle_holds(user, due)),
+                );
             }
             sleep(CHECK_EVERY).await;
+        }
+    }
+
+    async fn settle_holds(self: Arc<Self>, user: Option<u32>, due: Due) {
+        for (hold, node, is_new) in due.arrived {
+            if let (Err(why), true) = (self.offer(&hold, node).await, is_new) {
+                tracing::info!("{} runs outside its unit on {node}: {why}", hold.service);
+            }
+        }
+        let (mut over, mut stopped) = (Vec::new(), Vec::new());
+        for hold in due.ended {
+            match self.fate_of(&hold).await {
+                Fate::MayRun => {
+                    let units = self.units.clone();
+                    let _ = blocking(move || hold.forget_processes(&units)).await;
+                    continue;
+                }
+                Fate::Stopped => stopped.push(hold.service.clone()),
+                Fate::Ended => {}
+            }
+            over.push(hold);
+        }
+        if !over.is_empty() {
+            release(self.units.clone(), user, over, stopped).await;
         }
     }
 
@@ -132,7 +190,7 @@ impl Drainer {
                 return true;
             }
         }
-        let Hold { service, pids } = hold.clone();
+        let Hold { service, pids, .. } = hold.clone();
         let is_here = move |pid| {
             let cgroup = proc::cgroup(pid);
             user_scope::is_for_returned(&cgroup)
@@ -149,8 +207,9 @@ fn is_held(units: &Path, service: &Service) -> bool {
 }
 
 /// Ends holds of the manager of `user`.
-async fn release(units: PathBuf, user: Option<u32>, holds: Vec<Hold>) {
-    let ended = with_systemd(Manager::new(&units, user), holds.clone(), Manager::end).await;
+async fn release(units: PathBuf, user: Option<u32>, holds: Vec<Hold>, stopped: Vec<Service>) {
+    let end = move |manager: &Manager, holds: &[Hold]| manager.end(holds, &stopped);
+    let ended = with_systemd(Manager::new(&units, user), holds.clone(), end).await;
     for (Hold { service, .. }, ended) in holds.iter().zip(&ended) {
         match ended {
             Ok(()) => {
@@ -170,7 +229,7 @@ async fn release(units: PathBuf, user: Option<u32>, holds: Vec<Hold>) {
 async fn with_systemd<T: Clone + Send + 'static>(
     manager: Manager,
     holds: Vec<Hold>,
-    work: fn(&Manager, &[Hold]) -> Vec<io::Result<T>>,
+    work: impl FnOnce(&Manager, &[Hold]) -> Vec<io::Result<T>> + Send + 'static,
 ) -> Vec<Result<T, String>> {
     let count = holds.len();
     match timeout(SYSTEMD_IN, blocking(move || work(&manager, &holds))).await {

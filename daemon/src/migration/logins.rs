@@ -145,7 +145,7 @@ fn in_scope_of_manager(uid: u32) -> Option<u32> {
 }
 
 /// Notes that a user needs his session for as long as a process lives.
-fn note(uid: u32, pid: u32) {
+pub(super) fn note(uid: u32, pid: u32) {
     let noted = fs::create_dir_all(LEFT).and_then(|()| fs::write(note_of((uid, pid)), ""));
     if let Err(e) = noted {
         tracing::warn!("cannot write to {LEFT}: {e}");

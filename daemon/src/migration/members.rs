@@ -8,7 +8,7 @@ use unum_api::failure::Failure;
 
 use crate::base::accounts::Owner;
 use crate::migration::{other_users, sandbox};
-use crate::process::proc;
+use crate::process::{anchor, proc};
 use crate::transport::messages::plan::OtherUsers;
 
 /// The accounts of all these processes, with their names on this node, and the members of other users, which only an
@@ -29,6 +29,10 @@ pub async fn owner(pids: Vec<u32>, is_admin: bool) -> Result<(Owner, Option<Othe
 fn check(pids: &[u32], is_admin: bool) -> Result<(Owner, Option<OtherUsers>), Failure> {
     let root = pids.first().copied().unwrap_or_default();
     let mut all = proc::owner(root).ok_or(Failure::NoProcess(root))?;
+    if let Some(main) = anchor::main_of(root) {
+        let text = format!("it only stands for process {main}: move that one");
+        return Err(Failure::Unavailable(text));
+    }
     let mut others: Option<OtherUsers> = None;
     for &pid in pids.iter().skip(1) {
         let Some(one) = proc::owner(pid).filter(|_| proc::is_alive(pid)) else {

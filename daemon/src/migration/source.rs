@@ -36,6 +36,7 @@ use crate::migration::plan::survey::Survey;
 use crate::migration::sessions;
 use crate::migration::shared_mounts;
 use crate::migration::steps::{Input, Migration, Output, Phase, Place};
+use crate::migration::units;
 use crate::module::{self, Kmod, failure};
 use crate::process::clocks;
 use crate::process::proc::{self, Mark};
@@ -237,6 +238,7 @@ impl OutgoingMigrations {
         for pid in order.processes().await {
             self.wait_whole(pid).await;
         }
+        let _claim = units::leave(order.processes().await, order.limited.is_none()).await?;
         let mut turn = self.under_way.turn(order.limited).await;
         let (ids, files, mut around) = self.survey(order).await?;
         around.pack(order, departure.token, target, false).await?;

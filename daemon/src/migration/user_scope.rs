@@ -95,7 +95,7 @@ impl UserScope {
 
     /// Path of its cgroup, as in `/proc/PID/cgroup`. systemd derives it from the names, which have no characters that
     /// it escapes.
-    fn cgroup(self) -> String {
+    pub fn cgroup(self) -> String {
         format!("/user.slice/{}/{}", self.slice(), self.unit())
     }
 

@@ -16,6 +16,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use super::anchor;
 use super::service::Service;
 use crate::base::{command, files};
 
@@ -23,8 +24,10 @@ use crate::base::{command, files};
 const PREFIX: &str = "ssid-moved-";
 /// How the line with the processes begins.
 const PROCESSES: &str = "# Processes:";
+/// The same for the main process.
+const MAIN: &str = "# Main process:";
 /// The settings that take the commands away with which a service is stopped.
-const NO_STOP: &str = "ExecStop=\nExecStopPost=\n";
+pub(super) const NO_STOP: &str = "ExecStop=\nExecStopPost=\n";
 /// The managers of all users read the hold of one. So he gets [`NO_STOP`] in drop-ins of his own, from this script, which runs with
 /// his rights. Its arguments are the settings, and all his services that are held.
 const OWN_DROP_INS: &str = r#"cd "$XDG_RUNTIME_DIR/systemd" || exit
@@ -42,6 +45,8 @@ pub struct Hold {
     pub service: Service,
     /// Its processes.
     pub pids: Vec<u32>,
+    /// Its main process, if systemd has named one.
+    pub main: Option<u32>,
 }
 
 impl Hold {
@@ -67,10 +72,37 @@ impl Hold {
         let user = (manager == "user").then_some(uid);
         let service = Service::new(user, directory.strip_suffix(".d")?)?;
         let text = fs::read_to_string(path).ok()?;
-        let pids = text.lines().filter_map(|line| line.strip_prefix(PROCESSES));
-        let pids = pids.flat_map(str::split_whitespace);
-        let pids = pids.filter_map(|pid| pid.parse().ok()).collect();
-        Some(Self { service, pids })
+        let numbers = |begin| {
+            let last = text.lines().rev().find_map(|line| line.strip_prefix(begin));
+            let words = last.unwrap_or_default().split_whitespace();
+            words.filter_map(|pid| pid.parse().ok())
+        };
+        let (pids, main) = (numbers(PROCESSES).collect(), numbers(MAIN).next());
+        Some(Self {
+            service,
+            pids,
+            main,
+        })
+    }
+
+    /// Adds a comment. The file keeps its time, so that systemd does not ask for a reload.
+    fn amend(&self, units: &Path, line: &str) -> io::Result<()> {
+        let mut file = File::options().append(true).open(self.path(units))?;
+        let time = file.metadata()?.modified()?;
+        file.write_all(format!("{line}\n").as_bytes())?;
+        file.set_modified(time)?;
+        file.sync_all()
+    }
+
+    /// Notes that its processes have ended, because strangers may get their numbers.
+    ///
+    /// # Errors
+    /// When the drop-in cannot be written.
+    pub fn forget_processes(&self, units: &Path) -> io::Result<()> {
+        match self.pids.is_empty() {
+            true => Ok(()),
+            false => self.amend(units, PROCESSES),
+        }
     }
 
     /// Removes the drop-in. systemd learns of that only from [`Manager::reload`].
@@ -122,6 +154,9 @@ impl Hold {
         file.write_all(text.as_bytes())?;
         file.set_permissions(Permissions::from_mode(0o644))?;
         file.sync_all()?;
+        if let Some(main) = self.main {
+            self.amend(units, &format!("{MAIN} {main}"))?;
+        }
         for above in directory.ancestors().take(2) {
             File::open(above)?.sync_all()?;
         }
@@ -181,16 +216,22 @@ impl Manager {
                 true if shown.has_stop_command => Err(io::Error::other(
                     "a later drop-in sets ExecStop= or ExecStopPost=, which systemd would run",
                 )),
-                true => Ok(shown.main),
+                true => {
+                    let main = shown.main.map(|pid| anchor::main_of(pid).unwrap_or(pid));
+                    if let Some(main) = main.filter(|main| hold.pids.contains(main)) {
+                        hold.amend(&self.units, &format!("{MAIN} {main}"))?;
+                    }
+                    Ok(main)
+                }
                 false => Err(io::Error::other(unread())),
             }
         };
         holds.iter().zip(written).map(confirm).collect()
     }
 
-    /// Gives services back to it. Those that are enabled are started, since the boot may have passed them over. A hold for which
-    /// that fails is still there afterwards.
-    pub fn end(&self, holds: &[Hold]) -> Vec<io::Result<()>> {
+    /// Gives services back to it. Those that are enabled are started, since the boot may have passed them over, unless they were
+    /// `stopped` on another node. A hold for which that fails is still there afterwards.
+    pub fn end(&self, holds: &[Hold], stopped: &[Service]) -> Vec<io::Result<()>> {
         let removed = Vec::from_iter(holds.iter().map(|hold| hold.remove(&self.units)));
         if !self.runs() {
             return removed;
@@ -198,7 +239,7 @@ impl Manager {
         self.reload();
         let confirm = |(hold, removed): (&Hold, io::Result<()>)| {
             removed?;
-            let resumed = self.resume(hold);
+            let resumed = self.resume(hold, stopped);
             // A drain may have written a newer one meanwhile.
             if resumed.is_err() && !hold.path(&self.units).exists() {
                 hold.write(&self.units)?;
@@ -239,12 +280,14 @@ impl Manager {
     }
 
     /// Checks that it has forgotten a hold, and starts the service if that is enabled.
-    fn resume(&self, hold: &Hold) -> io::Result<()> {
+    fn resume(&self, hold: &Hold, stopped: &[Service]) -> io::Result<()> {
         if self.show(hold)?.is_held {
             return Err(io::Error::other("systemd has not reloaded its units"));
         }
         let unit = hold.service.unit();
-        if self.systemctl(&["is-enabled", "--", unit])?.trim() == "enabled" {
+        if !stopped.contains(&hold.service)
+            && self.systemctl(&["is-enabled", "--", unit])?.trim() == "enabled"
+        {
             self.systemctl(&["start", "--no-block", "--", unit])?;
         }
         Ok(())
@@ -258,19 +301,19 @@ impl Manager {
     }
 
     /// That of a user who has logged out does not run. It reads the drop-ins when it starts.
-    fn runs(&self) -> bool {
+    pub(super) fn runs(&self) -> bool {
         let has_socket = |uid| Path::new(&format!("/run/user/{uid}/systemd/private")).exists();
         self.user.is_none_or(has_socket)
     }
 
     /// Runs systemctl, and returns what it prints. The manager of a user is reached only as that user.
-    fn systemctl(&self, arguments: &[&str]) -> io::Result<String> {
+    pub(super) fn systemctl(&self, arguments: &[&str]) -> io::Result<String> {
         let whose = self.user.map_or("--system", |_| "--user");
         self.run(&["systemctl", whose], arguments)
     }
 
     /// Runs a command as the user of the manager, and returns what it prints.
-    fn run(&self, command: &[&str], arguments: &[&str]) -> io::Result<String> {
+    pub(super) fn run(&self, command: &[&str], arguments: &[&str]) -> io::Result<String> {
         let as_user = match self.user {
             Some(uid) => format!(
                 "setpriv --reuid={uid} --regid=65534 --clear-groups env -i XDG_RUNTIME_DIR=/run/user/{uid}"
@@ -292,7 +335,7 @@ impl Manager {
     }
 }
 
-fn silent() -> io::Error {
+pub(super) fn silent() -> io::Error {
     io::Error::other("systemd does not answer")
 }
 
@@ -304,6 +347,7 @@ mod tests {
         Hold {
             service: Service::new(user, &format!("s{number}.service")).unwrap(),
             pids: vec![163_841],
+            main: Some(163_841),
         }
     }
 
@@ -329,7 +373,7 @@ mod tests {
         };
         let holds = [hold(None, 1)];
         assert!(manager.begin(&holds)[0].is_err());
-        assert!(manager.end(&holds)[0].is_err());
+        assert!(manager.end(&holds, &[])[0].is_err());
         assert_eq!(Hold::all(units.path()), holds);
     }
 
@@ -356,6 +400,7 @@ mod tests {
         let holds = [None, Some(0), Some(1000)].map(|user| Hold {
             service: Service::new(user, "sync@a.service").unwrap(),
             pids: vec![163_841, 163_842],
+            main: None,
         });
         for hold in &holds {
             hold.write(units.path()).unwrap();

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::proc;
 use super::service::{Service, Unit};
 use super::stat::Stat;
+use super::{anchor, proc};
 use crate::base::accounts;
 
 /// User IDs from here on belong to people, except [`NOBODY`] and [`DYNAMIC`].
@@ -99,7 +99,8 @@ impl Here {
             };
             Some((pid, seen))
         };
-        let numbers = proc::all().filter(|pid| !away.contains(pid));
+        let numbers =
+            proc::all().filter(|pid| !away.contains(pid) && anchor::main_of(*pid).is_none());
         let all = numbers.filter_map(see).collect();
         Self { all, named }
     }

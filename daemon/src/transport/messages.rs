@@ -18,6 +18,7 @@ pub mod plan;
 mod recorded;
 pub mod terminals;
 pub mod ties;
+pub mod units;
 pub mod version;
 
 use prost::Message;
@@ -210,7 +211,7 @@ pub struct Call {
     /// The content.
     #[prost(
         oneof = "Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140"
     )]
     pub request: Option<Request>,
 }
@@ -275,6 +276,9 @@ pub enum Request {
     /// Move those programs to their home that live on without it.
     #[prost(message, tag = "20")]
     SendHome(ties::SendHome),
+    /// Run a drained service in its unit, or tell of that.
+    #[prost(message, tag = "140")]
+    Supervise(units::Supervise),
     /// List or use the terminals of sessions that have moved.
     #[prost(message, tag = "110")]
     AskTerminals(terminals::AskTerminals),

@@ -5,7 +5,7 @@
 use anyhow::{Context, Result, ensure};
 
 use super::{Counter, SHUT_DOWN, drain, end_jobs, find, spawn};
-use crate::harness::cluster::{Cluster, Kind, N1, N2};
+use crate::harness::cluster::{Cluster, Kind, N1, N2, Node};
 use crate::harness::host::eventually;
 use crate::harness::members::{SOON, ok};
 
@@ -23,7 +23,7 @@ const LEGACY: [(Manager, &str, &str); 3] = [
     (Manager::User, "legacy-c", ""),
 ];
 
-/// A service manager on n1.
+/// A service manager, on n1 unless another node is named.
 #[derive(Clone, Copy)]
 pub(super) enum Manager {
     System,
@@ -31,7 +31,7 @@ pub(super) enum Manager {
 }
 
 impl Manager {
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::System => "system",
             Self::User => "user",
@@ -39,15 +39,38 @@ impl Manager {
     }
 
     fn systemctl(self, cluster: &Cluster, words: &str) -> Result<String> {
+        self.systemctl_on(cluster, N1, words)
+    }
+
+    /// Waits until a unit has this process, and its own commands.
+    pub(super) fn must_supervise(
+        self,
+        cluster: &Cluster,
+        on: Node,
+        unit: &str,
+        pid: u32,
+    ) -> Result<()> {
+        eventually(SHUT_DOWN, || {
+            let cgroup = cluster.sh(on, &format!("sleep 1; cat /proc/{pid}/cgroup"))?;
+            if !cgroup.ends_with(&format!("/{unit}.service")) {
+                return Ok(Some(format!("on {on}, {pid} is in {cgroup}")));
+            }
+            let shown =
+                self.systemctl_on(cluster, on, &format!("show -p SubState,ExecStart {unit}"))?;
+            Ok((!shown.contains("=running") || shown.contains("anchor")).then_some(shown))
+        })
+    }
+
+    pub(super) fn systemctl_on(self, cluster: &Cluster, on: Node, words: &str) -> Result<String> {
         let of_user = "XDG_RUNTIME_DIR=/run/user/1000 systemctl --user";
         let output = match self {
             Self::System => {
                 let line = format!("systemctl {words}");
-                cluster.exec_with(N1, &["sh", "-c", &line], b"", SHUT_DOWN)?
+                cluster.exec_with(on, &["sh", "-c", &line], b"", SHUT_DOWN)?
             }
             Self::User => {
                 let line = format!("{of_user} {words}");
-                cluster.exec_as_user(N1, &["sh", "-c", &line], SHUT_DOWN)?
+                cluster.exec_as_user(on, &["sh", "-c", &line], SHUT_DOWN)?
             }
         };
         ok(output).with_context(|| format!("systemctl --{} {words}", self.name()))
@@ -95,7 +118,7 @@ impl Manager {
 }
 
 /// A service of a user and a named one of the machine move, and are the only copies, also after `meanwhile`. That may reboot n1 if
-/// its disk keeps its content. When they have ended, systemd has them again.
+/// its disk keeps its content. After their return, systemd has them again.
 pub(crate) fn services(cluster: &Cluster, meanwhile: impl FnOnce() -> Result<()>) -> Result<()> {
     let start_manager = "loginctl enable-linger user && systemctl start user@1000";
     cluster.sh(N1, start_manager)?;
@@ -130,7 +153,10 @@ pub(crate) fn services(cluster: &Cluster, meanwhile: impl FnOnce() -> Result<()>
     are_the_only_copies(cluster, counters).context("before their return")?;
     let back = ["node", "uncordon", "n1", "--bring-back"];
     ok(cluster.ssictl_within(N1, &back, SHUT_DOWN)?)?;
-    are_the_only_copies(cluster, counters).context("at home")?;
+    for (manager, counter) in [Manager::User, Manager::System].into_iter().zip(counters) {
+        manager.must_supervise(cluster, N1, "counts", counter.pid)?;
+        counter.must_count(cluster, N1).context("at home")?;
+    }
 
     let alive = cluster.sh(N1, "pgrep -fx 'sleep 7004' || true")?;
     ensure!(

@@ -177,6 +177,7 @@ fn requests() -> Vec<Request> {
         Request::CertifyHost(CertifyHost {}),
         Request::Inspect(check::Inspect::default()),
         Request::Carry(Box::default()),
+        Request::Supervise(units::Supervise::default()),
     ]
 }
 

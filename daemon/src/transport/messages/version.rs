@@ -65,7 +65,10 @@ impl Request {
     fn since(&self) -> u32 {
         match self {
             Request::Drain(drain) if drain.strict || drain.end_unmovable => 14,
-            Request::AskTerminals(_) | Request::Inspect(_) | Request::Carry(_) => 14,
+            Request::Supervise(_)
+            | Request::AskTerminals(_)
+            | Request::Inspect(_)
+            | Request::Carry(_) => 14,
             Request::Migrate(_)
             | Request::Prepare(_)
             | Request::Cancel(_)

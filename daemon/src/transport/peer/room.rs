@@ -39,7 +39,10 @@ impl Kind {
             | Request::Retire(_)
             | Request::Rotate(_) => Kind::Governing,
             Request::Prepare(_) | Request::Carry(_) => Kind::Arrival,
-            Request::Migrate(_) | Request::Drain(_) | Request::SendHome(_) => Kind::Move,
+            Request::Migrate(_)
+            | Request::Drain(_)
+            | Request::SendHome(_)
+            | Request::Supervise(_) => Kind::Move,
             Request::List(_)
             | Request::Why(_)
             | Request::AskTies(_)
