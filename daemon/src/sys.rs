@@ -4,6 +4,7 @@
 #![allow(unsafe_code)]
 
 pub mod bpf;
+pub mod namespaces;
 pub mod pidfd;
 
 use std::arch::asm;

@@ -176,6 +176,7 @@ fn handle(req: &Request<'_>) -> Result {
         }
         Cmd::Expect => {
             let expected = Expected {
+                sandboxes: crate::adopt::Sandboxes::new()?,
                 from: a.node(Attr::Peer)?,
                 pid: a.u32(Attr::Pid)?,
                 companions: companions(&a)?,

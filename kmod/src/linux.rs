@@ -49,3 +49,10 @@ pub const WNOTHREAD: u64 = 0x2000_0000;
 pub const WALL: u64 = 0x4000_0000;
 
 pub const PR_SET_CHILD_SUBREAPER: u64 = 36;
+
+/// The type in the mode of a file.
+pub const S_IFMT: u32 = 0o170_000;
+/// A directory.
+pub const S_IFDIR: u32 = 0o040_000;
+/// A symbolic link.
+pub const S_IFLNK: u32 = 0o120_000;

@@ -11,6 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use unum_api::failure::Failure;
 
+use crate::migration::sandbox;
 use crate::migration::sessions::GuestMounts;
 use crate::process::{proc, ties};
 use crate::sys::{self, FileUser};
@@ -24,10 +25,17 @@ const LOOK_IN: Duration = Duration::from_secs(3);
 /// Threads that look for directories. A file server that does not answer keeps them.
 static LOOKS: Semaphore = Semaphore::const_new(4);
 
+/// Those processes whose paths mean the same to this daemon.
+fn outside(pids: &[u32]) -> impl Iterator<Item = u32> {
+    pids.iter()
+        .copied()
+        .filter(|pid| !sandbox::is_made_by_user(*pid))
+}
+
 /// The working directories of these processes, as far as a request has room for them. Blocks.
 pub fn working(pids: &[u32]) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
-    for path in pids.iter().filter_map(|pid| proc::working_directory(*pid)) {
+    for path in outside(pids).filter_map(proc::working_directory) {
         if !all.contains(&path) && all.len() < messages::MAX_DIRS {
             all.push(path);
         }
@@ -38,7 +46,7 @@ pub fn working(pids: &[u32]) -> Vec<Vec<u8>> {
 /// Adds the directories that these processes have open. The move itself creates some: those of processes, of a user's session, and
 /// above the sockets `listeners`. Blocks.
 pub fn add_open(all: &mut Vec<Vec<u8>>, pids: &[u32], listeners: &[Vec<u8>]) {
-    for open in pids.iter().flat_map(|pid| ties::open_here(*pid)) {
+    for open in outside(pids).flat_map(ties::open_here) {
         let path = proc::path(&open.name);
         let is_created = path.starts_with("/proc")
             || path.starts_with("/run/user")

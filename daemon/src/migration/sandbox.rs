@@ -19,12 +19,22 @@ const TRIES: usize = 3;
 /// The flags by which a mount forbids something.
 const RESTRICTIONS: [&str; 5] = ["ro", "noexec", "nosuid", "nodev", "nosymfollow"];
 
+/// Whether the mounts of a process belong to a user namespace. The module judges those, and builds them again. Blocks.
+pub fn is_made_by_user(pid: u32) -> bool {
+    let differs = || -> io::Result<bool> {
+        let mounts = fs::File::open(proc::living(pid).join("ns/mnt"))?;
+        let owner = crate::sys::namespaces::owner_of(&mounts)?;
+        Ok(owner.metadata()?.ino() != fs::metadata("/proc/self/ns/user")?.ino())
+    };
+    differs().unwrap_or(false)
+}
+
 /// One of these processes that has other mounts than a session, and a place where they differ. Blocks.
 pub fn find(pids: &[u32]) -> Option<(u32, Vec<u8>)> {
     let mut seen = HashSet::from([proc::mount_namespace(1), None]);
     pids.iter().find_map(|&pid| {
         let namespace = proc::mount_namespace(pid);
-        if seen.contains(&namespace) {
+        if seen.contains(&namespace) || is_made_by_user(pid) {
             return None;
         }
         let uid = *proc::uids(pid).first()?;

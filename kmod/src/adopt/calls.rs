@@ -12,7 +12,7 @@ use crate::puppet::{Expect, Puppet, Syscall};
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::probe::pids::Choice;
-use crate::sys::task;
+use crate::sys::task::{self, inner_pids::seen_by};
 use kernel::sync::Arc;
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -128,7 +128,7 @@ pub(super) fn of_timers(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall>
             &t.value.to_le_bytes(),
             &t.signo.to_le_bytes(),
             &t.notify.to_le_bytes(),
-            &t.tid.to_le_bytes(),
+            &seen_by(leader.tid, t.tid).unwrap_or(0).to_le_bytes(),
             &[0; 44],
             &t.id.to_le_bytes(),
         ])?;
@@ -182,8 +182,14 @@ pub(super) fn learn_restarts(leader: &Arc<Puppet>) -> Result {
     Ok(())
 }
 
-/// Clones a thread with the thread ID of `q`. At home the leader may not choose an ID itself, so it needs `choice`.
-pub(super) fn start_thread(leader: &Puppet, q: &Puppet, choice: Option<&Choice>) -> Result {
+/// Clones a thread with the thread ID of `q`, and `inner` in its sandbox. At home the leader may not choose an ID itself, so it needs
+/// `choice`.
+pub(super) fn start_thread(
+    leader: &Puppet,
+    q: &Puppet,
+    inner: Option<u32>,
+    choice: Option<&Choice>,
+) -> Result {
     const FLAGS: u64 = 0x100 | 0x200 | 0x400 | 0x800 | 0x1_0000 | 0x4_0000;
     let s = leader.scratch();
     let stack = q.scratch();
@@ -197,13 +203,14 @@ pub(super) fn start_thread(leader: &Puppet, q: &Puppet, choice: Option<&Choice>)
         q.stack() - stack,
         0,
         s + 128,
-        1,
+        1 + u64::from(inner.is_some()),
         0,
     ];
-    let data = joined(&[args.as_bytes(), &[0; 40], &q.tid.to_le_bytes()])?;
+    let ids = [inner.unwrap_or(q.tid), q.tid];
+    let data = joined(&[args.as_bytes(), &[0; 40], ids.as_bytes()])?;
     let call = Syscall::new(nr::CLONE3, &[s, 88])
         .with(s, data)
-        .expecting(Expect::Exactly(u64::from(q.tid)));
+        .expecting(Expect::Exactly(ids[0].into()));
     if let Some(c) = choice {
         c.allow(q.tid);
     }
@@ -258,7 +265,8 @@ pub(super) fn of_thread(
     ))?;
     push(Syscall::new(nr::SET_ROBUST_LIST, &[st.robust, 24]))?;
     push(
-        Syscall::new(nr::SET_TID_ADDRESS, &[st.ctid]).expecting(Expect::Exactly(u64::from(t.tid))),
+        Syscall::new(nr::SET_TID_ADDRESS, &[st.ctid])
+            .expecting(Expect::Exactly(seen_by(t.tid, t.tid)?.into())),
     )?;
     push(of_name(&st.comm, q)?)?;
     push(Syscall::new(nr::PRCTL, &[pr::SET_TIMERSLACK, st.slack_ns]))?;

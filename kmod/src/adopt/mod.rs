@@ -11,6 +11,7 @@ mod awake;
 mod calls;
 mod contents;
 mod following;
+mod fork;
 mod homecoming;
 mod ipc;
 mod locks;
@@ -26,6 +27,7 @@ mod progress;
 mod release;
 mod rights;
 mod root;
+mod sandbox;
 mod seccomp;
 mod steps;
 mod stub;
@@ -38,9 +40,11 @@ pub use self::awake::Awake;
 pub use self::contents::Requests;
 pub use self::ipc::create_ipc;
 pub use self::names::Findable;
+pub use self::namespaces::Sandboxes;
 pub use self::own::OwnFiles;
 pub use self::progress::Progress;
 pub use self::root::Root;
+pub use self::sandbox::build_sandboxes;
 pub use self::stub::{park, Stub};
 pub use self::terminal::SessionTerminal;
 pub use self::tree::{settled, Tree};
@@ -129,6 +133,8 @@ pub struct Expected {
     pub groups: Option<KVVec<u32>>,
     /// The files whose contents are equal to those of its own files.
     pub marks: KVVec<FileMark>,
+    /// Its sandboxes, once they are built.
+    pub sandboxes: Arc<Sandboxes>,
 }
 
 impl Expected {

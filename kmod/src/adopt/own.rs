@@ -10,7 +10,6 @@ use self::openers::Openers;
 use super::contents::Requests;
 use super::ipc::blame_file;
 use super::names::Findable;
-use super::namespaces::Created;
 use super::network::Described;
 use super::parse::bad;
 use super::progress::Progress;
@@ -81,7 +80,6 @@ pub struct OwnFiles {
     /// The root of the family, or the only process.
     first: u32,
     openers: KBox<Openers>,
-    pub(super) namespaces: Arc<Created>,
     progress: Arc<Progress>,
 }
 
@@ -114,7 +112,6 @@ impl OwnFiles {
             watchers: KVVec::new(),
             first: root.expected.pid,
             openers: Openers::of(images, root)?,
-            namespaces: Created::new()?,
             progress: root.progress.clone(),
         };
         own.of_roots.extend_from_slice(terminals, GFP_KERNEL)?;
@@ -147,7 +144,9 @@ impl OwnFiles {
                     if f.kind == OwnKind::Attachment as u32 {
                         names.add_attaching(&by, state)?;
                     }
-                    own.add(&f, state, &by)
+                    root.expected
+                        .sandboxes
+                        .beside(f.number, &root.puppet, &mut || own.add(&f, state, &by))
                         .inspect_err(|e| blame_file(root, f.kind, state, *e))?;
                     let end = own.ends.get(&f.number).ok_or(EBADMSG)?;
                     names.add(end.kind, &end.file, state, root)?;
@@ -486,7 +485,7 @@ fn send_signals(puppet: &Puppet, wanted: &FileSignals) -> Result {
     if wanted.owner != 0 {
         let owner = joined(&[
             &wanted.owner_type.to_le_bytes(),
-            &wanted.owner.to_le_bytes(),
+            &task::inner_pids::seen_by(puppet.tid, wanted.owner)?.to_le_bytes(),
         ])?;
         calls.push(
             Syscall::new(nr::FCNTL, &[fd, SET_OWNER, s]).with(s, owner),

@@ -26,7 +26,7 @@ const MAX_BYTES: u64 = 8 * 4096;
 /// # Errors
 /// `EPERM` when a deputy has other ones, or may not install them; `EBADMSG`, `ENOMEM`.
 #[inline(never)]
-pub(super) fn restore(wanted: &[&[u8]], leader: &Puppet) -> Result {
+pub(super) fn restore(wanted: &[&[u8]], leader: &Puppet, at_home: bool) -> Result {
     const READ_WRITE: u64 = 3;
     const PRIVATE_ANONYMOUS: u64 = 0x22;
     let task = crate::sys::task::TaskRef::find(leader.tid).ok_or(ESRCH)?;
@@ -44,7 +44,7 @@ pub(super) fn restore(wanted: &[&[u8]], leader: &Puppet) -> Result {
     leader.call(Syscall::new(nr::MUNMAP, &[at, bytes]))?;
     installed.map_err(|e| if e == EACCES { EPERM } else { e })?;
     // The programs, and the flags with which a child was forked, were in memory to which the user may have access.
-    let is_right = missing(wanted, leader)?.is_empty() && task.facts().ns_other == 0;
+    let is_right = missing(wanted, leader)?.is_empty() && (!at_home || task.facts().ns_other == 0);
     is_right.then_some(()).ok_or(EPERM)
 }
 

@@ -23,6 +23,7 @@ use crate::process::Process;
 use crate::proto::id::NodeId;
 use crate::proto::migration::Step;
 use crate::puppet::{Chain, Next, Puppet, SLOT_BYTES};
+use crate::sys::fs::sandbox::with_root;
 use crate::sys::mm::caller::Caller;
 use crate::sys::mm::PAGE64;
 use crate::sys::prelude::*;
@@ -81,7 +82,7 @@ pub(super) fn carry_out(
         separate(site.p, site.leader, deputies)?;
     }
     let mut threads = gather(site, homecoming.as_deref_mut())?;
-    seccomp::restore(&site.p.filters, site.leader)?;
+    seccomp::restore(&site.p.filters, site.leader, site.at_home)?;
     let native = match native {
         Some(native) => native,
         None => vdso::native_of(site.leader)?,
@@ -184,17 +185,23 @@ fn restore_process(site: &Site<'_>, native: Native) -> Result {
         let p = Parsed::new(img.bytes())?;
         vdso.build()?;
         rights::acting_for(&p, &expected, at_home, || {
-            name_program(&p, &expected, &own_files, &progress)?;
-            if task::cwd().map_or(true, |now| now != p.cwd) {
-                let number = crate::image::OwnFile::number_of_cwd(p.process.pid);
-                match files::Common::own(&*own_files, number.into()) {
-                    Ok(deleted) => deleted.enter_deleted()?,
-                    Err(_) => rights::enter_directory(&p, &expected)
-                        .inspect_err(|_| progress.blame(p.cwd))?,
+            let root = expected.sandboxes.root_of(p.namespaces)?;
+            with_root(root.as_ref(), || {
+                if root.is_some() || task::cwd().map_or(true, |now| now != p.cwd) {
+                    let number = crate::image::OwnFile::number_of_cwd(p.process.pid);
+                    match files::Common::own(&*own_files, number.into()) {
+                        Ok(deleted) => deleted.enter_deleted()?,
+                        Err(_) => rights::enter_directory(&p, &expected)
+                            .inspect_err(|_| progress.blame(p.cwd))?,
+                    }
                 }
-            }
-            crate::process::devices::keep(&p.devices)?;
-            build(&p, &pager, &expected, &own_files, &progress)
+                crate::process::devices::keep(&p.devices)
+            })?;
+            let is_inside = p.namespaces.is_some_and(|n| n.has_program_inside != 0);
+            with_root(root.as_ref().filter(|_| is_inside), || {
+                name_program(&p, &expected, &own_files, &progress)?;
+                build(&p, &pager, &expected, &own_files, &progress)
+            })
         })?;
         vdso.lead(&p)?;
         let mut limits = p.process.state.rlim;
@@ -214,7 +221,15 @@ fn restore_process(site: &Site<'_>, native: Native) -> Result {
         task::set_rlimit(MEMLOCK as u32, p.process.state.rlim[MEMLOCK]);
         rights::acting_for(&p, &expected, at_home, || {
             let blame = |path: &[u8]| progress.blame(path);
-            files::install(p.files, here, p.process.pid, &*own_files, &blame)
+            let root = expected.sandboxes.root_of(p.namespaces)?;
+            files::install(
+                p.files,
+                here,
+                p.process.pid,
+                &*own_files,
+                root.as_ref(),
+                &blame,
+            )
         })
     })?;
     leader.run(chain)
@@ -239,7 +254,7 @@ fn create_threads(
     // After that: the right to choose must be one outside of the namespace.
     if let Some(wanted) = p.namespaces {
         rights::of_leader(p, site.expected, leader)?;
-        site.own_files.namespaces.enter(wanted, leader)?;
+        site.expected.sandboxes.enter(wanted, leader)?;
     }
     let Threads {
         present,
@@ -259,7 +274,8 @@ fn create_threads(
         if let Some(h) = &mut homecoming {
             h.born.push(q.clone(), GFP_KERNEL)?;
         }
-        if let Err(e) = start_thread(leader, &q, choice.as_ref()) {
+        let inner = site.expected.sandboxes.inner(*tid).map(|pid| pid.number);
+        if let Err(e) = start_thread(leader, &q, inner, choice.as_ref()) {
             q.ended();
             return Err(e);
         }

@@ -4,29 +4,30 @@
 //!
 //! At the home of the family, most of its deputies are still there, with the right parents. They become the members again.
 
+use super::fork::{start_child, temporary_pid};
+use super::namespaces::Sandboxes;
 use super::parse::bad;
 use super::{rights, Expected};
-use crate::base::bytes::joined;
 use crate::files::forward::lock::leave_to_owner;
 use crate::image::births::{
     self, find_usable, is_same, NoOrder, Node, Present, Room, Step, Temporary, ANY,
 };
 use crate::image::family::Member;
 use crate::image::history::Zombie;
-use crate::image::{fixed, Kind, Records};
+use crate::image::{fixed, Kind, Namespaces, Records};
 use crate::linux::{PR_SET_CHILD_SUBREAPER, SIGCHLD, SIGKILL, WALL, WNOHANG};
 use crate::process::{end_as, processes, signals, Process, Role};
-use crate::proto::id::{NodeId, GUARD};
-use crate::puppet::{act_of, Expect, Next, Puppet, Syscall, ORDER_MS};
+use crate::proto::id::NodeId;
+use crate::puppet::{act_of, Expect, Next, Puppet, Syscall};
 use crate::sys::mm::caller::Caller;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::probe::pids::{self, Choice};
+use crate::sys::probe::remote::leader_of;
 use crate::sys::task::family::{family, set_exit_signal};
+use crate::sys::task::inner_pids::{self, seen_by};
 use crate::sys::task::{self, Queue, SigInfo, TaskRef};
-use core::sync::atomic::{AtomicU32, Ordering};
 use kernel::sync::Arc;
-use zerocopy::IntoBytes;
 
 /// How often, and how long each time, to wait for a PID that is still taken. A guest that has left this node keeps its PID
 /// there until its parent ends.
@@ -34,9 +35,6 @@ const TAKEN_TRIES: u32 = 500;
 const TAKEN_PAUSE_MS: u32 = 10;
 /// How often to look for the last changes, with a pause of 1 ms.
 const CHECK_TRIES: u32 = 2000;
-
-/// Counts temporary processes. They get numbers that the node does not give to others.
-static TEMPORARIES: AtomicU32 = AtomicU32::new(0);
 
 /// The tasks of a family that is being created. If this is dropped before [`Tree::keep`], those that are new end, and the
 /// others are deputies again.
@@ -52,6 +50,7 @@ pub struct Tree {
     /// The last one that has ended: its number in the plan, and its PID.
     ended: Option<(u32, u32)>,
     choice: Option<Choice>,
+    sandboxes: Option<Arc<Sandboxes>>,
     is_kept: bool,
 }
 
@@ -77,6 +76,7 @@ impl Tree {
         expected: &Expected,
     ) -> Result<Self> {
         let mut tree = Self::new(root.tid, root, here, expected.from)?;
+        tree.sandboxes = Some(expected.sandboxes.clone());
         let mut owners = rights::of_zombies(images, expected)?;
         let steps = order(members, &|_| None)?;
         for m in members {
@@ -91,10 +91,45 @@ impl Tree {
             if let Some((pid, calls)) = owners.iter_mut().find(|o| ends(o.0)) {
                 tree.puppet(*pid as u32)?.calls(core::mem::take(calls))?;
             }
-            tree.carry_out(&[*step])?;
+            tree.carry_out_on_host(*step, members, &expected.sandboxes)?;
         }
         tree.check(members)?;
         Ok(tree)
+    }
+
+    /// Process 1 of a sandbox is forked into its namespace, and into its process group: it cannot name one outside.
+    #[inline(never)]
+    fn carry_out_on_host(&mut self, step: Step, members: &[Member], all: &Sandboxes) -> Result {
+        let Step::Fork { by, child, .. } = step else {
+            return self.carry_out(&[step]);
+        };
+        let Some(first) = all.inner(child).filter(|pid| pid.number == 1) else {
+            return self.carry_out(&[step]);
+        };
+        let inside = members
+            .iter()
+            .filter(|m| all.inner(m.pid).is_some_and(|pid| pid.key == first.key));
+        let is_of_root = |group| members.first().is_some_and(|root| root.group == group);
+        let group = inside
+            .map(|m| m.group)
+            .find(|group| all.inner(*group).is_none() && !is_of_root(*group));
+        let mut back = KVec::new();
+        for (by, group) in group
+            .into_iter()
+            .flat_map(|group| [(group, group), (by, group)])
+        {
+            let before = leader_of(self.puppet(by)?.tid as i32, false).ok_or(ESRCH)?;
+            if before != group {
+                self.carry_out(&[Step::Group { by, group }])?;
+                back.push(Step::Group { by, group: before }, GFP_KERNEL)?;
+            }
+        }
+        let parent = self.puppet(by)?;
+        all.visit(&parent, Namespaces::PIDS, first.key, &mut || {
+            self.carry_out(&[step])
+        })?;
+        inner_pids::set_next(child, first.next);
+        self.carry_out(&back)
     }
 
     /// Creates those members that have no deputy at the home of the family. `from` is the node from which it comes.
@@ -192,6 +227,7 @@ impl Tree {
             deputies: KVec::new(),
             ended: None,
             choice: None,
+            sandboxes: None,
             is_kept: false,
         })
     }
@@ -308,8 +344,12 @@ impl Tree {
                 } else {
                     group
                 };
-                self.puppet(pid)?
-                    .call(Syscall::new(nr::SETPGID, &[0, group.into()]))?
+                let puppet = self.puppet(pid)?;
+                // It must have inherited a group outside of its sandbox, which is checked in the end.
+                let Ok(group) = seen_by(puppet.tid, group) else {
+                    return Ok(());
+                };
+                puppet.call(Syscall::new(nr::SETPGID, &[0, group.into()]))?
             }
             Step::Reaper { by: pid, on } => {
                 let args = [PR_SET_CHILD_SUBREAPER, on.into()];
@@ -325,9 +365,10 @@ impl Tree {
             Step::Reap { by: pid, child } => {
                 // A temporary process has just ended, and any PID.
                 let child = match self.ended {
-                    Some((planned, pid)) if planned == child => pid.into(),
-                    _ => child.into(),
+                    Some((planned, pid)) if planned == child => pid,
+                    _ => child,
                 };
+                let child = seen_by(self.puppet(pid)?.tid, child)?.into();
                 let wait = Syscall::new(nr::WAIT4, &[child, 0, WALL, 0]);
                 self.puppet(pid)?
                     .call(wait.expecting(Expect::Exactly(child)))?
@@ -347,10 +388,16 @@ impl Tree {
             let pid = if child & ANY == 0 {
                 child
             } else {
-                let n = TEMPORARIES.fetch_add(1, Ordering::Relaxed);
-                self.here.end_pid() + n % GUARD
+                temporary_pid(self.here)
             };
-            match start_child(&parent, pid, exit_signal, self.choice.as_ref()) {
+            let inner = match self.sandboxes.as_ref().and_then(|all| all.inner(child)) {
+                None if child & ANY != 0 => inner_pids::is_inside(parent.tid).then_some(pid),
+                known => known.map(|inner| inner.number),
+            };
+            if inner.is_none() && inner_pids::is_inside(parent.tid) {
+                return Err(EPROTOTYPE);
+            }
+            match start_child(&parent, pid, inner, exit_signal, self.choice.as_ref()) {
                 Err(e) if e == EEXIST => {
                     task::sleep_ms(if child & ANY == 0 { TAKEN_PAUSE_MS } else { 0 });
                     // At home, deputies and processes that never moved may be in that group.
@@ -507,30 +554,4 @@ fn keep_groups(steps: &mut KVVec<Step>, members: &[Member], here: NodeId) {
             });
         }
     }
-}
-
-/// Has a puppet fork another one, which waits in a copy of its memory.
-fn start_child(
-    parent: &Puppet,
-    pid: u32,
-    exit_signal: u32,
-    choice: Option<&Choice>,
-) -> Result<Arc<Puppet>> {
-    let s = parent.scratch();
-    let args: [u64; 11] = [0, 0, 0, 0, exit_signal.into(), 0, 0, 0, s + 128, 1, 0];
-    let data = joined(&[args.as_bytes(), &[0; 40], &pid.to_le_bytes()])?;
-    let child = Puppet::unborn(pid)?;
-    child.place(parent.base(), parent.slot());
-    if let Some(c) = choice {
-        c.allow(pid);
-    }
-    let call = Syscall::new(nr::CLONE3, &[s, 88])
-        .with(s, data)
-        .expecting(Expect::Exactly(pid.into()));
-    let started = parent.call(call).and_then(|_| child.wait_parked(ORDER_MS));
-    if let Err(e) = started {
-        child.ended();
-        return Err(e);
-    }
-    Ok(child)
 }

@@ -401,10 +401,12 @@ fn namespaces_of(
         creds.cap_ambient,
     ] = [0; 5];
     creds.securebits = 0;
-    Ok(Some(KBox::new(
-        me.namespaces().map_err(|_| EPERM)?,
-        GFP_KERNEL,
-    )?))
+    let mut all = KBox::new(me.namespaces().map_err(|_| EPERM)?, GFP_KERNEL)?;
+    // Process 1 of bubblewrap runs a program from outside.
+    let program = Caller::new()?.memory().program();
+    let is_inside = |f: crate::sys::fs::file::Held| f.mounts_key() != 0 || f.is_copy();
+    all.has_program_inside = program.is_none_or(is_inside).into();
+    Ok(Some(all))
 }
 
 /// The vdso that this kernel has mapped into the process. If the program has unmapped it, the result is not used. Runs in the

@@ -20,6 +20,7 @@ mod passing;
 mod refusal;
 mod rights;
 mod room;
+mod sandbox;
 mod sharers;
 mod stop;
 mod tables;

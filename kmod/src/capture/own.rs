@@ -148,6 +148,7 @@ pub struct OwnFiles {
     /// The files that the target lacks.
     pub(super) copies: Copies,
     read: KVVec<Read>,
+    sandboxes: Option<KBox<super::sandbox::Plan>>,
     open: KVVec<Open>,
     /// The numbers of the files that are created as another user than the first process, and a PID of that user.
     openers: KVVec<[u32; 2]>,
@@ -190,6 +191,7 @@ impl Default for OwnFiles {
             mapped: Mapped::default(),
             copies: Copies::default(),
             read: KVVec::new(),
+            sandboxes: None,
             open: KVVec::new(),
             openers: KVVec::new(),
             attributes: kinds::Attributes::default(),

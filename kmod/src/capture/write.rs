@@ -169,6 +169,7 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
         out.record(image::Kind::KeptTerminal, &[&kept?])?;
     }
     if c.has_own {
+        own.write_sandboxes(&mut |kind, parts| out.record(kind, parts))?;
         write_own(out, own)?;
         own.write_openers(&mut |kind, parts| out.record(kind, parts))?;
         if c.target.has(since::MAPPING_STATE) {

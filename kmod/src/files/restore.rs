@@ -7,6 +7,7 @@ use super::kinds::{self, Kind};
 use crate::proto::file::{self as wire_file, can, flag, Fd, File, Files, Way};
 use crate::proto::id::NodeId;
 use crate::sys::fs::file::{self, Held, OpenFd, Shape};
+use crate::sys::fs::sandbox::with_root;
 use crate::sys::prelude::*;
 use kernel::str::BStr;
 use kernel::sync::Arc;
@@ -27,7 +28,7 @@ pub trait Common {
 }
 
 /// Installs the open files of an image in the caller, a new process on the node `here` with a single thread. The files
-/// that the caller has open are closed. If one cannot be opened, `blame` gets its path.
+/// that the caller has open are closed. If one cannot be opened, `blame` gets its path. `root` is that of its sandbox.
 ///
 /// # Errors
 /// `ENOENT` when a path is missing here or is something else; `EBADF` when a file of this node was not lent to this
@@ -37,11 +38,12 @@ pub fn install(
     here: NodeId,
     pid: u32,
     common: &dyn Common,
+    root: Option<&Held>,
     blame: &dyn Fn(&[u8]),
 ) -> Result {
     let parsed = Files::parse(records).map_err(|_| EBADMSG)?;
     let mut back = KVVec::<Arc<entry::Entry>>::new();
-    let files = open_all(&parsed, here, pid, common, blame, &mut back)?;
+    let files = open_all(&parsed, here, pid, common, root, blame, &mut back)?;
     let mut fds = KVVec::with_capacity(parsed.fds().len(), GFP_KERNEL)?;
     for d in parsed.fds() {
         let file = files.get(usize::from(d.file.get())).ok_or(EBADMSG)?.clone();
@@ -66,16 +68,17 @@ pub fn install(
 pub fn passed(records: &[u8], here: NodeId, pid: u32) -> Result<KVVec<Held>> {
     let parsed = Files::parse(records).map_err(|_| EBADMSG)?;
     let mut back = KVVec::<Arc<entry::Entry>>::new();
-    let files = open_all(&parsed, here, pid, &Nothing, &|_| {}, &mut back).inspect_err(|_| {
-        // Nobody else would close those that are not open yet.
-        let is_lent = |f: &File| f.file_kind().is_some_and(|k| k.way() == Way::Forward);
-        let is_far = |f: &File| f.home.get() != here.get() && is_lent(f);
-        for (f, _) in parsed.files().filter(|(f, _)| is_far(f)) {
-            if let Some(home) = NodeId::new(f.home.get()).filter(|_| f.id.get() != 0) {
-                guest::close(home, f.id.get());
+    let files =
+        open_all(&parsed, here, pid, &Nothing, None, &|_| {}, &mut back).inspect_err(|_| {
+            // Nobody else would close those that are not open yet.
+            let is_lent = |f: &File| f.file_kind().is_some_and(|k| k.way() == Way::Forward);
+            let is_far = |f: &File| f.home.get() != here.get() && is_lent(f);
+            for (f, _) in parsed.files().filter(|(f, _)| is_far(f)) {
+                if let Some(home) = NodeId::new(f.home.get()).filter(|_| f.id.get() != 0) {
+                    guest::close(home, f.id.get());
+                }
             }
-        }
-    })?;
+        })?;
     let mut all = KVVec::with_capacity(parsed.fds().len(), GFP_KERNEL)?;
     for d in parsed.fds() {
         let file = files.get(usize::from(d.file.get())).ok_or(EBADMSG)?;
@@ -111,12 +114,14 @@ fn open_all(
     here: NodeId,
     pid: u32,
     common: &dyn Common,
+    root: Option<&Held>,
     blame: &dyn Fn(&[u8]),
     back: &mut KVVec<Arc<entry::Entry>>,
 ) -> Result<KVVec<Held>> {
     let mut files = KVVec::<Held>::new();
     for (f, path) in parsed.files() {
-        let held = open_one(f, path, here, back, common).inspect_err(|e| {
+        let root = root.filter(|_| f.file_kind() == Some(wire_file::FileKind::Directory));
+        let held = with_root(root, || open_one(f, path, here, back, common)).inspect_err(|e| {
             pr_info!(
                 "process {}: {:?} not opened: {:?}\n",
                 pid,
@@ -125,6 +130,10 @@ fn open_all(
             );
             blame(path);
         })?;
+        // A link in /proc may have led out.
+        if root.is_some_and(|root| root.mounts_key() != held.mounts_key()) {
+            return Err(EPERM);
+        }
         files.push(held, GFP_KERNEL)?;
     }
     Ok(files)

@@ -88,6 +88,8 @@ numbered! {
         Seccomp = 81,
         /// [`Namespaces`]. The [`Creds`] of such a process have no capabilities.
         Namespaces = 82,
+        /// A [`SandboxRecord`], in the first image.
+        Sandbox = 83,
         /// Auxiliary vector: `u64` each.
         Auxv = 3,
         /// Path of the program.

@@ -77,6 +77,7 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     if matches!(tasks, Tasks::Stub(_)) {
         a.expected.admit(&image)?;
     }
+    adopt::build_sandboxes(&image, &roots, &a.expected, &a.progress)?;
     let image = Arc::new(image, GFP_KERNEL)?;
     let creator = tasks.creator(&a.expected, &a.progress)?;
     let terminals = roots::terminals(a, &image, &roots)?;

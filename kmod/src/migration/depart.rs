@@ -363,8 +363,11 @@ impl Committed<'_> {
             let deputy = puppets::get(root.leader.tid().into());
             let _ = deputy.map(|deputy| deputy.post_calls(removals, 0));
         }
-        for one in &self.movers.all {
-            self.settle_one(one);
+        // Process 1 of a sandbox comes last, because the end of its remnant kills the others.
+        for is_last in [false, true] {
+            let all = self.movers.all.iter();
+            all.filter(|one| one.is_first_of_sandbox == is_last)
+                .for_each(|one| self.settle_one(one));
         }
         // Those that had ended have left as zombies. Others may have been killed since.
         for m in self.movers.descendants() {
@@ -491,6 +494,7 @@ fn begin_push(s: &Arc<Source>) {
 fn reap(parent: u32, child: u32) -> Result {
     let parent = processes::get(parent.into()).and_then(|p| p.leader());
     let parent = parent.ok_or(ESRCH)?;
+    let child = crate::sys::task::inner_pids::seen_by(parent.tid, child)?;
     let wait = Syscall::new(nr::WAIT4, &[child.into(), 0, WNOHANG | WALL, 0]);
     parent
         .post_call(wait.expecting(Expect::Anything), 0)

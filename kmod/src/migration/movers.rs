@@ -41,6 +41,8 @@ pub(super) struct Mover {
     pub(super) leader: TaskRef,
     pub(super) snapshot: Arc<Snapshot>,
     pub(super) source: Option<Arc<Source>>,
+    /// Whether it is process 1 of a PID namespace.
+    pub(super) is_first_of_sandbox: bool,
     /// The token by which the target requests its pages.
     token: u64,
 }
@@ -160,6 +162,7 @@ impl Movers {
             snapshot: Snapshot::begin(&leader, pid, &m.there)?,
             leader,
             source: None,
+            is_first_of_sandbox: false,
             token: m.token,
         };
         movers.all.push(root, GFP_KERNEL)?;
@@ -275,6 +278,7 @@ impl Movers {
             leader,
             snapshot,
             source: None,
+            is_first_of_sandbox: crate::sys::task::inner_pids::seen_by(pid, pid) == Ok(1),
             token: work::random_nonzero(),
         };
         Ok(self.all.push(one, GFP_KERNEL)?)

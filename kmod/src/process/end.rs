@@ -3,7 +3,7 @@
 //! The end of processes: deputies end in the same way as their process, and a host tells the home how its guest ended.
 
 use super::role::Role;
-use super::signals::leads_others;
+use super::signals::{leads_others, signal_to_itself};
 use super::{processes, returned, started_on, Process};
 use crate::base::bytes::joined;
 use crate::base::stat::{self, Counter};
@@ -72,9 +72,10 @@ pub fn end_as(leader: &Puppet, status: i32) -> Result {
         task::set_rlimit(RLIMIT_CORE, [0, 0]);
         Ok(Next::Stay)
     })?)?;
-    let pid = TaskRef::find(leader.tid).ok_or(ESRCH)?.tgid();
-    let kill = Syscall::new(nr::TGKILL, &[pid.into(), leader.tid.into(), signal as u64]);
-    leader.post_call(kill, 1u64.wrapping_shl(signal as u32 - 1))?;
+    leader.post_call(
+        signal_to_itself(leader, signal)?,
+        1u64.wrapping_shl(signal as u32 - 1),
+    )?;
     Ok(())
 }
 
@@ -185,6 +186,18 @@ impl Process {
             }
             task::kill(pid);
         })
+    }
+
+    /// What was left here of process 1 of its sandbox has ended, and takes the caller along. That says nothing about a process that has
+    /// moved: it does without a deputy from now on, and ssid gives it a keeper.
+    fn outlive_sandbox(&self) {
+        for source in (0..KILL_TRIES).map_while(|_| self.source()) {
+            source.hurry();
+            work::sleep(KILL_PAUSE_MS);
+        }
+        if self.become_record() {
+            self.mute_deputies();
+        }
     }
 
     /// If the last deputy is ending although the process lives, somebody has killed it: ends the process, and waits for that. A
@@ -321,6 +334,9 @@ pub fn task_ended(tid: u32, tgid: u32, last: bool, status: i32) {
     }
     if last {
         if let Some(p) = processes::get(u64::from(tgid)) {
+            if task::inner_pids::ends_with_first(tid, tgid) {
+                p.outlive_sandbox();
+            }
             p.end_with_deputy();
             if p.state.lock().core_dumped {
                 task::say_core_dumped();

@@ -58,6 +58,16 @@ pub fn from_wire(s: &Signal) -> SigInfo {
     }
 }
 
+/// The call with which a puppet sends itself a signal.
+pub(super) fn signal_to_itself(puppet: &Puppet, signo: i32) -> Result<Syscall> {
+    let pid = TaskRef::find(puppet.tid).ok_or(ESRCH)?.tgid();
+    let seen = |id| task::inner_pids::seen_by(puppet.tid, id).map(u64::from);
+    Ok(Syscall::new(
+        nr::TGKILL,
+        &[seen(pid)?, seen(puppet.tid)?, signo as u64],
+    ))
+}
+
 impl Owner for Process {
     /// Forwards the signals to the host.
     fn take_signals(&self, puppet: &Puppet) {
@@ -140,10 +150,7 @@ impl Process {
             task::set_default_action(Some(signo));
             Ok(Next::Stay)
         })?)?;
-        let kill = Syscall::new(
-            nr::TGKILL,
-            &[self.pid.into(), leader.tid.into(), signo as u64],
-        );
+        let kill = signal_to_itself(&leader, signo)?;
         leader.post_call(kill, 1u64.wrapping_shl(signo as u32 - 1))?;
         leader.post(act_of(move |p: &Arc<Puppet>| {
             p.catch_signals();

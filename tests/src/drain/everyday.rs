@@ -55,7 +55,6 @@ impl<'a> Programs<'a> {
             verdicts: verdicts.collect(),
         };
         programs.ask(N1, "at the start")?;
-        programs.quit_bubblewrap()?;
         cluster.on_all(&[N1, N2], |on| cluster.sh(on, UPGRADE))?;
         Ok(programs)
     }
@@ -108,21 +107,6 @@ impl<'a> Programs<'a> {
         self.cluster
             .sh(N1, &format!("kill -KILL $({find}); true"))
             .map(drop)
-    }
-
-    /// bubblewrap cannot move. The person learns that beforehand, and quits it.
-    fn quit_bubblewrap(&mut self) -> Result<()> {
-        if let Some(Ok(_)) = self.verdicts.get("bubblewrap") {
-            let why = "ssictl why $(pgrep -ox bwrap) --to n2 2>&1 || true";
-            let said = self.cluster.sh(N1, why)?;
-            eprintln!("      bubblewrap does NOT go on: {said}");
-            match said.contains("namespace") {
-                true => self.verdicts.remove("bubblewrap"),
-                false => self.verdicts.insert("bubblewrap".into(), Err(said)),
-            };
-            self.end("bubblewrap")?;
-        }
-        Ok(())
     }
 }
 

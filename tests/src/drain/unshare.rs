@@ -1,20 +1,23 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Programs that an ordinary user has started with unshare(1).
+//! Programs that an ordinary user has started with unshare(1) or bubblewrap.
 
 use anyhow::{Result, ensure};
 
 use super::{SHUT_DOWN, as_user, drain, end_jobs, find, must_say, spawn};
-use crate::harness::cluster::{Cluster, N1, N2, N3, Node};
+use crate::harness::cluster::{Cluster, N1, N2, N3, Node, top};
 use crate::harness::ssictl::{must_refuse, try_migrate};
 
 /// The end of a script: the shell takes the name `job`, and stands still.
 const STOP: &str = "printf job >/proc/self/comm; kill -STOP $$";
 
-fn start(cluster: &Cluster, command: &str, script: &str) -> Result<u32> {
+fn starting(command: &str, script: &str) -> String {
     let line = spawn(&format!("{command} sh -ec '{script}\n{STOP}'"));
-    let line = format!("{line}; while grep -qvx job /proc/$!/comm; do sleep 0.2; done; kill -0 $!");
-    Ok(as_user(cluster, N1, &line)?.parse()?)
+    format!("{line}; while grep -qvx job /proc/$!/comm; do sleep 0.2; done; kill -0 $!")
+}
+
+fn start(cluster: &Cluster, command: &str, script: &str) -> Result<u32> {
+    Ok(as_user(cluster, N1, &starting(command, script))?.parse()?)
 }
 
 /// The rights of all threads of a family, how many namespaces they and process 1 have, and the host name inside.
@@ -61,12 +64,28 @@ pub(super) fn kept(cluster: &Cluster) -> Result<()> {
 pub(super) fn refused(cluster: &Cluster) -> Result<()> {
     let mut all = Vec::new();
     for (command, script, why) in [
-        ("unshare -rm", "", "namespace"),
-        ("unshare -rn", "", "namespace"),
-        ("unshare -rp", "", "namespace"),
-        ("unshare -rC", "", "cannot be created"),
+        ("unshare -rm", "mount -t ramfs none /mnt", "again: /mnt"),
+        (
+            "unshare -rm",
+            "cd /mnt; mount -t tmpfs none /mnt",
+            "working directory",
+        ),
+        (
+            "unshare -rm",
+            "mount -t tmpfs none /mnt; mount -t tmpfs none /mnt",
+            "covered mount",
+        ),
+        (
+            "unshare -rm",
+            "mount -t tmpfs none /mnt; truncate -s 33M /mnt/large",
+            "32 MiB",
+        ),
+        ("unshare -rm 3</etc", "", "other side"),
+        ("unshare -rm unshare -rm", "", "cannot be created"),
+        ("unshare -rn", "ip link set lo up", "configured"),
+        ("unshare -rp", "", "without its process 1"),
         ("unshare -rT", "", "cannot be created"),
-        ("unshare -r unshare -r", "", "nested"),
+        ("unshare -r unshare -r unshare -r", "", "nested"),
         (
             "unshare -r",
             "echo 0 >/proc/sys/user/max_user_namespaces",
@@ -77,7 +96,7 @@ pub(super) fn refused(cluster: &Cluster) -> Result<()> {
         (
             "unshare -r",
             "unshare -u sh -c \"printf job >/proc/self/comm; kill -STOP \\$\\$\" &",
-            "several UTS",
+            "several namespaces",
         ),
         ("unshare -r", "", "other processes stay"),
     ] {
@@ -89,6 +108,15 @@ pub(super) fn refused(cluster: &Cluster) -> Result<()> {
         &format!("nsenter -U --preserve-credentials -t {last}"),
         "",
     )?;
+    // Root has confined these. Their user could undo mounts that were made again with his rights.
+    for mount in ["--bind /etc /mnt", "-o remount,bind,ro /sys"] {
+        let user = "setpriv --reuid user --regid user --init-groups unshare -rm";
+        let command = format!("unshare -m sh -c 'mount {mount}; exec \"$@\"' - {user}");
+        all.push((
+            cluster.sh(N1, &starting(&command, ""))?.parse()?,
+            "differ from the machine's",
+        ));
+    }
     let said = cluster
         .ssictl_within(N2, &["drain", "n1"], SHUT_DOWN)?
         .text();
@@ -102,4 +130,80 @@ pub(super) fn refused(cluster: &Cluster) -> Result<()> {
         );
     }
     end_jobs(cluster)
+}
+
+/// `sandbox.py` sees the same, and may do no more, after each of three moves. It starts a child on each node.
+fn sandbox(cluster: &Cluster, command: &str) -> Result<()> {
+    let prepare = "mkdir -p /srv/box/open /srv/box/secret; echo text | tee /srv/box/text >/srv/box/secret/key; chown -R user: /srv/box";
+    cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, prepare))?;
+    cluster.push(
+        N1,
+        &top()?.join("tests/guest/drain/sandbox.py"),
+        "/srv/box/sandbox.py",
+    )?;
+    // The shell gives it a process group, as to a job.
+    let line = spawn(&format!(
+        "bash -c 'set -m; {command} python3 -S /srv/box/sandbox.py & wait'"
+    ));
+    let line =
+        format!("{line} >/dev/null; until pgrep -x job; do kill -0 $! || exit; sleep 0.3; done");
+    let pid: u32 = as_user(cluster, N1, &line)?.parse()?;
+    let ask = |on| {
+        let script = format!(
+            "set -e; cd /proc/{pid}/root/tmp; : >ask; while [ -e ask ]; do kill -0 {pid}; sleep 0.2; done; cat answer; rm answer"
+        );
+        as_user(cluster, on, &script)
+    };
+    let before = ask(N1)?;
+    let is_confined = before
+        .contains("'ways out', 'Read-only file system', 'Read-only file system'")
+        && before.contains("'hidden', [], 'No such");
+    ensure!(is_confined, "{before}");
+    cluster.sh(N2, "ssictl node cordon n3")?;
+    must_say(cluster, "drain n1 --dry-run", 0, &["1 would move"])?;
+    // Without a place for one of its mounts, it stays.
+    cluster.sh(
+        N2,
+        "mv /srv/box/secret /srv/box/other; ln -s other /srv/box/secret",
+    )?;
+    must_say(cluster, "drain n1", 1, &["/srv/box/secret differs there"])?;
+    cluster.sh(N2, "rm /srv/box/secret; mv /srv/box/other /srv/box/secret")?;
+    let away = ("drain n1", "safe to reboot", N2);
+    for (words, said, on) in [
+        away,
+        ("node uncordon n1 --bring-back", "moved to n1", N1),
+        away,
+    ] {
+        must_say(cluster, words, 0, &[said])?;
+        let now = ask(on)?;
+        ensure!(now == before, "after {words}:\n{before}\nhas become\n{now}");
+    }
+    end_jobs(cluster)?;
+    cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, "rm -r /srv/box"))?;
+    cluster.sh(N2, "ssictl node uncordon n3").map(drop)
+}
+
+pub(super) fn bubblewrap(cluster: &Cluster) -> Result<()> {
+    sandbox(
+        cluster,
+        "bwrap --unshare-all --ro-bind / / --dev /dev --proc /proc --tmpfs /tmp --tmpfs /srv/box/secret --bind /srv/box/open /srv/box/open",
+    )
+}
+
+/// The root directory is a tmpfs, and a directory has another path inside.
+pub(super) fn bubblewrap_bare(cluster: &Cluster) -> Result<()> {
+    sandbox(
+        cluster,
+        "bwrap --unshare-all --die-with-parent --new-session --ro-bind /usr /usr --symlink usr/lib /lib --symlink usr/lib64 /lib64 \
+        --dev /dev --proc /proc --dir /tmp --ro-bind /srv/box /srv/box --ro-bind /mnt /srv/box/secret",
+    )
+}
+
+/// The program is process 1, and has all capabilities.
+pub(super) fn mounts(cluster: &Cluster) -> Result<()> {
+    sandbox(
+        cluster,
+        r#"unshare -rmnpfuiC --mount-proc sh -ec "mount -t tmpfs -o size=9m none /tmp; mount --bind -o ro /srv/box /srv/box
+        mount -t tmpfs none /srv/box/secret; mount -o remount,bind,ro /sys; exec \"\$@\"" -"#,
+    )
 }

@@ -31,6 +31,15 @@ impl Together<'_> {
     /// Whether the target has a copy of a file. While the processes run: whether ssid will try to make one.
     #[inline(never)]
     pub(super) fn carries(&self, file: &Held) -> bool {
+        if file.is_in_private_tmpfs() {
+            // It is in the image of its sandbox, and keeps its inode number.
+            let is_inside = |root: Held| root.mounts_key() == file.mounts_key();
+            return file.mounts_key() != 0
+                && self
+                    .processes
+                    .iter()
+                    .any(|p| p.1.root().is_ok_and(is_inside));
+        }
         if self.stand_still || !self.target.takes_files {
             return self.copy_of(file).is_some();
         }

@@ -1,82 +1,235 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Whether the target can create the user namespaces of the processes again.
+//! Whether the target can create the sandboxes of the processes again, and which of their files it must open inside.
 
 use super::super::ipc::OwnIpc;
+use super::super::sandbox::{describe_mounts, describe_network, describe_pids, no, Plan};
+use super::copies::Record;
 use super::{Judged, OwnFiles, Refusal, Together};
-use crate::image::OwnKind;
+use crate::image::{Kind, Namespaces as Ns, OwnKind, SandboxPart};
+use crate::linux::S_IFDIR;
 use crate::proto::uapi::Reason;
 use crate::proto::wire::since;
+use crate::sys::fs::file::Held;
+use crate::sys::net::namespace::sandbox_key;
 use crate::sys::prelude::*;
 use crate::sys::task::{namespaces, TaskRef};
 
-fn no(why: &[u8]) -> Refusal {
-    Refusal::named(Reason::Namespace, 0, why)
+/// A process in a sandbox.
+struct Inside<'a> {
+    pid: u32,
+    task: &'a TaskRef,
+    keys: [u32; 8],
+    /// Whether it is process 1 there.
+    is_first: bool,
+    can_configure_network: bool,
 }
 
-/// The keys of the namespaces of one process.
 #[inline(never)]
-fn keys_of(pid: u32, t: &TaskRef, together: &Together<'_>) -> Judged<[u32; 3]> {
-    let keys = t.namespaces().map_err(no)?.keys;
+fn look_at<'a>(pid: u32, task: &'a TaskRef, together: &Together<'_>) -> Judged<Inside<'a>> {
+    const NET_ADMIN: u64 = 1 << 12;
+    let n = task.namespaces().map_err(|why| no(why, b""))?;
     if !together.target.has(since::NAMESPACES) {
         return Err(Refusal::named(Reason::OlderModule, 0, b"a user namespace"));
     }
-    for thread in t.threads()?.into_iter().filter_map(TaskRef::find) {
+    for thread in task.threads()?.into_iter().filter_map(TaskRef::find) {
         let is_same =
-            thread.namespaces().is_ok_and(|n| n.keys == keys) && thread.facts().ns_other == 2;
+            thread.namespaces().is_ok_and(|its| its.keys == n.keys) && thread.facts().ns_other == 2;
         if !is_same && thread.facts().exiting == 0 {
-            return Err(no(b"its threads have different namespaces"));
+            return Err(no(b"its threads have different namespaces", b""));
         }
     }
-    // The target would open it outside, where it shows other IDs.
-    let open = together.descriptors(pid, t)?;
-    match open
-        .iter()
-        .find(|d| d.file.own().kind == OwnKind::Proc as u32)
-    {
-        Some(d) => Err(Refusal::named(
-            Reason::FileKind,
-            d.fd.into(),
-            b"file of /proc in a user namespace",
-        )),
-        None => Ok(keys),
+    let can_configure_network = n.keys[Ns::NESTED] == 0 && n.capabilities[1] & NET_ADMIN != 0;
+    Ok(Inside {
+        pid,
+        task,
+        keys: n.keys,
+        is_first: n.pid == 1,
+        can_configure_network,
+    })
+}
+
+/// Whether the path of a file leads a task to it, through the same mount.
+fn is_at_its_path(file: &Held, t: &TaskRef) -> bool {
+    let find = || t.root()?.below(&file.full_path()?);
+    let is_it = |found: Held| {
+        let is_same = found.has_mount_of(file) && found.inode() == file.inode();
+        found.put_now();
+        is_same
+    };
+    !file.is_on_fuse() && t.acting(find).is_ok_and(is_it)
+}
+
+/// Why a process with these namespaces cannot take an open file along.
+#[inline(never)]
+fn obstacle(file: &Held, t: &TaskRef, keys: &[u32; 8], moves: bool) -> Option<&'static [u8]> {
+    let (look, mounts, network) = (file.own(), file.mounts_key(), sandbox_key(file));
+    let is = |kind| OwnKind::from_u32(look.kind) == Some(kind);
+    let is_directory = file.likeness()[0] == u64::from(S_IFDIR);
+    let has_mounts = keys[Ns::MOUNTS] != 0;
+    Some(if is(OwnKind::Proc) && keys[Ns::USERS] != 0 {
+        // The target would open it outside, where it shows other IDs.
+        b"file of /proc in a user namespace"
+    } else if network != 0 && !(is(OwnKind::Socket) && look.has_name == 0 && moves) {
+        b"socket in the network of a sandbox"
+    } else if has_mounts && (is(OwnKind::Listener) || is(OwnKind::Inotify)) {
+        b"listening socket or inotify in a sandbox"
+    } else if mounts != keys[Ns::MOUNTS] && (mounts != 0 || is_directory) {
+        b"file on the other side of a sandbox"
+    } else if file.is_of_sandbox() && !(file.is_in_private_tmpfs() && (moves || is_directory)) {
+        b"file of a sandbox that cannot be opened again"
+    } else if mounts != 0 && (is_directory || is(OwnKind::Path)) && !is_at_its_path(file, t) {
+        b"file that is deleted or covered in its sandbox"
+    } else {
+        return None;
+    })
+}
+
+/// Describes the sandbox of `one`.
+#[inline(never)]
+fn describe(
+    one: &Inside<'_>,
+    all: &[Inside<'_>],
+    together: &Together<'_>,
+    plan: &mut Plan,
+) -> Judged<()> {
+    let key = one.keys[Ns::USERS];
+    let inside = || all.iter().filter(|other| other.keys[Ns::USERS] == key);
+    if inside().any(|other| other.keys[..Ns::NESTED] != one.keys[..Ns::NESTED]) {
+        return Err(no(
+            b"a user namespace with several namespaces of one kind",
+            b"",
+        ));
     }
+    // While they run, a new child would count as a stranger.
+    if together.stand_still && namespaces::users(key) > inside().count() {
+        return Err(no(b"a user namespace in which other processes stay", b""));
+    }
+    let parent = |t: &TaskRef| {
+        let pid = t.facts().real_parent;
+        together.processes.iter().find(|p| p.0 == pid).map(|p| p.1)
+    };
+    plan.add(SandboxPart::Begin, &[one.pid.into()], b"", &[])?;
+    if one.keys[Ns::NETWORK] != 0 {
+        describe_network(one.task, inside().any(|p| p.can_configure_network), plan)?;
+    }
+    if one.keys[Ns::PIDS] != 0 {
+        let first = inside().find(|p| p.is_first && parent(p.task).is_some());
+        let first = first.ok_or_else(|| {
+            no(
+                b"a PID namespace without its process 1 and the parent of that",
+                b"",
+            )
+        })?;
+        describe_pids(
+            first.task,
+            &|pid| !together.stand_still || (together.has)(pid),
+            plan,
+        )?;
+    }
+    if one.keys[Ns::MOUNTS] != 0 {
+        let mut above =
+            core::iter::successors(parent(one.task), |t| parent(t)).take(together.processes.len());
+        describe_mounts(one.task, above.find(|t| t.facts().ns_other == 0), plan)?;
+    }
+    Ok(())
 }
 
 impl OwnFiles {
     /// # Errors
     /// [`Reason::Namespace`] and others.
     #[inline(never)]
-    pub(super) fn judge_namespaces(&self, together: &Together<'_>) -> Judged<()> {
+    pub(super) fn judge_namespaces(&mut self, together: &Together<'_>) -> Judged<()> {
         let mut all = KVVec::new();
         for (pid, t) in together
             .processes
             .iter()
             .filter(|p| p.1.facts().ns_other == 2)
         {
-            match keys_of(*pid, t, together) {
+            match look_at(*pid, t, together) {
                 Err(_) if t.facts().exiting != 0 => {}
-                keys => all.push((*pid, keys.map_err(|r| r.of_member(*pid))?), GFP_KERNEL)?,
+                one => all.push(one.map_err(|r| r.of_member(*pid))?, GFP_KERNEL)?,
             }
         }
-        for (pid, keys) in &all {
-            let inside = || all.iter().filter(|other| other.1[0] == keys[0]);
-            if inside().any(|other| other.1 != *keys) {
-                return Err(
-                    no(b"a user namespace with several UTS or IPC namespaces").of_member(*pid)
-                );
-            }
-            // While they run, a new child would count as a stranger.
-            let is_first = inside().next().is_some_and(|first| first.0 == *pid);
-            if together.stand_still && is_first && namespaces::users(keys[0]) > inside().count() {
-                return Err(no(b"a user namespace in which other processes stay").of_member(*pid));
+        if all.is_empty() {
+            return Ok(());
+        }
+        let mut plan = KBox::new(Plan::default(), GFP_KERNEL)?;
+        plan.has_contents = together.stand_still;
+        for (k, one) in all.iter().enumerate() {
+            if all
+                .iter()
+                .take(k)
+                .all(|o| o.keys[Ns::USERS] != one.keys[Ns::USERS])
+            {
+                describe(one, &all, together, &mut plan).map_err(|r| r.of_member(one.pid))?;
             }
         }
+        for (pid, t) in together.processes {
+            let keys = all
+                .iter()
+                .find(|one| one.pid == *pid)
+                .map_or([0; 8], |one| one.keys);
+            match self.judge_sides(t, &keys, together, &mut plan) {
+                Err(_) if t.facts().exiting != 0 => {}
+                judged => judged.map_err(|r| r.of_member(*pid))?,
+            }
+        }
+        self.note_sides(together, &mut plan)?;
+        self.sandboxes = Some(plan);
+        Ok(())
+    }
+
+    /// Checks the working directory and the descriptors of a process. One that came back outside would be a way out.
+    #[inline(never)]
+    fn judge_sides(
+        &self,
+        t: &TaskRef,
+        keys: &[u32; 8],
+        together: &Together<'_>,
+        plan: &mut Plan,
+    ) -> Judged<()> {
+        let (cwd, mounts) = (t.working_directory()?, keys[Ns::MOUNTS]);
+        if cwd.mounts_key() != mounts || mounts != 0 && !is_at_its_path(&cwd, t) {
+            return Err(no(
+                b"its working directory is deleted, covered, or on the other side of a sandbox",
+                b"",
+            ));
+        }
+        let names = self.names()?;
+        for d in together.descriptors(t.tgid(), t)? {
+            let moves = !together.stand_still || names.find(&d.file).is_some();
+            if let Some(why) = obstacle(&d.file, t, keys, moves) {
+                return Err(Refusal {
+                    is_passing: d.file.is_of_kernel(),
+                    ..Refusal::named(Reason::FileKind, d.fd.into(), why)
+                });
+            }
+            // The target may have the original of a copy.
+            let is_inside = mounts != 0 && (d.file.mounts_key() != 0 || d.file.is_copy());
+            if let Some(read) = self
+                .read
+                .iter()
+                .find(|r| is_inside && r.file.identity() == d.file.identity())
+            {
+                plan.add(
+                    SandboxPart::Open,
+                    &[read.number.into(), mounts.into()],
+                    b"",
+                    &[],
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes the files that are opened inside, also those that are only mapped or wait in a socket.
+    #[inline(never)]
+    fn note_sides(&self, together: &Together<'_>, plan: &mut Plan) -> Judged<()> {
         // They are created and removed by system calls of a member, which may be inside.
         let is_sysv = |kind| matches!(kind, OwnKind::Segment | OwnKind::Attachment);
-        if !all.is_empty()
-            && (self.open.iter().any(|o| is_sysv(o.kind))
-                || OwnIpc::of(together.processes, None)?.ids().next().is_some())
+        if self.open.iter().any(|o| is_sysv(o.kind))
+            || OwnIpc::of(together.processes, None)?.ids().next().is_some()
         {
             return Err(Refusal::named(
                 Reason::SysvIpc,
@@ -84,6 +237,36 @@ impl OwnFiles {
                 b"together with a user namespace",
             ));
         }
+        for o in &self.open {
+            let (mounts, network) = (o.file.mounts_key(), sandbox_key(&o.file));
+            match o.kind {
+                _ if mounts == 0 && network == 0 => {}
+                OwnKind::Memory | OwnKind::Terminal | OwnKind::Again if !o.has_shared_name => {}
+                OwnKind::Path | OwnKind::Fifo | OwnKind::NodeFile | OwnKind::Socket => {
+                    // A pair is created by the number of its first end, which may be closed.
+                    let number = o.number - if network == 0 { 0 } else { o.own.end };
+                    plan.add(
+                        SandboxPart::Open,
+                        &[number, mounts, network].map(u64::from),
+                        b"",
+                        &[],
+                    )?;
+                }
+                _ => {
+                    return Err(no(
+                        b"a sandbox that cannot take along ",
+                        &o.file.full_path()?,
+                    ))
+                }
+            }
+        }
         Ok(())
+    }
+
+    /// Writes the records about the sandboxes.
+    #[inline(never)]
+    pub(crate) fn write_sandboxes(&self, record: Record<'_>) -> Result {
+        let mut all = self.sandboxes.iter().flat_map(|plan| plan.records.iter());
+        all.try_for_each(|body| record(Kind::Sandbox, &[body]))
     }
 }

@@ -18,6 +18,7 @@ pub mod pidfd;
 pub(super) mod pseudo;
 pub mod queue;
 pub mod ring;
+pub mod sandbox;
 pub mod segment;
 pub mod shared_name;
 pub mod terminal;

@@ -172,8 +172,20 @@ impl Held {
     /// `E2BIG` when there is more; `ENOMEM`; the errors of open(2).
     #[inline(never)]
     pub fn segments(max: usize) -> Result<KVVec<u8>> {
+        Self::table(b"/proc/sysvipc/shm", max)
+    }
+
+    /// The same for a table in the directory of a task, such as `mountinfo`.
+    pub fn table_of(tid: u32, name: &'static str) -> Result<KVVec<u8>> {
+        let path = kernel::str::CString::try_from_fmt(fmt!("/proc/{tid}/{name}"))?;
+        Self::table(path.to_bytes(), 1 << 20)
+    }
+
+    fn table(path: &[u8], max: usize) -> Result<KVVec<u8>> {
         const PART_BYTES: usize = 64 * 1024;
-        let file = Self::open_here(b"/proc/sysvipc/shm", 0)?;
+        let file = Some(Self::open_here(path, 0)?)
+            .filter(Self::is_in_proc)
+            .ok_or(EINVAL)?;
         let (mut text, mut part) = (KVVec::new(), KVVec::<u8>::of_zeros(PART_BYTES)?);
         loop {
             let room = c::kvec {

@@ -9,7 +9,7 @@ pub mod genl;
 mod inet;
 pub mod listener;
 pub mod message;
-mod namespace;
+pub mod namespace;
 pub mod network;
 pub mod ports;
 pub mod proxy;

@@ -19,6 +19,17 @@ fn namespace_of(file: &Held) -> Option<*mut c::net> {
     file.as_socket().map(|s| unsafe { c::sock_net(s.sk()) })
 }
 
+/// For a socket in a network that a user has created, the key of that; or 0.
+pub fn sandbox_key(file: &Held) -> u32 {
+    // SAFETY: The socket keeps its network.
+    namespace_of(file).map_or(0, |net| unsafe {
+        match core::ptr::addr_eq((*net).user_ns, &raw const c::init_user_ns) {
+            true => 0,
+            false => c::ssi_ns_number((&raw const (*net).ns).cast()),
+        }
+    })
+}
+
 impl Network {
     /// That of a task, if it has an address of its own.
     pub fn of(task: &TaskRef) -> Option<Self> {

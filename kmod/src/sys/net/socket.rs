@@ -32,8 +32,8 @@ const _: () = assert!(size_of::<c::__kernel_sockaddr_storage>() == MAX_NAME_BYTE
 
 /// Whether the caller has a network of its own.
 pub fn has_other_network() -> bool {
-    // SAFETY: No preconditions.
-    unsafe { c::ssi_has_other_network() }
+    // SAFETY: A task in a system call has its namespaces.
+    unsafe { (*(*c::get_current()).nsproxy).net_ns != (*c::init_task.nsproxy).net_ns }
 }
 
 /// Whether the caller has a root directory or mounts of its own.

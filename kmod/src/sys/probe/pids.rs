@@ -163,10 +163,15 @@ static IS_CHOOSING: Atomic<bool> = Atomic::new(false);
 /// # Safety
 /// It is the handler of that function.
 unsafe fn choice_begins(call: &mut Entry) {
-    let may = task::current() as usize == CHOOSER.load(Acquire) && call.argument(2) == 1;
-    // SAFETY: The second argument has as many PIDs as the third says. The credentials outlive the probe.
+    if task::current() as usize != CHOOSER.load(Acquire) {
+        return;
+    }
+    // SAFETY: The second argument has as many PIDs as the third says, the cluster's last. The credentials outlive the probe.
     unsafe {
-        if may && *call.pointer::<u32>(1) == ALLOWED.load(Relaxed) {
+        let level = c::ssi_pids_level(c::task_active_pid_ns(task::current()));
+        if call.argument(2) == level + 1
+            && *call.pointer::<u32>(1).add(level) == ALLOWED.load(Relaxed)
+        {
             IS_CHOOSING.store(true, Relaxed);
             let own = c::override_creds(RIGHTS.load(Relaxed) as *const c::cred);
             call.watch_return([own as usize, 0]);

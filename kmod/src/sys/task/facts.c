@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0-only
 /* The facts that decide whether a process may move. */
+#include <linux/cgroup.h>
 #include <linux/cred.h>
 #include <linux/fdtable.h>
 #include <linux/fs_struct.h>
 #include <linux/key-type.h>
 #include <linux/mm.h>
-#include <linux/nsproxy.h>
 #include <linux/path.h>
 #include <linux/pid_namespace.h>
+#include <linux/proc_ns.h>
 #include <linux/sched/jobctl.h>
 #include <linux/sched/mm.h>
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 #include <linux/slab.h>
-#include <linux/user_namespace.h>
 #include <asm/cpufeature.h>
 #include <asm/cpuid/api.h>
 #include <asm/fpu/xcr.h>
@@ -23,6 +23,7 @@
 #include "../../../proc/view.h"
 #include "sys/fs/file.h"
 #include "sys/net/network.h"
+#include "namespaces.h"
 #include "task.h"
 #include "view.h"
 
@@ -84,10 +85,8 @@ static bool is_jailed(struct task_struct *t)
 	/* Each mount namespace has its own mount of the same directory, so only the dentries are compared. */
 	bool r = own.dentry && own.dentry != all.dentry;
 
-	if (own.dentry)
-		path_put(&own);
-	if (all.dentry)
-		path_put(&all);
+	path_put(&own);
+	path_put(&all);
 	return r;
 }
 
@@ -104,8 +103,7 @@ static bool is_in_session(struct task_struct *t)
 	}
 	if (is_view)
 		symbol_put_addr(is_view);
-	if (root.dentry)
-		path_put(&root);
+	path_put(&root);
 	return r;
 }
 
@@ -119,15 +117,32 @@ bool ssi_has_other_paths(void)
 	       (current->nsproxy->mnt_ns != init_task.nsproxy->mnt_ns && !is_in_session(current));
 }
 
-/* Whether the caller has a network of its own. */
-bool ssi_has_other_network(void)
+u32 ssi_mount_key(struct vfsmount *mnt)
 {
-	return current->nsproxy->net_ns != init_task.nsproxy->net_ns;
+	guard(rcu)();
+	struct mnt_namespace *ns = READ_ONCE(real_mount(mnt)->mnt_ns);
+
+	return IS_ERR_OR_NULL(ns) || ns->user_ns == &init_user_ns ? 0 : ns->ns.inum;
+}
+
+/* Sets the keys of the namespaces of `owner`; U32_MAX for those of a third one. Returns the root of the mounts, under RCU. */
+struct vfsmount *ssi_ns_keys(struct nsproxy *p, struct user_namespace *owner, u32 *keys)
+{
+	struct ns_common *all[] = { &p->uts_ns->ns, &p->ipc_ns->ns, &p->net_ns->ns, &p->cgroup_ns->ns, &p->mnt_ns->ns,
+				    &p->pid_ns_for_children->ns };
+	struct mount *top = p->mnt_ns->root, *next;
+
+	for (int i = 0; i < ARRAY_SIZE(all); i++)
+		if (all[i]->ops->owner(all[i]) != &init_user_ns)
+			keys[i] = all[i]->ops->owner(all[i]) == owner ? all[i]->inum : U32_MAX;
+	while ((next = READ_ONCE(top->overmount)))
+		top = next;
+	return &top->mnt;
 }
 
 void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 {
-	bool other_mounts = false;
+	bool other_mounts, own_mounts;
 	struct task_struct *p;
 	struct nsproxy *ns;
 	const struct cred *cred;
@@ -188,18 +203,13 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 	if (cred->user_ns != &init_user_ns)
 		f->ns_other = 2;
 	rcu_read_unlock();
-	if (!f->kthread && is_jailed(t))
-		f->ns_other = 1;
 	task_lock(t);
 	ns = t->nsproxy;
-	if (ns && !f->ns_other && (ns->uts_ns != init_task.nsproxy->uts_ns || ns->ipc_ns != init_task.nsproxy->ipc_ns))
-		f->ns_other = 1;
-	if (!ns || ns->mnt_ns->user_ns != &init_user_ns ||
-	    (ns->net_ns != init_task.nsproxy->net_ns && !ssi_network_is_own(ns->net_ns)) ||
-	    ns->pid_ns_for_children != init_task.nsproxy->pid_ns_for_children)
-		f->ns_other = 1;
+	own_mounts = ns && ns->mnt_ns->user_ns != &init_user_ns;
 	other_mounts = ns && ns->mnt_ns != init_task.nsproxy->mnt_ns;
-	if (task_active_pid_ns(t) != &init_pid_ns)
+	if (!ns || (!f->ns_other && (own_mounts || ns->pid_ns_for_children != &init_pid_ns ||
+				     ns->uts_ns != init_task.nsproxy->uts_ns || ns->ipc_ns != init_task.nsproxy->ipc_ns ||
+				     (ns->net_ns != init_task.nsproxy->net_ns && !ssi_network_is_own(ns->net_ns)))))
 		f->ns_other = 1;
 	if (t->mm) {
 		f->mm_users = atomic_read(&t->mm->mm_users);
@@ -211,7 +221,7 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 	strscpy_pad(f->comm, t->comm, sizeof(f->comm));
 	task_unlock(t);
 	/* In a user namespace there may be mounts whose lookup never ends, so such tasks are not looked up. */
-	if (other_mounts && f->ns_other != 1 && !is_in_session(t))
+	if (!own_mounts && !f->kthread && f->ns_other != 1 && (is_jailed(t) || (other_mounts && !is_in_session(t))))
 		f->ns_other = 1;
 }
 
@@ -246,16 +256,6 @@ size_t ssi_key_name(s32 serial, char *name, size_t max)
 	}
 	key_put(key);
 	return n;
-}
-
-/* Whether somebody has a pidfd of the task. All of them share one dentry, which the kernel drops with the last one. */
-bool ssi_task_has_pidfd(struct task_struct *t)
-{
-	struct pid *pid = get_task_pid(t, PIDTYPE_PID);
-	bool has = pid && READ_ONCE(pid->stashed);
-
-	put_pid(pid);
-	return has;
 }
 
 /* Whether the task has mapped a proxy file. Does not wait: if its mappings cannot be read at once, it may have. */

@@ -54,8 +54,16 @@ impl TaskRef {
 
     /// Whether somebody has a pidfd of the task.
     pub fn has_pidfd(&self) -> bool {
-        // SAFETY: The task is referenced.
-        unsafe { c::ssi_task_has_pidfd(self.as_ptr()) }
+        // SAFETY: The task is referenced, and so is its PID. All pidfds share one dentry, which goes with the last one.
+        unsafe {
+            let pid = c::get_task_pid(self.as_ptr(), c::PIDTYPE_PID);
+            let has = !pid.is_null()
+                && !(&raw const (*pid).__bindgen_anon_1.stashed)
+                    .read_volatile()
+                    .is_null();
+            c::put_pid(pid);
+            has
+        }
     }
 
     /// Whether it has mapped a file that is open on another node. Also true if that cannot be told without waiting.

@@ -10,6 +10,7 @@ pub mod groups;
 mod history;
 pub mod host_name;
 pub mod identity;
+pub mod inner_pids;
 pub mod keys;
 pub mod later;
 pub mod machine;

@@ -5,6 +5,7 @@
 use super::TaskRef;
 use crate::image::Namespaces;
 use crate::sys::c;
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use core::ptr::addr_eq;
 use kernel::sync::rcu;
@@ -47,24 +48,36 @@ fn map_one(map: &mut c::uid_gid_map, first: u32, lower_first: u32) {
     few.nr_extents = 1;
 }
 
-/// Describes the user namespace, if a task with these IDs gets one like it without privileges, and only its maps were set.
+/// Describes the user namespaces, if a task with these IDs gets the like without privileges, and only their maps were set. Returns
+/// the outer one.
 ///
 /// # Safety
 /// These are credentials of the kernel.
-unsafe fn describe_users(creds: &c::cred, n: &mut Namespaces) -> Option<()> {
-    let (uid, gid) = (creds.euid.val, creds.egid.val);
-    // SAFETY: They keep their namespace, whose arrays have these lengths.
+unsafe fn describe_users(creds: &c::cred, n: &mut Namespaces) -> Option<*mut c::user_namespace> {
+    let (uid, gid, mut at) = (creds.euid.val, creds.egid.val, creds.user_ns);
+    // SAFETY: They keep their namespaces, whose arrays have these lengths.
     unsafe {
-        let (ns, more) = (&*creds.user_ns, fields(creds.user_ns));
-        (n.uid, n.gid) = (only(&ns.uid_map, uid)?, only(&ns.gid_map, gid)?);
-        n.keys[0] = c::ssi_ns_number((&raw const ns.ns).cast());
-        n.limits = more.limits.cast::<[u64; 4]>().read();
-        let is_limited =
-            (0..c::UCOUNT_COUNTS as usize).any(|k| *more.counts.add(k) != i32::MAX as isize);
-        let has_settings =
-            is_limited || more.has_objects || *more.flags != 0 || ranges(&ns.projid_map).0 != 0;
-        (ns.level == 1 && uid != 0 && (ns.owner.val, ns.group.val) == (uid, gid) && !has_settings)
-            .then_some(())
+        loop {
+            let (ns, more) = (&*at, fields(at));
+            let depth = usize::try_from(ns.level - 1)
+                .ok()
+                .filter(|depth| *depth < 2)?;
+            n.ids[depth] = [only(&ns.uid_map, uid)?, only(&ns.gid_map, gid)?];
+            n.keys[[Namespaces::USERS, Namespaces::NESTED][depth]] =
+                c::ssi_ns_number((&raw const ns.ns).cast());
+            n.limits[depth] = more.limits.cast::<[u64; 4]>().read();
+            let is_limited =
+                (0..c::UCOUNT_COUNTS as usize).any(|k| *more.counts.add(k) != i32::MAX as isize);
+            let has_settings =
+                is_limited || more.has_objects || *more.flags != 0 || ranges(&ns.projid_map).0 != 0;
+            if uid == 0 || (ns.owner.val, ns.group.val) != (uid, gid) || has_settings {
+                return None;
+            }
+            if depth == 0 {
+                return Some(at);
+            }
+            at = ns.parent;
+        }
     }
 }
 
@@ -104,16 +117,41 @@ unsafe fn describe(t: *mut c::task_struct, n: &mut Namespaces) -> Result<(), Obs
     unsafe {
         let (own, all) = ((*t).nsproxy.as_ref().ok_or(OTHER)?, &*c::init_task.nsproxy);
         let (creds, time) = (&*(*t).real_cred, own.time_ns.cast::<c::time_namespace>());
-        if (own.net_ns, own.cgroup_ns, own.time_ns)
-            != (all.net_ns, all.cgroup_ns, own.time_ns_for_children)
+        let Some(owner) = describe_users(creds, n) else {
+            return Err(b"a user namespace that is nested twice, has settings, or does not map just its user");
+        };
+        let top = c::ssi_ns_keys(
+            (*t).nsproxy,
+            owner,
+            n.keys[Namespaces::NAMES..].as_mut_ptr(),
+        );
+        let pids = own.pid_ns_for_children;
+        let are_usual = [
+            false,
+            own.uts_ns == all.uts_ns,
+            own.ipc_ns == all.ipc_ns,
+            own.net_ns == all.net_ns,
+            own.cgroup_ns == all.cgroup_ns,
+            // ssid judges those of sessions.
+            true,
+            pids == all.pid_ns_for_children,
+        ];
+        if n.keys
+            .iter()
+            .zip(are_usual)
+            .any(|(key, is_usual)| *key == u32::MAX || *key == 0 && !is_usual)
+            || (*pids).level > 1
+            || own.time_ns != own.time_ns_for_children
             || !addr_eq((*time).user_ns, &raw const c::init_user_ns)
         {
             return Err(OTHER);
         }
-        if describe_users(creds, n).is_none() {
-            return Err(
-                b"a user namespace that is nested, has settings, or does not map just its user",
-            );
+        let root = (*t).fs.cast::<c::fs_struct>().as_ref().ok_or(OTHER)?.root;
+        if n.keys[Namespaces::MOUNTS] != 0 && (root.mnt, root.dentry) != (top, (*top).mnt_root) {
+            return Err(b"another root directory than that of its sandbox");
+        }
+        if n.keys[Namespaces::PIDS] != 0 {
+            n.pid = c::pid_nr_ns(c::task_tgid(t), pids) as u32;
         }
         n.securebits = creds.securebits;
         n.capabilities = [
@@ -126,8 +164,7 @@ unsafe fn describe(t: *mut c::task_struct, n: &mut Namespaces) -> Result<(), Obs
         .map(|set| set.val);
         if own.uts_ns != all.uts_ns {
             let uts = own.uts_ns.cast::<c::uts_namespace>().as_ref();
-            let uts = uts.filter(|ns| ns.user_ns == creds.user_ns).ok_or(OTHER)?;
-            n.keys[1] = c::ssi_ns_number((&raw const uts.ns).cast());
+            let uts = uts.ok_or(OTHER)?;
             n.host = uts
                 .name
                 .nodename
@@ -143,9 +180,7 @@ unsafe fn describe(t: *mut c::task_struct, n: &mut Namespaces) -> Result<(), Obs
         }
         if own.ipc_ns != all.ipc_ns {
             let ipc = own.ipc_ns.cast::<c::ipc_namespace>().as_ref();
-            let ipc = ipc.filter(|ns| ns.user_ns == creds.user_ns).ok_or(OTHER)?;
-            n.keys[2] = c::ssi_ns_number((&raw const ipc.ns).cast());
-            if !is_unused(ipc) {
+            if !ipc.is_some_and(is_unused) {
                 return Err(b"an IPC namespace with objects or settings");
             }
         }
@@ -154,6 +189,38 @@ unsafe fn describe(t: *mut c::task_struct, n: &mut Namespaces) -> Result<(), Obs
 }
 
 impl TaskRef {
+    fn directory(
+        &self,
+        get: unsafe extern "C" fn(*mut c::fs_struct, *mut c::path),
+    ) -> Result<Held> {
+        let (t, mut place) = (self.as_ptr(), c::path::default());
+        // SAFETY: The task is referenced, and its lock keeps its directories. The new references are ours.
+        unsafe {
+            c::task_lock(t);
+            if !(*t).fs.is_null() {
+                get((*t).fs.cast(), &mut place);
+            }
+            c::task_unlock(t);
+            let found = if place.mnt.is_null() {
+                Err(ESRCH)
+            } else {
+                Held::at(&place)
+            };
+            c::path_put(&place);
+            found
+        }
+    }
+
+    /// Its root directory.
+    pub fn root(&self) -> Result<Held> {
+        self.directory(c::get_fs_root)
+    }
+
+    /// Its working directory.
+    pub fn working_directory(&self) -> Result<Held> {
+        self.directory(c::get_fs_pwd)
+    }
+
     /// Its namespaces, if it has a user namespace of its own.
     ///
     /// # Errors
@@ -190,34 +257,60 @@ pub fn users(key: u32) -> usize {
     }
 }
 
-/// Completes the namespaces that a stub has entered, and sets its capabilities in them. It must not act for anybody else.
+/// Completes the user namespace that the calling stub has just created.
 ///
 /// # Errors
-/// `EPERM` outside of a user namespace; `ENOMEM`.
-pub fn complete(n: &Namespaces) -> Result {
-    // SAFETY: The caller keeps its namespaces. Nobody else can change new ones: the files of a stub in /proc belong to root.
+/// `EPERM` for any other one.
+pub fn map_ids(n: &Namespaces) -> Result {
+    // SAFETY: The caller keeps its namespace. Nobody else can change a new one: the files of a stub in /proc belong to root.
     unsafe {
         let ns = (*super::identity::own()).user_ns;
+        let depth = ((*ns).level as usize).wrapping_sub(1);
+        let ([uid, gid], limits) = (*n.ids.get(depth).ok_or(EPERM)?, n.limits[depth]);
+        if (*ns).owner.val == 0 || [uid, gid].contains(&u32::MAX) || ranges(&(*ns).uid_map).0 != 0 {
+            return Err(EPERM);
+        }
+        *fields(ns).flags &= !c::USERNS_SETGROUPS_ALLOWED;
+        fields(ns).limits.cast::<[u64; 4]>().write(limits);
+        map_one(&mut (*ns).uid_map, uid, (*ns).owner.val);
+        map_one(&mut (*ns).gid_map, gid, (*ns).group.val);
+    }
+    Ok(())
+}
+
+/// The same for a UTS namespace.
+///
+/// # Errors
+/// `EPERM` for that of the machine.
+pub fn set_names(n: &Namespaces) -> Result {
+    // SAFETY: The caller keeps its namespace. Names have 65 bytes.
+    unsafe {
         let uts = (*(*super::current()).nsproxy)
             .uts_ns
             .cast::<c::uts_namespace>();
-        if (*ns).level != 1 || (*ns).owner.val == 0 || [n.uid, n.gid].contains(&u32::MAX) {
+        if addr_eq((*uts).user_ns, &raw const c::init_user_ns) {
             return Err(EPERM);
         }
-        if ranges(&(*ns).uid_map).0 == 0 {
-            *fields(ns).flags &= !c::USERNS_SETGROUPS_ALLOWED;
-            fields(ns).limits.cast::<[u64; 4]>().write(n.limits);
-            map_one(&mut (*ns).uid_map, n.uid, (*ns).owner.val);
-            map_one(&mut (*ns).gid_map, n.gid, (*ns).group.val);
-            if (*uts).user_ns == ns {
-                (&raw mut (*uts).name.nodename)
-                    .cast::<[u64; 8]>()
-                    .write_unaligned(n.host);
-                (&raw mut (*uts).name.domainname)
-                    .cast::<[u64; 8]>()
-                    .write_unaligned(n.domain);
-            }
-        }
+        (&raw mut (*uts).name.nodename)
+            .cast::<[u64; 8]>()
+            .write_unaligned(n.host);
+        (&raw mut (*uts).name.domainname)
+            .cast::<[u64; 8]>()
+            .write_unaligned(n.domain);
+    }
+    Ok(())
+}
+
+/// Sets the capabilities of a stub in the user namespace that it has entered. It must not act for anybody else.
+///
+/// # Errors
+/// `EPERM` outside of a user namespace; `ENOMEM`.
+pub fn set_capabilities(n: &Namespaces) -> Result {
+    if !super::identity::has_other_users() {
+        return Err(EPERM);
+    }
+    // SAFETY: Nobody else has the new credentials.
+    unsafe {
         let [inheritable, permitted, effective, bounding, ambient] =
             n.capabilities.map(|set| set & c::CAP_VALID_MASK);
         let new = c::prepare_creds().as_mut().ok_or(ENOMEM)?;

@@ -1,0 +1,219 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Finds out how the mounts of a sandbox were made from those outside.
+//!
+//! A user can bind a directory only together with the mounts below it. These are *inherited*, and the target's own take their
+//! place. Each other mount is made again, or the sandbox stays.
+
+use super::plan::{no, Plan};
+use super::table::{below, parse, plain, Mount, READ_ONLY};
+use super::tmpfs;
+use crate::base::bytes::joined;
+use crate::capture::refusal::Judged;
+use crate::image::SandboxPart;
+use crate::sys::fs::file::Held;
+use crate::sys::prelude::*;
+use crate::sys::task::TaskRef;
+
+/// Maximum number of mounts that are made again. Each takes a descriptor at the target.
+const MAX_MADE: usize = 512;
+
+/// A mount of the sandbox.
+struct Traced<'a> {
+    mount: &'a Mount<'a>,
+    /// The mount outside of which it shows a part, and the path of that part.
+    origin: Option<(&'a Mount<'a>, KVec<u8>)>,
+    is_inherited: bool,
+    is_automount: bool,
+    /// The restrictions that the sandbox has added to the bind with which it came.
+    added: u64,
+    /// Whether no path leads to its mount point.
+    is_buried: bool,
+    /// Whether a program answers lookups on the way there, which it may never do.
+    is_behind_fuse: bool,
+}
+
+fn is_covered(m: &Mount<'_>, all: &[Mount<'_>]) -> bool {
+    all.iter()
+        .any(|o| o.parent == m.id && o.id != m.id && o.path == m.path)
+}
+
+#[inline(never)]
+fn trace<'a>(
+    m: &'a Mount<'a>,
+    parent: Option<&Traced<'a>>,
+    inside: &[Mount<'_>],
+    outside: &'a [Mount<'a>],
+) -> Result<Traced<'a>> {
+    let buries =
+        |o: &Mount<'_>| o.parent == m.parent && o.id != m.id && below(m.path, o.path).is_some();
+    let mut new = Traced {
+        mount: m,
+        origin: None,
+        is_inherited: false,
+        is_automount: parent.is_some_and(|p| p.mount.kind == b"autofs"),
+        added: 0,
+        is_buried: parent.is_some_and(|p| p.is_buried || inside.iter().any(buries)),
+        is_behind_fuse: m.kind.starts_with(b"fuse") || parent.is_some_and(|p| p.is_behind_fuse),
+    };
+    let same = || outside.iter().filter(|o| o.device == m.device);
+    if let Some((parent, (above, top))) = parent.and_then(|p| Some((p, p.origin.as_ref()?))) {
+        let path: KVec<u8> = joined(&[top, below(m.path, parent.mount.path).ok_or(EINVAL)?])?;
+        if let Some(o) =
+            same().find(|o| (o.parent, o.root, o.path) == (above.id, m.root, &path[..]))
+        {
+            (new.origin, new.is_inherited, new.added) = (Some((o, path)), true, parent.added);
+            return Ok(new);
+        }
+    }
+    let showing = same()
+        .filter(|o| !is_covered(o, outside))
+        .filter_map(|o| Some((o, below(m.root, o.root)?)));
+    // The same path as inside is the most likely one.
+    if let Some((o, rest)) =
+        showing.min_by_key(|(o, rest)| (below(m.path, o.path) != Some(*rest), o.root.len()))
+    {
+        new.origin = Some((o, joined(&[o.path, rest])?));
+        new.added = m.restrictions & !o.restrictions;
+    }
+    Ok(new)
+}
+
+/// All mounts, each after those above it.
+#[inline(never)]
+fn trace_all<'a>(inside: &'a [Mount<'a>], outside: &'a [Mount<'a>]) -> Result<KVVec<Traced<'a>>> {
+    let is_root = |m: &&Mount<'_>| m.path.is_empty() && inside.iter().all(|o| o.id != m.parent);
+    let mut all = KVVec::new();
+    all.push(
+        trace(
+            inside.iter().find(is_root).ok_or(EINVAL)?,
+            None,
+            inside,
+            outside,
+        )?,
+        GFP_KERNEL,
+    )?;
+    for k in 0..inside.len() {
+        let id = all.get(k).ok_or(EAGAIN)?.mount.id;
+        for m in inside.iter().filter(|m| m.parent == id) {
+            all.push(trace(m, all.get(k), inside, outside)?, GFP_KERNEL)?;
+        }
+    }
+    Ok(all)
+}
+
+/// A sandbox and its surroundings.
+struct Sides<'a> {
+    member: &'a TaskRef,
+    inside: Held,
+    outside: Held,
+    /// Whether ssid knows that nobody else has confined the creator of the sandbox.
+    is_vouched: bool,
+}
+
+impl Sides<'_> {
+    /// Opens a mount. What the user makes at the target, he can undo there. So he must be able to undo it here.
+    fn open(&self, one: &Traced<'_>, path: &[u8]) -> Judged<Held> {
+        if one.is_behind_fuse {
+            return Err(no(b"a sandbox with FUSE at ", path));
+        }
+        let top = self.member.acting(|| self.inside.below(path));
+        let top = top.map_err(|_| no(b"a sandbox that cannot reach its mount at ", path))?;
+        let (is_fixed, locked) = top.mount_locks();
+        let given = one.origin.as_ref().map_or(0, |o| o.0.restrictions);
+        if is_fixed && !one.is_inherited && path != b"/" || locked & !given != 0 {
+            return Err(no(b"its mounts differ from the machine's at ", path));
+        }
+        Ok(top)
+    }
+
+    #[inline(never)]
+    fn describe(&self, one: &Traced<'_>, path: &[u8], plan: &mut Plan) -> Judged<()> {
+        let m = one.mount;
+        let Some((origin, source)) = &one.origin else {
+            return describe_new(m, &self.open(one, path)?, path, plan);
+        };
+        if one.is_inherited {
+            let own = m.restrictions & !origin.restrictions;
+            if own != 0 && !self.is_vouched {
+                self.open(one, path)?;
+            }
+            let changes = [own & !one.added, one.added & !m.restrictions];
+            if changes != [0; 2] {
+                plan.add(SandboxPart::Adjust, &changes, path, &[])?;
+            }
+            return Ok(());
+        }
+        if m.kind == b"devpts" && !m.root.is_empty() {
+            return Err(no(b"a sandbox that has a terminal mounted at ", path));
+        }
+        let (top, source) = (self.open(one, path)?, plain(source)?);
+        let original = self.member.acting(|| self.outside.below(&source));
+        if !original.is_ok_and(|o| o.inode() == top.inode()) {
+            return Err(no(b"a sandbox whose mount has no path outside: ", path));
+        }
+        // What is read-only here may be mounted later at the target, and would arrive writable.
+        let is_private = !m.is_slave || one.added & READ_ONLY != 0;
+        let [format, number] = top.likeness();
+        let numbers = [m.restrictions, one.added, is_private.into(), format, number];
+        Ok(plan.add(SandboxPart::Bind, &numbers, path, &[&source])?)
+    }
+}
+
+fn describe_new(m: &Mount<'_>, top: &Held, path: &[u8], plan: &mut Plan) -> Judged<()> {
+    let is_known = m.kind == b"tmpfs" || matches!(m.kind, b"proc" | b"devpts") && m.root.is_empty();
+    if !is_known || !top.is_of_sandbox() || !tmpfs::is_directory(top) {
+        return Err(no(
+            b"a sandbox whose file system cannot be created again: ",
+            path,
+        ));
+    }
+    let text = [m.kind, b",source=", m.source, b",", m.options];
+    plan.add(SandboxPart::New, &[m.restrictions | m.times], path, &text)?;
+    if m.kind == b"tmpfs" {
+        tmpfs::describe(top, path, plan)?;
+    }
+    Ok(())
+}
+
+/// Describes the mounts of `member`. `creator` is its nearest ancestor outside, if that moves with it.
+#[inline(never)]
+pub(crate) fn describe(member: &TaskRef, creator: Option<&TaskRef>, plan: &mut Plan) -> Judged<()> {
+    let init = TaskRef::find(1).ok_or(ESRCH)?;
+    let around = creator.unwrap_or(&init);
+    let texts = (
+        Held::table_of(member.tid(), "mountinfo")?,
+        Held::table_of(around.tid(), "mountinfo")?,
+    );
+    let (inside, outside) = (parse(&texts.0)?, parse(&texts.1)?);
+    let all = trace_all(&inside, &outside)?;
+    if all.iter().filter(|one| !one.is_inherited).count() > MAX_MADE {
+        return Err(E2BIG.into());
+    }
+    let sides = Sides {
+        member,
+        inside: member.root()?,
+        outside: around.root()?,
+        is_vouched: creator.is_some(),
+    };
+    let automounts = all.iter().filter(|one| one.is_automount && !one.is_buried);
+    for (_, path) in automounts.filter_map(|one| one.origin.as_ref()) {
+        plan.add(SandboxPart::Automount, &[], &plain(path)?, &[])?;
+    }
+    for one in &all {
+        let (m, path) = (one.mount, plain(one.mount.path)?);
+        let is_hidden = one.is_buried || is_covered(m, &inside);
+        let is_repeated =
+            one.origin.is_none() && inside.iter().any(|o| o.device == m.device && o.id != m.id);
+        if m.is_special || is_repeated || is_hidden && !one.is_inherited {
+            return Err(no(
+                b"a sandbox with a shared, repeated or covered mount at ",
+                &path,
+            ));
+        }
+        if !is_hidden {
+            sides.describe(one, &path, plan)?;
+        }
+    }
+    Ok(())
+}
