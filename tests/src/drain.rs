@@ -84,6 +84,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-temporary-fork-server", temporary::fork_server),
         Test::new("drain-temporary-sockets", temporary::sockets),
         Test::new("drain-temporary-obstacles", temporary::obstacles),
+        Test::new("drain-temporary-inconspicuous", temporary::inconspicuous),
+        Test::new("drain-temporary-two-homes", temporary::two_homes),
         Test::new("drain-temporary-many", temporary::many),
         Test::new("drain-temporary-target-dies", temporary::target_dies),
         Test::new("unshare-kept", unshare::kept),

@@ -6,6 +6,7 @@
 //! One pass copies while the program runs, and another one the changes while it stands still. The module then opens the copies.
 
 mod change;
+mod closes;
 pub mod incoming;
 mod journal;
 pub mod outgoing;

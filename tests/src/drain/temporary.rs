@@ -6,7 +6,7 @@ use std::thread;
 
 use anyhow::{Result, anyhow, ensure};
 
-use super::{as_user, end_jobs, job, must_say, remove_leftovers, spawn};
+use super::{as_user, end_jobs, job, job_on, must_say, remove_leftovers, spawn};
 use crate::harness::cluster::{Cluster, Kind, N1, N2, N3, Node, REFUSED};
 use crate::moves::fail::bring_back;
 
@@ -189,6 +189,79 @@ pub(super) fn target_dies(cluster: &Cluster) -> Result<()> {
     must_be_well(cluster, N2, &pid)?;
     cluster.sh(N2, "yes | head -c 24M | cmp - /var/tmp/large")?;
     bring_back(cluster, N3)?;
+    end_jobs(cluster)?;
+    clear(cluster)
+}
+
+/// What neither times nor permission bits show: stores through mappings that are gone, a file in `/dev/shm` that is mapped but is
+/// no shared memory, and a directory at the target that is open to another group.
+pub(super) fn inconspicuous(cluster: &Cluster) -> Result<()> {
+    const STORES: &str = "import mmap, _signal as signal
+signal.pthread_sigmask(0, [signal.SIGUSR1])
+kept = os.open('/tmp/open', os.O_RDWR)
+model = mmap.mmap(os.open('/dev/shm/model', 0), 0, mmap.MAP_PRIVATE)
+def store():
+    signal.sigwait([signal.SIGUSR1])
+    for fd in os.dup(kept), os.open('/tmp/closed', os.O_RDWR):
+        with mmap.mmap(fd, 0) as data: data[0] += ord('x')
+        os.close(fd)
+    os.mkdir('/tmp/stored')";
+    clear(cluster)?;
+    let files = "truncate -s 20M /tmp/open /tmp/closed; echo m >/dev/shm/model; mkdir -m 750 /tmp/team; echo s >/tmp/team/secret";
+    as_user(cluster, N1, files)?;
+    cluster.sh(
+        N2,
+        "install -d -m 750 -o user -g nogroup /tmp/team; ssictl node cordon n3",
+    )?;
+    let pid = job(cluster, STORES, "store()")?;
+    must_say(cluster, "drain n1 --dry-run", 0, &["would move to n2"])?;
+    as_user(
+        cluster,
+        N1,
+        &format!("kill -USR1 {pid}; until [ -e /tmp/stored ]; do sleep 0.1; done"),
+    )?;
+    let last = must_say(cluster, "drain n1", 0, &["moved to n2"])?;
+    let found = as_user(
+        cluster,
+        N2,
+        "head -qc1 /tmp/open /tmp/closed /dev/shm/model /tmp/team/secret; true",
+    )?;
+    ensure!(
+        found == "xxm" && last.contains("loses /tmp/team"),
+        "n2 has {found:?} after: {last}"
+    );
+    cluster.sh(N1, "ssictl node uncordon n3")?;
+    end_jobs(cluster)?;
+    clear(cluster)
+}
+
+/// Programs of two homes bring the same files to n3, where a directory is renamed. Each finds them until it is home again.
+pub(super) fn two_homes(cluster: &Cluster) -> Result<()> {
+    clear(cluster)?;
+    cluster.sh(N1, "ssictl node cordon n1")?;
+    for home in [N2, N1] {
+        as_user(
+            cluster,
+            home,
+            "cd /tmp; mkdir old; printf 1 >one; printf 2 >old/two; touch -d @9 one old/two; sleep 2",
+        )?;
+        job_on(cluster, home, "", "")?;
+        must_say(cluster, &format!("drain {home}"), 0, &["moved to n3"])?;
+        remove_leftovers(cluster, home)?;
+    }
+    as_user(cluster, N3, "mv /tmp/old /tmp/new")?;
+    let mut found = Vec::new();
+    for home in [N1, N2] {
+        must_say(
+            cluster,
+            &format!("node uncordon {home} --bring-back"),
+            0,
+            &["1 came back"],
+        )?;
+        found.push(as_user(cluster, home, "cat /tmp/one /tmp/new/two; true")?);
+    }
+    ensure!(found == ["12", "12"], "the homes have {found:?}");
+    cluster.sh(N3, "[ ! -e /tmp/one ]")?;
     end_jobs(cluster)?;
     clear(cluster)
 }

@@ -44,9 +44,9 @@ pub(super) struct History {
     pub(super) received_s: i64,
     #[prost(int64, tag = "3")]
     pub(super) sent_s: i64,
-    /// The home of the guests with which it came; 0 if there are none.
-    #[prost(uint32, tag = "4")]
-    pub(super) came_from: u32,
+    /// The homes of the guests with which it came.
+    #[prost(uint32, repeated, tag = "4")]
+    pub(super) came_from: Vec<u32>,
     /// Whether this node had no such file before.
     #[prost(bool, tag = "5")]
     pub(super) is_copy: bool,
@@ -56,9 +56,22 @@ pub(super) struct History {
     /// When it has last gone with a program.
     #[prost(int64, tag = "7")]
     pub(super) delivered_s: i64,
+    /// Its device and inode number here when it came.
+    #[prost(uint64, tag = "8")]
+    pub(super) device: u64,
+    #[prost(uint64, tag = "9")]
+    pub(super) ino: u64,
 }
 
 impl History {
+    /// It comes with a guest from `home`, or with a program of this node if that is 0.
+    pub(super) fn comes(&mut self, home: u32, is_new: bool) {
+        self.is_copy = home != 0 && (self.is_copy || is_new);
+        if home != 0 && !self.came_from.contains(&home) {
+            self.came_from.push(home);
+        }
+    }
+
     pub(super) fn add(&mut self, version: u64) {
         if !self.past.contains(&version) {
             self.past.push(version);

@@ -120,7 +120,7 @@ impl Receiver {
         };
         let invalid = || Failure::declined(LOCAL_FILE, "too many files, or one is not valid");
         if self.offered == 0 {
-            store.versions.begin(self.usage.shared.clone());
+            store.versions.begin(self.usage.storable.clone());
         }
         self.offered += step.offers.len();
         if self.offered > 4 * MAX_FILES || step.offers.iter().any(|o| o.size > MAX_BYTES) {
@@ -133,7 +133,7 @@ impl Receiver {
                 .consider(store, &path, offer)
                 .map_err(|e| refusal(&path, e))?;
             match got.holding() {
-                Holding::Same | Holding::Newer => self.note(store, &path, offer),
+                Holding::Same | Holding::Newer => self.note(store, &path, offer, got.ino),
                 Holding::Wanted => {}
                 closed if offer.mode != 0 => drop(self.closed.insert(path, closed)),
                 _ => {}
@@ -165,16 +165,22 @@ impl Receiver {
         Ok(receipts)
     }
 
-    fn note(&self, store: &mut Store, path: &Path, offer: &Offer) {
-        if self.is_dry || self.places.all.iter().any(|place| place.path == path) {
+    fn note(&self, store: &mut Store, path: &Path, offer: &Offer, ino: u64) {
+        let Some(place) = self
+            .places
+            .of(path)
+            .filter(|place| !self.is_dry && place.path != path)
+        else {
             return;
-        }
+        };
         let history = store.journal.of(path);
         offer.past.iter().for_each(|version| history.add(*version));
         (history.received_s, history.sent_s, history.delivered_s) = (now_s(), 0, 0);
-        (history.came_from, history.returned) = (self.guest_of, None);
-        history.is_copy =
-            self.guest_of != 0 && (history.is_copy || self.created.contains_key(path));
+        history.returned = None;
+        history.comes(self.guest_of, self.created.contains_key(path));
+        if ino != 0 {
+            (history.device, history.ino) = (place.top.stat.dev(), ino);
+        }
     }
 
     /// Compares an offer with what is here, and takes it if that loses nothing.
@@ -232,7 +238,7 @@ impl Receiver {
         }
         if is_directory && found.stat.is_dir() {
             // Others must not get at files that the source hides from them.
-            if here.mode & !offer.mode & 0o057 != 0 && !is_ancestor && !is_outdated {
+            if admits_more(&here, offer) && !is_ancestor && !is_outdated {
                 return only(Holding::Other);
             }
             let is_closed = here.mode & 0o700 != 0o700;
@@ -379,8 +385,7 @@ impl Receiver {
         }
         if self.guest_of != 0 && self.created.contains_key(path) {
             // Another move may be the one that completes it.
-            let history = store.journal.of(path);
-            (history.is_copy, history.came_from) = (true, self.guest_of);
+            store.journal.of(path).comes(self.guest_of, true);
         }
         let file = found.open(true)?;
         let mut written = file
@@ -389,7 +394,7 @@ impl Receiver {
         if chunk.completes {
             written = written.and_then(|()| change::complete(&found, &offer));
             if written.is_ok() {
-                self.note(store, path, &offer);
+                self.note(store, path, &offer, found.stat.ino());
                 return Ok(receipt(Holding::Same, found.stat.ino()));
             }
         }
@@ -401,10 +406,28 @@ impl Receiver {
 
     /// Removes what a failed move has created.
     pub(super) fn undo(&mut self, store: &mut Store) {
+        store.versions.begin(self.usage.storable.clone());
         while let Some((path, version)) = self.created.pop_last() {
             store.discard(&self.places, &self.usage, &path, Some(version));
         }
     }
+}
+
+/// Whether a directory lets somebody in whom the offered one keeps out. With an ACL, the bits of the group limit its entries.
+fn admits_more(here: &Offer, offer: &Offer) -> bool {
+    let acl = |of: &Offer| {
+        of.attributes
+            .iter()
+            .find(|a| a.name == b"system.posix_acl_access")
+            .cloned()
+    };
+    let all = offer.mode & 0o007;
+    let allowed = match acl(offer) {
+        theirs if theirs == acl(here) && here.gid == offer.gid => offer.mode,
+        None => all | all << 3,
+        Some(_) => 0,
+    };
+    here.mode & !allowed & 0o057 != 0
 }
 
 fn has_contents(offer: &Offer) -> bool {

@@ -30,11 +30,11 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    /// The module moves the files in `/dev/shm` for which `is_mapped` holds, and binds sockets again.
-    pub(super) fn of(places: &Places, is_mapped: &dyn Fn(Id) -> bool) -> Self {
+    /// The module moves the files in `/dev/shm` that are mapped for writing, and binds sockets again.
+    pub(super) fn of(places: &Places, is_shared: &dyn Fn(Id) -> bool) -> Self {
         let mut scan = Self::default();
         for place in &places.all {
-            let is_memory = |ino| place.path == Path::new("/dev/shm") && is_mapped(place.id(ino));
+            let is_memory = |ino| place.path == Path::new("/dev/shm") && is_shared(place.id(ino));
             match scan.names(&place.top.path(), &place.path, &is_memory) {
                 Ok(tops) => tops
                     .iter()

@@ -67,9 +67,9 @@ impl Sender {
     /// Begins a pass: finds what goes. `own` is what the program uses, and `others` what the user's other processes do.
     pub(super) fn list(&mut self, store: &mut Store, places: &Places, own: &Usage, others: &Usage) {
         self.scan = Scan::of(places, &|id| {
-            own.mapped.contains(&id) || others.mapped.contains(&id)
+            own.shared.contains(&id) || others.shared.contains(&id)
         });
-        store.versions.begin(&own.shared | &others.shared);
+        store.versions.begin(&own.storable | &others.storable);
         self.list_deleted(store, places);
         let (home, is_return) = (u32::from(self.home.get()), self.to == self.home);
         let since_s = store
@@ -78,6 +78,13 @@ impl Sender {
             .get(&home)
             .filter(|_| is_return)
             .copied();
+        // A file keeps its times when a directory above it is renamed.
+        let came = store
+            .journal
+            .paths
+            .values()
+            .filter(|h| h.came_from.contains(&home));
+        let came = BTreeSet::from_iter(came.map(|h| (h.device, h.ino)));
         let mut needed = BTreeSet::new();
         self.files.clear();
         self.databases.clear();
@@ -89,7 +96,8 @@ impl Sender {
                     .journal
                     .paths
                     .get(&path)
-                    .is_none_or(|h| h.came_from != home);
+                    .is_none_or(|h| !h.came_from.contains(&home))
+                && !came.contains(&(stat.dev(), stat.ino()));
             // Its writer takes it along. Nobody else has to stand still for it.
             let is_of_other =
                 others.writes(&path, id) && (is_return || self.answers.contains_key(&path));
@@ -164,7 +172,7 @@ impl Sender {
     /// A deletion counts during a drain, and for the files that came with the program. Otherwise somebody has cleared old copies away.
     fn list_deleted(&mut self, store: &Store, places: &Places) {
         let gone = store.journal.paths.iter().rev().filter(|(path, history)| {
-            (history.came_from == u32::from(self.home.get()) || is_recent(history.sent_s))
+            (history.came_from.contains(&self.home.get().into()) || is_recent(history.sent_s))
                 && !self.scan.files.contains_key(*path)
                 && !self.scan.omits(path)
                 && places.of(path).is_some()

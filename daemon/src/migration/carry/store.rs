@@ -44,13 +44,13 @@ impl Store {
         }
     }
 
-    /// The user's last guest from `home` has returned there: removes the copies that have gone back. If he `is_gone` from this node,
-    /// so do the files that were added to copied directories.
+    /// The user's last guest from `home` has returned there: removes the copies that have gone back, and that no other guest
+    /// has brought. If he `is_gone` from this node, so do the files that were added to copied directories.
     pub(super) fn tidy(&mut self, places: &Places, usage: &Usage, home: u32, is_gone: bool) {
         let all = &self.journal.paths;
         let is_copy = |path: &Path| {
             all.get(path)
-                .is_some_and(|h| h.is_copy && h.came_from == home)
+                .is_some_and(|h| h.is_copy && h.came_from == [home])
         };
         let spare = all
             .iter()
@@ -63,9 +63,10 @@ impl Store {
         }
         self.journal.guests_since_s.remove(&home);
         for history in self.journal.paths.values_mut() {
-            if history.came_from == home || history.returned.is_some() && history.came_from == 0 {
+            if history.came_from.contains(&home) || history.returned.is_some() {
                 // To delete what is left here means nothing for the files at home.
-                (history.came_from, history.sent_s, history.returned) = (0, 0, None);
+                history.came_from.retain(|other| *other != home);
+                (history.sent_s, history.returned) = (0, None);
             }
         }
     }

@@ -4,6 +4,7 @@
 
 use std::collections::HashSet;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use ssi::proto::local_files::is_local;
@@ -17,17 +18,33 @@ pub(super) struct Usage {
     pub(super) open: HashSet<PathBuf>,
     pub(super) written: HashSet<PathBuf>,
     pub(super) mapped: HashSet<Id>,
-    /// Mapped so that a store changes the file.
+    /// Mapped so that a store changes the file, at least after mprotect(2).
     pub(super) shared: HashSet<Id>,
+    /// The inode numbers of these, and of the open files that can be mapped so.
+    pub(super) storable: HashSet<u64>,
     pub(super) watched: HashSet<Id>,
 }
 
-/// The file in a line of `/proc/PID/maps`, and the permissions.
-fn mapping(line: &str) -> Option<(Id, &str)> {
+/// The file in a line of `/proc/PID/maps`, the addresses and the permissions.
+fn mapping(line: &str) -> Option<(Id, &str, &str)> {
     let mut fields = line.split(' ');
-    let (permissions, (major, minor)) = (fields.nth(1)?, fields.nth(1)?.split_once(':')?);
+    let (range, permissions) = (fields.next()?, fields.next()?);
+    let (major, minor) = fields.nth(1)?.split_once(':')?;
     let [major, minor] = [major, minor].map(|hex| u32::from_str_radix(hex, 16).ok());
-    Some(((major?, minor?, fields.next()?.parse().ok()?), permissions))
+    Some((
+        (major?, minor?, fields.next()?.parse().ok()?),
+        range,
+        permissions,
+    ))
+}
+
+/// Whether the file that is mapped at these addresses was opened for writing.
+fn may_write(pid: u32, range: &str) -> bool {
+    let ends = Vec::from_iter(range.split('-').map(|end| end.trim_start_matches('0')));
+    let link = proc::directory(pid).join("map_files").join(ends.join("-"));
+    !link
+        .symlink_metadata()
+        .is_ok_and(|link| link.mode() & libc::S_IWUSR == 0)
 }
 
 /// The file in a line of the `fdinfo` of an inotify file.
@@ -47,9 +64,10 @@ impl Usage {
                 let text = fs::read(proc::living(pid).join(name)).unwrap_or_default();
                 String::from_utf8_lossy(&text).into_owned()
             };
-            for (id, permissions) in read("maps").lines().filter_map(mapping) {
+            for (id, range, permissions) in read("maps").lines().filter_map(mapping) {
                 all.mapped.insert(id);
-                if permissions.contains('w') && permissions.ends_with('s') {
+                if permissions.ends_with('s') && may_write(pid, range) {
+                    all.storable.insert(id.2);
                     all.shared.insert(id);
                 }
             }
@@ -64,6 +82,9 @@ impl Usage {
                     );
                 } else if is_local(&file.name) {
                     all.open.insert(proc::path(&file.name));
+                    if file.flags & libc::O_ACCMODE == libc::O_RDWR {
+                        all.storable.insert(file.ino);
+                    }
                     if file.flags & libc::O_ACCMODE != libc::O_RDONLY {
                         all.written.insert(proc::path(&file.name));
                     }

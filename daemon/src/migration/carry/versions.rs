@@ -10,11 +10,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use prost::Message;
 use rustix::fs::{SeekFrom, getxattr, listxattr, seek};
 use rustix::io::Errno;
 use zerocopy::IntoBytes;
 
+use super::closes::Closes;
+use super::journal::now_s;
 use super::places::{Found, Id, bytes};
 use crate::transport::messages::carry::{ExtendedAttribute, Offer};
 
@@ -28,10 +31,8 @@ pub(super) const MAX_FILES: usize = 200_000;
 const MAX_ATTRIBUTE_BYTES: usize = 4096;
 /// A copy has this time of modification until it is complete. So it is known after a crash, unless somebody has written to it.
 pub(super) const INCOMPLETE_NS: i64 = 1_970_000_000_000;
-/// A store through a mapping need not change any time of a file. So each pass reads this much again that looks unchanged.
-const DISTRUSTED_BYTES: u64 = 16 << 20;
-/// What a small file counts for in that.
-const SMALL_BYTES: u64 = 32 << 10;
+/// A file that was changed within this time before a pass may have a mapping of which the pass does not know.
+const SETTLED_S: i64 = 60;
 
 /// A hash, which is 0 for zeros.
 pub(super) fn sum(data: &[u8]) -> u64 {
@@ -118,34 +119,39 @@ fn read_sums(found: &Found) -> io::Result<Sums> {
     chunks(found.stat.len()).map(one).collect()
 }
 
-/// Remembers the hashes of files.
+/// Remembers the hashes of those files whose next change it will notice.
 #[derive(Debug, Default)]
 pub(super) struct Versions {
     known: HashMap<Id, (Stamp, Sums)>,
-    mapped: HashSet<Id>,
-    distrusted_bytes: u64,
+    closes: Closes,
+    storable: HashSet<u64>,
+    began_s: i64,
 }
 
 impl Versions {
-    /// A pass begins, during which processes may store to these files.
-    pub(super) fn begin(&mut self, mapped: HashSet<Id>) {
-        self.known.retain(|id, _| !mapped.contains(id));
-        (self.mapped, self.distrusted_bytes) = (mapped, DISTRUSTED_BYTES);
+    /// A pass begins, during which processes may store to the files with these inode numbers.
+    pub(super) fn begin(&mut self, storable: HashSet<u64>) {
+        for id in self.closes.take() {
+            self.known.remove(&id);
+        }
+        self.known.retain(|id, _| !storable.contains(&id.2));
+        (self.storable, self.began_s) = (storable, now_s());
     }
 
     fn sums(&mut self, file: &Found, id: Id) -> io::Result<Sums> {
         if let Some((_, sums)) = self.known.get(&id).filter(|k| k.0 == stamp(&file.stat)) {
-            match self
-                .distrusted_bytes
-                .checked_sub(file.stat.len().max(SMALL_BYTES))
-            {
-                Some(left) => self.distrusted_bytes = left,
-                None => return Ok(Arc::clone(sums)),
-            }
+            return Ok(Arc::clone(sums));
         }
-        let sums = read_sums(file)?;
         self.known.remove(&id);
-        if !self.mapped.contains(&id) && self.known.len() < 2 * MAX_FILES {
+        // On a disk, the first store through a new mapping changes the stamp. In a tmpfs it need not.
+        let has_true_stamp = file.stat.ctime() < self.began_s - SETTLED_S
+            && statfs(&file.path()).is_ok_and(|fs| fs.filesystem_type() != TMPFS_MAGIC);
+        let is_large = file.stat.len() > CHUNK_BYTES as u64;
+        let is_kept = !self.storable.contains(&id.2)
+            && self.known.len() < 2 * MAX_FILES
+            && (has_true_stamp || is_large && self.closes.watch(file, id));
+        let sums = read_sums(file)?;
+        if is_kept {
             self.known
                 .insert(id, (stamp(&file.stat), Arc::clone(&sums)));
         }
