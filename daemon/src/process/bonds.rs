@@ -36,18 +36,17 @@ enum Thing {
 #[derive(Clone, Debug, Default)]
 pub struct Uses(HashMap<Thing, bool>);
 
-/// The connections and locks of this machine.
+/// The connections of this machine.
 #[derive(Debug)]
 pub struct Tables {
     peers: HashMap<u64, u64>,
-    locked: HashSet<Thing>,
 }
 
 fn read(path: impl AsRef<std::path::Path>) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
-/// A file as `maps` and `locks` name it.
+/// A file as `maps` names it.
 fn file(device: &str, ino: &str) -> Option<Thing> {
     let (major, minor) = device.split_once(':')?;
     let number = |text| u32::from_str_radix(text, 16).ok();
@@ -85,14 +84,7 @@ impl Tables {
             Ok(more) => peers.extend(more),
             Err(e) => tracing::warn!("cannot list the connections of unix sockets: {e}"),
         }
-        let locks = read("/proc/locks");
-        let files = locks
-            .split_whitespace()
-            .filter_map(|word| word.rsplit_once(':'));
-        let locked = files
-            .filter_map(|(device, ino)| file(device, ino))
-            .collect();
-        Self { peers, locked }
+        Self { peers }
     }
 
     /// What a process and its descendants use. Blocks.
@@ -100,7 +92,7 @@ impl Tables {
         let (mut devices, mut loose) = (HashMap::new(), HashSet::new());
         let (mut uses, mut namespaces) = (Uses::default(), HashSet::new());
         let mut add = |thing, binds: bool| {
-            *uses.0.entry(thing).or_default() |= binds || self.locked.contains(&thing);
+            *uses.0.entry(thing).or_default() |= binds;
         };
         let family = proc::family(root);
         // A file may have been opened before its process got mounts of its own.
@@ -126,7 +118,7 @@ impl Tables {
                 } else if let Some(device) = devices.get(&open.mount) {
                     add(
                         Thing::File(*device, open.ino),
-                        open.flags & libc::O_ACCMODE != libc::O_RDONLY,
+                        open.has_lock || open.flags & libc::O_ACCMODE != libc::O_RDONLY,
                     );
                 }
             }

@@ -46,6 +46,8 @@ pub struct Open {
     pub ino: u64,
     /// The number of its mount in `mountinfo`.
     pub mount: u64,
+    /// Whether the process has a lock through it.
+    pub has_lock: bool,
 }
 
 /// The files of a process that are open on this node. Does not touch them.
@@ -64,6 +66,7 @@ pub fn open_here(pid: u32) -> Vec<Open> {
             flags: i32::from_str_radix(field("flags:")?.trim(), 8).ok()?,
             mount: field("mnt_id:")?.trim().parse().ok()?,
             ino: field("ino:")?.trim().parse().ok()?,
+            has_lock: field("lock:").is_some(),
         })
     };
     descriptors(&directory)

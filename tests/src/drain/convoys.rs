@@ -101,6 +101,23 @@ a, b = [os.open('/home/user/convoy', os.O_WRONLY | os.O_CREAT | os.O_APPEND) for
     cluster.sh(N1, "rm /home/user/convoy").map(drop)
 }
 
+/// Programs are strangers although they read a file that a daemon has locked, as with sssd. A lock of their own binds them.
+pub(super) fn locked(cluster: &Cluster) -> Result<()> {
+    let code = "def both(path):
+    a, b = [os.open(path, os.O_RDONLY) for _ in 'ab']; partner(a, a); return b
+both('/etc/passwd'); fcntl.flock(both('/etc/group'), fcntl.LOCK_SH)";
+    let all = start(cluster, code)?;
+    let plan = "flock /etc/passwd ssictl drain n1 --dry-run 2>&1 | grep -o 'together with[0-9, ]*[0-9]' | sort";
+    let said = cluster.sh(N1, plan);
+    end_jobs(cluster)?;
+    let (said, wanted) = (
+        said?,
+        format!("together with {}\ntogether with {}", all[0], all[2]),
+    );
+    ensure!(said == wanted, "of {all:?}: {said}");
+    Ok(())
+}
+
 /// One program cannot move. The others still go together, and the connection to it is named as a loss.
 pub(super) fn one_stays(cluster: &Cluster) -> Result<()> {
     let all = start(
