@@ -14,7 +14,7 @@ use crate::migration::companions::Companions;
 use crate::migration::network;
 use crate::placement::About;
 use crate::placement::reports::stays_for;
-use crate::process::bonds::{Tables, groups};
+use crate::process::bonds::{Tables, Uses, groups};
 use crate::process::proc;
 use crate::process::programs::Program;
 use crate::this_node::blocking;
@@ -74,7 +74,48 @@ pub(super) fn is_impossible(failure: &Failure) -> bool {
     matches!(failure, Failure::Refused(r) if [Reason::TooLarge, Reason::OlderModule].contains(&r.reason))
 }
 
+/// What a refusal is about. The process is left out, because a refusal does not name the first one.
+fn obstacle(failure: &Failure) -> Option<(Reason, u64, &str)> {
+    let Failure::Refused(r) = failure else {
+        return None;
+    };
+    let of_member = r.text.strip_prefix("process ");
+    let what = of_member.map(|rest| rest.split_once(", ").unwrap_or_default().1);
+    Some((r.reason, r.detail, what.unwrap_or(&r.text)))
+}
+
 impl Drainer {
+    /// Leaves out the programs of a group that stay in any company. They must not keep the others apart.
+    async fn without_staying(
+        &self,
+        user: User,
+        group: Vec<(Program, Uses)>,
+    ) -> Result<Vec<(Program, Uses)>, Failure> {
+        let (mut able, mut doubtful) = (Vec::new(), Vec::new());
+        for one in group {
+            let alone = about(user, std::slice::from_ref(&one.0))?;
+            match self.placement.why(alone, None).await {
+                Ok(_) => {}
+                Err(f) if may_need_others(&f) => doubtful.push((one.0.pid, f)),
+                Err(_) => continue,
+            }
+            able.push(one);
+        }
+        while !doubtful.is_empty() {
+            let all = Vec::from_iter(able.iter().map(|one| one.0.clone()));
+            let Ok(all) = about(user, &all) else { break };
+            let Err(f) = self.placement.why(all, None).await else {
+                break;
+            };
+            let Some(k) = doubtful.iter().position(|d| obstacle(&d.1) == obstacle(&f)) else {
+                break;
+            };
+            let (pid, _) = doubtful.remove(k);
+            able.retain(|one| one.0.pid != pid);
+        }
+        Ok(able)
+    }
+
     /// Sorts programs that run here into convoys, and those that move alone or not at all.
     pub(super) async fn convoys(
         &self,
@@ -109,13 +150,7 @@ impl Drainer {
         };
         let mut convoys = Vec::new();
         for group in blocking(find).await? {
-            // One that stays must not keep the others apart.
-            let mut able = Vec::new();
-            for one in group {
-                let alone = about(user, std::slice::from_ref(&one.0))?;
-                let refusal = self.placement.why(alone, None).await.err();
-                able.extend(refusal.as_ref().is_none_or(may_need_others).then_some(one));
-            }
+            let able = self.without_staying(user, group).await?;
             let found = groups(able).into_iter().filter(|group| group.len() > 1);
             convoys.extend(found.map(|group| Vec::from_iter(group.into_iter().map(|one| one.0))));
         }

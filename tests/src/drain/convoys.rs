@@ -118,15 +118,15 @@ both('/etc/passwd'); fcntl.flock(both('/etc/group'), fcntl.LOCK_SH)";
     Ok(())
 }
 
-/// One program cannot move. The others still go together, and the connection to it is named as a loss.
+/// Two programs cannot move, one because of a file. The others still go together, and the connections to those are named as losses.
 pub(super) fn one_stays(cluster: &Cluster) -> Result<()> {
-    let all = start(
-        cluster,
-        "for _ in 'ab': connected(*[end.detach() for end in _socket.socketpair()])",
-    )?;
+    let code = "for _ in 'ab': connected(*[end.detach() for end in _socket.socketpair()])
+a, b = _socket.socketpair(); locked = os.open('/usr', 0); fcntl.flock(locked, fcntl.LOCK_SH); partner(a.detach(), locked)";
+    let all = start(cluster, code)?;
     cluster.sh(N1, &format!("chrt --fifo --pid 1 {}", all[2]))?;
     let parts = [
         &*format!("{} job (user 1000) stays", all[2]),
+        &format!("{} job (user 1000) stays", all[3]),
         &format!("{} job loses unix socket", all[0]),
     ];
     must_say(cluster, "drain n1", 1, &parts)?;
