@@ -164,7 +164,7 @@ impl Drainer {
 /// if they `may_part` for that reason.
 pub(super) async fn or_one_by_one<F>(
     mut convoy: Vec<Program>,
-    may_part: fn(&Failure) -> bool,
+    may_part: impl Fn(&Failure) -> bool,
     move_all: impl Fn(Vec<Program>) -> F,
 ) -> Vec<Drained>
 where

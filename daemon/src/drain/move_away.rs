@@ -3,6 +3,7 @@
 //! Moves one program or convoy of a drain to another node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ssi::proto::id::NodeId;
 use ssi::proto::uapi::Reason;
@@ -181,10 +182,15 @@ impl Drainer {
         convoy: Vec<Program>,
         to: &ToCaller,
     ) -> Vec<Drained> {
-        // A client that went alone would find a stranger at the port of its server.
-        let may_part: fn(&Failure) -> bool = |f| f.declined_as() != Some(PORT_IN_USE);
-        let reports =
-            convoys::or_one_by_one(convoy, may_part, |all| self.move_away(moves, all, to)).await;
+        let was_tried = AtomicBool::new(false);
+        let may_part = |f: &Failure| {
+            // No dry run has named the losses of a convoy that fails only in its move. But a shutdown would end it.
+            let is_foreseen = !was_tried.load(Ordering::Relaxed);
+            // A client that went alone would find a stranger at the port of its server.
+            (is_foreseen || moves.until.is_some()) && f.declined_as() != Some(PORT_IN_USE)
+        };
+        let move_all = |all| self.move_away(moves, all, &was_tried, to);
+        let reports = convoys::or_one_by_one(convoy, may_part, move_all).await;
         for report in &reports {
             moves.ledger().watch(report);
         }
@@ -204,6 +210,7 @@ impl Drainer {
         &self,
         moves: &Moves,
         convoy: Vec<Program>,
+        was_tried: &AtomicBool,
         to: &ToCaller,
     ) -> Result<Vec<Drained>, Failure> {
         let turn = self.turns.take().await;
@@ -233,6 +240,7 @@ impl Drainer {
             if moves.dry_run {
                 break (plan, None);
             }
+            was_tried.store(true, Ordering::Relaxed);
             let moved = self.placement.migrate(about, plan.to, true, &on_phase);
             match moved.await {
                 Ok(moved) => break (plan, Some(moved)),
