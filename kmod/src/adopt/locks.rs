@@ -94,7 +94,7 @@ impl Locks {
     /// Takes the rest. The source was told that the commit is accepted.
     #[inline(never)]
     pub fn complete(&mut self) {
-        core::mem::take(&mut self.handover).complete(&self.pids);
+        core::mem::take(&mut self.handover).take_rest(&self.pids);
     }
 }
 

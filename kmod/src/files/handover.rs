@@ -14,9 +14,27 @@ use crate::sys::prelude::*;
 use crate::sys::task::tables::FileTable;
 use crate::sys::task::{self, TaskRef};
 
-/// How long processes wait for the rest of their locks, ns. Their user can end a reader who is in the way meanwhile.
-const PATIENCE_NS: u64 = 24 * 3600 * 1_000_000_000;
-const MAX_PAUSE_MS: u32 = 1024;
+/// How long the source waits for the next step of the target, ms.
+const STEP_MS: u64 = 10_000;
+const MAX_PAUSE_MS: u32 = 1000;
+
+/// A wait for other clients, of whose steps the server tells only when it is asked. Has its start, ns.
+struct Wait(u64);
+
+impl Wait {
+    fn begin() -> Self {
+        Self(task::now_ns())
+    }
+
+    fn ms(&self) -> u64 {
+        task::now_ns().saturating_sub(self.0) / 1_000_000
+    }
+
+    fn pause(&self) {
+        let ms = u32::try_from(self.ms() / 8).unwrap_or(u32::MAX);
+        task::sleep_ms(ms.clamp(1, MAX_PAUSE_MS));
+    }
+}
 
 /// One lock on one node.
 struct Share {
@@ -26,6 +44,10 @@ struct Share {
     table: Option<FileTable>,
     /// NFS 4 grants read locks only through a file that is open for reading.
     reader: Option<Held>,
+    /// Whether this node has only a part of it, and needs the rest.
+    is_partial: bool,
+    /// Whether it is known which processes count on it. Perhaps only a mapping keeps the file open.
+    has_holder: bool,
 }
 
 fn is_read(file: &Held) -> bool {
@@ -47,28 +69,62 @@ impl Share {
         self.lock.owner == Lock::OF_WHOLE_FILE
     }
 
-    fn request(&self, owner: u32, (kind, start, end): LockPart) -> Result {
+    /// Returns the kind of lock that the answer has.
+    fn request(&self, cmd: u32, owner: u32, (kind, start, end): LockPart) -> Result<u32> {
         let reader = self.reader.as_ref().filter(|_| kind == FileLock::READ);
-        let lock = Lock {
+        let mut lock = Lock {
             start: start.into(),
             end: end.into(),
-            cmd: Lock::SET.into(),
+            cmd: cmd.into(),
             kind: kind.into(),
             owner: owner.into(),
             pid: self.lock.pid.into(),
         };
-        self.owner().set(reader.unwrap_or(&self.file), lock)
+        self.owner().lock(reader.unwrap_or(&self.file), &mut lock)?;
+        Ok(lock.kind.get())
     }
 
-    fn set_part(&self, part: LockPart) -> Result {
+    fn request_part(&self, cmd: u32, part: LockPart) -> Result<u32> {
         match self.is_flock() {
-            true => self.request(Lock::OF_OPEN_FILE, part),
-            false => self.request(self.lock.owner, part),
+            true => self.request(cmd, Lock::OF_OPEN_FILE, part),
+            false => self.request(cmd, self.lock.owner, part),
         }
     }
 
+    fn set_part(&self, part: LockPart) -> Result {
+        self.request_part(Lock::SET, part).map(drop)
+    }
+
+    /// Waits until another owner is in the way of `part`. The time counts from the last step that was seen.
+    fn await_conflict(&self, part: LockPart, wait: &mut Wait) {
+        while wait.ms() < STEP_MS {
+            let found = self.request_part(Lock::GET, part);
+            if found.is_ok_and(|kind| kind != Lock::UNLOCK) {
+                *wait = Wait::begin();
+                return;
+            }
+            wait.pause();
+        }
+    }
+
+    /// At the target: takes what the source has let go so far.
+    fn advance(&self) -> Result {
+        let lock = &self.lock;
+        let parts = [
+            lock.last_but_one(FileLock::WRITE),
+            lock.last(FileLock::READ),
+        ];
+        for part in parts.into_iter().filter(|_| lock.is_guarded()) {
+            match self.set_part(part) {
+                Err(e) if e != EAGAIN => return Err(e),
+                _ => {}
+            }
+        }
+        self.set_whole()
+    }
+
     fn set_whole(&self) -> Result {
-        self.request(self.lock.owner, self.lock.whole())?;
+        self.request(Lock::SET, self.lock.owner, self.lock.whole())?;
         if self.is_flock() && self.lock.is_divided() {
             self.owner().forget(&self.file);
         }
@@ -81,7 +137,7 @@ impl Share {
         if self.is_flock() && self.lock.is_divided() {
             let _ = self.set_part(all);
         }
-        let _ = self.request(self.lock.owner, all);
+        let _ = self.request(Lock::SET, self.lock.owner, all);
     }
 
     /// Whether this process counts on the lock.
@@ -89,6 +145,14 @@ impl Share {
         let has_it =
             |t: FileTable| pid == self.lock.pid || self.table.is_none() && t.has(&self.file);
         table_of(pid).is_ok_and(has_it)
+    }
+
+    /// Those of these processes that count on the lock, and live.
+    fn holders<'a>(&'a self, pids: &'a [u32]) -> impl Iterator<Item = u32> + 'a {
+        pids.iter().copied().filter(|pid| match self.has_holder {
+            true => self.is_held_by(*pid),
+            false => table_of(*pid).is_ok(),
+        })
     }
 }
 
@@ -135,6 +199,8 @@ impl Handover {
             file,
             table,
             reader: None,
+            is_partial: false,
+            has_holder: false,
         };
         Ok(self.shares.push(share, GFP_KERNEL)?)
     }
@@ -157,7 +223,7 @@ impl Handover {
         while let Some(s) = self.shares.get(self.begun) {
             let reader = self.reader_for(s).map_err(|e| (e, s.file.clone()))?;
             if let Some(s) = self.shares.get_mut(self.begun) {
-                s.reader = reader;
+                (s.reader, s.is_partial) = (reader, s.lock.is_divided());
                 self.begun += 1;
                 if s.lock.is_remote != 0 {
                     // With a delegation, the client would not tell the server.
@@ -188,7 +254,7 @@ impl Handover {
                 // The client unlocks only what it has on its list.
                 s.set_part(s.lock.whole())?;
             }
-            s.lock.given().try_for_each(|part| s.set_part(part))
+            s.set_part(s.lock.shared())
         })
     }
 
@@ -199,7 +265,7 @@ impl Handover {
     #[inline(never)]
     pub fn take(&mut self) -> core::result::Result<(), (Error, Held)> {
         self.begin(|s| match s.lock.is_divided() {
-            true => s.lock.taken().try_for_each(|part| s.set_part(part)),
+            true => s.set_part(s.lock.shared()),
             false => s.set_whole(),
         })
     }
@@ -210,39 +276,67 @@ impl Handover {
         self.shares.iter().take(self.begun).for_each(Share::end);
     }
 
-    /// The processes, which have these PIDs, are about to run on this node. Waits until the other one has let go. Those who do not
-    /// get a lock back are killed, because they would write without it.
+    /// At the source: the processes have left. Lets go of no byte before the target has it, unless that takes too long.
     #[inline(never)]
-    pub fn complete(self, pids: &[u32]) {
-        let end_ns = task::now_ns().saturating_add(PATIENCE_NS);
-        let begun = self.shares.iter().take(self.begun);
-        for s in begun.filter(|s| s.lock.is_divided()) {
-            // Perhaps only a mapping keeps the file open.
-            let is_known = s.table.is_some() || pids.iter().any(|pid| s.is_held_by(*pid));
-            let holders = || {
-                pids.iter().copied().filter(|pid| match is_known {
-                    true => s.is_held_by(*pid),
-                    false => table_of(*pid).is_ok(),
-                })
-            };
-            let mut pause_ms = 1;
-            while let Err(e) = s.set_whole() {
+    pub fn pass_on(self) {
+        let guarded = || self.shares.iter().filter(|s| s.lock.is_guarded());
+        // What fails is made up for at the end.
+        for s in guarded() {
+            let (_, start, end) = s.lock.shared();
+            let _ = s.set_part((Lock::UNLOCK, start, end));
+        }
+        let mut wait = Wait::begin();
+        for s in guarded() {
+            s.await_conflict(s.lock.last_but_one(FileLock::READ), &mut wait);
+            let _ = s.set_part(s.lock.last(FileLock::READ));
+        }
+        wait = Wait::begin();
+        for s in guarded() {
+            s.await_conflict(s.lock.last(FileLock::WRITE), &mut wait);
+        }
+        self.end();
+    }
+
+    /// At the source: the processes, which have these PIDs, stay.
+    pub fn take_back(self, pids: &[u32]) {
+        self.complete(pids, Share::set_whole);
+    }
+
+    /// At the target: they are about to run.
+    pub fn take_rest(self, pids: &[u32]) {
+        self.complete(pids, Share::advance);
+    }
+
+    /// Repeats `step` for each lock until it is whole or its holders have ended, as `F_SETLKW` would. If the server fails a lock,
+    /// they are killed, because they would write without it.
+    #[inline(never)]
+    fn complete(mut self, pids: &[u32], step: fn(&Share) -> Result) {
+        for s in self.shares.iter_mut().filter(|s| s.is_partial) {
+            s.has_holder = s.table.is_some() || pids.iter().any(|pid| s.is_held_by(*pid));
+        }
+        let (wait, mut is_told) = (Wait::begin(), false);
+        while self.shares.iter().any(|s| s.is_partial) {
+            wait.pause();
+            for s in self.shares.iter_mut().filter(|s| s.is_partial) {
+                let Err(e) = step(s) else {
+                    s.is_partial = false;
+                    continue;
+                };
                 // After other errors of NFS 3, the client has given up its part.
-                let may_come = e == EAGAIN && task::now_ns() < end_ns;
-                let Some(pid) = holders().next().filter(|_| may_come) else {
-                    for pid in holders() {
+                let Some(pid) = s.holders(pids).next().filter(|_| e == EAGAIN) else {
+                    for pid in s.holders(pids) {
                         pr_info!("process {pid}: killed, because it has lost a lock: {e:?}\n");
                         task::kill(pid);
                     }
                     s.end();
-                    break;
+                    s.is_partial = false;
+                    continue;
                 };
-                if pause_ms == MAX_PAUSE_MS / 2 {
+                if !is_told && wait.ms() > MAX_PAUSE_MS.into() {
                     let ino = s.file.inode().ino;
                     pr_info!("process {pid}: waits for its lock on inode {ino}\n");
+                    is_told = true;
                 }
-                task::sleep_ms(pause_ms);
-                pause_ms = MAX_PAUSE_MS.min(pause_ms * 2);
             }
         }
     }

@@ -3,17 +3,18 @@
 //! Locks that move with their files.
 //!
 //! NFS cannot hand a lock to another client, but its server changes the kind of a lock in one step. So during a move both nodes
-//! hold a write lock as read locks, which keep writers out. Readers who ask for the end of its range are kept out, too: each node
-//! has a write lock on one of the last two bytes. One of these is free for a moment, so this is done only where nobody locks them
-//! singly.
+//! hold a write lock as read locks, which keep writers out. One of them always has a write lock on one of its last two bytes,
+//! which keeps out the readers who ask for both:
+//!
+//! 1. The source keeps the last byte, and shares the others with the target.
+//! 2. After the commit it unlocks these, and the target takes the last but one.
+//! 3. The source sees that, and shares the last byte.
+//! 4. It sees that the target has its share, and unlocks. The target takes all.
 
 use crate::formats::aligned;
 
 /// Maximum number of locks of the processes that move together.
 pub const MAX_LOCKS: usize = 1024;
-
-/// The bytes that each reader of an SQLite database locks with one call.
-const SQLITE_READERS: (i64, i64) = (0x4000_0002, 0x4000_01ff);
 
 aligned! {
     /// Body of [`super::Kind::Lock`].
@@ -44,7 +45,6 @@ impl FileLock {
     pub const READ: u32 = 0;
     /// `F_WRLCK`.
     pub const WRITE: u32 = 1;
-    const UNLOCK: u32 = 2;
     /// In [`Self::owner`], as for a forwarded lock: a POSIX lock.
     pub const OF_PROCESS: u32 = 0;
     /// An OFD lock.
@@ -72,28 +72,24 @@ impl FileLock {
         self.is_exclusive != 0 && self.is_remote != 0
     }
 
-    /// The requests by which the source makes room for the target.
-    pub fn given(&self) -> impl Iterator<Item = LockPart> {
-        self.parts(Self::UNLOCK)
+    /// Whether one of the nodes always has a write lock on a byte of it.
+    pub fn is_guarded(&self) -> bool {
+        self.is_divided() && self.start < self.end
     }
 
-    /// The requests by which the target takes that room.
-    pub fn taken(&self) -> impl Iterator<Item = LockPart> {
-        self.parts(Self::WRITE)
+    /// What both nodes have of a divided lock until the commit.
+    pub fn shared(&self) -> LockPart {
+        (Self::READ, self.start, self.start.max(self.end - 1))
     }
 
-    fn parts(&self, last_but_one: u32) -> impl Iterator<Item = LockPart> {
-        let (start, end) = (self.start, self.end);
-        let is_locked_as_one = end == i64::MAX && start < end / 2
-            || end == SQLITE_READERS.1 && start <= SQLITE_READERS.0;
-        let parts = match is_locked_as_one {
-            true => [
-                Some((Self::READ, start, end - 2)),
-                Some((last_but_one, end - 1, end - 1)),
-            ],
-            false => [Some((Self::READ, start, end)), None],
-        };
-        parts.into_iter().flatten()
+    /// A lock of this kind on its last byte.
+    pub fn last(&self, kind: u32) -> LockPart {
+        (kind, self.end, self.end)
+    }
+
+    /// The same for the byte before.
+    pub fn last_but_one(&self, kind: u32) -> LockPart {
+        (kind, self.end - 1, self.end - 1)
     }
 }
 const _: () = assert!(size_of::<FileLock>() == 32);

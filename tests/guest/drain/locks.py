@@ -4,6 +4,7 @@
 # A job is a generator: it yields when it is ready, and after each check.
 
 import fcntl
+import mmap
 import os
 import re
 import signal
@@ -58,6 +59,63 @@ def kinds():
         for fd in fds.values():
             os.write(fd, b"x")
             os.fsync(fd)
+
+
+def fork():
+    child = os.fork()
+    if child == 0:
+        with open("/proc/self/comm", "w") as name:
+            name.write("job")
+    return child
+
+
+def with_partner(path):
+    """The same with one more lock, and a pipe to another program."""
+    read, write = os.pipe()
+    if fork() == 0:
+        os.close(write)
+        if fork() == 0:
+            os.read(read, 1)
+        os._exit(0)
+    os.wait()
+    for n, _ in enumerate(kinds()):
+        if n == 0:
+            lock(create(path), WRITE)
+        yield
+
+
+def count(take, turns, k):
+    """Adds a line under a lock again and again, and notes if another process does so meanwhile."""
+    fd = create("counted")
+    while True:
+        take(fd, fcntl.LOCK_EX)
+        lines = os.pread(fd, 1 << 20, 0)
+        os.pwrite(fd, b"%d" % len(lines.split()), len(lines))
+        time.sleep(0.3)
+        os.pwrite(fd, b"\n", os.fstat(fd).st_size)
+        if lines != b"".join(b"%d\n" % n for n in range(len(lines.split()))):
+            os.write(create("intruded"), lines)
+        take(fd, fcntl.LOCK_UN)
+        turns[k] = (turns[k] + 1) % 256
+        time.sleep(0.4)
+
+
+def busy():
+    """Two children count, and report their turns through a mapping of a deleted file."""
+    fd = create("turns")
+    os.ftruncate(fd, 3)
+    turns = mmap.mmap(fd, 3)
+    os.unlink("turns")
+    for k, take in enumerate([fcntl.flock, fcntl.lockf]):
+        if fork() == 0:
+            count(take, turns, k)
+    for n in range(1, 100):
+        turns[2] = n
+        yield
+        same(turns[2], n)
+        for k, before in enumerate(turns[:2]):
+            while turns[k] == before:
+                time.sleep(0.1)
 
 
 def connect(mode):

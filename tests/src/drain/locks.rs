@@ -24,6 +24,7 @@ pub(crate) fn tests() -> Vec<Test> {
             Test::new("locks-deleted", deleted),
             Test::new("locks-refused", refused),
             Test::new("locks-reader", reader),
+            Test::new("locks-busy", busy),
         ]
         .map(|test| test.on(leg))
     };
@@ -152,7 +153,8 @@ fn kinds(cluster: &Cluster) -> Result<()> {
     let pid = site.start("kinds()")?;
     site.rivals(
         "[(name, *what) for name in ['flock', 'flock-w', 'posix', 'posix-w', 'ofd'] for what in [[READ], [WRITE, 7, 1]]] \
-         + [('ranges', WRITE, 9, 1), ('ranges', WRITE, 10, 1), ('shared', WRITE)]",
+         + [(name, WRITE, 2**63 - k, 1) for name in ['flock-w', 'posix'] for k in [1, 2]] \
+         + [('ranges', READ), ('ranges', READ, 0, 10), ('ranges', WRITE, 8, 1), ('ranges', WRITE, 9, 1), ('ranges', WRITE, 10, 1), ('shared', WRITE)]",
     )?;
     site.round_trip(pid, || {
         site.must_keep_out().and_then(|()| site.must_hold(KINDS))
@@ -194,24 +196,36 @@ fn command(cluster: &Cluster) -> Result<()> {
     site.end()
 }
 
-/// A rival takes the one byte that the target needs. The job goes on at home, with all its locks.
+/// The target cannot get the last lock, which the server does not know. The job goes on at home, with its locks and its partner.
 fn refused(cluster: &Cluster) -> Result<()> {
+    let mount = "mkdir -p /unlocked; set -- $(findmnt -no FSTYPE,OPTIONS,SOURCE /nfs)
+        mount -t $1 -o $2,local_lock=all $3 /unlocked";
+    cluster.on_all(&[N1, N2], |on| cluster.sh(on, mount))?;
+    let stayed = must_stay(cluster);
+    cluster.on_all(&[N1, N2], |on| cluster.sh(on, "umount -l /unlocked"))?;
+    stayed
+}
+
+fn must_stay(cluster: &Cluster) -> Result<()> {
     let site = Site::new(cluster)?;
-    let pid = site.start("kinds()")?;
-    site.rivals("[('posix-w', WRITE, 2**63 - 2, 1), ('flock', READ), ('flock-w', READ)]")?;
-    let count = "dmesg | grep 'a lock cannot be taken over' | wc -l";
-    let before = cluster.sh(N2, count)?;
-    cluster.on_all(&[N1, N2], |on| {
-        if on == N1 {
-            return must_say(cluster, "drain n1", 1, &["it cannot lock /nfs/"]).map(drop);
-        }
-        cluster.sh(
-            N2,
-            &format!("while [ $({count}) = {before} ]; do sleep 0.2; done"),
-        )?;
-        site.must_print("cut -d' ' -f1 intruded", "posix-w")?;
-        site.end_rivals()
-    })?;
+    let taken = "'/unlocked/user/taken'";
+    let pid = site.start(&format!("with_partner({taken})"))?;
+    job_on(
+        cluster,
+        N2,
+        &format!("{SCRIPT}\nlock(create({taken}), WRITE)"),
+        "",
+    )?;
+    site.rivals(
+        "[('ranges', READ), ('posix-w', WRITE, 7, 1), ('flock', READ), ('flock-w', READ)]",
+    )?;
+    must_say(
+        cluster,
+        "drain n1",
+        1,
+        &["it cannot lock /unlocked/", "; together with"],
+    )?;
+    site.must_keep_out()?;
     site.ask(N1, pid)?;
     site.must_answer(2)?;
     site.must_hold(KINDS)?;
@@ -222,7 +236,7 @@ fn refused(cluster: &Cluster) -> Result<()> {
 fn reader(cluster: &Cluster) -> Result<()> {
     let site = Site::new(cluster)?;
     let pid = site.start("record()")?;
-    site.rivals("[('record', READ, 0, 10)]")?;
+    site.rivals("[('record', READ, 0, 5)]")?;
     cluster.on_all(&[N1, N2], |on| {
         if on == N1 {
             return site.drain();
@@ -232,12 +246,22 @@ fn reader(cluster: &Cluster) -> Result<()> {
             &format!("while grep -q ' {pid} ' /proc/locks; do sleep 0.2; done"),
         )?;
         site.ask(N2, pid)?;
-        site.must_hold("record READ 0 9")?;
+        site.must_hold("record READ 0 7,record READ 9 9,record WRITE 8 8")?;
         site.must_print("sleep 1; cat answers", "ok")?;
         site.end_rivals()
     })?;
     site.must_answer(2)?;
     site.must_hold("record WRITE 0 9")?;
+    site.end()
+}
+
+/// Processes of the job take turns with one on the server, so the moves find them holding locks and waiting for them.
+fn busy(cluster: &Cluster) -> Result<()> {
+    let site = Site::new(cluster)?;
+    let pid = site.start("busy()")?;
+    let code = format!("{SCRIPT}\nos.chdir('/srv/{}')", site.path);
+    job_on(cluster, N3, &code, "count(fcntl.lockf, [0], 0)")?;
+    site.round_trip(pid, || site.must_keep_out())?;
     site.end()
 }
 

@@ -30,7 +30,7 @@ impl Drop for Locks {
     fn drop(&mut self) {
         if let Some((handover, to, notice)) = self.given.take() {
             let _ = link::say(to, Class::Control, wire::Kind::Abort, wire::bytes(&notice));
-            handover.complete(&self.pids);
+            handover.take_back(&self.pids);
         }
     }
 }
@@ -199,7 +199,7 @@ impl OwnFiles {
     #[inline(never)]
     pub fn end_locks(&mut self) {
         if let Some((handover, ..)) = self.locks.as_mut().and_then(|locks| locks.given.take()) {
-            handover.end();
+            handover.pass_on();
         }
     }
 }

@@ -45,11 +45,11 @@ impl LockOwner<'_> {
         }
     }
 
-    /// Sets or removes a lock through `file`, which must stay open until that lock has ended.
-    pub fn set(self, file: &Held, mut lock: Lock) -> Result {
+    /// Sets, removes or looks for a lock through `file`, which must stay open until that lock has ended.
+    pub fn lock(self, file: &Held, lock: &mut Lock) -> Result {
         let pid = lock.pid.get();
         // SAFETY: The file and the owner are referenced, and the values are checked.
-        to_result(unsafe { c::ssi_file_lock_for(file.raw(), &mut lock, self.raw(), pid) })
+        to_result(unsafe { c::ssi_file_lock_for(file.raw(), lock, self.raw(), pid) })
     }
 
     /// Whether it has a lock of fcntl(2) that was set through this open file.
