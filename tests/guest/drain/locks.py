@@ -69,8 +69,8 @@ def fork():
     return child
 
 
-def with_partner(path):
-    """The same with one more lock, and a pipe to another program."""
+def with_partner(take):
+    """The same with what `take` gets, and a pipe to another program."""
     read, write = os.pipe()
     if fork() == 0:
         os.close(write)
@@ -80,7 +80,7 @@ def with_partner(path):
     os.wait()
     for n, _ in enumerate(kinds()):
         if n == 0:
-            lock(create(path), WRITE)
+            take()
         yield
 
 
@@ -110,12 +110,12 @@ def busy():
         if fork() == 0:
             count(take, turns, k)
     for n in range(1, 100):
-        turns[2] = n
-        yield
-        same(turns[2], n)
         for k, before in enumerate(turns[:2]):
             while turns[k] == before:
                 time.sleep(0.1)
+        turns[2] = n
+        yield
+        same(turns[2], n)
 
 
 def connect(mode):

@@ -28,9 +28,10 @@ pub(crate) fn tests() -> Vec<Test> {
         ]
         .map(|test| test.on(leg))
     };
-    let all = on(Leg::Nfs).into_iter();
+    let all = [Leg::Nfs, Leg::Nfs3].into_iter().flat_map(on);
     all.chain([
         Test::new("locks-outsider", outsider).on(Leg::Nfs),
+        Test::new("locks-local", local).on(Leg::Nfs3),
         Test::new("locks-hdf5", hdf5).on(Leg::Everyday),
     ])
     .collect()
@@ -196,35 +197,35 @@ fn command(cluster: &Cluster) -> Result<()> {
     site.end()
 }
 
-/// The target cannot get the last lock, which the server does not know. The job goes on at home, with its locks and its partner.
+/// The name of a message queue is taken at the target, which only the move finds out.
 fn refused(cluster: &Cluster) -> Result<()> {
-    let mount = "mkdir -p /unlocked; set -- $(findmnt -no FSTYPE,OPTIONS,SOURCE /nfs)
-        mount -t $1 -o $2,local_lock=all $3 /unlocked";
+    let libc = "__import__('ctypes').CDLL(None)";
+    let open = format!("{libc}.mq_open(b'/locks', os.O_CREAT | os.O_RDWR, 0o600, None)");
+    let stayed = must_stay(cluster, &open, "stays");
+    let remove = format!("python3 -Sc \"{libc}.mq_unlink(b'/locks')\"");
+    cluster.on_all(&[N1, N2], |on| cluster.sh(on, &remove))?;
+    stayed
+}
+
+/// The target cannot get a lock that the server does not know. Only NFS 3 has such locks.
+fn local(cluster: &Cluster) -> Result<()> {
+    let mount = "mkdir -p /unlocked; mount -t nfs -o vers=3,nolock 10.77.0.3:/srv /unlocked";
     cluster.on_all(&[N1, N2], |on| cluster.sh(on, mount))?;
-    let stayed = must_stay(cluster);
+    let lock = "lock(create('/unlocked/user/taken'), WRITE)";
+    let stayed = must_stay(cluster, lock, "it cannot lock /unlocked/");
     cluster.on_all(&[N1, N2], |on| cluster.sh(on, "umount -l /unlocked"))?;
     stayed
 }
 
-fn must_stay(cluster: &Cluster) -> Result<()> {
+/// The job and a program on the target `take` the same. The job goes on at home, with its locks and its partner.
+fn must_stay(cluster: &Cluster, take: &str, why: &str) -> Result<()> {
     let site = Site::new(cluster)?;
-    let taken = "'/unlocked/user/taken'";
-    let pid = site.start(&format!("with_partner({taken})"))?;
-    job_on(
-        cluster,
-        N2,
-        &format!("{SCRIPT}\nlock(create({taken}), WRITE)"),
-        "",
-    )?;
+    let pid = site.start(&format!("with_partner(lambda: {take})"))?;
+    job_on(cluster, N2, &format!("{SCRIPT}\n{take}"), "")?;
     site.rivals(
         "[('ranges', READ), ('posix-w', WRITE, 7, 1), ('flock', READ), ('flock-w', READ)]",
     )?;
-    must_say(
-        cluster,
-        "drain n1",
-        1,
-        &["it cannot lock /unlocked/", "; together with"],
-    )?;
+    must_say(cluster, "drain n1", 1, &[why, "; together with"])?;
     site.must_keep_out()?;
     site.ask(N1, pid)?;
     site.must_answer(2)?;
@@ -258,9 +259,13 @@ fn reader(cluster: &Cluster) -> Result<()> {
 /// Processes of the job take turns with one on the server, so the moves find them holding locks and waiting for them.
 fn busy(cluster: &Cluster) -> Result<()> {
     let site = Site::new(cluster)?;
-    let pid = site.start("busy()")?;
-    let code = format!("{SCRIPT}\nos.chdir('/srv/{}')", site.path);
+    // First, because a client with a delegation does not keep flock(2) and fcntl(2) apart.
+    let code = format!(
+        "{SCRIPT}\nos.chdir('/srv/{}'); create('counted')",
+        site.path
+    );
     job_on(cluster, N3, &code, "count(fcntl.lockf, [0], 0)")?;
+    let pid = site.start("busy()")?;
     site.round_trip(pid, || site.must_keep_out())?;
     site.end()
 }

@@ -47,6 +47,22 @@ pub fn prepare(cluster: &Cluster) -> Result<()> {
         .map(drop)
 }
 
+/// The same for `/nfs` by NFS 3.
+pub fn prepare_version_3(cluster: &Cluster) -> Result<()> {
+    let daemons = "set -e; mkdir -p /run/rpcbind /nfs; modprobe nfsv3
+        echo 1 >/proc/sys/fs/nfs/nlm_grace_period
+        rpcbind; rpc.statd --no-notify";
+    cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, daemons))?;
+    let serve = "set -e; modprobe nfsd; mountpoint -q /proc/fs/nfsd || mount -t nfsd nfsd /proc/fs/nfsd
+        install -d -o user /srv/user; exportfs -i -o rw,no_subtree_check,fsid=1 10.77.0.0/24:/srv
+        rpc.mountd; rpc.nfsd -N 4 4; echo Y >/proc/fs/lockd/nlm_end_grace; echo Y >/proc/fs/nfsd/v4_end_grace || true";
+    cluster.sh(N3, serve)?;
+    let mount = "mount -t nfs -o vers=3 10.77.0.3:/srv /nfs";
+    cluster
+        .on_all(&[N1, N2], |on| cluster.sh(on, mount))
+        .map(drop)
+}
+
 fn mount(cluster: &Cluster, node: Node) -> Result<()> {
     let mut mounts = ["/ /nfs", "/small /small"];
     if node == N2 {

@@ -37,6 +37,8 @@ pub enum Leg {
     Apps,
     /// Like `Nfs`, with Java, Node.js, Jupyter and other large programs.
     Everyday,
+    /// The same with NFS 3, whose locks need daemons.
+    Nfs3,
     /// Three nodes with systemd as Debian ships it, which runs ssid as a service.
     Systemd,
     /// Like `Systemd`, with Cockpit.
@@ -72,6 +74,7 @@ impl Leg {
             Leg::Mixed => "mixed",
             Leg::Apps => "apps",
             Leg::Everyday => "everyday",
+            Leg::Nfs3 => "nfs3",
             Leg::Systemd => "systemd",
             Leg::Cockpit => "cockpit",
             Leg::Installed => "installed",
@@ -94,7 +97,7 @@ impl Leg {
             Leg::Apart => (3, &[]),
             Leg::Mixed => (3, &["--mixed"]),
             Leg::Apps => (2, &["--template", "--apps", "--mem", "768"]),
-            Leg::Everyday => (3, &["--template", "--everyday", "--mem", "3072"]),
+            Leg::Everyday | Leg::Nfs3 => (3, &["--template", "--everyday", "--mem", "3072"]),
             Leg::Systemd => (3, &["--systemd"]),
             Leg::Cockpit => (3, &["--systemd", "--cockpit", "--mem", "768"]),
             Leg::Installed => (3, &["--stock", "--mem", "1024"]),
@@ -122,6 +125,7 @@ impl Leg {
     pub(crate) fn prepare(self, cluster: &Cluster) -> Result<()> {
         match self {
             Leg::Nfs | Leg::Everyday => crate::files::nfs::prepare(cluster),
+            Leg::Nfs3 => crate::files::nfs::prepare_version_3(cluster),
             Leg::Lazy | Leg::Small => cluster.make_lazy(),
             Leg::Shm => cluster
                 .on_all(&cluster.nodes(), |node| set_common_shm(cluster, node, true))

@@ -84,7 +84,7 @@ impl Together<'_> {
             return !has_path;
         }
         // Other shared file systems may not change the kind of a lock in one step.
-        let is_unknown = !file.is_on_nfs_4() && self.has_mounted(file.inode().device());
+        let is_unknown = !file.is_on_nfs() && self.has_mounted(file.inode().device());
         // A lock that only one node knows would no longer keep out those who stay.
         let is_needed = !has_only_remote_locks(file) && file.opens() > opens;
         if has_path && (is_unknown || is_needed || file.has_leases()) {

@@ -166,12 +166,6 @@ impl Held {
         }
     }
 
-    /// Whether its file system is NFS 4.
-    pub fn is_on_nfs_4(&self) -> bool {
-        // SAFETY: It is a file of NFS.
-        self.is_on_nfs() && unsafe { c::ssi_nfs_is_version_4(self.raw_inode()) }
-    }
-
     /// Whether it is a regular file that is open for writing.
     pub fn is_written(&self) -> bool {
         self.is_regular() && self.flags() & flag::ACCMODE != 0 && self.flags() & flag::PATH == 0
