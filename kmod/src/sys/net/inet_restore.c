@@ -88,6 +88,9 @@ static void finish(struct socket *sock, const struct ssi_inet *s)
 
 	lock_sock(sk);
 	sk->sk_reuse = s->reuse ? SK_CAN_REUSE : SK_NO_REUSE;
+	/* After a forced bind, the kernel would give the port to anybody with SO_REUSEADDR. */
+	if (!s->reuse && sk_is_tcp(sk) && inet_csk(sk)->icsk_bind_hash)
+		WRITE_ONCE(inet_csk(sk)->icsk_bind_hash->fastreuse, 0);
 	sk->sk_userlocks = (sk->sk_userlocks & ~(SOCK_BUF_LOCK_MASK | SOCK_BINDADDR_LOCK | SOCK_BINDPORT_LOCK)) |
 			   (s->locks & (SOCK_BUF_LOCK_MASK | SOCK_BINDADDR_LOCK | SOCK_BINDPORT_LOCK));
 	sk->sk_sndbuf = clamp_t(int, s->sndbuf, SOCK_MIN_SNDBUF, SSI_SOCKET_BYTES);
@@ -373,6 +376,12 @@ static int restore_loose(struct net *net, struct in *in, struct sock *listener)
 		return r;
 	if (listener) {
 		sock->sk->sk_uid = listener->sk_uid;
+		/* The firewall of its cgroup must hold for it. cgroup_sk_free() and cgroup_sk_clone() are not exported. */
+		cgroup_bpf_put(sock->sk->sk_cgrp_data.cgroup);
+		cgroup_put(sock->sk->sk_cgrp_data.cgroup);
+		sock->sk->sk_cgrp_data = listener->sk_cgrp_data;
+		cgroup_get(listener->sk_cgrp_data.cgroup);
+		cgroup_bpf_get(listener->sk_cgrp_data.cgroup);
 	} else {
 		/* Nobody waits until it has sent everything. */
 		s.flags &= ~BIT(SOCK_LINGER);
