@@ -9,6 +9,7 @@ pub mod capacity;
 pub mod cpus;
 pub mod memory;
 pub mod paths;
+pub mod port_names;
 pub mod ports;
 pub mod survey;
 pub mod versions;

@@ -276,7 +276,7 @@ impl OutgoingMigrations {
                             departure.token,
                             files.take().unwrap_or_default(),
                             target,
-                            (&ids, &around, &seen),
+                            (&ids, &mut around, &seen),
                         )
                         .await;
                     took.prepare_us = micros(start).saturating_sub(took.digest_us);
@@ -335,11 +335,10 @@ impl OutgoingMigrations {
                     if !has_moved {
                         around.commit().await;
                     }
-                    let files_left = Vec::from_iter(around.carried().losses);
-                    return Ok(Migrated {
-                        files_left,
-                        ..migrated(order, took, &report, around.ports).await
-                    });
+                    let files_left = around.carried().losses;
+                    let mut moved = migrated(order, took, &report, around.ports).await;
+                    moved.files_left.extend(files_left);
+                    return Ok(moved);
                 }
                 Some(Output::Fail(failure)) => {
                     if !has_moved {
@@ -397,6 +396,7 @@ impl OutgoingMigrations {
         let (owner, others) = members::owner(pids.clone(), order.limited.is_none()).await?;
         let mut needs = Box::new(around.survey.needs.clone());
         needs.others = others;
+        needs.ports = around.ports.wanted(order.to == order.home);
         let dirs = spawn_blocking(move || directories::working(&other_users::without(&pids))).await;
         let mut dirs = dirs.unwrap_or_default();
         around.omit_carried(&mut dirs);
@@ -444,7 +444,7 @@ impl OutgoingMigrations {
         token: u64,
         files: Vec<messages::File>,
         target: &Peer,
-        (ids, around, seen): (&[FileId], &Surroundings, &Mark),
+        (ids, around, seen): (&[FileId], &mut Surroundings, &Mark),
     ) -> Result<AtTarget, Input> {
         let refused = |f| Input::Prepared(Err(f));
         let request = Self::request(order, token, files, around, seen)
@@ -457,6 +457,7 @@ impl OutgoingMigrations {
                     cancel(target, token).await;
                 }
                 let fit = fit.map_err(refused)?;
+                around.ports.place(&fit);
                 let files = ids.iter().zip(p.equal);
                 Ok(AtTarget {
                     files: files.filter(|f| f.1).map(|f| *f.0).collect(),
@@ -553,7 +554,7 @@ struct Took {
 }
 
 async fn migrated(order: Order, took: Took, r: &Report, mut ports: Ports) -> Migrated {
-    if !ports.names().is_empty() {
+    if !ports.is_empty() {
         ports = spawn_blocking(move || ports.gone())
             .await
             .unwrap_or_default();
@@ -576,7 +577,7 @@ async fn migrated(order: Order, took: Took, r: &Report, mut ports: Ports) -> Mig
         image_bytes: r.image_bytes.get(),
         fetched_bytes: r.fetched_bytes.get(),
         pushed_bytes: r.pushed_bytes.get(),
-        note: ports.note(order.to).unwrap_or_default(),
-        files_left: Vec::new(),
+        note: ports.note(order.to, true).unwrap_or_default(),
+        files_left: ports.losses(),
     }
 }

@@ -28,7 +28,7 @@ use crate::migration::expected::{Arrival, Expected};
 use crate::migration::file_hashes::FileHashes;
 use crate::migration::network::{self, Begin};
 use crate::migration::plan::capacity::{Claim, Reservations};
-use crate::migration::plan::paths;
+use crate::migration::plan::{paths, port_names};
 use crate::migration::same_file::copied_bytes;
 use crate::migration::sessions::{GuestMounts, Sessions};
 use crate::migration::stub::{self, NewStub, Stubs};
@@ -202,6 +202,9 @@ impl IncomingMigrations {
                     let found = paths::answer(&needs, &mounts, place)?;
                     Ok((found, look(reading, &files, &dirs, place)?))
                 })?;
+                if !is_rehearsal {
+                    port_names::remember(&needs.ports, &found.port_names);
+                }
                 let copied = copied_bytes(&files, &marks)?;
                 let claim = Claim::new(pid, stub.then_some(uid), &needs, copied);
                 Ok::<_, Failure>((marks, found, claim, shared_mounts::are_here(&mounts)))
@@ -214,12 +217,11 @@ impl IncomingMigrations {
             mounted,
             common_shm: has_common_shm(),
             fit: Some(Box::new(Fit {
-                unopened: found.unopened,
-                taken: found.taken,
-                taken_ports: found.taken_ports,
-                served: found.served,
-                shm_room: found.shm_room,
-                ..room
+                bytes: room.bytes,
+                machine_room: room.machine_room,
+                cgroup_room: room.cgroup_room,
+                cpus: room.cpus,
+                ..found
             })),
         };
         let arriving = || self.arriving();

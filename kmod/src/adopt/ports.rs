@@ -27,7 +27,8 @@ fn read(mut states: &[u8], mut files: usize) -> Result<(Connections, KVVec<Saved
     while !states.is_empty() {
         let one = Saved::take(&mut states)?;
         let ends = one.ends();
-        if !ends.are_everywhere() {
+        // With `IP_FREEBIND`, bind(2) would accept the address of another machine.
+        if !ends.are_here() {
             return Err(EBADMSG);
         }
         if !has_own_port(&one) {

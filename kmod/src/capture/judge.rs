@@ -286,6 +286,7 @@ pub(super) fn own_files(
         has: &|pid| processes.iter().any(|p| p.0 == pid),
         stand_still: false,
         target,
+        names: &[],
         forwarded: &[],
         carried: &[],
         devices,

@@ -65,8 +65,7 @@ pub fn staying(members: &[u32], target: &Target, devices: &[Device]) -> Judged<K
             let has_room = staying.len() + sockets.len() < MAX_VALUE_BYTES / size_of::<[u32; 2]>();
             if has_room && own.find(&d.file).is_none() && seen.get(&d.file.identity()).is_none() {
                 seen.try_create_and_insert(d.file.identity(), (), GFP_KERNEL)?;
-                match target.for_good && Inet::of(&d.file).is_ok_and(|s| s.ends().are_everywhere())
-                {
+                match target.for_good && Inet::of(&d.file).is_ok_and(|s| s.ends().are_here()) {
                     true => sockets.push(([*pid, d.fd], d.file), GFP_KERNEL)?,
                     false => staying.push([*pid, d.fd], GFP_KERNEL)?,
                 }

@@ -3,7 +3,7 @@
 //! The answer with which ssid ends the pause of a migration.
 
 use crate::proto::local_files::CarriedFile;
-use crate::proto::uapi::{Attr, Attrs, FileId};
+use crate::proto::uapi::{Attr, Attrs, FileId, NewName};
 use crate::sys::prelude::*;
 use zerocopy::FromBytes;
 
@@ -11,6 +11,8 @@ use zerocopy::FromBytes;
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) has_failed: bool,
+    /// The names that sockets get at the target.
+    pub(super) names: KVVec<NewName>,
     /// More files that the target cannot open or bind by their names.
     pub(super) forwarded: KVVec<FileId>,
     /// The local files of which it has copies.
@@ -21,6 +23,7 @@ impl Findings {
     pub(super) fn parse(a: &Attrs<'_>) -> Result<Self> {
         Ok(Self {
             has_failed: a.get(Attr::Errno).is_some(),
+            names: list(a, Attr::NewNames)?,
             forwarded: list(a, Attr::Forwarded)?,
             carried: list(a, Attr::Carried)?,
         })

@@ -434,6 +434,7 @@ impl Movers {
             processes: &processes,
             has: &has,
             stand_still: true,
+            names: &findings.names,
             forwarded: &findings.forwarded,
             carried: &findings.carried,
             devices: &m.devices,

@@ -233,6 +233,8 @@ pub enum Attr {
     Fates = 64,
     /// No value. In [`Cmd::Migrate`]: ssid wants [`Cmd::Paused`].
     Pause = 70,
+    /// Array of [`NewName`]. In [`Cmd::Proceed`]: the addresses and ports that sockets get at the target.
+    NewNames = 90,
     /// No value. In [`Cmd::Migrate`] and [`Cmd::Why`]: ssid copies the local files of the user to the target.
     TakesFiles = 80,
     /// Sorted array of [`CarriedFile`](super::local_files::CarriedFile). In [`Cmd::Proceed`]: those of them that the processes use.
@@ -302,6 +304,20 @@ impl FileId {
 }
 
 aligned! {
+    /// The name of a TCP listener or a UDP socket, here and at the target. Addresses of IPv4 are mapped into IPv6.
+    pub struct NewName {
+        /// Its address here.
+        pub address: [u8; 16],
+        /// Its address there.
+        pub new_address: [u8; 16],
+        /// Its port here. 0 stands for all TCP connections on the address, which keep their ports.
+        pub port: u16,
+        /// Its port there.
+        pub new_port: u16,
+        /// 1 for UDP.
+        pub is_udp: u16,
+    }
+
     /// Identifies a file and its last change, with the values of stat(2).
     #[derive(Default)]
     pub struct FileMark {

@@ -65,8 +65,9 @@ local = os.open(path, os.O_RDONLY)
 log = os.open(f"{path}.log", os.O_RDWR | os.O_CREAT)
 map_file()
 start_child()
-# Sockets on the address of the node stay there.
-listener = socket.create_server((f"10.77.0.{socket.gethostname()[1:]}", 0))
+# Sockets that are bound to an interface stay on their node.
+listener = socket.create_server(("127.0.0.1", 0))
+listener.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")
 client = socket.create_connection(listener.getsockname())
 server = listener.accept()[0]
 

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT OR Apache-2.0
-"""ports.py ROUNDS: holds loopback sockets in all states, while a child sends and connects all the time.
+"""ports.py ROUNDS [own]: holds loopback sockets in all states, while a child sends and connects all the time.
 
 Each connection to port 7200 uses up one round of these sockets, and is told `OK` or what is wrong.
+With `own`, they are on the addresses of the node.
 """
 
 import contextlib
@@ -18,6 +19,12 @@ SO_ATTACH_FILTER = 26
 DATA = os.urandom(3000)
 # Where a server binds, and where its client connects.
 PLACES = [("127.0.0.1", "127.0.0.1"), ("0.0.0.0", "127.0.1.1"), ("::1", "::1"), ("::", "127.0.0.1")]
+if IS_OWN := "own" in sys.argv:
+    PLACES = [("10.77.0.{}", "10.77.0.{}"), ("::", "10.77.0.{}"), ("fd77::{}", "fd77::{}")]
+
+
+def here(host):
+    return host.format(socket.gethostname()[1:])
 
 
 def new(host, kind=socket.SOCK_STREAM):
@@ -27,12 +34,13 @@ def new(host, kind=socket.SOCK_STREAM):
 class Place:
     def __init__(self, own, reached):
         self.own, self.reached, self.listener = own, reached, new(own)
-        self.listener.bind((own, 0))
+        self.listener.bind((here(own), 0))
         self.listener.listen()
+        self.lasting = IS_OWN and self.pair()
 
     def connect(self):
         client = new(self.reached)
-        client.connect((self.reached, self.listener.getsockname()[1]))
+        client.connect((here(self.reached), self.listener.getsockname()[1]))
         return client
 
     def pair(self):
@@ -61,15 +69,19 @@ def fill(link):
     return sent
 
 
+def names_of(link, place):
+    return repr((link.getsockname(), link.getpeername())).replace(here(place.reached), "here")
+
+
 def full(place):
     # This leaves a connection in TIME_WAIT on the port.
     for end in reversed(place.pair()):
         end.close()
     client, server = place.pair()
     client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    names, sent = (server.getsockname(), server.getpeername()), fill(client)
+    names, sent = names_of(server, place), fill(client)
     yield
-    assert read(server, len(sent)) == sent and names == (server.getsockname(), server.getpeername())
+    assert read(server, len(sent)) == sent and names == names_of(server, place)
     assert client.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
     assert not place.listener.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR)
     talk(client, server)
@@ -124,8 +136,8 @@ def datagrams(place):
 
 
 def keep_busy():
-    place = Place(*PLACES[0])
-    lasting = place.pair()
+    place, first = Place("127.0.0.1", "127.0.0.1"), Place(*PLACES[0])
+    lasting = first.pair()
     while True:
         talk(*lasting)
         talk(*place.pair())
@@ -145,7 +157,7 @@ socket.setdefaulttimeout(50)
 with open("/proc/self/comm", "w") as comm:
     comm.write("job")
 child = os.fork() or keep_busy()
-cases = list(itertools.product([full, half_closed, closed, reset, queued, datagrams], PLACES))
+cases = list(itertools.product([full, half_closed, closed, reset, queued] + [datagrams] * (not IS_OWN), PLACES))
 rounds = [[(place, kind(Place(*place))) for kind, place in cases] for _ in range(int(sys.argv[1]))]
 for states in rounds:
     assert check(states) == "OK"

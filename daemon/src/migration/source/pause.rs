@@ -25,15 +25,15 @@ pub(super) struct Paused<'a> {
 }
 
 /// Whether a move has work for a pause. A module of netlink protocol 6 never pauses.
-pub(super) fn is_needed(order: Order, _around: &Surroundings) -> bool {
-    order.takes_files
+pub(super) fn is_needed(order: Order, around: &Surroundings) -> bool {
+    order.takes_files || !around.ports.new_names().is_empty()
 }
 
 /// Does the work. Returns attributes for the module.
 async fn work(paused: &Paused<'_>) -> Result<Vec<(Attr, Vec<u8>)>, Failure> {
     let (processes, mounts) = (paused.pids.len(), paused.around.mounts.len());
     tracing::debug!(to = %paused.target.node, processes, mounts, "move pauses");
-    let mut findings = Vec::new();
+    let mut findings = vec![(Attr::NewNames, paused.around.ports.new_names())];
     if let Some(luggage) = &paused.around.luggage {
         luggage.pass(paused.pids.clone(), true).await?;
         findings.push((Attr::Carried, luggage.outcome().copies));

@@ -134,8 +134,6 @@ impl OutgoingMigrations {
         let departure = self.under_way.begin(order.limited)?;
         let _turn = self.under_way.turn(order.limited).await;
         let (ids, files, mut around) = self.survey(order).await?;
-        let mut ports = std::mem::take(&mut around.ports);
-        around.survey.needs.ports = ports.wanted();
         around.pack(order, departure.token, target, true).await?;
         // In the move, the target has these before it compares files.
         let carried = around.carried();
@@ -188,17 +186,15 @@ impl OutgoingMigrations {
         let cpus = target.load().map(|load| load.0.processors);
         let note = with_cpus(note, own_cpus(), cpus);
         let note = and(note, around.survey.cpus.judge(order.to, &fit.cpus)?);
-        let (members, staying, taken) = (
-            pids.clone(),
-            forecast.staying.clone(),
-            fit.taken_ports.clone(),
-        );
+        let (members, staying) = (pids.clone(), forecast.staying.clone());
+        let mut ports = std::mem::take(&mut around.ports);
+        ports.place(&fit);
         let foreseen = self.file_hashes.job(move |_| {
-            let shared = ports.foresee(&members, staying.as_ref(), (order.to, &taken));
+            let shared = ports.foresee(&members, staying.as_ref(), order.to);
             shared.map(|shared| (ports, shared))
         });
         let (ports, shared_ports) = foreseen.await.ok_or_else(busy)??;
-        let note = and(note, ports.note(order.to));
+        let note = and(note, ports.note(order.to, false));
         let shm_bytes = around
             .survey
             .shm_bytes(order.to, &fit, &forecast.segments)?;
@@ -215,6 +211,7 @@ impl OutgoingMigrations {
             judged.await.ok_or_else(busy)??;
         }
         let mut losses = around.survey.losses(&fit);
+        losses.extend(ports.losses());
         let may_be_improved =
             carried.may_be_improved || !losses.is_empty() || answer.mounted.contains(&false);
         let mut of_programs = BTreeMap::new();

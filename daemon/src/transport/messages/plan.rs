@@ -23,7 +23,7 @@ pub struct Needs {
     /// The restrictions that it has from the slices of its user.
     #[prost(string, repeated, tag = "140")]
     pub filters: Vec<String>,
-    /// The ports that it may take along. Only a rehearsal asks for them.
+    /// The ports that it may take along.
     #[prost(message, repeated, tag = "90")]
     pub ports: Vec<Port>,
     /// Its open files on shared file systems.
@@ -65,10 +65,10 @@ pub struct WorkingDirectory {
     pub groups: Vec<u32>,
 }
 
-/// The name of a TCP listener or a UDP socket.
+/// The name of a TCP listener or a UDP socket. With the port 0, an address that TCP connections use.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Port {
-    /// A loopback or wildcard address with the port, like `[::1]:8888`.
+    /// The address with the port, like `[::1]:8888`.
     #[prost(string, tag = "1")]
     pub address: String,
     /// Whether it is one of UDP.
@@ -77,6 +77,15 @@ pub struct Port {
     /// `IPV6_V6ONLY`.
     #[prost(bool, tag = "3")]
     pub is_v6_only: bool,
+    /// The name that it should get: the same, or the one that it had before an earlier move.
+    #[prost(string, tag = "4")]
+    pub wanted: String,
+    /// Whether any port is better than a refusal.
+    #[prost(bool, tag = "5")]
+    pub may_change: bool,
+    /// A process that has it open.
+    #[prost(uint32, tag = "6")]
+    pub pid: u32,
 }
 
 /// An open file that the target would open by its path.
@@ -114,6 +123,9 @@ pub struct Fit {
     /// The same for [`Needs::ports`].
     #[prost(bool, repeated, tag = "90")]
     pub taken_ports: Vec<bool>,
+    /// For each of [`Needs::ports`], its address and port there.
+    #[prost(string, repeated, tag = "91")]
+    pub port_names: Vec<String>,
     /// For each mount of the request, whether the target is its file server, and has the directory in the same place.
     #[prost(bool, repeated, tag = "6")]
     pub served: Vec<bool>,

@@ -12,7 +12,7 @@ use crate::image::{OwnKind, Session, MAX_THREADS};
 use crate::link;
 use crate::proto::file::{flag, MAX_FDS, MAX_PATH_BYTES};
 use crate::proto::local_files::CarriedFile;
-use crate::proto::uapi::{Device, FileId, Reason};
+use crate::proto::uapi::{Device, FileId, NewName, Reason};
 use crate::proto::wire::since;
 use crate::segments::alias;
 use crate::sys::fs::file::{self, Held, OpenFd};
@@ -37,6 +37,8 @@ pub struct Together<'a> {
     pub stand_still: bool,
     /// The file systems that the target has mounted in the same places.
     pub devices: &'a [Device],
+    /// The names that their sockets get there, if they stand still.
+    pub names: &'a [NewName],
     /// The files that the target cannot open or bind by their names.
     pub forwarded: &'a [FileId],
     /// The local files of which it has copies, if they stand still.
@@ -241,7 +243,7 @@ impl OwnFiles {
             own.note_epoll_entries(together)?;
             own.note_sessions(together)?;
             own.network = network.map(network::stop).transpose()?;
-            own.stop_ports(connections)?;
+            own.stop_ports(connections, together.names)?;
         }
         Ok(Some(own))
     }

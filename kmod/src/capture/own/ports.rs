@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Which sockets of the node's own network go along with processes that leave for good: those whose addresses every node has, and
+//! Which sockets of the node's own network go along with processes that leave for good: those for which the target has addresses, and
 //! whose peers do not stay.
 
 use super::{Judged, OwnFiles, Refusal, Together};
 use crate::image::OwnKind;
 use crate::process::untied::uses_home_network;
-use crate::proto::uapi::Reason;
+use crate::proto::uapi::{NewName, Reason};
 use crate::proto::wire::since;
 use crate::sys::fs::file::Held;
 use crate::sys::net::ends::{Connection, Connections, Ends, Stage};
@@ -24,6 +24,16 @@ impl Together<'_> {
             && self.processes.first().is_some_and(uses_ours)
     }
 
+    /// The names of a socket at the target, if it has any. A forecast expects that ssid finds some for TCP.
+    fn there(&self, ends: Ends, stage: Stage) -> Option<Ends> {
+        let may_change =
+            stage == Stage::Listening || stage != Stage::Datagrams && ends.peer_port != 0;
+        let expected = (may_change && !self.stand_still).then_some(ends);
+        ends.renamed(stage, self.names)
+            .or(expected)
+            .filter(|_| ends.are_here())
+    }
+
     /// Whether the target could have this socket, if its peer moves too.
     #[inline(never)]
     pub(super) fn may_take_port(&self, file: &Held) -> bool {
@@ -32,7 +42,8 @@ impl Together<'_> {
             let ends = s.ends();
             s.obstacle().is_none()
                 && !s.has_firewall()
-                && ends.are_everywhere()
+                && !s.needs_node()
+                && self.there(ends, s.stage()).is_some()
                 && (!ends.is_privileged() || is_root())
         };
         self.change_network() && Network::node_has(file) && Inet::of(file).is_ok_and(can_move)
@@ -40,18 +51,22 @@ impl Together<'_> {
 }
 
 /// The sockets that the target could have.
-struct Candidates {
+struct Candidates<'a> {
+    together: &'a Together<'a>,
     /// Ends of TCP connections, also those that wait to be accepted.
     connected: RBTree<Ends, Stage>,
-    /// Listeners and UDP sockets.
+    /// Listeners and UDP sockets, with their names at the target.
     bound: KVVec<(Stage, Ends)>,
 }
 
-impl Candidates {
+impl Candidates<'_> {
     fn add(&mut self, socket: &Inet<'_>) -> Result {
         match (socket.stage(), socket.ends()) {
             (Stage::Unconnected, _) => {}
-            one @ (Stage::Listening | Stage::Datagrams, _) => self.bound.push(one, GFP_KERNEL)?,
+            (stage @ (Stage::Listening | Stage::Datagrams), ends) => {
+                let there = self.together.there(ends, stage).unwrap_or_default();
+                self.bound.push((stage, there), GFP_KERNEL)?;
+            }
             (stage, ends) => drop(
                 self.connected
                     .try_create_and_insert(ends, stage, GFP_KERNEL)?,
@@ -60,7 +75,7 @@ impl Candidates {
         for one in socket
             .queue()?
             .iter()
-            .filter(|one| one.ends().are_everywhere())
+            .filter(|one| self.together.there(one.ends(), Stage::Connected).is_some())
         {
             let stage = if one.is_ending() {
                 Stage::Ending
@@ -74,9 +89,12 @@ impl Candidates {
     }
 
     fn has_peer(&self, ends: &Ends, stage: Stage) -> bool {
-        self.bound
-            .iter()
-            .any(|b| b.0 == stage && ends.lead_to(&b.1))
+        let there = self.together.there(*ends, Stage::Connected);
+        there.is_some_and(|ends| {
+            self.bound
+                .iter()
+                .any(|b| b.0 == stage && ends.lead_to(&b.1))
+        })
     }
 
     /// Whether no other process has the other end of a connection, or will get it.
@@ -100,6 +118,7 @@ impl OwnFiles {
             return Ok(None);
         }
         let mut all = Candidates {
+            together,
             connected: RBTree::new(),
             bound: KVVec::new(),
         };
@@ -126,7 +145,11 @@ impl OwnFiles {
 
     /// Stops those connections.
     #[inline(never)]
-    pub(super) fn stop_ports(&mut self, moving: Option<Connections>) -> Judged<()> {
+    pub(super) fn stop_ports(
+        &mut self,
+        moving: Option<Connections>,
+        names: &[NewName],
+    ) -> Judged<()> {
         let stopped = moving.map(|all| Ports::stop(self.inet_sockets()?, all, true));
         self.ports = stopped.transpose().map_err(|e| match e {
             e if e == EBUSY => Refusal {
@@ -139,6 +162,12 @@ impl OwnFiles {
             },
             e => e.into(),
         })?;
+        if let Some(ports) = &mut self.ports {
+            ports
+                .names
+                .extend_from_slice(names, GFP_KERNEL)
+                .map_err(Error::from)?;
+        }
         Ok(())
     }
 }

@@ -2,9 +2,10 @@
 
 //! TCP and UDP sockets of the node's own network, by their addresses and ports.
 
+use crate::proto::uapi::NewName;
 use crate::sys::c;
 use crate::sys::prelude::*;
-use core::mem::transmute;
+use core::mem::{offset_of, transmute};
 use core::net::{Ipv4Addr, Ipv6Addr};
 use core::ptr::NonNull;
 use kernel::rbtree::RBTree;
@@ -31,6 +32,22 @@ fn is_loopback(address: [u8; 16]) -> bool {
 
 fn is_wildcard(address: [u8; 16]) -> bool {
     Ipv6Addr::from(address).to_canonical().is_unspecified()
+}
+
+fn is_everywhere(address: [u8; 16]) -> bool {
+    is_loopback(address) || is_wildcard(address)
+}
+
+fn is_here(address: [u8; 16]) -> bool {
+    let (net, words): (_, [u32; 4]) = (&raw mut c::init_net, zerocopy::transmute!(address));
+    is_everywhere(address)
+        // SAFETY: The namespace always exists. The words have the layout of `in6_addr`.
+        || unsafe {
+            match Ipv6Addr::from(address).to_ipv4_mapped() {
+                Some(_) => c::inet_addr_type(net, words[3]) == c::RTN_LOCAL,
+                None => c::ipv6_chk_addr(net, words.as_ptr().cast(), core::ptr::null(), 0) != 0,
+            }
+        }
 }
 
 pub(super) fn octets(address: c::in6_addr) -> [u8; 16] {
@@ -118,10 +135,47 @@ impl Ends {
         }
     }
 
-    /// Whether every node has these addresses.
-    pub fn are_everywhere(&self) -> bool {
-        (is_loopback(self.local) || is_wildcard(self.local))
-            && (self.peer_port == 0 || is_loopback(self.peer))
+    /// Whether this node has these addresses.
+    pub fn are_here(&self) -> bool {
+        is_here(self.local) && (self.peer_port == 0 || is_here(self.peer))
+    }
+
+    /// The same on another node. Each address must be among the `names`, or be one that every node has.
+    pub fn renamed(mut self, stage: Stage, names: &[NewName]) -> Option<Self> {
+        let is_udp = u16::from(stage == Stage::Datagrams);
+        let find = |address, port| {
+            let found = names
+                .iter()
+                .find(|n| (n.address, n.port, n.is_udp) == (address, port, is_udp));
+            let same = is_everywhere(address).then_some((address, port));
+            found.map(|n| (n.new_address, n.new_port)).or(same)
+        };
+        match stage {
+            _ if self.peer_port != 0 => {
+                (self.local, self.peer) = (find(self.local, 0)?.0, find(self.peer, 0)?.0);
+            }
+            Stage::Listening | Stage::Datagrams => {
+                (self.local, self.local_port) = find(self.local, self.local_port)?;
+            }
+            _ if is_everywhere(self.local) => {}
+            _ => return None,
+        }
+        Some(self)
+    }
+
+    /// Writes them into the state of a socket.
+    pub(super) fn store(&self, state: &mut [u8], is_six: bool) {
+        let from = if is_six { 0 } else { 12 };
+        for (at, value) in [
+            (offset_of!(c::ssi_inet, local), &self.local[from..]),
+            (offset_of!(c::ssi_inet, peer), &self.peer[from..]),
+            (
+                offset_of!(c::ssi_inet, local_port),
+                &self.local_port.to_be_bytes()[..],
+            ),
+        ] {
+            state[at..][..value.len()].copy_from_slice(value);
+        }
     }
 
     /// Whether its peer is the socket that is bound to `other`.
@@ -230,6 +284,25 @@ impl Connection {
         self.is_in(c::TCPF_TIME_WAIT)
             // SAFETY: It is referenced, and a full socket in all other states.
             || !self.is_request() && unsafe { c::sock_flag(self.0.as_ptr(), c::SOCK_DEAD) }
+    }
+
+    /// Has it ask its peer for an acknowledgement, if it is established.
+    pub(super) fn resume(&self) {
+        let (sk, mut off) = (self.0.as_ptr(), c::TCP_REPAIR_OFF);
+        if !self.is_in(c::TCPF_ESTABLISHED) {
+            return;
+        }
+        // SAFETY: It is referenced, and only a full socket has that state. The value has this length.
+        unsafe {
+            let reuse = (*sk).__sk_common.skc_reuse();
+            if let Some(set) = (*(*sk).__sk_common.skc_prot).setsockopt {
+                let off = c::KERNEL_SOCKPTR((&raw mut off).cast());
+                set(sk, c::IPPROTO_TCP as c_int, c::TCP_REPAIR as c_int, off, 4);
+            }
+            c::lock_sock(sk);
+            (*sk).__sk_common.set_skc_reuse(reuse);
+            c::release_sock(sk);
+        }
     }
 
     pub(super) fn abort(&self) {

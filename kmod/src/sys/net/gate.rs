@@ -74,10 +74,7 @@ impl Network {
             found = KVVec::with_capacity(room, GFP_KERNEL)?;
             (0..room).try_for_each(|_| found.push(None, GFP_KERNEL))?;
         }
-        for one in found.iter().flatten() {
-            // SAFETY: It is referenced, and a full socket because it was established.
-            unsafe { c::ssi_connection_resume(one.0.as_ptr()) }
-        }
+        found.iter().flatten().for_each(Connection::resume);
         Ok(())
     }
 

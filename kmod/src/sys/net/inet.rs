@@ -83,6 +83,24 @@ impl<'a> Inet<'a> {
         }
     }
 
+    /// Whether it has options that refer to the interfaces or the rules of this node.
+    pub fn needs_node(&self) -> bool {
+        let (sk, is_udp) = (self.0.sk(), self.stage() == Stage::Datagrams);
+        // TCP notes in the second field where a connection came from.
+        let is_chosen = |unicast: c_int, multicast: c_int| {
+            unicast != 0 || is_udp && multicast > c::LOOPBACK_IFINDEX as c_int
+        };
+        // SAFETY: It is a full IP socket, and open. These fields may be read without the lock.
+        unsafe {
+            let four = sk.cast::<c::inet_sock>();
+            let six = (*four).pinet6;
+            is_chosen((*four).uc_index, (*four).mc_index)
+                || !six.is_null() && is_chosen((*six).ucast_oif, (*six).mcast_oif)
+                || (*four).inet_flags >> c::INET_FLAGS_TRANSPARENT & 1 != 0
+                || (*sk).sk_policy.iter().any(|policy| !policy.is_null())
+        }
+    }
+
     /// Makes it deaf, although it is still open.
     ///
     /// # Safety

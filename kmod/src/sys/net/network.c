@@ -169,17 +169,6 @@ void ssi_network_answer(struct net *net, bool answers)
 	rtnl_unlock();
 }
 
-/* Has a connection ask its peer for an acknowledgement. */
-void ssi_connection_resume(struct sock *sk)
-{
-	const int off = TCP_REPAIR_OFF, reuse = sk->sk_reuse;
-
-	sk->sk_prot->setsockopt(sk, SOL_TCP, TCP_REPAIR, KERNEL_SOCKPTR((void *)&off), sizeof(off));
-	lock_sock(sk);
-	sk->sk_reuse = reuse;
-	release_sock(sk);
-}
-
 /* For a connection in the state TCP_NEW_SYN_RECV. */
 bool ssi_listener_is_full(struct sock *request)
 {

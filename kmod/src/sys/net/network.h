@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: GPL-2.0-only */
 /*
  * TCP and UDP sockets that move: those of a program that has an address of its own, in a namespace that ssid has created, and those
- * of the node's own network whose addresses every node has.
+ * of the node's own network that go along in a drain.
  */
 #ifndef SSI_NETWORK_H
 #define SSI_NETWORK_H
 
 #include <linux/bpf.h>
 #include <linux/netfilter.h>
+#include <net/addrconf.h>
 #include <net/inet6_hashtables.h>
 #include <net/tcp.h>
 
@@ -72,7 +73,6 @@ int ssi_network_collect(struct net *net, u32 states, bool orphans, struct sock *
 u32 ssi_network_open_connections(struct net *net);
 void ssi_network_answer(struct net *net, bool answers);
 bool ssi_begins_connection(struct sk_buff *skb);
-void ssi_connection_resume(struct sock *sk);
 bool ssi_listener_is_full(struct sock *request);
 void ssi_listener_allow_return(struct sock *sk);
 

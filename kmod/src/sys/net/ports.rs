@@ -6,6 +6,7 @@ use super::ends::{octets, Connection, Connections, Ends, Stage};
 use super::gate::Gate;
 use super::inet::{save_all, stage_of, Inet};
 use super::namespace::Network;
+use crate::proto::uapi::NewName;
 use crate::sys::c;
 use crate::sys::errno::EADDRINUSE;
 use crate::sys::fs::file::Held;
@@ -108,6 +109,8 @@ pub struct Ports {
     gate: Option<Gate>,
     /// Whether they belong to this node.
     pub are_here: bool,
+    /// The names with which they are saved.
+    pub names: KVVec<NewName>,
 }
 
 impl Ports {
@@ -143,6 +146,7 @@ impl Ports {
                 connections,
                 gate,
                 are_here,
+                names: KVVec::new(),
             },
             GFP_KERNEL,
         )?)
@@ -161,12 +165,23 @@ impl Ports {
     /// `EOPNOTSUPP` when one of them cannot move; `E2BIG`; `ENOMEM`.
     pub fn save(&self, max: usize) -> Result<KVVec<u8>> {
         let moves = |one: &Connection| self.connections.binary_search(&one.ends()).is_ok();
-        save_all(
-            &self.sockets,
-            &moves,
-            self.found().filter(Connection::is_closed),
-            max,
-        )
+        let closed = self.found().filter(Connection::is_closed);
+        let mut states = save_all(&self.sockets, &moves, closed, max)?;
+        self.rename(&mut states).map(|()| states)
+    }
+
+    #[inline(never)]
+    fn rename(&self, mut states: &mut [u8]) -> Result {
+        while !states.is_empty() {
+            let mut rest = &*states;
+            let one = Saved::take(&mut rest)?;
+            let bytes = states.len() - rest.len();
+            let ends = one.ends().renamed(one.stage(), &self.names);
+            ends.ok_or(EOPNOTSUPP)?
+                .store(states, one.0.family == c::PF_INET6);
+            states = &mut states[bytes..];
+        }
+        Ok(())
     }
 
     /// Gives new sockets the states from [`Ports::save`], and creates the connections that have no file.
@@ -192,10 +207,7 @@ impl Drop for Ports {
     fn drop(&mut self) {
         if self.are_here {
             self.gate = None;
-            for one in self.found().filter(|one| one.is_in(c::TCPF_ESTABLISHED)) {
-                // SAFETY: Only a full socket has this state.
-                unsafe { c::ssi_connection_resume(one.0.as_ptr()) }
-            }
+            self.found().for_each(|one| one.resume());
             return;
         }
         self.found().for_each(|one| one.abort());

@@ -40,10 +40,11 @@ def watch(link):
     return bool(poll.poll()[0][1] & select.EPOLLERR)
 
 
-# A drain leaves sockets on the address of the node where they are.
+# A drain leaves sockets where they are that are bound to an interface, and those of UDP on the address of the node.
 HOME = "10.77.0.1"
 kept = []
-listener = socket.create_server((HOME, 0))
+listener = socket.create_server(("127.0.0.1", 0))
+listener.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")
 quiet, full, watched, later = pair(), pair(), pair(), pair()
 udp = socket.socket(type=socket.SOCK_DGRAM)
 udp.bind((HOME, 0))
