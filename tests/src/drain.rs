@@ -24,6 +24,7 @@ mod shutdown;
 mod sudo;
 mod temporary;
 mod trouble;
+mod unit_host;
 mod units;
 mod unmovable;
 mod unshare;
@@ -144,6 +145,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("rolling-reboot", rolling::reboot).on(Leg::Systemd),
         Test::new("drain-logins", logins::stay).on(Leg::Systemd),
         Test::new("drain-trouble", trouble::trouble).on(Leg::Systemd),
+        Test::new("drain-unit-host", unit_host::outlived).on(Leg::Systemd),
     ]
 }
 
