@@ -93,6 +93,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("unshare-mounts", unshare::mounts),
         Test::new("unshare-bubblewrap", unshare::bubblewrap),
         Test::new("unshare-bubblewrap-bare", unshare::bubblewrap_bare),
+        Test::new("unshare-local-directory", unshare::local_directory),
         Test::new("unshare-refused", unshare::refused),
         Test::new("drain-stop", stop),
         Test::new("drain-empty", empty::nothing_is_left),

@@ -15,7 +15,7 @@ use ssi::proto::local_files::{PLACES, RUNTIME};
 
 use crate::migration::carry::outgoing::{Delivered, Outcome};
 use crate::migration::carry::places::OF_SESSIONS;
-use crate::migration::shared_mounts;
+use crate::migration::{sandbox, shared_mounts};
 use crate::process::{mounts, proc, programs};
 
 /// Entries that are examined in one place.
@@ -177,7 +177,10 @@ pub fn unshared_directories(pids: &[u32]) -> Vec<Vec<u8>> {
         .first()
         .map(|root| mounts::of(*root))
         .unwrap_or_default();
-    let paths = BTreeSet::from_iter(pids.iter().filter_map(|pid| proc::working_directory(*pid)));
+    let paths = BTreeSet::from_iter(
+        pids.iter()
+            .filter_map(|pid| sandbox::directory_outside(*pid)),
+    );
     paths
         .into_iter()
         .filter(|path| !is_shared(&proc::path(path), &all))

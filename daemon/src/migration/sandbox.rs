@@ -29,6 +29,28 @@ pub fn is_made_by_user(pid: u32) -> bool {
     differs().unwrap_or(false)
 }
 
+/// The working directory of a process. For one in such a sandbox, its path on the machine, if it is on a local disk. Blocks.
+pub fn directory_outside(pid: u32) -> Option<Vec<u8>> {
+    let inside = proc::working_directory(pid)?;
+    if !is_made_by_user(pid) {
+        return Some(inside);
+    }
+    let inside = proc::path(&inside);
+    let above = mounts::of(pid)
+        .into_iter()
+        .rfind(|m| inside.starts_with(proc::path(&m.path)));
+    let above = above.filter(|m| !is_shared(m))?;
+    let on_disk = proc::path(&above.root).join(inside.strip_prefix(proc::path(&above.path)).ok()?);
+    mounts::of(1)
+        .iter()
+        .filter(|m| m.device == above.device)
+        .find_map(|m| {
+            let mut path = proc::path(&m.path);
+            path.extend(on_disk.strip_prefix(proc::path(&m.root)).ok()?);
+            Some(path.into_os_string().into_encoded_bytes())
+        })
+}
+
 /// One of these processes that has other mounts than a session, and a place where they differ. Blocks.
 pub fn find(pids: &[u32]) -> Option<(u32, Vec<u8>)> {
     let mut seen = HashSet::from([proc::mount_namespace(1), None]);

@@ -404,7 +404,8 @@ fn namespaces_of(
     let mut all = KBox::new(me.namespaces().map_err(|_| EPERM)?, GFP_KERNEL)?;
     // Process 1 of bubblewrap runs a program from outside.
     let program = Caller::new()?.memory().program();
-    let is_inside = |f: crate::sys::fs::file::Held| f.mounts_key() != 0 || f.is_copy();
+    let is_inside =
+        |f: crate::sys::fs::file::Held| f.mounts_key() != 0 || f.is_unmounted() || f.is_copy();
     all.has_program_inside = program.is_none_or(is_inside).into();
     Ok(Some(all))
 }

@@ -195,7 +195,12 @@ impl Process {
             source.hurry();
             work::sleep(KILL_PAUSE_MS);
         }
-        if self.become_record() {
+        // Its host must agree.
+        for _ in (0..END_TRIES).take_while(|_| super::detach::detach(self.pid) == Err(EINPROGRESS))
+        {
+            work::sleep(END_PAUSE_MS);
+        }
+        if !self.needs_home() && self.become_record() {
             self.mute_deputies();
         }
     }

@@ -114,7 +114,7 @@ pub(super) fn refused(cluster: &Cluster) -> Result<()> {
         let command = format!("unshare -m sh -c 'mount {mount}; exec \"$@\"' - {user}");
         all.push((
             cluster.sh(N1, &starting(&command, ""))?.parse()?,
-            "differ from the machine's",
+            "differ from those of the machine",
         ));
     }
     let said = cluster
@@ -134,7 +134,7 @@ pub(super) fn refused(cluster: &Cluster) -> Result<()> {
 
 /// `sandbox.py` sees the same, and may do no more, after each of three moves. It starts a child on each node.
 fn sandbox(cluster: &Cluster, command: &str) -> Result<()> {
-    let prepare = "mkdir -p /srv/box/open /srv/box/secret; echo text | tee /srv/box/text >/srv/box/secret/key; chown -R user: /srv/box";
+    let prepare = "mkdir -p /srv/box/open /srv/box/secret; echo text | tee /srv/box/text >/srv/box/secret/key; chmod -R a+w /srv/box";
     cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, prepare))?;
     cluster.push(
         N1,
@@ -206,4 +206,23 @@ pub(super) fn mounts(cluster: &Cluster) -> Result<()> {
         r#"unshare -rmnpfuiC --mount-proc sh -ec "mount -t tmpfs -o size=9m none /tmp; mount --bind -o ro /srv/box /srv/box
         mount -t tmpfs none /srv/box/secret; mount -o remount,bind,ro /sys; exec \"\$@\"" -"#,
     )
+}
+
+/// A directory of the local disk stays behind, whatever its path in the sandbox is.
+pub(super) fn local_directory(cluster: &Cluster) -> Result<()> {
+    let everywhere = |line| cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, line));
+    everywhere("install -d -o user /srv/local")?;
+    start(
+        cluster,
+        "unshare -rm",
+        "mount --bind /srv/local /mnt; cd /mnt",
+    )?;
+    must_say(
+        cluster,
+        "drain n1",
+        0,
+        &["its working directory /srv/local"],
+    )?;
+    end_jobs(cluster)?;
+    everywhere("rmdir /srv/local").map(drop)
 }

@@ -74,6 +74,8 @@ fn obstacle(file: &Held, t: &TaskRef, keys: &[u32; 8], moves: bool) -> Option<&'
         b"socket in the network of a sandbox"
     } else if has_mounts && (is(OwnKind::Listener) || is(OwnKind::Inotify)) {
         b"listening socket or inotify in a sandbox"
+    } else if has_mounts && is(OwnKind::Path) && file.is_unmounted() {
+        b"file whose mount was removed"
     } else if mounts != keys[Ns::MOUNTS] && (mounts != 0 || is_directory) {
         b"file on the other side of a sandbox"
     } else if file.is_of_sandbox() && !(file.is_in_private_tmpfs() && (moves || is_directory)) {
@@ -240,6 +242,9 @@ impl OwnFiles {
         for o in &self.open {
             let (mounts, network) = (o.file.mounts_key(), sandbox_key(&o.file));
             match o.kind {
+                OwnKind::Path | OwnKind::Fifo if o.file.is_unmounted() => {
+                    return Err(no(b"a sandbox with a file whose mount was removed", b""))
+                }
                 _ if mounts == 0 && network == 0 => {}
                 OwnKind::Memory | OwnKind::Terminal | OwnKind::Again if !o.has_shared_name => {}
                 OwnKind::Path | OwnKind::Fifo | OwnKind::NodeFile | OwnKind::Socket => {

@@ -74,7 +74,7 @@ fn trace<'a>(
         showing.min_by_key(|(o, rest)| (below(m.path, o.path) != Some(*rest), o.root.len()))
     {
         new.origin = Some((o, joined(&[o.path, rest])?));
-        new.added = m.restrictions & !o.restrictions;
+        new.added = m.restrictions & (!o.restrictions | READ_ONLY);
     }
     Ok(new)
 }
@@ -102,6 +102,27 @@ fn trace_all<'a>(inside: &'a [Mount<'a>], outside: &'a [Mount<'a>]) -> Result<KV
     Ok(all)
 }
 
+/// A mount that the sandbox lacks, and would inherit at the target. Automounts and those of logins come and go.
+#[inline(never)]
+fn missing<'a>(all: &[Traced<'_>], outside: &[Mount<'a>]) -> Option<&'a [u8]> {
+    all.iter().find_map(|one| {
+        let (origin, top) = one.origin.as_ref().filter(|o| o.0.kind != b"autofs")?;
+        let is_lacking = |o: &&Mount<'_>| {
+            let is_copy = |t: &Traced<'_>| {
+                t.mount.parent == one.mount.id
+                    && t.origin.as_ref().is_some_and(|of| of.0.id == o.id)
+            };
+            o.parent == origin.id
+                && below(o.path, top).is_some()
+                && below(o.path, b"/run/user")
+                    .or(below(o.path, b"/run/credentials"))
+                    .is_none()
+                && !all.iter().any(is_copy)
+        };
+        Some(outside.iter().find(is_lacking)?.path)
+    })
+}
+
 /// A sandbox and its surroundings.
 struct Sides<'a> {
     member: &'a TaskRef,
@@ -112,6 +133,13 @@ struct Sides<'a> {
 }
 
 impl Sides<'_> {
+    /// Whether an inherited mount has restrictions that somebody else may have added.
+    fn may_be_locked(&self, one: &Traced<'_>) -> bool {
+        let given = one.origin.as_ref().map_or(0, |o| o.0.restrictions);
+        let explained = if self.is_vouched { one.added } else { 0 };
+        one.mount.restrictions & !given & !explained != 0
+    }
+
     /// Opens a mount. What the user makes at the target, he can undo there. So he must be able to undo it here.
     fn open(&self, one: &Traced<'_>, path: &[u8]) -> Judged<Held> {
         if one.is_behind_fuse {
@@ -122,7 +150,7 @@ impl Sides<'_> {
         let (is_fixed, locked) = top.mount_locks();
         let given = one.origin.as_ref().map_or(0, |o| o.0.restrictions);
         if is_fixed && !one.is_inherited && path != b"/" || locked & !given != 0 {
-            return Err(no(b"its mounts differ from the machine's at ", path));
+            return Err(no(b"its mounts differ from those of the machine at ", path));
         }
         Ok(top)
     }
@@ -135,7 +163,7 @@ impl Sides<'_> {
         };
         if one.is_inherited {
             let own = m.restrictions & !origin.restrictions;
-            if own != 0 && !self.is_vouched {
+            if self.may_be_locked(one) {
                 self.open(one, path)?;
             }
             let changes = [own & !one.added, one.added & !m.restrictions];
@@ -196,6 +224,9 @@ pub(crate) fn describe(member: &TaskRef, creator: Option<&TaskRef>, plan: &mut P
         outside: around.root()?,
         is_vouched: creator.is_some(),
     };
+    if let Some(path) = missing(&all, &outside).filter(|_| !sides.is_vouched) {
+        return Err(no(b"it lacks the mount of the machine at ", path));
+    }
     let automounts = all.iter().filter(|one| one.is_automount && !one.is_buried);
     for (_, path) in automounts.filter_map(|one| one.origin.as_ref()) {
         plan.add(SandboxPart::Automount, &[], &plain(path)?, &[])?;
@@ -205,7 +236,10 @@ pub(crate) fn describe(member: &TaskRef, creator: Option<&TaskRef>, plan: &mut P
         let is_hidden = one.is_buried || is_covered(m, &inside);
         let is_repeated =
             one.origin.is_none() && inside.iter().any(|o| o.device == m.device && o.id != m.id);
-        if m.is_special || is_repeated || is_hidden && !one.is_inherited {
+        if m.is_special
+            || is_repeated
+            || is_hidden && (!one.is_inherited || sides.may_be_locked(one))
+        {
             return Err(no(
                 b"a sandbox with a shared, repeated or covered mount at ",
                 &path,

@@ -79,7 +79,16 @@ impl Held {
     /// The key of its mount namespace, if a user has created that; or 0.
     pub fn mounts_key(&self) -> u32 {
         // SAFETY: The file keeps its mount.
-        unsafe { c::ssi_mount_key(self.vfs_path().mnt) }
+        match unsafe { c::ssi_mount_key(self.vfs_path().mnt) } {
+            u32::MAX => 0,
+            key => key,
+        }
+    }
+
+    /// Whether its mount is in no namespace any more. It may have been in a sandbox.
+    pub fn is_unmounted(&self) -> bool {
+        // SAFETY: The file keeps its mount.
+        unsafe { c::ssi_mount_key(self.vfs_path().mnt) == u32::MAX }
     }
 
     /// Whether its mount cannot be removed in its namespace, and the flags of mount_setattr(2) that cannot be cleared there.
@@ -101,11 +110,14 @@ impl Held {
     /// What it has in common with the file that stands for it on another node.
     pub fn likeness(&self) -> [u64; 2] {
         // SAFETY: The file keeps its inode.
-        let (mode, device) = unsafe { ((*self.raw_inode()).i_mode, (*self.raw_inode()).i_rdev) };
+        let (mode, device, owner) = unsafe {
+            let inode = self.raw_inode();
+            ((*inode).i_mode, (*inode).i_rdev, (*inode).i_uid.val)
+        };
         let number = if self.is_on_nfs() {
             self.inode().ino
         } else {
-            device.into()
+            (u64::from(owner) << 32) | u64::from(device)
         };
         [(u32::from(mode) & c::S_IFMT).into(), number]
     }

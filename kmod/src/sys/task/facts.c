@@ -122,7 +122,7 @@ u32 ssi_mount_key(struct vfsmount *mnt)
 	guard(rcu)();
 	struct mnt_namespace *ns = READ_ONCE(real_mount(mnt)->mnt_ns);
 
-	return IS_ERR_OR_NULL(ns) || ns->user_ns == &init_user_ns ? 0 : ns->ns.inum;
+	return !ns ? U32_MAX : IS_ERR(ns) || ns->user_ns == &init_user_ns ? 0 : ns->ns.inum;
 }
 
 /* Sets the keys of the namespaces of `owner`; U32_MAX for those of a third one. Returns the root of the mounts, under RCU. */
