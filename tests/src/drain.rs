@@ -19,6 +19,7 @@ mod plan;
 mod ports;
 mod rolling;
 mod room;
+mod sandbox_guards;
 pub(crate) mod services;
 mod shutdown;
 mod sudo;
@@ -95,6 +96,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("unshare-bubblewrap-bare", unshare::bubblewrap_bare),
         Test::new("unshare-local-directory", unshare::local_directory),
         Test::new("unshare-refused", unshare::refused),
+        Test::new("unshare-confined", sandbox_guards::confined),
         Test::new("drain-stop", stop),
         Test::new("drain-empty", empty::nothing_is_left),
         Test::new("drain-empty-host", empty::host_after_return),
