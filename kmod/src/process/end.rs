@@ -200,7 +200,8 @@ impl Process {
         {
             work::sleep(END_PAUSE_MS);
         }
-        if !self.needs_home() && self.become_record() {
+        if !self.needs_home() && matches!(self.role(), Role::Away(_)) {
+            self.become_record();
             self.mute_deputies();
         }
     }

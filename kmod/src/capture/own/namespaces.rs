@@ -241,8 +241,9 @@ impl OwnFiles {
         }
         for o in &self.open {
             let (mounts, network) = (o.file.mounts_key(), sandbox_key(&o.file));
+            let has_path = o.has_shared_name || matches!(o.kind, OwnKind::Path | OwnKind::Fifo);
             match o.kind {
-                OwnKind::Path | OwnKind::Fifo if o.file.is_unmounted() => {
+                _ if has_path && o.file.is_unmounted() => {
                     return Err(no(b"a sandbox with a file whose mount was removed", b""))
                 }
                 _ if mounts == 0 && network == 0 => {}
