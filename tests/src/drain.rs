@@ -19,7 +19,6 @@ mod plan;
 mod ports;
 mod rolling;
 mod room;
-mod sandbox_guards;
 pub(crate) mod services;
 mod shutdown;
 mod sudo;
@@ -96,7 +95,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("unshare-bubblewrap-bare", unshare::bubblewrap_bare),
         Test::new("unshare-local-directory", unshare::local_directory),
         Test::new("unshare-refused", unshare::refused),
-        Test::new("unshare-confined", sandbox_guards::confined),
+        Test::new("unshare-confined", unshare::confined::confined),
         Test::new("drain-stop", stop),
         Test::new("drain-empty", empty::nothing_is_left),
         Test::new("drain-empty-host", empty::host_after_return),

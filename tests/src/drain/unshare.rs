@@ -2,6 +2,8 @@
 
 //! Programs that an ordinary user has started with unshare(1) or bubblewrap.
 
+pub(super) mod confined;
+
 use anyhow::{Result, ensure};
 
 use super::{SHUT_DOWN, as_user, drain, end_jobs, find, must_say, spawn};
@@ -138,7 +140,7 @@ fn sandbox(cluster: &Cluster, command: &str) -> Result<()> {
     cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, prepare))?;
     cluster.push(
         N1,
-        &top()?.join("tests/guest/drain/sandbox.py"),
+        &top()?.join("tests/guest/drain/unshare/sandbox.py"),
         "/srv/box/sandbox.py",
     )?;
     // The shell gives it a process group, as to a job.

@@ -4,7 +4,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::{SHUT_DOWN, as_user, end_jobs, spawn};
+use crate::drain::{SHUT_DOWN, as_user, end_jobs, spawn};
 use crate::harness::cluster::{Cluster, N1, N2};
 
 const PREPARE: &str = "set -e; mkdir -p /srv/guards; cd /srv/guards; mkdir -p top own; echo text >text; chown user: text own
@@ -40,7 +40,7 @@ const CASES: [[&str; 3]; 5] = [
     ],
 ];
 
-pub(super) fn confined(cluster: &Cluster) -> Result<()> {
+pub(crate) fn confined(cluster: &Cluster) -> Result<()> {
     cluster.on_all(&[N1, N2], |on| cluster.sh(on, PREPARE))?;
     cluster.sh(
         N2,
