@@ -263,6 +263,11 @@ impl Relay {
         (&self.lost, record, &self.path)
     }
 
+    /// The owner, the group and the permissions of the terminal here.
+    pub fn device(&self) -> Terminal {
+        self.master.device()
+    }
+
     fn home(&self) -> Option<Held> {
         self.state.lock().home.clone()
     }

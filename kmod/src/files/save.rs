@@ -410,13 +410,14 @@ impl Captured {
             let (_, record, name) = r.at_home();
             let mut path = KVec::new();
             path.extend_from_slice(name, GFP_KERNEL)?;
+            // These may have been changed here. Those of `/dev/tty` would open the terminal to everybody.
+            let device = r.device();
             let file = File {
                 id: file.id,
                 flags: file.flags,
-                // These may have been changed here.
-                mode: file.mode,
-                uid: file.uid,
-                gid: file.gid,
+                mode: U32::new(device.mode),
+                uid: U32::new(device.uid),
+                gid: U32::new(device.gid),
                 ..record
             };
             return Ok(Noted { file, path });

@@ -99,7 +99,7 @@ pub fn after_detach(frame: &[u8]) {
 pub fn list(uid: u32) -> Result<KVVec<u8>> {
     let mut all = KVVec::new();
     for (_, r) in relays::all() {
-        let one = [r.leader, r.master.owner(), r.is_kept().into()];
+        let one = [r.leader, r.device().uid, r.is_kept().into()];
         if r.admits(uid) && r.has_session() && all.len() + size_of_val(&one) <= MAX_VALUE_BYTES {
             all.extend_from_slice(one.as_bytes(), GFP_KERNEL)?;
         }
@@ -193,7 +193,7 @@ impl Relay {
     }
 
     fn admits(&self, uid: u32) -> bool {
-        uid == 0 || uid == self.master.owner()
+        uid == 0 || uid == self.device().uid
     }
 
     /// A terminal loses its foreground process group when the leader of its session ends.

@@ -224,11 +224,11 @@ impl Master {
         self.read_now(to)
     }
 
-    /// The user to whom the terminal belongs.
-    pub fn owner(&self) -> u32 {
+    /// The owner, the group and the permissions of the terminal.
+    pub fn device(&self) -> Terminal {
         let mut s = Terminal::default();
         self.0.note_terminal_owner(&mut s);
-        s.uid
+        s
     }
 
     /// From now on, [`Self::write`] passes on only what finds room.
