@@ -261,12 +261,23 @@ impl Drainer {
         }
     }
 
+    /// Whether a quorum confirms that a node is dead. Otherwise this node may be the one that is cut off.
+    async fn is_declared_dead(&self, node: NodeId) -> bool {
+        let Ok(membership) = self.node.membership() else {
+            return false;
+        };
+        membership.read().await.is_ok_and(|state| {
+            let member = state.nodes.get(&node);
+            member.is_none_or(|m| m.liveness_epoch.current().is_none())
+        })
+    }
+
     /// Asks the other nodes about a held service whose processes have ended.
     pub(super) async fn fate_of(&self, hold: &Hold) -> Fate {
         let mut fate = Fate::Ended;
         let Some(main) = hold.main else { return fate };
         for peer in self.node.peers() {
-            if peer.state() == State::Dead {
+            if peer.state() == State::Dead && self.is_declared_dead(peer.node).await {
                 continue;
             }
             let asked = Supervise {
