@@ -10,12 +10,11 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use prost::Message;
 
 use super::places::bytes;
-use super::versions::MAX_FILES;
+use super::versions::{MAX_FILES, now_s};
 use crate::process::proc;
 
 /// Versions that are kept of one file. The first ones are those that its home may still have.
@@ -23,11 +22,6 @@ const MAX_PAST: usize = 64;
 const FIRST_KEPT: usize = 16;
 /// Moves that follow each other within this time count as parts of one drain.
 const RECENT_S: i64 = 15 * 60;
-
-pub(super) fn now_s() -> i64 {
-    let passed = SystemTime::UNIX_EPOCH.elapsed();
-    passed.map_or(0, |passed| passed.as_secs().cast_signed())
-}
 
 pub(super) fn is_recent(time_s: i64) -> bool {
     now_s().saturating_sub(time_s) < RECENT_S

@@ -12,11 +12,11 @@ use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
 use super::change::{self, kind};
-use super::journal::{is_recent, now_s};
+use super::journal::is_recent;
 use super::places::{Found, Place, Places, checked};
 use super::store::Store;
 use super::usage::Usage;
-use super::versions::{INCOMPLETE_NS, MAX_BYTES, MAX_FILES, Stamp, chunks, stamp};
+use super::versions::{INCOMPLETE_NS, MAX_BYTES, MAX_FILES, Stamp, chunks, now_s, stamp};
 use crate::migration::plan::capacity::NO_ROOM;
 use crate::sys::FileUser;
 use crate::transport::messages::carry::{Carry, Chunk, Holding, Offer, Receipt};

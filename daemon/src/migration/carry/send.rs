@@ -11,12 +11,12 @@ use prost::Message;
 use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
-use super::journal::{is_recent, now_s};
+use super::journal::is_recent;
 use super::places::{Id, Places, bytes};
 use super::scan::Scan;
 use super::store::Store;
 use super::usage::Usage;
-use super::versions::{CHUNK_BYTES, Sums, chunks, sum};
+use super::versions::{CHUNK_BYTES, Sums, chunks, now_s, sum};
 use crate::process::proc;
 use crate::transport::messages::carry::{Carry, Chunk, Holding, Offer, Receipt};
 

@@ -8,6 +8,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
@@ -17,7 +18,6 @@ use rustix::io::Errno;
 use zerocopy::IntoBytes;
 
 use super::closes::Closes;
-use super::journal::now_s;
 use super::places::{Found, Id, bytes};
 use crate::transport::messages::carry::{ExtendedAttribute, Offer};
 
@@ -33,6 +33,11 @@ const MAX_ATTRIBUTE_BYTES: usize = 4096;
 pub(super) const INCOMPLETE_NS: i64 = 1_970_000_000_000;
 /// A file that was changed within this time before a pass may have a mapping of which the pass does not know.
 const SETTLED_S: i64 = 60;
+
+pub(super) fn now_s() -> i64 {
+    let passed = SystemTime::UNIX_EPOCH.elapsed();
+    passed.map_or(0, |passed| passed.as_secs().cast_signed())
+}
 
 /// A hash, which is 0 for zeros.
 pub(super) fn sum(data: &[u8]) -> u64 {
