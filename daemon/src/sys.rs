@@ -3,10 +3,6 @@
 //! System calls that no crate wraps. All unsafe code of the daemon is in this module.
 #![allow(unsafe_code)]
 
-pub mod bpf;
-pub mod namespaces;
-pub mod pidfd;
-
 use std::arch::asm;
 use std::ffi::{CString, c_int, c_long};
 use std::io;
@@ -508,88 +504,127 @@ impl MappedByte {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::os::unix::fs::PermissionsExt;
+/// Questions about BPF programs and maps that others have loaded.
+pub mod bpf {
+    use std::io;
+    use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
-    #[test]
-    fn files_are_opened_with_the_rights_of_another() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("secret");
-        std::fs::write(&path, "").unwrap();
-        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).unwrap();
-        std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
-        let nobody = FileUser {
-            uid: 65_534,
-            gid: 65_534,
-            groups: vec![65_534],
-        };
-        match opening_as(&nobody, || std::fs::File::open(&path)) {
-            Ok(opened) => {
-                assert_eq!(opened.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
-            }
-            // The test does not run as root.
-            Err(e) => assert_eq!(e.kind(), io::ErrorKind::PermissionDenied),
-        }
-        std::fs::File::open(&path).unwrap();
+    use aya::maps::{MapInfo, MapType};
+
+    use crate::sys::check;
+
+    const MAP_LOOKUP_ELEM: libc::c_int = 1;
+    const PROG_QUERY: libc::c_int = 16;
+
+    /// Whether a program with this attach type is attached to a cgroup itself.
+    ///
+    /// # Errors
+    /// Errors of bpf(2).
+    pub fn is_attached(cgroup: BorrowedFd<'_>, kind: u32) -> io::Result<bool> {
+        const COUNT: usize = 6;
+        let mut query = [0_u32; 16];
+        (query[0], query[1]) = (cgroup.as_raw_fd().cast_unsigned(), kind);
+        let bytes = size_of_val(&query);
+        // SAFETY: the array has room for all fields of this command, and the pointers among them are null.
+        check(unsafe { libc::syscall(libc::SYS_bpf, PROG_QUERY, query.as_mut_ptr(), bytes) })?;
+        Ok(query[COUNT] != 0)
     }
 
-    #[test]
-    fn a_child_gets_the_number_asked_for_and_the_argument() {
-        use std::io::Read;
-        // Any static program that ignores its argument would do, but /bin/sh cannot be used as a
-        // memfd. So the test uses the stub itself, which exits with status 1 because it has no
-        // device.
-        let exe = crate::migration::stub::image().unwrap();
-        let device = std::fs::File::open("/dev/null").unwrap();
-        let max: u32 = std::fs::read_to_string("/proc/sys/kernel/pid_max")
-            .unwrap()
-            .trim()
-            .parse()
-            .unwrap();
-        let pid = max - 7;
-        match spawn_as(
-            pid,
-            exe.as_fd(),
-            device.as_fd(),
-            "stub",
-            "12",
-            "monotonic 0 0\n",
-            Within::default(),
-        ) {
-            Err(e) if e.raw_os_error() == Some(libc::EPERM) => {
-                crate::skipped("not allowed to choose a process id here");
-                return;
-            }
-            r => r.unwrap(),
-        };
-        let mut comm = String::new();
-        // The process may already be a zombie, but then its PID still exists.
-        std::fs::File::open(format!("/proc/{pid}/stat"))
-            .unwrap()
-            .read_to_string(&mut comm)
-            .unwrap();
-        assert!(comm.starts_with(&format!("{pid} ")));
-        assert!(
-            spawn_as(
-                pid,
-                exe.as_fd(),
-                device.as_fd(),
-                "stub",
-                "12",
-                "monotonic 0 0\n",
-                Within::default(),
-            )
-            .unwrap_err()
-            .raw_os_error()
-                == Some(libc::EEXIST)
-        );
-        let status =
-            nix::sys::wait::waitpid(nix::unistd::Pid::from_raw(pid.cast_signed()), None).unwrap();
-        assert!(
-            matches!(status, nix::sys::wait::WaitStatus::Exited(_, 1)),
-            "{status:?}"
-        );
+    /// Whether this is a map of maps that has `key`.
+    pub fn has_inner_map(map: &MapInfo, key: u64) -> bool {
+        let mut inner = 0_u32;
+        let fits = matches!(map.map_type(), Ok(MapType::HashOfMaps)) && map.key_size() == 8;
+        fits && map.fd().is_ok_and(|map| {
+            let fd = u64::from(map.as_fd().as_raw_fd().cast_unsigned());
+            let lookup = [fd, &raw const key as u64, &raw mut inner as u64, 0];
+            let bytes = size_of_val(&lookup);
+            // SAFETY: the key has the size of the map's keys, and the values of such a map are IDs of four bytes.
+            unsafe { libc::syscall(libc::SYS_bpf, MAP_LOOKUP_ELEM, lookup.as_ptr(), bytes) == 0 }
+        })
     }
 }
+
+/// Questions to the files in `/proc/PID/ns`.
+pub mod namespaces {
+    use std::fs::File;
+    use std::io;
+    use std::os::fd::{AsRawFd, FromRawFd};
+
+    /// The user namespace that owns a namespace.
+    ///
+    /// # Errors
+    /// When the file is no namespace.
+    pub fn owner_of(namespace: &File) -> io::Result<File> {
+        // SAFETY: The request has no argument.
+        let fd = unsafe { libc::ioctl(namespace.as_raw_fd(), libc::NS_GET_USERNS) };
+        let fd = nix::errno::Errno::result(fd)?;
+        // SAFETY: The descriptor is new.
+        Ok(unsafe { File::from_raw_fd(fd) })
+    }
+}
+
+/// Watches a process that is no child of this one.
+pub mod pidfd {
+    use std::io;
+    use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+
+    use crate::sys::check;
+
+    /// A process, also after its end. The descriptor hangs up when it has been reaped.
+    #[derive(Debug)]
+    pub struct Watched(pub OwnedFd);
+
+    impl Watched {
+        /// Opens the process `pid`.
+        ///
+        /// # Errors
+        /// Errors of the system call.
+        pub fn open(pid: u32) -> io::Result<Self> {
+            // SAFETY: the arguments are plain numbers.
+            let fd = check(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })?;
+            let fd = i32::try_from(fd).map_err(io::Error::other)?;
+            // SAFETY: the descriptor is new.
+            Ok(Self(unsafe { OwnedFd::from_raw_fd(fd) }))
+        }
+
+        /// The ID of its last cgroup, and its wait status if it has been reaped.
+        ///
+        /// # Errors
+        /// Errors of the system call.
+        pub fn state(&self) -> io::Result<(u64, Option<i32>)> {
+            let exit = u64::from(libc::PIDFD_INFO_EXIT);
+            // SAFETY: it consists of numbers.
+            let mut info: libc::pidfd_info = unsafe { std::mem::zeroed() };
+            info.mask = exit | u64::from(libc::PIDFD_INFO_CGROUPID);
+            let fd = self.0.as_raw_fd();
+            // SAFETY: the number of the request contains the size of `info`.
+            check(unsafe { libc::ioctl(fd, libc::PIDFD_GET_INFO, &raw mut info) }.into())?;
+            Ok((
+                info.cgroupid,
+                (info.mask & exit != 0).then_some(info.exit_code),
+            ))
+        }
+
+        /// Sends it a signal, if it still lives.
+        pub fn signal(&self, signal: u32) {
+            let fd = self.0.as_raw_fd();
+            // SAFETY: the only pointer is null.
+            unsafe { libc::syscall(libc::SYS_pidfd_send_signal, fd, signal, 0_usize, 0) };
+        }
+    }
+
+    /// Has a signal take its default effect on this process.
+    pub fn die_of(signal: i32) {
+        let mut others = *nix::sys::signal::SigSet::all().as_ref();
+        // SAFETY: no handler is installed, and the set is valid.
+        unsafe {
+            libc::signal(signal, libc::SIG_DFL);
+            libc::sigdelset(&raw mut others, signal);
+            libc::sigprocmask(libc::SIG_SETMASK, &raw const others, std::ptr::null_mut());
+            libc::raise(signal);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
