@@ -12,7 +12,12 @@ const PREPARE: &str = "set -e; mkdir -p /srv/guards; cd /srv/guards; mkdir -p to
 
 /// What root does first, what the user does in his sandbox, and what he must be unable to do with that process, `$p`. The first
 /// one has no reason to stay.
-const CASES: [[&str; 3]; 5] = [
+const CASES: [[&str; 3]; 6] = [
+    [
+        ":",
+        "mount --rbind -o ro / /mnt; exec 3</mnt/srv/guards/text",
+        "echo x >>/proc/$p/fd/3",
+    ],
     [
         ":",
         "mount --rbind -o ro / /mnt; exec 3</mnt/srv/guards/text",
