@@ -288,13 +288,14 @@ impl Kmod {
     /// [`Error::Refused`] and the rest of [`Error`].
     pub async fn why(
         &self,
-        (pid, companions): (u32, &[u32]),
+        (pid, companions, omitted): (u32, &[u32], &[u32]),
         to: Option<NodeId>,
         manner: &[Attr],
         devices: &[Device],
     ) -> Result<(), Error> {
         let answer = self
             .call(Cmd::Why, &|w| {
+                w.bytes(Attr::Omitted, omitted.as_bytes())?;
                 w.bytes(Attr::Companions, companions.as_bytes())?;
                 w.bytes(Attr::Devices, devices.as_bytes())?;
                 for attr in manner {

@@ -358,6 +358,7 @@ fn why(req: &Request<'_>, a: &Attrs<'_>) -> Result {
     let judged = capture::why(
         a.u32(Attr::Pid)?,
         &companions(a)?,
+        &records::<u32>(a.get(Attr::Omitted).unwrap_or(&[]))?,
         &target,
         children(a),
         devices(a)?,

@@ -160,7 +160,7 @@ impl Drainer {
                 let answer = self
                     .node
                     .module
-                    .why((program.pid, &[]), None, &[], &[])
+                    .why((program.pid, &[], &[]), None, &[], &[])
                     .await;
                 match answer.map_err(|e| failure(program.pid, e)) {
                     // Its children are programs of their own then.

@@ -197,6 +197,20 @@ impl Drainer {
         reports
     }
 
+    /// Finds a node that would take a program, and keeps room there until its move.
+    pub(super) async fn promise_target(
+        &self,
+        moves: &Moves,
+        program: &Program,
+        about: About,
+    ) -> Result<NodeId, Failure> {
+        let (_, plan) = Targets::new(self, moves, program)?.next(about).await?;
+        moves
+            .promised()
+            .insert(program.pid, (plan.to, plan.fit.bytes));
+        Ok(plan.to)
+    }
+
     /// Checks whether another move may begin.
     pub(super) fn may_begin(&self, moves: &Moves) -> Result<(), Failure> {
         if moves.until.is_some_and(|until| Instant::now() >= until) {

@@ -2,6 +2,7 @@
 
 //! What the moves of one drain have in common.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ssi::proto::id::NodeId;
@@ -27,6 +28,8 @@ pub(super) struct Moves {
     /// The memory that other nodes have left.
     pub(super) room: Room,
     segments: Segments,
+    /// By PID: the bytes on a node that were taken for a program before its turn.
+    promised: Mutex<BTreeMap<u32, (NodeId, u64)>>,
     ledger: Mutex<Ledger>,
 }
 
@@ -45,12 +48,20 @@ impl Moves {
             until,
             room: Room::default(),
             segments: Segments::default(),
+            promised: Mutex::default(),
             ledger: Mutex::new(Ledger::new(own)),
         }
     }
 
     /// Takes the room that a program of this user needs at its target.
     pub(super) fn take_room(&self, uid: u32, plan: &MovePlan) -> Result<(), Failure> {
+        for (node, bytes) in plan
+            .of_programs
+            .keys()
+            .filter_map(|pid| self.promised().remove(pid))
+        {
+            self.room.give_back(node, uid, bytes);
+        }
         self.room.take(plan.to, uid, &plan.fit)?;
         if !self.dry_run {
             return Ok(());
@@ -62,6 +73,10 @@ impl Moves {
     /// The request of the administrator about a process.
     pub(super) fn about(&self, pid: u32) -> About {
         About::new(pid, self.user, false)
+    }
+
+    pub(super) fn promised(&self) -> MutexGuard<'_, BTreeMap<u32, (NodeId, u64)>> {
+        self.promised.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {

@@ -9,11 +9,11 @@ use nix::unistd::Pid;
 use ssi::proto::id::NodeId;
 use ssi::proto::uapi::Reason;
 use tokio::time::{Instant, sleep};
-use unum_api::choice::Policy;
 use unum_api::failure::{Failure, Refusal};
 
 use super::Drainer;
 use super::moves_of_drain::Moves;
+use crate::migration::companions::{Companions, MAX_OMITTED};
 use crate::placement::About;
 use crate::placement::reports::{ToCaller, send_all, stays, warns};
 use crate::process::programs::Program;
@@ -22,7 +22,7 @@ use crate::this_node::blocking;
 use crate::transport::messages::{Drained, Progress};
 
 /// Such processes of one program that are named or ended. It may start them again and again.
-const MAX_FOUND: usize = 16;
+const MAX_FOUND: usize = MAX_OMITTED;
 /// Longest wait after each of SIGTERM and SIGKILL.
 const ENDED_IN: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -140,29 +140,35 @@ impl Drainer {
         ends: bool,
         to: &ToCaller,
     ) -> Vec<Program> {
-        // Nothing is ended for a program that has nowhere to go.
-        let nodes = self
-            .placement
-            .ranked(None, Policy::default())
-            .unwrap_or_default();
-        let target = nodes
-            .iter()
-            .map(|c| c.node)
-            .find(|node| ends && *node != self.node.own());
+        if !ends && !moves.dry_run {
+            return programs;
+        }
         let mut rest = Vec::new();
         for program in programs {
-            let mut reports = Vec::new();
-            if moves.dry_run {
-                let (all, program) = (
-                    self.all_unmovable(moves, program.pid).await,
-                    program.clone(),
-                );
-                reports = blocking(move || foretell(program, &all, target))
-                    .await
-                    .unwrap_or_default();
-            } else if target.is_some() {
-                self.end_unmovable(moves, program.pid, to).await;
+            let all = self.all_unmovable(moves, program.pid).await;
+            let mut target = None;
+            if ends && all.first().is_some_and(|one| one.pid != program.pid) {
+                let about = without(moves, program.pid, &all);
+                target = Some(self.promise_target(moves, &program, about).await);
             }
+            let reports = match target.transpose() {
+                Err(Failure::NoProcess(_)) => Vec::new(),
+                Err(f) => {
+                    let why = format!("nothing is ended, because the rest would stay, too: {f}");
+                    vec![stays(program.clone(), &why).into()]
+                }
+                Ok(target) if moves.dry_run => {
+                    let program = program.clone();
+                    blocking(move || foretell(program, &all, target))
+                        .await
+                        .unwrap_or_default()
+                }
+                Ok(Some(_)) => {
+                    self.end_unmovable(moves, program.pid, to).await;
+                    Vec::new()
+                }
+                Ok(None) => Vec::new(),
+            };
             rest.extend(reports.is_empty().then_some(program));
             send_all(to, reports).await;
         }
@@ -171,7 +177,7 @@ impl Drainer {
 
     async fn end_unmovable(&self, moves: &Moves, root: u32, to: &ToCaller) {
         for _ in 0..MAX_FOUND {
-            let found = self.first_unmovable(moves, root).await;
+            let found = self.first_unmovable(moves, root, &[]).await;
             let Some(one) = found.filter(|one| one.pid != root && self.may_begin(moves).is_ok())
             else {
                 return;
@@ -186,11 +192,13 @@ impl Drainer {
         }
     }
 
-    async fn first_unmovable(&self, moves: &Moves, root: u32) -> Option<Unmovable> {
-        let about = About {
-            for_good: true,
-            ..moves.about(root)
-        };
+    async fn first_unmovable(
+        &self,
+        moves: &Moves,
+        root: u32,
+        known: &[Unmovable],
+    ) -> Option<Unmovable> {
+        let about = without(moves, root, known);
         let Err(Failure::Refused(refusal)) = self.placement.why(about, None).await else {
             return None;
         };
@@ -202,24 +210,31 @@ impl Drainer {
         })
     }
 
-    /// A refusal names only one process. So this also asks about the branches beside the way to that.
+    /// A refusal names only one process, so this asks again without that. None of the result descends from another.
     async fn all_unmovable(&self, moves: &Moves, root: u32) -> Vec<Unmovable> {
-        let (mut found, mut branches) = (Vec::new(), vec![root]);
-        while let Some(top) = branches.pop().filter(|_| found.len() < MAX_FOUND) {
-            let Some(one) = self.first_unmovable(moves, top).await else {
-                continue;
+        let mut found = Vec::<Unmovable>::new();
+        for _ in 0..MAX_FOUND {
+            let next = self.first_unmovable(moves, root, &found).await;
+            // A module of netlink protocol 6 omits nothing.
+            let Some(one) = next.filter(|one| found.iter().all(|old| old.pid != one.pid)) else {
+                break;
             };
-            let (pid, way) = (one.pid, proc::ancestors(one.pid));
-            let is_beside = move |other: &u32| {
-                !way.contains(other)
-                    && proc::parent(*other).is_some_and(|up| up != pid && way.contains(&up))
-            };
-            let beside =
-                blocking(move || Vec::from_iter(proc::family(top).into_iter().filter(is_beside)));
-            branches.extend(beside.await.unwrap_or_default());
+            if one.pid == root {
+                return vec![one];
+            }
+            found.retain(|old| !proc::ancestors(old.pid).contains(&one.pid));
             found.push(one);
         }
         found
+    }
+}
+
+/// The question about a program in which these processes have ended.
+fn without(moves: &Moves, root: u32, ended: &[Unmovable]) -> About {
+    About {
+        for_good: true,
+        companions: Companions::omitting(ended.iter().map(|one| one.pid)),
+        ..moves.about(root)
     }
 }
 
@@ -229,10 +244,10 @@ fn foretell(program: Program, all: &[Unmovable], target: Option<NodeId>) -> Vec<
         return Vec::new();
     };
     let has_rest = first.pid != program.pid;
-    if let Some(node) = target.filter(|_| has_rest) {
+    if let Some(node) = target {
         let (pid, comm) = (program.pid, program.comm.escape_debug());
         let doubt = warns(format!(
-            "whether the rest of {pid} {comm} can move shows only then"
+            "what the rest of {pid} {comm} loses shows only then"
         ));
         let report = Drained {
             to: node.get().into(),

@@ -52,7 +52,7 @@ pub fn run(data: &[u8]) {
         let _ = (
             module.process(7).await,
             module.stats().await,
-            module.why((7, &[]), None, &[], &[]).await,
+            module.why((7, &[], &[]), None, &[], &[]).await,
         );
     });
 }

@@ -11,9 +11,12 @@ use crate::migration::sessions;
 use crate::process::{clocks, proc, ties};
 use crate::transport::messages::Companion;
 
-/// The first process of each.
+/// Maximum number of members that a question omits.
+pub const MAX_OMITTED: usize = 16;
+
+/// The first process of each, and the members that a question omits.
 #[derive(Clone, Copy, Debug)]
-pub struct Companions([u32; MAX_COMPANIONS]);
+pub struct Companions([u32; MAX_COMPANIONS], [u32; MAX_OMITTED]);
 
 impl Deref for Companions {
     type Target = [u32];
@@ -25,13 +28,27 @@ impl Deref for Companions {
 
 impl Companions {
     /// Those of a program that moves alone.
-    pub const NONE: Self = Self([0; MAX_COMPANIONS]);
+    pub const NONE: Self = Self([0; MAX_COMPANIONS], [0; MAX_OMITTED]);
 
     /// `None` if there are too many.
     pub fn new(pids: &[u32]) -> Option<Self> {
         let mut all = Self::NONE;
         all.0.get_mut(..pids.len())?.copy_from_slice(pids);
         Some(all)
+    }
+
+    /// For the question whether a program would move alone if the first of these members and their descendants had ended.
+    pub fn omitting(pids: impl Iterator<Item = u32>) -> Self {
+        let mut all = Self::NONE;
+        for (place, pid) in all.1.iter_mut().zip(pids) {
+            *place = pid;
+        }
+        all
+    }
+
+    /// These members.
+    pub fn omitted(&self) -> &[u32] {
+        self.1.split(|pid| *pid == 0).next().unwrap_or_default()
     }
 
     /// The first process of each program of the convoy that `first` leads.
@@ -41,9 +58,11 @@ impl Companions {
 
     /// All processes that move with `first`, beginning with that. Blocks.
     pub fn moving(&self, first: u32, leave_children: bool) -> Vec<u32> {
+        let omitted = BTreeSet::from_iter(self.omitted().iter().copied().flat_map(proc::family));
         let roots = self.roots(first).into_iter();
         roots
             .flat_map(|root| proc::moving(root, leave_children))
+            .filter(|pid| !omitted.contains(pid))
             .collect()
     }
 

@@ -67,7 +67,7 @@ impl Kmod {
     pub async fn forecast(
         &self,
         members: &[u32],
-        companions: &[u32],
+        (companions, omitted): (&[u32], &[u32]),
         to: NodeId,
         devices: &[Device],
         manner: &[Attr],
@@ -80,6 +80,7 @@ impl Kmod {
                 w.u32(Attr::Pid, members.first().copied().unwrap_or(0))?;
                 w.u32(Attr::Peer, to.get().into())?;
                 w.bytes(Attr::Companions, companions.as_bytes())?;
+                w.bytes(Attr::Omitted, omitted.as_bytes())?;
                 w.bytes(Attr::Members, members.as_bytes())?;
                 w.bytes(Attr::Devices, devices.as_bytes())
             })

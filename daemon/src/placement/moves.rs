@@ -216,7 +216,8 @@ impl Placement {
             (self.takes_files(about, to), Attr::TakesFiles),
         ];
         let manner = Vec::from_iter(manner.into_iter().filter(|m| m.0).map(|m| m.1));
-        let asked = module.why((about.pid, &about.companions), to, &manner, &devices);
+        let who = (about.pid, &*about.companions, about.companions.omitted());
+        let asked = module.why(who, to, &manner, &devices);
         let mut judged = asked.await.map_err(|e| failure(about.pid, e));
         if let Err(Failure::Refused(r)) = &mut judged
             && r.reason == Reason::SharedMapping
@@ -226,12 +227,7 @@ impl Placement {
             && is_local(r.text.as_bytes())
             && carry::is_possible(module, about.pid, None)
             && module
-                .why(
-                    (about.pid, &about.companions),
-                    to,
-                    &[Attr::ForGood, Attr::TakesFiles],
-                    &devices,
-                )
+                .why(who, to, &[Attr::ForGood, Attr::TakesFiles], &devices)
                 .await
                 .is_ok()
         {

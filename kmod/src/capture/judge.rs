@@ -20,7 +20,7 @@ use crate::sys::fs::own::Inode;
 use crate::sys::fs::ring::has_registered_rings;
 use crate::sys::mm::Memory;
 use crate::sys::prelude::*;
-use crate::sys::task::family::convoy;
+use crate::sys::task::family::{convoy, family};
 use crate::sys::task::machine;
 use crate::sys::task::{self, Facts, TaskRef};
 use crate::{files, image};
@@ -258,7 +258,7 @@ pub fn at_home(children: Children, home: bool) -> Children {
 /// that other nodes may have mounted, too. The files in memory with the inodes `converted` count as segments.
 pub(super) fn look_ahead(
     pid: u32,
-    companions: &[u32],
+    (companions, omitted): (&[u32], &[u32]),
     here: NodeId,
     children: Children,
     target: &Target,
@@ -267,10 +267,10 @@ pub(super) fn look_ahead(
 ) -> Judged<()> {
     let t = TaskRef::first_of(pid).ok_or(Refusal::new(Reason::Ending))?;
     if children == Children::Move && t.facts().children != 0 || !companions.is_empty() {
-        return look_at_family(pid, companions, here, target, devices, converted);
+        return look_at_family(pid, companions, omitted, here, target, devices, converted);
     }
     let own = own_files(&[(pid, &t)], target, devices, converted)?;
-    look(&t, pid, target, &own, converted)
+    look(&t, pid, target, &own, converted, false)
 }
 
 /// The files that only these processes use, which run.
@@ -294,14 +294,24 @@ pub(super) fn own_files(
     })
 }
 
-/// Checks the open files and the memory of a process.
-fn look(t: &TaskRef, pid: u32, target: &Target, own: &OwnFiles, converted: &[Inode]) -> Judged<()> {
+/// Checks the open files and the memory of a process. If its family `is_partial`, the omitted members hold its terminals, too.
+fn look(
+    t: &TaskRef,
+    pid: u32,
+    target: &Target,
+    own: &OwnFiles,
+    converted: &[Inode],
+    is_partial: bool,
+) -> Judged<()> {
     let names = own.names()?;
     // Only an image needs the right number.
     let find = |f: &Held| {
-        names
-            .find(f)
-            .or_else(|| (converted.contains(&f.inode()) || own.may_gain(f)).then_some(0))
+        names.find(f).or_else(|| {
+            (converted.contains(&f.inode())
+                || own.may_gain(f)
+                || is_partial && f.terminal_key().is_some())
+            .then_some(0)
+        })
     };
     files::check(t, target, &find)?;
     if pager::of_process(pid).is_some() {
@@ -316,13 +326,19 @@ fn look(t: &TaskRef, pid: u32, target: &Target, own: &OwnFiles, converted: &[Ino
 fn look_at_family(
     root: u32,
     companions: &[u32],
+    omitted: &[u32],
     here: NodeId,
     target: &Target,
     devices: &[Device],
     converted: &[Inode],
 ) -> Judged<()> {
     let mut members = KVec::new();
-    for m in &convoy(root, companions)? {
+    let mut all = convoy(root, companions)?;
+    for top in omitted {
+        let below = family(*top)?;
+        all.retain(|m| below.iter().all(|other| other.pid != m.pid));
+    }
+    for m in &all {
         if !m.is_alive() {
             continue;
         }
@@ -347,7 +363,7 @@ fn look_at_family(
     judge_tables(&processes)?;
     let own = own_files(&processes, target, devices, converted)?;
     for (pid, t) in &members {
-        match look(t, *pid, target, &own, converted) {
+        match look(t, *pid, target, &own, converted, !omitted.is_empty()) {
             Err(r) if *pid == root => return Err(r),
             // It is not there any more when the family moves.
             Err(r) if r.reason == Reason::Ending => {}

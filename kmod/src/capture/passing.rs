@@ -56,7 +56,7 @@ pub(super) fn look_past_exits(of: &Move<'_>) -> Judged<()> {
     let look = |own: &[Inode]| {
         look_ahead(
             of.pid,
-            of.companions,
+            (of.companions, of.omitted),
             of.here,
             of.children,
             of.target,

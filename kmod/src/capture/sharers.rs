@@ -39,6 +39,8 @@ pub struct Move<'a> {
     pub pid: u32,
     /// The roots of other families that move with it.
     pub companions: &'a [u32],
+    /// In a question: members that are not judged, nor are their descendants.
+    pub omitted: &'a [u32],
     /// This node.
     pub here: NodeId,
     /// What happens to its children.
@@ -308,7 +310,7 @@ impl Sharers {
         }
         look_ahead(
             of.pid,
-            of.companions,
+            (of.companions, of.omitted),
             of.here,
             of.children,
             of.target,

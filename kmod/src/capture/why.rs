@@ -25,6 +25,7 @@ use kernel::rbtree::RBTree;
 pub fn why(
     pid: u32,
     companions: &[u32],
+    omitted: &[u32],
     target: &Target,
     children: Children,
     devices: &[Device],
@@ -32,6 +33,7 @@ pub fn why(
     let of = Move {
         pid,
         companions,
+        omitted,
         here: link::me().ok_or(ENOTCONN)?,
         children,
         target,

@@ -96,6 +96,7 @@ pub fn migrate(
     let of = Move {
         pid,
         companions: &companions,
+        omitted: &[],
         here,
         children,
         target: &target,

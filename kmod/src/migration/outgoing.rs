@@ -117,6 +117,7 @@ impl Leaving {
         Move {
             pid: self.process.pid,
             companions: &self.companions,
+            omitted: &[],
             here: self.here,
             children: self.children,
             target: &self.there,

@@ -216,6 +216,8 @@ pub enum Attr {
     /// Array of triples of `u32`, for the sessions that have got a terminal when they arrived: the PID of the leader, the owner of
     /// the terminal, and 1 if it is kept. Root gets those of all users. What exceeds [`MAX_VALUE_BYTES`] is left out.
     Terminals = 111,
+    /// Array of `u32`. In [`Cmd::Why`]: members that would be ended before the move, with their descendants.
+    Omitted = 112,
     /// Array of [`FileId`]. In [`Cmd::Migrate`]: files that the target cannot open by their paths, and listening sockets that it
     /// cannot bind. They stay open here.
     Forwarded = 60,

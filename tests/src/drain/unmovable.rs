@@ -44,6 +44,18 @@ pub(super) fn in_tmux(cluster: &Cluster) -> Result<()> {
     ];
     must_say(cluster, "drain n1 --dry-run", 0, &advice)?;
     must_say(cluster, "drain n1", 1, &["tmux: server stays"])?;
+    as_user(cluster, N1, "touch /tmp/taken")?;
+    cluster.sh(N2, "touch /tmp/taken")?;
+    for (flag, status) in [("--dry-run", 0), ("", 1)] {
+        let words = format!("drain n1 --end-unmovable {flag}");
+        must_say(
+            cluster,
+            &words,
+            status,
+            &["nothing is ended", "n2 cannot take /tmp/taken"],
+        )?;
+    }
+    cluster.on_all(&[N1, N2], |on| cluster.sh(on, "rm /tmp/taken"))?;
     for (flag, ends, moves) in [
         ("--dry-run", "would end", "would move"),
         ("", "has ended", "moved"),

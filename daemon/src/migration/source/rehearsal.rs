@@ -177,7 +177,13 @@ impl OutgoingMigrations {
         let (pids, manner) = (order.processes().await, order.manner());
         let forecast = self
             .module
-            .forecast(&pids, &order.companions, order.to, &devices, &manner)
+            .forecast(
+                &pids,
+                (&order.companions, order.companions.omitted()),
+                order.to,
+                &devices,
+                &manner,
+            )
             .await;
         let forecast = forecast.map_err(|e| failure(order.pid, e))?;
         let note = note_on_copies(&ids, &request.files, &answer.equal);

@@ -78,7 +78,7 @@ fn questions_that_the_module_does_not_answer_hold_up_no_link() {
     for _ in 0..32 {
         let module = module.clone();
         one._runtime
-            .spawn(async move { module.why((pid, &[]), None, &[], &[]).await });
+            .spawn(async move { module.why((pid, &[], &[]), None, &[], &[]).await });
     }
     thread::sleep(Duration::from_millis(200));
     let begun = Instant::now();
