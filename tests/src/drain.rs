@@ -86,6 +86,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-temporary-sockets", temporary::sockets),
         Test::new("drain-temporary-obstacles", temporary::obstacles),
         Test::new("drain-temporary-inconspicuous", temporary::inconspicuous),
+        Test::new("drain-temporary-way-back", temporary::way_back),
         Test::new("drain-temporary-two-homes", temporary::two_homes),
         Test::new("drain-temporary-many", temporary::many),
         Test::new("drain-temporary-target-dies", temporary::target_dies),

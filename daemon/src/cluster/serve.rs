@@ -58,7 +58,14 @@ impl Cluster {
         }
         let (placement, drainer) = (&self.placement, &self.drainer);
         let answer = match request {
-            Request::Prepare(p) => return placement.prepare_for(from, p, replies).await,
+            Request::Prepare(p) => {
+                if let Some(home) = crate::transport::messages::node(p.home)
+                    && home != self.node.own()
+                {
+                    carry::incoming::expect_guest(p.pid, home, p.fsuid, p.fsgid);
+                }
+                return placement.prepare_for(from, p, replies).await;
+            }
             Request::Cancel(c) => {
                 placement.incoming.cancel(from, c.token).await;
                 Ok(Answer::Done(Done {}))

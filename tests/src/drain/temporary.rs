@@ -265,3 +265,39 @@ pub(super) fn two_homes(cluster: &Cluster) -> Result<()> {
     end_jobs(cluster)?;
     clear(cluster)
 }
+
+/// What the way back must not lose: the file of a guest that came before the drain, reserved space, the news of a deletion, what
+/// is not on the disk yet, and copies that a program of the host may know.
+pub(super) fn way_back(cluster: &Cluster) -> Result<()> {
+    // cachestat(2) counts the dirty pages.
+    const LOOK: &str = r#"cd /var/tmp; python3 -Sc 'import ctypes, os
+pages = (ctypes.c_long * 5)()
+print(ctypes.CDLL(None).syscall(451, os.open("late", 0), bytes(16), pages, 0), pages[1], end=" ")'
+echo $(cat early late; du -k /tmp/room)"#;
+    clear(cluster)?;
+    cluster.sh(N1, "ssictl node cordon n3")?;
+    let early = job(cluster, "", "")?;
+    must_say(cluster, &format!("migrate {early} --to n2"), 0, &[])?;
+    as_user(cluster, N2, "echo early >/var/tmp/early; sleep 2")?;
+    as_user(
+        cluster,
+        N1,
+        "fallocate -l 1M /tmp/room; echo 1 >/tmp/deleted",
+    )?;
+    job(cluster, "", "")?;
+    must_say(cluster, "drain n1", 0, &["moved to n2"])?;
+    job_on(cluster, N2, "", "")?;
+    as_user(cluster, N1, "rm /tmp/room; echo 2 >/tmp/deleted")?;
+    as_user(cluster, N2, "rm /tmp/deleted; echo late >/var/tmp/late")?;
+    let said = cluster.sh(N1, "ssictl node uncordon n1 --bring-back 2>&1")?;
+    let (home, host) = (as_user(cluster, N1, LOOK)?, cluster.sh(N2, HIS_FILES)?);
+    ensure!(
+        home == "0 0 early late 1024 /tmp/room"
+            && host.contains("/tmp/room")
+            && said.contains("/tmp/deleted (it was deleted, but n1"),
+        "n1 has {home:?} and n2 {host:?} after: {said}"
+    );
+    cluster.sh(N1, "ssictl node uncordon n3")?;
+    end_jobs(cluster)?;
+    clear(cluster)
+}

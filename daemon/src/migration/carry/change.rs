@@ -2,15 +2,15 @@
 
 //! Creates, completes and removes single files, with the rights of the calling thread.
 
-use std::fs::{self, DirBuilder, Permissions};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt, chown, symlink};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
 use rustix::fs::{
-    AtFlags, CWD, FileType, Mode, Timespec, Timestamps, UTIME_OMIT, XattrFlags, linkat, mknodat,
-    removexattr, setxattr, utimensat,
+    AtFlags, CWD, FallocateFlags, FileType, Mode, Timespec, Timestamps, UTIME_OMIT, XattrFlags,
+    fallocate, linkat, mknodat, removexattr, setxattr, utimensat,
 };
 
 use super::places::{Found, Places, checked};
@@ -63,6 +63,17 @@ pub(super) fn set_modified(file: &Found, ns: i64) -> io::Result<()> {
         last_modification: time(ns.div_euclid(1_000_000_000), ns.rem_euclid(1_000_000_000)),
     };
     Ok(utimensat(CWD, file.path(), &times, AtFlags::empty())?)
+}
+
+/// Allocates what was not written, unless the original has holes.
+pub(super) fn reserve(file: &File, offer: &Offer) -> io::Result<()> {
+    if offer.space < offer.size || offer.space <= file.metadata()?.blocks() * 512 {
+        return Ok(());
+    }
+    match fallocate(file, FallocateFlags::KEEP_SIZE, 0, offer.space) {
+        Err(rustix::io::Errno::NOTSUP) => Ok(()),
+        done => Ok(done?),
+    }
 }
 
 /// Gives a file the group, attributes, permissions and time of an offer.

@@ -12,15 +12,36 @@ use unum_api::failure::Failure;
 use super::receive::{LOCAL_FILE, Receiver};
 use super::usage::Usage;
 use super::users::{Arriving, IDLE, UserFiles, places_of};
+use super::versions::now_s;
 use crate::base::accounts;
 use crate::migration::logins;
 use crate::migration::plan::capacity::must_hold_files;
 use crate::migration::target::IncomingMigrations;
+use crate::process::proc;
 use crate::process::programs::is_person;
 use crate::sys::FileUser;
 use crate::this_node::blocking;
 use crate::transport::messages;
 use crate::transport::messages::carry::{Carried, Carry, Receipt};
+
+/// A guest from `home` comes, with or without files. What its user makes here from now on goes home with his programs.
+pub fn expect_guest(pid: u32, home: NodeId, uid: u32, gid: u32) {
+    if !is_person(uid) {
+        return;
+    }
+    let (files, since_s, groups) = (UserFiles::of(uid), now_s(), Vec::new());
+    let user = FileUser { uid, gid, groups };
+    tokio::task::spawn_blocking(move || {
+        let is_alone =
+            !proc::all().any(|other| home.allocates(other) && proc::uids(other).contains(&uid));
+        files.with_store(&user, true, |store| {
+            store
+                .journal
+                .arrives(pid, home.get().into(), since_s, is_alone);
+            Ok(())
+        })
+    });
+}
 
 /// Takes one step on the node `own`.
 ///
@@ -39,6 +60,11 @@ pub async fn serve(
     let home = messages::node(step.home).filter(|_| is_person(uid) && is_owner);
     let home =
         home.ok_or_else(|| Failure::declined(LOCAL_FILE, "only the files of persons are copied"))?;
+    if step.syncs {
+        let synced = blocking(move || places_of(uid).sync()).await?;
+        synced.map_err(|e| Failure::declined(LOCAL_FILE, e.to_string()))?;
+        return Ok(Carried::default());
+    }
     if !step.undoes {
         incoming.may_come(home, &[uid])?;
     }

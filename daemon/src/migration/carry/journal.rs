@@ -20,6 +20,8 @@ use crate::process::proc;
 /// Versions that are kept of one file. The first ones are those that its home may still have.
 const MAX_PAST: usize = 64;
 const FIRST_KEPT: usize = 16;
+/// Guests whose arrival is remembered.
+const MAX_GUESTS: usize = 1024;
 /// Moves that follow each other within this time count as parts of one drain.
 const RECENT_S: i64 = 15 * 60;
 
@@ -84,6 +86,8 @@ struct StoredJournal {
     histories: Vec<History>,
     #[prost(btree_map = "uint32, int64", tag = "3")]
     guests_since_s: BTreeMap<u32, i64>,
+    #[prost(btree_map = "uint32, int64", tag = "4")]
+    arrived_s: BTreeMap<u32, i64>,
 }
 
 #[derive(Debug, Default)]
@@ -91,6 +95,8 @@ pub(super) struct Journal {
     pub(super) paths: BTreeMap<PathBuf, History>,
     /// By home: when its first guest came.
     pub(super) guests_since_s: BTreeMap<u32, i64>,
+    /// By PID: when a guest first came. A drain may fetch it home, and send it here again.
+    pub(super) arrived_s: BTreeMap<u32, i64>,
 }
 
 impl Journal {
@@ -106,6 +112,7 @@ impl Journal {
                 .zip(stored.histories)
                 .collect(),
             guests_since_s: stored.guests_since_s,
+            arrived_s: stored.arrived_s,
         }
     }
 
@@ -114,6 +121,7 @@ impl Journal {
             paths: self.paths.keys().map(|path| bytes(path)).collect(),
             histories: self.paths.values().cloned().collect(),
             guests_since_s: self.guests_since_s.clone(),
+            arrived_s: self.arrived_s.clone(),
         };
         DirBuilder::new()
             .mode(0o700)
@@ -122,6 +130,18 @@ impl Journal {
         let new = file.with_extension("new");
         fs::write(&new, stored.encode_to_vec())?;
         fs::rename(new, file)
+    }
+
+    /// A guest comes at `time_s`. If it `is_alone`, the earlier ones from its home do not count any more.
+    pub(super) fn arrives(&mut self, pid: u32, home: u32, time_s: i64, is_alone: bool) {
+        let first_s = *self.arrived_s.entry(pid).or_insert(time_s);
+        let since_s = self.guests_since_s.entry(home).or_insert(first_s);
+        if is_alone || first_s < *since_s {
+            *since_s = first_s;
+        }
+        if self.arrived_s.len() > MAX_GUESTS {
+            self.arrived_s.pop_first();
+        }
     }
 
     pub(super) fn of(&mut self, path: &Path) -> &mut History {

@@ -153,6 +153,7 @@ impl Luggage {
             chunks,
             ends,
             undoes,
+            syncs,
             ..
         } = step;
         let (count, until) = (offers.len() + chunks.len(), Instant::now() + PASS_IN);
@@ -161,6 +162,7 @@ impl Luggage {
             chunks,
             ends,
             undoes,
+            syncs,
             ..self.head.clone()
         });
         while Instant::now() < until {
@@ -267,12 +269,19 @@ impl Luggage {
 
     /// The processes run at the target.
     pub async fn commit(self: &Arc<Self>) {
+        let sync = Carry {
+            syncs: true,
+            ..Carry::default()
+        };
+        let brings_home =
+            self.head.home == u32::from(self.target.node.get()) && !locked(&self.outcome).is_empty;
+        let is_safe_at_home = brings_home && self.ask(sync).await.is_ok();
         let this = Arc::clone(self);
         let note = move || {
             let sender = locked(&this.sender);
             this.files
                 .with_store(&this.user, !sender.is_empty(), |store| {
-                    sender.commit(store);
+                    sender.commit(store, is_safe_at_home);
                     Ok(())
                 })
         };

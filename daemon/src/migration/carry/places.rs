@@ -153,6 +153,14 @@ impl Places {
         (!is_of_session && !first.as_bytes().starts_with(b"krb5cc")).then_some(place)
     }
 
+    /// Waits until their disks have all that was written.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        for place in self.all.iter().filter(|place| !place.is_in_memory) {
+            rustix::fs::syncfs(File::open(place.top.path())?)?;
+        }
+        Ok(())
+    }
+
     /// The directory of a path, and its last name.
     pub(super) fn parent<'a>(&self, path: &'a Path) -> io::Result<(Found, &'a OsStr)> {
         let parts = self.of(path).and_then(|place| {

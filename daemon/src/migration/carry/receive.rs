@@ -228,9 +228,8 @@ impl Receiver {
             // A socket that was bound in a directory has changed its version.
             let is_known = is_ancestor || found.stat.is_dir();
             if is_known
-                && !self.is_dry
                 && !self.usage.uses(path, id)
-                && change::remove(&self.places, path).is_ok()
+                && (self.is_dry || change::remove(&self.places, path).is_ok())
             {
                 return only(Holding::Same);
             }
@@ -392,7 +391,9 @@ impl Receiver {
             .set_len(offer.size)
             .and_then(|()| file.write_all_at(&chunk.data, chunk.offset));
         if chunk.completes {
-            written = written.and_then(|()| change::complete(&found, &offer));
+            written = written
+                .and_then(|()| change::reserve(&file, &offer))
+                .and_then(|()| change::complete(&found, &offer));
             if written.is_ok() {
                 self.note(store, path, &offer, found.stat.ino());
                 return Ok(receipt(Holding::Same, found.stat.ino()));

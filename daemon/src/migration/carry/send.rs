@@ -344,8 +344,16 @@ impl Sender {
                     || matches!(self.holding(above), Holding::Same | Holding::Newer)
             })
         };
-        self.files.keys().filter(is_first).filter_map(|path| {
+        // On the way out, an earlier program has made a newer file there.
+        let undeleted = self.answers.iter().filter(|(_, (version, got))| {
+            self.to == self.home && *version == 0 && got.holding() == Holding::Other
+        });
+        let all = self.files.keys().chain(undeleted.map(|answer| answer.0));
+        all.filter(is_first).filter_map(|path| {
             let why = match self.holding(path) {
+                Holding::Other if !self.files.contains_key(path) => {
+                    format!("it was deleted, but {} keeps its own", self.to)
+                }
                 Holding::Other => format!("{} has another one", self.to),
                 Holding::Impossible => format!("its owner cannot create it on {}", self.to),
                 Holding::Same | Holding::Newer | Holding::Wanted => return None,
@@ -376,13 +384,13 @@ impl Sender {
         stays.chain(torn).chain(databases)
     }
 
-    /// The program has moved.
-    pub(super) fn commit(&self, store: &mut Store) {
+    /// The program has moved. Only a file that `is_safe_at_home`, on the disk, may be removed here.
+    pub(super) fn commit(&self, store: &mut Store, is_safe_at_home: bool) {
         for (path, file) in &self.files {
             if matches!(self.holding(path), Holding::Same | Holding::Newer) {
                 let history = store.journal.of(path);
                 history.delivered_s = history.sent_s;
-                history.returned = (self.to == self.home).then_some(file.offer.version);
+                history.returned = is_safe_at_home.then_some(file.offer.version);
             }
         }
     }

@@ -4,6 +4,8 @@
 
 use std::path::Path;
 
+use ssi::proto::id::NodeId;
+
 use super::change;
 use super::journal::Journal;
 use super::places::Places;
@@ -45,7 +47,7 @@ impl Store {
     }
 
     /// The user's last guest from `home` has returned there: removes the copies that have gone back, and that no other guest
-    /// has brought. If he `is_gone` from this node, so do the files that were added to copied directories.
+    /// has brought, with the files that were added to them. Unless he `is_gone` from this node, a program may know them by name.
     pub(super) fn tidy(&mut self, places: &Places, usage: &Usage, home: u32, is_gone: bool) {
         let all = &self.journal.paths;
         let is_copy = |path: &Path| {
@@ -55,13 +57,16 @@ impl Store {
         let spare = all
             .iter()
             .rev()
-            .filter(|(path, _)| is_copy(path) || is_gone && path.ancestors().any(is_copy));
+            .filter(|(path, _)| is_gone && path.ancestors().any(is_copy));
         let spare = Vec::from_iter(spare.map(|(path, h)| (path.clone(), h.returned)));
         self.versions = Versions::default();
         for (path, version) in spare {
             self.discard(places, usage, &path, version);
         }
         self.journal.guests_since_s.remove(&home);
+        self.journal.arrived_s.retain(|pid, _| {
+            NodeId::of_pid(*pid).is_some_and(|node| u32::from(node.get()) != home)
+        });
         for history in self.journal.paths.values_mut() {
             if history.came_from.contains(&home) || history.returned.is_some() {
                 // To delete what is left here means nothing for the files at home.

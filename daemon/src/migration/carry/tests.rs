@@ -117,7 +117,7 @@ impl Machine {
             })
         })?;
         if !is_dry {
-            sender.commit(&mut self.store);
+            sender.commit(&mut self.store, to.id.get() == 1);
         }
         Ok((sent, sender.losses().chain(sender.declined()).collect()))
     }

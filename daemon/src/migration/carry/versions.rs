@@ -192,6 +192,10 @@ impl Versions {
         offer.space = filled
             .map(|((_, length), _)| length.next_multiple_of(4096) as u64)
             .sum();
+        let allocated = file.stat.blocks() * 512;
+        if file.stat.is_file() && allocated >= offer.size {
+            offer.space = offer.space.max(allocated);
+        }
         Ok((offer, sums))
     }
 }

@@ -40,6 +40,9 @@ pub struct Carry {
     /// Whether the move has failed, so that the target removes what it has created.
     #[prost(bool, tag = "11")]
     pub undoes: bool,
+    /// Whether the target only writes its copies to its disks.
+    #[prost(bool, tag = "12")]
+    pub syncs: bool,
 }
 
 /// A file, directory, symbolic link or FIFO.
@@ -78,7 +81,7 @@ pub struct Offer {
     /// Whether the program has it open, mapped or watched, or works in it.
     #[prost(bool, tag = "11")]
     pub is_used: bool,
-    /// The space that its copy needs.
+    /// The space that its copy needs. If that is at least its length, the target allocates all of it.
     #[prost(uint64, tag = "12")]
     pub space: u64,
 }
