@@ -89,6 +89,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-temporary-way-back", temporary::way_back),
         Test::new("drain-temporary-two-homes", temporary::two_homes),
         Test::new("drain-temporary-many", temporary::many),
+        Test::new("drain-temporary-too-many", temporary::too_many),
         Test::new("drain-temporary-target-dies", temporary::target_dies),
         Test::new("unshare-kept", unshare::kept),
         Test::new("unshare-mounts", unshare::mounts),

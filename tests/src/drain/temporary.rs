@@ -166,6 +166,38 @@ pub(super) fn many(cluster: &Cluster) -> Result<()> {
     clear(cluster)
 }
 
+/// A fast machine moves 100,000 files, and a slow one refuses before it copies any. The dry run tells which.
+pub(super) fn too_many(cluster: &Cluster) -> Result<()> {
+    const REFUSAL: &str = "more temporary files than can be compared";
+    let on_both = |line: &str| cluster.on_all(&[N1, N2], |on| cluster.sh(on, line));
+    clear(cluster)?;
+    // A tmpfs of so small a machine has too few inodes by default.
+    on_both("mount -t tmpfs -o nr_inodes=200k many /var/tmp")?;
+    for part in 0..5 {
+        let make = "python3 -Sc 'import os\nfor n in range(20000): os.mknod(str(n))'";
+        as_user(
+            cluster,
+            N1,
+            &format!("mkdir /var/tmp/{part} && cd /var/tmp/{part} && {make}"),
+        )?;
+    }
+    let pid = job(cluster, "", "")?;
+    cluster.sh(N1, "ssictl node cordon n3")?;
+    let dry = cluster.ssictl_within(N1, &["drain", "n1", "--dry-run"], super::SHUT_DOWN)?;
+    let (status, said, host, count) =
+        match (dry.text().contains(REFUSAL), dry.errors().contains(REFUSAL)) {
+            (false, false) => (0, SAFE, N2, "100000"),
+            _ => (1, REFUSAL, N1, "0"),
+        };
+    must_say(cluster, "drain n1", status, &[said])?;
+    cluster.sh(host, &format!("grep -x job /proc/{pid}/comm"))?;
+    let found = cluster.sh(N2, "find /var/tmp -type f | wc -l")?;
+    ensure!(found == count, "n2 has {found} files");
+    on_both("umount -l /var/tmp")?;
+    cluster.sh(N1, "ssictl node uncordon n3")?;
+    end_jobs(cluster)
+}
+
 /// The target loses power while it gets the files. The program goes to the other node.
 pub(super) fn target_dies(cluster: &Cluster) -> Result<()> {
     clear(cluster)?;

@@ -223,8 +223,7 @@ impl Luggage {
         };
         for _ in 0..ATTEMPTS {
             self.files.with_store(&self.user, false, |store| {
-                sender.list(store, &places, &own, &others);
-                Ok(())
+                sender.list(store, &places, &own, &others)
             })?;
             as_user(&self.user, || sender.send(&places, ask))?;
             if !stand_still || !sender.is_torn() {

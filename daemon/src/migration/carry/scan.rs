@@ -7,9 +7,10 @@ use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::{DirEntryExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::places::{Id, Place, Places};
-use super::versions::{INCOMPLETE_NS, MAX_BYTES, MAX_FILES, modified_ns};
+use super::versions::{INCOMPLETE_NS, MAX_BYTES, MAX_FILES, modified_ns, worked};
 
 /// Maximum number of names that are examined, those of other users included.
 const MAX_EXAMINED: usize = 4 * MAX_FILES;
@@ -27,12 +28,21 @@ pub(super) struct Scan {
     pub(super) passed: BTreeSet<PathBuf>,
     examined: usize,
     named_bytes: usize,
+    /// The processor time of the thread at which it gives up.
+    until: Option<Duration>,
 }
 
 impl Scan {
     /// The module moves the files in `/dev/shm` that are mapped for writing, and binds sockets again.
-    pub(super) fn of(places: &Places, is_shared: &dyn Fn(Id) -> bool) -> Self {
-        let mut scan = Self::default();
+    pub(super) fn of(
+        places: &Places,
+        is_shared: &dyn Fn(Id) -> bool,
+        until: Option<Duration>,
+    ) -> Self {
+        let mut scan = Self {
+            until,
+            ..Self::default()
+        };
         for place in &places.all {
             let is_memory = |ino| place.path == Path::new("/dev/shm") && is_shared(place.id(ino));
             match scan.names(&place.top.path(), &place.path, &is_memory) {
@@ -57,6 +67,11 @@ impl Scan {
             );
         }
         scan
+    }
+
+    /// Whether its time is over, of which `spared` does not count. It may be incomplete then.
+    pub(super) fn is_late(&self, spared: Duration) -> bool {
+        self.until.is_some_and(|until| worked() > until + spared)
     }
 
     pub(super) fn leave(&mut self, path: &Path, why: impl ToString) {
@@ -96,6 +111,9 @@ impl Scan {
         }
         let (mut todo, mut tree) = (vec![top.to_owned()], Vec::new());
         while let Some(path) = todo.pop() {
+            if self.is_late(Duration::ZERO) {
+                return;
+            }
             if self.files.len() + tree.len() + todo.len() >= MAX_FILES {
                 return self.leave(top, format!("only {MAX_FILES} files go along"));
             }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::ErrorKind;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use prost::Message;
 use ssi::proto::id::NodeId;
@@ -13,15 +14,18 @@ use unum_api::failure::Failure;
 
 use super::journal::is_recent;
 use super::places::{Id, Places, bytes};
+use super::receive::LOCAL_FILE;
 use super::scan::Scan;
 use super::store::Store;
 use super::usage::Usage;
-use super::versions::{CHUNK_BYTES, Sums, chunks, now_s, sum};
+use super::versions::{CHUNK_BYTES, Sums, chunks, now_s, sum, worked};
 use crate::process::proc;
 use crate::transport::messages::carry::{Carry, Chunk, Holding, Offer, Receipt};
 
 /// Maximum number of offers or chunks in one step.
 const MAX_IN_STEP: usize = 512;
+/// Most processor time for that work of the first pass which the pause repeats. It leaves a quarter of the pause for the rest.
+const LIST_IN: Duration = Duration::from_secs(15);
 const SQLITE_HEADER: &[u8; 16] = b"SQLite format 3\0";
 
 /// Has the target take a step. Returns a receipt for each offer and chunk.
@@ -65,11 +69,21 @@ impl Sender {
     }
 
     /// Begins a pass: finds what goes. `own` is what the program uses, and `others` what the user's other processes do.
-    pub(super) fn list(&mut self, store: &mut Store, places: &Places, own: &Usage, others: &Usage) {
-        self.scan = Scan::of(places, &|id| {
-            own.shared.contains(&id) || others.shared.contains(&id)
-        });
+    pub(super) fn list(
+        &mut self,
+        store: &mut Store,
+        places: &Places,
+        own: &Usage,
+        others: &Usage,
+    ) -> Result<(), Failure> {
+        let until = self.answers.is_empty().then(|| worked() + LIST_IN);
+        self.scan = Scan::of(
+            places,
+            &|id| own.shared.contains(&id) || others.shared.contains(&id),
+            until,
+        );
         store.versions.begin(&own.storable | &others.storable);
+        self.must_have_time(store)?;
         self.list_deleted(store, places);
         let (home, is_return) = (u32::from(self.home.get()), self.to == self.home);
         let since_s = store
@@ -89,6 +103,7 @@ impl Sender {
         self.files.clear();
         self.databases.clear();
         for (path, (id, stat)) in std::mem::take(&mut self.scan.files).into_iter().rev() {
+            self.must_have_time(store)?;
             let is_used = own.uses(&path, id);
             // The host has files of its own, which a guest does not know.
             let is_of_host = since_s.is_some_and(|since| stat.ctime() < since - 1)
@@ -151,6 +166,15 @@ impl Sender {
                     },
                 );
             }
+        }
+        Ok(())
+    }
+
+    fn must_have_time(&self, store: &Store) -> Result<(), Failure> {
+        let why = "its user has more temporary files than can be compared while it stands still: remove some, or put them into /home";
+        match self.scan.is_late(store.versions.spared) {
+            true => Err(Failure::declined(LOCAL_FILE, why)),
+            false => Ok(()),
         }
     }
 

@@ -102,7 +102,7 @@ impl Machine {
         let (mut sender, mut sent) = (Sender::new(to.id, NodeId::new(1).unwrap(), is_dry), 0);
         let places = self.places();
         as_user(&user(), || {
-            sender.list(&mut self.store, &places, &self.usage, &Usage::default());
+            sender.list(&mut self.store, &places, &self.usage, &Usage::default())?;
             sender.send(&places, &mut |step| {
                 assert!(step.encoded_len() < MAX_MESSAGE_BYTES);
                 sent += step

@@ -8,10 +8,11 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use nix::time::{ClockId, clock_gettime};
 use prost::Message;
 use rustix::fs::{SeekFrom, getxattr, listxattr, seek};
 use rustix::io::Errno;
@@ -37,6 +38,11 @@ const SETTLED_S: i64 = 60;
 pub(super) fn now_s() -> i64 {
     let passed = SystemTime::UNIX_EPOCH.elapsed();
     passed.map_or(0, |passed| passed.as_secs().cast_signed())
+}
+
+/// The processor time of this thread. A cold cache or a busy machine does not add to it.
+pub(super) fn worked() -> Duration {
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)
 }
 
 /// A hash, which is 0 for zeros.
@@ -131,6 +137,8 @@ pub(super) struct Versions {
     closes: Closes,
     storable: HashSet<u64>,
     began_s: i64,
+    /// The processor time that this pass has spent on files which the next one need not read.
+    pub(super) spared: Duration,
 }
 
 impl Versions {
@@ -141,6 +149,7 @@ impl Versions {
         }
         self.known.retain(|id, _| !storable.contains(&id.2));
         (self.storable, self.began_s) = (storable, now_s());
+        self.spared = Duration::ZERO;
     }
 
     fn sums(&mut self, file: &Found, id: Id) -> io::Result<Sums> {
@@ -155,8 +164,10 @@ impl Versions {
         let is_kept = !self.storable.contains(&id.2)
             && self.known.len() < 2 * MAX_FILES
             && (has_true_stamp || is_large && self.closes.watch(file, id));
+        let before = is_kept.then(worked);
         let sums = read_sums(file)?;
-        if is_kept {
+        if let Some(before) = before {
+            self.spared += worked().saturating_sub(before);
             self.known
                 .insert(id, (stamp(&file.stat), Arc::clone(&sums)));
         }
