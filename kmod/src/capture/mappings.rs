@@ -31,6 +31,10 @@ pub(super) fn mappings(memory: &Memory, own: &OwnFiles) -> Judged<(KVVec<Vma>, K
     for v in &mut vmas {
         let mine = files.get(&v.file_key).copied().unwrap_or(0);
         v.file_vmas = own.references(v).unwrap_or(mine);
+        // A file in /dev/shm that the target opens by its path is no memory of the processes.
+        if v.file_refs != 0 && v.writers == 0 && v.flags & VM_MAYSHARE != 0 && own.is_path(v) {
+            v.file_refs = 0;
+        }
     }
     Ok((vmas, paths))
 }

@@ -81,6 +81,23 @@ def locked():
     return mapped(fcntl.LOCK_EX)
 
 
+def shown():
+    """Like `numpy.load(mmap_mode="r")`, it maps files in /dev/shm that it only reads. One stays open."""
+    kept, closed = (Path(f"/dev/shm/{name}-{os.getpid()}") for name in ("kept", "closed"))
+    addresses = {}
+    for path in kept, closed:
+        path.write_bytes(b"\1")
+        fd = os.open(path, os.O_RDONLY)
+        addresses[path] = libc.mmap(None, 1, mmap.PROT_READ, mmap.MAP_SHARED, fd, None)
+    os.close(fd)
+    for n in range(1, 99):
+        yield
+        for path, address in addresses.items():
+            assert ctypes.string_at(address, 1)[0] == n, path
+            path.write_bytes(bytes([n + 1]))
+            assert ctypes.string_at(address, 1)[0] == n + 1, path
+
+
 def watched():
     """Like `tail -F`, it watches a file and its directory."""
     fd, name = tempfile.mkstemp()

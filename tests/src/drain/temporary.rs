@@ -17,7 +17,7 @@ const HIS_FILES: &str = "find /tmp /var/tmp /dev/shm -mindepth 1 -user user";
 pub(super) fn files(cluster: &Cluster) -> Result<()> {
     there_and_back(
         cluster,
-        &["remembered opened locked", "directory watched mapped"],
+        &["remembered opened locked shown", "directory watched mapped"],
     )
 }
 

@@ -2,6 +2,7 @@
 
 //! Local files of the user that ssid has copied to the target. That opens them by their paths, like the files of a file server.
 
+use super::super::flags::VM_MAYSHARE;
 use super::{OwnFiles, Together};
 use crate::files::own::watcher_state;
 use crate::image::{OwnKind, PathState};
@@ -9,6 +10,7 @@ use crate::proto::file::MAX_PATH_BYTES;
 use crate::proto::local_files::{is_local, CarriedFile};
 use crate::sys::fs::file::Held;
 use crate::sys::fs::own::Own;
+use crate::sys::mm::{Memory, Vma};
 use crate::sys::prelude::*;
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -49,6 +51,15 @@ impl Together<'_> {
         let named = file.look(None, &mut path);
         named.is_ok_and(|(_, n)| path.get(..n).is_some_and(is_local))
             && file.own().owner == self.user()
+    }
+
+    /// Whether a shared mapping shows a copied file in `/dev/shm` to which no mapping can write. That is a file like any other.
+    pub(super) fn carries_shown(&self, v: &Vma, memory: &Memory) -> bool {
+        let is_copied = |file: Held| file.has_shared_name() && self.carries(&file);
+        v.file_refs != 0
+            && v.writers == 0
+            && v.flags & VM_MAYSHARE != 0
+            && memory.file_at(v.start).is_some_and(is_copied)
     }
 
     /// The state of an inotify file that watches these file systems, if the target has all its files or copies of them.

@@ -426,8 +426,11 @@ impl OwnFiles {
         nameless: &mut RBTree<u64, Shared>,
     ) -> Result<KVVec<Held>> {
         let mut files = KVVec::new();
-        let (vmas, _) = memory.vmas()?;
-        for v in vmas.iter().filter(|v| v.file_key != 0) {
+        let (mut vmas, _) = memory.vmas()?;
+        for v in vmas.iter_mut().filter(|v| v.file_key != 0) {
+            if together.carries_shown(v, memory) {
+                v.file_refs = 0;
+            }
             add(&mut self.known, v.file_key, v.file_vmas)?;
             self.large.note(v)?;
             if let Some(file) = self.mapped.note(v, memory, together)? {
