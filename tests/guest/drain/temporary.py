@@ -150,7 +150,9 @@ def served():
 
     context = get_context("forkserver")
     lock, counter = context.Lock(), context.RawValue("l", 0)
+    pool = context.Pool(1)
     for n in range(1, 99):
+        assert pool.apply(abs, (-n,)) == n
         worker = context.Process(target=add, args=(lock, counter))
         worker.start()
         worker.join()
