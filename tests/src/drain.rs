@@ -64,6 +64,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-reboot", reboot),
         Test::new("drain-attach", attach::login),
         Test::new("drain-attach-moves", attach::moves),
+        Test::new("drain-attach-dev-tty", attach::dev_tty),
         Test::new("drain-attach-reboot", attach::reboot),
         Test::new("attach-screen", attach::screen).on(Leg::Everyday),
         Test::new("check-kernel", check::kernel),
@@ -322,13 +323,14 @@ fn losses(cluster: &Cluster) -> Result<()> {
     let mut away = Proc::start(cluster, &Start::guest("count 20"))?;
     away.ready()?;
     hop(&away, "count", Doing::Sleeping, N2)?;
-    let start = Start::system(&["sh", "-c", "exec sleep 1000 3</dev/tty"]).io(Io::Terminal);
+    cluster.write(N1, "/run/stays", 0o666, b"")?;
+    let start = Start::system(&["sh", "-c", "exec sleep 1000 3>/run/stays"]).io(Io::Terminal);
     let mut here = Proc::start(cluster, &start)?;
     let output = cluster.ssictl_within(N2, &["drain", "n1", "--dry-run"], SHUT_DOWN)?;
     let warnings = [
         format!("when n1 goes down, {} count loses ", away.pid()),
         // The program is the leader of the session, which has started `sleep`. It keeps the terminal itself.
-        "agent may lose /dev/tty".to_owned(),
+        "agent may lose /run/stays".to_owned(),
     ];
     let are_named = warnings.iter().all(|w| output.errors().contains(w));
     ensure!(output.status == 0 && are_named, "{}", output.evidence());

@@ -9,7 +9,7 @@ use crate::files::relay::kept::Unseen;
 use crate::files::relay::{New, Relay};
 use crate::image::{fixed, Creds, Kind, ProcessRecord, Records, Terminal};
 use crate::process::signals::members;
-use crate::proto::file::{File, FileKind, Files};
+use crate::proto::file::{flag, terminal_number, File, FileKind, Files};
 use crate::puppet::{Next, Puppet};
 use crate::sys::fs::file::Held;
 use crate::sys::fs::terminal::{Master, Tty};
@@ -62,7 +62,7 @@ fn wanted(images: &[u8]) -> Result<Option<Wanted<'_>>> {
             (Kind::KeptTerminal, _) => kept = Some(body),
             (Kind::Files, Some((state, typed))) => {
                 let files = Files::parse(body).map_err(bad)?;
-                if let Some((f, _)) = files.files().find(|(f, _)| is_of(state, f)) {
+                if let Some((f, _)) = files.files().find(|(f, _)| is_of(state, f) && can_relay(f)) {
                     let creds = creds.ok_or(EBADMSG)?;
                     return Ok(Some(Wanted {
                         state: Terminal {
@@ -87,6 +87,20 @@ fn wanted(images: &[u8]) -> Result<Option<Wanted<'_>>> {
 fn is_of(state: &Terminal, f: &File) -> bool {
     let is_terminal = f.file_kind() == Some(FileKind::Tty);
     is_terminal && (f.rdev_major.get(), f.rdev_minor.get()) == (state.major, state.minor)
+}
+
+/// A relay reads and writes its file at home, if it has one.
+fn can_relay(f: &File) -> bool {
+    f.id.get() == 0 || f.flags.get() & flag::ACCMODE == flag::READ_WRITE
+}
+
+/// Opens a terminal once more, as `/dev/tty` if that leads the caller to it. The shell must not get the `O_NONBLOCK` of sudo.
+fn open_dev_tty(terminal: &Held, flags: u32) -> Result<Held> {
+    let flags = (flags & flag::CARRIED) | flag::NONBLOCK | flag::NOCTTY;
+    match Held::open(b"/dev/tty", flags) {
+        Ok(file) if file.terminal_key() == terminal.terminal_key() => Ok(file),
+        _ => terminal.again(flags),
+    }
 }
 
 impl SessionTerminal {
@@ -154,17 +168,20 @@ impl SessionTerminal {
     /// The file for a terminal on another node, `home`.
     ///
     /// # Errors
-    /// The errors of [`Relay::new`].
+    /// The errors of [`Relay::new`] and of open(2).
     pub(super) fn replace(&self, record: &File, path: &[u8], home: Held) -> Result<Held> {
+        let is_device = is_of(&self.state, record);
+        let is_dev_tty = record.pos.get() == terminal_number(self.state.major, self.state.minor);
         // A kept terminal has no file at home.
-        if !is_of(&self.state, record) || self.is_kept != (record.id.get() == 0) {
+        if !(is_device || is_dev_tty) || self.is_kept != (record.id.get() == 0) {
             return Ok(home);
         }
         let mut new = self.new.lock();
-        let Some(slave) = new.slave.clone() else {
-            return Ok(home);
-        };
-        if let Some(master) = new.master.take() {
+        let mut file = new.slave.clone().unwrap_or_else(|| home.clone());
+        if is_dev_tty && file.terminal_key() == Some(self.tty.key()) {
+            file = open_dev_tty(&file, record.flags.get())?;
+        }
+        if let Some(master) = new.master.take_if(|_| is_device && can_relay(record)) {
             let ends = New {
                 tty: self.tty.clone(),
                 master,
@@ -173,7 +190,7 @@ impl SessionTerminal {
             let relay = Relay::new(self.leader, self.user, ends, home, *record, path)?;
             new.relay = Some(relay);
         }
-        Ok(slave)
+        Ok(file)
     }
 
     /// Gives a new terminal to the processes that were deputies, and so have not inherited it.

@@ -157,9 +157,13 @@ fn open_one(
     }
     let kind = kinds::of(kind);
     let held = kind.restore(f, path, &mut || forwarded(f, path, kind, here, back))?;
-    if kind.has_job_control() && held.forwarded::<guest::Proxy>().is_some() {
+    let (is_far, before) = (held.forwarded::<guest::Proxy>().is_some(), held.identity());
+    if kind.has_job_control() && (is_far || f.pos.get() != 0) {
         let terminal = common.terminal(f, path, held)?;
-        terminal.set_flags(f.flags.get(), flag::SETTABLE);
+        // A job that comes home without its session gets the file of its shell.
+        if is_far || terminal.identity() != before {
+            terminal.set_flags(f.flags.get(), flag::SETTABLE);
+        }
         return Ok(terminal);
     }
     Ok(held)

@@ -12,19 +12,23 @@ use crate::image::MAX_RECORD_BYTES;
 use crate::link::{self, Target};
 use crate::process::{devices, processes};
 use crate::proto::file::{
-    self as wire_file, can, flag, Fd, File, FileKind, Head, Look, MAX_FD, MAX_FDS, MAX_FILES,
-    MAX_GRANTED, MAX_PATH_BYTES,
+    self as wire_file, can, flag, terminal_number, Fd, File, FileKind, Head, Look, MAX_FD, MAX_FDS,
+    MAX_FILES, MAX_GRANTED, MAX_PATH_BYTES,
 };
 use crate::proto::id::NodeId;
 use crate::proto::uapi::Reason;
 use crate::proto::wire::{self};
 use crate::sys::fs::file::{self, Facts, Held, OpenFd};
 use crate::sys::fs::file_lock::{ASYNC, BY_FILE, BY_PROCESS, LEASE};
+use crate::sys::fs::terminal::Tty;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 use kernel::rbtree::RBTree;
 use kernel::sync::Arc;
 use zerocopy::little_endian::{U16, U32, U64};
+
+/// The device `/dev/tty`.
+const DEV_TTY: (u32, u32) = (5, 0);
 
 /// Why an open file prevents its process from moving.
 #[derive(Debug)]
@@ -334,7 +338,12 @@ impl Captured {
                     let proxy = proxy_of(&d.file).filter(|p| !p.is_lost());
                     if let Some(p) = proxy {
                         self.has_locks |= kind.keeps_locks() && p.may_be_locked();
-                        guest::settle(&p, &d.file)?;
+                        // The flags of a `/dev/tty` of this node are not those of the terminal at home, on which a relay must block.
+                        if (f.rdev_major, f.rdev_minor) != DEV_TTY
+                            || d.file.terminal_key().is_none()
+                        {
+                            guest::settle(&p, &d.file)?;
+                        }
                         if !d.file.return_socket_error() {
                             let what = b"a socket with an unread error";
                             return Err(FileRefusal::new(Reason::OlderModule, d.fd, b"", what));
@@ -391,7 +400,7 @@ impl Captured {
         let is_locked = f.locked != 0 || proxy.as_ref().is_some_and(|p| p.may_be_locked());
         let mut path = KVec::new();
         path.extend_from_slice(name, GFP_KERNEL)?;
-        let file = File {
+        let mut file = File {
             id: U64::new(saved.id),
             pos: U64::new(saved.pos),
             home: U16::new(proxy.map_or(here, |p| p.home).get()),
@@ -405,22 +414,27 @@ impl Captured {
             uid: U32::new(f.uid),
             gid: U32::new(f.gid),
         };
+        let is_dev_tty = own.is_none() && (f.rdev_major, f.rdev_minor) == DEV_TTY;
         if let Some(r) = relay {
             // The terminal here has other numbers than that at home.
             let (_, record, name) = r.at_home();
-            let mut path = KVec::new();
+            path.clear();
             path.extend_from_slice(name, GFP_KERNEL)?;
+            let number = terminal_number(record.rdev_major.get(), record.rdev_minor.get());
             // These may have been changed here. Those of `/dev/tty` would open the terminal to everybody.
             let device = r.device();
-            let file = File {
+            file = File {
                 id: file.id,
+                pos: U64::new(if is_dev_tty { number } else { 0 }),
                 flags: file.flags,
                 mode: U32::new(device.mode),
                 uid: U32::new(device.uid),
                 gid: U32::new(device.gid),
                 ..record
             };
-            return Ok(Noted { file, path });
+        } else if let Some(tty) = Tty::of_file(held).filter(|_| is_dev_tty) {
+            let state = tty.state();
+            file.pos.set(terminal_number(state.major, state.minor));
         }
         Ok(Noted { file, path })
     }

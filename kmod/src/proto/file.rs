@@ -70,6 +70,7 @@ pub mod flag {
     pub const READ_WRITE: u32 = 0o2;
     /// There must be no such file yet.
     pub const NEW: u32 = 0o300;
+    pub const NOCTTY: u32 = 0o400;
     pub const LARGE: u32 = 0o100_000;
     pub const APPEND: u32 = 0o2000;
     pub const NONBLOCK: u32 = 0o4000;
@@ -124,7 +125,7 @@ unaligned! {
         /// number of the [`OwnFile`](crate::image::OwnFile). For a directory that is being read, 1 more than a hash of the names
         /// that come next, or 0.
         pub id: U64,
-        /// Position, for a file that the target opens again.
+        /// Position, for a file that the target opens again. For `/dev/tty`: the [`terminal_number`] of what it leads to, or 0.
         pub pos: U64,
         /// Node where the file is open.
         pub home: U16,
@@ -149,6 +150,11 @@ unaligned! {
     }
 }
 const _: () = assert!(size_of::<File>() == 48);
+
+/// Names a terminal by its device.
+pub fn terminal_number(major: u32, minor: u32) -> u64 {
+    (u64::from(major) << 32) | u64::from(minor)
+}
 
 impl File {
     /// The kind of the file, if the number is valid.

@@ -146,6 +146,63 @@ pub(super) fn moves(cluster: &Cluster) -> Result<()> {
     log_out(viewer)
 }
 
+/// An open `/dev/tty` follows the terminal with its own flags, and does not give it its owner and permissions.
+pub(super) fn dev_tty(cluster: &Cluster) -> Result<()> {
+    const LOOK: &str = "$(stat -Lc %U:%a /dev/fd/2; readlink /dev/fd/3; python3 -Sc 'from fcntl import *; print([oct(fcntl(fd, F_GETFL) & 0o4003) for fd in (2, 3)])')";
+    let must_be_same = |terminal: &mut Proc<'_>, step: &str| {
+        let line = ask(
+            terminal,
+            &format!("echo {step}''={LOOK} >&3"),
+            &format!("{step}="),
+        )?;
+        ensure!(
+            line.contains("=user:620 /dev/tty ['0o2', '0o4001']"),
+            "{:?}",
+            terminal.lines()
+        );
+        Ok(())
+    };
+    let ssh = ["ssh", "-tt", "n1", "TERM=dumb PS1= exec bash --norc -i"];
+    let mut login = Proc::start(cluster, &Start::system(&ssh).home(N3).io(Io::Terminal))?;
+    let open = "exec 3>/dev/tty; dd count=0 oflag=nonblock >&3; echo pid''=$$";
+    let line = ask(&mut login, open, "pid=")?;
+    let pid: u32 = line.rsplit('=').next().context("no PID")?.trim().parse()?;
+    for to in [N2, N3, N1] {
+        ask(&mut login, &format!("echo to''={to}"), &format!("to={to}"))?;
+        migrate(cluster, N1, pid, to)?;
+        must_be_same(&mut login, &to.to_string())?;
+        login.input(b"exec </dev/tty\n")?;
+    }
+    super::remove_leftovers(cluster, N1)?;
+    // Like a pager, these wait for keys from /dev/tty.
+    let pager = "sed -n 's/key/got/p;q' /dev/tty";
+    login.input(format!("{pager}\n").as_bytes())?;
+    as_user(
+        cluster,
+        N1,
+        &format!("cd /; tmux -L pager new -d \"{pager} >/tmp/paged\""),
+    )?;
+    cluster.sh(N1, "until [ $(pgrep -cx sed) = 2 ]; do sleep 0.2; done")?;
+    must_say(cluster, "drain n1 --strict", 0, &["safe to reboot"])?;
+    login.wait_end(SOON)?;
+    let mut viewer = attach(cluster, N3, pid)?;
+    ask(&mut viewer, "key=1", "got=1")?;
+    must_be_same(&mut viewer, "away")?;
+    must_say(
+        cluster,
+        "node uncordon n1 --bring-back",
+        0,
+        &["2 came back"],
+    )?;
+    must_be_same(&mut viewer, "back")?;
+    as_user(
+        cluster,
+        N1,
+        "tmux -L pager send key Enter && until grep got /tmp/paged; do sleep 0.2; done && rm /tmp/paged",
+    )?;
+    log_out(viewer)
+}
+
 /// The login outlives its home and the daemon of its host. Output that nobody has seen comes home with it.
 pub(super) fn reboot(cluster: &Cluster) -> Result<()> {
     let pid = drained_login(cluster, "")?;

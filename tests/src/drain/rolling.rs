@@ -116,8 +116,9 @@ fn busy_logins(cluster: &Cluster) -> Result<()> {
         N1,
         "echo 'tmux -L job new cat; true' >/home/user/job.sh",
     )?;
-    log_in(cluster, "script", "exec dash job.sh 3</dev/tty")?;
-    log_in(cluster, "copy", "exec tee copy 3</dev/tty")?;
+    cluster.sh(N1, "install -d -o user /run/staying")?;
+    log_in(cluster, "script", "exec dash job.sh 3>/run/staying/script")?;
+    log_in(cluster, "copy", "exec tee copy 3>/run/staying/copy")?;
     until(cluster, N1, all, &["cat", "tee"])?;
     must_say(
         cluster,

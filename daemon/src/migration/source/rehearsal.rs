@@ -13,6 +13,8 @@ use crate::migration::plan::versions::OtherVersions;
 use crate::migration::{directories, other_users, shared_mounts};
 use crate::module::failure;
 use crate::process::proc::{self, Mark};
+use crate::process::ties;
+use crate::this_node::blocking;
 use crate::transport::messages::{Answer, Directories, File, Host, Prepare, Prepared, Request};
 use crate::transport::peer::Peer;
 
@@ -93,6 +95,14 @@ fn note_on_copies(ids: &[FileId], files: &[File], equal: &[bool]) -> String {
         count => format!(" and of {count} more"),
     };
     format!("it gets a copy of {first}{more}, which will not show later writes")
+}
+
+/// The terminals that these processes have opened by their own names, for reading and writing. `/dev/tty` can follow only these. Blocks.
+fn open_terminals(pids: &[u32]) -> BTreeSet<Vec<u8>> {
+    let all = pids.iter().flat_map(|pid| ties::open_here(*pid));
+    all.filter(|f| f.name.starts_with(b"/dev/pts/") && f.flags & libc::O_ACCMODE == libc::O_RDWR)
+        .map(|f| f.name)
+        .collect()
 }
 
 /// The CPUs that are online. `/proc/stat` has a line for each, after one with their sum.
@@ -230,8 +240,12 @@ impl OutgoingMigrations {
             });
             of_programs = named.await.ok_or_else(busy)?;
             losses.extend(of_programs.values().flatten().cloned());
+            let relayable = blocking(move || open_terminals(&pids)).await?;
             let roots = of_programs.keys().filter(|_| forecast.keeps_terminals);
             for kept in roots.filter_map(|root| proc::terminal_led_by(*root)) {
+                if relayable.contains(kept.as_bytes()) {
+                    losses.remove("/dev/tty");
+                }
                 losses.remove(&kept);
             }
             losses.extend(

@@ -206,8 +206,7 @@ impl Kind for Again {
     }
 
     fn create(&self, by: &Creator<'_>, first: u64, state: &[u8]) -> Result<KVec<Held>> {
-        const O_NOCTTY: u32 = 0o400;
-        let flags = state_in::<u64>(state)? as u32 & flag::CARRIED | O_NOCTTY;
+        let flags = state_in::<u64>(state)? as u32 & flag::CARRIED | flag::NOCTTY;
         let first = (by.earlier)(first).ok_or(EBADMSG)?;
         let creds = by.creds;
         only(by.puppet.ask(move || match creds {
