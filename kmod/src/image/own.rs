@@ -334,8 +334,8 @@ aligned! {
         pub changed_ns: i64,
         /// The flags with which it was opened.
         pub flags: u32,
-        /// Zero.
-        pub reserved: u32,
+        /// A hash of its handle if it is on NFS, or zero.
+        pub handle: u32,
     }
 
     /// State of [`OwnKind::Inotify`]. Its watches follow, and then the events that wait, each as an [`InotifyEntry`].

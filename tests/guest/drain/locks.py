@@ -102,6 +102,7 @@ def count(take, turns, k):
 
 def busy():
     """Two children count, and report their turns through a mapping of a deleted file."""
+    create("growing", os.O_RDONLY)
     fd = create("turns")
     os.ftruncate(fd, 3)
     turns = mmap.mmap(fd, 3)

@@ -266,6 +266,14 @@ fn busy(cluster: &Cluster) -> Result<()> {
     );
     job_on(cluster, N3, &code, "count(fcntl.lockf, [0], 0)")?;
     let pid = site.start("busy()")?;
+    // This file has another length at each step of a move.
+    let open = format!("log = open('/srv/{}/growing', 'ab', 0)", site.path);
+    job_on(
+        cluster,
+        N3,
+        &open,
+        "while log.write(b'x'): time.sleep(0.02)",
+    )?;
     site.round_trip(pid, || site.must_keep_out())?;
     site.end()
 }

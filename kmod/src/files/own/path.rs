@@ -31,11 +31,16 @@ fn contents(file: &Held) -> Result<(u64, i64)> {
     ))
 }
 
-/// Whether a file here has the length and the time of the one at the source.
+/// Whether a file here has the length and the time of the one at the source. With the same handle of NFS it may be newer,
+/// because other machines may write to it.
 fn is_like(file: &Held, there: &PathState) -> bool {
     let slack_ns = if file.is_on_nfs() { NFS_SLACK_NS } else { 0 };
     contents(file).is_ok_and(|(bytes, changed_ns)| {
-        bytes == there.bytes && changed_ns.abs_diff(there.changed_ns) <= slack_ns
+        let is_as_old = changed_ns.abs_diff(there.changed_ns) <= slack_ns;
+        match file.nfs_handle() == Some(there.handle) {
+            true => is_as_old || changed_ns > there.changed_ns,
+            false => is_as_old && bytes == there.bytes,
+        }
     })
 }
 
@@ -60,7 +65,7 @@ impl Kind for Path {
             bytes,
             changed_ns,
             flags: file.flags() & flag::CARRIED,
-            reserved: 0,
+            handle: file.nfs_handle().unwrap_or(0),
         };
         let mut v = KVec::new();
         v.extend_from_slice(state.as_bytes(), GFP_KERNEL)?;

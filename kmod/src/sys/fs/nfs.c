@@ -91,6 +91,11 @@ void ssi_nfs_return_delegation(struct inode *inode)
 	NFS_PROTO(inode)->return_delegation(inode);
 }
 
+u32 ssi_nfs_handle(struct inode *inode)
+{
+	return nfs_fhandle_hash(NFS_FH(inode));
+}
+
 bool ssi_nfs_is_version_4(struct inode *inode)
 {
 	return NFS_PROTO(inode)->version == 4;

@@ -9,6 +9,7 @@ void ssi_write_back(struct inode *inode);
 bool ssi_nfs_write_closed(u32 user);
 bool ssi_nfs_has_delegation(struct inode *inode);
 void ssi_nfs_return_delegation(struct inode *inode);
+u32 ssi_nfs_handle(struct inode *inode);
 bool ssi_nfs_is_version_4(struct inode *inode);
 bool ssi_nfs_locks_locally(struct inode *inode, bool is_flock);
 bool ssi_nfs_has_leases(struct inode *inode);

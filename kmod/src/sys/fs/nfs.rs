@@ -91,6 +91,13 @@ unsafe extern "C" fn append_through(call: *mut c::kiocb, from: *mut c::iov_iter)
 }
 
 impl Held {
+    /// A hash of the handle by which an NFS server knows this file. It is never zero.
+    pub fn nfs_handle(&self) -> Option<u32> {
+        // SAFETY: It is called only for a file of NFS.
+        let hash = || unsafe { c::ssi_nfs_handle(self.raw_inode()) }.max(1);
+        self.is_on_nfs().then(hash)
+    }
+
     /// Whether it is a file on NFS for which this client has a delegation to write.
     fn has_delegation(&self) -> bool {
         self.is_on_nfs()
