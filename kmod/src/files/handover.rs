@@ -16,6 +16,10 @@ use crate::sys::task::{self, TaskRef};
 
 /// How long the source waits for the next step of the target, ms.
 const STEP_MS: u64 = 10_000;
+/// How long the target waits for a reader who has got in, ms. He may be waiting for the rest of the lock himself.
+const READER_MS: u64 = 120_000;
+/// How long the source waits to get a lock back, ms. A target that has died keeps its part until it boots, with NFS 3.
+const BACK_MS: u64 = 900_000;
 const MAX_PAUSE_MS: u32 = 1000;
 
 /// A wait for other clients, of whose steps the server tells only when it is asked. Has its start, ns.
@@ -299,18 +303,18 @@ impl Handover {
 
     /// At the source: the processes, which have these PIDs, stay.
     pub fn take_back(self, pids: &[u32]) {
-        self.complete(pids, Share::set_whole);
+        self.complete(pids, Share::set_whole, BACK_MS);
     }
 
     /// At the target: they are about to run.
     pub fn take_rest(self, pids: &[u32]) {
-        self.complete(pids, Share::advance);
+        self.complete(pids, Share::advance, READER_MS);
     }
 
     /// Repeats `step` for each lock until it is whole or its holders have ended, as `F_SETLKW` would. If the server fails a lock,
-    /// they are killed, because they would write without it.
+    /// or the time is up, they are killed, because they would write without it.
     #[inline(never)]
-    fn complete(mut self, pids: &[u32], step: fn(&Share) -> Result) {
+    fn complete(mut self, pids: &[u32], step: fn(&Share) -> Result, limit_ms: u64) {
         for s in self.shares.iter_mut().filter(|s| s.is_partial) {
             s.has_holder = s.table.is_some() || pids.iter().any(|pid| s.is_held_by(*pid));
         }
@@ -323,7 +327,8 @@ impl Handover {
                     continue;
                 };
                 // After other errors of NFS 3, the client has given up its part.
-                let Some(pid) = s.holders(pids).next().filter(|_| e == EAGAIN) else {
+                let may_come = e == EAGAIN && wait.ms() < limit_ms;
+                let Some(pid) = s.holders(pids).next().filter(|_| may_come) else {
                     for pid in s.holders(pids) {
                         pr_info!("process {pid}: killed, because it has lost a lock: {e:?}\n");
                         task::kill(pid);

@@ -31,6 +31,7 @@ pub(crate) fn tests() -> Vec<Test> {
     let all = [Leg::Nfs, Leg::Nfs3].into_iter().flat_map(on);
     all.chain([
         Test::new("locks-outsider", outsider).on(Leg::Nfs),
+        Test::new("locks-stuck", stuck).on(Leg::Nfs),
         Test::new("locks-local", local).on(Leg::Nfs3),
         Test::new("locks-hdf5", hdf5).on(Leg::Everyday),
     ])
@@ -253,6 +254,21 @@ fn reader(cluster: &Cluster) -> Result<()> {
     })?;
     site.must_answer(2)?;
     site.must_hold("record WRITE 0 9")?;
+    site.end()
+}
+
+/// That reader never leaves. The wait ends, and the drain does not call it a success.
+fn stuck(cluster: &Cluster) -> Result<()> {
+    let site = Site::new(cluster)?;
+    site.start("record()")?;
+    site.rivals("[('record', READ, 0, 5)]")?;
+    must_say(
+        cluster,
+        "drain n1",
+        1,
+        &["killed by SIGKILL after its move"],
+    )?;
+    site.must_hold("")?;
     site.end()
 }
 
