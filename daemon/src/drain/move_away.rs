@@ -12,6 +12,7 @@ use unum_api::choice::Policy;
 use unum_api::failure::Failure;
 
 use super::moves_of_drain::Moves;
+use super::one_node::{Mappers, OneNode};
 use super::{Drainer, convoys, losses};
 use crate::drain::{ledger, local_files};
 use crate::migration::plan::MovePlan;
@@ -19,7 +20,7 @@ use crate::migration::plan::capacity::NO_ROOM;
 use crate::migration::plan::ports::PORT_IN_USE;
 use crate::migration::steps::Phase;
 use crate::placement::About;
-use crate::placement::reports::{ToCaller, send_all, stays, stays_for};
+use crate::placement::reports::{ToCaller, send_all, stays, stays_for, warns};
 use crate::process::proc;
 use crate::process::programs::Program;
 use crate::process::stat::Stat;
@@ -238,16 +239,25 @@ impl Drainer {
         if !moves.dry_run {
             self.may_begin(moves)?;
         }
+        let mappers = moves
+            .mappers
+            .get_or_try_init(|| blocking(Mappers::find))
+            .await?;
         let look = |pid| {
             let family = proc::family(pid);
             let directories = local_files::unshared_directories(&family);
             (
                 local_files::lost_directories(&directories, pid),
+                OneNode::of(&family),
                 named(family),
             )
         };
         let roots = wanted.companions.roots(wanted.pid);
         let seen = blocking(move || Vec::from_iter(roots.into_iter().map(look))).await?;
+        let members = BTreeSet::from_iter(seen.iter().flat_map(|one| one.2.keys().copied()));
+        let is_outsider = |pid: u32| {
+            !members.contains(&pid) && (proc::is_alive(pid) || moves.ledger().has_moved(pid))
+        };
         let mut targets = Targets::new(self, moves, &convoy[0])?;
         let (plan, mut moved) = loop {
             let (about, plan) = targets.next(wanted).await?;
@@ -263,13 +273,17 @@ impl Drainer {
         };
         turn.end();
         let mut reports = Vec::new();
-        for (program, (mut lost, family)) in convoy.iter().zip(seen) {
+        for (program, (mut lost, one_node, family)) in convoy.iter().zip(seen) {
             let (pid, mut report) = (program.pid, stays(program.clone(), ""));
             report.to = plan.to.get().into();
             moves
                 .ledger()
                 .owners
                 .moves(program.uid, plan.to, plan.carried.as_ref(), &mut lost);
+            let stale = one_node
+                .warning(pid, &plan, mappers, is_outsider)
+                .map(warns);
+            send_all(to, stale).await;
             if let Some(moved) = &mut moved {
                 lost.extend(std::mem::take(&mut moved.files_left));
                 report.stopped_us = moved.committed_us;
@@ -277,6 +291,7 @@ impl Drainer {
                 if pid == wanted.pid {
                     report.note = plan.versions.add_to(report.note);
                 }
+                one_node.note(&plan, &mut report.note);
                 if moves.until.is_none() {
                     self.note_unit(program, plan.to, &mut report.note).await;
                 }
@@ -297,6 +312,7 @@ impl Drainer {
                 report.memory_bytes = plan.fit.bytes;
                 report.note.clone_from(&plan.note);
             }
+            one_node.note(&plan, &mut report.note);
             self.note_unit(program, plan.to, &mut report.note).await;
             reports.push(report);
         }

@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ssi::proto::id::NodeId;
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use unum_api::failure::Failure;
 
 use crate::base::user::User;
 use crate::drain::ledger::Ledger;
+use crate::drain::one_node::Mappers;
 use crate::migration::plan::MovePlan;
 use crate::placement::About;
 use crate::placement::room::{Room, Segments};
@@ -25,6 +27,8 @@ pub(super) struct Moves {
     pub(super) strict: bool,
     /// When no other move begins.
     pub(super) until: Option<Instant>,
+    /// Found before the first move.
+    pub(super) mappers: OnceCell<Mappers>,
     /// The memory that other nodes have left.
     pub(super) room: Room,
     segments: Segments,
@@ -46,6 +50,7 @@ impl Moves {
             dry_run,
             strict,
             until,
+            mappers: OnceCell::new(),
             room: Room::default(),
             segments: Segments::default(),
             promised: Mutex::default(),

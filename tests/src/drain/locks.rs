@@ -32,6 +32,7 @@ pub(crate) fn tests() -> Vec<Test> {
     all.chain([
         Test::new("locks-outsider", outsider).on(Leg::Nfs),
         Test::new("locks-stuck", stuck).on(Leg::Nfs),
+        Test::new("locks-notes", notes).on(Leg::Nfs),
         Test::new("locks-local", local).on(Leg::Nfs3),
         Test::new("locks-hdf5", hdf5).on(Leg::Everyday),
     ])
@@ -107,17 +108,26 @@ impl<'c> Site<'c> {
 
     /// Drains n1, where nothing may be left.
     fn drain(&self) -> Result<()> {
+        self.drain_saying(&[]).map(drop)
+    }
+
+    /// The same, where the dry run and the drain print each of `parts`. Returns what the drain prints.
+    fn drain_saying(&self, parts: &[&str]) -> Result<String> {
+        let mut said = String::new();
         for words in ["drain n1 --dry-run", "drain n1"] {
-            let said = self.cluster.sh(N2, &format!("ssictl {words} 2>&1"))?;
+            said = self.cluster.sh(N2, &format!("ssictl {words} 2>&1"))?;
             ensure!(
-                said.contains(" n2") && !said.contains(" lose"),
+                said.contains(" n2")
+                    && !said.contains(" lose")
+                    && parts.iter().all(|part| said.contains(part)),
                 "{words}: {said}"
             );
         }
         let none = format!("! ls -l /proc/[0-9]*/fd 2>&1 | grep {}", self.path);
         eventually(SOON, || {
             Ok(self.cluster.sh(N1, &none).err().map(|e| format!("{e:#}")))
-        })
+        })?;
+        Ok(said)
     }
 
     /// The job goes to n2 and back. In both places, `check` runs before its own.
@@ -320,6 +330,43 @@ os.unlink(gone.name); import fcntl; fcntl.flock(local, fcntl.LOCK_EX)";
     end_jobs(cluster)?;
     as_user(cluster, N2, "flock /tmp/locked rm /tmp/locked")?;
     remove_leftovers(cluster, N1)
+}
+
+/// What only later programs have to mind is a note. An outsider who has a mapping already is a warning.
+fn notes(cluster: &Cluster) -> Result<()> {
+    let site = Site::new(cluster)?;
+    let code = format!(
+        "{SCRIPT}\nos.chdir('/nfs/{}'); db = connect('wal'); db.execute('create table t(a)')
+os.write(create('log'), b'x'); lock(create('/tmp/once'), WRITE)",
+        site.path
+    );
+    let pid = job(cluster, &code, "")?;
+    as_user(cluster, N1, &format!("chmod -R a+rX /nfs/{}", site.path))?;
+    let plan = format!(
+        r#"cd /nfs/{}; python3 -Sc "import mmap, os
+log = mmap.mmap(os.open('log', 0), 1, prot=1); os.system('ssictl drain n1 --dry-run 2>&1')""#,
+        site.path
+    );
+    let warned = cluster.sh(N1, &plan)?;
+    let said = site.drain_saying(&[
+        &format!(
+            "on n2 can safely share its mapping of /nfs/{}/wal-shm;",
+            site.path
+        ),
+        "only programs on n2 see its lock on /tmp/once",
+    ])?;
+    let warning = format!(
+        "what {pid} writes on n2 does not reach the mapping of /nfs/{}/log in",
+        site.path
+    );
+    ensure!(
+        warned.contains(&warning) && said.contains("safe to reboot"),
+        "{warned}\n{said}"
+    );
+    site.end()?;
+    cluster
+        .on_all(&[N1, N2], |on| remove_leftovers(cluster, on))
+        .map(drop)
 }
 
 fn hdf5(cluster: &Cluster) -> Result<()> {

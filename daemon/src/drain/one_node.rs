@@ -1,0 +1,139 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Names what works only among the processes of one node: shared mappings of files on a server, and locks that no server knows.
+//!
+//! No file is touched, because a file server may not answer.
+
+use std::collections::{BTreeSet, HashMap};
+use std::fs;
+
+use super::ledger::listed;
+use crate::migration::plan::MovePlan;
+use crate::migration::shared_mounts::is_shared;
+use crate::process::mounts::{self, Mounted};
+use crate::process::{proc, ties};
+
+/// The device of a file as `maps` shows it, and its inode number.
+type File = (String, u64);
+
+fn device(mount: &Mounted) -> String {
+    format!(
+        "{:02x}:{:02x}",
+        mount.device.major.get(),
+        mount.device.minor.get()
+    )
+}
+
+/// Whether another program can open a file by this name.
+fn is_path(name: &[u8]) -> bool {
+    name.starts_with(b"/") && !name.ends_with(proc::DELETED)
+}
+
+/// The files that a process maps shared, with their names, and whether it can store to them.
+fn mapped(pid: u32) -> Vec<(File, String, bool)> {
+    let maps = fs::read(proc::living(pid).join("maps")).unwrap_or_default();
+    let parse = |line: &str| {
+        let [_, rights, _, device, ino, name] = Vec::from_iter(line.splitn(6, ' '))[..] else {
+            return None;
+        };
+        let (ino, name) = (ino.parse::<u64>().ok()?, name.trim_start());
+        (rights.ends_with('s') && is_path(name.as_bytes())).then(|| {
+            (
+                (device.to_owned(), ino),
+                name.to_owned(),
+                rights.contains('w'),
+            )
+        })
+    };
+    String::from_utf8_lossy(&maps)
+        .lines()
+        .filter_map(parse)
+        .collect()
+}
+
+/// The shared mappings of all processes of this node.
+#[derive(Debug)]
+pub(super) struct Mappers(Vec<(u32, File)>);
+
+impl Mappers {
+    /// Blocks.
+    pub(super) fn find() -> Self {
+        let of = |pid| mapped(pid).into_iter().map(move |(file, ..)| (pid, file));
+        Self(proc::all().flat_map(of).collect())
+    }
+}
+
+/// The files of a program that others cannot share with it from another node.
+#[derive(Debug, Default)]
+pub(super) struct OneNode {
+    /// Those on a server that it changes in any way.
+    written: HashMap<File, String>,
+    /// Those that it changes through a mapping.
+    mapped: BTreeSet<String>,
+    /// Those whose locks only its node knows.
+    locked: BTreeSet<String>,
+}
+
+impl OneNode {
+    /// Looks at the processes of a program. Blocks.
+    pub(super) fn of(family: &[u32]) -> Self {
+        let (mut found, mut namespaces) = (Self::default(), BTreeSet::new());
+        let viewers = family.iter().chain(&[1]);
+        let viewers = viewers.filter(|pid| namespaces.insert(proc::mount_namespace(**pid)));
+        let shared = Vec::from_iter(viewers.flat_map(|pid| mounts::of(*pid)).filter(is_shared));
+        let locks_locally = |mount: &Mounted| {
+            mount.options.contains("local_lock=") && !mount.options.contains("local_lock=none")
+        };
+        let open = family.iter().flat_map(|pid| ties::open_here(*pid));
+        for open in open.filter(|open| is_path(&open.name)) {
+            let name = String::from_utf8_lossy(&open.name).into_owned();
+            let mount = shared.iter().find(|mount| mount.id == open.mount);
+            if open.has_lock && mount.is_none_or(locks_locally) {
+                found.locked.insert(name.clone());
+            }
+            if let Some(mount) = mount.filter(|_| open.flags & libc::O_ACCMODE != libc::O_RDONLY) {
+                found.written.insert((device(mount), open.ino), name);
+            }
+        }
+        for (file, name, stores) in family.iter().flat_map(|pid| mapped(*pid)) {
+            if stores && shared.iter().any(|mount| device(mount) == file.0) {
+                found.mapped.insert(name.clone());
+                found.written.insert(file, name);
+            }
+        }
+        found
+    }
+
+    /// Adds to a note what programs that start later have to mind. Files that stay are losses instead.
+    pub(super) fn note(&self, plan: &MovePlan, note: &mut String) {
+        for (names, what) in [
+            (&self.mapped, "can safely share its mapping of"),
+            (&self.locked, "see its lock on"),
+        ] {
+            if let Some(names) = listed(&(names - &plan.losses)) {
+                let between = if note.is_empty() { "" } else { "; " };
+                *note = format!("{note}{between}only programs on {} {what} {names}", plan.to);
+            }
+        }
+    }
+
+    /// The warning that processes which do not move with the program `pid` have mapped what it writes.
+    pub(super) fn warning(
+        &self,
+        pid: u32,
+        plan: &MovePlan,
+        mappers: &Mappers,
+        is_outsider: impl Fn(u32) -> bool,
+    ) -> Option<String> {
+        let stale = mappers.0.iter().filter_map(|(other, file)| {
+            let name = self.written.get(file)?;
+            (!plan.losses.contains(name) && is_outsider(*other))
+                .then(|| format!("{name} in process {other}"))
+        });
+        let names = listed(&stale.collect())?;
+        Some(format!(
+            "what {pid} writes on {} does not reach the mapping of {names}",
+            plan.to
+        ))
+    }
+}
