@@ -233,6 +233,7 @@ impl OwnFiles {
     /// [`Reason::SharedMapping`], [`Reason::FileKind`].
     pub fn must_be_alone(&self) -> Judged<()> {
         self.must_have_no_new_user()?;
+        self.must_have_lost_no_lock()?;
         let segments = self.open.iter().filter(|o| o.kind == OwnKind::Segment);
         for o in segments {
             if o.file.own().files != o.own.files {

@@ -3,6 +3,7 @@
 # Jobs that hold locks or deleted files in their working directory, and their rivals on the file server. The test appends a call.
 # A job is a generator: it yields when it is ready, and after each check.
 
+import errno
 import fcntl
 import mmap
 import os
@@ -181,6 +182,17 @@ def record():
     while True:
         yield
         same([words.split()[2] for words, _ in listed(fd)], ["WRITE"])
+
+
+def lost():
+    fd = create("lost", os.O_RDWR | os.O_DIRECT)
+    lock(fd, WRITE)
+    while True:
+        yield
+        try:
+            same(os.write(fd, b"x"), "an error")
+        except OSError as error:
+            same(error.errno, errno.EIO)
 
 
 def begin(directory, job):

@@ -33,6 +33,7 @@ pub(crate) fn tests() -> Vec<Test> {
         Test::new("locks-outsider", outsider).on(Leg::Nfs),
         Test::new("locks-stuck", stuck).on(Leg::Nfs),
         Test::new("locks-notes", notes).on(Leg::Nfs),
+        Test::new("locks-lost", lost).on(Leg::Nfs),
         Test::new("locks-local", local).on(Leg::Nfs3),
         Test::new("locks-hdf5", hdf5).on(Leg::Everyday),
     ])
@@ -367,6 +368,26 @@ log = mmap.mmap(os.open('log', 0), 1, prot=1); os.system('ssictl drain n1 --dry-
     cluster
         .on_all(&[N1, N2], |on| remove_leftovers(cluster, on))
         .map(drop)
+}
+
+/// The server forgets n1, as after a long silence. Others may have written since, so the job must not get its lock again.
+fn lost(cluster: &Cluster) -> Result<()> {
+    let site = Site::new(cluster)?;
+    let pid = site.start("lost()")?;
+    site.must_hold("lost WRITE 0 EOF")?;
+    site.sh("info=$(grep -l '^address: .10.77.0.1:' /proc/fs/nfsd/clients/*/info) && echo expire >${info%info}ctl")?;
+    site.ask(N1, pid)?;
+    site.must_answer(2)?;
+    let loss = format!("may lose /nfs/{}/lost", site.path);
+    must_say(cluster, "drain n1 --dry-run", 0, &[&loss])?;
+    must_say(
+        cluster,
+        "drain n1",
+        0,
+        &[&loss.replace("may lose", "loses")],
+    )?;
+    site.must_hold("")?;
+    site.end()
 }
 
 fn hdf5(cluster: &Cluster) -> Result<()> {

@@ -87,7 +87,7 @@ impl Together<'_> {
         let is_unknown = !file.is_on_nfs() && self.has_mounted(file.inode().device());
         // A lock that only one node knows would no longer keep out those who stay.
         let is_needed = !has_only_remote_locks(file) && file.opens() > opens;
-        if has_path && (is_unknown || is_needed || file.has_leases()) {
+        if has_path && (is_unknown || is_needed || file.has_leases() || file.has_lost_lock()) {
             return false;
         }
         let has_table = |pid: u32| {
@@ -193,6 +193,17 @@ impl OwnFiles {
             }
             None => Ok(()),
         }
+    }
+
+    /// Checks that the handover has not revived a lock: the client may have learnt only from it that the lock was lost.
+    #[inline(never)]
+    pub(super) fn must_have_lost_no_lock(&self) -> Judged<()> {
+        let all = self.locks.iter().flat_map(|locks| locks.list.iter());
+        let mut open = all.filter_map(|(k, _)| self.open.get(*k));
+        open.find(|o| o.file.has_lost_lock()).map_or(Ok(()), |o| {
+            let why = b"a lock that its NFS server has taken away";
+            Err(Refusal::named(Reason::FileLock, o.fd.into(), why))
+        })
     }
 
     /// The processes will not run here again.

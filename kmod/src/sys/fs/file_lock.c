@@ -145,12 +145,6 @@ int ssi_locks_refer_to(struct file *f, fl_owner_t owner)
 	return r;
 }
 
-/* Ends all locks of `owner` on the file, as close() does. */
-void ssi_locks_end(struct file *f, fl_owner_t owner)
-{
-	locks_remove_posix(f, owner);
-}
-
 static int fd_of_file(const void *file, struct file *f, unsigned int fd)
 {
 	return f == file ? fd + 1 : 0;
@@ -165,21 +159,6 @@ bool ssi_table_has(void *table, struct file *f)
 int ssi_fd_exists(struct file *f)
 {
 	return iterate_fd(current->files, 0, fd_of_file, f) != 0;
-}
-
-/* The caller, a deputy, keeps a descriptor of a file on which it is about to get locks. */
-int ssi_fd_keep(struct file *f)
-{
-	int fd;
-
-	if (ssi_fd_exists(f))
-		return 0;
-	fd = get_unused_fd_flags(O_CLOEXEC);
-	if (fd < 0)
-		return fd;
-	get_file(f);
-	fd_install(fd, f);
-	return 0;
 }
 
 /*

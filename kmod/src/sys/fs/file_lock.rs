@@ -4,7 +4,7 @@
 
 use super::file::Held;
 use crate::image::FileSignals;
-use crate::proto::file::Lock;
+use crate::proto::file::{flag, Lock};
 use crate::sys::c;
 use crate::sys::prelude::*;
 use crate::sys::task::tables::FileTable;
@@ -61,7 +61,7 @@ impl LockOwner<'_> {
     /// Ends all its locks of fcntl(2) on the inode of the file.
     pub fn end(self, file: &Held) {
         // SAFETY: The file is referenced.
-        unsafe { c::ssi_locks_end(file.raw(), self.raw()) }
+        unsafe { c::locks_remove_posix(file.raw(), self.raw()) }
     }
 
     /// The same, but a server keeps them.
@@ -114,6 +114,19 @@ impl Held {
     pub fn has_leases(&self) -> bool {
         // SAFETY: The file keeps its inode, which need not be one of NFS.
         unsafe { c::ssi_nfs_has_leases(self.raw_inode()) }
+    }
+
+    /// Whether it is a file of NFS 4.
+    pub fn is_on_nfs4(&self) -> bool {
+        // SAFETY: It is a file of NFS.
+        self.is_on_nfs() && unsafe { c::ssi_nfs_is_version_4(self.raw_inode()) }
+    }
+
+    /// Whether the server has taken a lock on it away from its user. That is still listed, and its holder gets `EIO`.
+    pub fn has_lost_lock(&self) -> bool {
+        let is_open = self.is_regular() && self.flags() & flag::PATH == 0;
+        // SAFETY: It is a regular file that NFS 4 has opened.
+        is_open && self.is_on_nfs4() && unsafe { c::ssi_nfs4_has_lost_lock(self.raw()) }
     }
 
     /// Whether an NFS server keeps its locks that have such a [`Lock::owner`].
@@ -198,8 +211,15 @@ impl Held {
 
     /// The caller, a deputy, keeps the file open from now on, because it is about to get locks there.
     pub fn keep_open(&self) -> Result {
-        // SAFETY: The file is referenced, and the caller is a user task.
-        to_result(unsafe { c::ssi_fd_keep(self.raw()) })
+        if !self.has_descriptor() {
+            // SAFETY: The file is referenced, and the caller is a user task. The new descriptor gets a reference of its own.
+            unsafe {
+                let fd = c::get_unused_fd_flags(c::O_CLOEXEC);
+                to_result(fd)?;
+                c::fd_install(fd.unsigned_abs(), c::get_file(self.raw()));
+            }
+        }
+        Ok(())
     }
 
     /// The process of the caller, a deputy, has closed a descriptor of the file, its last one if `last`. That ends its locks.

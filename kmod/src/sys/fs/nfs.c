@@ -106,6 +106,20 @@ bool ssi_nfs_locks_locally(struct inode *inode, bool is_flock)
 	return NFS_SERVER(inode)->flags & (is_flock ? NFS_MOUNT_LOCAL_FLOCK : NFS_MOUNT_LOCAL_FCNTL);
 }
 
+bool ssi_nfs4_has_lost_lock(struct file *f)
+{
+	struct nfs4_state *state = nfs_file_open_context(f)->state;
+	struct nfs4_lock_state *l;
+
+	if (!state)
+		return false;
+	guard(spinlock)(&state->state_lock);
+	list_for_each_entry(l, &state->lock_states, ls_locks)
+		if (test_bit(NFS_LOCK_LOST, &l->ls_flags))
+			return true;
+	return false;
+}
+
 bool ssi_nfs_has_leases(struct inode *inode)
 {
 	const struct file_lock_context *locks = locks_inode_context(inode);
