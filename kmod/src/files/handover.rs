@@ -50,6 +50,8 @@ struct Share {
     reader: Option<Held>,
     /// Whether this node has only a part of it, and needs the rest.
     is_partial: bool,
+    /// Whether the server has refused to change it, so that it is as it was.
+    is_untouched: bool,
     /// Whether it is known which processes count on it. Perhaps only a mapping keeps the file open.
     has_holder: bool,
 }
@@ -204,6 +206,7 @@ impl Handover {
             table,
             reader: None,
             is_partial: false,
+            is_untouched: false,
             has_holder: false,
         };
         Ok(self.shares.push(share, GFP_KERNEL)?)
@@ -233,7 +236,11 @@ impl Handover {
                     // With a delegation, the client would not tell the server.
                     s.file.return_any_delegation();
                 }
-                step(s).map_err(|e| (e, s.file.clone()))?;
+                if let Err(e) = step(s) {
+                    // After most errors NFS 3 unlocks. A request without an answer may have been granted.
+                    s.is_untouched = e == ESTALE || s.file.is_on_nfs4() && e != ETIMEDOUT;
+                    return Err((e, s.file.clone()));
+                }
             }
         }
         Ok(())
@@ -326,6 +333,13 @@ impl Handover {
                     s.is_partial = false;
                     continue;
                 };
+                if s.is_untouched {
+                    if s.is_flock() {
+                        s.owner().forget(&s.file);
+                    }
+                    s.is_partial = false;
+                    continue;
+                }
                 // After other errors of NFS 3, the client has given up its part.
                 let may_come = e == EAGAIN && wait.ms() < limit_ms;
                 let Some(pid) = s.holders(pids).next().filter(|_| may_come) else {
