@@ -105,6 +105,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-scattered", scattered),
         Test::new("drain-convoy", convoys::bonds),
         Test::new("drain-convoy-stays", convoys::one_stays),
+        Test::new("drain-convoy-crowd", convoys::crowd),
         Test::new("drain-convoy-locked", convoys::locked),
         Test::new("drain-convoy-logins", attach::convoy),
         Test::new("drain-convoy-tcp", convoys::tcp),

@@ -14,7 +14,7 @@ use crate::migration::companions::Companions;
 use crate::migration::network;
 use crate::placement::About;
 use crate::placement::reports::stays_for;
-use crate::process::bonds::{Tables, Uses, groups};
+use crate::process::bonds::{Tables, Uses, groups, groups_within};
 use crate::process::proc;
 use crate::process::programs::Program;
 use crate::this_node::blocking;
@@ -144,7 +144,7 @@ impl Drainer {
             Vec::from_iter(
                 alike
                     .into_values()
-                    .flat_map(groups)
+                    .flat_map(|all| groups_within(all, MAX_COMPANIONS + 1))
                     .filter(|group| group.len() > 1),
             )
         };

@@ -4,7 +4,7 @@
 //!
 //! No file is touched, because a file server may not answer.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::fs;
 
 use ssi::dsm::wire::FILE_SYSTEM;
@@ -164,6 +164,28 @@ pub fn groups<T>(programs: Vec<(T, Uses)>) -> Vec<Vec<(T, Uses)>> {
     }
     groups.retain(|group| !group.is_empty());
     groups
+}
+
+/// The same, but a group of more than `most` programs gives up the bonds that the most of them have, such as a common log, until
+/// it is small enough. Bonds between two programs are kept.
+pub fn groups_within<T>(programs: Vec<(T, Uses)>, most: usize) -> Vec<Vec<(T, Uses)>> {
+    let (mut done, mut rest) = (Vec::new(), VecDeque::from(groups(programs)));
+    while let Some(mut group) = rest.pop_front() {
+        let mut users = HashMap::<Thing, usize>::new();
+        for thing in group.iter().flat_map(|p| p.1.0.keys()) {
+            *users.entry(*thing).or_default() += 1;
+        }
+        let widest = users.values().copied().max().unwrap_or(0);
+        if group.len() <= most || widest <= 2 {
+            done.push(group);
+            continue;
+        }
+        for (_, uses) in &mut group {
+            uses.0.retain(|thing, _| users[thing] < widest);
+        }
+        rest.extend(groups(group));
+    }
+    done
 }
 
 #[cfg(test)]

@@ -172,3 +172,28 @@ pub(super) fn tcp(cluster: &Cluster) -> Result<()> {
     end_jobs(cluster)?;
     there_and_back(cluster, &code.replace("7451", "7452"), 1)
 }
+
+/// Too many programs for a convoy write to one log. The two among them that share a pipe still go together.
+pub(super) fn crowd(cluster: &Cluster) -> Result<()> {
+    remove_leftovers(cluster, N1)?;
+    let start = "cd /; setsid -w sh -c 'for n in $(seq 63); do sleep 7012 & done; sleep 7012 | sleep 7012 &' \
+        </dev/null >>/home/user/crowd 2>&1";
+    super::as_user(cluster, N1, start)?;
+    let pair = "until [ $(pgrep -cxf 'sleep 7012') = 65 ]; do sleep 0.2; done; pgrep -xf 'sleep 7012' | tail -2";
+    let pair = cluster.sh(N1, pair)?;
+    let said = super::drain(cluster, &["--dry-run"]);
+    cluster.sh(
+        N1,
+        "while pkill -xf 'sleep 7012'; do sleep 0.2; done; rm /home/user/crowd",
+    )?;
+    let said = said?;
+    for (pid, other) in pair.lines().zip(pair.lines().rev()) {
+        let program = super::find(&said, pid.parse()?)?;
+        let note = program["note"].as_str().unwrap_or_default();
+        ensure!(
+            note.split(';').next() == Some(&*format!("together with {other}")),
+            "{program}"
+        );
+    }
+    Ok(())
+}
