@@ -5,6 +5,7 @@
 
 import errno
 import fcntl
+import itertools
 import mmap
 import os
 import re
@@ -34,7 +35,7 @@ def same(got, wanted):
 def listed(fd):
     with open(f"/proc/self/fdinfo/{fd}") as about:
         # Also without a move, NFS shows an OFD lock in either way, depending on its delegation.
-        text = about.read().replace("OFDLCK ADVISORY  WRITE -1", f"POSIX  ADVISORY  WRITE {os.getpid()}")
+        text = re.sub(r"OFDLCK (.*) -1", rf"POSIX  \1 {os.getpid()}", about.read())
     return sorted(re.findall(r"lock:\s+\d+: (.*) \w+:\w+:\d+ (.*)", text))
 
 
@@ -60,6 +61,33 @@ def kinds():
         for fd in fds.values():
             os.write(fd, b"x")
             os.fsync(fd)
+
+
+def random_locks(name, seed):
+    """Sets and removes locks that touch and overlap each other. Yields their list after every few."""
+    import random
+
+    dice, fd = random.Random(seed), create(name)
+    while True:
+        for _ in range(8):
+            kind = dice.choice([READ, WRITE, WRITE, fcntl.F_UNLCK])
+            lock(fd, kind, dice.randrange(16), dice.randrange(5), [fcntl.F_SETLK, fcntl.F_OFD_SETLK][seed % 2])
+        yield fd, listed(fd)
+
+
+def twins():
+    """Each file must have the locks that its twin has had without moves. `held` says what the server should know."""
+    unmoved = [list(itertools.islice(random_locks(f"unmoved{seed}", seed), 3)) for seed in range(4)]
+    for stages in unmoved:
+        os.close(stages[0][0])
+    moved = [random_locks(f"moved{seed}", seed) for seed in range(4)]
+    for stage in range(3):
+        fds, wanted = [next(one)[0] for one in moved], [stages[stage][1] for stages in unmoved]
+        lines = [f"moved{k} {words.split()[2]} {part}" for k, locks in enumerate(wanted) for words, part in locks]
+        with open("held", "w") as held:
+            held.write(",".join(sorted(lines)))
+        yield
+        same([listed(fd) for fd in fds], wanted)
 
 
 def fork():

@@ -34,6 +34,7 @@ pub(crate) fn tests() -> Vec<Test> {
         Test::new("locks-stuck", stuck).on(Leg::Nfs),
         Test::new("locks-notes", notes).on(Leg::Nfs),
         Test::new("locks-lost", lost).on(Leg::Nfs),
+        Test::new("locks-twins", twins).on(Leg::Nfs),
         Test::new("locks-local", local).on(Leg::Nfs3),
         Test::new("locks-hdf5", hdf5).on(Leg::Everyday),
     ])
@@ -172,6 +173,14 @@ fn kinds(cluster: &Cluster) -> Result<()> {
     site.round_trip(pid, || {
         site.must_keep_out().and_then(|()| site.must_hold(KINDS))
     })?;
+    site.end()
+}
+
+/// Random locks. The twins of the generator move without a drain, so their locks stay on the source.
+fn twins(cluster: &Cluster) -> Result<()> {
+    let site = Site::new(cluster)?;
+    let pid = site.start("twins()")?;
+    site.round_trip(pid, || site.must_hold(&site.sh("cat held")?))?;
     site.end()
 }
 
