@@ -467,6 +467,11 @@ impl SegmentState {
     pub const LOCKED: u32 = 0o2000;
 }
 
+impl CopyState {
+    /// In [`CopyState::mode`]: nobody could open the original for writing, whatever its permissions.
+    pub const PROTECTED: u32 = 1 << 31;
+}
+
 impl MemoryState {
     /// In [`MemoryState::mode`]: it was opened for reading only. It is not when its mappings are made.
     pub const ONLY_READ: u32 = 1 << 31;

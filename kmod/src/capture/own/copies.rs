@@ -116,6 +116,9 @@ fn describe(file: &Held) -> Result<(CopyState, u64, u64)> {
         gid: facts.gid,
         ..CopyState::default()
     };
+    if file.is_protected() {
+        state.mode |= CopyState::PROTECTED;
+    }
     // A file server may know nothing of a deleted file that can still be read.
     let Ok(a) = file.as_opener(|| file.getattr()) else {
         return Ok((state, file.cached_size(), file.cached_size()));

@@ -61,10 +61,13 @@ impl Kind for SealedCopy {
         Ok(())
     }
 
-    fn complete(&self, ends: &[Held], _state: &[u8]) -> Result {
+    fn complete(&self, ends: &[Held], state: &[u8]) -> Result {
         let file = ends.first().ok_or(EBADMSG)?;
         file.seal(SEALS);
         file.only_read();
+        if state_in::<CopyState>(state)?.mode & CopyState::PROTECTED != 0 {
+            file.protect();
+        }
         Ok(())
     }
 }

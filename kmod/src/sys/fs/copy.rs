@@ -87,6 +87,24 @@ impl Held {
         unsafe { c::ssi_is_copy(self.raw()) }
     }
 
+    /// Whether its mount is read-only, or its inode is immutable.
+    pub fn is_protected(&self) -> bool {
+        // SAFETY: The file keeps its mount and its inode.
+        let (mount, inode) = unsafe {
+            (
+                (*self.vfs_path().mnt).mnt_flags,
+                (*self.raw_inode()).i_flags,
+            )
+        };
+        mount as u32 & c::MNT_READONLY != 0 || inode & c::S_IMMUTABLE != 0
+    }
+
+    /// Makes the inode of a copy immutable.
+    pub fn protect(&self) {
+        // SAFETY: The file is referenced.
+        unsafe { c::inode_set_flags(self.raw_inode(), c::S_IMMUTABLE, c::S_IMMUTABLE) }
+    }
+
     /// Its length, without a question to a file server.
     pub fn cached_size(&self) -> u64 {
         // SAFETY: The file is referenced.

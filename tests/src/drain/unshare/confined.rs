@@ -11,7 +11,7 @@ const PREPARE: &str = "set -e; mkdir -p /srv/guards; cd /srv/guards; mkdir -p to
     mount -t tmpfs --make-shared none top; mkdir top/disk; mount -t tmpfs none top/disk; : >top/disk/key";
 
 /// What root does first, what the user does in his sandbox, and what he must be unable to do with that process, `$p`. The first
-/// one has no reason to stay.
+/// two have no reason to stay.
 const CASES: [[&str; 3]; 6] = [
     [
         ":",
@@ -71,7 +71,7 @@ pub(crate) fn confined(cluster: &Cluster) -> Result<()> {
     let said = said.text();
     for (k, (pid, attempt)) in all.into_iter().enumerate() {
         let says = |what| said.contains(&format!("{pid} job (user 1000) {what}"));
-        if !(says("moved to n2") || k != 0 && says("stays")) {
+        if !(says("moved to n2") || k > 1 && says("stays")) {
             faults.push(format!("{pid} has not moved"));
         } else if says("moved to n2") && reaches(N2, pid, attempt)? {
             faults.push(format!("{pid} after its move: {attempt}"));
