@@ -143,12 +143,13 @@ fn sandbox(cluster: &Cluster, command: &str) -> Result<()> {
         &top()?.join("tests/guest/drain/unshare/sandbox.py"),
         "/srv/box/sandbox.py",
     )?;
-    // The shell gives it a process group, as to a job.
+    // The shell gives it a process group, as to a job. A file for its errors would tie it to n1.
     let line = spawn(&format!(
-        "bash -c 'set -m; {command} python3 -S /srv/box/sandbox.py & wait'"
+        "bash -c 'said=$(set -m; {command} python3 -S /srv/box/sandbox.py 2>&1 & wait $!); echo \"$?: $said\" >/srv/box/end'"
     ));
-    let line =
-        format!("{line} >/dev/null; until pgrep -x job; do kill -0 $! || exit; sleep 0.3; done");
+    let line = format!(
+        "{line} >/dev/null; until pgrep -x job; do kill -0 $! || {{ cat /srv/box/end /proc/self/mountinfo >&2; exit 1; }}; sleep 0.3; done"
+    );
     let pid: u32 = as_user(cluster, N1, &line)?.parse()?;
     let ask = |on| {
         let script = format!(
@@ -181,6 +182,7 @@ fn sandbox(cluster: &Cluster, command: &str) -> Result<()> {
         ensure!(now == before, "after {words}:\n{before}\nhas become\n{now}");
     }
     end_jobs(cluster)?;
+    cluster.sh(N2, "until [ -s /srv/box/end ]; do sleep 0.2; done")?;
     cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, "rm -r /srv/box"))?;
     cluster.sh(N2, "ssictl node uncordon n3").map(drop)
 }
