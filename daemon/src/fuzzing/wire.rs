@@ -4,7 +4,7 @@
 
 use ssi::image::{self, Mapping, Records, Thread};
 use ssi::procfs::text::Text;
-use ssi::procfs::{listing, sums};
+use ssi::procfs::{listing, mountinfo, sums};
 use ssi::proto::migration::{abort, commit};
 use ssi::proto::pages::{MAX_PAGES, PageKind, pages};
 use ssi::proto::wire::{Class, Header, MAX_PAYLOAD_BYTES, SPOKEN, split};
@@ -44,6 +44,29 @@ pub fn run(data: &[u8]) {
     of_families(payload);
     of_processes(payload);
     of_machine(payload);
+    of_sandbox(payload);
+    of_mount(payload);
+}
+
+fn of_sandbox(body: &[u8]) {
+    if let Ok(one) = image::SandboxRecord::parse(body) {
+        assert!(one.path.len() < image::MAX_PATH_BYTES && !one.path.contains(&0));
+        assert_eq!(
+            body[size_of::<image::SandboxHead>()..],
+            [one.path, one.data].concat()
+        );
+    }
+}
+
+/// No frame has such a line, but the user of a sandbox chooses most of it.
+fn of_mount(line: &[u8]) {
+    if let Some(m) = mountinfo::parse_line(line) {
+        assert_eq!(m.restrictions & m.times, 0);
+        assert!((1..=m.path.len().max(1)).contains(&mountinfo::unescaped(m.path).count()));
+        assert!(
+            mountinfo::below(m.path, m.root).is_none_or(|rest| [m.root, rest].concat() == m.path)
+        );
+    }
 }
 
 /// The texts of `/proc` are printed directly from what another node reports.
@@ -155,6 +178,7 @@ fn of_image(payload: &[u8]) {
         bytes += image::record_bytes(body.len());
         match kind {
             image::Kind::Files => of_files(body),
+            image::Kind::Sandbox => of_sandbox(body),
             image::Kind::Mapping => {
                 if let Ok((mapping, _)) = image::fixed::<Mapping>(body)
                     && mapping.is_sound(TASK_SIZE)

@@ -328,3 +328,24 @@ fn every_kind_of_file_is_documented() {
         has(file, what);
     }
 }
+
+#[test]
+fn invalid_records_of_sandboxes_are_refused() {
+    let parse = |part, path_bytes, rest: &[u8]| {
+        let head = SandboxHead {
+            part,
+            path_bytes,
+            numbers: [0; 5],
+        };
+        let body = [head.as_bytes(), rest].concat();
+        SandboxRecord::parse(&body).map(|one| (one.path.len(), one.data.len()))
+    };
+    let bind = SandboxPart::Bind as u32;
+    assert!(matches!(parse(bind, 2, b"/a/b\0"), Ok((2, 3))));
+    assert!(matches!(parse(0, 2, b"/a"), Err(Error::Kind)));
+    assert!(matches!(parse(bind, 3, b"/a"), Err(Error::Length)));
+    assert!(matches!(parse(bind, 3, b"/\0a"), Err(Error::Value)));
+    let long = parse(bind, MAX_PATH_BYTES as u32, &[b'a'; MAX_PATH_BYTES]);
+    assert!(matches!(long, Err(Error::Value)));
+    assert!(SandboxRecord::parse(&[1; size_of::<SandboxHead>() - 1]).is_err());
+}

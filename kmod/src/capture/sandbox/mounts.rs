@@ -6,11 +6,12 @@
 //! place. Each other mount is made again, or the sandbox stays.
 
 use super::plan::{no, Plan};
-use super::table::{below, parse, plain, Mount, READ_ONLY};
+use super::table::{parse, plain};
 use super::tmpfs;
 use crate::base::bytes::joined;
 use crate::capture::refusal::Judged;
 use crate::image::SandboxPart;
+use crate::procfs::mountinfo::{below, Mount, READ_ONLY};
 use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
