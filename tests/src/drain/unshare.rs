@@ -162,7 +162,11 @@ fn sandbox(cluster: &Cluster, command: &str) -> Result<()> {
         .contains("'ways out', 'Read-only file system', 'Read-only file system'")
         && before.contains("'hidden', [], 'No such");
     ensure!(is_confined, "{before}");
-    cluster.sh(N2, "ssictl node cordon n3")?;
+    // Nobody has taken this mount from it.
+    cluster.sh(
+        N1,
+        "mount -m -t tmpfs none /srv/box/later; ssictl node cordon n3",
+    )?;
     must_say(cluster, "drain n1 --dry-run", 0, &["1 would move"])?;
     // Without a place for one of its mounts, it stays.
     cluster.sh(
@@ -182,6 +186,7 @@ fn sandbox(cluster: &Cluster, command: &str) -> Result<()> {
         ensure!(now == before, "after {words}:\n{before}\nhas become\n{now}");
     }
     end_jobs(cluster)?;
+    cluster.sh(N1, "umount /srv/box/later")?;
     cluster.sh(N2, "until [ -s /srv/box/end ]; do sleep 0.2; done")?;
     cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, "rm -r /srv/box"))?;
     cluster.sh(N2, "ssictl node uncordon n3").map(drop)

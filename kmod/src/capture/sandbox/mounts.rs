@@ -6,13 +6,14 @@
 //! place. Each other mount is made again, or the sandbox stays.
 
 use super::plan::{no, Plan};
-use super::table::{parse, plain};
+use super::table::{facts_of, parse, plain, MAX_MOUNTS};
 use super::tmpfs;
 use crate::base::bytes::joined;
 use crate::capture::refusal::Judged;
 use crate::image::SandboxPart;
 use crate::procfs::mountinfo::{below, Mount, READ_ONLY};
 use crate::sys::fs::file::Held;
+use crate::sys::fs::mount_facts::MountFacts;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
 
@@ -32,6 +33,14 @@ struct Traced<'a> {
     is_buried: bool,
     /// Whether a program answers lookups on the way there, which it may never do.
     is_behind_fuse: bool,
+}
+
+impl Traced<'_> {
+    /// The restrictions that it has neither from its origin, nor from the bind with which it came.
+    fn stricter(&self) -> u64 {
+        let given = self.origin.as_ref().map_or(0, |o| o.0.restrictions);
+        self.mount.restrictions & !given & !self.added
+    }
 }
 
 fn is_covered(m: &Mount<'_>, all: &[Mount<'_>]) -> bool {
@@ -103,11 +112,15 @@ fn trace_all<'a>(inside: &'a [Mount<'a>], outside: &'a [Mount<'a>]) -> Result<KV
     Ok(all)
 }
 
-/// A mount that the sandbox lacks, and would inherit at the target. Automounts and those of logins come and go.
+/// A mount that the sandbox lacks, and would inherit at the target. `is_excused` gets it with its parent.
 #[inline(never)]
-fn missing<'a>(all: &[Traced<'_>], outside: &[Mount<'a>]) -> Option<&'a [u8]> {
+fn missing<'a>(
+    all: &[Traced<'_>],
+    outside: &[Mount<'a>],
+    is_excused: &dyn Fn(&Mount<'_>, &Mount<'_>) -> bool,
+) -> Option<&'a [u8]> {
     all.iter().find_map(|one| {
-        let (origin, top) = one.origin.as_ref().filter(|o| o.0.kind != b"autofs")?;
+        let (origin, top) = one.origin.as_ref()?;
         let is_lacking = |o: &&Mount<'_>| {
             let is_copy = |t: &Traced<'_>| {
                 t.mount.parent == one.mount.id
@@ -115,13 +128,51 @@ fn missing<'a>(all: &[Traced<'_>], outside: &[Mount<'a>]) -> Option<&'a [u8]> {
             };
             o.parent == origin.id
                 && below(o.path, top).is_some()
-                && below(o.path, b"/run/user")
-                    .or(below(o.path, b"/run/credentials"))
-                    .is_none()
                 && !all.iter().any(is_copy)
+                && !is_excused(o, origin)
         };
         Some(outside.iter().find(is_lacking)?.path)
     })
+}
+
+/// Refuses what somebody with more rights has done before the sandbox was made. What the user makes at the target, he can undo
+/// there. So he must be able to undo it here.
+#[inline(never)]
+fn judge_confinement(
+    all: &[Traced<'_>],
+    outside: &[Mount<'_>],
+    member: &TaskRef,
+    creator: Option<&TaskRef>,
+) -> Judged<()> {
+    let own = MountFacts::all(member.tid(), MAX_MOUNTS)?;
+    for one in all {
+        let (facts, path) = (facts_of(one.mount, &own).ok_or(EAGAIN)?, one.mount.path);
+        let given = one.origin.as_ref().map_or(0, |o| o.0.restrictions);
+        if facts.is_fixed() && !one.is_inherited && !path.is_empty() || facts.locked() & !given != 0
+        {
+            return Err(no(
+                b"its mounts differ from those of the machine at ",
+                &plain(path)?,
+            ));
+        }
+    }
+    let around = MountFacts::all(creator.map_or(1, TaskRef::tid), MAX_MOUNTS)?;
+    let born = own.first().ok_or(ESRCH)?.birth;
+    // In a younger namespace, all mounts are younger.
+    let ages_count = around.first().is_some_and(|oldest| oldest.birth < born);
+    let is_excused = |m: &Mount<'_>, parent: &Mount<'_>| {
+        let comes_and_goes = parent.kind == b"autofs"
+            || below(m.path, b"/run/user").is_some()
+            || below(m.path, b"/run/credentials").is_some();
+        let may_be_later = ages_count && (creator.is_some() || comes_and_goes);
+        // No namespace inherits the file of a mount namespace.
+        m.kind == b"nsfs" && m.root.starts_with(b"mnt:")
+            || facts_of(m, &around).is_none_or(|f| f.expires() || may_be_later && f.birth > born)
+    };
+    match missing(all, outside, &is_excused) {
+        Some(path) => Err(no(b"it lacks the mount of the machine at ", path)),
+        None => Ok(()),
+    }
 }
 
 /// A sandbox and its surroundings.
@@ -129,45 +180,28 @@ struct Sides<'a> {
     member: &'a TaskRef,
     inside: Held,
     outside: Held,
-    /// Whether ssid knows that nobody else has confined the creator of the sandbox.
-    is_vouched: bool,
 }
 
 impl Sides<'_> {
-    /// Whether an inherited mount has restrictions that somebody else may have added.
-    fn may_be_locked(&self, one: &Traced<'_>) -> bool {
-        let given = one.origin.as_ref().map_or(0, |o| o.0.restrictions);
-        let explained = if self.is_vouched { one.added } else { 0 };
-        one.mount.restrictions & !given & !explained != 0
-    }
-
-    /// Opens a mount. What the user makes at the target, he can undo there. So he must be able to undo it here.
     fn open(&self, one: &Traced<'_>, path: &[u8]) -> Judged<Held> {
         if one.is_behind_fuse {
             return Err(no(b"a sandbox with FUSE at ", path));
         }
         let top = self.member.acting(|| self.inside.below(path));
-        let top = top.map_err(|_| no(b"a sandbox that cannot reach its mount at ", path))?;
-        let (is_fixed, locked) = top.mount_locks();
-        let given = one.origin.as_ref().map_or(0, |o| o.0.restrictions);
-        if is_fixed && !one.is_inherited && path != b"/" || locked & !given != 0 {
-            return Err(no(b"its mounts differ from those of the machine at ", path));
-        }
-        Ok(top)
+        top.map_err(|_| no(b"a sandbox that cannot reach its mount at ", path))
     }
 
     #[inline(never)]
     fn describe(&self, one: &Traced<'_>, path: &[u8], plan: &mut Plan) -> Judged<()> {
         let m = one.mount;
-        let Some((origin, source)) = &one.origin else {
+        let Some((_, source)) = &one.origin else {
             return describe_new(m, &self.open(one, path)?, path, plan);
         };
         if one.is_inherited {
-            let own = m.restrictions & !origin.restrictions;
-            if self.may_be_locked(one) {
+            if one.stricter() != 0 {
                 self.open(one, path)?;
             }
-            let changes = [own & !one.added, one.added & !m.restrictions];
+            let changes = [one.stricter(), one.added & !m.restrictions];
             if changes != [0; 2] {
                 plan.add(SandboxPart::Adjust, &changes, path, &[])?;
             }
@@ -223,11 +257,8 @@ pub(crate) fn describe(member: &TaskRef, creator: Option<&TaskRef>, plan: &mut P
         member,
         inside: member.root()?,
         outside: around.root()?,
-        is_vouched: creator.is_some(),
     };
-    if let Some(path) = missing(&all, &outside).filter(|_| !sides.is_vouched) {
-        return Err(no(b"it lacks the mount of the machine at ", path));
-    }
+    judge_confinement(&all, &outside, member, creator)?;
     let automounts = all.iter().filter(|one| one.is_automount && !one.is_buried);
     for (_, path) in automounts.filter_map(|one| one.origin.as_ref()) {
         plan.add(SandboxPart::Automount, &[], &plain(path)?, &[])?;
@@ -237,10 +268,7 @@ pub(crate) fn describe(member: &TaskRef, creator: Option<&TaskRef>, plan: &mut P
         let is_hidden = one.is_buried || is_covered(m, &inside);
         let is_repeated =
             one.origin.is_none() && inside.iter().any(|o| o.device == m.device && o.id != m.id);
-        if m.is_special
-            || is_repeated
-            || is_hidden && (!one.is_inherited || sides.may_be_locked(one))
-        {
+        if m.is_special || is_repeated || is_hidden && (!one.is_inherited || one.stricter() != 0) {
             return Err(no(
                 b"a sandbox with a shared, repeated or covered mount at ",
                 &path,

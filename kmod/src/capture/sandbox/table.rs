@@ -3,9 +3,10 @@
 //! The mounts of a task.
 
 use crate::procfs::mountinfo::{parse_line, unescaped, Mount};
+use crate::sys::fs::mount_facts::MountFacts;
 use crate::sys::prelude::*;
 
-const MAX_MOUNTS: usize = 1024;
+pub(super) const MAX_MOUNTS: usize = 1024;
 
 #[inline(never)]
 pub(super) fn parse(text: &[u8]) -> Result<KVVec<Mount<'_>>> {
@@ -14,6 +15,12 @@ pub(super) fn parse(text: &[u8]) -> Result<KVVec<Mount<'_>>> {
         all.push(parse_line(line).ok_or(EINVAL)?, GFP_KERNEL)?;
     }
     (all.len() <= MAX_MOUNTS).then_some(all).ok_or(E2BIG)
+}
+
+/// `None` if the mount has just been removed.
+pub(super) fn facts_of(m: &Mount<'_>, all: &[MountFacts]) -> Option<MountFacts> {
+    let id: u32 = core::str::from_utf8(m.id).ok()?.parse().ok()?;
+    all.iter().find(|one| one.id == id).copied()
 }
 
 /// A path as system calls take it.

@@ -59,14 +59,3 @@ int ssi_file_tail(struct file *f, char *tail, size_t bytes, bool writes)
 	folio_put(folio);
 	return 0;
 }
-
-/* The file of /proc/PID/exe, with a reference. */
-struct file *ssi_program_file(struct mm_struct *mm)
-{
-	struct file *f;
-
-	rcu_read_lock();
-	f = get_file_rcu(&mm->exe_file);
-	rcu_read_unlock();
-	return f;
-}

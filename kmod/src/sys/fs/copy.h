@@ -12,6 +12,5 @@ int ssi_copy_name(struct file *f);
 bool ssi_is_copy(struct file *f);
 bool ssi_file_is_on_fuse(const struct file *f);
 int ssi_file_tail(struct file *f, char *tail, size_t bytes, bool writes);
-struct file *ssi_program_file(struct mm_struct *mm);
 
 #endif

@@ -163,8 +163,10 @@ impl Held {
 impl Memory {
     /// The file of the program.
     pub fn program(&self) -> Option<Held> {
-        // SAFETY: The memory is referenced.
-        let f = NonNull::new(unsafe { c::ssi_program_file(self.raw()) })?;
+        let _rcu = kernel::sync::rcu::read_lock();
+        // SAFETY: The memory is referenced, and that lock is held.
+        let f = unsafe { c::get_file_rcu(&raw mut (*self.raw()).__bindgen_anon_1.exe_file) };
+        let f = NonNull::new(f)?;
         // SAFETY: The reference is ours.
         Some(unsafe { Held::from_raw(f) })
     }

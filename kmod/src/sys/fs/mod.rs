@@ -11,6 +11,7 @@ pub mod file_lock;
 pub mod inode;
 pub mod inotify;
 mod look;
+pub mod mount_facts;
 pub mod nfs;
 mod nfs_deleted;
 pub mod own;

@@ -91,22 +91,6 @@ impl Held {
         unsafe { c::ssi_mount_key(self.vfs_path().mnt) == u32::MAX }
     }
 
-    /// Whether its mount cannot be removed in its namespace, and the flags of mount_setattr(2) that cannot be cleared there.
-    pub fn mount_locks(&self) -> (bool, u64) {
-        // SAFETY: The file keeps its mount.
-        let flags = unsafe { (*self.vfs_path().mnt).mnt_flags } as u32;
-        let locks = [
-            c::MNT_LOCK_READONLY,
-            c::MNT_LOCK_NOSUID,
-            c::MNT_LOCK_NODEV,
-            c::MNT_LOCK_NOEXEC,
-        ];
-        let bits = (0..)
-            .zip(locks)
-            .map(|(k, lock)| u64::from(flags & lock != 0) << k);
-        (flags & c::MNT_LOCKED != 0, bits.sum())
-    }
-
     /// What it has in common with the file that stands for it on another node.
     pub fn likeness(&self) -> [u64; 2] {
         // SAFETY: The file keeps its inode.

@@ -117,6 +117,15 @@ bool ssi_has_other_paths(void)
 	       (current->nsproxy->mnt_ns != init_task.nsproxy->mnt_ns && !is_in_session(current));
 }
 
+u32 ssi_mount_flags(const void *listed, u32 *id, u64 *birth)
+{
+	const struct mount *m = listed;
+
+	*id = m->mnt_id;
+	*birth = m->mnt_id_unique;
+	return READ_ONCE(m->mnt.mnt_flags);
+}
+
 u32 ssi_mount_key(struct vfsmount *mnt)
 {
 	guard(rcu)();

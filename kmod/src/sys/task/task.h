@@ -40,6 +40,7 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f);
 bool ssi_task_may_map_proxy(struct task_struct *t);
 bool ssi_task_has_proxy(struct task_struct *t);
 bool ssi_has_other_paths(void);
+u32 ssi_mount_flags(const void *listed, u32 *id, u64 *birth);
 u32 ssi_mount_key(struct vfsmount *mnt);
 struct vfsmount *ssi_ns_keys(struct nsproxy *p, struct user_namespace *owner, u32 *keys);
 void ssi_cpuid(u32 leaf, u32 subleaf, u32 *r);

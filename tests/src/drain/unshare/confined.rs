@@ -4,15 +4,18 @@
 
 use anyhow::{Result, ensure};
 
-use crate::drain::{SHUT_DOWN, as_user, end_jobs, spawn};
+use super::{STOP, starting};
+use crate::drain::{SHUT_DOWN, as_user, end_jobs};
 use crate::harness::cluster::{Cluster, N1, N2};
 
 const PREPARE: &str = "set -e; mkdir -p /srv/guards; cd /srv/guards; mkdir -p top own; echo text >text; chown user: text own
-    mount -t tmpfs --make-shared none top; mkdir top/disk; mount -t tmpfs none top/disk; : >top/disk/key";
+    mount -t tmpfs --make-shared none top; mkdir top/disk; mount -t tmpfs none top/disk; : >top/disk/key
+    mount -m -t tmpfs none /run/user/guards; : >/run/user/guards/key";
+const AS_USER: &str = "setpriv --reuid user --regid user --init-groups";
 
 /// What root does first, what the user does in his sandbox, and what he must be unable to do with that process, `$p`. The first
 /// two have no reason to stay.
-const CASES: [[&str; 3]; 6] = [
+const CASES: [[&str; 3]; 8] = [
     [
         ":",
         "mount --rbind -o ro / /mnt; exec 3</mnt/srv/guards/text",
@@ -32,6 +35,16 @@ const CASES: [[&str; 3]; 6] = [
         "mount -o remount,bind,ro /srv/guards/top/disk",
         "mount -t tmpfs none /srv/guards/top/disk",
         "nsenter -Um --preserve-credentials -t $p unshare -m sh -ec 'cd /srv/guards/top; umount disk; test -w disk'",
+    ],
+    [
+        "mount -o remount,bind,ro /srv/guards/top/disk",
+        "mount -o remount,bind,ro /",
+        "nsenter -Um --preserve-credentials -t $p unshare -m mount -o remount,bind,rw /srv/guards/top/disk",
+    ],
+    [
+        "umount /run/user/guards",
+        ":",
+        "test -e /proc/$p/root/run/user/guards/key",
     ],
     [
         "umount /srv/guards/top/disk",
@@ -56,21 +69,32 @@ pub(crate) fn confined(cluster: &Cluster) -> Result<()> {
         as_user(cluster, on, &line).map(|said| said == "yes")
     };
     let (mut all, mut faults) = (Vec::new(), Vec::new());
-    for [by_root, by_user, attempt] in CASES {
-        let start = spawn(&format!(
-            "unshare -m sh -ec '{by_root}; exec \"$@\"' - setpriv --reuid user --regid user --init-groups \
-            unshare -rm sh -ec '{by_user}; printf job >/proc/self/comm; kill -STOP $$'"
-        )) + "; while grep -qvx job /proc/$!/comm; do sleep 0.2; done; kill -0 $!";
-        let pid: u32 = cluster.sh(N1, &start)?.parse()?;
-        if reaches(N1, pid, attempt)? {
-            faults.push(format!("{pid} before the drain: {attempt}"));
+    // Each runs alone, and below a process of the user that is not confined.
+    let parent = format!(
+        r#"sh -c '"$@" & while grep -qvx job /proc/$!/comm; do sleep 0.2; done; exec {AS_USER} sh -c "$0"' '{STOP}'"#
+    );
+    for (k, [by_root, by_user, attempt]) in CASES.into_iter().enumerate() {
+        for above in ["", parent.as_str()] {
+            let command = format!(
+                "{above} unshare -m sh -ec '{by_root}; exec \"$@\"' - {AS_USER} unshare -rm"
+            );
+            let root = cluster.sh(N1, &starting(&command, by_user))?;
+            let find = if above.is_empty() {
+                "echo"
+            } else {
+                "pgrep -x job -P"
+            };
+            let pid: u32 = cluster.sh(N1, &format!("{find} {root}"))?.parse()?;
+            if reaches(N1, pid, attempt)? {
+                faults.push(format!("{pid} before the drain: {attempt}"));
+            }
+            all.push((k, root, pid, attempt));
         }
-        all.push((pid, attempt));
     }
     let said = cluster.ssictl_within(N2, &["drain", "n1"], SHUT_DOWN)?;
     let said = said.text();
-    for (k, (pid, attempt)) in all.into_iter().enumerate() {
-        let says = |what| said.contains(&format!("{pid} job (user 1000) {what}"));
+    for (k, root, pid, attempt) in all {
+        let says = |what| said.contains(&format!("{root} job (user 1000) {what}"));
         if !(says("moved to n2") || k > 1 && says("stays")) {
             faults.push(format!("{pid} has not moved"));
         } else if says("moved to n2") && reaches(N2, pid, attempt)? {
@@ -78,7 +102,7 @@ pub(crate) fn confined(cluster: &Cluster) -> Result<()> {
         }
     }
     end_jobs(cluster)?;
-    let remove = "umount -R /srv/guards/top; rm -r /srv/guards";
+    let remove = "umount -R /srv/guards/top /run/user/guards; rm -r /srv/guards /run/user/guards";
     cluster.on_all(&[N1, N2], |on| cluster.sh(on, remove))?;
     cluster.sh(N2, "ssictl node uncordon n3")?;
     ensure!(faults.is_empty(), "{faults:#?}\n{said}");
