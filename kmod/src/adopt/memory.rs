@@ -33,6 +33,13 @@ pub(super) fn name_program(
         return Ok(());
     }
     let program = expected.open(path).inspect_err(|_| progress.blame(path))?;
+    let inside = p.namespaces.filter(|n| n.has_program_inside != 0);
+    let root = expected.sandboxes.root_of(inside)?;
+    // A link in /proc may have led out.
+    if root.is_some_and(|root| root.mounts_key() != program.mounts_key()) {
+        progress.blame(path);
+        return Err(ESTALE);
+    }
     me.set_exe(&program)
 }
 

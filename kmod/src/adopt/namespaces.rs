@@ -2,7 +2,7 @@
 
 //! The namespaces of arriving processes, and how stubs enter them.
 
-use crate::image::Namespaces;
+use crate::image::{Namespaces, OwnKind};
 use crate::puppet::{Puppet, Syscall, ORDER_MS};
 use crate::sys::fs::file::Held;
 use crate::sys::nr;
@@ -158,6 +158,25 @@ impl Sandboxes {
                 stub.ask(move || before.swap_root()).and(done)
             }
         }
+    }
+
+    /// Checks the file that was created for this number. A link in `/proc` may have led out of its sandbox.
+    #[inline(never)]
+    pub(super) fn check_side(&self, number: u32, file: &Held) -> Result {
+        let key = self
+            .tables
+            .lock()
+            .sides
+            .get(&number)
+            .map_or(0, |side| side.0);
+        // A named pipe that was deleted arrives as an ordinary one.
+        let has_no_path = || {
+            let look = file.own();
+            file.is_copy() || look.kind == OwnKind::Fifo as u32 && look.has_name == 0
+        };
+        let is_right =
+            key == 0 || has_no_path() || file.mounts_key() == self.root(key)?.mounts_key();
+        is_right.then_some(()).ok_or(ESTALE)
     }
 
     /// Has a stub enter its namespaces. It has a single thread, and the rights of its user.

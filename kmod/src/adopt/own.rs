@@ -150,6 +150,10 @@ impl OwnFiles {
                         .inspect_err(|e| blame_file(root, f.kind, state, *e))?;
                     let end = own.ends.get(&f.number).ok_or(EBADMSG)?;
                     names.add(end.kind, &end.file, state, root)?;
+                    root.expected
+                        .sandboxes
+                        .check_side(f.number, &end.file)
+                        .inspect_err(|e| blame_file(root, f.kind, state, *e))?;
                     if end.kind == OwnKind::Inet {
                         network.sockets.push(end.file.clone(), GFP_KERNEL)?;
                     }

@@ -10,12 +10,13 @@ use crate::harness::cluster::{Cluster, N1, N2};
 
 const PREPARE: &str = "set -e; mkdir -p /srv/guards; cd /srv/guards; mkdir -p top own; echo text >text; chown user: text own
     mount -t tmpfs --make-shared none top; mkdir top/disk; mount -t tmpfs none top/disk; : >top/disk/key
+    install -D -o user text in/led/text; install -o user /bin/sh in/led/job
     mount -m -t tmpfs none /run/user/guards; : >/run/user/guards/key";
 const AS_USER: &str = "setpriv --reuid user --regid user --init-groups";
 
 /// What root does first, what the user does in his sandbox, and what he must be unable to do with that process, `$p`. The first
 /// two have no reason to stay.
-const CASES: [[&str; 3]; 8] = [
+const CASES: [[&str; 3]; 10] = [
     [
         ":",
         "mount --rbind -o ro / /mnt; exec 3</mnt/srv/guards/text",
@@ -56,6 +57,16 @@ const CASES: [[&str; 3]; 8] = [
         "mount --bind /srv/guards/own /mnt",
         "test -e /proc/$p/root/mnt/foreign",
     ],
+    [
+        ":",
+        "mount --bind -o ro /srv/guards/in /srv/guards/in; exec 3</srv/guards/in/led/text",
+        "true >>/proc/$p/fd/3",
+    ],
+    [
+        ":",
+        r#"mount --bind -o ro /srv/guards/in /srv/guards/in; exec /srv/guards/in/led/job -c "kill -STOP $$""#,
+        "chmod u+w /proc/$p/exe",
+    ],
 ];
 
 pub(crate) fn confined(cluster: &Cluster) -> Result<()> {
@@ -63,6 +74,12 @@ pub(crate) fn confined(cluster: &Cluster) -> Result<()> {
     cluster.sh(
         N2,
         "chown 1234 /srv/guards/own; : >/srv/guards/own/foreign; ssictl node cordon n3",
+    )?;
+    // On n2, this directory is a link that leads out of any sandbox.
+    let outside = as_user(cluster, N2, &starting("", ""))?;
+    cluster.sh(
+        N2,
+        &format!("cd /srv/guards; mv in/led .; ln -s /proc/{outside}/root/srv/guards/led in"),
     )?;
     let reaches = |on, pid: u32, attempt| {
         let line = format!("p={pid}; if ({attempt}) 2>/dev/null; then echo yes; fi");
