@@ -16,6 +16,7 @@ pub mod plan;
 pub mod route;
 pub mod same_file;
 pub mod sandbox;
+mod sandbox_network;
 pub mod sessions;
 pub mod shared_mounts;
 pub mod source;

@@ -7,7 +7,7 @@ use tokio::task::spawn_blocking;
 use unum_api::failure::Failure;
 
 use crate::base::accounts::Owner;
-use crate::migration::{other_users, sandbox};
+use crate::migration::{other_users, sandbox, sandbox_network};
 use crate::process::{anchor, proc};
 use crate::transport::messages::plan::OtherUsers;
 
@@ -57,6 +57,10 @@ fn check(pids: &[u32], is_admin: bool) -> Result<(Owner, Option<OtherUsers>), Fa
     if let Some((pid, path)) = sandbox::find(pids) {
         let path = path.escape_ascii();
         let text = format!("process {pid}, its mounts differ from the machine's at {path}");
+        return Err(Failure::refused(Reason::Namespace, text));
+    }
+    if let Some((pid, what)) = sandbox_network::find(pids) {
+        let text = format!("process {pid}, its network is not configured like a new one: {what}");
         return Err(Failure::refused(Reason::Namespace, text));
     }
     all.uids.extend(others.iter().flat_map(|o| &o.uids));

@@ -191,14 +191,17 @@ fn set(name: &str, value: u32) -> io::Result<()> {
 }
 
 /// Calls `f` on a thread that ends afterwards, so that it may change its namespace.
-fn on_own_thread<T: Send>(f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+pub(super) fn on_own_thread<T: Send>(f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| {
         let done = thread::Builder::new().spawn_scoped(scope, f)?.join();
         done.map_err(|_| io::Error::other("a thread has panicked"))?
     })
 }
 
-fn inside<T: Send>(namespace: &OwnedFd, f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+pub(super) fn inside<T: Send>(
+    namespace: &OwnedFd,
+    f: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
     on_own_thread(|| {
         setns(namespace, CloneFlags::CLONE_NEWNET)?;
         f()

@@ -21,12 +21,15 @@ const RESTRICTIONS: [&str; 5] = ["ro", "noexec", "nosuid", "nodev", "nosymfollow
 
 /// Whether the mounts of a process belong to a user namespace. The module judges those, and builds them again. Blocks.
 pub fn is_made_by_user(pid: u32) -> bool {
-    let differs = || -> io::Result<bool> {
-        let mounts = fs::File::open(proc::living(pid).join("ns/mnt"))?;
-        let owner = crate::sys::namespaces::owner_of(&mounts)?;
-        Ok(owner.metadata()?.ino() != fs::metadata("/proc/self/ns/user")?.ino())
-    };
-    differs().unwrap_or(false)
+    namespace_of_user(pid, "ns/mnt").is_some()
+}
+
+/// Opens a namespace of a process, if that belongs to a user namespace. Blocks.
+pub(super) fn namespace_of_user(pid: u32, name: &str) -> Option<fs::File> {
+    let namespace = fs::File::open(proc::living(pid).join(name)).ok()?;
+    let owner = crate::sys::namespaces::owner_of(&namespace).ok()?;
+    let own = fs::metadata("/proc/self/ns/user").ok()?;
+    (owner.metadata().ok()?.ino() != own.ino()).then_some(namespace)
 }
 
 /// The working directory of a process. For one in such a sandbox, its path on the machine, if it is on a local disk. Blocks.

@@ -15,7 +15,7 @@ use crate::image::SandboxPart;
 use crate::sys::fs::file::Held;
 use crate::sys::task::{inner_pids, TaskRef};
 
-/// Describes the network of a task. If it `can_configure` one that works, it may have packet filters.
+/// Describes the network of a task. If it `can_configure` one that works, it may have done so since ssid has looked.
 #[inline(never)]
 pub(super) fn describe_network(t: &TaskRef, can_configure: bool, plan: &mut Plan) -> Judged<()> {
     const USUAL: [&[u8]; 3] = [b"127.0.0.0", b"127.0.0.1", b"127.255.255.255"];
@@ -29,6 +29,10 @@ pub(super) fn describe_network(t: &TaskRef, can_configure: bool, plan: &mut Plan
     let is_up = addresses.peek().is_some();
     // The list of devices has two lines of headings.
     if lines(&read("net/dev")?) != 3
+        || is_up
+            && !USUAL
+                .iter()
+                .all(|usual| addresses.clone().any(|one| one == *usual))
         || !addresses.all(|one| USUAL.contains(&one))
         || read("net/if_inet6").is_ok_and(|all| lines(&all) > usize::from(is_up))
         || is_up && can_configure

@@ -13,6 +13,15 @@ use crate::harness::ssictl::{must_refuse, try_migrate};
 /// The end of a script: the shell takes the name `job`, and stands still.
 const STOP: &str = "printf job >/proc/self/comm; kill -STOP $$";
 
+/// Like `nft add table t`.
+const NFTABLES: &str = r#"python3 -Sc "import _socket, struct
+edge = lambda kind: struct.pack(\"IHH11xB\", 20, kind, 1, 10)
+table = struct.pack(\"IHH8xIHH4s\", 28, 0xa00, 0x401, 2, 6, 1, b\"t\")
+_socket.socket(16, 3, 12).send(edge(16) + table + edge(17))""#;
+/// Like `iptables-legacy -L`, which creates the table.
+const IPTABLES: &str = r#"python3 -Sc "import ctypes as c; libc = c.CDLL(None)
+libc.getsockopt(libc.socket(2, 3, 255), 0, 64, c.create_string_buffer(b\"filter\", 84), c.byref(c.c_int(84)))""#;
+
 fn starting(command: &str, script: &str) -> String {
     let line = spawn(&format!("{command} sh -ec '{script}\n{STOP}'"));
     format!("{line}; while grep -qvx job /proc/$!/comm; do sleep 0.2; done; kill -0 $!")
@@ -64,6 +73,7 @@ pub(super) fn kept(cluster: &Cluster) -> Result<()> {
 
 /// What the target would not create exactly stays.
 pub(super) fn refused(cluster: &Cluster) -> Result<()> {
+    cluster.sh(N1, "modprobe ip_tables")?;
     let mut all = Vec::new();
     for (command, script, why) in [
         ("unshare -rm", "mount -t ramfs none /mnt", "again: /mnt"),
@@ -85,6 +95,33 @@ pub(super) fn refused(cluster: &Cluster) -> Result<()> {
         ("unshare -rm 3</etc", "", "other side"),
         ("unshare -rm unshare -rm", "", "cannot be created"),
         ("unshare -rn", "ip link set lo up", "configured"),
+        (
+            "unshare -rn",
+            "echo 7 >/proc/sys/net/core/somaxconn",
+            "new one: /proc/sys/net/core/somaxconn",
+        ),
+        (
+            "unshare -rn",
+            "ip rule add prohibit",
+            "new one: routing rules",
+        ),
+        (
+            "unshare -rn",
+            "ip route add blackhole fd00::/8",
+            "new one: routes",
+        ),
+        (
+            "unshare -rn",
+            "/sbin/tc qdisc add dev lo root pfifo",
+            "new one: traffic control",
+        ),
+        (
+            "unshare -rn",
+            "ip xfrm policy add dir out action block",
+            "new one: IPsec policies",
+        ),
+        ("unshare -rn", NFTABLES, "new one: nftables"),
+        ("unshare -rn", IPTABLES, "new one: iptables"),
         ("unshare -rp", "", "without its process 1"),
         ("unshare -rT", "", "cannot be created"),
         ("unshare -r unshare -r unshare -r", "", "nested"),
