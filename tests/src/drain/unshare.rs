@@ -175,11 +175,8 @@ pub(super) fn refused(cluster: &Cluster) -> Result<()> {
 fn sandbox(cluster: &Cluster, command: &str) -> Result<()> {
     let prepare = "mkdir -p /srv/box/open /srv/box/secret; echo text | tee /srv/box/text >/srv/box/secret/key; chmod -R a+w /srv/box";
     cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, prepare))?;
-    cluster.push(
-        N1,
-        &top()?.join("tests/guest/drain/unshare/sandbox.py"),
-        "/srv/box/sandbox.py",
-    )?;
+    let program = std::fs::read(top()?.join("tests/guest/drain/unshare/sandbox.py"))?;
+    cluster.write(N1, "/srv/box/sandbox.py", 0o644, &program)?;
     // The shell gives it a process group, as to a job. A file for its errors would tie it to n1.
     let line = spawn(&format!(
         "bash -c 'said=$(set -m; {command} python3 -S /srv/box/sandbox.py 2>&1 & wait $!); echo \"$?: $said\" >/srv/box/end'"
