@@ -18,7 +18,6 @@ use ssid::base::sockets::Sockets;
 use ssid::membership::local_state::{Content, Store};
 use ssid::node::systemd::{Reload, SetLog};
 use ssid::pki::tls::{Identity, Known};
-use ssid::sys;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, reload};
 use unum_api::failure::in_full;
@@ -57,7 +56,7 @@ fn before_others() -> std::io::Result<()> {
     // The kernel thread that creates huge pages has the lowest priority and blocks the whole process meanwhile. On a
     // busy node that can take many seconds.
     set_thp_disable(true)?;
-    sys::set_nice(NICE)?;
+    rustix::process::setpriority_process(None, NICE)?;
     match fs::write("/proc/self/autogroup", NICE.to_string()) {
         Err(e) if e.kind() != ErrorKind::NotFound => Err(e),
         _ => Ok(()),

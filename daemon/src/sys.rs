@@ -9,6 +9,8 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use aya::maps::{MapInfo, MapType};
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -138,11 +140,7 @@ pub type Pidfd = AsyncFd<OwnedFd>;
 /// # Errors
 /// `ESRCH` when there is no such process.
 pub fn pidfd(pid: u32) -> io::Result<Pidfd> {
-    // SAFETY: the call takes two numbers and accesses no memory of this process.
-    let fd = check(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })?;
-    let fd = RawFd::try_from(fd).map_err(io::Error::other)?;
-    // SAFETY: the kernel has just created the descriptor, and nothing else uses it.
-    let fd = unsafe { OwnedFd::from_raw_fd(fd) };
+    let Watched(fd) = Watched::open(pid)?;
     // SAFETY: an `OwnedFd` always refers to the same descriptor, which stays open as long as it
     // lives.
     Ok(unsafe { AsyncFd::register_with_interest(fd, Interest::READABLE) }?)
@@ -153,10 +151,8 @@ pub fn pidfd(pid: u32) -> io::Result<Pidfd> {
 /// # Errors
 /// Errors of `pidfd_getfd`.
 pub fn file_of(pidfd: &Pidfd, fd: u32) -> io::Result<OwnedFd> {
-    // SAFETY: the call takes three numbers and accesses no memory of this process.
-    let new = check(unsafe { libc::syscall(libc::SYS_pidfd_getfd, pidfd.as_raw_fd(), fd, 0) })?;
-    // SAFETY: the kernel has just created the descriptor, and nothing else uses it.
-    Ok(unsafe { OwnedFd::from_raw_fd(RawFd::try_from(new).map_err(io::Error::other)?) })
+    let flags = PidfdGetfdFlags::empty();
+    Ok(pidfd_getfd(pidfd, fd.cast_signed(), flags)?)
 }
 
 /// EAX to EDX as CPUID fills them for a leaf and a subleaf, without features that the kernel has not enabled.
@@ -260,15 +256,6 @@ pub fn opening_as<R>(user: &FileUser, f: impl FnOnce() -> R) -> io::Result<R> {
 pub fn last_user_of_semaphore(set: i32, number: i32) -> Option<u32> {
     // SAFETY: this command has only numbers as arguments.
     u32::try_from(unsafe { libc::semctl(set, number, libc::GETPID) }).ok()
-}
-
-/// Sets the nice value of this thread. Threads that it starts later inherit it.
-///
-/// # Errors
-/// Errors of `setpriority`.
-pub fn set_nice(nice: i32) -> io::Result<()> {
-    // SAFETY: the arguments are plain numbers.
-    check(unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, nice) }.into()).map(drop)
 }
 
 /// Where a program starts. What is not said is as for the daemon.
@@ -504,125 +491,97 @@ impl MappedByte {
     }
 }
 
-/// Questions about BPF programs and maps that others have loaded.
-pub mod bpf {
-    use std::io;
-    use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+/// Whether a BPF program with this attach type is attached to a cgroup itself.
+///
+/// # Errors
+/// Errors of bpf(2).
+pub fn is_attached(cgroup: BorrowedFd<'_>, kind: u32) -> io::Result<bool> {
+    const PROG_QUERY: c_int = 16;
+    const COUNT: usize = 6;
+    let mut query = [0_u32; 16];
+    (query[0], query[1]) = (cgroup.as_raw_fd().cast_unsigned(), kind);
+    let bytes = size_of_val(&query);
+    // SAFETY: the array has room for all fields of this command, and the pointers among them are null.
+    check(unsafe { libc::syscall(libc::SYS_bpf, PROG_QUERY, query.as_mut_ptr(), bytes) })?;
+    Ok(query[COUNT] != 0)
+}
 
-    use aya::maps::{MapInfo, MapType};
+/// Whether this is a map of maps that has `key`.
+pub fn has_inner_map(map: &MapInfo, key: u64) -> bool {
+    const MAP_LOOKUP_ELEM: c_int = 1;
+    let mut inner = 0_u32;
+    let fits = matches!(map.map_type(), Ok(MapType::HashOfMaps)) && map.key_size() == 8;
+    fits && map.fd().is_ok_and(|map| {
+        let fd = u64::from(map.as_fd().as_raw_fd().cast_unsigned());
+        let lookup = [fd, &raw const key as u64, &raw mut inner as u64, 0];
+        let bytes = size_of_val(&lookup);
+        // SAFETY: the key has the size of the map's keys, and the values of such a map are IDs of four bytes.
+        unsafe { libc::syscall(libc::SYS_bpf, MAP_LOOKUP_ELEM, lookup.as_ptr(), bytes) == 0 }
+    })
+}
 
-    use crate::sys::check;
+/// The user namespace that owns a namespace.
+///
+/// # Errors
+/// When the file is no namespace.
+pub fn owner_of(namespace: &std::fs::File) -> io::Result<std::fs::File> {
+    // SAFETY: the request has no argument.
+    let fd = unsafe { libc::ioctl(namespace.as_raw_fd(), libc::NS_GET_USERNS) };
+    check(fd.into())?;
+    // SAFETY: the descriptor is new.
+    Ok(unsafe { std::fs::File::from_raw_fd(fd) })
+}
 
-    const MAP_LOOKUP_ELEM: libc::c_int = 1;
-    const PROG_QUERY: libc::c_int = 16;
+/// A process, also after its end. The descriptor hangs up when it has been reaped.
+#[derive(Debug)]
+pub struct Watched(pub OwnedFd);
 
-    /// Whether a program with this attach type is attached to a cgroup itself.
+impl Watched {
+    /// Opens the process `pid`.
     ///
     /// # Errors
-    /// Errors of bpf(2).
-    pub fn is_attached(cgroup: BorrowedFd<'_>, kind: u32) -> io::Result<bool> {
-        const COUNT: usize = 6;
-        let mut query = [0_u32; 16];
-        (query[0], query[1]) = (cgroup.as_raw_fd().cast_unsigned(), kind);
-        let bytes = size_of_val(&query);
-        // SAFETY: the array has room for all fields of this command, and the pointers among them are null.
-        check(unsafe { libc::syscall(libc::SYS_bpf, PROG_QUERY, query.as_mut_ptr(), bytes) })?;
-        Ok(query[COUNT] != 0)
+    /// Errors of the system call.
+    pub fn open(pid: u32) -> io::Result<Self> {
+        let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
+        let pid = pid.ok_or(rustix::io::Errno::INVAL)?;
+        Ok(Self(pidfd_open(pid, PidfdFlags::empty())?))
     }
 
-    /// Whether this is a map of maps that has `key`.
-    pub fn has_inner_map(map: &MapInfo, key: u64) -> bool {
-        let mut inner = 0_u32;
-        let fits = matches!(map.map_type(), Ok(MapType::HashOfMaps)) && map.key_size() == 8;
-        fits && map.fd().is_ok_and(|map| {
-            let fd = u64::from(map.as_fd().as_raw_fd().cast_unsigned());
-            let lookup = [fd, &raw const key as u64, &raw mut inner as u64, 0];
-            let bytes = size_of_val(&lookup);
-            // SAFETY: the key has the size of the map's keys, and the values of such a map are IDs of four bytes.
-            unsafe { libc::syscall(libc::SYS_bpf, MAP_LOOKUP_ELEM, lookup.as_ptr(), bytes) == 0 }
-        })
+    /// The ID of its last cgroup, and its wait status if it has been reaped.
+    ///
+    /// # Errors
+    /// Errors of the system call.
+    pub fn state(&self) -> io::Result<(u64, Option<i32>)> {
+        let exit = u64::from(libc::PIDFD_INFO_EXIT);
+        // SAFETY: it consists of numbers.
+        let mut info: libc::pidfd_info = unsafe { std::mem::zeroed() };
+        info.mask = exit | u64::from(libc::PIDFD_INFO_CGROUPID);
+        let fd = self.0.as_raw_fd();
+        // SAFETY: the number of the request contains the size of `info`.
+        check(unsafe { libc::ioctl(fd, libc::PIDFD_GET_INFO, &raw mut info) }.into())?;
+        Ok((
+            info.cgroupid,
+            (info.mask & exit != 0).then_some(info.exit_code),
+        ))
+    }
+
+    /// Sends it a signal, if it still lives.
+    pub fn signal(&self, signal: u32) {
+        let fd = self.0.as_raw_fd();
+        // SAFETY: the only pointer is null.
+        unsafe { libc::syscall(libc::SYS_pidfd_send_signal, fd, signal, 0_usize, 0) };
     }
 }
 
-/// Questions to the files in `/proc/PID/ns`.
-pub mod namespaces {
-    use std::fs::File;
-    use std::io;
-    use std::os::fd::{AsRawFd, FromRawFd};
-
-    /// The user namespace that owns a namespace.
-    ///
-    /// # Errors
-    /// When the file is no namespace.
-    pub fn owner_of(namespace: &File) -> io::Result<File> {
-        // SAFETY: The request has no argument.
-        let fd = unsafe { libc::ioctl(namespace.as_raw_fd(), libc::NS_GET_USERNS) };
-        let fd = nix::errno::Errno::result(fd)?;
-        // SAFETY: The descriptor is new.
-        Ok(unsafe { File::from_raw_fd(fd) })
-    }
-}
-
-/// Watches a process that is no child of this one.
-pub mod pidfd {
-    use std::io;
-    use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
-
-    use crate::sys::check;
-
-    /// A process, also after its end. The descriptor hangs up when it has been reaped.
-    #[derive(Debug)]
-    pub struct Watched(pub OwnedFd);
-
-    impl Watched {
-        /// Opens the process `pid`.
-        ///
-        /// # Errors
-        /// Errors of the system call.
-        pub fn open(pid: u32) -> io::Result<Self> {
-            // SAFETY: the arguments are plain numbers.
-            let fd = check(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })?;
-            let fd = i32::try_from(fd).map_err(io::Error::other)?;
-            // SAFETY: the descriptor is new.
-            Ok(Self(unsafe { OwnedFd::from_raw_fd(fd) }))
-        }
-
-        /// The ID of its last cgroup, and its wait status if it has been reaped.
-        ///
-        /// # Errors
-        /// Errors of the system call.
-        pub fn state(&self) -> io::Result<(u64, Option<i32>)> {
-            let exit = u64::from(libc::PIDFD_INFO_EXIT);
-            // SAFETY: it consists of numbers.
-            let mut info: libc::pidfd_info = unsafe { std::mem::zeroed() };
-            info.mask = exit | u64::from(libc::PIDFD_INFO_CGROUPID);
-            let fd = self.0.as_raw_fd();
-            // SAFETY: the number of the request contains the size of `info`.
-            check(unsafe { libc::ioctl(fd, libc::PIDFD_GET_INFO, &raw mut info) }.into())?;
-            Ok((
-                info.cgroupid,
-                (info.mask & exit != 0).then_some(info.exit_code),
-            ))
-        }
-
-        /// Sends it a signal, if it still lives.
-        pub fn signal(&self, signal: u32) {
-            let fd = self.0.as_raw_fd();
-            // SAFETY: the only pointer is null.
-            unsafe { libc::syscall(libc::SYS_pidfd_send_signal, fd, signal, 0_usize, 0) };
-        }
-    }
-
-    /// Has a signal take its default effect on this process.
-    pub fn die_of(signal: i32) {
-        let mut others = *nix::sys::signal::SigSet::all().as_ref();
-        // SAFETY: no handler is installed, and the set is valid.
-        unsafe {
-            libc::signal(signal, libc::SIG_DFL);
-            libc::sigdelset(&raw mut others, signal);
-            libc::sigprocmask(libc::SIG_SETMASK, &raw const others, std::ptr::null_mut());
-            libc::raise(signal);
-        }
+/// Has a signal take its default effect on this process.
+pub fn die_of(signal: i32) {
+    let mut others = *nix::sys::signal::SigSet::all().as_ref();
+    // SAFETY: no handler is installed, and the set is valid.
+    unsafe {
+        libc::signal(signal, libc::SIG_DFL);
+        libc::sigdelset(&raw mut others, signal);
+        libc::sigprocmask(libc::SIG_SETMASK, &raw const others, std::ptr::null_mut());
+        libc::raise(signal);
     }
 }
 

@@ -19,7 +19,7 @@ use unum_api::failure::Failure;
 use super::user_scope::{CGROUPS, users_are_limited};
 use crate::base::command;
 use crate::process::proc;
-use crate::sys::bpf;
+use crate::sys;
 use crate::this_node::blocking;
 
 /// The attach types of Linux are below this number. It rejects those that are not for cgroups.
@@ -107,7 +107,7 @@ fn of_cgroup(cgroup: &str, uid: u32) -> Result<BTreeSet<String>, String> {
         .filter(|g| g.parent().is_some())
     {
         if let Ok(group) = File::open(format!("{CGROUPS}{}", group.display())) {
-            let has = |kind: &u32| bpf::is_attached(group.as_fd(), *kind).unwrap_or(false);
+            let has = |kind: &u32| sys::is_attached(group.as_fd(), *kind).unwrap_or(false);
             attached.extend((0..ATTACH_TYPES).filter(has));
             ids.extend(group.metadata().map(|m| m.ino()));
         }
@@ -117,7 +117,7 @@ fn of_cgroup(cgroup: &str, uid: u32) -> Result<BTreeSet<String>, String> {
             .take(MAX_MAPS)
             .flatten()
             .filter(|map| map.name() == FILE_SYSTEMS);
-        if maps.any(|map| ids.iter().any(|id| bpf::has_inner_map(&map, *id))) {
+        if maps.any(|map| ids.iter().any(|id| sys::has_inner_map(&map, *id))) {
             return Err("RestrictFileSystems=".to_owned());
         }
     }

@@ -27,7 +27,7 @@ pub fn is_made_by_user(pid: u32) -> bool {
 /// Opens a namespace of a process, if that belongs to a user namespace. Blocks.
 pub(super) fn namespace_of_user(pid: u32, name: &str) -> Option<fs::File> {
     let namespace = fs::File::open(proc::living(pid).join(name)).ok()?;
-    let owner = crate::sys::namespaces::owner_of(&namespace).ok()?;
+    let owner = crate::sys::owner_of(&namespace).ok()?;
     let own = fs::metadata("/proc/self/ns/user").ok()?;
     (owner.metadata().ok()?.ino() != own.ino()).then_some(namespace)
 }

@@ -17,7 +17,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use sd_notify::NotifyState;
 
 use super::proc;
-use crate::sys::pidfd::{Watched, die_of};
+use crate::sys::{Watched, die_of};
 
 const NAME: &CStr = c"ssi-anchor";
 
