@@ -506,18 +506,24 @@ pub fn is_attached(cgroup: BorrowedFd<'_>, kind: u32) -> io::Result<bool> {
     Ok(query[COUNT] != 0)
 }
 
-/// Whether this is a map of maps that has `key`.
-pub fn has_inner_map(map: &MapInfo, key: u64) -> bool {
-    const MAP_LOOKUP_ELEM: c_int = 1;
-    let mut inner = 0_u32;
-    let fits = matches!(map.map_type(), Ok(MapType::HashOfMaps)) && map.key_size() == 8;
-    fits && map.fd().is_ok_and(|map| {
-        let fd = u64::from(map.as_fd().as_raw_fd().cast_unsigned());
-        let lookup = [fd, &raw const key as u64, &raw mut inner as u64, 0];
-        let bytes = size_of_val(&lookup);
-        // SAFETY: the key has the size of the map's keys, and the values of such a map are IDs of four bytes.
-        unsafe { libc::syscall(libc::SYS_bpf, MAP_LOOKUP_ELEM, lookup.as_ptr(), bytes) == 0 }
-    })
+/// Whether this is a BPF map of maps that has `key`.
+///
+/// # Errors
+/// Errors of bpf(2).
+pub fn has_inner_map(map: &MapInfo, key: u64) -> io::Result<bool> {
+    const LOOKUP_ELEM: c_int = 1;
+    if !matches!(map.map_type(), Ok(MapType::HashOfMaps)) || map.key_size() != 8 {
+        return Ok(false);
+    }
+    let (map, mut inner) = (map.fd().map_err(io::Error::other)?, 0_u32);
+    let fd = u64::from(map.as_fd().as_raw_fd().cast_unsigned());
+    let lookup = [fd, &raw const key as u64, &raw mut inner as u64, 0];
+    let bytes = size_of_val(&lookup);
+    // SAFETY: the key has the size of the map's keys, and the values of such a map are IDs of four bytes.
+    match check(unsafe { libc::syscall(libc::SYS_bpf, LOOKUP_ELEM, lookup.as_ptr(), bytes) }) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
+        found => found.map(|_| true),
+    }
 }
 
 /// The user namespace that owns a namespace.

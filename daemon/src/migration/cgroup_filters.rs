@@ -7,23 +7,26 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use aya::maps::loaded_maps;
+use aya::maps::{MapError, loaded_maps};
 use ssi::proto::id::NodeId;
 use ssi::proto::uapi::Reason;
 use unum_api::failure::Failure;
 
-use super::user_scope::{CGROUPS, users_are_limited};
+use super::user_scope::{CGROUPS, has_ended, users_are_limited};
 use crate::base::command;
 use crate::process::proc;
 use crate::sys;
 use crate::this_node::blocking;
 
-/// The attach types of Linux are below this number. It rejects those that are not for cgroups.
+/// The attach types of Linux are below this number.
 const ATTACH_TYPES: u32 = 64;
+/// Those for which it takes the descriptor for a map, a device or a network. Others that are not for cgroups give `EINVAL`.
+const OF_OTHERS: [u32; 11] = [4, 5, 7, 16, 17, 36, 38, 46, 47, 54, 55];
 /// The map in which systemd has the cgroups with `RestrictFileSystems=`.
 const FILE_SYSTEMS: &[u8] = b"cgroup_hash";
 /// Maximum number of maps among which it is looked for. It is one of the first of a boot.
@@ -98,29 +101,50 @@ fn rules(settings: &[Setting]) -> BTreeSet<String> {
         .collect()
 }
 
-/// The restrictions that a cgroup has from the slices of `uid`, or else one that no guest can have. Blocks.
-fn of_cgroup(cgroup: &str, uid: u32) -> Result<BTreeSet<String>, String> {
+/// The attach types of the programs on a cgroup and above it, and whether it has `RestrictFileSystems=`.
+fn ask_kernel(cgroup: &str) -> io::Result<(BTreeSet<u32>, bool)> {
     let (mut attached, mut ids) = (BTreeSet::new(), Vec::new());
     // Programs at the top are for the whole machine.
     for group in Path::new(cgroup)
         .ancestors()
         .filter(|g| g.parent().is_some())
     {
-        if let Ok(group) = File::open(format!("{CGROUPS}{}", group.display())) {
-            let has = |kind: &u32| sys::is_attached(group.as_fd(), *kind).unwrap_or(false);
-            attached.extend((0..ATTACH_TYPES).filter(has));
-            ids.extend(group.metadata().map(|m| m.ino()));
+        let group = match File::open(format!("{CGROUPS}{}", group.display())) {
+            Err(e) if has_ended(&e) => continue,
+            group => group?,
+        };
+        for kind in (0..ATTACH_TYPES).filter(|kind| !OF_OTHERS.contains(kind)) {
+            match sys::is_attached(group.as_fd(), kind) {
+                Err(e) if e.kind() == ErrorKind::InvalidInput || has_ended(&e) => {}
+                has => attached.extend(has?.then_some(kind)),
+            }
         }
+        ids.push(group.metadata()?.ino());
     }
+    let mut is_restricted = false;
     if cgroup.contains(".service") {
-        let mut maps = loaded_maps()
-            .take(MAX_MAPS)
-            .flatten()
-            .filter(|map| map.name() == FILE_SYSTEMS);
-        if maps.any(|map| ids.iter().any(|id| sys::has_inner_map(&map, *id))) {
-            return Err("RestrictFileSystems=".to_owned());
+        for map in loaded_maps().take(MAX_MAPS) {
+            let map = match map {
+                Err(MapError::SyscallError(e)) if has_ended(&e.io_error) => continue,
+                map => map.map_err(io::Error::other)?,
+            };
+            for id in ids.iter().filter(|_| map.name() == FILE_SYSTEMS) {
+                is_restricted |= sys::has_inner_map(&map, *id)?;
+            }
         }
     }
+    Ok((attached, is_restricted))
+}
+
+/// The restrictions that a cgroup has from the slices of `uid`, or else one that no guest can have. Blocks.
+fn of_cgroup(cgroup: &str, uid: u32) -> Result<BTreeSet<String>, String> {
+    let mut attached = match ask_kernel(cgroup) {
+        Ok((attached, false)) => attached,
+        Ok(_) => return Err("filters it by RestrictFileSystems=".to_owned()),
+        // Host tests have no right to ask.
+        Err(_) if cfg!(test) => BTreeSet::new(),
+        Err(e) => return Err(format!("cannot be examined for filters: {e}")),
+    };
     if attached.is_empty() {
         return Ok(BTreeSet::new());
     }
@@ -138,9 +162,9 @@ fn of_cgroup(cgroup: &str, uid: u32) -> Result<BTreeSet<String>, String> {
         .iter()
         .find(|s| s.name != ACCOUNTING && !kept.contains(&s.unit))
     {
-        Some(lost) => Err(format!("{}= of {}", lost.name, lost.unit)),
+        Some(lost) => Err(format!("filters it by {}= of {}", lost.name, lost.unit)),
         None if attached.is_empty() => Ok(rules(&all)),
-        None => Err("a BPF program".to_owned()),
+        None => Err("filters it by a BPF program".to_owned()),
     }
 }
 
@@ -158,7 +182,7 @@ pub async fn needed_by(pids: Vec<u32>) -> Result<Vec<String>, Failure> {
             let cgroup = proc::cgroup(pid);
             if seen.insert(cgroup.clone()) {
                 needed.extend(of_cgroup(&cgroup, uid.unwrap_or(0)).map_err(|what| {
-                    let text = format!("process {pid}, its cgroup filters it by {what}");
+                    let text = format!("process {pid}, its cgroup {what}");
                     Failure::refused(Reason::Confined, text)
                 })?);
             }
