@@ -26,6 +26,8 @@ const PREFIX: &str = "ssid-moved-";
 const PROCESSES: &str = "# Processes:";
 /// The same for the main process.
 const MAIN: &str = "# Main process:";
+/// A condition that fails because it cannot be executed. A program would get the unit's environment, which a user may control.
+const NO_PROGRAM: &str = "/dev/null/service-has-moved";
 /// The settings that take the commands away with which a service is stopped.
 pub(super) const NO_STOP: &str = "ExecStop=\nExecStopPost=\n";
 /// The managers of all users read the hold of one. So he gets [`NO_STOP`] in drop-ins of his own, from this script, which runs with
@@ -137,16 +139,18 @@ impl Hold {
     /// Writes the drop-in, so that it outlasts a loss of power.
     fn write(&self, units: &Path) -> io::Result<()> {
         let pids: Vec<String> = self.pids.iter().map(u32::to_string).collect();
-        // The managers of all users read it, so the condition asks for the user. With `+`, the sandbox of the service
-        // does not apply to it.
+        let condition = match self.service.user {
+            // The managers of all users read it, so the condition asks for the user. With `+`, it has the rights of the manager,
+            // and no sandbox makes it fail for the others.
+            Some(uid) => format!("+/usr/bin/test %U != {uid}\n"),
+            None => format!("{NO_PROGRAM}\n{NO_STOP}"),
+        };
         let text = format!(
             "# This service has moved in a drain. ssid removes this file when its processes have ended.\n\
              {PROCESSES} {}\n\
              [Service]\n\
-             ExecCondition=+/usr/bin/test %U != {}\n{}",
+             ExecCondition={condition}",
             pids.join(" "),
-            self.uid(),
-            self.service.user.map_or(NO_STOP, |_| "")
         );
         let directory = self.directory(units);
         fs::create_dir_all(&directory)?;
