@@ -82,6 +82,7 @@ impl Drainer {
 
     /// Gives services back to systemd when their processes have arrived somewhere or ended, for as long as the daemon runs.
     pub async fn tend_services(self: Arc<Self>) {
+        self.settle_units();
         // A process that is just leaving or arriving may be missed once.
         let mut missed = BTreeSet::new();
         // By manager, so that none waits for another.

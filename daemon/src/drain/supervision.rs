@@ -102,6 +102,23 @@ fn admit(unit: &UnitFile, asked: &Supervise, scope: UserScope) -> io::Result<Pro
 }
 
 impl Drainer {
+    /// Gives units their own commands back, which the last run of the daemon had replaced when it ended.
+    pub(super) fn settle_units(&self) {
+        for entry in Entry::interrupted(&self.units) {
+            tokio::spawn(async move {
+                let service = entry.unit.service.clone();
+                // Who keeps it for so long is changing the unit himself.
+                let Ok(_claim) = Claim::new((vec![entry.main], Some(service.clone()))).await else {
+                    return;
+                };
+                let settle = move || entry.settle(hold_of(&entry.unit).as_ref());
+                if let Err(why) = with_unit(settle).await {
+                    tracing::warn!("{service} may lack its own commands until a reboot: {why}");
+                }
+            });
+        }
+    }
+
     /// Answers the `home` of a service, which may be this node.
     pub(crate) async fn supervise(
         self: &Arc<Self>,

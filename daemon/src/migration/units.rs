@@ -23,6 +23,8 @@ use crate::this_node::blocking;
 
 /// Has a file for each unit that has taken a guest, with the PID of that and the directory of the holds. It outlasts the guest.
 const TAKEN: &str = "/run/ssid/units";
+/// Has a file for each unit that processes are entering or leaving, for the next run of the daemon.
+const CHANGING: &str = "/run/ssid/units-changing";
 /// Longest wait for a [`Claim`].
 const CLAIM_IN: Duration = Duration::from_secs(90);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -71,10 +73,14 @@ impl Drop for Claim {
 }
 
 fn note_of(service: &Service) -> PathBuf {
+    file_in(TAKEN, service)
+}
+
+fn file_in(directory: &str, service: &Service) -> PathBuf {
     let manager = service
         .user
         .map_or("system".to_owned(), |uid| uid.to_string());
-    Path::new(TAKEN).join(format!("{manager}-{}", service.unit()))
+    Path::new(directory).join(format!("{manager}-{}", service.unit()))
 }
 
 /// The unit of this service, if the last guest that it has taken had the main process `main`, and has not moved on.
@@ -100,6 +106,30 @@ fn transfer(list: impl Fn() -> Vec<u32>, from: &str, to: &str) -> io::Result<()>
         }
     }
     Ok(())
+}
+
+/// The processes in a cgroup.
+fn members(cgroup: &str) -> Vec<u32> {
+    let text = fs::read_to_string(format!("{CGROUPS}{cgroup}/cgroup.procs")).unwrap_or_default();
+    text.lines().filter_map(|pid| pid.parse().ok()).collect()
+}
+
+/// A file in [`CHANGING`]. It is removed with this value.
+struct Change(PathBuf);
+
+impl Change {
+    fn begin(service: &Service, main: u32, scope: UserScope) -> io::Result<Self> {
+        let path = file_in(CHANGING, service);
+        fs::create_dir_all(CHANGING)?;
+        fs::write(&path, format!("{main} {} {}", scope.uid, scope.is_home))?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for Change {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.0);
+    }
 }
 
 /// Processes that have arrived, and the unit that is to take them.
@@ -129,6 +159,7 @@ impl Entry {
             return Err(io::Error::other("the unit has not started"));
         }
         fs::create_dir_all(TAKEN)?;
+        let _change = Change::begin(&unit.service, *main, *scope)?;
         let started = unit
             .start(*main, shown)
             .inspect_err(|_| drop(fs::write(failed, main.to_string())));
@@ -148,6 +179,46 @@ impl Entry {
         let entered = entered.and_then(|()| hold.map_or(Ok(()), |hold| hold.remove(&unit.units)));
         let is_guest = entered.is_ok() && !scope.is_home;
         entered.and(unit.set(if is_guest { OF_GUEST } else { "" }))
+    }
+
+    /// Those that the last run of the daemon was making or undoing when it ended.
+    pub(crate) fn interrupted(units: &Path) -> Vec<Self> {
+        let read = |file: fs::DirEntry| {
+            let (name, text) = (file.file_name(), fs::read_to_string(file.path()).ok()?);
+            let (manager, unit) = name.to_str()?.split_once('-')?;
+            let mut words = text.split(' ');
+            Some(Self {
+                unit: UnitFile::new(units, &Service::new(manager.parse().ok(), unit)?),
+                main: words.next()?.parse().ok()?,
+                pids: Vec::new(),
+                scope: UserScope {
+                    uid: words.next()?.parse().ok()?,
+                    is_home: words.next()?.parse().ok()?,
+                },
+            })
+        };
+        let files = fs::read_dir(CHANGING).into_iter().flatten().flatten();
+        files.filter_map(read).collect()
+    }
+
+    /// Completes such an entry if the unit has some of the processes, and otherwise stops the anchor. Blocks.
+    pub(crate) fn settle(&self, hold: Option<&Hold>) -> io::Result<()> {
+        let unit = &self.unit;
+        let _change = Change(file_in(CHANGING, &unit.service));
+        let shown = unit.show()?;
+        let first = shown.get("MainPID").parse().unwrap_or(0);
+        if shown.get("ExecStart").contains("--anchor") || anchor::main_of(first).is_some() {
+            let cgroup = proc::cgroup(first);
+            let fits = Service::of_cgroup(&cgroup).as_ref() == Some(&unit.service);
+            if fits && members(&cgroup).iter().any(|pid| *pid != first) {
+                self.move_to(&cgroup)?;
+                hold.map_or(Ok(()), |hold| hold.remove(&unit.units))?;
+                return unit.set(if self.scope.is_home { "" } else { OF_GUEST });
+            }
+            let _ = fs::remove_file(note_of(&unit.service));
+            unit.stop()?;
+        }
+        unit.set("")
     }
 
     fn move_to(&self, cgroup: &str) -> io::Result<()> {
@@ -194,14 +265,15 @@ pub(super) async fn leave(pids: Vec<u32>, is_admin: bool) -> Result<Claim, Failu
             uid,
             is_home: false,
         };
+        let stuck = |e: io::Error| Failure::Unavailable(format!("it cannot leave its unit: {e}"));
+        let change = Change::begin(&unit.service, main, scope).map_err(stuck)?;
         if matches!(scope.open(), Ok(None)) {
             Creator::default().create(scope, main).await;
         }
         let take_out = move || {
+            let _change = change;
             let all = || {
-                let text = fs::read_to_string(format!("{CGROUPS}{cgroup}/cgroup.procs"))
-                    .unwrap_or_default();
-                let pids = text.lines().filter_map(|pid| pid.parse().ok());
+                let pids = members(&cgroup).into_iter();
                 pids.filter(|pid| anchor::main_of(*pid).is_none()).collect()
             };
             // systemd makes no scope during a shutdown.
@@ -216,7 +288,6 @@ pub(super) async fn leave(pids: Vec<u32>, is_admin: bool) -> Result<Claim, Failu
             }
             Ok(())
         };
-        let stuck = |e: io::Error| Failure::Unavailable(format!("it cannot leave its unit: {e}"));
         blocking(take_out).await?.map_err(stuck)?;
     }
     Ok(claim)
