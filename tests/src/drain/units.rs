@@ -2,7 +2,7 @@
 
 //! A drained service is a unit on its new node, and after its return.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
 use super::services::Manager::{self, System, User};
 use super::{SHUT_DOWN, must_say};
@@ -16,19 +16,26 @@ ExecStart=perl -e '$$| = 1; $$SIG{HUP} = sub { print "reloaded$$/" }; $$SIG{USR1
 RuntimeDirectory=%N
 ExecReload=kill -HUP $MAINPID
 ExecStopPost=-pkill -x %N"#;
+/// The manager of the machine is slow to reload, so it has only one.
 const UNITS: [(Manager, &str); 4] = [
-    (System, "u-returns"),
-    (User, "u-own"),
-    (System, "u-fails"),
-    (System, "u-differs"),
+    (System, "u-system"),
+    (User, "u-returns"),
+    (User, "u-stops"),
+    (User, "u-differs"),
 ];
+const OF_SYSTEM: &str = "User=user\nSuccessExitStatus=1\nEnvironmentFile=-/run/u-env\n[Install]\nWantedBy=multi-user.target";
+/// Prints the units that have a hold.
+const HELD: &str = "find /etc/systemd -name 'ssid-moved*' | grep -o 'u-[a-z]*' | sort";
+/// Tries to start a held unit, and counts the programs that were loaded with its environment.
+const START_HELD: &str = r"printf 'LD_DEBUG=libs\nLD_DEBUG_OUTPUT=/run/tests/u-loaded\n' >/run/u-env
+    systemctl start u-system; rm /run/u-env; systemctl is-active u-system; ls /run/tests | grep -c u-loaded";
 
-fn sh(cluster: &Cluster, on: Node, line: &str) -> Result<String> {
+pub(super) fn sh(cluster: &Cluster, on: Node, line: &str) -> Result<String> {
     ok(cluster.exec_with(on, &["sh", "-c", line], b"", SHUT_DOWN)?)
 }
 
 /// Waits until a line of the shell prints `wanted`.
-fn until(cluster: &Cluster, on: Node, line: &str, wanted: &str) -> Result<()> {
+pub(super) fn until(cluster: &Cluster, on: Node, line: &str, wanted: &str) -> Result<()> {
     eventually(SOON, || {
         let said = sh(cluster, on, &format!("sleep 1; {line}; true"))?;
         Ok((said != wanted).then(|| format!("`{line}` on {on}: {said}")))
@@ -40,9 +47,9 @@ fn start(cluster: &Cluster) -> Result<[u32; 4]> {
     cluster.on_all(&[N1, N2], |on| {
         for (manager, unit) in UNITS {
             let own = match (manager, unit) {
-                (User, _) => String::new(),
-                (_, "u-differs") => format!("User=user\nEnvironment=NODE={on}"),
-                _ => "User=user\n[Install]\nWantedBy=multi-user.target".to_owned(),
+                (System, _) => OF_SYSTEM.to_owned(),
+                (_, "u-differs") => format!("Environment=NODE={on}"),
+                _ => String::new(),
             };
             let path = format!("/etc/systemd/{}/{unit}.service", manager.name());
             cluster.write(
@@ -61,7 +68,7 @@ fn start(cluster: &Cluster) -> Result<[u32; 4]> {
     sh(
         cluster,
         N1,
-        "systemctl enable --no-reload u-fails; ssictl node cordon n3",
+        "systemctl enable --no-reload u-system; ssictl node cordon n3",
     )?;
     let mut pids = [0; 4];
     for (pid, (manager, unit)) in pids.iter_mut().zip(UNITS) {
@@ -71,98 +78,124 @@ fn start(cluster: &Cluster) -> Result<[u32; 4]> {
     Ok(pids)
 }
 
-pub(super) fn stay_units(cluster: &Cluster) -> Result<()> {
-    there_and_back(cluster).with_context(|| {
-        let show = "journalctl -o short-monotonic | grep -E ' u-|anchor|Reloading' | tail -n 40";
-        [N1, N2]
-            .map(|on| sh(cluster, on, show).unwrap_or_default())
-            .join("\n")
-    })
+/// The results of checks after which a test can go on.
+pub(super) type Checks = Vec<Result<()>>;
+
+/// Runs a test. If it fails, it also shows what the journals say about `units`.
+pub(super) fn with_journals(
+    cluster: &Cluster,
+    units: &str,
+    test: fn(&Cluster, &mut Checks) -> Result<()>,
+) -> Result<()> {
+    let mut checks = Checks::new();
+    let last = test(cluster, &mut checks);
+    let faults = checks.into_iter().chain([last]).filter_map(Result::err);
+    let faults = Vec::from_iter(faults.map(|e| format!("{e:#}")));
+    let show = format!(
+        "journalctl -o short-monotonic | grep -E ' {units}|ssid|Reloading fin' | tail -n 80"
+    );
+    let journals = || [N1, N2].map(|on| cluster.sh(on, &show).unwrap_or_default());
+    ensure!(
+        faults.is_empty(),
+        "{}\n{}",
+        faults.join("\n"),
+        journals().join("\n")
+    );
+    Ok(())
 }
 
-fn there_and_back(cluster: &Cluster) -> Result<()> {
-    let [returns, own, fails, differs] = start(cluster)?;
-    let drain = "drain n1 --service u-returns --service u-fails --service u-differs";
-    must_say(
-        cluster,
-        drain,
-        0,
-        &["outside u-differs.service: the unit has other settings there"],
-    )?;
-    for (pid, unit) in [
-        (returns, "u-returns"),
-        (own, "u-own"),
-        (fails, "u-fails"),
-        (differs, "unum-guests"),
-    ] {
-        let cgroup = sh(cluster, N2, &format!("cat /proc/{pid}/cgroup"))?;
-        ensure!(cgroup.contains(unit), "{pid} is in {cgroup}, not in {unit}");
-    }
-    sh(
-        cluster,
-        N2,
-        &format!("systemctl reload u-returns; kill -USR1 {fails}; kill {differs}"),
-    )?;
-    until(
-        cluster,
-        N2,
-        &format!("journalctl -o cat -u u-returns _PID={returns}"),
-        "reloaded",
-    )?;
-    until(
-        cluster,
-        N2,
-        "systemctl show -P NRestarts u-fails; pgrep -cx u-fails",
-        "1\n1",
-    )?;
-    // Both have ended, but one runs again.
-    let held = "cd /etc/systemd/system; find u-* -name 'ssid-moved*' | cut -d. -f1";
-    until(cluster, N1, held, "u-fails\nu-returns")?;
-
-    must_say(cluster, "node uncordon n1 --bring-back", 0, &[])?;
-    for (pid, (manager, unit)) in [returns, own].into_iter().zip(UNITS) {
-        manager.must_supervise(cluster, N1, unit, pid)?;
-        let left = manager.systemctl_on(
-            cluster,
-            N2,
-            &format!("show -P ActiveState,DropInPaths {unit}"),
-        )?;
-        ensure!(left.trim() == "inactive", "{unit} on n2: {left}");
-    }
-    until(cluster, N1, held, "u-fails")?;
-    sh(
-        cluster,
-        N2,
-        "rmdir /run/u-returns && systemctl stop u-fails",
-    )?;
-    let new = User.systemctl_on(
-        cluster,
-        N1,
-        "restart u-own && until pgrep -x u-own; do sleep 1; done",
-    )?;
-    ensure!(new.trim().parse::<u32>()? != own, "it has not restarted");
-    User.systemctl_on(cluster, N1, "stop u-own")?;
-
-    must_say(cluster, "drain n1 --service u-returns", 0, &[])?;
-    System.must_supervise(cluster, N2, "u-returns", returns)?;
-    until(
-        cluster,
-        N2,
-        "systemctl stop u-returns; systemctl show -P Result u-returns",
-        "success",
-    )?;
-    until(cluster, N1, held, "")?;
-    cluster.on_all(&[N1, N2], |on| {
-        until(cluster, on, "pgrep -l ^u-", "")?;
+pub(super) fn stay_units(cluster: &Cluster) -> Result<()> {
+    with_journals(cluster, "u-", |cluster, checks| {
+        let pids = start(cluster)?;
+        there(cluster, pids, checks)?;
+        back(cluster, pids, checks)?;
+        restarts_there(cluster, pids[0], checks)?;
         let clean =
             "loginctl disable-linger user; systemctl stop user@1000; systemctl reset-failed 'u-*'
             rm -rf /etc/systemd/*/u-* /etc/systemd/system/*.wants/u-* /run/systemd/system/u-*";
-        sh(cluster, on, clean)
-    })?;
+        cluster.on_all(&[N1, N2], |on| sh(cluster, on, clean))?;
+        sh(
+            cluster,
+            N1,
+            "ssictl node uncordon n1; ssictl node uncordon n3",
+        )
+        .map(drop)
+    })
+}
+
+/// When the drain ends, they are in their units on n2, where `reload` and `stop` work.
+fn there(cluster: &Cluster, pids: [u32; 4], checks: &mut Checks) -> Result<()> {
+    let note = "outside u-differs.service: the unit has other settings there";
+    checks.push(must_say(cluster, "drain n1 --service u-system", 0, &[note]).map(drop));
+    for (pid, unit) in pids
+        .into_iter()
+        .zip(["u-system", "u-returns", "u-stops", "unum-guests"])
+    {
+        let is_in = format!("cat /proc/{pid}/cgroup; grep -q {unit} /proc/{pid}/cgroup");
+        checks.push(cluster.sh(N2, &is_in).map(drop));
+    }
+    let [system, _, stops, differs] = pids;
+    System.must_supervise(cluster, N2, "u-system", system)?;
     sh(
         cluster,
-        N1,
-        "ssictl node uncordon n1; ssictl node uncordon n3",
-    )
-    .map(drop)
+        N2,
+        &format!("systemctl reload u-system && kill {differs}"),
+    )?;
+    User.systemctl_on(
+        cluster,
+        N2,
+        &format!("stop u-stops && [ ! -e /proc/{stops} ]"),
+    )?;
+    let output = format!("journalctl -o cat -u u-system _PID={system}");
+    checks.extend([
+        User.systemctl_on(cluster, N2, "is-active u-stops | grep -x inactive")
+            .map(drop),
+        until(cluster, N2, &output, "reloaded"),
+        until(cluster, N1, START_HELD, "inactive\n0"),
+        until(cluster, N1, HELD, "u-returns\nu-system"),
+    ]);
+    Ok(())
+}
+
+/// They return into their own units, and those on n2 are as before.
+fn back(cluster: &Cluster, [system, returns, ..]: [u32; 4], checks: &mut Checks) -> Result<()> {
+    must_say(cluster, "node uncordon n1 --bring-back", 0, &[])?;
+    for (pid, (manager, unit)) in [system, returns].into_iter().zip(UNITS) {
+        manager.must_supervise(cluster, N1, unit, pid)?;
+        let show = format!("show -P ActiveState,DropInPaths {unit} | xargs -t | grep -x inactive");
+        checks.push(manager.systemctl_on(cluster, N2, &show).map(drop));
+    }
+    let restart = format!(
+        "restart u-returns && [ ! -e /proc/{returns} ] && until pgrep -x u-returns; do sleep 1; done"
+    );
+    checks.extend([
+        until(cluster, N1, HELD, ""),
+        cluster.sh(N2, "rmdir /run/u-system").map(drop),
+        User.systemctl_on(cluster, N1, &restart).map(drop),
+    ]);
+    User.systemctl_on(cluster, N1, "stop u-returns").map(drop)
+}
+
+/// One leaves again, and fails. n2 restarts it. n1 does not, neither then nor after its stop.
+fn restarts_there(cluster: &Cluster, pid: u32, checks: &mut Checks) -> Result<()> {
+    must_say(cluster, "drain n1 --service u-system", 0, &[])?;
+    System.must_supervise(cluster, N2, "u-system", pid)?;
+    sh(cluster, N2, &format!("kill -USR1 {pid}"))?;
+    let restarts = "systemctl show -P NRestarts u-system; pgrep -cx u-system";
+    let awaited = "tail -n 1 /etc/systemd/system/u-system.service.d/ssid-moved-0.conf";
+    let released =
+        "journalctl -u ssid | grep -o 'u-system.service had moved and has ended:' | uniq | wc -l";
+    checks.extend([
+        until(cluster, N2, restarts, "1\n1"),
+        until(cluster, N1, awaited, "# Processes:"),
+        until(cluster, N2, "systemctl stop u-system; pgrep -l ^u-", ""),
+        until(cluster, N1, &format!("{HELD}; {released}"), "1"),
+        until(
+            cluster,
+            N1,
+            "systemctl is-active u-system; pgrep -l ^u-",
+            "inactive",
+        ),
+    ]);
+    Ok(())
 }
