@@ -79,6 +79,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-versions", versions::preferred),
         Test::new("sudo-tmux", sudo::tmux),
         Test::new("sudo-guards", sudo::guards),
+        Test::new("sudo-background", sudo::background),
         Test::new("sudo-openers", sudo::openers),
         Test::new("sudo-deputy", sudo::deputy),
         Test::new("sudo-signals", sudo::signals).calm(),

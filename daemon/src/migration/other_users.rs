@@ -22,11 +22,14 @@ use crate::module::Kmod;
 use crate::process::idle_login::SHELLS;
 use crate::process::{mounts, proc, ties};
 use crate::sys::FileUser;
+use crate::this_node::blocking;
 use crate::transport::messages::plan::{OtherUsers, WorkingDirectory};
 use crate::transport::messages::{Directories, MAX_DIRS};
 
 /// Longest wait for a directory service, in seconds.
 const LOOK_UP_IN: &str = "5";
+/// The `loginuid` of a process that comes from no login.
+const NO_LOGIN: u32 = u32::MAX;
 
 /// Whether a member with these user IDs belongs to another user than the first process.
 pub fn differs(uids: &[u32], first: &[u32]) -> bool {
@@ -96,6 +99,36 @@ pub fn add(all: &mut OtherUsers, root: u32, pid: u32, uids: &[u32]) -> Result<()
     Ok(())
 }
 
+/// Adds the members of a tree of root that come from the login of another user, as after `sudo tmux`. This is for drains, in which
+/// no administrator has chosen the tree.
+///
+/// # Errors
+/// When one of them has to stay.
+pub async fn with_logins(
+    mut all: Option<OtherUsers>,
+    pids: Vec<u32>,
+) -> Result<Option<OtherUsers>, Failure> {
+    let look = move || {
+        let is_roots = |pid: &&u32| proc::uids(**pid).first() == Some(&0);
+        let Some(&root) = pids.first().filter(is_roots) else {
+            return Ok(all);
+        };
+        for &pid in pids.iter().filter(is_roots) {
+            let login = std::fs::read_to_string(proc::directory(pid).join("loginuid"));
+            let login = login.unwrap_or_default().parse().unwrap_or(NO_LOGIN);
+            if login != 0 && login != NO_LOGIN {
+                let all = all.get_or_insert_default();
+                add(all, root, pid, &[0])?;
+                if !all.logins.contains(&login) {
+                    all.logins.push(login);
+                }
+            }
+        }
+        Ok(all)
+    };
+    blocking(look).await?
+}
+
 /// A local file of root that a process has open for writing. A program like dpkg would do the rest of its work on another machine.
 fn written_system_file(pid: u32) -> Option<Vec<u8>> {
     let table = mounts::of(pid);
@@ -119,7 +152,7 @@ fn written_system_file(pid: u32) -> Option<Vec<u8>> {
 ///
 /// # Errors
 /// `not-hosted`.
-pub async fn admit(own: NodeId, policy: Policy, uid: u32) -> Result<(), Failure> {
+pub async fn admit(own: NodeId, policy: &Policy, uid: u32) -> Result<(), Failure> {
     if uid == 0 {
         return Ok(());
     }

@@ -395,7 +395,10 @@ impl OutgoingMigrations {
         let pids = order.processes().await;
         let (owner, others) = members::owner(pids.clone(), order.limited.is_none()).await?;
         let mut needs = Box::new(around.survey.needs.clone());
-        needs.others = others;
+        needs.others = match order.for_good {
+            true => other_users::with_logins(others, pids.clone()).await?,
+            false => others,
+        };
         needs.ports = around.ports.wanted(order.to == order.home);
         let dirs = spawn_blocking(move || directories::working(&other_users::without(&pids))).await;
         let mut dirs = dirs.unwrap_or_default();

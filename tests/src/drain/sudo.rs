@@ -156,6 +156,48 @@ pub(super) fn guards(cluster: &Cluster) -> Result<()> {
     })
 }
 
+/// These guards also hold in a drain if no process of the user is left above those of root. `migrate` takes them for root's.
+pub(super) fn background(cluster: &Cluster) -> Result<()> {
+    const SLICE: &str = "/sys/fs/cgroup/user.slice";
+    let start = |redirect: &str| -> Result<u32> {
+        // The first line does what PAM does at a login.
+        let script = format!(
+            "set -e; cd /; mkdir -p {SLICE}/session-1.scope; echo $$ >{SLICE}/session-1.scope/cgroup.procs; echo -n 1000 >/proc/self/loginuid
+            setpriv --reuid user --regid user --init-groups sudo sh -c 'setsid sleep 7021 </dev/null {redirect} 2>&1 & echo $!'"
+        );
+        Ok(cluster.sh(N1, &script)?.parse()?)
+    };
+    with_sudo(cluster, || {
+        let (writes, idle) = (start(">/run/job.lock")?, start(">/dev/null")?);
+        cluster.sh(N1, "ssictl node cordon n3")?;
+        let reasons = [
+            "writes to /run/job.lock as root",
+            "user 1000 is in none of the sudo_groups",
+        ];
+        must_say(cluster, "drain n1", 1, &reasons)?;
+        must_say(cluster, &format!("migrate {writes} --to n2"), 0, &[])?;
+        let end = |pid| format!("kill {pid}; while [ -e /proc/{pid} ]; do sleep 0.2; done");
+        cluster.sh(N1, &format!("{}; ssictl node uncordon n3", end(writes)))?;
+        for (words, to) in [("drain n1", N3), ("node uncordon n1 --bring-back", N1)] {
+            must_say(
+                cluster,
+                words,
+                0,
+                &[&format!("{idle} sleep"), &format!("moved to {to}")],
+            )?;
+        }
+        cluster
+            .sh(
+                N1,
+                &format!(
+                    "{}; rmdir {SLICE}/*.scope {SLICE}; rm /run/job.lock",
+                    end(idle)
+                ),
+            )
+            .map(drop)
+    })
+}
+
 /// A file of a user's process is not opened again with the rights of root, who has started that process.
 pub(super) fn openers(cluster: &Cluster) -> Result<()> {
     const DIR: &str = "/home/user/openers";

@@ -31,7 +31,10 @@ impl IncomingMigrations {
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        other_users::admit(self.own, policy, uids.first().copied().unwrap_or(u32::MAX)).await?;
+        let first = uids.first().unwrap_or(&u32::MAX);
+        for uid in others.logins.iter().chain([first]) {
+            other_users::admit(self.own, &policy, *uid).await?;
+        }
         uids.dedup();
         uids.extend(&others.uids);
         Ok(())

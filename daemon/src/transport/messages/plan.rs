@@ -46,6 +46,9 @@ pub struct OtherUsers {
     /// The PIDs of the shells among them.
     #[prost(uint32, repeated, tag = "3")]
     pub shells: Vec<u32>,
+    /// In a tree of root: the users in whose logins its members have become root.
+    #[prost(uint32, repeated, tag = "4")]
+    pub logins: Vec<u32>,
 }
 
 /// The working directory of such a member, and its rights to files.
