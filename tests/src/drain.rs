@@ -17,6 +17,7 @@ mod mounts;
 mod oom_score;
 mod plan;
 mod ports;
+mod queues;
 mod rolling;
 mod room;
 pub(crate) mod services;
@@ -76,6 +77,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-jobs", jobs),
         Test::new("drain-unmovable", unmovable::in_tmux),
         Test::new("drain-unmovable-fuse", unmovable::on_fuse),
+        Test::new("drain-queues", queues::named),
         Test::new("drain-versions", versions::preferred),
         Test::new("sudo-tmux", sudo::tmux),
         Test::new("sudo-guards", sudo::guards),

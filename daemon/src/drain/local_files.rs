@@ -13,6 +13,7 @@ use nix::sys::stat::makedev;
 use ssi::proto::id::NodeId;
 use ssi::proto::local_files::{PLACES, RUNTIME};
 
+use super::queues;
 use crate::migration::carry::outgoing::{Delivered, Outcome};
 use crate::migration::carry::places::OF_SESSIONS;
 use crate::migration::{sandbox, shared_mounts};
@@ -77,11 +78,12 @@ impl Owners {
     /// Whether no program has dealt with all that is at this path.
     pub fn is_left(&self, uid: u32, path: &Path) -> bool {
         let mut programs = self.passed.get(&uid).into_iter().flatten();
-        programs.all(|passed| {
-            passed
-                .iter()
-                .any(|p| p.starts_with(path) || path.starts_with(p))
-        })
+        path.starts_with(queues::PLACE)
+            || programs.all(|passed| {
+                passed
+                    .iter()
+                    .any(|p| p.starts_with(path) || path.starts_with(p))
+            })
     }
 }
 
@@ -100,6 +102,9 @@ fn is_shared(path: &Path, all: &[mounts::Mounted]) -> bool {
 impl Temporary {
     /// Adds what is there now. Shared memory that the processes `moving` have mapped goes with them.
     pub fn look(&mut self, moving: &[u32]) {
+        for (uid, path) in queues::left_by(moving) {
+            self.of_users.entry(uid).or_default().insert(path);
+        }
         let all = mounts::of(1);
         let mut skipped = BTreeSet::from_iter(all.iter().map(|m| proc::path(&m.path)));
         let shm = fs::metadata("/dev/shm").map(|m| m.dev()).ok();
