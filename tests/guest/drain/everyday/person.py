@@ -104,11 +104,13 @@ def node(name, line):
 
 
 def redis(name, line):
-    nohup(name, line)
+    """The usual port belongs to the service that Debian starts."""
+    nohup(name, f"{line} --port 6380")
     wait(lambda: output(name), "(Ready to accept)")
-    said = [run(name, "redis-cli", *words.split()) for words in ("incr steps", "save")]
+    client = "redis-cli", "-p", "6380"
+    said = [run(name, *client, *words.split()) for words in ("incr steps", "save")]
     assert said == [str(STEP), "OK"], said
-    return wait(lambda: run(name, "redis-cli", "info"), r"run_id:(\w+)")
+    return wait(lambda: run(name, *client, "info"), r"run_id:(\w+)")
 
 
 def emacs(name, line):
