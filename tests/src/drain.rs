@@ -137,6 +137,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("oom-score", oom_score::oom_score).calm(),
         Test::new("drain-mounts", mounts::missing).on(Leg::Nfs),
         Test::new("drain-mounts-unused", mounts::unused).on(Leg::Nfs),
+        Test::new("drain-mounts-private", mounts::private).on(Leg::Nfs),
         Test::new("drain-files", mounts::files).on(Leg::Nfs),
         Test::new("reboot", everyday::reboot).on(Leg::Everyday),
         Test::new("drain-stale-mount", mounts::stale),

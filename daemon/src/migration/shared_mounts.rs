@@ -4,10 +4,10 @@
 //! files there again, instead of using them through the node that it has left.
 
 use std::collections::{HashMap, HashSet};
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use nix::sys::stat::{major, minor};
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use rustix::io::Errno;
 use ssi::proto::uapi::Device;
 
 use crate::process::mounts::{self, Mounted};
@@ -189,12 +189,15 @@ fn shared(all: Vec<Mounted>) -> Vec<Shared> {
 /// Adds what identifies the top directory. Two servers may have the same name in two networks. `None` if another file system
 /// covers this one.
 fn identified(mounted: &Shared) -> Option<messages::Mount> {
-    let top = proc::path(&mounted.mount.path).metadata().ok()?;
-    let number = |n: u64| u32::try_from(n).ok();
-    let device = (number(major(top.dev()))?, number(minor(top.dev()))?);
-    let is_top = device == mounted.numbers();
+    let path = proc::path(&mounted.mount.path);
+    let top = match statx(CWD, &path, AtFlags::empty(), StatxFlags::BASIC_STATS) {
+        // NFS sometimes asks for a delegation along with the attributes of a directory, which a squashed root may not read.
+        Err(Errno::ACCESS) => statx(CWD, &path, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?,
+        asked => asked.ok()?,
+    };
+    let is_top = (top.stx_dev_major, top.stx_dev_minor) == mounted.numbers();
     is_top.then(|| messages::Mount {
-        ino: top.ino(),
+        ino: top.stx_ino,
         ..mounted.mount.clone()
     })
 }

@@ -49,6 +49,24 @@ pub(super) fn unused(cluster: &Cluster) -> Result<()> {
     as_user(cluster, N3, "rm /srv/user/unused").map(drop)
 }
 
+/// Files move on a mount whose top directory root may not read, like the homes that Debian creates.
+pub(super) fn private(cluster: &Cluster) -> Result<()> {
+    remove_leftovers(cluster, N1)?;
+    as_user(cluster, N3, "mkdir -m 700 /srv/user/private")?;
+    // Without a cache, the test need not wait until attributes expire.
+    let mount = "mkdir -p /data
+        mount -i -t nfs4 -o vers=4.2,actimeo=0,addr=10.77.0.3,clientaddr=0.0.0.0 10.77.0.3:/user/private /data";
+    cluster.on_all(&[N1, N2], |on| cluster.sh(on, mount))?;
+    job(cluster, "log = open('/data/log', 'w')", "")?;
+    // n1 loses its delegation. After a check of access, the next stat(2) asks for a new one.
+    as_user(cluster, N3, "touch /srv/user/private/other")?;
+    cluster.sh(N1, "! env -C /data true")?;
+    must_say(cluster, "drain n1 --strict", 0, &["safe to reboot"])?;
+    end_jobs(cluster)?;
+    cluster.on_all(&[N1, N2], |on| cluster.sh(on, "umount -l /data"))?;
+    as_user(cluster, N3, "rm -r /srv/user/private").map(drop)
+}
+
 /// The target opens a file that it has to automount first. One that the server has renamed is forwarded, and a locked one is not.
 /// The dry run names exactly the former.
 pub(super) fn files(cluster: &Cluster) -> Result<()> {
