@@ -123,16 +123,13 @@ fn take_step(
             }
             receiver
         }
-        None => {
-            let usage = (!step.ends).then(|| Usage::of_user(user.uid, &[]));
-            Receiver::new(
-                own,
-                user.clone(),
-                places_of(user.uid),
-                usage.unwrap_or_default(),
-                step,
-            )
-        }
+        None => Receiver::new(
+            own,
+            user.clone(),
+            places_of(user.uid),
+            Usage::of_user_later(user.uid),
+            step,
+        ),
     };
     if arriving.created.0 == step.token {
         receiver.created = take(&mut arriving.created.1);

@@ -15,8 +15,10 @@ use super::change::{self, kind};
 use super::journal::is_recent;
 use super::places::{Found, Place, Places, checked};
 use super::store::Store;
-use super::usage::Usage;
-use super::versions::{INCOMPLETE_NS, MAX_BYTES, MAX_FILES, Stamp, chunks, now_s, stamp};
+use super::usage::LazyUsage;
+use super::versions::{
+    CHUNK_BYTES, INCOMPLETE_NS, MAX_BYTES, MAX_FILES, Stamp, Versions, chunks, now_s, stamp,
+};
 use crate::migration::plan::capacity::NO_ROOM;
 use crate::sys::FileUser;
 use crate::transport::messages::carry::{Carry, Chunk, Holding, Offer, Receipt};
@@ -54,7 +56,9 @@ pub(super) struct Receiver {
     node: NodeId,
     user: FileUser,
     pub(super) places: Places,
-    usage: Usage,
+    usage: LazyUsage,
+    /// Whether the remembered hashes have been checked against it.
+    has_begun: bool,
     is_dry: bool,
     /// The home of the program; 0 if that is this node.
     guest_of: u32,
@@ -79,7 +83,7 @@ impl Receiver {
         node: NodeId,
         user: FileUser,
         places: Places,
-        usage: Usage,
+        usage: LazyUsage,
         first: &Carry,
     ) -> Self {
         Self {
@@ -93,6 +97,7 @@ impl Receiver {
             } else {
                 first.home
             },
+            has_begun: false,
             offered: 0,
             wanted: HashMap::new(),
             directories: BTreeMap::new(),
@@ -119,9 +124,6 @@ impl Receiver {
             Failure::declined(if is_full { NO_ROOM } else { LOCAL_FILE }, text)
         };
         let invalid = || Failure::declined(LOCAL_FILE, "too many files, or one is not valid");
-        if self.offered == 0 {
-            store.versions.begin(self.usage.storable.clone());
-        }
         self.offered += step.offers.len();
         if self.offered > 4 * MAX_FILES || step.offers.iter().any(|o| o.size > MAX_BYTES) {
             return Err(invalid());
@@ -220,7 +222,16 @@ impl Receiver {
             Err(_) => return self.take(path, offer, None),
         };
         let (ino, id) = (found.stat.ino(), place.id(found.stat.ino()));
-        let Ok((here, sums)) = store.versions.describe(path, &found, id) else {
+        // It is cheaper to read a small file again than to look at all processes.
+        let described = if found.stat.len() > CHUNK_BYTES as u64 {
+            if !std::mem::replace(&mut self.has_begun, true) {
+                store.versions.begin(self.usage.storable.clone());
+            }
+            store.versions.describe(path, &found, id)
+        } else {
+            Versions::default().describe(path, &found, id)
+        };
+        let Ok((here, sums)) = described else {
             return only(Holding::Other);
         };
         let is_ancestor = offer.past.contains(&here.version) || here.modified_ns == INCOMPLETE_NS;

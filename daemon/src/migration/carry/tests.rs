@@ -16,7 +16,7 @@ use super::places::{Places, checked};
 use super::receive::Receiver;
 use super::send::Sender;
 use super::store::Store;
-use super::usage::Usage;
+use super::usage::{LazyUsage, Usage};
 use super::users::as_user;
 use super::versions::CHUNK_BYTES;
 use crate::sys::FileUser;
@@ -88,7 +88,14 @@ impl Machine {
             is_dry,
             ..Carry::default()
         };
-        Receiver::new(self.id, user(), self.places(), self.usage.clone(), &first)
+        let usage = self.usage.clone();
+        Receiver::new(
+            self.id,
+            user(),
+            self.places(),
+            LazyUsage::new(Box::new(move || usage)),
+            &first,
+        )
     }
 
     /// One pass, whose connection breaks after `most` bytes of contents. Returns their number, and the losses.
