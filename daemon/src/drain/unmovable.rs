@@ -36,6 +36,7 @@ const PODMAN: [&str; 6] = [
     "slirp4netns",
     "fuse-overlayfs",
 ];
+const JOURNALS: [&str; 2] = ["/var/log/journal/", "/run/log/journal/"];
 const APPTAINER: [&str; 2] = ["starter", "squashfuse"];
 
 /// A process that cannot move, and the refusal of its program.
@@ -58,6 +59,7 @@ fn culprit(root: u32, refusal: &Refusal) -> Option<u32> {
         Reason::FileKind => ["character device", "block device"]
             .iter()
             .any(|kind| what.starts_with(kind)),
+        Reason::SharedMapping => JOURNALS.iter().any(|top| what.starts_with(top)),
         Reason::SpecialMapping
         | Reason::Namespace
         | Reason::Seccomp
@@ -87,6 +89,8 @@ impl Unmovable {
         let is_one_of = |all: &[&str]| all.iter().any(|one| self.comm.starts_with(one));
         if names(&GPUS) {
             "uses a GPU: let it finish or save a checkpoint before the reboot"
+        } else if names(&JOURNALS) {
+            "reads the journal of this machine: quit it before the reboot"
         } else if is_one_of(&PODMAN) {
             "belongs to podman: stop the containers, run `podman system migrate`, and start them after the reboot"
         } else if is_one_of(&APPTAINER) || names(&["/dev/fuse"]) || maps_fuse(self.pid) {
@@ -278,6 +282,9 @@ mod tests {
         assert_eq!(of(Reason::Namespace, "process 7"), Some(7));
         assert_eq!(of(Reason::FileKind, "character device /process 7"), Some(5));
         assert_eq!(of(Reason::FileKind, "process 7, anonymous [eventfd]"), None);
+        let maps = |text| of(Reason::SharedMapping, text);
+        assert_eq!(maps("process 7, /var/log/journal/1/user.journal"), Some(7));
+        assert_eq!(maps("process 7, /home/anna/data"), None);
         assert_eq!(of(Reason::VforkChild, "process 7"), None);
     }
 }
