@@ -136,6 +136,13 @@ pub(crate) fn must_be_safe(said: &str) -> Result<()> {
     Ok(())
 }
 
+/// All programs are at home again, and need their host for nothing.
+pub(crate) fn must_be_back(said: &str) -> Result<()> {
+    ensure!(said.ends_with(" came back to n1"), "not all came back");
+    ensure!(!said.contains(" still needs "), "a program needs its host");
+    Ok(())
+}
+
 /// Gives a machine without systemd its `/home` by NFS, and logins that are no cluster sessions, as after an installation.
 fn set_up(cluster: &Cluster, on: Node) -> Result<String> {
     let script = "set -e; modprobe nfsv4
@@ -167,6 +174,6 @@ pub(super) fn reboot(cluster: &Cluster) -> Result<()> {
     set_up(cluster, N2)?;
     programs.ask(N1, "after the return")?;
     programs.must_have_survived()?;
-    ensure!(back.ends_with(" came back to n1"), "not all came back");
+    must_be_back(&back)?;
     must_be_safe(&drained)
 }

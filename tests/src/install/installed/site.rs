@@ -11,7 +11,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use super::setup::{
     FILES, NODES, SERVER, TYPED, booted, join, reboot, set_up, type_in, type_script,
 };
-use crate::drain::everyday::{ALL, Programs, administer, must_be_safe};
+use crate::drain::everyday::{ALL, Programs, administer, must_be_back, must_be_safe};
 use crate::drain::logins::{after_logout, must_forget};
 use crate::harness::cluster::{Cluster, N1, N2, Node};
 use crate::harness::host::eventually;
@@ -245,7 +245,7 @@ pub(super) fn with_all_programs(cluster: &Cluster) -> Result<()> {
     let back = administer(cluster, 1)?;
     programs.ask(N1, "after the return")?;
     programs.must_have_survived()?;
-    ensure!(back.ends_with(" came back to n1"), "not all came back");
+    must_be_back(&back)?;
     must_be_safe(&drained)?;
     programs.end("*")
 }
