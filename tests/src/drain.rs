@@ -10,6 +10,7 @@ mod detach;
 mod empty;
 pub(crate) mod everyday;
 mod filters;
+mod host_files;
 pub(crate) mod locks;
 pub(crate) mod logins;
 mod machine;
@@ -92,6 +93,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-temporary-inconspicuous", temporary::inconspicuous),
         Test::new("drain-temporary-way-back", temporary::way_back),
         Test::new("drain-temporary-two-homes", temporary::two_homes),
+        Test::new("drain-temporary-of-host", host_files::stay),
         Test::new("drain-temporary-many", temporary::many),
         Test::new("drain-temporary-too-many", temporary::too_many),
         Test::new("drain-temporary-target-dies", temporary::target_dies),
