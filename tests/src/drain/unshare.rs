@@ -177,6 +177,9 @@ fn sandbox(cluster: &Cluster, command: &str) -> Result<()> {
     cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, prepare))?;
     let program = std::fs::read(top()?.join("tests/guest/drain/unshare/sandbox.py"))?;
     cluster.write(N1, "/srv/box/sandbox.py", 0o644, &program)?;
+    cluster.on_all(&[N1, N2], |on| {
+        cluster.sh(on, "mount -m -t tmpfs none /run/user/box")
+    })?;
     // The shell gives it a process group, as to a job. A file for its errors would tie it to n1.
     let line = spawn(&format!(
         "bash -c 'said=$(set -m; {command} python3 -S /srv/box/sandbox.py 2>&1 & wait $!); echo \"$?: $said\" >/srv/box/end'"
@@ -216,10 +219,18 @@ fn sandbox(cluster: &Cluster, command: &str) -> Result<()> {
         away,
     ] {
         must_say(cluster, words, 0, &[said])?;
+        // Like logind, when somebody logs out and in again.
+        cluster.sh(
+            on,
+            "cd /run/user && umount box && rmdir box && mount -m -t tmpfs none box",
+        )?;
         let now = ask(on)?;
         ensure!(now == before, "after {words}:\n{before}\nhas become\n{now}");
     }
     end_jobs(cluster)?;
+    cluster.on_all(&[N1, N2], |on| {
+        cluster.sh(on, "umount /run/user/box && rmdir /run/user/box")
+    })?;
     cluster.sh(N1, "umount /srv/box/later")?;
     cluster.sh(N2, "until [ -s /srv/box/end ]; do sleep 0.2; done")?;
     cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, "rm -r /srv/box"))?;
