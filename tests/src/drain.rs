@@ -89,6 +89,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-temporary", temporary::files),
         Test::new("drain-temporary-fork-server", temporary::fork_server),
         Test::new("drain-temporary-sockets", temporary::sockets),
+        Test::new("drain-temporary-guest-sockets", temporary::guest_sockets),
         Test::new("drain-temporary-obstacles", temporary::obstacles),
         Test::new("drain-temporary-inconspicuous", temporary::inconspicuous),
         Test::new("drain-temporary-way-back", temporary::way_back),

@@ -29,6 +29,18 @@ pub(super) fn fork_server(cluster: &Cluster) -> Result<()> {
     there_and_back(cluster, &["served"])
 }
 
+/// A guest finds its sockets where it has made their directory, and those of a stranger not at all.
+pub(super) fn guest_sockets(cluster: &Cluster) -> Result<()> {
+    let script = cluster.program(Kind::Script, "temporary-guest-sockets.py", &[N1, N2])?;
+    let stranger = "mkdir -m 777 /tmp/stranger; umask 0
+        python3 -ISc 'import _socket; _socket.socket(1).bind(\"/tmp/stranger/socket\")'";
+    cluster.sh(N2, stranger)?;
+    let run = format!("cd /; ssictl run --on n2 -- python3 -S {script}");
+    let said = as_user(cluster, N1, &run)?;
+    ensure!(said == "ok on n2", "{said}");
+    cluster.sh(N2, "rm -r /tmp/stranger").map(drop)
+}
+
 fn clear(cluster: &Cluster) -> Result<()> {
     cluster
         .on_all(&cluster.nodes(), |on| remove_leftovers(cluster, on))

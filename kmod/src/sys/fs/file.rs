@@ -167,6 +167,31 @@ impl Held {
         Ok(free)
     }
 
+    /// Lets `new` have the caller's descriptor `fd` of this file, like dup2(2). Returns false if anything else leads to this file,
+    /// watches it, or gets signals from it.
+    pub fn give_way(&self, fd: u32, mut new: Self) -> bool {
+        // SAFETY: The caller is a user task with a table, whose lock keeps the array in place. Readers without the lock see either
+        // file. The table and `new` exchange their references.
+        unsafe {
+            let files = (*c::get_current()).files.cast::<c::files_struct>();
+            c::spin_lock(&raw mut (*files).file_lock);
+            let (table, old) = ((*files).fdt, self.raw());
+            let slot = (*table).fd.wrapping_add(fd as usize);
+            let is_alone = fd < (*table).max_fds
+                && *slot == old
+                && self.references() == 2
+                && (*old).f_ep.is_null()
+                && (*old).f_flags & c::FASYNC == 0;
+            if is_alone {
+                atomic_store(slot.cast::<usize>(), new.identity(), Release);
+                new.0 = self.0;
+            }
+            c::spin_unlock(&raw mut (*files).file_lock);
+            drop(new);
+            is_alone
+        }
+    }
+
     /// Opens `path` with the caller's credentials and the `flags` of open(2).
     pub fn open(path: &[u8], flags: u32) -> Result<Self> {
         let p = zero_ended(path)?;

@@ -8,6 +8,7 @@ use crate::proto::file::{SocketFacts, MAX_NAME_BYTES};
 use crate::sys::c;
 use crate::sys::fs::file::{length, Held};
 use crate::sys::prelude::*;
+use crate::sys::probe::syscall;
 use core::ptr::{null, null_mut, NonNull};
 use kernel::error::to_result;
 use kernel::sync::atomic::{Atomic, Full, Relaxed};
@@ -40,6 +41,13 @@ pub fn has_other_network() -> bool {
 pub fn has_other_paths() -> bool {
     // SAFETY: No preconditions.
     unsafe { c::ssi_has_other_paths() }
+}
+
+/// The descriptor for which the caller is in bind(2) or connect(2).
+pub fn descriptor_to_name() -> Option<u32> {
+    let names = [c::__NR_bind, c::__NR_connect].contains(&(syscall::number() as u32));
+    (syscall::is_from_user() && !syscall::is_compat() && names)
+        .then(|| syscall::arguments()[0] as u32)
 }
 
 /// The umask of the caller.
@@ -104,6 +112,17 @@ impl Sock {
             to_result(c::sock_create(family, kind, protocol.try_into()?, &mut new))?;
             into_file(new, 0)
         }
+    }
+
+    /// The same for a unix socket with the options of another one, which neither listens nor is connected.
+    pub fn create_unix(kind: u32, facts: &SocketFacts) -> Result<Held> {
+        if facts.state.get() as u32 != c::TCP_CLOSE {
+            return Err(EINVAL);
+        }
+        let new = Self::create(c::PF_UNIX, kind, 0)?;
+        // SAFETY: It is open and only ours. Its state stays, and a unix socket keeps nothing else in step with these options.
+        unsafe { c::ssi_sock_set_facts(new.as_socket().ok_or(EINVAL)?.sk(), facts) };
+        Ok(new)
     }
 
     /// socketpair(2) for unix sockets, whose operations do not wait.

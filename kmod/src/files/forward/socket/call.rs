@@ -2,7 +2,7 @@
 
 //! How a proxy socket makes calls at its home, and waits here.
 
-use super::{joined, passed, put};
+use super::{joined, local, passed, put};
 use crate::files::forward::caller;
 use crate::files::forward::guest::Proxy;
 use crate::files::forward::request::{exchange, new_req, Answer, OnSignal};
@@ -178,7 +178,11 @@ impl Remote<'_> {
     pub(super) fn named(self, op: SocketOp, name: &[u8], flags: u32) -> Result<usize> {
         let mut call = Call::with(flags);
         call.name = name;
-        self.call(op, &call, &mut *Returned::new(0, 0)?)
+        let result = self.call(op, &call, &mut *Returned::new(0, 0)?);
+        if result == Err(ENOENT) {
+            local::repeat_here(self.0, self.1, op, name);
+        }
+        result
     }
 
     /// Leaves an error for the next call: at home, where it outlives a move, or else here.

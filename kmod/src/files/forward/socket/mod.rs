@@ -4,10 +4,11 @@
 //! long: a process waits where it runs, so that its timeouts and signals work as usual.
 //!
 //! [`proxy`] and [`message`] have the system calls, and [`call`] their requests and waits. [`new`] makes new sockets, and
-//! [`passed`] has the files in messages, each for both sides.
+//! [`passed`] has the files in messages, each for both sides. [`local`] has the sockets whose paths only the host knows.
 
 mod call;
 mod home;
+mod local;
 mod message;
 mod new;
 mod passed;

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! Unix sockets among the temporary files that a guest has on this node. Its home cannot find their paths, so a socket of this node
+//! takes the place of the proxy.
+
+use crate::files::forward::caller;
+use crate::files::forward::guest::Proxy;
+use crate::proto::file::{flag, SocketFacts, SocketOp, MAX_NAME_BYTES};
+use crate::proto::local_files::is_local;
+use crate::sys::fs::file::Held;
+use crate::sys::net::proxy::{ForwardedSocket, ProxySocket};
+use crate::sys::net::socket::{descriptor_to_name, Sock};
+use crate::sys::prelude::*;
+use crate::sys::probe::syscall;
+
+/// The length of the address of a unix socket without its path.
+const FAMILY_BYTES: usize = 2;
+
+/// Whether the caller owns the socket with this address on this node, or the directory for a new one. What a stranger has put there,
+/// it would not have found at home.
+#[inline(never)]
+fn is_callers(op: SocketOp, name: &[u8]) -> Option<bool> {
+    let mut path = name.get(FAMILY_BYTES..)?.split(|b| *b == 0).next()?;
+    if op == SocketOp::Bind {
+        path = path.rsplitn(2, |b| *b == b'/').nth(1)?;
+    }
+    let found = is_local(path).then(|| Held::open(path, flag::PATH))?;
+    Some(found.ok()?.getattr().ok()?.uid.get() == caller::current().uid)
+}
+
+/// Puts a new socket with the same options under the caller's descriptor of the file with this identity.
+#[inline(never)]
+fn replace(fd: u32, identity: usize) -> Option<()> {
+    let old = Held::of_caller(fd).filter(|file| file.identity() == identity)?;
+    let (socket, mut facts) = (old.as_socket()?, SocketFacts::default());
+    // Its mode would become that of its path.
+    if !socket.is_unix() || old.getattr().ok()?.mode.get() & 0o777 != 0o777 {
+        return None;
+    }
+    socket.get_facts(&mut facts);
+    let new = Sock::create_unix(socket.kind(), &facts).ok()?;
+    new.set_flags(old.flags(), flag::NONBLOCK);
+    old.give_way(fd, new).then_some(())
+}
+
+/// Has the caller repeat its bind(2) or connect(2) on this node, if the home has not found a path that is the caller's here.
+/// A socket that has more than its options keeps that error.
+#[inline(never)]
+pub(super) fn repeat_here(proxy: &Proxy, s: &ProxySocket, op: SocketOp, name: &[u8]) {
+    let (Some(fd), Some(identity)) = (descriptor_to_name(), s.file().map(|f| f.identity())) else {
+        return;
+    };
+    let may_change = s.is_unix()
+        && !proxy.is_shared()
+        && is_callers(op, name) == Some(true)
+        && ForwardedSocket::name(proxy, s, 0, &mut [0; MAX_NAME_BYTES]) == Ok(FAMILY_BYTES)
+        && ForwardedSocket::filter(proxy, s).is_ok_and(|program| program.is_empty());
+    if may_change {
+        // Until then, the call itself may have a reference to the file.
+        let _ = syscall::on_return(move || {
+            let has_failed = syscall::result() == i64::from(ENOENT.to_errno());
+            if syscall::is_returning() && has_failed && replace(fd, identity).is_some() {
+                syscall::repeat();
+            }
+        });
+    }
+}
