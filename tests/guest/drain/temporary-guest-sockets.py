@@ -29,6 +29,11 @@ def by_hand(folder):
     other = socket.socket(socket.AF_UNIX)
     finds_nothing(other.connect, "/tmp/stranger/socket")
     finds_nothing(other.bind, "/tmp/stranger/new")
+    os.symlink(folder, "/tmp/stranger/link")
+    finds_nothing(other.connect, "/tmp/stranger/link/socket")
+    locked = socket.socket(socket.AF_UNIX)
+    os.lockf(locked.fileno(), os.F_LOCK, 0)
+    finds_nothing(locked.bind, f"{folder}/locked")
     # Two descriptors of one socket must not part.
     finds_nothing(other.dup().bind, f"{folder}/second")
 

@@ -168,10 +168,10 @@ impl Held {
     }
 
     /// Lets `new` have the caller's descriptor `fd` of this file, like dup2(2). Returns false if anything else leads to this file,
-    /// watches it, or gets signals from it.
-    pub fn give_way(&self, fd: u32, mut new: Self) -> bool {
+    /// watches it, has locked it, or may get signals from it.
+    pub fn give_way(&self, fd: u32, new: Self) -> bool {
         // SAFETY: The caller is a user task with a table, whose lock keeps the array in place. Readers without the lock see either
-        // file. The table and `new` exchange their references.
+        // file. The table takes the reference of `new`, and its old one is closed.
         unsafe {
             let files = (*c::get_current()).files.cast::<c::files_struct>();
             c::spin_lock(&raw mut (*files).file_lock);
@@ -181,13 +181,18 @@ impl Held {
                 && *slot == old
                 && self.references() == 2
                 && (*old).f_ep.is_null()
+                && (*old).f_owner.is_null()
+                && (*(*old).f_inode).i_flctx.is_null()
                 && (*old).f_flags & c::FASYNC == 0;
             if is_alone {
                 atomic_store(slot.cast::<usize>(), new.identity(), Release);
-                new.0 = self.0;
             }
             c::spin_unlock(&raw mut (*files).file_lock);
-            drop(new);
+            if is_alone {
+                core::mem::forget(new);
+                // This removes a lock that another thread has just set, which would outlive the file.
+                c::filp_close(old, files.cast());
+            }
             is_alone
         }
     }

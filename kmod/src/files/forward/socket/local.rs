@@ -5,7 +5,8 @@
 
 use crate::files::forward::caller;
 use crate::files::forward::guest::Proxy;
-use crate::proto::file::{flag, SocketFacts, SocketOp, MAX_NAME_BYTES};
+use crate::linux::{S_IFDIR, S_IFMT};
+use crate::proto::file::{flag, FileKind, SocketFacts, SocketOp, MAX_NAME_BYTES};
 use crate::proto::local_files::is_local;
 use crate::sys::fs::file::Held;
 use crate::sys::net::proxy::{ForwardedSocket, ProxySocket};
@@ -15,6 +16,7 @@ use crate::sys::probe::syscall;
 
 /// The length of the address of a unix socket without its path.
 const FAMILY_BYTES: usize = 2;
+const S_ISVTX: u32 = 0o1000;
 
 /// Whether the caller owns the socket with this address on this node, or the directory for a new one. What a stranger has put there,
 /// it would not have found at home.
@@ -24,8 +26,22 @@ fn is_callers(op: SocketOp, name: &[u8]) -> Option<bool> {
     if op == SocketOp::Bind {
         path = path.rsplitn(2, |b| *b == b'/').nth(1)?;
     }
-    let found = is_local(path).then(|| Held::open(path, flag::PATH))?;
-    Some(found.ok()?.getattr().ok()?.uid.get() == caller::current().uid)
+    let (uid, mut owner) = (caller::current().uid, None);
+    let ends = (1..=path.len()).filter(|end| matches!(path.get(*end), None | Some(b'/')));
+    for end in ends.filter(|_| is_local(path)) {
+        let found = Held::open(path.get(..end)?, flag::PATH | flag::NOFOLLOW).ok()?;
+        let a = found.getattr().ok()?;
+        // Nobody else may decide where the path leads, now or when the call is repeated.
+        let is_firm = match a.mode.get() & S_IFMT {
+            S_IFDIR => a.mode.get() & 0o022 == 0 || a.mode.get() & S_ISVTX != 0,
+            kind => kind == FileKind::Socket.type_bits(),
+        };
+        if !is_firm || ![0, uid].contains(&a.uid.get()) {
+            return None;
+        }
+        owner = Some(a.uid.get());
+    }
+    Some(owner? == uid)
 }
 
 /// Puts a new socket with the same options under the caller's descriptor of the file with this identity.
