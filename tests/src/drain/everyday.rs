@@ -61,9 +61,6 @@ impl<'a> Programs<'a> {
 
     /// The person logs in, and uses each program that has worked so far.
     pub(crate) fn ask(&mut self, on: Node, when: &str) -> Result<()> {
-        // There is no time server. NFS changes the time of a new file later if its writer's clock is behind, also without a move.
-        let set_clock = |node| self.cluster.sh(node, "/usr/lib/unum/agent clock");
-        self.cluster.on_all(&[on, N3], set_clock)?;
         self.step += 1;
         let (step, began) = (self.step, Instant::now());
         let (copy, limit) = match step {
