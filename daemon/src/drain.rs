@@ -14,6 +14,7 @@ pub mod detached;
 pub mod ends;
 mod fetch;
 mod gather;
+mod keepers;
 pub mod ledger;
 mod leftovers;
 pub mod local_files;

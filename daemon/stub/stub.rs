@@ -5,8 +5,8 @@
 //! ssid starts it with the process number of the guest. Descriptor 0 is the module's device, and the first argument is
 //! the token of the migration. The stub hands itself over to the module and never returns from that call. If the module
 //! rejects it, it exits with status 1. With the token 0, which no migration has, it is a keeper: it only has its process number,
-//! until it is killed. It is linked to an address range that no other program uses, and needs no libc,
-//! heap or relocation.
+//! and the thread IDs that follow the token after commas, until it is killed. It is linked to an address range that no other
+//! program uses, and needs no libc, heap or relocation.
 
 #![no_std]
 #![no_main]
@@ -20,6 +20,7 @@ const SYS_PRCTL: usize = 157;
 const PR_SET_NAME: usize = 15;
 const PR_SET_THP_DISABLE: usize = 41;
 const SYS_EXIT_GROUP: usize = 231;
+const SYS_CLONE3: usize = 435;
 /// Size of a signal mask, the fourth argument of rt_sigprocmask. For prctl, that argument must be 0.
 const MASK_BYTES: usize = 8;
 const BECOME: usize = decimal(env!("SSI_BECOME").as_ptr());
@@ -53,12 +54,33 @@ fn syscall(number: usize, a: usize, b: usize, c: usize) -> usize {
     result
 }
 
-/// Does nothing until it is killed. All other signals are blocked.
-fn keep() -> ! {
+/// Starts a thread with this ID, if that is free. The thread does nothing.
+fn reserve(tid: usize) {
+    /// `CLONE_VM`, `CLONE_FS`, `CLONE_FILES`, `CLONE_SIGHAND` and `CLONE_THREAD`.
+    const FLAGS: usize = 0x10f00;
+    // `struct clone_args` up to `set_tid` and its length.
+    let arguments = [FLAGS, 0, 0, 0, 0, 0, 0, 0, (&raw const tid) as usize, 1];
+    // SAFETY: the call only reads its arguments. The new thread stays in the loop, where it touches no memory.
+    unsafe {
+        asm!("syscall", "test rax, rax", "jnz 3f", "2:", "mov eax, {pause}", "syscall", "jmp 2b", "3:",
+             pause = const SYS_PAUSE, inlateout("rax") SYS_CLONE3 => _, in("rdi") &raw const arguments,
+             in("rsi") size_of_val(&arguments), lateout("rcx") _, lateout("r11") _);
+    }
+}
+
+/// Reserves the thread IDs in the argument `text`, and does nothing until it is killed. All other signals are blocked.
+fn keep(mut text: *const u8) -> ! {
     const SIG_BLOCK: usize = 0;
     let all = u64::MAX;
     syscall(SYS_PRCTL, PR_SET_NAME, c"ssi-keeper".as_ptr() as usize, 0);
     syscall(SYS_RT_SIGPROCMASK, SIG_BLOCK, (&raw const all) as usize, 0);
+    // SAFETY: an argument ends with a zero: reading stops there.
+    while let c @ 1.. = unsafe { *text } {
+        text = text.wrapping_add(1);
+        if c == b',' {
+            reserve(decimal(text));
+        }
+    }
     loop {
         syscall(SYS_PAUSE, 0, 0, 0);
     }
@@ -71,7 +93,7 @@ extern "C" fn main(stack: *const *const u8) -> ! {
     syscall(SYS_PRCTL, PR_SET_THP_DISABLE, 0, 0);
     if count == 2 {
         match decimal(token) {
-            0 => keep(),
+            0 => keep(token),
             token => syscall(SYS_IOCTL, 0, BECOME, token),
         };
     }

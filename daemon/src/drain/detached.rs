@@ -11,8 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use ssi::proto::id::NodeId;
 use ssi::proto::uapi::{HOME_DEPUTIES, HOME_KEEPER, HOME_NOTHING, ProcRecord, STATE_AWAY};
 use tokio::sync::{Mutex, Notify, RwLock};
@@ -20,7 +18,8 @@ use tokio::time::{Instant, sleep, timeout};
 use unum_api::failure::{Failure, in_full};
 
 use super::Drainer;
-use crate::membership::local_state::{Detached, Store};
+use super::keepers::Keepers;
+use crate::membership::local_state::{Detached, Store, Threads};
 use crate::migration::logins;
 use crate::migration::stub::{Error, Stubs, is_left_keeper};
 use crate::module::failure;
@@ -38,8 +37,6 @@ const MAX_UNTIED_OF_USER: usize = 256;
 const DETACH_IN: Duration = Duration::from_secs(600);
 /// Longest wait for a host to say whether it runs an untied family without this node.
 const ANSWER_IN: Duration = Duration::from_secs(5);
-/// Longest wait for the end of a keeper.
-const REPLACE_IN: Duration = Duration::from_secs(5);
 /// Pause before the module is asked again.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The first pause of a drain, which doubles. A host answers at once.
@@ -57,7 +54,7 @@ const CHECK_SOON: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub struct DetachedProcesses {
     store: Store,
-    stubs: Arc<Stubs>,
+    keepers: Keepers,
     known: Mutex<BTreeMap<u32, Detached>>,
     /// Those from before the last start of this daemon of which the module may not know.
     untold: Mutex<BTreeSet<u32>>,
@@ -82,9 +79,10 @@ impl DetachedProcesses {
             }
             Vec::new()
         });
+        let keepers = Keepers::open(store.clone(), stubs);
         let mut untold = BTreeSet::new();
         for process in stored.iter().filter(|p| !proc::exists(p.pid)) {
-            match start_keeper(&stubs, process.pid).await {
+            match keepers.start(process.pid).await {
                 Ok(()) => drop(untold.insert(process.pid)),
                 // It may have come home since.
                 Err(Error::Taken(_)) => {}
@@ -94,7 +92,7 @@ impl DetachedProcesses {
         let known = stored.into_iter().map(|p| (p.pid, p)).collect();
         Self {
             store,
-            stubs,
+            keepers,
             known: Mutex::new(known),
             untold: Mutex::new(untold),
             unanswered: Mutex::default(),
@@ -120,7 +118,7 @@ impl DetachedProcesses {
 
     /// The stubs of this node, among which the keepers are.
     pub(super) fn stubs(&self) -> Arc<Stubs> {
-        Arc::clone(&self.stubs)
+        Arc::clone(&self.keepers.stubs)
     }
 
     /// Changes which processes these are, and stores that.
@@ -147,27 +145,10 @@ impl DetachedProcesses {
             .await
             .retain(|pid| new.contains_key(pid));
         *known = new;
+        self.keepers.store(&known, Threads::new()).await;
         drop(known);
         self.changed.notify_one();
         Ok(())
-    }
-}
-
-/// Starts a keeper. One that an earlier run of the daemon has left is replaced: the module accepts only children of this one.
-async fn start_keeper(stubs: &Arc<Stubs>, pid: u32) -> Result<(), Error> {
-    let until = Instant::now() + REPLACE_IN;
-    loop {
-        match stubs.keep(pid).await {
-            Err(Error::Taken(_)) if is_left_keeper(pid) && Instant::now() < until => {
-                let _ = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);
-                sleep(FIRST_PAUSE).await;
-            }
-            // It has ended since it was seen.
-            Err(Error::Taken(_)) if !proc::exists(pid) && Instant::now() < until => {
-                sleep(PAUSE).await;
-            }
-            started => return started,
-        }
     }
 }
 
@@ -265,7 +246,7 @@ impl Drainer {
         untied_of: Option<u32>,
     ) -> Result<Vec<Detached>, Failure> {
         logins::keep_for(pids).await;
-        let mut all = Vec::new();
+        let (mut all, mut threads) = (Vec::new(), Threads::new());
         for &pid in pids {
             let record = self.node.module.process(pid).await;
             let record = record.map_err(|e| failure(pid, e))?;
@@ -274,6 +255,11 @@ impl Drainer {
                 continue;
             };
             let host = NodeId::new(away.node.get()).ok_or(Failure::NoProcess(pid))?;
+            if away.at_home.get() == HOME_DEPUTIES {
+                let mut ids = blocking(move || proc::threads(pid)).await?;
+                ids.retain(|tid| *tid != pid && self.node.own().allocates(*tid));
+                threads.extend((!ids.is_empty()).then_some((pid, ids)));
+            }
             all.push(Detached {
                 pid,
                 host,
@@ -291,6 +277,8 @@ impl Drainer {
             }
         };
         self.detached.change(add).await?;
+        let known = self.detached.known.lock().await;
+        self.detached.keepers.store(&known, threads).await;
         Ok(all)
     }
 
@@ -374,7 +362,7 @@ impl Drainer {
                 }
                 Some((STATE_AWAY, HOME_NOTHING)) => {
                     needs_more = true;
-                    match start_keeper(&self.detached.stubs, pid).await {
+                    match self.detached.keepers.start(pid).await {
                         Ok(()) => self.tell_of_keeper(process, process.host).await,
                         // Its last deputy is still ending.
                         Err(e) => tracing::debug!(pid, "no keeper yet: {}", in_full(&e)),
@@ -400,7 +388,7 @@ impl Drainer {
 
     async fn tell_of_keeper(&self, process: &Detached, host: NodeId) {
         if is_left_keeper(process.pid)
-            && let Err(e) = start_keeper(&self.detached.stubs, process.pid).await
+            && let Err(e) = self.detached.keepers.start(process.pid).await
         {
             tracing::warn!(pid = process.pid, "no new keeper: {}", in_full(&e));
         }

@@ -6,6 +6,7 @@
 mod conversion;
 mod machine;
 mod set_aside;
+mod threads;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -23,6 +24,7 @@ use unum_state::{Unique, json};
 use crate::pki::Credentials;
 use conversion::FORMAT1_NODE;
 use machine::Machine;
+pub use threads::Threads;
 
 /// Identity of the node. A machine that has this file is a node of a cluster.
 const LOCAL_NODE: &str = "node.json";
@@ -528,6 +530,7 @@ impl Store {
             NODE,
             CA,
             DETACHED,
+            threads::THREADS,
             DRAINED,
             RAFT_DIR,
         ]

@@ -84,6 +84,8 @@ pub struct NewStub {
     pub is_home: bool,
     /// The migration for which it offers itself to the module.
     pub token: u64,
+    /// The thread IDs that it reserves, if it is a keeper.
+    pub threads: Vec<u32>,
     /// Sets its clocks, in the format of `/proc/PID/timens_offsets`.
     pub clocks: String,
     /// The mounts of its cluster session.
@@ -177,16 +179,17 @@ impl Stubs {
     }
 
     /// Starts a keeper: a process that does nothing, and has the number `pid` until it is killed. It runs in the cgroup of this
-    /// daemon.
+    /// daemon, and soon has `threads` with those of these IDs that are free.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn keep(self: &Arc<Self>, pid: u32) -> Result<(), Error> {
+    pub async fn keep(self: &Arc<Self>, pid: u32, threads: &[u32]) -> Result<(), Error> {
         let keeper = NewStub {
             pid,
             uid: 0,
             is_home: true,
             token: KEEPER,
+            threads: threads.to_vec(),
             clocks: "monotonic 0 0\n".to_owned(),
             mounts: None,
             network: None,
@@ -237,6 +240,8 @@ impl Stubs {
         if !self.living().insert(pid) {
             return Err(Error::Taken(pid));
         }
+        let mut numbers = vec![new.token.to_string()];
+        numbers.extend(new.threads.iter().map(u32::to_string));
         let started = sys::spawn_as(
             pid,
             self.image.as_fd(),
@@ -246,7 +251,7 @@ impl Stubs {
                 KEEPER => "@ssi-keeper",
                 _ => "ssi-stub",
             },
-            &new.token.to_string(),
+            &numbers.join(","),
             &new.clocks,
             Within {
                 cgroup: cgroup.as_ref().map(AsFd::as_fd),
@@ -342,6 +347,7 @@ mod tests {
             uid: 0,
             is_home: false,
             token: 1,
+            threads: Vec::new(),
             clocks: String::new(),
             mounts: None,
             network: None,

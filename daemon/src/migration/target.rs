@@ -258,6 +258,7 @@ impl IncomingMigrations {
                     uid,
                     is_home: home == self.own,
                     token,
+                    threads: Vec::new(),
                     clocks: clocks.offsets_from(&now),
                     mounts: guest_mounts,
                     network,

@@ -79,7 +79,16 @@ pub fn exists(pid: u32) -> bool {
 
 /// The numbers of all processes of this machine.
 pub fn all() -> impl Iterator<Item = u32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    numbers_in(PathBuf::from("/proc"))
+}
+
+/// The IDs of all threads of a process.
+pub fn threads(pid: u32) -> Vec<u32> {
+    numbers_in(directory(pid).join("task")).collect()
+}
+
+fn numbers_in(directory: PathBuf) -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.filter_map(|e| e.file_name().to_str()?.parse().ok())
 }
 

@@ -11,6 +11,7 @@ import pty
 import signal
 import socket
 import sys
+import threading
 import time
 
 
@@ -34,6 +35,8 @@ if os.fork() != 0:
     signal.pause()
 signal.signal(signal.SIGHUP, signal.SIG_IGN)
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
+for _ in range(3):
+    threading.Thread(target=threading.Event().wait, daemon=True).start()
 connection = socket.create_connection(address)
 note(f"{os.getpid()} {os.getppid()}")
 with contextlib.suppress(OSError):

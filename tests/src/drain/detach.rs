@@ -64,6 +64,8 @@ fn outlives(cluster: &Cluster, go_down: impl FnOnce(u32) -> Result<()>) -> Resul
         (pid, parent) = (first.parse()?, second.parse()?);
         Ok(None)
     })?;
+    let threads = || cluster.sh(N1, &format!("ls /proc/{pid}/task"));
+    let own = threads()?;
     migrate(cluster, N1, pid, N2)?;
     let has_noted = |last: &str| {
         eventually(SHUT_DOWN, || {
@@ -81,6 +83,8 @@ fn outlives(cluster: &Cluster, go_down: impl FnOnce(u32) -> Result<()>) -> Resul
     whole(cluster, N1, &["n1", "n2", "n3"])?;
     let list = cluster.sh(N1, "ssictl node ls")?;
     ensure!(!list.contains("cordoned"), "{list}");
+    let kept = threads()?;
+    ensure!(kept == own, "of the IDs {own:?}, n1 reserves {kept:?}");
     cluster.sh(N1, &format!("kill -USR1 {pid}"))?;
     has_noted("lives")?;
     cluster.sh(N1, &format!("kill {pid}; rm {NOTES}"))?;
