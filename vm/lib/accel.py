@@ -8,6 +8,7 @@ the first program of the initramfs. The result is stored for this kernel on this
 
 import hashlib
 import os
+import re
 import subprocess
 
 # With `single`, the CPUs of a node take turns. None spins for another one then, but they meet in fewer races.
@@ -37,6 +38,17 @@ def choose(qemu, kernel, initramfs):
         os.rename(file.name, answer)
     with open(answer) as file:
         return KVM if file.read() == "kvm" else TCG
+
+
+def clock(options: list[str]) -> str:
+    """Tells an emulated kernel the frequency of its TSC, which is that of the host.
+
+    On a busy host, the kernel's first measurement may be wrong. Then it rejects the exact one, and its clock drifts.
+    """
+    with open("/proc/cpuinfo") as file:
+        # On x86, this is twice the frequency in MHz.
+        found = re.search(r"^bogomips\s*: ([\d.]+)", file.read(), re.MULTILINE)
+    return f" tsc_early_khz={round(float(found[1]) * 500)}" if found and options != KVM else ""
 
 
 def boots(qemu, kernel, initramfs):

@@ -296,7 +296,7 @@ class Cluster:
         """The command line of a node's VM. Node 0 is the template, which uses node 1's socket of the switch."""
         config = self.config
         name = 0 if self.is_copy(node) else node
-        append = f"console=ttyS0 loglevel=5 panic=-1 unum.node={name}"
+        append = f"console=ttyS0 loglevel=5 panic=-1 unum.node={name}" + accel.clock(config["accel"])
         if config["checkers"]:
             append += " " + CHECKERS
         if config["systemd"]:
