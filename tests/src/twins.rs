@@ -34,7 +34,9 @@ const SEGMENTS: &[Place<'_>] = &[place("/run/ssi_shm", "segments common", 3)];
 /// Programs that the tables cannot give, because their steps depend on each other.
 const PROGRAMS: &[&str] = &[
     "background",
+    "broken-sockets",
     "faulty-write",
+    "faulty-write-tmpfs",
     "member-groups",
     "owner",
     "root-group",

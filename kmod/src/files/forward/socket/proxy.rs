@@ -128,7 +128,7 @@ impl ForwardedSocket for Proxy {
     fn send(&self, s: &ProxySocket, mut m: Outgoing<'_>, length: usize) -> Result<usize> {
         let mut done = 0;
         let end = Remote(self, s).send(&mut m, length, &mut done);
-        let signals = s.kind() != abi::SOCK_DGRAM && m.flags & abi::MSG_NOSIGNAL == 0;
+        let signals = s.kind() == abi::SOCK_STREAM && m.flags & abi::MSG_NOSIGNAL == 0;
         if end == Err(EPIPE) && done == 0 && signals {
             raise(SIGPIPE);
         }

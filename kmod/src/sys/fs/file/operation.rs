@@ -152,16 +152,17 @@ impl Held {
     /// Changes it as a local file system does for a write whose data cannot be read.
     pub fn touch(&self, pos: i64, how: u16) -> Result {
         let (f, mut k, mut iter) = (self.raw(), self.request(pos, 0), c::iov_iter::default());
-        // SAFETY: The file is referenced. A buffered write to ext4 only tries to copy from the iterator.
+        // SAFETY: The file is referenced. A buffered write to ext4 or tmpfs only tries to copy from the iterator.
         unsafe {
             if !self.has_mode(c::FMODE_WRITE) || c::ssi_file_is_on_nfs(f) {
                 return Ok(());
             }
             let inode = (*f).f_inode;
-            let is_ext4 = (*(*inode).i_sb).s_magic == c::EXT4_SUPER_MAGIC as usize;
+            let extends = [c::EXT4_SUPER_MAGIC as usize, c::TMPFS_MAGIC as usize]
+                .contains(&(*(*inode).i_sb).s_magic);
             let is_buffered = k.ki_flags as u32 & c::IOCB_DIRECT | (*inode).i_flags & c::S_DAX == 0;
-            // ext4 also extends the file to the position. Other ways of writing may pin pages, and this thread may have no memory.
-            if is_ext4 && is_buffered && how & Op::APPEND == 0 {
+            // These also extend the file to the position. Other ways of writing may pin pages, and this thread may have no memory.
+            if extends && is_buffered && how & Op::APPEND == 0 {
                 c::ssi_iter_unreadable(&mut iter);
                 let error = self.submit(&mut k, &mut iter).err();
                 return error.filter(|e| *e != EFAULT).map_or(Ok(()), Err);
