@@ -25,6 +25,7 @@ use crate::port::PortCommand;
 use crate::run::Run;
 use crate::shell::{Logins, Session};
 use crate::shm::ShmCommand;
+use crate::ties::Deps;
 use crate::top::Top;
 
 const EXIT_CODES: &str = "\
@@ -62,6 +63,8 @@ pub(crate) enum Command {
     Migrate(Migrate),
     /// Tell whether a process could move, and if not, why
     Why(Why),
+    /// List what a process and its descendants still need on other nodes
+    Deps(Deps),
     /// List the processes of the cluster
     Ps(Show),
     /// Watch all nodes and their busiest processes
@@ -134,6 +137,7 @@ impl Command {
         let output = match self {
             Command::Migrate(a) => a.output,
             Command::Why(a) => a.output,
+            Command::Deps(a) => a.output,
             Command::Ps(a) | Command::Version(a) => a.output,
             Command::Drain(a) => a.output,
             Command::Check(a) => a.output(),

@@ -81,6 +81,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         Command::Shm(command) => shm::run(&command),
         Command::Migrate(a) => migrate::migrate(socket, &a),
         Command::Why(a) => migrate::why(socket, &a),
+        Command::Deps(a) => ties::show(socket, a.pid, a.output),
         Command::Ps(a) => show::ps(socket, a.output),
         Command::Run(a) => return run::run(socket, &a),
         Command::Attach(a) => attach::attach(socket, &a),

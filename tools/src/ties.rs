@@ -1,14 +1,25 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! `ssictl why --left`.
+//! `ssictl deps`, which is the same as `ssictl why --left`.
 
 use std::path::Path;
 
+use clap::Args;
 use unum_api::{Tie, TiesParameters, TiesReply};
 
 use crate::fail::Fail;
 use crate::out::Output;
 use crate::{ask, out};
+
+/// `ssictl deps`.
+#[derive(Args, Debug)]
+pub(crate) struct Deps {
+    /// Process ID
+    pub(crate) pid: u32,
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "text")]
+    pub(crate) output: Output,
+}
 
 /// Tells what a process and its descendants need on other nodes.
 pub(crate) fn show(socket: &Path, pid: u32, output: Output) -> Result<(), Fail> {

@@ -124,6 +124,8 @@ fn released_json_output_remains() {
         lines.extend(printed.iter().map(|field| format!("{command}{field}")));
     }
     keeps_released("json", lines);
+    let (_, left) = ssictl(dir.path(), "why 1 --left", example);
+    assert_eq!(ssictl(dir.path(), "deps 1", example), (0, left));
 }
 
 #[test]
