@@ -183,7 +183,7 @@ fn reboot(cluster: &Cluster) -> Result<()> {
 
     cluster.kill(N1)?;
     say(&format!(
-        "\n== n1 has no power. On {host}, the logs in the common /home go on:\n"
+        "\n== n1 has no power. On {host}, the logs in the shared /home go on:\n"
     ));
     work.must_go_on(host)?;
     say("\n== n1 boots.");
@@ -301,7 +301,7 @@ impl<'c> ShownWork<'c> {
 /// Shows the processes of all nodes as if they ran on one machine, and controls them.
 fn one_machine(cluster: &Cluster, script: &str) -> Result<()> {
     say(
-        "\n== The same program is started on each node. Somebody who has logged in to n1 uses the tools he knows:\n",
+        "\n== The same program is started on each node. Somebody who has logged in to n1 uses the usual tools:\n",
     );
     let words = ["python3", script, "1000000"];
     let mut procs = Vec::new();
@@ -339,7 +339,7 @@ fn one_machine(cluster: &Cluster, script: &str) -> Result<()> {
         ));
     }
 
-    say("\n== Eight busy programs are started on n1, which has two processors.\n");
+    say("\n== Eight busy programs are started on n1, which has two CPUs.\n");
     let busy = ["sh", "-c", "while :; do :; done"];
     let start = || Proc::start(cluster, &Start::system(&busy).io(Io::Null));
     let procs: Vec<Proc<'_>> = (0..8).map(|_| start()).collect::<Result<_>>()?;
@@ -400,7 +400,7 @@ fn step(cluster: &Cluster, proc: &Proc<'_>, to: Node) -> Result<String> {
     };
     Ok(format!(
         "\n== ssictl migrate {pid} --to {to}\n== Process {pid} is run by the kernel of {to} now, which has given it {:.1} s more of \
-         its processor{other}.\n== It stood still for {:.1} ms; {} KiB moved.\n",
+         its CPU{other}.\n== It was frozen for {:.1} ms; {} KiB moved.\n",
         ticks as f64 / 100.0,
         number("committed_us")? as f64 / 1000.0,
         bytes.div_ceil(1024),

@@ -171,7 +171,7 @@ impl Sender {
     }
 
     fn must_have_time(&self, store: &Store) -> Result<(), Failure> {
-        let why = "its user has more temporary files than can be compared while it stands still: remove some, or put them into /home";
+        let why = "its user has more temporary files than can be compared while it is frozen: remove some, or put them into /home";
         match self.scan.is_late(store.versions.spared) {
             true => Err(Failure::declined(LOCAL_FILE, why)),
             false => Ok(()),

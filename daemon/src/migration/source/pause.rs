@@ -44,7 +44,7 @@ async fn work(paused: &Paused<'_>) -> Result<Vec<(Attr, Vec<u8>)>, Failure> {
 impl Paused<'_> {
     /// Does the work, and has the module go on. After an error, the module gives the move up.
     pub(super) async fn finish(self, module: &Kmod) -> Result<(), Failure> {
-        let late = || Failure::Unavailable("it would have to stand still for too long".to_owned());
+        let late = || Failure::Unavailable("it would be frozen for too long".to_owned());
         let done = match timeout(WORK_IN, work(&self))
             .await
             .map_err(|_| late())
