@@ -305,7 +305,7 @@ fn every_kind_of_file_is_documented() {
                 "moves",
             ),
             OwnKind::Inet => (
-                "socket of TCP or UDP of a program with an address of its own",
+                "socket of TCP or UDP of a program with a floating IP address",
                 "moves",
             ),
             OwnKind::Process => (
@@ -322,7 +322,7 @@ fn every_kind_of_file_is_documented() {
                 "System V shared memory that has become a segment",
                 "opened there",
             ),
-            OwnKind::ClusterMemory => ("file of the common `/dev/shm`", "opened there"),
+            OwnKind::ClusterMemory => ("file of the shared `/dev/shm`", "opened there"),
             OwnKind::Proc => ("file of `/proc` about one of the processes", "opened there"),
         };
         has(file, what);

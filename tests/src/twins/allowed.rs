@@ -83,7 +83,7 @@ mod tests {
         let (allowed, faults) = text.split_once("\n## Known faults").unwrap();
         assert!(!faults.contains("\n    "), "a fault must fail a twin");
         for entry in faults.split("\n### ").skip(1) {
-            let parts = ["not equal yet, because", "not refused, because"];
+            let parts = ["These differ because", "not refused, because"];
             assert!(parts.iter().all(|part| entry.contains(part)), "{entry}");
         }
         for entry in allowed.split("\n## ").skip(1) {

@@ -37,13 +37,13 @@ numbered! {
         Pinned = 12,
         /// It has an open file of a kind that is refused, or shares one that would move with processes that stay.
         FileKind = 13,
-        /// It has `O_ASYNC` on a file or for a process that stays, or a lease on a file that is not at its home.
+        /// It has a lock that cannot move, such as one that its NFS server has revoked or does not hand over. Or it has `O_ASYNC` on a file or for a process that stays, `F_SETOWN` on a file of several users, or a lease on a file that is not at its home.
         FileLock = 14,
         /// A debugger traces it.
         Traced = 15,
         /// It has a seccomp filter that cannot move, is in strict mode, or uses syscall user dispatch, as Wine does.
         Seccomp = 16,
-        /// It has its own namespace or root directory, has other mounts than a new session, or would part from a
+        /// It has a namespace or root directory that cannot move, has other mounts than a new session, or would part from a
         /// process with the same floating IP address.
         Namespace = 17,
         /// It is a 32-bit program.
