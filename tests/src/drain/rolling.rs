@@ -111,10 +111,11 @@ fn before_a_loss(cluster: &Cluster) -> Result<()> {
 /// A script around a tmux is work, and so is a lone tee. A tmux that ends with its client stops the reboot.
 fn busy_logins(cluster: &Cluster) -> Result<()> {
     let all = "ps -u user -o comm=";
+    // The server must not inherit the local file. That loss would stop the reboot before any client is hung up.
     as_user(
         cluster,
         N1,
-        "echo 'tmux -L job new cat; true' >/home/user/job.sh",
+        "echo 'tmux -L job new cat 3>&-; true' >/home/user/job.sh",
     )?;
     cluster.sh(N1, "install -d -o user /run/staying")?;
     log_in(cluster, "script", "exec dash job.sh 3>/run/staying/script")?;
