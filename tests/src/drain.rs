@@ -127,6 +127,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-plan-tmpfs", plan::tmpfs),
         Test::new("drain-plan-stack", plan::stack),
         Test::new("drain-plan-cpus", plan::cpus),
+        Test::new("drain-plan-holes", plan::holes),
         Test::new("drain-ports", ports::states),
         Test::new("drain-ports-taken", ports::taken),
         Test::new("drain-ports-own-address", ports::own_address),
