@@ -22,7 +22,6 @@ mod losses;
 mod move_away;
 mod moves_of_drain;
 mod one_node;
-mod queues;
 mod services;
 mod supervision;
 mod terminals;

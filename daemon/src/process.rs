@@ -14,6 +14,7 @@ pub mod mounts;
 pub mod orphans;
 pub mod proc;
 pub mod programs;
+pub mod queues;
 pub mod service;
 pub mod stat;
 pub mod ties;

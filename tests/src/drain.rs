@@ -208,9 +208,10 @@ fn must_say(cluster: &Cluster, words: &str, status: i32, parts: &[&str]) -> Resu
     Ok(said.lines().last().unwrap_or_default().to_owned())
 }
 
-/// Removes the temporary files that earlier tests have left for the ordinary user. A drain would name them as losses.
+/// Removes the temporary files and queues that earlier tests have left for the ordinary user. A drain would name them as losses.
 pub(crate) fn remove_leftovers(cluster: &Cluster, on: Node) -> Result<()> {
-    let remove = "find /tmp /var/tmp /dev/shm /run/lock -xdev -mindepth 1 -user user -prune -exec rm -rf {} + ; true";
+    let remove = "find /tmp /var/tmp /dev/shm /run/lock -xdev -mindepth 1 -user user -prune -exec rm -rf {} +
+        unshare -m sh -c 'mount -t mqueue none /mnt && find /mnt -user user -delete'; true";
     cluster.sh(on, remove).map(drop)
 }
 

@@ -13,11 +13,10 @@ use nix::sys::stat::makedev;
 use ssi::proto::id::NodeId;
 use ssi::proto::local_files::{PLACES, RUNTIME};
 
-use super::queues;
 use crate::migration::carry::outgoing::{Delivered, Outcome};
 use crate::migration::carry::places::OF_SESSIONS;
 use crate::migration::{sandbox, shared_mounts};
-use crate::process::{mounts, proc, programs};
+use crate::process::{mounts, proc, programs, queues};
 
 /// Entries that are examined in one place.
 const MAX_ENTRIES: usize = 400_000;
@@ -102,8 +101,13 @@ fn is_shared(path: &Path, all: &[mounts::Mounted]) -> bool {
 impl Temporary {
     /// Adds what is there now. Shared memory that the processes `moving` have mapped goes with them.
     pub fn look(&mut self, moving: &[u32]) {
-        for (uid, path) in queues::left_by(moving) {
-            self.of_users.entry(uid).or_default().insert(path);
+        for queue in queues::all(moving) {
+            if !queue.is_open && programs::is_person(queue.uid) {
+                self.of_users
+                    .entry(queue.uid)
+                    .or_default()
+                    .insert(queue.path);
+            }
         }
         let all = mounts::of(1);
         let mut skipped = BTreeSet::from_iter(all.iter().map(|m| proc::path(&m.path)));

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! A drain names the POSIX message queues that stay behind.
+//! A drain names the POSIX message queues that stay behind, although `/dev/mqueue` is not mounted.
 
 use anyhow::{Result, ensure};
 
@@ -15,8 +15,6 @@ open('/tmp/q-file', 'w').close()";
 
 pub(super) fn named(cluster: &Cluster) -> Result<()> {
     remove_leftovers(cluster, N1)?;
-    // As systemd does.
-    cluster.sh(N1, "mount --mkdir -t mqueue none /dev/mqueue")?;
     job(cluster, QUEUES, "")?;
     for words in ["drain n1 --dry-run", "drain n1"] {
         let last = must_say(
@@ -29,7 +27,5 @@ pub(super) fn named(cluster: &Cluster) -> Result<()> {
     }
     must_say(cluster, "node uncordon n1 --bring-back", 0, &[])?;
     end_jobs(cluster)?;
-    let clean =
-        "rm /dev/mqueue/q-{open,closed} /tmp/q-file && umount /dev/mqueue && rmdir /dev/mqueue";
-    cluster.sh(N1, clean).map(drop)
+    remove_leftovers(cluster, N1)
 }
