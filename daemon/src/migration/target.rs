@@ -4,6 +4,7 @@
 
 mod companions;
 mod others;
+mod rehearsal;
 mod request;
 
 use std::collections::BTreeSet;
@@ -98,18 +99,6 @@ impl IncomingMigrations {
         request: Prepare,
     ) -> Result<Prepared, Failure> {
         self.receive(from, request, false).await
-    }
-
-    /// Answers as [`Self::prepare`] would, but prepares nothing.
-    ///
-    /// # Errors
-    /// Returns a refusal with the reason.
-    pub async fn rehearse(
-        self: &Arc<Self>,
-        from: NodeId,
-        request: Prepare,
-    ) -> Result<Prepared, Failure> {
-        self.receive(from, request, true).await
     }
 
     async fn receive(

@@ -6,6 +6,7 @@ use anyhow::Result;
 
 use super::{end_jobs, job, must_say};
 use crate::harness::cluster::{Cluster, N1, N2, REFUSED};
+use crate::harness::ssictl::migrate;
 
 /// Runs `check` while n2, the only target, is changed.
 fn with_target(
@@ -104,4 +105,57 @@ pub(super) fn holes(cluster: &Cluster) -> Result<()> {
     }
     let pid = maps("os.memfd_create('holes')", "SHARED")?;
     must_say(cluster, &format!("why {pid} --to n2"), 0, &[]).and(end_jobs(cluster))
+}
+
+/// n2 allows io_uring only to a group, and has a queue of the same name.
+pub(super) fn objects(cluster: &Cluster) -> Result<()> {
+    let code = "import ctypes; c = ctypes.CDLL(None); IO_URING_SETUP = 425
+c.syscall(IO_URING_SETUP, 4, ctypes.create_string_buffer(120))
+c.mq_open(b'/plan', os.O_CREAT | os.O_RDWR, 0o600, None)";
+    let queue =
+        |verb: &str| format!("unshare -m sh -c 'mount -t mqueue none /mnt && {verb} /mnt/plan'");
+    let undo = queue("rm -f") + "; sysctl -qw kernel.io_uring_disabled=0 kernel.io_uring_group=-1";
+    with_target(
+        cluster,
+        ["sysctl -qw kernel.io_uring_disabled=1", &undo],
+        || {
+            let pid = job(cluster, code, "")?;
+            must_stay(cluster, pid, "io_uring_disabled", "io_uring")?;
+            cluster.sh(N2, "sysctl -qw kernel.io_uring_group=$(id -g user)")?;
+            cluster.sh(N2, &queue("touch"))?;
+            must_stay(cluster, pid, "/dev/mqueue/plan is in use", "target-refused")?;
+            cluster.sh(N2, &queue("rm"))?;
+            must_move(cluster, pid)
+        },
+    )
+}
+
+/// A thread that was born on n2 has left, and another task gets its ID there.
+pub(super) fn thread_id(cluster: &Cluster) -> Result<()> {
+    let later = "while not os.path.exists('/run/plan'): time.sleep(0.2)
+_thread.start_new_thread(time.sleep, (3000,))";
+    with_target(cluster, ["touch /run/plan", "rm /run/plan"], || {
+        let pid = job(cluster, "import _thread", later)?;
+        migrate(cluster, N1, pid, N2)?;
+        let born = format!("until ls /proc/{pid}/task | grep -vx {pid}; do sleep 0.2; done");
+        let id = cluster.sh(N2, &born)?;
+        migrate(cluster, N1, pid, N1)?;
+        let take = format!(
+            "setsid -w python3 -Sc 'import ctypes as c, time; CLONE3, SIGCHLD, tid = 435, 17, c.c_int({id})
+how = (c.c_uint64 * 10)(0, 0, 0, 0, SIGCHLD, 0, 0, 0, c.addressof(tid), 1)
+while (child := c.PyDLL(None).syscall(CLONE3, how, c.c_size_t(80))) < 0: time.sleep(0.2)
+child or time.sleep(3000)' </dev/null >/dev/null 2>&1"
+        );
+        cluster.sh(N2, &take)?;
+        must_stay(
+            cluster,
+            pid,
+            &format!("ID {id} is in use"),
+            "target-refused",
+        )?;
+        cluster.sh(N2, &format!("kill -KILL {id}"))?;
+        must_move(cluster, pid)?;
+        // Its deputies have both IDs.
+        must_say(cluster, &format!("why {pid} --to n1"), 0, &[]).map(drop)
+    })
 }

@@ -8,8 +8,8 @@ use ssi::proto::uapi::{FileId, Reason};
 use unum_api::failure::Failure;
 
 use super::{Order, OutgoingMigrations, PREPARE_IN, busy, cancel};
-use crate::migration::plan::MovePlan;
 use crate::migration::plan::versions::OtherVersions;
+use crate::migration::plan::{MovePlan, objects};
 use crate::migration::{directories, other_users, shared_mounts};
 use crate::module::failure;
 use crate::process::proc::{self, Mark};
@@ -167,6 +167,9 @@ impl OutgoingMigrations {
                 &other_users::without(&members),
                 &listeners,
             );
+            if let Some(needs) = &mut request.needs {
+                needs.objects = Some(objects::of(&members));
+            }
             request
         });
         let mut request = request.await.ok_or_else(busy)?;

@@ -32,6 +32,23 @@ pub struct Needs {
     /// The names of the listening unix sockets that it takes along, as in `/proc/net/unix`.
     #[prost(bytes = "vec", repeated, tag = "5")]
     pub listeners: Vec<Vec<u8>>,
+    /// Only in a rehearsal.
+    #[prost(message, optional, tag = "6")]
+    pub objects: Option<Objects>,
+}
+
+/// What the kernel of the target would have to create for a process tree.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Objects {
+    /// The IDs of its processes and threads.
+    #[prost(uint32, repeated, tag = "1")]
+    pub tasks: Vec<u32>,
+    /// The paths of its POSIX message queues.
+    #[prost(string, repeated, tag = "2")]
+    pub queues: Vec<String>,
+    /// Whether it has a ring of io_uring.
+    #[prost(bool, tag = "3")]
+    pub has_ring: bool,
 }
 
 /// The members of a process tree that sudo, su or a set-user-ID program has given to other users.
