@@ -8,6 +8,7 @@
 pub mod capacity;
 pub mod cpus;
 pub mod memory;
+pub mod numa;
 pub mod objects;
 pub mod paths;
 pub mod port_names;

@@ -210,6 +210,7 @@ impl IncomingMigrations {
                 machine_room: room.machine_room,
                 cgroup_room: room.cgroup_room,
                 cpus: room.cpus,
+                numa_nodes: room.numa_nodes,
                 ..found
             })),
         };

@@ -18,7 +18,7 @@ use crate::process::proc;
 type Cpus = BTreeSet<usize>;
 
 /// Reads a list like `0-3,8`, as far as a [`CpuSet`] goes.
-fn parse(list: &str) -> Cpus {
+pub(super) fn parse(list: &str) -> Cpus {
     let range = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         Some(first.parse().ok()?..=last.parse::<usize>().ok()?.min(CpuSet::count() - 1))
@@ -29,12 +29,17 @@ fn parse(list: &str) -> Cpus {
 
 /// The list of the CPUs that the processes of a cgroup may use.
 pub(super) fn of_cgroup(directory: &Path) -> String {
-    let files = directory
-        .ancestors()
-        .map(|c| c.join("cpuset.cpus.effective"));
-    let mut lists = files
-        .chain(["/sys/devices/system/cpu/online".into()])
-        .map(read);
+    allowed(
+        directory,
+        "cpuset.cpus.effective",
+        "/sys/devices/system/cpu/online",
+    )
+}
+
+/// The list in this `file` of a cgroup or the nearest one above it, or else that of the machine.
+pub(super) fn allowed(directory: &Path, file: &str, of_machine: &str) -> String {
+    let files = directory.ancestors().map(|c| c.join(file));
+    let mut lists = files.chain([of_machine.into()]).map(read);
     lists
         .find(|list| !list.trim().is_empty())
         .unwrap_or_default()

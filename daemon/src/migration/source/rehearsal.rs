@@ -9,7 +9,7 @@ use unum_api::failure::Failure;
 
 use super::{Order, OutgoingMigrations, PREPARE_IN, busy, cancel};
 use crate::migration::plan::versions::OtherVersions;
-use crate::migration::plan::{MovePlan, objects};
+use crate::migration::plan::{MovePlan, numa, objects};
 use crate::migration::{directories, other_users, shared_mounts};
 use crate::module::failure;
 use crate::process::proc::{self, Mark};
@@ -205,6 +205,11 @@ impl OutgoingMigrations {
         let cpus = target.load().map(|load| load.0.processors);
         let note = with_cpus(note, own_cpus(), cpus);
         let note = and(note, around.survey.cpus.judge(order.to, &fit.cpus)?);
+        let (members, nodes) = (pids.clone(), fit.numa_nodes.clone());
+        let judged = self
+            .file_hashes
+            .job(move |_| numa::judge(&members, order.to, &nodes));
+        judged.await.ok_or_else(busy)??;
         let (members, staying) = (pids.clone(), forecast.staying.clone());
         let mut ports = std::mem::take(&mut around.ports);
         ports.place(&fit);

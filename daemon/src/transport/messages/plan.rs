@@ -155,4 +155,7 @@ pub struct Fit {
     /// The room in their `/dev/shm` there, if that has a limit.
     #[prost(uint64, optional, tag = "8")]
     pub shm_room: Option<u64>,
+    /// The NUMA nodes from which they may get memory there, like `0-1`.
+    #[prost(string, tag = "9")]
+    pub numa_nodes: String,
 }
