@@ -51,6 +51,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("left-behind", room::left_behind),
         Test::new("saved", room::saved),
         Test::new("many", room::many),
+        Test::new("room-names", room::names),
         Test::new("visit", rounds::visit),
         Test::new("visit-saved", rounds::saved),
         Test::new("parts", rounds::parts),

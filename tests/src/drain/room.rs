@@ -2,7 +2,7 @@
 
 //! No move begins for which the target has no room.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use super::{as_user, end_jobs, job, must_say, spawn};
 use crate::harness::cluster::{Cluster, N1, N2, REFUSED};
@@ -177,4 +177,29 @@ fn exceeds_the_slice(cluster: &Cluster) -> Result<()> {
     }
     limit("infinity")?;
     must_say(cluster, &format!("why {pid} --to n2"), 0, &[]).map(drop)
+}
+
+/// A file in memory that is small enough to travel in the image counts towards the cgroup of its program.
+pub(super) fn small_file(cluster: &Cluster) -> Result<()> {
+    const JOB: &str = "/sys/fs/cgroup/small-file";
+    let pid = job(
+        cluster,
+        "os.write(os.memfd_create('small'), b'x' * (3 << 20))",
+        "",
+    )?;
+    // The original stays charged to the old cgroup.
+    let enter = format!(
+        "mkdir {JOB}; echo +memory >{JOB}/../cgroup.subtree_control; echo {pid} >{JOB}/cgroup.procs"
+    );
+    cluster.sh(N1, &enter)?;
+    migrate(cluster, N1, pid, N2)?;
+    migrate(cluster, N1, pid, N1)?;
+    let bytes: u64 = cluster
+        .sh(N1, &format!("sed -n 's/^shmem //p' {JOB}/memory.stat"))?
+        .parse()?;
+    ensure!(bytes >= 2 << 20, "only {bytes} bytes count");
+    end_jobs(cluster)?;
+    cluster
+        .sh(N1, &format!("until rmdir {JOB}; do sleep 0.2; done"))
+        .map(drop)
 }

@@ -162,6 +162,19 @@ pub(super) fn many(cluster: &Cluster) -> Result<()> {
     })
 }
 
+/// A name counts towards the cgroup that gives it: 512 bytes in its segment, and as many in its directory.
+pub(super) fn names(cluster: &Cluster) -> Result<()> {
+    // The kernel brings `memory.stat` up to date every two seconds.
+    let script =
+        "set -e; job=/sys/fs/cgroup/namer; mkdir $job; echo +memory >$job/../cgroup.subtree_control
+        cd /run/ssi_shm; touch old{1..200}
+        (echo 0 >$job/cgroup.procs; exec perl -e 'rename qq(old$_), qq(new$_) or die $! for 1..200')
+        sleep 3; sed -n 's/^slab_unreclaimable //p' $job/memory.stat; rm new{1..200}; rmdir $job";
+    let each = cluster.sh(N1, script)?.parse::<u64>()? / 200;
+    ensure!(each >= 800, "only {each} bytes of a name count");
+    must_all_have_none(cluster)
+}
+
 /// Starts a program that has a segment open, which it creates if need be.
 pub(super) fn keep_open<'c>(cluster: &'c Cluster, node: Node, name: &str) -> Result<Proc<'c>> {
     let script = format!("exec 3<>/run/ssi_shm/{name}; echo READY; exec cat");
