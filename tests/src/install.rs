@@ -7,3 +7,34 @@ pub mod module;
 pub mod next_release;
 pub mod systemd;
 pub mod update;
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use crate::harness::cluster::top;
+
+    /// Upgrades the package under four modules, with mocks of the commands and a `/run` of its own.
+    const UPGRADES: &str = r#"set -e; run=$(mktemp -d); trap 'rm -r "$run"' EXIT; mkdir -p "$run/systemd/system"
+        systemctl() { :; }
+        deb-systemd-invoke() { echo "$1"; }
+        ssid() { echo 'ssid 1, netlink protocol 7 (oldest 6), daemon protocol 14'; }
+        ssictl() { echo "ssid 1 on n1, netlink protocol $loaded, daemon protocol 13"; }
+        text() { sed "s|/run/|$run/|g" "packaging/debian/$1"; }
+        set -- configure 1
+        for loaded in 5 6 8 7; do
+            eval "$(text unum.postinst)" | sed /^unum:/d
+            perl -le "$(text needrestart.conf)" -e '%rc = %{$nrconf{override_rc}}; "ssid.service" =~ $_ and !$rc{$_} and print "spared" for keys %rc'
+        done"#;
+
+    #[test]
+    fn needrestart_spares_the_daemon_while_the_new_one_needs_another_module() {
+        let mut bash = Command::new("bash");
+        bash.args(["-c", UPGRADES]).current_dir(top().unwrap());
+        let said = bash.output().unwrap();
+        assert_eq!(
+            said.stdout, b"spared\nrestart\nspared\nrestart\n",
+            "{said:?}"
+        );
+    }
+}
