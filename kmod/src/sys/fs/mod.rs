@@ -14,6 +14,7 @@ mod look;
 pub mod mount_facts;
 pub mod nfs;
 mod nfs_deleted;
+pub mod nfs_times;
 pub mod own;
 pub mod pidfd;
 pub(super) mod pseudo;
