@@ -40,5 +40,5 @@ pub use rights::judge_rights;
 pub use sharers::Move;
 pub use tables::{judge_tables, shared_tables};
 pub use terminal::SessionTerminal;
-pub use unwritten::{send_closed_times, write_closed_files};
+pub use unwritten::write_closed_files;
 pub use why::{staying, why};

@@ -54,12 +54,6 @@ pub(super) fn send_times(processes: &[(u32, &TaskRef)]) -> Judged<()> {
     Ok(())
 }
 
-/// Has the servers get the times of the files that the user of a process has written and closed.
-#[inline(never)]
-pub fn send_closed_times(process: &TaskRef) {
-    nfs::send_closed_times(process.facts().uid);
-}
-
 fn in_time(sent: Result) -> Judged<()> {
     let why = b"an NFS server has yet to get files that this user has changed";
     match sent {

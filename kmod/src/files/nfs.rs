@@ -6,7 +6,7 @@
 
 use crate::base::count::Counts;
 use crate::sys::fs::file::Held;
-use crate::sys::fs::{nfs, nfs_times};
+use crate::sys::fs::nfs;
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::{Until, WaitQueue, Woken};
 use crate::sys::sync::work::{self, Hold};
@@ -15,14 +15,12 @@ use kernel::sync::Arc;
 
 /// How long a move waits for the servers, ms. The other node waits meanwhile.
 const SERVER_MS: u32 = 10_000;
-/// How long it spends on the times of closed files, ms. A client may have thousands.
-const CLOSED_TIMES_MS: u32 = 3_000;
 const SHARES: usize = 61;
 /// The jobs, by their users. They cannot be interrupted, and stay while a server is down.
 static JOBS: Counts<SHARES> = Counts::new(128);
 
-/// Repeats `step` in another thread while it returns true, for at most `ms`.
-fn run(user: u32, ms: u32, mut step: impl FnMut() -> bool + Send + 'static) -> Result {
+/// Repeats `step` in another thread while it returns true.
+fn run(user: u32, mut step: impl FnMut() -> bool + Send + 'static) -> Result {
     if !nfs::is_loaded() {
         return Ok(());
     }
@@ -37,7 +35,7 @@ fn run(user: u32, ms: u32, mut step: impl FnMut() -> bool + Send + 'static) -> R
         over.store(true, Ordering::Release);
         waiter.wake();
     })?;
-    let woken = waiting.wait(Until::Kill, ms, || is_over.load(Ordering::Acquire));
+    let woken = waiting.wait(Until::Kill, SERVER_MS, || is_over.load(Ordering::Acquire));
     is_over.store(true, Ordering::Release);
     (woken == Woken::Ready).then_some(()).ok_or(ETIMEDOUT)
 }
@@ -48,7 +46,7 @@ fn run(user: u32, ms: u32, mut step: impl FnMut() -> bool + Send + 'static) -> R
 /// `ETIMEDOUT`, `ENOMEM`.
 #[inline(never)]
 pub fn write_closed(user: u32) -> Result {
-    run(user, SERVER_MS, move || nfs::write_closed(user))
+    run(user, move || nfs::write_closed(user))
 }
 
 /// Hands the times of these open files of a user to their servers.
@@ -57,13 +55,7 @@ pub fn write_closed(user: u32) -> Result {
 /// `ETIMEDOUT`, `ENOMEM`.
 #[inline(never)]
 pub fn send_times(user: u32, mut files: KVVec<Held>) -> Result {
-    run(user, SERVER_MS, move || {
+    run(user, move || {
         files.pop().inspect(Held::return_delegation).is_some()
     })
-}
-
-/// The same for files that the user has closed. Those for which no time is left wait for the next move.
-#[inline(never)]
-pub fn send_closed_times(user: u32) {
-    let _ = run(user, CLOSED_TIMES_MS, move || nfs_times::send_next(user));
 }

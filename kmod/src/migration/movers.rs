@@ -5,9 +5,9 @@
 use super::outgoing::Leaving;
 use super::pause::wait_for_ssid;
 use crate::capture::{
-    is_away, judge, judge_machine, judge_rights, judge_tables, send_closed_times, settled,
-    shared_tables, write_closed_files, Children, Judged, Names, OwnFiles, OwnIpc, Refusal,
-    SessionTerminal, Snapshot, Together,
+    is_away, judge, judge_machine, judge_rights, judge_tables, settled, shared_tables,
+    write_closed_files, Children, Judged, Names, OwnFiles, OwnIpc, Refusal, SessionTerminal,
+    Snapshot, Together,
 };
 use crate::image::family::Member;
 use crate::image::{self, Head};
@@ -156,7 +156,6 @@ impl Movers {
         judge(&settled(&leader, pid), m.children, &m.there)?;
         // Once before the pause, which then has little left to write.
         write_closed_files(&[(pid, &leader)])?;
-        send_closed_times(&leader);
         m.timing.start();
         let root = Mover {
             process: m.process.clone(),

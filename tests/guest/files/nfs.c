@@ -129,10 +129,8 @@ static void dated(void)
 	int dirty = create_dated("/nfs/user/dated"), synced = create_dated("/nfs/user/dated-synced"), locked = create_dated(path);
 
 	must(fsync(synced) == 0 && time_of(synced) == 6 && lockf(locked, F_LOCK, 0) == 0);
-	must(close(create_dated("/nfs/user/dated-closed")) == 0);
 	ready();
 	work_until_told();
-	same(time_of(open("/nfs/user/dated-closed", O_RDONLY)), 6);
 	same(time_of(synced), 6);
 	same(time_of(dirty), 6);
 	same(time_of(open(path, O_RDONLY)), 6);

@@ -14,7 +14,6 @@ mod look;
 pub mod mount_facts;
 pub mod nfs;
 mod nfs_deleted;
-pub mod nfs_times;
 pub mod own;
 pub mod pidfd;
 pub(super) mod pseudo;

@@ -9,7 +9,6 @@
 #include <linux/nfs_fs.h>
 #include <linux/pagemap.h>
 #include <../fs/nfs/internal.h>
-#include <../fs/nfs/delegation.h>
 #include "nfs.h"
 
 /* Unlike fsync(2), this leaves an error for the program to find. The second step has the server commit. */
@@ -80,44 +79,6 @@ bool ssi_nfs_write_closed(u32 user)
 		module_put(types[i]->owner);
 	}
 	return w.has_more;
-}
-
-/* Fills a struct ssi_nfs_closed, unless that has an inode. Locks and leases would be affected by the end of a delegation. */
-void ssi_nfs_find_closed(struct super_block *sb, void *arg)
-{
-	struct ssi_nfs_closed *found = arg;
-	struct nfs_delegation *d;
-
-	guard(rcu)();
-	list_for_each_entry_rcu(d, &NFS_SB(sb)->delegations, super_list) {
-		guard(spinlock)(&d->lock);
-		const struct cred *opener = READ_ONCE(d->cred);
-		struct inode *inode = d->inode;
-
-		if (found->inode)
-			return;
-		if (!inode || !(d->type & FMODE_WRITE) || opener->fsuid.val != found->user || inode_is_open_for_write(inode) ||
-		    !nfs_have_delegated_mtime(inode) || NFS_I(inode)->cache_validity & NFS_INO_INVALID_MTIME ||
-		    (locks_inode_context(inode) && !list_empty(&NFS_I(inode)->open_files)) || !get_cred_rcu(opener))
-			continue;
-		found->opener = opener;
-		found->inode = igrab(inode);
-		if (found->inode)
-			atomic_inc(&sb->s_active);
-		else
-			put_cred(opener);
-	}
-}
-
-/* Returns the size, or -1. */
-s64 ssi_nfs_ask_server(struct inode *inode, struct timespec64 *mtime)
-{
-	struct nfs_fattr a = {};
-
-	if (NFS_PROTO(inode)->getattr(NFS_SERVER(inode), NFS_FH(inode), &a, inode) || !(a.valid & NFS_ATTR_FATTR_MTIME))
-		return -1;
-	*mtime = a.mtime;
-	return a.size;
 }
 
 bool ssi_nfs_has_delegation(struct inode *inode)

@@ -5,14 +5,6 @@
 
 #include <linux/fs.h>
 
-struct ssi_nfs_closed {
-	u32 user;
-	struct inode *inode;
-	const struct cred *opener;
-};
-
-void ssi_nfs_find_closed(struct super_block *sb, void *arg);
-s64 ssi_nfs_ask_server(struct inode *inode, struct timespec64 *mtime);
 void ssi_write_back(struct inode *inode);
 bool ssi_nfs_write_closed(u32 user);
 bool ssi_nfs_has_delegation(struct inode *inode);

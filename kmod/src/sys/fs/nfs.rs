@@ -64,29 +64,7 @@ unsafe fn check_age(inode: *mut c::inode) {
     }
 }
 
-/// Sets the times of a file, without an event for inotify. The server checks the rights.
-///
-/// # Safety
-/// It is a file of NFS, whose inode is locked.
-pub(super) unsafe fn set_times(
-    dentry: *mut c::dentry,
-    ia_atime: c::timespec64,
-    ia_mtime: c::timespec64,
-) -> Option<c_int> {
-    let ia_valid = c::ATTR_ATIME | c::ATTR_ATIME_SET | c::ATTR_MTIME | c::ATTR_MTIME_SET;
-    let mut times = c::iattr {
-        ia_valid,
-        ia_atime,
-        ia_mtime,
-        ..Default::default()
-    };
-    // SAFETY: The caller guarantees this. NFS has no mounts that map IDs.
-    Some(unsafe {
-        (*(*(*dentry).d_inode).i_op).setattr?(&raw mut c::nop_mnt_idmap, dentry, &mut times)
-    })
-}
-
-pub(super) fn are_equal(a: c::timespec64, b: c::timespec64) -> bool {
+fn are_equal(a: c::timespec64, b: c::timespec64) -> bool {
     (a.tv_sec, a.tv_nsec) == (b.tv_sec, b.tv_nsec)
 }
 
@@ -165,8 +143,22 @@ impl Held {
             unsafe { c::ssi_nfs_return_delegation(inode) };
             self.size_and_times(c::STATX_BASIC_STATS, c::AT_STATX_FORCE_SYNC)
                 .filter(|there| there.0 == size && !are_equal(there.2, ia_mtime))?;
+            let ia_valid = c::ATTR_ATIME | c::ATTR_ATIME_SET | c::ATTR_MTIME | c::ATTR_MTIME_SET;
+            let mut times = c::iattr {
+                ia_valid,
+                ia_atime,
+                ia_mtime,
+                ..Default::default()
+            };
+            // Without an event for inotify. The server checks the rights.
             // SAFETY: The inode is locked.
-            unsafe { set_times(self.vfs_path().dentry, ia_atime, ia_mtime) }
+            Some(unsafe {
+                (*(*inode).i_op).setattr?(
+                    c::file_mnt_idmap(self.raw()),
+                    self.vfs_path().dentry,
+                    &mut times,
+                )
+            })
         });
         // SAFETY: It was locked above.
         unsafe { c::inode_unlock(inode) }
