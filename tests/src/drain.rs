@@ -130,7 +130,6 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-plan-cpus", plan::cpus),
         Test::new("drain-plan-thread-id", plan::thread_id),
         Test::new("drain-plan-objects", plan::objects),
-        Test::new("drain-plan-holes", plan::holes),
         Test::new("drain-ports", ports::states),
         Test::new("drain-ports-taken", ports::taken),
         Test::new("drain-ports-own-address", ports::own_address),

@@ -110,13 +110,8 @@ pub fn copied_bytes(files: &[messages::File], marks: &[Option<FileMark>]) -> Res
         }
         // A source of protocol 13 names only the sizes.
         _ => Ok(copied()
-            .map(|f| {
-                if f.owner.is_some() {
-                    f.hole_bytes
-                } else {
-                    f.size
-                }
-            })
+            .filter(|f| f.owner.is_none())
+            .map(|f| f.size)
             .fold(bytes, u64::saturating_add)),
     }
 }

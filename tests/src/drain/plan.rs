@@ -90,23 +90,6 @@ pub(super) fn cpus(cluster: &Cluster) -> Result<()> {
     })
 }
 
-/// The holes of a mapped file count if it goes from a disk into memory.
-pub(super) fn holes(cluster: &Cluster) -> Result<()> {
-    const ON_DISK: &str = "os.open('/var/tmp', os.O_TMPFILE | os.O_RDWR)";
-    let maps = |file: &str, how: &str| {
-        let code = format!(
-            "import mmap; f = {file}; os.ftruncate(f, 8 << 30); data = mmap.mmap(f, 0, mmap.MAP_{how}, mmap.PROT_READ)"
-        );
-        job(cluster, &code, "")
-    };
-    for how in ["PRIVATE", "SHARED"] {
-        let why = "has no room for its 8";
-        must_stay(cluster, maps(ON_DISK, how)?, why, why).and(end_jobs(cluster))?;
-    }
-    let pid = maps("os.memfd_create('holes')", "SHARED")?;
-    must_say(cluster, &format!("why {pid} --to n2"), 0, &[]).and(end_jobs(cluster))
-}
-
 /// n2 allows io_uring only to a group, and has a queue of the same name.
 pub(super) fn objects(cluster: &Cluster) -> Result<()> {
     let code = "import ctypes; c = ctypes.CDLL(None); IO_URING_SETUP = 425

@@ -8,13 +8,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use nix::sys::statfs::{TMPFS_MAGIC, statfs};
-
 use crate::module::segments;
 use crate::process::{mounts, proc, ties};
 
 /// How the names of shared memory begin in `/proc/PID/maps`.
-pub const SHARED: [&str; 5] = [MEMFD, "/dev/zero", "/SYSV", "/dev/shm/", "[anon_shmem:"];
+const SHARED: [&str; 5] = [MEMFD, "/dev/zero", "/SYSV", "/dev/shm/", "[anon_shmem:"];
 const MEMFD: &str = "/memfd:";
 /// Mapped files of this directory move with their names, so they need room in it.
 pub const SHM: &str = "/dev/shm";
@@ -94,20 +92,15 @@ pub fn named_bytes(pids: &[u32]) -> u64 {
     bytes_behind(&links)
 }
 
-/// The data in these files, each counted once, without segments. One that comes from a disk counts with its holes.
+/// The data in these files, each counted once, without segments.
 fn bytes_behind(links: &[PathBuf]) -> u64 {
     let segments = segments::device().map(|(major, minor)| nix::sys::stat::makedev(major, minor));
-    let objects = links.iter().filter_map(|link| {
-        let file = link.metadata().ok().filter(|m| Some(m.dev()) != segments)?;
-        let bytes = match statfs(link).is_ok_and(|fs| fs.filesystem_type() != TMPFS_MAGIC) {
-            true => file.len(),
-            false => file.blocks().saturating_mul(512),
-        };
-        Some(((file.dev(), file.ino()), bytes))
-    });
-    BTreeMap::from_iter(objects)
-        .into_values()
-        .fold(0, u64::saturating_add)
+    let objects = links.iter().filter_map(|link| link.metadata().ok());
+    let objects = objects.filter(|m| Some(m.dev()) != segments);
+    let blocks = BTreeMap::from_iter(objects.map(|m| ((m.dev(), m.ino()), m.blocks())));
+    blocks
+        .values()
+        .fold(0, |sum: u64, n| sum.saturating_add(n.saturating_mul(512)))
 }
 
 /// Whether a file is deleted, and open for writing. One that is only read counts as a copy.

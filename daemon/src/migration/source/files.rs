@@ -17,7 +17,6 @@ use ssi::proto::account_cache;
 use ssi::proto::uapi::{FileId, MAX_READ_BYTES};
 
 use crate::migration::file_hashes::{FileHashes, Reading};
-use crate::migration::plan::memory::SHARED;
 use crate::migration::same_file::{Servers, copy_bytes};
 use crate::module::segments;
 use crate::process::proc::{self, DELETED};
@@ -36,13 +35,11 @@ struct Used {
     is_deleted: bool,
     /// Whether a file of the target can take its place.
     may_be_equal: bool,
-    /// Whether its holes can take memory in a copy, and took none in the original.
-    holes_count: bool,
     metadata: Metadata,
 }
 
 impl Used {
-    /// A mapped file comes with its `id`. Any other has that of stat(2).
+    /// Without an `id`, the file has that of stat(2).
     fn at(link: PathBuf, id: Option<FileId>) -> Option<Self> {
         let shown = fs::read_link(&link).ok()?.into_os_string().into_vec();
         if !shown.starts_with(b"/") || account_cache::invalid(&shown).is_some() {
@@ -59,7 +56,6 @@ impl Used {
             path: shown.strip_suffix(DELETED).unwrap_or(&shown).to_vec(),
             is_deleted: shown.ends_with(DELETED),
             may_be_equal: !shown.starts_with(b"/memfd:") && !is_deleted_on_nfs(&shown),
-            holes_count: id.is_some() && !SHARED.iter().any(|s| shown.starts_with(s.as_bytes())),
             metadata,
         })
     }
@@ -72,26 +68,17 @@ impl Used {
         statfs(&self.link).is_ok_and(|fs| fs.filesystem_type() == TMPFS_MAGIC)
     }
 
-    /// The memory for the data of a copy, and for its holes.
-    fn bytes(&self) -> (u64, u64) {
-        let data = copy_bytes(&self.link, &self.metadata);
-        let holes = self.metadata.len().saturating_sub(data);
-        (data, if self.holes_count { holes } else { 0 })
-    }
-
     fn describe(self, reading: &mut Reading<'_>, servers: &Servers) -> (FileId, messages::File) {
         let content = self.may_be_equal.then(|| reading.of(&self.link).ok());
         let content = content.flatten();
         let identity = servers.identity(self.device(), &self.metadata);
-        let (copy_bytes, hole_bytes) = self.bytes();
         let file = messages::File {
             identity: identity
                 .filter(|_| content.is_none() && !self.is_deleted && self.may_be_equal),
             path: self.path,
             sha256: content.map(|c| c.sha256.to_vec()).unwrap_or_default(),
             size: content.map_or(self.metadata.len(), |c| c.size_bytes),
-            copy_bytes,
-            hole_bytes,
+            copy_bytes: copy_bytes(&self.link, &self.metadata),
             owner: Some(self.metadata.uid()),
         };
         let mut id = self.id;
@@ -177,23 +164,21 @@ pub(super) async fn mapped_files(
         let mut used = used_by(&pids, for_good, &servers);
         // Not all may get a hash. Those of a file server can do without.
         used.sort_by_key(|file| (servers.has(file.device()), file.metadata.len()));
-        let (mut all, mut named, mut rest) = (Vec::new(), 0, (0, 0));
+        let (mut all, mut named, mut rest) = (Vec::new(), 0, 0_u64);
         for file in used {
             if named < MAX_NAMED_BYTES && all.len() + 1 < messages::MAX_FILES {
                 let (id, file) = file.describe(reading, &servers);
                 named += file.encoded_len() + 4;
                 all.push((id, file));
             } else {
-                let (data, holes) = file.bytes();
-                rest = (data.saturating_add(rest.0), holes.saturating_add(rest.1));
+                rest = rest.saturating_add(copy_bytes(&file.link, &file.metadata));
             }
         }
         // Those that do not fit are copied. They count as one file that no target has.
-        if let Some(&(id, _)) = all.first().filter(|_| rest != (0, 0)) {
+        if let Some(&(id, _)) = all.first().filter(|_| rest != 0) {
             let others = messages::File {
                 path: b"/".to_vec(),
-                copy_bytes: rest.0,
-                hole_bytes: rest.1,
+                copy_bytes: rest,
                 ..messages::File::default()
             };
             all.push((id, others));

@@ -241,9 +241,6 @@ pub struct File {
     /// In place of a hash, if it is on a file server.
     #[prost(message, optional, tag = "6")]
     pub identity: Option<FileIdentity>,
-    /// What a copy needs on top of its data once its holes are read through a mapping.
-    #[prost(uint64, tag = "7")]
-    pub hole_bytes: u64,
 }
 
 /// What identifies a file of a file server on all its clients.
