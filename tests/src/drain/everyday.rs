@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use crate::harness::cluster::{Cluster, N1, N2, N3, Node, top};
+use crate::harness::cluster::{Cluster, Kind, N1, N2, N3, Node, top};
 use crate::harness::guide;
 use crate::harness::host::stretched;
 use crate::harness::members::{ok, whole};
@@ -27,6 +27,18 @@ const UPGRADE: &str = r#"dpkg -L libc6 'python3.13-minimal' libpython3.13-{minim
         open(OLD, "<", $_) && defined(read(OLD, $bytes, -s $_)) && open(NEW, ">", "$_.new") && print(NEW $bytes, "new") &&
             close(NEW) && chmod((stat)[2] & 07777, "$_.new") && rename("$_.new", $_) or die "$_: $!";
         $count++; END { $count > 20 or die "only $count files" }'"#;
+
+/// The tutorial asks for this. QEMU's hardware clocks begin at a whole second, so they differ by up to one. If a client is
+/// behind, NFS gives its new files another time two minutes later, also without a move, and editors notice that.
+fn synchronize_clocks(cluster: &Cluster) -> Result<()> {
+    let script = cluster.program(Kind::Script, "clocks.py", &[N1, N2, N3])?;
+    let said = cluster.on_all(&[N1, N2, N3], |on| {
+        let server = if on == N3 { "" } else { "10.77.0.3" };
+        cluster.sh(on, &format!("python3 {script} {server}"))
+    })?;
+    eprintln!("      clocks of n1 and n2: {:?}", &said[..2]);
+    Ok(())
+}
 
 /// The programs of a person who logs in from n3.
 pub(crate) struct Programs<'a> {
@@ -54,6 +66,9 @@ impl<'a> Programs<'a> {
             step: 0,
             verdicts: verdicts.collect(),
         };
+        if names.contains("vim") || names.contains("emacs") {
+            synchronize_clocks(cluster)?;
+        }
         programs.ask(N1, "at the start")?;
         cluster.on_all(&[N1, N2], |on| cluster.sh(on, UPGRADE))?;
         Ok(programs)
