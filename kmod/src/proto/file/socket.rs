@@ -19,6 +19,8 @@ pub const MAX_PASSED_BYTES: usize = 64 * 1024;
 /// Maximum size of all that a call or an answer has.
 pub const MAX_SOCKET_BYTES: usize =
     512 + MAX_NAME_BYTES + MAX_CONTROL_BYTES + MAX_MESSAGE_BYTES + MAX_PASSED_BYTES;
+/// The argument of [`SocketOp::Look`] that neither takes an error nor gives one back.
+pub const KEEP_ERROR: u32 = u32::MAX;
 
 numbered! {
     /// A call on a socket. None of them waits.

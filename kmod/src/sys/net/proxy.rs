@@ -3,10 +3,10 @@
 //! Sockets that stand for sockets of another node.
 
 use super::filter::INSTRUCTION_BYTES;
-use super::message::{bytes, Incoming, OptionValue, Outgoing};
+use super::message::{bytes, Incoming, OptionValue, Outgoing, Returned};
 use super::socket::{blank, into_file, Sock};
 use super::timeout::{with_waiter, Sleep};
-use crate::proto::file::{Attr, SocketFacts, SocketOp, MAX_NAME_BYTES};
+use crate::proto::file::{Attr, SocketFacts, SocketOp, KEEP_ERROR, MAX_NAME_BYTES};
 use crate::sys::c;
 use crate::sys::fs::file::{show_node, Forwarded, Held, Table};
 use crate::sys::prelude::*;
@@ -18,19 +18,18 @@ use kernel::error::to_result;
 use kernel::sync::atomic::{Atomic, Full, Relaxed};
 use kernel::sync::Arc;
 use kernel::types::Opaque;
+use zerocopy::FromBytes;
 
 type Raw = *mut c::socket;
 
 /// The system calls on a proxy socket. Their results and errors go to the process.
 #[allow(missing_docs, clippy::missing_errors_doc)]
 pub trait ForwardedSocket: Forwarded {
-    /// The socket has got its file, and has none of the options of the real one yet.
-    fn created(&self, s: &ProxySocket);
     fn bind(&self, s: &ProxySocket, name: &[u8]) -> Result<usize>;
     fn connect(&self, s: &ProxySocket, name: &[u8], nonblocking: bool) -> Result<usize>;
-    fn accept(&self, s: &ProxySocket, new: Blank<'_>, nonblocking: bool) -> Result;
-    /// listen(2) or shutdown(2).
-    fn change(&self, s: &ProxySocket, op: SocketOp, argument: u32) -> Result<usize>;
+    fn accept(&self, s: &ProxySocket, new: Blank<'_>, nonblocking: bool) -> Result<usize>;
+    /// A call that has only a plain argument, like listen(2).
+    fn plain(&self, s: &ProxySocket, op: SocketOp, argument: u32) -> Result<usize>;
     fn name(&self, s: &ProxySocket, peer: u32, to: &mut [u8]) -> Result<usize>;
     /// Like [`Forwarded::poll`].
     fn events(&self, s: &ProxySocket, wanted: u32, notify: bool) -> u32;
@@ -45,7 +44,7 @@ pub trait ForwardedSocket: Forwarded {
     fn take_error(&self, s: &ProxySocket) -> Result;
     /// The program of its filter; empty without one.
     fn filter(&self, s: &ProxySocket) -> Result<KVVec<u8>>;
-    /// Leaves an error for the next call.
+    /// Leaves an error for the next call: at home, where it outlives a move, or else here.
     fn keep_error(&self, s: &ProxySocket, error: Error);
     fn socket_ioctl(&self, s: &ProxySocket, cmd: u32, arg: u64) -> Result<usize>;
 }
@@ -123,8 +122,12 @@ impl ProxySocket {
         unsafe { c::ssi_sock_set_facts(self.sk(), facts) }
     }
 
-    /// Notes the protocol, and what fstat(2) reads.
-    pub fn set_attributes(&self, protocol: u32, a: &Attr) {
+    /// Notes the protocol, and what fstat(2) reads, if the answer has them. That of an earlier release has no data.
+    pub fn set_attributes(&self, got: &Returned) {
+        let ([.., data], protocol) = (got.parts(), got.head.flags_or_protocol.get());
+        let Ok(a) = Attr::ref_from_bytes(data) else {
+            return;
+        };
         // SAFETY: It is open, and so has its inode, which is in no hash table.
         unsafe {
             let inode = c::SOCK_INODE(self.socket);
@@ -201,7 +204,10 @@ pub(in crate::sys) fn new<P: ForwardedSocket + 'static>(
     unsafe {
         let new = Blank(&*s.cast()).attach(object, (family, protocol), &[]);
         let new = new.inspect_err(|_| c::sock_release(s))?;
-        into_file(s, flags).inspect(|_| new.calls.created(new))
+        let file = into_file(s, flags)?;
+        // It has none of the options of the real one yet.
+        let _ = new.calls.plain(new, SocketOp::Look, KEEP_ERROR);
+        Ok(file)
     }
 }
 
@@ -355,10 +361,10 @@ unsafe extern "C" fn release(s: Raw) -> c_int {
 
 /// Defines operations that only convert their arguments for a method of [`ForwardedSocket`].
 macro_rules! operations {
-    ($($name:ident($($arg:ident: $type:ty),*) => $method:ident($($value:expr),*);)*) => {$(
+    ($($name:ident$(<$opaque:ident>)?($($arg:ident: $type:ty),*) => $method:ident($($value:expr),*);)*) => {$(
         /// # Safety
         /// See [`OPERATIONS`].
-        unsafe extern "C" fn $name(s: Raw, $($arg: $type),*) -> c_int {
+        unsafe extern "C" fn $name$(<$opaque>)?(s: Raw, $($arg: $type),*) -> c_int {
             // SAFETY: See `OPERATIONS`.
             unsafe { serve(s, |s| s.calls.$method(s, $($value),*)) }
         }
@@ -369,9 +375,12 @@ operations! {
     bind(name: *mut c::sockaddr_unsized, length: c_int) => bind(bytes(name, length as usize));
     connect(name: *mut c::sockaddr_unsized, length: c_int, flags: c_int)
         => connect(bytes(name, length as usize), is_nonblocking(flags));
+    // The kernel has given `new` the operations of the listener. `A` is this struct without its fields.
+    accept<A>(new: Raw, arg: *mut A)
+        => accept(Blank(&*new.cast()), is_nonblocking((*arg.cast::<c::proto_accept_arg>()).flags));
     ioctl(cmd: u32, arg: c_ulong) => socket_ioctl(cmd, arg as u64);
-    listen(backlog: c_int) => change(SocketOp::Listen, backlog as u32);
-    shutdown(how: c_int) => change(SocketOp::Shutdown, how as u32);
+    listen(backlog: c_int) => plain(SocketOp::Listen, backlog as u32);
+    shutdown(how: c_int) => plain(SocketOp::Shutdown, how as u32);
     setsockopt(level: c_int, name: c_int, value: c::sockptr_t, length: u32)
         => set_option((level as u32, name as u32), &OptionValue(value, length as usize));
     getsockopt(level: c_int, name: c_int, value: *mut c_char, length: *mut c_int)
@@ -379,17 +388,6 @@ operations! {
     sendmsg(m: *mut c::msghdr, length: usize) => send(Outgoing::from_raw(m), length);
     recvmsg(m: *mut c::msghdr, length: usize, flags: c_int)
         => receive(Incoming::from_raw(m), length, flags as u32);
-}
-
-/// # Safety
-/// See [`OPERATIONS`].
-unsafe extern "C" fn accept<A>(s: Raw, new: Raw, arg: *mut A) -> c_int {
-    // SAFETY: See `OPERATIONS`. The kernel has given `new` the operations of `s`. `A` is this struct without its fields.
-    unsafe {
-        let nonblocking = is_nonblocking((*arg.cast::<c::proto_accept_arg>()).flags);
-        let new = Blank(&*new.cast());
-        serve(s, |s| s.calls.accept(s, new, nonblocking).map(|()| 0))
-    }
 }
 
 /// # Safety

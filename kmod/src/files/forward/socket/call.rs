@@ -9,23 +9,19 @@ use crate::files::forward::request::{exchange, new_req, Answer, OnSignal};
 use crate::linux::{POLLERR, POLLHUP};
 use crate::process::count_forwarded;
 use crate::proto::file::SocketOp::{Accept, Connect, Get, Ioctl, Look, Receive, Send};
-use crate::proto::file::{socket_answer, Attr, Op, SocketCall, SocketOp, What};
+use crate::proto::file::{socket_answer, Op, SocketCall, SocketOp, What, KEEP_ERROR};
 use crate::proto::wire::{self, since};
 use crate::puppet::interrupt;
 use crate::sys::fs::file::{self, Held};
 use crate::sys::net::message::Returned;
-use crate::sys::net::proxy::ProxySocket;
+use crate::sys::net::proxy::{ForwardedSocket, ProxySocket};
 use crate::sys::net::socket::{abi, has_other_paths};
 use crate::sys::net::timeout::Timeout;
 use crate::sys::prelude::*;
 use crate::sys::task;
 use crate::{files, link};
-use kernel::sync::atomic::Relaxed;
 use zerocopy::little_endian::U32;
-use zerocopy::FromBytes;
 
-/// The argument of [`Look`] that neither takes an error nor gives one back.
-pub(super) const KEEP_ERROR: u32 = u32::MAX;
 /// Nothing tells when there is room in the queue of a unix socket. So a call tries again after this time, ms.
 pub(super) const FULL_MS: u32 = 10;
 
@@ -166,14 +162,6 @@ impl Remote<'_> {
         result
     }
 
-    /// A call that has only a plain argument.
-    pub(super) fn plain(self, op: SocketOp, argument: u32) -> Result<usize> {
-        let mut got = Returned::new(size_of::<Attr>(), 0)?;
-        let result = self.call(op, &Call::with(argument), &mut got);
-        note_attributes(self.1, &got);
-        result
-    }
-
     /// A call that has a name.
     pub(super) fn named(self, op: SocketOp, name: &[u8], flags: u32) -> Result<usize> {
         let mut call = Call::with(flags);
@@ -185,21 +173,14 @@ impl Remote<'_> {
         result
     }
 
-    /// Leaves an error for the next call: at home, where it outlives a move, or else here.
-    pub(super) fn keep_error(self, error: Error) {
-        let errno = -error.to_errno();
-        if !matches!(self.plain(Look, errno as u32), Ok(1..)) {
-            self.1.error().store(errno, Relaxed);
-        }
-    }
-
     /// The events that are there now, and whether an error waits. With `notify`, pollers are woken when more come.
     pub(super) fn events(self, wanted: u32, notify: bool) -> (u32, bool) {
         let s = self.1;
         let ready = s.poll(wanted, notify);
         // POLLERR also stands for the queue of errors. The end of an attempt to connect changes the facts.
         let looks = ready & POLLERR != 0 || ready != 0 && s.state() == abi::TCP_SYN_SENT;
-        let has_error = looks && matches!(self.plain(Look, KEEP_ERROR), Ok(1..)) || s.has_error();
+        let has_error =
+            looks && matches!(self.0.plain(s, Look, KEEP_ERROR), Ok(1..)) || s.has_error();
         (if has_error { ready | POLLERR } else { ready }, has_error)
     }
 
@@ -220,13 +201,5 @@ impl Remote<'_> {
                 _ => timeout.pause(FULL_MS)?,
             }
         })
-    }
-}
-
-/// Notes the protocol and the attributes, if the answer has them. That of an earlier release has no data.
-pub(super) fn note_attributes(s: &ProxySocket, got: &Returned) {
-    let [.., data] = got.parts();
-    if let Ok(attributes) = Attr::ref_from_bytes(data) {
-        s.set_attributes(got.head.flags_or_protocol.get(), attributes);
     }
 }

@@ -9,6 +9,7 @@ use crate::proto::file::{ControlMessages, SocketOp, MAX_CONTROL_BYTES, MAX_MESSA
 use crate::sys::errno::{EHOSTUNREACH, ENETUNREACH};
 use crate::sys::fs::file::Held;
 use crate::sys::net::message::{Incoming, Outgoing, Returned};
+use crate::sys::net::proxy::ForwardedSocket;
 use crate::sys::net::socket::abi;
 use crate::sys::net::timeout::Timeout;
 use crate::sys::prelude::*;
@@ -22,9 +23,10 @@ impl Remote<'_> {
     /// A call that has transferred something does not report the end of its connection. The next one does.
     pub(super) fn finish(self, done: usize, end: Result) -> Result<usize> {
         let is_lost = |e| [ECONNRESET, ETIMEDOUT, ECONNABORTED].contains(&e);
+        let is_unreachable = |e| e == EHOSTUNREACH || e == ENETUNREACH;
         match end {
             Err(e) if done == 0 => return Err(e),
-            Err(e) if is_lost(e) || e == EHOSTUNREACH || e == ENETUNREACH => self.keep_error(e),
+            Err(e) if is_lost(e) || is_unreachable(e) => self.0.keep_error(self.1, e),
             _ => {}
         }
         Ok(done)

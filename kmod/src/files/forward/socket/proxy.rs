@@ -2,7 +2,7 @@
 
 //! The system calls on a proxy socket.
 
-use super::call::{note_attributes, Call, Remote, FULL_MS, KEEP_ERROR};
+use super::call::{Call, Remote, FULL_MS};
 use super::put;
 use crate::files::forward::guest::Proxy;
 use crate::linux::{POLLIN, POLLOUT, SIGPIPE};
@@ -16,6 +16,7 @@ use crate::sys::net::proxy::{Blank, ForwardedSocket, ProxySocket};
 use crate::sys::net::socket::{abi, umask};
 use crate::sys::prelude::*;
 use crate::sys::task::user_write;
+use kernel::sync::atomic::Relaxed;
 use zerocopy::{FromBytes, IntoBytes};
 
 /// Options that contain addresses in the memory of the process, or lead to some.
@@ -57,10 +58,6 @@ fn set_filter(socket: Remote<'_>, value: &[u8]) -> Result<usize> {
 }
 
 impl ForwardedSocket for Proxy {
-    fn created(&self, s: &ProxySocket) {
-        let _ = Remote(self, s).plain(SocketOp::Look, KEEP_ERROR);
-    }
-
     fn bind(&self, s: &ProxySocket, name: &[u8]) -> Result<usize> {
         // A new unix socket has a file.
         Remote(self, s).named(SocketOp::Bind, name, umask())
@@ -88,7 +85,7 @@ impl ForwardedSocket for Proxy {
         s.take_error().and(attempt())
     }
 
-    fn accept(&self, s: &ProxySocket, new: Blank<'_>, nonblocking: bool) -> Result {
+    fn accept(&self, s: &ProxySocket, new: Blank<'_>, nonblocking: bool) -> Result<usize> {
         let mut timeout = s.receive_timeout(nonblocking);
         let mut got = Returned::new(size_of::<Attr>(), 0)?;
         let call = Call::with(u32::from(timeout.is_over()) * abi::MSG_DONTWAIT);
@@ -103,12 +100,15 @@ impl ForwardedSocket for Proxy {
         let new = new.attach(proxy.clone(), (s.family(), protocol), peer);
         let new = new.inspect_err(|_| proxy.closed())?;
         new.set_facts(&got.head.facts);
-        note_attributes(new, &got);
-        Ok(())
+        new.set_attributes(&got);
+        Ok(0)
     }
 
-    fn change(&self, s: &ProxySocket, op: SocketOp, argument: u32) -> Result<usize> {
-        Remote(self, s).plain(op, argument)
+    fn plain(&self, s: &ProxySocket, op: SocketOp, argument: u32) -> Result<usize> {
+        let mut got = Returned::new(size_of::<Attr>(), 0)?;
+        let result = Remote(self, s).call(op, &Call::with(argument), &mut got);
+        s.set_attributes(&got);
+        result
     }
 
     fn name(&self, s: &ProxySocket, peer: u32, to: &mut [u8]) -> Result<usize> {
@@ -174,7 +174,7 @@ impl ForwardedSocket for Proxy {
     }
 
     fn take_error(&self, s: &ProxySocket) -> Result {
-        let fetched = (!s.has_error()).then(|| Remote(self, s).plain(SocketOp::Look, 0));
+        let fetched = (!s.has_error()).then(|| self.plain(s, SocketOp::Look, 0));
         s.take_error().and(fetched.transpose().map(drop))
     }
 
@@ -189,7 +189,10 @@ impl ForwardedSocket for Proxy {
     }
 
     fn keep_error(&self, s: &ProxySocket, error: Error) {
-        Remote(self, s).keep_error(error);
+        let errno = -error.to_errno();
+        if !matches!(self.plain(s, SocketOp::Look, errno as u32), Ok(1..)) {
+            s.error().store(errno, Relaxed);
+        }
     }
 
     fn socket_ioctl(&self, s: &ProxySocket, cmd: u32, arg: u64) -> Result<usize> {
