@@ -350,14 +350,15 @@ pub(super) fn try_page(segment: &Segment, index: u64, need: Need) -> Result<bool
     if state.others().is_empty() {
         return obtained.map(|()| false);
     }
-    let (state, access, by, now_ns) = (&mut *state, access_for(need), instruction(), now_ns());
+    let (state, access, by) = (&mut *state, access_for(need), instruction());
     if obtained == Err(EAGAIN) {
         let lower = state.straddles.wait(by, index);
         if let Some(entry) = lower.and_then(|lower| state.pages.get_mut(&lower)) {
-            entry.habit.keep(now_ns);
+            entry.habit.keep(now_ns());
         }
     }
     obtained?;
+    let now_ns = now_ns();
     let turn_ns = state.pages.get_mut(&index).map_or(0, |entry| {
         entry.habit.touch(access, now_ns);
         entry.habit.held_for_ns(now_ns)
