@@ -42,7 +42,7 @@ fn own_memory(of: &Move<'_>) -> Result<KVec<Inode>> {
     }
     let mut search = Search::new()?;
     for t in movers.iter().filter_map(|pid| TaskRef::first_of(*pid)) {
-        for one in search.shared_memory(&t)? {
+        for one in search.shared_memory(&t) {
             if !inodes.contains(&one.file.inode()) && one.file.getattr()?.nlink.get() == 0 {
                 inodes.push(one.file.inode(), GFP_KERNEL)?;
             }

@@ -121,7 +121,7 @@ impl Sharers {
         };
         let (movers, mut search) = (of.movers()?, Search::new()?);
         for task in movers.iter().filter_map(|pid| TaskRef::first_of(*pid)) {
-            for one in search.shared_memory(&task)? {
+            for one in search.shared_memory(&task) {
                 found.add_object(one)?;
             }
         }
@@ -190,8 +190,8 @@ impl Sharers {
         let Some(task) = TaskRef::first_of(pid) else {
             return Ok(());
         };
-        let uses = search.uses(&task, keys)?;
-        let Some(object) = uses.first().map(|one| one.object) else {
+        let mut uses = search.uses(&task, keys).peekable();
+        let Some(object) = uses.peek().map(|one| one.object) else {
             return Ok(());
         };
         for one in uses {

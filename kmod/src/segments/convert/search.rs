@@ -23,7 +23,7 @@ pub struct Use {
     pub address: u64,
 }
 
-/// Looks into one process after the other. It misses what exceeds its limits. Its only error is `ENOMEM`.
+/// Looks into one process after the other. It misses what exceeds its limits.
 pub struct Search {
     found: KVVec<Use>,
     patience_ms: u32,
@@ -34,7 +34,7 @@ fn is_memory(file: &Held) -> bool {
 }
 
 impl Search {
-    /// A new search.
+    /// A new search. Its only error is `ENOMEM`.
     pub fn new() -> Result<Self> {
         Ok(Self {
             found: KVVec::with_capacity(MAX_USES, GFP_KERNEL)?,
@@ -43,18 +43,19 @@ impl Search {
     }
 
     /// The shared mappings of files in memory that a task has.
-    pub fn shared_memory(&mut self, t: &TaskRef) -> Result<KVVec<Use>> {
+    pub fn shared_memory(&mut self, t: &TaskRef) -> impl Iterator<Item = Use> + '_ {
         // A file outside /dev/shm that a process only reads, such as a locale, does not keep it from moving.
         self.note_mappings(t, |area, file| {
             area.has(VM_MAYSHARE)
                 && is_memory(file)
                 && (area.has(VM_SHARED) || !file.vfs_inode().has_name() || file.has_shared_name())
         });
-        self.take()
+        cond_resched();
+        self.found.drain_all()
     }
 
     /// Its mappings and descriptors of these objects, which are in ascending order.
-    pub fn uses(&mut self, t: &TaskRef, objects: &[u64]) -> Result<KVVec<Use>> {
+    pub fn uses(&mut self, t: &TaskRef, objects: &[u64]) -> impl Iterator<Item = Use> + '_ {
         let is_wanted =
             |f: &Held| is_memory(f) && objects.binary_search(&f.vfs_inode().identity()).is_ok();
         if !objects.is_empty() {
@@ -65,7 +66,8 @@ impl Search {
                 }
             });
         }
-        self.take()
+        cond_resched();
+        self.found.drain_all()
     }
 
     fn note_mappings(&mut self, t: &TaskRef, is_wanted: impl Fn(&VmArea, &Held) -> bool) {
@@ -85,14 +87,5 @@ impl Search {
                 address,
             });
         }
-    }
-
-    fn take(&mut self) -> Result<KVVec<Use>> {
-        cond_resched();
-        let mut all = KVVec::new();
-        for one in self.found.drain_all() {
-            all.push(one, GFP_KERNEL)?;
-        }
-        Ok(all)
     }
 }

@@ -21,11 +21,4 @@ static inline bool ssi_vma_is_special(struct vm_area_struct *vma)
 	return vma->vm_flags & VM_SPECIAL || userfaultfd_armed(vma);
 }
 
-static inline bool ssi_inode_has_leases(struct inode *inode)
-{
-	struct file_lock_context *locks = locks_inode_context(inode);
-
-	return locks && !list_empty(&locks->flc_lease);
-}
-
 #endif

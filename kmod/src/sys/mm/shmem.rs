@@ -58,7 +58,7 @@ impl<'a> Shmem<'a> {
         // SAFETY: The file keeps its inode.
         unsafe {
             c::vfs_inode_has_locks(inode)
-                || c::ssi_inode_has_leases(inode)
+                || self.has_leases()
                 || (&raw const (*inode).i_fsnotify_mask).read_volatile() != 0
                 || Shm::of(self.0)
                     .and_then(Shm::stat)
@@ -87,7 +87,7 @@ impl<'a> Shmem<'a> {
         // SAFETY: The file keeps its inode.
         unsafe {
             Attributes {
-                size: (c::i_size_read(inode) as u64).into(),
+                size: self.vfs_inode().size().into(),
                 atime_ns: c::timespec64_to_ns(&c::inode_get_atime(inode)).into(),
                 mtime_ns: c::timespec64_to_ns(&c::inode_get_mtime(inode)).into(),
                 ..Attributes::default()

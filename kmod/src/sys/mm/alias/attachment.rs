@@ -166,13 +166,12 @@ pub fn attached(address: u64) {
     let (Ok(fops), Some(memory)) = (ALIAS_FOPS.get(), vma::lock_current()) else {
         return;
     };
-    if let Some(area) = memory.lookup(address).filter(|a| !a.raw_file().is_null()) {
-        // SAFETY: The mapping is locked and keeps its file. Only attachments of aliases have these operations.
-        unsafe {
-            if ptr::eq((*area.raw_file()).f_op, fops) {
-                take_over(area.raw());
-            }
-        }
+    // SAFETY: The file is referenced.
+    let is_alias = |file: &Held| ptr::eq(unsafe { (*file.raw()).f_op }, fops);
+    let area = memory.lookup(address);
+    if let Some(area) = area.filter(|a| a.with_file(is_alias) == Some(true)) {
+        // SAFETY: The mapping is locked. Only attachments of aliases have these operations.
+        unsafe { take_over(area.raw()) }
     }
 }
 
@@ -189,8 +188,7 @@ pub fn detach_part(address: u64, attached: &mut Option<Held>) -> Result {
     };
     let memory = vma::lock_current().ok_or(EINTR)?;
     let part = memory.areas(address).find(is_part).ok_or(EINVAL)?;
-    // SAFETY: An attachment keeps its file.
-    attached.get_or_insert_with(|| Held::clone(&*unsafe { Held::lent(part.raw_file()) }));
+    *attached = attached.take().or_else(|| part.with_file(Held::clone));
     let (start, bytes) = (part.start(), part.end() - part.start());
     drop(memory);
     // SAFETY: The caller has memory, which it has not locked.
