@@ -218,13 +218,16 @@ fn command(cluster: &Cluster) -> Result<()> {
     site.end()
 }
 
-/// The name of a message queue is taken at the target, which only the move finds out.
+/// The target has room for no further message queue, which only the move finds out.
 fn refused(cluster: &Cluster) -> Result<()> {
     let libc = "__import__('ctypes').CDLL(None)";
-    let open = format!("{libc}.mq_open(b'/locks', os.O_CREAT | os.O_RDWR, 0o600, None)");
+    let open = format!("{libc}.mq_open(b'/%d' % os.getpid(), os.O_CREAT | os.O_RDWR, 0o600, None)");
+    let limit = |most: &str| cluster.sh(N2, &format!("sysctl -qw fs.mqueue.queues_max={most}"));
+    let usual = cluster.sh(N2, "sysctl -n fs.mqueue.queues_max")?;
+    limit("1")?;
     let stayed = must_stay(cluster, &open, "stays");
-    let remove = format!("python3 -Sc \"{libc}.mq_unlink(b'/locks')\"");
-    cluster.on_all(&[N1, N2], |on| cluster.sh(on, &remove))?;
+    limit(&usual)?;
+    cluster.on_all(&[N1, N2], |on| remove_leftovers(cluster, on))?;
     stayed
 }
 
