@@ -12,6 +12,7 @@ pub mod logins;
 pub mod members;
 pub mod network;
 pub mod other_users;
+pub mod pid_cursor;
 pub mod plan;
 pub mod route;
 pub mod same_file;

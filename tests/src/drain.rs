@@ -149,6 +149,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-stale-mount", mounts::stale),
         Test::new("drain-left", left).calm(),
         Test::new("drain-detach", detach::by_command),
+        Test::new("drain-detach-thread-ids", detach::thread_ids),
         Test::new("detach", detach::by_shutdown).on(Leg::Systemd),
         Test::new("shutdown", shutdown::shutdown).on(Leg::Systemd),
         Test::new("drain-services", |cluster| {

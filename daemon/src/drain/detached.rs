@@ -90,6 +90,7 @@ impl DetachedProcesses {
             }
         }
         let known = stored.into_iter().map(|p| (p.pid, p)).collect();
+        keepers.store(&known, Threads::new()).await;
         Self {
             store,
             keepers,

@@ -52,6 +52,11 @@ impl Keepers {
     pub async fn store(&self, known: &BTreeMap<u32, Detached>, new: Threads) {
         let mut threads = self.threads.lock().await;
         let all = merge(threads.clone(), known, new);
+        *self.stubs.kept.lock() = known
+            .keys()
+            .chain(all.values().flatten())
+            .copied()
+            .collect();
         if all == *threads {
             return;
         }

@@ -21,6 +21,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::base::oom;
 use crate::migration::logins;
+use crate::migration::pid_cursor::KeptIds;
 use crate::migration::sessions::GuestMounts;
 use crate::migration::user_scope::{self, Creator, UserScope};
 use crate::process::proc;
@@ -97,6 +98,8 @@ pub struct NewStub {
 /// Starts stubs, and keeps track of those that have not been reaped.
 #[derive(Debug)]
 pub struct Stubs {
+    /// What the keepers reserve.
+    pub kept: KeptIds,
     image: OwnedFd,
     device: PathBuf,
     living: Mutex<HashSet<u32>>,
@@ -128,6 +131,7 @@ impl Stubs {
     /// When the program cannot be written into a file in memory.
     pub fn new(device: impl Into<PathBuf>) -> io::Result<Self> {
         Ok(Self {
+            kept: KeptIds::default(),
             image: image()?,
             device: device.into(),
             living: Mutex::default(),

@@ -502,6 +502,11 @@ impl IncomingMigrations {
         let Some(first) = stub else { return Ok(()) };
         let mut stubs = Vec::from_iter(companions.iter().map(|one| one.stub(&first)));
         stubs.insert(0, first);
+        if self.own.allocates(pid)
+            && let Err(e) = self.stubs.kept.avoid(self.own)
+        {
+            tracing::warn!(pid, "a new task may take one of its IDs: {e}");
+        }
         for stub in stubs {
             if self.own.allocates(stub.pid) {
                 // Its number becomes free for the stub.

@@ -4,7 +4,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::SHUT_DOWN;
+use super::{SHUT_DOWN, end_jobs, job, must_say};
 use crate::harness::cluster::{Cluster, Kind, N1, N2};
 use crate::harness::host::eventually;
 use crate::harness::members::{SOON, ok, whole};
@@ -92,4 +92,24 @@ fn outlives(cluster: &Cluster, go_down: impl FnOnce(u32) -> Result<()>) -> Resul
         let keeper = task(cluster, N1, pid)?.filter(|task| !task.is_dead());
         Ok(keeper.map(|task| format!("n1 still has {task:?}")))
     })
+}
+
+/// As after a boot, the next PIDs of n1 are among the thread IDs of a job. Tasks start there at the moment when the keeper ends.
+pub(super) fn thread_ids(cluster: &Cluster) -> Result<()> {
+    let with_gaps = "import _thread
+for nap in [0, 0, 0, 3000] * 50: _thread.start_new_thread(time.sleep, (nap,))";
+    let pid = job(cluster, with_gaps, "")?;
+    must_say(cluster, "drain n1", 0, &[])?;
+    cluster.sh(
+        N1,
+        &format!("until grep -q ssi-keeper /proc/{pid}/comm; do sleep 0.2; done"),
+    )?;
+    let find =
+        format!("import _thread; last = '/proc/{pid}/task/' + os.listdir('/proc/{pid}/task')[50]");
+    let rush = "while os.path.exists(last): time.sleep(0.002)
+for _ in range(30): _thread.start_new_thread(time.sleep, (3000,))";
+    job(cluster, &find, rush)?;
+    cluster.sh(N1, &format!("echo {pid} >/proc/sys/kernel/ns_last_pid"))?;
+    let words = "node uncordon n1 --bring-back";
+    must_say(cluster, words, 0, &["1 came back"]).and(end_jobs(cluster))
 }
