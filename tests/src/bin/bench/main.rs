@@ -205,7 +205,14 @@ struct Bench {
 impl Bench {
     /// Starts a cluster of `nodes` nodes with one processor each. Each has 1 GiB of memory, unless `options` say otherwise.
     fn up(name: &str, nodes: u16, options: &[&'static str], rounds: usize) -> Result<Self> {
-        let options = [&["--cpus", "1", "--mem", "1024"], options].concat();
+        let mut options = [&["--cpus", "1", "--mem", "1024"], options].concat();
+        if let Ok(commit) = std::env::var("RELEASE") {
+            ensure!(
+                !options.contains(&"--bench"),
+                "a release has no build for these benchmarks"
+            );
+            options.extend(["--released", commit.leak()]);
+        }
         let shape = Shape { nodes, options };
         let cluster = Cluster::up(name, shape)?;
         let bench = Self { cluster, rounds };
