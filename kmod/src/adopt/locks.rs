@@ -36,7 +36,7 @@ impl Locks {
     pub(super) fn add(&mut self, body: &[u8], files: &dyn Common) -> Result {
         let (lock, _) = fixed::<FileLock>(body).map_err(bad)?;
         let file = files.own(lock.number.into())?;
-        let is_lockable = file.is_regular() && file.flags() & flag::PATH == 0;
+        let is_lockable = file.is_lockable() && file.flags() & flag::PATH == 0;
         if !lock.is_valid() || !is_lockable || self.wanted.len() == MAX_LOCKS {
             return Err(EBADMSG);
         }

@@ -160,7 +160,7 @@ fn judge(
         let kind = kinds::of(FileKind::Own);
         // The target sets it again.
         f.locked &= !ASYNC;
-        if takes_locks && d.file.is_regular() {
+        if takes_locks && d.file.is_lockable() {
             f.locked &= !(BY_FILE | BY_PROCESS);
         }
         return match kind.look(&f) {

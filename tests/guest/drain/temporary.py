@@ -81,6 +81,23 @@ def locked():
     return mapped(fcntl.LOCK_EX)
 
 
+def guarded():
+    """Like Vim, it locks its temporary directory, so that nothing cleans that up."""
+    held = {tempfile.mkdtemp(dir=place): None for place in ("/tmp", "/var/tmp")}
+    for name in held:
+        held[name] = os.open(name, os.O_RDONLY | os.O_DIRECTORY)
+        fcntl.flock(held[name], fcntl.LOCK_SH)
+    while True:
+        yield
+        for name, fd in held.items():
+            cleaner = os.open(name, os.O_RDONLY)
+            assert libc.flock(cleaner, fcntl.LOCK_EX | fcntl.LOCK_NB) != 0, name
+            fcntl.flock(fd, fcntl.LOCK_UN)
+            fcntl.flock(cleaner, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            os.close(cleaner)
+            fcntl.flock(fd, fcntl.LOCK_SH)
+
+
 def shown():
     """Like `numpy.load(mmap_mode="r")`, it maps files in /dev/shm that it only reads. One stays open."""
     kept, closed = (Path(f"/dev/shm/{name}-{os.getpid()}") for name in ("kept", "closed"))

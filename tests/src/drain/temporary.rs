@@ -21,6 +21,17 @@ pub(super) fn files(cluster: &Cluster) -> Result<()> {
     )
 }
 
+/// The lock on a directory goes along, unless an outsider has that open.
+pub(super) fn locked_directory(cluster: &Cluster) -> Result<()> {
+    there_and_back(cluster, &["guarded"])?;
+    let pid = start(cluster, "guarded")?;
+    let name = format!("find /proc/{pid}/fd -lname '/var/tmp/*' -printf %l");
+    let said = cluster.sh(N1, &format!("ssictl drain n1 --dry-run 9<$({name}) 2>&1"))?;
+    ensure!(said.contains("file-lock"), "{said}");
+    end_jobs(cluster)?;
+    clear(cluster)
+}
+
 pub(super) fn sockets(cluster: &Cluster) -> Result<()> {
     there_and_back(cluster, &["connected listening"])
 }

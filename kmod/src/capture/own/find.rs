@@ -153,6 +153,7 @@ impl OwnFiles {
             let look = own.look_at(&f.file, together);
             let inode = f.file.inode();
             let replaced = super::replaced::kind_of(&f.file, together.target, together.has)?;
+            let replaced = replaced.or_else(|| together.locked_directory(&f.file));
             let Some(kind) = replaced.or(OwnKind::from_u32(look.kind)) else {
                 staying.try_create_and_insert((inode.device(), inode.ino), (), GFP_KERNEL)?;
                 continue;

@@ -8,7 +8,7 @@ use super::{Found, Judged, Open, OwnFiles, Refusal, Together};
 use crate::files::Handover;
 use crate::image::{FileLock, Kind, OwnKind, MAX_LOCKS};
 use crate::link;
-use crate::proto::file::{flag, Lock};
+use crate::proto::file::{flag, Lock, MAX_PATH_BYTES};
 use crate::proto::id::NodeId;
 use crate::proto::process::Notice;
 use crate::proto::uapi::Reason;
@@ -62,6 +62,25 @@ fn has_only_remote_locks(file: &Held) -> bool {
 }
 
 impl Together<'_> {
+    /// The kind of a copied directory whose `flock` can go along. Vim holds one on its temporary directory.
+    #[inline(never)]
+    pub(super) fn locked_directory(&self, file: &Held) -> Option<OwnKind> {
+        let can_move = self.target.takes_locks()
+            && file.is_plain_directory()
+            && locks_of(file, 0).map(|lock| lock.owner).eq([Lock::OF_WHOLE_FILE])
+            // Whoever else has it open would get the lock when the processes have left.
+            && file.opens() == 1
+            && file.mounts_key() == 0
+            && self.carries(file);
+        if !can_move {
+            return None;
+        }
+        let mut path: KVec<u8> = KVec::of_zeros(MAX_PATH_BYTES + 1).ok()?;
+        let (facts, _) = file.look(None, &mut path).ok()?;
+        // A position means something else in the copy.
+        (facts.pos == 0).then_some(OwnKind::Path)
+    }
+
     /// Whether a file can move although others have it open for writing: those who use locks on NFS see each other's changes.
     pub(super) fn locks_keep_apart(&self, file: &Held) -> bool {
         self.target.takes_locks()
@@ -116,7 +135,7 @@ impl OwnFiles {
             .open
             .iter()
             .enumerate()
-            .filter(|o| o.1.file.is_regular())
+            .filter(|o| o.1.file.is_lockable())
         {
             for lock in locks_of(&o.file, o.number) {
                 if list.len() == MAX_LOCKS {

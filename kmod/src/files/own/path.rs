@@ -23,6 +23,10 @@ const NFS_SLACK_NS: u64 = 300_000_000_000;
 /// The length of a file, and when its contents were changed last.
 fn contents(file: &Held) -> Result<(u64, i64)> {
     const CHANGED: usize = 1;
+    if file.is_plain_directory() {
+        // Both may differ in its copy. No other file has this length.
+        return Ok((u64::MAX, 0));
+    }
     let a = file.getattr()?;
     let ns = a.sec[CHANGED].get().saturating_mul(1_000_000_000);
     Ok((

@@ -227,6 +227,17 @@ impl Held {
         self.has_format(c::S_IFREG)
     }
 
+    /// Whether it is a directory that exists, and not one of NFS, `/proc` or `/sys`.
+    pub fn is_plain_directory(&self) -> bool {
+        self.has_format(c::S_IFDIR)
+            && !(self.is_deleted_directory() || self.is_on_nfs() || self.is_of_kernel())
+    }
+
+    /// Whether an image can have locks on such a file.
+    pub fn is_lockable(&self) -> bool {
+        self.is_regular() || self.is_plain_directory()
+    }
+
     /// Its inode.
     pub fn inode(&self) -> Inode {
         let inode = self.raw_inode();
