@@ -16,7 +16,7 @@ use crate::process::{devices, processes, started_on};
 use crate::proto::migration::MAX_IMAGE_BYTES;
 use crate::proto::uapi::{FileId, Reason};
 use crate::proto::wire::since;
-use crate::sys::mm::{Content, Memory, Vma, PAGE, PAGE64};
+use crate::sys::mm::{must_fit, Content, Memory, Vma, PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::task::{self, SigInfo};
 use zerocopy::IntoBytes;
@@ -41,6 +41,11 @@ impl Out {
         if len > image::MAX_RECORD_BYTES || self.0.len() as u64 > MAX_IMAGE_BYTES {
             return Err(E2BIG);
         }
+        let padded = (self.0.len() + size_of::<Head>() + len).next_multiple_of(8);
+        if padded > self.0.capacity() {
+            must_fit(padded.max(2 * self.0.capacity()))?;
+            self.0.reserve(padded - self.0.len(), GFP_KERNEL)?;
+        }
         self.0.extend_from_slice(
             Head {
                 kind,
@@ -52,7 +57,6 @@ impl Out {
         for p in parts {
             self.0.extend_from_slice(p, GFP_KERNEL)?;
         }
-        let padded = (self.0.len() + 7) & !7;
         self.0.resize(padded, 0, GFP_KERNEL)?;
         Ok(())
     }

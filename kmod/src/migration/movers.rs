@@ -20,7 +20,7 @@ use crate::proto::id::NodeId;
 use crate::proto::migration::MAX_IMAGE_BYTES;
 use crate::proto::uapi::{FileId, Reason};
 use crate::proto::wire::since;
-use crate::sys::mm::{Memory, PAGE64};
+use crate::sys::mm::{must_fit, Memory, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::Until;
 use crate::sys::sync::work;
@@ -320,10 +320,17 @@ impl Movers {
             return Ok(image);
         }
         let mut images = KVVec::new();
+        let each = size_of::<Member>() + size_of::<Head>() + size_of::<image::history::Zombie>();
+        let mut bytes = size_of::<Head>() + self.members.len() * each;
         for (k, one) in self.all.iter_mut().enumerate() {
             let pid = one.process.pid;
             let image = one.write(m, equal, &mut own, k == 0);
             let image = image.map_err(|r| r.of_member(pid))?;
+            bytes += image.len();
+            if bytes as u64 > MAX_IMAGE_BYTES {
+                return Err(Refusal::about(Reason::TooLarge, bytes as u64));
+            }
+            must_fit(bytes)?;
             let token = one.token;
             if let Some(member) = self.members.iter_mut().find(|m| m.pid == pid) {
                 member.token = token;
@@ -336,16 +343,13 @@ impl Movers {
             kind: image::Kind::Family as u32,
             len: members.len() as u32,
         };
-        let mut all = KVVec::new();
+        let mut all = KVVec::with_capacity(bytes, GFP_KERNEL)?;
         all.extend_from_slice(head.as_bytes(), GFP_KERNEL)?;
         all.extend_from_slice(members, GFP_KERNEL)?;
         for member in self.members.iter().filter(|m| m.is_alive()) {
             let image = images.iter().find(|i| i.0 == member.pid);
             let (_, image) = image.ok_or(Refusal::new(Reason::Ending))?;
             all.extend_from_slice(image, GFP_KERNEL)?;
-            if all.len() as u64 > MAX_IMAGE_BYTES {
-                return Err(Refusal::about(Reason::TooLarge, all.len() as u64));
-            }
         }
         if m.there.has(since::HISTORY) {
             self.write_zombies(&mut all)?;

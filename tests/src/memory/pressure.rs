@@ -11,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use crate::harness::cluster::{Cluster, N1, N2, Node};
 use crate::harness::place::Doing;
 use crate::harness::proc::{End, PASSED, Proc, Start};
+use crate::harness::ssictl::{must_refuse, try_migrate};
 use crate::harness::suite::{Leg, Test};
 use crate::moves::hop;
 
@@ -36,6 +37,7 @@ pub fn tests() -> Vec<Test> {
     ]
     .into_iter()
     .map(|test| test.on(Leg::Small))
+    .chain([Test::new("pressure-image", image)])
     .collect()
 }
 
@@ -165,4 +167,24 @@ pub(crate) fn limit(cluster: &Cluster, pid: u32, memory: &str, swap: &str) -> Re
         echo {memory} > memory.max && echo {swap} > memory.swap.max && echo {pid} > cgroup.procs"
     );
     cluster.sh(N2, &script).map(drop)
+}
+
+/// A move whose image does not fit into the memory of the old node is refused, and nothing is killed for it.
+fn image(cluster: &Cluster) -> Result<()> {
+    const FULL_SOCKETS: &str = "import os, socket, time
+pairs = [socket.socketpair() for _ in range(300)]
+for one, _ in pairs: one.sendall(bytes(128 << 10))
+print('READY', flush=True)
+while not os.path.exists(os.environ['GO'] + '.1'): time.sleep(0.1)
+os._exit(33)";
+    const FILL: &str = "mkdir -p /tmp/filled && mount -t tmpfs -o size=100% none /tmp/filled &&
+        fallocate -l $(awk '/^MemAvailable/ { print $2 - 60000 }' /proc/meminfo)K /tmp/filled/all";
+    let mut proc = Proc::start(cluster, &Start::system(&["python3", "-c", FULL_SOCKETS]))?;
+    proc.ready()?;
+    cluster.sh(N1, FILL)?;
+    let answer = try_migrate(cluster, N1, proc.pid(), N2);
+    cluster.sh(N1, "umount /tmp/filled && rmdir /tmp/filled")?;
+    must_refuse(&answer?, "too-large")?;
+    hop(&proc, "python3", Doing::Sleeping, N2)?;
+    proc.must_pass()
 }
