@@ -17,6 +17,16 @@ use crate::moves::{hop, trip};
 /// Longest duration of one step, on a busy host.
 const STEP: Duration = Duration::from_secs(60);
 
+/// Asks how long the list of the groups of a netlink socket is.
+const MEMBERSHIPS: [&str; 2] = [
+    "import ctypes, socket
+s = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)
+s.bind((0, 1))",
+    "length = ctypes.c_int()
+assert ctypes.CDLL(None).getsockopt(s.fileno(), 270, 9, None, ctypes.byref(length)) == 0
+assert length.value >= 8 and s.getsockopt(270, 9) == 1",
+];
+
 /// The tests that also pass without a move.
 pub fn answers() -> Vec<Test> {
     let all = [
@@ -46,6 +56,7 @@ pub fn tests() -> Vec<Test> {
     vec![
         Test::new("forwarded-reset", |c| and_back(c, "forwarded reset")).calm(),
         Test::new("forwarded-heirs", |c| and_back(c, "forwarded heirs")).calm(),
+        Test::new("forwarded-memberships", |c| script(c, MEMBERSHIPS)).calm(),
         Test::new("forwarded-stopped", stopped),
         Test::new("forwarded-cgroup", cgroup),
         Test::new("forwarded-polls", polls),
@@ -149,5 +160,21 @@ fn freeze(cluster: &Cluster) -> Result<()> {
     );
     let said = cluster.sh(N1, &script)?;
     ensure!(said.contains("thawed"), "the freeze waited for the writer");
+    proc.must_pass()
+}
+
+/// Runs Python as root, before and after a move.
+fn script(cluster: &Cluster, [before, after]: [&str; 2]) -> Result<()> {
+    let text = format!(
+        "import os, time
+{before}
+print('READY', flush=True)
+while not os.path.exists(os.environ['GO'] + '.1'): time.sleep(0.1)
+{after}
+os._exit(33)"
+    );
+    let mut proc = Proc::start(cluster, &Start::system(&["python3", "-c", &text]).root())?;
+    proc.ready()?;
+    hop(&proc, "python3", Doing::Sleeping, N2)?;
     proc.must_pass()
 }

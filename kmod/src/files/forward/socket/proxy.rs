@@ -30,6 +30,8 @@ const UNREADABLE: [(u32, u32); 2] = [
     (abi::SOL_TCP, abi::TCP_ZEROCOPY_RECEIVE),
     (abi::SOL_MPTCP, abi::MPTCP_FULL_INFO),
 ];
+/// `NETLINK_LIST_MEMBERSHIPS` returns the length of its whole value, and as many words of it as fit.
+const MEMBERSHIPS: (u32, u32) = (270, 9);
 
 fn with_value((level, option): (u32, u32), data: &[u8]) -> Call<'_> {
     Call {
@@ -163,11 +165,15 @@ impl ForwardedSocket for Proxy {
         let ([value_at, length_at], mut room) = (at, 0i32);
         user_read(room.as_mut_bytes(), length_at)?;
         let room = usize::try_from(room)?.min(MAX_CONTROL_BYTES);
-        let (mut value, mut got) = (KVVec::of_zeros(room)?, Returned::new(room, 0)?);
+        let (room, asked) = match option {
+            MEMBERSHIPS => (room & !3, MAX_CONTROL_BYTES),
+            _ => (room, room),
+        };
+        let (mut value, mut got) = (KVVec::of_zeros(room)?, Returned::new(asked, 0)?);
         user_read(&mut value, value_at)?;
         let result = Remote(self, s).call(SocketOp::Get, &with_value(option, &value), &mut got)?;
         if let (0, [.., value]) = (result, got.parts()) {
-            user_write(value_at, value)?;
+            user_write(value_at, value.get(..room).unwrap_or(value))?;
             user_write(length_at, (value.len() as u32).as_bytes())?;
         }
         Ok(result)
