@@ -28,6 +28,7 @@ pub const MSG_OOB: u32 = 0x1;
 pub const MSG_PEEK: u32 = 0x2;
 pub const MSG_TRUNC: u32 = 0x20;
 pub const MSG_ERRQUEUE: u32 = 0x2000;
+pub const MSG_FASTOPEN: u32 = 0x2000_0000;
 
 pub const SEEK_CUR: i32 = 1;
 pub const SEEK_END: i32 = 2;

@@ -12,7 +12,7 @@ use crate::files::forward::guest::Proxy;
 use crate::files::forward::splice;
 use crate::files::forward::typed::{Typed, PIECE_BYTES};
 use crate::image::{CONTROL_ROOM, UNFINISHED_CALL};
-use crate::linux::MSG_PEEK;
+use crate::linux::{MSG_FASTOPEN, MSG_PEEK};
 use crate::sys::fs::file::{user_read, Held};
 use crate::sys::mm::caller::Caller;
 use crate::sys::nr;
@@ -52,7 +52,6 @@ const MSG_WAITALL: u32 = 0x100;
 const MSG_ERRQUEUE: u32 = 0x2000;
 const MSG_NOSIGNAL: u32 = 0x4000;
 const MSG_WAITFORONE: u32 = 0x1_0000;
-const MSG_FASTOPEN: u32 = 0x2000_0000;
 
 /// What a call has to do next.
 enum Rest {

@@ -27,6 +27,15 @@ assert ctypes.CDLL(None).getsockopt(s.fileno(), 270, 9, None, ctypes.byref(lengt
 assert length.value >= 8 and s.getsockopt(270, 9) == 1",
 ];
 
+/// A blocking `sendto` waits for the connection that it begins.
+const FASTOPEN: [&str; 2] = [
+    "import socket
+listener = socket.create_server(('127.0.0.1', 0))",
+    "s = socket.socket()
+assert s.sendto(b'first', socket.MSG_FASTOPEN, listener.getsockname()) == 5
+assert listener.accept()[0].recv(9) == b'first'",
+];
+
 /// The tests that also pass without a move.
 pub fn answers() -> Vec<Test> {
     let all = [
@@ -57,6 +66,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("forwarded-reset", |c| and_back(c, "forwarded reset")).calm(),
         Test::new("forwarded-heirs", |c| and_back(c, "forwarded heirs")).calm(),
         Test::new("forwarded-memberships", |c| script(c, MEMBERSHIPS)).calm(),
+        Test::new("forwarded-fastopen", |c| script(c, FASTOPEN)).calm(),
         Test::new("forwarded-stopped", stopped),
         Test::new("forwarded-cgroup", cgroup),
         Test::new("forwarded-polls", polls),

@@ -4,9 +4,9 @@
 
 use super::call::{Call, Remote, FULL_MS};
 use super::{joined, passed};
-use crate::linux::{MSG_ERRQUEUE, MSG_PEEK, MSG_TRUNC, POLLIN, POLLOUT};
+use crate::linux::{MSG_ERRQUEUE, MSG_FASTOPEN, MSG_PEEK, MSG_TRUNC, POLLIN, POLLOUT};
 use crate::proto::file::{ControlMessages, SocketOp, MAX_CONTROL_BYTES, MAX_MESSAGE_BYTES};
-use crate::sys::errno::{EHOSTUNREACH, ENETUNREACH};
+use crate::sys::errno::{EALREADY, EHOSTUNREACH, ENETUNREACH};
 use crate::sys::fs::file::Held;
 use crate::sys::net::message::{Incoming, Outgoing, Returned};
 use crate::sys::net::proxy::ForwardedSocket;
@@ -61,6 +61,7 @@ impl Remote<'_> {
             if *done > 0 {
                 control.clear();
                 files.clear();
+                m.flags &= !MSG_FASTOPEN;
             }
             let mut call = Call::with(m.flags & !(abi::MSG_SPLICE_PAGES | abi::MSG_ZEROCOPY));
             if taken < length - *done {
@@ -69,6 +70,13 @@ impl Remote<'_> {
             (call.name, call.control, call.data, call.files) = (m.name, &control, &data, &files);
             let sent = self.call(SocketOp::Send, &call, &mut got);
             m.data.revert(taken.saturating_sub(sent.unwrap_or(0)));
+            // TCP Fast Open has begun to connect, for which the home does not wait.
+            if (sent == Err(EINPROGRESS) || sent == Err(EALREADY)) && !timeout.is_over() {
+                let ended = self.wait(POLLOUT, &mut timeout);
+                ended.map_err(|e| if e == EAGAIN { EINPROGRESS } else { e })?;
+                timeout.check_signals()?;
+                continue;
+            }
             if sent != Err(EAGAIN) {
                 *done += sent?;
                 if *done >= length || !is_stream {
