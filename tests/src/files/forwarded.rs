@@ -36,6 +36,20 @@ assert s.sendto(b'first', socket.MSG_FASTOPEN, listener.getsockname()) == 5
 assert listener.accept()[0].recv(9) == b'first'",
 ];
 
+/// `RWF_NOAPPEND` writes at the position, unless the file is append-only.
+const NOAPPEND: [&str; 2] = [
+    "import fcntl, tempfile
+plain, guarded = (os.open(tempfile.mkstemp(dir='/run')[1], os.O_RDWR | os.O_APPEND) for _ in range(2))
+SETFLAGS, APPEND_ONLY, NOAPPEND = 0x40086602, 0x20, 0x20
+fcntl.ioctl(guarded, SETFLAGS, APPEND_ONLY.to_bytes(8, 'little'))",
+    "os.write(plain, b'old')
+os.pwritev(plain, [b'n'], 0, NOAPPEND)
+assert os.pread(plain, 9, 0) == b'nld'
+try: os.pwritev(guarded, [b'n'], 0, NOAPPEND)
+except PermissionError: pass
+assert os.pread(guarded, 9, 0) == b''",
+];
+
 /// The tests that also pass without a move.
 pub fn answers() -> Vec<Test> {
     let all = [
@@ -67,6 +81,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("forwarded-heirs", |c| and_back(c, "forwarded heirs")).calm(),
         Test::new("forwarded-memberships", |c| script(c, MEMBERSHIPS)).calm(),
         Test::new("forwarded-fastopen", |c| script(c, FASTOPEN)).calm(),
+        Test::new("forwarded-noappend", |c| script(c, NOAPPEND)).calm(),
         Test::new("forwarded-stopped", stopped),
         Test::new("forwarded-cgroup", cgroup),
         Test::new("forwarded-polls", polls),

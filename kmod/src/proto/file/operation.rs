@@ -190,6 +190,8 @@ impl Op {
     pub const NO_TTOU: u16 = 64;
     /// In [`Op::how`]: fail with `ERESTARTNOINTR` if `O_NONBLOCK` is not as in `flags`. From the version `since::SHARED_STATE` on.
     pub const SAME_MODE: u16 = 128;
+    /// In [`Op::how`]: write at the position despite `O_APPEND`. Version 6 ignores it.
+    pub const NO_APPEND: u16 = 256;
     /// In [`Op::arg`] of a call on a socket: it depends on the process that calls it.
     pub const PERSONAL: u64 = 1;
 

@@ -102,6 +102,12 @@ impl Held {
         // SAFETY: The file is referenced; the caller vouches for the data.
         self.with_position(has_position && pos < 0, || unsafe {
             let mut k = self.request(pos, how);
+            if how & Op::NO_APPEND != 0 {
+                if (*(*self.raw()).f_inode).i_flags & c::S_APPEND != 0 {
+                    return Err(EPERM);
+                }
+                k.ki_flags &= !(c::IOCB_APPEND as c_int);
+            }
             c::iov_iter_kvec(&mut iter, way, &vector, 1, iov_len);
             let done = match has_position && iov_len != 0 && k.ki_flags as u32 & c::IOCB_DIRECT != 0
             {

@@ -253,7 +253,10 @@ unsafe extern "C" fn write(k: *mut c::kiocb, from: *mut c::iov_iter) -> isize {
     let flags = k.ki_flags as u32;
     let bit = |flag: u32, bit: u16| if flags & flag != 0 { bit } else { 0 };
     let sync = bit(c::IOCB_DSYNC, Op::DSYNC) | bit(c::IOCB_SYNC, Op::SYNC);
-    let how = bit(c::IOCB_APPEND, Op::APPEND) | sync;
+    let how = match bit(c::IOCB_APPEND, Op::APPEND) {
+        0 if file.flags() & c::O_APPEND != 0 => Op::NO_APPEND | sync,
+        append => append | sync,
+    };
     advancing(&file, k, |pos| {
         let written = proxy.write(&file, pos, how, &mut from);
         match (written, file.is_regular_proxy()) {
