@@ -456,14 +456,17 @@ impl Store {
         Ok(self.parse(DETACHED)?.unwrap_or_default())
     }
 
-    /// Sets the file with these processes aside, because it is damaged.
+    /// Sets the file with these processes aside, because it is damaged, and that with their threads, which a repair needs too.
     ///
     /// # Errors
     /// [`Error::File`].
     pub fn set_detached_aside(&self) -> Result<(), Error> {
-        let path = self.dir.join(DETACHED);
-        let aside = self.dir.join(format!("{DETACHED}.damaged"));
-        fs::rename(&path, aside).map_err(failed("rename", &path))
+        let paths = [threads::THREADS, DETACHED].map(|name| self.dir.join(name));
+        for path in paths.iter().filter(|path| path.exists()) {
+            fs::rename(path, path.with_extension("json.damaged"))
+                .map_err(failed("rename", path))?;
+        }
+        Ok(())
     }
 
     /// Stores which processes of this node do without it.

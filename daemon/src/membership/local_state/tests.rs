@@ -67,6 +67,20 @@ fn recorded_detached_processes_are_read_and_written_alike() {
 }
 
 #[test]
+fn threads_are_set_aside_with_their_processes() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let read = |name| fs::read(dir.path().join(name)).unwrap();
+    fs::write(dir.path().join(DETACHED), "[{").unwrap();
+    store.save_threads([(7, vec![8])].into()).unwrap();
+    let threads = read("threads.json");
+    store.set_detached_aside().unwrap();
+    store.save_threads(Threads::new()).unwrap();
+    assert_eq!(read("threads.json.damaged"), threads);
+    assert_eq!(read("detached.json.damaged"), b"[{");
+}
+
+#[test]
 fn join_attempt_is_kept_until_the_machine_is_a_node() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
