@@ -15,14 +15,14 @@ use super::moves_of_drain::Moves;
 use super::one_node::{Mappers, OneNode};
 use super::{Drainer, convoys, losses};
 use crate::drain::{ledger, local_files};
-use crate::migration::plan::MovePlan;
 use crate::migration::plan::capacity::NO_ROOM;
 use crate::migration::plan::ports::PORT_IN_USE;
+use crate::migration::plan::{MovePlan, inodes};
 use crate::migration::steps::Phase;
 use crate::placement::About;
 use crate::placement::reports::{ToCaller, send_all, stays, stays_for, warns};
 use crate::process::proc;
-use crate::process::programs::Program;
+use crate::process::programs::{Program, is_person};
 use crate::process::stat::Stat;
 use crate::this_node::blocking;
 use crate::transport::messages::Drained;
@@ -246,11 +246,12 @@ impl Drainer {
         let look = |pid| {
             let family = proc::family(pid);
             let directories = local_files::unshared_directories(&family);
-            (
-                local_files::lost_directories(&directories, pid),
-                OneNode::of(&family),
-                named(family),
-            )
+            let mut lost = local_files::lost_directories(&directories, pid);
+            // Those of a person are found with their files, while the program stands still.
+            if proc::file_user(pid).is_some_and(|user| !is_person(user.uid)) {
+                lost.extend(inodes::losses(&family));
+            }
+            (lost, OneNode::of(&family), named(family))
         };
         let roots = wanted.companions.roots(wanted.pid);
         let seen = blocking(move || Vec::from_iter(roots.into_iter().map(look))).await?;

@@ -25,6 +25,7 @@ use super::send::Sender;
 use super::usage::Usage;
 use super::users::{UserFiles, as_user, journal_of, locked, places_of};
 use crate::migration::members;
+use crate::migration::plan::inodes;
 use crate::module::Kmod;
 use crate::process::proc;
 use crate::process::programs::is_person;
@@ -63,7 +64,7 @@ pub fn is_possible(module: &Kmod, pid: u32, target: Option<&Peer>) -> bool {
 /// What a pass has found out.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// The first files that do not go, each with the reason.
+    /// The first files that do not go, each with the reason, and what is lost with the numbers of files.
     pub losses: BTreeSet<String>,
     /// Whether another target may take more.
     pub may_be_improved: bool,
@@ -255,9 +256,10 @@ impl Luggage {
                 "it has too many local files open",
             ));
         }
+        let losses = inodes::losses(pids).into_iter().chain(sender.losses());
         *locked(&self.outcome) = Outcome {
             may_be_improved: !declined.is_empty(),
-            losses: sender.losses().take(MAX_NAMED).chain(declined).collect(),
+            losses: losses.take(MAX_NAMED).chain(declined).collect(),
             passed: sender.scan.passed.clone(),
             open: sender.used_paths(),
             copies: copies.as_bytes().to_vec(),
