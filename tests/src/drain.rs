@@ -116,6 +116,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-convoy-crowd", convoys::crowd),
         Test::new("drain-convoy-locked", convoys::locked),
         Test::new("drain-convoy-logins", attach::convoy),
+        Test::new("drain-convoy-sysv", convoys::sysv),
         Test::new("drain-convoy-tcp", convoys::tcp),
         Test::new("drain-fetch", convoys::fetched),
         Test::new("drain-no-room", no_room),

@@ -15,8 +15,8 @@ use crate::migration::network;
 use crate::placement::About;
 use crate::placement::reports::stays_for;
 use crate::process::bonds::{Tables, Uses, groups, groups_within};
-use crate::process::proc;
 use crate::process::programs::Program;
+use crate::process::{ipc, proc};
 use crate::this_node::blocking;
 use crate::transport::messages::Drained;
 
@@ -85,6 +85,27 @@ fn obstacle(failure: &Failure) -> Option<(Reason, u64, &str)> {
 }
 
 impl Drainer {
+    /// The programs that cannot take their System V objects along alone. Only the module knows who has asked for their IDs.
+    async fn sharing_ipc(
+        &self,
+        user: User,
+        programs: &[Program],
+    ) -> Result<BTreeSet<u32>, Failure> {
+        let owners = blocking(ipc::owners).await?;
+        let mut sharing = BTreeSet::new();
+        for program in programs {
+            if !owners.contains(&program.uid) {
+                continue;
+            }
+            let alone = about(user, std::slice::from_ref(program))?;
+            let answer = self.placement.why(alone, None).await;
+            if matches!(answer, Err(Failure::Refused(r)) if r.reason == Reason::SysvIpc) {
+                sharing.insert(program.pid);
+            }
+        }
+        Ok(sharing)
+    }
+
     /// Leaves out the programs of a group that stay in any company. They must not keep the others apart.
     async fn without_staying(
         &self,
@@ -129,16 +150,20 @@ impl Drainer {
         let records = self.node.records().await?.into_iter();
         let detached = records.filter(|r| r.at_home.get() != HOME_DEPUTIES);
         let detached = BTreeSet::from_iter(detached.map(|r| r.pid.get()));
+        let sharing_ipc = self.sharing_ipc(user, &programs).await?;
         let all = programs.clone();
         let find = move || {
             let (tables, mut alike) = (Tables::read(), BTreeMap::<_, Vec<_>>::new());
             for p in all {
                 let home = (NodeId::of_pid(p.pid), detached.contains(&p.pid));
                 let of_machine = p.service.clone().filter(|service| service.user.is_none());
-                let (key, uses) = (
+                let (key, mut uses) = (
                     (p.uid, home, of_machine, network::address_of(p.pid)),
                     tables.uses(p.pid),
                 );
+                if sharing_ipc.contains(&p.pid) {
+                    uses.add_ipc();
+                }
                 alike.entry(key).or_default().push((p, uses));
             }
             Vec::from_iter(

@@ -30,11 +30,20 @@ enum Thing {
     Socket(u64),
     /// Its device and its inode number.
     File((u32, u32), u64),
+    /// Any System V queue or semaphore.
+    SysvIpc,
 }
 
 /// What a program uses, and whether it thereby binds the other users.
 #[derive(Clone, Debug, Default)]
 pub struct Uses(HashMap<Thing, bool>);
+
+impl Uses {
+    /// Binds the program to all others that share System V queues or semaphores.
+    pub fn add_ipc(&mut self) {
+        self.0.insert(Thing::SysvIpc, true);
+    }
+}
 
 /// The connections of this machine.
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 //! System V message queues and semaphores. They belong to a node and not to a process, and stay if one of their users does.
 //! The kernel remembers only who used one last.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -45,6 +46,16 @@ pub fn used_by(pids: &[u32]) -> Option<String> {
                 .then(|| format!("semaphores {id}"))
         })
     })
+}
+
+/// The users who own a queue or a set of semaphores. Blocks for a moment.
+pub fn owners() -> BTreeSet<u32> {
+    let mut owners = BTreeSet::new();
+    for (table, column) in [("/proc/sysvipc/msg", 7_usize), ("/proc/sysvipc/sem", 4)] {
+        let text = fs::read_to_string(table).unwrap_or_default();
+        owners.extend(rows(&text).filter_map(|row| u32::try_from(*row.get(column)?).ok()));
+    }
+    owners
 }
 
 /// Whether a thread of this process waits for a queue or a semaphore.

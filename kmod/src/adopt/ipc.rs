@@ -54,6 +54,10 @@ pub fn create_ipc(
                     }
                 })?;
             names.add_object(object, false, root)?;
+            // Any program of a convoy may know the ID, so none may move on without the others.
+            for &pid in root.expected.companions.iter() {
+                note_asker(&*puppet_of(pid).ok_or(EBADMSG)?, o.kind, o.id)?;
+            }
         } else if kind != IpcKind::Queue || last != Some((kind, o.id)) {
             return Err(EBADMSG);
         }
@@ -82,6 +86,14 @@ pub fn create_ipc(
         root.puppet.ask(move || ipc::restore(&o, &values))?;
     }
     Ok(())
+}
+
+/// Has the puppet's process count as a user of an object.
+#[inline(never)]
+fn note_asker(puppet: &Puppet, kind: u32, id: u32) -> Result {
+    puppet
+        .ask(move || Ok(ipc::askers::note_caller(kind, id)))
+        .map(drop)
 }
 
 /// Tells the user which file of this kind and state could not be created.

@@ -197,3 +197,29 @@ pub(super) fn crowd(cluster: &Cluster) -> Result<()> {
     }
     Ok(())
 }
+
+/// The partners have only asked for the ID of a queue, in which a message waits. The daemon of fakeroot is known by its name.
+pub(super) fn sysv(cluster: &Cluster) -> Result<()> {
+    let code = "import ctypes
+c, message, one = ctypes.CDLL(None), (ctypes.c_long * 2)(1, 7), ctypes.c_long(1)
+queue = c.msgget(7453, 0o1600); c.msgsnd(queue, message, one, 0)
+os.register_at_fork(after_in_child=lambda: c.msgget(7453, 0))
+for _ in 'ab': null = os.open('/dev/null', os.O_RDWR); partner(null, null)
+def answer(by, nice=os.nice):
+    assert c.msgrcv(queue, message, one, one, 0o4000) == 1
+    c.msgsnd(queue, message, one, 0); nice(by)
+os.nice = answer";
+    there_and_back(cluster, code, 2)?;
+    cluster.sh(N1, "ipcrm -Q 7453")?;
+    let rename = "with open('/proc/self/comm', 'w') as name: name.write('faked-sysv')
+if not os.fork(): time.sleep(3000)";
+    let pid = job(cluster, rename, "")?;
+    must_say(
+        cluster,
+        "drain n1 --dry-run",
+        0,
+        &["may lose the owners and modes"],
+    )?;
+    cluster.sh(N1, &format!("pkill -P {pid}"))?;
+    end_jobs(cluster)
+}

@@ -27,10 +27,14 @@ fn walked(pid: u32) -> Option<Vec<u8>> {
 }
 
 fn loss(pid: u32) -> Option<String> {
+    let comm = proc::comm(pid);
+    // Also on NFS: the commands that start later see the device number of the new node.
+    if matches!(comm.as_str(), "faked-sysv" | "faked-tcp") {
+        return Some("the owners and modes that fakeroot has faked so far".to_owned());
+    }
     let directory = proc::path(&walked(pid)?);
     Some(format!(
-        "the walk of {} through {}",
-        proc::comm(pid),
+        "the walk of {comm} through {}",
         directory.display()
     ))
 }

@@ -78,7 +78,11 @@ fn drop_ended(some: impl Iterator<Item = (u64, Arc<Note>)>) {
 
 /// Notes the ID that the caller's system call returns.
 fn note_result(kind: u32) -> Option<()> {
-    let id = u32::try_from(syscall::result() as i32).ok()?;
+    note_caller(kind, u32::try_from(syscall::result() as i32).ok()?)
+}
+
+/// Notes that the caller knows the ID of an object. `None` if no note was added.
+pub fn note_caller(kind: u32, id: u32) -> Option<()> {
     let own = key(kind, id, task::tgid());
     if notes::peek(own, Note::lives) == Some(true) {
         return None;
