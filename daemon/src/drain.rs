@@ -21,7 +21,6 @@ pub mod local_files;
 mod losses;
 mod move_away;
 mod moves_of_drain;
-mod one_node;
 mod services;
 mod supervision;
 mod terminals;

@@ -5,6 +5,8 @@
 pub mod choice;
 mod choose;
 pub(crate) mod moves;
+pub(crate) mod notes;
+pub(crate) mod one_node;
 pub mod reports;
 pub mod room;
 mod serve;

@@ -97,6 +97,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-temporary-way-back", temporary::way_back),
         Test::new("drain-temporary-two-homes", temporary::two_homes),
         Test::new("drain-temporary-of-host", host_files::stay),
+        Test::new("drain-temporary-notes", temporary::notes),
         Test::new("drain-temporary-many", temporary::many),
         Test::new("drain-temporary-too-many", temporary::too_many),
         Test::new("drain-temporary-target-dies", temporary::target_dies),

@@ -152,6 +152,9 @@ pub(crate) fn migrate(socket: &Path, a: &Migrate) -> Result<(), Fail> {
                     files.join(", ").escape_debug()
                 );
             }
+            if let Some(note) = &migration.note {
+                eprintln!("note: {}", note.escape_debug());
+            }
             out::line(&describe(&migration))
         }
     }

@@ -83,6 +83,9 @@ pub struct Migration {
     /// The first temporary files of its user that have stayed at the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files_left: Option<Vec<String>>,
+    /// What else is different after the move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 impl Migration {
@@ -97,6 +100,7 @@ impl Migration {
             fetched_bytes: 0,
             pushed_bytes: 0,
             files_left: None,
+            note: None,
         }
     }
 }

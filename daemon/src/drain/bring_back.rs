@@ -11,11 +11,13 @@ use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
 use super::copies::Returning;
-use super::ledger::{Ledger, listed};
+use super::ledger::Ledger;
 use super::move_away::without_sockets;
 use super::{Drainer, convoys};
 use crate::base::user::User;
+use crate::migration::plan::listed;
 use crate::placement::About;
+use crate::placement::notes::Notes;
 use crate::placement::reports::{
     Reports, ToCaller, answer_with, describe, move_each, reporting, send_all, stays, warns,
 };
@@ -107,6 +109,10 @@ impl Drainer {
         to: &ToCaller,
     ) -> Result<Vec<Drained>, Failure> {
         let mut about = convoys::about(user, &convoy)?;
+        let mut seen = Vec::new();
+        for program in &convoy {
+            seen.push(Notes::of(program.pid, false, true).await?);
+        }
         let mut moved = loop {
             match self.placement.migrate(about, home, true, &|_| {}).await {
                 Ok(moved) => break moved,
@@ -118,7 +124,9 @@ impl Drainer {
             send_all(to, [warns(warning)]).await;
         }
         let mut reports = Vec::new();
-        for program in convoy {
+        for (program, notes) in convoy.into_iter().zip(seen) {
+            let ties = Box::pin(self.placement.ties(About::new(program.pid, user, false)));
+            notes.after(home, ties, &mut moved.note).await;
             let report = Drained {
                 to: home.get().into(),
                 stopped_us: moved.committed_us,

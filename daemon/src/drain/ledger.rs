@@ -10,14 +10,10 @@ use ssi::proto::id::NodeId;
 use super::attached::Attached;
 use super::ends::{self, Gone};
 use super::local_files::{Owners, Temporary};
+use crate::migration::plan::{RECONNECTS, listed};
 use crate::process::list::Listed;
 use crate::transport::messages::ties::{Dependent, Dependents, TieKind, Ties};
 use crate::transport::messages::{Drained, Place, Progress};
-
-/// Files that one warning names.
-const MAX_NAMED: usize = 5;
-/// The clients of sssd connect again by themselves.
-const RECONNECTS: &str = "unix socket to /var/lib/sss/pipes/nss";
 
 /// The programs and users that a drain concerns.
 #[derive(Debug)]
@@ -36,15 +32,6 @@ pub struct Ledger {
     users: BTreeSet<Option<u32>>,
     pub(super) attached: Attached,
     pub(super) owners: Owners,
-}
-
-/// The first of these names that are a loss, if there are some.
-pub fn listed(names: &BTreeSet<String>) -> Option<String> {
-    let mut lost = names.iter().filter(|name| *name != RECONNECTS);
-    let first = lost.by_ref().take(MAX_NAMED);
-    let mut named = Vec::from_iter(first.map(|name| name.escape_debug().to_string()));
-    named.extend(lost.next().map(|_| "and more".to_owned()));
-    (!named.is_empty()).then(|| named.join(", "))
 }
 
 impl Ledger {

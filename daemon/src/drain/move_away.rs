@@ -12,14 +12,14 @@ use unum_api::choice::Policy;
 use unum_api::failure::Failure;
 
 use super::moves_of_drain::Moves;
-use super::one_node::{Mappers, OneNode};
 use super::{Drainer, convoys, losses};
-use crate::drain::{ledger, local_files};
+use crate::drain::local_files;
 use crate::migration::plan::capacity::NO_ROOM;
 use crate::migration::plan::ports::PORT_IN_USE;
-use crate::migration::plan::{MovePlan, inodes};
+use crate::migration::plan::{MovePlan, inodes, listed};
 use crate::migration::steps::Phase;
 use crate::placement::About;
+use crate::placement::one_node::{Mappers, OneNode};
 use crate::placement::reports::{ToCaller, send_all, stays, stays_for, warns};
 use crate::process::proc;
 use crate::process::programs::{Program, is_person};
@@ -132,7 +132,7 @@ impl<'a> Targets<'a> {
         let Moves {
             strict, dry_run, ..
         } = self.moves;
-        let taken = match ledger::listed(&plan.losses).filter(|_| *strict && !dry_run) {
+        let taken = match listed(&plan.losses).filter(|_| *strict && !dry_run) {
             Some(names) => Err(Failure::Unavailable(format!("it would lose {names}"))),
             None => self.moves.take_room(self.program.uid, plan),
         };
@@ -292,7 +292,7 @@ impl Drainer {
                 if pid == wanted.pid {
                     report.note = plan.versions.add_to(report.note);
                 }
-                one_node.note(&plan, &mut report.note);
+                one_node.note(plan.to, &plan.losses, &mut report.note);
                 if moves.until.is_none() {
                     self.note_unit(program, plan.to, &mut report.note).await;
                 }
@@ -313,7 +313,7 @@ impl Drainer {
                 report.memory_bytes = plan.fit.bytes;
                 report.note.clone_from(&plan.note);
             }
-            one_node.note(&plan, &mut report.note);
+            one_node.note(plan.to, &plan.losses, &mut report.note);
             self.note_unit(program, plan.to, &mut report.note).await;
             reports.push(report);
         }

@@ -12,9 +12,9 @@ use unum_api::failure::Failure;
 
 use crate::base::user::User;
 use crate::drain::ledger::Ledger;
-use crate::drain::one_node::Mappers;
 use crate::migration::plan::MovePlan;
 use crate::placement::About;
+use crate::placement::one_node::Mappers;
 use crate::placement::room::{Room, Segments};
 
 #[derive(Debug)]

@@ -25,6 +25,28 @@ use crate::migration::carry::outgoing::Outcome;
 use crate::module::forecast::SegmentRoom;
 use crate::transport::messages::plan::Fit;
 
+/// Files that one warning names.
+const MAX_NAMED: usize = 5;
+/// The clients of sssd connect again by themselves.
+pub const RECONNECTS: &str = "unix socket to /var/lib/sss/pipes/nss";
+
+/// The first of these names that are a loss, if there are some.
+pub fn listed(names: &BTreeSet<String>) -> Option<String> {
+    let mut lost = names.iter().filter(|name| *name != RECONNECTS);
+    let first = lost.by_ref().take(MAX_NAMED);
+    let mut named = Vec::from_iter(first.map(|name| name.escape_debug().to_string()));
+    named.extend(lost.next().map(|_| "and more".to_owned()));
+    (!named.is_empty()).then(|| named.join(", "))
+}
+
+/// Adds a sentence to a note.
+pub fn add_note(note: &mut String, more: &str) {
+    if !note.is_empty() {
+        note.push_str("; ");
+    }
+    note.push_str(more);
+}
+
 /// What a rehearsal has found out about a move that would succeed.
 #[derive(Clone, Debug)]
 pub struct MovePlan {

@@ -13,6 +13,7 @@ use unum_state::facts::Series;
 use unum_state::health::INCOMPATIBLE;
 
 use super::Placement;
+use super::notes::Notes;
 use crate::base::audit;
 use crate::base::quota::Permit;
 use crate::base::user::User;
@@ -284,12 +285,20 @@ impl Placement {
         let pid = about.pid;
         let (order, seen, target) = self.order(about, to, wait).await?;
         let user = proc::file_user(pid).filter(|user| !about.for_good && is_person(user.uid));
+        let notes = match about.for_good {
+            true => Notes::default(),
+            false => Notes::of(pid, about.leave_children, false).await?,
+        };
         let mut result = self
             .outgoing
             .migrate(order, seen, &target, &|phase: Phase| on_phase(phase.name()))
             .await;
         if let (Ok(moved), Some(user)) = (&mut result, user) {
             moved.files_left = carry::staying(user).await;
+        }
+        if let Ok(moved) = &mut result {
+            let ties = Box::pin(self.ties(About::new(pid, about.user, false)));
+            notes.after(to, ties, &mut moved.note).await;
         }
         match &result {
             Ok(m) => tracing::info!(pid, %to, downtime_us = m.committed_us, "process moved"),
@@ -373,7 +382,22 @@ impl Placement {
         Ok(self.why_with_note(about, to).await?.0)
     }
 
-    /// Also returns [`MovePlan::note`].
+    /// The answer about a process of this node that can move.
+    async fn can_move_with(
+        &self,
+        about: About,
+        mut note: String,
+    ) -> Result<(NodeId, String), Failure> {
+        let own = self.node.own();
+        if !about.for_good {
+            let _question = self.question(about).await?;
+            let notes = Notes::of(about.pid, about.leave_children, false).await?;
+            notes.before(about.pid, own, &mut note).await;
+        }
+        Ok((own, note))
+    }
+
+    /// Also returns [`MovePlan::note`], and the files that stay behind.
     ///
     /// # Errors
     /// As for [`Self::why`].
@@ -386,7 +410,7 @@ impl Placement {
             Route::Here => {
                 if let Some(to) = to {
                     let plan = self.rehearse(about, to).await?;
-                    return Ok((self.node.own(), plan.note));
+                    return self.can_move_with(about, plan.note).await;
                 }
                 self.permitted(about)?;
                 let question = self.question(about).await?;
@@ -397,7 +421,7 @@ impl Placement {
                 cgroup_filters::needed_by(pids.clone()).await?;
                 members::owner(pids, about.user.is_admin).await?;
                 drop(question);
-                Ok((self.node.own(), String::new()))
+                self.can_move_with(about, String::new()).await
             }
             Route::Node(node) => {
                 let peer = self.next(about, node)?;

@@ -120,6 +120,7 @@ fn migration(m: Migrated) -> Migration {
         fetched_bytes: m.fetched_bytes,
         pushed_bytes: m.pushed_bytes,
         files_left: Some(m.files_left).filter(|files| !files.is_empty()),
+        note: Some(m.note).filter(|note| !note.is_empty()),
     }
 }
 

@@ -375,3 +375,25 @@ echo $(cat early late; du -k /tmp/room)"#;
     end_jobs(cluster)?;
     clear(cluster)
 }
+
+/// `why` names what a plain move leaves behind. A lock is noted only when it changes its node.
+pub(super) fn notes(cluster: &Cluster) -> Result<()> {
+    clear(cluster)?;
+    let code = "import fcntl; open('/dev/shm/closed', 'w').close()
+lock = open('/tmp/once', 'w'); fcntl.flock(lock, fcntl.LOCK_EX)
+os.open('/usr', os.O_DIRECTORY | os.O_NOFOLLOW | os.O_NONBLOCK)";
+    let pid = job(cluster, code, "")?;
+    let parts = ["stay on n1", "/dev/shm/closed", "walk of job through /usr"];
+    for words in ["why", "why --to n2", "migrate --to n2"] {
+        let said = cluster.sh(N1, &format!("ssictl {words} {pid} 2>&1"))?;
+        let is_whole = parts.iter().all(|part| said.contains(part));
+        ensure!(is_whole && !said.contains("its lock"), "{words}: {said}");
+    }
+    end_jobs(cluster)?;
+    job(cluster, code, "")?;
+    must_say(cluster, "drain n1", 0, &[])?;
+    let note = "only programs on n1 see its lock on /tmp/once";
+    must_say(cluster, "node uncordon n1 --bring-back", 0, &[note])?;
+    end_jobs(cluster)?;
+    clear(cluster)
+}

@@ -7,8 +7,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::fs;
 
-use super::ledger::listed;
-use crate::migration::plan::MovePlan;
+use ssi::proto::id::NodeId;
+
+use crate::migration::plan::{MovePlan, add_note, listed};
 use crate::migration::shared_mounts::is_shared;
 use crate::process::mounts::{self, Mounted};
 use crate::process::{proc, ties};
@@ -53,11 +54,11 @@ fn mapped(pid: u32) -> Vec<(File, String, bool)> {
 
 /// The shared mappings of all processes of this node.
 #[derive(Debug)]
-pub(super) struct Mappers(Vec<(u32, File)>);
+pub(crate) struct Mappers(Vec<(u32, File)>);
 
 impl Mappers {
     /// Blocks.
-    pub(super) fn find() -> Self {
+    pub(crate) fn find() -> Self {
         let of = |pid| mapped(pid).into_iter().map(move |(file, ..)| (pid, file));
         Self(proc::all().flat_map(of).collect())
     }
@@ -65,7 +66,7 @@ impl Mappers {
 
 /// The files of a program that others cannot share with it from another node.
 #[derive(Debug, Default)]
-pub(super) struct OneNode {
+pub(crate) struct OneNode {
     /// Those on a server that it changes in any way.
     written: HashMap<File, String>,
     /// Those that it changes through a mapping.
@@ -76,7 +77,7 @@ pub(super) struct OneNode {
 
 impl OneNode {
     /// Looks at the processes of a program. Blocks.
-    pub(super) fn of(family: &[u32]) -> Self {
+    pub(crate) fn of(family: &[u32]) -> Self {
         let (mut found, mut namespaces) = (Self::default(), BTreeSet::new());
         let viewers = family.iter().chain(&[1]);
         let viewers = viewers.filter(|pid| namespaces.insert(proc::mount_namespace(**pid)));
@@ -104,21 +105,25 @@ impl OneNode {
         found
     }
 
+    /// Whether there is nothing to note.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.mapped.is_empty() && self.locked.is_empty()
+    }
+
     /// Adds to a note what programs that start later have to mind. Files that stay are losses instead.
-    pub(super) fn note(&self, plan: &MovePlan, note: &mut String) {
+    pub(crate) fn note(&self, to: NodeId, staying: &BTreeSet<String>, note: &mut String) {
         for (names, what) in [
             (&self.mapped, "can safely share its mapping of"),
             (&self.locked, "see its lock on"),
         ] {
-            if let Some(names) = listed(&(names - &plan.losses)) {
-                let between = if note.is_empty() { "" } else { "; " };
-                *note = format!("{note}{between}only programs on {} {what} {names}", plan.to);
+            if let Some(names) = listed(&(names - staying)) {
+                add_note(note, &format!("only programs on {to} {what} {names}"));
             }
         }
     }
 
     /// The warning that processes which do not move with the program `pid` have mapped what it writes.
-    pub(super) fn warning(
+    pub(crate) fn warning(
         &self,
         pid: u32,
         plan: &MovePlan,
