@@ -20,6 +20,7 @@ pub const SIGWINCH: i32 = 28;
 pub const SI_KERNEL: i32 = 0x80;
 
 pub const POLLIN: u32 = 0x1;
+pub const POLLPRI: u32 = 0x2;
 pub const POLLOUT: u32 = 0x4;
 pub const POLLERR: u32 = 0x8;
 pub const POLLHUP: u32 = 0x10;

@@ -74,6 +74,8 @@ pub mod since {
     pub const ATTRIBUTES: u16 = 7;
     /// More files of `/proc` are opened again, such as `io`.
     pub const MORE_OF_PROC: u16 = 7;
+    /// A receive on a forwarded stream says how many bytes its system call has already.
+    pub const CONTINUED_RECEIVES: u16 = 7;
     /// A home tells its guests its host name.
     pub const HOST_NAME: u16 = 7;
     /// The target creates POSIX message queues.

@@ -50,6 +50,39 @@ except PermissionError: pass
 assert os.pread(guarded, 9, 0) == b''",
 ];
 
+/// A peek waits for as many bytes as a read, and may be longer than one request.
+const PEEK: [&str; 2] = [
+    "import socket, threading
+listener = socket.create_server(('127.0.0.1', 0))
+SO_RCVBUFFORCE = 33
+listener.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 1 << 20)",
+    "a = socket.create_connection(listener.getsockname())
+b = listener.accept()[0]
+data, ALL = os.urandom(200000), socket.MSG_PEEK | socket.MSG_WAITALL
+a.sendall(data[:5])
+threading.Timer(1, a.sendall, [data[5:10]]).start()
+assert b.recv(10, ALL) == data[:10]
+b.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 15)
+threading.Timer(1, a.sendall, [data[10:20]]).start()
+assert b.recv(99, socket.MSG_PEEK) == data[:20]
+a.sendall(data[20:])
+a.shutdown(socket.SHUT_WR)
+for flags in ALL, socket.MSG_PEEK, socket.MSG_WAITALL: assert b.recv(300000, flags) == data",
+];
+
+/// `MSG_WAITALL` stops at urgent data.
+const URGENT: [&str; 2] = [
+    "import socket",
+    "for family, name in (socket.AF_INET, ('127.0.0.1', 0)), (socket.AF_UNIX, ''):
+    listener, a = socket.create_server(name, family=family), socket.socket(family)
+    a.connect(listener.getsockname())
+    b = listener.accept()[0]
+    a.send(b'abc', socket.MSG_OOB)
+    a.send(b'defg')
+    for peek in socket.MSG_PEEK, 0: assert b.recv(5, socket.MSG_WAITALL | peek) == b'ab'
+    assert b.recv(1, socket.MSG_OOB) == b'c'",
+];
+
 /// The tests that also pass without a move.
 pub fn answers() -> Vec<Test> {
     let all = [
@@ -82,6 +115,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("forwarded-memberships", |c| script(c, MEMBERSHIPS)).calm(),
         Test::new("forwarded-fastopen", |c| script(c, FASTOPEN)).calm(),
         Test::new("forwarded-noappend", |c| script(c, NOAPPEND)).calm(),
+        Test::new("forwarded-peek", |c| script(c, PEEK)).calm(),
+        Test::new("forwarded-urgent", |c| script(c, URGENT)).calm(),
         Test::new("forwarded-stopped", stopped),
         Test::new("forwarded-cgroup", cgroup),
         Test::new("forwarded-polls", polls),

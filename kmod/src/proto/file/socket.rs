@@ -30,7 +30,7 @@ numbered! {
         Look = 0,
         /// `sendmsg`.
         Send = 1,
-        /// `recvmsg`.
+        /// `recvmsg`. From `since::CONTINUED_RECEIVES` on, the data may be a `U32`: how many bytes the system call has already.
         Receive = 2,
         /// `bind`.
         Bind = 3,

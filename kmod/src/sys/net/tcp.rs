@@ -110,6 +110,15 @@ impl Held {
         })
     }
 
+    /// How many unread bytes come before the mark of urgent data, if this is a TCP socket with one.
+    pub fn urgent_offset(&self) -> Option<u32> {
+        let tcp = Tcp::of(self.as_socket()?)?;
+        // SAFETY: It is TCP, and locked.
+        tcp.locked(|_, tp| unsafe {
+            ((*tp).urg_data != 0).then_some((*tp).urg_seq.wrapping_sub((*tp).copied_seq))
+        })
+    }
+
     /// Appends the bytes that wait in a TCP socket after `skipped` others, as far as `to` has capacity. `MSG_PEEK` would not do: it
     /// takes an error away, and moves the offset of `SO_PEEK_OFF`.
     pub fn copy_waiting(&self, skipped: usize, to: &mut KVVec<u8>) {

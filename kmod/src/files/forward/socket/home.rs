@@ -8,7 +8,7 @@ use crate::files::forward::answer::Outcome;
 use crate::files::forward::caller::acting_for;
 use crate::files::forward::entry::Entry;
 use crate::files::forward::request::{OP_BYTES, REPLY_BYTES};
-use crate::linux::MSG_ERRQUEUE;
+use crate::linux::{MSG_ERRQUEUE, MSG_PEEK};
 use crate::proto::file::{socket_call, Attr, Parts, SocketCall, SocketOp, MAX_CONTROL_BYTES};
 use crate::proto::id::NodeId;
 use crate::proto::wire;
@@ -28,6 +28,8 @@ use zerocopy::IntoBytes;
 
 /// How long a call waits here for data, ms. Signals and a move of the caller are delayed by that.
 const SOON_MS: u32 = 4;
+/// A peek ends after so many bytes: each of its pieces needs room for the earlier ones.
+const MAX_PEEKED_BYTES: usize = 8 << 20;
 
 /// A call that is being served.
 struct Serving<'a> {
@@ -48,8 +50,10 @@ impl Serving<'_> {
         let result = match op {
             SocketOp::Look => Ok(self.look()),
             SocketOp::Send => self.send(parts, &files),
-            SocketOp::Receive if self.option != 0 && self.scratch.is_none() => self.receive_soon(),
-            SocketOp::Receive => self.receive(),
+            SocketOp::Receive if self.option != 0 && self.scratch.is_none() => {
+                self.receive_soon(data)
+            }
+            SocketOp::Receive => self.receive_next(data),
             SocketOp::Bind => self.bind(name).map(|()| 0),
             SocketOp::Connect => s.connect(name).map(|()| 0),
             SocketOp::Listen => s.listen(flags).map(|()| 0),
@@ -125,14 +129,68 @@ impl Serving<'_> {
         Ok(bytes)
     }
 
+    /// Receives a piece. `before` is empty for the first one of a system call, or else the length of the earlier ones.
+    #[inline(never)]
+    fn receive_next(&mut self, before: &[u8]) -> Result<usize> {
+        let Ok(before) = <[u8; 4]>::try_from(before).map(u32::from_le_bytes) else {
+            return self.receive();
+        };
+        self.socket.get_facts(&mut self.out.head.facts);
+        // With `SO_PEEK_OFF`, the kernel skips them.
+        let offset = u32::try_from(self.out.head.facts.peek_off.get()).ok();
+        let peeks = self.flags & MSG_PEEK != 0;
+        if self.is_urgent(if peeks { offset.unwrap_or(before) } else { 0 }) {
+            return Ok(0);
+        }
+        match peeks && offset.is_none() {
+            true => self.peek_after(before as usize),
+            false => self.receive(),
+        }
+    }
+
+    /// Whether the mark of urgent data comes after so many unread bytes.
+    fn is_urgent(&self, offset: u32) -> bool {
+        let Some(at) = self
+            .scratch
+            .filter(|_| self.socket.is_unix() && offset == 0)
+        else {
+            return self.file.urgent_offset() == Some(offset);
+        };
+        let mut mark = [0u8; 4];
+        let asked = self.file.ioctl(abi::SIOCATMARK, at);
+        asked.is_ok() && user_read(&mut mark, at).is_ok() && mark != [0; 4]
+    }
+
+    /// Peeks from the start, and drops the first bytes. Other users of the socket would notice a change of `SO_PEEK_OFF`.
+    fn peek_after(&mut self, skipped: usize) -> Result<usize> {
+        if skipped >= MAX_PEEKED_BYTES {
+            return Ok(0);
+        }
+        let has_ended = self.socket.is_shut_down() || self.socket.has_error();
+        let all = KVVec::of_zeros(skipped + self.out.data.len())?;
+        let piece = core::mem::replace(&mut self.out.data, all);
+        let result = self.receive();
+        let all = core::mem::replace(&mut self.out.data, piece);
+        let end = self.out.head.data_bytes.get() as usize;
+        let new = all.get(skipped..end).unwrap_or_default();
+        self.out.head.data_bytes.set(new.len() as u32);
+        put(&mut self.out.data, new)?;
+        match result?.saturating_sub(skipped) {
+            0 if !has_ended => Err(EAGAIN),
+            bytes => Ok(bytes),
+        }
+    }
+
     /// For a thread of the pool and a caller that would wait. If nothing is there, the next request of a busy peer is about to
     /// come. Waiting a moment for it here saves the caller two round trips.
-    fn receive_soon(&mut self) -> Result<usize> {
+    fn receive_soon(&mut self, before: &[u8]) -> Result<usize> {
         self.socket.waiting(|sleep| {
             let is_woken = || !sleep(Timeout::at_least(SOON_MS)).is_over();
-            match self.receive() {
+            match self.receive_next(before) {
                 // A signal means that the caller was killed. The data is left to others then.
-                Err(e) if e == EAGAIN && is_woken() && !signal_pending() => self.receive(),
+                Err(e) if e == EAGAIN && is_woken() && !signal_pending() => {
+                    self.receive_next(before)
+                }
                 result => result,
             }
         })

@@ -4,8 +4,9 @@
 
 use super::call::{Call, Remote, FULL_MS};
 use super::{joined, passed};
-use crate::linux::{MSG_ERRQUEUE, MSG_FASTOPEN, MSG_PEEK, MSG_TRUNC, POLLIN, POLLOUT};
+use crate::linux::{MSG_ERRQUEUE, MSG_FASTOPEN, MSG_PEEK, MSG_TRUNC, POLLIN, POLLOUT, POLLPRI};
 use crate::proto::file::{ControlMessages, SocketOp, MAX_CONTROL_BYTES, MAX_MESSAGE_BYTES};
+use crate::proto::wire::since;
 use crate::sys::errno::{EALREADY, EHOSTUNREACH, ENETUNREACH};
 use crate::sys::fs::file::Held;
 use crate::sys::net::message::{Incoming, Outgoing, Returned};
@@ -106,7 +107,10 @@ impl Remote<'_> {
     ) -> Result {
         let (s, has) = (self.1, |flag: u32| flags & flag != 0);
         let (is_stream, wants_data) = (s.kind() == abi::SOCK_STREAM, !has(MSG_ERRQUEUE));
-        let least = match is_stream && wants_data && !has(MSG_PEEK | abi::MSG_OOB) {
+        let can_continue = self.0.version >= since::CONTINUED_RECEIVES;
+        let has_pieces = is_stream && wants_data && (can_continue || !has(MSG_PEEK));
+        let least = match has_pieces && !has(abi::MSG_OOB) {
+            true if has(MSG_PEEK) && s.is_unix() => 1,
             true if has(abi::MSG_WAITALL) => usize::MAX,
             // splice(2) from TCP takes what is there.
             true if s.is_unix() || m.data().is_of_user() => s.least_bytes(),
@@ -116,6 +120,8 @@ impl Remote<'_> {
         let control_room = m.control_room().min(MAX_CONTROL_BYTES);
         let mut got = Returned::new(length.min(MAX_MESSAGE_BYTES), control_room)?;
         let reads_stream = is_stream && length > 0;
+        // Urgent data ends a call that has bytes. It wakes it once for each piece, because it may overtake other data.
+        let mut urgent = 0;
         loop {
             // A stream has its data before its error.
             if wants_data && !is_stream {
@@ -124,7 +130,11 @@ impl Remote<'_> {
             // A stream keeps its bytes if the buffer is invalid from its start.
             let is_unwritable = reads_stream && !has(MSG_TRUNC) && !m.data().is_writable(1);
             let waits = wants_data && *done < least && !timeout.is_over();
+            let before = u32::try_from(*done)?.to_le_bytes();
             let mut call = Call::with(flags | if is_unwritable { MSG_PEEK } else { 0 });
+            if can_continue && *done > 0 && !is_unwritable {
+                call.data = &before;
+            }
             call.option = (waits && timeout >= Timeout::of_ms(PATIENT_MS)).into();
             got.data.truncate(length - *done);
             let result = self.call(SocketOp::Receive, &call, &mut got);
@@ -133,10 +143,12 @@ impl Remote<'_> {
                 return if *done > 0 { Ok(()) } else { s.take_error() };
             }
             if result == Err(EAGAIN) && waits {
-                let woken = match *done > 0 && !s.is_unix() && s.least_bytes() > 1 {
-                    // TCP reports only `SO_RCVLOWAT` unread bytes, and fewer may be missing.
+                // TCP reports only `SO_RCVLOWAT` unread bytes, and fewer may be missing. After a peek, it reports the old ones.
+                let has_no_event = !s.is_unix() && (s.least_bytes() > 1 || has(MSG_PEEK));
+                let events = POLLIN | abi::EPOLLRDHUP | core::mem::take(&mut urgent);
+                let woken = match *done > 0 && has_no_event {
                     true => timeout.pause(PATIENT_MS),
-                    false => self.wait(POLLIN | abi::EPOLLRDHUP, &mut timeout),
+                    false => self.wait(events, &mut timeout),
                 };
                 // A unix socket gives no control messages to a call that a signal ends.
                 if s.is_unix() && woken.is_err_and(|e| e != EAGAIN) {
@@ -154,9 +166,10 @@ impl Remote<'_> {
             }
             m.set_name(name);
             *done += bytes;
+            urgent = POLLPRI;
             // A caller that gets less than it has asked for may believe that there is no more, and wait for an edge.
-            let is_full = is_stream && bytes == MAX_MESSAGE_BYTES && control.is_empty();
-            let goes_on = *done < least || is_full && !has(MSG_PEEK | MSG_ERRQUEUE);
+            let is_full = bytes == MAX_MESSAGE_BYTES && control.is_empty();
+            let goes_on = *done < least || is_full && has_pieces;
             // A call gets the control messages of its last piece, and a piece with files is the last one.
             replace_control(&mut m, &mut got, has(abi::MSG_CMSG_CLOEXEC));
             if !goes_on || !got.files.is_empty() || bytes == 0 || *done >= length {
