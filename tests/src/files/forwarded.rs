@@ -83,6 +83,21 @@ const URGENT: [&str; 2] = [
     assert b.recv(1, socket.MSG_OOB) == b'c'",
 ];
 
+/// A connection that was reset has no peer.
+const PEER_NAME: [&str; 2] = [
+    "import errno, select, socket
+listener = socket.create_server(('127.0.0.1', 0))",
+    "a = socket.create_connection(listener.getsockname())
+b = listener.accept()[0]
+assert b.getpeername() == a.getsockname()
+b.send(b'x')
+select.select([a], [], [])
+a.close()
+select.select([b], [], [])
+try: assert not b.getpeername()
+except OSError as e: assert e.errno == errno.ENOTCONN",
+];
+
 /// The tests that also pass without a move.
 pub fn answers() -> Vec<Test> {
     let all = [
@@ -117,6 +132,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("forwarded-noappend", |c| script(c, NOAPPEND)).calm(),
         Test::new("forwarded-peek", |c| script(c, PEEK)).calm(),
         Test::new("forwarded-urgent", |c| script(c, URGENT)).calm(),
+        Test::new("forwarded-peer-name", |c| script(c, PEER_NAME)).calm(),
         Test::new("forwarded-stopped", stopped),
         Test::new("forwarded-cgroup", cgroup),
         Test::new("forwarded-polls", polls),

@@ -114,7 +114,8 @@ impl ForwardedSocket for Proxy {
     }
 
     fn name(&self, s: &ProxySocket, peer: u32, to: &mut [u8]) -> Result<usize> {
-        if let Some(name) = s.peer().filter(|_| peer != 0) {
+        // accept(2) asks with 2, and gets the name in any state. getpeername(2) fails after a reset.
+        if let Some(name) = s.peer().filter(|_| peer == 2) {
             return put(to, name).map(|_| name.len());
         }
         let mut got = Returned::new(0, 0)?;
