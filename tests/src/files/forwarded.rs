@@ -98,6 +98,17 @@ try: assert not b.getpeername()
 except OSError as e: assert e.errno == errno.ENOTCONN",
 ];
 
+/// Times whose milliseconds do not fit into 32 bits, on a socket that stays and on one that moves.
+const TIMEOUTS: [&str; 2] = [
+    "import socket, struct
+sockets = socket.socket(), *socket.socketpair()
+long = struct.pack('ll', 99999999, 0)
+for s in sockets: s.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, long)",
+    "for s in sockets:
+    assert s.getsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, 16) == long
+    assert s.getsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, 16) == bytes(16)",
+];
+
 /// The tests that also pass without a move.
 pub fn answers() -> Vec<Test> {
     let all = [
@@ -133,6 +144,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("forwarded-peek", |c| script(c, PEEK)).calm(),
         Test::new("forwarded-urgent", |c| script(c, URGENT)).calm(),
         Test::new("forwarded-peer-name", |c| script(c, PEER_NAME)).calm(),
+        Test::new("forwarded-timeouts", |c| script(c, TIMEOUTS)).calm(),
         Test::new("forwarded-stopped", stopped),
         Test::new("forwarded-cgroup", cgroup),
         Test::new("forwarded-polls", polls),

@@ -26,7 +26,7 @@ void ssi_sock_get_facts(struct sock *sk, struct ssi_socket_facts *f)
 	f->rcvtimeo_ms = ssi_ms_of(sk->sk_rcvtimeo);
 	f->sndtimeo_ms = ssi_ms_of(sk->sk_sndtimeo);
 	PLAIN_FACTS(GET);
-	f->linger = jiffies_to_msecs(min_t(unsigned long, sk->sk_lingertime, MAX_JIFFY_OFFSET)) / 1000;
+	f->linger = sk->sk_lingertime / HZ;
 	f->reuse = sk->sk_reuse | sk->sk_reuseport << 4;
 	f->accepts = sk->sk_scm_recv_flags;
 	f->cookie = atomic64_read(&sk->sk_cookie);
@@ -44,7 +44,7 @@ void ssi_sock_set_facts(struct sock *sk, const struct ssi_socket_facts *f)
 	WRITE_ONCE(sk->sk_rcvtimeo, ssi_timeout_of(f->rcvtimeo_ms));
 	WRITE_ONCE(sk->sk_sndtimeo, ssi_timeout_of(f->sndtimeo_ms));
 	PLAIN_FACTS(SET);
-	WRITE_ONCE(sk->sk_lingertime, (unsigned long)f->linger * HZ);
+	WRITE_ONCE(sk->sk_lingertime, (unsigned long)(u32)f->linger * HZ);
 	sk->sk_reuse = f->reuse & 15;
 	sk->sk_reuseport = f->reuse >> 4 & 1;
 	sk->sk_scm_recv_flags = f->accepts;

@@ -75,15 +75,15 @@ static inline void ssi_sock_set_class(struct sock *sk, struct lock_class_key *ss
 	lockdep_set_class(&sk->sk_lock, ssi_sock_key);
 }
 
-/* Timeouts of sockets: the kernel has them in jiffies, and records have milliseconds, or a negative number for none. */
+/* Timeouts of sockets: the kernel has them in jiffies, and records have milliseconds, or U32_MAX or less than 0 for none. */
 static inline s64 ssi_ms_of(long timeout)
 {
-	return timeout == MAX_SCHEDULE_TIMEOUT ? -1 : jiffies_to_msecs(timeout);
+	return timeout > S64_MAX / MSEC_PER_SEC ? U32_MAX : jiffies64_to_msecs(timeout);
 }
 
 static inline long ssi_timeout_of(s64 ms)
 {
-	return ms < 0 || ms > INT_MAX ? MAX_SCHEDULE_TIMEOUT : msecs_to_jiffies(ms);
+	return ms < 0 || ms == U32_MAX || ms > S64_MAX / 2 / HZ ? MAX_SCHEDULE_TIMEOUT : DIV_ROUND_UP(ms * HZ, MSEC_PER_SEC);
 }
 
 #endif
