@@ -109,6 +109,22 @@ for s in sockets: s.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, long)",
     assert s.getsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, 16) == bytes(16)",
 ];
 
+/// `SO_PEERGROUPS`, with and without enough room.
+const PEER_GROUPS: [&str; 2] = [
+    "import ctypes, socket, struct
+os.setgroups([7, 8])",
+    "listener = socket.socket(socket.AF_UNIX)
+listener.bind('')
+listener.listen()
+a = socket.socket(socket.AF_UNIX)
+a.connect(listener.getsockname())
+b = listener.accept()[0]
+assert b.getsockopt(socket.SOL_SOCKET, 59, 64) == struct.pack('II', 7, 8)
+length = ctypes.c_int()
+assert ctypes.CDLL(None).getsockopt(b.fileno(), 1, 59, None, ctypes.byref(length)) == -1
+assert length.value == 8",
+];
+
 /// The tests that also pass without a move.
 pub fn answers() -> Vec<Test> {
     let all = [
@@ -145,6 +161,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("forwarded-urgent", |c| script(c, URGENT)).calm(),
         Test::new("forwarded-peer-name", |c| script(c, PEER_NAME)).calm(),
         Test::new("forwarded-timeouts", |c| script(c, TIMEOUTS)).calm(),
+        Test::new("forwarded-peer-groups", |c| script(c, PEER_GROUPS)).calm(),
         Test::new("forwarded-stopped", stopped),
         Test::new("forwarded-cgroup", cgroup),
         Test::new("forwarded-polls", polls),

@@ -44,6 +44,8 @@ pub trait ForwardedSocket: Forwarded {
     fn take_error(&self, s: &ProxySocket) -> Result;
     /// The program of its filter; empty without one.
     fn filter(&self, s: &ProxySocket) -> Result<KVVec<u8>>;
+    /// The whole value of `SO_PEERGROUPS` or `SO_PEERSEC`.
+    fn of_peer(&self, s: &ProxySocket, option: u32) -> Result<KVVec<u8>>;
     /// Leaves an error for the next call: at home, where it outlives a move, or else here.
     fn keep_error(&self, s: &ProxySocket, error: Error);
     fn socket_ioctl(&self, s: &ProxySocket, cmd: u32, arg: u64) -> Result<usize>;
@@ -488,6 +490,38 @@ pub(in crate::sys) unsafe extern "C" fn get_filter(
                 || c::copy_to_sockptr(value, program.as_ptr().cast(), program.len()) == 0)
                 && c::copy_to_sockptr(length, (&raw const count).cast(), 4) == 0;
             is_copied.then_some(0).ok_or(EFAULT)
+        })
+    }
+}
+
+/// Stands for `sk_getsockopt` with `SO_PEERGROUPS` or `SO_PEERSEC`, which tell their length if they do not fit.
+///
+/// # Safety
+/// The arguments are those of that function.
+pub(in crate::sys) unsafe extern "C" fn get_of_peer(
+    sk: *mut c::sock,
+    _level: c_int,
+    name: c_int,
+    value: c::sockptr_t,
+    length: c::sockptr_t,
+) -> c_int {
+    let mut room: c_int = 0;
+    // SAFETY: The socket is open. `length` is a number, which says how much room `value` has.
+    unsafe {
+        serve((*sk).sk_socket, |s| {
+            if c::copy_from_sockptr((&raw mut room).cast(), length, 4) != 0 {
+                return Err(EFAULT);
+            }
+            let (room, whole) = (u32::try_from(room)?, s.calls.of_peer(s, name as u32)?);
+            let count = u32::try_from(whole.len())?;
+            if c::copy_to_sockptr(length, (&raw const count).cast(), 4) != 0 {
+                return Err(EFAULT);
+            }
+            if count > room {
+                return Err(ERANGE);
+            }
+            let left = c::copy_to_sockptr(value, whole.as_ptr().cast(), whole.len());
+            (left == 0).then_some(0).ok_or(EFAULT)
         })
     }
 }

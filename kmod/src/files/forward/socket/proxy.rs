@@ -195,6 +195,14 @@ impl ForwardedSocket for Proxy {
         super::joined(&[program])
     }
 
+    fn of_peer(&self, s: &ProxySocket, option: u32) -> Result<KVVec<u8>> {
+        let call = with_value((abi::SOL_SOCKET, option), &[]);
+        let mut got = Returned::new(MAX_CONTROL_BYTES, 0)?;
+        Remote(self, s).call(SocketOp::Get, &call, &mut got)?;
+        let [.., value] = got.parts();
+        super::joined(&[value])
+    }
+
     fn keep_error(&self, s: &ProxySocket, error: Error) {
         let errno = -error.to_errno();
         if !matches!(self.plain(s, SocketOp::Look, errno as u32), Ok(1..)) {
