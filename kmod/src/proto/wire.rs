@@ -78,6 +78,8 @@ pub mod since {
     pub const CONTINUED_RECEIVES: u16 = 7;
     /// A home tells its guests its host name.
     pub const HOST_NAME: u16 = 7;
+    /// The home of a socket answers `SIOCGIFCONF`.
+    pub const INTERFACES: u16 = 7;
     /// The target creates POSIX message queues.
     pub const MESSAGE_QUEUES: u16 = 7;
     /// The target creates directories that are deleted.

@@ -125,6 +125,23 @@ assert ctypes.CDLL(None).getsockopt(b.fileno(), 1, 59, None, ctypes.byref(length
 assert length.value == 8",
 ];
 
+/// The interfaces are those of the home, and so is the time of the last datagram.
+const INTERFACES: [&str; 2] = [
+    "import ctypes, fcntl, socket, struct
+s = socket.socket(type=socket.SOCK_DGRAM)
+s.bind(('127.0.0.1', 0))
+s.sendto(b'x', s.getsockname())
+s.recv(1)
+CONF, TXQLEN, MAP, STAMP, STAMPNS = 0x8912, 0x8942, 0x8970, 0x8906, 0x8907
+def answers():
+    to = ctypes.create_string_buffer(8192)
+    for room, at in (0, 0), (50, ctypes.addressof(to)), (8192, ctypes.addressof(to)):
+        yield fcntl.ioctl(s, CONF, struct.pack('iP', room, at))[:4], to.raw
+    for command in TXQLEN, MAP, STAMP, STAMPNS: yield fcntl.ioctl(s, command, b'lo' + bytes(38))
+before = list(answers())",
+    "assert list(answers()) == before",
+];
+
 /// The tests that also pass without a move.
 pub fn answers() -> Vec<Test> {
     let all = [
@@ -162,6 +179,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("forwarded-peer-name", |c| script(c, PEER_NAME)).calm(),
         Test::new("forwarded-timeouts", |c| script(c, TIMEOUTS)).calm(),
         Test::new("forwarded-peer-groups", |c| script(c, PEER_GROUPS)).calm(),
+        Test::new("forwarded-interfaces", |c| script(c, INTERFACES)).calm(),
         Test::new("forwarded-stopped", stopped),
         Test::new("forwarded-cgroup", cgroup),
         Test::new("forwarded-polls", polls),

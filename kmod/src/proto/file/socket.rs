@@ -48,7 +48,7 @@ numbered! {
         Set = 9,
         /// `getsockopt`.
         Get = 10,
-        /// `ioctl`.
+        /// `ioctl`. The buffer of `SIOCGIFCONF` follows its `struct ifconf`, in which the address is 1, or 0 for none.
         Ioctl = 11,
         /// `SO_GET_FILTER`, from `since::FILTERS` on. The data is the program.
         GetFilter = 12,

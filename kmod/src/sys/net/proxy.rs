@@ -10,6 +10,7 @@ use crate::proto::file::{Attr, SocketFacts, SocketOp, KEEP_ERROR, MAX_NAME_BYTES
 use crate::sys::c;
 use crate::sys::fs::file::{show_node, Forwarded, Held, Table};
 use crate::sys::prelude::*;
+use crate::sys::probe::syscall;
 use crate::sys::task;
 use core::mem::{offset_of, zeroed};
 use core::ops::Deref;
@@ -21,6 +22,9 @@ use kernel::types::Opaque;
 use zerocopy::FromBytes;
 
 type Raw = *mut c::socket;
+
+/// `SIOCGSTAMP` and `SIOCGSTAMPNS`, with their old and their new numbers.
+pub const STAMPS: [u32; 4] = [0x8906, 0x8907, 0x8010_8906, 0x8010_8907];
 
 /// The system calls on a proxy socket. Their results and errors go to the process.
 #[allow(missing_docs, clippy::missing_errors_doc)]
@@ -433,6 +437,27 @@ unsafe extern "C" fn show_fdinfo(m: *mut c::seq_file, s: Raw) {
 unsafe extern "C" fn set_peek_off<S>(sk: *mut S, offset: c_int) -> c_int {
     // SAFETY: See `OPERATIONS`. `S` is `struct sock` without its fields.
     unsafe { c::sk_set_peek_off(sk.cast(), offset) }
+}
+
+/// Whether this is a proxy socket, and an ioctl that the kernel does not pass to its operation. Does not sleep.
+pub(in crate::sys) fn misses_ioctl(file: &Held, cmd: u32) -> bool {
+    let is_missed = (cmd == c::SIOCGIFCONF || STAMPS.contains(&cmd)) && !syscall::is_compat();
+    // SAFETY: The file is referenced.
+    is_missed && unsafe { object_of(file.raw()) }.is_some()
+}
+
+/// Stands for `do_vfs_ioctl` with such an ioctl. After `ENOIOCTLCMD`, this kernel answers.
+///
+/// # Safety
+/// The arguments are those of that function.
+pub(in crate::sys) unsafe extern "C" fn missed_ioctl(
+    file: *mut c::file,
+    _fd: u32,
+    cmd: u32,
+    arg: c_ulong,
+) -> c_int {
+    // SAFETY: The caller holds the file, which keeps its socket.
+    unsafe { ioctl(c::sock_from_file(file), cmd, arg) }
 }
 
 /// Stands for `sk_getsockopt` with `SO_ERROR`.

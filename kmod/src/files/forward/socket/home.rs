@@ -3,7 +3,7 @@
 //! Calls of a process on another node on a socket of this one.
 
 use super::new::lend;
-use super::{joined, passed, put};
+use super::{joined, passed, put, IFCONF_BYTES};
 use crate::files::forward::answer::Outcome;
 use crate::files::forward::caller::acting_for;
 use crate::files::forward::entry::Entry;
@@ -268,6 +268,10 @@ impl Serving<'_> {
 
     fn ioctl(&mut self, value: &[u8]) -> Result<usize> {
         let at = self.lay_out(value)?;
+        if self.option == abi::SIOCGIFCONF && value.get(8) == Some(&1) {
+            let room = self.out.data.len().saturating_sub(IFCONF_BYTES);
+            user_write(at, [room as u64, at + IFCONF_BYTES as u64].as_bytes())?;
+        }
         let result = self.file.ioctl(self.option, at).map(|n| n as usize);
         self.read_back(at, self.out.data.len() as u32).and(result)
     }

@@ -19,6 +19,9 @@ pub use self::new::{create, new_socket};
 use crate::base::bytes::joined;
 use crate::sys::prelude::*;
 
+/// Size of a `struct ifconf`: a length and an address, in 8 bytes each.
+const IFCONF_BYTES: usize = 16;
+
 /// Copies `from` to the start of `to`, and returns the rest of that.
 fn put<'a>(to: &'a mut [u8], from: &[u8]) -> Result<&'a mut [u8]> {
     let (start, rest) = to.split_at_mut_checked(from.len()).ok_or(EIO)?;

@@ -3,7 +3,7 @@
 //! The system calls on a proxy socket.
 
 use super::call::{Call, Remote, FULL_MS};
-use super::put;
+use super::{put, IFCONF_BYTES};
 use crate::files::forward::guest::Proxy;
 use crate::linux::{POLLIN, POLLOUT, SIGPIPE};
 use crate::proto::file::{Attr, SocketOp, MAX_CONTROL_BYTES};
@@ -12,7 +12,7 @@ use crate::sys::errno::EALREADY;
 use crate::sys::fs::file::{raise, user_read, Forwarded};
 use crate::sys::net::filter::{INSTRUCTION_BYTES, MAX_FILTER_BYTES};
 use crate::sys::net::message::{Incoming, OptionValue, Outgoing, Returned};
-use crate::sys::net::proxy::{Blank, ForwardedSocket, ProxySocket};
+use crate::sys::net::proxy::{Blank, ForwardedSocket, ProxySocket, STAMPS};
 use crate::sys::net::socket::{abi, umask};
 use crate::sys::prelude::*;
 use crate::sys::task::user_write;
@@ -57,6 +57,34 @@ fn set_filter(socket: Remote<'_>, value: &[u8]) -> Result<usize> {
     let (mut program, mut got) = (KVVec::of_zeros(bytes)?, Returned::new(bytes, 0)?);
     user_read(&mut program, at)?;
     socket.call(SocketOp::SetFilter, &with_value((0, 0), &program), &mut got)
+}
+
+/// `at` is the address of a `struct ifconf` of the caller.
+#[inline(never)]
+fn list_interfaces(socket: Remote<'_>, at: u64) -> Result<usize> {
+    if socket.0.version < since::INTERFACES {
+        return Err(ENOIOCTLCMD);
+    }
+    let mut head = [0u64; 2];
+    user_read(head.as_mut_bytes(), at)?;
+    let [room, to] = head;
+    let wanted = usize::try_from(room as i32).unwrap_or(0);
+    let room = wanted.min(MAX_CONTROL_BYTES - IFCONF_BYTES);
+    head = [room as u64, u64::from(to != 0)];
+    let call = with_value((0, abi::SIOCGIFCONF), head.as_bytes());
+    let mut got = Returned::new(IFCONF_BYTES + room, 0)?;
+    socket.call(SocketOp::Ioctl, &call, &mut got)?;
+    let [.., value] = got.parts();
+    let ([length, ..], list) = <[u32; 4]>::read_from_prefix(value).or(Err(EIO))?;
+    if to != 0 {
+        let list = list.get(..length as usize).ok_or(EIO)?;
+        // The caller would take a part of the list for all of it.
+        if (room + 1..=wanted).contains(&(list.len() + abi::SSI_IFREQ_BYTES)) {
+            return Err(ENOBUFS);
+        }
+        user_write(to, list)?;
+    }
+    user_write(at, length.as_bytes()).map(|()| 0)
 }
 
 impl ForwardedSocket for Proxy {
@@ -215,7 +243,9 @@ impl ForwardedSocket for Proxy {
         let given: &[u8] = match cmd {
             // The answer is only as large as a number, and so may be the memory for it.
             abi::SIOCINQ | abi::SIOCOUTQ | abi::SIOCATMARK | abi::SIOCOUTQNSD => &[0; 4],
-            abi::SIOCGIFNAME..=abi::SIOCGIFCOUNT if cmd != abi::SIOCGIFCONF => {
+            _ if STAMPS.contains(&cmd) => &[0; 16],
+            _ if cmd == abi::SIOCGIFCONF => return list_interfaces(Remote(self, s), arg),
+            abi::SIOCGIFNAME..=abi::SIOCGIFCOUNT | abi::SIOCGIFTXQLEN | abi::SIOCGIFMAP => {
                 user_read(&mut request, arg)?;
                 &request
             }

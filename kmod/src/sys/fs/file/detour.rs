@@ -310,6 +310,8 @@ unsafe fn ioctl_begins(call: &mut Entry) {
         let (file, cmd) = (Held::lent(call.pointer(0)), call.argument(2) as u32);
         if file.object().is_some_and(|p| p.ioctl_begins(&file, cmd)) && file.is_regular_proxy() {
             call.divert(ioctl as *const ());
+        } else if net::proxy::misses_ioctl(&file, cmd) {
+            call.divert(net::proxy::missed_ioctl as *const ());
         }
     }
 }
