@@ -142,6 +142,18 @@ before = list(answers())",
     "assert list(answers()) == before",
 ];
 
+/// The length that comes with an option may be far more than that of its value.
+const LONG_OPTIONS: [&str; 2] = [
+    "import ctypes, mmap, socket
+s, libc = socket.socket(), ctypes.CDLL(None)",
+    "s.setsockopt(socket.SOL_TCP, socket.TCP_NODELAY, bytes([1]) * 8192)
+pages = mmap.mmap(-1, 8192, mmap.MAP_PRIVATE)
+value, length = ctypes.c_int.from_buffer(pages, 4092), ctypes.c_int(100)
+assert libc.mprotect(ctypes.byref(value, 4), 4096, 0) == 0
+assert libc.getsockopt(s.fileno(), 6, 1, ctypes.byref(value), ctypes.byref(length)) == 0
+assert (value.value, length.value) == (1, 4)",
+];
+
 /// The tests that also pass without a move.
 pub fn answers() -> Vec<Test> {
     let all = [
@@ -180,6 +192,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("forwarded-timeouts", |c| script(c, TIMEOUTS)).calm(),
         Test::new("forwarded-peer-groups", |c| script(c, PEER_GROUPS)).calm(),
         Test::new("forwarded-interfaces", |c| script(c, INTERFACES)).calm(),
+        Test::new("forwarded-long-options", |c| script(c, LONG_OPTIONS)).calm(),
         Test::new("forwarded-stopped", stopped),
         Test::new("forwarded-cgroup", cgroup),
         Test::new("forwarded-polls", polls),

@@ -153,6 +153,11 @@ impl Incoming<'_> {
 pub struct OptionValue(pub(super) c::sockptr_t, pub(super) usize);
 
 impl OptionValue {
+    /// At most so many bytes of it.
+    pub fn first(&self, bytes: usize) -> Self {
+        Self(self.0, self.1.min(bytes))
+    }
+
     /// Copies it.
     ///
     /// # Errors

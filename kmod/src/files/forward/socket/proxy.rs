@@ -16,6 +16,7 @@ use crate::sys::net::proxy::{Blank, ForwardedSocket, ProxySocket, STAMPS};
 use crate::sys::net::socket::{abi, umask};
 use crate::sys::prelude::*;
 use crate::sys::task::user_write;
+use kernel::page::PAGE_SIZE;
 use kernel::sync::atomic::Relaxed;
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -180,6 +181,11 @@ impl ForwardedSocket for Proxy {
         if matches!(option, (abi::SOL_SOCKET, name) if UNSETTABLE.contains(&name)) {
             return Err(EOPNOTSUPP);
         }
+        let to = to.first(match option.0 {
+            // Their values are short, and the kernel ignores the rest.
+            abi::SOL_SOCKET | abi::SOL_TCP => MAX_CONTROL_BYTES,
+            _ => usize::MAX,
+        });
         let (value, mut got) = (to.read(MAX_CONTROL_BYTES)?, Returned::new(0, 0)?);
         if option == (abi::SOL_SOCKET, abi::SO_ATTACH_FILTER) {
             return set_filter(Remote(self, s), &value);
@@ -199,7 +205,11 @@ impl ForwardedSocket for Proxy {
             _ => (room, room),
         };
         let (mut value, mut got) = (KVVec::of_zeros(room)?, Returned::new(asked, 0)?);
-        user_read(&mut value, value_at)?;
+        if user_read(&mut value, value_at).is_err() {
+            // The memory only has to be as long as the answer.
+            value.truncate(PAGE_SIZE - value_at as usize % PAGE_SIZE);
+            user_read(&mut value, value_at)?;
+        }
         let result = Remote(self, s).call(SocketOp::Get, &with_value(option, &value), &mut got)?;
         if let (0, [.., value]) = (result, got.parts()) {
             user_write(value_at, value.get(..room).unwrap_or(value))?;
