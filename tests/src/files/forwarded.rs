@@ -154,6 +154,23 @@ assert libc.getsockopt(s.fileno(), 6, 1, ctypes.byref(value), ctypes.byref(lengt
 assert (value.value, length.value) == (1, 4)",
 ];
 
+/// `TIOCGLCKTRMIOS` on a terminal whose master an orphan keeps at home.
+const LOCKED_MODES: [&str; 2] = [
+    "import fcntl
+master, slave = os.openpty()
+locked = bytes([1]) + bytes(35)
+fcntl.ioctl(slave, 0x5457, locked)
+if os.fork() == 0:
+    os.close(slave)
+    os.closerange(0, 3)
+    os.setsid()
+    try: os.fork() or os.read(master, 1)
+    finally: os._exit(0)
+os.wait()
+os.close(master)",
+    "assert fcntl.ioctl(slave, 0x5456, bytes(36)) == locked",
+];
+
 /// The tests that also pass without a move.
 pub fn answers() -> Vec<Test> {
     let all = [
@@ -193,6 +210,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("forwarded-peer-groups", |c| script(c, PEER_GROUPS)).calm(),
         Test::new("forwarded-interfaces", |c| script(c, INTERFACES)).calm(),
         Test::new("forwarded-long-options", |c| script(c, LONG_OPTIONS)).calm(),
+        Test::new("forwarded-locked-modes", |c| script(c, LOCKED_MODES)).calm(),
         Test::new("forwarded-stopped", stopped),
         Test::new("forwarded-cgroup", cgroup),
         Test::new("forwarded-polls", polls),

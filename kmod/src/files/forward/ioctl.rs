@@ -18,7 +18,7 @@ const OF_SESSION: [u32; 3] = [0x540f, 0x5410, 0x5429];
 /// TIOCEXCL, TIOCNXCL and TIOCSWINSZ, which neither wait nor stop a job in the background.
 const IMMEDIATE: [u32; 3] = [0x540c, 0x540d, 0x5414];
 /// Those of [`since::EXCLUSIVE_TERMINALS`].
-const RECENT: [u32; 5] = [0x540c, 0x540d, 0x5427, 0x5428, 0x8004_5440];
+const RECENT: [u32; 6] = [0x540c, 0x540d, 0x5427, 0x5428, 0x5456, 0x8004_5440];
 
 /// Has the home of a file carry out an ioctl.
 ///
