@@ -171,6 +171,21 @@ os.close(master)",
     "assert fcntl.ioctl(slave, 0x5456, bytes(36)) == locked",
 ];
 
+/// A memfd cannot be sent to the home. The call says so, and sends nothing.
+const MEMFD: [&str; 2] = [
+    "import errno, socket",
+    "listener = socket.socket(socket.AF_UNIX)
+listener.bind('')
+listener.listen()
+a = socket.socket(socket.AF_UNIX)
+a.connect(listener.getsockname())
+b = listener.accept()[0]
+try: assert not socket.send_fds(a, [b'x'], [os.memfd_create('sent')])
+except OSError as e: assert e.errno == errno.EOPNOTSUPP
+a.send(b'y')
+assert b.recv(9) == b'y'",
+];
+
 /// The tests that also pass without a move.
 pub fn answers() -> Vec<Test> {
     let all = [
@@ -211,6 +226,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("forwarded-interfaces", |c| script(c, INTERFACES)).calm(),
         Test::new("forwarded-long-options", |c| script(c, LONG_OPTIONS)).calm(),
         Test::new("forwarded-locked-modes", |c| script(c, LOCKED_MODES)).calm(),
+        Test::new("forwarded-memfd", |c| script(c, MEMFD)).calm(),
         Test::new("forwarded-stopped", stopped),
         Test::new("forwarded-cgroup", cgroup),
         Test::new("forwarded-polls", polls),
