@@ -11,6 +11,7 @@ use crate::image::ipc::{first_message, room_for, IpcKind, IpcObject, Semaphore, 
 use crate::image::{fixed, Kind, Records};
 use crate::puppet::{Puppet, Syscall, SCRATCH_BYTES};
 use crate::sys::prelude::*;
+use crate::sys::spare::Meter;
 use crate::sys::{ipc, nr};
 use kernel::str::CString;
 use kernel::sync::Arc;
@@ -20,6 +21,8 @@ const NO_WAIT: i16 = 0o4000;
 const UNDO: i16 = 0x1000;
 /// Number of messages for which the system calls are in one order.
 const CALLS: usize = 256;
+/// A semaphore or a short message takes about so many times more in the kernel than in an image.
+const GROWTH: usize = 8;
 
 /// Creates those of the images, and adds them to `names`. `puppet_of` finds a thread of a process.
 ///
@@ -33,6 +36,7 @@ pub fn create_ipc(
 ) -> Result {
     let mut records = Records::new(images);
     let mut room = 0..MAX_OBJECTS;
+    let mut meter = Meter::default();
     let mut last = None;
     // The limit that the current queue needs for all its messages so far. They may span several records.
     let mut needed: u64 = 0;
@@ -41,6 +45,7 @@ pub fn create_ipc(
             continue;
         }
         let (o, rest) = fixed::<IpcObject>(body).map_err(bad)?;
+        meter.count(GROWTH * body.len())?;
         let kind = IpcKind::from_u32(o.kind).ok_or(EBADMSG)?;
         let object = Object::from((kind, o.id));
         if o.continues == 0 {

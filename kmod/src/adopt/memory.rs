@@ -13,6 +13,7 @@ use crate::sys::fs::file::Held;
 use crate::sys::mm::caller::Caller;
 use crate::sys::mm::{self, How, PAGE, PAGE64};
 use crate::sys::prelude::*;
+use crate::sys::spare::Meter;
 use crate::sys::task;
 use kernel::sync::Arc;
 
@@ -107,8 +108,10 @@ pub(super) fn build(
             return Err(e);
         }
     }
+    let mut meter = Meter::default();
     let mut page = KVVec::of_zeros(PAGE)?;
     for (a, data) in &p.pages {
+        meter.count(PAGE)?;
         let (m, _) = p.mapping_at(*a).ok_or(EBADMSG)?;
         match Way::from_u32(m.way) {
             Some(Way::Eager) if m.prot & 2 != 0 => task::user_write(*a, data)?,

@@ -10,6 +10,7 @@ use crate::sys::fs::file::Held;
 use crate::sys::net::network::{Network, Stopped};
 use crate::sys::net::ports::Ports;
 use crate::sys::prelude::*;
+use crate::sys::spare::claiming;
 use crate::sys::task::TaskRef;
 
 /// Their sockets, whose traffic is stopped. They end when this is dropped.
@@ -62,15 +63,19 @@ impl Described {
         if network.as_ref().map(Network::address) != self.address {
             return Err(ENXIO);
         }
+        // The buffers of sockets are larger than their contents.
+        let bytes = 2 * self.states.len();
         if self.is_of_node {
-            let ports = super::ports::restore(self.sockets, &self.states, root, creds.copied())?;
+            let ports = claiming(bytes, || {
+                super::ports::restore(self.sockets, &self.states, root, creds.copied())
+            })??;
             return Ok(Some(Restored::OfNode(ports)));
         }
         let Some(network) = network else {
             return self.sockets.is_empty().then_some(None).ok_or(EBADMSG);
         };
         let stopped = network.stop(false)?;
-        stopped.restore(&self.sockets, &self.states)?;
+        claiming(bytes, || stopped.restore(&self.sockets, &self.states))??;
         Ok(Some(Restored::Own(stopped)))
     }
 }

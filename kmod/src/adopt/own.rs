@@ -33,6 +33,7 @@ use crate::sys::mm::charge::Payer;
 use crate::sys::mm::Memory;
 use crate::sys::nr;
 use crate::sys::prelude::*;
+use crate::sys::spare::Meter;
 use crate::sys::task;
 use kernel::rbtree::RBTree;
 use kernel::sync::Arc;
@@ -44,6 +45,9 @@ const MAX_FILES: usize = 16_384;
 const MAX_EPOLL_ENTRIES: usize = 262_144;
 /// Number of entries for which the system calls are in one order.
 const CALLS: usize = 256;
+/// About what the kernel takes for a file (a terminal), and for a message or an entry of an epoll file, besides their contents.
+const FILE_BYTES: usize = 32 << 10;
+const ENTRY_BYTES: usize = 1024;
 const EPOLL_CTL_ADD: u64 = 1;
 const O_CLOEXEC: u64 = 0o2_000_000;
 /// `F_SEAL_FUTURE_WRITE`.
@@ -129,6 +133,7 @@ impl OwnFiles {
             marks: &root.expected.marks,
             earlier: &|_| None,
         };
+        let mut meter = Meter::default();
         let mut records = Records::new(images);
         while let Some((kind, body)) = records.next_record().map_err(bad)? {
             match kind {
@@ -138,6 +143,7 @@ impl OwnFiles {
                 }
                 Kind::OwnFile => {
                     let (f, state) = fixed::<OwnFile>(body).map_err(bad)?;
+                    meter.count(FILE_BYTES + state.len())?;
                     if states.len() >= MAX_FILES {
                         return Err(EBADMSG);
                     }
@@ -165,6 +171,7 @@ impl OwnFiles {
                 Kind::Network => network.add(body)?,
                 Kind::OwnData => {
                     let (head, data) = fixed::<OwnData>(body).map_err(bad)?;
+                    meter.count(ENTRY_BYTES + data.len())?;
                     match head.follows {
                         0 if own.has_files(&head) => own.queue(&head, data, &by)?,
                         0 => payer.pay_for(|| own.fill(&head, data))?,
@@ -408,12 +415,14 @@ impl OwnFiles {
 
     /// Enters the files that the processes watch with epoll.
     fn enter_watched(&self, puppet_of: impl Fn(u32) -> Option<Arc<Puppet>>) -> Result {
+        let mut meter = Meter::default();
         let mut rest: &[EpollEntry] = &self.epoll_entries;
         while let Some(first) = rest.first() {
             let is_other = |w: &EpollEntry| w.pid != first.pid;
             let n = rest.iter().take(CALLS).position(is_other);
             let (same, others) = rest.split_at(n.unwrap_or(rest.len().min(CALLS)));
             rest = others;
+            meter.count(same.len() * ENTRY_BYTES)?;
             let puppet = puppet_of(first.pid).ok_or(EBADMSG)?;
             let s = puppet.scratch();
             let mut calls = KVec::with_capacity(same.len(), GFP_KERNEL)?;

@@ -12,6 +12,7 @@ use crate::proto::uapi::Reason;
 use crate::sys::ipc::Users;
 use crate::sys::nr;
 use crate::sys::prelude::*;
+use crate::sys::spare::Meter;
 use crate::sys::task::TaskRef;
 use kernel::str::CString;
 
@@ -54,6 +55,7 @@ impl OwnIpc {
     pub fn of(processes: &[(u32, &TaskRef)], awaited: Option<&[IpcId]>) -> Judged<Self> {
         let users = Users::new(processes.iter().map(|p| p.1))?;
         let mut own = Self::default();
+        let mut meter = Meter::default();
         for kind in IpcKind::ALL {
             for found in users.uses(kind) {
                 let id = (kind, found.id);
@@ -70,6 +72,7 @@ impl OwnIpc {
                     return Err(E2BIG.into());
                 }
                 let record = users.describe(kind, found.id)?;
+                meter.count(record.capacity())?;
                 if kind == IpcKind::Queue && !has_small_messages(&record) {
                     return Err(refusal(id, ", which has a message of more than 512 KiB"));
                 }

@@ -51,6 +51,7 @@ use crate::sys::mm::{Vma, PAGE};
 use crate::sys::net::network::Stopped;
 use crate::sys::net::ports::Ports;
 use crate::sys::prelude::*;
+use crate::sys::spare::Meter;
 use kernel::rbtree::RBTree;
 use kernel::sync::Arc;
 use zerocopy::IntoBytes;
@@ -345,6 +346,7 @@ impl OwnFiles {
     /// # Errors
     /// The reason why a file cannot move.
     pub fn note_states(&mut self, puppet: &Arc<Puppet>) -> Judged<()> {
+        let mut meter = Meter::default();
         for k in 0..self.open.len() {
             // The state of an inotify file was needed to decide whether it moves.
             let is_due = |o: &&Open| self.leads(o) && o.kind != OwnKind::Inotify;
@@ -358,6 +360,7 @@ impl OwnFiles {
             };
             let state = kinds::of(o.kind).state(ends, puppet);
             let state = state.map_err(|e| o.refusal(e))?;
+            meter.count(state.capacity())?;
             if let Some(o) = self.open.get_mut(k) {
                 o.state = state;
             }

@@ -16,7 +16,7 @@ use crate::process::{devices, processes, started_on};
 use crate::proto::migration::MAX_IMAGE_BYTES;
 use crate::proto::uapi::{FileId, Reason};
 use crate::proto::wire::since;
-use crate::sys::mm::{must_fit, Content, Memory, Vma, PAGE, PAGE64};
+use crate::sys::mm::{Content, Memory, Vma, PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::task::{self, SigInfo};
 use zerocopy::IntoBytes;
@@ -42,10 +42,6 @@ impl Out {
             return Err(E2BIG);
         }
         let padded = (self.0.len() + size_of::<Head>() + len).next_multiple_of(8);
-        if padded > self.0.capacity() {
-            must_fit(padded.max(2 * self.0.capacity()))?;
-            self.0.reserve(padded - self.0.len(), GFP_KERNEL)?;
-        }
         self.0.extend_from_slice(
             Head {
                 kind,

@@ -30,6 +30,7 @@ use crate::proto::wire::{self, Class, Kind};
 use crate::puppet::{puppets, Expect, Syscall};
 use crate::sys::nr;
 use crate::sys::prelude::*;
+use crate::sys::spare::Meter;
 use crate::sys::sync::work::{self, Queue};
 use crate::sys::task::family::convoy;
 use crate::sys::task::{self, SigInfo, TaskRef};
@@ -275,8 +276,11 @@ impl<'a> Written<'a> {
         movers
             .own
             .give_locks(m.target, Notice::new(m.token, m.process.pid))?;
-        if send_image(m, &image).is_err() {
-            return Err(Refusal::new(Reason::TargetLost));
+        if let Err(e) = send_image(m, &image) {
+            return Err(Refusal::new(match e == ENOMEM {
+                true => Reason::TooLarge,
+                false => Reason::TargetLost,
+            }));
         }
         drop(image);
         m.timing.took(|r, us| r.sent_us = us);
@@ -557,8 +561,10 @@ fn send_image(m: &Leaving, image: &[u8]) -> Result {
             false => Begin::DETACHED,
         }),
     };
+    let mut meter = Meter::default();
     let mut kind = Kind::Image;
     for chunk in image.chunks(CHUNK_BYTES) {
+        meter.count(chunk.len())?;
         let mut v = KVVec::with_capacity(24 + chunk.len(), GFP_KERNEL)?;
         v.extend_from_slice(wire::bytes(&b), GFP_KERNEL)?;
         v.extend_from_slice(chunk, GFP_KERNEL)?;

@@ -398,7 +398,7 @@ pub(super) fn image_frame(
         Ok(whole) => Ok(whole.then_some(a)),
         Err(e) => {
             refuse(&a, e);
-            Err(e)
+            (e == ENOMEM).then_some(None).ok_or(e)
         }
     }
 }

@@ -20,8 +20,9 @@ use crate::proto::id::NodeId;
 use crate::proto::migration::MAX_IMAGE_BYTES;
 use crate::proto::uapi::{FileId, Reason};
 use crate::proto::wire::since;
-use crate::sys::mm::{must_fit, Memory, PAGE64};
+use crate::sys::mm::{Memory, PAGE64};
 use crate::sys::prelude::*;
+use crate::sys::spare::Meter;
 use crate::sys::sync::wait::Until;
 use crate::sys::sync::work;
 use crate::sys::task::family::convoy;
@@ -319,6 +320,7 @@ impl Movers {
             self.own = own;
             return Ok(image);
         }
+        let mut meter = Meter::default();
         let mut images = KVVec::new();
         let each = size_of::<Member>() + size_of::<Head>() + size_of::<image::history::Zombie>();
         let mut bytes = size_of::<Head>() + self.members.len() * each;
@@ -330,7 +332,7 @@ impl Movers {
             if bytes as u64 > MAX_IMAGE_BYTES {
                 return Err(Refusal::about(Reason::TooLarge, bytes as u64));
             }
-            must_fit(bytes)?;
+            meter.count(image.len())?;
             let token = one.token;
             if let Some(member) = self.members.iter_mut().find(|m| m.pid == pid) {
                 member.token = token;

@@ -13,6 +13,7 @@ pub mod net;
 pub mod nr;
 pub mod prelude;
 pub mod probe;
+pub mod spare;
 pub mod sync;
 pub mod task;
 mod zeros;

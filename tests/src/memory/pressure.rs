@@ -37,7 +37,15 @@ pub fn tests() -> Vec<Test> {
     ]
     .into_iter()
     .map(|test| test.on(Leg::Small))
-    .chain([Test::new("pressure-image", image)])
+    .chain([
+        Test::new("pressure-image", |cluster| {
+            image(cluster, N1, 60_000, "too-large")
+        }),
+        // The image fits, but not together with the sockets that are filled from it.
+        Test::new("pressure-image-target", |cluster| {
+            image(cluster, N2, 75_000, "target-refused")
+        }),
+    ])
     .collect()
 }
 
@@ -169,22 +177,22 @@ pub(crate) fn limit(cluster: &Cluster, pid: u32, memory: &str, swap: &str) -> Re
     cluster.sh(N2, &script).map(drop)
 }
 
-/// A move whose image does not fit into the memory of the old node is refused, and nothing is killed for it.
-fn image(cluster: &Cluster) -> Result<()> {
+/// A move whose image does not fit into the memory of a node is refused, and nothing is killed for it.
+fn image(cluster: &Cluster, short: Node, left_kib: u32, reason: &str) -> Result<()> {
     const FULL_SOCKETS: &str = "import os, socket, time
 pairs = [socket.socketpair() for _ in range(300)]
 for one, _ in pairs: one.sendall(bytes(128 << 10))
 print('READY', flush=True)
 while not os.path.exists(os.environ['GO'] + '.1'): time.sleep(0.1)
 os._exit(33)";
-    const FILL: &str = "mkdir -p /tmp/filled && mount -t tmpfs -o size=100% none /tmp/filled &&
-        fallocate -l $(awk '/^MemAvailable/ { print $2 - 60000 }' /proc/meminfo)K /tmp/filled/all";
+    let fill = format!("mkdir -p /tmp/filled && mount -t tmpfs -o size=100% none /tmp/filled &&
+        fallocate -l $(awk '/^MemAvailable/ {{ print $2 - {left_kib} }}' /proc/meminfo)K /tmp/filled/all");
     let mut proc = Proc::start(cluster, &Start::system(&["python3", "-c", FULL_SOCKETS]))?;
     proc.ready()?;
-    cluster.sh(N1, FILL)?;
+    cluster.sh(short, &fill)?;
     let answer = try_migrate(cluster, N1, proc.pid(), N2);
-    cluster.sh(N1, "umount /tmp/filled && rmdir /tmp/filled")?;
-    must_refuse(&answer?, "too-large")?;
+    cluster.sh(short, "umount /tmp/filled && rmdir /tmp/filled")?;
+    must_refuse(&answer?, reason)?;
     hop(&proc, "python3", Doing::Sleeping, N2)?;
     proc.must_pass()
 }

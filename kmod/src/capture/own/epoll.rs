@@ -7,6 +7,7 @@ use crate::files::own::{entries_of, Descriptors};
 use crate::image::OwnKind;
 use crate::proto::uapi::Reason;
 use crate::sys::prelude::*;
+use crate::sys::spare::Meter;
 use kernel::rbtree::RBTree;
 
 impl OwnFiles {
@@ -29,6 +30,7 @@ impl OwnFiles {
                 still.try_create_and_insert(o.file.identity(), (), GFP_KERNEL)?;
             }
         }
+        let mut meter = Meter::default();
         // How many entries of each file were found.
         let mut given = RBTree::<usize, u32>::new();
         for o in self.open.iter_mut().filter(|o| o.kind == OwnKind::Epoll) {
@@ -42,6 +44,7 @@ impl OwnFiles {
             }
             let entries = entries_of(&o.file, &holders, &descriptors);
             o.epoll_entries = entries.map_err(|e| o.refusal(e))?;
+            meter.count(size_of_val(o.epoll_entries.as_slice()))?;
             for w in o.epoll_entries.iter_mut() {
                 if let Some(file) = descriptors.all.get(&(w.pid, w.file)) {
                     add(&mut given, file.identity(), 1)?;

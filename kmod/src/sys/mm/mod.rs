@@ -32,20 +32,6 @@ pub const PAGE: usize = 4096;
 /// The same number, for addresses.
 pub const PAGE64: u64 = PAGE as u64;
 
-/// Checks that a buffer of this size leaves memory for others. The kernel would kill processes for it, and panic when none is left.
-///
-/// # Errors
-/// `ENOMEM`.
-pub fn must_fit(bytes: usize) -> Result {
-    // A node that is short of memory must still get rid of ordinary processes.
-    const SMALL_BYTES: usize = 4 << 20;
-    const SPARE_BYTES: usize = 16 << 20;
-    // SAFETY: No preconditions.
-    let available = || usize::try_from(unsafe { c::si_mem_available() }).unwrap_or(0) * PAGE;
-    let fits = bytes <= SMALL_BYTES || bytes <= available().saturating_sub(SPARE_BYTES);
-    fits.then_some(()).ok_or(ENOMEM)
-}
-
 /// One mapping.
 #[repr(C)]
 #[derive(Clone, Copy, Default, Debug)]
