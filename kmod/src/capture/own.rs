@@ -179,6 +179,11 @@ fn add<K: Ord>(numbers: &mut RBTree<K, u32>, key: K, more: u32) -> Result {
     Ok(())
 }
 
+/// Ends the work on the files of a process that was killed.
+fn must_live(puppet: &Puppet) -> Result {
+    (!puppet.is_gone()).then_some(()).ok_or(ESRCH)
+}
+
 impl Default for OwnFiles {
     fn default() -> Self {
         Self {
@@ -348,6 +353,7 @@ impl OwnFiles {
     pub fn note_states(&mut self, puppet: &Arc<Puppet>) -> Judged<()> {
         let mut meter = Meter::default();
         for k in 0..self.open.len() {
+            must_live(puppet)?;
             // The state of an inotify file was needed to decide whether it moves.
             let is_due = |o: &&Open| self.leads(o) && o.kind != OwnKind::Inotify;
             let Some(o) = self.open.get(k).filter(is_due) else {
@@ -383,6 +389,7 @@ impl OwnFiles {
     /// that is only mapped are in the images of the processes.
     pub(super) fn write(
         &mut self,
+        root: &Puppet,
         mut file: impl FnMut(&OwnFile, &[u8]) -> Result,
         mut data: impl FnMut(&OwnData, &[u8]) -> Result,
     ) -> Judged<()> {
@@ -423,6 +430,7 @@ impl OwnFiles {
         }
         let names = self.names()?;
         for (k, o) in self.open.iter().enumerate() {
+            must_live(root)?;
             // A terminal may be open several times. Its input is there once.
             let is_same = |earlier: &Open| earlier.number == o.number;
             if o.is_terminal() && self.open.iter().take(k).any(is_same) {

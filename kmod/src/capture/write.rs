@@ -170,7 +170,7 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     }
     if c.has_own {
         own.write_sandboxes(&mut |kind, parts| out.record(kind, parts))?;
-        write_own(out, own)?;
+        write_own(out, c, own)?;
         own.write_openers(&mut |kind, parts| out.record(kind, parts))?;
         if c.target.has(since::MAPPING_STATE) {
             own.write_tails(&mut |kind, parts| out.record(kind, parts))?;
@@ -265,9 +265,10 @@ fn copy_of(
 }
 
 /// Writes the files that only the processes use, and the terminals of their sessions.
-fn write_own(out: &mut Out, own: &mut OwnFiles) -> Judged<()> {
+fn write_own(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<()> {
     let records = core::cell::RefCell::new(&mut *out);
     own.write(
+        &c.threads.first().ok_or(ESRCH)?.puppet,
         |f, state| {
             let parts = [f.as_bytes(), state];
             (*records.borrow_mut()).record(image::Kind::OwnFile, &parts)

@@ -10,7 +10,7 @@ use crate::harness::cluster::{Cluster, N1, N2, N3};
 use crate::harness::host::eventually;
 use crate::harness::place::{Doing, prove_runs, task};
 use crate::harness::proc::{End, Io, PASSED, Proc, Start};
-use crate::harness::ssictl::migrate;
+use crate::harness::ssictl::{find, migrate};
 use crate::harness::suite::Test;
 use crate::moves::travel;
 
@@ -25,6 +25,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("terminal-shell", shell),
         Test::new("terminal-session", session),
         Test::new("terminal-hangup", hangup),
+        Test::new("terminal-many", many),
     ];
     tests.into_iter().map(Test::calm).collect()
 }
@@ -211,4 +212,26 @@ fn hangup(cluster: &Cluster) -> Result<()> {
     proc.wait_line("JOB HUNG UP", SOON)?;
     proc.must_pass()?;
     gone(cluster, leader)
+}
+
+/// Terminals are read without a pause, and whole: some hold more than the 4 KiB that one read gets.
+fn many(cluster: &Cluster) -> Result<()> {
+    const PROGRAM: &str = "import os, time, tty
+pairs, text = [os.openpty() for _ in range(500)], bytes(range(250)) * 28
+for pair in pairs[::25]:
+    tty.setraw(pair[1])
+    for end in pair: assert os.write(end, text) == len(text)
+print('READY', flush=True)
+while not os.path.exists(os.environ['GO'] + '.1'): time.sleep(0.1)
+for pair in pairs[::25]:
+    for end in pair: assert open(end, 'rb', closefd=False).read(len(text)) == text
+os._exit(33)";
+    // Two sleeps of one tick for each end.
+    const LIMIT_US: u64 = 8_000_000;
+    let mut proc = Proc::start(cluster, &Start::system(&["python3", "-c", PROGRAM]))?;
+    proc.ready()?;
+    let report = migrate(cluster, N1, proc.pid(), N2)?;
+    let took = find(&report, "sent_us").and_then(serde_json::Value::as_u64);
+    ensure!(took.is_some_and(|us| us < LIMIT_US), "too slow: {report}");
+    proc.must_pass()
 }

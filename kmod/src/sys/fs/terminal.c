@@ -231,7 +231,7 @@ void ssi_terminal_type(struct tty_struct *tty, const u8 *text, int n)
 	}
 }
 
-/* Reads until there is no more text, also none that is still on its way through the kernel's buffers. */
+/* Reads all text. A poll that finds none waits for the work that brings more. That may queue itself again, so poll twice. */
 static int read_all(struct file *f, u8 *to, int max)
 {
 	int done = 0, tries = 0;
@@ -247,8 +247,6 @@ static int read_all(struct file *f, u8 *to, int max)
 			return done ? done : r;
 		done += r;
 		tries = r ? 0 : tries + 1;
-		if (tries)
-			msleep(1);
 	}
 	return done;
 }
