@@ -67,7 +67,6 @@ struct Ssi {
     _remote: syscalls::remote::Service,
     _exits: sys::probe::exits::ExitWatch,
     _ipc: sys::ipc::askers::IdWatch,
-    _requeued: sys::probe::futex::Tracer,
     _deadlines: sys::probe::function::Probe,
     _returned: process::returned::Records,
     _files: files::Service,
@@ -134,7 +133,6 @@ impl kernel::Module for Ssi {
         let _returned = process::returned::Records::new();
         let _exits = sys::probe::exits::ExitWatch::new::<dispatch::Ends>()?;
         let _deadlines = sys::task::watch_deadlines()?;
-        let _requeued = sys::probe::futex::Tracer::for_requeued::<capture::Stopping>()?;
         let _ipc = sys::ipc::askers::IdWatch::new()?;
         let _files = files::Service::new()?;
         let _view = view::Service::new::<Self>()?;
@@ -148,7 +146,6 @@ impl kernel::Module for Ssi {
             _view,
             _exits,
             _ipc,
-            _requeued,
             _deadlines,
             _returned,
             _files,

@@ -38,7 +38,6 @@ pub use own::{Names, OwnFiles, Together};
 pub use refusal::{Judged, Refusal};
 pub use rights::judge_rights;
 pub use sharers::Move;
-pub use stop::Stopping;
 pub use tables::{judge_tables, shared_tables};
 pub use terminal::SessionTerminal;
 pub use unwritten::write_closed_files;

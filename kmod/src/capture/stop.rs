@@ -16,7 +16,6 @@ use crate::puppet::{act_of, puppets, Next, Puppet};
 use crate::sys::fs::ring;
 use crate::sys::mm::caller::Caller;
 use crate::sys::prelude::*;
-use crate::sys::probe::futex::Stops;
 use crate::sys::sync::work;
 use crate::sys::task::later::{affinity, stop_again};
 use crate::sys::task::machine;
@@ -32,15 +31,6 @@ const SIGNAL_MS: u32 = 50;
 
 /// After this time, threads that keep starting new threads, or stop one by one, are released, ms.
 const STOP_MS: u32 = 10_000;
-
-/// The threads that are being stopped. Each has its puppet before it is interrupted.
-pub struct Stopping;
-
-impl Stops for Stopping {
-    fn has_caller() -> bool {
-        puppets::peek(task::tid().into(), |_| ()).is_some()
-    }
-}
 
 /// A process whose threads are being stopped, or are stopped.
 #[pin_data]

@@ -29,7 +29,6 @@ pub fn tests() -> Vec<Test> {
         }));
     }
     tests.push(Test::new("sleep-others", sleep_others));
-    tests.push(Test::new("sleep-requeued", requeued));
     for kind in ["pause", "sigsuspend", "futex-forever", "poll-forever"] {
         tests.push(Test::new(format!("sleep-{kind}"), move |cluster| {
             sleep_forever(cluster, kind)
@@ -119,33 +118,4 @@ fn sleep_forever(cluster: &Cluster, kind: &str) -> Result<()> {
     );
     cluster.sh(N1, &format!("kill -USR1 {}", proc.pid()))?;
     proc.must_end(End::Exit(PASSED))
-}
-
-/// A thread that was requeued to another futex does not miss its wake-up. One that was requeued to its own sleeps on.
-fn requeued(cluster: &Cluster) -> Result<()> {
-    const PROGRAM: &str = "import ctypes as c, itertools, mmap, os, threading, time
-WAIT, WAKE, CMP_REQUEUE, PRIVATE = 0, 1, 4, 128
-libc, hour, waits = c.CDLL(None), (c.c_long * 2)(3600, 0), []
-def futex(*words): return libc.syscall(*map(c.c_long, (202, *words, 0, 0)))
-kinds = (mmap.MAP_PRIVATE, mmap.MAP_SHARED), (PRIVATE, 0), (0, c.addressof(hour)), (0, 4, 4096)
-for sharing, flag, limit, distance in itertools.product(*kinds):
-    memory = mmap.mmap(-1, 8192, sharing)
-    at = c.addressof(c.c_int.from_buffer(memory))
-    thread = threading.Thread(target=futex, args=(at, WAIT | flag, 0, limit), daemon=True)
-    thread.start()
-    while futex(at, CMP_REQUEUE | flag, 0, 1, at + distance) != 1: time.sleep(0.01)
-    waits.append((memory, thread, at, flag, distance))
-print('READY', flush=True)
-while not os.path.exists(os.environ['GO'] + '.1'): time.sleep(0.1)
-for _, thread, at, flag, distance in waits:
-    assert distance or thread.is_alive(), f'{thread} woke early'
-    for _ in range(100):
-        futex(at + distance, WAKE | flag, 1)
-        thread.join(0.1)
-    assert not thread.is_alive(), f'{thread} sleeps on'
-os._exit(33)";
-    let mut proc = Proc::start(cluster, &Start::system(&["python3", "-c", PROGRAM]))?;
-    proc.ready()?;
-    travel(&proc, "python3", Doing::Sleeping, &[N2, N1])?;
-    proc.must_pass()
 }

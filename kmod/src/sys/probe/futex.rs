@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Notices the use of futexes in segments, and reaches the threads that wait for them. Also notices waits that were requeued.
+//! Notices the use of futexes in segments, and reaches the threads that wait for them.
 
 use super::syscall;
 use crate::dsm::futex::Word;
@@ -10,7 +10,7 @@ use crate::sys::fs::file::{zero_ended, Held};
 use crate::sys::mm::segment::FUTEX_MARK;
 use crate::sys::mm::vm_flags::{VM_MAYSHARE, VM_WRITE};
 use crate::sys::mm::vma::{MmapGuard, VmArea};
-use crate::sys::mm::{Memory, PAGE64};
+use crate::sys::mm::PAGE64;
 use crate::sys::prelude::*;
 use crate::sys::task::{self, has_flag};
 use kernel::error::to_result;
@@ -87,66 +87,6 @@ unsafe extern "C" fn operates<O: Observer>(
     }
 }
 
-/// Knows which threads are being stopped.
-pub trait Stops {
-    /// Whether the caller is. Must not sleep.
-    fn has_caller() -> bool;
-}
-
-/// Whether the futex at an address of the caller has this key. May sleep.
-fn has_key(address: u64, key: &c::futex_key) -> Option<bool> {
-    // SAFETY: Any bits are valid. Without an inode, `pgoff` is the address of the page.
-    let key = unsafe { key.shared };
-    let (page, offset) = (key.pgoff as u64, u64::from(key.offset & !3));
-    if key.offset & c::FUT_OFF_INODE == 0 {
-        return Some(page.wrapping_add(offset) == address);
-    }
-    let memory = Memory::of(&task::TaskRef::find(task::tid())?)?;
-    let memory = memory.lock_read();
-    let area = memory.lookup(address)?;
-    let inode = area.with_file(|file: &Held| {
-        // SAFETY: The file keeps its pages and their inode.
-        unsafe { (*(*(*file.raw()).f_mapping).host).i_sequence.counter as u64 }
-    })?;
-    let index = area.pgoff().wrapping_add((address - area.start()) / PAGE64);
-    // `hashed` changes this bit.
-    let is_same_inode = (inode ^ key.i_seq) & !(ID_BITS + 1) == 0;
-    Some(is_same_inode && index == page && address % PAGE64 == offset)
-}
-
-/// All other waits of the machine pay for the first test only.
-///
-/// # Safety
-/// ftrace calls it for its function.
-unsafe extern "C" fn unqueues<S: Stops>(
-    _: usize,
-    _: usize,
-    _: *mut c::ftrace_ops,
-    regs: *mut c::ftrace_regs,
-) {
-    // SAFETY: The task is the caller.
-    if unsafe { c::signal_pending(task::current()) } == 0 || !S::has_caller() {
-        return;
-    }
-    let [address, ..] = match call() {
-        Some(c::__NR_futex | c::__NR_futex_wait) => syscall::arguments(),
-        Some(c::__NR_restart_syscall) => restarted_wait(),
-        _ => return,
-    };
-    // SAFETY: The arguments were saved, and the first one is a struct futex_q that the caller keeps.
-    let key = unsafe {
-        let queued = (*regs.cast::<c::__arch_ftrace_regs>()).regs.di as *const c_void;
-        c::ssi_futex_key(queued).read_volatile()
-    };
-    let _ = syscall::on_return(move || {
-        let is = |e: Error| syscall::result() == i64::from(e.to_errno());
-        let restarts = syscall::is_returning() && (is(ERESTARTSYS) || is(ERESTART_RESTARTBLOCK));
-        if restarts && has_key(address, &key) == Some(false) {
-            syscall::set_result(0);
-        }
-    });
-}
-
 /// A function is traced until this is dropped. That costs its callers less than an fprobe.
 pub struct Tracer(KBox<Opaque<c::ftrace_ops>>);
 
@@ -165,14 +105,6 @@ impl Tracer {
             Self::new(c"futex_hash", Some(hashed::<O>))?,
             Self::new(c"futex_wake_op", Some(operates::<O>))?,
         ])
-    }
-
-    /// Has a thread that was requeued wake up when it is stopped. After a restart it would wait for its first futex again.
-    ///
-    /// # Errors
-    /// Those of ftrace.
-    pub fn for_requeued<S: Stops>() -> Result<Self> {
-        Self::new(c"futex_unqueue", Some(unqueues::<S>))
     }
 
     fn new(name: &CStr, func: c::ftrace_func_t) -> Result<Self> {

@@ -14,7 +14,6 @@
 #include <asm/fpu/xstate.h>
 #include <asm/sigframe.h>
 #include <asm/vdso.h>
-#include <../kernel/futex/futex.h>
 #include "task.h"
 
 static_assert(sizeof(struct user_regs_struct) == sizeof(u64) * 27);
@@ -284,11 +283,6 @@ void ssi_forget_user_memory(void)
 	current->rseq.sig = 0;
 	current->rseq.event.all = 0;
 	local_irq_enable();
-}
-
-const union futex_key *ssi_futex_key(const void *queued)
-{
-	return &((const struct futex_q *)queued)->key;
 }
 
 void ssi_rseq_set(const struct ssi_thread *t)

@@ -70,7 +70,6 @@ int ssi_in_vdso(void);
 u64 ssi_vdso(void);
 int ssi_frames_cut(u64 registers, u32 size);
 void ssi_forget_user_memory(void);
-const union futex_key *ssi_futex_key(const void *queued);
 void ssi_rseq_set(const struct ssi_thread *t);
 int ssi_cwd(char *buf, int len);
 int ssi_cwd_set(const char *name);
