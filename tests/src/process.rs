@@ -10,6 +10,7 @@ pub mod family;
 mod group;
 mod history;
 pub mod host_name;
+mod landlock;
 mod member;
 pub mod program;
 mod relations;
@@ -35,6 +36,7 @@ pub fn tests() -> Vec<Test> {
         history::tests(),
         relations::tests(),
         member::tests(),
+        landlock::tests(),
         seccomp::tests(),
         group::tests(),
         unfinished::tests(),

@@ -172,7 +172,7 @@ pub fn hint(reason: Reason) -> &'static str {
             "`ssictl cluster status` shows which nodes are missing; it is safe to try again when they are back"
         }
         Reason::Confined => {
-            "programs that AppArmor, Landlock, io_uring or a cgroup confines cannot move yet"
+            "programs that AppArmor, Landlock, io_uring or a cgroup confines in this way cannot move yet"
         }
         Reason::Rights => "it can only stay on the node where it gained or changed its privileges",
         Reason::Forbidden => {

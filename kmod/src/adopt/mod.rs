@@ -14,6 +14,7 @@ mod following;
 mod fork;
 mod homecoming;
 mod ipc;
+mod landlock;
 mod locks;
 mod memory;
 mod names;
@@ -257,6 +258,9 @@ impl Tasks {
     /// # Errors
     /// `ESRCH` when the deputies have ended.
     pub fn creator(&self, expected: &Arc<Expected>, progress: &Arc<Progress>) -> Result<Root> {
+        if !matches!(self, Self::Stub(_)) {
+            landlock::leave(&*self.leader()?)?;
+        }
         Ok(Root {
             puppet: self.leader()?,
             at_home: !matches!(self, Self::Stub(_)),

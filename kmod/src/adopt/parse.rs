@@ -226,7 +226,7 @@ impl<'a> Parsed<'a> {
                 }
                 Kind::Seccomp => p.filters.push(body, GFP_KERNEL)?,
                 Kind::OwnFile | Kind::OwnData | Kind::Terminal | Kind::Session => {}
-                Kind::KeptTerminal => {}
+                Kind::KeptTerminal | Kind::Landlock => {}
                 // These are created for all processes together.
                 Kind::Ipc | Kind::Attribute | Kind::Lock | Kind::Deleted | Kind::FileSignals => {}
                 // The migration has taken the images of a family apart.

@@ -4,6 +4,7 @@
 
 use super::calls::{learn_restarts, of_name, of_process, of_thread, set_priorities, start_thread};
 use super::homecoming::Homecoming;
+use super::landlock;
 use super::memory::{build, name_program, place_area};
 use super::own::OwnFiles;
 use super::parse::Parsed;
@@ -82,6 +83,9 @@ pub(super) fn carry_out(
         separate(site.p, site.leader, deputies)?;
     }
     let mut threads = gather(site, homecoming.as_deref_mut())?;
+    if site.at_home {
+        landlock::leave(site.leader)?;
+    }
     seccomp::restore(&site.p.filters, site.leader, site.at_home)?;
     let native = match native {
         Some(native) => native,
@@ -95,6 +99,7 @@ pub(super) fn carry_out(
     } = threads;
     policies::restore(site.image.bytes(), site.p, &present, site.progress)?;
     restore_threads(site, &present)?;
+    landlock::restore(site.image.bytes(), &present)?;
     let groups = if site.at_home {
         None
     } else {

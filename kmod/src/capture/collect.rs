@@ -361,6 +361,7 @@ fn collect(itimer: [u64; 2]) -> Result<KBox<Collected>> {
         groups,
         group_list: GroupList::of_caller(),
         filters,
+        landlock: KVVec::new(),
         namespaces,
         auxv: me.auxv()?,
         actions: task::actions()?,
@@ -374,6 +375,7 @@ fn collect(itimer: [u64; 2]) -> Result<KBox<Collected>> {
     };
     let mut c = KBox::new(c, GFP_KERNEL)?;
     add_large_parts(&me, &mut c);
+    c.landlock = super::landlock::record()?;
     Ok(c)
 }
 

@@ -13,6 +13,7 @@ mod convoy;
 mod flags;
 mod ipc;
 mod judge;
+mod landlock;
 mod mappings;
 mod notes;
 mod own;

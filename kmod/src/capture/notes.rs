@@ -29,6 +29,7 @@ pub(super) struct Collected {
     pub(super) group_list: GroupList,
     pub(super) namespaces: Option<KBox<Namespaces>>,
     pub(super) filters: KVVec<KVVec<u8>>,
+    pub(super) landlock: KVVec<u8>,
     pub(super) auxv: KVec<u64>,
     pub(super) actions: KVec<Action>,
     pub(super) cwd: KVec<u8>,

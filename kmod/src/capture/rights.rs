@@ -15,7 +15,7 @@ use crate::sys::task::TaskRef;
 /// Checks the rights of a process that moves with `root`, or is the root.
 ///
 /// # Errors
-/// [`Reason::Rights`], [`Reason::Seccomp`], [`Reason::OlderModule`].
+/// [`Reason::Rights`], [`Reason::Confined`], [`Reason::Seccomp`], [`Reason::OlderModule`].
 #[inline(never)]
 pub fn judge_rights(t: &TaskRef, root: &TaskRef, target: &Target) -> Judged<()> {
     let no = |reason, text: &[u8]| Err(Refusal::named(reason, 0, text));
@@ -33,6 +33,7 @@ pub fn judge_rights(t: &TaskRef, root: &TaskRef, target: &Target) -> Judged<()> 
     if threads.any(|thread| any_key(&thread, is_own_key)) {
         return no(Reason::Rights, b"it has keys in its keyrings (keyctl show)");
     }
+    super::landlock::judge(t, target)?;
     judge_filters(t, target)
 }
 

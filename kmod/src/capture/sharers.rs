@@ -386,6 +386,9 @@ fn judge_sharer(one: &Sharer, here: NodeId) -> Judged<()> {
     let facts = settled(&one.task, one.pid);
     judge(&facts, Children::Stay, &Target::new(None))?;
     super::rights::judge_filters(&one.task, &Target::new(None))?;
+    if super::landlock::any_thread(&one.task, |domain| domain.is_some())? {
+        return Err(Refusal::named(Reason::Confined, 0, b"a Landlock domain"));
+    }
     // Nothing judges its rings, whose requests would go on while it is stopped.
     if facts.io_uring != 0 {
         return Err(Refusal::new(Reason::AsyncIo));

@@ -186,6 +186,9 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     if let Some(n) = &shared.namespaces {
         out.record(image::Kind::Namespaces, &[n.as_bytes()])?;
     }
+    if !shared.landlock.is_empty() {
+        out.record(image::Kind::Landlock, &[&shared.landlock[..]])?;
+    }
     for filter in &shared.filters {
         out.record(image::Kind::Seccomp, &[filter])?;
     }

@@ -90,6 +90,9 @@ numbered! {
         Namespaces = 82,
         /// A [`SandboxRecord`], in the first image.
         Sandbox = 83,
+        /// The Landlock domain of all threads, in `u64`s: the number of its layers, the three masks of each, then pairs of a
+        /// descriptor and the rights that its file lacks.
+        Landlock = 84,
         /// Auxiliary vector: `u64` each.
         Auxv = 3,
         /// Path of the program.

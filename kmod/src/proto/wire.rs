@@ -54,6 +54,8 @@ pub mod since {
     pub const USERS: u16 = 7;
     /// Processes keep their seccomp filters.
     pub const SECCOMP: u16 = 7;
+    /// Processes keep a Landlock domain without rules.
+    pub const LANDLOCK: u16 = 7;
     /// Processes keep a user namespace with one ID, and the UTS and IPC namespaces in it.
     pub const NAMESPACES: u16 = 7;
     /// Threads finish a system call that has done a part of its work.

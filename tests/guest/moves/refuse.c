@@ -137,8 +137,10 @@ int main(int argc, char **argv)
 	} else if (strcmp(kind, "landlock") == 0) {
 		struct landlock_ruleset_attr rules = { .handled_access_fs = LANDLOCK_ACCESS_FS_READ_FILE };
 		int fd = syscall(SYS_landlock_create_ruleset, &rules, sizeof(rules), 0);
+		struct landlock_path_beneath_attr rule = { LANDLOCK_ACCESS_FS_READ_FILE, open("/usr", O_PATH) };
 
 		must(fd >= 0 && prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0);
+		must(syscall(SYS_landlock_add_rule, fd, LANDLOCK_RULE_PATH_BENEATH, &rule, 0) == 0 && close(rule.parent_fd) == 0);
 		must(syscall(SYS_landlock_restrict_self, fd, 0) == 0 && close(fd) == 0);
 		until_told();
 		must(open("/etc/passwd", O_RDONLY) < 0 && errno == EACCES);

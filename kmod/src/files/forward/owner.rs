@@ -123,12 +123,12 @@ pub(super) fn answer(peer: NodeId, e: &Entry, o: &Op) -> Result<Outcome> {
     Outcome::with(0, wire::bytes(&now))
 }
 
-/// This kernel sends signals only to the caller's own deputies and their group, and for a caller that is not confined to the
+/// This kernel sends signals only to the caller's own deputies, and for a caller that is not confined to their group and the
 /// deputies of others on its host. Whether it may signal anybody else is not known here.
 fn set_owner(peer: NodeId, e: &Entry, pid: u32, r: &Owner) -> Result {
     let (owner, kind) = (r.value, r.owner_type);
     let is_caller = match kind {
-        F_OWNER_PGRP => leader_of(pid as i32, false) == Some(owner),
+        F_OWNER_PGRP => r.is_unconfined && leader_of(pid as i32, false) == Some(owner),
         _ => TaskRef::find(owner).is_some_and(|t| t.tgid() == pid),
     };
     let is_there =

@@ -370,7 +370,7 @@ pub fn caller() -> Caller {
             session: leader_of(task::tid() as i32, true).unwrap_or(0),
             confined: {
                 let _rcu = rcu::read_lock();
-                c::ssi_is_confined(cred).into()
+                c::ssi_is_confined(cred, 0).into()
             },
             permitted: (*cred).cap_permitted.val,
         }

@@ -14,12 +14,15 @@
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 #include <linux/slab.h>
+#include <linux/version.h>
 #include <asm/cpufeature.h>
 #include <asm/cpuid/api.h>
 #include <asm/fpu/xcr.h>
 #include <linux/module.h>
 #include <linux/namei.h>
 #include <../fs/mount.h>
+#include <../security/landlock/domain.h>
+#include <../security/landlock/fs.h>
 #include "../../../proc/view.h"
 #include "sys/fs/file.h"
 #include "sys/net/network.h"
@@ -48,19 +51,48 @@ static bool same_rights(struct task_struct *a, struct task_struct *b)
 			   !memcmp(g->gid, h->gid, g->ngroups * sizeof(g->gid[0]))));
 }
 
+/* Returns the number of layers of a domain, or -1 if it has rules. `masks` may be NULL. `root` identifies the first layer. */
+int ssi_landlock_layers(const void *domain, u64 *masks, size_t *root)
+{
+	const typeof(*landlock_get_current_domain()) *d = domain;
+#if LINUX_VERSION_CODE >= KERNEL_VERSION(7, 3, 0)
+	const struct access_masks *m = d->handled_masks;
+	u32 rules = d->rules.num_rules;
+#else
+	const struct access_masks *m = d->access_masks;
+	u32 rules = d->num_rules;
+#endif
+
+	/* landlock.rs relies on these. */
+	static_assert(LANDLOCK_MAX_NUM_LAYERS == 16 && sizeof(struct landlock_ruleset_attr) == 48);
+	static_assert(!offsetof(struct landlock_cred_security, domain) && sizeof(struct landlock_cred_security) == SSI_LANDLOCK_BYTES);
+	for (struct landlock_hierarchy *h = d->hierarchy; h; h = h->parent)
+		*root = (size_t)h;
+	for (int i = 0; masks && i < d->num_layers; i++)
+		memcpy(masks + 3 * i, ((u64[]){ m[i].fs, m[i].net, m[i].scope }), 3 * sizeof(u64));
+	return rules ? -1 : d->num_layers;
+}
+
+u32 *ssi_landlock_rights(struct file *f, bool *is_scoped)
+{
+	struct landlock_file_security *s = f->f_security;
+
+	*is_scoped = data_race(s->fown_subject.domain);
+	return &s->allowed_access;
+}
+
 /*
  * Whether a security module (AppArmor, Landlock) confines a task with `cred`. What such modules store in credentials is
  * private to them. But it is the same for all tasks that are not confined, such as the initial task. The caller holds
- * the RCU read lock.
+ * the RCU read lock. The first `skip` bytes do not count.
  */
-bool ssi_is_confined(const struct cred *cred)
+bool ssi_is_confined(const struct cred *cred, size_t skip)
 {
 #ifdef CONFIG_SECURITY
 	const struct cred *free = __task_cred(&init_task);
 
 	return cred->security != free->security && cred->security && free->security &&
-	       memcmp(cred->security, free->security,
-		      min(ksize(cred->security), ksize(free->security)));
+	       memcmp(cred->security + skip, free->security + skip, min(ksize(cred->security), ksize(free->security)) - skip);
 #else
 	return false;
 #endif
@@ -149,7 +181,7 @@ struct vfsmount *ssi_ns_keys(struct nsproxy *p, struct user_namespace *owner, u3
 	return &top->mnt;
 }
 
-void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
+void ssi_task_facts(struct task_struct *t, struct ssi_facts *f, size_t landlock_bytes)
 {
 	bool other_mounts, own_mounts;
 	struct task_struct *p;
@@ -201,7 +233,7 @@ void ssi_task_facts(struct task_struct *t, struct ssi_facts *f)
 			f->children = 1;
 		if (!same_rights(t, p))
 			f->mixed_rights = 1;
-		if (ssi_is_confined(__task_cred(p)) || p->io_uring_restrict)
+		if (ssi_is_confined(__task_cred(p), landlock_bytes) || p->io_uring_restrict)
 			f->confined |= 1;
 		if (task_spec_ssb_disable(p) || task_spec_ib_disable(p) || test_tsk_thread_flag(p, TIF_SPEC_L1D_FLUSH))
 			f->confined |= 2;

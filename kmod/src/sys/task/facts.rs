@@ -36,7 +36,7 @@ pub struct Facts {
     pub tracing_others: u32,
     pub cpu_timers: u32,
     pub real_parent: u32,
-    /// Bit 0: AppArmor, Landlock or another security module confines it; bit 1: it has restricted speculation.
+    /// Bit 0: a security module other than Landlock confines it; bit 1: it has restricted speculation.
     pub confined: u32,
     /// Whether its threads have different credentials.
     pub mixed_rights: u32,
@@ -48,7 +48,7 @@ impl TaskRef {
     pub fn facts(&self) -> Facts {
         let mut f = Facts::default();
         // SAFETY: The task is referenced.
-        unsafe { c::ssi_task_facts(self.as_ptr(), &mut f) };
+        unsafe { c::ssi_task_facts(self.as_ptr(), &mut f, super::landlock::bytes()) };
         f
     }
 

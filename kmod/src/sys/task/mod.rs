@@ -12,6 +12,7 @@ pub mod host_name;
 pub mod identity;
 pub mod inner_pids;
 pub mod keys;
+pub mod landlock;
 pub mod later;
 pub mod machine;
 pub mod mounts;

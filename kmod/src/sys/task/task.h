@@ -33,10 +33,13 @@ void ssi_usage_raise(const struct ssi_usage *u);
 void ssi_thread_time_raise(u32 tid, const u64 *used_ns);
 void ssi_processor_time_count(void);
 void ssi_say_core_dumped(void);
-bool ssi_is_confined(const struct cred *cred);
+bool ssi_is_confined(const struct cred *cred, size_t skip);
+#define SSI_LANDLOCK_BYTES 11
+int ssi_landlock_layers(const void *domain, u64 *masks, size_t *root);
+u32 *ssi_landlock_rights(struct file *f, bool *is_scoped);
 size_t ssi_keyring_list(struct task_struct *t, u32 which, s32 *serials, size_t max);
 size_t ssi_key_name(s32 serial, char *name, size_t max);
-void ssi_task_facts(struct task_struct *t, struct ssi_facts *f);
+void ssi_task_facts(struct task_struct *t, struct ssi_facts *f, size_t landlock_bytes);
 bool ssi_task_may_map_proxy(struct task_struct *t);
 bool ssi_task_has_proxy(struct task_struct *t);
 bool ssi_has_other_paths(void);

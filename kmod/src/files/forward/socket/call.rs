@@ -18,7 +18,7 @@ use crate::sys::net::proxy::{ForwardedSocket, ProxySocket};
 use crate::sys::net::socket::{abi, has_other_paths};
 use crate::sys::net::timeout::Timeout;
 use crate::sys::prelude::*;
-use crate::sys::task;
+use crate::sys::task::{self, landlock};
 use crate::{files, link};
 use zerocopy::little_endian::U32;
 
@@ -113,11 +113,28 @@ impl Remote<'_> {
         answer
     }
 
+    /// Refuses an address that Landlock restricts, but cannot judge here. An earlier release does not tell the protocol.
+    #[inline(never)]
+    fn check_address(self, op: SocketOp, name: &[u8]) -> Result {
+        let (s, binds) = (self.1, op == SocketOp::Bind);
+        let (what, error) = match (s.is_unix(), name.get(2).copied()) {
+            (true, Some(1..)) if binds => (landlock::MAKE_SOCKET, EACCES),
+            (true, Some(1..)) => (landlock::FIND_SOCKET, EACCES),
+            (true, Some(0)) if !binds => (landlock::ABSTRACT_SOCKET, EPERM),
+            (false, Some(_)) if s.protocol() == 0 && s.family() != abi::PF_NETLINK => {
+                (landlock::PORTS, EACCES)
+            }
+            _ => return Ok(()),
+        };
+        (!landlock::restricts(what)).then_some(()).ok_or(error)
+    }
+
     /// Has the home serve a call. It also fails with `EIO` when the home is dead, and with `EINTR` when the caller is killed.
     #[inline(never)]
     pub(super) fn call(self, op: SocketOp, call: &Call<'_>, to: &mut Returned) -> Result<usize> {
         let Self(proxy, s) = self;
         let file = s.file().ok_or(EBADF)?;
+        self.check_address(op, call.name)?;
         // At home, a path would lead out of the directory in which the caller is shut.
         if s.is_unix() && matches!(call.name, [_, _, 1..=u8::MAX, ..]) && has_other_paths() {
             return Err(EACCES);

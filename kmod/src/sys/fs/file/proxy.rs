@@ -10,6 +10,7 @@ use crate::linux::SIGPIPE;
 use crate::proto::file::{can, Lock, Op};
 use crate::sys::fs::pseudo;
 use crate::sys::prelude::*;
+use crate::sys::task::landlock;
 use crate::sys::{c, net, task};
 use core::any::{Any, TypeId};
 use core::mem::zeroed;
@@ -190,6 +191,15 @@ unsafe extern "C" fn open(inode: *mut c::inode, f: *mut c::file) -> c_int {
         // Its file system may forbid that.
         if flags & c::__FMODE_EXEC != 0 {
             return Err(EACCES);
+        }
+        // Landlock allows everything on an internal file system.
+        if landlock::restricts(landlock::OPEN)
+            || flags & c::O_TRUNC != 0 && is_regular && landlock::restricts(landlock::TRUNCATE)
+        {
+            return Err(EACCES);
+        }
+        if landlock::restricts(landlock::CACHED) {
+            file.deny_rights(landlock::CACHED[0]);
         }
         first.permits(inode, access)?;
         let object = KBox::write(KBox::new_uninit(GFP_KERNEL)?, first.again(flags)?);

@@ -12,6 +12,7 @@ use crate::proto::file::Property;
 use crate::sys::c;
 use crate::sys::fs::pseudo;
 use crate::sys::prelude::*;
+use crate::sys::task::landlock;
 use core::mem::{zeroed, ManuallyDrop};
 use core::slice::{from_raw_parts, from_raw_parts_mut};
 use kernel::bindings;
@@ -94,6 +95,10 @@ unsafe extern "C" fn setattr(
     unsafe {
         let (inode, attr) = (Inode::from_raw((*dentry).d_inode), &mut *attr);
         let proxy = match attr.ia_valid & c::ATTR_FILE {
+            // Landlock allows everything on an internal file system.
+            0 if attr.ia_valid & c::ATTR_SIZE != 0 && landlock::restricts(landlock::TRUNCATE) => {
+                Err(EACCES)
+            }
             0 => inode.object().ok_or(EIO),
             _ => Ok(parts(attr.ia_file).0.clone()),
         };
