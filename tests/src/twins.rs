@@ -37,6 +37,7 @@ const PROGRAMS: &[&str] = &[
     "broken-sockets",
     "faulty-write",
     "faulty-write-tmpfs",
+    "landlock",
     "member-groups",
     "owner",
     "root-group",

@@ -15,6 +15,8 @@ pub type Layer = [u64; 3];
 pub const OPEN: Layer = [0b110, 0, 0];
 /// Truncating a file.
 pub const TRUNCATE: Layer = [1 << 14, 0, 0];
+/// ioctl(2) on a device.
+pub const IOCTL: Layer = [1 << 15, 0, 0];
 /// What is decided when a file is opened: truncating it, and ioctl(2) on a device.
 pub const CACHED: Layer = [0b11 << 14, 0, 0];
 /// Creating a socket with a path.

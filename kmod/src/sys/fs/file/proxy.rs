@@ -198,8 +198,10 @@ unsafe extern "C" fn open(inode: *mut c::inode, f: *mut c::file) -> c_int {
         {
             return Err(EACCES);
         }
-        if landlock::restricts(landlock::CACHED) {
-            file.deny_rights(landlock::CACHED[0]);
+        for right in [landlock::TRUNCATE, landlock::IOCTL] {
+            if landlock::restricts(right) {
+                file.deny_rights(right[0]);
+            }
         }
         first.permits(inode, access)?;
         let object = KBox::write(KBox::new_uninit(GFP_KERNEL)?, first.again(flags)?);
