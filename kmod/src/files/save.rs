@@ -262,6 +262,10 @@ pub fn capture(here: NodeId, target: &Target, own: Find<'_>, is_shared: bool) ->
 pub fn pass(files: KVVec<Held>, here: NodeId, to: NodeId) -> Judged<Captured> {
     let mut open = KVVec::with_capacity(files.len(), GFP_KERNEL)?;
     for (fd, file) in (0..).zip(files) {
+        // It would arrive with all rights.
+        if file.is_restricted() {
+            return Err(EPERM.into());
+        }
         let one = OpenFd {
             fd,
             cloexec: false,

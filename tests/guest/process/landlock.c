@@ -14,7 +14,8 @@
 #include <sys/un.h>
 #include <sys/wait.h>
 
-enum { OPEN = 6, MAKE_SOCKET = 1 << 9, TRUNCATE = 1 << 14, FIND_SOCKET = 1 << 16, TCP = 3, ABSTRACT = 1, SIGNALS = 2 };
+enum { OPEN = 6, MAKE_SOCKET = 1 << 9, TRUNCATE = 1 << 14, IOCTL = 1 << 15, FIND_SOCKET = 1 << 16 };
+enum { TCP = 3, ABSTRACT = 1, SIGNALS = 2 };
 
 static int wake[2];
 
@@ -51,6 +52,16 @@ static void denied(int call, const void *address, size_t bytes, int error)
 	close(s);
 }
 
+static bool pass(int s, int fd)
+{
+	struct cmsghdr control[2] = { { .cmsg_len = CMSG_LEN(sizeof(fd)), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS } };
+	struct iovec data = { &fd, 1 };
+	struct msghdr m = { .msg_iov = &data, .msg_iovlen = 1, .msg_control = control, .msg_controllen = CMSG_SPACE(sizeof(fd)) };
+
+	memcpy(&control[1], &fd, sizeof(fd));
+	return sendmsg(s, &m, 0) == 1;
+}
+
 /* Adds its second layer after the first move, so that its deputy lacks it. */
 static void kept(void)
 {
@@ -64,9 +75,12 @@ static void kept(void)
 	sprintf(again, "/proc/self/fd/%d", late);
 	sprintf(path.sun_path, "%s.socket", name);
 	step();
-	int reopened = open(again, O_RDWR);
+	int reopened = open(again, O_RDWR), loop = socket(AF_UNIX, SOCK_DGRAM, 0);
 
 	must(reopened >= 0 && ftruncate(reopened, 0) < 0 && errno == EACCES && close(reopened) == 0);
+	must(bind(loop, (void *)&abstract, sizeof(abstract)) == 0 && connect(loop, (void *)&abstract, sizeof(abstract)) == 0);
+	must(pass(loop, early));
+	must(!pass(loop, late) && errno == EOPNOTSUPP && close(loop) == 0);
 	confine(OPEN | MAKE_SOCKET | FIND_SOCKET, TCP, ABSTRACT | SIGNALS);
 	denied(SYS_connect, &abstract, sizeof(abstract), EPERM);
 	denied(SYS_connect, &path, sizeof(path), EACCES);
@@ -94,6 +108,13 @@ static void refused(const char *kind)
 
 	if (strcmp(kind, "threads") == 0)
 		same(pthread_create(&thread, NULL, waits, NULL), 0);
+	if (strcmp(kind, "queued") == 0) {
+		int pair[2], fd;
+
+		must(socketpair(AF_UNIX, SOCK_STREAM, 0, pair) == 0);
+		confine(IOCTL, 0, 0);
+		must((fd = open("/dev/null", O_RDWR)) >= 0 && pass(pair[0], fd) && close(fd) == 0);
+	}
 	confine(OPEN, 0, SIGNALS);
 	if (strcmp(kind, "socket") == 0)
 		must(socket(AF_UNIX, SOCK_STREAM, 0) >= 0);

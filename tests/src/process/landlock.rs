@@ -32,7 +32,7 @@ fn kept(cluster: &Cluster) -> Result<()> {
 }
 
 fn refused(cluster: &Cluster) -> Result<()> {
-    for kind in ["threads", "shared", "socket", "signals"] {
+    for kind in ["threads", "shared", "socket", "signals", "queued"] {
         let mut proc = Proc::start(cluster, &Start::guest(&format!("landlock {kind}")))?;
         proc.ready()?;
         let answer = try_migrate(cluster, N1, proc.pid(), N2)?;

@@ -92,6 +92,11 @@ impl Queues {
                 queued => queued?.files,
             };
             for file in files {
+                // An image has the Landlock rights only of files with a descriptor.
+                if file.is_restricted() {
+                    let why = b"a queued file that Landlock restricts";
+                    return Err(Refusal::named(Reason::Confined, 0, why).of_member(pid));
+                }
                 if stays {
                     if file.has_queued_files() || !can_be_received(file, pid)? {
                         return Err(refusal(pid, fd));

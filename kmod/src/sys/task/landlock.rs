@@ -162,6 +162,16 @@ impl Held {
         self.landlock(0).0
     }
 
+    /// Whether it lacks such a right that it could use.
+    pub fn is_restricted(&self) -> bool {
+        let usable = match self.format() {
+            c::S_IFREG if self.has_mode(c::FMODE_WRITE) => TRUNCATE,
+            c::S_IFCHR | c::S_IFBLK => IOCTL,
+            _ => return false,
+        };
+        self.denied_rights() & usable[0] != 0
+    }
+
     /// Takes such rights away.
     pub fn deny_rights(&self, denied: u64) {
         self.landlock(denied);

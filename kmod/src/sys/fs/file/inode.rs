@@ -71,7 +71,7 @@ impl Held {
     }
 
     /// Its `S_IF*`.
-    pub(super) fn format(&self) -> u32 {
+    pub(in crate::sys) fn format(&self) -> u32 {
         // SAFETY: The file keeps its inode.
         u32::from(unsafe { (*(*self.raw()).f_inode).i_mode }) & c::S_IFMT
     }
