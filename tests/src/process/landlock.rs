@@ -9,14 +9,16 @@ use crate::harness::members::SOON;
 use crate::harness::place::Doing;
 use crate::harness::proc::{End, Proc, Start};
 use crate::harness::ssictl::{must_refuse, try_migrate};
-use crate::harness::suite::Test;
+use crate::harness::suite::{Leg, Test};
 use crate::moves::hop;
 
 pub(super) fn tests() -> Vec<Test> {
     vec![
         Test::new("landlock-kept", kept).calm(),
         Test::new("landlock-refused", refused).calm(),
-        Test::new("landlock-xz", xz),
+        // xz does not remove a file whose inode number has changed.
+        Test::new("landlock-xz", |c| xz(c, "/tmp", "-T0 -k")),
+        Test::new("landlock-xz", |c| xz(c, crate::files::nfs::HOME, "")).on(Leg::Nfs),
     ]
 }
 
@@ -44,14 +46,20 @@ fn refused(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A pipeline with xz and its threads moves, is drained, and returns each time. Then it writes the hash of what it has unpacked.
-fn xz(cluster: &Cluster) -> Result<()> {
+/// xz in a pipeline, under tar and with a file moves, is drained, and returns each time. The last one is stopped so that it lasts.
+fn xz(cluster: &Cluster, directory: &str, options: &str) -> Result<()> {
     crate::drain::remove_leftovers(cluster, N1)?;
-    let start = r#"cd /; setsid setpriv --reuid user --regid "$(id -g user)" --init-groups sh -c '
-        sum=$({ seq 200000; sleep 987; seq 200001 210000; } | xz -0 -T2 | xz -d | md5sum)
-        echo "$sum" >/tmp/xz.sum' </dev/null >/dev/null 2>&1 &
-        until pgrep -fx 'sleep 987' >/dev/null; do sleep 0.2; done; echo $!"#;
-    let pid = cluster.sh(N1, start)?;
+    let user = r#"setpriv --reuid user --regid "$(id -g user)" --init-groups"#;
+    let start = format!(
+        "cd /; setsid {user} sh -c 'd={directory}/xz; mkdir $d; seq 100000 >$d/a
+        xz {options} $d/a & file=$!
+        until [ -e $d/a.xz ]; do :; done; kill -STOP $file
+        (echo etc/passwd; sleep 987; echo etc/group) | tar cJf $d/t.xz -T - & tar=$!
+        (seq 200000; sleep 987; seq 200001 210000) | xz -0 -T2 | xz -d | md5sum >$d/sum
+        kill -CONT $file; wait $file && wait $tar; echo $? >$d/status' </dev/null >/dev/null 2>&1 &
+        until [ $(pgrep -cfx 'sleep 987') = 2 ] && [ $(pgrep -cx xz) = 4 ]; do sleep 0.2; done; echo $!"
+    );
+    let pid = cluster.sh(N1, &start)?;
     for to in ["n2", "n1"] {
         cluster.sh(N1, &format!("ssictl migrate {pid} --to {to}"))?;
     }
@@ -59,7 +67,10 @@ fn xz(cluster: &Cluster) -> Result<()> {
         let said = cluster.sh(N2, &format!("ssictl {words} 2>&1"))?;
         ensure!(said.contains("sh (user 1000) moved to"), "{words}: {said}");
     }
-    let end = "pkill -fx 'sleep 987'; until [ -s /tmp/xz.sum ]; do sleep 0.2; done
-        seq 210000 | md5sum | cmp - /tmp/xz.sum && rm /tmp/xz.sum";
-    cluster.sh(N1, end).map(drop)
+    let end = format!(
+        "pkill -s {pid} -x sleep; {user} sh -exc 'cd {directory}/xz; until [ -s status ]; do sleep 0.2; done
+        grep -x 0 status; seq 210000 | md5sum | cmp - sum; tar xJOf t.xz etc/group | cmp - /etc/group
+        xz -dc a.xz >b; seq 100000 | cmp - b; cd ..; rm -r xz'"
+    );
+    cluster.sh(N1, &end).map(drop)
 }
