@@ -102,6 +102,8 @@ struct Noted {
 pub struct Captured {
     /// Whether there may be locks on them, which stay where the files are open.
     pub has_locks: bool,
+    /// Whether they go with a message, and not with a process.
+    is_passed: bool,
     /// Whether the process needs an owner for its locks on the regular files that it leaves here, and that owner.
     needs_owner: bool,
     owner: Option<Arc<Owner>>,
@@ -132,6 +134,7 @@ fn judge(
     own: Find<'_>,
     leaves: u32,
     takes_locks: bool,
+    is_passed: bool,
 ) -> Judged<(Facts, usize, &'static dyn Kind)> {
     let (mut f, n) = match d.file.look(task, path) {
         Ok(v) => v,
@@ -168,12 +171,14 @@ fn judge(
             Err(reason) => Err(FileRefusal::new(reason, d.fd, b"", name)),
         };
     }
+    // A move with a memfd that others use can be refused. A message that has one would only be lost.
+    let is_lent_memory = is_passed && name.starts_with(b"/memfd:");
     let look = Look {
         mode: f.mode,
         rdev: (f.rdev_major, f.rdev_minor),
         anonymous: f.anonymous != 0,
         watches: f.watches != 0,
-        internal: f.internal != 0 && !d.file.is_copy(),
+        internal: f.internal != 0 && !d.file.is_copy() && !is_lent_memory,
         unlinked: f.unlinked != 0,
         path_only: f.path_only != 0,
         plain_io: f.plain_io != 0,
@@ -234,11 +239,11 @@ fn staying_locks(pid: u32) -> u32 {
 /// # Errors
 /// The reason why a file cannot move.
 pub fn check(task: &TaskRef, target: &Target, own: Find<'_>) -> Judged<()> {
-    let leaves = staying_locks(task.tgid());
+    let (leaves, locks) = (staying_locks(task.tgid()), target.takes_locks());
     let fds = file::descriptors(Some(task), MAX_FDS)?;
     let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
     for d in &fds {
-        judge(Some(task), d, &mut path, own, leaves, target.takes_locks())?;
+        judge(Some(task), d, &mut path, own, leaves, locks, false)?;
     }
     judge_forwarded(&fds, target, own)
 }
@@ -252,7 +257,11 @@ pub fn capture(here: NodeId, target: &Target, own: Find<'_>, is_shared: bool) ->
     let is_guest = processes::get(file::tgid().into()).is_some_and(|p| p.home != here);
     let open = file::descriptors(None, MAX_FDS)?;
     judge_forwarded(&open, target, own)?;
-    Captured::of(open, here, target, own, is_guest && !is_shared)
+    let empty = Captured {
+        needs_owner: is_guest && !is_shared,
+        ..Captured::default()
+    };
+    empty.with(open, here, target, own)
 }
 
 /// Lets the node `to` use files that a process of this node passes to one of that node.
@@ -273,7 +282,11 @@ pub fn pass(files: KVVec<Held>, here: NodeId, to: NodeId) -> Judged<Captured> {
         };
         open.push(one, GFP_KERNEL)?;
     }
-    Captured::of(open, here, &Target::new(Some(to)), &|_| None, false)
+    let empty = Captured {
+        is_passed: true,
+        ..Captured::default()
+    };
+    empty.with(open, here, &Target::new(Some(to)), &|_| None)
 }
 
 /// Whether the process `pid`, once it has left, can receive this file from a socket that stays here.
@@ -289,25 +302,22 @@ pub fn can_be_received(file: Held, pid: u32) -> Result<bool> {
         cloexec: false,
         file,
     };
-    Ok(is_home && judge(None, &d, &mut path, &|_| None, BY_FILE | BY_PROCESS, false).is_ok())
+    let leaves = BY_FILE | BY_PROCESS;
+    Ok(is_home && judge(None, &d, &mut path, &|_| None, leaves, false, false).is_ok())
 }
 
 impl Captured {
-    fn of(
+    fn with(
+        mut self,
         open: KVVec<OpenFd>,
         here: NodeId,
         target: &Target,
         own: Find<'_>,
-        needs_owner: bool,
     ) -> Judged<Self> {
-        let mut c = Self {
-            needs_owner,
-            ..Self::default()
-        };
-        match c.collect(&open, here, target, own) {
-            Ok(()) => Ok(c),
+        match self.collect(&open, here, target, own) {
+            Ok(()) => Ok(self),
             Err(r) => {
-                c.release();
+                self.release();
                 Err(r)
             }
         }
@@ -322,7 +332,7 @@ impl Captured {
     ) -> Judged<()> {
         // Files can only be lent to a node.
         let to = target.node.ok_or(EINVAL)?;
-        let leaves = staying_locks(file::tgid());
+        let (leaves, locks) = (staying_locks(file::tgid()), target.takes_locks());
         let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
         // Duplicates of a descriptor refer to the same file.
         let mut known = RBTree::<usize, u16>::new();
@@ -337,7 +347,7 @@ impl Captured {
                         return Err(FileRefusal::new(Reason::TooLarge, d.fd, b"files", b""));
                     }
                     let (f, len, kind) =
-                        judge(None, d, &mut path, own, leaves, target.takes_locks())?;
+                        judge(None, d, &mut path, own, leaves, locks, self.is_passed)?;
                     self.has_locks |= f.locked != 0;
                     let proxy = proxy_of(&d.file).filter(|p| !p.is_lost());
                     if let Some(p) = proxy {

@@ -171,7 +171,7 @@ os.close(master)",
     "assert fcntl.ioctl(slave, 0x5456, bytes(36)) == locked",
 ];
 
-/// A memfd cannot be sent to the home. The call says so, and sends nothing.
+/// A memfd passes through a socket at home. An eventfd cannot: the call says so, and sends nothing.
 const MEMFD: [&str; 2] = [
     "import errno, socket",
     "listener = socket.socket(socket.AF_UNIX)
@@ -180,7 +180,12 @@ listener.listen()
 a = socket.socket(socket.AF_UNIX)
 a.connect(listener.getsockname())
 b = listener.accept()[0]
-try: assert not socket.send_fds(a, [b'x'], [os.memfd_create('sent')])
+sent = os.memfd_create('sent')
+socket.send_fds(a, [b'x'], [sent])
+got, = socket.recv_fds(b, 1, 1)[1]
+os.write(got, b'text')
+assert os.pread(sent, 9, 0) == b'text' and os.lseek(sent, 0, os.SEEK_CUR) == 4
+try: assert not socket.send_fds(a, [b'x'], [os.eventfd(0)])
 except OSError as e: assert e.errno == errno.EOPNOTSUPP
 a.send(b'y')
 assert b.recv(9) == b'y'",
