@@ -249,7 +249,7 @@ impl Drainer {
             let mut lost = local_files::lost_directories(&directories, pid);
             // Those of a person are found with their files, while the program stands still.
             if proc::file_user(pid).is_some_and(|user| !is_person(user.uid)) {
-                lost.extend(inodes::losses(&family));
+                lost.extend(inodes::losses(&family, false));
             }
             (lost, OneNode::of(&family), named(family))
         };

@@ -36,7 +36,7 @@ impl Notes {
                 losses: if for_good {
                     BTreeSet::new()
                 } else {
-                    inodes::losses(&pids)
+                    inodes::losses(&pids, false)
                 },
             }
         };

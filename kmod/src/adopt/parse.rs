@@ -190,7 +190,7 @@ impl<'a> Parsed<'a> {
                 Kind::Device if p.devices.len() >= MAX_MOUNTS => return Err(EBADMSG),
                 Kind::Device => p.devices.push(fixed(body).map_err(bad)?, GFP_KERNEL)?,
                 // These are read when the threads exist.
-                Kind::Policy => {}
+                Kind::Policy | Kind::Inode => {}
                 Kind::Files => p.files = body,
                 Kind::Page => {
                     let (a, data) = fixed::<u64>(body).map_err(bad)?;

@@ -200,7 +200,7 @@ fn restore_process(site: &Site<'_>, native: Native) -> Result {
                             .inspect_err(|_| progress.blame(p.cwd))?,
                     }
                 }
-                crate::process::devices::keep(&p.devices)
+                crate::process::devices::keep(&p.devices, img.bytes())
             })?;
             let is_inside = p.namespaces.is_some_and(|n| n.has_program_inside != 0);
             with_root(root.as_ref().filter(|_| is_inside), || {

@@ -2,14 +2,16 @@
 
 //! The device numbers that stat(2) shows for NFS. Each machine numbers its mounts as they come, but programs such as `tail -F`
 //! and `find` know a file by its device and inode. So a program that has moved, and its forks, keep the old numbers until
-//! they call exec.
+//! they call exec. The same holds for the file systems and [inodes](super::inodes) of temporary files that were copied.
 
+use super::inodes::{self, Permutation};
 use crate::base::bytes::joined;
 use crate::link;
 use crate::proto::file::{flag, MAX_FDS};
 use crate::proto::id::NodeId;
 use crate::sys::fs::file::{self, Held};
 use crate::sys::fs::nfs;
+use crate::sys::fs::stat::{self, Numbers};
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
 use crate::sys::task::{self, TaskRef};
@@ -19,13 +21,20 @@ use kernel::sync::Arc;
 pub const MAX_MOUNTS: usize = 256;
 
 table! {
-    /// The mounts of each process that sees other numbers. Threads have entries, too, which nobody reads.
-    by_pid: KVec<Mount>
+    /// Each process that sees other numbers. Threads have entries, too, which nobody reads.
+    by_pid: Kept
+}
+
+/// The numbers that a process keeps.
+pub struct Kept {
+    mounts: KVec<Mount>,
+    /// Applies after the mounts. With it, the numbers of all file systems are replaced at the end of stat(2).
+    files: Option<Permutation>,
 }
 
 /// A mount that a process uses.
 pub struct Mount {
-    /// Where it is mounted.
+    /// Where it is mounted. Empty for that of a copied file.
     pub path: KVec<u8>,
     /// The number that the process sees.
     pub shown: u32,
@@ -49,7 +58,10 @@ impl Table {
 
 impl nfs::Devices for Table {
     fn shown(here: u32) -> u32 {
-        shown(task::tgid(), here)
+        let early = |k: &Kept| k.files.is_none().then(|| shown_among(&k.mounts, here));
+        by_pid::peek(task::tgid().into(), early)
+            .flatten()
+            .unwrap_or(here)
     }
 
     fn is_away() -> bool {
@@ -58,9 +70,19 @@ impl nfs::Devices for Table {
     }
 }
 
+impl stat::Inodes for Table {
+    fn seen(here: Numbers) -> Numbers {
+        match Permutation::exists() {
+            true => seen(task::tgid(), here),
+            false => here,
+        }
+    }
+}
+
 impl Drop for Table {
     fn drop(&mut self) {
         drop(self.0.take());
+        stat::unwatch();
         by_pid::all().for_each(|(pid, _)| drop(by_pid::remove(pid)));
     }
 }
@@ -77,7 +99,19 @@ fn shown_among(mounts: &[Mount], here: u32) -> u32 {
 
 /// The number that a process sees for a file system of this node. Does not sleep.
 pub fn shown(pid: u32, here: u32) -> u32 {
-    by_pid::peek(pid.into(), |mounts| shown_among(mounts, here)).unwrap_or(here)
+    by_pid::peek(pid.into(), |k| shown_among(&k.mounts, here)).unwrap_or(here)
+}
+
+/// The numbers that a process sees in place of those that a file system of this node reports. Does not sleep.
+pub fn seen(pid: u32, here: Numbers) -> Numbers {
+    let late = |k: &Kept| {
+        Some(
+            k.files
+                .as_ref()?
+                .apply((shown_among(&k.mounts, here.0), here.1)),
+        )
+    };
+    by_pid::peek(pid.into(), late).flatten().unwrap_or(here)
 }
 
 /// The major and minor number that the caller sees for a file, if that is on NFS.
@@ -116,17 +150,18 @@ pub fn mounts_of(pid: u32) -> Result<KVec<Mount>> {
         }
     }
     if let Some(brought) = by_pid::get(pid.into()) {
-        brought.iter().try_for_each(|m| add(m.here, &m.path))?;
+        let mut of_nfs = brought.mounts.iter().filter(|m| !m.path.is_empty());
+        of_nfs.try_for_each(|m| add(m.here, &m.path))?;
     }
     Ok(mounts)
 }
 
-/// From now on, the caller's process sees these numbers for what is mounted at these paths.
+/// From now on, the caller's process sees these numbers for what is mounted at these paths, and those in its image for copied files.
 ///
 /// # Errors
-/// `ENOMEM`; the errors of the probe.
+/// `EBADMSG`, `ENOMEM`; the errors of the probes.
 #[inline(never)]
-pub fn keep(numbers: &[(u32, &[u8])]) -> Result {
+pub fn keep(numbers: &[(u32, &[u8])], image: &[u8]) -> Result {
     let mut mounts = KVec::new();
     for &(shown, path) in numbers {
         let top = Held::open(path, flag::PATH | flag::DIRECTORY).ok();
@@ -136,17 +171,40 @@ pub fn keep(numbers: &[(u32, &[u8])]) -> Result {
             mounts.push(Mount { path, shown, here }, GFP_KERNEL)?;
         }
     }
-    if mounts.iter().all(|m| m.shown == m.here) {
+    let copies = inodes::find(image)?;
+    for &((here, _), (shown, _)) in copies.iter() {
+        // One node may have two file systems where the other has one.
+        if mounts.len() < MAX_MOUNTS && !mounts.iter().any(|m| m.here == here || m.shown == shown) {
+            let path = KVec::new();
+            mounts.push(Mount { path, shown, here }, GFP_KERNEL)?;
+        }
+    }
+    let files = if copies.iter().any(|(here, shown)| here != shown) {
+        stat::watch::<Table>()?;
+        let wanted = copies
+            .iter()
+            .map(|&((dev, ino), to)| ((shown_among(&mounts, dev), ino), to));
+        Some(Permutation::new(wanted)?)
+    } else if mounts.iter().any(|m| m.shown != m.here) {
+        nfs::watch_stat::<Table>()?;
+        None
+    } else {
         forget(task::tgid());
         return Ok(());
-    }
-    nfs::watch_stat::<Table>()?;
-    by_pid::replace(task::tgid().into(), Arc::new(mounts, GFP_KERNEL)?)
+    };
+    by_pid::replace(
+        task::tgid().into(),
+        Arc::new(Kept { mounts, files }, GFP_KERNEL)?,
+    )
+}
+
+fn is_watched() -> bool {
+    nfs::is_stat_watched() || stat::is_watched()
 }
 
 /// The caller has created a task. Does not sleep.
 pub(super) fn inherit(child: u32) {
-    if !nfs::is_stat_watched() {
+    if !is_watched() {
         return;
     }
     forget(child);
@@ -158,12 +216,12 @@ pub(super) fn inherit(child: u32) {
 
 /// Whether a task has an entry. Does not sleep.
 pub(super) fn has(tid: u32) -> bool {
-    nfs::is_stat_watched() && by_pid::peek(tid.into(), |_| ()).is_some()
+    is_watched() && by_pid::peek(tid.into(), |_| ()).is_some()
 }
 
 /// A task has ended, or runs another program. Does not sleep.
 pub(super) fn forget(tid: u32) {
-    if nfs::is_stat_watched() {
+    if is_watched() {
         drop(by_pid::remove(tid.into()));
     }
 }

@@ -13,6 +13,7 @@ mod end;
 pub mod fates;
 mod files;
 pub mod groups;
+pub mod inodes;
 mod list;
 pub mod lost;
 mod memory;

@@ -127,6 +127,40 @@ def watched():
         assert os.read(inotify, 99)[0] == watch
 
 
+def database():
+    """SQLite does not write to a file whose inode number has changed."""
+    import sqlite3
+
+    name = tempfile.mkdtemp() + "/base"
+    base = sqlite3.connect(name, isolation_level=None)
+    base.execute("create table t (n)")
+    first = os.stat(name)
+    for n in range(1, 99):
+        yield
+        base.execute("insert into t values (1)")
+        assert base.execute("select sum(n) from t").fetchone() == (n,)
+        assert os.path.samestat(first, os.stat(name))
+
+
+def walked():
+    """`find` waits at the end of a branch during each move, deeper than it keeps directories open."""
+    from subprocess import PIPE, Popen
+
+    top = Path(tempfile.mkdtemp())
+    for branch in "ab":
+        (top / branch / "1/2/3/4/5/6/7/end").mkdir(parents=True)
+    words = ["find", top, "-xdev", "-name", "end", "-exec", "sh", "-c", "echo; read x", ";"]
+    find = Popen(words, stdin=PIPE, stdout=PIPE, bufsize=0)
+    for _ in "ab":
+        assert find.stdout.read(1) == b"\n"
+        yield
+        numbers = [(s.st_dev, s.st_ino) for s in map(os.stat, top.rglob("*"))]
+        assert len(set(numbers)) == 18, numbers
+        find.stdin.write(b"\n")
+    assert find.wait() == 0
+    yield
+
+
 def listening():
     name = tempfile.mkdtemp(dir=tempfile.mkdtemp()) + "/socket"
     server = socket.create_server(name, family=socket.AF_UNIX)

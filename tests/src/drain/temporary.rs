@@ -32,23 +32,18 @@ pub(super) fn locked_directory(cluster: &Cluster) -> Result<()> {
     clear(cluster)
 }
 
-/// A walk through copied directories is a loss. A directory that is only held open, as by Vim, is none.
+/// SQLite and `find` know copied files by their old numbers. A walk through other local directories is a loss.
 pub(super) fn walk(cluster: &Cluster) -> Result<()> {
-    clear(cluster)?;
-    as_user(cluster, N1, "mkdir -p /tmp/held /tmp/tree/a/b")?;
-    job(cluster, "held = os.scandir('/tmp/held')", "")?;
-    must_say(cluster, "drain n1 --dry-run --strict", 0, &[])?;
-    let find = spawn("find /tmp/tree -name b -exec sleep 7013 ';'");
-    let wait = "; until pgrep -xf 'sleep 7013' >/dev/null; do sleep 0.2; done";
-    let pid = as_user(cluster, N1, &(find + wait))?;
-    let loss = "the walk of find through /tmp/tree";
-    must_say(cluster, "drain n1 --dry-run", 0, &[loss])?;
-    let last = must_say(cluster, "drain n1", 0, &[])?;
-    ensure!(last.contains(&format!("{pid} find loses {loss}")), "{last}");
-    let end = "while pkill -xf 'sleep 7013'; do sleep 0.2; done";
-    cluster.on_all(&[N2, N3], |on| cluster.sh(on, end))?;
-    end_jobs(cluster)?;
-    clear(cluster)
+    there_and_back(cluster, &["database walked"])?;
+    let code = "os.open('/usr', os.O_DIRECTORY | os.O_NOFOLLOW | os.O_NONBLOCK)";
+    job(cluster, code, "")?;
+    must_say(
+        cluster,
+        "drain n1 --dry-run",
+        0,
+        &["the walk of job through /usr"],
+    )?;
+    end_jobs(cluster)
 }
 
 pub(super) fn sockets(cluster: &Cluster) -> Result<()> {

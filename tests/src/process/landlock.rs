@@ -17,7 +17,7 @@ pub(super) fn tests() -> Vec<Test> {
         Test::new("landlock-kept", kept).calm(),
         Test::new("landlock-refused", refused).calm(),
         // xz does not remove a file whose inode number has changed.
-        Test::new("landlock-xz", |c| xz(c, "/tmp", "-T0 -k")),
+        Test::new("landlock-xz", |c| xz(c, "/tmp", "-T0")),
         Test::new("landlock-xz", |c| xz(c, crate::files::nfs::HOME, "")).on(Leg::Nfs),
     ]
 }

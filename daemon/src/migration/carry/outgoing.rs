@@ -256,7 +256,9 @@ impl Luggage {
                 "it has too many local files open",
             ));
         }
-        let losses = inodes::losses(pids).into_iter().chain(sender.losses());
+        let losses = inodes::losses(pids, true)
+            .into_iter()
+            .chain(sender.losses());
         *locked(&self.outcome) = Outcome {
             may_be_improved: !declined.is_empty(),
             losses: losses.take(MAX_NAMED).chain(declined).collect(),

@@ -26,7 +26,6 @@ use crate::transport::messages::carry::{Carry, Chunk, Holding, Offer, Receipt};
 const MAX_IN_STEP: usize = 512;
 /// Most processor time for that work of the first pass which the pause repeats. It leaves a quarter of the pause for the rest.
 const LIST_IN: Duration = Duration::from_secs(15);
-const SQLITE_HEADER: &[u8; 16] = b"SQLite format 3\0";
 
 /// Has the target take a step. Returns a receipt for each offer and chunk.
 pub(super) type Ask<'a> = &'a mut dyn FnMut(Carry) -> Result<Vec<Receipt>, Failure>;
@@ -50,8 +49,6 @@ pub(super) struct Sender {
     deleted: Vec<Offer>,
     /// For each path, the version that was offered last, and the answer.
     answers: HashMap<PathBuf, (u64, Receipt)>,
-    /// The databases of SQLite that the program has open for writing.
-    databases: Vec<PathBuf>,
 }
 
 impl Sender {
@@ -64,7 +61,6 @@ impl Sender {
             files: BTreeMap::new(),
             deleted: Vec::new(),
             answers: HashMap::new(),
-            databases: Vec::new(),
         }
     }
 
@@ -101,7 +97,6 @@ impl Sender {
         let came = BTreeSet::from_iter(came.map(|h| (h.device, h.ino)));
         let mut needed = BTreeSet::new();
         self.files.clear();
-        self.databases.clear();
         for (path, (id, stat)) in std::mem::take(&mut self.scan.files).into_iter().rev() {
             self.must_have_time(store)?;
             let is_used = own.uses(&path, id);
@@ -121,16 +116,7 @@ impl Sender {
                 continue;
             }
             let described = places.find(&path).and_then(|found| {
-                let (id, mut header) = ((id.0, id.1, found.stat.ino()), [0; 16]);
-                if own.written.contains(&path)
-                    && found
-                        .open(false)
-                        .and_then(|f| f.read_exact_at(&mut header, 0))
-                        .is_ok()
-                {
-                    self.databases
-                        .extend((header == *SQLITE_HEADER).then(|| path.clone()));
-                }
+                let id = (id.0, id.1, found.stat.ino());
                 let (offer, sums) = store.versions.describe(&path, &found, id)?;
                 Ok(Listed {
                     offer: Offer { is_used, ..offer },
@@ -386,7 +372,7 @@ impl Sender {
         })
     }
 
-    /// What it loses at any target. SQLite does not write to a database whose inode number has changed.
+    /// What it loses at any target.
     pub(super) fn losses(&self) -> impl Iterator<Item = String> {
         let stays = self
             .scan
@@ -399,13 +385,7 @@ impl Sender {
             .filter(|path| self.holding(path) == Holding::Wanted);
         let torn =
             torn.map(|path| format!("{} (another process keeps changing it)", path.display()));
-        let databases = self.databases.iter().map(|path| {
-            format!(
-                "write access to the SQLite database {} until it opens it again",
-                path.display()
-            )
-        });
-        stays.chain(torn).chain(databases)
+        stays.chain(torn)
     }
 
     /// The program has moved. Only a file that `is_safe_at_home`, on the disk, may be removed here.

@@ -6,12 +6,15 @@ use super::super::flags::VM_MAYSHARE;
 use super::{OwnFiles, Together};
 use crate::files::own::watcher_state;
 use crate::image::{OwnKind, PathState};
-use crate::proto::file::MAX_PATH_BYTES;
+use crate::linux::{S_IFDIR, S_IFMT};
+use crate::process::{devices, inodes};
+use crate::proto::file::{MAX_FDS, MAX_PATH_BYTES};
 use crate::proto::local_files::{is_local, CarriedFile};
-use crate::sys::fs::file::Held;
+use crate::sys::fs::file::{descriptors, Held};
 use crate::sys::fs::own::Own;
 use crate::sys::mm::{Memory, Vma};
 use crate::sys::prelude::*;
+use crate::sys::task::TaskRef;
 use zerocopy::{FromBytes, IntoBytes};
 
 fn copy_among(all: &[CarriedFile], device: (u32, u32), ino: u64) -> Option<u64> {
@@ -97,6 +100,50 @@ impl OwnFiles {
             (look.kind, look.bytes, look.writers) = (OwnKind::Path as u32, 0, file.writers());
         }
         look
+    }
+
+    /// Writes the numbers that a process sees for the copied files and directories that it uses, and for those above them.
+    #[inline(never)]
+    pub(in crate::capture) fn write_inodes(
+        &self,
+        pid: u32,
+        record: &mut impl FnMut(&[&[u8]]) -> Result,
+    ) -> Result {
+        let t = TaskRef::first_of(pid).ok_or(ESRCH)?;
+        let (cwd, open) = (t.working_directory()?, descriptors(Some(&t), MAX_FDS)?);
+        let (mut buffer, mut done) = (KVec::<u8>::of_zeros(MAX_PATH_BYTES + 1)?, KVec::new());
+        for file in Iterator::chain([&cwd].into_iter(), open.iter().map(|d| &d.file)) {
+            let Ok((facts, n)) = file.look(None, &mut buffer) else {
+                continue;
+            };
+            let mut path = buffer.get(..n).ok_or(EINVAL)?;
+            let is_copy =
+                |o: &super::Open| o.copy.is_some() && o.file.identity() == file.identity();
+            if !is_local(path)
+                || facts.internal != 0
+                || facts.unlinked != 0
+                || file.is_on_nfs()
+                || file.is_in_private_tmpfs()
+                || !(facts.mode & S_IFMT == S_IFDIR || self.open.iter().any(is_copy))
+            {
+                continue;
+            }
+            for levels in 0..n {
+                let here = file.numbers_above(levels).ok().flatten();
+                let Some(here) = here.filter(|here| !done.contains(here)) else {
+                    break;
+                };
+                if done.len() >= inodes::MAX_FILES {
+                    return Err(E2BIG);
+                }
+                done.push(here, GFP_KERNEL)?;
+                let (dev, ino) = devices::seen(pid, here);
+                record(&[[u64::from(dev), ino].as_bytes(), path])?;
+                let slash = path.iter().rposition(|b| *b == b'/').unwrap_or(0);
+                path = path.get(..slash.max(1)).ok_or(EINVAL)?;
+            }
+        }
+        Ok(())
     }
 
     /// Puts the inode numbers of the copies into the states of the open files.

@@ -22,4 +22,5 @@ pub mod ring;
 pub mod sandbox;
 pub mod segment;
 pub mod shared_name;
+pub mod stat;
 pub mod terminal;

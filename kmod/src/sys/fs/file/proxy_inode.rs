@@ -80,6 +80,7 @@ unsafe extern "C" fn getattr(
             c::generic_fillattr(idmap, mask, inode, stat);
             return 0;
         };
+        (*stat).change_cookie = crate::sys::fs::stat::FORWARDED;
         status(proxy.getattr().map(|a| fill_stat(&mut *stat, &a)))
     }
 }

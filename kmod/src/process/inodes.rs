@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The numbers that a process sees for the copies of its temporary files.
+
+use crate::image::{fixed, Kind, Records};
+use crate::proto::file::flag;
+use crate::sys::fs::file::Held;
+use crate::sys::fs::stat::Numbers;
+use crate::sys::prelude::*;
+use core::sync::atomic::{AtomicUsize, Ordering};
+
+/// Maximum number of files and directories whose numbers one process keeps.
+pub const MAX_FILES: usize = 4096;
+
+static IN_USE: AtomicUsize = AtomicUsize::new(0);
+
+/// For each [`Kind::Inode`] of an image whose path the caller finds: its numbers here, and those to be shown.
+#[inline(never)]
+pub(super) fn find(image: &[u8]) -> Result<KVec<(Numbers, Numbers)>> {
+    let (mut records, mut room, mut found) = (Records::new(image), 0..MAX_FILES, KVec::new());
+    while let Some((kind, body)) = records.next_record().map_err(|_| EBADMSG)? {
+        if kind != Kind::Inode {
+            continue;
+        }
+        room.next().ok_or(EBADMSG)?;
+        let ([dev, ino], path) = fixed::<[u64; 2]>(body).map_err(|_| EBADMSG)?;
+        let dev = u32::try_from(dev).map_err(|_| EBADMSG)?;
+        let file = Held::open(path, flag::PATH | flag::NOFOLLOW);
+        if let Ok(Some(here)) = file.and_then(|file| file.numbers_above(0)) {
+            found.push((here, (dev, ino)), GFP_KERNEL)?;
+        }
+    }
+    Ok(found)
+}
+
+/// Sorted pairs of numbers and what is shown for them. It is made of swaps, so no two files ever look alike.
+pub(super) struct Permutation(KVec<(Numbers, Numbers)>);
+
+impl Permutation {
+    #[inline(never)]
+    pub(super) fn new(wanted: impl Iterator<Item = (Numbers, Numbers)>) -> Result<Self> {
+        let mut pairs = KVec::<(Numbers, Numbers)>::new();
+        for (from, to) in wanted {
+            for n in [from, to] {
+                if !pairs.iter().any(|p| p.0 == n) {
+                    pairs.push((n, n), GFP_KERNEL)?;
+                }
+            }
+            let freed = pairs.iter().find(|p| p.0 == from).map_or(from, |p| p.1);
+            for p in pairs.iter_mut().filter(|p| p.0 == from || p.1 == to) {
+                p.1 = if p.0 == from { to } else { freed };
+            }
+        }
+        // Each goes to its place among the earlier ones. The sort of `core` takes too much of the stack.
+        for mut at in 1..pairs.len() {
+            while at > 0 && pairs.get(at) < pairs.get(at - 1) {
+                pairs.swap(at, at - 1);
+                at -= 1;
+            }
+        }
+        IN_USE.fetch_add(1, Ordering::Relaxed);
+        Ok(Self(pairs))
+    }
+
+    /// Whether any process has one. Otherwise stat(2) takes no lock.
+    pub(super) fn exists() -> bool {
+        IN_USE.load(Ordering::Relaxed) != 0
+    }
+
+    pub(super) fn apply(&self, from: Numbers) -> Numbers {
+        let at = self.0.binary_search_by_key(&from, |p| p.0).ok();
+        at.and_then(|at| self.0.get(at)).map_or(from, |p| p.1)
+    }
+}
+
+impl Drop for Permutation {
+    fn drop(&mut self) {
+        IN_USE.fetch_sub(1, Ordering::Relaxed);
+    }
+}
