@@ -38,6 +38,7 @@ const PROGRAMS: &[&str] = &[
     "faulty-write",
     "faulty-write-tmpfs",
     "landlock",
+    "mapped-hole",
     "member-groups",
     "owner",
     "root-group",

@@ -165,7 +165,7 @@ impl Proxy {
 }
 
 impl Forwarded for Proxy {
-    fn read(&self, file: &Held, pos: i64, to: &mut Iter<'_>) -> Result<usize> {
+    fn read(&self, file: &Held, pos: i64, how: u16, to: &mut Iter<'_>) -> Result<usize> {
         super::jobs::check_read(self)?;
         let mut total = 0usize;
         loop {
@@ -179,6 +179,7 @@ impl Forwarded for Proxy {
             }
             let offset = at(pos, total)?;
             let fill = |o: &mut Op| {
+                o.how.set(o.how.get() | how);
                 o.len = U32::new(want as u32);
                 o.offset = I64::new(offset);
             };

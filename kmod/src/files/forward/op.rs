@@ -396,6 +396,9 @@ impl Operation {
                 let to = frame.get_mut(REPLY_BYTES..).ok_or(EINVAL)?;
                 let scratch = puppet.map(|p| p.scratch());
                 let n = self.kind.read(f, to, offset, scratch)?;
+                if let Some(memory) = f.tmpfs().filter(|_| how & Op::MAPS != 0 && n > 0) {
+                    memory.page(u64::try_from(offset).map_err(|_| EINVAL)?)?;
+                }
                 frame.truncate(REPLY_BYTES + n);
                 Ok(Outcome {
                     result: n as i64,

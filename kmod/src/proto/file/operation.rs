@@ -192,6 +192,8 @@ impl Op {
     pub const SAME_MODE: u16 = 128;
     /// In [`Op::how`]: write at the position despite `O_APPEND`. Version 6 ignores it.
     pub const NO_APPEND: u16 = 256;
+    /// In [`Op::how`]: the read is for a page fault, which fills a hole in a tmpfs. Version 6 ignores it.
+    pub const MAPS: u16 = 512;
     /// In [`Op::arg`] of a call on a socket: it depends on the process that calls it.
     pub const PERSONAL: u64 = 1;
 

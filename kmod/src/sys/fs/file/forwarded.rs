@@ -35,8 +35,8 @@ pub(in crate::sys) unsafe fn show_node(m: *mut c::seq_file, proxy: &dyn Forwarde
 ///
 /// A negative position means the file's own position.
 pub trait Forwarded: core::any::Any + Send + Sync {
-    /// read(2).
-    fn read(&self, file: &Held, pos: i64, to: &mut Iter<'_>) -> Result<usize>;
+    /// read(2), with flags like those of a write.
+    fn read(&self, file: &Held, pos: i64, how: u16, to: &mut Iter<'_>) -> Result<usize>;
     /// write(2), with the flags of [`crate::proto::file::Op::how`].
     fn write(&self, file: &Held, pos: i64, how: u16, from: &mut Iter<'_>) -> Result<usize>;
     /// Which of `events` are ready. With `notify`, tasks that wait at [`Self::poll_head`] are woken when one becomes

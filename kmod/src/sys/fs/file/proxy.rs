@@ -253,7 +253,7 @@ fn advancing(file: &Held, k: &mut c::kiocb, transfer: impl FnOnce(i64) -> Result
 unsafe extern "C" fn read(k: *mut c::kiocb, to: *mut c::iov_iter) -> isize {
     // SAFETY: The kernel passes a request for a proxy, with its iterator.
     let ((proxy, file), k, mut to) = unsafe { (parts((*k).ki_filp), &mut *k, Iter::from_raw(to)) };
-    advancing(&file, k, |pos| proxy.read(&file, pos, &mut to))
+    advancing(&file, k, |pos| proxy.read(&file, pos, 0, &mut to))
 }
 
 /// # Safety

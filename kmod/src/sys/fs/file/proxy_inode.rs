@@ -8,7 +8,7 @@
 
 use super::inode::{fill_stat, Change, Inode, MAY_READ, MAY_WRITE};
 use super::{count, status, Forwarded, Held, Iter, Table};
-use crate::proto::file::Property;
+use crate::proto::file::{Op, Property};
 use crate::sys::c;
 use crate::sys::fs::pseudo;
 use crate::sys::prelude::*;
@@ -240,7 +240,7 @@ unsafe extern "C" fn read_folio(f: *mut c::file, folio: *mut c::folio) -> c_int 
                 c::bvec_set_folio(&mut page, folio, size - done, done);
                 c::iov_iter_bvec(&mut to, c::ITER_DEST, &page, 1, size - done);
                 let pos = c::folio_pos(folio).wrapping_add(done as i64);
-                match proxy.read(&file, pos, &mut Iter::from_raw(&mut to))? {
+                match proxy.read(&file, pos, Op::MAPS, &mut Iter::from_raw(&mut to))? {
                     0 => break,
                     n => done += n,
                 }
