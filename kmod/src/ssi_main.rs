@@ -72,6 +72,7 @@ struct Ssi {
     _files: files::Service,
     _pool: sys::sync::work::Pool,
     _devices: process::devices::Table,
+    _openers: sys::task::opener::Openers,
     _sockets: sys::net::proxy::Protocol,
     // Work items of the pool use the view, so the pool is dropped first.
     _view: view::Service,
@@ -130,6 +131,7 @@ impl kernel::Module for Ssi {
         })?;
         let _sockets = sys::net::proxy::Protocol::new()?;
         let _devices = process::devices::Table::new()?;
+        let _openers = sys::task::opener::Openers::start();
         let _returned = process::returned::Records::new();
         let _exits = sys::probe::exits::ExitWatch::new::<dispatch::Ends>()?;
         let _deadlines = sys::task::watch_deadlines()?;
@@ -151,6 +153,7 @@ impl kernel::Module for Ssi {
             _files,
             _pool,
             _devices,
+            _openers,
             _sockets,
             _device,
             _passes: sys::probe::seccomp::Passes,

@@ -10,6 +10,7 @@ use crate::sys::fs::file::Held;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task::landlock::{join, layers, Layer};
+use crate::sys::task::opener::Openers;
 use crate::sys::task::TaskRef;
 use kernel::sync::Arc;
 use zerocopy::IntoBytes;
@@ -58,13 +59,13 @@ pub(super) fn restore(image: &[u8], threads: &[Arc<Puppet>]) -> Result {
             let first = TaskRef::find(leader.tid).ok_or(ESRCH)?;
             q.ask(move || join(Some(&first)))?;
         }
+        Openers::prune();
         for file in files.chunks(size_of::<[u64; 2]>()) {
             let ([fd, denied], _) = fixed::<[u64; 2]>(file).map_err(bad)?;
             leader.ask(move || {
                 Held::of_caller(u32::try_from(fd)?)
                     .ok_or(EPERM)?
-                    .deny_rights(denied);
-                Ok(())
+                    .deny_rights(denied)
             })?;
         }
     }

@@ -60,7 +60,8 @@ fn xz(cluster: &Cluster, directory: &str, options: &str) -> Result<()> {
         until [ $(pgrep -cfx 'sleep 987') = 2 ] && [ $(pgrep -cx xz) = 4 ]; do sleep 0.2; done; echo $!"
     );
     let pid = cluster.sh(N1, &start)?;
-    for to in ["n2", "n1"] {
+    // xz has the directory of its file open, and only a drain takes a local one along.
+    for to in ["n2", "n1"].iter().filter(|_| directory != "/tmp") {
         cluster.sh(N1, &format!("ssictl migrate {pid} --to {to}"))?;
     }
     for words in ["drain n1", "node uncordon n1 --bring-back"] {
@@ -69,7 +70,7 @@ fn xz(cluster: &Cluster, directory: &str, options: &str) -> Result<()> {
     }
     let end = format!(
         "pkill -s {pid} -x sleep; {user} sh -exc 'cd {directory}/xz; until [ -s status ]; do sleep 0.2; done
-        grep -x 0 status; seq 210000 | md5sum | cmp - sum; tar xJOf t.xz etc/group | cmp - /etc/group
+        grep -x 0 status; test ! -e a; seq 210000 | md5sum | cmp - sum; tar xJOf t.xz etc/group | cmp - /etc/group
         xz -dc a.xz >b; seq 100000 | cmp - b; cd ..; rm -r xz'"
     );
     cluster.sh(N1, &end).map(drop)

@@ -3,7 +3,7 @@
 //! Landlock domains, and the rights that they have left to open files.
 
 use super::identity::own;
-use super::TaskRef;
+use super::{opener, TaskRef};
 use crate::sys::c;
 use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
@@ -104,25 +104,36 @@ pub fn restricts(what: Layer) -> bool {
 /// `EBUSY` while it acts with other credentials than its own; `ENOMEM`.
 pub fn join(task: Option<&TaskRef>) -> Result {
     let from = task.map_or(&raw mut c::init_task, TaskRef::as_ptr);
-    // SAFETY: The task is referenced. Both credentials are copies that only we have, and the references to their domains change
-    // places with the pointers.
+    // SAFETY: The task is referenced. Both credentials are copies that only we have.
     unsafe {
         if own() != (*super::current()).real_cred {
             return Err(EBUSY);
         }
-        let other = c::prepare_kernel_cred(from);
-        if other.is_null() {
+        c::commit_creds(with_domain(
+            c::prepare_creds(),
+            c::prepare_kernel_cred(from),
+        )?);
+    }
+    Ok(())
+}
+
+/// Returns `new` with the domain of `other`.
+///
+/// # Safety
+/// Each is null, or a copy whose only reference the caller hands over.
+unsafe fn with_domain(new: *mut c::cred, other: *mut c::cred) -> Result<*mut c::cred> {
+    // SAFETY: The references to the domains change places with the pointers. put_cred() ignores null.
+    unsafe {
+        if new.is_null() || other.is_null() {
+            c::put_cred(new);
+            c::put_cred(other);
             return Err(ENOMEM);
         }
-        let new = c::prepare_creds();
-        if !new.is_null() {
-            let (a, b) = ((*new).security.cast::<u8>(), (*other).security.cast::<u8>());
-            core::ptr::swap_nonoverlapping(a, b, bytes());
-            c::commit_creds(new);
-        }
+        let (a, b) = ((*new).security.cast::<u8>(), (*other).security.cast::<u8>());
+        core::ptr::swap_nonoverlapping(a, b, bytes());
         c::put_cred(other);
-        (!new.is_null()).then_some(()).ok_or(ENOMEM)
     }
+    Ok(new)
 }
 
 impl TaskRef {
@@ -172,9 +183,21 @@ impl Held {
         self.denied_rights() & usable[0] != 0
     }
 
-    /// Takes such rights away.
-    pub fn deny_rights(&self, denied: u64) {
+    /// Takes such rights away. Landlock reports a denial in the name of the opener's domain, so a file without one gets the caller's.
+    ///
+    /// # Errors
+    /// `EPERM` when the caller has none either; `ENOMEM`.
+    pub fn deny_rights(&self, denied: u64) -> Result {
+        if !self.is_from_domain() {
+            // SAFETY: Only the caller replaces its credentials. Both arguments are new copies, and so is the result.
+            unsafe {
+                domain(own(), None).ok_or(EPERM)?;
+                let new = with_domain(self.as_opener(|| c::prepare_creds()), c::prepare_creds())?;
+                opener::replace(self, new)?;
+            }
+        }
         self.landlock(denied);
+        Ok(())
     }
 
     /// Whether a Landlock domain limits whom it signals.

@@ -17,6 +17,7 @@ pub mod later;
 pub mod machine;
 pub mod mounts;
 pub mod namespaces;
+pub mod opener;
 mod process;
 mod registers;
 mod restart;

@@ -200,7 +200,7 @@ unsafe extern "C" fn open(inode: *mut c::inode, f: *mut c::file) -> c_int {
         }
         for right in [landlock::TRUNCATE, landlock::IOCTL] {
             if landlock::restricts(right) {
-                file.deny_rights(right[0]);
+                file.deny_rights(right[0])?;
             }
         }
         first.permits(inode, access)?;
