@@ -19,4 +19,4 @@ pub mod service;
 pub mod stat;
 pub mod ties;
 pub mod unit_file;
-mod unix_peers;
+pub mod unix_peers;

@@ -11,6 +11,7 @@ mod empty;
 pub(crate) mod everyday;
 mod filters;
 mod host_files;
+mod linked;
 pub(crate) mod locks;
 pub(crate) mod logins;
 mod machine;
@@ -75,6 +76,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-dry-run", dry_run),
         Test::new("drain-losses", losses),
         Test::new("drain-sockets", sockets),
+        Test::new("drain-sockets-linked", linked::sockets),
         Test::new("drain-jobs", jobs),
         Test::new("drain-unmovable", unmovable::in_tmux),
         Test::new("drain-unmovable-fuse", unmovable::on_fuse),

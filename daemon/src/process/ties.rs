@@ -147,8 +147,7 @@ pub fn likely_to_stay(
         let stays = match staying {
             None if kind.is_socket() => leads_outside(&name),
             None => kind.is_file() && writes(open) && file.nlink() > 0 && !shared.iter().any(is_on),
-            // The module also lists a listener or an inner pipe for which one of several threads is waiting.
-            Some(_) if kind.is_socket() => leads_outside(&name) || !listens(*pid, open.fd),
+            // The module also lists an inner pipe for which one of several threads is waiting.
             Some(_) if name.starts_with("pipe:") => !ends.contains(&(&open.name, !writes(open))),
             // The target opens these again.
             Some(_) if kind.is_char_device() => major(file.rdev()) != MEMORY_DEVICES,
@@ -170,11 +169,6 @@ pub fn likely_to_stay(
 /// Whether a socket with this description stays. Unix sockets that listen move, and so do pairs, whose ends have no names.
 fn leads_outside(description: &str) -> bool {
     !description.starts_with("unix ") || description.contains(" to ")
-}
-
-fn listens(pid: u32, fd: u32) -> bool {
-    let socket = sys::pidfd(pid).and_then(|process| sys::file_of(&process, fd));
-    socket.is_ok_and(|socket| getsockopt(&socket, sockopt::AcceptConn) == Ok(true))
 }
 
 /// The descriptors of the process with this directory in `/proc`.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Asks the kernel which unix sockets are connected to each other. See sock_diag(7).
+//! Asks the kernel which unix sockets are connected to each other, and which files they have. See sock_diag(7).
 
 use std::collections::HashMap;
 use std::io;
@@ -10,6 +10,8 @@ use netlink_sys::{Socket, protocols::NETLINK_SOCK_DIAG};
 use zerocopy::{FromBytes, IntoBytes};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const UDIAG_SHOW_VFS: u32 = 2;
+const UNIX_DIAG_VFS: u16 = 1;
 const UDIAG_SHOW_PEER: u32 = 4;
 const UNIX_DIAG_PEER: u16 = 2;
 
@@ -18,13 +20,25 @@ const UNIX_DIAG_PEER: u16 = 2;
 /// # Errors
 /// When the kernel lacks `unix_diag`.
 pub fn all() -> io::Result<HashMap<u64, u64>> {
+    ask(UDIAG_SHOW_PEER, UNIX_DIAG_PEER)
+}
+
+/// The inode number of each socket with a file, and the low 32 bits of that of the file. Blocks.
+///
+/// # Errors
+/// When the kernel lacks `unix_diag`.
+pub fn files() -> io::Result<HashMap<u64, u64>> {
+    ask(UDIAG_SHOW_VFS, UNIX_DIAG_VFS)
+}
+
+fn ask(show: u32, attribute: u16) -> io::Result<HashMap<u64, u64>> {
     let socket = Socket::new(NETLINK_SOCK_DIAG)?;
     // The kernel writes each part of its answer before the previous call returns.
     socket.set_non_blocking(true)?;
     let kind = u32::from(SOCK_DIAG_BY_FAMILY) | u32::from(NLM_F_REQUEST | NLM_F_DUMP) << 16;
     let family = libc::AF_UNIX.cast_unsigned();
     // `struct nlmsghdr` and `struct unix_diag_req`.
-    let request = [40, kind, 0, 0, family, u32::MAX, 0, UDIAG_SHOW_PEER, 0, 0];
+    let request = [40, kind, 0, 0, family, u32::MAX, 0, show, 0, 0];
     socket.send(request.as_bytes(), 0)?;
     let mut peers = HashMap::new();
     loop {
@@ -32,7 +46,7 @@ pub fn all() -> io::Result<HashMap<u64, u64>> {
         let mut rest = &part[..];
         while let Ok(message) = NetlinkBuffer::new_checked(rest) {
             match message.message_type() {
-                SOCK_DIAG_BY_FAMILY => peers.extend(ends(message.payload())),
+                SOCK_DIAG_BY_FAMILY => peers.extend(ends(message.payload(), attribute)),
                 NLMSG_DONE => return Ok(peers),
                 _ => return Err(io::ErrorKind::Unsupported.into()),
             }
@@ -43,10 +57,10 @@ pub fn all() -> io::Result<HashMap<u64, u64>> {
 }
 
 /// Reads a `struct unix_diag_msg` with its attributes. A peer that is closed or not accepted yet has no inode.
-fn ends(payload: &[u8]) -> Option<(u64, u64)> {
+fn ends(payload: &[u8], attribute: u16) -> Option<(u64, u64)> {
     let ([_, own, _, _], attributes) = <[u32; 4]>::read_from_prefix(payload).ok()?;
     let mut attributes = NlasIterator::new(attributes).map_while(Result::ok);
-    let peer = attributes.find(|a| a.kind() == UNIX_DIAG_PEER)?;
-    let peer = u32::read_from_bytes(peer.value()).ok()?;
+    let peer = attributes.find(|a| a.kind() == attribute)?;
+    let (peer, _) = u32::read_from_prefix(peer.value()).ok()?;
     (peer != 0).then_some((own.into(), peer.into()))
 }

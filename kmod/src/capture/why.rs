@@ -64,6 +64,10 @@ pub fn staying(members: &[u32], target: &Target, devices: &[Device]) -> Judged<K
     let (mut staying, mut seen) = (KVVec::new(), RBTree::<usize, ()>::new());
     for (pid, t) in &tasks {
         for d in file::descriptors(Some(t), MAX_FDS)? {
+            // A thread that waits for a connection makes its listener seem shared.
+            if target.for_good && d.file.listener().is_some() {
+                continue;
+            }
             let has_room = staying.len() + sockets.len() < MAX_VALUE_BYTES / size_of::<[u32; 2]>();
             if has_room && own.find(&d.file).is_none() && seen.get(&d.file.identity()).is_none() {
                 seen.try_create_and_insert(d.file.identity(), (), GFP_KERNEL)?;

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT OR Apache-2.0
 #
 # listens.py NAME...: answers each connection to these unix sockets with its PID. `@` begins an abstract name.
+# FIRST:NAME binds FIRST, links it to NAME unless that is empty, and deletes it.
 # listens.py --ask NAME: prints that answer.
 
 import os
@@ -23,7 +24,12 @@ listeners = {}
 watched = select.epoll()
 for name in sys.argv[1:]:
     listener = socket.socket(socket.AF_UNIX)
-    listener.bind(address(name))
+    first, colon, second = name.partition(":")
+    listener.bind(address(first))
+    if second:
+        os.link(first, second)
+    if colon:
+        os.unlink(first)
     listener.listen()
     listeners[listener.fileno()] = listener
     watched.register(listener, select.EPOLLIN)

@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{AtFlags, OFlag, open};
@@ -18,7 +20,7 @@ use unum_api::failure::Failure;
 
 use super::memory::{SHM, read};
 use crate::migration::{directories, shared_mounts};
-use crate::process::proc;
+use crate::process::{proc, unix_peers};
 use crate::transport::messages::Mount;
 use crate::transport::messages::plan::{Fit, MAX_PATHS, Needs, OpenFile};
 
@@ -26,6 +28,8 @@ use crate::transport::messages::plan::{Fit, MAX_PATHS, Needs, OpenFile};
 pub(super) const ACCESS: i32 = libc::O_ACCMODE | libc::O_APPEND;
 /// The flags of a listening socket in `/proc/net/unix`.
 const LISTENS: &[u8] = b"00010000";
+/// Maximum number of entries of a directory among which the file of a socket is sought.
+const MAX_ENTRIES: usize = 100_000;
 
 /// Answers for the paths of a request, with the credentials of the calling thread. This mounts what is mounted at its first use.
 /// This daemon finds a path of the process at `place`.
@@ -75,6 +79,7 @@ pub fn answer(
         let here = listeners();
         let is_taken = |name: &Vec<u8>| {
             here.values().any(|n| n == name) && (name.starts_with(b"@") || place(name).exists())
+                || directories::is_path(name) && is_listened_at(&place(name))
         };
         fit.taken = needs.listeners.iter().map(is_taken).collect();
     }
@@ -141,6 +146,30 @@ fn can_open(path: &Path, file: &OpenFile, shared: &[Device]) -> bool {
 pub(super) fn listeners() -> BTreeMap<u64, Vec<u8>> {
     let table = fs::read("/proc/net/unix").unwrap_or_default();
     table.split(|b| *b == b'\n').filter_map(listener).collect()
+}
+
+/// Whether a listener has this file, whatever name it was bound to. It does not notice the question, which has another type.
+fn is_listened_at(path: &Path) -> bool {
+    let asked = UnixDatagram::unbound().and_then(|probe| probe.connect(path));
+    asked.is_err_and(|e| e.raw_os_error() == Some(libc::EPROTOTYPE))
+}
+
+/// The path of the file of a socket, if the one to which it was `bound` is gone and it has another one in the same directory. The
+/// module finds only names in the kernel's cache, where this puts it.
+pub(super) fn renamed(socket: u64, bound: &[u8]) -> Option<Vec<u8>> {
+    let bound = proc::path(bound);
+    if !bound.is_absolute() || bound.exists() {
+        return None;
+    }
+    let ino = *unix_peers::files().ok()?.get(&socket)?;
+    let entries = fs::read_dir(bound.parent()?).ok()?;
+    let found = entries.take(MAX_ENTRIES).flatten().find(|entry| {
+        entry.file_type().is_ok_and(|kind| kind.is_socket())
+            && entry
+                .metadata()
+                .is_ok_and(|file| file.ino() & u64::from(u32::MAX) == ino)
+    })?;
+    Some(found.path().into_os_string().into_vec())
 }
 
 fn listener(line: &[u8]) -> Option<(u64, Vec<u8>)> {

@@ -84,7 +84,9 @@ impl Survey {
         for file in open.into_iter().flatten() {
             let flags = file.flags & paths::ACCESS;
             if file.name.starts_with(b"socket:") {
-                if let Some(name) = listening.remove(&file.ino).filter(|name| has_room(name))
+                let bound = listening.remove(&file.ino);
+                let name = bound.map(|name| paths::renamed(file.ino, &name).unwrap_or(name));
+                if let Some(name) = name.filter(|name| has_room(name))
                     && let Ok(socket) = file.link.metadata()
                 {
                     survey.listeners.push(id_of(&socket));

@@ -20,6 +20,7 @@ static_assert(sizeof_field(struct ssi_listener, name) >= UNIX_PATH_MAX);
 bool ssi_listener_get(struct file *f, struct ssi_listener *l)
 {
 	struct socket *s = sock_from_file(f);
+	struct path now __free(path_put) = {};
 	char text[UNIX_PATH_MAX];
 	struct dentry *directory;
 	struct unix_sock *u;
@@ -40,14 +41,18 @@ bool ssi_listener_get(struct file *f, struct ssi_listener *l)
 		memcpy(l->name, u->addr->name->sun_path, l->name_bytes);
 		return true;
 	}
-	/* Its address may be a relative path, and its file may have been renamed. */
-	path = d_path(&u->path, text, sizeof(text));
-	if (IS_ERR(path) || path[0] != '/' || d_unlinked(u->path.dentry))
+	/* Its address may be a relative path, and its file may have been renamed, also by link(2) and unlink(2). */
+	now.mnt = mntget(u->path.mnt);
+	now.dentry = d_inode(u->path.dentry)->i_nlink == 1 ? d_find_alias(d_inode(u->path.dentry)) : dget(u->path.dentry);
+	if (!now.dentry || !is_subdir(now.dentry, now.mnt->mnt_root))
+		return false;
+	path = d_path(&now, text, sizeof(text));
+	if (IS_ERR(path) || path[0] != '/' || d_unlinked(now.dentry))
 		return false;
 	l->name_bytes = strlen(path);
 	memcpy(l->name, path, l->name_bytes);
 	l->mode = d_inode(u->path.dentry)->i_mode & S_IRWXUGO;
-	directory = dget_parent(u->path.dentry);
+	directory = dget_parent(now.dentry);
 	l->directory_mode = d_inode(directory)->i_mode & (S_IRWXUGO | S_ISVTX);
 	dput(directory);
 	return true;
