@@ -86,9 +86,9 @@ impl<'a> Parsed<'a> {
         Ok(groups)
     }
 
-    pub(super) fn new(bytes: &'a [u8]) -> Result<KBox<Self>> {
-        let size = mm::task_size();
-        let mut p = KBox::new(
+    #[inline(never)]
+    fn empty() -> Result<KBox<Self>> {
+        Ok(KBox::new(
             Parsed {
                 process: ProcessRecord::default(),
                 groups: &[],
@@ -113,7 +113,12 @@ impl<'a> Parsed<'a> {
                 affinity: KVVec::new(),
             },
             GFP_KERNEL,
-        )?;
+        )?)
+    }
+
+    pub(super) fn new(bytes: &'a [u8]) -> Result<KBox<Self>> {
+        let size = mm::task_size();
+        let mut p = Self::empty()?;
         let mut records = Records::new(bytes);
         let mut ended = false;
         while let Some((kind, body)) = records.next_record().map_err(bad)? {
