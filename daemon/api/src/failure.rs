@@ -153,7 +153,9 @@ pub fn hint(reason: Reason) -> &'static str {
             "System V semaphores and queues move only with all their users; shared memory moves only if it is attached, and parts from its other users only with `common_shm`; `ipcs` lists them"
         }
         Reason::AsyncIo => "asynchronous I/O cannot move, except for a plain and idle io_uring",
-        Reason::TooLarge => "it has more threads, mappings, files or stack than can be moved",
+        Reason::TooLarge => {
+            "it has more threads, mappings, files or stack than can be moved, or its node is short of memory"
+        }
         Reason::Scheduling => {
             "real-time programs cannot move yet; chrt -o makes it an ordinary one"
         }
