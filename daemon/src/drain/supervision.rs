@@ -17,6 +17,7 @@ use unum_api::failure::Failure;
 
 use super::Drainer;
 use crate::base::command;
+use crate::migration::plan::add_note;
 use crate::migration::units::{self, Claim, Entry};
 use crate::migration::user_scope::{self, UserScope};
 use crate::process::hold::Hold;
@@ -270,11 +271,8 @@ impl Drainer {
         };
         let answer = timeout(ANSWER_IN, self.ask_about(service, node, asked)).await;
         if let Err(why) = answer.map_err(|_| late()).flatten() {
-            let between = if note.is_empty() { "" } else { "; " };
-            *note = format!(
-                "{note}{between}it may go on outside {}: {why}",
-                service.unit()
-            );
+            let unit = service.unit();
+            add_note(note, &format!("it may go on outside {unit}: {why}"));
         }
     }
 

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use super::add_note;
 use crate::transport::messages::File;
 
 const OF_SOFTWARE: [&str; 2] = ["/usr/", "/opt/"];
@@ -35,17 +36,15 @@ impl OtherVersions {
     }
 
     /// Names them at the end of a note.
-    pub fn add_to(&self, note: String) -> String {
+    pub fn add_to(&self, mut note: String) -> String {
         if self.0.is_empty() {
             return note;
         }
         let mut names = Vec::from_iter(self.0.iter().take(MAX_NAMED).cloned());
         let more = self.count() - names.len();
         names.extend((more > 0).then(|| format!("and {more} more")));
-        let between = if note.is_empty() { "" } else { "; " };
-        format!(
-            "{note}{between}that node lacks the loaded version of {}",
-            names.join(", ")
-        )
+        let text = format!("that node lacks the loaded version of {}", names.join(", "));
+        add_note(&mut note, &text);
+        note
     }
 }

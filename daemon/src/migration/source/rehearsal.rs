@@ -9,7 +9,7 @@ use unum_api::failure::Failure;
 
 use super::{Order, OutgoingMigrations, PREPARE_IN, busy, cancel};
 use crate::migration::plan::versions::OtherVersions;
-use crate::migration::plan::{MovePlan, numa, objects};
+use crate::migration::plan::{MovePlan, add_note, numa, objects};
 use crate::migration::{directories, other_users, shared_mounts};
 use crate::module::failure;
 use crate::process::proc::{self, Mark};
@@ -121,12 +121,11 @@ fn with_cpus(note: String, here: u32, there: Option<u32>) -> String {
     )
 }
 
-fn and(note: String, more: Option<String>) -> String {
-    let Some(more) = more else {
-        return note;
-    };
-    let between = if note.is_empty() { "" } else { "; " };
-    format!("{note}{between}{more}")
+fn and(mut note: String, more: Option<String>) -> String {
+    if let Some(more) = more {
+        add_note(&mut note, &more);
+    }
+    note
 }
 
 impl OutgoingMigrations {
