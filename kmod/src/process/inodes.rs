@@ -8,6 +8,7 @@ use crate::sys::fs::file::Held;
 use crate::sys::fs::stat::Numbers;
 use crate::sys::prelude::*;
 use core::sync::atomic::{AtomicUsize, Ordering};
+use kernel::rbtree::RBTree;
 
 /// Maximum number of files and directories whose numbers one process keeps.
 pub const MAX_FILES: usize = 4096;
@@ -33,29 +34,20 @@ pub(super) fn find(image: &[u8]) -> Result<KVec<(Numbers, Numbers)>> {
     Ok(found)
 }
 
-/// Sorted pairs of numbers and what is shown for them. It is made of swaps, so no two files ever look alike.
-pub(super) struct Permutation(KVec<(Numbers, Numbers)>);
+/// Numbers and what is shown for them. It is made of swaps, so no two files ever look alike.
+pub(super) struct Permutation(RBTree<Numbers, Numbers>);
 
 impl Permutation {
     #[inline(never)]
     pub(super) fn new(wanted: impl Iterator<Item = (Numbers, Numbers)>) -> Result<Self> {
-        let mut pairs = KVec::<(Numbers, Numbers)>::new();
+        let mut pairs = RBTree::<Numbers, Numbers>::new();
+        let mut inverse = RBTree::<Numbers, Numbers>::new();
         for (from, to) in wanted {
-            for n in [from, to] {
-                if !pairs.iter().any(|p| p.0 == n) {
-                    pairs.push((n, n), GFP_KERNEL)?;
-                }
-            }
-            let freed = pairs.iter().find(|p| p.0 == from).map_or(from, |p| p.1);
-            for p in pairs.iter_mut().filter(|p| p.0 == from || p.1 == to) {
-                p.1 = if p.0 == from { to } else { freed };
-            }
-        }
-        // Each goes to its place among the earlier ones. The sort of `core` takes too much of the stack.
-        for mut at in 1..pairs.len() {
-            while at > 0 && pairs.get(at) < pairs.get(at - 1) {
-                pairs.swap(at, at - 1);
-                at -= 1;
+            let freed = pairs.get(&from).copied().unwrap_or(from);
+            let displaced = inverse.get(&to).copied().unwrap_or(to);
+            for (here, shown) in [(displaced, freed), (from, to)] {
+                pairs.try_create_and_insert(here, shown, GFP_KERNEL)?;
+                inverse.try_create_and_insert(shown, here, GFP_KERNEL)?;
             }
         }
         IN_USE.fetch_add(1, Ordering::Relaxed);
@@ -68,8 +60,7 @@ impl Permutation {
     }
 
     pub(super) fn apply(&self, from: Numbers) -> Numbers {
-        let at = self.0.binary_search_by_key(&from, |p| p.0).ok();
-        at.and_then(|at| self.0.get(at)).map_or(from, |p| p.1)
+        self.0.get(&from).copied().unwrap_or(from)
     }
 }
 

@@ -12,9 +12,11 @@ use crate::proto::file::{MAX_FDS, MAX_PATH_BYTES};
 use crate::proto::local_files::{is_local, CarriedFile};
 use crate::sys::fs::file::{descriptors, Held};
 use crate::sys::fs::own::Own;
+use crate::sys::fs::stat::Numbers;
 use crate::sys::mm::{Memory, Vma};
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
+use kernel::rbtree::RBTree;
 use zerocopy::{FromBytes, IntoBytes};
 
 fn copy_among(all: &[CarriedFile], device: (u32, u32), ino: u64) -> Option<u64> {
@@ -111,7 +113,8 @@ impl OwnFiles {
     ) -> Result {
         let t = TaskRef::first_of(pid).ok_or(ESRCH)?;
         let (cwd, open) = (t.working_directory()?, descriptors(Some(&t), MAX_FDS)?);
-        let (mut buffer, mut done) = (KVec::<u8>::of_zeros(MAX_PATH_BYTES + 1)?, KVec::new());
+        let mut buffer = KVec::<u8>::of_zeros(MAX_PATH_BYTES + 1)?;
+        let (mut done, mut room) = (RBTree::<Numbers, ()>::new(), 0..inodes::MAX_FILES);
         for file in Iterator::chain([&cwd].into_iter(), open.iter().map(|d| &d.file)) {
             let Ok((facts, n)) = file.look(None, &mut buffer) else {
                 continue;
@@ -130,13 +133,11 @@ impl OwnFiles {
             }
             for levels in 0..n {
                 let here = file.numbers_above(levels).ok().flatten();
-                let Some(here) = here.filter(|here| !done.contains(here)) else {
+                let Some(here) = here.filter(|here| done.get(here).is_none()) else {
                     break;
                 };
-                if done.len() >= inodes::MAX_FILES {
-                    return Err(E2BIG);
-                }
-                done.push(here, GFP_KERNEL)?;
+                room.next().ok_or(E2BIG)?;
+                done.try_create_and_insert(here, (), GFP_KERNEL)?;
                 let (dev, ino) = devices::seen(pid, here);
                 record(&[[u64::from(dev), ino].as_bytes(), path])?;
                 let slash = path.iter().rposition(|b| *b == b'/').unwrap_or(0);
