@@ -102,6 +102,40 @@ static void kept(void)
 	must(unlink(name) == 0);
 }
 
+/* An orphan of its group stays at home, makes a pipe send SIGIO, and tells whether it got that itself. */
+static void sigio(void)
+{
+	int ask[2], answer[2];
+	bool got = false;
+	sigset_t io;
+
+	sigemptyset(&io);
+	sigaddset(&io, SIGIO);
+	must(getpgrp() == getpid() || setpgid(0, 0) == 0);
+	must(sigprocmask(SIG_BLOCK, &io, NULL) == 0 && pipe(ask) == 0 && pipe(answer) == 0);
+	if (fork() == 0) {
+		if (fork() != 0)
+			_exit(0);
+		close(ask[1]);
+		while (read(ask[0], &got, 1) == 1) {
+			must(fcntl(wake[0], F_SETFL, O_ASYNC) == 0 && write(wake[1], "x", 1) == 1);
+			got = sigtimedwait(&io, NULL, &(struct timespec){ 0 }) == SIGIO;
+			same(write(answer[1], &got, 1), 1);
+		}
+		_exit(0);
+	}
+	must(wait(NULL) > 0 && close(answer[1]) == 0);
+	step();
+	for (int scopes = 0; scopes <= SIGNALS; scopes += SIGNALS) {
+		confine(TRUNCATE, 0, scopes);
+		must(fcntl(wake[0], F_SETOWN, -getpid()) == 0);
+		must(write(ask[1], &got, 1) == 1 && read(answer[0], &got, 1) == 1);
+		same(got, !scopes);
+		if (got)
+			same(sigtimedwait(&io, NULL, &(struct timespec){ .tv_sec = 20 }), SIGIO);
+	}
+}
+
 static void refused(const char *kind)
 {
 	pthread_t thread;
@@ -131,6 +165,8 @@ int main(int argc, char **argv)
 	must(argc > 1 && pipe(wake) == 0 && prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0);
 	if (strcmp(argv[1], "kept") == 0)
 		kept();
+	else if (strcmp(argv[1], "sigio") == 0)
+		sigio();
 	else
 		refused(argv[1]);
 	return PASSED;

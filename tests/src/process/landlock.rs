@@ -16,6 +16,7 @@ pub(super) fn tests() -> Vec<Test> {
     vec![
         Test::new("landlock-kept", kept).calm(),
         Test::new("landlock-refused", refused).calm(),
+        Test::new("landlock-sigio", sigio).calm(),
         // xz does not remove a file whose inode number has changed.
         Test::new("landlock-xz", |c| xz(c, "/tmp", "-T0")),
         Test::new("landlock-xz", |c| xz(c, crate::files::nfs::HOME, "")).on(Leg::Nfs),
@@ -29,6 +30,15 @@ fn kept(cluster: &Cluster) -> Result<()> {
         hop(&proc, "landlock", Doing::Sleeping, to)?;
         proc.input(b"\n")?;
     }
+    proc.close_input()?;
+    proc.must_end(End::Exit(33))
+}
+
+/// A file at home signals the group of a guest, unless its domain limits signals.
+fn sigio(cluster: &Cluster) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest("landlock sigio"))?;
+    proc.ready()?;
+    hop(&proc, "landlock", Doing::Sleeping, N2)?;
     proc.close_input()?;
     proc.must_end(End::Exit(33))
 }

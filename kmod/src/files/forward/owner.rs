@@ -17,7 +17,7 @@ use crate::proto::wire::{self, since};
 use crate::sys::fs::file::{self, Held};
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::{caller, leader_of};
-use crate::sys::task::{self, TaskRef};
+use crate::sys::task::{self, landlock, TaskRef};
 use zerocopy::{FromBytes, IntoBytes};
 
 const F_SETOWN: u64 = 8;
@@ -44,7 +44,7 @@ pub(super) fn call(proxy: &Proxy, file: &Held, command: u64, arg: u64, here: i64
         };
         let request = Owner {
             caller: Caller::user(task::creds()?.0.euid, 0),
-            is_unconfined: caller().confined == 0,
+            is_unconfined: signals_freely(),
             command,
             value,
             owner_type: copy.owner_type,
@@ -65,6 +65,15 @@ pub(super) fn call(proxy: &Proxy, file: &Held, command: u64, arg: u64, here: i64
         F_GETOWN => Ok(s.owner.into()),
         _ => task::user_write(arg, [s.owner_type, s.owner].as_bytes()).map(|()| 0),
     }
+}
+
+/// Whether no security module limits whom the caller signals.
+#[inline(never)]
+fn signals_freely() -> bool {
+    let has_only_landlock = |t: TaskRef| t.facts().confined & 1 == 0;
+    caller().confined == 0
+        || !landlock::restricts(landlock::SIGNALS)
+            && TaskRef::find(task::tid()).is_some_and(has_only_landlock)
 }
 
 fn ask(proxy: &Proxy, copy: FileSignals, on: OnSignal) -> Result<FileSignals> {

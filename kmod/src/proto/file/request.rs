@@ -167,7 +167,7 @@ impl Request for PipeSize {
     }
 }
 
-/// Gets or sets the owner or the signal of a file. `is_unconfined`: no security module confines the caller.
+/// Gets or sets the owner or the signal of a file. `is_unconfined`: no security module limits whom the caller signals.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs)]
 pub struct Owner {

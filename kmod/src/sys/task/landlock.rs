@@ -25,6 +25,8 @@ pub const MAKE_SOCKET: Layer = [1 << 9, 0, 0];
 pub const FIND_SOCKET: Layer = [1 << 16, 0, 0];
 /// Reaching a socket with an abstract name.
 pub const ABSTRACT_SOCKET: Layer = [0, 0, 1];
+/// Signalling a process outside of the domain.
+pub const SIGNALS: Layer = [0, 0, 2];
 /// Any use of a port.
 pub const PORTS: Layer = [0, u64::MAX, 0];
 
