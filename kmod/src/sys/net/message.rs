@@ -153,19 +153,15 @@ impl Incoming<'_> {
 pub struct OptionValue(pub(super) c::sockptr_t, pub(super) usize);
 
 impl OptionValue {
-    /// At most so many bytes of it.
-    pub fn first(&self, bytes: usize) -> Self {
-        Self(self.0, self.1.min(bytes))
-    }
-
-    /// Copies it.
+    /// Copies at most `max` bytes of it.
     ///
     /// # Errors
-    /// `EINVAL` when it is longer than `max`; `EFAULT`, `ENOMEM`.
-    pub fn read(&self, max: usize) -> Result<KVVec<u8>> {
-        let mut value = KVVec::of_zeros((self.1 <= max).then_some(self.1).ok_or(EINVAL)?)?;
+    /// `EINVAL` when it is longer, unless the caller `may_cut` it; `EFAULT`, `ENOMEM`.
+    pub fn read(&self, max: usize, may_cut: bool) -> Result<KVVec<u8>> {
+        let (bytes, fits) = (self.1.min(max), may_cut || self.1 <= max);
+        let mut value = KVVec::of_zeros(fits.then_some(bytes).ok_or(EINVAL)?)?;
         // SAFETY: Both have this length, and the copy checks an address of the process.
-        let left = unsafe { c::copy_from_sockptr(value.as_mut_ptr().cast(), self.0, self.1) };
+        let left = unsafe { c::copy_from_sockptr(value.as_mut_ptr().cast(), self.0, bytes) };
         (left == 0).then_some(value).ok_or(EFAULT)
     }
 }

@@ -46,10 +46,8 @@ pub trait ForwardedSocket: Forwarded {
     fn get_option(&self, s: &ProxySocket, option: (u32, u32), at: [u64; 2]) -> Result<usize>;
     /// getsockopt(2) of `SO_ERROR`.
     fn take_error(&self, s: &ProxySocket) -> Result;
-    /// The program of its filter; empty without one.
-    fn filter(&self, s: &ProxySocket) -> Result<KVVec<u8>>;
-    /// The whole value of `SO_PEERGROUPS` or `SO_PEERSEC`.
-    fn of_peer(&self, s: &ProxySocket, option: u32) -> Result<KVVec<u8>>;
+    /// The whole value of `SO_GET_FILTER`, `SO_PEERGROUPS` or `SO_PEERSEC`.
+    fn long_option(&self, s: &ProxySocket, option: u32) -> Result<KVVec<u8>>;
     /// Leaves an error for the next call: at home, where it outlives a move, or else here.
     fn keep_error(&self, s: &ProxySocket, error: Error);
     fn socket_ioctl(&self, s: &ProxySocket, cmd: u32, arg: u64) -> Result<usize>;
@@ -460,93 +458,46 @@ pub(in crate::sys) unsafe extern "C" fn missed_ioctl(
     unsafe { ioctl(c::sock_from_file(file), cmd, arg) }
 }
 
-/// Stands for `sk_getsockopt` with `SO_ERROR`.
+/// Stands for `sk_getsockopt` with `SO_ERROR`, and with the options of [`ForwardedSocket::long_option`].
 ///
 /// # Safety
 /// The arguments are those of that function.
-pub(in crate::sys) unsafe extern "C" fn take_error(
-    sk: *mut c::sock,
-    _level: c_int,
-    _name: c_int,
-    value: c::sockptr_t,
-    length: c::sockptr_t,
-) -> c_int {
-    let mut room: c_int = 0;
-    // SAFETY: The socket is open. `length` is a number, which says how much room `value` has.
-    unsafe {
-        serve((*sk).sk_socket, |s| {
-            if c::copy_from_sockptr((&raw mut room).cast(), length, 4) != 0 {
-                return Err(EFAULT);
-            }
-            let room = u32::try_from(room)?.min(4);
-            let error = s.calls.take_error(s).err().map_or(0, |e| -e.to_errno());
-            let is_copied = c::copy_to_sockptr(value, (&raw const error).cast(), room as usize)
-                == 0
-                && c::copy_to_sockptr(length, (&raw const room).cast(), 4) == 0;
-            is_copied.then_some(0).ok_or(EFAULT)
-        })
-    }
-}
-
-/// Stands for `sk_getsockopt` with `SO_GET_FILTER`, which counts in instructions.
-///
-/// # Safety
-/// The arguments are those of that function.
-pub(in crate::sys) unsafe extern "C" fn get_filter(
-    sk: *mut c::sock,
-    _level: c_int,
-    _name: c_int,
-    value: c::sockptr_t,
-    length: c::sockptr_t,
-) -> c_int {
-    let mut room: c_int = 0;
-    // SAFETY: The socket is open. `length` is a number, which says how much room `value` has.
-    unsafe {
-        serve((*sk).sk_socket, |s| {
-            if c::copy_from_sockptr((&raw mut room).cast(), length, 4) != 0 {
-                return Err(EFAULT);
-            }
-            let (room, program) = (u32::try_from(room)?, s.calls.filter(s)?);
-            let count = (program.len() / INSTRUCTION_BYTES) as u32;
-            if (1..count).contains(&room) {
-                return Err(EINVAL);
-            }
-            let is_copied = (room == 0
-                || c::copy_to_sockptr(value, program.as_ptr().cast(), program.len()) == 0)
-                && c::copy_to_sockptr(length, (&raw const count).cast(), 4) == 0;
-            is_copied.then_some(0).ok_or(EFAULT)
-        })
-    }
-}
-
-/// Stands for `sk_getsockopt` with `SO_PEERGROUPS` or `SO_PEERSEC`, which tell their length if they do not fit.
-///
-/// # Safety
-/// The arguments are those of that function.
-pub(in crate::sys) unsafe extern "C" fn get_of_peer(
+pub(in crate::sys) unsafe extern "C" fn missed_option(
     sk: *mut c::sock,
     _level: c_int,
     name: c_int,
     value: c::sockptr_t,
     length: c::sockptr_t,
 ) -> c_int {
-    let mut room: c_int = 0;
+    let copied = |left: c_int| (left == 0).then_some(0usize).ok_or(EFAULT);
     // SAFETY: The socket is open. `length` is a number, which says how much room `value` has.
     unsafe {
+        let put = |to, b: &[u8]| copied(c::copy_to_sockptr(to, b.as_ptr().cast(), b.len()));
+        let put_length = |n: usize| put(length, &(n as u32).to_ne_bytes());
         serve((*sk).sk_socket, |s| {
-            if c::copy_from_sockptr((&raw mut room).cast(), length, 4) != 0 {
-                return Err(EFAULT);
+            let mut room: c_int = 0;
+            copied(c::copy_from_sockptr((&raw mut room).cast(), length, 4))?;
+            let (name, room) = (name as u32, usize::try_from(room)?);
+            if name == c::SO_ERROR {
+                let error: c_int = s.calls.take_error(s).err().map_or(0, |e| -e.to_errno());
+                put(value, &error.to_ne_bytes()[..room.min(4)])?;
+                return put_length(room.min(4));
             }
-            let (room, whole) = (u32::try_from(room)?, s.calls.of_peer(s, name as u32)?);
-            let count = u32::try_from(whole.len())?;
-            if c::copy_to_sockptr(length, (&raw const count).cast(), 4) != 0 {
-                return Err(EFAULT);
+            let whole = s.calls.long_option(s, name)?;
+            if name == c::SO_GET_FILTER {
+                // It counts in instructions.
+                return match whole.len() / INSTRUCTION_BYTES {
+                    count if room == 0 => put_length(count),
+                    count if room < count => Err(EINVAL),
+                    count => put(value, whole.as_slice()).and_then(|_| put_length(count)),
+                };
             }
-            if count > room {
+            // The others tell their length if they do not fit.
+            put_length(whole.len())?;
+            if whole.len() > room {
                 return Err(ERANGE);
             }
-            let left = c::copy_to_sockptr(value, whole.as_ptr().cast(), whole.len());
-            (left == 0).then_some(0).ok_or(EFAULT)
+            put(value, whole.as_slice())
         })
     }
 }

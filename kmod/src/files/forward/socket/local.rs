@@ -10,7 +10,7 @@ use crate::proto::file::{flag, FileKind, SocketFacts, SocketOp, MAX_NAME_BYTES};
 use crate::proto::local_files::is_local;
 use crate::sys::fs::file::Held;
 use crate::sys::net::proxy::{ForwardedSocket, ProxySocket};
-use crate::sys::net::socket::{descriptor_to_name, Sock};
+use crate::sys::net::socket::{abi, descriptor_to_name, Sock};
 use crate::sys::prelude::*;
 use crate::sys::probe::syscall;
 
@@ -70,7 +70,7 @@ pub(super) fn repeat_here(proxy: &Proxy, s: &ProxySocket, op: SocketOp, name: &[
         && !proxy.is_shared()
         && is_callers(op, name) == Some(true)
         && ForwardedSocket::name(proxy, s, 0, &mut [0; MAX_NAME_BYTES]) == Ok(FAMILY_BYTES)
-        && ForwardedSocket::filter(proxy, s).is_ok_and(|program| program.is_empty());
+        && ForwardedSocket::long_option(proxy, s, abi::SO_GET_FILTER).is_ok_and(|f| f.is_empty());
     if may_change {
         // Until then, the call itself may have a reference to the file.
         let _ = syscall::on_return(move || {

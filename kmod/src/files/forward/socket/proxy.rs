@@ -181,12 +181,9 @@ impl ForwardedSocket for Proxy {
         if matches!(option, (abi::SOL_SOCKET, name) if UNSETTABLE.contains(&name)) {
             return Err(EOPNOTSUPP);
         }
-        let to = to.first(match option.0 {
-            // Their values are short, and the kernel ignores the rest.
-            abi::SOL_SOCKET | abi::SOL_TCP => MAX_CONTROL_BYTES,
-            _ => usize::MAX,
-        });
-        let (value, mut got) = (to.read(MAX_CONTROL_BYTES)?, Returned::new(0, 0)?);
+        // Their values are short, and the kernel ignores the rest.
+        let may_cut = matches!(option.0, abi::SOL_SOCKET | abi::SOL_TCP);
+        let (value, mut got) = (to.read(MAX_CONTROL_BYTES, may_cut)?, Returned::new(0, 0)?);
         if option == (abi::SOL_SOCKET, abi::SO_ATTACH_FILTER) {
             return set_filter(Remote(self, s), &value);
         }
@@ -223,20 +220,15 @@ impl ForwardedSocket for Proxy {
         s.take_error().and(fetched.transpose().map(drop))
     }
 
-    fn filter(&self, s: &ProxySocket) -> Result<KVVec<u8>> {
-        let mut got = Returned::new(MAX_FILTER_BYTES, 0)?;
-        // An earlier release forwards no socket that has one.
-        if self.version >= since::FILTERS {
-            Remote(self, s).call(SocketOp::GetFilter, &Call::default(), &mut got)?;
-        }
-        let [.., program] = got.parts();
-        super::joined(&[program])
-    }
-
-    fn of_peer(&self, s: &ProxySocket, option: u32) -> Result<KVVec<u8>> {
-        let call = with_value((abi::SOL_SOCKET, option), &[]);
-        let mut got = Returned::new(MAX_CONTROL_BYTES, 0)?;
-        Remote(self, s).call(SocketOp::Get, &call, &mut got)?;
+    fn long_option(&self, s: &ProxySocket, option: u32) -> Result<KVVec<u8>> {
+        let (op, option, room) = match option {
+            // An earlier release forwards no socket that has one.
+            abi::SO_GET_FILTER if self.version < since::FILTERS => return Ok(KVVec::new()),
+            abi::SO_GET_FILTER => (SocketOp::GetFilter, (0, 0), MAX_FILTER_BYTES),
+            _ => (SocketOp::Get, (abi::SOL_SOCKET, option), MAX_CONTROL_BYTES),
+        };
+        let mut got = Returned::new(room, 0)?;
+        Remote(self, s).call(op, &with_value(option, &[]), &mut got)?;
         let [.., value] = got.parts();
         super::joined(&[value])
     }

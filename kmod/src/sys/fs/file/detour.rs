@@ -319,16 +319,12 @@ unsafe fn ioctl_begins(call: &mut Entry) {
 /// # Safety
 /// Only as the handler of its functions in [`DETOURS`].
 unsafe fn get_option_begins(call: &mut Entry) {
-    // SAFETY: The arguments are those of each of these functions.
+    use c::{SO_ERROR, SO_GET_FILTER, SO_PEERGROUPS, SO_PEERSEC};
+    let missed = [SO_ERROR, SO_GET_FILTER, SO_PEERGROUPS, SO_PEERSEC];
+    // SAFETY: The arguments are those of `missed_option`.
     unsafe {
-        let function = match call.argument(2) as u32 {
-            c::SO_ERROR => net::proxy::take_error as *const (),
-            c::SO_GET_FILTER => net::proxy::get_filter as *const (),
-            c::SO_PEERGROUPS | c::SO_PEERSEC => net::proxy::get_of_peer as *const (),
-            _ => return,
-        };
-        if net::proxy::is_proxy(call.pointer(0)) {
-            call.divert(function);
+        if missed.contains(&(call.argument(2) as u32)) && net::proxy::is_proxy(call.pointer(0)) {
+            call.divert(net::proxy::missed_option as *const ());
         }
     }
 }
