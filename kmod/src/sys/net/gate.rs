@@ -29,24 +29,26 @@ impl Network {
         let (found, max) = (to.as_mut_ptr().cast(), to.len() as c_int);
         max == 0
             // SAFETY: The namespace is referenced. Each place has the layout of a pointer, and gets a reference.
-            || max == unsafe { c::ssi_network_collect(self.raw(), states, false, found, max, at) }
+            || max == unsafe { c::ssi_network_collect(self.raw(), states, found, max, at) }
+    }
+
+    /// All connections in these states.
+    pub(super) fn connections(&self, states: u32) -> Result<impl Iterator<Item = Connection>> {
+        let mut found = KVVec::new();
+        while self.collect(states, &mut 0, &mut found) {
+            let room = BATCH * found.len().max(BATCH);
+            found = KVVec::with_capacity(room, GFP_KERNEL)?;
+            (0..room).try_for_each(|_| found.push(None, GFP_KERNEL))?;
+        }
+        Ok(found.into_iter().flatten())
     }
 
     /// The connections that were closed, and still send.
     pub(super) fn orphans(&self) -> Result<KVVec<Connection>> {
-        let mut all = KVVec::<Connection>::with_capacity(MAX_ORPHANS, GFP_KERNEL)?;
-        let (found, max) = (all.as_mut_ptr().cast(), MAX_ORPHANS as c_int);
-        // SAFETY: The namespace is referenced. There is room for so many pointers, and each comes with a reference.
-        unsafe {
-            all.inc_len(c::ssi_network_collect(
-                self.raw(),
-                c::SSI_OWES_FIN,
-                true,
-                found,
-                max,
-                &mut 0,
-            ) as usize)
-        };
+        let (sending, mut all) = (self.connections(c::SSI_OWES_FIN)?, KVVec::new());
+        for one in sending.filter(Connection::is_closed) {
+            all.push(one, GFP_KERNEL)?;
+        }
         (all.len() < MAX_ORPHANS).then_some(all).ok_or(E2BIG)
     }
 
@@ -63,18 +65,6 @@ impl Network {
             }
             task::sleep_ms(LOOK_MS);
         }
-        Ok(())
-    }
-
-    /// Has each connection ask its peer for an acknowledgement. Without that, it would go on only when a timer rings.
-    pub(super) fn resume(&self) -> Result {
-        let mut found = KVVec::new();
-        while self.collect(c::TCPF_ESTABLISHED, &mut 0, &mut found) {
-            let room = BATCH * found.len().max(BATCH);
-            found = KVVec::with_capacity(room, GFP_KERNEL)?;
-            (0..room).try_for_each(|_| found.push(None, GFP_KERNEL))?;
-        }
-        found.iter().flatten().for_each(Connection::resume);
         Ok(())
     }
 

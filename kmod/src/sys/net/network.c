@@ -68,69 +68,32 @@ u32 ssi_network_stranger(struct net *net, u32 root, bool alone)
 	return 0;
 }
 
-/* Calls `f` for the TCP connections in one of these states, under a spinlock, until it returns false. Goes on at the bucket `*at`. */
-static void scan(struct net *net, u32 states, u32 *at, bool (*f)(struct sock *, void *), void *data)
+/*
+ * Finds at most `max` TCP connections in one of these states. Returns their number. Each has a reference for sock_gen_put(). Goes on
+ * at the bucket `*at`.
+ */
+int ssi_network_collect(struct net *net, u32 states, struct sock **found, int max, u32 *at)
 {
 	struct inet_hashinfo *all = net->ipv4.tcp_death_row.hashinfo;
 	struct hlist_nulls_node *node;
-	bool more = true;
 	struct sock *sk;
+	int count = 0;
 
 	for (; *at <= all->ehash_mask; ++*at) {
 		if (hlist_nulls_empty(&all->ehash[*at].chain))
 			continue;
 		spin_lock_bh(inet_ehash_lockp(all, *at));
 		sk_nulls_for_each(sk, node, &all->ehash[*at].chain) {
-			if (more && net_eq(sock_net(sk), net) && BIT(READ_ONCE(sk->sk_state)) & states)
-				more = f(sk, data);
+			if (count < max && net_eq(sock_net(sk), net) && BIT(READ_ONCE(sk->sk_state)) & states &&
+			    refcount_inc_not_zero(&sk->sk_refcnt))
+				found[count++] = sk;
 		}
 		spin_unlock_bh(inet_ehash_lockp(all, *at));
-		if (!more)
-			return;
+		if (count == max)
+			break;
 		cond_resched();
 	}
-}
-
-struct collection {
-	struct sock **found;
-	int count, max;
-	bool orphans;
-};
-
-static bool collect(struct sock *sk, void *data)
-{
-	struct collection *c = data;
-
-	if ((!c->orphans || sock_flag(sk, SOCK_DEAD)) && refcount_inc_not_zero(&sk->sk_refcnt))
-		c->found[c->count++] = sk;
-	return c->count < c->max;
-}
-
-/*
- * Finds at most `max` TCP connections in one of these states; with `orphans` only those that were closed. Returns their number. Each
- * has a reference for sock_gen_put(). Goes on at the bucket `*at`.
- */
-int ssi_network_collect(struct net *net, u32 states, bool orphans, struct sock **found, int max, u32 *at)
-{
-	struct collection c = { .found = found, .max = max, .orphans = orphans };
-
-	scan(net, states, at, collect, &c);
-	return c.count;
-}
-
-static bool count_open(struct sock *sk, void *data)
-{
-	*(u32 *)data += !!READ_ONCE(sk->sk_socket);
-	return true;
-}
-
-/* The number of TCP connections that have a file. */
-u32 ssi_network_open_connections(struct net *net)
-{
-	u32 n = 0, at = 0;
-
-	scan(net, ~(TCPF_CLOSE | TCPF_TIME_WAIT | TCPF_NEW_SYN_RECV), &at, count_open, &n);
-	return n;
+	return count;
 }
 
 bool ssi_begins_connection(struct sk_buff *skb)

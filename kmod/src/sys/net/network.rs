@@ -2,17 +2,30 @@
 
 //! The TCP and UDP sockets of a program that has an address of its own.
 
-use super::ends::Stage;
+use super::ends::Stage::{Connected, Connecting, Ending};
 use super::gate::Gate;
 use super::inet::save_all;
 pub use super::inet::Inet;
 pub use super::namespace::Network;
 use crate::sys::c;
-use crate::sys::fs::file::{Held, RawFile};
+use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use kernel::error::to_result;
 
 impl Network {
+    /// Checks that each file is one of its IP sockets.
+    fn check(&self, sockets: &[Held]) -> Result {
+        let is_ours = |file| Inet::of(file).is_ok() && self.has(file);
+        sockets.iter().all(is_ours).then_some(()).ok_or(EINVAL)
+    }
+
+    pub(super) fn restore(&self, sockets: &[Held], states: &[u8]) -> Result {
+        self.check(sockets)?;
+        let (net, files, count) = (self.raw(), sockets.as_ptr().cast(), sockets.len() as u32);
+        // SAFETY: The files are referenced IP sockets; the states have the length given.
+        to_result(unsafe { c::ssi_inet_restore(net, files, count, states.as_ptr(), states.len()) })
+    }
+
     /// Stops its traffic. `is_here` says whether the address belongs to this node.
     ///
     /// # Errors
@@ -48,36 +61,21 @@ impl Stopped {
         self.is_here = is_here;
     }
 
-    /// The namespace, and the pointers and the number of files, each of which must be one of its IP sockets.
-    fn raw(&self, sockets: &[Held]) -> Result<(*mut c::net, *const *mut RawFile, u32)> {
-        let is_ours = |file| Inet::of(file).is_ok() && self.network.has(file);
-        if !sockets.iter().all(is_ours) {
-            return Err(EINVAL);
-        }
-        let count = sockets.len() as u32;
-        Ok((self.network.raw(), sockets.as_ptr().cast(), count))
-    }
-
     /// The states of these sockets, and of the connections that have no file, in at most `max` bytes.
     ///
     /// # Errors
     /// `EOPNOTSUPP` when one of them cannot move; `E2BIG`; `ENOMEM`.
     pub fn save(&self, sockets: &[Held], max: usize) -> Result<KVVec<u8>> {
-        let (net, ..) = self.raw(sockets)?;
-        let is_connection = |s: &Inet<'_>| {
-            matches!(
-                s.stage(),
-                Stage::Connecting | Stage::Connected | Stage::Ending
-            )
-        };
-        let connections = sockets
-            .iter()
-            .flat_map(Inet::of)
-            .filter(is_connection)
-            .count();
+        self.network.check(sockets)?;
+        let stages = sockets.iter().flat_map(Inet::of).map(|s| s.stage());
+        let moving = stages.filter(|s| matches!(s, Connecting | Connected | Ending));
+        let full = !(c::TCPF_CLOSE | c::TCPF_TIME_WAIT | c::TCPF_NEW_SYN_RECV);
+        let open = self.network.connections(full)?.filter(|one| {
+            // SAFETY: It is referenced, and a full socket. The field may be read without the lock.
+            !unsafe { (&raw const (*one.0.as_ptr()).sk_socket).read_volatile() }.is_null()
+        });
         // Others were passed to processes that stay, and would end with the move.
-        // SAFETY: The namespace is referenced.
-        if unsafe { c::ssi_network_open_connections(net) } as usize > connections {
+        if open.count() > moving.count() {
             return Err(EOPNOTSUPP);
         }
         save_all(sockets, &|_| true, self.network.orphans()?.into_iter(), max)
@@ -88,9 +86,7 @@ impl Stopped {
     /// # Errors
     /// `EBADMSG` when the states are invalid; the errors of bind(2) and connect(2); `ENOMEM`.
     pub fn restore(&self, sockets: &[Held], states: &[u8]) -> Result {
-        let (net, files, count) = self.raw(sockets)?;
-        // SAFETY: The files are referenced IP sockets; the states have the length given.
-        to_result(unsafe { c::ssi_inet_restore(net, files, count, states.as_ptr(), states.len()) })
+        self.network.restore(sockets, states)
     }
 }
 
@@ -103,6 +99,9 @@ impl Drop for Stopped {
         // SAFETY: The namespace is referenced.
         unsafe { c::ssi_network_answer(self.network.raw(), true) };
         self.gate = None;
-        let _ = self.network.resume();
+        // Otherwise each connection would go on only when a timer rings.
+        if let Ok(all) = self.network.connections(c::TCPF_ESTABLISHED) {
+            all.for_each(|one| one.resume());
+        }
     }
 }

@@ -189,17 +189,7 @@ impl Ports {
     /// # Errors
     /// `EBADMSG` when the states are invalid; the errors of bind(2), listen(2) and connect(2); `ENOMEM`.
     pub fn restore(&self, states: &[u8]) -> Result {
-        let (files, count) = (self.sockets.as_ptr().cast(), self.sockets.len() as u32);
-        // SAFETY: By the invariant, the files are IP sockets. The states have the length given.
-        to_result(unsafe {
-            c::ssi_inet_restore(
-                &raw mut c::init_net,
-                files,
-                count,
-                states.as_ptr(),
-                states.len(),
-            )
-        })
+        Network::of_node().restore(&self.sockets, states)
     }
 }
 
