@@ -8,6 +8,7 @@ use crate::image::{SocketEnd, SocketName};
 use crate::puppet::Puppet;
 use crate::sys::fs::file::Held;
 use crate::sys::fs::own::Socket as Pair;
+use crate::sys::net::socket::{abi, Sock};
 use crate::sys::prelude::*;
 use crate::sys::task;
 use kernel::sync::Arc;
@@ -57,8 +58,9 @@ impl Kind for Socket {
             false => <[SocketName; 2]>::read_from_bytes(names).map_err(|_| EBADMSG)?,
         };
         let is_unconnected = names[0].is_unconnected != 0;
+        let alone = move || Sock::create(abi::PF_UNIX, kind, 0);
         let create = move || match is_unconnected {
-            true => Ok([Held::unconnected(kind)?, Held::unconnected(kind)?]),
+            true => Ok([alone()?, alone()?]),
             false => Pair::pair(kind),
         };
         // The kernel notes who has created them. That must not be root, to whom a new task still belongs.

@@ -57,9 +57,11 @@ impl Network {
     fn finish_handshakes(&self) -> Result {
         let (end_ns, mut one) = (task::now_ns() + HANDSHAKE_NS, [None]);
         while task::now_ns() < end_ns && self.collect(c::TCPF_NEW_SYN_RECV, &mut 0, &mut one) {
-            let is_stuck =
-                // SAFETY: It is referenced, and a request stays one.
-                |request: Connection| unsafe { c::ssi_listener_is_full(request.0.as_ptr()) };
+            // SAFETY: It is referenced. A request stays one, and keeps its listener.
+            let is_stuck = |request: Connection| unsafe {
+                let common = &raw const (*request.0.as_ptr()).__sk_common;
+                c::sk_acceptq_is_full((*common).__bindgen_anon_5.skc_listener)
+            };
             if one[0].take().is_some_and(is_stuck) {
                 return Err(EBUSY);
             }

@@ -38,15 +38,6 @@ impl Held {
         })
     }
 
-    /// Creates a unix socket of this type, which belongs to the caller's user.
-    ///
-    /// # Errors
-    /// The errors of socket(2).
-    pub fn unconnected(kind: u32) -> Result<Self> {
-        // SAFETY: The kernel checks the type. The reference is ours.
-        unsafe { Self::from_result(c::ssi_socket_unconnected(kind as c_int)) }
-    }
-
     /// If this is a listening unix socket that others find by a name: that name, and how it listens.
     pub fn listener(&self) -> Option<ListenerState> {
         let mut state = ListenerState::new_zeroed();

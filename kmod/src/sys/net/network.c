@@ -132,12 +132,6 @@ void ssi_network_answer(struct net *net, bool answers)
 	rtnl_unlock();
 }
 
-/* For a connection in the state TCP_NEW_SYN_RECV. */
-bool ssi_listener_is_full(struct sock *request)
-{
-	return sk_acceptq_is_full(inet_reqsk(request)->rsk_listener);
-}
-
 /* Lets a locked listener return to its port while closed connections linger there, as if they had SO_REUSEADDR. */
 void ssi_listener_allow_return(struct sock *sk)
 {

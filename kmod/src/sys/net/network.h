@@ -72,7 +72,6 @@ u32 ssi_network_stranger(struct net *net, u32 root, bool alone);
 int ssi_network_collect(struct net *net, u32 states, struct sock **found, int max, u32 *at);
 void ssi_network_answer(struct net *net, bool answers);
 bool ssi_begins_connection(struct sk_buff *skb);
-bool ssi_listener_is_full(struct sock *request);
 void ssi_listener_allow_return(struct sock *sk);
 
 /* inet_save.c */

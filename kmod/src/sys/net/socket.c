@@ -105,15 +105,6 @@ int ssi_socket_set_name(struct file *f, const u8 *name, u32 bytes)
 	return 0;
 }
 
-/* A new unix socket of the caller. */
-struct file *ssi_socket_unconnected(int type)
-{
-	struct socket *s;
-	const int r = sock_create(PF_UNIX, type, 0, &s);
-
-	return r ? ERR_PTR(r) : sock_alloc_file(s, 0, NULL);
-}
-
 /* What SO_PEERCRED says. Without a peer, nothing is set. */
 void ssi_peer_get(struct sock *sk, u32 *pid, u32 *uid, u32 *gid)
 {

@@ -37,7 +37,6 @@ void ssi_socket_set_peer(struct file *f, const struct ssi_socket_end *e);
 int ssi_socket_bytes(struct file *f);
 int ssi_socket_name(struct file *f, u8 *to);
 int ssi_socket_set_name(struct file *f, const u8 *name, u32 bytes);
-struct file *ssi_socket_unconnected(int type);
 bool ssi_socket_has_files(struct file *f);
 int ssi_socket_queue(struct file *f, struct ssi_queue_size *size, struct ssi_message *messages, struct file **files, u8 *data);
 
