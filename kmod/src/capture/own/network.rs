@@ -70,7 +70,7 @@ pub(super) fn judge(file: &Held, fd: u32, is_shared: bool) -> Judged<()> {
 /// abstract name exists only in the network of its socket.
 pub(super) fn keeps_name(network: Option<&Network>, file: &Held) -> bool {
     let has_path = file.listener().is_some_and(|l| l.name[0] != 0);
-    has_path || network.map_or_else(|| Network::node_has(file), |n| n.has(file))
+    has_path || network.map_or_else(|| Network::of_node().has(file), |n| n.has(file))
 }
 
 impl OwnFiles {

@@ -46,7 +46,7 @@ impl Together<'_> {
                 && self.there(ends, s.stage()).is_some()
                 && (!ends.is_privileged() || is_root())
         };
-        self.change_network() && Network::node_has(file) && Inet::of(file).is_ok_and(can_move)
+        self.change_network() && Network::of_node().has(file) && Inet::of(file).is_ok_and(can_move)
     }
 }
 

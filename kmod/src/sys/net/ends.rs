@@ -26,16 +26,12 @@ pub struct Ends {
 /// Some TCP connections.
 pub type Connections = RBTree<Ends, ()>;
 
-fn is_loopback(address: [u8; 16]) -> bool {
-    Ipv6Addr::from(address).to_canonical().is_loopback()
-}
-
 fn is_wildcard(address: [u8; 16]) -> bool {
     Ipv6Addr::from(address).to_canonical().is_unspecified()
 }
 
 fn is_everywhere(address: [u8; 16]) -> bool {
-    is_loopback(address) || is_wildcard(address)
+    Ipv6Addr::from(address).to_canonical().is_loopback() || is_wildcard(address)
 }
 
 fn is_here(address: [u8; 16]) -> bool {
@@ -166,16 +162,11 @@ impl Ends {
     /// Writes them into the state of a socket.
     pub(super) fn store(&self, state: &mut [u8], is_six: bool) {
         let from = if is_six { 0 } else { 12 };
-        for (at, value) in [
-            (offset_of!(c::ssi_inet, local), &self.local[from..]),
-            (offset_of!(c::ssi_inet, peer), &self.peer[from..]),
-            (
-                offset_of!(c::ssi_inet, local_port),
-                &self.local_port.to_be_bytes()[..],
-            ),
-        ] {
-            state[at..][..value.len()].copy_from_slice(value);
-        }
+        let mut put = |at: usize, value: &[u8]| state[at..][..value.len()].copy_from_slice(value);
+        let port = self.local_port.to_be_bytes();
+        put(offset_of!(c::ssi_inet, local), &self.local[from..]);
+        put(offset_of!(c::ssi_inet, peer), &self.peer[from..]);
+        put(offset_of!(c::ssi_inet, local_port), &port[..]);
     }
 
     /// Whether its peer is the socket that is bound to `other`.

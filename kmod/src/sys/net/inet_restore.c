@@ -118,16 +118,6 @@ static int name_of(const struct ssi_inet *s, const struct in6_addr *address, __b
 	return sizeof(name->four);
 }
 
-static int bind(struct socket *sock, const struct ssi_inet *s)
-{
-	union name name;
-	const int bytes = name_of(s, &s->local, s->local_port, &name);
-
-	if (!s->local_port && !(s->locks & SOCK_BINDADDR_LOCK))
-		return 0;
-	return kernel_bind(sock, (struct sockaddr_unsized *)&name, bytes);
-}
-
 static int connect(struct socket *sock, const struct ssi_inet *s)
 {
 	union name name;
@@ -201,7 +191,8 @@ static void catch_up(struct sock *sk, const struct ssi_inet *s)
 	release_sock(sk);
 }
 
-static int set_window(struct socket *sock, const struct ssi_inet *s)
+/* While a connection is repaired, what it is given counts as sent. */
+static int refill(struct socket *sock, const struct ssi_inet *s, const u8 *data)
 {
 	const struct tcp_repair_window window = {
 		.snd_wl1 = s->snd_wl1,
@@ -210,17 +201,10 @@ static int set_window(struct socket *sock, const struct ssi_inet *s)
 		.rcv_wnd = s->rcv_wnd,
 		.rcv_wup = s->rcv_wup,
 	};
-
-	return set_tcp(sock, TCP_REPAIR_WINDOW, &window, sizeof(window));
-}
-
-/* While a connection is repaired, what it is given counts as sent. */
-static int refill(struct socket *sock, const struct ssi_inet *s, const u8 *data)
-{
 	const bool owes_fin = BIT(s->state) & SSI_OWES_FIN, has_sent_fin = owes_fin && s->sent > s->send_bytes;
 	const u32 sent = min(s->sent, s->send_bytes);
 
-	return set_window(sock, s) ?:
+	return set_tcp(sock, TCP_REPAIR_WINDOW, &window, sizeof(window)) ?:
 	       set_number(sock, TCP_REPAIR_QUEUE, TCP_SEND_QUEUE) ?:
 	       put(sock, data, sent) ?:
 	       (has_sent_fin ? kernel_sock_shutdown(sock, SHUT_WR) : 0) ?:
@@ -283,14 +267,16 @@ static int take_port(struct socket *sock, const struct ssi_inet *s)
 {
 	struct sock *sk = sock->sk;
 	const bool shares = sk->sk_reuseport;
-	int r;
+	union name name;
+	int r = 0;
 
 	if (competes(sock, s))
 		sk->sk_reuse = s->type == SOCK_STREAM || s->reuse ? SK_CAN_REUSE : SK_NO_REUSE;
 	else if (net_eq(sock_net(sk), &init_net))
 		/* The kernel would note that its user may share this port, whoever else has it. */
 		sk->sk_reuseport = false;
-	r = bind(sock, s);
+	if (s->local_port || s->locks & SOCK_BINDADDR_LOCK)
+		r = kernel_bind(sock, (struct sockaddr_unsized *)&name, name_of(s, &s->local, s->local_port, &name));
 	sk->sk_reuseport = shares;
 	return r;
 }

@@ -97,20 +97,19 @@ static bool is_abandoned(struct sockaddr_un *address, int length)
 static int delete_abandoned(struct sockaddr_un *address, int length)
 {
 	struct dentry *directory, *locked;
-	struct path old, above;
+	struct path old __free(path_put) = {}, above;
 	struct inode *inode;
 	int r = kern_path(address->sun_path, 0, &old);
 
 	if (r)
 		return r;
 	inode = d_inode(old.dentry);
-	r = -EADDRINUSE;
 	if (!S_ISSOCK(inode->i_mode) || !uid_eq(inode->i_uid, current_fsuid()) || old.dentry == old.mnt->mnt_root ||
 	    !is_abandoned(address, length))
-		goto out;
+		return -EADDRINUSE;
 	r = mnt_want_write(old.mnt);
 	if (r)
-		goto out;
+		return r;
 	directory = dget_parent(old.dentry);
 	above = (struct path){ .mnt = old.mnt, .dentry = directory };
 	locked = start_removing_dentry(directory, old.dentry);
@@ -121,8 +120,6 @@ static int delete_abandoned(struct sockaddr_un *address, int length)
 	}
 	dput(directory);
 	mnt_drop_write(old.mnt);
-out:
-	path_put(&old);
 	return r;
 }
 

@@ -38,7 +38,7 @@ impl Network {
     }
 
     /// The node's own network.
-    pub(super) fn of_node() -> Self {
+    pub fn of_node() -> Self {
         // SAFETY: It always exists. The new reference is ours.
         unsafe { Self(NonNull::new_unchecked(c::get_net(&raw mut c::init_net))) }
     }
@@ -56,11 +56,6 @@ impl Network {
     /// Whether the file is one of its sockets.
     pub fn has(&self, file: &Held) -> bool {
         namespace_of(file) == Some(self.raw())
-    }
-
-    /// Whether the file is a socket of the node's own network.
-    pub fn node_has(file: &Held) -> bool {
-        namespace_of(file) == Some(&raw mut c::init_net)
     }
 
     /// A process in it that is neither `root` nor, unless that is `alone`, a descendant of it.

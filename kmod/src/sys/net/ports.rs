@@ -120,7 +120,8 @@ impl Ports {
     /// `EBUSY` when one of them is in its handshake; `EADDRINUSE` when one exists that should not; `EINVAL`; `ENOMEM`.
     #[inline(never)]
     pub fn stop(sockets: KVVec<Held>, stopped: Connections, are_here: bool) -> Result<KBox<Self>> {
-        let is_ours = |f| Network::node_has(f) && Inet::of(f).is_ok_and(|s| s.obstacle().is_none());
+        let network = Network::of_node();
+        let is_ours = |f| network.has(f) && Inet::of(f).is_ok_and(|s| s.obstacle().is_none());
         if !sockets.iter().all(is_ours) {
             return Err(EINVAL);
         }
@@ -128,8 +129,7 @@ impl Ports {
         for ends in stopped.keys() {
             connections.push(*ends, GFP_KERNEL)?;
         }
-        let gate =
-            (!connections.is_empty()).then(|| Gate::close(Network::of_node(), Some(stopped)));
+        let gate = (!connections.is_empty()).then(|| Gate::close(network, Some(stopped)));
         let gate = gate.transpose()?;
         for one in connections.iter().copied().filter_map(Connection::find) {
             match are_here {

@@ -92,10 +92,9 @@ u32 ssi_sock_copy_waiting(struct sock *sk, u32 skipped, u8 *to, u32 room)
  */
 int ssi_sock_leave_cgroup(struct socket *sock)
 {
-	int done = 1;
-#ifdef CONFIG_MEMCG
 	struct sock *sk = sock->sk;
 	struct mem_cgroup *memcg = NULL;
+	int done = 1;
 
 	lock_sock(sk);
 	if (sk->sk_forward_alloc >= PAGE_SIZE)
@@ -112,6 +111,5 @@ int ssi_sock_leave_cgroup(struct socket *sock)
 	release_sock(sk);
 	if (memcg)
 		css_put(&memcg->css);
-#endif
 	return done;
 }
