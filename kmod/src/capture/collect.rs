@@ -13,7 +13,7 @@ use super::write::{write_image, Contents};
 use crate::files;
 use crate::image::{self, SharedTables};
 use crate::link::Target;
-use crate::memory::source::Range;
+use crate::memory::origin::Range;
 use crate::process::{processes, signals};
 use crate::proto::id::NodeId;
 use crate::proto::migration::MAX_LATE;

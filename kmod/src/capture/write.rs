@@ -10,7 +10,7 @@ use super::refusal::{Judged, Refusal};
 use crate::base::bytes::joined;
 use crate::image::{self, reg, vdso, Head, Mapping, ProcessRecord, Thread, Way};
 use crate::link::Target;
-use crate::memory::source::Range;
+use crate::memory::origin::Range;
 use crate::process::groups::Groups;
 use crate::process::{devices, processes, started_on};
 use crate::proto::migration::MAX_IMAGE_BYTES;

@@ -6,6 +6,17 @@ use crate::sys::fs::file::Held;
 use crate::sys::mm::{Content, Memory, PAGE64};
 use crate::sys::prelude::*;
 
+/// A range of a source's memory.
+#[derive(Clone, Copy, Debug)]
+pub struct Range {
+    /// First address.
+    pub start: u64,
+    /// End address, exclusive.
+    pub end: u64,
+    /// Whether the target has the file that is mapped here.
+    pub file_known: bool,
+}
+
 /// What has the pages.
 pub enum Origin {
     /// The memory of a process.
@@ -29,12 +40,16 @@ impl Origin {
         }
     }
 
-    /// The addresses of the pages from `addr` on that may contain data.
-    pub(super) fn used_from(&self, addr: u64) -> impl Iterator<Item = u64> + '_ {
-        let next = move |addr| match self {
-            Self::Process(_) => Some(addr),
-            Self::File(file) => file.vfs_inode().next_page(addr),
+    /// The addresses of the pages in a range that may contain data.
+    pub(super) fn used_in(&self, range: Range) -> impl Iterator<Item = u64> + '_ {
+        let next = move |addr: u64| {
+            let addr = Some(addr).filter(|addr| *addr < range.end)?;
+            let used = match self {
+                Self::Process(memory) => memory.next_used(addr, range.file_known),
+                Self::File(file) => file.vfs_inode().next_page(addr)?,
+            };
+            Some(used).filter(|used| *used < range.end)
         };
-        core::iter::successors(next(addr), move |a: &u64| next(a.checked_add(PAGE64)?))
+        core::iter::successors(next(range.start), move |addr| next(addr + PAGE64))
     }
 }

@@ -13,7 +13,7 @@ use crate::base::stat::{self, Counter};
 use crate::base::timing::Timing;
 use crate::link::{self, Payload, Urgency};
 use crate::memory::lull::Patience;
-use crate::memory::origin::Origin;
+use crate::memory::origin::{Origin, Range};
 use crate::memory::sink::Sink;
 use crate::proto::backlog::Backlog;
 use crate::proto::demand::Demand;
@@ -50,17 +50,6 @@ const BUSY_MS: u32 = 32;
 const READ_AT_ONCE: usize = 1024;
 /// Maximum number of full frames of pushed pages that the target has not acknowledged.
 const PUSHED_AT_ONCE: usize = BULK_BYTES.div_ceil(MAX_PAGES * PAGE);
-
-/// A range of a source's memory.
-#[derive(Clone, Copy, Debug)]
-pub struct Range {
-    /// First address.
-    pub start: u64,
-    /// End address, exclusive.
-    pub end: u64,
-    /// Whether the target has the file that is mapped here.
-    pub file_known: bool,
-}
 
 /// The sender of a process's memory, or of a file in memory.
 #[pin_data]
@@ -440,9 +429,7 @@ impl Source {
         let mut patience = Patience::from_now();
         // A frame takes pages from as many ranges as it has room for: a program can have thousands of small ones.
         let all = self.ranges.iter();
-        let mut pages = all
-            .flat_map(|r| self.memory.used_from(r.start).take_while(|a| *a < r.end))
-            .peekable();
+        let mut pages = all.flat_map(|r| self.memory.used_in(*r)).peekable();
         while pages.peek().is_some() {
             if self.over() {
                 return Ok(());

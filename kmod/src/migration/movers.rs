@@ -11,9 +11,9 @@ use crate::capture::{
 };
 use crate::image::family::Member;
 use crate::image::{self, Head};
-use crate::memory::origin::Origin;
+use crate::memory::origin::{Origin, Range};
 use crate::memory::sink::Link;
-use crate::memory::source::{Range, Source};
+use crate::memory::source::Source;
 use crate::memory::{pager, shared};
 use crate::process::{processes, returned, started_on, Process, Role};
 use crate::proto::id::NodeId;

@@ -75,9 +75,35 @@ static void unread(void)
 	same(*p, 'y');
 }
 
+/* Has as much address space as AddressSanitizer reserves, with pages at the edges of the page tables of each level. */
+static void sparse(void)
+{
+	const size_t bytes = 14ul << 40, top = 1ul << 39;
+	const size_t edges[] = { 64 * PAGE, 200 * PAGE, 2 << 20, 6 << 20, 3ul << 30, 9 * top };
+	char *p = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+	char *before = p + top - (size_t)p % top - 1, *behind = before + 1 + 12 * top;
+
+	must(p != MAP_FAILED);
+	for (size_t i = 0; i < sizeof(edges) / sizeof(*edges); i++)
+		before[edges[i]] = behind[edges[i]] = 'x';
+	p[0] = p[bytes - 1] = 'x';
+	ready();
+	work_until_told();
+	/* This waits until the source has pushed all that it finds. */
+	must(munlockall() == 0);
+	for (size_t i = 0; i < sizeof(edges) / sizeof(*edges); i++) {
+		same(before[edges[i]], 'x');
+		same(behind[edges[i]], 'x');
+	}
+	same(p[0], 'x');
+	same(p[bytes - 1], 'x');
+}
+
 int main(int argc, char **argv)
 {
-	static const struct kind kinds[] = { { "calls", calls }, { "all", all }, { "unread", unread }, {} };
+	static const struct kind kinds[] = {
+		{ "calls", calls }, { "all", all }, { "unread", unread }, { "sparse", sparse }, {}
+	};
 
 	run_kind(argc, argv, kinds);
 	fail("no such kind");

@@ -17,18 +17,18 @@ use crate::moves::{hop, trip};
 
 /// The tests.
 pub fn tests() -> Vec<Test> {
-    let calls = |c: &Cluster| trip(c, &Start::guest("missing calls"), Doing::Computing, &[N2]);
-    let mappings = |name, words: &'static str| {
+    let moved = |name, words: &'static str| {
         let moves = move |c: &Cluster| trip(c, &Start::guest(words), Doing::Computing, &[N2]);
         Test::new(name, moves).calm().on(Leg::Lazy)
     };
     vec![
-        mappings("missing-flags", "mappings flags"),
-        mappings("missing-unlocked", "mappings unlocked"),
-        mappings("missing-truncated", "mappings written"),
-        mappings("missing-tail", "mappings tail"),
-        mappings("missing-policies", "mappings policies"),
-        Test::new("missing-calls", calls).calm().on(Leg::Lazy),
+        moved("missing-flags", "mappings flags"),
+        moved("missing-unlocked", "mappings unlocked"),
+        moved("missing-truncated", "mappings written"),
+        moved("missing-tail", "mappings tail"),
+        moved("missing-policies", "mappings policies"),
+        moved("missing-calls", "missing calls"),
+        moved("missing-sparse", "missing sparse"),
         Test::new("missing-backlog", backlog).on(Leg::Lazy),
         Test::new("missing-unreadable", unreadable).on(Leg::Lazy),
     ]

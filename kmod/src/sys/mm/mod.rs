@@ -181,6 +181,31 @@ impl Memory {
         unsafe { appended(to, n, file_is_known) }
     }
 
+    /// The first address from `addr` on at which [`Self::read`] may find data, or one behind the mapping. Takes time only for
+    /// page tables that exist.
+    pub fn next_used(&self, addr: u64, file_is_known: bool) -> u64 {
+        // A look costs as much as to read a page, so most pages of dense memory get none.
+        if addr & (64 * PAGE64 - 1) != 0 {
+            return addr;
+        }
+        let locked = self.lock_read();
+        let area = locked.lookup(addr);
+        let area = area.filter(|area| file_is_known || area.ops().is_null());
+        let (mut at, end) = (addr, area.map_or(addr, vma::VmArea::end));
+        while at < end {
+            // SAFETY: The memory is locked, and the range is in one of its mappings.
+            let next = unsafe { c::ssi_skip_hole(self.raw(), at as usize, end as usize) } as u64;
+            if core::mem::replace(&mut at, next) == next {
+                break;
+            }
+        }
+        // The holes of the OOM reaper are lost pages, which `read` reports.
+        match self.is_unstable() {
+            true => addr,
+            false => at,
+        }
+    }
+
     /// Whether it has lost pages to the OOM reaper, or is that of a fork that has failed.
     pub fn is_unstable(&self) -> bool {
         // SAFETY: It is referenced.

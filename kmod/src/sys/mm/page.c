@@ -37,31 +37,35 @@ pmd_t *ssi_pmd_at(struct mm_struct *mm, unsigned long addr, bool *hole, unsigned
 	return pmd_offset(pud, addr);
 }
 
-/* Whether a private mapping has no page of its own at `addr`. The caller holds the lock of `mm`. */
-static bool is_hole(struct mm_struct *mm, unsigned long addr)
+/*
+ * An address up to which there is no page from `addr` on, at most `end`. It is `addr` only if that has a page. Looks at
+ * one page table. The caller holds the lock of `mm`.
+ */
+unsigned long ssi_skip_hole(struct mm_struct *mm, unsigned long addr, unsigned long end)
 {
-	spinlock_t *ptl;
-	pmd_t *pmdp, pmd;
 	unsigned long bytes;
 	bool hole;
+	pmd_t *pmd = ssi_pmd_at(mm, addr, &hole, &bytes);
 
-	pmdp = ssi_pmd_at(mm, addr, &hole, &bytes);
-	if (!pmdp)
-		return hole;
-	/* An empty page table may be freed meanwhile. */
-	rcu_read_lock();
-	pmd = pmdp_get_lockless(pmdp);
-	if (pmd_none(pmd)) {
-		hole = true;
-	} else if (pmd_present(pmd) && !pmd_leaf(pmd)) {
-		ptl = pte_lockptr(mm, &pmd);
-		spin_lock(ptl);
-		if (pmd_same(pmd, pmdp_get_lockless(pmdp)))
-			hole = pte_none(ptep_get(pte_offset_kernel(&pmd, addr)));
-		spin_unlock(ptl);
-	}
-	rcu_read_unlock();
-	return hole;
+	end = min(ALIGN_DOWN(addr, bytes) + bytes, end);
+	if (!pmd)
+		return hole ? end : addr;
+	/* Under these locks reclaim clears entries for a moment, and an empty page table is freed. */
+	guard(spinlock)(pmd_lockptr(mm, pmd));
+	if (!pmd_present(*pmd) || pmd_leaf(*pmd))
+		return pmd_none(*pmd) ? end : addr;
+	BUILD_BUG_ON(!IS_ENABLED(CONFIG_SPLIT_PTE_PTLOCKS));
+	spin_lock_nested(pte_lockptr(mm, pmd), SINGLE_DEPTH_NESTING);
+	while (addr < end && pte_none(ptep_get(pte_offset_kernel(pmd, addr))))
+		addr += PAGE_SIZE;
+	spin_unlock(pte_lockptr(mm, pmd));
+	return addr;
+}
+
+/* Whether a private mapping has no page of its own at `addr`. */
+static bool is_hole(struct mm_struct *mm, unsigned long addr)
+{
+	return ssi_skip_hole(mm, addr, addr + PAGE_SIZE) != addr;
 }
 
 /* Whether `addr` is behind the end of the mapped file. */
