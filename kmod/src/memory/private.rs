@@ -6,10 +6,11 @@ use super::pager::{Found, Pager, Place};
 use crate::sys::mm::charge::{with_swapping, Payer};
 use crate::sys::mm::fault::{Fault, Outcome};
 use crate::sys::mm::hook::{Hook, Hooks};
-use crate::sys::mm::vma::VmArea;
+use crate::sys::mm::vma::{MmapGuard, VmArea};
 use crate::sys::mm::Memory;
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::fatal_signal_pending;
+use core::ops::Range;
 use kernel::sync::Arc;
 
 static HOOKS: Hooks<Pager> = Hooks::NEW;
@@ -23,6 +24,14 @@ pub fn hook(memory: &Memory, start: u64, end: u64, pager: &Arc<Pager>) -> Result
     let area = locked.areas_mut(start).next();
     let area = area.filter(|area| (area.start(), area.end()) == (start, end));
     HOOKS.attach(area.ok_or(EINVAL)?, pager.clone())
+}
+
+/// Whether this pager provides a page in a range.
+pub fn is_hooked(memory: &MmapGuard<'_>, range: &Range<u64>, pager: &Pager) -> bool {
+    let areas = memory.areas(range.start);
+    areas
+        .take_while(|area| area.start() < range.end)
+        .any(|area| HOOKS.has(area, pager))
 }
 
 impl Hook for Pager {

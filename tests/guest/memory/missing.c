@@ -99,10 +99,34 @@ static void sparse(void)
 	same(p[bytes - 1], 'x');
 }
 
+/* Treats a new mapping as NumPy and realloc(3) do. That does not fetch its old 32 MiB. */
+static void unrelated(void)
+{
+	const size_t bytes = 32 << 20;
+	char *old = anonymous(bytes), *new;
+	size_t resident;
+
+	ready();
+	work_until_told();
+	new = anonymous(2 * PAGE);
+	must(madvise(new, PAGE, MADV_DONTNEED) == 0);
+	new = mremap(new, 2 * PAGE, 64 * PAGE, MREMAP_MAYMOVE);
+	must(new != MAP_FAILED && mlock(new, PAGE) == 0 && munlock(new, PAGE) == 0);
+	same(new[0], 0);
+	same(new[PAGE], 'x');
+	must(fscanf(fopen("/proc/self/statm", "r"), "%*u %zu", &resident) == 1);
+	must(resident * PAGE < bytes / 2);
+	/* A range that begins in a new mapping, and ends in the old one. */
+	must(mmap(old, PAGE, PROT_READ, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED, -1, 0) == old);
+	must(madvise(old, PAGE + 1, MADV_DONTNEED) == 0);
+	same(old[PAGE], 0);
+	same(old[2 * PAGE], 'x');
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
-		{ "calls", calls }, { "all", all }, { "unread", unread }, { "sparse", sparse }, {}
+		{ "calls", calls }, { "all", all }, { "unread", unread }, { "sparse", sparse }, { "unrelated", unrelated }, {}
 	};
 
 	run_kind(argc, argv, kinds);

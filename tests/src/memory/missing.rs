@@ -29,6 +29,7 @@ pub fn tests() -> Vec<Test> {
         moved("missing-policies", "mappings policies"),
         moved("missing-calls", "missing calls"),
         moved("missing-sparse", "missing sparse"),
+        moved("missing-unrelated", "missing unrelated"),
         Test::new("missing-backlog", backlog).on(Leg::Lazy),
         Test::new("missing-unreadable", unreadable).on(Leg::Lazy),
     ]
