@@ -6,6 +6,7 @@
 // Kinds: filter seccomp dispatch traced shared-mapping shared-memory shared-files vfork-child vfork-parent io-uring
 // io-uring-rules key aio landlock async scheduling sysv-memory sysv-undo sysv-semaphore sysv-queue sysv-inherited sysv-unused
 // mount-space uts-space missing-directory missing-opened watches watched-writer guard-pages zerocopy tls packet sctp
+// discipline
 
 #include "guest.h"
 #include <linux/aio_abi.h>
@@ -19,6 +20,7 @@
 #include <sched.h>
 #include <signal.h>
 #include <sys/inotify.h>
+#include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/msg.h>
 #include <sys/prctl.h>
@@ -99,6 +101,11 @@ int main(int argc, char **argv)
 		must(getsockname(fd, (struct sockaddr *)&name, &(socklen_t){ sizeof(name) }) == 0);
 		must(connect(fd, (struct sockaddr *)&name, sizeof(name)) == 0);
 		must(setsockopt(fd, IPPROTO_TCP, TCP_ULP, "tls", 4) == 0);
+		until_told();
+	} else if (strcmp(kind, "discipline") == 0) {
+		const int master = posix_openpt(O_RDWR | O_NOCTTY), n_null = 27;
+
+		must(unlockpt(master) == 0 && ioctl(open(ptsname(master), O_RDWR | O_NOCTTY), TIOCSETD, &n_null) == 0);
 		until_told();
 	} else if (strcmp(kind, "packet") == 0) {
 		must(socket(AF_PACKET, SOCK_RAW, 0) >= 0);

@@ -17,7 +17,8 @@ use crate::moves::hop;
 use crate::process::children;
 
 /// Kinds of processes in tests/guest/moves/refuse.c, and the reason with which each must be refused.
-const KINDS: [(&str, &str); 29] = [
+const KINDS: [(&str, &str); 30] = [
+    ("discipline", "file-kind"),
     ("zerocopy", "file-kind"),
     ("tls", "file-kind"),
     ("packet", "file-kind"),

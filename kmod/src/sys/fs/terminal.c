@@ -320,12 +320,22 @@ static u64 pair_of(const struct tty_struct *tty)
 	return hash_ptr(tty->link ? min(tty, tty->link) : tty, 64);
 }
 
+static bool has_other_discipline(struct tty_struct *tty)
+{
+	struct tty_ldisc *ld = tty_ldisc_ref(tty);
+	const bool is_other = ld && ld->ops->num != N_TTY;
+
+	if (ld)
+		tty_ldisc_deref(ld);
+	return is_other;
+}
+
 /* Whether a family can own the pair to which a file leads: it has all its open files. */
 void ssi_terminal_own(struct file *f, struct ssi_own *o)
 {
 	struct tty_struct *tty = tty_of(f), *link = tty->link;
 
-	if (tty->driver->type != TTY_DRIVER_TYPE_PTY || !link)
+	if (tty->driver->type != TTY_DRIVER_TYPE_PTY || !link || has_other_discipline(tty) || has_other_discipline(link))
 		return;
 	/* It was hung up. */
 	if (!is_master(tty) && test_bit(TTY_OTHER_CLOSED, &tty->flags))
