@@ -105,7 +105,7 @@ static inline char *unum_access(struct unum_ports *p)
 				if (!strstr(text, "\"error\":"))
 					return text;
 				if (!unum_field(text, "message", p->why, sizeof(p->why)))
-					unum_fail(p, UNUM_ERROR, "ssid gives no access to the message server");
+					unum_fail(p, UNUM_ERROR, "ssid gives no access to the NATS broker");
 				free(text);
 				return NULL;
 			}
@@ -123,7 +123,7 @@ static inline natsStatus unum_token(char **token, char **why, void *ports)
 	char *access = unum_access(ports), *text = malloc(8192);
 
 	if (!access || !text || !unum_field(access, "token", text, 8192)) {
-		*why = strdup("ssid gives no access to the message server");
+		*why = strdup("ssid gives no access to the NATS broker");
 		free(access);
 		free(text);
 		return NATS_ERR;

@@ -208,7 +208,7 @@ class _Link:
         try:
             stream = socket.create_connection((host, int(port)), _CONNECT_IN)
         except OSError as e:
-            raise Error(f"cannot reach the message server of this node: {e}") from e
+            raise Error(f"cannot reach the NATS broker of this node: {e}") from e
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         arrived = stream.makefile("rb")
         options = {
@@ -220,9 +220,9 @@ class _Link:
             stream.sendall(f"CONNECT {json.dumps(options)}\r\nPING\r\n".encode())
             while (line := arrived.readline()) != b"PONG\r\n":
                 if not line or line.startswith(b"-ERR"):
-                    raise Error(f"the message server refuses the connection: {line.decode().strip()}")
+                    raise Error(f"the NATS broker refuses the connection: {line.decode().strip()}")
         except OSError as e:
-            raise Error(f"the message server does not answer: {e}") from e
+            raise Error(f"the NATS broker does not answer: {e}") from e
         stream.settimeout(None)
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", int(_CONNECT_IN), 0))
         with self._changed:
@@ -312,7 +312,7 @@ class _Link:
             with self._changed:
                 left = until - time.monotonic()
                 if left <= 0 or not self._changed.wait_for(lambda: self._stream, left):
-                    raise Late("no connection to the message server of this node")
+                    raise Late("no connection to the NATS broker of this node")
 
     def reply(self, subject: str, data: bytes = b"") -> None:
         """Sends a reply that may get lost: who waits for it asks again."""

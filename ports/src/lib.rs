@@ -51,10 +51,10 @@ const ACCESS_IN: Duration = Duration::from_secs(60);
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The daemon of this node gives no access to the message server.
-    #[error("no access to the message server of this node")]
+    #[error("no access to the NATS broker of this node")]
     Access(#[source] varlink::Error),
     /// The message server cannot be reached.
-    #[error("cannot reach the message server of this node")]
+    #[error("cannot reach the NATS broker of this node")]
     Unreachable(#[source] io::Error),
     /// The name is not valid.
     #[error("{0}")]

@@ -42,7 +42,7 @@ pub enum Event {
 fn invalid(what: &str) -> io::Error {
     io::Error::new(
         ErrorKind::InvalidData,
-        format!("the message server sent {what}"),
+        format!("the NATS broker sent {what}"),
     )
 }
 

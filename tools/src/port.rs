@@ -289,9 +289,7 @@ fn start(program: &OsStr, arguments: &[OsString], request: &Request) -> io::Resu
 fn list(socket: &Path, output: Output) -> Result<(), Fail> {
     let reply: PortsReply = ask::once(socket, "Ports", &json!({}))?;
     for node in &reply.missing {
-        eprintln!(
-            "warning: the message server of n{node} does not answer; its names may be missing"
-        );
+        eprintln!("warning: the NATS broker of n{node} does not answer; its names may be missing");
     }
     for node in &reply.older {
         eprintln!("warning: n{node} runs an older release, which has no ports");

@@ -361,7 +361,7 @@ fn ports(seen: &Seen, found: &mut Findings) {
         found.add(
             FAILED,
             node,
-            &format!("{node} has no message server, which other nodes use"),
+            &format!("{node} has no NATS broker, which other nodes use"),
             "install nats-server there",
         );
     }
@@ -387,7 +387,7 @@ fn ports(seen: &Seen, found: &mut Findings) {
                 result,
                 node,
                 &text,
-                "open it in the firewall for the message servers of the other nodes",
+                "open it in the firewall for the NATS brokers of the other nodes",
             );
         }
     }

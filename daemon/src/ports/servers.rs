@@ -168,7 +168,7 @@ async fn end(running: Process) -> Result<(), Failure> {
     let until = Instant::now() + END_IN;
     while running.is_alive() {
         if Instant::now() > until {
-            let text = format!("the message server (PID {}) does not end", running.pid);
+            let text = format!("the NATS broker (PID {}) does not end", running.pid);
             return Err(Failure::Unavailable(text));
         }
         sleep(Duration::from_millis(10)).await;
@@ -218,7 +218,7 @@ impl Ports {
         }
         self.prepare_message_server().await?;
         if let Some(outdated) = self.engine.find().filter(Process::is_outdated) {
-            tracing::info!("the message server is started again, because it was updated");
+            tracing::info!("the NATS broker is started again, because it was updated");
             end(outdated).await?;
         }
         let own = self.own_message_server().await?;
@@ -364,7 +364,7 @@ impl Ports {
         if self.engine.find().is_some()
             && let Err(e) = self.message_server().await
         {
-            tracing::warn!("the message server of the last run cannot be used: {e}");
+            tracing::warn!("the NATS broker of the last run cannot be used: {e}");
         }
         let mut complaint = String::new();
         loop {
@@ -380,7 +380,7 @@ impl Ports {
             };
             let has_failed = !said.is_empty();
             if has_failed && said != complaint {
-                tracing::warn!("the message server is not as it should be: {said}");
+                tracing::warn!("the NATS broker is not as it should be: {said}");
             }
             complaint = said;
             match has_failed {
@@ -452,7 +452,7 @@ impl Ports {
             Some(_) => {}
             None => {
                 *process = Some(self.start_message_server(&present, None).await?);
-                tracing::info!("the message server was started again");
+                tracing::info!("the NATS broker was started again");
             }
         }
         Ok(())
