@@ -16,7 +16,6 @@ use crate::puppet::puppets;
 use crate::segments::convert::Segments;
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
-use crate::sys::sync::turn::Releases;
 use crate::sys::sync::wait::Until;
 use crate::sys::task::{self, TaskRef};
 use kernel::rbtree::RBTree;
@@ -34,61 +33,27 @@ table! {
     converting: u32
 }
 
-static ENDED: Releases = Releases::new();
-
 /// The time of the monotonic clock so many ms from now.
 fn in_ms(ms: u32) -> u64 {
     task::now_ns().saturating_add(u64::from(ms) * 1_000_000)
 }
 
-/// Waits until `is_over`, at most until `end_ns`. Returns whether it is.
-fn wait(end_ns: u64, mut is_over: impl FnMut() -> bool) -> bool {
-    while !is_over() {
-        if task::now_ns() > end_ns {
-            return false;
-        }
-        task::sleep_ms(1);
-    }
-    true
-}
-
 /// Waits until processes that were released can be stopped again.
 pub fn wait_for_release(pids: impl Iterator<Item = u32>) {
     let end_ns = in_ms(PASSING_MS);
-    let is_free = |tid: &u32| puppets::get((*tid).into()).is_none();
+    let is_held = |tid: &u32| puppets::get((*tid).into()).is_some();
     for t in pids.filter_map(TaskRef::first_of) {
-        wait(end_ns, || {
-            t.threads().map_or(true, |all| all.iter().all(is_free))
-        });
+        while t.threads().is_ok_and(|all| all.iter().any(is_held)) && task::now_ns() <= end_ns {
+            task::sleep_ms(1);
+        }
     }
 }
 
 /// Waits for a conversion that may have stopped the process of this task.
 pub fn wait_for_conversion(t: &TaskRef) {
     let user = t.facts().uid.into();
-    let _ = ENDED.wait(Until::KillHoldingLock, CONVERT_MS, || {
-        converting::get(user).is_none()
-    });
-}
-
-/// The right to convert memory of a user.
-struct Turn(u64);
-
-impl Turn {
-    fn take(pid: u32) -> Result<Self> {
-        let user = TaskRef::first_of(pid).ok_or(ESRCH)?.facts().uid.into();
-        let pid = Arc::new(pid, GFP_KERNEL)?;
-        let take = || converting::insert(user, pid.clone()).is_ok();
-        ENDED.wait(Until::KillHoldingLock, CONVERT_MS, take)?;
-        Ok(Self(user))
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        converting::remove(self.0);
-        ENDED.notify();
-    }
+    let is_over = || converting::get(user).is_none();
+    let _ = converting::UNLOCKED.wait(Until::KillHoldingLock, CONVERT_MS, is_over);
 }
 
 /// Processes that stand still until this is dropped, by their PIDs.
@@ -153,7 +118,8 @@ pub fn convert(of: &Move<'_>, refusal: Refusal) -> Judged<()> {
         Some(segments) => segments,
     };
     let end_ns = in_ms(CONVERT_MS);
-    let _turn = Turn::take(of.pid)?;
+    let user = TaskRef::first_of(of.pid).ok_or(ESRCH)?.facts().uid.into();
+    let _turn = converting::lock(user, Arc::new(of.pid, GFP_KERNEL)?, CONVERT_MS)?;
     wait_for_release(of.movers()?.into_iter());
     let sharers = Sharers::find(of)?;
     if sharers.is_empty() {

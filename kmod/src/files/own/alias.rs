@@ -12,8 +12,6 @@ use crate::sys::fs::shared_name::NewNames;
 use crate::sys::mm::segment;
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
-use crate::sys::sync::turn::Releases;
-use crate::sys::sync::wait::Until;
 use kernel::sync::Arc;
 
 /// Longest wait for another arrival that makes the same alias, ms.
@@ -26,16 +24,11 @@ table! {
 
 /// Calls `make`, unless the segment has an alias here. Several of its users may arrive at the same time.
 pub(super) fn provide(id: u64, make: impl FnOnce() -> Result) -> Result {
-    static ENDED: Releases = Releases::new();
-    let turn = Arc::new((), GFP_KERNEL)?;
-    let take = || aliasing::insert(id, turn.clone()).is_ok();
-    ENDED
-        .wait(Until::KillHoldingLock, TURN_MS, take)
-        .map_err(|_| EBUSY)?;
-    let made = if alias::exists(id) { Ok(()) } else { make() };
-    aliasing::remove(id);
-    ENDED.notify();
-    made
+    let _turn = aliasing::lock(id, Arc::new((), GFP_KERNEL)?, TURN_MS).map_err(|_| EBUSY)?;
+    match alias::exists(id) {
+        true => Ok(()),
+        false => make(),
+    }
 }
 
 /// Gives an open segment this path in the `/dev/shm` of the machine.

@@ -3,7 +3,7 @@
 //! Tables of the module, which map numbers to shared objects. They can be used wherever a spinlock may be taken.
 
 /// Defines a module `$name` with a table from `u64` to `Arc<$ty>`: `init`, `get`, `peek`, `insert`, `replace`, `remove`,
-/// `remove_exact`, `next`, `all`, `count`.
+/// `remove_exact`, `next`, `all`, `count`, `lock`.
 macro_rules! table {
     ($(#[$meta:meta])* $name:ident: $ty:ty) => {
         $(#[$meta])*
@@ -15,6 +15,7 @@ macro_rules! table {
             #[allow(unused_imports)]
             use kernel::sync::Arc;
             use kernel::rbtree::{RBTree, RBTreeNode};
+            use $crate::sys::sync::{turn::Releases, wait::Until};
 
             type Tree = RBTree<u64, Arc<$ty>>;
 
@@ -97,6 +98,19 @@ macro_rules! table {
             pub fn remove_exact(key: u64, value: &Arc<$ty>) -> bool {
                 let is_it = |t: &Tree| t.get(&key).is_some_and(|v| Arc::ptr_eq(v, value));
                 with(|t| is_it(t).then(|| t.remove_node(&key))).flatten().is_some()
+            }
+
+            /// Tells of the end of each [`lock`].
+            pub(super) static UNLOCKED: Releases = Releases::new();
+
+            /// Waits like [`Releases::wait`] until a number is free. `holder` has it until the result is dropped.
+            pub(super) fn lock(key: u64, holder: Arc<$ty>, limit_ms: u32) -> Result<impl Sized> {
+                let take = || insert(key, holder.clone()).is_ok();
+                UNLOCKED.wait(Until::KillHoldingLock, limit_ms, take)?;
+                Ok(kernel::types::ScopeGuard::new(move || {
+                    remove(key);
+                    UNLOCKED.notify();
+                }))
             }
 
             /// The number of objects. Holds the lock of the table while it counts.
