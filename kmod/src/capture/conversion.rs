@@ -7,8 +7,9 @@
 //! finds nothing special.
 
 use super::changes::Changes;
+use super::judge::Move;
 use super::refusal::{Judged, Refusal};
-use super::sharers::{without_segments, Move, Sharers};
+use super::sharers::{without_segments, Sharers};
 use super::stop::Standstill;
 use crate::link::Target;
 use crate::proto::uapi::Reason;

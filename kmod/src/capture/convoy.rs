@@ -2,9 +2,8 @@
 
 //! Convoys: several families that move in one image. The roots of all but the first are its companions.
 
-use super::judge::{check, Children};
+use super::judge::{check, Children, Move};
 use super::refusal::{Judged, Refusal};
-use super::sharers::Move;
 use crate::process::processes;
 use crate::proto::uapi::{Reason, MAX_COMPANIONS};
 use crate::proto::wire::since;

@@ -42,6 +42,25 @@ pub enum Children {
     Stay,
 }
 
+/// A move that is about to happen, or that somebody asks about.
+#[derive(Clone, Copy)]
+pub struct Move<'a> {
+    /// The process.
+    pub pid: u32,
+    /// The roots of other families that move with it.
+    pub companions: &'a [u32],
+    /// In a question: members that are not judged, nor are their descendants.
+    pub omitted: &'a [u32],
+    /// This node.
+    pub here: NodeId,
+    /// What happens to its children.
+    pub children: Children,
+    /// Where it goes.
+    pub target: &'a Target,
+    /// The file systems that the target has mounted in the same places.
+    pub devices: &'a [Device],
+}
+
 /// Checks everything that does not need its files and memory.
 ///
 /// # Errors
@@ -254,23 +273,15 @@ pub fn at_home(children: Children, home: bool) -> Children {
     }
 }
 
-/// Checks the files and the memory of a process that runs, and its descendants if they move with it. `devices` are the file systems
-/// that other nodes may have mounted, too. The files in memory with the inodes `converted` count as segments.
-pub(super) fn look_ahead(
-    pid: u32,
-    (companions, omitted): (&[u32], &[u32]),
-    here: NodeId,
-    children: Children,
-    target: &Target,
-    devices: &[Device],
-    converted: &[Inode],
-) -> Judged<()> {
-    let t = TaskRef::first_of(pid).ok_or(Refusal::new(Reason::Ending))?;
-    if children == Children::Move && t.facts().children != 0 || !companions.is_empty() {
-        return look_at_family(pid, companions, omitted, here, target, devices, converted);
+/// Checks the files and the memory of a process that runs, and its descendants if they move with it. The files in memory with the
+/// inodes `converted` count as segments.
+pub(super) fn look_ahead(of: &Move<'_>, converted: &[Inode]) -> Judged<()> {
+    let t = TaskRef::first_of(of.pid).ok_or(Refusal::new(Reason::Ending))?;
+    if of.children == Children::Move && t.facts().children != 0 || !of.companions.is_empty() {
+        return look_at_family(of, converted);
     }
-    let own = own_files(&[(pid, &t)], target, devices, converted)?;
-    look(&t, pid, target, &own, converted, false)
+    let own = own_files(&[(of.pid, &t)], of.target, of.devices, converted)?;
+    look(&t, of.pid, of.target, &own, converted, false)
 }
 
 /// The files that only these processes use, which run.
@@ -323,18 +334,11 @@ fn look(
 }
 
 /// Checks a process and its descendants. They run, so some may be missed, or may have ended.
-fn look_at_family(
-    root: u32,
-    companions: &[u32],
-    omitted: &[u32],
-    here: NodeId,
-    target: &Target,
-    devices: &[Device],
-    converted: &[Inode],
-) -> Judged<()> {
+fn look_at_family(of: &Move<'_>, converted: &[Inode]) -> Judged<()> {
+    let (root, target) = (of.pid, of.target);
     let mut members = KVec::new();
-    let mut all = convoy(root, companions)?;
-    for top in omitted {
+    let mut all = convoy(root, of.companions)?;
+    for top in of.omitted {
         let below = family(*top)?;
         all.retain(|m| below.iter().all(|other| other.pid != m.pid));
     }
@@ -348,7 +352,7 @@ fn look_at_family(
         if m.pid != root {
             let first = TaskRef::first_of(root).ok_or(Refusal::new(Reason::Ending))?;
             judge_rights(&t, &first, target).map_err(|r| r.of_member(m.pid))?;
-            match judge_member(&t, m.pid, here, target) {
+            match judge_member(&t, m.pid, of.here, target) {
                 // It is not there any more when the family moves.
                 Err(r) if r.reason == Reason::Ending => continue,
                 r => r.map_err(|r| r.of_member(m.pid))?,
@@ -361,9 +365,9 @@ fn look_at_family(
         processes.push((*pid, t), GFP_KERNEL)?;
     }
     judge_tables(&processes)?;
-    let own = own_files(&processes, target, devices, converted)?;
+    let own = own_files(&processes, target, of.devices, converted)?;
     for (pid, t) in &members {
-        match look(t, *pid, target, &own, converted, !omitted.is_empty()) {
+        match look(t, *pid, target, &own, converted, !of.omitted.is_empty()) {
             Err(r) if *pid == root => return Err(r),
             // It is not there any more when the family moves.
             Err(r) if r.reason == Reason::Ending => {}

@@ -7,9 +7,9 @@
 
 use super::conversion::wait_for_release;
 use super::flags::VM_SHARED;
-use super::judge::look_ahead;
+use super::judge::{look_ahead, Move};
 use super::refusal::{Judged, Refusal};
-use super::sharers::{Move, Sharers};
+use super::sharers::Sharers;
 use crate::segments::convert::Search;
 use crate::sys::fs::own::Inode;
 use crate::sys::mm::Memory;
@@ -53,18 +53,7 @@ fn own_memory(of: &Move<'_>) -> Result<KVec<Inode>> {
 
 /// Like [`look_ahead`], but it does not trust the counts of references alone.
 pub(super) fn look_past_exits(of: &Move<'_>) -> Judged<()> {
-    let look = |own: &[Inode]| {
-        look_ahead(
-            of.pid,
-            (of.companions, of.omitted),
-            of.here,
-            of.children,
-            of.target,
-            of.devices,
-            own,
-        )
-    };
-    let (mut looked, mut before) = (look(&[]), KVec::new());
+    let (mut looked, mut before) = (look_ahead(of, &[]), KVec::new());
     for _ in 1..LOOKS {
         if !looked.as_ref().is_err_and(|r| of.may_overcome(r)) {
             break;
@@ -73,7 +62,7 @@ pub(super) fn look_past_exits(of: &Move<'_>) -> Judged<()> {
         if own.as_slice() == before.as_slice() {
             break;
         }
-        (looked, before) = (look(&own), own);
+        (looked, before) = (look_ahead(of, &own), own);
     }
     looked
 }

@@ -2,8 +2,8 @@
 
 //! Whether the target of a move has room for the segments of the processes. It reserves that room itself before the commit.
 
+use super::judge::Move;
 use super::refusal::{Judged, Refusal};
-use super::sharers::Move;
 use crate::proto::file::MAX_FDS;
 use crate::proto::uapi::Reason;
 use crate::segments::convert::Segments;

@@ -2,13 +2,13 @@
 
 //! Sharers: the processes that use memory which a move would tear apart, and whether it can become segments.
 
-use super::judge::{judge, look_ahead, settled, Children};
+use super::judge::{judge, look_ahead, settled, Children, Move};
 use super::refusal::{Judged, Refusal};
 use crate::link::Target;
 use crate::process::processes;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::proto::id::NodeId;
-use crate::proto::uapi::{Device, Reason};
+use crate::proto::uapi::Reason;
 use crate::segments::alias;
 use crate::segments::convert::{Search, Segments, Use};
 use crate::sys::fs::file::Held;
@@ -31,25 +31,6 @@ const SHOWN_BYTES: usize = 60;
 const SEAL_WRITE: u32 = 0x8;
 const SEAL_FUTURE_WRITE: u32 = 0x10;
 const BLOCK_BYTES: u64 = 512;
-
-/// A move that is about to happen, or that somebody asks about.
-#[derive(Clone, Copy)]
-pub struct Move<'a> {
-    /// The process.
-    pub pid: u32,
-    /// The roots of other families that move with it.
-    pub companions: &'a [u32],
-    /// In a question: members that are not judged, nor are their descendants.
-    pub omitted: &'a [u32],
-    /// This node.
-    pub here: NodeId,
-    /// What happens to its children.
-    pub children: Children,
-    /// Where it goes.
-    pub target: &'a Target,
-    /// The file systems that the target has mounted in the same places.
-    pub devices: &'a [Device],
-}
 
 impl Move<'_> {
     /// The processes that leave. They may run, so some may be missed.
@@ -308,15 +289,7 @@ impl Sharers {
             let one = self.files.get(&object.file).ok_or(ENOENT)?;
             inodes.push(one.file.inode(), GFP_KERNEL)?;
         }
-        look_ahead(
-            of.pid,
-            (of.companions, of.omitted),
-            of.here,
-            of.children,
-            of.target,
-            of.devices,
-            &inodes,
-        )
+        look_ahead(of, &inodes)
     }
 
     /// The refusal for a sharer that has this reason against being stopped and changed.

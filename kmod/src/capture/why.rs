@@ -2,11 +2,11 @@
 
 //! The question whether a process would move. It stops nothing, and changes nothing.
 
-use super::judge::{check, own_files, Children};
+use super::judge::{check, own_files, Children, Move};
 use super::passing::look_past_exits;
 use super::refusal::Judged;
 use super::room::{judge_room, SegmentRoom};
-use super::sharers::{without_segments, Move, Sharers};
+use super::sharers::{without_segments, Sharers};
 use crate::link::{self, Target};
 use crate::proto::file::MAX_FDS;
 use crate::proto::uapi::{Device, MAX_VALUE_BYTES};
