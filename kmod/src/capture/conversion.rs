@@ -127,7 +127,7 @@ pub fn convert(of: &Move<'_>, refusal: Refusal) -> Judged<()> {
         // The move of another sharer may have converted it since the refusal.
         return Ok(());
     }
-    sharers.judge(of, &segments, end_ns)?;
+    sharers.judge(of, end_ns)?;
     sharers.look_beyond(of)?;
     drop(sharers);
     let last_try_ns = in_ms(PASSING_MS).min(end_ns);
@@ -148,7 +148,7 @@ fn stop_and_convert(of: &Move<'_>, segments: &Segments, end_ns: u64) -> Judged<(
         if sharers.is_empty() {
             return Ok(());
         }
-        sharers.judge(of, segments, end_ns)?;
+        sharers.judge(of, end_ns)?;
         if !stopped.add(&sharers, end_ns)? {
             break sharers;
         }
@@ -157,7 +157,7 @@ fn stop_and_convert(of: &Move<'_>, segments: &Segments, end_ns: u64) -> Judged<(
         }
     };
     let (tasks, mut culprit) = (sharers.all.iter().map(|one| &one.task), 0);
-    let Err(e) = segments.convert(tasks, sharers.files(), end_ns, &mut culprit) else {
+    let Err(e) = segments.convert(tasks, sharers.files.values(), end_ns, &mut culprit) else {
         // Before the processes continue, because their cgroup pays for both copies.
         sharers.release();
         return Ok(());

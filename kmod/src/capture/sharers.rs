@@ -4,15 +4,17 @@
 
 use super::judge::{judge, look_ahead, settled, Children, Move};
 use super::refusal::{Judged, Refusal};
+use crate::base::bytes::joined;
 use crate::link::Target;
 use crate::process::processes;
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::proto::id::NodeId;
 use crate::proto::uapi::Reason;
 use crate::segments::alias;
-use crate::segments::convert::{Search, Segments, Use};
+use crate::segments::convert::Search;
 use crate::sys::fs::file::Held;
 use crate::sys::mm::shmem::Shmem;
+use crate::sys::mm::{segment, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::probe::pids;
 use crate::sys::task::family::convoy;
@@ -38,10 +40,8 @@ impl Move<'_> {
         let mut pids = KVVec::new();
         pids.push(self.pid, GFP_KERNEL)?;
         if self.children == Children::Move {
-            for member in convoy(self.pid, self.companions)?
-                .iter()
-                .filter(|m| m.pid != self.pid)
-            {
+            let members = convoy(self.pid, self.companions)?;
+            for member in members.iter().filter(|m| m.pid != self.pid) {
                 pids.push(member.pid, GFP_KERNEL)?;
             }
         }
@@ -77,11 +77,12 @@ pub(super) struct Sharer {
 }
 
 /// The memory that processes which leave share with others which stay, and all its users.
+#[derive(Default)]
 pub(super) struct Sharers {
-    /// By [`Use::object`].
+    /// By the identities of their inodes.
     objects: RBTree<u64, Object>,
     /// One reference to each open file, by its [`Held::identity`].
-    files: RBTree<usize, Use>,
+    pub(super) files: RBTree<usize, Held>,
     file_count: usize,
     /// Those that leave come first.
     pub(super) all: KVVec<Sharer>,
@@ -94,32 +95,28 @@ impl Sharers {
     /// `E2BIG` when there are too many processes or files; `ENOMEM`.
     #[inline(never)]
     pub(super) fn find(of: &Move<'_>) -> Result<Self> {
-        let mut found = Self {
-            objects: RBTree::new(),
-            files: RBTree::new(),
-            file_count: 0,
-            all: KVVec::new(),
-        };
+        let mut found = Self::default();
         let (movers, mut search) = (of.movers()?, Search::new()?);
         for task in movers.iter().filter_map(|pid| TaskRef::first_of(*pid)) {
             for one in search.shared_memory(&task) {
-                found.add_object(one)?;
+                found.add_object(one.file, one.address)?;
             }
         }
-        let mapped = found.keys()?;
-        if mapped.is_empty() {
+        if found.is_empty() {
             return Ok(found);
         }
         let next = |after: u32| pids::next_used(after + 1).map(|used| used.0);
         let everybody = core::iter::successors(next(0), |pid| next(*pid));
         for pid in everybody.filter(|pid| !movers.contains(pid)) {
-            found.look_into(pid, true, &mut search, &mapped)?;
+            found.look_into(pid, true, &mut search)?;
         }
         let stayers = core::mem::take(&mut found.all);
-        found.drop_private(&mapped);
-        let shared = found.keys()?;
+        // What only those use who leave needs no conversion.
+        retain(&mut found.objects, |object| object.stayer != 0);
+        let is_shared = |file: &Held| found.objects.get(&file.vfs_inode().identity()).is_some();
+        retain(&mut found.files, is_shared);
         for pid in &movers {
-            found.look_into(*pid, false, &mut search, &shared)?;
+            found.look_into(*pid, false, &mut search)?;
         }
         for one in stayers {
             found.all.push(one, GFP_KERNEL)?;
@@ -130,21 +127,21 @@ impl Sharers {
         }
     }
 
-    fn add_object(&mut self, one: Use) -> Result {
-        let key = one.object;
+    fn add_object(&mut self, file: Held, address: u64) -> Result {
+        let key = file.vfs_inode().identity();
         let object = Object {
-            file: one.file.identity(),
-            address: one.address,
+            file: file.identity(),
+            address,
             stayer: 0,
         };
-        self.add_file(one)?;
+        self.add_file(file)?;
         self.objects
             .try_create_and_insert(key, object, GFP_KERNEL)
             .map(drop)
     }
 
-    fn add_file(&mut self, one: Use) -> Result {
-        let identity = one.file.identity();
+    fn add_file(&mut self, file: Held) -> Result {
+        let identity = file.identity();
         if self.files.get(&identity).is_some() {
             return Ok(());
         }
@@ -153,33 +150,25 @@ impl Sharers {
         }
         self.file_count += 1;
         self.files
-            .try_create_and_insert(identity, one, GFP_KERNEL)
+            .try_create_and_insert(identity, file, GFP_KERNEL)
             .map(drop)
     }
 
-    /// The keys of the objects, in ascending order.
-    fn keys(&self) -> Result<KVVec<u64>> {
-        let mut keys = KVVec::new();
-        for key in self.objects.keys() {
-            keys.push(*key, GFP_KERNEL)?;
-        }
-        Ok(keys)
-    }
-
-    /// Adds a process and its files if it uses one of these objects.
-    fn look_into(&mut self, pid: u32, stays: bool, search: &mut Search, keys: &[u64]) -> Result {
+    /// Adds a process and its files if it uses one of the objects.
+    fn look_into(&mut self, pid: u32, stays: bool, search: &mut Search) -> Result {
         let Some(task) = TaskRef::first_of(pid) else {
             return Ok(());
         };
-        let mut uses = search.uses(&task, keys).peekable();
-        let Some(object) = uses.peek().map(|one| one.object) else {
+        let mut uses = search.uses(&task, &self.objects).peekable();
+        let Some(object) = uses.peek().map(|one| one.file.vfs_inode().identity()) else {
             return Ok(());
         };
         for one in uses {
-            if let Some(object) = self.objects.get_mut(&one.object).filter(|_| stays) {
+            let key = one.file.vfs_inode().identity();
+            if let Some(object) = self.objects.get_mut(&key).filter(|_| stays) {
                 object.stayer = pid;
             }
-            self.add_file(one)?;
+            self.add_file(one.file)?;
         }
         let sharer = Sharer {
             pid,
@@ -190,40 +179,16 @@ impl Sharers {
         Ok(self.all.push(sharer, GFP_KERNEL)?)
     }
 
-    /// Forgets the objects that only those use who leave.
-    fn drop_private(&mut self, keys: &[u64]) {
-        for key in keys {
-            if self.objects.get(key).is_some_and(|o| o.stayer == 0) {
-                self.objects.remove(key);
-            }
-        }
-        let mut cursor = self.files.cursor_front_mut();
-        while let Some(at) = cursor {
-            cursor = match self.objects.get(&at.current().1.object) {
-                Some(_) => at.move_next(),
-                None => at.remove_current().0,
-            };
-        }
-    }
-
     /// Whether nothing is shared with a process that stays.
     pub(super) fn is_empty(&self) -> bool {
         self.objects.is_empty()
     }
 
-    /// The open files, each once.
-    pub(super) fn files(&self) -> impl Iterator<Item = &Held> {
-        self.files.values().map(|one| &one.file)
-    }
-
     /// Releases the files. Those that nobody else has are freed before this returns.
     pub(super) fn release(mut self) {
-        loop {
-            let first = self.files.keys().next().copied();
-            match first.and_then(|identity| self.files.remove(&identity)) {
-                Some(one) => one.file.put_now(),
-                None => return,
-            }
+        while let Some(first) = self.files.cursor_front_mut() {
+            let (_, file) = first.remove_current().1.to_key_value();
+            file.put_now();
         }
     }
 
@@ -239,7 +204,7 @@ impl Sharers {
     ///
     /// # Errors
     /// [`Reason::SharedMapping`], with a process that stays. [`Reason::Ending`].
-    pub(super) fn judge(&self, of: &Move<'_>, segments: &Segments, end_ns: u64) -> Judged<u64> {
+    pub(super) fn judge(&self, of: &Move<'_>, end_ns: u64) -> Judged<u64> {
         let mover = TaskRef::first_of(of.pid).ok_or(ESRCH)?;
         for one in &self.all {
             self.check_time(end_ns)?;
@@ -251,9 +216,9 @@ impl Sharers {
                 _ => {}
             }
         }
-        let (room_bytes, mut all_bytes) = (segments.room_bytes(), 0);
+        let (room_bytes, mut all_bytes) = (segment::free_pages().saturating_mul(PAGE64), 0);
         for object in self.objects.values() {
-            let file = &self.files.get(&object.file).ok_or(ENOENT)?.file;
+            let file = self.files.get(&object.file).ok_or(ENOENT)?;
             let (attributes, memory) = (file.getattr()?, Shmem::of(file));
             let bytes = attributes.blocks.get().saturating_mul(BLOCK_BYTES);
             let why = if attributes.nlink.get() != 0 && !is_in_dev_shm(file) {
@@ -286,8 +251,8 @@ impl Sharers {
     pub(super) fn look_beyond(&self, of: &Move<'_>) -> Judged<()> {
         let mut inodes = KVec::new();
         for object in self.objects.values() {
-            let one = self.files.get(&object.file).ok_or(ENOENT)?;
-            inodes.push(one.file.inode(), GFP_KERNEL)?;
+            let file = self.files.get(&object.file).ok_or(ENOENT)?;
+            inodes.push(file.inode(), GFP_KERNEL)?;
         }
         look_ahead(of, &inodes)
     }
@@ -309,8 +274,8 @@ impl Sharers {
 
     /// The refusal because of the open file with this identity, or of any file if there is no such one.
     pub(super) fn because_of_file(&self, identity: usize, why: &str) -> Refusal {
-        let one = self.files.get(&identity);
-        let object = one.and_then(|one| self.objects.get(&one.object));
+        let file = self.files.get(&identity);
+        let object = file.and_then(|file| self.objects.get(&file.vfs_inode().identity()));
         let object = object.or_else(|| self.objects.values().next());
         let pid = object.map_or(0, |o| o.stayer);
         self.refusal(object, fmt!("is shared with process {pid}, and {why}"))
@@ -319,16 +284,25 @@ impl Sharers {
     /// The refusal whose text is the path of an object and these words.
     fn refusal(&self, object: Option<&Object>, words: Arguments<'_>) -> Refusal {
         let text = || -> Result<KVec<u8>> {
-            let one = object.and_then(|o| self.files.get(&o.file));
+            let file = object.and_then(|o| self.files.get(&o.file));
             let mut text = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
-            let (_, length) = one.ok_or(ENOENT)?.file.look(None, &mut text)?;
+            let (_, length) = file.ok_or(ENOENT)?.look(None, &mut text)?;
             text.truncate(length.min(SHOWN_BYTES));
-            text.push(b' ', GFP_KERNEL)?;
-            text.extend_from_slice(CString::try_from_fmt(words)?.to_bytes(), GFP_KERNEL)?;
-            Ok(text)
+            let words = CString::try_from_fmt(words)?;
+            joined(&[text.as_slice(), b" ", words.to_bytes()])
         };
         let address = object.map_or(0, |o| o.address);
         Refusal::named(Reason::SharedMapping, address, &text().unwrap_or_default())
+    }
+}
+
+fn retain<K, V>(tree: &mut RBTree<K, V>, keeps: impl Fn(&V) -> bool) {
+    let mut cursor = tree.cursor_front_mut();
+    while let Some(at) = cursor {
+        cursor = match keeps(at.current().1) {
+            true => at.move_next(),
+            false => at.remove_current().0,
+        };
     }
 }
 

@@ -112,14 +112,14 @@ fn look(of: &Move<'_>) -> Judged<SegmentRoom> {
         Err(r) if of.may_overcome(&r) => r,
         looked => return looked.and_then(|()| judge_room(of, 0)),
     };
-    let Some(segments) = Segments::open() else {
+    if Segments::open().is_none() {
         return Err(without_segments(of, refusal, of.here));
-    };
+    }
     let sharers = Sharers::find(of)?;
     if sharers.is_empty() {
         return Err(refusal);
     }
-    let bytes = sharers.judge(of, &segments, u64::MAX)?;
+    let bytes = sharers.judge(of, u64::MAX)?;
     sharers.look_beyond(of)?;
     judge_room(of, bytes)
 }

@@ -14,10 +14,10 @@ use crate::dsm::wire::MOUNT_POINT;
 use crate::proto::file::flag;
 use crate::sys::fs::file::Held;
 use crate::sys::mm::conversion::LockedMemory;
+use crate::sys::mm::segment;
 use crate::sys::mm::shmem::{Shmem, F_SEAL_WRITE};
 use crate::sys::mm::vm_flags::{VM_SHARED, VM_WRITE};
 use crate::sys::mm::vma::{AreaMut, LOCK_MS};
-use crate::sys::mm::{segment, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::sync::work::cond_resched;
 use crate::sys::task::TaskRef;
@@ -32,11 +32,6 @@ impl Segments {
     pub fn open() -> Option<Self> {
         let top = Held::open_here(MOUNT_POINT.as_bytes(), flag::PATH).ok()?;
         segment::is_device(top.inode().device()).then(|| Self(top))
-    }
-
-    /// How many more bytes segments may have on this node.
-    pub fn room_bytes(&self) -> u64 {
-        segment::free_pages().saturating_mul(PAGE64)
     }
 
     /// Puts segments with the same contents in the place of these files, in all mappings and descriptors of these processes.

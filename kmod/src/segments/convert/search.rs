@@ -9,6 +9,7 @@ use crate::sys::mm::vma::{VmArea, LOCK_MS};
 use crate::sys::prelude::*;
 use crate::sys::sync::work::cond_resched;
 use crate::sys::task::TaskRef;
+use kernel::rbtree::RBTree;
 
 /// Maximum number of mappings and descriptors that a search finds in one process.
 const MAX_USES: usize = 8192;
@@ -17,8 +18,6 @@ const MAX_USES: usize = 8192;
 pub struct Use {
     /// The open file.
     pub file: Held,
-    /// Identifies its inode for as long as a file of that is held.
-    pub object: u64,
     /// Where it is mapped; 0 for a descriptor.
     pub address: u64,
 }
@@ -54,11 +53,10 @@ impl Search {
         self.found.drain_all()
     }
 
-    /// Its mappings and descriptors of these objects, which are in ascending order.
-    pub fn uses(&mut self, t: &TaskRef, objects: &[u64]) -> impl Iterator<Item = Use> + '_ {
-        let is_wanted =
-            |f: &Held| is_memory(f) && objects.binary_search(&f.vfs_inode().identity()).is_ok();
-        if !objects.is_empty() {
+    /// Its mappings and descriptors of the inodes whose identities are keys of this tree.
+    pub fn uses<T>(&mut self, t: &TaskRef, of: &RBTree<u64, T>) -> impl Iterator<Item = Use> + '_ {
+        let is_wanted = |f: &Held| is_memory(f) && of.get(&f.vfs_inode().identity()).is_some();
+        if !of.is_empty() {
             self.note_mappings(t, |_, file| is_wanted(file));
             t.for_each_file(|file, _| {
                 if is_wanted(file) {
@@ -80,12 +78,8 @@ impl Search {
     /// Does not sleep.
     fn note(&mut self, file: &Held, address: u64) {
         if self.found.last().map(|last| last.file.identity()) != Some(file.identity()) {
-            let (file, object) = (file.clone(), file.vfs_inode().identity());
-            let _ = self.found.push_within_capacity(Use {
-                file,
-                object,
-                address,
-            });
+            let file = file.clone();
+            let _ = self.found.push_within_capacity(Use { file, address });
         }
     }
 }
