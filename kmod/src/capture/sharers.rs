@@ -13,7 +13,6 @@ use crate::proto::uapi::Reason;
 use crate::segments::alias;
 use crate::segments::convert::Search;
 use crate::sys::fs::file::Held;
-use crate::sys::mm::shmem::Shmem;
 use crate::sys::mm::{segment, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::probe::pids;
@@ -29,9 +28,6 @@ const MAX_SHARERS: usize = 1024;
 const MAX_FILES: usize = 8192;
 /// Number of bytes of a path that a refusal shows.
 const SHOWN_BYTES: usize = 60;
-/// `F_SEAL_WRITE` and `F_SEAL_FUTURE_WRITE`. The second alone would forbid the target to map the memory as it is mapped here.
-const SEAL_WRITE: u32 = 0x8;
-const SEAL_FUTURE_WRITE: u32 = 0x10;
 const BLOCK_BYTES: u64 = 512;
 
 impl Move<'_> {
@@ -219,19 +215,19 @@ impl Sharers {
         let (room_bytes, mut all_bytes) = (segment::free_pages().saturating_mul(PAGE64), 0);
         for object in self.objects.values() {
             let file = self.files.get(&object.file).ok_or(ENOENT)?;
-            let (attributes, memory) = (file.getattr()?, Shmem::of(file));
+            let (attributes, is_shmem) = (file.getattr()?, file.is_shmem());
             let bytes = attributes.blocks.get().saturating_mul(BLOCK_BYTES);
             let why = if attributes.nlink.get() != 0 && !is_in_dev_shm(file) {
                 "has a name that is not directly in /dev/shm, or several"
             } else if alias::owner(file).is_some_and(|uid| uid != mover.facts().uid) {
                 "is not owned by the user"
-            } else if memory.is_some_and(Shmem::has_acl) {
+            } else if is_shmem && file.has_acl() {
                 "has an ACL"
-            } else if memory.is_some_and(Shmem::is_linkable) {
+            } else if is_shmem && file.is_linkable() {
                 "can still get a name"
-            } else if file.seals() & (SEAL_WRITE | SEAL_FUTURE_WRITE) == SEAL_FUTURE_WRITE {
+            } else if file.is_sealed_for_future() {
                 "is sealed with F_SEAL_FUTURE_WRITE"
-            } else if memory.is_some_and(Shmem::is_observed) {
+            } else if is_shmem && file.is_observed() {
                 "is locked or watched"
             } else if bytes > room_bytes - all_bytes {
                 "is larger than the room for segments"

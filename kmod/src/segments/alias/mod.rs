@@ -23,7 +23,6 @@ use crate::proto::file::MAX_PATH_BYTES;
 use crate::sys::fs::file::Held;
 use crate::sys::mm::alias::sysv::Shm;
 use crate::sys::mm::segment::Inode;
-use crate::sys::mm::shmem::Shmem;
 use crate::sys::prelude::*;
 use core::fmt::Write;
 use table::{of_segment, Kind};
@@ -46,8 +45,8 @@ pub fn owner(memory: &Held) -> Option<u32> {
 /// `EBUSY`, `EAGAIN` when another process has found it; `EPERM` when the segment has another owner; `ENOSPC` when there are too many
 /// aliases; `ENOMEM`.
 pub fn create(new: &Held, segment: &Held) -> Result {
-    let (memory, inode) = (Shmem::of(new).ok_or(EINVAL)?, segment.vfs_inode());
-    inode.as_segment()?;
+    let memory = new.is_shmem().then_some(new).ok_or(EINVAL)?;
+    let inode = segment.vfs_inode().as_segment()?;
     // Its owner can remove it on all nodes.
     if owner(new) != Some(inode.permissions().uid) {
         return Err(EPERM);

@@ -10,7 +10,6 @@ use crate::sys::fs::inode::{MountRef, PathRef, VfsInode};
 use crate::sys::mm::alias::sysv::Shm;
 use crate::sys::mm::alias::watch::{Watch, Watcher};
 use crate::sys::mm::alias::{attachment, file, Operations};
-use crate::sys::mm::shmem::Shmem;
 use crate::sys::prelude::*;
 use crate::sys::probe::syscall;
 use crate::sys::sync::slot::Slot;
@@ -270,7 +269,7 @@ impl Live {
 
 /// Memory that may become an alias. Whoever opens or attaches it waits until this is committed or dropped.
 pub(in crate::segments) struct Pending<'a> {
-    memory: Shmem<'a>,
+    memory: &'a Held,
     table: Arc<Table>,
     alias: Arc<Alias>,
     watch: Option<Watch>,
@@ -279,13 +278,13 @@ pub(in crate::segments) struct Pending<'a> {
 }
 
 impl<'a> Pending<'a> {
-    /// Begins with a file that has a name, or with attached System V memory. [`Shmem::open_files`] counts those who were faster.
-    pub(in crate::segments) fn begin(memory: Shmem<'a>) -> Result<Self> {
+    /// Begins with a file that has a name, or with attached System V memory. [`Held::open_files`] counts those who were faster.
+    pub(in crate::segments) fn begin(memory: &'a Held) -> Result<Self> {
         let (table, hold) = (TABLE.get().ok_or(ENODEV)?, Hold::new()?);
-        let (shm, key) = (Shm::of(&memory), memory.vfs_inode().identity());
+        let (shm, key) = (Shm::of(memory), memory.vfs_inode().identity());
         let alias = pin_init!(Alias {
             segment: SetOnce::new(),
-            kind: shm.map_or_else(|| Kind::File(MountRef::of(&memory)), Kind::SysV),
+            kind: shm.map_or_else(|| Kind::File(MountRef::of(memory)), Kind::SysV),
             has_named: Atomic::new(false),
             is_live: SetOnce::new(),
             is_removed: Atomic::new(false),
@@ -303,7 +302,7 @@ impl<'a> Pending<'a> {
         if COUNT.load(Relaxed) == MAX_ALIASES {
             return Err(ENOSPC);
         }
-        file::gate::<Alias>(&memory)?;
+        file::gate::<Alias>(memory)?;
         all.by_inode.insert(by_inode.into_node(key, alias.clone()));
         if let Some(shm) = shm {
             all.by_shm
@@ -369,7 +368,7 @@ impl Drop for Pending<'_> {
     fn drop(&mut self) {
         let is_live = self.node.is_none();
         if !is_live {
-            attachment::ungate(&self.memory);
+            attachment::ungate(self.memory);
         }
         match self.watch.take() {
             None => self.alias.unlist(self.memory.vfs_inode()),

@@ -13,9 +13,9 @@ pub use search::{Search, Use};
 use crate::dsm::wire::MOUNT_POINT;
 use crate::proto::file::flag;
 use crate::sys::fs::file::Held;
+use crate::sys::fs::segment::SEAL_WRITE;
 use crate::sys::mm::conversion::LockedMemory;
 use crate::sys::mm::segment;
-use crate::sys::mm::shmem::{Shmem, F_SEAL_WRITE};
 use crate::sys::mm::vm_flags::{VM_SHARED, VM_WRITE};
 use crate::sys::mm::vma::{AreaMut, LOCK_MS};
 use crate::sys::prelude::*;
@@ -59,7 +59,8 @@ impl Segments {
         }
         all.locked.reserve(all.tasks.len(), GFP_KERNEL)?;
         for file in files {
-            let (old, key) = (Shmem::of(file).ok_or(EAGAIN)?, file.vfs_inode().identity());
+            let old = file.is_shmem().then_some(file).ok_or(EAGAIN)?;
+            let key = old.vfs_inode().identity();
             if all.objects.get(&key).is_none() {
                 all.objects
                     .try_create_and_insert(key, Object::new(old), GFP_KERNEL)?;
@@ -151,7 +152,7 @@ impl<'a> Conversion<'a> {
             count(pair);
             // The segment would refuse this mapping.
             let is_sealed =
-                pair.old.seals() & F_SEAL_WRITE != 0 && area.has(VM_SHARED) && area.has(VM_WRITE);
+                pair.old.seals() & SEAL_WRITE != 0 && area.has(VM_SHARED) && area.has(VM_WRITE);
             match is_sealed || !area.is_ordinary() {
                 true => Err(EOPNOTSUPP),
                 false => Ok(()),

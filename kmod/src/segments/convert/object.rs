@@ -10,17 +10,17 @@ use crate::segments::segment::Mount;
 use crate::sys::fs::file::Held;
 use crate::sys::mm::alias::sysv::Shm;
 use crate::sys::mm::segment::{real_time_ns, Inode, Need, ORIGIN_SHIFT};
-use crate::sys::mm::shmem::{Shmem, F_SEAL_FUTURE_WRITE, F_SEAL_WRITE};
 use crate::sys::mm::{Content, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::sync::work::cond_resched;
 use crate::sys::task;
 use core::cell::Cell;
 use kernel::rbtree::RBTree;
+use kernel::types::ScopeGuard;
 
 /// An open file, and the one that takes its place.
 pub(super) struct Pair<'a> {
-    pub(super) old: Shmem<'a>,
+    pub(super) old: &'a Held,
     pub(super) new: Option<Held>,
     /// The mappings and descriptors that were counted since the last check.
     pub(super) uses: Cell<usize>,
@@ -36,7 +36,7 @@ impl Drop for Pair<'_> {
 }
 
 pub(super) struct Object<'a> {
-    pub(super) first: Shmem<'a>,
+    pub(super) first: &'a Held,
     /// What its name or its System V ID becomes.
     pub(super) alias: Option<Pending<'a>>,
     /// By the identity of the old file.
@@ -48,7 +48,7 @@ pub(super) struct Object<'a> {
 }
 
 impl<'a> Object<'a> {
-    pub(super) fn new(first: Shmem<'a>) -> Self {
+    pub(super) fn new(first: &'a Held) -> Self {
         Self {
             first,
             alias: None,
@@ -58,7 +58,7 @@ impl<'a> Object<'a> {
         }
     }
 
-    pub(super) fn add(&mut self, old: Shmem<'a>) -> Result {
+    pub(super) fn add(&mut self, old: &'a Held) -> Result {
         let (key, new, uses) = (old.identity(), None, Cell::new(0));
         self.pairs
             .try_create_and_insert(key, Pair { old, new, uses }, GFP_KERNEL)
@@ -67,7 +67,7 @@ impl<'a> Object<'a> {
 
     /// If others can find it, has them wait from now on.
     pub(super) fn begin_alias(&mut self) -> Result {
-        if Shm::of(&self.first).is_some() || self.first.vfs_inode().has_name() {
+        if Shm::of(self.first).is_some() || self.first.vfs_inode().has_name() {
             self.alias = Some(Pending::begin(self.first)?);
         }
         Ok(())
@@ -95,10 +95,9 @@ impl<'a> Object<'a> {
     }
 
     pub(super) fn end_watch(&mut self) -> Result {
-        let seals = self.first.seals();
         // A seal may have been added since the caller has judged them, or since the segment was made.
-        if seals & (F_SEAL_WRITE | F_SEAL_FUTURE_WRITE) == F_SEAL_FUTURE_WRITE
-            || seals != self.seals
+        if self.first.is_sealed_for_future()
+            || self.first.seals() != self.seals
             || self.first.has_pages_in_use()
             || self.first.mark().ok() != self.mark
         {
@@ -114,9 +113,14 @@ impl<'a> Object<'a> {
     pub(super) fn make_segment(&mut self, top: &Held, end_ns: u64) -> Result {
         self.seals = self.first.seals();
         let segment = self.first.open_successor(top, || self.create())?;
-        let filled = self.fill(&segment, end_ns);
-        segment.put_now();
-        filled
+        let segment = ScopeGuard::new_with_data(segment, Held::put_now);
+        for pair in self.pairs.values_mut() {
+            pair.new = Some(pair.old.open_alike(&segment)?);
+        }
+        copy_pages(self.first, &segment, end_ns)?;
+        self.alias
+            .as_mut()
+            .map_or(Ok(()), |alias| alias.prepare_first(&segment))
     }
 
     /// A segment without a name that looks like the old file.
@@ -124,36 +128,26 @@ impl<'a> Object<'a> {
     fn create(&self) -> Result<Inode> {
         let of_inode = self.first.vfs_inode().permissions();
         // The inode of System V memory does not have its permissions.
-        let stat = Shm::of(&self.first).and_then(Shm::stat);
+        let stat = Shm::of(self.first).and_then(Shm::stat);
         let real = stat.map_or(of_inode, |stat| stat.permissions);
         let attributes = Attributes {
             mode: ((of_inode.mode & !0o777) | real.mode | (self.seals << ORIGIN_SHIFT)).into(),
             uid: real.uid.into(),
             gid: real.gid.into(),
             ctime_ns: real_time_ns().into(),
-            ..self.first.size_and_times()
+            ..self.first.inherited_attributes()
         };
         if attributes.size.get() > MAX_BYTES {
             return Err(ENOSPC);
         }
         Inode::get(&Mount::get()?.mounted, &files::create(None, attributes)?)
     }
-
-    fn fill(&mut self, segment: &Held, end_ns: u64) -> Result {
-        for pair in self.pairs.values_mut() {
-            pair.new = Some(pair.old.open_alike(segment)?);
-        }
-        copy_pages(self.first, segment, end_ns)?;
-        self.alias
-            .as_mut()
-            .map_or(Ok(()), |alias| alias.prepare_first(segment))
-    }
 }
 
 /// Takes time only for the pages that exist, in memory or swapped out. Copies them whole, because mappings also show what lies
 /// behind the end of a file.
-fn copy_pages(from: Shmem<'_>, to: &Held, end_ns: u64) -> Result {
-    let _may_fail = [&*from, to].map(|file| file.vfs_inode().allow_failure());
+fn copy_pages(from: &Held, to: &Held, end_ns: u64) -> Result {
+    let _may_fail = [from, to].map(|file| file.vfs_inode().allow_failure());
     let (segment, size) = (to.open_segment().ok_or(EINVAL)?, to.vfs_inode().size());
     let (mut next, mut page) = (0, KVVec::new());
     while let Some(offset) = from.vfs_inode().next_page(next).filter(|at| *at < size) {

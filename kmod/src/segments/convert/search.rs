@@ -3,7 +3,6 @@
 //! Finds the mappings and descriptors through which a process uses shared memory.
 
 use crate::sys::fs::file::Held;
-use crate::sys::mm::shmem::Shmem;
 use crate::sys::mm::vm_flags::{VM_MAYSHARE, VM_SHARED};
 use crate::sys::mm::vma::{VmArea, LOCK_MS};
 use crate::sys::prelude::*;
@@ -28,10 +27,6 @@ pub struct Search {
     patience_ms: u32,
 }
 
-fn is_memory(file: &Held) -> bool {
-    Shmem::of(file).is_some_and(Shmem::is_ordinary)
-}
-
 impl Search {
     /// A new search. Its only error is `ENOMEM`.
     pub fn new() -> Result<Self> {
@@ -46,7 +41,7 @@ impl Search {
         // A file outside /dev/shm that a process only reads, such as a locale, does not keep it from moving.
         self.note_mappings(t, |area, file| {
             area.has(VM_MAYSHARE)
-                && is_memory(file)
+                && file.is_ordinary_shmem()
                 && (area.has(VM_SHARED) || !file.vfs_inode().has_name() || file.has_shared_name())
         });
         cond_resched();
@@ -55,7 +50,8 @@ impl Search {
 
     /// Its mappings and descriptors of the inodes whose identities are keys of this tree.
     pub fn uses<T>(&mut self, t: &TaskRef, of: &RBTree<u64, T>) -> impl Iterator<Item = Use> + '_ {
-        let is_wanted = |f: &Held| is_memory(f) && of.get(&f.vfs_inode().identity()).is_some();
+        let is_wanted =
+            |f: &Held| f.is_ordinary_shmem() && of.get(&f.vfs_inode().identity()).is_some();
         if !of.is_empty() {
             self.note_mappings(t, |_, file| is_wanted(file));
             t.for_each_file(|file, _| {

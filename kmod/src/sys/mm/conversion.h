@@ -16,9 +16,4 @@ static inline void ssi_vma_map_instead(struct vm_area_struct *vma, struct file *
 	WARN_ON_ONCE(f->f_op->mmap(f, vma));
 }
 
-static inline bool ssi_vma_is_special(struct vm_area_struct *vma)
-{
-	return vma->vm_flags & VM_SPECIAL || userfaultfd_armed(vma);
-}
-
 #endif

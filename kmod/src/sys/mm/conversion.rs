@@ -4,6 +4,7 @@
 
 use super::alias::attachment;
 use super::charge::Payer;
+use super::vm_flags::VM_SPECIAL;
 use super::vma::{AreaMut, MmapGuard, VmArea};
 use crate::sys::c;
 use crate::sys::fs::file::Held;
@@ -55,7 +56,8 @@ impl AreaMut<'_> {
         unsafe {
             self.tmpfs().is_some()
                 && ((*self.ops()).close.is_none() || c::ssi_is_attached(self.raw_file()))
-                && !c::ssi_vma_is_special(self.raw())
+                && !self.has(VM_SPECIAL)
+                && !c::userfaultfd_armed(self.raw())
         }
     }
 
@@ -129,11 +131,8 @@ impl TaskRef {
             // SAFETY: The table is locked. It has this descriptor, with a reference to its file.
             unsafe {
                 let table = (*(*self.as_ptr()).files.cast::<c::files_struct>()).fdt;
-                atomic_store(
-                    (*table).fd.add(fd as usize),
-                    c::get_file(new.raw()),
-                    Release,
-                );
+                let slot = (*table).fd.add(fd as usize);
+                atomic_store(slot, c::get_file(new.raw()), Release);
                 c::fput(old.raw());
             }
         });
