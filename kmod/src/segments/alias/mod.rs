@@ -25,7 +25,7 @@ use crate::sys::mm::alias::sysv::Shm;
 use crate::sys::mm::segment::Inode;
 use crate::sys::prelude::*;
 use core::fmt::Write;
-use table::{of_segment, Kind};
+use table::of_segment;
 
 /// Enough for the path of an alias, or for its ID as text.
 pub(super) const NAME_BYTES: usize = 272;
@@ -69,14 +69,14 @@ pub fn exists(id: u64) -> bool {
 
 /// That alias, if it is System V memory.
 pub fn shm(id: u64) -> Option<Shm> {
-    of_segment(id)?.alias.shm()
+    of_segment(id)?.alias.shm
 }
 
 /// Writes what people call it. Returns the length, 0 if there is none.
 pub(super) fn name(id: u64, to: &mut [u8]) -> usize {
-    of_segment(id).map_or(0, |live| match &live.alias.kind {
-        Kind::File(mount) => mount.shared_name(&live.inode, to),
-        Kind::SysV(shm) => {
+    of_segment(id).map_or(0, |live| match live.alias.shm {
+        None => live.alias.mount.shared_name(&live.inode, to),
+        Some(shm) => {
             let mut text = Text::new(to);
             write!(text, "sysv:{}", shm.id).map_or(0, |()| text.finish().len())
         }
@@ -96,9 +96,8 @@ pub fn path(id: u64) -> Result<Option<KVec<u8>>> {
 
 /// Removes it if the other nodes have removed theirs already. This node must have the segment open.
 pub fn remove_if_late(id: u64) {
-    if let Some(live) =
-        of_segment(id).filter(|live| live.alias.segment().is_some_and(|s| !s.has_name()))
-    {
+    let Some(live) = of_segment(id) else { return };
+    if live.alias.segment().is_some_and(|s| !s.has_name()) {
         live.remove_here();
     }
 }
@@ -107,7 +106,7 @@ pub fn remove_if_late(id: u64) {
 fn follow(id: u64) {
     let Some(live) = of_segment(id) else { return };
     if let Some(segment) = live.alias.segment() {
-        segment.locked(|| match live.alias.shm() {
+        segment.locked(|| match live.alias.shm {
             Some(shm) => shm.set_permissions(segment.permissions()),
             None => live.inode.copy_owner(segment),
         });

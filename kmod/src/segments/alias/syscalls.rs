@@ -4,7 +4,7 @@
 //! concerns the segment or the other nodes follows before the call returns, when the caller holds no lock any more.
 
 use super::remote::ask_all;
-use super::table::{self, Alias};
+use super::table::{self, on_return, Alias};
 use crate::dsm::wire::{Change, Op, PAGE_BYTES};
 use crate::segments::files;
 use crate::sys::fs::inode::Permissions;
@@ -13,20 +13,9 @@ use crate::sys::mm::alias::sysv::{Calls, Shm, IPC_RMID, IPC_SET, IPC_STAT, NATTC
 use crate::sys::mm::segment::real_time_ns;
 use crate::sys::prelude::*;
 use crate::sys::probe::syscall;
-use crate::sys::task;
 use kernel::alloc::flags::__GFP_NOWARN;
 use kernel::sync::{Arc, SetOnce};
 use kernel::uaccess::{UserPtr, UserSlice};
-
-/// Returns false if `f` will not run.
-fn on_return(f: impl FnOnce() + 'static) -> bool {
-    let unless_exiting = || {
-        if !task::exiting() {
-            f();
-        }
-    };
-    !table::is_empty() && syscall::on_return(unless_exiting).is_ok()
-}
 
 pub(in crate::segments) struct ShmCalls;
 
@@ -65,7 +54,7 @@ fn finish_control(alias: &Arc<Alias>) {
         return;
     }
     let [_, command, buffer, ..] = syscall::arguments();
-    let result = match (alias.shm().and_then(Shm::stat), command as u32) {
+    let result = match (alias.shm.and_then(Shm::stat), command as u32) {
         (Some(stat), IPC_SET) => share_permissions(alias.id(), stat.permissions),
         (Some(_), IPC_STAT) => add_attachments(alias.id(), buffer),
         (Some(stat), command) if command != IPC_RMID || !stat.is_removed => return,

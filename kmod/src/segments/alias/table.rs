@@ -6,7 +6,7 @@ use super::remote::{ask_all, hidden_name};
 use crate::dsm::wire::Op;
 use crate::segments::files;
 use crate::sys::fs::file::Held;
-use crate::sys::fs::inode::{MountRef, PathRef, VfsInode};
+use crate::sys::fs::inode::{PathRef, VfsInode};
 use crate::sys::mm::alias::sysv::Shm;
 use crate::sys::mm::alias::watch::{Watch, Watcher};
 use crate::sys::mm::alias::{attachment, file, Operations};
@@ -62,6 +62,16 @@ pub(super) fn is_empty() -> bool {
     COUNT.load(Relaxed) == 0
 }
 
+/// Returns false if `f` will not run.
+pub(super) fn on_return(f: impl FnOnce() + 'static) -> bool {
+    let unless_exiting = || {
+        if !task::exiting() {
+            f();
+        }
+    };
+    !is_empty() && syscall::on_return(unless_exiting).is_ok()
+}
+
 fn with_id<T>(index: &RBTree<Key, T>, id: u64) -> impl Iterator<Item = &T> {
     let from = move |inode| Some(*index.cursor_lower_bound(&(id, inode))?.current().0);
     core::iter::successors(from(0), move |key| from(key.1 + 1))
@@ -86,16 +96,13 @@ pub(super) fn of_segment(id: u64) -> Option<Live> {
         .cloned()
 }
 
-pub(super) enum Kind {
-    File(MountRef),
-    SysV(Shm),
-}
-
 /// An alias, or memory that may become one. Dropping it may sleep.
 #[pin_data]
 pub(super) struct Alias {
     segment: SetOnce<PathRef>,
-    pub(super) kind: Kind,
+    /// `None` for a file.
+    pub(super) shm: Option<Shm>,
+    pub(super) mount: PathRef,
     /// Whether the segment may have its hidden name.
     has_named: Atomic<bool>,
     /// Whoever wants the memory waits until it is decided whether this is an alias.
@@ -110,13 +117,6 @@ pub(super) struct Alias {
 }
 
 impl Alias {
-    pub(super) fn shm(&self) -> Option<Shm> {
-        match self.kind {
-            Kind::SysV(shm) => Some(shm),
-            Kind::File(_) => None,
-        }
-    }
-
     /// The inode of its segment, once it is prepared.
     pub(super) fn segment(&self) -> Option<&VfsInode> {
         self.segment.as_ref().map(PathRef::inode)
@@ -128,7 +128,7 @@ impl Alias {
     }
 
     fn exists(&self) -> bool {
-        match self.shm() {
+        match self.shm {
             Some(shm) => shm.stat().is_some(),
             None => !self.is_removed.load(Relaxed),
         }
@@ -175,7 +175,7 @@ impl Alias {
         COUNT.fetch_sub(1, Relaxed);
         // The caller keeps the alias, but to release an inode may sleep.
         all.by_inode.remove(&key);
-        if let Some(shm) = self.shm() {
+        if let Some(shm) = self.shm {
             all.by_shm.remove(&(shm.id as u64, key));
         }
         let _live = all.by_segment.remove(&(self.id(), key));
@@ -210,9 +210,10 @@ impl WorkItem for Alias {
 }
 
 impl Operations for Alias {
-    fn segment_now(inode: &VfsInode) -> Option<PathRef> {
-        let alias = of_inode(inode).filter(|alias| alias.is_live.copy() == Some(true))?;
-        alias.segment.as_ref().cloned()
+    fn segment_now(inode: &VfsInode) -> Result<Option<PathRef>> {
+        let alias = of_inode(inode).filter(|alias| alias.is_live.copy() == Some(true));
+        let segment = alias.and_then(|alias| alias.segment.as_ref().cloned());
+        segment.map(|s| Self::refresh(&s).map(|()| s)).transpose()
     }
 
     fn segment_when_decided(inode: &VfsInode) -> Result<Option<PathRef>> {
@@ -229,14 +230,10 @@ impl Operations for Alias {
     }
 
     fn changed(this: &Arc<Self>, inode: &VfsInode) {
-        if this.shm().is_none() && !inode.has_name() && this.exists() {
+        if this.shm.is_none() && !inode.has_name() && this.exists() {
             Self::remove(this);
             let this = this.clone();
-            let _ = syscall::on_return(move || {
-                if !task::exiting() {
-                    this.wait_until_removed();
-                }
-            });
+            on_return(move || this.wait_until_removed());
         }
     }
 
@@ -258,9 +255,9 @@ impl Live {
     /// Removes it on this node only.
     pub(super) fn remove_here(&self) {
         if !self.alias.is_removed.xchg(true, Full) {
-            match &self.alias.kind {
-                Kind::File(mount) => mount.unlink(&self.inode),
-                Kind::SysV(shm) => shm.remove(),
+            match self.alias.shm {
+                None => self.alias.mount.unlink(&self.inode),
+                Some(shm) => shm.remove(),
             }
             self.alias.finish_removal();
         }
@@ -284,7 +281,8 @@ impl<'a> Pending<'a> {
         let (shm, key) = (Shm::of(memory), memory.vfs_inode().identity());
         let alias = pin_init!(Alias {
             segment: SetOnce::new(),
-            kind: shm.map_or_else(|| Kind::File(MountRef::of(memory)), Kind::SysV),
+            shm,
+            mount: PathRef::of(memory).root(),
             has_named: Atomic::new(false),
             is_live: SetOnce::new(),
             is_removed: Atomic::new(false),
@@ -325,7 +323,7 @@ impl<'a> Pending<'a> {
         let inode = self.memory.vfs_inode();
         self.alias.segment.populate(PathRef::of(segment).clone());
         self.watch = Some(self.table.watcher.watch(inode, self.alias.clone())?);
-        let is_removed = match self.alias.shm() {
+        let is_removed = match self.alias.shm {
             Some(shm) => shm.stat().ok_or(EAGAIN)?.is_removed,
             None if self.memory.has_acl() || !inode.has_name() => return Err(EAGAIN),
             None => false,
@@ -379,7 +377,7 @@ impl Drop for Pending<'_> {
         self.alias.changed.wake();
         if is_live {
             // shmat(2) and shmdt(2) need the size.
-            self.memory.free_pages(self.alias.shm().is_some());
+            self.memory.free_pages(self.alias.shm.is_some());
         }
     }
 }

@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Inodes, paths and mounts. Dropping a reference may sleep.
+//! Inodes and paths. Dropping a reference may sleep.
 
 use super::file::Held;
 use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::{from_ref, NonNull};
-use kernel::error::from_err_ptr;
 use kernel::page::PAGE_SHIFT;
 use kernel::sync::aref::AlwaysRefCounted;
 use kernel::types::Opaque;
@@ -42,40 +41,29 @@ unsafe impl AlwaysRefCounted for VfsInode {
     }
 }
 
-/// A reference to a mount.
-pub struct MountRef(*mut c::vfsmount);
-
 /// References to a positive dentry and its mount.
 #[repr(transparent)]
 pub struct PathRef(pub(in crate::sys) c::path);
 
-macro_rules! counted {
-    ($type:ty, |$it:ident| $get:expr, $put:expr) => {
-        // SAFETY: Any task may use the object and release references to it.
-        unsafe impl Send for $type {}
-        // SAFETY: As above.
-        unsafe impl Sync for $type {}
+// SAFETY: Any task may use a path and release references to it.
+unsafe impl Send for PathRef {}
+// SAFETY: As above.
+unsafe impl Sync for PathRef {}
 
-        impl Clone for $type {
-            fn clone(&self) -> Self {
-                let $it = self.0;
-                // SAFETY: It is referenced.
-                unsafe { $get };
-                Self($it)
-            }
-        }
-
-        impl Drop for $type {
-            fn drop(&mut self) {
-                let $it = self.0;
-                // SAFETY: The reference is ours.
-                unsafe { $put }
-            }
-        }
-    };
+impl Drop for PathRef {
+    fn drop(&mut self) {
+        // SAFETY: The references are ours.
+        unsafe { c::path_put(&self.0) }
+    }
 }
-counted!(MountRef, |it| c::mntget(it), c::mntput(it));
-counted!(PathRef, |it| c::path_get(&it), c::path_put(&it));
+
+impl Clone for PathRef {
+    fn clone(&self) -> Self {
+        // SAFETY: It is referenced.
+        unsafe { c::path_get(&self.0) };
+        Self(self.0)
+    }
+}
 
 impl Held {
     /// Its inode.
@@ -188,28 +176,27 @@ impl VfsInode {
     }
 }
 
-impl MountRef {
-    /// The mount of a file.
-    pub fn of(file: &Held) -> Self {
-        // SAFETY: The file keeps its mount.
-        Self(unsafe { c::mntget(PathRef::of(file).0.mnt) })
+impl PathRef {
+    /// The root of its mount.
+    pub fn root(&self) -> Self {
+        // SAFETY: The mount is referenced, and keeps its root. The new references go to the result.
+        let (mnt, dentry) = unsafe { (c::mntget(self.0.mnt), c::dget((*self.0.mnt).mnt_root)) };
+        Self(c::path { mnt, dentry })
     }
 
-    /// Writes the path by which shm_open(3) finds one of its inodes. Returns the length, 0 if there is none.
+    /// Writes the path by which shm_open(3) finds an inode of its mount. Returns the length, 0 if there is none.
     pub fn shared_name(&self, inode: &VfsInode, to: &mut [u8]) -> usize {
         let max = to.len() as c_int;
         // SAFETY: Both are referenced, and the buffer has this length.
-        unsafe { c::ssi_shared_name_of(self.0, inode.raw(), to.as_mut_ptr(), max) as usize }
+        unsafe { c::ssi_shared_name_of(self.0.mnt, inode.raw(), to.as_mut_ptr(), max) as usize }
     }
 
-    /// Deletes all names of one of its inodes.
+    /// Deletes all names of an inode of its mount.
     pub fn unlink(&self, inode: &VfsInode) {
         // SAFETY: Both are referenced.
-        unsafe { c::ssi_names_delete(self.0, inode.raw()) }
+        unsafe { c::ssi_names_delete(self.0.mnt, inode.raw()) }
     }
-}
 
-impl PathRef {
     /// The path of a file.
     pub fn of(file: &Held) -> &Self {
         // SAFETY: An open file keeps its path, and the type is transparent.
@@ -227,8 +214,7 @@ impl PathRef {
         // SAFETY: The file or the caller keeps the credentials. The reference to the new file is ours.
         unsafe {
             let cred = like.map_or((*c::get_current()).cred, |f| (*f.raw()).f_cred);
-            let file = from_err_ptr(c::dentry_open(&self.0, flags as c_int, cred))?;
-            Ok(Held::from_raw(NonNull::new_unchecked(file)))
+            Held::from_result(c::dentry_open(&self.0, flags as c_int, cred))
         }
     }
 }

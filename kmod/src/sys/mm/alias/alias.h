@@ -12,11 +12,6 @@ struct shmid_kernel *ssi_sysv_lock(int id, const struct inode *inode);
 void ssi_sysv_unlock(struct shmid_kernel *m);
 void ssi_sysv_remove(int id, const struct inode *inode, const struct file_operations *attached_fops);
 
-static inline bool ssi_sysv_is_rmid_forced(void)
-{
-	return init_ipc_ns.shm_rmid_forced;
-}
-
 static inline bool ssi_desc_is_shared_maywrite(struct vm_area_desc *desc)
 {
 	return vma_desc_test_all(desc, VMA_SHARED_BIT, VMA_MAYWRITE_BIT);

@@ -60,15 +60,12 @@ unsafe extern "C" fn permission<A: Operations>(
     }
     // SAFETY: Outside an RCU walk, the kernel keeps the arguments.
     unsafe {
-        if let Some(to) = A::segment_now(VfsInode::from_raw(inode)) {
-            match A::refresh(&to) {
-                Ok(()) => return c::generic_permission(NO_IDMAP, to.inode().raw(), mask),
-                // rm(1) asks access(2) first.
-                Err(e) if e == ENOENT && mask as u32 & c::MAY_ACCESS != 0 => {}
-                Err(e) => return e.to_errno(),
-            }
+        match A::segment_now(VfsInode::from_raw(inode)) {
+            Ok(Some(to)) => c::generic_permission(NO_IDMAP, to.inode().raw(), mask),
+            // A lost segment is no error for access(2), which rm(1) asks first.
+            Err(e) if e != ENOENT || mask as u32 & c::MAY_ACCESS == 0 => e.to_errno(),
+            _ => c::generic_permission(idmap, inode, mask),
         }
-        c::generic_permission(idmap, inode, mask)
     }
 }
 
@@ -83,16 +80,13 @@ unsafe extern "C" fn getattr<A: Operations>(
 ) -> c_int {
     // SAFETY: The kernel keeps the arguments. Each file system gets a path of its own.
     from_result(|| unsafe {
-        if let Some(to) = A::segment_now(VfsInode::from_raw((*(*path).dentry).d_inode)) {
-            match A::refresh(&to) {
-                Ok(()) => return Ok(segment::getattr(NO_IDMAP, &to.0, stat, wanted, flags)),
-                // If the segment is lost, the alias shows as an empty file, so that rm(1) can remove it.
-                Err(e) if e == ENOENT => {}
-                Err(e) => return Err(e),
-            }
+        let of_tmpfs = TMPFS_IOPS.get()?.getattr;
+        match A::segment_now(VfsInode::from_raw((*(*path).dentry).d_inode)) {
+            Ok(Some(to)) => Ok(segment::getattr(NO_IDMAP, &to.0, stat, wanted, flags)),
+            Err(e) if e != ENOENT => Err(e),
+            // If the segment is lost, the alias shows as an empty file, so that rm(1) can remove it.
+            _ => Ok(of_tmpfs.ok_or(EINVAL)?(idmap, path, stat, wanted, flags)),
         }
-        let of_tmpfs = TMPFS_IOPS.get()?.getattr.ok_or(EINVAL)?;
-        Ok(of_tmpfs(idmap, path, stat, wanted, flags))
     })
 }
 
@@ -120,7 +114,7 @@ pub fn gate<A: Operations>(file: &Held) -> Result {
     let inode = file.vfs_inode().raw();
     // SAFETY: The file keeps its inode. The tables of tmpfs are static, and zeros are a valid table.
     unsafe {
-        let (fops, iops) = ((*inode).__bindgen_anon_3.i_fop, (*inode).i_op);
+        let (fops, iops) = (*c::ssi_inode_fops(inode), (*inode).i_op);
         if !c::shmem_mapping((*inode).i_mapping)
             || (*fops).owner == &raw mut c::__this_module
             || !ptr::eq(fops, *TMPFS_FOPS.get_or(|| &*fops)?)
@@ -128,7 +122,7 @@ pub fn gate<A: Operations>(file: &Held) -> Result {
         {
             return Err(EBUSY);
         }
-        let alias_fops = &const {
+        let alias_fops: &'static c::file_operations = &const {
             c::file_operations {
                 owner: &raw mut c::__this_module,
                 open: Some(open::<A>),
@@ -146,30 +140,20 @@ pub fn gate<A: Operations>(file: &Held) -> Result {
             true => &*iops,
             false => ALIAS_IOPS.get_or(alias_iops)?,
         };
-        set_operations(inode, alias_fops, iops);
-    }
-    Ok(())
-}
-
-/// # Safety
-/// The inode is referenced, and the operations suit it.
-unsafe fn set_operations(
-    inode: *mut c::inode,
-    fops: &'static c::file_operations,
-    iops: &'static c::inode_operations,
-) {
-    // SAFETY: The caller guarantees this.
-    unsafe {
-        atomic_store(&raw mut (*inode).__bindgen_anon_3.i_fop, fops, Release);
+        atomic_store(c::ssi_inode_fops(inode), alias_fops, Release);
         atomic_store(&raw mut (*inode).i_op, iops, Release);
     }
+    Ok(())
 }
 
 /// Gives an inode its own operations back, after [`gate`]. Does not sleep.
 pub fn ungate(inode: &VfsInode) {
     if let (Ok(fops), Ok(iops)) = (TMPFS_FOPS.get(), TMPFS_IOPS.get()) {
         // SAFETY: It is referenced, and gate() has found these operations in it.
-        unsafe { set_operations(inode.raw(), fops, iops) }
+        unsafe {
+            atomic_store(c::ssi_inode_fops(inode.raw()), *fops, Release);
+            atomic_store(&raw mut (*inode.raw()).i_op, *iops, Release);
+        }
     }
 }
 

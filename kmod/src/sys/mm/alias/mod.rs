@@ -15,9 +15,9 @@ use kernel::sync::{Arc, SetOnce};
 
 /// What the kernel asks and tells about aliases. All may sleep.
 pub trait Operations: Send + Sync + Sized + 'static {
-    /// The segment to which an inode leads now.
-    fn segment_now(inode: &VfsInode) -> Option<PathRef>;
-    /// The same after waiting until that is decided. A fatal signal gives `EINTR`.
+    /// The segment to which an inode leads now, after [`Self::refresh`].
+    fn segment_now(inode: &VfsInode) -> Result<Option<PathRef>>;
+    /// That segment without a refresh, after waiting until that is decided. A fatal signal gives `EINTR`.
     fn segment_when_decided(inode: &VfsInode) -> Result<Option<PathRef>>;
     /// Gets the attributes of a segment, of which only members hear. `ENOENT`: it was removed, or lost with its node.
     fn refresh(segment: &PathRef) -> Result;

@@ -68,7 +68,7 @@ impl Shm {
                     gid: (*m).shm_perm.gid.val,
                 },
                 creator: [(*m).shm_perm.cuid.val, (*m).shm_perm.cgid.val],
-                is_removed: mode & c::SHM_DEST != 0 || c::ssi_sysv_is_rmid_forced(),
+                is_removed: mode & c::SHM_DEST != 0 || c::init_ipc_ns.shm_rmid_forced != 0,
                 is_locked: mode & c::SHM_LOCKED != 0,
             }
         })
