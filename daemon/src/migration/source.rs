@@ -107,10 +107,13 @@ impl Order {
         children.into_iter().chain(for_good).chain(files).collect()
     }
 
-    /// The processes that move: the process itself, its companions, and their descendants unless they stay.
+    /// The processes that move: the process itself, its companions, and their descendants unless they stay. Blocks.
+    fn find_processes(self) -> Vec<u32> {
+        self.companions.moving(self.pid, self.leave_children)
+    }
+
     async fn processes(self) -> Vec<u32> {
-        let found =
-            spawn_blocking(move || self.companions.moving(self.pid, self.leave_children)).await;
+        let found = spawn_blocking(move || self.find_processes()).await;
         found.unwrap_or_else(|_| vec![self.pid])
     }
 }
@@ -309,8 +312,6 @@ impl OutgoingMigrations {
                     let paused = Paused {
                         order,
                         token: departure.token,
-                        pids: order.processes().await,
-                        target,
                         around: &around,
                     };
                     Input::Worked(paused.finish(&self.module).await)

@@ -129,7 +129,7 @@ impl Luggage {
             sender: Mutex::new(Sender::new(target.node, home, is_dry)),
             outcome: Mutex::default(),
         });
-        if let Err(f) = timeout(PASS_IN, luggage.pass(pids, false))
+        if let Err(f) = timeout(PASS_IN, luggage.pass(|| pids, false))
             .await
             .map_err(|_| late())
             .flatten()
@@ -182,11 +182,15 @@ impl Luggage {
         Err(late())
     }
 
-    /// Copies what has changed. No further step is taken when the future is dropped.
+    /// Copies what has changed. `pids` may block. No further step is taken when the future is dropped.
     ///
     /// # Errors
     /// When the target cannot take the files.
-    pub async fn pass(self: &Arc<Self>, pids: Vec<u32>, stand_still: bool) -> Result<(), Failure> {
+    pub async fn pass(
+        self: &Arc<Self>,
+        pids: impl FnOnce() -> Vec<u32> + Send + 'static,
+        stand_still: bool,
+    ) -> Result<(), Failure> {
         let (this, runtime) = (Arc::clone(self), Handle::current());
         let (mut caller, _waits) = oneshot::channel::<()>();
         let work = move || {
@@ -199,7 +203,7 @@ impl Luggage {
                     }
                 })
             };
-            this.pass_with(&pids, stand_still, &mut ask)
+            this.pass_with(&pids(), stand_still, &mut ask)
         };
         blocking(work).await?
     }
@@ -214,10 +218,10 @@ impl Luggage {
         let has_files = !as_user(&self.user, || {
             Ok(scan::tops(&places).is_some_and(|tops| tops.is_empty()))
         })?;
-        let own = Usage::of(pids.iter().copied());
-        if stand_still && !has_files && sender.is_empty() && own.watched.is_empty() {
+        if stand_still && !has_files && sender.is_empty() && !Usage::may_watch(pids) {
             return Ok(());
         }
+        let own = Usage::of(pids.iter().copied());
         let others = match has_files {
             true => Usage::of_user(self.user.uid, pids),
             false => Usage::default(),

@@ -15,6 +15,8 @@ use tokio::task::spawn_blocking;
 use super::places::Id;
 use crate::process::{proc, ties};
 
+const INOTIFY: &str = "anon_inode:inotify";
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Usage {
     /// Open files and working directories.
@@ -79,7 +81,7 @@ impl Usage {
             all.open
                 .extend(fs::read_link(proc::living(pid).join("cwd")));
             for file in ties::open_here(pid) {
-                if file.name == b"anon_inode:inotify" {
+                if file.name == INOTIFY.as_bytes() {
                     all.watched.extend(
                         read(&format!("fdinfo/{}", file.fd))
                             .lines()
@@ -97,6 +99,15 @@ impl Usage {
             }
         }
         all
+    }
+
+    /// Whether one of these processes has an inotify file. Blocks, for much less time than [`Self::of`].
+    pub(super) fn may_watch(pids: &[u32]) -> bool {
+        let tables = pids
+            .iter()
+            .filter_map(|pid| fs::read_dir(proc::living(*pid).join("fd")).ok());
+        let mut links = tables.flatten().flatten();
+        links.any(|link| fs::read_link(link.path()).is_ok_and(|name| name == Path::new(INOTIFY)))
     }
 
     /// That of all processes of a user, `except` these.

@@ -10,7 +10,6 @@ use unum_api::failure::Failure;
 
 use super::{Order, Surroundings};
 use crate::module::{Kmod, failure};
-use crate::transport::peer::Peer;
 
 /// Longest time for the work. The module waits a little longer.
 const WORK_IN: Duration = Duration::from_millis(PAUSE_MS as u64 - 2_000);
@@ -19,8 +18,6 @@ const WORK_IN: Duration = Duration::from_millis(PAUSE_MS as u64 - 2_000);
 pub(super) struct Paused<'a> {
     pub(super) order: Order,
     pub(super) token: u64,
-    pub(super) pids: Vec<u32>,
-    pub(super) target: &'a Peer,
     pub(super) around: &'a Surroundings,
 }
 
@@ -31,11 +28,11 @@ pub(super) fn is_needed(order: Order, around: &Surroundings) -> bool {
 
 /// Does the work. Returns attributes for the module.
 async fn work(paused: &Paused<'_>) -> Result<Vec<(Attr, Vec<u8>)>, Failure> {
-    let (processes, mounts) = (paused.pids.len(), paused.around.mounts.len());
-    tracing::debug!(to = %paused.target.node, processes, mounts, "move pauses");
+    let order = paused.order;
+    tracing::debug!(pid = order.pid, to = %order.to, "move pauses");
     let mut findings = vec![(Attr::NewNames, paused.around.ports.new_names())];
     if let Some(luggage) = &paused.around.luggage {
-        luggage.pass(paused.pids.clone(), true).await?;
+        luggage.pass(move || order.find_processes(), true).await?;
         findings.push((Attr::Carried, luggage.outcome().copies));
     }
     Ok(findings)
