@@ -34,7 +34,8 @@ usage: vm/cluster VERB ...
   heal A B [A B ...]      no longer drop them
   status                  what runs, and the frames that went from node to node
   check                   fail if a kernel complained or a node is tainted by more than the module
-NODE is `2` or `n2`. The environment variable CLUSTER names the cluster (default: unum).
+NODE is `2` or `n2`. The environment variable CLUSTER names the cluster (default: unum), and UNUM_CPUS is the
+default of --cpus (2).
   --template  starts copies of one VM that has booted, which is faster; they differ in less than nodes should
   --mixed     n1 boots the oldest kernel of vm/release, the others the newest; only the processor of n2 has protection keys
   --checkers  turns the stock kernel's own checkers on
@@ -148,12 +149,12 @@ def verb_console(args):
 
 
 def verb_up(args):
-    options = {"cpus": 2, "mem": 512, "ssi": True, "form": True, "released": None}
+    options = {"mem": 512, "ssi": True, "form": True, "released": None}
     options |= dict.fromkeys(("template", "checkers", "systemd", "stock", "overlay", "mixed", "bench", "plain"), False)
     options["apps"] = options["cockpit"] = options["everyday"] = False
     options["grub"] = "--grub" in args
     count = None
-    args = list(args)
+    args = ["--cpus", os.environ.get("UNUM_CPUS") or "2", *args]
     while args:
         word = args.pop(0)
         if word in ("--cpus", "--mem"):
