@@ -175,9 +175,11 @@ fn handle(req: &Request<'_>) -> Result {
             req.answer(&[])
         }
         Cmd::Expect => {
+            let (token, from) = (a.u64(Attr::Token)?, a.node(Attr::Peer)?);
             let expected = Expected {
                 sandboxes: crate::adopt::Sandboxes::new()?,
-                from: a.node(Attr::Peer)?,
+                leftovers: crate::files::Leftovers::new(token, from)?,
+                from,
                 pid: a.u32(Attr::Pid)?,
                 companions: companions(&a)?,
                 uids: records(a.bytes(Attr::Uids)?)?,
@@ -185,7 +187,7 @@ fn handle(req: &Request<'_>) -> Result {
                 groups: a.get(Attr::Groups).map(records).transpose()?,
                 marks: records(a.bytes(Attr::Marks)?)?,
             };
-            migration::expect(a.u64(Attr::Token)?, expected)?;
+            migration::expect(token, expected)?;
             req.answer(&[])
         }
         Cmd::Lease => {

@@ -43,6 +43,7 @@ fn memory_frame(peer: NodeId, class: Class, kind: Kind, payload: &[u8]) {
         | Kind::Ready
         | Kind::Commit
         | Kind::Committed
+        | Kind::FilesClosed
         | Kind::Abort
         | Kind::ContentsAsk
         | Kind::Contents
@@ -78,6 +79,7 @@ fn control_frame(peer: NodeId, kind: Kind, payload: &mut KVVec<u8>) {
         | Kind::Ready
         | Kind::Commit
         | Kind::Committed
+        | Kind::FilesClosed
         | Kind::Abort
         | Kind::ContentsAsk
         | Kind::Contents

@@ -55,6 +55,7 @@ use self::parse::{bad, Parsed};
 use self::release::LastStep;
 use self::steps::{carry_out, Made, Site};
 use self::tables::Sharing;
+use crate::files::Leftovers;
 use crate::image::{fixed, Creds, Kind, Machine, ProcessRecord, Records};
 use crate::memory::pager::Pager;
 use crate::process::groups::Groups;
@@ -136,6 +137,8 @@ pub struct Expected {
     pub marks: KVVec<FileMark>,
     /// Its sandboxes, once they are built.
     pub sandboxes: Arc<Sandboxes>,
+    /// The descriptors that it has at its source until after the commit.
+    pub leftovers: Arc<Leftovers>,
 }
 
 impl Expected {

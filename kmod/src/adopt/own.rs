@@ -17,7 +17,7 @@ use super::root::Root;
 use super::terminal::SessionTerminal;
 use crate::base::bytes::joined;
 use crate::files::own::{self as kinds, Creator};
-use crate::files::Common;
+use crate::files::{Common, Leftovers};
 use crate::image::family::MAX_MEMBERS;
 use crate::image::{
     fixed, EpollEntry, FileSignals, Kind, MemoryState, OwnData, OwnFile, OwnKind, ProcessRecord,
@@ -85,6 +85,7 @@ pub struct OwnFiles {
     first: u32,
     openers: KBox<Openers>,
     progress: Arc<Progress>,
+    leftovers: Arc<Leftovers>,
 }
 
 impl OwnFiles {
@@ -117,6 +118,7 @@ impl OwnFiles {
             first: root.expected.pid,
             openers: Openers::of(images, root)?,
             progress: root.progress.clone(),
+            leftovers: root.expected.leftovers.clone(),
         };
         own.of_roots.extend_from_slice(terminals, GFP_KERNEL)?;
         expire_caches(images)?;
@@ -543,6 +545,10 @@ impl Common for OwnFiles {
         self.of_roots
             .iter()
             .try_fold(home, |file, t| t.replace(record, path, file))
+    }
+
+    fn leftovers(&self) -> Option<Arc<Leftovers>> {
+        Some(self.leftovers.clone())
     }
 }
 

@@ -293,7 +293,7 @@ impl Adopted {
         }
         for (q, order) in self.threads.iter().zip(threads) {
             q.set_owner(None);
-            if q.give(order).is_err() {
+            if q.give(order).is_err_and(|e| e != ESRCH) {
                 pr_err!("cannot resume thread {}\n", q.tid);
             }
         }

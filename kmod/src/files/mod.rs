@@ -22,6 +22,7 @@ pub mod relay;
 mod restore;
 mod save;
 
+pub use forward::leftovers::{self, Leftovers};
 pub use forward::lock::KeptLocks;
 pub use forward::socket::new_socket;
 pub use forward::watch::watch;
@@ -54,6 +55,7 @@ impl Service {
         deputy::init();
         forward::survey::surveys::init();
         relay::init();
+        forward::leftovers::due::init();
         forward::lockers::lockers::init();
         pool::open()?;
         let service = Self { _detours: Detours };

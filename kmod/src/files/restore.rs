@@ -2,6 +2,7 @@
 
 //! Restoring: the process of an image gets the open files of the image.
 
+use super::forward::leftovers::Leftovers;
 use super::forward::{entry, guest, lockers};
 use super::kinds::{self, Kind};
 use crate::proto::file::{self as wire_file, can, flag, Fd, File, Files, Way};
@@ -25,6 +26,9 @@ pub trait Common {
     /// # Errors
     /// `EBADMSG`, `ENOMEM`.
     fn terminal(&self, record: &File, path: &[u8], home: Held) -> Result<Held>;
+
+    /// The descriptors that the processes still have at their source.
+    fn leftovers(&self) -> Option<Arc<Leftovers>>;
 }
 
 /// Installs the open files of an image in the caller, a new process on the node `here` with a single thread. The files
@@ -57,6 +61,9 @@ pub fn install(
         )?;
     }
     file::install(fds)?;
+    if let Some(left) = common.leftovers().filter(|_| !back.is_empty()) {
+        left.note_local();
+    }
     release(back);
     Ok(())
 }
@@ -98,6 +105,10 @@ impl Common for Nothing {
 
     fn terminal(&self, _record: &File, _path: &[u8], home: Held) -> Result<Held> {
         Ok(home)
+    }
+
+    fn leftovers(&self) -> Option<Arc<Leftovers>> {
+        None
     }
 }
 
@@ -156,7 +167,9 @@ fn open_one(
         return Ok(held);
     }
     let kind = kinds::of(kind);
-    let held = kind.restore(f, path, &mut || forwarded(f, path, kind, here, back))?;
+    let held = kind.restore(f, path, &mut || {
+        forwarded(f, path, kind, here, back, common)
+    })?;
     let (is_far, before) = (held.forwarded::<guest::Proxy>().is_some(), held.identity());
     if kind.has_job_control() && (is_far || f.pos.get() != 0) {
         let terminal = common.terminal(f, path, held)?;
@@ -177,6 +190,7 @@ fn forwarded(
     kind: &'static dyn Kind,
     here: NodeId,
     back: &mut KVVec<Arc<entry::Entry>>,
+    common: &dyn Common,
 ) -> Result<Held> {
     let home = NodeId::new(f.home.get()).ok_or(EBADMSG)?;
     let id = f.id.get();
@@ -195,7 +209,7 @@ fn forwarded(
         back.push(e, GFP_KERNEL)?;
         return Ok(held);
     }
-    let p = guest::Proxy::new(id, home, kind, f.flags.get())?;
+    let p = guest::Proxy::new(id, home, kind, f.flags.get(), common.leftovers())?;
     let held = file::new_forwarded(p.clone(), path, &shape_of(f)).inspect_err(|_| {
         guest::proxies::remove_exact(id, &p);
     })?;

@@ -11,7 +11,7 @@ use crate::adopt::{
     Tree,
 };
 use crate::base::stat::{self, Counter};
-use crate::files::KeptLocks;
+use crate::files::{KeptLocks, Leftovers};
 use crate::image::family::{self, Member};
 use crate::link;
 use crate::process::untied;
@@ -47,6 +47,7 @@ fn arrive(a: &Arc<Arriving>) {
         drop_arrival(a);
     }
     incoming::remove(a);
+    a.expected.leftovers.finish();
 }
 
 /// Tells the source that the process does not run here, and with which path that has failed. After a commit, the source keeps the
@@ -126,6 +127,7 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     }
     moved_locks.iter().for_each(|moved| moved.keep_deleted());
     stat::add(Counter::MigrationsIn, 1);
+    a.expected.leftovers.expect();
     let v = Notice::new(a.token, pid);
     let _ = link::report(from, Kind::Committed, wire::bytes(&v));
     if let Some(mut moved) = moved_locks {
@@ -142,17 +144,19 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     for terminal in terminals {
         terminal.begin();
     }
-    release(all);
+    release(all, &a.expected.leftovers);
     Ok(())
 }
 
 /// Lets the processes run. Those that would only sleep on come last.
 #[inline(never)]
-fn release(mut all: KVec<Arrived>) {
+fn release(mut all: KVec<Arrived>, leftovers: &Leftovers) {
     all.sort_unstable_by_key(|one| one.adopted.is_idle);
     all.iter().for_each(|one| one.adopted.begin_release());
     // A child may end at once, and its parent must have its signal actions by then.
     all.iter().for_each(|one| one.adopted.await_state());
+    // Not earlier, because signals may come meanwhile.
+    leftovers.wait_for_local();
     for one in all {
         one.adopted.release();
     }

@@ -6,7 +6,7 @@
 //! first three is dropped because something failed, the process continues here as if nothing had happened. Steps that
 //! need much stack are not inlined, because their frames would add up.
 
-use super::deputies::turn_into_deputies;
+use super::deputies::{turn_into_deputies, Closer};
 use super::movers::{enter, stay, Mover, Movers};
 use super::outgoing::{leaving, Leaving, Stage};
 use super::refused::refused;
@@ -26,7 +26,7 @@ use crate::proto::id::NodeId;
 use crate::proto::migration::{Begin, Contents, CHUNK_BYTES};
 use crate::proto::process::Notice;
 use crate::proto::uapi::{Device, FileId, Reason};
-use crate::proto::wire::{self, Class, Kind};
+use crate::proto::wire::{self, since, Class, Kind};
 use crate::puppet::{puppets, Expect, Syscall};
 use crate::sys::nr;
 use crate::sys::prelude::*;
@@ -155,17 +155,19 @@ fn leave(m: &Arc<Leaving>, leader: TaskRef, equal: &[FileId]) {
         .or_else(|refusal| Written::with_segments(m, refusal, equal, &mut lull))
         .and_then(Written::send)
         .and_then(Ready::commit);
-    conclude(m, committed);
+    conclude(m, committed, lull);
 }
 
 /// Settles the processes where they are now, and reports how the migration has ended. Its stack frame is one of its own,
 /// because refusals are large.
 #[inline(never)]
-fn conclude(m: &Arc<Leaving>, committed: Judged<Committed<'_>>) {
+fn conclude(m: &Arc<Leaving>, committed: Judged<Committed<'_>>, lull: Lull) {
     match committed {
         Ok(committed) => {
-            committed.settle();
+            let closers = committed.settle();
             stat::add(Counter::MigrationsOut, 1);
+            drop(lull);
+            tell_files_closed(m, &closers);
             tell_moved(m, 0, &Refusal::new(Reason::None));
         }
         Err(r) => {
@@ -178,6 +180,21 @@ fn conclude(m: &Arc<Leaving>, committed: Judged<Committed<'_>>) {
         }
     }
     leaving::remove_exact(m.token, m);
+}
+
+/// Tells the target when the old threads have closed their files, or have taken too long.
+#[inline(never)]
+fn tell_files_closed(m: &Leaving, closers: &[Closer]) {
+    if link::version(m.target) < since::FILES_CLOSED {
+        return;
+    }
+    let began = task::now_ns();
+    for (deputy, closed) in closers {
+        let waited_ms = ((task::now_ns() - began) / 1_000_000) as u32;
+        let _ = deputy.outcome_within(closed, REMNANT_MS.saturating_sub(waited_ms));
+    }
+    let v = Notice::new(m.token, m.process.pid);
+    let _ = link::report_soon(m.target, Kind::FilesClosed, v);
 }
 
 /// Waits for the members of a family that the last attempt has released, and that have not had a CPU since.
@@ -360,7 +377,7 @@ struct Committed<'a> {
 
 impl Committed<'_> {
     #[inline(never)]
-    fn settle(mut self) {
+    fn settle(mut self) -> KVVec<Closer> {
         // First, because a deputy that is stopped or ended afterwards does nothing more. The shared memory exists until the last
         // process has given it up.
         let removals = core::mem::take(&mut self.removals);
@@ -368,11 +385,12 @@ impl Committed<'_> {
             let deputy = puppets::get(root.leader.tid().into());
             let _ = deputy.map(|deputy| deputy.post_calls(removals, 0));
         }
+        let mut closers = KVVec::new();
         // Process 1 of a sandbox comes last, because the end of its remnant kills the others.
         for is_last in [false, true] {
             let all = self.movers.all.iter();
             all.filter(|one| one.is_first_of_sandbox == is_last)
-                .for_each(|one| self.settle_one(one));
+                .for_each(|one| self.settle_one(one, &mut closers));
         }
         // Those that had ended have left as zombies. Others may have been killed since.
         for m in self.movers.descendants() {
@@ -390,12 +408,13 @@ impl Committed<'_> {
         if files.is_empty() && self.movers.all.iter().all(|one| one.source.is_none()) {
             self.m.timing.took(|r, us| r.filled_us = us);
         }
+        closers
     }
 
     /// At its home, the threads of a process that are left become deputies. Elsewhere they are a remnant, which ends after
     /// the last page.
     #[inline(never)]
-    fn settle_one(&self, one: &Mover) {
+    fn settle_one(&self, one: &Mover, closers: &mut KVVec<Closer>) {
         let (m, p) = (self.m, &one.process);
         let is_home = p.home == m.here;
         p.set_source(one.source.clone());
@@ -428,7 +447,7 @@ impl Committed<'_> {
             p.set_source(None);
             end_there(m, p.pid);
         }
-        if let Err(e) = self.make_deputies(one) {
+        if let Err(e) = self.make_deputies(one, closers) {
             if e != ESRCH {
                 pr_err!("process {}: cannot keep its deputies: {:?}\n", p.pid, e);
             }
@@ -462,14 +481,17 @@ impl Committed<'_> {
     }
 
     /// Turns the threads of a process into its deputies, or into a remnant.
-    fn make_deputies(&self, one: &Mover) -> Result {
+    fn make_deputies(&self, one: &Mover, closers: &mut KVVec<Closer>) -> Result {
         let p = &one.process;
         let has_parent = !self.m.is_root(p.pid);
         if has_parent {
             p.set_unobserved();
         }
         let has_children = self.movers.has_children(p.pid);
-        turn_into_deputies(&one.snapshot, p, has_children, has_parent)
+        let closer = turn_into_deputies(&one.snapshot, p, has_children, has_parent)?;
+        // Without memory, the target does not wait for this one.
+        let _ = closer.map(|closer| closers.push(closer, GFP_KERNEL));
+        Ok(())
     }
 
     /// Sends the pages that were not in the image, if there are any.

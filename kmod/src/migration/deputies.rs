@@ -7,7 +7,7 @@ use crate::link;
 use crate::linux::SIGCHLD;
 use crate::process;
 use crate::proto::file::MAX_FDS;
-use crate::puppet::{act_of, Expect, Next, Puppet, Syscall};
+use crate::puppet::{act_of, Expect, Next, Order, Puppet, Syscall};
 use crate::sys::fs::file;
 use crate::sys::fs::file_lock::close_keeping_locks;
 use crate::sys::nr;
@@ -16,6 +16,9 @@ use crate::sys::task::family::{parent_death_signal, set_exit_signal};
 use crate::sys::task::later::{continue_again, stop_again, stop_cpu_timers, stop_once};
 use crate::sys::task::{self, Queue, TaskRef};
 use kernel::sync::Arc;
+
+/// A deputy, and an order that it carries out when it has closed the files of its process.
+pub(super) type Closer = (Arc<Puppet>, Arc<Order>);
 
 /// Turns every thread into a puppet that waits at its park page and receives signals for `process`.
 ///
@@ -32,7 +35,7 @@ pub(super) fn turn_into_deputies(
     process: &Arc<process::Process>,
     with_children: bool,
     with_parent: bool,
-) -> Result {
+) -> Result<Option<Closer>> {
     let puppets = snapshot.threads()?;
     let leader = puppets.first().ok_or(ESRCH)?;
     let Sent {
@@ -99,6 +102,7 @@ pub(super) fn turn_into_deputies(
     if !keeps_locks {
         process.close_files(leader)?;
     }
+    let closed = act_of(|_| Ok(Next::Stay)).and_then(|nothing| leader.post(nothing));
     let mut calls = KVec::new();
     // They are stopped, and run at the target.
     for id in snapshot.timers() {
@@ -119,7 +123,7 @@ pub(super) fn turn_into_deputies(
         }
     }
     snapshot.forget_threads();
-    Ok(())
+    Ok(closed.ok().map(|closed| (leader.clone(), closed)))
 }
 
 /// Closes the descriptors of the caller, whose table of files owns the locks of its process from now on. The table outlives the

@@ -14,6 +14,7 @@
 //!                          -- Commit -->     from here on the guest is the process
 //!                          <-- Committed --
 //!   threads become deputies                  threads run
+//!                          -- FilesClosed -> a close can be the last one
 //!                          -- Pages -->      pages, with and without a request
 //!                          <-- PagesTaken -- all memory has arrived
 //!   release the memory
@@ -41,6 +42,7 @@ pub use depart::{migrate, AtTarget};
 pub use incoming::{become_guest, cancel, expect};
 pub use pause::proceed;
 
+use crate::files::leftovers;
 use crate::memory::source;
 use crate::procfs::text::Text;
 use crate::proto::id::NodeId;
@@ -61,6 +63,7 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
         Kind::Ready | Kind::Committed => {
             outgoing::answered(peer, kind, notice().map_err(|_| EINVAL)?, &[]);
         }
+        Kind::FilesClosed => leftovers::reported(peer, notice().map_err(|_| EINVAL)?.token.get()),
         Kind::Abort => {
             let (v, path) = migration::abort(payload).map_err(|_| EINVAL)?;
             outgoing::answered(peer, kind, v, path);

@@ -112,6 +112,8 @@ pub mod since {
     pub const SHARED_STATE: u16 = 7;
     /// The home of a file confirms a close, copies to it, and notes a write that has failed.
     pub const FILE_EFFECTS: u16 = 7;
+    /// The source of a migration sends [`FilesClosed`](super::Kind::FilesClosed).
+    pub const FILES_CLOSED: u16 = 7;
     /// One request polls many files.
     pub const SURVEYS: u16 = 7;
     /// The error of a socket stays at its home until the program gets it.
@@ -218,6 +220,8 @@ numbered! {
         /// [`super::process::Notice`]: the commit was accepted and the guest runs; with an error, the target does not
         /// have it.
         Committed = 20,
+        /// [`super::process::Notice`]: after that, the old threads have closed their files.
+        FilesClosed = 44,
         /// [`super::process::Notice`]: cancel this migration. A target that could not open a file adds the path.
         Abort = 21,
         /// [`super::migration::Contents`]: the target asks for the next data of a large file in memory.

@@ -501,13 +501,44 @@ static void stopped(void)
 	tell_wait();
 }
 
+/* The digit in the name of the node on which the caller runs. */
+static char node_digit(void)
+{
+	char name[2];
+	int fd = open("/proc/sys/kernel/hostname", O_RDONLY);
+
+	must(read(fd, name, 2) == 2 && close(fd) == 0);
+	return name[1];
+}
+
+/* A port is free when it is closed, also right after a move. With many sockets, the old node needs a while for its copies. */
+static void rebinds(void)
+{
+	enum { SOCKETS = 100 };
+	struct sockaddr_in names[SOCKETS];
+	int fds[SOCKETS];
+	char node = node_digit();
+
+	for (int i = 0; i < SOCKETS; i++)
+		fds[i] = bound(SOCK_STREAM, &names[i]);
+	for (ready(); !told(); work()) {
+		if (node == node_digit())
+			continue;
+		node = node_digit();
+		for (int i = 0; i < SOCKETS; i += SOCKETS - 1) {
+			must(close(fds[i]) == 0);
+			must(bind(fds[i] = socket(AF_INET, SOCK_STREAM, 0), (void *)&names[i], sizeof(names[i])) == 0);
+		}
+	}
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "set-ids", set_ids }, { "set-ids-of-other", set_ids_of_other }, { "copies", copies }, { "locks", locks },
 		{ "signals", signals }, { "direct", direct }, { "reset", reset }, { "connects", connects }, { "polls", polls },
 		{ "humble", humble }, { "full-fifo", full_fifo }, { "properties", properties }, { "splices", splices },
-		{ "shares", shares }, { "heirs", heirs }, { "stopped", stopped }, {},
+		{ "shares", shares }, { "heirs", heirs }, { "stopped", stopped }, { "rebinds", rebinds }, {},
 	};
 
 	run_kind(argc, argv, kinds);

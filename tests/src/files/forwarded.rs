@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use crate::cluster::tool::metric;
-use crate::harness::cluster::{Cluster, N1, N2};
+use crate::harness::cluster::{Cluster, N1, N2, N3};
 use crate::harness::host::eventually;
 use crate::harness::place::Doing;
 use crate::harness::proc::{Proc, Start};
@@ -233,6 +233,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("forwarded-locked-modes", |c| script(c, LOCKED_MODES)).calm(),
         Test::new("forwarded-memfd", |c| script(c, MEMFD)).calm(),
         Test::new("forwarded-stopped", stopped),
+        Test::new("forwarded-rebinds", rebinds),
         Test::new("forwarded-cgroup", cgroup),
         Test::new("forwarded-polls", polls),
         Test::new("forwarded-nice", nice),
@@ -261,6 +262,11 @@ fn and_back(cluster: &Cluster, line: &str) -> Result<()> {
     proc.wait_line("DONE", STEP)?;
     hop(&proc, "forwarded", Doing::Sleeping, N1)?;
     proc.must_pass()
+}
+
+fn rebinds(cluster: &Cluster) -> Result<()> {
+    let start = Start::guest("forwarded rebinds");
+    trip(cluster, &start, Doing::Computing, &[N2, N3, N1, N3, N2, N1])
 }
 
 /// New sockets belong to the cgroup that the program has at home, and their buffers count for its memory.

@@ -9,7 +9,7 @@ use super::request::{again, exchange, frame, new_req, OnSignal, OP_BYTES};
 use super::{attributes, fcntl, ioctl, lease, lockers, property, ranges, splice, survey};
 use crate::link;
 use crate::linux::{POLLERR, POLLHUP, SEEK_CUR};
-use crate::process::{count_forwarded, processes, returned};
+use crate::process::{count_forwarded, processes, returned, Role};
 use crate::proto::file::request::Open;
 use crate::proto::file::{
     self as wire_file, flag, Attr, FileKind, Lock, Op, Property, What, MAX_DATA_BYTES,
@@ -43,7 +43,7 @@ const MAX_SHOWN_LOCKS: i64 = 64;
 impl Proxy {
     /// The proxy of a file that the home has just opened.
     pub(super) fn opened(&self, id: u64, flags: u32) -> Result<Arc<Self>> {
-        let new = Self::new(id, self.home, self.kind, flags);
+        let new = Self::new(id, self.home, self.kind, flags, None);
         let new = new.inspect_err(|_| {
             let _ = tell_closed(self.home, id);
         })?;
@@ -67,7 +67,14 @@ impl Proxy {
     /// When close(2) returns, the other end of a pipe has noticed it, and a port is free. Returns whether the file is closed.
     fn close_at_home(&self) -> bool {
         let is_program = Caller::new().is_ok() && puppets::get(task::tid().into()).is_none();
-        let waits = is_program && self.version >= since::FILE_EFFECTS;
+        // The target of a move sees only its own files being closed. For the others, it relies on the old threads.
+        let role = processes::peek(file::tgid().into(), |p| p.role());
+        let is_leftover =
+            matches!(role, Some(Role::Away(to) | Role::Remnant(to)) if to != self.home);
+        let waits = (is_program || is_leftover) && self.version >= since::FILE_EFFECTS;
+        if let Some(left) = self.leftovers.as_ref().filter(|_| waits) {
+            left.wait();
+        }
         waits && self.ask_briefly(Op::new(What::Release, self.id)).is_ok()
     }
 

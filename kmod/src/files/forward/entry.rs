@@ -6,6 +6,7 @@
 
 use super::ahead::Sent;
 use super::claim::Claims;
+use super::leftovers;
 use super::pool::{self, Place};
 use crate::base::count::{Counted, Counts};
 use crate::files::kinds;
@@ -239,14 +240,16 @@ pub fn drop_all(ids: &[u64]) {
 
 /// Has a thread close a file, if `may` allows that. Never drops the last reference to an entry.
 pub fn close_soon(id: u64, may: impl FnOnce(&Entry) -> bool) {
-    let user = entries::peek(id, |e| {
-        (may(e) && !e.closes.xchg(true, Full)).then_some(e.user)
+    let found = entries::peek(id, |e| {
+        (may(e) && !e.closes.xchg(true, Full)).then_some((e.user, e.host))
     });
-    if let Some(user) = user.flatten() {
+    if let Some((user, host)) = found.flatten() {
+        let closing = leftovers::closing(host);
         pool::push(Place::Brief(user), move |thread| {
             if thread.is_ok() {
                 drop_all(&[id]);
             }
+            drop(closing);
         });
     }
 }

@@ -9,6 +9,7 @@
 //! the home or of the caller.
 
 use super::ahead::Received;
+use super::leftovers::Leftovers;
 use super::request::{
     again, exchange, frame, new_req, send_now, shared_flags, Answer, OnSignal, OP_BYTES,
 };
@@ -41,6 +42,8 @@ pub struct Proxy {
     pub kind: &'static dyn kinds::Kind,
     /// The version of the link to its home.
     pub(super) version: u16,
+    /// What its process has left on the node from which it has brought the file.
+    pub(super) leftovers: Option<Arc<Leftovers>>,
     /// The flags of the file that both nodes know.
     synced: Atomic<u32>,
     /// Whether anybody may use the open file without this proxy.
@@ -123,6 +126,7 @@ impl Proxy {
         home: NodeId,
         kind: &'static dyn kinds::Kind,
         flags: u32,
+        leftovers: Option<Arc<Leftovers>>,
     ) -> Result<Arc<Self>> {
         // Its process may have written to it on another node.
         let may_be_written = kind.number() == FileKind::Regular && flags & flag::ACCMODE != 0;
@@ -133,6 +137,7 @@ impl Proxy {
                 home,
                 kind,
                 version,
+                leftovers,
                 synced: Atomic::new(synced),
                 shared: Atomic::new(true),
                 dead: Atomic::new(false),
@@ -164,6 +169,7 @@ impl Proxy {
                 home,
                 kind,
                 version: 0,
+                leftovers: None,
                 synced: Atomic::new(flags & flag::SETTABLE),
                 shared: Atomic::new(false),
                 dead: Atomic::new(true),

@@ -10,6 +10,7 @@
 //! [`pipe_size`] the capacity of pipes, [`ranges`] the calls that need the position or the size of a file,
 //! [`ioctl`] and [`typed`] terminals, [`fcntl`] flags and seals, [`owner`] the owner of a file, [`splice`] the calls that need a pipe,
 //! [`attributes`] modes and times, [`property`] extended attributes, [`survey`] polls of many files, and [`sigio`] the signals of `O_ASYNC`.
+//! [`leftovers`] delays a close that comes right after a move.
 
 mod ahead;
 mod answer;
@@ -25,6 +26,7 @@ pub mod home;
 mod ioctl;
 mod jobs;
 mod lease;
+pub mod leftovers;
 pub mod lock;
 pub mod lockers;
 pub mod op;

@@ -45,7 +45,7 @@ pub fn new_socket(home: NodeId, owner: u32, family: u32, kind: u32, protocol: u3
         return Err(Error::from_errno(a.result as i32));
     }
     let id = wire_file::ids(a.data()).first().ok_or(EIO)?.get();
-    let proxy = Proxy::new(id, home, kinds::of(FileKind::Socket), 0)?;
+    let proxy = Proxy::new(id, home, kinds::of(FileKind::Socket), 0, None)?;
     proxy.shared.store(false, Relaxed);
     let shape = Shape {
         mode: FileKind::Socket.type_bits(),
