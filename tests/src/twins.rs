@@ -43,6 +43,7 @@ const PROGRAMS: &[&str] = &[
     "owner",
     "root-group",
     "root-session",
+    "shared-append",
     "small-kinds",
     "socket-filter",
 ];

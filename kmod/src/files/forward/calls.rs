@@ -326,6 +326,13 @@ impl Forwarded for Proxy {
         ranges::has_ioctl(file, command)
     }
 
+    fn fetch_flags(&self, file: &Held) {
+        if self.is_shared() {
+            // If the home is lost, the next request says so.
+            let _ = fcntl::share_flags(self, file, 0);
+        }
+    }
+
     fn fcntl_begins(&self, file: &Held, command: u32, arg: u64) {
         fcntl::begins(file, command.into(), arg);
     }

@@ -172,6 +172,13 @@ fn may_copy(input: &Held, output: &Held) -> bool {
     input.has_mode(c::FMODE_READ) && output.has_mode(c::FMODE_WRITE)
 }
 
+fn appends(file: &Held) -> bool {
+    if let Some(proxy) = file.object() {
+        proxy.fetch_flags(file);
+    }
+    file.flags() & c::O_APPEND != 0
+}
+
 fn copy(input: &Held, from: i64, output: &Held, to: i64, n: usize, is_range: bool) -> isize {
     let (from, to) = ((input, input.start_at(from)), (output, output.start_at(to)));
     let proxy = input.object().or(output.object()).ok_or(EBADF);
@@ -190,7 +197,7 @@ unsafe extern "C" fn copy_range(
     // SAFETY: The caller holds both files.
     let (input, output) = unsafe { (Held::lent(input), Held::lent(output)) };
     count(Err(match (from as usize).max(to as usize).checked_add(n) {
-        _ if !may_copy(&input, &output) || output.flags() & c::O_APPEND != 0 => EBADF,
+        _ if !may_copy(&input, &output) || appends(&output) => EBADF,
         _ if from >= 0 && to >= 0 => return copy(&input, from, &output, to, n, true),
         Some(_) => EINVAL,
         None => EOVERFLOW,
@@ -211,7 +218,7 @@ unsafe extern "C" fn send_file(
     // SAFETY: The caller holds both files.
     let (input, output) = unsafe { (Held::lent(input), Held::lent(output)) };
     let splices = input.has_mode(c::FMODE_LSEEK) && input.splices(false) && output.splices(true);
-    if !splices || output.flags() & c::O_APPEND != 0 {
+    if !splices || appends(&output) {
         return count(Err(EINVAL));
     }
     let sent = copy(&input, *from, &output, *to, n, false);

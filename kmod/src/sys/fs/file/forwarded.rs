@@ -62,6 +62,8 @@ pub trait Forwarded: core::any::Any + Send + Sync {
     fn position(&self) -> Result<i64>;
     /// Lists its locks for `/proc`, until the text `is_full`.
     fn show_locks(&self, to: &SeqFile, is_full: &dyn Fn() -> bool);
+    /// Gives `file` the flags that other processes have set at home.
+    fn fetch_flags(&self, file: &Held);
     /// The caller begins fcntl(2). Does not sleep.
     fn fcntl_begins(&self, file: &Held, command: u32, arg: u64);
     /// The caller begins ioctl(2). Returns whether [`Self::ioctl`] must answer in place of the kernel. Does not sleep.

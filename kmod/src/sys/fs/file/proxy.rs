@@ -10,8 +10,9 @@ use crate::linux::SIGPIPE;
 use crate::proto::file::{can, Lock, Op};
 use crate::sys::fs::pseudo;
 use crate::sys::prelude::*;
+use crate::sys::probe::syscall;
 use crate::sys::task::landlock;
-use crate::sys::{c, net, task};
+use crate::sys::{c, net, nr, task};
 use core::any::{Any, TypeId};
 use core::mem::zeroed;
 use core::ptr::{self, NonNull};
@@ -256,6 +257,15 @@ unsafe extern "C" fn read(k: *mut c::kiocb, to: *mut c::iov_iter) -> isize {
     advancing(&file, k, |pos| proxy.read(&file, pos, 0, &mut to))
 }
 
+/// Whether the caller is in a pwritev2(2) that overrides `O_APPEND`.
+fn call_chooses_append() -> bool {
+    const RWF_APPEND: u64 = 0x10;
+    const RWF_NOAPPEND: u64 = 0x20;
+    syscall::is_from_user()
+        && syscall::number() == nr::PWRITEV2 as i32
+        && syscall::arguments()[5] & (RWF_APPEND | RWF_NOAPPEND) != 0
+}
+
 /// # Safety
 /// Only as this operation of a file with the inode of a proxy.
 unsafe extern "C" fn write(k: *mut c::kiocb, from: *mut c::iov_iter) -> isize {
@@ -265,9 +275,11 @@ unsafe extern "C" fn write(k: *mut c::kiocb, from: *mut c::iov_iter) -> isize {
     let flags = k.ki_flags as u32;
     let bit = |flag: u32, bit: u16| if flags & flag != 0 { bit } else { 0 };
     let sync = bit(c::IOCB_DSYNC, Op::DSYNC) | bit(c::IOCB_SYNC, Op::SYNC);
-    let how = match bit(c::IOCB_APPEND, Op::APPEND) {
-        0 if file.flags() & c::O_APPEND != 0 => Op::NO_APPEND | sync,
-        append => append | sync,
+    // Another process may have changed `O_APPEND` at home. So this says only what the call itself asks for.
+    let how = match flags & c::IOCB_APPEND != 0 {
+        appends if appends == (file.flags() & c::O_APPEND != 0) && !call_chooses_append() => sync,
+        true => Op::APPEND | sync,
+        false => Op::NO_APPEND | sync,
     };
     advancing(&file, k, |pos| {
         let written = proxy.write(&file, pos, how, &mut from);
