@@ -12,6 +12,7 @@ pub mod dependents;
 mod detach_rest;
 pub mod detached;
 pub mod ends;
+mod failing;
 mod fetch;
 mod gather;
 mod keepers;

@@ -7,9 +7,15 @@
 
 pub mod anomaly;
 mod btf;
+mod forecast;
+pub(crate) mod hardware;
+mod history;
 pub mod measure;
 pub mod nodes;
+pub(crate) mod outlook;
 pub mod probes;
+mod seasons;
+pub(crate) mod stored;
 
 /// Converts thousandths, in which a [`Load`](crate::transport::messages::load::Load) gives fractions, into a fraction.
 pub fn part(thousandths: u32) -> f64 {

@@ -388,7 +388,7 @@ pub struct StatusReply {
     /// Problems of the cluster.
     pub problems: Vec<Problem>,
     /// Remarks that do not make the cluster degraded. Their kinds are `unusual-load`, `impossible-load`,
-    /// `no-ebpf`, `other-accounts`, `outdated-kernel`, `needs-reboot`, `next-kernel` and `upgrade`.
+    /// `no-ebpf`, `failing-hardware`, `other-accounts`, `outdated-kernel`, `needs-reboot`, `next-kernel` and `upgrade`.
     #[serde(default)]
     pub notes: Vec<Problem>,
     /// The nodes, ordered by number.

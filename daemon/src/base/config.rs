@@ -95,6 +95,7 @@ struct File {
     ports: Ports,
     common_tmp: Option<PathBuf>,
     common_shm: bool,
+    drain_when_failing: bool,
     plain_links: bool,
 }
 
@@ -115,6 +116,7 @@ impl Default for File {
             ports: Ports::default(),
             common_tmp: None,
             common_shm: false,
+            drain_when_failing: false,
             plain_links: false,
         }
     }
@@ -222,6 +224,8 @@ pub struct Config {
     pub common_tmp: Option<PathBuf>,
     /// Whether cluster sessions have one `/dev/shm` on all nodes.
     pub common_shm: bool,
+    /// Whether this node drains itself when its hardware shows signs of failure.
+    pub drain_when_failing: bool,
     /// Whether the links between the modules go without TLS. Only possible in builds for measurements.
     pub plain_links: bool,
     /// Directory for the records of the cluster's accounts. The file does not set it.
@@ -232,7 +236,7 @@ pub struct Config {
     pub units: PathBuf,
     /// The release as which this daemon acts. The file does not set it.
     pub release: OwnRelease,
-    /// Whether this node may reboot the machine. Only the program ssid sets it.
+    /// Whether this node may watch and reboot the machine. Only the program ssid sets it.
     pub owns_machine: bool,
 }
 
@@ -320,6 +324,7 @@ impl Config {
             ports: file.ports,
             common_tmp: file.common_tmp.map(absolute).transpose()?,
             common_shm: file.common_shm,
+            drain_when_failing: file.drain_when_failing,
             plain_links: file.plain_links,
             user_records: record_list::DIR.into(),
             ssh: ssh::DIR.into(),
@@ -350,6 +355,10 @@ impl Config {
             ("audit", self.audit != new.audit),
             ("metrics", self.metrics != new.metrics),
             ("ports", self.ports != new.ports),
+            (
+                "drain_when_failing",
+                self.drain_when_failing != new.drain_when_failing,
+            ),
             ("plain_links", self.plain_links != new.plain_links),
         ];
         let changed = keys.into_iter().filter(|(_, differs)| *differs);
@@ -477,6 +486,7 @@ mod tests {
             "plain_links = false",
             "common_tmp = \"/home/.tmp\"",
             "common_shm = true",
+            "drain_when_failing = true",
             "finish_upgrade_after_s = 1",
             "finish_upgrade_after_s = 2592000",
             "addresses = [\"10.0.0.100-10.0.0.199\", \"10.0.0.7\"]",

@@ -44,7 +44,7 @@ pub(crate) async fn run(
     let asked = Inspect {
         host_keys: true,
         setup: true,
-        mounts: Vec::new(),
+        ..Inspect::default()
     };
     let request = Request::Inspect(asked.clone());
     let older = node.peers().into_iter().filter_map(|peer| {

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use unum_api::failure::Failure;
 
 use crate::base::command;
+use crate::load::outlook;
 use crate::migration::plan::paths;
 use crate::migration::shared_mounts;
 use crate::ports::servers::Ports;
@@ -32,6 +33,12 @@ pub(crate) async fn inspect(
     ports: &Ports,
     asked: Inspect,
 ) -> Result<Inspected, Failure> {
+    if asked.only_outlook {
+        return Ok(Inspected {
+            outlook: Some(outlook::own()),
+            ..Inspected::default()
+        });
+    }
     let mut found = Inspected {
         kernel: Some(node.kernel().await?.into()),
         ..Inspected::default()

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 
 use unum_ebpf::record::BUCKETS;
 
-use super::probes;
+use super::{forecast, hardware, probes};
 use crate::base::accounts;
+use crate::base::clock::now_ms;
 use crate::transport::messages::load::Anomaly;
 use crate::transport::messages::load::Load;
 
@@ -109,6 +110,9 @@ struct Meter {
     last: Option<(Instant, Ran)>,
     /// The demand and the mean wait of the last interval.
     tasks: (u32, u32),
+    /// The ticks at the end of the last interval, and the part that was stolen in it.
+    ticks: Ticks,
+    stolen: u32,
     /// Histogram of the waits for a processor at the last sample. `slow_wait_us` is derived from the last two samples.
     waits: [u64; BUCKETS],
     slow_wait_us: u32,
@@ -156,11 +160,13 @@ impl Meter {
             room,
         } = &mut self.files;
         let (mut ran, processors) = ran(schedstat.read(room));
+        let ticks = ticks(stat.read(room));
         // `/proc/schedstat` counts the time of a running task only when the task leaves its processor.
-        ran.ran_ns = busy_ns(stat.read(room));
+        ran.ran_ns = busy_ns(ticks);
         match self.last {
             Some((at, before)) if now - at >= SPAN => {
                 self.tasks = tasks(before, ran, now - at);
+                self.stolen = stolen(std::mem::replace(&mut self.ticks, ticks), ticks);
                 self.last = Some((now, ran));
                 if let Some(probes) = probes::get() {
                     let waits = probes::waits(&probes.processors());
@@ -169,7 +175,7 @@ impl Meter {
                 }
             }
             Some(_) => {}
-            None => self.last = Some((now, ran)),
+            None => (self.last, self.ticks) = (Some((now, ran)), ticks),
         }
         let memory = meminfo.read(room);
         let (memory_bytes, available_bytes) = (
@@ -178,7 +184,7 @@ impl Meter {
         );
         let [processor_stall, memory_stall, io_stall] =
             pressure.each_mut().map(|file| stall(file.read(room)));
-        let load = Load {
+        let mut load = Load {
             processors: processors.max(1),
             demand: self.tasks.0,
             wait_us: self.tasks.1,
@@ -193,7 +199,12 @@ impl Meter {
             slow_wait_us: self.slow_wait_us,
             resent: self.compared.resent,
             anomalies: self.compared.anomalies.clone(),
+            expected_demand: None,
+            expected_available_bytes: None,
+            stolen: self.stolen,
+            is_failing: !hardware::signs().is_empty(),
         };
+        forecast::add_to(&mut load, now_ms());
         self.load = Some((now, load.clone()));
         load
     }
@@ -220,15 +231,24 @@ fn ran(text: &str) -> (Ran, u32) {
     (all, processors)
 }
 
-/// Time for which processors were busy, from the first line of `/proc/stat`: everything except idle and waiting for
-/// disks.
-fn busy_ns(text: &str) -> u64 {
+/// The first line of `/proc/stat`: user, nice, system, idle, iowait, irq, softirq and steal.
+type Ticks = [u64; 8];
+
+fn ticks(text: &str) -> Ticks {
+    let mut words = text.split_whitespace().skip(1);
+    std::array::from_fn(|_| words.next().and_then(|w| w.parse().ok()).unwrap_or(0))
+}
+
+/// Time for which processors were busy: everything except idle and waiting for disks.
+fn busy_ns(ticks: Ticks) -> u64 {
     const TICK_NS: u64 = 10_000_000;
-    let words = text.lines().next().unwrap_or_default().split_whitespace();
-    let ticks = words.skip(1).take(8).enumerate();
-    let busy = ticks.filter(|(n, _)| ![3, 4].contains(n));
-    let busy = busy.filter_map(|(_, word)| word.parse::<u64>().ok());
-    busy.sum::<u64>() * TICK_NS
+    (ticks.iter().sum::<u64>() - ticks[3] - ticks[4]) * TICK_NS
+}
+
+/// The part of an interval that a hypervisor took away, in thousandths.
+fn stolen(before: Ticks, after: Ticks) -> u32 {
+    let passed: Ticks = std::array::from_fn(|n| after[n].saturating_sub(before[n]));
+    u32::try_from(passed[7].saturating_mul(1000) / passed.iter().sum::<u64>().max(1)).unwrap_or(0)
 }
 
 /// The mean number of tasks that ran or waited, in thousandths, and the mean length of a wait in microseconds.
@@ -289,7 +309,10 @@ mod tests {
         );
         assert_eq!(stall(""), 0);
         let stat = "cpu  1 2 3 99 98 4 5 6 1 1\ncpu0 7";
-        assert_eq!(busy_ns(stat), 210_000_000);
+        assert_eq!(busy_ns(ticks(stat)), 210_000_000);
+        let later = ticks("cpu  51 2 3 199 98 4 5 56 9 9");
+        assert_eq!(stolen(ticks(stat), later), 250);
+        assert_eq!(stolen(later, ticks("")), 0);
         assert_eq!(connections("sockets: used 1\nTCP: inuse 12 orphan 0\n"), 12);
     }
 

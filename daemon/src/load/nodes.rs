@@ -3,6 +3,7 @@
 //! Compares the load of the nodes, and reports which processes use their processors.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,10 +14,12 @@ use unum_raft::rhythm;
 
 use crate::accounts::ClusterAccounts;
 use crate::base::audit;
+use crate::base::clock::now_ms;
 use crate::base::single_flight::SingleFlight;
 use crate::load::anomaly::Past;
+use crate::load::forecast::Recorder;
 use crate::load::measure::{self, Compared};
-use crate::load::probes;
+use crate::load::{outlook, probes};
 use crate::this_node::{ThisNode, blocking};
 use crate::transport::messages::load::Anomaly;
 use crate::transport::messages::load::Load;
@@ -43,6 +46,8 @@ pub enum Note {
     NoProbes,
     /// Its accounts differ from those of this node.
     Accounts(String),
+    /// Its hardware shows this sign of failure.
+    Failing(String),
 }
 
 /// The loads of all nodes, as this one knows them.
@@ -97,9 +102,31 @@ impl Loads {
         notes
     }
 
+    /// The signs of failing machines. The nodes are asked only if a heartbeat says that there are some.
+    pub async fn failing(&self) -> Vec<(NodeId, Note)> {
+        let mut notes = Vec::new();
+        if self
+            .all()
+            .into_iter()
+            .filter_map(|(_, load)| load)
+            .any(|(load, _)| load.is_failing)
+        {
+            for (node, outlook) in outlook::all(&self.node).await {
+                notes.extend(
+                    outlook
+                        .plain_signs()
+                        .map(|sign| (node, Note::Failing(sign))),
+                );
+            }
+        }
+        notes
+    }
+
     /// Periodically compares the accounts and the load of this node with the others, and its load with its own past. The
     /// result becomes part of the node's load, and changes are written to the audit log.
-    pub async fn compare_loads(self: Arc<Self>) {
+    /// With a `state` directory, it also records the history for forecasts.
+    pub async fn compare_loads(self: Arc<Self>, state: Option<PathBuf>) {
+        let mut recorder = state.as_deref().map(Recorder::new);
         let (mut past, mut resent, mut told) = (Past::default(), 0, Vec::new());
         loop {
             rhythm::sleep(COMPARE_EVERY).await;
@@ -123,6 +150,9 @@ impl Loads {
                 resent: a_second,
                 ..measure::now()
             };
+            if let Some(recorder) = &mut recorder {
+                recorder.add(&own, now_ms());
+            }
             let anomalies = past.look(&own, &others);
             let kinds: Vec<i32> = anomalies.iter().map(|a| a.measure).collect();
             if kinds != told {

@@ -98,6 +98,7 @@ pub(super) fn note((node, note): (NodeId, Note)) -> unum_api::Problem {
             "other-accounts",
             format!("accounts of {node} differ from those of this node: {text}"),
         ),
+        Note::Failing(sign) => ("failing-hardware", format!("{node} may be failing: {sign}")),
         Note::NoProbes => (
             "no-ebpf",
             format!("{node} measures its load without eBPF; the log of its daemon says why"),

@@ -30,7 +30,11 @@ impl Caller {
 
     pub(crate) async fn status(&self) -> Result<unum_api::StatusReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
-        let (found, kernels) = tokio::join!(cluster.health(), check::kernels(&cluster.node));
+        let (found, kernels, failing) = tokio::join!(
+            cluster.health(),
+            check::kernels(&cluster.node),
+            cluster.loads.failing()
+        );
         let found = found?;
         let state = &found.state;
         let entries = cluster.node.peer_table().entries();
@@ -51,7 +55,10 @@ impl Caller {
         } else {
             unum_api::DEGRADED
         };
-        let notes = cluster.loads.notes().into_iter().map(load::note);
+        let notes = failing
+            .into_iter()
+            .chain(cluster.loads.notes())
+            .map(load::note);
         let notes = notes.chain(check::kernel_notes(state, &kernels));
         let upgrade = cluster.node.membership()?.upgrade(state);
         let notes = notes.chain(upgrade.map(|u| upgrade::note(cluster.node.own(), &u)));

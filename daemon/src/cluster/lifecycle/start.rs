@@ -154,7 +154,11 @@ async fn start(
     let (sender, callers) = mpsc::channel(MAX_OPENED);
     tasks.spawn(Arc::clone(&net).accept(listener, sender));
     tasks.spawn(dispatch(callers, Arc::clone(&cluster)));
-    tasks.spawn(Arc::clone(&cluster.loads).compare_loads());
+    let state = config.owns_machine.then(|| config.state.clone());
+    tasks.spawn(Arc::clone(&cluster.loads).compare_loads(state.clone()));
+    if let Some(state) = state {
+        tasks.spawn(Arc::clone(&cluster.drainer).watch_hardware(state, config.drain_when_failing));
+    }
     tasks.spawn(Arc::clone(&cluster.drainer).tend_detached());
     tasks.spawn(Arc::clone(&cluster.drainer).tend_services());
     tasks.spawn(Arc::clone(&cluster.drainer).detach_untied());

@@ -66,7 +66,22 @@ fn labelled<T: EncodeMetric>(
 impl Collector for Loaded {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let l = &self.load;
-        for (name, help, value) in [
+        let forecasts = [
+            (
+                "load_expected_tasks",
+                "Forecast of the tasks that run or wait for a CPU in the next hour",
+                l.expected_demand.map(part),
+            ),
+            (
+                "load_expected_available_bytes",
+                "Forecast of the available memory in the next hour",
+                l.expected_available_bytes.map(|bytes| bytes as f64),
+            ),
+        ];
+        let forecasts = forecasts
+            .into_iter()
+            .filter_map(|(name, help, value)| Some((name, help, value?)));
+        let measured = [
             (
                 "load_tasks",
                 "Number of tasks that run or wait for a CPU",
@@ -102,7 +117,18 @@ impl Collector for Loaded {
                 "1 if this node measures its load with eBPF, else 0",
                 f64::from(u8::from(l.is_probed)),
             ),
-        ] {
+            (
+                "load_stolen",
+                "Fraction of CPU time that a hypervisor took away",
+                part(l.stolen),
+            ),
+            (
+                "hardware_failing",
+                "1 if the hardware shows signs of failure, else 0",
+                f64::from(u8::from(l.is_failing)),
+            ),
+        ];
+        for (name, help, value) in measured.into_iter().chain(forecasts) {
             let gauge = ConstGauge::new(value);
             gauge.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
         }
@@ -211,6 +237,8 @@ pub(super) mod tests {
             load: Load {
                 is_probed: true,
                 demand: 2500,
+                expected_demand: Some(500),
+                expected_available_bytes: Some(4096),
                 ..Load::default()
             },
             processors: vec![processor; 2],
@@ -223,6 +251,7 @@ pub(super) mod tests {
         let text = text(measured());
         for line in [
             "unum_load_tasks 2.5",
+            "unum_load_expected_tasks 0.5",
             "unum_processor_wait_seconds_count 6",
             "unum_processor_wait_seconds_bucket{le=\"0.000512\"} 0",
             "unum_processor_wait_seconds_bucket{le=\"0.001024\"} 6",
@@ -240,5 +269,6 @@ pub(super) mod tests {
         let text = text(Loaded::default());
         assert!(text.contains("unum_load_ebpf 0"), "{text}");
         assert!(!text.contains("busy"), "{text}");
+        assert!(!text.contains("expected"), "{text}");
     }
 }

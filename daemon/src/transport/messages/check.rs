@@ -6,8 +6,10 @@ use unum_api::check as api;
 
 use super::Mount;
 
-/// Longest text about a kernel.
+/// Longest text about a kernel or a sign.
 const MAX_TEXT_CHARS: usize = 400;
+/// Most signs of one node that are shown.
+const MAX_SIGNS: usize = 16;
 
 /// Asks a node for its kernels, and for the parts that are named.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -21,6 +23,9 @@ pub struct Inspect {
     /// Asks whether it has these mounts of other nodes.
     #[prost(message, repeated, tag = "3")]
     pub mounts: Vec<Mount>,
+    /// Asks for [`Inspected::outlook`] and nothing else, so that the answer needs no disk.
+    #[prost(bool, tag = "4")]
+    pub only_outlook: bool,
 }
 
 /// The answer to [`Inspect`].
@@ -47,6 +52,34 @@ pub struct Inspected {
     /// Whether these two are empty because a file server does not answer.
     #[prost(bool, tag = "7")]
     pub mounts_hang: bool,
+    /// What it expects.
+    #[prost(message, optional, tag = "8")]
+    pub outlook: Option<Outlook>,
+}
+
+/// What a node expects of its load and its hardware.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Outlook {
+    /// Its usual demand in each hour of the week, from Thursday 00:00 UTC. Empty if its forecast does not count.
+    #[prost(uint32, repeated, tag = "1")]
+    pub usual_demand: Vec<u32>,
+    /// Signs of failure, each with its remedy.
+    #[prost(string, repeated, tag = "2")]
+    pub signs: Vec<String>,
+}
+
+impl Outlook {
+    /// The signs, fit for a terminal.
+    pub fn plain_signs(self) -> impl Iterator<Item = String> {
+        self.signs.into_iter().take(MAX_SIGNS).map(plain)
+    }
+}
+
+fn plain(text: String) -> String {
+    text.chars()
+        .filter(|c| !c.is_control())
+        .take(MAX_TEXT_CHARS)
+        .collect()
 }
 
 /// The TCP port for message servers, as one node finds it on all nodes.
@@ -112,12 +145,6 @@ impl From<api::Kernel> for Kernel {
 
 impl From<Kernel> for api::Kernel {
     fn from(k: Kernel) -> Self {
-        let plain = |text: String| {
-            text.chars()
-                .filter(|c| !c.is_control())
-                .take(MAX_TEXT_CHARS)
-                .collect()
-        };
         Self {
             running: plain(k.running),
             next: k.next.map(plain),

@@ -48,10 +48,22 @@ pub struct Load {
     /// A number that changes with the accounts of the node: [`crate::base::accounts::version`].
     #[prost(fixed64, tag = "14")]
     pub accounts: u64,
+    /// Forecast of the mean `demand` in the next hour. `None` unless such forecasts have beaten "as now". Since protocol 14.
+    #[prost(uint32, optional, tag = "15")]
+    pub expected_demand: Option<u32>,
+    /// The same for `available_bytes`.
+    #[prost(uint64, optional, tag = "16")]
+    pub expected_available_bytes: Option<u64>,
+    /// Fraction of the time of all processors that a hypervisor took away, in thousandths. Since protocol 14.
+    #[prost(uint32, tag = "17")]
+    pub stolen: u32,
+    /// Whether the hardware shows signs of failure. Since protocol 14.
+    #[prost(bool, tag = "18")]
+    pub is_failing: bool,
 }
 
 /// Upper limit for plausible values of [`Load::demand`].
-const MAX_DEMAND: u32 = 100_000_000;
+pub(crate) const MAX_DEMAND: u32 = 100_000_000;
 /// Upper limit for plausible values of [`Load::processors`].
 const MAX_PROCESSORS: u32 = 8192;
 /// Maximum number of anomalies in a report. There are fewer measures than this.
@@ -60,11 +72,22 @@ const MAX_ANOMALIES: usize = 16;
 impl Load {
     /// Whether a node can have this load at all. Impossible reports are ignored.
     pub fn is_possible(&self) -> bool {
-        let parts = [self.processor_stall, self.memory_stall, self.io_stall];
+        let parts = [
+            self.processor_stall,
+            self.memory_stall,
+            self.io_stall,
+            self.stolen,
+        ];
         (1..=MAX_PROCESSORS).contains(&self.processors)
             && self.demand <= MAX_DEMAND
             && self.memory_bytes > 0
             && self.available_bytes <= self.memory_bytes
+            && self
+                .expected_demand
+                .is_none_or(|demand| demand <= MAX_DEMAND)
+            && self
+                .expected_available_bytes
+                .is_none_or(|bytes| bytes <= self.memory_bytes)
             && parts.iter().all(|part| *part <= 1000)
             && self.anomalies.len() <= MAX_ANOMALIES
     }

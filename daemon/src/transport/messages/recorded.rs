@@ -334,7 +334,7 @@ fn load() -> Load {
             value: 12,
             usual: 13,
         }],
-        accounts: 0,
+        ..Load::default()
     }
 }
 
