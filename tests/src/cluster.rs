@@ -3,6 +3,7 @@
 //! The nodes as a cluster: members, links, accounts, services, and `ssictl`.
 
 pub mod accounts;
+pub mod ahead;
 pub mod cockpit;
 pub mod forming;
 pub mod garbage;

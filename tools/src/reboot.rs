@@ -41,7 +41,7 @@ pub(crate) struct Reboot {
     /// Move this service of the machine too, from each node on which it runs. May be repeated
     #[arg(long = "service", value_name = "UNIT")]
     services: Vec<String>,
-    /// Reboot only in these hours of local time, whenever a node needs it: 'Sun 03:00-05:00'. `off` ends that
+    /// Reboot only in these hours of local time, whenever a node needs it: 'Sun 03:00-05:00', or `quietest` by the forecast. `off` ends that
     #[arg(long)]
     window: Option<String>,
     /// Return as soon as the reboot has begun

@@ -57,15 +57,20 @@ impl Machine {
     }
 }
 
-/// All that a node knows about its machine.
-pub(super) fn look(machine: Option<Machine>) -> io::Result<Local> {
-    let can_reboot = machine.is_some() && Path::new("/run/systemd/system").exists();
+/// How far local time is ahead of UTC.
+pub(super) fn zone_minutes() -> io::Result<i64> {
     let zone = command::output(["30", "date", "+%z"])?;
     // Hours and minutes, such as -0330.
     let zone: i64 = String::from_utf8_lossy(&zone)
         .trim()
         .parse()
         .map_err(io::Error::other)?;
+    Ok(zone / 100 * 60 + zone % 100)
+}
+
+/// All that a node knows about its machine.
+pub(super) fn look(machine: Option<Machine>) -> io::Result<Local> {
+    let can_reboot = machine.is_some() && Path::new("/run/systemd/system").exists();
     let kernel = next_kernel::facts();
     Ok(Local {
         boot: machine::boot_id()?,
@@ -74,6 +79,6 @@ pub(super) fn look(machine: Option<Machine>) -> io::Result<Local> {
             .then(|| "it does not run systemd".to_owned())
             .or(kernel.obstacle),
         is_going_down: Path::new(GOING_DOWN).exists(),
-        minute: (now_ms() / 60_000).saturating_add_signed(zone / 100 * 60 + zone % 100),
+        minute: (now_ms() / 60_000).saturating_add_signed(zone_minutes()?),
     })
 }

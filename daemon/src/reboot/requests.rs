@@ -12,11 +12,14 @@ use unum_state::health::Problem;
 use unum_state::{State, kv};
 
 use super::harm::{Harm, must_run};
+use super::machine::zone_minutes;
 use super::record::{Accept, Halt, Options, Record, Run, Schedule, Step, Turn};
 use super::window::Window;
 use super::{Rebooter, trouble_among};
 use crate::base::clock::now_ms;
+use crate::load::outlook;
 use crate::process::service::Service;
+use crate::this_node::blocking;
 use crate::transport::messages::version::OLDER_RELEASE;
 
 /// The version of the protocol from which on a node takes its turn.
@@ -29,6 +32,8 @@ const ATTEMPTS: usize = 8;
 const CONFIRMED_IN: Duration = Duration::from_secs(3);
 /// The code for a cluster in which no reboot can begin.
 const NOT_READY: &str = "not-ready";
+/// The window that stands for the quietest hour of the week.
+const QUIETEST: &str = "quietest";
 
 fn bad(text: impl Into<String>) -> Failure {
     Failure::declined("bad-request", text)
@@ -115,7 +120,10 @@ impl Rebooter {
             Some(_) if dry_run => return Err(bad("a window has no dry run")),
             Some(NO_WINDOW) => return self.schedule(None).await,
             Some(text) => {
-                let window = Window::try_from(text.to_owned()).map_err(bad)?;
+                let window = match text {
+                    QUIETEST => self.quietest().await?,
+                    _ => Window::try_from(text.to_owned()).map_err(bad)?,
+                };
                 self.must_take_turns()?;
                 return self.schedule(Some(Schedule { window, options })).await;
             }
@@ -145,6 +153,16 @@ impl Rebooter {
         }
         self.change(|record| must_be_idle(record).map(|()| record.run = Some(run.clone())))
             .await
+    }
+
+    async fn quietest(&self) -> Result<Window, Failure> {
+        let outlooks = outlook::all(&self.node).await;
+        let weeks = Vec::from_iter(outlooks.into_values().map(|o| o.usual_demand));
+        let zone = blocking(zone_minutes).await?;
+        let zone = zone.map_err(|e| Failure::Unavailable(e.to_string()))?;
+        let text = "no node has a forecast, which takes five days of a load that repeats: \
+                    name the hours, as in `--window 'Sun 03:00-05:00'`";
+        Window::quietest(&weeks, now_ms(), zone).ok_or_else(|| Failure::declined(NOT_READY, text))
     }
 
     fn must_take_turns(&self) -> Result<(), Failure> {

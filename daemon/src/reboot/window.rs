@@ -10,6 +10,7 @@ const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
 /// The first day of 1970 was a Thursday.
 const FIRST_DAY: u64 = 3;
 const DAY_MINUTES: u64 = 24 * 60;
+const WEEK_HOURS: usize = 7 * 24;
 const MAX_BYTES: usize = 64;
 
 /// A text such as `Sun 03:00-05:00`, with its meaning.
@@ -31,6 +32,27 @@ impl Window {
         let opened = day * DAY_MINUTES + self.opens;
         let is_its_day = self.days & (1 << ((day + FIRST_DAY) % 7)) != 0;
         (is_its_day && now - opened < self.minutes).then_some(opened)
+    }
+
+    /// The hour of the week in which the sum of these demands is lowest, and of equal ones the next. `weeks` begin on Thursday
+    /// at 00:00 UTC, like 1970. `None` if there is no whole week.
+    pub(super) fn quietest(weeks: &[Vec<u32>], now_ms: u64, zone_minutes: i64) -> Option<Self> {
+        let weeks = Vec::from_iter(weeks.iter().filter(|week| week.len() == WEEK_HOURS));
+        if weeks.is_empty() {
+            return None;
+        }
+        let demand = |hour: &usize| {
+            weeks
+                .iter()
+                .map(|week| u64::from(week[hour % WEEK_HOURS]))
+                .sum::<u64>()
+        };
+        let next = usize::try_from(now_ms / 3_600_000 + 1).ok()?;
+        let hour = (next..next + WEEK_HOURS).min_by_key(demand)?;
+        let opens = (hour as u64 * 60).checked_add_signed(zone_minutes)?;
+        let day = DAYS[usize::try_from((opens / DAY_MINUTES + FIRST_DAY) % 7).ok()?];
+        let time = |minute: u64| format!("{:02}:{:02}", minute / 60 % 24, minute % 60);
+        Self::parse(format!("{day} {}-{}", time(opens), time(opens + 60)))
     }
 
     fn parse(text: String) -> Option<Self> {
@@ -112,6 +134,28 @@ mod tests {
             [0, 1, 3, 6].map(|day| day * DAY_MINUTES)
         );
         assert_eq!(open("03:00-03:10").len(), 70);
+    }
+
+    #[test]
+    fn the_quietest_hour_is_that_of_all_nodes_in_local_time() {
+        let mut weeks = [
+            vec![u32::MAX; WEEK_HOURS],
+            vec![u32::MAX; WEEK_HOURS],
+            vec![0; 3],
+        ];
+        (weeks[0][5], weeks[1][9]) = (0, 0);
+        for hour in [27, 75] {
+            (weeks[0][hour], weeks[1][hour]) = (7, 7);
+        }
+        let at = |hour: u64, zone| {
+            Window::quietest(&weeks, hour * 3_600_000, zone)
+                .unwrap()
+                .text
+        };
+        assert_eq!(at(100, 0), "Fri 03:00-04:00");
+        assert_eq!(at(27, 0), "Sun 03:00-04:00");
+        assert_eq!(at(27, -210), "Sat 23:30-00:30");
+        assert_eq!(Window::quietest(&weeks[2..], 0, 0), None);
     }
 
     #[test]
