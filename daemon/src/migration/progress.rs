@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::module::Kmod;
 
 /// Pause between questions to the module. A shorter transfer causes none.
-pub const LOOK_EVERY: Duration = Duration::from_millis(500);
+pub const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A wait for memory that leaves ends when none has left for this long.
 const SENT_IN: Duration = Duration::from_secs(600);
 /// The same for memory that arrives.

@@ -264,7 +264,11 @@ impl Channel {
 
     /// Compresses a frame if that pays, and returns its new header. The session keeps the original.
     fn compress(&self, next: &Next<Payload>, compressor: &mut Compressor) -> Option<Header> {
-        let may = self.class.lane().is_some() && next.header.version.get() >= since::COMPRESSION;
+        // Requests for huge pages can fill a link, too.
+        let is_huge = next.header.kind.get() == Kind::PageRuns as u16
+            && next.header.len.get() as usize >= wire::MAX_PAYLOAD_BYTES / 4;
+        let may = (self.class.lane().is_some() || is_huge)
+            && next.header.version.get() >= since::COMPRESSION;
         let payload = next
             .frame
             .as_ref()

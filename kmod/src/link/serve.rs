@@ -93,7 +93,7 @@ fn transmit(peer: &Peer, chan: &Channel, socket: &Socket, id: u64) {
                     let left = chan.leave_cgroup(socket);
                     cgroup_tries = if left { 0 } else { cgroup_tries - 1 };
                 }
-                if chan.class.lane().is_some() && peer.lanes.in_flight() == 0 {
+                if chan.class != Class::Control && peer.lanes.in_flight() == 0 {
                     chan.shrink();
                 }
                 // If there is nothing to acknowledge, the thread sleeps until there is something to send.
@@ -149,7 +149,7 @@ fn receive_frames(
         match kind {
             Kind::Hello if greeted || len != HELLO_BYTES => return Err(EPROTO),
             Kind::Ack if len != 0 => return Err(EMSGSIZE),
-            Kind::Compressed if chan.class.lane().is_none() => return Err(EPROTO),
+            Kind::Compressed if chan.class == Class::Control => return Err(EPROTO),
             Kind::Hello => {}
             _ if !greeted => return Err(EPROTO),
             _ => {}
