@@ -27,6 +27,8 @@ const CLONE_VM: u64 = 0x100;
 const MADV_DONTFORK: u32 = 10;
 const MADV_COLLAPSE: u32 = 25;
 const UFFDIO_REGISTER: u32 = 0xc020_aa00;
+const SHM_REMAP: u64 = 0o40_000;
+const MREMAP_FIXED: u64 = 2;
 const MREMAP_DONTUNMAP: u64 = 4;
 
 /// What has to happen before a call.
@@ -71,6 +73,19 @@ fn concerned(number: u64) -> Option<Range<u64>> {
         nr::IOCTL if syscall::arguments()[1] as u32 == UFFDIO_REGISTER => Some(ANYWHERE),
         nr::READ | nr::PREAD64 | nr::READV | nr::IOCTL => {
             mm::shows_pages(syscall::arguments()[0] as u32).then_some(ANYWHERE)
+        }
+        _ => None,
+    }
+}
+
+/// The addresses whose mappings it may remove or replace.
+fn unmapped(number: u64) -> Option<Range<u64>> {
+    let argument = |n: usize| syscall::arguments().get(n).copied().unwrap_or(0);
+    match number {
+        nr::MUNMAP | nr::MMAP => Some(pages(argument(0), argument(1))),
+        nr::MREMAP if argument(3) & MREMAP_FIXED != 0 => Some(pages(argument(4), argument(2))),
+        nr::SHMAT if argument(2) & SHM_REMAP != 0 => {
+            Some(pages(argument(1), 0).start..mm::task_size())
         }
         _ => None,
     }
@@ -139,12 +154,15 @@ fn need(number: u64, lock: fn() -> Option<MmapGuard<'static>>) -> Option<Need> {
     if syscall::is_compat() {
         return Some(Need::All(own()?.pager.clone()));
     }
-    if matches!(number, nr::MUNMAP | nr::MMAP) {
-        // A stack can grow back to where it was.
-        let ([start, bytes, ..], space) = (syscall::arguments(), own()?);
-        let range = pages(start, bytes);
-        let part = space.pager.stack_in(&range)?.start..range.end;
-        return (!space.pager.is_settled(&part)).then_some(Need::Range(space, part));
+    // A stack can grow back to where it was.
+    if let Some((range, space)) = unmapped(number).and_then(|range| Some((range, own()?))) {
+        let part = space
+            .pager
+            .stack_in(&range)
+            .map(|stack| stack.start..range.end);
+        if let Some(part) = part.filter(|part| !space.pager.is_settled(part)) {
+            return Some(Need::Range(space, part));
+        }
     }
     if forks(number) || matches!(number, nr::IO_URING_SETUP | nr::IO_URING_ENTER) {
         let pager = own()?.pager.clone();

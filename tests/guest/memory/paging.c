@@ -287,9 +287,14 @@ static void regrow(void)
 	ready();
 	work_until_told();
 	must(munmap(p - MIB, 2 * MIB) == 0);
+	/* Another mapping replaces the next part, and leaves again. */
+	char *other = map(NULL, MIB, 3);
+
+	must(mremap(other, MIB, MIB, MREMAP_MAYMOVE | MREMAP_FIXED, p + MIB) == p + MIB);
+	must(mremap(p + MIB, MIB, MIB, MREMAP_MAYMOVE | MREMAP_FIXED, other) == other);
 	check(p - MIB, PAGE, 0);
 	must(munlockall() == 0);
-	check(p - MIB, 2 * MIB, 0);
+	check(p - MIB, 3 * MIB, 0);
 }
 
 /* The stack of a child grows over pages that it has not inherited. */
