@@ -85,8 +85,13 @@ TESTS_IN = $$(grep -hv '^[[:punct:]]' $(1))
 quick: all vm ## run the most telling tests in VMs: five minutes
 	@tests/run $(call TESTS_IN,tests/quick)
 
-test: all vm host-test ## run the tests that every change must pass; the last line counts those in VMs
-	@packaging/build --quick
+# These steps have one thread each, and wait for downloads. So they run beside the host tests.
+test-machines: vm
+	@nice packaging/build --quick
+	@nice vm/image build/agent --systemd --stock >/dev/null
+
+test: all ## run the tests that every change must pass; the last line counts those in VMs
+	@$(MAKE) -j2 host-test test-machines
 	@tests/run $(call TESTS_IN,tests/quick tests/default)
 
 test-all: test-deb vm host-test ## run all tests
@@ -138,4 +143,4 @@ fmt: ## format all Rust code
 clean: ## remove what was built in the tree, but keep the cache
 	@rm -rf build target
 
-.PHONY: help all kmod ebpf user programs deb repo test-deb man vm check host-test quick test test-all soak soak-twins soak-sim soak-vm fuzz bench demo demo-memory fmt clean
+.PHONY: help all kmod ebpf user programs deb repo test-deb man vm check host-test quick test-machines test test-all soak soak-twins soak-sim soak-vm fuzz bench demo demo-memory fmt clean
