@@ -16,12 +16,14 @@ use unum_state::facts::Facts;
 
 use crate::accounts::ClusterAccounts;
 use crate::addresses::Addresses;
+use crate::balance::Balancer;
 use crate::base::audit::Audit;
 use crate::base::config::Config;
 use crate::drain::Drainer;
 use crate::drain::detached::DetachedProcesses;
 use crate::load::nodes::Loads;
 use crate::locks::sessions::Sessions;
+use crate::membership::local_state::Store;
 use crate::migration::stub::Stubs;
 use crate::module::{Event, Kmod};
 use crate::placement::Placement;
@@ -57,6 +59,7 @@ pub struct Cluster {
     pub(crate) ports: Arc<Ports>,
     pub(crate) loads: Arc<Loads>,
     pub(crate) placement: Arc<Placement>,
+    pub(crate) balancer: Arc<Balancer>,
     pub(crate) addresses: Addresses,
     pub(crate) drainer: Arc<Drainer>,
     pub(crate) rebooter: Rebooter,
@@ -68,7 +71,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates a cluster in which this node is the only one.
-    pub fn new(net: Arc<Net>, config: &Config, parts: Parts) -> Arc<Self> {
+    pub fn new(net: Arc<Net>, config: &Config, store: Store, parts: Parts) -> Arc<Self> {
         let node = ThisNode::new(net, parts.module, parts.audit);
         let accounts = ClusterAccounts::new(&node);
         let loads = Loads::new(&node, &accounts);
@@ -79,6 +82,7 @@ impl Cluster {
             locks: parts.sessions,
             ports: Arc::new(Ports::new(&node, config.ports, &ports_dir)),
             addresses: Addresses::new(&node, &placement.incoming),
+            balancer: Balancer::new(&node, &placement, store),
             rebooter: Rebooter::new(&node, &drainer, config),
             drainer,
             node,
@@ -112,6 +116,7 @@ impl Cluster {
                     self.drainer.detached.look_again();
                 }
             }
+            Event::Held(job) => drop(tokio::spawn(Arc::clone(&self.balancer).start(job))),
             Event::Lost => {
                 tracing::warn!("events of the module were lost");
                 self.placement.outgoing.doubt();

@@ -5,6 +5,7 @@
 
 pub mod accounts;
 pub mod addresses;
+mod balance;
 pub mod base;
 mod check;
 pub mod cluster;

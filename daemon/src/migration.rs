@@ -8,6 +8,7 @@ pub mod companions;
 pub mod directories;
 pub mod expected;
 pub mod file_hashes;
+pub mod harmless;
 pub mod logins;
 pub mod members;
 pub mod network;

@@ -528,12 +528,14 @@ pub fn failure(pid: u32, e: Error) -> Failure {
     }
 }
 
+pub mod descriptors;
 mod events;
 pub mod forecast;
 mod hello;
 mod lease;
 pub mod netlink;
 pub mod segments;
+pub mod starts;
 mod terminals;
 #[cfg(test)]
 mod tests;

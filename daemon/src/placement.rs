@@ -9,6 +9,7 @@ pub(crate) mod notes;
 pub(crate) mod one_node;
 pub mod reports;
 pub mod room;
+pub mod rule;
 mod serve;
 mod terminals;
 mod ties;

@@ -6,6 +6,7 @@
 mod account;
 mod address;
 mod admin;
+mod balance;
 mod check;
 mod drain;
 mod events;

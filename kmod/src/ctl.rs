@@ -18,13 +18,16 @@ use crate::migration;
 use crate::process::detach;
 use crate::process::numbers::Range;
 use crate::process::{strangers, untied};
+use crate::proto::file::MAX_FDS;
 use crate::proto::id::NodeId;
 use crate::proto::lease::Lease;
 use crate::proto::uapi::{self, Attr, Attrs, Cmd, Device, FileId, Writer};
 use crate::proto::wire::Class;
+use crate::sys::fs::file;
 use crate::sys::net::genl::{self, Registration, Request};
 use crate::sys::prelude::*;
 use crate::sys::sync::slot::Slot;
+use crate::sys::task::TaskRef;
 use crate::syscalls::serve;
 use crate::{dispatch, link, process, segments};
 use kernel::rbtree::RBTree;
@@ -142,6 +145,7 @@ fn handle(req: &Request<'_>) -> Result {
                 devices,
                 for_good: a.get(Attr::ForGood).is_some(),
                 takes_files: a.get(Attr::TakesFiles).is_some(),
+                only_unstarted: a.get(Attr::Unstarted).is_some(),
                 pauses: a.get(Attr::Pause).is_some(),
                 has_segments: a.get(Attr::CommonShm).is_some(),
             };
@@ -158,6 +162,8 @@ fn handle(req: &Request<'_>) -> Result {
             )
         }
         Cmd::Proceed => migration::proceed(&a).and_then(|()| req.answer(&[])),
+        Cmd::Hold => migration::starts::turn_on(&a).and_then(|()| req.answer(&[])),
+        Cmd::Release => migration::starts::release(&a).and_then(|()| req.answer(&[])),
         Cmd::Why => why(req, &a),
         Cmd::Ps => {
             let after = if a.get(Attr::Pid).is_some() {
@@ -231,6 +237,7 @@ fn handle(req: &Request<'_>) -> Result {
             detach::unkeep(a.u32(Attr::Pid)?, a.get(Attr::Peer).is_none())?;
             req.answer(&[])
         }
+        Cmd::Stat if a.get(Attr::Descriptors).is_some() => descriptors(req, a.u32(Attr::Pid)?),
         Cmd::Stat if a.get(Attr::Fates).is_some() => fates(req),
         Cmd::Stat if a.get(Attr::Transfers).is_some() => transfers(req),
         Cmd::Stat => answer(req, |w| {
@@ -245,6 +252,7 @@ fn handle(req: &Request<'_>) -> Result {
             w.u32(Attr::LeavingSegments, leaving)
         }),
         Cmd::Hello
+        | Cmd::Held
         | Cmd::LinkDown
         | Cmd::Migrated
         | Cmd::Filled
@@ -400,6 +408,20 @@ fn ps(req: &Request<'_>, after: u32, most: usize) -> Result {
 #[inline(never)]
 fn fates(req: &Request<'_>) -> Result {
     answer_list(req, Attr::Fates, process::fates::all()?.as_bytes())
+}
+
+#[inline(never)]
+fn descriptors(req: &Request<'_>, pid: u32) -> Result {
+    let (task, mut all) = (TaskRef::first_of(pid).ok_or(ESRCH)?, KVVec::<u32>::new());
+    for open in file::descriptors(Some(&task), MAX_FDS)? {
+        if !open.file.is_socket_or_device() {
+            all.push(open.fd, GFP_KERNEL)?;
+        }
+    }
+    if all.as_bytes().len() > uapi::MAX_VALUE_BYTES {
+        return Err(E2BIG);
+    }
+    answer_list(req, Attr::Descriptors, all.as_bytes())
 }
 
 #[inline(never)]

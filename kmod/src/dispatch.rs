@@ -156,6 +156,7 @@ impl Exits for Ends {
     }
 
     fn executed() {
+        migration::starts::executed();
         let tgid = task::tgid();
         // This runs before the new program starts.
         let handle = move || crate::memory::pager::program_ended(tgid);

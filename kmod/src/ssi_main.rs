@@ -123,6 +123,7 @@ impl kernel::Module for Ssi {
         memory::source::sources::init();
         migration::outgoing::leaving::init();
         migration::incoming::arriving::init();
+        migration::starts::held::init();
         view::known::init();
         link::rpc::calls::init();
         syscalls::serve::watched::init();

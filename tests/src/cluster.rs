@@ -4,6 +4,7 @@
 
 pub mod accounts;
 pub mod ahead;
+pub mod balance;
 pub mod cockpit;
 pub mod forming;
 pub mod garbage;

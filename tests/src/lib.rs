@@ -160,6 +160,7 @@ pub fn all() -> Vec<Test> {
         .chain(memory::missing::tests())
         .chain(memory::paging::tests())
         .chain(files::nfs::tests())
+        .chain(cluster::balance::tests())
         .chain(shm::tests())
         .chain(shm::convert::tests())
         .chain(memory::copies::tests())

@@ -11,6 +11,7 @@ use unum_api::DEFAULT_SOCKET;
 use crate::account::{GroupCommand, Ssh, UserCommand};
 use crate::attach::Attach;
 use crate::audit::AuditCommand;
+use crate::balance::{BalanceCommand, Pin};
 use crate::check::Check;
 use crate::cluster::ClusterCommand;
 use crate::drain::Drain;
@@ -71,6 +72,15 @@ pub(crate) enum Command {
     Top(Top),
     /// Run a command on another node. Its input, output, terminal and exit status stay here
     Run(Run),
+    /// Let jobs move to free CPUs and memory by themselves
+    #[command(subcommand)]
+    Balance(BalanceCommand),
+    /// Keep balancing from moving a process and its descendants. Drains and `migrate` still move them
+    Pin(Pin),
+    /// Remove the pin of a process
+    Unpin(Pin),
+    /// Print the number of CPUs that jobs of this node can use, for `make -j`
+    Nproc(Show),
     /// Continue a login that a drain has moved away. Ctrl-] leaves it running
     Attach(Attach),
     /// Open a shell in which ps, top and all other tools show the processes of all nodes
@@ -138,7 +148,8 @@ impl Command {
             Command::Migrate(a) => a.output,
             Command::Why(a) => a.output,
             Command::Deps(a) => a.output,
-            Command::Ps(a) | Command::Version(a) => a.output,
+            Command::Ps(a) | Command::Nproc(a) | Command::Version(a) => a.output,
+            Command::Balance(command) => command.output(),
             Command::Drain(a) => a.output,
             Command::Check(a) => a.output(),
             Command::Top(a) => a.output,
@@ -156,6 +167,8 @@ impl Command {
             Command::Group(command) => command.output(),
             Command::Audit(AuditCommand::Verify(a)) => a.output,
             Command::Run(_)
+            | Command::Pin(_)
+            | Command::Unpin(_)
             | Command::Attach(_)
             | Command::Shell(_)
             | Command::Logins { .. }

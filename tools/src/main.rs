@@ -7,6 +7,7 @@ mod account;
 mod ask;
 mod attach;
 mod audit;
+mod balance;
 mod check;
 mod cli;
 mod cluster;
@@ -82,6 +83,10 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         Command::Shm(command) => shm::run(&command),
         Command::Migrate(a) => migrate::migrate(socket, &a),
         Command::Why(a) => migrate::why(socket, &a),
+        Command::Balance(command) => balance::balance(socket, command),
+        Command::Pin(a) => balance::pin(socket, &a, true),
+        Command::Unpin(a) => balance::pin(socket, &a, false),
+        Command::Nproc(a) => balance::nproc(socket, a.output),
         Command::Deps(a) => ties::show(socket, a.pid, a.output),
         Command::Ps(a) => show::ps(socket, a.output),
         Command::Run(a) => return run::run(socket, &a),

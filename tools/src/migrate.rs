@@ -19,7 +19,7 @@ use unum_api::{
 use crate::fail::Fail;
 use crate::out::Output;
 use crate::progress::{self, Progress};
-use crate::{ask, out, ties};
+use crate::{ask, balance, out, ties};
 
 /// `ssictl migrate`.
 #[derive(Args, Debug)]
@@ -59,6 +59,9 @@ pub(crate) struct Why {
     /// Tell what the process and its descendants still need on other nodes
     #[arg(long, conflicts_with_all = ["to", "leave_children"])]
     pub(crate) left: bool,
+    /// Tell why balancing has moved the process, or why it does not
+    #[arg(long, conflicts_with_all = ["to", "leave_children", "left"])]
+    pub(crate) placed: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: Output,
@@ -219,6 +222,9 @@ pub(crate) fn noted(note: Option<&str>) -> String {
 
 /// Tells whether a process could move.
 pub(crate) fn why(socket: &Path, a: &Why) -> Result<(), Fail> {
+    if a.placed {
+        return balance::why_placed(socket, a.pid, a.output);
+    }
     if a.left {
         return ties::show(socket, a.pid, a.output);
     }

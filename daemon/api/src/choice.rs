@@ -2,6 +2,8 @@
 
 //! The policies for choosing a node for a program.
 
+use crate::failure::Failure;
+
 /// A policy for choosing a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Policy {
@@ -24,6 +26,26 @@ impl Policy {
         ("least_connections", Policy::LeastConnections),
         ("resource_based", Policy::ResourceBased),
     ];
+
+    /// Its name in the interface.
+    pub fn name(self) -> &'static str {
+        Self::ALL[self as usize].0
+    }
+
+    /// The policy that a caller has named, or else the default.
+    ///
+    /// # Errors
+    /// `no-policy`.
+    pub fn chosen(name: Option<&str>) -> Result<Self, Failure> {
+        let name = name.unwrap_or(Self::default().name());
+        Self::named(name).ok_or_else(|| {
+            let names = Self::ALL.map(|(name, _)| name).join(", ");
+            Failure::declined(
+                "no-policy",
+                format!("there is no policy {name}, only {names}"),
+            )
+        })
+    }
 
     /// The policy with this name, if there is one.
     pub fn named(name: &str) -> Option<Self> {

@@ -8,6 +8,7 @@ pub mod account;
 pub mod address;
 pub mod admin;
 pub mod audit;
+pub mod balance;
 pub mod boot_clock;
 pub mod check;
 pub mod choice;

@@ -164,6 +164,30 @@ pub enum Event {
         /// `moved`, or the reason why it was not.
         outcome: String,
     },
+    /// Balancing tried to move a job that ran on this node.
+    Balance {
+        /// PID of its first process.
+        pid: u32,
+        /// ID of its user.
+        uid: u32,
+        /// Number of the target.
+        to: u16,
+        /// The reason for the move.
+        why: String,
+        /// `moved`, or the reason why it was not.
+        outcome: String,
+    },
+    /// A program like make has ended, whose jobs have started on other nodes.
+    Spread {
+        /// Its PID.
+        pid: u32,
+        /// ID of its user.
+        uid: u32,
+        /// Its name.
+        comm: String,
+        /// The number of these jobs.
+        jobs: u64,
+    },
     /// A node asked to send a process to this node.
     Arrival {
         /// PID of the process.
@@ -221,20 +245,26 @@ impl Event {
             Event::Offence { .. } => Some(Cause::Offender),
             // Users cause these.
             Event::Arrival { .. } => Some(Cause::Sender),
-            Event::Migrate { outcome, .. } if outcome != MOVED => Some(Cause::User),
+            Event::Migrate { outcome, .. } | Event::Balance { outcome, .. } if outcome != MOVED => {
+                Some(Cause::User)
+            }
             Event::Governed { outcome, .. } if outcome != DONE => Some(Cause::User),
             _ => None,
         }
     }
 
     fn cut(mut self) -> Self {
-        if let Event::Join { addr, .. } | Event::Governed { subject: addr, .. } = &mut self {
+        if let Event::Join { addr, .. }
+        | Event::Balance { why: addr, .. }
+        | Event::Governed { subject: addr, .. } = &mut self
+        {
             addr.truncate(addr.floor_char_boundary(MAX_TEXT_BYTES));
         }
         if let Event::ConnectionRefused { why: text, .. }
         | Event::Join { outcome: text, .. }
         | Event::Governed { outcome: text, .. }
         | Event::Migrate { outcome: text, .. }
+        | Event::Balance { outcome: text, .. }
         | Event::Arrival { outcome: text, .. }
         | Event::Reloaded { outcome: text }
         | Event::Damaged { why: text, .. } = &mut self

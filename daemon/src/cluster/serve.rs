@@ -64,7 +64,12 @@ impl Cluster {
                 {
                     carry::incoming::expect_guest(p.pid, home, p.fsuid, p.fsgid);
                 }
-                return placement.prepare_for(from, p, replies).await;
+                let (pid, is_new_job) = (p.pid, self.balancer.expects_start(p.pid));
+                placement.prepare_for(from, p, is_new_job, replies).await;
+                if is_new_job {
+                    self.balancer.start_prepared(pid);
+                }
+                return;
             }
             Request::Cancel(c) => {
                 placement.incoming.cancel(from, c.token).await;
@@ -75,6 +80,15 @@ impl Cluster {
                     .await
                     .map(Answer::Carried)
             }
+            Request::Balance(ask) => match self.accounts.user_from(from, &ask.about) {
+                Ok(user) => self
+                    .balancer
+                    .serve(from, user, *ask)
+                    .await
+                    .map(Box::new)
+                    .map(Answer::Balance),
+                Err(f) => Err(f),
+            },
             Request::Host(h) => placement.host_for(from, h).await,
             Request::Raft(_)
             | Request::Admit(_)

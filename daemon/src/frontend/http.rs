@@ -48,7 +48,7 @@ const MAX_HEAD_BYTES: usize = 16 * 1024;
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PLAIN: &str = "text/plain; charset=utf-8";
 /// Counters of the module that can also decrease. They are exported as gauges.
-const LEVELS: [&str; 3] = ["deputies", "guests", "tasks_inside"];
+const LEVELS: [&str; 4] = ["balance_on", "deputies", "guests", "tasks_inside"];
 
 /// Serves `addr` for as long as the daemon runs. If another program uses the port, this function retries and the rest
 /// of the daemon keeps working.
@@ -136,7 +136,16 @@ async fn answer(request: &Request<Incoming>, lifecycle: &Lifecycle) -> Response<
             let text = match &cluster {
                 Ok(c) => {
                     let state = c.node.membership().map(|c| c.state()).unwrap_or_default();
-                    let stats = stats(c).await.unwrap_or_default();
+                    let (moved, placed) = c.balancer.counts();
+                    let more = [
+                        ("balance_on", c.balancer.policy().is_some().into()),
+                        ("balance_moved", moved),
+                        ("balance_placed", placed),
+                    ];
+                    let stats = stats(c)
+                        .await
+                        .map(|all| [&all[..], &more].concat())
+                        .unwrap_or_default();
                     let kernel = timeout(MODULE_IN, c.node.kernel()).await;
                     encoded(
                         &c.node.peer_table().entries(),
@@ -207,6 +216,9 @@ fn module_help(name: &str) -> &str {
         "frames_received" => "Frames received over links, including acknowledgements",
         "tasks_inside" => "Threads that are running code of the module",
         "links_renewed" => "Links that were replaced while they still worked",
+        "balance_on" => "1 if jobs move by themselves, else 0",
+        "balance_moved" => "Running jobs that balancing has moved away from this node",
+        "balance_placed" => "New jobs of this node that have started on others",
         other => other,
     }
 }

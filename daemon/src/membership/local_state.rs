@@ -4,6 +4,7 @@
 //! machine without these files is in no cluster.
 
 mod conversion;
+mod jobs;
 mod machine;
 mod set_aside;
 mod threads;
@@ -23,6 +24,7 @@ use unum_state::{Unique, json};
 
 use crate::pki::Credentials;
 use conversion::FORMAT1_NODE;
+pub use jobs::{LastMove, StoredJobs};
 use machine::Machine;
 pub use threads::Threads;
 
@@ -534,6 +536,7 @@ impl Store {
             CA,
             DETACHED,
             threads::THREADS,
+            jobs::JOBS,
             DRAINED,
             RAFT_DIR,
         ]

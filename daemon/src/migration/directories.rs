@@ -46,7 +46,7 @@ pub fn working(pids: &[u32]) -> Vec<Vec<u8>> {
 /// Adds the directories that these processes have open. The move itself creates some: those of processes, of a user's session, and
 /// above the sockets `listeners`. Blocks.
 pub fn add_open(all: &mut Vec<Vec<u8>>, pids: &[u32], listeners: &[Vec<u8>]) {
-    for open in outside(pids).flat_map(ties::open_here) {
+    for open in outside(pids).flat_map(ties::files_here) {
         let path = proc::path(&open.name);
         let is_created = path.starts_with("/proc")
             || path.starts_with("/run/user")

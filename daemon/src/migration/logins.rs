@@ -340,6 +340,41 @@ async fn create(uid: u32) -> zbus::Result<()> {
     Ok(())
 }
 
+/// Whether somebody has used the keyboard of this machine lately, as logind has told in the last seconds.
+pub async fn is_seat_in_use() -> bool {
+    const VALID: Duration = Duration::from_secs(5);
+    static LAST: tokio::sync::Mutex<Option<(std::time::Instant, bool)>> =
+        tokio::sync::Mutex::const_new(None);
+    let mut last = LAST.lock().await;
+    if let Some((_, is_used)) = last.filter(|last| last.0.elapsed() < VALID) {
+        return is_used;
+    }
+    let is_idle = async {
+        let (name, path) = (
+            "org.freedesktop.login1",
+            "/org/freedesktop/login1/seat/seat0",
+        );
+        let (interface, property) = (
+            "org.freedesktop.DBus.Properties",
+            ("org.freedesktop.login1.Seat", "IdleHint"),
+        );
+        let bus = user_scope::bus().await.ok()?;
+        let answer = bus
+            .call_method(Some(name), path, Some(interface), "Get", &property)
+            .await
+            .ok()?;
+        bool::try_from(
+            answer
+                .body()
+                .deserialize::<zbus::zvariant::OwnedValue>()
+                .ok()?,
+        )
+        .ok()
+    };
+    let is_used = timeout(Duration::from_secs(1), is_idle).await == Ok(Some(false));
+    last.insert((std::time::Instant::now(), is_used)).1
+}
+
 /// Calls a method of logind.
 async fn call<B>(method: &str, body: &B) -> zbus::Result<zbus::Message>
 where

@@ -142,7 +142,7 @@ fn written_system_file(pid: u32) -> Option<Vec<u8>> {
                 .metadata()
                 .is_ok_and(|f| f.is_file() && f.uid() == 0 && f.nlink() != 0)
     };
-    ties::open_here(pid)
+    ties::files_here(pid)
         .into_iter()
         .find(is_it)
         .map(|open| open.name)

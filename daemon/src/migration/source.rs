@@ -7,6 +7,7 @@ mod luggage;
 mod memory;
 mod pause;
 mod rehearsal;
+mod report;
 mod under_way;
 
 use std::collections::VecDeque;
@@ -22,12 +23,15 @@ use unum_api::failure::{Failure, Refusal};
 
 use self::files::mapped_files;
 use self::pause::Paused;
+use self::rehearsal::must_be_same;
+use self::report::{Took, micros, migrated};
 use self::under_way::UnderWay;
 use crate::migration::carry::outgoing::Luggage;
 use crate::migration::cgroup_filters;
 use crate::migration::companions::Companions;
 use crate::migration::directories;
 use crate::migration::file_hashes::FileHashes;
+use crate::migration::harmless::Unasked;
 use crate::migration::members;
 use crate::migration::network;
 use crate::migration::other_users;
@@ -98,6 +102,8 @@ pub struct Order {
     pub limited: Option<u32>,
     /// Whether the request ends only when all memory has reached the target.
     pub wait: bool,
+    /// What kind of job it is, if nobody has asked for its move.
+    pub unasked: Option<Unasked>,
 }
 
 impl Order {
@@ -106,7 +112,11 @@ impl Order {
         let children = self.leave_children.then_some(Attr::LeaveChildren);
         let for_good = self.for_good.then_some(Attr::ForGood);
         let files = self.takes_files.then_some(Attr::TakesFiles);
-        children.into_iter().chain(for_good).chain(files).collect()
+        let start = (self.unasked == Some(Unasked::Start)).then_some(Attr::Unstarted);
+        [children, for_good, files, start]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// The processes that move: the process itself, its companions, and their descendants unless they stay. Blocks.
@@ -456,25 +466,32 @@ impl OutgoingMigrations {
         (ids, around, seen): (&[FileId], &mut Surroundings, &Mark),
     ) -> Result<AtTarget, Input> {
         let refused = |f| Input::Prepared(Err(f));
+        let compared = order.unasked.map(|_| files.clone());
         let request = Self::request(order, token, files, around, seen)
             .await
             .map_err(refused)?;
         match target.ask_once(Request::Prepare(request), PREPARE_IN).await {
             Ok(Answer::Prepared(p)) if p.equal.len() == ids.len() => {
-                let fit = around.judge(target, &p);
+                let same = compared.map_or(Ok(()), |files| must_be_same(order.to, ids, &files, &p));
+                let fit = same.and_then(|()| around.judge(target, &p));
                 if fit.is_err() {
                     cancel(target, token).await;
                 }
                 let fit = fit.map_err(refused)?;
                 around.ports.place(&fit);
+                let mut forwarded = around.survey.forwarded(&fit, order.could_not_listen);
+                // Other jobs may append to them, and their user may follow them.
+                if order.unasked.is_some() && order.from == order.home {
+                    forwarded.extend(&around.survey.outputs);
+                }
                 let files = ids.iter().zip(p.equal);
                 Ok(AtTarget {
                     files: files.filter(|f| f.1).map(|f| *f.0).collect(),
                     // An earlier release does not answer this.
                     devices: shared_mounts::common(&around.mounts, &p.mounted),
                     pauses: pause::is_needed(order, around),
-                    common_shm: p.common_shm,
-                    forwarded: around.survey.forwarded(&fit, order.could_not_listen),
+                    common_shm: p.common_shm && order.unasked.is_none(),
+                    forwarded,
                     cpus: fit.cpus,
                 })
             }
@@ -548,46 +565,4 @@ async fn cancel(target: &Peer, token: u64) {
 
 fn busy() -> Failure {
     Failure::Unavailable("the files of other processes are still being read".to_owned())
-}
-
-fn micros(since: Instant) -> u64 {
-    u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX)
-}
-
-/// Times that the daemon measured, in microseconds.
-#[derive(Clone, Copy, Debug, Default)]
-struct Took {
-    digest_us: u64,
-    prepare_us: u64,
-    /// Time until all memory was at the target. Used if the module's report does not include it.
-    filled_us: u64,
-}
-
-async fn migrated(order: Order, took: Took, r: &Report, mut ports: Ports) -> Migrated {
-    if !ports.is_empty() {
-        ports = spawn_blocking(move || ports.gone())
-            .await
-            .unwrap_or_default();
-    }
-    let filled_us = match r.filled_us.get() {
-        0 => took.filled_us,
-        us => us,
-    };
-    Migrated {
-        pid: order.pid,
-        from: order.from.get().into(),
-        to: order.to.get().into(),
-        digest_us: took.digest_us,
-        prepare_us: took.prepare_us,
-        frozen_us: r.frozen_us.get(),
-        sent_us: r.sent_us.get(),
-        ready_us: r.ready_us.get(),
-        committed_us: r.committed_us.get(),
-        filled_us,
-        image_bytes: r.image_bytes.get(),
-        fetched_bytes: r.fetched_bytes.get(),
-        pushed_bytes: r.pushed_bytes.get(),
-        note: ports.note(order.to, true).unwrap_or_default(),
-        files_left: ports.losses(),
-    }
 }

@@ -12,6 +12,7 @@ use unum_api::failure::Refusal;
 use zerocopy::FromBytes;
 
 use super::netlink::{Events, Heard};
+use super::starts::Held;
 
 /// The error with which the target says that it cannot create the processes of a family in any order.
 const NO_ORDER: i32 = nix::errno::Errno::EPROTOTYPE as i32;
@@ -59,6 +60,8 @@ pub enum Event {
         /// Token of the migration.
         token: u64,
     },
+    /// A new job waits for the decision where it starts.
+    Held(Held),
     /// Events were lost. The daemon must ask for the current state.
     Lost,
 }
@@ -161,6 +164,11 @@ pub(crate) fn event(cmd: u8, payload: &[u8]) -> Result<Option<Event>, uapi::Erro
         Some(Cmd::Paused) => Event::Paused {
             token: attrs.u64(Attr::Token)?,
         },
+        Some(Cmd::Held) => Event::Held(Held {
+            pid: attrs.u32(Attr::Pid)?,
+            parent: attrs.u32(Attr::Parent)?,
+            starts: attrs.u32(Attr::Starts)?,
+        }),
         _ => return Ok(None),
     }))
 }

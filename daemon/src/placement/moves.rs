@@ -20,6 +20,7 @@ use crate::base::user::User;
 use crate::migration::carry::outgoing as carry;
 use crate::migration::cgroup_filters;
 use crate::migration::companions::Companions;
+use crate::migration::harmless::Unasked;
 use crate::migration::members;
 use crate::migration::plan::MovePlan;
 use crate::migration::route::{MAX_FORWARDS, Route, route};
@@ -131,7 +132,7 @@ impl Placement {
     }
 
     /// Checks that the user may move the process.
-    pub(super) fn permitted(&self, about: About) -> Result<(), Failure> {
+    pub(crate) fn permitted(&self, about: About) -> Result<(), Failure> {
         if !proc::exists(about.pid) {
             return Err(Failure::NoProcess(about.pid));
         }
@@ -240,11 +241,15 @@ impl Placement {
         about: About,
         to: NodeId,
         wait: bool,
+        unasked: Option<Unasked>,
     ) -> Result<(Order, Mark, Peer), Failure> {
         let pid = about.pid;
         let seen = Mark::now(pid).ok_or(Failure::NoProcess(pid))?;
         let target = self.may_go(about, to)?;
-        self.can_move(about, Some(to)).await?;
+        // A new job stands still anyway, so it loses nothing by a late refusal.
+        if unasked != Some(Unasked::Start) {
+            self.can_move(about, Some(to)).await?;
+        }
         let home = NodeId::of_pid(pid).ok_or(Failure::NoProcess(pid))?;
         let order = Order {
             pid,
@@ -259,6 +264,7 @@ impl Placement {
             could_not_listen: about.could_not_listen,
             limited: (!about.user.is_admin).then_some(about.user.uid),
             wait,
+            unasked,
         };
         Ok((order, seen, target))
     }
@@ -266,9 +272,23 @@ impl Placement {
     /// Finds out what the move of a process that runs here would need and lose.
     pub(crate) async fn rehearse(&self, about: About, to: NodeId) -> Result<MovePlan, Failure> {
         let question = self.question(about).await?;
-        let (order, seen, target) = self.order(about, to, false).await?;
+        let (order, seen, target) = self.order(about, to, false, None).await?;
         drop(question);
         self.outgoing.rehearse(order, seen, &target).await
+    }
+
+    /// Moves a job that runs here and was found harmless. Waits for the memory of a running one.
+    pub(crate) async fn move_unasked(
+        &self,
+        about: About,
+        to: NodeId,
+        how: Unasked,
+        progress: OnProgress<'_>,
+    ) -> Result<Migrated, Failure> {
+        let (order, seen, target) = self
+            .order(about, to, how != Unasked::Start, Some(how))
+            .await?;
+        Box::pin(self.outgoing.migrate(order, seen, &target, progress)).await
     }
 
     async fn move_from_here(
@@ -279,7 +299,7 @@ impl Placement {
         progress: OnProgress<'_>,
     ) -> Result<Migrated, Failure> {
         let pid = about.pid;
-        let (order, seen, target) = self.order(about, to, wait).await?;
+        let (order, seen, target) = self.order(about, to, wait, None).await?;
         let user = proc::file_user(pid).filter(|user| !about.for_good && is_person(user.uid));
         let notes = match about.for_good {
             true => Notes::default(),

@@ -85,7 +85,7 @@ impl OneNode {
         let locks_locally = |mount: &Mounted| {
             mount.options.contains("local_lock=") && !mount.options.contains("local_lock=none")
         };
-        let open = family.iter().flat_map(|pid| ties::open_here(*pid));
+        let open = family.iter().flat_map(|pid| ties::files_here(*pid));
         for open in open.filter(|open| is_path(&open.name)) {
             let name = String::from_utf8_lossy(&open.name).into_owned();
             let mount = shared.iter().find(|mount| mount.id == open.mount);

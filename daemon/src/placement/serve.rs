@@ -14,18 +14,27 @@ use crate::transport::messages::{self, Answer, Done, Failed, Host, Migrate, Mova
 use crate::transport::peer::Replies;
 
 impl Placement {
-    pub(crate) async fn prepare_for(&self, from: NodeId, p: Prepare, replies: Replies) {
+    /// New jobs are too many for the audit log, so their home records a sum.
+    pub(crate) async fn prepare_for(
+        &self,
+        from: NodeId,
+        p: Prepare,
+        is_new_job: bool,
+        replies: Replies,
+    ) {
         let (token, pid) = (p.token, p.pid);
         let answer = match self.can_run(messages::node(p.home), p.series) {
             Ok(()) => self.incoming.prepare(from, p).await.map(Answer::Prepared),
             Err(f) => Err(f),
         };
         let ready = answer.is_ok();
-        self.node.audit.record(audit::Event::Arrival {
-            pid,
-            from: from.get(),
-            outcome: outcome(&answer, audit::READY),
-        });
+        if !is_new_job || !ready {
+            self.node.audit.record(audit::Event::Arrival {
+                pid,
+                from: from.get(),
+                outcome: outcome(&answer, audit::READY),
+            });
+        }
         let answer = answer.unwrap_or_else(|f| Answer::Failed(Failed::from(&f)));
         // If the connection of the source is gone, the source has given up and will send nothing.
         if !replies.finish(answer).await && ready {

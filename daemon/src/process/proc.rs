@@ -355,9 +355,9 @@ impl OpenOn {
     /// Does not touch the files.
     pub fn of(pid: u32) -> Self {
         let mut on = Self::default();
-        let entries = fs::read_dir(living(pid).join("fdinfo"));
-        for entry in entries.into_iter().flatten().flatten() {
-            if let Ok(text) = fs::read_to_string(entry.path()) {
+        let all = living(pid).join("fdinfo");
+        for fd in super::ties::file_descriptors(pid) {
+            if let Ok(text) = fs::read_to_string(all.join(fd.to_string())) {
                 on.add(&text);
             }
         }

@@ -208,6 +208,18 @@ impl Here {
     }
 }
 
+/// Whether a process of this user in this control group is a program that belongs to no service.
+pub fn is_of_login(uid: u32, cgroup: String) -> bool {
+    let seen = Seen {
+        parent: 0,
+        uid,
+        comm: String::new(),
+        cgroup,
+        is_guest: false,
+    };
+    seen.is_among_programs(&[]) && drained_service(&seen.cgroup, &[]).is_none()
+}
+
 /// The service that has this control group, if its processes are programs.
 pub fn drained_service(cgroup: &str, named: &[Service]) -> Option<Service> {
     match Unit::of_cgroup(cgroup) {

@@ -4,9 +4,17 @@
 
 use std::fs;
 use std::str::FromStr;
+use std::time::Duration;
 
+use nix::time::{ClockId, clock_gettime};
+
+/// The unit of its times.
+pub const TICKS_PER_S: f64 = 100.0;
 /// `PF_KTHREAD` in the flags.
 const KERNEL_THREAD: u64 = 0x0020_0000;
+
+/// `PF_FORKNOEXEC`.
+const FORKED: u64 = 0x40;
 
 /// A process at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,12 +37,26 @@ pub struct Stat {
     pub threads: u32,
     /// When it started, in clock ticks since the boot.
     pub started: u64,
+    /// Whether its main thread has a CPU, or waits for one.
+    pub is_running: bool,
+    /// Whether it has executed no program since its parent created it.
+    pub is_copy: bool,
+    /// Its CPU time.
+    pub ticks: u64,
+    /// That of the children for which it has waited.
+    pub children_ticks: u64,
 }
 
 impl Stat {
     /// That of the process `pid`, if it exists.
     pub fn of(pid: u32) -> Option<Self> {
         Self::parse(&fs::read(format!("/proc/{pid}/stat")).ok()?)
+    }
+
+    /// The time since it started.
+    pub fn age(&self) -> Duration {
+        let now = clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::ZERO, Duration::from);
+        now.saturating_sub(Duration::from_millis(self.started.saturating_mul(10)))
     }
 
     fn parse(stat: &[u8]) -> Option<Self> {
@@ -46,6 +68,7 @@ impl Stat {
         let state: char = field(&fields, 3)?;
         let flags: u64 = field(&fields, 9)?;
         let threads = field(&fields, 20)?;
+        let sum = |first| field::<u64>(&fields, first)?.checked_add(field(&fields, first + 1)?);
         let has_ended = matches!(state, 'Z' | 'X') && threads <= 1;
         Some(Self {
             comm: String::from_utf8_lossy(stat.get(open + 1..close)?).into_owned(),
@@ -58,6 +81,10 @@ impl Stat {
             terminal: field::<i32>(&fields, 7)?.cast_unsigned(),
             threads,
             started: field(&fields, 22)?,
+            is_running: state == 'R',
+            is_copy: flags & FORKED != 0,
+            ticks: sum(14)?,
+            children_ticks: sum(16)?,
         })
     }
 }
@@ -75,7 +102,7 @@ mod tests {
 
     fn parse(state: char, flags: u64, threads: u32) -> Stat {
         let rest =
-            format!(" {state} 1 7 5 34816 7 {flags} 0 0 0 0 0 0 0 0 20 0 {threads} 0 4711 0\n");
+            format!(" {state} 1 7 5 34816 7 {flags} 0 0 0 0 1 2 3 4 20 0 {threads} 0 4711 0\n");
         Stat::parse(&[b"7 (a) R \xff(b)", rest.as_bytes()].concat()).unwrap()
     }
 
@@ -91,6 +118,10 @@ mod tests {
             terminal: 34_816,
             threads: 3,
             started: 4711,
+            is_running: false,
+            is_copy: false,
+            ticks: 3,
+            children_ticks: 7,
         };
         assert_eq!(parse('S', 0, 3), expected);
         assert_eq!(Stat::parse(b"7 (a) S 1 2"), None);

@@ -50,8 +50,37 @@ pub struct Open {
     pub has_lock: bool,
 }
 
+impl Open {
+    /// Whether it is a standard output, or is appended to.
+    pub fn is_log(&self) -> bool {
+        matches!(self.fd, 1 | 2) || self.flags & libc::O_APPEND != 0
+    }
+}
+
 /// The files of a process that are open on this node. Does not touch them.
 pub fn open_here(pid: u32) -> Vec<Open> {
+    open_among(pid, descriptors(&proc::living(pid)))
+}
+
+/// The same for [`file_descriptors`].
+pub fn files_here(pid: u32) -> Vec<Open> {
+    open_among(pid, file_descriptors(pid))
+}
+
+/// How many descriptors a process has.
+pub fn count(pid: u32) -> u64 {
+    fs::metadata(proc::living(pid).join("fd")).map_or(0, |found| found.len())
+}
+
+/// Its descriptors. Those of sockets and character devices may be missing: a server has a million, and each costs several calls.
+pub fn file_descriptors(pid: u32) -> Vec<u32> {
+    const FEW: u64 = 1024;
+    let told = (count(pid) > FEW).then(|| crate::module::descriptors::of_files(pid));
+    told.flatten()
+        .unwrap_or_else(|| descriptors(&proc::living(pid)))
+}
+
+fn open_among(pid: u32, descriptors: Vec<u32>) -> Vec<Open> {
     let directory = proc::living(pid);
     let open = |fd: u32| {
         let info = fs::read_to_string(directory.join(format!("fdinfo/{fd}"))).ok()?;
@@ -69,10 +98,7 @@ pub fn open_here(pid: u32) -> Vec<Open> {
             has_lock: field("lock:").is_some(),
         })
     };
-    descriptors(&directory)
-        .into_iter()
-        .filter_map(open)
-        .collect()
+    descriptors.into_iter().filter_map(open).collect()
 }
 
 /// A file of a process that is open on another node.
@@ -180,7 +206,7 @@ fn descriptors(directory: &Path) -> Vec<u32> {
 }
 
 /// Describes a socket of a process, like `TCP socket 10.0.0.1:80 to 10.0.0.9:4711`.
-fn connection(pid: u32, fd: u32) -> Option<String> {
+pub fn connection(pid: u32, fd: u32) -> Option<String> {
     let socket = sys::file_of(&sys::pidfd(pid).ok()?, fd).ok()?;
     let own: SockaddrStorage = getsockname(socket.as_raw_fd()).ok()?;
     let kind = match (own.family()?, getsockopt(&socket, sockopt::SockType).ok()?) {

@@ -17,14 +17,7 @@ use crate::transport::messages::load::Anomaly;
 impl Caller {
     pub(crate) async fn choose(&self, p: ChooseParameters) -> Result<ChooseReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
-        let name = p.policy.as_deref().unwrap_or(Policy::ALL[0].0);
-        let policy = Policy::named(name).ok_or_else(|| {
-            let names = Policy::ALL.map(|(name, _)| name).join(", ");
-            Failure::declined(
-                "no-policy",
-                format!("there is no policy {name}, only {names}"),
-            )
-        })?;
+        let policy = Policy::chosen(p.policy.as_deref())?;
         let leave_children = p.leave_children.unwrap_or(false);
         let about = p.pid.map(|pid| About::new(pid, self.user, leave_children));
         let all = cluster.placement.choose(self.user, about, policy).await?;

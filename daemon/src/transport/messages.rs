@@ -6,6 +6,7 @@
 //! checked when it is converted to an internal type.
 
 pub mod accounts;
+pub mod balance;
 pub mod carry;
 pub mod check;
 mod failed;
@@ -220,7 +221,7 @@ pub struct Call {
     /// The content.
     #[prost(
         oneof = "Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140, 150"
     )]
     pub request: Option<Request>,
 }
@@ -306,6 +307,9 @@ pub enum Request {
     /// Take local files of a user.
     #[prost(message, tag = "80")]
     Carry(Box<carry::Carry>),
+    /// A step of balancing.
+    #[prost(message, tag = "150")]
+    Balance(Box<balance::Ask>),
 }
 
 /// Asks for the processes that use the processors of a node most.
@@ -360,7 +364,7 @@ pub struct Reply {
     /// The content. Only an [`Answer::Progress`] is followed by further answers.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 80, 110"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 80, 110, 150"
     )]
     pub answer: Option<Answer>,
 }
@@ -428,6 +432,9 @@ pub enum Answer {
     /// The answer to [`Request::Carry`].
     #[prost(message, tag = "80")]
     Carried(carry::Carried),
+    /// The answer to [`Request::Balance`].
+    #[prost(message, tag = "150")]
+    Balance(Box<balance::Told>),
 }
 
 /// The message server of a node, through which programs talk by name.

@@ -192,6 +192,9 @@ pub(super) fn judge_registers(
     may_use_amx: bool,
     target: &Target,
 ) -> Judged<()> {
+    if target.only_unstarted && !t.is_unstarted() {
+        return Err(Refusal::named(Reason::Moving, 0, b"it has started already"));
+    }
     if t.is_unfinished() && !target.has(since::UNFINISHED_CALLS) {
         let what = b"a system call that has transferred a part of its data";
         return Err(Refusal::named(Reason::OlderModule, 0, what));

@@ -94,6 +94,12 @@ impl ThreadState {
         self.regs[reg::ORIG_AX] & !(RESUMED_CALL | UNFINISHED_CALL | CONTROL_ROOM)
     }
 
+    /// Whether it has not yet returned from a successful execve(2).
+    pub fn is_unstarted(&self) -> bool {
+        const EXECVE: u64 = 59;
+        self.regs[reg::ORIG_AX] == EXECVE && self.regs[reg::AX] == 0
+    }
+
     /// Whether that call has [`UNFINISHED_CALL`].
     pub fn is_unfinished(&self) -> bool {
         let number = self.regs[reg::ORIG_AX];

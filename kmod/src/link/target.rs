@@ -23,6 +23,8 @@ pub struct Target {
     pub takes_files: bool,
     /// Whether it has mounted the file system of segments. That is assumed unless ssid has asked.
     pub has_segments: bool,
+    /// Whether it takes the process only before the first instruction of its program.
+    pub only_unstarted: bool,
 }
 
 impl Target {
@@ -35,6 +37,7 @@ impl Target {
             for_good: false,
             takes_files: false,
             has_segments: true,
+            only_unstarted: false,
         }
     }
 

@@ -67,6 +67,8 @@ pub struct AtTarget<'a> {
     pub has_segments: bool,
     /// Whether ssid prepares more there while the processes stand still.
     pub pauses: bool,
+    /// Whether it takes the process only before the first instruction of its program.
+    pub only_unstarted: bool,
 }
 
 /// Starts to move `pid` and its `companions` to `to`, or returns the reason why that is impossible. Events report what follows.
@@ -92,6 +94,7 @@ pub fn migrate(
         for_good: there.for_good,
         takes_files: there.takes_files,
         has_segments: there.has_segments,
+        only_unstarted: there.only_unstarted,
         ..Target::new(Some(to))
     };
     let of = Move {

@@ -39,6 +39,7 @@ mod report;
 mod roots;
 mod sending;
 mod side_by_side;
+pub mod starts;
 mod take_over;
 
 pub use depart::{migrate, AtTarget};

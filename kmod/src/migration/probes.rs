@@ -92,7 +92,7 @@ pub fn review() {
             review_later();
         }
     };
-    keep(exits::SWITCH, knows_tasks);
+    keep(exits::SWITCH, || knows_tasks() || super::starts::is_on());
     keep(CHOICE_SWITCH, Choice::exists);
     keep(FORK_SWITCH, || FORK_USERS.any());
     keep(task::DEADLINE_SWITCH, task::is_deadline_due);

@@ -108,6 +108,11 @@ numbered! {
         Terminal = 18,
         /// Request all pages that the processes [`Attr::Members`] still have on other nodes. `EINPROGRESS` until they are here.
         Fetch = 19,
+        /// For the next [`Attr::ForMs`], report with [`Cmd::Held`] each child of one of the [`STARTERS`] that executes a program
+        /// while it has a sibling.
+        Hold = 20,
+        /// Answers [`Cmd::Held`]: [`Attr::Pid`] runs here, and so do the jobs of [`Attr::Parent`] in the next [`Attr::ForMs`].
+        Release = 21,
         /// Event: the socket of [`Attr::Peer`] and [`Attr::Class`] broke ([`Attr::Errno`]); ssid must connect again.
         LinkDown = 32,
         /// Event: the migration [`Attr::Token`] of [`Attr::Pid`] has ended at the source. [`Attr::Errno`] is 0 with an
@@ -125,11 +130,19 @@ numbered! {
         /// Event: the processes of the migration [`Attr::Token`], which has [`Attr::Pause`], stand still. It fails unless
         /// [`Cmd::Proceed`] comes within [`PAUSE_MS`]. The event is repeated if they have to be stopped again.
         Paused = 37,
+        /// Event: the job [`Attr::Pid`] of [`Attr::Parent`] waits for its move or for [`Cmd::Release`], at most for [`HOLD_MS`].
+        /// [`Attr::Starts`].
+        Held = 38,
     }
 }
 
 /// Number of commands. They have the numbers from 1 on, without gaps. The kernel passes on no others.
-pub const COMMANDS: u8 = Cmd::Fetch as u8;
+pub const COMMANDS: u8 = Cmd::Release as u8;
+
+/// The names of the programs whose parallel children do not depend on each other. GNU parallel is `perl`.
+pub const STARTERS: [&str; 6] = ["make", "gmake", "ninja", "xargs", "parallel", "perl"];
+/// How long a new job waits for ssid, ms. The first move to a node takes seconds on a slow machine.
+pub const HOLD_MS: u32 = 8_000;
 
 /// How long the module waits for [`Cmd::Proceed`], ms.
 pub const PAUSE_MS: u32 = 22_000;
@@ -249,6 +262,17 @@ pub enum Attr {
     TakesFiles = 80,
     /// Sorted array of [`CarriedFile`](super::local_files::CarriedFile). In [`Cmd::Proceed`]: those of them that the processes use.
     Carried = 81,
+    /// `u32`: a time from now on, ms.
+    ForMs = 120,
+    /// `u32`: the PID of a parent.
+    Parent = 121,
+    /// `u32`: how many programs the children of that parent have executed before, since some moment.
+    Starts = 122,
+    /// No value. In [`Cmd::Migrate`]: the process moves only if its program has not run yet.
+    Unstarted = 123,
+    /// Array of `u32`: the descriptors of [`Attr::Pid`], without those of sockets and character devices. It is requested like
+    /// [`Attr::Fates`]. `E2BIG` if they exceed [`MAX_VALUE_BYTES`].
+    Descriptors = 124,
 }
 
 /// In a status of [`Attr::Fates`]: it is that of a descendant which the process has started after its move.

@@ -2,7 +2,7 @@
 
 //! The demonstration. A Python program in a terminal of n1 computes and prints, and is moved from node to node
 //! meanwhile. Then n1 is rebooted, and a user finds his work in tmux as he left it there. At last ordinary `ps`, `top`
-//! and `kill` on n1 work on the programs of all nodes.
+//! and `kill` on n1 work on the programs of all nodes, and the cluster evens its load out.
 //!
 //! The exit status is 0 only if no output was lost, repeated or wrong, tmux kept its processes and their data, and each
 //! tool showed the right processes.
@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use ssi_tests::cluster::balance;
 use ssi_tests::drain::work::{PROCESSES, WINDOWS, Work};
 use ssi_tests::harness::cluster::{Cluster, Kind, N1, N2, N3, Node, Shape};
 use ssi_tests::harness::lines;
@@ -339,23 +340,21 @@ fn one_machine(cluster: &Cluster, script: &str) -> Result<()> {
         ));
     }
 
-    say("\n== Eight busy programs are started on n1, which has two CPUs.\n");
-    let busy = ["sh", "-c", "while :; do :; done"];
-    let start = || Proc::start(cluster, &Start::system(&busy).io(Io::Null));
-    let procs: Vec<Proc<'_>> = (0..8).map(|_| start()).collect::<Result<_>>()?;
+    say("\n== Six busy programs are started on n1, which has two CPUs.\n");
+    let jobs = balance::spin(cluster, 6)?;
     thread::sleep(WATCH);
-    session("ssictl top --once | head -n 14")?;
-    say("\n== Four of them are sent where there is room.\n");
-    for proc in &procs[..4] {
-        session(&format!("ssictl migrate {} --to best", proc.pid()))?;
-    }
+    session("ssictl top --once | head -n 12")?;
+    say("\n== The cluster evens itself out.\n");
+    administer(cluster, &["balance", "on"])?;
+    let nodes = balance::wait_spread(cluster, &jobs, [2, 2, 2])?;
     thread::sleep(WATCH);
-    session("ssictl top --once | head -n 14")?;
-    for mut proc in procs {
-        cluster.sh(N1, &format!("kill {}", proc.pid()))?;
-        proc.must_end(End::Signal(15))?;
-    }
-    Ok(())
+    session("ssictl top --once | head -n 12")?;
+    let moved = nodes
+        .iter()
+        .position(|node| *node != N1)
+        .context("none has moved")?;
+    session(&format!("ssictl why --placed {}", jobs[moved].pid()))?;
+    balance::end(jobs)
 }
 
 /// Moves the program, and reports what the kernels say about it.

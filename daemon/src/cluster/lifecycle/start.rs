@@ -131,7 +131,7 @@ async fn start(
         .await
         .map_err(|source| Error::Listen { port, source })?;
 
-    let cluster = Cluster::new(Arc::clone(&net), config, parts);
+    let cluster = Cluster::new(Arc::clone(&net), config, store.clone(), parts);
     cluster.placement.incoming.set_policy(config.guests.clone());
     let (node, others) = (local_node.node, local_node.others.clone());
     let control: Weak<Cluster> = Arc::downgrade(&cluster);
@@ -164,6 +164,7 @@ async fn start(
     tasks.spawn(Arc::clone(&cluster.drainer).detach_untied());
     tasks.spawn(Arc::clone(&cluster.drainer).return_after_boot());
     tasks.spawn(Arc::clone(&cluster.ports).tend_ports());
+    tasks.spawn(Arc::clone(&cluster.balancer).tend());
     let rebooted = Arc::clone(&cluster);
     tasks.spawn(async move {
         let problems = || async { Ok(rebooted.health().await?.problems) };

@@ -79,6 +79,11 @@ impl Bindings {
         Self(bindings)
     }
 
+    /// Whether no thread is bound.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Compares them with the `list` of the CPUs on `to`, which is empty if that node does not tell. Returns a note if a thread
     /// loses some of its CPUs.
     pub fn note(&self, to: NodeId, list: &str) -> Option<String> {

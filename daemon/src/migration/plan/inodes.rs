@@ -21,7 +21,7 @@ fn walked(pid: u32, takes_files: bool) -> Option<Vec<u8>> {
             .iter()
             .any(|m| m.id == id && m.fs_type.starts_with("nfs"))
     };
-    ties::open_here(pid)
+    ties::files_here(pid)
         .into_iter()
         .filter(|open| open.flags & WALKS == WALKS && !is_nfs(open.mount))
         .map(|open| open.name)

@@ -42,8 +42,8 @@ pub fn shared_bytes(pids: &[u32]) -> u64 {
 }
 
 /// The open files of each of these processes.
-pub(super) fn open_files(pids: &[u32]) -> Vec<Vec<ties::Open>> {
-    pids.iter().copied().map(ties::open_here).collect()
+fn open_files(pids: &[u32]) -> Vec<Vec<ties::Open>> {
+    pids.iter().copied().map(ties::files_here).collect()
 }
 
 /// The file `maps` of each of them.

@@ -16,7 +16,7 @@ use super::capacity::no_room;
 use super::cpus::Bindings;
 use super::{forked, memory, paths};
 use crate::module::forecast::SegmentRoom;
-use crate::process::proc;
+use crate::process::{proc, ties};
 use crate::transport::messages::Mount;
 use crate::transport::messages::plan::{Fit, MAX_PATHS, Needs, OpenFile};
 
@@ -34,6 +34,8 @@ pub struct Survey {
     pub needs: Needs,
     /// The CPUs to which its threads are bound.
     pub cpus: Bindings,
+    /// The files on shared file systems that are its logs.
+    pub outputs: Vec<FileId>,
     /// Its memory with names in `/dev/shm`.
     named_bytes: u64,
     /// The files of [`Needs::open`], and the sockets of [`Needs::listeners`].
@@ -65,10 +67,21 @@ impl Survey {
         shares_again: bool,
     ) -> Self {
         let repeated_bytes = forked::repeated_bytes(if shares_again { pids } else { &[] });
-        let (open, maps) = (memory::open_files(pids), memory::maps(pids));
+        let look = if for_good {
+            ties::open_here
+        } else {
+            ties::files_here
+        };
+        let (open, maps) = (
+            Vec::from_iter(pids.iter().copied().map(look)),
+            memory::maps(pids),
+        );
         let shared_bytes = memory::shared_bytes_with(pids, &open, &maps);
         let threads: usize = pids.iter().map(|pid| proc::threads(*pid).len()).sum();
-        let files: usize = open.iter().map(Vec::len).sum();
+        let files: usize = pids
+            .iter()
+            .filter_map(|pid| usize::try_from(ties::count(*pid)).ok())
+            .sum();
         let mappings: usize = maps.iter().map(|text| text.lines().count()).sum();
         let needs = Needs {
             extra_ms: (threads * THREAD_MS + (files + mappings) * FILE_MS) as u64
@@ -134,6 +147,9 @@ impl Survey {
                     minor,
                     ino: ino.into(),
                 });
+                if file.is_log() {
+                    survey.outputs.extend(survey.open.last());
+                }
                 survey.needs.open.push(OpenFile { path, ino, flags });
             }
         }

@@ -117,13 +117,14 @@ fn mapped(pid: u32, mapping: &proc::Mapped, segments: Option<(u64, u64)>) -> Opt
 /// The files of this node that a process has open for reading.
 fn only_read(pid: u32) -> impl Iterator<Item = Used> {
     let directory = proc::living(pid);
-    let links = fs::read_dir(directory.join("fd"));
-    let links = links.into_iter().flatten().flatten();
-    links.filter_map(move |link| {
-        is_only_read(&link.path()).then_some(())?;
-        let about = fs::read_to_string(directory.join("fdinfo").join(link.file_name())).ok()?;
-        (!about.contains("ssi-node:")).then(|| Used::at(link.path(), None))?
-    })
+    crate::process::ties::file_descriptors(pid)
+        .into_iter()
+        .filter_map(move |fd| {
+            let link = directory.join(format!("fd/{fd}"));
+            is_only_read(&link).then_some(())?;
+            let about = fs::read_to_string(directory.join(format!("fdinfo/{fd}"))).ok()?;
+            (!about.contains("ssi-node:")).then(|| Used::at(link, None))?
+        })
 }
 
 fn used_by(pids: &[u32], for_good: bool, servers: &Servers) -> Vec<Used> {

@@ -9,7 +9,9 @@ use tokio::time::timeout;
 use unum_api::failure::Failure;
 
 use super::{Order, Surroundings};
+use crate::migration::harmless::{Unasked, judge_again};
 use crate::module::{Kmod, failure};
+use crate::this_node::blocking;
 
 /// Longest time for the work. The module waits a little longer.
 const WORK_IN: Duration = Duration::from_millis(PAUSE_MS as u64 - 2_000);
@@ -23,13 +25,19 @@ pub(super) struct Paused<'a> {
 
 /// Whether a move has work for a pause. A module of netlink protocol 6 never pauses.
 pub(super) fn is_needed(order: Order, around: &Surroundings) -> bool {
-    order.takes_files || !around.ports.new_names().is_empty()
+    order.takes_files
+        || matches!(order.unasked, Some(Unasked::Running(_)))
+        || !around.ports.new_names().is_empty()
 }
 
 /// Does the work. Returns attributes for the module.
 async fn work(paused: &Paused<'_>) -> Result<Vec<(Attr, Vec<u8>)>, Failure> {
     let order = paused.order;
     tracing::debug!(pid = order.pid, to = %order.to, "move pauses");
+    if let Some(Unasked::Running(since)) = order.unasked {
+        // It has run on since it was found harmless.
+        blocking(move || judge_again(&order.find_processes(), since)).await??;
+    }
     let mut findings = vec![(Attr::NewNames, paused.around.ports.new_names())];
     if let Some(luggage) = &paused.around.luggage {
         luggage.pass(move || order.find_processes(), true).await?;

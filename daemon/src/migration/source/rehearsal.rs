@@ -2,8 +2,10 @@
 
 //! Goes through a move up to the point where its processes would be stopped.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use ssi::proto::id::NodeId;
 use ssi::proto::uapi::{FileId, Reason};
 use unum_api::failure::Failure;
 
@@ -79,7 +81,7 @@ fn must_need_no_copy(
 }
 
 /// Names the files that others can still change, and of which the target gets a copy.
-fn note_on_copies(ids: &[FileId], files: &[File], equal: &[bool]) -> String {
+fn copied<'a>(ids: &[FileId], files: &'a [File], equal: &[bool]) -> BTreeSet<Cow<'a, str>> {
     let mut names = BTreeSet::new();
     for ((id, file), is_equal) in ids.iter().zip(files).zip(equal) {
         let is_named = id.major.get() & FileId::DELETED == 0 && file.path != b"/";
@@ -87,6 +89,11 @@ fn note_on_copies(ids: &[FileId], files: &[File], equal: &[bool]) -> String {
             names.insert(String::from_utf8_lossy(&file.path));
         }
     }
+    names
+}
+
+fn note_on_copies(ids: &[FileId], files: &[File], equal: &[bool]) -> String {
+    let mut names = copied(ids, files, equal);
     let Some(first) = names.pop_first() else {
         return String::new();
     };
@@ -95,6 +102,24 @@ fn note_on_copies(ids: &[FileId], files: &[File], equal: &[bool]) -> String {
         count => format!(" and of {count} more"),
     };
     format!("it gets a copy of {first}{more}, which will not show later writes")
+}
+
+/// Checks that a job finds its mapped files and its shared file systems at the target.
+pub(super) fn must_be_same(
+    to: NodeId,
+    ids: &[FileId],
+    files: &[File],
+    answer: &Prepared,
+) -> Result<(), Failure> {
+    let what = match copied(ids, files, &answer.equal).pop_first() {
+        Some(path) => path,
+        None if answer.mounted.contains(&false) => "shared file systems".into(),
+        None => return Ok(()),
+    };
+    Err(Failure::refused(
+        Reason::TargetRefused,
+        format!("{to} does not have the same {what}"),
+    ))
 }
 
 /// The terminals that these processes have opened by their own names, for reading and writing. `/dev/tty` can follow only these. Blocks.

@@ -179,6 +179,7 @@ fn requests() -> Vec<Request> {
         Request::Inspect(check::Inspect::default()),
         Request::Carry(Box::default()),
         Request::Supervise(units::Supervise::default()),
+        Request::Balance(Box::default()),
     ]
 }
 
@@ -284,6 +285,7 @@ fn answers() -> Vec<Answer> {
             }],
         }),
         Answer::Terminals(terminals::Terminals::default()),
+        Answer::Balance(Box::default()),
         Answer::Ties(ties::Ties {
             uid: None,
             dependents: None,

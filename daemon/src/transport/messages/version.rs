@@ -68,6 +68,7 @@ impl Request {
         match self {
             Request::Drain(drain) if drain.strict || drain.end_unmovable || drain.extend => 14,
             Request::Supervise(_)
+            | Request::Balance(_)
             | Request::AskTerminals(_)
             | Request::Inspect(_)
             | Request::Carry(_) => 14,

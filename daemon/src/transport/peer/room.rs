@@ -52,6 +52,7 @@ impl Kind {
             | Request::IsAddressFree(_)
             | Request::MeetPorts(_)
             | Request::Inspect(_)
+            | Request::Balance(_)
             | Request::Uses(_) => Kind::Question,
         }
     }

@@ -234,6 +234,11 @@ impl Held {
         self.has_format(c::S_IFREG)
     }
 
+    /// Whether it is a socket or a character device.
+    pub fn is_socket_or_device(&self) -> bool {
+        self.has_format(c::S_IFSOCK) || self.has_format(c::S_IFCHR)
+    }
+
     /// Whether it is a directory that exists, and not one of NFS, `/proc` or `/sys`.
     pub fn is_plain_directory(&self) -> bool {
         self.has_format(c::S_IFDIR)

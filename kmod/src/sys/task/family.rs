@@ -142,6 +142,27 @@ pub fn own_parent() -> u32 {
     Seen::current(&rcu).parent().map_or(0, |t| t.ids().1)
 }
 
+/// The name of the caller's parent, up to the first zero. Does not sleep.
+pub fn own_parent_name() -> [u8; 16] {
+    let rcu = rcu::read_lock();
+    // SAFETY: The task stays.
+    let name = |t: Seen<'_>| unsafe { (&raw const (*t.0.as_ptr()).comm).read_volatile() };
+    Seen::current(&rcu).parent().map_or([0; 16], name)
+}
+
+/// Whether the caller has executed exactly one program since its parent created it. Does not sleep.
+pub fn is_first_program() -> bool {
+    // SAFETY: These are fields of the caller's own task.
+    unsafe { (*current()).self_exec_id == (*current()).parent_exec_id.wrapping_add(1) }
+}
+
+/// Whether the thread that has started the caller's process has another child at this moment. Does not sleep.
+pub fn has_sibling() -> bool {
+    // SAFETY: The caller keeps its leader. The pointers may change, and are only compared.
+    let links = unsafe { (&raw const (*(*current()).group_leader).sibling).read_volatile() };
+    links.next != links.prev
+}
+
 /// The signal that a thread gets when its parent ends; 0 for none. From now on it gets `new`.
 pub fn parent_death_signal(thread: &TaskRef, new: Option<i32>) -> i32 {
     // SAFETY: The task is referenced, and the kernel uses this field without a lock, too.

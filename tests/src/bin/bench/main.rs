@@ -7,10 +7,12 @@
 //! `compute`, `everyday`, `sockets`, `address`, `shm-plain`, `drain`, `shm`, `lock`, `idle`, `view`, `load`. The environment
 //! variable `ROUNDS` sets the number of rounds (default 9). `Documentation/figures.md` describes the results.
 //! `sparse`, `workers` and `allocate` run on large machines. `drain-lz4` has memory that compresses, and `wire` simulates.
+//! `settle`, `jobs`, `xargs`, `make` and `unspread` measure balancing.
 
 #![forbid(unsafe_code)]
 
 mod address;
+mod balance;
 mod compute;
 mod downtime;
 mod drain;
@@ -131,6 +133,7 @@ fn run() -> Result<ExitCode> {
         ["drain", "drain-lz4", "scale", "shm", "wire"].contains(&name)
             || agreed.contains(&name)
             || large::NAMES.contains(&name)
+            || balance::NAMES.contains(&name)
     };
     if words.is_empty() || words.iter().any(|word| !has_own_cluster(word)) {
         let has_plain_links = ["fault", "stream", "shm-plain"].into_iter().any(&wanted);
@@ -150,6 +153,9 @@ fn run() -> Result<ExitCode> {
     }
     if large::NAMES.into_iter().any(&wanted) {
         large::run(&up(2, &large::MACHINES)?, wanted)?;
+    }
+    if balance::NAMES.into_iter().any(&wanted) {
+        balance::run(&up(3, &[])?, wanted)?;
     }
     if wanted("scale") {
         let bench = up(2, &[])?;

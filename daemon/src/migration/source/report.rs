@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The times and sizes of a move that has succeeded.
+
+use ssi::proto::uapi::Report;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use super::Order;
+use crate::migration::plan::ports::Ports;
+use crate::transport::messages::Migrated;
+
+pub(super) fn micros(since: Instant) -> u64 {
+    u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Times that the daemon measured, in microseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Took {
+    pub(super) digest_us: u64,
+    pub(super) prepare_us: u64,
+    /// Time until all memory was at the target. Used if the module's report does not include it.
+    pub(super) filled_us: u64,
+}
+
+pub(super) async fn migrated(order: Order, took: Took, r: &Report, mut ports: Ports) -> Migrated {
+    if !ports.is_empty() {
+        ports = spawn_blocking(move || ports.gone())
+            .await
+            .unwrap_or_default();
+    }
+    let filled_us = match r.filled_us.get() {
+        0 => took.filled_us,
+        us => us,
+    };
+    Migrated {
+        pid: order.pid,
+        from: order.from.get().into(),
+        to: order.to.get().into(),
+        digest_us: took.digest_us,
+        prepare_us: took.prepare_us,
+        frozen_us: r.frozen_us.get(),
+        sent_us: r.sent_us.get(),
+        ready_us: r.ready_us.get(),
+        committed_us: r.committed_us.get(),
+        filled_us,
+        image_bytes: r.image_bytes.get(),
+        fetched_bytes: r.fetched_bytes.get(),
+        pushed_bytes: r.pushed_bytes.get(),
+        note: ports.note(order.to, true).unwrap_or_default(),
+        files_left: ports.losses(),
+    }
+}
