@@ -159,13 +159,13 @@ impl Meter {
             sockstat,
             room,
         } = &mut self.files;
-        let (mut ran, processors) = ran(schedstat.read(room));
+        let (ran, processors) = ran(schedstat.read(room));
         let ticks = ticks(stat.read(room));
-        // `/proc/schedstat` counts the time of a running task only when the task leaves its processor.
-        ran.ran_ns = busy_ns(ticks);
         match self.last {
             Some((at, before)) if now - at >= SPAN => {
-                self.tasks = tasks(before, ran, now - at);
+                // `/proc/schedstat` counts the time of a running task only when the task leaves its processor.
+                let ran_ns = before.ran_ns + busy_ns(self.ticks, ticks, (now - at) * processors);
+                self.tasks = tasks(before, Ran { ran_ns, ..ran }, now - at);
                 self.stolen = stolen(std::mem::replace(&mut self.ticks, ticks), ticks);
                 self.last = Some((now, ran));
                 if let Some(probes) = probes::get() {
@@ -239,10 +239,14 @@ fn ticks(text: &str) -> Ticks {
     std::array::from_fn(|_| words.next().and_then(|w| w.parse().ok()).unwrap_or(0))
 }
 
-/// Time for which processors were busy: everything except idle and waiting for disks.
-fn busy_ns(ticks: Ticks) -> u64 {
+/// The part of `all` time in which processors were not idle or waiting for disks. The kernel measures these two, but only counts
+/// ticks for the rest, which a virtual machine loses while its host is busy.
+fn busy_ns(before: Ticks, after: Ticks, all: Duration) -> u64 {
     const TICK_NS: u64 = 10_000_000;
-    (ticks.iter().sum::<u64>() - ticks[3] - ticks[4]) * TICK_NS
+    let idle = (after[3] + after[4]).saturating_sub(before[3] + before[4]);
+    u64::try_from(all.as_nanos())
+        .unwrap_or(0)
+        .saturating_sub(idle * TICK_NS)
 }
 
 /// The part of an interval that a hypervisor took away, in thousandths.
@@ -309,8 +313,12 @@ mod tests {
         );
         assert_eq!(stall(""), 0);
         let stat = "cpu  1 2 3 99 98 4 5 6 1 1\ncpu0 7";
-        assert_eq!(busy_ns(ticks(stat)), 210_000_000);
         let later = ticks("cpu  51 2 3 199 98 4 5 56 9 9");
+        // A second is missing from the ticks.
+        assert_eq!(
+            busy_ns(ticks(stat), later, Duration::from_secs(3)),
+            2_000_000_000
+        );
         assert_eq!(stolen(ticks(stat), later), 250);
         assert_eq!(stolen(later, ticks("")), 0);
         assert_eq!(connections("sockets: used 1\nTCP: inuse 12 orphan 0\n"), 12);
