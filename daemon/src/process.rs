@@ -11,6 +11,7 @@ pub mod ipc;
 pub mod limits;
 pub mod list;
 pub mod mounts;
+pub mod open_on;
 pub mod orphans;
 pub mod proc;
 pub mod programs;

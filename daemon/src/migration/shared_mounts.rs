@@ -11,6 +11,7 @@ use rustix::io::Errno;
 use ssi::proto::uapi::Device;
 
 use crate::process::mounts::{self, Mounted};
+use crate::process::open_on::OpenOn;
 use crate::process::proc;
 use crate::transport::messages;
 
@@ -74,7 +75,7 @@ pub fn used_by(pids: &[u32]) -> Vec<(Device, messages::Mount)> {
     let mut namespaces = HashMap::from([(proc::mount_namespace(1), all.clone())]);
     let (mut devices, mut watched, mut paths) = (HashSet::new(), HashSet::new(), HashSet::new());
     for pid in pids {
-        let on = proc::OpenOn::of(*pid);
+        let on = OpenOn::of(*pid);
         // A session may have mounts of its own, and then all of them have other numbers there.
         let namespace = proc::mount_namespace(*pid);
         let mounted = namespaces

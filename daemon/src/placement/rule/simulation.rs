@@ -2,7 +2,7 @@
 
 //! The rule on 31 simulated nodes with one CPU each, which share it equally among their jobs.
 //!
-//! Half of the jobs that have run for a time run as long again, up to an hour. Jobs come in bursts, mostly to a few nodes. Reported loads
+//! Half of the jobs that have run for a time run as long again, up to an hour. Jobs come in bursts, more often to some nodes. Reported loads
 //! are three seconds old, and one node always reports that it is idle. Slots are granted by the real load. A job that moves stands
 //! still for the whole cost of its move.
 
