@@ -29,6 +29,7 @@ for p in psutil.process_iter([\"name\"]):
 /// The tests.
 pub fn tests() -> Vec<Test> {
     vec![
+        Test::new("view-arrived", arrived),
         Test::new("view-list", list).calm(),
         Test::new("view-away", away).calm(),
         Test::new("view-inside", inside).calm(),
@@ -587,4 +588,17 @@ fn module(cluster: &Cluster) -> Result<()> {
     shell.must_end(End::Exit(0))?;
     look(cluster, N1, &format!("kill {pid}"))?;
     proc.must_end(End::Signal(15))
+}
+
+/// A guest finds itself in `/proc` at once, although its host has just listed it as a process of its home.
+fn arrived(cluster: &Cluster) -> Result<()> {
+    let script = "ssictl run --on n2 -- top -b -d 0.2 >/dev/null & trap 'kill $!' EXIT
+        for _ in 1 2 3 4 5; do sh -c 'sleep 2; exec ssictl run --on n2 -- readlink -v /proc/self/exe' || exit; done";
+    let output = cluster.exec_as_user(
+        N1,
+        &["ssictl", "shell", "-c", script],
+        Duration::from_secs(120),
+    )?;
+    ensure!(output.status == 0, "{}", output.evidence());
+    Ok(())
 }

@@ -65,6 +65,10 @@ pub fn runner(pid: u32) -> Option<NodeId> {
             _ => None,
         };
     }
+    // The last record from its home may be older than its arrival.
+    if processes::peek(pid.into(), |p| p.role()) == Some(process::Role::Guest) {
+        return None;
+    }
     let Some(said) = known::get(others::key(pid, pid, home)) else {
         // A process that does without its home, which may be down. Only the node that runs it knows it.
         let after = others::first_key(pid, pid).checked_sub(1);
