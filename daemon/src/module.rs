@@ -178,6 +178,7 @@ impl Kmod {
         fill(&mut writer).map_err(|what| Error::Protocol { command, what })?;
         let length = writer.finish().len();
         buffer.truncate(length);
+        let answer_in = 2 * ANSWER_IN + descriptors::extra_time(command, &buffer);
 
         // A request about a process may have to wait for that process, so it must not block the
         // others.
@@ -195,7 +196,7 @@ impl Kmod {
             drop((permit, keep));
             answer
         });
-        match tokio::time::timeout(ANSWER_IN * 2, task).await {
+        match tokio::time::timeout(answer_in, task).await {
             Ok(Ok(answer)) => answer.map_err(|source| Error::Request { command, source }),
             Ok(Err(_)) | Err(_) => Err(Error::Timeout(command)),
         }

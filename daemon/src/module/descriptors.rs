@@ -2,6 +2,8 @@
 
 //! Asks the module which descriptors of a process are worth a look in `/proc`.
 
+use std::time::Duration;
+
 use ssi::proto::uapi::{self, Attr, Attrs, Cmd, Writer};
 
 use super::ANSWER_IN;
@@ -26,4 +28,13 @@ pub fn of_files(pid: u32) -> Option<Vec<u32>> {
             .map(u32::from_ne_bytes)
             .collect(),
     )
+}
+
+/// How much longer the module may take for a request in which it judges each descriptor of a process.
+pub(super) fn extra_time(command: Cmd, request: &[u8]) -> Duration {
+    let count = || {
+        let pid = Attrs::parse(request).ok()?.u32(Attr::Pid).ok()?;
+        Some(std::fs::metadata(format!("/proc/{pid}/fd")).ok()?.len())
+    };
+    Duration::from_millis((command == Cmd::Why).then(count).flatten().unwrap_or(0))
 }
