@@ -3,7 +3,6 @@
 //! The nodes as a cluster: members, links, accounts, services, and `ssictl`.
 
 pub mod accounts;
-pub mod ahead;
 pub mod balance;
 pub mod cockpit;
 pub mod forming;

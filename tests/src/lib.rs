@@ -115,7 +115,7 @@ pub fn all() -> Vec<Test> {
             view::remote::tests(),
             view::others::tests(),
             cluster::load::tests(),
-            cluster::ahead::tests(),
+            cluster::load::ahead::tests(),
             moves::refuse::tests(),
             install::module::tests(),
             cluster::garbage::tests(),

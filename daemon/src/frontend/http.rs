@@ -48,7 +48,7 @@ const MAX_HEAD_BYTES: usize = 16 * 1024;
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PLAIN: &str = "text/plain; charset=utf-8";
 /// Counters of the module that can also decrease. They are exported as gauges.
-const LEVELS: [&str; 4] = ["balance_on", "deputies", "guests", "tasks_inside"];
+const LEVELS: [&str; 3] = ["deputies", "guests", "tasks_inside"];
 
 /// Serves `addr` for as long as the daemon runs. If another program uses the port, this function retries and the rest
 /// of the daemon keeps working.
@@ -304,7 +304,7 @@ fn encoded(
     });
     for (name, value) in stats {
         let help = module_help(name);
-        if LEVELS.contains(name) {
+        if LEVELS.contains(name) || *name == "balance_on" {
             let gauge: Gauge = Gauge::default();
             gauge.set(i64::try_from(*value).unwrap_or(i64::MAX));
             registry.register(*name, help, gauge);

@@ -23,18 +23,22 @@ const SOFTWARE: [&str; 2] = ["/usr", "/opt"];
 /// What libraries read of their machine.
 const SYSTEM: [&str; 5] = ["/etc", "/proc", "/sys", "/var/lib/sss", "/var/cache"];
 /// What is the same for a job on every node.
-const EVERYWHERE: [&str; 11] = [
+const EVERYWHERE: [&str; 5] = [
     "/dev/null",
     "/dev/zero",
     "/dev/random",
     "/dev/urandom",
+    "/proc/self",
+];
+/// A guest keeps these if it has them open, but cannot always open them by their names.
+const STREAMS: [&str; 7] = [
     "/dev/tty",
     "/dev/pts",
-    "/dev/fd",
     "/dev/stdin",
     "/dev/stdout",
     "/dev/stderr",
-    "/proc/self",
+    "/dev/fd",
+    "/proc/self/fd",
 ];
 
 /// A move that nobody has asked for.
@@ -145,6 +149,7 @@ fn judge_file(pid: u32, open: &Open, names: &mut Names) -> Result<(), Failure> {
     let is_harmless = !path.is_absolute()
         || open.name.ends_with(proc::DELETED)
         || is_below(&path, &EVERYWHERE)
+        || is_below(&path, &STREAMS)
         || only_reads && (is_below(&path, &SOFTWARE) || is_below(&path, &SYSTEM))
         || names.is_shared(open.mount);
     is_harmless
@@ -176,7 +181,7 @@ fn must_be_alone_with_files(pid: u32, job: &[u32]) -> Result<(), Failure> {
         !open.is_log()
             && path.is_absolute()
             && !open.name.ends_with(proc::DELETED)
-            && ![&EVERYWHERE[..], &SOFTWARE, &SYSTEM]
+            && ![&EVERYWHERE[..], &STREAMS, &SOFTWARE, &SYSTEM]
                 .iter()
                 .any(|tops| is_below(&path, tops))
     });

@@ -371,7 +371,10 @@ pub async fn is_seat_in_use() -> bool {
         )
         .ok()
     };
-    let is_used = timeout(Duration::from_secs(1), is_idle).await == Ok(Some(false));
+    let answer = timeout(Duration::from_secs(1), is_idle).await;
+    let is_used = answer.map_or(last.is_some_and(|last| last.1), |is_idle| {
+        is_idle == Some(false)
+    });
     last.insert((std::time::Instant::now(), is_used)).1
 }
 

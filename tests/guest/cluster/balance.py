@@ -124,8 +124,10 @@ def stays():
     commands = {
         "pinned": f"sh -c 'ssictl pin $$; {SPIN}'",
         "local file /tmp/balance": f"sh -c '{SPIN}' >/tmp/balance",
-        "local path /var/tmp/result": "sh job",
+        "local path /var/tmp/result": "bash -o pipefail job",
         "local path /tmp/x": f"env OUT=/tmp/x sh -c '{SPIN}'",
+        "local path /dev/stderr": f"sh -c '{SPIN}; echo >/dev/stderr'",
+        "not known": "sh <job",
         "local directory": f"env -C /tmp sh -c '{SPIN}'",
         "bound to CPUs": f"taskset 1 sh -c '{SPIN}'",
         "local file /tmp/tmp": python("d = tempfile.mkdtemp()"),

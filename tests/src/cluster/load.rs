@@ -2,6 +2,8 @@
 
 //! The load of the nodes, and programs that move to the most suitable one.
 
+pub mod ahead;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -15,7 +15,7 @@ use rustix::fs::{
 };
 use unum_api::failure::Failure;
 
-use super::{EVERYWHERE, SOFTWARE, SYSTEM, is_below, stays};
+use super::{EVERYWHERE, SOFTWARE, STREAMS, SYSTEM, is_below, stays};
 use crate::migration::{directories, shared_mounts};
 use crate::process::{mounts, proc};
 use crate::sys::FileUser;
@@ -35,7 +35,15 @@ const AT_HOME: [&str; 17] = [
     "flock", "mkfifo", "taskset", "ssh", "docker", "podman", "ssictl",
 ];
 /// How programs ask for what depends on their node. Lines are lost if two nodes append to a file at once.
-const OF_NODE: [&str; 8] = [
+const OF_NODE: [&str; 16] = [
+    "\"a\", enc",
+    "'a', enc",
+    "\"ab\"",
+    "'ab'",
+    "\"a+\"",
+    "'a+'",
+    "\">>",
+    "'>>",
     "=native",
     "tee -a",
     "tee\0-a",
@@ -81,6 +89,7 @@ pub struct Names {
 fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let all = text.split(|b| b"\0 \t\r\n\"'`=:,;<>|&()[]@".contains(b));
     all.filter_map(|word| match word {
+        [b'/', b'/', b'/', ..] => Some(word),
         [] | [b'/', b'/' | b'*', ..] | [b'/'] => None,
         [b'-', ..] => word.get(word.iter().position(|b| b"./".contains(b))?..),
         _ => Some(word),
@@ -273,15 +282,38 @@ impl Names {
             )));
         }
         judge_text(line, true)?;
+        let mut functions = environment
+            .split(|b| *b == 0)
+            .filter(|one| one.starts_with(b"BASH_FUNC_"));
+        functions.try_for_each(|text| judge_text(text, true))?;
         let arguments = line.split(|b| *b == 0).skip(1);
         if arguments.clone().any(|one| one == b"/") {
             return Err(stays("it names the local path /"));
         }
+        let program = line
+            .split(|b| *b == 0)
+            .next()
+            .map_or("", command)
+            .trim_start_matches('-');
+        if INTERPRETERS.contains(&program)
+            && program.ends_with("sh")
+            && arguments.clone().flat_map(words).next().is_none()
+        {
+            return Err(stays("it is a shell whose commands are not known"));
+        }
         let within = |word: &[u8]| cwd.join(expanded(word, environment));
         let mut scripts = Vec::new();
+        let has_command = arguments.clone().any(|one| one == b"-c");
+        // Options and their values may stand between an interpreter and its script.
+        let mut interpreter = None;
         for (before, word) in words(line).zip(words(line).skip(1)).take(MAX_PATHS) {
             let before = command(before).trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
-            let is_interpreted = INTERPRETERS.contains(&before);
+            interpreter = INTERPRETERS
+                .into_iter()
+                .find(|name| *name == before)
+                .or(interpreter);
+            let is_interpreted = interpreter
+                .is_some_and(|name| !name.ends_with("sh") || name == before || !has_command);
             if scripts.len() < MAX_SCRIPTS
                 && let Some(text) = self.script(&within(word), is_interpreted)
             {
@@ -289,9 +321,10 @@ impl Names {
                     .split(|b| *b == b'\n')
                     .next()
                     .filter(|first| first.starts_with(b"#!"));
-                let is_shell = first.map_or(before.ends_with("sh"), |first| {
-                    words(first).any(|word| word.ends_with(b"sh"))
-                });
+                let is_shell = first.map_or(
+                    interpreter.take().is_some_and(|name| name.ends_with("sh")),
+                    |first| words(first).any(|word| word.ends_with(b"sh")),
+                );
                 judge_text(&text, is_shell)?;
                 scripts.push(text);
             }
@@ -319,7 +352,10 @@ impl Names {
         if paths.len() > MAX_PATHS {
             return Err(stays(format!("it names more than {MAX_PATHS} paths")));
         }
-        match paths.iter().find(|path| self.is_local(path)) {
+        match paths
+            .iter()
+            .find(|path| is_below(path, &STREAMS) || self.is_local(path))
+        {
             Some(path) => Err(stays(format!("it names the local path {}", path.display()))),
             None => Ok(()),
         }
