@@ -86,6 +86,8 @@ struct Kind {
     common: Option<PathBuf>,
     /// The options of the machine's `/proc`. They tell which processes users see.
     options: String,
+    /// The shared file systems that would not appear in an earlier session, because the mount below them is private.
+    unpropagated: Vec<Vec<u8>>,
 }
 
 /// The sessions that guests of this node use. They are created when they are needed for the first time.
@@ -133,13 +135,20 @@ impl Sessions {
                 "its sessions have no common /dev/shm (common_shm in ssid.toml)".to_owned(),
             );
         }
-        let on_proc = mounts::of(1).into_iter().rfind(|m| m.path == b"/proc");
+        let all = mounts::of(1);
+        let is_private = |id| all.iter().any(|m| m.id == id && !m.propagates);
+        let late = all
+            .iter()
+            .filter(|m| shared_mounts::is_shared(m) && is_private(m.parent));
+        let unpropagated = late.map(|m| m.path.clone()).collect();
+        let on_proc = all.into_iter().rfind(|m| m.path == b"/proc");
         let kind = Kind {
             kernel_threads: session.kernel_threads,
             sums: session.sums,
             common_shm: session.common_shm,
             common: common.clone(),
             options: on_proc.map(|m| m.options).unwrap_or_default(),
+            unpropagated,
         };
         let is_right = |mounts: &Mounts| session.tmp.is_none() || mounts.tmp == session.tmp;
         // While one is created, others that need it wait here, instead of creating it again.
@@ -156,7 +165,9 @@ impl Sessions {
                 }
                 // Those with an earlier configuration are not needed any more.
                 known.retain(|k, _| {
-                    k.options == kind.options && (k.common.is_none() || k.common == common)
+                    k.options == kind.options
+                        && k.unpropagated == kind.unpropagated
+                        && (k.common.is_none() || k.common == common)
                 });
                 let new = Arc::new(new);
                 known.insert(kind, Arc::clone(&new));
