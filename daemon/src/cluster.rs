@@ -117,6 +117,11 @@ impl Cluster {
                 }
             }
             Event::Held(job) => drop(tokio::spawn(Arc::clone(&self.balancer).start(job))),
+            Event::Collapse { pid, starts } => {
+                tokio::task::spawn_blocking(move || {
+                    crate::process::huge_pages::collapse(pid, &starts)
+                });
+            }
             Event::Lost => {
                 tracing::warn!("events of the module were lost");
                 self.placement.outgoing.doubt();

@@ -6,6 +6,7 @@ pub mod anchor;
 pub mod bonds;
 pub mod clocks;
 pub mod hold;
+pub mod huge_pages;
 pub mod idle_login;
 pub mod ipc;
 pub mod limits;

@@ -571,6 +571,26 @@ impl Watched {
         ))
     }
 
+    /// Replaces its small pages in a range by huge ones.
+    ///
+    /// # Errors
+    /// Errors of `process_madvise`.
+    pub fn collapse(&self, start: u64, bytes: u64) -> io::Result<()> {
+        let (fd, range) = (self.0.as_raw_fd(), [start, bytes]);
+        // SAFETY: the array has the layout of one `iovec`, and this advice changes no contents.
+        check(unsafe {
+            libc::syscall(
+                libc::SYS_process_madvise,
+                fd,
+                range.as_ptr(),
+                1_usize,
+                libc::MADV_COLLAPSE,
+                0,
+            )
+        })
+        .map(drop)
+    }
+
     /// Sends it a signal, if it still lives.
     pub fn signal(&self, signal: u32) {
         let fd = self.0.as_raw_fd();

@@ -253,6 +253,7 @@ fn handle(req: &Request<'_>) -> Result {
         }),
         Cmd::Hello
         | Cmd::Held
+        | Cmd::Collapse
         | Cmd::LinkDown
         | Cmd::Migrated
         | Cmd::Filled

@@ -62,6 +62,13 @@ pub enum Event {
     },
     /// A new job waits for the decision where it starts.
     Held(Held),
+    /// A process has got huge pages as small ones.
+    Collapse {
+        /// The process.
+        pid: u32,
+        /// Their addresses.
+        starts: Vec<u64>,
+    },
     /// Events were lost. The daemon must ask for the current state.
     Lost,
 }
@@ -169,6 +176,16 @@ pub(crate) fn event(cmd: u8, payload: &[u8]) -> Result<Option<Event>, uapi::Erro
             parent: attrs.u32(Attr::Parent)?,
             starts: attrs.u32(Attr::Starts)?,
         }),
+        Some(Cmd::Collapse) => Event::Collapse {
+            pid: attrs.u32(Attr::Pid)?,
+            starts: attrs
+                .bytes(Attr::HugePages)?
+                .as_chunks()
+                .0
+                .iter()
+                .map(|bytes| u64::from_ne_bytes(*bytes))
+                .collect(),
+        },
         _ => return Ok(None),
     }))
 }

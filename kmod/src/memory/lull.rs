@@ -65,6 +65,7 @@ impl Drop for Lull {
 }
 
 /// How long a source has given way. It keeps half of its time, because a user can move processes without end.
+#[derive(Clone, Copy, Default)]
 pub struct Patience {
     began_ns: u64,
     waited_ns: u64,

@@ -18,6 +18,7 @@
 //!
 //! Lock order: a memory, then the `copies` of a [`Parcel`]. A pager's `inner` is taken under those, and held only briefly.
 
+mod collapse;
 mod installer;
 mod parcel;
 mod place;
@@ -75,6 +76,8 @@ struct Inner {
     /// Those that wait for the installer, and their size.
     kept: Spans<Arc<Parcel>>,
     kept_bytes: u64,
+    /// The huge pages that have arrived in parts, each with the address of a page that has data.
+    split: Spans<u64>,
     /// How much was installed since the source has last heard of that.
     unconfirmed_bytes: u64,
     backlog: Backlog,
@@ -319,15 +322,22 @@ impl Pager {
     fn finish(self: &Arc<Self>) {
         let memory = self.memory.lock().take();
         drop(memory);
+        let own = self.spaces(0).next().filter(|_| {
+            let i = self.inner.lock();
+            !i.is_released && !i.dead
+        });
         if !self.unregister() {
             return;
         }
-        let v = Notice::new(self.token, self.pid);
-        let _ = crate::link::report_soon(self.source, Kind::PagesTaken, v);
         if let Some(filled) = self.filled {
             filled(self.pid, self);
         }
         self.wait.wake();
+        if let Some(space) = own {
+            self.collapse(&space);
+        }
+        let v = Notice::new(self.token, self.pid);
+        let _ = crate::link::report_soon(self.source, Kind::PagesTaken, v);
     }
 
     /// What is known of the page at `addr`. Does not sleep.

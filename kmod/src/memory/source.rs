@@ -8,6 +8,7 @@
 //! [`completion`](crate::proto::completion), tells the target that it has everything.
 
 mod frame;
+mod huge;
 mod kin;
 mod push;
 mod read;
@@ -19,6 +20,7 @@ use crate::base::count::Counts;
 use crate::base::events;
 use crate::base::timing::Timing;
 use crate::link::{self, Urgency};
+use crate::memory::lull::Patience;
 use crate::memory::origin::{Origin, Range};
 use crate::memory::sink::Sink;
 use crate::memory::spans::Spans;
@@ -81,6 +83,9 @@ struct SourceState {
     is_disowned: bool,
     /// What was sent in this round, by this source or its kin.
     sent: Spans<bool>,
+    /// The huge page that is being pushed.
+    pushed_huge: Option<u64>,
+    patience: Patience,
     /// The address below which the target has confirmed all pages.
     confirmed: u64,
     /// How often all pages were sent.
@@ -273,7 +278,7 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
             s.state.lock().demand.requested(task::now_ns(), waited_ns);
             // The first page is the one that has caused the fault. It is sent alone, if that needs no waiting.
             let end = addr + count as u64 * PAGE64;
-            let (addr, first) = match s.answer_now(addr) {
+            let (addr, first) = match s.answer_now(addr..end) {
                 Ok(next) if next >= end => return Ok(()),
                 Ok(next) => (next, Urgency::Bulk),
                 Err(_) => (addr, Urgency::Now),

@@ -133,6 +133,8 @@ numbered! {
         /// Event: the job [`Attr::Pid`] of [`Attr::Parent`] waits for its move or for [`Cmd::Release`], at most for [`HOLD_MS`].
         /// [`Attr::Starts`].
         Held = 38,
+        /// Event: the process [`Attr::Pid`] has got its [`Attr::HugePages`] as small ones.
+        Collapse = 39,
     }
 }
 
@@ -273,6 +275,8 @@ pub enum Attr {
     /// Array of `u32`: the descriptors of [`Attr::Pid`], without those of sockets and character devices. It is requested like
     /// [`Attr::Fates`]. `E2BIG` if they exceed [`MAX_VALUE_BYTES`].
     Descriptors = 124,
+    /// Array of `u64`: the addresses of huge pages.
+    HugePages = 125,
 }
 
 /// In a status of [`Attr::Fates`]: it is that of a descendant which the process has started after its move.

@@ -542,6 +542,27 @@ static void storm(void)
 		must(pthread_join(threads[k], NULL) == 0);
 }
 
+/* A fault does not wait for a whole huge page, which is one again when all has arrived. */
+static void split(void)
+{
+	char *p = stamped(8 * HUGE);
+	size_t huge = rollup("AnonHugePages:");
+	struct rusage before, after;
+
+	must(huge >= 6 * HUGE);
+	ready();
+	work_until_told();
+	getrusage(RUSAGE_SELF, &before);
+	for (size_t at = 9 * PAGE; at < 8 * HUGE; at += MIB / 2)
+		check(p + at, PAGE, 1 + at / PAGE);
+	getrusage(RUSAGE_SELF, &after);
+	must(after.ru_minflt + after.ru_majflt - before.ru_minflt - before.ru_majflt >= 32);
+	for (int k = 0; k < 50 && rollup("AnonHugePages:") < huge; k++)
+		nap(100);
+	same(rollup("AnonHugePages:"), huge);
+	check(p, 8 * HUGE, 1);
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
@@ -549,7 +570,7 @@ int main(int argc, char **argv)
 		{ "pool", pool },     { "stack", stack }, { "freed", freed },	{ "storm", storm }, { "clean", clean },
 		{ "regrow", regrow }, { "uring", uring }, { "collapse", collapse }, { "fork32", fork32 }, { "early", early },
 		{ "sharer", sharer }, { "withheld", withheld }, { "guarded", guarded }, { "pagemap", pagemap },
-		{ "locked", locked }, { "zeros", zeros }, {}
+		{ "locked", locked }, { "zeros", zeros }, { "split", split }, {}
 	};
 
 	run_kind(argc, argv, kinds);

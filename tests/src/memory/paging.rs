@@ -33,6 +33,10 @@ pub fn tests() -> Vec<Test> {
         Test::new("paging-storm", storm),
         Test::new("paging-storm-huge", huge_storm),
         Test::new("paging-storm-huge", huge_storm).on(Leg::Checkers),
+        Test::new("paging-split", |c| {
+            with_huge_pages(c, &[N1, N2], || on_n2(c, "paging split")?.must_pass())
+        })
+        .on(Leg::Lazy),
         once("paging-ranges", "paging ranges").on(Leg::Lazy),
         once("paging-forks", "paging forks").on(Leg::Lazy),
         once("paging-pool", "paging pool").on(Leg::Lazy),

@@ -13,7 +13,7 @@ use crate::proto::runs::{self, HUGE_BYTES};
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::mm::charge::with_swapping;
 use crate::sys::mm::insert::NewPage;
-use crate::sys::mm::PAGE64;
+use crate::sys::mm::{is_zero, PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
 use crate::sys::task;
@@ -102,10 +102,32 @@ impl Pager {
         .map(drop)
     }
 
+    /// Remembers a huge page of which a part has arrived before.
+    fn note_split(&self, load: &Load<'_>) -> Result {
+        let whole = load.range.clone();
+        let Some(page) = load
+            .huge
+            .as_ref()
+            .filter(|_| self.inner.lock().arrived.gap(whole.clone()).as_ref() != Some(&whole))
+        else {
+            return Ok(());
+        };
+        if let Some(index) = page
+            .bytes()
+            .chunks_exact(PAGE)
+            .position(|data| !is_zero(data))
+        {
+            let (addr, room) = (whole.start + index as u64 * PAGE64, Room::new(GFP_KERNEL)?);
+            self.inner.lock().split.add(whole, addr, room);
+        }
+        Ok(())
+    }
+
     /// Takes the pages that are new. Returns the number of those with data.
     fn accept(self: &Arc<Self>, d: &mut Delivery<'_>) -> Result<u64> {
         let (mut left, mut news) = (d.load.range.clone(), 0);
         let has_data = d.parcel.is_some() || !d.load.bytes(&left).is_empty();
+        self.note_split(&d.load)?;
         while !left.is_empty() {
             let room = Room::new(GFP_KERNEL)?;
             let mut i = self.inner.lock();

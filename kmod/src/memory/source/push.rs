@@ -57,16 +57,14 @@ impl Source {
         let _turn = self.kin.turn.lock();
         let mut s = self.state.lock();
         s.round += 1;
+        s.pushed_huge = None;
         let _sent = (s.round > 1).then(|| core::mem::take(&mut s.sent));
         drop(s);
     }
 
-    /// Sends all pages that were not sent yet, and then the end markers. Requests from the target go first.
-    fn push(&self) -> Result {
-        self.state.lock().demand.begin(task::now_ns());
-        task::sleep_ms(BEGINNING_MS);
-        let (mut patience, mut at) = (Patience::from_now(), 0);
-        while at < END {
+    /// Waits until the next frame may be pushed. Returns how many pages it may have, or nothing if the source has ended.
+    pub(super) fn await_room(&self) -> Result<Option<usize>> {
+        loop {
             let mut pause_ms = 1;
             while self.must_pause() {
                 task::sleep_ms(pause_ms);
@@ -74,13 +72,26 @@ impl Source {
             }
             let pace = self.state.lock().demand.pace(task::now_ns());
             let room = self.sink.await_room(pace)?;
+            let mut patience = self.state.lock().patience;
             patience.give_way();
-            if self.over() {
+            self.state.lock().patience = patience;
+            if self.over() || room.is_some() {
+                return Ok(room.filter(|_| !self.over()).map(|bytes| bytes / PAGE));
+            }
+        }
+    }
+
+    /// Sends all pages that were not sent yet, and then the end markers. Requests from the target go first.
+    fn push(&self) -> Result {
+        self.state.lock().demand.begin(task::now_ns());
+        task::sleep_ms(BEGINNING_MS);
+        self.state.lock().patience = Patience::from_now();
+        let mut at = 0;
+        while at < END {
+            let Some(pages) = self.await_room()? else {
                 return Ok(());
-            }
-            if let Some(bytes) = room {
-                at = self.send_some(at..END, bytes / PAGE, Class::Bulk, Urgency::Bulk)?;
-            }
+            };
+            at = self.send_some(at..END, pages, Class::Bulk, Urgency::Bulk)?;
         }
         let n = {
             let mut s = self.state.lock();

@@ -3,19 +3,18 @@
 //! Reads the memory of a source into frames, and sends them.
 
 use super::frame::{Buffers, Contents, Format, Frame};
+use super::huge::add_part;
 use super::kin::Turn;
 use super::{sources, Source};
 use crate::base::stat::{self, Counter};
-use crate::link::{self, Urgency};
+use crate::link::Urgency;
 use crate::memory::origin;
 use crate::memory::spans::Room;
 use crate::proto::pages::{PageKind, MAX_PAGES};
-use crate::proto::runs::HUGE_BYTES;
 use crate::proto::wire::Class;
 use crate::sys::mm::entry::Size;
-use crate::sys::mm::{append_page, is_zero, Content, DataPage, PAGE, PAGE64};
+use crate::sys::mm::{append_page, is_zero, Content, DataPage, PAGE64};
 use crate::sys::prelude::*;
-use crate::sys::sync::work;
 use crate::sys::task;
 use core::ops::Range;
 use core::sync::atomic::Ordering::Relaxed;
@@ -36,7 +35,7 @@ enum Looked {
 }
 
 impl Source {
-    fn was_sent(&self, addr: u64) -> bool {
+    pub(super) fn was_sent(&self, addr: u64) -> bool {
         self.state.lock().sent.at(addr).is_some()
     }
 
@@ -60,7 +59,7 @@ impl Source {
     }
 
     /// The same for the sharers too. A new round of any of them waits for the turn.
-    fn note_shared(&self, range: Range<u64>, sharers: &[U64]) {
+    pub(super) fn note_shared(&self, range: Range<u64>, sharers: &[U64]) {
         for other in sharers.iter().filter_map(|token| sources::get(token.get())) {
             other.note_sent(range.clone(), None);
         }
@@ -80,7 +79,7 @@ impl Source {
 
     /// The tokens of the kin that still have to send some of these pages, each with a bit for each such page.
     #[inline(never)]
-    fn sharers(
+    pub(super) fn sharers(
         &self,
         turn: &Turn,
         addr: u64,
@@ -218,7 +217,7 @@ impl Source {
         frame.add(addr..addr + PAGE64, kind, None, &[])
     }
 
-    fn new_frame(
+    pub(super) fn new_frame(
         &self,
         buffers: &mut Buffers,
         class: Class,
@@ -240,7 +239,7 @@ impl Source {
         Frame::new(buffers.take(in_flight)?, format, pages)
     }
 
-    fn send(
+    pub(super) fn send(
         &self,
         frame: Frame,
         buffers: &mut Buffers,
@@ -260,43 +259,6 @@ impl Source {
             self.sink.write(class, kind, payload, urgency)?;
         }
         Ok(contents)
-    }
-
-    /// Sends all frames of the huge page at `start`.
-    #[inline(never)]
-    fn send_huge(&self, turn: &mut Turn, class: Class, start: u64, page: DataPage) -> Result {
-        let mut tokens = KVVec::new();
-        if page.may_be_shared() {
-            for (token, _) in self.sharers(turn, start, &[Some(page.clone())], Size::Huge)? {
-                tokens.push(token, GFP_KERNEL)?;
-            }
-        }
-        let (number, end) = (work::random_nonzero(), start + HUGE_BYTES);
-        let buffers = turn.buffers(class);
-        let mut from = start;
-        while from < end {
-            // The target keeps the earlier parts until it has all.
-            from = link::retry(|| {
-                let (mut frame, mut at) =
-                    (self.new_frame(buffers, class, number, MAX_PAGES)?, from);
-                while at < end && frame.room(tokens.len()) > 0 {
-                    let index = ((at - start) / PAGE64) as usize;
-                    let data = page
-                        .folio_bytes()
-                        .chunks_exact(PAGE)
-                        .nth(index)
-                        .ok_or(EFAULT)?;
-                    let kind = match is_zero(data) {
-                        true => PageKind::Zero,
-                        false => append_page(&mut frame.data, data).map(|()| PageKind::Data)?,
-                    };
-                    at = frame.add(at..at + PAGE64, kind, Some(page.node()), &tokens)?;
-                }
-                self.send(frame, buffers, class, Urgency::Bulk).map(|_| at)
-            })?;
-        }
-        self.note_shared(start..end, &tokens);
-        Ok(())
     }
 
     /// Sends one frame of at most `most` pages from the start of `range` on, or one huge page. An answer, which has the class
@@ -346,27 +308,30 @@ impl Source {
             .runs()
             .for_each(|(range, sharers)| self.note_shared(range, sharers));
         let Some(page) = huge else { return Ok(at) };
-        let start = at & !(HUGE_BYTES - 1);
-        let due = self.state.lock().sent.gap(start..start + HUGE_BYTES);
-        if due.is_some() {
-            self.send_huge(&mut turn, class, start, page)?;
-        }
-        Ok(start + HUGE_BYTES)
+        self.send_huge(turn, class, at..range.end, &page)
     }
 
-    /// Answers a request for one page. Returns the address up to which all is sent.
+    /// Answers a request with its first page. Returns the address up to which all is sent.
     ///
     /// # Errors
     /// `EAGAIN` if that would have to wait; those of [`Self::send_some`].
-    pub(super) fn answer_now(&self, addr: u64) -> Result<u64> {
+    pub(super) fn answer_now(&self, asked: Range<u64>) -> Result<u64> {
+        let addr = asked.start;
         let round = self.state.lock().round;
         let mut buffers = self.singles.lock();
         let mut frame = self.new_frame(&mut buffers, Class::Memory, 0, 1)?;
-        let Looked::Upto(end) = self.look(&mut frame, addr..addr + PAGE64, None)? else {
-            return Err(EAGAIN);
+        let (end, is_final) = match self.look(&mut frame, addr..addr + PAGE64, None)? {
+            Looked::Upto(end) => (end, true),
+            Looked::Huge(page) if self.is_worth_splitting(&asked, &page) => (
+                add_part(&mut frame, addr..addr + PAGE64, &page, &[])?,
+                false,
+            ),
+            Looked::Huge(_) => return Err(EAGAIN),
         };
         self.send(frame, &mut buffers, Class::Memory, Urgency::Now)?;
-        self.note_sent(addr..end, Some(round));
+        if is_final {
+            self.note_sent(addr..end, Some(round));
+        }
         Ok(end)
     }
 }

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! A huge page of which a fault has fetched a part arrives as small pages. Only user space can have the kernel collapse them.
+
+use super::spaces::Space;
+use super::Pager;
+use crate::base::events;
+use crate::proto::uapi::{Attr, Cmd};
+use crate::sys::mm::entry::Size;
+use crate::sys::mm::Memory;
+use crate::sys::task;
+use zerocopy::IntoBytes;
+
+/// How many huge pages one event names.
+const PER_EVENT: usize = 32;
+/// How often, and how long each time, the next huge page is waited for.
+const LOOKS: u32 = 200;
+const LOOK_MS: u32 = 10;
+
+impl Pager {
+    /// Has ssid collapse such pages, and waits while that makes progress. The next move would find small pages otherwise.
+    pub(super) fn collapse(&self, space: &Space) {
+        let split = core::mem::take(&mut self.inner.lock().split);
+        let is_small = |addr: u64| {
+            let mut page = [None];
+            let size = space
+                .memory
+                .with(|memory: &Memory| memory.lock_read().resident(addr, &mut page));
+            size != Some(Size::Huge) && page[0].as_ref().is_some_and(|page| !page.may_be_shared())
+        };
+        let mut all = core::iter::successors(split.next(0), |last| split.next(last.0.end));
+        loop {
+            let (mut starts, mut count) = ([0; PER_EVENT], 0);
+            for (block, _) in all.by_ref().filter(|one| is_small(one.1)).take(PER_EVENT) {
+                starts[count] = block.start;
+                count += 1;
+            }
+            let starts = &starts[..count];
+            let ask = || {
+                events::tell(Cmd::Collapse, |w| {
+                    w.u32(Attr::Pid, self.pid)?;
+                    w.bytes(Attr::HugePages, starts.as_bytes())
+                })
+            };
+            if count == 0 || ask().is_err() {
+                return;
+            }
+            let (mut left, mut looks) = (count, 0);
+            while left > 0 && looks < LOOKS {
+                task::sleep_ms(LOOK_MS);
+                let now = starts
+                    .iter()
+                    .filter_map(|start| split.at(*start))
+                    .filter(|one| is_small(one.1))
+                    .count();
+                (left, looks) = (left.min(now), if now < left { 0 } else { looks + 1 });
+            }
+            // This node has no huge pages to spare.
+            if left > count / 2 {
+                return;
+            }
+        }
+    }
+}
