@@ -12,7 +12,7 @@ use super::{float, lock};
 use crate::base::clock::now_ms;
 use crate::base::user::User;
 use crate::membership::local_state::{LastMove, Store, StoredJobs};
-use crate::migration::harmless::stays;
+use crate::migration::harmless::{call_off, stays};
 use crate::process::proc;
 use crate::process::stat::Stat;
 use crate::this_node::blocking;
@@ -94,6 +94,7 @@ impl Ledger {
                 pins.remove(&pid);
             } else if pins.values().filter(|by| **by == user.uid).count() < MAX_PINS {
                 pins.insert(pid, user.uid);
+                call_off(pid);
             } else {
                 let text = format!(
                     "you have pinned {MAX_PINS} processes of this node: pin their shell instead"

@@ -5,9 +5,10 @@
 mod names;
 mod temporary;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
 use unum_api::failure::Failure;
@@ -50,6 +51,20 @@ pub enum Unasked {
     Running(SystemTime),
 }
 
+/// When each user has last pinned a process on this node.
+static PINNED: Mutex<BTreeMap<u32, SystemTime>> = Mutex::new(BTreeMap::new());
+
+/// A process was pinned. Moves of its user's jobs that are being prepared are given up, and decided anew.
+pub fn call_off(pid: u32) {
+    let users = proc::uids(pid)
+        .into_iter()
+        .map(|uid| (uid, SystemTime::now()));
+    PINNED
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .extend(users);
+}
+
 /// The failure of a job that stays for this reason.
 pub fn stays(why: impl Into<String>) -> Failure {
     Failure::declined("stays", why)
@@ -76,7 +91,16 @@ pub fn judge_running(pids: &[u32]) -> Result<(), Failure> {
 /// # Errors
 /// Says why it stays.
 pub fn judge_again(pids: &[u32], since: SystemTime) -> Result<(), Failure> {
-    temporary::must_have_none_since(since, &mut judge_members(pids)?)
+    let mut names = judge_members(pids)?;
+    let pinned = PINNED
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .get(&names.uid())
+        .copied();
+    if pinned.is_some_and(|at| (since..=SystemTime::now()).contains(&at)) {
+        return Err(stays("a process of its user was pinned meanwhile"));
+    }
+    temporary::must_have_none_since(since, &mut names)
 }
 
 fn judge_members(pids: &[u32]) -> Result<Names, Failure> {

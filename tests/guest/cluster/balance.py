@@ -89,6 +89,27 @@ def interrupted():
     assert placed() > before
 
 
+def bomb():
+    """Jobs start jobs until the limit of their user stops them. Others get their results meanwhile, and spread afterwards."""
+    Path("bomb").write_text("seq 3 | xargs -P3 -I@ sh bomb; sleep 60")
+    jobs = subprocess.Popen("exec prlimit --nproc=150 sh bomb", shell=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, process_group=0)
+    assert b"fork" in jobs.stdout.readline().lower()
+    xargs()
+    os.killpg(jobs.pid, signal.SIGKILL)
+    jobs.communicate(timeout=60)
+    eventually(lambda: len(xargs()) > 1)
+
+
+def pool():
+    """The workers of a pool share pipes and semaphores."""
+    Path("pool.py").write_text("""import multiprocessing, time
+def work(n):
+    while time.process_time() < 8: sum(range(9999))
+    return n * n
+print(sum(multiprocessing.Pool(6).map(work, range(60))))""")
+    assert int(sh("python3 pool.py")) == sum(n * n for n in range(60))
+
+
 def source(number, value):
     header = '#include "version.h"' if number % 2 else "#define VERSION 0"
     name = f"f{number}" if number else "main"
@@ -121,10 +142,12 @@ def stays():
     """Jobs with ties stay, although the one beside them leaves."""
     python = "python3 -c 'import fcntl, socket, tempfile\n{}\nwhile 1: pass'".format
     Path("job").write_text(f"{SPIN}; echo >/var/tmp/result")
+    Path("later").write_text("echo >/var/tmp/later")
     commands = {
         "pinned": f"sh -c 'ssictl pin $$; {SPIN}'",
         "local file /tmp/balance": f"sh -c '{SPIN}' >/tmp/balance",
         "local path /var/tmp/result": "bash -o pipefail job",
+        "local path /var/tmp/later": f"sh -c '{SPIN}; bash -o pipefail later'",
         "local path /tmp/x": f"env OUT=/tmp/x sh -c '{SPIN}'",
         "local path /dev/stderr": f"sh -c '{SPIN}; echo >/dev/stderr'",
         "not known": "sh <job",

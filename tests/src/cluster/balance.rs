@@ -27,6 +27,9 @@ pub fn tests() -> Vec<Test> {
         on("balance-running", running),
         on("balance-starts", |c| case(c, "starts", HOME, 1)),
         on("balance-interrupted", |c| case(c, "interrupted", HOME, 1)),
+        on("balance-bomb", |c| case(c, "bomb", HOME, 1)),
+        on("balance-pool", |c| case(c, "pool", HOME, 1)),
+        on("balance-owner", owner).on(Leg::Systemd),
         on("balance-software", software),
         on("balance-silent-daemon", silent_daemon),
         on("balance-memory", memory),
@@ -262,4 +265,37 @@ fn drain(cluster: &Cluster) -> Result<()> {
     cluster.sh(N1, "ssictl node uncordon n2")?;
     wait_spread(cluster, &jobs, [2, 2, 2])?;
     end(jobs)
+}
+
+/// Somebody logs in at the console of n2.
+fn owner(cluster: &Cluster) -> Result<()> {
+    const LOGIN: &str = "systemd-run -u console --uid user -p PAMName=login -p TTYPath=/dev/tty2 -p StandardInput=tty sleep 999";
+    cluster.sh(N1, "systemd-run -u jobs --uid user -p PAMName=login --working-directory /home/user -p StandardOutput=null \
+        sh -c 'for n in 1 2 3 4 5 6; do sha1sum /dev/zero & done; wait'")?;
+    let must_get = |count: &str| {
+        eventually(4 * COMMAND, || {
+            sleep(Duration::from_secs(3));
+            let found = cluster.sh(N2, "touch /dev/tty2; pgrep -cx sha1sum; true")?;
+            Ok((found.trim() != count).then(|| format!("n2 has {found} jobs")))
+        })
+    };
+    must_get("2")?;
+    cluster.sh(N2, LOGIN)?;
+    must_get("0")?;
+    must_say(
+        cluster,
+        N2,
+        "systemctl stop console; ssictl events",
+        "keyboard of n2",
+    )?;
+    cluster.sh(N1, "pkill -x sha1sum").map(drop)
+}
+
+/// n2 runs the last release, and gets no jobs.
+pub fn beside_older(cluster: &Cluster) -> Result<()> {
+    balanced(cluster, || {
+        let jobs = spin(cluster, 4)?;
+        wait_spread(cluster, &jobs, [2, 0, 2])?;
+        end(jobs)
+    })
 }

@@ -84,6 +84,10 @@ pub fn tests() -> Vec<Test> {
                 crate::moves::scale::must_stay(cluster, kind, most, "older-module")
             })
         }),
+        Test::new("balance", |cluster| {
+            begin_with(cluster, &[N1, N3])?;
+            crate::cluster::balance::beside_older(cluster)
+        }),
         Test::new("new-home", |cluster| mixed(cluster, N1)),
         Test::new("new-host", |cluster| mixed(cluster, N2)),
         Test::new("check", |cluster| {

@@ -303,7 +303,11 @@ impl Names {
         }
         let within = |word: &[u8]| cwd.join(expanded(word, environment));
         let mut scripts = Vec::new();
-        let has_command = arguments.clone().any(|one| one == b"-c");
+        // What follows a shell's command are its data, unless that starts another shell.
+        let shells = words(line)
+            .filter(|word| INTERPRETERS[..4].contains(&command(word)))
+            .count();
+        let has_command = shells < 2 && arguments.clone().any(|one| one == b"-c");
         // Options and their values may stand between an interpreter and its script.
         let mut interpreter = None;
         for (before, word) in words(line).zip(words(line).skip(1)).take(MAX_PATHS) {
