@@ -557,6 +557,8 @@ static void split(void)
 		check(p + at, PAGE, 1 + at / PAGE);
 	getrusage(RUSAGE_SELF, &after);
 	must(after.ru_minflt + after.ru_majflt - before.ru_minflt - before.ru_majflt >= 32);
+	/* That waits for all pages. */
+	must(read(open("/proc/self/smaps", O_RDONLY), &before, 1) == 1);
 	for (int k = 0; k < 50 && rollup("AnonHugePages:") < huge; k++)
 		nap(100);
 	same(rollup("AnonHugePages:"), huge);
