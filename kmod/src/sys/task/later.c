@@ -320,7 +320,7 @@ int ssi_timers_pause(struct ssi_timer *v, int max)
 	return n;
 }
 
-/* Starts those timers again that ssi_timers_pause() has stopped. */
+/* Starts those timers again that ssi_timers_pause() has stopped (POSIX_TIMER_ARMED). The others start with their signal. */
 void ssi_timers_resume(const struct ssi_timer *v, int n)
 {
 	struct k_itimer *t;
@@ -329,7 +329,7 @@ void ssi_timers_resume(const struct ssi_timer *v, int n)
 	hlist_for_each_entry(t, &current->signal->posix_timers, list) {
 		if (i >= n || v[i].id != t->it_id)
 			return;
-		if (v[i++].is_armed && has_hrtimer(t) && t->it_sigev_notify != SIGEV_NONE)
+		if (v[i++].is_armed && t->it_status == 1 && has_hrtimer(t) && t->it_sigev_notify != SIGEV_NONE)
 			hrtimer_start_expires(&t->it.real.timer, HRTIMER_MODE_ABS);
 	}
 }
