@@ -57,8 +57,8 @@ CLOCK_OFF = 0.1
 LONG_S = 240
 """Booting and forming a cluster take less. After this time, Python prints where the program is."""
 
-DISK = "64M"
-"""Size of each node's disk for /var/lib/ssid, which must survive a power cut. The rest is new at each boot."""
+MKFS = ["mkfs.ext4", "-q", "-b", "4096", "-N", "16384", "-J", "size=8"]
+"""Makes each node's disk for /var/lib/ssid, which survives a power cut and is as large as its memory. The rest is new at each boot."""
 
 USER = 1000
 """The ordinary user of the nodes."""
@@ -351,7 +351,7 @@ class Cluster:
 
     def template(self):
         """The path of the saved memory of a booted VM, from which nodes start. It is made on first use."""
-        line = self.qemu(0)
+        line = [*self.qemu(0), *MKFS]
         key = hashlib.sha256(" ".join(line).replace(self.state, "").encode()).hexdigest()[:16]
         path = os.path.join(accel.CACHE, f"template-{key}")
         with open(os.path.join(accel.CACHE, "template.lock"), "w") as lock:
@@ -382,7 +382,7 @@ class Cluster:
     def power_on(self, node):
         """Starts a node's VM and waits until QEMU answers. The kernel in it has not booted yet."""
         disk, root = self.path(node, "disk"), f"{self.root_disks()}/n{node}"
-        makers = {disk: ["mkfs.ext4", "-q", disk, DISK]}
+        makers = {disk: [*MKFS, disk, f"{self.config['mem']}M"]}
         if self.config["stock"]:
             os.makedirs(self.root_disks(), exist_ok=True)
             makers[root] = ["qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", self.config["root"], root]

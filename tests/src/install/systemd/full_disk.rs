@@ -14,7 +14,10 @@ const FILLER: &str = "/var/lib/ssid/filler";
 
 /// The node says that it is not ready, and the others go on. With room and a restart, it has what they have agreed on.
 pub(super) fn full_disk(cluster: &Cluster) -> Result<()> {
-    let said = cluster.sh(N3, &format!("cat /dev/zero 2>&1 >{FILLER}; sync"))?;
+    let said = cluster.sh(
+        N3,
+        &format!("fallocate -l 1T {FILLER}; cat /dev/zero 2>&1 >>{FILLER}; sync"),
+    )?;
     ensure!(said.contains("No space left on device"), "{said}");
     eventually(SOON, || {
         // The last block of the log may have room, and the file system may find some more. If n3 leads, a change may fail.
