@@ -19,6 +19,7 @@ use crate::addresses::Addresses;
 use crate::balance::Balancer;
 use crate::base::audit::Audit;
 use crate::base::config::Config;
+use crate::checkpoint::{Images, Machine};
 use crate::drain::Drainer;
 use crate::drain::detached::DetachedProcesses;
 use crate::load::nodes::Loads;
@@ -60,6 +61,7 @@ pub struct Cluster {
     pub(crate) loads: Arc<Loads>,
     pub(crate) placement: Arc<Placement>,
     pub(crate) balancer: Arc<Balancer>,
+    pub(crate) images: Arc<Images>,
     pub(crate) addresses: Addresses,
     pub(crate) drainer: Arc<Drainer>,
     pub(crate) rebooter: Rebooter,
@@ -77,7 +79,22 @@ impl Cluster {
         let loads = Loads::new(&node, &accounts);
         let placement = Placement::new(&node, &accounts, &loads, parts.stubs);
         let ports_dir = config.socket.with_file_name("ports");
-        let drainer = Drainer::new(&node, &placement, parts.detached, config.units.clone());
+        let here = Machine {
+            own: node.own(),
+            module: node.module.clone(),
+            audit: Arc::clone(&node.audit),
+            outgoing: Arc::clone(&placement.outgoing),
+            incoming: Arc::clone(&placement.incoming),
+            node: Some(Arc::clone(&node)),
+        };
+        let images = Images::new(here, config);
+        let drainer = Drainer::new(
+            &node,
+            &placement,
+            &images,
+            parts.detached,
+            config.units.clone(),
+        );
         Arc::new(Self {
             locks: parts.sessions,
             ports: Arc::new(Ports::new(&node, config.ports, &ports_dir)),
@@ -85,6 +102,7 @@ impl Cluster {
             balancer: Balancer::new(&node, &placement, store),
             rebooter: Rebooter::new(&node, &drainer, config),
             drainer,
+            images,
             node,
             accounts,
             loads,

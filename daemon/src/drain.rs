@@ -22,6 +22,7 @@ pub mod local_files;
 mod losses;
 mod move_away;
 mod moves_of_drain;
+pub(crate) mod parking;
 mod services;
 mod supervision;
 mod terminals;
@@ -46,6 +47,7 @@ use self::local_files::Temporary;
 use self::moves_of_drain::{Deadline, Moves};
 use self::turns::Turns;
 use crate::base::user::User;
+use crate::checkpoint::Images;
 use crate::migration::logins;
 use crate::placement::reports::{
     Reports, ToCaller, answer_with, collecting, move_each, noting_who_stays, reporting, send_all,
@@ -54,7 +56,7 @@ use crate::placement::reports::{
 use crate::placement::{About, Placement};
 use crate::process::idle_login::is_idle;
 use crate::process::proc;
-use crate::process::programs::Program;
+use crate::process::programs::{Here, Program};
 use crate::process::service::Service;
 use crate::this_node::{ThisNode, blocking};
 use crate::transport::messages::{Answer, Drain, Drained, Progress, Request};
@@ -84,6 +86,8 @@ pub struct Plan {
     pub rolling: bool,
     /// Whether processes that can never move are ended, so that the rest of their programs can.
     pub end_unmovable: bool,
+    /// Whether the programs that stay are put on the disk.
+    pub park: bool,
 }
 
 /// Drains this node, and looks after the processes and services that do without it.
@@ -91,6 +95,7 @@ pub struct Plan {
 pub struct Drainer {
     node: Arc<ThisNode>,
     placement: Arc<Placement>,
+    images: Arc<Images>,
     turns: Turns,
     pub(crate) detached: DetachedProcesses,
     /// Directory with the units of systemd.
@@ -105,12 +110,14 @@ impl Drainer {
     pub(crate) fn new(
         node: &Arc<ThisNode>,
         placement: &Arc<Placement>,
+        images: &Arc<Images>,
         detached: DetachedProcesses,
         units: PathBuf,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: Arc::clone(node),
             placement: Arc::clone(placement),
+            images: Arc::clone(images),
             turns: Turns::default(),
             detached,
             units,
@@ -175,6 +182,7 @@ impl Drainer {
             strict: d.strict,
             rolling: d.rolling,
             end_unmovable: d.end_unmovable,
+            park: d.park,
             spare: d.spare,
             extend: d.extend,
             until_boot: d.until_boot,
@@ -201,6 +209,7 @@ impl Drainer {
             dry_run: plan.dry_run,
             strict: plan.strict,
             end_unmovable: plan.end_unmovable,
+            park: plan.park,
             rolling: plan.rolling,
             spare: plan.spare,
             extend: plan.extend,
@@ -225,7 +234,7 @@ impl Drainer {
                 dry_run: true,
                 ..plan.clone()
             };
-            let rehearse = |to| async move { self.drain_once(user, dry, None, &to).await };
+            let rehearse = |to| async move { self.drain_or_park(user, dry, None, &to).await };
             let (done, mut reports) = collecting(rehearse).await;
             let is_obstacle = |r: &Progress| r.program.as_ref().is_none_or(|p| p.to == 0);
             let is_safe = !reports.iter().any(is_obstacle);
@@ -243,7 +252,7 @@ impl Drainer {
                 return Ok(());
             }
         }
-        self.drain_once(user, plan, until, to).await
+        self.drain_or_park(user, plan, until, to).await
     }
 
     async fn drain_once(
@@ -379,22 +388,7 @@ impl Drainer {
     ) -> Result<(Vec<Program>, Vec<Drained>), Failure> {
         let (roles, named) = (self.node.roles().await?, named.to_vec());
         let (spare, rolling) = (plan.spare, plan.rolling);
-        let find = move || {
-            let here = roles.here(named);
-            let all = here.programs().into_iter();
-            let all = all.filter(|p| !(rolling && is_idle(p.pid)));
-            let is_spared = |p: &Program| spare != 0 && proc::family(p.pid).contains(&spare);
-            let (spared, others): (Vec<_>, Vec<_>) = all.partition(is_spared);
-            let why = "the command that drains the node runs in it";
-            let spared = spared.into_iter().map(|program| stays(program, why));
-            let staying = spared.chain(here.in_other_units().into_iter().map(stays_in_unit));
-            let callers = only_callers(spare);
-            (
-                others,
-                staying.filter(|p| !callers.contains(&p.pid)).collect(),
-            )
-        };
-        blocking(find).await
+        blocking(move || find_programs(&roles.here(named), spare, rolling)).await
     }
 
     /// Reports the programs that can move to no node at all, before any other moves. Returns the others: those that are
@@ -424,4 +418,20 @@ impl Drainer {
         }
         (movable, scattered)
     }
+}
+
+/// See [`Drainer::programs`]. Blocks.
+fn find_programs(here: &Here, spare: u32, without_idle: bool) -> (Vec<Program>, Vec<Drained>) {
+    let all = here.programs().into_iter();
+    let all = all.filter(|p| !(without_idle && is_idle(p.pid)));
+    let is_spared = |p: &Program| spare != 0 && proc::family(p.pid).contains(&spare);
+    let (spared, others): (Vec<_>, Vec<_>) = all.partition(is_spared);
+    let why = "the command that drains the node runs in it";
+    let spared = spared.into_iter().map(|program| stays(program, why));
+    let staying = spared.chain(here.in_other_units().into_iter().map(stays_in_unit));
+    let callers = only_callers(spare);
+    (
+        others,
+        staying.filter(|p| !callers.contains(&p.pid)).collect(),
+    )
 }

@@ -10,6 +10,7 @@ pub mod audit;
 pub mod command;
 pub mod config;
 pub mod http;
+pub mod image;
 pub mod join;
 pub mod local_state;
 pub mod log;

@@ -8,6 +8,7 @@ pub mod addresses;
 mod balance;
 pub mod base;
 mod check;
+mod checkpoint;
 pub mod cluster;
 pub mod drain;
 pub mod frontend;

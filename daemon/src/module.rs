@@ -19,7 +19,6 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::base::machine::how_to_load_module;
 pub use crate::module::events::Event;
-#[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use crate::module::events::event;
 use crate::module::events::{listen, refusal};
 pub use crate::module::lease::Lease;
@@ -137,6 +136,12 @@ impl Kmod {
     /// # Errors
     /// [`Error::NotLoaded`], [`Error::Version`], and errors of the module.
     pub async fn open(node: NodeId, lease: Lease) -> Result<(Self, mpsc::Receiver<Event>), Error> {
+        let (mut module, receiver) = Self::subscribe()?;
+        module.hello(node, lease).await?;
+        Ok((module, receiver))
+    }
+
+    pub(crate) fn subscribe() -> Result<(Self, mpsc::Receiver<Event>), Error> {
         let (family, group) = Family::resolve(uapi::FAMILY, uapi::EVENTS, uapi::VERSION, ANSWER_IN)
             .map_err(Error::NotLoaded)?;
         let events = Events::join(&family, group).map_err(Error::NotLoaded)?;
@@ -145,9 +150,7 @@ impl Kmod {
             .name("ssi-events".to_owned())
             .spawn(move || listen(events, &sender))
             .map_err(|e| Error::NotLoaded(netlink::Error::Socket(e)))?;
-        let mut module = Self::with(Arc::new(family));
-        module.hello(node, lease).await?;
-        Ok((module, receiver))
+        Ok((Self::with(Arc::new(family)), receiver))
     }
 
     /// Uses another channel, for tests.
@@ -537,6 +540,7 @@ mod lease;
 pub mod netlink;
 pub mod segments;
 pub mod starts;
+pub mod tape;
 mod terminals;
 #[cfg(test)]
 mod tests;

@@ -120,7 +120,11 @@ async fn serve(
 ) -> Result<(), Error> {
     let config = Arc::new(config);
     // Everything that can be wrong with this machine is checked before other nodes notice that it starts.
-    let store = Store::open(&config.state)?.beside(&[&config.audit, &config.socket]);
+    let store = Store::open(&config.state)?.beside(&[
+        &config.audit,
+        &config.socket,
+        &config.checkpoints.directory,
+    ]);
     limits::allow_all_numbers().map_err(|source| Error::System {
         what: "cannot set kernel.pid_max",
         source,
@@ -185,6 +189,9 @@ async fn serve(
     };
     let lifecycle = Lifecycle::new(Arc::clone(&config), store, environment);
     lifecycle.resume().await?;
+    if let Err(f) = lifecycle.images().await {
+        tracing::warn!("programs cannot be stored: {f}");
+    }
     audit.record(audit::Event::Started {
         version: env!("CARGO_PKG_VERSION"),
     });

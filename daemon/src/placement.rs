@@ -11,7 +11,7 @@ pub mod reports;
 pub mod room;
 pub mod rule;
 mod serve;
-mod terminals;
+pub(crate) mod terminals;
 mod ties;
 
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub struct Placement {
     node: Arc<ThisNode>,
     accounts: Arc<ClusterAccounts>,
     pub(crate) loads: Arc<Loads>,
-    pub(crate) outgoing: OutgoingMigrations,
+    pub(crate) outgoing: Arc<OutgoingMigrations>,
     pub(crate) incoming: Arc<IncomingMigrations>,
     /// Questions whether a process can move, by user.
     questions: Quota<u32>,
@@ -55,7 +55,10 @@ impl Placement {
             node: Arc::clone(node),
             accounts: Arc::clone(accounts),
             loads: Arc::clone(loads),
-            outgoing: OutgoingMigrations::new(node.module.clone(), Arc::clone(&file_hashes)),
+            outgoing: Arc::new(OutgoingMigrations::new(
+                node.module.clone(),
+                Arc::clone(&file_hashes),
+            )),
             incoming: IncomingMigrations::new(node.own(), node.module.clone(), file_hashes, stubs),
             questions: Quota::new(QUESTIONS_OF_USER, usize::MAX),
             chosen: Chosen::default(),

@@ -8,6 +8,7 @@ mod address;
 mod admin;
 mod balance;
 mod check;
+mod checkpoint;
 mod drain;
 mod events;
 mod load;

@@ -6,6 +6,8 @@
 //! can report both versions, and can ask for them before this machine is a node. Before the first valid Hello, every
 //! other command fails with `ENXIO`.
 
+mod stored;
+
 use crate::adopt::Expected;
 use crate::base::events::{Attributes, SMALL_BYTES};
 use crate::base::params::spoken;
@@ -45,6 +47,8 @@ struct Control {
 enum Node {
     /// No Hello has arrived yet.
     Nameless,
+    /// This machine is in no cluster.
+    Alone { _range: Range },
     /// This machine is node `me`.
     Named { me: NodeId, _range: Range },
     /// The module is being unloaded.
@@ -91,6 +95,7 @@ impl Drop for Service {
             .as_ref()
             .map(|c| core::mem::replace(&mut *c.node.lock(), Node::Closed));
         link::stop();
+        process::protected::forget_all();
         drop(node);
     }
 }
@@ -113,11 +118,16 @@ fn handle(req: &Request<'_>) -> Result {
     if cmd == Cmd::Hello {
         return hello(&control, req, &a);
     }
+    if cmd == Cmd::Reserve {
+        crate::sys::probe::reserved::set(a.bytes(Attr::Reserved)?);
+        return req.answer(&[]);
+    }
     if link::me().is_none() {
         return Err(ENXIO);
     }
     match cmd {
         Cmd::Link => {
+            process::homes::note_peer(a.node(Attr::Peer)?);
             let class = Class::from_u32(a.u32(Attr::Class)?).ok_or(EINVAL)?;
             let fd = i32::try_from(a.u32(Attr::Fd)?).map_err(|_| EBADF)?;
             let version = spoken().find(a.u32(Attr::Wire)?).ok_or(EPROTONOSUPPORT)?;
@@ -148,6 +158,7 @@ fn handle(req: &Request<'_>) -> Result {
                 only_unstarted: a.get(Attr::Unstarted).is_some(),
                 pauses: a.get(Attr::Pause).is_some(),
                 has_segments: a.get(Attr::CommonShm).is_some(),
+                stored: stored::afterwards(&a).zip(a.u32(Attr::Fd).ok()),
             };
             verdict(
                 req,
@@ -164,6 +175,8 @@ fn handle(req: &Request<'_>) -> Result {
         Cmd::Proceed => migration::proceed(&a).and_then(|()| req.answer(&[])),
         Cmd::Hold => migration::starts::turn_on(&a).and_then(|()| req.answer(&[])),
         Cmd::Release => migration::starts::release(&a).and_then(|()| req.answer(&[])),
+        Cmd::Play => stored::play(req, &a),
+        Cmd::Protect => stored::protect(req, &a),
         Cmd::Why => why(req, &a),
         Cmd::Ps => {
             let after = if a.get(Attr::Pid).is_some() {
@@ -201,6 +214,9 @@ fn handle(req: &Request<'_>) -> Result {
         Cmd::Lease => {
             if let (Ok(alive), Ok(since)) = (a.u32(Attr::Alive), a.u64(Attr::AliveSince)) {
                 segments::set_alive(Nodes::from_bits(alive), since);
+                if since == 0 {
+                    process::protected::freeze_all();
+                }
             }
             link::lease::renew(Lease::renewed, lease(&a)?)?;
             req.answer(&[])
@@ -252,6 +268,7 @@ fn handle(req: &Request<'_>) -> Result {
             w.u32(Attr::LeavingSegments, leaving)
         }),
         Cmd::Hello
+        | Cmd::Reserve
         | Cmd::Held
         | Cmd::Collapse
         | Cmd::LinkDown
@@ -318,6 +335,17 @@ fn hello(control: &Control, req: &Request<'_>, a: &Attrs<'_>) -> Result {
     if version != uapi::VERSION.into() {
         return answer(req, versions);
     }
+    if a.get(Attr::Alone).is_some() {
+        let mut known = control.node.lock();
+        if matches!(*known, Node::Nameless) {
+            *known = Node::Alone {
+                _range: Range::take(NodeId::ALONE)?,
+            };
+            link::start_alone();
+        }
+        let me = link::me().ok_or(ESHUTDOWN)?;
+        return answer(req, |w| w.u32(Attr::Node, me.get().into()));
+    }
     let asked = lease(a)?;
     {
         let mut known = control.node.lock();
@@ -325,7 +353,8 @@ fn hello(control: &Control, req: &Request<'_>, a: &Attrs<'_>) -> Result {
             Node::Named { me, .. } if *me == node => {}
             Node::Named { .. } => return Err(EBUSY),
             Node::Closed => return Err(ESHUTDOWN),
-            Node::Nameless => {
+            Node::Nameless | Node::Alone { .. } => {
+                *known = Node::Nameless;
                 let range = Range::claim(node)?;
                 link::start(node, control.incarnation, dispatch::RECEIVERS)?;
                 *known = Node::Named {
@@ -369,6 +398,7 @@ fn why(req: &Request<'_>, a: &Attrs<'_>) -> Result {
     let target = link::Target {
         for_good: a.get(Attr::ForGood).is_some(),
         takes_files: a.get(Attr::TakesFiles).is_some(),
+        stored: stored::afterwards(a),
         ..link::Target::new(to)
     };
     let judged = capture::why(

@@ -26,6 +26,7 @@ pub const RECEIVERS: Receivers = Receivers {
     memory: memory_frame,
     peer_dead,
     peer_settled: process::lost::settled,
+    fenced: process::protected::freeze_all,
 };
 
 /// Handles a frame of the memory or the bulk class. The receiving thread calls this, so anything that takes long is

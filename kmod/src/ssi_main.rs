@@ -124,6 +124,11 @@ impl kernel::Module for Ssi {
         migration::outgoing::leaving::init();
         migration::incoming::arriving::init();
         migration::starts::held::init();
+        memory::source::forked::init();
+        memory::source::forking::init();
+        link::tape::playing::init();
+        process::protected::protected::init();
+        process::protected::frozen::init();
         view::known::init();
         link::rpc::calls::init();
         syscalls::serve::watched::init();

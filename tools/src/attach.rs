@@ -83,7 +83,8 @@ pub(crate) fn attach(socket: &Path, a: &Attach) -> Result<(), Fail> {
     };
     terminal::enable_raw_mode().map_err(other)?;
     out::note(&format!(
-        "[attached to {pid} on n{node}; Ctrl-] leaves it running]\r"
+        "[attached to {pid} on {}; Ctrl-] leaves it running]\r",
+        place(node.into())
     ));
     let end = Viewer {
         socket,
@@ -100,11 +101,21 @@ fn list(socket: &Path) -> Result<TerminalsReply, Fail> {
     ask::once(socket, "Terminals", &json!({}))
 }
 
+fn place(node: u64) -> String {
+    let is_alone = node == u64::from(ssi::proto::id::NodeId::ALONE.get());
+    if is_alone {
+        "its server".to_owned()
+    } else {
+        format!("n{node}")
+    }
+}
+
 fn describe(t: &KeptTerminal) -> String {
     let programs = printable(&t.programs.join(", "));
     format!(
-        "An earlier login of yours runs on n{} ({programs}). Continue with: ssictl attach {}",
-        t.node, t.pid
+        "An earlier login of yours runs on {} ({programs}). Continue with: ssictl attach {}",
+        place(t.node.into()),
+        t.pid
     )
 }
 

@@ -13,6 +13,7 @@ use crate::attach::Attach;
 use crate::audit::AuditCommand;
 use crate::balance::{BalanceCommand, Pin};
 use crate::check::Check;
+use crate::checkpoint::{Checkpoint, Protect, Restart, Resume, Suspend};
 use crate::cluster::ClusterCommand;
 use crate::drain::Drain;
 use crate::events::Events;
@@ -72,6 +73,21 @@ pub(crate) enum Command {
     Top(Top),
     /// Run a command on another node. Its input, output, terminal and exit status stay here
     Run(Run),
+    /// Store a process and its descendants on the disk, and end them
+    Suspend(Suspend),
+    /// Continue a suspended or parked program
+    Resume(Resume),
+    /// Store a process and its descendants while they go on
+    Checkpoint(Checkpoint),
+    /// Start a program from a checkpoint. It repeats all that it has done since
+    Restart(Restart),
+    /// Keep a checkpoint on another node, from which the program goes on when its own dies
+    Protect(Protect),
+    /// End the protection of a program, and delete its checkpoint
+    Unprotect {
+        /// Process ID
+        pid: u32,
+    },
     /// Let jobs move to free CPUs and memory by themselves
     #[command(subcommand)]
     Balance(BalanceCommand),
@@ -150,6 +166,13 @@ impl Command {
             Command::Deps(a) => a.output,
             Command::Ps(a) | Command::Nproc(a) | Command::Version(a) => a.output,
             Command::Balance(command) => command.output(),
+            Command::Suspend(Suspend { show, .. }) | Command::Protect(Protect { show, .. }) => {
+                show.output
+            }
+            Command::Resume(Resume { start, .. }) | Command::Restart(Restart { start, .. }) => {
+                start.show.output
+            }
+            Command::Checkpoint(a) => a.output(),
             Command::Drain(a) => a.output,
             Command::Check(a) => a.output(),
             Command::Top(a) => a.output,
@@ -168,6 +191,7 @@ impl Command {
             Command::Audit(AuditCommand::Verify(a)) => a.output,
             Command::Run(_)
             | Command::Pin(_)
+            | Command::Unprotect { .. }
             | Command::Unpin(_)
             | Command::Attach(_)
             | Command::Shell(_)

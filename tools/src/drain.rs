@@ -33,7 +33,7 @@ const BYTES_IN_A_MS: u64 = 100_000;
 #[derive(Args, Debug)]
 pub(crate) struct Drain {
     /// Node: `2`, `n2` or its name
-    #[arg(required_unless_present = "this", conflicts_with = "this")]
+    #[arg(required_unless_present_any = ["this", "park"], conflicts_with = "this")]
     pub(crate) node: Option<String>,
     /// Drain this node
     #[arg(long = "self")]
@@ -47,6 +47,9 @@ pub(crate) struct Drain {
     /// End processes that can never move, such as a job on a GPU, so that the rest of their tmux or login can
     #[arg(long, conflicts_with_all = ["strict", "detach_only"])]
     pub(crate) end_unmovable: bool,
+    /// Put the programs that no other node takes on the disk, and resume them after the next boot
+    #[arg(long)]
+    pub(crate) park: bool,
     /// Begin no other move after this many seconds
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) deadline: Option<u32>,
@@ -70,13 +73,14 @@ pub(crate) struct Drain {
 /// Moves the programs of users away from a node.
 pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
     if a.detach_only {
-        return detach(socket, a.output);
+        return detach(socket, a.park, a.output);
     }
     let parameters = DrainParameters {
         node: a.node.clone(),
         dry_run: a.dry_run.then_some(true),
         strict: a.strict.then_some(true),
         end_unmovable: a.end_unmovable.then_some(true),
+        park: a.park.then_some(true),
         seconds: a.deadline,
         extend: a.extend.then_some(true),
         progress: Some(true),
@@ -86,10 +90,15 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
     };
     let name = match &a.node {
         Some(name) => Some(name.clone()),
+        None if a.park => ask::once(socket, "Nodes", &json!({}))
+            .ok()
+            .and_then(own_name),
         None => own_name(ask::once(socket, "Nodes", &json!({}))?),
     };
-    let node = name.as_deref().unwrap_or("this node");
-    if !a.dry_run {
+    let node = name
+        .as_deref()
+        .unwrap_or(if a.park { "this machine" } else { "this node" });
+    if !a.dry_run && (name.is_some() || !a.park) {
         explain_interruption(name.as_deref()).map_err(|e| Fail::other(&e))?;
     }
     let (mut moved, mut stay, mut bytes) = (0, 0, 0u64);
@@ -118,6 +127,11 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
     })?;
     let (verdict, harm) = (harm.verdict, harm.named().unwrap_or_default());
     let last = match verdict {
+        _ if a.dry_run && a.park => format!(
+            "{moved} would be saved, {stay} would stay\nwith {} MiB of memory, that takes about {} s at 100 MB/s",
+            bytes.div_ceil(1 << 20),
+            (moved * MS_FOR_A_PROGRAM + bytes / BYTES_IN_A_MS).div_ceil(1000)
+        ),
         _ if a.dry_run && moved == 0 => format!("0 would move, {stay} would stay"),
         _ if a.dry_run => format!(
             "{moved} would move, {stay} would stay\n{}",
@@ -180,18 +194,19 @@ fn fate(program: &DrainedProgram) -> &'static str {
 }
 
 /// Has the programs of this node that run on others do without it.
-fn detach(socket: &Path, output: Output) -> Result<(), Fail> {
+fn detach(socket: &Path, park: bool, output: Output) -> Result<(), Fail> {
     let mut stay = 0;
     each_program(
         socket,
         "Detach",
         &DetachParameters {
+            park: park.then_some(true),
             progress: Some(true),
         },
         output,
         &mut Harm::default(),
         |program| {
-            stay += 1;
+            stay += u32::from(program.to.is_none());
             out::line_of_many(&match output {
                 Output::Json => serde_json::to_string(&program).unwrap_or_default(),
                 Output::Text => describe(&program, false),
@@ -300,6 +315,9 @@ fn describe(p: &DrainedProgram, dry_run: bool) -> String {
     let comm = p.comm.escape_debug();
     let who = format!("{} {comm} (user {})", p.pid, p.uid);
     match (p.to, &p.why) {
+        _ if p.parked == Some(true) => {
+            format!("{who} {} parked", if dry_run { "would be" } else { "is" })
+        }
         (Some(to), _) if dry_run => {
             format!("{who} would move to n{to}{}", noted(p.note.as_deref()))
         }
@@ -353,6 +371,7 @@ mod tests {
             why: None,
             memory_bytes: None,
             ended: None,
+            parked: None,
             note: None,
         };
         assert_eq!(

@@ -9,6 +9,7 @@ mod attach;
 mod audit;
 mod balance;
 mod check;
+mod checkpoint;
 mod cli;
 mod cluster;
 mod drain;
@@ -84,6 +85,12 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         Command::Migrate(a) => migrate::migrate(socket, &a),
         Command::Why(a) => migrate::why(socket, &a),
         Command::Balance(command) => balance::balance(socket, command),
+        Command::Suspend(a) => checkpoint::suspend(socket, &a),
+        Command::Resume(a) => return checkpoint::resume(socket, &a),
+        Command::Checkpoint(a) => checkpoint::checkpoint(socket, &a),
+        Command::Restart(a) => return checkpoint::restart(socket, &a),
+        Command::Protect(a) => checkpoint::protect(socket, &a),
+        Command::Unprotect { pid } => checkpoint::unprotect(socket, pid, false),
         Command::Pin(a) => balance::pin(socket, &a, true),
         Command::Unpin(a) => balance::pin(socket, &a, false),
         Command::Nproc(a) => balance::nproc(socket, a.output),

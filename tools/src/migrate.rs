@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::json;
+use unum_api::checkpoint::ProtectParameters;
 use unum_api::choice::Policy;
 use unum_api::varlink::Error;
 use unum_api::{
@@ -19,7 +20,7 @@ use unum_api::{
 use crate::fail::Fail;
 use crate::out::Output;
 use crate::progress::{self, Progress};
-use crate::{ask, balance, out, ties};
+use crate::{ask, balance, checkpoint, out, ties};
 
 /// `ssictl migrate`.
 #[derive(Args, Debug)]
@@ -34,6 +35,9 @@ pub(crate) struct Migrate {
     /// Wait until all memory of the process is on the target node
     #[arg(long)]
     pub(crate) wait: bool,
+    /// Make a checkpoint first, from which it goes on if a node dies before all memory has arrived
+    #[arg(long, conflicts_with_all = ["leave_children", "timeout"])]
+    pub(crate) safe: bool,
     /// Leave the children of the process on its home node. While it is away, it appears to have no children
     #[arg(long)]
     pub(crate) leave_children: bool,
@@ -102,14 +106,30 @@ pub(crate) fn migrate(socket: &Path, a: &Migrate) -> Result<(), Fail> {
         }
         to = found.node.to_string();
     }
+    if a.safe {
+        checkpoint::call(
+            socket,
+            "Protect",
+            &ProtectParameters {
+                pid: a.pid,
+                to: Some(to.clone()),
+                copy_files: Some(true),
+                ..ProtectParameters::default()
+            },
+        )?;
+    }
     let parameters = MigrateParameters {
         pid: a.pid,
         to,
         progress: Some(true),
-        wait: a.wait.then_some(true),
+        wait: (a.wait || a.safe).then_some(true),
         leave_children: a.leave_children.then_some(true),
     };
-    let reply = follow(socket, parameters, a)?;
+    let reply = follow(socket, parameters, a);
+    if a.safe && checkpoint::unprotect(socket, a.pid, true).is_err() {
+        out::note("note: if a node has died, it goes on from its checkpoint");
+    }
+    let reply = reply?;
     let migration = reply
         .migration
         .ok_or_else(|| Fail::call(socket, Error::Closed))?;

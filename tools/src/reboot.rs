@@ -41,6 +41,9 @@ pub(crate) struct Reboot {
     /// Move this service of the machine too, from each node on which it runs. May be repeated
     #[arg(long = "service", value_name = "UNIT")]
     services: Vec<String>,
+    /// Put the programs that no other node takes on the disk, and resume them after the boot
+    #[arg(long)]
+    park: bool,
     /// Reboot only in these hours of local time, whenever a node needs it: 'Sun 03:00-05:00', or `quietest` by the forecast. `off` ends that
     #[arg(long)]
     window: Option<String>,
@@ -101,6 +104,7 @@ fn request(socket: &Path, a: &Reboot) -> Result<RebootReport, Fail> {
         accept: a.accept.clone(),
         timeout_s: a.timeout.map(|time| time.as_secs()),
         services: Some(a.services.clone()),
+        park: a.park.then_some(true),
         window: a.window.clone(),
     };
     // A dry run takes as long as those of all drains together.

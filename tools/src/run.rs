@@ -19,16 +19,19 @@ use std::os::unix::process::CommandExt;
 use clap::Args;
 use serde_json::{Value, json};
 use unum_api::address::TakeAddressParameters;
+use unum_api::checkpoint::ProtectParameters;
 use unum_api::session::SESSION;
 use unum_api::{ChooseParameters, MigrateParameters, NodesReply};
 
 use crate::ask;
+use crate::checkpoint::Protection;
 use crate::fail::Fail;
 use crate::migrate::{BEST, Choice, best};
 use crate::shell;
 
 /// `ssictl run`.
 #[derive(Args, Debug)]
+#[command(group = clap::ArgGroup::new("how").args(["every", "copy_files"]).multiple(true).requires("protect"))]
 pub(crate) struct Run {
     /// Node: `2`, `n2` or its name, or `best` for the most suitable one
     #[arg(long, value_name = "NODE", default_value = BEST)]
@@ -36,6 +39,11 @@ pub(crate) struct Run {
     /// Give the program this IPv4 address, which moves with it and its connections. The administrator names the addresses
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) address: Option<Ipv4Addr>,
+    /// Protect the program, as `ssictl protect` does. It starts on this node, unless `--on` names another
+    #[arg(long)]
+    pub(crate) protect: bool,
+    #[command(flatten)]
+    pub(crate) protection: Protection,
     /// This process has got its address already
     #[arg(long, hide = true, conflicts_with = "address")]
     pub(crate) has_address: bool,
@@ -54,7 +62,22 @@ pub(crate) fn run(socket: &Path, a: &Run) -> Result<ExitCode, Fail> {
     if shell::has_other_tmp() {
         return Err(shell::again_in_session());
     }
-    match (a.address, target(socket, a)?) {
+    let node = if a.protect && a.on == BEST {
+        None
+    } else {
+        target(socket, a)?
+    };
+    if a.protect {
+        ask::order(
+            socket,
+            "Protect",
+            &ProtectParameters {
+                later: Some(true),
+                ..a.protection.of(std::process::id())
+            },
+        )?;
+    }
+    match (a.address, node) {
         (Some(address), node) => return Err(with_address(socket, address, node, &a.run)),
         (None, Some(node)) if a.has_address => move_alone(socket, node)?,
         (None, Some(node)) => move_to(socket, &node)?,

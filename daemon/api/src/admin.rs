@@ -166,6 +166,9 @@ pub struct DrainParameters {
     /// Whether processes that can never move are ended, so that the rest of their programs can. A strict drain ends none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_unmovable: Option<bool>,
+    /// Put the programs that stay on the disk, and resume them after the next boot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub park: Option<bool>,
     /// Whether `seconds` leaves out the time in which memory is transferred.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extend: Option<bool>,
@@ -178,6 +181,9 @@ pub struct DrainParameters {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct DetachParameters {
+    /// Park the programs of a machine that has no other node, unless its configuration says otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub park: Option<bool>,
     /// Whether there are also answers that have only a transfer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<bool>,
@@ -262,6 +268,9 @@ pub struct DrainedProgram {
     /// True if it has ended after its move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<bool>,
+    /// Whether it is on the disk of the node, which `to` names then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parked: Option<bool>,
     /// What would be different after the move without being lost, and where its ports are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,

@@ -11,6 +11,7 @@ pub mod audit;
 pub mod balance;
 pub mod boot_clock;
 pub mod check;
+pub mod checkpoint;
 pub mod choice;
 pub mod failure;
 pub mod hash;

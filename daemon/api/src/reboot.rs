@@ -23,6 +23,9 @@ pub struct RebootParameters {
     pub timeout_s: Option<u64>,
     /// Services of the machines that move too, from each node on which they run.
     pub services: Option<Vec<String>>,
+    /// Park the programs that no other node takes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub park: Option<bool>,
     /// Reboot nothing now, but in these hours whenever a node needs it.
     pub window: Option<String>,
 }

@@ -91,12 +91,36 @@ struct File {
     audit: PathBuf,
     metrics: String,
     guests: Guests,
+    checkpoints: Checkpoints,
     addresses: Vec<String>,
     ports: Ports,
     common_tmp: Option<PathBuf>,
     common_shm: bool,
     drain_when_failing: bool,
     plain_links: bool,
+}
+
+/// The table `checkpoints`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(serde::Serialize))]
+#[serde(deny_unknown_fields, default)]
+pub struct Checkpoints {
+    /// The store. In the file, a relative path begins at the state directory.
+    pub directory: PathBuf,
+    /// What the images of one user may take; half of the disk if this is missing.
+    pub quota_mib: Option<u64>,
+    /// Whether a machine without other nodes parks its programs at each shutdown.
+    pub park_at_shutdown: bool,
+}
+
+impl Default for Checkpoints {
+    fn default() -> Self {
+        Self {
+            directory: "images".into(),
+            quota_mib: None,
+            park_at_shutdown: true,
+        }
+    }
 }
 
 impl Default for File {
@@ -116,6 +140,7 @@ impl Default for File {
             ports: Ports::default(),
             common_tmp: None,
             common_shm: false,
+            checkpoints: Checkpoints::default(),
             drain_when_failing: false,
             plain_links: false,
         }
@@ -226,6 +251,8 @@ pub struct Config {
     pub common_shm: bool,
     /// Whether this node drains itself when its hardware shows signs of failure.
     pub drain_when_failing: bool,
+    /// Where programs are stored.
+    pub checkpoints: Checkpoints,
     /// Whether the links between the modules go without TLS. Only possible in builds for measurements.
     pub plain_links: bool,
     /// Directory for the records of the cluster's accounts. The file does not set it.
@@ -296,6 +323,10 @@ impl Config {
             );
         }
         Ok(Self {
+            checkpoints: Checkpoints {
+                directory: file.state.join(&file.checkpoints.directory),
+                ..file.checkpoints
+            },
             state: file.state,
             port: file.port,
             peer_dead_after: within(
@@ -354,6 +385,10 @@ impl Config {
             ("socket", self.socket != new.socket),
             ("audit", self.audit != new.audit),
             ("metrics", self.metrics != new.metrics),
+            (
+                "checkpoints",
+                self.checkpoints != new.checkpoints && self.state == new.state,
+            ),
             ("ports", self.ports != new.ports),
             (
                 "drain_when_failing",
@@ -490,6 +525,9 @@ mod tests {
             "finish_upgrade_after_s = 1",
             "finish_upgrade_after_s = 2592000",
             "addresses = [\"10.0.0.100-10.0.0.199\", \"10.0.0.7\"]",
+            "checkpoints.directory = \"/srv/images\"",
+            "checkpoints.quota_mib = 0",
+            "checkpoints.park_at_shutdown = false",
             "ports.nodes = 65535",
             "ports.programs = 1",
             "guests.host = false",

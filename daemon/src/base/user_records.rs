@@ -348,8 +348,13 @@ fn replace(dir: &Path, name: &str, entry: &Entry, shadow: Option<u32>) -> io::Re
 
 /// Waits until this machine has mounted the file systems of others, on which homes may be, or has given that up.
 pub fn wait_for_mounts() {
-    let script = "while systemctl list-jobs | grep -q 'remote-fs.target.*start'; do sleep 1; done; echo done";
-    drop(command::output([MOUNT_S, "sh", "-c", script]));
+    wait_for_start("remote-fs.target");
+}
+
+/// The same for any unit that systemd is about to start.
+pub fn wait_for_start(unit: &str) {
+    let script = "while systemctl list-jobs | grep -q \"$0.*start\"; do sleep 1; done; echo done";
+    drop(command::output([MOUNT_S, "sh", "-c", script, unit]));
 }
 
 /// Makes the home directory of a user with the files of `/etc/skel`, unless it is there. Returns its owner, or nothing if

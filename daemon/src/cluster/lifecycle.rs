@@ -3,6 +3,7 @@
 //! Founds, joins and leaves a cluster while the daemon runs, and keeps track of whether this machine is a node.
 
 mod accounts;
+mod alone;
 mod start;
 
 use std::collections::BTreeSet;
@@ -92,6 +93,7 @@ pub struct Lifecycle {
     environment: Environment,
     policy: RwLock<Policy>,
     running: RwLock<Option<RunningNode>>,
+    alone: tokio::sync::Mutex<Option<alone::Alone>>,
     /// Why the state of a node that this machine has cannot be used.
     unusable: RwLock<Option<String>>,
     /// Where such a state was moved to, until a user is told.
@@ -139,6 +141,7 @@ impl Lifecycle {
             store,
             environment,
             running: RwLock::new(None),
+            alone: tokio::sync::Mutex::default(),
             unusable: RwLock::new(None),
             set_aside: Mutex::new(None),
             changing: tokio::sync::Mutex::new(()),
@@ -239,6 +242,10 @@ impl Lifecycle {
         credentials: Credentials,
     ) -> Result<Arc<Cluster>, Error> {
         let e = &self.environment;
+        *self.alone.lock().await = None;
+        if self.config.owns_machine {
+            crate::checkpoint::reserve_at_start(&self.config, local_node.node).await;
+        }
         let detached = DetachedProcesses::open(self.store.clone(), Arc::clone(&e.stubs)).await;
         let (module, events) = (e.open_module)(local_node.node).await?;
         e.audit.set_node(local_node.node.get());
@@ -430,6 +437,7 @@ impl Lifecycle {
         let _alone = self.changing.lock().await;
         let cluster = self.cluster()?;
         let membership = cluster.node.membership()?;
+        cluster.images.must_protect_none(force).await?;
         match membership.retire(cluster.node.own(), Why::Left).await {
             Err(f) if !force => return Err(f),
             Err(f) => {
@@ -443,6 +451,7 @@ impl Lifecycle {
             Ok(()) => self.dissolve().await,
         }
         cluster.drainer.drop_holds().await;
+        cluster.images.disarm().await;
         // The other nodes vouch for nobody here any more.
         if let Err(e) = ssh::clear(&self.config.ssh) {
             tracing::warn!("the settings of ssh still name nodes of the cluster: {e}");

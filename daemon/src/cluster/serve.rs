@@ -51,6 +51,20 @@ impl Cluster {
         Err(Refusal::Quarantined.into())
     }
 
+    async fn serve_image(
+        &self,
+        from: NodeId,
+        mut ask: messages::checkpoint::ImageRequest,
+    ) -> Result<Answer, Failure> {
+        self.drainer
+            .keep_for(from, std::mem::take(&mut ask.strays))
+            .await?;
+        let user = self.accounts.user_from(from, &ask.about)?;
+        Ok(Answer::Image(Box::new(
+            self.images.serve(from, user, ask, None).await?,
+        )))
+    }
+
     async fn serve(self: Arc<Self>, from: NodeId, request: Request, replies: Replies) {
         if let Err(f) = self.refuse_quarantined(from, &request) {
             replies.finish(Answer::Failed(Failed::from(&f))).await;
@@ -89,6 +103,7 @@ impl Cluster {
                     .map(Answer::Balance),
                 Err(f) => Err(f),
             },
+            Request::Image(ask) => self.serve_image(from, *ask).await,
             Request::Host(h) => placement.host_for(from, h).await,
             Request::Raft(_)
             | Request::Admit(_)

@@ -389,6 +389,51 @@ impl Drainer {
         (known.len(), needs_more)
     }
 
+    /// Starts keepers for processes of this node that `host` has restarted from an image.
+    pub(crate) async fn keep_for(
+        &self,
+        host: NodeId,
+        strays: Vec<messages::checkpoint::Stray>,
+    ) -> Result<(), Failure> {
+        for messages::checkpoint::Stray { pid, comm, threads } in strays {
+            if !self.node.own().allocates(pid) {
+                continue;
+            }
+            let record = self
+                .node
+                .module
+                .process(pid)
+                .await
+                .map_err(|e| failure(pid, e))?;
+            if record.is_none_or(|r| r.at_home.get() != HOME_KEEPER) {
+                // A frozen copy may still have the PID.
+                self.detached
+                    .stubs()
+                    .keep(pid, &threads)
+                    .await
+                    .map_err(|e| Failure::Unavailable(in_full(&e)))?;
+            } else if record.is_some_and(|r| r.node.get() == host.get()) {
+                continue;
+            }
+            let process = Detached {
+                pid,
+                host,
+                comm,
+                untied_of: None,
+            };
+            self.tell_of_keeper(&process, host).await;
+            self.detached
+                .change(|known| drop(known.insert(pid, process)))
+                .await?;
+            let known = self.detached.known.lock().await;
+            self.detached
+                .keepers
+                .store(&known, [(pid, threads)].into())
+                .await;
+        }
+        Ok(())
+    }
+
     async fn tell_of_keeper(&self, process: &Detached, host: NodeId) {
         if is_left_keeper(process.pid)
             && let Err(e) = self.detached.keepers.start(process.pid).await

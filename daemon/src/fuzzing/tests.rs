@@ -17,11 +17,12 @@ mod seeds;
 type Target = (&'static str, fn(&[u8]));
 
 /// Name and function of each target.
-const TARGETS: [Target; 15] = [
+const TARGETS: [Target; 16] = [
     ("audit", audit::run),
     ("command", command::run),
     ("config", config::run),
     ("http", http::run),
+    ("image", image::run),
     ("join", join::run),
     ("log", log::run),
     ("message", message::run),
@@ -134,7 +135,7 @@ macro_rules! replayed {
 mod corpus_of {
     use super::replay;
 
-    replayed! { audit command config http join log message netlink pki raft reboot local_state tls varlink wire }
+    replayed! { audit command config http image join log message netlink pki raft reboot local_state tls varlink wire }
 
     #[test]
     fn all_targets_are_replayed_and_fuzzed() {

@@ -54,19 +54,33 @@ impl Membership {
             return;
         };
         let state = self.state();
-        let longest = state.nodes.values().map(|n| n.facts.dead_after_ms).max();
-        // A member can claim any time, but no honest one has a longer one.
-        let longest = Duration::from_millis(longest.unwrap_or_default());
-        let longest = longest.min(Duration::from_secs(MAX_DEAD_AFTER_S));
-        let slowest = self
-            .times
-            .raft
-            .fence_after(longest)
-            .max(self.times.fence_after);
+        let slowest = self.slowest_fence();
         let since = |node| state.nodes.get(node)?.liveness_epoch.current();
         let alive = state.nodes.keys().filter(|node| since(node).is_some());
         let lease = Lease::new(asked, self.times.fence_after, slowest);
         control.renew_lease(lease.with_alive(alive.copied().collect(), since(&self.own)));
+    }
+
+    fn slowest_fence(&self) -> Duration {
+        let longest = self
+            .state()
+            .nodes
+            .values()
+            .map(|n| n.facts.dead_after_ms)
+            .max();
+        // A member can claim any time, but no honest one has a longer one.
+        let longest = Duration::from_millis(longest.unwrap_or_default());
+        let longest = longest.min(Duration::from_secs(MAX_DEAD_AFTER_S));
+        self.times
+            .raft
+            .fence_after(longest)
+            .max(self.times.fence_after)
+    }
+
+    /// How long after the declaration of its death a node has fenced itself.
+    pub(crate) fn surely_fenced_after(&self) -> Duration {
+        let ms = u64::try_from(self.slowest_fence().as_millis()).unwrap_or(u64::MAX);
+        Duration::from_millis(unum_raft::self_fencing::surely_ended_after_ms(ms))
     }
 
     /// Brings this node back whenever the cluster has declared it dead.

@@ -20,3 +20,23 @@ mod tests;
 mod usage;
 mod users;
 mod versions;
+
+use std::path::PathBuf;
+
+pub(crate) use self::users::as_user;
+
+/// The temporary files of a user, each with whether it is a directory, and those that cannot be taken along. Blocks.
+pub(crate) fn list(uid: u32) -> (Vec<(PathBuf, bool)>, Vec<String>) {
+    let scan = scan::Scan::of(&users::places_of(uid), &|_| false, None);
+    let files = scan
+        .files
+        .into_iter()
+        .map(|(path, file)| (path, file.1.is_dir()));
+    (
+        files.collect(),
+        scan.stays
+            .iter()
+            .map(|(path, why)| format!("{} ({why})", path.display()))
+            .collect(),
+    )
+}

@@ -8,6 +8,7 @@ mod memory;
 mod pause;
 mod rehearsal;
 mod report;
+mod stored;
 mod under_way;
 
 use std::collections::VecDeque;
@@ -256,7 +257,7 @@ impl OutgoingMigrations {
         self.wait_whole(order, progress).await;
         let _claim = units::leave(order.processes().await, order.limited.is_none()).await?;
         let mut turn = self.under_way.turn(order.limited).await;
-        let (ids, files, mut around) = self.survey(order, target).await?;
+        let (ids, files, mut around) = self.survey(order, target.shares_forked_pages()).await?;
         let needs = &around.survey.needs;
         let bytes = needs.private_bytes.saturating_add(needs.shared_bytes);
         let _size = self.sizes.expect(order.pid, bytes);
@@ -381,13 +382,12 @@ impl OutgoingMigrations {
     async fn survey(
         &self,
         order: Order,
-        target: &Peer,
+        shares_again: bool,
     ) -> Result<(Vec<FileId>, Vec<messages::File>, Surroundings), Failure> {
         let pids = order.processes().await;
         let filters = cgroup_filters::needed_by(pids.clone()).await?;
         let files = mapped_files(&self.file_hashes, pids.clone(), order.for_good);
         let (ids, files) = files.await.ok_or_else(busy)?;
-        let shares_again = target.shares_forked_pages();
         let around = self
             .file_hashes
             .job(move |_| Surroundings::of(&pids, order.for_good, shares_again));

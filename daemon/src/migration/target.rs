@@ -135,7 +135,9 @@ impl IncomingMigrations {
         };
         let now = Clocks::now();
         let home = check(pid, home, &files, &dirs)?;
-        self.may_come(home, &uids)?;
+        // A stored guest returns to a node that is cordoned, too.
+        let owner_node = if from == self.own { from } else { home };
+        self.may_come(owner_node, &uids)?;
         let gids = owner.as_ref().map_or(vec![fsgid], |o| o.gids.clone());
         let counting = self.groups_that_count(home, owner).await?;
         let user = FileUser {
@@ -153,9 +155,9 @@ impl IncomingMigrations {
             self.tidy(pid, &records).await;
         }
         let record = records.iter().find(|r| r.pid.get() == pid);
-        let stub = self.admit(pid, home, record)?;
+        let stub = self.admit(pid, (from, home), record)?;
         let companions = self
-            .admit_companions(&companions, (home, stub), (clocks, now), &records)
+            .admit_companions(&companions, (from, home, stub), (clocks, now), &records)
             .await?;
         // Deputies that wait here have their mounts.
         let own_root = (!stub && is_apart(pid)).then(|| proc::living(pid).join("root"));
@@ -171,7 +173,11 @@ impl IncomingMigrations {
         let within = ARRIVE_IN + needs.as_ref().map_or(Duration::ZERO, |n| n.extra_time());
         let others = needs.as_ref().and_then(|needs| needs.others.clone());
         if let Some(others) = &others {
-            self.admit_others(home, &mut uids, others).await?;
+            if from != self.own {
+                self.admit_others(home, &uids, others).await?;
+            }
+            uids.dedup();
+            uids.extend(&others.uids);
             self.reach_as_others(others, &user, counting.clone(), guest_mounts.clone())
                 .await?;
         }
@@ -229,7 +235,7 @@ impl IncomingMigrations {
             stub,
             started: false,
         };
-        self.add_arrival(token, arrival, home, &uids)?;
+        self.add_arrival(token, arrival, owner_node, &uids)?;
         let room = self.reservations.reserve(&claim, &arriving).await;
         let prepared = answer(
             room.inspect_err(|_| {
@@ -264,11 +270,14 @@ impl IncomingMigrations {
         self.expected().set_started(token);
         self.tell_shells(pid, others);
         tracing::info!(%from, pid, comm, token, "ready for a process");
-        let incoming = Arc::clone(self);
-        tokio::spawn(async move {
-            tokio::time::sleep(within).await;
-            incoming.settle(token).await;
-        });
+        // A restart takes as long as its disk needs, and settles its arrival itself.
+        if from != self.own {
+            let incoming = Arc::clone(self);
+            tokio::spawn(async move {
+                tokio::time::sleep(within).await;
+                incoming.settle(token).await;
+            });
+        }
         Ok(prepared)
     }
 
@@ -303,7 +312,7 @@ impl IncomingMigrations {
     }
 
     /// The mounts for a guest from `session`.
-    async fn mounts_of(
+    pub(crate) async fn mounts_of(
         &self,
         session: Option<Box<messages::Session>>,
     ) -> Result<Option<GuestMounts>, Failure> {
@@ -457,13 +466,19 @@ impl IncomingMigrations {
     }
 
     /// Checks whether the process may arrive. Returns whether it needs a stub.
-    fn admit(&self, pid: u32, home: NodeId, record: Option<&ProcRecord>) -> Result<bool, Failure> {
+    fn admit(
+        &self,
+        pid: u32,
+        (from, home): (NodeId, NodeId),
+        record: Option<&ProcRecord>,
+    ) -> Result<bool, Failure> {
         let state = record.map(|r| r.state.get());
         match (home == self.own, state) {
             // If the deputies of the process wait here, no stub is needed.
             (true, Some(STATE_AWAY)) => {
                 Ok(record.is_some_and(|r| r.at_home.get() != HOME_DEPUTIES))
             }
+            (true, None) if from == self.own => Ok(true),
             (true, _) => Err(Failure::refused(
                 Reason::TargetRefused,
                 "the process has not left this node",
@@ -512,7 +527,9 @@ impl IncomingMigrations {
             if self.own.allocates(stub.pid) {
                 // Its number becomes free for the stub.
                 let ended = self.module.unkeep(stub.pid, Some(from)).await;
-                ended.map_err(|e| Failure::refused(Reason::TargetRefused, e.to_string()))?;
+                if from != self.own {
+                    ended.map_err(|e| Failure::refused(Reason::TargetRefused, e.to_string()))?;
+                }
             }
             self.start_stub(&stub).await?;
         }
@@ -569,7 +586,7 @@ impl IncomingMigrations {
     ///
     /// Only the module knows whether the stub has become the process, or is what remains of it. So only the module ends
     /// stubs.
-    async fn settle(&self, token: u64) {
+    pub(crate) async fn settle(&self, token: u64) {
         let Some(arrival) = self.expected().remove(token) else {
             return;
         };

@@ -102,6 +102,14 @@ impl About {
 
 impl Placement {
     pub(crate) async fn route(&self, pid: u32) -> Result<Route, Failure> {
+        // It is from the time when this machine was alone.
+        if NodeId::ALONE.allocates(pid)
+            && self.node.own() != NodeId::ALONE
+            && self.node.peer(NodeId::ALONE).is_none()
+            && proc::exists(pid)
+        {
+            return Ok(Route::TooOld);
+        }
         let record = self.node.module.process(pid).await;
         let record = record.map_err(|e| failure(pid, e))?;
         let route = route(self.node.own(), pid, record.as_ref(), proc::exists);

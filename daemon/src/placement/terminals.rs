@@ -32,7 +32,7 @@ impl Placement {
         };
         let request = Request::AskTerminals(ask.clone());
         let others = ask_all(self.node.peer_table(), &request, ASK_IN);
-        let (own, others) = tokio::join!(self.terminals_here(ask), others);
+        let (own, others) = tokio::join!(terminals_here(&self.node.module, ask), others);
         let mut all = BTreeMap::from([(self.node.own(), own.ok().map(|told| told.all))]);
         for (node, asked) in others {
             let release = self.node.peer(node).and_then(|peer| peer.release());
@@ -53,7 +53,7 @@ impl Placement {
         ask: AskTerminals,
     ) -> Result<Terminals, Failure> {
         if node == self.node.own() {
-            return self.terminals_here(ask).await;
+            return terminals_here(&self.node.module, ask).await;
         }
         let peer = self
             .node
@@ -77,35 +77,33 @@ impl Placement {
         };
         let is_same = ask.uid == 0 || self.accounts.user_from(from, &asker)?.uid == ask.uid;
         match ask.pid {
-            _ if is_same => self.terminals_here(ask).await,
+            _ if is_same => terminals_here(&self.node.module, ask).await,
             0 => Ok(Terminals::default()),
             pid => Err(Failure::NotPermitted(pid)),
         }
     }
+}
 
-    async fn terminals_here(&self, ask: AskTerminals) -> Result<Terminals, Failure> {
-        let (AskTerminals { uid, pid, exchange }, mut told) = (ask, Terminals::default());
-        if pid == 0 {
-            let all = self
-                .node
-                .module
-                .terminals(uid)
-                .await
-                .map_err(|e| failure(0, e))?;
-            told.all = blocking(move || all.into_iter().map(describe).collect()).await?;
-            return Ok(told);
-        }
-        let (head, input) = Exchange::read_from_prefix(&exchange)
-            .map_err(|_| Failure::Unavailable("the request is cut short".to_owned()))?;
-        let request = [Exchange { uid, ..head }.as_bytes(), input].concat();
-        let answer = self.node.module.exchange(pid, &request).await;
-        told.exchange = answer.map_err(|e| match e.errno() {
-            Some(libc::EPERM) => Failure::NotPermitted(pid),
-            Some(libc::EBUSY) => Failure::Unavailable(format!("process {pid} is moving")),
-            _ => failure(pid, e),
-        })?;
-        Ok(told)
+pub(crate) async fn terminals_here(
+    module: &crate::module::Kmod,
+    ask: AskTerminals,
+) -> Result<Terminals, Failure> {
+    let (AskTerminals { uid, pid, exchange }, mut told) = (ask, Terminals::default());
+    if pid == 0 {
+        let all = module.terminals(uid).await.map_err(|e| failure(0, e))?;
+        told.all = blocking(move || all.into_iter().map(describe).collect()).await?;
+        return Ok(told);
     }
+    let (head, input) = Exchange::read_from_prefix(&exchange)
+        .map_err(|_| Failure::Unavailable("the request is cut short".to_owned()))?;
+    let request = [Exchange { uid, ..head }.as_bytes(), input].concat();
+    let answer = module.exchange(pid, &request).await;
+    told.exchange = answer.map_err(|e| match e.errno() {
+        Some(libc::EPERM) => Failure::NotPermitted(pid),
+        Some(libc::EBUSY) => Failure::Unavailable(format!("process {pid} is moving")),
+        _ => failure(pid, e),
+    })?;
+    Ok(told)
 }
 
 /// Blocks.

@@ -44,6 +44,7 @@ impl Harm {
             strict: !dry_run && options.accept == Accept::Nothing,
             services: options.services.clone(),
             rolling: true,
+            park: options.park,
             ..Plan::default()
         };
         let user = User {

@@ -50,6 +50,8 @@ pub(super) struct Options {
     pub(super) accept: Accept,
     pub(super) timeout_s: u64,
     pub(super) services: Vec<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) park: bool,
 }
 
 /// The harm in spite of which a node reboots.

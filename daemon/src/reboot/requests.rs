@@ -66,6 +66,7 @@ fn options(uid: u32, p: &RebootParameters) -> Result<Options, Failure> {
         accept,
         timeout_s,
         services,
+        park: p.park == Some(true),
     })
 }
 

@@ -54,6 +54,7 @@ struct World {
 
 fn options(if_needed: bool) -> Options {
     Options {
+        park: false,
         uid: 0,
         if_needed,
         accept: Accept::Nothing,

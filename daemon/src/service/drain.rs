@@ -11,28 +11,57 @@ use unum_api::failure::Failure;
 
 use super::{Caller, Client, Last};
 use crate::drain::Plan;
+use crate::drain::parking::park_all;
 use crate::placement::reports::Reports;
 use crate::transport::messages::Drained;
 
 impl Caller {
+    /// Also returns the name of the node.
+    async fn begin_drain(
+        &self,
+        name: Option<&str>,
+        plan: Plan,
+    ) -> Result<(String, Reports), Failure> {
+        self.administrator()?;
+        let cluster = match self.lifecycle.cluster() {
+            Err(_) if plan.park && name.is_none() => {
+                return Ok((
+                    String::new(),
+                    park_all(self.lifecycle.images().await?, plan),
+                ));
+            }
+            cluster => cluster?,
+        };
+        let node = name.map_or(Ok(cluster.node.own()), |name| cluster.node.find(name))?;
+        Ok((
+            node.to_string(),
+            cluster.drainer.drain(self.user, node, plan),
+        ))
+    }
+
+    /// With `may_park`, the machine shuts down. One without other nodes parks its programs then.
+    async fn begin_detach(&self, may_park: bool) -> Result<Reports, Failure> {
+        self.administrator()?;
+        if may_park {
+            self.lifecycle.images().await?.shut_down().await;
+        }
+        let cluster = self.lifecycle.cluster();
+        let is_alone = cluster
+            .as_ref()
+            .map_or(true, |cluster| cluster.node.peers().is_empty());
+        Ok(
+            match may_park && is_alone && self.lifecycle.config().checkpoints.park_at_shutdown {
+                true => park_all(self.lifecycle.images().await?, Plan::default()),
+                false => cluster?.drainer.detach_for_shutdown(),
+            },
+        )
+    }
+
     pub(crate) async fn drain<C: Client<DrainReply>>(
         &self,
         p: DrainParameters,
         client: &mut C,
     ) -> Last<DrainReply, C> {
-        let found = self.administrator().and_then(|()| {
-            let cluster = self.lifecycle.cluster()?;
-            let node = match &p.node {
-                Some(name) => cluster.node.find(name)?,
-                None => cluster.node.own(),
-            };
-            Ok((cluster, node))
-        });
-        let subject = p.node.clone().unwrap_or_default();
-        let (cluster, node) = match found {
-            Ok(found) => found,
-            Err(f) => return Ok(self.done("Drain", &subject, Err(f))),
-        };
         let plan = Plan {
             dry_run: p.dry_run.unwrap_or(false),
             strict: p.strict.unwrap_or(false),
@@ -43,10 +72,14 @@ impl Caller {
             rolling: false,
             extend: p.extend.unwrap_or(false),
             end_unmovable: p.end_unmovable.unwrap_or(false),
+            park: p.park.unwrap_or(false),
         };
-        let subject = format!("{node}{}", if plan.dry_run { " dry run" } else { "" });
         let is_real = !plan.dry_run;
-        let reports = cluster.drainer.drain(self.user, node, plan);
+        let (node, reports) = match self.begin_drain(p.node.as_deref(), plan).await {
+            Ok(begun) => begun,
+            Err(f) => return Ok(self.done("Drain", &p.node.unwrap_or_default(), Err(f))),
+        };
+        let subject = format!("{node}{}", if is_real { "" } else { " dry run" });
         let done = pass_on(reports, p.progress, client)
             .await
             .map(|verdict| DrainReply {
@@ -61,9 +94,8 @@ impl Caller {
         p: DetachParameters,
         client: &mut C,
     ) -> Last<DrainReply, C> {
-        let found = self.administrator().and_then(|()| self.lifecycle.cluster());
-        let done = match found {
-            Ok(cluster) => pass_on(cluster.drainer.detach_for_shutdown(), p.progress, client).await,
+        let done = match self.begin_detach(p.park == Some(true)).await {
+            Ok(reports) => pass_on(reports, p.progress, client).await,
             Err(f) => Err(f),
         };
         Ok(self.done("Detach", "", done.map(|_| DrainReply::default())))
@@ -127,6 +159,7 @@ fn from_message(p: Drained) -> DrainedProgram {
         uid: p.uid,
         to: (p.to != 0).then_some(p.to),
         ended: p.ended.then_some(true),
+        parked: p.is_parked.then_some(true),
         stopped_us: p.stopped_us,
         why: (!p.why.is_empty()).then_some(p.why),
         note: (!p.note.is_empty()).then_some(p.note),

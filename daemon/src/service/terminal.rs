@@ -8,14 +8,29 @@ use unum_api::terminal::{AttachParameters, AttachReply, KeptTerminal, TerminalsR
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::Caller;
+use crate::placement::terminals::terminals_here;
 use crate::transport::messages;
 use crate::transport::messages::terminals::AskTerminals;
 
 impl Caller {
     pub(crate) async fn terminals(&self) -> Result<TerminalsReply, Failure> {
-        let cluster = self.lifecycle.cluster()?;
+        let uid = self.user.uid;
+        let all = if let Ok(cluster) = self.lifecycle.cluster() {
+            cluster.placement.terminals(uid).await
+        } else {
+            let images = self.lifecycle.images().await?;
+            let told = terminals_here(
+                &images.here.module,
+                AskTerminals {
+                    uid,
+                    ..AskTerminals::default()
+                },
+            )
+            .await?;
+            [(images.here.own, Some(told.all))].into()
+        };
         let (mut terminals, mut missing) = (Vec::new(), Vec::new());
-        for (node, told) in cluster.placement.terminals(self.user.uid).await {
+        for (node, told) in all {
             let node = node.get().into();
             missing.extend(told.is_none().then_some(node));
             let kept = told.into_iter().flatten().filter(|t| t.is_kept);
@@ -67,11 +82,11 @@ impl Caller {
         };
         let input = p.input.get(..MAX_TEXT_BYTES).unwrap_or(&p.input);
         let exchange = [head.as_bytes(), input].concat();
-        let (cluster, ask) = (
-            self.lifecycle.cluster()?,
-            AskTerminals { uid, pid, exchange },
-        );
-        let told = cluster.placement.terminals_on(node, ask).await?;
+        let ask = AskTerminals { uid, pid, exchange };
+        let told = match self.lifecycle.cluster() {
+            Ok(cluster) => cluster.placement.terminals_on(node, ask).await?,
+            Err(_) => terminals_here(&self.lifecycle.images().await?.here.module, ask).await?,
+        };
         let (at, output) =
             Position::read_from_prefix(&told.exchange).map_err(|_| Failure::NoProcess(pid))?;
         Ok(AttachReply {

@@ -9,6 +9,7 @@ pub mod accounts;
 pub mod balance;
 pub mod carry;
 pub mod check;
+pub mod checkpoint;
 mod failed;
 pub mod load;
 pub mod membership;
@@ -221,7 +222,7 @@ pub struct Call {
     /// The content.
     #[prost(
         oneof = "Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140, 150"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140, 150, 160"
     )]
     pub request: Option<Request>,
 }
@@ -310,6 +311,9 @@ pub enum Request {
     /// A step of balancing.
     #[prost(message, tag = "150")]
     Balance(Box<balance::Ask>),
+    /// About a stored program.
+    #[prost(message, tag = "160")]
+    Image(Box<checkpoint::ImageRequest>),
 }
 
 /// Asks for the processes that use the processors of a node most.
@@ -364,7 +368,7 @@ pub struct Reply {
     /// The content. Only an [`Answer::Progress`] is followed by further answers.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 80, 110, 150"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 80, 110, 150, 160"
     )]
     pub answer: Option<Answer>,
 }
@@ -435,6 +439,9 @@ pub enum Answer {
     /// The answer to [`Request::Balance`].
     #[prost(message, tag = "150")]
     Balance(Box<balance::Told>),
+    /// The answer to [`Request::Image`].
+    #[prost(message, tag = "160")]
+    Image(Box<checkpoint::ImageAnswer>),
 }
 
 /// The message server of a node, through which programs talk by name.

@@ -132,7 +132,9 @@ impl<'a> Parsed<'a> {
             match kind {
                 Kind::Process => {
                     p.process = fixed::<ProcessRecord>(body).map_err(bad)?.0;
-                    if spoken().find(p.process.version).is_none() {
+                    let is_stored = (crate::proto::tape::OLDEST_STORED..=spoken().newest.into())
+                        .contains(&p.process.version);
+                    if spoken().find(p.process.version).is_none() && !is_stored {
                         return Err(EPROTONOSUPPORT);
                     }
                 }

@@ -164,6 +164,15 @@ impl Adopted {
         }
     }
 
+    /// Has its pages installed before it runs, so that a damaged image starts nothing.
+    pub fn fill_first(&mut self) {
+        if let (Some(pager), Some(memory)) = (&self.pager, self.last.memory.take()) {
+            pager.set_place(memory);
+            pager.start_installer();
+            pager.ask_all();
+        }
+    }
+
     /// Whether `tid` is one of its threads, or the task that has built it.
     pub fn has(&self, tid: u32) -> bool {
         self.last.places.get(&tid).is_some() || self.builder.as_ref().is_some_and(|t| t.tid == tid)

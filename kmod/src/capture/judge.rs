@@ -132,11 +132,12 @@ pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
 
 /// The facts that decide whether `t`, the first thread of `pid`, may move. A reader of `/proc/PID/mem` counts as a user
 /// of the memory for a moment, and a thread uses the memory before it counts as a thread, so this waits for both. A
-/// pager of the module uses the memory too, but is not waited for.
+/// pager or a checkpoint uses the memory too, but is not waited for.
 pub fn settled(t: &TaskRef, pid: u32) -> Facts {
     let look = || {
         // A pager that ends now may have been counted, so it is asked for first.
-        let has_pager = pager::of_process(pid).is_some();
+        let has_pager = pager::of_process(pid).is_some()
+            || crate::memory::source::forked::peek(pid.into(), |_| ()).is_some();
         let mut f = t.facts();
         if f.io_uring != 0
             && t.threads()
@@ -247,7 +248,7 @@ pub fn check(
         }
     }
     let home = known.as_ref().map_or(here, |p| p.home);
-    if known.is_some() {
+    if known.is_some() && target.stored.is_none() {
         let parent = t.facts().real_parent;
         if processes::get(parent.into()).is_some() || returned::of(parent).is_some() {
             return Err(Refusal::about(Reason::Parent, parent.into()));
@@ -258,7 +259,7 @@ pub fn check(
     if children != Children::Move || facts.children == 0 {
         judge_tables(&[(pid, &t)])?;
     }
-    if known.is_none() && !here.allocates(pid) {
+    if known.is_none() && !target.takes_pid(here, pid) {
         return Err(Refusal::new(Reason::TooOld));
     }
     judge_rights(&t, &t, target)?;
@@ -405,7 +406,7 @@ fn judge_member(t: &TaskRef, pid: u32, here: NodeId, target: &Target) -> Judged<
     judge(&settled(t, pid), Children::Move, target)?;
     match processes::get(pid.into()).map(|p| p.role()) {
         Some(Role::Away(host)) => return Err(is_away(host)),
-        None if !here.allocates(pid) => return Err(Refusal::new(Reason::TooOld)),
+        None if !target.takes_pid(here, pid) => return Err(Refusal::new(Reason::TooOld)),
         _ => {}
     }
     judge_machine(pid, target)

@@ -215,7 +215,9 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
             out.record(image::Kind::Device, &[m.shown.as_bytes(), &m.path])?;
         }
         if c.target.takes_files {
-            own.write_inodes(c.pid, &mut |parts| out.record(image::Kind::Inode, parts))?;
+            own.write_inodes(c.pid, c.target.stored.is_some(), &mut |parts| {
+                out.record(image::Kind::Inode, parts)
+            })?;
         }
     }
     out.record(image::Kind::Actions, &[shared.actions.as_bytes()])?;

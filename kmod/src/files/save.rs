@@ -350,7 +350,7 @@ impl Captured {
                     let (f, len, kind) =
                         judge(None, d, &mut path, own, leaves, locks, self.is_passed)?;
                     self.has_locks |= f.locked != 0;
-                    let proxy = proxy_of(&d.file).filter(|p| !p.is_lost());
+                    let proxy = proxy_of(&d.file).filter(|p| !p.is_lost() && to != here);
                     if let Some(p) = proxy {
                         self.has_locks |= kind.keeps_locks() && p.may_be_locked();
                         // The flags of a `/dev/tty` of this node are not those of the terminal at home, on which a relay must block.
@@ -402,6 +402,8 @@ impl Captured {
             },
             // Its home assigns an ID later, see `grant_all`. If the home is dead, there is none.
             Some(_) => Saved::default(),
+            // No ID outlives a boot.
+            None if to == here => kind.save(f, &mut || Ok(0))?,
             None => kind.save(f, &mut || self.lend(held, kind, here, to))?,
         };
         let is_locked = f.locked != 0 || proxy.as_ref().is_some_and(|p| p.may_be_locked());

@@ -28,7 +28,7 @@ pub(super) fn stop() {
 }
 
 /// Whether this node may share anything with other nodes now.
-pub(super) fn holds() -> bool {
+pub fn holds() -> bool {
     alarm::now_ns() < UNTIL_NS.load(Acquire)
 }
 

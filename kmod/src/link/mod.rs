@@ -57,6 +57,7 @@ pub mod lease;
 mod reader;
 pub mod rpc;
 mod serve;
+pub mod tape;
 mod target;
 
 pub use channel::Payload;
@@ -81,6 +82,8 @@ pub struct Receivers {
     pub peer_dead: fn(NodeId),
     /// The node has ended everything that belonged to earlier sessions. Called when it links again, perhaps repeatedly.
     pub peer_settled: fn(NodeId),
+    /// The lease is over. Called before the sessions end, perhaps repeatedly.
+    pub fenced: fn(),
 }
 
 /// This node's ID, 0 while it has none.
@@ -178,6 +181,11 @@ pub fn start(me: NodeId, incarnation: u64, receivers: Receivers) -> Result {
     Ok(())
 }
 
+/// Gives this machine an ID without peers, until [`start`].
+pub fn start_alone() {
+    ME.store(NodeId::ALONE.get().into(), Relaxed);
+}
+
 /// Ends all links, and declares no peer dead. Called when the module is unloaded.
 pub fn stop() {
     lease::stop();
@@ -253,6 +261,7 @@ pub fn declare_dead(peer: NodeId) -> Result {
 /// Ends the sessions with all nodes. They are told so when they link again. ssid learns that the links broke.
 fn end_all() {
     let Some(peers) = PEERS.get() else { return };
+    peers.first().inspect(|peer| (peer.receivers.fenced)());
     for peer in peers.iter() {
         let _transition = peer.transition.lock();
         peer.end_session(Some(ETIMEDOUT));
@@ -261,6 +270,9 @@ fn end_all() {
 
 /// The version in which frames and images for `peer` are written; 0 if it was never linked.
 pub fn version(peer: NodeId) -> u16 {
+    if me() == Some(peer) {
+        return params::spoken().newest;
+    }
     state_of(peer, Class::Control, |st| st.session.version).unwrap_or(0)
 }
 
@@ -368,6 +380,9 @@ pub fn send_shared(
     payload: Payload,
     urgency: Urgency,
 ) -> Result {
+    if me() == Some(peer) {
+        return tape::send(kind, &payload);
+    }
     let peer = find(peer, ENOTCONN)?;
     if payload.len() > MAX_PAYLOAD_BYTES {
         return Err(EMSGSIZE);

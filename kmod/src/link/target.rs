@@ -5,6 +5,7 @@
 use crate::base::params::spoken;
 use crate::image::Machine;
 use crate::proto::id::NodeId;
+use crate::proto::tape::Afterwards;
 use crate::proto::wire::{since, Class};
 
 /// The node to which a process is about to move, and what it knows and has. This is read once, so that all parts of an
@@ -25,6 +26,8 @@ pub struct Target {
     pub has_segments: bool,
     /// Whether it takes the process only before the first instruction of its program.
     pub only_unstarted: bool,
+    /// What becomes of the process if the target is a disk.
+    pub stored: Option<Afterwards>,
 }
 
 impl Target {
@@ -38,7 +41,13 @@ impl Target {
             takes_files: false,
             has_segments: true,
             only_unstarted: false,
+            stored: None,
         }
+    }
+
+    /// Whether a process of the node `here` can have its PID there.
+    pub fn takes_pid(&self, here: NodeId, pid: u32) -> bool {
+        here.allocates(pid) || self.stored.is_some() && NodeId::ALONE.allocates(pid)
     }
 
     /// Whether locks move there with their files. As long as this node lives, they are safer where they are.

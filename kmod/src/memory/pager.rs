@@ -232,6 +232,13 @@ impl Pager {
         self.memory.lock().is_some() && !self.inner.lock().dead
     }
 
+    /// Whether it has ended with all pages installed.
+    pub fn is_whole(&self) -> bool {
+        let has_ended = pagers::peek(self.token, |_| ()).is_none();
+        let i = self.inner.lock();
+        has_ended && i.complete && !i.dead
+    }
+
     /// Asks the source to send all pages, even if it does not push pages otherwise.
     pub fn ask_all(&self) {
         if core::mem::replace(&mut self.inner.lock().asked_all, true) {

@@ -2,12 +2,14 @@
 
 //! Where a [`Source`](super::source::Source) writes the memory of a process.
 
+use crate::link::tape::Tape;
 use crate::link::{self, Payload, Urgency};
 use crate::proto::flow::Pace;
 use crate::proto::id::NodeId;
 use crate::proto::process::Notice;
 use crate::proto::wire::{self, Class, Kind};
 use crate::sys::prelude::*;
+use kernel::sync::Arc;
 
 /// How long a source waits for room before it looks whether its pace has changed, ms.
 const ROOM_MS: u32 = 200;
@@ -97,5 +99,33 @@ impl Sink for Link {
     fn lost(&self) -> Result {
         let v = Notice::new(self.token, self.pid).failed(EFAULT.to_errno());
         link::say(self.target, Class::Memory, Kind::PagesEnd, wire::bytes(&v))
+    }
+}
+
+/// Its writes wait for room, and whoever stores the family tells the end.
+impl Sink for Arc<Tape> {
+    fn node(&self) -> Option<NodeId> {
+        None
+    }
+
+    fn write(&self, _: Class, kind: Kind, pages: Payload, _: Urgency) -> Result {
+        // A frame that is half written must not be tried again.
+        Tape::write(self, kind, &pages).map_err(|_| ENOTCONN)
+    }
+
+    fn await_room(&self, _: Pace) -> Result<Option<usize>> {
+        Ok(Some(usize::MAX))
+    }
+
+    fn in_flight(&self, _: Class) -> usize {
+        0
+    }
+
+    fn end(&self, _: u64) -> Result {
+        Ok(())
+    }
+
+    fn lost(&self) -> Result {
+        Ok(())
     }
 }

@@ -10,10 +10,12 @@
 mod frame;
 mod huge;
 mod kin;
+mod pour;
 mod push;
 mod read;
 
 pub use self::kin::Kin;
+pub use self::pour::{born, forked, forking};
 
 use self::frame::Buffers;
 use crate::base::count::Counts;
@@ -37,7 +39,7 @@ use crate::sys::sync::table::table;
 use crate::sys::sync::work::{self, Queue};
 use crate::sys::task;
 use core::sync::atomic::Ordering::Relaxed;
-use kernel::sync::{new_mutex, new_spinlock, Arc, Mutex, SpinLock};
+use kernel::sync::{new_mutex, new_spinlock, Arc, Mutex, SetOnce, SpinLock};
 
 table! {
     /// Sources by the token of their migration.
@@ -60,6 +62,8 @@ pub struct Source {
     user: u32,
     sink: KBox<dyn Sink>,
     memory: Origin,
+    /// What takes its place when the process goes on.
+    fork: SetOnce<Origin>,
     /// In the order of addresses.
     ranges: KVVec<Range>,
     /// Durations of the migration, for the report when the target has all pages.
@@ -120,9 +124,7 @@ impl Source {
                 migration,
                 pid,
                 user,
-                sink,
-                memory,
-                ranges,
+                sink, memory, fork: SetOnce::new(), ranges,
                 timing,
                 knows_runs,
                 kin,

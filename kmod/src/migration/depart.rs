@@ -19,6 +19,7 @@ use crate::capture::{
     at_home, check, convert, wait_for_conversion, wait_for_release, Children, Judged, Move,
     Refusal, Snapshot,
 };
+use crate::link::tape::Tape;
 use crate::link::{self, Target, Urgency};
 use crate::linux::{SIGKILL, WALL, WNOHANG};
 use crate::memory::lull::Lull;
@@ -26,6 +27,7 @@ use crate::memory::source::Source;
 use crate::process::{lost, processes, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::process::Notice;
+use crate::proto::tape::Afterwards;
 use crate::proto::uapi::{Device, FileId, Reason};
 use crate::proto::wire::{self, since, Class, Kind};
 use crate::puppet::{puppets, Expect, Syscall};
@@ -69,6 +71,8 @@ pub struct AtTarget<'a> {
     pub pauses: bool,
     /// Whether it takes the process only before the first instruction of its program.
     pub only_unstarted: bool,
+    /// If it is a disk: what becomes of the process, and the caller's descriptor of the tape.
+    pub stored: Option<(Afterwards, u32)>,
 }
 
 /// Starts to move `pid` and its `companions` to `to`, or returns the reason why that is impossible. Events report what follows.
@@ -84,10 +88,14 @@ pub fn migrate(
     children: Children,
 ) -> Result<Option<Refusal>> {
     let here = link::me().ok_or(ENOTCONN)?;
-    if to == here {
+    let tape = there
+        .stored
+        .map(|(_, fd)| Ok::<_, Error>(Arc::new(Tape::of_caller(fd)?, GFP_KERNEL)?))
+        .transpose()?;
+    if (to == here) != tape.is_some() {
         return Ok(Some(Refusal::new(Reason::AlreadyThere)));
     }
-    if !link::is_up(to) {
+    if to != here && !link::is_up(to) {
         return Ok(Some(Refusal::new(Reason::NoLink)));
     }
     let target = Target {
@@ -95,6 +103,7 @@ pub fn migrate(
         takes_files: there.takes_files,
         has_segments: there.has_segments,
         only_unstarted: there.only_unstarted,
+        stored: there.stored.map(|how| how.0),
         ..Target::new(Some(to))
     };
     let of = Move {
@@ -138,11 +147,14 @@ pub fn migrate(
         (process.clone(), companions),
         at_home(children, home == here),
     );
-    let m = Leaving::new(token, to, target, moving, here, children, paths);
+    let m = Leaving::new(token, to, (target, tape), moving, here, children, paths);
     let started = m.and_then(|m| {
         leaving::insert(token, m.clone())?;
-        work::spawn_in(Queue::Migrations, move || leave(&m, leader, &equal, probes))
-            .inspect_err(|_| drop(leaving::remove(token)))
+        work::spawn_in(Queue::Migrations, move || match &m.tape {
+            Some(tape) => leave_for_disk(&m, tape, leader, &equal, probes),
+            None => leave(&m, leader, &equal, probes),
+        })
+        .inspect_err(|_| drop(leaving::remove(token)))
     });
     if let Err(e) = started {
         stay(&process, here);
@@ -151,14 +163,25 @@ pub fn migrate(
     Ok(None)
 }
 
+#[inline(never)]
+fn leave_for_disk(
+    m: &Arc<Leaving>,
+    tape: &Tape,
+    leader: TaskRef,
+    equal: &[FileId],
+    _probes: Moving,
+) {
+    let written = Written::new(m, leader, equal);
+    super::store::store(m, tape, written.map(|w| (w.movers, w.image)));
+}
+
+#[inline(never)]
 fn leave(m: &Arc<Leaving>, leader: TaskRef, equal: &[FileId], _probes: Moving) {
     m.start_pulse();
     let mut lull = Lull::begin(m.target);
-    let committed = Written::prepare(m, leader, equal)
-        .or_else(|refusal| Written::after_exits(m, refusal, equal))
+    let committed = Written::new(m, leader, equal)
         .or_else(|refusal| Written::with_segments(m, refusal, equal, &mut lull))
-        .and_then(Written::send)
-        .and_then(Ready::commit);
+        .and_then(Written::hand_over);
     conclude(m, committed, lull);
 }
 
@@ -226,7 +249,9 @@ impl<'a> Stopped<'a> {
     fn write(self, equal: &[FileId]) -> Judged<Written<'a>> {
         let Self { m, mut movers } = self;
         let image = movers.write(m, equal)?;
-        movers.serve_files(m)?;
+        if m.tape.is_none() {
+            movers.serve_files(m)?;
+        }
         let bytes = U64::new(image.len() as u64);
         m.timing.took(|r, _| r.image_bytes = bytes);
         Ok(Written { m, movers, image })
@@ -241,6 +266,11 @@ struct Written<'a> {
 }
 
 impl<'a> Written<'a> {
+    #[inline(never)]
+    fn new(m: &'a Leaving, leader: TaskRef, equal: &[FileId]) -> Judged<Self> {
+        Self::prepare(m, leader, equal).or_else(|refusal| Self::after_exits(m, refusal, equal))
+    }
+
     /// Stops the processes and writes the image. If something prevents that which is probably gone in a moment, they continue
     /// until then.
     #[inline(never)]
@@ -286,6 +316,11 @@ impl<'a> Written<'a> {
         Self::prepare(m, leader, equal)
     }
 
+    #[inline(never)]
+    fn hand_over(self) -> Judged<Committed<'a>> {
+        self.send()?.commit()
+    }
+
     /// Sends the image, and waits until the target has created the processes from it.
     #[inline(never)]
     fn send(self) -> Judged<Ready<'a>> {
@@ -316,11 +351,7 @@ impl<'a> Written<'a> {
             }
         }
         m.timing.took(|r, us| r.ready_us = us);
-        let is_gone = |one: &Mover| {
-            let threads = one.snapshot.threads();
-            threads.map_or(true, |v| v.is_empty() || v.iter().any(|t| t.is_gone()))
-        };
-        if movers.all.iter().any(is_gone) {
+        if movers.all.iter().any(Mover::is_gone) {
             return Err(Refusal::new(Reason::Ending));
         }
         Ok(Ready { m, movers })

@@ -32,8 +32,12 @@ impl Findings {
 
 /// The records of an attribute, which may be missing.
 fn list<T: FromBytes>(a: &Attrs<'_>, attr: Attr) -> Result<KVVec<T>> {
+    records(a.get(attr).unwrap_or(&[]))
+}
+
+pub(super) fn records<T: FromBytes>(bytes: &[u8]) -> Result<KVVec<T>> {
     let mut all = KVVec::new();
-    for one in a.get(attr).unwrap_or(&[]).chunks(size_of::<T>()) {
+    for one in bytes.chunks(size_of::<T>()) {
         all.push(T::read_from_bytes(one).map_err(|_| EINVAL)?, GFP_KERNEL)?;
     }
     Ok(all)

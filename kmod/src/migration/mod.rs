@@ -28,6 +28,7 @@ mod arrive;
 mod depart;
 mod deputies;
 mod findings;
+mod forks;
 pub mod incoming;
 mod movers;
 pub mod outgoing;
@@ -36,15 +37,18 @@ pub mod probes;
 mod pulse;
 mod refused;
 mod report;
+mod restore;
 mod roots;
 mod sending;
 mod side_by_side;
 pub mod starts;
+mod store;
 mod take_over;
 
 pub use depart::{migrate, AtTarget};
 pub use incoming::{become_guest, cancel, expect};
 pub use pause::proceed;
+pub use restore::play;
 
 use crate::files::leftovers;
 use crate::memory::source;

@@ -14,7 +14,7 @@ use crate::capture::{
 use crate::image::family::{self, Member};
 use crate::image::{self, Head};
 use crate::memory::origin::{Origin, Range};
-use crate::memory::sink::Link;
+use crate::memory::sink::{Link, Sink};
 use crate::memory::source::{Kin, Source};
 use crate::memory::{pager, shared};
 use crate::process::{processes, returned, started_on, Process, Role};
@@ -117,6 +117,11 @@ impl Mover {
             .and_then(|p| TaskRef::find(p.tid));
         self.leader = first.ok_or(Refusal::new(Reason::Ending))?;
         Ok(())
+    }
+
+    pub(super) fn is_gone(&self) -> bool {
+        let threads = self.snapshot.threads();
+        threads.map_or(true, |v| v.is_empty() || v.iter().any(|t| t.is_gone()))
     }
 
     fn let_go(&self) {
@@ -269,7 +274,7 @@ impl Movers {
                     _ => Refusal::new(Reason::Moving),
                 })
             }
-            None if !self.here.allocates(pid) => return Err(Refusal::new(Reason::TooOld)),
+            None if !m.there.takes_pid(self.here, pid) => return Err(Refusal::new(Reason::TooOld)),
             None => enter(pid, self.here, &leader)?,
         };
         let snapshot = Snapshot::begin(&leader, pid, &m.there);
@@ -529,11 +534,15 @@ impl Mover {
             token,
             pid,
         };
+        let sink: KBox<dyn Sink> = match &m.tape {
+            Some(tape) => KBox::new(tape.clone(), GFP_KERNEL)?,
+            None => KBox::new(link, GFP_KERNEL)?,
+        };
         let source = Source::new(
             token,
             (m.token, m.process.pid),
             (pid, self.leader.uid()),
-            KBox::new(link, GFP_KERNEL)?,
+            sink,
             origin,
             ranges,
             m.timing.clone(),
@@ -545,6 +554,7 @@ impl Mover {
 
 /// The memory of a process may be on two nodes at most.
 fn wait_for_pages(pid: u32) -> Judged<()> {
+    super::forks::give_way(pid);
     let pagers = || Iterator::chain(pager::of_process(pid).into_iter(), shared::used_by(pid));
     pagers().for_each(|pager| pager.ask_all());
     Ok(pagers().try_for_each(|pager| pager.wait_filled(Until::Kill, FILL_MS))?)

@@ -6,6 +6,7 @@ use super::findings::Findings;
 use super::pulse::{Pulse, PULSE_MS};
 use crate::base::timing::Timing;
 use crate::capture::{Children, Move};
+use crate::link::tape::Tape;
 use crate::link::Target;
 use crate::process::Process;
 use crate::procfs::text::Text;
@@ -55,6 +56,8 @@ pub struct Leaving {
     pub(super) target: NodeId,
     /// What the target knows and has.
     pub(super) there: Target,
+    /// The way to it, if it is a disk.
+    pub(super) tape: Option<Arc<Tape>>,
     pub(super) process: Arc<Process>,
     /// The roots of other families that move with it.
     pub(super) companions: KVVec<u32>,
@@ -87,7 +90,7 @@ impl Leaving {
     pub(super) fn new(
         token: u64,
         target: NodeId,
-        there: Target,
+        (there, tape): (Target, Option<Arc<Tape>>),
         (process, companions): (Arc<Process>, KVVec<u32>),
         here: NodeId,
         children: Children,
@@ -100,23 +103,23 @@ impl Leaving {
         };
         Arc::pin_init(
             pin_init!(Self {
-                token,
-                target,
-                there,
-                process,
-                companions,
-                here,
-                children,
-                devices,
-                forwarded,
-                pauses,
-                findings <- new_spinlock!(None),
-                reported <- new_spinlock!(reported),
-                changed <- WaitQueue::new(),
-                pulse: Pulse::default(),
-                ended <- WaitQueue::new(),
-                timing,
-            }),
+                            token,
+                            target,
+            there, tape,
+                            process,
+                            companions,
+                            here,
+                            children,
+                            devices,
+                            forwarded,
+                            pauses,
+                            findings <- new_spinlock!(None),
+                            reported <- new_spinlock!(reported),
+                            changed <- WaitQueue::new(),
+                            pulse: Pulse::default(),
+                            ended <- WaitQueue::new(),
+                            timing,
+                        }),
             GFP_KERNEL,
         )
     }

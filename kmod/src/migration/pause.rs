@@ -2,11 +2,12 @@
 
 //! The pause of a migration: ssid works while the processes stand still, before their files are judged.
 
-use super::findings::Findings;
+use super::findings::{records, Findings};
 use super::outgoing::{leaving, Leaving};
 use crate::base::events;
 use crate::capture::{Judged, Refusal};
 use crate::proto::uapi::{Attr, Attrs, Cmd, Reason, PAUSE_MS};
+use crate::proto::wire::Kind;
 use crate::sys::prelude::*;
 
 /// Tells ssid that the processes stand still, and waits for it, if it has asked for that.
@@ -14,6 +15,17 @@ use crate::sys::prelude::*;
 pub(super) fn wait_for_ssid(m: &Leaving) -> Judged<KBox<Findings>> {
     if !m.pauses {
         return Ok(KBox::new(Findings::default(), GFP_KERNEL)?);
+    }
+    if let Some(tape) = &m.tape {
+        tape.write(Kind::Working, &[])?;
+        let names = records(tape.read(&mut KVVec::new())?.1)?;
+        return Ok(KBox::new(
+            Findings {
+                names,
+                ..Findings::default()
+            },
+            GFP_KERNEL,
+        )?);
     }
     events::tell(Cmd::Paused, |w| w.u64(Attr::Token, m.token))?;
     let findings = m.wait_for_findings(PAUSE_MS).filter(|f| !f.has_failed);

@@ -28,7 +28,7 @@ pub(super) fn wait_for(a: &Arriving, home: NodeId) -> Result<(KVec<Tasks>, KVec<
 
 fn tasks_of(a: &Arriving, pid: u32, home: NodeId, awake: &mut KVec<Awake>) -> Result<Tasks> {
     let (from, deputies) = (a.expected.from, processes::get(pid.into()));
-    if link::me() == Some(home) {
+    if link::me() == Some(home) && (from != home || deputies.is_some()) {
         // Nobody may have told this node where a process went that does without it.
         let is_it = |d: &Arc<Process>| d.role() == Role::Away(from) || d.is_detached();
         let d = deputies.filter(is_it).ok_or(ESRCH)?;

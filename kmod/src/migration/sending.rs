@@ -15,14 +15,19 @@ use zerocopy::little_endian::{U16, U32, U64};
 /// So many frames of an image do not wait for room on the link.
 const AT_ONCE: usize = 256;
 
-/// Answers a request for the data of a large file in memory that comes at or after `offset`.
-pub(super) fn send_contents(m: &Leaving, own: &OwnFiles, number: u32, offset: u64) -> Judged<()> {
+/// The answer to a request for the data of a large file in memory that comes at or after `offset`.
+pub(super) fn contents(m: &Leaving, own: &OwnFiles, number: u32, offset: u64) -> Judged<KVVec<u8>> {
     const HEAD_BYTES: usize = size_of::<Contents>();
     let mut frame = KVVec::of_zeros(HEAD_BYTES + CHUNK_BYTES)?;
     let (head, data) = frame.split_at_mut(HEAD_BYTES);
     let (found, bytes) = own.next_data(number, offset, data)?;
     head.copy_from_slice(wire::bytes(&Contents::new(m.token, number, found)));
     frame.truncate(HEAD_BYTES + bytes);
+    Ok(frame)
+}
+
+pub(super) fn send_contents(m: &Leaving, own: &OwnFiles, number: u32, offset: u64) -> Judged<()> {
+    let frame = contents(m, own, number, offset)?;
     // Before the answer, which the next request follows at once.
     m.replace(Stage::Asks(number, offset), Stage::Sent);
     link::send(

@@ -37,7 +37,22 @@ pub(super) fn take_over(
     if all.iter().any(|one| one.leader.is_gone()) {
         return Err(ECANCELED);
     }
+    let is_stored = from == here;
+    if is_stored {
+        all.iter_mut().for_each(|one| one.adopted.fill_first());
+    }
     a.wait_for_commit(from, pid)?;
+    if is_stored {
+        if !all.iter().all(|one| {
+            one.adopted
+                .pager
+                .as_ref()
+                .is_none_or(|pager| pager.is_whole())
+        }) {
+            return Err(ENOMEM);
+        }
+        all.iter_mut().for_each(|one| one.adopted.pager = None);
+    }
     // Before any later signal: the source forwards those when it knows that the commit was accepted.
     let late = a.take_signals();
     for (k, one) in all.iter_mut().enumerate() {

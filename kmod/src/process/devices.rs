@@ -7,8 +7,8 @@
 use super::inodes::{self, Permutation};
 use crate::base::bytes::joined;
 use crate::link;
+use crate::process::homes::home_of;
 use crate::proto::file::{flag, MAX_FDS};
-use crate::proto::id::NodeId;
 use crate::sys::fs::file::{self, Held};
 use crate::sys::fs::nfs;
 use crate::sys::fs::stat::{self, Numbers};
@@ -69,7 +69,7 @@ impl nfs::Devices for Table {
     }
 
     fn is_away() -> bool {
-        let is_foreign = |pid| NodeId::of_pid(pid).is_some_and(|node| link::me() != Some(node));
+        let is_foreign = |pid| home_of(pid).is_some_and(|node| link::me() != Some(node));
         super::ancestor::lineage(task::tgid()).any(is_foreign)
     }
 }

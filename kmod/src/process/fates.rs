@@ -6,6 +6,7 @@
 use super::ancestor::lineage;
 use super::{processes, returned, Role};
 use crate::linux::SIGPIPE;
+use crate::memory::source::forking;
 use crate::proto::uapi::{FATE_OF_DESCENDANT, MAX_VALUE_BYTES};
 use crate::sys::prelude::*;
 use crate::sys::task;
@@ -42,6 +43,10 @@ pub(super) fn note(pid: u32, status: i32) {
 /// If a signal other than SIGPIPE ends this process: its nearest ancestor that has moved here. Does not sleep.
 pub(super) fn bereaved(pid: u32, status: i32) -> Option<u32> {
     if matches!(status & 0x7f, 0 | SIGPIPE) {
+        return None;
+    }
+    // The fork for a checkpoint is always killed.
+    if forking::peek(lineage(pid).nth(1)?.into(), |_| ()).is_some() {
         return None;
     }
     lineage(pid).skip(1).find(|&up| {

@@ -13,6 +13,7 @@ mod end;
 pub mod fates;
 mod files;
 pub mod groups;
+pub mod homes;
 pub mod inodes;
 mod list;
 pub mod lost;
@@ -20,6 +21,7 @@ mod memory;
 pub mod numbers;
 pub mod orphans;
 mod program;
+pub mod protected;
 pub mod returned;
 mod role;
 pub mod signals;
@@ -455,7 +457,7 @@ pub fn peer_dead(peer: NodeId) {
                 }
             }
             Role::Guest | Role::Leaving if p.home == peer && p.needs_home() => {
-                task::kill(p.pid);
+                protected::kill(p.pid);
                 if let Some(g) = p.pager() {
                     g.release();
                 }

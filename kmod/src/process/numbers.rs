@@ -4,6 +4,7 @@
 //! none is left, no process can be created. That may come before the kernel's limit for tasks: the PID of a process that has
 //! ended stays in use as long as a process group or a session has its name.
 
+use super::homes::ME;
 use crate::base::params;
 use crate::proto::id::{NodeId, ALIASES, MAX_NODE, PID_BITS};
 use crate::sys::prelude::*;
@@ -13,8 +14,6 @@ use kernel::sync::atomic::{Atomic, Relaxed};
 /// The number of PIDs that the kernel must support: the ranges of all nodes.
 const NUMBERS: u32 = (MAX_NODE as u32 + 1) << PID_BITS;
 
-/// This node's ID, 0 while it has no range.
-static ME: Atomic<u32> = Atomic::new(0);
 /// Number of new tasks with a PID outside the range.
 static STRAYS: Atomic<u64> = Atomic::new(0);
 
@@ -30,13 +29,8 @@ impl Range {
     /// `ERANGE` when `kernel.pid_max` does not cover all ranges; `EEXIST` when a process has a PID that belongs to
     /// another node, or to none. Both are logged. Also the errors of the probes.
     pub fn claim(me: NodeId) -> Result<Self> {
-        let max = pids::max();
-        if max < NUMBERS {
-            pr_err!("kernel.pid_max is {}, it must be {}\n", max, NUMBERS);
-            return Err(ERANGE);
-        }
         // First the probes, then the check: processes that are created after it are in the range.
-        let steering = Steering::start(me.first_pid(), me.end_pid(), params::most_numbers(), born)?;
+        let range = Self::take(me)?;
         let mut from = 1;
         while let Some((nr, comm)) = pids::next_used(from) {
             if !has_place(me, nr) {
@@ -54,6 +48,20 @@ impl Range {
         }
         // From here on, a PID outside the range is an error. Before that, it can come from a fork that was under way.
         ME.store(me.get().into(), Relaxed);
+        Ok(range)
+    }
+
+    /// The same for a machine in no cluster, whose older processes may have any PID.
+    ///
+    /// # Errors
+    /// Those of [`Self::claim`], but for `EEXIST`.
+    pub fn take(me: NodeId) -> Result<Self> {
+        let max = pids::max();
+        if max < NUMBERS {
+            pr_err!("kernel.pid_max is {}, it must be {}\n", max, NUMBERS);
+            return Err(ERANGE);
+        }
+        let steering = Steering::start(me.first_pid(), me.end_pid(), params::most_numbers(), born)?;
         Ok(Self {
             _steering: steering,
         })
@@ -67,13 +75,14 @@ impl Drop for Range {
 }
 
 /// Whether a process of `me` may have this PID when the node joins: one from its own range, or one from before, which
-/// has an alias in that range.
+/// has an alias in that range, or one from its time alone.
 fn has_place(me: NodeId, nr: u32) -> bool {
-    me.allocates(nr) || nr < ALIASES
+    me.allocates(nr) || nr < ALIASES || NodeId::ALONE.allocates(nr)
 }
 
 /// Called when a task was created; `chosen` if its parent chose the PID. Preemption is off.
 fn born(nr: u32, chosen: bool) {
+    crate::memory::source::born(nr);
     super::devices::inherit(nr);
     super::end::forget_remnant(nr);
     super::orphans::forget(nr);

@@ -25,6 +25,9 @@ pub const OWN_NUMBERS: u32 = (1 << PID_BITS) - ALIASES - GUARD;
 pub struct NodeId(u16);
 
 impl NodeId {
+    /// The range of a machine that is in no cluster. Its processes keep these PIDs when it joins one.
+    pub const ALONE: Self = Self(MAX_NODE);
+
     /// The node with this number, if it is one.
     pub const fn new(n: u16) -> Option<Self> {
         if n >= 1 && n <= MAX_NODE {

@@ -31,6 +31,7 @@ pub mod remote;
 pub mod runs;
 pub mod session;
 pub mod share;
+pub mod tape;
 pub mod uapi;
 pub mod view;
 pub mod wire;

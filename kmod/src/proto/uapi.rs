@@ -113,6 +113,14 @@ numbered! {
         Hold = 20,
         /// Answers [`Cmd::Held`]: [`Attr::Pid`] runs here, and so do the jobs of [`Attr::Parent`] in the next [`Attr::ForMs`].
         Release = 21,
+        /// Read the arrival [`Attr::Token`], which is expected from this node itself, from the [tape](super::tape) [`Attr::Fd`].
+        /// [`Attr::Tokens`]. Or, before that, only expire what NFS has cached for [`Attr::Uids`].
+        Play = 22,
+        /// Give no new task one of the IDs [`Attr::Reserved`]. It may come before [`Cmd::Hello`].
+        Reserve = 23,
+        /// Freeze the families [`Attr::Generations`] when the lease ends. Thaw that of [`Attr::Pid`], or kill it if there is an
+        /// [`Attr::Errno`]. The answer has the [`Attr::Generations`] of those that are frozen.
+        Protect = 24,
         /// Event: the socket of [`Attr::Peer`] and [`Attr::Class`] broke ([`Attr::Errno`]); ssid must connect again.
         LinkDown = 32,
         /// Event: the migration [`Attr::Token`] of [`Attr::Pid`] has ended at the source. [`Attr::Errno`] is 0 with an
@@ -139,7 +147,7 @@ numbered! {
 }
 
 /// Number of commands. They have the numbers from 1 on, without gaps. The kernel passes on no others.
-pub const COMMANDS: u8 = Cmd::Release as u8;
+pub const COMMANDS: u8 = Cmd::Protect as u8;
 
 /// The names of the programs whose parallel children do not depend on each other. GNU parallel is `perl`.
 pub const STARTERS: [&str; 6] = ["make", "gmake", "ninja", "xargs", "parallel", "perl"];
@@ -277,6 +285,16 @@ pub enum Attr {
     Descriptors = 124,
     /// Array of `u64`: the addresses of huge pages.
     HugePages = 125,
+    /// `u32`, an [`Afterwards`](super::tape::Afterwards). In [`Cmd::Migrate`] and [`Cmd::Why`]: the target is the tape [`Attr::Fd`].
+    Stored = 130,
+    /// Array of `u64`: the tokens by which the members of a family request their pages.
+    Tokens = 131,
+    /// One bit for each PID in the range of this node, the lowest first.
+    Reserved = 132,
+    /// Array of pairs of `u32`: the root of a protected family, and how often it was restarted.
+    Generations = 133,
+    /// No value. In [`Cmd::Hello`]: this machine is in no cluster, and may still become any node. One that was a node stays that.
+    Alone = 134,
 }
 
 /// In a status of [`Attr::Fates`]: it is that of a descendant which the process has started after its move.

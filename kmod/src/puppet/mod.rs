@@ -484,6 +484,7 @@ impl Puppet {
                 self.finish(&o, next.map(|_| 0));
                 match next {
                     Ok(Next::Stay) | Err(_) => {}
+                    Ok(Next::Return) => return Parked::Run,
                     Ok(Next::Breathe) => {
                         self.point_at_park();
                         return Parked::Run;

@@ -22,6 +22,8 @@ pub const ROOM: usize = 8;
 /// What a puppet does after an order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Next {
+    /// It leaves its park page with the registers that it has set, but stays a puppet.
+    Return,
     /// It waits for the next order.
     Stay,
     /// It returns to user mode once, and faults again.

@@ -8,6 +8,7 @@
 
 use super::ask::{ask, call_of_caller};
 use crate::link;
+use crate::process::homes::home_of;
 use crate::process::signals::{pass_stop, SIGSTOP};
 use crate::process::{orphans, processes, root_of, with_deputy, Process, Role};
 use crate::proto::id::NodeId;
@@ -72,7 +73,7 @@ fn is_among_guests(pid: u32) -> bool {
 }
 
 fn is_foreign(pid: u32) -> bool {
-    NodeId::of_pid(pid).is_some_and(|node| Some(node) != link::me())
+    home_of(pid).is_some_and(|node| Some(node) != link::me())
 }
 
 /// Has the hosts send the signal of a call to the members without a deputy. Waits for that, so that signals keep their order.

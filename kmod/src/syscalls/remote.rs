@@ -57,6 +57,8 @@ fn begin(call: Named, pid: i32, a: [u64; 4]) -> Course {
         return Course::Usual;
     }
     let spares_deputy = spares_group
+        || (call.is_signal() || call.is_change(&a))
+            && crate::process::homes::home_of_older(pid.unsigned_abs()).is_some()
         || (call.is_change(&a) && is_away(pid))
         || (call.is_signal() && route::takes_no_signals(pid.unsigned_abs()));
     match spares_deputy {

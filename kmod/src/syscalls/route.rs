@@ -2,6 +2,7 @@
 
 //! The node that carries out a system call about a process: its home, or the node that runs it.
 
+use crate::process::homes::{home_of, home_of_older};
 use crate::process::{processes, untied, was_remnant, Role};
 use crate::proto::id::NodeId;
 use crate::puppet::puppets;
@@ -44,7 +45,7 @@ fn host_of(tid: u32) -> Option<NodeId> {
 
 /// The node that must carry out such a call about `pid`, if that is another node. Does not sleep.
 pub(super) fn node_for(call: Named, pid: u32) -> Option<NodeId> {
-    let (me, home) = (link::me()?, NodeId::of_pid(pid)?);
+    let (me, home) = (link::me()?, home_of_older(pid).or_else(|| home_of(pid))?);
     // A call for the host may name any thread, also one with a number of the node on which it was started.
     let host = (is_for_host(call) || is_detached(pid)).then(|| host_of(pid));
     host.flatten().or((home != me).then_some(home))

@@ -8,6 +8,7 @@ use super::group::{part_of, parts, signal_parts};
 use super::relations;
 use super::route::process_of;
 use crate::base::count::{Counted, Counts};
+use crate::process::homes::home_of;
 use crate::process::signals::{effective, pass_stop, SIGSTOP};
 use crate::process::{processes, Process, Role};
 use crate::proto::id::NodeId;
@@ -150,7 +151,7 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
     }
     // A process of a third node may be reached only through its home, if it needs that. A thread may have a number of another
     // node.
-    let is_ours = NodeId::of_pid(pid).is_none_or(|home| home == me || home == peer)
+    let is_ours = home_of(pid).is_none_or(|home| home == me || home == peer)
         || place.is_some_and(|(_, home)| home == peer)
         || process.as_ref().is_some_and(|p| !p.needs_home());
     let t = TaskRef::find(if tid == 0 { pid } else { tid }).ok_or(ESRCH)?;

@@ -14,6 +14,7 @@ mod others;
 mod wanted;
 
 use crate::link;
+use crate::process::homes::home_of;
 use crate::process::{self, processes};
 use crate::procfs::listing::{self, MAX_TEXT_BYTES};
 use crate::procfs::sums::{self, File, MAX_FILE_BYTES};
@@ -58,7 +59,7 @@ impl Service {
 
 /// The node that runs a process, if that is another node.
 pub fn runner(pid: u32) -> Option<NodeId> {
-    let (me, home) = (link::me()?, NodeId::of_pid(pid)?);
+    let (me, home) = (link::me()?, home_of(pid)?);
     if home == me {
         return match processes::get(pid.into())?.role() {
             process::Role::Away(host) => Some(host),
@@ -90,7 +91,7 @@ fn word(pid: u32, tid: u32) -> Option<Arc<Known>> {
 
 /// How this node shows the process with a certain PID.
 pub fn place(pid: u32) -> Place {
-    let (Some(me), Some(home)) = (link::me(), NodeId::of_pid(pid)) else {
+    let (Some(me), Some(home)) = (link::me(), home_of(pid)) else {
         return Place::Here;
     };
     if home == me && pid & ((1 << PID_BITS) - 1) < ALIASES {
@@ -162,7 +163,7 @@ pub fn with_record(pid: u32, tid: u32, look: &mut dyn FnMut(&Record, Hiding)) ->
 /// Sets the relations of a task (parent, process group, session, terminal) to those at its home. They are shown instead
 /// of the relations on the node that runs it.
 fn relate(pid: u32, record: &mut Record) {
-    let (Some(me), Some(home)) = (link::me(), NodeId::of_pid(pid)) else {
+    let (Some(me), Some(home)) = (link::me(), home_of(pid)) else {
         return;
     };
     let mut own = no_record();

@@ -157,6 +157,7 @@ async fn start(
     let state = config.owns_machine.then(|| config.state.clone());
     tasks.spawn(Arc::clone(&cluster.loads).compare_loads(state.clone()));
     if let Some(state) = state {
+        tasks.spawn(Arc::clone(&cluster.images).tend());
         tasks.spawn(Arc::clone(&cluster.drainer).watch_hardware(state, config.drain_when_failing));
     }
     tasks.spawn(Arc::clone(&cluster.drainer).tend_detached());

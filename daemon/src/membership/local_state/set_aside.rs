@@ -76,7 +76,14 @@ impl Store {
         };
         let is_state = |path: &PathBuf| {
             let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
-            let known = [attempt, MACHINE, UNFINISHED, "history", "lost+found"];
+            let known = [
+                attempt,
+                MACHINE,
+                UNFINISHED,
+                "history",
+                "images",
+                "lost+found",
+            ];
             !(known.contains(&name)
                 || known.contains(&name.trim_end_matches(".new"))
                 || name.starts_with(PREFIX)

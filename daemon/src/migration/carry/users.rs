@@ -64,7 +64,7 @@ fn within_quotas<R>(f: impl FnOnce() -> R) -> rustix::io::Result<R> {
 }
 
 /// Calls `work` on this thread with the rights and the quotas of a user.
-pub(super) fn as_user<R>(
+pub(crate) fn as_user<R>(
     user: &FileUser,
     work: impl FnOnce() -> Result<R, Failure>,
 ) -> Result<R, Failure> {

@@ -162,6 +162,19 @@ pub fn must_hold_files(own: NodeId, uid: u32, bytes: u64) -> Result<(), Failure>
     })
 }
 
+/// How much more memory a process can get without swapping. Blocks.
+pub fn room_of(pid: u32) -> u64 {
+    let cgroup = PathBuf::from(format!("{CGROUPS}{}", proc::cgroup(pid)));
+    let limits = cgroup
+        .ancestors()
+        .take_while(|c| *c != Path::new(CGROUPS))
+        .filter_map(|c| left_in(c)[0]);
+    limits.fold(
+        number(&read("/proc/meminfo"), "MemAvailable:").unwrap_or(0) * 1024,
+        u64::min,
+    )
+}
+
 /// The memory and the swap that a cgroup has left, if they are limited. The kernel drops caches to make room.
 fn left_in(cgroup: &Path) -> [Option<u64>; 2] {
     let value = |name| read(cgroup.join(name)).trim().parse::<u64>().ok();

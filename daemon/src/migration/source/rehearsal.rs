@@ -167,7 +167,7 @@ impl OutgoingMigrations {
         // It reads as many files as a move, so it has the same limits.
         let departure = self.under_way.begin(order.limited)?;
         let _turn = self.under_way.turn(order.limited).await;
-        let (ids, files, mut around) = self.survey(order, target).await?;
+        let (ids, files, mut around) = self.survey(order, target.shares_forked_pages()).await?;
         around.pack(order, departure.token, target, true).await?;
         // In the move, the target has these before it compares files.
         let carried = around.carried();

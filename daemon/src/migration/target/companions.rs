@@ -36,7 +36,7 @@ impl IncomingMigrations {
     pub(super) async fn admit_companions(
         &self,
         all: &[Companion],
-        (home, has_stub): (NodeId, bool),
+        (from, home, has_stub): (NodeId, NodeId, bool),
         (first, now): (Clocks, Clocks),
         records: &[ProcRecord],
     ) -> Result<Vec<Admitted>, Failure> {
@@ -45,7 +45,7 @@ impl IncomingMigrations {
             let record = records.iter().find(|r| r.pid.get() == one.pid);
             if all.len() > MAX_COMPANIONS
                 || !home.allocates(one.pid)
-                || self.admit(one.pid, home, record)? != has_stub
+                || self.admit(one.pid, (from, home), record)? != has_stub
             {
                 let text = format!("process {} cannot arrive with the others", one.pid);
                 return Err(Failure::refused(Reason::TargetRefused, text));

@@ -15,11 +15,11 @@ use crate::sys::FileUser;
 use crate::transport::messages::plan::OtherUsers;
 
 impl IncomingMigrations {
-    /// Adds their IDs to the `uids` of the first process, if they may come.
-    pub(super) async fn admit_others(
+    /// Whether they may come with a first process that has these `uids`.
+    pub(crate) async fn admit_others(
         &self,
         home: NodeId,
-        uids: &mut Vec<u32>,
+        uids: &[u32],
         others: &OtherUsers,
     ) -> Result<(), Failure> {
         // One by one, because the ID of root would stand for all.
@@ -35,8 +35,7 @@ impl IncomingMigrations {
         for uid in others.logins.iter().chain([first]) {
             other_users::admit(self.own, &policy, *uid).await?;
         }
-        uids.dedup();
-        uids.extend(&others.uids);
+
         Ok(())
     }
 

@@ -299,6 +299,9 @@ pub struct Drain {
     /// Whether processes that can never move are ended. Since protocol 14.
     #[prost(bool, tag = "110")]
     pub end_unmovable: bool,
+    /// Whether the programs that stay are put on the disk.
+    #[prost(bool, tag = "160")]
+    pub park: bool,
     /// Whether `seconds` leaves out the time in which memory is transferred. Since protocol 14.
     #[prost(bool, tag = "111")]
     pub extend: bool,
@@ -331,6 +334,9 @@ pub struct Drained {
     /// Whether it has ended after its move.
     #[prost(bool, tag = "30")]
     pub ended: bool,
+    /// Whether it is on the disk of its node.
+    #[prost(bool, tag = "160")]
+    pub is_parked: bool,
     /// What would be different after the move without being lost.
     #[prost(string, tag = "31")]
     pub note: String,

@@ -163,6 +163,7 @@ fn requests() -> Vec<Request> {
             strict: false,
             rolling: false,
             end_unmovable: false,
+            park: false,
             extend: false,
             services: vec!["gitea.service".to_owned()],
         }),
@@ -180,6 +181,7 @@ fn requests() -> Vec<Request> {
         Request::Carry(Box::default()),
         Request::Supervise(units::Supervise::default()),
         Request::Balance(Box::default()),
+        Request::Image(Box::default()),
     ]
 }
 
@@ -286,6 +288,7 @@ fn answers() -> Vec<Answer> {
         }),
         Answer::Terminals(terminals::Terminals::default()),
         Answer::Balance(Box::default()),
+        Answer::Image(Box::default()),
         Answer::Ties(ties::Ties {
             uid: None,
             dependents: None,

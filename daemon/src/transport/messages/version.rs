@@ -66,9 +66,14 @@ impl Request {
     /// The version of the protocol that brought this request. A node that speaks only older ones does not get it.
     fn since(&self) -> u32 {
         match self {
-            Request::Drain(drain) if drain.strict || drain.end_unmovable || drain.extend => 14,
+            Request::Drain(drain)
+                if drain.strict || drain.end_unmovable || drain.extend || drain.park =>
+            {
+                14
+            }
             Request::Supervise(_)
             | Request::Balance(_)
+            | Request::Image(_)
             | Request::AskTerminals(_)
             | Request::Inspect(_)
             | Request::Carry(_) => 14,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::transport::messages::Request;
+use crate::transport::messages::checkpoint::Deed;
 
 /// The kinds of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +40,13 @@ impl Kind {
             | Request::Retire(_)
             | Request::Rotate(_) => Kind::Governing,
             Request::Prepare(_) | Request::Carry(_) => Kind::Arrival,
-            Request::Migrate(_)
+            Request::Image(ask)
+                if matches!(ask.deed(), Deed::List | Deed::Read | Deed::Reserve) =>
+            {
+                Kind::Question
+            }
+            Request::Image(_)
+            | Request::Migrate(_)
             | Request::Drain(_)
             | Request::SendHome(_)
             | Request::Supervise(_) => Kind::Move,

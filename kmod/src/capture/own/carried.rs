@@ -32,7 +32,9 @@ impl Together<'_> {
 
     /// Whether the target can open a file by its path.
     pub(super) fn has_path(&self, file: &Held) -> bool {
-        self.has_mounted(file.inode().device()) || self.carries(file)
+        self.has_mounted(file.inode().device())
+            || self.carries(file)
+            || self.is_stored() && !file.is_in_private_tmpfs() && !file.is_copy()
     }
 
     /// Whether the target has a copy of a file. While the processes run: whether ssid will try to make one.
@@ -46,6 +48,9 @@ impl Together<'_> {
                     .processes
                     .iter()
                     .any(|p| p.1.root().is_ok_and(is_inside));
+        }
+        if self.is_stored() {
+            return file.has_writer() || file.has_shared_name() || file.is_plain_directory();
         }
         if self.stand_still || !self.target.takes_files {
             return self.copy_of(file).is_some();
@@ -79,7 +84,9 @@ impl Together<'_> {
             file,
             tid,
             devices,
-            &|device, ino, path| match self.is_common(device) || !self.stand_still && is_local(path)
+            &|device, ino, path| match self.is_common(device)
+                || self.is_stored()
+                || !self.stand_still && is_local(path)
             {
                 true => Some(ino),
                 false => copy_among(self.carried, device, ino),
@@ -109,6 +116,7 @@ impl OwnFiles {
     pub(in crate::capture) fn write_inodes(
         &self,
         pid: u32,
+        is_stored: bool,
         record: &mut impl FnMut(&[&[u8]]) -> Result,
     ) -> Result {
         let t = TaskRef::first_of(pid).ok_or(ESRCH)?;
@@ -122,7 +130,7 @@ impl OwnFiles {
             let mut path = buffer.get(..n).ok_or(EINVAL)?;
             let is_copy = || {
                 self.with_key(file.own().key)
-                    .is_some_and(|o| o.copy.is_some())
+                    .is_some_and(|o| o.copy.is_some() || is_stored && o.kind == OwnKind::Path)
             };
             if !is_local(path)
                 || facts.internal != 0

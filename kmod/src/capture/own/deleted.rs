@@ -15,7 +15,7 @@ use zerocopy::IntoBytes;
 /// have closed it, so nobody else may need it.
 #[inline(never)]
 pub(super) fn stays(file: &Held, opens: u32, target: &Target) -> bool {
-    let is_taken = target.for_good && target.has(since::DELETED_ON_NFS);
+    let is_taken = target.for_good && target.stored.is_none() && target.has(since::DELETED_ON_NFS);
     file.is_deleted_on_nfs()
         && !(is_taken && file.opens() <= opens && file.may_delete() == Err(EBUSY))
 }

@@ -76,6 +76,11 @@ impl Together<'_> {
         self.processes.first().map_or(u32::MAX, |p| p.1.uid())
     }
 
+    /// Whether the target is a disk. ssid sees to it then that each path leads to the right contents.
+    pub(super) fn is_stored(&self) -> bool {
+        self.target.stored.is_some()
+    }
+
     fn must_forward(&self, inode: &Inode) -> bool {
         let mut all = self.forwarded.iter();
         all.any(|f| f.ino.get() == inode.ino && (f.major.get(), f.minor.get()) == inode.device())
@@ -176,7 +181,8 @@ impl OwnFiles {
             };
             // Others must not change a file that the target opens by its path.
             let has_all_writers = look.writers <= writers.get(&inode).copied().unwrap_or(0)
-                || together.locks_keep_apart(&f.file);
+                || together.locks_keep_apart(&f.file)
+                || together.is_stored() && kind == OwnKind::Path;
             let mut is_own = has_all_writers && own.is_own(&f, &look, kind, shared, together)?;
             is_own &= !queues.stays(&f.file) && !together.must_forward(&inode);
             let opens = opens.get(&inode).copied().unwrap_or(0);
@@ -318,7 +324,7 @@ impl OwnFiles {
                 false
             }
             OwnKind::Listener => is_alone && together.target.for_good,
-            OwnKind::Path => is_alone && together.has_path(&f.file),
+            OwnKind::Path => (is_alone || together.is_stored()) && together.has_path(&f.file),
             // It has nothing that several could share.
             OwnKind::Signals | OwnKind::NodeFile | OwnKind::Deleted => true,
             OwnKind::Process => {

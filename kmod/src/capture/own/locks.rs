@@ -106,7 +106,11 @@ impl Together<'_> {
         let is_unknown = !file.is_on_nfs() && self.has_mounted(file.inode().device());
         // A lock that only one node knows would no longer keep out those who stay.
         let is_needed = !has_only_remote_locks(file) && file.opens() > opens;
-        if has_path && (is_unknown || is_needed || file.has_leases() || file.has_lost_lock()) {
+        if has_path
+            && ((is_unknown || is_needed) && !self.is_stored()
+                || file.has_leases()
+                || file.has_lost_lock())
+        {
             return false;
         }
         let has_table = |pid: u32| {
@@ -193,7 +197,11 @@ impl OwnFiles {
     /// Nor may anybody have opened a file whose locks only this node knows: he would get them when the processes have left.
     #[inline(never)]
     pub(super) fn must_have_no_new_user(&self) -> Judged<()> {
-        let all = self.locks.iter().flat_map(|locks| locks.list.iter());
+        let all = self
+            .locks
+            .iter()
+            .filter(|locks| locks.given.is_some())
+            .flat_map(|locks| locks.list.iter());
         let mut open = all.filter_map(|(k, _)| self.open.get(*k));
         let has_new_user = |o: &&Open| {
             let ours = self

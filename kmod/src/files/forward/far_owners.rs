@@ -3,7 +3,7 @@
 //! The owners of this node's files that have PIDs of other nodes. `F_GETOWN` needs a probe as long as there is one.
 
 use crate::link;
-use crate::proto::id::NodeId;
+use crate::process::homes::home_of;
 use crate::sys::fs::file::{Detours, Held};
 use crate::sys::fs::file_lock::SignalOwner;
 use crate::sys::prelude::*;
@@ -20,7 +20,7 @@ table! {
 /// # Errors
 /// Those of the probe.
 pub(super) fn show(file: &Held) -> Result {
-    let is_far = NodeId::of_pid(file.signals().pid).is_some_and(|node| Some(node) != link::me());
+    let is_far = home_of(file.signals().pid).is_some_and(|node| Some(node) != link::me());
     let Some(owner) = is_far.then(|| file.signal_owner()).flatten() else {
         return Ok(());
     };

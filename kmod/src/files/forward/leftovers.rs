@@ -68,7 +68,7 @@ impl Leftovers {
 
     /// The commit is about to be confirmed. [`Leftovers::finish`] must follow.
     pub fn expect(self: &Arc<Self>) {
-        if link::version(self.source) >= since::FILES_CLOSED {
+        if link::version(self.source) >= since::FILES_CLOSED && link::me() != Some(self.source) {
             let listed = due::insert(self.token, self.clone());
             self.is_due.store(listed.is_ok(), Relaxed);
         }

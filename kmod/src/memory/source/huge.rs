@@ -99,7 +99,7 @@ impl Source {
             }
         }
         // Kin would send a shared page again if it got the turn in between.
-        if !is_answer {
+        if !is_answer && self.sink.node().is_some() {
             self.state.lock().pushed_huge = sharers.is_empty().then_some(start);
         }
         let (number, mut at, mut most) = (work::random_nonzero(), start, MAX_PAGES);

@@ -96,7 +96,9 @@ impl Source {
             // Its mappings may end elsewhere.
             while let Some(left) = pages.get(first..).filter(|left| !left.is_empty()) {
                 let at = addr + first as u64 * PAGE64;
-                let found = other.memory.resident(at, &mut theirs[..left.len()], false);
+                let found = other
+                    .origin()
+                    .resident(at, &mut theirs[..left.len()], false);
                 let Some(found) = found
                     .ok()
                     .filter(|found| (*found == Size::Huge) == (size == Size::Huge))
@@ -139,7 +141,7 @@ impl Source {
             .room(0)
             .min(((range.end.min(r.end) - start) / PAGE64) as usize);
         let mut batch = Batch::default();
-        let size = self.memory.resident(start, &mut batch[..count], nowait)?;
+        let size = self.origin().resident(start, &mut batch[..count], nowait)?;
         let pages = match size {
             Size::Huge => return batch[0].take().map(Looked::Huge).ok_or(EIO),
             Size::Small(0) => &batch[..count],
@@ -193,7 +195,7 @@ impl Source {
         r: &origin::Range,
         nowait: bool,
     ) -> Result<u64> {
-        let used = self.memory.next_used(addr, r, nowait)?;
+        let used = self.origin().next_used(addr, r, nowait)?;
         if used > addr {
             let kind = if r.file_known {
                 PageKind::File
@@ -204,7 +206,7 @@ impl Source {
         }
         let kind = loop {
             match self
-                .memory
+                .origin()
                 .read(addr, &mut frame.data, r.file_known, nowait)
             {
                 Err(e) if e == EAGAIN && !nowait && !self.over() => task::sleep_ms(1),

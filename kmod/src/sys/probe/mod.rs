@@ -8,6 +8,7 @@ pub mod function;
 pub mod futex;
 pub mod pids;
 pub mod remote;
+pub mod reserved;
 pub mod seccomp;
 pub mod syscall;
 pub mod trace;

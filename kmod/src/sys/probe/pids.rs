@@ -97,8 +97,16 @@ fn steer() {
     // SAFETY: The cursor may be read and set at any time: the search for a free PID only starts there.
     unsafe {
         let at = c::idr_get_cursor(c::ssi_pids());
-        if at < first || at >= end {
-            c::idr_set_cursor(c::ssi_pids(), first);
+        let next = super::reserved::clear_from(
+            if (first..end).contains(&at) {
+                at
+            } else {
+                first
+            },
+            first..end,
+        );
+        if next != at {
+            c::idr_set_cursor(c::ssi_pids(), next);
         }
     }
 }

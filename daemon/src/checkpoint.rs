@@ -1,0 +1,177 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Moves whose target is a disk: programs that are suspended, parked, checkpointed and protected. All of it also works on a machine
+//! that is in no cluster.
+
+mod admit;
+mod archive;
+mod error;
+mod fetch;
+mod files;
+mod format;
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) mod fuzzing;
+mod ids;
+mod order;
+mod park;
+mod play;
+mod protect;
+mod reader;
+mod record;
+mod records;
+mod requests;
+mod restart;
+mod rewrite;
+mod store;
+mod take;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ssi::proto::id::NodeId;
+use ssi::proto::uapi;
+
+pub(crate) use self::admit::bounds_of;
+use self::error::{Result, declined, unavailable};
+pub(crate) use self::ids::reserve_at_start;
+use self::store::Store;
+use crate::base::audit::{Audit, DONE, Event};
+use crate::base::config::Config;
+use crate::base::machine;
+use crate::base::quota::{Permit, Quota};
+use crate::base::user::User;
+use crate::migration::source::OutgoingMigrations;
+use crate::migration::target::IncomingMigrations;
+use crate::module::Kmod;
+use crate::process::proc;
+use crate::this_node::ThisNode;
+
+/// How many images one user, and all users, can have in work at a time.
+const MAX_AT_ONCE: (usize, usize) = (16, 128);
+
+/// What images need of their machine.
+#[derive(Debug)]
+pub(crate) struct Machine {
+    pub own: NodeId,
+    pub module: Kmod,
+    pub audit: Arc<Audit>,
+    pub outgoing: Arc<OutgoingMigrations>,
+    pub incoming: Arc<IncomingMigrations>,
+    /// If it is in a cluster.
+    pub node: Option<Arc<ThisNode>>,
+}
+
+/// The images of this machine.
+#[derive(Debug)]
+pub(crate) struct Images {
+    pub(crate) here: Machine,
+    store: Arc<Store>,
+    boot: String,
+    at_once: Quota<u32>,
+    ids: ids::Ids,
+    guard: protect::Guard,
+    is_shutting_down: AtomicBool,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The work on an image is mostly that on files, so it has a thread of its own.
+async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    crate::this_node::blocking(work).await?
+}
+
+/// Waits on such a thread.
+fn wait<T>(work: impl Future<Output = T>) -> T {
+    tokio::runtime::Handle::current().block_on(work)
+}
+
+impl Images {
+    pub(crate) fn new(here: Machine, config: &Config) -> Arc<Self> {
+        Arc::new(Self {
+            here,
+            store: Store::open(config.checkpoints.clone()),
+            boot: machine::boot_id().unwrap_or_default(),
+            at_once: Quota::new(MAX_AT_ONCE.0, MAX_AT_ONCE.1),
+            ids: ids::Ids::default(),
+            guard: protect::Guard::default(),
+            is_shutting_down: AtomicBool::new(false),
+        })
+    }
+
+    /// Resumes what is parked, and looks after protected programs for as long as the machine runs.
+    pub(crate) async fn tend(self: Arc<Self>) {
+        let this = Arc::clone(&self);
+        let _ = crate::this_node::blocking(move || {
+            this.store.sweep();
+            // The last daemon may have ended just before the program.
+            this.outdate(|head| {
+                head.boot == this.boot
+                    && proc::is_alive(head.pid)
+                    && proc::comm(head.pid) == head.comm
+            });
+        })
+        .await;
+        if self.must_have_module().is_ok() {
+            tokio::join!(
+                self.resume_after_boot(),
+                self.tend_ids(),
+                self.tend_protected()
+            );
+        }
+    }
+
+    fn must_have_module(&self) -> Result<()> {
+        match self.here.module.version() > uapi::OLDEST_VERSION.into() {
+            true => Ok(()),
+            false => Err(declined(
+                "older-release",
+                "this machine has the module of an older release until it boots",
+            )),
+        }
+    }
+
+    fn enter(&self, user: User) -> Result<Option<Permit<u32>>> {
+        self.must_have_module()?;
+        let busy = || {
+            declined(
+                "image-busy",
+                "too many images are being written or read: try again",
+            )
+        };
+        (!user.is_admin)
+            .then(|| self.at_once.enter(user.uid, false).ok_or_else(busy))
+            .transpose()
+    }
+
+    fn record<T>(&self, uid: u32, action: &'static str, subject: &str, result: &Result<T>) {
+        let outcome = result
+            .as_ref()
+            .map_or_else(|e| e.0.to_string(), |_| DONE.to_owned());
+        tracing::info!(uid, subject, "{action}: {outcome}");
+        self.here.audit.record(Event::Governed {
+            uid,
+            action,
+            subject: subject.to_owned(),
+            outcome,
+        });
+    }
+
+    fn own(&self) -> u32 {
+        self.here.own.get().into()
+    }
+}
+
+fn random() -> Result<u64> {
+    crate::base::random::number().ok_or_else(|| unavailable("no random numbers"))
+}
+
+fn new_id(pid: u32) -> Result<String> {
+    Ok(format!("{pid}-{:08x}", random()? >> 32))
+}

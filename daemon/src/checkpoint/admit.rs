@@ -1,0 +1,168 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! An old image must not bring back old rights, so each restart admits its user anew. Blocks.
+
+use std::fs;
+
+use unum_api::failure::Failure;
+
+use super::error::{Result, declined, unavailable};
+use super::format::Detail;
+use crate::base::accounts::{self, Kind, Owner};
+use crate::base::clock::now_ms;
+use crate::base::command;
+use crate::process::proc;
+use crate::transport::messages::checkpoint::{Bounds, Head};
+
+const DAY_MS: u64 = 86_400_000;
+
+/// The entry of a user in a database, whose field `key` has this value.
+fn entry(database: &str, key: usize, value: &str) -> Vec<String> {
+    let find = |bytes: Vec<u8>| {
+        let text = String::from_utf8_lossy(&bytes).into_owned();
+        text.lines()
+            .map(|line| line.split(':').map(str::to_owned).collect::<Vec<_>>())
+            .find(|fields| fields.get(key).is_some_and(|field| field == value))
+    };
+    let local = fs::read(format!("/etc/{database}")).ok().and_then(find);
+    local
+        .or_else(|| find(command::output(["20", "getent", "--", database, value]).ok()?))
+        .unwrap_or_default()
+}
+
+/// In which ways an account is closed. Some people have never had a password or a shell, so only a new way counts.
+pub(super) fn closures(uid: u32) -> Vec<String> {
+    let user = entry("passwd", 2, &uid.to_string());
+    let shadow = user
+        .first()
+        .map(|name| entry("shadow", 0, name))
+        .unwrap_or_default();
+    let ways = [
+        (
+            "has no shell",
+            user.get(6)
+                .is_some_and(|shell| shell.ends_with("/nologin") || shell.ends_with("/false")),
+        ),
+        (
+            "is locked",
+            shadow
+                .get(1)
+                .is_some_and(|password| password.starts_with('!')),
+        ),
+        (
+            "has expired",
+            shadow
+                .get(7)
+                .and_then(|day| day.parse::<u64>().ok())
+                .is_some_and(|day| day <= now_ms() / DAY_MS),
+        ),
+    ];
+    ways.into_iter()
+        .filter(|way| way.1)
+        .map(|way| way.0.to_owned())
+        .collect()
+}
+
+/// Checks the account of an image. Returns the groups that its user no longer has.
+pub(super) fn admit(head: &Head, detail: &Detail, bounds: Option<&Bounds>) -> Result<Vec<u32>> {
+    let (uid, owner) = (
+        head.uid,
+        Owner::from(*detail.request.owner.clone().unwrap_or_default()),
+    );
+    let closed = |how: &str| {
+        declined(
+            "account-closed",
+            format!(
+                "user {uid} {how}: an administrator can restore the account, or remove the image"
+            ),
+        )
+    };
+    let names = accounts::names(Kind::User, &owner.uids).map_err(unavailable)?;
+    if names != owner.users {
+        return Err(closed("was removed or renamed"));
+    }
+    if let Some(how) = closures(uid)
+        .iter()
+        .find(|how| !detail.closed.contains(how))
+    {
+        return Err(closed(how));
+    }
+    if uid == 0 || !names.contains_key(&uid) && bounds.is_none() {
+        return Ok(Vec::new());
+    }
+    let listed = names
+        .get(&uid)
+        .map(|name| command::output(["20", "id", "-G", "--", name]))
+        .transpose()?;
+    if listed.as_ref().is_some_and(Vec::is_empty) {
+        return Err(unavailable(format!(
+            "the groups of user {uid} cannot be looked up"
+        )));
+    }
+    let listed = String::from_utf8(listed.unwrap_or_default()).unwrap_or_default();
+    let mut present: Vec<u32> = listed
+        .split_whitespace()
+        .filter_map(|id| id.parse().ok())
+        .collect();
+    present.extend(bounds.iter().flat_map(|bounds| &bounds.groups));
+    if let Some(gid) = detail.real_gids.iter().find(|gid| !present.contains(gid)) {
+        return Err(closed(&format!("is not in group {gid}")));
+    }
+    Ok(detail
+        .groups
+        .iter()
+        .copied()
+        .filter(|id| !present.contains(id))
+        .collect())
+}
+
+/// The rights of the process of `uid` that asks for a restart, or for the contents of an image.
+///
+/// # Errors
+/// When it is confined, and would get around that.
+pub(crate) fn bounds_of(pid: u32, uid: u32) -> std::result::Result<Bounds, Failure> {
+    let read = |name: &str| fs::read_to_string(proc::directory(pid).join(name)).unwrap_or_default();
+    let (status, label) = (read("status"), read("attr/apparmor/current"));
+    let is_like_ours = |name: &&str| {
+        fs::read_link(proc::directory(pid).join(name)).ok()
+            == fs::read_link(format!("/proc/self/{name}")).ok()
+    };
+    let is_free = ["NoNewPrivs:\t0", "Seccomp:\t0"]
+        .iter()
+        .all(|line| status.lines().any(|one| one == *line))
+        && (label.is_empty() || label.contains("unconfined"))
+        && ["ns/user", "ns/pid", "root"].iter().all(is_like_ours);
+    let user = proc::file_user(pid).filter(|_| is_free && proc::belongs_to(pid, uid));
+    let user = user.ok_or_else(|| {
+        Failure::refused(
+            ssi::proto::uapi::Reason::Confined,
+            "a confined process cannot restart or read images: use an ordinary login",
+        )
+    })?;
+    let limits: Vec<u64> = read("limits")
+        .lines()
+        .skip(1)
+        .filter_map(|line| {
+            Some(
+                line.get(26..)?
+                    .split_whitespace()
+                    .nth(1)?
+                    .parse()
+                    .unwrap_or(u64::MAX),
+            )
+        })
+        .collect();
+    let nice =
+        rustix::process::getpriority_process(rustix::process::Pid::from_raw(pid.cast_signed()));
+    let (nice, oom) = nice
+        .ok()
+        .zip(read("oom_score_adj").trim().parse().ok())
+        .filter(|_| limits.len() >= 16)
+        .ok_or(Failure::NoProcess(pid))?;
+    Ok(Bounds {
+        limits,
+        nice,
+        oom,
+        groups: [user.groups, vec![user.gid]].concat(),
+    })
+}

@@ -1,0 +1,225 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Notes what the files of a program are at its checkpoint.
+
+use std::collections::BTreeMap;
+use std::fs::Metadata;
+use std::io::{Read, Seek, Take};
+use std::os::unix::fs::MetadataExt;
+
+use nix::sys::stat::{major, minor};
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use ssi::image::CopyState;
+use ssi::proto::file::flag;
+use ssi::proto::local_files::is_local as is_temporary;
+use ssi::proto::uapi::{FileId, MAX_MARKS};
+use zerocopy::IntoBytes;
+
+use super::saved::save;
+use super::{MAX_BYTES, View, hash, modified_ns};
+use crate::checkpoint::error::{Result, about_file};
+use crate::checkpoint::format::{Detail, Kept, Open, Use};
+use crate::checkpoint::records::Summary;
+use crate::checkpoint::store::{Claim, hex, sha256};
+use crate::checkpoint::writer::Writer;
+use crate::migration::same_file::Servers;
+use crate::transport::messages::checkpoint::Purpose;
+
+/// Further files that are only read must stay as they are.
+const MAX_KEPT: usize = 2000;
+
+/// Returns nothing unless the contents have the SHA-256 `name`.
+fn keep(
+    claim: &Claim,
+    path: &[u8],
+    name: String,
+    found: &Metadata,
+    contents: Take<impl Read>,
+) -> Result<Option<Kept>> {
+    let state = CopyState {
+        modified_s: found.mtime(),
+        modified_ns: found.mtime_nsec().try_into().unwrap_or(0),
+        mode: found.mode(),
+        uid: found.uid(),
+        gid: found.gid(),
+        has_name: 1,
+        acl_bytes: 0,
+    };
+    let bytes = contents.limit();
+    Ok(claim.keep(&name, contents)?.then(|| Kept {
+        path: path.to_vec(),
+        name,
+        bytes,
+        state: state.as_bytes().to_vec(),
+    }))
+}
+
+/// Keeps the mapped files of the request, whose `ids` are in the same order. Returns those that the module names by their paths.
+/// It copies the others itself.
+pub(in crate::checkpoint) fn keep_mapped(
+    view: &View,
+    claim: &Claim,
+    ids: &[FileId],
+    detail: &mut Detail,
+) -> Result<Vec<FileId>> {
+    let mut named = Vec::new();
+    for (id, file) in ids
+        .iter()
+        .zip(std::mem::take(&mut detail.request.files))
+        .take(MAX_MARKS)
+    {
+        let Ok((found, Some(contents))) = view.look(&file.path) else {
+            continue;
+        };
+        let is_known = !file.sha256.is_empty() || file.identity.is_some();
+        if !is_known
+            || id.major.get() & FileId::DELETED != 0
+            || detail
+                .request
+                .files
+                .iter()
+                .any(|other| other.path == file.path)
+        {
+            continue;
+        }
+        let name = hex(&file.sha256);
+        if !name.is_empty() && file.size <= MAX_BYTES {
+            let Some(kept) = keep(claim, &file.path, name, &found, contents.take(file.size))?
+            else {
+                continue;
+            };
+            detail.kept.push(kept);
+        } else if found.ino() != id.ino.get() {
+            continue;
+        }
+        named.push(*id);
+        detail.request.files.push(file);
+    }
+    Ok(named)
+}
+
+/// What is to be noted of open files.
+pub(in crate::checkpoint) struct Noting<'a> {
+    pub view: &'a View,
+    pub servers: Servers,
+    pub purpose: Purpose,
+    pub copies_files: bool,
+}
+
+impl Noting<'_> {
+    /// Notes the files that can change in place, for which the processes must stand still, or else the others.
+    pub(in crate::checkpoint) fn note(
+        &self,
+        summary: &Summary,
+        in_place: bool,
+        to: &mut Writer<'_>,
+        detail: &mut Detail,
+    ) -> Result<()> {
+        let mut all = BTreeMap::new();
+        for one in summary.by_path.values() {
+            let known = all.entry(&one.path).or_insert(one);
+            *known = std::cmp::max_by_key(*known, one, |one| one.used);
+        }
+        for one in all
+            .into_values()
+            .filter(|one| (one.used >= Use::Extended) == in_place)
+        {
+            let (path, state, writes) = (&one.path, &one.state, one.used != Use::Read);
+            let looked = self.view.look(path).and_then(|found| {
+                let access = match state.flags & flag::PATH {
+                    0 if writes => Access::WRITE_OK,
+                    0 => Access::READ_OK,
+                    _ => Access::EXISTS,
+                };
+                self.view
+                    .at(path, |path| {
+                        Ok(accessat(CWD, path, access, AtFlags::EACCESS)?)
+                    })
+                    .map(|()| found)
+            });
+            let (found, file) = match looked {
+                Ok(found) if found.0.ino() == state.ino => found,
+                // The module insists on the very same file.
+                _ if summary.has_other_views => continue,
+                Ok(_) => return Err(about_file(path, "it has just been replaced: try again")),
+                Err(e) => {
+                    return Err(about_file(
+                        path,
+                        format!("its user could not open it again: {e}"),
+                    ));
+                }
+            };
+            let is_local = !self.servers.has((major(found.dev()), minor(found.dev())));
+            let is_volatile = is_local && is_temporary(path) && found.uid() == self.view.user.uid;
+            let mut open = Open {
+                path: path.clone(),
+                ino: state.ino,
+                bytes: u64::MAX,
+                is_local,
+                ..Open::default()
+            };
+            if !found.is_file() {
+                if is_volatile {
+                    save(to, &mut detail.saved, path, &found, None)?;
+                }
+                detail.open.push(open);
+                continue;
+            }
+            // A JVM keeps counters there for other programs.
+            open.goes_back = writes && (self.copies_files || path.starts_with(b"/tmp/hsperfdata_"));
+            let may_move = matches!(self.purpose, Purpose::Checkpoint | Purpose::Protected);
+            let is_saved = open.goes_back
+                || is_volatile && !may_move
+                || (is_volatile || is_local && writes && may_move) && state.bytes <= MAX_BYTES;
+            if self.purpose == Purpose::Protected
+                && !open.goes_back
+                && (one.used == Use::Rewritten || writes && is_local && !is_saved)
+            {
+                return Err(about_file(
+                    path,
+                    "it is rewritten in place, or large and local; --copy-files puts it into each checkpoint",
+                ));
+            }
+            open.set_used(one.used);
+            (open.bytes, open.modified_ns) = (state.bytes, state.changed_ns);
+            open.hash = hash(file.as_ref(), state.bytes);
+            if let Some(file) = file.as_ref().filter(|_| is_saved) {
+                save(
+                    to,
+                    &mut detail.saved,
+                    path,
+                    &found,
+                    Some((file, state.bytes)),
+                )?;
+            }
+            let is_input = is_local
+                && !writes
+                && !is_saved
+                && state.bytes <= MAX_BYTES
+                && !open.hash.is_empty();
+            if let Some(mut file) = file.as_ref().filter(|_| {
+                is_input
+                    && detail.kept.len() < MAX_KEPT
+                    && detail.kept.iter().all(|kept| kept.path != *path)
+            }) {
+                let name = sha256(file.take(state.bytes), |_| Ok(()))?;
+                file.rewind()?;
+                detail
+                    .kept
+                    .extend(keep(to.claim, path, name, &found, file.take(state.bytes))?);
+            }
+            // The processes may run again, and have opened it for writing.
+            if !writes
+                && file
+                    .and_then(|file| file.metadata().ok())
+                    .is_some_and(|now| {
+                        now.len() == state.bytes && modified_ns(&now) != state.changed_ns
+                    })
+            {
+                open.hash.clear();
+            }
+            detail.open.push(open);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,183 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What the files of an image contain. Every later release must read them, so fields are only ever added.
+
+use prost::Message;
+use xxhash_rust::xxh3::xxh3_128;
+use zerocopy::little_endian::{U32, U128};
+use zerocopy_derive::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::error::{Result, damaged, declined};
+use crate::transport::messages::Prepare;
+use crate::transport::messages::checkpoint::Head;
+
+/// The first line of a head, and of an exported image, is this and [`FORMAT`].
+const MAGIC: &[u8] = b"Unum image ";
+const FORMAT: &[u8] = b"0001\n";
+pub(super) const FIRST_LINE_BYTES: usize = MAGIC.len() + FORMAT.len();
+
+pub(super) fn first_line() -> Vec<u8> {
+    [MAGIC, FORMAT].concat()
+}
+
+/// What follows the first line.
+pub(super) fn after_first_line(bytes: &[u8]) -> Result<&[u8]> {
+    let rest = bytes
+        .strip_prefix(MAGIC)
+        .ok_or_else(|| damaged("it does not begin like an image"))?;
+    rest.strip_prefix(FORMAT).ok_or_else(|| {
+        declined(
+            "image-damaged",
+            "the image is damaged, or a later release has written it",
+        )
+    })
+}
+
+pub(super) fn encode_head(head: &Head) -> Vec<u8> {
+    let body = head.encode_to_vec();
+    [&first_line()[..], &xxh3_128(&body).to_le_bytes(), &body].concat()
+}
+
+pub(super) fn decode_head(bytes: &[u8]) -> Result<Head> {
+    let parts = after_first_line(bytes)?.split_first_chunk();
+    let whole = parts.filter(|(sum, body)| xxh3_128(body).to_le_bytes() == **sum);
+    whole
+        .and_then(|(_, body)| Head::decode(body).ok())
+        .ok_or_else(|| damaged("its head has a wrong checksum"))
+}
+
+/// An entry of an index, which follows its length (`u32`).
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Entry {
+    #[prost(enumeration = "Part", tag = "1")]
+    pub part: i32,
+    /// Which file the data belongs to, and where.
+    #[prost(uint32, tag = "2")]
+    pub number: u32,
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+    /// The length of the data, whose last page is padded with zeros.
+    #[prost(uint32, tag = "4")]
+    pub bytes: u32,
+    /// A [`Slot`] for each of its pages.
+    #[prost(bytes = "vec", tag = "5")]
+    pub slots: Vec<u8>,
+    /// What follows the data, and is in the index itself.
+    #[prost(bytes = "vec", tag = "6")]
+    pub tail: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub(super) enum Part {
+    /// The next bytes of the module's records. They are never data, because a user could make a page with the same hash.
+    Records = 0,
+    /// The next bytes of the [`Detail`].
+    Detail = 1,
+    /// A frame of [`ssi::proto::runs`].
+    Pages = 2,
+    /// Of a file for which the module asks.
+    Contents = 3,
+    /// Of a [`Saved`] file.
+    Saved = 4,
+}
+
+/// A page in the file `pages`.
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(super) struct Slot {
+    pub number: U32,
+    /// XXH3.
+    pub hash: U128,
+}
+
+/// What only a restart needs to know.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Detail {
+    /// What the source of a move would ask of its target.
+    #[prost(message, required, tag = "1")]
+    pub request: Prepare,
+    #[prost(message, repeated, tag = "2")]
+    pub open: Vec<Open>,
+    #[prost(message, repeated, tag = "3")]
+    pub kept: Vec<Kept>,
+    #[prost(message, repeated, tag = "4")]
+    pub saved: Vec<Saved>,
+    /// The real and the supplementary groups of its user's processes.
+    #[prost(uint32, repeated, tag = "6")]
+    pub real_gids: Vec<u32>,
+    #[prost(uint32, repeated, tag = "7")]
+    pub groups: Vec<u32>,
+    /// In which ways the account was closed even then.
+    #[prost(string, repeated, tag = "5")]
+    pub closed: Vec<String>,
+}
+
+/// A regular file that the processes had open.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Open {
+    #[prost(bytes = "vec", tag = "1")]
+    pub path: Vec<u8>,
+    #[prost(enumeration = "Use", tag = "2")]
+    pub used: i32,
+    #[prost(uint64, tag = "3")]
+    pub ino: u64,
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+    #[prost(int64, tag = "5")]
+    pub modified_ns: i64,
+    /// Empty if its user could not read it.
+    #[prost(bytes = "vec", tag = "6")]
+    pub hash: Vec<u8>,
+    /// Whether other nodes have other files under its path.
+    #[prost(bool, tag = "7")]
+    pub is_local: bool,
+    /// Whether its saved contents replace later ones.
+    #[prost(bool, tag = "8")]
+    pub goes_back: bool,
+}
+
+/// The last of these counts for a file that is open in several ways.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub(super) enum Use {
+    Read = 0,
+    /// With `O_APPEND`.
+    Appended = 1,
+    /// Only for writing, with its position at the end.
+    Extended = 2,
+    Rewritten = 3,
+}
+
+/// A file that was mapped or only read, of which the store keeps one copy for all images.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Kept {
+    #[prost(bytes = "vec", tag = "1")]
+    pub path: Vec<u8>,
+    /// Its SHA-256 in hexadecimal.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// A [`ssi::image::CopyState`].
+    #[prost(bytes = "vec", tag = "4")]
+    pub state: Vec<u8>,
+}
+
+/// A file of any type that is in the image. Its number is its place in the list.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Saved {
+    #[prost(bytes = "vec", tag = "1")]
+    pub path: Vec<u8>,
+    #[prost(uint32, tag = "2")]
+    pub mode: u32,
+    #[prost(uint32, tag = "3")]
+    pub gid: u32,
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+    #[prost(int64, tag = "5")]
+    pub modified_ns: i64,
+    /// The target of a symbolic link, or the first name of a file that has several.
+    #[prost(bytes = "vec", tag = "6")]
+    pub link: Vec<u8>,
+}

@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Gives the parsers of images arbitrary bytes.
+
+use super::archive::unpack;
+use super::format::decode_head;
+use super::reader::{each_entry, slots_of};
+use super::records::Summary;
+use super::rewrite::Changes;
+use super::store::Store;
+use crate::base::config::Checkpoints;
+use crate::transport::messages::checkpoint::Head;
+
+/// Panics if the bytes pass for the image of a machine that has not signed them, or leave files behind.
+pub(crate) fn run(data: &[u8]) {
+    drop(decode_head(data));
+    assert!(
+        each_entry(data, &Head::default(), |_, entry| slots_of(&entry)
+            .map(drop))
+        .is_err()
+    );
+    if let Ok(summary) = Summary::of(data) {
+        let changes = Changes {
+            output: Some((b"/out".to_vec(), ssi::image::PathState::default())),
+            ..Changes::default()
+        };
+        drop(changes.apply(data, &summary, &|_| None));
+    }
+    let Ok(directory) = tempfile::tempdir() else {
+        return;
+    };
+    let store = Store::open(Checkpoints {
+        directory: directory.path().into(),
+        ..Checkpoints::default()
+    });
+    assert!(
+        store
+            .claim("1-00000000", 0, false)
+            .and_then(|claim| unpack(&claim, data, |_| false))
+            .is_err()
+    );
+    assert!(store.names("").is_empty());
+}

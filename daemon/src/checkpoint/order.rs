@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What is to be stored.
+
+use crate::base::user::User;
+use crate::transport::messages::checkpoint::{Head, Purpose};
+
+pub(super) struct Order {
+    /// The roots of the trees that belong together.
+    pub roots: Vec<u32>,
+    pub user: User,
+    pub copies_files: bool,
+    /// Only find out what would be lost.
+    pub is_dry: bool,
+    /// Has the purpose, and the ID if there is one already.
+    pub head: Head,
+}
+
+impl Order {
+    pub(super) fn new(roots: Vec<u32>, user: User, purpose: Purpose) -> Self {
+        Self {
+            roots,
+            user,
+            copies_files: false,
+            is_dry: false,
+            head: Head {
+                purpose: purpose.into(),
+                ..Head::default()
+            },
+        }
+    }
+
+    pub(super) fn ends(&self) -> bool {
+        matches!(self.head.purpose(), Purpose::Suspended | Purpose::Parked)
+    }
+}

@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Reads an image, and checks all that it hands out.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read};
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::Ordering::Relaxed;
+
+use prost::Message;
+use ssi::proto::pages::PAGE_BYTES;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
+use zerocopy::FromBytes;
+
+use super::error::{Result, damaged};
+use super::format::{Detail, Entry, Part, Slot};
+use super::store::{Claim, PAGES, index_name};
+use crate::transport::messages::checkpoint::Head;
+
+/// The most for an entry, and for its data.
+pub(super) const MAX_ENTRY_BYTES: usize = 256 << 10;
+
+/// Where an entry is in its index, and its length.
+pub(super) type Place = (u64, u32);
+
+fn decode(body: &[u8]) -> Result<Entry> {
+    Entry::decode(body).map_err(|_| damaged("its index is invalid"))
+}
+
+pub(super) fn slots_of(entry: &Entry) -> Result<&[Slot]> {
+    let bytes = entry.bytes as usize;
+    let all = <[Slot]>::ref_from_bytes(&entry.slots).ok();
+    all.filter(|all| bytes <= MAX_ENTRY_BYTES && all.len() == bytes.div_ceil(PAGE_BYTES))
+        .ok_or_else(|| damaged("its index is invalid"))
+}
+
+pub(super) fn must_match(slots: &[Slot], data: &[u8]) -> Result<()> {
+    let is_whole = data
+        .chunks(PAGE_BYTES)
+        .map(xxh3_128)
+        .eq(slots.iter().map(|slot| slot.hash.get()));
+    is_whole
+        .then_some(())
+        .ok_or_else(|| damaged("a page has a wrong checksum"))
+}
+
+/// Passes on the entries of an index. They are known to be right only when this has succeeded.
+pub(super) fn each_entry(
+    index: impl Read,
+    head: &Head,
+    mut each: impl FnMut(Place, Entry) -> Result<()>,
+) -> Result<()> {
+    let (mut index, mut sum) = (
+        BufReader::with_capacity(MAX_ENTRY_BYTES, index),
+        Box::<Xxh3Default>::default(),
+    );
+    let (mut at, mut body, mut length) = (0, Vec::new(), [0; 4]);
+    while !index.fill_buf()?.is_empty() {
+        index.read_exact(&mut length)?;
+        let bytes = u32::from_le_bytes(length);
+        body.resize(MAX_ENTRY_BYTES.min(bytes as usize), 0);
+        index.read_exact(&mut body)?;
+        sum.update(&length);
+        sum.update(&body);
+        each((at + 4, bytes), decode(&body)?)?;
+        at += 4 + u64::from(bytes);
+    }
+    (head.index_hash == sum.digest128().to_le_bytes())
+        .then_some(())
+        .ok_or_else(|| damaged("its index has a wrong checksum"))
+}
+
+pub(super) struct Reader<'a> {
+    pub(super) claim: &'a Claim,
+    index: File,
+    pages: File,
+    pub(super) records: Vec<u8>,
+    pub(super) detail: Detail,
+    /// The frames with pages.
+    pub(super) frames: Vec<Place>,
+    /// The data of files, by their numbers and offsets.
+    parts: BTreeMap<(Part, u32, u64), Place>,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn open(claim: &'a Claim, head: &Head) -> Result<Self> {
+        let open =
+            |name: &str| File::open(claim.path(name)).map_err(|e| damaged(&format!("{name}: {e}")));
+        let (index, pages) = (open(&index_name(head.serial))?, open(PAGES)?);
+        let (mut records, mut detail, mut frames, mut parts) =
+            (Vec::new(), Vec::new(), Vec::new(), BTreeMap::new());
+        each_entry(&index, head, |place, entry| {
+            match entry.part() {
+                Part::Records => records.extend(entry.tail),
+                Part::Detail => detail.extend(entry.tail),
+                Part::Pages => frames.push(place),
+                part => drop(parts.insert((part, entry.number, entry.offset), place)),
+            }
+            Ok(())
+        })?;
+        let detail = Detail::decode(&detail[..]).map_err(|_| damaged("its index is invalid"))?;
+        Ok(Self {
+            claim,
+            index,
+            pages,
+            records,
+            detail,
+            frames,
+            parts,
+        })
+    }
+
+    pub(super) fn entry(&self, (at, bytes): Place) -> Result<Entry> {
+        let mut body = vec![0; MAX_ENTRY_BYTES.min(bytes as usize)];
+        self.index.read_exact_at(&mut body, at)?;
+        decode(&body)
+    }
+
+    /// Reads the data of an entry into a buffer, which only grows.
+    pub(super) fn data<'b>(&self, entry: &Entry, buffer: &'b mut Vec<u8>) -> Result<&'b [u8]> {
+        let (slots, mut done) = (slots_of(entry)?, 0);
+        buffer.resize(buffer.len().max(slots.len() * PAGE_BYTES), 0);
+        for run in slots.chunk_by(|a, b| a.number.get().checked_add(1) == Some(b.number.get())) {
+            let to = &mut buffer[done..][..run.len() * PAGE_BYTES];
+            self.pages
+                .read_exact_at(to, u64::from(run[0].number.get()) * PAGE_BYTES as u64)?;
+            done += to.len();
+        }
+        must_match(slots, &buffer[..done])?;
+        self.claim.store.moved_bytes.fetch_add(done as u64, Relaxed);
+        Ok(&buffer[..entry.bytes as usize])
+    }
+
+    /// The entries of a file, from an offset on.
+    pub(super) fn parts(
+        &self,
+        part: Part,
+        number: u32,
+        from: u64,
+    ) -> impl Iterator<Item = Result<Entry>> {
+        self.parts
+            .range((part, number, from)..=(part, number, u64::MAX))
+            .map(|(_, place)| self.entry(*place))
+    }
+
+    /// Reads all data.
+    pub(super) fn verify(&self, mut goes_on: impl FnMut() -> Result<()>) -> Result<()> {
+        let mut buffer = Vec::new();
+        self.parts
+            .values()
+            .chain(&self.frames)
+            .try_for_each(|place| {
+                self.data(&self.entry(*place)?, &mut buffer)?;
+                goes_on()
+            })
+    }
+}

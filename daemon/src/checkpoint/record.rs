@@ -1,0 +1,220 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Writes what the module puts on a tape into an image. Blocks.
+
+use std::time::{Duration, Instant};
+
+use prost::Message;
+use ssi::proto::migration::Contents;
+use ssi::proto::runs::runs;
+use ssi::proto::uapi::{Cmd, Reason};
+use ssi::proto::wire::{self, Kind};
+use unum_api::failure::Failure;
+use zerocopy::IntoBytes;
+
+use super::Images;
+use super::error::{Result, unavailable};
+use super::files::note::Noting;
+use super::files::saved::save_temporary;
+use super::format::{Detail, Part};
+use super::order::Order;
+use super::reader::Reader;
+use super::records::Summary;
+use super::store::Claim;
+use super::writer::Writer;
+use crate::module::tape::Tape;
+use crate::module::{self, Event};
+use crate::process::stat::Stat;
+use crate::transport::messages::checkpoint::{Head, Purpose};
+
+/// How often the module hears that the work goes on.
+const PULSE: Duration = Duration::from_secs(5);
+
+pub(super) struct Recording<'a> {
+    pub images: &'a Images,
+    pub order: &'a Order,
+    pub claim: &'a Claim,
+    pub tape: &'a Tape,
+    /// Those of its sockets.
+    pub names: &'a [u8],
+    pub noting: Noting<'a>,
+    pub writer: Writer<'a>,
+    pub detail: Detail,
+    pub head: Head,
+}
+
+/// How long the processes stood still, if this is the last frame.
+fn outcome((kind, payload): (Kind, &[u8])) -> Result<u64> {
+    match module::event(Cmd::Migrated as u8, payload) {
+        Ok(Some(Event::Migrated { outcome, .. })) if kind == Kind::Ended => {
+            tracing::debug!("stored: {outcome:?}");
+            Ok(outcome.map_err(Failure::Refused)?.committed_us.get())
+        }
+        _ => Err(unavailable("the module has sent an unexpected frame")),
+    }
+}
+
+impl Recording<'_> {
+    pub(super) fn run(mut self) -> Result<Head> {
+        let (tape, mut buffer, mut records) = (self.tape, Vec::new(), Vec::new());
+        loop {
+            match tape.read(&mut buffer)? {
+                (Kind::Working, _) => tape.write(Kind::Working, self.names, &[])?,
+                (Kind::Image, part) => records.extend_from_slice(part),
+                (Kind::Ready, _) => break,
+                other => drop(outcome(other)?),
+            }
+        }
+        let summary = Summary::of(&records)?;
+        self.admit(&summary)?;
+        self.noting
+            .note(&summary, true, &mut self.writer, &mut self.detail)?;
+        if self.order.is_dry {
+            // So the processes run when this returns.
+            tape.write(Kind::Abort, &[], &[])?;
+            tape.read(&mut buffer)?;
+            self.noting
+                .note(&summary, false, &mut self.writer, &mut self.detail)?;
+            return Ok(self.head);
+        }
+        summary
+            .asked
+            .iter()
+            .try_for_each(|number| self.add_contents(*number, &mut buffer))?;
+        let has_temporary = self.order.copies_files || self.head.purpose() == Purpose::Suspended;
+        if has_temporary {
+            self.add_files(&summary, false)?;
+        }
+        tape.write(Kind::Ready, &[], &[])?;
+        loop {
+            match tape.read(&mut buffer)? {
+                (Kind::PageRuns, frame) => {
+                    let (data, tail) =
+                        frame.split_at(runs(frame)?.1.map(|run| run.data.len()).sum());
+                    self.writer.add(Part::Pages, (0, 0), data, tail)?;
+                }
+                (Kind::PagesEnd, _) => break,
+                other => break self.head.stopped_us = outcome(other)?,
+            }
+        }
+        if !has_temporary {
+            self.add_files(&summary, true)?;
+        }
+        self.finish(&summary, &records)
+    }
+
+    /// The processes may have changed since they were described.
+    fn admit(&mut self, summary: &Summary) -> Result<()> {
+        let request = &self.detail.request;
+        let others = request
+            .needs
+            .iter()
+            .flat_map(|needs| &needs.others)
+            .flat_map(|others| &others.uids);
+        let gids = request.owner.as_ref().map_or(&[][..], |owner| &owner.gids);
+        let is_known =
+            |uid: &u32| request.uids.contains(uid) || others.clone().any(|other| other == uid);
+        let is_own =
+            self.order.user.is_admin || summary.uids.iter().all(|uid| *uid == self.order.user.uid);
+        if !is_own
+            || !summary.uids.iter().all(is_known)
+            || !summary.gids.iter().all(|gid| gids.contains(gid))
+        {
+            return Err(Failure::refused(
+                Reason::Rights,
+                "one of its processes has other rights than its user",
+            )
+            .into());
+        }
+        if !summary.is_plain {
+            self.writer.forget_pages();
+        }
+        // The others come from set-group-ID programs.
+        self.detail.real_gids =
+            Vec::from_iter(&summary.real_gids | &(&summary.gids & &summary.supplementary));
+        self.detail.groups = summary.supplementary.iter().copied().collect();
+        self.head.notes = summary.notes();
+        Ok(())
+    }
+
+    fn add_contents(&mut self, number: u32, buffer: &mut Vec<u8>) -> Result<()> {
+        let mut next = 0;
+        loop {
+            self.tape.write(
+                Kind::ContentsAsk,
+                Contents::new(0, number, next).as_bytes(),
+                &[],
+            )?;
+            let (head, data) = match self.tape.read(buffer)? {
+                (Kind::Contents, frame) => wire::split::<Contents>(frame)?,
+                other => return outcome(other).map(drop),
+            };
+            if data.is_empty() {
+                return Ok(());
+            }
+            self.writer
+                .add(Part::Contents, (number, head.offset.get()), data, &[])?;
+            next = head.offset.get() + data.len() as u64;
+        }
+    }
+
+    fn add_files(&mut self, summary: &Summary, only_directories: bool) -> Result<()> {
+        self.noting
+            .note(summary, false, &mut self.writer, &mut self.detail)?;
+        let notes = save_temporary(
+            self.noting.view,
+            &mut self.writer,
+            &mut self.detail.saved,
+            only_directories,
+        )?;
+        self.head.notes.extend(notes);
+        Ok(())
+    }
+
+    fn finish(mut self, summary: &Summary, records: &[u8]) -> Result<Head> {
+        let mut head = std::mem::take(&mut self.head);
+        self.writer.add_inline(Part::Records, records)?;
+        self.writer
+            .add_inline(Part::Detail, &self.detail.encode_to_vec())?;
+        self.writer.finish(&mut head)?;
+        (head.is_plain, head.ids) = (summary.is_plain, summary.ids.iter().copied().collect());
+        let of_root = Stat::of(head.pid)
+            .into_iter()
+            .flat_map(|stat| [stat.group, stat.session]);
+        head.groups = summary.groups.iter().copied().chain(of_root).collect();
+        head.kept = self
+            .detail
+            .kept
+            .iter()
+            .map(|kept| kept.name.clone())
+            .collect();
+        head.kept.sort();
+        head.kept.dedup();
+        if self.order.ends() {
+            let mut told = Instant::now();
+            Reader::open(self.claim, &head)?.verify(|| {
+                if told.elapsed() > PULSE {
+                    told = Instant::now();
+                    self.tape.write(Kind::Working, &[], &[])?;
+                }
+                Ok(())
+            })?;
+        }
+        let mut head = Head::clone(&*self.claim.publish(head)?);
+        super::wait(self.images.reserve_ids());
+        if self.order.ends() {
+            self.images
+                .outdate(|old| old.id != head.id && summary.pids.contains(&old.pid));
+            let undo = |_: &_| {
+                drop(self.claim.remove());
+                self.images.continue_protections(&head);
+            };
+            self.images.end_protections(&head).inspect_err(undo)?;
+            let mut buffer = Vec::new();
+            // If the module has given up, its last frame says why.
+            let _ = self.tape.write(Kind::Commit, &[], &[]);
+            head.stopped_us = outcome(self.tape.read(&mut buffer)?).inspect_err(undo)?;
+        }
+        Ok(head)
+    }
+}

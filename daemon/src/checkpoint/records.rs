@@ -1,0 +1,289 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What this daemon needs to know of the module's records.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ssi::image::family::Member;
+use ssi::image::{
+    EpollEntry, FileLock, Kind, Mapping, MemoryState, OwnData, OwnFile, OwnKind, PathState,
+    ProcessRecord, Records, Terminal, Thread, fixed,
+};
+use ssi::proto::file::{File, FileKind, Files, Way, flag, terminal_number};
+use zerocopy::FromBytes;
+
+use super::error::{Result, about_file, declined, shown};
+use super::format::Use;
+
+/// How many losses are named.
+const MAX_NAMED: usize = 16;
+
+/// An open file that the module opens by its path.
+pub(super) struct ByPath {
+    pub path: Vec<u8>,
+    pub state: PathState,
+    pub used: Use,
+    pub is_locked: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Summary {
+    pub first: ProcessRecord,
+    pub cwd: Vec<u8>,
+    pub pids: BTreeSet<u32>,
+    /// Of processes and threads.
+    pub ids: BTreeSet<u32>,
+    /// Of process groups and sessions.
+    pub groups: BTreeSet<u32>,
+    pub tokens: Vec<u64>,
+    pub is_plain: bool,
+    /// All IDs of the processes. One with capabilities counts as root.
+    pub uids: BTreeSet<u32>,
+    pub gids: BTreeSet<u32>,
+    /// The real and the supplementary groups of those that belong to the first one's user.
+    pub real_gids: BTreeSet<u32>,
+    pub supplementary: BTreeSet<u32>,
+    is_of_user: bool,
+    /// Whether some see other files than the first: they are in a sandbox, or have other IDs.
+    pub has_other_views: bool,
+    /// The files whose contents are not in the records.
+    pub asked: Vec<u32>,
+    pub by_path: BTreeMap<u32, ByPath>,
+    /// The files in `/dev/shm` that the module creates.
+    pub shared_names: Vec<Vec<u8>>,
+    /// Whether the standard output or error of a process leads to something that stays behind, and a file can take its place.
+    pub loses_output: bool,
+    /// The terminals of the sessions that the roots lead.
+    terminals: BTreeSet<u64>,
+    /// The processes that watch their standard streams with epoll, which takes no regular file.
+    polling: BTreeSet<u32>,
+    losses: BTreeSet<String>,
+}
+
+pub(super) fn all(bytes: &[u8]) -> Result<Vec<(Kind, &[u8])>> {
+    let mut records = Records::new(bytes);
+    Ok(std::iter::from_fn(|| records.next_record().transpose())
+        .collect::<std::result::Result<_, _>>()?)
+}
+
+fn list<T: FromBytes>(bytes: &[u8]) -> impl Iterator<Item = T> {
+    bytes
+        .chunks(size_of::<T>())
+        .filter_map(|one| T::read_from_bytes(one).ok())
+}
+
+/// The places of the files that are open as standard output and error.
+pub(super) fn outputs(files: &Files<'_>) -> Vec<usize> {
+    files
+        .fds()
+        .iter()
+        .filter(|d| matches!(d.fd.get(), 1 | 2))
+        .map(ssi::proto::file::Fd::index)
+        .collect()
+}
+
+impl Summary {
+    /// Refuses what no restart could make right.
+    pub(super) fn of(bytes: &[u8]) -> Result<Self> {
+        let mut this = Self {
+            is_plain: true,
+            ..Self::default()
+        };
+        let (mut pid, mut epolls) = (0, BTreeSet::new());
+        for (kind, body) in all(bytes)? {
+            match kind {
+                Kind::Family => list(body).for_each(|m: Member| {
+                    this.ids.insert(m.pid);
+                    this.groups.extend([m.group, m.session]);
+                    this.tokens.push(m.token);
+                }),
+                Kind::Process => pid = this.note_process(&fixed(body)?.0),
+                Kind::Thread => drop(this.ids.insert(fixed::<Thread>(body)?.0.tid)),
+                Kind::Groups if this.is_of_user => this.supplementary.extend(list::<u32>(body)),
+                Kind::Namespaces => this.has_other_views = true,
+                Kind::Cwd if this.cwd.is_empty() => this.cwd = body.to_vec(),
+                Kind::Terminal => {
+                    let (terminal, _) = fixed::<Terminal>(body)?;
+                    this.terminals
+                        .insert(terminal_number(terminal.major, terminal.minor));
+                }
+                Kind::OwnFile => {
+                    let (file, state) = fixed::<OwnFile>(body)?;
+                    epolls.extend((file.kind == OwnKind::Epoll as u32).then_some(file.number));
+                    this.note_own(&file, state)?;
+                }
+                Kind::OwnData => match fixed::<OwnData>(body)? {
+                    (
+                        OwnData {
+                            number,
+                            follows: OwnData::IN_PAUSE | OwnData::AFTER_COMMIT,
+                            ..
+                        },
+                        _,
+                    ) => this.asked.push(number),
+                    (head, data) if epolls.contains(&head.number) => {
+                        this.polling.extend(
+                            list::<EpollEntry>(data)
+                                .filter(|entry| entry.file <= 2)
+                                .map(|entry| entry.pid),
+                        );
+                    }
+                    _ => {}
+                },
+                Kind::Lock => drop(
+                    this.by_path
+                        .entry(fixed::<FileLock>(body)?.0.number)
+                        .and_modify(|file| file.is_locked = true),
+                ),
+                Kind::Mapping => {
+                    let (m, _) = fixed::<Mapping>(body)?;
+                    let file = this
+                        .by_path
+                        .get_mut(&m.special)
+                        .filter(|file| m.flags & Mapping::SHARED != 0 && file.used != Use::Read);
+                    file.into_iter().for_each(|file| file.used = Use::Rewritten);
+                }
+                Kind::Files => this.note_files(pid, &Files::parse(body)?)?,
+                _ => {}
+            }
+        }
+        this.tokens.retain(|token| *token != 0);
+        Ok(this)
+    }
+
+    fn note_process(&mut self, p: &ProcessRecord) -> u32 {
+        if self.pids.is_empty() {
+            self.first = *p;
+        }
+        let (c, first) = (&p.creds, &self.first.creds);
+        self.uids.extend([
+            c.uid,
+            c.euid,
+            c.suid,
+            c.fsuid,
+            if c.cap_permitted == 0 { c.uid } else { 0 },
+        ]);
+        self.gids.extend([c.gid, c.egid, c.sgid, c.fsgid]);
+        self.is_of_user = c.euid == first.uid;
+        self.real_gids.extend(self.is_of_user.then_some(c.gid));
+        let are_alike = self.uids.len() == 1 && self.gids.len() == 1;
+        self.has_other_views |= !are_alike;
+        self.is_plain &= are_alike && (c.uid == 0 || p.state.dumpable == 1);
+        self.pids.insert(p.pid);
+        self.ids.insert(p.pid);
+        p.pid
+    }
+
+    fn note_own(&mut self, file: &OwnFile, state: &[u8]) -> Result<()> {
+        match OwnKind::from_u32(file.kind) {
+            Some(OwnKind::Path | OwnKind::Fifo) => {
+                let (state, path) = fixed::<PathState>(state)?;
+                let used = match state.flags & flag::ACCMODE {
+                    0 => Use::Read,
+                    _ if state.flags & flag::APPEND != 0 => Use::Appended,
+                    flag::READ_WRITE => Use::Rewritten,
+                    _ => Use::Extended,
+                };
+                self.by_path.extend((!path.is_empty()).then(|| {
+                    (
+                        file.number,
+                        ByPath {
+                            path: path.to_vec(),
+                            state,
+                            used,
+                            is_locked: false,
+                        },
+                    )
+                }));
+            }
+            Some(OwnKind::Memory) => {
+                let named = fixed::<MemoryState>(state)
+                    .ok()
+                    .filter(|(state, _)| state.mode & MemoryState::NAMED != 0);
+                self.shared_names
+                    .extend(named.map(|(_, path)| path.to_vec()));
+            }
+            Some(OwnKind::ClusterMemory | OwnKind::Attachment) => {
+                return Err(declined(
+                    "file-unfit",
+                    "it uses memory that nodes share, which no image can contain",
+                ));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn is_lost(&self, file: &File) -> bool {
+        let numbers = [
+            terminal_number(file.rdev_major.get(), file.rdev_minor.get()),
+            file.pos.get(),
+        ];
+        let is_kept = file.file_kind() == Some(FileKind::Tty)
+            && numbers.iter().any(|number| self.terminals.contains(number));
+        file.file_kind()
+            .is_some_and(|kind| kind.way() == Way::Forward)
+            && !is_kept
+    }
+
+    /// Whether a file takes the place of this standard output or error of a process.
+    pub(super) fn is_redirected(&self, pid: u32, file: &File) -> bool {
+        self.is_lost(file)
+            && !self.polling.contains(&pid)
+            && file.file_kind() != Some(FileKind::Regular)
+    }
+
+    fn note_files(&mut self, pid: u32, files: &Files<'_>) -> Result<()> {
+        let outputs = outputs(files);
+        for (k, (file, name)) in files.files().enumerate() {
+            match file.file_kind() {
+                Some(FileKind::Own) => {
+                    let open = u32::try_from(file.id.get())
+                        .ok()
+                        .and_then(|number| self.by_path.get_mut(&number));
+                    if let Some(open) = open.filter(|open| {
+                        open.used == Use::Extended && file.pos.get() < open.state.bytes
+                    }) {
+                        open.used = Use::Rewritten;
+                    }
+                }
+                Some(FileKind::Regular) => {
+                    return Err(about_file(
+                        name,
+                        "it could not be opened again: it is open on another node, has a lease, or is deleted and shared",
+                    ));
+                }
+                _ if outputs.contains(&k) && self.is_redirected(pid, file) => {
+                    self.loses_output = true
+                }
+                Some(FileKind::Socket) => self
+                    .losses
+                    .extend(["its connections to other programs".to_owned()]),
+                Some(FileKind::Fifo) => self
+                    .losses
+                    .extend(["its pipes to other programs".to_owned()]),
+                _ if self.is_lost(file) && self.losses.len() < MAX_NAMED => {
+                    self.losses.extend([shown(name)])
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn output_name(&self) -> String {
+        format!("unum-{}.out", self.first.pid)
+    }
+
+    /// What will be different after a restart, for people.
+    pub(super) fn notes(&self) -> Vec<String> {
+        let lost = self.losses.iter().map(|what| format!("it loses {what}"));
+        lost.chain(self.loses_output.then(|| {
+            format!(
+                "it loses its terminal or pipe, and will write to {}",
+                self.output_name()
+            )
+        }))
+        .collect()
+    }
+}

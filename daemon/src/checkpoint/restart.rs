@@ -1,0 +1,398 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Starts the processes of an image. Blocks.
+
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::{Duration, Instant};
+
+use ssi::proto::id::NodeId;
+use unum_api::failure::Failure;
+
+use super::admit::admit;
+use super::error::{Error, Result, damaged, declined, shown};
+use super::files::View;
+use super::files::rules::{Occasion, settle};
+use super::files::saved::Aside;
+use super::play::Playing;
+use super::reader::Reader;
+use super::records::Summary;
+use super::rewrite::Changes;
+use super::store::{Claim, sha256};
+use super::{Images, lock, wait};
+use crate::migration::logins;
+use crate::migration::plan::ports::in_use;
+use crate::module::failure;
+use crate::module::tape::Tape;
+use crate::process::proc;
+use crate::process::stat::Stat;
+use crate::sys::Watched;
+use crate::transport::messages::checkpoint::{Head, ImageRequest, Purpose};
+use crate::transport::messages::{Place, Prepare, Prepared};
+
+/// How long a process that was just killed may keep its PID.
+const FREE_IN: Duration = Duration::from_secs(3);
+
+/// A keeper makes room for its process.
+pub(super) fn is_keeper(pid: u32) -> bool {
+    proc::comm(pid) == "ssi-keeper" && proc::belongs_to(pid, 0)
+}
+
+fn is_once(head: &Head) -> bool {
+    matches!(head.purpose(), Purpose::Suspended | Purpose::Parked)
+}
+
+fn mark_used(head: &mut Head) {
+    head.set_purpose(Purpose::Checkpoint);
+    "it may have run since: `ssictl restart` goes back to it".clone_into(&mut head.trouble);
+}
+
+/// Marks a restart that is under way.
+struct Starting<'a>(&'a Images, u32);
+
+impl Drop for Starting<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.ids.starting).remove(&self.1);
+    }
+}
+
+impl Images {
+    /// The programs of these images have run on, so none of them is resumed.
+    pub(super) fn outdate(&self, is_meant: impl Fn(&Head) -> bool) {
+        for head in self
+            .store
+            .heads()
+            .iter()
+            .filter(|head| is_once(head) && is_meant(head))
+        {
+            drop(
+                self.store
+                    .claim(&head.id, head.uid, false)
+                    .and_then(|claim| claim.amend(mark_used)),
+            );
+        }
+    }
+
+    fn must_run_nowhere(&self, head: &Head, force: bool) -> Result<()> {
+        let taken = |pid: u32, by: &str, place: &str| {
+            declined(
+                "pid-in-use",
+                format!(
+                    "PID {pid} is in use by {}{place}: end that process, and try again",
+                    by.escape_debug()
+                ),
+            )
+        };
+        let until = Instant::now() + FREE_IN;
+        while let Some(&id) = head
+            .ids
+            .iter()
+            .find(|id| proc::exists(**id) && !is_keeper(**id))
+        {
+            if Instant::now() > until {
+                return Err(taken(
+                    id,
+                    &proc::comm(id),
+                    if proc::is_alive(id) {
+                        ""
+                    } else {
+                        ", whose parent has not waited for it"
+                    },
+                ));
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        // Elsewhere the module takes the number from such a group.
+        let holds = |pid: &u32| {
+            Stat::of(*pid).is_some_and(|s| [s.group, s.session].contains(&head.pid))
+                && !is_keeper(*pid)
+        };
+        while let Some(pid) = self
+            .here
+            .own
+            .allocates(head.pid)
+            .then(|| proc::all().find(holds))
+            .flatten()
+        {
+            if Instant::now() > until {
+                return Err(taken(
+                    head.pid,
+                    &format!("the group or session of process {pid}"),
+                    "",
+                ));
+            }
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        let Some(node) = self
+            .here
+            .node
+            .as_ref()
+            .filter(|_| !NodeId::ALONE.allocates(head.pid))
+        else {
+            return Ok(());
+        };
+        let all = wait(node.list())?;
+        if let Some(p) = all
+            .processes
+            .iter()
+            .find(|p| p.place() != Place::Away && head.ids.binary_search(&p.pid).is_ok())
+        {
+            return Err(taken(p.pid, &p.comm, &format!(" on n{}", p.node)));
+        }
+        let state = node.membership()?.state();
+        let is_alive = |node: &&NodeId| {
+            state
+                .nodes
+                .get(node)
+                .is_some_and(|member| member.liveness_epoch.ended.is_none())
+        };
+        match all
+            .missing
+            .iter()
+            .find(is_alive)
+            .filter(|_| head.purpose() == Purpose::Checkpoint && !force)
+        {
+            Some(node) => Err(declined(
+                "pid-in-use",
+                format!("{node} does not answer, and may still run it: wait, or use --force"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the head with notes about this restart, and its first process. `has_rival`: see [`Occasion`].
+    pub(super) fn restart(
+        self: &Arc<Self>,
+        claim: &Claim,
+        head: &Head,
+        ask: &ImageRequest,
+        has_rival: bool,
+    ) -> Result<(Head, Arc<Watched>)> {
+        if head.serial == 0 {
+            return Err(declined("image-damaged", &head.trouble));
+        }
+        if !lock(&self.ids.starting).insert(head.pid) {
+            return Err(declined(
+                "image-busy",
+                format!("process {} is being restarted already", head.pid),
+            ));
+        }
+        let _starting = Starting(self, head.pid);
+        if self.is_shutting_down.load(SeqCst) {
+            return Err(declined("image-busy", "this machine shuts down"));
+        }
+        let image = Reader::open(claim, head)?;
+        let (summary, mut request) = (Summary::of(&image.records)?, image.detail.request.clone());
+        if !ask.about.is_admin && summary.uids.iter().any(|uid| *uid != head.uid) {
+            return Err(declined(
+                "image-private",
+                "it has processes with other rights than yours: ask an administrator",
+            ));
+        }
+        self.must_run_nowhere(head, ask.force)?;
+        // The rights of an administrator say nothing about those of the user.
+        let bounds = ask
+            .bounds
+            .clone()
+            .filter(|_| ask.about.uid == head.uid || !ask.about.is_admin);
+        let lost_groups = admit(head, &image.detail, bounds.as_ref())?;
+        request.groups.retain(|id| !lost_groups.contains(id));
+        let is_other_node = ![self.own(), NodeId::ALONE.get().into()].contains(&head.node);
+        if let Some(home) = NodeId::of_pid(head.pid).filter(|_| is_other_node) {
+            self.here.incoming.may_come(home, &request.uids)?;
+            if let Some(others) = request
+                .needs
+                .as_ref()
+                .and_then(|needs| needs.others.as_ref())
+            {
+                wait(self.here.incoming.admit_others(home, &request.uids, others))?;
+            }
+        }
+        // It may have files in `/run/user/UID`.
+        let _kept = wait(logins::keep_all());
+        wait(logins::keep(head.uid));
+        let mut notes: Vec<_> = lost_groups
+            .iter()
+            .map(|id| format!("it has lost group {id}"))
+            .collect();
+        notes.extend(self.restore_files(head));
+        let mut changes = Changes {
+            lost_groups,
+            bounds,
+            ignores_processor: ask.force,
+            ..Changes::default()
+        };
+        let goes_back = matches!(head.purpose(), Purpose::Checkpoint | Purpose::Protected);
+        let occasion = Occasion {
+            goes_back,
+            is_other_node,
+            is_other_boot: head.boot != self.boot,
+            has_rival,
+            accepted: ask.files.clone(),
+        };
+        let view = self.view_of(&request)?;
+        // After an outage, the client may take a name for that of a file which was set aside meanwhile.
+        wait(self.here.module.expire_caches(view.user.uid)).map_err(|e| failure(head.pid, e))?;
+        let mut aside = Aside::new(&view);
+        notes.extend(settle(
+            &mut aside,
+            &image,
+            &summary,
+            &occasion,
+            &mut changes,
+        )?);
+        if has_rival {
+            aside.keep();
+        }
+        let state = &summary.first.state;
+        (request.monotonic_ns, request.boottime_ns) = (
+            state.monotonic_ns.cast_signed(),
+            state.boottime_ns.cast_signed(),
+        );
+        let (own, token) = (self.here.own, request.token);
+        let prepared = wait(self.here.incoming.prepare(own, request.clone()))?;
+        let started = self
+            .judge(&image, &request, &prepared, &mut changes)
+            .and_then(|()| self.start(&image, head, &summary, &view, &changes));
+        wait(self.here.incoming.settle(token));
+        // After such an error it may run.
+        if matches!(started, Ok(_) | Err(Error(Failure::Unavailable(_)))) {
+            aside.keep();
+        }
+        let first = started?;
+        self.outdate(|other| other.id != head.id && summary.pids.contains(&other.pid));
+        self.note_restarted(&summary.pids);
+        wait(self.reserve_ids());
+        if !goes_back {
+            self.protect_again(head);
+            claim.remove()?;
+            self.drop_files(&head.files);
+        }
+        Ok((
+            Head {
+                notes,
+                trouble: String::new(),
+                node: self.own(),
+                ..head.clone()
+            },
+            first,
+        ))
+    }
+
+    /// Checks what this node has found, and puts kept files in the place of mapped ones that have changed.
+    fn judge(
+        &self,
+        image: &Reader<'_>,
+        request: &Prepare,
+        prepared: &Prepared,
+        changes: &mut Changes,
+    ) -> Result<()> {
+        let ports = request.needs.iter().flat_map(|needs| &needs.ports);
+        if let Some((port, _)) = ports
+            .zip(prepared.fit.iter().flat_map(|fit| &fit.taken_ports))
+            .find(|port| *port.1)
+        {
+            return Err(in_use(self.here.own, &port.address).into());
+        }
+        for (file, _) in request
+            .files
+            .iter()
+            .zip(&prepared.equal)
+            .filter(|file| !file.1)
+        {
+            match image.detail.kept.iter().find(|kept| kept.path == file.path) {
+                Some(kept) if changes.kept.contains(kept) => {}
+                Some(kept) => changes.kept.push(kept.clone()),
+                None => {
+                    return Err(declined(
+                        "file-changed",
+                        format!(
+                            "{} has changed, and was too large to be kept: restore it",
+                            shown(&file.path)
+                        ),
+                    ));
+                }
+            }
+        }
+        for kept in &changes.kept {
+            if sha256(File::open(image.claim.path(&kept.name))?, |_| Ok(()))? != kept.name {
+                return Err(damaged(&format!(
+                    "its copy of {} has a wrong checksum",
+                    shown(&kept.path)
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn start(
+        &self,
+        image: &Reader<'_>,
+        head: &Head,
+        summary: &Summary,
+        view: &View,
+        changes: &Changes,
+    ) -> Result<Arc<Watched>> {
+        let ino_of = |path: &[u8]| {
+            view.at(path, |path| path.symlink_metadata())
+                .ok()
+                .map(|found| found.ino())
+        };
+        let records = changes.apply(&image.records, summary, &ino_of)?;
+        let (tape, theirs) = Tape::new()?;
+        wait(
+            self.here
+                .module
+                .play(image.detail.request.token, &summary.tokens, theirs),
+        )
+        .map_err(|e| failure(head.pid, e))?;
+        let mut playing = Playing::new(image, &changes.kept, &tape);
+        playing.build(&records)?;
+        let first = Watched::open(head.pid).map_err(|_| Failure::NoProcess(head.pid))?;
+        let is_once = is_once(head);
+        if is_once {
+            image.claim.amend(mark_used)?;
+        }
+        playing.commit().inspect_err(|e| {
+            if is_once && !matches!(e.0, Failure::Unavailable(_)) {
+                drop(image.claim.publish(head.clone()));
+            }
+        })?;
+        Ok(Arc::new(first))
+    }
+
+    /// Waits until a restarted program has ended, and logs its wait status: it has no parent that would.
+    pub(super) async fn await_end(self: Arc<Self>, head: Head, first: Arc<Watched>) -> Option<i32> {
+        if let Ok(fd) = crate::sys::pidfd(head.pid) {
+            drop(fd.readable().await);
+        }
+        for _ in 0..100 {
+            if let Ok((_, Some(status))) = first.state() {
+                // What a guest leaves behind when it moves on ends like this.
+                if status == 0
+                    && self
+                        .host_of(head.pid)
+                        .await
+                        .is_ok_and(|host| host != self.here.own)
+                {
+                    return None;
+                }
+                let how = match status & 0x7f {
+                    0 => format!("status {}", status >> 8),
+                    signal => format!("signal {signal}"),
+                };
+                self.record(
+                    head.uid,
+                    "Ended",
+                    &format!("{} with {how}", head.pid),
+                    &Ok(()),
+                );
+                return Some(status);
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        None
+    }
+}

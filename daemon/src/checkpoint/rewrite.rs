@@ -1,0 +1,289 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Fits stored records to the files and the rights of today.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ssi::image::{
+    Head, InotifyEntry, InotifyState, Kind, Mapping, OwnData, OwnFile, OwnKind, PathState,
+    ProcessRecord, Thread, Way, fixed,
+};
+use ssi::proto::attach::Position;
+use ssi::proto::file::{self, Fd, File, FileKind, Files, file_bytes, flag};
+use zerocopy::{FromZeros, IntoBytes};
+
+use super::error::Result;
+use super::format::Kept;
+use super::records::{self, Summary, outputs};
+use crate::transport::messages::checkpoint::Bounds;
+
+/// The number of the file that takes lost output. Those of kept files follow. The module gives out lower ones.
+const OUTPUT: u32 = 15 << 20;
+pub(super) const FIRST_KEPT: u32 = OUTPUT + 1;
+pub(super) const OUTPUT_FLAGS: u32 = 1 | flag::APPEND | flag::LARGE;
+
+#[derive(Default)]
+pub(super) struct Changes {
+    /// The files that are not what they were.
+    pub kept: Vec<Kept>,
+    /// The paths among them that descriptors do not get either.
+    pub replaced: BTreeSet<Vec<u8>>,
+    /// What paths lead to now.
+    pub states: BTreeMap<Vec<u8>, PathState>,
+    pub output: Option<(Vec<u8>, PathState)>,
+    /// The groups that the user has left.
+    pub lost_groups: Vec<u32>,
+    pub bounds: Option<Bounds>,
+    pub ignores_processor: bool,
+}
+
+fn put(out: &mut Vec<u8>, kind: Kind, parts: &[&[u8]]) {
+    let len = u32::try_from(parts.iter().map(|part| part.len()).sum::<usize>()).unwrap_or(u32::MAX);
+    out.extend(
+        Head {
+            kind: kind as u32,
+            len,
+        }
+        .as_bytes(),
+    );
+    parts.iter().for_each(|part| out.extend_from_slice(part));
+    out.resize(out.len().next_multiple_of(8), 0);
+}
+
+impl Changes {
+    fn number_of(&self, path: &[u8]) -> Option<u32> {
+        (FIRST_KEPT..)
+            .zip(&self.kept)
+            .find(|(_, kept)| kept.path == path)
+            .map(|found| found.0)
+    }
+
+    /// `ino_of` looks a watched path up.
+    pub(super) fn apply(
+        &self,
+        bytes: &[u8],
+        summary: &Summary,
+        ino_of: &dyn Fn(&[u8]) -> Option<u64>,
+    ) -> Result<Vec<u8>> {
+        let (mut new, mut pid, mut is_user) = (Vec::with_capacity(bytes.len()), 0, false);
+        let (all, out) = (records::all(bytes)?, &mut new);
+        for (k, &(kind, body)) in all.iter().enumerate() {
+            match kind {
+                Kind::Process => {
+                    let (p, rest) = fixed::<ProcessRecord>(body)?;
+                    put(out, kind, &[self.process(&p).as_bytes(), rest]);
+                    if std::mem::replace(&mut pid, p.pid) == 0 {
+                        self.add_files(out);
+                    }
+                    is_user = p.creds.euid == summary.first.creds.uid;
+                }
+                Kind::Groups if is_user => {
+                    let left = body
+                        .as_chunks()
+                        .0
+                        .iter()
+                        .filter(|id| !self.lost_groups.contains(&u32::from_le_bytes(**id)));
+                    put(
+                        out,
+                        kind,
+                        &[left.copied().collect::<Vec<_>>().as_flattened()],
+                    );
+                }
+                Kind::Thread => {
+                    let (mut thread, rest) = fixed::<Thread>(body)?;
+                    thread.state.nice = thread
+                        .state
+                        .nice
+                        .max(self.bounds.as_ref().map_or(i32::MIN, |b| b.nice));
+                    put(out, kind, &[thread.as_bytes(), rest]);
+                }
+                Kind::Terminal
+                    if all
+                        .get(k + 1)
+                        .is_none_or(|next| next.0 != Kind::KeptTerminal) =>
+                {
+                    put(out, kind, &[body]);
+                    put(out, Kind::KeptTerminal, &[Position::default().as_bytes()]);
+                }
+                Kind::Exe if let Some(number) = self.number_of(body) => {
+                    put(out, Kind::ExeCopy, &[u64::from(number).as_bytes()])
+                }
+                Kind::Mapping => match fixed::<Mapping>(body)? {
+                    (m, path)
+                        if matches!(Way::from_u32(m.way), Some(Way::File | Way::FilePaged))
+                            && let Some(special) = self.number_of(path) =>
+                    {
+                        put(out, kind, &[Mapping { special, ..m }.as_bytes()]);
+                    }
+                    _ => put(out, kind, &[body]),
+                },
+                Kind::OwnFile => put(out, kind, &[&self.own_file(body, ino_of)?]),
+                Kind::OwnData => match fixed::<OwnData>(body)?.0 {
+                    OwnData {
+                        number,
+                        follows: OwnData::AFTER_COMMIT,
+                        ..
+                    } => put(out, kind, &[asked(number).as_bytes()]),
+                    _ => put(out, kind, &[body]),
+                },
+                Kind::Files if self.output.is_some() => {
+                    put(out, kind, &[&redirect(body, pid, summary)?])
+                }
+                _ => put(out, kind, &[body]),
+            }
+        }
+        Ok(new)
+    }
+
+    fn process(&self, stored: &ProcessRecord) -> ProcessRecord {
+        let mut p = *stored;
+        if let Some(bounds) = &self.bounds {
+            for (limit, most) in p.state.rlim.iter_mut().zip(&bounds.limits) {
+                *limit = limit.map(|value| value.min(*most));
+            }
+            p.state.oom_score_adj = p.state.oom_score_adj.max(bounds.oom.min(0));
+        }
+        if self.ignores_processor {
+            p.started_on.cpuid.zero();
+        }
+        p
+    }
+
+    fn add_files(&self, out: &mut Vec<u8>) {
+        for (number, kept) in (FIRST_KEPT..).zip(&self.kept) {
+            let head = OwnFile {
+                number,
+                kind: OwnKind::Copy as u32,
+                bytes: kept.bytes,
+            };
+            put(
+                out,
+                Kind::OwnFile,
+                &[head.as_bytes(), &kept.state, &kept.path],
+            );
+            put(out, Kind::OwnData, &[asked(number).as_bytes()]);
+        }
+        if let Some((path, state)) = &self.output {
+            let head = OwnFile {
+                number: OUTPUT,
+                kind: OwnKind::Path as u32,
+                bytes: 0,
+            };
+            put(
+                out,
+                Kind::OwnFile,
+                &[
+                    head.as_bytes(),
+                    PathState {
+                        flags: OUTPUT_FLAGS,
+                        ..*state
+                    }
+                    .as_bytes(),
+                    path,
+                ],
+            );
+        }
+    }
+
+    fn own_file(&self, body: &[u8], ino_of: &dyn Fn(&[u8]) -> Option<u64>) -> Result<Vec<u8>> {
+        let (head, state) = fixed::<OwnFile>(body)?;
+        let again = |copy: u32, flags: u64| {
+            [
+                OwnFile {
+                    kind: OwnKind::Again as u32,
+                    bytes: copy.into(),
+                    ..head
+                }
+                .as_bytes(),
+                flags.as_bytes(),
+            ]
+            .concat()
+        };
+        Ok(match OwnKind::from_u32(head.kind) {
+            Some(OwnKind::Path | OwnKind::Fifo) => {
+                let (old, path) = fixed::<PathState>(state)?;
+                // With its handle, the module would take a file on NFS that has changed.
+                let new = PathState {
+                    flags: old.flags,
+                    handle: 0,
+                    ..*self.states.get(path).unwrap_or(&old)
+                };
+                match self
+                    .number_of(path)
+                    .filter(|_| self.replaced.contains(path))
+                {
+                    Some(copy) => again(copy, old.flags.into()),
+                    None => [head.as_bytes(), new.as_bytes(), path].concat(),
+                }
+            }
+            Some(OwnKind::Equal) => {
+                let (flags, path) = fixed::<u64>(state)?;
+                self.number_of(path)
+                    .map_or_else(|| body.to_vec(), |copy| again(copy, flags))
+            }
+            Some(OwnKind::Inotify) => {
+                let (first, mut rest) = fixed::<InotifyState>(state)?;
+                let mut new = [head.as_bytes(), first.as_bytes()].concat();
+                for _ in 0..first.watches {
+                    let (watch, after) = fixed::<InotifyEntry>(rest)?;
+                    let path;
+                    (path, rest) = after
+                        .split_at_checked(watch.name_bytes as usize)
+                        .ok_or(ssi::image::Error::Length)?;
+                    new.extend(
+                        [
+                            InotifyEntry {
+                                ino: ino_of(path).unwrap_or(watch.ino),
+                                ..watch
+                            }
+                            .as_bytes(),
+                            path,
+                        ]
+                        .concat(),
+                    );
+                }
+                [&new, rest].concat()
+            }
+            _ => body.to_vec(),
+        })
+    }
+}
+
+fn asked(number: u32) -> OwnData {
+    OwnData {
+        number,
+        follows: OwnData::IN_PAUSE,
+        offset: 0,
+    }
+}
+
+fn redirect(body: &[u8], pid: u32, summary: &Summary) -> Result<Vec<u8>> {
+    let (files, mut new, mut at) = (Files::parse(body)?, body.to_vec(), size_of::<file::Head>());
+    let (outputs, mut input) = (outputs(&files), None);
+    let first = files.fds().first().filter(|d| d.fd.get() == 0);
+    for (k, (old, name)) in files.files().enumerate() {
+        if outputs.contains(&k) && summary.is_redirected(pid, old) {
+            if let Some(fd) = first.filter(|d| d.index() == k) {
+                input = Some((fd, &body[at..][..file_bytes(name.len())]));
+            }
+            let file = File {
+                id: u64::from(OUTPUT).into(),
+                kind: (FileKind::Own as u16).into(),
+                flags: OUTPUT_FLAGS.into(),
+                home: old.home,
+                path_bytes: old.path_bytes,
+                ..File::new_zeroed()
+            };
+            new[at..][..size_of::<File>()].copy_from_slice(file.as_bytes());
+        }
+        at += file_bytes(name.len());
+    }
+    // The standard input keeps the terminal, which has hung up.
+    if let Some((fd, file)) = input {
+        let count = files.files().count();
+        let fd = Fd::new(0, count, fd.flags.get() & Fd::CLOEXEC != 0);
+        new.splice(at..at + size_of::<Fd>(), [file, fd.as_bytes()].concat());
+        new[..4].copy_from_slice(&u32::try_from(count + 1).unwrap_or(0).to_le_bytes());
+    }
+    Ok(new)
+}

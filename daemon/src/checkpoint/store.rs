@@ -1,0 +1,386 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The directory with the images of this machine. What touches the disk blocks.
+//!
+//! ```text
+//! ID/head       is replaced last, and so decides whether there is an image
+//! ID/index-N    what the pages mean
+//! ID/pages      a new version uses only slots that the last one does not
+//! ID/SHA256     a hard link to files/SHA256
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use aws_lc_rs::digest::{Context, SHA256};
+use nix::sys::statvfs::statvfs;
+
+use super::error::{Result, declined, full};
+use super::format::{decode_head, encode_head};
+use super::lock;
+use crate::base::config::Checkpoints as Settings;
+use crate::transport::messages::checkpoint::Head;
+
+pub(super) const HEAD: &str = "head";
+pub(super) const PAGES: &str = "pages";
+const FILES: &str = "files";
+/// Images of one user.
+const MAX_IMAGES: usize = 256;
+/// This part of the disk stays free, but no more than so many bytes. The replicated log may be on it.
+const RESERVE: (u64, u64) = (20, 2 << 30);
+/// How much is written between two looks at the room.
+const GRANT_BYTES: u64 = 1 << 20;
+
+#[derive(Debug, Default)]
+struct State {
+    heads: BTreeMap<String, Arc<Head>>,
+    /// The images that are being worked on, with their users and what was added to them.
+    claimed: BTreeMap<String, (u32, u64)>,
+}
+
+#[derive(Debug)]
+pub(super) struct Store {
+    pub(super) settings: Settings,
+    state: Mutex<State>,
+    /// All bytes that were written and read, as a sign of progress.
+    pub(super) moved_bytes: AtomicU64,
+}
+
+/// The sole right to work on an image. What its head does not name is deleted when this is dropped, which blocks.
+pub(super) struct Claim {
+    pub(super) store: Arc<Store>,
+    pub(super) id: String,
+    /// Whether the quota applies.
+    is_limited: bool,
+    granted: AtomicU64,
+}
+
+pub(super) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|b| [b >> 4, b & 15]);
+    digits
+        .filter_map(|d| char::from_digit(d.into(), 16))
+        .collect()
+}
+
+/// Whether this can be the name of an image, or of a file in one.
+pub(super) fn is_name(name: &str) -> bool {
+    (1..=64).contains(&name.len()) && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
+}
+
+fn is_id(name: &str) -> bool {
+    is_name(name)
+        && name
+            .split_once('-')
+            .is_some_and(|(pid, rest)| pid.parse::<u32>().is_ok() && rest.len() == 8)
+}
+
+pub(super) fn index_name(serial: u64) -> String {
+    format!("index-{serial}")
+}
+
+/// The files of an image, its head last.
+pub(super) fn files_of(head: &Head) -> Vec<String> {
+    [
+        &head.kept[..],
+        &[index_name(head.serial), PAGES.to_owned(), HEAD.to_owned()],
+    ]
+    .concat()
+}
+
+fn names_in(directory: &Path) -> Vec<String> {
+    let all = fs::read_dir(directory).into_iter().flatten().flatten();
+    all.filter_map(|entry| entry.file_name().into_string().ok())
+        .collect()
+}
+
+fn make_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    path.ancestors()
+        .skip(1)
+        .take(2)
+        .try_for_each(|above| File::open(above)?.sync_all())
+}
+
+/// Replaces a file durably.
+fn replace(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let new = directory.join(format!("{name}.new"));
+    let mut file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(new, directory.join(name))?;
+    File::open(directory)?.sync_all()
+}
+
+/// Passes all of `from` to `each`. Returns its SHA-256.
+pub(super) fn sha256(
+    mut from: impl Read,
+    mut each: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<String> {
+    let (mut sum, mut buffer) = (Context::new(&SHA256), vec![0; 256 << 10]);
+    while let bytes @ 1.. = from.read(&mut buffer)? {
+        sum.update(&buffer[..bytes]);
+        each(&buffer[..bytes])?;
+    }
+    Ok(hex(sum.finish().as_ref()))
+}
+
+impl Store {
+    /// Reads the heads. An image whose head is not understood is listed for administrators, and left alone.
+    pub(super) fn open(settings: Settings) -> Arc<Self> {
+        let mut state = State::default();
+        for id in names_in(&settings.directory)
+            .into_iter()
+            .filter(|name| is_id(name))
+        {
+            let read = fs::read(settings.directory.join(&id).join(HEAD));
+            if !read
+                .as_ref()
+                .is_err_and(|e| e.kind() == io::ErrorKind::NotFound)
+            {
+                let head = read
+                    .map_err(Into::into)
+                    .and_then(|bytes| decode_head(&bytes))
+                    .unwrap_or_else(|e| Head {
+                        pid: id
+                            .split('-')
+                            .next()
+                            .and_then(|pid| pid.parse().ok())
+                            .unwrap_or(0),
+                        trouble: e.0.to_string(),
+                        ..Head::default()
+                    });
+                state
+                    .heads
+                    .insert(id.clone(), Arc::new(Head { id, ..head }));
+            }
+        }
+        Arc::new(Self {
+            settings,
+            state: Mutex::new(state),
+            moved_bytes: AtomicU64::default(),
+        })
+    }
+
+    /// Deletes what an interrupted run has left.
+    pub(super) fn sweep(self: &Arc<Self>) {
+        for id in self.names("") {
+            drop(self.claim(&id, 0, false));
+        }
+    }
+
+    pub(super) fn names(&self, prefix: &str) -> Vec<String> {
+        let mut all = names_in(&self.settings.directory);
+        all.retain(|name| name.starts_with(prefix) && is_name(name));
+        all
+    }
+
+    pub(super) fn heads(&self) -> Vec<Arc<Head>> {
+        lock(&self.state).heads.values().cloned().collect()
+    }
+
+    pub(super) fn head(&self, id: &str) -> Option<Arc<Head>> {
+        lock(&self.state).heads.get(id).cloned()
+    }
+
+    /// A small file beside the images.
+    pub(super) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        fs::read(self.settings.directory.join(name))
+    }
+
+    pub(super) fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        make_directory(&self.settings.directory)?;
+        replace(&self.settings.directory, name, bytes)
+    }
+
+    /// The size of the disk, and what images may still take of it.
+    pub(super) fn room(&self) -> (u64, u64) {
+        let disk = self
+            .settings
+            .directory
+            .ancestors()
+            .find_map(|path| statvfs(path).ok());
+        let (all, free) = disk.map_or((0, 0), |d| {
+            (
+                d.blocks() * d.fragment_size(),
+                d.blocks_available() * d.fragment_size(),
+            )
+        });
+        (all, free.saturating_sub((all / RESERVE.0).min(RESERVE.1)))
+    }
+
+    /// Does not block.
+    pub(super) fn claim(self: &Arc<Self>, id: &str, uid: u32, is_limited: bool) -> Result<Claim> {
+        let mut state = lock(&self.state);
+        if !is_id(id) || state.claimed.contains_key(id) {
+            return Err(declined(
+                "image-busy",
+                format!("image {id} is being written or read: try again"),
+            ));
+        }
+        if is_limited
+            && state
+                .heads
+                .values()
+                .filter(|head| head.uid == uid && head.id != id)
+                .count()
+                >= MAX_IMAGES
+        {
+            return Err(full(&format!(
+                "you have {MAX_IMAGES} images on this machine"
+            )));
+        }
+        state.claimed.insert(id.to_owned(), (uid, 0));
+        Ok(Claim {
+            store: Arc::clone(self),
+            id: id.to_owned(),
+            is_limited,
+            granted: AtomicU64::default(),
+        })
+    }
+}
+
+impl Claim {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.store.settings.directory.join(&self.id).join(name)
+    }
+
+    pub(super) fn make_directory(&self) -> io::Result<()> {
+        match self.path("").exists() {
+            true => Ok(()),
+            false => make_directory(&self.path("")),
+        }
+    }
+
+    /// Checks that so many more bytes fit the disk and the quota.
+    pub(super) fn must_fit(&self, bytes: u64) -> Result<()> {
+        let (all, free) = self.store.room();
+        if bytes > free {
+            let directory = self.store.settings.directory.display();
+            return Err(full(&format!(
+                "the disk of {directory} has only {} MiB left for images",
+                free >> 20
+            )));
+        }
+        let state = lock(&self.store.state);
+        let uid = state.claimed.get(&self.id).map_or(0, |claim| claim.0);
+        let stored = state.heads.values().map(|head| (head.uid, head.bytes));
+        let used: u64 = stored
+            .chain(state.claimed.values().copied())
+            .filter(|one| one.0 == uid)
+            .map(|one| one.1)
+            .sum();
+        let quota = self
+            .store
+            .settings
+            .quota_mib
+            .map_or(all / 2, |mib| mib.saturating_mul(1 << 20));
+        match self.is_limited && used.saturating_add(bytes) > quota {
+            true => Err(full(&format!(
+                "the images of user {uid} would exceed their quota of {} MiB",
+                quota >> 20
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// The image is about to grow.
+    pub(super) fn grow(&self, bytes: u64) -> Result<()> {
+        if self.granted.load(Relaxed) < bytes {
+            let more = bytes.max(GRANT_BYTES);
+            self.must_fit(more)?;
+            lock(&self.store.state)
+                .claimed
+                .entry(self.id.clone())
+                .and_modify(|claim| claim.1 += more);
+            self.granted.fetch_add(more, Relaxed);
+        }
+        self.granted.fetch_sub(bytes, Relaxed);
+        Ok(())
+    }
+
+    /// Adds the file with this SHA-256, from `contents` unless the store has it. Returns false if those differ.
+    pub(super) fn keep(&self, name: &str, contents: impl Read) -> Result<bool> {
+        let files = self.store.settings.directory.join(FILES);
+        let (own, common, new) = (self.path(name), files.join(name), self.path("new"));
+        if own.exists() || fs::hard_link(&common, &own).is_ok() {
+            return Ok(true);
+        }
+        let mut file = File::create(&new)?;
+        let found = sha256(contents, |part| {
+            self.grow(part.len() as u64)?;
+            self.store.moved_bytes.fetch_add(part.len() as u64, Relaxed);
+            Ok(file.write_all(part)?)
+        })?;
+        if found == name {
+            file.sync_data()?;
+            fs::rename(new, &own)?;
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(files)?;
+            // Another image may have been faster.
+            let _ = fs::hard_link(own, common);
+        }
+        Ok(found == name)
+    }
+
+    /// From now on this is the image, also after a power cut.
+    pub(super) fn publish(&self, mut head: Head) -> Result<Arc<Head>> {
+        let sizes = files_of(&head)
+            .into_iter()
+            .filter_map(|name| Some(self.path(&name).metadata().ok()?.len()));
+        (head.bytes, head.id) = (sizes.sum(), self.id.clone());
+        replace(&self.path(""), HEAD, &encode_head(&head))?;
+        let head = Arc::new(head);
+        lock(&self.store.state)
+            .heads
+            .insert(self.id.clone(), Arc::clone(&head));
+        Ok(head)
+    }
+
+    pub(super) fn amend(&self, change: impl FnOnce(&mut Head)) -> Result<Arc<Head>> {
+        let mut head = decode_head(&fs::read(self.path(HEAD))?)?;
+        change(&mut head);
+        self.publish(head)
+    }
+
+    pub(super) fn remove(&self) -> Result<()> {
+        crate::base::files::remove(&self.path(HEAD))?;
+        lock(&self.store.state).heads.remove(&self.id);
+        Ok(File::open(self.path("")).map_or(Ok(()), |directory| directory.sync_all())?)
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        // The disk counts: a new head may be there although its sync has failed.
+        let needed = match fs::read(self.path(HEAD)) {
+            Ok(bytes) => decode_head(&bytes)
+                .ok()
+                .map(|head| BTreeSet::from_iter(files_of(&head))),
+            Err(e) => (e.kind() == io::ErrorKind::NotFound).then(BTreeSet::new),
+        };
+        for name in names_in(&self.path(""))
+            .iter()
+            .filter(|name| needed.as_ref().is_some_and(|all| !all.contains(*name)))
+        {
+            let _ = fs::remove_file(self.path(name));
+            let common = self.store.settings.directory.join(FILES).join(name);
+            if common.metadata().is_ok_and(|file| file.nlink() == 1) {
+                let _ = fs::remove_file(common);
+            }
+        }
+        let _ = fs::remove_dir(self.path(""));
+        lock(&self.store.state).claimed.remove(&self.id);
+    }
+}

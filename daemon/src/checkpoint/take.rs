@@ -1,0 +1,214 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Makes an image of a running family. Blocks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ssi::proto::tape::Afterwards;
+use ssi::proto::uapi::Reason;
+use unum_api::failure::Failure;
+
+use super::admit::closures;
+use super::error::{Error, Result, declined};
+use super::files::View;
+use super::files::note::{Noting, keep_mapped};
+use super::format::Detail;
+use super::order::Order;
+use super::record::Recording;
+use super::store::Claim;
+use super::writer::Writer;
+use super::{Images, new_id, random, wait};
+use crate::base::clock::now_ms;
+use crate::migration::companions::Companions;
+use crate::migration::plan::capacity::room_of;
+use crate::migration::same_file::Servers;
+use crate::migration::{directories, shared_mounts};
+use crate::module::failure;
+use crate::module::tape::{Storing, Tape};
+use crate::process::proc;
+use crate::sys::FileUser;
+use crate::transport::messages::Prepare;
+use crate::transport::messages::checkpoint::Head;
+
+/// A family goes on during its checkpoint if so much memory is free, or as much as it has.
+const SPARE_BYTES: u64 = 2 << 30;
+/// How often that is checked meanwhile.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+const MAX_RETRIES: u32 = 240;
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// Gives a checkpoint up before its copies of pages get the program killed.
+async fn watch_memory(tape: Arc<Tape>, pid: u32, least: u64) {
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        if crate::this_node::blocking(move || room_of(pid) < least)
+            .await
+            .unwrap_or(true)
+        {
+            return tape.cut();
+        }
+    }
+}
+
+impl Images {
+    pub(super) fn view_of(&self, request: &Prepare) -> Result<View> {
+        let user = FileUser {
+            uid: request.fsuid,
+            gid: request.fsgid,
+            groups: request.groups.clone(),
+        };
+        Ok(View {
+            user,
+            mounts: wait(self.here.incoming.mounts_of(request.session.clone()))?,
+        })
+    }
+
+    /// The head of an image that is made now.
+    pub(super) fn stamped(&self, head: Head) -> Head {
+        Head {
+            node: self.own(),
+            boot: self.boot.clone(),
+            made_ms: now_ms(),
+            ..head
+        }
+    }
+
+    pub(super) fn take(&self, mut order: Order) -> Result<Head> {
+        let (pid, _permit) = (order.roots[0], self.enter(order.user)?);
+        let uid = *proc::uids(pid).first().ok_or(Failure::NoProcess(pid))?;
+        if !order.user.is_admin && !proc::belongs_to(pid, order.user.uid) {
+            return Err(Failure::NotPermitted(pid).into());
+        }
+        if order.head.id.is_empty() {
+            order.head.id = new_id(pid)?;
+        }
+        (order.head.pid, order.head.uid, order.head.comm) = (pid, uid, proc::comm(pid));
+        let claim = self
+            .store
+            .claim(&order.head.id, uid, !order.user.is_admin)?;
+        if order.ends() && !order.is_dry {
+            order.head.protections = self.protections_of(&order.roots)?;
+        }
+        let (mut may_fork, mut retries) = (!order.ends(), 0..MAX_RETRIES);
+        let result = loop {
+            match self.attempt(&order, &claim, may_fork) {
+                Err(e) if may_fork && e.0.declined_as() == Some("no-room") => may_fork = false,
+                // It may stand still for a checkpoint of its protection.
+                Err(Error(Failure::Refused(r)))
+                    if r.reason == Reason::Moving && retries.next().is_some() =>
+                {
+                    std::thread::sleep(RETRY_AFTER)
+                }
+                result => break result,
+            }
+        };
+        self.ids.changed.notify_one();
+        result
+    }
+
+    fn attempt(&self, order: &Order, claim: &Claim, may_fork: bool) -> Result<Head> {
+        let (pid, own, devices) = (order.roots[0], self.here.own, shared_mounts::devices());
+        let mut what = Storing {
+            roots: &order.roots,
+            own,
+            token: random()?,
+            afterwards: Afterwards::Waits,
+            files: &[],
+            devices: &devices,
+            has_names: false,
+        };
+        wait(self.here.module.store(what, None)).map_err(|e| failure(pid, e))?;
+        let companions = Companions::new(&order.roots[1..]).ok_or_else(|| {
+            Failure::refused(Reason::TooLarge, "too many programs belong together")
+        })?;
+        let described = wait(
+            self.here
+                .outgoing
+                .describe(own, pid, companions, order.user),
+        )?;
+        let (view, request) = (
+            self.view_of(&described.request)?,
+            Prepare {
+                token: what.token,
+                ..described.request
+            },
+        );
+        let needs = request.needs.clone().unwrap_or_default();
+        // What no restart could do must fail while the program lives.
+        crate::migration::cgroup_filters::must_have(own, order.head.uid, &needs.filters)?;
+        directories::as_user(&view.user, || {
+            directories::must_exist(&request.dirs, |path| {
+                directories::place(view.mounts.as_ref(), path)
+            })
+        })?;
+        let bytes = needs.private_bytes.saturating_add(needs.shared_bytes);
+        if self.store.head(&claim.id).is_none() {
+            claim.must_fit(bytes)?;
+        }
+        let (writer, mut detail) = (
+            Writer::new(claim)?,
+            Detail {
+                request,
+                closed: closures(order.head.uid),
+                ..Detail::default()
+            },
+        );
+        let files = if order.is_dry {
+            described.ids
+        } else {
+            keep_mapped(&view, claim, &described.ids, &mut detail)?
+        };
+        let spare = needs.private_bytes.min(SPARE_BYTES);
+        what.afterwards = match order.ends() {
+            true => Afterwards::Ends,
+            false if may_fork && room_of(pid) > spare => Afterwards::Forks,
+            false => Afterwards::Waits,
+        };
+        let (tape, theirs) = Tape::new()?;
+        let tape = Arc::new(tape);
+        let recording = Recording {
+            images: self,
+            order,
+            claim,
+            tape: &tape,
+            names: &described.names,
+            noting: Noting {
+                view: &view,
+                servers: Servers::now(),
+                purpose: order.head.purpose(),
+                copies_files: order.copies_files,
+            },
+            writer,
+            detail,
+            head: self.stamped(Head {
+                bytes,
+                ..order.head.clone()
+            }),
+        };
+        wait(self.here.module.store(
+            Storing {
+                files: &files,
+                has_names: !described.names.is_empty(),
+                ..what
+            },
+            Some(theirs),
+        ))
+        .map_err(|e| failure(pid, e))?;
+        let watch = (what.afterwards == Afterwards::Forks)
+            .then(|| tokio::spawn(watch_memory(Arc::clone(&tape), pid, spare / 2)));
+        let result = recording.run();
+        tape.cut();
+        let was_tight = watch
+            .as_ref()
+            .is_some_and(tokio::task::JoinHandle::is_finished);
+        watch.inspect(tokio::task::JoinHandle::abort);
+        result.map_err(|e| {
+            if was_tight {
+                declined("no-room", "memory ran short")
+            } else {
+                e
+            }
+        })
+    }
+}

@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use aws_lc_rs::signature::KeyPair;
+
+use super::error::{Result, unavailable};
+use super::format::Part;
+use super::reader::Reader;
+use super::store::{PAGES, Store, files_of};
+use super::writer::Writer;
+use super::{archive, fetch};
+use crate::base::config::Checkpoints;
+use crate::transport::messages::checkpoint::Head;
+
+const ID: &str = "7-00000000";
+
+fn new_store(quota_mib: u64) -> (tempfile::TempDir, Arc<Store>) {
+    let directory = tempfile::tempdir().unwrap();
+    let settings = Checkpoints {
+        directory: directory.path().into(),
+        quota_mib: Some(quota_mib),
+        ..Checkpoints::default()
+    };
+    (directory, Store::open(settings))
+}
+
+/// Each page repeats one number.
+fn write(store: &Arc<Store>, pages: &[u32], publishes: bool) -> Result<Head> {
+    let (claim, mut head) = (
+        store.claim(ID, 0, true)?,
+        Head {
+            is_plain: true,
+            ..Head::default()
+        },
+    );
+    let mut writer = Writer::new(&claim)?;
+    for (k, page) in (0..).zip(pages) {
+        writer.add(Part::Saved, (0, k), &page.to_le_bytes().repeat(1024), &[])?;
+    }
+    writer.finish(&mut head)?;
+    publishes.then(|| claim.publish(head.clone())).transpose()?;
+    Ok(head)
+}
+
+/// As the next run of the daemon finds it.
+fn read(store: &Store) -> Result<Vec<u32>> {
+    let store = Store::open(store.settings.clone());
+    let (claim, mut buffer) = (store.claim(ID, 0, true)?, Vec::new());
+    let image = Reader::open(&claim, &store.head(ID).unwrap())?;
+    image
+        .parts(Part::Saved, 0, 0)
+        .map(|entry| {
+            Ok(u32::from_le_bytes(
+                *image.data(&entry?, &mut buffer)?.first_chunk().unwrap(),
+            ))
+        })
+        .collect()
+}
+
+fn code<T>(result: Result<T>) -> Option<String> {
+    result.err()?.0.declined_as().map(str::to_owned)
+}
+
+#[test]
+fn the_last_version_outlives_one_that_fails() {
+    let (_directory, store) = new_store(2);
+    write(&store, &[1, 2, 3], true).unwrap();
+    assert!(write(&store, &[3, 4, 1], true).unwrap().written_bytes < 2 * 4096);
+    write(&store, &[5, 6, 7, 8], false).unwrap();
+    assert_eq!(
+        code(write(&store, &(9..999).collect::<Vec<_>>(), true)).unwrap(),
+        "store-full"
+    );
+    assert_eq!(read(&store).unwrap(), [3, 4, 1]);
+}
+
+#[test]
+fn a_second_node_fetches_only_new_pages_and_survives_a_cut() {
+    let ((_a, host), (_b, second), (sent, most)) = (
+        new_store(99),
+        new_store(99),
+        (Cell::new(0), Cell::new(usize::MAX)),
+    );
+    let source = |name: &str, pages: Vec<u32>| {
+        sent.set(sent.get() + if name == PAGES { pages.len() } else { 0 });
+        if sent.get() > most.get() {
+            Err(unavailable("cut"))
+        } else {
+            fetch::read(&host, ID, name, &pages)
+        }
+    };
+    let copy = |first| {
+        write(&host, &(first..first + 300).collect::<Vec<_>>(), true).unwrap();
+        let claim = second.claim(ID, 0, true).unwrap();
+        fetch::copy(&source, &claim)
+            .and_then(|head| claim.publish(head))
+            .map(|_| sent.take())
+            .ok()
+    };
+    assert_eq!((copy(0), copy(3)), (Some(300), Some(3)));
+    most.set(200);
+    assert_eq!(
+        (copy(1000), read(&second).unwrap()),
+        (None, (3..303).collect())
+    );
+}
+
+#[test]
+fn damage_in_the_store_is_found_and_deletes_nothing() {
+    let (directory, store) = new_store(9);
+    for name in files_of(&write(&store, &[1, 2], true).unwrap()) {
+        let path = directory.path().join(ID).join(&name);
+        let good = std::fs::read(&path).unwrap();
+        for at in (0..good.len()).step_by(1 + good.len() / 100) {
+            let mut bad = good.clone();
+            bad[at] ^= 1;
+            for bytes in [&bad[..], &good[..at]] {
+                std::fs::write(&path, bytes).unwrap();
+                assert_eq!(
+                    code(read(&store)).unwrap(),
+                    "image-damaged",
+                    "{name} at {at}"
+                );
+            }
+        }
+        std::fs::write(&path, good).unwrap();
+    }
+    assert_eq!(read(&store).unwrap(), [1, 2]);
+}
+
+#[test]
+fn a_file_is_taken_only_as_this_machine_has_signed_it() {
+    let ((_directory, store), mut good) = (new_store(9), Vec::new());
+    let (head, key) = (
+        write(&store, &[1], true).unwrap(),
+        archive::key(&store).unwrap(),
+    );
+    archive::pack(&store.claim(ID, 0, true).unwrap(), &head, &key, &mut good).unwrap();
+    let claim = store.claim("0-00000000", 0, false).unwrap();
+    let unpack =
+        |bytes: &[u8]| archive::unpack(&claim, bytes, |its| its == key.public_key().as_ref());
+    assert_eq!(unpack(&good).unwrap().index_hash, head.index_hash);
+    assert_eq!(
+        code(archive::unpack(&claim, &good[..], |_| false)).unwrap(),
+        "image-foreign"
+    );
+    for at in (0..300).chain(good.len() - 300..good.len()) {
+        let mut bad = good.clone();
+        bad[at] ^= 0x10;
+        for bytes in [&bad[..], &good[..at], &[&good[..], &good[at..]].concat()] {
+            assert_eq!(code(unpack(bytes)).unwrap(), "image-damaged", "{at}");
+        }
+    }
+}

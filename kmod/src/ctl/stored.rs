@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: GPL-2.0-only
+
+//! The commands about stored and protected families.
+
+use super::{answer_list, records};
+use crate::link::tape::Tape;
+use crate::link::{self, lease};
+use crate::migration;
+use crate::process::{devices, protected};
+use crate::proto::tape::Afterwards;
+use crate::proto::uapi::{Attr, Attrs};
+use crate::sys::fs::nfs;
+use crate::sys::net::genl::Request;
+use crate::sys::prelude::*;
+use zerocopy::IntoBytes;
+
+pub(super) fn afterwards(a: &Attrs<'_>) -> Option<Afterwards> {
+    a.u32(Attr::Stored).ok().and_then(Afterwards::from_u32)
+}
+
+#[inline(never)]
+pub(super) fn play(req: &Request<'_>, a: &Attrs<'_>) -> Result {
+    if let Some(users) = a.get(Attr::Uids) {
+        if nfs::is_loaded() {
+            nfs::watch_stat::<devices::Table>()?;
+            records(users)?.into_iter().for_each(nfs::expire);
+        }
+        return req.answer(&[]);
+    }
+    let (tape, here) = (Tape::of_caller(a.u32(Attr::Fd)?)?, link::me().ok_or(ENXIO)?);
+    migration::play(
+        tape,
+        here,
+        a.u64(Attr::Token)?,
+        records(a.bytes(Attr::Tokens)?)?,
+    )?;
+    req.answer(&[])
+}
+
+#[inline(never)]
+pub(super) fn protect(req: &Request<'_>, a: &Attrs<'_>) -> Result {
+    // On a machine that has stood still, this may come before the alarm.
+    let is_fenced = !lease::holds();
+    if is_fenced {
+        protected::freeze_all();
+    }
+    if let Some(all) = a.get(Attr::Generations) {
+        protected::set(&records(all)?)?;
+    }
+    if let Ok(root) = a.u32(Attr::Pid) {
+        let ends = a.get(Attr::Errno).is_some();
+        if ends || !is_fenced {
+            protected::thaw(root, ends);
+        }
+    }
+    if !lease::holds() {
+        protected::freeze_all();
+    }
+    let mut frozen = KVVec::new();
+    protected::all_frozen().try_for_each(|one| frozen.push(one, GFP_KERNEL))?;
+    answer_list(req, Attr::Generations, frozen.as_bytes())
+}

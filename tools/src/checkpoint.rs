@@ -1,0 +1,449 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! `ssictl suspend`, `resume`, `checkpoint`, `restart`, `protect` and `unprotect`.
+
+use std::fs::{self, File};
+use std::net::Shutdown;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+use std::{io, thread};
+
+use clap::{Args, Subcommand, ValueEnum};
+use serde::Serialize;
+use serde_json::json;
+use unum_api::checkpoint::{
+    CheckpointParameters, Image, ImageReply, ImagesReply, ProtectParameters, RemoveImageParameters,
+    RestartParameters, SuspendParameters, UnprotectParameters,
+};
+
+use crate::fail::{Fail, printable};
+use crate::out::{self, Output, Show};
+use crate::span::span;
+use crate::{ask, progress};
+
+/// `ssictl suspend`.
+#[derive(Args, Debug)]
+pub(crate) struct Suspend {
+    /// Process ID
+    pid: u32,
+    /// Only say whether that would work, and what it would lose
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    pub(crate) show: Show,
+}
+
+/// `ssictl checkpoint`.
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub(crate) struct Checkpoint {
+    #[command(subcommand)]
+    command: Option<CheckpointCommand>,
+    /// Process ID
+    #[arg(required = true)]
+    pid: Option<u32>,
+    /// Write the image to this file, and not to the store. `json` and `text` are output formats, as elsewhere
+    #[arg(short, long, value_name = "FILE")]
+    output: Vec<PathBuf>,
+    /// Also store the files that it has open for writing, and your temporary files
+    #[arg(long)]
+    copy_files: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum CheckpointCommand {
+    /// List your images, or all as an administrator
+    Ls(Show),
+    /// Delete images. A suspended program is lost then
+    Rm {
+        /// The ID of an image, or its PID
+        #[arg(required = true)]
+        image: Vec<String>,
+    },
+}
+
+/// What `resume` and `restart` have in common.
+#[derive(Args, Debug)]
+pub(crate) struct Start {
+    /// Take this file as it is, although it has changed. May be repeated
+    #[arg(long, value_name = "FILE")]
+    accept: Vec<PathBuf>,
+    /// Also if the processor lacks a feature, or a node that may run it does not answer
+    #[arg(long)]
+    force: bool,
+    /// Wait for its end, and exit with its status
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    pub(crate) show: Show,
+}
+
+/// `ssictl resume`.
+#[derive(Args, Debug)]
+pub(crate) struct Resume {
+    /// Its PID, or the ID of its image
+    #[arg(required_unless_present = "parked")]
+    image: Option<String>,
+    /// Resume all parked programs without a reboot
+    #[arg(long, conflicts_with_all = ["image", "wait"])]
+    parked: bool,
+    #[command(flatten)]
+    pub(crate) start: Start,
+}
+
+/// `ssictl restart`.
+#[derive(Args, Debug)]
+pub(crate) struct Restart {
+    /// A file, the ID of an image, or a PID for its newest one
+    image: PathBuf,
+    /// Node: `2`, `n2` or its name [default: this one]
+    #[arg(long, value_name = "NODE")]
+    on: Option<String>,
+    #[command(flatten)]
+    pub(crate) start: Start,
+}
+
+/// How a program is protected.
+#[derive(Args, Debug, Default)]
+pub(crate) struct Protection {
+    /// Time between two checkpoints, such as 30s or 2h [default: 10m, and at least 20 times what one takes]
+    #[arg(long, value_name = "TIME", value_parser = span)]
+    every: Option<Duration>,
+    /// Put the files that it has open for writing, and your temporary files, into each checkpoint
+    #[arg(long)]
+    copy_files: bool,
+}
+
+/// `ssictl protect`.
+#[derive(Args, Debug)]
+pub(crate) struct Protect {
+    /// Process ID
+    pid: u32,
+    #[command(flatten)]
+    how: Protection,
+    #[command(flatten)]
+    pub(crate) show: Show,
+}
+
+fn format_of(word: &Path) -> Option<Output> {
+    Output::from_str(word.to_str()?, false).ok()
+}
+
+impl Checkpoint {
+    pub(crate) fn output(&self) -> Output {
+        match &self.command {
+            Some(CheckpointCommand::Ls(show)) => show.output,
+            _ => self
+                .output
+                .iter()
+                .find_map(|word| format_of(word))
+                .unwrap_or(Output::Text),
+        }
+    }
+}
+
+impl Protection {
+    pub(crate) fn of(&self, pid: u32) -> ProtectParameters {
+        ProtectParameters {
+            pid,
+            every_s: self.every.map(|time| time.as_secs()),
+            copy_files: Some(self.copy_files),
+            later: None,
+            to: None,
+        }
+    }
+}
+
+/// An image may take hours.
+pub(crate) fn call(
+    socket: &Path,
+    method: &str,
+    parameters: &impl Serialize,
+) -> Result<ImageReply, Fail> {
+    progress::call(socket, method, parameters, drop).map_err(|e| Fail::call(socket, e))
+}
+
+fn size(image: &Image) -> String {
+    format!("{} MiB", image.bytes.div_ceil(1 << 20))
+}
+
+fn cost(image: &Image) -> String {
+    format!(
+        "{}, stopped for {}.{:03} ms",
+        size(image),
+        image.stopped_us / 1000,
+        image.stopped_us % 1000
+    )
+}
+
+fn tell(
+    reply: ImageReply,
+    output: Output,
+    what: impl FnOnce(&Image) -> String,
+) -> Result<(), Fail> {
+    let image = reply.image.unwrap_or_default();
+    if output == Output::Json {
+        return out::json(&image);
+    }
+    for note in &image.notes {
+        out::note(&format!("note: {}", printable(note)));
+    }
+    out::line(&format!(
+        "{} {} {}",
+        image.pid,
+        image.comm.escape_debug(),
+        what(&image)
+    ))
+}
+
+pub(crate) fn suspend(socket: &Path, a: &Suspend) -> Result<(), Fail> {
+    let reply = call(
+        socket,
+        "Suspend",
+        &SuspendParameters {
+            pid: a.pid,
+            dry_run: Some(a.dry_run),
+        },
+    )?;
+    tell(reply, a.show.output, |image| match a.dry_run {
+        true => format!("can be suspended: {}", size(image)),
+        false => format!(
+            "is suspended: {}; `ssictl resume {}` continues it",
+            size(image),
+            image.pid
+        ),
+    })
+}
+
+/// Calls the daemon with one end of a socket pair, while `copy` works on the other.
+fn with_stream(
+    copy: impl FnOnce(&UnixStream) -> io::Result<u64> + Send,
+    ask: impl FnOnce(Option<u32>) -> Result<ImageReply, Fail>,
+) -> Result<ImageReply, Fail> {
+    let (ours, theirs) = UnixStream::pair().map_err(|e| Fail::other(&e))?;
+    thread::scope(|scope| {
+        let copying = scope.spawn(move || copy(&ours));
+        let reply = ask(theirs.as_raw_fd().try_into().ok());
+        let _ = theirs.shutdown(Shutdown::Both);
+        match copying.join() {
+            Ok(Err(e)) if reply.is_ok() || e.kind() != io::ErrorKind::BrokenPipe => {
+                Err(Fail::other(&e))
+            }
+            _ => reply,
+        }
+    })
+}
+
+/// An earlier file stays until the new one is on the disk.
+fn checkpoint_to(
+    socket: &Path,
+    parameters: &CheckpointParameters,
+    path: &Path,
+) -> Result<ImageReply, Fail> {
+    let failed = |e: io::Error| Fail::said(format!("cannot write {}: {e}", path.display()), "");
+    if path.metadata().is_ok_and(|found| !found.is_file()) {
+        return Err(failed(io::Error::other("it is no regular file")));
+    }
+    let path = fs::canonicalize(path)
+        .or_else(|_| std::path::absolute(path))
+        .map_err(failed)?;
+    let new = path.with_added_extension(format!("{}.new", std::process::id()));
+    let file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&new)
+        .map_err(failed)?;
+    let reply = with_stream(
+        |from| io::copy(&mut io::BufReader::with_capacity(1 << 18, from), &mut &file),
+        |fd| {
+            call(
+                socket,
+                "Checkpoint",
+                &CheckpointParameters { fd, ..*parameters },
+            )
+        },
+    );
+    let finish = || {
+        file.sync_all()?;
+        fs::rename(&new, &path)?;
+        path.parent()
+            .and_then(|above| File::open(above).ok())
+            .map_or(Ok(()), |above| above.sync_all())
+    };
+    reply
+        .and_then(|reply| finish().map(|()| reply).map_err(failed))
+        .inspect_err(|_| drop(fs::remove_file(&new)))
+}
+
+pub(crate) fn checkpoint(socket: &Path, a: &Checkpoint) -> Result<(), Fail> {
+    let parameters = CheckpointParameters {
+        pid: a.pid.unwrap_or(0),
+        copy_files: Some(a.copy_files),
+        fd: None,
+    };
+    match (
+        &a.command,
+        a.output.iter().rfind(|word| format_of(word).is_none()),
+    ) {
+        (Some(CheckpointCommand::Ls(show)), _) => list(socket, show.output),
+        (Some(CheckpointCommand::Rm { image }), _) => image.iter().cloned().try_for_each(|image| {
+            call(socket, "RemoveImage", &RemoveImageParameters { image }).map(drop)
+        }),
+        (None, Some(path)) => tell(
+            checkpoint_to(socket, &parameters, path)?,
+            a.output(),
+            |image| format!("is in {}: {}", path.display(), cost(image)),
+        ),
+        (None, None) => tell(
+            call(socket, "Checkpoint", &parameters)?,
+            a.output(),
+            |image| format!("has checkpoint {}: {}", image.id, cost(image)),
+        ),
+    }
+}
+
+fn all_images(socket: &Path) -> Result<Vec<Image>, Fail> {
+    let reply: ImagesReply = ask::once(socket, "Images", &json!({}))?;
+    for node in reply.missing {
+        out::note(&format!("warning: n{node} does not answer"));
+    }
+    Ok(reply.images)
+}
+
+fn list(socket: &Path, output: Output) -> Result<(), Fail> {
+    let all = all_images(socket)?;
+    if output == Output::Json {
+        return out::json(&all);
+    }
+    let mut table = out::table(
+        ["ID", "KIND", "PID", "USER", "ON", "MADE", "SIZE", "COMMAND"],
+        &[2, 3, 6],
+    );
+    for i in &all {
+        let (node, made) = (
+            i.node.map_or("-".to_owned(), |node| format!("n{node}")),
+            if i.made_ms == 0 {
+                "-".to_owned()
+            } else {
+                out::time(i.made_ms)
+            },
+        );
+        table.add_row([
+            i.id.clone(),
+            i.kind.clone(),
+            i.pid.to_string(),
+            i.uid.to_string(),
+            node,
+            made,
+            size(i),
+            i.comm.escape_debug().to_string(),
+        ]);
+    }
+    out::print(&table)?;
+    all.iter().try_for_each(|i| {
+        i.notes
+            .iter()
+            .try_for_each(|note| out::line(&format!("note: {}: {}", i.id, printable(note))))
+    })
+}
+
+impl Start {
+    fn parameters(&self, image: Option<String>) -> RestartParameters {
+        let whole = |path: &PathBuf| {
+            fs::canonicalize(path)
+                .unwrap_or_else(|_| path.clone())
+                .to_string_lossy()
+                .into_owned()
+        };
+        let accept = Some(self.accept.iter().map(whole).collect());
+        RestartParameters {
+            image,
+            accept,
+            force: Some(self.force),
+            wait: Some(self.wait),
+            ..RestartParameters::default()
+        }
+    }
+
+    fn tell(&self, reply: ImageReply) -> Result<ExitCode, Fail> {
+        let code = reply.status.map(|status| {
+            if status.trailing_zeros() >= 7 {
+                status >> 8
+            } else {
+                128 + (status & 0x7f)
+            }
+        });
+        tell(reply, self.show.output, |image| match (code, image.node) {
+            (Some(code), _) => format!("has ended with status {code}"),
+            (None, _) if self.wait => "has moved on, so its status is unknown".to_owned(),
+            (None, Some(node)) => format!("runs again on n{node}"),
+            (None, None) => "runs again".to_owned(),
+        })?;
+        Ok(u8::try_from(code.unwrap_or(self.wait.into()))
+            .unwrap_or(1)
+            .into())
+    }
+}
+
+pub(crate) fn resume(socket: &Path, a: &Resume) -> Result<ExitCode, Fail> {
+    let one = |image| {
+        a.start.tell(call(
+            socket,
+            "Restart",
+            &RestartParameters {
+                once: Some(true),
+                ..a.start.parameters(image)
+            },
+        )?)
+    };
+    if !a.parked {
+        return one(a.image.clone());
+    }
+    let parked = all_images(socket)?
+        .into_iter()
+        .filter(|image| image.kind == "parked");
+    let failures = parked.filter_map(|image| one(Some(image.id)).err());
+    Ok(failures.fold(ExitCode::SUCCESS, |_, fail| {
+        fail.report(a.start.show.output == Output::Json)
+    }))
+}
+
+pub(crate) fn restart(socket: &Path, a: &Restart) -> Result<ExitCode, Fail> {
+    let name = a.image.to_string_lossy();
+    let parameters = RestartParameters {
+        on: a.on.clone(),
+        ..a.start.parameters(Some(name.to_string()))
+    };
+    if !a.image.is_file() && name.bytes().all(|b| b.is_ascii_hexdigit() || b == b'-') {
+        return a.start.tell(call(socket, "Restart", &parameters)?);
+    }
+    let file = File::open(&a.image).map_err(|e| Fail::unreadable(&name, &e))?;
+    a.start.tell(with_stream(
+        |mut to| io::copy(&mut &file, &mut to),
+        |fd| call(socket, "Restart", &RestartParameters { fd, ..parameters }),
+    )?)
+}
+
+pub(crate) fn protect(socket: &Path, a: &Protect) -> Result<(), Fail> {
+    tell(
+        call(socket, "Protect", &a.how.of(a.pid))?,
+        a.show.output,
+        |image| format!("is protected: {}", cost(image)),
+    )
+}
+
+pub(crate) fn unprotect(socket: &Path, pid: u32, after_move: bool) -> Result<(), Fail> {
+    ask::order(
+        socket,
+        "Unprotect",
+        &UnprotectParameters {
+            pid,
+            after_move: Some(after_move),
+        },
+    )
+}
