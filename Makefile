@@ -112,7 +112,7 @@ soak-sim: ## simulate SEEDS (10000) clusters with random failures, and LINEAR_SE
 		vm/rust cargo test -p unum-raft --locked --lib -- --include-ignored --nocapture storm linear
 
 soak-vm: all vm ## in VMs, let nodes of each role fail, drain nodes, and move programs: ROUNDS (50) of each test
-	@ROUNDS=$(or $(ROUNDS),50) tests/run 'long-*' 'rounds-*'
+	@ROUNDS=$(or $(ROUNDS),50) tests/run 'long-*' 'rounds-*' '*protect-rounds'
 
 fuzz: ## fuzz the parsers of external input, each target for FUZZ_SECONDS (600)
 	@fuzz/run $(TARGETS)

@@ -56,6 +56,10 @@
 static enum progress progress[ACTORS];
 // A pidfd of the root of the family.
 static int root_fd;
+// The process that stores the conductor, and the signal with which the two take turns.
+static pid_t storer;
+static sigset_t wake;
+#define WAKE 60
 
 // Reads the next program. Returns the number of its lines.
 static int read_program(void)
@@ -110,8 +114,8 @@ static const char *wait_for(int actor, enum progress enough)
 	return NULL;
 }
 
-// Has ssid move the family, and returns its answer. To start ssictl would take longer than the move.
-static const char *move_to(const char *node)
+// Calls ssid, and returns its answer. To start ssictl would take longer than a move.
+static const char *ask(const char *method, const char *parameters)
 {
 	struct sockaddr_un address = { AF_UNIX, "/run/ssid/io.unum.Cluster" };
 	struct timeval limit = { MOVE_SECONDS, 0 };
@@ -121,13 +125,27 @@ static const char *move_to(const char *node)
 
 	must(connect(fd, (struct sockaddr *)&address, sizeof(address)) == 0);
 	must(setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &limit, sizeof(limit)) == 0);
-	dprintf(fd, "{\"method\":\"io.unum.Cluster.Migrate\",\"parameters\":{\"pid\":%d,\"to\":\"%s\"}}%c", pids[ROOT], node, 0);
+	dprintf(fd, "{\"method\":\"io.unum.Cluster.%s\",\"parameters\":{%s}}%c", method, parameters, 0);
 	do {
 		n = read(fd, answer + length, sizeof(answer) - length);
 		length += n;
 	} while (n > 0 && answer[length - 1]);
 	close(fd);
 	return n > 0 ? answer : "no answer";
+}
+
+static void move_to(int number, const char *target)
+{
+	char parameters[64];
+
+	if (target[0] == 'n') {
+		snprintf(parameters, sizeof(parameters), "\"pid\":%d,\"to\":\"%s\"", pids[ROOT], target);
+		printf("%d - - %s\n", number, ask("Migrate", parameters));
+		return;
+	}
+	fflush(stdout);
+	must(sigqueue(storer, WAKE, (union sigval){ number }) == 0);
+	must(TEMP_FAILURE_RETRY(sigwaitinfo(&wake, NULL)) == WAKE);
 }
 
 // Runs all lines but the first. Returns NULL, or why the program did not get to its end.
@@ -143,7 +161,7 @@ static const char *conduct(int count)
 		to = from + 1;
 		if (actor < 0) {
 			if (strncmp(lines[from].text, "move ", 5) == 0 && pids[ROOT])
-				printf("%d - - %s\n", from, move_to(lines[from].text + 5));
+				move_to(from, lines[from].text + 5);
 			else if (lines[from].text[0] != '#')
 				fail("this line cannot run: %s", lines[from].text);
 			continue;
@@ -191,8 +209,10 @@ static const char *run_program(int count)
 		pids[i] = 0;
 	}
 	pids[HOME] = fork();
-	if (pids[HOME] == 0)
+	if (pids[HOME] == 0) {
+		sigprocmask(SIG_UNBLOCK, &wake, NULL);
 		be_home();
+	}
 	home.fd = syscall(SYS_pidfd_open, pids[HOME], 0);
 	must(home.fd >= 0);
 	root_fd = -1;
@@ -214,13 +234,78 @@ static const char *run_program(int count)
 	return status ? "badly" : "well";
 }
 
+static const char *store(pid_t conductor, bool ends)
+{
+	char parameters[64];
+	const char *answer;
+
+	sprintf(parameters, "\"pid\":%d", conductor);
+	answer = ask(ends ? "Suspend" : "Checkpoint", parameters);
+	if (!strstr(answer, "\"image\":{"))
+		return answer;
+	sprintf(parameters, "\"image\":\"%d\"", conductor);
+	if (ends) {
+		waitpid(conductor, NULL, 0);
+		return ask("Restart", parameters);
+	}
+	answer = strdup(answer);
+	ask("RemoveImage", parameters);
+	return answer;
+}
+
+// A stored program loses its pipes to others. So a child is the conductor, is stored with all actors, and prints to a file.
+static void run_stored(int count)
+{
+	struct timespec limit = { MOVE_SECONDS, 0 };
+	char path[] = "/var/tmp/twin-XXXXXX";
+	siginfo_t info;
+	pid_t conductor;
+	FILE *file;
+
+	must(close(mkstemp(path)) == 0);
+	storer = getpid();
+	conductor = fork();
+	if (conductor == 0) {
+		must(dup2(open("/dev/null", O_RDONLY), 0) == 0 && dup2(open(path, O_WRONLY), 1) == 1 && dup2(1, 2) == 2);
+		close_range(3, ~0u, 0);
+		printf("end %s\n", run_program(count));
+		fflush(stdout);
+		_exit(sigqueue(storer, WAKE, (union sigval){ 0 }));
+	}
+	while (sigtimedwait(&wake, &info, &limit) == WAKE && info.si_int) {
+		printf("%d - - %s\n", info.si_int, store(conductor, strcmp(lines[info.si_int].text, "move suspend") == 0));
+		if (kill(conductor, WAKE) != 0)
+			break;
+	}
+	file = fopen(path, "r");
+	must(file && unlink(path) == 0);
+	for (int c; (c = getc(file)) != EOF;)
+		putchar(c);
+	fclose(file);
+	if (info.si_int)
+		puts("end died");
+}
+
+static bool is_stored(int count)
+{
+	while (count--)
+		if (strncmp(lines[count].text, "move ", 5) == 0 && lines[count].text[5] != 'n')
+			return true;
+	return false;
+}
+
 int main(int argc, char **argv)
 {
 	if (argc != 2 || (patience = atoi(argv[1])) <= 0)
 		fail("usage: twin PATIENCE <PROGRAMS");
 	close_range(3, ~0u, 0);
+	sigaddset(&wake, WAKE);
+	sigprocmask(SIG_BLOCK, &wake, NULL);
 	for (int count; (count = read_program());) {
-		printf("end %s\n", run_program(count));
+		if (is_stored(count))
+			run_stored(count);
+		else
+			printf("end %s\n", run_program(count));
 		fflush(stdout);
 	}
 	return 0;

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod checkpoint;
 pub mod cluster;
 pub mod drain;
 pub mod files;
@@ -161,6 +162,7 @@ pub fn all() -> Vec<Test> {
         .chain(memory::paging::tests())
         .chain(files::nfs::tests())
         .chain(cluster::balance::tests())
+        .chain(checkpoint::tests())
         .chain(shm::tests())
         .chain(shm::convert::tests())
         .chain(memory::copies::tests())
@@ -205,8 +207,8 @@ mod tests {
         let all = all();
         suite::verify(&all).unwrap();
         let count = |leg| all.iter().filter(|test| test.leg == leg).count();
-        // One more is in `memory::paging`.
-        assert_eq!(count(Leg::Checkers), CHECKED.len() + 1);
+        // `memory::paging` and `checkpoint` have one more each.
+        assert_eq!(count(Leg::Checkers), CHECKED.len() + 2);
         assert_eq!(count(Leg::Apart), APART.len());
         assert_eq!(count(Leg::Mixed), MIXED.len() + moves::mixed::tests().len());
         let own = [
@@ -214,6 +216,7 @@ mod tests {
             memory::missing::tests(),
             memory::paging::tests(),
             drain::tests(),
+            checkpoint::tests(),
         ];
         let own = own.iter().flatten().filter(|test| test.leg == Leg::Lazy);
         assert_eq!(count(Leg::Lazy), LAZY.len() + own.count());

@@ -29,6 +29,10 @@ use table::Table;
 
 const LOCAL: &[Place<'_>] = &[place("/var/tmp", "ext4", 3), place("/tmp", "tmpfs", 3)];
 const NFS: &[Place<'_>] = &[place(crate::files::nfs::HOME, "nfs common", 2)];
+const STORED: &[Place<'_>] = &[
+    place("/var/tmp", "stored ext4", 1),
+    place("/tmp", "stored tmpfs", 1),
+];
 const SEGMENTS: &[Place<'_>] = &[place("/run/ssi_shm", "segments common", 3)];
 
 /// Programs that the tables cannot give, because their steps depend on each other.
@@ -93,7 +97,15 @@ pub fn tests() -> Vec<Test> {
             replay(c, [&path].into_iter())
         })
     });
-    legs.into_iter().flat_map(of_leg).chain(written).collect()
+    let stored = [
+        Test::new("stored-twins", |c| agree(c, STORED, &[2, 3, 5, 6])),
+        Test::new("stored-twins-new", |c| with_new_seeds(c, STORED, 20)),
+    ];
+    legs.into_iter()
+        .flat_map(of_leg)
+        .chain(written)
+        .chain(stored)
+        .collect()
 }
 
 fn setting(name: &str) -> Result<Option<u64>> {
@@ -215,7 +227,7 @@ fn agree(cluster: &Cluster, places: &[Place<'_>], seeds: &[u64]) -> Result<()> {
     // Twins that are refused agree, too.
     let has = |what| counts.keys().any(|key| key.starts_with(what));
     ensure!(moved * 2 > done, "too few twins have moved");
-    let is_varied = done < 10 || has(INSIDE_CALLS) && has(REFUSED);
+    let is_varied = done < 10 || (has(INSIDE_CALLS) || places[0].nodes == 1) && has(REFUSED);
     ensure!(is_varied, "no move was inside a call, or none was refused");
     Ok(())
 }

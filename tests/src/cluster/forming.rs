@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::cluster::tool::{get, spin, spin_at};
-use crate::harness::cluster::{AS_USER, Cluster, N1, N2, N3, Node};
+use crate::harness::cluster::{AS_USER, Cluster, Kind, N1, N2, N3, Node};
 use crate::harness::host::eventually;
 use crate::harness::members::{
     N4, SOON, boot, formed, join_anew, join_line, members, must_refuse_text, names, nodes, ok,
     one_with_role, presence, whole,
 };
 use crate::harness::place::{Doing, prove_runs, task};
-use crate::harness::proc::End;
+use crate::harness::proc::{End, Proc, Start};
 use crate::harness::ssictl::{must_refuse, try_migrate};
 use crate::harness::suite::{Leg, Test};
 use crate::moves::hop;
@@ -45,6 +45,9 @@ fn found_and_join(cluster: &Cluster) -> Result<()> {
     let unclear = cluster.ssictl(N1, &["cluster", "init", "-o", "json"]);
     cluster.sh(N1, "ip addr del 10.88.0.1/24 dev eth0")?;
     must_refuse(&unclear?, "bad-request")?;
+    let script = cluster.program(Kind::Script, "forming.py", &[N1])?;
+    let mut older = Proc::start(cluster, &Start::system(&["setsid", "python3", &script]))?;
+    older.ready()?;
     let text = ok(cluster.ssictl(N1, &["cluster", "init"])?)?;
     whole(cluster, N1, &["n1"])?;
     let again = cluster.ssictl(N1, &["cluster", "init", "-o", "json"])?;
@@ -56,6 +59,8 @@ fn found_and_join(cluster: &Cluster) -> Result<()> {
     for on in [N1, N2, N3] {
         whole(cluster, on, &["n1", "n2", "n3"])?;
     }
+    must_refuse(&try_migrate(cluster, N1, older.pid(), N2)?, "too-old")?;
+    older.must_pass()?;
 
     // A machine without valid credentials is refused, with the reason.
     let (token, hash) = (line[4], line[6]);

@@ -22,7 +22,7 @@ const LONG: Duration = Duration::from_secs(900);
 const ANSWER: Duration = Duration::from_secs(120);
 
 /// Like dpkg, it renames new files over those of libc and Python. No node keeps a file with the old content.
-const UPGRADE: &str = r#"dpkg -L libc6 'python3.13-minimal' libpython3.13-{minimal,stdlib} |
+pub(crate) const UPGRADE: &str = r#"dpkg -L libc6 'python3.13-minimal' libpython3.13-{minimal,stdlib} |
     perl -lne 'next if -l || !-f || /gconv|^.etc/ || !/\.so|bin\//;
         open(OLD, "<", $_) && defined(read(OLD, $bytes, -s $_)) && open(NEW, ">", "$_.new") && print(NEW $bytes, "new") &&
             close(NEW) && chmod((stat)[2] & 07777, "$_.new") && rename("$_.new", $_) or die "$_: $!";

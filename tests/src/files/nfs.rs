@@ -63,7 +63,7 @@ pub fn prepare_version_3(cluster: &Cluster) -> Result<()> {
         .map(drop)
 }
 
-fn mount(cluster: &Cluster, node: Node) -> Result<()> {
+pub(crate) fn mount(cluster: &Cluster, node: Node) -> Result<()> {
     let mut mounts = ["/ /nfs", "/small /small"];
     if node == N2 {
         mounts.reverse();

@@ -5,6 +5,7 @@
 //! guide: first the packages, and at the end the files that `make all` builds.
 
 mod account;
+mod alone;
 mod from_release;
 mod grub;
 mod nfs;
@@ -56,6 +57,7 @@ pub fn tests() -> Vec<Test> {
     tests
         .into_iter()
         .map(|test| test.on(Leg::Installed))
+        .chain([Test::new("alone", alone::reboots).on(Leg::Site)])
         .chain([Test::new("everyday", site::with_all_programs).on(Leg::Site)])
         .chain(grub::tests())
         .collect()

@@ -137,7 +137,9 @@ fn refusal_in(answer: &str) -> Result<Option<String>, &str> {
     // Twins that run side by side can get the same System V ID on different nodes.
     let is_taken = answer.contains("with the key or the ID of");
     match (json["error"].as_str(), parameters["reason"].as_str()) {
-        (None, _) if parameters["migration"].is_object() => Ok(None),
+        (None, _) if parameters["migration"].is_object() || parameters["image"].is_object() => {
+            Ok(None)
+        }
         (Some("io.unum.Cluster.Refused"), Some(reason))
             if is_taken || !MISHAPS.contains(&reason) =>
         {
@@ -169,7 +171,7 @@ impl Twins {
                 _ if line.starts_with('#') => {}
                 ([_, Some(answer)], Some(target)) => match refusal_in(&answer.text) {
                     Ok(None) => {
-                        node = Some(target);
+                        node = Some(target).filter(|name| name.starts_with('n'));
                         count(MOVES);
                     }
                     Ok(Some(reason)) => count(&format!("{REFUSED} {reason}")),

@@ -16,7 +16,7 @@ pub struct Place<'a> {
     pub directory: &'a str,
     /// For the conditions in the tables.
     pub tags: &'a str,
-    /// The program moves among the nodes from n1 to this one.
+    /// The program moves among the nodes from n1 to this one. If that is n1, it is suspended and checkpointed instead.
     pub nodes: usize,
 }
 
@@ -217,9 +217,14 @@ impl Generator<'_> {
 
     fn create_as(&mut self, kind: &Entry, tags: Vec<String>) {
         let is_outside = tags.iter().any(|tag| tag == "outside");
-        let origin = if is_outside { "outside_" } else { "" };
+        // All actors are stored together.
+        let (origin, fate) = match (self.is("stored"), is_outside) {
+            (true, _) => ("", "_stored"),
+            (_, true) => ("outside_", ""),
+            _ => ("", ""),
+        };
         let mut object = Object {
-            prefix: format!("{origin}{}{}_", kind.name, self.objects.len()),
+            prefix: format!("{origin}{}{fate}{}_", kind.name, self.objects.len()),
             tags,
             holders: vec![self.me],
         };
@@ -264,7 +269,11 @@ impl Generator<'_> {
     fn push_moving(&mut self, mut step: Step, is_refused: bool) {
         for line in step.iter_mut().filter(|line| *line == "move") {
             let target = (self.node + 1 + self.random.below(self.nodes - 1)) % self.nodes;
-            *line = format!("move n{}", target + 1);
+            *line = match self.nodes {
+                1 if self.random.one_in(3) => "move checkpoint".into(),
+                1 => "move suspend".into(),
+                _ => format!("move n{}", target + 1),
+            };
             if !is_refused {
                 self.node = target;
             }

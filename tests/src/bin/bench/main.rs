@@ -7,12 +7,13 @@
 //! `compute`, `everyday`, `sockets`, `address`, `shm-plain`, `drain`, `shm`, `lock`, `idle`, `view`, `load`. The environment
 //! variable `ROUNDS` sets the number of rounds (default 9). `Documentation/figures.md` describes the results.
 //! `sparse`, `workers` and `allocate` run on large machines. `drain-lz4` has memory that compresses, and `wire` simulates.
-//! `settle`, `jobs`, `xargs`, `make` and `unspread` measure balancing.
+//! `settle`, `jobs`, `xargs`, `make` and `unspread` measure balancing, and `checkpoint` stored programs.
 
 #![forbid(unsafe_code)]
 
 mod address;
 mod balance;
+mod checkpoint;
 mod compute;
 mod downtime;
 mod drain;
@@ -130,7 +131,7 @@ fn run() -> Result<ExitCode> {
     let up = |nodes, options| Bench::up(&name, nodes, options, rounds);
     let agreed = ["lock", "idle", "view", "load"];
     let has_own_cluster = |name: &str| {
-        ["drain", "drain-lz4", "scale", "shm", "wire"].contains(&name)
+        ["checkpoint", "drain", "drain-lz4", "scale", "shm", "wire"].contains(&name)
             || agreed.contains(&name)
             || large::NAMES.contains(&name)
             || balance::NAMES.contains(&name)
@@ -156,6 +157,11 @@ fn run() -> Result<ExitCode> {
     }
     if balance::NAMES.into_iter().any(&wanted) {
         balance::run(&up(3, &[])?, wanted)?;
+    }
+    if wanted("checkpoint") {
+        let bench = up(2, &[])?;
+        report("checkpoint", bench.checkpoint());
+        bench.cluster.check()?;
     }
     if wanted("scale") {
         let bench = up(2, &[])?;

@@ -24,14 +24,14 @@ const ANNA: u32 = 5000;
 /// The everyday programs that she runs besides. They need no larger disk image.
 const BESIDES: &str = "r-tempfile,tempdir,mktemp,manager,sqlite-wal,deleted,flock,top,sudo,service";
 
-const FILE_SERVER: &str = "set -e
+pub(super) const FILE_SERVER: &str = "set -e
     install -d -m 700 -o 5000 -g 5000 /home/anna
     echo '/home n1(rw,sync,no_subtree_check) n2(rw,sync,no_subtree_check)' >/etc/exports
     systemctl start nfs-server; exportfs -ra";
 
 /// Only sssd knows Anna. It reads her account from files, in place of a directory server. Other tests mount all of `/home`, and do
 /// without sssd.
-const CLIENT: &str = "set -e
+pub(super) const CLIENT: &str = "set -e
     if grep -q :/home /etc/fstab; then umount -l /home; sed -i '\\|:/home|d' /etc/fstab; fi
     sed -i -E '/ sss/!s/^(passwd|group|shadow):.*/& sss/' /etc/nsswitch.conf
     echo 'anna:x:5000:5000:Anna:/home/anna:/bin/bash' >/var/lib/extrausers/passwd
@@ -46,7 +46,7 @@ const CLIENT: &str = "set -e
 
 /// Each program has data that it could not make again, and a function `say`, which prints a word with a sum of the data, the PID and
 /// the name of the user. Python and R also write the word to a file that they keep open.
-const START: &str = r#"set -e
+pub(super) const START: &str = r#"set -e
 cat >work.py <<'END'
 import os, pwd, zlib
 data, log = os.urandom(4 << 20), open("python.log", "w")
@@ -95,14 +95,14 @@ fn set_up_site(cluster: &Cluster, done: &(dyn Fn(&str) + Sync)) -> Result<()> {
 }
 
 /// Runs a script as Anna. It is no login, of which logind would learn.
-fn as_anna(cluster: &Cluster, on: Node, script: &str) -> Result<String> {
+pub(super) fn as_anna(cluster: &Cluster, on: Node, script: &str) -> Result<String> {
     let words = "setpriv --reuid 5000 --regid 5000 --clear-groups env HOME=/home/anna sh -ec";
     let words = Vec::from_iter(words.split(' ').chain([script]));
     ok(cluster.exec_with(on, &words, b"", TYPED)?).with_context(|| format!("on {on}: {script}"))
 }
 
 /// Waits until a script prints a line in which `find` finds something.
-fn wait_for(
+pub(super) fn wait_for(
     cluster: &Cluster,
     on: Node,
     script: &str,
@@ -119,8 +119,16 @@ fn wait_for(
     Ok(found.unwrap_or_default())
 }
 
+pub(super) fn await_prompts(cluster: &Cluster) -> Result<()> {
+    for window in ["python", "R"] {
+        let show = format!("tmux capture-pane -p -t :{window}");
+        wait_for(cluster, N1, &show, |line| line.strip_prefix('>'))?;
+    }
+    Ok(())
+}
+
 /// What Python, R and the shell in screen `say` after this word.
-fn answers(cluster: &Cluster, on: Node, word: &str) -> Result<Vec<String>> {
+pub(super) fn answers(cluster: &Cluster, on: Node, word: &str) -> Result<Vec<String>> {
     let ask = format!(
         "for window in python R; do tmux send-keys -t :$window 'say(\"{word}\")' Enter; done
         screen -S work -p 0 -X stuff 'say {word}\\n'"
@@ -201,10 +209,7 @@ pub(super) fn reboot_server(cluster: &Cluster) -> Result<()> {
     let done = |step: &str| eprintln!("      {step} after {} s", began.elapsed().as_secs());
     set_up_site(cluster, &done)?;
     ok(cluster.exec_as_user(SERVER, &["ssh", "anna@n1", START], TYPED)?)?;
-    for window in ["python", "R"] {
-        let show = format!("tmux capture-pane -p -t :{window}");
-        wait_for(cluster, N1, &show, |line| line.strip_prefix('>'))?;
-    }
+    await_prompts(cluster)?;
     let first = answers(cluster, N1, "first")?;
     cluster.sh(N1, "grep /var/lib/sss/mc/passwd /proc/$(pgrep -x R)/maps")?;
     cluster.sh(N2, "! grep /home/anna /proc/mounts")?;

@@ -1,0 +1,380 @@
+# SPDX-License-Identifier: MIT OR Apache-2.0
+
+"""checkpoint.py CASE DIRECTORY: an ordinary user stores programs and starts them again. Root runs this, and is the administrator."""
+
+import contextlib
+import fcntl
+import json
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+USER, OTHER = 1000, 65534
+STORE = Path("/var/lib/ssid/images")
+
+# Evaluates what it is asked. Only this process knows its secret.
+JOB = """import os, time
+secret = os.urandom(8).hex()
+%s
+while True:
+    time.sleep(0.05)
+    if os.path.exists('ask'):
+        with open('ask') as f: asked = f.read()
+        os.unlink('ask')
+        try: said = repr(eval(asked))
+        except Exception as e: said = repr(repr(e))
+        with open('said.new', 'w') as f: f.write(said)
+        os.rename('said.new', 'said')
+"""
+jobs = []
+
+
+def until(done):
+    end = time.monotonic() + 60
+    while not done():
+        assert time.monotonic() < end, "no end of a wait"
+        time.sleep(0.05)
+
+
+def run(line, uid=USER):
+    return subprocess.run(["bash", "-c", line], user=uid, group=uid, extra_groups=[], capture_output=True, text=True, check=False)
+
+
+def sh(line, uid=USER):
+    done = run(line, uid)
+    assert done.returncode == 0, done
+    return done.stdout.strip()
+
+
+def ctl(words, uid=USER):
+    return json.loads(sh(f"ssictl {words} -o json", uid))
+
+
+def refused(words, *parts, uid=USER, before=""):
+    done = run(f"{before} ssictl {words}", uid)
+    assert done.returncode != 0 and all(part in done.stderr for part in parts), (parts, done)
+
+
+class Job:
+    def __init__(self, setup="", uid=USER, groups=(), python="python3", out=subprocess.DEVNULL):
+        self.uid = uid
+        streams = {"stdin": subprocess.DEVNULL, "stdout": out, "stderr": out}
+        words = [python, "-ISc", JOB % setup]
+        self.child = subprocess.Popen(words, user=uid, group=uid, extra_groups=groups, process_group=0, **streams)
+        self.pid = self.child.pid
+        jobs.append(self)
+        self.first = self("secret, os.getpid()")
+
+    def __call__(self, code):
+        Path("ask.new").write_text(code)
+        os.rename("ask.new", "ask")
+        until(Path("said").exists)
+        said = Path("said").read_text()
+        os.unlink("said")
+        return eval(said)
+
+    def exists(self):
+        self.child.poll()
+        return Path(f"/proc/{self.pid}").exists()
+
+    def runs(self):
+        assert self("secret, os.getpid()") == self.first
+
+    def kill(self):
+        os.kill(self.pid, signal.SIGKILL)
+        until(lambda: not self.exists())
+
+    def suspend(self):
+        image = ctl(f"suspend {self.pid}", self.uid)
+        until(lambda: not self.exists())
+        return image
+
+    def checkpoint(self, words=""):
+        return ctl(f"checkpoint {self.pid} {words}", self.uid)
+
+    def start(self, verb, words=""):
+        image = ctl(f"{verb} {self.pid} {words}", self.uid)
+        self.runs()
+        return image
+
+    def stays_stored(self, verb, *parts, **how):
+        refused(f"{verb} {self.pid}", *parts, **how)
+        until(lambda: not self.exists())
+        assert self.images()
+
+    def images(self):
+        return [image for image in ctl("checkpoint ls", 0) if image["pid"] == self.pid]
+
+
+def suspend():
+    """Thread IDs, a lock, listeners and a child are as before. It resumes once, and not while another has what it needs."""
+    job = Job("""import _thread, fcntl, _socket
+_thread.start_new_thread(time.sleep, (9999,))
+child = os.posix_spawn('/bin/sleep', ['sleep', '999'], {})
+lock = open('lock', 'w'); fcntl.flock(lock, fcntl.LOCK_EX)
+tcp = _socket.socket(); tcp.bind(('127.0.0.1', 0)); tcp.listen()
+unix = _socket.socket(1); unix.bind(os.getcwd() + '/socket'); unix.listen()""")
+    state = "sorted(os.listdir('/proc/self/task')), os.waitpid(child, os.WNOHANG), os.getpgrp(), tcp.getsockname()"
+    before = job(state)
+    ctl(f"suspend {job.pid} --dry-run")
+    job.runs()
+    assert not job.images()
+    job.suspend()
+    with open("lock", "r+") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        job.stays_stored("resume", "/lock")
+    with socket.create_server(before[-1]):
+        job.stays_stored("resume", str(before[-1][1]))
+    job.start("resume")
+    assert job(state) == before, (job(state), before)
+    assert run("flock -n lock true").returncode == 1
+    socket.create_connection(before[-1]).close()
+    socket.socket(socket.AF_UNIX).connect("socket")
+    job("os.kill(child, 9)")
+    job.kill()
+    refused(f"resume {job.pid}", "no image")
+
+
+def output():
+    """The loss of a pipe is told before, and a file takes its place. The exit status is not lost."""
+    job = Job(out=subprocess.PIPE)
+    name = f"unum-{job.pid}.out"
+    assert name in str(ctl(f"suspend {job.pid} --dry-run")["notes"])
+    job.suspend()
+    Path("ask").write_text("os.write(1, b'last'), os._exit(7)")
+    assert run(f"ssictl resume {job.pid} --wait").returncode == 7
+    assert Path(name).read_text() == "last"
+
+
+def terminal():
+    """A lost terminal reads as empty. Whoever has the PID as its process group is named."""
+    _, slave = os.openpty()
+    job = Job("os.dup2(1, 0)", out=slave)
+    rest = subprocess.Popen(["sleep", "99"], process_group=job.pid)
+    job.suspend()
+    job.stays_stored("resume", f"process {rest.pid}")
+    rest.kill()
+    rest.wait()
+    job.start("resume")
+    assert job("os.read(0, 1), os.write(1, b'x')") == (b"", 1), job("os.read(0, 1)")
+
+
+def protected():
+    """A protected program always has an image."""
+    job = Job()
+    ctl(f"protect {job.pid}")
+    old = job.images()[0]["id"]
+    job.suspend()
+    job.start("resume")
+    assert any(image["kind"] == "protected" and image["bytes"] and image["id"] != old for image in job.images())
+    sh(f"ssictl unprotect {job.pid}")
+    until(lambda: not job.images())
+
+
+def logs():
+    job = Job("logs = open('appended', 'ab', 0), open('written', 'wb', 0)")
+    write = "[log.write(b'%d ') for log in logs]"
+    job(write % 1)
+    job.checkpoint()
+    job(write % 2)
+    refused(f"restart {job.pid}", f"PID {job.pid} is in use by python3")
+    for number in 3, 4:
+        job.kill()
+        job.start("restart")
+        job(write % number)
+        assert sh("cat appended written") == f"1 {number} 1 {number}"
+    assert sorted(path.read_text() for path in Path().glob("appended.*")) == ["1 2 ", "1 3 "]
+
+
+def untouched():
+    """A restart that fails cuts no log. Nor does one cut the log of a program that still runs."""
+    job = Job("import _socket; log = open('log', 'ab', 0); tcp = _socket.socket(); tcp.bind(('127.0.0.1', 0)); tcp.listen()")
+    job.checkpoint()
+    _, address = job("log.write(b'later'), tcp.getsockname()")
+    job.kill()
+    with socket.create_server(address):
+        job.stays_stored("restart", str(address[1]))
+    job.stays_stored("restart", "writes to it", before="exec 7>>log;")
+    assert sh("ls log*; cat log") == "log\nlater"
+
+
+def robust():
+    """The end of a suspended program leaves no mark in the mutexes that it holds."""
+    sh("truncate -s 4096 mutex")
+    job = Job("""import ctypes, mmap
+c, how = ctypes.CDLL(None), ctypes.create_string_buffer(8)
+mutex = (ctypes.c_char * 64).from_buffer(mmap.mmap(os.open('mutex', os.O_RDWR), 0))
+c.pthread_mutexattr_setrobust(how, 1), c.pthread_mutex_init(mutex, how), c.pthread_mutex_lock(mutex)""")
+    job.suspend()
+    job.start("resume")
+    assert job("c.pthread_mutex_unlock(mutex)") == 0
+
+
+def privileged():
+    """A user cannot repeat what a set-user-ID program did for him."""
+    job = Job(f"os.setresgid({USER}, {USER}, {USER}), os.setresuid({USER}, 0, 0)", uid=0)
+    job.checkpoint()
+    job.kill()
+    job.stays_stored("restart", "administrator")
+    job.start("restart")
+
+
+def rewritten():
+    sh("printf old >data; printf old >input")
+    job = Job("data, source = os.open('data', os.O_RDWR), os.open('input', os.O_RDONLY)")
+    refused(f"protect {job.pid}", "/data", "--copy-files")
+    plain = job.checkpoint()["id"]
+    job.checkpoint("--copy-files")
+    job("os.pwrite(data, b'new', 0)")
+    job.kill()
+    refused(f"restart {plain}", "/data has changed")
+    ctl(f"restart {plain} --accept data")
+    assert job("os.pread(data, 9, 0)") == b"new"
+    job.kill()
+    job.start("restart")
+    assert job("os.pread(data, 9, 0)") == b"old"
+    assert sh("cat data data.before-restart") == "oldnew"
+    job.suspend()
+    sh("printf new >next; mv next input")
+    if sh("stat -fc %T .") == "nfs":
+        job.stays_stored("resume", "/input has changed")
+    else:
+        assert "/input was replaced" in str(job.start("resume")["notes"])
+        assert job("os.pread(source, 9, 0)") == b"old"
+
+
+def upgraded():
+    shutil.copy(sys.executable, "python3")
+    Path("jar").write_text("old")
+    job = Job("jar = os.open('jar', os.O_RDONLY)", python="./python3")
+    for _ in range(2):
+        job.suspend()
+        sh("cp /bin/true new; mv new python3; echo next >new; mv new jar", 0)
+        job.start("resume")
+        assert job("complex(1, 2) ** 2, os.pread(jar, 9, 0)") == (-3 + 4j, b"old")
+
+
+def exported():
+    job = Job()
+    sh(f"ssictl checkpoint {job.pid} -o image")
+    assert not job.images() and os.stat("image").st_mode & 0o777 == 0o600
+    job.kill()
+    good = Path("image").read_bytes()
+    flipped = [good[:at] + bytes([good[at] ^ 1]) + good[at:][1:] for at in (3, 14, 20, 85, len(good) // 2, -200, -80, -1)]
+    for bad in [*flipped, b"", good[:100], good[:-1], good + b"\0"]:
+        Path("bad").write_bytes(bad)
+        refused("restart bad", "damaged")
+        assert not job.exists()
+    os.chmod("image", 0o644)
+    refused("restart image", str(job.pid), uid=OTHER)
+    assert not job.exists()
+    ctl("restart image")
+    job.runs()
+
+
+def damaged():
+    job = Job()
+    image = STORE / job.suspend()["id"]
+    for path in image / "pages", *image.glob("index-*"):
+        good = path.read_bytes()
+        for bad in good[:-9] + bytes([good[-9] ^ 1]) + good[-8:], good[: len(good) // 2]:
+            path.write_bytes(bad)
+            job.stays_stored("resume", "damaged")
+        path.write_bytes(good)
+    job.start("resume")
+
+
+def rights():
+    job = Job("import resource, ctypes", groups=[4242])
+    for verb in "suspend", "checkpoint", "protect":
+        refused(f"{verb} {job.pid}", str(job.pid), uid=OTHER)
+    job("ctypes.CDLL(None).prctl(4, 0)")
+    refused(f"checkpoint {job.pid} -o image", "may not read")
+    assert not list(Path().glob("image*"))
+    assert job("os.getgroups()") == [4242]
+    job.suspend()
+    assert ctl("checkpoint ls", OTHER) == []
+    for verb in "resume", "restart", "checkpoint rm":
+        job.stays_stored(verb, "no image", uid=OTHER)
+    job.stays_stored("resume", "confined", before="setpriv --no-new-privs")
+    sh(f"ulimit -n 500; nice -n 7 ssictl resume {job.pid}")
+    assert job("os.getgroups(), resource.getrlimit(resource.RLIMIT_NOFILE), os.nice(0)") == ([], (500, 500), 7)
+
+
+def closed_file():
+    sh("echo secret >data", 0)
+    job = Job("data = open('data')")
+    job.suspend()
+    os.chmod("data", 0o600)
+    job.stays_stored("resume", "/data")
+    os.chmod("data", 0o644)
+    job.start("resume")
+
+
+def account():
+    add = "useradd -u 4711 -U leaver"
+    sh(add, 0)
+    job = Job(uid=4711)
+    job.suspend()
+    sh("usermod -e 2001-01-01 leaver", 0)
+    job.stays_stored("resume", "has expired", uid=0)
+    sh("userdel leaver", 0)
+    job.stays_stored("resume", "was removed", uid=0)
+    sh(add, 0)
+    job.start("resume")
+    job.kill()
+    sh("userdel leaver", 0)
+
+
+def pids():
+    """New processes pass over the PID of an image."""
+    job = Job()
+    job.suspend()
+    Path("/proc/sys/kernel/ns_last_pid").write_text(str(job.pid - 3))
+    new = [subprocess.Popen(["sleep", "20"]) for _ in range(6)]
+    job.start("resume")
+    for one in new:
+        one.kill()
+
+
+def full_disk():
+    job = Job()
+    good = job.checkpoint()["id"]
+    job("len(more := os.urandom(16 << 20))")
+    disk, filler = os.statvfs(STORE), STORE.parent / "filler"
+    sh(f"fallocate -l {(disk.f_bavail - disk.f_blocks // 20) * disk.f_frsize - (4 << 20)} {filler}", 0)
+    for verb in "suspend", "checkpoint":
+        refused(f"{verb} {job.pid}", "left for images", "checkpoint rm")
+    job.runs()
+    assert [image["id"] for image in job.images()] == [good]
+    job.kill()
+    job.start("restart")
+    filler.unlink()
+
+
+def quota():
+    """The quota is 40 MiB."""
+    job = Job("data = os.urandom(18 << 20)")
+    first = job.checkpoint()["id"]
+    refused(f"checkpoint {job.pid}", "quota of 40 MiB")
+    sh(f"ssictl checkpoint rm {first}")
+    job.checkpoint()
+
+
+directory = Path(sys.argv[2], f"checkpoint-{os.getpid()}")
+sh(f"mkdir -m 777 {directory}")
+os.chdir(directory)
+# On NFS, root is nobody.
+os.umask(0)
+globals()[sys.argv[1].replace("-", "_")]()
+for one in jobs:
+    with contextlib.suppress(ProcessLookupError):
+        one.kill()
+    for left in one.images():
+        sh(f"ssictl checkpoint rm {left['id']}", 0)
+shutil.rmtree(directory, ignore_errors=True)
