@@ -169,7 +169,7 @@ impl Images {
         head: &Head,
         ask: &ImageRequest,
         has_rival: bool,
-    ) -> Result<(Head, Arc<Watched>)> {
+    ) -> Result<(Head, Option<Watched>)> {
         if head.serial == 0 {
             return Err(declined("image-damaged", &head.trouble));
         }
@@ -334,7 +334,7 @@ impl Images {
         summary: &Summary,
         view: &View,
         changes: &Changes,
-    ) -> Result<Arc<Watched>> {
+    ) -> Result<Option<Watched>> {
         let ino_of = |path: &[u8]| {
             view.at(path, |path| path.symlink_metadata())
                 .ok()
@@ -350,7 +350,8 @@ impl Images {
         .map_err(|e| failure(head.pid, e))?;
         let mut playing = Playing::new(image, &changes.kept, &tape);
         playing.build(&records)?;
-        let first = Watched::open(head.pid).map_err(|_| Failure::NoProcess(head.pid))?;
+        // It may end at once. But until the commit, the module may look for it on the node that ran it last.
+        let early = Watched::open(head.pid).ok();
         let is_once = is_once(head);
         if is_once {
             image.claim.amend(mark_used)?;
@@ -360,16 +361,20 @@ impl Images {
                 drop(image.claim.publish(head.clone()));
             }
         })?;
-        Ok(Arc::new(first))
+        Ok(Watched::open(head.pid).ok().or(early))
     }
 
     /// Waits until a restarted program has ended, and logs its wait status: it has no parent that would.
-    pub(super) async fn await_end(self: Arc<Self>, head: Head, first: Arc<Watched>) -> Option<i32> {
+    pub(super) async fn await_end(
+        self: Arc<Self>,
+        head: Head,
+        first: Option<Watched>,
+    ) -> Option<i32> {
         if let Ok(fd) = crate::sys::pidfd(head.pid) {
             drop(fd.readable().await);
         }
         for _ in 0..100 {
-            if let Ok((_, Some(status))) = first.state() {
+            if let Ok((_, Some(status))) = first.as_ref()?.state() {
                 // What a guest leaves behind when it moves on ends like this.
                 if status == 0
                     && self

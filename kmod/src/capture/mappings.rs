@@ -139,7 +139,8 @@ pub(super) fn way_of(v: &Vma, path: &[u8], own: &OwnFiles) -> Judged<Way> {
     if Original::of(v, path).is_cache {
         return Ok(Way::File);
     }
-    if v.flags & VM_MAYSHARE != 0 && own.is_path(v) {
+    // In a stored image, a file that nobody writes is mapped like a library, also if it is open.
+    if v.flags & VM_MAYSHARE != 0 && own.is_path(v) && own.number_of(v).is_some() {
         return Ok(Way::Eager);
     }
     if v.flags & VM_SHARED != 0 {

@@ -152,7 +152,7 @@ def output():
 
 
 def terminal():
-    """A lost terminal reads as empty. Whoever has the PID as its process group is named."""
+    """A lost terminal is read as after a drain. Whoever has the PID as its process group is named."""
     _, slave = os.openpty()
     job = Job("os.dup2(1, 0)", out=slave)
     rest = subprocess.Popen(["sleep", "99"], process_group=job.pid)
@@ -161,7 +161,7 @@ def terminal():
     rest.kill()
     rest.wait()
     job.start("resume")
-    assert job("os.read(0, 1), os.write(1, b'x')") == (b"", 1), job("os.read(0, 1)")
+    assert "Input/output error" in job("os.read(0, 1)") and job("os.write(1, b'x')") == 1
 
 
 def protected():
@@ -251,12 +251,13 @@ def rewritten():
 def upgraded():
     shutil.copy(sys.executable, "python3")
     Path("jar").write_text("old")
-    job = Job("jar = os.open('jar', os.O_RDONLY)", python="./python3")
+    job = Job("import mmap; jar = os.open('jar', os.O_RDONLY); view = mmap.mmap(jar, 0, prot=mmap.PROT_READ)", python="./python3")
     for _ in range(2):
         job.suspend()
         sh("cp /bin/true new; mv new python3; echo next >new; mv new jar", 0)
         job.start("resume")
-        assert job("complex(1, 2) ** 2, os.pread(jar, 9, 0)") == (-3 + 4j, b"old")
+        assert job("complex(1, 2) ** 2, os.pread(jar, 9, 0), view[:]") == (-3 + 4j, b"old", b"old")
+        assert "/jar" in Path(f"/proc/{job.pid}/maps").read_text()
 
 
 def exported():

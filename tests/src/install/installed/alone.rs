@@ -5,7 +5,7 @@
 use anyhow::{Result, ensure};
 
 use super::setup::{
-    FILES, SERVER, TYPED, booted, install, purge, reboot, reboot_with, set_up, type_script,
+    FILES, NODES, SERVER, TYPED, booted, install, purge, reboot, reboot_with, set_up, type_script,
 };
 use super::site::{CLIENT, FILE_SERVER, START, answers, as_anna, await_prompts, wait_for};
 use crate::drain::everyday::Programs;
@@ -57,7 +57,7 @@ pub(super) fn reboots(cluster: &Cluster) -> Result<()> {
     let [new, old] = packages::releases()?;
     cluster.on_all(&cluster.nodes(), |on| booted(cluster, on))?;
     type_script(cluster, SERVER, FILE_SERVER)?;
-    type_script(cluster, N1, CLIENT)?;
+    cluster.on_all(&NODES, |on| type_script(cluster, on, CLIENT))?;
     packages::bring(cluster, N1, FILES, old)?;
     set_up(cluster, N1)?;
     reboot_with(cluster, N1, Some(old))?;
