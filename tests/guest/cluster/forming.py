@@ -15,7 +15,7 @@ while not os.path.exists(os.environ["GO"] + ".1"):
 parent, group = os.getpid(), os.getpgrp()
 if (child := os.fork()) == 0:
     signal.sigwait([signal.SIGUSR2])
-    assert (os.getppid(), os.getpgid(parent)) == (parent, group)
+    assert (os.getppid(), os.getpgid(parent), os.getpriority(os.PRIO_PROCESS, parent)) == (parent, group, os.nice(0))
     os.kill(parent, signal.SIGUSR1)
     sys.exit(0)
 subprocess.run(["ssictl", "migrate", str(child), "--to", "n2"], check=True)

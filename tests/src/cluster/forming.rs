@@ -48,6 +48,14 @@ fn found_and_join(cluster: &Cluster) -> Result<()> {
     let script = cluster.program(Kind::Script, "forming.py", &[N1])?;
     let mut older = Proc::start(cluster, &Start::system(&["setsid", "python3", &script]))?;
     older.ready()?;
+    // On n2, another process has its PID.
+    cluster.sh(
+        N2,
+        &format!(
+            "echo {} >/proc/sys/kernel/ns_last_pid; nice sleep 200 </dev/null >/dev/null 2>&1 &",
+            older.pid() - 1
+        ),
+    )?;
     let text = ok(cluster.ssictl(N1, &["cluster", "init"])?)?;
     whole(cluster, N1, &["n1"])?;
     let again = cluster.ssictl(N1, &["cluster", "init", "-o", "json"])?;
