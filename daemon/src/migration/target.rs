@@ -6,6 +6,7 @@ mod companions;
 mod others;
 mod rehearsal;
 mod request;
+mod stubs;
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -17,11 +18,9 @@ use std::time::Duration;
 use ssi::proto::id::NodeId;
 use ssi::proto::uapi::{FileMark, HOME_DEPUTIES, ProcRecord, Reason, STATE_AWAY, STATE_GUEST};
 
-use tokio::time::Instant;
 use unum_api::failure::Failure;
 use unum_api::session::has_common_shm;
 
-use self::companions::Admitted;
 use self::request::{check, look};
 use crate::base::accounts;
 use crate::base::guest_policy::Policy;
@@ -32,7 +31,7 @@ use crate::migration::plan::capacity::{Claim, Reservations};
 use crate::migration::plan::{paths, port_names};
 use crate::migration::same_file::copied_bytes;
 use crate::migration::sessions::{GuestMounts, Sessions};
-use crate::migration::stub::{self, NewStub, Stubs};
+use crate::migration::stub::{NewStub, Stubs};
 use crate::migration::{cgroup_filters, directories, shared_mounts};
 use crate::module::Kmod;
 use crate::process::clocks::Clocks;
@@ -43,10 +42,6 @@ use crate::transport::messages::{self, Prepare, Prepared};
 
 /// A process that has not arrived by then does not arrive any more. Longer than the source waits for the end of a move.
 const ARRIVE_IN: Duration = Duration::from_secs(180);
-/// Longest wait until an earlier guest or stub with the same process number is gone.
-const LEAVE_IN: Duration = Duration::from_secs(20);
-/// Pause between checks for that.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// The migrations that are on their way here.
 #[derive(Debug)]
@@ -495,75 +490,6 @@ impl IncomingMigrations {
                 "the process is on this node already",
             )),
         }
-    }
-
-    /// Announces the process to the module, and starts `stub` if it needs one.
-    async fn let_in(
-        &self,
-        token: u64,
-        (pid, companions, from): (u32, &[Admitted], NodeId),
-        owner: (&[u32], &[u32], Option<&[u32]>),
-        marks: &[FileMark],
-        stub: Option<NewStub>,
-    ) -> Result<(), Failure> {
-        let others = Vec::from_iter(companions.iter().map(|one| one.pid));
-        let told = self
-            .module
-            .expect(token, (pid, &others, from), owner, marks)
-            .await;
-        told.map_err(|e| {
-            let text = format!("{:#}", anyhow::Error::from(e));
-            Failure::refused(Reason::TargetRefused, text)
-        })?;
-        let Some(first) = stub else { return Ok(()) };
-        let mut stubs = Vec::from_iter(companions.iter().map(|one| one.stub(&first)));
-        stubs.insert(0, first);
-        if self.own.allocates(pid)
-            && let Err(e) = self.stubs.kept.avoid(self.own)
-        {
-            tracing::warn!(pid, "a new task may take one of its IDs: {e}");
-        }
-        for stub in stubs {
-            if self.own.allocates(stub.pid) {
-                // Its number becomes free for the stub.
-                let ended = self.module.unkeep(stub.pid, Some(from)).await;
-                if from != self.own {
-                    ended.map_err(|e| Failure::refused(Reason::TargetRefused, e.to_string()))?;
-                }
-            }
-            self.start_stub(&stub).await?;
-        }
-        Ok(())
-    }
-
-    async fn start_stub(&self, new: &NewStub) -> Result<(), Failure> {
-        let deadline = Instant::now() + LEAVE_IN;
-        // The earlier process may be reaped between the failed start and the check below.
-        let mut once_more = true;
-        let text = loop {
-            match self.stubs.start(new).await {
-                Ok(()) => return Ok(()),
-                // A stub or guest that was here before has just ended, or members of its family are about to: they keep the
-                // number of their session. It becomes free in a moment.
-                Err(stub::Error::Taken(_))
-                    if (self.stubs.has(new.pid) || !proc::exists(new.pid))
-                        && Instant::now() < deadline =>
-                {
-                    tokio::time::sleep(LOOK_EVERY).await;
-                }
-                Err(stub::Error::Taken(_)) if core::mem::take(&mut once_more) => {}
-                // Nothing is wrong with this node.
-                Err(
-                    e @ (stub::Error::Taken(_) | stub::Error::Full { .. } | stub::Error::Frozen(_)),
-                ) => break format!("{}: {e}", self.own),
-                Err(e) => {
-                    let text = format!("{:#}", anyhow::Error::from(e));
-                    tracing::error!(pid = new.pid, "{text}");
-                    break text;
-                }
-            }
-        };
-        Err(Failure::refused(Reason::TargetRefused, text))
     }
 
     /// Handles the message of the source that the process does not arrive.

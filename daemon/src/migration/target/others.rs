@@ -8,7 +8,8 @@ use ssi::proto::id::NodeId;
 use ssi::proto::uapi::Reason;
 use unum_api::failure::Failure;
 
-use super::{IncomingMigrations, LOOK_EVERY};
+use super::IncomingMigrations;
+use super::stubs::LOOK_EVERY;
 use crate::migration::other_users;
 use crate::migration::sessions::GuestMounts;
 use crate::sys::FileUser;
