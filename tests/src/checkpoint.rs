@@ -18,7 +18,9 @@ use crate::harness::proc::{End, PASSED, Proc, Start};
 use crate::harness::suite::{Leg, Test};
 
 /// Those of `checkpoint.py` that disturb nobody.
-const CASES: [&str; 14] = [
+const CASES: [&str; 16] = [
+    "interrupted",
+    "sandboxed",
     "terminal",
     "protected",
     "untouched",

@@ -173,6 +173,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-filters", filters::kept_or_refused).on(Leg::Systemd),
         Test::new("drain-units", units::stay_units).on(Leg::Systemd),
         Test::new("rolling-reboot", rolling::reboot).on(Leg::Systemd),
+        Test::new("rolling-park", rolling::park).on(Leg::Systemd),
         Test::new("drain-logins", logins::stay).on(Leg::Systemd),
         Test::new("drain-trouble", trouble::trouble).on(Leg::Systemd),
         Test::new("drain-unit-host", unit_host::outlived).on(Leg::Systemd),

@@ -15,6 +15,8 @@ use std::{io, thread};
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 use serde_json::json;
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
 use unum_api::checkpoint::{
     CheckpointParameters, Image, ImageReply, ImagesReply, ProtectParameters, RemoveImageParameters,
     RestartParameters, SuspendParameters, UnprotectParameters,
@@ -238,6 +240,17 @@ fn with_stream(
     })
 }
 
+fn remove_at_interrupt(path: PathBuf) {
+    if let Ok(mut signals) = Signals::new([SIGINT, SIGTERM]) {
+        thread::spawn(move || {
+            for signal in &mut signals {
+                drop(fs::remove_file(&path));
+                drop(signal_hook::low_level::emulate_default_handler(signal));
+            }
+        });
+    }
+}
+
 /// An earlier file stays until the new one is on the disk.
 fn checkpoint_to(
     socket: &Path,
@@ -258,6 +271,7 @@ fn checkpoint_to(
         .mode(0o600)
         .open(&new)
         .map_err(failed)?;
+    remove_at_interrupt(new.clone());
     let reply = with_stream(
         |from| io::copy(&mut io::BufReader::with_capacity(1 << 18, from), &mut &file),
         |fd| {

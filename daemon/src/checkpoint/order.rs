@@ -31,6 +31,6 @@ impl Order {
     }
 
     pub(super) fn ends(&self) -> bool {
-        matches!(self.head.purpose(), Purpose::Suspended | Purpose::Parked)
+        self.head.is_once()
     }
 }

@@ -40,10 +40,6 @@ pub(super) fn is_keeper(pid: u32) -> bool {
     proc::comm(pid) == "ssi-keeper" && proc::belongs_to(pid, 0)
 }
 
-fn is_once(head: &Head) -> bool {
-    matches!(head.purpose(), Purpose::Suspended | Purpose::Parked)
-}
-
 fn mark_used(head: &mut Head) {
     head.set_purpose(Purpose::Checkpoint);
     "it may have run since: `ssictl restart` goes back to it".clone_into(&mut head.trouble);
@@ -65,7 +61,7 @@ impl Images {
             .store
             .heads()
             .iter()
-            .filter(|head| is_once(head) && is_meant(head))
+            .filter(|head| head.is_once() && is_meant(head))
         {
             drop(
                 self.store
@@ -352,7 +348,7 @@ impl Images {
         playing.build(&records)?;
         // It may end at once. But until the commit, the module may look for it on the node that ran it last.
         let early = Watched::open(head.pid).ok();
-        let is_once = is_once(head);
+        let is_once = head.is_once();
         if is_once {
             image.claim.amend(mark_used)?;
         }

@@ -203,7 +203,7 @@ impl Surroundings {
 pub struct OutgoingMigrations {
     module: Kmod,
     file_hashes: Arc<FileHashes>,
-    under_way: UnderWay,
+    pub(crate) under_way: UnderWay,
     pub(crate) sizes: Sizes,
 }
 
@@ -255,7 +255,9 @@ impl OutgoingMigrations {
         let mut departure = self.under_way.begin(order.limited)?;
         progress(migration.phase().into());
         self.wait_whole(order, progress).await;
-        let _claim = units::leave(order.processes().await, order.limited.is_none()).await?;
+        let pids = order.processes().await;
+        self.under_way.note_target(departure.token, &pids, order.to);
+        let _claim = units::leave(pids, order.limited.is_none()).await?;
         let mut turn = self.under_way.turn(order.limited).await;
         let (ids, files, mut around) = self.survey(order, target.shares_forked_pages()).await?;
         let needs = &around.survey.needs;

@@ -115,6 +115,15 @@ impl Caller {
         Ok(self.reply(images.ask(host, self.user, ask).await?))
     }
 
+    async fn ask_here(&self, ask: ImageRequest, stream: UnixStream) -> Result<ImageReply, Failure> {
+        let images = self.lifecycle.images().await?;
+        Ok(self.reply(
+            images
+                .serve(images.here.own, self.user, ask, Some(stream))
+                .await?,
+        ))
+    }
+
     fn node_named(&self, name: Option<&str>) -> Result<Option<NodeId>, Failure> {
         name.map(|name| self.lifecycle.cluster()?.node.find(name))
             .transpose()
@@ -137,17 +146,8 @@ impl Caller {
         let Some(fd) = p.fd else {
             return self.ask_host(ask).await;
         };
-        let (images, _) = (self.lifecycle.images().await?, self.bounds(caller).await?);
-        Ok(self.reply(
-            images
-                .serve(
-                    images.here.own,
-                    self.user,
-                    ask,
-                    Some(self.stream(caller, fd)?),
-                )
-                .await?,
-        ))
+        self.bounds(caller).await?;
+        self.ask_here(ask, self.stream(caller, fd)?).await
     }
 
     pub(crate) async fn protect(&self, p: ProtectParameters) -> Result<ImageReply, Failure> {
@@ -194,23 +194,9 @@ impl Caller {
                     "a file is restarted on the node on which the command runs",
                 ));
             }
-            return Ok(self.reply(
-                images
-                    .serve(
-                        images.here.own,
-                        self.user,
-                        ask,
-                        Some(self.stream(caller, fd)?),
-                    )
-                    .await?,
-            ));
+            return self.ask_here(ask, self.stream(caller, fd)?).await;
         }
-        let is_once = |head: &Head| {
-            matches!(
-                head.purpose(),
-                Purpose::Suspended | Purpose::Parked | Purpose::Files
-            )
-        };
+        let is_once = |head: &Head| head.is_once() || head.purpose() == Purpose::Files;
         let found = images
             .find(self.user, &p.image.unwrap_or_default())
             .await?

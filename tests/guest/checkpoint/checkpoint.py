@@ -278,6 +278,29 @@ def exported():
     job.runs()
 
 
+def interrupted():
+    job = Job("data = os.urandom(32 << 20)")
+    command = subprocess.Popen(["ssictl", "checkpoint", str(job.pid), "-o", "image"], user=USER)
+    until(lambda: any(path.stat().st_size for path in Path().glob("image.*")))
+    command.send_signal(signal.SIGINT)
+    assert command.wait() == -signal.SIGINT and not list(Path().glob("image*"))
+    job.runs()
+    until(lambda: not job.images())
+
+
+def sandboxed():
+    """It is as confined as before."""
+    job = Job("os.unshare(os.CLONE_NEWUSER | os.CLONE_NEWNET)")
+    state = "os.getuid(), open('/proc/self/uid_map').read(), len(open('/proc/self/net/dev').readlines())"
+    before = job(state)
+    job.checkpoint()
+    job.suspend()
+    for verb in "resume", "restart":
+        job.start(verb)
+        assert job(state) == before
+        job.kill()
+
+
 def damaged():
     job = Job()
     image = STORE / job.suspend()["id"]

@@ -21,6 +21,7 @@ pub(super) fn tests() -> Vec<Test> {
     vec![
         Test::new("protect-rounds", |c| losses(c, HOME, rounds(1)?)),
         Test::new("protect-switch", switch),
+        Test::new("protect-onward", onward),
         Test::new("protect-move", safe_move).on(Leg::Lazy),
         Test::new("protect-rounds", |c| losses(c, nfs::HOME, rounds(2)?)).on(Leg::Nfs),
     ]
@@ -191,6 +192,28 @@ fn switch(cluster: &Cluster) -> Result<()> {
     ensure!(job.find(&cluster.nodes())? == N1, "it was restarted");
     cluster.sh(N1, &format!("test ! -e {}.before-restart", job.log))?;
     job.end(N1)
+}
+
+/// A guest moves on, and its target dies before it has noted the arrival.
+fn onward(cluster: &Cluster) -> Result<()> {
+    let job = Job::start(cluster, HOME, "")?;
+    let pid = job.pid;
+    as_user(
+        cluster,
+        N1,
+        &format!("ssictl migrate {pid} --to n2 --wait; ssictl protect {pid}"),
+    )?;
+    let script = format!(
+        "daemon=$(pgrep -ox ssid); ssictl migrate {pid} --to n3 >/dev/null 2>&1 &
+        until read name </proc/{pid}/comm && [ $name = python3 ]; do :; done 2>/dev/null; kill -STOP $daemon"
+    );
+    cluster.sh(N3, &script)?;
+    job.find(&[N3])?;
+    cluster.kill(N3)?;
+    let host = job.find(&[N1, N2])?;
+    cluster.start(N3)?;
+    whole(cluster, N1, &NAMES)?;
+    job.end(host)
 }
 
 /// The target of a safe move dies before it has all pages.

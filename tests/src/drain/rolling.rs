@@ -83,6 +83,28 @@ pub(super) fn reboot(cluster: &Cluster) -> Result<()> {
     })
 }
 
+/// With `--park`, a program for which no node has room waits on the disk.
+pub(super) fn park(cluster: &Cluster) -> Result<()> {
+    remove_leftovers(cluster, N1)?;
+    let counter = Counter::start(cluster, N1, "rolling-park")?;
+    cluster.sh(
+        N1,
+        &format!("{NEED}; ssictl node cordon n2 && ssictl node cordon n3"),
+    )?;
+    must_say(
+        cluster,
+        "cluster reboot --if-needed --park --no-wait",
+        0,
+        &["is running"],
+    )?;
+    goes_down(cluster, N1)?;
+    bring_back(cluster, N1)?;
+    until(cluster, N1, STATUS, &["is done", "n1: done"])?;
+    counter.must_count(cluster, N1)?;
+    cluster.sh(N1, "ssictl node uncordon n2 && ssictl node uncordon n3")?;
+    counter.end(cluster, N1)
+}
+
 fn before_a_loss(cluster: &Cluster) -> Result<()> {
     let refused = as_user(cluster, N1, "! ssictl cluster reboot 2>&1")?;
     ensure!(refused.contains("only root"), "{refused}");

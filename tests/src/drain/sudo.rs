@@ -49,7 +49,7 @@ fn state(cluster: &Cluster, on: Node, root: u32) -> Result<String> {
     cluster.sh(on, &script)
 }
 
-/// A tmux with `sudo -i` in one window and `su` in another is drained, needs nothing of its home, and comes back.
+/// A tmux with `sudo -i` in one window and `su` in another is drained, needs nothing of its home, comes back, and is suspended.
 pub(super) fn tmux(cluster: &Cluster) -> Result<()> {
     with_sudo(cluster, || {
         remove_leftovers(cluster, N1)?;
@@ -90,6 +90,8 @@ pub(super) fn tmux(cluster: &Cluster) -> Result<()> {
             0,
             &["server (user 1000) moved to n1"],
         )?;
+        check(N1)?;
+        cluster.sh(N1, &format!("ssictl suspend {pid} && ssictl resume {pid}"))?;
         check(N1)?;
         for window in [0, 1] {
             ask(cluster, N1, window, "exit 7", "exit")?;

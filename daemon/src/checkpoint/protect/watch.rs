@@ -28,6 +28,13 @@ const SEARCH_AGAIN: Duration = Duration::from_millis(300);
 /// When this node has first seen each death, by the node and the epoch.
 type Deaths = BTreeMap<(NodeId, u64), Instant>;
 
+fn mark_unprotected(head: &mut Head) {
+    head.set_purpose(Purpose::Checkpoint);
+    "its protection has ended, because this machine has joined or left a cluster"
+        .clone_into(&mut head.trouble);
+    tracing::warn!(head.pid, "{}", head.trouble);
+}
+
 impl Images {
     pub(in crate::checkpoint) async fn tend_protected(self: &Arc<Self>) {
         let mut states = self
@@ -65,6 +72,11 @@ impl Images {
         if self.here.node.is_none() {
             return Ok((records, BTreeMap::new()));
         }
+        let hosted = records.values().filter(|one| one.0.host == self.own());
+        self.here
+            .outgoing
+            .under_way
+            .follow(hosted.map(|one| one.0.pid));
         let all: Vec<_> = records
             .values()
             .filter(|one| one.0.phase != Phase::Over)
@@ -117,6 +129,8 @@ impl Images {
                     deaths.entry(death).or_insert_with(Instant::now).elapsed() >= wait;
             }
         }
+        let moves = &self.here.outgoing.under_way;
+        let has_tried = moves.target_of(pid).is_some_and(|(_, is_over)| is_over);
         seen.has_image = self.store.head(&record.image).is_some();
         seen.runs_here = proc::uids(pid).first() == Some(&record.uid)
             && !self.here.incoming.expects(pid)
@@ -131,6 +145,13 @@ impl Images {
         {
             seen.home = (known.at_home.get() == HOME_DEPUTIES).then_some(known.home.get().into());
             seen.away_on = (known.state.get() == STATE_AWAY).then_some(known.node.get().into());
+        }
+        if !seen.runs_here && record.phase == Phase::Running {
+            seen.away_on = seen
+                .away_on
+                .or(moves.target_of(pid).map(|(to, _)| to.get().into()));
+        } else if has_tried {
+            moves.forget_target(pid);
         }
         if seen.runs_here
             && record
@@ -284,11 +305,7 @@ impl Images {
             on_thread(move || {
                 let claim = store.claim(&head.id, head.uid, false)?;
                 match store.head(&head.id) == Some(head) {
-                    true if is_orphan => claim
-                        .amend(|head| { head.set_purpose(Purpose::Checkpoint);
-"its protection has ended, because this machine has joined or left a cluster".clone_into(&mut head.trouble);
-tracing::warn!(head.pid, "{}", head.trouble); })
-                        .map(drop),
+                    true if is_orphan => claim.amend(mark_unprotected).map(drop),
                     true => claim.remove(),
                     false => Ok(()),
                 }

@@ -8,6 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::available_parallelism;
 use std::time::Duration;
 
+use ssi::proto::id::NodeId;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::timeout;
 use unum_api::failure::Failure;
@@ -26,12 +27,16 @@ const TURN_IN: Duration = Duration::from_secs(20);
 /// Events that can be queued for one migration.
 const MAX_INPUTS: usize = 16;
 
+type Followed = HashMap<u32, Option<(u64, NodeId)>>;
+
 /// The migrations that are under way.
 #[derive(Debug)]
-pub(super) struct UnderWay {
+pub(crate) struct UnderWay {
     all: Mutex<HashMap<u64, Entry>>,
     /// For users, and for administrators: a user can make his migrations take long.
     turns: [Semaphore; 2],
+    /// For each process that is followed, its last migration and the target of that.
+    followed: Mutex<Followed>,
 }
 
 /// A migration that is under way.
@@ -60,6 +65,7 @@ impl Default for UnderWay {
     fn default() -> Self {
         Self {
             all: Mutex::default(),
+            followed: Mutex::default(),
             turns: [(); 2].map(|()| {
                 Semaphore::new(MAX_MOVING * available_parallelism().map_or(1, NonZero::get))
             }),
@@ -70,6 +76,38 @@ impl Default for UnderWay {
 impl UnderWay {
     fn lock(&self) -> MutexGuard<'_, HashMap<u64, Entry>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn followed(&self) -> MutexGuard<'_, Followed> {
+        self.followed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets the processes whose targets are remembered. The module forgets a guest as soon as it has moved on.
+    pub(crate) fn follow(&self, pids: impl Iterator<Item = u32>) {
+        let mut all = self.followed();
+        *all = pids
+            .map(|pid| (pid, all.get(&pid).copied().flatten()))
+            .collect();
+    }
+
+    pub(super) fn note_target(&self, token: u64, pids: &[u32], to: NodeId) {
+        let mut all = self.followed();
+        for pid in pids {
+            all.entry(*pid).and_modify(|last| *last = Some((token, to)));
+        }
+    }
+
+    /// Where a followed process was sent last, and whether that migration is over.
+    pub(crate) fn target_of(&self, pid: u32) -> Option<(NodeId, bool)> {
+        let (token, to) = (*self.followed().get(&pid)?)?;
+        Some((to, !self.lock().contains_key(&token)))
+    }
+
+    /// The process has stayed, unless a new migration has begun.
+    pub(crate) fn forget_target(&self, pid: u32) {
+        if let Some(last) = self.followed().get_mut(&pid) {
+            last.take_if(|(token, _)| !self.lock().contains_key(token));
+        }
     }
 
     /// Passes an event to a migration.

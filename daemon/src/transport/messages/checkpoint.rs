@@ -208,3 +208,10 @@ pub struct ImageAnswer {
     #[prost(int32, optional, tag = "3")]
     pub status: Option<i32>,
 }
+
+impl Head {
+    /// Whether its program has ended for it, and continues from it once.
+    pub(crate) fn is_once(&self) -> bool {
+        matches!(self.purpose(), Purpose::Suspended | Purpose::Parked)
+    }
+}
