@@ -57,7 +57,8 @@ fn begin(call: Named, pid: i32, a: [u64; 4]) -> Course {
         return Course::Usual;
     }
     let spares_deputy = spares_group
-        || is_carried_out(call) && crate::process::homes::home_of_older(pid.unsigned_abs()).is_some()
+        || is_carried_out(call)
+            && crate::process::homes::home_of_older(pid.unsigned_abs()).is_some()
         || (call.is_change(&a) && is_away(pid))
         || (call.is_signal() && route::takes_no_signals(pid.unsigned_abs()));
     match spares_deputy {
@@ -68,7 +69,9 @@ fn begin(call: Named, pid: i32, a: [u64; 4]) -> Course {
 
 /// Whether the call has a PID as an argument, and another node can carry it out.
 fn is_carried_out(call: Named) -> bool {
-    call.is_signal() || is_for_host(call) || matches!(call, Named::GetGroup | Named::GetSession | Named::PidfdOpen)
+    call.is_signal()
+        || is_for_host(call)
+        || matches!(call, Named::GetGroup | Named::GetSession | Named::PidfdOpen)
 }
 
 /// Whether the process that a call names, or the group if `pid` is negative, may be on another node. Does not sleep.
