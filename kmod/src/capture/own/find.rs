@@ -277,17 +277,17 @@ impl OwnFiles {
         // The list of open files has a reference, too.
         let mine = known + 1;
         let is_alone = look.uses == mine;
+        let may_be_alone = (mine..=mine + self.busy).contains(&look.uses);
         Ok(match kind {
             OwnKind::Memory | OwnKind::Segment => {
                 let is_memory =
                     look.on_disk == 0 || known != f.descriptors || self.mapped.has(shared);
                 let has_all = self.sharers.get(&shared) == Some(&look.files);
-                let is_alone = (mine..=mine + self.busy).contains(&look.uses);
                 // Files with names are left where they are, unless others could not see what is written to them.
                 let may_take = kind != OwnKind::Memory
                     || !f.file.has_shared_name()
                     || look.owner == together.user() && self.areas.number_of(shared).is_some();
-                may_take && is_memory && is_alone && has_all
+                may_take && is_memory && may_be_alone && has_all
             }
             OwnKind::Pipe => is_alone,
             OwnKind::Fifo => {
@@ -324,7 +324,11 @@ impl OwnFiles {
                 false
             }
             OwnKind::Listener => is_alone && together.target.for_good,
-            OwnKind::Path => (is_alone || together.is_stored()) && together.has_path(&f.file),
+            OwnKind::Path => {
+                // A thread that waits for a server in `msync` or a page fault has a reference to the mapped file.
+                let is_busy = may_be_alone && self.areas.number_of(shared).is_some();
+                (is_alone || is_busy || together.is_stored()) && together.has_path(&f.file)
+            }
             // It has nothing that several could share.
             OwnKind::Signals | OwnKind::NodeFile | OwnKind::Deleted => true,
             OwnKind::Process => {
