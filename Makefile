@@ -12,7 +12,7 @@ TARGET := target/x86_64-unknown-linux-gnu
 BUILD := build$(if $(BENCH),/bench)
 # A profile of Cargo.toml.
 PROFILE := release
-USER := ssid ssictl ssi-session $(if $(BENCH),,agent switch)
+USER := ssid ssictl ssi-session ssi-volume $(if $(BENCH),,agent switch)
 
 .DEFAULT_GOAL := help
 
@@ -32,7 +32,7 @@ user: ebpf programs ## build the user-space programs, statically linked
 # If the eBPF programs are being built at this time, it waits for them.
 programs:
 	@echo "unum: building the user-space programs" >&2
-	@$(CARGO) build --profile $(PROFILE) --locked --package ssid --package ssictl --package unum-vm \
+	@$(CARGO) build --profile $(PROFILE) --locked --package ssid --package ssictl --package unum-volume --package unum-vm \
 		$(if $(BENCH),--features ssid/bench)
 	@mkdir -p $(BUILD)
 	@cd $(TARGET)/$(PROFILE) && install -C -t $(CURDIR)/$(BUILD) $(USER)
@@ -117,7 +117,7 @@ soak-vm: all vm ## in VMs, let nodes of each role fail, drain nodes, and move pr
 fuzz: ## fuzz the parsers of external input, each target for FUZZ_SECONDS (600)
 	@fuzz/run $(TARGETS)
 
-bench: all vm ## measure the figures given in Documentation/
+bench: test-deb vm ## measure the figures given in Documentation/
 	@$(MAKE) BENCH=1 all
 	@tests/bench
 	@vm/rust cargo test --release -p ssid --locked --lib -- --ignored --nocapture figure_

@@ -62,6 +62,7 @@ pub struct Cluster {
     pub(crate) placement: Arc<Placement>,
     pub(crate) balancer: Arc<Balancer>,
     pub(crate) images: Arc<Images>,
+    pub(crate) store: Arc<crate::store::Store>,
     pub(crate) addresses: Addresses,
     pub(crate) drainer: Arc<Drainer>,
     pub(crate) rebooter: Rebooter,
@@ -96,6 +97,7 @@ impl Cluster {
             config.units.clone(),
         );
         Arc::new(Self {
+            store: crate::store::Store::new(&node, config.store.clone()),
             locks: parts.sessions,
             ports: Arc::new(Ports::new(&node, config.ports, &ports_dir)),
             addresses: Addresses::new(&node, &placement.incoming),

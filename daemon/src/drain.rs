@@ -61,6 +61,7 @@ use crate::process::service::Service;
 use crate::this_node::{ThisNode, blocking};
 use crate::transport::messages::{Answer, Drain, Drained, Progress, Request};
 use crate::transport::peer::Replies;
+use crate::volumes::leaving;
 
 /// The code of the warning that the node will not rejoin after a reboot.
 pub(crate) const NEXT_KERNEL: &str = "next-kernel";
@@ -284,6 +285,13 @@ impl Drainer {
                 }],
             )
             .await;
+        }
+        // A drain with a deadline has no time for volumes. Their server hands over when it shuts down.
+        let waits = !plan.dry_run && plan.within.is_none();
+        let warnings = leaving::warnings(&self.node, waits).await?;
+        send_all(to, Vec::from_iter(warnings.into_iter().map(warns))).await;
+        if waits {
+            leaving::hand_over(&self.node).await?;
         }
         if !plan.dry_run {
             self.cordon_for_drain(&plan).await?;

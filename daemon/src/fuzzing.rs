@@ -24,6 +24,7 @@ pub mod reboot;
 mod tests;
 pub mod tls;
 pub mod varlink;
+pub mod volume;
 pub mod wire;
 
 use std::path::Path;

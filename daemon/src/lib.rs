@@ -26,9 +26,11 @@ pub mod ports;
 pub mod process;
 pub mod reboot;
 mod service;
+mod store;
 pub mod sys;
 pub mod this_node;
 pub mod transport;
+mod volumes;
 
 /// Says that the present test shows nothing on this machine. The test harness would hide the output of `eprintln!`.
 #[cfg(test)]

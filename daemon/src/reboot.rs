@@ -243,7 +243,10 @@ impl Rebooter {
 /// Why no node may go down now. A clock that is off is no reason: that is usual after a boot.
 fn trouble_among(problems: &[Problem]) -> Option<String> {
     let matters = |problem: &&Problem| match problem {
-        Problem::Node { .. } | Problem::NoAnswer(_) | Problem::NoMajority(_) => true,
+        Problem::Node { .. }
+        | Problem::NoAnswer(_)
+        | Problem::NoMajority(_)
+        | Problem::Volume { .. } => true,
         Problem::Accused { quarantined, .. } => *quarantined,
         Problem::ClockSkew { .. } | Problem::OtherTime { .. } => false,
     };

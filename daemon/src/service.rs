@@ -18,9 +18,12 @@ mod port;
 mod processes;
 mod reboot;
 mod status;
+mod store;
+mod stream;
 mod terminal;
 mod upgrade;
 mod value;
+mod volume;
 
 use std::sync::Arc;
 

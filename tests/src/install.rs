@@ -33,7 +33,7 @@ mod tests {
         bash.args(["-c", UPGRADES]).current_dir(top().unwrap());
         let said = bash.output().unwrap();
         assert_eq!(
-            said.stdout, b"spared\nrestart\nspared\nrestart\n",
+            said.stdout, b"spared\nrestart\ntry-restart\nspared\nrestart\ntry-restart\n",
             "{said:?}"
         );
     }

@@ -28,6 +28,15 @@ pub(crate) fn once<T: DeserializeOwned>(
     call().map_err(|e| Fail::call(socket, e))
 }
 
+/// The same for one that may take hours.
+pub(crate) fn patiently<T: DeserializeOwned>(
+    socket: &Path,
+    method: &str,
+    parameters: &impl Serialize,
+) -> Result<T, Fail> {
+    crate::progress::call(socket, method, parameters, drop).map_err(|e| Fail::call(socket, e))
+}
+
 /// Calls a method that returns nothing.
 pub(crate) fn order(socket: &Path, method: &str, parameters: &impl Serialize) -> Result<(), Fail> {
     once::<Value>(socket, method, parameters).map(drop)

@@ -3,29 +3,24 @@
 //! `ssictl suspend`, `resume`, `checkpoint`, `restart`, `protect` and `unprotect`.
 
 use std::fs::{self, File};
-use std::net::Shutdown;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::net::UnixStream;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
-use std::{io, thread};
 
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 use serde_json::json;
-use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
 use unum_api::checkpoint::{
     CheckpointParameters, Image, ImageReply, ImagesReply, ProtectParameters, RemoveImageParameters,
     RestartParameters, SuspendParameters, UnprotectParameters,
 };
 
+use crate::ask;
 use crate::fail::{Fail, printable};
 use crate::out::{self, Output, Show};
 use crate::span::span;
-use crate::{ask, progress};
+use crate::stream::{into_file, with_stream};
 
 /// `ssictl suspend`.
 #[derive(Args, Debug)]
@@ -166,7 +161,7 @@ pub(crate) fn call(
     method: &str,
     parameters: &impl Serialize,
 ) -> Result<ImageReply, Fail> {
-    progress::call(socket, method, parameters, drop).map_err(|e| Fail::call(socket, e))
+    ask::patiently(socket, method, parameters)
 }
 
 fn size(image: &Image) -> String {
@@ -221,79 +216,6 @@ pub(crate) fn suspend(socket: &Path, a: &Suspend) -> Result<(), Fail> {
     })
 }
 
-/// Calls the daemon with one end of a socket pair, while `copy` works on the other.
-fn with_stream(
-    copy: impl FnOnce(&UnixStream) -> io::Result<u64> + Send,
-    ask: impl FnOnce(Option<u32>) -> Result<ImageReply, Fail>,
-) -> Result<ImageReply, Fail> {
-    let (ours, theirs) = UnixStream::pair().map_err(|e| Fail::other(&e))?;
-    thread::scope(|scope| {
-        let copying = scope.spawn(move || copy(&ours));
-        let reply = ask(theirs.as_raw_fd().try_into().ok());
-        let _ = theirs.shutdown(Shutdown::Both);
-        match copying.join() {
-            Ok(Err(e)) if reply.is_ok() || e.kind() != io::ErrorKind::BrokenPipe => {
-                Err(Fail::other(&e))
-            }
-            _ => reply,
-        }
-    })
-}
-
-fn remove_at_interrupt(path: PathBuf) {
-    if let Ok(mut signals) = Signals::new([SIGINT, SIGTERM]) {
-        thread::spawn(move || {
-            for signal in &mut signals {
-                drop(fs::remove_file(&path));
-                drop(signal_hook::low_level::emulate_default_handler(signal));
-            }
-        });
-    }
-}
-
-/// An earlier file stays until the new one is on the disk.
-fn checkpoint_to(
-    socket: &Path,
-    parameters: &CheckpointParameters,
-    path: &Path,
-) -> Result<ImageReply, Fail> {
-    let failed = |e: io::Error| Fail::said(format!("cannot write {}: {e}", path.display()), "");
-    if path.metadata().is_ok_and(|found| !found.is_file()) {
-        return Err(failed(io::Error::other("it is no regular file")));
-    }
-    let path = fs::canonicalize(path)
-        .or_else(|_| std::path::absolute(path))
-        .map_err(failed)?;
-    let new = path.with_added_extension(format!("{}.new", std::process::id()));
-    let file = File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&new)
-        .map_err(failed)?;
-    remove_at_interrupt(new.clone());
-    let reply = with_stream(
-        |from| io::copy(&mut io::BufReader::with_capacity(1 << 18, from), &mut &file),
-        |fd| {
-            call(
-                socket,
-                "Checkpoint",
-                &CheckpointParameters { fd, ..*parameters },
-            )
-        },
-    );
-    let finish = || {
-        file.sync_all()?;
-        fs::rename(&new, &path)?;
-        path.parent()
-            .and_then(|above| File::open(above).ok())
-            .map_or(Ok(()), |above| above.sync_all())
-    };
-    reply
-        .and_then(|reply| finish().map(|()| reply).map_err(failed))
-        .inspect_err(|_| drop(fs::remove_file(&new)))
-}
-
 pub(crate) fn checkpoint(socket: &Path, a: &Checkpoint) -> Result<(), Fail> {
     let parameters = CheckpointParameters {
         pid: a.pid.unwrap_or(0),
@@ -309,7 +231,16 @@ pub(crate) fn checkpoint(socket: &Path, a: &Checkpoint) -> Result<(), Fail> {
             call(socket, "RemoveImage", &RemoveImageParameters { image }).map(drop)
         }),
         (None, Some(path)) => tell(
-            checkpoint_to(socket, &parameters, path)?,
+            into_file(path, 0o600, |fd| {
+                call(
+                    socket,
+                    "Checkpoint",
+                    &CheckpointParameters {
+                        fd: Some(fd),
+                        ..parameters
+                    },
+                )
+            })?,
             a.output(),
             |image| format!("is in {}: {}", path.display(), cost(image)),
         ),
@@ -439,7 +370,16 @@ pub(crate) fn restart(socket: &Path, a: &Restart) -> Result<ExitCode, Fail> {
     let file = File::open(&a.image).map_err(|e| Fail::unreadable(&name, &e))?;
     a.start.tell(with_stream(
         |mut to| io::copy(&mut &file, &mut to),
-        |fd| call(socket, "Restart", &RestartParameters { fd, ..parameters }),
+        |fd| {
+            call(
+                socket,
+                "Restart",
+                &RestartParameters {
+                    fd: Some(fd),
+                    ..parameters
+                },
+            )
+        },
     )?)
 }
 

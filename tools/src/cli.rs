@@ -27,8 +27,10 @@ use crate::port::PortCommand;
 use crate::run::Run;
 use crate::shell::{Logins, Session};
 use crate::shm::ShmCommand;
+use crate::store::StoreCommand;
 use crate::ties::Deps;
 use crate::top::Top;
+use crate::volume::VolumeCommand;
 
 const EXIT_CODES: &str = "\
 Exit status:
@@ -120,6 +122,12 @@ pub(crate) enum Command {
     /// Manage the cluster as a whole
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Manage the directories that all nodes have, such as /home
+    #[command(subcommand)]
+    Volume(VolumeCommand),
+    /// Keep files that never change, under names made of their hashes
+    #[command(subcommand)]
+    Store(StoreCommand),
     /// Manage the users that exist on all nodes
     #[command(subcommand)]
     User(UserCommand),
@@ -184,6 +192,8 @@ impl Command {
                 None => Output::Text,
             },
             Command::Kv(command) => command.output(),
+            Command::Volume(command) => command.output(),
+            Command::Store(command) => command.output(),
             Command::Port(command) => command.output(),
             Command::Shm(command) => command.output(),
             Command::User(command) => command.output(),

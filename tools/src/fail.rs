@@ -198,7 +198,9 @@ impl Fail {
         let status = match parameters.reason.as_deref() {
             Some("deadlock") => DEADLOCK,
             Some("lock-timeout") => TIMEOUT,
-            Some("no-value" | "no-image" | "no-user" | "no-group") => NOT_FOUND,
+            Some("no-value" | "no-image" | "no-volume" | "no-file" | "no-user" | "no-group") => {
+                NOT_FOUND
+            }
             _ => status,
         };
         Self { status, parameters }

@@ -32,8 +32,11 @@ mod shell;
 mod shm;
 mod show;
 mod span;
+mod store;
+mod stream;
 mod ties;
 mod top;
+mod volume;
 
 use std::process::ExitCode;
 
@@ -80,6 +83,8 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
             None => return lock::run(socket, &a.run),
         },
         Command::Kv(command) => kv::run(socket, &command),
+        Command::Volume(command) => volume::run(socket, command),
+        Command::Store(command) => store::run(socket, command),
         Command::Port(command) => port::run(socket, &command),
         Command::Shm(command) => shm::run(&command),
         Command::Migrate(a) => migrate::migrate(socket, &a),

@@ -20,6 +20,7 @@ pub mod lock;
 pub mod port;
 pub mod reboot;
 pub mod session;
+pub mod store;
 pub mod terminal;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -27,6 +28,7 @@ pub mod testing;
 mod tests;
 pub mod value;
 pub mod varlink;
+pub mod volume;
 
 use serde::{Deserialize, Serialize};
 
@@ -390,7 +392,7 @@ pub struct StatusReply {
     /// Problems of the cluster.
     pub problems: Vec<Problem>,
     /// Remarks that do not make the cluster degraded. Their kinds are `unusual-load`, `impossible-load`,
-    /// `no-ebpf`, `failing-hardware`, `other-accounts`, `outdated-kernel`, `needs-reboot`, `next-kernel` and `upgrade`.
+    /// `no-ebpf`, `failing-hardware`, `other-accounts`, `outdated-kernel`, `needs-reboot`, `next-kernel`, `upgrade` and `volume`.
     #[serde(default)]
     pub notes: Vec<Problem>,
     /// The nodes, ordered by number.
@@ -400,7 +402,7 @@ pub struct StatusReply {
 /// A problem of the cluster, or a remark about it.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
 pub struct Problem {
-    /// Stable code: `node-state`, `no-answer`, `clock-skew`, `other-time`, `no-majority`, `accused` or `quarantined`,
+    /// Stable code: `node-state`, `no-answer`, `clock-skew`, `other-time`, `no-majority`, `accused`, `quarantined`, `volume`,
     /// or one of the kinds of [`StatusReply::notes`].
     pub kind: String,
     /// Number of the node that has the problem.

@@ -249,6 +249,11 @@ impl Event {
                 Some(Cause::User)
             }
             Event::Governed { outcome, .. } if outcome != DONE => Some(Cause::User),
+            Event::Governed {
+                uid: 1..,
+                action: "PutFile" | "RemoveFile",
+                ..
+            } => Some(Cause::User),
             _ => None,
         }
     }

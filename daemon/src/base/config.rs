@@ -92,6 +92,7 @@ struct File {
     metrics: String,
     guests: Guests,
     checkpoints: Checkpoints,
+    store: StoreSettings,
     addresses: Vec<String>,
     ports: Ports,
     common_tmp: Option<PathBuf>,
@@ -123,6 +124,29 @@ impl Default for Checkpoints {
     }
 }
 
+/// The table `store`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(serde::Serialize))]
+#[serde(deny_unknown_fields, default)]
+pub struct StoreSettings {
+    /// It is not in the state directory, which a purge deletes.
+    pub directory: PathBuf,
+    /// What the files of one user may take.
+    pub quota_mib: u64,
+    /// What the files may take that this node has only read.
+    pub cache_mib: u64,
+}
+
+impl Default for StoreSettings {
+    fn default() -> Self {
+        Self {
+            directory: "/var/lib/unum-store".into(),
+            quota_mib: 100 << 10,
+            cache_mib: 10 << 10,
+        }
+    }
+}
+
 impl Default for File {
     fn default() -> Self {
         Self {
@@ -141,6 +165,7 @@ impl Default for File {
             common_tmp: None,
             common_shm: false,
             checkpoints: Checkpoints::default(),
+            store: StoreSettings::default(),
             drain_when_failing: false,
             plain_links: false,
         }
@@ -253,6 +278,8 @@ pub struct Config {
     pub drain_when_failing: bool,
     /// Where programs are stored.
     pub checkpoints: Checkpoints,
+    /// Where files that never change are kept.
+    pub store: StoreSettings,
     /// Whether the links between the modules go without TLS. Only possible in builds for measurements.
     pub plain_links: bool,
     /// Directory for the records of the cluster's accounts. The file does not set it.
@@ -323,6 +350,10 @@ impl Config {
             );
         }
         Ok(Self {
+            store: StoreSettings {
+                directory: file.state.join(&file.store.directory),
+                ..file.store
+            },
             checkpoints: Checkpoints {
                 directory: file.state.join(&file.checkpoints.directory),
                 ..file.checkpoints
@@ -389,6 +420,7 @@ impl Config {
                 "checkpoints",
                 self.checkpoints != new.checkpoints && self.state == new.state,
             ),
+            ("store", self.store != new.store),
             ("ports", self.ports != new.ports),
             (
                 "drain_when_failing",
@@ -526,6 +558,9 @@ mod tests {
             "finish_upgrade_after_s = 2592000",
             "addresses = [\"10.0.0.100-10.0.0.199\", \"10.0.0.7\"]",
             "checkpoints.directory = \"/srv/images\"",
+            "store.directory = \"/srv/store\"",
+            "store.quota_mib = 0",
+            "store.cache_mib = 0",
             "checkpoints.quota_mib = 0",
             "checkpoints.park_at_shutdown = false",
             "ports.nodes = 65535",

@@ -360,9 +360,19 @@ pub fn wait_for_start(unit: &str) {
 /// Makes the home directory of a user with the files of `/etc/skel`, unless it is there. Returns its owner, or nothing if
 /// it is not there. A file system that hangs ends the attempt.
 pub fn make_home(name: &str, home: &str) -> Option<u32> {
-    // mkhomedir_helper belongs to PAM.
-    let script = "[ -e \"$1\" ] || mkhomedir_helper \"$0\" 0077 >&2; stat -L -c %u \"$1\"";
-    let made = ["--signal=KILL", MAKE_HOME_S, "sh", "-c", script, name, home];
+    // mkhomedir_helper belongs to PAM. Only the server of a volume can make a directory there as root.
+    let script = r#"for engine in "$2"/*/engine; do bash "$engine" make_home "$0" "$1" && is_made=yes; done >&2
+        [ "$is_made" ] || [ -e "$1" ] || mkhomedir_helper "$0" 0077 >&2; stat -L -c %u "$1""#;
+    let made = [
+        "--signal=KILL",
+        MAKE_HOME_S,
+        "sh",
+        "-c",
+        script,
+        name,
+        home,
+        unum_volume::DIRECTORY,
+    ];
     let owner = String::from_utf8(command::output(made).ok()?).ok()?;
     owner.trim().parse().ok()
 }

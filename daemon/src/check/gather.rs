@@ -12,6 +12,7 @@ use unum_api::check::{CheckLine, CheckReply};
 use unum_api::failure::Failure;
 use unum_state::health::Problem;
 
+use super::findings::{FAILED, Findings, OK};
 use super::inspect::inspect;
 use super::judge::{self, Seen};
 use crate::base::accounts::Accounts;
@@ -90,7 +91,38 @@ pub(crate) async fn run(
         };
         seen.drains.insert(*id, harm);
     }
-    Ok(judge::judge(&seen))
+    let (mut reply, volumes) = (judge::judge(&seen), volumes(&seen.state));
+    reply.ready &= volumes.iter().all(|line| line.result == OK);
+    reply.checks.extend(volumes);
+    Ok(reply)
+}
+
+fn volumes(state: &unum_state::State) -> Vec<CheckLine> {
+    let mut found = Findings::of("volumes");
+    for volume in crate::volumes::status::all(state) {
+        for problem in &volume.problems {
+            found.add(
+                FAILED,
+                crate::transport::messages::node(problem.node),
+                &problem.text,
+                "watch `ssictl volume ls`; `ssictl volume repair` replaces a lost copy",
+            );
+        }
+        if volume.problems.is_empty() {
+            let waits = if volume.copies.len() == 1 {
+                ", and stands still while its server boots"
+            } else {
+                ""
+            };
+            found.add(
+                OK,
+                None,
+                &format!("volume {} is mounted on all nodes{waits}", volume.name),
+                "",
+            );
+        }
+    }
+    found.lines
 }
 
 /// The nodes that have the host key of another machine.

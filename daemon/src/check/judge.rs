@@ -147,7 +147,7 @@ fn nodes(seen: &Seen, found: &mut Findings) {
     let mut named = BTreeSet::new();
     for problem in &seen.problems {
         let (node, remedy) = match problem {
-            Problem::ClockSkew { .. } => continue,
+            Problem::ClockSkew { .. } | Problem::Volume { .. } => continue,
             Problem::Node { node, .. } | Problem::NoAnswer(node) => (node, start),
             Problem::NoMajority(node) => (node, "start the nodes that are down"),
             Problem::OtherTime { node, .. } => (
@@ -440,7 +440,7 @@ fn mounts(seen: &Seen, found: &mut Findings) {
             WARNING,
             None,
             text,
-            "mount /home from a file server on all nodes",
+            "mount /home from a file server on all nodes, or see `ssictl volume create`",
         );
     }
 }

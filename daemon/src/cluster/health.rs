@@ -54,6 +54,7 @@ impl Cluster {
         if !status.has_majority {
             problems.push(Problem::NoMajority(self.node.own()));
         }
+        problems.extend(crate::volumes::status::problems(&state));
         Ok(Health {
             problems,
             views,

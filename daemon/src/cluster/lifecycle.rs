@@ -452,6 +452,9 @@ impl Lifecycle {
         }
         cluster.drainer.drop_holds().await;
         cluster.images.disarm().await;
+        if self.config.owns_machine {
+            crate::volumes::views::leave().await;
+        }
         // The other nodes vouch for nobody here any more.
         if let Err(e) = ssh::clear(&self.config.ssh) {
             tracing::warn!("the settings of ssh still name nodes of the cluster: {e}");

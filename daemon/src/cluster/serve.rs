@@ -104,6 +104,7 @@ impl Cluster {
                 Err(f) => Err(f),
             },
             Request::Image(ask) => self.serve_image(from, *ask).await,
+            Request::Store(ask) => self.store.serve(*ask).await.map(Answer::Store),
             Request::Host(h) => placement.host_for(from, h).await,
             Request::Raft(_)
             | Request::Admit(_)

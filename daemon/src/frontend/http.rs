@@ -5,6 +5,7 @@
 
 mod load;
 mod places;
+mod volumes;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -256,6 +257,7 @@ fn encoded(
 ) -> Result<String, std::fmt::Error> {
     let mut registry = Registry::with_prefix("unum");
     registry.register_collector(Box::new(loaded));
+    volumes::register(&mut registry, state);
     if let Some(kernel) = kernel {
         register_kernel(&mut registry, &kernel);
     }

@@ -213,6 +213,18 @@ impl Connection {
         u32::try_from(peer.pid()).ok()
     }
 
+    /// Its groups, the primary one first.
+    fn groups(&self) -> Result<Vec<u32>, varlink::Error> {
+        let all = || {
+            Ok([
+                vec![getsockopt(&self.stream, PeerCredentials)?.gid()],
+                crate::sys::peer_groups(&self.stream)?,
+            ]
+            .concat())
+        };
+        all().map_err(varlink::Error::Io)
+    }
+
     async fn call(&mut self, caller: &mut Caller, call: Call) -> Result<Outcome, varlink::Error> {
         let parameters = call.parameters.unwrap_or_else(|| json!({}));
         let method = match call.method.rsplit_once('.') {
@@ -287,6 +299,16 @@ impl Connection {
             "Unprotect" => nothing(caller.unprotect(p!()).await),
             "Images" => answer(caller.images().await),
             "RemoveImage" => nothing(caller.remove_image(p!()).await),
+            "CreateVolume" => answer(caller.create_volume(p!()).await),
+            "AddVolume" => answer(caller.add_volume(p!()).await),
+            "MoveVolume" => answer(caller.move_volume(p!()).await),
+            "RepairVolume" => answer(caller.repair_volume(p!()).await),
+            "RemoveVolume" => answer(caller.remove_volume(p!()).await),
+            "Volumes" => answer(caller.volumes().await),
+            "PutFile" => answer(caller.put_file(p!(), self.pid(), self.groups()?).await),
+            "GetFile" => nothing(caller.get_file(p!(), self.pid(), self.groups()?).await),
+            "Files" => answer(caller.files(self.groups()?).await),
+            "RemoveFile" => nothing(caller.remove_file(p!()).await),
             "SetBalance" => nothing(caller.set_balance(p!()).await),
             "Balance" => answer(caller.balance().await),
             "Cpus" => answer(caller.cpus().await),

@@ -17,7 +17,7 @@ mod seeds;
 type Target = (&'static str, fn(&[u8]));
 
 /// Name and function of each target.
-const TARGETS: [Target; 16] = [
+const TARGETS: [Target; 17] = [
     ("audit", audit::run),
     ("command", command::run),
     ("config", config::run),
@@ -33,6 +33,7 @@ const TARGETS: [Target; 16] = [
     ("local_state", local_state::run),
     ("tls", tls::run),
     ("varlink", varlink::run),
+    ("volume", volume::run),
     ("wire", wire::run),
 ];
 /// Number of changed inputs per target. The slow target gets fewer.
@@ -135,7 +136,7 @@ macro_rules! replayed {
 mod corpus_of {
     use super::replay;
 
-    replayed! { audit command config http image join log message netlink pki raft reboot local_state tls varlink wire }
+    replayed! { audit command config http image join log message netlink pki raft reboot local_state tls varlink volume wire }
 
     #[test]
     fn all_targets_are_replayed_and_fuzzed() {

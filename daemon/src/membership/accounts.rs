@@ -2,17 +2,18 @@
 
 //! Writes the accounts of the cluster to the files from which the programs of this node learn of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{interval, sleep, timeout};
+use tokio::time::{Instant, interval, sleep, timeout};
 use unum_api::failure::Failure;
 use unum_state::accounts::{Accounts, Command as Change, MAX_USERS, User};
 use unum_state::{Command, Format, State};
+use unum_volume::View;
 
 use super::Membership;
 use super::apply::AGAIN;
@@ -22,6 +23,10 @@ use crate::base::user_records;
 
 /// Longest wait for the files after a change.
 const WRITE_IN: Duration = Duration::from_secs(10);
+
+/// A node with a copy of a volume tries so often, and for so long, to make a home there. The volume may have no server yet.
+const HOME_AGAIN: Duration = Duration::from_secs(10);
+const HOME_IN: Duration = Duration::from_hours(24);
 
 /// How often this node looks whether its own accounts have changed.
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(60);
@@ -72,20 +77,35 @@ impl UserRecords {
 
 /// Makes the home directories of new users. They may be on a file system that hangs, for which the records do not wait.
 pub(super) async fn make_homes(mut homeless: Homeless) {
-    while let Some((name, user)) = homeless.recv().await {
+    let mut waiting = VecDeque::new();
+    loop {
+        let (name, user, since) = tokio::select! {
+            new = homeless.recv() => match new {
+                Some((name, user)) => (name, user, Instant::now()),
+                None => return,
+            },
+            Some(old) = async { sleep(HOME_AGAIN).await; waiting.pop_front() }, if !waiting.is_empty() => old,
+        };
         let (user_name, home) = (name.clone(), user.home.clone());
         let made = spawn_blocking(move || {
             user_records::wait_for_mounts();
-            user_records::make_home(&user_name, &home)
+            let holds = |view: View| {
+                Path::new(&home).starts_with(&view.record.mount)
+                    && view.record.copy_on(view.own).is_some()
+            };
+            user_records::make_home(&user_name, &home).ok_or_else(|| View::all().any(holds))
         });
         let made = made.await;
         let home = &user.home;
         match made {
-            Ok(Some(owner)) if owner == user.uid => {}
-            Ok(Some(owner)) => tracing::warn!(
+            Ok(Ok(owner)) if owner == user.uid => {}
+            Ok(Ok(owner)) => tracing::warn!(
                 "the home {home} of {name} belongs to UID {owner}: `chown -Rh {name}:{name} {home}` gives it to {name}"
             ),
-            Ok(None) => tracing::warn!(
+            Ok(Err(true)) if since.elapsed() < HOME_IN && waiting.len() < MAX_USERS => {
+                waiting.push_back((name, user, since));
+            }
+            Ok(Err(_)) => tracing::warn!(
                 "the home {home} of {name} cannot be made here: see auth.log, and whether libnss-systemd is installed"
             ),
             Err(_) => return,

@@ -24,6 +24,7 @@ use crate::cluster::lifecycle::{ClusterSettings, Invitation};
 use crate::pki;
 use crate::transport::liveness::State;
 use crate::transport::messages::Place;
+use crate::volumes::leaving;
 
 /// Lifetime of the token that `Init` creates, in seconds.
 const FIRST_TOKEN_S: u64 = 24 * 3600;
@@ -165,6 +166,10 @@ impl Caller {
     async fn leave_cluster(&self, force: bool) -> Result<(), Failure> {
         let cluster = self.lifecycle.cluster()?;
         if !force {
+            let state = cluster.node.membership()?.state();
+            leaving::must_hold_none(&state, cluster.node.own())?;
+            leaving::must_use_none(&state).await?;
+            cluster.store.hand_over(&state).await?;
             let all = cluster.node.list_own().await?;
             let away = all
                 .processes
@@ -194,6 +199,9 @@ impl Caller {
                 return Err(Failure::declined("node-alive", text));
             }
             let membership = cluster.node.membership()?;
+            if p.force != Some(true) {
+                leaving::must_hold_none(&membership.state(), node)?;
+            }
             membership.retire(node, Why::Removed).await?;
             Ok(())
         };

@@ -3,9 +3,7 @@
 //! The methods that store programs and start them again. Users may do that with their own.
 
 use std::os::unix::net::UnixStream;
-use std::time::Duration;
 
-use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use ssi::proto::id::NodeId;
 use unum_api::checkpoint::{
     CheckpointParameters, Image, ImageReply, ImagesReply, ProtectParameters, RemoveImageParameters,
@@ -15,14 +13,10 @@ use unum_api::failure::Failure;
 
 use super::Caller;
 use crate::checkpoint::bounds_of;
-use crate::sys;
 use crate::this_node::blocking;
 use crate::transport::messages::checkpoint::{
     Bounds, Deed, Head, ImageAnswer, ImageRequest, Purpose,
 };
-
-/// How long a caller may neither take nor give a byte of an image.
-const SILENCE: Duration = Duration::from_mins(10);
 
 fn bad(text: &str) -> Failure {
     Failure::declined("bad-request", text)
@@ -91,22 +85,6 @@ impl Caller {
                 .transpose()
         })
         .await?
-    }
-
-    /// A socket of the calling process, whose other end it has made itself.
-    fn stream(&self, caller: Option<u32>, fd: u32) -> Result<UnixStream, Failure> {
-        let take = || {
-            let stream = UnixStream::from(sys::file_of(&sys::pidfd(caller?).ok()?, fd).ok()?);
-            let peer = getsockopt(&stream, PeerCredentials).ok()?;
-            ((peer.uid(), u32::try_from(peer.pid()).ok()) == (self.user.uid, caller))
-                .then_some(())?;
-            stream
-                .set_read_timeout(Some(SILENCE))
-                .and(stream.set_write_timeout(Some(SILENCE)))
-                .ok()?;
-            Some(stream)
-        };
-        take().ok_or_else(|| bad("the descriptor is no socket pair of the caller on this node"))
     }
 
     async fn ask_host(&self, ask: ImageRequest) -> Result<ImageReply, Failure> {

@@ -59,7 +59,9 @@ impl Caller {
             .into_iter()
             .chain(cluster.loads.notes())
             .map(load::note);
-        let notes = notes.chain(check::kernel_notes(state, &kernels));
+        let notes = notes
+            .chain(check::kernel_notes(state, &kernels))
+            .chain(crate::volumes::status::notes(state));
         let upgrade = cluster.node.membership()?.upgrade(state);
         let notes = notes.chain(upgrade.map(|u| upgrade::note(cluster.node.own(), &u)));
         Ok(unum_api::StatusReply {
@@ -102,6 +104,7 @@ pub(super) fn state_name(state: &State, entry: &Entry) -> &'static str {
 fn problem(p: &Problem) -> unum_api::Problem {
     let (kind, node) = match p {
         Problem::Node { node, .. } => ("node-state", node),
+        Problem::Volume { node, .. } => ("volume", node),
         Problem::NoAnswer(node) => ("no-answer", node),
         Problem::ClockSkew { node, .. } => ("clock-skew", node),
         Problem::OtherTime { node, .. } => ("other-time", node),

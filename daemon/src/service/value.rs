@@ -23,10 +23,19 @@ const NO_VALUE: &str = "no-value";
 const COMPACTED: &str = "compacted";
 
 impl Caller {
+    /// Names and hashes of stored files are private.
+    fn may_see(&self, name: &str) -> bool {
+        self.user.is_admin || !name.starts_with(crate::store::entries::PREFIX)
+    }
+
     pub(crate) async fn get_value(&self, p: GetValueParameters) -> Result<value::Value, Failure> {
         let state = self.read_state().await?;
         let none = || Failure::declined(NO_VALUE, format!("there is no value {}", p.name));
-        let value = state.kv.get(&p.name).ok_or_else(none)?;
+        let value = state
+            .kv
+            .get(&p.name)
+            .filter(|_| self.may_see(&p.name))
+            .ok_or_else(none)?;
         Ok(value::Value {
             value: value.bytes.to_vec(),
             revision: value.revision,
@@ -64,11 +73,15 @@ impl Caller {
         p: ListValuesParameters,
     ) -> Result<ListValuesReply, Failure> {
         let state = self.read_state().await?;
-        let values = state.kv.list(&p.prefix).map(|(name, v)| value::Value {
-            name: name.to_owned(),
-            value: v.bytes.to_vec(),
-            revision: v.revision,
-        });
+        let values = state
+            .kv
+            .list(&p.prefix)
+            .filter(|one| self.may_see(one.0))
+            .map(|(name, v)| value::Value {
+                name: name.to_owned(),
+                value: v.bytes.to_vec(),
+                revision: v.revision,
+            });
         Ok(ListValuesReply {
             revision: state.kv.revision(),
             values: values.collect(),
@@ -95,10 +108,11 @@ impl Caller {
         let mut after = p.after.unwrap_or(now);
         loop {
             let told = changes(&state.borrow_and_update().kv, after, &p.prefix);
-            let reply = match told {
+            let mut reply = match told {
                 Ok(reply) => reply,
                 Err(e) => return Ok(Err(Failure::declined(COMPACTED, e.to_string()))),
             };
+            reply.changes.retain(|change| self.may_see(&change.name));
             if !client.wants_more() {
                 return Ok(Ok(reply));
             }

@@ -18,6 +18,7 @@ pub mod parts;
 pub mod plan;
 #[cfg(test)]
 mod recorded;
+pub mod store;
 pub mod terminals;
 pub mod ties;
 pub mod units;
@@ -222,7 +223,7 @@ pub struct Call {
     /// The content.
     #[prost(
         oneof = "Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140, 150, 160"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140, 150, 160, 170"
     )]
     pub request: Option<Request>,
 }
@@ -314,6 +315,9 @@ pub enum Request {
     /// About a stored program.
     #[prost(message, tag = "160")]
     Image(Box<checkpoint::ImageRequest>),
+    /// About a file of the store.
+    #[prost(message, tag = "170")]
+    Store(Box<store::StoreRequest>),
 }
 
 /// Asks for the processes that use the processors of a node most.
@@ -368,7 +372,7 @@ pub struct Reply {
     /// The content. Only an [`Answer::Progress`] is followed by further answers.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 80, 110, 150, 160"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 80, 110, 150, 160, 170"
     )]
     pub answer: Option<Answer>,
 }
@@ -442,6 +446,9 @@ pub enum Answer {
     /// The answer to [`Request::Image`].
     #[prost(message, tag = "160")]
     Image(Box<checkpoint::ImageAnswer>),
+    /// The answer to [`Request::Store`].
+    #[prost(message, tag = "170")]
+    Store(store::StorePart),
 }
 
 /// The message server of a node, through which programs talk by name.

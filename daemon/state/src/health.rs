@@ -97,6 +97,13 @@ pub enum Problem {
     },
     /// A node has no contact with a majority of the voters, so it cannot commit anything.
     NoMajority(NodeId),
+    /// A node does not do its part for a volume.
+    Volume {
+        /// The node.
+        node: NodeId,
+        /// Names both, and the reason.
+        text: String,
+    },
 }
 
 impl std::fmt::Display for Problem {
@@ -141,6 +148,7 @@ impl std::fmt::Display for Problem {
                 there_ms / 1000,
                 here_ms / 1000
             ),
+            Problem::Volume { text, .. } => f.write_str(text),
             Problem::NoMajority(node) => write!(f, "{node} has no contact with a quorum"),
         }
     }

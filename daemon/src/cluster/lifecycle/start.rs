@@ -158,6 +158,11 @@ async fn start(
     tasks.spawn(Arc::clone(&cluster.loads).compare_loads(state.clone()));
     if let Some(state) = state {
         tasks.spawn(Arc::clone(&cluster.images).tend());
+        tasks.spawn(Arc::clone(&cluster.store).tend());
+        tasks.spawn(crate::volumes::views::tend(
+            Arc::clone(&cluster.node),
+            config.socket.clone(),
+        ));
         tasks.spawn(Arc::clone(&cluster.drainer).watch_hardware(state, config.drain_when_failing));
     }
     tasks.spawn(Arc::clone(&cluster.drainer).tend_detached());

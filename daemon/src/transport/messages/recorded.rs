@@ -182,6 +182,7 @@ fn requests() -> Vec<Request> {
         Request::Supervise(units::Supervise::default()),
         Request::Balance(Box::default()),
         Request::Image(Box::default()),
+        Request::Store(Box::default()),
     ]
 }
 
@@ -289,6 +290,7 @@ fn answers() -> Vec<Answer> {
         Answer::Terminals(terminals::Terminals::default()),
         Answer::Balance(Box::default()),
         Answer::Image(Box::default()),
+        Answer::Store(Default::default()),
         Answer::Ties(ties::Ties {
             uid: None,
             dependents: None,

@@ -74,6 +74,7 @@ impl Request {
             Request::Supervise(_)
             | Request::Balance(_)
             | Request::Image(_)
+            | Request::Store(_)
             | Request::AskTerminals(_)
             | Request::Inspect(_)
             | Request::Carry(_) => 14,

@@ -23,9 +23,13 @@ enum Kind {
     Move,
     /// Requests for information, usually by users.
     Question,
+    /// Reading a part of a stored file.
+    Part,
+    /// Copying a whole one.
+    File,
 }
 
-const KINDS: usize = 5;
+const KINDS: usize = 7;
 
 impl Kind {
     fn of(request: &Request) -> Self {
@@ -40,6 +44,8 @@ impl Kind {
             | Request::Retire(_)
             | Request::Rotate(_) => Kind::Governing,
             Request::Prepare(_) | Request::Carry(_) => Kind::Arrival,
+            Request::Store(ask) if ask.keep_for.is_some() => Kind::File,
+            Request::Store(_) => Kind::Part,
             Request::Image(ask)
                 if matches!(ask.deed(), Deed::List | Deed::Read | Deed::Reserve) =>
             {

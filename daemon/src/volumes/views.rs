@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Tells the agents of this node what the cluster knows, and starts them.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use unum_state::State;
+use unum_volume::{DIRECTORY, Phase, RECORDS, View, replace};
+
+use super::{Known, number};
+use crate::base::command;
+use crate::this_node::{ThisNode, blocking};
+
+const AGAIN: Duration = Duration::from_secs(3);
+
+fn put(view: &View, starts: bool) -> io::Result<()> {
+    let name = &view.record.name;
+    fs::create_dir_all(Path::new(DIRECTORY).join(name))?;
+    replace(&View::path(name), &serde_json::to_vec(view)?)?;
+    if starts {
+        command::output([
+            "30",
+            "systemctl",
+            "--no-block",
+            "--job-mode=fail",
+            "start",
+            &format!("ssid-volume@{name}"),
+        ])?;
+    }
+    Ok(())
+}
+
+/// Has the agent remove all but the data.
+fn retire(mut view: View) -> io::Result<()> {
+    (view.revision, view.record.question) = (0, None);
+    if view.record.phase != Phase::Deleting {
+        view.record.phase = Phase::Removing;
+    }
+    put(&view, true)
+}
+
+/// This node has left its cluster. It goes on with the volumes of which it has a copy.
+pub(crate) async fn leave() {
+    drop(
+        blocking(|| {
+            View::all()
+                .filter(|view| view.record.copy_on(view.own).is_none())
+                .try_for_each(retire)
+        })
+        .await,
+    );
+}
+
+/// The views, each with whether its agent has yet to report.
+fn of(state: &State, node: &ThisNode, socket: &Path) -> Vec<(View, bool)> {
+    let (own, members) = (number(node.own()), state.nodes.iter());
+    let view = |known: Known| {
+        let is_silent = known.report(own).is_none();
+        let view = View {
+            cluster: state.cluster.as_ref()?.id.to_string(),
+            socket: socket.into(),
+            own,
+            since: state
+                .nodes
+                .get(&node.own())?
+                .liveness_epoch
+                .current()
+                .unwrap_or(0),
+            members: members
+                .clone()
+                .map(|(id, member)| {
+                    (
+                        number(*id),
+                        (member.addr.ip(), member.liveness_epoch.ended.is_none()),
+                    )
+                })
+                .collect(),
+            record: known.record,
+            revision: known.revision,
+        };
+        Some((view, is_silent))
+    };
+    Known::all(state).filter_map(view).collect()
+}
+
+fn publish(state: &State, views: &[(View, bool)], is_first: bool) -> io::Result<()> {
+    let cluster = state.cluster.as_ref().map(|cluster| cluster.id.to_string());
+    for old in View::all()
+        .filter(|old| Some(&old.cluster) == cluster.as_ref() && (is_first || old.revision != 0))
+    {
+        // A record that this release does not understand is left alone.
+        let name = &old.record.name;
+        if state.kv.get(&format!("{RECORDS}{name}")).is_none()
+            || Known::of(state, name).is_ok_and(|now| now.record.id != old.record.id)
+        {
+            retire(old)?;
+        }
+    }
+    for (view, is_silent) in views {
+        if View::read(&view.record.name)
+            .is_none_or(|old| old.record.id == view.record.id && old.revision != 0)
+        {
+            put(view, *is_silent || is_first)?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs for as long as the node does. Without volumes it sleeps.
+pub(crate) async fn tend(node: Arc<ThisNode>, socket: PathBuf) {
+    let Ok(membership) = node.membership() else {
+        return;
+    };
+    let (mut states, mut published) = (membership.watch(), None);
+    if View::all().next().is_none()
+        && states
+            .wait_for(|state| state.kv.list(RECORDS).next().is_some())
+            .await
+            .is_err()
+    {
+        return;
+    }
+    // A node that has just started knows only an old state.
+    while membership.read().await.is_err() {
+        sleep(AGAIN / 3).await;
+    }
+    loop {
+        let state = Arc::clone(&states.borrow_and_update());
+        let views = of(&state, &node, &socket);
+        if published.as_ref() != Some(&views) {
+            let is_first = published.is_none();
+            let done = blocking(move || publish(&state, &views, is_first).map(|()| views)).await;
+            published = done.ok().and_then(|done| {
+                done.inspect_err(|e| tracing::warn!("cannot write to {DIRECTORY}: {e}"))
+                    .ok()
+            });
+        }
+        let is_settled = published
+            .as_ref()
+            .is_some_and(|all| all.iter().all(|one| !one.1));
+        match timeout(
+            if is_settled { Duration::MAX } else { AGAIN },
+            states.changed(),
+        )
+        .await
+        {
+            Ok(Ok(())) => {}
+            Ok(Err(_)) => return,
+            Err(_) => published = published.map(|_| Vec::new()),
+        }
+    }
+}

@@ -1,0 +1,113 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Reads and writes values of the cluster.
+
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use unum_api::INTERFACE;
+use unum_api::value::{
+    DeleteValueParameters, GetValueParameters, RevisionReply, SetValueParameters, Value,
+};
+use unum_api::varlink::Client;
+use unum_volume::{RECORDS, REPORTS, Record, Report, View};
+
+const ANSWER_IN: Duration = Duration::from_secs(5);
+
+fn call<T: DeserializeOwned>(view: &View, method: &str, parameters: &impl Serialize) -> Result<T> {
+    let ask = || {
+        Client::connect(&view.socket, Some(ANSWER_IN))?
+            .ask(&format!("{INTERFACE}.{method}"), parameters)
+    };
+    ask().context("ssid does not run, or has no quorum")
+}
+
+fn set(view: &View, name: String, expected: Option<u64>, value: &impl Serialize) -> Result<()> {
+    let value = serde_json::to_vec(value)?;
+    call::<RevisionReply>(
+        view,
+        "SetValue",
+        &SetValueParameters {
+            name,
+            value,
+            expected,
+        },
+    )
+    .map(drop)
+}
+
+/// With the record that a majority confirms.
+pub fn confirmed(view: &View) -> Result<View> {
+    let found: Value = call(
+        view,
+        "GetValue",
+        &GetValueParameters {
+            name: format!("{RECORDS}{}", view.record.name),
+        },
+    )?;
+    let record = Record::parse(&found.value)
+        .filter(|now| now.id == view.record.id)
+        .context("the volume was removed")?;
+    Ok(View {
+        record,
+        revision: found.revision,
+        ..view.clone()
+    })
+}
+
+/// Replaces the record, unless it has changed since this view.
+pub fn write(view: &View, record: &Record) -> Result<()> {
+    set(
+        view,
+        format!("{RECORDS}{}", record.name),
+        Some(view.revision),
+        record,
+    )
+}
+
+/// The same, without a wait.
+pub fn propose(view: &View, record: Record) {
+    let view = view.clone();
+    thread::spawn(move || write(&view, &record));
+}
+
+fn report_name(view: &View) -> String {
+    format!("{REPORTS}{}/{}", view.record.name, view.own)
+}
+
+/// The last report may have arrived after its volume was removed.
+pub fn withdraw_report(view: &View) {
+    drop(call::<RevisionReply>(
+        view,
+        "DeleteValue",
+        &DeleteValueParameters {
+            name: report_name(view),
+            expected: None,
+        },
+    ));
+}
+
+/// Starts a thread that writes the newest report, as soon as it can.
+pub fn reporter() -> (Sender<(View, Report)>, JoinHandle<()>) {
+    let (sender, reports) = channel::<(View, Report)>();
+    let (mut written, mut due) = (None, None);
+    let work = move || loop {
+        match reports.recv_timeout(Duration::from_secs(2)) {
+            Err(RecvTimeoutError::Disconnected) => return,
+            first => due = reports.try_iter().last().or(first.ok()).or(due.take()),
+        }
+        if let Some((view, report)) = &due
+            && view.revision != 0
+            && written.as_ref() != Some(report)
+        {
+            written = set(view, report_name(view), None, report)
+                .ok()
+                .map(|()| report.clone());
+        }
+    };
+    (sender, thread::spawn(work))
+}

@@ -1,0 +1,402 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What `ssid` and the agents of volumes tell each other. All of it is stored, so fields are only ever added.
+#![forbid(unsafe_code)]
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+/// Of a [`Record`].
+pub const FORMAT: u32 = 1;
+/// A [`Record`] is the value of this name and that of its volume.
+pub const RECORDS: &str = "unum/volumes/";
+/// A [`Report`] is the value of this name and `VOLUME/NODE`.
+pub const REPORTS: &str = "unum/volume-reports/";
+/// Has a directory for each volume.
+pub const DIRECTORY: &str = "/var/lib/unum-volumes";
+/// The most in one cluster.
+pub const MAX_VOLUMES: u8 = 16;
+
+/// A machine could not boot or run its engines with a volume at, above or below one of these.
+const SYSTEM: [&str; 19] = [
+    "/bin",
+    "/boot",
+    "/dev",
+    "/etc",
+    "/lib",
+    "/lib64",
+    "/proc",
+    "/root",
+    "/run",
+    "/sbin",
+    "/sys",
+    "/tmp",
+    "/usr/bin",
+    "/usr/lib",
+    "/usr/libexec",
+    "/usr/sbin",
+    "/var/cache",
+    "/var/lib",
+    "/var/log",
+];
+
+/// A volume. Only a compare-and-set changes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// See [`FORMAT`].
+    pub format: u32,
+    /// Tells it from earlier volumes of this name.
+    pub id: u64,
+    /// Its name.
+    pub name: String,
+    /// Where the nodes mount it.
+    pub mount: String,
+    /// Whether they use FS-Cache.
+    pub cache: bool,
+    /// How far it has come.
+    pub phase: Phase,
+    /// What they mount, if no node serves it.
+    pub source: Option<Source>,
+    /// The address of its server otherwise.
+    pub address: Option<Ipv4Addr>,
+    /// Gives it names for devices, and a port. Below [`MAX_VOLUMES`].
+    pub slot: u8,
+    /// The directory of its first node that it has taken over.
+    pub from: String,
+    /// The size of each of two copies.
+    pub bytes: u64,
+    /// None, one or two.
+    pub copies: Vec<Replica>,
+    /// The node that has served it last.
+    pub server: u32,
+    /// The node to which the server is to hand over.
+    pub wanted: Option<u32>,
+    /// The verdict: the only node that may go on without the other copy. That node alone clears it, when both are equal again.
+    pub alone: Option<u32>,
+    /// What the agents are asked, with a random number for their answers.
+    pub question: Option<(u64, Question)>,
+}
+
+/// The life of a volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Phase {
+    /// Nothing is changed yet.
+    #[default]
+    Checking,
+    /// Its two copies get their file system.
+    Making,
+    /// It is served and mounted.
+    Ready,
+    /// It is only served.
+    Unmounting,
+    /// The nodes forget it, and keep its data.
+    Removing,
+    /// They delete its data.
+    Deleting,
+}
+
+/// A file system of the site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// As in fstab(5).
+    pub what: String,
+    /// `nfs` or `ceph`.
+    pub fs_type: String,
+    /// As in fstab(5).
+    pub options: String,
+}
+
+/// A copy of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replica {
+    /// Its node.
+    pub node: u32,
+    /// Its block device or file; empty for the default.
+    pub device: String,
+    /// Made for this copy by its machine, so a later node with that number is not taken for it. With two copies, that of WireGuard.
+    pub key: String,
+}
+
+/// Whether something could be done.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Question {
+    /// Make and mount the volume.
+    Create,
+    /// Make this copy.
+    Repair(Replica),
+    /// Unmount the volume.
+    Remove,
+}
+
+/// The answer to a [`Question`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Answer {
+    /// The number of the question.
+    pub to: u64,
+    /// Why not.
+    pub obstacle: Option<String>,
+    /// The host name, by which NFS knows its clients.
+    pub host: String,
+    /// For [`Replica::key`].
+    pub key: String,
+    /// The bytes that a copy can have.
+    pub room: u64,
+    /// The bytes that it gets unless a size is given.
+    pub usual: u64,
+    /// The bytes that are to be taken over.
+    pub used: u64,
+}
+
+/// The state of a copy, as DRBD names it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Disk {
+    /// DRBD does not run, or is not connected to it.
+    #[default]
+    Unknown,
+    /// Its device does not work.
+    Failed,
+    /// It is of no use before the end of a resync.
+    Inconsistent,
+    /// The other one is newer.
+    Outdated,
+    /// The other one may be newer.
+    Consistent,
+    /// It has all that was written.
+    UpToDate,
+}
+
+/// What the agent of a node says.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// [`Record::id`].
+    pub id: u64,
+    /// [`View::since`]. A report of an earlier boot does not count.
+    pub since: u64,
+    /// The last phase whose work this node has done.
+    pub done: Phase,
+    /// Whether it reads, copies or deletes files, which may take hours.
+    pub is_busy: bool,
+    /// Its answer to the present question.
+    pub answer: Option<Answer>,
+    /// Whether it has mounted the volume, and that answers.
+    pub is_mounted: bool,
+    /// Whether it serves the volume.
+    pub serves: bool,
+    /// Its copy.
+    pub disk: Disk,
+    /// Whether that is connected to the other one.
+    pub is_connected: bool,
+    /// How far a resync is, in thousandths.
+    pub synced: Option<u64>,
+    /// The size of the file system in bytes, and how many hundredths of it are used.
+    pub usage: Option<(u64, u64)>,
+    /// What has failed, or what it waits for.
+    pub trouble: Option<String>,
+    /// Where it has put files.
+    pub notes: Vec<String>,
+}
+
+/// What `ssid` knows of a volume. It keeps this in a file for the agent, which can thus start without it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct View {
+    /// The ID of the cluster.
+    pub cluster: String,
+    /// Where `ssid` listens.
+    pub socket: PathBuf,
+    /// This node.
+    pub own: u32,
+    /// The start of its liveness epoch.
+    pub since: u64,
+    /// The address of each member, and whether it is alive.
+    pub members: BTreeMap<u32, (IpAddr, bool)>,
+    /// The volume.
+    pub record: Record,
+    /// The revision of the record; 0 if the cluster has it no longer.
+    pub revision: u64,
+}
+
+/// Whether a volume can have this name.
+pub fn is_name(text: &str) -> bool {
+    text.len() <= 32
+        && text.starts_with(|c: char| c.is_ascii_lowercase())
+        && text
+            .bytes()
+            .all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))
+}
+
+fn is_line(text: &str) -> bool {
+    text.len() <= 1024 && !text.contains(char::is_control)
+}
+
+fn is_path(text: &str) -> bool {
+    is_line(text)
+        && text
+            .strip_prefix('/')
+            .is_some_and(|rest| rest.split('/').all(|part| !["", ".", ".."].contains(&part)))
+}
+
+/// Whether one path is, or is below, the other.
+pub fn overlap(a: &str, b: &str) -> bool {
+    Path::new(a).starts_with(b) || Path::new(b).starts_with(a)
+}
+
+impl Record {
+    /// Nothing if this release must not act on it.
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(bytes)
+            .ok()
+            .filter(|record: &Self| record.fault().is_none())
+    }
+
+    /// Why there can be no such volume.
+    pub fn fault(&self) -> Option<String> {
+        if !is_name(&self.name) {
+            return Some(
+                "a name begins with a small letter, and has up to 32 of them, digits, - and _"
+                    .into(),
+            );
+        }
+        let asked = self
+            .question
+            .iter()
+            .filter_map(|question| match &question.1 {
+                Question::Repair(copy) => Some(copy),
+                _ => None,
+            });
+        let devices = Vec::from_iter(
+            self.copies
+                .iter()
+                .chain(asked)
+                .map(|copy| &copy.device)
+                .filter(|path| !path.is_empty()),
+        );
+        let directories = [&self.mount, &self.from];
+        if let Some(path) = directories
+            .iter()
+            .chain(&devices)
+            .find(|path| !is_path(path))
+        {
+            return Some(format!(
+                "{path:?} is no absolute path without `..` and control characters"
+            ));
+        }
+        if let Some(path) = directories
+            .iter()
+            .find(|path| SYSTEM.iter().any(|system| overlap(path, system)))
+        {
+            return Some(format!("each machine needs its own {path}"));
+        }
+        if let Some(path) = devices
+            .iter()
+            .find(|path| directories.iter().any(|other| overlap(path, other)))
+        {
+            return Some(format!("{path} would lie inside the volume"));
+        }
+        if self.from != self.mount && overlap(&self.from, &self.mount) {
+            return Some(format!(
+                "one of {} and {} lies inside the other",
+                self.from, self.mount
+            ));
+        }
+        if let Some(Source {
+            what,
+            fs_type,
+            options,
+        }) = &self.source
+        {
+            if !["nfs", "ceph"].contains(&fs_type.as_str())
+                || !is_line(what)
+                || !is_line(options)
+                || what.starts_with('-')
+                || !(what.contains(":/") || what.contains("=/"))
+            {
+                return Some(
+                    "a source has the type nfs or ceph, and looks like SERVER:/PATH".into(),
+                );
+            }
+            if options.contains("secret=") {
+                return Some(
+                    "all users can read the options: use secretfile= in place of secret=".into(),
+                );
+            }
+        }
+        let is_whole = self.format == FORMAT
+            && self.slot < MAX_VOLUMES
+            && self.source.is_some() == self.copies.is_empty()
+            && self.source.is_some() != self.address.is_some();
+        match &self.copies[..] {
+            [a, b] if a.node == b.node => Some("two copies need two nodes".into()),
+            [] | [_] | [_, _] if is_whole => None,
+            _ => Some("a volume has one copy or two".into()),
+        }
+    }
+
+    /// The copy of a node.
+    pub fn copy_on(&self, node: u32) -> Option<&Replica> {
+        self.copies.iter().find(|copy| copy.node == node)
+    }
+
+    /// The other copy, if this node has one.
+    pub fn other_than(&self, node: u32) -> Option<&Replica> {
+        self.copy_on(node)
+            .and(self.copies.iter().find(|copy| copy.node != node))
+    }
+
+    /// What the nodes mount.
+    pub fn what(&self) -> String {
+        let served = self.address.map(|address| format!("{address}:/"));
+        served
+            .or(self.source.as_ref().map(|source| source.what.clone()))
+            .unwrap_or_default()
+    }
+}
+
+impl View {
+    /// Its file.
+    pub fn path(name: &str) -> PathBuf {
+        Path::new(DIRECTORY).join(name).join("view.json")
+    }
+
+    /// Those that this machine has.
+    pub fn all() -> impl Iterator<Item = Self> {
+        let entries = fs::read_dir(DIRECTORY).into_iter().flatten().flatten();
+        entries.filter_map(|entry| Self::read(entry.file_name().to_str()?))
+    }
+
+    /// Nothing if there is none that this release understands.
+    pub fn read(name: &str) -> Option<Self> {
+        let view: Self = serde_json::from_slice(&fs::read(Self::path(name)).ok()?).ok()?;
+        (view.record.name == name && view.record.fault().is_none()).then_some(view)
+    }
+}
+
+/// Gives a file these contents in one step that outlives a power cut. Returns whether it had others.
+///
+/// # Errors
+/// Those of the file system.
+pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<bool> {
+    if fs::read(path).is_ok_and(|old| old == bytes) {
+        return Ok(false);
+    }
+    let new = path.with_added_extension("new");
+    let mut file = File::create(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(new, path)?;
+    File::open(path.with_file_name("."))?
+        .sync_all()
+        .map(|()| true)
+}
+
+#[cfg(test)]
+mod tests;
