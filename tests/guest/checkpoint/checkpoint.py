@@ -279,7 +279,7 @@ def exported():
 
 
 def interrupted():
-    job = Job("data = os.urandom(32 << 20)")
+    job = Job("data = b'x' * (16 << 20)")
     command = subprocess.Popen(["ssictl", "checkpoint", str(job.pid), "-o", "image"], user=USER)
     until(lambda: any(path.stat().st_size for path in Path().glob("image.*")))
     command.send_signal(signal.SIGINT)
@@ -290,7 +290,9 @@ def interrupted():
 
 def sandboxed():
     """It is as confined as before."""
-    job = Job("os.unshare(os.CLONE_NEWUSER | os.CLONE_NEWNET)")
+    job = Job(f"""os.unshare(os.CLONE_NEWUSER | os.CLONE_NEWNET)
+for name, text in ('setgroups', 'deny'), ('uid_map', '0 {USER} 1'), ('gid_map', '0 {USER} 1'):
+    with open('/proc/self/' + name, 'w') as f: f.write(text)""")
     state = "os.getuid(), open('/proc/self/uid_map').read(), len(open('/proc/self/net/dev').readlines())"
     before = job(state)
     job.checkpoint()
