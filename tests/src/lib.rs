@@ -18,6 +18,7 @@ pub mod process;
 pub mod shm;
 pub mod twins;
 pub mod view;
+pub mod volumes;
 
 use harness::suite::{Leg, Test};
 
@@ -163,6 +164,7 @@ pub fn all() -> Vec<Test> {
         .chain(files::nfs::tests())
         .chain(cluster::balance::tests())
         .chain(checkpoint::tests())
+        .chain(volumes::tests())
         .chain(shm::tests())
         .chain(shm::convert::tests())
         .chain(memory::copies::tests())

@@ -25,6 +25,7 @@ INNOCENT = re.compile(
     r"""
       [Cc]ommand\ line:
     | kfence:\ initialized
+    | systemd-journald.*\.journal\ corrupted\ or\ uncleanly\ shut\ down    # after a power cut
     """,
     re.VERBOSE,
 )

@@ -49,6 +49,8 @@ pub enum Leg {
     Installed,
     /// Like `Installed`, with the programs of `Everyday`.
     Site,
+    /// Three nodes as Debian installs them, with the packages of Unum and the engines of volumes.
+    Volumes,
     /// Three servers that boot with GRUB, and have Unum from an apt repository.
     Grub,
     /// Four machines that are in no cluster.
@@ -82,6 +84,7 @@ impl Leg {
             Leg::Cockpit => "cockpit",
             Leg::Installed => "installed",
             Leg::Site => "site",
+            Leg::Volumes => "volumes",
             Leg::Grub => "grub",
             Leg::Forming => "forming",
             Leg::Rounds => "rounds",
@@ -106,6 +109,7 @@ impl Leg {
             Leg::Cockpit => (3, &["--systemd", "--cockpit", "--mem", "768"]),
             Leg::Installed => (3, &["--stock", "--mem", "1024"]),
             Leg::Site => (3, &["--stock", "--everyday", "--mem", "3072"]),
+            Leg::Volumes => (3, &["--stock", "--volumes", "--mem", "768"]),
             Leg::Grub => (3, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
             Leg::Update => (3, &["--template", "--released", update::LAST]),
@@ -129,6 +133,7 @@ impl Leg {
     pub(crate) fn prepare(self, cluster: &Cluster) -> Result<()> {
         match self {
             Leg::Nfs | Leg::Everyday => crate::files::nfs::prepare(cluster),
+            Leg::Volumes => crate::volumes::prepare(cluster),
             Leg::Nfs3 => crate::files::nfs::prepare_version_3(cluster),
             Leg::Large => crate::memory::large::prepare(cluster),
             Leg::Lazy | Leg::Small => cluster.make_lazy(),

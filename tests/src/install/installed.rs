@@ -10,7 +10,7 @@ mod from_release;
 mod grub;
 mod nfs;
 mod rolling;
-mod setup;
+pub(crate) mod setup;
 mod site;
 mod story;
 

@@ -26,6 +26,7 @@ mod shm;
 mod sockets;
 mod touch;
 mod view;
+mod volumes;
 mod wire;
 
 use std::process::{Command, ExitCode};
@@ -131,7 +132,16 @@ fn run() -> Result<ExitCode> {
     let up = |nodes, options| Bench::up(&name, nodes, options, rounds);
     let agreed = ["lock", "idle", "view", "load"];
     let has_own_cluster = |name: &str| {
-        ["checkpoint", "drain", "drain-lz4", "scale", "shm", "wire"].contains(&name)
+        [
+            "checkpoint",
+            "drain",
+            "drain-lz4",
+            "scale",
+            "shm",
+            "volumes",
+            "wire",
+        ]
+        .contains(&name)
             || agreed.contains(&name)
             || large::NAMES.contains(&name)
             || balance::NAMES.contains(&name)
@@ -161,6 +171,11 @@ fn run() -> Result<ExitCode> {
     if wanted("checkpoint") {
         let bench = up(2, &[])?;
         report("checkpoint", bench.checkpoint());
+        bench.cluster.check()?;
+    }
+    if wanted("volumes") {
+        let bench = up(3, &["--stock", "--volumes"])?;
+        report("volumes", bench.volumes());
         bench.cluster.check()?;
     }
     if wanted("scale") {

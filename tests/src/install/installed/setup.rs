@@ -19,11 +19,11 @@ pub(super) const NODES: [Node; 2] = [N1, N2];
 /// The machine from which they have `/home`, by NFS.
 pub(super) const SERVER: Node = N3;
 /// Longest duration of a command of the guide, on a busy host.
-pub(super) const TYPED: Duration = Duration::from_secs(600);
+pub(crate) const TYPED: Duration = Duration::from_secs(600);
 /// Longest duration of a boot.
 const BOOT: Duration = Duration::from_secs(900);
 /// The directory in which the commands of the guide are typed.
-pub(super) const FILES: &str = "/root/unum";
+pub(crate) const FILES: &str = "/root/unum";
 /// The list of what a machine had before Unum was installed.
 pub(super) const BEFORE: &str = "/root/before";
 /// Prints what an administrator could find of a program: the names of all files, directories with configuration or data,
@@ -50,7 +50,7 @@ const SECURE_BOOT: &str = "mount -t tmpfs firmware /sys/firmware && mkdir -p /sy
     printf '\\6\\0\\0\\0\\1' >/sys/firmware/efi/efivars/SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c";
 
 /// Waits until a machine has booted. No unit may have failed.
-pub(super) fn booted(cluster: &Cluster, node: Node) -> Result<()> {
+pub(crate) fn booted(cluster: &Cluster, node: Node) -> Result<()> {
     let wait = "until systemctl is-system-running --wait | grep -E '^(running|degraded)$'; do sleep 3; done";
     let state = ok(cluster.exec_with(node, &["bash", "-c", wait], b"", BOOT)?)?;
     let failed = cluster.sh(node, "systemctl --failed --plain --no-legend")?;
@@ -61,7 +61,7 @@ pub(super) fn booted(cluster: &Cluster, node: Node) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn reboot(cluster: &Cluster, node: Node) -> Result<()> {
+pub(crate) fn reboot(cluster: &Cluster, node: Node) -> Result<()> {
     reboot_with(cluster, node, None)
 }
 
@@ -120,7 +120,7 @@ pub(super) fn install(cluster: &Cluster, node: Node) -> Result<String> {
 }
 
 /// Installs them for the first time.
-pub(super) fn set_up(cluster: &Cluster, node: Node) -> Result<String> {
+pub(crate) fn set_up(cluster: &Cluster, node: Node) -> Result<String> {
     type_script(cluster, node, WATCHDOG)?;
     let said = install(cluster, node)?;
     type_script(cluster, node, PATIENT)?;
@@ -128,14 +128,14 @@ pub(super) fn set_up(cluster: &Cluster, node: Node) -> Result<String> {
 }
 
 /// Removes them.
-pub(super) fn purge(cluster: &Cluster, node: Node) -> Result<()> {
+pub(crate) fn purge(cluster: &Cluster, node: Node) -> Result<()> {
     let script = guide::fenced_script("## Remove Unum", 0)?;
     let script = packages::with_archive(until_reboot(&script)?);
     type_script(cluster, node, &script).map(drop)
 }
 
 /// A machine joins with the line that another one has printed.
-pub(super) fn join(cluster: &Cluster, node: Node, said: &str) -> Result<()> {
+pub(crate) fn join(cluster: &Cluster, node: Node, said: &str) -> Result<()> {
     ok(cluster.ssictl_within(node, &join_line(said)?, TYPED)?).map(drop)
 }
 
