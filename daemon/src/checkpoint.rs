@@ -13,6 +13,7 @@ mod format;
 pub(crate) mod fuzzing;
 mod ids;
 mod order;
+mod pages;
 mod park;
 mod play;
 mod protect;

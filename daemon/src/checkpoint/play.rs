@@ -90,12 +90,13 @@ impl<'a> Playing<'a> {
             )?;
         }
         while self.serve()? != Kind::Ready {}
-        for place in &self.image.frames {
+        let image = self.image;
+        image.stream(&image.frames, |entry, data| {
             while self.tape.has_frame() || self.backlogs.values().any(Backlog::is_full) {
                 self.serve()?;
             }
-            self.send(*place)?;
-        }
+            Ok(self.tape.write(Kind::PageRuns, data, &entry.tail)?)
+        })?;
         for token in &self.hungry {
             self.tape.write(
                 Kind::PagesEnd,

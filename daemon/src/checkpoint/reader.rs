@@ -15,11 +15,15 @@ use zerocopy::FromBytes;
 
 use super::error::{Result, damaged};
 use super::format::{Detail, Entry, Part, Slot};
+use super::pages::{Batch, Worker};
 use super::store::{Claim, PAGES, index_name};
 use crate::transport::messages::checkpoint::Head;
 
 /// The most for an entry, and for its data.
 pub(super) const MAX_ENTRY_BYTES: usize = 256 << 10;
+
+/// How many entries are read ahead at most. Some have no data.
+const AHEAD_ENTRIES: usize = 64;
 
 /// Where an entry is in its index, and its length.
 pub(super) type Place = (u64, u32);
@@ -127,9 +131,17 @@ impl<'a> Reader<'a> {
                 .read_exact_at(to, u64::from(run[0].number.get()) * PAGE_BYTES as u64)?;
             done += to.len();
         }
-        must_match(slots, &buffer[..done])?;
-        self.claim.store.moved_bytes.fetch_add(done as u64, Relaxed);
-        Ok(&buffer[..entry.bytes as usize])
+        self.checked(entry, &buffer[..done])
+    }
+
+    /// The data in the pages of an entry.
+    fn checked<'b>(&self, entry: &Entry, pages: &'b [u8]) -> Result<&'b [u8]> {
+        must_match(slots_of(entry)?, pages)?;
+        self.claim
+            .store
+            .moved_bytes
+            .fetch_add(pages.len() as u64, Relaxed);
+        Ok(&pages[..entry.bytes as usize])
     }
 
     /// The entries of a file, from an offset on.
@@ -144,15 +156,41 @@ impl<'a> Reader<'a> {
             .map(|(_, place)| self.entry(*place))
     }
 
+    /// Passes on entries with their data, and reads the next ones meanwhile.
+    pub(super) fn stream(
+        &self,
+        mut places: &[Place],
+        mut each: impl FnMut(&Entry, &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        let mut worker = Worker::reading(&self.claim.path(PAGES))?;
+        let (mut batch, mut ahead) = (Batch::new(), Vec::new());
+        while !places.is_empty() || !ahead.is_empty() {
+            let ready = std::mem::take(&mut ahead);
+            batch.slots.clear();
+            while batch.room() * PAGE_BYTES >= MAX_ENTRY_BYTES
+                && ahead.len() < AHEAD_ENTRIES
+                && let Some(place) = places.split_off_first()
+            {
+                let entry = self.entry(*place)?;
+                batch
+                    .slots
+                    .extend(slots_of(&entry)?.iter().map(|slot| slot.number.get()));
+                ahead.push(entry);
+            }
+            worker.exchange(&mut batch)?;
+            let mut left = &*batch.data();
+            for entry in &ready {
+                let (pages, rest) = left.split_at(slots_of(entry)?.len() * PAGE_BYTES);
+                each(entry, self.checked(entry, pages)?)?;
+                left = rest;
+            }
+        }
+        Ok(())
+    }
+
     /// Reads all data.
     pub(super) fn verify(&self, mut goes_on: impl FnMut() -> Result<()>) -> Result<()> {
-        let mut buffer = Vec::new();
-        self.parts
-            .values()
-            .chain(&self.frames)
-            .try_for_each(|place| {
-                self.data(&self.entry(*place)?, &mut buffer)?;
-                goes_on()
-            })
+        let all = Vec::from_iter(self.parts.values().chain(&self.frames).copied());
+        self.stream(&all, |_, _| goes_on())
     }
 }

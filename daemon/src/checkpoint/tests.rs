@@ -131,6 +131,47 @@ fn damage_in_the_store_is_found_and_deletes_nothing() {
 }
 
 #[test]
+fn long_and_scattered_runs_are_streamed_and_checked() {
+    let (directory, store) = new_store(99);
+    let claim = store.claim(ID, 0, true).unwrap();
+    let mut head = Head {
+        is_plain: true,
+        ..Head::default()
+    };
+    let mut memory = Vec::from_iter((0..1300_u32).flat_map(|k| k.to_le_bytes().repeat(1024)));
+    let stream = |head: &Head| {
+        let (image, mut all) = (Reader::open(&claim, head)?, Vec::new());
+        let read = image.stream(&image.frames, |_, data| {
+            all.extend_from_slice(data);
+            Ok(())
+        });
+        read.map(|()| all)
+    };
+    for step in [1, 100, 3] {
+        memory
+            .iter_mut()
+            .step_by(step * 4096)
+            .for_each(|byte| *byte = byte.wrapping_add(1));
+        let mut writer = Writer::new(&claim).unwrap();
+        for frame in memory.chunks(31 * 4096) {
+            writer.add(Part::Pages, (0, 0), frame, &[]).unwrap();
+        }
+        writer.finish(&mut head).unwrap();
+        claim.publish(head.clone()).unwrap();
+        assert!(stream(&head).unwrap() == memory);
+        let path = directory.path().join(ID).join(PAGES);
+        let good = std::fs::read(&path).unwrap();
+        let (mut bad, last) = (good.clone(), good.len() - 1);
+        bad[last] ^= 1;
+        for bytes in [&bad[..], &good[..last]] {
+            std::fs::write(&path, bytes).unwrap();
+            assert_eq!(code(stream(&head)).unwrap(), "image-damaged");
+        }
+        std::fs::write(&path, good).unwrap();
+    }
+}
+
+#[test]
 fn a_file_is_taken_only_as_this_machine_has_signed_it() {
     let ((_directory, store), mut good) = (new_store(9), Vec::new());
     let (head, key) = (

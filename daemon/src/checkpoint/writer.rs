@@ -5,7 +5,6 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{BufWriter, Write};
-use std::os::unix::fs::FileExt;
 use std::sync::atomic::Ordering::Relaxed;
 
 use prost::Message;
@@ -16,13 +15,14 @@ use zerocopy::IntoBytes;
 
 use super::error::Result;
 use super::format::{Entry, Part, Slot};
+use super::pages::{Batch, Worker};
 use super::reader::{MAX_ENTRY_BYTES, each_entry, slots_of};
 use super::store::{Claim, PAGES, index_name};
 use crate::transport::messages::checkpoint::Head;
 
 /// No more is left unsynced, so that an fsync of the replicated log does not wait long.
 const UNSYNCED_BYTES: u64 = 64 << 20;
-/// The disk starts to write after so many bytes, while the next ones are hashed.
+/// The disk starts to write cached pages after so many bytes.
 const EAGER_BYTES: u64 = 8 << 20;
 
 pub(super) struct Writer<'a> {
@@ -32,6 +32,9 @@ pub(super) struct Writer<'a> {
     serial: u64,
     index: BufWriter<File>,
     sum: Box<Xxh3Default>,
+    worker: Worker,
+    /// What the worker gets next.
+    batch: Batch,
     pages: File,
     /// The length of that file, and what the last version needs of it.
     length: u64,
@@ -84,6 +87,8 @@ impl<'a> Writer<'a> {
             serial,
             index,
             sum: Box::default(),
+            worker: Worker::writing(&claim.path(PAGES))?,
+            batch: Batch::new(),
             pages,
             length,
             known,
@@ -121,15 +126,15 @@ impl<'a> Writer<'a> {
     /// Writes pages of `data`, given by their places in it and their slots.
     pub(super) fn fill(&mut self, data: &[u8], pages: &[(usize, u32)]) -> Result<()> {
         let before = self.unsynced;
-        for run in pages.chunk_by(|a, b| (a.0 + 1, a.1 + 1) == *b) {
-            let (part, at) = (
-                &data[run[0].0 * PAGE_BYTES..][..run.len() * PAGE_BYTES],
-                u64::from(run[0].1) * PAGE_BYTES as u64,
-            );
-            let bytes = part.len() as u64;
+        for &(k, slot) in pages {
+            let bytes = PAGE_BYTES as u64;
+            let at = u64::from(slot) * bytes;
             self.claim.grow((at + bytes).saturating_sub(self.length))?;
             self.length = self.length.max(at + bytes);
-            self.pages.write_all_at(part, at)?;
+            if self.batch.room() == 0 {
+                self.hand_over()?;
+            }
+            self.batch.push(slot, &data[k * PAGE_BYTES..][..PAGE_BYTES]);
             (self.unsynced, self.written) = (self.unsynced + bytes, self.written + bytes);
         }
         self.claim
@@ -144,7 +149,15 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    fn hand_over(&mut self) -> Result<()> {
+        self.worker.exchange(&mut self.batch)?;
+        self.batch.slots.clear();
+        Ok(())
+    }
+
     fn sync(&mut self) -> Result<()> {
+        self.hand_over()?;
+        self.worker.wait()?;
         self.unsynced = 0;
         self.pages.sync_data()?;
         let _ = fadvise(&self.pages, 0, None, Advice::DontNeed);
@@ -219,6 +232,7 @@ impl<'a> Writer<'a> {
 impl Drop for Writer<'_> {
     /// An unfinished version gives its room back.
     fn drop(&mut self) {
+        self.worker.stop();
         let _ = self.pages.set_len((self.taken.len() * PAGE_BYTES) as u64);
     }
 }
