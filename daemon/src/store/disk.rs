@@ -9,11 +9,16 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::digest::{Context, SHA256};
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use unum_api::hash::Hash;
+
+use crate::migration::shared_mounts::is_shared;
+use crate::process::mounts::{self, Mounted};
 
 pub(super) const PART_BYTES: usize = 512 << 10;
 /// No more is left unsynced, so that an fsync of the replicated log does not wait long.
 const UNSYNCED_BYTES: u64 = 64 << 20;
+const MOUNTS: &str = "/proc/thread-self/mountinfo";
 const UNCLAIMED: &str = "unclaimed";
 const UNCLAIMED_FOR: Duration = Duration::from_hours(30 * 24);
 
@@ -47,17 +52,11 @@ fn must_have_room(directory: &Path, bytes: u64) -> io::Result<()> {
 }
 
 /// Two nodes would take one file for two copies, and delete what the other keeps.
-fn must_be_local(directory: &Path) -> io::Result<()> {
-    // NFS, CephFS, 9P, FUSE, and two of SMB.
-    const SHARED: [i64; 6] = [
-        0x6969,
-        0x00c3_6400,
-        0x0102_1997,
-        0x6573_5546,
-        0xff53_4d42,
-        0xfe53_4d42,
-    ];
-    match SHARED.contains(&rustix::fs::statfs(directory)?.f_type) {
+fn must_be_local(directory: &Path, all: &[Mounted]) -> io::Result<()> {
+    let id = statx(CWD, directory, AtFlags::empty(), StatxFlags::MNT_ID)?.stx_mnt_id;
+    // Anything may be behind FUSE.
+    let may_be_shared = |m: &Mounted| is_shared(m) || m.fs_type.starts_with("fuse");
+    match all.iter().any(|m| m.id == id && may_be_shared(m)) {
         true => Err(io::Error::other(
             "the directory of the store must be on a local disk",
         )),
@@ -108,7 +107,7 @@ impl Received {
             .recursive(true)
             .mode(0o700)
             .create(directory)?;
-        must_be_local(directory)?;
+        must_be_local(directory, &mounts::parse(&fs::read(MOUNTS)?))?;
         must_have_room(directory, bytes)?;
         let path = directory.join(format!(
             "new-{}-{:x}",
@@ -178,4 +177,24 @@ pub(super) fn list(directory: &Path) -> Vec<(Hash, u64)> {
     }
     all.sort_unstable();
     all.into_iter().rev().map(|one| one.1).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cluster_file_systems_are_not_local() {
+        let is_local = |fs_type: &str| {
+            let mut all = mounts::parse(&fs::read(MOUNTS).unwrap());
+            for one in all.iter_mut().filter(|m| m.path == b"/proc") {
+                one.fs_type = fs_type.into();
+            }
+            must_be_local("/proc/self".as_ref(), &all).is_ok()
+        };
+        assert!(is_local("ext4"));
+        for fs_type in ["nfs4", "lustre", "gpfs", "virtiofs", "fuse.sshfs"] {
+            assert!(!is_local(fs_type), "{fs_type}");
+        }
+    }
 }
