@@ -100,22 +100,17 @@ impl Store {
         .await
     }
 
-    /// Brings a file of this node onto two living nodes, unless it may wait. `deaths`: since when others have been missed.
+    /// Brings a file of this node onto two living nodes, unless it may wait. `awaited`: dead nodes that may be rebooting.
     async fn mend(
         &self,
         state: &State,
         mut entry: Entry,
         is_here: bool,
-        deaths: &BTreeMap<u32, Instant>,
+        awaited: &[u32],
     ) -> Result<()> {
         let _pin = self.pin(Work::Read(entry.hash)).await;
         let other = entry.nodes.iter().copied().find(|node| *node != self.own());
-        let is_lost = |node| {
-            deaths
-                .get(&node)
-                .is_none_or(|since| since.elapsed() > LOST_AFTER)
-        };
-        match other.filter(|node| is_alive(state, *node) == Some(true) || !is_lost(*node)) {
+        match other.filter(|node| is_alive(state, *node) == Some(true) || awaited.contains(node)) {
             Some(_) if is_here => Ok(()),
             Some(other) => match self.fetch(&entry).await {
                 // There is no room here, so the other node finds a third.
@@ -133,7 +128,7 @@ impl Store {
         }
     }
 
-    /// Returns whether nothing is left to do.
+    /// Returns whether nothing is left to do. `deaths`: since when nodes have been missed.
     async fn mend_all(&self, deaths: &mut BTreeMap<u32, Instant>) -> Result<bool> {
         let state = self.node.membership()?.read().await?;
         let here = self.on_disk(|directory| Ok(disk::list(directory))).await?;
@@ -147,15 +142,13 @@ impl Store {
             if self.pins().contains(&Work::Put(entry.hash)) {
                 is_whole = false;
             } else if entry.nodes.contains(&self.own()) {
-                for node in entry
-                    .nodes
-                    .iter()
-                    .filter(|node| is_alive(&state, **node) == Some(false))
-                {
-                    is_whole &=
-                        deaths.entry(*node).or_insert_with(Instant::now).elapsed() > LOST_AFTER;
-                }
-                is_whole &= self.mend(&state, entry, is_here, deaths).await.is_ok();
+                let mut awaited = entry.nodes.clone();
+                awaited.retain(|node| {
+                    is_alive(&state, *node) == Some(false)
+                        && deaths.entry(*node).or_insert_with(Instant::now).elapsed() <= LOST_AFTER
+                });
+                is_whole &= awaited.is_empty();
+                is_whole &= self.mend(&state, entry, is_here, &awaited).await.is_ok();
             } else if is_here
                 && entry
                     .nodes
