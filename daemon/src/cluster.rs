@@ -28,6 +28,7 @@ use crate::membership::local_state::Store;
 use crate::migration::stub::Stubs;
 use crate::module::{Event, Kmod};
 use crate::placement::Placement;
+use crate::pods::Pods;
 use crate::ports::servers::Ports;
 use crate::reboot::Rebooter;
 use crate::this_node::ThisNode;
@@ -63,6 +64,7 @@ pub struct Cluster {
     pub(crate) balancer: Arc<Balancer>,
     pub(crate) images: Arc<Images>,
     pub(crate) store: Arc<crate::store::Store>,
+    pub(crate) pods: Arc<Pods>,
     pub(crate) addresses: Addresses,
     pub(crate) drainer: Arc<Drainer>,
     pub(crate) rebooter: Rebooter,
@@ -89,10 +91,12 @@ impl Cluster {
             node: Some(Arc::clone(&node)),
         };
         let images = Images::new(here, config);
+        let pods = Pods::new(&node, config.socket.clone());
         let drainer = Drainer::new(
             &node,
             &placement,
             &images,
+            &pods,
             parts.detached,
             config.units.clone(),
         );
@@ -105,6 +109,7 @@ impl Cluster {
             rebooter: Rebooter::new(&node, &drainer, config),
             drainer,
             images,
+            pods,
             node,
             accounts,
             loads,

@@ -54,6 +54,7 @@ use crate::placement::reports::{
     stays, stays_for, stays_in_unit, warns,
 };
 use crate::placement::{About, Placement};
+use crate::pods::Pods;
 use crate::process::idle_login::is_idle;
 use crate::process::proc;
 use crate::process::programs::{Here, Program};
@@ -97,6 +98,7 @@ pub struct Drainer {
     node: Arc<ThisNode>,
     placement: Arc<Placement>,
     images: Arc<Images>,
+    pods: Arc<Pods>,
     turns: Turns,
     pub(crate) detached: DetachedProcesses,
     /// Directory with the units of systemd.
@@ -112,6 +114,7 @@ impl Drainer {
         node: &Arc<ThisNode>,
         placement: &Arc<Placement>,
         images: &Arc<Images>,
+        pods: &Arc<Pods>,
         detached: DetachedProcesses,
         units: PathBuf,
     ) -> Arc<Self> {
@@ -119,6 +122,7 @@ impl Drainer {
             node: Arc::clone(node),
             placement: Arc::clone(placement),
             images: Arc::clone(images),
+            pods: Arc::clone(pods),
             turns: Turns::default(),
             detached,
             units,
@@ -329,7 +333,10 @@ impl Drainer {
             self.must_be_cordoned()?;
             self.detach_rest(services, Occasion::Drain, &to).await
         };
-        let (left, staying) = noting_who_stays(to, work).await;
+        let ((left, staying), evicted) = tokio::join!(
+            noting_who_stays(to, work),
+            Box::pin(self.pods.evict(plan.dry_run, plan.within))
+        );
         let settled = Settled {
             rolling: plan.rolling,
             spare: plan.spare,
@@ -349,6 +356,7 @@ impl Drainer {
         }
         let warnings = moves.ledger().temporary(&temporary);
         send_all(to, warnings).await;
+        send_all(to, Vec::from_iter(evicted?.into_iter().map(warns))).await;
         Ok(())
     }
 

@@ -22,6 +22,7 @@ pub mod module;
 pub mod node;
 pub mod pki;
 pub mod placement;
+mod pods;
 pub mod ports;
 pub mod process;
 pub mod reboot;

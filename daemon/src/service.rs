@@ -14,6 +14,7 @@ mod events;
 mod load;
 mod lock;
 mod password;
+mod pods;
 mod port;
 mod processes;
 mod reboot;

@@ -128,6 +128,8 @@ pub(crate) enum Command {
     /// Keep files that never change, under names made of their hashes
     #[command(subcommand)]
     Store(StoreCommand),
+    #[command(flatten)]
+    Pods(unum_pod_commands::PodCommand),
     /// Manage the users that exist on all nodes
     #[command(subcommand)]
     User(UserCommand),
@@ -200,6 +202,7 @@ impl Command {
             Command::Group(command) => command.output(),
             Command::Audit(AuditCommand::Verify(a)) => a.output,
             Command::Run(_)
+            | Command::Pods(_)
             | Command::Pin(_)
             | Command::Unprotect { .. }
             | Command::Unpin(_)

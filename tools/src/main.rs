@@ -24,6 +24,7 @@ mod out;
 mod outside;
 mod pages;
 mod password;
+mod pods;
 mod port;
 mod progress;
 mod reboot;
@@ -84,6 +85,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         },
         Command::Kv(command) => kv::run(socket, &command),
         Command::Volume(command) => volume::run(socket, command),
+        Command::Pods(_) => Err(pods::run()),
         Command::Store(command) => store::run(socket, command),
         Command::Port(command) => port::run(socket, &command),
         Command::Shm(command) => shm::run(&command),
@@ -116,6 +118,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
             NodeCommand::Cordon(a) => node::cordon(socket, a.node, true),
             NodeCommand::Uncordon(a) => node::uncordon(socket, a),
             NodeCommand::Address(a) => node::address(socket, a),
+            NodeCommand::Label(_) => Err(pods::run()),
             NodeCommand::Pardon(a) => node::pardon(socket, &a),
         },
         Command::Cluster(ClusterCommand::Init(a)) => cluster::init(socket, &a),

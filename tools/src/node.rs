@@ -39,6 +39,8 @@ pub(crate) enum NodeCommand {
     Address(NodeAddress),
     /// Drop the accusations against a node. If it is quarantined, it returns to the cluster
     Pardon(NodeName),
+    /// Set or list the labels of a node, which the nodeSelector of a manifest names
+    Label(unum_pod_commands::Label),
 }
 
 impl NodeCommand {
@@ -54,6 +56,7 @@ impl NodeCommand {
             | NodeCommand::Cordon(_)
             | NodeCommand::Uncordon(_)
             | NodeCommand::Address(_)
+            | NodeCommand::Label(_)
             | NodeCommand::Pardon(_) => Output::Text,
         }
     }

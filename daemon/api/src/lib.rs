@@ -17,6 +17,7 @@ pub mod failure;
 pub mod hash;
 pub mod json;
 pub mod lock;
+pub mod pods;
 pub mod port;
 pub mod reboot;
 pub mod session;

@@ -454,6 +454,7 @@ impl Lifecycle {
         cluster.images.disarm().await;
         if self.config.owns_machine {
             crate::volumes::views::leave().await;
+            cluster.pods.clear().await;
         }
         // The other nodes vouch for nobody here any more.
         if let Err(e) = ssh::clear(&self.config.ssh) {

@@ -105,6 +105,7 @@ impl Cluster {
             },
             Request::Image(ask) => self.serve_image(from, *ask).await,
             Request::Store(ask) => self.store.serve(*ask).await.map(Answer::Store),
+            Request::Pods(ask) => self.pods.serve(*ask).await.map(Answer::Pods),
             Request::Host(h) => placement.host_for(from, h).await,
             Request::Raft(_)
             | Request::Admit(_)

@@ -5,6 +5,7 @@
 
 mod load;
 mod places;
+mod pods;
 mod volumes;
 
 use std::convert::Infallible;
@@ -154,9 +155,17 @@ async fn answer(request: &Request<Incoming>, lifecycle: &Lifecycle) -> Response<
                         &stats,
                         Loaded::now(Some(c)),
                         kernel.ok().and_then(Result::ok),
+                        c.pods.metrics().await,
                     )
                 }
-                Err(_) => encoded(&[], &State::default(), &[], Loaded::now(None), None),
+                Err(_) => encoded(
+                    &[],
+                    &State::default(),
+                    &[],
+                    Loaded::now(None),
+                    None,
+                    Vec::new(),
+                ),
             };
             match text {
                 Ok(text) => response(StatusCode::OK, OPEN_METRICS, text),
@@ -254,10 +263,12 @@ fn encoded(
     stats: &[(&'static str, u64)],
     loaded: Loaded,
     kernel: Option<Kernel>,
+    of_pods: Vec<unum_api::pods::Metric>,
 ) -> Result<String, std::fmt::Error> {
     let mut registry = Registry::with_prefix("unum");
     registry.register_collector(Box::new(loaded));
     volumes::register(&mut registry, state);
+    registry.register_collector(Box::new(pods::OfPods(of_pods)));
     if let Some(kernel) = kernel {
         register_kernel(&mut registry, &kernel);
     }
@@ -348,6 +359,7 @@ mod tests {
             &[("guests", 3), ("pages_pushed", 7)],
             Loaded::default(),
             None,
+            Vec::new(),
         )
         .unwrap();
         for line in [
@@ -359,7 +371,7 @@ mod tests {
         ] {
             assert!(text.lines().any(|l| l == line), "{line}: {text}");
         }
-        let silent = encoded(&entries, &none, &[], Loaded::default(), None).unwrap();
+        let silent = encoded(&entries, &none, &[], Loaded::default(), None, Vec::new()).unwrap();
         assert!(silent.contains("unum_module_up 0\n"), "{silent}");
     }
 
@@ -370,7 +382,7 @@ mod tests {
         member.misbehaviour.quarantined = true;
         let fingerprint = member.fingerprint;
         state.ends_ms.insert(fingerprint, 1_700_000_000_999);
-        let text = encoded(&[], &state, &[], Loaded::default(), None).unwrap();
+        let text = encoded(&[], &state, &[], Loaded::default(), None, Vec::new()).unwrap();
         for line in [
             "unum_node_accusers{node=\"n2\"} 0",
             "unum_node_quarantined{node=\"n1\"} 0",
@@ -398,6 +410,7 @@ mod tests {
             &stats,
             load::tests::measured(),
             Some(Kernel::default()),
+            Vec::new(),
         )
         .unwrap()
     }

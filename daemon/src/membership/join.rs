@@ -13,6 +13,7 @@ use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use unum_api::failure::{Failure, in_full};
+use unum_api::pods::{PREFIX, SECRETS};
 use unum_state::Format;
 use unum_state::facts::{Difference, Facts};
 use unum_state::health::Clock;
@@ -23,6 +24,7 @@ use crate::pki::CaHash;
 use crate::pki::tls;
 use crate::transport::messages::membership::{Admit, Admitted, Hello};
 use crate::transport::messages::version::known_format;
+use crate::transport::messages::version::{OLDER_RELEASE, SINCE_SECRETS};
 use crate::transport::messages::{Answer, Failed, Reply};
 use crate::transport::scatter_gather;
 use crate::transport::tls_stream::TlsStream;
@@ -179,22 +181,38 @@ pub async fn answer(
         if release.versions.common(Versions::from(&theirs)).is_none() {
             return Ok(None);
         }
-        session.receive::<Admit>().await.map(Some)
+        let admit: Admit = session.receive().await?;
+        Ok::<_, crate::transport::tls_stream::Error>(Some((admit, Versions::from(&theirs).newest)))
     };
     let ask = timeout(GREET_IN, ask)
         .await
         .map_err(|_| crate::transport::tls_stream::Error::Closed)??;
-    let Some(admit) = ask else {
+    let Some((admit, newest)) = ask else {
         return Err(crate::transport::tls_stream::Error::Closed);
     };
     let addr = admit.addr.clone();
-    let result = timeout(ADMIT_IN, membership.admit(admit))
-        .await
-        .unwrap_or_else(|_| {
-            Err(Failure::Unavailable(
-                "no quorum committed the request in time".to_owned(),
-            ))
-        });
+    let admitted = async {
+        if newest < SINCE_SECRETS
+            && membership
+                .read()
+                .await?
+                .kv
+                .list(&format!("{PREFIX}{SECRETS}"))
+                .next()
+                .is_some()
+        {
+            return Err(Failure::declined(
+                OLDER_RELEASE,
+                "the cluster has Secrets, which this release would show to all users: upgrade this machine",
+            ));
+        }
+        membership.admit(admit).await
+    };
+    let result = timeout(ADMIT_IN, admitted).await.unwrap_or_else(|_| {
+        Err(Failure::Unavailable(
+            "no quorum committed the request in time".to_owned(),
+        ))
+    });
     let answer = match &result {
         Ok(admitted) => Answer::Admitted(admitted.clone()),
         Err(f) => Answer::Failed(Failed::from(f)),

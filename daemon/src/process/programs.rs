@@ -69,8 +69,17 @@ impl Seen {
         } else if let Some(unit) = self.cgroup.strip_prefix(OF_SYSTEM) {
             is_of_person && WITH_PROGRAMS.contains(&unit)
         } else {
-            is_of_person
+            is_of_person && !self.is_in_pod()
         }
+    }
+
+    /// The pods of manifests are replaced, and not moved.
+    fn is_in_pod(&self) -> bool {
+        let slice = self
+            .cgroup
+            .strip_prefix("/machine.slice/")
+            .and_then(|rest| rest.split_once('/'));
+        slice.is_some_and(|(slice, _)| Path::new(unum_api::pods::SLICES).join(slice).exists())
     }
 
     fn is_named_like_login(&self) -> bool {

@@ -23,9 +23,10 @@ const NO_VALUE: &str = "no-value";
 const COMPACTED: &str = "compacted";
 
 impl Caller {
-    /// Names and hashes of stored files are private.
+    /// Names and hashes of stored files are private, and so are Secrets.
     fn may_see(&self, name: &str) -> bool {
-        self.user.is_admin || !name.starts_with(crate::store::entries::PREFIX)
+        self.user.is_admin
+            || !(name.starts_with(crate::store::entries::PREFIX) || crate::pods::is_secret(name))
     }
 
     pub(crate) async fn get_value(&self, p: GetValueParameters) -> Result<value::Value, Failure> {
@@ -56,7 +57,7 @@ impl Caller {
         self.govern("DeleteValue", &p.name, work).await
     }
 
-    async fn write(
+    pub(super) async fn write(
         &self,
         name: String,
         expected: Option<u64>,

@@ -16,6 +16,7 @@ pub mod membership;
 mod migration;
 pub mod parts;
 pub mod plan;
+pub mod pods;
 #[cfg(test)]
 mod recorded;
 pub mod store;
@@ -223,7 +224,7 @@ pub struct Call {
     /// The content.
     #[prost(
         oneof = "Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140, 150, 160, 170"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140, 150, 160, 170, 180"
     )]
     pub request: Option<Request>,
 }
@@ -318,6 +319,9 @@ pub enum Request {
     /// About a file of the store.
     #[prost(message, tag = "170")]
     Store(Box<store::StoreRequest>),
+    /// For the program that runs pods.
+    #[prost(message, tag = "180")]
+    Pods(Box<pods::PodsRequest>),
 }
 
 /// Asks for the processes that use the processors of a node most.
@@ -372,7 +376,7 @@ pub struct Reply {
     /// The content. Only an [`Answer::Progress`] is followed by further answers.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 80, 110, 150, 160, 170"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 80, 110, 150, 160, 170, 180"
     )]
     pub answer: Option<Answer>,
 }
@@ -449,6 +453,9 @@ pub enum Answer {
     /// The answer to [`Request::Store`].
     #[prost(message, tag = "170")]
     Store(store::StorePart),
+    /// The answer to [`Request::Pods`].
+    #[prost(message, tag = "180")]
+    Pods(pods::PodsAnswer),
 }
 
 /// The message server of a node, through which programs talk by name.

@@ -159,6 +159,7 @@ async fn start(
     if let Some(state) = state {
         tasks.spawn(Arc::clone(&cluster.images).tend());
         tasks.spawn(Arc::clone(&cluster.store).tend());
+        tasks.spawn(Arc::clone(&cluster.pods).tend());
         tasks.spawn(crate::volumes::views::tend(
             Arc::clone(&cluster.node),
             config.socket.clone(),

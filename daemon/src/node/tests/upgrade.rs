@@ -143,3 +143,30 @@ fn machines_of_both_releases_join_while_an_upgrade_is_under_way() {
     }
     assert!(all.iter().all(|node| format(node) == 2));
 }
+
+#[test]
+fn no_secret_reaches_a_release_that_would_show_it() {
+    let machines = Machines::new(2);
+    let older = OwnRelease {
+        versions: OwnRelease::FIRST.versions,
+        ..OwnRelease::PRESENT
+    };
+    let all = [(1, OwnRelease::PRESENT), (2, older)].map(|(n, is)| start(&machines, n, is));
+    let invitation = machines.found(&all[0], 1);
+    let set = |value: Option<&str>| {
+        all[0]
+            .call::<serde_json::Value>("ChangePods", json!({ "name": "secret/a", "value": value }))
+    };
+    set(Some("eA==")).unwrap();
+    let parameters = json!({
+        "door": invitation.addr, "token": invitation.token, "ca_hash": invitation.ca_hash,
+    });
+    assert_eq!(
+        reason(all[1].call::<JoinReply>("Join", parameters)),
+        "older-release"
+    );
+    set(None).unwrap();
+    machines.join(&all[1], 2, &invitation);
+    work_together(&all, 0);
+    assert_eq!(reason(set(Some("eA=="))), "older-release");
+}

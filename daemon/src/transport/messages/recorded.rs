@@ -183,6 +183,7 @@ fn requests() -> Vec<Request> {
         Request::Balance(Box::default()),
         Request::Image(Box::default()),
         Request::Store(Box::default()),
+        Request::Pods(Box::default()),
     ]
 }
 
@@ -291,6 +292,7 @@ fn answers() -> Vec<Answer> {
         Answer::Balance(Box::default()),
         Answer::Image(Box::default()),
         Answer::Store(Default::default()),
+        Answer::Pods(Default::default()),
         Answer::Ties(ties::Ties {
             uid: None,
             dependents: None,

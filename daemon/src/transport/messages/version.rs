@@ -17,6 +17,8 @@ use crate::transport::messages::{Preface, Request};
 pub const OLDER_RELEASE: &str = "older-release";
 /// The version that brought [`Transfer`](super::Transfer).
 pub const SINCE_TRANSFERS: u32 = 14;
+/// The first version of daemons that hide the Secrets of manifests from users.
+pub const SINCE_SECRETS: u32 = 14;
 /// Maximum length of the name of a release that another node reports.
 const MAX_NAME_CHARS: usize = 32;
 
@@ -75,6 +77,7 @@ impl Request {
             | Request::Balance(_)
             | Request::Image(_)
             | Request::Store(_)
+            | Request::Pods(_)
             | Request::AskTerminals(_)
             | Request::Inspect(_)
             | Request::Carry(_) => 14,

@@ -27,9 +27,11 @@ enum Kind {
     Part,
     /// Copying a whole one.
     File,
+    /// Images and logs of pods, for administrators.
+    Pods,
 }
 
-const KINDS: usize = 7;
+const KINDS: usize = 8;
 
 impl Kind {
     fn of(request: &Request) -> Self {
@@ -46,6 +48,7 @@ impl Kind {
             Request::Prepare(_) | Request::Carry(_) => Kind::Arrival,
             Request::Store(ask) if ask.keep_for.is_some() => Kind::File,
             Request::Store(_) => Kind::Part,
+            Request::Pods(_) => Kind::Pods,
             Request::Image(ask)
                 if matches!(ask.deed(), Deed::List | Deed::Read | Deed::Reserve) =>
             {

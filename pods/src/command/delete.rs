@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! `ssictl delete`.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use unum_pod_commands::Which;
+
+use super::select::{DEPLOYMENT, Item, Selection, Type};
+use super::{amend, out};
+use crate::control;
+use crate::state::World;
+use crate::state::daemon::{Daemon, Exit};
+use crate::state::records::encode;
+
+const END_IN: Duration = Duration::from_mins(10);
+
+pub struct Deletion {
+    pub all: bool,
+    pub ignore_not_found: bool,
+    pub wait: bool,
+}
+
+fn delete_pod(daemon: &Daemon, world: &World, name: &str) -> Result<()> {
+    let Some(replica) = world.pod_named(name) else {
+        return Ok(());
+    };
+    let (key, mut plan) = (
+        format!("plan/{}", replica.deployment),
+        world.plans[replica.deployment].clone(),
+    );
+    plan.pods
+        .iter_mut()
+        .for_each(|pod| pod.is_leaving |= pod == replica.pod);
+    daemon
+        .write(
+            &key,
+            Some(world.revision_of(&key)),
+            Some(encode(&plan)),
+            Some(&format!("delete {name} of")),
+        )
+        .map(drop)
+}
+
+impl Deletion {
+    pub fn run(&self, daemon: &Daemon, which: &Which) -> Result<()> {
+        let (selection, mut watch) = (Selection::parse(which)?, daemon.watch()?);
+        ensure!(
+            self.all || !selection.takes_all(),
+            Exit::Usage.saying("name what is to be deleted, or use -l or --all")
+        );
+        selection.must_be_permitted(daemon)?;
+        let world = watch.wait()?;
+        let (items, missing) = selection.find(world);
+        let is_named = |of, name: &str| {
+            items
+                .iter()
+                .any(|item| (item.of, &*item.name) == (of, name))
+        };
+        let ending = BTreeSet::from_iter(
+            world
+                .replicas()
+                .filter(|one| {
+                    is_named(Type::Pod, &one.name) || is_named(DEPLOYMENT, one.deployment)
+                })
+                .map(|one| one.name),
+        );
+        for Item { of, name, .. } in &items {
+            match of {
+                Type::Pod => amend(daemon, |world| delete_pod(daemon, world, name))?,
+                Type::Of(kind) => daemon
+                    .write(&kind.key(name), None, None, Some("delete"))
+                    .map(drop)?,
+                Type::Node => return Err(Exit::Usage.saying("`ssictl node remove` removes a node")),
+            }
+            out::line(&format!("{} \"{name}\" deleted", of.word()))?;
+        }
+        // After the last Service, no controller may be left for this.
+        amend(daemon, |world| control::write_routes(daemon, world))?;
+        let begun = Instant::now();
+        while self.wait
+            && !ending.is_empty()
+            && watch
+                .wait()?
+                .replicas()
+                .any(|one| ending.contains(&one.name))
+        {
+            ensure!(
+                begun.elapsed() < END_IN,
+                Exit::Late.saying("the pods have not ended yet: see `ssictl get pods -o wide`")
+            );
+        }
+        if self.ignore_not_found {
+            Ok(())
+        } else {
+            missing
+        }
+    }
+}

@@ -1,0 +1,270 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Reads manifests. Each comes out in one spelling, without defaults, so that equal ones compare equal.
+
+pub mod data;
+pub mod deployment;
+mod fields;
+pub mod names;
+pub mod quantity;
+pub mod service;
+pub mod template;
+#[cfg(test)]
+pub mod tests;
+mod yaml;
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+
+use k8s_openapi::api::apps::v1 as apps;
+use k8s_openapi::api::core::v1 as core;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use self::yaml::Document;
+
+/// Longest file.
+pub const MAX_BYTES: usize = 4 << 20;
+/// Annotations that kubectl and a server add.
+const OF_SERVER: [&str; 2] = [
+    "kubectl.kubernetes.io/last-applied-configuration",
+    "deployment.kubernetes.io/revision",
+];
+
+pub type Labels = BTreeMap<String, String>;
+
+/// In the order in which they are stored, so that a pod finds what it names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Secret,
+    ConfigMap,
+    Service,
+    Deployment,
+}
+
+impl Kind {
+    pub const ALL: [Self; 4] = [
+        Self::Secret,
+        Self::ConfigMap,
+        Self::Service,
+        Self::Deployment,
+    ];
+
+    /// The name of the value in which an object is kept.
+    pub fn key(self, name: &str) -> String {
+        format!("{}/{name}", self.to_string().to_lowercase())
+    }
+
+    /// Whether all fields that Kubernetes knows have the right types.
+    fn check_types(self, body: &Value) -> Checked {
+        match self {
+            Self::Secret => typed::<core::Secret>(body).map(drop),
+            Self::ConfigMap => typed::<core::ConfigMap>(body).map(drop),
+            Self::Service => typed::<core::Service>(body).map(drop),
+            Self::Deployment => typed::<apps::Deployment>(body).map(drop),
+        }
+    }
+}
+
+impl Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+/// What is wrong with a field.
+#[derive(Debug)]
+pub struct Fault {
+    path: String,
+    text: String,
+}
+
+impl Fault {
+    pub fn at(path: impl Display, text: impl Display) -> Self {
+        Self {
+            path: path.to_string(),
+            text: text.to_string(),
+        }
+    }
+
+    fn under(self, parent: impl Display) -> Self {
+        Self::at(
+            format!("{parent}.{}", self.path).trim_end_matches('.'),
+            self.text,
+        )
+    }
+}
+
+impl Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        write!(f, "{:.300}: {:.600}", self.path, self.text)
+    }
+}
+
+impl std::error::Error for Fault {}
+
+pub type Checked<T = ()> = Result<T, Fault>;
+
+pub fn demand(holds: bool, path: impl Display, otherwise: impl Display) -> Checked {
+    if holds {
+        Ok(())
+    } else {
+        Err(Fault::at(path, otherwise))
+    }
+}
+
+/// Checks each element of a list.
+fn each<'a, T: 'a>(
+    path: &str,
+    list: impl IntoIterator<Item = &'a Vec<T>>,
+    mut check: impl FnMut(&'a T) -> Checked,
+) -> Checked {
+    list.into_iter()
+        .flatten()
+        .enumerate()
+        .try_for_each(|(at, one)| check(one).map_err(|f| f.under(format!("{path}[{at}]"))))
+}
+
+/// All JSON is read through this, because each other reader would compile the types of Kubernetes once more.
+pub fn typed<T: DeserializeOwned>(value: &Value) -> Checked<T> {
+    serde_path_to_error::deserialize(value).map_err(|e| {
+        let text = e.inner().to_string();
+        let is_scalar = ["integer", "boolean", "floating"]
+            .iter()
+            .any(|word| text.contains(word));
+        let hint = if is_scalar && text.ends_with("a string") {
+            ": put it in quotes"
+        } else {
+            ""
+        };
+        Fault::at(
+            e.path(),
+            text.replace("expected i32", "expected a whole number") + hint,
+        )
+    })
+}
+
+/// An object that has passed all checks which need no cluster.
+#[derive(Debug)]
+pub struct Manifest {
+    pub kind: Kind,
+    pub name: String,
+    pub body: Value,
+    file: String,
+    lines: yaml::Lines,
+}
+
+impl Manifest {
+    /// A message with file and line.
+    pub fn locate(&self, fault: &Fault) -> String {
+        self.lines.locate(&self.file, fault)
+    }
+}
+
+fn check(body: &mut Value) -> Result<(Kind, String), Vec<Fault>> {
+    let said = body["kind"]
+        .as_str()
+        .ok_or_else(|| vec![Fault::at("kind", "is missing")])?;
+    let kind = Kind::ALL.into_iter().find(|kind| kind.to_string() == said);
+    let kind = kind.ok_or_else(|| {
+        vec![Fault::at(
+            "kind",
+            format!("{said:.80} is not supported, only Deployment, Service, ConfigMap and Secret"),
+        )]
+    })?;
+    if let Some(Value::Object(all)) = body.pointer_mut("/metadata/annotations") {
+        all.retain(|name, _| !OF_SERVER.contains(&name.as_str()));
+    }
+    demand(
+        body["spec"]["clusterIP"] != "None",
+        "spec.clusterIP",
+        "a headless Service is not supported: remove this line",
+    )
+    .map_err(|f| vec![f])?;
+    fields::filter(kind, body)?;
+    data::unwrap_lines(kind, body);
+    check_values(kind, body)
+        .map(|name| (kind, name))
+        .map_err(|f| vec![f])
+}
+
+fn check_values(kind: Kind, body: &mut Value) -> Checked<String> {
+    kind.check_types(body)?;
+    demand(body["apiVersion"].is_string(), "apiVersion", "is missing")?;
+    let metadata = typed::<Option<ObjectMeta>>(&body["metadata"])?.unwrap_or_default();
+    let name = metadata.name.clone().unwrap_or_default();
+    match kind {
+        Kind::Service => names::host(&name, "metadata.name")?,
+        _ => names::domain(&name, "metadata.name")?,
+    }
+    names::metadata(
+        &metadata,
+        if kind == Kind::Service {
+            &service::ANNOTATIONS
+        } else {
+            &[]
+        },
+    )?;
+    match kind {
+        Kind::Secret | Kind::ConfigMap => data::settle(kind, body)?,
+        Kind::Service => service::settle(body)?,
+        Kind::Deployment => deployment::settle(body)?,
+    }
+    Ok(name)
+}
+
+/// The objects of a file, or all that is wrong with them.
+pub fn read(file: &str, bytes: &[u8]) -> Result<Vec<Manifest>, Vec<String>> {
+    let (mut all, mut faults) = (Vec::new(), Vec::new());
+    for Document { mut body, lines } in yaml::documents(bytes)
+        .map_err(|(line, text)| vec![format!("{file}: line {line}: {text:.300}")])?
+    {
+        match check(&mut body) {
+            Ok((kind, name)) => all.push(Manifest {
+                kind,
+                name,
+                body,
+                file: file.into(),
+                lines,
+            }),
+            Err(found) => faults.extend(found.iter().map(|fault| lines.locate(file, fault))),
+        }
+    }
+    if faults.is_empty() {
+        Ok(all)
+    } else {
+        Err(faults)
+    }
+}
+
+/// A manifest that is accepted must have a harmless name, and be the same when it is written and read again.
+///
+/// # Panics
+/// When the input causes harm.
+pub fn fuzz(bytes: &[u8]) {
+    for one in read("", bytes).into_iter().flatten() {
+        assert!(
+            one.name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
+        );
+        let again = read("", as_yaml_flow(&one.body).as_bytes()).expect("it was accepted");
+        assert_eq!(again[0].body, one.body);
+    }
+}
+
+/// JSON that means the same to readers of YAML, which refuse or fold some characters.
+pub fn as_yaml_flow(value: &Value) -> String {
+    value
+        .to_string()
+        .chars()
+        .map(|c| {
+            if c < '\x7f' {
+                c.into()
+            } else {
+                format!("\\U{:08x}", u32::from(c))
+            }
+        })
+        .collect()
+}

@@ -1,0 +1,187 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Holds a manifest against `fields.txt`. The types of Kubernetes alone would skip a field that they do not know.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use serde_json::{Value, json};
+
+use super::{Fault, Kind};
+
+/// So many faults of one object are named.
+const MAX_FAULTS: usize = 10;
+
+/// For each type and field, the rest of its line.
+static RULES: LazyLock<BTreeMap<&str, BTreeMap<&str, &str>>> = LazyLock::new(|| {
+    let (mut all, mut name) = (BTreeMap::<_, BTreeMap<_, _>>::new(), "");
+    for line in include_str!("fields.txt")
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+    {
+        let field = line.strip_prefix("  ");
+        if field.is_none() {
+            name = line;
+        }
+        all.entry(name)
+            .or_default()
+            .extend(field.map(|line| line.split_at(line.find([':', ' ']).unwrap_or(line.len()))));
+    }
+    all
+});
+
+fn is_empty(value: &Value) -> bool {
+    [Value::Null, json!(""), json!([]), json!({})].contains(value)
+}
+
+struct Walk {
+    kind: Kind,
+    faults: Vec<Fault>,
+}
+
+impl Walk {
+    /// No field of Kubernetes takes a fraction, so its types object to one exactly if they know the field.
+    fn is_of_kubernetes(&self, parent: &str, field: &str) -> bool {
+        let wrap = |inner, step: &str| match step.split_once('[') {
+            Some((name, _)) => json!({ name: [inner] }),
+            None => json!({ step: inner }),
+        };
+        self.kind
+            .check_types(
+                &parent
+                    .rsplit_terminator('.')
+                    .fold(json!({ field: 0.5 }), wrap),
+            )
+            .is_err()
+    }
+
+    /// Values of a wrong type are left to the types of Kubernetes.
+    fn object(&mut self, name: &str, path: &str, value: &mut Value) {
+        let Value::Object(fields) = value else { return };
+        fields.retain(|field, value| {
+            self.faults.len() < MAX_FAULTS
+                && self.field(name, path, field, value).unwrap_or_else(|text| {
+                    self.faults.push(Fault::at(format!("{path}{field}"), text));
+                    false
+                })
+        });
+    }
+
+    /// Returns whether it is kept.
+    fn field(
+        &mut self,
+        name: &str,
+        path: &str,
+        field: &str,
+        value: &mut Value,
+    ) -> Result<bool, String> {
+        let Some(rule) = RULES[name].get(field) else {
+            let near = RULES[name].keys().find(|known| {
+                field.len() < 64
+                    && strsim::osa_distance(&known.to_lowercase(), &field.to_lowercase()) <= 2
+            });
+            let hint = near
+                .map(|near| format!("; did you mean {near}?"))
+                .unwrap_or_default();
+            return match self.is_of_kubernetes(path, field)
+                || name == "Quantities" && near.is_none()
+            {
+                true if is_empty(value) => Ok(false),
+                true => Err(format!("this field is not supported{hint}")),
+                false => Err(format!("unknown field{hint}")),
+            };
+        };
+        match (rule.trim().split_once(' '), &mut *value) {
+            (Some((":", inner)), Value::Array(all)) => {
+                for (at, one) in all.iter_mut().enumerate() {
+                    self.object(inner, &format!("{path}{field}[{at}]."), one);
+                }
+            }
+            (Some((":", inner)), one) => {
+                self.object(inner, &format!("{path}{field}."), one);
+                // Without its defaults, a probe that says nothing else would vanish.
+                if inner == "Probe" {
+                    return Ok(!one.is_null());
+                }
+            }
+            (Some(("!", hint)), one) if !is_empty(one) => {
+                return Err(format!("this field is not supported: {hint}"));
+            }
+            (Some((sign, choices)), one) if !is_empty(one) => {
+                let text = one.as_str().map_or_else(|| one.to_string(), str::to_owned);
+                let found = choices
+                    .split(" | ")
+                    .position(|choice| choice == text || choice == "*");
+                let found = found.ok_or_else(|| {
+                    format!(
+                        "{text:.80} is not supported, only {}",
+                        choices.replace(" | ", ", ")
+                    )
+                })?;
+                return Ok((sign, found) != ("=", 0));
+            }
+            (None, Value::Number(number)) if name == "Quantities" => {
+                *value = number.to_string().into()
+            }
+            (None, Value::Object(texts)) => texts
+                .values_mut()
+                .filter(|text| text.is_null())
+                .for_each(|text| *text = "".into()),
+            _ => {}
+        }
+        Ok(*rule != " -" && !is_empty(value))
+    }
+}
+
+/// Removes what is empty, a default, or filled in by a server.
+pub fn filter(kind: Kind, body: &mut Value) -> Result<(), Vec<Fault>> {
+    let mut walk = Walk {
+        kind,
+        faults: Vec::new(),
+    };
+    walk.object(&kind.to_string(), "", body);
+    if walk.faults.is_empty() {
+        Ok(())
+    } else {
+        Err(walk.faults)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn must_be_known(walk: &Walk, name: &str, path: &str) {
+        for (field, rule) in &RULES[name] {
+            assert!(walk.is_of_kubernetes(path, field), "{path}{field}");
+            if let Some(inner) = rule
+                .strip_prefix(": ")
+                .filter(|inner| *inner != "Quantities")
+            {
+                let paths = [format!("{path}{field}."), format!("{path}{field}[0].")];
+                must_be_known(
+                    walk,
+                    inner,
+                    paths
+                        .iter()
+                        .find(|path| !walk.is_of_kubernetes(path, "nonsense"))
+                        .unwrap(),
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn kubernetes_has_each_field_of_the_list() {
+        for kind in Kind::ALL {
+            must_be_known(
+                &Walk {
+                    kind,
+                    faults: Vec::new(),
+                },
+                &kind.to_string(),
+                "",
+            );
+        }
+    }
+}

@@ -1,0 +1,205 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Services.
+
+use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
+
+use k8s_openapi::api::core::v1 as core;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use serde_json::{Value, json};
+
+use super::{Checked, Fault, Labels, demand, each, names, typed};
+
+const BALANCE: &str = "unum.io/balance";
+const PROXY_PROTOCOL: &str = "unum.io/proxy-protocol";
+pub const ANNOTATIONS: [&str; 2] = [BALANCE, PROXY_PROTOCOL];
+pub const NODE_PORTS: RangeInclusive<u16> = 30000..=32767;
+/// Of a Service, and of a pod in all Services together.
+pub const MAX_PORTS: u16 = 32;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Type {
+    ClusterIP,
+    NodePort,
+    LoadBalancer,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Balance {
+    RoundRobin,
+    LeastConnections,
+    Resources,
+}
+
+#[derive(Clone, Debug)]
+pub struct Port {
+    pub name: Option<String>,
+    pub number: u16,
+    pub target: IntOrString,
+    pub node_port: Option<u16>,
+    /// Whether requests are spread, and not connections.
+    pub is_http: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Service {
+    pub kind: Type,
+    pub selector: Labels,
+    pub ports: Vec<Port>,
+    pub address: Option<Ipv4Addr>,
+    pub balance: Balance,
+    pub is_sticky: bool,
+    /// Its version.
+    pub proxy_protocol: Option<u8>,
+}
+
+impl Port {
+    fn of(said: &core::ServicePort, kind: Type) -> Checked<Self> {
+        let number = names::port(said.port, "port")?;
+        let target = said
+            .target_port
+            .clone()
+            .filter(|port| *port != IntOrString::Int(0))
+            .unwrap_or(IntOrString::Int(said.port));
+        match &target {
+            IntOrString::Int(number) => names::port(*number, "targetPort").map(drop)?,
+            IntOrString::String(name) => names::host(name, "targetPort").and(demand(
+                name.parse::<u64>().is_err(),
+                "targetPort",
+                "write a number without quotes",
+            ))?,
+        }
+        said.name
+            .iter()
+            .try_for_each(|name| names::host(name, "name"))?;
+        let node_port = said
+            .node_port
+            .map(|port| names::port(port, "nodePort"))
+            .transpose()?;
+        demand(
+            node_port.iter().all(|port| NODE_PORTS.contains(port)),
+            "nodePort",
+            "must be from 30000 to 32767",
+        )?;
+        demand(
+            node_port.is_none() || kind != Type::ClusterIP,
+            "nodePort",
+            "needs the type NodePort or LoadBalancer",
+        )?;
+        let is_http = match (said.app_protocol.as_deref(), said.name.as_deref()) {
+            (Some(protocol), _) => protocol.eq_ignore_ascii_case("http"),
+            (_, Some(name)) => name == "web" || name.split('-').next() == Some("http"),
+            _ => number == 80,
+        };
+        Ok(Self {
+            name: said.name.clone(),
+            number,
+            target,
+            node_port,
+            is_http,
+        })
+    }
+}
+
+fn choice<T: Copy>(annotations: &Labels, name: &str, choices: &[(&str, T)]) -> Checked<Option<T>> {
+    let wrong = || {
+        Fault::at(
+            format!("metadata.annotations.{name}"),
+            format!(
+                "must be one of {}",
+                Vec::from_iter(choices.iter().map(|one| one.0)).join(", ")
+            ),
+        )
+    };
+    annotations
+        .get(name)
+        .map(|said| {
+            choices
+                .iter()
+                .find(|one| one.0 == said)
+                .map(|one| one.1)
+                .ok_or_else(wrong)
+        })
+        .transpose()
+}
+
+impl Service {
+    pub fn of(body: &Value) -> Checked<Self> {
+        let said: core::Service = typed(body)?;
+        let (spec, annotations) = (
+            said.spec.unwrap_or_default(),
+            said.metadata.annotations.unwrap_or_default(),
+        );
+        let kind = match spec.type_.as_deref() {
+            Some("LoadBalancer") => Type::LoadBalancer,
+            Some("NodePort") => Type::NodePort,
+            _ => Type::ClusterIP,
+        };
+        if let Some(name) = annotations.keys().find(|name| {
+            name.ends_with("/loadBalancerIPs") || name.ends_with("/load-balancer-source-ranges")
+        }) {
+            return Err(Fault::at(
+                format!("metadata.annotations.{name}"),
+                "is not supported; spec.loadBalancerIP chooses an address",
+            ));
+        }
+        let mut ports = Vec::<Port>::new();
+        each("spec.ports", &spec.ports, |said| {
+            let new = Port::of(said, kind)?;
+            demand(
+                ports.len() < MAX_PORTS.into(),
+                "",
+                format!("a Service has at most {MAX_PORTS} ports"),
+            )?;
+            demand(
+                ports.iter().all(|old| old.number != new.number),
+                "port",
+                "is used twice",
+            )?;
+            demand(
+                new.node_port.is_none() || ports.iter().all(|old| old.node_port != new.node_port),
+                "nodePort",
+                "is used twice",
+            )?;
+            ports.push(new);
+            Ok(())
+        })?;
+        demand(!ports.is_empty(), "spec.ports", "is missing")?;
+        names::labels(spec.selector.as_ref(), "spec.selector")?;
+        demand(
+            spec.load_balancer_ip.is_none() || kind == Type::LoadBalancer,
+            "spec.loadBalancerIP",
+            "needs the type LoadBalancer",
+        )?;
+        let ways = [
+            ("round-robin", Balance::RoundRobin),
+            ("least-connections", Balance::LeastConnections),
+            ("resources", Balance::Resources),
+        ];
+        Ok(Self {
+            kind,
+            selector: spec.selector.ok_or_else(|| {
+                Fault::at("spec.selector", "a Service without one is not supported")
+            })?,
+            ports,
+            address: spec
+                .load_balancer_ip
+                .map(|text| text.parse())
+                .transpose()
+                .map_err(|_| Fault::at("spec.loadBalancerIP", "is no IPv4 address"))?,
+            balance: choice(&annotations, BALANCE, &ways)?.unwrap_or(Balance::RoundRobin),
+            is_sticky: spec.session_affinity.is_some(),
+            proxy_protocol: choice(&annotations, PROXY_PROTOCOL, &[("v1", 1), ("v2", 2)])?,
+        })
+    }
+}
+
+pub(super) fn settle(body: &mut Value) -> Checked {
+    let service = Service::of(body)?;
+    body["spec"]["type"] = format!("{:?}", service.kind).into();
+    for (at, port) in service.ports.iter().enumerate() {
+        body["spec"]["ports"][at]["targetPort"] = json!(port.target);
+    }
+    Ok(())
+}

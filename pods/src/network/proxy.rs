@@ -1,0 +1,301 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Runs the haproxy of a Service. Pods come and go over its socket, because after a reload the old process would go on sending
+//! to old pods.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::machine::haproxy::{self, directory, tell};
+use crate::machine::{Unit, make_dir, replace};
+use crate::manifest::names::WEIGHT;
+use crate::manifest::service::{Balance, Port, Service};
+use crate::state::records::Route;
+use crate::state::{Replica, World};
+
+/// Of a Service on one node. Further clients wait.
+const MAX_CONNECTIONS: u32 = 30_000;
+/// Probes say which pods are ready. haproxy checks one itself only after errors, such as those of a node that has just died.
+const CHECKS: &str = "check inter 1h fastinter 1s downinter 1s rise 1 fall 3 observe layer4 error-limit 1 on-error sudden-death";
+
+struct Server {
+    port: u16,
+    name: String,
+    weight: u64,
+    settings: String,
+}
+
+/// A node's share follows its idle CPUs and its free memory, and its pods divide it.
+fn by_resources(world: &World, ready: &[Replica], node: u32) -> u64 {
+    let share = |number: u32| {
+        let node = world.nodes.get(&number)?;
+        let idle = u64::from(
+            (node.cpus * 1000)
+                .saturating_sub(node.demand)
+                .max(node.cpus * 100),
+        );
+        let memory = (400 * node.available_bytes)
+            .checked_div(node.memory_bytes)?
+            .clamp(10, 100);
+        Some(
+            idle * memory
+                / ready
+                    .iter()
+                    .filter(|one| one.pod.node == Some(number))
+                    .count() as u64,
+        )
+    };
+    let nodes = BTreeSet::from_iter(ready.iter().filter_map(|one| one.pod.node));
+    share(node)
+        .and_then(|own| (20 * own).checked_div(nodes.into_iter().filter_map(share).max()?))
+        .unwrap_or(0)
+        .max(1)
+}
+
+fn servers(world: &World, service: &Service) -> Vec<Server> {
+    let ready = Vec::from_iter(
+        world
+            .replicas()
+            .filter(|one| one.is_ready() && one.is_in(service)),
+    );
+    let server = |port: &Port, replica: &Replica| {
+        let (node, status, template) = (replica.pod.node?, replica.status?, replica.template()?);
+        let (inner, outer) = status.ports.get_key_value(&template.port(&port.target)?)?;
+        let address = match node == world.own {
+            true => format!("{}:{inner}", status.ip?),
+            false => format!(
+                "{}:{outer} source {}",
+                world.address_of(node)?,
+                world.address_of(world.own)?
+            ),
+        };
+        let weight = match service.balance {
+            Balance::Resources => by_resources(world, &ready, node),
+            _ => template
+                .labels()
+                .get(WEIGHT)
+                .or_else(|| world.labels.get(&node)?.get(WEIGHT))
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(1),
+        };
+        let header = service.proxy_protocol.map_or("", |version| {
+            if version == 1 {
+                "send-proxy"
+            } else {
+                "send-proxy-v2"
+            }
+        });
+        Some(Server {
+            port: port.number,
+            name: format!("{}:{outer}.{inner}", replica.name),
+            weight,
+            settings: format!("{address} weight {weight} {CHECKS} {header}"),
+        })
+    };
+    service
+        .ports
+        .iter()
+        .flat_map(|port| {
+            ready
+                .iter()
+                .filter_map(move |replica| server(port, replica))
+        })
+        .collect()
+}
+
+fn configuration(name: &str, service: &Service, route: &Route, servers: &[Server]) -> String {
+    let threads = std::thread::available_parallelism()
+        .map_or(1, usize::from)
+        .min(8);
+    let balance = if service.balance == Balance::LeastConnections {
+        "leastconn"
+    } else {
+        "roundrobin"
+    };
+    let mut text = format!(
+        "# PROXY protocol: {:?}
+global
+    stats socket {} mode 600 level admin
+    user haproxy
+    group haproxy
+    chroot /var/lib/haproxy
+    maxconn {MAX_CONNECTIONS}
+    nbthread {threads}
+    max-spread-checks 1s
+    hard-stop-after 1d
+    tune.bufsize 65536
+defaults
+    balance {balance}
+    retries 4
+    option redispatch 1
+    timeout connect 3s
+    timeout check 3s
+    timeout client 1d
+    timeout server 1d
+    option tcpka
+    clitcpka-idle 1m
+    srvtcpka-idle 1m
+",
+        service.proxy_protocol,
+        haproxy::socket(name).display()
+    );
+    for port in &service.ports {
+        let Some(listener) = route.listeners.get(&port.number) else {
+            continue;
+        };
+        text += &format!(
+            "listen {}\n    bind {}:{listener}\n",
+            port.number,
+            route.cluster_ip()
+        );
+        if port.is_http {
+            text += "    mode http
+    option forwardfor
+    timeout http-request 1m
+    timeout http-keep-alive 75s
+    http-after-response set-header connection close if { var(proc.draining) -m int 1 } !{ status 101 }\n";
+        }
+        if service.is_sticky {
+            text += "    stick-table type ip size 100k expire 3h\n    stick on src\n";
+        }
+        text.extend(
+            servers
+                .iter()
+                .filter(|one| one.port == port.number)
+                .map(|one| format!("    server {} {}\n", one.name, one.settings)),
+        );
+    }
+    text
+}
+
+pub fn unit(name: &str) -> Unit {
+    Unit(format!("unum-proxy-{name}.service"))
+}
+
+/// Returns the other pods to which it has connections.
+fn set_servers(world: &World, name: &str, servers: &[Server]) -> Result<BTreeSet<String>> {
+    let (rows, mut used) = (haproxy::rows(name)?, BTreeSet::new());
+    for Server {
+        port,
+        name: server,
+        weight,
+        settings,
+    } in servers
+    {
+        let (row, it) = (
+            rows.iter()
+                .find(|row| (&row.port, &row.server) == (port, server)),
+            format!("{port}/{server}"),
+        );
+        if row.is_none() {
+            let said = tell(name, &format!("add server {it} {settings}"))?;
+            ensure!(said.contains("registered"), "{}", said.trim());
+        }
+        if row.is_none_or(|row| row.is_disabled || row.weight != *weight) {
+            tell(
+                name,
+                &format!(
+                    "set weight {it} {weight}; enable health {it}; enable server {it}; set server {it} health up"
+                ),
+            )?;
+        }
+    }
+    for row in rows.iter().filter(|row| {
+        row.pod().is_some()
+            && servers
+                .iter()
+                .all(|one| (one.port, &one.name) != (row.port, &row.server))
+    }) {
+        let is_idle = row.is_disabled && row.open == 0;
+        let verb = match row.pod().and_then(|pod| world.pod_named(pod)) {
+            _ if is_idle => "del",
+            // Its node is dead, and would never close them.
+            None if row.is_disabled => "shutdown sessions",
+            _ => "disable",
+        };
+        tell(name, &format!("{verb} server {}/{}", row.port, row.server))?;
+        used.extend(row.pod().filter(|_| !is_idle).map(str::to_owned));
+    }
+    Ok(used)
+}
+
+/// Returns the pods that are not ready, and still have its connections.
+pub fn follow(
+    world: &World,
+    name: &str,
+    service: &Service,
+    route: &Route,
+) -> Result<BTreeSet<String>> {
+    let (mut servers, place, unit) = (
+        servers(world, service),
+        make_dir(directory().join(name))?,
+        unit(name),
+    );
+    servers.retain(|one| route.listeners.contains_key(&one.port));
+    let file = place.join("haproxy.cfg");
+    replace(
+        &file,
+        configuration(name, service, route, &servers).as_bytes(),
+    )?;
+    let (loaded, frame) = (
+        place.join("loaded"),
+        configuration(name, service, route, &[]),
+    );
+    if !unit.runs() {
+        unit.start(
+            &[
+                "Type=notify-reload",
+                "ReloadSignal=USR2",
+                "TimeoutStartSec=60",
+                "LimitNOFILE=131072",
+            ],
+            &["/usr/sbin/haproxy", "-Ws", "-f", &file.to_string_lossy()],
+        )?;
+    } else if fs::read_to_string(&loaded).ok().as_ref() != Some(&frame) {
+        unit.reload()?;
+    }
+    replace(&loaded, frame.as_bytes())?;
+    // Clients of HTTP then come back to the new holder.
+    let is_draining = world.draining.contains(&world.own) && route.holder != Some(world.own);
+    let told = tell(
+        name,
+        &format!(
+            "experimental-mode on; set var proc.draining int({})",
+            u8::from(is_draining)
+        ),
+    );
+    let mut used = told
+        .and_then(|_| set_servers(world, name, &servers))
+        .with_context(|| format!("see `journalctl -u {}`", unit.0))?;
+    // Beside the master and its worker, there is one from before a reload, whose connections are not listed.
+    if unit.processes() > 2 {
+        used.extend(
+            world
+                .replicas()
+                .filter(|one| one.pod.is_leaving && one.is_in(service))
+                .map(|one| one.name),
+        );
+    }
+    Ok(used)
+}
+
+pub fn remove(name: &str) -> Result<()> {
+    if unit(name).runs() {
+        unit(name).end()?;
+    }
+    Ok(fs::remove_dir_all(directory().join(name))?)
+}
+
+#[test]
+fn a_busy_or_full_node_gets_less() {
+    let mut world = crate::control::tests::running(3, "");
+    world.nodes.get_mut(&2).unwrap().demand = 1000;
+    world.nodes.get_mut(&3).unwrap().available_bytes = 0;
+    let ready = Vec::from_iter(world.replicas());
+    assert_eq!(
+        [1, 2, 3].map(|node| by_resources(&world, &ready, node)),
+        [20, 10, 2]
+    );
+}

@@ -1,0 +1,182 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The table of nftables. It holds only numbers.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+use std::thread::{self, JoinHandle};
+
+use anyhow::{Context, Result};
+
+use crate::machine::{self, SOON};
+use crate::pod::{BRIDGE, NETWORK};
+use crate::state::World;
+use crate::state::records::{CLUSTER_IPS, Status};
+
+const TABLE: &str = "table ip unum_pods";
+
+fn text(world: &World, pods: &BTreeMap<String, Status>) -> String {
+    let [
+        mut outside,
+        mut inside,
+        mut published,
+        mut strays,
+        mut closed,
+    ] = [const { String::new() }; 5];
+    for route in world.routes.values() {
+        for (&port, listener) in &route.listeners {
+            let rule = |to: String, port: u16| {
+                format!(
+                    "{to} tcp dport {port} dnat to {}:{listener}\n",
+                    route.cluster_ip()
+                )
+            };
+            inside += &rule(format!("ip daddr {}", route.cluster_ip()), port);
+            outside.extend(
+                route
+                    .address
+                    .map(|address| rule(format!("ip daddr {address}"), port)),
+            );
+            outside.extend(
+                route
+                    .node_ports
+                    .get(&port)
+                    .map(|port| rule("fib daddr type local".into(), *port)),
+            );
+        }
+        let Some(address) = route.address else {
+            continue;
+        };
+        closed += &format!("ip daddr {address} ip protocol != icmp jump refuse\n");
+        // A connection that this node does not know has begun at the former holder, which answers the client itself.
+        if let Some(former) = route
+            .former
+            .filter(|_| route.holder == Some(world.own))
+            .and_then(|node| world.address_of(node))
+        {
+            strays += &format!(
+                "ip daddr {address} ip ttl > 1 tcp flags & syn == 0 ct state new,invalid dup to {former} drop\n"
+            );
+        }
+    }
+    for (ip, ports) in pods
+        .values()
+        .filter_map(|status| Some((status.ip?, &status.ports)))
+    {
+        published.extend(
+            ports
+                .iter()
+                .map(|(inner, outer)| format!("tcp dport {outer} dnat to {ip}:{inner}\n")),
+        );
+    }
+    let members = String::from_iter(
+        world
+            .nodes
+            .keys()
+            .filter_map(|node| world.address_of(*node))
+            .map(|address| format!("{address}, ")),
+    );
+    format!(
+        "add {TABLE}
+        flush {TABLE}
+        {TABLE} {{
+            chain outside {{\n{outside}}}
+            chain inside {{\n{inside}}}
+            chain published {{\n{published}}}
+            chain refuse {{ ct state new reject; drop; }}
+            chain strays {{ type filter hook prerouting priority -150;\n{strays}}}
+            chain arriving {{
+                type nat hook prerouting priority -100;
+                jump outside
+                iifname {BRIDGE} jump inside
+                ip saddr {{ {members} }} fib daddr type local jump published
+            }}
+            chain own {{ type nat hook output priority -100; jump outside; jump inside; }}
+            chain closed {{
+                type filter hook input priority 0;
+                ct status dnat accept
+                ct state related accept
+                ip daddr {CLUSTER_IPS} jump refuse\n{closed}
+            }}
+        }}\n"
+    )
+}
+
+#[derive(Default)]
+pub struct Rules {
+    loaded: String,
+    /// Ends when the table may have gone.
+    monitor: Option<JoinHandle<()>>,
+}
+
+/// A firewall begins with `flush ruleset`.
+fn watch_for_flush() -> Result<JoinHandle<()>> {
+    let mut monitor = Command::new("nft")
+        .args(["monitor", "tables"])
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let events = BufReader::new(monitor.stdout.take().context("nft has no output")?);
+    Ok(thread::spawn(move || {
+        // It also says when it has lost events.
+        let last = events
+            .lines()
+            .map_while(Result::ok)
+            .find(|line| line.starts_with(&format!("delete {TABLE}")) || line.contains("lost"));
+        eprintln!(
+            "nft: {}",
+            last.as_deref().unwrap_or("its monitor has ended")
+        );
+        drop(monitor.kill().and_then(|()| monitor.wait()));
+    }))
+}
+
+/// Without the table of podman, pods reach no other machine.
+fn restore_podman() -> Result<()> {
+    if machine::run(SOON, &["nft", "list table inet netavark"]).is_err() {
+        for container in machine::run(
+            SOON,
+            &[
+                "podman",
+                "ps",
+                "--quiet",
+                "--filter=name=-infra$",
+                &format!("--filter=network={NETWORK}"),
+            ],
+        )?
+        .lines()
+        {
+            machine::run(SOON, &["podman", "network", "reload", container])?;
+        }
+    }
+    Ok(())
+}
+
+impl Rules {
+    pub fn follow(&mut self, world: &World, pods: &BTreeMap<String, Status>) -> Result<()> {
+        if self.monitor.as_ref().is_none_or(JoinHandle::is_finished) {
+            self.loaded.clear();
+            machine::run(
+                SOON,
+                &["ip", "route", "replace", "local", CLUSTER_IPS, "dev", "lo"],
+            )?;
+            if self.monitor.replace(watch_for_flush()?).is_some() {
+                thread::spawn(|| restore_podman().unwrap_or_else(|e| eprintln!("{e:#}")));
+            }
+        }
+        let text = text(world, pods);
+        if text != self.loaded {
+            machine::feed(SOON, &["nft", "-f", "-"], &text)?;
+            self.loaded = text;
+        }
+        Ok(())
+    }
+}
+
+pub fn clear() {
+    drop(machine::run(SOON, &["nft", "destroy", TABLE]));
+    drop(machine::run(
+        SOON,
+        &["ip", "route", "delete", "local", CLUSTER_IPS, "dev", "lo"],
+    ));
+}

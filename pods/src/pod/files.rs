@@ -1,0 +1,187 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The volumes of a pod, and its `/etc/hosts`.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io::Write;
+use std::net::Ipv4Addr;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::core::v1::Volume;
+
+use super::Place;
+use super::order::Order;
+use crate::machine::{make_dir, names_in};
+use crate::manifest::template::Reference;
+
+pub fn hosts(place: Place) -> PathBuf {
+    place.run().join("hosts")
+}
+
+/// A ConfigMap may hold scripts, which could not run from `/run`.
+pub fn source(place: Place, volume: &Volume) -> PathBuf {
+    match (&volume.host_path, &volume.secret) {
+        (Some(to), _) => PathBuf::from(&to.path),
+        (_, Some(_)) => place.run().join("volumes").join(&volume.name),
+        _ => place.lib().join(&volume.name),
+    }
+}
+
+fn group(order: &Order) -> Option<u32> {
+    order
+        .revision
+        .template
+        .spec
+        .security_context
+        .as_ref()?
+        .fs_group?
+        .try_into()
+        .ok()
+}
+
+fn give(path: &Path, mode: u32, group: Option<u32>) -> Result<()> {
+    chown(path, None, group)?;
+    Ok(fs::set_permissions(path, Permissions::from_mode(mode))?)
+}
+
+/// A container may have left links in the volume, so none is followed.
+fn make_below(top: &Path, below: &str) -> Result<()> {
+    let (about, mut path) = (top.metadata()?, top.to_owned());
+    for part in Path::new(below) {
+        path.push(part);
+        match path.symlink_metadata() {
+            Ok(found) if found.is_dir() => {}
+            Ok(_) => break,
+            Err(_) => fs::create_dir(&path)
+                .map_err(anyhow::Error::from)
+                .and_then(|()| give(&path, about.mode(), Some(about.gid())))?,
+        }
+    }
+    Ok(())
+}
+
+/// Before the containers exist.
+pub fn prepare(place: Place, order: &Order) -> Result<()> {
+    let template = &order.revision.template;
+    for volume in template.spec.volumes.iter().flatten() {
+        let (path, is_data) = (
+            source(place, volume),
+            Reference::of_volume(volume).is_some(),
+        );
+        match volume.host_path.as_ref().map(|to| to.type_.as_deref()) {
+            None => give(
+                &make_dir(&path)?,
+                if is_data { 0o755 } else { 0o777 } | group(order).map_or(0, |_| 0o2000),
+                group(order),
+            )?,
+            Some(None | Some("DirectoryOrCreate")) if !path.exists() => {
+                fs::create_dir_all(&path)
+                    .with_context(|| format!("cannot create {}", path.display()))?
+            }
+            Some(Some("Directory")) => ensure!(
+                path.is_dir(),
+                "{} is no directory on {}: create it",
+                path.display(),
+                order.node_name
+            ),
+            Some(Some("File")) => ensure!(
+                path.is_file(),
+                "{} is no file on {}: create it",
+                path.display(),
+                order.node_name
+            ),
+            Some(_) => {}
+        }
+        let mounts = template
+            .all_containers()
+            .flat_map(|(_, one)| one.volume_mounts.iter().flatten());
+        for below in mounts
+            .filter(|mount| mount.name == volume.name && !is_data)
+            .filter_map(|mount| mount.sub_path.as_ref())
+        {
+            make_below(&path, below)
+                .with_context(|| format!("cannot create {below} in {}", path.display()))?;
+        }
+    }
+    Ok(())
+}
+
+/// The file itself is mounted, so it is changed in place.
+fn write_hosts(place: Place, order: &Order, ip: Ipv4Addr) -> Result<()> {
+    let spec = &order.revision.template.spec;
+    let mut text = format!(
+        "127.0.0.1 localhost\n::1 localhost ip6-localhost\n{ip} {}\n",
+        spec.hostname.as_deref().unwrap_or(place.0)
+    );
+    for alias in spec.host_aliases.iter().flatten() {
+        text += &format!(
+            "{} {}\n",
+            alias.ip,
+            alias.hostnames.clone().unwrap_or_default().join(" ")
+        );
+    }
+    for (name, (address, _)) in &order.services {
+        text += &format!(
+            "{address} {name}.default.svc.cluster.local {name}.default.svc {name}.default {name}\n"
+        );
+    }
+    let mut file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(hosts(place))?;
+    file.write_all(text.as_bytes())?;
+    Ok(file.set_len(text.len() as u64)?)
+}
+
+fn write_data(place: Place, order: &Order, volume: &Volume) -> Result<()> {
+    let Some((from, items, mode)) = Reference::of_volume(volume) else {
+        return Ok(());
+    };
+    let (top, mut files) = (source(place, volume), BTreeMap::new());
+    if items.is_none() {
+        files.extend(names_in(&top).map(|old| (old, (None, mode))));
+        files.extend(
+            order
+                .data(&from)?
+                .iter()
+                .map(|(key, value)| (key.clone(), (Some(&value.0[..]), mode))),
+        );
+    }
+    for item in items.into_iter().flatten() {
+        files.insert(
+            item.path.clone(),
+            (order.value(&from, &item.key)?, item.mode.unwrap_or(mode)),
+        );
+    }
+    for (name, (bytes, mode)) in files {
+        let (path, new) = (top.join(name), top.with_added_extension("new"));
+        match bytes {
+            None => drop(fs::remove_file(path)),
+            Some(bytes) if fs::read(&path).is_ok_and(|old| old == bytes) => {}
+            Some(bytes) => {
+                fs::write(&new, bytes)?;
+                give(
+                    &new,
+                    mode.unsigned_abs() | group(order).map_or(0, |_| 0o440),
+                    group(order),
+                )?;
+                fs::create_dir_all(path.parent().unwrap_or(&top))?;
+                fs::rename(new, path)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Follows the Services, ConfigMaps and Secrets of the order. The files of one that is deleted stay.
+pub fn refresh(place: Place, order: &Order, ip: Ipv4Addr) -> Result<()> {
+    write_hosts(place, order, ip)?;
+    let all = order.revision.template.spec.volumes.iter().flatten();
+    Vec::from_iter(all.map(|volume| write_data(place, order, volume)))
+        .into_iter()
+        .collect()
+}
