@@ -13,6 +13,7 @@ pub(crate) mod packages;
 pub mod place;
 pub mod proc;
 pub mod runner;
+pub mod script;
 pub mod size;
 pub mod ssictl;
 pub mod suite;

@@ -14,6 +14,7 @@ pub mod harness;
 pub mod install;
 pub mod memory;
 pub mod moves;
+pub mod pods;
 pub mod process;
 pub mod shm;
 pub mod twins;
@@ -165,6 +166,7 @@ pub fn all() -> Vec<Test> {
         .chain(cluster::balance::tests())
         .chain(checkpoint::tests())
         .chain(volumes::tests())
+        .chain(pods::tests())
         .chain(shm::tests())
         .chain(shm::convert::tests())
         .chain(memory::copies::tests())

@@ -6,21 +6,14 @@ mod failures;
 mod store;
 mod writers;
 
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use self::writers::Writers;
 use crate::harness::cluster::{Cluster, N1, N2, N3, Node};
-use crate::harness::host::eventually;
-use crate::harness::members::{ok, whole};
-use crate::harness::packages;
+use crate::harness::script::{SETTLED, sh, until};
 use crate::harness::suite::{Leg, Test};
-use crate::install::installed::setup::{self, FILES, TYPED};
-
-/// Longer than a death and the grace period of NFS.
-const SETTLED: Duration = Duration::from_mins(4);
+use crate::install::installed::setup;
 
 /// The tests. Each continues with the machines as the last one has left them.
 pub fn tests() -> Vec<Test> {
@@ -50,39 +43,14 @@ pub fn tests() -> Vec<Test> {
         .collect()
 }
 
-/// `refused TEXT COMMAND...` fails unless the command does, with that text.
-const SHELL: &str = r#"set -e; cd /; trap 'echo "failed: $BASH_COMMAND" >&2' ERR
-refused() { local said; if said=$("${@:2}" 2>&1) || [[ $said != *$1* ]]; then echo "${*:2}: $said" >&2; return 1; fi; }
-user() { setpriv --reuid 1000 --regid 1000 --clear-groups "$@"; }
-"#;
-
-/// Runs a script, all of whose commands must succeed.
-pub fn sh(cluster: &Cluster, on: Node, script: &str) -> Result<String> {
-    ok(cluster.exec_with(on, &["bash", "-c", &format!("{SHELL}{script}")], b"", TYPED)?)
-        .with_context(|| format!("on {on}"))
-}
-
-fn until(cluster: &Cluster, on: Node, script: &str) -> Result<()> {
-    eventually(SETTLED, || {
-        Ok(sh(cluster, on, script).err().map(|e| format!("{e:#}")))
-    })
-}
-
-/// Installs the packages on all machines, and makes them a cluster.
+/// Makes a cluster whose nodes have different files in `/home`.
 pub fn prepare(cluster: &Cluster) -> Result<()> {
-    let [release, _] = packages::releases()?;
-    cluster.on_all(&cluster.nodes(), |on| {
-        setup::booted(cluster, on)?;
-        // These machines have their own accounts.
-        sh(cluster, on, "sed -i -E '/^(passwd|group|shadow):/s/ sss//' /etc/nsswitch.conf; user sh -c 'hostname >/home/user/own'")?;
-        packages::bring(cluster, on, FILES, release)?;
-        setup::set_up(cluster, on)
-    })?;
-    let said = sh(cluster, N1, "ssictl cluster init")?;
-    [N2, N3]
-        .into_iter()
-        .try_for_each(|on| setup::join(cluster, on, &said))?;
-    whole(cluster, N1, &["n1", "n2", "n3"])
+    setup::installed_cluster(cluster)?;
+    cluster
+        .on_all(&cluster.nodes(), |on| {
+            sh(cluster, on, "user sh -c 'hostname >/home/user/own'")
+        })
+        .map(drop)
 }
 
 fn shown(cluster: &Cluster, on: Node) -> Result<Value> {

@@ -15,7 +15,7 @@ usage: vm/cluster VERB ...
   up N [--cpus C] [--mem MIB] [--template | --mixed] [--checkers] [--systemd] [--overlay] [--no-ssi | --no-form]
        [--apps] [--cockpit] [--everyday] [--large] [--bench [--plain] | --released COMMIT]
                           boot nodes n1..nN, load the module, start ssid on each, form a cluster
-  up N --stock [--everyday | --volumes] [--cpus C] [--mem MIB]
+  up N --stock [--everyday | --volumes | --pods] [--cpus C] [--mem MIB]
                           boot machines as Debian installs them, with systemd as it is shipped, and without Unum;
                           the agent there answers before the boot is over
   up N --grub [--cpus C] [--mem MIB]
@@ -46,6 +46,7 @@ default of --cpus (2).
   --everyday  takes the largest disk image, with Java, Node.js, Jupyter, R, Open MPI, Octave, Emacs and others
   --large     8 GiB and four CPUs in two NUMA nodes, unless --mem or --cpus follows; a disk image with Java and NumPy
   --volumes   a disk image with DRBD, WireGuard and cachefilesd
+  --pods      a disk image with podman and haproxy
   --no-ssi    only boots; neither module nor ssid
   --no-form   leaves it at ssid on each: they are in no cluster
   --bench     takes module and programs of build/bench/, which are not for use
@@ -153,7 +154,7 @@ def verb_console(args):
 def verb_up(args):
     options = {"mem": 512, "ssi": True, "form": True, "released": None}
     options |= dict.fromkeys(("template", "checkers", "systemd", "stock", "overlay", "mixed", "bench", "plain"), False)
-    options["apps"] = options["cockpit"] = options["everyday"] = options["large"] = options["volumes"] = False
+    options["apps"] = options["cockpit"] = options["everyday"] = options["large"] = options["volumes"] = options["pods"] = False
     options["grub"] = "--grub" in args
     count = None
     args = ["--cpus", os.environ.get("UNUM_CPUS") or "2", *args]
@@ -171,8 +172,8 @@ def verb_up(args):
             options[word[2:]] = True
         elif word == "--large":
             options |= {"large": True, "cpus": 4, "mem": 8192}
-        elif word == "--volumes":
-            options["volumes"] = True
+        elif word in ("--volumes", "--pods"):
+            options[word[2:]] = True
         elif word == "--cockpit":
             options |= {"cockpit": True, "systemd": True}
         elif word in ("--stock", "--grub"):
@@ -194,7 +195,7 @@ def verb_up(args):
     if options["systemd"] and options["template"]:
         raise Usage("--systemd boots every node: there is no template of it")
     if options["stock"] and any(options[word] for word in ("checkers", "overlay", "mixed", "bench", "apps", "cockpit", "large")):
-        raise Usage("--stock and --grub take no other options than --cpus and --mem, and --stock also --everyday or --volumes")
+        raise Usage("--stock and --grub take no other options than --cpus and --mem, and --stock also --everyday, --volumes or --pods")
     if options["mixed"] and options["template"]:
         raise Usage("--mixed boots every node: there is a template of one kernel")
     cluster().up(count, options)

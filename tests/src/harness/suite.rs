@@ -51,6 +51,8 @@ pub enum Leg {
     Site,
     /// Three nodes as Debian installs them, with the packages of Unum and the engines of volumes.
     Volumes,
+    /// The same with podman and haproxy.
+    Pods,
     /// Three servers that boot with GRUB, and have Unum from an apt repository.
     Grub,
     /// Four machines that are in no cluster.
@@ -85,6 +87,7 @@ impl Leg {
             Leg::Installed => "installed",
             Leg::Site => "site",
             Leg::Volumes => "volumes",
+            Leg::Pods => "pods",
             Leg::Grub => "grub",
             Leg::Forming => "forming",
             Leg::Rounds => "rounds",
@@ -110,6 +113,7 @@ impl Leg {
             Leg::Installed => (3, &["--stock", "--mem", "1024"]),
             Leg::Site => (3, &["--stock", "--everyday", "--mem", "3072"]),
             Leg::Volumes => (3, &["--stock", "--volumes", "--mem", "768"]),
+            Leg::Pods => (3, &["--stock", "--pods", "--mem", "1024"]),
             Leg::Grub => (3, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
             Leg::Update => (3, &["--template", "--released", update::LAST]),
@@ -134,6 +138,7 @@ impl Leg {
         match self {
             Leg::Nfs | Leg::Everyday => crate::files::nfs::prepare(cluster),
             Leg::Volumes => crate::volumes::prepare(cluster),
+            Leg::Pods => crate::pods::prepare(cluster),
             Leg::Nfs3 => crate::files::nfs::prepare_version_3(cluster),
             Leg::Large => crate::memory::large::prepare(cluster),
             Leg::Lazy | Leg::Small => cluster.make_lazy(),

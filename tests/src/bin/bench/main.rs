@@ -21,6 +21,7 @@ mod idle;
 mod large;
 mod load;
 mod lock;
+mod pods;
 mod scale;
 mod shm;
 mod sockets;
@@ -136,6 +137,7 @@ fn run() -> Result<ExitCode> {
             "checkpoint",
             "drain",
             "drain-lz4",
+            "pods",
             "scale",
             "shm",
             "volumes",
@@ -176,6 +178,11 @@ fn run() -> Result<ExitCode> {
     if wanted("volumes") {
         let bench = up(3, &["--stock", "--volumes"])?;
         report("volumes", bench.volumes());
+        bench.cluster.check()?;
+    }
+    if wanted("pods") {
+        let bench = up(3, &["--stock", "--pods", "--mem", "1024"])?;
+        report("pods", bench.pods());
         bench.cluster.check()?;
     }
     if wanted("scale") {

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use ssi_tests::harness::cluster::{N1, N2, N3};
-use ssi_tests::volumes::{healthy, pair, prepare, sh};
+use ssi_tests::harness::script::sh;
+use ssi_tests::volumes::{healthy, pair, prepare};
 
 use super::{Aim, Bench, Figure, divide, median};
 

@@ -12,6 +12,7 @@ use crate::harness::members::{join_line, ok, whole};
 use crate::harness::packages;
 use crate::harness::place::Doing;
 use crate::harness::proc::{Proc, Start};
+use crate::harness::script;
 use crate::moves::hop;
 
 /// The machines that get Unum.
@@ -125,6 +126,27 @@ pub(crate) fn set_up(cluster: &Cluster, node: Node) -> Result<String> {
     let said = install(cluster, node)?;
     type_script(cluster, node, PATIENT)?;
     Ok(said)
+}
+
+/// Installs the packages on all machines, and makes them a cluster.
+pub(crate) fn installed_cluster(cluster: &Cluster) -> Result<()> {
+    let [release, _] = packages::releases()?;
+    cluster.on_all(&cluster.nodes(), |on| {
+        booted(cluster, on)?;
+        // These machines have their own accounts.
+        script::sh(
+            cluster,
+            on,
+            "sed -i -E '/^(passwd|group|shadow):/s/ sss//' /etc/nsswitch.conf",
+        )?;
+        packages::bring(cluster, on, FILES, release)?;
+        set_up(cluster, on)
+    })?;
+    let said = script::sh(cluster, N1, "ssictl cluster init")?;
+    [N2, N3]
+        .into_iter()
+        .try_for_each(|on| join(cluster, on, &said))?;
+    whole(cluster, N1, &["n1", "n2", "n3"])
 }
 
 /// Removes them.

@@ -1,0 +1,38 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Shell scripts as tests.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use super::cluster::{Cluster, Node};
+use super::host::eventually;
+use super::members::ok;
+
+const LONGEST: Duration = Duration::from_mins(10);
+/// Longer than a death and the grace period of NFS.
+pub(crate) const SETTLED: Duration = Duration::from_mins(4);
+
+/// `refused TEXT COMMAND...` fails unless the command does, with that text.
+const SHELL: &str = r#"set -e; cd /; trap 'echo "failed: $BASH_COMMAND" >&2' ERR
+refused() { local said; if said=$("${@:2}" 2>&1) || [[ $said != *$1* ]]; then echo "${*:2}: $said" >&2; return 1; fi; }
+user() { setpriv --reuid 1000 --regid 1000 --clear-groups "$@"; }
+"#;
+
+/// Runs a script, all of whose commands must succeed.
+pub fn sh(cluster: &Cluster, on: Node, script: &str) -> Result<String> {
+    ok(cluster.exec_with(
+        on,
+        &["bash", "-c", &format!("{SHELL}{script}")],
+        b"",
+        LONGEST,
+    )?)
+    .with_context(|| format!("on {on}"))
+}
+
+pub(crate) fn until(cluster: &Cluster, on: Node, script: &str) -> Result<()> {
+    eventually(SETTLED, || {
+        Ok(sh(cluster, on, script).err().map(|e| format!("{e:#}")))
+    })
+}
