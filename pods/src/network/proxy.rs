@@ -3,7 +3,7 @@
 //! Runs the haproxy of a Service. Pods come and go over its socket, because after a reload the old process would go on sending
 //! to old pods.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
@@ -28,7 +28,7 @@ struct Server {
 }
 
 /// A node's share follows its idle CPUs and its free memory, and its pods divide it.
-fn by_resources(world: &World, ready: &[Replica], node: u32) -> u64 {
+fn by_resources(world: &World, ready: &[Replica]) -> BTreeMap<u32, u64> {
     let share = |number: u32| {
         let node = world.nodes.get(&number)?;
         let idle = u64::from(
@@ -48,10 +48,16 @@ fn by_resources(world: &World, ready: &[Replica], node: u32) -> u64 {
         )
     };
     let nodes = BTreeSet::from_iter(ready.iter().filter_map(|one| one.pod.node));
-    share(node)
-        .and_then(|own| (20 * own).checked_div(nodes.into_iter().filter_map(share).max()?))
-        .unwrap_or(0)
-        .max(1)
+    let shares = Vec::from_iter(
+        nodes
+            .into_iter()
+            .map(|node| (node, share(node).unwrap_or(0))),
+    );
+    let largest = shares.iter().map(|one| one.1).fold(1, u64::max);
+    shares
+        .into_iter()
+        .map(|(node, own)| (node, (20 * own / largest).max(1)))
+        .collect()
 }
 
 fn servers(world: &World, service: &Service) -> Vec<Server> {
@@ -60,6 +66,7 @@ fn servers(world: &World, service: &Service) -> Vec<Server> {
             .replicas()
             .filter(|one| one.is_ready() && one.is_in(service)),
     );
+    let of_nodes = (service.balance == Balance::Resources).then(|| by_resources(world, &ready));
     let server = |port: &Port, replica: &Replica| {
         let (node, status, template) = (replica.pod.node?, replica.status?, replica.template()?);
         let (inner, outer) = status.ports.get_key_value(&template.port(&port.target)?)?;
@@ -71,9 +78,9 @@ fn servers(world: &World, service: &Service) -> Vec<Server> {
                 world.address_of(world.own)?
             ),
         };
-        let weight = match service.balance {
-            Balance::Resources => by_resources(world, &ready, node),
-            _ => template
+        let weight = match &of_nodes {
+            Some(weights) => weights[&node],
+            None => template
                 .labels()
                 .get(WEIGHT)
                 .or_else(|| world.labels.get(&node)?.get(WEIGHT))
@@ -295,7 +302,7 @@ fn a_busy_or_full_node_gets_less() {
     world.nodes.get_mut(&3).unwrap().available_bytes = 0;
     let ready = Vec::from_iter(world.replicas());
     assert_eq!(
-        [1, 2, 3].map(|node| by_resources(&world, &ready, node)),
+        [1, 2, 3].map(|node| by_resources(&world, &ready)[&node]),
         [20, 10, 2]
     );
 }
