@@ -580,7 +580,7 @@ fn module(cluster: &Cluster) -> Result<()> {
     cluster.unload(N3)?;
     let wrong = asks("sees of")?;
     ensure!(wrong.is_none(), "without the module: {wrong:?}");
-    cluster.sh(N3, "insmod /ssi/ssi.ko")?;
+    cluster.sh(N3, "insmod /opt/unum/ssi.ko")?;
     cluster.start_daemon(N3)?;
     cluster.wait_linked(&cluster.nodes())?;
     eventually(LOOK, || asks(&sees_it))?;

@@ -32,7 +32,7 @@ WATCHDOG = """mkdir -p /etc/systemd/system/ssid.service.d
 printf '[Service]\\nWatchdogSec=6\\n' >/etc/systemd/system/ssid.service.d/emulated.conf"""
 """This is also twice the time in the unit."""
 
-MODULES = {"ssi_proc.ko": "/ssi/ssi_proc.ko", "ssi.ko": "/ssi/ssi.ko"}
+MODULES = {"ssi_proc.ko": "/opt/unum/ssi_proc.ko", "ssi.ko": "/opt/unum/ssi.ko"}
 """The modules, in the order in which a node loads them."""
 
 SESSION = "/usr/libexec/ssi-session"
@@ -40,6 +40,9 @@ SESSION = "/usr/libexec/ssi-session"
 
 PROGRAMS = {**MODULES, "ssid": "/usr/sbin/ssid", "ssictl": "/usr/bin/ssictl", "ssi-session": SESSION}
 """The files that a node needs, and their paths there. The first releases had fewer."""
+
+HELPERS = {name: f"/usr/libexec/{name}" for name in ("ssi-access", "ssi-files")}
+"""A node gets these if they are built. The demos do without them."""
 
 PROGRAMS_BYTES = 64 << 20
 """Size of the disk with these files. It is the same for all nodes, because their templates have such a disk."""
@@ -72,8 +75,9 @@ def is_built(directory):
 
 def built(cluster, node):
     """The paths in a node of the files that were built for it, by their paths here."""
-    places = {name: cluster.modules(node) if name in MODULES else cluster.config["programs"] for name in PROGRAMS}
-    files = {os.path.join(directory, name): PROGRAMS[name] for name, directory in places.items()}
+    paths = PROGRAMS | HELPERS
+    places = {name: cluster.modules(node) if name in MODULES else cluster.config["programs"] for name in paths}
+    files = {os.path.join(directory, name): paths[name] for name, directory in places.items()}
     return {here: there for here, there in files.items() if os.path.exists(here)}
 
 

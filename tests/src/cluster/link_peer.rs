@@ -20,7 +20,7 @@ pub(crate) fn link_peer(cluster: &Cluster) -> Result<()> {
     cluster.unload(N1)?;
     // New processes need numbers outside every node's range again, as after a boot.
     cluster.sh(N1, "echo 2000 > /proc/sys/kernel/ns_last_pid")?;
-    let words = ["python3", &script, "/ssi/ssi.ko", "24"];
+    let words = ["python3", &script, "/opt/unum/ssi.ko", "24"];
     let output = cluster.exec_with(N1, &words, b"", Duration::from_secs(400))?;
     ensure!(output.status == 0, "{}", output.evidence());
     cluster.kill(N1)?;

@@ -43,11 +43,11 @@ pub(super) fn kernel(cluster: &Cluster) -> Result<()> {
     };
     let install = format!(
         "set -e; mount -t tmpfs boot /boot; touch /boot/vmlinuz-$(uname -r)
-        ln -s /ssi/ssi.ko {MODULE}; echo ssi.ko: >>/lib/modules/$(uname -r)/modules.dep"
+        ln -s /opt/unum/ssi.ko {MODULE}; echo ssi.ko: >>/lib/modules/$(uname -r)/modules.dep"
     );
     cluster.sh(N1, &install)?;
     metrics("000")?;
-    cluster.sh(N1, &format!("ln -sf /ssi/ssi_proc.ko {MODULE}"))?;
+    cluster.sh(N1, &format!("ln -sf /opt/unum/ssi_proc.ko {MODULE}"))?;
     metrics("010")?;
     cluster.sh(N1, "touch /boot/vmlinuz-99.1-amd64")?;
     metrics("111")?;
@@ -151,7 +151,7 @@ pub(super) fn setup(cluster: &Cluster) -> Result<()> {
 /// The kernel of n3 requires signatures, which only a reboot ends. In between, n3 does not answer.
 pub(super) fn signature(cluster: &Cluster) -> Result<()> {
     let enforce =
-        "set -e; touch /boot/vmlinuz-$(uname -r); cd /lib/modules/$(uname -r); cp /ssi/ssi.ko .
+        "set -e; touch /boot/vmlinuz-$(uname -r); cd /lib/modules/$(uname -r); cp /opt/unum/ssi.ko .
         echo ssi.ko: >>modules.dep; echo Y >/sys/module/module/parameters/sig_enforce; sync";
     cluster.sh(N3, enforce)?;
     must_find(

@@ -40,7 +40,7 @@ fn parameters(cluster: &Cluster) -> Result<()> {
     for node in cluster.nodes() {
         let listed = cluster.sh(
             node,
-            "modinfo -p /ssi/ssi.ko; ls /sys/module/ssi/parameters 2>/dev/null; true",
+            "modinfo -p /opt/unum/ssi.ko; ls /sys/module/ssi/parameters 2>/dev/null; true",
         )?;
         ensure!(
             listed.contains("prefetch") && !listed.contains("break"),
@@ -248,7 +248,7 @@ fn cycles(cluster: &Cluster) -> Result<()> {
     cluster.sh(N3, "rmmod ssi_proc")?;
     let turns = format!(
         "for i in $(seq {TURNS}); do
-            insmod /ssi/ssi_proc.ko && insmod /ssi/ssi.ko || exit 1
+            insmod /opt/unum/ssi_proc.ko && insmod /opt/unum/ssi.ko || exit 1
             ssictl shell -c 'ls /proc /proc/self/' >/dev/null || exit 1
             if [ $((i % 7)) = 0 ]; then
                 setsid ssid --config /etc/ssid/ssid.toml </dev/null >>/var/log/ssid.log 2>&1 &

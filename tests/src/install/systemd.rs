@@ -407,7 +407,7 @@ fn install(cluster: &Cluster) -> Result<()> {
     cluster.unload(N3)?;
     let take_out = format!(
         "set -e; rm -rf {FILES}; mkdir -p {FILES}/build {FILES}/daemon; mv {MODPROBE} /root
-        mv /usr/sbin/ssid /usr/bin/ssictl /usr/libexec/ssi-session {FILES}/build; cp /ssi/*.ko {FILES}/build
+        mv /usr/sbin/ssid /usr/bin/ssictl /usr/libexec/ssi-session {FILES}/build; cp /opt/unum/*.ko {FILES}/build
         mv /etc/systemd/system/ssid-detach.service /etc/systemd/system/user@.service.d/ssid-drain.conf {FILES}/daemon
         systemctl disable ssid; mv /etc/systemd/system/ssid.service {FILES}/daemon"
     );
@@ -527,7 +527,7 @@ fn upgrade(cluster: &Cluster) -> Result<()> {
     hop(&own, "count", Doing::Sleeping, N2)?;
     own.must_pass()?;
     let ready = format!(
-        "set -e; mkdir -p {FILES} /lib/modules/$(uname -r)/updates; mv {MODPROBE} /root; cp /ssi/ssi.ko {FILES}"
+        "set -e; mkdir -p {FILES} /lib/modules/$(uname -r)/updates; mv {MODPROBE} /root; cp /opt/unum/ssi.ko {FILES}"
     );
     cluster.sh(N2, &ready)?;
     type_in(cluster, N2, "Replace the module", 0)?;

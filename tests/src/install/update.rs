@@ -34,8 +34,8 @@ const NO_HISTORY: i32 = 3;
 const BUILD: Duration = Duration::from_secs(1800);
 /// Files of a node, with their paths there. The modules are listed in the order in which they are loaded.
 const FILES: [(&str, &str); 5] = [
-    ("ssi_proc.ko", "/ssi/ssi_proc.ko"),
-    ("ssi.ko", "/ssi/ssi.ko"),
+    ("ssi_proc.ko", "/opt/unum/ssi_proc.ko"),
+    ("ssi.ko", "/opt/unum/ssi.ko"),
     ("ssid", "/usr/sbin/ssid"),
     ("ssictl", "/usr/bin/ssictl"),
     ("ssi-session", "/usr/libexec/ssi-session"),
@@ -186,7 +186,7 @@ fn begin_with(cluster: &Cluster, new: &[Node]) -> Result<()> {
             Version::Old
         };
         let from = version.directory();
-        let same = format!("cmp {from}/ssi.ko /ssi/ssi.ko && cmp {from}/ssid /usr/sbin/ssid");
+        let same = format!("cmp {from}/ssi.ko /opt/unum/ssi.ko && cmp {from}/ssid /usr/sbin/ssid");
         if cluster.exec(on, &["sh", "-c", &same])?.status != 0 {
             replace(cluster, on, version)?;
         }

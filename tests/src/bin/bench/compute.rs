@@ -84,7 +84,7 @@ impl Bench {
             })?;
             without.push(self.micro()?);
             self.cluster.on_all(&self.cluster.nodes(), |node| {
-                self.cluster.sh(node, "insmod /ssi/ssi.ko")?;
+                self.cluster.sh(node, "insmod /opt/unum/ssi.ko")?;
                 self.cluster.start_daemon(node)
             })?;
             self.cluster.wait_linked(&self.cluster.nodes())?;

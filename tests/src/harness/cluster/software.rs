@@ -64,7 +64,7 @@ impl Cluster {
         self.on_all(nodes, |node| self.stop_daemon(node))?;
         self.on_all(nodes, |node| {
             self.unload(node)?;
-            self.sh(node, &format!("insmod /ssi/ssi.ko {parameters}"))?;
+            self.sh(node, &format!("insmod /opt/unum/ssi.ko {parameters}"))?;
             self.start_daemon(node)
         })?;
         self.wait_linked(&self.nodes())
