@@ -30,6 +30,55 @@ static struct file_operations root_fops;
 static struct super_operations sops;
 static struct dentry_operations process_dops;
 static DEFINE_MUTEX(copying);
+static int (*proc_open_status)(struct inode *inode, struct file *file);
+static int (*proc_show_status)(struct seq_file *m, void *at);
+
+static int show_status(struct seq_file *m, void *at)
+{
+	u32 pid = number_of(&m->file->f_path.dentry->d_parent->d_name);
+	int held, error = READ_ONCE(proc_show_status)(m, at);
+	const struct ssi_view *v;
+
+	if (error || seq_has_overflowed(m))
+		return error;
+	v = view_get(&held);
+	if (v)
+		error = v->show(m, pid, pid, SSI_VIEW_RELATE);
+	view_put(held);
+	/* An older ssi.ko does not know that. */
+	return error == -ENOMEM ? error : 0;
+}
+
+static int open_status(struct inode *inode, struct file *file)
+{
+	int error = READ_ONCE(proc_open_status)(inode, file);
+	struct seq_operations *own;
+
+	if (error)
+		return error;
+	/* single_open() has allocated them for this file. */
+	own = (struct seq_operations *)((struct seq_file *)file->private_data)->op;
+	WRITE_ONCE(proc_show_status, own->show);
+	own->show = show_status;
+	return 0;
+}
+
+/* The status of a guest is that of procfs, with a few other lines. */
+static const struct file_operations status_fops = {
+	.owner = THIS_MODULE, .open = open_status, .read = seq_read, .llseek = seq_lseek, .release = single_release,
+};
+
+static struct dentry *look_up_status(struct inode *dir, struct dentry *dentry, unsigned int flags)
+{
+	struct dentry *found = proc_process_iops->lookup(dir, dentry, flags);
+	struct inode *inode = found ? NULL : d_inode(dentry);
+
+	if (inode && inode->i_fop->release == single_release && inode->i_fop != &status_fops) {
+		WRITE_ONCE(proc_open_status, inode->i_fop->open);
+		smp_store_release(&inode->i_fop, &status_fops);
+	}
+	return found;
+}
 
 /*
  * Looks up a file of a process that this kernel has. Some files of a guest show its relations, which are those at its
@@ -46,7 +95,7 @@ static struct dentry *here_lookup(struct inode *dir, struct dentry *dentry, unsi
 		file = SSI_VIEW_STATUS;
 	pid = file == SSI_VIEW_FILES ? 0 : number_of(&dentry->d_parent->d_name);
 	if (pid && place_of(pid) == SSI_VIEW_GUEST)
-		return elsewhere_file(dentry, pid, file);
+		return file == SSI_VIEW_STATUS ? look_up_status(dir, dentry, flags) : elsewhere_file(dentry, pid, file);
 	return proc_process_iops->lookup(dir, dentry, flags);
 }
 
@@ -61,7 +110,7 @@ static void forget_relations(struct dentry *process)
 
 		if (IS_ERR_OR_NULL(d))
 			continue;
-		if (d->d_op == proc_process_dops)
+		if (d->d_op == proc_process_dops && !(d_inode(d) && d_inode(d)->i_fop == &status_fops))
 			d_drop(d);
 		dput(d);
 	}

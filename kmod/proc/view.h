@@ -35,6 +35,9 @@ enum ssi_view_file {
 	SSI_VIEW_IO, SSI_VIEW_WCHAN, SSI_VIEW_OOM_SCORE_ADJ, SSI_VIEW_EXE, SSI_VIEW_CWD, SSI_VIEW_LIMITS, SSI_VIEW_FILES
 };
 
+/* In place of a file: show() gives the status that procfs has printed the relations at the guest's home. */
+#define SSI_VIEW_RELATE 100
+
 #define SSI_VIEW_THREADS 1	/* threads of processes */
 #define SSI_VIEW_KTHREADS 2	/* kernel threads */
 #define SSI_VIEW_MACHINE 4	/* files about the machine */

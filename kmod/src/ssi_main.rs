@@ -101,6 +101,7 @@ impl View for Ssi {
         with_record: view::with_record,
         is_strangers: process::strangers::is_strangers,
         show: syscalls::state::show,
+        related_status: view::related_status,
         show_machine: view::show_machine,
     };
 }

@@ -197,6 +197,28 @@ fn relate(pid: u32, record: &mut Record) {
     record.exit_signal = from.exit_signal;
 }
 
+/// The `status` that the kernel has printed for a guest, with the relations at its home.
+///
+/// # Errors
+/// As for [`show`].
+pub fn related_status(pid: u32, native: &[u8]) -> Result<KVVec<u8>> {
+    const RELATIONS: [&[u8]; 3] = [b"PPid:", b"NSpgid:", b"NSsid:"];
+    let (mut ours, mut copied, mut all) = (KVVec::new(), Ok(()), KVVec::new());
+    show(pid, pid, file::STATUS, &mut |text| {
+        copied = ours.extend_from_slice(text, GFP_KERNEL)
+    })?;
+    copied?;
+    for line in native.split_inclusive(|b| *b == b'\n') {
+        let key = RELATIONS.iter().find(|key| line.starts_with(key));
+        let related = key.and_then(|key| {
+            ours.split_inclusive(|b| *b == b'\n')
+                .find(|one| one.starts_with(key))
+        });
+        all.extend_from_slice(related.unwrap_or(line), GFP_KERNEL)?;
+    }
+    Ok(all)
+}
+
 /// Passes the contents of a file of /proc/PID, or of one of its threads, to `write`.
 ///
 /// # Errors

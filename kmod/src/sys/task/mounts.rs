@@ -13,11 +13,14 @@ use crate::sys::sync::single::{Claim, Single};
 use crate::sys::sync::slot::Slot;
 use kernel::sync::Arc;
 
+/// `SSI_VIEW_RELATE` of proc/view.h.
+const RELATE: u32 = 100;
+
 type Print<'a> = &'a mut dyn FnMut(&[u8]);
 type Look<'a> = &'a mut dyn FnMut(&Record, Hiding);
 
-/// What the mounts of ssi_proc.ko show. `show` and `show_machine` print to their last argument. Like `refresh`, they
-/// may sleep; the others must not.
+/// What the mounts of ssi_proc.ko show. `show` and `show_machine` print to their last argument. Like `refresh` and
+/// `related_status`, they may sleep; the others must not.
 #[allow(missing_docs, reason = "each is a function of the same name in `view`")]
 pub struct ViewHandlers {
     pub refresh: fn(u32),
@@ -28,6 +31,7 @@ pub struct ViewHandlers {
     /// Whether the user ID of a process belongs to somebody else here than at its home.
     pub is_strangers: fn(u32, u32) -> bool,
     pub show: fn(u32, u32, u32, Print<'_>) -> Result,
+    pub related_status: fn(u32, &[u8]) -> Result<KVVec<u8>>,
     pub show_machine: fn(u32, Print<'_>) -> Result,
 }
 
@@ -87,6 +91,16 @@ unsafe extern "C" fn show<V: View>(m: *mut c::seq_file, pid: u32, tid: u32, file
         // SAFETY: `m` is the file that is being read; the text has that many bytes.
         unsafe { c::seq_write(m, text.as_ptr().cast(), text.len()) };
     };
+    if file == RELATE {
+        // SAFETY: The reader has locked `m`, whose buffer has so many bytes of text. The slice is not used after they change.
+        let native = unsafe { core::slice::from_raw_parts((*m).buf.cast::<u8>(), (*m).count) };
+        return (V::OF.related_status)(pid, native).map_or_else(Error::to_errno, |text| {
+            // SAFETY: As above.
+            unsafe { (*m).count = 0 };
+            print(&text);
+            0
+        });
+    }
     (V::OF.show)(pid, tid, file, &mut print).map_or_else(Error::to_errno, |()| 0)
 }
 
