@@ -103,7 +103,12 @@ impl Drainer {
             }
         };
         let (done, ()) = tokio::join!(Box::pin(moves), hold_back);
-        if done.is_ok() && !staying.is_empty() {
+        // A pod that was not replaced in time fails the drain only after all moves.
+        let has_moved = done
+            .as_ref()
+            .err()
+            .is_none_or(|f| f.declined_as() == Some(NOT_SAFE));
+        if has_moved && !staying.is_empty() {
             let (mut programs, _) = self.programs(&plan, &[]).await?;
             let pids: BTreeSet<_> = staying.iter().map(|p| p.pid).collect();
             programs.retain(|program| program.service.is_none() && pids.contains(&program.pid));
