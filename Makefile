@@ -13,13 +13,14 @@ BUILD := build$(if $(BENCH),/bench)
 # A profile of Cargo.toml.
 PROFILE := release
 USER := ssid ssictl ssi-session ssi-volume $(if $(BENCH),,agent switch)
+HELPERS := ssi-access ssi-files ssi-pods
 
 .DEFAULT_GOAL := help
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
 
-all: kmod ebpf user pods ## build the module, the daemon and the tools into build/
+all: kmod ebpf user helpers ## build the module, the daemon and the tools into build/
 
 kmod: ## build the module for each stock kernel named in vm/release
 	@vm/kmod $(if $(BENCH),--bench,--all)
@@ -37,10 +38,10 @@ programs:
 	@mkdir -p $(BUILD)
 	@cd $(TARGET)/$(PROFILE) && install -C -t $(CURDIR)/$(BUILD) $(USER)
 
-# The demos do without it. A run of cargo for both would build the other programs again, with other features of their libraries.
-pods: ## build the program that runs manifests
-	@$(CARGO) build --profile $(PROFILE) --locked --package ssi-pods
-	@install -C -D -t $(BUILD) $(TARGET)/$(PROFILE)/ssi-pods
+# The demos do without them. A run of cargo for all would build the other programs again, with other features of their libraries.
+helpers: ## build the programs for manifests, for /ssi, and for capabilities
+	@$(CARGO) build --profile $(PROFILE) --locked $(addprefix --package ,$(HELPERS))
+	@install -C -D -t $(BUILD) $(addprefix $(TARGET)/$(PROFILE)/,$(HELPERS))
 
 deb: ## make Debian packages in build/deb/, for Debian's newest kernel or for KERNEL, a series or a release
 	@packaging/newest
@@ -148,4 +149,4 @@ fmt: ## format all Rust code
 clean: ## remove what was built in the tree, but keep the cache
 	@rm -rf build target
 
-.PHONY: help all kmod ebpf user programs pods deb repo test-deb man vm check host-test quick test-machines test test-all soak soak-twins soak-sim soak-vm fuzz bench demo demo-memory fmt clean
+.PHONY: help all kmod ebpf user programs helpers deb repo test-deb man vm check host-test quick test-machines test test-all soak soak-twins soak-sim soak-vm fuzz bench demo demo-memory fmt clean

@@ -25,5 +25,6 @@ pub mod release;
 pub mod single_flight;
 pub mod sockets;
 pub mod ssh;
+pub(crate) mod standing;
 pub mod user;
 pub mod user_records;

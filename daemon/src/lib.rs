@@ -3,6 +3,7 @@
 //! The node daemon of a Unum cluster.
 #![deny(unsafe_code)]
 
+mod access;
 pub mod accounts;
 pub mod addresses;
 mod balance;

@@ -2,6 +2,7 @@
 
 //! Moves processes between this node and others: source, target, and the stubs in which processes arrive.
 
+pub mod bindings;
 pub mod carry;
 pub mod cgroup_filters;
 pub mod companions;

@@ -17,7 +17,7 @@ use crate::base::config::Config;
 use crate::base::machine;
 use crate::base::sockets::Sockets;
 use crate::cluster::lifecycle::{self, Environment, Lifecycle};
-use crate::frontend::{http, varlink};
+use crate::frontend::{files, http, varlink};
 use crate::load::probes;
 use crate::membership::local_state::{self, Store};
 use crate::migration::logins;
@@ -197,6 +197,13 @@ async fn serve(
     });
     if let Some(addr) = config.metrics {
         requests.spawn(http::listen(addr, Arc::clone(&lifecycle)));
+    }
+    if let Some(addr) = config.files.listen {
+        requests.spawn(files::listen(addr, Arc::clone(&lifecycle)));
+    }
+    let mounts = config.files.mount != Some(false);
+    if mounts || config.files.listen.is_some() {
+        requests.spawn(files::tend(config.socket.clone(), mounts));
     }
     requests.spawn(varlink::serve(socket, Arc::clone(&lifecycle)));
     tokio::spawn(async move {

@@ -7,6 +7,7 @@ mod choose;
 pub(crate) mod moves;
 pub(crate) mod notes;
 pub(crate) mod one_node;
+mod reach;
 pub mod reports;
 pub mod room;
 pub mod rule;

@@ -3,6 +3,7 @@
 //! Lists the processes of this node and of the whole cluster, and the programs of users among them.
 
 pub mod anchor;
+pub mod birth;
 pub mod bonds;
 pub mod clocks;
 pub mod hold;

@@ -3,6 +3,7 @@
 //! What users can ask of the daemon: who may do what, and which calls are written to the audit log. A front end makes a
 //! [`Caller`] for each client, calls its methods, and decides nothing itself.
 
+mod access;
 mod account;
 mod address;
 mod admin;
@@ -14,6 +15,7 @@ mod events;
 mod load;
 mod lock;
 mod password;
+mod permission;
 mod pods;
 mod port;
 mod processes;
@@ -63,6 +65,7 @@ pub(crate) struct Caller {
     lifecycle: Arc<Lifecycle>,
     user: User,
     lock_session: LockSession,
+    presented: Option<unum_api::access::PresentParameters>,
 }
 
 impl Caller {
@@ -71,6 +74,7 @@ impl Caller {
             lifecycle,
             user,
             lock_session: LockSession::default(),
+            presented: None,
         }
     }
 

@@ -111,4 +111,12 @@ impl Ports {
         let link = Link::open(Box::new(ask))?;
         Ok(Self { link })
     }
+
+    /// Connects with what the method `PortAccess` has returned, for as long as that is valid.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`].
+    pub fn with_access(access: PortAccessReply) -> Result<Self, Error> {
+        Link::open(Box::new(move || Ok(access.clone()))).map(|link| Self { link })
+    }
 }

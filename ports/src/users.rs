@@ -18,7 +18,7 @@ fn find(key: &str) -> Option<Vec<String>> {
 }
 
 /// The number of the user with this name.
-pub(crate) fn number(name: &str) -> Option<u32> {
+pub fn number(name: &str) -> Option<u32> {
     let fields = find(name)?;
     // getent also takes a number for a name.
     (fields[0] == name).then(|| fields[2].parse().ok())?

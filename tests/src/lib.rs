@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod checkpoint;
 pub mod cluster;
 pub mod drain;
@@ -167,6 +168,7 @@ pub fn all() -> Vec<Test> {
         .chain(checkpoint::tests())
         .chain(volumes::tests())
         .chain(pods::tests())
+        .chain(access::tests())
         .chain(shm::tests())
         .chain(shm::convert::tests())
         .chain(memory::copies::tests())

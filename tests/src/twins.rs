@@ -29,6 +29,15 @@ use table::Table;
 
 const LOCAL: &[Place<'_>] = &[place("/var/tmp", "ext4", 3), place("/tmp", "tmpfs", 3)];
 const NFS: &[Place<'_>] = &[place(crate::files::nfs::HOME, "nfs common", 2)];
+/// A binding of `IN_BINDING`.
+const BOUND: &[Place<'_>] = &[place("/nfs/user/twins-bound", "nfs common", 2)];
+const IN_BINDING: [&str; 5] = [
+    "/usr/libexec/ssi-session",
+    "--",
+    "bash",
+    "-ec",
+    r#"mkdir -p /nfs/user/twins-{real,bound}; ssictl bind /nfs/user/twins-{real,bound}; exec "$0" "$1""#,
+];
 const STORED: &[Place<'_>] = &[
     place("/var/tmp", "stored ext4", 1),
     place("/tmp", "stored tmpfs", 1),
@@ -97,14 +106,16 @@ pub fn tests() -> Vec<Test> {
             replay(c, [&path].into_iter())
         })
     });
-    let stored = [
+    let special = [
+        Test::new("bound-twins", |c| agree(c, BOUND, &[2, 3])).on(Leg::Nfs),
+        Test::new("bound-twins-new", |c| with_new_seeds(c, BOUND, 10)).on(Leg::Nfs),
         Test::new("stored-twins", |c| agree(c, STORED, &[2, 3, 5, 6])),
         Test::new("stored-twins-new", |c| with_new_seeds(c, STORED, 20)),
     ];
     legs.into_iter()
         .flat_map(of_leg)
         .chain(written)
-        .chain(stored)
+        .chain(special)
         .collect()
 }
 
@@ -148,7 +159,15 @@ fn run_by(programs: &[Program], twin: impl Fn(&[u8]) -> Result<Output>) -> Resul
 /// Runs twins on n1, as the ordinary user.
 fn run(cluster: &Cluster, programs: &[Program], patience: u64) -> Result<Vec<Twins>> {
     let path = cluster.program(Kind::Static, "twin", &cluster.nodes())?;
-    let words = [path.as_str(), &patience.to_string()];
+    let is_bound = programs
+        .iter()
+        .any(|program| program.to_string().contains(BOUND[0].directory));
+    let patience = patience.to_string();
+    let words = [
+        if is_bound { &IN_BINDING[..] } else { &[] },
+        &[&path, &patience],
+    ]
+    .concat();
     let limit = Duration::from_secs(300);
     run_by(programs, |input| {
         cluster.ask(N1, "user", &words, input, limit)

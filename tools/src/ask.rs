@@ -9,13 +9,29 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use unum_api::INTERFACE;
-use unum_api::varlink::Client;
+use unum_api::access::PresentParameters;
+use unum_api::varlink::{Client, Error};
 
 use crate::fail::Fail;
 use crate::out::{self, Output};
 
 /// The daemon answers within this time, even if other nodes do not.
 const ANSWER_IN: Duration = Duration::from_secs(60);
+
+/// Connects, and presents the token of this command if it has one.
+pub(crate) fn connect(socket: &Path, timeout: Option<Duration>) -> Result<Client, Error> {
+    let mut client = Client::connect(socket, timeout)?;
+    if let Some(token) = crate::token::presented() {
+        client.ask::<Value>(
+            &format!("{INTERFACE}.Present"),
+            &PresentParameters {
+                token,
+                remote: None,
+            },
+        )?;
+    }
+    Ok(client)
+}
 
 /// Calls a method that has exactly one answer.
 pub(crate) fn once<T: DeserializeOwned>(
@@ -24,7 +40,7 @@ pub(crate) fn once<T: DeserializeOwned>(
     parameters: &impl Serialize,
 ) -> Result<T, Fail> {
     let method = format!("{INTERFACE}.{method}");
-    let call = || Client::connect(socket, Some(ANSWER_IN))?.ask(&method, parameters);
+    let call = || connect(socket, Some(ANSWER_IN))?.ask(&method, parameters);
     call().map_err(|e| Fail::call(socket, e))
 }
 

@@ -9,12 +9,16 @@ use clap::{Parser, Subcommand};
 use unum_api::DEFAULT_SOCKET;
 
 use crate::account::{GroupCommand, Ssh, UserCommand};
+use crate::acl::AclCommand;
 use crate::attach::Attach;
 use crate::audit::AuditCommand;
 use crate::balance::{BalanceCommand, Pin};
+use crate::bind::{Bind, Export, Import, Unbind};
+use crate::cap::{CapCommand, Kill};
 use crate::check::Check;
 use crate::checkpoint::{Checkpoint, Protect, Restart, Resume, Suspend};
 use crate::cluster::ClusterCommand;
+use crate::cpu::Cpu;
 use crate::drain::Drain;
 use crate::events::Events;
 use crate::kv::KvCommand;
@@ -55,6 +59,9 @@ pub(crate) struct Arguments {
     /// Socket of the daemon
     #[arg(long, global = true, env = "SSI_SOCKET", value_name = "PATH", default_value = DEFAULT_SOCKET)]
     pub(crate) socket: PathBuf,
+    /// Use the rights of the token in this file for processes, locks, values and ports. SSI_CAP can have the token itself
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) cap: Option<PathBuf>,
     /// What to do
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -75,6 +82,10 @@ pub(crate) enum Command {
     Top(Top),
     /// Run a command on another node. Its input, output, terminal and exit status stay here
     Run(Run),
+    /// Run a command or a shell on another node, with your directories at the same paths
+    Cpu(Cpu),
+    /// Send a signal to a process, also to another user's if you have a token for it
+    Kill(Kill),
     /// Store a process and its descendants on the disk, and end them
     Suspend(Suspend),
     /// Continue a suspended or parked program
@@ -103,6 +114,20 @@ pub(crate) enum Command {
     Attach(Attach),
     /// Open a shell in which ps, top and all other tools show the processes of all nodes
     Shell(Session),
+    /// Show a directory in the place of one of yours, in this cluster session
+    Bind(Bind),
+    /// Remove a binding or an import
+    Unbind(Unbind),
+    /// Show an exported directory of a node in the place of one of yours, in this cluster session
+    Import(Import),
+    /// Let users import a directory of a node
+    Export(Export),
+    /// Hand some of your rights on
+    #[command(subcommand)]
+    Cap(CapCommand),
+    /// Manage the rules for who may use which nodes, locks and values
+    #[command(subcommand)]
+    Acl(AclCommand),
     /// Set which processes are visible in logins to this machine
     Logins {
         /// on: the processes of all nodes; off: only those of this node
@@ -193,6 +218,9 @@ impl Command {
                 Some(LockCommand::Ls(a)) => a.output,
                 None => Output::Text,
             },
+            Command::Cap(command) => command.output(),
+            Command::Acl(command) => command.output(),
+            Command::Bind(Bind { show, .. }) | Command::Export(Export { show, .. }) => show.output,
             Command::Kv(command) => command.output(),
             Command::Volume(command) => command.output(),
             Command::Store(command) => command.output(),
@@ -203,6 +231,10 @@ impl Command {
             Command::Audit(AuditCommand::Verify(a)) => a.output,
             Command::Run(_)
             | Command::Pods(_)
+            | Command::Cpu(_)
+            | Command::Kill(_)
+            | Command::Unbind(_)
+            | Command::Import(_)
             | Command::Pin(_)
             | Command::Unprotect { .. }
             | Command::Unpin(_)

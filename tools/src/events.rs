@@ -7,7 +7,7 @@ use std::path::Path;
 
 use clap::Args;
 use serde_json::{Value, json};
-use unum_api::varlink::{Client, Error};
+use unum_api::varlink::Error;
 use unum_api::{Event, EventsReply, INTERFACE};
 
 use crate::fail::Fail;
@@ -32,7 +32,7 @@ pub(crate) fn events(socket: &Path, a: &Events) -> Result<(), Fail> {
         lines(&reply, a.output).for_each(|l| out::line_of_many(&l));
         return Ok(());
     }
-    let mut client = Client::connect(socket, None).map_err(|e| Fail::call(socket, e))?;
+    let mut client = ask::connect(socket, None).map_err(|e| Fail::call(socket, e))?;
     let call = client.call(
         &format!("{INTERFACE}.Events"),
         &json!({}),

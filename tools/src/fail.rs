@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use serde_json::json;
+use unum_api::access::{DENIED, INVALID};
 use unum_api::failure::in_full;
 use unum_api::varlink;
 use unum_api::{ErrorParameters, INTERFACE};
@@ -59,7 +60,15 @@ impl Fail {
 
     /// A refusal by this tool, in the form in which the daemon refuses.
     pub(crate) fn refused(reason: &str, message: impl Into<String>) -> Self {
-        let mut fail = Self::new(REFUSED, message, "");
+        let mut fail = Self::new(
+            if reason == INVALID {
+                NOT_FOUND
+            } else {
+                REFUSED
+            },
+            message,
+            "",
+        );
         fail.parameters.reason = Some(reason.to_owned());
         fail
     }
@@ -195,15 +204,14 @@ impl Fail {
             Ok(parameters) => parameters,
             Err(e) => return Self::other(&e),
         };
-        let status = match parameters.reason.as_deref() {
-            Some("deadlock") => DEADLOCK,
-            Some("lock-timeout") => TIMEOUT,
-            Some("no-value" | "no-image" | "no-volume" | "no-file" | "no-user" | "no-group") => {
-                NOT_FOUND
-            }
-            _ => status,
-        };
-        Self { status, parameters }
+        Self {
+            status: parameters
+                .reason
+                .as_deref()
+                .and_then(status_of)
+                .unwrap_or(status),
+            parameters,
+        }
     }
 
     /// Prints the failure to stderr and, with `as_json`, also as an object to stdout.
@@ -220,6 +228,22 @@ impl Fail {
             let _ = writeln!(std::io::stdout(), "{object}");
         }
         ExitCode::from(self.status)
+    }
+}
+
+/// The exit status for a reason that has its own.
+fn status_of(reason: &str) -> Option<u8> {
+    match reason {
+        "deadlock" => Some(DEADLOCK),
+        "lock-timeout" | "server-late" => Some(TIMEOUT),
+        "server-lost" | "server-failed" => Some(FAILED),
+        "no-value" | "no-image" | "no-volume" | "no-file" | "no-user" | "no-group" => {
+            Some(NOT_FOUND)
+        }
+        DENIED | INVALID | "no-capability" | "no-rule" | "not-exported" | "no-server" => {
+            Some(NOT_FOUND)
+        }
+        _ => None,
     }
 }
 

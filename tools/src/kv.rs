@@ -13,7 +13,7 @@ use unum_api::value::{
     DeleteValueParameters, GetValueParameters, ListValuesParameters, ListValuesReply,
     RevisionReply, SetValueParameters, Value, WatchValuesParameters, WatchValuesReply,
 };
-use unum_api::varlink::{self, Client};
+use unum_api::varlink::{self};
 
 use crate::fail::Fail;
 use crate::out::{Output, print, table};
@@ -239,7 +239,7 @@ fn watch(socket: &Path, a: &KvWatch) -> Result<(), Fail> {
         }
     };
     let method = format!("{INTERFACE}.WatchValues");
-    let call = |told| Client::connect(socket, None)?.call(&method, &parameters, told);
+    let call = |told| ask::connect(socket, None)?.call(&method, &parameters, told);
     let ended: Result<WatchValuesReply, varlink::Error> = call(told);
     ended.map(drop).map_err(|e| Fail::call(socket, e))
 }

@@ -155,7 +155,7 @@ impl Lease {
         if !self.is_cut() {
             return Ok(());
         }
-        self.client = Client::connect(&self.socket, Some(until.saturating_sub(now()).max(AGAIN)))?;
+        self.client = ask::connect(&self.socket, Some(until.saturating_sub(now()).max(AGAIN)))?;
         let session = self.session.clone();
         self.call("Resume", &ResumeParameters { session }, until)?;
         self.is_cut = false;
@@ -180,7 +180,7 @@ impl Lease {
         while now() < until {
             let released = self.reconnect(until);
             match released.and_then(|()| self.call("Release", &parameters, until)) {
-                Err(e) if is_passing(&e) => std::thread::sleep(AGAIN / 4),
+                Err(e) if e.is_passing() => std::thread::sleep(AGAIN / 4),
                 // A refusal means that the session has ended, and with it the lock.
                 _ => return,
             }
@@ -284,13 +284,13 @@ fn acquire(socket: &Path, a: &LockRun) -> Result<(Lease, AcquireReply), Fail> {
             parameters.wait_ms = Some(wait_ms.max(1));
         }
         let call = || {
-            let mut client = Client::connect(socket, Some(wait + ANSWER_IN))?;
+            let mut client = ask::connect(socket, Some(wait + ANSWER_IN))?;
             let reply = acquire_on(&mut client, &parameters)?;
             Ok((client, reply))
         };
         match call() {
             Ok((client, reply)) => break (asked, client, reply),
-            Err(e) if now() < back_by && is_passing(&e) => {}
+            Err(e) if now() < back_by && e.is_passing() => {}
             // A daemon that refuses connections closes them at once.
             Err(varlink::Error::Closed) if now() - asked >= LOOK => back_by = now() + BACK_IN,
             Err(e) => return Err(Fail::call(socket, e)),
@@ -340,22 +340,13 @@ fn hold(lease: &mut Lease, signals: &Signals, child: &mut Child) -> Result<ExitS
             Some(signal) => tell(child, signal),
             None if now() >= next => match lease.renew() {
                 Ok(()) => {}
-                Err(e) if is_passing(&e) && now() < lease.ends() - lease.ttl / 6 => {
+                Err(e) if e.is_passing() && now() < lease.ends() - lease.ttl / 6 => {
                     again = now() + AGAIN;
                 }
                 Err(e) => return Err(Fail::call(&lease.socket, e).message().to_owned()),
             },
             None => {}
         }
-    }
-}
-
-/// Whether the next attempt may succeed. While there is no leader, for example, nothing can be committed, and while the
-/// daemon is restarted, there is no connection.
-fn is_passing(e: &varlink::Error) -> bool {
-    match e {
-        varlink::Error::Reply { name, .. } => name.ends_with(".Unavailable"),
-        _ => true,
     }
 }
 

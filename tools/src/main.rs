@@ -4,14 +4,18 @@
 #![forbid(unsafe_code)]
 
 mod account;
+mod acl;
 mod ask;
 mod attach;
 mod audit;
 mod balance;
+mod bind;
+mod cap;
 mod check;
 mod checkpoint;
 mod cli;
 mod cluster;
+mod cpu;
 mod drain;
 mod events;
 mod fail;
@@ -36,6 +40,7 @@ mod span;
 mod store;
 mod stream;
 mod ties;
+mod token;
 mod top;
 mod volume;
 
@@ -76,6 +81,7 @@ fn main() -> ExitCode {
 /// commands that run under a lock.
 fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
     let socket = &arguments.socket;
+    token::load(arguments.cap.as_deref())?;
     match arguments.command {
         Command::Cluster(ClusterCommand::Status(a)) => return cluster::status(socket, a.output),
         Command::Lock(a) => match a.command {
@@ -83,6 +89,14 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
             None if a.run.end => lock::end(socket, a.run.name),
             None => return lock::run(socket, &a.run),
         },
+        Command::Cap(command) => cap::run(socket, command),
+        Command::Acl(command) => return acl::run(socket, command),
+        Command::Kill(a) => cap::kill(socket, &a),
+        Command::Bind(a) => bind::bind(a),
+        Command::Unbind(a) => bind::unbind(a),
+        Command::Import(a) => bind::import(socket, a),
+        Command::Export(a) => bind::export(socket, a),
+        Command::Cpu(a) => cpu::cpu(socket, &a).map(drop),
         Command::Kv(command) => kv::run(socket, &command),
         Command::Volume(command) => volume::run(socket, command),
         Command::Pods(_) => Err(pods::run()),

@@ -10,15 +10,11 @@ use unum_api::pods::PROGRAM;
 
 use crate::fail::Fail;
 
-/// Becomes that program, with the same arguments. In a build directory it lies beside this one.
+/// Becomes that program, with the same arguments.
 pub(crate) fn run() -> Fail {
-    let beside = env::current_exe()
-        .ok()
-        .map(|own| own.with_file_name("ssi-pods"))
-        .filter(|path| path.exists());
     Fail::unrunnable(
         PROGRAM,
-        &Command::new(beside.unwrap_or_else(|| PROGRAM.into()))
+        &Command::new(unum_api::helper("ssi-pods"))
             .args(env::args_os().skip(1))
             .exec(),
     )

@@ -16,12 +16,12 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, poll};
 use serde::Serialize;
 use serde_json::json;
-use unum_api::port::PortsReply;
+use unum_api::port::{CallPortParameters, CallPortReply, MAX_CALL_BYTES, PortsReply};
 use unum_ports::{Answer, Call, MAX_BYTES, Ports, Request, Service, users};
 
 use crate::fail::Fail;
 use crate::out::{Output, Show, print, table};
-use crate::{ask, out};
+use crate::{ask, out, token};
 
 /// Environment variable with the name of the user whose request a command carries out.
 const USER: &str = "SSI_PORT_USER";
@@ -122,14 +122,22 @@ pub(crate) fn run(socket: &Path, command: &PortCommand) -> Result<(), Fail> {
         PortCommand::Ls(a) => list(socket, a.output),
         PortCommand::Serve(a) => serve(socket, a),
         PortCommand::Send(a) => {
-            let data = a.sent.data()?;
-            let ports = Ports::connect_through(socket).map_err(failed)?;
-            let sent = ports.send(&typed(&a.sent.name), &data, a.sent.timeout());
-            sent.map_err(failed)?;
+            match token::presented() {
+                Some(_) => drop(a.sent.with_token(socket, true)?),
+                None => {
+                    let data = a.sent.data()?;
+                    let ports = Ports::connect_through(socket).map_err(failed)?;
+                    let sent = ports.send(&typed(&a.sent.name), &data, a.sent.timeout());
+                    sent.map_err(failed)?;
+                }
+            }
             match a.output {
                 Output::Json => out::json(&json!({})),
                 Output::Text => Ok(()),
             }
+        }
+        PortCommand::Call(a) if token::presented().is_some() => {
+            show(&a.sent.with_token(socket, false)?, a.output)
         }
         PortCommand::Call(a) => {
             let data = a.sent.data()?;
@@ -151,6 +159,23 @@ fn typed(name: &str) -> String {
 }
 
 impl Sent {
+    fn with_token(&self, socket: &Path, one_way: bool) -> Result<Answer, Fail> {
+        let mut data = self.data()?;
+        // The daemon refuses that, and would hang up on much more.
+        data.truncate(MAX_CALL_BYTES + 1);
+        let parameters = CallPortParameters {
+            name: typed(&self.name),
+            data,
+            one_way,
+            timeout_s: self.timeout,
+        };
+        let reply: CallPortReply = ask::patiently(socket, "CallPort", &parameters)?;
+        Ok(Answer {
+            data: reply.answer,
+            stale: None,
+        })
+    }
+
     fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout)
     }

@@ -10,7 +10,7 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use sd_notify::NotifyState;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use unum_api::varlink::{Client, Error};
+use unum_api::varlink::Error;
 use unum_api::{INTERFACE, Transfer};
 
 use crate::out::Output;
@@ -33,7 +33,7 @@ pub(crate) fn call<T: DeserializeOwned>(
         serde_json::to_value(parameters)?,
     );
     loop {
-        let last = Client::connect(socket, None)?.call(&method, &parameters, &mut each);
+        let last = crate::ask::connect(socket, None)?.call(&method, &parameters, &mut each);
         let is_invalid =
             matches!(&last, Err(Error::Reply { name, .. }) if name.ends_with(".InvalidParameter"));
         if !is_invalid

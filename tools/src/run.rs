@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use unum_api::address::TakeAddressParameters;
 use unum_api::checkpoint::ProtectParameters;
 use unum_api::session::SESSION;
-use unum_api::{ChooseParameters, MigrateParameters, NodesReply};
+use unum_api::{ChooseParameters, MigrateParameters, Node, NodesReply};
 
 use crate::ask;
 use crate::checkpoint::Protection;
@@ -128,21 +128,37 @@ fn target(socket: &Path, a: &Run) -> Result<Option<String>, Fail> {
             .to_string(),
         name => name.to_owned(),
     };
-    let is_named =
-        |id: u32, n: &str| n == name || id.to_string() == name || format!("n{id}") == name;
+
     let here = reply.nodes.iter().find(|n| n.state == "self");
-    Ok((!here.is_some_and(|n| is_named(n.id, &n.name))).then_some(name))
+    Ok((!here.is_some_and(|n| is_named(n, &name))).then_some(name))
+}
+
+fn is_named(node: &Node, name: &str) -> bool {
+    node.name == name || node.id.to_string() == name || format!("n{}", node.id) == name
+}
+
+/// The node with this name or number.
+pub(crate) fn named(socket: &Path, name: &str) -> Result<Node, Fail> {
+    let reply: NodesReply = ask::once(socket, "Nodes", &json!({}))?;
+    let found = reply.nodes.into_iter().find(|node| is_named(node, name));
+    found.ok_or_else(|| {
+        Fail::not_found(
+            &format!("no node {name} in the cluster"),
+            "`ssictl node ls` lists the nodes",
+        )
+    })
 }
 
 /// Starts another process that moves this one, and waits for its output. The output arrives when this process is on the
 /// other node.
-fn move_to(socket: &Path, node: &str) -> Result<(), Fail> {
+pub(crate) fn move_to(socket: &Path, node: &str) -> Result<(), Fail> {
     let other = |e: io::Error| Fail::other(&e);
     let mover = Command::new(env::current_exe().map_err(other)?)
         .arg("--socket")
         .arg(socket)
         .args(["migrate", &std::process::id().to_string(), "--to", node])
         .args(["--leave-children", "-o", "json"])
+        .env_remove("SSI_CAP")
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())

@@ -81,7 +81,11 @@ pub(crate) enum Logins {
 /// Executes a shell or a command in a cluster session. Returns only if that fails.
 pub(crate) fn shell(a: &Session) -> Result<ExitCode, Fail> {
     let shell = env::var_os("SHELL").unwrap_or_else(|| OsString::from("/bin/sh"));
-    let options = [(a.kernel_threads, "--kernel-threads"), (a.sums, "--sums")];
+    let options = [
+        (a.kernel_threads, "--kernel-threads"),
+        (a.sums, "--sums"),
+        (true, "--private"),
+    ];
     let options = options.into_iter().filter(|(is_wanted, _)| *is_wanted);
     let mut command = in_session(options.map(|(_, option)| option));
     command.arg(shell);

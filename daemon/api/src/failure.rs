@@ -142,7 +142,7 @@ pub fn hint(reason: Reason) -> &'static str {
             "programs whose system calls are filtered or redirected in this way cannot move"
         }
         Reason::Namespace => {
-            "programs in containers cannot move yet; processes that have the same address move only together"
+            "programs in containers cannot move yet; processes that have the same address move only together; `ssictl bind` lists bindings"
         }
         Reason::Compat => "32-bit programs cannot move yet",
         Reason::Timer => "timers of that kind cannot move yet",
@@ -188,7 +188,9 @@ pub fn hint(reason: Reason) -> &'static str {
             "give users and groups the same UIDs and GIDs on all nodes; `ssictl cluster status` lists the differences"
         }
         Reason::Parent => "move its parent, and it goes along",
-        Reason::NotHosted => "`[guests]` in the target's ssid.toml says which processes it hosts",
+        Reason::NotHosted => {
+            "`[guests]` in the target's ssid.toml and `ssictl acl ls` say which processes it hosts"
+        }
     }
 }
 

@@ -4,19 +4,23 @@
 //! format of the audit log. This is all of the daemon that `ssictl` links.
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod account;
 pub mod address;
 pub mod admin;
 pub mod audit;
 pub mod balance;
+pub mod bindings;
 pub mod boot_clock;
 pub mod check;
 pub mod checkpoint;
 pub mod choice;
 pub mod failure;
+pub mod files;
 pub mod hash;
 pub mod json;
 pub mod lock;
+pub mod mounts;
 pub mod pods;
 pub mod port;
 pub mod reboot;
@@ -40,6 +44,16 @@ pub const DEFAULT_SOCKET: &str = "/run/ssid/io.unum.Cluster";
 
 /// Description of the interface in Varlink's interface definition language.
 pub const DESCRIPTION: &str = include_str!("io.unum.Cluster.varlink");
+
+/// The path of a program in `/usr/libexec`. In a build directory it lies beside the one that runs.
+pub fn helper(name: &str) -> std::path::PathBuf {
+    let beside = std::env::current_exe()
+        .ok()
+        .map(|own| own.with_file_name(name));
+    beside
+        .filter(|path| path.exists())
+        .unwrap_or_else(|| format!("/usr/libexec/{name}").into())
+}
 
 /// Parameters of `Migrate`.
 #[derive(Clone, Debug, Deserialize, Serialize)]

@@ -45,3 +45,29 @@ pub struct Port {
     /// Number of programs that serve the name there.
     pub servers: u32,
 }
+
+/// Longest message of `CallPort`.
+pub const MAX_CALL_BYTES: usize = 64 << 10;
+
+/// Parameters of `CallPort`.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct CallPortParameters {
+    /// `NAME`, `~/NAME` or `~USER/NAME`.
+    pub name: String,
+    /// The message.
+    #[serde(with = "crate::json::base64")]
+    pub data: Vec<u8>,
+    /// Whether it has no answer, and is never repeated.
+    pub one_way: bool,
+    /// Longest wait.
+    pub timeout_s: u64,
+}
+
+/// Reply of `CallPort`.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct CallPortReply {
+    /// That of the server.
+    #[serde(with = "crate::json::base64")]
+    pub answer: Vec<u8>,
+}

@@ -54,6 +54,16 @@ pub enum Error {
     },
 }
 
+impl Error {
+    /// Whether the same call may succeed later.
+    pub fn is_passing(&self) -> bool {
+        match self {
+            Error::Reply { name, .. } => name.ends_with(".Unavailable"),
+            _ => true,
+        }
+    }
+}
+
 /// A method call.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Call {
@@ -210,27 +220,50 @@ impl Client {
         more: Option<bool>,
         mut each: impl FnMut(T),
     ) -> Result<T, Error> {
+        self.send(method, parameters, more)?;
+        loop {
+            match self.reply()? {
+                (value, true) => each(value),
+                (value, false) => return Ok(value),
+            }
+        }
+    }
+
+    /// Calls a method without waiting for a reply.
+    ///
+    /// # Errors
+    /// When the connection fails.
+    pub fn send(
+        &mut self,
+        method: &str,
+        parameters: &impl Serialize,
+        more: Option<bool>,
+    ) -> Result<(), Error> {
         let call = Call {
             method: method.to_owned(),
             parameters: Some(serde_json::to_value(parameters)?),
             more,
             oneway: None,
         };
-        self.stream.write_all(&encode(&call)?).map_err(io)?;
-        loop {
-            let reply: Reply = self.receive()?;
-            let parameters = reply
-                .parameters
-                .unwrap_or_else(|| Value::Object(serde_json::Map::new()));
-            if let Some(name) = reply.error {
-                return Err(Error::Reply { name, parameters });
-            }
-            let value = serde_json::from_value(parameters)?;
-            if reply.continues != Some(true) {
-                return Ok(value);
-            }
-            each(value);
+        self.stream.write_all(&encode(&call)?).map_err(io)
+    }
+
+    /// The next reply, and whether others follow. It can be called again after [`Error::Timeout`].
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub fn reply<T: DeserializeOwned>(&mut self) -> Result<(T, bool), Error> {
+        let reply: Reply = self.receive()?;
+        let parameters = reply
+            .parameters
+            .unwrap_or_else(|| Value::Object(serde_json::Map::new()));
+        if let Some(name) = reply.error {
+            return Err(Error::Reply { name, parameters });
         }
+        Ok((
+            serde_json::from_value(parameters)?,
+            reply.continues == Some(true),
+        ))
     }
 
     fn receive(&mut self) -> Result<Reply, Error> {

@@ -81,6 +81,7 @@ impl Balancer {
         let home = NodeId::of_pid(pid).ok_or(Failure::NoProcess(pid))?;
         self.may_send()?;
         self.placement.incoming.may_come(home, &[ask.about.uid])?;
+        crate::access::rules::may_run(&self.node, Some(home), &[ask.about.uid]).await?;
         if home != own {
             self.is_open().await?;
             if self.own_software().await?.hash != ask.software {

@@ -251,7 +251,9 @@ impl Event {
             Event::Governed { outcome, .. } if outcome != DONE => Some(Cause::User),
             Event::Governed {
                 uid: 1..,
-                action: "PutFile" | "RemoveFile",
+                action:
+                    "PutFile" | "RemoveFile" | "Signal" | "UseCapability" | "CreateCapability"
+                    | "RevokeCapability",
                 ..
             } => Some(Cause::User),
             _ => None,

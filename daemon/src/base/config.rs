@@ -90,6 +90,7 @@ struct File {
     log: String,
     audit: PathBuf,
     metrics: String,
+    files: Files,
     guests: Guests,
     checkpoints: Checkpoints,
     store: StoreSettings,
@@ -159,6 +160,7 @@ impl Default for File {
             log: DEFAULT_LOG.to_owned(),
             audit: unum_api::audit::DEFAULT_DIR.into(),
             metrics: DEFAULT_METRICS.to_owned(),
+            files: Files::default(),
             guests: Guests::default(),
             addresses: Vec::new(),
             ports: Ports::default(),
@@ -266,6 +268,8 @@ pub struct Config {
     pub audit: PathBuf,
     /// Address for monitoring over HTTP; `None` if it is switched off.
     pub metrics: Option<SocketAddr>,
+    /// The cluster as files.
+    pub files: Files,
     /// Which processes of other nodes this node hosts.
     pub guests: Policy,
     /// TCP ports of the message server.
@@ -382,6 +386,7 @@ impl Config {
             log: file.log,
             audit: file.audit,
             metrics: listen(&file.metrics)?,
+            files: file.files,
             guests: file.guests.policy(AddressPool::parse(&file.addresses)?)?,
             ports: file.ports,
             common_tmp: file.common_tmp.map(absolute).transpose()?,
@@ -416,6 +421,7 @@ impl Config {
             ("socket", self.socket != new.socket),
             ("audit", self.audit != new.audit),
             ("metrics", self.metrics != new.metrics),
+            ("files", self.files != new.files),
             (
                 "checkpoints",
                 self.checkpoints != new.checkpoints && self.state == new.state,
@@ -445,6 +451,17 @@ fn absolute(directory: PathBuf) -> Result<PathBuf, String> {
         ));
     }
     Ok(directory)
+}
+
+/// The section `[files]`.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(serde::Serialize))]
+pub struct Files {
+    /// `/ssi` is mounted unless this is false.
+    pub mount: Option<bool>,
+    /// The address for other machines.
+    pub listen: Option<SocketAddr>,
 }
 
 /// Parses the address for monitoring: an IP address and a port, or `off`.

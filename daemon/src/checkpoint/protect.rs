@@ -261,6 +261,13 @@ impl Images {
         self.here
             .incoming
             .may_come(NodeId::of_pid(pid).unwrap_or(from), &[record.uid])?;
+        if let Some(node) = &self.here.node {
+            wait(crate::access::rules::may_run(
+                node,
+                NodeId::of_pid(pid),
+                &[record.uid],
+            ))?;
+        }
         let claim = self
             .store
             .claim(&record.image, record.uid, !record.is_admin)?;

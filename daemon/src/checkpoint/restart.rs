@@ -198,6 +198,13 @@ impl Images {
         let is_other_node = ![self.own(), NodeId::ALONE.get().into()].contains(&head.node);
         if let Some(home) = NodeId::of_pid(head.pid).filter(|_| is_other_node) {
             self.here.incoming.may_come(home, &request.uids)?;
+            if let Some(node) = &self.here.node {
+                wait(crate::access::rules::may_run(
+                    node,
+                    Some(home),
+                    &request.uids,
+                ))?;
+            }
             if let Some(others) = request
                 .needs
                 .as_ref()

@@ -9,7 +9,6 @@ use ssi::proto::tape::Afterwards;
 use ssi::proto::uapi::Reason;
 use unum_api::failure::Failure;
 
-use super::admit::closures;
 use super::error::{Error, Result, declined};
 use super::files::View;
 use super::files::note::{Noting, keep_mapped};
@@ -20,6 +19,7 @@ use super::store::Claim;
 use super::writer::Writer;
 use super::{Images, new_id, random, wait};
 use crate::base::clock::now_ms;
+use crate::base::standing::closures;
 use crate::migration::companions::Companions;
 use crate::migration::plan::capacity::room_of;
 use crate::migration::same_file::Servers;
@@ -59,8 +59,8 @@ impl Images {
             groups: request.groups.clone(),
         };
         Ok(View {
+            mounts: wait(self.here.incoming.mounts_of(request.session.clone(), &user))?,
             user,
-            mounts: wait(self.here.incoming.mounts_of(request.session.clone()))?,
         })
     }
 

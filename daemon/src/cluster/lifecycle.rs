@@ -455,6 +455,9 @@ impl Lifecycle {
         if self.config.owns_machine {
             crate::volumes::views::leave().await;
             cluster.pods.clear().await;
+            crate::access::exports::write(String::new())
+                .await
+                .unwrap_or_else(|f| tracing::error!("{f}"));
         }
         // The other nodes vouch for nobody here any more.
         if let Err(e) = ssh::clear(&self.config.ssh) {

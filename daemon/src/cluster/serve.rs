@@ -106,6 +106,12 @@ impl Cluster {
             Request::Image(ask) => self.serve_image(from, *ask).await,
             Request::Store(ask) => self.store.serve(*ask).await.map(Answer::Store),
             Request::Pods(ask) => self.pods.serve(*ask).await.map(Answer::Pods),
+            Request::Reach(ask) => placement.reach_for(from, *ask).await,
+            Request::SetExport(ask) => {
+                crate::access::exports::set(&self.node, self.node.own(), ask)
+                    .await
+                    .map(|()| Answer::Done(Done {}))
+            }
             Request::Host(h) => placement.host_for(from, h).await,
             Request::Raft(_)
             | Request::Admit(_)

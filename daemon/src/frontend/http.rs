@@ -27,7 +27,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use unum_api::check::Kernel;
 use unum_state::State;
 
@@ -40,8 +40,6 @@ use crate::transport::peer_table::Entry;
 
 /// Longest wait for a request. The whole connection may take twice as long.
 const REQUEST_IN: Duration = Duration::from_secs(10);
-/// Pause between attempts to listen.
-const BIND_AGAIN: Duration = Duration::from_secs(5);
 /// A module that has not answered by then counts as failed.
 const MODULE_IN: Duration = Duration::from_secs(5);
 /// Longest request line and headers.
@@ -55,18 +53,7 @@ const LEVELS: [&str; 3] = ["deputies", "guests", "tasks_inside"];
 /// Serves `addr` for as long as the daemon runs. If another program uses the port, this function retries and the rest
 /// of the daemon keeps working.
 pub async fn listen(addr: SocketAddr, lifecycle: Arc<Lifecycle>) {
-    let mut told = false;
-    loop {
-        match TcpListener::bind(addr).await {
-            Ok(listener) => return serve(listener, lifecycle).await,
-            Err(e) if !told => {
-                tracing::error!("cannot listen on {addr} for metrics, trying again: {e}");
-                told = true;
-            }
-            Err(_) => {}
-        }
-        sleep(BIND_AGAIN).await;
-    }
+    serve(super::bind(addr, "metrics").await, lifecycle).await;
 }
 
 async fn serve(listener: TcpListener, lifecycle: Arc<Lifecycle>) {

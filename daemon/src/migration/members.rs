@@ -54,6 +54,7 @@ fn check(pids: &[u32], is_admin: bool) -> Result<(Owner, Option<OtherUsers>), Fa
             ids.dedup();
         }
     }
+    super::bindings::check(pids)?;
     if let Some((pid, path)) = sandbox::find(pids) {
         let path = path.escape_ascii();
         let text = format!("process {pid}, its mounts differ from the machine's at {path}");

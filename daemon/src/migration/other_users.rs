@@ -14,7 +14,6 @@ use tokio::task::spawn_blocking;
 use unum_api::failure::Failure;
 
 use crate::base::accounts::among;
-use crate::base::command;
 use crate::base::guest_policy::Policy;
 use crate::migration::sessions::GuestMounts;
 use crate::migration::{directories, shared_mounts};
@@ -26,8 +25,6 @@ use crate::this_node::blocking;
 use crate::transport::messages::plan::{OtherUsers, WorkingDirectory};
 use crate::transport::messages::{Directories, MAX_DIRS};
 
-/// Longest wait for a directory service, in seconds.
-const LOOK_UP_IN: &str = "5";
 /// The `loginuid` of a process that comes from no login.
 const NO_LOGIN: u32 = u32::MAX;
 
@@ -156,16 +153,10 @@ pub async fn admit(own: NodeId, policy: &Policy, uid: u32) -> Result<(), Failure
     if uid == 0 {
         return Ok(());
     }
-    let asked =
-        spawn_blocking(move || command::output([LOOK_UP_IN, "id", "-Gnz", &format!("+{uid}")]));
-    let names = asked.await.ok().and_then(Result::ok).unwrap_or_default();
-    let has = |group: &String| {
-        !group.is_empty()
-            && names
-                .split(|b| *b == 0)
-                .any(|name| name == group.as_bytes())
-    };
-    if policy.sudo_groups.iter().any(has) {
+    let names = spawn_blocking(move || crate::base::standing::groups(uid))
+        .await
+        .unwrap_or_default();
+    if policy.sudo_groups.iter().any(|group| names.contains(group)) {
         return Ok(());
     }
     let groups = policy.sudo_groups.join(", ");

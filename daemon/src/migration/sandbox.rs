@@ -8,9 +8,9 @@ use std::os::unix::fs::MetadataExt;
 use std::{fs, io};
 
 use ssi::dsm::wire::FILE_SYSTEM;
+use unum_api::bindings::{self, PLACE};
 use unum_api::session::SOURCE;
 
-use crate::migration::shared_mounts::is_shared;
 use crate::process::mounts::{self, Mounted};
 use crate::process::proc;
 
@@ -22,6 +22,25 @@ const RESTRICTIONS: [&str; 5] = ["ro", "noexec", "nosuid", "nodev", "nosymfollow
 /// Whether the mounts of a process belong to a user namespace. The module judges those, and builds them again. Blocks.
 pub fn is_made_by_user(pid: u32) -> bool {
     namespace_of_user(pid, "ns/mnt").is_some()
+}
+
+/// Removes its bindings from the mounts of a process. Returns the place of one that is no longer there.
+fn omit_bindings(pid: u32, table: &mut Vec<Mounted>) -> Option<Vec<u8>> {
+    if !table.iter().any(|m| m.path == PLACE.as_bytes()) {
+        return None;
+    }
+    for place in bindings::below(&proc::living(pid).join("root"))
+        .into_iter()
+        .map(|one| one.target)
+        .chain([PLACE.into()])
+    {
+        let place = place.into_os_string().into_encoded_bytes();
+        let Some(k) = table.iter().rposition(|m| m.path == place) else {
+            return Some(place);
+        };
+        table.remove(k);
+    }
+    None
 }
 
 /// Opens a namespace of a process, if that belongs to a user namespace. Blocks.
@@ -42,7 +61,7 @@ pub fn directory_outside(pid: u32) -> Option<Vec<u8>> {
     let above = mounts::of(pid)
         .into_iter()
         .rfind(|m| inside.starts_with(proc::path(&m.path)));
-    let above = above.filter(|m| !is_shared(m))?;
+    let above = above.filter(|m| !m.is_shared())?;
     let on_disk = proc::path(&above.root).join(inside.strip_prefix(proc::path(&above.path)).ok()?);
     mounts::of(1)
         .iter()
@@ -66,8 +85,9 @@ pub fn find(pids: &[u32]) -> Option<(u32, Vec<u8>)> {
         let mut place = None;
         for _ in 0..TRIES {
             // If it has ended, another process has to show this namespace.
-            let own = Some(mounts::of(pid)).filter(|own| !own.is_empty())?;
-            place = difference(&own, &mounts::of(1), uid).map(<[u8]>::to_vec);
+            let mut own = Some(mounts::of(pid)).filter(|own| !own.is_empty())?;
+            place = omit_bindings(pid, &mut own)
+                .or_else(|| difference(&own, &mounts::of(1), uid).map(<[u8]>::to_vec));
             if place.is_none() {
                 break;
             }
@@ -109,7 +129,7 @@ fn has(list: &str, word: &str) -> bool {
 }
 
 fn is_stricter(m: &Mounted, than: &Mounted) -> bool {
-    let is_added = |flag: &&str| has(&m.flags, flag) && !has(&than.flags, flag);
+    let is_added = |flag: &&str| m.has_flag(flag) && !than.has_flag(flag);
     RESTRICTIONS.iter().any(is_added)
 }
 
@@ -118,11 +138,13 @@ fn is_of_session(m: &Mounted, all: &[Mounted]) -> bool {
     let is_known = match &m.path[..] {
         b"/proc" => m.source == SOURCE.as_bytes(),
         b"/run/unum-session" => true,
+        // That of an earlier server.
+        b"/ssi" => m.is_cluster_tree(),
         b"/dev/shm" => m.fs_type == FILE_SYSTEM && m.root == b"/",
-        b"/tmp" => is_shared(m),
+        b"/tmp" => m.is_shared(),
         b"/var/tmp" => m.root.strip_suffix(b"var-tmp").is_some_and(|common| {
             let is_beside = |tmp: &Mounted| tmp.root.strip_suffix(b"tmp") == Some(common);
-            is_shared(m) && all.iter().any(|o| o.path == b"/tmp" && is_beside(o))
+            m.is_shared() && all.iter().any(|o| o.path == b"/tmp" && is_beside(o))
         }),
         _ => false,
     };
@@ -134,11 +156,11 @@ fn is_of_session(m: &Mounted, all: &[Mounted]) -> bool {
 fn is_left_over(m: &Mounted, own: &[Mounted], machine: &[Mounted]) -> bool {
     // A service with `BindPaths=` has no view of its own, and needs such a mount.
     let views = |all: &[Mounted]| all.iter().filter(|o| o.path == b"/proc").count();
-    let is_storage = is_shared(m) || m.device.major.get() != 0 && m.root == b"/";
+    let is_storage = m.is_shared() || m.device.major.get() != 0 && m.root == b"/";
     let place = proc::path(&m.path);
     // A file server might never answer.
     let is_far = |o: &Mounted| {
-        (is_shared(o) || o.fs_type.starts_with("fuse")) && place.starts_with(proc::path(&o.path))
+        (o.is_shared() || o.fs_type.starts_with("fuse")) && place.starts_with(proc::path(&o.path))
     };
     if !is_storage || views(own) <= views(machine) || machine.iter().any(is_far) {
         return false;
@@ -151,7 +173,7 @@ fn is_left_over(m: &Mounted, own: &[Mounted], machine: &[Mounted]) -> bool {
         .max_by_key(|o| o.path.len())
         .is_some_and(|o| o.fs_type == "autofs")
     {
-        return is_shared(m);
+        return m.is_shared();
     }
     match place.symlink_metadata() {
         Ok(below) => {

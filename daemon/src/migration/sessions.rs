@@ -8,20 +8,22 @@
 
 use std::collections::HashMap;
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader};
-use std::os::fd::OwnedFd;
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ssi::dsm::wire::FILE_SYSTEM;
+use unum_api::bindings::Change;
 use unum_api::session::{COMMON_DIRECTORIES, COMMON_TMP, SESSION, SOURCE, has_common_shm};
 
 use crate::base::files::remove;
 use crate::migration::shared_mounts;
 use crate::process::mounts;
 use crate::process::proc;
+use crate::sys::FileUser;
 use crate::transport::messages;
 
 /// Longest time in which a session is created.
@@ -33,7 +35,13 @@ const WAIT: &str = "echo $$; exec cat";
 /// common `/tmp` counts. Blocks, for long if a file server does not answer.
 pub fn of(pids: &[u32]) -> Option<messages::Session> {
     let all = pids.iter().filter_map(|pid| of_process(*pid));
-    all.max_by_key(|session| (session.tmp.is_some(), session.common_shm))
+    all.max_by_key(|session| {
+        (
+            session.bindings.len(),
+            session.tmp.is_some(),
+            session.common_shm,
+        )
+    })
 }
 
 fn of_process(pid: u32) -> Option<messages::Session> {
@@ -45,6 +53,7 @@ fn of_process(pid: u32) -> Option<messages::Session> {
         kernel_threads: has("kthreads"),
         sums: has("sums"),
         tmp: common_tmp(pid, &all),
+        bindings: super::bindings::encoded(pid),
         common_shm: on_shm.is_some_and(|m| m.fs_type == FILE_SYSTEM),
     })
 }
@@ -73,6 +82,10 @@ pub fn set_common_tmp(directory: Option<&Path>) -> io::Result<()> {
 #[derive(Debug)]
 struct Mounts {
     namespace: OwnedFd,
+    /// Its root directory.
+    root: File,
+    /// The places of its bindings.
+    bound: Vec<PathBuf>,
     tmp: Option<messages::Mount>,
 }
 
@@ -111,6 +124,16 @@ impl GuestMounts {
 
     /// Where this daemon finds what the guest has at `path`.
     pub fn on_machine(&self, path: &Path) -> PathBuf {
+        if let Ok(below) = path.strip_prefix("/")
+            && self
+                .mounts
+                .bound
+                .iter()
+                .any(|place| path.starts_with(place))
+        {
+            return Path::new(&format!("/proc/self/fd/{}", self.mounts.root.as_raw_fd()))
+                .join(below);
+        }
         let found = self.common.as_ref().and_then(|common| {
             COMMON_DIRECTORIES
                 .iter()
@@ -125,7 +148,11 @@ impl Sessions {
     ///
     /// # Errors
     /// Says why there can be no such session on this node.
-    pub fn mounts(&self, session: &messages::Session) -> Result<GuestMounts, String> {
+    pub fn mounts(
+        &self,
+        session: &messages::Session,
+        user: &FileUser,
+    ) -> Result<GuestMounts, String> {
         let common = session.tmp.as_ref().map(|_| fs::read_link(COMMON_TMP));
         let common = common
             .transpose()
@@ -151,25 +178,31 @@ impl Sessions {
             unpropagated,
         };
         let is_right = |mounts: &Mounts| session.tmp.is_none() || mounts.tmp == session.tmp;
+        let make = || {
+            let new = create(session, common.is_some(), user);
+            let new = new.map_err(|e| format!("cannot create a cluster session: {e}"))?;
+            // The file system may not be mounted yet.
+            let why = "its sessions have another common /tmp (common_tmp in ssid.toml)";
+            is_right(&new).then(|| Arc::new(new)).ok_or(why.to_owned())
+        };
+        if !session.bindings.is_empty() {
+            return Ok(GuestMounts {
+                mounts: make()?,
+                common,
+            });
+        }
         // While one is created, others that need it wait here, instead of creating it again.
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let mounts = match known.get(&kind).filter(|mounts| is_right(mounts)) {
             Some(mounts) => Arc::clone(mounts),
             None => {
-                let new = create(session, common.is_some());
-                let new = new.map_err(|e| format!("cannot create a cluster session: {e}"))?;
-                // The file system may not be mounted yet.
-                if !is_right(&new) {
-                    let why = "its sessions have another common /tmp (common_tmp in ssid.toml)";
-                    return Err(why.to_owned());
-                }
+                let new = make()?;
                 // Those with an earlier configuration are not needed any more.
                 known.retain(|k, _| {
                     k.options == kind.options
                         && k.unpropagated == kind.unpropagated
                         && (k.common.is_none() || k.common == common)
                 });
-                let new = Arc::new(new);
                 known.insert(kind, Arc::clone(&new));
                 new
             }
@@ -179,7 +212,11 @@ impl Sessions {
 }
 
 /// Creates a session with a process that ends at once, and keeps its mounts.
-fn create(session: &messages::Session, has_common_tmp: bool) -> io::Result<Mounts> {
+fn create(
+    session: &messages::Session,
+    has_common_tmp: bool,
+    user: &FileUser,
+) -> io::Result<Mounts> {
     let mut command = crate::base::oom::exposed("timeout");
     command.args([LONGEST, SESSION]);
     for (is_wanted, option) in [
@@ -192,11 +229,20 @@ fn create(session: &messages::Session, has_common_tmp: bool) -> io::Result<Mount
             command.arg(option);
         }
     }
+    if !session.bindings.is_empty() {
+        let change = Change::Repeat(
+            user.uid,
+            user.gid,
+            user.groups.clone(),
+            serde_json::from_slice(&session.bindings)?,
+        );
+        command.args(["--private", "--change", &serde_json::to_string(&change)?]);
+    }
     let mut first = command
         .args(["--", "/bin/sh", "-c", WAIT])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
-        .stderr(Stdio::null())
+        .stderr(Stdio::piped())
         .spawn()?;
     // It ends when this is dropped. The daemon reaps all its children in one place.
     let _input = first.stdin.take();
@@ -204,13 +250,26 @@ fn create(session: &messages::Session, has_common_tmp: bool) -> io::Result<Mount
     if let Some(output) = first.stdout.take() {
         BufReader::new(output).read_line(&mut line)?;
     }
-    let pid: u32 = line
-        .trim()
-        .parse()
-        .map_err(|_| io::Error::other(format!("{SESSION} has failed")))?;
+    let Ok(pid) = line.trim().parse::<u32>() else {
+        first
+            .stderr
+            .take()
+            .map(|said| said.take(1024).read_to_string(&mut line))
+            .transpose()?;
+        return Err(io::Error::other(
+            line.lines().last().unwrap_or("ssi-session has failed"),
+        ));
+    };
     let namespace = File::open(format!("/proc/{pid}/ns/mnt"))?.into();
+    let root = File::open(format!("/proc/{pid}/root"))?;
+
     Ok(Mounts {
         namespace,
+        root,
+        bound: super::bindings::of(pid)
+            .into_iter()
+            .map(|one| one.target)
+            .collect(),
         tmp: common_tmp(pid, &mounts::of(pid)),
     })
 }
@@ -229,6 +288,8 @@ mod tests {
         let guest = |common: Option<&str>| GuestMounts {
             mounts: Arc::new(Mounts {
                 namespace: File::open("/dev/null").unwrap().into(),
+                root: File::open("/").unwrap(),
+                bound: Vec::new(),
                 tmp: None,
             }),
             common: common.map(PathBuf::from),

@@ -15,23 +15,6 @@ use crate::process::open_on::OpenOn;
 use crate::process::proc;
 use crate::transport::messages;
 
-/// Types of file systems that several machines can have mounted.
-const SHARED_TYPES: [&str; 14] = [
-    "nfs",
-    "nfs4",
-    "cifs",
-    "smb3",
-    "ceph",
-    "9p",
-    "virtiofs",
-    "lustre",
-    "gpfs",
-    "beegfs",
-    "ocfs2",
-    "gfs2",
-    "fuse.glusterfs",
-    "fuse.juicefs",
-];
 /// Maximum number of mounts in one request.
 pub const MAX_MOUNTS: usize = 64;
 
@@ -51,7 +34,7 @@ impl Shared {
 
 /// Whether several machines can have this file system mounted.
 pub fn is_shared(mounted: &Mounted) -> bool {
-    SHARED_TYPES.contains(&mounted.fs_type.as_str())
+    mounted.is_shared()
 }
 
 /// Describes a mount for other nodes. `ino` is the inode number of its top directory.
@@ -124,7 +107,19 @@ pub fn devices() -> Vec<Device> {
     devices
 }
 
-/// The same, described for other nodes. Blocks, for long if a file server does not answer.
+/// The same with those that a process has imported.
+pub fn devices_of(pid: u32) -> Vec<Device> {
+    with_imports(devices(), pid)
+}
+
+/// Adds the file systems that a process has imported.
+pub fn with_imports(mut devices: Vec<Device>, pid: u32) -> Vec<Device> {
+    devices.extend(super::bindings::imported(pid));
+    devices.truncate(MAX_MOUNTS);
+    devices
+}
+
+/// The shared file systems of this node, described for other nodes. Blocks, for long if a file server does not answer.
 pub fn all() -> Vec<messages::Mount> {
     mounted()
         .iter()

@@ -27,6 +27,7 @@ use self::pause::Paused;
 use self::rehearsal::must_be_same;
 use self::report::{Took, micros, migrated};
 use self::under_way::UnderWay;
+use crate::migration::bindings;
 use crate::migration::carry::outgoing::Luggage;
 use crate::migration::cgroup_filters;
 use crate::migration::companions::Companions;
@@ -176,11 +177,20 @@ impl Surroundings {
         }
     }
 
+    fn bindings(&self) -> &[u8] {
+        self.session
+            .as_ref()
+            .map_or(&[], |session| &session.bindings)
+    }
+
     /// Checks the answer of the target. One of protocol 13 does not look for room, so its last load has to do.
     fn judge(&self, target: &Peer, answer: &Prepared) -> Result<Fit, Failure> {
         let needs = &self.survey.needs;
         if let (None, Some(rule)) = (&answer.fit, needs.filters.first()) {
             return Err(Failure::refused(Reason::OlderModule, rule.clone()));
+        }
+        if answer.fit.is_none() && !self.bindings().is_empty() {
+            return Err(Failure::refused(Reason::OlderModule, "it has bindings"));
         }
         let fit = answer.fit.as_deref().cloned().unwrap_or_else(|| Fit {
             bytes: needs.private_bytes.saturating_add(needs.shared_bytes),
@@ -327,6 +337,9 @@ impl OutgoingMigrations {
                 // Reading files and waiting for memory took some time, so the process may be another one by now.
                 Some(Output::Move) => match seen.check(order.pid) {
                     Err(failure) => Input::Begun(Err(failure)),
+                    Ok(()) if bindings::encoded(order.pid) != around.bindings() => Input::Begun(
+                        Err(bindings::refused("its bindings have changed meanwhile")),
+                    ),
                     Ok(()) => {
                         moving = Instant::now();
                         deadline = Some(moving + MOVE_IN + around.survey.needs.extra_time());
@@ -395,6 +408,9 @@ impl OutgoingMigrations {
             .job(move |_| Surroundings::of(&pids, order.for_good, shares_again));
         // Without them, it would see other directories at the target than its session has.
         let mut around = around.await.ok_or_else(busy)?;
+        if order.unasked.is_some() && !around.bindings().is_empty() {
+            return Err(bindings::refused("it has bindings"));
+        }
         if order.to != order.home {
             around.survey.needs.filters = filters;
         }
@@ -490,7 +506,10 @@ impl OutgoingMigrations {
                 Ok(AtTarget {
                     files: files.filter(|f| f.1).map(|f| *f.0).collect(),
                     // An earlier release does not answer this.
-                    devices: shared_mounts::common(&around.mounts, &p.mounted),
+                    devices: shared_mounts::with_imports(
+                        shared_mounts::common(&around.mounts, &p.mounted),
+                        order.pid,
+                    ),
                     pauses: pause::is_needed(order, around),
                     common_shm: p.common_shm && order.unasked.is_none(),
                     forwarded,

@@ -32,7 +32,7 @@ use crate::migration::plan::{paths, port_names};
 use crate::migration::same_file::copied_bytes;
 use crate::migration::sessions::{GuestMounts, Sessions};
 use crate::migration::stub::{NewStub, Stubs};
-use crate::migration::{cgroup_filters, directories, shared_mounts};
+use crate::migration::{bindings, cgroup_filters, directories, shared_mounts};
 use crate::module::Kmod;
 use crate::process::clocks::Clocks;
 use crate::process::proc;
@@ -152,14 +152,17 @@ impl IncomingMigrations {
         let record = records.iter().find(|r| r.pid.get() == pid);
         let stub = self.admit(pid, (from, home), record)?;
         let companions = self
-            .admit_companions(&companions, (from, home, stub), (clocks, now), &records)
+            .admit_companions(
+                &companions,
+                (from, home, stub),
+                (clocks, now),
+                &records,
+                &user,
+            )
             .await?;
         // Deputies that wait here have their mounts.
         let own_root = (!stub && is_apart(pid)).then(|| proc::living(pid).join("root"));
-        let guest_mounts = match stub {
-            true => self.mounts_of(session).await?,
-            false => None,
-        };
+        let guest_mounts = self.mounts_for(pid, stub, session, &user).await?;
         let network = match address.filter(|_| stub) {
             Some(address) => self.network_with(address.into(), is_rehearsal).await?,
             None => None,
@@ -301,21 +304,48 @@ impl IncomingMigrations {
         let Some(mut needed) = request.directories.filter(|_| home != self.own) else {
             return Ok(());
         };
-        let mounts = self.mounts_of(needed.session.take()).await?;
         needed.groups = accounts::among(needed.groups, counting.as_deref());
+        let user = FileUser {
+            uid: needed.fsuid,
+            gid: needed.fsgid,
+            groups: needed.groups.clone(),
+        };
+        let mounts = self.mounts_of(needed.session.take(), &user).await?;
         directories::look_for(*needed, mounts).await
+    }
+
+    /// The mounts for the stub of a process. Deputies keep theirs, so these must have the same bindings.
+    async fn mounts_for(
+        &self,
+        pid: u32,
+        has_stub: bool,
+        session: Option<Box<messages::Session>>,
+        user: &FileUser,
+    ) -> Result<Option<GuestMounts>, Failure> {
+        if has_stub {
+            return self.mounts_of(session, user).await;
+        }
+        match session.map(|session| session.bindings).unwrap_or_default() == bindings::encoded(pid)
+        {
+            true => Ok(None),
+            false => Err(bindings::refused(format!(
+                "it has other bindings by now than its session on {}",
+                self.own
+            ))),
+        }
     }
 
     /// The mounts for a guest from `session`.
     pub(crate) async fn mounts_of(
         &self,
         session: Option<Box<messages::Session>>,
+        user: &FileUser,
     ) -> Result<Option<GuestMounts>, Failure> {
         let Some(session) = session else {
             return Ok(None);
         };
-        let sessions = Arc::clone(&self.sessions);
-        let found = tokio::task::spawn_blocking(move || sessions.mounts(&session)).await;
+        let (sessions, user) = (Arc::clone(&self.sessions), user.clone());
+        let found = tokio::task::spawn_blocking(move || sessions.mounts(&session, &user)).await;
         let found = found.unwrap_or_else(|e| Err(e.to_string()));
         found
             .map(Some)

@@ -155,6 +155,23 @@ pub fn join_client(pin: CaHash) -> Result<Arc<ClientConfig>, Error> {
     Ok(client(config, JOIN_PROTOCOL))
 }
 
+/// For the clients of 9P, which have no certificate.
+///
+/// # Errors
+/// When the library lacks the algorithms.
+pub fn for_files(identity: &Identity) -> Result<Arc<ServerConfig>, rustls::Error> {
+    // It prefers the hybrid key exchange, which socat does not offer.
+    let builder = ServerConfig::builder_with_provider(aws_lc_rs::default_provider().into())
+        .with_protocol_versions(&[&TLS13])?;
+    let mut config = builder
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::clone(&identity.server.cert_resolver));
+    // A node that is led to this port asks for another protocol, and fails.
+    config.alpn_protocols = vec![b"9P2000.L".to_vec()];
+    config.send_tls13_tickets = 0;
+    Ok(Arc::new(config))
+}
+
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         kx_groups: vec![aws_lc_rs::kx_group::X25519MLKEM768],

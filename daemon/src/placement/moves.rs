@@ -61,6 +61,8 @@ pub struct About {
     pub for_good: bool,
     /// Whether the target could not bind these sockets in an earlier attempt.
     pub could_not_listen: bool,
+    /// The process that a capability names.
+    pub birth: Option<messages::access::Birth>,
 }
 
 impl About {
@@ -74,6 +76,7 @@ impl About {
             leave_children,
             could_not_listen: false,
             for_good: false,
+            birth: None,
         }
     }
 
@@ -88,13 +91,23 @@ impl About {
             forwards_left: self.forwards_left - 1,
             wait,
             leave_children: self.leave_children,
+            birth: self.birth,
         }
+    }
+
+    /// Whether the process that has the PID on this node is the one that is asked for.
+    pub(super) fn is_meant(self) -> bool {
+        proc::exists(self.pid)
+            && self
+                .birth
+                .is_none_or(|known| crate::process::birth::is_same(self.pid, known))
     }
 
     /// Converts a request that another node forwarded for `user`.
     pub(super) fn passed_on(m: &Migrate, user: User) -> Self {
         Self {
             forwards_left: m.forwards_left.min(MAX_FORWARDS),
+            birth: m.birth,
             ..Self::new(m.pid, user, m.leave_children)
         }
     }
@@ -141,7 +154,7 @@ impl Placement {
 
     /// Checks that the user may move the process.
     pub(crate) fn permitted(&self, about: About) -> Result<(), Failure> {
-        if !proc::exists(about.pid) {
+        if !about.is_meant() {
             return Err(Failure::NoProcess(about.pid));
         }
         if about.user.is_admin || proc::belongs_to(about.pid, about.user.uid) {
@@ -215,7 +228,7 @@ impl Placement {
 
     /// Checks whether the process has something that cannot move.
     async fn can_move(&self, about: About, to: Option<NodeId>) -> Result<(), Failure> {
-        let (module, devices) = (&self.node.module, shared_mounts::devices());
+        let (module, devices) = (&self.node.module, shared_mounts::devices_of(about.pid));
         let manner = [
             (about.leave_children, Attr::LeaveChildren),
             (about.for_good, Attr::ForGood),
@@ -254,6 +267,13 @@ impl Placement {
         let pid = about.pid;
         let seen = Mark::now(pid).ok_or(Failure::NoProcess(pid))?;
         let target = self.may_go(about, to)?;
+        // `ssictl run` moves itself, which needs only the right to run there.
+        if unasked.is_none()
+            && !to.allocates(pid)
+            && !(about.leave_children && proc::is_ssictl(pid))
+        {
+            crate::access::rules::on_node(&self.node, about.user, "move", to).await?;
+        }
         // A new job stands still anyway, so it loses nothing by a late refusal.
         if unasked != Some(Unasked::Start) {
             self.can_move(about, Some(to)).await?;

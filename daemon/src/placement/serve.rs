@@ -6,6 +6,7 @@ use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
 use super::{About, Placement};
+use crate::access::rules;
 use crate::base::audit;
 use crate::migration::plan::memory;
 use crate::this_node::{blocking, outcome};
@@ -23,7 +24,11 @@ impl Placement {
         replies: Replies,
     ) {
         let (token, pid) = (p.token, p.pid);
-        let answer = match self.can_run(messages::node(p.home), p.series) {
+        let home = messages::node(p.home);
+        let answer = match self
+            .can_run(home, p.series)
+            .and(rules::may_run(&self.node, home, &p.uids).await)
+        {
             Ok(()) => self.incoming.prepare(from, p).await.map(Answer::Prepared),
             Err(f) => Err(f),
         };
@@ -46,6 +51,7 @@ impl Placement {
         let home = messages::node(h.home).ok_or_else(|| Failure::NoNode(h.home.to_string()))?;
         self.can_run(Some(home), h.series)?;
         self.incoming.may_come(home, &h.uids)?;
+        rules::may_run(&self.node, Some(home), &h.uids).await?;
         if let Some(p) = h.rehearsal.take() {
             return self.incoming.rehearse(from, *p).await.map(Answer::Prepared);
         }

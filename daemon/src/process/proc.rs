@@ -268,6 +268,12 @@ fn parse_owner(status: &str) -> Option<Owner> {
     })
 }
 
+/// Whether a process runs the installed `ssictl`.
+pub fn is_ssictl(pid: u32) -> bool {
+    fs::read_link(living(pid).join("exe"))
+        .is_ok_and(|path| path.starts_with("/usr") && path.ends_with("ssictl"))
+}
+
 /// The name of a process.
 pub fn comm(pid: u32) -> String {
     let text = fs::read(directory(pid).join("comm")).unwrap_or_default();

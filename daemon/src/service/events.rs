@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ssi::proto::id::NodeId;
+use unum_api::access::READ;
 use unum_api::{Event, EventsReply};
 use unum_state::hlc::Stamp;
 
@@ -28,7 +29,7 @@ impl Caller {
         &self,
         client: &mut C,
     ) -> Last<EventsReply, C> {
-        if let Err(refused) = self.administrator() {
+        if let Err(refused) = self.permit(&[READ], "events").await {
             return Ok(self.done("Events", "", Err(refused)));
         }
         let mut known = Known::new();
@@ -37,6 +38,14 @@ impl Caller {
             let events = self.news(&mut known).await;
             if !client.wants_more() {
                 return Ok(Ok(EventsReply { events }));
+            }
+            // A token may have been revoked meanwhile.
+            if !first
+                && !events.is_empty()
+                && self.presented.is_some()
+                && let Err(refused) = self.permit(&[READ], "events").await
+            {
+                return Ok(Err(refused));
             }
             if first || !events.is_empty() {
                 client.send(EventsReply { events }).await?;

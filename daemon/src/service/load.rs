@@ -11,16 +11,23 @@ use super::Caller;
 
 use crate::load::nodes::Note;
 use crate::load::part;
-use crate::placement::About;
 use crate::transport::messages::load::Anomaly;
 
 impl Caller {
     pub(crate) async fn choose(&self, p: ChooseParameters) -> Result<ChooseReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
         let policy = Policy::chosen(p.policy.as_deref())?;
-        let leave_children = p.leave_children.unwrap_or(false);
-        let about = p.pid.map(|pid| About::new(pid, self.user, leave_children));
-        let all = cluster.placement.choose(self.user, about, policy).await?;
+        let about = match p.pid {
+            Some(pid) => Some(
+                self.about(&["move", unum_api::access::READ], pid, p.leave_children)
+                    .await?,
+            ),
+            None => None,
+        };
+        let all = cluster
+            .placement
+            .choose(about.map_or(self.user, |about| about.user), about, policy)
+            .await?;
         let considered = all.into_iter().map(|c| unum_api::Considered {
             node: c.node.get().into(),
             score: c.score,
@@ -32,7 +39,8 @@ impl Caller {
         })
     }
 
-    pub(crate) fn loads(&self) -> Result<unum_api::LoadsReply, Failure> {
+    pub(crate) async fn loads(&self) -> Result<unum_api::LoadsReply, Failure> {
+        self.may_look().await?;
         let loads = self.lifecycle.cluster()?.loads.all();
         let nodes = loads.into_iter().filter_map(|(node, load)| {
             let (l, age) = load?;

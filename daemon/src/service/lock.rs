@@ -3,8 +3,7 @@
 //! The methods for locks.
 //!
 //! Each connection has one session, which holds its locks. The session ends with the connection or, after a call of
-//! `Guard`, with the process that the client named. Users may use only names that begin with `u`, their user ID and
-//! `/`. Administrators may use all names.
+//! `Guard`, with the process that the client named. The session of the holder of a token belongs to its issuer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +25,8 @@ use crate::process::proc;
 
 /// Lifetime of a session without renewal, in milliseconds, if the client names none.
 const TTL_MS: u64 = 15_000;
+/// A revoked token keeps a lock for at most this time.
+const MAX_TOKEN_TTL_MS: u64 = 60_000;
 /// Longest wait for a lock.
 const MAX_WAIT: Duration = Duration::from_secs(24 * 3600);
 /// Pause before the next attempt to release a lock.
@@ -55,6 +56,12 @@ pub(super) struct LockSession {
     guarded: Option<Guarded>,
 }
 
+impl LockSession {
+    pub(super) fn is_open(&self) -> bool {
+        self.used.is_some() || self.guarded.is_some()
+    }
+}
+
 impl Caller {
     /// Acquires a lock while it is `wanted`. Records the attempt in the audit log if the user may not use the name.
     pub(crate) async fn acquire(
@@ -62,31 +69,16 @@ impl Caller {
         p: AcquireParameters,
         wanted: impl Fn() -> bool,
     ) -> Result<AcquireReply, Failure> {
-        let is_anothers = lock::check_name(&p.name).is_ok() && !self.may_lock(&p.name);
-        let name = p.name.clone();
-        let result = self.try_acquire(p, wanted).await;
-        match is_anothers {
-            true => self.done("Acquire", &name, result),
-            false => result,
-        }
-    }
-
-    /// Whether the user may use a name.
-    fn may_lock(&self, name: &str) -> bool {
-        self.user.is_admin || name.starts_with(&format!("u{}/", self.user.uid))
-    }
-
-    async fn try_acquire(
-        &mut self,
-        p: AcquireParameters,
-        wanted: impl Fn() -> bool,
-    ) -> Result<AcquireReply, Failure> {
         lock::check_name(&p.name)?;
-        if !self.may_lock(&p.name) {
-            let own = format!("u{}/", self.user.uid);
-            let text = format!("your locks have names that begin with {own}");
-            return Err(Failure::declined("not-your-lock", text));
-        }
+        let uid = match self.permit(&["lock"], &format!("lock:{}", p.name)).await {
+            Ok(judged) => judged.user.uid,
+            Err(refused) => return self.done("Acquire", &p.name, Err(refused)),
+        };
+        let longest_ms = if self.presented.is_some() {
+            MAX_TOKEN_TTL_MS
+        } else {
+            u64::MAX
+        };
         let parent = p.parent.map(|text| text.parse::<Unique>()).transpose();
         let parent = parent.map_err(|e| Failure::declined("session-unknown", e))?;
         let cluster = self.lifecycle.cluster()?;
@@ -94,13 +86,10 @@ impl Caller {
         let used = match &self.lock_session.used {
             Some(used) => used,
             None => {
-                let ttl = Duration::from_millis(p.ttl_ms.unwrap_or(TTL_MS));
+                let ttl = Duration::from_millis(p.ttl_ms.unwrap_or(TTL_MS).min(longest_ms));
                 let membership = cluster.node.membership()?;
-                let opened = membership.session(self.user.uid, parent, ttl)?;
-                &*self
-                    .lock_session
-                    .used
-                    .insert(sessions.open(opened, self.user.uid))
+                let opened = membership.session(uid, parent, ttl)?;
+                &*self.lock_session.used.insert(sessions.open(opened, uid))
             }
         };
         let wait = p.wait_ms.map(|ms| Duration::from_millis(ms).min(MAX_WAIT));
@@ -108,6 +97,14 @@ impl Caller {
             Some(_) => used.turn().await,
             None => used.short_turn().await.ok_or_else(busy)?,
         };
+        // The wait renews the other locks, and does not look at the token.
+        let wait = wait.map(|wait| {
+            if session.holds_any() {
+                wait.min(Duration::from_millis(longest_ms / 2))
+            } else {
+                wait
+            }
+        });
         let got = session.acquire(&p.name, p.mode, wait, wanted).await;
         if session.holds_any()
             && let Err(lock_client::Error::Raft(e)) = got
@@ -118,7 +115,7 @@ impl Caller {
             }
             return Err(e.into());
         }
-        let (id, ttl) = (session.id().to_string(), session.ttl());
+        let (id, ttl) = (session.id(), session.ttl());
         drop(session);
         let got = match got {
             // The session may hold the lock, but its fencing token is unknown.
@@ -128,6 +125,10 @@ impl Caller {
                 .record(used, self.lock_session.guarded.as_ref())
                 .map(|()| token),
         };
+        let got = match got {
+            Ok(token) if wait.is_some() => self.keeper(id).await.map(|_| token),
+            got => got,
+        };
         if got.is_err()
             && let Some(used) = self.lock_session.used.take()
         {
@@ -136,9 +137,28 @@ impl Caller {
         }
         Ok(AcquireReply {
             token: got?,
-            session: id,
+            session: id.to_string(),
             ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
         })
+    }
+
+    /// The user whose session the caller may continue. A token must still give all its locks.
+    async fn keeper(&self, session: Unique) -> Result<u32, Failure> {
+        if self.presented.is_none() {
+            return Ok(self.user.uid);
+        }
+        let state = self.read_state().await?;
+        let held = state
+            .locks
+            .locks()
+            .iter()
+            .filter(|one| one.1.holds.contains_key(&session));
+        let wishes = held
+            .map(|one| ("lock".to_owned(), format!("lock:{}", one.0)))
+            .collect();
+        let judged = self.judge(wishes).await?;
+        judged.verdicts.into_iter().collect::<Result<(), _>>()?;
+        Ok(judged.user.uid)
     }
 
     pub(crate) async fn release(&mut self, p: ReleaseParameters) -> Result<(), Failure> {
@@ -157,13 +177,14 @@ impl Caller {
         let id = p.session.parse::<Unique>();
         let id = id.map_err(|e| Failure::declined("session-unknown", e))?;
         let cluster = self.lifecycle.cluster()?;
-        self.lock_session.used = Some(cluster.locks.resume(id, self.user.uid).await?);
+        self.lock_session.used = Some(cluster.locks.resume(id, self.keeper(id).await?).await?);
         Ok(())
     }
 
     pub(crate) async fn renew(&mut self) -> Result<(), Failure> {
         let used = self.lock_session.used.as_ref();
         let used = used.ok_or(lock::Refusal::SessionEnded)?;
+        self.keeper(used.id()).await?;
         let renewed = match used.short_turn().await {
             Some(mut session) => session.renew().await,
             None => {
@@ -185,7 +206,10 @@ impl Caller {
         let used = self.lock_session.used.as_ref();
         let used = used.ok_or(lock::Refusal::SessionEnded)?;
         let cluster = self.lifecycle.cluster()?;
-        let present = cluster.locks.resume(used.id(), self.user.uid).await?;
+        let present = cluster
+            .locks
+            .resume(used.id(), self.keeper(used.id()).await?)
+            .await?;
         if present.is_same(used) {
             cluster.locks.leave(present).await;
             return Err(unum_raft::Error::Stopped.into());
@@ -197,6 +221,12 @@ impl Caller {
 
     /// `client` is the PID of the caller, if the front end knows it.
     pub(crate) fn guard(&mut self, p: GuardParameters, client: Option<u32>) -> Result<(), Failure> {
+        if self.presented.is_some() {
+            return Err(Failure::declined(
+                "bad-request",
+                "a lock that lasts as long as a process would outlive its token",
+            ));
+        }
         let guarded = Guarded::find(p.pid).ok_or(Failure::NoProcess(p.pid))?;
         let is_own = self.user.is_admin || self.has_started(p.pid, client);
         // Otherwise this was said of another process.
@@ -245,9 +275,11 @@ impl Caller {
 
     pub(crate) async fn locks(&self) -> Result<LocksReply, Failure> {
         let state = self.read_state().await?;
-        let all = state.locks.locks().iter();
-        let visible = all.filter(|(name, _)| self.may_lock(name));
-        let locks = visible.map(|(name, lock)| {
+        let all = state.locks.locks().iter().collect();
+        let visible = self
+            .visible(all, |one: &(&String, _)| format!("lock:{}", one.0))
+            .await?;
+        let locks = visible.into_iter().map(|(name, lock)| {
             let holder = |session: &Unique, hold: &Hold| {
                 let owner = state.locks.session(*session)?.opening.owner;
                 Some(party(owner, hold.mode, hold.token))

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The methods that list processes, move them, and tell whether one can move.
+//! The methods that list processes, signal and move them, and tell whether one can move.
 
 use ssi::proto::id::NodeId;
 use tokio::sync::mpsc;
+use unum_api::access::{LocateParameters, LocateReply, READ, SignalParameters};
 use unum_api::failure::Failure;
 use unum_api::{
     MigrateReply, Migration, TiesParameters, TiesReply, Times, WhyParameters, WhyReply,
@@ -32,7 +33,10 @@ impl Caller {
             Ok(found) => found,
             Err(f) => return Ok(Err(f)),
         };
-        let about = About::new(p.pid, self.user, p.leave_children.unwrap_or(false));
+        let about = match self.about(&["move"], p.pid, p.leave_children).await {
+            Ok(about) => about,
+            Err(f) => return Ok(Err(f)),
+        };
         let wait = p.wait.unwrap_or(false);
         let (sender, mut reports) = mpsc::channel::<Progress>(MAX_REPORTS);
         // A separate task, so that the migration continues if the client disconnects.
@@ -72,7 +76,7 @@ impl Caller {
     pub(crate) async fn why(&self, p: WhyParameters) -> Result<WhyReply, Failure> {
         let cluster = self.lifecycle.cluster()?;
         let to = p.to.as_deref().map(|t| cluster.node.find(t)).transpose()?;
-        let about = About::new(p.pid, self.user, p.leave_children.unwrap_or(false));
+        let about = self.about(&["move", READ], p.pid, p.leave_children).await?;
         let (node, note) = cluster.placement.why_with_note(about, to).await?;
         Ok(WhyReply {
             pid: p.pid,
@@ -94,7 +98,41 @@ impl Caller {
         })
     }
 
+    pub(crate) async fn signal(&self, p: SignalParameters) -> Result<(), Failure> {
+        let work = async {
+            if p.signal > libc::SIGRTMAX().cast_unsigned() {
+                return Err(crate::access::bad("there is no such signal"));
+            }
+            let about = self.about(&["signal"], p.pid, None).await?;
+            self.lifecycle
+                .cluster()?
+                .placement
+                .reach(about, Some(p.signal))
+                .await
+                .map(drop)
+        };
+        self.done("Signal", &format!("{} to {}", p.signal, p.pid), work.await)
+    }
+
+    pub(crate) async fn locate(&self, p: LocateParameters) -> Result<LocateReply, Failure> {
+        let about = match self.is_remote() {
+            true => self.about(&["signal", "move", READ], p.pid, None).await?,
+            false => About::new(p.pid, self.user, false),
+        };
+        let reached = self
+            .lifecycle
+            .cluster()?
+            .placement
+            .reach(about, None)
+            .await?;
+        Ok(LocateReply {
+            node: reached.node,
+            moving: reached.is_moving,
+        })
+    }
+
     pub(crate) async fn ps(&self) -> Result<unum_api::PsReply, Failure> {
+        self.may_look().await?;
         let all = self.lifecycle.cluster()?.node.list().await?;
         let reply = move || {
             let numbers = |nodes: Vec<NodeId>| nodes.into_iter().map(|n| n.get().into()).collect();

@@ -73,7 +73,8 @@ impl Caller {
         })
     }
 
-    pub(crate) fn nodes(&self) -> Result<unum_api::NodesReply, Failure> {
+    pub(crate) async fn nodes(&self) -> Result<unum_api::NodesReply, Failure> {
+        self.may_look().await?;
         let cluster = self.lifecycle.cluster()?;
         let membership = cluster.node.membership()?;
         let state = membership.state();

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The methods for values. Every user may read values. Only administrators may change them, and each change is written
-//! to the audit log.
+//! The methods for values. Each change is written to the audit log.
 
 use std::time::Duration;
 
@@ -23,20 +22,32 @@ const NO_VALUE: &str = "no-value";
 const COMPACTED: &str = "compacted";
 
 impl Caller {
-    /// Names and hashes of stored files are private, and so are Secrets.
-    fn may_see(&self, name: &str) -> bool {
-        self.user.is_admin
-            || !(name.starts_with(crate::store::entries::PREFIX) || crate::pods::is_secret(name))
+    async fn change_value(
+        &self,
+        action: &'static str,
+        name: String,
+        expected: Option<u64>,
+        value: Option<Vec<u8>>,
+    ) -> Result<RevisionReply, Failure> {
+        let work = async {
+            self.permit(&["write"], &format!("kv:{name}")).await?;
+            self.write(name.clone(), expected, value).await
+        };
+        self.done(action, &name, work.await)
     }
 
     pub(crate) async fn get_value(&self, p: GetValueParameters) -> Result<value::Value, Failure> {
         let state = self.read_state().await?;
         let none = || Failure::declined(NO_VALUE, format!("there is no value {}", p.name));
-        let value = state
-            .kv
-            .get(&p.name)
-            .filter(|_| self.may_see(&p.name))
-            .ok_or_else(none)?;
+        match self
+            .permit(&[unum_api::access::READ], &format!("kv:{}", p.name))
+            .await
+        {
+            // Its name is private, too.
+            Err(Failure::NotAdministrator) => return Err(none()),
+            permitted => permitted?,
+        };
+        let value = state.kv.get(&p.name).ok_or_else(none)?;
         Ok(value::Value {
             value: value.bytes.to_vec(),
             revision: value.revision,
@@ -45,16 +56,16 @@ impl Caller {
     }
 
     pub(crate) async fn set_value(&self, p: SetValueParameters) -> Result<RevisionReply, Failure> {
-        let work = self.write(p.name.clone(), p.expected, Some(p.value));
-        self.govern("SetValue", &p.name, work).await
+        self.change_value("SetValue", p.name, p.expected, Some(p.value))
+            .await
     }
 
     pub(crate) async fn delete_value(
         &self,
         p: DeleteValueParameters,
     ) -> Result<RevisionReply, Failure> {
-        let work = self.write(p.name.clone(), p.expected, None);
-        self.govern("DeleteValue", &p.name, work).await
+        self.change_value("DeleteValue", p.name, p.expected, None)
+            .await
     }
 
     pub(super) async fn write(
@@ -77,15 +88,17 @@ impl Caller {
         let values = state
             .kv
             .list(&p.prefix)
-            .filter(|one| self.may_see(one.0))
             .map(|(name, v)| value::Value {
                 name: name.to_owned(),
                 value: v.bytes.to_vec(),
                 revision: v.revision,
-            });
+            })
+            .collect();
         Ok(ListValuesReply {
             revision: state.kv.revision(),
-            values: values.collect(),
+            values: self
+                .visible(values, |one: &value::Value| format!("kv:{}", one.name))
+                .await?,
         })
     }
 
@@ -98,6 +111,7 @@ impl Caller {
         let begun = async {
             let cluster = self.lifecycle.cluster()?;
             let membership = cluster.node.membership()?;
+            self.judge(Vec::new()).await?;
             // After this read, the state known here is not older than the call.
             let now = membership.read().await?.kv.revision();
             Ok::<_, Failure>((membership.watch(), now))
@@ -113,7 +127,15 @@ impl Caller {
                 Ok(reply) => reply,
                 Err(e) => return Ok(Err(Failure::declined(COMPACTED, e.to_string()))),
             };
-            reply.changes.retain(|change| self.may_see(&change.name));
+            if !reply.changes.is_empty() {
+                reply.changes = match self
+                    .visible(reply.changes, |one| format!("kv:{}", one.name))
+                    .await
+                {
+                    Ok(changes) => changes,
+                    Err(f) => return Ok(Err(f)),
+                };
+            }
             if !client.wants_more() {
                 return Ok(Ok(reply));
             }

@@ -5,6 +5,7 @@
 //! Fields are only added, and their numbers are never reused. All messages come from another machine, so each value is
 //! checked when it is converted to an internal type.
 
+pub mod access;
 pub mod accounts;
 pub mod balance;
 pub mod carry;
@@ -224,7 +225,7 @@ pub struct Call {
     /// The content.
     #[prost(
         oneof = "Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140, 150, 160, 170, 180"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140, 150, 160, 170, 180, 190, 191"
     )]
     pub request: Option<Request>,
 }
@@ -322,6 +323,12 @@ pub enum Request {
     /// For the program that runs pods.
     #[prost(message, tag = "180")]
     Pods(Box<pods::PodsRequest>),
+    /// Find or signal a process.
+    #[prost(message, tag = "190")]
+    Reach(Box<access::Reach>),
+    /// Export a directory.
+    #[prost(message, tag = "191")]
+    SetExport(access::SetExport),
 }
 
 /// Asks for the processes that use the processors of a node most.
@@ -376,7 +383,7 @@ pub struct Reply {
     /// The content. Only an [`Answer::Progress`] is followed by further answers.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 80, 110, 150, 160, 170, 180"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 80, 110, 150, 160, 170, 180, 190"
     )]
     pub answer: Option<Answer>,
 }
@@ -456,6 +463,9 @@ pub enum Answer {
     /// The answer to [`Request::Pods`].
     #[prost(message, tag = "180")]
     Pods(pods::PodsAnswer),
+    /// The answer to [`Request::Reach`].
+    #[prost(message, tag = "190")]
+    Reached(access::Reached),
 }
 
 /// The message server of a node, through which programs talk by name.

@@ -262,7 +262,7 @@ impl Net {
         self.own_load
     }
 
-    fn identity(&self) -> Arc<Identity> {
+    pub(crate) fn identity(&self) -> Arc<Identity> {
         let identity = self.identity.read();
         Arc::clone(&identity.unwrap_or_else(PoisonError::into_inner))
     }

@@ -17,6 +17,7 @@ const GUIDE: &str = concat!(
     include_str!("../../../Documentation/admin/repair.md"),
     include_str!("../../../Documentation/admin/drain.md"),
     include_str!("../../../Documentation/admin/accounts.md"),
+    include_str!("../../../Documentation/user/files.md"),
 );
 
 /// The lines below a heading, up to the next section.
@@ -102,8 +103,8 @@ pub(crate) fn fenced_script(heading: &str, block: usize) -> Result<String> {
 mod tests {
     use super::*;
 
-    /// The tests `systemd-install`, `-damaged`, `-restore` and `-upgrade`, and `installed-by-hand` run all indented
-    /// commands of root.
+    /// The tests `systemd-install`, `-damaged`, `-restore` and `-upgrade`, `installed-by-hand` and `access-restart` run
+    /// all indented commands of root.
     #[test]
     fn every_block_is_known() {
         let headings = GUIDE.lines().filter_map(|line| line.strip_prefix("## "));
@@ -118,6 +119,7 @@ mod tests {
             ("Remove by hand", 1),
             ("Back up", 2),
             ("A node does not start", 1),
+            ("Attach from another machine", 1),
         ];
         assert_eq!(some, known);
         let first = script("Back up", 0).unwrap();

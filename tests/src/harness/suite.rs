@@ -53,6 +53,8 @@ pub enum Leg {
     Volumes,
     /// The same with podman and haproxy.
     Pods,
+    /// Three nodes as Debian installs them, with the packages of Unum, and `/home` from n3.
+    Office,
     /// Three servers that boot with GRUB, and have Unum from an apt repository.
     Grub,
     /// Four machines that are in no cluster.
@@ -88,6 +90,7 @@ impl Leg {
             Leg::Site => "site",
             Leg::Volumes => "volumes",
             Leg::Pods => "pods",
+            Leg::Office => "office",
             Leg::Grub => "grub",
             Leg::Forming => "forming",
             Leg::Rounds => "rounds",
@@ -110,7 +113,7 @@ impl Leg {
             Leg::Large => (2, &["--template", "--large"]),
             Leg::Systemd => (3, &["--systemd"]),
             Leg::Cockpit => (3, &["--systemd", "--cockpit", "--mem", "768"]),
-            Leg::Installed => (3, &["--stock", "--mem", "1024"]),
+            Leg::Installed | Leg::Office => (3, &["--stock", "--mem", "1024"]),
             Leg::Site => (3, &["--stock", "--everyday", "--mem", "3072"]),
             Leg::Volumes => (3, &["--stock", "--volumes", "--mem", "768"]),
             Leg::Pods => (3, &["--stock", "--pods", "--mem", "1024"]),
@@ -139,6 +142,7 @@ impl Leg {
             Leg::Nfs | Leg::Everyday => crate::files::nfs::prepare(cluster),
             Leg::Volumes => crate::volumes::prepare(cluster),
             Leg::Pods => crate::pods::prepare(cluster),
+            Leg::Office => crate::access::prepare(cluster),
             Leg::Nfs3 => crate::files::nfs::prepare_version_3(cluster),
             Leg::Large => crate::memory::large::prepare(cluster),
             Leg::Lazy | Leg::Small => cluster.make_lazy(),
@@ -159,7 +163,7 @@ impl Leg {
     }
 }
 
-type Body = Box<dyn Fn(&Cluster) -> Result<()> + Send + Sync>;
+pub(crate) type Body = Box<dyn Fn(&Cluster) -> Result<()> + Send + Sync>;
 
 /// A test.
 pub struct Test {

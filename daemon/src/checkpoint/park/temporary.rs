@@ -5,7 +5,8 @@
 use prost::Message;
 use unum_api::failure::Failure;
 
-use crate::checkpoint::admit::{admit, closures};
+use crate::base::standing::closures;
+use crate::checkpoint::admit::admit;
 use crate::checkpoint::error::{Result, unavailable};
 use crate::checkpoint::files::saved::{put_missing, save_temporary};
 use crate::checkpoint::format::{Detail, Part};

@@ -160,6 +160,7 @@ async fn start(
         tasks.spawn(Arc::clone(&cluster.images).tend());
         tasks.spawn(Arc::clone(&cluster.store).tend());
         tasks.spawn(Arc::clone(&cluster.pods).tend());
+        tasks.spawn(crate::access::exports::tend(Arc::clone(&cluster.node)));
         tasks.spawn(crate::volumes::views::tend(
             Arc::clone(&cluster.node),
             config.socket.clone(),

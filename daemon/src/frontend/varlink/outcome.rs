@@ -93,7 +93,8 @@ fn describe(failure: &Failure) -> (&'static str, ErrorParameters) {
         }
         Failure::NotPermitted(_) => {
             parameters.hint = Some(
-                "only its owner, root and members of the group `ssi` may move a process".to_owned(),
+                "only its owner, root and members of the group `ssi` may move or signal a process"
+                    .to_owned(),
             );
             unum_api::error::NOT_PERMITTED
         }

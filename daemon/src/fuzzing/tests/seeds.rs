@@ -152,6 +152,7 @@ fn messages() -> Vec<Seed> {
             ino: 2,
         }],
         session: Some(Box::new(Session {
+            bindings: Vec::new(),
             common_shm: false,
             kernel_threads: true,
             ..Session::default()
@@ -166,6 +167,7 @@ fn messages() -> Vec<Seed> {
         realtime_ns: 17,
     };
     let migrate = Migrate {
+        birth: None,
         pid: 4711,
         to: 2,
         uid: 1000,

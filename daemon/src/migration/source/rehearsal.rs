@@ -210,7 +210,10 @@ impl OutgoingMigrations {
             },
         };
         let fit = around.judge(target, &answer)?;
-        let devices = shared_mounts::common(&around.mounts, &answer.mounted);
+        let devices = shared_mounts::with_imports(
+            shared_mounts::common(&around.mounts, &answer.mounted),
+            order.pid,
+        );
         let (pids, manner) = (order.processes().await, order.manner());
         let forecast = self
             .module

@@ -11,6 +11,7 @@ use crate::base::user::User;
 use crate::migration::companions::Companions;
 use crate::migration::{cgroup_filters, directories, other_users};
 use crate::process::proc::Mark;
+use crate::process::{mounts, ties};
 use crate::this_node::blocking;
 use crate::transport::messages::Prepare;
 use crate::transport::messages::plan::Fit;
@@ -24,6 +25,22 @@ pub struct Described {
     pub ids: Vec<FileId>,
     /// The value of [`ssi::proto::uapi::Attr::NewNames`] with which its sockets keep their names.
     pub names: Vec<u8>,
+}
+
+/// A file of `/ssi` that one of these processes has open. Its lock or its call cannot be stored. Blocks.
+fn file_of_cluster(pids: &[u32]) -> Option<Vec<u8>> {
+    pids.iter().find_map(|&pid| {
+        let trees = Vec::from_iter(
+            mounts::of(pid)
+                .into_iter()
+                .filter(mounts::Mounted::is_cluster_tree)
+                .map(|m| m.id),
+        );
+        let open = ties::files_here(pid)
+            .into_iter()
+            .find(|open| trees.contains(&open.mount));
+        open.map(|open| open.name)
+    })
 }
 
 impl OutgoingMigrations {
@@ -58,6 +75,18 @@ impl OutgoingMigrations {
         self.wait_whole(order, &drop).await;
         let (ids, files, mut around) = self.survey(order, true).await?;
         let pids = order.processes().await;
+        if !around.bindings().is_empty() {
+            return Err(super::bindings::refused(
+                "a program with bindings cannot be stored",
+            ));
+        }
+        let members = pids.clone();
+        if let Some(name) = blocking(move || file_of_cluster(&members)).await? {
+            return Err(Failure::refused(
+                ssi::proto::uapi::Reason::FileKind,
+                String::from_utf8_lossy(&name),
+            ));
+        }
         // It never returns to its cgroup.
         around.survey.needs.filters = cgroup_filters::needed_by(pids.clone()).await?;
         let mut request = Self::request(order, 0, files, &around, &seen).await?;

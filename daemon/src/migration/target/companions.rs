@@ -39,6 +39,7 @@ impl IncomingMigrations {
         (from, home, has_stub): (NodeId, NodeId, bool),
         (first, now): (Clocks, Clocks),
         records: &[ProcRecord],
+        user: &crate::sys::FileUser,
     ) -> Result<Vec<Admitted>, Failure> {
         let mut admitted = Vec::new();
         for one in all {
@@ -58,7 +59,7 @@ impl IncomingMigrations {
                 pid: one.pid,
                 clocks: clocks.offsets_from(&now),
                 mounts: self
-                    .mounts_of(one.session.clone().filter(|_| has_stub))
+                    .mounts_for(one.pid, has_stub, one.session.clone(), user)
                     .await?,
             });
         }

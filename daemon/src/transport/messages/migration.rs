@@ -36,6 +36,20 @@ pub struct Migrate {
     /// Whether the process leaves its home without its children.
     #[prost(bool, tag = "7")]
     pub leave_children: bool,
+    /// The process that a capability names. Another one with its PID is not meant.
+    #[prost(message, optional, tag = "8")]
+    pub birth: Option<Birth>,
+}
+
+/// Tells a process from others that have had or will have its PID, on every node.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message, serde::Deserialize, serde::Serialize)]
+pub struct Birth {
+    /// Its start on its own `CLOCK_BOOTTIME`, which moves with it.
+    #[prost(int64, tag = "1")]
+    pub started_ns: i64,
+    /// A moment at which it existed, since 1970.
+    #[prost(uint64, tag = "2")]
+    pub seen_ms: u64,
 }
 
 /// Asks the target to prepare for a process.
@@ -155,6 +169,9 @@ pub struct Session {
     /// Whether all nodes have the same `/dev/shm`.
     #[prost(bool, tag = "4")]
     pub common_shm: bool,
+    /// What its user has mounted: see [`unum_api::bindings`].
+    #[prost(bytes = "vec", tag = "5")]
+    pub bindings: Vec<u8>,
 }
 
 /// A mounted file system.

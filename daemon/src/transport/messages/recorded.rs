@@ -85,6 +85,7 @@ fn admit() -> Admit {
 
 fn requests() -> Vec<Request> {
     let migrate = Migrate {
+        birth: None,
         pid: 4711,
         to: 2,
         uid: 1000,
@@ -184,6 +185,8 @@ fn requests() -> Vec<Request> {
         Request::Image(Box::default()),
         Request::Store(Box::default()),
         Request::Pods(Box::default()),
+        Request::Reach(Box::default()),
+        Request::SetExport(Default::default()),
     ]
 }
 
@@ -293,6 +296,7 @@ fn answers() -> Vec<Answer> {
         Answer::Image(Box::default()),
         Answer::Store(Default::default()),
         Answer::Pods(Default::default()),
+        Answer::Reached(Default::default()),
         Answer::Ties(ties::Ties {
             uid: None,
             dependents: None,

@@ -78,6 +78,8 @@ impl Request {
             | Request::Image(_)
             | Request::Store(_)
             | Request::Pods(_)
+            | Request::Reach(_)
+            | Request::SetExport(_)
             | Request::AskTerminals(_)
             | Request::Inspect(_)
             | Request::Carry(_) => 14,

@@ -57,10 +57,12 @@ impl Kind {
             Request::Image(_)
             | Request::Migrate(_)
             | Request::Drain(_)
+            | Request::SetExport(_)
             | Request::SendHome(_)
             | Request::Supervise(_) => Kind::Move,
             Request::List(_)
             | Request::Why(_)
+            | Request::Reach(_)
             | Request::AskTies(_)
             | Request::AskTerminals(_)
             | Request::Recent(_)

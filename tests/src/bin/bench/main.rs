@@ -17,6 +17,7 @@ mod checkpoint;
 mod compute;
 mod downtime;
 mod drain;
+mod files;
 mod idle;
 mod large;
 mod load;
@@ -131,7 +132,7 @@ fn run() -> Result<ExitCode> {
     let wanted = |name: &str| words.is_empty() || words.iter().any(|word| word == name);
     let name = std::env::var("CLUSTER").unwrap_or_else(|_| format!("bench{}", std::process::id()));
     let up = |nodes, options| Bench::up(&name, nodes, options, rounds);
-    let agreed = ["lock", "idle", "view", "load"];
+    let agreed = ["lock", "idle", "view", "load", "files"];
     let has_own_cluster = |name: &str| {
         [
             "checkpoint",
@@ -200,6 +201,9 @@ fn run() -> Result<ExitCode> {
         let bench = up(3, &[])?;
         if wanted("idle") {
             report("idle", bench.idle());
+        }
+        if wanted("files") {
+            report("files", bench.files());
         }
         if wanted("view") {
             report("view", bench.view());

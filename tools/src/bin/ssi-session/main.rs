@@ -8,7 +8,13 @@
 //! The view is a mount in a mount namespace of the command's own, which only root can create. So this program is
 //! installed set-user-ID root. It has no option that a user could use against others, and gives up its rights before it
 //! runs the command. The view shows the user no more than the machine's own `/proc`: it has the same `hidepid`.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
+
+mod bindings;
+mod directory;
+mod owner;
+mod sys;
+mod trees;
 
 use std::collections::BTreeSet;
 use std::env;
@@ -32,14 +38,17 @@ use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Uid, alarm, getgid, getuid, setresgid, setresuid};
 use ssi::dsm::wire::MOUNT_POINT;
 use unum_api::address::offer;
+use unum_api::bindings::Change;
 use unum_api::session::{COMMON_DIRECTORIES, COMMON_TMP, SOURCE, has_common_shm};
 
 const USAGE: &str = "\
-usage: ssi-session [--kernel-threads] [--sums] [--own-tmp] [--own-shm] -- COMMAND [ARGUMENT]...
+usage: ssi-session [--kernel-threads] [--sums] [--own-tmp] [--own-shm] [--private] [--stay] [--change JSON] -- COMMAND [ARGUMENT]...
+       ssi-session --change JSON
        ssi-session --address -- COMMAND [ARGUMENT]...
        ssi-session --mount
 Runs a command in a cluster session: /proc shows the processes of all nodes. Normally `ssictl shell` starts it.
 --own-tmp keeps the /tmp of this machine where sessions have a common one. --own-shm keeps its /dev/shm.
+--private copies the session that it is in. With --stay, nothing in it can move. --change changes its bindings, for `ssictl bind`.
 --address only enters the network that ssid has offered to this process, for `ssictl run --address`.
 --mount mounts this view of /proc in the present mount namespace. Only root can use it, as pam_namespace does.";
 
@@ -58,15 +67,28 @@ fn main() -> ExitCode {
     let mut words = env::args_os().skip(1);
     let mut wanted = Vec::new();
     let (mut common_tmp, mut common_shm) = (true, true);
-    let mut has_address = false;
+    let (mut has_address, mut is_private, mut change) = (false, false, None);
     loop {
         let word = words.next();
         match word.as_ref().and_then(|w| w.to_str()) {
             Some("--kernel-threads") => wanted.push("kthreads"),
             Some("--sums") => wanted.push("sums"),
+            Some("--stay") => wanted.push("nomove"),
             Some("--own-tmp") => common_tmp = false,
             Some("--own-shm") => common_shm = false,
             Some("--address") => has_address = true,
+            Some("--private") => is_private = true,
+            Some("--change") => match words
+                .next()
+                .and_then(|text| serde_json::from_str(text.to_str()?).ok())
+            {
+                None => return fail(FAILED, USAGE),
+                given => change = given,
+            },
+            None if word.is_none() && change.is_some() => {
+                let done = has_rights().and_then(|()| change_bindings(change));
+                return done.map_or_else(|e| fail(FAILED, e), |()| ExitCode::SUCCESS);
+            }
             Some("--mount") if getuid().is_root() => {
                 let wanted: &[_] = if has_own_directories() {
                     &["nomove"]
@@ -75,6 +97,7 @@ fn main() -> ExitCode {
                 };
                 return match mount_view(wanted) {
                     Ok(()) => {
+                        let _ = owner::set_by_login();
                         // Where users have a `/tmp` of their own, it stays theirs.
                         if wanted.is_empty() {
                             mount_common_tmp();
@@ -96,7 +119,8 @@ fn main() -> ExitCode {
     };
     let entered = has_rights().and_then(|()| match has_address {
         true => enter_network(),
-        false => enter(&wanted, common_tmp, common_shm),
+        false => enter(&wanted, common_tmp, common_shm, is_private)
+            .and_then(|()| change_bindings(change)),
     });
     if let Err(e) = entered.and_then(|()| give_up_rights()) {
         return fail(FAILED, e);
@@ -155,7 +179,12 @@ fn open_offer(link: &Path) -> io::Result<File> {
 }
 
 /// Creates the view with the options `wanted`, unless this is a session already.
-fn enter(wanted: &[&str], common_tmp: bool, common_shm: bool) -> Result<(), String> {
+fn enter(
+    wanted: &[&str],
+    common_tmp: bool,
+    common_shm: bool,
+    is_private: bool,
+) -> Result<(), String> {
     let has_own = !is_session()?;
     let is_apart = mounts_of("self") != mounts_of("1");
     if has_own && is_apart {
@@ -168,9 +197,14 @@ fn enter(wanted: &[&str], common_tmp: bool, common_shm: bool) -> Result<(), Stri
     // The whole machine may have the view.
     let needs_tmp = common_tmp && !is_apart && fs::read_link(COMMON_TMP).is_ok();
     let needs_shm = common_shm && !is_apart && has_common_shm();
-    if !wanted.is_empty() || has_own || needs_tmp || needs_shm {
+
+    if is_private || !wanted.is_empty() || has_own || needs_tmp || needs_shm {
         unshare(CloneFlags::CLONE_NEWNS)
             .map_err(|e| format!("cannot create a mount namespace: {e}"))?;
+        // Root also makes the namespace that all guests share.
+        if is_private || !getuid().is_root() {
+            let _ = owner::set(getuid().as_raw());
+        }
     }
     if !wanted.is_empty() || has_own {
         mount_view(wanted)?;
@@ -182,6 +216,15 @@ fn enter(wanted: &[&str], common_tmp: bool, common_shm: bool) -> Result<(), Stri
         mount_common_shm();
     }
     Ok(())
+}
+
+fn change_bindings(change: Option<Change>) -> Result<(), String> {
+    let Some(change) = change else { return Ok(()) };
+    let is_apart = mounts_of("1").is_some() && mounts_of("self") != mounts_of("1");
+    if !is_session()? || !is_apart || !owner::is(getuid().as_raw()) {
+        return Err("bindings need a cluster session that you have opened on this node: run `ssictl shell` first".to_owned());
+    }
+    bindings::change(change).map_err(|e| e.to_string())
 }
 
 /// Gives up all rights that the caller does not have.
@@ -221,8 +264,13 @@ struct Proc {
     options: String,
 }
 
+fn mountinfo() -> Result<String, String> {
+    let bytes = fs::read("/proc/self/mountinfo").map_err(|e| format!("mountinfo: {e}"))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
 fn proc_mount() -> Result<Proc, String> {
-    let all = fs::read_to_string("/proc/self/mountinfo").map_err(|e| format!("mountinfo: {e}"))?;
+    let all = mountinfo()?;
     parse(&all).ok_or_else(|| "/proc is not mounted".to_owned())
 }
 
@@ -344,7 +392,7 @@ fn bind(directory: &Path, place: &Path) -> Result<(), Errno> {
 
 /// The mounts below `/proc`, with open descriptors, because the view is about to cover them.
 fn mounts_below() -> Result<Vec<(String, File)>, String> {
-    let all = fs::read_to_string("/proc/self/mountinfo").map_err(|e| format!("mountinfo: {e}"))?;
+    let all = mountinfo()?;
     let held = paths_below(&all).into_iter().filter_map(|path| {
         let file = OpenOptions::new()
             .read(true)
