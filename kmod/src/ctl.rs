@@ -206,6 +206,7 @@ fn handle(req: &Request<'_>) -> Result {
                 uids: records(a.bytes(Attr::Uids)?)?,
                 gids: a.get(Attr::Gids).map(records).transpose()?,
                 groups: a.get(Attr::Groups).map(records).transpose()?,
+                memory_first: a.get(Attr::MemoryFirst).is_some(),
                 marks: records(a.bytes(Attr::Marks)?)?,
             };
             migration::expect(token, expected)?;

@@ -33,7 +33,7 @@ pub const RECEIVERS: Receivers = Receivers {
 /// done in another thread.
 fn memory_frame(peer: NodeId, class: Class, kind: Kind, payload: &[u8]) {
     let r = match kind {
-        Kind::PageRequest | Kind::PagesAll => source::frame(peer, kind, payload),
+        Kind::PageRequest | Kind::PagesAll | Kind::PagesFirst => source::frame(peer, kind, payload),
         Kind::Pages | Kind::PageRuns | Kind::PagesEnd => pager::frame(peer, class, kind, payload),
         Kind::SegmentPages | Kind::SegmentWake => segments::frame(peer, kind, payload),
         Kind::Hello
@@ -124,6 +124,7 @@ fn control_frame(peer: NodeId, kind: Kind, payload: &mut KVVec<u8>) {
         | Kind::Pages
         | Kind::PageRuns
         | Kind::PagesEnd
+        | Kind::PagesFirst
         | Kind::PagesAll => Err(EINVAL),
     };
     warn(peer, kind, r);

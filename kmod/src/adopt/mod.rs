@@ -135,6 +135,8 @@ pub struct Expected {
     pub groups: Option<KVVec<u32>>,
     /// The files whose contents are equal to those of its own files.
     pub marks: KVVec<FileMark>,
+    /// Whether its memory has to be here before the commit.
+    pub memory_first: bool,
     /// The members that share pages since a fork.
     pub relatives: crate::memory::anonymous::Relatives,
     /// Its sandboxes, once they are built.

@@ -173,6 +173,15 @@ impl Adopted {
         }
     }
 
+    /// Asks another node for its pages before the commit.
+    ///
+    /// # Errors
+    /// When that cannot be sent.
+    pub fn fill_early(&mut self) -> Result {
+        let both = self.pager.as_ref().zip(self.last.memory.take());
+        both.map_or(Ok(()), |(pager, memory)| pager.fill_early(memory))
+    }
+
     /// Whether `tid` is one of its threads, or the task that has built it.
     pub fn has(&self, tid: u32) -> bool {
         self.last.places.get(&tid).is_some() || self.builder.as_ref().is_some_and(|t| t.tid == tid)

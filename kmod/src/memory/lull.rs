@@ -4,7 +4,7 @@
 //! the network, and make the pause many times as long. Nobody waits for pushed pages, and requests are still answered.
 
 use crate::link;
-use crate::proto::id::NodeId;
+use crate::proto::id::{NodeId, MAX_NODE};
 use crate::proto::session::ACK_BYTES;
 use crate::proto::wire::Class;
 use crate::sys::task;
@@ -18,8 +18,20 @@ const LOOK_MS: u32 = 20;
 /// How long a source gives way at most, beyond half of its time, ns.
 const GRACE_NS: u64 = 500_000_000;
 
-/// The number of moves that want a lull.
-static WANTED: Atomic<u32> = Atomic::new(0);
+/// For each target, the number of moves that want a lull.
+static WANTED: [Atomic<u32>; NODES] = [const { Atomic::new(0) }; NODES];
+/// Not 0 for one that takes the memory first, which may last for hours.
+static IS_FAR: [Atomic<u32>; NODES] = [const { Atomic::new(0) }; NODES];
+const NODES: usize = MAX_NODE as usize + 1;
+
+fn of(all: &[Atomic<u32>; NODES], node: NodeId) -> &Atomic<u32> {
+    &all[usize::from(node.get()) % NODES]
+}
+
+/// Moves to this node get no lull any more.
+pub fn forgo(target: NodeId) {
+    of(&IS_FAR, target).store(1, Relaxed);
+}
 
 /// No pages are pushed until this is dropped.
 pub struct Lull {
@@ -29,7 +41,7 @@ pub struct Lull {
 impl Lull {
     /// Begins one, and waits a moment until `target` has the pages that were pushed before.
     pub fn begin(target: NodeId) -> Self {
-        WANTED.add(1, Relaxed);
+        of(&WANTED, target).add(1, Relaxed);
         let lull = Self { target };
         lull.ebb();
         lull
@@ -37,9 +49,9 @@ impl Lull {
 
     /// Lets pages be pushed during `work`, which may take long.
     pub fn lifted_for<T>(&mut self, work: impl FnOnce() -> T) -> T {
-        WANTED.fetch_sub(1, Relaxed);
+        of(&WANTED, self.target).fetch_sub(1, Relaxed);
         let result = work();
-        WANTED.add(1, Relaxed);
+        of(&WANTED, self.target).add(1, Relaxed);
         self.ebb();
         result
     }
@@ -60,7 +72,7 @@ impl Lull {
 
 impl Drop for Lull {
     fn drop(&mut self) {
-        WANTED.fetch_sub(1, Relaxed);
+        of(&WANTED, self.target).fetch_sub(1, Relaxed);
     }
 }
 
@@ -82,7 +94,11 @@ impl Patience {
 
     /// Waits until there is no lull, or until the source has waited enough.
     pub fn give_way(&mut self) {
-        while WANTED.load(Relaxed) != 0 {
+        while WANTED
+            .iter()
+            .zip(&IS_FAR)
+            .any(|(moves, is_far)| moves.load(Relaxed) != 0 && is_far.load(Relaxed) == 0)
+        {
             let now_ns = task::now_ns();
             if self.waited_ns >= GRACE_NS + now_ns.saturating_sub(self.began_ns) / 2 {
                 return;

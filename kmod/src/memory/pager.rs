@@ -19,6 +19,7 @@
 //! Lock order: a memory, then the `copies` of a [`Parcel`]. A pager's `inner` is taken under those, and held only briefly.
 
 mod collapse;
+mod early;
 mod installer;
 mod parcel;
 mod place;
@@ -98,6 +99,8 @@ struct Inner {
     /// Whether the source or the process is dead, so that no page is waited for.
     dead: bool,
     asked_all: bool,
+    /// Whether its pages come before the commit, which has not come yet.
+    is_early: bool,
     /// Whether the process has ended or runs another program. Its children may still need pages.
     is_released: bool,
     prefetch: Prefetch,
@@ -200,6 +203,14 @@ impl Pager {
     }
 
     fn cut_off(self: &Arc<Self>) {
+        let mut i = self.inner.lock();
+        if i.is_early {
+            // Only the move fails. At home, that PID is still the deputy of a process that may go on.
+            i.orphan = true;
+            drop(i);
+            return self.abort();
+        }
+        drop(i);
         // In this order, so that the process ends by this signal and not by a fault on a missing page. The users of a file are
         // killed by the thread that watches it.
         if self.filled.is_some() && !self.inner.lock().is_released {
@@ -272,7 +283,7 @@ impl Pager {
                 drop(i);
                 return self.ask_all();
             }
-            i.complete = true;
+            (i.complete, i.is_ending) = (!i.is_early, i.is_early);
         }
         self.wait.wake();
         self.start_installer();
@@ -333,7 +344,7 @@ impl Pager {
             let i = self.inner.lock();
             !i.is_released && !i.dead
         });
-        if !self.unregister() {
+        if !self.unregister() || self.inner.lock().is_early {
             return;
         }
         if let Some(filled) = self.filled {

@@ -22,7 +22,7 @@ use crate::base::count::Counts;
 use crate::base::events;
 use crate::base::timing::Timing;
 use crate::link::{self, Urgency};
-use crate::memory::lull::Patience;
+use crate::memory::lull::{self, Patience};
 use crate::memory::origin::{Origin, Range};
 use crate::memory::sink::Sink;
 use crate::memory::spans::Spans;
@@ -85,6 +85,7 @@ struct SourceState {
     over: bool,
     pushing: bool,
     is_disowned: bool,
+    is_early: bool,
     /// What was sent in this round, by this source or its kin.
     sent: Spans<bool>,
     /// The huge page that is being pushed.
@@ -199,6 +200,11 @@ impl Source {
         self.kin.are_known.store(true, Relaxed);
     }
 
+    /// Whether the target gets all pages before the commit.
+    pub fn is_early(&self) -> bool {
+        self.state.lock().is_early
+    }
+
     /// Whether a process of this node stands for it.
     pub fn has_process(&self) -> bool {
         !self.is_of_file() && !self.state.lock().is_disowned
@@ -299,7 +305,7 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
                 }
             })
         }
-        Kind::PagesAll | Kind::PagesPause | Kind::PagesBelow => {
+        Kind::PagesAll | Kind::PagesFirst | Kind::PagesPause | Kind::PagesBelow => {
             let (v, _) = wire::split::<Notice>(payload).map_err(|_| EINVAL)?;
             let Some(s) = sources::get(v.token.get()).filter(|s| s.serves(peer)) else {
                 return Ok(());
@@ -311,6 +317,11 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
             if kind == Kind::PagesBelow {
                 let end = v.round() & !(PAGE64 - 1);
                 return work::spawn_in(Queue::Requested(s.user), move || s.free_below(end));
+            }
+            if kind == Kind::PagesFirst {
+                s.share_with_kin();
+                lull::forgo(peer);
+                s.state.lock().is_early = true;
             }
             // The target takes each end marker for the end of all that it has asked for.
             if s.knows_runs && v.round() < s.state.lock().ends {

@@ -132,6 +132,9 @@ fn try_arrive(a: &Arc<Arriving>, whole: Whole) -> Result {
     a.expected.leftovers.expect();
     let v = Notice::new(a.token, pid);
     let _ = link::report(from, Kind::Committed, wire::bytes(&v));
+    all.iter()
+        .flat_map(|one| &one.adopted.pager)
+        .for_each(|pager| pager.committed());
     if let Some(mut moved) = moved_locks {
         moved.complete();
     }

@@ -550,7 +550,7 @@ impl Committed<'_> {
 
 /// Sends pages without a request from now on.
 fn begin_push(s: &Arc<Source>) {
-    if push() && s.start_push().is_err() {
+    if push() && !s.is_early() && s.start_push().is_err() {
         pr_warn!("process {}: its pages are sent only on request\n", s.pid);
     }
 }

@@ -179,6 +179,11 @@ impl Arriving {
         }
     }
 
+    /// Whether it was committed or given up.
+    pub(super) fn is_decided(&self) -> bool {
+        self.state.lock().verdict.is_some()
+    }
+
     /// Takes the signals that came with the commit.
     pub(super) fn take_signals(&self) -> KVVec<Signal> {
         core::mem::replace(&mut self.state.lock().late, KVVec::new())

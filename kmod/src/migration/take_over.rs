@@ -3,6 +3,7 @@
 //! The commit of a migration at its target: the processes that were created become processes of this node.
 
 use super::incoming::Arriving;
+use super::pulse::PULSE_MS;
 use crate::adopt::Adopted;
 use crate::base::stat::{self, Counter};
 use crate::link;
@@ -17,6 +18,9 @@ use crate::sys::prelude::*;
 use crate::sys::task::{self, Usage};
 use kernel::sync::Arc;
 use zerocopy::little_endian::U32;
+
+/// The source gives up earlier.
+const STALLED_MS: u64 = 60_000;
 
 /// A process that has arrived, but does not run yet.
 pub(super) struct Arrived {
@@ -38,10 +42,21 @@ pub(super) fn take_over(
         return Err(ECANCELED);
     }
     let is_stored = from == here;
+    let is_early = a.expected.memory_first && link::version(from) >= wire::since::PAGE_RUNS;
     if is_stored {
         all.iter_mut().for_each(|one| one.adopted.fill_first());
+    } else if is_early {
+        await_memory(a, all, from, pid)?;
     }
     a.wait_for_commit(from, pid)?;
+    if is_early
+        && all
+            .iter()
+            .flat_map(|one| &one.adopted.pager)
+            .any(|pager| !pager.is_filling())
+    {
+        return Err(ECANCELED);
+    }
     if is_stored {
         if !all.iter().all(|one| {
             one.adopted
@@ -71,6 +86,43 @@ pub(super) fn take_over(
     }
     a.keep_stub();
     Ok(())
+}
+
+/// Gets all pages, for as long as some arrive.
+#[inline(never)]
+fn await_memory(a: &Arriving, all: &mut [Arrived], from: NodeId, pid: u32) -> Result {
+    all.iter_mut()
+        .try_for_each(|one| one.adopted.fill_early())?;
+    let pagers = || all.iter().filter_map(|one| one.adopted.pager.as_ref());
+    let (mut told, mut told_ns) = (0, task::now_ns());
+    for pager in pagers() {
+        loop {
+            let has_all = pager.await_early(PULSE_MS)?;
+            let silent_ms = (task::now_ns() - told_ns) / 1_000_000;
+            if a.is_decided() || silent_ms > STALLED_MS {
+                return Err(ECANCELED);
+            }
+            if silent_ms >= PULSE_MS.into() {
+                let bytes: u64 = pagers().map(|pager| pager.early_bytes()).sum();
+                if bytes != told {
+                    (told, told_ns) = (bytes, task::now_ns());
+                    link::say(
+                        from,
+                        wire::Class::Control,
+                        Kind::Working,
+                        wire::bytes(&Notice::new(a.token, pid)),
+                    )?;
+                }
+            }
+            if has_all {
+                break;
+            }
+        }
+    }
+    match all.iter().any(|one| one.leader.is_gone()) {
+        true => Err(ECANCELED),
+        false => Ok(()),
+    }
 }
 
 /// Ends a member that has no entry here, and tells its home that it was killed.

@@ -295,6 +295,8 @@ pub enum Attr {
     Generations = 133,
     /// No value. In [`Cmd::Hello`]: this machine is in no cluster, and may still become any node. One that was a node stays that.
     Alone = 134,
+    /// No value. In [`Cmd::Expect`]: the memory has to be here before the commit.
+    MemoryFirst = 135,
 }
 
 /// In a status of [`Attr::Fates`]: it is that of a descendant which the process has started after its move.

@@ -302,6 +302,8 @@ numbered! {
         PageRuns = 54,
         /// [`super::process::Notice`]: the process has all pages below the address in its round. The source may free them.
         PagesBelow = 55,
+        /// [`super::process::Notice`]: like `PagesAll`, but the target is ready only when it has them. It has all its pagers.
+        PagesFirst = 56,
         /// [`super::process::Notice`]: all pages were sent. This frame is sent in both classes that carry pages, after
         /// the pages of that class. Its round is the same in both, and is a new number each time all pages were sent.
         PagesEnd = 50,

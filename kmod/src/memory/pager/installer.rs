@@ -57,7 +57,11 @@ impl Pager {
         }
         i.arrived.finish(part);
         i.unconfirmed_bytes += part.end - part.start;
-        if i.unconfirmed_bytes >= CONFIRMED_BYTES && self.knows_runs && self.filled.is_some() {
+        if i.unconfirmed_bytes >= CONFIRMED_BYTES
+            && self.knows_runs
+            && self.filled.is_some()
+            && !i.is_early
+        {
             i.unconfirmed_bytes = 0;
             let v = Notice::new(self.token, self.pid).with_round(i.arrived.finished_to(0));
             drop(i);
