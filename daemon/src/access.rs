@@ -5,7 +5,6 @@
 pub(crate) mod capabilities;
 pub(crate) mod exports;
 pub(crate) mod rules;
-mod stored;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +19,7 @@ use unum_api::failure::Failure;
 
 use crate::base::accounts::{self, ADMINISTRATORS, Kind};
 use crate::base::standing;
+use crate::membership::stored;
 use crate::this_node::{ThisNode, blocking};
 use crate::transport::messages::Request;
 

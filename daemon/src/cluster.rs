@@ -65,6 +65,9 @@ pub struct Cluster {
     pub(crate) images: Arc<Images>,
     pub(crate) store: Arc<crate::store::Store>,
     pub(crate) pods: Arc<Pods>,
+    pub(crate) tunnel: Arc<crate::sites::tunnel::Keeper>,
+    /// That of this daemon.
+    socket: std::path::PathBuf,
     pub(crate) addresses: Addresses,
     pub(crate) drainer: Arc<Drainer>,
     pub(crate) rebooter: Rebooter,
@@ -102,6 +105,8 @@ impl Cluster {
         );
         Arc::new(Self {
             store: crate::store::Store::new(&node, config.store.clone()),
+            tunnel: crate::sites::tunnel::Keeper::new(&node, store.clone()),
+            socket: config.socket.clone(),
             locks: parts.sessions,
             ports: Arc::new(Ports::new(&node, config.ports, &ports_dir)),
             addresses: Addresses::new(&node, &placement.incoming),

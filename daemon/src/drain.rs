@@ -14,6 +14,7 @@ pub mod detached;
 pub mod ends;
 mod failing;
 mod fetch;
+mod gateway;
 mod gather;
 mod keepers;
 pub mod ledger;

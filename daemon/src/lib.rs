@@ -28,6 +28,7 @@ pub mod ports;
 pub mod process;
 pub mod reboot;
 mod service;
+mod sites;
 mod store;
 pub mod sys;
 pub mod this_node;

@@ -23,8 +23,10 @@ mod reconcile;
 pub mod recovery;
 mod serve;
 mod services;
+pub(crate) mod sites;
 mod ssh;
 mod ssh_certificate;
+pub(crate) mod stored;
 mod times;
 
 use std::collections::BTreeMap;
@@ -42,6 +44,7 @@ use unum_api::failure::Failure;
 use unum_raft::{Consensus, Status, Timing};
 use unum_state::facts::Facts;
 use unum_state::node::Node;
+use unum_state::reach::Reach;
 use unum_state::{Candidate, Command, Outcome, State, Unique, Why};
 
 use crate::base::clock::now_ms;
@@ -140,6 +143,9 @@ pub struct Membership {
     times: Times,
     control: Weak<dyn NodeControl>,
     consensus: Consensus,
+    reach: Reach,
+    /// Stands in for Raft on an edge node.
+    pub(crate) mirror: Option<Arc<sites::mirror::Mirror>>,
     /// Takes misbehaviour that this node observed.
     observations: Observations,
     arriving: Arriving,
@@ -252,12 +258,21 @@ impl Membership {
         let consensus =
             Consensus::open(&store.raft_dir(), local_node.node, transport, timing).await?;
         let (user_records, homeless) = UserRecords::new(&config.user_records);
+        let reach = Reach::of(local_node.node, local_node.addr);
+        let mirror =
+            (reach == Reach::Edge).then(|| sites::mirror::Mirror::new(Weak::clone(&control)));
+        if let Some(mirror) = &mirror {
+            consensus.rely_on(Arc::clone(mirror) as _);
+            tasks.spawn(Arc::clone(mirror).follow());
+        }
         let membership = Arc::new(Self {
             own: local_node.node,
             release: config.release,
             times: Times::new(config, timing),
             control,
             consensus,
+            reach,
+            mirror,
             observations,
             arriving: Arriving::default(),
             seal: OwnSeal::load(&store)?,
@@ -271,17 +286,21 @@ impl Membership {
         tasks.spawn(Arc::clone(&membership).follow());
         tasks.spawn(Arc::clone(&membership).keep_certificate());
         tasks.spawn(Arc::clone(&membership).keep_files());
-        tasks.spawn(Arc::clone(&membership).reconcile());
-        tasks.spawn(Arc::clone(&membership).judge_silence());
-        tasks.spawn(Arc::clone(&membership).report_misbehaviour(seen));
         tasks.spawn(Arc::clone(&membership).describe());
-        tasks.spawn(Arc::clone(&membership).commit_addresses());
         tasks.spawn(Arc::clone(&membership).write_accounts());
         tasks.spawn(accounts::make_homes(homeless));
         tasks.spawn(Arc::clone(&membership).keep_ssh());
+        tasks.spawn(Arc::clone(&membership).watch_own_end());
+        // It shares nothing that would have to be fenced.
+        if reach == Reach::Edge {
+            return Ok(membership);
+        }
+        tasks.spawn(Arc::clone(&membership).reconcile());
+        tasks.spawn(Arc::clone(&membership).judge_silence());
+        tasks.spawn(Arc::clone(&membership).report_misbehaviour(seen));
+        tasks.spawn(Arc::clone(&membership).commit_addresses());
         tasks.spawn(Arc::clone(&membership).keep_host_certificate());
         tasks.spawn(Arc::clone(&membership).watch_majority());
-        tasks.spawn(Arc::clone(&membership).watch_own_end());
         tasks.spawn(unum_raft::lock_client::keep_time(
             membership.consensus.clone(),
         ));
@@ -327,7 +346,7 @@ impl Membership {
         self.consensus.status()
     }
 
-    /// Name of a node's role for users: leader, voter or learner. Empty for a node that is none of them.
+    /// Name of a node's role for users: leader, voter, learner or edge. Empty for a node that is none of them.
     pub fn role(&self, node: NodeId) -> &'static str {
         let status = self.status();
         if status.leader == Some(node) {
@@ -336,6 +355,8 @@ impl Membership {
             "voter"
         } else if status.learners.contains(&node) {
             "learner"
+        } else if self.state().reach(node) == Some(Reach::Edge) {
+            "edge"
         } else {
             ""
         }
@@ -358,7 +379,7 @@ impl Membership {
     }
 
     /// Commits a command that only the leader may propose. This node must be the leader.
-    async fn propose_as_leader(&self, command: Command) -> Result<Outcome, Failure> {
+    pub(crate) async fn propose_as_leader(&self, command: Command) -> Result<Outcome, Failure> {
         accepted(self.consensus.propose_as_leader(command).await?)
     }
 

@@ -327,8 +327,12 @@ impl Kmod {
         (pid, companions, from): (u32, &[u32], NodeId),
         (uids, gids, groups): (&[u32], &[u32], Option<&[u32]>),
         marks: &[FileMark],
+        memory_first: bool,
     ) -> Result<(), Error> {
         self.call(Cmd::Expect, &|w| {
+            if memory_first {
+                w.bytes(Attr::MemoryFirst, &[])?;
+            }
             w.bytes(Attr::Companions, companions.as_bytes())?;
             w.u64(Attr::Token, token)?;
             w.u32(Attr::Pid, pid)?;

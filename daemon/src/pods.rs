@@ -144,7 +144,7 @@ impl Pods {
             }
         };
         let (loads, mark) = (loads.all(), mark(&state));
-        let nodes = state.nodes.iter().map(|(node, member)| {
+        let nodes = state.main_site().map(|(node, member)| {
             let load = loads
                 .iter()
                 .find(|one| one.0 == *node)

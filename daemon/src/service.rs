@@ -20,6 +20,7 @@ mod pods;
 mod port;
 mod processes;
 mod reboot;
+mod site;
 mod status;
 mod store;
 mod stream;

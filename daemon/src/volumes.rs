@@ -68,7 +68,7 @@ impl Known {
         let record = Record::parse(&value.bytes)
             .filter(|record| record.name == name)
             .ok_or_else(none)?;
-        let reports = state.nodes.iter().filter_map(|(node, member)| {
+        let reports = state.main_site().filter_map(|(node, member)| {
             let (node, since) = (number(*node), member.liveness_epoch.current()?);
             let said = state.kv.get(&format!("{REPORTS}{name}/{node}"));
             let said = said.and_then(|said| serde_json::from_slice::<Report>(&said.bytes).ok());

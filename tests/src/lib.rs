@@ -18,6 +18,7 @@ pub mod moves;
 pub mod pods;
 pub mod process;
 pub mod shm;
+pub mod sites;
 pub mod twins;
 pub mod view;
 pub mod volumes;
@@ -169,6 +170,7 @@ pub fn all() -> Vec<Test> {
         .chain(volumes::tests())
         .chain(pods::tests())
         .chain(access::tests())
+        .chain(sites::tests())
         .chain(shm::tests())
         .chain(shm::convert::tests())
         .chain(memory::copies::tests())

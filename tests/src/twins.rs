@@ -109,6 +109,7 @@ pub fn tests() -> Vec<Test> {
     let special = [
         Test::new("bound-twins", |c| agree(c, BOUND, &[2, 3])).on(Leg::Nfs),
         Test::new("bound-twins-new", |c| with_new_seeds(c, BOUND, 10)).on(Leg::Nfs),
+        Test::new("twins", |c| agree(c, LOCAL, &[2, 3, 5, 6, 7, 10])).on(Leg::Far),
         Test::new("stored-twins", |c| agree(c, STORED, &[2, 3, 5, 6])),
         Test::new("stored-twins-new", |c| with_new_seeds(c, STORED, 20)),
     ];

@@ -31,6 +31,7 @@ use crate::port::PortCommand;
 use crate::run::Run;
 use crate::shell::{Logins, Session};
 use crate::shm::ShmCommand;
+use crate::site::SiteCommand;
 use crate::store::StoreCommand;
 use crate::ties::Deps;
 use crate::top::Top;
@@ -128,6 +129,9 @@ pub(crate) enum Command {
     /// Manage the rules for who may use which nodes, locks and values
     #[command(subcommand)]
     Acl(AclCommand),
+    /// Connect nodes that are far away, or come and go
+    #[command(subcommand)]
+    Site(SiteCommand),
     /// Set which processes are visible in logins to this machine
     Logins {
         /// on: the processes of all nodes; off: only those of this node
@@ -219,6 +223,8 @@ impl Command {
                 None => Output::Text,
             },
             Command::Cap(command) => command.output(),
+            Command::Site(SiteCommand::Ls(show)) => show.output,
+            Command::Site(_) => Output::Text,
             Command::Acl(command) => command.output(),
             Command::Bind(Bind { show, .. }) | Command::Export(Export { show, .. }) => show.output,
             Command::Kv(command) => command.output(),

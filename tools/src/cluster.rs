@@ -108,6 +108,15 @@ pub(crate) struct TokenCreate {
     /// Output format
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: Output,
+    /// The machine is at this other site, and joins through a gateway. Then the default is one use
+    #[arg(long, value_name = "NAME")]
+    site: Option<String>,
+    /// The same for a machine that comes and goes, and whose root is not trusted
+    #[arg(long, requires = "users")]
+    edge: bool,
+    /// The users of that edge node, with commas
+    #[arg(long, value_delimiter = ',', requires = "edge")]
+    users: Vec<String>,
 }
 
 /// `ssictl cluster ca`.
@@ -179,8 +188,27 @@ fn create_token(socket: &Path, a: &TokenCreate) -> Result<(), Fail> {
     let parameters = CreateTokenParameters {
         ttl_s: a.ttl.as_secs(),
         uses: a.uses,
+        site: a.site.clone(),
+        edge_users: a.edge.then(|| a.users.clone()),
     };
-    ask::tell(socket, "CreateToken", &parameters, a.output, join_line)
+    ask::tell(
+        socket,
+        "CreateToken",
+        &parameters,
+        a.output,
+        |i: &InvitationReply| {
+            let option = |name, value: &Option<String>| {
+                value
+                    .as_ref()
+                    .map(|value| format!(" --{name} {value}"))
+                    .unwrap_or_default()
+            };
+            join_line(i)
+                + &option("tunnel", &i.tunnel)
+                + &option("site", &a.site)
+                + if a.edge { " --edge" } else { "" }
+        },
+    )
 }
 
 /// Replaces the CA.

@@ -349,6 +349,7 @@ mod tests {
     #[test]
     fn this_node_is_found_among_the_others() {
         let node = |name: &str, state: &str| unum_api::Node {
+            site: None,
             id: 1,
             name: name.to_owned(),
             addr: String::new(),

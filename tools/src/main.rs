@@ -36,6 +36,7 @@ mod run;
 mod shell;
 mod shm;
 mod show;
+mod site;
 mod span;
 mod store;
 mod stream;
@@ -91,6 +92,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         },
         Command::Cap(command) => cap::run(socket, command),
         Command::Acl(command) => return acl::run(socket, command),
+        Command::Site(command) => site::run(socket, command),
         Command::Kill(a) => cap::kill(socket, &a),
         Command::Bind(a) => bind::bind(a),
         Command::Unbind(a) => bind::unbind(a),

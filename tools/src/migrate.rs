@@ -11,6 +11,7 @@ use clap::Args;
 use serde_json::json;
 use unum_api::checkpoint::ProtectParameters;
 use unum_api::choice::Policy;
+use unum_api::site::TUNNEL;
 use unum_api::varlink::Error;
 use unum_api::{
     ChooseParameters, ChooseReply, Considered, MigrateParameters, MigrateReply, Migration,
@@ -106,6 +107,9 @@ pub(crate) fn migrate(socket: &Path, a: &Migrate) -> Result<(), Fail> {
         }
         to = found.node.to_string();
     }
+    if a.output == Output::Text && Path::new("/sys/class/net").join(TUNNEL).exists() {
+        warn_if_far(socket, a, &to);
+    }
     if a.safe {
         checkpoint::call(
             socket,
@@ -148,6 +152,30 @@ pub(crate) fn migrate(socket: &Path, a: &Migrate) -> Result<(), Fail> {
             }
             out::line(&describe(&migration))
         }
+    }
+}
+
+/// Says beforehand what a move to another site costs. The move itself reports all refusals.
+fn warn_if_far(socket: &Path, a: &Migrate, to: &str) {
+    let why = WhyParameters {
+        pid: a.pid,
+        to: Some(to.to_owned()),
+        leave_children: a.leave_children.then_some(true),
+    };
+    let site = |all: &NodesReply, name: &str| {
+        all.nodes
+            .iter()
+            .find(|node| node.is_named(name))
+            .and_then(|node| node.site.clone())
+    };
+    let note = || {
+        let all: NodesReply = ask::once(socket, "Nodes", &json!({})).ok()?;
+        let now: serde_json::Value = ask::once(socket, "Locate", &json!({ "pid": a.pid })).ok()?;
+        (site(&all, &now["node"].to_string()) != site(&all, to)).then_some(())?;
+        ask::once::<WhyReply>(socket, "Why", &why).ok()?.note
+    };
+    if let Some(note) = note() {
+        out::note(&format!("note: {}", note.escape_debug()));
     }
 }
 

@@ -128,6 +128,15 @@ pub(crate) struct NodeJoin {
     /// Output format
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: Output,
+    /// How to reach the gateway at ADDR, printed together with the token
+    #[arg(long, conflicts_with = "addr")]
+    tunnel: Option<String>,
+    /// The site that the token is for
+    #[arg(long, value_name = "NAME")]
+    site: Option<String>,
+    /// Become an edge node. The token must be for one
+    #[arg(long)]
+    edge: bool,
 }
 
 /// `ssictl node leave`.
@@ -177,6 +186,9 @@ pub(crate) fn list(socket: &Path, output: Output) -> Result<(), Fail> {
 pub(crate) fn join(socket: &Path, a: &NodeJoin) -> Result<(), Fail> {
     let parameters = JoinParameters {
         door: a.contact_address.clone(),
+        tunnel: a.tunnel.clone(),
+        site: a.site.clone(),
+        edge: a.edge.then_some(true),
         token: a.token.clone(),
         ca_hash: a.ca_hash.clone(),
         node_name: a.name.clone(),

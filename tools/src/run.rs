@@ -36,6 +36,9 @@ pub(crate) struct Run {
     /// Node: `2`, `n2` or its name, or `best` for the most suitable one
     #[arg(long, value_name = "NODE", default_value = BEST)]
     pub(crate) on: String,
+    /// Run it on the node whose disk has this path, or this file of the store (sha256:…)
+    #[arg(long, value_name = "PATH", conflicts_with = "on")]
+    near: Option<std::path::PathBuf>,
     /// Give the program this IPv4 address, which moves with it and its connections. The administrator names the addresses
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) address: Option<Ipv4Addr>,
@@ -62,7 +65,7 @@ pub(crate) fn run(socket: &Path, a: &Run) -> Result<ExitCode, Fail> {
     if shell::has_other_tmp() {
         return Err(shell::again_in_session());
     }
-    let node = if a.protect && a.on == BEST {
+    let node = if a.protect && a.on == BEST && a.near.is_none() {
         None
     } else {
         target(socket, a)?
@@ -122,25 +125,22 @@ fn move_alone(socket: &Path, node: String) -> Result<(), Fail> {
 /// The node on which the program has to run, unless it is this one.
 fn target(socket: &Path, a: &Run) -> Result<Option<String>, Fail> {
     let reply: NodesReply = ask::once(socket, "Nodes", &json!({}))?;
-    let name = match a.on.as_str() {
-        BEST => best(socket, ChooseParameters::default(), &a.choice)?
+    let name = match (a.on.as_str(), &a.near) {
+        (_, Some(data)) => crate::site::near(socket, &reply.nodes, data)?.to_string(),
+        (BEST, _) => best(socket, ChooseParameters::default(), &a.choice)?
             .node
             .to_string(),
-        name => name.to_owned(),
+        (name, _) => name.to_owned(),
     };
 
     let here = reply.nodes.iter().find(|n| n.state == "self");
-    Ok((!here.is_some_and(|n| is_named(n, &name))).then_some(name))
-}
-
-fn is_named(node: &Node, name: &str) -> bool {
-    node.name == name || node.id.to_string() == name || format!("n{}", node.id) == name
+    Ok((!here.is_some_and(|n| n.is_named(&name))).then_some(name))
 }
 
 /// The node with this name or number.
 pub(crate) fn named(socket: &Path, name: &str) -> Result<Node, Fail> {
     let reply: NodesReply = ask::once(socket, "Nodes", &json!({}))?;
-    let found = reply.nodes.into_iter().find(|node| is_named(node, name));
+    let found = reply.nodes.into_iter().find(|node| node.is_named(name));
     found.ok_or_else(|| {
         Fail::not_found(
             &format!("no node {name} in the cluster"),

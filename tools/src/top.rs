@@ -7,6 +7,7 @@
 
 mod picture;
 
+use std::io::IsTerminal;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
@@ -51,7 +52,7 @@ pub(crate) fn top(socket: &Path, a: &Top) -> Result<ExitCode, Fail> {
         return Err(shell::again_in_session());
     }
     let mut looker = Looker::default();
-    if a.once || a.output == Output::Json {
+    if a.once || a.output == Output::Json || !std::io::stdout().is_terminal() {
         looker.look(socket)?;
         std::thread::sleep(ONCE);
         let picture = looker.look(socket)?;
@@ -318,6 +319,7 @@ mod tests {
         let mut screen = Screen::default();
         screen.picture.processes = vec![process(294_929, "make -j8"), process(163_840, "sleep 7")];
         screen.picture.members = vec![Node {
+            site: None,
             id: 2,
             name: "n2".to_owned(),
             addr: String::new(),

@@ -13,7 +13,7 @@ from failure import Failure
 USAGE = """\
 usage: vm/cluster VERB ...
   up N [--cpus C] [--mem MIB] [--template | --mixed] [--checkers] [--systemd] [--overlay] [--no-ssi | --no-form]
-       [--apps] [--cockpit] [--everyday] [--large] [--bench [--plain] | --released COMMIT]
+       [--apps] [--cockpit] [--everyday] [--large] [--sites] [--bench [--plain] | --released COMMIT]
                           boot nodes n1..nN, load the module, start ssid on each, form a cluster
   up N --stock [--everyday | --volumes | --pods] [--cpus C] [--mem MIB]
                           boot machines as Debian installs them, with systemd as it is shipped, and without Unum;
@@ -47,6 +47,7 @@ default of --cpus (2).
   --large     8 GiB and four CPUs in two NUMA nodes, unless --mem or --cpus follows; a disk image with Java and NumPy
   --volumes   a disk image with DRBD, WireGuard and cachefilesd
   --pods      a disk image with podman and haproxy
+  --sites     a disk image with WireGuard and nftables
   --no-ssi    only boots; neither module nor ssid
   --no-form   leaves it at ssid on each: they are in no cluster
   --bench     takes module and programs of build/bench/, which are not for use
@@ -155,6 +156,7 @@ def verb_up(args):
     options = {"mem": 512, "ssi": True, "form": True, "released": None}
     options |= dict.fromkeys(("template", "checkers", "systemd", "stock", "overlay", "mixed", "bench", "plain"), False)
     options["apps"] = options["cockpit"] = options["everyday"] = options["large"] = options["volumes"] = options["pods"] = False
+    options["sites"] = False
     options["grub"] = "--grub" in args
     count = None
     args = ["--cpus", os.environ.get("UNUM_CPUS") or "2", *args]
@@ -168,7 +170,7 @@ def verb_up(args):
             if not args:
                 raise Usage("--released takes a commit")
             options["released"] = args.pop(0)
-        elif word in ("--template", "--checkers", "--systemd", "--overlay", "--mixed", "--bench", "--plain", "--apps", "--everyday"):
+        elif word in ("--template", "--checkers", "--systemd", "--overlay", "--mixed", "--bench", "--plain", "--apps", "--everyday", "--sites"):
             options[word[2:]] = True
         elif word == "--large":
             options |= {"large": True, "cpus": 4, "mem": 8192}

@@ -192,7 +192,7 @@ class Cluster:
             if not os.path.exists(os.path.join(BUILD, program)):
                 raise Failure(f"build/{program} is not built: run make vm")
         line = [os.path.join(TOP, "vm/image"), os.path.join(BUILD, "agent")]
-        kinds = "systemd", "stock", "apps", "cockpit", "everyday", "large", "volumes", "pods", "mixed"
+        kinds = "systemd", "stock", "apps", "cockpit", "everyday", "large", "volumes", "pods", "sites", "mixed"
         line += [f"--{word}" for word in kinds if options[word] and not options["grub"]]
         images = subprocess.run(line, stdout=subprocess.PIPE, check=False)
         if images.returncode != 0:

@@ -37,6 +37,15 @@ pub struct JoinParameters {
     /// As [`InitParameters::addr`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub addr: Option<String>,
+    /// As [`InvitationReply::tunnel`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel: Option<String>,
+    /// The site that the token must be for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
+    /// Whether it must be for an edge node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub edge: Option<bool>,
 }
 
 /// Answer of `Join`.
@@ -58,6 +67,12 @@ pub struct CreateTokenParameters {
     /// Number of machines that may join with the token. The default is the maximum number of nodes of a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uses: Option<u16>,
+    /// The site of the machine. Then the default is one use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
+    /// Makes the machine an edge node, which speaks for these users.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub edge_users: Option<Vec<String>>,
 }
 
 /// Answer of `Init` and `CreateToken`: all that another machine needs to join.
@@ -74,6 +89,9 @@ pub struct InvitationReply {
     /// Only in the answer of `Init`: directory to which the state was moved that this machine had before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub set_aside: Option<String>,
+    /// For a site or an edge node: how to reach the gateway at `addr`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel: Option<String>,
 }
 
 /// Answer of `Tokens`.

@@ -25,6 +25,7 @@ pub mod pods;
 pub mod port;
 pub mod reboot;
 pub mod session;
+pub mod site;
 pub mod store;
 pub mod terminal;
 #[cfg(any(test, feature = "testing"))]
@@ -368,6 +369,16 @@ pub struct Node {
     pub role: String,
     /// Whether the node is closed to new processes.
     pub cordoned: bool,
+    /// Its site, if the cluster has a gateway.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
+}
+
+impl Node {
+    /// Whether it has this name or number.
+    pub fn is_named(&self, name: &str) -> bool {
+        self.name == name || self.id.to_string() == name || format!("n{}", self.id) == name
+    }
 }
 
 /// Answer of `Usage`.

@@ -202,6 +202,8 @@ pub fn examples() -> BTreeMap<&'static str, Example> {
         "CallPort" port::CallPortParameters => port::CallPortReply,
         "Exports" Nothing => crate::bindings::ExportsReply,
         "SetExport" crate::bindings::SetExportParameters => Nothing,
+        "SetGateway" crate::site::SetGatewayParameters => Nothing,
+        "Sites" Nothing => crate::site::SitesReply,
         "SetBalance" crate::balance::SetBalanceParameters => Nothing,
         "Balance" Nothing => crate::balance::BalanceReply,
         "Cpus" Nothing => crate::balance::CpusReply,
@@ -243,10 +245,11 @@ pub fn examples() -> BTreeMap<&'static str, Example> {
         reply: json!(filled::<admin::SetAddressesReply>()),
     };
     all.insert("SetAddresses", addresses);
-    // A new token sets no state aside, although its answer has the same type as that of `Init`.
-    let token = all.get_mut("CreateToken").map(|example| &mut example.reply);
-    if let Some(Value::Object(reply)) = token {
-        reply.remove("set_aside");
+    // These answers have one type, but each lacks a field of it.
+    for (method, field) in [("CreateToken", "set_aside"), ("Init", "tunnel")] {
+        if let Some(Value::Object(reply)) = all.get_mut(method).map(|example| &mut example.reply) {
+            reply.remove(field);
+        }
     }
     all
 }

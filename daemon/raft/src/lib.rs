@@ -33,12 +33,13 @@ mod sys;
 #[cfg(test)]
 mod tests;
 pub mod transport;
+pub mod upstream;
 pub mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use openraft::Instant as _;
@@ -295,6 +296,7 @@ struct Inner {
     state: watch::Receiver<Arc<State>>,
     leader_heard: LeaderHeard,
     leader_record: LeaderRecord,
+    upstream: OnceLock<Arc<dyn upstream::Upstream>>,
     /// Limits concurrent requests to other nodes, so that they do not use up all that a node serves.
     asking: Semaphore,
     /// Locked while this node uses the directory.
@@ -395,6 +397,7 @@ impl Consensus {
             state,
             leader_heard: LeaderHeard::default(),
             leader_record: LeaderRecord::default(),
+            upstream: OnceLock::new(),
             asking: Semaphore::new(MAX_ASKED),
             lock: Mutex::new(Some(lock)),
         });
@@ -420,11 +423,22 @@ impl Consensus {
 
     /// The replicated state on this node, which changes with each applied entry.
     pub fn watch(&self) -> watch::Receiver<Arc<State>> {
-        self.0.state.clone()
+        self.0
+            .upstream
+            .get()
+            .map_or_else(|| self.0.state.clone(), |upstream| upstream.watch())
+    }
+
+    /// From now on, this node has no log of its own.
+    pub fn rely_on(&self, upstream: Arc<dyn upstream::Upstream>) {
+        drop(self.0.upstream.set(upstream));
     }
 
     /// Status of this node in Raft.
     pub fn status(&self) -> Status {
+        if let Some(upstream) = self.0.upstream.get() {
+            return upstream.status();
+        }
         let metrics = self.0.raft.metrics().borrow_watched().clone();
         let nodes = |ids: &mut dyn Iterator<Item = u64>| ids.filter_map(node_of).collect();
         let members = &metrics.membership_config;

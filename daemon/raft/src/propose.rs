@@ -28,6 +28,9 @@ impl Consensus {
     /// [`Error::Unknown`] means that the change may have been made. All other errors mean that it was not.
     pub async fn propose(&self, command: Command) -> Result<Outcome, Error> {
         fits(&command)?;
+        if let Some(upstream) = self.0.upstream.get() {
+            return upstream.propose(command).await;
+        }
         let until = Instant::now() + self.0.timing.answer();
         loop {
             let leader = match self.propose_here(&command, until).await {
@@ -135,7 +138,7 @@ impl Consensus {
             return Ok(Arc::clone(&self.0.state.borrow()));
         }
         self.catch_up(&Request::ReadIndex).await?;
-        Ok(Arc::clone(&self.0.state.borrow()))
+        Ok(Arc::clone(&self.watch().borrow()))
     }
 
     /// Waits until this node has applied everything that was committed before the call. This is like a read, but takes
@@ -149,6 +152,9 @@ impl Consensus {
 
     /// Gets the read index from the leader, and waits until this node has applied the log up to it.
     async fn catch_up(&self, how: &Request) -> Result<(), Error> {
+        if let Some(upstream) = self.0.upstream.get() {
+            return upstream.read().await;
+        }
         let until = Instant::now() + self.0.timing.answer();
         let index = loop {
             let leader = match self.index_here(how, until).await {

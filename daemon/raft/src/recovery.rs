@@ -112,7 +112,7 @@ impl OfflineNode {
         // No node was ever asked for its vote in this term.
         let term = terms.into_iter().flatten().max().unwrap_or(0) + 1;
         let vote = Vote::new(term, raft_id(self.own));
-        let nodes = self.state.nodes.keys().map(|node| raft_id(*node));
+        let nodes = self.state.servers().map(|(node, _)| raft_id(*node));
         let voters = BTreeSet::from([raft_id(self.own)]);
         let members = Membership::new_with_defaults(vec![voters], nodes);
         let changes = changes.into_iter().map(|c| EntryPayload::Normal(Change(c)));

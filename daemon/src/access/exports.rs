@@ -15,6 +15,7 @@ use tokio::sync::Mutex;
 use unum_api::bindings::Export;
 use unum_api::failure::Failure;
 use unum_state::State;
+use unum_state::reach::Reach;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{bad, stored};
@@ -193,13 +194,15 @@ pub(crate) async fn set(node: &ThisNode, on: NodeId, ask: SetExport) -> Result<(
 }
 
 fn wanted(own: NodeId, state: &State) -> Result<String, Failure> {
+    let reach = state.reach(own).unwrap_or(Reach::Main);
     let members = state
-        .nodes
-        .iter()
+        .servers()
         .filter(|one| *one.0 == own || !state.is_quarantined(*one.0));
     let line = |e: &Entry| {
         e.line(&Vec::from_iter(
-            members.clone().map(|one| one.1.addr.ip().to_string()),
+            members
+                .clone()
+                .map(|one| reach.finds(*one.0, one.1.addr).ip().to_string()),
         ))
     };
     let all: Vec<Entry> = stored::read(state, NAME)?;

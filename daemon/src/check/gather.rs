@@ -56,7 +56,7 @@ pub(crate) async fn run(
             .then_some(peer.node)
     });
     let mut seen = Seen {
-        state: node.membership()?.state(),
+        state: node.membership()?.state().seen_from(node.own()).into(),
         problems,
         older: older.collect(),
         machines: inspect_all(node, ports, asked, INSPECT_IN).await,
@@ -136,7 +136,7 @@ pub(crate) async fn cloned_host_keys(
     };
     let seen = Seen {
         machines: inspect_all(node, ports, asked, ASK_IN).await,
-        state: node.membership()?.state(),
+        state: node.membership()?.state().seen_from(node.own()).into(),
         ..Seen::default()
     };
     Ok(judge::cloned_host_keys(&seen))

@@ -92,13 +92,18 @@ fn packages() -> String {
 /// Tries the port on all nodes. It starts no message server.
 async fn message_port(node: &ThisNode, ports: &Ports) -> Option<MessagePort> {
     let (port, runs) = ports.installed()?;
-    let tries = node.peer_table().entries().into_iter().map(|e| async move {
-        let connected = timeout(CONNECT_IN, TcpStream::connect((e.node.addr.ip(), port))).await;
-        (
-            e.node.id.get().into(),
-            connected.map(|c| c.map(drop).map_err(|e| e.kind())),
-        )
-    });
+    let tries = node
+        .peer_table()
+        .entries()
+        .into_iter()
+        .filter(|e| !e.peer.as_ref().is_some_and(|peer| peer.is_edge))
+        .map(|e| async move {
+            let connected = timeout(CONNECT_IN, TcpStream::connect((e.node.addr.ip(), port))).await;
+            (
+                e.node.id.get().into(),
+                connected.map(|c| c.map(drop).map_err(|e| e.kind())),
+            )
+        });
     let mut found = MessagePort {
         port: port.into(),
         runs,

@@ -46,8 +46,7 @@ fn outdated(state: &State, node: NodeId, kernel: Option<&Kernel>) -> Option<Stri
         ));
     }
     let (ahead, _) = state
-        .nodes
-        .iter()
+        .servers()
         .find(|(id, m)| **id != node && is_older(running, &m.facts.kernel))?;
     Some(format!(
         "{node} runs Linux {running}, which is older than that of {ahead}"
@@ -91,5 +90,5 @@ pub(crate) fn kernel_notes(state: &State, kernels: &BTreeMap<NodeId, Kernel>) ->
             })
         })
     };
-    state.nodes.keys().flat_map(of).collect()
+    state.servers().map(|one| one.0).flat_map(of).collect()
 }

@@ -203,6 +203,7 @@ impl Images {
         // The next version must not replace this one while it is copied.
         let _claim = self.store.claim(&head.id, head.uid, false)?;
         let (state, mut peers, mut result) = (node.membership()?.state(), node.peers(), Ok(()));
+        let sites = node.membership()?.sites();
         peers.sort_by_cached_key(|peer| {
             let (id, is_open) = (
                 Some(peer.node.get().into()),
@@ -214,6 +215,7 @@ impl Images {
             let is_needed = id.is_some_and(|id| record.needs.contains_key(&id));
             (
                 !is_open,
+                sites.are_apart(node.own(), peer.node),
                 is_needed,
                 id != record.second,
                 std::cmp::Reverse(peer.load().map(|load| load.0.available_bytes)),

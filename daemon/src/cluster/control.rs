@@ -25,7 +25,7 @@ impl Cluster {
             change(fencing);
             self.placement.incoming.set_fenced(fencing.is_fenced());
         });
-        for peer in self.node.peers() {
+        for peer in self.node.peer_table().all_peers() {
             peer.tell(Input::EpochChanged);
         }
     }

@@ -4,6 +4,7 @@
 
 mod accounts;
 mod alone;
+mod joining;
 mod start;
 
 use std::collections::BTreeSet;
@@ -31,12 +32,11 @@ use crate::base::ssh;
 use crate::cluster::{Cluster, Parts};
 use crate::drain::detached::DetachedProcesses;
 use crate::locks::sessions::Sessions;
-use crate::membership::join::{self, JoinRequest};
-use crate::membership::local_state::{self, Content, JoinAttempt, LocalNode, Other, Store};
+use crate::membership::local_state::{self, Content, LocalNode, Store};
 use crate::membership::{self, Founding, NodeControl, recovery};
 use crate::migration::stub::Stubs;
 use crate::module::{self, Event, Kmod};
-use crate::pki::{self, CaHash, Credentials};
+use crate::pki::Credentials;
 
 pub use start::Error;
 use start::{Place, start_on};
@@ -111,21 +111,6 @@ fn failed(e: &(dyn std::error::Error + 'static)) -> Failure {
 pub struct ClusterSettings {
     /// Name of the cluster.
     pub name: Option<String>,
-    /// Name of the node.
-    pub node_name: Option<String>,
-    /// Address of the node, with or without a port.
-    pub addr: Option<String>,
-}
-
-/// What is needed to join a cluster.
-#[derive(Clone, Debug)]
-pub struct Invitation {
-    /// A node of the cluster: IP address, with or without a port.
-    pub contact_address: String,
-    /// The token, including its secret.
-    pub token: String,
-    /// Hash of the CA certificate.
-    pub ca_hash: String,
     /// Name of the node.
     pub node_name: Option<String>,
     /// Address of the node, with or without a port.
@@ -345,89 +330,6 @@ impl Lifecycle {
         result
     }
 
-    /// Joins the cluster that `invitation` names. May be repeated: a join whose answer was lost does not create a
-    /// second node.
-    ///
-    /// # Errors
-    /// Returns the reason if this machine did not join.
-    pub async fn join(&self, invitation: Invitation) -> Result<Arc<Cluster>, Failure> {
-        let _alone = self.changing.lock().await;
-        self.free()?;
-        let usage = |what: &str| Failure::declined("bad-request", what.to_owned());
-        let pin: CaHash = invitation
-            .ca_hash
-            .parse()
-            .map_err(|e: pki::certificate::NoCaHash| usage(&e.to_string()))?;
-        self.set_aside()?;
-        self.keep_accounts()?;
-        let mut attempt = self.join_attempt(&pin)?;
-        let addr = invitation.addr.as_deref();
-        let mut join_request = JoinRequest {
-            contact_address: self.address(&invitation.contact_address)?,
-            pin,
-            token: invitation.token,
-            request: attempt.request.clone(),
-            name: invitation.node_name,
-            addr: addr.map(|text| self.address(text)).transpose()?,
-            port: self.config.port,
-            release: self.config.release,
-            facts: (self.environment.facts)().await.map_err(|e| failed(&e))?,
-        };
-        let asked = match join::ask(join_request.clone()).await {
-            // The attempt had succeeded, and was forgotten. A power cut has brought its file back, or this machine is a clone.
-            Err(Failure::Declined { code, .. }) if code == Refusal::JoinedBefore.code() => {
-                attempt = self.new_join_attempt(&pin)?;
-                join_request.request.clone_from(&attempt.request);
-                join::ask(join_request).await
-            }
-            asked => asked,
-        };
-        let (admitted, addr) = asked?;
-        let strange = || usage("the answer of the cluster is not valid");
-        let node = crate::transport::messages::node(admitted.node).ok_or_else(strange)?;
-        let others = admitted.members.into_iter().map(|m| {
-            Some(Other {
-                node: crate::transport::messages::node(m.node)?,
-                name: m.name,
-                addr: m.addr.parse().ok()?,
-            })
-        });
-        let all: Vec<Other> = others.collect::<Option<_>>().ok_or_else(strange)?;
-        let (own, others): (Vec<Other>, Vec<Other>) = all.into_iter().partition(|o| o.node == node);
-        let certified = admitted.certified.ok_or_else(strange)?;
-        let credentials = Credentials {
-            ca: certified.authorities,
-            node: attempt.key + &certified.certificate,
-        };
-        let local_node = LocalNode {
-            cluster: admitted.cluster.parse().map_err(|_| strange())?,
-            node,
-            since: admitted.since,
-            name: own
-                .first()
-                .map_or_else(|| node.to_string(), |o| o.name.clone()),
-            addr: own.first().map_or(addr, |o| o.addr),
-            others,
-        };
-        let store = &self.store;
-        let save = || -> Result<(), Error> {
-            store.save_credentials(&credentials)?;
-            unum_raft::begin(&store.raft_dir(), node).map_err(membership::Error::from)?;
-            Ok(store.save(&local_node)?)
-        };
-        if let Err(e) = save() {
-            // The cluster has sent nothing to these files yet, and the next attempt gets the same node number.
-            self.delete_state();
-            return Err(failed(&e));
-        }
-        self.start_node(local_node, credentials).await.map_err(|e| {
-            Failure::Unavailable(format!(
-                "this machine is {node} of the cluster now, but could not start: {}; correct that and restart ssid",
-                in_full(&e)
-            ))
-        })
-    }
-
     /// Leaves the cluster. With `force` it also leaves if the other nodes cannot be told, for example because they have
     /// removed this node and no longer accept its connections.
     ///
@@ -455,6 +357,7 @@ impl Lifecycle {
         if self.config.owns_machine {
             crate::volumes::views::leave().await;
             cluster.pods.clear().await;
+            crate::sites::interface::remove().await;
             crate::access::exports::write(String::new())
                 .await
                 .unwrap_or_else(|f| tracing::error!("{f}"));
@@ -505,7 +408,7 @@ impl Lifecycle {
         if let Some(mut running) = running {
             running.tasks.shutdown().await;
             running.cluster.ports.stop().await;
-            for peer in running.cluster.node.peers() {
+            for peer in running.cluster.node.peer_table().all_peers() {
                 running.cluster.leave(peer.node);
                 peer.ended().await;
             }
@@ -528,27 +431,6 @@ impl Lifecycle {
         if let Err(e) = self.store.clear() {
             tracing::error!("{}", in_full(&e));
         }
-    }
-
-    /// The attempt to join the cluster whose CA has the hash `pin`. Repeats the last attempt if it was for the same
-    /// cluster.
-    fn join_attempt(&self, pin: &CaHash) -> Result<JoinAttempt, Failure> {
-        let last = self.store.last_join_attempt().map_err(|e| failed(&e))?;
-        match last.filter(|t| t.ca_hash == pin.to_string()) {
-            Some(last) => Ok(last),
-            None => self.new_join_attempt(pin),
-        }
-    }
-
-    fn new_join_attempt(&self, pin: &CaHash) -> Result<JoinAttempt, Failure> {
-        let (key, request) = pki::request().map_err(|e| failed(&e))?;
-        let new = JoinAttempt {
-            ca_hash: pin.to_string(),
-            key,
-            request,
-        };
-        self.store.save_join_attempt(&new).map_err(|e| failed(&e))?;
-        Ok(new)
     }
 
     fn unique(&self) -> Result<Unique, Failure> {

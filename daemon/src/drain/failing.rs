@@ -67,14 +67,14 @@ impl Drainer {
 
     async fn drain_failing(self: &Arc<Self>) -> Result<(), Failure> {
         let state = self.node.membership()?.state();
-        let fit = state.nodes.iter().filter(|(id, member)| {
+        let fit = state.servers().filter(|(id, member)| {
             let load = self.node.peer(**id).and_then(|peer| peer.load());
             self.node.is_up(**id)
                 && !member.cordoned
                 && !state.is_quarantined(**id)
                 && load.is_some_and(|(load, _)| !load.is_failing)
         });
-        if 2 * fit.count() < state.nodes.len().max(1) {
+        if 2 * fit.count() < state.servers().count().max(1) {
             let text = "nothing has moved, because most nodes are down, cordoned or failing";
             return Err(Failure::declined(NOT_SAFE, text));
         }

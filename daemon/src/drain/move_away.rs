@@ -59,6 +59,8 @@ struct Targets<'a> {
     moves: &'a Moves,
     program: &'a Program,
     untried: VecDeque<NodeId>,
+    /// Those of other sites come only after all others.
+    far: VecDeque<NodeId>,
     second_best: Vec<(About, MovePlan)>,
     /// Why the nodes do not take it.
     refusals: BTreeSet<String>,
@@ -70,10 +72,18 @@ struct Targets<'a> {
 
 impl<'a> Targets<'a> {
     fn new(drainer: &'a Drainer, moves: &'a Moves, program: &'a Program) -> Result<Self, Failure> {
-        let ranked = drainer.placement.ranked(None, Policy::default())?;
+        let ranked = drainer
+            .placement
+            .ranked_everywhere(None, Policy::default())?;
         let nodes = ranked.into_iter().map(|c| c.node);
-        let mut untried = VecDeque::from_iter(nodes.filter(|node| *node != drainer.node.own()));
-        let best = *untried.front().ok_or_else(no_other_node)?;
+        let (own, sites) = (drainer.node.own(), drainer.node.membership()?.sites());
+        let (mut far, mut untried): (VecDeque<_>, VecDeque<_>) = nodes
+            .filter(|node| *node != own)
+            .partition(|node| sites.are_apart(own, *node));
+        if drainer.is_only_gateway()? {
+            far.clear();
+        }
+        let best = *untried.front().or(far.front()).ok_or_else(no_other_node)?;
         let best = moves.ledger().owners.host(program.uid, best);
         untried.make_contiguous().sort_by_key(|node| *node != best);
         drainer.placement.chosen.note(best, moves.user.uid);
@@ -82,6 +92,7 @@ impl<'a> Targets<'a> {
             moves,
             program,
             untried,
+            far,
             second_best: Vec::new(),
             refusals: BTreeSet::new(),
             lacks_room: false,
@@ -118,6 +129,10 @@ impl<'a> Targets<'a> {
             if self.take(&plan) {
                 return Ok((about, plan));
             }
+        }
+        if !self.far.is_empty() {
+            self.untried = std::mem::take(&mut self.far);
+            return Box::pin(self.next(about)).await;
         }
         let text = Vec::from_iter(std::mem::take(&mut self.refusals)).join("; ");
         Err(match self.lacks_room {

@@ -80,6 +80,10 @@ impl Drainer {
         until: Option<Deadline>,
         to: &ToCaller,
     ) -> Result<(), Failure> {
+        // A machine that shuts down anyway saves what it can.
+        if !plan.until_boot || plan.rolling {
+            self.must_cut_nothing_off().await?;
+        }
         if !plan.park {
             return Box::pin(self.drain_once(user, plan, until, to)).await;
         }

@@ -231,6 +231,11 @@ impl Connection {
             Some((INTERFACE, method)) => method,
             _ => return Ok(introspect(&call.method, &parameters)),
         };
+        match caller.forward(method, &parameters).await {
+            Ok(None) => {}
+            Ok(Some(reply)) => return Ok(Outcome::Written(reply)),
+            Err(f) => return Ok(f.into()),
+        }
         // The parameters, in the type that the method takes.
         macro_rules! p {
             () => {
@@ -240,7 +245,15 @@ impl Connection {
                 }
             };
         }
-        Ok(match method {
+        macro_rules! methods {
+            ($($name:literal => $outcome:expr,)*) => {
+                match method {
+                    $($name => boxed(|| async move { Ok($outcome) }).await,)*
+                    _ => Ok(Outcome::service_error("MethodNotFound", "method", &call.method)),
+                }
+            };
+        }
+        methods! {
             "Init" => answer(caller.init(p!()).await),
             "Join" => answer(caller.join(p!()).await),
             "CreateToken" => answer(caller.create_token(p!()).await),
@@ -255,7 +268,7 @@ impl Connection {
             "RotateAuthority" => {
                 let Empty {} = p!();
                 nothing(caller.rotate().await)
-            }
+            },
             "ShowNode" => answer(caller.show(p!())),
             "Acquire" => answer(caller.acquire(p!(), || !is_closed(&self.stream)).await),
             "Guard" => nothing(caller.guard(p!(), self.pid())),
@@ -324,6 +337,8 @@ impl Connection {
             "CallPort" => answer(caller.call_port(p!()).await),
             "Exports" => answer(caller.exports().await),
             "SetExport" => nothing(caller.set_export(p!()).await),
+            "SetGateway" => nothing(caller.set_gateway(p!()).await),
+            "Sites" => answer(caller.sites().await),
             "SetBalance" => nothing(caller.set_balance(p!()).await),
             "Balance" => answer(caller.balance().await),
             "Cpus" => answer(caller.cpus().await),
@@ -339,9 +354,13 @@ impl Connection {
             "Events" => answer(caller.events(self).await?),
             "Ps" => long_answer(caller.ps().await).await,
             "Version" => Outcome::done(&caller.version()),
-            _ => Outcome::service_error("MethodNotFound", "method", &call.method),
-        })
+        }
     }
+}
+
+/// Makes a future in a stack frame of its own. Without optimization, one frame for all methods has 1.5 MiB.
+fn boxed<F>(make: impl FnOnce() -> F) -> std::pin::Pin<Box<F>> {
+    Box::pin(make())
 }
 
 /// Answers a call that is not for the interface of the cluster.

@@ -76,6 +76,7 @@ impl Loads {
         let entries = self.node.peer_table().entries();
         entries
             .iter()
+            .filter(|e| !e.peer.as_ref().is_some_and(|peer| peer.is_edge))
             .map(|e| (e.node.id, load(e.peer.as_ref())))
             .collect()
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use ssi::proto::id::NodeId;
 use tokio::time::sleep;
 use unum_api::failure::Failure;
+use unum_state::reach::{self, Reach};
 use unum_state::{Command, Format, Refusal, State};
 
 use super::Membership;
@@ -57,7 +58,11 @@ impl Membership {
             let old = member
                 .ok_or_else(|| Failure::NoNode(node.to_string()))?
                 .addr;
-            if ip.is_unspecified() || ip.is_multicast() {
+            if ip.is_unspecified()
+                || ip.is_multicast()
+                || reach::is_reserved(*ip)
+                || Reach::of(*node, old) != Reach::Main
+            {
                 return Err(Refusal::AddrInvalid.into());
             }
             // Its daemon listens for connections of one kind only.
@@ -70,7 +75,7 @@ impl Membership {
             all.insert(*node, SocketAddr::new(*ip, old.port()));
         }
         for (node, addr) in &all {
-            control.readdress(*node, *addr);
+            control.readdress(*node, self.reach.finds(*node, *addr));
         }
         self.readdressed.send_modify(|waiting| {
             let changing = all.keys().chain(waiting.keys());

@@ -103,7 +103,7 @@ impl Membership {
         let Some(control) = self.control.upgrade() else {
             return;
         };
-        for peer in control.net().peer_table().peers() {
+        for peer in control.net().peer_table().all_peers() {
             let since = state.nodes.get(&peer.node).map(|m| m.epoch);
             let known = seen.get(&peer.node).map(|(epoch, _)| *epoch);
             // The number of a node that was removed may belong to another machine now.
@@ -120,19 +120,20 @@ impl Membership {
             }
         }
         for (id, member) in &state.nodes {
+            let addr = self.reach.finds(*id, member.addr);
             if *id == self.own {
                 control.set_cordoned(member.cordoned);
             } else {
                 Arc::clone(&control).enter(Node {
                     id: *id,
                     name: member.name.clone(),
-                    addr: member.addr,
+                    addr,
                 });
             }
             // At first, the peer table has the addresses of the last run, which may be old.
             let now = (member.epoch, member.addr);
             if seen.insert(*id, now) != Some(now) {
-                control.readdress(*id, member.addr);
+                control.readdress(*id, addr);
             }
         }
     }
@@ -215,7 +216,7 @@ impl Membership {
         let others = others.map(|(id, m)| Other {
             node: *id,
             name: m.name.clone(),
-            addr: m.addr,
+            addr: self.reach.finds(*id, m.addr),
         });
         if self.own_node.update(own.addr, others.collect()) {
             self.files.note_change();

@@ -10,8 +10,11 @@ use std::net::SocketAddr;
 use ssi::proto::id::NodeId;
 use unum_api::failure::{Failure, in_full};
 use unum_api::hash::Hash;
+use unum_state::reach::{self, Reach};
 use unum_state::{Candidate, Command, Outcome, Refusal, State, Unique};
 
+use super::sites::plan::Plan;
+use super::sites::question::encoded;
 use super::{Membership, accepted};
 use crate::base::clock::now_ms;
 use crate::pki::{self, Authority, Token, Validity};
@@ -76,8 +79,16 @@ impl Membership {
             known
                 .filter(|t| t.secret == token.secret_hash())
                 .ok_or_else(|| Failure::from(Refusal::TokenUnknown))?;
+            let reach = self
+                .place(&state, token.id(), nonce, &ask.application)
+                .await?;
+            let addr_of = |node| match reach {
+                Reach::Main if reach::is_reserved(addr.ip()) => Err(Refusal::AddrInvalid),
+                Reach::Main => Ok(addr),
+                _ => Ok((reach.in_tunnel(node), addr.port()).into()),
+            };
             if let Some((node, member)) = state.nodes.iter().find(|(_, m)| m.nonce == nonce) {
-                if member.addr != addr {
+                if member.addr != addr_of(*node)? {
                     // Perhaps the machine was cloned, and another clone was admitted.
                     let text = format!(
                         "this attempt to join was made before, and {node} at {} came of it",
@@ -92,6 +103,7 @@ impl Membership {
             }
             let next = state.next_node();
             let node = next.ok_or_else(|| Failure::from(Refusal::ClusterFull))?;
+            let addr = addr_of(node)?;
             let (certificate, fingerprint, ends_ms) =
                 self.sign(&authority, &ask.request, node, addr)?;
             let name = Some(ask.name.clone()).filter(|n| !n.is_empty());
@@ -175,12 +187,21 @@ fn admitted(
     certified: Certified,
 ) -> Result<Admitted, Failure> {
     let unfounded = || Failure::from(Refusal::NotFounded);
-    let members = state.nodes.iter().map(|(node, m)| Member {
+    let (reach, seen) = (state.reach(node), state.seen_from(node));
+    let members = if reach == Some(Reach::Main) {
+        &state.nodes
+    } else {
+        &seen.nodes
+    };
+    let members = members.iter().map(|(node, m)| Member {
         node: node.get().into(),
         name: m.name.clone(),
         addr: m.addr.to_string(),
     });
     Ok(Admitted {
+        plan: Plan::of(state, node)
+            .filter(|_| reach != Some(Reach::Main))
+            .map_or(Ok(Vec::new()), |plan| encoded(&plan))?,
         node: node.get().into(),
         since,
         cluster: state.cluster.as_ref().ok_or_else(unfounded)?.id.to_string(),

@@ -147,7 +147,7 @@ impl Membership {
                 None => break,
             }
         }
-        let present = state.nodes.keys().copied();
+        let present = state.servers().map(|one| *one.0);
         let present = present.filter(|n| present_since(n).is_some()).collect();
         if let Some(next) = better_leader(&present, suspects.len(), &heard_by) {
             let silent: Vec<&NodeId> = suspects.keys().collect();

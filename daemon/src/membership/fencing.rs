@@ -56,7 +56,10 @@ impl Membership {
         let state = self.state();
         let slowest = self.slowest_fence();
         let since = |node| state.nodes.get(node)?.liveness_epoch.current();
-        let alive = state.nodes.keys().filter(|node| since(node).is_some());
+        let alive = state
+            .servers()
+            .map(|one| one.0)
+            .filter(|node| since(node).is_some());
         let lease = Lease::new(asked, self.times.fence_after, slowest);
         control.renew_lease(lease.with_alive(alive.copied().collect(), since(&self.own)));
     }
@@ -64,9 +67,8 @@ impl Membership {
     fn slowest_fence(&self) -> Duration {
         let longest = self
             .state()
-            .nodes
-            .values()
-            .map(|n| n.facts.dead_after_ms)
+            .servers()
+            .map(|(_, n)| n.facts.dead_after_ms)
             .max();
         // A member can claim any time, but no honest one has a longer one.
         let longest = Duration::from_millis(longest.unwrap_or_default());

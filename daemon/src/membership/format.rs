@@ -111,7 +111,7 @@ impl Membership {
                 Some(release.format)
             }
         };
-        let nodes = state.nodes.keys().copied();
+        let nodes = state.servers().map(|one| *one.0);
         Ok(nodes.map(|node| (node, known(node))).collect())
     }
 

@@ -14,12 +14,12 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use unum_api::failure::{Failure, in_full};
 use unum_api::pods::{PREFIX, SECRETS};
-use unum_state::Format;
 use unum_state::facts::{Difference, Facts};
 use unum_state::health::Clock;
+use unum_state::{Format, State};
 
 use crate::base::release::{OwnRelease, Versions};
-use crate::membership::Membership;
+use crate::membership::{Membership, sites};
 use crate::pki::CaHash;
 use crate::pki::tls;
 use crate::transport::messages::membership::{Admit, Admitted, Hello};
@@ -55,6 +55,8 @@ pub struct JoinRequest {
     pub release: OwnRelease,
     /// Properties of the machine.
     pub facts: Facts,
+    /// [`Admit::application`].
+    pub application: Vec<u8>,
 }
 
 fn lost(contact_address: SocketAddr, why: &str) -> Failure {
@@ -76,6 +78,7 @@ pub async fn ask(join_request: JoinRequest) -> Result<(Admitted, SocketAddr), Fa
         .addr
         .unwrap_or(SocketAddr::new(own, join_request.port));
     let admit = Admit {
+        application: join_request.application,
         token: join_request.token,
         request: join_request.request,
         name: join_request.name.unwrap_or_default(),
@@ -192,18 +195,15 @@ pub async fn answer(
     };
     let addr = admit.addr.clone();
     let admitted = async {
-        if newest < SINCE_SECRETS
-            && membership
-                .read()
-                .await?
-                .kv
-                .list(&format!("{PREFIX}{SECRETS}"))
-                .next()
-                .is_some()
-        {
+        let has_secrets = |state: &State| {
+            [&format!("{PREFIX}{SECRETS}"), sites::NODES]
+                .iter()
+                .any(|prefix| state.kv.list(prefix).next().is_some())
+        };
+        if newest < SINCE_SECRETS && has_secrets(&*membership.read().await?) {
             return Err(Failure::declined(
                 OLDER_RELEASE,
-                "the cluster has Secrets, which this release would show to all users: upgrade this machine",
+                "the cluster has Secrets or keys of sites, which this release would show to all users: upgrade this machine",
             ));
         }
         membership.admit(admit).await

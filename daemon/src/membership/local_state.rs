@@ -8,6 +8,7 @@ mod jobs;
 mod machine;
 mod set_aside;
 mod threads;
+mod tunnel;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -27,6 +28,7 @@ use conversion::FORMAT1_NODE;
 pub use jobs::{LastMove, StoredJobs};
 use machine::Machine;
 pub use threads::Threads;
+pub(crate) use tunnel::Tunnel;
 
 /// Identity of the node. A machine that has this file is a node of a cluster.
 const LOCAL_NODE: &str = "node.json";
@@ -537,6 +539,7 @@ impl Store {
             DETACHED,
             threads::THREADS,
             jobs::JOBS,
+            tunnel::TUNNEL,
             DRAINED,
             RAFT_DIR,
         ]

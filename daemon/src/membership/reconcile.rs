@@ -16,6 +16,7 @@ use unum_state::{Command, State, Why};
 
 use super::{Membership, NodeControl};
 use crate::membership::format::Readiness;
+use crate::membership::sites::Sites;
 use crate::pki::Authority;
 use crate::transport::liveness;
 
@@ -78,7 +79,7 @@ impl Membership {
         not: Option<NodeId>,
     ) -> Result<(), Failure> {
         let control = self.control()?;
-        let nodes: BTreeSet<NodeId> = state.nodes.keys().copied().collect();
+        let nodes: BTreeSet<NodeId> = state.servers().map(|one| *one.0).collect();
         let mut able = nodes.clone();
         able.retain(|n| Some(*n) != not && !state.is_quarantined(*n));
         // A voter stays a voter until it is declared dead. A silence that may be short must not give another node the
@@ -93,6 +94,10 @@ impl Membership {
             // Who is cordoned may be about to go down.
             let is_cordoned = |n| state.nodes.get(&n).is_some_and(|m| m.cordoned);
             let is_fit = |n| is_there(n) && !unfit.contains(&n) && !is_cordoned(n);
+            let able = Sites::of(state).electable(&able, self.own, |n| {
+                (is_there(n) && !unfit.contains(&n))
+                    .then(|| (is_fit(n), status.voters.contains(&n), n == self.own))
+            });
             voters::choose(&able, &status.voters, self.own, is_fit)
         };
         let mut chosen = choose(&BTreeSet::new());
@@ -153,6 +158,9 @@ impl Membership {
         }
         let status = self.status();
         if status.voters.contains(&node) && state.nodes.len() > 1 {
+            if state.servers().count() == 1 {
+                return Err(unum_state::Refusal::LastNode.into());
+            }
             self.set_voters(&status, &state, Some(node)).await?;
         }
         let now_ms = crate::base::clock::now_ms();
@@ -175,6 +183,14 @@ impl Membership {
         let state = self.read().await?;
         let cluster = state.cluster.as_ref();
         let cluster = cluster.ok_or_else(|| Failure::from(unum_state::Refusal::NotFounded))?;
+        let mut peers = self.control()?.net().peer_table().all_peers().into_iter();
+        if let Some(away) = peers.find(|peer| peer.is_edge && peer.state() != liveness::State::Up) {
+            let text = format!(
+                "{} is away, and would never learn of the new CA: wait for it, or remove it",
+                away.node
+            );
+            return Err(Failure::declined(unum_api::site::EDGE_NODE, text));
+        }
         let unmade = |e| Failure::Unavailable(in_full(&e));
         let (authority, ca) = Authority::new(&cluster.name).map_err(unmade)?;
         let generation = cluster.authority.generation.saturating_add(1);

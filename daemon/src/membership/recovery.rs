@@ -43,7 +43,7 @@ impl Membership {
         let state = self.state();
         judge(&state, self.own, lost, |node| self.is_up(&*control, node))
             .map_err(|e| Failure::declined(e.code(), e.to_string()))?;
-        let nodes = state.nodes.keys().copied();
+        let nodes = state.servers().map(|one| *one.0);
         let left = nodes.filter(|node| *node != self.own && !lost.contains(node));
         match self.consensus.find_newer_log(&left.collect()).await {
             None => Ok(()),

@@ -104,7 +104,7 @@ impl Membership {
         // After a start, this node may first see an old state, in which a node is a member that was revoked since.
         let state = self.read().await?;
         cause.keys = self.host_keys().await?;
-        let mut present = State::clone(&state);
+        let mut present = state.seen_from(self.own);
         let mut news = None;
         if let Some(own) = present.nodes.get_mut(&self.own) {
             let mut host = Host {

@@ -128,7 +128,7 @@ impl Membership {
         let ca = state.authorities().next().ok_or(Refusal::NotFounded)?;
         let key = public_key(ca).map_err(failed)?;
         // With a pattern for all names, the cluster could pass for any host.
-        let members = state.nodes.iter();
+        let members = state.servers();
         let members = members.filter(|(_, member)| !member.misbehaviour.quarantined);
         let names: Vec<String> = members.flat_map(|(node, m)| m.ssh_names(*node)).collect();
         let mut lines = vec![format!("@cert-authority {} {key}", names.join(","))];

@@ -106,6 +106,8 @@ pub struct Order {
     pub wait: bool,
     /// What kind of job it is, if nobody has asked for its move.
     pub unasked: Option<Unasked>,
+    /// Whether the target is at another site.
+    pub is_far: bool,
 }
 
 impl Order {
@@ -270,6 +272,7 @@ impl OutgoingMigrations {
         let _claim = units::leave(pids, order.limited.is_none()).await?;
         let mut turn = self.under_way.turn(order.limited).await;
         let (ids, files, mut around) = self.survey(order, target.shares_forked_pages()).await?;
+        around.survey.needs.memory_first = order.is_far;
         let needs = &around.survey.needs;
         let bytes = needs.private_bytes.saturating_add(needs.shared_bytes);
         let _size = self.sizes.expect(order.pid, bytes);

@@ -168,6 +168,7 @@ impl IncomingMigrations {
             None => None,
         };
 
+        let memory_first = needs.as_ref().is_some_and(|needs| needs.memory_first);
         let within = ARRIVE_IN + needs.as_ref().map_or(Duration::ZERO, |n| n.extra_time());
         let others = needs.as_ref().and_then(|needs| needs.others.clone());
         if let Some(others) = &others {
@@ -248,6 +249,7 @@ impl IncomingMigrations {
                 (pid, &companions, from),
                 (&uids, &gids, counting.as_deref()),
                 &marks,
+                memory_first,
                 stub.then_some(NewStub {
                     pid,
                     uid,

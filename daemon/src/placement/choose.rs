@@ -111,8 +111,22 @@ impl Placement {
             .map(drop)
     }
 
-    /// The nodes that take programs, and the one on which a program `runs_on`, the best first.
+    /// The nodes that take programs, and the one on which a program `runs_on`, the best first. All are at its site.
     pub(crate) fn ranked(
+        &self,
+        runs_on: Option<NodeId>,
+        policy: Policy,
+    ) -> Result<Vec<Considered>, Failure> {
+        let (sites, mut all) = (
+            self.node.membership()?.sites(),
+            self.ranked_everywhere(runs_on, policy)?,
+        );
+        all.retain(|one| !sites.are_apart(one.node, runs_on.unwrap_or(self.node.own())));
+        Ok(all)
+    }
+
+    /// The same for all sites.
+    pub(crate) fn ranked_everywhere(
         &self,
         runs_on: Option<NodeId>,
         policy: Policy,

@@ -22,7 +22,7 @@ use crate::migration::cgroup_filters;
 use crate::migration::companions::Companions;
 use crate::migration::harmless::Unasked;
 use crate::migration::members;
-use crate::migration::plan::MovePlan;
+use crate::migration::plan::{MovePlan, add_note};
 use crate::migration::route::{MAX_FORWARDS, Route, route};
 use crate::migration::shared_mounts;
 use crate::migration::source::{OnProgress, Order};
@@ -30,6 +30,7 @@ use crate::module::failure;
 use crate::process::ipc;
 use crate::process::proc::{self, Mark};
 use crate::process::programs::is_person;
+use crate::sites::{distance, edge};
 use crate::this_node::{ASK_IN, blocking, outcome};
 use crate::transport::liveness::State;
 use crate::transport::messages::{self, Answer, Migrate, Migrated, Place, Request};
@@ -293,6 +294,11 @@ impl Placement {
             limited: (!about.user.is_admin).then_some(about.user.uid),
             wait,
             unasked,
+            is_far: self
+                .node
+                .membership()?
+                .sites()
+                .are_apart(self.node.own(), to),
         };
         Ok((order, seen, target))
     }
@@ -362,6 +368,11 @@ impl Placement {
         }
         let target = self.node.peer(to);
         let target = target.ok_or_else(|| Failure::NoNode(to.to_string()))?;
+        if target.is_edge {
+            return Err(edge::refused(format!(
+                "{to} is an edge node, which takes no programs"
+            )));
+        }
         if target.state() != State::Up {
             return Err(Failure::refused(
                 Reason::NoLink,
@@ -450,7 +461,12 @@ impl Placement {
         match self.route(about.pid).await? {
             Route::Here => {
                 if let Some(to) = to {
-                    let plan = self.rehearse(about, to).await?;
+                    let mut plan = self.rehearse(about, to).await?;
+                    if let Some(far) =
+                        distance::note(&self.node, about.pid, to, plan.fit.bytes).await
+                    {
+                        add_note(&mut plan.note, &far);
+                    }
                     return self.can_move_with(about, plan.note).await;
                 }
                 self.permitted(about)?;

@@ -466,7 +466,13 @@ impl Ports {
         others.retain(|node, _| !is_shut_out(&state, *node));
         for (node, other) in others.iter_mut() {
             if let (Some(server), Some(member)) = (&mut other.server, state.nodes.get(node)) {
-                server.addr.set_ip(member.addr.ip());
+                server.addr.set_ip(
+                    self.node
+                        .peer_table()
+                        .reach()
+                        .finds(*node, member.addr)
+                        .ip(),
+                );
             }
         }
         drop(others);

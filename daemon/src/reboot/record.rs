@@ -154,7 +154,7 @@ impl Record {
 impl Run {
     /// A reboot of all nodes in the order of their numbers, except for `last`.
     pub(super) fn new(state: &State, last: NodeId, options: Options, now_ms: u64) -> Self {
-        let mut turns = Vec::from_iter(state.nodes.iter().map(|(node, member)| Turn {
+        let mut turns = Vec::from_iter(state.servers().map(|(node, member)| Turn {
             node: *node,
             since: member.epoch,
             step: Step::Waiting,

@@ -113,7 +113,7 @@ impl Rebooter {
         problems: &[Problem],
     ) -> Result<RebootReport, Failure> {
         let (options, dry_run) = (options(uid, p)?, p.dry_run == Some(true));
-        let nodes = Vec::from_iter(self.node.membership()?.state().nodes.keys().copied());
+        let nodes = Vec::from_iter(self.node.membership()?.state().servers().map(|one| *one.0));
         for service in &options.services {
             must_run(&self.drainer, &nodes, service).await?;
         }

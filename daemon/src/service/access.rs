@@ -163,7 +163,12 @@ impl Caller {
 
     pub(crate) async fn exports(&self) -> Result<ExportsReply, Failure> {
         Ok(ExportsReply {
-            exports: exports::all(&*self.read_state().await?)?,
+            exports: exports::all(
+                &self
+                    .read_state()
+                    .await?
+                    .seen_from(self.lifecycle.cluster()?.node.own()),
+            )?,
         })
     }
 

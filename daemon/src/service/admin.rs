@@ -14,13 +14,15 @@ use unum_api::admin::{
     ShowNodeParameters, ShowNodeReply, Token, TokensReply,
 };
 use unum_api::failure::{Failure, in_full};
+use unum_state::reach::Reach;
 use unum_state::{Command, Why};
 
 use super::Caller;
 use super::status::state_name;
 use crate::base::clock::now_ms;
 use crate::cluster::Cluster;
-use crate::cluster::lifecycle::{ClusterSettings, Invitation};
+use crate::cluster::lifecycle::ClusterSettings;
+use crate::membership::sites::must_keep_gateway;
 use crate::pki;
 use crate::transport::liveness::State;
 use crate::transport::messages::Place;
@@ -39,7 +41,11 @@ impl Caller {
                 addr: p.addr,
             };
             let cluster = self.lifecycle.init(settings).await?;
-            let invitation = self.invitation(&cluster, FIRST_TOKEN_S, MAX_NODE).await?;
+            let first = CreateTokenParameters {
+                ttl_s: FIRST_TOKEN_S,
+                ..Default::default()
+            };
+            let invitation = self.invitation(&cluster, &first).await?;
             Ok(InvitationReply {
                 set_aside: self.lifecycle.take_set_aside(),
                 ..invitation
@@ -52,14 +58,22 @@ impl Caller {
     async fn invitation(
         &self,
         cluster: &Arc<Cluster>,
-        ttl_s: u64,
-        uses: u16,
+        p: &CreateTokenParameters,
     ) -> Result<InvitationReply, Failure> {
         let unmade = |e: &(dyn std::error::Error + 'static)| Failure::Unavailable(in_full(e));
         let membership = cluster.node.membership()?;
         let token = pki::Token::new().map_err(|e| unmade(&e))?;
+        let (gateway, tunnel) = match p.site.is_some() || p.edge_users.is_some() {
+            true => Some(crate::sites::invitation::issue(membership, &token, p).await?),
+            false => None,
+        }
+        .unzip();
+        // The line stays in the history of a laptop, which may be stolen.
+        let uses = p
+            .uses
+            .unwrap_or(if tunnel.is_some() { 1 } else { MAX_NODE });
         let now_ms = now_ms();
-        let expires_ms = now_ms.saturating_add(ttl_s.saturating_mul(1000));
+        let expires_ms = now_ms.saturating_add(p.ttl_s.saturating_mul(1000));
         let add = Command::AddToken {
             id: token.id().to_owned(),
             secret: token.secret_hash(),
@@ -71,9 +85,19 @@ impl Caller {
         membership.propose(add).await?;
         let state = membership.state();
         let ca = state.authorities().next().unwrap_or_default();
-        let own = cluster.node.peer_table().node(cluster.node.own());
+        let own = cluster
+            .node
+            .peer_table()
+            .node(cluster.node.own())
+            .map(|own| own.addr);
+        let door = own
+            .filter(|_| cluster.node.peer_table().reach() == Reach::Main)
+            .or(state.main_site().next().map(|one| one.1.addr));
         Ok(InvitationReply {
-            addr: own.map(|n| n.addr.to_string()).unwrap_or_default(),
+            addr: gateway
+                .or(door.map(|addr| addr.to_string()))
+                .unwrap_or_default(),
+            tunnel,
             token: token.reveal(),
             ca_hash: pki::ca_hash(ca).map_err(|e| unmade(&e))?.to_string(),
             expires_ms,
@@ -84,14 +108,7 @@ impl Caller {
     pub(crate) async fn join(&self, p: JoinParameters) -> Result<JoinReply, Failure> {
         let subject = p.door.clone();
         let work = async {
-            let invitation = Invitation {
-                contact_address: p.door,
-                token: p.token,
-                ca_hash: p.ca_hash,
-                node_name: p.node_name,
-                addr: p.addr,
-            };
-            let cluster = self.lifecycle.join(invitation).await?;
+            let cluster = self.lifecycle.join(p).await?;
             Ok(JoinReply {
                 node: cluster.node.own().get().into(),
                 set_aside: self.lifecycle.take_set_aside(),
@@ -106,10 +123,10 @@ impl Caller {
     ) -> Result<InvitationReply, Failure> {
         let work = async {
             let cluster = self.lifecycle.cluster()?;
-            self.invitation(&cluster, p.ttl_s, p.uses.unwrap_or(MAX_NODE))
-                .await
+            self.invitation(&cluster, &p).await
         };
-        let subject = format!("{} s", p.ttl_s);
+        let words = p.site.iter().chain(p.edge_users.iter().flatten());
+        let subject = words.fold(format!("{} s", p.ttl_s), |all, word| all + " " + word);
         self.govern("CreateToken", &subject, work).await
     }
 
@@ -168,6 +185,7 @@ impl Caller {
         if !force {
             let state = cluster.node.membership()?.state();
             leaving::must_hold_none(&state, cluster.node.own())?;
+            must_keep_gateway(&state, cluster.node.own())?;
             leaving::must_use_none(&state).await?;
             cluster.store.hand_over(&state).await?;
             let all = cluster.node.list_own().await?;
@@ -201,6 +219,7 @@ impl Caller {
             let membership = cluster.node.membership()?;
             if p.force != Some(true) {
                 leaving::must_hold_none(&membership.state(), node)?;
+                must_keep_gateway(&membership.state(), node)?;
             }
             membership.retire(node, Why::Removed).await?;
             Ok(())

@@ -13,7 +13,7 @@ impl Caller {
         let work = async {
             let c = self.lifecycle.cluster()?;
             let (problems, services) = (c.health().await?.problems, p.services.unwrap_or_default());
-            let nodes = Vec::from_iter(c.node.membership()?.state().nodes.keys().copied());
+            let nodes = Vec::from_iter(c.node.membership()?.state().servers().map(|one| *one.0));
             for service in &services {
                 match reboot::must_run(&c.drainer, &nodes, service).await {
                     Err(f) if f.declined_as() == Some("no-service") => return Err(f),

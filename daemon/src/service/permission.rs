@@ -23,10 +23,11 @@ pub(super) struct Judged {
     pub verdicts: Vec<Result<(), Failure>>,
 }
 
-/// Names and hashes of stored files are private, and so are Secrets and capabilities.
+/// Names and hashes of stored files are private, and so are Secrets, capabilities and the keys of sites.
 fn is_private(name: &str) -> bool {
     name.starts_with(crate::store::entries::PREFIX)
         || name.starts_with(capabilities::PREFIX)
+        || name.starts_with(crate::membership::sites::PREFIX)
         || crate::pods::is_secret(name)
 }
 

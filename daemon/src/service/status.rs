@@ -79,7 +79,9 @@ impl Caller {
         let membership = cluster.node.membership()?;
         let state = membership.state();
         let entries = cluster.node.peer_table().entries();
+        let sites = membership.sites();
         let nodes = entries.iter().map(|e| unum_api::Node {
+            site: sites.0.get(&e.node.id).map(|record| record.site.clone()),
             id: e.node.id.get().into(),
             name: e.node.name.clone(),
             addr: e.node.addr.to_string(),

@@ -72,7 +72,8 @@ impl Store {
         // The others may have it in their caches.
         let (mut peers, mut lacking) = (self.node.peers(), Vec::<Peer>::new());
         let keeps = |peer: &Peer| entry.nodes.contains(&peer.node.get().into());
-        peers.sort_by_key(|peer| !keeps(peer));
+        let sites = self.node.membership()?.sites();
+        peers.sort_by_key(|peer| (sites.are_apart(self.node.own(), peer.node), !keeps(peer)));
         for peer in peers.into_iter().filter(|peer| self.node.is_up(peer.node)) {
             let (ask, from) = (
                 StoreRequest {
@@ -143,9 +144,11 @@ impl Store {
     /// Has a second node keep it: the one that does, or else the one that the hash points to.
     pub(super) async fn spread(&self, entry: &Entry) -> Result<()> {
         let (mut peers, mut result) = (self.node.peers(), Ok(()));
+        let sites = self.node.membership()?.sites();
         peers.sort_by_cached_key(|peer| {
             (
                 !entry.nodes.contains(&peer.node.get().into()),
+                sites.are_apart(self.node.own(), peer.node),
                 Hash::of(format!("{}{}", entry.hash, peer.node).as_bytes()),
             )
         });

@@ -20,10 +20,12 @@ pub mod plan;
 pub mod pods;
 #[cfg(test)]
 mod recorded;
+pub mod sites;
 pub mod store;
 pub mod terminals;
 pub mod ties;
 pub mod units;
+mod usage;
 pub mod version;
 
 use prost::Message;
@@ -41,6 +43,7 @@ pub use crate::transport::messages::migration::{
     Processes, Progress, Session, Transfer,
 };
 pub use failed::{Failed, FailedKind};
+pub use usage::{Usage, Usages, Uses};
 
 /// Maximum length of a message.
 pub const MAX_MESSAGE_BYTES: usize = 1 << 20;
@@ -225,7 +228,7 @@ pub struct Call {
     /// The content.
     #[prost(
         oneof = "Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140, 150, 160, 170, 180, 190, 191"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140, 150, 160, 170, 180, 190, 191, 200"
     )]
     pub request: Option<Request>,
 }
@@ -329,38 +332,9 @@ pub enum Request {
     /// Export a directory.
     #[prost(message, tag = "191")]
     SetExport(access::SetExport),
-}
-
-/// Asks for the processes that use the processors of a node most.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Uses {}
-
-/// The processes that use the processors of a node most.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Usages {
-    /// The processes.
-    #[prost(message, repeated, tag = "1")]
-    pub processes: Vec<Usage>,
-}
-
-/// Use of processors by a process, summed over its threads, in thousandths of one processor.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Usage {
-    /// PID of the process.
-    #[prost(uint32, tag = "1")]
-    pub pid: u32,
-    /// Use of processors in the last second.
-    #[prost(uint32, tag = "2")]
-    pub ran_1s: u32,
-    /// Use of processors in the last 10 seconds.
-    #[prost(uint32, tag = "3")]
-    pub ran_10s: u32,
-    /// Use of processors in the last 60 seconds.
-    #[prost(uint32, tag = "4")]
-    pub ran_60s: u32,
-    /// Time spent waiting for a processor in the last 10 seconds, in the same unit.
-    #[prost(uint32, tag = "5")]
-    pub waited_10s: u32,
+    /// Of another site, or of an edge node.
+    #[prost(message, tag = "200")]
+    Site(sites::SiteMessage),
 }
 
 /// Asks a node for the states of the other nodes and for its clock.
@@ -383,7 +357,7 @@ pub struct Reply {
     /// The content. Only an [`Answer::Progress`] is followed by further answers.
     #[prost(
         oneof = "Answer",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 80, 110, 150, 160, 170, 180, 190"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 50, 80, 110, 150, 160, 170, 180, 190, 200"
     )]
     pub answer: Option<Answer>,
 }
@@ -466,6 +440,9 @@ pub enum Answer {
     /// The answer to [`Request::Reach`].
     #[prost(message, tag = "190")]
     Reached(access::Reached),
+    /// The answer to [`Request::Site`].
+    #[prost(message, tag = "200")]
+    Site(sites::SiteMessage),
 }
 
 /// The message server of a node, through which programs talk by name.

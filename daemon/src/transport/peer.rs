@@ -35,13 +35,16 @@ const MAX_ANSWERS: usize = 16;
 
 /// State of a peer that is up, but does not have all its links yet.
 const LINKING: &str = "linking";
+/// State of an edge node that is out of reach.
+const AWAY: &str = "away";
 /// Names of all states of a peer as users see them.
-pub const STATES: [&str; 5] = [
+pub const STATES: [&str; 6] = [
     State::Up.name(),
     LINKING,
     INCOMPATIBLE,
     State::Silent.name(),
     State::Dead.name(),
+    AWAY,
 ];
 
 /// An input for the task of a peer.
@@ -184,6 +187,8 @@ struct Status {
     linked: [bool; Class::COUNT],
     /// The difference that prevents links between the peer and this node; empty if there is none.
     difference: Arc<str>,
+    /// Whether one of the two is an edge node. A module trusts its links, so they have none.
+    is_apart: bool,
     /// Whether the two nodes may currently have no links, and the module has ended everything that they shared.
     is_severed: bool,
     /// The release that the peer ran when it connected last. None before its first connection to this daemon.
@@ -202,6 +207,8 @@ struct Status {
 pub struct Peer {
     /// Number of the peer.
     pub node: NodeId,
+    /// Whether it is an edge node.
+    pub is_edge: bool,
     input: mpsc::Sender<Input>,
     status: watch::Receiver<Status>,
     rooms: Rooms,
@@ -223,6 +230,8 @@ impl Peer {
     pub fn state_name(&self) -> &'static str {
         let status = self.status.borrow();
         match status.state {
+            State::Up if status.is_apart => State::Up.name(),
+            _ if self.is_edge => AWAY,
             State::Up if !status.difference.is_empty() => INCOMPATIBLE,
             State::Up if status.linked[..Class::BASIC.len()].contains(&false) => LINKING,
             state => state.name(),

@@ -10,6 +10,7 @@ use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use ssi::proto::id::NodeId;
 use unum_state::fencing::{Fencing, PeerEpoch};
 use unum_state::node::Node;
+use unum_state::reach::Reach;
 
 use crate::transport::peer::Peer;
 
@@ -26,6 +27,7 @@ pub struct Entry {
 #[derive(Debug)]
 pub struct PeerTable {
     own: NodeId,
+    reach: Reach,
     entries: RwLock<BTreeMap<NodeId, Entry>>,
     fencing: Mutex<Fencing>,
 }
@@ -40,13 +42,14 @@ impl Entry {
 impl PeerTable {
     /// A table that contains only this node.
     pub fn new(own: Node) -> Self {
-        let id = own.id;
+        let (id, reach) = (own.id, Reach::of(own.id, own.addr));
         let entry = Entry {
             node: own,
             peer: None,
         };
         Self {
             own: id,
+            reach,
             entries: RwLock::new(BTreeMap::from([(id, entry)])),
             fencing: Mutex::new(Fencing::new(id)),
         }
@@ -75,8 +78,20 @@ impl PeerTable {
         self.read().get(&id)?.peer.clone()
     }
 
-    /// The handles to all other nodes, ordered by number.
+    /// The kind of this node.
+    pub fn reach(&self) -> Reach {
+        self.reach
+    }
+
+    /// The handles to the nodes that share work with this one, ordered by number. No edge node does.
     pub fn peers(&self) -> Vec<Peer> {
+        let mut all = self.all_peers();
+        all.retain(|peer| !peer.is_edge && self.reach != Reach::Edge);
+        all
+    }
+
+    /// The handles to all other nodes.
+    pub fn all_peers(&self) -> Vec<Peer> {
         self.read()
             .values()
             .filter_map(|e| e.peer.clone())

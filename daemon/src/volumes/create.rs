@@ -112,6 +112,8 @@ impl Named<'_> {
         let (name, device) = text
             .and_then(|text| text.split_once(':'))
             .map_or((text, device), |(name, path)| (Some(name), Some(path)));
+        let state = self.node.membership()?.state();
+        let is_near = |node: &_| state.main_site().any(|one| one.0 == node);
         let up = self
             .node
             .peers()
@@ -121,11 +123,15 @@ impl Named<'_> {
         let free = [self.node.own()]
             .into_iter()
             .chain(up)
+            .filter(is_near)
             .find(|node| others.iter().all(|copy| copy.node != number(*node)));
         let node = name.map_or(
             free.ok_or_else(|| unfit("no other node is up: name one with --on")),
             |name| self.node.find(name),
         )?;
+        if !is_near(&node) {
+            return Err(unfit("only the servers of the main site have volumes"));
+        }
         Ok(Replica {
             node: number(node),
             device: device.map(tidy).unwrap_or_default(),

@@ -58,7 +58,7 @@ pub(crate) async fn leave() {
 
 /// The views, each with whether its agent has yet to report.
 fn of(state: &State, node: &ThisNode, socket: &Path) -> Vec<(View, bool)> {
-    let (own, members) = (number(node.own()), state.nodes.iter());
+    let (own, members) = (number(node.own()), state.main_site());
     let view = |known: Known| {
         let is_silent = known.report(own).is_none();
         let view = View {

@@ -192,6 +192,19 @@ pub struct Accounts {
 }
 
 impl Accounts {
+    /// Some of the users, with their groups.
+    pub(crate) fn only(&self, is_named: impl Fn(&str, u32) -> bool) -> Self {
+        let mut part = Self {
+            users: self.users.clone(),
+            groups: self.groups.clone(),
+            ..Self::default()
+        };
+        part.users.retain(|name, user| is_named(name, user.uid));
+        part.groups
+            .retain(|name, _| part.users.values().any(|user| user.groups.contains(name)));
+        part
+    }
+
     /// Whether there never was an account.
     pub fn is_unused(&self) -> bool {
         *self == Self::default()

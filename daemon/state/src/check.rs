@@ -8,8 +8,11 @@ use ssi::proto::id::NodeId;
 
 use super::{MAX_CA_BYTES, MAX_NAME_BYTES, MAX_SEALED_BYTES, Refusal};
 
-/// Checks the name of a cluster.
-pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
+/// Checks the name of a cluster or site.
+///
+/// # Errors
+/// [`Refusal::NameInvalid`].
+pub fn check_name(name: &str) -> Result<(), Refusal> {
     let end = |b: Option<&u8>| b.is_some_and(u8::is_ascii_alphanumeric);
     let bytes = name.as_bytes();
     let good = bytes.len() <= MAX_NAME_BYTES

@@ -198,7 +198,7 @@ pub fn problems(own: NodeId, views: &BTreeMap<NodeId, Option<View>>) -> Vec<Prob
 pub fn other_times(own: NodeId, state: &State) -> impl Iterator<Item = Problem> + '_ {
     let time = |node: &NodeId| Some(state.nodes.get(node)?.facts.dead_after_ms);
     let here_ms = time(&own);
-    state.nodes.keys().filter_map(move |node| {
+    state.servers().filter_map(move |(node, _)| {
         let (there_ms, here_ms) = (time(node)?, here_ms?);
         (there_ms != here_ms).then_some(Problem::OtherTime {
             node: *node,

@@ -34,6 +34,7 @@ mod liveness_epoch;
 pub mod lock;
 pub mod misbehaviour;
 pub mod node;
+pub mod reach;
 pub mod ssh;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -46,7 +47,8 @@ pub use crate::json::Unique;
 pub use crate::liveness_epoch::LivenessEpoch;
 pub use crate::misbehaviour::{Misbehaviour, Objection};
 pub use authority::{Authority, MAX_EARLIER, MAX_REVOKED};
-use check::{check_addr, check_authority, check_name, check_node_name, place};
+pub use check::check_name;
+use check::{check_addr, check_authority, check_node_name, place};
 pub use command::{Candidate, Command, Outcome, Refusal, Why};
 pub use token::{MAX_TOKEN_ID_BYTES, MAX_TOKEN_MS, MAX_TOKENS, Token};
 
@@ -305,6 +307,15 @@ impl State {
         let old = self.member_since(node, since)?.addr;
         if place(old) == place(addr) {
             return Ok(Outcome::Done);
+        }
+        // That would change how far a node is trusted.
+        let is_fixed = |addr| {
+            self.nodes
+                .keys()
+                .any(|node| reach::Reach::of(*node, place(addr).into()) != reach::Reach::Main)
+        };
+        if is_fixed(old) || is_fixed(addr) {
+            return Err(Refusal::AddrInvalid);
         }
         let mut others = self.nodes.values_mut();
         if let Some(other) = others.find(|m| place(m.addr) == place(addr)) {

@@ -153,6 +153,20 @@ pub fn is_good_ttl(ttl_ms: u64) -> bool {
 }
 
 impl Locks {
+    /// The sessions of one node, and the locks that they hold.
+    pub(crate) fn only_of(&self, node: NodeId) -> Self {
+        let mut part = Self {
+            sessions: self.sessions.clone(),
+            locks: self.locks.clone(),
+            ..Self::default()
+        };
+        part.sessions
+            .retain(|_, session| session.opening.owner.node == node);
+        part.locks
+            .retain(|_, lock| lock.holds.keys().any(|id| part.sessions.contains_key(id)));
+        part
+    }
+
     /// Applies `command`.
     pub fn apply(&mut self, command: &Command) -> Outcome {
         let answer = match command {

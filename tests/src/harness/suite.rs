@@ -55,6 +55,8 @@ pub enum Leg {
     Pods,
     /// Three nodes as Debian installs them, with the packages of Unum, and `/home` from n3.
     Office,
+    /// Two nodes, and two machines behind NAT.
+    Far,
     /// Three servers that boot with GRUB, and have Unum from an apt repository.
     Grub,
     /// Four machines that are in no cluster.
@@ -91,6 +93,7 @@ impl Leg {
             Leg::Volumes => "volumes",
             Leg::Pods => "pods",
             Leg::Office => "office",
+            Leg::Far => "far",
             Leg::Grub => "grub",
             Leg::Forming => "forming",
             Leg::Rounds => "rounds",
@@ -119,6 +122,7 @@ impl Leg {
             Leg::Pods => (3, &["--stock", "--pods", "--mem", "1024"]),
             Leg::Grub => (3, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
+            Leg::Far => (4, &["--template", "--no-form", "--sites"]),
             Leg::Update => (3, &["--template", "--released", update::LAST]),
             Leg::Broken => (3, &["--template", "--bench"]),
         };
@@ -143,6 +147,8 @@ impl Leg {
             Leg::Volumes => crate::volumes::prepare(cluster),
             Leg::Pods => crate::pods::prepare(cluster),
             Leg::Office => crate::access::prepare(cluster),
+            Leg::Far => crate::sites::prepare_main(cluster)
+                .and_then(|()| crate::sites::prepare_far(cluster)),
             Leg::Nfs3 => crate::files::nfs::prepare_version_3(cluster),
             Leg::Large => crate::memory::large::prepare(cluster),
             Leg::Lazy | Leg::Small => cluster.make_lazy(),

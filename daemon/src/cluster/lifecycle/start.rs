@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use unum_api::failure::in_full;
 use unum_raft::Timing;
+use unum_state::reach::Reach;
 
 use crate::base::audit;
 use crate::base::config::Config;
@@ -159,12 +160,16 @@ async fn start(
     if let Some(state) = state {
         tasks.spawn(Arc::clone(&cluster.images).tend());
         tasks.spawn(Arc::clone(&cluster.store).tend());
-        tasks.spawn(Arc::clone(&cluster.pods).tend());
+        tasks.spawn(Arc::clone(&cluster.tunnel).tend());
         tasks.spawn(crate::access::exports::tend(Arc::clone(&cluster.node)));
-        tasks.spawn(crate::volumes::views::tend(
-            Arc::clone(&cluster.node),
-            config.socket.clone(),
-        ));
+        // Their addresses mean something else at another site.
+        if net.peer_table().reach() == Reach::Main {
+            tasks.spawn(Arc::clone(&cluster.pods).tend());
+            tasks.spawn(crate::volumes::views::tend(
+                Arc::clone(&cluster.node),
+                config.socket.clone(),
+            ));
+        }
         tasks.spawn(Arc::clone(&cluster.drainer).watch_hardware(state, config.drain_when_failing));
     }
     tasks.spawn(Arc::clone(&cluster.drainer).tend_detached());

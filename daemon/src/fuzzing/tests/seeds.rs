@@ -92,6 +92,7 @@ fn messages() -> Vec<Seed> {
         ..Preface::default()
     };
     let admit = Admit {
+        application: Vec::new(),
         token: token().reveal(),
         request: pki::request().unwrap().1,
         name: "two".to_owned(),
@@ -100,6 +101,7 @@ fn messages() -> Vec<Seed> {
         format: Format::NEWEST.number(),
     };
     let admitted = Admitted {
+        plan: Vec::new(),
         node: 2,
         since: 2,
         cluster: Unique(7).to_string(),

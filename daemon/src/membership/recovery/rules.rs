@@ -64,7 +64,10 @@ pub fn judge(
             return Err(Objection::Alive(*node));
         }
     }
-    let mut others = state.nodes.keys().filter(|node| **node != own);
+    let mut others = state
+        .servers()
+        .map(|one| one.0)
+        .filter(|node| **node != own);
     match others.find(|node| !lost.contains(node) && !is_up(**node)) {
         Some(node) => Err(Objection::Unnamed(*node)),
         None => Ok(()),

@@ -71,6 +71,7 @@ impl OutgoingMigrations {
             limited: (!user.is_admin).then_some(user.uid),
             wait: true,
             unasked: None,
+            is_far: false,
         };
         self.wait_whole(order, &drop).await;
         let (ids, files, mut around) = self.survey(order, true).await?;

@@ -27,12 +27,13 @@ impl IncomingMigrations {
         (pid, companions, from): (u32, &[Admitted], NodeId),
         owner: (&[u32], &[u32], Option<&[u32]>),
         marks: &[FileMark],
+        memory_first: bool,
         stub: Option<NewStub>,
     ) -> Result<(), Failure> {
         let others = Vec::from_iter(companions.iter().map(|one| one.pid));
         let told = self
             .module
-            .expect(token, (pid, &others, from), owner, marks)
+            .expect(token, (pid, &others, from), owner, marks, memory_first)
             .await;
         told.map_err(|e| {
             let text = format!("{:#}", anyhow::Error::from(e));

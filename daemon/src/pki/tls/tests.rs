@@ -152,6 +152,21 @@ fn whoever_does_not_belong_to_the_known_authority_is_not_joined() {
     let good = certify(&authority, 1, Validity::default());
     assert!(join(&good, &pem).is_ok());
 
+    let (key, csr) = request().unwrap();
+    let cert = authority
+        .sign(
+            &csr,
+            node(1),
+            [169, 254, 197, 1].into(),
+            Validity::default(),
+        )
+        .unwrap();
+    let edge = Own {
+        cert: der(&cert),
+        key: PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap(),
+    };
+    assert_eq!(reason(join(&edge, &pem)), NotMeant::Edge);
+
     let foreign = certify(&other, 1, Validity::default());
     assert_eq!(reason(join(&foreign, &other_pem)), NotMeant::OtherAuthority);
     // A CA certificate is public, so sending it proves nothing.

@@ -19,6 +19,7 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use unum_api::hash::Hash;
+use unum_state::reach::Reach;
 
 use super::{node_of, server_name};
 use crate::pki::certificate::is_authority;
@@ -174,6 +175,9 @@ pub enum NotMeant {
     /// The certificate does not belong to a node.
     #[error("the machine that answers is not a node")]
     NoNode,
+    /// It belongs to an edge node.
+    #[error("the machine that answers is an edge node")]
+    Edge,
 }
 
 impl From<NotMeant> for Error {
@@ -182,7 +186,7 @@ impl From<NotMeant> for Error {
     }
 }
 
-/// Accepts every node of the CA with a known hash.
+/// Accepts every server of the CA with a known hash.
 #[derive(Debug)]
 pub(super) struct Pinned {
     pub(super) pin: CaHash,
@@ -210,10 +214,19 @@ impl ServerCertVerifier for Pinned {
         let node = node_of(end_entity).ok_or(NotMeant::NoNode)?;
         let mut roots = RootCertStore::empty();
         roots.add(ca.clone().into_owned())?;
-        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&self.provider))
-            .build()
-            .map_err(|e| Error::General(e.to_string()))?
-            .verify_server_cert(end_entity, between, &server_name(node), ocsp_response, now)
+        let verifier = WebPkiServerVerifier::builder_with_provider(
+            Arc::new(roots),
+            Arc::clone(&self.provider),
+        )
+        .build()
+        .map_err(|e| Error::General(e.to_string()))?;
+        let verify =
+            |name| verifier.verify_server_cert(end_entity, between, &name, ocsp_response, now);
+        // It would get a token for a server.
+        if verify(ServerName::from(Reach::Edge.in_tunnel(node))).is_ok() {
+            return Err(NotMeant::Edge.into());
+        }
+        verify(server_name(node))
     }
 
     fn verify_tls12_signature(

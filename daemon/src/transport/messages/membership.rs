@@ -90,6 +90,9 @@ pub struct Admit {
     /// Number of the newest format of the replicated state that the machine knows.
     #[prost(uint32, tag = "7")]
     pub format: u32,
+    /// Of a machine that comes through the tunnel: its site and key, as JSON.
+    #[prost(bytes = "vec", tag = "8")]
+    pub application: Vec<u8>,
 }
 
 /// The machine was admitted to the cluster.
@@ -110,6 +113,9 @@ pub struct Admitted {
     /// All nodes of the cluster.
     #[prost(message, repeated, tag = "5")]
     pub members: Vec<Member>,
+    /// For such a machine: its tunnel, as JSON.
+    #[prost(bytes = "vec", tag = "6")]
+    pub plan: Vec<u8>,
 }
 
 /// A node of the cluster.

@@ -14,6 +14,9 @@ pub struct Needs {
     /// How much longer than usual the processes may stand still, because of their size.
     #[prost(uint64, tag = "120")]
     pub extra_ms: u64,
+    /// Whether the memory has to arrive before the commit. So it is between sites.
+    #[prost(bool, tag = "200")]
+    pub memory_first: bool,
     /// What such pages would add if they counted for each process.
     #[prost(uint64, tag = "121")]
     pub repeated_bytes: u64,
@@ -167,8 +170,15 @@ pub struct Fit {
 }
 
 impl Needs {
-    /// [`Self::extra_ms`], up to four hours.
+    /// [`Self::extra_ms`], up to four hours. Memory that comes first may take them all.
     pub fn extra_time(&self) -> std::time::Duration {
-        std::time::Duration::from_millis(self.extra_ms.min(4 * 3_600_000))
+        std::time::Duration::from_millis(
+            if self.memory_first {
+                u64::MAX
+            } else {
+                self.extra_ms
+            }
+            .min(4 * 3_600_000),
+        )
     }
 }

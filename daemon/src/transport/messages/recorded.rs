@@ -74,6 +74,7 @@ fn facts() -> Facts {
 
 fn admit() -> Admit {
     Admit {
+        application: Vec::new(),
         token: "abcdef.0123".to_owned(),
         request: vec![48, 1],
         name: "two".to_owned(),
@@ -187,6 +188,7 @@ fn requests() -> Vec<Request> {
         Request::Pods(Box::default()),
         Request::Reach(Box::default()),
         Request::SetExport(Default::default()),
+        Request::Site(Default::default()),
     ]
 }
 
@@ -268,6 +270,7 @@ fn answers() -> Vec<Answer> {
             message: b"{\"read-index\":4}".to_vec(),
         }),
         Answer::Admitted(Admitted {
+            plan: Vec::new(),
             node: 2,
             since: 3,
             cluster: "00000000000000000000000000000007".to_owned(),
@@ -297,6 +300,7 @@ fn answers() -> Vec<Answer> {
         Answer::Store(Default::default()),
         Answer::Pods(Default::default()),
         Answer::Reached(Default::default()),
+        Answer::Site(Default::default()),
         Answer::Ties(ties::Ties {
             uid: None,
             dependents: None,

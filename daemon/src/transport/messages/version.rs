@@ -79,6 +79,7 @@ impl Request {
             | Request::Store(_)
             | Request::Pods(_)
             | Request::Reach(_)
+            | Request::Site(_)
             | Request::SetExport(_)
             | Request::AskTerminals(_)
             | Request::Inspect(_)

@@ -48,6 +48,8 @@ impl Kind {
             Request::Prepare(_) | Request::Carry(_) => Kind::Arrival,
             Request::Store(ask) if ask.keep_for.is_some() => Kind::File,
             Request::Store(_) => Kind::Part,
+            Request::Site(ask) if ask.data.is_empty() => Kind::Question,
+            Request::Site(_) => Kind::Part,
             Request::Pods(_) => Kind::Pods,
             Request::Image(ask)
                 if matches!(ask.deed(), Deed::List | Deed::Read | Deed::Reserve) =>

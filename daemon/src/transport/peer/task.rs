@@ -168,7 +168,7 @@ impl Task {
     /// Whether links may be handed over to the module now. After a death, a link must not reach the module before the
     /// report of that death.
     fn may_link(&self) -> bool {
-        let is_alike = self.status.borrow().difference.is_empty();
+        let is_alike = self.status.borrow().difference.is_empty() && !self.status.borrow().is_apart;
         self.is_current() && is_alike && self.met && self.death == Death::Known
     }
 

@@ -59,7 +59,7 @@ impl State {
 
     /// Whether enough nodes accuse `node` to quarantine it.
     fn is_condemned(&self, node: NodeId) -> bool {
-        let judges = self.nodes.keys();
+        let judges = self.servers().map(|one| one.0);
         let judges = judges.filter(|n| **n != node && !self.is_quarantined(**n));
         let member = self.nodes.get(&node);
         let accusers = member.map_or(0, |m| m.misbehaviour.accusers.len());

@@ -25,6 +25,7 @@ mod lock;
 mod pods;
 mod scale;
 mod shm;
+mod sites;
 mod sockets;
 mod touch;
 mod view;
@@ -141,6 +142,7 @@ fn run() -> Result<ExitCode> {
             "pods",
             "scale",
             "shm",
+            "sites",
             "volumes",
             "wire",
         ]
@@ -184,6 +186,11 @@ fn run() -> Result<ExitCode> {
     if wanted("pods") {
         let bench = up(3, &["--stock", "--pods", "--mem", "1024"])?;
         report("pods", bench.pods());
+        bench.cluster.check()?;
+    }
+    if wanted("sites") {
+        let bench = up(4, &["--no-form", "--sites"])?;
+        report("sites", bench.sites());
         bench.cluster.check()?;
     }
     if wanted("scale") {

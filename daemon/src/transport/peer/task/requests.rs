@@ -6,12 +6,24 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use unum_api::failure::Failure;
+use unum_api::site::EDGE_NODE;
+use unum_state::reach::Reach;
 
 use super::Task;
 use crate::transport::messages::{Answer, Body, Call, Failed, Request};
 use crate::transport::peer::Replies;
 
 impl Task {
+    /// Between an edge node and a server, only some requests of the former pass.
+    fn must_pass(&self, request: &Request, is_own: bool) -> Result<(), Failure> {
+        let is_of_edge = is_own == (self.net.peer_table().reach() == Reach::Edge);
+        if !self.status.borrow().is_apart || is_of_edge && request.is_for_edges() {
+            return Ok(());
+        }
+        let text = "an edge node exchanges no processes or files with other nodes, and administers nothing";
+        Err(Failure::declined(EDGE_NODE, text))
+    }
+
     /// Handles a request of the peer, unless it has too many.
     pub(super) fn serve(&self, id: u64, request: Option<Request>) {
         let Some(conn) = &self.conn else { return };
@@ -25,6 +37,10 @@ impl Task {
                 .map_or(0, |r| r.protocol),
             queue: conn.queue(),
         };
+        if let Some(Err(failure)) = request.as_ref().map(|r| self.must_pass(r, false)) {
+            conn.say(replies.body(Answer::Failed(Failed::from(&failure))));
+            return;
+        }
         let permit = request.as_ref().and_then(|r| self.served.take(r));
         let (request, permit) = match (request, permit) {
             (Some(request), Some(permit)) => (request, permit),
@@ -52,7 +68,10 @@ impl Task {
         self.pending.retain(|_, a| !a.is_closed());
         let Some(conn) = &self.conn else { return };
         let protocol = self.status.borrow().release.as_ref().map(|r| r.protocol);
-        if let Err(failure) = request.is_known_to(self.peer.id, protocol.unwrap_or_default()) {
+        if let Err(failure) = request
+            .is_known_to(self.peer.id, protocol.unwrap_or_default())
+            .and_then(|()| self.must_pass(&request, true))
+        {
             let _ = answers.try_send(Answer::Failed(Failed::from(&failure)));
             return;
         }

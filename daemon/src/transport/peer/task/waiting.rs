@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use unum_state::fencing::PeerEpoch;
 use unum_state::node::Node;
+use unum_state::reach::Reach;
 
 use super::super::room::Rooms;
 use super::super::{Input, Peer, Service, Status};
@@ -38,6 +39,7 @@ impl Waiting {
             heard_since: Instant::now(),
             linked: [false; Class::COUNT],
             difference: "".into(),
+            is_apart: false,
             is_severed: false,
             release: None,
             wire: 0,
@@ -48,6 +50,7 @@ impl Waiting {
         Self {
             handle: Peer {
                 node: node.id,
+                is_edge: Reach::of(node.id, node.addr) == Reach::Edge,
                 input,
                 status: status_seen,
                 rooms: Rooms::to_ask(),
@@ -84,6 +87,8 @@ impl Waiting {
                 ask_ms: [None; Class::COUNT],
             }
         };
+        let is_apart = self.handle.is_edge || net.peer_table().reach() == Reach::Edge;
+        self.status.send_modify(|s| s.is_apart = is_apart);
         let dead_after_ms = u64::try_from(dead_after.as_millis()).unwrap_or(u64::MAX);
         let task = Task {
             peer: self.node,

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The values in which this subject is stored.
+//! Lists in values of the replicated state.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -19,12 +19,12 @@ struct Stored<T> {
     list: Vec<T>,
 }
 
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<Vec<T>> {
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<Vec<T>> {
     let stored: Stored<T> = serde_json::from_slice(bytes).ok()?;
     (stored.format == FORMAT).then_some(stored.list)
 }
 
-pub(super) fn encode<T: Serialize>(list: Vec<T>) -> Result<Vec<u8>, Failure> {
+pub(crate) fn encode<T: Serialize>(list: Vec<T>) -> Result<Vec<u8>, Failure> {
     serde_json::to_vec(&Stored {
         format: FORMAT,
         list,
@@ -32,7 +32,7 @@ pub(super) fn encode<T: Serialize>(list: Vec<T>) -> Result<Vec<u8>, Failure> {
     .map_err(|e| Failure::Unavailable(e.to_string()))
 }
 
-pub(super) fn read<T: DeserializeOwned>(state: &State, name: &str) -> Result<Vec<T>, Failure> {
+pub(crate) fn read<T: DeserializeOwned>(state: &State, name: &str) -> Result<Vec<T>, Failure> {
     let list = state
         .kv
         .get(name)
@@ -45,7 +45,7 @@ pub(super) fn read<T: DeserializeOwned>(state: &State, name: &str) -> Result<Vec
 }
 
 /// Changes the list in a value. An empty one has no value.
-pub(super) async fn change<T: DeserializeOwned + Serialize>(
+pub(crate) async fn change<T: DeserializeOwned + Serialize>(
     membership: &Membership,
     name: &str,
     edit: impl Fn(&State, &mut Vec<T>) -> Result<(), Failure>,

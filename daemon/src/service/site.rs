@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! The methods for sites, and what becomes of all methods on an edge node.
+
+use serde_json::Value;
+use unum_api::failure::Failure;
+use unum_api::site::{SetGatewayParameters, SitesReply};
+use unum_raft::upstream::Upstream;
+
+use super::Caller;
+use crate::base::standing;
+use crate::membership::sites::question::{Question, encoded};
+use crate::sites::edge::{CALL_IN, FORWARDED, refused};
+use crate::sites::{distance, invitation};
+use crate::this_node::blocking;
+
+/// An edge node answers these itself. For all others it knows too little.
+const OF_EDGE: [&str; 20] = [
+    "Version",
+    "Nodes",
+    "ShowNode",
+    "Status",
+    "Events",
+    "Init",
+    "Join",
+    "Leave",
+    "Acquire",
+    "Guard",
+    "Release",
+    "Resume",
+    "Renew",
+    "EndHolders",
+    "Suspend",
+    "Checkpoint",
+    "Restart",
+    "Images",
+    "RemoveImage",
+    "Detach",
+];
+
+impl Caller {
+    pub(crate) async fn sites(&self) -> Result<SitesReply, Failure> {
+        Ok(SitesReply {
+            sites: distance::all(&self.lifecycle.cluster()?.node).await?,
+        })
+    }
+
+    pub(crate) async fn set_gateway(&self, p: SetGatewayParameters) -> Result<(), Failure> {
+        let work = async {
+            let cluster = self.lifecycle.cluster()?;
+            let port = cluster
+                .node
+                .peer_table()
+                .node(cluster.node.own())
+                .map_or(0, |own| own.addr.port());
+            let endpoint = p
+                .endpoint
+                .as_deref()
+                .map(|text| invitation::endpoint(text, port));
+            cluster.tunnel.set_gateway(endpoint.transpose()?).await
+        };
+        self.govern(
+            "SetGateway",
+            p.endpoint.as_deref().unwrap_or_default(),
+            work,
+        )
+        .await
+    }
+
+    /// The reply of a server, if this is an edge node that does not answer the call itself.
+    pub(crate) async fn forward(
+        &self,
+        method: &str,
+        parameters: &Value,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let mirror = self
+            .lifecycle
+            .cluster()
+            .ok()
+            .and_then(|cluster| cluster.node.membership().ok()?.mirror.clone());
+        let Some(mirror) = mirror.filter(|_| method == "Acquire" || !OF_EDGE.contains(&method))
+        else {
+            return Ok(None);
+        };
+        if method != "Acquire" && !FORWARDED.contains(&method) {
+            return Err(refused("this is an edge node: do that on a server"));
+        }
+        let away = || Failure::Unavailable("this edge node reaches no server".into());
+        if mirror.users().is_empty() {
+            mirror.read().await.map_err(|_| away())?;
+        }
+        // This machine may have given that UID to somebody else.
+        let (uid, users) = (self.user.uid, mirror.users());
+        let names = Vec::from_iter(users.keys().cloned()).join(", ");
+        if !blocking(move || {
+            users
+                .iter()
+                .any(|one| *one.1 == uid && standing::user_id(one.0).ok() == Some(uid))
+        })
+        .await?
+        {
+            return Err(refused(format!(
+                "this edge node speaks only for {names}, with the UIDs that the servers have"
+            )));
+        }
+        if method == "Acquire" {
+            return Ok(None);
+        }
+        let server = mirror.servers().into_iter().next().ok_or_else(away)?;
+        let reply = Question::Call(uid)
+            .ask(&server, encoded(&(method, parameters))?, CALL_IN)
+            .await?;
+        Ok(Some([reply, vec![0]].concat()))
+    }
+}

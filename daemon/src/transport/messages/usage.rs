@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Messages about the processes that use the most CPU time.
+
+/// Asks for the processes that use the processors of a node most.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Uses {}
+
+/// The processes that use the processors of a node most.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Usages {
+    /// The processes.
+    #[prost(message, repeated, tag = "1")]
+    pub processes: Vec<Usage>,
+}
+
+/// Use of processors by a process, summed over its threads, in thousandths of one processor.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Usage {
+    /// PID of the process.
+    #[prost(uint32, tag = "1")]
+    pub pid: u32,
+    /// Use of processors in the last second.
+    #[prost(uint32, tag = "2")]
+    pub ran_1s: u32,
+    /// Use of processors in the last 10 seconds.
+    #[prost(uint32, tag = "3")]
+    pub ran_10s: u32,
+    /// Use of processors in the last 60 seconds.
+    #[prost(uint32, tag = "4")]
+    pub ran_60s: u32,
+    /// Time spent waiting for a processor in the last 10 seconds, in the same unit.
+    #[prost(uint32, tag = "5")]
+    pub waited_10s: u32,
+}
