@@ -53,7 +53,7 @@ values() {
     cp /var/tmp/access/large trees/
     refused 'File too large' dd if=/dev/zero of=trees/large bs=65537 count=1
     user cmp trees/large /var/tmp/access/large
-    { ssictl kv put trees/a newer; } 4>trees/a
+    { ssictl kv put trees/a newer; } 4>/ssi/kv/trees/a
     : >trees/large
     soon 'test ! -s trees/large'
     is "$(<trees/a)" newer
