@@ -47,6 +47,7 @@ pub fn tests() -> Vec<Test> {
 /// Installs three nodes, of which n3 serves `/home`.
 pub(crate) fn prepare(cluster: &Cluster) -> Result<()> {
     setup::installed_cluster(cluster)?;
+    script::sh(cluster, N2, "systemctl start nfs-server")?;
     script::sh(
         cluster,
         N3,

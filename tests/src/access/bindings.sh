@@ -102,7 +102,6 @@ imports() {
     refused 'only root' user ssictl export n2:/etc
     refused 'no directory' ssictl export n2:/missing
     refused 'no NFS server' ssictl export n1:/srv
-    on n2 systemctl start nfs-server
     on n2 install -d /srv/fixed/inner
     refused 'could replace' ssictl export n2:/srv/fixed/inner
     ssictl export 'n2:/srv/my data'
