@@ -78,6 +78,9 @@ static void path(void)
 		must(open(link_of(secret), O_RDONLY) < 0 && errno == EACCES);
 		must(truncate(link_of(secret), 1 << 20) < 0 && errno == EACCES);
 		must(chmod(link_of(secret), 0640) < 0 && errno == EPERM);
+		/* The deputy does the read. The proof of where this runs needs it to be nearly idle. */
+		for (int i = 0; i < 12; i++)
+			work();
 	}
 	must(!unlink(name));
 }

@@ -79,7 +79,11 @@ fn run() -> Result<ExitCode> {
     // Often only the end of a long log is kept.
     for (name, error) in &count.failed {
         println!("failed: {name}");
-        for line in format!("{error:#}").lines().take(10) {
+        let (all, cause) = (format!("{error:#}"), error.root_cause().to_string());
+        let cause = cause
+            .lines()
+            .take(if all.lines().count() > 10 { 3 } else { 0 });
+        for line in all.lines().take(10).chain(cause) {
             println!("      {line}");
         }
     }
