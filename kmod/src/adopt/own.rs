@@ -359,7 +359,12 @@ impl OwnFiles {
                     | OwnKind::Attachment
             )
         };
-        let end = self.ends.get(&number).filter(can);
+        // The pager would take the private data of a device's mapping for its own.
+        let end = self
+            .ends
+            .get(&number)
+            .filter(can)
+            .filter(|e| e.kind != OwnKind::Path || e.file.is_regular());
         Ok(end.ok_or(EBADMSG)?.file.clone())
     }
 

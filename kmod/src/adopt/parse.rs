@@ -226,7 +226,10 @@ impl<'a> Parsed<'a> {
                 }
                 Kind::Affinity => {
                     let (tid, mask) = fixed::<u64>(body).map_err(bad)?;
-                    if mask.len() % 8 != 0 || p.affinity.len() >= image::MAX_THREADS {
+                    if mask.len() % 8 != 0
+                        || mask.len() > task::later::MAX_MASK_BYTES
+                        || p.affinity.len() >= image::MAX_THREADS
+                    {
                         return Err(EBADMSG);
                     }
                     p.affinity.push((tid, mask), GFP_KERNEL)?;

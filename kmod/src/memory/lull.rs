@@ -28,7 +28,7 @@ fn of(all: &[Atomic<u32>; NODES], node: NodeId) -> &Atomic<u32> {
     &all[usize::from(node.get()) % NODES]
 }
 
-/// Moves to this node get no lull any more.
+/// The present moves to this node get no lull any more.
 pub fn forgo(target: NodeId) {
     of(&IS_FAR, target).store(1, Relaxed);
 }
@@ -72,7 +72,9 @@ impl Lull {
 
 impl Drop for Lull {
     fn drop(&mut self) {
-        of(&WANTED, self.target).fetch_sub(1, Relaxed);
+        if of(&WANTED, self.target).fetch_sub(1, Relaxed) == 1 {
+            of(&IS_FAR, self.target).store(0, Relaxed);
+        }
     }
 }
 
