@@ -88,15 +88,17 @@ fn misleading(pid: u32) -> Option<PathBuf> {
     let (own, table) = (proc::living(pid), mounts::of(pid));
     let (all, cwd) = (bindings::below(&own.join("root")), own.join("cwd"));
     let look = |path: &Path| statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::empty()).ok();
-    let fds = if all.is_empty() {
-        Vec::new()
-    } else {
+    let has_bound = own.join("root").join(bindings::LIST).exists();
+    let fds = if has_bound {
         ties::file_descriptors(pid)
+    } else {
+        Vec::new()
     };
     let mut links = fds
         .iter()
         .map(|fd| own.join(format!("fd/{fd}")))
         .chain([cwd.clone()]);
+
     let covered = links.find_map(|link| {
         let (found, path) = (look(&link)?, fs::read_link(&link).ok()?);
         let above = all
@@ -107,7 +109,10 @@ fn misleading(pid: u32) -> Option<PathBuf> {
         let is_reached = match above {
             Some(place) => table.iter().rfind(|m| m.place() == *place)?.id == found.stx_mnt_id,
             None => {
-                link != cwd || table.is_empty() || table.iter().any(|m| m.id == found.stx_mnt_id)
+                let has =
+                    |table: &[mounts::Mounted]| table.iter().any(|m| m.id == found.stx_mnt_id);
+                // A descriptor may be older than the session.
+                table.is_empty() || has(&table) || link != cwd && has(&mounts::of(1))
             }
         };
         (!is_reached

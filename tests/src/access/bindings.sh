@@ -51,6 +51,7 @@ bindings() {
         ssictl shell -c "ssictl bind a c"; is "$(ls c)" ""
         cd c; ssictl bind ../a .; refused "no longer the directory" ssictl why $$
         cd ~/bound/c; ssictl unbind ~/bound/c; refused "" ssictl why $$; cd ~/bound
+        ssictl bind a c; exec 7<c; ssictl unbind c; refused "no longer the directory" ssictl why $$; exec 7<&-
         mkdir -p {p,q}/x; ssictl bind a p/x; ssictl bind b q/x
         swap() { mv p r; mv q p; mv r q; }
         swap; refused "no longer the directory" ssictl why $$; swap; ssictl unbind p/x; ssictl unbind q/x
