@@ -21,13 +21,16 @@ impl Drainer {
         if !self.is_only_gateway()? {
             return Ok(());
         }
-        let (state, all) = (
-            self.node.membership()?.state(),
-            self.node.list().await?.processes,
-        );
+        let (state, all) = (self.node.membership()?.state(), self.node.list().await?);
         let is_far =
             |node| messages::node(node).and_then(|node| state.reach(node)) == Some(Reach::Far);
-        match all.iter().find(|p| {
+        if let Some(node) = all
+            .with_unlisted_guests()
+            .find(|node| self.node.may_live(*node))
+        {
+            return Err(Failure::unreachable(node));
+        }
+        match all.processes.iter().find(|p| {
             p.place() == Place::Guest && (is_far(p.node) || is_far(p.home) && !p.lives_without_home)
         }) {
             Some(p) => Err(Failure::declined(

@@ -85,7 +85,9 @@ impl<'a> Targets<'a> {
         }
         let best = *untried.front().or(far.front()).ok_or_else(no_other_node)?;
         let best = moves.ledger().owners.host(program.uid, best);
-        untried.make_contiguous().sort_by_key(|node| *node != best);
+        for nodes in [&mut untried, &mut far] {
+            nodes.make_contiguous().sort_by_key(|node| *node != best);
+        }
         drainer.placement.chosen.note(best, moves.user.uid);
         Ok(Self {
             drainer,
