@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 use unum_api::access::engine::{self, Answer, Question};
 use unum_api::failure::Failure;
+pub(crate) use unum_api::failure::bad;
 
 use crate::base::accounts::{self, ADMINISTRATORS, Kind};
 use crate::base::standing;
@@ -90,8 +91,4 @@ fn ask(question: &Question) -> Result<Result<Answer, String>, Failure> {
 /// An older release would ignore rules, and not tell a process from a later one.
 fn all_must_know(node: &ThisNode) -> Result<(), Failure> {
     node.all_must_know(&Request::Reach(Box::default()))
-}
-
-pub(crate) fn bad(text: impl Into<String>) -> Failure {
-    Failure::declined("bad-request", text)
 }

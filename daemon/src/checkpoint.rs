@@ -5,6 +5,7 @@
 
 mod admit;
 mod archive;
+mod edge;
 mod error;
 mod fetch;
 mod files;
@@ -27,6 +28,7 @@ mod store;
 mod take;
 #[cfg(test)]
 mod tests;
+mod vet;
 mod writer;
 
 use std::sync::atomic::AtomicBool;
@@ -74,6 +76,7 @@ pub(crate) struct Images {
     at_once: Quota<u32>,
     ids: ids::Ids,
     guard: protect::Guard,
+    moves: edge::Moves,
     is_shutting_down: AtomicBool,
 }
 
@@ -102,6 +105,7 @@ impl Images {
             at_once: Quota::new(MAX_AT_ONCE.0, MAX_AT_ONCE.1),
             ids: ids::Ids::default(),
             guard: protect::Guard::default(),
+            moves: edge::Moves::default(),
             is_shutting_down: AtomicBool::new(false),
         })
     }
@@ -123,7 +127,8 @@ impl Images {
             tokio::join!(
                 self.resume_after_boot(),
                 self.tend_ids(),
-                self.tend_protected()
+                self.tend_protected(),
+                self.tend_edge_guests()
             );
         }
     }

@@ -20,17 +20,19 @@ use crate::this_node::ThisNode;
 use crate::transport::messages::Answer;
 use crate::transport::messages::sites::SiteMessage;
 
-/// Answers another node. `socket` is that of this daemon.
+/// Answers another node. `socket` is that of this daemon, and `step` serves a move.
 pub(crate) async fn serve(
     node: &ThisNode,
     socket: &Path,
     from: NodeId,
-    ask: SiteMessage,
+    ask: &SiteMessage,
+    step: impl Future<Output = Result<Vec<u8>, Failure>>,
 ) -> Result<Answer, Failure> {
     let membership = node.membership()?;
     let edge = || edge::Edge::of(membership, socket, from);
     let data = match decoded(&ask.json)? {
         Question::Echo => Vec::new(),
+        Question::Move => step.await?,
         Question::Plan => encoded(&tunnel::known_plan(membership, from))?,
         Question::Excerpt(known) => edge().await?.excerpt(known)?,
         Question::Propose(command) => encoded(&edge().await?.propose(*command).await?)?,

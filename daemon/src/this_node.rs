@@ -91,6 +91,13 @@ impl ThisNode {
         self.peer(node).is_some_and(|p| p.state() == State::Up)
     }
 
+    pub(crate) fn is_edge(&self, node: NodeId) -> bool {
+        self.peer(node).map_or(
+            node == self.own() && self.peer_table().reach() == unum_state::reach::Reach::Edge,
+            |peer| peer.is_edge,
+        )
+    }
+
     pub(crate) fn may_live(&self, node: NodeId) -> bool {
         self.peer(node).is_some_and(|p| p.state() != State::Dead)
     }

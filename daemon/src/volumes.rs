@@ -15,6 +15,7 @@ use ssi::proto::id::NodeId;
 use tokio::time::{Instant, timeout_at};
 use unum_api::failure::Failure;
 use unum_state::State;
+use unum_state::reach::Reach;
 use unum_volume::{Answer, Question, RECORDS, REPORTS, Record, Report};
 
 use crate::this_node::ThisNode;
@@ -38,6 +39,11 @@ fn random() -> Result<u64> {
 
 fn unfit(text: impl Into<String>) -> Failure {
     Failure::declined("volume-unfit", text)
+}
+
+/// Whether a server mounts a volume. The name of a foreign file server may mean another machine at another site.
+fn has(state: &State, node: NodeId, record: &Record) -> bool {
+    record.source.is_none() || state.reach(node) == Some(Reach::Main)
 }
 
 /// What the replicated state says of a volume.
@@ -68,15 +74,18 @@ impl Known {
         let record = Record::parse(&value.bytes)
             .filter(|record| record.name == name)
             .ok_or_else(none)?;
-        let reports = state.main_site().filter_map(|(node, member)| {
-            let (node, since) = (number(*node), member.liveness_epoch.current()?);
-            let said = state.kv.get(&format!("{REPORTS}{name}/{node}"));
-            let said = said.and_then(|said| serde_json::from_slice::<Report>(&said.bytes).ok());
-            Some((
-                node,
-                said.filter(|said| (said.id, said.since) == (record.id, since)),
-            ))
-        });
+        let reports = state
+            .servers()
+            .filter(|one| has(state, *one.0, &record))
+            .filter_map(|(node, member)| {
+                let (node, since) = (number(*node), member.liveness_epoch.current()?);
+                let said = state.kv.get(&format!("{REPORTS}{name}/{node}"));
+                let said = said.and_then(|said| serde_json::from_slice::<Report>(&said.bytes).ok());
+                Some((
+                    node,
+                    said.filter(|said| (said.id, said.since) == (record.id, since)),
+                ))
+            });
         Ok(Self {
             reports: reports.collect(),
             revision: value.revision,

@@ -3,6 +3,9 @@
 //! Nodes that are far away, or come and go. n1 is the gateway of the main site, n3 a server behind NAT, and n4 a spare machine
 //! beside it.
 
+pub mod branch;
+mod guests;
+
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -15,7 +18,8 @@ use crate::harness::suite::{Leg, Test};
 
 const STEPS: &str = concat!(
     include_str!("access/common.sh"),
-    include_str!("sites/steps.sh")
+    include_str!("sites/steps.sh"),
+    include_str!("sites/guests.sh")
 );
 /// Longer than a death and a fence.
 const NIGHT: Duration = Duration::from_secs(30);
@@ -25,13 +29,20 @@ pub fn tests() -> Vec<Test> {
     let all = [
         Test::new("sites-moves", |c| sh(c, N2, "moves").map(drop)),
         Test::new("sites-edge", edge),
+        Test::new("sites-guests", guests::trips),
+        Test::new("sites-guards", guests::guards),
+        Test::new("sites-vanished", guests::vanished),
+        Test::new("sites-deadlines", deadlines),
         Test::new("sites-sleep", sleeps),
         Test::new("sites-store", store),
         Test::new("sites-flapping", flapping),
         Test::new("sites-cut", cut),
         Test::new("sites-gateways", gateways),
     ];
-    all.map(|test| test.on(Leg::Far)).into()
+    all.into_iter()
+        .map(|test| test.on(Leg::Far))
+        .chain(branch::tests())
+        .collect()
 }
 
 /// Runs a script that can use the steps.
@@ -46,11 +57,14 @@ fn until(c: &Cluster, on: Node, text: &str) -> Result<()> {
 fn join(c: &Cluster, machine: Node, options: &str, name: &str) -> Result<String> {
     let line = sh(c, N1, &format!("ssictl cluster token create {options}"))?;
     sh(c, machine, &format!("{line} --name {name}"))?;
-    until(
-        c,
-        N2,
-        &format!("has \"$(row {name})\" up; ssictl cluster status"),
-    )?;
+    // Each server connects by itself.
+    for on in [N1, N2] {
+        until(
+            c,
+            on,
+            &format!("has \"$(row {name})\" up; ssictl cluster status"),
+        )?;
+    }
     Ok(line)
 }
 
@@ -101,12 +115,17 @@ fn edge(c: &Cluster) -> Result<()> {
     )?;
     sh(c, N4, &format!("edge {pids}"))?;
     let number = sh(c, N4, "ssictl node ls | awk '/self/ { print $1 }'")?;
+    let image = sh(
+        c,
+        N1,
+        "ssictl suspend $(sleeper env) -o json | grep -Eo '[0-9]+-[0-9a-f]{8}'",
+    )?;
     c.stop_daemon(N4)?;
     sh(
         c,
         N4,
         &format!(
-            "python3 - {number} <<'END'\n{}END",
+            "python3 - {number} {image} <<'END'\n{}END",
             include_str!("sites/rogue.py")
         ),
     )?;
@@ -114,7 +133,9 @@ fn edge(c: &Cluster) -> Result<()> {
     sh(
         c,
         N1,
-        &format!("kill {pids}; ssictl user rm eva; ssictl user rm ben"),
+        &format!(
+            "kill {pids}; ssictl checkpoint rm {image}; ssictl user rm eva; ssictl user rm ben"
+        ),
     )?;
     until(c, N1, "ssictl cluster ca rotate")?;
     until(
@@ -200,6 +221,30 @@ fn flapping(c: &Cluster) -> Result<()> {
         &format!("intact {pid}; is \"$(term)\" '{term}'; soon 'ssictl cluster status'"),
     )
     .map(drop)
+}
+
+/// A gap that would be a death within a site is none behind a satellite.
+fn deadlines(c: &Cluster) -> Result<()> {
+    let pid = sh(
+        c,
+        N1,
+        "pid=$(sleeper user); ssictl migrate $pid --to n3 --wait >&2; echo $pid",
+    )?;
+
+    sh(c, N3, "line 0% 300; sleep 75")?;
+    c.on_all(&[N1, N3], |on| match on {
+        N3 => sh(
+            c,
+            on,
+            "line 100% 300; sleep 6; line 0% 300; sleep 9; line 1%",
+        ),
+        _ => sh(
+            c,
+            on,
+            "while ((SECONDS < 15)); do refused '' has \"$(row n3)\" dead; done",
+        ),
+    })?;
+    sh(c, N1, &format!("ssictl migrate {pid} --to n1; kill {pid}")).map(drop)
 }
 
 /// The line fails when more has arrived than the source would have freed within a site.

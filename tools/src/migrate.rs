@@ -166,7 +166,7 @@ fn warn_if_far(socket: &Path, a: &Migrate, to: &str) {
         all.nodes
             .iter()
             .find(|node| node.is_named(name))
-            .and_then(|node| node.site.clone())
+            .map(|node| (node.site.clone(), node.role == "edge"))
     };
     let note = || {
         let all: NodesReply = ask::once(socket, "Nodes", &json!({})).ok()?;

@@ -204,6 +204,10 @@ pub fn in_full(e: &(dyn std::error::Error + 'static)) -> String {
     text
 }
 
+/// The refusal of a request that makes no sense.
+pub fn bad(text: impl Into<String>) -> Failure {
+    Failure::declined("bad-request", text)
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,6 +9,8 @@ use unum_api::failure::Failure;
 use super::clock::now_ms;
 use super::command;
 
+/// One of the [`closures`].
+pub(crate) const LOCKED: &str = "is locked";
 const DAY_MS: u64 = 86_400_000;
 
 /// The entry of a user in a database, whose field `key` has this value.
@@ -39,7 +41,7 @@ pub(crate) fn closures(uid: u32) -> Vec<String> {
                 .is_some_and(|shell| shell.ends_with("/nologin") || shell.ends_with("/false")),
         ),
         (
-            "is locked",
+            LOCKED,
             shadow
                 .get(1)
                 .is_some_and(|password| password.starts_with('!')),

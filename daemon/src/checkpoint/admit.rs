@@ -90,19 +90,7 @@ pub(crate) fn bounds_of(pid: u32, uid: u32) -> std::result::Result<Bounds, Failu
             "a confined process cannot restart or read images: use an ordinary login",
         )
     })?;
-    let limits: Vec<u64> = read("limits")
-        .lines()
-        .skip(1)
-        .filter_map(|line| {
-            Some(
-                line.get(26..)?
-                    .split_whitespace()
-                    .nth(1)?
-                    .parse()
-                    .unwrap_or(u64::MAX),
-            )
-        })
-        .collect();
+    let limits = hard_limits(&read("limits"));
     let nice =
         rustix::process::getpriority_process(rustix::process::Pid::from_raw(pid.cast_signed()));
     let (nice, oom) = nice
@@ -116,4 +104,35 @@ pub(crate) fn bounds_of(pid: u32, uid: u32) -> std::result::Result<Bounds, Failu
         oom,
         groups: [user.groups, vec![user.gid]].concat(),
     })
+}
+
+fn hard_limits(text: &str) -> Vec<u64> {
+    text.lines()
+        .skip(1)
+        .filter_map(|line| {
+            Some(
+                line.get(26..)?
+                    .split_whitespace()
+                    .nth(1)?
+                    .parse()
+                    .unwrap_or(u64::MAX),
+            )
+        })
+        .collect()
+}
+
+/// The rights that PAM gives a user. They are read from runuser(1) itself, because he could trace its child.
+pub(super) fn bounds_of_login(name: &str) -> Result<Bounds> {
+    // This daemon has a lower limit for descriptors than systemd gives to others.
+    const SCRIPT: &str = r#"ulimit -n 524288; coproc { exec /usr/sbin/runuser -u "$0" -- cat; }
+        echo >&"${COPROC[1]}"; read -rn 1 -u "${COPROC[0]}" && cat "/proc/$COPROC_PID/limits""#;
+    let limits = hard_limits(&String::from_utf8_lossy(&command::output([
+        "30", "bash", "-c", SCRIPT, name,
+    ])?));
+    (limits.len() >= 16)
+        .then(|| Bounds {
+            limits,
+            ..Bounds::default()
+        })
+        .ok_or_else(|| unavailable(format!("`runuser -u {name}` fails")))
 }

@@ -36,7 +36,7 @@ struct Stream<'a> {
     read: io::Cursor<Vec<u8>>,
 }
 
-fn stream<'a>(source: Source<'a>, name: &'a str) -> Stream<'a> {
+pub(super) fn stream<'a>(source: Source<'a>, name: &'a str) -> impl Read {
     Stream {
         source,
         name,
@@ -93,6 +93,18 @@ fn fill(source: Source<'_>, writer: &mut Writer<'_>, missing: &mut Vec<(Slot, u3
 
 /// Writes the next version of an image. It counts when the caller has published its head.
 pub(super) fn copy(source: Source<'_>, claim: &Claim) -> Result<Head> {
+    let head = copy_pages(source, claim, u64::MAX)?;
+    for name in &head.kept {
+        if name.len() != 64 || !is_name(name) || !claim.keep(name, stream(source, name))? {
+            return Err(damaged("a kept file has a wrong checksum"));
+        }
+    }
+    File::open(claim.path(""))?.sync_all()?;
+    Ok(head)
+}
+
+/// The same without its kept files.
+pub(super) fn copy_pages(source: Source<'_>, claim: &Claim, max_index_bytes: u64) -> Result<Head> {
     let mut bytes = Vec::new();
     stream(source, HEAD)
         .take(16 << 20)
@@ -102,13 +114,8 @@ pub(super) fn copy(source: Source<'_>, claim: &Claim) -> Result<Head> {
     if !head.is_plain {
         writer.forget_pages();
     }
-    for name in &head.kept {
-        if name.len() != 64 || !is_name(name) || !claim.keep(name, stream(source, name))? {
-            return Err(damaged("a kept file has a wrong checksum"));
-        }
-    }
     each_entry(
-        stream(source, &index_name(head.serial)),
+        stream(source, &index_name(head.serial)).take(max_index_bytes),
         &head,
         |_, entry| {
             let mut slots = Vec::new();

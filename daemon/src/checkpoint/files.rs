@@ -12,6 +12,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::migration::directories;
@@ -36,7 +37,20 @@ impl View {
         path: &[u8],
         f: impl FnOnce(&Path) -> io::Result<T>,
     ) -> io::Result<T> {
-        sys::opening_as(&self.user, || f(&self.place(path)))?
+        sys::opening_as(&self.user, || {
+            // With this one, a link through `/proc` would lead into the directories of any process.
+            let before = capabilities(None)?;
+            set_capabilities(
+                None,
+                CapabilitySets {
+                    effective: before.effective - CapabilitySet::SYS_PTRACE,
+                    ..before
+                },
+            )?;
+            let result = f(&self.place(path));
+            set_capabilities(None, before)?;
+            result
+        })?
     }
 
     fn place(&self, path: &[u8]) -> PathBuf {
@@ -45,7 +59,7 @@ impl View {
 
     /// What a path leads to, and that file if it is regular and readable. The paths of open files have no symbolic links, and one
     /// into `/proc` would be followed with the rights of this daemon.
-    fn look(&self, path: &[u8]) -> io::Result<(Metadata, Option<File>)> {
+    pub(super) fn look(&self, path: &[u8]) -> io::Result<(Metadata, Option<File>)> {
         use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
         self.at(path, |path| {
             let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;

@@ -8,7 +8,9 @@ use super::reader::{each_entry, slots_of};
 use super::records::Summary;
 use super::rewrite::Changes;
 use super::store::Store;
+use super::vet::{Identity, Vetted};
 use crate::base::config::Checkpoints;
+use crate::membership::sites::question::{Question, decoded};
 use crate::transport::messages::checkpoint::Head;
 
 /// Panics if the bytes pass for the image of a machine that has not signed them, or leave files behind.
@@ -19,6 +21,18 @@ pub(crate) fn run(data: &[u8]) {
             .map(drop))
         .is_err()
     );
+    drop(decoded::<super::edge::Step>(data));
+    drop(decoded::<Question>(data));
+    let user = Identity {
+        uid: 1000,
+        gid: 1000,
+        groups: Vec::new(),
+    };
+    if let Ok(summary) = Vetted::of(data, &user).and_then(|vetted| Summary::of(&vetted.records)) {
+        assert!(
+            summary.is_plain && summary.uids == [1000].into() && summary.supplementary.is_empty()
+        );
+    }
     if let Ok(summary) = Summary::of(data) {
         let changes = Changes {
             output: Some((b"/out".to_vec(), ssi::image::PathState::default())),

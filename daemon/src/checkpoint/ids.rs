@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
 //! Keeps new tasks off the process and thread IDs of images. Each ID is reserved by the node from whose range it is, which stores
-//! those of other nodes' images in `reserved-N`.
+//! those of other nodes' images in `reserved-N`. That with its own number has those that crossed to or from an edge node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -22,6 +22,8 @@ use crate::this_node::LOOK_IN;
 use crate::transport::messages::checkpoint::{Deed, ImageRequest, Stray};
 
 const RESERVED: &str = "reserved-";
+/// An edge node never learns that its programs have ended on servers, so it reserves the IDs that have left last.
+const MAX_SENT: usize = 16_384;
 /// Pause before a node is told again.
 const AGAIN: Duration = Duration::from_secs(3);
 
@@ -157,9 +159,39 @@ impl Images {
                 .node
                 .as_ref()
                 .zip(NodeId::of_pid(**pid))
-                .is_some_and(|(node, home)| node.peer(home).is_some())
+                .is_some_and(|(node, home)| node.peers().iter().any(|peer| peer.node == home))
         };
         lock(&self.ids.strays).extend(pids.iter().filter(has_home));
+    }
+
+    /// Blocks.
+    pub(super) fn reserved_for(&self, node: NodeId) -> Vec<u32> {
+        super::records::list(
+            &self
+                .store
+                .read(&format!("{RESERVED}{}", node.get()))
+                .unwrap_or_default(),
+        )
+        .collect()
+    }
+
+    /// These leave this edge node. Blocks.
+    pub(super) fn reserve_sent(&self, ids: &BTreeSet<u32>) -> Result<()> {
+        let (own, _alone) = (self.here.own, self.ids.told.blocking_lock());
+        let earlier = self
+            .reserved_for(own)
+            .into_iter()
+            .filter(|id| !ids.contains(id));
+        self.reserve_for(
+            own,
+            &Vec::from_iter(
+                ids.iter()
+                    .copied()
+                    .filter(|id| own.allocates(*id))
+                    .chain(earlier)
+                    .take(MAX_SENT),
+            ),
+        )
     }
 
     /// Blocks.

@@ -5,6 +5,13 @@
 use crate::base::user::User;
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
+/// Whether a program may lose its terminal, its connections and its locks.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Losses {
+    Refused,
+    Accepted,
+}
+
 pub(super) struct Order {
     /// The roots of the trees that belong together.
     pub roots: Vec<u32>,
@@ -12,6 +19,8 @@ pub(super) struct Order {
     pub copies_files: bool,
     /// Only find out what would be lost.
     pub is_dry: bool,
+    /// If it moves to or from an edge node.
+    pub crossing: Option<Losses>,
     /// Has the purpose, and the ID if there is one already.
     pub head: Head,
 }
@@ -23,6 +32,7 @@ impl Order {
             user,
             copies_files: false,
             is_dry: false,
+            crossing: None,
             head: Head {
                 purpose: purpose.into(),
                 ..Head::default()

@@ -2,6 +2,7 @@
 
 //! Reads an image, and checks all that it hands out.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -81,6 +82,8 @@ pub(super) struct Reader<'a> {
     pages: File,
     pub(super) records: Vec<u8>,
     pub(super) detail: Detail,
+    /// Whether a restart has come so far that its processes may have run.
+    pub(super) may_run: Cell<bool>,
     /// The frames with pages.
     pub(super) frames: Vec<Place>,
     /// The data of files, by their numbers and offsets.
@@ -110,6 +113,7 @@ impl<'a> Reader<'a> {
             pages,
             records,
             detail,
+            may_run: Cell::default(),
             frames,
             parts,
         })

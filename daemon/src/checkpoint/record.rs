@@ -2,6 +2,7 @@
 
 //! Writes what the module puts on a tape into an image. Blocks.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use prost::Message;
@@ -13,14 +14,15 @@ use unum_api::failure::Failure;
 use zerocopy::IntoBytes;
 
 use super::Images;
-use super::error::{Result, unavailable};
+use super::error::{Result, declined, shown, unavailable};
 use super::files::note::Noting;
 use super::files::saved::save_temporary;
-use super::format::{Detail, Part};
-use super::order::Order;
+use super::format::{Detail, Part, Use};
+use super::order::{Losses, Order};
 use super::reader::Reader;
 use super::records::Summary;
 use super::store::Claim;
+use super::vet::{Identity, Vetted};
 use super::writer::Writer;
 use crate::module::tape::Tape;
 use crate::module::{self, Event};
@@ -67,6 +69,9 @@ impl Recording<'_> {
         }
         let summary = Summary::of(&records)?;
         self.admit(&summary)?;
+        if let Some(losses) = self.order.crossing {
+            self.admit_crossing(&summary, &records, losses)?;
+        }
         self.noting
             .note(&summary, true, &mut self.writer, &mut self.detail)?;
         if self.order.is_dry {
@@ -81,7 +86,8 @@ impl Recording<'_> {
             .asked
             .iter()
             .try_for_each(|number| self.add_contents(*number, &mut buffer))?;
-        let has_temporary = self.order.copies_files || self.head.purpose() == Purpose::Suspended;
+        let has_temporary = self.order.crossing.is_none()
+            && (self.order.copies_files || self.head.purpose() == Purpose::Suspended);
         if has_temporary {
             self.add_files(&summary, false)?;
         }
@@ -134,6 +140,53 @@ impl Recording<'_> {
             Vec::from_iter(&summary.real_gids | &(&summary.gids & &summary.supplementary));
         self.detail.groups = summary.supplementary.iter().copied().collect();
         self.head.notes = summary.notes();
+        Ok(())
+    }
+
+    /// The target would refuse such records only when the program has ended here.
+    fn admit_crossing(&mut self, summary: &Summary, records: &[u8], losses: Losses) -> Result<()> {
+        Vetted::of(records, &Identity::of(summary))?;
+        let notes = &mut self.head.notes;
+        // A JVM keeps counters there.
+        let files = || {
+            summary
+                .by_path
+                .values()
+                .filter(|file| !file.path.starts_with(b"/tmp/hsperfdata_"))
+        };
+        notes.extend(
+            files()
+                .find(|file| file.is_locked)
+                .map(|file| format!("it loses its lock on {}", shown(&file.path))),
+        );
+        if losses == Losses::Refused && !notes.is_empty() {
+            return Err(declined(
+                unum_api::site::EDGE_NODE,
+                format!(
+                    "only a program like a tmux without clients moves to or from an edge node: {}",
+                    notes.join("; ")
+                ),
+            ));
+        }
+        self.head.bytes += files()
+            .map(|file| file.state.bytes)
+            .filter(|bytes| *bytes != u64::MAX)
+            .sum::<u64>();
+        let written = BTreeSet::from_iter(
+            files()
+                .filter(|file| file.used != Use::Read)
+                .map(|file| shown(&file.path)),
+        );
+        notes.extend(
+            written
+                .iter()
+                .take(16)
+                .map(|path| format!("it goes on writing to a copy of {path}")),
+        );
+        notes.push(format!(
+            "files that it does not have open stay on {}",
+            self.images.here.own
+        ));
         Ok(())
     }
 

@@ -66,7 +66,7 @@ pub(super) fn all(bytes: &[u8]) -> Result<Vec<(Kind, &[u8])>> {
         .collect::<std::result::Result<_, _>>()?)
 }
 
-fn list<T: FromBytes>(bytes: &[u8]) -> impl Iterator<Item = T> {
+pub(super) fn list<T: FromBytes>(bytes: &[u8]) -> impl Iterator<Item = T> {
     bytes
         .chunks(size_of::<T>())
         .filter_map(|one| T::read_from_bytes(one).ok())

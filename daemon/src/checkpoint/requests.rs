@@ -16,6 +16,7 @@ use super::restart::is_keeper;
 use super::store::Claim;
 use super::{Images, fetch, new_id, on_thread, wait};
 use crate::base::user::User;
+use crate::membership::sites::loans;
 use crate::module::failure;
 use crate::process::proc;
 use crate::this_node::ASK_IN;
@@ -111,6 +112,16 @@ impl Images {
             .ok_or(Failure::NoProcess(pid))?
             .list()
             .await?;
+        if let Some(edge) = self
+            .here
+            .node
+            .as_ref()
+            .and_then(|node| loans::holder(&node.membership().ok()?.state(), pid))
+        {
+            return Err(crate::sites::edge::refused(format!(
+                "process {pid} is on the edge node {edge}: do that there"
+            )));
+        }
         let found = all
             .processes
             .iter()

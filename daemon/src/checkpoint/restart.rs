@@ -12,7 +12,7 @@ use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
 use super::admit::admit;
-use super::error::{Error, Result, damaged, declined, shown};
+use super::error::{Result, damaged, declined, shown};
 use super::files::View;
 use super::files::rules::{Occasion, settle};
 use super::files::saved::Aside;
@@ -22,6 +22,7 @@ use super::records::Summary;
 use super::rewrite::Changes;
 use super::store::{Claim, sha256};
 use super::{Images, lock, wait};
+use crate::membership::sites::loans;
 use crate::migration::logins;
 use crate::migration::plan::ports::in_use;
 use crate::module::failure;
@@ -40,7 +41,7 @@ pub(super) fn is_keeper(pid: u32) -> bool {
     proc::comm(pid) == "ssi-keeper" && proc::belongs_to(pid, 0)
 }
 
-fn mark_used(head: &mut Head) {
+pub(super) fn mark_used(head: &mut Head) {
     head.set_purpose(Purpose::Checkpoint);
     "it may have run since: `ssictl restart` goes back to it".clone_into(&mut head.trouble);
 }
@@ -138,6 +139,19 @@ impl Images {
             return Err(taken(p.pid, &p.comm, &format!(" on n{}", p.node)));
         }
         let state = node.membership()?.state();
+        let has_left = self.is_edge(self.here.own)
+            && (!self.here.own.allocates(head.pid)
+                || self.reserved_for(self.here.own).contains(&head.pid));
+        let is_beyond = has_left
+            || loans::holder(&state, head.pid).is_some()
+            || NodeId::of_pid(head.pid)
+                .is_some_and(|home| home != self.here.own && self.is_edge(home));
+        if is_beyond && head.purpose() == Purpose::Checkpoint && !force {
+            return Err(declined(
+                "pid-in-use",
+                "it has moved to or from an edge node, and may still run on the other side: make sure that it does not, and use --force",
+            ));
+        }
         let is_alive = |node: &&NodeId| {
             state
                 .nodes
@@ -169,6 +183,27 @@ impl Images {
         if head.serial == 0 {
             return Err(declined("image-damaged", &head.trouble));
         }
+        let started = self.restart_opened(&Reader::open(claim, head)?, head, ask, has_rival)?;
+        let membership = self
+            .here
+            .node
+            .as_ref()
+            .and_then(|node| node.membership().ok());
+        if let Some(edge) =
+            membership.and_then(|membership| loans::holder(&membership.state(), head.pid))
+        {
+            self.end_loans(edge, &head.ids);
+        }
+        Ok(started)
+    }
+
+    pub(super) fn restart_opened(
+        self: &Arc<Self>,
+        image: &Reader<'_>,
+        head: &Head,
+        ask: &ImageRequest,
+        has_rival: bool,
+    ) -> Result<(Head, Option<Watched>)> {
         if !lock(&self.ids.starting).insert(head.pid) {
             return Err(declined(
                 "image-busy",
@@ -179,7 +214,7 @@ impl Images {
         if self.is_shutting_down.load(SeqCst) {
             return Err(declined("image-busy", "this machine shuts down"));
         }
-        let image = Reader::open(claim, head)?;
+
         let (summary, mut request) = (Summary::of(&image.records)?, image.detail.request.clone());
         if !ask.about.is_admin && summary.uids.iter().any(|uid| *uid != head.uid) {
             return Err(declined(
@@ -231,6 +266,7 @@ impl Images {
         let occasion = Occasion {
             goes_back,
             is_other_node,
+            is_crossing: head.is_once() && self.store.head(&image.claim.id).is_none(),
             is_other_boot: head.boot != self.boot,
             has_rival,
             accepted: ask.files.clone(),
@@ -241,7 +277,7 @@ impl Images {
         let mut aside = Aside::new(&view);
         notes.extend(settle(
             &mut aside,
-            &image,
+            image,
             &summary,
             &occasion,
             &mut changes,
@@ -257,11 +293,10 @@ impl Images {
         let (own, token) = (self.here.own, request.token);
         let prepared = wait(self.here.incoming.prepare(own, request.clone()))?;
         let started = self
-            .judge(&image, &request, &prepared, &mut changes)
-            .and_then(|()| self.start(&image, head, &summary, &view, &changes));
+            .judge(image, &request, &prepared, &mut changes)
+            .and_then(|()| self.start(image, head, &summary, &view, &changes));
         wait(self.here.incoming.settle(token));
-        // After such an error it may run.
-        if matches!(started, Ok(_) | Err(Error(Failure::Unavailable(_)))) {
+        if image.may_run.get() {
             aside.keep();
         }
         let first = started?;
@@ -270,7 +305,7 @@ impl Images {
         wait(self.reserve_ids());
         if !goes_back {
             self.protect_again(head);
-            claim.remove()?;
+            image.claim.remove()?;
             self.drop_files(&head.files);
         }
         Ok((
@@ -355,12 +390,15 @@ impl Images {
         playing.build(&records)?;
         // It may end at once. But until the commit, the module may look for it on the node that ran it last.
         let early = Watched::open(head.pid).ok();
-        let is_once = head.is_once();
+        // That of an edge node is not in the store.
+        let is_once = head.is_once() && self.store.head(&image.claim.id).is_some();
         if is_once {
             image.claim.amend(mark_used)?;
         }
+        image.may_run.set(true);
         playing.commit().inspect_err(|e| {
-            if is_once && !matches!(e.0, Failure::Unavailable(_)) {
+            image.may_run.set(matches!(e.0, Failure::Unavailable(_)));
+            if is_once && !image.may_run.get() {
                 drop(image.claim.publish(head.clone()));
             }
         })?;

@@ -37,7 +37,7 @@ pub(super) struct Changes {
     pub ignores_processor: bool,
 }
 
-fn put(out: &mut Vec<u8>, kind: Kind, parts: &[&[u8]]) {
+pub(super) fn put(out: &mut Vec<u8>, kind: Kind, parts: &[&[u8]]) {
     let len = u32::try_from(parts.iter().map(|part| part.len()).sum::<usize>()).unwrap_or(u32::MAX);
     out.extend(
         Head {

@@ -310,11 +310,17 @@ impl Claim {
 
     /// Adds the file with this SHA-256, from `contents` unless the store has it. Returns false if those differ.
     pub(super) fn keep(&self, name: &str, contents: impl Read) -> Result<bool> {
+        let (own, common) = (
+            self.path(name),
+            self.store.settings.directory.join(FILES).join(name),
+        );
+        Ok(own.exists() || fs::hard_link(common, &own).is_ok() || self.add(name, contents)?)
+    }
+
+    /// The same, but always from `contents`.
+    pub(super) fn add(&self, name: &str, contents: impl Read) -> Result<bool> {
         let files = self.store.settings.directory.join(FILES);
         let (own, common, new) = (self.path(name), files.join(name), self.path("new"));
-        if own.exists() || fs::hard_link(&common, &own).is_ok() {
-            return Ok(true);
-        }
         let mut file = File::create(&new)?;
         let found = sha256(contents, |part| {
             self.grow(part.len() as u64)?;

@@ -143,6 +143,10 @@ impl Images {
             })
         })?;
         let bytes = needs.private_bytes.saturating_add(needs.shared_bytes);
+        super::vet::must(
+            order.crossing.is_none() || bytes <= 10 << 30,
+            "more than 10 GiB",
+        )?;
         if self.store.head(&claim.id).is_none() {
             claim.must_fit(bytes)?;
         }
@@ -178,6 +182,7 @@ impl Images {
                 servers: Servers::now(),
                 purpose: order.head.purpose(),
                 copies_files: order.copies_files,
+                is_crossing: order.crossing.is_some(),
             },
             writer,
             detail,

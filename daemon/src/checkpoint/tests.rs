@@ -195,3 +195,28 @@ fn a_file_is_taken_only_as_this_machine_has_signed_it() {
         }
     }
 }
+
+#[test]
+fn no_path_of_an_image_leads_into_another_process() {
+    let mut other = std::process::Command::new("sleep")
+        .arg("99")
+        .spawn()
+        .unwrap();
+    let view = super::files::View {
+        user: crate::sys::FileUser {
+            uid: 65534,
+            gid: 65534,
+            groups: Vec::new(),
+        },
+        mounts: None,
+    };
+    let found = view.at(
+        format!("/proc/{}/root/etc", other.id()).as_bytes(),
+        std::path::Path::metadata,
+    );
+    other.kill().and_then(|()| other.wait()).unwrap();
+    assert_eq!(
+        found.unwrap_err().kind(),
+        std::io::ErrorKind::PermissionDenied
+    );
+}

@@ -106,7 +106,16 @@ impl Cluster {
             Request::Image(ask) => self.serve_image(from, *ask).await,
             Request::Store(ask) => self.store.serve(*ask).await.map(Answer::Store),
             Request::Pods(ask) => self.pods.serve(*ask).await.map(Answer::Pods),
-            Request::Site(ask) => crate::sites::serve(&self.node, &self.socket, from, ask).await,
+            Request::Site(ask) => {
+                crate::sites::serve(
+                    &self.node,
+                    &self.socket,
+                    from,
+                    &ask,
+                    self.images.serve_step(from, &ask.data),
+                )
+                .await
+            }
             Request::Reach(ask) => placement.reach_for(from, *ask).await,
             Request::SetExport(ask) => {
                 crate::access::exports::set(&self.node, self.node.own(), ask)

@@ -3,6 +3,7 @@
 //! Which site each node is at, and what the tunnel needs to know of it. The values exist only in a cluster with a gateway.
 
 pub(crate) mod key;
+pub(crate) mod loans;
 pub(crate) mod mirror;
 pub(crate) mod plan;
 pub(crate) mod question;
@@ -13,6 +14,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
+pub(crate) use unum_api::failure::bad;
 use unum_api::site::MAIN;
 use unum_state::reach::Reach;
 use unum_state::{Refusal, State, Unique};
@@ -65,10 +67,6 @@ pub(crate) struct Application {
     pub site: Option<String>,
     pub is_edge: bool,
     pub key: Key,
-}
-
-pub(crate) fn bad(text: impl Into<String>) -> Failure {
-    Failure::declined("bad-request", text)
 }
 
 /// The records of the members.

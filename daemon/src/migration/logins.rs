@@ -379,7 +379,7 @@ pub async fn is_seat_in_use() -> bool {
 }
 
 /// Calls a method of logind.
-async fn call<B>(method: &str, body: &B) -> zbus::Result<zbus::Message>
+pub(crate) async fn call<B>(method: &str, body: &B) -> zbus::Result<zbus::Message>
 where
     B: serde::Serialize + DynamicType + Sync,
 {

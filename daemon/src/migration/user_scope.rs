@@ -51,7 +51,7 @@ pub fn users_are_limited() -> bool {
 }
 
 /// Connects to the system bus.
-pub(super) async fn bus() -> zbus::Result<zbus::Connection> {
+pub(crate) async fn bus() -> zbus::Result<zbus::Connection> {
     zbus::connection::Builder::address(BUS)?.build().await
 }
 

@@ -17,6 +17,7 @@ use super::notes::Notes;
 use crate::base::audit;
 use crate::base::quota::Permit;
 use crate::base::user::User;
+use crate::membership::sites::loans;
 use crate::migration::carry::outgoing as carry;
 use crate::migration::cgroup_filters;
 use crate::migration::companions::Companions;
@@ -127,9 +128,15 @@ impl Placement {
         let record = self.node.module.process(pid).await;
         let record = record.map_err(|e| failure(pid, e))?;
         let route = route(self.node.own(), pid, record.as_ref(), proc::exists);
+        if !matches!(route, Route::Here)
+            && let Ok(membership) = self.node.membership()
+            && let Some(edge) = loans::holder(&membership.state(), pid)
+        {
+            return Ok(Route::Node(edge));
+        }
         match route {
             // The process may do without its home.
-            Route::Node(home) if !self.node.is_up(home) => {
+            Route::Node(home) if !self.node.is_up(home) || self.node.is_edge(home) => {
                 let all = self.node.list().await?.processes;
                 let found = all
                     .iter()
@@ -370,7 +377,7 @@ impl Placement {
         let target = target.ok_or_else(|| Failure::NoNode(to.to_string()))?;
         if target.is_edge {
             return Err(edge::refused(format!(
-                "{to} is an edge node, which takes no programs"
+                "{to} is an edge node, which takes programs only by `ssictl migrate`"
             )));
         }
         if target.state() != State::Up {

@@ -7,10 +7,11 @@ use ssi::proto::uapi::{STATE_AWAY, STATE_GUEST};
 use unum_api::failure::Failure;
 
 use super::{About, Placement};
+use crate::base::user::User;
 use crate::migration::route::Route;
 use crate::process::{birth, proc};
 use crate::sys::Watched;
-use crate::this_node::ASK_IN;
+use crate::this_node::{ASK_IN, blocking};
 use crate::transport::messages::access::{Reach, Reached};
 use crate::transport::messages::{Answer, Request};
 
@@ -60,7 +61,16 @@ impl Placement {
     }
 
     pub(crate) async fn reach_for(&self, from: NodeId, ask: Reach) -> Result<Answer, Failure> {
-        let about = About::passed_on(&ask.about, self.accounts.user_from(from, &ask.about)?);
+        let (uid, is_admin) = (ask.about.uid, ask.about.is_admin);
+        let user = match self.node.membership()?.mirror.clone() {
+            // An edge node compares no accounts.
+            Some(mirror) => User {
+                uid: blocking(move || mirror.user(uid).map_or(u32::MAX, |_| uid)).await?,
+                is_admin,
+            },
+            None => self.accounts.user_from(from, &ask.about)?,
+        };
+        let about = About::passed_on(&ask.about, user);
         self.reach(about, ask.signal).await.map(Answer::Reached)
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use unum_api::failure::Failure;
+use unum_api::failure::bad;
 use unum_api::reboot::{DEFAULT_TIMEOUT_S, NO_WINDOW, RebootNode, RebootParameters, RebootReport};
 use unum_state::health::Problem;
 use unum_state::{State, kv};
@@ -34,10 +35,6 @@ const CONFIRMED_IN: Duration = Duration::from_secs(3);
 const NOT_READY: &str = "not-ready";
 /// The window that stands for the quietest hour of the week.
 const QUIETEST: &str = "quietest";
-
-fn bad(text: impl Into<String>) -> Failure {
-    Failure::declined("bad-request", text)
-}
 
 fn options(uid: u32, p: &RebootParameters) -> Result<Options, Failure> {
     let accept = match p.accept.as_deref() {

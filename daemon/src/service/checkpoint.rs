@@ -10,6 +10,7 @@ use unum_api::checkpoint::{
     RestartParameters, SuspendParameters, UnprotectParameters,
 };
 use unum_api::failure::Failure;
+use unum_api::failure::bad;
 
 use super::Caller;
 use crate::checkpoint::bounds_of;
@@ -17,10 +18,6 @@ use crate::this_node::blocking;
 use crate::transport::messages::checkpoint::{
     Bounds, Deed, Head, ImageAnswer, ImageRequest, Purpose,
 };
-
-fn bad(text: &str) -> Failure {
-    Failure::declined("bad-request", text)
-}
 
 fn request(deed: Deed, pid: u32, copy_files: Option<bool>) -> ImageRequest {
     let mut ask = ImageRequest {
@@ -187,7 +184,7 @@ impl Caller {
             )
         })?;
         if is_once(&head) && on.is_some_and(|on| on != holder) {
-            return Err(bad(&format!(
+            return Err(bad(format!(
                 "it resumes on {holder}, from where `ssictl migrate` can move it"
             )));
         }

@@ -10,7 +10,9 @@ use unum_api::{
     MigrateReply, Migration, TiesParameters, TiesReply, Times, WhyParameters, WhyReply,
 };
 
+use super::site::cross_edge;
 use super::{Caller, Client, Last};
+use crate::membership::sites::loans;
 use crate::placement::About;
 use crate::this_node::blocking;
 use crate::transport::messages::ties::{Tie, TieKind};
@@ -41,6 +43,9 @@ impl Caller {
         let (sender, mut reports) = mpsc::channel::<Progress>(MAX_REPORTS);
         // A separate task, so that the migration continues if the client disconnects.
         let task = tokio::spawn(async move {
+            if let Some(moved) = cross_edge(&cluster, about, Some(to), false).await? {
+                return Ok(moved);
+            }
             cluster
                 .placement
                 .migrate(about, to, wait, &|report| {
@@ -77,10 +82,17 @@ impl Caller {
         let cluster = self.lifecycle.cluster()?;
         let to = p.to.as_deref().map(|t| cluster.node.find(t)).transpose()?;
         let about = self.about(&["move", READ], p.pid, p.leave_children).await?;
-        let (node, note) = cluster.placement.why_with_note(about, to).await?;
+        let (node, note) = match cross_edge(&cluster, about, to, true).await? {
+            Some(plan) => (plan.from, plan.note),
+            None => cluster
+                .placement
+                .why_with_note(about, to)
+                .await
+                .map(|(node, note)| (node.get().into(), note))?,
+        };
         Ok(WhyReply {
             pid: p.pid,
-            node: node.get().into(),
+            node,
             movable: true,
             note: (!note.is_empty()).then_some(note),
         })
@@ -133,7 +145,27 @@ impl Caller {
 
     pub(crate) async fn ps(&self) -> Result<unum_api::PsReply, Failure> {
         self.may_look().await?;
-        let all = self.lifecycle.cluster()?.node.list().await?;
+        let node = &self.lifecycle.cluster()?.node;
+        let mut all = node.list().await?;
+        for (edge, loan) in
+            loans::all(&node.membership()?.state()).filter(|one| one.1.ids.contains(&one.1.pid))
+        {
+            if let Err(at) = all.processes.binary_search_by_key(&loan.pid, |p| p.pid) {
+                let home = NodeId::of_pid(loan.pid).map_or(0, |home| home.get().into());
+                all.processes.insert(
+                    at,
+                    messages::Process {
+                        pid: loan.pid,
+                        node: edge.get().into(),
+                        home,
+                        place: Place::Guest.into(),
+                        comm: loan.comm,
+                        lives_without_home: true,
+                        ..messages::Process::default()
+                    },
+                );
+            }
+        }
         let reply = move || {
             let numbers = |nodes: Vec<NodeId>| nodes.into_iter().map(|n| n.get().into()).collect();
             unum_api::PsReply {

@@ -3,16 +3,21 @@
 //! The methods for sites, and what becomes of all methods on an edge node.
 
 use serde_json::Value;
+use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 use unum_api::site::{SetGatewayParameters, SitesReply};
 use unum_raft::upstream::Upstream;
 
 use super::Caller;
-use crate::base::standing;
+
+use crate::cluster::Cluster;
 use crate::membership::sites::question::{Question, encoded};
+use crate::migration::route::Route;
+use crate::placement::moves::About;
 use crate::sites::edge::{CALL_IN, FORWARDED, refused};
 use crate::sites::{distance, invitation};
-use crate::this_node::blocking;
+use crate::this_node::{LOOK_IN, blocking};
+use crate::transport::messages::Migrated;
 
 /// An edge node answers these itself. For all others it knows too little.
 const OF_EDGE: [&str; 20] = [
@@ -37,6 +42,47 @@ const OF_EDGE: [&str; 20] = [
     "RemoveImage",
     "Detach",
 ];
+
+/// Makes or rehearses a move, if that is one to or from an edge node.
+pub(super) async fn cross_edge(
+    cluster: &Cluster,
+    about: About,
+    to: Option<NodeId>,
+    is_dry: bool,
+) -> Result<Option<Migrated>, Failure> {
+    let (node, pid) = (&cluster.node, about.pid);
+    if !node
+        .peer_table()
+        .all_peers()
+        .iter()
+        .any(|peer| peer.is_edge)
+    {
+        return Ok(None);
+    }
+    let to = to.unwrap_or(node.own());
+    // Another server may just have moved it.
+    if !crate::process::proc::exists(pid) {
+        drop(tokio::time::timeout(LOOK_IN, node.membership()?.read()).await);
+    }
+    let from = match cluster.placement.route(pid).await? {
+        Route::Node(host) if node.is_edge(host) => host,
+        Route::Here | Route::Node(_) if node.is_edge(to) => cluster.images.host_of(pid).await?,
+        _ => return Ok(None),
+    };
+    if about.leave_children || about.birth.is_some() {
+        return Err(refused(
+            "only a whole program moves to or from an edge node, and not by `run` or a capability",
+        ));
+    }
+    if !to.allocates(pid) {
+        crate::access::rules::on_node(node, about.user, "move", to).await?;
+    }
+    cluster
+        .images
+        .move_by_image(about.user, pid, [from, to], is_dry)
+        .await
+        .map(Some)
+}
 
 impl Caller {
     pub(crate) async fn sites(&self) -> Result<SitesReply, Failure> {
@@ -89,16 +135,9 @@ impl Caller {
         if mirror.users().is_empty() {
             mirror.read().await.map_err(|_| away())?;
         }
-        // This machine may have given that UID to somebody else.
-        let (uid, users) = (self.user.uid, mirror.users());
-        let names = Vec::from_iter(users.keys().cloned()).join(", ");
-        if !blocking(move || {
-            users
-                .iter()
-                .any(|one| *one.1 == uid && standing::user_id(one.0).ok() == Some(uid))
-        })
-        .await?
-        {
+        let (uid, known) = (self.user.uid, std::sync::Arc::clone(&mirror));
+        if blocking(move || known.user(uid)).await?.is_none() {
+            let names = Vec::from_iter(mirror.users().into_keys()).join(", ");
             return Err(refused(format!(
                 "this edge node speaks only for {names}, with the UIDs that the servers have"
             )));

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! How far other sites are. That is measured only when somebody asks.
+//! How far other sites are. Rates are measured only when somebody asks.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ const PART_BYTES: u32 = 64 << 10;
 const MAX_PARTS: u32 = 32;
 const LONG: Duration = Duration::from_millis(500);
 
-/// By site. One is measured at a time, because they share the line.
+/// By site, or by node across the line of an edge node. One is measured at a time, because they share the line.
 static KNOWN: Mutex<BTreeMap<String, Distance>> = Mutex::const_new(BTreeMap::new());
 
 #[derive(Clone, Copy)]
@@ -32,6 +32,17 @@ struct Distance {
     at: Instant,
     round_trip: Duration,
     bytes_per_s: u64,
+}
+
+impl Distance {
+    fn cost(self, bytes: u64) -> String {
+        format!(
+            "{} ms away: {} MiB take about {} s",
+            self.round_trip.as_millis(),
+            bytes.div_ceil(1 << 20),
+            bytes.div_ceil(self.bytes_per_s)
+        )
+    }
 }
 
 async fn burst(peer: &Peer, parts: u32, bytes: u32) -> Option<Duration> {
@@ -62,7 +73,7 @@ async fn measure(peer: &Peer) -> Option<Distance> {
     })
 }
 
-fn micros(time: Duration) -> u64 {
+pub(crate) fn micros(time: Duration) -> u64 {
     time.as_micros().try_into().unwrap_or(u64::MAX)
 }
 
@@ -73,10 +84,14 @@ async fn to(node: &ThisNode, sites: &Sites, site: &str) -> Option<Distance> {
         .into_iter()
         .find(is_there)
         .filter(|peer| sites.are_apart(node.own(), peer.node))?;
+    of(&peer, site).await
+}
+
+async fn of(peer: &Peer, site: &str) -> Option<Distance> {
     let mut known = timeout(ASK_IN, KNOWN.lock()).await.ok()?;
     known.retain(|_, distance| distance.at.elapsed() < FRESH_FOR);
     if !known.contains_key(site) {
-        known.insert(site.to_owned(), measure(&peer).await?);
+        known.insert(site.to_owned(), measure(peer).await?);
     }
     known.get(site).copied()
 }
@@ -120,12 +135,45 @@ pub(crate) async fn all(node: &ThisNode) -> Result<Vec<Site>, Failure> {
 pub(crate) async fn note(node: &ThisNode, pid: u32, target: NodeId, bytes: u64) -> Option<String> {
     let sites = node.membership().ok()?.sites();
     let far = to(node, &sites, sites.name(target)).await?;
-    let (mib, seconds) = (bytes.div_ceil(1 << 20), bytes.div_ceil(far.bytes_per_s));
+
     let home = NodeId::of_pid(pid).filter(|home| sites.are_apart(*home, target));
     let tied = home.map(|home| format!("; its terminal, connections and local files stay on {home}, and it ends if the sites lose each other"));
     Some(format!(
-        "{target} is at another site, {} ms away: {mib} MiB take about {seconds} s{}",
-        far.round_trip.as_millis(),
+        "{target} is at another site, {}{}",
+        far.cost(bytes),
         tied.unwrap_or_default()
     ))
+}
+
+/// The same for a move to or from an edge node.
+pub(crate) async fn time_for(node: &ThisNode, target: NodeId, bytes: u64) -> Option<String> {
+    Some(format!(
+        "{target} is {}",
+        of(&node.peer(target)?, &format!("node {target}"))
+            .await?
+            .cost(bytes)
+    ))
+}
+
+/// Has the deadlines for the nodes behind the tunnel follow their round trips.
+pub(super) fn follow(node: &ThisNode, is_due: bool) {
+    let Ok(sites) = node.membership().map(|membership| membership.sites()) else {
+        return;
+    };
+    let is_apart = |peer: &Peer| {
+        peer.is_edge
+            || node.peer_table().reach() == Reach::Edge
+            || sites.are_apart(node.own(), peer.node)
+    };
+    for peer in
+        node.peer_table().all_peers().into_iter().filter(|peer| {
+            is_apart(peer) && node.is_up(peer.node) && (is_due || peer.slack_ms() == 0)
+        })
+    {
+        tokio::spawn(async move {
+            burst(&peer, 1, 0)
+                .await
+                .map(|time| peer.set_round_trip(time))
+        });
+    }
 }

@@ -23,7 +23,7 @@ use unum_state::{Command, Outcome, State, lock};
 use crate::base::standing;
 use crate::membership::Membership;
 use crate::membership::sites::question::{Excerpt, decoded, encoded};
-use crate::membership::sites::{Sites, Users};
+use crate::membership::sites::{Sites, Users, loans};
 use crate::transport::messages::MAX_MESSAGE_BYTES;
 
 /// The methods that the users of an edge node can have a server carry out.
@@ -54,6 +54,22 @@ pub(crate) fn refused(text: impl Into<String>) -> Failure {
     Failure::declined(EDGE_NODE, text)
 }
 
+/// The name of a user for whom an edge node may speak. Blocks.
+pub(crate) fn named_user(state: &State, edge: NodeId, uid: u32) -> Result<String, Failure> {
+    let mut all = Sites::of(state)
+        .0
+        .remove(&edge)
+        .into_iter()
+        .flat_map(|record| record.users);
+    let named =
+        all.find(|one| one.1 == uid && uid != 0 && standing::user_id(&one.0).ok() == Some(uid));
+    named.map(|one| one.0).ok_or_else(|| {
+        refused(format!(
+            "user {uid} was not named when {edge} joined, or has no account any more"
+        ))
+    })
+}
+
 pub(super) struct Edge<'a> {
     membership: &'a Membership,
     socket: &'a Path,
@@ -77,11 +93,11 @@ pub(super) fn judge<'a>(
             name,
             ..
         }) => {
-            let opening = state
-                .locks
-                .session(*session)
-                .map(|known| known.opening)
-                .or(*opening)
+            // The session may end before this is applied, and would begin anew with the one that was sent.
+            let known = state.locks.session(*session).map(|known| known.opening);
+            let opening = opening
+                .or(known)
+                .filter(|one| known.is_none_or(|known| known.owner == one.owner))
                 .ok_or_else(not)?;
             Ok(Some((opening.owner.uid, name)))
         }
@@ -143,6 +159,7 @@ impl<'a> Edge<'a> {
                 self.state
                     .excerpt(self.node, |name, uid| self.users.get(name) == Some(&uid)),
             ),
+            loans: loans::of(&self.state, self.node),
             users: self.users,
             leader: status.leader.map(NodeId::get),
             term: status.term,
@@ -174,17 +191,7 @@ impl<'a> Edge<'a> {
         uid: u32,
         (method, parameters): (String, Value),
     ) -> Result<Vec<u8>, Failure> {
-        let stranger = refused(format!(
-            "user {uid} was not named when {} joined, or has no account any more",
-            self.node
-        ));
-        let name = self
-            .users
-            .iter()
-            .find(|one| *one.1 == uid && uid != 0)
-            .ok_or(stranger.clone())?
-            .0
-            .clone();
+        let (state, edge) = (Arc::clone(&self.state), self.node);
         if !FORWARDED.contains(&method.as_str()) {
             return Err(refused("an edge node may not call that"));
         }
@@ -193,9 +200,8 @@ impl<'a> Edge<'a> {
         )?;
         let (socket, (sender, reply)) = (self.socket.to_owned(), oneshot::channel());
         let failed = |e: io::Error| Failure::Unavailable(e.to_string());
-        let work = move || match standing::user_id(&name) {
-            Ok(now) if now == uid => call_as(&socket, uid, &call).map_err(failed),
-            _ => Err(stranger),
+        let work = move || {
+            named_user(&state, edge, uid).and_then(|_| call_as(&socket, uid, &call).map_err(failed))
         };
         std::thread::Builder::new()
             .spawn(move || drop(sender.send(work())))

@@ -10,6 +10,7 @@ use unum_state::{Command, Outcome, Refusal, State, Unique, kv};
 use super::{edge, invitation};
 use crate::membership::local_state::Store;
 use crate::membership::sites::key::Key;
+use crate::membership::sites::loans::Loan;
 use crate::membership::sites::plan::Plan;
 use crate::membership::sites::{NODES, Record, Sites, Ticket};
 use crate::membership::stored;
@@ -190,6 +191,11 @@ fn the_first_formats_are_read_and_written_as_they_were() {
     assert_eq!(
         stored::encode(stored::decode::<Ticket>(tokens).unwrap()).unwrap(),
         tokens.trim_ascii()
+    );
+    let loans = include_bytes!("recorded/loans-1.json");
+    assert_eq!(
+        stored::encode(stored::decode::<Loan>(loans).unwrap()).unwrap(),
+        loans.trim_ascii()
     );
     let (dir, tunnel) = (
         tempfile::tempdir().unwrap(),

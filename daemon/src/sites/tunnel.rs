@@ -202,6 +202,7 @@ impl Keeper {
             .any(|peer| peer.state() != liveness::State::Up);
         let has_quorum = membership.status().has_majority;
         let is_due = since.elapsed() > if has_quorum { AGAIN.0 } else { AGAIN.1 };
+        super::distance::follow(&self.node, is_due);
         if misses {
             interface::knock(&tunnel.plan);
         }

@@ -9,6 +9,8 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ssi::proto::id::NodeId;
@@ -212,9 +214,25 @@ pub struct Peer {
     input: mpsc::Sender<Input>,
     status: watch::Receiver<Status>,
     rooms: Rooms,
+    slack_ms: Arc<AtomicU64>,
 }
 
 impl Peer {
+    /// How much later than usual its answers and signs of life may come. 0 within a site.
+    pub fn slack_ms(&self) -> u64 {
+        self.slack_ms.load(Relaxed)
+    }
+
+    /// TCP needs about ten round trips for a packet that is lost three times. A node fences itself after twice the maximum.
+    pub fn set_round_trip(&self, time: Duration) {
+        self.slack_ms.store(
+            u64::try_from(time.as_millis() * 10)
+                .unwrap_or(u64::MAX)
+                .clamp(1, 6000),
+            Relaxed,
+        );
+    }
+
     /// State of the peer.
     pub fn state(&self) -> State {
         self.status.borrow().state
@@ -318,6 +336,7 @@ impl Peer {
                 .await
                 .ok_or(Failure::unreachable(self.node))
         };
+        let within = within.saturating_add(Duration::from_millis(self.slack_ms()));
         match tokio::time::timeout(within, answer).await {
             Ok(Ok(Answer::Failed(f))) => Err(f.into()),
             Ok(r) => r,

@@ -159,10 +159,10 @@ impl Named<'_> {
             ));
         }
         let state = self.node.membership()?.state();
-        let down = state
-            .nodes
-            .keys()
-            .find(|node| !known.reports.contains_key(&number(**node)));
+        let down = state.servers().map(|one| one.0).find(|node| {
+            super::has(&state, **node, &known.record)
+                && !known.reports.contains_key(&number(**node))
+        });
         if let Some(node) = down.filter(|_| !force) {
             return Err(unfit(format!(
                 "{node} is down, and may use it: wait, or use --force, which deletes nothing there"

@@ -7,6 +7,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use unum_api::failure::Failure;
+use unum_api::failure::bad;
 use unum_api::volume::{AddVolumeParameters, CreateVolumeParameters, Volume};
 use unum_state::State;
 use unum_volume::{Answer, FORMAT, MAX_VOLUMES, Phase, Question, Record, Replica, Source, overlap};
@@ -17,10 +18,6 @@ use crate::transport::messages::Request;
 
 /// What DRBD and ext4 need for themselves, beside a tenth of the data.
 const SPARE_BYTES: u64 = 32 << 20;
-
-fn bad(text: impl Into<String>) -> Failure {
-    Failure::declined("bad-request", text)
-}
 
 fn tidy(path: &str) -> String {
     Path::new(path)
@@ -130,7 +127,9 @@ impl Named<'_> {
             |name| self.node.find(name),
         )?;
         if !is_near(&node) {
-            return Err(unfit("only the servers of the main site have volumes"));
+            return Err(unfit(
+                "only the servers of the main site have copies of volumes",
+            ));
         }
         Ok(Replica {
             node: number(node),

@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use unum_state::State;
-use unum_volume::{DIRECTORY, Phase, RECORDS, View, replace};
+use unum_state::reach::Reach;
+use unum_volume::{DIRECTORY, Phase, RECORDS, SiteRole, View, replace};
 
 use super::{Known, number};
 use crate::base::command;
+use crate::membership::sites::Sites;
 use crate::this_node::{ThisNode, blocking};
 
 const AGAIN: Duration = Duration::from_secs(3);
@@ -59,6 +61,13 @@ pub(crate) async fn leave() {
 /// The views, each with whether its agent has yet to report.
 fn of(state: &State, node: &ThisNode, socket: &Path) -> Vec<(View, bool)> {
     let (own, members) = (number(node.own()), state.main_site());
+    let is_gateway = state.servers().count() > members.clone().count()
+        && Sites::of(state).gateways().any(|one| one == node.own());
+    let site = if state.reach(node.own()) == Some(Reach::Far) {
+        Some(SiteRole::Far)
+    } else {
+        is_gateway.then_some(SiteRole::Gateway)
+    };
     let view = |known: Known| {
         let is_silent = known.report(own).is_none();
         let view = View {
@@ -80,12 +89,16 @@ fn of(state: &State, node: &ThisNode, socket: &Path) -> Vec<(View, bool)> {
                     )
                 })
                 .collect(),
+            site: site.filter(|_| known.record.source.is_none()),
             record: known.record,
             revision: known.revision,
         };
         Some((view, is_silent))
     };
-    Known::all(state).filter_map(view).collect()
+    Known::all(state)
+        .filter(|known| super::has(state, node.own(), &known.record))
+        .filter_map(view)
+        .collect()
 }
 
 fn publish(state: &State, views: &[(View, bool)], is_first: bool) -> io::Result<()> {

@@ -219,10 +219,23 @@ pub struct View {
     pub since: u64,
     /// The address of each member, and whether it is alive.
     pub members: BTreeMap<u32, (IpAddr, bool)>,
+    /// What this node does for other sites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<SiteRole>,
     /// The volume.
     pub record: Record,
     /// The revision of the record; 0 if the cluster has it no longer.
     pub revision: u64,
+}
+
+/// The address of a volume exists only at the main site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SiteRole {
+    /// It is elsewhere, and mounts the volume through the tunnel, with a cache.
+    Far,
+    /// It passes on the connections of such nodes.
+    Gateway,
 }
 
 /// Whether a volume can have this name.
@@ -362,6 +375,11 @@ impl Record {
 }
 
 impl View {
+    /// Whether this node uses FS-Cache.
+    pub fn caches(&self) -> bool {
+        self.record.cache || self.site == Some(SiteRole::Far)
+    }
+
     /// Its file.
     pub fn path(name: &str) -> PathBuf {
         Path::new(DIRECTORY).join(name).join("view.json")

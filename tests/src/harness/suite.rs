@@ -57,6 +57,8 @@ pub enum Leg {
     Office,
     /// Two nodes, and two machines behind NAT.
     Far,
+    /// Installed machines: a gateway, a laptop and a far server.
+    Branch,
     /// Three servers that boot with GRUB, and have Unum from an apt repository.
     Grub,
     /// Four machines that are in no cluster.
@@ -94,6 +96,7 @@ impl Leg {
             Leg::Pods => "pods",
             Leg::Office => "office",
             Leg::Far => "far",
+            Leg::Branch => "branch",
             Leg::Grub => "grub",
             Leg::Forming => "forming",
             Leg::Rounds => "rounds",
@@ -123,6 +126,7 @@ impl Leg {
             Leg::Grub => (3, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
             Leg::Far => (4, &["--template", "--no-form", "--sites"]),
+            Leg::Branch => (3, &["--stock", "--volumes", "--sites", "--mem", "768"]),
             Leg::Update => (3, &["--template", "--released", update::LAST]),
             Leg::Broken => (3, &["--template", "--bench"]),
         };
@@ -149,6 +153,7 @@ impl Leg {
             Leg::Office => crate::access::prepare(cluster),
             Leg::Far => crate::sites::prepare_main(cluster)
                 .and_then(|()| crate::sites::prepare_far(cluster)),
+            Leg::Branch => crate::sites::branch::prepare(cluster),
             Leg::Nfs3 => crate::files::nfs::prepare_version_3(cluster),
             Leg::Large => crate::memory::large::prepare(cluster),
             Leg::Lazy | Leg::Small => cluster.make_lazy(),

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT OR Apache-2.0
-"""Stands in for the ssid of an edge node, with its certificate, and asks n1 for what that would not: rogue.py NUMBER"""
+"""Stands in for the ssid of an edge node, with its certificate, and asks n1 for what that would not: rogue.py NUMBER IMAGE"""
 
 import json
 import socket
@@ -34,6 +34,10 @@ def site(question, *call):
     return ask(200, field(1, json.dumps(question).encode()) + field(2, json.dumps(call).encode()))
 
 
+def step(what):
+    return ask(200, field(1, b'"move"') + field(2, json.dumps(what).encode()))
+
+
 def lock(uid, name):
     since = json.load(open("/var/lib/ssid/node.json"))["since"]
     opening = {"owner": {"node": own, "since": since, "uid": uid}, "parent": None, "ttl_ms": 5000}
@@ -63,6 +67,9 @@ expect("edge-node", site({"call": 1000}, "CreateCapability", {}))
 for uid in 0, 1:
     expect("not named", site({"call": uid}, "Ps", {}))
     expect("not named", lock(uid, f"u{uid}/a"))
+expect("edge-node", step({"send": {"pid": 1, "to": own, "uid": 0, "is_admin": True, "is_dry": False}}))
+expect("not named", step({"fetch": ["7-00000000", 0]}))
+expect("no-image", step({"read": [sys.argv[2], "head", [0]]}))
 expect("may not take", lock(1000, "backup"))
 expect("granted", lock(1000, "u1000/rogue"))
 told = site({"excerpt": None})

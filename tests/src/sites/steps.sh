@@ -4,6 +4,7 @@
 # Sites and edge nodes. 192.0.2.0/24 stands for the internet.
 
 number=$(tr -d n </proc/sys/kernel/hostname)
+wire=$(basename /sys/class/net/e*)
 router() { ip netns exec router "$@"; }
 # row NAME - the state and role of a node.
 row() { ssictl node ls | awk -v name="$1" '$2 == name { print $4, $NF }'; }
@@ -24,7 +25,7 @@ where() { cat "/ssi/proc/$1/node"; }
 
 # Only the UDP port is open.
 gateway() {
-    ip address replace "192.0.2.$number/24" dev eth0
+    ip address replace "192.0.2.$number/24" dev "$wire"
     nft 'add table ip wall; add chain ip wall in { type filter hook input priority 0; }
         add rule ip wall in udp dport 7400 accept; add rule ip wall in ip saddr 192.0.2.0/24 drop'
     ssictl site open "192.0.2.$number"
@@ -33,12 +34,12 @@ gateway() {
 # Puts a router with NAT before this machine, which gets the private address of n1 or n2. n3 and n4 share their network.
 go_far() {
     ip netns add router
-    ip link set eth0 netns router
+    ip link set "$wire" netns router
     ip link add lan type veth peer inner netns router
     router ip -batch - <<END
-link set eth0 up
-link add vlan link eth0 type vlan id 7
-link add wan link eth0 type macvlan
+link set $wire up
+link add vlan link $wire type vlan id 7
+link add wan link $wire type macvlan
 link add switch up type bridge
 link set vlan master switch up
 link set inner master switch up
@@ -54,8 +55,8 @@ END
     ip route add default via "10.77.0.25$number"
 }
 
-# line LOSS - 40 ms there and back.
-line() { for way in wan switch; do router tc qdisc replace dev $way root netem delay 20ms loss "$1" limit 10000; done; }
+# line LOSS [MS] - in each direction.
+line() { for way in wan switch; do router tc qdisc replace dev $way root netem delay "${2:-20}ms" loss "$1" limit 10000; done; }
 
 roam() {
     router ip address flush dev wan
@@ -83,12 +84,22 @@ moves() {
     kill $!
 }
 
-# crossed NAME - how many MiB come through the router for a stored file.
-crossed() {
+# mib COMMAND... - how many MiB come through the router for it.
+mib() {
     before=$(router cat /sys/class/net/wan/statistics/rx_bytes)
-    is "sha256:$(ssictl store get "$1" | sha256sum)" "$1  -"
-    echo $((($(router cat /sys/class/net/wan/statistics/rx_bytes) - before) >> 20))
+    "$@" && echo $((($(router cat /sys/class/net/wan/statistics/rx_bytes) - before) >> 20))
 }
+get() { is "sha256:$(ssictl store get "$1" | sha256sum)" "$1  -"; }
+crossed() { mib get "$1"; }
+
+# ping_nfs OPTIONS - the length of the gateway's answer to the empty call of NFS 4.
+ping_nfs() {
+    python3 -c 'import os, struct, time; os.write(1, struct.pack(">11I", 1 << 31 | 40, 1, 0, 2, 100003, 4, *[0] * 5)); time.sleep(5)' |
+        socat - "TCP:169.254.198.254:570,connect-timeout=5$1" | wc -c
+}
+
+# login STEP - runs it in an ssh session of the user.
+login() { runuser -u user -- ssh "n$number" bash -e <<<"$(declare -f); user() { \"\$@\" </dev/null; }; $1"; }
 
 # Root and the users of an edge node, with the product's tools. $1 is a process of its user on a server, $2 one of root.
 edge() {
@@ -103,7 +114,10 @@ edge() {
     refused 'speaks only for' ssictl kv get shown
     refused 'edge node' ssictl node cordon n1
     refused 'edge node' user ssictl run --on n1 -- true
-    refused 'edge node' user ssictl migrate "$1" --to laptop
+    user ssictl migrate "$1" --to n1
+    user ssictl migrate "$1" --to laptop
+    kill -0 "$1"
+    user ssictl migrate "$1" --to n1
     for server in 169.254.198.{1,2}; do
         socat -u /dev/null "TCP:$server:7400,connect-timeout=9"
         refused 'timed out' socat -u /dev/null "TCP:$server:22,connect-timeout=2"

@@ -104,6 +104,8 @@ pub(in crate::checkpoint) struct Noting<'a> {
     pub servers: Servers,
     pub purpose: Purpose,
     pub copies_files: bool,
+    /// To or from an edge node, which shares no file system.
+    pub is_crossing: bool,
 }
 
 impl Noting<'_> {
@@ -149,7 +151,8 @@ impl Noting<'_> {
                     ));
                 }
             };
-            let is_local = !self.servers.has((major(found.dev()), minor(found.dev())));
+            let is_local =
+                self.is_crossing || !self.servers.has((major(found.dev()), minor(found.dev())));
             let is_volatile = is_local && is_temporary(path) && found.uid() == self.view.user.uid;
             let mut open = Open {
                 path: path.clone(),
@@ -164,6 +167,14 @@ impl Noting<'_> {
                 }
                 detail.open.push(open);
                 continue;
+            }
+            if self.is_crossing
+                && (state.bytes > MAX_BYTES || writes && found.uid() != self.view.user.uid)
+            {
+                return Err(about_file(
+                    path,
+                    "it cannot be copied along: it has more than 256 MiB, or is written and belongs to another user",
+                ));
             }
             // A JVM keeps counters there for other programs.
             open.goes_back = writes && (self.copies_files || path.starts_with(b"/tmp/hsperfdata_"));

@@ -24,6 +24,8 @@ pub(in crate::checkpoint) struct Occasion {
     pub goes_back: bool,
     pub is_other_node: bool,
     pub is_other_boot: bool,
+    /// Whether it moves to or from an edge node. Then the files here are older than those that it brings.
+    pub is_crossing: bool,
     /// Whether a node that is cut off may still have writes in its cache.
     pub has_rival: bool,
     /// The files that are taken as they are.
@@ -93,7 +95,12 @@ fn decide(file: &Open, now: Now, is_saved: bool, is_kept: bool, at: &Occasion) -
             Action::Take
         }
         // Others have appended, as they could have while it ran.
-        Now::Grown if !at.goes_back && file.used() <= Use::Appended => Action::Take,
+        Now::Grown
+            if !(at.goes_back || at.is_crossing && file.goes_back)
+                && file.used() <= Use::Appended =>
+        {
+            Action::Take
+        }
         Now::Grown if at.goes_back && is_log => Action::Cut,
         _ if is_saved
             && (file.goes_back
@@ -235,10 +242,12 @@ pub(in crate::checkpoint) fn settle(
                 ))
             }
             Action::UseKept => {
-                notes.push(format!(
-                    "{} was replaced, and it reads the old one",
-                    shown(&file.path)
-                ));
+                let how = if at.is_crossing {
+                    "is missing or different there, and it reads a copy"
+                } else {
+                    "was replaced, and it reads the old one"
+                };
+                notes.push(format!("{} {how}", shown(&file.path)));
                 changes.kept.extend(kept.cloned());
                 changes.replaced.insert(file.path.clone());
             }
@@ -261,7 +270,7 @@ pub(in crate::checkpoint) fn settle(
             Action::PutBack => put_back(view, image, saved[&file.path])?,
             _ => None,
         };
-        notes.extend(old.map(|old| aside.add(&file.path, old)));
+        notes.extend(old.map(|old| aside.add(&file.path, old, at.is_crossing)));
         let (found, _) = view
             .look(&file.path)
             .map_err(|e| about_file(&file.path, e))?;
@@ -274,7 +283,11 @@ pub(in crate::checkpoint) fn settle(
     {
         let moved = set_aside(view, path)
             .and_then(|old| view.at(path, |path| fs::remove_file(path)).map(|()| old));
-        notes.push(aside.add(path, moved.map_err(|e| about_file(path, e))?));
+        notes.push(aside.add(
+            path,
+            moved.map_err(|e| about_file(path, e))?,
+            at.is_crossing,
+        ));
     }
     changes.output = summary
         .loses_output

@@ -146,12 +146,13 @@ impl<'a> Aside<'a> {
     }
 
     /// Returns a note about it.
-    pub(super) fn add(&mut self, path: &[u8], now: Vec<u8>) -> String {
-        let note = format!(
-            "{} has gone back; its later state is in {}",
-            shown(path),
-            shown(&now)
-        );
+    pub(super) fn add(&mut self, path: &[u8], now: Vec<u8>, is_crossing: bool) -> String {
+        let how = if is_crossing {
+            "has come along; the file that had its name is"
+        } else {
+            "has gone back; its later state is in"
+        };
+        let note = format!("{} {how} {}", shown(path), shown(&now));
         self.names.push((path.to_vec(), now));
         note
     }
@@ -268,18 +269,11 @@ pub(in crate::checkpoint) fn put_missing(
     all: bool,
     needed: &[&[u8]],
 ) -> Result<Vec<String>> {
-    let needed = needed
-        .iter()
-        .flat_map(|path| {
-            proc::path(path)
-                .ancestors()
-                .map(ToOwned::to_owned)
-                .collect::<Vec<_>>()
-        })
-        .collect::<BTreeSet<_>>();
+    let paths = Vec::from_iter(needed.iter().map(|path| proc::path(path)));
+    let needed = BTreeSet::from_iter(paths.iter().flat_map(|path| path.ancestors()));
     let mut wanted: Vec<_> = (0..)
         .zip(&image.detail.saved)
-        .filter(|(_, one)| all || needed.contains(&proc::path(&one.path)))
+        .filter(|(_, one)| all || needed.contains(&*proc::path(&one.path)))
         .collect();
     wanted.sort_by_key(|(_, one)| one.mode & libc::S_IFMT != libc::S_IFDIR);
     let (mut taken, mut directories) = (Vec::<std::path::PathBuf>::new(), Vec::new());
@@ -293,7 +287,7 @@ pub(in crate::checkpoint) fn put_missing(
                 .as_ref()
                 .is_some_and(|there| ![0, view.user.uid].contains(&there.uid()))
         {
-            if needed.contains(&path) {
+            if needed.contains(&*path) {
                 return Err(about_file(
                     &one.path,
                     "it belongs to another user now, who has to remove it",

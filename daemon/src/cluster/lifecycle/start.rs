@@ -165,6 +165,8 @@ async fn start(
         // Their addresses mean something else at another site.
         if net.peer_table().reach() == Reach::Main {
             tasks.spawn(Arc::clone(&cluster.pods).tend());
+        }
+        if net.peer_table().reach() != Reach::Edge {
             tasks.spawn(crate::volumes::views::tend(
                 Arc::clone(&cluster.node),
                 config.socket.clone(),

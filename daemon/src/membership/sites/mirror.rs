@@ -17,6 +17,7 @@ use unum_state::{Command, Outcome, Refusal, State};
 
 use super::Users;
 use super::question::{Excerpt, Question, decoded};
+use crate::base::standing;
 use crate::membership::NodeControl;
 use crate::transport::liveness;
 use crate::transport::peer::Peer;
@@ -49,6 +50,18 @@ impl Mirror {
 
     pub(crate) fn users(&self) -> Users {
         self.told.borrow().0.users.clone()
+    }
+
+    /// The name of one of them. This machine may have given that UID to somebody else. Blocks.
+    pub(crate) fn user(&self, uid: u32) -> Option<String> {
+        self.users()
+            .into_iter()
+            .find(|one| one.1 == uid && standing::user_id(&one.0).ok() == Some(uid))
+            .map(|one| one.0)
+    }
+
+    pub(crate) fn loans(&self) -> Vec<super::loans::Loan> {
+        self.told.borrow().0.loans.clone()
     }
 
     /// Those that answer, the leader first.

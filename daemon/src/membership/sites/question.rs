@@ -29,6 +29,8 @@ pub(crate) enum Question {
     Propose(Box<Command>),
     /// The data is a Varlink call of the user with this UID.
     Call(u32),
+    /// The data is a step of a move to or from an edge node.
+    Move,
 }
 
 /// What an edge node knows of the cluster.
@@ -36,6 +38,7 @@ pub(crate) enum Question {
 pub(crate) struct Excerpt {
     pub state: Arc<State>,
     pub users: Users,
+    pub loans: Vec<super::loans::Loan>,
     pub leader: Option<u16>,
     pub term: u64,
     pub voters: Vec<u16>,

@@ -14,7 +14,12 @@ pub struct SiteMessage {
 }
 
 impl super::Request {
-    /// Whether a server listens to this request of an edge node. An edge node serves none.
+    /// Whether an edge node serves it. No server acts on the answer to another one.
+    pub fn is_served_by_edges(&self) -> bool {
+        matches!(self, Self::Site(_) | Self::Reach(_))
+    }
+
+    /// Whether a server listens to this request of an edge node.
     pub fn is_for_edges(&self) -> bool {
         matches!(self, Self::Site(_) | Self::Certify(_))
             || matches!(self, Self::Retire(retire) if retire.leaves)

@@ -49,6 +49,8 @@ impl Kind {
             Request::Store(ask) if ask.keep_for.is_some() => Kind::File,
             Request::Store(_) => Kind::Part,
             Request::Site(ask) if ask.data.is_empty() => Kind::Question,
+            // The calls of users may wait for long.
+            Request::Site(ask) if ask.json == br#""move""# => Kind::Arrival,
             Request::Site(_) => Kind::Part,
             Request::Pods(_) => Kind::Pods,
             Request::Image(ask)

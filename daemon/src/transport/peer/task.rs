@@ -15,6 +15,8 @@ mod waiting;
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ssi::proto::wire::Class;
@@ -94,6 +96,7 @@ struct Task {
     start: Instant,
     side: Side,
     liveness: Liveness,
+    slack_ms: Arc<AtomicU64>,
     status: watch::Sender<Status>,
     death: Death,
     /// Whether the service has met the peer. No link is handed over before that.
@@ -500,7 +503,7 @@ impl Task {
                 }
             }
         }
-        if let Some(state) = self.liveness.heard(now) {
+        if let Some(state) = self.liveness.heard(now + self.slack_ms.load(Relaxed)) {
             self.entered(state, now);
         }
     }
@@ -522,7 +525,7 @@ impl Task {
                 return;
             }
         };
-        if let Some(state) = self.liveness.heard(now) {
+        if let Some(state) = self.liveness.heard(now + self.slack_ms.load(Relaxed)) {
             self.entered(state, now);
         }
         match body {

@@ -24,9 +24,15 @@ impl Bench {
     pub(super) fn sites(&self) -> Result<Vec<Figure>> {
         let c = &self.cluster;
         let times = |on, script: &str| -> Result<Vec<f64>> {
+            // These take minutes.
+            let rounds = self.rounds.div_ceil(if [TOUCH, STREAM].contains(&script) {
+                3
+            } else {
+                1
+            });
             let script =
                 format!("timed() {{ command time -f %e \"$@\" 2>&1 >/dev/null; }}; {script}");
-            (0..self.rounds)
+            (0..rounds)
                 .map(|_| Ok(sh(c, on, &script)?.parse()?))
                 .collect()
         };

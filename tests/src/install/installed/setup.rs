@@ -130,23 +130,29 @@ pub(crate) fn set_up(cluster: &Cluster, node: Node) -> Result<String> {
 
 /// Installs the packages on all machines, and makes them a cluster.
 pub(crate) fn installed_cluster(cluster: &Cluster) -> Result<()> {
-    let [release, _] = packages::releases()?;
-    cluster.on_all(&cluster.nodes(), |on| {
-        booted(cluster, on)?;
-        // These machines have their own accounts.
-        script::sh(
-            cluster,
-            on,
-            "sed -i -E '/^(passwd|group|shadow):/s/ sss//' /etc/nsswitch.conf",
-        )?;
-        packages::bring(cluster, on, FILES, release)?;
-        set_up(cluster, on)
-    })?;
+    install_on_all(cluster)?;
     let said = script::sh(cluster, N1, "ssictl cluster init")?;
     [N2, N3]
         .into_iter()
         .try_for_each(|on| join(cluster, on, &said))?;
     whole(cluster, N1, &["n1", "n2", "n3"])
+}
+
+pub(crate) fn install_on_all(cluster: &Cluster) -> Result<()> {
+    let [release, _] = packages::releases()?;
+    cluster
+        .on_all(&cluster.nodes(), |on| {
+            booted(cluster, on)?;
+            // These machines have their own accounts.
+            script::sh(
+                cluster,
+                on,
+                "sed -i -E '/^(passwd|group|shadow):/s/ sss//' /etc/nsswitch.conf",
+            )?;
+            packages::bring(cluster, on, FILES, release)?;
+            set_up(cluster, on)
+        })
+        .map(drop)
 }
 
 /// Removes them.

@@ -14,13 +14,18 @@ use crate::transport::messages::{Answer, Body, Call, Failed, Request};
 use crate::transport::peer::Replies;
 
 impl Task {
-    /// Between an edge node and a server, only some requests of the former pass.
+    /// Between an edge node and a server, only some requests pass.
     fn must_pass(&self, request: &Request, is_own: bool) -> Result<(), Failure> {
         let is_of_edge = is_own == (self.net.peer_table().reach() == Reach::Edge);
-        if !self.status.borrow().is_apart || is_of_edge && request.is_for_edges() {
+        let passes = if is_of_edge {
+            request.is_for_edges()
+        } else {
+            request.is_served_by_edges()
+        };
+        if !self.status.borrow().is_apart || passes {
             return Ok(());
         }
-        let text = "an edge node exchanges no processes or files with other nodes, and administers nothing";
+        let text = "an edge node takes no part in that, and administers nothing";
         Err(Failure::declined(EDGE_NODE, text))
     }
 

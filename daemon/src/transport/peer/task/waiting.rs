@@ -50,6 +50,7 @@ impl Waiting {
         Self {
             handle: Peer {
                 node: node.id,
+                slack_ms: Arc::default(),
                 is_edge: Reach::of(node.id, node.addr) == Reach::Edge,
                 input,
                 status: status_seen,
@@ -98,6 +99,7 @@ impl Waiting {
             input: self.handle.input.downgrade(),
             start: Instant::now(),
             side,
+            slack_ms: self.handle.slack_ms,
             liveness: Liveness::new(0, dead_after_ms),
             status: self.status,
             death: Death::Known,

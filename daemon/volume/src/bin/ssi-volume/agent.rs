@@ -8,7 +8,7 @@ use std::sync::mpsc::{Sender, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use unum_volume::{Disk, Phase, Record, Report, View};
+use unum_volume::{Disk, Phase, Record, Report, SiteRole, View};
 
 use crate::answer::{answer, can_mount};
 use crate::cluster;
@@ -149,6 +149,7 @@ impl Agent {
             Phase::Making => self.hold()?,
             Phase::Ready => {
                 let (held, mounted) = (self.hold(), self.mount());
+                self.pass_on()?;
                 held? & mounted?
             }
             Phase::Unmounting => {
@@ -160,6 +161,18 @@ impl Agent {
         };
         self.report.done = phase;
         Ok(is_settled)
+    }
+
+    fn pass_on(&self) -> Result<()> {
+        if self.view.site != Some(SiteRole::Gateway) {
+            return self.machine.remove(Unit::Gateway);
+        }
+        if !self.machine.is_installed(Unit::Gateway) {
+            self.machine.engine(&["needs", "socat", "socat"])?;
+            self.machine.install(Unit::Gateway, true)?;
+            self.machine.start(Unit::Gateway)?;
+        }
+        Ok(())
     }
 
     /// Before the first mount, the files that this machine has there make way.
@@ -314,7 +327,7 @@ impl Agent {
             self.tell(true);
         }
         let (machine, record) = (&self.machine, &self.view.record);
-        [Unit::Mount, Unit::Server, Unit::Disk]
+        [Unit::Gateway, Unit::Mount, Unit::Server, Unit::Disk]
             .into_iter()
             .try_for_each(|unit| machine.remove(unit))?;
         let (mut notes, holds) = (Vec::new(), machine.copy(&self.view, "key").is_some());

@@ -3,13 +3,14 @@
 //! Finds out whether this machine can do what an administrator asks for.
 
 use anyhow::Result;
-use unum_volume::{Answer, Question, Record, Replica, View};
+use unum_volume::{Answer, Question, Record, Replica, SiteRole, View};
 
 use crate::machine::{Machine, Unit};
 use crate::mount;
 
 /// Names all missing packages at once.
-fn must_have_packages(machine: &Machine, record: &Record, holds: bool) -> Result<()> {
+fn must_have_packages(machine: &Machine, view: &View, holds: bool) -> Result<()> {
+    let record = &view.record;
     let (is_ceph, has_two) = (
         record
             .source
@@ -20,7 +21,8 @@ fn must_have_packages(machine: &Machine, record: &Record, holds: bool) -> Result
     let all = [
         (!is_ceph, ["nfs-common", "mount.nfs"]),
         (is_ceph, ["ceph-common", "mount.ceph"]),
-        (record.cache, ["cachefilesd", "cachefilesd"]),
+        (view.site == Some(SiteRole::Gateway), ["socat", "socat"]),
+        (view.caches(), ["cachefilesd", "cachefilesd"]),
         (holds, ["nfs-kernel-server", "rpc.nfsd"]),
         (has_two, ["drbd-utils", "drbdadm"]),
         (has_two, ["wireguard-tools", "wg"]),
@@ -34,11 +36,7 @@ fn must_have_packages(machine: &Machine, record: &Record, holds: bool) -> Result
 }
 
 pub fn can_mount(machine: &Machine, view: &View) -> Result<()> {
-    must_have_packages(
-        machine,
-        &view.record,
-        view.record.copy_on(view.own).is_some(),
-    )?;
+    must_have_packages(machine, view, view.record.copy_on(view.own).is_some())?;
     mount::must_be_free(&view.record.mount)?;
     machine.engine(&["can_mount"]).map(drop)
 }
@@ -69,7 +67,7 @@ fn examine(machine: &Machine, view: &View, question: &Question, answer: &mut Ans
             Ok(())
         }
         Question::Repair(copy) if copy.node == view.own => {
-            must_have_packages(machine, record, true)?;
+            must_have_packages(machine, view, true)?;
             can_hold(machine, record, copy, answer)
         }
         Question::Remove if machine.is_installed(Unit::Mount) => {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use unum_volume::{DIRECTORY, Replica, View, replace};
+use unum_volume::{DIRECTORY, Replica, SiteRole, View, replace};
 
 const UNITS: &str = "/etc/systemd/system";
 /// With a short `timeo`, a client soon gives up the connection to a dead server. Its requests never fail.
@@ -38,6 +38,7 @@ pub enum Unit {
     Disk,
     Server,
     Mount,
+    Gateway,
 }
 
 pub struct Machine {
@@ -101,7 +102,8 @@ impl Machine {
                 "OPTIONS",
                 source.map_or(OPTIONS, |source| &source.options).into(),
             ),
-            ("CACHE", flag(record.cache)),
+            ("CACHE", flag(view.caches())),
+            ("FAR", flag(view.site == Some(SiteRole::Far))),
             (
                 "ADDRESS",
                 record
@@ -165,6 +167,7 @@ impl Machine {
             Unit::Disk => "disk",
             Unit::Server => "server",
             Unit::Mount => "mount",
+            Unit::Gateway => "gateway",
         };
         format!("unum-volume-{}-{part}.service", self.name)
     }
@@ -183,6 +186,9 @@ impl Machine {
             ),
             Unit::Server => format!(
                 "Description=NFS server of the volume {name}\nAfter={disk}\nStopPropagatedFrom={disk}\n\n[Service]\n{daemon}\nRuntimeDirectory=unum-volume-{name}\nExecStart={engine} server\nExecStopPost={engine} server_down"
+            ),
+            Unit::Gateway => format!(
+                "Description=The volume {name} for other sites\nAfter={server}\n\n[Service]\nExecStart={engine} gateway\nSuccessExitStatus=143"
             ),
             Unit::Mount => format!(
                 "Description=Mount of the volume {name}\nAfter={disk} {server} ssid-volume@{name}.service\nBefore=remote-fs.target\n\n[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart={engine} attach\nExecStop={engine} detach"
