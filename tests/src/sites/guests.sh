@@ -49,11 +49,12 @@ unfit() {
     stays 'another user' laptop "$pid"
 }
 
+as_disk() { setpriv --reuid 1000 --regid 6 --clear-groups "$@"; }
+mighty() { prlimit --rtprio=99 choom -n -1000 -- nice -n -9 setpriv --reuid 1000 --regid 1000 --groups 0,6 "$@"; }
+
 # Root on the laptop gives a process what its user does not have on a server. Prints its PID there.
 forged() {
-    as_disk() { setpriv --reuid 1000 --regid 6 --clear-groups "$@"; }
     stays 'not in group 6' n1 "$(sleeper as_disk)"
-    mighty() { prlimit --rtprio=99 choom -n -1000 -- nice -n -9 setpriv --reuid 1000 --regid 1000 --groups 0,6 "$@"; }
     pid=$(sleeper mighty)
     has "$(user ssictl migrate "$pid" --to n1 2>&1)" 'lost group 6'
     echo "$pid"
