@@ -225,9 +225,7 @@ impl Session {
     fn save(&self) -> io::Result<()> {
         fs::create_dir_all(PLACE)?;
         let _ = unmount(PLACE, UnmountFlags::DETACH);
-        if self.all.is_empty() {
-            return Ok(());
-        }
+        // An empty list tells ssid that descriptors may lead into former bindings.
         let (flags, list) = (
             MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC,
             Path::new("/").join(LIST),
