@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use rustix::fs::{SealFlags, fcntl_add_seals};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::base::oom;
@@ -114,6 +115,11 @@ pub fn image() -> io::Result<OwnedFd> {
     let fd = memfd_create("stub", MFdFlags::MFD_CLOEXEC | MFdFlags::MFD_ALLOW_SEALING)?;
     let mut file = File::from(fd);
     file.write_all(IMAGE)?;
+    // It runs as root, and a guest that has come without its program can open it as `/proc/self/exe`.
+    fcntl_add_seals(
+        &file,
+        SealFlags::WRITE | SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL,
+    )?;
     Ok(file.into())
 }
 
@@ -341,6 +347,19 @@ mod tests {
         let entry = u64::from_le_bytes(IMAGE[24..32].try_into().unwrap());
         assert_eq!(entry >> 20, 0x1b5_0000_0000 >> 20);
         assert!(IMAGE.len() < 16 * 1024);
+    }
+
+    #[test]
+    fn nobody_can_change_the_image() {
+        let image = image().unwrap();
+        let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&image));
+        let mut again = File::options().write(true).open(&path).unwrap();
+        assert!(
+            again.write(b"#!").is_err()
+                && again.set_len(0).is_err()
+                && again.set_len(1 << 20).is_err()
+        );
+        assert_eq!(std::fs::read(path).unwrap(), IMAGE);
     }
 
     #[test]
