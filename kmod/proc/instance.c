@@ -159,8 +159,8 @@ static struct dentry *root_lookup(struct inode *dir, struct dentry *dentry, unsi
 	struct dentry *found;
 	u32 i;
 
-	/* The process may have been created after its node sent its records. */
-	if (place == SSI_VIEW_NOWHERE) {
+	/* The process may have been created, or have arrived, after its node sent its records. */
+	if (place == SSI_VIEW_NOWHERE || place == SSI_VIEW_DEPUTY) {
 		refresh(0);
 		place = place_of(pid);
 	}
@@ -211,7 +211,7 @@ static u32 next_here(struct super_block *sb, u32 from)
 	while ((pid = find_ge_pid(from, &init_pid_ns))) {
 		from = pid_nr(pid) + 1;
 		t = pid_task(pid, PIDTYPE_TGID);
-		if (t && may_see_here(sb, t) && (place_of(from - 1) == SSI_VIEW_HERE || place_of(from - 1) == SSI_VIEW_GUEST)) {
+		if (t && may_see_here(sb, t) && place_of(from - 1) != SSI_VIEW_ELSEWHERE && place_of(from - 1) != SSI_VIEW_NOWHERE) {
 			nr = from - 1;
 			break;
 		}

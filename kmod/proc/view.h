@@ -27,6 +27,7 @@ enum ssi_view_place {
 	SSI_VIEW_GUEST,		/* the same, but with its relations at home */
 	SSI_VIEW_ELSEWHERE,	/* with the data of other nodes */
 	SSI_VIEW_NOWHERE,	/* no process has this PID */
+	SSI_VIEW_DEPUTY,	/* as the kernel shows its deputy, until its host has sent its records */
 };
 
 /* Files of a process that runs on another node, and can be read here. */

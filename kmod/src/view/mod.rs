@@ -102,7 +102,7 @@ pub fn place(pid: u32) -> Place {
         return Place::Elsewhere;
     }
     if home == me {
-        return Place::Here;
+        return runner(pid).map_or(Place::Here, |_| Place::Deputy);
     }
     match processes::get(pid.into()).map(|p| p.role()) {
         Some(role) if role.runs_here() => Place::Guest,

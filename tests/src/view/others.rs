@@ -16,6 +16,7 @@ pub fn tests() -> Vec<Test> {
     vec![
         Test::new("view-calls", calls).calm(),
         Test::new("view-changes", changes).calm(),
+        Test::new("view-direct", direct),
     ]
 }
 
@@ -146,4 +147,15 @@ fn changes(cluster: &Cluster) -> Result<()> {
     let home = cluster.sh(N1, &state)?;
     ensure!(home == away, "away:\n{away}\nat home:\n{home}");
     proc.must_pass()
+}
+
+/// A reader at home that lists no processes sees the one that has just left, and not its deputy, which sleeps.
+fn direct(cluster: &Cluster) -> Result<()> {
+    let script = "yes >/dev/null & trap 'kill $!' EXIT
+        sleep 1; read -r _ </proc/$!/stat
+        ssictl migrate $! --to n2 --wait >/dev/null || exit
+        for _ in $(seq 20); do read -r _ _ state _ </proc/$!/stat; [ $state = R ] && break; sleep 0.5; done; echo $state";
+    let state = look(cluster, N1, script)?;
+    ensure!(state == "R", "its state is {state}");
+    Ok(())
 }

@@ -157,6 +157,8 @@ pub enum Place {
     Elsewhere = c::SSI_VIEW_ELSEWHERE as i32,
     /// No process has this PID.
     Nowhere = c::SSI_VIEW_NOWHERE as i32,
+    /// As the kernel shows its deputy, until its host has sent its records.
+    Deputy = c::SSI_VIEW_DEPUTY as i32,
 }
 
 /// Reads a file of this node's own /proc, as far as sums need it.
