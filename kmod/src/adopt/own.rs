@@ -130,6 +130,7 @@ impl OwnFiles {
         let mut by = Creator {
             puppet: &root.puppet,
             creds: None,
+            is_for_other: false,
             groups: &groups,
             marks: &root.expected.marks,
             earlier: &|_| None,

@@ -69,6 +69,7 @@ impl Openers {
         if let Some(pid) = self.pid(number) {
             let member = self.members.iter().find(|m| m.pid == pid).ok_or(EBADMSG)?;
             (by.creds, by.groups) = (Some(member.creds), &member.groups);
+            by.is_for_other = true;
         }
         Ok(())
     }

@@ -22,7 +22,16 @@ pub(super) struct Epoll;
 
 impl Kind for Epoll {
     fn create(&self, by: &Creator<'_>, _bytes: u64, _state: &[u8]) -> Result<KVec<Held>> {
-        only(created(by.puppet, Syscall::new(nr::EPOLL_CREATE1, &[0]))?)
+        let create = || only(created(by.puppet, Syscall::new(nr::EPOLL_CREATE1, &[0]))?);
+        if by.is_for_other {
+            // That user could signal the task meanwhile.
+            return create();
+        }
+        // Its watches count for its creator. Those of root must not run out.
+        match by.as_user(create) {
+            Err(e) if e == EPERM => create(),
+            made => made,
+        }
     }
 }
 

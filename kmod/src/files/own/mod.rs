@@ -74,6 +74,8 @@ pub struct Creator<'a> {
     pub puppet: &'a Arc<Puppet>,
     /// The credentials of the process, if the task does not have them yet.
     pub creds: Option<Creds>,
+    /// Whether they are those of another member than the one that the task will be.
+    pub is_for_other: bool,
     /// Its supplementary groups that count here.
     pub groups: &'a [u32],
     /// The files of this node whose contents are equal to those of its own files.

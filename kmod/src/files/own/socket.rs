@@ -77,8 +77,8 @@ impl Kind for Socket {
             let open = SocketEnd {
                 shutdown: 0,
                 sndbuf: FILLING_BYTES,
-                // Files may have been sent before that was forbidden.
-                accepts: state.accepts | ACCEPTS_FILES,
+                // Files may have been sent before that was forbidden. With `SO_PASSCRED`, the messages would name root as their sender.
+                accepts: ACCEPTS_FILES,
                 ..state
             };
             Pair::of(&end)?.set_state(&open)?;
