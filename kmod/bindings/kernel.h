@@ -24,6 +24,7 @@
 #include <linux/statfs.h>
 #include <linux/tty.h>
 #include <linux/unistd.h>
+#include <linux/vmalloc.h>
 #include <linux/xattr.h>
 #include <net/sock.h>
 #include <uapi/linux/sched/types.h>

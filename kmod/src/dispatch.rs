@@ -39,6 +39,7 @@ fn memory_frame(peer: NodeId, class: Class, kind: Kind, payload: &[u8]) {
         Kind::Hello
         | Kind::Ack
         | Kind::Compressed
+        | Kind::Batch
         | Kind::SegmentCall
         | Kind::SegmentAnswer
         | Kind::Image
@@ -118,6 +119,7 @@ fn control_frame(peer: NodeId, kind: Kind, payload: &mut KVVec<u8>) {
         Kind::Hello
         | Kind::Ack
         | Kind::Compressed
+        | Kind::Batch
         | Kind::SegmentPages
         | Kind::SegmentWake
         | Kind::PageRequest

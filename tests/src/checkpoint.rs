@@ -68,7 +68,9 @@ pub fn tests() -> Vec<Test> {
         let name = Vec::from_iter(line.split(' ').take(2)).join("-");
         Test::new(format!("checkpoint-of-{name}"), move |c| state(c, line)).calm()
     }));
-    tests.extend(["account", "pids", "full-disk"].map(|name| of(name, "/var/tmp")));
+    tests.extend(
+        ["account", "pids", "full-disk", "observed", "watches"].map(|name| of(name, "/var/tmp")),
+    );
     tests.extend(
         ["suspend", "logs", "rewritten"].map(|name| of(name, nfs::HOME).calm().on(Leg::Nfs)),
     );

@@ -12,11 +12,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use ssi::proto::id::NodeId;
 use tokio::sync::Mutex;
+use twox_hash::XxHash3_128;
 use unum_api::bindings::Export;
 use unum_api::failure::Failure;
 use unum_state::State;
 use unum_state::reach::Reach;
-use xxhash_rust::xxh3::xxh3_128;
 
 use super::{bad, stored};
 use crate::base::{command, files};
@@ -61,7 +61,7 @@ impl Entry {
         let mut line = String::from_iter(self.path.bytes().map(plain));
         let (mode, id) = (
             if self.read_only { "ro" } else { "rw" },
-            xxh3_128(self.path.as_bytes()),
+            XxHash3_128::oneshot(self.path.as_bytes()),
         );
         for client in clients {
             let _ = write!(

@@ -12,8 +12,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
-use xxhash_rust::xxh3::Xxh3Default;
+use twox_hash::XxHash3_128;
 
 use crate::migration::directories;
 use crate::migration::sessions::GuestMounts;
@@ -38,18 +37,7 @@ impl View {
         f: impl FnOnce(&Path) -> io::Result<T>,
     ) -> io::Result<T> {
         sys::opening_as(&self.user, || {
-            // With this one, a link through `/proc` would lead into the directories of any process.
-            let before = capabilities(None)?;
-            set_capabilities(
-                None,
-                CapabilitySets {
-                    effective: before.effective - CapabilitySet::SYS_PTRACE,
-                    ..before
-                },
-            )?;
-            let result = f(&self.place(path));
-            set_capabilities(None, before)?;
-            result
+            directories::without_tracing(|| f(&self.place(path)))?
         })?
     }
 
@@ -102,15 +90,15 @@ fn hash(file: Option<&File>, bytes: u64) -> Vec<u8> {
     } else {
         [0..bytes, 0..0]
     };
-    let (mut sum, mut buffer) = (Box::<Xxh3Default>::default(), vec![0; chunk(bytes)]);
+    let (mut sum, mut buffer) = (XxHash3_128::new(), vec![0; chunk(bytes)]);
     for at in parts.into_iter().flat_map(|part| part.step_by(CHUNK_BYTES)) {
         let part = &mut buffer[..chunk(bytes - at)];
         if file.is_none_or(|file| file.read_exact_at(part, at).is_err()) {
             return Vec::new();
         }
-        sum.update(part);
+        sum.write(part);
     }
-    sum.digest128().to_le_bytes().to_vec()
+    sum.finish_128().to_le_bytes().to_vec()
 }
 
 /// How much of these bytes is read at once.

@@ -3,7 +3,7 @@
 //! What the files of an image contain. Every later release must read them, so fields are only ever added.
 
 use prost::Message;
-use xxhash_rust::xxh3::xxh3_128;
+use twox_hash::XxHash3_128;
 use zerocopy::little_endian::{U32, U128};
 use zerocopy_derive::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -35,12 +35,17 @@ pub(super) fn after_first_line(bytes: &[u8]) -> Result<&[u8]> {
 
 pub(super) fn encode_head(head: &Head) -> Vec<u8> {
     let body = head.encode_to_vec();
-    [&first_line()[..], &xxh3_128(&body).to_le_bytes(), &body].concat()
+    [
+        &first_line()[..],
+        &XxHash3_128::oneshot(&body).to_le_bytes(),
+        &body,
+    ]
+    .concat()
 }
 
 pub(super) fn decode_head(bytes: &[u8]) -> Result<Head> {
     let parts = after_first_line(bytes)?.split_first_chunk();
-    let whole = parts.filter(|(sum, body)| xxh3_128(body).to_le_bytes() == **sum);
+    let whole = parts.filter(|(sum, body)| XxHash3_128::oneshot(body).to_le_bytes() == **sum);
     whole
         .and_then(|(_, body)| Head::decode(body).ok())
         .ok_or_else(|| damaged("its head has a wrong checksum"))

@@ -6,40 +6,68 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{Builder, JoinHandle};
 
+use memmap2::{Advice, MmapMut};
 use ssi::proto::pages::PAGE_BYTES;
+use ssi::proto::tape::{BUFFER_PAGES, BUFFERS};
 
-const BATCH_PAGES: usize = 512;
+use crate::module::tape::Tape;
+
+/// In place of a slot, for a page that is not to be written.
+pub(super) const SKIP: u32 = u32::MAX;
 /// Shorter runs, as increments leave them, need the kernel to read ahead and to merge writes.
 const DIRECT_PAGES: usize = 64;
 
 /// Pages, and the numbers of their slots.
 pub(super) struct Batch {
     pub(super) slots: Vec<u32>,
-    buffer: Vec<u8>,
+    /// Aligned for direct I/O. The module may still write to its pages when it is dropped, so it is not on the heap.
+    pub(super) buffer: MmapMut,
+    /// Its place among the buffers of a tape.
+    pub(super) number: Option<u32>,
+}
+
+/// A tape, its end for the module, and its buffers.
+pub(super) fn new_tape() -> io::Result<(Tape, OwnedFd, [Batch; BUFFERS])> {
+    let new = |number| {
+        Batch::new().map(|batch| Batch {
+            number: Some(number),
+            ..batch
+        })
+    };
+    let all = [new(0)?, new(1)?, new(2)?];
+    let (tape, theirs) = Tape::new(
+        all.each_ref()
+            .map(|batch| batch.buffer.as_ptr().expose_provenance()),
+    )?;
+    Ok((tape, theirs, all))
 }
 
 impl Batch {
-    pub(super) fn new() -> Self {
-        Self {
+    pub(super) fn new() -> io::Result<Self> {
+        let buffer = MmapMut::map_anon(BUFFER_PAGES * PAGE_BYTES)?;
+        // A fork copies pinned pages at once.
+        buffer.advise(Advice::DontFork)?;
+        Ok(Self {
             slots: Vec::new(),
-            buffer: vec![0; (BATCH_PAGES + 1) * PAGE_BYTES],
-        }
+            buffer,
+            number: None,
+        })
     }
 
     /// How many more pages fit.
     pub(super) fn room(&self) -> usize {
-        BATCH_PAGES - self.slots.len()
+        BUFFER_PAGES - self.slots.len()
     }
 
-    /// A page for each slot, aligned for direct I/O.
+    /// A page for each slot.
     pub(super) fn data(&mut self) -> &mut [u8] {
-        let start = self.buffer.as_ptr().addr().wrapping_neg() % PAGE_BYTES;
-        &mut self.buffer[start..][..self.slots.len() * PAGE_BYTES]
+        &mut self.buffer[..self.slots.len() * PAGE_BYTES]
     }
 
     /// Adds a page, for which there must be room.
@@ -51,8 +79,12 @@ impl Batch {
 
     fn transfer(&mut self, how: Transfer, cached: &File, direct: Option<&File>) -> io::Result<()> {
         let (slots, mut left) = (self.slots.clone(), self.data());
-        for run in slots.chunk_by(|a, b| a.checked_add(1) == Some(*b)) {
+        for run in slots.chunk_by(|a, b| *b != SKIP && a.checked_add(1) == Some(*b)) {
             let (part, rest) = left.split_at_mut(run.len() * PAGE_BYTES);
+            left = rest;
+            if run == [SKIP] {
+                continue;
+            }
             let at = u64::from(run[0]) * PAGE_BYTES as u64;
             let file = direct.filter(|_| run.len() >= DIRECT_PAGES);
             match how(file.unwrap_or(cached), part, at) {
@@ -60,7 +92,6 @@ impl Batch {
                 Err(e) if e.kind() == io::ErrorKind::InvalidInput => how(cached, part, at)?,
                 result => result?,
             }
-            left = rest;
         }
         Ok(())
     }
@@ -118,13 +149,11 @@ impl Worker {
         Ok(Some(batch))
     }
 
-    /// Begins with a batch, and puts the last one in its place. The first gets an empty one.
-    pub(super) fn exchange(&mut self, batch: &mut Batch) -> io::Result<()> {
-        let next = std::mem::replace(batch, self.wait()?.unwrap_or_else(Batch::new));
+    /// Begins with a batch, after [`Self::wait`].
+    pub(super) fn begin(&mut self, batch: Batch) {
         self.is_busy = true;
         // If the thread has ended, the next wait fails.
-        drop(self.thread.as_ref().map(|(to, _)| to.send(next)));
-        Ok(())
+        drop(self.thread.as_ref().map(|(to, _)| to.send(batch)));
     }
 
     /// Afterwards it does not touch the file any more.
@@ -148,14 +177,17 @@ mod tests {
 
     #[test]
     fn a_failed_write_is_never_forgotten() {
-        let (mut worker, mut batch) =
-            (Worker::writing("/dev/full".as_ref()).unwrap(), Batch::new());
+        let (mut worker, mut batch) = (
+            Worker::writing("/dev/full".as_ref()).unwrap(),
+            Batch::new().unwrap(),
+        );
         batch.push(0, &[1; PAGE_BYTES]);
-        worker.exchange(&mut batch).unwrap();
+        worker.begin(batch);
         assert_eq!(
             worker.wait().err().unwrap().kind(),
             io::ErrorKind::StorageFull
         );
-        assert!(worker.exchange(&mut batch).is_err() && worker.wait().is_err());
+        worker.begin(Batch::new().unwrap());
+        assert!(worker.wait().is_err());
     }
 }

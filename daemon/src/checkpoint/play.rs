@@ -10,14 +10,17 @@ use ssi::proto::backlog::Backlog;
 use ssi::proto::migration::{self, Begin, CHUNK_BYTES, Contents, Step};
 use ssi::proto::pages::PageRequest;
 use ssi::proto::process::Notice;
-use ssi::proto::runs::runs;
+use ssi::proto::runs::{Runs, runs};
+use ssi::proto::tape::{BUFFERS, Sizes};
 use ssi::proto::uapi::Reason;
 use ssi::proto::wire::{self, Kind};
 use unum_api::failure::Failure;
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
 use super::error::{Error, Result, declined, shown};
 use super::format::{Kept, Part};
+use super::pages::Batch;
+use super::random;
 use super::reader::{Place, Reader};
 use super::rewrite::FIRST_KEPT;
 use crate::module::tape::Tape;
@@ -34,6 +37,19 @@ pub(super) struct Playing<'a> {
     /// The huge page of each frame, or 0.
     huge: Vec<u64>,
     buffers: [Vec<u8>; 2],
+    /// Whether the module still reads a batch.
+    is_busy: bool,
+}
+
+/// The module counts the bytes of a huge page by its number. So each time that it is sent, it needs another one: with the parts of
+/// an earlier time, it would seem whole too soon.
+fn renumbered(mut tail: Vec<u8>, salt: u64) -> Vec<u8> {
+    if let Ok((_, end)) = Runs::mut_from_suffix(&mut tail)
+        && end.huge.get() != 0
+    {
+        end.huge.set((end.huge.get() ^ salt).max(1));
+    }
+    tail
 }
 
 fn refusal(v: &Notice, path: &[u8]) -> Error {
@@ -69,11 +85,16 @@ impl<'a> Playing<'a> {
             frames: None,
             huge: Vec::new(),
             buffers: Default::default(),
+            is_busy: false,
         }
     }
 
     /// Has the processes built, with all their memory. They do not run yet.
-    pub(super) fn build(&mut self, records: &[u8]) -> Result<()> {
+    pub(super) fn build(
+        &mut self,
+        records: &[u8],
+        [mut lent, others @ ..]: [Batch; BUFFERS],
+    ) -> Result<()> {
         let request = &self.image.detail.request;
         let begin = Begin {
             token: request.token.into(),
@@ -90,12 +111,26 @@ impl<'a> Playing<'a> {
             )?;
         }
         while self.serve()? != Kind::Ready {}
-        let image = self.image;
-        image.stream(&image.frames, |entry, data| {
-            while self.tape.has_frame() || self.backlogs.values().any(Backlog::is_full) {
+        let (image, salt) = (self.image, random()?);
+        image.stream(&image.frames, others, |entries, batch| {
+            let mut list = Vec::new();
+            for entry in entries {
+                list.extend(Sizes::new(entry.bytes as usize, entry.tail.len()).as_bytes());
+                list.extend(renumbered(entry.tail, salt));
+            }
+            while self.is_busy
+                || self.tape.has_frame()
+                || self.backlogs.values().any(Backlog::is_full)
+            {
                 self.serve()?;
             }
-            Ok(self.tape.write(Kind::PageRuns, data, &entry.tail)?)
+            std::mem::swap(batch, &mut lent);
+            self.is_busy = true;
+            Ok(self.tape.write(
+                Kind::Batch,
+                &lent.number.unwrap_or(u32::MAX).to_le_bytes(),
+                &list,
+            )?)
         })?;
         for token in &self.hungry {
             self.tape.write(
@@ -121,12 +156,12 @@ impl<'a> Playing<'a> {
         Ok(())
     }
 
-    fn send(&mut self, place: Place) -> Result<()> {
+    fn send(&mut self, place: Place, salt: u64) -> Result<()> {
         let entry = self.image.entry(place)?;
         Ok(self.tape.write(
             Kind::PageRuns,
             self.image.data(&entry, &mut self.buffers[1])?,
-            &entry.tail,
+            &renumbered(entry.tail, salt),
         )?)
     }
 
@@ -138,6 +173,7 @@ impl<'a> Playing<'a> {
         let token = v.token.get();
         match kind {
             Kind::Abort | Kind::Committed if v.errno.get() != 0 => return Err(refusal(v, path)),
+            Kind::Batch => self.is_busy = false,
             Kind::ContentsAsk => {
                 let ask = *wire::split::<Contents>(payload)?.0;
                 self.send_contents(ask)?;
@@ -204,9 +240,10 @@ impl<'a> Playing<'a> {
             );
         }
         self.frames = Some(frames);
+        let salt = random()?;
         wanted
             .into_iter()
-            .try_for_each(|k| self.send(self.image.frames[k]))
+            .try_for_each(|k| self.send(self.image.frames[k], salt))
     }
 
     fn find_frames(&mut self) -> Result<BTreeMap<(u64, u64), usize>> {

@@ -11,7 +11,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use prost::Message;
 use ssi::proto::pages::PAGE_BYTES;
-use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
+use ssi::proto::tape::FULL_LIST_BYTES;
+use twox_hash::XxHash3_128;
 use zerocopy::FromBytes;
 
 use super::error::{Result, damaged};
@@ -43,7 +44,7 @@ pub(super) fn slots_of(entry: &Entry) -> Result<&[Slot]> {
 pub(super) fn must_match(slots: &[Slot], data: &[u8]) -> Result<()> {
     let is_whole = data
         .chunks(PAGE_BYTES)
-        .map(xxh3_128)
+        .map(XxHash3_128::oneshot)
         .eq(slots.iter().map(|slot| slot.hash.get()));
     is_whole
         .then_some(())
@@ -58,7 +59,7 @@ pub(super) fn each_entry(
 ) -> Result<()> {
     let (mut index, mut sum) = (
         BufReader::with_capacity(MAX_ENTRY_BYTES, index),
-        Box::<Xxh3Default>::default(),
+        XxHash3_128::new(),
     );
     let (mut at, mut body, mut length) = (0, Vec::new(), [0; 4]);
     while !index.fill_buf()?.is_empty() {
@@ -66,12 +67,12 @@ pub(super) fn each_entry(
         let bytes = u32::from_le_bytes(length);
         body.resize(MAX_ENTRY_BYTES.min(bytes as usize), 0);
         index.read_exact(&mut body)?;
-        sum.update(&length);
-        sum.update(&body);
+        sum.write(&length);
+        sum.write(&body);
         each((at + 4, bytes), decode(&body)?)?;
         at += 4 + u64::from(bytes);
     }
-    (head.index_hash == sum.digest128().to_le_bytes())
+    (head.index_hash == sum.finish_128().to_le_bytes())
         .then_some(())
         .ok_or_else(|| damaged("its index has a wrong checksum"))
 }
@@ -160,41 +161,55 @@ impl<'a> Reader<'a> {
             .map(|(_, place)| self.entry(*place))
     }
 
-    /// Passes on entries with their data, and reads the next ones meanwhile.
+    /// Passes on entries with their data, and reads the next ones meanwhile. `each` may put another batch in the place of its own.
     pub(super) fn stream(
         &self,
         mut places: &[Place],
-        mut each: impl FnMut(&Entry, &[u8]) -> Result<()>,
+        [mut first, mut free]: [Batch; 2],
+        mut each: impl FnMut(Vec<Entry>, &mut Batch) -> Result<()>,
     ) -> Result<()> {
         let mut worker = Worker::reading(&self.claim.path(PAGES))?;
-        let (mut batch, mut ahead) = (Batch::new(), Vec::new());
-        while !places.is_empty() || !ahead.is_empty() {
-            let ready = std::mem::take(&mut ahead);
-            batch.slots.clear();
-            while batch.room() * PAGE_BYTES >= MAX_ENTRY_BYTES
-                && ahead.len() < AHEAD_ENTRIES
-                && let Some(place) = places.split_off_first()
-            {
-                let entry = self.entry(*place)?;
-                batch
-                    .slots
-                    .extend(slots_of(&entry)?.iter().map(|slot| slot.number.get()));
-                ahead.push(entry);
-            }
-            worker.exchange(&mut batch)?;
+        let mut entries = self.plan(&mut places, &mut first)?;
+        worker.begin(first);
+        while !entries.is_empty()
+            && let Some(mut batch) = worker.wait()?
+        {
+            let ahead = self.plan(&mut places, &mut free)?;
+            worker.begin(free);
             let mut left = &*batch.data();
-            for entry in &ready {
-                let (pages, rest) = left.split_at(slots_of(entry)?.len() * PAGE_BYTES);
-                each(entry, self.checked(entry, pages)?)?;
-                left = rest;
+            for entry in &entries {
+                let pages;
+                (pages, left) = left.split_at(slots_of(entry)?.len() * PAGE_BYTES);
+                self.checked(entry, pages)?;
             }
+            each(entries, &mut batch)?;
+            (entries, free) = (ahead, batch);
         }
         Ok(())
+    }
+
+    /// Takes as many entries as fit into a batch, and gives it their slots.
+    fn plan(&self, places: &mut &[Place], batch: &mut Batch) -> Result<Vec<Entry>> {
+        let (mut entries, mut listed) = (Vec::new(), 0);
+        batch.slots.clear();
+        while batch.room() * PAGE_BYTES >= MAX_ENTRY_BYTES
+            && entries.len() < AHEAD_ENTRIES
+            && listed < FULL_LIST_BYTES
+            && let Some(place) = places.split_off_first()
+        {
+            let entry = self.entry(*place)?;
+            batch
+                .slots
+                .extend(slots_of(&entry)?.iter().map(|slot| slot.number.get()));
+            listed += entry.tail.len();
+            entries.push(entry);
+        }
+        Ok(entries)
     }
 
     /// Reads all data.
     pub(super) fn verify(&self, mut goes_on: impl FnMut() -> Result<()>) -> Result<()> {
         let all = Vec::from_iter(self.parts.values().chain(&self.frames).copied());
-        self.stream(&all, |_, _| goes_on())
+        self.stream(&all, [Batch::new()?, Batch::new()?], |_, _| goes_on())
     }
 }

@@ -2,16 +2,16 @@
 
 //! Writes what the module puts on a tape into an image. Blocks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use prost::Message;
 use ssi::proto::migration::Contents;
-use ssi::proto::runs::runs;
 use ssi::proto::uapi::{Cmd, Reason};
 use ssi::proto::wire::{self, Kind};
 use unum_api::failure::Failure;
 use zerocopy::IntoBytes;
+use zerocopy::little_endian::U32;
 
 use super::Images;
 use super::error::{Result, declined, shown, unavailable};
@@ -19,6 +19,7 @@ use super::files::note::Noting;
 use super::files::saved::save_temporary;
 use super::format::{Detail, Part, Use};
 use super::order::{Losses, Order};
+use super::pages::Batch;
 use super::reader::Reader;
 use super::records::Summary;
 use super::store::Claim;
@@ -37,6 +38,8 @@ pub(super) struct Recording<'a> {
     pub order: &'a Order,
     pub claim: &'a Claim,
     pub tape: &'a Tape,
+    /// The buffers that the module has, in the order in which it fills them.
+    pub lent: VecDeque<Batch>,
     /// Those of its sockets.
     pub names: &'a [u8],
     pub noting: Noting<'a>,
@@ -94,11 +97,7 @@ impl Recording<'_> {
         tape.write(Kind::Ready, &[], &[])?;
         loop {
             match tape.read(&mut buffer)? {
-                (Kind::PageRuns, frame) => {
-                    let (data, tail) =
-                        frame.split_at(runs(frame)?.1.map(|run| run.data.len()).sum());
-                    self.writer.add(Part::Pages, (0, 0), data, tail)?;
-                }
+                (Kind::Batch, frame) => self.add_batch(frame)?,
                 (Kind::PagesEnd, _) => break,
                 other => break self.head.stopped_us = outcome(other)?,
             }
@@ -145,7 +144,7 @@ impl Recording<'_> {
 
     /// The target would refuse such records only when the program has ended here.
     fn admit_crossing(&mut self, summary: &Summary, records: &[u8], losses: Losses) -> Result<()> {
-        Vetted::of(records, &Identity::of(summary))?;
+        let changes = Vetted::of(records, &Identity::of(summary))?.changes;
         let notes = &mut self.head.notes;
         // A JVM keeps counters there.
         let files = || {
@@ -168,6 +167,7 @@ impl Recording<'_> {
                 ),
             ));
         }
+        notes.extend(changes.into_iter().map(str::to_owned));
         self.head.bytes += files()
             .map(|file| file.state.bytes)
             .filter(|bytes| *bytes != u64::MAX)
@@ -187,6 +187,21 @@ impl Recording<'_> {
             "files that it does not have open stay on {}",
             self.images.here.own
         ));
+        Ok(())
+    }
+
+    fn add_batch(&mut self, frame: &[u8]) -> Result<()> {
+        let (number, list) = wire::split::<U32>(frame)?;
+        let batch = self
+            .lent
+            .pop_front()
+            .filter(|batch| batch.number == Some(number.get()));
+        let batch = batch.ok_or_else(|| unavailable("the module has filled a wrong buffer"))?;
+        if let Some(written) = self.writer.add_batch(batch, list)? {
+            self.lent.push_back(written);
+            // The module may be done, and have closed its end.
+            let _ = self.tape.write(Kind::Batch, &[], &[]);
+        }
         Ok(())
     }
 

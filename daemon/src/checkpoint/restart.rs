@@ -16,6 +16,7 @@ use super::error::{Result, damaged, declined, shown};
 use super::files::View;
 use super::files::rules::{Occasion, settle};
 use super::files::saved::Aside;
+use super::pages::new_tape;
 use super::play::Playing;
 use super::reader::Reader;
 use super::records::Summary;
@@ -26,7 +27,6 @@ use crate::membership::sites::loans;
 use crate::migration::logins;
 use crate::migration::plan::ports::in_use;
 use crate::module::failure;
-use crate::module::tape::Tape;
 use crate::process::proc;
 use crate::process::stat::Stat;
 use crate::sys::Watched;
@@ -379,7 +379,7 @@ impl Images {
                 .map(|found| found.ino())
         };
         let records = changes.apply(&image.records, summary, &ino_of)?;
-        let (tape, theirs) = Tape::new()?;
+        let (tape, theirs, buffers) = new_tape()?;
         wait(
             self.here
                 .module
@@ -387,7 +387,7 @@ impl Images {
         )
         .map_err(|e| failure(head.pid, e))?;
         let mut playing = Playing::new(image, &changes.kept, &tape);
-        playing.build(&records)?;
+        playing.build(&records, buffers)?;
         // It may end at once. But until the commit, the module may look for it on the node that ran it last.
         let early = Watched::open(head.pid).ok();
         // That of an edge node is not in the store.

@@ -14,6 +14,7 @@ use super::files::View;
 use super::files::note::{Noting, keep_mapped};
 use super::format::Detail;
 use super::order::Order;
+use super::pages::new_tape;
 use super::record::Recording;
 use super::store::Claim;
 use super::writer::Writer;
@@ -169,13 +170,14 @@ impl Images {
             false if may_fork && room_of(pid) > spare => Afterwards::Forks,
             false => Afterwards::Waits,
         };
-        let (tape, theirs) = Tape::new()?;
+        let (tape, theirs, buffers) = new_tape()?;
         let tape = Arc::new(tape);
         let recording = Recording {
             images: self,
             order,
             claim,
             tape: &tape,
+            lent: buffers.into(),
             names: &described.names,
             noting: Noting {
                 view: &view,

@@ -4,9 +4,12 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use aws_lc_rs::signature::KeyPair;
+use ssi::proto::tape::Sizes;
+use zerocopy::IntoBytes;
 
 use super::error::{Result, unavailable};
 use super::format::Part;
+use super::pages::Batch;
 use super::reader::Reader;
 use super::store::{PAGES, Store, files_of};
 use super::writer::Writer;
@@ -141,8 +144,8 @@ fn long_and_scattered_runs_are_streamed_and_checked() {
     let mut memory = Vec::from_iter((0..1300_u32).flat_map(|k| k.to_le_bytes().repeat(1024)));
     let stream = |head: &Head| {
         let (image, mut all) = (Reader::open(&claim, head)?, Vec::new());
-        let read = image.stream(&image.frames, |_, data| {
-            all.extend_from_slice(data);
+        let read = image.stream(&image.frames, [Batch::new()?, Batch::new()?], |_, batch| {
+            all.extend_from_slice(batch.data());
             Ok(())
         });
         read.map(|()| all)
@@ -153,8 +156,13 @@ fn long_and_scattered_runs_are_streamed_and_checked() {
             .step_by(step * 4096)
             .for_each(|byte| *byte = byte.wrapping_add(1));
         let mut writer = Writer::new(&claim).unwrap();
-        for frame in memory.chunks(31 * 4096) {
-            writer.add(Part::Pages, (0, 0), frame, &[]).unwrap();
+        for part in memory.chunks(500 * 4096) {
+            let (mut batch, mut list) = (Batch::new().unwrap(), Vec::new());
+            batch.buffer[..part.len()].copy_from_slice(part);
+            for frame in part.chunks(31 * 4096) {
+                list.extend(Sizes::new(frame.len(), 0).as_bytes());
+            }
+            writer.add_batch(batch, &list).unwrap();
         }
         writer.finish(&mut head).unwrap();
         claim.publish(head.clone()).unwrap();

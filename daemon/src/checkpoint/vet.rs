@@ -45,6 +45,8 @@ pub(super) struct Vetted {
     pub records: Vec<u8>,
     /// The PIDs that they take.
     pub ids: BTreeSet<u32>,
+    /// What the program could notice afterwards.
+    pub changes: BTreeSet<&'static str>,
     user: Identity,
     processes: usize,
     /// Whether the present process has had these records.
@@ -142,7 +144,14 @@ impl Vetted {
             // The module would open such a file as root.
             _ if self.processes == 0 => return Err(has(INVALID)),
             Kind::Groups if !std::mem::replace(&mut self.has_groups, true) => {
-                new = Some(self.user.groups.as_bytes().to_vec())
+                if !BTreeSet::from_iter(records::list::<u32>(body))
+                    .iter()
+                    .eq(&self.user.groups)
+                {
+                    self.changes
+                        .insert("each of its processes gets the groups of all");
+                }
+                new = Some(self.user.groups.as_bytes().to_vec());
             }
             Kind::Thread => {
                 let Thread { tid, state, .. } = fixed(body)?.0;
@@ -206,7 +215,11 @@ impl Vetted {
                 .files()
                 .try_for_each(|(file, _)| open_file(file))?,
             // They change what stat(2) says about files that the other side does not have.
-            Kind::Device | Kind::Inode => return Ok(()),
+            Kind::Device | Kind::Inode => {
+                self.changes
+                    .insert("its files get other device and inode numbers");
+                return Ok(());
+            }
             Kind::Auxv
             | Kind::Exe
             | Kind::Cwd
@@ -321,8 +334,12 @@ impl Vetted {
         }
         match kind {
             OwnKind::Copy => {
-                let (state, path) = self.user.copy(state)?;
-                return Ok(Some([head.as_bytes(), state.as_bytes(), path].concat()));
+                let (new, path) = self.user.copy(state)?;
+                if !state.starts_with(new.as_bytes()) {
+                    self.changes
+                        .insert("its copies of files become those of its user, without ACLs");
+                }
+                return Ok(Some([head.as_bytes(), new.as_bytes(), path].concat()));
             }
             OwnKind::Memory if !state.is_empty() => {
                 let (s, _) = fixed::<MemoryState>(state)?;
@@ -335,15 +352,11 @@ impl Vetted {
                 }
             }
             OwnKind::Socket => {
-                for end in fixed::<[SocketEnd; 2]>(state)?.0 {
-                    let peer = (end.peer_uid, end.peer_gid);
-                    must(
-                        end.kind == 0
-                            || [(self.user.uid, self.user.gid), (u32::MAX, u32::MAX)]
-                                .contains(&peer),
-                        OTHERS,
-                    )?;
-                }
+                let (mut ends, names) = fixed::<[SocketEnd; 2]>(state)?;
+                ends.iter_mut()
+                    .filter(|end| end.kind != 0)
+                    .try_for_each(|end| self.peer(end))?;
+                return Ok(Some([head.as_bytes(), ends.as_bytes(), names].concat()));
             }
             OwnKind::Pipe | OwnKind::Fifo => {
                 must(head.bytes <= MAX_PIPE_BYTES, "a pipe of more than 1 MiB")?
@@ -372,6 +385,19 @@ impl Vetted {
             other => return Err(has(&format!("an open {}", other.name()))),
         }
         Ok(None)
+    }
+
+    /// A service that is passed this socket would take it for one of that process.
+    fn peer(&mut self, end: &mut SocketEnd) -> Result<()> {
+        if !self.ids.contains(&end.peer_pid) && std::mem::take(&mut end.peer_pid) != 0 {
+            self.changes
+                .insert("its sockets forget the PIDs of peers that do not move");
+        }
+        must(
+            [(self.user.uid, self.user.gid), (u32::MAX, u32::MAX)]
+                .contains(&(end.peer_uid, end.peer_gid)),
+            OTHERS,
+        )
     }
 
     fn attribute(&self, body: &[u8]) -> Result<()> {

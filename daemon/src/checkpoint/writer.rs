@@ -10,12 +10,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use prost::Message;
 use rustix::fs::{Advice, fadvise};
 use ssi::proto::pages::PAGE_BYTES;
-use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
+use ssi::proto::tape::take_frame;
+use twox_hash::XxHash3_128;
 use zerocopy::IntoBytes;
 
 use super::error::Result;
 use super::format::{Entry, Part, Slot};
-use super::pages::{Batch, Worker};
+use super::pages::{Batch, SKIP, Worker};
 use super::reader::{MAX_ENTRY_BYTES, each_entry, slots_of};
 use super::store::{Claim, PAGES, index_name};
 use crate::transport::messages::checkpoint::Head;
@@ -31,7 +32,7 @@ pub(super) struct Writer<'a> {
     pub(super) spare_bytes: u64,
     serial: u64,
     index: BufWriter<File>,
-    sum: Box<Xxh3Default>,
+    sum: XxHash3_128,
     worker: Worker,
     /// What the worker gets next.
     batch: Batch,
@@ -86,9 +87,9 @@ impl<'a> Writer<'a> {
             spare_bytes: 0,
             serial,
             index,
-            sum: Box::default(),
+            sum: XxHash3_128::new(),
             worker: Worker::writing(&claim.path(PAGES))?,
-            batch: Batch::new(),
+            batch: Batch::new()?,
             pages,
             length,
             known,
@@ -125,38 +126,78 @@ impl<'a> Writer<'a> {
 
     /// Writes pages of `data`, given by their places in it and their slots.
     pub(super) fn fill(&mut self, data: &[u8], pages: &[(usize, u32)]) -> Result<()> {
-        let before = self.unsynced;
         for &(k, slot) in pages {
-            let bytes = PAGE_BYTES as u64;
-            let at = u64::from(slot) * bytes;
-            self.claim.grow((at + bytes).saturating_sub(self.length))?;
-            self.length = self.length.max(at + bytes);
             if self.batch.room() == 0 {
                 self.hand_over()?;
             }
             self.batch.push(slot, &data[k * PAGE_BYTES..][..PAGE_BYTES]);
-            (self.unsynced, self.written) = (self.unsynced + bytes, self.written + bytes);
         }
         self.claim
             .store
             .moved_bytes
             .fetch_add(data.len() as u64, Relaxed);
+        Ok(())
+    }
+
+    /// Begins to write a batch. Returns the last one, which is empty now.
+    fn exchange(&mut self, batch: Batch) -> Result<Option<Batch>> {
+        let mut last = self.worker.wait()?;
+        last.iter_mut().for_each(|last| last.slots.clear());
+        let new = batch.slots.iter().filter(|slot| **slot != SKIP);
+        let bytes = (new.clone().count() * PAGE_BYTES) as u64;
+        let end = new
+            .max()
+            .map_or(0, |slot| (u64::from(*slot) + 1) * PAGE_BYTES as u64);
+        self.claim.grow(end.saturating_sub(self.length))?;
+        self.length = self.length.max(end);
         if self.unsynced >= UNSYNCED_BYTES {
             self.sync()?;
-        } else if self.unsynced / EAGER_BYTES != before / EAGER_BYTES {
+        } else if self.unsynced % EAGER_BYTES + bytes >= EAGER_BYTES {
             let _ = fadvise(&self.pages, 0, None, Advice::DontNeed);
+        }
+        (self.unsynced, self.written) = (self.unsynced + bytes, self.written + bytes);
+        self.worker.begin(batch);
+        Ok(last)
+    }
+
+    fn hand_over(&mut self) -> Result<()> {
+        let full = std::mem::replace(&mut self.batch, Batch::new()?);
+        // Its pages are there already.
+        if let Some(used) = self.exchange(full)? {
+            self.batch = used;
         }
         Ok(())
     }
 
-    fn hand_over(&mut self) -> Result<()> {
-        self.worker.exchange(&mut self.batch)?;
-        self.batch.slots.clear();
-        Ok(())
+    /// Adds the frames of a batch from a tape. Returns the last such batch, unless other data was added in between.
+    pub(super) fn add_batch(&mut self, mut batch: Batch, mut list: &[u8]) -> Result<Option<Batch>> {
+        let mut left = &batch.buffer[..];
+        while !list.is_empty() {
+            let (data, tail) = take_frame(&mut left, &mut list)?;
+            let mut slots = Vec::new();
+            for page in data.chunks(PAGE_BYTES) {
+                let (slot, is_new) = self.place(XxHash3_128::oneshot(page));
+                slots.extend_from_slice(slot.as_bytes());
+                batch
+                    .slots
+                    .push(if is_new { slot.number.get() } else { SKIP });
+            }
+            self.append(&Entry {
+                part: Part::Pages.into(),
+                bytes: u32::try_from(data.len()).unwrap_or(u32::MAX),
+                slots,
+                tail: tail.to_vec(),
+                ..Entry::default()
+            })?;
+        }
+        self.claim
+            .store
+            .moved_bytes
+            .fetch_add(batch.data().len() as u64, Relaxed);
+        Ok(self.exchange(batch)?.filter(|last| last.number.is_some()))
     }
 
     fn sync(&mut self) -> Result<()> {
-        self.hand_over()?;
         self.worker.wait()?;
         self.unsynced = 0;
         self.pages.sync_data()?;
@@ -173,7 +214,7 @@ impl<'a> Writer<'a> {
             &u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes()[..],
             &body,
         ] {
-            self.sum.update(part);
+            self.sum.write(part);
             self.index.write_all(part)?;
         }
         Ok(())
@@ -195,7 +236,7 @@ impl<'a> Writer<'a> {
         }
         let (mut slots, mut new) = (Vec::new(), Vec::new());
         for (k, page) in data.chunks(PAGE_BYTES).enumerate() {
-            let (slot, is_new) = self.place(xxh3_128(page));
+            let (slot, is_new) = self.place(XxHash3_128::oneshot(page));
             slots.extend_from_slice(slot.as_bytes());
             new.extend(is_new.then_some((k, slot.number.get())));
         }
@@ -218,11 +259,12 @@ impl<'a> Writer<'a> {
 
     /// Waits for the disk, and has `head` name this version.
     pub(super) fn finish(&mut self, head: &mut Head) -> Result<()> {
+        self.hand_over()?;
         self.sync()?;
         self.index.flush()?;
         self.index.get_ref().sync_all()?;
         (head.serial, head.written_bytes) = (self.serial, self.written);
-        head.index_hash = self.sum.digest128().to_le_bytes().to_vec();
+        head.index_hash = self.sum.finish_128().to_le_bytes().to_vec();
         self.taken
             .resize(self.taken.len().max(self.next as usize), true);
         Ok(())

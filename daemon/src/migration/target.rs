@@ -195,7 +195,17 @@ impl IncomingMigrations {
                 cgroup_filters::must_have(own, uid, &needs.filters)?;
                 let (found, marks) = directories::as_user(&user, || {
                     let found = paths::answer(&needs, &mounts, place)?;
-                    Ok((found, look(reading, &files, &dirs, place)?))
+                    let mut look = || look(reading, &files, &dirs, place);
+                    // An edge node may have written the paths of an image.
+                    let marks = if from == own {
+                        directories::without_tracing(look)
+                    } else {
+                        Ok(look())
+                    };
+                    Ok((
+                        found,
+                        marks.map_err(|e| Failure::Unavailable(e.to_string()))??,
+                    ))
                 })?;
                 if !is_rehearsal {
                     port_names::remember(&needs.ports, &found.port_names);

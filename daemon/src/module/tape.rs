@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt::SndBufForce};
 use ssi::proto::id::{NodeId, PID_BITS};
-use ssi::proto::tape::{Afterwards, Head, SILENCE_MS};
+use ssi::proto::tape::{Afterwards, BUFFERS, Head, SILENCE_MS};
 use ssi::proto::uapi::{self, Attr, Attrs, Cmd, Device, FileId};
 use ssi::proto::wire::{Kind, MAX_PAYLOAD_BYTES};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
@@ -46,11 +46,11 @@ pub struct Storing<'a> {
 }
 
 impl Tape {
-    /// Also returns the end for the module.
+    /// Takes the addresses of its buffers, each of which is a mapping of its own. Also returns the end for the module.
     ///
     /// # Errors
     /// Those of the system calls.
-    pub fn new() -> io::Result<(Self, OwnedFd)> {
+    pub fn new(buffers: [usize; BUFFERS]) -> io::Result<(Self, OwnedFd)> {
         let (ours, theirs) = UnixStream::pair()?;
         let silence = Some(Duration::from_millis(SILENCE_MS.into()));
         ours.set_read_timeout(silence)?;
@@ -59,6 +59,7 @@ impl Tape {
         for end in [&ours, &theirs] {
             setsockopt(end, SndBufForce, &BUFFER_BYTES)?;
         }
+        (&ours).write_all(buffers.as_bytes())?;
         Ok((Self(ours), theirs.into()))
     }
 

@@ -4,12 +4,19 @@
 
 use crate::base::bytes::joined;
 use crate::linux::{POLLIN, POLLOUT};
-use crate::proto::tape::{Head, SILENCE_MS};
-use crate::proto::wire::{Kind, MAX_PAYLOAD_BYTES};
+use crate::proto::process::Notice;
+use crate::proto::runs::data_and_tail;
+use crate::proto::tape::{
+    take_frame, Head, Sizes, BUFFERS, BUFFER_PAGES, FULL_LIST_BYTES, SILENCE_MS,
+};
+use crate::proto::wire::{self, Kind, MAX_PAYLOAD_BYTES};
 use crate::sys::fs::file::Held;
+use crate::sys::mm::{pinned::Pinned, PAGE};
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
 use crate::sys::task;
+use kernel::sync::{new_mutex, Arc, Mutex};
+use zerocopy::little_endian::U32;
 use zerocopy::{FromZeros, IntoBytes};
 
 table! {
@@ -17,21 +24,46 @@ table! {
     playing: Tape
 }
 
-/// A socket that does not block.
-pub struct Tape(Held);
+/// A socket that does not block, and the buffers of ssid. Its drop sleeps.
+#[pin_data]
+pub struct Tape {
+    socket: Held,
+    #[pin]
+    batches: Mutex<Batches>,
+}
+
+#[derive(Default)]
+struct Batches {
+    buffers: KVec<Pinned>,
+    /// How many were sent.
+    sent: usize,
+    /// The payload of the next one, and the number of pages in its buffer.
+    list: KVVec<u8>,
+    pages: usize,
+}
 
 impl Tape {
     /// # Errors
-    /// `EBADF` unless this is a socket of the caller.
-    pub fn of_caller(fd: u32) -> Result<Self> {
-        Held::of_caller(fd)
+    /// `EBADF` unless this is a socket of the caller; `EAGAIN`, `EFAULT` unless that names his buffers; `ENOMEM`.
+    pub fn of_caller(fd: u32) -> Result<Arc<Self>> {
+        let socket = Held::of_caller(fd)
             .filter(|file| file.as_socket().is_some())
-            .map(Self)
-            .ok_or(EBADF)
+            .ok_or(EBADF)?;
+        let (mut addresses, mut batches) = ([0_u64; BUFFERS], Batches::default());
+        socket.read(addresses.as_mut_bytes(), -1)?;
+        for addr in addresses {
+            batches
+                .buffers
+                .push(Pinned::of_caller(addr, BUFFER_PAGES)?, GFP_KERNEL)?;
+        }
+        Arc::pin_init(
+            pin_init!(Self { socket, batches <- new_mutex!(batches) }),
+            GFP_KERNEL,
+        )
     }
 
     fn send(&self, bytes: &[u8]) -> Result<usize> {
-        self.0
+        self.socket
             .as_socket()
             .ok_or(EBADF)?
             .send(&[], &mut [], bytes, 0)
@@ -39,7 +71,7 @@ impl Tape {
 
     fn wait(&self, events: u32) -> Result {
         let end_ns = task::now_ns() + u64::from(SILENCE_MS - 1000) * 1_000_000;
-        self.0.wait_at_most(events, SILENCE_MS)?;
+        self.socket.wait_at_most(events, SILENCE_MS)?;
         (task::now_ns() < end_ns).then_some(()).ok_or(ETIMEDOUT)
     }
 
@@ -48,6 +80,79 @@ impl Tape {
     /// # Errors
     /// When ssid has closed its end, or does not read.
     pub fn write(&self, kind: Kind, payload: &[u8]) -> Result {
+        let mut batches = self.batches.lock();
+        if kind == Kind::PageRuns {
+            return self.add(&mut batches, payload);
+        }
+        self.flush(&mut batches)?;
+        self.put(kind, payload)
+    }
+
+    fn add(&self, b: &mut Batches, frame: &[u8]) -> Result {
+        let (data, tail) = data_and_tail(frame)?;
+        if b.pages + data.len() / PAGE > BUFFER_PAGES || b.list.len() >= FULL_LIST_BYTES {
+            self.flush(b)?;
+        }
+        let number = b.sent % BUFFERS;
+        b.list
+            .reserve(size_of::<(U32, Sizes)>() + tail.len(), GFP_KERNEL)?;
+        if b.list.is_empty() {
+            if b.sent >= BUFFERS && self.read(&mut KVVec::new())?.0 != Kind::Batch {
+                return Err(EPROTO);
+            }
+            b.list
+                .extend_from_slice(U32::new(number as u32).as_bytes(), GFP_KERNEL)?;
+        }
+        b.buffers.get_mut(number).ok_or(EIO)?.write(b.pages, data);
+        b.pages += data.len() / PAGE;
+        for part in [Sizes::new(data.len(), tail.len()).as_bytes(), tail] {
+            b.list.extend_from_slice(part, GFP_KERNEL)?;
+        }
+        Ok(())
+    }
+
+    fn flush(&self, b: &mut Batches) -> Result {
+        if b.list.is_empty() {
+            return Ok(());
+        }
+        (b.sent, b.pages) = (b.sent + 1, 0);
+        self.put(Kind::Batch, &core::mem::take(&mut b.list))
+    }
+
+    /// Passes on the data and the tail of each frame in a batch that was read, and gives its buffer back.
+    ///
+    /// # Errors
+    /// Those of `each` and of [`Self::write`]; `EPROTO`.
+    pub fn unpack(&self, batch: &[u8], each: impl Fn(&[u8], &[u8]) -> Result) -> Result {
+        let (number, mut list) = wire::split::<U32>(batch)?;
+        let batches = self.batches.lock();
+        let mut buffer = batches
+            .buffers
+            .get(number.get() as usize)
+            .ok_or(EPROTO)?
+            .bytes();
+        while !list.is_empty() {
+            let (data, tail) = take_frame(&mut buffer, &mut list)?;
+            each(data, tail)?;
+        }
+        loop {
+            match self.say(Kind::Batch, Notice::new(0, 0).as_bytes()) {
+                Err(e) if e == ENOBUFS => self.wait(POLLOUT)?,
+                said => return said,
+            }
+        }
+    }
+
+    /// Sends a frame that is so small that the socket takes all of it or nothing. Any task may do that.
+    fn say(&self, kind: Kind, payload: &[u8]) -> Result {
+        let frame: KVec<u8> = joined(&[head(kind, payload).as_bytes(), payload])?;
+        match self.send(&frame) {
+            Err(e) if e == EAGAIN => Err(ENOBUFS),
+            sent => sent.map(drop),
+        }
+    }
+
+    fn put(&self, kind: Kind, payload: &[u8]) -> Result {
         for mut left in [head(kind, payload).as_bytes(), payload] {
             while !left.is_empty() {
                 match self.send(left) {
@@ -61,7 +166,7 @@ impl Tape {
 
     fn fill(&self, mut left: &mut [u8]) -> Result {
         while !left.is_empty() {
-            match self.0.read(left, -1) {
+            match self.socket.read(left, -1) {
                 Err(e) if e == EAGAIN => self.wait(POLLIN)?,
                 Ok(0) => return Err(ENOTCONN),
                 read => left = left.get_mut(read?..).ok_or(EIO)?,
@@ -98,14 +203,10 @@ fn head(kind: Kind, payload: &[u8]) -> Head {
     }
 }
 
-/// Sends a frame of an arrival, which begins with its token. It is so small that the socket takes all of it or nothing.
+/// Sends a frame of an arrival, which begins with its token.
 pub(super) fn send(kind: Kind, payload: &[u8]) -> Result {
     let tape = payload
         .first_chunk()
         .and_then(|token| playing::get(u64::from_le_bytes(*token)));
-    let frame: KVec<u8> = joined(&[head(kind, payload).as_bytes(), payload])?;
-    match tape.ok_or(ENOTCONN)?.send(&frame) {
-        Err(e) if e == EAGAIN => Err(ENOBUFS),
-        sent => sent.map(drop),
-    }
+    tape.ok_or(ENOTCONN)?.say(kind, payload)
 }

@@ -29,7 +29,7 @@ pub mod spaces;
 
 pub use self::parcel::{Copies, Load, Parcel};
 pub use self::place::Place;
-pub use self::receive::{assemblies, frame};
+pub use self::receive::{assemblies, deliver, frame, pager_of};
 
 use self::spaces::{by_memory, Spaces};
 use super::spans::Spans;

@@ -90,7 +90,7 @@ pub fn migrate(
     let here = link::me().ok_or(ENOTCONN)?;
     let tape = there
         .stored
-        .map(|(_, fd)| Ok::<_, Error>(Arc::new(Tape::of_caller(fd)?, GFP_KERNEL)?))
+        .map(|(_, fd)| Tape::of_caller(fd))
         .transpose()?;
     if (to == here) != tape.is_some() {
         return Ok(Some(Refusal::new(Reason::AlreadyThere)));

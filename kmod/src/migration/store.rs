@@ -60,7 +60,7 @@ fn serve(m: &Leaving, tape: &Tape, movers: &Movers, last: Kind) -> Judged<()> {
     loop {
         match tape.read(&mut buffer)? {
             (kind, _) if kind == last => return Ok(()),
-            (Kind::Working, _) => {}
+            (Kind::Working | Kind::Batch, _) => {}
             (Kind::ContentsAsk, payload) => {
                 let (ask, _) = wire::split::<Contents>(payload).map_err(Error::from)?;
                 tape.write(

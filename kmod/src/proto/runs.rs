@@ -69,11 +69,41 @@ fn take<'a>(run: &Run, (data, tokens): &mut (&'a [u8], &'a [U64])) -> Option<Pag
 /// # Errors
 /// [`Error::Length`] unless it is exactly as long as its runs say; [`Error::Value`] for an invalid value.
 pub fn runs(payload: &[u8]) -> Result<(&Runs, impl Iterator<Item = PageRun<'_>>), Error> {
+    parse(None, payload)
+}
+
+/// The same for a frame whose data is elsewhere.
+///
+/// # Errors
+/// Those of [`runs`].
+pub fn runs_apart<'a>(
+    data: &'a [u8],
+    tail: &'a [u8],
+) -> Result<(&'a Runs, impl Iterator<Item = PageRun<'a>>), Error> {
+    parse(Some(data), tail)
+}
+
+/// The data of a frame, and the rest.
+///
+/// # Errors
+/// Those of [`runs`].
+pub fn data_and_tail(payload: &[u8]) -> Result<(&[u8], &[u8]), Error> {
+    let bytes = runs(payload)?.1.map(|run| run.data.len()).sum();
+    payload.split_at_checked(bytes).ok_or(Error::Length)
+}
+
+fn parse<'a>(
+    data: Option<&'a [u8]>,
+    payload: &'a [u8],
+) -> Result<(&'a Runs, impl Iterator<Item = PageRun<'a>>), Error> {
     let (rest, end) = Runs::ref_from_suffix(payload).map_err(|_| Error::Length)?;
     let (count, sharers) = (end.count.get() as usize, end.sharers.get() as usize);
     let (rest, all) =
         <[Run]>::ref_from_suffix_with_elems(rest, count).map_err(|_| Error::Length)?;
     let mut body = <[U64]>::ref_from_suffix_with_elems(rest, sharers).map_err(|_| Error::Length)?;
+    if data.is_some_and(|data| !core::mem::replace(&mut body.0, data).is_empty()) {
+        return Err(Error::Length);
+    }
     if count > MAX_RUNS || sharers > MAX_SHARERS || body.0.len() > MAX_PAGES * PAGE_BYTES {
         return Err(Error::Value);
     }

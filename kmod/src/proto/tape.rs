@@ -11,7 +11,7 @@
 //!                     <-- ContentsAsk
 //!                     -- Contents ->
 //!                     <-- Ready --   has noted the open files
-//!   fork, and let go  -- PageRuns ->
+//!   fork, and let go  <- Batch ---->
 //!                     -- PagesEnd ->
 //!   or else end it    <-- Commit --  the image is on the disk
 //!                     -- Ended -->   the attributes of `Cmd::Migrated`
@@ -19,7 +19,12 @@
 //!
 //! For an arrival, ssid acts as the source. Each pager sends `PagesAll` before `Ready`, and gets all its pages before the commit.
 //! Either side gives up by closing the stream.
+//!
+//! Streamed pages bypass the socket. It begins with the addresses (`u64`) of [`BUFFERS`] buffers of ssid. A `Batch` has the number of
+//! one (`u32`), and then for each frame of [runs](super::runs) its [`Sizes`] and all but its data. The receiver gives the buffers
+//! back in the same order, each with a `Batch` whose contents mean nothing.
 
+use super::wire::{split, Error};
 use crate::formats::{numbered, unaligned};
 use zerocopy::little_endian::U32;
 
@@ -29,7 +34,22 @@ pub const SILENCE_MS: u32 = 600_000;
 /// The oldest version of the protocol between modules for which images were stored. It never changes.
 pub const OLDEST_STORED: u32 = 7;
 
+/// One for the module, one for the checksums, and one for the disk.
+pub const BUFFERS: usize = 3;
+/// The size of each.
+pub const BUFFER_PAGES: usize = 512;
+/// A batch gets no further frame when it has so many bytes besides its data.
+pub const FULL_LIST_BYTES: usize = 64 << 10;
+
 unaligned! {
+    /// Those of a frame in a batch.
+    pub struct Sizes {
+        /// Its data, which follows that of the last frame in the buffer.
+        pub data: U32,
+        /// The rest.
+        pub tail: U32,
+    }
+
     /// The start of a frame.
     pub struct Head {
         /// Its kind.
@@ -49,4 +69,33 @@ numbered! {
         /// It goes on at once, as far as its members can fork.
         Forks = 3,
     }
+}
+
+impl Sizes {
+    /// For parts of so many bytes.
+    pub fn new(data: usize, tail: usize) -> Self {
+        Self {
+            data: (data as u32).into(),
+            tail: (tail as u32).into(),
+        }
+    }
+}
+
+/// Takes the data and the tail of the first frame from what is left of a batch.
+///
+/// # Errors
+/// [`Error::Length`].
+pub fn take_frame<'a, 'b>(
+    buffer: &mut &'a [u8],
+    list: &mut &'b [u8],
+) -> Result<(&'a [u8], &'b [u8]), Error> {
+    let (sizes, rest) = split::<Sizes>(list)?;
+    let (data, tail);
+    (data, *buffer) = buffer
+        .split_at_checked(sizes.data.get() as usize)
+        .ok_or(Error::Length)?;
+    (tail, *list) = rest
+        .split_at_checked(sizes.tail.get() as usize)
+        .ok_or(Error::Length)?;
+    Ok((data, tail))
 }

@@ -236,6 +236,8 @@ numbered! {
         Ack = 2,
         /// [`super::compression::Compressed`]: another frame, in a lane.
         Compressed = 58,
+        /// Only on a [tape](super::tape): frames of pages whose data is in a buffer of ssid.
+        Batch = 59,
         /// [`super::migration::Begin`] and image records: a process arrives.
         Image = 16,
         /// More image records of the same process.

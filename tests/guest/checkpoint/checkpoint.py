@@ -6,6 +6,7 @@ import contextlib
 import fcntl
 import json
 import os
+import random
 import shutil
 import signal
 import socket
@@ -313,6 +314,47 @@ def damaged():
             job.stays_stored("resume", "damaged")
         path.write_bytes(good)
     job.start("resume")
+
+
+def observed():
+    """A reader of its memory asks for the very huge page that is arriving."""
+    job = Job("""import ctypes, mmap, zlib
+memory = mmap.mmap(-1, 48 << 20, mmap.MAP_PRIVATE); memory.madvise(mmap.MADV_HUGEPAGE)
+for _ in range(48): memory.write(os.urandom(1024) * 1024)""")
+    start, before = job("ctypes.addressof(ctypes.c_char.from_buffer(memory)), zlib.crc32(memory)")
+    assert int(sh(f"grep AnonHuge /proc/{job.pid}/smaps_rollup").split()[1]) > 0
+    # The daemon goes before ordinary programs.
+    os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(1))
+    for _ in range(3):
+        job.suspend()
+        resume = subprocess.Popen(["ssictl", "resume", str(job.pid)])
+        while resume.poll() is None:
+            time.sleep(0.01)
+            with contextlib.suppress(OSError), open(f"/proc/{job.pid}/mem", "rb", buffering=0) as memory:
+                fields = Path(f"/proc/{job.pid}/smaps").read_text().partition(f"{start:x}-")[2].partition("Rss:")[2].split()
+                if fields and int(fields[0]):
+                    os.pread(memory.fileno(), 1, start + (int(fields[0]) << 10) + (random.randrange(3) << 21))
+        assert (resume.returncode, job("zlib.crc32(memory)")) == (0, before)
+
+
+def watches():
+    """Those of an epoll file count for its user afterwards, as they did before."""
+    job = Job("""import select
+old = select.epoll()
+def fill(epoll):
+    for count in range(999):
+        try: epoll.register(os.eventfd(0))
+        except OSError as e: return count, e.errno""")
+    job.suspend()
+    job.start("resume")
+    limit = Path("/proc/sys/fs/epoll/max_user_watches")
+    usual = limit.read_text()
+    limit.write_text("400")
+    try:
+        said = job("fill(old)[1], fill(select.epoll()), old.close()")
+    finally:
+        limit.write_text(usual)
+    assert said == (28, (0, 28), None), said
 
 
 def rights():

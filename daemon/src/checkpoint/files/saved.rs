@@ -207,7 +207,7 @@ pub(super) fn replace(
     let (path, failed) = (&like.path, |e| about_file(&like.path, e));
     let new = view
         .place(path)
-        .with_file_name(format!(".unum-{:x}", xxhash_rust::xxh3::xxh3_64(path)));
+        .with_file_name(format!(".unum-{:x}", twox_hash::XxHash3_64::oneshot(path)));
     let file = view
         .at(path, |path| {
             path.parent().map_or(Ok(()), |above| {

@@ -123,6 +123,29 @@ fn groups_logins_and_copies_become_those_of_the_user() {
         .concat()
     };
     assert_eq!(vet(&[&image(0, 0)]).unwrap().records, image(100, ID));
+    assert_eq!(vet(&[&image(0, 0)]).unwrap().changes.len(), 2);
+    assert!(vet(&[&image(100, ID)]).unwrap().changes.is_empty());
+}
+
+#[test]
+fn a_socket_names_no_stranger_as_its_peer() {
+    let image = |peer_pid| {
+        let end = SocketEnd {
+            kind: 1,
+            peer_pid,
+            peer_uid: ID,
+            peer_gid: ID,
+            ..SocketEnd::default()
+        };
+        [process(|_| ()), file(OwnKind::Socket, [end; 2].as_bytes())].concat()
+    };
+    for (said, left, changes) in [(7, 7, 0), (1, 0, 1)] {
+        let vetted = vet(&[&image(said)]).unwrap();
+        assert_eq!(
+            (vetted.records, vetted.changes.len()),
+            (image(left), changes)
+        );
+    }
 }
 
 #[test]

@@ -192,12 +192,13 @@ impl Pager {
     }
 }
 
-fn pager_of(peer: NodeId, token: u64) -> Option<Arc<Pager>> {
+/// The pager with this token, if that node is its source.
+pub fn pager_of(peer: NodeId, token: u64) -> Option<Arc<Pager>> {
     pagers::get(token).filter(|g| g.source == peer)
 }
 
 /// Hands a run to all pagers that it is for.
-fn deliver(peer: NodeId, token: u64, huge: u64, run: &PageRun<'_>) {
+pub fn deliver(peer: NodeId, token: u64, huge: u64, run: &PageRun<'_>) {
     let tokens = Iterator::chain([token].into_iter(), run.sharers.iter().map(|t| t.get()));
     let mut all = tokens.filter_map(|token| pager_of(peer, token)).peekable();
     if all.peek().is_none() {

@@ -15,6 +15,7 @@ pub mod hook;
 pub mod insert;
 mod map;
 pub mod missing;
+pub mod pinned;
 mod policy;
 pub mod segment;
 pub mod shmem;
