@@ -193,7 +193,11 @@ impl Images {
         }
         let why = why.replace(char::is_control, "?");
         Err(match resumed {
-            Ok(()) => Failure::refused(Reason::TargetRefused, why).into(),
+            Ok(notes) => Failure::refused(
+                Reason::TargetRefused,
+                [vec![why], notes].concat().join("; "),
+            )
+            .into(),
             Err(e) => declined(
                 "edge-node",
                 format!(
@@ -204,8 +208,8 @@ impl Images {
         })
     }
 
-    /// It goes on as if it had only been stopped: with the rights that it had, and with its files as they are now.
-    fn take_back(self: &Arc<Self>, claim: &Claim, head: &Head) -> Result<()> {
+    /// It goes on with the rights that it had, and with its files as they are now. Returns what it has lost.
+    fn take_back(self: &Arc<Self>, claim: &Claim, head: &Head) -> Result<Vec<String>> {
         claim.publish(head.clone())?;
         let image = Reader::open(claim, head)?;
         let groups = [&image.detail.groups[..], &image.detail.real_gids].concat();
@@ -227,7 +231,12 @@ impl Images {
             ..ImageRequest::default()
         };
         ask.about.uid = head.uid;
-        self.restart_opened(&image, head, &ask, false).map(drop)
+        let lost = Summary::of(&image.records)?.notes();
+        Ok([
+            lost,
+            self.restart_opened(&image, head, &ask, false)?.0.notes,
+        ]
+        .concat())
     }
 
     /// Keeps the PIDs of an image reserved when that is gone.
