@@ -321,6 +321,8 @@ def observed():
     job = Job("""import ctypes, mmap, zlib
 memory = mmap.mmap(-1, 48 << 20, mmap.MAP_PRIVATE); memory.madvise(mmap.MADV_HUGEPAGE)
 for _ in range(48): memory.write(os.urandom(1024) * 1024)""")
+    # MADV_COLLAPSE: a small machine gives no huge pages by itself.
+    job("memory.madvise(25)")
     start, before = job("ctypes.addressof(ctypes.c_char.from_buffer(memory)), zlib.crc32(memory)")
     assert int(sh(f"grep AnonHuge /proc/{job.pid}/smaps_rollup").split()[1]) > 0
     # The daemon goes before ordinary programs.
