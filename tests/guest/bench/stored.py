@@ -2,6 +2,7 @@
 
 """stored.py FORKS FORKABLE CRUNCH: one round of the figures of checkpoints. Prints a value and its unit for each."""
 
+import contextlib
 import json
 import os
 import signal
@@ -39,6 +40,25 @@ def pause_of(pid):
     return image["stopped_us"] / 1e6
 
 
+def there_and_back(job):
+    print(timed(f"dd if=/dev/zero of={RAW} bs=1M count=256 conv=fsync status=none"), timed(f"ssictl suspend {job.pid}"))
+    job.wait()
+    sh(f"for f in {RAW} /var/lib/ssid/images/*/pages; do dd if=$f iflag=nocache count=0 status=none; done")
+    print(timed(f"dd if={RAW} of=/dev/null bs=1M status=none"), timed(f"ssictl resume {job.pid}"))
+    os.unlink(RAW)
+
+
+@contextlib.contextmanager
+def slow_disk():
+    """The disk is slower than the emulated CPU, for this script and for ssid."""
+    top, device = "/sys/fs/cgroup", sh("mountpoint -d /var/lib/ssid").strip()
+    sh(f"mountpoint -q {top} || mount -t cgroup2 none {top}; echo +io >{top}/cgroup.subtree_control && mkdir -p {top}/slow")
+    sh(f"echo {device} rbps={32 << 20} wbps={32 << 20} >{top}/slow/io.max")
+    sh(f"for pid in {os.getpid()} $(pgrep -x ssid); do echo $pid >{top}/slow/cgroup.procs; done")
+    yield
+    sh(f"echo {device} rbps=max wbps=max >{top}/slow/io.max")
+
+
 def crunch(rounds, through=""):
     return int(sh(f"{through} {CRUNCH} {rounds} || test $? = 33").split("RESULT")[1].split()[0]) / 1000
 
@@ -51,11 +71,9 @@ for size in 1, 256:
     if size == 1:
         job.kill()
 
-print(timed(f"dd if=/dev/zero of={RAW} bs=1M count=256 conv=fsync status=none"), timed(f"ssictl suspend {job.pid}"))
-job.wait()
-sh(f"for f in {RAW} /var/lib/ssid/images/*/pages; do dd if=$f iflag=nocache count=0 status=none; done")
-print(timed(f"dd if={RAW} of=/dev/null bs=1M status=none"), timed(f"ssictl resume {job.pid}"))
-os.unlink(RAW)
+there_and_back(job)
+with slow_disk():
+    there_and_back(job)
 
 ctl(f"protect {job.pid}")
 os.kill(job.pid, signal.SIGUSR1)

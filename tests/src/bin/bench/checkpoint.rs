@@ -8,11 +8,13 @@ use ssi_tests::harness::cluster::{Kind, N1};
 use super::{Aim, Bench, Figure, LONG, median};
 
 /// The lines that `stored.py` prints, each with a value and its unit.
-const FIGURES: [(&str, Aim); 7] = [
+const FIGURES: [(&str, Aim); 9] = [
     ("pause at 1 MiB / (3 F + 1.5 K)", Aim::AtMost(1.0)),
     ("pause at 256 MiB / (3 F + 1.5 K)", Aim::AtMost(1.0)),
     ("synced write / suspend", Aim::AtLeast(0.7)),
     ("cold read / resume", Aim::AtLeast(0.7)),
+    ("synced write / suspend at 32 MiB/s", Aim::AtLeast(0.7)),
+    ("cold read / resume at 32 MiB/s", Aim::AtLeast(0.7)),
     ("increment after 1 % / 256 MiB", Aim::AtMost(0.02)),
     ("CRIU's dump / pause at 256 MiB", Aim::AtLeast(10.0)),
     ("protected / unprotected", Aim::AtMost(1.1)),

@@ -79,7 +79,7 @@ impl Bench {
     fn drain_programs(&self, pids: &[u32]) -> Result<Drained> {
         let words = ["drain", "n1", "-o", "json"];
         let began = Instant::now();
-        let output = self.cluster.ssictl_within(N1, &words, LONG)?;
+        let output = self.cluster.ssictl_within(N1, &words, 2 * LONG)?;
         let seconds = began.elapsed().as_secs_f64();
         ensure!(output.status == 0, "{}", output.evidence());
 
@@ -100,8 +100,14 @@ impl Bench {
         Ok(Drained { seconds, pauses_us })
     }
 
-    /// The memory compresses by `factor`.
-    pub(super) fn drain(&self, factor: u32) -> Result<Vec<Figure>> {
+    /// The memory compresses by `factor`. Without a limit of `mbits`, the wire is faster than an emulated CPU.
+    pub(super) fn drain(&self, factor: u32, mbits: Option<u32>) -> Result<Vec<Figure>> {
+        if let Some(mbits) = mbits {
+            self.cluster.sh(
+                N1,
+                &format!("tc qdisc add dev eth0 root tbf rate {mbits}mbit burst 128k latency 20ms"),
+            )?;
+        }
         let _servers = self.servers()?;
         // The very first move is slower and does not count.
         self.single_move(1)?;

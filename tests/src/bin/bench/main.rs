@@ -7,6 +7,7 @@
 //! `compute`, `everyday`, `sockets`, `address`, `shm-plain`, `drain`, `shm`, `lock`, `idle`, `view`, `load`. The environment
 //! variable `ROUNDS` sets the number of rounds (default 9). `Documentation/figures.md` describes the results.
 //! `sparse`, `workers` and `allocate` run on large machines. `drain-lz4` has memory that compresses, and `wire` simulates.
+//! `drain-slow` and `drain-slow-lz4` have a wire of 64 Mbit/s.
 //! `settle`, `jobs`, `xargs`, `make` and `unspread` measure balancing, and `checkpoint` stored programs.
 
 #![forbid(unsafe_code)]
@@ -139,6 +140,8 @@ fn run() -> Result<ExitCode> {
             "checkpoint",
             "drain",
             "drain-lz4",
+            "drain-slow",
+            "drain-slow-lz4",
             "pods",
             "scale",
             "shm",
@@ -159,12 +162,17 @@ fn run() -> Result<ExitCode> {
     if wanted("wire") {
         report("wire", Ok(wire::figures()));
     }
-    for (name, factor) in [("drain", 1), ("drain-lz4", 4)] {
+    for (name, factor, mbits) in [
+        ("drain", 1, None),
+        ("drain-lz4", 4, None),
+        ("drain-slow", 1, Some(64)),
+        ("drain-slow-lz4", 4, Some(64)),
+    ] {
         if !wanted(name) {
             continue;
         }
         let bench = up(2, &drain::MEMORY)?;
-        report(name, bench.drain(factor));
+        report(name, bench.drain(factor, mbits));
         bench.cluster.check()?;
     }
     if large::NAMES.into_iter().any(&wanted) {
