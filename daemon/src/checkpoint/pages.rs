@@ -188,6 +188,6 @@ mod tests {
             io::ErrorKind::StorageFull
         );
         worker.begin(Batch::new().unwrap());
-        assert!(worker.wait().is_err());
+        (0..2).for_each(|_| assert!(worker.wait().is_err()));
     }
 }
