@@ -9,6 +9,7 @@ use ssi::proto::compression::compressed;
 use ssi::proto::migration::{abort, commit};
 use ssi::proto::pages::{MAX_PAGES, PageKind, pages};
 use ssi::proto::runs::runs;
+use ssi::proto::tape::{Sizes, take_frame};
 use ssi::proto::wire::{Class, Header, MAX_PAYLOAD_BYTES, SPOKEN, split};
 use ssi::proto::{file, view};
 
@@ -44,6 +45,7 @@ pub fn run(data: &[u8]) {
     }
     of_pages(payload);
     of_runs(payload);
+    of_batch(payload);
     of_operations(payload);
     of_files(payload);
     of_image(payload);
@@ -52,6 +54,14 @@ pub fn run(data: &[u8]) {
     of_machine(payload);
     of_sandbox(payload);
     of_mount(payload);
+}
+
+fn of_batch(payload: &[u8]) {
+    let (mut buffer, mut list) = (payload, payload);
+    if let Ok((data, tail)) = take_frame(&mut buffer, &mut list) {
+        assert_eq!([data, buffer].concat(), payload);
+        assert_eq!([tail, list].concat(), payload[size_of::<Sizes>()..]);
+    }
 }
 
 fn of_sandbox(body: &[u8]) {
