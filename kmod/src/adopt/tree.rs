@@ -199,6 +199,7 @@ impl Tree {
     fn use_deputy(&mut self, m: &Member, deputies: &[Member], has_children: bool) -> Result {
         let process = processes::get(m.pid.into()).ok_or(ESRCH)?;
         let puppet = process.leader().ok_or(ESRCH)?;
+        let threads = process.threads()?;
         let is_root = m.pid == self.root;
         let before = Deputy {
             has_children,
@@ -213,9 +214,11 @@ impl Tree {
                 .try_create_and_insert(m.pid, puppet.clone(), GFP_KERNEL)?;
         }
         let exit_signal = m.exit_signal;
-        puppet.act(move |p| {
-            // Signals wait. Zombies must not vanish before they are waited for.
-            p.set_open(false);
+        puppet.act(move |_| {
+            // Signals wait, or any thread would forward those of the tasks that end below it.
+            threads.iter().for_each(|t| t.set_open(false));
+            // Zombies must not vanish before they are waited for.
+
             task::set_default_action(Some(SIGCHLD));
             Caller::new()?.set_areas_copied(true);
             if !is_root {
@@ -493,6 +496,7 @@ fn restore(
     let reaper = [PR_SET_CHILD_SUBREAPER, before.is_reaper.into()];
     calls.push(Syscall::new(nr::PRCTL, &reaper), GFP_KERNEL)?;
     leader.post_calls(calls, 0)?;
+    let threads = process.threads()?;
     leader.post(act_of(move |p: &Arc<Puppet>| {
         if before.has_children {
             task::ignore_child_signals();
@@ -502,7 +506,10 @@ fn restore(
         }
         Caller::new()?.set_areas_copied(false);
         p.catch_signals();
-        p.set_open(true);
+        // The others may still be on their way to a new park area, and the last one lets signals in then.
+        for t in threads.iter().filter(|t| t.base() == p.base()) {
+            t.let_signals_in()?;
+        }
         Ok(Next::Stay)
     })?)?;
     // One that has ended meanwhile has left a zombie.

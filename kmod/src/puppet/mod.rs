@@ -513,7 +513,7 @@ impl Puppet {
                         return Parked::Retry;
                     };
                     // Signals that arrive between here and user mode go to the handler.
-                    if open {
+                    if self.is_open() {
                         owner.take_signals(self);
                     }
                     if signal_pending() {

@@ -2,6 +2,7 @@
 //
 // family          a family with all kinds of parents, sessions and process groups: each member watches its own until
 //                    the second word, then the root checks how each has ended
+// family zombie   a parent with a zombie, and with a second thread if "thread" follows, that gets no SIGCHLD until told
 // family pipes    a ring of processes that pass a number on through pipes, and each adds one
 // family storm    descendants that start others and end all the time
 // family full     a pipe and a FIFO with 1 MiB each, which a child reads when told
@@ -186,6 +187,26 @@ static void places(void)
 		reap(all[k], (10 + k + (k > 2)) << 8);
 	// The root has adopted the daemon.
 	reap(-1, 13 << 8);
+}
+
+static void zombie(bool has_thread)
+{
+	pthread_t thread;
+	siginfo_t info;
+	pid_t pid = child();
+
+	if (pid == 0)
+		_exit(3);
+	must(waitid(P_PID, pid, &info, WEXITED | WNOWAIT) == 0);
+	must(signal(SIGCHLD, count) != SIG_ERR);
+	must(!has_thread || pthread_create(&thread, NULL, also, NULL) == 0);
+	ready();
+	for (work(); !told(); work()) {
+		same(ended, 0);
+		nap(50);
+	}
+	same(ended, 0);
+	reap(pid, 3 << 8);
 }
 
 #define RING 4
@@ -475,6 +496,8 @@ int main(int argc, char **argv)
 
 	if (strcmp(what, "pipes") == 0) {
 		pipes();
+	} else if (strcmp(what, "zombie") == 0) {
+		zombie(argc > 2);
 	} else if (strcmp(what, "storm") == 0) {
 		ready();
 		grow(1);

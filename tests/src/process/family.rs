@@ -55,6 +55,9 @@ pub fn tests() -> Vec<Test> {
             family(cluster, &Start::guest("family pipes"), "family")
         }),
         Test::new("family-storm", storm),
+        Test::new("family-zombie", |cluster| {
+            family(cluster, &Start::guest("family zombie thread"), "family")
+        }),
         Test::new("family-pool", |cluster| {
             family(cluster, &Start::system(&["python3", "-c", POOL]), "python3")
         }),
@@ -71,6 +74,7 @@ pub fn tests() -> Vec<Test> {
     let mut tests: Vec<Test> = tests.into_iter().map(Test::calm).collect();
     // It would take the processors from the tests beside it.
     tests.push(Test::new("family-endless", endless));
+    tests.push(Test::new("family-slow-zombie", slow_zombie));
     tests
 }
 
@@ -90,6 +94,22 @@ fn places(cluster: &Cluster) -> Result<()> {
     proc.ready()?;
     travel(&proc, "family", Doing::Computing, &ROUTE)?;
     proc.tell()?;
+    proc.must_pass()
+}
+
+/// The kernel shows a zombie before it signals the parent. Probes stretch that moment, as the host of a VM may.
+fn slow_zombie(cluster: &Cluster) -> Result<()> {
+    const BEGIN: &str = "set -e; cd /sys/kernel/tracing; echo 1 >options/stacktrace
+        seq -f 'p:slow/p%g do_notify_parent' 100 >>kprobe_events; echo 1 >events/slow/enable";
+    const END: &str =
+        "cd /sys/kernel/tracing; echo 0 >events/slow/enable; echo 0 >options/stacktrace
+        echo -:slow/ >>kprobe_events; echo >trace";
+    let mut proc = Proc::start(cluster, &Start::guest("family zombie"))?;
+    proc.ready()?;
+    let moved = cluster
+        .sh(N2, BEGIN)
+        .and_then(|_| travel(&proc, "family", Doing::Computing, &[N2, N1].repeat(4)));
+    moved.and(cluster.sh(N2, END))?;
     proc.must_pass()
 }
 

@@ -35,9 +35,11 @@ impl Seen<'_> {
             let all_exit = (*shared).flags & c::SIGNAL_GROUP_EXIT != 0;
             let others_end =
                 all_exit || !(*shared).group_exec_task.is_null() || (*shared).live.counter == 0;
+            // A task becomes a zombie before it signals its parent.
+            let has_signalled = (&raw const (*t).__state).read_volatile() == c::TASK_DEAD;
             let state = match (&raw const (*t).exit_state).read_volatile() as u32 {
                 c::EXIT_DEAD => return None,
-                c::EXIT_ZOMBIE if c::thread_group_empty(t) != 0 => Member::ZOMBIE,
+                c::EXIT_ZOMBIE if has_signalled && c::thread_group_empty(t) != 0 => Member::ZOMBIE,
                 c::EXIT_ZOMBIE if others_end => Member::ENDING,
                 // Only its main thread has ended.
                 c::EXIT_ZOMBIE => Member::ALIVE,
