@@ -133,7 +133,9 @@ pub fn hint(reason: Reason) -> &'static str {
         Reason::SharedMapping => {
             "close the file where it is open for writing, or move it with those that share its memory; with `common_shm = true` in ssid.toml of both nodes, processes of one user can part"
         }
-        Reason::SpecialMapping => "it has a device mapped",
+        Reason::SpecialMapping => {
+            "it has a device mapped, or special memory, as of hugetlbfs or mseal(2)"
+        }
         Reason::Pinned => "wait for its direct I/O to end",
         Reason::FileKind => "close that file; `ls -l /proc/PID/fd` shows what it is",
         Reason::FileLock => "release the lock on that file",

@@ -16,7 +16,7 @@ use crate::sys::mm::vma::{MmapGuard, VmArea};
 use crate::sys::mm::weak::WeakMemory;
 use crate::sys::mm::{is_zero, Memory, PAGE, PAGE64};
 use crate::sys::prelude::*;
-use crate::sys::sync::wait::fatal_signal_pending;
+use crate::sys::sync::wait::{fatal_signal_pending, Until};
 use crate::sys::sync::work;
 use core::ops::Range;
 use kernel::sync::{new_mutex, Arc, Mutex};
@@ -70,16 +70,13 @@ impl Provider for Pagers {
         }
     }
 
-    fn discards(memory: u64, origins: Range<u64>) -> Option<impl FnOnce()> {
-        let space = by_memory::get(memory).filter(|space| !space.pager.is_settled(&origins))?;
-        Some(move || {
-            while !space.pager.fetch(&origins)
-                && space.pager.is_filling()
-                && !fatal_signal_pending()
-            {
-                work::sleep(1);
-            }
-        })
+    fn await_pages(memory: u64) {
+        const WAIT_MS: u32 = 1000;
+        if let Some(space) = by_memory::get(memory) {
+            let _ = space.pager.wait_filled(Until::Kill, WAIT_MS);
+            // Its spaces go a moment later.
+            work::sleep(1);
+        }
     }
 
     fn serves(memory: u64) -> bool {

@@ -2,6 +2,7 @@
 
 //! Where a [`Source`](super::source::Source) reads pages.
 
+use crate::proto::pages::PageKind;
 use crate::sys::fs::file::Held;
 use crate::sys::mm::entry::Size;
 use crate::sys::mm::vma::MmapGuard;
@@ -17,6 +18,16 @@ pub struct Range {
     pub end: u64,
     /// Whether the target has the file that is mapped here.
     pub file_known: bool,
+}
+
+impl Range {
+    /// What a hole in it stands for.
+    pub(super) fn hole(&self) -> PageKind {
+        match self.file_known {
+            true => PageKind::File,
+            false => PageKind::Zero,
+        }
+    }
 }
 
 /// What has the pages.

@@ -35,7 +35,7 @@ const MREMAP_DONTUNMAP: u64 = 4;
 enum Need {
     /// All pages of this pager arrive.
     All(Arc<Pager>),
-    /// It learns of forks, and of what io_uring discards.
+    /// It learns of forks, and of advice through io_uring.
     Forks(Arc<Pager>),
     /// These pages arrive. If they are those of a hooked mapping, it becomes an ordinary one.
     Range(Arc<Space>, Range<u64>),

@@ -3,6 +3,7 @@
 #include "guest.h"
 #include <linux/futex.h>
 #include <sys/mman.h>
+#include <sys/resource.h>
 #include <sys/syscall.h>
 
 #define PAGE 4096
@@ -127,10 +128,31 @@ static void unrelated(void)
 	same(old[2 * PAGE], 'x');
 }
 
+/* Uses 4 MiB of new pages from the top down, as a stack does. That must not take a request each. */
+static void down(void)
+{
+	const size_t bytes = 6 << 20;
+	char *p = anonymous(bytes);
+	struct rusage before, after;
+
+	must(madvise(p + PAGE, bytes - 2 * PAGE, MADV_DONTNEED) == 0);
+	ready();
+	work_until_told();
+	must(getrusage(RUSAGE_SELF, &before) == 0);
+	for (size_t at = bytes - PAGE; at > bytes / 3; at -= PAGE)
+		same(p[at - 1]++, 0);
+	must(getrusage(RUSAGE_SELF, &after) == 0);
+	if (after.ru_nvcsw - before.ru_nvcsw > 100)
+		fail("it has waited %ld times", after.ru_nvcsw - before.ru_nvcsw);
+	same(p[0], 'x');
+	same(p[bytes - 1], 'x');
+}
+
 int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
-		{ "calls", calls }, { "all", all }, { "unread", unread }, { "sparse", sparse }, { "unrelated", unrelated }, {}
+		{ "calls", calls }, { "all", all }, { "unread", unread }, { "sparse", sparse }, { "unrelated", unrelated },
+		{ "down", down }, {}
 	};
 
 	run_kind(argc, argv, kinds);

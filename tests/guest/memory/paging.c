@@ -183,8 +183,8 @@ static void core(void)
 	must(wait(NULL) > 0);
 }
 
-/* Four processes share 16 MiB, but for a few pages each. They still do in the end, with as many huge pages. */
-static void pool(void)
+/* Four processes share 16 MiB, but for a few pages each. They still do in the end. */
+static void share(bool is_torn)
 {
 	char *p = stamped(16 * MIB);
 	pthread_barrier_t *all = mmap(NULL, PAGE, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -196,6 +196,8 @@ static void pool(void)
 	while (me > 0 && fork() != 0)
 		me--;
 	stamp(p + me * 7 * PAGE, 9 * PAGE, 100000 * (me + 1));
+	for (size_t at = MIB; is_torn && me > 0 && at < 16 * MIB; at += HUGE)
+		stamp(p + at, PAGE, 1 + at / PAGE);
 	pthread_barrier_wait(all);
 	own = rollup("Pss_Anon:");
 	huge = rollup("AnonHugePages:");
@@ -209,7 +211,7 @@ static void pool(void)
 	check(p + 9 * MIB, 16 * PAGE, 1 + 9 * MIB / PAGE);
 	must(munlockall() == 0);
 	pthread_barrier_wait(all);
-	if (rollup("Pss_Anon:") > own * 115 / 100 || rollup("AnonHugePages:") < huge)
+	if (rollup("Pss_Anon:") > own * 115 / 100 || (!is_torn && rollup("AnonHugePages:") < huge))
 		fail("its share was %zu with %zu huge, and is %zu with %zu", own, huge, rollup("Pss_Anon:"), rollup("AnonHugePages:"));
 	for (int turn = 0; turn < 4; turn++) {
 		pthread_barrier_wait(all);
@@ -224,6 +226,18 @@ static void pool(void)
 		_exit(0);
 	for (int k = 0; k < 3; k++)
 		reap(-1);
+}
+
+/* It keeps its huge pages. */
+static void pool(void)
+{
+	share(false);
+}
+
+/* The children have written to each huge page of their parent. */
+static void torn(void)
+{
+	share(true);
 }
 
 /* Has more stack than an image has room for, and lets it grow further. */
@@ -382,25 +396,38 @@ static void zeros(void)
 	check(p + bytes / 2 + PAGE, PAGE, 1);
 }
 
-/* MADV_DONTNEED by io_uring. */
-static void uring(void)
+/* Advice through io_uring. */
+static void advise(char *p, int advice)
 {
-	char *p = stamped(4 * MIB), *ring;
+	char *ring;
 	struct io_uring_params a = {};
 	struct io_uring_sqe *sqe;
 	int fd;
 
-	ready();
-	work_until_told();
 	must((fd = syscall(SYS_io_uring_setup, 1, &a)) >= 0);
 	ring = mmap(NULL, PAGE, 3, MAP_SHARED, fd, IORING_OFF_SQ_RING);
 	sqe = mmap(NULL, PAGE, 3, MAP_SHARED, fd, IORING_OFF_SQES);
 	must(ring != MAP_FAILED && sqe != MAP_FAILED);
-	*sqe = (struct io_uring_sqe){ .opcode = IORING_OP_MADVISE, .addr = (size_t)p, .len = MIB, .fadvise_advice = MADV_DONTNEED };
+	*sqe = (struct io_uring_sqe){ .opcode = IORING_OP_MADVISE, .addr = (size_t)p, .len = MIB, .fadvise_advice = advice };
 	__atomic_store_n((unsigned int *)(ring + a.sq_off.tail), 1, __ATOMIC_RELEASE);
 	same(syscall(SYS_io_uring_enter, fd, 1, 1, IORING_ENTER_GETEVENTS, NULL, 0), 1);
 	same(((struct io_uring_cqe *)(ring + a.cq_off.cqes))->res, 0);
-	check(p, MIB, 0);
+}
+
+static void uring(void)
+{
+	char *p = stamped(4 * MIB);
+
+	ready();
+	work_until_told();
+	advise(p, MADV_WIPEONFORK);
+	advise(p + MIB, MADV_DONTNEED);
+	if (fork() == 0) {
+		check(p, 2 * MIB, 0);
+		_exit(0);
+	}
+	reap(-1);
+	check(p, MIB, 1);
 }
 
 /* MADV_COLLAPSE of a range with holes. */
@@ -557,12 +584,17 @@ static void split(void)
 		check(p + at, PAGE, 1 + at / PAGE);
 	getrusage(RUSAGE_SELF, &after);
 	must(after.ru_minflt + after.ru_majflt - before.ru_minflt - before.ru_majflt >= 32);
+	/* Half of them get other addresses. */
+	char *moved = stamped(4 * HUGE);
+
+	must(mremap(p, 4 * HUGE, 4 * HUGE, MREMAP_MAYMOVE | MREMAP_FIXED, moved) == moved);
 	/* That waits for all pages. */
 	must(read(open("/proc/self/smaps", O_RDONLY), &before, 1) == 1);
 	for (int k = 0; k < 50 && rollup("AnonHugePages:") < huge; k++)
 		nap(100);
 	same(rollup("AnonHugePages:"), huge);
-	check(p, 8 * HUGE, 1);
+	check(moved, 4 * HUGE, 1);
+	check(p + 4 * HUGE, 4 * HUGE, 1 + 4 * HUGE / PAGE);
 }
 
 int main(int argc, char **argv)
@@ -572,7 +604,7 @@ int main(int argc, char **argv)
 		{ "pool", pool },     { "stack", stack }, { "freed", freed },	{ "storm", storm }, { "clean", clean },
 		{ "regrow", regrow }, { "uring", uring }, { "collapse", collapse }, { "fork32", fork32 }, { "early", early },
 		{ "sharer", sharer }, { "withheld", withheld }, { "guarded", guarded }, { "pagemap", pagemap },
-		{ "locked", locked }, { "zeros", zeros }, { "split", split }, {}
+		{ "locked", locked }, { "zeros", zeros }, { "split", split }, { "torn", torn }, {}
 	};
 
 	run_kind(argc, argv, kinds);

@@ -28,6 +28,7 @@ pub fn tests() -> Vec<Test> {
         moved("missing-tail", "mappings tail"),
         moved("missing-policies", "mappings policies"),
         moved("missing-calls", "missing calls"),
+        moved("missing-down", "missing down"),
         moved("missing-sparse", "missing sparse"),
         moved("missing-unrelated", "missing unrelated"),
         Test::new("missing-backlog", backlog).on(Leg::Lazy),

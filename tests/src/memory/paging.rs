@@ -26,9 +26,12 @@ pub fn tests() -> Vec<Test> {
     let huge_storm = |c: &Cluster| with_huge_pages(c, &c.nodes(), || storm(c));
     vec![
         once("paging-stack", "paging stack"),
-        Test::new("paging-pool", |c| pool(c, "0")).calm(),
+        Test::new("paging-pool", |c| pool(c, "paging pool", "0")).calm(),
         Test::new("paging-pool-huge", |c| {
-            with_huge_pages(c, &[N1, N2], || pool(c, "7"))
+            with_huge_pages(c, &[N1, N2], || pool(c, "paging pool", "7"))
+        }),
+        Test::new("paging-pool-torn", |c| {
+            with_huge_pages(c, &[N1, N2], || pool(c, "paging torn", "7"))
         }),
         Test::new("paging-storm", storm),
         Test::new("paging-storm-huge", huge_storm),
@@ -90,8 +93,8 @@ fn on_n2<'c>(cluster: &'c Cluster, words: &str) -> Result<Proc<'c>> {
 }
 
 /// The pages of a pool travel once, there and back. Compaction moves them in between, by their reverse map.
-fn pool(cluster: &Cluster, huge_pages: &str) -> Result<()> {
-    let mut proc = Proc::start(cluster, &Start::guest("paging pool"))?;
+fn pool(cluster: &Cluster, words: &str, huge_pages: &str) -> Result<()> {
+    let mut proc = Proc::start(cluster, &Start::guest(words))?;
     proc.ready()?;
     let huge = proc.wait_line("HUGE ", LIMIT)?;
     ensure!(huge.ends_with(huge_pages), "it begins with {huge}");

@@ -5,9 +5,12 @@
 use super::spaces::Space;
 use super::Pager;
 use crate::base::events;
+use crate::memory::spans::{Room, Spans};
+use crate::proto::runs::HUGE_BYTES;
 use crate::proto::uapi::{Attr, Cmd};
 use crate::sys::mm::entry::Size;
 use crate::sys::mm::Memory;
+use crate::sys::prelude::*;
 use crate::sys::task;
 use zerocopy::IntoBytes;
 
@@ -17,10 +20,43 @@ const PER_EVENT: usize = 32;
 const LOOKS: u32 = 200;
 const LOOK_MS: u32 = 10;
 
+/// Where the blocks with these origins are now. mremap(2) may have moved them.
+fn present_places(split: &Spans<u64>, memory: &Memory) -> Option<Spans<u64>> {
+    split.next(0)?;
+    let (mut places, locked) = (Spans::default(), memory.lock_read());
+    for area in locked
+        .areas(0)
+        .take_while(|_| !memory.is_unstable())
+        .filter(|area| area.ops().is_null())
+    {
+        let origins = area.origin(area.start())..area.origin(area.end());
+        let now = |origin: u64| origin.wrapping_sub(area.origin(0));
+        let blocks =
+            core::iter::successors(split.next(origins.start), |last| split.next(last.0.end));
+        for (block, used) in blocks.take_while(|one| one.0.end <= origins.end) {
+            if block.start >= origins.start && now(block.start) % HUGE_BYTES == 0 {
+                places.add(
+                    now(block.start)..now(block.end),
+                    now(used),
+                    Room::new(GFP_KERNEL).ok()?,
+                );
+            }
+        }
+    }
+    Some(places)
+}
+
 impl Pager {
     /// Has ssid collapse such pages, and waits while that makes progress. The next move would find small pages otherwise.
     pub(super) fn collapse(&self, space: &Space) {
         let split = core::mem::take(&mut self.inner.lock().split);
+        let Some(split) = space
+            .memory
+            .with(|memory| present_places(&split, memory))
+            .flatten()
+        else {
+            return;
+        };
         let is_small = |addr: u64| {
             let mut page = [None];
             let size = space

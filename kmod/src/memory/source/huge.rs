@@ -45,7 +45,30 @@ pub(super) fn add_part(
     Ok(at)
 }
 
+/// Replaces the huge page in the first of `pages` with its parts from `addr` on.
+pub(super) fn divide(addr: u64, pages: &mut [Option<DataPage>]) -> Size {
+    let huge = pages.first_mut().and_then(Option::take);
+    for (page, index) in pages
+        .iter_mut()
+        .zip((addr % HUGE_BYTES / PAGE64) as usize..)
+    {
+        *page = huge.as_ref().and_then(|huge| huge.part(index));
+    }
+    Size::Small(pages.iter().flatten().count())
+}
+
 impl Source {
+    /// Whether the huge page around `addr` travels as small pages, because kin share only some of them. These may have sent and
+    /// freed theirs already.
+    pub(super) fn is_shared_in_parts(&self, addr: u64, page: &DataPage) -> bool {
+        let start = addr & !(HUGE_BYTES - 1);
+        let is_begun = || {
+            let due = self.state.lock().sent.gap(start..start + HUGE_BYTES);
+            due.is_some_and(|due| due.end - due.start < HUGE_BYTES)
+        };
+        self.has_kin && (page.is_mapped_in_parts() || is_begun())
+    }
+
     /// Whether a request that begins in a huge page gets only small pages.
     pub(super) fn is_worth_splitting(&self, asked: &Range<u64>, page: &DataPage) -> bool {
         let follows_another =

@@ -3,7 +3,7 @@
 //! Reads the memory of a source into frames, and sends them.
 
 use super::frame::{Buffers, Contents, Format, Frame};
-use super::huge::add_part;
+use super::huge::{add_part, divide};
 use super::kin::Turn;
 use super::{sources, Source};
 use crate::base::stat::{self, Counter};
@@ -11,6 +11,7 @@ use crate::link::Urgency;
 use crate::memory::origin;
 use crate::memory::spans::Room;
 use crate::proto::pages::{PageKind, MAX_PAGES};
+use crate::proto::runs::HUGE_BYTES;
 use crate::proto::wire::Class;
 use crate::sys::mm::entry::Size;
 use crate::sys::mm::{append_page, is_zero, Content, DataPage, PAGE64};
@@ -99,11 +100,10 @@ impl Source {
                 let found = other
                     .origin()
                     .resident(at, &mut theirs[..left.len()], false);
-                let Some(found) = found
-                    .ok()
-                    .filter(|found| (*found == Size::Huge) == (size == Size::Huge))
-                else {
-                    break;
+                let found = match (found, size) {
+                    (Ok(Size::Huge), Size::Small(_)) => divide(at, &mut theirs[..left.len()]),
+                    (Ok(Size::Small(_)), Size::Huge) | (Err(_), _) => break,
+                    (Ok(found), _) => found,
                 };
                 for k in (0..left.len()).filter(|k| left[*k].is_some() && left[*k] == theirs[*k]) {
                     let at = at + k as u64 * PAGE64;
@@ -141,7 +141,14 @@ impl Source {
             .room(0)
             .min(((range.end.min(r.end) - start) / PAGE64) as usize);
         let mut batch = Batch::default();
-        let size = self.origin().resident(start, &mut batch[..count], nowait)?;
+        let mut size = self.origin().resident(start, &mut batch[..count], nowait)?;
+        if size == Size::Huge
+            && batch[0]
+                .as_ref()
+                .is_some_and(|page| self.is_shared_in_parts(start, page))
+        {
+            size = divide(start, &mut batch[..count]);
+        }
         let pages = match size {
             Size::Huge => return batch[0].take().map(Looked::Huge).ok_or(EIO),
             Size::Small(0) => &batch[..count],
@@ -197,12 +204,7 @@ impl Source {
     ) -> Result<u64> {
         let used = self.origin().next_used(addr, r, nowait)?;
         if used > addr {
-            let kind = if r.file_known {
-                PageKind::File
-            } else {
-                PageKind::Zero
-            };
-            return frame.add(addr..used, kind, None, &[]);
+            return frame.add(addr..used, r.hole(), None, &[]);
         }
         let kind = loop {
             match self
@@ -217,6 +219,18 @@ impl Source {
             }
         };
         frame.add(addr..addr + PAGE64, kind, None, &[])
+    }
+
+    /// Adds the hole that reaches from the start of its huge block up to `addr`, if there is one. Memory that is first used from the
+    /// top down would cost a request for each page otherwise, and get no huge pages.
+    fn add_hole_below(&self, frame: &mut Frame, addr: u64) -> Result {
+        if let (Ok(r), true) = (self.range_of(addr), self.knows_runs) {
+            let start = r.start.max(addr & !(HUGE_BYTES - 1));
+            if start < addr && self.origin().next_used(start, r, true)? >= addr {
+                frame.add(start..addr, r.hole(), None, &[])?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn new_frame(
@@ -322,6 +336,7 @@ impl Source {
         let round = self.state.lock().round;
         let mut buffers = self.singles.lock();
         let mut frame = self.new_frame(&mut buffers, Class::Memory, 0, 1)?;
+        self.add_hole_below(&mut frame, addr)?;
         let (end, is_final) = match self.look(&mut frame, addr..addr + PAGE64, None)? {
             Looked::Upto(end) => (end, true),
             Looked::Huge(page) if self.is_worth_splitting(&asked, &page) => (

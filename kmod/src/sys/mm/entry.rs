@@ -4,7 +4,7 @@
 
 use super::vm_flags::VM_SPECIAL;
 use super::vma::{MmapGuard, VmArea};
-use super::{is_hugetlb, DataPage, Memory, PAGE64};
+use super::{is_hugetlb, DataPage, Memory, PAGE, PAGE64};
 use crate::proto::runs::HUGE_BYTES;
 use crate::sys::c;
 use core::ops::Range;
@@ -166,6 +166,23 @@ impl DataPage {
     pub fn may_be_shared(&self) -> bool {
         // SAFETY: It is referenced.
         unsafe { c::folio_maybe_mapped_shared(self.folio()) }
+    }
+
+    /// Whether it is a huge page of which some memory maps small parts.
+    pub fn is_mapped_in_parts(&self) -> bool {
+        let folio = self.folio();
+        // SAFETY: The reference keeps the folio from being split.
+        unsafe {
+            c::folio_test_large(folio)
+                && c::folio_large_mapcount(folio) > c::folio_entire_mapcount(folio)
+        }
+    }
+
+    /// The page with this number in [`Self::folio_bytes`].
+    pub fn part(&self, index: usize) -> Option<Self> {
+        // SAFETY: It is in the same folio.
+        (index < self.folio_bytes().len() / PAGE)
+            .then(|| unsafe { Self::share(self.0.as_ptr().add(index)) })?
     }
 
     /// Its contents, and those of the further pages of its folio if it is the first.

@@ -8,14 +8,14 @@
 use super::fault::{Fault, Outcome};
 use super::vm_flags::{VM_MAYSHARE, VM_MAYWRITE, VM_SPECIAL, VM_UFFD_MISSING};
 use super::vma::{AreaMut, MmapGuard, VmArea};
-use super::weak::WeakMemory;
+use super::weak::{current_key, WeakMemory};
 use super::{PAGE, PAGE64};
 use crate::sys::c;
 use crate::sys::prelude::*;
 use crate::sys::probe::function::{Entry, Handler, OnDemand, Probe, Switch, User, Users};
 use crate::sys::probe::trace;
+use crate::sys::sync::wait::fatal_signal_pending;
 use crate::sys::sync::work::Hold;
-use core::ops::Range;
 use core::ptr;
 use core::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
@@ -25,8 +25,8 @@ pub trait Provider {
     fn fault(fault: Fault<'_>) -> Outcome;
     /// Puts a page in its place for a core dump, unless it has only zeros.
     fn dumps(area: Missing<'_>, addr: u64);
-    /// These pages of a memory are about to be discarded. Returns what waits for them, unless they are all there.
-    fn discards(memory: u64, origins: Range<u64>) -> Option<impl FnOnce()>;
+    /// Waits for a while until it no longer [serves](Self::serves) the memory with this key.
+    fn await_pages(memory: u64);
     /// Whether it has pages of the memory with this key. Does not sleep.
     fn serves(memory: u64) -> bool;
     /// That memory is locked for writing, and about to be copied.
@@ -260,7 +260,7 @@ pub static FORK_SWITCH: &dyn Switch = &FORKS;
 /// All [`ForkProbes`].
 pub static FORK_USERS: Users = Users::none();
 
-/// While this exists, [`Provider::forks`] and [`Provider::discards`] are called, and [`MmapGuard::relate_to`] works.
+/// While this exists, [`Provider::forks`] and [`Provider::await_pages`] are called, and [`MmapGuard::relate_to`] works.
 pub struct ForkProbes {
     _counted: User,
 }
@@ -270,7 +270,7 @@ impl ForkProbes {
     /// `ENOENT` when this kernel lacks a function; `ENOMEM`.
     pub fn new<P: Provider>() -> Result<Self> {
         let functions: [(_, Handler); 3] = [
-            (c"userfaultfd_remove", removing::<P>),
+            (c"io_madvise", advising::<P>),
             (c"uprobe_dup_mmap", forking::<P>),
             (c"find_mergeable_anon_vma", finding_map),
         ];
@@ -320,31 +320,31 @@ unsafe fn finding_map(call: &mut Entry) {
 }
 
 /// # Safety
-/// Only as the handler of `userfaultfd_remove()`. io_uring gets there without a system call.
-unsafe fn removing<P: Provider>(call: &mut Entry) {
+/// Only as the handler of `io_madvise()`, which a worker of io_uring runs without a system call.
+unsafe fn advising<P: Provider>(call: &mut Entry) {
     /// # Safety
-    /// Only in place of that function.
+    /// Only in place of that function, which is the `original`.
     unsafe extern "C" fn instead<P: Provider>(
-        raw: *mut c::vm_area_struct,
-        start: u64,
-        end: u64,
-    ) -> bool {
-        let Ok(_hold) = Hold::new() else { return true };
-        // SAFETY: For such a mapping the caller has locked the whole memory. The result tells it whether it still has the lock.
-        unsafe {
-            let area = VmArea::from_raw(raw);
-            let Some(wait) = P::discards(area.memory_key(), area.origin(start)..area.origin(end))
-            else {
-                return true;
-            };
-            c::mmap_read_unlock(area.mm());
-            wait();
+        request: *mut c_void,
+        flags: u32,
+        original: unsafe extern "C" fn(*mut c_void, u32) -> c_int,
+    ) -> c_int {
+        let Ok(_hold) = Hold::new() else {
+            return EINTR.to_errno();
+        };
+        while P::serves(current_key()) {
+            if fatal_signal_pending() {
+                return EINTR.to_errno();
+            }
+            P::await_pages(current_key());
         }
-        false
+        // SAFETY: These are its arguments. The kernel calls it by a pointer, too.
+        unsafe { original(request, flags) }
     }
-    // SAFETY: As in `faulting`.
-    unsafe {
-        if VmArea::from_raw(call.pointer(0)).lacks_pages() {
+    if P::serves(current_key()) {
+        // SAFETY: As in `faulting`. The function has no third argument.
+        unsafe {
+            call.set_argument(2, call.function());
             call.divert(instead::<P> as *const ());
         }
     }

@@ -21,6 +21,8 @@ type Kept = [usize; 2];
 /// A call of a probed function, before its first instruction.
 pub(in crate::sys) struct Entry {
     regs: *mut c::pt_regs,
+    /// The place of the probe.
+    ip: usize,
     kept: Option<Kept>,
 }
 
@@ -50,6 +52,11 @@ impl Entry {
     /// An argument that is a pointer.
     pub(in crate::sys) fn pointer<T>(&self, n: usize) -> *mut T {
         self.argument(n) as *mut T
+    }
+
+    /// The address of the function, if it is one that the kernel calls by a pointer. Such a one begins with `endbr64`.
+    pub(in crate::sys) fn function(&self) -> usize {
+        self.ip - if cfg!(CONFIG_X86_KERNEL_IBT) { 4 } else { 0 }
     }
 
     /// Replaces an argument.
@@ -222,6 +229,7 @@ unsafe extern "C" fn entered(
         let this = &*fprobe.cast::<Registered>();
         let mut entry = Entry {
             regs: regs.cast(),
+            ip,
             kept: None,
         };
         let index = match this.handlers.len() {
