@@ -496,7 +496,7 @@ fn restore(
     let reaper = [PR_SET_CHILD_SUBREAPER, before.is_reaper.into()];
     calls.push(Syscall::new(nr::PRCTL, &reaper), GFP_KERNEL)?;
     leader.post_calls(calls, 0)?;
-    let threads = process.threads()?;
+    let threads = process.threads().unwrap_or_default();
     leader.post(act_of(move |p: &Arc<Puppet>| {
         if before.has_children {
             task::ignore_child_signals();
@@ -506,9 +506,10 @@ fn restore(
         }
         Caller::new()?.set_areas_copied(false);
         p.catch_signals();
+        p.set_open(true);
         // The others may still be on their way to a new park area, and the last one lets signals in then.
         for t in threads.iter().filter(|t| t.base() == p.base()) {
-            t.let_signals_in()?;
+            let _ = t.let_signals_in();
         }
         Ok(Next::Stay)
     })?)?;

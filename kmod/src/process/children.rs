@@ -162,10 +162,8 @@ impl Process {
         let (out, process, p) = (seen.clone(), self.clone(), deputy.clone());
         chain.act(move || {
             out.set(read_waited(s)?);
-            if p.is_open() {
-                // SIGCHLD must arrive before the answer.
-                process.take_signals(&p);
-            }
+            // SIGCHLD must arrive before the answer.
+            process.take_signals(&p);
             Ok(())
         })?;
         deputy.run_within(chain, timeout_ms)?;

@@ -73,7 +73,7 @@ impl Owner for Process {
     fn take_signals(&self, puppet: &Puppet) {
         // Another thread could take the next signal meanwhile, which must not overtake this one.
         let _order = self.forwarding.lock();
-        while let Some(i) = task::take_signal() {
+        while let Some(i) = puppet.is_open().then(task::take_signal).flatten() {
             self.signalled(puppet, &i);
         }
     }

@@ -86,7 +86,7 @@ struct Inner {
 
 /// The owner of a puppet receives the signals for it. The puppet itself calls all these functions.
 pub trait Owner: Send + Sync {
-    /// Takes the pending signals of the puppet and of its process. Called while the puppet lets signals in.
+    /// Takes the pending signals of the puppet and of its process, for as long as it lets signals in.
     fn take_signals(&self, puppet: &Puppet);
     /// A signal was delivered to the puppet.
     fn signalled(&self, puppet: &Puppet, i: &SigInfo);
@@ -513,7 +513,7 @@ impl Puppet {
                         return Parked::Retry;
                     };
                     // Signals that arrive between here and user mode go to the handler.
-                    if self.is_open() {
+                    if open {
                         owner.take_signals(self);
                     }
                     if signal_pending() {
