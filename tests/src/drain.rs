@@ -141,6 +141,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-plan-tmpfs", plan::tmpfs),
         Test::new("drain-plan-stack", plan::stack),
         Test::new("drain-plan-cpus", plan::cpus),
+        Test::new("drain-plan-bound-daemon", plan::bound_daemon),
+        Test::new("drain-plan-policies", plan::policies),
         Test::new("drain-plan-thread-id", plan::thread_id),
         Test::new("drain-plan-objects", plan::objects),
         Test::new("drain-ports", ports::states),

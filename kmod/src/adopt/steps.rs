@@ -17,6 +17,7 @@ use super::stub::Stub;
 use super::tables::{separate, Sharing};
 use super::vdso::{self, Native};
 use super::{Expected, Image};
+use crate::base::bytes::joined;
 use crate::base::index::index;
 use crate::files;
 use crate::memory::pager::Pager;
@@ -24,10 +25,11 @@ use crate::process::groups::Groups;
 use crate::process::Process;
 use crate::proto::id::NodeId;
 use crate::proto::migration::Step;
-use crate::puppet::{Chain, Next, Puppet, SLOT_BYTES};
+use crate::puppet::{Chain, Next, Puppet, Syscall, SLOT_BYTES};
 use crate::sys::fs::sandbox::with_root;
 use crate::sys::mm::caller::Caller;
 use crate::sys::mm::PAGE64;
+use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::probe::pids::Choice;
 use crate::sys::task;
@@ -304,6 +306,9 @@ fn restore_threads(site: &Site<'_>, threads: &[Arc<Puppet>]) -> Result {
     }
     for q in threads.iter().filter(|q| p.has_thread(q.tid)) {
         let (t, x) = p.thread(q.tid).ok_or(EBADMSG)?;
+        if !site.at_home {
+            unbind(q)?;
+        }
         let affinity = match masks.get(&q.tid.into()) {
             None if site.at_home && is_unbound_since(p, q)? => Some(&ALL_CPUS[..]),
             known => known.copied(),
@@ -314,6 +319,19 @@ fn restore_threads(site: &Site<'_>, threads: &[Arc<Puppet>]) -> Result {
     for (t, q, o) in orders {
         q.outcome(&o)?;
         set_priorities(t)?;
+    }
+    Ok(())
+}
+
+/// Undoes a binding to CPUs that a new task has inherited from ssid.
+#[inline(never)]
+fn unbind(q: &Puppet) -> Result {
+    if task::TaskRef::find(q.tid).is_some_and(|t| t.was_bound()) {
+        let set = Syscall::new(
+            nr::SCHED_SETAFFINITY,
+            &[0, MAX_MASK_BYTES as u64, q.scratch()],
+        );
+        q.post_call(set.with(q.scratch(), joined(&[&ALL_CPUS])?), 0)?;
     }
     Ok(())
 }

@@ -5,6 +5,7 @@
 use super::refusal::{Judged, Refusal};
 use crate::base::index::index;
 use crate::image::family::{Member, MAX_MEMBERS};
+use crate::image::policy::MAX_POLICIES;
 use crate::image::{MAX_EPOLL_ENTRIES, MAX_MAPPINGS, MAX_RECORD_BYTES, MAX_THREADS};
 use crate::link::Target;
 use crate::proto::file::{MAX_FDS, MAX_FILES};
@@ -25,6 +26,11 @@ impl Limit {
     pub(super) const THREADS: Self = Self("threads", MAX_THREADS, 512);
     pub(super) const MAPPINGS: Self = Self("mappings", MAX_MAPPINGS, 65_536);
     pub(super) const ADVICE: Self = Self("settings of madvise and mlock", usize::MAX, 24_576);
+    pub(super) const POLICIES: Self = Self(
+        "threads and mappings with a memory policy",
+        MAX_POLICIES,
+        MAX_POLICIES,
+    );
     pub(super) const PATHS: Self = Self("bytes for open files", usize::MAX, MAX_RECORD_BYTES);
     const DESCRIPTORS: Self = Self("descriptors", MAX_FDS, 16_384);
     const NUMBERS: Self = Self("descriptors, with the gaps between them", MAX_FDS, 65_536);

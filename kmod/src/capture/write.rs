@@ -441,25 +441,28 @@ fn write_threads(out: &mut Out, c: &Contents<'_>) -> Judged<()> {
 
 /// Writes the memory policies of the threads and of the mappings.
 #[inline(never)]
-fn write_policies(out: &mut Out, c: &Contents<'_>) -> Result {
+fn write_policies(out: &mut Out, c: &Contents<'_>) -> Judged<()> {
+    let mut count = 0;
+    let mut write = |policy: &image::policy::Policy| -> Judged<()> {
+        count += 1;
+        Limit::POLICIES.judge(count, c.target)?;
+        Ok(out.record(image::Kind::Policy, &[policy.as_bytes()])?)
+    };
     for t in c
         .threads
         .iter()
         .filter_map(|n| task::TaskRef::find(n.puppet.tid))
     {
         if let Some(policy) = t.memory_policy() {
-            out.record(image::Kind::Policy, &[policy.as_bytes()])?;
+            write(&policy)?;
         }
     }
     let mut at = 0;
-    for _ in c.threads.len()..image::policy::MAX_POLICIES {
-        let Some(policy) = c.memory.policy_from(at) else {
-            return Ok(());
-        };
-        out.record(image::Kind::Policy, &[policy.as_bytes()])?;
+    while let Some(policy) = c.memory.policy_from(at) {
+        write(&policy)?;
         at = policy.end;
     }
-    Err(E2BIG)
+    Ok(())
 }
 
 /// Writes the pages that must be in the image, and those that the process needs first.

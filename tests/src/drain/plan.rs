@@ -2,7 +2,7 @@
 
 //! `why` and a dry run foresee what a move and a drain refuse.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::{end_jobs, job, must_say};
 use crate::harness::cluster::{Cluster, N1, N2, REFUSED};
@@ -90,6 +90,32 @@ pub(super) fn cpus(cluster: &Cluster) -> Result<()> {
         must_say(cluster, "drain n1 --dry-run", 0, &note)?;
         must_say(cluster, &format!("migrate {pid} --to n2"), 0, &note).map(drop)
     })
+}
+
+/// The daemon of n2 is bound to a CPU, which is nothing to its guests.
+pub(super) fn bound_daemon(cluster: &Cluster) -> Result<()> {
+    let [bind, undo] =
+        ["1", "ffffffff"].map(|mask| format!("taskset -ap {mask} $(pgrep -ox ssid)"));
+    with_target(cluster, [&bind, &undo], || {
+        let pid = job(cluster, "", "")?;
+        must_say(cluster, &format!("migrate {pid} --to n2"), 0, &[])?;
+        let mask = cluster.sh(N2, &format!("taskset -p {pid}"))?;
+        ensure!(mask.trim().ends_with(": 3"), "{mask}");
+        Ok(())
+    })
+}
+
+/// The refusal names the limit.
+pub(super) fn policies(cluster: &Cluster) -> Result<()> {
+    let code = "import ctypes, mmap; c = ctypes.CDLL(None); MBIND, LOCAL = 237, 4
+m = mmap.mmap(-1, 16400 * 4096, mmap.MAP_PRIVATE); at = ctypes.addressof(ctypes.c_char.from_buffer(m))
+assert c.syscall(MBIND, *map(ctypes.c_long, [at, len(m), LOCAL, 0, 0, 0])) == 0
+for k in range(0, len(m), 8192): m.madvise(mmap.MADV_DONTDUMP, k, 4096)";
+    let pid = job(cluster, code, "")?;
+    let limit = ["more than 16384 threads and mappings with a memory policy"];
+    must_say(cluster, &format!("migrate {pid} --to n2"), REFUSED, &limit)
+        .map(drop)
+        .and(end_jobs(cluster))
 }
 
 /// n2 allows io_uring only to a group, and has a queue of the same name.

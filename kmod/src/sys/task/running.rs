@@ -66,6 +66,16 @@ impl TaskRef {
         }
     }
 
+    /// Whether sched_setaffinity(2) was called for it, or for an ancestor before the fork.
+    pub fn was_bound(&self) -> bool {
+        // SAFETY: The task is referenced, and the pointer is not followed.
+        unsafe {
+            !(&raw const (*self.as_ptr()).user_cpus_ptr)
+                .read_volatile()
+                .is_null()
+        }
+    }
+
     /// The resource limits of its process.
     ///
     /// # Errors
