@@ -180,9 +180,9 @@ impl DataPage {
 
     /// The page with this number in [`Self::folio_bytes`].
     pub fn part(&self, index: usize) -> Option<Self> {
+        let index = (index < self.folio_bytes().len() / PAGE).then_some(index)?;
         // SAFETY: It is in the same folio.
-        (index < self.folio_bytes().len() / PAGE)
-            .then(|| unsafe { Self::share(self.0.as_ptr().add(index)) })?
+        unsafe { Self::share(self.0.as_ptr().add(index)) }
     }
 
     /// Its contents, and those of the further pages of its folio if it is the first.
