@@ -12,7 +12,7 @@ use crate::harness::place::Doing;
 use crate::harness::proc::{Proc, Start};
 use crate::harness::ssictl;
 use crate::harness::suite::{Leg, Test};
-use crate::moves::fail::{KILLED, PARENT_TOLD_WITHIN, bring_back};
+use crate::moves::fail::{KILLED, PARENT_TOLD_WITHIN, bring_back, must_be_gone};
 use crate::moves::{hop, travel};
 
 const NAME: &str = "following";
@@ -128,9 +128,15 @@ fn outsider(cluster: &Cluster) -> Result<()> {
 /// A process moves on before the pages have arrived.
 fn moves_on(cluster: &Cluster) -> Result<()> {
     let (mut proc, _) = without_pages(cluster)?;
-    hop(&proc, NAME, Doing::Computing, N3)?;
+    // n2 too sends pages only on request, so it keeps a task until the program ends.
+    ssictl::migrate(cluster, N1, proc.pid(), N3)?;
+    ensure!(
+        missing(cluster, N3, proc.pid())? == 1,
+        "n3 expects no pages"
+    );
     let_use(&mut proc)?;
-    proc.must_pass()
+    proc.must_pass()?;
+    must_be_gone(cluster, proc.pid(), N2, SOON)
 }
 
 /// A target whose `/dev/shm` has no room for the pages refuses the process before the commit.
