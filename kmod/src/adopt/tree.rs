@@ -27,7 +27,8 @@ use crate::sys::probe::pids::{self, Choice};
 use crate::sys::probe::remote::leader_of;
 use crate::sys::task::family::{family, set_exit_signal};
 use crate::sys::task::inner_pids::{self, seen_by};
-use crate::sys::task::{self, Queue, SigInfo, TaskRef};
+use crate::sys::task::{self, Queue, TaskRef};
+use core::ops::RangeInclusive;
 use kernel::rbtree::{RBTree, RBTreeNodeReservation};
 use kernel::sync::Arc;
 
@@ -37,6 +38,8 @@ const TAKEN_TRIES: u32 = 500;
 const TAKEN_PAUSE_MS: u32 = 10;
 /// How often to look for the last changes, with a pause of 1 ms.
 const CHECK_TRIES: u32 = 2000;
+/// From `CLD_EXITED` to `CLD_CONTINUED`.
+const OF_CHILDREN: RangeInclusive<i32> = 1..=6;
 
 /// The tasks of a family that is being created. If this is dropped before [`Tree::keep`], those that are new end, and the
 /// others are deputies again.
@@ -48,6 +51,8 @@ pub struct Tree {
     puppets: RBTree<u32, Arc<Puppet>>,
     /// Those that were forked here.
     born: KVec<Arc<Puppet>>,
+    /// A bit for each signal that their ends may cause.
+    exit_signals: u128,
     /// Those deputies that become members, and what they were.
     deputies: RBTree<u32, (Arc<Process>, Deputy)>,
     /// The last one that has ended: its number in the plan, and its PID.
@@ -218,7 +223,6 @@ impl Tree {
             // Signals wait, or any thread would forward those of the tasks that end below it.
             threads.iter().for_each(|t| t.set_open(false));
             // Zombies must not vanish before they are waited for.
-
             task::set_default_action(Some(SIGCHLD));
             Caller::new()?.set_areas_copied(true);
             if !is_root {
@@ -236,6 +240,7 @@ impl Tree {
             root: pid,
             puppets,
             born: KVec::new(),
+            exit_signals: 1 << SIGCHLD,
             deputies: RBTree::new(),
             ended: None,
             choice: None,
@@ -314,36 +319,6 @@ impl Tree {
         Ok(())
     }
 
-    /// Temporary processes and zombies have ended below the members, which is no news for them.
-    fn drop_news(&self, members: &[Member]) -> Result {
-        if self.ended.is_none() && self.deputies.is_empty() {
-            return Ok(());
-        }
-        let mut ended = KVVec::new();
-        for m in members.iter().filter(|m| !m.is_alive()) {
-            ended.push(m, GFP_KERNEL)?;
-        }
-        for (pid, p) in &self.puppets {
-            let mut news = KVec::new();
-            news.push(SIGCHLD, GFP_KERNEL)?;
-            let zombies = ended.iter().filter(|m| m.parent == *pid);
-            for m in zombies.filter(|m| m.exit_signal != 0) {
-                news.push(m.exit_signal as i32, GFP_KERNEL)?;
-            }
-            p.post(act_of(move |_| {
-                for signo in news {
-                    let one = SigInfo {
-                        signo,
-                        ..SigInfo::default()
-                    };
-                    task::drop_waiting(Queue::Process, &[one]);
-                }
-                Ok(Next::Stay)
-            })?)?;
-        }
-        Ok(())
-    }
-
     fn carry_out_one(&mut self, step: Step) -> Result {
         match step {
             Step::Fork {
@@ -396,6 +371,7 @@ impl Tree {
         let parent = self.puppet(by)?;
         let room = RBTreeNodeReservation::new(GFP_KERNEL)?;
         self.born.reserve(1, GFP_KERNEL)?;
+        self.exit_signals |= 1 << exit_signal;
         if let Some(choice) = &mut self.choice {
             choice.give_to(TaskRef::find(parent.tid).ok_or(ESRCH)?);
         }
@@ -448,7 +424,13 @@ impl Tree {
     fn check(&self, members: &[Member]) -> Result {
         for _ in 0..CHECK_TRIES {
             if is_same(&family(self.root)?, members) {
-                return self.drop_news(members);
+                if self.ended.is_none() && self.deputies.is_empty() {
+                    return Ok(());
+                }
+                return self
+                    .puppets
+                    .values()
+                    .try_for_each(|p| drop_news(p, self.exit_signals));
             }
             task::sleep_ms(1);
         }
@@ -469,7 +451,7 @@ impl Drop for Tree {
             task::kill(p.tid);
         }
         for (process, before) in self.deputies.values() {
-            if let Err(e) = restore(process, *before, &self.born, &self.deputies) {
+            if let Err(e) = restore(process, *before, self) {
                 let pid = process.pid;
                 pr_err!("process {pid}: cannot restore a deputy: {e:?}\n");
             }
@@ -477,25 +459,34 @@ impl Drop for Tree {
     }
 }
 
-/// Makes a deputy again what it was, and waits for the zombies among `born`. The user may have stopped it, so nobody waits
+/// Tasks that were made here have ended below this one, which is no news for its process. What others have sent to it stays.
+fn drop_news(p: &Puppet, exit_signals: u128) -> Result {
+    p.post(act_of(move |p: &Arc<Puppet>| {
+        let mut news = TaskRef::find(p.tid)
+            .ok_or(ESRCH)?
+            .waiting_signals(Queue::Process)?;
+        news.retain(|one| exit_signals >> one.signo & 1 != 0 && OF_CHILDREN.contains(&one.code));
+        task::drop_waiting(Queue::Process, &news);
+        Ok(Next::Stay)
+    })?)
+    .map(drop)
+}
+
+/// Makes a deputy again what it was, and waits for the zombies that were born. The user may have stopped it, so nobody waits
 /// for it.
-fn restore(
-    process: &Arc<Process>,
-    before: Deputy,
-    born: &[Arc<Puppet>],
-    others: &RBTree<u32, (Arc<Process>, Deputy)>,
-) -> Result {
+fn restore(process: &Arc<Process>, before: Deputy, tree: &Tree) -> Result {
     let Some(leader) = process.leader() else {
         return Ok(());
     };
     let mut calls = KVec::new();
-    for child in born.iter().filter(|_| before.has_new_children) {
+    for child in tree.born.iter().filter(|_| before.has_new_children) {
         let wait = Syscall::new(nr::WAIT4, &[child.tid.into(), 0, WALL, 0]);
         calls.push(wait.expecting(Expect::Anything), GFP_KERNEL)?;
     }
     let reaper = [PR_SET_CHILD_SUBREAPER, before.is_reaper.into()];
     calls.push(Syscall::new(nr::PRCTL, &reaper), GFP_KERNEL)?;
     leader.post_calls(calls, 0)?;
+    drop_news(&leader, tree.exit_signals)?;
     let threads = process.threads().unwrap_or_default();
     leader.post(act_of(move |p: &Arc<Puppet>| {
         if before.has_children {
@@ -515,7 +506,8 @@ fn restore(
     })?)?;
     // One that has ended meanwhile has left a zombie.
     let mut calls = KVec::new();
-    for (child, _) in others
+    for (child, _) in tree
+        .deputies
         .values()
         .filter(|o| before.has_children && o.0.pid != process.pid)
     {

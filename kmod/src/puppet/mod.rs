@@ -513,9 +513,7 @@ impl Puppet {
                         return Parked::Retry;
                     };
                     // Signals that arrive between here and user mode go to the handler.
-                    if open {
-                        owner.take_signals(self);
-                    }
+                    owner.take_signals(self);
                     if signal_pending() {
                         owner.interrupted(self);
                         return Parked::Retry;

@@ -75,6 +75,7 @@ pub fn tests() -> Vec<Test> {
     // It would take the processors from the tests beside it.
     tests.push(Test::new("family-endless", endless));
     tests.push(Test::new("family-slow-zombie", slow_zombie));
+    tests.push(Test::new("family-failed-return", failed_return));
     tests
 }
 
@@ -110,6 +111,44 @@ fn slow_zombie(cluster: &Cluster) -> Result<()> {
         .sh(N2, BEGIN)
         .and_then(|_| travel(&proc, "family", Doing::Computing, &[N2, N1].repeat(4)));
     moved.and(cluster.sh(N2, END))?;
+    proc.must_pass()
+}
+
+/// The home has room for only one of two zombies. Their parent hears nothing of that, and each thread still gets its signals.
+fn failed_return(cluster: &Cluster) -> Result<()> {
+    const PARENT: &str = "import os, signal as s, threading
+for _ in range(2): os.waitid(os.P_PID, os.fork() or os._exit(0), os.WEXITED | os.WNOWAIT)
+s.pthread_sigmask(s.SIG_BLOCK, [s.SIGCHLD, s.SIGUSR1])
+thread = threading.Thread(target=s.sigwait, args=[[s.SIGUSR1]])
+thread.start()
+print('READY', thread.native_id, flush=True)
+thread.join()
+news = s.sigtimedwait([s.SIGCHLD], 1)
+assert not news, news
+os._exit(33)";
+    let mut proc = Proc::start(cluster, &Start::system(&["python3", "-c", PARENT]))?;
+    let ready = proc.wait_line("READY", Duration::from_secs(60))?;
+    let (pid, tid) = (proc.pid(), ready.trim_start_matches("READY"));
+    hop(&proc, "python3", Doing::Sleeping, N2)?;
+    let limit = format!(
+        "cd /sys/fs/cgroup && echo +pids >cgroup.subtree_control && mkdir few &&
+        echo {pid} >few/cgroup.procs && echo 3 >few/pids.max"
+    );
+    cluster.sh(N1, &limit)?;
+    let answer = try_migrate(cluster, N1, pid, N1);
+    let free = format!(
+        "cd /sys/fs/cgroup && echo {pid} >cgroup.procs && head -n 1 few/pids.events &&
+        for i in $(seq 50); do rmdir few && break; sleep 0.2; done"
+    );
+    ensure!(
+        cluster.sh(N1, &free)? != "max 0",
+        "the limit was not reached"
+    );
+    must_refuse(&answer?, "target-refused")?;
+    cluster.sh(
+        N1,
+        &format!("python3 -c 'import ctypes; exit(ctypes.CDLL(None).tgkill({pid}, {tid}, 10))'"),
+    )?;
     proc.must_pass()
 }
 
