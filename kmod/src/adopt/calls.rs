@@ -250,6 +250,13 @@ pub(super) fn of_name(name: &[u8; 16], q: &Puppet) -> Result<Syscall> {
     Ok(Syscall::new(nr::PRCTL, &[pr::SET_NAME, s]).with(s, joined(&[name])?))
 }
 
+/// The call that binds a thread to CPUs. It fails if this node has none of them, of which ssid has warned.
+pub(super) fn of_affinity(mask: &[u8], q: &Puppet) -> Result<Syscall> {
+    let s = q.scratch();
+    let set = Syscall::new(nr::SCHED_SETAFFINITY, &[0, mask.len() as u64, s]);
+    Ok(set.expecting(Expect::Anything).with(s, joined(&[mask])?))
+}
+
 /// The calls that set the state of one thread. The extended registers come last, through a signal frame.
 pub(super) fn of_thread(
     t: &Thread,
@@ -278,10 +285,7 @@ pub(super) fn of_thread(
     push(Syscall::new(nr::PRCTL, &[pr::SET_TIMERSLACK, st.slack_ns]))?;
     push(Syscall::new(nr::PRCTL, &[pr::SET_TSC, u64::from(st.tsc)]))?;
     if let Some(mask) = affinity {
-        let len = mask.len() as u64;
-        // It fails if this node has none of these CPUs, of which ssid has warned.
-        let set = Syscall::new(nr::SCHED_SETAFFINITY, &[0, len, s]).expecting(Expect::Anything);
-        push(set.with(s, joined(&[mask])?))?;
+        push(of_affinity(mask, q)?)?;
     }
 
     // struct rt_sigframe: return address, ucontext, siginfo; then the extended state.

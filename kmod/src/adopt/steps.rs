@@ -2,7 +2,9 @@
 
 //! The steps that turn puppets into the process of an image.
 
-use super::calls::{learn_restarts, of_name, of_process, of_thread, set_priorities, start_thread};
+use super::calls::{
+    learn_restarts, of_affinity, of_name, of_process, of_thread, set_priorities, start_thread,
+};
 use super::homecoming::Homecoming;
 use super::landlock;
 use super::memory::{build, name_program, place_area};
@@ -17,7 +19,6 @@ use super::stub::Stub;
 use super::tables::{separate, Sharing};
 use super::vdso::{self, Native};
 use super::{Expected, Image};
-use crate::base::bytes::joined;
 use crate::base::index::index;
 use crate::files;
 use crate::memory::pager::Pager;
@@ -25,11 +26,10 @@ use crate::process::groups::Groups;
 use crate::process::Process;
 use crate::proto::id::NodeId;
 use crate::proto::migration::Step;
-use crate::puppet::{Chain, Next, Puppet, Syscall, SLOT_BYTES};
+use crate::puppet::{Chain, Next, Puppet, SLOT_BYTES};
 use crate::sys::fs::sandbox::with_root;
 use crate::sys::mm::caller::Caller;
 use crate::sys::mm::PAGE64;
-use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::probe::pids::Choice;
 use crate::sys::task;
@@ -96,6 +96,9 @@ pub(super) fn carry_out(
     };
     restore_process(site, native)?;
     site.progress.begin(Step::Threads);
+    if !site.at_home {
+        unbind(site.leader)?;
+    }
     create_threads(site, &mut threads, homecoming)?;
     let Threads {
         mut present, area, ..
@@ -306,9 +309,6 @@ fn restore_threads(site: &Site<'_>, threads: &[Arc<Puppet>]) -> Result {
     }
     for q in threads.iter().filter(|q| p.has_thread(q.tid)) {
         let (t, x) = p.thread(q.tid).ok_or(EBADMSG)?;
-        if !site.at_home {
-            unbind(q)?;
-        }
         let affinity = match masks.get(&q.tid.into()) {
             None if site.at_home && is_unbound_since(p, q)? => Some(&ALL_CPUS[..]),
             known => known.copied(),
@@ -323,15 +323,11 @@ fn restore_threads(site: &Site<'_>, threads: &[Arc<Puppet>]) -> Result {
     Ok(())
 }
 
-/// Undoes a binding to CPUs that a new task has inherited from ssid.
+/// Undoes a binding to CPUs that a new process has inherited from ssid, before its threads inherit it.
 #[inline(never)]
 fn unbind(q: &Puppet) -> Result {
     if task::TaskRef::find(q.tid).is_some_and(|t| t.was_bound()) {
-        let set = Syscall::new(
-            nr::SCHED_SETAFFINITY,
-            &[0, MAX_MASK_BYTES as u64, q.scratch()],
-        );
-        q.post_call(set.with(q.scratch(), joined(&[&ALL_CPUS])?), 0)?;
+        q.call(of_affinity(&ALL_CPUS, q)?)?;
     }
     Ok(())
 }
