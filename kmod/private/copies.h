@@ -67,6 +67,14 @@ struct timerfd_ctx {
 	int clockid;
 };
 
+/* ---- io_uring/advise.c ---- */
+
+struct io_madvise {
+	struct file *file;
+	u64 addr, len;
+	u32 advice;
+};
+
 /* ---- ipc/mqueue.c ---- */
 
 struct posix_msg_tree_node {

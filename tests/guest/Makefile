@@ -24,6 +24,7 @@ $(foreach linked,dynamic static,$(OUT)/$(linked)/futex $(OUT)/$(linked)/contend)
 $(OUT)/dynamic/held $(OUT)/static/held: $(wildcard files/held/*.[ch])
 $(OUT)/dynamic/named $(OUT)/static/named: named.h
 $(foreach linked,dynamic static,$(OUT)/$(linked)/net $(OUT)/$(linked)/turns): tls.h
+$(foreach linked,dynamic static,$(OUT)/$(linked)/paging $(OUT)/$(linked)/paging-storm): stamps.h
 $(OUT)/static/recorded: CFLAGS += -s -nostdlib -fno-stack-protector -e main
 
 twins := $(OUT)/dynamic/twin $(OUT)/static/twin

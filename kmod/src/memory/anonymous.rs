@@ -5,6 +5,7 @@
 //! The pager knows a page by the address that it had at the move, its [origin](crate::sys::mm::vma::VmArea::origin). Pages go
 //! only to mappings that are still there, because mremap(2) waits for those that it concerns.
 
+use super::needs;
 use super::pager::spaces::{by_memory, Space};
 use super::pager::{Copies, Found, Load, Pager, Parcel};
 use crate::proto::runs::HUGE_BYTES;
@@ -12,11 +13,12 @@ use crate::sys::mm::fault::{Fault, Outcome};
 use crate::sys::mm::insert::{Inserter, NewPage};
 use crate::sys::mm::missing::{ForkProbes, Missing, Provider};
 use crate::sys::mm::vm_flags::VM_GROWSDOWN;
-use crate::sys::mm::vma::{MmapGuard, VmArea};
+use crate::sys::mm::vma::{lock_current, MmapGuard, VmArea};
 use crate::sys::mm::weak::WeakMemory;
 use crate::sys::mm::{is_zero, Memory, PAGE, PAGE64};
+use crate::sys::nr;
 use crate::sys::prelude::*;
-use crate::sys::sync::wait::{fatal_signal_pending, Until};
+use crate::sys::sync::wait::fatal_signal_pending;
 use crate::sys::sync::work;
 use core::ops::Range;
 use kernel::sync::{new_mutex, Arc, Mutex};
@@ -70,13 +72,20 @@ impl Provider for Pagers {
         }
     }
 
-    fn await_pages(memory: u64) {
-        const WAIT_MS: u32 = 1000;
-        if let Some(space) = by_memory::get(memory) {
-            let _ = space.pager.wait_filled(Until::Kill, WAIT_MS);
-            // Its spaces go a moment later.
+    fn advises(start: u64, bytes: u64, advice: u32) -> Result {
+        let (range, arguments) = (
+            needs::pages(start, bytes),
+            [start, bytes, advice.into(), 0, 0, 0],
+        );
+        while let Some(need) = needs::of_range(nr::MADVISE, &range, arguments, lock_current) {
+            if fatal_signal_pending() {
+                return Err(EINTR);
+            }
+            need.wait();
+            // With a signal pending, that does not sleep.
             work::sleep(1);
         }
+        Ok(())
     }
 
     fn serves(memory: u64) -> bool {

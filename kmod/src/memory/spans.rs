@@ -25,6 +25,11 @@ impl<T: Clone> Spans<T> {
         Some((*start..*end, value.clone()))
     }
 
+    /// That range, and all that follow.
+    pub(super) fn iter_from(&self, addr: u64) -> impl Iterator<Item = (Range<u64>, T)> + '_ {
+        core::iter::successors(self.next(addr), |last| self.next(last.0.end))
+    }
+
     /// The range that has `addr`.
     pub(super) fn at(&self, addr: u64) -> Option<(Range<u64>, T)> {
         self.next(addr).filter(|(span, _)| span.start <= addr)

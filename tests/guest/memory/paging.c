@@ -1,67 +1,11 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 /* paging KIND: forks, shares and rearranges memory of which most is still on another node. */
-#include "guest.h"
+#include "stamps.h"
 #include <alloca.h>
 #include <linux/io_uring.h>
 #include <pthread.h>
-#include <sys/mman.h>
 #include <sys/resource.h>
 #include <sys/syscall.h>
-#include <sys/wait.h>
-
-#define PAGE 4096ul
-#define MIB (1ul << 20)
-#define HUGE (2 * MIB)
-
-/* Two words of each page say which it is. Stamp 0 stands for zeros. */
-static void stamp(char *p, size_t bytes, uint64_t first)
-{
-	for (size_t at = 0; at < bytes; at += PAGE)
-		*(uint64_t *)(p + at) = *(uint64_t *)(p + at + PAGE - 8) = first + at / PAGE;
-}
-
-static void check(const char *p, size_t bytes, uint64_t first)
-{
-	for (size_t at = 0; at < bytes; at += PAGE) {
-		same(*(uint64_t *)(p + at), first ? first + at / PAGE : 0);
-		same(*(uint64_t *)(p + at + PAGE - 8), first ? first + at / PAGE : 0);
-	}
-}
-
-static char *map(void *at, size_t bytes, int prot)
-{
-	char *p = mmap(at, bytes, prot, MAP_PRIVATE | MAP_ANONYMOUS | (at ? MAP_FIXED : 0), -1, 0);
-
-	must(p != MAP_FAILED);
-	return p;
-}
-
-static char *stamped(size_t bytes)
-{
-	char *p = map(NULL, bytes + 2 * HUGE, PROT_NONE);
-
-	p = map(p + HUGE - (size_t)p % HUGE, bytes, PROT_READ | PROT_WRITE);
-	stamp(p, bytes, 1);
-	return p;
-}
-
-/* A line of smaps_rollup, in bytes. */
-static size_t rollup(const char *name)
-{
-	char text[4096] = "";
-	int fd = open("/proc/self/smaps_rollup", O_RDONLY);
-
-	must(read(fd, text, sizeof(text) - 1) > 0 && close(fd) == 0 && strstr(text, name));
-	return strtoul(strstr(text, name) + strlen(name), NULL, 10) << 10;
-}
-
-static void reap(pid_t child)
-{
-	int status;
-
-	must(waitpid(child, &status, 0) > 0);
-	same(status, 0);
-}
 
 /* Each call fetches at most its own range. */
 static void ranges(void)
@@ -414,20 +358,26 @@ static void advise(char *p, int advice)
 	same(((struct io_uring_cqe *)(ring + a.cq_off.cqes))->res, 0);
 }
 
+/* Like the system call, it fetches only its range. */
 static void uring(void)
 {
-	char *p = stamped(4 * MIB);
+	char *p = stamped(16 * MIB);
 
 	ready();
 	work_until_told();
+	advise(p + 9 * MIB, MADV_RANDOM);
 	advise(p, MADV_WIPEONFORK);
 	advise(p + MIB, MADV_DONTNEED);
+	must(rollup("Anonymous:") < 4 * MIB);
 	if (fork() == 0) {
 		check(p, 2 * MIB, 0);
 		_exit(0);
 	}
 	reap(-1);
+	must(munlockall() == 0);
 	check(p, MIB, 1);
+	check(p + MIB, MIB, 0);
+	check(p + 2 * MIB, 14 * MIB, 1 + 2 * MIB / PAGE);
 }
 
 /* MADV_COLLAPSE of a range with holes. */
@@ -489,86 +439,6 @@ static void early(void)
 		reap(-1);
 }
 
-#define STORM_PAGES 3072
-static volatile bool is_over;
-
-/* Makes random calls on 12 MiB, and compares each page with a model. So do its children. */
-static void churn(char *p, uint64_t *model, unsigned int seed, int steps)
-{
-	pid_t child = 0;
-
-	while (steps < 0 ? !is_over : steps-- > 0) {
-		size_t n = 1 + rand_r(&seed) % (rand_r(&seed) % 16 ? 8 : 600);
-		size_t at = rand_r(&seed) % (STORM_PAGES - n), to = rand_r(&seed) % STORM_PAGES;
-		int what = rand_r(&seed) % 24;
-
-		if (what == 0 || what == 1) {
-			must(what ? !madvise(p + at * PAGE, n * PAGE, MADV_DONTNEED) : !!map(p + at * PAGE, n * PAGE, 3));
-			memset(model + at, 0, n * sizeof(*model));
-		} else if (what == 2) {
-			/* Only this thread maps anything at fixed addresses here, and the others map nothing. */
-			if (to == at)
-				continue;
-			must(mremap(p + at * PAGE, PAGE, PAGE, MREMAP_MAYMOVE | MREMAP_FIXED, p + to * PAGE) != MAP_FAILED);
-			map(p + at * PAGE, PAGE, 3);
-			model[to] = model[at];
-			model[at] = 0;
-		} else if (what == 3) {
-			must(!mprotect(p + at * PAGE, n * PAGE, PROT_NONE) && !mprotect(p + at * PAGE, n * PAGE, 3));
-		} else if (what == 4) {
-			must(madvise(p + at * PAGE, n * PAGE, MADV_PAGEOUT) == 0);
-		} else if (what == 5 && (steps < 0 || steps > 8)) {
-			if (child)
-				reap(child);
-			must((child = fork()) >= 0);
-			if (child == 0) {
-				churn(p, model, seed * 7 + 1, steps < 0 ? 16 : 8);
-				_exit(0);
-			}
-		} else if (what == 6) {
-			at &= ~511ul;
-			map(p + at * PAGE, HUGE, 3);
-			for (size_t k = at; k < at + 512; k++)
-				stamp(p + k * PAGE, PAGE, model[k] = 1ul + rand_r(&seed));
-		} else {
-			for (size_t k = at; k < at + n; k++) {
-				check(p + k * PAGE, PAGE, model[k]);
-				if (what < 12)
-					stamp(p + k * PAGE, PAGE, model[k] = 1ul + rand_r(&seed));
-			}
-		}
-		nap(10);
-	}
-	for (size_t k = 0; k < STORM_PAGES; k += is_over ? 1 : 97)
-		check(p + k * PAGE, PAGE, model[k]);
-	if (child)
-		reap(child);
-}
-
-static void *churner(void *p)
-{
-	uint64_t model[STORM_PAGES];
-
-	for (size_t k = 0; k < STORM_PAGES; k++)
-		model[k] = k + 1;
-	churn(p, model, gettid(), -1);
-	return NULL;
-}
-
-static void storm(void)
-{
-	char *parts[2] = { stamped(STORM_PAGES * PAGE), stamped(STORM_PAGES * PAGE) };
-	pthread_t threads[2];
-
-	for (int k = 0; k < 2; k++)
-		must(pthread_create(&threads[k], NULL, churner, parts[k]) == 0);
-	ready();
-	work_until_told();
-	is_over = true;
-	for (int k = 0; k < 2; k++)
-		must(pthread_join(threads[k], NULL) == 0);
-}
-
 /* A fault does not wait for a whole huge page, which is one again when all has arrived. */
 static void split(void)
 {
@@ -601,7 +471,7 @@ int main(int argc, char **argv)
 {
 	static const struct kind kinds[] = {
 		{ "ranges", ranges }, { "forks", forks }, { "orphan", orphan }, { "idle", idle },   { "core", core },
-		{ "pool", pool },     { "stack", stack }, { "freed", freed },	{ "storm", storm }, { "clean", clean },
+		{ "pool", pool },     { "stack", stack }, { "freed", freed },	{ "clean", clean },
 		{ "regrow", regrow }, { "uring", uring }, { "collapse", collapse }, { "fork32", fork32 }, { "early", early },
 		{ "sharer", sharer }, { "withheld", withheld }, { "guarded", guarded }, { "pagemap", pagemap },
 		{ "locked", locked }, { "zeros", zeros }, { "split", split }, { "torn", torn }, {}

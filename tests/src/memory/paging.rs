@@ -115,7 +115,7 @@ fn pool(cluster: &Cluster, words: &str, huge_pages: &str) -> Result<()> {
 }
 
 fn storm(cluster: &Cluster) -> Result<()> {
-    let mut proc = Proc::start(cluster, &Start::guest("paging storm"))?;
+    let mut proc = Proc::start(cluster, &Start::guest("paging-storm"))?;
     proc.ready()?;
     for to in [N2, N3, N1, N2, N1, N3] {
         ssictl::migrate(cluster, N1, proc.pid(), to).with_context(|| proc.evidence())?;

@@ -31,8 +31,7 @@ fn present_places(split: &Spans<u64>, memory: &Memory) -> Option<Spans<u64>> {
     {
         let origins = area.origin(area.start())..area.origin(area.end());
         let now = |origin: u64| origin.wrapping_sub(area.origin(0));
-        let blocks =
-            core::iter::successors(split.next(origins.start), |last| split.next(last.0.end));
+        let blocks = split.iter_from(origins.start);
         for (block, used) in blocks.take_while(|one| one.0.end <= origins.end) {
             if block.start >= origins.start && now(block.start) % HUGE_BYTES == 0 {
                 places.add(
@@ -64,7 +63,7 @@ impl Pager {
                 .with(|memory: &Memory| memory.lock_read().resident(addr, &mut page));
             size != Some(Size::Huge) && page[0].as_ref().is_some_and(|page| !page.may_be_shared())
         };
-        let mut all = core::iter::successors(split.next(0), |last| split.next(last.0.end));
+        let mut all = split.iter_from(0);
         loop {
             let (mut starts, mut count) = ([0; PER_EVENT], 0);
             for (block, _) in all.by_ref().filter(|one| is_small(one.1)).take(PER_EVENT) {

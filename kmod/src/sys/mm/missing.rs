@@ -14,7 +14,6 @@ use crate::sys::c;
 use crate::sys::prelude::*;
 use crate::sys::probe::function::{Entry, Handler, OnDemand, Probe, Switch, User, Users};
 use crate::sys::probe::trace;
-use crate::sys::sync::wait::fatal_signal_pending;
 use crate::sys::sync::work::Hold;
 use core::ptr;
 use core::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -25,8 +24,8 @@ pub trait Provider {
     fn fault(fault: Fault<'_>) -> Outcome;
     /// Puts a page in its place for a core dump, unless it has only zeros.
     fn dumps(area: Missing<'_>, addr: u64);
-    /// Waits for a while until it no longer [serves](Self::serves) the memory with this key.
-    fn await_pages(memory: u64);
+    /// Waits until this advice on the caller's memory may be followed. Fails if the caller is killed.
+    fn advises(start: u64, bytes: u64, advice: u32) -> Result;
     /// Whether it has pages of the memory with this key. Does not sleep.
     fn serves(memory: u64) -> bool;
     /// That memory is locked for writing, and about to be copied.
@@ -260,7 +259,7 @@ pub static FORK_SWITCH: &dyn Switch = &FORKS;
 /// All [`ForkProbes`].
 pub static FORK_USERS: Users = Users::none();
 
-/// While this exists, [`Provider::forks`] and [`Provider::await_pages`] are called, and [`MmapGuard::relate_to`] works.
+/// While this exists, [`Provider::forks`] and [`Provider::advises`] are called, and [`MmapGuard::relate_to`] works.
 pub struct ForkProbes {
     _counted: User,
 }
@@ -322,26 +321,27 @@ unsafe fn finding_map(call: &mut Entry) {
 /// # Safety
 /// Only as the handler of `io_madvise()`, which a worker of io_uring runs without a system call.
 unsafe fn advising<P: Provider>(call: &mut Entry) {
+    /// A flag that io_uring does not have. The probe sees the call of the original, too.
+    const HAS_WAITED: u32 = 1 << 30;
     /// # Safety
     /// Only in place of that function, which is the `original`.
     unsafe extern "C" fn instead<P: Provider>(
-        request: *mut c_void,
+        request: *mut c::io_madvise,
         flags: u32,
-        original: unsafe extern "C" fn(*mut c_void, u32) -> c_int,
+        original: unsafe extern "C" fn(*mut c::io_madvise, u32) -> c_int,
     ) -> c_int {
         let Ok(_hold) = Hold::new() else {
             return EINTR.to_errno();
         };
-        while P::serves(current_key()) {
-            if fatal_signal_pending() {
-                return EINTR.to_errno();
+        // SAFETY: A request begins with the data of its kind, and the caller keeps it. The kernel calls the original by a pointer, too.
+        unsafe {
+            match P::advises((*request).addr, (*request).len, (*request).advice) {
+                Ok(()) => original(request, flags | HAS_WAITED),
+                Err(e) => e.to_errno(),
             }
-            P::await_pages(current_key());
         }
-        // SAFETY: These are its arguments. The kernel calls it by a pointer, too.
-        unsafe { original(request, flags) }
     }
-    if P::serves(current_key()) {
+    if call.argument(1) as u32 & HAS_WAITED == 0 && P::serves(current_key()) {
         // SAFETY: As in `faulting`. The function has no third argument.
         unsafe {
             call.set_argument(2, call.function());
