@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::harness::cluster::{Cluster, N1, N2, N3, Node};
 use crate::harness::host::eventually;
-use crate::harness::place::Doing;
+use crate::harness::place::{Doing, prove_runs_among};
 use crate::harness::proc::{Proc, Start};
 use crate::harness::ssictl;
 use crate::harness::suite::{Leg, Test};
@@ -130,6 +130,15 @@ fn moves_on(cluster: &Cluster) -> Result<()> {
     let (mut proc, _) = without_pages(cluster)?;
     // n2 too sends pages only on request, so it keeps a task until the program ends.
     ssictl::migrate(cluster, N1, proc.pid(), N3)?;
+    prove_runs_among(
+        cluster,
+        &[N1, N3],
+        proc.pid(),
+        NAME,
+        N1,
+        N3,
+        Doing::Computing,
+    )?;
     ensure!(
         missing(cluster, N3, proc.pid())? == 1,
         "n3 expects no pages"

@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::harness::cluster::{Cluster, Kind, N1, N2, Node};
+use crate::harness::members::ok;
 use crate::harness::place::{Doing, prove_runs};
 use crate::harness::proc::{End, PASSED, Proc, Start};
 use crate::harness::size::{counter, mapped_kib, shrunk};
 use crate::harness::ssictl::migrate_whole;
 use crate::harness::suite::{Leg, Test};
+use crate::moves::fail::must_be_gone;
 use crate::moves::{comm, trip};
 
 /// Longest time in which a program fills or checks its memory.
@@ -25,6 +27,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("swap", swap),
         Test::new("sanitized", sanitized),
         Test::new("java", java),
+        Test::new("java-drained", drained_java),
         Test::new("numpy", numpy),
     ]
     .map(|test| test.on(Leg::Large))
@@ -141,9 +144,9 @@ fn sanitized(cluster: &Cluster) -> Result<()> {
     there_and_back(cluster, &Start::system(&[PROGRAM, &mib.to_string()]), mib)
 }
 
-/// A JVM with 2,000 threads. Its heap has a fixed size, so that it gives back no huge pages by itself. It has no file
-/// of counters in `/tmp`, with which only a drain would move it.
-fn java(cluster: &Cluster) -> Result<()> {
+/// A JVM with 2,000 threads. Its heap has a fixed size, so that it gives back no huge pages by itself. Returns its
+/// arguments, and the MiB of its objects.
+fn crowd(cluster: &Cluster) -> Result<(String, u32)> {
     const SOURCE: &str = "Crowd.java";
     let source = cluster.program(Kind::Script, SOURCE, &[N1])?;
     // For so short a run, the optimizing compiler only costs time.
@@ -151,11 +154,60 @@ fn java(cluster: &Cluster) -> Result<()> {
     compile(cluster, &format!("{javac} -d /home/user {source}"))?;
     let (threads, mib) = (shrunk(2000)?, shrunk(64)?);
     let heap = 2 * mib + 32;
-    let line = format!(
-        "java -XX:-UsePerfData -Xms{heap}m -Xmx{heap}m -cp /home/user Crowd {threads} {mib}"
-    );
+    Ok((
+        format!("-Xms{heap}m -Xmx{heap}m -cp /home/user Crowd {threads} {mib}"),
+        mib,
+    ))
+}
+
+/// It has no file of counters in `/tmp`, with which only a drain moves it.
+fn java(cluster: &Cluster) -> Result<()> {
+    let (arguments, mib) = crowd(cluster)?;
+    let line = format!("java -XX:-UsePerfData {arguments}");
     let words: Vec<&str> = line.split(' ').collect();
     there_and_back(cluster, &Start::system(&words), mib)
+}
+
+/// It has that file, leaves with a drain, and is brought back.
+fn drained_java(cluster: &Cluster) -> Result<()> {
+    const RUN: &str = "/tmp/crowd";
+    let (arguments, mib) = crowd(cluster)?;
+    let start =
+        format!("cd /; GO={RUN} setsid java {arguments} </dev/null >{RUN}.log 2>&1 & echo $!");
+    let pid: u32 = ok(cluster.exec_as_user(N1, &["sh", "-c", &start], LONG)?)?.parse()?;
+    let run = |on, script: &str| ok(cluster.exec_with(on, &["sh", "-c", script], b"", LONG)?);
+    let has_said = |on, lines| {
+        run(
+            on,
+            &format!(
+                "until [ $(grep -cx 'READY\\|CHECKED' {RUN}.log) = {lines} ]; do sleep 1; done"
+            ),
+        )
+    };
+    has_said(N1, 1)?;
+    let huge_mib = |node| mapped_kib(cluster, node, pid, "AnonHugePages:").map(|kib| kib / 1024);
+    let before = huge_mib(N1)?;
+    ensure!(before > mib / 2, "only {before} MiB are huge before a move");
+    for (word, to, command) in [
+        (1, N2, "drain n1"),
+        (2, N1, "node uncordon n1 --bring-back"),
+    ] {
+        let said = run(N1, &format!("ssictl {command}"))?;
+        let huge = huge_mib(to).context(said)?;
+        ensure!(
+            huge * 10 >= before * 9,
+            "{to} has {huge} of {before} MiB of huge pages"
+        );
+        run(
+            to,
+            &format!("test -s /tmp/hsperfdata_user/{pid} && touch {RUN}.{word}"),
+        )?;
+        has_said(to, word + 1)?;
+    }
+    must_be_gone(cluster, pid, N1, LONG)?;
+    cluster
+        .on_all(&[N1, N2], |on| run(on, &format!("rm -f {RUN}.*")))
+        .map(drop)
 }
 
 /// NumPy with a matrix of 4 GiB, which it changes while the pages travel.
