@@ -25,10 +25,9 @@ use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::probe::pids::{self, Choice};
 use crate::sys::probe::remote::leader_of;
-use crate::sys::task::family::{family, set_exit_signal};
+use crate::sys::task::family::{family, set_exit_signal, Silence};
 use crate::sys::task::inner_pids::{self, seen_by};
 use crate::sys::task::{self, Queue, TaskRef};
-use core::ops::RangeInclusive;
 use kernel::rbtree::{RBTree, RBTreeNodeReservation};
 use kernel::sync::Arc;
 
@@ -38,8 +37,6 @@ const TAKEN_TRIES: u32 = 500;
 const TAKEN_PAUSE_MS: u32 = 10;
 /// How often to look for the last changes, with a pause of 1 ms.
 const CHECK_TRIES: u32 = 2000;
-/// From `CLD_EXITED` to `CLD_CONTINUED`.
-const OF_CHILDREN: RangeInclusive<i32> = 1..=6;
 
 /// The tasks of a family that is being created. If this is dropped before [`Tree::keep`], those that are new end, and the
 /// others are deputies again.
@@ -51,8 +48,8 @@ pub struct Tree {
     puppets: RBTree<u32, Arc<Puppet>>,
     /// Those that were forked here.
     born: KVec<Arc<Puppet>>,
-    /// A bit for each signal that their ends may cause.
-    exit_signals: u128,
+    /// Those of them that are ending.
+    ending: KVec<Silence>,
     /// Those deputies that become members, and what they were.
     deputies: RBTree<u32, (Arc<Process>, Deputy)>,
     /// The last one that has ended: its number in the plan, and its PID.
@@ -240,7 +237,7 @@ impl Tree {
             root: pid,
             puppets,
             born: KVec::new(),
-            exit_signals: 1 << SIGCHLD,
+            ending: KVec::new(),
             deputies: RBTree::new(),
             ended: None,
             choice: None,
@@ -371,7 +368,6 @@ impl Tree {
         let parent = self.puppet(by)?;
         let room = RBTreeNodeReservation::new(GFP_KERNEL)?;
         self.born.reserve(1, GFP_KERNEL)?;
-        self.exit_signals |= 1 << exit_signal;
         if let Some(choice) = &mut self.choice {
             choice.give_to(TaskRef::find(parent.tid).ok_or(ESRCH)?);
         }
@@ -409,6 +405,8 @@ impl Tree {
 
     fn end(&mut self, pid: u32, status: u32) -> Result {
         let p = self.puppet(pid)?;
+        self.ending
+            .push(Silence::of(p.tid).ok_or(ESRCH)?, GFP_KERNEL)?;
         if status & 0x7f == SIGKILL as u32 {
             task::kill(p.tid);
         } else {
@@ -421,16 +419,14 @@ impl Tree {
     }
 
     /// Compares the result with what is wanted. Those that have just ended may need a moment to become zombies.
-    fn check(&self, members: &[Member]) -> Result {
+    fn check(&mut self, members: &[Member]) -> Result {
         for _ in 0..CHECK_TRIES {
+            self.ending.retain(|one| !one.lift());
             if is_same(&family(self.root)?, members) {
                 if self.ended.is_none() && self.deputies.is_empty() {
                     return Ok(());
                 }
-                return self
-                    .puppets
-                    .values()
-                    .try_for_each(|p| drop_news(p, self.exit_signals));
+                return self.puppets.values().try_for_each(|p| drop_news(p));
             }
             task::sleep_ms(1);
         }
@@ -448,10 +444,11 @@ impl Drop for Tree {
             return;
         }
         for p in self.born.iter().filter(|p| !p.is_gone()) {
+            Silence::of(p.tid);
             task::kill(p.tid);
         }
         for (process, before) in self.deputies.values() {
-            if let Err(e) = restore(process, *before, self) {
+            if let Err(e) = restore(process, *before, &self.born, &self.deputies) {
                 let pid = process.pid;
                 pr_err!("process {pid}: cannot restore a deputy: {e:?}\n");
             }
@@ -459,34 +456,39 @@ impl Drop for Tree {
     }
 }
 
-/// Tasks that were made here have ended below this one, which is no news for its process. What others have sent to it stays.
-fn drop_news(p: &Puppet, exit_signals: u128) -> Result {
-    p.post(act_of(move |p: &Arc<Puppet>| {
+/// Drops a SIGCHLD that deputies or orphans have caused, which is no news for the process.
+fn drop_news(p: &Puppet) -> Result {
+    p.post(act_of(|p: &Arc<Puppet>| {
         let mut news = TaskRef::find(p.tid)
             .ok_or(ESRCH)?
             .waiting_signals(Queue::Process)?;
-        news.retain(|one| exit_signals >> one.signo & 1 != 0 && OF_CHILDREN.contains(&one.code));
+        news.retain(|one| one.signo == SIGCHLD && one.code > 0);
         task::drop_waiting(Queue::Process, &news);
         Ok(Next::Stay)
     })?)
     .map(drop)
 }
 
-/// Makes a deputy again what it was, and waits for the zombies that were born. The user may have stopped it, so nobody waits
+/// Makes a deputy again what it was, and waits for the zombies among `born`. The user may have stopped it, so nobody waits
 /// for it.
-fn restore(process: &Arc<Process>, before: Deputy, tree: &Tree) -> Result {
+fn restore(
+    process: &Arc<Process>,
+    before: Deputy,
+    born: &[Arc<Puppet>],
+    others: &RBTree<u32, (Arc<Process>, Deputy)>,
+) -> Result {
     let Some(leader) = process.leader() else {
         return Ok(());
     };
     let mut calls = KVec::new();
-    for child in tree.born.iter().filter(|_| before.has_new_children) {
+    for child in born.iter().filter(|_| before.has_new_children) {
         let wait = Syscall::new(nr::WAIT4, &[child.tid.into(), 0, WALL, 0]);
         calls.push(wait.expecting(Expect::Anything), GFP_KERNEL)?;
     }
     let reaper = [PR_SET_CHILD_SUBREAPER, before.is_reaper.into()];
     calls.push(Syscall::new(nr::PRCTL, &reaper), GFP_KERNEL)?;
     leader.post_calls(calls, 0)?;
-    drop_news(&leader, tree.exit_signals)?;
+    drop_news(&leader)?;
     let threads = process.threads().unwrap_or_default();
     leader.post(act_of(move |p: &Arc<Puppet>| {
         if before.has_children {
@@ -506,8 +508,7 @@ fn restore(process: &Arc<Process>, before: Deputy, tree: &Tree) -> Result {
     })?)?;
     // One that has ended meanwhile has left a zombie.
     let mut calls = KVec::new();
-    for (child, _) in tree
-        .deputies
+    for (child, _) in others
         .values()
         .filter(|o| before.has_children && o.0.pid != process.pid)
     {

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use crate::harness::cluster::{Cluster, N1, N2, N3, Node, REFUSED};
 use crate::harness::place::{Doing, prove_runs};
 use crate::harness::proc::{End, Proc, Start};
-use crate::harness::ssictl::{must_refuse, try_migrate, try_migrate_with};
+use crate::harness::ssictl::{migrate_whole, must_refuse, try_migrate, try_migrate_with};
 use crate::harness::suite::Test;
 use crate::moves::{hop, travel};
 
@@ -75,6 +75,7 @@ pub fn tests() -> Vec<Test> {
     // It would take the processors from the tests beside it.
     tests.push(Test::new("family-endless", endless));
     tests.push(Test::new("family-slow-zombie", slow_zombie));
+    tests.push(Test::new("family-exit-signal", exit_signal));
     tests.push(Test::new("family-failed-return", failed_return));
     tests
 }
@@ -149,6 +150,39 @@ os._exit(33)";
         N1,
         &format!("python3 -c 'import ctypes; exit(ctypes.CDLL(None).tgkill({pid}, {tid}, 10))'"),
     )?;
+    proc.must_pass()
+}
+
+/// Zombies have a real-time exit signal, which an outsider sends to their parent, too. It gets just those of the outsider.
+fn exit_signal(cluster: &Cluster) -> Result<()> {
+    const OUTSIDER: &str = "import ctypes, os, signal as s, time
+SIGNAL, LAST, CLONE, WCLONE = 40, 41, 56, -1 << 31
+s.pthread_sigmask(s.SIG_BLOCK, [SIGNAL, LAST])
+parent, count = os.fork(), 0
+if parent == 0:
+    for _ in range(6): ctypes.CDLL(None).syscall(CLONE, SIGNAL, None) or os._exit(0)
+    for _ in range(6): s.sigwait([SIGNAL])
+    print('READY', os.getpid(), flush=True)
+    os.kill(os.getppid(), LAST)
+    while (one := s.sigwaitinfo([SIGNAL, LAST])).si_signo == SIGNAL:
+        assert one.si_code == 0, one
+        count += 1
+    for _ in range(6): os.waitpid(-1, WCLONE)
+    os._exit(2 + count % 200)
+s.sigwait([LAST])
+while not os.path.exists(os.environ['GO'] + '.1'):
+    os.kill(parent, SIGNAL)
+    count += 1
+    time.sleep(0.005)
+os.kill(parent, LAST)
+assert os.wait()[1] >> 8 == 2 + count % 200
+os._exit(33)";
+    let mut proc = Proc::start(cluster, &Start::system(&["python3", "-c", OUTSIDER]))?;
+    let ready = proc.wait_line("READY", Duration::from_secs(60))?;
+    let parent = ready.trim_start_matches("READY ").parse()?;
+    for to in [N2, N1].repeat(3) {
+        migrate_whole(cluster, N1, parent, to).with_context(|| proc.evidence())?;
+    }
     proc.must_pass()
 }
 

@@ -18,6 +18,15 @@ fn processes(rcu: &rcu::Guard) -> impl Iterator<Item = Seen<'_>> {
     core::iter::successors(next(head), move |t| next(t.as_ptr())).map(|t| Seen(t, rcu))
 }
 
+/// A task becomes a zombie before it signals its parent.
+///
+/// # Safety
+/// The task stays.
+unsafe fn has_signalled(t: *mut c::task_struct) -> bool {
+    // SAFETY: By the contract.
+    unsafe { (&raw const (*t).__state).read_volatile() == c::TASK_DEAD }
+}
+
 impl Seen<'_> {
     /// Whether it is `root` or below that. With more ancestors in between, there are too many members anyway.
     fn descends_from(self, root: u32) -> bool {
@@ -35,11 +44,11 @@ impl Seen<'_> {
             let all_exit = (*shared).flags & c::SIGNAL_GROUP_EXIT != 0;
             let others_end =
                 all_exit || !(*shared).group_exec_task.is_null() || (*shared).live.counter == 0;
-            // A task becomes a zombie before it signals its parent.
-            let has_signalled = (&raw const (*t).__state).read_volatile() == c::TASK_DEAD;
             let state = match (&raw const (*t).exit_state).read_volatile() as u32 {
                 c::EXIT_DEAD => return None,
-                c::EXIT_ZOMBIE if has_signalled && c::thread_group_empty(t) != 0 => Member::ZOMBIE,
+                c::EXIT_ZOMBIE if has_signalled(t) && c::thread_group_empty(t) != 0 => {
+                    Member::ZOMBIE
+                }
                 c::EXIT_ZOMBIE if others_end => Member::ENDING,
                 // Only its main thread has ended.
                 c::EXIT_ZOMBIE => Member::ALIVE,
@@ -179,6 +188,34 @@ pub fn parent_death_signal(thread: &TaskRef, new: Option<i32>) -> i32 {
 pub fn set_exit_signal(sig: u32) {
     // SAFETY: This is a field of the caller's own task.
     unsafe { (*(*current()).group_leader).exit_signal = sig as c_int }
+}
+
+/// Until this is lifted, the end of a process causes no signal to its parent. Linux still sends SIGCHLD for an orphan.
+pub struct Silence(TaskRef, c_int);
+
+impl Silence {
+    /// `None` unless this is a main thread.
+    pub fn of(tid: u32) -> Option<Self> {
+        let task = TaskRef::find(tid)?;
+        let before = Self::signal(&task).fetch_min(0, SeqCst);
+        (before >= 0).then(|| Self(task, before))
+    }
+
+    /// Negative for other threads, by which the kernel knows them.
+    fn signal(task: &TaskRef) -> &AtomicI32 {
+        // SAFETY: The task is referenced, and the kernel reads this field without a lock, too.
+        unsafe { AtomicI32::from_ptr(&raw mut (*task.as_ptr()).exit_signal) }
+    }
+
+    /// Gives a process that has ended its exit signal back, on which wait(2) depends. Returns whether it has ended.
+    pub fn lift(&self) -> bool {
+        // SAFETY: The task is referenced.
+        let is_dead = unsafe { has_signalled(self.0.as_ptr()) };
+        if is_dead {
+            let _ = Self::signal(&self.0).compare_exchange(0, self.1, SeqCst, SeqCst);
+        }
+        is_dead
+    }
 }
 
 /// While it exists, a thread is interrupted when a child of its process changes, by [`wake_waiters`], and once by a timer.
