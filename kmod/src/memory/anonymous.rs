@@ -73,11 +73,10 @@ impl Provider for Pagers {
     }
 
     fn advises(start: u64, bytes: u64, advice: u32) -> Result {
-        let (range, arguments) = (
-            needs::pages(start, bytes),
-            [start, bytes, advice.into(), 0, 0, 0],
-        );
-        while let Some(need) = needs::of_range(nr::MADVISE, &range, arguments, lock_current) {
+        let range = needs::pages(start, bytes);
+        while let Some(need) =
+            needs::of_range(nr::MADVISE, &range, [advice.into(), 0], lock_current)
+        {
             if fatal_signal_pending() {
                 return Err(EINTR);
             }

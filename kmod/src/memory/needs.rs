@@ -72,7 +72,7 @@ fn need_in(
     memory: &MmapGuard<'_>,
     number: u64,
     range: &Range<u64>,
-    [_, _, third, fourth, ..]: [u64; 6],
+    [third, fourth]: [u64; 2],
 ) -> Option<Need> {
     let pager = &space.pager;
     if let Some(area) = hooked(memory, range, pager).filter(|_| number != nr::MPROTECT) {
@@ -108,8 +108,8 @@ fn need_in(
     None
 }
 
-/// What the call `number` on `range` needs.
-pub fn of_range(number: u64, range: &Range<u64>, arguments: [u64; 6], lock: Lock) -> Option<Need> {
+/// What the call `number` on `range` needs, with its third and fourth `arguments`.
+pub fn of_range(number: u64, range: &Range<u64>, arguments: [u64; 2], lock: Lock) -> Option<Need> {
     let of_file = match number {
         nr::MUNLOCK | nr::MUNLOCKALL | nr::MPROTECT => None,
         _ => shared::mapped_at(range),

@@ -88,8 +88,10 @@ fn need(number: u64, lock: Lock) -> Option<Need> {
             return Some(Need::Range(space, part));
         }
     }
-    if forks(number) || matches!(number, nr::IO_URING_SETUP | nr::IO_URING_ENTER) {
-        let pager = own()?.pager.clone();
+    let may_advise = matches!(number, nr::IO_URING_SETUP | nr::IO_URING_ENTER);
+    if may_advise || forks(number) {
+        let of_file = || may_advise.then(|| shared::mapped_at(&ANYWHERE))?;
+        let pager = own().map(|space| space.pager.clone()).or_else(of_file)?;
         return (!pager.follows_forks()).then_some(Need::Forks(pager));
     }
     if number == nr::SHMDT {
@@ -99,7 +101,8 @@ fn need(number: u64, lock: Lock) -> Option<Need> {
         nr::PKEY_MPROTECT => nr::MPROTECT,
         other => other,
     };
-    of_range(number, &concerned(number)?, syscall::arguments(), lock)
+    let (range, [_, _, third, fourth, ..]) = (concerned(number)?, syscall::arguments());
+    of_range(number, &range, [third, fourth], lock)
 }
 
 /// The delays of these calls.

@@ -340,8 +340,8 @@ static void zeros(void)
 	check(p + bytes / 2 + PAGE, PAGE, 1);
 }
 
-/* Advice through io_uring. */
-static void advise(char *p, int advice)
+/* Advice on 2 MiB through io_uring. */
+static int advise(char *p, int advice)
 {
 	char *ring;
 	struct io_uring_params a = {};
@@ -352,10 +352,10 @@ static void advise(char *p, int advice)
 	ring = mmap(NULL, PAGE, 3, MAP_SHARED, fd, IORING_OFF_SQ_RING);
 	sqe = mmap(NULL, PAGE, 3, MAP_SHARED, fd, IORING_OFF_SQES);
 	must(ring != MAP_FAILED && sqe != MAP_FAILED);
-	*sqe = (struct io_uring_sqe){ .opcode = IORING_OP_MADVISE, .addr = (size_t)p, .len = MIB, .fadvise_advice = advice };
+	*sqe = (struct io_uring_sqe){ .opcode = IORING_OP_MADVISE, .addr = (size_t)p, .len = HUGE, .fadvise_advice = advice };
 	__atomic_store_n((unsigned int *)(ring + a.sq_off.tail), 1, __ATOMIC_RELEASE);
 	same(syscall(SYS_io_uring_enter, fd, 1, 1, IORING_ENTER_GETEVENTS, NULL, 0), 1);
-	same(((struct io_uring_cqe *)(ring + a.cq_off.cqes))->res, 0);
+	return ((struct io_uring_cqe *)(ring + a.cq_off.cqes))->res;
 }
 
 /* Like the system call, it fetches only its range. */
@@ -365,19 +365,35 @@ static void uring(void)
 
 	ready();
 	work_until_told();
-	advise(p + 9 * MIB, MADV_RANDOM);
-	advise(p, MADV_WIPEONFORK);
-	advise(p + MIB, MADV_DONTNEED);
-	must(rollup("Anonymous:") < 4 * MIB);
+	same(advise(p + 4 * HUGE, MADV_RANDOM), 0);
+	same(advise(p, MADV_WIPEONFORK), 0);
+	same(advise(p + HUGE, MADV_DONTNEED), 0);
+	must(rollup("Anonymous:") < 2 * HUGE);
 	if (fork() == 0) {
-		check(p, 2 * MIB, 0);
+		check(p, 2 * HUGE, 0);
 		_exit(0);
 	}
 	reap(-1);
 	must(munlockall() == 0);
-	check(p, MIB, 1);
-	check(p + MIB, MIB, 0);
-	check(p + 2 * MIB, 14 * MIB, 1 + 2 * MIB / PAGE);
+	check(p, HUGE, 1);
+	check(p + HUGE, HUGE, 0);
+	check(p + 2 * HUGE, 6 * HUGE, 1 + 2 * HUGE / PAGE);
+}
+
+/* MADV_COLLAPSE through io_uring, when only shared memory is still missing. */
+static void uring_shared(void)
+{
+	char *p = stamped(8 * MIB);
+
+	must(mmap(p, 8 * MIB, 3, MAP_SHARED | MAP_ANONYMOUS | MAP_FIXED, -1, 0) == p);
+	stamp(p, 8 * MIB, 1);
+	ready();
+	work_until_told();
+	must(munlockall() == 0);
+	/* Its own pager ends. */
+	nap(500);
+	must(advise(p, 25) != -EINVAL);
+	check(p, 8 * MIB, 1);
 }
 
 /* MADV_COLLAPSE of a range with holes. */
@@ -474,7 +490,7 @@ int main(int argc, char **argv)
 		{ "pool", pool },     { "stack", stack }, { "freed", freed },	{ "clean", clean },
 		{ "regrow", regrow }, { "uring", uring }, { "collapse", collapse }, { "fork32", fork32 }, { "early", early },
 		{ "sharer", sharer }, { "withheld", withheld }, { "guarded", guarded }, { "pagemap", pagemap },
-		{ "locked", locked }, { "zeros", zeros }, { "split", split }, { "torn", torn }, {}
+		{ "locked", locked }, { "zeros", zeros }, { "split", split }, { "torn", torn }, { "uring-shared", uring_shared }, {}
 	};
 
 	run_kind(argc, argv, kinds);

@@ -46,6 +46,7 @@ pub fn tests() -> Vec<Test> {
         once("paging-clean", "paging clean").on(Leg::Lazy),
         once("paging-regrow", "paging regrow").on(Leg::Lazy),
         once("paging-uring", "paging uring").on(Leg::Lazy),
+        once("paging-uring-shared", "paging uring-shared").on(Leg::Lazy),
         once("paging-collapse", "paging collapse").on(Leg::Lazy),
         once("paging-fork32", "paging fork32").on(Leg::Lazy),
         Test::new("paging-early", early).on(Leg::Lazy),

@@ -8,7 +8,7 @@
 use super::fault::{Fault, Outcome};
 use super::vm_flags::{VM_MAYSHARE, VM_MAYWRITE, VM_SPECIAL, VM_UFFD_MISSING};
 use super::vma::{AreaMut, MmapGuard, VmArea};
-use super::weak::{current_key, WeakMemory};
+use super::weak::WeakMemory;
 use super::{PAGE, PAGE64};
 use crate::sys::c;
 use crate::sys::prelude::*;
@@ -341,7 +341,7 @@ unsafe fn advising<P: Provider>(call: &mut Entry) {
             }
         }
     }
-    if call.argument(1) as u32 & HAS_WAITED == 0 && P::serves(current_key()) {
+    if call.argument(1) as u32 & HAS_WAITED == 0 {
         // SAFETY: As in `faulting`. The function has no third argument.
         unsafe {
             call.set_argument(2, call.function());
