@@ -105,10 +105,10 @@ impl Lanes {
 
     pub(super) fn describe(&self, peer: NodeId, text: &mut Text<'_>) {
         let (rate, trip_ns) = self.flow.lock().measured();
-        if rate != 0 {
+        let saved = self.saved.load(Relaxed);
+        if rate != 0 || saved != 0 {
             text.line(format_args!(
-                "link {peer} pushes: {rate} bytes/s, round trip {trip_ns} ns, {} bytes saved",
-                self.saved.load(Relaxed)
+                "link {peer} pushes: {rate} bytes/s, round trip {trip_ns} ns, {saved} bytes saved"
             ));
         }
     }
