@@ -5,9 +5,9 @@
 //! The pager knows a page by the address that it had at the move, its [origin](crate::sys::mm::vma::VmArea::origin). Pages go
 //! only to mappings that are still there, because mremap(2) waits for those that it concerns.
 
-use super::needs;
 use super::pager::spaces::{by_memory, Space};
 use super::pager::{Copies, Found, Load, Pager, Parcel};
+use super::{needs, shared};
 use crate::proto::runs::HUGE_BYTES;
 use crate::sys::mm::fault::{Fault, Outcome};
 use crate::sys::mm::insert::{Inserter, NewPage};
@@ -70,6 +70,10 @@ impl Provider for Pagers {
         if let Found::Data(parcel) = space.pager.lookup(addr) {
             let _ = put_for_fault(&space, area, addr, &parcel);
         }
+    }
+
+    fn fills_files() -> bool {
+        shared::is_any_arriving()
     }
 
     fn advises(start: u64, bytes: u64, advice: u32) -> Result {

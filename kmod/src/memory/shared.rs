@@ -130,6 +130,11 @@ impl Drop for ArrivingFile {
     }
 }
 
+/// Whether some file is not whole. Does not sleep.
+pub(super) fn is_any_arriving() -> bool {
+    shared_files::keys().next().is_some()
+}
+
 fn pagers_where(is_meant: impl Fn(&SharedFile) -> bool) -> impl Iterator<Item = Arc<Pager>> {
     shared_files::all()
         .filter(move |(_, f)| f.pager.is_filling() && is_meant(f))

@@ -8,7 +8,7 @@
 use super::fault::{Fault, Outcome};
 use super::vm_flags::{VM_MAYSHARE, VM_MAYWRITE, VM_SPECIAL, VM_UFFD_MISSING};
 use super::vma::{AreaMut, MmapGuard, VmArea};
-use super::weak::WeakMemory;
+use super::weak::{current_key, WeakMemory};
 use super::{PAGE, PAGE64};
 use crate::sys::c;
 use crate::sys::prelude::*;
@@ -24,6 +24,8 @@ pub trait Provider {
     fn fault(fault: Fault<'_>) -> Outcome;
     /// Puts a page in its place for a core dump, unless it has only zeros.
     fn dumps(area: Missing<'_>, addr: u64);
+    /// Whether it has pages of any shared file. Does not sleep.
+    fn fills_files() -> bool;
     /// Waits until this advice on the caller's memory may be followed. Fails if the caller is killed.
     fn advises(start: u64, bytes: u64, advice: u32) -> Result;
     /// Whether it has pages of the memory with this key. Does not sleep.
@@ -341,7 +343,7 @@ unsafe fn advising<P: Provider>(call: &mut Entry) {
             }
         }
     }
-    if call.argument(1) as u32 & HAS_WAITED == 0 {
+    if call.argument(1) as u32 & HAS_WAITED == 0 && (P::serves(current_key()) || P::fills_files()) {
         // SAFETY: As in `faulting`. The function has no third argument.
         unsafe {
             call.set_argument(2, call.function());
