@@ -142,8 +142,7 @@ fn pagers_where(is_meant: impl Fn(&SharedFile) -> bool) -> impl Iterator<Item = 
 }
 
 fn of_caller(at: &Range<u64>, is_meant: fn(&SharedFile) -> bool) -> Option<Arc<Pager>> {
-    shared_files::next(None)?;
-    let me = TaskRef::find(task::tid())?;
+    let me = is_any_arriving().then(task::tid).and_then(TaskRef::find)?;
     let mut pagers = pagers_where(|f| is_meant(f) && f.file.is_mapped_in(&me, at));
     pagers.next()
 }
@@ -160,7 +159,7 @@ pub fn attached() -> Option<Arc<Pager>> {
 
 /// The pagers of the files whose pages are on their way, and that a process has mapped or open.
 pub fn used_by(pid: u32) -> impl Iterator<Item = Arc<Pager>> {
-    let t = shared_files::next(None).and_then(|_| TaskRef::first_of(pid));
+    let t = is_any_arriving().then_some(pid).and_then(TaskRef::first_of);
     pagers_where(move |f| {
         t.as_ref()
             .is_some_and(|t| f.file.is_mapped_in(t, &ANYWHERE) || f.file.is_open_in(t))
