@@ -73,6 +73,9 @@ pub struct Head {
     /// The image with the temporary files that were parked with it.
     #[prost(string, tag = "22")]
     pub files: String,
+    /// When the image is deleted, since 1970, or 0 for never. Only an image whose program has run on from it has such a time.
+    #[prost(uint64, tag = "23")]
+    pub expires_ms: u64,
 }
 
 /// Why an image was made.
