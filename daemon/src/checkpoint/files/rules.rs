@@ -8,7 +8,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 
 use ssi::image::PathState;
 
-use super::saved::{Aside, put_back, put_missing, replace, set_aside};
+use super::aside::{Aside, set_aside};
+use super::saved::{put_back, put_missing, replace};
 use super::{MAX_BYTES, View, hash, modified_ns};
 use crate::checkpoint::error::{Result, about_file, declined, shown};
 use crate::checkpoint::format::{Open, Saved, Use};
