@@ -41,12 +41,6 @@ pub(super) fn mappings(memory: &Memory, own: &OwnFiles) -> Judged<(KVVec<Vma>, K
     Ok((vmas, paths))
 }
 
-pub(super) fn path_of<'a>(v: &Vma, paths: &'a [u8]) -> &'a [u8] {
-    paths
-        .get(v.path_offset as usize..(v.path_offset + v.path_len) as usize)
-        .unwrap_or(&[])
-}
-
 /// Checks whether every mapping can get to another node. The files with the inodes `converted` count as segments.
 pub(super) fn judge_memory(
     memory: &Memory,
@@ -57,11 +51,11 @@ pub(super) fn judge_memory(
     let (vmas, paths) = mappings(memory, own)?;
     for v in &vmas {
         // Mappings whose pages are still on their way have special flags for a while.
-        if v.flags & VM_MIXEDMAP != 0 && path_of(v, &paths) != b"anon_inode:[io_uring]" {
+        if v.flags & VM_MIXEDMAP != 0 && v.path(&paths) != b"anon_inode:[io_uring]" {
             continue;
         }
         let is_mapped = |i: &Inode| (i.device(), i.ino) == ((v.major, v.minor), v.ino);
-        match way_of(v, path_of(v, &paths), own) {
+        match way_of(v, v.path(&paths), own) {
             Err(r) if r.reason == Reason::SharedMapping && converted.iter().any(is_mapped) => {}
             Err(r) => return Err(r),
             Ok(Way::File | Way::FilePaged)
@@ -70,7 +64,7 @@ pub(super) fn judge_memory(
                 return Err(Refusal::named(
                     Reason::SpecialMapping,
                     v.start,
-                    path_of(v, &paths),
+                    v.path(&paths),
                 ));
             }
             Ok(_) => {}

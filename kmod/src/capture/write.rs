@@ -4,7 +4,7 @@
 
 use super::flags::{flags_of, later_flags_of, VM_MAYSHARE};
 use super::limits::Limit;
-use super::mappings::{follows_as_stack, judge_eager, mappings, path_of, way_of};
+use super::mappings::{follows_as_stack, judge_eager, mappings, way_of};
 use super::notes::{Collected, Noted};
 use super::own::{Holder, Original, OwnFiles};
 use super::refusal::{Judged, Refusal};
@@ -328,7 +328,7 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
         if is_foreign && matches!(v.special, 1 | 2) {
             continue;
         }
-        let path = path_of(v, &paths);
+        let path = v.path(&paths);
         let file = Original::of(v, path);
         let way = match way_of(v, path, own)? {
             // The old vdso must be in the image, because the target changes it before the process runs.
@@ -342,13 +342,6 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
             }
             way => way,
         };
-        // The offset of a private mapping is not limited.
-        let offset = if path.is_empty() {
-            Some(0)
-        } else {
-            v.pgoff.checked_mul(PAGE64)
-        };
-        let offset = offset.ok_or_else(|| Refusal::named(Reason::SpecialMapping, v.start, path))?;
         let (mut flags, shown) = (flags_of(v, way), own.shown_in(v));
         let name = match way {
             _ if flags & Mapping::SHARED != 0 => own.number_of(v),
@@ -376,10 +369,10 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
             flags |= Mapping::FORKED;
         }
         // The offset of anonymous memory is that in its file only if a family shares it.
-        let offset = if name.is_some() {
+        let offset = if name.is_some() || !path.is_empty() {
             v.pgoff * PAGE64
         } else {
-            offset
+            0
         };
         let m = Mapping {
             start: v.start,

@@ -44,6 +44,7 @@ pub const PAGE64: u64 = PAGE as u64;
 pub struct Vma {
     pub start: u64,
     pub end: u64,
+    /// The page of its file at which it begins. The offset of its end, in bytes, fits into an `i64`.
     pub pgoff: u64,
     pub flags: u64,
     pub ino: u64,
@@ -63,6 +64,29 @@ pub struct Vma {
     pub writers: u32,
     /// How often the file is open for writing.
     pub writing_files: u32,
+}
+
+impl Vma {
+    /// In [`Vma::special`]: no other kernel can map it again.
+    const IMMOVABLE: u32 = 3;
+
+    /// Its path, in the text that [`Memory::vmas`] has returned with it.
+    pub fn path<'a>(&self, paths: &'a [u8]) -> &'a [u8] {
+        let rest = paths.get(self.path_offset as usize..).unwrap_or_default();
+        rest.get(..self.path_len as usize).unwrap_or_default()
+    }
+
+    /// With mremap(2), a program can give a mapping any offset, also one that mmap(2) refuses for regular files.
+    fn check_offset(&mut self, paths: &[u8]) {
+        let offset = self.pgoff.saturating_mul(PAGE64);
+        if offset.saturating_add(self.end.saturating_sub(self.start)) > i64::MAX as u64 {
+            self.pgoff = 0;
+            // The offset of private anonymous memory means nothing.
+            if !matches!(self.path(paths), b"" | b"/dev/zero") {
+                self.special = Self::IMMOVABLE;
+            }
+        }
+    }
 }
 
 pub use crate::proto::uapi::FileMark;
@@ -136,6 +160,7 @@ impl Memory {
             )
         };
         v.truncate(usize::try_from(n).map_err(|_| Error::from_errno(n))?);
+        v.iter_mut().for_each(|one| one.check_offset(&paths));
         Ok((v, paths))
     }
 
