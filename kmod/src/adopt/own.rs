@@ -307,7 +307,7 @@ impl OwnFiles {
             self.terminals.push((number, state), GFP_KERNEL)?;
         }
         if first.kind == OwnKind::Socket {
-            for (number, end) in (number..).zip(kinds::sockets_in(state)?) {
+            for (number, end) in (number..=u32::MAX).zip(kinds::sockets_in(state)?) {
                 self.sockets.push((number, end), GFP_KERNEL)?;
             }
         }

@@ -21,6 +21,8 @@ pub(super) const DELETED: &[u8] = b" (deleted)";
 
 const SEEK_DATA: i32 = 3;
 const SEEK_HOLE: i32 = 4;
+/// In some kernels, `SEEK_DATA` overlooks the page or huge page that ends at offset 2^63.
+const LAST_HUGE_PAGE: i64 = i64::MAX & !((2 << 20) - 1);
 const NOATIME: u32 = 0o1_000_000;
 
 pub(super) struct Memory;
@@ -139,9 +141,19 @@ pub fn next_data(file: &Held, offset: u64, to: &mut [u8]) -> Result<(u64, usize)
     let from = i64::try_from(offset).map_err(|_| EINVAL)?;
     // The position of the file itself is that of the process.
     let twin = file.again(flag::LARGE | NOATIME)?;
-    let found = match twin.seek(from, SEEK_DATA) {
+    let next = match twin.seek(from, SEEK_DATA) {
+        Err(e) if e == ENXIO && file.cached_size() > LAST_HUGE_PAGE as u64 => {
+            Ok(from.max(LAST_HUGE_PAGE))
+        }
+        next => next,
+    };
+    let found = match next {
         Err(e) if e == ENXIO => Ok((offset, 0)),
-        at => at.and_then(|at| Ok((at as u64, twin.read(to, at)?))),
+        at => at.and_then(|at| {
+            // The kernel refuses a read that could end beyond the largest offset.
+            let most = to.len().min(i64::MAX.abs_diff(at) as usize);
+            Ok((at as u64, twin.read(to.get_mut(..most).ok_or(EINVAL)?, at)?))
+        }),
     };
     twin.put_now();
     found
