@@ -124,15 +124,18 @@ fn blame(root: &Root, object: Object) {
 
 /// Has the end of the puppet's process adjust a semaphore, whose value is 0 before and after this.
 fn adjust(puppet: &Puppet, id: u32, by: &Semaphore) -> Result {
-    let (index, amount) = (by.index as i16, by.value.unsigned_abs() as i16);
+    let (index, amount) = (by.index as i16, by.value.unsigned_abs());
     // The kernel notes the opposite of an operation with `SEM_UNDO`.
     let [up, down] = if by.value < 0 { [UNDO, 0] } else { [0, UNDO] };
-    let operations = [
-        [index, amount, up | NO_WAIT],
-        [index, -amount, down | NO_WAIT],
-    ];
+    // An adjustment can be -32768, but no semaphore can be raised by that much at once.
+    let operations = [amount / 2, amount.div_ceil(2)].map(|half| {
+        [
+            [index, half as i16, up | NO_WAIT],
+            [index, (half as i16).wrapping_neg(), down | NO_WAIT],
+        ]
+    });
     let s = puppet.scratch();
-    let call = Syscall::new(nr::SEMOP, &[id.into(), s, 2]);
+    let call = Syscall::new(nr::SEMOP, &[id.into(), s, 4]);
     puppet
         .call(call.with(s, joined(&[operations.as_bytes()])?))
         .map(drop)

@@ -81,7 +81,7 @@ impl IpcObject {
         let (values, adjustments) = all
             .split_at_checked(self.count as usize)
             .ok_or(Error::Length)?;
-        let is_sound = |s: &Semaphore| s.index < self.count && s.value.unsigned_abs() <= 32_767;
+        let is_sound = |s: &Semaphore| s.index < self.count && i16::try_from(s.value).is_ok();
         match adjustments.iter().all(is_sound) {
             true => Ok([values, adjustments]),
             false => Err(Error::Value),
@@ -198,13 +198,13 @@ mod tests {
             value,
             pid: 5,
         };
-        let good = [of(0, 4), of(1, 0), of(1, -3)];
+        let good = [of(0, 4), of(1, 0), of(1, -32_768), of(0, 32_767)];
         assert_eq!(
             set.semaphores(good.as_bytes()),
             Ok([&good[..2], &good[2..]])
         );
         assert_eq!(set.semaphores(good[..1].as_bytes()), Err(Error::Length));
-        for bad in [of(2, 1), of(0, i32::MIN)] {
+        for bad in [of(2, 1), of(0, i32::MIN), of(0, -32_769), of(0, 32_768)] {
             assert_eq!(
                 set.semaphores([good[0], good[1], bad].as_bytes()),
                 Err(Error::Value)
