@@ -156,7 +156,7 @@ pub fn hint(reason: Reason) -> &'static str {
         }
         Reason::AsyncIo => "asynchronous I/O cannot move, except for a plain and idle io_uring",
         Reason::TooLarge => {
-            "it has more threads, mappings, files or stack than can be moved, or its node is short of memory"
+            "it has more threads, mappings, files or stack than can be moved, a value out of range, or its node is short of memory"
         }
         Reason::Scheduling => {
             "real-time programs cannot move yet; chrt -o makes it an ordinary one"

@@ -9,6 +9,7 @@
 
 mod awake;
 mod calls;
+mod check;
 mod contents;
 mod following;
 mod fork;
@@ -38,6 +39,7 @@ mod tree;
 mod vdso;
 
 pub use self::awake::Awake;
+pub use self::check::check_image;
 pub use self::contents::Requests;
 pub use self::ipc::create_ipc;
 pub use self::names::Findable;

@@ -7,6 +7,7 @@ use super::movers::{stay, Mover, Movers};
 use super::outgoing::Leaving;
 use super::report::describe_end;
 use super::sending::contents;
+use crate::adopt::check_image;
 use crate::base::events::SMALL_BYTES;
 use crate::capture::{Judged, Refusal};
 use crate::link::tape::Tape;
@@ -73,6 +74,16 @@ fn serve(m: &Leaving, tape: &Tape, movers: &Movers, last: Kind) -> Judged<()> {
     }
 }
 
+/// The target of a move rejects an image while its processes live. A resume would do so when they have ended.
+#[inline(never)]
+fn must_be_readable(image: &[u8]) -> Judged<()> {
+    let why = b"a value that no resume accepts, such as a signal handler outside of user space";
+    check_image(image).map_err(|e| match e == EBADMSG {
+        true => Refusal::named(Reason::TooLarge, 0, why),
+        false => e.into(),
+    })
+}
+
 /// Writes all but the pages of the members that fork. Afterwards the family goes on, or is killed.
 #[inline(never)]
 fn in_pause(
@@ -82,6 +93,7 @@ fn in_pause(
     image: KVVec<u8>,
     forks: &mut KVVec<Fork>,
 ) -> Judged<()> {
+    must_be_readable(&image)?;
     image
         .chunks(CHUNK_BYTES)
         .try_for_each(|part| tape.write(Kind::Image, part))?;
