@@ -2,6 +2,7 @@
 
 //! Decides where programs run: chooses a node, reserves memory there, and runs one move or many.
 
+pub(crate) mod admission;
 pub mod choice;
 mod choose;
 pub(crate) mod moves;

@@ -16,8 +16,9 @@ const STEPS: &str = concat!(
     include_str!("access/rights.sh"),
     include_str!("access/bindings.sh"),
 );
-const PLAIN: [&str; 10] = [
+const PLAIN: [&str; 11] = [
     "tree", "itself", "values", "locks", "ports", "blocked", "crowd", "token", "issuer", "rules",
+    "images",
 ];
 const BOUND: [&str; 3] = ["guards", "bindings", "cpu"];
 

@@ -16,6 +16,7 @@ use crate::membership::local_state::LastMove;
 use crate::migration::harmless::stays;
 use crate::migration::logins;
 use crate::placement::About;
+use crate::placement::admission::admit_arrival;
 use crate::process::proc;
 use crate::transport::messages::balance::{Ask, Step, Told};
 use crate::transport::messages::node;
@@ -80,8 +81,13 @@ impl Balancer {
         let (own, pid) = (self.node.own(), ask.about.pid);
         let home = NodeId::of_pid(pid).ok_or(Failure::NoProcess(pid))?;
         self.may_send()?;
-        self.placement.incoming.may_come(home, &[ask.about.uid])?;
-        crate::access::rules::may_run(&self.node, Some(home), &[ask.about.uid]).await?;
+        admit_arrival(
+            &self.placement.incoming,
+            Some(&self.node),
+            home,
+            &[ask.about.uid],
+        )
+        .await?;
         if home != own {
             self.is_open().await?;
             if self.own_software().await?.hash != ask.software {

@@ -4,15 +4,64 @@
 
 use std::fs;
 
+use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
 use super::error::{Result, declined, unavailable};
 use super::format::Detail;
+use super::{Images, wait};
 use crate::base::accounts::{self, Kind, Owner};
 use crate::base::command;
 use crate::base::standing::closures;
+use crate::placement::admission::admit_arrival;
 use crate::process::proc;
-use crate::transport::messages::checkpoint::{Bounds, Head};
+use crate::transport::messages::Prepare;
+use crate::transport::messages::checkpoint::{Bounds, Head, Purpose};
+
+impl Images {
+    /// The home of a stored program. The PIDs of a single server stay its own when it joins a cluster.
+    pub(super) fn home_of(&self, head: &Head) -> NodeId {
+        let counts = |home: &NodeId| {
+            self.is_of_other_node(head) || *home != NodeId::ALONE && self.here.node.is_some()
+        };
+        NodeId::of_pid(head.pid)
+            .filter(counts)
+            .unwrap_or(self.here.own)
+    }
+
+    pub(super) fn is_of_other_node(&self, head: &Head) -> bool {
+        ![self.own(), NodeId::ALONE.get().into()].contains(&head.node)
+    }
+
+    /// Checks that this node takes a process of `home` with these UIDs.
+    pub(super) fn must_host(&self, home: NodeId, uids: &[u32]) -> Result<()> {
+        let here = &self.here;
+        Ok(wait(admit_arrival(
+            &here.incoming,
+            here.node.as_deref(),
+            home,
+            uids,
+        ))?)
+    }
+
+    /// A restart is an arrival, also on the node that has made the image. Only a parked program counts as still being there.
+    pub(super) fn admit_restart(&self, head: &Head, request: &Prepare) -> Result<()> {
+        if head.purpose() == Purpose::Parked {
+            return Ok(());
+        }
+        let home = self.home_of(head);
+        self.must_host(home, &request.uids)?;
+        if let Some(others) = request
+            .needs
+            .as_ref()
+            .and_then(|needs| needs.others.as_ref())
+            && (home != self.here.own || self.is_of_other_node(head))
+        {
+            wait(self.here.incoming.admit_others(home, &request.uids, others))?;
+        }
+        Ok(())
+    }
+}
 
 /// Checks the account of an image. Returns the groups that its user no longer has.
 pub(super) fn admit(head: &Head, detail: &Detail, bounds: Option<&Bounds>) -> Result<Vec<u32>> {

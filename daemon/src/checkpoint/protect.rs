@@ -260,16 +260,7 @@ impl Images {
                 .ok_or_else(|| unavailable("it has moved or ended meanwhile"))
         };
         let record = present()?;
-        self.here
-            .incoming
-            .may_come(NodeId::of_pid(pid).unwrap_or(from), &[record.uid])?;
-        if let Some(node) = &self.here.node {
-            wait(crate::access::rules::may_run(
-                node,
-                NodeId::of_pid(pid),
-                &[record.uid],
-            ))?;
-        }
+        self.must_host(NodeId::of_pid(pid).unwrap_or(from), &[record.uid])?;
         let claim = self
             .store
             .claim(&record.image, record.uid, !record.is_admin)?;

@@ -237,7 +237,13 @@ impl Images {
                         }),
                 )
             }
-            Deed::Suspend => answer([self.take(order(Purpose::Suspended))?]),
+            Deed::Suspend => {
+                let mut head = self.take(order(Purpose::Suspended))?;
+                let barrier = self.must_host(self.home_of(&head), &[head.uid]).err();
+                head.notes
+                    .extend(barrier.map(|e| format!("it cannot resume for now: {}", e.0)));
+                answer([head])
+            }
             Deed::Checkpoint if let Some(file) = file => {
                 answer([self.checkpoint_to(file, user, ask)?])
             }

@@ -183,7 +183,9 @@ impl Images {
         if head.serial == 0 {
             return Err(declined("image-damaged", &head.trouble));
         }
-        let started = self.restart_opened(&Reader::open(claim, head)?, head, ask, has_rival)?;
+        let image = Reader::open(claim, head)?;
+        self.admit_restart(head, &image.detail.request)?;
+        let started = self.restart_opened(&image, head, ask, has_rival)?;
         let membership = self
             .here
             .node
@@ -230,24 +232,7 @@ impl Images {
             .filter(|_| ask.about.uid == head.uid || !ask.about.is_admin);
         let lost_groups = admit(head, &image.detail, bounds.as_ref())?;
         request.groups.retain(|id| !lost_groups.contains(id));
-        let is_other_node = ![self.own(), NodeId::ALONE.get().into()].contains(&head.node);
-        if let Some(home) = NodeId::of_pid(head.pid).filter(|_| is_other_node) {
-            self.here.incoming.may_come(home, &request.uids)?;
-            if let Some(node) = &self.here.node {
-                wait(crate::access::rules::may_run(
-                    node,
-                    Some(home),
-                    &request.uids,
-                ))?;
-            }
-            if let Some(others) = request
-                .needs
-                .as_ref()
-                .and_then(|needs| needs.others.as_ref())
-            {
-                wait(self.here.incoming.admit_others(home, &request.uids, others))?;
-            }
-        }
+        let is_other_node = self.is_of_other_node(head);
         // It may have files in `/run/user/UID`.
         let _kept = wait(logins::keep_all());
         wait(logins::keep(head.uid));

@@ -130,7 +130,7 @@ impl IncomingMigrations {
         };
         let now = Clocks::now();
         let home = check(pid, home, &files, &dirs)?;
-        // A stored guest returns to a node that is cordoned, too.
+        // A restart has been admitted already, and a parked guest returns to a cordoned node, too.
         let owner_node = if from == self.own { from } else { home };
         self.may_come(owner_node, &uids)?;
         let gids = owner.as_ref().map_or(vec![fsgid], |o| o.gids.clone());

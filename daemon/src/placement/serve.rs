@@ -5,8 +5,8 @@
 use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
+use super::admission::admit_arrival;
 use super::{About, Placement};
-use crate::access::rules;
 use crate::base::audit;
 use crate::migration::plan::memory;
 use crate::this_node::{blocking, outcome};
@@ -15,6 +15,14 @@ use crate::transport::messages::{self, Answer, Done, Failed, Host, Migrate, Mova
 use crate::transport::peer::Replies;
 
 impl Placement {
+    /// Checks a process that another node offers, and returns its home.
+    async fn admit_process(&self, home: u32, series: u32, uids: &[u32]) -> Result<NodeId, Failure> {
+        let home = messages::node(home).ok_or_else(|| Failure::NoNode(home.to_string()))?;
+        self.can_run(Some(home), series)?;
+        admit_arrival(&self.incoming, Some(&self.node), home, uids).await?;
+        Ok(home)
+    }
+
     /// New jobs are too many for the audit log, so their home records a sum.
     pub(crate) async fn prepare_for(
         &self,
@@ -24,12 +32,8 @@ impl Placement {
         replies: Replies,
     ) {
         let (token, pid) = (p.token, p.pid);
-        let home = messages::node(p.home);
-        let answer = match self
-            .can_run(home, p.series)
-            .and(rules::may_run(&self.node, home, &p.uids).await)
-        {
-            Ok(()) => self.incoming.prepare(from, p).await.map(Answer::Prepared),
+        let answer = match self.admit_process(p.home, p.series, &p.uids).await {
+            Ok(_) => self.incoming.prepare(from, p).await.map(Answer::Prepared),
             Err(f) => Err(f),
         };
         let ready = answer.is_ok();
@@ -48,10 +52,7 @@ impl Placement {
     }
 
     pub(crate) async fn host_for(&self, from: NodeId, mut h: Host) -> Result<Answer, Failure> {
-        let home = messages::node(h.home).ok_or_else(|| Failure::NoNode(h.home.to_string()))?;
-        self.can_run(Some(home), h.series)?;
-        self.incoming.may_come(home, &h.uids)?;
-        rules::may_run(&self.node, Some(home), &h.uids).await?;
+        let home = self.admit_process(h.home, h.series, &h.uids).await?;
         if let Some(p) = h.rehearsal.take() {
             return self.incoming.rehearse(from, *p).await.map(Answer::Prepared);
         }

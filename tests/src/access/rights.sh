@@ -99,3 +99,22 @@ rules() {
     ssictl acl ls | sed 1d | while read -r _ who action object; do ssictl acl rm "$who" "$action" --on "$object"; done
     anna ssictl migrate "$pid" --to n3
 }
+
+# An image does not open the node that has made it.
+images() {
+    pid=$(sleeper anna)
+    anna ssictl migrate "$pid" --to n2 --wait
+    anna ssictl checkpoint "$pid"
+    kill "$pid"
+    soon '! test -e /proc/$pid'
+    ssictl acl deny anna run --on n2
+    soon 'refused "access list" anna ssictl run --on n2 -- true'
+    refused 'access list' anna ssictl restart "$pid" --on n2
+    ssictl acl rm anna run --on n2
+    ssictl node cordon n2
+    soon 'refused cordoned anna ssictl run --on n2 -- true'
+    refused cordoned anna ssictl restart "$pid" --on n2
+    ssictl node uncordon n2
+    soon 'anna ssictl restart $pid --on n2'
+    ssictl checkpoint rm "$pid"
+}

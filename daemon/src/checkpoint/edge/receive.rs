@@ -15,7 +15,6 @@ use unum_api::failure::Failure;
 use zerocopy::IntoBytes;
 
 use super::{ASK_IN, Start, Step, power};
-use crate::access::rules;
 use crate::base::{accounts, standing};
 use crate::checkpoint::admit::{admit, bounds_of_login};
 use crate::checkpoint::error::{Result, damaged, declined, no_image};
@@ -152,8 +151,7 @@ impl Images {
         {
             return Err(Failure::refused(Reason::NotHosted, format!("{own} {why}")).into());
         }
-        self.here.incoming.may_come(home, &[uid])?;
-        wait(rules::may_run(self.node()?, Some(home), &[uid]))?;
+        self.must_host(home, &[uid])?;
         Ok(name)
     }
 
