@@ -114,6 +114,7 @@ fn edge(c: &Cluster) -> Result<()> {
         "is \"$(row laptop)\" 'up edge'; echo $(sleeper user) $(sleeper env)",
     )?;
     sh(c, N4, &format!("edge {pids}"))?;
+    guests::administrators(c)?;
     let number = sh(c, N4, "ssictl node ls | awk '/self/ { print $1 }'")?;
     let image = sh(
         c,

@@ -20,6 +20,7 @@ use unum_api::site::EDGE_NODE;
 use unum_state::reach::Reach;
 use unum_state::{Command, Outcome, State, lock};
 
+use crate::base::accounts::ADMINISTRATORS;
 use crate::base::standing;
 use crate::membership::Membership;
 use crate::membership::sites::question::{Excerpt, decoded, encoded};
@@ -49,6 +50,19 @@ pub(crate) const FORWARDED: [&str; 16] = [
 pub(crate) const CALL_IN: Duration = Duration::from_mins(15);
 const MAX_REPLY_BYTES: u64 = MAX_MESSAGE_BYTES as u64 - 4096;
 const NO_GROUP: u32 = 65534;
+/// The groups whose members administer the cluster, or have a way to become root.
+const PRIVILEGED_GROUPS: [&str; 10] = [
+    ADMINISTRATORS,
+    "root",
+    "sudo",
+    "wheel",
+    "disk",
+    "shadow",
+    "docker",
+    "lxd",
+    "incus-admin",
+    "libvirt",
+];
 
 pub(crate) fn refused(text: impl Into<String>) -> Failure {
     Failure::declined(EDGE_NODE, text)
@@ -68,6 +82,25 @@ pub(crate) fn named_user(state: &State, edge: NodeId, uid: u32) -> Result<String
             "user {uid} was not named when {edge} joined, or has no account any more"
         ))
     })
+}
+
+/// Refuses the account of an administrator, because root on an edge node can run programs as its users. Blocks.
+pub(crate) fn must_be_unprivileged(name: &str, uid: u32) -> Result<(), Failure> {
+    let groups = standing::groups(uid);
+    if groups.is_empty() {
+        return Err(Failure::Unavailable(format!(
+            "the groups of {name} cannot be looked up"
+        )));
+    }
+    match groups
+        .iter()
+        .find(|group| PRIVILEGED_GROUPS.contains(&group.as_str()))
+    {
+        Some(group) => Err(refused(format!(
+            "{name} is in the group {group}, and an administrator is no user of an edge node: use another account"
+        ))),
+        None => Ok(()),
+    }
 }
 
 pub(super) struct Edge<'a> {

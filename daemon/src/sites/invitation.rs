@@ -60,7 +60,7 @@ fn users(names: Vec<String>) -> Result<Users, Failure> {
     }
     let with_uid = |name: String| match standing::user_id(&name)? {
         0 => Err(bad("root is no user of an edge node")),
-        uid => Ok((name, uid)),
+        uid => super::edge::must_be_unprivileged(&name, uid).map(|()| (name, uid)),
     };
     names.into_iter().map(with_uid).collect()
 }

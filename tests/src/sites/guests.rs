@@ -26,6 +26,19 @@ fn with_laptop(c: &Cluster, test: impl FnOnce() -> Result<()>) -> Result<()> {
     spare(c)
 }
 
+/// A user of the laptop becomes an administrator on n1.
+pub(super) fn administrators(c: &Cluster) -> Result<()> {
+    sh(c, N1, "groupadd -rf ssi; gpasswd -a user ssi")?;
+    let arrival = sh(c, N4, "stays 'group ssi' n1 $(sleeper user)");
+    let token = sh(
+        c,
+        N1,
+        "refused 'group ssi' ssictl cluster token create --edge --users user",
+    );
+    sh(c, N1, "gpasswd -d user ssi")?;
+    arrival.and(token).map(drop)
+}
+
 pub(super) fn trips(c: &Cluster) -> Result<()> {
     with_laptop(c, || {
         steps(

@@ -26,7 +26,7 @@ use crate::checkpoint::vet::{Identity, Vetted, must};
 use crate::checkpoint::{Images, fetch, lock, new_id, wait};
 use crate::membership::sites::loans;
 use crate::migration::directories::is_path;
-use crate::sites::edge::{named_user, refused};
+use crate::sites::edge::{must_be_unprivileged, named_user, refused};
 use crate::transport::messages::Prepare;
 use crate::transport::messages::checkpoint::{Head, ImageRequest, Purpose};
 use crate::transport::messages::plan::Needs;
@@ -131,7 +131,9 @@ impl Images {
     pub(super) fn name_of(&self, from: NodeId, uid: u32) -> Result<String> {
         let membership = self.node()?.membership()?;
         let Some(mirror) = &membership.mirror else {
-            return Ok(named_user(&*wait(membership.read())?, from, uid)?);
+            let name = named_user(&*wait(membership.read())?, from, uid)?;
+            must_be_unprivileged(&name, uid)?;
+            return Ok(name);
         };
         Ok(mirror.user(uid).ok_or_else(|| {
             refused(format!(
