@@ -5,6 +5,7 @@
 pub mod anchor;
 pub mod birth;
 pub mod bonds;
+pub mod cgroup_limits;
 pub mod clocks;
 pub mod hold;
 pub mod huge_pages;

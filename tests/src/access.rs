@@ -16,9 +16,9 @@ const STEPS: &str = concat!(
     include_str!("access/rights.sh"),
     include_str!("access/bindings.sh"),
 );
-const PLAIN: [&str; 11] = [
+const PLAIN: [&str; 12] = [
     "tree", "itself", "values", "locks", "ports", "blocked", "crowd", "token", "issuer", "rules",
-    "images",
+    "images", "confined",
 ];
 const BOUND: [&str; 3] = ["guards", "bindings", "cpu"];
 

@@ -14,7 +14,9 @@ use crate::base::accounts::{self, Kind, Owner};
 use crate::base::command;
 use crate::base::standing::closures;
 use crate::placement::admission::admit_arrival;
-use crate::process::proc;
+use crate::process::programs::is_person;
+use crate::process::service::Service;
+use crate::process::{cgroup_limits, proc};
 use crate::transport::messages::Prepare;
 use crate::transport::messages::checkpoint::{Bounds, Head, Purpose};
 
@@ -116,6 +118,29 @@ pub(super) fn admit(head: &Head, detail: &Detail, bounds: Option<&Bounds>) -> Re
         .collect())
 }
 
+/// Refuses a process of `uid` in a service of the machine, which an image would let it outlive. A service without limits may run the
+/// programs of people, as cron does.
+pub(super) fn must_be_free_of_service(pid: u32, uid: u32) -> std::result::Result<(), Failure> {
+    let cgroup = proc::cgroup(pid);
+    match Service::of_cgroup(&cgroup).filter(|service| service.user.is_none()) {
+        Some(service) if !is_person(uid) || !cgroup_limits::limited_levels(&cgroup).is_empty() => {
+            Err(Failure::refused(
+                ssi::proto::uapi::Reason::Confined,
+                format!("process {pid} belongs to {service}, which an image would leave: ask root"),
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether Yama lets a user read the memory of all his processes on this machine.
+pub(super) fn users_may_trace() -> bool {
+    match fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope") {
+        Ok(scope) => scope.trim() == "0",
+        Err(e) => e.kind() == std::io::ErrorKind::NotFound,
+    }
+}
+
 /// The rights of the process of `uid` that asks for a restart, or for the contents of an image.
 ///
 /// # Errors
@@ -139,6 +164,7 @@ pub(crate) fn bounds_of(pid: u32, uid: u32) -> std::result::Result<Bounds, Failu
             "a confined process cannot restart or read images: use an ordinary login",
         )
     })?;
+    must_be_free_of_service(pid, uid)?;
     let limits = hard_limits(&read("limits"));
     let nice =
         rustix::process::getpriority_process(rustix::process::Pid::from_raw(pid.cast_signed()));

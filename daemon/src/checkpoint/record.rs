@@ -246,6 +246,8 @@ impl Recording<'_> {
             .add_inline(Part::Detail, &self.detail.encode_to_vec())?;
         self.writer.finish(&mut head)?;
         (head.is_plain, head.ids) = (summary.is_plain, summary.ids.iter().copied().collect());
+        // Another node may export a checkpoint, and does not know the setting of this one.
+        head.is_plain &= head.purpose() != Purpose::Checkpoint || super::admit::users_may_trace();
         let of_root = Stat::of(head.pid)
             .into_iter()
             .flat_map(|stat| [stat.group, stat.session]);

@@ -10,6 +10,7 @@ use ssi::proto::id::NodeId;
 use ssi::proto::uapi::STATE_AWAY;
 use unum_api::failure::Failure;
 
+use super::admit::users_may_trace;
 use super::error::{Result, declined, no_image};
 use super::order::Order;
 use super::restart::is_keeper;
@@ -335,9 +336,7 @@ impl Images {
         };
         ask.about.to = host.get().into();
         let written = self.get(user, &ask, None).and_then(|(claim, head)| {
-            let scope =
-                std::fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope").unwrap_or_default();
-            if user.uid != 0 && (user.uid != head.uid || !head.is_plain || scope.trim() >= "2") {
+            if user.uid != 0 && (user.uid != head.uid || !head.is_plain || !users_may_trace()) {
                 return Err(declined(
                     "image-private",
                     "you may not read the memory of all its processes: leave out -o FILE",

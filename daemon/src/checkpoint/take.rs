@@ -81,6 +81,9 @@ impl Images {
         if !order.user.is_admin && !proc::belongs_to(pid, order.user.uid) {
             return Err(Failure::NotPermitted(pid).into());
         }
+        if !order.user.is_admin {
+            super::admit::must_be_free_of_service(pid, uid)?;
+        }
         if order.head.id.is_empty() {
             order.head.id = new_id(pid)?;
         }

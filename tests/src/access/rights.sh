@@ -118,3 +118,24 @@ images() {
     soon 'anna ssictl restart $pid --on n2'
     ssictl checkpoint rm "$pid"
 }
+
+# An image gets around neither Yama nor a service.
+confined() {
+    local scope=/proc/sys/kernel/yama/ptrace_scope unit=/sys/fs/cgroup/system.slice/web.service
+    cd /var/tmp/access || return
+    pid=$(sleeper anna)
+    say $scope 1
+    refused 'may not read' anna ssictl checkpoint "$pid" -o image
+    say $scope 0
+    anna ssictl checkpoint "$pid" -o image
+
+    mkdir -p $unit
+    pid=$(say $unit/cgroup.procs 0 && sleeper web)
+    refused web.service web ssictl suspend "$pid"
+    ssictl suspend "$pid"
+    (say $unit/cgroup.procs 0 && refused web.service web ssictl resume "$pid")
+    ssictl checkpoint rm "$pid"
+    soon "rmdir $unit || ! test -e $unit"
+}
+
+web() { setpriv --reuid www-data --regid www-data --clear-groups "$@"; }
