@@ -5,6 +5,7 @@
 pub mod bindings;
 pub mod carry;
 pub mod cgroup_filters;
+pub(crate) mod cgroups;
 pub mod companions;
 pub mod directories;
 pub mod expected;

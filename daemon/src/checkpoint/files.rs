@@ -3,6 +3,7 @@
 //! The files of a stored program. They are found with its mounts and its rights. Everything here blocks.
 
 pub(super) mod aside;
+pub(super) mod cgroup;
 pub(super) mod note;
 pub(super) mod rules;
 pub(super) mod saved;

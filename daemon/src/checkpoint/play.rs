@@ -94,6 +94,7 @@ impl<'a> Playing<'a> {
         &mut self,
         records: &[u8],
         [mut lent, others @ ..]: [Batch; BUFFERS],
+        before_memory: impl FnOnce() -> std::io::Result<()>,
     ) -> Result<()> {
         let request = &self.image.detail.request;
         let begin = Begin {
@@ -111,6 +112,7 @@ impl<'a> Playing<'a> {
             )?;
         }
         while self.serve()? != Kind::Ready {}
+        before_memory()?;
         let (image, salt) = (self.image, random()?);
         image.stream(&image.frames, others, |entries, batch| {
             let mut list = Vec::new();

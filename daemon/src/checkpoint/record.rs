@@ -25,6 +25,7 @@ use super::records::Summary;
 use super::store::Claim;
 use super::vet::{Identity, Vetted};
 use super::writer::Writer;
+use crate::migration::cgroups;
 use crate::module::tape::Tape;
 use crate::module::{self, Event};
 use crate::process::stat::Stat;
@@ -139,6 +140,12 @@ impl Recording<'_> {
             Vec::from_iter(&summary.real_gids | &(&summary.gids & &summary.supplementary));
         self.detail.groups = summary.supplementary.iter().copied().collect();
         self.head.notes = summary.notes();
+        self.head.notes.extend(
+            request
+                .needs
+                .iter()
+                .flat_map(|needs| cgroups::notes(&needs.cgroups)),
+        );
         Ok(())
     }
 

@@ -13,9 +13,9 @@ use unum_api::failure::Failure;
 
 use super::admit::admit;
 use super::error::{Result, damaged, declined, shown};
-use super::files::View;
 use super::files::aside::Aside;
 use super::files::rules::{Occasion, settle};
+use super::files::{View, cgroup};
 use super::pages::new_tape;
 use super::play::Playing;
 use super::reader::Reader;
@@ -277,8 +277,11 @@ impl Images {
         );
         let (own, token) = (self.here.own, request.token);
         let prepared = wait(self.here.incoming.prepare(own, request.clone()))?;
+        notes.extend(prepared.fit.iter().flat_map(|fit| fit.cgroup_notes.clone()));
         let started = self
             .judge(image, &request, &prepared, &mut changes)
+            .and_then(|()| cgroup::reopen(&view, own, &request, &summary, &mut changes))
+            .map(|said| notes.extend(said))
             .and_then(|()| self.start(image, head, &summary, &view, &changes));
         wait(self.here.incoming.settle(token));
         if image.may_run.get() {
@@ -372,7 +375,9 @@ impl Images {
         )
         .map_err(|e| failure(head.pid, e))?;
         let mut playing = Playing::new(image, &changes.kept, &tape);
-        playing.build(&records, buffers)?;
+        playing.build(&records, buffers, || {
+            self.here.incoming.place_members(image.detail.request.token)
+        })?;
         // It may end at once. But until the commit, the module may look for it on the node that ran it last.
         let early = Watched::open(head.pid).ok();
         // That of an edge node is not in the store.

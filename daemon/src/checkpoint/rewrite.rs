@@ -28,6 +28,8 @@ pub(super) struct Changes {
     pub kept: Vec<Kept>,
     /// The paths among them that descriptors do not get either.
     pub replaced: BTreeSet<Vec<u8>>,
+    /// The paths that are opened in place of others.
+    pub new_paths: BTreeMap<Vec<u8>, Vec<u8>>,
     /// What paths lead to now.
     pub states: BTreeMap<Vec<u8>, PathState>,
     pub output: Option<(Vec<u8>, PathState)>,
@@ -213,7 +215,10 @@ impl Changes {
                     .filter(|_| self.replaced.contains(path))
                 {
                     Some(copy) => again(copy, old.flags.into()),
-                    None => [head.as_bytes(), new.as_bytes(), path].concat(),
+                    None => {
+                        let path = self.new_paths.get(path).map_or(path, Vec::as_slice);
+                        [head.as_bytes(), new.as_bytes(), path].concat()
+                    }
                 }
             }
             Some(OwnKind::Equal) => {

@@ -24,13 +24,13 @@ use crate::base::standing::closures;
 use crate::migration::companions::Companions;
 use crate::migration::plan::capacity::room_of;
 use crate::migration::same_file::Servers;
-use crate::migration::{directories, shared_mounts};
+use crate::migration::{cgroups, directories, shared_mounts};
 use crate::module::failure;
 use crate::module::tape::{Storing, Tape};
 use crate::process::proc;
 use crate::sys::FileUser;
 use crate::transport::messages::Prepare;
-use crate::transport::messages::checkpoint::Head;
+use crate::transport::messages::checkpoint::{Head, Purpose};
 
 /// A family goes on during its checkpoint if so much memory is free, or as much as it has.
 const SPARE_BYTES: u64 = 2 << 30;
@@ -141,6 +141,9 @@ impl Images {
         let needs = request.needs.clone().unwrap_or_default();
         // What no restart could do must fail while the program lives.
         crate::migration::cgroup_filters::must_have(own, order.head.uid, &needs.filters)?;
+        if order.head.purpose() != Purpose::Parked {
+            cgroups::must_keep(&needs.cgroups, order.user.is_admin)?;
+        }
         directories::as_user(&view.user, || {
             directories::must_exist(&request.dirs, |path| {
                 directories::place(view.mounts.as_ref(), path)
@@ -193,6 +196,7 @@ impl Images {
             detail,
             head: self.stamped(Head {
                 bytes,
+                has_limits: !needs.cgroups.is_empty(),
                 ..order.head.clone()
             }),
         };

@@ -177,7 +177,7 @@ impl Drainer {
             let scope = proc::uids(main)
                 .first()
                 .map(|&uid| UserScope { uid, is_home });
-            let scope = scope.filter(|scope| pids.contains(&main) && scope.cgroup() == cgroup);
+            let scope = scope.filter(|scope| pids.contains(&main) && scope.includes(&cgroup));
             let scope = scope.ok_or_else(|| io::Error::other("its main process is not there"))?;
             let (shown, hold) = (admit(&unit, &asked, scope)?, hold_of(&unit));
             // A drain that has listed them as plain programs would not hold the unit.

@@ -6,7 +6,7 @@
 //! A move and its rehearsal, which `ssictl why` and dry runs make, ask the same question and judge the answer alike.
 
 pub mod capacity;
-mod counters;
+pub(super) mod counters;
 pub mod cpus;
 pub mod forked;
 pub mod inodes;

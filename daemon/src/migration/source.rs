@@ -3,6 +3,7 @@
 //! Migrations at their source node. Carries out the decisions of [`crate::migration::steps`].
 
 mod files;
+mod limits;
 mod luggage;
 mod memory;
 mod pause;
@@ -147,8 +148,8 @@ struct AtTarget {
     forwarded: Vec<FileId>,
     /// Whether more is prepared there while the processes stand still.
     pauses: bool,
-    /// The list of the CPUs that the processes may use there.
-    cpus: String,
+    /// What is different there, for people.
+    notes: Vec<String>,
 }
 
 /// What a family has around it on this node.
@@ -201,6 +202,7 @@ impl Surroundings {
                 .map_or(u64::MAX, |load| load.0.available_bytes),
             ..Fit::default()
         });
+        limits::must_be_known(&needs.cgroups, &fit)?;
         if fit.bytes > fit.machine_room {
             return Err(no_room(target.node, fit.bytes, fit.machine_room, None));
         }
@@ -269,9 +271,11 @@ impl OutgoingMigrations {
         self.wait_whole(order, progress).await;
         let pids = order.processes().await;
         self.under_way.note_target(departure.token, &pids, order.to);
+        let cgroups = order.movable_cgroups().await?;
         let _claim = units::leave(pids, order.limited.is_none()).await?;
         let mut turn = self.under_way.turn(order.limited).await;
         let (ids, files, mut around) = self.survey(order, target.shares_forked_pages()).await?;
+        around.survey.needs.cgroups = cgroups;
         around.survey.needs.memory_first = order.is_far;
         let needs = &around.survey.needs;
         let bytes = needs.private_bytes.saturating_add(needs.shared_bytes);
@@ -380,7 +384,7 @@ impl OutgoingMigrations {
                     let files_left = around.carried().losses;
                     let mut moved = migrated(order, took, &report, around.ports).await;
                     moved.files_left.extend(files_left);
-                    if let Some(note) = around.survey.cpus.note(order.to, &known.cpus) {
+                    for note in known.notes {
                         add_note(&mut moved.note, &note);
                     }
                     return Ok(moved);
@@ -516,7 +520,7 @@ impl OutgoingMigrations {
                     pauses: pause::is_needed(order, around),
                     common_shm: p.common_shm && order.unasked.is_none(),
                     forwarded,
-                    cpus: fit.cpus,
+                    notes: around.survey.notes(order.to, &fit),
                 })
             }
             Err(f @ (Failure::Refused(_) | Failure::Declined { .. })) => Err(refused(f)),

@@ -3,6 +3,7 @@
 //! Migrations at their target node: prepares for processes, and forgets those that do not arrive.
 
 mod companions;
+mod limits;
 mod others;
 mod rehearsal;
 mod request;
@@ -52,6 +53,7 @@ pub struct IncomingMigrations {
     stubs: Arc<Stubs>,
     sessions: Arc<Sessions>,
     expected: Mutex<Expected>,
+    unplaced: limits::Unplaced,
     reservations: Reservations,
     policy: RwLock<Policy>,
     cordoned: AtomicBool,
@@ -74,6 +76,7 @@ impl IncomingMigrations {
             stubs,
             sessions: Arc::default(),
             expected: Mutex::default(),
+            unplaced: Mutex::default(),
             policy: RwLock::default(),
             cordoned: AtomicBool::default(),
             fenced: AtomicBool::default(),
@@ -93,7 +96,7 @@ impl IncomingMigrations {
         from: NodeId,
         request: Prepare,
     ) -> Result<Prepared, Failure> {
-        self.receive(from, request, false).await
+        self.receive_with_limits(from, request, false).await
     }
 
     async fn receive(
@@ -453,6 +456,7 @@ impl IncomingMigrations {
     /// The module does not wait any more for the process of this migration. Returns whether it is one of this node that did
     /// without it.
     pub fn arrived(&self, token: u64) -> bool {
+        self.place_arrived(token);
         let arrival = self.expected().settle(token);
         arrival.is_some_and(|a| self.returns(a))
     }
@@ -555,6 +559,7 @@ impl IncomingMigrations {
     /// Only the module knows whether the stub has become the process, or is what remains of it. So only the module ends
     /// stubs.
     pub(crate) async fn settle(&self, token: u64) {
+        self.place_arrived(token);
         let Some(arrival) = self.expected().remove(token) else {
             return;
         };

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use unum_api::failure::Failure;
 
 use super::user_scope::{CGROUPS, Creator, UserScope};
-use super::{cgroup_filters, logins};
+use super::{cgroup_filters, cgroups, logins};
 use crate::process::hold::Hold;
 use crate::process::service::Service;
 use crate::process::unit_file::{OF_GUEST, Properties, UnitFile};
@@ -91,10 +91,14 @@ pub(crate) fn having_taken(service: &Service, main: u32) -> Option<UnitFile> {
 }
 
 /// Moves the living processes that `list` names from one cgroup to another.
-fn transfer(list: impl Fn() -> Vec<u32>, from: &str, to: &str) -> io::Result<()> {
+fn transfer(
+    list: impl Fn() -> Vec<u32>,
+    is_source: impl Fn(&str) -> bool,
+    to: &str,
+) -> io::Result<()> {
     for _ in 0..ROUNDS {
         let mut pids = list();
-        pids.retain(|pid| proc::is_alive(*pid) && proc::cgroup(*pid) == from);
+        pids.retain(|pid| proc::is_alive(*pid) && is_source(&proc::cgroup(*pid)));
         if pids.is_empty() {
             break;
         }
@@ -240,7 +244,7 @@ impl Entry {
                 .flat_map(|pid| proc::family(*pid))
                 .collect()
         };
-        transfer(all, &scope.cgroup(), cgroup)
+        transfer(all, |from| scope.includes(from), cgroup)
     }
 }
 
@@ -267,7 +271,9 @@ pub(super) async fn leave(pids: Vec<u32>, is_admin: bool) -> Result<Claim, Failu
         };
         let stuck = |e: io::Error| Failure::Unavailable(format!("it cannot leave its unit: {e}"));
         let change = Change::begin(&unit.service, main, scope).map_err(stuck)?;
-        if matches!(scope.open(), Ok(None)) {
+        let unit_cgroup = cgroup.clone();
+        let limits = blocking(move || cgroups::describe(&unit_cgroup)).await?;
+        if limits.is_none() && matches!(scope.open(), Ok(None)) {
             Creator::default().create(scope, main).await;
         }
         let take_out = move || {
@@ -277,11 +283,14 @@ pub(super) async fn leave(pids: Vec<u32>, is_admin: bool) -> Result<Claim, Failu
                 pids.filter(|pid| anchor::main_of(*pid).is_none()).collect()
             };
             // systemd makes no scope during a shutdown.
-            let to = match scope.open()? {
-                None if is_admin => proc::cgroup(std::process::id()),
+            let limited = limits.map(|group| cgroups::place::enter_substitute(&group, scope, main));
+            let to = match (limited, scope.open()?) {
+                (Some(Ok(limited)), _) => limited,
+                (Some(Err(e)), _) if !is_admin => return Err(e),
+                (_, None) if is_admin => proc::cgroup(std::process::id()),
                 _ => scope.cgroup(),
             };
-            transfer(all, &cgroup, &to)?;
+            transfer(all, |from| from == cgroup, &to)?;
             fs::remove_file(note_of(&unit.service))?;
             if let Err(e) = unit.stop().and_then(|()| unit.set("")) {
                 tracing::warn!("{} stays active without its processes: {e}", unit.service);

@@ -19,8 +19,11 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ssi::proto::id::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 use zbus::zvariant::Value;
+
+use crate::transport::messages::Prepare;
 
 /// Longest wait for systemd. The process that is to arrive still runs at its source meanwhile.
 const CREATE_IN: Duration = Duration::from_secs(10);
@@ -43,7 +46,7 @@ const BUS: &str = "unix:path=/run/dbus/system_bus_socket";
 const EXISTS: &str = "org.freedesktop.systemd1.UnitExists";
 
 /// Names and values of the properties of a unit.
-type Properties = Vec<(&'static str, Value<'static>)>;
+pub(super) type Properties = Vec<(&'static str, Value<'static>)>;
 
 /// Whether systemd limits the users of this machine.
 pub fn users_are_limited() -> bool {
@@ -70,6 +73,14 @@ pub struct UserScope {
 }
 
 impl UserScope {
+    /// The one in which the processes of `request` arrive on the node `own`.
+    pub fn of(request: &Prepare, own: NodeId) -> Self {
+        Self {
+            uid: request.uids.first().copied().unwrap_or(0),
+            is_home: request.home == u32::from(own.get()),
+        }
+    }
+
     /// The users who have one of the two scopes.
     pub fn users() -> BTreeSet<u32> {
         let user = |slice: fs::DirEntry| {
@@ -97,6 +108,16 @@ impl UserScope {
     /// it escapes.
     pub fn cgroup(self) -> String {
         format!("/user.slice/{}/{}", self.slice(), self.unit())
+    }
+
+    /// The cgroup of a scope beside it, for a job with limits of its own.
+    pub(super) fn cgroup_for_job(self, id: u64) -> String {
+        self.cgroup().replace(".scope", &format!("-{id:x}.scope"))
+    }
+
+    /// Whether a cgroup is that of this scope, or of one for a job beside it.
+    pub fn includes(self, cgroup: &str) -> bool {
+        cgroup == self.cgroup() || cgroup.starts_with(&self.cgroup().replace(".scope", "-"))
     }
 
     fn directory(self) -> PathBuf {
@@ -140,8 +161,26 @@ impl UserScope {
         })
     }
 
-    /// Creates the scope around the process `pid`.
-    async fn create(self, pid: u32) -> zbus::Result<()> {
+    /// Creates a scope like this one around the process `pid`, but with another cgroup and with limits.
+    pub(super) async fn create_for_job(
+        self,
+        cgroup: &str,
+        mut limits: Properties,
+        pid: u32,
+    ) -> io::Result<()> {
+        // As in ssid-drain.conf, which applies only to some names.
+        limits.push((
+            "Before",
+            vec!["ssid-drain.service", "ssid-detach.service"].into(),
+        ));
+        timeout(CREATE_IN, self.create(cgroup, limits, pid))
+            .await?
+            .map_err(io::Error::other)
+    }
+
+    /// Creates the scope with this cgroup around the process `pid`.
+    async fn create(self, cgroup: &str, more: Properties, pid: u32) -> zbus::Result<()> {
+        let request = self.request(cgroup, more, pid);
         let bus = bus().await?;
         loop {
             let asked = bus
@@ -150,7 +189,7 @@ impl UserScope {
                     "/org/freedesktop/systemd1",
                     Some("org.freedesktop.systemd1.Manager"),
                     "StartTransientUnit",
-                    &self.request(pid),
+                    &request,
                 )
                 .await;
             match asked {
@@ -163,20 +202,27 @@ impl UserScope {
             }
         }
         // The answer only says that systemd is going to do it. A process that has ended has no such file.
-        while fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|text| !self.has(&text)) {
+        while fs::read_to_string(format!("/proc/{pid}/cgroup"))
+            .is_ok_and(|text| !Self::has(cgroup, &text))
+        {
             sleep(LOOK_EVERY).await;
         }
         Ok(())
     }
 
-    /// Whether a process with this `/proc/PID/cgroup` is in the scope.
-    fn has(self, cgroups: &str) -> bool {
+    /// Whether a process with this `/proc/PID/cgroup` is in `cgroup`.
+    fn has(cgroup: &str, cgroups: &str) -> bool {
         let mut paths = cgroups.lines().filter_map(|line| line.strip_prefix("0::"));
-        paths.any(|path| path == self.cgroup())
+        paths.any(|path| path == cgroup)
     }
 
     /// The arguments of `StartTransientUnit`: name, mode, properties, and no further units.
-    fn request(self, pid: u32) -> (String, &'static str, Properties, Vec<(String, Properties)>) {
+    fn request(
+        self,
+        cgroup: &str,
+        more: Properties,
+        pid: u32,
+    ) -> (String, &'static str, Properties, Vec<(String, Properties)>) {
         let uid = self.uid;
         let (description, kill_mode) = match self.is_home {
             true => (
@@ -189,9 +235,11 @@ impl UserScope {
                 "process",
             ),
         };
-        let properties = vec![
+        let mut names = cgroup.rsplit('/').map(str::to_owned);
+        let unit = names.next().unwrap_or_default();
+        let mut properties = vec![
             ("Description", description.into()),
-            ("Slice", self.slice().into()),
+            ("Slice", names.next().unwrap_or_default().into()),
             ("PIDs", vec![pid].into()),
             // This daemon starts processes in the cgroup. It needs no controllers there.
             ("DelegateControllers", Vec::<String>::new().into()),
@@ -202,7 +250,9 @@ impl UserScope {
             ("KillMode", kill_mode.into()),
             ("CollectMode", "inactive-or-failed".into()),
         ];
-        (self.unit(), "fail", properties, Vec::new())
+        // The last value of a property counts.
+        properties.extend(more);
+        (unit, "fail", properties, Vec::new())
     }
 }
 
@@ -231,7 +281,7 @@ impl Creator {
         if self.silent.is_some_and(|since| since.elapsed() < PAUSE) {
             return;
         }
-        let result = timeout(CREATE_IN, scope.create(pid)).await;
+        let result = timeout(CREATE_IN, scope.create(&scope.cgroup(), Vec::new(), pid)).await;
         self.silent = result.is_err().then(Instant::now);
         let why = match result {
             Ok(Ok(())) => {
@@ -274,7 +324,10 @@ mod tests {
 
     #[test]
     fn a_process_is_in_the_scope_or_not() {
-        assert!(SCOPE.has("0::/user.slice/user-1000.slice/unum-guests-1000.scope\n"));
+        assert!(UserScope::has(
+            &SCOPE.cgroup(),
+            "0::/user.slice/user-1000.slice/unum-guests-1000.scope\n"
+        ));
         for other in [
             "",
             "0::/system.slice/ssid.service\n",
@@ -282,13 +335,13 @@ mod tests {
             "0::/user.slice/user-1000.slice/unum-guests-1000.scope (deleted)\n",
             "1:name=systemd:/user.slice/user-1000.slice/unum-guests-1000.scope\n0::/\n",
         ] {
-            assert!(!SCOPE.has(other), "{other}");
+            assert!(!UserScope::has(&SCOPE.cgroup(), other), "{other}");
         }
     }
 
     #[test]
     fn the_request_has_the_types_that_systemd_expects() {
-        let request = SCOPE.request(7);
+        let request = SCOPE.request(&SCOPE.cgroup(), Vec::new(), 7);
         let message = zbus::Message::method_call("/", "StartTransientUnit")
             .and_then(|m| m.build(&request))
             .unwrap();

@@ -2,6 +2,8 @@
 
 //! The limits that systemd sets for a user on a node. They also count for what he runs there from other nodes.
 
+mod job;
+
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -29,7 +31,14 @@ for line in sys.stdin:
 
 /// The tests.
 pub fn tests() -> Vec<Test> {
-    vec![Test::new("limits", limits).on(Leg::Systemd)]
+    vec![
+        Test::new("limits", limits).on(Leg::Systemd),
+        Test::new("limits-job", job::moved),
+        Test::new("limits-job", job::moved).on(Leg::Systemd),
+        Test::new("limits-drained", job::drained),
+        Test::new("limits-drained", job::drained).on(Leg::Systemd),
+        Test::new("limits-units", job::in_units).on(Leg::Systemd),
+    ]
 }
 
 /// The programs that a user has sent to a node are in his slice there. Neither his logout nor a restart of ssid changes

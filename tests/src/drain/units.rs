@@ -23,7 +23,7 @@ const UNITS: [(Manager, &str); 4] = [
     (User, "u-stops"),
     (User, "u-differs"),
 ];
-const OF_SYSTEM: &str = "User=user\nSuccessExitStatus=1\nEnvironmentFile=-/run/u-env\n[Install]\nWantedBy=multi-user.target";
+const OF_SYSTEM: &str = "User=user\nMemoryMax=90M\nSuccessExitStatus=1\nEnvironmentFile=-/run/u-env\n[Install]\nWantedBy=multi-user.target";
 /// Prints the units that have a hold.
 const HELD: &str = "find /etc/systemd -name 'ssid-moved*' | grep -o 'u-[a-z]*' | sort";
 /// Tries to start a held unit, and counts the programs that were loaded with its environment.

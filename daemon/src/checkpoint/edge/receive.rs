@@ -25,6 +25,7 @@ use crate::checkpoint::store::{Claim, index_name, is_name, sha256};
 use crate::checkpoint::vet::{Identity, Vetted, must};
 use crate::checkpoint::{Images, fetch, lock, new_id, wait};
 use crate::membership::sites::loans;
+use crate::migration::cgroups;
 use crate::migration::directories::is_path;
 use crate::sites::edge::{must_be_unprivileged, named_user, refused};
 use crate::transport::messages::Prepare;
@@ -120,6 +121,7 @@ fn request(theirs: Prepare, user: &Identity, pid: u32) -> Result<Prepare> {
         needs: Some(Box::new(Needs {
             private_bytes: needs.private_bytes.min(1 << 48),
             shared_bytes: needs.shared_bytes.min(1 << 48),
+            cgroups: cgroups::vetted(needs.cgroups, user.uid),
             ..Needs::default()
         })),
         ..Prepare::default()

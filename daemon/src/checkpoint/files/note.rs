@@ -124,6 +124,7 @@ impl Noting<'_> {
         }
         for one in all
             .into_values()
+            .filter(|one| !super::cgroup::is_reopened(&one.path, one.used))
             .filter(|one| (one.used >= Use::Extended) == in_place)
         {
             let (path, state, writes) = (&one.path, &one.state, one.used != Use::Read);

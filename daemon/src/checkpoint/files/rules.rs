@@ -202,6 +202,9 @@ pub(in crate::checkpoint) fn settle(
         .collect();
     let (mut actions, mut refused) = (Vec::new(), Vec::new());
     for file in &detail.open {
+        if super::cgroup::is_reopened(&file.path, file.used()) {
+            continue;
+        }
         let is_locked = || {
             summary
                 .by_path

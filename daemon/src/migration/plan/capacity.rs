@@ -19,6 +19,7 @@ use super::memory::{self, CGROUPS};
 use crate::base::command;
 use crate::migration::user_scope;
 use crate::module::{Kmod, failure};
+use crate::process::cgroup_limits::{Limits, directory, levels};
 use crate::process::proc;
 use crate::transport::messages::plan::{Fit, Needs};
 
@@ -173,6 +174,19 @@ pub fn room_of(pid: u32) -> u64 {
         number(&read("/proc/meminfo"), "MemAvailable:").unwrap_or(0) * 1024,
         u64::min,
     )
+}
+
+/// How much memory and swap a job with these `limits` can get in `cgroup`, which may not exist yet. Blocks.
+pub(crate) fn room_within(cgroup: &str, limits: &Limits) -> u64 {
+    let mut all = Vec::from_iter(levels(cgroup).map(|level| left_in(&directory(level))));
+    all.push(["memory.max", "memory.swap.max"].map(|file| limits.get(file)?.parse().ok()));
+    let [memory, swap] = [0, 1].map(|k| {
+        all.iter()
+            .filter_map(|left| left[k])
+            .min()
+            .unwrap_or(u64::MAX)
+    });
+    memory.saturating_add(swap.min(number(&read("/proc/meminfo"), "SwapFree:").unwrap_or(0) * 1024))
 }
 
 /// The memory and the swap that a cgroup has left, if they are limited. The kernel drops caches to make room.

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 
 /// The number after `name` in a text with a name and a number in each line.
-pub(super) fn number(text: &str, name: &str) -> Option<u64> {
+pub(crate) fn number(text: &str, name: &str) -> Option<u64> {
     text.lines().find_map(|line| {
         let mut words = line.split_whitespace();
         words.next().filter(|first| *first == name)?;

@@ -17,7 +17,7 @@ use crate::process::proc;
 type Cpus = BTreeSet<usize>;
 
 /// Reads a list like `0-3,8`, as far as a [`CpuSet`] goes.
-pub(super) fn parse(list: &str) -> Cpus {
+pub(crate) fn parse(list: &str) -> Cpus {
     let range = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         Some(first.parse().ok()?..=last.parse::<usize>().ok()?.min(CpuSet::count() - 1))

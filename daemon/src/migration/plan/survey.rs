@@ -163,6 +163,15 @@ impl Survey {
         survey
     }
 
+    /// How its CPUs and cgroups differ on `to`, for people.
+    pub fn notes(&self, to: NodeId, fit: &Fit) -> Vec<String> {
+        self.cpus
+            .note(to, &fit.cpus)
+            .into_iter()
+            .chain(fit.cgroup_notes.clone())
+            .collect()
+    }
+
     /// Notes the mount to which a path leads, if it is one of these, and returns its device.
     fn uses(&mut self, mounts: &[(Device, Mount)], path: &[u8]) -> Option<Device> {
         let path = proc::path(path);

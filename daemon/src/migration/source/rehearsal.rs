@@ -146,8 +146,8 @@ fn with_cpus(note: String, here: u32, there: Option<u32>) -> String {
     )
 }
 
-fn and(mut note: String, more: Option<String>) -> String {
-    if let Some(more) = more {
+fn and(mut note: String, more: impl IntoIterator<Item = String>) -> String {
+    for more in more {
         add_note(&mut note, &more);
     }
     note
@@ -168,6 +168,7 @@ impl OutgoingMigrations {
         let departure = self.under_way.begin(order.limited)?;
         let _turn = self.under_way.turn(order.limited).await;
         let (ids, files, mut around) = self.survey(order, target.shares_forked_pages()).await?;
+        around.survey.needs.cgroups = order.movable_cgroups().await?;
         around.pack(order, departure.token, target, true).await?;
         // In the move, the target has these before it compares files.
         let carried = around.carried();
@@ -231,7 +232,7 @@ impl OutgoingMigrations {
         let note = versions.add_to(note);
         let cpus = target.load().map(|load| load.0.processors);
         let note = with_cpus(note, own_cpus(), cpus);
-        let note = and(note, around.survey.cpus.note(order.to, &fit.cpus));
+        let note = and(note, around.survey.notes(order.to, &fit));
         let (members, nodes) = (pids.clone(), fit.numa_nodes.clone());
         let judged = self
             .file_hashes

@@ -90,6 +90,7 @@ impl OutgoingMigrations {
         }
         // It never returns to its cgroup.
         around.survey.needs.filters = cgroup_filters::needed_by(pids.clone()).await?;
+        around.survey.needs.cgroups = order.cgroups().await?;
         let mut request = Self::request(order, 0, files, &around, &seen).await?;
         let mut dirs = std::mem::take(&mut request.dirs);
         request.dirs = blocking(move || {

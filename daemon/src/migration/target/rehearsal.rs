@@ -24,7 +24,9 @@ impl IncomingMigrations {
         from: NodeId,
         request: Prepare,
     ) -> Result<Prepared, Failure> {
-        let answer = self.receive(from, request.clone(), true).await?;
+        let answer = self
+            .receive_with_limits(from, request.clone(), true)
+            .await?;
         let records = self.module.processes().await;
         let records = records.map_err(|e| failure(request.pid, e))?;
         match blocking(move || objects::obstacle(&request, &records)).await? {

@@ -49,6 +49,9 @@ pub struct Head {
     /// Whether their user could trace them all.
     #[prost(bool, tag = "14")]
     pub is_plain: bool,
+    /// Whether they have the limits of a cgroup, which a node of protocol 14 would ignore.
+    #[prost(bool, tag = "30")]
+    pub has_limits: bool,
     /// What a restart will lose, for people.
     #[prost(string, repeated, tag = "15")]
     pub notes: Vec<String>,

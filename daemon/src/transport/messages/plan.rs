@@ -32,6 +32,9 @@ pub struct Needs {
     /// The restrictions that it has from the slices of its user.
     #[prost(string, repeated, tag = "140")]
     pub filters: Vec<String>,
+    /// The cgroups that limit it. Since protocol 15.
+    #[prost(message, repeated, tag = "141")]
+    pub cgroups: Vec<Cgroup>,
     /// The ports that it may take along.
     #[prost(message, repeated, tag = "90")]
     pub ports: Vec<Port>,
@@ -44,6 +47,49 @@ pub struct Needs {
     /// Only in a rehearsal.
     #[prost(message, optional, tag = "6")]
     pub objects: Option<Objects>,
+}
+
+/// A cgroup with limits, and its processes that move. One without limits lists the other processes of their trees.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Cgroup {
+    /// Where the limits were set.
+    #[prost(message, required, tag = "1")]
+    pub origin: Origin,
+    /// The cgroup of its first process at the source, as in `/proc/PID/cgroup`.
+    #[prost(string, tag = "2")]
+    pub present: String,
+    /// The contents of files like `memory.max`, by their names.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub limits: std::collections::BTreeMap<String, String>,
+    /// The roots of the trees that are wholly in it.
+    #[prost(uint32, repeated, tag = "4")]
+    pub trees: Vec<u32>,
+    /// Its processes in other trees.
+    #[prost(uint32, repeated, tag = "5")]
+    pub members: Vec<u32>,
+    /// A cgroup above it that has limits, too. The lower of two limits is in `limits`.
+    #[prost(string, optional, tag = "6")]
+    pub outer: Option<String>,
+    /// A limit that cannot go along, for people.
+    #[prost(string, optional, tag = "7")]
+    pub lost: Option<String>,
+    /// The anonymous memory that is charged to it, with what is swapped out.
+    #[prost(uint64, tag = "8")]
+    pub private_bytes: u64,
+}
+
+/// The cgroup in which a job was before its first move.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Origin {
+    /// Tells it from the cgroups of other machines, and from later ones with its name.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Its path.
+    #[prost(string, tag = "2")]
+    pub path: String,
+    /// The same, or the cgroup below it that had the processes.
+    #[prost(string, tag = "3")]
+    pub leaf: String,
 }
 
 /// What the kernel of the target would have to create for a process tree.
@@ -167,6 +213,12 @@ pub struct Fit {
     /// The NUMA nodes from which they may get memory there, like `0-1`.
     #[prost(string, tag = "9")]
     pub numa_nodes: String,
+    /// Whether the target has read [`Needs::cgroups`].
+    #[prost(bool, tag = "141")]
+    pub knows_cgroups: bool,
+    /// How these cgroups differ there, for people.
+    #[prost(string, repeated, tag = "142")]
+    pub cgroup_notes: Vec<String>,
 }
 
 impl Needs {

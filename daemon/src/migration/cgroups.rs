@@ -1,0 +1,257 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! A job takes the limits of its scope or unit along. This file finds them at the source; [`place`] applies them at the target. Blocks.
+
+mod create;
+pub(crate) mod place;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
+
+use prost::Message;
+use ssi::proto::uapi::Reason;
+use twox_hash::XxHash3_128;
+use unum_api::failure::Failure;
+
+use crate::base::machine;
+use crate::migration::plan::counters::number;
+use crate::process::cgroup_limits::{Limits, directory, levels, limited_levels, set_on};
+use crate::process::proc;
+use crate::transport::messages::plan::{Cgroup, Origin};
+
+/// Maximum number of cgroups in one move. The processes of further ones share the last.
+const MAX_CGROUPS: usize = 64;
+/// The extended attribute with the [`Origin`] of a cgroup that this daemon has created.
+const ORIGIN: &str = "trusted.unum.origin";
+
+fn refused(text: String) -> Failure {
+    Failure::refused(Reason::Confined, text)
+}
+
+/// The last part of the path of a cgroup, for people.
+fn name(cgroup: &str) -> String {
+    cgroup
+        .rsplit('/')
+        .next()
+        .unwrap_or_default()
+        .escape_debug()
+        .to_string()
+}
+
+fn read(cgroup: &str, file: &str) -> String {
+    std::fs::read_to_string(directory(cgroup).join(file)).unwrap_or_default()
+}
+
+/// Whether a cgroup or one above it would exceed its `pids.max` with `more` tasks.
+fn has_too_many_tasks(cgroup: &str, more: usize) -> bool {
+    levels(cgroup).any(|level| {
+        let [now, max] =
+            ["pids.current", "pids.max"].map(|file| read(level, file).trim().parse::<usize>().ok());
+        now.zip(max).is_some_and(|(now, max)| now + more > max)
+    })
+}
+
+/// The origin of a cgroup, if this daemon has created it.
+fn mark_of(cgroup: &str) -> Option<Origin> {
+    let mut value = vec![0; 16 << 10];
+    let bytes = rustix::fs::getxattr(directory(cgroup), ORIGIN, &mut value[..]).ok()?;
+    Origin::decode(&value[..bytes]).ok()
+}
+
+/// The origin of the cgroup `path`, whose processes are in `leaf`. `None` if it does not exist.
+fn origin_of(path: &str, leaf: &str) -> Option<Origin> {
+    mark_of(path).or_else(|| {
+        let ino = directory(path).metadata().ok()?.ino();
+        let hash = XxHash3_128::oneshot(format!("{} {ino}", machine::boot_id().ok()?).as_bytes());
+        Some(Origin {
+            id: u64::try_from(hash >> 64).ok()?,
+            path: path.to_owned(),
+            leaf: leaf.to_owned(),
+        })
+    })
+}
+
+/// Whether a limit is below another. `cpu.max` has a quota and its period, and the others one number.
+fn is_lower(one: &str, other: &str) -> bool {
+    let fraction = |text: &str| {
+        let (quota, period) = text.split_once(' ').unwrap_or((text, "1"));
+        quota.parse::<u64>().ok().zip(period.parse::<u64>().ok())
+    };
+    fraction(one)
+        .zip(fraction(other))
+        .is_some_and(|(a, b)| u128::from(a.0) * u128::from(b.1) < u128::from(b.0) * u128::from(a.1))
+}
+
+/// The lowest limits on the way up from a cgroup.
+fn limits_of(cgroup: &str) -> Limits {
+    let mut lowest = Limits::new();
+    for level in levels(cgroup) {
+        for (file, value) in set_on(level) {
+            if file.starts_with("cpuset.") {
+                // The kernel has combined it with the sets above.
+                let effective = read(level, &format!("{file}.effective"));
+                lowest
+                    .entry(file)
+                    .or_insert_with(|| effective.trim().to_owned());
+            } else if lowest
+                .get(&file)
+                .is_none_or(|inner| is_lower(&value, inner))
+            {
+                lowest.insert(file, value);
+            }
+        }
+    }
+    lowest
+}
+
+/// Describes a cgroup without its processes. `None` if it has no limits of its own.
+pub(super) fn describe(cgroup: &str) -> Option<Cgroup> {
+    let limited = limited_levels(cgroup);
+    let origin = origin_of(limited.first()?, cgroup)?;
+    let mut limits = limits_of(cgroup);
+    let anonymous = number(&read(cgroup, "memory.stat"), "anon").unwrap_or(0);
+    Some(Cgroup {
+        private_bytes: anonymous
+            + read(cgroup, "memory.swap.current")
+                .trim()
+                .parse()
+                .unwrap_or(0),
+        // Devices have other numbers on another node, and after a boot.
+        lost: limits
+            .remove("io.max")
+            .map(|_| format!("the I/O limits of {}", name(&origin.path))),
+        outer: limited.get(1).map(|outer| name(outer)),
+        origin,
+        present: cgroup.to_owned(),
+        limits,
+        ..Cgroup::default()
+    })
+}
+
+/// The cgroups of the processes that move, which are `roots` and their descendants. Empty if none has limits.
+pub(crate) fn of(roots: &[u32], pids: &[u32]) -> Vec<Cgroup> {
+    let moving = BTreeSet::from_iter(pids);
+    // The first is for the processes without limits.
+    let mut all = vec![Cgroup::default()];
+    let mut indexes = BTreeMap::new();
+    for &root in roots {
+        let mut tree = Vec::new();
+        for pid in proc::family(root) {
+            if pid == root || moving.contains(&pid) && proc::is_alive(pid) {
+                let index = indexes
+                    .entry(proc::cgroup(pid))
+                    .or_insert_with_key(|cgroup| {
+                        describe(cgroup).map_or(0, |group| insert(&mut all, group))
+                    });
+                tree.push((pid, *index));
+            }
+        }
+        let first = tree[0].1;
+        // A tree that exceeds its limit of tasks could not be built below that limit.
+        if tree.iter().all(|member| member.1 == first)
+            && !has_too_many_tasks(&all[first].present, 0)
+        {
+            all[first].trees.push(root);
+        } else {
+            for (pid, index) in tree {
+                all[index].members.push(pid);
+            }
+        }
+    }
+    if all[0].members.is_empty() {
+        all.remove(0);
+    }
+    all
+}
+
+/// Adds a cgroup unless it is known, and returns its index.
+fn insert(all: &mut Vec<Cgroup>, group: Cgroup) -> usize {
+    if let Some(index) = all
+        .iter()
+        .position(|known| known.origin.id == group.origin.id)
+    {
+        return index;
+    }
+    match all.get_mut(MAX_CGROUPS - 1) {
+        Some(last) => {
+            last.lost = Some(format!(
+                "the separate limits of {MAX_CGROUPS} or more cgroups"
+            ))
+        }
+        None => all.push(group),
+    }
+    all.len() - 1
+}
+
+/// What is different about these cgroups on any target, for people.
+pub(crate) fn notes(all: &[Cgroup]) -> Vec<String> {
+    let lost = all
+        .iter()
+        .flat_map(|group| &group.lost)
+        .map(|what| format!("it loses {what}"));
+    let unshared = all
+        .iter()
+        .flat_map(|group| &group.outer)
+        .map(|outer| format!("it gets the limits of {outer} for itself"));
+    lost.chain(unshared).collect()
+}
+
+/// Refuses a job that would lose a limit. Only an administrator may give it one for itself that it has shared with others.
+pub(crate) fn must_keep(all: &[Cgroup], is_admin: bool) -> Result<(), Failure> {
+    for group in all {
+        if let Some(what) = &group.lost {
+            return Err(refused(format!("it would lose {what}")));
+        }
+        if let Some(outer) = group.outer.as_ref().filter(|_| !is_admin) {
+            return Err(refused(format!(
+                "it has limits within those of {outer}: ask an administrator"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a tree whose members have different limits. In a live move, they run for a moment before they get them.
+pub(super) fn must_be_uniform(all: &[Cgroup]) -> Result<(), Failure> {
+    let mut limited = all.iter().filter(|group| !group.limits.is_empty());
+    match limited.find_map(|group| Some((group.members.first()?, name(&group.present)))) {
+        Some((pid, unit)) => Err(refused(format!(
+            "process {pid} has its own limits in {unit}: ask an administrator"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The cgroups that an edge node names for a program of `uid`, all in his slice.
+pub(crate) fn vetted(mut all: Vec<Cgroup>, uid: u32) -> Vec<Cgroup> {
+    let own = format!("/user.slice/user-{uid}.slice/run-");
+    for Cgroup { origin, .. } in &mut all {
+        if !origin.path.starts_with(&own) {
+            origin.path.clear();
+        }
+        origin.leaf.clone_from(&origin.path);
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quota_counts_with_its_period() {
+        assert!(is_lower("50000 100000", "9000 10000") && !is_lower("9000 10000", "50000 100000"));
+        assert!(is_lower("9", "10") && !is_lower("10", "10"));
+    }
+
+    #[test]
+    fn the_number_of_cgroups_is_limited() {
+        let mut all = Vec::new();
+        for id in 0..100 {
+            let mut group = Cgroup::default();
+            group.origin.id = id;
+            assert!(insert(&mut all, group) < MAX_CGROUPS);
+        }
+        assert!(must_keep(&all, true).is_err());
+    }
+}

@@ -1,0 +1,155 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Creates a cgroup with limits: as a scope where systemd owns its parent, or else as a directory. Blocks.
+
+use std::fs;
+use std::io;
+
+use prost::Message;
+use rustix::fs::{XattrFlags, setxattr};
+use zbus::zvariant::Value;
+
+use super::{ORIGIN, mark_of, read};
+use crate::migration::plan::cpus;
+use crate::migration::user_scope::{Properties, UserScope, users_are_limited};
+use crate::process::cgroup_limits::{Limits, directory, set_on};
+use crate::transport::messages::plan::Origin;
+
+/// The properties of a unit for these limits. `None` if one is unknown or malformed.
+pub(super) fn properties(limits: &Limits) -> Option<Properties> {
+    let mut all = Properties::new();
+    for (file, text) in limits {
+        let number = || text.parse::<u64>().ok().map(Value::from);
+        let property = match file.as_str() {
+            "memory.max" => ("MemoryMax", number()?),
+            "memory.high" => ("MemoryHigh", number()?),
+            "memory.swap.max" => ("MemorySwapMax", number()?),
+            "memory.zswap.max" => ("MemoryZSwapMax", number()?),
+            "pids.max" => ("TasksMax", number()?),
+            "cpuset.cpus" => ("AllowedCPUs", mask(text)?.into()),
+            "cpuset.mems" => ("AllowedMemoryNodes", mask(text)?.into()),
+            "cpu.max" => {
+                let (quota, period) = text.split_once(' ')?;
+                let period = period.parse::<u64>().ok().filter(|period| *period != 0)?;
+                all.push(("CPUQuotaPeriodUSec", period.into()));
+                // systemd rounds down when it converts this back.
+                let per_second = quota
+                    .parse::<u64>()
+                    .ok()?
+                    .checked_mul(1_000_000)?
+                    .div_ceil(period);
+                ("CPUQuotaPerSecUSec", per_second.into())
+            }
+            _ => return None,
+        };
+        all.push(property);
+    }
+    Some(all)
+}
+
+/// The bits of a list like `0-3,8`.
+fn mask(list: &str) -> Option<Vec<u8>> {
+    let numbers = cpus::parse(list);
+    let mut bytes = vec![0; numbers.last()? / 8 + 1];
+    for number in numbers {
+        bytes[number / 8] |= 1 << (number % 8);
+    }
+    Some(bytes)
+}
+
+/// Whether a cgroup is that of a unit of the machine's systemd.
+pub(super) fn is_unit(cgroup: &str) -> bool {
+    let above = cgroup.rsplit_once('/').unwrap_or_default().0;
+    users_are_limited()
+        && !above.is_empty()
+        && above
+            .split('/')
+            .skip(1)
+            .all(|name| name.strip_suffix(".slice").is_some())
+}
+
+/// Moves a process into a cgroup.
+pub(super) fn join(cgroup: &str, pid: u32) -> io::Result<()> {
+    fs::write(directory(cgroup).join("cgroup.procs"), pid.to_string())
+}
+
+/// Creates `cgroup` around the process `pid` of the user of `scope`.
+pub(super) fn create(
+    cgroup: &str,
+    limits: &Limits,
+    origin: &Origin,
+    scope: UserScope,
+    pid: u32,
+) -> io::Result<()> {
+    let properties = properties(limits).ok_or(io::ErrorKind::InvalidInput)?;
+    let mark = || {
+        setxattr(
+            directory(cgroup),
+            ORIGIN,
+            &origin.encode_to_vec(),
+            XattrFlags::empty(),
+        )
+    };
+    if is_unit(cgroup) {
+        tokio::runtime::Handle::current()
+            .block_on(scope.create_for_job(cgroup, properties, pid))?;
+    } else {
+        fs::create_dir(directory(cgroup))?;
+        let set = |(file, value): (&String, &String)| {
+            let controller = file.split('.').next().unwrap_or_default();
+            fs::write(
+                directory(cgroup).with_file_name("cgroup.subtree_control"),
+                format!("+{controller}"),
+            )?;
+            fs::write(directory(cgroup).join(file), value)
+        };
+        limits
+            .iter()
+            .try_for_each(set)
+            .and_then(|()| join(cgroup, pid))
+            .inspect_err(|_| drop(fs::remove_dir(directory(cgroup))))?;
+    }
+    // systemd skips what the kernel lacks, and the kernel ignores a set of CPUs that the machine does not have.
+    let set = set_on(cgroup);
+    let holds = |file: &String| {
+        set.get(file).is_some_and(|value| {
+            cpus::parse(&read(cgroup, &format!("{file}.effective"))).is_subset(&cpus::parse(value))
+        })
+    };
+    match limits.keys().find(|file| !holds(file)) {
+        Some(file) => Err(io::Error::other(format!("its {file} has no effect"))),
+        None => Ok(mark()?),
+    }
+}
+
+/// Removes the empty cgroups that this daemon has created on a machine without systemd. The kernel refuses that for all others.
+pub(super) fn remove_unused() {
+    for entry in fs::read_dir(directory("")).into_iter().flatten().flatten() {
+        if mark_of(&format!("/{}", entry.file_name().display())).is_some() {
+            let _ = fs::remove_dir(entry.path());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_known_limits_become_properties() {
+        let of = |file: &str, text: &str| properties(&[(file.to_owned(), text.to_owned())].into());
+        assert_eq!(
+            of("cpu.max", "1000 3000").unwrap()[1].1,
+            Value::from(333_334_u64)
+        );
+        assert_eq!(mask("0-1,9"), Some(vec![3, 2]));
+        for (file, text) in [
+            ("cpu.max", "1 0"),
+            ("cpu.max", "18446744073709551615 1"),
+            ("cpuset.cpus", ""),
+            ("cgroup.procs", "1"),
+        ] {
+            assert!(of(file, text).is_none(), "{file} {text}");
+        }
+    }
+}
