@@ -60,7 +60,7 @@ fn copy(from: impl Read, to: &mut impl Write) -> io::Result<u64> {
 
 pub(super) fn pack(claim: &Claim, head: &Head, key: &Ed25519KeyPair, to: impl Write) -> Result<()> {
     let mut to = Summed(to, Context::new(&SHA256));
-    to.write_all(&first_line())?;
+    to.write_all(&first_line(head))?;
     for name in files_of(head) {
         let title = |bytes: u64| {
             [
@@ -160,7 +160,13 @@ impl Images {
                 wait(membership.write(name, None, Some(self.here.own.to_string().into_bytes())))?;
             }
         }
-        pack(claim, head, &key, to)
+        // The file may be restarted on any node.
+        let mut peers = self.here.node.iter().flat_map(|node| node.peers());
+        let mut head = head.clone();
+        if peers.any(|peer| self.reads_only_format_1(peer.node)) {
+            head.format = 0;
+        }
+        pack(claim, &head, &key, to)
     }
 
     pub(super) fn import(&self, claim: &Claim, from: impl Read) -> Result<Head> {

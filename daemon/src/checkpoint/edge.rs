@@ -16,7 +16,7 @@ use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
 use super::error::{Result, no_image};
-use super::{Images, fetch, lock, on_thread, wait};
+use super::{Images, lock, on_thread, wait};
 use crate::base::user::User;
 use crate::membership::sites::loans;
 use crate::membership::sites::question::{Question, decoded, encoded};
@@ -161,7 +161,7 @@ impl Images {
             Step::Read(id, file, pages) => {
                 let is_offered = lock(&self.moves.offered).get(&id) == Some(&from);
                 return if is_offered {
-                    fetch::read(&self.store, &id, &file, &pages)
+                    self.read_for(from, &id, &file, &pages)
                 } else {
                     Err(no_image(&id))
                 };

@@ -13,7 +13,7 @@ use ssi::proto::pages::PAGE_BYTES;
 use zerocopy::IntoBytes;
 
 use super::error::{Result, damaged, no_image};
-use super::format::{Entry, Slot, decode_head};
+use super::format::{Entry, FORMAT_SINCE, Slot, decode_head, label_as_format_1};
 use super::reader::{each_entry, must_match, slots_of};
 use super::store::{Claim, HEAD, PAGES, Store, files_of, index_name, is_name};
 use super::writer::Writer;
@@ -136,6 +136,27 @@ pub(super) fn copy_pages(source: Source<'_>, claim: &Claim, max_index_bytes: u64
 }
 
 impl Images {
+    pub(super) fn reads_only_format_1(&self, other: NodeId) -> bool {
+        let node = self.here.node.as_ref();
+        node.and_then(|node| node.peer(other)?.release())
+            .is_some_and(|release| release.protocol < FORMAT_SINCE)
+    }
+
+    /// [`read`], in a format that the node `reader` knows.
+    pub(super) fn read_for(
+        &self,
+        reader: NodeId,
+        id: &str,
+        name: &str,
+        pages: &[u32],
+    ) -> Result<Vec<u8>> {
+        let mut data = read(&self.store, id, name, pages)?;
+        if name == HEAD && pages.first() == Some(&0) && self.reads_only_format_1(reader) {
+            label_as_format_1(&mut data);
+        }
+        Ok(data)
+    }
+
     /// Copies the image `id` of another node into `claim`.
     pub(super) fn fetch(self: &Arc<Self>, from: NodeId, id: &str, claim: &Claim) -> Result<Head> {
         let source = |name: &str, numbers| {

@@ -11,13 +11,24 @@ use super::error::{Result, damaged, declined};
 use crate::transport::messages::Prepare;
 use crate::transport::messages::checkpoint::Head;
 
-/// The first line of a head, and of an exported image, is this and [`FORMAT`].
+/// The first line of a head, and of an exported image, is this and one of [`NUMBERS`].
 const MAGIC: &[u8] = b"Unum image ";
-const FORMAT: &[u8] = b"0001\n";
-pub(super) const FIRST_LINE_BYTES: usize = MAGIC.len() + FORMAT.len();
+const NUMBERS: [&[u8]; 2] = [b"0001\n", b"0002\n"];
+/// The format of new images. It only adds fields to format 1, and a reader may skip them.
+pub(super) const FORMAT: u32 = 2;
+/// Nodes with an older version of the daemons' protocol read only format 1.
+pub(super) const FORMAT_SINCE: u32 = 15;
+pub(super) const FIRST_LINE_BYTES: usize = MAGIC.len() + NUMBERS[0].len();
 
-pub(super) fn first_line() -> Vec<u8> {
-    [MAGIC, FORMAT].concat()
+pub(super) fn first_line(head: &Head) -> Vec<u8> {
+    [MAGIC, NUMBERS[usize::from(head.format >= FORMAT)]].concat()
+}
+
+/// Gives the beginning of an encoded head the number of format 1. No checksum covers the first line.
+pub(super) fn label_as_format_1(bytes: &mut [u8]) {
+    if after_first_line(bytes).is_ok() {
+        bytes[MAGIC.len()..FIRST_LINE_BYTES].copy_from_slice(NUMBERS[0]);
+    }
 }
 
 /// What follows the first line.
@@ -25,18 +36,21 @@ pub(super) fn after_first_line(bytes: &[u8]) -> Result<&[u8]> {
     let rest = bytes
         .strip_prefix(MAGIC)
         .ok_or_else(|| damaged("it does not begin like an image"))?;
-    rest.strip_prefix(FORMAT).ok_or_else(|| {
-        declined(
-            "image-damaged",
-            "the image is damaged, or a later release has written it",
-        )
-    })
+    NUMBERS
+        .iter()
+        .find_map(|number| rest.strip_prefix(*number))
+        .ok_or_else(|| {
+            declined(
+                "image-damaged",
+                "the image is damaged, or a later release has written it",
+            )
+        })
 }
 
 pub(super) fn encode_head(head: &Head) -> Vec<u8> {
     let body = head.encode_to_vec();
     [
-        &first_line()[..],
+        &first_line(head)[..],
         &XxHash3_128::oneshot(&body).to_le_bytes(),
         &body,
     ]

@@ -15,7 +15,7 @@ use super::error::{Result, declined, no_image};
 use super::order::Order;
 use super::restart::is_keeper;
 use super::store::Claim;
-use super::{Images, fetch, new_id, on_thread, wait};
+use super::{Images, new_id, on_thread, wait};
 use crate::base::user::User;
 use crate::membership::sites::loans;
 use crate::module::failure;
@@ -271,8 +271,8 @@ impl Images {
             }
             Deed::Fetch => answer([self.fetch_protected(from, ask.about.pid)?]),
             Deed::Read => ImageAnswer {
-                data: fetch::read(
-                    &self.store,
+                data: self.read_for(
+                    from,
                     &ask.id,
                     ask.files.first().map_or("", |name| name),
                     &ask.numbers,

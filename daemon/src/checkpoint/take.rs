@@ -12,7 +12,7 @@ use unum_api::failure::Failure;
 use super::error::{Error, Result, declined};
 use super::files::View;
 use super::files::note::{Noting, keep_mapped};
-use super::format::Detail;
+use super::format::{Detail, FORMAT};
 use super::order::Order;
 use super::pages::new_tape;
 use super::record::Recording;
@@ -71,6 +71,7 @@ impl Images {
             node: self.own(),
             boot: self.boot.clone(),
             made_ms: now_ms(),
+            format: FORMAT,
             ..head
         }
     }

@@ -79,6 +79,9 @@ pub struct Head {
     /// When the image is deleted, since 1970, or 0 for never. Only an image whose program has run on from it has such a time.
     #[prost(uint64, tag = "23")]
     pub expires_ms: u64,
+    /// The format of the image, which its first line repeats. Format 1 has 0 here.
+    #[prost(uint32, tag = "24")]
+    pub format: u32,
 }
 
 /// Why an image was made.
