@@ -29,6 +29,7 @@ mod take;
 #[cfg(test)]
 mod tests;
 mod vet;
+mod write_back;
 mod writer;
 
 use std::sync::atomic::AtomicBool;
@@ -77,6 +78,7 @@ pub(crate) struct Images {
     ids: ids::Ids,
     guard: protect::Guard,
     moves: edge::Moves,
+    write_back: write_back::WriteBack,
     is_shutting_down: AtomicBool,
 }
 
@@ -106,6 +108,7 @@ impl Images {
             ids: ids::Ids::default(),
             guard: protect::Guard::default(),
             moves: edge::Moves::default(),
+            write_back: write_back::WriteBack::default(),
             is_shutting_down: AtomicBool::new(false),
         })
     }

@@ -33,6 +33,9 @@ use crate::transport::messages::checkpoint::{Head, Purpose};
 
 /// How often the module hears that the work goes on.
 const PULSE: Duration = Duration::from_secs(5);
+/// How long a checkpoint waits for the disks, and how long a program does that stands still meanwhile.
+const SYNC_IN: Duration = Duration::from_mins(5);
+const SYNC_STOPPED_IN: Duration = Duration::from_secs(30);
 
 pub(super) struct Recording<'a> {
     pub images: &'a Images,
@@ -246,7 +249,30 @@ impl Recording<'_> {
         Ok(())
     }
 
+    /// Without this, the last checkpoint is the better one. But a program that is not parked is lost, so that only gets a note.
+    fn sync_files(&mut self) -> Result<()> {
+        let open = self.detail.open.iter().map(|file| &file.path);
+        let used = Vec::from_iter(open.chain(&self.detail.request.dirs).map(Vec::as_slice));
+        let patience = if self.order.ends() {
+            SYNC_STOPPED_IN
+        } else {
+            SYNC_IN
+        };
+        if let Err(e) = self.images.write_back.sync_all(&used, patience) {
+            let text = format!("a power cut could lose what it has written, because {e}");
+            if !self.order.ends() {
+                return Err(declined("file-unfit", text));
+            }
+            self.head.notes.push(text);
+        }
+        Ok(())
+    }
+
     fn finish(mut self, summary: &Summary, records: &[u8]) -> Result<Head> {
+        // An edge node that goes to sleep has only seconds, and the files of its programs go along.
+        if self.order.crossing.is_none() {
+            self.sync_files()?;
+        }
         let mut head = std::mem::take(&mut self.head);
         self.writer.add_inline(Part::Records, records)?;
         self.writer
