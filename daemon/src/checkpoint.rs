@@ -7,6 +7,7 @@ mod admit;
 mod archive;
 mod edge;
 mod error;
+mod expiry;
 mod fetch;
 mod files;
 mod format;
@@ -78,6 +79,7 @@ pub(crate) struct Images {
     ids: ids::Ids,
     guard: protect::Guard,
     moves: edge::Moves,
+    discards: expiry::Discards,
     write_back: write_back::WriteBack,
     is_shutting_down: AtomicBool,
 }
@@ -108,6 +110,7 @@ impl Images {
             ids: ids::Ids::default(),
             guard: protect::Guard::default(),
             moves: edge::Moves::default(),
+            discards: expiry::Discards::default(),
             write_back: write_back::WriteBack::default(),
             is_shutting_down: AtomicBool::new(false),
         })
@@ -130,6 +133,7 @@ impl Images {
             tokio::join!(
                 self.resume_after_boot(),
                 self.tend_ids(),
+                self.tend_expiry(),
                 self.tend_protected(),
                 self.tend_edge_guests()
             );

@@ -291,8 +291,12 @@ fn list(socket: &Path, output: Output) -> Result<(), Fail> {
     }
     out::print(&table)?;
     all.iter().try_for_each(|i| {
+        let expiry = i
+            .expires_ms
+            .map(|ms| format!("it is kept until {}", out::time(ms)));
         i.notes
             .iter()
+            .chain(&expiry)
             .try_for_each(|note| out::line(&format!("note: {}: {}", i.id, printable(note))))
     })
 }

@@ -105,6 +105,8 @@ pub struct Image {
     pub stopped_us: u64,
     /// What the program loses, what was done to its files, and what has failed; for people.
     pub notes: Vec<String>,
+    /// When it is deleted, since 1970, if it is kept only for another attempt.
+    pub expires_ms: Option<u64>,
 }
 
 /// Answer of the methods about one image.

@@ -2,6 +2,7 @@
 
 //! Protected programs: their host keeps the last checkpoint, and so does a second node. What is not `async` blocks.
 
+mod end;
 mod record;
 mod registry;
 mod watch;
@@ -21,6 +22,7 @@ use super::{Images, lock, new_id, wait};
 use crate::base::user::User;
 use crate::base::user_records;
 use crate::process::proc;
+use crate::sys::Watched;
 use crate::transport::messages::checkpoint::{Deed, Head, ImageRequest, Protection, Purpose};
 
 const DEFAULT_EVERY: Duration = Duration::from_mins(10);
@@ -38,6 +40,7 @@ const START_IN: Duration = Duration::from_mins(5);
 #[derive(Debug, Default)]
 pub(super) struct Guard {
     changed: Notify,
+    ends: end::Ends,
     writing: tokio::sync::Mutex<()>,
     arming: tokio::sync::Mutex<()>,
     has_looked: OnceCell<()>,
@@ -116,6 +119,9 @@ impl Images {
                 }
                 None => now.phase = Phase::Over,
             }))?;
+            if before.is_none() {
+                self.discard_later(record.uid, &record.image);
+            }
         }
         made.map(Some)
     }
@@ -180,6 +186,7 @@ impl Images {
         }
         let record = record.hosted(&wait(self.see(&record, &mut BTreeMap::new()))?);
         wait(self.set_record(pid, revision, Some(record.clone())))?;
+        self.guard.ends.watch(&record, Watched::open(pid).ok());
         wait(self.arm(true))?;
         Ok((record, before))
     }
@@ -269,6 +276,7 @@ impl Images {
             return Err(unavailable("it was restarted meanwhile"));
         }
         let head = Head::clone(&*claim.publish(head)?);
+        self.guard.ends.know(&record);
         wait(self.reserve_ids());
         self.ids.changed.notify_one();
         Ok(head)
@@ -384,6 +392,8 @@ impl Images {
         self.ids.changed.notify_one();
         let phase = match result {
             Ok((head, first)) => {
+                let process = first.as_ref().and_then(|first| first.0.try_clone().ok());
+                self.guard.ends.watch(record, process.map(Watched));
                 tokio::spawn(Arc::clone(self).await_end(head, first));
                 record.target.map_or(Phase::Running, |_| Phase::Over)
             }
@@ -433,6 +443,7 @@ impl Images {
         if !only_move || record.target.is_some() {
             self.amend_record(&record, |now| now.phase = Phase::Over)
                 .await?;
+            self.discard_later(record.uid, &record.image);
         }
         Ok(())
     }
@@ -515,15 +526,19 @@ impl Images {
         Ok(())
     }
 
-    /// Also makes the first checkpoints, before the image of a resumed program is deleted.
-    pub(super) fn protect_again(self: &Arc<Self>, head: &Head) {
+    /// Also makes the first checkpoints. Returns whether one of them has all that still runs of the resumed image.
+    pub(super) fn protect_again(self: &Arc<Self>, head: &Head) -> bool {
         self.continue_protections(head);
+        let mut is_superseded = false;
         for how in &head.protections {
             if let Some((record, _)) = wait(self.protected(true)).unwrap_or_default().get(&how.pid)
+                && let Ok(new) = self.renew(record)
             {
-                drop(self.renew(record));
+                let is_covered = |id: &u32| new.ids.binary_search(id).is_ok() || !proc::exists(*id);
+                is_superseded |= new.pid == head.pid && head.ids.iter().all(is_covered);
             }
         }
+        is_superseded
     }
 
     pub(super) fn continue_protections(&self, head: &Head) {

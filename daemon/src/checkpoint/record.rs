@@ -318,6 +318,7 @@ impl Recording<'_> {
             let _ = self.tape.write(Kind::Commit, &[], &[]);
             head.stopped_us = outcome(self.tape.read(&mut buffer)?).inspect_err(undo)?;
         }
+        self.images.drop_superseded(&head, &summary.pids);
         Ok(head)
     }
 }

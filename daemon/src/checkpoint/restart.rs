@@ -292,9 +292,13 @@ impl Images {
         self.note_restarted(&summary.pids);
         wait(self.reserve_ids());
         if !goes_back {
-            self.protect_again(head);
-            image.claim.remove()?;
-            self.drop_files(&head.files);
+            // A move to or from an edge node has no image in this store.
+            if self.protect_again(head) || occasion.is_crossing {
+                image.claim.remove()?;
+                self.drop_files(&head.files);
+            } else if let Err(e) = self.keep_resumed(image.claim) {
+                tracing::warn!(head.id, "the image gets no time of expiry: {}", e.0);
+            }
         }
         Ok((
             Head {
@@ -395,7 +399,8 @@ impl Images {
         Ok(Watched::open(head.pid).ok().or(early))
     }
 
-    /// Waits until a restarted program has ended, and logs its wait status: it has no parent that would.
+    /// Waits until a restarted program has ended, and logs its wait status: it has no parent that would. After
+    /// status 0, an image goes that was kept only for another attempt.
     pub(super) async fn await_end(
         self: Arc<Self>,
         head: Head,
@@ -425,6 +430,20 @@ impl Images {
                     &format!("{} with {how}", head.pid),
                     &Ok(()),
                 );
+                // The image may have further programs, whose statuses nobody learns.
+                if status == 0
+                    && !head
+                        .ids
+                        .iter()
+                        .any(|id| proc::is_alive(*id) && !is_keeper(*id))
+                {
+                    if head.is_once() {
+                        self.discard_here(&head.id).await;
+                    } else if head.expires_ms != 0 {
+                        self.discard_here(&head.id).await;
+                        self.discard_later(head.uid, &head.id);
+                    }
+                }
                 return Some(status);
             }
             tokio::time::sleep(Duration::from_millis(50)).await;

@@ -64,6 +64,7 @@ impl Caller {
             written_bytes,
             stopped_us,
             notes,
+            expires_ms: Some(head.expires_ms).filter(|ms| *ms != 0),
         }
     }
 
@@ -176,11 +177,13 @@ impl Caller {
             .find(self.user, &p.image.unwrap_or_default())
             .await?
             .into_iter()
-            .rfind(|(_, head)| p.once != Some(true) || is_once(head));
+            .filter(|(_, head)| p.once != Some(true) || is_once(head))
+            // The newest, but one that was asked for goes before one that is merely left over.
+            .max_by_key(|(_, head)| head.expires_ms == 0);
         let (holder, head) = found.ok_or_else(|| {
             Failure::declined(
                 "no-image",
-                "it is not suspended; `ssictl restart` goes back to a checkpoint",
+                "it is not suspended, so there is no image to resume; `ssictl restart` goes back to a checkpoint",
             )
         })?;
         if is_once(&head) && on.is_some_and(|on| on != holder) {
@@ -217,7 +220,8 @@ impl Caller {
     pub(crate) async fn remove_image(&self, p: RemoveImageParameters) -> Result<(), Failure> {
         let images = self.lifecycle.images().await?;
         let found = images.find(self.user, &p.image).await?;
-        if found.windows(2).any(|two| two[0].1.id != two[1].1.id) {
+        let lasting = Vec::from_iter(found.iter().filter(|one| one.1.expires_ms == 0));
+        if lasting.windows(2).any(|two| two[0].1.id != two[1].1.id) {
             return Err(bad("several images have this PID: name one by its ID"));
         }
         for (node, head) in found {

@@ -445,6 +445,6 @@ globals()[sys.argv[1].replace("-", "_")]()
 for one in jobs:
     with contextlib.suppress(ProcessLookupError):
         one.kill()
-    for left in one.images():
-        sh(f"ssictl checkpoint rm {left['id']}", 0)
+    for left in {image["id"] for image in one.images()}:
+        sh(f"ssictl checkpoint rm {left}", 0)
 shutil.rmtree(directory, ignore_errors=True)

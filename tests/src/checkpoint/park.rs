@@ -44,7 +44,7 @@ fn node(cluster: &Cluster) -> Result<()> {
         cluster,
         N1,
         &format!(
-            "grep kept /tmp/parked/file; rm -r /tmp/parked; kill -- -{}",
+            "grep kept /tmp/parked/file; rm -r /tmp/parked; kill -- -{0}; ssictl checkpoint rm {0}",
             counter.pid
         ),
     )?;

@@ -110,14 +110,19 @@ impl<'a> Job<'a> {
         })
     }
 
-    /// A program that has ended is not restarted, and leaves no image.
+    /// A program that was killed is not restarted. Its last checkpoint stays until it is removed.
     fn end(self, on: Node) -> Result<()> {
         self.must_have_each_line_once(on)?;
         as_user(self.cluster, on, &format!("kill {}", self.pid))?;
         eventually(SOON, || {
-            Ok(Some(self.cluster.sh(on, "ssictl checkpoint ls")?)
-                .filter(|list| list.contains(&format!("{}-", self.pid))))
+            let list = format!("ssictl checkpoint ls | grep ^{}-", self.pid);
+            Ok(Some(self.cluster.sh(on, &list)?).filter(|list| list.contains("protected")))
         })?;
+        as_user(
+            self.cluster,
+            on,
+            &format!("ssictl checkpoint rm {}", self.pid),
+        )?;
         self.cluster
             .on_all(&self.cluster.nodes(), |on| {
                 await_python(self.cluster, on, self.pid, false)

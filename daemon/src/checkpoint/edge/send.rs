@@ -232,11 +232,10 @@ impl Images {
         };
         ask.about.uid = head.uid;
         let lost = Summary::of(&image.records)?.notes();
-        Ok([
-            lost,
-            self.restart_opened(&image, head, &ask, false)?.0.notes,
-        ]
-        .concat())
+        let notes = self.restart_opened(&image, head, &ask, false)?.0.notes;
+        // A move that was refused leaves nothing behind.
+        claim.remove()?;
+        Ok([lost, notes].concat())
     }
 
     /// Keeps the PIDs of an image reserved when that is gone.

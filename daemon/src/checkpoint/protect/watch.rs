@@ -15,9 +15,10 @@ use super::record::{Action, Phase, Record, Seen};
 use super::registry::{PREFIX, Records};
 use crate::checkpoint::error::Result;
 use crate::checkpoint::restart::is_keeper;
-use crate::checkpoint::{Images, lock, on_thread};
+use crate::checkpoint::{Images, lock};
 use crate::module::failure;
 use crate::process::proc;
+use crate::sys::Watched;
 use crate::transport::messages::Place;
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
@@ -27,13 +28,6 @@ const SEARCH_AGAIN: Duration = Duration::from_millis(300);
 
 /// When this node has first seen each death, by the node and the epoch.
 type Deaths = BTreeMap<(NodeId, u64), Instant>;
-
-fn mark_unprotected(head: &mut Head) {
-    head.set_purpose(Purpose::Checkpoint);
-    "its protection has ended, because this machine has joined or left a cluster"
-        .clone_into(&mut head.trouble);
-    tracing::warn!(head.pid, "{}", head.trouble);
-}
 
 impl Images {
     pub(in crate::checkpoint) async fn tend_protected(self: &Arc<Self>) {
@@ -194,6 +188,7 @@ impl Images {
         let is_first = !self.guard.has_looked.initialized();
         let (mut records, mut frozen) = self.arm(is_first).await?;
         let _ = self.guard.has_looked.set(());
+        let awaits_status = self.note_ends(&records);
         if !frozen.is_empty() || !self.unneeded(&records).is_empty() {
             let before = self.unneeded(&records);
             (records, frozen) = self.arm(true).await?;
@@ -202,7 +197,7 @@ impl Images {
                 .into_iter()
                 .filter(|head| before.contains(head))
             {
-                self.retire(head).await;
+                self.retire(head, &records).await;
             }
         }
         for pid in frozen.keys().filter(|pid| !records.contains_key(pid)) {
@@ -227,7 +222,8 @@ impl Images {
                 tracing::debug!(record.pid, "protected program: {}", e.0);
             }
         }
-        Ok(!(records.is_empty() && frozen.is_empty() && self.unneeded(&records).is_empty()))
+        Ok(awaits_status
+            || !(records.is_empty() && frozen.is_empty() && self.unneeded(&records).is_empty()))
     }
 
     async fn act(self: &Arc<Self>, record: &Record, revision: u64, mut seen: Seen) -> Result<()> {
@@ -240,6 +236,11 @@ impl Images {
                 .await
                 .map_err(|e| failure(pid, e))?)
         };
+        if seen.runs_here && record.phase != Phase::Over {
+            self.guard.ends.watch(record, Watched::open(pid).ok());
+        } else if seen.away_on.is_some() {
+            self.guard.ends.forget(record);
+        }
         // A program that a shutdown kills has not ended by itself.
         if lock(&self.ids.starting).contains(&pid)
             || self.is_shutting_down.load(Relaxed) && record.phase != Phase::Over
@@ -295,23 +296,5 @@ impl Images {
                     .is_some_and(|one| is_needed(head, &one.0))
         });
         all
-    }
-
-    async fn retire(&self, head: Arc<Head>) {
-        // Its record was left behind when this machine joined or left a cluster.
-        let is_orphan = (head.node == u32::from(NodeId::ALONE.get())) != self.here.node.is_none();
-        let store = Arc::clone(&self.store);
-        drop(
-            on_thread(move || {
-                let claim = store.claim(&head.id, head.uid, false)?;
-                match store.head(&head.id) == Some(head) {
-                    true if is_orphan => claim.amend(mark_unprotected).map(drop),
-                    true => claim.remove(),
-                    false => Ok(()),
-                }
-            })
-            .await,
-        );
-        self.ids.changed.notify_one();
     }
 }

@@ -35,7 +35,11 @@ fn all_answers(cluster: &Cluster, word: &str) -> Result<Vec<String>> {
 
 fn await_resumed(cluster: &Cluster) -> Result<()> {
     eventually(4 * SOON, || {
-        Ok(Some(cluster.sh(N1, "ssictl checkpoint ls")?).filter(|list| list.lines().count() > 1))
+        let all = cluster.ssictl_json(N1, &["checkpoint", "ls"])?;
+        let mut images = all.as_array().into_iter().flatten();
+        Ok(images
+            .find(|image| image["expires_ms"].is_null())
+            .map(ToString::to_string))
     })
 }
 
