@@ -9,6 +9,7 @@ pub mod audit;
 pub mod clock;
 pub mod command;
 pub mod config;
+pub mod features;
 pub mod files;
 pub mod guest_policy;
 pub mod journal;

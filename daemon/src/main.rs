@@ -4,7 +4,7 @@
 #![forbid(unsafe_code)]
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, IsTerminal};
+use std::io::{ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -13,7 +13,7 @@ use clap::{CommandFactory, Parser};
 use nix::sys::prctl::set_thp_disable;
 use ssid::base::config::{Config, DEFAULT_PATH};
 use ssid::base::journal;
-use ssid::base::log_filter::with_current_names;
+use ssid::base::log_filter::{check_words, with_current_names, without_unknown_words};
 use ssid::base::sockets::Sockets;
 use ssid::membership::local_state::{Content, Store};
 use ssid::node::systemd::{Reload, SetLog};
@@ -127,6 +127,8 @@ fn prepare(arguments: &Arguments) -> anyhow::Result<Option<(Config, Reload)>> {
     let config = Config::load(&arguments.config)?;
     if arguments.check_config {
         let path = arguments.config.display();
+        check_words(&config.log).map_err(|what| anyhow::anyhow!("{path}: {what}"))?;
+        filter(&config.log).with_context(|| path.to_string())?;
         let store = Store::at(&config.state).beside(&[&config.audit, &config.socket]);
         match store.content()? {
             Content::Node(local_node, credentials) => {
@@ -141,6 +143,7 @@ fn prepare(arguments: &Arguments) -> anyhow::Result<Option<(Config, Reload)>> {
                 anyhow::bail!("{path} is good, but the state of this machine cannot be used: {why}")
             }
         }
+        print_paths(&config);
         return Ok(None);
     }
     let reload = Reload {
@@ -148,6 +151,25 @@ fn prepare(arguments: &Arguments) -> anyhow::Result<Option<(Config, Reload)>> {
         set_log: log(&config)?,
     };
     Ok(Some((config, reload)))
+}
+
+/// Prints where the paths of the configuration lead.
+fn print_paths(config: &Config) {
+    for (key, path) in [
+        ("state", &config.state),
+        ("socket", &config.socket),
+        ("audit", &config.audit),
+        ("checkpoints.directory", &config.checkpoints.directory),
+        ("store.directory", &config.store.directory),
+    ] {
+        let note = match path.is_relative() {
+            true => " (if ssid starts in /, as under systemd)",
+            false => "",
+        };
+        let resolved = Path::new("/").join(path);
+        // A script may read only the verdict, and close the pipe.
+        let _ = writeln!(std::io::stdout(), "{key}: {}{note}", resolved.display());
+    }
 }
 
 /// Writes the manual page ssid(8), which is generated from the arguments.
@@ -159,17 +181,29 @@ fn man(dir: &Path) -> std::io::Result<()> {
         .render(&mut page)
 }
 
-/// Parses a log filter. The environment variable `SSI_LOG` takes precedence over `text`.
+/// The environment variable `SSI_LOG` takes precedence over the configured filter.
+fn chosen_filter(configured: &str) -> String {
+    std::env::var("SSI_LOG").unwrap_or_else(|_| configured.to_owned())
+}
+
+/// An unknown word in the filter does not stop the daemon: earlier releases started with it, and parked programs wait.
+fn log_unknown_word(text: &str) {
+    if let Err(what) = check_words(text) {
+        tracing::error!("{what}; it is ignored");
+    }
+}
+
+/// Parses a log filter.
 fn filter(text: &str) -> anyhow::Result<EnvFilter> {
-    let text = std::env::var("SSI_LOG").unwrap_or_else(|_| text.to_owned());
-    EnvFilter::try_new(with_current_names(&text))
+    EnvFilter::try_new(with_current_names(&without_unknown_words(text)))
         .with_context(|| format!("log: {text:?} is not a log filter"))
 }
 
 /// Starts logging to the journal if the service manager reads it, otherwise to stderr. Returns a function that changes
 /// the filter.
 fn log(config: &Config) -> anyhow::Result<SetLog> {
-    let (filtered, handle) = reload::Layer::new(filter(&config.log)?);
+    let text = chosen_filter(&config.log);
+    let (filtered, handle) = reload::Layer::new(filter(&text)?);
     let registry = tracing_subscriber::registry().with(filtered);
     if std::env::var_os("JOURNAL_STREAM").is_some()
         && let Ok(journal) = journal::never_waiting(tracing_journald::layer)
@@ -182,9 +216,13 @@ fn log(config: &Config) -> anyhow::Result<SetLog> {
             .with_target(false);
         registry.with(stderr).init();
     }
-    Ok(Box::new(move |text| {
-        let new = filter(text).map_err(|e| format!("{e:#}"))?;
-        handle.reload(new).map_err(|e| e.to_string())
+    log_unknown_word(&text);
+    Ok(Box::new(move |configured| {
+        let text = chosen_filter(configured);
+        let new = filter(&text).map_err(|e| format!("{e:#}"))?;
+        handle.reload(new).map_err(|e| e.to_string())?;
+        log_unknown_word(&text);
+        Ok(())
     }))
 }
 

@@ -14,6 +14,7 @@ use unum_state::facts::Facts;
 
 use crate::base::audit::{self, Audit};
 use crate::base::config::Config;
+use crate::base::features::{self, Feature};
 use crate::base::machine;
 use crate::base::sockets::Sockets;
 use crate::cluster::lifecycle::{self, Environment, Lifecycle};
@@ -119,6 +120,7 @@ async fn serve(
     requests: &Handle,
 ) -> Result<(), Error> {
     let config = Arc::new(config);
+    features::switch_off(&config.switched_off);
     // Everything that can be wrong with this machine is checked before other nodes notice that it starts.
     let store = Store::open(&config.state)?.beside(&[
         &config.audit,
@@ -239,6 +241,10 @@ async fn serve(
 
 /// Starts the measurement with eBPF, if the kernel permits it.
 async fn measure() {
+    if let Err(f) = features::require(Feature::Ebpf) {
+        tracing::info!("measuring load without eBPF: {f}");
+        return;
+    }
     tokio::time::sleep(MEASURE_AFTER).await;
     match tokio::task::spawn_blocking(probes::start).await {
         Ok(Ok(())) => tracing::info!("measuring load with eBPF"),

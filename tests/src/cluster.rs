@@ -5,6 +5,7 @@
 pub mod accounts;
 pub mod balance;
 pub mod cockpit;
+pub mod features;
 pub mod forming;
 pub mod garbage;
 pub mod limits;

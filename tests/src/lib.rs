@@ -166,6 +166,7 @@ pub fn all() -> Vec<Test> {
         .chain(memory::paging::tests())
         .chain(files::nfs::tests())
         .chain(cluster::balance::tests())
+        .chain(cluster::features::tests())
         .chain(checkpoint::tests())
         .chain(volumes::tests())
         .chain(pods::tests())

@@ -13,7 +13,7 @@ from failure import Failure
 USAGE = """\
 usage: vm/cluster VERB ...
   up N [--cpus C] [--mem MIB] [--template | --mixed] [--checkers] [--systemd] [--overlay] [--no-ssi | --no-form]
-       [--apps] [--cockpit] [--everyday] [--large] [--sites] [--bench [--plain] | --released COMMIT]
+       [--apps] [--cockpit] [--everyday] [--large] [--sites] [--emulated] [--bench [--plain] | --released COMMIT]
                           boot nodes n1..nN, load the module, start ssid on each, form a cluster
   up N --stock [--everyday | --volumes | --pods] [--cpus C] [--mem MIB]
                           boot machines as Debian installs them, with systemd as it is shipped, and without Unum;
@@ -48,6 +48,7 @@ default of --cpus (2).
   --volumes   a disk image with DRBD, WireGuard and cachefilesd
   --pods      a disk image with podman and haproxy
   --sites     a disk image with WireGuard and nftables
+  --emulated  does without KVM, so that the processor is the same on every host
   --no-ssi    only boots; neither module nor ssid
   --no-form   leaves it at ssid on each: they are in no cluster
   --bench     takes module and programs of build/bench/, which are not for use
@@ -156,7 +157,7 @@ def verb_up(args):
     options = {"mem": 512, "ssi": True, "form": True, "released": None}
     options |= dict.fromkeys(("template", "checkers", "systemd", "stock", "overlay", "mixed", "bench", "plain"), False)
     options["apps"] = options["cockpit"] = options["everyday"] = options["large"] = options["volumes"] = options["pods"] = False
-    options["sites"] = False
+    options["sites"] = options["emulated"] = False
     options["grub"] = "--grub" in args
     count = None
     args = ["--cpus", os.environ.get("UNUM_CPUS") or "2", *args]
@@ -174,7 +175,7 @@ def verb_up(args):
             options[word[2:]] = True
         elif word == "--large":
             options |= {"large": True, "cpus": 4, "mem": 8192}
-        elif word in ("--volumes", "--pods"):
+        elif word in ("--volumes", "--pods", "--emulated"):
             options[word[2:]] = True
         elif word == "--cockpit":
             options |= {"cockpit": True, "systemd": True}

@@ -223,7 +223,7 @@ class Cluster:
             "linux": kernels,
             "initramfs": initramfs,
             "root": root,
-            "accel": accel.choose(qemu, next(iter(kernels.values())), initramfs),
+            "accel": accel.TCG if options["emulated"] else accel.choose(qemu, next(iter(kernels.values())), initramfs),
         }
         try:
             if options["grub"]:

@@ -16,6 +16,7 @@ pub mod check;
 pub mod checkpoint;
 pub mod choice;
 pub mod failure;
+pub mod features;
 pub mod files;
 pub mod hash;
 pub mod json;

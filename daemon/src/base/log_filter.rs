@@ -2,6 +2,23 @@
 
 //! Filters for the log. Administrators name parts of the daemon in them, so a part that has moved keeps its old name.
 
+use tracing::level_filters::LevelFilter;
+
+use crate::base::config::DEFAULT_LOG;
+
+/// The crates that write to the log. A filter may name one by the beginning of its name.
+const CRATES: [&str; 9] = [
+    "ssid",
+    "unum_raft",
+    "openraft",
+    "aya_obj",
+    "mio",
+    "netlink_sys",
+    "rustls",
+    "tokio",
+    "zbus",
+];
+
 /// Former names of parts, and their names today. A directive for a former name also counts for all parts below it. The
 /// name `ssid` stands for all code of the daemon.
 const FORMER: &[(&str, &str)] = &[
@@ -43,6 +60,39 @@ const FORMER: &[(&str, &str)] = &[
     ("ssid::stage", "ssid::cluster::lifecycle"),
     ("ssid::stub", "ssid::migration::stub"),
 ];
+
+/// Whether a directive is a bare word that is neither a level nor a module. The filter would take it for a module, and
+/// log nothing else.
+fn is_unknown(directive: &str) -> bool {
+    !directive.contains(['=', '[', ':'])
+        && directive.parse::<LevelFilter>().is_err()
+        && !CRATES.iter().any(|name| name.starts_with(directive))
+}
+
+/// Checks that a filter has no unknown word.
+///
+/// # Errors
+/// Names the first one.
+pub fn check_words(filter: &str) -> Result<(), String> {
+    match filter.split(',').map(str::trim).find(|d| is_unknown(d)) {
+        Some(word) => Err(format!(
+            "log: {word:?} is neither a level (off, error, warn, info, debug, trace) nor a module"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Drops the unknown words of a filter. One was probably meant as the level, so the default applies unless there is another.
+pub fn without_unknown_words(filter: &str) -> String {
+    let (unknown, mut known): (Vec<_>, Vec<_>) = filter
+        .split(',')
+        .map(str::trim)
+        .partition(|d| is_unknown(d));
+    if !unknown.is_empty() {
+        known.insert(0, DEFAULT_LOG);
+    }
+    known.join(",")
+}
 
 /// Adds directives with today's names to a filter that has former names. They come first, so that a directive in which
 /// the administrator uses today's name decides.
@@ -115,6 +165,37 @@ mod tests {
             "ssid::transport::peer::task::links",
             TRACE
         ));
+    }
+
+    #[test]
+    fn unknown_words_are_named_and_do_not_silence_the_log() {
+        for good in [
+            "",
+            "WARN",
+            "3",
+            "off",
+            "ssid",
+            "info,openraft",
+            "ssid::node",
+            "other=debug",
+        ] {
+            assert_eq!(check_words(good), Ok(()));
+            assert_eq!(without_unknown_words(good), good);
+        }
+        for (bad, level) in [
+            ("warning", LevelFilter::INFO),
+            ("error, warning", LevelFilter::ERROR),
+        ] {
+            assert!(check_words(bad).unwrap_err().contains("\"warning\""));
+            let filter = EnvFilter::try_new(without_unknown_words(bad)).unwrap();
+            assert!(
+                filter
+                    .to_string()
+                    .split(',')
+                    .any(|d| d == level.to_string()),
+                "{filter}"
+            );
+        }
     }
 
     #[test]

@@ -25,6 +25,7 @@ use super::records::Summary;
 use super::store::Claim;
 use super::vet::{Identity, Vetted};
 use super::writer::Writer;
+use crate::base::features::{self, Feature};
 use crate::migration::cgroups;
 use crate::module::tape::Tape;
 use crate::module::{self, Event};
@@ -134,6 +135,9 @@ impl Recording<'_> {
                 "one of its processes has other rights than its user",
             )
             .into());
+        }
+        if self.head.purpose() == Purpose::Parked && summary.uids.len() > 1 {
+            features::require(Feature::ParkPrivileged)?;
         }
         if !summary.is_plain {
             self.writer.forget_pages();

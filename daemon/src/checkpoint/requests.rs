@@ -16,6 +16,7 @@ use super::order::Order;
 use super::restart::is_keeper;
 use super::store::Claim;
 use super::{Images, new_id, on_thread, wait};
+use crate::base::features::{self, Feature};
 use crate::base::user::User;
 use crate::membership::sites::loans;
 use crate::module::failure;
@@ -224,6 +225,9 @@ impl Images {
             is_dry: ask.is_dry,
             ..Order::new(vec![ask.about.pid], user, purpose)
         };
+        if matches!(ask.deed(), Deed::Suspend | Deed::Checkpoint | Deed::Protect) {
+            features::require(Feature::Checkpoints)?;
+        }
         Ok(match ask.deed() {
             Deed::List => {
                 let mut all = self.store.heads();

@@ -13,6 +13,7 @@ use unum_raft::rhythm;
 
 use crate::base::audit::{DONE, Event};
 use crate::base::config::Config;
+use crate::base::features;
 use crate::cluster::lifecycle::Lifecycle;
 use crate::migration::sessions;
 use crate::module::segments;
@@ -127,6 +128,7 @@ impl Reload {
         let new = Config::load(&self.path).map_err(|e| in_full(&e))?;
         (self.set_log)(&new.log)?;
         lifecycle.set_policy(new.guests.clone());
+        features::switch_off(&new.switched_off);
         set_common_directories(&new);
         for key in lifecycle.config().fixed_changes(&new) {
             tracing::warn!("the new value of {key} needs a restart of ssid");

@@ -13,6 +13,7 @@ use unum_api::failure::Failure;
 use unum_api::failure::bad;
 
 use super::Caller;
+use crate::base::features::{self, Feature};
 use crate::checkpoint::bounds_of;
 use crate::this_node::blocking;
 use crate::transport::messages::checkpoint::{
@@ -122,6 +123,7 @@ impl Caller {
         let Some(fd) = p.fd else {
             return self.ask_host(ask).await;
         };
+        features::require(Feature::ImageFiles)?;
         self.bounds(caller).await?;
         self.ask_here(ask, self.stream(caller, fd)?).await
     }
@@ -165,6 +167,10 @@ impl Caller {
         (ask.about.uid, ask.about.is_admin) = (self.user.uid, self.user.is_admin);
         (ask.bounds, ask.about.wait) = (self.bounds(caller).await?, p.wait == Some(true));
         if let Some(fd) = p.fd {
+            // The file may be the last copy of a program, so root can always restart it.
+            if self.user.uid != 0 {
+                features::require(Feature::ImageFiles)?;
+            }
             if on.is_some_and(|on| on != images.here.own) {
                 return Err(bad(
                     "a file is restarted on the node on which the command runs",

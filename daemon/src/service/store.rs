@@ -10,6 +10,7 @@ use unum_api::store::{
 };
 
 use super::Caller;
+use crate::base::features::{self, Feature};
 use crate::store::entries::{self, Reader};
 
 impl Caller {
@@ -20,6 +21,7 @@ impl Caller {
         caller: Option<u32>,
         groups: Vec<u32>,
     ) -> Result<FileReply, Failure> {
+        features::require(Feature::Store)?;
         let (store, stream) = (
             Arc::clone(&self.lifecycle.cluster()?.store),
             self.stream(caller, p.fd)?,

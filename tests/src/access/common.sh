@@ -20,6 +20,14 @@ soon() {
 sleeper() { "$1" sh -c 'sleep 5252 </dev/null >/dev/null 2>&1 & echo $!'; }
 state() { ssictl shell -c "ps -o state= $1"; }
 
+# only_off [KEY] - switches this feature off, and the others on.
+only_off() {
+    sed -i '/^features\./d' /etc/ssid/ssid.toml
+    [ $# = 0 ] || sed -i "1i features.$1 = false" /etc/ssid/ssid.toml
+    pkill -HUP -x ssid
+    soon "grep -Fx '[${1:+\"$1\"}]' /run/ssid/switched-off"
+}
+
 set_up() {
     groupadd -g 1552 students
     useradd -u 1551 -G students anna

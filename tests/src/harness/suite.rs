@@ -61,6 +61,8 @@ pub enum Leg {
     Branch,
     /// Three servers that boot with GRUB, and have Unum from an apt repository.
     Grub,
+    /// One machine in no cluster, with the same processor on every host.
+    Emulated,
     /// Four machines that are in no cluster.
     Forming,
     /// Four machines that the tests make a cluster. One of them is lost in each round.
@@ -98,6 +100,7 @@ impl Leg {
             Leg::Far => "far",
             Leg::Branch => "branch",
             Leg::Grub => "grub",
+            Leg::Emulated => "emulated",
             Leg::Forming => "forming",
             Leg::Rounds => "rounds",
             Leg::Update => "update",
@@ -124,6 +127,7 @@ impl Leg {
             Leg::Volumes => (3, &["--stock", "--volumes", "--mem", "768"]),
             Leg::Pods => (3, &["--stock", "--pods", "--mem", "1024"]),
             Leg::Grub => (3, &["--grub", "--cpus", "1", "--mem", "1024"]),
+            Leg::Emulated => (1, &["--template", "--no-form", "--emulated"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
             Leg::Far => (4, &["--template", "--no-form", "--sites"]),
             Leg::Branch => (3, &["--stock", "--volumes", "--sites", "--mem", "768"]),

@@ -86,6 +86,13 @@ pub(super) fn trips(c: &Cluster) -> Result<()> {
 pub(super) fn guards(c: &Cluster) -> Result<()> {
     with_laptop(c, || {
         sh(c, N1, "unfit")?;
+        sh(
+            c,
+            N1,
+            "only_off edge_moves; stays 'edge_moves = false' laptop $(sleeper user)",
+        )?;
+        sh(c, N4, "stays 'edge_moves = false' n1 $(sleeper user)")?;
+        sh(c, N1, "only_off")?;
         steps(c, &sh(c, N1, "sleeper user")?, &[
 (N1, "user ssictl migrate $pid --to laptop; refused 'do that there' user ssictl suspend $pid
                 refused 'another user' setpriv --reuid 1 ssictl kill $pid"),

@@ -15,6 +15,7 @@ use unum_api::failure::Failure;
 use zerocopy::IntoBytes;
 
 use super::{ASK_IN, Start, Step, power};
+use crate::base::features::{self, Feature};
 use crate::base::{accounts, standing};
 use crate::checkpoint::admit::{admit, bounds_of_login};
 use crate::checkpoint::error::{Result, damaged, declined, no_image};
@@ -131,6 +132,7 @@ fn request(theirs: Prepare, user: &Identity, pid: u32) -> Result<Prepare> {
 impl Images {
     /// The name of a user whose programs may move to and from that node.
     pub(super) fn name_of(&self, from: NodeId, uid: u32) -> Result<String> {
+        features::require(Feature::EdgeMoves)?;
         let membership = self.node()?.membership()?;
         let Some(mirror) = &membership.mirror else {
             let name = named_user(&*wait(membership.read())?, from, uid)?;

@@ -39,6 +39,7 @@ use nix::unistd::{Uid, alarm, getgid, getuid, setresgid, setresuid};
 use ssi::dsm::wire::MOUNT_POINT;
 use unum_api::address::offer;
 use unum_api::bindings::Change;
+use unum_api::features::{Feature, SWITCHED_OFF};
 use unum_api::session::{COMMON_DIRECTORIES, COMMON_TMP, SOURCE, has_common_shm};
 
 const USAGE: &str = "\
@@ -145,7 +146,25 @@ fn has_rights() -> Result<(), String> {
                 .to_owned(),
         );
     }
+    // `ssid` needs sessions for the programs that it resumes or takes from other nodes.
+    if !getuid().is_root() {
+        require(Feature::Sessions)?;
+    }
     Ok(())
+}
+
+/// Refuses a feature that the configuration of `ssid` switches off.
+fn require(feature: Feature) -> Result<(), String> {
+    let off: Vec<serde_json::Value> = match fs::read(SWITCHED_OFF) {
+        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
+        read => read
+            .and_then(|bytes| Ok(serde_json::from_slice(&bytes)?))
+            .map_err(|e| format!("{SWITCHED_OFF}: {e}"))?,
+    };
+    match off.contains(&serde_json::json!(feature)) {
+        true => Err(feature.refusal()),
+        false => Ok(()),
+    }
 }
 
 /// Enters the network namespace that `ssid` has offered to this process of this user.
@@ -220,6 +239,9 @@ fn enter(
 
 fn change_bindings(change: Option<Change>) -> Result<(), String> {
     let Some(change) = change else { return Ok(()) };
+    if !matches!(change, Change::Unbind(..)) {
+        require(Feature::Bindings)?;
+    }
     let is_apart = mounts_of("1").is_some() && mounts_of("self") != mounts_of("1");
     if !is_session()? || !is_apart || !owner::is(getuid().as_raw()) {
         return Err("bindings need a cluster session that you have opened on this node: run `ssictl shell` first".to_owned());
