@@ -210,9 +210,10 @@ impl Store {
         {
             all.swap_remove(at);
         }
+        let uids = unum_api::subordinate::range_of(user.uid);
         let (own, quota) = (
             all.iter()
-                .filter(|entry| entry.uid == user.uid && !user.is_admin),
+                .filter(|entry| uids.contains(&entry.uid) && !user.is_admin),
             self.settings.quota_mib,
         );
         let text = if all.len() >= MAX_FILES.1 + usize::from(user.is_admin) * MAX_FILES.0

@@ -28,6 +28,7 @@ pub mod reboot;
 pub mod session;
 pub mod site;
 pub mod store;
+pub mod subordinate;
 pub mod terminal;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -46,25 +46,9 @@ pub fn is_any_open() -> bool {
 /// Is given back when it is dropped.
 pub struct Share(Limit, u32, usize);
 
-/// The subordinate UIDs of a user count as one.
-fn charged(uid: u32) -> u32 {
-    let first = |line: &str| {
-        let mut numbers = line.split(':').skip(1).flat_map(str::parse::<u32>);
-        numbers.next().filter(|first| {
-            uid.checked_sub(*first)
-                .is_some_and(|k| Some(k) < numbers.next())
-        })
-    };
-    let ranges = (uid > NOBODY).then(|| std::fs::read_to_string("/etc/subuid").ok());
-    ranges
-        .flatten()
-        .and_then(|text| text.lines().find_map(first))
-        .unwrap_or(uid)
-}
-
 impl Limit {
     pub fn take(self, uid: u32, amount: usize) -> Result<Share> {
-        let uid = charged(uid);
+        let uid = unum_api::subordinate::charged(uid);
         let mut used = lock(&USED);
         let with = |key| used.get(&(self, key)).unwrap_or(&0) + amount;
         let (own, all) = (with(Some(uid)), with(None));
