@@ -27,13 +27,31 @@ pub fn read() -> io::Result<Facts> {
     })
 }
 
-/// A text that changes with each boot of this machine.
+/// A text that changes with each boot of this machine, also with `systemctl soft-reboot`. The first call blocks.
 ///
 /// # Errors
 /// Those of the kernel.
 pub fn boot_id() -> io::Result<String> {
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-    Ok(id.trim().to_owned())
+    Ok(match *SOFT_REBOOTS {
+        0 => id.trim().to_owned(),
+        count => format!("{}+{count}", id.trim()),
+    })
+}
+
+/// How often systemd has ended all processes and begun again under this kernel.
+static SOFT_REBOOTS: std::sync::LazyLock<u32> = std::sync::LazyLock::new(|| {
+    let ask = || super::command::output(["60", "systemctl", "show", "-P", "SoftRebootsCount"]);
+    let said = fs::metadata("/run/systemd/system").and_then(|_| ask());
+    String::from_utf8_lossy(&said.unwrap_or_default())
+        .trim()
+        .parse()
+        .unwrap_or(0)
+});
+
+/// How many processors this daemon may use.
+pub fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
 /// What to do when the module is not loaded.
