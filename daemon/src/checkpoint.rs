@@ -33,7 +33,7 @@ mod vet;
 mod write_back;
 mod writer;
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ssi::proto::id::NodeId;
@@ -92,7 +92,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    crate::this_node::blocking(work).await?
+    crate::this_node::blocking(crate::base::priority::inherited(work)).await?
 }
 
 /// Waits on such a thread.
@@ -152,6 +152,9 @@ impl Images {
 
     fn enter(&self, user: User) -> Result<Option<Permit<u32>>> {
         self.must_have_module()?;
+        if !user.is_admin && self.is_shutting_down.load(SeqCst) {
+            return Err(declined("image-busy", "this machine shuts down"));
+        }
         let busy = || {
             declined(
                 "image-busy",

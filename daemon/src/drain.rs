@@ -27,7 +27,6 @@ pub(crate) mod parking;
 mod services;
 mod supervision;
 mod terminals;
-mod turns;
 mod unmovable;
 mod untied;
 
@@ -46,7 +45,7 @@ use self::detached::DetachedProcesses;
 use self::leftovers::{Settled, only_callers};
 use self::local_files::Temporary;
 use self::moves_of_drain::{Deadline, Moves};
-use self::turns::Turns;
+use crate::base::turns::Turns;
 use crate::base::user::User;
 use crate::checkpoint::Images;
 use crate::migration::logins;
@@ -124,7 +123,11 @@ impl Drainer {
             placement: Arc::clone(placement),
             images: Arc::clone(images),
             pods: Arc::clone(pods),
-            turns: Turns::default(),
+            // A move keeps two processors busy.
+            turns: Turns::new(
+                crate::base::machine::processors().div_ceil(2),
+                Duration::from_secs(2),
+            ),
             detached,
             units,
             service_held: Notify::new(),

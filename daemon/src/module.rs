@@ -191,7 +191,8 @@ impl Kmod {
             }
             _ => &self.requests,
         };
-        let permit = tokio::time::timeout(ANSWER_IN, Arc::clone(room).acquire_owned());
+        let places = u32::from(!crate::base::priority::is_urgent());
+        let permit = tokio::time::timeout(ANSWER_IN, Arc::clone(room).acquire_many_owned(places));
         let permit = permit.await.map_err(|_| Error::Timeout(command))?;
         let channel = Arc::clone(&self.channel);
         let task = tokio::task::spawn_blocking(move || {

@@ -22,6 +22,7 @@ use crate::frontend::{files, http, varlink};
 use crate::load::probes;
 use crate::membership::local_state::{self, Store};
 use crate::migration::logins;
+use crate::migration::plan::parking_room;
 use crate::migration::stub::{self, Stubs};
 use crate::module::{self, Kmod, Lease, netlink};
 use crate::node::systemd::Reload;
@@ -84,17 +85,26 @@ pub fn run(config: Config, reload: Reload, sockets: Sockets) -> Result<(), Error
         what: "cannot start the runtime",
         source,
     };
+    parking_room::configure(&config.checkpoints);
     let requests = build_requests().map_err(failed)?;
+    let for_root = build_requests().map_err(failed)?;
     let runtime = build_runtime().map_err(failed)?;
-    let result = runtime.block_on(serve(config, reload, sockets, requests.handle()));
+    let result = runtime.block_on(serve(
+        config,
+        reload,
+        sockets,
+        requests.handle(),
+        for_root.handle(),
+    ));
     // Does not wait for blocked operations, such as reading a file for a migration or calling the module. The next
     // daemon has to start soon.
     requests.shutdown_background();
+    for_root.shutdown_background();
     runtime.shutdown_timeout(LEAVE_IN);
     result
 }
 
-/// The runtime for what users ask for. Its threads sleep while nobody asks for anything.
+/// A runtime for what users ask for, or root. Its threads sleep while nobody asks for anything.
 fn build_requests() -> std::io::Result<Runtime> {
     Builder::new_multi_thread()
         .worker_threads(2)
@@ -118,6 +128,7 @@ async fn serve(
     reload: Reload,
     mut sockets: Sockets,
     requests: &Handle,
+    for_root: &Handle,
 ) -> Result<(), Error> {
     let config = Arc::new(config);
     features::switch_off(&config.switched_off);
@@ -140,7 +151,7 @@ async fn serve(
         source,
     })?;
     let socket = {
-        let _in = requests.enter();
+        let _in = for_root.enter();
         varlink::listen(&config.socket, &mut sockets)?
     };
     let unheard = |source| Error::System {
@@ -207,7 +218,11 @@ async fn serve(
     if mounts || config.files.listen.is_some() {
         requests.spawn(files::tend(config.socket.clone(), mounts));
     }
-    requests.spawn(varlink::serve(socket, Arc::clone(&lifecycle)));
+    for_root.spawn(varlink::serve(
+        socket,
+        Arc::clone(&lifecycle),
+        requests.clone(),
+    ));
     tokio::spawn(async move {
         if let Err(e) = stub::reap(stubs).await {
             tracing::error!("children are not reaped: {e}");

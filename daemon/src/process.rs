@@ -20,6 +20,7 @@ pub mod proc;
 pub mod programs;
 pub mod queues;
 pub mod service;
+pub mod sockets;
 pub mod stat;
 pub mod ties;
 pub mod unit_file;

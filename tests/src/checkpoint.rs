@@ -2,6 +2,7 @@
 
 //! Programs that go to a disk, and come back from there.
 
+mod crowd;
 mod park;
 mod protect;
 mod recorded;
@@ -82,6 +83,7 @@ pub fn tests() -> Vec<Test> {
     ]);
     tests
         .into_iter()
+        .chain(crowd::tests())
         .chain(park::tests())
         .chain(protect::tests())
         .collect()

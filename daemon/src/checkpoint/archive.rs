@@ -15,7 +15,7 @@ use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
 use super::error::{Result, damaged, declined, unavailable};
 use super::format::{FIRST_LINE_BYTES, after_first_line, decode_head, encode_head, first_line};
-use super::store::{Claim, HEAD, Store, files_of, hex, is_name};
+use super::store::{Claim, HEAD, Store, files_of, hex, is_part};
 use super::{Images, lock, wait};
 use crate::transport::messages::checkpoint::Head;
 
@@ -105,7 +105,7 @@ pub(super) fn unpack(
                 .read_to_end(&mut head)?;
             break;
         }
-        if !is_name(name) {
+        if !is_part(name) {
             return Err(damaged("it has an invalid name"));
         }
         let (mut file, mut contents) = (File::create(claim.path(name))?, (&mut from).take(bytes));

@@ -21,6 +21,8 @@ pub(super) struct Order {
     pub is_dry: bool,
     /// If it moves to or from an edge node.
     pub crossing: Option<Losses>,
+    /// In a park: the bytes that all images of its user may take.
+    pub share: Option<u64>,
     /// Has the purpose, and the ID if there is one already.
     pub head: Head,
 }
@@ -33,6 +35,7 @@ impl Order {
             copies_files: false,
             is_dry: false,
             crossing: None,
+            share: None,
             head: Head {
                 purpose: purpose.into(),
                 ..Head::default()

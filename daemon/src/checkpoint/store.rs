@@ -8,19 +8,24 @@
 //! ID/pages      a new version uses only slots that the last one does not
 //! ID/SHA256     a hard link to files/SHA256
 //! ```
+//!
+//! The directory may have files of others. A file is deleted only if it has one of these names, and its folder has a valid head or
+//! the mode [`OWN_MODE`].
+
+mod room;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use aws_lc_rs::digest::{Context, SHA256};
-use nix::sys::statvfs::statvfs;
 
-use super::error::{Result, declined, full};
+use self::room::Budget;
+use super::error::{Result, declined};
 use super::format::{decode_head, encode_head};
 use super::lock;
 use crate::base::config::Checkpoints as Settings;
@@ -29,12 +34,8 @@ use crate::transport::messages::checkpoint::Head;
 pub(super) const HEAD: &str = "head";
 pub(super) const PAGES: &str = "pages";
 const FILES: &str = "files";
-/// Images of one user.
-const MAX_IMAGES: usize = 256;
-/// This part of the disk stays free, but no more than so many bytes. The replicated log may be on it.
-const RESERVE: (u64, u64) = (20, 2 << 30);
-/// How much is written between two looks at the room.
-const GRANT_BYTES: u64 = 1 << 20;
+/// The sticky bit marks a folder as made by this daemon, from the moment in which it exists.
+const OWN_MODE: u32 = 0o1700;
 
 #[derive(Debug, Default)]
 struct State {
@@ -55,9 +56,9 @@ pub(super) struct Store {
 pub(super) struct Claim {
     pub(super) store: Arc<Store>,
     pub(super) id: String,
-    /// Whether the quota applies.
-    is_limited: bool,
-    granted: AtomicU64,
+    budget: Budget,
+    /// Whether this claim has made the folder or removed its head. Not every file system keeps [`OWN_MODE`].
+    is_own: AtomicBool,
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {
@@ -76,7 +77,20 @@ fn is_id(name: &str) -> bool {
     is_name(name)
         && name
             .split_once('-')
-            .is_some_and(|(pid, rest)| pid.parse::<u32>().is_ok() && rest.len() == 8)
+            .is_some_and(|(pid, rest)| pid.parse::<u32>().is_ok() && is_hex(rest, 8))
+}
+
+fn is_hex(text: &str, digits: usize) -> bool {
+    text.len() == digits && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// Whether this daemon gives such a name to a file of an image.
+pub(super) fn is_part(name: &str) -> bool {
+    [HEAD, PAGES, "head.new", "new"].contains(&name)
+        || is_hex(name, 64)
+        || name
+            .strip_prefix("index-")
+            .is_some_and(|serial| serial.parse::<u64>().is_ok())
 }
 
 pub(super) fn index_name(serial: u64) -> String {
@@ -99,7 +113,10 @@ fn names_in(directory: &Path) -> Vec<String> {
 }
 
 fn make_directory(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(OWN_MODE)
+        .create(path)?;
     path.ancestors()
         .skip(1)
         .take(2)
@@ -202,22 +219,6 @@ impl Store {
         replace(&self.settings.directory, name, bytes)
     }
 
-    /// The size of the disk, and what images may still take of it.
-    pub(super) fn room(&self) -> (u64, u64) {
-        let disk = self
-            .settings
-            .directory
-            .ancestors()
-            .find_map(|path| statvfs(path).ok());
-        let (all, free) = disk.map_or((0, 0), |d| {
-            (
-                d.blocks() * d.fragment_size(),
-                d.blocks_available() * d.fragment_size(),
-            )
-        });
-        (all, free.saturating_sub((all / RESERVE.0).min(RESERVE.1)))
-    }
-
     /// Does not block.
     pub(super) fn claim(self: &Arc<Self>, id: &str, uid: u32, is_limited: bool) -> Result<Claim> {
         let mut state = lock(&self.state);
@@ -227,24 +228,12 @@ impl Store {
                 format!("image {id} is being written or read: try again"),
             ));
         }
-        if is_limited
-            && state
-                .heads
-                .values()
-                .filter(|head| head.uid == uid && head.id != id)
-                .count()
-                >= MAX_IMAGES
-        {
-            return Err(full(&format!(
-                "you have {MAX_IMAGES} images on this machine"
-            )));
-        }
         state.claimed.insert(id.to_owned(), (uid, 0));
         Ok(Claim {
             store: Arc::clone(self),
             id: id.to_owned(),
-            is_limited,
-            granted: AtomicU64::default(),
+            budget: Budget::new(uid, is_limited),
+            is_own: AtomicBool::default(),
         })
     }
 }
@@ -254,58 +243,13 @@ impl Claim {
         self.store.settings.directory.join(&self.id).join(name)
     }
 
-    pub(super) fn make_directory(&self) -> io::Result<()> {
-        match self.path("").exists() {
-            true => Ok(()),
-            false => make_directory(&self.path("")),
+    pub(super) fn make_directory(&self) -> Result<()> {
+        if self.path("").exists() {
+            return Ok(());
         }
-    }
-
-    /// Checks that so many more bytes fit the disk and the quota.
-    pub(super) fn must_fit(&self, bytes: u64) -> Result<()> {
-        let (all, free) = self.store.room();
-        if bytes > free {
-            let directory = self.store.settings.directory.display();
-            return Err(full(&format!(
-                "the disk of {directory} has only {} MiB left for images",
-                free >> 20
-            )));
-        }
-        let state = lock(&self.store.state);
-        let uid = state.claimed.get(&self.id).map_or(0, |claim| claim.0);
-        let stored = state.heads.values().map(|head| (head.uid, head.bytes));
-        let used: u64 = stored
-            .chain(state.claimed.values().copied())
-            .filter(|one| one.0 == uid)
-            .map(|one| one.1)
-            .sum();
-        let quota = self
-            .store
-            .settings
-            .quota_mib
-            .map_or(all / 2, |mib| mib.saturating_mul(1 << 20));
-        match self.is_limited && used.saturating_add(bytes) > quota {
-            true => Err(full(&format!(
-                "the images of user {uid} would exceed their quota of {} MiB",
-                quota >> 20
-            ))),
-            false => Ok(()),
-        }
-    }
-
-    /// The image is about to grow.
-    pub(super) fn grow(&self, bytes: u64) -> Result<()> {
-        if self.granted.load(Relaxed) < bytes {
-            let more = bytes.max(GRANT_BYTES);
-            self.must_fit(more)?;
-            lock(&self.store.state)
-                .claimed
-                .entry(self.id.clone())
-                .and_modify(|claim| claim.1 += more);
-            self.granted.fetch_add(more, Relaxed);
-        }
-        self.granted.fetch_sub(bytes, Relaxed);
-        Ok(())
+        self.must_be_among_few()?;
+        self.is_own.store(true, Relaxed);
+        Ok(make_directory(&self.path(""))?)
     }
 
     /// Adds the file with this SHA-256, from `contents` unless the store has it. Returns false if those differ.
@@ -361,7 +305,10 @@ impl Claim {
     }
 
     pub(super) fn remove(&self) -> Result<()> {
+        // The folders of release 0.3.0 have no mark but their head.
+        let _ = fs::set_permissions(self.path(""), fs::Permissions::from_mode(OWN_MODE));
         crate::base::files::remove(&self.path(HEAD))?;
+        self.is_own.store(true, Relaxed);
         lock(&self.store.state).heads.remove(&self.id);
         Ok(File::open(self.path("")).map_or(Ok(()), |directory| directory.sync_all())?)
     }
@@ -369,16 +316,21 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
+        let is_own = self.is_own.load(Relaxed)
+            || self
+                .path("")
+                .metadata()
+                .is_ok_and(|folder| folder.mode() & 0o1777 == OWN_MODE);
         // The disk counts: a new head may be there although its sync has failed.
         let needed = match fs::read(self.path(HEAD)) {
             Ok(bytes) => decode_head(&bytes)
                 .ok()
                 .map(|head| BTreeSet::from_iter(files_of(&head))),
-            Err(e) => (e.kind() == io::ErrorKind::NotFound).then(BTreeSet::new),
+            Err(e) => (e.kind() == io::ErrorKind::NotFound && is_own).then(BTreeSet::new),
         };
         for name in names_in(&self.path(""))
             .iter()
-            .filter(|name| needed.as_ref().is_some_and(|all| !all.contains(*name)))
+            .filter(|name| is_part(name) && needed.as_ref().is_some_and(|all| !all.contains(*name)))
         {
             let _ = fs::remove_file(self.path(name));
             let common = self.store.settings.directory.join(FILES).join(name);
@@ -386,7 +338,9 @@ impl Drop for Claim {
                 let _ = fs::remove_file(common);
             }
         }
-        let _ = fs::remove_dir(self.path(""));
+        if is_own {
+            let _ = fs::remove_dir(self.path(""));
+        }
         lock(&self.store.state).claimed.remove(&self.id);
     }
 }

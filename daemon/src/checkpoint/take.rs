@@ -91,7 +91,9 @@ impl Images {
         (order.head.pid, order.head.uid, order.head.comm) = (pid, uid, proc::comm(pid));
         let claim = self
             .store
-            .claim(&order.head.id, uid, !order.user.is_admin)?;
+            .claim(&order.head.id, uid, !order.user.is_admin)?
+            .within(order.share, order.is_dry)
+            .ending(order.ends().then_some(pid));
         if order.ends() && !order.is_dry {
             order.head.protections = self.protections_of(&order.roots)?;
         }

@@ -228,3 +228,57 @@ fn no_path_of_an_image_leads_into_another_process() {
         std::io::ErrorKind::PermissionDenied
     );
 }
+
+#[test]
+fn a_sweep_deletes_only_what_the_daemon_has_written() {
+    let (directory, store) = new_store(9);
+    let foreign = [
+        "2024-projects/thesis.tex",
+        "2024-20240101/pages",
+        "7-00000000/notes",
+    ]
+    .map(|name| directory.path().join(name));
+    write(&store, &[1], true).unwrap();
+    for path in &foreign {
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, "mine").unwrap();
+    }
+    let empty = directory.path().join("1-12345678");
+    std::fs::create_dir(&empty).unwrap();
+    let interrupted = store.claim("8-00000000", 0, true).unwrap();
+    drop(Writer::new(&interrupted).unwrap());
+    std::mem::forget(interrupted);
+
+    Store::open(store.settings.clone()).sweep();
+    assert!(empty.exists() && foreign.iter().all(|path| path.exists()));
+    assert!(!directory.path().join("8-00000000").exists());
+    assert_eq!(read(&store).unwrap(), [1]);
+}
+
+#[test]
+fn an_image_makes_room_only_while_its_program_runs() {
+    let (_directory, store) = new_store(4);
+    let uid = nix::unistd::getuid().as_raw();
+    write(&store, &Vec::from_iter(0..512), true).unwrap();
+    for (pid, is_dry, fits, stays) in [
+        (u32::MAX, false, false, true),
+        (std::process::id(), true, true, true),
+        (std::process::id(), false, true, false),
+    ] {
+        let resumed = |head: &mut Head| {
+            *head = Head {
+                pid,
+                uid,
+                expires_ms: u64::MAX,
+                ..head.clone()
+            }
+        };
+        store.claim(ID, uid, false).unwrap().amend(resumed).unwrap();
+        let next = store
+            .claim("8-00000000", uid, true)
+            .unwrap()
+            .within(None, is_dry);
+        assert_eq!(next.must_fit(3 << 20).is_ok(), fits);
+        assert_eq!(store.head(ID).is_some(), stays);
+    }
+}

@@ -68,8 +68,7 @@ async fn park_here(images: &Arc<Images>, plan: &Plan, to: &ToCaller) -> Result<(
         )
         .await;
     }
-    images.park(programs, plan.dry_run, to).await;
-    Ok(())
+    images.park(programs, plan.dry_run, to).await
 }
 
 impl Drainer {
@@ -117,7 +116,7 @@ impl Drainer {
             let pids: BTreeSet<_> = staying.iter().map(|p| p.pid).collect();
             programs.retain(|program| program.service.is_none() && pids.contains(&program.pid));
             staying.retain(|p| programs.iter().all(|program| program.pid != p.pid));
-            self.images.park(programs, plan.dry_run, to).await;
+            self.images.park(programs, plan.dry_run, to).await?;
         }
         send_all(
             to,

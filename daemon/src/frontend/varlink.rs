@@ -18,6 +18,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
+use tokio::runtime::Handle;
 use unum_api::varlink::{self, Call, Frames, MAX_CALL_BYTES, Reply, is_closed};
 use unum_api::{DESCRIPTION, INTERFACE};
 
@@ -87,8 +88,12 @@ pub fn listen(path: &Path, sockets: &mut Sockets) -> Result<UnixListener, Error>
     Ok(listener)
 }
 
-/// Serves the socket for as long as the daemon runs.
-pub async fn serve(listener: UnixListener, lifecycle: Arc<Lifecycle>) {
+/// Serves the socket for as long as the daemon runs. Only root is served on the runtime of the caller, so that no user can delay a
+/// shutdown.
+pub async fn serve(listener: UnixListener, lifecycle: Arc<Lifecycle>, for_users: Handle) {
+    if let Err(e) = crate::sys::refuse_descriptors(&listener) {
+        tracing::debug!("clients can send descriptors: {e}");
+    }
     let users = Quota::new(MAX_CONNECTIONS, MAX_CONNECTIONS_OF_ALL);
     let administrators = Arc::new(Administrators::of_machine());
     loop {
@@ -110,12 +115,19 @@ pub async fn serve(listener: UnixListener, lifecycle: Arc<Lifecycle>) {
             continue;
         };
         let (lifecycle, administrators) = (Arc::clone(&lifecycle), Arc::clone(&administrators));
-        tokio::spawn(async move {
-            let ended = match User::of(&stream, &administrators).await {
-                Ok(user) => converse(stream, lifecycle, user).await,
-                Err(e) => Err(varlink::Error::Io(e)),
+        let runtime = match uid {
+            0 => Handle::current(),
+            _ => for_users.clone(),
+        };
+        runtime.spawn(async move {
+            let served = async {
+                // So the runtime that serves the connection also polls it.
+                let stream = stream.into_std().and_then(UnixStream::from_std);
+                let stream = stream.map_err(varlink::Error::Io)?;
+                let user = User::of(&stream, &administrators).await;
+                converse(stream, lifecycle, user.map_err(varlink::Error::Io)?).await
             };
-            if let Err(e) = ended {
+            if let Err(e) = served.await {
                 tracing::debug!(uid, "connection ended: {:#}", anyhow::Error::from(e));
             }
             drop(counted);

@@ -27,6 +27,8 @@ use ssi::proto::uapi::FileMark;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use crate::base::priority;
+
 /// A SHA-256 hash.
 pub type Sha256 = [u8; 32];
 
@@ -237,8 +239,14 @@ impl FileHashes {
         mut stalls: u32,
         job: impl FnOnce(&mut Reading<'_>) -> T + Send + 'static,
     ) -> Option<T> {
-        let thread = Arc::clone(&self.threads).try_acquire_owned().ok()?;
-        let turn = timeout(TURN_IN, self.jobs.acquire()).await.ok()?.ok()?;
+        let places = u32::from(!priority::is_urgent());
+        let turn = timeout(TURN_IN, self.jobs.acquire_many(places))
+            .await
+            .ok()?
+            .ok()?;
+        let thread = Arc::clone(&self.threads)
+            .try_acquire_many_owned(places)
+            .ok()?;
         let progress = Arc::new(AtomicU64::new(0));
         let (file_hashes, read) = (Arc::clone(self), Arc::clone(&progress));
         let worker = Arc::new(OnceLock::new());
@@ -400,7 +408,18 @@ mod tests {
             let next = file_hashes.job(|_| 7).await;
             assert_eq!(next, (waiting < MAX_THREADS).then_some(7));
         }
+        assert_eq!(priority::urgent(file_hashes.job(|_| 7)).await, Some(7));
         drop(server);
+    }
+
+    #[tokio::test]
+    async fn more_jobs_than_threads_wait_in_line() {
+        let file_hashes = Arc::new(FileHashes::default());
+        let jobs = tokio::task::JoinSet::from_iter((0..100).map(|_| {
+            let file_hashes = Arc::clone(&file_hashes);
+            async move { file_hashes.job(|_| 7).await }
+        }));
+        assert_eq!(jobs.join_all().await, [Some(7); 100]);
     }
 
     #[tokio::test]

@@ -13,6 +13,7 @@ pub mod inodes;
 pub mod memory;
 pub mod numa;
 pub mod objects;
+pub mod parking_room;
 pub mod paths;
 pub mod port_names;
 pub mod ports;

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use unum_api::failure::Failure;
 
 use super::Placement;
+use crate::base::priority::urgent;
 use crate::migration::plan::memory;
 use crate::migration::progress::{LOOK_EVERY, Meter, Size};
 use crate::process::proc;
@@ -41,7 +42,7 @@ where
     F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
     let (sender, reports) = mpsc::channel(MAX_REPORTS);
-    let work = work(sender.clone());
+    let work = urgent(work(sender.clone()));
     tokio::spawn(async move {
         if let Err(f) = work.await {
             let _ = sender.send(Err(f)).await;
@@ -111,7 +112,7 @@ where
         let (room, to, moved) = (Arc::clone(&room), to.clone(), move_one(program));
         moves.spawn(async move {
             let _turn = room.acquire().await;
-            for report in moved.await {
+            for report in urgent(moved).await {
                 let _ = to.send(Ok(report.into())).await;
             }
         });

@@ -2,7 +2,9 @@
 
 //! Logins in which nothing runs. They end with their connection when the machine reboots, and no work is lost.
 
-use std::fs;
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{fs, thread};
 
 use super::proc;
 use super::stat::Stat;
@@ -36,7 +38,9 @@ pub fn is_idle(pid: u32) -> bool {
         if comm != "ssictl" && !(is_asleep && may_wait) {
             return ["sudo", "su"].contains(&comm.as_str()) || comm == "tee" && has_ssictl;
         }
-        let line = fs::read(proc::directory(pid).join("cmdline")).unwrap_or_default();
+        let Some(line) = command_line(pid) else {
+            return false;
+        };
         let line = String::from_utf8_lossy(&line);
         let arguments = Vec::from_iter(line.split_terminator('\0').skip(1));
         only_waits(
@@ -48,6 +52,16 @@ pub fn is_idle(pid: u32) -> bool {
         )
     };
     family.iter().copied().all(waits)
+}
+
+/// The arguments of a process, unless they are in memory for which a file server does not answer.
+fn command_line(pid: u32) -> Option<Vec<u8>> {
+    const READ_IN: Duration = Duration::from_secs(2);
+    let (sender, line) = mpsc::channel();
+    let read =
+        move || sender.send(fs::read(proc::directory(pid).join("cmdline")).unwrap_or_default());
+    thread::Builder::new().spawn(read).ok()?;
+    line.recv_timeout(READ_IN).ok()
 }
 
 /// Whether a process does no work of its own.

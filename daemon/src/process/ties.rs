@@ -17,7 +17,6 @@ use nix::sys::stat::{major, makedev};
 use ssi::proto::uapi::Device;
 
 use super::proc;
-use crate::sys;
 
 /// The line with which the module says in `/proc/PID/fdinfo` where a file is open.
 const NODE: &str = "ssi-node:";
@@ -207,7 +206,7 @@ fn descriptors(directory: &Path) -> Vec<u32> {
 
 /// Describes a socket of a process, like `TCP socket 10.0.0.1:80 to 10.0.0.9:4711`.
 pub fn connection(pid: u32, fd: u32) -> Option<String> {
-    let socket = sys::file_of(&sys::pidfd(pid).ok()?, fd).ok()?;
+    let socket = super::sockets::Holder::open(pid)?.socket(fd)?;
     let own: SockaddrStorage = getsockname(socket.as_raw_fd()).ok()?;
     let kind = match (own.family()?, getsockopt(&socket, sockopt::SockType).ok()?) {
         (AddressFamily::Unix, _) => "unix",

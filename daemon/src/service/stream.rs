@@ -9,7 +9,7 @@ use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use unum_api::failure::Failure;
 
 use super::Caller;
-use crate::sys;
+use crate::process::sockets::Holder;
 
 /// How long a caller may neither take nor give a byte.
 const SILENCE: Duration = Duration::from_mins(10);
@@ -18,10 +18,15 @@ impl Caller {
     /// A socket of the calling process, whose other end it has made itself.
     pub(super) fn stream(&self, caller: Option<u32>, fd: u32) -> Result<UnixStream, Failure> {
         let take = || {
-            let stream = UnixStream::from(sys::file_of(&sys::pidfd(caller?).ok()?, fd).ok()?);
-            let peer = getsockopt(&stream, PeerCredentials).ok()?;
-            ((peer.uid(), u32::try_from(peer.pid()).ok()) == (self.user.uid, caller))
-                .then_some(())?;
+            let holder = Holder::open(caller?)?;
+            let socket = holder.socket(fd)?;
+            if !getsockopt(&socket, PeerCredentials).is_ok_and(|peer| {
+                (peer.uid(), u32::try_from(peer.pid()).ok()) == (self.user.uid, caller)
+            }) {
+                holder.discard(socket);
+                return None;
+            }
+            let stream = UnixStream::from(socket);
             stream
                 .set_read_timeout(Some(SILENCE))
                 .and(stream.set_write_timeout(Some(SILENCE)))

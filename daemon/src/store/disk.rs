@@ -12,6 +12,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use unum_api::hash::Hash;
 
+use crate::migration::plan::parking_room::Reserve;
 use crate::migration::shared_mounts::is_shared;
 use crate::process::mounts::{self, Mounted};
 
@@ -37,15 +38,14 @@ fn digest(
     Ok((digits.parse().map_err(io::Error::other)?, total))
 }
 
-/// A twentieth of the disk stays free.
-fn must_have_room(directory: &Path, bytes: u64) -> io::Result<()> {
+/// A twentieth of the disk stays free, and what parking needs.
+fn must_have_room(directory: &Path, bytes: u64, reserve: &Reserve) -> io::Result<()> {
     let disk = rustix::fs::statvfs(directory)?;
-    match disk
+    let free = disk
         .f_bavail
         .saturating_sub(disk.f_blocks / 20)
-        .saturating_mul(disk.f_frsize)
-        >= bytes
-    {
+        .saturating_mul(disk.f_frsize);
+    match free.saturating_sub(reserve.bytes(directory, free, bytes)) >= bytes {
         true => Ok(()),
         false => Err(io::ErrorKind::StorageFull.into()),
     }
@@ -108,7 +108,8 @@ impl Received {
             .mode(0o700)
             .create(directory)?;
         must_be_local(directory, &mounts::parse(&fs::read(MOUNTS)?))?;
-        must_have_room(directory, bytes)?;
+        let reserve = Reserve::default();
+        must_have_room(directory, bytes, &reserve)?;
         let path = directory.join(format!(
             "new-{}-{:x}",
             std::process::id(),
@@ -124,7 +125,7 @@ impl Received {
         let (hash, length) = digest(from.take(bytes), |part, at| {
             if at / UNSYNCED_BYTES != (at + part.len() as u64) / UNSYNCED_BYTES {
                 file.sync_data()?;
-                must_have_room(directory, bytes - at)?;
+                must_have_room(directory, bytes - at, &reserve)?;
             }
             file.write_all(part)
         })?;

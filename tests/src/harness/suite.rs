@@ -63,6 +63,10 @@ pub enum Leg {
     Grub,
     /// One machine in no cluster, with the same processor on every host.
     Emulated,
+    /// One machine that is in no cluster.
+    Single,
+    /// One machine as Debian installs it.
+    Server,
     /// Four machines that are in no cluster.
     Forming,
     /// Four machines that the tests make a cluster. One of them is lost in each round.
@@ -101,6 +105,8 @@ impl Leg {
             Leg::Branch => "branch",
             Leg::Grub => "grub",
             Leg::Emulated => "emulated",
+            Leg::Single => "single",
+            Leg::Server => "server",
             Leg::Forming => "forming",
             Leg::Rounds => "rounds",
             Leg::Update => "update",
@@ -128,6 +134,8 @@ impl Leg {
             Leg::Pods => (3, &["--stock", "--pods", "--mem", "1024"]),
             Leg::Grub => (3, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Emulated => (1, &["--template", "--no-form", "--emulated"]),
+            Leg::Single => (1, &["--template", "--no-form"]),
+            Leg::Server => (1, &["--stock", "--mem", "2048"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
             Leg::Far => (4, &["--template", "--no-form", "--sites"]),
             Leg::Branch => (3, &["--stock", "--volumes", "--sites", "--mem", "768"]),

@@ -46,7 +46,10 @@ impl Images {
             ..Detail::default()
         };
         Ok(Files {
-            claim: self.store.claim(&new_id(0)?, uid, false)?,
+            claim: self
+                .store
+                .claim(&new_id(0)?, uid, false)?
+                .within(Some(u64::MAX), false),
             detail,
         })
     }

@@ -16,8 +16,8 @@ use zerocopy::IntoBytes;
 
 use super::counters::read;
 use super::port_names::{first, ip_name, is_everywhere, mapped};
+use crate::process::sockets::Holder;
 use crate::process::{proc, ties};
-use crate::sys;
 use crate::transport::messages::plan::{Fit, Port};
 
 /// The code of a refusal because a port is not free at the target.
@@ -119,11 +119,12 @@ fn all_sockets(pids: &[u32]) -> BTreeMap<u64, Socket> {
     let network = |pid| fs::read_link(proc::living(pid).join("ns/net")).ok();
     let own = network(std::process::id());
     for &pid in pids.iter().filter(|pid| network(**pid) == own) {
+        let holder = std::cell::LazyCell::new(|| Holder::open(pid));
         let open = ties::open_here(pid);
         for open in open.iter().filter(|open| open.name.starts_with(b"socket:")) {
             if all.len() < MAX_SOCKETS && !all.contains_key(&open.ino) {
-                let socket = sys::pidfd(pid).and_then(|process| sys::file_of(&process, open.fd));
-                all.extend(socket.ok().and_then(|s| Some((open.ino, Socket::of(&s)?))));
+                let socket = holder.as_ref().and_then(|holder| holder.socket(open.fd));
+                all.extend(socket.and_then(|s| Some((open.ino, Socket::of(&s)?))));
             }
             all.entry(open.ino)
                 .and_modify(|s: &mut Socket| s.holders.push((pid, open.fd)));

@@ -250,7 +250,11 @@ impl Machines {
             };
             let lifecycle = Lifecycle::new(Arc::new(config), store, environment);
             lifecycle.resume().await.unwrap();
-            tokio::spawn(frontend::varlink::serve(listener, Arc::clone(&lifecycle)));
+            tokio::spawn(frontend::varlink::serve(
+                listener,
+                Arc::clone(&lifecycle),
+                tokio::runtime::Handle::current(),
+            ));
             lifecycle
         });
         Running {

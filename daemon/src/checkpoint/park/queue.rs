@@ -1,0 +1,419 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Parks the programs of all users. At a shutdown a refusal is a death, so nothing that one user does may cost another his programs.
+//!
+//! Users take turns, and a step that hangs loses its turn. Each user begins with an equal share of the disk. A program that needs more
+//! goes to the end of the queue with twice the share, until it may take all that is left.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use ssi::proto::id::NodeId;
+use ssi::proto::uapi::{MAX_COMPANIONS, Reason};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use unum_api::failure::Failure;
+use unum_api::subordinate::charged;
+
+use super::temporary::Files;
+use super::{REPORT_EVERY, new_turns};
+use crate::base::priority::urgent;
+use crate::base::turns::Turns;
+use crate::base::user::User;
+use crate::checkpoint::error::Result;
+use crate::checkpoint::order::Order;
+use crate::checkpoint::{Images, lock, on_thread, wait};
+use crate::migration::plan::parking_room::Size;
+use crate::migration::{logins, network};
+use crate::placement::reports::{ToCaller, send_all, stays, stays_for, warns};
+use crate::process::bonds::{Tables, groups_within};
+use crate::process::proc;
+use crate::process::programs::Program;
+use crate::this_node::blocking;
+use crate::transport::messages::checkpoint::{Head, Purpose};
+use crate::transport::messages::{Drained, Transfer};
+
+/// A park ends when nothing has happened for this time, before systemd would end it.
+const STALLED: Duration = Duration::from_mins(4);
+/// A program that fails because something is busy is tried again until nothing has happened for this time.
+const QUIET: Duration = Duration::from_secs(30);
+/// The fewest and the most further attempts for such a program. Each pause is a second longer than the last.
+const RETRIES: (u64, u64) = (1, 20);
+/// For how long a program holds up the next one of its user, or the next one that needs more than its first share.
+const ALONE_FOR: Duration = Duration::from_mins(1);
+
+/// The programs of one user that belong together. Blocks.
+fn convoys(tables: &Tables, programs: Vec<Program>) -> Vec<Vec<Program>> {
+    let mut alike = BTreeMap::<_, Vec<_>>::new();
+    for program in programs {
+        let uses = tables.uses(program.pid);
+        alike
+            .entry((
+                NodeId::of_pid(program.pid),
+                network::address_of(program.pid),
+            ))
+            .or_default()
+            .push((program, uses));
+    }
+    let groups = alike
+        .into_values()
+        .flat_map(|all| groups_within(all, MAX_COMPANIONS + 1));
+    groups
+        .map(|group| group.into_iter().map(|one| one.0).collect())
+        .collect()
+}
+
+/// Whether another attempt may succeed without anybody's help.
+fn is_busy(failure: &Failure) -> bool {
+    match failure {
+        Failure::Refused(refusal) => matches!(
+            refusal.reason,
+            Reason::Moving | Reason::VforkChild | Reason::Ending
+        ),
+        Failure::Unavailable(_) => true,
+        other => other.declined_as() == Some("image-busy"),
+    }
+}
+
+/// One park, or its dry run.
+struct Park {
+    images: Arc<Images>,
+    is_dry: bool,
+    to: ToCaller,
+    tables: Arc<Tables>,
+    turns: Turns,
+    /// Programs that need more than their first share go one by one, or else two could fail of which one fits.
+    large: Turns,
+    /// What the disk had for parking at the start, and each user's part of that.
+    room: u64,
+    first_share: u64,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// The programs that are not reported yet, with their estimated sizes.
+    due: BTreeMap<u32, (Program, u64)>,
+    /// The size of the images.
+    stored_bytes: u64,
+    /// When the last program was reported, or the last page was written or read.
+    progressed: Instant,
+}
+
+impl Images {
+    /// Parks programs, or says whether that would work. Reports each of them.
+    pub(crate) async fn park(
+        self: &Arc<Self>,
+        programs: Vec<Program>,
+        is_dry: bool,
+        to: &ToCaller,
+    ) -> std::result::Result<(), Failure> {
+        let _kept = logins::keep_all().await;
+        let is_started_anew = |p: &Program| {
+            p.service.is_some() || proc::cgroup(p.pid) == "/system.slice/cron.service"
+        };
+        let (services, programs): (Vec<_>, Vec<_>) =
+            programs.into_iter().partition(is_started_anew);
+        for service in services {
+            send_all(
+                to,
+                [stays(service, "systemd or cron starts it anew").into()],
+            )
+            .await;
+        }
+        let mut accounts = BTreeMap::<u32, BTreeMap<u32, Vec<Program>>>::new();
+        for program in &programs {
+            let of_account = accounts.entry(charged(program.uid)).or_default();
+            of_account
+                .entry(program.uid)
+                .or_default()
+                .push(program.clone());
+        }
+        let (images, to) = (Arc::clone(self), to.clone());
+        let users = accounts.len() as u64;
+        let park =
+            Arc::new(blocking(move || Park::new(images, programs, users, is_dry, to)).await?);
+
+        let work = accounts
+            .into_values()
+            .map(|uids| urgent(Arc::clone(&park).account(uids)));
+        let unfinished = park.follow(work.collect()).await;
+        let stalled = std::mem::take(&mut lock(&park.state).due);
+        for (program, _) in stalled.into_values() {
+            send_all(
+                &park.to,
+                [stays(program, "it waits for a file system that does not answer").into()],
+            )
+            .await;
+        }
+        // Temporary files get the room that no program has needed.
+        let work = unfinished.into_iter().flatten().map(|(uid, files)| {
+            let park = Arc::clone(&park);
+            files.claim.set_share(Some(u64::MAX));
+            urgent(async move {
+                park.finish_files(uid, park.save_files(&files).await, files)
+                    .await
+            })
+        });
+        park.follow(work.collect()).await;
+
+        let bytes = lock(&park.state).stored_bytes;
+        if is_dry && bytes > park.room {
+            let text = format!(
+                "the programs have {} MiB, and the disk has room for {} MiB",
+                bytes >> 20,
+                park.room >> 20
+            );
+            send_all(&park.to, [warns(text)]).await;
+        }
+        Ok(())
+    }
+}
+
+impl Park {
+    /// Blocks, but touches no file of a user.
+    fn new(
+        images: Arc<Images>,
+        programs: Vec<Program>,
+        users: u64,
+        is_dry: bool,
+        to: ToCaller,
+    ) -> Self {
+        let room = images.store.room_for_parking();
+        let sized = |program: Program| {
+            let bytes = Size::of(program.pid).own_bytes;
+            (program.pid, (program, bytes))
+        };
+        Self {
+            images,
+            is_dry,
+            to,
+            tables: Arc::new(Tables::read()),
+            turns: new_turns(),
+            large: Turns::new(1, ALONE_FOR),
+            room,
+            first_share: if is_dry {
+                room
+            } else {
+                (room / users.max(1)).max(1)
+            },
+            state: Mutex::new(State {
+                due: programs.into_iter().map(sized).collect(),
+                stored_bytes: 0,
+                progressed: Instant::now(),
+            }),
+        }
+    }
+
+    fn due_bytes(&self) -> u64 {
+        lock(&self.state).due.values().map(|due| due.1).sum()
+    }
+
+    /// The room that temporary files must leave for programs. While there is plenty, their shares are limit enough.
+    fn spare_bytes(&self) -> u64 {
+        Some(self.due_bytes())
+            .filter(|due| *due > self.room / 2)
+            .unwrap_or(0)
+    }
+
+    /// Waits until these tasks are done or [`STALLED`]. Meanwhile it reports the progress, for which systemd waits longer.
+    async fn follow<T: 'static>(&self, mut work: JoinSet<T>) -> Vec<T> {
+        let moved_bytes = || self.images.store.moved_bytes.load(Relaxed);
+        let before = moved_bytes();
+        let total = self.due_bytes();
+        let mut results = Vec::new();
+        let mut told = None;
+        loop {
+            match timeout(REPORT_EVERY, work.join_next()).await {
+                Ok(None) => return results,
+                Ok(Some(result)) => results.extend(result),
+                Err(_) => {}
+            }
+            // All is written, and read back.
+            let done_bytes = (moved_bytes() - before) / 2;
+            let due_bytes = self.due_bytes();
+            let now = (done_bytes, due_bytes);
+            if told.replace(now) != Some(now) {
+                lock(&self.state).progressed = Instant::now();
+                let transfer = Transfer {
+                    node: self.images.own(),
+                    done_bytes,
+                    left_bytes: total.saturating_sub(done_bytes).min(due_bytes),
+                };
+                if !self.is_dry {
+                    let _ = self.to.try_send(Ok(transfer.into()));
+                }
+            } else if lock(&self.state).progressed.elapsed() > STALLED {
+                return results;
+            }
+        }
+    }
+
+    /// Does work that blocks, when its turn has come. Only the images go to its thread: the reports must end even if that hangs.
+    async fn step<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Images) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let _turn = self.turns.take().await;
+        let images = Arc::clone(&self.images);
+        on_thread(move || work(&images)).await
+    }
+
+    /// Parks the programs of a user, by their UIDs. Returns the images of temporary files that are not complete.
+    async fn account(self: Arc<Self>, uids: BTreeMap<u32, Vec<Program>>) -> Vec<(u32, Arc<Files>)> {
+        let mut unfinished = Vec::new();
+        for (uid, programs) in uids {
+            // The files are saved before the first program ends, and again after the last.
+            let files = self.begin_files(uid, programs[0].pid).await;
+            let id = files.as_ref().map(|files| files.claim.id.clone());
+            self.programs(programs, id.unwrap_or_default()).await;
+            let Some(files) = files else { continue };
+            match self.save_files(&files).await {
+                Ok(notes) if notes.is_empty() => self.finish_files(uid, Ok(notes), files).await,
+                _ => unfinished.push((uid, files)),
+            }
+        }
+        unfinished
+    }
+
+    async fn begin_files(&self, uid: u32, pid: u32) -> Option<Arc<Files>> {
+        if self.is_dry {
+            return None;
+        }
+        let spare_bytes = self.spare_bytes();
+        let share = self.first_share;
+        let begun = self.step(move |images| {
+            wait(logins::keep(uid));
+            let files = images.files_of(uid, pid)?;
+            files.claim.set_share(Some(share));
+            // The last attempt says what fails.
+            drop(images.park_files(&files, spare_bytes));
+            Ok(Arc::new(files))
+        });
+        match begun.await {
+            Ok(files) => return Some(files),
+            Err(e) => self.warn_of_files(uid, Err(e)).await,
+        }
+        None
+    }
+
+    /// Saves the temporary files that leave room for the programs that are due. Returns notes about the others.
+    async fn save_files(&self, files: &Arc<Files>) -> Result<Vec<String>> {
+        let files = Arc::clone(files);
+        let spare_bytes = self.spare_bytes();
+        self.step(move |images| images.park_files(&files, spare_bytes))
+            .await
+    }
+
+    async fn finish_files(&self, uid: u32, notes: Result<Vec<String>>, files: Arc<Files>) {
+        self.warn_of_files(uid, notes).await;
+        let images = Arc::clone(&self.images);
+        let close = move || {
+            let id = files.claim.id.clone();
+            drop(files);
+            images.drop_files(&id);
+        };
+        drop(blocking(close).await);
+    }
+
+    async fn warn_of_files(&self, uid: u32, notes: Result<Vec<String>>) {
+        for note in notes
+            .unwrap_or_else(|e| vec![format!("a boot may lose their temporary files: {}", e.0)])
+        {
+            send_all(&self.to, [warns(format!("user {uid}: {note}"))]).await;
+        }
+    }
+
+    /// Parks programs of one UID, the smallest first. `files` names the image of their temporary files.
+    async fn programs(self: &Arc<Self>, programs: Vec<Program>, files: String) {
+        let tables = Arc::clone(&self.tables);
+        let mut all = self
+            .step(move |_| Ok(convoys(&tables, programs)))
+            .await
+            .unwrap_or_default();
+        all.sort_by_cached_key(|convoy| {
+            let due = &lock(&self.state).due;
+            convoy
+                .iter()
+                .filter_map(|program| Some(due.get(&program.pid)?.1))
+                .sum::<u64>()
+        });
+        let mut work = JoinSet::new();
+        for convoy in all {
+            work.spawn(urgent(Arc::clone(self).convoy(convoy, files.clone())));
+            drop(timeout(ALONE_FOR, work.join_next()).await);
+        }
+        work.join_all().await;
+    }
+
+    /// Parks programs in one image, or else each by itself.
+    async fn convoy(self: Arc<Self>, convoy: Vec<Program>, files: String) {
+        let mut due = VecDeque::from([convoy]);
+        while let Some(convoy) = due.pop_front() {
+            match self.store(&convoy, &files).await {
+                Err(_) if convoy.len() > 1 => {
+                    due.extend(convoy.into_iter().map(|program| vec![program]))
+                }
+                result => self.report(convoy, result).await,
+            }
+        }
+    }
+
+    async fn store(&self, convoy: &[Program], files: &str) -> Result<Head> {
+        let mut share = self.first_share;
+        let mut retries = 0;
+        loop {
+            let roots = convoy.iter().map(|program| program.pid).collect();
+            let mut order = Order::new(roots, User::ROOT, Purpose::Parked);
+            order.is_dry = self.is_dry;
+            order.share = Some(if share < self.room { share } else { u64::MAX });
+            files.clone_into(&mut order.head.files);
+            let turn = match share > self.first_share {
+                true => Some(self.large.take().await),
+                false => None,
+            };
+            let result = self.step(move |images| images.take(order)).await;
+            drop(turn);
+            let may_retry = retries < RETRIES.0
+                || retries < RETRIES.1 && lock(&self.state).progressed.elapsed() < QUIET;
+            match &result {
+                Err(e) if e.0.declined_as() == Some("store-full") && share < self.room => {
+                    share = share.saturating_mul(2)
+                }
+                Err(e) if is_busy(&e.0) && may_retry && proc::is_alive(convoy[0].pid) => {
+                    retries += 1;
+                    sleep(Duration::from_secs(retries)).await;
+                }
+                _ => return result,
+            }
+        }
+    }
+
+    async fn report(&self, convoy: Vec<Program>, mut result: Result<Head>) {
+        for program in convoy {
+            let pid = program.pid;
+            lock(&self.state).due.remove(&pid);
+            let report = match &mut result {
+                // The notes and the size are reported with the first program.
+                Ok(head) => {
+                    for note in std::mem::take(&mut head.notes) {
+                        let text = format!("{pid} {}: {note}", program.comm.escape_debug());
+                        send_all(&self.to, [warns(text)]).await;
+                    }
+                    lock(&self.state).stored_bytes += head.bytes;
+                    Drained {
+                        to: self.images.own(),
+                        is_parked: true,
+                        stopped_us: head.stopped_us,
+                        memory_bytes: std::mem::take(&mut head.bytes),
+                        ..stays(program, "")
+                    }
+                }
+                Err(_) if !proc::is_alive(pid) => continue,
+                Err(e) => stays_for(program, &e.0),
+            };
+            send_all(&self.to, [report.into()]).await;
+        }
+    }
+}

@@ -1,0 +1,284 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! How much of the disk an image may take. Blocks.
+//!
+//! The images that users ask for have a quota, and leave the room that parking needs. Parking may also use the blocks that the file
+//! system keeps for root. An image that is only kept in case its running program fails gives way to both.
+
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use nix::sys::statvfs::statvfs;
+use unum_api::subordinate;
+
+use super::{Claim, Store};
+use crate::checkpoint::error::{Result, full};
+use crate::checkpoint::lock;
+use crate::migration::plan::parking_room::Reserve;
+use crate::process::proc;
+use crate::transport::messages::checkpoint::Head;
+
+/// Images of one user.
+const MAX_IMAGES: usize = 256;
+/// This part of the disk stays free, but no more than so many bytes. The replicated log may be on it.
+const LEFT_FREE: (u64, u64) = (20, 2 << 30);
+/// What parking leaves free of the blocks that root can use, in the same form.
+const LEFT_BY_PARKING: (u64, u64) = (40, 1 << 30);
+/// How much is written between two looks at the room.
+const GRANT_BYTES: u64 = 1 << 20;
+
+/// The limits of one [`Claim`].
+#[derive(Default)]
+pub(super) struct Budget {
+    uid: u32,
+    /// The UIDs whose images count together with those of `uid`.
+    uids: OnceLock<RangeInclusive<u32>>,
+    /// Whether the quota and the reserve apply.
+    is_limited: bool,
+    reserve: Reserve,
+    /// In a park: what all images of the user may take.
+    share: Mutex<Option<u64>>,
+    is_dry: bool,
+    granted: AtomicU64,
+}
+
+impl Budget {
+    pub(super) fn new(uid: u32, is_limited: bool) -> Self {
+        let mut reserve = Reserve::default();
+        reserve.uid = Some(uid);
+        Self {
+            uid,
+            is_limited,
+            reserve,
+            ..Self::default()
+        }
+    }
+
+    fn share(&self) -> Option<u64> {
+        *lock(&self.share)
+    }
+
+    fn counts(&self, uid: u32) -> bool {
+        self.uids
+            .get_or_init(|| subordinate::range_of(self.uid))
+            .contains(&uid)
+    }
+}
+
+/// The sizes of the disk for images, in bytes.
+#[derive(Default)]
+struct Disk {
+    all: u64,
+    for_images: u64,
+    for_parking: u64,
+}
+
+/// Whether the program of an image runs here again, so that the image is not its last copy.
+fn is_superseded(head: &Head) -> bool {
+    head.expires_ms != 0
+        && proc::is_alive(head.pid)
+        && proc::uids(head.pid).first() == Some(&head.uid)
+}
+
+impl Store {
+    fn disk(&self) -> Disk {
+        let Some(disk) = self
+            .settings
+            .directory
+            .ancestors()
+            .find_map(|path| statvfs(path).ok())
+        else {
+            return Disk::default();
+        };
+        let all = disk.blocks() * disk.fragment_size();
+        let leaving = |blocks: u64, (part, most): (u64, u64)| {
+            (blocks * disk.fragment_size()).saturating_sub((all / part).min(most))
+        };
+        Disk {
+            all,
+            for_images: leaving(disk.blocks_available(), LEFT_FREE),
+            for_parking: leaving(disk.blocks_free(), LEFT_BY_PARKING),
+        }
+    }
+
+    /// The superseded images of some users, the oldest first.
+    fn superseded(&self, is_meant: impl Fn(u32) -> bool) -> Vec<Arc<Head>> {
+        let mut all = self.heads();
+        all.retain(|head| is_meant(head.uid) && is_superseded(head));
+        all.sort_by_key(|head| head.made_ms);
+        all
+    }
+
+    /// Deletes these images until `is_enough`. Returns whether it is.
+    fn evict(self: &Arc<Self>, heads: &[Arc<Head>], is_enough: impl Fn() -> bool) -> bool {
+        for head in heads.iter().take_while(|_| !is_enough()) {
+            if let Ok(claim) = self.claim(&head.id, head.uid, false)
+                && self.head(&head.id).is_some_and(|now| is_superseded(&now))
+                && claim.remove().is_ok()
+            {
+                tracing::info!(head.id, "an image has made room, because its program runs");
+                if self
+                    .head(&head.files)
+                    .is_some_and(|files| files.expires_ms != 0)
+                    && self.heads().iter().all(|other| other.files != head.files)
+                {
+                    drop(
+                        self.claim(&head.files, head.uid, false)
+                            .and_then(|files| files.remove()),
+                    );
+                }
+            }
+        }
+        is_enough()
+    }
+
+    /// Gives back what a park has taken beyond the room for images: the resumed programs may want to write to this disk.
+    pub(in crate::checkpoint) fn relieve_disk(self: &Arc<Self>) {
+        if self.disk().for_images == 0 {
+            self.evict(&self.superseded(|_| true), || self.disk().for_images != 0);
+        }
+    }
+
+    /// What a park can take of the disk.
+    pub(in crate::checkpoint) fn room_for_parking(&self) -> u64 {
+        self.disk().for_parking
+            + self
+                .superseded(|_| true)
+                .iter()
+                .map(|head| head.written_bytes)
+                .sum::<u64>()
+    }
+}
+
+impl Claim {
+    /// With a `share`, the image is part of a park, in which all images of its user may take so many bytes.
+    pub(in crate::checkpoint) fn within(mut self, share: Option<u64>, is_dry: bool) -> Self {
+        self.set_share(share);
+        self.budget.is_dry = is_dry;
+        self
+    }
+
+    /// Changes the share of [`Self::within`].
+    pub(in crate::checkpoint) fn set_share(&self, share: Option<u64>) {
+        *lock(&self.budget.share) = share;
+    }
+
+    /// Names the program that ends for this image, so that no room is kept to park it.
+    pub(in crate::checkpoint) fn ending(mut self, pid: Option<u32>) -> Self {
+        self.budget.reserve.ending = pid;
+        self
+    }
+
+    /// Checks that the user may have one more image.
+    pub(super) fn must_be_among_few(&self) -> Result<()> {
+        let counts = |uid| self.budget.counts(uid);
+        let are_few = || {
+            self.store
+                .heads()
+                .iter()
+                .filter(|head| counts(head.uid))
+                .count()
+                < MAX_IMAGES
+        };
+        if !self.budget.is_limited || are_few() {
+            return Ok(());
+        }
+        let superseded = self.store.superseded(counts);
+        match !superseded.is_empty()
+            && (self.budget.is_dry || self.store.evict(&superseded, are_few))
+        {
+            true => Ok(()),
+            false => Err(full(&format!(
+                "you have {MAX_IMAGES} images on this machine"
+            ))),
+        }
+    }
+
+    /// Checks that so many more bytes fit the disk and the quota. Deletes superseded images if that helps.
+    pub(in crate::checkpoint) fn must_fit(&self, bytes: u64) -> Result<()> {
+        if self.check(bytes, &[]).is_ok() {
+            return Ok(());
+        }
+        let superseded = self
+            .store
+            .superseded(|uid| self.budget.share().is_some() || self.budget.counts(uid));
+        self.check(bytes, &superseded)?;
+        if self.budget.is_dry {
+            return Ok(());
+        }
+        self.store
+            .evict(&superseded, || self.check(bytes, &[]).is_ok());
+        self.check(bytes, &[])
+    }
+
+    /// Checks whether so many more bytes would fit if the images `gone` were deleted.
+    fn check(&self, bytes: u64, gone: &[Arc<Head>]) -> Result<()> {
+        let (budget, settings) = (&self.budget, &self.store.settings);
+        let disk = self.store.disk();
+        let free = budget.share().map_or(disk.for_images, |_| disk.for_parking);
+        let kept = match budget.is_limited {
+            true => budget.reserve.bytes(&settings.directory, free, bytes),
+            false => 0,
+        };
+        let left = (free + gone.iter().map(|head| head.bytes).sum::<u64>()).saturating_sub(kept);
+        if bytes > left {
+            let besides = match kept.min(free) >> 20 {
+                0 => String::new(),
+                mib => format!(", besides {mib} MiB to park the running programs"),
+            };
+            return Err(full(&format!(
+                "the disk of {} has only {} MiB left for images{besides}",
+                settings.directory.display(),
+                left >> 20
+            )));
+        }
+        let quota = settings
+            .quota_mib
+            .map_or(disk.all / 2, |mib| mib.saturating_mul(1 << 20));
+        match budget.share().or(budget.is_limited.then_some(quota)) {
+            Some(most) if self.used_without(gone).saturating_add(bytes) > most => {
+                Err(full(&format!(
+                    "the images of user {} would exceed their quota of {} MiB",
+                    budget.uid,
+                    most >> 20
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// What the images of the user take. For a share, those that have run since do not count.
+    fn used_without(&self, gone: &[Arc<Head>]) -> u64 {
+        let state = lock(&self.store.state);
+        let stored = state
+            .heads
+            .values()
+            .filter(|head| match self.budget.share() {
+                Some(_) => head.expires_ms == 0,
+                None => gone.iter().all(|other| other.id != head.id),
+            });
+        stored
+            .map(|head| (head.uid, head.bytes))
+            .chain(state.claimed.values().copied())
+            .filter(|(uid, _)| self.budget.counts(*uid))
+            .map(|(_, bytes)| bytes)
+            .sum()
+    }
+
+    /// The image is about to grow.
+    pub(in crate::checkpoint) fn grow(&self, bytes: u64) -> Result<()> {
+        let granted = &self.budget.granted;
+        if granted.load(Relaxed) < bytes {
+            let more = bytes.max(GRANT_BYTES);
+            self.must_fit(more)?;
+            lock(&self.store.state)
+                .claimed
+                .entry(self.id.clone())
+                .and_modify(|claim| claim.1 += more);
+            granted.fetch_add(more, Relaxed);
+        }
+        granted.fetch_sub(bytes, Relaxed);
+        Ok(())
+    }
+}
