@@ -14,11 +14,12 @@ const STEPS: &str = concat!(
     include_str!("access/common.sh"),
     include_str!("access/tree.sh"),
     include_str!("access/rights.sh"),
+    include_str!("access/own.sh"),
     include_str!("access/bindings.sh"),
 );
-const PLAIN: [&str; 12] = [
+const PLAIN: [&str; 13] = [
     "tree", "itself", "values", "locks", "ports", "blocked", "crowd", "token", "issuer", "rules",
-    "images", "confined",
+    "images", "confined", "records",
 ];
 const BOUND: [&str; 3] = ["guards", "bindings", "cpu"];
 

@@ -126,7 +126,7 @@ fn refused(cluster: &Cluster) -> Result<()> {
 
 /// A cluster without volumes runs none of this.
 fn must_be_clean(cluster: &Cluster) -> Result<()> {
-    let left = "{ pgrep -a ssi-volume; ls /var/lib/unum-volumes; find /etc/systemd -name '*-volume*'; ip -o link | grep unum; ip route | grep ^169.254; ssictl kv ls | grep volume; }";
+    let left = "{ pgrep -a ssi-volume; ls /var/lib/unum-volumes; find /etc/systemd -name '*-volume*'; ip -o link | grep unum; ip route | grep ^169.254; ssictl kv ls unum/ | grep -e volumes/ -e volume-reports/; }";
     cluster
         .on_all(&cluster.nodes(), |on| {
             until(cluster, on, &format!("! {left} | grep ."))

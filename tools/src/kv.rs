@@ -67,6 +67,9 @@ pub(crate) struct KvPut {
     pub(crate) name: String,
     /// The value, or - to read it from stdin
     pub(crate) value: String,
+    /// Allow a name below unum/, to repair Unum's own records
+    #[arg(long)]
+    pub(crate) internal: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: Output,
@@ -81,6 +84,9 @@ pub(crate) struct KvCas {
     pub(crate) revision: u64,
     /// The value, or - to read it from stdin
     pub(crate) value: String,
+    /// Allow a name below unum/, to repair Unum's own records
+    #[arg(long)]
+    pub(crate) internal: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: Output,
@@ -94,6 +100,9 @@ pub(crate) struct KvRm {
     /// Delete the value only if it has this revision
     #[arg(long)]
     pub(crate) revision: Option<u64>,
+    /// Allow a name below unum/, to repair Unum's own records
+    #[arg(long)]
+    pub(crate) internal: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: Output,
@@ -102,7 +111,7 @@ pub(crate) struct KvRm {
 /// `ssictl kv ls`.
 #[derive(Args, Debug)]
 pub(crate) struct KvLs {
-    /// First characters of the names (default: all names)
+    /// First characters of the names (default: all but those below unum/)
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
     /// Output format
@@ -113,7 +122,7 @@ pub(crate) struct KvLs {
 /// `ssictl kv watch`.
 #[derive(Args, Debug)]
 pub(crate) struct KvWatch {
-    /// First characters of the names (default: all names)
+    /// First characters of the names (default: all but those below unum/)
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
     /// Start with the changes after this revision (default: only new changes)
@@ -135,12 +144,20 @@ pub(crate) fn run(socket: &Path, command: &KvCommand) -> Result<(), Fail> {
                 Output::Text => out::bytes(&value.value),
             }
         }
-        KvCommand::Put(a) => set(socket, &a.name, &a.value, None, a.output),
-        KvCommand::Cas(a) => set(socket, &a.name, &a.value, Some(a.revision), a.output),
+        KvCommand::Put(a) => set(socket, &a.name, &a.value, None, a.internal, a.output),
+        KvCommand::Cas(a) => set(
+            socket,
+            &a.name,
+            &a.value,
+            Some(a.revision),
+            a.internal,
+            a.output,
+        ),
         KvCommand::Rm(a) => {
             let parameters = DeleteValueParameters {
                 name: a.name.clone(),
                 expected: a.revision,
+                internal: a.internal.then_some(true),
             };
             changed(&ask::once(socket, "DeleteValue", &parameters)?, a.output)
         }
@@ -154,6 +171,7 @@ fn set(
     name: &str,
     value: &str,
     expected: Option<u64>,
+    internal: bool,
     output: Output,
 ) -> Result<(), Fail> {
     let value = if value == "-" {
@@ -172,6 +190,7 @@ fn set(
         name: name.to_owned(),
         value,
         expected,
+        internal: internal.then_some(true),
     };
     changed(&ask::once(socket, "SetValue", &parameters)?, output)
 }

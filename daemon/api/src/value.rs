@@ -8,6 +8,8 @@ use crate::json::{base64, optional_base64};
 
 /// Maximum size of a value.
 pub const MAX_VALUE_BYTES: usize = 64 << 10;
+/// How the names of Unum's own records begin. A list or a watch has them only if its prefix begins so, too.
+pub const INTERNAL: &str = "unum/";
 
 /// Parameters of `GetValue`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -29,6 +31,9 @@ pub struct SetValueParameters {
     /// Set the value only if this is its current revision. 0 means that the value must not exist yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<u64>,
+    /// Allows a name below [`INTERNAL`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub internal: Option<bool>,
 }
 
 /// Parameters of `DeleteValue`.
@@ -40,6 +45,9 @@ pub struct DeleteValueParameters {
     /// Delete the value only if this is its current revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<u64>,
+    /// Allows a name below [`INTERNAL`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub internal: Option<bool>,
 }
 
 /// Answer of `SetValue` and `DeleteValue`.

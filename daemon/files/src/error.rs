@@ -74,6 +74,7 @@ impl From<varlink::Error> for Error {
             }
             (error::NOT_FOUND, _) | (_, "no-value" | "no-user") => Errno::NOENT,
             (error::UNAVAILABLE, _) => Errno::HOSTDOWN,
+            (_, "value-internal") => Errno::PERM,
             (_, "held") => Errno::AGAIN,
             (_, "lock-timeout" | "server-late") => Errno::TIMEDOUT,
             (_, "value-differs") => Errno::EXIST,

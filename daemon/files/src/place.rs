@@ -11,7 +11,7 @@ use serde_json::json;
 use unum_api::access::LocateReply;
 use unum_api::lock::LocksReply;
 use unum_api::port::PortsReply;
-use unum_api::value::{ListValuesReply, Value};
+use unum_api::value::{INTERNAL, ListValuesReply, Value};
 use unum_api::{Node, NodesReply, PsReply};
 
 use crate::daemon::Daemon;
@@ -136,7 +136,8 @@ impl Place {
     /// All users share the kernel's inode, so this says only what somebody can do.
     pub fn mode(&self) -> u64 {
         match self {
-            Self::Values(_) => 0o40_777,
+            Self::Values(prefix) if !prefix.starts_with(INTERNAL) => 0o40_777,
+            Self::Value(name) if name.starts_with(INTERNAL) => 0o100_444,
             _ if self.is_directory() => 0o40_555,
             Self::Status(_) | Self::Load(_) | Self::Why(_) | Self::Events | Self::Error => {
                 0o100_444
@@ -251,6 +252,7 @@ impl Place {
                 );
                 match all.contains(&name) {
                     true => Some(Self::Value(name)),
+                    false if below == INTERNAL => Some(Self::Values(below)),
                     false => all
                         .iter()
                         .any(|one| one.starts_with(&below))
@@ -294,7 +296,7 @@ impl Place {
                 );
                 all
             }
-            Self::Values(prefix) => {
+            Self::Values(prefix) if !prefix.starts_with(INTERNAL) => {
                 let names = values(daemon, prefix)?
                     .into_iter()
                     .map(|value| value.name)

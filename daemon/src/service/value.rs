@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 use unum_api::failure::Failure;
 use unum_api::value::{
-    self, Change, DeleteValueParameters, GetValueParameters, ListValuesParameters, ListValuesReply,
-    RevisionReply, SetValueParameters, WatchValuesParameters, WatchValuesReply,
+    self, Change, DeleteValueParameters, GetValueParameters, INTERNAL, ListValuesParameters,
+    ListValuesReply, RevisionReply, SetValueParameters, WatchValuesParameters, WatchValuesReply,
 };
 use unum_state::kv::{Compacted, Kv};
 
@@ -20,6 +20,13 @@ const LOOK: Duration = Duration::from_secs(1);
 const NO_VALUE: &str = "no-value";
 /// Code for changes that are no longer kept.
 const COMPACTED: &str = "compacted";
+/// Code for a change of one of Unum's own records that was not asked for as such.
+const VALUE_INTERNAL: &str = "value-internal";
+
+/// Whether a list or a watch of `prefix` has this name. A script that handles all values must not meet Unum's own records.
+fn is_listed(name: &str, prefix: &str) -> bool {
+    !name.starts_with(INTERNAL) || prefix.starts_with(INTERNAL)
+}
 
 impl Caller {
     async fn change_value(
@@ -28,9 +35,16 @@ impl Caller {
         name: String,
         expected: Option<u64>,
         value: Option<Vec<u8>>,
+        internal: Option<bool>,
     ) -> Result<RevisionReply, Failure> {
         let work = async {
             self.permit(&["write"], &format!("kv:{name}")).await?;
+            if name.starts_with(INTERNAL) && internal != Some(true) {
+                let text = format!(
+                    "the values below {INTERNAL} are Unum's own records, and a change can destroy data: a repair needs --internal"
+                );
+                return Err(Failure::declined(VALUE_INTERNAL, text));
+            }
             self.write(name.clone(), expected, value).await
         };
         self.done(action, &name, work.await)
@@ -56,7 +70,7 @@ impl Caller {
     }
 
     pub(crate) async fn set_value(&self, p: SetValueParameters) -> Result<RevisionReply, Failure> {
-        self.change_value("SetValue", p.name, p.expected, Some(p.value))
+        self.change_value("SetValue", p.name, p.expected, Some(p.value), p.internal)
             .await
     }
 
@@ -64,7 +78,7 @@ impl Caller {
         &self,
         p: DeleteValueParameters,
     ) -> Result<RevisionReply, Failure> {
-        self.change_value("DeleteValue", p.name, p.expected, None)
+        self.change_value("DeleteValue", p.name, p.expected, None, p.internal)
             .await
     }
 
@@ -88,6 +102,7 @@ impl Caller {
         let values = state
             .kv
             .list(&p.prefix)
+            .filter(|(name, _)| is_listed(name, &p.prefix))
             .map(|(name, v)| value::Value {
                 name: name.to_owned(),
                 value: v.bytes.to_vec(),
@@ -163,7 +178,7 @@ fn changes(kv: &Kv, after: u64, prefix: &str) -> Result<WatchValuesReply, Compac
         revision,
     });
     Ok(WatchValuesReply {
-        changes: changes.collect(),
+        changes: changes.filter(|one| is_listed(&one.name, prefix)).collect(),
         revision: kv.revision().max(after),
     })
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustix::io::Errno;
 use serde_json::json;
 use unum_api::access::CheckAccessReply;
-use unum_api::value::{self, MAX_VALUE_BYTES, SetValueParameters};
+use unum_api::value::{self, INTERNAL, MAX_VALUE_BYTES, SetValueParameters};
 
 use super::{Buffer, File};
 use crate::daemon::Daemon;
@@ -56,7 +56,8 @@ fn set(daemon: &mut Daemon, name: &str, value: &[u8], expected: Option<u64>) -> 
         json!(SetValueParameters {
             name: name.to_owned(),
             value: value.to_vec(),
-            expected
+            expected,
+            internal: None
         }),
     )
 }
@@ -67,7 +68,7 @@ pub fn must_write(daemon: &mut Daemon, name: &str) -> Result<()> {
         json!({ "action": "write", "object": format!("kv:{name}") }),
     )?;
     // For the refusal and its audit record. No value has that revision.
-    if checked.allowed {
+    if checked.allowed && !name.starts_with(INTERNAL) {
         Ok(())
     } else {
         set(daemon, name, &[], Some(u64::MAX))

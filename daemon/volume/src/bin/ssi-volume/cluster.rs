@@ -13,7 +13,7 @@ use unum_api::INTERFACE;
 use unum_api::value::{
     DeleteValueParameters, GetValueParameters, RevisionReply, SetValueParameters, Value,
 };
-use unum_api::varlink::Client;
+use unum_api::varlink::{Client, Error};
 use unum_volume::{RECORDS, REPORTS, Record, Report, View};
 
 const ANSWER_IN: Duration = Duration::from_secs(5);
@@ -26,18 +26,27 @@ fn call<T: DeserializeOwned>(view: &View, method: &str, parameters: &impl Serial
     ask().context("ssid does not run, or has no quorum")
 }
 
-fn set(view: &View, name: String, expected: Option<u64>, value: &impl Serialize) -> Result<()> {
+/// Sets or deletes one of Unum's own records. `parameters` gets their field `internal`, which the `ssid` of 0.3.0 refuses.
+fn change<P: Serialize>(
+    view: &View,
+    method: &str,
+    parameters: impl Fn(Option<bool>) -> P,
+) -> Result<()> {
+    let attempt = |internal| call::<RevisionReply>(view, method, &parameters(internal)).map(drop);
+    attempt(Some(true)).or_else(|e| match e.downcast_ref() {
+        Some(Error::Reply { name, .. }) if name.ends_with(".InvalidParameter") => attempt(None),
+        _ => Err(e),
+    })
+}
+
+fn set(view: &View, name: &str, expected: Option<u64>, value: &impl Serialize) -> Result<()> {
     let value = serde_json::to_vec(value)?;
-    call::<RevisionReply>(
-        view,
-        "SetValue",
-        &SetValueParameters {
-            name,
-            value,
-            expected,
-        },
-    )
-    .map(drop)
+    change(view, "SetValue", |internal| SetValueParameters {
+        name: name.to_owned(),
+        value: value.clone(),
+        expected,
+        internal,
+    })
 }
 
 /// With the record that a majority confirms.
@@ -63,7 +72,7 @@ pub fn confirmed(view: &View) -> Result<View> {
 pub fn write(view: &View, record: &Record) -> Result<()> {
     set(
         view,
-        format!("{RECORDS}{}", record.name),
+        &format!("{RECORDS}{}", record.name),
         Some(view.revision),
         record,
     )
@@ -81,14 +90,13 @@ fn report_name(view: &View) -> String {
 
 /// The last report may have arrived after its volume was removed.
 pub fn withdraw_report(view: &View) {
-    drop(call::<RevisionReply>(
-        view,
-        "DeleteValue",
-        &DeleteValueParameters {
+    drop(change(view, "DeleteValue", |internal| {
+        DeleteValueParameters {
             name: report_name(view),
             expected: None,
-        },
-    ));
+            internal,
+        }
+    }));
 }
 
 /// Starts a thread that writes the newest report, as soon as it can.
@@ -104,7 +112,7 @@ pub fn reporter() -> (Sender<(View, Report)>, JoinHandle<()>) {
             && view.revision != 0
             && written.as_ref() != Some(report)
         {
-            written = set(view, report_name(view), None, report)
+            written = set(view, &report_name(view), None, report)
                 .ok()
                 .map(|()| report.clone());
         }
