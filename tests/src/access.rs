@@ -17,9 +17,9 @@ const STEPS: &str = concat!(
     include_str!("access/own.sh"),
     include_str!("access/bindings.sh"),
 );
-const PLAIN: [&str; 13] = [
+const PLAIN: [&str; 14] = [
     "tree", "itself", "values", "locks", "ports", "blocked", "crowd", "token", "issuer", "rules",
-    "images", "confined", "records",
+    "images", "confined", "records", "backup",
 ];
 const BOUND: [&str; 3] = ["guards", "bindings", "cpu"];
 

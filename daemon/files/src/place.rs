@@ -9,7 +9,6 @@ use percent_encoding::percent_decode_str;
 use rustix::io::Errno;
 use serde_json::json;
 use unum_api::access::LocateReply;
-use unum_api::lock::LocksReply;
 use unum_api::port::PortsReply;
 use unum_api::value::{INTERNAL, ListValuesReply, Value};
 use unum_api::{Node, NodesReply, PsReply};
@@ -276,25 +275,9 @@ impl Place {
                 .iter()
                 .map(|p| (p.pid.to_string(), Self::Process(p.pid)))
                 .collect(),
-            Self::Locks(prefix) => {
-                let names = daemon
-                    .ask::<LocksReply>("Locks", json!({}))?
-                    .locks
-                    .into_iter()
-                    .map(|lock| lock.name)
-                    .collect();
-                let mut all = entries(
-                    &names,
-                    prefix,
-                    |head| prefix.is_empty() && is_of_user(head),
-                    [Self::Locks, Self::Lock],
-                );
+            Self::Locks(prefix) if prefix.is_empty() && daemon.user.token.is_none() => {
                 let own = format!("u{}", daemon.user.uid);
-                all.extend(
-                    (prefix.is_empty() && daemon.user.token.is_none())
-                        .then(|| (own.clone(), Self::Locks(own + "/"))),
-                );
-                all
+                [(own.clone(), Self::Locks(own + "/"))].into()
             }
             Self::Values(prefix) if !prefix.starts_with(INTERNAL) => {
                 let names = values(daemon, prefix)?
@@ -342,6 +325,9 @@ impl Place {
     }
 
     /// The entries of a directory. On a machine without a cluster, they are empty.
+    ///
+    /// A backup reads all that is listed. So only their names lead to locks, whose open waits, to `events`, which has no end, and
+    /// to Unum's own values, which hold Secrets.
     pub fn list(&self, daemon: &mut Daemon) -> Result<Vec<(String, Self)>> {
         let changing = self.changing(daemon).or_else(|e| {
             if e.errno == Errno::NXIO {
@@ -353,6 +339,7 @@ impl Place {
         Ok(self
             .fixed()
             .into_iter()
+            .filter(|(_, place)| *place != Self::Events)
             .map(|(name, place)| (name.to_owned(), place))
             .chain(changing)
             .collect())

@@ -6,11 +6,12 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use rustix::io::Errno;
 use serde_json::json;
 use unum_api::access::MAX_TOKEN_BYTES;
+use unum_api::value::Value;
 
 use crate::daemon::{Daemon, Yield};
 use crate::error::{Result, line};
@@ -22,6 +23,7 @@ use crate::wire::{Act, Body, Flags, NONE};
 
 const V9FS_MAGIC: u64 = 0x0102_1997;
 const BLOCK_BYTES: u64 = 64 << 10;
+const YEAR_2000_S: u64 = 946_684_800;
 
 /// Who is at the other end.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -288,20 +290,20 @@ impl Fid {
 /// No file has blocks, so no drain takes a copy of one along.
 fn stat(daemon: &mut Daemon, place: &Place) -> Result<Body> {
     const BASIC: u64 = 0x7ff;
-    let size = match place {
+    let value = match place {
         Place::Value(name) => match value::get(daemon, name) {
-            Err(e) if e.errno == Errno::ACCESS => 0,
-            found => found?.value.len() as u64,
+            Err(e) if e.errno == Errno::ACCESS => Value::default(),
+            found => found?,
         },
-        _ => 0,
+        _ => Value::default(),
     };
-    let (head, now) = (
-        Body::default()
-            .number(8, BASIC)
-            .bytes(&place.qid().0)
-            .number(4, place.mode()),
-        UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
-    );
+    let size = value.value.len() as u64;
+    // tar fails if the time changes by itself, and rsync skips a new value of the same size if it does not change at all.
+    let time = YEAR_2000_S.saturating_add(value.revision);
+    let head = Body::default()
+        .number(8, BASIC)
+        .bytes(&place.qid().0)
+        .number(4, place.mode());
     // Owner and group, links, device, size, block size, blocks, three times, and what is not valid.
     Ok([
         0,
@@ -310,11 +312,11 @@ fn stat(daemon: &mut Daemon, place: &Place) -> Result<Body> {
         size,
         BLOCK_BYTES,
         0,
-        now,
+        time,
         0,
-        now,
+        time,
         0,
-        now,
+        time,
         0,
         0,
         0,

@@ -26,3 +26,25 @@ records() {
     refused '' grep unum/ /var/tmp/access/changes
     ssictl cap revoke /var/tmp/access/token
 }
+
+backup() {
+    cd /var/tmp/access || return
+    ssictl cap create 'kv:app/*' --rights read,write >token
+    ssictl kv put saved 1
+    exec 9>/ssi/lock/nightly
+    stamp=$(stat -c %Y /ssi/kv/saved)
+    timeout 30 cp -a /ssi copy
+    timeout 30 find /ssi/lock -type f -exec sha256sum {} +
+    is "$(find copy -name unum)$(<copy/kv/saved)" 1
+    tar -cf all.tar /ssi
+    sleep 1
+    is "$(stat -c %Y /ssi/kv/saved)" "$stamp"
+    ssictl kv put saved 2
+    (($(stat -c %Y /ssi/kv/saved) > stamp))
+    ssictl cap revoke token
+    # It cannot set owners and modes.
+    tar -xf all.tar -C / 2>/dev/null || is $? 2
+    is "$(ssictl kv get saved)" 1
+    refused '' ssictl --cap token kv put app/x 3
+    ssictl kv rm saved
+}

@@ -65,7 +65,7 @@ locks() {
     refused 'Permission denied' user cat /ssi/lock/nightly
     exec 9>/ssi/lock/nightly
     refused 'temporarily unavailable' on n2 dd if=/ssi/lock/nightly iflag=nonblock
-    has "$(ls /ssi/lock)" nightly
+    has "$(ssictl lock ls)" nightly
     cat /ssi/lock/nightly >/var/tmp/access/token 9>&- &
     soon 'ssictl lock ls | grep -q wait'
     cat /ssi/lock/other >/dev/null
