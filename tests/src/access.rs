@@ -19,7 +19,9 @@ const STEPS: &str = concat!(
 );
 const PLAIN: [&str; 14] = [
     "tree", "itself", "values", "locks", "ports", "blocked", "crowd", "token", "issuer", "rules",
-    "images", "confined", "records", "backup",
+const PLAIN: [&str; 6] = [
+    "images", "confined", "records", "backup", "killed", "watchdog",
+    ,
 ];
 const BOUND: [&str; 3] = ["guards", "bindings", "cpu"];
 

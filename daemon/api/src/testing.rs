@@ -215,6 +215,7 @@ pub fn examples() -> BTreeMap<&'static str, Example> {
         "ShowNode" admin::ShowNodeParameters => admin::ShowNodeReply,
         "Acquire" lock::AcquireParameters => lock::AcquireReply,
         "Release" lock::ReleaseParameters => Nothing,
+        "Linger" Nothing => Nothing,
         "Renew" Nothing => Nothing,
         "Resume" lock::ResumeParameters => Nothing,
         "Guard" lock::GuardParameters => Nothing,

@@ -76,6 +76,15 @@ impl<'a> Daemon<'a> {
         });
     }
 
+    /// The process that has made a watched request, if no other one can have.
+    pub fn requester(&mut self) -> Option<u32> {
+        let watch = self.watch.as_mut()?;
+        // A thread that is still claimed would not be found.
+        watch.waiters = None;
+        let all = waiter::find(self.user.uid, watch.calls, watch.ino, self.asked);
+        all.iter().find(|one| one.is_certain).map(|one| one.pid)
+    }
+
     pub fn may_wait(&mut self) -> Result<()> {
         if self.share.is_none() {
             self.share = Some(CALLS.take(self.user.uid, 1)?);

@@ -40,7 +40,9 @@ pub const BYTES: Limit = Limit(16 << 20, "bytes in open files");
 static USED: Mutex<BTreeMap<(Limit, Option<u32>), usize>> = Mutex::new(BTreeMap::new());
 
 pub fn is_any_open() -> bool {
-    lock(&USED).contains_key(&(FILES, None))
+    let used = lock(&USED);
+    // The lock of a closed file may still have to be released.
+    used.contains_key(&(FILES, None)) || used.contains_key(&(HELD, None))
 }
 
 /// Is given back when it is dropped.

@@ -5,17 +5,18 @@
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt};
-use tokio::io::{AsyncReadExt, copy_bidirectional};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
-use unum_api::files::{REMOTE, WATCH};
+use unum_api::files::{LOCAL, REMOTE, WATCH};
 
 use crate::base::quota::Quota;
 use crate::cluster::lifecycle::Lifecycle;
@@ -28,13 +29,53 @@ const MAX_OF_ADDRESS: usize = 16;
 const MAX_CONNECTIONS: usize = 128;
 /// A client that has vanished loses its locks after this time.
 const SILENT_MS: u32 = 60_000;
+/// How often the server is asked for a sign of life, and how long it has for that.
+const ANSWER_IN: Duration = Duration::from_secs(5);
+/// So many times in a row it may give none.
+const MAX_MISSES: usize = 3;
+/// A `Tflush` of an unused tag, which every 9P server answers at once.
+const PING: [u8; 9] = [9, 0, 0, 0, 108, 1, 0, 0, 0];
+
+async fn is_silent(socket: &Path) -> bool {
+    let ping = async {
+        let mut server = UnixStream::connect(socket.with_file_name(LOCAL)).await?;
+        server.write_all(&PING).await?;
+        server.read_u8().await
+    };
+    timeout(ANSWER_IN, ping).await.is_err()
+}
+
+/// Continues a server that is stopped, and kills one that hangs: until then, no signal ends a `df` or an `ls /`. Never returns.
+async fn watchdog(socket: &Path, server: Option<Pid>) {
+    loop {
+        sleep(ANSWER_IN).await;
+        let mut misses = 0;
+        while let Some(pid) = server
+            && misses <= MAX_MISSES
+            && is_silent(socket).await
+        {
+            misses += 1;
+            let signal = if misses > MAX_MISSES {
+                Signal::KILL
+            } else {
+                Signal::CONT
+            };
+            tracing::warn!("ssi-files does not answer, and gets {signal:?}");
+            let _ = kill_process(pid, signal);
+        }
+    }
+}
 
 /// Keeps the server running. It outlives this daemon, so that open files keep their locks during a restart.
 pub async fn tend(socket: PathBuf, mounts: bool) {
     let (program, mut pause) = (unum_api::helper("ssi-files"), Duration::from_secs(1));
     while program.exists() {
         if let Ok(mut server) = UnixStream::connect(socket.with_file_name(WATCH)).await {
-            drop(server.read(&mut [0]).await);
+            let pid = server.peer_cred().ok().and_then(|peer| peer.pid());
+            tokio::select! {
+                _ = server.read_u8() => {}
+                () = watchdog(&socket, pid.and_then(Pid::from_raw)) => {}
+            }
             pause = Duration::from_secs(1);
         }
         let mut command = Command::new(&program);

@@ -286,6 +286,7 @@ impl Connection {
             "Guard" => nothing(caller.guard(p!(), self.pid())),
             "Release" => nothing(caller.release(p!()).await),
             "Resume" => nothing(caller.resume(p!()).await),
+            "Linger" => nothing(caller.linger()),
             "Renew" => nothing(caller.renew().await),
             "EndHolders" => nothing(caller.end_holders(p!()).await),
             "Locks" => answer(caller.locks().await),

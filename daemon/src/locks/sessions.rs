@@ -3,7 +3,7 @@
 //! The sessions that hold the locks of this node's clients.
 //!
 //! A session ends with the last connection that uses it. If a client has tied it to a process, it ends with this process
-//! instead, and the daemon renews it when no connection is left.
+//! instead, and the daemon renews it when no connection is left. A session that lingers lasts at least for its lease.
 //!
 //! All connections end when the daemon is restarted. So a file for each session that holds a lock names the process that
 //! it is tied to. The next run of the daemon finds there which sessions go on, and ends the others.
@@ -33,6 +33,8 @@ pub mod records;
 const ALONE: Duration = Duration::from_secs(60);
 /// Time that clients get to continue their sessions after a restart. The leases stay as short as they are until then.
 const BACK_IN: Duration = Duration::from_secs(10);
+/// How often this daemon renews a session within its lease.
+const RENEWALS: u32 = 3;
 /// Pause before a failed request is repeated.
 const AGAIN: Duration = Duration::from_secs(1);
 /// Other requests than those that wait for a lock take less time than this, unless there is no majority.
@@ -110,6 +112,8 @@ struct Entry {
     uid: u32,
     session: Shared,
     guarded: Option<Guarded>,
+    /// Whether the holder of its locks may outlive its connections.
+    lingers: bool,
     /// Number of connections that use the session.
     connections: usize,
     /// The task that attends to the session while there is no connection.
@@ -163,6 +167,7 @@ impl Sessions {
             uid,
             session: Arc::clone(&used.session),
             guarded,
+            lingers: false,
             connections,
             keeper: None,
         };
@@ -212,6 +217,13 @@ impl Sessions {
         written.map_err(|e| Failure::Unavailable(format!("cannot record the lock: {e}")))
     }
 
+    /// From now on, the locks of a session outlast its last connection by their lease.
+    pub fn set_lingering(&self, used: &Used) {
+        if let Some(entry) = self.lock().get_mut(&used.id) {
+            entry.lingers = true;
+        }
+    }
+
     /// Called when a connection no longer uses a session.
     pub async fn leave(self: &Arc<Self>, used: Used) {
         {
@@ -225,6 +237,11 @@ impl Sessions {
             };
             entry.connections = left;
             if left > 0 {
+                return;
+            }
+            if entry.lingers {
+                let keep = Arc::clone(self).linger(used, entry.guarded.clone());
+                entry.keeper = Some(tokio::spawn(keep).abort_handle());
                 return;
             }
             if let Some(guarded) = entry.guarded.clone() {
@@ -279,7 +296,7 @@ impl Sessions {
                 false => session.lengthen(ALONE).await,
             };
             pause = match renewed {
-                Ok(()) => session.ttl() / 3,
+                Ok(()) => session.ttl() / RENEWALS,
                 Err(Error::Refused(lock::Refusal::SessionEnded)) => {
                     tracing::warn!("a process goes on without the lock that protects it");
                     break;
@@ -290,6 +307,23 @@ impl Sessions {
             };
         }
         self.end_unused(&used).await;
+    }
+
+    /// Keeps the locks of a session for one lease, and beyond that until a process has ended.
+    async fn linger(self: Arc<Self>, used: Used, guarded: Option<Guarded>) {
+        if !used.turn().await.holds_any() {
+            return self.end_unused(&used).await;
+        }
+        let Some(guarded) = guarded else {
+            return self.lapse(used).await;
+        };
+        // The children of the process may rely on the lease even if it has ended.
+        let pause = used.turn().await.ttl() / RENEWALS;
+        for _ in 0..RENEWALS {
+            drop(used.turn().await.renew().await);
+            sleep(pause).await;
+        }
+        self.outlast(used, guarded, Instant::now()).await;
     }
 
     /// Waits until the lease of a session has ended that nobody renews.

@@ -244,6 +244,13 @@ impl Caller {
         Ok(())
     }
 
+    pub(crate) fn linger(&self) -> Result<(), Failure> {
+        let used = self.lock_session.used.as_ref();
+        let used = used.ok_or(lock::Refusal::SessionEnded)?;
+        self.lifecycle.cluster()?.locks.set_lingering(used);
+        Ok(())
+    }
+
     /// Whether the user has started a process. If it runs a program like `sudo`, it has the user IDs of root by now, but
     /// the client is still its parent.
     fn has_started(&self, pid: u32, client: Option<u32>) -> bool {

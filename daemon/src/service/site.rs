@@ -20,7 +20,7 @@ use crate::this_node::{LOOK_IN, blocking};
 use crate::transport::messages::Migrated;
 
 /// An edge node answers these itself. For all others it knows too little.
-const OF_EDGE: [&str; 20] = [
+const OF_EDGE: [&str; 21] = [
     "Version",
     "Nodes",
     "ShowNode",
@@ -31,6 +31,7 @@ const OF_EDGE: [&str; 20] = [
     "Leave",
     "Acquire",
     "Guard",
+    "Linger",
     "Release",
     "Resume",
     "Renew",

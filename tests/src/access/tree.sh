@@ -191,3 +191,32 @@ idlest() {
     jobs -p | xargs kill
     user timeout 20 cat /ssi/lock/u1000/build
 }
+
+# The server dies while one lock has its opener, and another one only a child of its opener.
+killed() {
+    (exec 9>/ssi/lock/inherited && { sleep 5252 &>/dev/null & })
+    sleep 5252 9>/ssi/lock/opened &>/dev/null &
+    soon 'test -e /proc/$!/fd/9'
+    sleep 1
+    kill -KILL "$(</run/ssid/9p.pid)"
+    refused '' ssictl lock --wait 15 inherited -- true
+    ssictl lock --wait 60 inherited -- true
+    refused '' ssictl lock --wait 10 opened -- true
+    kill $!
+    ssictl lock --wait 10 opened -- true
+}
+
+watchdog() {
+    server=$(</run/ssid/9p.pid)
+    exec 9<>/ssi/lock/watched
+    kill -STOP "$server"
+    soon '! grep "^State:.T" /proc/$server/status' || { kill -CONT "$server" && false; }
+    cat <&9
+    exec 9<&-
+    mkdir /sys/fs/cgroup/hung
+    echo "$server" >/sys/fs/cgroup/hung/cgroup.procs
+    echo 1 >/sys/fs/cgroup/hung/cgroup.freeze
+    soon 'grep "populated 0" /sys/fs/cgroup/hung/cgroup.events'
+    rmdir /sys/fs/cgroup/hung
+    soon 'cat /ssi/node/n1/load'
+}

@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
 //! A lock, for as long as its file is open. The file has the fencing token.
+//!
+//! The holder does not notice if this server dies. The daemon then keeps the lock for its lease (`Linger`), and for as long as
+//! the process that has opened it lives (`Guard`).
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
-use std::thread::{self, JoinHandle};
+use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
@@ -31,8 +34,8 @@ pub(super) struct Held {
     token: u64,
     /// When the last successful renewal was asked for, unless the lock is lost.
     renewed: Arc<Mutex<Option<Duration>>>,
-    /// The thread that renews it, until the sender is dropped.
-    keeper: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
+    /// The thread that renews it, until the sender is dropped. The receiver ends when that thread has tried to release it.
+    keeper: Option<(mpsc::Sender<()>, mpsc::Receiver<()>)>,
 }
 
 struct Lease {
@@ -44,6 +47,14 @@ struct Lease {
     late: Option<Client>,
 }
 
+fn linger(daemon: &mut Daemon, client: &mut Client) -> Result<()> {
+    match daemon.again(client, "Linger", json!({})) {
+        // The daemon of 0.3.0 does not know the method.
+        Err(e) if e.errno == Errno::IO => Ok(()),
+        done => done,
+    }
+}
+
 impl Lease {
     fn call(&mut self, method: &str, parameters: Value) -> Result<()> {
         let mut stay = || Ok(());
@@ -53,7 +64,9 @@ impl Lease {
             Some(client) => client,
             None => {
                 let mut client = daemon.begin("Resume", json!({ "session": self.session }))?;
-                daemon.next::<Value>(&mut client).map(|_| client)?
+                daemon.next::<Value>(&mut client)?;
+                linger(&mut daemon, &mut client)?;
+                client
             }
         };
         let done = daemon.again(&mut client, method, parameters);
@@ -65,7 +78,7 @@ impl Lease {
         done
     }
 
-    fn keep(mut self, closed: &mpsc::Receiver<()>, renewed: &Mutex<Option<Duration>>) {
+    fn keep(&mut self, closed: &mpsc::Receiver<()>, renewed: &Mutex<Option<Duration>>) {
         while closed.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
             let (asked, last) = (now(), lock(renewed).unwrap_or_default());
             if asked < last + TTL / 6
@@ -88,7 +101,14 @@ impl Lease {
                 }
             }
         }
-        drop(self.call("Release", json!({ "name": self.name })));
+    }
+
+    /// Returns whether the daemon has released the lock, or never will.
+    fn release(&mut self) -> bool {
+        let done = self.call("Release", json!({ "name": self.name }));
+        !done.is_err_and(|e| {
+            e.is_passing() || [Errno::TIMEDOUT, Errno::MFILE, Errno::NFILE].contains(&e.errno)
+        })
     }
 }
 
@@ -122,23 +142,37 @@ impl Held {
             asked = now();
             daemon.again(&mut client, "Renew", json!({}))?;
         }
-        let lease = Lease {
+        let opener = daemon.requester();
+        let mut lease = Lease {
             user: Arc::clone(&daemon.user),
             name: name.to_owned(),
             session: reply.session,
             client: Some(client),
             late: None,
         };
+        drop(lease.call("Linger", json!({})));
+        let (releasing, released) = mpsc::channel();
         let ((open, closed), renewed) = (mpsc::channel(), Arc::new(Mutex::new(Some(asked))));
         let told = Arc::clone(&renewed);
-        let keeper = thread::Builder::new().spawn(move || {
+        thread::Builder::new().spawn(move || {
+            if let Some(pid) = opener {
+                drop(lease.call("Guard", json!({ "pid": pid })));
+            }
             lease.keep(&closed, &told);
+            let mut is_released = lease.release();
+            drop(releasing);
+            // A guarded lock does not lapse while its opener lives.
+            let until = now() + MAX_WAIT;
+            while !is_released && opener.is_some() && now() < until {
+                sleep(LOOK_EVERY);
+                is_released = lease.release();
+            }
             drop(share);
         })?;
         Ok(Self {
             token: reply.token,
             renewed,
-            keeper: Some((open, keeper)),
+            keeper: Some((open, released)),
         })
     }
 
@@ -164,9 +198,11 @@ impl File for Held {
     }
 
     fn close(&mut self, daemon: &mut Daemon) -> Result<()> {
-        let keeper = self.keeper.take().map(|keeper| keeper.1);
+        let released = self.keeper.take().map(|keeper| keeper.1);
         daemon.may_wait()?;
-        drop(keeper.map(JoinHandle::join));
+        if let Some(released) = released {
+            let _ = released.recv();
+        }
         Ok(())
     }
 }
