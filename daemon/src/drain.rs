@@ -50,8 +50,8 @@ use crate::base::user::User;
 use crate::checkpoint::Images;
 use crate::migration::logins;
 use crate::placement::reports::{
-    Reports, ToCaller, answer_with, collecting, move_each, noting_who_stays, reporting, send_all,
-    stays, stays_for, stays_in_unit, warns,
+    Reports, ToCaller, answer_with, collecting, move_each, notes, noting_who_stays, reporting,
+    send_all, stays, stays_for, stays_in_unit, warns,
 };
 use crate::placement::{About, Placement};
 use crate::pods::Pods;
@@ -245,7 +245,8 @@ impl Drainer {
             };
             let rehearse = |to| async move { self.drain_or_park(user, dry, None, &to).await };
             let (done, mut reports) = collecting(rehearse).await;
-            let is_obstacle = |r: &Progress| r.program.as_ref().is_none_or(|p| p.to == 0);
+            let is_obstacle =
+                |r: &Progress| r.note.is_empty() && r.program.as_ref().is_none_or(|p| p.to == 0);
             let is_safe = !reports.iter().any(is_obstacle);
             reports.retain(|report| plan.dry_run || is_obstacle(report));
             send_all(to, reports).await;
@@ -360,7 +361,12 @@ impl Drainer {
         }
         let warnings = moves.ledger().temporary(&temporary);
         send_all(to, warnings).await;
-        send_all(to, Vec::from_iter(evicted?.into_iter().map(warns))).await;
+        let evicted = evicted?;
+        // A rolling reboot and its check look only for harm.
+        if !plan.rolling {
+            send_all(to, Vec::from_iter(evicted.notes.into_iter().map(notes))).await;
+        }
+        send_all(to, Vec::from_iter(evicted.warnings.into_iter().map(warns))).await;
         Ok(())
     }
 

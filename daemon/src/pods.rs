@@ -241,14 +241,14 @@ impl Pods {
         }
     }
 
-    /// Has the pods and addresses of this node replaced on others, and returns warnings of what stays.
+    /// Has the pods and addresses of this node replaced on others, and returns what stays or is lost.
     pub(crate) async fn evict(
         &self,
         dry_run: bool,
         within: Option<Duration>,
-    ) -> Result<Vec<String>, Failure> {
+    ) -> Result<Evicted, Failure> {
         if !self.is_in_use() {
-            return Ok(Vec::new());
+            return Ok(Evicted::default());
         }
         let seconds = within.unwrap_or(EVICT_IN).min(EVICT_IN).as_secs();
         let said = self
@@ -258,14 +258,16 @@ impl Pods {
                 &["drain", &dry_run.to_string(), &seconds.to_string()],
             )
             .await?;
-        let Evicted { warnings, error } =
-            serde_json::from_slice(&said).unwrap_or_else(|_| Evicted {
-                warnings: Vec::new(),
-                error: Some(format!("{PROGRAM} gave no answer")),
-            });
-        match error {
+        let mut evicted = serde_json::from_slice(&said).unwrap_or_else(|_| Evicted {
+            error: Some(format!("{PROGRAM} gave no answer")),
+            ..Evicted::default()
+        });
+        match evicted.error.take() {
             Some(text) if within.is_none() && !dry_run => Err(Failure::declined(NOT_SAFE, text)),
-            late => Ok(warnings.into_iter().chain(late).collect()),
+            late => {
+                evicted.warnings.extend(late);
+                Ok(evicted)
+            }
         }
     }
 

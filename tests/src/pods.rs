@@ -41,6 +41,7 @@ pub fn tests() -> Vec<Test> {
     let all = [
         Test::new("refused", refused),
         Test::new("fields", fields),
+        Test::new("scratch", scratch),
         Test::new("replicas", replicas),
         Test::new("weights", weights),
         Test::new("update", traffic::update),
@@ -123,9 +124,30 @@ fn refused(cluster: &Cluster) -> Result<()> {
         refused 'may run as root' apply 's/runAsUser: 1234,//'
         refused 'a machine has' ssictl pool add 10.77.0.50
         refused 'in a network of' ssictl pool add 10.78.0.1
-        is "$(ssictl kv ls | grep pods)" ''"#,
+        is "$(ssictl kv ls unum/ | grep pods)" ''"#,
     )?;
     must_be_clean(cluster)
+}
+
+/// A strict drain leaves a pod with an `emptyDir` alone, and names one without.
+fn scratch(cluster: &Cluster) -> Result<()> {
+    sh(
+        cluster,
+        N2,
+        r#"deploy() {
+            ssictl apply -f - <<<"{apiVersion: apps/v1, kind: Deployment, metadata: {name: $1}, spec: {selector: {matchLabels: {app: $1}},
+                template: {metadata: {labels: {app: $1}}, spec: {volumes: [$2], containers: [{name: main, image: myapp}]}}}}"
+            ssictl rollout status deployment/$1; node=$(pods -l app=$1 | grep -o 'n[123]$')
+        }
+        deploy plain ''
+        said=$(ssictl drain $node --dry-run --strict 2>&1); has "$said" 'pod/plain-* would be replaced'
+        deploy scratch '{name: data, emptyDir: {}}'
+        refused 'nothing has moved*pod/scratch-*emptyDir data is deleted' ssictl drain $node --strict
+        has "$(ssictl check)" pod/scratch-
+        has "$(ssictl drain $node)" 'is empty, but*emptyDir'
+        ssictl node uncordon $node; ssictl delete deployment/plain deployment/scratch"#,
+    )?;
+    until(cluster, N2, "! pods | grep -e plain- -e scratch-")
 }
 
 fn fields(cluster: &Cluster) -> Result<()> {

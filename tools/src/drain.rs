@@ -302,6 +302,9 @@ fn each_program(
         if let Some(warning) = reply.warning {
             progress.above(|| out::note(&format!("warning: {}", printable(&warning))));
         }
+        if let Some(note) = reply.note {
+            progress.above(|| out::note(&printable(&note)));
+        }
         if let Some(program) = reply.program {
             progress.above(|| each(program));
         }

@@ -230,6 +230,9 @@ pub struct DrainReply {
     /// With a warning about a program or a user: who loses what, in short.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<String>,
+    /// What else the drain does, and that does no harm.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
     /// In the last answer of a `Drain` that is no dry run. Releases before 0.3.0 do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verdict: Option<Verdict>,

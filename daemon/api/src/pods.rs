@@ -112,6 +112,9 @@ pub struct AskPodsReply {
 pub struct Evicted {
     /// What would end with this node.
     pub warnings: Vec<String>,
+    /// The pods that are replaced without a loss.
+    #[serde(default)]
+    pub notes: Vec<String>,
     /// Why it has given up.
     pub error: Option<String>,
 }

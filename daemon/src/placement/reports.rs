@@ -168,6 +168,14 @@ pub(crate) fn warns(warning: String) -> Progress {
     }
 }
 
+/// A report of something that does no harm.
+pub(crate) fn notes(note: String) -> Progress {
+    Progress {
+        note,
+        ..Progress::default()
+    }
+}
+
 impl Placement {
     /// Does `work`, and meanwhile reports the memory that this node transfers. `flowed` gets each period in which there was some.
     pub(crate) async fn metering<T>(

@@ -140,6 +140,7 @@ async fn pass_on<C: Client<DrainReply>>(
                     program: progress.program.map(from_message),
                     loss: (!progress.loss.is_empty()).then_some(progress.loss),
                     warning: (!progress.warning.is_empty()).then_some(progress.warning),
+                    note: (!progress.note.is_empty()).then_some(progress.note),
                     verdict: None,
                     transfer: progress.transfer.map(Into::into),
                 };

@@ -3,15 +3,18 @@
 //! The part of a drain that replaces the pods of this node, and hands its addresses on.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use unum_api::mounts::{self, Mounted};
 use unum_api::pods::Evicted;
 
 use super::{out, progress};
 use crate::control;
 use crate::machine::haproxy::{self, FRONTEND};
+use crate::manifest::template::{Reference, Template};
 use crate::state::World;
 use crate::state::daemon::Daemon;
 
@@ -108,20 +111,136 @@ fn evict(daemon: &Daemon, until: Instant) -> Result<BTreeMap<String, String>> {
     }
 }
 
-pub fn drain(daemon: &Daemon, is_dry: bool, seconds: u64) -> Result<()> {
-    let staying = match is_dry {
-        true => daemon
-            .read()
-            .map(|world| here(&control::after_drain(world))),
-        false => evict(daemon, Instant::now() + Duration::from_secs(seconds)),
+/// Whether files that are written at this path exist only on this node.
+fn is_local_data(path: &Path, mounts: &[Mounted]) -> bool {
+    let is_shared = |path: &Path| {
+        let above = mounts
+            .iter()
+            .filter(|mount| path.starts_with(mount.place()));
+        above
+            .max_by_key(|mount| mount.path.len())
+            .is_some_and(Mounted::is_shared)
     };
-    let warnings = staying
-        .iter()
-        .flatten()
-        .map(|(what, why)| format!("{what} stays, and a reboot interrupts it: {why}"))
-        .collect();
-    out::bytes(&serde_json::to_vec(&Evicted {
-        warnings,
-        error: staying.err().map(|e| format!("{e:#}")),
-    })?)
+    // The name is judged first, because a file server may not answer.
+    !is_shared(path)
+        && !path
+            .canonicalize()
+            .is_ok_and(|real| is_shared(&real) || !(real.is_dir() || real.is_file()))
+}
+
+/// The data of a pod that its replacement on another node does not get.
+fn losses(template: &Template, mounts: &[Mounted]) -> Vec<String> {
+    let is_written = |name: &str| {
+        template
+            .all_containers()
+            .flat_map(|(_, one)| one.volume_mounts.iter().flatten())
+            .any(|mount| mount.name == name && mount.read_only != Some(true))
+    };
+    let volumes = template.spec.volumes.iter().flatten();
+    volumes
+        .filter(|volume| Reference::of_volume(volume).is_none())
+        .filter_map(|volume| match &volume.host_path {
+            None => Some(format!("its emptyDir {} is deleted", volume.name)),
+            Some(to) => (is_written(&volume.name) && is_local_data(to.path.as_ref(), mounts))
+                .then(|| format!("its hostPath {} is left behind", to.path)),
+        })
+        .collect()
+}
+
+/// What a drain means for each pod that this node had `before` it.
+fn report(
+    before: &World,
+    staying: &BTreeMap<String, String>,
+    mounts: &[Mounted],
+    verb: &str,
+) -> Evicted {
+    let mut report = Evicted::default();
+    for (what, why) in staying {
+        report
+            .warnings
+            .push(format!("{what} stays, and a reboot interrupts it: {why}"));
+    }
+    for one in before.replicas() {
+        let what = format!("pod/{}", one.name);
+        if one.pod.node != Some(before.own) || one.pod.is_leaving || staying.contains_key(&what) {
+            continue;
+        }
+        let replaced = format!("{what} {verb} replaced on another node");
+        let lost = one
+            .template()
+            .map(|template| losses(template, mounts).join(", "));
+        match lost.filter(|lost| !lost.is_empty()) {
+            Some(lost) => report.warnings.push(format!("{replaced}: {lost}")),
+            None => report.notes.push(replaced),
+        }
+    }
+    report
+}
+
+fn outcome(daemon: &Daemon, is_dry: bool, seconds: u64) -> Result<Evicted> {
+    let before = daemon.read()?;
+    let mounts = mounts::own()?;
+    let expected = here(&control::after_drain(before.clone()));
+    if is_dry {
+        return Ok(report(&before, &expected, &mounts, "would be"));
+    }
+    Ok(
+        match evict(daemon, Instant::now() + Duration::from_secs(seconds)) {
+            Ok(staying) => report(&before, &staying, &mounts, "is"),
+            Err(e) => Evicted {
+                error: Some(format!("{e:#}")),
+                ..report(&before, &expected, &mounts, "is to be")
+            },
+        },
+    )
+}
+
+pub fn drain(daemon: &Daemon, is_dry: bool, seconds: u64) -> Result<()> {
+    let evicted = outcome(daemon, is_dry, seconds).unwrap_or_else(|e| Evicted {
+        error: Some(format!("{e:#}")),
+        ..Evicted::default()
+    });
+    out::bytes(&serde_json::to_vec(&evicted)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    const MOUNTS: &[u8] =
+        b"1 0 8:1 / / rw - ext4 /dev/sda1 rw\n2 1 0:50 / /home rw - nfs4 files:/ rw\n";
+
+    /// The warnings for a node with one pod, which mounts this volume.
+    fn warnings(mut volume: Value, read_only: bool) -> String {
+        let mut world = control::tests::running(3, "");
+        volume["name"] = "data".into();
+        let object = world.objects.values_mut().next().unwrap();
+        let spec = &mut object.revisions[0].template.spec;
+        let mount = json!([{ "name": "data", "mountPath": "/data", "readOnly": read_only }]);
+        spec.volumes = from_value(json!([volume])).unwrap();
+        spec.containers[0].volume_mounts = from_value(mount).unwrap();
+        let staying = here(&control::after_drain(world.clone()));
+        let said = report(&world, &staying, &mounts::parse(MOUNTS), "is");
+        assert_eq!(said.warnings.len() + said.notes.len(), 1, "{said:?}");
+        said.warnings.concat()
+    }
+
+    #[test]
+    fn a_drain_warns_of_data_that_a_replaced_pod_loses() {
+        let host = |path| json!({ "hostPath": { "path": path } });
+        for volume in [json!({ "emptyDir": {} }), json!({})] {
+            assert!(warnings(volume, false).ends_with("its emptyDir data is deleted"));
+        }
+        assert!(warnings(host("/homework"), false).ends_with("/homework is left behind"));
+        assert_eq!(warnings(host("/homework"), true), "");
+        for volume in [
+            host("/home/db"),
+            host("/dev/null"),
+            json!({ "configMap": { "name": "a" } }),
+        ] {
+            assert_eq!(warnings(volume, false), "");
+        }
+    }
 }

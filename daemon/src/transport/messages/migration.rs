@@ -383,6 +383,9 @@ pub struct Progress {
     /// A report that has this has nothing else, and may be dropped. Since protocol 14.
     #[prost(message, optional, tag = "32")]
     pub transfer: Option<Transfer>,
+    /// What a drain does beside moving programs, and that does no harm. Since protocol 15.
+    #[prost(string, tag = "40")]
+    pub note: String,
 }
 
 /// How far the memory of a move, or of all moves of a node, has come.
