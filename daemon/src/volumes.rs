@@ -5,6 +5,7 @@
 pub(crate) mod change;
 pub(crate) mod create;
 pub(crate) mod leaving;
+mod removals;
 pub(crate) mod status;
 pub(crate) mod views;
 

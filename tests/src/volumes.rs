@@ -20,6 +20,7 @@ pub fn tests() -> Vec<Test> {
     let installed = [
         Test::new("refused", refused),
         Test::new("single", single),
+        Test::new("missed", missed),
         Test::new("added", added),
         Test::new("partition", partition),
         Test::new("unmade", unmade),
@@ -34,6 +35,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("blackout", failures::blackout),
         Test::new("repair", repair),
         Test::new("members", members),
+        Test::new("forgotten", forgotten),
         Test::new("purged", purged),
     ];
     installed
@@ -384,6 +386,43 @@ fn members(cluster: &Cluster) -> Result<()> {
     until(cluster, N3, "user grep n1 /home/user/own")
 }
 
+/// As after the restore of an older backup, the daemons start without the record of a volume.
+fn forgotten(cluster: &Cluster) -> Result<()> {
+    let [server, _] = pair(cluster)?;
+    let on_all = |script| cluster.on_all(&cluster.nodes(), |on| sh(cluster, on, script));
+    sh(cluster, N1, "ssictl kv rm --internal unum/volumes/home")?;
+    on_all("systemctl restart ssid")?;
+    until(
+        cluster,
+        N3,
+        "refused 'no record of it' ssictl volume create data --mount /data",
+    )?;
+    on_all("sleep 10; findmnt -t nfs4 /home; user grep n1 /home/user/own")?;
+    let view = sh(cluster, server, "cat /var/lib/unum-volumes/home/view.json")?;
+    let record = &view.parse::<Value>()?["record"];
+    sh(
+        cluster,
+        server,
+        &format!("ssictl kv cas --internal unum/volumes/home 0 '{record}'"),
+    )?;
+    on_all("systemctl restart ssid-volume@home")?;
+    healthy(cluster).map(drop)
+}
+
+/// A node that is down during a removal learns of it afterwards.
+fn missed(cluster: &Cluster) -> Result<()> {
+    sh(
+        cluster,
+        N1,
+        "ssictl volume create missed --mount /srv/missed",
+    )?;
+    cluster.stop_daemon(N3)?;
+    until(cluster, N1, "ssictl node ls | grep 'n3.*dead'")?;
+    sh(cluster, N1, "ssictl volume rm --force missed")?;
+    cluster.start_daemon(N3)?;
+    must_be_clean(cluster)
+}
+
 /// The volume needs neither a quorum nor Unum. At last a copy is mounted with the commands of the guide.
 fn purged(cluster: &Cluster) -> Result<()> {
     let ([server, other], mut writers) = (pair(cluster)?, Writers::start(cluster)?);
@@ -417,7 +456,10 @@ fn purged(cluster: &Cluster) -> Result<()> {
     sh(
         cluster,
         other,
-        &format!("{}\ngrep n1 /home/user/own", lines.join("\n")),
+        &format!(
+            "{}\ngrep n1 /home/user/own; refused Read-only touch /mnt/new",
+            lines.join("\n")
+        ),
     )
     .map(drop)
 }

@@ -7,7 +7,7 @@ use unum_api::volume::{RemoveVolumeParameters, RepairVolumeParameters, Volume};
 use unum_volume::{Disk, Phase, Question, Record};
 
 use super::create::must_not_clash;
-use super::{Known, Named, Result, number, unfit};
+use super::{Known, Named, Result, number, removals, unfit};
 
 impl Known {
     /// The node that serves a good one of two copies, and the node of the other.
@@ -191,6 +191,7 @@ impl Named<'_> {
                 Err(_) => {}
             }
         }
+        removals::add(self.node.membership()?, known.record.id).await?;
         self.forget().await?;
         Ok(Volume {
             problems: Vec::new(),

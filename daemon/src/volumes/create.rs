@@ -10,10 +10,13 @@ use unum_api::failure::Failure;
 use unum_api::failure::bad;
 use unum_api::volume::{AddVolumeParameters, CreateVolumeParameters, Volume};
 use unum_state::State;
-use unum_volume::{Answer, FORMAT, MAX_VOLUMES, Phase, Question, Record, Replica, Source, overlap};
+use unum_volume::{
+    Answer, FORMAT, MAX_VOLUMES, Phase, Question, Record, Replica, Source, View, overlap,
+};
 
-use super::{Known, Named, Result, number, random, unfit};
+use super::{Known, Named, Result, number, random, removals, unfit};
 use crate::migration::target::IncomingMigrations;
+use crate::this_node::blocking;
 use crate::transport::messages::Request;
 
 /// What DRBD and ext4 need for themselves, beside a tenth of the data.
@@ -211,6 +214,13 @@ impl Named<'_> {
     async fn begin(self, record: Record, mount: &str, cache: Option<bool>) -> Result<Volume> {
         let membership = self.node.membership()?;
         let state = membership.read().await?;
+        // A new volume could get the devices, the address or the mount point of one that lacks its record.
+        for view in blocking(|| Vec::from_iter(View::all())).await? {
+            if removals::lacks_record(&state, &view) && !removals::is_removed(&state, &view.record)
+            {
+                return Err(unfit(removals::advice(&view.record.name)));
+            }
+        }
         let slot = (0..MAX_VOLUMES)
             .find(|slot| Known::all(&state).all(|known| known.record.slot != *slot));
         let slot =

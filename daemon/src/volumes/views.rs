@@ -13,7 +13,7 @@ use unum_state::State;
 use unum_state::reach::Reach;
 use unum_volume::{DIRECTORY, Phase, RECORDS, SiteRole, View, replace};
 
-use super::{Known, number};
+use super::{Known, number, removals};
 use crate::base::command;
 use crate::membership::sites::Sites;
 use crate::this_node::{ThisNode, blocking};
@@ -102,16 +102,13 @@ fn of(state: &State, node: &ThisNode, socket: &Path) -> Vec<(View, bool)> {
 }
 
 fn publish(state: &State, views: &[(View, bool)], is_first: bool) -> io::Result<()> {
-    let cluster = state.cluster.as_ref().map(|cluster| cluster.id.to_string());
     for old in View::all()
-        .filter(|old| Some(&old.cluster) == cluster.as_ref() && (is_first || old.revision != 0))
+        .filter(|old| removals::lacks_record(state, old) && (is_first || old.revision != 0))
     {
-        // A record that this release does not understand is left alone.
-        let name = &old.record.name;
-        if state.kv.get(&format!("{RECORDS}{name}")).is_none()
-            || Known::of(state, name).is_ok_and(|now| now.record.id != old.record.id)
-        {
+        if removals::is_removed(state, &old.record) {
             retire(old)?;
+        } else if is_first {
+            tracing::warn!("{}", removals::advice(&old.record.name));
         }
     }
     for (view, is_silent) in views {
