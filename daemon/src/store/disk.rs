@@ -6,7 +6,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
@@ -21,7 +21,6 @@ pub(super) const PART_BYTES: usize = 512 << 10;
 const UNSYNCED_BYTES: u64 = 64 << 20;
 const MOUNTS: &str = "/proc/thread-self/mountinfo";
 const UNCLAIMED: &str = "unclaimed";
-const UNCLAIMED_FOR: Duration = Duration::from_hours(30 * 24);
 
 /// Returns the hash and the length.
 fn digest(
@@ -64,7 +63,8 @@ fn must_be_local(directory: &Path, all: &[Mounted]) -> io::Result<()> {
     }
 }
 
-/// Keeps a file for a while of which the cluster knows nothing. It was removed while this node was down, or a backup was restored.
+/// Keeps a file of which the cluster knows nothing. It was removed while this node was down, or a backup was restored.
+/// It may be the last copy, so only the administrator deletes it.
 pub(super) fn set_aside(directory: &Path, hash: Hash) -> io::Result<()> {
     let (aside, name) = (directory.join(UNCLAIMED), hash.to_string());
     tracing::warn!(
@@ -74,25 +74,6 @@ pub(super) fn set_aside(directory: &Path, hash: Hash) -> io::Result<()> {
     fs::create_dir_all(&aside)?;
     File::open(directory.join(&name))?.set_modified(SystemTime::now())?;
     fs::rename(directory.join(&name), aside.join(name))
-}
-
-/// Deletes what was set aside long ago.
-pub(super) fn expire(directory: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(directory.join(UNCLAIMED))
-        .into_iter()
-        .flatten()
-        .flatten()
-    {
-        if entry
-            .metadata()?
-            .modified()?
-            .elapsed()
-            .is_ok_and(|age| age > UNCLAIMED_FOR)
-        {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
 }
 
 /// A file that is on the disk, and is deleted unless it gets its name.

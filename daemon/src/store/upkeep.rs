@@ -95,7 +95,7 @@ impl Store {
                     disk::set_aside(directory, hash)?;
                 }
             }
-            disk::expire(directory)
+            Ok(())
         })
         .await
     }

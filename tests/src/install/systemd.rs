@@ -4,6 +4,7 @@
 //! affected.
 
 mod full_disk;
+mod restore;
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -53,7 +54,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("journal", journal),
         Test::new("install", install),
         Test::new("signatures", signatures),
-        Test::new("restore", restore),
+        Test::new("restore", restore::restore),
         Test::new("upgrade", upgrade),
         Test::new("full-disk", full_disk::full_disk),
         Test::new("clock", clock),
@@ -463,52 +464,6 @@ fn signatures(cluster: &Cluster) -> Result<()> {
     cluster.kill(N3)?;
     cluster.start(N3)?;
     cluster.wait_linked(&cluster.nodes())
-}
-
-/// Backups are made while the daemons are stopped, which affects no process. They are restored on empty nodes, with the
-/// commands of the section "Back up".
-fn restore(cluster: &Cluster) -> Result<()> {
-    let nodes = cluster.nodes();
-    let type_all = |block| {
-        cluster
-            .on_all(&nodes, |on| type_in(cluster, on, "Back up", block))
-            .map(drop)
-    };
-    let all = |script: &str| {
-        cluster
-            .on_all(&nodes, |on| cluster.sh(on, script))
-            .map(drop)
-    };
-    let get = |name| cluster.ssictl(N2, &["kv", "get", name]);
-    all(&format!("mkdir -p {FILES}; rm -rf /root/audit-before"))?;
-    cluster.sh(N1, "ssictl kv put kept/before yes")?;
-    let mut writer = Proc::start(cluster, &Start::guest("count 20"))?;
-    writer.ready()?;
-    hop(&writer, "count", Doing::Sleeping, N2)?;
-    let before = writer.lines().len();
-    type_all(0)?;
-    writer.wait_lines(before + 20, BACK)?;
-    cluster.wait_linked(&nodes)?;
-    writer.must_pass()?;
-    let lines = writer.lines();
-    lines::check(lines.iter().map(|(_, line)| line.as_str()), |_| Ok(()))?;
-    cluster.sh(N1, "ssictl kv put kept/later yes")?;
-
-    all("systemctl stop ssid")?;
-    cluster.on_all(&nodes, |on| cluster.unload(on))?;
-    type_all(1)?;
-    cluster.wait_linked(&nodes)?;
-    let kept = get("kept/before")?;
-    ensure!(
-        kept.status == 0 && kept.text().trim() == "yes",
-        "{}",
-        kept.evidence()
-    );
-    let later = get("kept/later")?;
-    ensure!(later.status == 4, "{}", later.evidence());
-    cluster.sh(N3, "ssictl kv put kept/later yes")?;
-    all(&format!("rm -rf {FILES} /root/audit-before"))?;
-    crate::moves::fail::still_works(cluster)
 }
 
 /// The module is replaced after all guests have left, with the commands of the section "Replace the module".

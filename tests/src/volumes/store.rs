@@ -116,12 +116,18 @@ fn limits(cluster: &Cluster) -> Result<()> {
 fn unclaimed(cluster: &Cluster) -> Result<()> {
     let (hash, ..) = put(cluster, "9")?;
     let stray = "5".repeat(64);
-    sh(cluster, N1, &format!("cd {KEPT}; echo stray >{stray}"))?;
+    sh(
+        cluster,
+        N1,
+        &format!(
+            "cd {KEPT}; echo stray >{stray}; mkdir -p unclaimed; touch -d 2020-01-01 unclaimed/old"
+        ),
+    )?;
     remove(cluster, &hash)?;
     until(
         cluster,
         N1,
-        &format!("cd {KEPT}/unclaimed; test ! -e {hash}; grep stray {stray}"),
+        &format!("cd {KEPT}/unclaimed; test ! -e {hash}; grep stray {stray}; sleep 1; rm old"),
     )
 }
 
