@@ -129,7 +129,12 @@ fn prepare(arguments: &Arguments) -> anyhow::Result<Option<(Config, Reload)>> {
         let path = arguments.config.display();
         check_words(&config.log).map_err(|what| anyhow::anyhow!("{path}: {what}"))?;
         filter(&config.log).with_context(|| path.to_string())?;
-        let store = Store::at(&config.state).beside(&[&config.audit, &config.socket]);
+        let store = Store::at(&config.state).beside(&[
+            &config.audit,
+            &config.socket,
+            &config.checkpoints.directory,
+            &config.store.directory,
+        ]);
         match store.content()? {
             Content::Node(local_node, credentials) => {
                 Identity::of(local_node.node, &credentials, Known::default())?;

@@ -137,6 +137,7 @@ async fn serve(
         &config.audit,
         &config.socket,
         &config.checkpoints.directory,
+        &config.store.directory,
     ]);
     limits::allow_all_numbers().map_err(|source| Error::System {
         what: "cannot set kernel.pid_max",

@@ -2,6 +2,7 @@
 
 //! Unum is installed, loaded, run by systemd, and updated.
 
+pub mod foreign;
 pub mod installed;
 pub mod module;
 pub mod next_release;

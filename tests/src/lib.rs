@@ -191,6 +191,7 @@ pub fn all() -> Vec<Test> {
         .chain(cluster::forming::voters::tests())
         .chain(cluster::rounds::tests())
         .chain(again(Leg::Systemd, &WITH_LOGIND))
+        .chain(install::foreign::tests())
         .chain(install::systemd::tests())
         .chain(view::session::tests())
         .chain(cluster::accounts::tests())

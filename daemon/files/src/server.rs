@@ -15,7 +15,7 @@ use std::{process, thread};
 use rustix::fs::Mode;
 use rustix::mount::{MountFlags, UnmountFlags, unmount};
 use rustix::net::sockopt::socket_peercred;
-use unum_api::files::{LOCAL, MOUNT_POINT, REMOTE, SOURCE, WATCH};
+use unum_api::files::{LOCAL, MOUNT_POINT, REMOTE, SOURCE, WATCH, remove_socket};
 use unum_api::mounts;
 
 use crate::connection;
@@ -23,7 +23,7 @@ use crate::session::Peer;
 use crate::wire::MAX_BYTES;
 
 fn listen(path: &Path, mode: u32) -> io::Result<impl Iterator<Item = UnixStream> + use<>> {
-    let _ = fs::remove_file(path);
+    remove_socket(path)?;
     let listener = UnixListener::bind(path)?;
     fs::set_permissions(path, Permissions::from_mode(mode))?;
     let accept = move || {

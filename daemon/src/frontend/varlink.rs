@@ -78,10 +78,7 @@ pub fn listen(path: &Path, sockets: &mut Sockets) -> Result<UnixListener, Error>
     if let Some(dir) = path.parent() {
         fs::create_dir_all(dir).map_err(failed)?;
     }
-    match fs::remove_file(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(failed(e)),
-        _ => {}
-    }
+    unum_api::files::remove_socket(path).map_err(failed)?;
     let listener = UnixListener::bind(path).map_err(failed)?;
     fs::set_permissions(path, Permissions::from_mode(0o666)).map_err(failed)?;
     sockets::keep_tools(&listener);

@@ -33,7 +33,9 @@ impl Store {
     /// Whether the directory has format 1, or its conversion was interrupted.
     pub fn has_format1(&self) -> bool {
         let exists = |name| self.dir.join(name).exists();
-        exists(CONVERTED) || (exists(FORMAT1_NODE) && !exists(LOCAL_NODE))
+        // The configured directory may have somebody else's folder of that name.
+        (exists(NODE) && self.dir.join(CONVERTED).join(NEW).exists())
+            || (exists(FORMAT1_NODE) && !exists(LOCAL_NODE))
     }
 
     /// The node that the machine will be after the conversion. Changes nothing.
@@ -124,7 +126,9 @@ impl Store {
         shift(&new.join(LOCAL_NODE), &in_use(LOCAL_NODE))?;
         let kept = self.new_set_aside();
         shift(&old, &kept)?;
-        fs::remove_dir_all(complete).map_err(failed("remove", complete))?;
+        for empty in [new.as_path(), complete] {
+            fs::remove_dir(empty).map_err(failed("remove", empty))?;
+        }
         Ok(Some(kept).filter(|path| path.exists()))
     }
 }
