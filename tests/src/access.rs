@@ -17,11 +17,9 @@ const STEPS: &str = concat!(
     include_str!("access/own.sh"),
     include_str!("access/bindings.sh"),
 );
-const PLAIN: [&str; 14] = [
+const PLAIN: [&str; 16] = [
     "tree", "itself", "values", "locks", "ports", "blocked", "crowd", "token", "issuer", "rules",
-const PLAIN: [&str; 6] = [
     "images", "confined", "records", "backup", "killed", "watchdog",
-    ,
 ];
 const BOUND: [&str; 3] = ["guards", "bindings", "cpu"];
 
