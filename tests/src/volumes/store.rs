@@ -56,7 +56,7 @@ fn rights(cluster: &Cluster) -> Result<()> {
     sh(cluster, N3, &format!("cd $(mktemp -d); chmod 777 .; other='setpriv --reuid 65534 --regid 65534 --groups 100 ssictl'
         for verb in get rm; do refused 'no such file' $other store $verb {hash}; done
         refused 'only root' $other store rm {hash} --user user
-        test -z \"$({{ $other store ls; $other kv ls; }} | grep {hash})\"
+        test -z \"$({{ $other store ls; $other kv ls unum/; }} | grep {hash})\"
         user ssictl store get {hash} -o file; refused denied user cat {KEPT}/{hash}
         user ssictl store put file --mode 640; refused 'no such file' $other store get {hash}
         user ssictl store put file --group users; $other store get {hash} | cmp file
