@@ -14,6 +14,7 @@ mod format;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzzing;
 mod ids;
+mod openers;
 mod order;
 mod pages;
 mod park;

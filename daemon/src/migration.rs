@@ -28,5 +28,6 @@ pub mod source;
 pub mod steps;
 pub mod stub;
 pub mod target;
+pub mod tree_user;
 pub(crate) mod units;
 pub mod user_scope;

@@ -124,6 +124,7 @@ pub struct Kmod {
     vital: Arc<Semaphore>,
     version: u32,
     oldest_wire: u32,
+    newest_wire: u32,
     lanes: u32,
 }
 
@@ -161,6 +162,7 @@ impl Kmod {
             vital: Arc::new(Semaphore::new(MAX_REQUESTS)),
             version: uapi::VERSION.into(),
             oldest_wire: 0,
+            newest_wire: 0,
             lanes: 1,
         }
     }

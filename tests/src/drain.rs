@@ -17,6 +17,7 @@ pub(crate) mod logins;
 mod machine;
 mod mounts;
 mod oom_score;
+mod openers;
 mod plan;
 mod ports;
 mod progress;
@@ -87,6 +88,11 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-progress", progress::in_the_unit).on(Leg::Systemd),
         Test::new("drain-queues", queues::named),
         Test::new("drain-versions", versions::preferred),
+        Test::new("openers-su", openers::su),
+        Test::new("openers-pinned", openers::pinned),
+        Test::new("openers-sudo", openers::sudo),
+        Test::new("openers-drain-su", openers::drain_su),
+        Test::new("openers-drain-sudo", openers::drain_sudo),
         Test::new("sudo-tmux", sudo::tmux),
         Test::new("sudo-guards", sudo::guards),
         Test::new("sudo-background", sudo::background),

@@ -1,23 +1,30 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The files of a stored program. They are found with its mounts and its rights. Everything here blocks.
+//! The files of a stored program. They are found with its mounts and the rights of its user. Everything here blocks.
 
 pub(super) mod aside;
 pub(super) mod cgroup;
 pub(super) mod note;
+mod pinned;
+pub(super) mod rights;
 pub(super) mod rules;
 pub(super) mod saved;
 
 use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{Access, AtFlags, CWD, Mode, OFlags, ResolveFlags, accessat, open, openat2};
+use rustix::io::Errno;
+use ssi::proto::file::flag;
 use twox_hash::XxHash3_128;
 
 use crate::migration::directories;
 use crate::migration::sessions::GuestMounts;
+use crate::process::proc;
 use crate::sys::{self, FileUser};
 
 /// Larger files are not copied unasked, and only their two ends are compared.
@@ -32,34 +39,73 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Calls `f` with the rights of the program, and the place of one of its paths.
+    /// Calls `f` with the rights of the program, and the place of one of its paths, unless a directory in that is a link by now.
     pub(super) fn at<T>(
         &self,
         path: &[u8],
         f: impl FnOnce(&Path) -> io::Result<T>,
     ) -> io::Result<T> {
-        sys::opening_as(&self.user, || {
-            directories::without_tracing(|| f(&self.place(path)))?
-        })?
+        self.acting(|| match self.resolve(path, OFlags::PATH) {
+            Err(e @ Errno::LOOP) => Err(e.into()),
+            _ => f(&self.place(path)),
+        })
+    }
+
+    fn acting<T>(&self, f: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        sys::opening_as(&self.user, || directories::without_tracing(f)?)?
+    }
+
+    /// Opens a path with the rights of this thread. A stored path had no symbolic link, so none is followed.
+    fn resolve(&self, path: &[u8], flags: OFlags) -> rustix::io::Result<File> {
+        let whole = proc::path(path);
+        // The administrator chooses where the directories of cluster sessions are, perhaps behind a link.
+        let is_elsewhere = |above: &&Path| self.place(above.as_os_str().as_bytes()) != **above;
+        let top = whole
+            .ancestors()
+            .filter(is_elsewhere)
+            .last()
+            .unwrap_or(Path::new("/"));
+        let below = Path::new(".").join(whole.strip_prefix(top).map_err(|_| Errno::INVAL)?);
+        let top = open(
+            self.place(top.as_os_str().as_bytes()),
+            OFlags::PATH | OFlags::CLOEXEC,
+            Mode::empty(),
+        )?;
+        let mode = Mode::from_raw_mode(if flags.contains(OFlags::CREATE) {
+            0o600
+        } else {
+            0
+        });
+        let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        openat2(top, below, flags, mode, ResolveFlags::NO_SYMLINKS).map(File::from)
+    }
+
+    /// Opens a file for appending, and creates it for the user alone if it is missing.
+    fn append_to(&self, path: &[u8]) -> io::Result<Metadata> {
+        let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE | OFlags::NONBLOCK;
+        self.acting(|| self.resolve(path, flags)?.metadata())
+    }
+
+    /// Checks whether the user may open a file with these flags of open(2).
+    fn may_open(&self, path: &[u8], flags: u32) -> io::Result<()> {
+        let access = match flags & flag::ACCMODE {
+            _ if flags & flag::PATH != 0 => Access::EXISTS,
+            0 => Access::READ_OK,
+            flag::READ_WRITE => Access::READ_OK | Access::WRITE_OK,
+            _ => Access::WRITE_OK,
+        };
+        let how = AtFlags::EACCESS | AtFlags::SYMLINK_NOFOLLOW;
+        self.at(path, |path| Ok(accessat(CWD, path, access, how)?))
     }
 
     fn place(&self, path: &[u8]) -> PathBuf {
         directories::place(self.mounts.as_ref(), path)
     }
 
-    /// What a path leads to, and that file if it is regular and readable. The paths of open files have no symbolic links, and one
-    /// into `/proc` would be followed with the rights of this daemon.
+    /// What a path leads to, and that file if it is regular and readable.
     pub(super) fn look(&self, path: &[u8]) -> io::Result<(Metadata, Option<File>)> {
-        use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
-        self.at(path, |path| {
-            let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            let handle = File::from(openat2(
-                CWD,
-                path,
-                flags,
-                Mode::empty(),
-                ResolveFlags::NO_MAGICLINKS,
-            )?);
+        self.acting(|| {
+            let handle = self.resolve(path, OFlags::PATH)?;
             let link = format!("/proc/self/fd/{}", handle.as_raw_fd());
             let open = || {
                 File::options()

@@ -130,6 +130,23 @@ pub(super) struct Detail {
     /// In which ways the account was closed even then.
     #[prost(string, repeated, tag = "5")]
     pub closed: Vec<String>,
+    #[prost(message, repeated, tag = "20")]
+    pub pinned: Vec<Pinned>,
+}
+
+/// An open file whose place no other may take. It is not among [`Detail::open`].
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Pinned {
+    #[prost(bytes = "vec", tag = "1")]
+    pub path: Vec<u8>,
+    #[prost(uint32, tag = "2")]
+    pub owner: u32,
+    /// When it was created, or 0.
+    #[prost(uint64, tag = "3")]
+    pub born_ns: u64,
+    /// Empty if its opener could not read it.
+    #[prost(bytes = "vec", tag = "4")]
+    pub hash: Vec<u8>,
 }
 
 /// A regular file that the processes had open.

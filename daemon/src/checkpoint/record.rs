@@ -16,6 +16,7 @@ use zerocopy::little_endian::U32;
 use super::Images;
 use super::error::{Result, declined, shown, unavailable};
 use super::files::note::Noting;
+use super::files::rights::Rights;
 use super::files::saved::save_temporary;
 use super::format::{Detail, Part, Use};
 use super::order::{Losses, Order};
@@ -153,6 +154,14 @@ impl Recording<'_> {
                 .iter()
                 .flat_map(|needs| cgroups::notes(&needs.cgroups)),
         );
+        let rights = Rights {
+            view: self.noting.view,
+            summary,
+            knows_openers: self.images.here.module.knows_openers(),
+        };
+        self.head
+            .notes
+            .extend(rights.note(self.order, &mut self.detail)?);
         Ok(())
     }
 

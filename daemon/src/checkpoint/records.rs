@@ -14,6 +14,7 @@ use zerocopy::FromBytes;
 
 use super::error::{Result, about_file, declined, shown};
 use super::format::Use;
+use super::openers::Openers;
 
 /// How many losses are named.
 const MAX_NAMED: usize = 16;
@@ -44,8 +45,7 @@ pub(super) struct Summary {
     pub real_gids: BTreeSet<u32>,
     pub supplementary: BTreeSet<u32>,
     is_of_user: bool,
-    /// Whether some see other files than the first: they are in a sandbox, or have other IDs.
-    pub has_other_views: bool,
+    pub openers: Openers,
     /// The files whose contents are not in the records.
     pub asked: Vec<u32>,
     pub by_path: BTreeMap<u32, ByPath>,
@@ -91,6 +91,7 @@ impl Summary {
         };
         let (mut pid, mut epolls) = (0, BTreeSet::new());
         for (kind, body) in all(bytes)? {
+            this.openers.note(kind, body)?;
             match kind {
                 Kind::Family => list(body).for_each(|m: Member| {
                     this.ids.insert(m.pid);
@@ -100,7 +101,6 @@ impl Summary {
                 Kind::Process => pid = this.note_process(&fixed(body)?.0),
                 Kind::Thread => drop(this.ids.insert(fixed::<Thread>(body)?.0.tid)),
                 Kind::Groups if this.is_of_user => this.supplementary.extend(list::<u32>(body)),
-                Kind::Namespaces => this.has_other_views = true,
                 Kind::Cwd if this.cwd.is_empty() => this.cwd = body.to_vec(),
                 Kind::Terminal => {
                     let (terminal, _) = fixed::<Terminal>(body)?;
@@ -151,6 +151,11 @@ impl Summary {
         Ok(this)
     }
 
+    /// Whether the processes have more than one user or group ID.
+    pub(super) fn is_mixed(&self) -> bool {
+        self.uids.len() > 1 || self.gids.len() > 1
+    }
+
     fn note_process(&mut self, p: &ProcessRecord) -> u32 {
         if self.pids.is_empty() {
             self.first = *p;
@@ -166,9 +171,7 @@ impl Summary {
         self.gids.extend([c.gid, c.egid, c.sgid, c.fsgid]);
         self.is_of_user = c.euid == first.uid;
         self.real_gids.extend(self.is_of_user.then_some(c.gid));
-        let are_alike = self.uids.len() == 1 && self.gids.len() == 1;
-        self.has_other_views |= !are_alike;
-        self.is_plain &= are_alike && (c.uid == 0 || p.state.dumpable == 1);
+        self.is_plain &= !self.is_mixed() && (c.uid == 0 || p.state.dumpable == 1);
         self.pids.insert(p.pid);
         self.ids.insert(p.pid);
         p.pid

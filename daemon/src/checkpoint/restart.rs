@@ -14,6 +14,7 @@ use unum_api::failure::Failure;
 use super::admit::admit;
 use super::error::{Result, damaged, declined, shown};
 use super::files::aside::Aside;
+use super::files::rights::{self, Rights};
 use super::files::rules::{Occasion, settle};
 use super::files::{View, cgroup};
 use super::pages::new_tape;
@@ -183,7 +184,8 @@ impl Images {
         if head.serial == 0 {
             return Err(declined("image-damaged", &head.trouble));
         }
-        let image = Reader::open(claim, head)?;
+        let mut image = Reader::open(claim, head)?;
+        rights::lower(&mut image.detail, &Summary::of(&image.records)?.first.creds);
         self.admit_restart(head, &image.detail.request)?;
         let started = self.restart_opened(&image, head, ask, has_rival)?;
         let membership = self
@@ -259,6 +261,12 @@ impl Images {
         let view = self.view_of(&request)?;
         // After an outage, the client may take a name for that of a file which was set aside meanwhile.
         wait(self.here.module.expire_caches(view.user.uid)).map_err(|e| failure(head.pid, e))?;
+        let rights = Rights {
+            view: &view,
+            summary: &summary,
+            knows_openers: self.here.module.knows_openers(),
+        };
+        rights.settle(&image.detail, ask, goes_back, &mut changes)?;
         let mut aside = Aside::new(&view);
         notes.extend(settle(
             &mut aside,

@@ -18,7 +18,7 @@ use super::records::{self, Summary, outputs};
 use crate::transport::messages::checkpoint::Bounds;
 
 /// The number of the file that takes lost output. Those of kept files follow. The module gives out lower ones.
-const OUTPUT: u32 = 15 << 20;
+pub(super) const OUTPUT: u32 = 15 << 20;
 pub(super) const FIRST_KEPT: u32 = OUTPUT + 1;
 pub(super) const OUTPUT_FLAGS: u32 = 1 | flag::APPEND | flag::LARGE;
 
@@ -32,6 +32,10 @@ pub(super) struct Changes {
     pub new_paths: BTreeMap<Vec<u8>, Vec<u8>>,
     /// What paths lead to now.
     pub states: BTreeMap<Vec<u8>, PathState>,
+    /// The paths of the files that must stay as they are found.
+    pub pinned: BTreeSet<Vec<u8>>,
+    /// Records that say with whose rights files are opened.
+    pub openers: Vec<u8>,
     pub output: Option<(Vec<u8>, PathState)>,
     /// The groups that the user has left.
     pub lost_groups: Vec<u32>,
@@ -43,7 +47,7 @@ pub(super) fn put(out: &mut Vec<u8>, kind: Kind, parts: &[&[u8]]) {
     let len = u32::try_from(parts.iter().map(|part| part.len()).sum::<usize>()).unwrap_or(u32::MAX);
     out.extend(
         Head {
-            kind: kind as u32,
+            kind: kind.with_flags(),
             len,
         }
         .as_bytes(),
@@ -90,6 +94,11 @@ impl Changes {
                         kind,
                         &[left.copied().collect::<Vec<_>>().as_flattened()],
                     );
+                }
+                // After the stored records about openers, which they override.
+                Kind::End if pid == summary.first.pid => {
+                    out.extend(&self.openers);
+                    put(out, kind, &[body]);
                 }
                 Kind::Thread => {
                     let (mut thread, rest) = fixed::<Thread>(body)?;

@@ -24,11 +24,10 @@ use crate::base::standing::closures;
 use crate::migration::companions::Companions;
 use crate::migration::plan::capacity::room_of;
 use crate::migration::same_file::Servers;
-use crate::migration::{cgroups, directories, shared_mounts};
+use crate::migration::{cgroups, directories, shared_mounts, tree_user};
 use crate::module::failure;
 use crate::module::tape::{Storing, Tape};
 use crate::process::proc;
-use crate::sys::FileUser;
 use crate::transport::messages::Prepare;
 use crate::transport::messages::checkpoint::{Head, Purpose};
 
@@ -54,11 +53,7 @@ async fn watch_memory(tape: Arc<Tape>, pid: u32, least: u64) {
 
 impl Images {
     pub(super) fn view_of(&self, request: &Prepare) -> Result<View> {
-        let user = FileUser {
-            uid: request.fsuid,
-            gid: request.fsgid,
-            groups: request.groups.clone(),
-        };
+        let user = tree_user::of_request(request);
         Ok(View {
             mounts: wait(self.here.incoming.mounts_of(request.session.clone(), &user))?,
             user,

@@ -214,6 +214,8 @@ impl Vetted {
             Kind::Files => Files::parse(body)?
                 .files()
                 .try_for_each(|(file, _)| open_file(file))?,
+            // All files are opened with the rights of the user.
+            Kind::OpenedBy => return Ok(()),
             // They change what stat(2) says about files that the other side does not have.
             Kind::Device | Kind::Inode => {
                 self.changes

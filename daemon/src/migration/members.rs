@@ -7,7 +7,7 @@ use tokio::task::spawn_blocking;
 use unum_api::failure::Failure;
 
 use crate::base::accounts::Owner;
-use crate::migration::{other_users, sandbox, sandbox_network};
+use crate::migration::{other_users, sandbox, sandbox_network, tree_user};
 use crate::process::{anchor, proc};
 use crate::transport::messages::plan::OtherUsers;
 
@@ -32,6 +32,11 @@ fn check(pids: &[u32], is_admin: bool) -> Result<(Owner, Option<OtherUsers>), Fa
     if let Some(main) = anchor::main_of(root) {
         let text = format!("it only stands for process {main}: move that one");
         return Err(Failure::Unavailable(text));
+    }
+    // Its files are opened with the groups of its user, which sudo has given up.
+    if let Some(user) = tree_user::raised(&all.uids).map(tree_user::account) {
+        all.gids.push(user.gid);
+        all.groups.extend(user.groups);
     }
     let mut others: Option<OtherUsers> = None;
     for &pid in pids.iter().skip(1) {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::PathBuf;
 
 use ssi::proto::id::NodeId;
 use ssi::proto::uapi::{Reason, STATE_GUEST};
@@ -15,6 +16,7 @@ use unum_api::failure::Failure;
 
 use crate::base::accounts::among;
 use crate::base::guest_policy::Policy;
+use crate::migration::plan::paths::can_open;
 use crate::migration::sessions::GuestMounts;
 use crate::migration::{directories, shared_mounts};
 use crate::module::Kmod;
@@ -22,7 +24,7 @@ use crate::process::idle_login::SHELLS;
 use crate::process::{mounts, proc, ties};
 use crate::sys::FileUser;
 use crate::this_node::blocking;
-use crate::transport::messages::plan::{OtherUsers, WorkingDirectory};
+use crate::transport::messages::plan::{OpenFile, OtherUsers, WorkingDirectory};
 use crate::transport::messages::{Directories, MAX_DIRS};
 
 /// The `loginuid` of a process that comes from no login.
@@ -80,7 +82,7 @@ pub fn add(all: &mut OtherUsers, root: u32, pid: u32, uids: &[u32]) -> Result<()
     all.uids.extend(uids);
     all.uids.sort_unstable();
     all.uids.dedup();
-    if let Some((user, path)) = proc::file_user(pid).zip(proc::working_directory(pid)) {
+    if let Some((user, path)) = proc::effective_file_user(pid).zip(proc::working_directory(pid)) {
         let one = WorkingDirectory {
             path,
             fsuid: user.uid,
@@ -129,8 +131,11 @@ pub async fn with_logins(
 /// A local file of root that a process has open for writing. A program like dpkg would do the rest of its work on another machine.
 fn written_system_file(pid: u32) -> Option<Vec<u8>> {
     let table = mounts::of(pid);
+    // These only pass their standard streams on to their command, which is judged by itself.
+    let passes_on = ["sudo", "su", "runuser"].contains(&proc::comm(pid).as_str());
     let is_it = |open: &ties::Open| {
-        open.flags & libc::O_ACCMODE != libc::O_RDONLY
+        !(passes_on && open.fd <= 2)
+            && open.flags & libc::O_ACCMODE != libc::O_RDONLY
             && table
                 .iter()
                 .any(|m| m.id == open.mount && !shared_mounts::is_shared(m))
@@ -198,6 +203,34 @@ pub fn must_reach(
                 reached => reached,
             }
         })
+}
+
+/// Clears `unopened` for those of the `open` files that one of these members can open, and may have opened. Blocks.
+///
+/// # Errors
+/// When this thread cannot get their rights.
+pub fn try_files(
+    others: &OtherUsers,
+    open: &[OpenFile],
+    unopened: &mut [bool],
+    counting: Option<&[u32]>,
+    place: impl Fn(&[u8]) -> PathBuf,
+) -> Result<(), Failure> {
+    let shared = shared_mounts::devices();
+    for one in others.directories.iter().take(MAX_DIRS) {
+        let user = FileUser {
+            uid: one.fsuid,
+            gid: one.fsgid,
+            groups: among(one.groups.clone(), counting),
+        };
+        directories::as_user(&user, || {
+            for (file, fails) in open.iter().zip(&mut *unopened) {
+                *fails = *fails && !can_open(&place(&file.path), file, &shared);
+            }
+            Ok(())
+        })?;
+    }
+    Ok(())
 }
 
 /// Tells those who type into these shells, if they have arrived, on which machine a `reboot` would act now.

@@ -46,10 +46,11 @@ use crate::migration::progress::Sizes;
 use crate::migration::sessions;
 use crate::migration::shared_mounts;
 use crate::migration::steps::{Input, Migration, Output, Phase, Place};
-use crate::migration::units;
+use crate::migration::{tree_user, units};
 use crate::module::{self, Kmod, failure};
 use crate::process::clocks;
 use crate::process::proc::{self, Mark};
+use crate::this_node::blocking;
 use crate::transport::liveness::State;
 use crate::transport::messages::plan::Fit;
 use crate::transport::messages::{
@@ -432,7 +433,8 @@ impl OutgoingMigrations {
         around: &Surroundings,
         seen: &Mark,
     ) -> Result<Prepare, Failure> {
-        let user = proc::file_user(order.pid).ok_or(Failure::NoProcess(order.pid))?;
+        let user = blocking(move || tree_user::of(order.pid)).await?;
+        let user = user.ok_or(Failure::NoProcess(order.pid))?;
         let pids = order.processes().await;
         let (owner, others) = members::owner(pids.clone(), order.limited.is_none()).await?;
         let mut needs = Box::new(around.survey.needs.clone());
@@ -492,9 +494,12 @@ impl OutgoingMigrations {
     ) -> Result<AtTarget, Input> {
         let refused = |f| Input::Prepared(Err(f));
         let compared = order.unasked.map(|_| files.clone());
-        let request = Self::request(order, token, files, around, seen)
+        let mut request = Self::request(order, token, files, around, seen)
             .await
             .map_err(refused)?;
+        if !target.knows_openers() {
+            tree_user::guard_older_module(&mut request);
+        }
         match target.ask_once(Request::Prepare(request), PREPARE_IN).await {
             Ok(Answer::Prepared(p)) if p.equal.len() == ids.len() => {
                 let same = compared.map_or(Ok(()), |files| must_be_same(order.to, ids, &files, &p));

@@ -33,7 +33,7 @@ use crate::migration::plan::{paths, port_names};
 use crate::migration::same_file::copied_bytes;
 use crate::migration::sessions::{GuestMounts, Sessions};
 use crate::migration::stub::{NewStub, Stubs};
-use crate::migration::{bindings, cgroup_filters, directories, shared_mounts};
+use crate::migration::{bindings, cgroup_filters, directories, other_users, shared_mounts};
 use crate::module::Kmod;
 use crate::process::clocks::Clocks;
 use crate::process::proc;
@@ -125,7 +125,7 @@ impl IncomingMigrations {
             address,
             needs,
             companions,
-        } = request;
+        } = self.lowered(request).await?;
         // Computed first: the clocks of the process lag by any time that passes before this line.
         let clocks = Clocks {
             monotonic_ns,
@@ -180,11 +180,12 @@ impl IncomingMigrations {
             }
             uids.dedup();
             uids.extend(&others.uids);
-            self.reach_as_others(others, &user, counting.clone(), guest_mounts.clone())
+            self.reach_as_others(others, &user, &dirs, counting.clone(), guest_mounts.clone())
                 .await?;
         }
         let (own, seen) = (self.own, guest_mounts.clone());
         let uid = uids.first().copied().unwrap_or(0);
+        let common_groups = counting.clone();
         // The files are read with the rights of the process. Otherwise it could learn about files on this node, and
         // reach them, that its user may not read.
         let (marks, found, claim, mounted) = self
@@ -196,7 +197,7 @@ impl IncomingMigrations {
                 };
                 let needs = needs.unwrap_or_default();
                 cgroup_filters::must_have(own, uid, &needs.filters)?;
-                let (found, marks) = directories::as_user(&user, || {
+                let (mut found, marks) = directories::as_user(&user, || {
                     let found = paths::answer(&needs, &mounts, place)?;
                     let mut look = || look(reading, &files, &dirs, place);
                     // An edge node may have written the paths of an image.
@@ -210,6 +211,16 @@ impl IncomingMigrations {
                         marks.map_err(|e| Failure::Unavailable(e.to_string()))??,
                     ))
                 })?;
+                if let Some(others) = &needs.others {
+                    let groups = common_groups.as_deref();
+                    other_users::try_files(
+                        others,
+                        &needs.open,
+                        &mut found.unopened,
+                        groups,
+                        place,
+                    )?;
+                }
                 if !is_rehearsal {
                     port_names::remember(&needs.ports, &found.port_names);
                 }

@@ -46,7 +46,7 @@ impl Kmod {
 
     /// Makes this machine the node `node`.
     pub(super) async fn hello(&mut self, node: NodeId, lease: Lease) -> Result<(), Error> {
-        (self.version, _) = self.ask_versions().await?;
+        (self.version, self.newest_wire) = self.ask_versions().await?;
         let command = Cmd::Hello;
         let answer = self
             .call(command, &|w| {
@@ -87,6 +87,11 @@ impl Kmod {
     /// The oldest version of the protocol between modules that the module speaks; 0 if it speaks only the newest.
     pub fn oldest_wire(&self) -> u32 {
         self.oldest_wire
+    }
+
+    /// Whether the module opens files again with the rights of their openers. That of 0.3.0 uses those of a member.
+    pub fn knows_openers(&self) -> bool {
+        self.newest_wire >= ssi::proto::wire::since::OPENERS.into()
     }
 
     /// The version of the netlink protocol that the module speaks. It may be that of the last release.

@@ -236,8 +236,28 @@ pub fn started(pid: u32) -> Option<u64> {
 
 /// The user and groups with which the process opens files. Capabilities are ignored, so the process may have more
 /// rights than these.
-pub fn file_user(pid: u32) -> Option<FileUser> {
+pub fn effective_file_user(pid: u32) -> Option<FileUser> {
     parse_file_user(&status(pid))
+}
+
+/// The rights to files that the process has without those of a set-ID program.
+pub fn file_user(pid: u32) -> Option<FileUser> {
+    let status = status(pid);
+    let mut user = parse_file_user(&status)?;
+    let real = *numbers(&status, "Uid:")?.first()?;
+    if real == 0 {
+        return Some(user);
+    }
+    user.gid = *numbers(&status, "Gid:")?.first()?;
+    // A program like sudo changes its groups, too.
+    if user.uid != real {
+        user = FileUser {
+            uid: real,
+            gid: ssi::image::NO_GROUP,
+            groups: Vec::new(),
+        };
+    }
+    Some(user)
 }
 
 fn parse_file_user(status: &str) -> Option<FileUser> {

@@ -266,6 +266,11 @@ impl Peer {
         self.status.borrow().wire >= since::PAGE_RUNS.into()
     }
 
+    /// Whether the modules of both nodes open files again with the rights of their openers.
+    pub fn knows_openers(&self) -> bool {
+        self.status.borrow().wire >= since::OPENERS.into()
+    }
+
     /// The peer's last reported load and its age.
     pub fn load(&self) -> Option<(Load, Duration)> {
         let status = self.status.borrow();

@@ -131,6 +131,7 @@ impl OwnFiles {
             puppet: &root.puppet,
             creds: None,
             is_for_other: false,
+            follows_links: true,
             groups: &groups,
             marks: &root.expected.marks,
             earlier: &|_| None,
@@ -230,8 +231,10 @@ impl OwnFiles {
             earlier: &earlier,
             ..*by
         };
-        self.openers.choose(f.number, &mut by)?;
+        self.openers.choose(f.number, kind, &mut by)?;
         let files = kinds::of(kind).create(&by, f.bytes, state)?;
+        self.openers
+            .check_owner(f.number, files.first().ok_or(EIO)?)?;
         let has_two = files.len() == 2;
         if has_two && is_taken(&next) {
             return Err(EBADMSG);

@@ -236,7 +236,7 @@ impl<'a> Parsed<'a> {
                 }
                 // These were created before.
                 Kind::Network => {}
-                Kind::Opener | Kind::Sandbox => {}
+                Kind::Opener | Kind::OpenedBy | Kind::Sandbox => {}
                 Kind::Namespaces => {
                     p.namespaces = Some(image::Namespaces::ref_from_bytes(body).map_err(bad)?)
                 }

@@ -7,7 +7,7 @@ use super::Expected;
 use crate::base::bytes::joined;
 use crate::image::credentials::{change, Step};
 use crate::image::history::Zombie;
-use crate::image::{fixed, Creds, Kind, Records};
+use crate::image::{fixed, Creds, Kind, ProcessRecord, Records};
 use crate::process::groups::Groups;
 use crate::process::Process;
 use crate::puppet::{Chain, Puppet, Syscall};
@@ -35,19 +35,45 @@ pub(super) fn acting_for<R>(
     task::acting_as(&p.process.creds, &expected.counting(p)?, f)?
 }
 
-/// Enters the working directory. A file server may not let root find the one that it has inherited from the user of its family.
+/// Enters the working directory. A member may be unable to reach the one that it has inherited from the user of its family, as
+/// after `sudo -u`, or as root on a file server. `images` are those of all members.
 #[inline(never)]
-pub(super) fn enter_directory(p: &Parsed<'_>, expected: &Expected) -> Result {
+pub(super) fn enter_directory(p: &Parsed<'_>, expected: &Expected, images: &[u8]) -> Result {
     const SET_IDS: u64 = 1 << 6 | 1 << 7;
     let creds = p.process.creds;
-    match (task::set_cwd(p.cwd), expected.uids.first()) {
-        (Err(e), Some(&fsuid)) if e == EACCES && creds.cap_effective & SET_IDS == SET_IDS => {
-            let groups = expected.groups.as_ref().or(expected.gids.as_ref());
-            let groups = groups.map_or(&[][..], |all| all);
-            task::acting_as(&Creds { fsuid, ..creds }, groups, || task::set_cwd(p.cwd))?
-        }
-        (entered, _) => entered,
+    let entered = task::set_cwd(p.cwd, !creds.are_raised());
+    let (Err(e), Some(&uid)) = (entered, expected.uids.first()) else {
+        return entered;
+    };
+    let may_become_user = creds.are_raised() && creds.uid == uid
+        || e == EACCES && creds.cap_effective & SET_IDS == SET_IDS;
+    if !(may_become_user || e == EACCES && creds.uid != uid && works_in(images, uid, p.cwd)?) {
+        return entered;
     }
+    let mut user = Creds::of_user(uid, creds.lowered().gid);
+    if uid == 0 {
+        user.cap_effective = 1 << kernel::bindings::CAP_DAC_READ_SEARCH;
+    }
+    let groups = expected.groups.as_ref().or(expected.gids.as_ref());
+    let groups = groups.map_or(&[][..], |all| all);
+    task::acting_as(&user, groups, || task::set_cwd(p.cwd, may_become_user))?
+}
+
+/// Whether `directory` is the working directory of a member with the real user `uid`.
+#[inline(never)]
+fn works_in(images: &[u8], uid: u32, directory: &[u8]) -> Result<bool> {
+    let mut records = Records::new(images);
+    let mut is_of_user = false;
+    while let Some((kind, body)) = records.next_record().map_err(bad)? {
+        match kind {
+            Kind::Process => {
+                is_of_user = fixed::<ProcessRecord>(body).map_err(bad)?.0.creds.uid == uid
+            }
+            Kind::Cwd if is_of_user && body == directory => return Ok(true),
+            _ => {}
+        }
+    }
+    Ok(false)
 }
 
 /// Has the deputies give up the rights that their process has given up while it was away.

@@ -203,7 +203,7 @@ fn restore_process(site: &Site<'_>, native: Native) -> Result {
                     let number = crate::image::OwnFile::number_of_cwd(p.process.pid);
                     match files::Common::own(&*own_files, number.into()) {
                         Ok(deleted) => deleted.enter_deleted()?,
-                        Err(_) => rights::enter_directory(&p, &expected)
+                        Err(_) => rights::enter_directory(&p, &expected, &img.all)
                             .inspect_err(|_| progress.blame(p.cwd))?,
                     }
                 }

@@ -42,7 +42,7 @@ use super::ipc::OwnIpc;
 use super::refusal::{Judged, Refusal};
 use super::terminal::SessionTerminal;
 use crate::files::own::{self as kinds, Ends, Object};
-use crate::image::{EpollEntry, FileSignals, OwnData, OwnFile, OwnKind, Session};
+use crate::image::{EpollEntry, FileSignals, OpenedBy, OwnData, OwnFile, OwnKind, Session};
 use crate::proto::uapi::Reason;
 use crate::puppet::{Expect, Puppet, Syscall};
 use crate::sys::fs::file::Held;
@@ -155,6 +155,8 @@ pub struct OwnFiles {
     places: places::Places,
     /// The numbers of the files that are created as another user than the first process, and a PID of that user.
     openers: KVVec<[u32; 2]>,
+    /// The credentials and groups with which files were opened, unless they are those of all members.
+    opened_by: KVVec<(OpenedBy, KVec<u32>)>,
     attributes: kinds::Attributes,
     /// How many references to open files the processes have, by [`Vma::file_key`].
     known: RBTree<u64, u32>,
@@ -203,6 +205,7 @@ impl Default for OwnFiles {
             open: KVVec::new(),
             places: places::Places::default(),
             openers: KVVec::new(),
+            opened_by: KVVec::new(),
             attributes: kinds::Attributes::default(),
             known: RBTree::new(),
             sharers: RBTree::new(),

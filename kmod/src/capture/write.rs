@@ -35,7 +35,7 @@ struct Out(KVVec<u8>);
 
 impl Out {
     fn record(&mut self, kind: image::Kind, parts: &[&[u8]]) -> Result {
-        self.numbered(kind as u32, parts)
+        self.numbered(kind.with_flags(), parts)
     }
 
     fn numbered(&mut self, kind: u32, parts: &[&[u8]]) -> Result {
@@ -150,7 +150,7 @@ pub(super) fn write_image(
 fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<()> {
     let shared = c.shared;
     let process = ProcessRecord {
-        version: c.target.version.into(),
+        version: c.target.image_version(),
         pid: c.pid,
         threads: c.threads.len() as u32,
         hops: c.hops,

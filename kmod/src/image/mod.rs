@@ -23,6 +23,7 @@ mod lock;
 mod machine;
 mod mapping;
 mod namespaces;
+mod opener;
 mod own;
 pub mod policy;
 mod terminal;
@@ -35,6 +36,7 @@ pub use lock::*;
 pub use machine::*;
 pub use mapping::*;
 pub use namespaces::*;
+pub use opener::*;
 pub use own::*;
 pub use terminal::*;
 pub use thread::*;
@@ -82,6 +84,8 @@ numbered! {
         /// The number of an [`OwnFile`], and the PID of the member with whose credentials it is created: `u32` each. Other files
         /// get those of the first process.
         Opener = 80,
+        /// [`OpenedBy`], which overrides an `Opener`. It has the flag [`OPTIONAL`].
+        OpenedBy = 85,
         /// A seccomp filter of all threads: its flags for seccomp(2) (`u64`), then its program. The oldest one comes first.
         Seccomp = 81,
         /// [`Namespaces`]. The [`Creds`] of such a process have no capabilities.
@@ -161,6 +165,16 @@ numbered! {
         EndedMain = 23,
         /// [`FileSignals`].
         FileSignals = 24,
+    }
+}
+
+impl Kind {
+    /// The value of [`Head::kind`].
+    pub fn with_flags(self) -> u32 {
+        match self {
+            Self::OpenedBy => self as u32 | OPTIONAL,
+            _ => self as u32,
+        }
     }
 }
 

@@ -73,6 +73,22 @@ numbered! {
 }
 
 impl OwnKind {
+    /// Whether the target may look up or create a name for a file of this kind, so that it matters who does it.
+    pub fn has_name(self) -> bool {
+        matches!(
+            self,
+            Self::Path
+                | Self::Equal
+                | Self::Fifo
+                | Self::Listener
+                | Self::Deleted
+                | Self::Memory
+                | Self::ClusterMemory
+                | Self::Queue
+                | Self::Journal
+        )
+    }
+
     /// What people call a file of this kind.
     pub fn name(self) -> &'static str {
         match self {

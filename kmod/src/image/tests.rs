@@ -349,3 +349,23 @@ fn invalid_records_of_sandboxes_are_refused() {
     assert!(matches!(long, Err(Error::Value)));
     assert!(SandboxRecord::parse(&[1; size_of::<SandboxHead>() - 1]).is_err());
 }
+
+/// Version 8 writes these bytes for file 3, which root has opened and user 1000 owns.
+#[test]
+fn an_opener_keeps_its_bytes_and_older_modules_skip_it() {
+    let recorded: [u32; 12] = [0x8000_0055, 36, 3, 0, 27, 1000, 6, 0, 0, 0, 100, 0];
+    let (kind, body) = Records::new(recorded.as_bytes())
+        .next_record()
+        .unwrap()
+        .unwrap();
+    assert_eq!((kind, kind.with_flags()), (Kind::OpenedBy, recorded[0]));
+    let creds = Creds {
+        cap_effective: 6,
+        ..Creds::of_user(0, 27)
+    };
+    let opener = OpenedBy {
+        owner: 1000,
+        ..OpenedBy::new(3, &creds)
+    };
+    assert_eq!(fixed(body), Ok((opener, 100_u32.as_bytes())));
+}

@@ -5,7 +5,7 @@
 use crate::base::params::spoken;
 use crate::image::Machine;
 use crate::proto::id::NodeId;
-use crate::proto::tape::Afterwards;
+use crate::proto::tape::{Afterwards, OLDEST_STORED};
 use crate::proto::wire::{since, Class};
 
 /// The node to which a process is about to move, and what it knows and has. This is read once, so that all parts of an
@@ -53,6 +53,14 @@ impl Target {
     /// Whether locks move there with their files. As long as this node lives, they are safer where they are.
     pub fn takes_locks(&self) -> bool {
         self.for_good && self.has(since::LOCKS)
+    }
+
+    /// The version that images for it name. Any node may get a stored image, and can skip what [`since::OPENERS`] adds.
+    pub fn image_version(&self) -> u32 {
+        match self.stored {
+            Some(_) if self.version == since::OPENERS => OLDEST_STORED,
+            _ => self.version.into(),
+        }
     }
 
     /// Whether its module has a feature that came with this version; see [`since`].

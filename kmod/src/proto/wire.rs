@@ -40,7 +40,7 @@ pub struct Versions {
 /// The versions that this module speaks.
 pub const SPOKEN: Versions = Versions {
     oldest: 6,
-    newest: 7,
+    newest: 8,
 };
 
 /// The first version that has each feature. Without it, a module does not know the frames or records of that feature, so it
@@ -54,7 +54,7 @@ pub mod since {
     pub const LARGE_PROGRAMS: u16 = 7;
     /// Both nodes of a long migration send [`Working`](super::Kind::Working).
     pub const WORKING: u16 = 7;
-    /// The members may belong to several users, and each file is created as the one who has opened it.
+    /// The members may belong to several users, and each file is created as one of them.
     pub const USERS: u16 = 7;
     /// Processes keep their seccomp filters.
     pub const SECCOMP: u16 = 7;
@@ -134,6 +134,8 @@ pub mod since {
     pub const DIRECT_FILES: u16 = 7;
     /// The calls about segments from [`Op::Futex`](crate::dsm::wire::Op) up to those for the leader.
     pub const SEGMENT_CALLS: u16 = 7;
+    /// Images name the credentials with which files were opened, and set-ID programs lend theirs to no file.
+    pub const OPENERS: u16 = 8;
 }
 
 impl Versions {

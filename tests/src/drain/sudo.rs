@@ -14,7 +14,7 @@ use crate::harness::ssictl::{must_refuse, try_migrate};
 const TMUX: &str = "tmux -L sudo";
 
 /// The user may use sudo on n1 and n3, and not on n2.
-fn with_sudo(cluster: &Cluster, body: impl Fn() -> Result<()>) -> Result<()> {
+pub(super) fn with_sudo(cluster: &Cluster, body: impl Fn() -> Result<()>) -> Result<()> {
     let allow = "gpasswd -a user sudo && echo 'user ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/user";
     cluster.on_all(&[N1, N3], |on| cluster.sh(on, allow))?;
     let result = body();

@@ -8,9 +8,7 @@ use std::io::{Read, Seek, Take};
 use std::os::unix::fs::MetadataExt;
 
 use nix::sys::stat::{major, minor};
-use rustix::fs::{Access, AtFlags, CWD, accessat};
 use ssi::image::CopyState;
-use ssi::proto::file::flag;
 use ssi::proto::local_files::is_local as is_temporary;
 use ssi::proto::uapi::{FileId, MAX_MARKS};
 use zerocopy::IntoBytes;
@@ -68,7 +66,7 @@ pub(in crate::checkpoint) fn keep_mapped(
         .zip(std::mem::take(&mut detail.request.files))
         .take(MAX_MARKS)
     {
-        let Ok((found, Some(contents))) = view.look(&file.path) else {
+        let Ok((found, Some(mut contents))) = view.look(&file.path) else {
             continue;
         };
         let is_known = !file.sha256.is_empty() || file.identity.is_some();
@@ -84,6 +82,13 @@ pub(in crate::checkpoint) fn keep_mapped(
         }
         let name = hex(&file.sha256);
         if !name.is_empty() && file.size <= MAX_BYTES {
+            // The store may have a file with this hash from another user. Only its contents give a right to that.
+            if !claim.path(&name).exists()
+                && sha256((&contents).take(file.size), |_| Ok(()))? != name
+            {
+                continue;
+            }
+            contents.rewind()?;
             let Some(kept) = keep(claim, &file.path, name, &found, contents.take(file.size))?
             else {
                 continue;
@@ -122,28 +127,23 @@ impl Noting<'_> {
             let known = all.entry(&one.path).or_insert(one);
             *known = std::cmp::max_by_key(*known, one, |one| one.used);
         }
+        for pinned in &detail.pinned {
+            all.remove(&pinned.path);
+        }
         for one in all
             .into_values()
             .filter(|one| !super::cgroup::is_reopened(&one.path, one.used))
             .filter(|one| (one.used >= Use::Extended) == in_place)
         {
             let (path, state, writes) = (&one.path, &one.state, one.used != Use::Read);
-            let looked = self.view.look(path).and_then(|found| {
-                let access = match state.flags & flag::PATH {
-                    0 if writes => Access::WRITE_OK,
-                    0 => Access::READ_OK,
-                    _ => Access::EXISTS,
-                };
-                self.view
-                    .at(path, |path| {
-                        Ok(accessat(CWD, path, access, AtFlags::EACCESS)?)
-                    })
-                    .map(|()| found)
-            });
+            let looked = self
+                .view
+                .may_open(path, state.flags)
+                .and_then(|()| self.view.look(path));
             let (found, file) = match looked {
                 Ok(found) if found.0.ino() == state.ino => found,
                 // The module insists on the very same file.
-                _ if summary.has_other_views => continue,
+                _ if summary.openers.has_sandbox => continue,
                 Ok(_) => return Err(about_file(path, "it has just been replaced: try again")),
                 Err(e) => {
                     return Err(about_file(

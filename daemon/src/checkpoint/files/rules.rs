@@ -2,9 +2,9 @@
 
 //! What a restart does with each file that the program had open. It deletes nothing.
 
-use std::fs::{self, File, Metadata};
+use std::fs::{self, Metadata};
 use std::io::{self, Read};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt;
 
 use ssi::image::PathState;
 
@@ -16,7 +16,9 @@ use crate::checkpoint::format::{Open, Saved, Use};
 use crate::checkpoint::reader::Reader;
 use crate::checkpoint::records::Summary;
 use crate::checkpoint::rewrite::Changes;
+use crate::process::programs::is_person;
 use crate::process::{proc, ties};
+use crate::transport::messages::Prepare;
 
 /// The circumstances of a restart.
 #[derive(Clone, Default)]
@@ -160,18 +162,17 @@ fn state(file: &Metadata) -> PathState {
 }
 
 /// The file for the output that has lost its terminal or pipe.
-fn output(view: &View, summary: &Summary) -> Option<(Vec<u8>, PathState)> {
+fn output(view: &View, summary: &Summary, request: &Prepare) -> Option<(Vec<u8>, PathState)> {
+    // Some set-user-ID programs make root their real user, in a directory that a person has chosen.
+    let mut others = request.needs.iter().flat_map(|needs| &needs.others);
+    let is_persons =
+        others.any(|all| !all.logins.is_empty() || all.uids.iter().copied().any(is_person));
     [&summary.cwd[..], b"/var/tmp"]
         .into_iter()
+        .skip((view.user.uid == 0 && is_persons).into())
         .find_map(|directory| {
             let path = [directory, b"/", summary.output_name().as_bytes()].concat();
-            let mut options = File::options();
-            options
-                .append(true)
-                .create(true)
-                .mode(0o600)
-                .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
-            let found = view.at(&path, |path| options.open(path)?.metadata()).ok()?;
+            let found = view.append_to(&path).ok()?;
             (found.is_file() && found.uid() == view.user.uid).then(|| (path, state(&found)))
         })
 }
@@ -202,7 +203,9 @@ pub(in crate::checkpoint) fn settle(
         .collect();
     let (mut actions, mut refused) = (Vec::new(), Vec::new());
     for file in &detail.open {
-        if super::cgroup::is_reopened(&file.path, file.used()) {
+        if changes.pinned.contains(&file.path)
+            || super::cgroup::is_reopened(&file.path, file.used())
+        {
             continue;
         }
         let is_locked = || {
@@ -295,7 +298,7 @@ pub(in crate::checkpoint) fn settle(
     }
     changes.output = summary
         .loses_output
-        .then(|| output(view, summary))
+        .then(|| output(view, summary, &detail.request))
         .flatten();
     notes.extend(
         changes

@@ -26,6 +26,7 @@ use super::usage::Usage;
 use super::users::{UserFiles, as_user, journal_of, locked, places_of};
 use crate::migration::members;
 use crate::migration::plan::inodes;
+use crate::migration::tree_user;
 use crate::module::Kmod;
 use crate::process::proc;
 use crate::process::programs::is_person;
@@ -107,7 +108,8 @@ impl Luggage {
         is_dry: bool,
     ) -> Result<Arc<Self>, Failure> {
         let root = pids.first().copied().unwrap_or(0);
-        let user = proc::file_user(root).ok_or(Failure::NoProcess(root))?;
+        let user = blocking(move || tree_user::of(root)).await?;
+        let user = user.ok_or(Failure::NoProcess(root))?;
         let head = Carry {
             token,
             home: home.get().into(),

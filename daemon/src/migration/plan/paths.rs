@@ -106,7 +106,7 @@ fn directory(path: &Path, flags: OFlag) -> Option<OwnedFd> {
 }
 
 /// Whether `path` leads to this file on one of the `shared` file systems, and the caller may open it.
-fn can_open(path: &Path, file: &OpenFile, shared: &[Device]) -> bool {
+pub(in crate::migration) fn can_open(path: &Path, file: &OpenFile, shared: &[Device]) -> bool {
     // This node's own file takes the place of such a one.
     if is_node_file(&file.path, file.flags.cast_unsigned()) {
         let how = AtFlags::AT_EACCESS;

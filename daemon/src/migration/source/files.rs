@@ -4,9 +4,10 @@
 //! copy of each one that it lacks.
 
 use std::collections::HashSet;
-use std::fs::{self, Metadata};
+use std::fs::{self, File, Metadata};
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,10 +17,12 @@ use prost::Message;
 use ssi::proto::account_cache;
 use ssi::proto::uapi::{FileId, MAX_READ_BYTES};
 
-use crate::migration::file_hashes::{FileHashes, Reading};
+use crate::migration::file_hashes::{Content, FileHashes, Reading};
 use crate::migration::same_file::{Servers, copy_bytes};
+use crate::migration::tree_user;
 use crate::module::segments;
 use crate::process::proc::{self, DELETED};
+use crate::sys::{self, FileUser};
 use crate::transport::messages;
 
 /// Total size of the files in one request. Leaves space for the rest of the message.
@@ -68,9 +71,30 @@ impl Used {
         statfs(&self.link).is_ok_and(|fs| fs.filesystem_type() == TMPFS_MAGIC)
     }
 
-    fn describe(self, reading: &mut Reading<'_>, servers: &Servers) -> (FileId, messages::File) {
-        let content = self.may_be_equal.then(|| reading.of(&self.link).ok());
-        let content = content.flatten();
+    /// Hashes the file if `user` may read it. Its process runs, so the link may lead to another file by now.
+    fn content(&self, reading: &mut Reading<'_>, user: &FileUser) -> Option<Content> {
+        let handle = File::options()
+            .read(true)
+            .custom_flags(libc::O_PATH)
+            .open(&self.link)
+            .ok()?;
+        let found = handle.metadata().ok()?;
+        if (found.dev(), found.ino()) != (self.metadata.dev(), self.metadata.ino()) {
+            return None;
+        }
+        let path = PathBuf::from(format!("/proc/self/fd/{}", handle.as_raw_fd()));
+        sys::opening_as(user, || reading.of(&path)).flatten().ok()
+    }
+
+    fn describe(
+        self,
+        reading: &mut Reading<'_>,
+        servers: &Servers,
+        user: Option<&FileUser>,
+    ) -> (FileId, messages::File) {
+        let content = user
+            .filter(|_| self.may_be_equal)
+            .and_then(|user| self.content(reading, user));
         let identity = servers.identity(self.device(), &self.metadata);
         let file = messages::File {
             identity: identity
@@ -162,13 +186,14 @@ pub(super) async fn mapped_files(
 ) -> Option<(Vec<FileId>, Vec<messages::File>)> {
     let job = move |reading: &mut Reading<'_>| {
         let servers = Servers::now();
+        let user = pids.first().and_then(|pid| tree_user::of(*pid));
         let mut used = used_by(&pids, for_good, &servers);
         // Not all may get a hash. Those of a file server can do without.
         used.sort_by_key(|file| (servers.has(file.device()), file.metadata.len()));
         let (mut all, mut named, mut rest) = (Vec::new(), 0, 0_u64);
         for file in used {
             if named < MAX_NAMED_BYTES && all.len() + 1 < messages::MAX_FILES {
-                let (id, file) = file.describe(reading, &servers);
+                let (id, file) = file.describe(reading, &servers, user.as_ref());
                 named += file.encoded_len() + 4;
                 all.push((id, file));
             } else {
@@ -187,4 +212,38 @@ pub(super) async fn mapped_files(
         all.into_iter().unzip()
     };
     file_hashes.job(job).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+
+    #[test]
+    fn only_the_file_that_was_seen_is_hashed_and_only_if_its_user_may_read_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let [seen, other, link] = ["seen", "other", "link"].map(|name| dir.path().join(name));
+        let write = |path, mode| {
+            fs::write(path, "data").unwrap();
+            fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+        };
+        let user = FileUser {
+            uid: 65534,
+            gid: 65534,
+            groups: Vec::new(),
+        };
+        let hashes = FileHashes::default();
+        write(&seen, 0o644);
+        symlink(&seen, &link).unwrap();
+        let used = Used::at(link.clone(), None).unwrap();
+        let is_hashed = || used.content(&mut hashes.reading(), &user).is_some();
+        assert!(is_hashed());
+        write(&seen, 0o600);
+        assert!(!is_hashed());
+        write(&other, 0o644);
+        fs::remove_file(&link).unwrap();
+        symlink(&other, &link).unwrap();
+        assert!(!is_hashed());
+    }
 }

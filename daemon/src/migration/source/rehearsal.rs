@@ -12,6 +12,7 @@ use unum_api::failure::Failure;
 use super::{Order, OutgoingMigrations, PREPARE_IN, busy, cancel};
 use crate::migration::plan::versions::OtherVersions;
 use crate::migration::plan::{MovePlan, add_note, numa, objects};
+use crate::migration::tree_user;
 use crate::migration::{directories, other_users, shared_mounts};
 use crate::module::failure;
 use crate::process::proc::{self, Mark};
@@ -181,6 +182,9 @@ impl OutgoingMigrations {
             })
             .unzip();
         let mut request = Self::request(order, departure.token, files, &around, &seen).await?;
+        if !target.knows_openers() {
+            tree_user::guard_older_module(&mut request);
+        }
         // A move leaves these to the module, because they may be closed until the processes stand still.
         let (members, listeners) = (
             order.processes().await,

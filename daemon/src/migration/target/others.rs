@@ -10,9 +10,11 @@ use unum_api::failure::Failure;
 
 use super::IncomingMigrations;
 use super::stubs::LOOK_EVERY;
-use crate::migration::other_users;
 use crate::migration::sessions::GuestMounts;
+use crate::migration::{other_users, tree_user};
 use crate::sys::FileUser;
+use crate::this_node::blocking;
+use crate::transport::messages::Prepare;
 use crate::transport::messages::plan::OtherUsers;
 
 impl IncomingMigrations {
@@ -40,15 +42,39 @@ impl IncomingMigrations {
         Ok(())
     }
 
-    /// Looks for their working directories.
+    /// Takes the rights of a set-user-ID first process out of a request.
+    pub(super) async fn lowered(&self, mut request: Prepare) -> Result<Prepare, Failure> {
+        if !self.module.knows_openers() {
+            tree_user::guard_older_module(&mut request);
+        }
+        if tree_user::raised(&request.uids).is_none_or(|uid| uid == request.fsuid) {
+            return Ok(request);
+        }
+        blocking(move || {
+            let FileUser { uid, gid, groups } = tree_user::of_request(&request);
+            Prepare {
+                fsuid: uid,
+                fsgid: gid,
+                groups,
+                ..request
+            }
+        })
+        .await
+    }
+
+    /// Looks for their working directories, except for those that they have inherited from the user `first`.
     pub(super) async fn reach_as_others(
         &self,
         others: &OtherUsers,
         first: &FileUser,
+        of_first: &[Vec<u8>],
         counting: Option<Vec<u32>>,
         mounts: Option<GuestMounts>,
     ) -> Result<(), Failure> {
-        let (others, first) = (others.clone(), first.clone());
+        let (mut others, first) = (others.clone(), first.clone());
+        others
+            .directories
+            .retain(|one| !of_first.contains(&one.path));
         let found = self.file_hashes.mounting_job(move |_| {
             other_users::must_reach(&others, &first, counting.as_deref(), mounts.as_ref())
         });

@@ -140,6 +140,7 @@ impl OwnFiles {
                     own.find_read(together)?;
                 }
                 own.find_openers(together)?;
+                own.note_credentials(together)?;
                 own.judge_namespaces(together)?;
                 return Ok(own);
             }

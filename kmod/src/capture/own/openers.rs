@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! As whom the target creates the files of a family whose members act as several users.
+//! As whom the target creates the files of a family.
 
 use super::copies::Record;
 use super::{Judged, OwnFiles, Refusal, Together};
-use crate::image::{Kind, OwnFile, OwnKind};
+use crate::image::{Kind, OpenedBy, OwnFile, OwnKind};
 use crate::proto::uapi::Reason;
 use crate::proto::wire::since;
 use crate::sys::prelude::*;
-use crate::sys::task::identity::effective;
+use crate::sys::task::{self, identity::effective};
 use kernel::rbtree::RBTree;
 use zerocopy::IntoBytes;
 
@@ -22,7 +22,8 @@ fn knows_opener(kind: OwnKind) -> bool {
 }
 
 impl OwnFiles {
-    /// Chooses a member for each file: one of the user who has opened it, or else one that has it, and root last.
+    /// Chooses a member for each file: one of the user who has opened it, or else one that has it, and root last. The
+    /// target uses that member unless it gets the credentials of the opener.
     ///
     /// # Errors
     /// [`Reason::FileLock`] when several users have a file that sends signals. It might get the rights of the wrong one.
@@ -75,8 +76,44 @@ impl OwnFiles {
         Ok(())
     }
 
-    /// Writes their records.
+    /// Notes the credentials with which files with names, and TCP and UDP sockets, were opened.
+    #[inline(never)]
+    pub(super) fn note_credentials(&mut self, together: &Together<'_>) -> Result {
+        use OwnKind::{ClusterMemory, Deleted, Equal, Fifo, Inet, Listener, Path};
+        if !together.stand_still || !together.target.has(since::OPENERS) {
+            return Ok(());
+        }
+        let user = together.user();
+        let mut is_mixed = false;
+        for (_, t) in together.processes {
+            let (creds, _) = t.acting(task::creds)?;
+            is_mixed |= creds.are_raised() || [creds.uid, creds.fsuid] != [user; 2];
+        }
+        let open = self.open.iter().filter(|o| {
+            matches!(o.kind, ClusterMemory | Deleted | Inet | Listener | Path)
+                || o.kind == Fifo && o.own.has_name != 0
+        });
+        let open = open.map(|o| (o.number, o.kind, &o.file));
+        let read = self.read.iter().filter(|r| r.is_regular());
+        let read = read.map(|r| (r.number, Equal, &r.file));
+        for (number, kind, file) in Iterator::chain(open, read) {
+            let (creds, groups) = file.as_opener(task::creds)?;
+            let mut opener = OpenedBy::new(number, &creds);
+            if matches!(kind, Path | Fifo) && !opener.is_only(user) {
+                opener.owner = file.own().owner;
+            }
+            if is_mixed || opener.uid != user {
+                self.opened_by.push((opener, groups), GFP_KERNEL)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the records about members and credentials.
     pub(crate) fn write_openers(&self, record: Record<'_>) -> Result {
+        for (opener, groups) in &self.opened_by {
+            record(Kind::OpenedBy, &[opener.as_bytes(), groups.as_bytes()])?;
+        }
         self.openers
             .iter()
             .try_for_each(|one| record(Kind::Opener, &[one.as_bytes()]))

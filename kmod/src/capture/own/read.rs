@@ -32,6 +32,12 @@ pub(super) struct Read {
     regular: Option<Regular>,
 }
 
+impl Read {
+    pub(super) fn is_regular(&self) -> bool {
+        self.regular.is_some()
+    }
+}
+
 struct Regular {
     id: (u32, u32, u64),
     path: KVec<u8>,

@@ -179,7 +179,10 @@ fn answer_with(answer: &mut [u8], data: &[u8]) -> Result<i64> {
 /// Opens the path of a record again on this node, and checks what it finds there.
 fn reopen(saved: &File, path: &[u8], kind: FileKind, flags: u32) -> Result<(Held, Facts)> {
     let carried = saved.flags.get() & flag::CARRIED & !flag::NOFOLLOW;
-    let held = Held::open(path, carried | flags)?;
+    let held = match crate::sys::task::creds()?.0.are_raised() {
+        true => Held::open_without_links(path, carried | flags)?,
+        false => Held::open(path, carried | flags)?,
+    };
     let mut text = KVec::of_zeros(MAX_PATH_BYTES + 1)?;
     let (found, _) = held.look(None, &mut text)?;
     if !kind.admits(found.mode) {

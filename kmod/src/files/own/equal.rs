@@ -27,9 +27,10 @@ impl Kind for Equal {
         let (path, mut groups): (KVec<u8>, _) = (joined(&[name])?, KVec::new());
         groups.extend_from_slice(by.groups, GFP_KERNEL)?;
         let creds = by.creds;
+        let opening = by.opening();
         let file = by.puppet.ask(move || {
             // It may have become something for which an open would wait.
-            let open = || Held::open(&path, flags & !flag::NOFOLLOW | flag::NONBLOCK);
+            let open = || opening(&path, flags & !flag::NOFOLLOW | flag::NONBLOCK);
             match creds {
                 Some(c) => task::acting_as(&c, &groups, open)?,
                 None => open(),

@@ -8,7 +8,7 @@
 
 use super::path::name_in;
 use super::pipe::Pipe;
-use super::{state_in, Creator, Ends, Kind, Part};
+use super::{state_in, Creator, Ends, Kind, Opening, Part};
 use crate::base::bytes::joined;
 use crate::image::{OwnKind, PathState};
 use crate::linux::F_SETPIPE_SZ;
@@ -50,8 +50,8 @@ fn anonymous(by: &Creator<'_>, bytes: u64) -> Result<Held> {
 }
 
 /// Opens a named pipe in both ways, unless it is in use: that would wake a process that waits in open(2).
-fn open_unused(path: &[u8], ino: u64) -> Result<Held> {
-    let found = Held::open(path, flag::PATH | flag::NOFOLLOW)?;
+fn open_unused(open: Opening, path: &[u8], ino: u64) -> Result<Held> {
+    let found = open(path, flag::PATH | flag::NOFOLLOW)?;
     let unused = match found.inode().ino == ino {
         true => found.must_be_unused_fifo(),
         false => Err(ESTALE),
@@ -59,7 +59,7 @@ fn open_unused(path: &[u8], ino: u64) -> Result<Held> {
     found.put_now();
     unused?;
     // By its path again, so that the kernel checks the permissions.
-    Held::open(path, BOTH_WAYS | flag::NOFOLLOW)
+    open(path, BOTH_WAYS | flag::NOFOLLOW)
 }
 
 /// The named pipe with this path and inode number, open in both ways. It gets this capacity.
@@ -71,7 +71,8 @@ fn named(by: &Creator<'_>, name: &[u8], ino: u64, bytes: u64) -> Result<Held> {
         return Err(EBADMSG);
     }
     let path: KVec<u8> = joined(&[name])?;
-    let both = open_as_user(by, move || open_unused(&path, ino))?;
+    let opening = by.opening();
+    let both = open_as_user(by, move || open_unused(opening, &path, ino))?;
     // It may have been replaced or opened since it was checked.
     let look = both.own();
     let prepared = if look.kind != OwnKind::Fifo as u32 || both.inode().ino != ino {

@@ -39,8 +39,9 @@ impl Kind for Listener {
         let mut groups = KVec::new();
         groups.extend_from_slice(by.groups, GFP_KERNEL)?;
         let creds = by.creds;
+        let follows_links = by.follows_links;
         only(by.puppet.ask(move || {
-            let listen = || Held::listen(options.kind, &listener);
+            let listen = || Held::listen(options.kind, &listener, follows_links);
             let listens = match creds {
                 Some(c) => task::acting_as(&c, &groups, listen)?,
                 None => listen(),

@@ -76,12 +76,26 @@ pub struct Creator<'a> {
     pub creds: Option<Creds>,
     /// Whether they are those of another member than the one that the task will be.
     pub is_for_other: bool,
+    /// Whether a path may lead through symbolic links. With these, one user could choose what the rights of another open.
+    pub follows_links: bool,
     /// Its supplementary groups that count here.
     pub groups: &'a [u32],
     /// The files of this node whose contents are equal to those of its own files.
     pub marks: &'a [FileMark],
     /// Finds a file that was created before, by its number.
     pub earlier: &'a dyn Fn(u64) -> Option<Held>,
+}
+
+/// A function that opens a path with the flags of open(2).
+type Opening = fn(&[u8], u32) -> Result<Held>;
+
+impl Creator<'_> {
+    fn opening(&self) -> Opening {
+        match self.follows_links {
+            true => Held::open,
+            false => Held::open_without_links,
+        }
+    }
 }
 
 /// One kind of file that the target creates anew.

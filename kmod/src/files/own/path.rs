@@ -87,6 +87,7 @@ impl Kind for Path {
         path.extend_from_slice(name, GFP_KERNEL)?;
         groups.extend_from_slice(by.groups, GFP_KERNEL)?;
         let creds = by.creds;
+        let opening = by.opening();
         let is_away = link::me().is_some_and(|me| !me.allocates(by.puppet.tid));
         super::only(by.puppet.ask(move || {
             let flags = match file.flags & flag::PATH {
@@ -94,7 +95,7 @@ impl Kind for Path {
                 0 => file.flags & flag::CARRIED & !flag::NOFOLLOW | flag::NONBLOCK,
                 _ => file.flags & (flag::PATH | flag::NOFOLLOW),
             };
-            let open = || Held::open(&path, flags);
+            let open = || opening(&path, flags);
             let held = match creds {
                 Some(c) => task::acting_as(&c, &groups, open)??,
                 None => open()?,

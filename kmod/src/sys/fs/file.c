@@ -8,6 +8,7 @@
 #include <linux/fs_struct.h>
 #include <linux/magic.h>
 #include <linux/mount.h>
+#include <linux/namei.h>
 #include <linux/pid_namespace.h>
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
@@ -137,6 +138,14 @@ void ssi_filp_put(struct file *f)
 void ssi_filp_put_now(struct file *f)
 {
 	__fput_sync(f);
+}
+
+struct file *ssi_filp_open_without_links(const char *path, int flags)
+{
+	struct path found __free(path_put) = {};
+	int r = kern_path(path, LOOKUP_NO_SYMLINKS | LOOKUP_AUTOMOUNT | (flags & O_NOFOLLOW ? 0 : LOOKUP_FOLLOW), &found);
+
+	return r ? ERR_PTR(r == -ELOOP ? -ESTALE : r) : file_open_root(&found, "", flags, 0);
 }
 
 struct file *ssi_filp_open(const char *path, int flags)

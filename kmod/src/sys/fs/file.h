@@ -92,6 +92,7 @@ void ssi_filp_get(struct file *f);
 void ssi_filp_put(struct file *f);
 void ssi_filp_put_now(struct file *f);
 struct file *ssi_filp_open(const char *path, int flags);
+struct file *ssi_filp_open_without_links(const char *path, int flags);
 struct file *ssi_filp_open_here(const char *path, int flags);
 int ssi_file_look(struct task_struct *t, struct file *f, struct ssi_file_facts *r, char *path, int len);
 u32 ssi_file_flags(struct file *f);

@@ -197,6 +197,16 @@ impl Held {
         }
     }
 
+    /// Like [`Held::open`], for a file that exists.
+    ///
+    /// # Errors
+    /// `ESTALE` when the path leads through a symbolic link; the errors of open(2).
+    pub fn open_without_links(path: &[u8], flags: u32) -> Result<Self> {
+        let p = zero_ended(path)?;
+        // SAFETY: `p` ends in a zero. The reference is ours.
+        unsafe { Self::from_result(c::ssi_filp_open_without_links(p.as_ptr(), flags as c_int)) }
+    }
+
     /// Opens `path` with the caller's credentials and the `flags` of open(2).
     pub fn open(path: &[u8], flags: u32) -> Result<Self> {
         let p = zero_ended(path)?;

@@ -11,6 +11,7 @@
 #include "network.h"
 #include "socket.h"
 #include "sys/fs/file.h"
+#include "sys/task/task.h"
 
 static_assert(sizeof_field(struct ssi_listener, name) >= UNIX_PATH_MAX);
 
@@ -59,8 +60,9 @@ bool ssi_listener_get(struct file *f, struct ssi_listener *l)
 }
 
 /* Creates the directory of `path`, as tmux and ssh-agent do for their sockets. */
-static int make_directory(char *path, umode_t mode)
+static int make_directory(char *path, const struct ssi_listener *l)
 {
+	const umode_t mode = l->directory_mode & (S_IRWXUGO | S_ISVTX);
 	char *end = strrchr(path, '/');
 	struct dentry *new;
 	struct path above;
@@ -128,33 +130,79 @@ static int bind_again(struct socket *s, const struct ssi_listener *l)
 	struct sockaddr_un address = { .sun_family = AF_UNIX };
 	struct sockaddr_unsized *name = (struct sockaddr_unsized *)&address;
 	const int length = NAME_AT + l->name_bytes;
-	int r, umask;
+	int r;
 
 	memcpy(address.sun_path, l->name, l->name_bytes);
 	if (!l->name[0])
 		return kernel_bind(s, name, length);
 	/* The new file gets the permissions of the socket. */
 	SOCK_INODE(s)->i_mode = S_IFSOCK | (l->mode & S_IRWXUGO);
-	umask = xchg(&current->fs->umask, 0);
 	r = kernel_bind(s, name, length);
 	if (r == -ENOENT || r == -EADDRINUSE) {
-		r = r == -ENOENT ? make_directory(address.sun_path, l->directory_mode & (S_IRWXUGO | S_ISVTX)) :
-				   delete_abandoned(&address, length);
+		r = r == -ENOENT ? make_directory(address.sun_path, l) : delete_abandoned(&address, length);
 		/* Another program of the user may just have arrived with the same directory. */
 		if (!r || r == -EEXIST)
 			r = kernel_bind(s, name, length);
 	}
-	current->fs->umask = umask;
 	SOCK_INODE(s)->i_mode = S_IFSOCK | S_IRWXUGO;
 	return r;
 }
 
+/* Enters the directory of an absolute `path`, through no symbolic link. `path` becomes relative, and keeps its length. */
+static int enter_directory_of(char *path)
+{
+	struct path directory __free(path_put) = {};
+	char *end = strrchr(path, '/');
+	int r;
+
+	if (end == path)
+		return 0;
+	*end = 0;
+	r = kern_path(path, LOOKUP_FOLLOW | LOOKUP_DIRECTORY | LOOKUP_NO_SYMLINKS, &directory);
+	*end = '/';
+	if (r)
+		return r;
+	ssi_cwd_enter(&directory);
+	memset(path, '/', end - path);
+	path[0] = '.';
+	return 0;
+}
+
+/* bind(2) follows links. So the socket is bound from within its directory, and gets its absolute address afterwards. */
+static int bind_without_links(struct socket *s, const struct ssi_listener *l)
+{
+	struct path before __free(path_put) = {};
+	struct ssi_listener relative = *l;
+	char *name = (char *)relative.name;
+	int r;
+
+	name[l->name_bytes] = 0;
+	get_fs_pwd(current->fs, &before);
+	r = enter_directory_of(name);
+	if (r == -ENOENT) {
+		char *end = strrchr(name, '/');
+
+		*end = 0;
+		r = enter_directory_of(name);
+		*end = '/';
+		r = r ?: make_directory(name, l);
+		memcpy(name, l->name, l->name_bytes);
+		if (!r || r == -EEXIST)
+			r = enter_directory_of(name);
+	}
+	r = r ?: bind_again(s, &relative);
+	if (!r)
+		memcpy(unix_sk(s->sk)->addr->name->sun_path, l->name, l->name_bytes);
+	ssi_cwd_enter(&before);
+	return r;
+}
+
 /* Creates a socket that listens under this name, with the rights of the caller and in its network. */
-struct file *ssi_listener_new(int type, const struct ssi_listener *l)
+struct file *ssi_listener_new(int type, const struct ssi_listener *l, bool follows_links)
 {
 	const bool is_path = l->name[0];
 	struct socket *s;
-	int r;
+	int r, umask;
 
 	/* A path needs room for the zero at its end. */
 	if (!l->name_bytes || l->name_bytes > UNIX_PATH_MAX - is_path ||
@@ -163,7 +211,10 @@ struct file *ssi_listener_new(int type, const struct ssi_listener *l)
 	r = sock_create(PF_UNIX, type, 0, &s);
 	if (r)
 		return ERR_PTR(r);
-	r = bind_again(s, l) ?: kernel_listen(s, min_t(u32, l->backlog, READ_ONCE(sock_net(s->sk)->core.sysctl_somaxconn)));
+	umask = xchg(&current->fs->umask, 0);
+	r = is_path && !follows_links ? bind_without_links(s, l) : bind_again(s, l);
+	current->fs->umask = umask;
+	r = r ?: kernel_listen(s, min_t(u32, l->backlog, READ_ONCE(sock_net(s->sk)->core.sysctl_somaxconn)));
 	if (r) {
 		sock_release(s);
 		return ERR_PTR(r);

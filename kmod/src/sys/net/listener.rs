@@ -50,9 +50,9 @@ impl Held {
     ///
     /// # Errors
     /// `EBADMSG` for an invalid name; the errors of bind(2), mkdir(2) and listen(2).
-    pub fn listen(kind: u32, state: &ListenerState) -> Result<Self> {
+    pub fn listen(kind: u32, state: &ListenerState, follows_links: bool) -> Result<Self> {
         let kind = c_int::try_from(kind).map_err(|_| EBADMSG)?;
         // SAFETY: The C side checks the length of the name. The reference is ours.
-        unsafe { Self::from_result(c::ssi_listener_new(kind, state)) }
+        unsafe { Self::from_result(c::ssi_listener_new(kind, state, follows_links)) }
     }
 }

@@ -46,7 +46,7 @@ int ssi_filter_set(struct sock *sk, const u8 *program, size_t bytes);
 
 /* listener.c */
 bool ssi_listener_get(struct file *f, struct ssi_listener *l);
-struct file *ssi_listener_new(int type, const struct ssi_listener *l);
+struct file *ssi_listener_new(int type, const struct ssi_listener *l, bool follows_links);
 
 /* sock.c */
 void ssi_sock_get_facts(struct sock *sk, struct ssi_socket_facts *f);

@@ -393,13 +393,13 @@ int ssi_cwd(char *buf, int len)
  * Like chdir(2), but the caller needs no permission to search the directory. A program that was started with `sudo -u`
  * is in a directory of the user who started it. It can do nothing there, but must be able to name the directory.
  */
-int ssi_cwd_set(const char *name)
+int ssi_cwd_set(const char *name, bool follows_links)
 {
 	struct path path;
-	int r = kern_path(name, LOOKUP_FOLLOW | LOOKUP_DIRECTORY, &path);
+	int r = kern_path(name, LOOKUP_FOLLOW | LOOKUP_DIRECTORY | (follows_links ? 0 : LOOKUP_NO_SYMLINKS), &path);
 
 	if (r)
-		return r;
+		return r == -ELOOP ? -ENOENT : r;
 	ssi_cwd_enter(&path);
 	path_put(&path);
 	return 0;

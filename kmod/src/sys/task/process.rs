@@ -101,10 +101,10 @@ pub fn cwd() -> Result<KVec<u8>> {
 ///
 /// # Errors
 /// `EACCES`, `ENOENT`, `ENOTDIR`, `ENOMEM`.
-pub fn set_cwd(path: &[u8]) -> Result {
+pub fn set_cwd(path: &[u8], follows_links: bool) -> Result {
     let mut name = KVec::with_capacity(path.len() + 1, GFP_KERNEL)?;
     name.extend_from_slice(path, GFP_KERNEL)?;
     name.push(0, GFP_KERNEL)?;
     // SAFETY: It ends in a zero; the caller is a user task.
-    to_result(unsafe { c::ssi_cwd_set(name.as_ptr()) })
+    to_result(unsafe { c::ssi_cwd_set(name.as_ptr(), follows_links) })
 }

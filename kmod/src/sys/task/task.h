@@ -75,7 +75,7 @@ int ssi_frames_cut(u64 registers, u32 size);
 void ssi_forget_user_memory(void);
 void ssi_rseq_set(const struct ssi_thread *t);
 int ssi_cwd(char *buf, int len);
-int ssi_cwd_set(const char *name);
+int ssi_cwd_set(const char *name, bool follows_links);
 void ssi_cwd_enter(const struct path *path);
 
 /* The functions that sys/task/family.rs calls. */
