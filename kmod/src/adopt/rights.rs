@@ -40,6 +40,7 @@ pub(super) fn acting_for<R>(
 #[inline(never)]
 pub(super) fn enter_directory(p: &Parsed<'_>, expected: &Expected, images: &[u8]) -> Result {
     const SET_IDS: u64 = 1 << 6 | 1 << 7;
+    const DAC_READ_SEARCH: u64 = 1 << 2;
     let creds = p.process.creds;
     let entered = task::set_cwd(p.cwd, !creds.are_raised());
     let (Err(e), Some(&uid)) = (entered, expected.uids.first()) else {
@@ -52,7 +53,7 @@ pub(super) fn enter_directory(p: &Parsed<'_>, expected: &Expected, images: &[u8]
     }
     let mut user = Creds::of_user(uid, creds.lowered().gid);
     if uid == 0 {
-        user.cap_effective = 1 << kernel::bindings::CAP_DAC_READ_SEARCH;
+        user.cap_effective = DAC_READ_SEARCH;
     }
     let groups = expected.groups.as_ref().or(expected.gids.as_ref());
     let groups = groups.map_or(&[][..], |all| all);
