@@ -82,6 +82,7 @@ pub(crate) struct Images {
     moves: edge::Moves,
     discards: expiry::Discards,
     write_back: write_back::WriteBack,
+    restores: park::temporary::Restores,
     is_shutting_down: AtomicBool,
 }
 
@@ -113,6 +114,7 @@ impl Images {
             moves: edge::Moves::default(),
             discards: expiry::Discards::default(),
             write_back: write_back::WriteBack::default(),
+            restores: park::temporary::Restores::default(),
             is_shutting_down: AtomicBool::new(false),
         })
     }

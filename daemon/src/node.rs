@@ -203,7 +203,8 @@ async fn serve(
     };
     let lifecycle = Lifecycle::new(Arc::clone(&config), store, environment);
     lifecycle.resume().await?;
-    if let Err(f) = lifecycle.images().await {
+    let images = lifecycle.images().await;
+    if let Err(f) = &images {
         tracing::warn!("programs cannot be stored: {f}");
     }
     audit.record(audit::Event::Started {
@@ -232,6 +233,10 @@ async fn serve(
     tokio::spawn(measure());
     tokio::spawn(systemd::watchdog());
     tokio::spawn(systemd::follow(Arc::clone(&lifecycle)));
+    // Logins and cron wait until this daemon is ready.
+    if let Ok(images) = images {
+        images.restore_names().await;
+    }
     systemd::ready(&lifecycle);
     let reload = Arc::new(reload);
     let on_hangup = async {

@@ -6,6 +6,7 @@ mod crowd;
 mod park;
 mod protect;
 mod recorded;
+mod temporary;
 
 use anyhow::{Context, Result, ensure};
 
@@ -85,6 +86,7 @@ pub fn tests() -> Vec<Test> {
         .into_iter()
         .chain(crowd::tests())
         .chain(park::tests())
+        .chain(temporary::tests())
         .chain(protect::tests())
         .collect()
 }

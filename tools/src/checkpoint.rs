@@ -309,7 +309,10 @@ impl Start {
                 .to_string_lossy()
                 .into_owned()
         };
-        let accept = Some(self.accept.iter().map(whole).collect());
+        // The name of a symbolic link itself may be meant, if another user has taken it.
+        let links = self.accept.iter().filter(|path| path.is_symlink());
+        let links = links.map(|path| path.to_string_lossy().into_owned());
+        let accept = Some(self.accept.iter().map(whole).chain(links).collect());
         RestartParameters {
             image,
             accept,

@@ -4,11 +4,15 @@
 
 pub(super) mod aside;
 pub(super) mod cgroup;
+mod draft;
 pub(super) mod note;
+mod origins;
 mod pinned;
+pub(super) mod restore;
 pub(super) mod rights;
 pub(super) mod rules;
 pub(super) mod saved;
+mod sparse;
 
 use std::fs::{File, Metadata};
 use std::io;

@@ -9,6 +9,7 @@ use zerocopy_derive::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::error::{Result, damaged, declined};
 use crate::transport::messages::Prepare;
+use crate::transport::messages::carry::ExtendedAttribute;
 use crate::transport::messages::checkpoint::Head;
 
 /// The first line of a head, and of an exported image, is this and one of [`NUMBERS`].
@@ -216,4 +217,35 @@ pub(super) struct Saved {
     /// The target of a symbolic link, or the first name of a file that has several.
     #[prost(bytes = "vec", tag = "6")]
     pub link: Vec<u8>,
+    /// Its owner. Release 0.3.0 wrote neither this field nor the following ones.
+    #[prost(uint32, optional, tag = "7")]
+    pub uid: Option<u32>,
+    /// Its ACLs and the attributes `user.*`.
+    #[prost(message, repeated, tag = "8")]
+    pub attributes: Vec<ExtendedAttribute>,
+    /// Whether they could not be read. Then `mode` admits only the owner.
+    #[prost(bool, tag = "9")]
+    pub lacks_attributes: bool,
+    /// When it was saved, since 1970. A file that was restored and not modified keeps the time of its first image.
+    #[prost(uint64, tag = "10")]
+    pub saved_ms: u64,
+}
+
+impl Saved {
+    /// Its type, such as `S_IFDIR`.
+    pub(super) fn kind(&self) -> u32 {
+        self.mode & libc::S_IFMT
+    }
+
+    pub(super) fn has_contents(&self) -> bool {
+        self.kind() == libc::S_IFREG && self.link.is_empty()
+    }
+
+    /// Orders the versions of a file in several images.
+    pub(super) fn version_ms(&self) -> u64 {
+        match self.saved_ms {
+            0 => u64::try_from(self.modified_ns / 1_000_000).unwrap_or(0),
+            saved_ms => saved_ms,
+        }
+    }
 }

@@ -3,7 +3,7 @@
 //! Puts programs on the disk for a reboot, and resumes them afterwards.
 
 mod queue;
-mod temporary;
+pub(super) mod temporary;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,6 +43,7 @@ impl Images {
     }
 
     pub(super) async fn resume_after_boot(self: &Arc<Self>) {
+        self.restore_names().await;
         let mut due = self.store.heads();
         due.retain(|head| {
             head.purpose() == Purpose::Parked && head.boot != self.boot && head.trouble.is_empty()

@@ -258,7 +258,7 @@ impl Images {
                 let _permit = self.enter(user)?;
                 let (claim, head) = self.get(user, ask, file)?;
                 if head.purpose() == Purpose::Files {
-                    return Ok(answer([self.put_files(&claim, head)?]));
+                    return Ok(answer([self.put_files(&claim, head, &ask.files)?]));
                 }
                 self.must_not_be_protected(head.pid)?;
                 let (head, first) = self.restart(&claim, &head, ask, false)?;

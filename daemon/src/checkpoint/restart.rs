@@ -242,7 +242,7 @@ impl Images {
             .iter()
             .map(|id| format!("it has lost group {id}"))
             .collect();
-        notes.extend(self.restore_files(head));
+        notes.extend(self.restore_files(head, &ask.files)?);
         let mut changes = Changes {
             lost_groups,
             bounds,

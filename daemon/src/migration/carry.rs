@@ -7,6 +7,7 @@
 
 mod change;
 mod closes;
+mod crowded;
 pub mod incoming;
 mod journal;
 pub mod outgoing;
@@ -21,22 +22,47 @@ mod usage;
 mod users;
 mod versions;
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::fs::{File, Metadata};
+use std::io;
+use std::path::{Path, PathBuf};
 
-pub(crate) use self::users::as_user;
+use rustix::fs::{Mode, OFlags};
 
-/// The temporary files of a user, each with whether it is a directory, and those that cannot be taken along. Blocks.
-pub(crate) fn list(uid: u32) -> (Vec<(PathBuf, bool)>, Vec<String>) {
-    let scan = scan::Scan::of(&users::places_of(uid), &|_| false, None);
-    let files = scan
-        .files
-        .into_iter()
-        .map(|(path, file)| (path, file.1.is_dir()));
-    (
-        files.collect(),
-        scan.stays
-            .iter()
-            .map(|(path, why)| format!("{} ({why})", path.display()))
-            .collect(),
-    )
+use self::places::Found;
+pub(crate) use self::users::within_quotas;
+use crate::transport::messages::carry::{ExtendedAttribute, Offer};
+
+/// The temporary files of a user.
+pub(crate) struct Listed {
+    /// Each with whether it is a directory.
+    pub files: Vec<(PathBuf, bool)>,
+    /// Those that cannot be taken along, and why.
+    pub stays: BTreeMap<PathBuf, String>,
+}
+
+/// `size` says how much of a file counts for the limit of all. Blocks.
+pub(crate) fn list(uid: u32, size: &dyn Fn(&Path, &Metadata) -> u64) -> Listed {
+    let scan = scan::Scan::of(&users::places_of(uid), &|_| false, size, None);
+    let files = scan.files.into_iter();
+    Listed {
+        files: files.map(|(path, file)| (path, file.1.is_dir())).collect(),
+        stays: scan.stays,
+    }
+}
+
+/// Refers to a file of any type, also to a symbolic link, without opening it.
+pub(crate) fn handle(path: &Path) -> io::Result<File> {
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
+}
+
+/// The ACLs and extended attributes that go along with a file.
+pub(crate) fn attributes_of(file: File) -> io::Result<Vec<ExtendedAttribute>> {
+    versions::attributes(&Found::of(file)?)
+}
+
+/// Gives a file the group, ACLs, attributes, permissions and time of an offer.
+pub(crate) fn complete(file: File, offer: &Offer) -> io::Result<()> {
+    change::complete(&Found::of(file)?, offer)
 }

@@ -164,7 +164,7 @@ impl Noting<'_> {
             };
             if !found.is_file() {
                 if is_volatile {
-                    save(to, &mut detail.saved, path, &found, None)?;
+                    save(self.view, to, &mut detail.saved, path, &found, None)?;
                 }
                 detail.open.push(open);
                 continue;
@@ -197,6 +197,7 @@ impl Noting<'_> {
             open.hash = hash(file.as_ref(), state.bytes);
             if let Some(file) = file.as_ref().filter(|_| is_saved) {
                 save(
+                    self.view,
                     to,
                     &mut detail.saved,
                     path,

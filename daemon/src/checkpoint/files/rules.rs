@@ -3,13 +3,15 @@
 //! What a restart does with each file that the program had open. It deletes nothing.
 
 use std::fs::{self, Metadata};
-use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
 
 use ssi::image::PathState;
 
 use super::aside::{Aside, set_aside};
-use super::saved::{put_back, put_missing, replace};
+use super::restore::put_missing;
+use super::saved::{describe, put_back, replace};
+use super::sparse::each_part;
 use super::{MAX_BYTES, View, hash, modified_ns};
 use crate::checkpoint::error::{Result, about_file, declined, shown};
 use crate::checkpoint::format::{Open, Saved, Use};
@@ -133,17 +135,14 @@ fn cut(view: &View, then: &Open) -> Result<Option<Vec<u8>>> {
     let (found, old) = view.look(&then.path).map_err(failed)?;
     let old = old.ok_or_else(|| failed(io::ErrorKind::PermissionDenied.into()))?;
     let like = Saved {
-        path: then.path.clone(),
-        mode: found.mode(),
-        gid: found.gid(),
         bytes: then.bytes,
         modified_ns: then.modified_ns,
-        link: Vec::new(),
+        ..describe(view, &then.path, &found, Some(&old))
     };
-    replace(view, &like, |mut new| {
-        io::copy(&mut old.take(then.bytes), &mut new)
-            .map(drop)
-            .map_err(failed)
+    replace(view, &like, |new| {
+        each_part(&then.path, &old, then.bytes, |at, part| {
+            new.write_all_at(part, at).map_err(failed)
+        })
     })
 }
 
@@ -193,7 +192,7 @@ pub(in crate::checkpoint) fn settle(
         .chain(&detail.request.dirs)
         .map(Vec::as_slice)
         .collect();
-    let mut notes = put_missing(view, image, at.is_other_boot, &needed)?;
+    let mut notes = put_missing(view, image, at.is_other_boot, &needed, &at.accepted)?;
     let saved: std::collections::HashMap<_, _> = detail
         .saved
         .iter()

@@ -2,61 +2,139 @@
 
 //! Files that are in an image: temporary ones, which no boot leaves, and open ones that another node lacks or that go back.
 
-use std::collections::{BTreeSet, HashMap};
-use std::fs::{self, File, Metadata, Permissions};
+use std::collections::{HashMap, HashSet};
+use std::fs::{self, File, Metadata};
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::{
-    DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown, symlink,
-};
-use std::time::{Duration, UNIX_EPOCH};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
-use rustix::fs::{CWD, Mode, mkfifoat};
-
-use super::aside::set_aside;
-use super::{CHUNK_BYTES, View, chunk, modified_ns};
-use crate::checkpoint::error::{Result, about_file, shown};
+use super::draft::Draft;
+use super::origins::Origins;
+use super::sparse::each_part;
+use super::{View, modified_ns};
+use crate::base::clock::now_ms;
+use crate::checkpoint::error::{Result, shown};
 use crate::checkpoint::format::{Part, Saved};
 use crate::checkpoint::reader::Reader;
+use crate::checkpoint::store::Claim;
 use crate::checkpoint::writer::Writer;
 use crate::migration::carry;
-use crate::process::proc;
 
 /// How many files that stay behind are named.
-const MAX_NAMED: usize = 4;
+const MAX_NAMED: usize = 16;
+/// A file with no more data is saved without a look at the room.
+const SMALL_BYTES: u64 = 1 << 20;
+
+/// All that an image has about a file, except for its contents.
+pub(super) fn describe(view: &View, path: &[u8], found: &Metadata, file: Option<&File>) -> Saved {
+    let attributes = view.at(path, |path| {
+        carry::attributes_of(file.map_or_else(|| carry::handle(path), File::try_clone)?)
+    });
+    // With an ACL, the mode alone may admit more users.
+    let withheld = if attributes.is_ok() { 0 } else { 0o077 };
+    Saved {
+        path: path.to_vec(),
+        mode: found.mode() & !withheld,
+        uid: Some(found.uid()),
+        gid: found.gid(),
+        modified_ns: modified_ns(found),
+        saved_ms: now_ms(),
+        lacks_attributes: attributes.is_err(),
+        attributes: attributes.unwrap_or_default(),
+        ..Saved::default()
+    }
+}
 
 /// Adds a file to `all`. Of a regular one, these are the first `bytes`.
 pub(super) fn save(
+    view: &View,
     to: &mut Writer<'_>,
     all: &mut Vec<Saved>,
     path: &[u8],
     found: &Metadata,
     contents: Option<(&File, u64)>,
 ) -> Result<()> {
-    let (number, bytes) = (
-        u32::try_from(all.len()).unwrap_or(u32::MAX),
-        contents.map_or(0, |file| file.1),
-    );
+    let number = u32::try_from(all.len()).unwrap_or(u32::MAX);
     all.push(Saved {
-        path: path.to_vec(),
-        mode: found.mode(),
-        gid: found.gid(),
-        bytes,
-        modified_ns: modified_ns(found),
-        link: Vec::new(),
+        bytes: contents.map_or(0, |file| file.1),
+        ..describe(view, path, found, contents.map(|file| file.0))
     });
-    let Some((file, _)) = contents else {
-        return Ok(());
-    };
-    let mut buffer = vec![0; chunk(bytes)];
-    for at in (0..bytes).step_by(CHUNK_BYTES) {
-        let part = &mut buffer[..chunk(bytes - at)];
-        file.read_exact_at(part, at)
-            .map_err(|e| about_file(path, e))?;
-        if part.iter().any(|b| *b != 0) {
-            to.add(Part::Saved, (number, at), part, &[])?;
-        }
+    contents.map_or(Ok(()), |(file, bytes)| {
+        each_part(path, file, bytes, |at, part| {
+            to.add(Part::Saved, (number, at), part, &[])
+        })
+    })
+}
+
+/// The length of a file without its holes.
+fn data_bytes(file: &Metadata) -> u64 {
+    file.len().min(file.blocks().saturating_mul(512))
+}
+
+/// The temporary files of the user that belong into an image, and those that cannot go there.
+fn list(view: &View, only_directories: bool) -> Result<(Vec<Vec<u8>>, Vec<String>)> {
+    // What is in /var/tmp outlives a boot. Services get new directories.
+    let is_of_service = |path: &Path| path.to_string_lossy().contains("tmp/systemd-private-");
+    let is_wanted = |path: &Path| !path.starts_with("/var/tmp") && !is_of_service(path);
+    let size = |path: &Path, file: &Metadata| if is_wanted(path) { data_bytes(file) } else { 0 };
+    let listed = view.at(b"/", |_| Ok(carry::list(view.user.uid, &size)))?;
+    let files = listed
+        .files
+        .into_iter()
+        .filter(|(path, is_directory)| match is_directory {
+            true => !is_of_service(path),
+            false => !only_directories && is_wanted(path),
+        });
+    let bytes = |path: std::path::PathBuf| path.into_os_string().into_vec();
+    let left = listed
+        .stays
+        .into_iter()
+        .filter(|(path, _)| !only_directories && is_wanted(path));
+    Ok((
+        files.map(|file| bytes(file.0)).collect(),
+        left.map(|(path, why)| format!("{} ({why})", shown(&bytes(path))))
+            .collect(),
+    ))
+}
+
+fn unreadable(path: &[u8]) -> String {
+    format!("{} (it cannot be read)", shown(path))
+}
+
+/// Why a listed file is not saved. It must leave room for `spare_bytes`.
+fn obstacle(
+    claim: &Claim,
+    spare_bytes: u64,
+    path: &[u8],
+    (found, file): &(Metadata, Option<File>),
+) -> Option<String> {
+    let bytes = data_bytes(found);
+    if !found.is_file() {
+        None
+    } else if file.is_none() {
+        Some(unreadable(path))
+    } else {
+        (bytes > SMALL_BYTES && claim.must_fit(bytes.saturating_add(spare_bytes)).is_err())
+            .then(|| format!("{} (there is no room for it)", shown(path)))
     }
-    Ok(())
+}
+
+fn lost_attributes(one: &Saved) -> Option<String> {
+    one.lacks_attributes.then(|| {
+        format!(
+            "the ACL and attributes of {} (they are too large or cannot be read), which becomes private",
+            shown(&one.path)
+        )
+    })
+}
+
+fn notes_about(mut left: Vec<String>) -> Vec<String> {
+    let more = left.len().saturating_sub(MAX_NAMED);
+    left.truncate(MAX_NAMED);
+    left.extend((more > 0).then(|| format!("{more} more files")));
+    left.iter()
+        .map(|name| format!("a boot loses {name}"))
+        .collect()
 }
 
 /// Adds the temporary files of the user, or only their directories. Returns notes about those that are left out.
@@ -66,67 +144,89 @@ pub(in crate::checkpoint) fn save_temporary(
     all: &mut Vec<Saved>,
     only_directories: bool,
 ) -> Result<Vec<String>> {
-    let (found, mut left) = view.at(b"/", |_| Ok(carry::list(view.user.uid)))?;
-    let (known, mut first_names) = (
-        all.iter()
-            .map(|one| one.path.clone())
-            .collect::<BTreeSet<_>>(),
-        HashMap::new(),
-    );
-    // What is in /var/tmp outlives a boot. Services get new directories.
-    for (path, _) in found.into_iter().filter(|(path, is_directory)| {
-        (*is_directory || !only_directories && !path.starts_with("/var/tmp"))
-            && !path.to_string_lossy().contains("tmp/systemd-private-")
-    }) {
-        let path = path.into_os_string().into_vec();
-        let Some((found, file)) = view.look(&path).ok().filter(|_| !known.contains(&path)) else {
-            continue;
-        };
-        if found.len() > 1 << 20
-            && to
-                .claim
-                .must_fit(found.len().saturating_add(to.spare_bytes))
-                .is_err()
-        {
-            left.push(format!("{} (there is no room for it)", shown(&path)));
-            continue;
+    let (paths, mut left) = list(view, only_directories)?;
+    let known: HashSet<_> = all.iter().map(|one| one.path.clone()).collect();
+    let (open, closed): (Vec<_>, Vec<_>) = paths.into_iter().partition(|path| known.contains(path));
+    let mut first_names = HashMap::new();
+    for path in open {
+        if let Ok((found, Some(_))) = view.look(&path) {
+            first_names.insert((found.dev(), found.ino()), path);
         }
-        let link = match first_names
-            .entry((found.dev(), found.ino()))
-            .or_insert_with(|| path.clone())
-        {
-            _ if found.is_symlink() => view
-                .at(&path, |path| fs::read_link(path))
-                .unwrap_or_default()
-                .into_os_string()
-                .into_vec(),
-            first if *first != path => first.clone(),
-            _ => Vec::new(),
+    }
+    for path in closed {
+        let Ok(looked) = view.look(&path) else {
+            continue;
         };
-        let saved = save(
-            to,
-            all,
-            &path,
-            &found,
-            file.as_ref()
-                .filter(|_| link.is_empty())
-                .map(|file| (file, found.len())),
-        );
-        let Some(last) = all.last_mut() else { continue };
-        last.link = link;
-        match saved {
-            Err(e) if e.0.declined_as() != Some("file-unfit") => return Err(e),
-            Ok(()) if file.is_some() || !found.is_file() => {}
-            _ => {
-                last.mode = 0;
-                left.push(format!("{} (it cannot be read)", shown(&path)));
+        let (found, file) = &looked;
+        let id = (found.dev(), found.ino());
+        let link = if found.is_symlink() {
+            let target = view.at(&path, |path| fs::read_link(path));
+            Some(target.unwrap_or_default().into_os_string().into_vec())
+        } else {
+            first_names.get(&id).cloned()
+        };
+        if let Some(link) = link {
+            all.push(Saved {
+                link,
+                ..describe(view, &path, found, None)
+            });
+        } else if let Some(why) = obstacle(to.claim, to.spare_bytes, &path, &looked) {
+            left.push(why);
+        } else {
+            let contents = file.as_ref().map(|file| (file, found.len()));
+            match save(view, to, all, &path, found, contents) {
+                Ok(()) => first_names.extend(found.is_file().then_some((id, path))),
+                Err(e) if e.0.declined_as() != Some("file-unfit") => return Err(e),
+                Err(_) => {
+                    // The entry stays without a type, because parts with its number may be written.
+                    if let Some(last) = all.last_mut() {
+                        last.mode = 0;
+                    }
+                    left.push(unreadable(&path));
+                }
             }
         }
     }
-    let named = left
-        .iter()
-        .take(if only_directories { 0 } else { MAX_NAMED });
-    Ok(named.map(|name| format!("a boot loses {name}")).collect())
+    let origins = Origins::of(view.user.uid);
+    for one in all {
+        one.saved_ms = origins
+            .saved_ms(&one.path, one.modified_ns)
+            .unwrap_or(one.saved_ms);
+        left.extend(lost_attributes(one));
+    }
+    Ok(notes_about(left))
+}
+
+/// The notes that [`save_temporary`] would return. Reads no contents, and writes nothing.
+pub(in crate::checkpoint) fn foresee_losses(
+    view: &View,
+    claim: &Claim,
+    mut spare_bytes: u64,
+) -> Result<Vec<String>> {
+    let (paths, mut left) = list(view, false)?;
+    let mut counted = HashSet::new();
+    for path in paths {
+        let Ok(looked) = view.look(&path) else {
+            continue;
+        };
+        let (found, file) = &looked;
+        if counted.contains(&(found.dev(), found.ino())) {
+            continue;
+        }
+        if let Some(why) = obstacle(claim, spare_bytes, &path, &looked) {
+            left.push(why);
+        } else {
+            counted.insert((found.dev(), found.ino()));
+            spare_bytes = spare_bytes.saturating_add(data_bytes(found));
+            left.extend(lost_attributes(&describe(
+                view,
+                &path,
+                found,
+                file.as_ref(),
+            )));
+        }
+    }
+    Ok(notes_about(left))
 }
 
 /// Puts a new file in the place of `like`, in one step. Returns the name of the one that was there.
@@ -135,127 +235,15 @@ pub(super) fn replace(
     like: &Saved,
     fill: impl FnOnce(&File) -> Result<()>,
 ) -> Result<Option<Vec<u8>>> {
-    let (path, failed) = (&like.path, |e| about_file(&like.path, e));
-    let new = view
-        .place(path)
-        .with_file_name(format!(".unum-{:x}", twox_hash::XxHash3_64::oneshot(path)));
-    let file = view
-        .at(path, |path| {
-            path.parent().map_or(Ok(()), |above| {
-                fs::DirBuilder::new()
-                    .recursive(true)
-                    .mode(0o700)
-                    .create(above)
-            })?;
-            let _ = fs::remove_file(&new);
-            File::options()
-                .write(true)
-                .create_new(true)
-                .mode(0o600)
-                .open(&new)
-        })
-        .map_err(failed)?;
-    // Its blocks count for the user's disk quota.
-    carry::as_user(&view.user, || Ok(fill(&file)?))?;
-    let exists = view
-        .at(path, |path| {
-            file.set_len(like.bytes)?;
-            let has_group = fchown(&file, None, Some(like.gid)).is_ok();
-            file.set_permissions(Permissions::from_mode(
-                like.mode & if has_group { 0o777 } else { 0o707 },
-            ))?;
-            file.set_modified(
-                UNIX_EPOCH + Duration::from_nanos(like.modified_ns.try_into().unwrap_or(0)),
-            )?;
-            file.sync_all()?;
-            Ok(path.symlink_metadata().is_ok())
-        })
-        .map_err(failed)?;
-    drop(file);
-    let old = exists
-        .then(|| set_aside(view, path))
-        .transpose()
-        .map_err(failed)?;
-    view.at(path, |path| fs::rename(&new, path))
-        .map_err(failed)?;
-    Ok(old)
+    Draft::filled(view, like, |file| fill(file).map_err(Into::into))
+        .and_then(|draft| Ok(draft.replace(&like.path)?))
+        .map_err(|fault| fault.about(&like.path))
 }
 
 /// Makes the regular file with this number again.
 pub(super) fn put_back(view: &View, image: &Reader<'_>, number: u32) -> Result<Option<Vec<u8>>> {
-    let (saved, mut buffer) = (&image.detail.saved[number as usize], Vec::new());
-    replace(view, saved, |file| {
-        image.parts(Part::Saved, number, 0).try_for_each(|entry| {
-            let entry = entry?;
-            file.write_all_at(image.data(&entry, &mut buffer)?, entry.offset)
-                .map_err(|e| about_file(&saved.path, e))
-        })
-    })
-}
-
-/// Makes the saved files that are missing. Without `all`, only those whose paths are `needed`, and the directories above them.
-pub(in crate::checkpoint) fn put_missing(
-    view: &View,
-    image: &Reader<'_>,
-    all: bool,
-    needed: &[&[u8]],
-) -> Result<Vec<String>> {
-    let paths = Vec::from_iter(needed.iter().map(|path| proc::path(path)));
-    let needed = BTreeSet::from_iter(paths.iter().flat_map(|path| path.ancestors()));
-    let mut wanted: Vec<_> = (0..)
-        .zip(&image.detail.saved)
-        .filter(|(_, one)| all || needed.contains(&*proc::path(&one.path)))
-        .collect();
-    wanted.sort_by_key(|(_, one)| one.mode & libc::S_IFMT != libc::S_IFDIR);
-    let (mut taken, mut directories) = (Vec::<std::path::PathBuf>::new(), Vec::new());
-    for (number, one) in wanted {
-        let (path, link) = (proc::path(&one.path), &one.link);
-        let there = view.at(&one.path, |path| path.symlink_metadata()).ok();
-        let is_temporary = ssi::proto::local_files::is_local(&one.path);
-        // Another user may have made a name of that directory since the boot.
-        if is_temporary
-            && there
-                .as_ref()
-                .is_some_and(|there| ![0, view.user.uid].contains(&there.uid()))
-        {
-            if needed.contains(&*path) {
-                return Err(about_file(
-                    &one.path,
-                    "it belongs to another user now, who has to remove it",
-                ));
-            }
-            taken.push(path);
-        } else if there.is_none()
-            && is_temporary
-            && !taken.iter().any(|above| path.starts_with(above))
-        {
-            let made = match one.mode & libc::S_IFMT {
-                libc::S_IFREG if link.is_empty() => {
-                    put_back(view, image, number).map(|_| Ok(()))?
-                }
-                libc::S_IFREG => view.at(&one.path, |path| fs::hard_link(view.place(link), path)),
-                libc::S_IFLNK => view.at(&one.path, |path| symlink(proc::path(link), path)),
-                libc::S_IFIFO => view.at(&one.path, |path| {
-                    Ok(mkfifoat(CWD, path, Mode::from_raw_mode(one.mode))?)
-                }),
-                libc::S_IFDIR => view
-                    .at(&one.path, |path| {
-                        fs::DirBuilder::new().mode(0o700).create(path)
-                    })
-                    .inspect(|()| directories.push(one)),
-                _ => Ok(()),
-            };
-            taken.extend(made.is_err().then_some(path));
-        }
-    }
-    for one in directories.into_iter().rev() {
-        let _ = view.at(&one.path, |path| {
-            fs::set_permissions(path, Permissions::from_mode(one.mode & 0o3777))
-        });
-    }
-    Ok(taken
-        .iter()
-        .take(MAX_NAMED)
-        .map(|path| format!("{} could not be restored", path.display()))
-        .collect())
+    let path = &image.detail.saved[number as usize].path;
+    Draft::of(view, image, number)
+        .and_then(|draft| Ok(draft.replace(path)?))
+        .map_err(|fault| fault.about(path))
 }

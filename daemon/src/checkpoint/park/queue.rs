@@ -279,6 +279,11 @@ impl Park {
 
     async fn begin_files(&self, uid: u32, pid: u32) -> Option<Arc<Files>> {
         if self.is_dry {
+            // In the end, the files get the room that the programs have left.
+            let spare_bytes = self.due_bytes();
+            let spare_bytes = spare_bytes + lock(&self.state).stored_bytes;
+            let notes = self.step(move |images| images.foresee_lost_files(uid, pid, spare_bytes));
+            self.warn_of_files(uid, notes.await).await;
             return None;
         }
         let spare_bytes = self.spare_bytes();

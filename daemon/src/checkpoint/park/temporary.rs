@@ -2,22 +2,59 @@
 
 //! The temporary files of a user are in one image, which all programs name that were parked with it. Blocks.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
 use prost::Message;
+use ssi::proto::local_files::RUNTIME;
+use tokio::sync::OnceCell;
+use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
 use crate::base::standing::closures;
 use crate::checkpoint::admit::admit;
-use crate::checkpoint::error::{Result, unavailable};
-use crate::checkpoint::files::saved::{put_missing, save_temporary};
+use crate::checkpoint::error::{Result, declined, unavailable};
+use crate::checkpoint::files::restore::{Restored, Wish, restore};
+use crate::checkpoint::files::saved::{foresee_losses, save_temporary};
 use crate::checkpoint::format::{Detail, Part};
 use crate::checkpoint::reader::Reader;
 use crate::checkpoint::store::Claim;
 use crate::checkpoint::writer::Writer;
-use crate::checkpoint::{Images, new_id, wait};
+use crate::checkpoint::{Images, lock, new_id, wait};
 use crate::migration::logins;
 use crate::process::proc;
 use crate::transport::messages::Prepare;
 use crate::transport::messages::checkpoint::{Head, Purpose};
+
+/// How long logins and resumes wait for the files of all users after a boot. systemd gives the daemon 90 s to start.
+const NAMES_IN: Duration = Duration::from_secs(45);
+/// How many users get their files at a time.
+const MAX_AT_ONCE: usize = 32;
+/// How long a resume waits while the files of its user are being restored.
+const CLAIM_IN: Duration = Duration::from_mins(2);
+/// Programs that resume within this time get their files once, so that none finds a file again that another has removed.
+const TOGETHER: Duration = Duration::from_mins(10);
+
+/// What this daemon has restored.
+#[derive(Debug, Default)]
+pub(in crate::checkpoint) struct Restores {
+    after_boot: OnceCell<()>,
+    /// When each image of files was restored within [`TOGETHER`], and for which image of a program, unless several have asked.
+    recent: Mutex<BTreeMap<String, (Instant, Option<String>)>>,
+}
+
+impl Restores {
+    /// Whether another program may be running with the files of this one.
+    fn are_shared(&self, program: &Head) -> bool {
+        let mut recent = lock(&self.recent);
+        recent.retain(|_, (at, _)| at.elapsed() < TOGETHER);
+        recent.get_mut(&program.files).is_some_and(|(_, only)| {
+            only.take_if(|id| *id != program.id);
+            only.is_none()
+        })
+    }
+}
 
 /// Such an image while it is written.
 pub(super) struct Files {
@@ -75,16 +112,62 @@ impl Images {
         files.claim.publish(head).map(|_| notes)
     }
 
-    pub(in crate::checkpoint) fn put_files(&self, claim: &Claim, mut head: Head) -> Result<Head> {
-        let image = Reader::open(claim, &head)?;
-        let (lost, mut view) = (
-            admit(&head, &image.detail, None)?,
-            self.view_of(&image.detail.request)?,
-        );
+    /// The notes that [`Self::park_files`] would return.
+    pub(super) fn foresee_lost_files(
+        &self,
+        uid: u32,
+        pid: u32,
+        spare_bytes: u64,
+    ) -> Result<Vec<String>> {
+        let files = self.files_of(uid, pid)?;
+        files.claim.set_share(Some(u64::MAX));
+        foresee_losses(
+            &self.view_of(&files.detail.request)?,
+            &files.claim,
+            spare_bytes,
+        )
+    }
+
+    /// See [`Wish`] for the last two arguments.
+    fn unpack(
+        &self,
+        claim: &Claim,
+        files: &Head,
+        covers: &dyn Fn(&std::path::Path) -> bool,
+        accepted: &[String],
+    ) -> Result<Restored> {
+        let image = Reader::open(claim, files)?;
+        let lost = admit(files, &image.detail, None)?;
+        let mut view = self.view_of(&image.detail.request)?;
         view.user.groups.retain(|id| !lost.contains(id));
+        let wish = Wish {
+            covers,
+            is_other_boot: files.boot != self.boot || !files.trouble.is_empty(),
+            needed: &[],
+            accepted,
+        };
+        restore(&view, &image, &wish)
+    }
+
+    /// Restores all files of an image. Returns its head with notes. If a file is left out, the image says so, and is kept.
+    pub(in crate::checkpoint) fn put_files(
+        &self,
+        claim: &Claim,
+        mut head: Head,
+        accepted: &[String],
+    ) -> Result<Head> {
         wait(logins::keep(head.uid));
-        head.notes = put_missing(&view, &image, true, &[])?;
-        Ok(head)
+        let Restored { mut notes, missing } = self.unpack(claim, &head, &|_| true, accepted)?;
+        head.trouble.clear();
+        if let Some(missing) = missing {
+            let advice = format!("`ssictl resume {}` tries again", head.id);
+            head.trouble = format!("{missing}; {advice}");
+            tracing::error!(head.uid, "temporary files: {}", head.trouble);
+            notes.push(advice);
+        }
+        head.boot.clone_from(&self.boot);
+        drop(claim.publish(head.clone()));
+        Ok(Head { notes, ..head })
     }
 
     /// Deletes such an image, unless a program needs it, or it has files that could not be restored.
@@ -100,24 +183,92 @@ impl Images {
         }
     }
 
-    /// Makes the files of a program again, unless that has happened in this boot. Returns what has failed.
-    pub(in crate::checkpoint) fn restore_files(&self, program: &Head) -> Option<String> {
-        let files = self
-            .store
-            .head(&program.files)
-            .filter(|files| files.boot != self.boot)?;
-        let claim = self.store.claim(&files.id, files.uid, false).ok()?;
-        let failed = self
-            .put_files(&claim, Head::clone(&files))
-            .map_or_else(|e| e.0.to_string(), |head| head.notes.join(", "));
-        let trouble = (!failed.is_empty())
-            .then(|| format!("{failed}; `ssictl resume {}` tries again", files.id));
-        trouble
-            .iter()
-            .for_each(|text| tracing::error!(files.uid, "temporary files: {text}"));
-        drop(claim.amend(|head| {
-            (head.boot, head.trouble) = (self.boot.clone(), trouble.clone().unwrap_or_default())
-        }));
-        trouble
+    /// Restores the files that were parked with a program. Returns notes. Fails if another user has one of their names.
+    pub(in crate::checkpoint) fn restore_files(
+        &self,
+        program: &Head,
+        accepted: &[String],
+    ) -> Result<Vec<String>> {
+        let Some((claim, files)) = self.claim_files(&program.files, program.uid)? else {
+            return Ok(Vec::new());
+        };
+        let notes = if self.restores.are_shared(program) {
+            self.unpack(&claim, &files, &|_| false, accepted)
+                .map(|checked| checked.notes)
+        } else {
+            self.put_files(&claim, Head::clone(&files), accepted)
+                .map(|head| {
+                    let restored = (Instant::now(), Some(program.id.clone()));
+                    lock(&self.restores.recent).insert(head.id, restored);
+                    head.notes
+                })
+        };
+        notes.map_err(|e| match e.0.declined_as() {
+            Some(code @ "image-damaged") => declined(
+                code,
+                format!(
+                    "the image with its temporary files is damaged: after `ssictl checkpoint rm {}`, it resumes without them",
+                    files.id
+                ),
+            ),
+            _ => e,
+        })
+    }
+
+    /// Restores the temporary files of all parked programs after a boot, before other users can take their names. The first call
+    /// begins that, and each waits for it, but no longer than [`NAMES_IN`].
+    pub(crate) async fn restore_names(self: &Arc<Self>) {
+        let once = || async {
+            let work = tokio::spawn(Arc::clone(self).restore_for_all());
+            if tokio::time::timeout(NAMES_IN, work).await.is_err() {
+                tracing::warn!(
+                    "logins and resumes begin while temporary files are still being restored"
+                );
+            }
+        };
+        self.restores.after_boot.get_or_init(once).await;
+    }
+
+    async fn restore_for_all(self: Arc<Self>) {
+        let mut due = self.store.heads();
+        let parked = due.iter().filter(|head| head.purpose() == Purpose::Parked);
+        let named: BTreeSet<_> = parked.map(|head| head.files.clone()).collect();
+        due.retain(|files| named.contains(&files.id) && files.boot != self.boot);
+        due.sort_by_key(|files| files.bytes);
+        let mut work = JoinSet::new();
+        for files in due {
+            if work.len() >= MAX_AT_ONCE {
+                work.join_next().await;
+            }
+            let this = Arc::clone(&self);
+            work.spawn_blocking(move || {
+                if let Err(e) = this.restore_common(&files) {
+                    tracing::warn!(files.uid, "temporary files are not restored yet: {}", e.0);
+                }
+            });
+        }
+        while work.join_next().await.is_some() {}
+    }
+
+    /// Leaves out `/run/user/UID`, in which nobody else can take a name: logind makes it only when logins have begun.
+    fn restore_common(&self, files: &Head) -> Result<()> {
+        if let Some((claim, files)) = self.claim_files(&files.id, files.uid)?
+            && files.boot != self.boot
+        {
+            self.unpack(&claim, &files, &|path| !path.starts_with(RUNTIME), &[])?;
+        }
+        Ok(())
+    }
+
+    /// Waits until an image of files is free. `None` if there is no such image.
+    fn claim_files(&self, id: &str, uid: u32) -> Result<Option<(Claim, Arc<Head>)>> {
+        let until = Instant::now() + CLAIM_IN;
+        while self.store.head(id).is_some() {
+            match self.store.claim(id, uid, false) {
+                Err(_) if Instant::now() < until => std::thread::sleep(Duration::from_millis(100)),
+                claim => return Ok(Some(claim?).zip(self.store.head(id))),
+            }
+        }
+        Ok(None)
     }
 }

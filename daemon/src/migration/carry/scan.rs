@@ -9,10 +9,11 @@ use std::os::unix::fs::{DirEntryExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::crowded;
 use super::places::{Id, Place, Places};
 use super::versions::{INCOMPLETE_NS, MAX_BYTES, MAX_FILES, modified_ns, worked};
 
-/// Maximum number of names that are examined, those of other users included.
+/// Maximum number of names that are examined. Those of other users in a crowded place do not count.
 const MAX_EXAMINED: usize = 4 * MAX_FILES;
 /// Maximum length of a path, and of all together.
 const MAX_PATH_BYTES: usize = 4000;
@@ -33,10 +34,12 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    /// The module moves the files in `/dev/shm` that are mapped for writing, and binds sockets again.
+    /// The module moves the files in `/dev/shm` that are mapped for writing, and binds sockets again. `size` says how much of a file
+    /// counts for [`MAX_BYTES`].
     pub(super) fn of(
         places: &Places,
         is_shared: &dyn Fn(Id) -> bool,
+        size: &dyn Fn(&Path, &Metadata) -> u64,
         until: Option<Duration>,
     ) -> Self {
         let mut scan = Self {
@@ -45,14 +48,18 @@ impl Scan {
         };
         for place in &places.all {
             let is_memory = |ino| place.path == Path::new("/dev/shm") && is_shared(place.id(ino));
-            match scan.names(&place.top.path(), &place.path, &is_memory) {
+            match scan.names_in(place, places.uid, &is_memory) {
                 Ok(tops) => tops
                     .iter()
                     .for_each(|top| scan.add_tree(places, place, top)),
                 Err(e) => scan.leave(&place.path, e.kind()),
             }
         }
-        let mut sizes = Vec::from_iter(scan.files.iter().map(|(path, file)| (file.1.len(), path)));
+        let mut sizes = Vec::from_iter(
+            scan.files
+                .iter()
+                .map(|(path, file)| (size(path, &file.1), path)),
+        );
         sizes.sort_unstable_by_key(|file| file.0);
         let mut total = 0_u64;
         let beyond = sizes.into_iter().skip_while(|(size, _)| {
@@ -82,6 +89,31 @@ impl Scan {
     pub(super) fn omits(&self, path: &Path) -> bool {
         path.ancestors()
             .any(|above| self.stays.contains_key(above) || self.passed.contains(above))
+    }
+
+    /// The names directly in a place that may be the user's.
+    fn names_in(
+        &mut self,
+        place: &Place,
+        uid: u32,
+        skips: &dyn Fn(u64) -> bool,
+    ) -> io::Result<Vec<PathBuf>> {
+        let before = worked();
+        let own = crowded::names_of(place, uid);
+        // The names of others do not use up his time.
+        self.until = self
+            .until
+            .map(|until| until + worked().saturating_sub(before));
+        let Some(mut own) = own? else {
+            return self.names(&place.top.path(), &place.path, skips);
+        };
+        own.retain(|name| {
+            !place
+                .top
+                .below(name)
+                .is_ok_and(|found| skips(found.stat.ino()))
+        });
+        Ok(own.iter().map(|name| place.path.join(name)).collect())
     }
 
     fn names(

@@ -76,6 +76,7 @@ impl Sender {
         self.scan = Scan::of(
             places,
             &|id| own.shared.contains(&id) || others.shared.contains(&id),
+            &|_, file| file.len(),
             until,
         );
         store.versions.begin(&own.storable | &others.storable);
@@ -181,11 +182,20 @@ impl Sender {
 
     /// A deletion counts during a drain, and for the files that came with the program. Otherwise somebody has cleared old copies away.
     fn list_deleted(&mut self, store: &Store, places: &Places) {
+        // The scan of a crowded place does not see the names and mounts of other users.
+        let is_foreign = |path: &Path| match places.find(path) {
+            Ok(found) => found.stat.uid() != places.uid,
+            Err(e) => matches!(
+                e.kind(),
+                ErrorKind::CrossesDevices | ErrorKind::PermissionDenied
+            ),
+        };
         let gone = store.journal.paths.iter().rev().filter(|(path, history)| {
             (history.came_from.contains(&self.home.get().into()) || is_recent(history.sent_s))
                 && !self.scan.files.contains_key(*path)
                 && !self.scan.omits(path)
                 && places.of(path).is_some()
+                && !is_foreign(path)
         });
         let gone = gone.map(|(path, history)| Offer {
             path: bytes(path),

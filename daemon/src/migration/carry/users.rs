@@ -54,7 +54,7 @@ pub(super) struct UserFiles {
 }
 
 /// Calls `f` on this thread without `CAP_SYS_RESOURCE`, which setfsuid(2) leaves in force.
-fn within_quotas<R>(f: impl FnOnce() -> R) -> rustix::io::Result<R> {
+pub(crate) fn within_quotas<R>(f: impl FnOnce() -> R) -> rustix::io::Result<R> {
     let before = capabilities(None)?;
     let mut fewer = before;
     fewer.effective.remove(CapabilitySet::SYS_RESOURCE);

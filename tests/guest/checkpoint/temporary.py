@@ -1,0 +1,233 @@
+# SPDX-License-Identifier: MIT OR Apache-2.0
+
+"""temporary.py CASE: ordinary users store programs, and get their temporary files back. Root runs this, and is the administrator."""
+
+import contextlib
+import json
+import os
+import re
+import struct
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+USER, OTHER = 1000, 4712
+# A place for temporary files on which a test can mount a file system.
+PLACE = "/run/screen"
+# user::rw- user:OTHER:rw- group::--- mask::rw- other::---
+ACL = struct.pack("<I" + "HHi" * 5, 2, 1, 6, -1, 2, 6, OTHER, 4, 0, -1, 16, 6, -1, 32, 0, -1)
+ADD_OTHER = f"useradd -u {OTHER} -U -G users neighbour"
+cleanup = contextlib.ExitStack()
+
+
+def until(done):
+    end = time.monotonic() + 60
+    while not done():
+        assert time.monotonic() < end, sh("ssictl checkpoint ls", 0)
+        time.sleep(0.2)
+
+
+def run(line, uid):
+    groups = [100] if uid == OTHER else []
+    streams = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    return subprocess.run(["bash", "-ec", line], user=uid, group=uid, extra_groups=groups, cwd="/", text=True, check=False, **streams)
+
+
+def sh(line, uid=USER):
+    done = run(line, uid)
+    assert done.returncode == 0, done
+    return done.stdout.strip()
+
+
+def has(said, *parts):
+    assert all(part in said for part in parts), (parts, said)
+    return said
+
+
+def runs(pid):
+    with contextlib.suppress(OSError):
+        return Path(f"/proc/{pid}/comm").read_text() == "sleep\n"
+
+
+def start(files="", uid=USER):
+    pid = int(sh(f"setsid sleep 7654 </dev/null &>/dev/null {files} & echo $!", uid))
+    until(lambda: runs(pid))
+    return pid
+
+
+def suspended(uid=USER):
+    pid = start(uid=uid)
+    sh(f"ssictl suspend {pid}", uid)
+    return pid
+
+
+def resume(pid, words="", uid=USER):
+    said = sh(f"ssictl resume {pid} {words}", uid)
+    assert runs(pid), said
+    return said
+
+
+def refused(pid, *parts, uid=USER):
+    done = run(f"ssictl resume {pid}", uid)
+    assert done.returncode != 0 and not runs(pid), done
+    return has(done.stdout, *parts)
+
+
+def park(words=""):
+    return sh(f"ssictl drain --park {words}", 0)
+
+
+def images():
+    return json.loads(sh("ssictl checkpoint ls -o json", 0))
+
+
+def add_other():
+    sh(ADD_OTHER, 0)
+    cleanup.callback(sh, "userdel -f neighbour", 0)
+
+
+def mount(options):
+    sh(f"mkdir -p {PLACE}; mount -t tmpfs -o {options} none {PLACE}", 0)
+    cleanup.callback(sh, f"umount -l {PLACE}", 0)
+
+
+def taken():
+    """No program resumes into a name of another user. Both ways out that the refusal names work."""
+    sh("mkdir -m 700 /tmp/t-work; echo secret >/tmp/t-work/result; touch /tmp/t-unused")
+    pid = suspended()
+    sh("rm -r /tmp/t-*")
+    sh("mkdir -m 777 /tmp/t-work; ln -s /etc/passwd /tmp/t-unused", OTHER)
+    refused(pid, "/tmp/t-work", f"user {OTHER}")
+    sh("rmdir /tmp/t-work", OTHER)
+    resume(pid, re.search(r"--accept [\w/-]+", refused(pid, "/tmp/t-unused"))[0])
+    assert sh("stat -c %a /tmp/t-work; cat /tmp/t-work/result") == "700\nsecret"
+
+
+def sparse():
+    sh("cd /tmp; truncate -s 5T t-open t-closed; echo middle | tee -a t-open t-closed; truncate -s 10T t-open t-closed t-empty")
+    state = "cd /tmp; stat -c '%n %s %b' t-*; for f in t-open t-closed; do dd if=$f bs=1 skip=5T count=7 status=none; done"
+    before, pid = sh(state), start("3<>/tmp/t-open")
+    sh(f"timeout 30 ssictl suspend --dry-run {pid} || {{ truncate -s 0 /tmp/t-open; false; }}")
+    assert "/tmp/t-" not in park()
+    sh("rm /tmp/t-open /tmp/t-closed")
+    resume(pid)
+    assert sh(state) == before
+
+
+def attributes():
+    add_other()
+    sh("mkdir /tmp/t-a; cd /tmp/t-a; touch acl plain open; ln open link; mkfifo -m 666 pipe; chgrp users . acl; chmod 2750 .", OTHER)
+    for name, kind in ("acl", "access"), ("open", "access"), (".", "default"):
+        os.setxattr(f"/tmp/t-a/{name}", f"system.posix_acl_{kind}", ACL)
+        os.setxattr(f"/tmp/t-a/{name}", "user.colour", b"red")
+
+    def state():
+        paths = [Path("/tmp/t-a"), *Path("/tmp/t-a").iterdir()]
+        values = {(path, name): os.getxattr(path, name) for path in paths for name in os.listxattr(path)}
+        return values, sh("stat -c '%n %A %u %g %h %y' /tmp/t-a /tmp/t-a/*", OTHER)
+
+    before, pid = state(), start("3</tmp/t-a/open", OTHER)
+    sh(f"ssictl suspend {pid}; rm -r /tmp/t-a", OTHER)
+    resume(pid, uid=OTHER)
+    assert state() == before, (state(), before)
+
+
+def versions():
+    """The version that was saved last wins, whatever its time says. What the user has written since stays."""
+    sh("cd /tmp; echo monday | tee t-state t-db t-db-journal")
+    first, third = suspended(), suspended()
+    sh("echo tuesday >/tmp/t-state; touch -d 2001-01-01 /tmp/t-state")
+    second = suspended()
+    sh("cd /tmp; rm t-state t-db-journal; echo friday >t-db")
+    has(resume(first), "/tmp/t-state had vanished", "/tmp/t-db has changed")
+    has(resume(second), "/tmp/t-state.before-restart")
+    has(resume(third), "/tmp/t-state.saved-")
+    assert sh("cd /tmp; cat t-state t-state.* t-db*").split() == ["tuesday", "monday", "monday", "friday"]
+
+
+def foreseen():
+    sh("echo data >/tmp/t-closed; chmod 0 /tmp/t-closed")
+    pid = start()
+    has(park("--dry-run"), "a boot loses /tmp/t-closed")
+    assert runs(pid)
+
+
+def quota():
+    """A user whose files no longer fit gets no more than his quota, and holds nobody up."""
+    add_other()
+    mount("usrquota,usrquota_block_hardlimit=1M")
+    for uid in USER, OTHER:
+        sh(f"head -c 1M /dev/urandom >{PLACE}/{uid}", uid)
+    before, pid, full = sh(f"cksum {PLACE}/*"), start(), start(uid=OTHER)
+    park()
+    sh(f"rm {PLACE}/*", 0)
+    sh(f"echo >{PLACE}/filler", OTHER)
+    refused(full, f"{PLACE}/{OTHER}", "make room", uid=OTHER)
+    assert os.listdir(PLACE) == ["filler"]
+    resume(pid)
+    sh(f"rm {PLACE}/filler", OTHER)
+    resume(full, uid=OTHER)
+    assert sh(f"cksum {PLACE}/*") == before
+
+
+def crowded():
+    """Another user has more names than a scan examines. They are read once, and later names are found all the same."""
+    mount("nr_inodes=0")
+    sh(f"""cd {PLACE}; touch 0; python3 -c 'import os\nfor k in range(255_000): os.link("0", "%0255d" % k)'""", OTHER)
+    seconds = []
+    for name in "first", "second":
+        sh(f"echo kept >{PLACE}/{name}")
+        began = time.monotonic()
+        pid = suspended()
+        seconds.append(time.monotonic() - began)
+        sh(f"rm {PLACE}/{name}")
+        resume(pid)
+        assert sh(f"cat {PLACE}/{name}") == "kept"
+    assert seconds[1] < seconds[0] / 2, seconds
+
+
+def before_boot():
+    add_other()
+    sh("echo monday >/tmp/t-state")
+    suspended()
+    sh("echo tuesday >/tmp/t-state; touch /tmp/t-acl")
+    os.setxattr("/tmp/t-acl", "system.posix_acl_access", ACL)
+    sh("mkdir -m 700 /tmp/t-work; echo saved >/tmp/t-own", OTHER)
+    start()
+    start(uid=OTHER)
+    park()
+    cleanup.pop_all()
+
+
+def after_boot():
+    """The machine has forgotten the account of OTHER, so his names are free until he has it again."""
+    until(lambda: run("pgrep -xf 'sleep 7654'", 0).returncode == 0)
+    assert os.getxattr("/tmp/t-acl", "system.posix_acl_access") == ACL
+    pids = {(image["kind"], image["uid"]): image["pid"] for image in images()}
+    has(resume(pids["suspended", USER]), "/tmp/t-state.saved-")
+    assert sh("cat /tmp/t-state /tmp/t-state.*") == "tuesday\nmonday"
+    sh("mkdir -m 777 /tmp/t-work")
+    sh("echo new >/tmp/t-own", OTHER)
+    add_other()
+    pid = pids["parked", OTHER]
+    until(lambda: "another user" in refused(pid, uid=OTHER))
+    sh("rmdir /tmp/t-work")
+    until(lambda: runs(pid))
+    assert sh("cat /tmp/t-own /tmp/t-own.*", OTHER) == "new\nsaved"
+
+
+def remove_images():
+    """An image of files goes with the last one that names it."""
+    left = [image for image in images() if image["id"] not in earlier]
+    for image in left:
+        if image["kind"] != "files":
+            run(f"ssictl checkpoint rm {image['id']}", 0)
+    return not left
+
+
+earlier = [] if sys.argv[1] == "after_boot" else [image["id"] for image in images()]
+with cleanup:
+    cleanup.callback(until, remove_images)
+    cleanup.callback(run, "rm -rf /tmp/t-*; pkill -xf 'sleep 7654'", 0)
+    globals()[sys.argv[1]]()
