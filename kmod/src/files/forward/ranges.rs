@@ -167,6 +167,11 @@ pub(super) fn copy_range(from: Place<'_>, to: Place<'_>, bytes: usize) -> Result
         .checked_add(bytes as u64)
         .ok_or(EOVERFLOW)?;
     let bytes = input.size.get().saturating_sub(start).min(bytes as u64);
+    // Unlike a write, a copy is shortened at the largest offset.
+    let bytes = match (i64::MAX as u64).saturating_sub(target) {
+        0 if bytes != 0 => return Err(EFBIG),
+        room => bytes.min(room),
+    };
     if is_one_node && input.ino == output.ino && start.abs_diff(target) < bytes {
         return Err(EINVAL);
     }
