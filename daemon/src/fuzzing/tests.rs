@@ -12,6 +12,7 @@ use crate::pki::Seal;
 use crate::pki::certificate::from_pem;
 use crate::pki::tls::{Identity, Known};
 
+mod boundaries;
 mod seeds;
 
 type Target = (&'static str, fn(&[u8]));

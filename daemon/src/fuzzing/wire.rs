@@ -54,6 +54,33 @@ pub fn run(data: &[u8]) {
     of_machine(payload);
     of_sandbox(payload);
     of_mount(payload);
+    of_ipc(payload);
+    of_lock(payload);
+}
+
+fn of_ipc(body: &[u8]) {
+    let Ok((object, rest)) = image::fixed::<image::ipc::IpcObject>(body) else {
+        return;
+    };
+    if let Ok([values, adjustments]) = object.semaphores(rest) {
+        assert!(
+            adjustments
+                .iter()
+                .all(|one| (one.index as usize) < values.len())
+        );
+    }
+    if let Ok(room) = image::ipc::room_for(rest) {
+        assert!(room <= rest.len() as u64);
+    }
+}
+
+fn of_lock(body: &[u8]) {
+    if let Ok((lock, _)) = image::fixed::<image::FileLock>(body)
+        && lock.is_valid()
+    {
+        let (_, first, last) = lock.shared();
+        assert!(0 <= first && first <= last && last <= lock.end);
+    }
 }
 
 fn of_batch(payload: &[u8]) {
