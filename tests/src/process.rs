@@ -3,6 +3,7 @@
 //! What holds for each process of a family: the root, a child that has moved with it, and a child that was born on the host.
 
 pub mod attack;
+mod boundary;
 pub(crate) mod children;
 mod cost;
 pub mod exec;
@@ -32,6 +33,7 @@ use crate::harness::suite::Test;
 /// The tests.
 pub fn tests() -> Vec<Test> {
     let parts = [
+        boundary::tests(),
         cost::tests(),
         history::tests(),
         relations::tests(),

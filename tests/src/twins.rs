@@ -42,6 +42,7 @@ const STORED: &[Place<'_>] = &[
     place("/var/tmp", "stored ext4", 1),
     place("/tmp", "stored tmpfs", 1),
 ];
+const BOUNDARY: &[Place<'_>] = &[place("/tmp", "boundary tmpfs", 3)];
 const SEGMENTS: &[Place<'_>] = &[place("/run/ssi_shm", "segments common", 3)];
 
 /// Programs that the tables cannot give, because their steps depend on each other.
@@ -110,6 +111,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("bound-twins", |c| agree(c, BOUND, &[2, 3])).on(Leg::Nfs),
         Test::new("bound-twins-new", |c| with_new_seeds(c, BOUND, 10)).on(Leg::Nfs),
         Test::new("twins", |c| agree(c, LOCAL, &[2, 3, 5, 6, 7, 10])).on(Leg::Far),
+        Test::new("boundary-twins", |c| agree(c, BOUNDARY, &[2, 3, 5, 6])),
+        Test::new("boundary-twins-new", |c| with_new_seeds(c, BOUNDARY, 10)),
         Test::new("stored-twins", |c| agree(c, STORED, &[2, 3, 5, 6])),
         Test::new("stored-twins-new", |c| with_new_seeds(c, STORED, 20)),
     ];
