@@ -163,7 +163,7 @@ impl Images {
         // The file may be restarted on any node.
         let mut peers = self.here.node.iter().flat_map(|node| node.peers());
         let mut head = head.clone();
-        if peers.any(|peer| self.reads_only_format_1(peer.node)) {
+        if !head.has_limits && peers.any(|peer| self.reads_only_format_1(peer.node)) {
             head.format = 0;
         }
         pack(claim, &head, &key, to)

@@ -12,13 +12,14 @@ use ssi::proto::id::NodeId;
 use ssi::proto::pages::PAGE_BYTES;
 use zerocopy::IntoBytes;
 
-use super::error::{Result, damaged, no_image};
+use super::error::{Result, damaged, declined, no_image};
 use super::format::{Entry, FORMAT_SINCE, Slot, decode_head, label_as_format_1};
 use super::reader::{each_entry, must_match, slots_of};
 use super::store::{Claim, HEAD, PAGES, Store, files_of, index_name, is_name};
 use super::writer::Writer;
 use super::{Images, wait};
 use crate::transport::messages::checkpoint::{Deed, Head, ImageRequest};
+use crate::transport::messages::version::OLDER_RELEASE;
 
 /// Pages in one answer.
 const AT_ONCE: usize = 128;
@@ -150,6 +151,16 @@ impl Images {
         name: &str,
         pages: &[u32],
     ) -> Result<Vec<u8>> {
+        if self.reads_only_format_1(reader)
+            && self.store.head(id).is_some_and(|head| head.has_limits)
+        {
+            return Err(declined(
+                OLDER_RELEASE,
+                format!(
+                    "{reader} would run it without the limits of its cgroup: upgrade that node"
+                ),
+            ));
+        }
         let mut data = read(&self.store, id, name, pages)?;
         if name == HEAD && pages.first() == Some(&0) && self.reads_only_format_1(reader) {
             label_as_format_1(&mut data);
