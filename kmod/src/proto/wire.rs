@@ -92,6 +92,8 @@ pub mod since {
     pub const DELETED_DIRECTORIES: u16 = 7;
     /// The target opens its own files of `/proc` and `/sys`, and forwards files with `O_PATH`.
     pub const NODE_FILES: u16 = 7;
+    /// It also opens its own files of cgroups.
+    pub const CGROUP_FILES: u16 = 8;
     /// The target creates idle rings of io_uring.
     pub const RINGS: u16 = 7;
     /// Processes keep the device numbers of NFS.

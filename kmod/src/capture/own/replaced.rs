@@ -25,7 +25,13 @@ pub(super) fn kind_of(
             .has(since::DELETED_DIRECTORIES)
             .then_some(OwnKind::Deleted));
     }
-    if !(target.for_good && target.has(since::NODE_FILES) && (only_names || file.is_of_kernel())) {
+    // In an image, ssid chooses the cgroup whose file is opened.
+    let is_of_cgroup =
+        file.is_of_cgroup() && target.has(since::CGROUP_FILES) && target.stored.is_none();
+    if !(target.for_good
+        && target.has(since::NODE_FILES)
+        && (only_names || file.is_of_kernel() || is_of_cgroup))
+    {
         return Ok(None);
     }
     let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;

@@ -32,7 +32,9 @@ impl Kind for NodeFile {
             by.puppet
                 .ask(move || Held::open(&path, flags | flag::NONBLOCK))
         })?;
-        if flags & flag::PATH == 0 && !(file.is_regular() && file.is_of_kernel()) {
+        if flags & flag::PATH == 0
+            && !(file.is_regular() && (file.is_of_kernel() || file.is_of_cgroup()))
+        {
             return Err(ESTALE);
         }
         only(file)

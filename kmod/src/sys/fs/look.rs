@@ -155,6 +155,11 @@ impl Held {
         [c::PROC_SUPER_MAGIC, c::SYSFS_MAGIC].contains(&self.magic())
     }
 
+    /// Whether it belongs to a cgroup.
+    pub fn is_of_cgroup(&self) -> bool {
+        self.magic() == c::CGROUP2_SUPER_MAGIC
+    }
+
     /// For a file that has no inode of its own. The kernel gives it such a name, and user space cannot.
     fn anonymous_kind(&self) -> Option<OwnKind> {
         // SAFETY: The file keeps its dentry, which is never renamed.
