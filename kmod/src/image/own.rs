@@ -502,3 +502,8 @@ const _: () = assert!(size_of::<OwnFile>() == 16 && size_of::<OwnData>() == 16);
 const _: () = assert!(size_of::<TimerState>() == 32 && size_of::<SocketEnd>() == 64);
 const _: () = assert!(size_of::<EpollEntry>() == 32 && size_of::<ListenerState>() == 128);
 const _: () = assert!(size_of::<FileSignals>() == 24 && size_of::<InotifyEntry>() == 24);
+
+impl PathState {
+    /// In place of the time, for a stored log to which others may append while it is opened.
+    pub const GROWING: i64 = i64::MAX;
+}

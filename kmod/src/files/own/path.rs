@@ -40,6 +40,9 @@ fn contents(file: &Held) -> Result<(u64, i64)> {
 fn is_like(file: &Held, there: &PathState) -> bool {
     let slack_ns = if file.is_on_nfs() { NFS_SLACK_NS } else { 0 };
     contents(file).is_ok_and(|(bytes, changed_ns)| {
+        if there.changed_ns == PathState::GROWING {
+            return bytes >= there.bytes;
+        }
         let is_as_old = changed_ns.abs_diff(there.changed_ns) <= slack_ns;
         match file.nfs_handle() == Some(there.handle) {
             true => is_as_old || changed_ns > there.changed_ns,
