@@ -71,7 +71,8 @@ pub(super) fn complete(view: &View, path: &[u8], like: &Saved) -> io::Result<boo
     change(view, path, |path| {
         let file = carry::handle(path)?;
         let found = file.metadata()?;
-        let keeps_set_id = found.is_dir() || like.uid == Some(found.uid());
+        let is_own_file = like.has_contents() && like.uid == Some(found.uid());
+        let keeps_set_id = found.is_dir() || is_own_file;
         let mut offer = Offer {
             mode: like.mode & if keeps_set_id { 0o7777 } else { 0o777 },
             gid: like.gid,

@@ -120,7 +120,6 @@ impl Images {
         spare_bytes: u64,
     ) -> Result<Vec<String>> {
         let files = self.files_of(uid, pid)?;
-        files.claim.set_share(Some(u64::MAX));
         foresee_losses(
             &self.view_of(&files.detail.request)?,
             &files.claim,
