@@ -75,13 +75,13 @@ fn soft_reboot(cluster: &Cluster) -> Result<()> {
     installed(cluster)?;
     steps(
         cluster,
-        "start_many 2; systemd-run --on-active=2 systemctl soft-reboot",
+        "start_many 2; add_rival; systemd-run --on-active=2 systemctl soft-reboot",
     )?;
     eventually_steps(
         cluster,
         "systemctl show -P SoftRebootsCount | grep -x 1; none_is_parked",
     )?;
-    steps(cluster, "answer 2 1; end_all")
+    steps(cluster, "answer 2 1; check_rival; end_all")
 }
 
 fn hundred_users(cluster: &Cluster) -> Result<()> {

@@ -45,6 +45,15 @@ answer() {
     soon have_lines "$1" " kept $2\$"
 }
 
+# After a soft reboot, another user wants the temporary name of a parked program as soon as he could log in.
+add_rival() {
+    printf '%s\n' '[Unit]' After=systemd-user-sessions.service '[Service]' Type=oneshot User=nobody \
+        "ExecStart=-/bin/sh -c 'mkdir /tmp/crowd-3001 2>$NOTES/rival'" >/run/systemd/system/rival.service
+    systemctl --runtime add-wants multi-user.target rival.service
+}
+
+check_rival() { grep 'File exists' $NOTES/rival; }
+
 none_is_parked() {
     local list
     list=$(ssictl checkpoint ls) && ! grep -w parked <<<"$list" >&2
