@@ -5,7 +5,7 @@
 mod crowd;
 mod park;
 mod protect;
-mod recorded;
+pub(crate) mod recorded;
 mod temporary;
 
 use anyhow::{Context, Result, ensure};
@@ -80,6 +80,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("checkpoint-elsewhere", elsewhere).calm(),
         Test::new("checkpoint-quota", quota),
         Test::new("checkpoint-recorded", recorded::resume),
+        Test::new("recorded-stores", recorded::stores).on(Leg::Emulated),
+        Test::new("recorded-ssi", recorded::ssi).on(Leg::Emulated),
         Test::new("checkpoint-of-threads", |c| state(c, "threads mixed")).on(Leg::Checkers),
     ]);
     tests

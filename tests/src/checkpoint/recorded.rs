@@ -1,20 +1,37 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The images in `tests/recorded/images` still start. `RECORD=NAME` adds one of this tree.
+//! The images and stores in `tests/recorded` still start. `RECORD=NAME` adds those of the programs in `build/`.
 
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::{env, fs};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::as_user;
-use crate::harness::cluster::{COMMAND, Cluster, Kind, N1, top};
-use crate::harness::members::ok;
+use crate::drain::everyday::UPGRADE;
+use crate::harness::cluster::{COMMAND, Cluster, Kind, N1, Node, top};
+use crate::harness::members::{boot, ok};
 use crate::harness::proc::PASSED;
+use crate::harness::script;
 
-/// Its PID is far from those of the other tests. Its program, its log and its directory exist only in the image.
+const STEPS: &str = concat!(
+    include_str!("../access/common.sh"),
+    include_str!("recorded.sh")
+);
+/// The archive of a store, with the exported file and the answers of its programs.
+const STORE: &str = "/home/store.tar";
+
+/// Its PID is far from those of the other tests and images. Its program, its log and its directory exist only in the image.
 fn record(cluster: &Cluster) -> Result<Vec<u8>> {
     let program = cluster.program(Kind::Static, "recorded", &[N1])?;
-    cluster.sh(N1, "echo 250000 >/proc/sys/kernel/ns_last_pid")?;
+    let earlier = recordings(&top()?.join("tests/recorded/images"))?.len();
+    let last_pid = 250_000 + 100 * earlier;
+    cluster.sh(
+        N1,
+        &format!("echo {last_pid} >/proc/sys/kernel/ns_last_pid"),
+    )?;
     let script = format!(
         "mkdir /tmp/recorded; cd /tmp/recorded; cp {program} /var/tmp/recorded
         setsid /var/tmp/recorded </dev/null >log 2>&1 &
@@ -57,4 +74,100 @@ pub(super) fn resume(cluster: &Cluster) -> Result<()> {
         as_user(cluster, N1, &script)?;
     }
     Ok(())
+}
+
+/// Runs steps of `recorded.sh`.
+pub(crate) fn steps(cluster: &Cluster, on: Node, text: &str) -> Result<String> {
+    script::sh(cluster, on, &format!("{STEPS}{text}"))
+}
+
+/// Lets the daemon of n1 fill its store, which goes to [`STORE`]. Then n1 boots with an empty one.
+pub(crate) fn park_store(cluster: &Cluster) -> Result<()> {
+    steps(cluster, N1, "fill_store")?;
+    cluster.kill_daemon(N1)?;
+    steps(cluster, N1, "pack_store")?;
+    boot_empty(cluster)
+}
+
+/// Boots n1, whose daemon has ended, without any state.
+pub(crate) fn boot_empty(cluster: &Cluster) -> Result<()> {
+    cluster.sh(N1, "rm -rf /var/lib/ssid/*; sync")?;
+    boot(cluster, N1)
+}
+
+/// Starts the daemon of n1 with [`STORE`], after an upgrade of libc and Python. All programs in it must go on.
+pub(crate) fn resume_store(cluster: &Cluster) -> Result<()> {
+    cluster.stop_daemon(N1)?;
+    cluster.sh(N1, UPGRADE)?;
+    steps(cluster, N1, "unpack_store")?;
+    cluster.start_daemon(N1)?;
+    steps(cluster, N1, "all_go_on").map(drop)
+}
+
+fn xz(option: &str, input: &Path, output: &Path) -> Result<()> {
+    let status = Command::new("xz")
+        .arg(option)
+        .stdin(File::open(input)?)
+        .stdout(File::create(output)?)
+        .status()?;
+    ensure!(
+        status.success(),
+        "xz {option} <{}: {status}",
+        input.display()
+    );
+    Ok(())
+}
+
+/// The files in a folder of `tests/recorded`.
+fn recordings(directory: &Path) -> Result<Vec<PathBuf>> {
+    let all: Vec<_> = directory
+        .read_dir()?
+        .map(|file| Ok(file?.path()))
+        .collect::<Result<_>>()?;
+    ensure!(!all.is_empty(), "{} is empty", directory.display());
+    Ok(all)
+}
+
+/// The whole stores of single servers.
+pub(super) fn stores(cluster: &Cluster) -> Result<()> {
+    let directory = top()?.join("tests/recorded/stores");
+    if let Ok(name) = env::var("RECORD") {
+        steps(cluster, N1, "open_desk")?;
+        park_store(cluster)?;
+        xz(
+            "-9",
+            &cluster.shared(STORE),
+            &directory.join(name + ".tar.xz"),
+        )?;
+    }
+    for file in recordings(&directory)? {
+        xz("-d", &file, &cluster.shared(STORE))?;
+        resume_store(cluster).with_context(|| file.display().to_string())?;
+        cluster.kill_daemon(N1)?;
+        boot_empty(cluster)?;
+    }
+    Ok(())
+}
+
+/// The names and texts of `/ssi`. A later release may have more.
+pub(super) fn ssi(cluster: &Cluster) -> Result<()> {
+    let directory = top()?.join("tests/recorded/ssi");
+    let today = steps(
+        cluster,
+        N1,
+        "ssictl cluster init --addr 10.77.0.1 >&2; ssi_texts",
+    )?;
+    if let Ok(name) = env::var("RECORD") {
+        fs::write(directory.join(name), format!("{today}\n"))?;
+    }
+    for file in recordings(&directory)? {
+        for line in fs::read_to_string(file)?.lines() {
+            ensure!(
+                today.lines().any(|now| now == line),
+                "no `{line}` in:\n{today}"
+            );
+        }
+    }
+    cluster.kill_daemon(N1)?;
+    boot_empty(cluster)
 }

@@ -73,6 +73,10 @@ pub enum Leg {
     Rounds,
     /// Three nodes of the last release, which the test updates.
     Update,
+    /// One machine of the last release in no cluster, with Java.
+    UpdateAlone,
+    /// Three nodes of the oldest release whose module this tree still works with.
+    UpdateOlder,
     /// Three nodes with a module that can cause defects on request, or replace its links very often.
     Broken,
 }
@@ -110,6 +114,8 @@ impl Leg {
             Leg::Forming => "forming",
             Leg::Rounds => "rounds",
             Leg::Update => "update",
+            Leg::UpdateAlone => "update-alone",
+            Leg::UpdateOlder => "update-older",
             Leg::Broken => "broken",
         }
     }
@@ -140,6 +146,20 @@ impl Leg {
             Leg::Far => (4, &["--template", "--no-form", "--sites"]),
             Leg::Branch => (3, &["--stock", "--volumes", "--sites", "--mem", "768"]),
             Leg::Update => (3, &["--template", "--released", update::LAST]),
+            Leg::UpdateAlone => (
+                1,
+                &[
+                    "--no-form",
+                    "--large",
+                    "--cpus",
+                    "1",
+                    "--mem",
+                    "1024",
+                    "--released",
+                    update::LAST,
+                ],
+            ),
+            Leg::UpdateOlder => (3, &["--template", "--released", update::OLDER]),
             Leg::Broken => (3, &["--template", "--bench"]),
         };
         Shape {
@@ -151,7 +171,8 @@ impl Leg {
     /// The reason why the tests of this leg cannot run in this tree, if there is one.
     pub(crate) fn obstacle(self) -> Result<Option<String>> {
         match self {
-            Leg::Update => Ok(update::last_release()?.err()),
+            Leg::Update | Leg::UpdateAlone => Ok(update::released(update::LAST)?.err()),
+            Leg::UpdateOlder => Ok(update::released(update::OLDER)?.err()),
             _ => Ok(None),
         }
     }

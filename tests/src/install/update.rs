@@ -5,6 +5,8 @@
 //! Until the last node is updated, the members run different versions of the daemon and of the module. No acknowledged
 //! value, no member, no lock and no process at home may be lost, and every node must know the state of the others.
 
+mod stored;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
@@ -25,7 +27,9 @@ use crate::harness::suite::{Leg, Test};
 use crate::moves::{hop, trip};
 
 /// The commit of the last release.
-pub(crate) const LAST: &str = "ab988b61";
+pub(crate) const LAST: &str = "15ed100b";
+/// The commit of 0.2.0, whose module and daemon lack much that this tree must not ask of them.
+pub(crate) const OLDER: &str = "ab988b61";
 /// Whether this tree has a later format of the replicated state. Only then is there an upgrade to finish.
 const HAS_NEW_FORMAT: bool = false;
 /// Exit status of `vm/released` if the history of this tree does not contain the release.
@@ -33,12 +37,14 @@ const NO_HISTORY: i32 = 3;
 /// Longest duration of building a release on a busy machine.
 const BUILD: Duration = Duration::from_secs(1800);
 /// Files of a node, with their paths there. The modules are listed in the order in which they are loaded.
-const FILES: [(&str, &str); 5] = [
+const FILES: [(&str, &str); 7] = [
     ("ssi_proc.ko", "/opt/unum/ssi_proc.ko"),
     ("ssi.ko", "/opt/unum/ssi.ko"),
     ("ssid", "/usr/sbin/ssid"),
     ("ssictl", "/usr/bin/ssictl"),
     ("ssi-session", "/usr/libexec/ssi-session"),
+    ("ssi-access", "/usr/libexec/ssi-access"),
+    ("ssi-files", "/usr/libexec/ssi-files"),
 ];
 /// Time for which all nodes must run the new version before the cluster uses what only that one knows.
 const FINISH: &str = "finish_upgrade_after_s = 2";
@@ -67,11 +73,10 @@ const MIXED: [&str; 17] = [
 
 /// The tests.
 pub fn tests() -> Vec<Test> {
-    let tests = [
-        Test::new("daemon", only_daemon),
-        Test::new("older-module", older_module),
-        Test::new("older-files", older_files),
-        Test::new("older-limits", |cluster| {
+    let older = [
+        Test::new("module", older_module),
+        Test::new("files", older_files),
+        Test::new("limits", |cluster| {
             begin_with(cluster, &[N1])?;
             [
                 ("threads", 512),
@@ -88,8 +93,6 @@ pub fn tests() -> Vec<Test> {
             begin_with(cluster, &[N1, N3])?;
             crate::cluster::balance::beside_older(cluster)
         }),
-        Test::new("new-home", |cluster| mixed(cluster, N1)),
-        Test::new("new-host", |cluster| mixed(cluster, N2)),
         Test::new("check", |cluster| {
             begin_with(cluster, &[N2])?;
             let lines = [
@@ -100,6 +103,16 @@ pub fn tests() -> Vec<Test> {
             ];
             crate::drain::check::must_find(cluster, 1, &lines)
         }),
+    ];
+    let alone = [
+        Test::new("old-daemon", |c| stored::parked_by(c, Version::Old)),
+        Test::new("new-daemon", |c| stored::parked_by(c, Version::New)),
+    ];
+    let last = [
+        Test::new("daemon", only_daemon),
+        Test::new("images", stored::images),
+        Test::new("new-home", |cluster| mixed(cluster, N1)),
+        Test::new("new-host", |cluster| mixed(cluster, N2)),
         Test::new("segments", |cluster| {
             begin_with(cluster, &[N1, N3])?;
             crate::shm::mixed::with_old_n2(cluster)
@@ -107,26 +120,29 @@ pub fn tests() -> Vec<Test> {
         // The last one, because no node can go back after it.
         Test::new("rolling", rolling),
     ];
-    tests.map(|test| test.on(Leg::Update)).into()
+    let mut tests = Vec::from(last.map(|test| test.on(Leg::Update)));
+    tests.extend(alone.map(|test| test.on(Leg::UpdateAlone)));
+    tests.extend(older.map(|test| test.on(Leg::UpdateOlder)));
+    tests
 }
 
-/// Builds the last release, unless the cache has it. Returns the directory of its files, or the reason why it cannot be
+/// Builds a release, unless the cache has it. Returns the directory of its files, or the reason why it cannot be
 /// built in this tree.
-pub(crate) fn last_release() -> Result<Result<PathBuf, String>> {
+pub(crate) fn released(commit: &str) -> Result<Result<PathBuf, String>> {
     let mut command = Command::new(top()?.join("vm/released"));
-    command.arg(LAST);
+    command.arg(commit);
     let output = host::run(command, b"", BUILD)?;
     match output.status {
         0 => Ok(Ok(output.text().trim().into())),
         NO_HISTORY => Ok(Err(output.errors().trim().to_owned())),
-        _ => bail!("vm/released {LAST}: {}", output.evidence()),
+        _ => bail!("vm/released {commit}: {}", output.evidence()),
     }
 }
 
 /// What a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Version {
-    /// The last release.
+    /// The release with which the cluster was started.
     Old,
     /// This tree.
     New,
@@ -145,15 +161,41 @@ impl Version {
 /// Copies the files of a version into the directory that the nodes share.
 fn share(cluster: &Cluster, version: Version) -> Result<()> {
     let from = match version {
-        Version::Old => last_release()?.map_err(anyhow::Error::msg)?,
+        Version::Old if cluster.shape().options.contains(&OLDER) => {
+            released(OLDER)?.map_err(anyhow::Error::msg)?
+        }
+        Version::Old => released(LAST)?.map_err(anyhow::Error::msg)?,
         Version::New => top()?.join("build"),
     };
     let to = cluster.shared(version.directory());
     fs::create_dir_all(&to)?;
     for (name, _) in FILES {
-        fs::copy(from.join(name), to.join(name)).with_context(|| format!("no {name}"))?;
+        // 0.2.0 has fewer programs.
+        if version == Version::New || from.join(name).exists() {
+            fs::copy(from.join(name), to.join(name)).with_context(|| format!("no {name}"))?;
+        }
     }
     Ok(())
+}
+
+/// Installs the files of a version on a node. What runs there stays as it is.
+fn install(cluster: &Cluster, on: Node, version: Version) -> Result<()> {
+    let mut script = "set -e".to_owned();
+    for (name, path) in FILES {
+        let mode = if name == "ssi-session" { 4755 } else { 755 };
+        let from = format!("{}/{name}", version.directory());
+        if cluster.shared(&from).exists() {
+            script += &format!("; install -m {mode} {from} {path}");
+        }
+    }
+    cluster.sh(on, &script).map(drop)
+}
+
+/// Starts the programs of this tree on a node that keeps its loaded module, as the installation of the packages does.
+fn replace_programs(cluster: &Cluster, on: Node) -> Result<()> {
+    install(cluster, on, Version::New)?;
+    cluster.stop_daemon(on)?;
+    cluster.start_daemon(on)
 }
 
 /// Replaces module and programs of a node that neither hosts processes nor has processes elsewhere.
@@ -164,10 +206,7 @@ fn replace(cluster: &Cluster, on: Node, version: Version) -> Result<()> {
     if version == Version::New {
         script += &format!("; echo '{FINISH}' >>/etc/ssid/ssid.toml");
     }
-    for (name, path) in FILES {
-        let mode = if name == "ssi-session" { 4755 } else { 755 };
-        script += &format!("; install -m {mode} {}/{name} {path}", version.directory());
-    }
+    install(cluster, on, version)?;
     for (_, path) in FILES.iter().filter(|(name, _)| name.ends_with(".ko")) {
         script += &format!("; insmod {path}");
     }
