@@ -127,9 +127,12 @@ impl Kmod {
         let (family, _) = Family::resolve(uapi::FAMILY, uapi::EVENTS, uapi::VERSION, ANSWER_IN)
             .map_err(Error::NotLoaded)?;
         let this = Self::with(Arc::new(family));
-        match this.ask_versions().await?.0 {
-            module if module == this.version => Ok(this),
-            module => Err(Error::Version {
+        match this.ask_versions().await? {
+            (module, newest_wire) if module == this.version => Ok(Self {
+                newest_wire,
+                ..this
+            }),
+            (module, _) => Err(Error::Version {
                 module,
                 daemon: this.version,
             }),

@@ -21,7 +21,7 @@ soon() {
     return 1
 }
 # start SCRIPT [COMMAND...] - prints the PID of a shell that COMMAND runs. Its output is a pipe that stays behind.
-start() { setsid -f "${@:2}" bash -c "echo \$\$; $1" </dev/null 2>/dev/null | head -n 1; }
+start() { setsid -f "${@:2}" bash -c "echo \$\$; $1" </dev/null 2>/dev/null | { head -n 1; setsid -f cat >/dev/null 2>&1; }; }
 asks() { grep -qs '^0 0x0 ' "/proc/$(pgrep -xs "$1" su)/syscall"; }
 is_gone() { ! pgrep -s "$1" >/dev/null; }
 end() { pkill -KILL -s "$1"; soon is_gone "$1"; }
