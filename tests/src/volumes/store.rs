@@ -127,8 +127,9 @@ fn unclaimed(cluster: &Cluster) -> Result<()> {
     until(
         cluster,
         N1,
-        &format!("cd {KEPT}/unclaimed; test ! -e {hash}; grep stray {stray}; sleep 1; rm old"),
-    )
+        &format!("cd {KEPT}/unclaimed; test ! -e {hash}; grep stray {stray}"),
+    )?;
+    sh(cluster, N1, &format!("sleep 1; rm {KEPT}/unclaimed/old")).map(drop)
 }
 
 /// These machines boot with empty disks.

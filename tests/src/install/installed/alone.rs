@@ -117,5 +117,7 @@ pub(super) fn reboots(cluster: &Cluster) -> Result<()> {
     )?;
     cluster.sh(SERVER, "rm -r /home/anna/everyday")?;
     purge(cluster, N1)?;
+    // A purge keeps the images of the programs that were killed.
+    cluster.sh(N1, "rm -rf /var/lib/ssid")?;
     reboot(cluster, N1)
 }
