@@ -80,6 +80,8 @@ pub(crate) struct Images {
     ids: ids::Ids,
     guard: protect::Guard,
     moves: edge::Moves,
+    appenders: Arc<files::appenders::Appenders>,
+    started_ms: u64,
     discards: expiry::Discards,
     write_back: write_back::WriteBack,
     restores: park::temporary::Restores,
@@ -112,6 +114,8 @@ impl Images {
             ids: ids::Ids::default(),
             guard: protect::Guard::default(),
             moves: edge::Moves::default(),
+            appenders: files::appenders::Appenders::new(),
+            started_ms: crate::base::clock::now_ms(),
             discards: expiry::Discards::default(),
             write_back: write_back::WriteBack::default(),
             restores: park::temporary::Restores::default(),
@@ -136,6 +140,7 @@ impl Images {
             tokio::join!(
                 self.resume_after_boot(),
                 self.tend_ids(),
+                self.appenders.tend(&self.store),
                 self.tend_expiry(),
                 self.tend_protected(),
                 self.tend_edge_guests()

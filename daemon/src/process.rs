@@ -25,3 +25,4 @@ pub mod stat;
 pub mod ties;
 pub mod unit_file;
 pub mod unix_peers;
+pub mod writers;

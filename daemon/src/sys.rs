@@ -162,7 +162,14 @@ pub type Pidfd = AsyncFd<OwnedFd>;
 /// # Errors
 /// `ESRCH` when there is no such process.
 pub fn pidfd(pid: u32) -> io::Result<Pidfd> {
-    let Watched(fd) = Watched::open(pid)?;
+    readable(Watched::open(pid)?.0)
+}
+
+/// Lets tasks wait until a descriptor is readable.
+///
+/// # Errors
+/// Those of epoll.
+pub fn readable(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: an `OwnedFd` always refers to the same descriptor, which stays open as long as it
     // lives.
     Ok(unsafe { AsyncFd::register_with_interest(fd, Interest::READABLE) }?)

@@ -2,6 +2,7 @@
 
 //! Programs that go to a disk, and come back from there.
 
+mod crash;
 mod crowd;
 mod park;
 mod protect;
@@ -87,6 +88,7 @@ pub fn tests() -> Vec<Test> {
     tests
         .into_iter()
         .chain(crowd::tests())
+        .chain(crash::tests())
         .chain(park::tests())
         .chain(temporary::tests())
         .chain(protect::tests())

@@ -304,8 +304,15 @@ fn list(socket: &Path, output: Output) -> Result<(), Fail> {
 impl Start {
     fn parameters(&self, image: Option<String>) -> RestartParameters {
         let whole = |path: &PathBuf| {
+            let missing = || {
+                let path = std::path::absolute(path).ok()?;
+                let directory = fs::canonicalize(path.parent()?).ok()?;
+                Some(directory.join(path.file_name()?))
+            };
             fs::canonicalize(path)
-                .unwrap_or_else(|_| path.clone())
+                .ok()
+                .or_else(missing)
+                .unwrap_or_else(|| path.clone())
                 .to_string_lossy()
                 .into_owned()
         };

@@ -69,7 +69,14 @@ impl Images {
 
     /// These processes are in the image `new` now. Blocks.
     pub(super) fn drop_superseded(&self, new: &Head, pids: &BTreeSet<u32>) {
-        self.drop_expiring(|old| old.uid == new.uid && pids.contains(&old.pid));
+        let is_meant =
+            |old: &Head| old.expires_ms != 0 && old.uid == new.uid && pids.contains(&old.pid);
+        let before = self.store.heads();
+        self.drop_expiring(is_meant);
+        // A second node has a copy of a checkpoint that was protected.
+        for old in before.iter().filter(|old| is_meant(old)) {
+            self.discard_later(old.uid, &old.id);
+        }
     }
 
     pub(super) async fn tend_expiry(self: &Arc<Self>) {

@@ -2,12 +2,16 @@
 
 //! The files of a stored program. They are found with its mounts and the rights of its user. Everything here blocks.
 
+pub(super) mod appenders;
 pub(super) mod aside;
 pub(super) mod cgroup;
+pub(super) mod closed;
+mod compare;
 mod draft;
 pub(super) mod note;
 mod origins;
 mod pinned;
+pub(super) mod plan;
 pub(super) mod restore;
 pub(super) mod rights;
 pub(super) mod rules;
@@ -20,6 +24,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use rustix::fs::{Access, AtFlags, CWD, Mode, OFlags, ResolveFlags, accessat, open, openat2};
 use rustix::io::Errno;
@@ -33,6 +38,8 @@ use crate::sys::{self, FileUser};
 
 /// Larger files are not copied unasked, and only their two ends are compared.
 const MAX_BYTES: u64 = 256 << 20;
+/// What SQLite and others append to the name of a database. With the journal of another version, it would be corrupt.
+const JOURNALS: [&[u8]; 4] = [b"-journal", b"-wal", b"-shm", b".wal"];
 const CHUNK_BYTES: usize = 128 << 10;
 
 /// How a program sees files.
@@ -126,6 +133,16 @@ impl View {
             Ok((handle.metadata()?, file))
         })
     }
+}
+
+/// When a file was created, or 0 if its file system does not say.
+fn born_ns(file: &Metadata) -> u64 {
+    let age = file
+        .created()
+        .ok()
+        .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+    age.and_then(|age| age.as_nanos().try_into().ok())
+        .unwrap_or(0)
 }
 
 fn modified_ns(file: &Metadata) -> i64 {

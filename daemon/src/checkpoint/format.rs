@@ -131,6 +131,9 @@ pub(super) struct Detail {
     /// In which ways the account was closed even then.
     #[prost(string, repeated, tag = "5")]
     pub closed: Vec<String>,
+    /// Closed files like `x.tmp`, which the program may be about to rename. Each is [`Saved`].
+    #[prost(message, repeated, tag = "30")]
+    pub unfinished: Vec<Open>,
     #[prost(message, repeated, tag = "20")]
     pub pinned: Vec<Pinned>,
 }
@@ -172,6 +175,16 @@ pub(super) struct Open {
     /// Whether its saved contents replace later ones.
     #[prost(bool, tag = "8")]
     pub goes_back: bool,
+    /// When it was created, or 0.
+    #[prost(uint64, tag = "9")]
+    pub born_ns: u64,
+}
+
+impl Open {
+    /// Whether it is written only at its end.
+    pub(super) fn is_log(&self) -> bool {
+        matches!(self.used(), Use::Appended | Use::Extended)
+    }
 }
 
 /// The last of these counts for a file that is open in several ways.

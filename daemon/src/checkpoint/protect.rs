@@ -5,6 +5,7 @@
 mod end;
 mod record;
 mod registry;
+mod rivals;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -165,6 +166,7 @@ impl Images {
         }
         let before = Some(record.clone()).filter(|old| revision != 0 && old.phase != Phase::Over);
         if before.is_none() {
+            rivals::must_have_none(pid, self.own(), &all)?;
             record = Record {
                 format: registry::FORMAT,
                 pid,
@@ -392,6 +394,9 @@ impl Images {
         self.ids.changed.notify_one();
         let phase = match result {
             Ok((head, first)) => {
+                for note in &head.notes {
+                    tracing::info!(head.pid, "{note}");
+                }
                 let process = first.as_ref().and_then(|first| first.0.try_clone().ok());
                 self.guard.ends.watch(record, process.map(Watched));
                 tokio::spawn(Arc::clone(self).await_end(head, first));

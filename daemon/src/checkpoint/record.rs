@@ -15,6 +15,7 @@ use zerocopy::little_endian::U32;
 
 use super::Images;
 use super::error::{Result, declined, shown, unavailable};
+use super::files::closed::{save_journals, save_unfinished};
 use super::files::note::Noting;
 use super::files::rights::Rights;
 use super::files::saved::save_temporary;
@@ -91,6 +92,16 @@ impl Recording<'_> {
                 .note(&summary, false, &mut self.writer, &mut self.detail)?;
             return Ok(self.head);
         }
+        let view = self.noting.view;
+        let appenders = &self.images.appenders;
+        let search =
+            (!self.order.ends()).then(|| appenders.watch_all(view, self.head.pid, &summary));
+        if !self.order.ends() || self.order.copies_files {
+            save_journals(view, &summary, &mut self.writer, &mut self.detail)?;
+        }
+        if !self.order.ends() {
+            save_unfinished(view, &summary, &mut self.writer, &mut self.detail)?;
+        }
         summary
             .asked
             .iter()
@@ -110,6 +121,9 @@ impl Recording<'_> {
         }
         if !has_temporary {
             self.add_files(&summary, true)?;
+        }
+        if let Some(search) = search {
+            search();
         }
         self.finish(&summary, &records)
     }
@@ -316,7 +330,11 @@ impl Recording<'_> {
                 Ok(())
             })?;
         }
+        let appenders = &self.images.appenders;
+        let last = self.claim.store.head(&self.claim.id);
+        head.shared_logs = appenders.for_image(&head, last.as_deref(), summary, &self.detail);
         let mut head = Head::clone(&*self.claim.publish(head)?);
+        appenders.published(head.pid);
         super::wait(self.images.reserve_ids());
         if self.order.ends() {
             self.images

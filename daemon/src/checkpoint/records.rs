@@ -25,6 +25,7 @@ pub(super) struct ByPath {
     pub state: PathState,
     pub used: Use,
     pub is_locked: bool,
+    pub position: u64,
 }
 
 #[derive(Default)]
@@ -195,6 +196,7 @@ impl Summary {
                             state,
                             used,
                             is_locked: false,
+                            position: 0,
                         },
                     )
                 }));
@@ -244,10 +246,11 @@ impl Summary {
                     let open = u32::try_from(file.id.get())
                         .ok()
                         .and_then(|number| self.by_path.get_mut(&number));
-                    if let Some(open) = open.filter(|open| {
-                        open.used == Use::Extended && file.pos.get() < open.state.bytes
-                    }) {
-                        open.used = Use::Rewritten;
+                    if let Some(open) = open {
+                        open.position = file.pos.get();
+                        if open.used == Use::Extended && open.position < open.state.bytes {
+                            open.used = Use::Rewritten;
+                        }
                     }
                 }
                 Some(FileKind::Regular) => {

@@ -41,6 +41,7 @@ fn answer(heads: impl IntoIterator<Item = Head>) -> ImageAnswer {
         ids: Vec::new(),
         groups: Vec::new(),
         kept: Vec::new(),
+        shared_logs: Vec::new(),
         ..head
     };
     ImageAnswer {

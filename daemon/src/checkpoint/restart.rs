@@ -8,14 +8,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
+use nix::time::ClockId;
 use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
 use super::admit::admit;
 use super::error::{Result, damaged, declined, shown};
 use super::files::aside::Aside;
+use super::files::plan::Occasion;
 use super::files::rights::{self, Rights};
-use super::files::rules::{Occasion, settle};
+use super::files::rules::settle;
 use super::files::{View, cgroup};
 use super::pages::new_tape;
 use super::play::Playing;
@@ -24,6 +26,7 @@ use super::records::Summary;
 use super::rewrite::Changes;
 use super::store::{Claim, sha256};
 use super::{Images, lock, wait};
+use crate::base::clock::now_ms;
 use crate::membership::sites::loans;
 use crate::migration::logins;
 use crate::migration::plan::ports::in_use;
@@ -250,13 +253,18 @@ impl Images {
             ..Changes::default()
         };
         let goes_back = matches!(head.purpose(), Purpose::Checkpoint | Purpose::Protected);
-        let occasion = Occasion {
+        let mut occasion = Occasion {
             goes_back,
             is_other_node,
             is_crossing: head.is_once() && self.store.head(&image.claim.id).is_none(),
             is_other_boot: head.boot != self.boot,
             has_rival,
             accepted: ask.files.clone(),
+            is_protected: head.purpose() == Purpose::Protected,
+            takes_growing_logs: self.here.module.knows_openers(),
+            made_ms: head.made_ms,
+            boot_ns: self.boot_ns(head),
+            ..Occasion::default()
         };
         let view = self.view_of(&request)?;
         // After an outage, the client may take a name for that of a file which was set aside meanwhile.
@@ -267,6 +275,14 @@ impl Images {
             knows_openers: self.here.module.knows_openers(),
         };
         rights.settle(&image.detail, ask, goes_back, &mut changes)?;
+        let turn = goes_back
+            .then(|| self.appenders.take_turn(head.pid, &image.detail))
+            .transpose()?;
+        if goes_back {
+            occasion.shared_logs =
+                self.appenders
+                    .shared_logs(&view, &self.store, head, &image.detail, &occasion);
+        }
         let mut aside = Aside::new(&view);
         notes.extend(settle(
             &mut aside,
@@ -275,6 +291,10 @@ impl Images {
             &occasion,
             &mut changes,
         )?);
+        if goes_back {
+            self.appenders
+                .restarted(&view, head.pid, &summary, &occasion.shared_logs);
+        }
         if has_rival {
             aside.keep();
         }
@@ -296,6 +316,7 @@ impl Images {
             aside.keep();
         }
         let first = started?;
+        drop(turn);
         self.outdate(|other| other.id != head.id && summary.pids.contains(&other.pid));
         self.note_restarted(&summary.pids);
         wait(self.reserve_ids());
@@ -317,6 +338,19 @@ impl Images {
             },
             first,
         ))
+    }
+
+    /// When this boot has begun. A protected program restarts so soon that the start of this daemon will do, which holds even if the
+    /// clock was set during the boot.
+    fn boot_ns(&self, head: &Head) -> i64 {
+        let uptime = ClockId::CLOCK_BOOTTIME
+            .now()
+            .map_or(Duration::MAX, Duration::from);
+        let boot = match head.purpose() {
+            Purpose::Protected => Duration::from_millis(self.started_ms),
+            _ => Duration::from_millis(now_ms()).saturating_sub(uptime),
+        };
+        boot.as_nanos().try_into().unwrap_or(0)
     }
 
     /// Checks what this node has found, and puts kept files in the place of mapped ones that have changed.

@@ -32,6 +32,8 @@ pub(super) struct Changes {
     pub new_paths: BTreeMap<Vec<u8>, Vec<u8>>,
     /// What paths lead to now.
     pub states: BTreeMap<Vec<u8>, PathState>,
+    /// The lengths of the logs that have become shorter.
+    pub shortened: BTreeMap<Vec<u8>, u64>,
     /// The paths of the files that must stay as they are found.
     pub pinned: BTreeSet<Vec<u8>>,
     /// Records that say with whose rights files are opened.
@@ -137,11 +139,32 @@ impl Changes {
                     } => put(out, kind, &[asked(number).as_bytes()]),
                     _ => put(out, kind, &[body]),
                 },
-                Kind::Files if self.output.is_some() => {
-                    put(out, kind, &[&redirect(body, pid, summary)?])
-                }
+                Kind::Files if self.output.is_some() => put(
+                    out,
+                    kind,
+                    &[&redirect(&self.rewind(body, summary)?, pid, summary)?],
+                ),
+                Kind::Files => put(out, kind, &[&self.rewind(body, summary)?]),
                 _ => put(out, kind, &[body]),
             }
+        }
+        Ok(new)
+    }
+
+    /// Moves the position in a log that has become shorter to its end. The next write would leave zeros before it otherwise.
+    fn rewind(&self, body: &[u8], summary: &Summary) -> Result<Vec<u8>> {
+        let mut new = body.to_vec();
+        let mut at = size_of::<file::Head>();
+        for (old, name) in Files::parse(body)?.files() {
+            if old.file_kind() == Some(FileKind::Own)
+                && let Ok(number) = u32::try_from(old.id.get())
+                && let Some(open) = summary.by_path.get(&number)
+                && let Some(end) = self.shortened.get(&open.path)
+            {
+                let pos = old.pos.get().min(*end).into();
+                new[at..][..size_of::<File>()].copy_from_slice(File { pos, ..*old }.as_bytes());
+            }
+            at += file_bytes(name.len());
         }
         Ok(new)
     }

@@ -436,15 +436,20 @@ def quota():
     job.checkpoint()
 
 
-directory = Path(sys.argv[2], f"checkpoint-{os.getpid()}")
-sh(f"mkdir -m 777 {directory}")
-os.chdir(directory)
-# On NFS, root is nobody.
-os.umask(0)
-globals()[sys.argv[1].replace("-", "_")]()
-for one in jobs:
-    with contextlib.suppress(ProcessLookupError):
-        one.kill()
-    for left in {image["id"] for image in one.images()}:
-        sh(f"ssictl checkpoint rm {left}", 0)
-shutil.rmtree(directory, ignore_errors=True)
+def main(cases):
+    directory = Path(sys.argv[2], f"checkpoint-{os.getpid()}")
+    sh(f"mkdir -m 777 {directory}")
+    os.chdir(directory)
+    # On NFS, root is nobody.
+    os.umask(0)
+    cases[sys.argv[1].replace("-", "_")]()
+    for one in jobs:
+        with contextlib.suppress(ProcessLookupError):
+            one.kill()
+        for left in {image["id"] for image in one.images()}:
+            sh(f"ssictl checkpoint rm {left}", 0)
+    shutil.rmtree(directory, ignore_errors=True)
+
+
+if __name__ == "__main__":
+    main(globals())

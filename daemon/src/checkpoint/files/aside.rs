@@ -2,20 +2,40 @@
 
 //! Keeps the files that a restart replaces, as `NAME.before-restart`.
 
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::{fs, io};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-use super::View;
+use super::{JOURNALS, View};
 use crate::checkpoint::error::shown;
 
 /// How many earlier versions of a file are set aside.
 const MAX_ASIDE: u32 = 10_000;
+const ENDING: &[u8] = b".before-restart";
+
+/// Whether a restart has given a file this name.
+pub(super) fn is_aside(name: &[u8]) -> bool {
+    name.windows(ENDING.len()).any(|part| part == ENDING)
+}
+
+fn names_for(path: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    (1..MAX_ASIDE).map(move |count| match count {
+        1 => [path, ENDING].concat(),
+        _ => [path, ENDING, format!(".{count}").as_bytes()].concat(),
+    })
+}
+
+/// The inode number and the length of a file.
+type Stamp = (u64, u64);
 
 /// The files that were set aside for a restart. They get their names back unless that happens.
 pub(in crate::checkpoint) struct Aside<'a> {
     pub(super) view: &'a View,
     names: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The files that the restart has made under names that were free, with their states.
+    made: Vec<(Vec<u8>, Option<Stamp>)>,
 }
 
 impl<'a> Aside<'a> {
@@ -23,6 +43,7 @@ impl<'a> Aside<'a> {
         Self {
             view,
             names: Vec::new(),
+            made: Vec::new(),
         }
     }
 
@@ -38,14 +59,60 @@ impl<'a> Aside<'a> {
         note
     }
 
+    fn stamp(&self, path: &[u8]) -> Option<Stamp> {
+        let found = self.view.at(path, Path::symlink_metadata).ok()?;
+        Some((found.ino(), found.len()))
+    }
+
+    /// The restart has made this file under a name that was free.
+    pub(super) fn add_new(&mut self, path: &[u8]) {
+        self.made.push((path.to_vec(), self.stamp(path)));
+    }
+
+    /// Whether the file with this name was set aside.
+    pub(super) fn has(&self, path: &[u8]) -> bool {
+        self.names.iter().any(|one| one.0 == path)
+    }
+
+    /// Renames a database and its journals, so that they still belong together: `db-wal` becomes `db.before-restart-wal`.
+    /// Returns notes.
+    pub(super) fn add_database(
+        &mut self,
+        path: &[u8],
+        is_crossing: bool,
+    ) -> io::Result<Vec<String>> {
+        let endings = || std::iter::once(&b""[..]).chain(JOURNALS);
+        let is_free =
+            |stem: &Vec<u8>| endings().all(|ending| self.stamp(&[stem, ending].concat()).is_none());
+        let stem = names_for(path)
+            .find(is_free)
+            .ok_or(io::ErrorKind::AlreadyExists)?;
+        let mut notes = Vec::new();
+        for ending in endings() {
+            let [old, new] = [path, &stem].map(|name| [name, ending].concat());
+            if self.stamp(&old).is_some() {
+                self.view
+                    .at(&old, |old| fs::rename(old, self.view.place(&new)))?;
+                notes.push(self.add(&old, new, is_crossing));
+            }
+        }
+        Ok(notes)
+    }
+
     pub(in crate::checkpoint) fn keep(&mut self) {
         self.names.clear();
+        self.made.clear();
     }
 }
 
 impl Drop for Aside<'_> {
     fn drop(&mut self) {
-        for (path, now) in &self.names {
+        for (path, stamp) in &self.made {
+            if self.stamp(path) == *stamp {
+                let _ = self.view.at(path, |path| fs::remove_file(path));
+            }
+        }
+        for (path, now) in self.names.iter().rev() {
             let _ = self
                 .view
                 .at(path, |path| fs::rename(self.view.place(now), path));
@@ -55,13 +122,7 @@ impl Drop for Aside<'_> {
 
 /// Gives a file a further name, or a new one where there are no hard links. Returns that name.
 pub(super) fn set_aside(view: &View, path: &[u8]) -> io::Result<Vec<u8>> {
-    for count in 1..MAX_ASIDE {
-        let number = if count == 1 {
-            String::new()
-        } else {
-            format!(".{count}")
-        };
-        let name = [path, b".before-restart", number.as_bytes()].concat();
+    for name in names_for(path) {
         let new = view.place(&name);
         let named = view.at(path, |old| match fs::hard_link(old, &new) {
             Err(e) if e.kind() != io::ErrorKind::AlreadyExists => {

@@ -13,8 +13,9 @@ use ssi::proto::local_files::is_local as is_temporary;
 use ssi::proto::uapi::{FileId, MAX_MARKS};
 use zerocopy::IntoBytes;
 
+use super::closed::is_unfinished;
 use super::saved::save;
-use super::{MAX_BYTES, View, hash, modified_ns};
+use super::{MAX_BYTES, View, born_ns, hash, modified_ns};
 use crate::checkpoint::error::{Result, about_file};
 use crate::checkpoint::format::{Detail, Kept, Open, Use};
 use crate::checkpoint::records::Summary;
@@ -158,6 +159,7 @@ impl Noting<'_> {
             let mut open = Open {
                 path: path.clone(),
                 ino: state.ino,
+                born_ns: born_ns(&found),
                 bytes: u64::MAX,
                 is_local,
                 ..Open::default()
@@ -182,7 +184,8 @@ impl Noting<'_> {
             let may_move = matches!(self.purpose, Purpose::Checkpoint | Purpose::Protected);
             let is_saved = open.goes_back
                 || is_volatile && !may_move
-                || (is_volatile || is_local && writes && may_move) && state.bytes <= MAX_BYTES;
+                || (is_volatile || (is_local || is_unfinished(path)) && writes && may_move)
+                    && state.bytes <= MAX_BYTES;
             if self.purpose == Purpose::Protected
                 && !open.goes_back
                 && (one.used == Use::Rewritten || writes && is_local && !is_saved)

@@ -9,12 +9,11 @@ use std::collections::BTreeMap;
 use std::fs::Metadata;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
-use std::time::UNIX_EPOCH;
 
 use ssi::image::PathState;
 use ssi::proto::local_files::is_local as is_temporary;
 
-use super::{View, cgroup, hash, modified_ns};
+use super::{View, born_ns, cgroup, hash, modified_ns};
 use crate::checkpoint::error::{Result, about_file, declined, shown};
 use crate::checkpoint::format::{Detail, Pinned, Use};
 use crate::checkpoint::openers::Opener;
@@ -54,15 +53,6 @@ fn view_of(opener: &Opener, tree: &View) -> View {
 }
 
 /// Tells a file from a later one with the same inode number. 0 if its file system does not know.
-fn born_ns(file: &Metadata) -> u64 {
-    let age = file
-        .created()
-        .ok()
-        .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-    age.and_then(|age| age.as_nanos().try_into().ok())
-        .unwrap_or(0)
-}
-
 fn must_be_pinned(
     view: &View,
     summary: &Summary,

@@ -13,7 +13,7 @@ use ssi::proto::local_files::{PLACES, is_local as is_temporary};
 use super::draft::{Draft, Fault, change, complete, is_full};
 use super::origins::Origins;
 use super::sparse::each_part;
-use super::{View, modified_ns};
+use super::{JOURNALS, View, modified_ns};
 use crate::checkpoint::error::{Result, about_file, shown};
 use crate::checkpoint::format::{Part, Saved};
 use crate::checkpoint::reader::Reader;
@@ -22,8 +22,6 @@ use crate::process::proc;
 /// How many notes an answer has, and how many the log gets.
 const MAX_NOTES: usize = 32;
 const MAX_LOGGED: usize = 1000;
-/// What SQLite and others append to the name of a database. With the journal of another version, it would be corrupt.
-const JOURNALS: [&[u8]; 4] = [b"-journal", b"-wal", b"-shm", b".wal"];
 
 /// What is to be restored, and how.
 pub(in crate::checkpoint) struct Wish<'a> {
@@ -426,13 +424,14 @@ pub(in crate::checkpoint) fn restore(
     refusal.map_or(Ok(Restored { notes, missing }), Err)
 }
 
-/// Restores the temporary files in the image of a program. Returns notes. See [`Wish`] for the arguments.
+/// Restores the temporary files in the image of a program, but for those that are `reserved`. Returns notes. See [`Wish`] for the arguments.
 pub(super) fn put_missing(
     view: &View,
     image: &Reader<'_>,
     is_other_boot: bool,
     needed: &[&[u8]],
     accepted: &[String],
+    reserved: &HashSet<Vec<u8>>,
 ) -> Result<Vec<String>> {
     let store = &image.claim.store;
     // The files of a parked program have come from a later image, and other programs may have removed some since.
@@ -440,7 +439,7 @@ pub(super) fn put_missing(
         .head(&image.claim.id)
         .and_then(|head| store.head(&head.files));
     let wish = Wish {
-        covers: &|_| files.is_none(),
+        covers: &|path| files.is_none() && !reserved.contains(path.as_os_str().as_encoded_bytes()),
         is_other_boot,
         needed,
         accepted,

@@ -82,6 +82,9 @@ pub struct Head {
     /// The format of the image, which its first line repeats. Format 1 has 0 here.
     #[prost(uint32, tag = "24")]
     pub format: u32,
+    /// The logs to which others may have appended. Each is XXH3 of its path, inode number and time of birth.
+    #[prost(fixed64, repeated, tag = "25")]
+    pub shared_logs: Vec<u64>,
 }
 
 /// Why an image was made.

@@ -1,0 +1,161 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Saves the closed files that a program is about to use again: the journals of its databases, and `x.tmp` just before it is
+//! renamed. The program stands still meanwhile.
+
+use std::collections::BTreeSet;
+use std::fs::DirEntry;
+use std::os::unix::fs::MetadataExt;
+
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+
+use super::compare::{list, split};
+use super::saved::save;
+use super::{JOURNALS, View, born_ns, hash, modified_ns};
+use crate::base::clock::now_ms;
+use crate::checkpoint::error::Result;
+use crate::checkpoint::format::{Detail, Open, Use};
+use crate::checkpoint::records::Summary;
+use crate::checkpoint::writer::Writer;
+use crate::process::writers::Writers;
+
+/// An unfinished file that has not changed for so long is a leftover.
+const RECENT_S: i64 = 60;
+/// These limits keep the pause short: directories, entries of all of them, unfinished files, and the bytes of all of those.
+const MAX_DIRECTORIES: usize = 16;
+const MAX_ENTRIES: usize = 4096;
+const MAX_FILES: usize = 16;
+const MAX_BYTES: u64 = 16 << 20;
+
+/// Whether programs give such a name to a file that they rename when it is complete.
+pub(super) fn is_unfinished(path: &[u8]) -> bool {
+    let name = split(path).1;
+    let mut endings = name.split(|b| *b == b'.').skip(1);
+    name.windows(3).any(|part| part == b"tmp")
+        || endings.any(|ending| matches!(ending, b"temp" | b"part" | b"partial" | b"new"))
+}
+
+/// Asks no other file system, which might hang.
+fn is_recent(entry: &DirEntry) -> bool {
+    let how = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT | AtFlags::STATX_DONT_SYNC;
+    let elsewhere = StatxAttributes::MOUNT_ROOT | StatxAttributes::AUTOMOUNT;
+    statx(CWD, entry.path(), how, StatxFlags::MTIME).is_ok_and(|found| {
+        !found.stx_attributes.intersects(elsewhere)
+            && found.stx_mtime.tv_sec >= (now_ms() / 1000).cast_signed() - RECENT_S
+    })
+}
+
+/// Looks in these directories, and in those directly below them that have just changed.
+fn find_unfinished(view: &View, tops: BTreeSet<Vec<u8>>) -> BTreeSet<Vec<u8>> {
+    let mut directories = Vec::from_iter(tops);
+    let tops = directories.len();
+    let mut left = MAX_ENTRIES;
+    let mut found = BTreeSet::new();
+    for k in 0..MAX_DIRECTORIES {
+        let Some(directory) = directories.get(k).cloned() else {
+            break;
+        };
+        found.extend(list(view, &directory, left, |name, entry| {
+            left -= 1;
+            if !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                return is_unfinished(name) && is_recent(entry);
+            }
+            if k < tops && is_recent(entry) {
+                directories.push([&directory, name, b"/"].concat());
+            }
+            false
+        }));
+    }
+    found
+}
+
+fn is_open(summary: &Summary, path: &[u8]) -> bool {
+    summary.by_path.values().any(|file| file.path == path)
+}
+
+/// Adds the closed journals of the rewritten files that `detail` has saved.
+pub(in crate::checkpoint) fn save_journals(
+    view: &View,
+    summary: &Summary,
+    to: &mut Writer<'_>,
+    detail: &mut Detail,
+) -> Result<()> {
+    let saved = BTreeSet::from_iter(detail.saved.iter().map(|one| one.path.clone()));
+    for file in &detail.open {
+        if file.used() != Use::Rewritten || !saved.contains(&file.path) {
+            continue;
+        }
+        for path in JOURNALS.map(|ending| [&file.path, ending].concat()) {
+            if let Ok((found, Some(journal))) = view.look(&path)
+                && !is_open(summary, &path)
+            {
+                save(
+                    view,
+                    to,
+                    &mut detail.saved,
+                    &path,
+                    &found,
+                    Some((&journal, found.len())),
+                )?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Adds the unfinished files in the directories of the program.
+pub(in crate::checkpoint) fn save_unfinished(
+    view: &View,
+    summary: &Summary,
+    to: &mut Writer<'_>,
+    detail: &mut Detail,
+) -> Result<()> {
+    let written = summary
+        .by_path
+        .values()
+        .filter(|file| file.used != Use::Read);
+    let working = detail
+        .request
+        .dirs
+        .iter()
+        .map(|path| [path.strip_suffix(b"/").unwrap_or(path), b"/"].concat());
+    let mut paths = find_unfinished(
+        view,
+        written
+            .map(|file| split(&file.path).0.to_vec())
+            .chain(working)
+            .collect(),
+    );
+    paths
+        .retain(|path| !is_open(summary, path) && detail.saved.iter().all(|one| one.path != *path));
+    let writers = Writers::default();
+    let mut room = MAX_BYTES;
+    for path in paths.into_iter().take(MAX_FILES) {
+        if let Ok((found, Some(file))) = view.look(&path)
+            && found.uid() == view.user.uid
+            && found.len() <= room
+            && writers.of(&path, found.ino()).is_empty()
+        {
+            room -= found.len();
+            save(
+                view,
+                to,
+                &mut detail.saved,
+                &path,
+                &found,
+                Some((&file, found.len())),
+            )?;
+            detail.unfinished.push(Open {
+                path,
+                used: Use::Extended.into(),
+                ino: found.ino(),
+                born_ns: born_ns(&found),
+                bytes: found.len(),
+                modified_ns: modified_ns(&found),
+                hash: hash(Some(&file), found.len()),
+                ..Open::default()
+            });
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Finds out what has become of a file since a checkpoint.
+
+use std::fs::{DirEntry, Metadata};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirEntryExt, MetadataExt};
+
+use super::aside::is_aside;
+use super::{MAX_BYTES, View, born_ns, hash, modified_ns};
+use crate::checkpoint::format::{Open, Use};
+
+/// How many entries of a directory a restart looks at.
+const MAX_ENTRIES: usize = 1 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Now {
+    Same,
+    Grown,
+    Changed,
+    Missing,
+}
+
+/// Compares the contents of the file at `path` with those that were noted.
+pub(super) fn compare(view: &View, then: &Open, path: &[u8]) -> Now {
+    let Ok((found, file)) = view.look(path) else {
+        return Now::Missing;
+    };
+    if then.bytes == u64::MAX {
+        return if found.is_file() {
+            Now::Changed
+        } else {
+            Now::Same
+        };
+    }
+    let is_untouched =
+        (found.ino(), found.len(), modified_ns(&found)) == (then.ino, then.bytes, then.modified_ns);
+    // A store through a mapping may change no time.
+    if is_untouched && (then.used() != Use::Rewritten || then.hash.is_empty()) {
+        return Now::Same;
+    }
+    let is_sure =
+        then.bytes <= MAX_BYTES || modified_ns(&found) == then.modified_ns || then.is_log();
+    match found.is_file()
+        && is_sure
+        && !then.hash.is_empty()
+        && hash(file.as_ref(), then.bytes) == then.hash
+    {
+        true if found.len() == then.bytes => Now::Same,
+        true => Now::Grown,
+        false => Now::Changed,
+    }
+}
+
+/// File systems give the number of a deleted inode to the next new file, so the time of birth counts, too.
+pub(super) fn is_same_inode(then: &Open, found: &Metadata) -> bool {
+    let born = born_ns(found);
+    found.ino() == then.ino && (born == then.born_ns || born == 0 || then.born_ns == 0)
+}
+
+/// The directory of a path with its last slash, and the name.
+pub(super) fn split(path: &[u8]) -> (&[u8], &[u8]) {
+    path.split_at(path.iter().rposition(|b| *b == b'/').map_or(0, |at| at + 1))
+}
+
+/// The paths of some of the first `limit` entries of a directory, which ends with a slash. Leaves out what was set aside.
+pub(super) fn list(
+    view: &View,
+    directory: &[u8],
+    limit: usize,
+    mut is_wanted: impl FnMut(&[u8], &DirEntry) -> bool,
+) -> Vec<Vec<u8>> {
+    let listed = view.at(directory, |place| {
+        let entries = place.read_dir()?.take(limit).map_while(Result::ok);
+        Ok(Vec::from_iter(entries.filter_map(|entry| {
+            let name = entry.file_name();
+            let name = name.as_bytes();
+            (!is_aside(name) && is_wanted(name, &entry)).then(|| [directory, name].concat())
+        })))
+    });
+    listed.unwrap_or_default()
+}
+
+/// The name that a regular file has got in its directory, if it has lost its own and still has its contents.
+pub(super) fn renamed(view: &View, then: &Open) -> Option<Vec<u8>> {
+    let inode_at = |path: &[u8]| {
+        let found = view.at(path, std::path::Path::symlink_metadata).ok();
+        found.filter(|found| is_same_inode(then, found))
+    };
+    if then.bytes == u64::MAX || inode_at(&then.path).is_some() {
+        return None;
+    }
+    // Every file begins like an empty one.
+    let is_sure = |found: Metadata| {
+        !then.hash.is_empty() && then.bytes > 0
+            || then.born_ns != 0 && born_ns(&found) != 0
+            || modified_ns(&found) == then.modified_ns
+    };
+    let all = list(view, split(&then.path).0, MAX_ENTRIES, |_, entry| {
+        entry.ino() == then.ino
+    });
+    all.into_iter().find(|path| {
+        inode_at(path).is_some_and(is_sure)
+            && matches!(compare(view, then, path), Now::Same | Now::Grown)
+    })
+}
+
+/// The files that are named after the one at `path`, like `db-undo` after `db`, and were created after this time.
+pub(super) fn newer_companions(view: &View, path: &[u8], since_ms: u64) -> Vec<Vec<u8>> {
+    let (directory, stem) = split(path);
+    let is_newer = |found: Metadata| {
+        let born = match born_ns(&found) {
+            0 => modified_ns(&found).try_into().unwrap_or(0),
+            born => born,
+        };
+        found.is_file() && born / 1_000_000 >= since_ms
+    };
+    list(view, directory, MAX_ENTRIES, |name, entry| {
+        matches!(name.strip_prefix(stem), Some([b'-' | b'.', ..]))
+            && entry.metadata().is_ok_and(is_newer)
+    })
+}
