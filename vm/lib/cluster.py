@@ -351,7 +351,7 @@ class Cluster:
 
     def template(self):
         """The path of the saved memory of a booted VM, from which nodes start. It is made on first use."""
-        line = [*self.qemu(0), *MKFS]
+        line = [*self.qemu(0), *MKFS, str(ssi.PROGRAMS_BYTES)]
         key = hashlib.sha256(" ".join(line).replace(self.state, "").encode()).hexdigest()[:16]
         path = os.path.join(accel.CACHE, f"template-{key}")
         with open(os.path.join(accel.CACHE, "template.lock"), "w") as lock:

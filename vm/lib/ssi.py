@@ -44,7 +44,7 @@ PROGRAMS = {**MODULES, "ssid": "/usr/sbin/ssid", "ssictl": "/usr/bin/ssictl", "s
 HELPERS = {name: f"/usr/libexec/{name}" for name in ("ssi-access", "ssi-files")}
 """A node gets these if they are built. The demos do without them."""
 
-PROGRAMS_BYTES = 64 << 20
+PROGRAMS_BYTES = 128 << 20
 """Size of the disk with these files. It is the same for all nodes, because their templates have such a disk."""
 
 DAEMON = os.path.realpath(os.path.join(os.path.dirname(__file__), "../../daemon"))
