@@ -106,14 +106,14 @@ hoarder() {
     local pid
     mkdir -p $STORE
     mount -t tmpfs -o size=100m,mode=700 small $STORE
-    fallocate -l 52M $STORE/other.data
+    fallocate -l 44M $STORE/other.data
     hold 2001 14
     pid=$(hold 2002 5)
     as 2002 ssictl checkpoint "$pid"
     while as 2002 ssictl checkpoint "$pid"; do :; done
+    refused 'to park the running programs' as 2002 ssictl checkpoint "$pid"
     ssictl drain --park | tee /dev/stderr | grep -c 'is parked' | grep -x 2
     ssictl resume --parked
-    refused 'left for images' as 2002 ssictl checkpoint "$pid"
     # The images of the last park make room.
     ssictl drain --park | tee /dev/stderr | grep -c 'is parked' | grep -x 2
     ssictl resume --parked

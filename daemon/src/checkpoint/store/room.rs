@@ -37,6 +37,8 @@ pub(super) struct Budget {
     /// Whether the quota and the reserve apply.
     is_limited: bool,
     reserve: Reserve,
+    /// What a park could gain from the superseded images of other users. That much of the reserve need not be free.
+    evictable: OnceLock<u64>,
     /// In a park: what all images of the user may take.
     share: Mutex<Option<u64>>,
     is_dry: bool,
@@ -142,12 +144,15 @@ impl Store {
 
     /// What a park can take of the disk.
     pub(in crate::checkpoint) fn room_for_parking(&self) -> u64 {
-        self.disk().for_parking
-            + self
-                .superseded(|_| true)
-                .iter()
-                .map(|head| head.written_bytes)
-                .sum::<u64>()
+        self.disk().for_parking + self.superseded_bytes(|_| true)
+    }
+
+    /// What the superseded images of some users take, without the files that they may share with other images.
+    fn superseded_bytes(&self, is_meant: impl Fn(u32) -> bool) -> u64 {
+        self.superseded(is_meant)
+            .iter()
+            .map(|head| head.written_bytes)
+            .sum()
     }
 }
 
@@ -218,7 +223,15 @@ impl Claim {
         let disk = self.store.disk();
         let free = budget.share().map_or(disk.for_images, |_| disk.for_parking);
         let kept = match budget.is_limited {
-            true => budget.reserve.bytes(&settings.directory, free, bytes),
+            true => {
+                let evictable = *budget
+                    .evictable
+                    .get_or_init(|| self.store.superseded_bytes(|uid| !budget.counts(uid)));
+                let needed = budget
+                    .reserve
+                    .bytes(&settings.directory, free + evictable, bytes);
+                needed.saturating_sub(evictable)
+            }
             false => 0,
         };
         let left = (free + gone.iter().map(|head| head.bytes).sum::<u64>()).saturating_sub(kept);
