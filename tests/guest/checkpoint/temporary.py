@@ -153,19 +153,19 @@ def foreseen():
     assert runs(pid)
 
 
-def quota():
-    """A user whose files no longer fit gets no more than his quota, and holds nobody up."""
+def room():
+    """A user whose files no longer fit keeps his image, and holds nobody up."""
     add_other()
-    mount("usrquota,usrquota_block_hardlimit=1M")
+    mount("size=2M")
     for uid in USER, OTHER:
         sh(f"head -c 1M /dev/urandom >{PLACE}/{uid}", uid)
     before, pid, full = sh(f"cksum {PLACE}/*"), start(), start(uid=OTHER)
     park()
     sh(f"rm {PLACE}/*", 0)
     sh(f"echo >{PLACE}/filler", OTHER)
-    refused(full, f"{PLACE}/{OTHER}", "make room", uid=OTHER)
-    assert os.listdir(PLACE) == ["filler"]
     resume(pid)
+    refused(full, f"{PLACE}/{OTHER}", "make room", uid=OTHER)
+    assert sorted(os.listdir(PLACE)) == [str(USER), "filler"]
     sh(f"rm {PLACE}/filler", OTHER)
     resume(full, uid=OTHER)
     assert sh(f"cksum {PLACE}/*") == before

@@ -15,7 +15,7 @@ const CASES: [&str; 7] = [
     "attributes",
     "versions",
     "foreseen",
-    "quota",
+    "room",
     "crowded",
 ];
 
