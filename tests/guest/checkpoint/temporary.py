@@ -172,19 +172,15 @@ def room():
 
 
 def crowded():
-    """Another user has more names than a scan examines. They are read once, and later names are found all the same."""
+    """Another user has more names than go along. Those that appear after the directory was read are found, too."""
     mount("nr_inodes=0")
-    sh(f"""cd {PLACE}; touch 0; python3 -c 'import os\nfor k in range(255_000): os.link("0", "%0255d" % k)'""", OTHER)
-    seconds = []
+    sh(f"""cd {PLACE}; touch 0; python3 -c 'import os\nfor k in range(1, 201_000): os.link("0", str(k))'""", OTHER)
     for name in "first", "second":
         sh(f"echo kept >{PLACE}/{name}")
-        began = time.monotonic()
         pid = suspended()
-        seconds.append(time.monotonic() - began)
         sh(f"rm {PLACE}/{name}")
         resume(pid)
         assert sh(f"cat {PLACE}/{name}") == "kept"
-    assert seconds[1] < seconds[0] / 2, seconds
 
 
 def before_boot():

@@ -305,3 +305,20 @@ proptest::proptest! {
         assert!(checked(text.as_bytes()).is_none_or(|path| path.components().skip(1).all(is_name)));
     }
 }
+
+#[test]
+fn the_names_of_another_user_do_not_use_up_a_scan() {
+    let [machine, ..] = machines();
+    // Together they are longer than all paths of a scan may be. ext4 gives a file at most 65,000 names.
+    let name = |k: u32| machine.root.path().join(format!("tmp/{k:0255}"));
+    for k in 0..260_000 {
+        match k % 50_000 {
+            0 => std::fs::write(name(k), "").unwrap(),
+            links => std::fs::hard_link(name(k - links), name(k)).unwrap(),
+        }
+    }
+    let places = Places::open(machine.root.path(), getuid().as_raw() + 1);
+    let scan = super::scan::Scan::of(&places, &|_| false, &|_, file| file.len(), None);
+    assert_eq!(places.all.len(), 1);
+    assert!(scan.stays.is_empty(), "{:?}", scan.stays);
+}
