@@ -122,7 +122,7 @@ impl Images {
         let files = self.files_of(uid, pid)?;
         foresee_losses(
             &self.view_of(&files.detail.request)?,
-            &files.claim,
+            &files.claim.within(Some(u64::MAX), true),
             spare_bytes,
         )
     }
