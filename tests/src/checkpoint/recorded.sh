@@ -41,7 +41,12 @@ open_java() {
 answers() {
     for window in $(tmux list-windows -F '#W'); do
         tmux send -t ":$window" "$1" Enter
-        soon "tmux capture-pane -p -t :$window | grep -Po '$1: \K.*'"
+        # An emulated JVM takes long to start.
+        local end=$((SECONDS + 180))
+        until tmux capture-pane -p -t ":$window" | grep -Po "$1: \K.*"; do
+            ((SECONDS < end)) || has "$(tmux capture-pane -p -t ":$window")" "$1: "
+            sleep 2
+        done
     done
     cd /tmp/desk || return
     stat -c '%N %A %U %h' . empty closed hard soft fifo
