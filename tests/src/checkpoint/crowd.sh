@@ -81,7 +81,6 @@ many() {
 
 # slow_file PROGRAM
 slow_file() {
-    modprobe fuse
     # As udev does.
     chmod 666 /dev/fuse
     start 2001 "exec unshare -rm python3 $1 >$NOTES/slow 2>&1"
@@ -98,7 +97,7 @@ hold() {
 
 # leave_room MIB - fills the disk, so that root can write this much more.
 leave_room() {
-    fallocate -l $(($(stat -f -c '%f * %S' $STORE/..) - ($1 << 20))) $STORE/../filler
+    fallocate -l $(($(stat -f -c '%f * %S' /var/lib/ssid) - ($1 << 20))) /var/lib/ssid/filler
 }
 
 # One user stores as many checkpoints as he can.
@@ -126,11 +125,11 @@ shares() {
     local said
     hold 2001 22
     for uid in 2002 2003 2004; do hold $uid 4; done
-    leave_room $((($(stat -f -c '%b * %S' $STORE/..) >> 20) / 40 + 30))
+    leave_room $((($(stat -f -c '%b * %S' /var/lib/ssid) >> 20) / 40 + 30))
     said=$(ssictl drain --park | tee /dev/stderr)
     grep '(user 2001) stays: .* left for images' <<<"$said"
     grep -c 'is parked' <<<"$said" | grep -x 3
-    rm $STORE/../filler
+    rm /var/lib/ssid/filler
     ssictl resume --parked
     end_all
 }

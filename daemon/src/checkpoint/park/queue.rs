@@ -2,8 +2,8 @@
 
 //! Parks the programs of all users. At a shutdown a refusal is a death, so nothing that one user does may cost another his programs.
 //!
-//! Users take turns, and a step that hangs loses its turn. Each user begins with an equal share of the disk. A program that needs more
-//! goes to the end of the queue with twice the share, until it may take all that is left.
+//! Users take turns, and a step that hangs loses its turn. Each user begins with an equal share of the disk. One who needs more gets
+//! twice the share when all users with smaller ones are done, and so on until he may take all that is left.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +20,7 @@ use unum_api::subordinate::charged;
 use super::temporary::Files;
 use super::{REPORT_EVERY, new_turns};
 use crate::base::priority::urgent;
-use crate::base::turns::Turns;
+use crate::base::turns::{Turn, Turns};
 use crate::base::user::User;
 use crate::checkpoint::error::Result;
 use crate::checkpoint::order::Order;
@@ -95,6 +95,8 @@ struct Park {
 struct State {
     /// The programs that are not reported yet, with their estimated sizes.
     due: BTreeMap<u32, (Program, u64)>,
+    /// The shares of the users who are not done.
+    shares: BTreeMap<u32, u64>,
     /// The size of the images.
     stored_bytes: u64,
     /// When the last program was reported, or the last page was written or read.
@@ -131,13 +133,13 @@ impl Images {
                 .push(program.clone());
         }
         let (images, to) = (Arc::clone(self), to.clone());
-        let users = accounts.len() as u64;
+        let users = Vec::from_iter(accounts.keys().copied());
         let park =
-            Arc::new(blocking(move || Park::new(images, programs, users, is_dry, to)).await?);
+            Arc::new(blocking(move || Park::new(images, programs, &users, is_dry, to)).await?);
 
         let work = accounts
-            .into_values()
-            .map(|uids| urgent(Arc::clone(&park).account(uids)));
+            .into_iter()
+            .map(|(user, uids)| urgent(Arc::clone(&park).account(user, uids)));
         let unfinished = park.follow(work.collect()).await;
         let stalled = std::mem::take(&mut lock(&park.state).due);
         for (program, _) in stalled.into_values() {
@@ -176,11 +178,15 @@ impl Park {
     fn new(
         images: Arc<Images>,
         programs: Vec<Program>,
-        users: u64,
+        users: &[u32],
         is_dry: bool,
         to: ToCaller,
     ) -> Self {
         let room = images.store.room_for_parking();
+        let first_share = match is_dry {
+            true => room,
+            false => (room / users.len().max(1) as u64).max(1),
+        };
         let sized = |program: Program| {
             let bytes = Size::of(program.pid).own_bytes;
             (program.pid, (program, bytes))
@@ -193,13 +199,10 @@ impl Park {
             turns: new_turns(),
             large: Turns::new(1, ALONE_FOR),
             room,
-            first_share: if is_dry {
-                room
-            } else {
-                (room / users.max(1)).max(1)
-            },
+            first_share,
             state: Mutex::new(State {
                 due: programs.into_iter().map(sized).collect(),
+                shares: users.iter().map(|user| (*user, first_share)).collect(),
                 stored_bytes: 0,
                 progressed: Instant::now(),
             }),
@@ -261,7 +264,11 @@ impl Park {
     }
 
     /// Parks the programs of a user, by their UIDs. Returns the images of temporary files that are not complete.
-    async fn account(self: Arc<Self>, uids: BTreeMap<u32, Vec<Program>>) -> Vec<(u32, Arc<Files>)> {
+    async fn account(
+        self: Arc<Self>,
+        user: u32,
+        uids: BTreeMap<u32, Vec<Program>>,
+    ) -> Vec<(u32, Arc<Files>)> {
         let mut unfinished = Vec::new();
         for (uid, programs) in uids {
             // The files are saved before the first program ends, and again after the last.
@@ -274,6 +281,7 @@ impl Park {
                 _ => unfinished.push((uid, files)),
             }
         }
+        lock(&self.state).shares.remove(&user);
         unfinished
     }
 
@@ -366,7 +374,8 @@ impl Park {
     }
 
     async fn store(&self, convoy: &[Program], files: &str) -> Result<Head> {
-        let mut share = self.first_share;
+        let user = charged(convoy[0].uid);
+        let mut share = lock(&self.state).shares[&user];
         let mut retries = 0;
         loop {
             let roots = convoy.iter().map(|program| program.pid).collect();
@@ -375,7 +384,7 @@ impl Park {
             order.share = Some(if share < self.room { share } else { u64::MAX });
             files.clone_into(&mut order.head.files);
             let turn = match share > self.first_share {
-                true => Some(self.large.take().await),
+                true => Some(self.turn_for(user, share).await),
                 false => None,
             };
             let result = self.step(move |images| images.take(order)).await;
@@ -393,6 +402,23 @@ impl Park {
                 _ => return result,
             }
         }
+    }
+
+    /// Raises the share of a user, and waits until those with smaller shares are done or hang.
+    async fn turn_for(&self, user: u32, share: u64) -> Turn {
+        lock(&self.state)
+            .shares
+            .entry(user)
+            .and_modify(|own| *own = share.max(*own));
+        let must_wait = || {
+            let state = lock(&self.state);
+            state.shares.values().any(|other| *other < share)
+                && state.progressed.elapsed() < ALONE_FOR
+        };
+        while must_wait() {
+            sleep(Duration::from_millis(100)).await;
+        }
+        self.large.take().await
     }
 
     async fn report(&self, convoy: Vec<Program>, mut result: Result<Head>) {
