@@ -14,7 +14,7 @@ use crate::image::{self, reg, vdso, Head, Mapping, ProcessRecord, Thread, Way};
 use crate::link::Target;
 use crate::memory::origin::Range;
 use crate::process::groups::Groups;
-use crate::process::{devices, processes, started_on};
+use crate::process::{devices, inodes, processes, started_on};
 use crate::proto::migration::MAX_IMAGE_BYTES;
 use crate::proto::uapi::{FileId, Reason};
 use crate::proto::wire::since;
@@ -214,11 +214,13 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
         for m in devices::mounts_of(c.pid)? {
             out.record(image::Kind::Device, &[m.shown.as_bytes(), &m.path])?;
         }
+        let is_stored = c.target.stored.is_some();
+        let mut room = 0..inodes::MAX_FILES;
+        let mut record = |parts: &[&[u8]]| out.record(image::Kind::Inode, parts);
         if c.target.takes_files {
-            own.write_inodes(c.pid, c.target.stored.is_some(), &mut |parts| {
-                out.record(image::Kind::Inode, parts)
-            })?;
+            own.write_inodes(c.pid, is_stored, &mut room, &mut record)?;
         }
+        own.write_database_inodes(c.pid, is_stored, &mut room, &mut record)?;
     }
     out.record(image::Kind::Actions, &[shared.actions.as_bytes()])?;
     out.signals(0, &shared.signals)?;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! The numbers that a process sees for the copies of its temporary files.
+//! The numbers that a process sees for the copies of its temporary files and databases.
 
 use crate::image::{fixed, Kind, Records};
 use crate::proto::file::flag;

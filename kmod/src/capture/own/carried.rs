@@ -8,7 +8,7 @@ use crate::files::own::watcher_state;
 use crate::image::{OwnKind, PathState};
 use crate::linux::{S_IFDIR, S_IFMT};
 use crate::process::{devices, inodes};
-use crate::proto::file::{MAX_FDS, MAX_PATH_BYTES};
+use crate::proto::file::{flag, MAX_FDS, MAX_PATH_BYTES};
 use crate::proto::local_files::{is_local, CarriedFile};
 use crate::sys::fs::file::{descriptors, Held};
 use crate::sys::fs::own::Own;
@@ -16,6 +16,7 @@ use crate::sys::fs::stat::Numbers;
 use crate::sys::mm::{Memory, Vma};
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
+use core::ops::Range;
 use kernel::rbtree::RBTree;
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -117,12 +118,13 @@ impl OwnFiles {
         &self,
         pid: u32,
         is_stored: bool,
+        room: &mut Range<usize>,
         record: &mut impl FnMut(&[&[u8]]) -> Result,
     ) -> Result {
         let t = TaskRef::first_of(pid).ok_or(ESRCH)?;
         let (cwd, open) = (t.working_directory()?, descriptors(Some(&t), MAX_FDS)?);
         let mut buffer = KVec::<u8>::of_zeros(MAX_PATH_BYTES + 1)?;
-        let (mut done, mut room) = (RBTree::<Numbers, ()>::new(), 0..inodes::MAX_FILES);
+        let mut done = RBTree::<Numbers, ()>::new();
         for file in Iterator::chain([&cwd].into_iter(), open.iter().map(|d| &d.file)) {
             let Ok((facts, n)) = file.look(None, &mut buffer) else {
                 continue;
@@ -152,6 +154,50 @@ impl OwnFiles {
                 record(&[[u64::from(dev), ino].as_bytes(), path])?;
                 let slash = path.iter().rposition(|b| *b == b'/').unwrap_or(0);
                 path = path.get(..slash.max(1)).ok_or(EINVAL)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the numbers that a process sees for the other files that it both reads and writes, as far as there is `room`. A restart
+    /// may put copies in their places, and SQLite refuses to write to a database whose number has changed.
+    #[inline(never)]
+    pub(in crate::capture) fn write_database_inodes(
+        &self,
+        pid: u32,
+        is_stored: bool,
+        room: &mut Range<usize>,
+        record: &mut impl FnMut(&[&[u8]]) -> Result,
+    ) -> Result {
+        if !is_stored && !inodes::Permutation::exists() {
+            return Ok(());
+        }
+        let t = TaskRef::first_of(pid).ok_or(ESRCH)?;
+        let open = descriptors(Some(&t), MAX_FDS)?;
+        let mut buffer = KVec::<u8>::of_zeros(MAX_PATH_BYTES + 1)?;
+        for file in open.iter().map(|d| &d.file) {
+            let is_database = file.flags() & flag::ACCMODE == flag::READ_WRITE
+                && self
+                    .with_key(file.own().key)
+                    .is_some_and(|o| o.kind == OwnKind::Path);
+            if !is_database {
+                continue;
+            }
+            let (Ok((_, n)), Ok(Some(mut here))) =
+                (file.look(None, &mut buffer), file.numbers_above(0))
+            else {
+                continue;
+            };
+            let path = buffer.get(..n).ok_or(EINVAL)?;
+            if file.is_on_nfs() {
+                here.0 = file.inode().dev;
+            } else if is_local(path) {
+                continue;
+            }
+            let (_, ino) = devices::seen(pid, here);
+            if (is_stored || ino != here.1) && room.next().is_some() {
+                let dev = devices::shown(pid, here.0);
+                record(&[[u64::from(dev), ino].as_bytes(), path])?;
             }
         }
         Ok(())
