@@ -44,6 +44,16 @@ def sqlite_persist():
     sqlite("persist")
 
 
+def later_rows():
+    """Another process commits to the temporary database of a suspended job. The refused resume leaves these rows."""
+    job = Job(DATABASE % "wal")
+    sh(f"ssictl suspend {job.pid}")
+    other = Job("import sqlite3; db = sqlite3.connect('db')")
+    other("db.execute('create table later as select 7').rowcount, db.commit(), db.close()")
+    job.stays_stored("resume", "/db has changed")
+    assert other("sqlite3.connect('db').execute('select * from later').fetchall()") == [(7,)]
+
+
 def journal():
     """The checkpoint comes within a transaction. A restart that fails leaves no old journal beside the later database."""
     job = Job(DATABASE % "delete" + "\nimport fcntl; lock = open('lock', 'w'); fcntl.flock(lock, fcntl.LOCK_EX); add(100, 200)")

@@ -41,6 +41,7 @@ pub(super) fn tests() -> Vec<Test> {
     tests.extend(["sqlite", "closed", "rotated"].map(|name| of(name, nfs::HOME).on(Leg::Nfs)));
     tests.extend([
         Test::new("crash-journal-in-tmp", |c| case(c, "journal", "/var/tmp")).calm(),
+        Test::new("crash-later-rows", |c| case(c, "later-rows", "/tmp")).on(Leg::Single),
         Test::new("crash-power-cuts", power_cuts).on(Leg::Single),
         Test::new("crash-two-jobs", two_jobs).on(Leg::Single),
         Test::new("crash-kept-images", kept_images).on(Leg::Single),

@@ -32,7 +32,8 @@ pub fn tests() -> Vec<Test> {
             is_refused(c, kind, of_suspend, of_move)
         })
     });
-    kept.into_iter().chain(refused).map(Test::calm).collect()
+    // They are not calm: a resume brings back the temporary files that other tests have removed meanwhile.
+    kept.into_iter().chain(refused).collect()
 }
 
 fn start<'c>(cluster: &'c Cluster, kind: &str) -> Result<Proc<'c>> {

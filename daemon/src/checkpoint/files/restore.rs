@@ -199,12 +199,7 @@ impl<'a> Restoring<'a> {
         Ok(())
     }
 
-    fn create(
-        &mut self,
-        number: u32,
-        one: &'a Saved,
-        is_needed: bool,
-    ) -> std::result::Result<(), Fault> {
+    fn create(&mut self, number: u32, one: &'a Saved) -> std::result::Result<(), Fault> {
         let mut databases = JOURNALS
             .iter()
             .filter_map(|end| one.path.strip_suffix(*end));
@@ -214,7 +209,8 @@ impl<'a> Restoring<'a> {
                 DirBuilder::new().mode(0o700).create(path)
             })?;
             self.directories.push(one);
-        } else if !is_needed && databases.any(|path| self.differing.contains(path)) {
+        } else if databases.any(|path| self.differing.contains(path)) {
+            // A journal would corrupt another version of its database.
             return self.give_way(number, one, !self.wish.is_other_boot);
         } else {
             self.draft(number, one)?.name(&one.path)?;
@@ -242,7 +238,7 @@ impl<'a> Restoring<'a> {
             return Ok(());
         }
         let Some(there) = there else {
-            return self.create(number, one, is_needed);
+            return self.create(number, one);
         };
         if one.kind() == libc::S_IFDIR {
             if !there.is_dir() {
@@ -258,6 +254,9 @@ impl<'a> Restoring<'a> {
         let is_older = restored_ms.is_some_and(|ms| ms < one.version_ms());
         // The rules for open files judge one that has changed.
         if is_needed && !is_older {
+            if modified_ns(&there) != one.modified_ns && !self.is_same(number, one, &there)? {
+                self.differing.insert(&one.path);
+            }
             return Ok(());
         }
         if self.is_same(number, one, &there)? {
