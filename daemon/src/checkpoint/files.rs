@@ -8,6 +8,7 @@ pub(super) mod cgroup;
 pub(super) mod closed;
 mod compare;
 mod draft;
+mod foreign;
 pub(super) mod note;
 mod origins;
 mod pinned;
@@ -40,6 +41,7 @@ use crate::sys::{self, FileUser};
 const MAX_BYTES: u64 = 256 << 20;
 /// What SQLite and others append to the name of a database. With the journal of another version, it would be corrupt.
 const JOURNALS: [&[u8]; 4] = [b"-journal", b"-wal", b"-shm", b".wal"];
+const BEHIND_LINK: &str = "a directory above it is a symbolic link now: put the directory itself there, with `mv` or `mount --bind`";
 const CHUNK_BYTES: usize = 128 << 10;
 
 /// How a program sees files.
@@ -57,9 +59,15 @@ impl View {
         f: impl FnOnce(&Path) -> io::Result<T>,
     ) -> io::Result<T> {
         self.acting(|| match self.resolve(path, OFlags::PATH) {
-            Err(e @ Errno::LOOP) => Err(e.into()),
+            Err(Errno::LOOP) => Err(io::Error::other(BEHIND_LINK)),
             _ => f(&self.place(path)),
         })
+    }
+
+    /// Whether a directory above this path is a symbolic link by now.
+    fn is_behind_link(&self, path: &[u8]) -> bool {
+        let fault = self.acting(|| Ok(self.resolve(path, OFlags::PATH).err()));
+        matches!(fault, Ok(Some(Errno::LOOP)))
     }
 
     fn acting<T>(&self, f: impl FnOnce() -> io::Result<T>) -> io::Result<T> {

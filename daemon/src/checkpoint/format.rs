@@ -136,9 +136,12 @@ pub(super) struct Detail {
     pub unfinished: Vec<Open>,
     #[prost(message, repeated, tag = "20")]
     pub pinned: Vec<Pinned>,
+    /// Temporary files and directories that are made again with the rights of their owners.
+    #[prost(message, repeated, tag = "21")]
+    pub foreign: Vec<Saved>,
 }
 
-/// An open file whose place no other may take. It is not among [`Detail::open`].
+/// An open file that is opened again with other rights than those of its tree. It is not among [`Detail::open`].
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Pinned {
     #[prost(bytes = "vec", tag = "1")]

@@ -175,7 +175,7 @@ impl Recording<'_> {
         };
         self.head
             .notes
-            .extend(rights.note(self.order, &mut self.detail)?);
+            .extend(rights.note(self.order, &mut self.writer, &mut self.detail)?);
         Ok(())
     }
 

@@ -28,8 +28,8 @@ use super::store::{Claim, sha256};
 use super::{Images, lock, wait};
 use crate::base::clock::now_ms;
 use crate::membership::sites::loans;
-use crate::migration::logins;
 use crate::migration::plan::ports::in_use;
+use crate::migration::{cgroups, logins};
 use crate::module::failure;
 use crate::process::proc;
 use crate::process::stat::Stat;
@@ -274,7 +274,7 @@ impl Images {
             summary: &summary,
             knows_openers: self.here.module.knows_openers(),
         };
-        rights.settle(&image.detail, ask, goes_back, &mut changes)?;
+        notes.extend(rights.settle(image, ask, goes_back, &mut changes)?);
         let turn = goes_back
             .then(|| self.appenders.take_turn(head.pid, &image.detail))
             .transpose()?;
@@ -304,7 +304,7 @@ impl Images {
             state.boottime_ns.cast_signed(),
         );
         let (own, token) = (self.here.own, request.token);
-        let prepared = wait(self.here.incoming.prepare(own, request.clone()))?;
+        let prepared = self.prepare_restart(&mut request, ask, &mut notes)?;
         notes.extend(prepared.fit.iter().flat_map(|fit| fit.cgroup_notes.clone()));
         let started = self
             .judge(image, &request, &prepared, &mut changes)
@@ -338,6 +338,29 @@ impl Images {
             },
             first,
         ))
+    }
+
+    /// Prepares the arrival. With `--force`, an administrator does without limits that cannot be set.
+    fn prepare_restart(
+        &self,
+        request: &mut Prepare,
+        ask: &ImageRequest,
+        notes: &mut Vec<String>,
+    ) -> Result<Prepared> {
+        let prepare =
+            |request: &Prepare| wait(self.here.incoming.prepare(self.here.own, request.clone()));
+        match prepare(request) {
+            Err(e)
+                if ask.force && ask.about.is_admin && e.to_string().contains(cgroups::NOT_SET) =>
+            {
+                if let Some(needs) = &mut request.needs {
+                    needs.cgroups.clear();
+                }
+                notes.push("it runs without the limits of its cgroups".into());
+                Ok(prepare(request)?)
+            }
+            prepared => Ok(prepared?),
+        }
     }
 
     /// When this boot has begun. A protected program restarts so soon that the start of this daemon will do, which holds even if the

@@ -19,6 +19,9 @@ use crate::process::cgroup_limits::{Limits, directory, levels, limited_levels, s
 use crate::process::proc;
 use crate::transport::messages::plan::{Cgroup, Origin};
 
+/// Part of the refusal of a target that could not set the limits of a job.
+pub(crate) const NOT_SET: &str = "cannot give it the limits of";
+
 /// Maximum number of cgroups in one move. The processes of further ones share the last.
 const MAX_CGROUPS: usize = 64;
 /// The extended attribute with the [`Origin`] of a cgroup that this daemon has created.

@@ -25,14 +25,19 @@ pub(super) fn su(cluster: &Cluster) -> Result<()> {
     step(cluster, N1, "stored_su; clean").map(drop)
 }
 
-/// A file that root has opened under a path of a user is only ever the same file again.
+/// A file that root has opened under a path of a user is only ever the same file again. Temporary files come back.
 pub(super) fn pinned(cluster: &Cluster) -> Result<()> {
-    step(cluster, N1, "stored_file_of_root; clean").map(drop)
+    step(
+        cluster,
+        N1,
+        "stored_file_of_root; stored_temporary; stored_behind_link; clean",
+    )
+    .map(drop)
 }
 
 /// `sudo -u nobody job >out` is resumed, and so is a server below sudo.
 pub(super) fn sudo(cluster: &Cluster) -> Result<()> {
-    let line = "stored_jobs; stored_socket_of_root; clean; rm -r $SHARED /tmp/of-user";
+    let line = "stored_jobs; stored_socket_of_root; stored_directory_of_root; clean; rm -r $SHARED /tmp/of-user";
     with_sudo(cluster, || step(cluster, N1, line).map(drop))
 }
 

@@ -80,6 +80,68 @@ stored_file_of_root() {
     end "$pid"
 }
 
+# The temporary files of the user in a tree of root, and those of root in a tree of the user.
+stored_temporary() {
+    user tee /tmp/job.sh <<<"exec >/tmp/job.out; $JOB" >/dev/null
+    pid=$(start "exec >/dev/null; ${AS_USER[*]} bash /tmp/job.sh; exit")
+    soon test -s /tmp/job.out
+    suspend "$pid"
+    rm /tmp/job.out
+    user sed -i s/started/edited/ /tmp/job.sh
+    ssictl resume "$pid"
+    grows /tmp/job.out
+    grep -q started /tmp/job.out
+    grep -q started "/proc/$(pgrep -P "$pid")/fd/255"
+    [ "$(stat -c %U /tmp/job.out)" = user ]
+    end "$pid"
+    rm /tmp/job.{sh,out}
+
+    pid=$(start "exec ${AS_USER[*]} sh -c \"\$JOB\" >/tmp/job.out")
+    soon test -s /tmp/job.out
+    suspend "$pid"
+    rm /tmp/job.out
+    user ln -s $CLOSED/new /tmp/job.out
+    refused 'move it away' ssictl resume "$pid"
+    nothing_appeared
+    rm /tmp/job.out
+    ssictl resume "$pid"
+    grows /tmp/job.out
+    [ "$(stat -c %U /tmp/job.out)" = root ]
+    end "$pid"
+    rm /tmp/job.out
+}
+
+stored_directory_of_root() {
+    pid=$(start "exec sudo sh -c 'mkdir -m 700 /tmp/job; cd /tmp/job; exec sleep 999' >/dev/null" "${AS_USER[@]}")
+    soon pgrep -xs "$pid" sleep
+    suspend "$pid"
+    rmdir /tmp/job
+    user mkdir /tmp/job
+    refused 'move it away' ssictl resume "$pid"
+    rmdir /tmp/job
+    ssictl resume "$pid"
+    [ "$(stat -c %U:%a /tmp/job)" = root:700 ]
+    end "$pid"
+    rmdir /tmp/job
+}
+
+# The advice for a directory that has moved works.
+stored_behind_link() {
+    prepare
+    pid=$(start "exec sleep 999 >>$OWN/log" "${AS_USER[@]}")
+    soon pgrep -xs "$pid" sleep
+    suspend "$pid"
+    mv $OWN $OWN.old
+    ln -s $OWN.old $OWN
+    refused 'mount --bind' ssictl resume "$pid"
+    rm $OWN
+    mkdir $OWN
+    mount --bind $OWN.old $OWN
+    ssictl resume "$pid"
+    end "$pid"
+    umount -l $OWN
+}
+
 # Root has bound a socket in a directory of the user.
 stored_socket_of_root() {
     prepare

@@ -217,6 +217,9 @@ impl Images {
             user.groups,
             vec![standing::LOCKED.to_owned()],
         );
+        // The peer must not choose with whose rights a file is made or opened.
+        detail.foreign.clear();
+        detail.pinned.clear();
         image.records = records;
         let head = Head {
             purpose: Purpose::Suspended.into(),

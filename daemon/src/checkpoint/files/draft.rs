@@ -164,18 +164,28 @@ impl<'a> Draft<'a> {
         Ok(draft)
     }
 
+    /// The regular file `one`, whose parts have this number.
+    pub(super) fn with_contents(
+        view: &'a View,
+        image: &Reader<'_>,
+        number: u32,
+        one: &Saved,
+    ) -> Result<Self, Fault> {
+        Self::filled(view, one, |file| {
+            let mut buffer = Vec::new();
+            for entry in image.parts(Part::Saved, number, 0) {
+                let entry = entry?;
+                file.write_all_at(image.data(&entry, &mut buffer)?, entry.offset)?;
+            }
+            Ok(())
+        })
+    }
+
     /// The saved file with this number.
     pub(super) fn of(view: &'a View, image: &Reader<'_>, number: u32) -> Result<Self, Fault> {
         let one = &image.detail.saved[number as usize];
         if one.has_contents() {
-            return Self::filled(view, one, |file| {
-                let mut buffer = Vec::new();
-                for entry in image.parts(Part::Saved, number, 0) {
-                    let entry = entry?;
-                    file.write_all_at(image.data(&entry, &mut buffer)?, entry.offset)?;
-                }
-                Ok(())
-            });
+            return Self::with_contents(view, image, number, one);
         }
         let (mut draft, ()) = Self::beside(view, &one.path, |path| match one.kind() {
             libc::S_IFREG => fs::hard_link(view.place(&one.link), path),

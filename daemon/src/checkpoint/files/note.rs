@@ -25,10 +25,10 @@ use crate::migration::same_file::Servers;
 use crate::transport::messages::checkpoint::Purpose;
 
 /// Further files that are only read must stay as they are.
-const MAX_KEPT: usize = 2000;
+pub(super) const MAX_KEPT: usize = 2000;
 
 /// Returns nothing unless the contents have the SHA-256 `name`.
-fn keep(
+pub(super) fn keep(
     claim: &Claim,
     path: &[u8],
     name: String,

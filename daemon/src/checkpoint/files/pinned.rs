@@ -2,32 +2,40 @@
 
 //! Open files that a program has by other rights than those of its user, and those of root whose paths a user controls.
 //!
-//! They are *pinned*: a restart opens the very same file with the rights of its opener, or fails. It never cuts, copies or
-//! replaces one, because whoever controls the path would choose where that happens.
+//! They are *pinned*: a restart opens the very same file with the rights of its opener, or one that no third user can have
+//! chosen. It never cuts or replaces one, because whoever controls the path would choose where that happens.
 
 use std::collections::BTreeMap;
 use std::fs::Metadata;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read, Seek};
 use std::os::unix::fs::MetadataExt;
 
-use ssi::image::PathState;
+use ssi::image::{OpenedBy, PathState};
 use ssi::proto::local_files::is_local as is_temporary;
 
-use super::{View, born_ns, cgroup, hash, modified_ns};
+use super::note::{MAX_KEPT, keep};
+use super::{MAX_BYTES, View, born_ns, cgroup, hash, modified_ns};
 use crate::checkpoint::error::{Result, about_file, declined, shown};
-use crate::checkpoint::format::{Detail, Pinned, Use};
+use crate::checkpoint::format::{Detail, Kept, Pinned, Use};
 use crate::checkpoint::openers::Opener;
 use crate::checkpoint::records::{ByPath, Summary};
+use crate::checkpoint::store::sha256;
+use crate::checkpoint::writer::Writer;
 use crate::sys::FileUser;
 
 /// Whether nobody but root can put another file under this path.
 pub(super) fn is_roots_alone(view: &View, path: &[u8]) -> bool {
+    is_controlled_by(view, path, 0)
+}
+
+/// Whether nobody but root and the user `uid` can put another file under this path.
+pub(super) fn is_controlled_by(view: &View, path: &[u8], uid: u32) -> bool {
     view.place(path)
         .ancestors()
         .all(|one| match one.symlink_metadata() {
             Ok(found) => {
                 let is_closed = found.mode() & 0o022 == 0 || found.mode() & libc::S_ISVTX != 0;
-                found.uid() == 0 && (is_closed || !found.is_dir())
+                [0, uid].contains(&found.uid()) && (is_closed || !found.is_dir())
             }
             Err(e) => e.kind() == ErrorKind::NotFound,
         })
@@ -41,7 +49,7 @@ fn candidates(summary: &Summary) -> impl Iterator<Item = (&u32, &ByPath)> {
         .filter(|(_, file)| !cgroup::is_reopened(&file.path, file.used))
 }
 
-fn view_of(opener: &Opener, tree: &View) -> View {
+pub(super) fn view_of(opener: &Opener, tree: &View) -> View {
     View {
         user: FileUser {
             uid: opener.head.uid,
@@ -52,7 +60,6 @@ fn view_of(opener: &Opener, tree: &View) -> View {
     }
 }
 
-/// Tells a file from a later one with the same inode number. 0 if its file system does not know.
 fn must_be_pinned(
     view: &View,
     summary: &Summary,
@@ -111,11 +118,58 @@ pub(in crate::checkpoint) fn note(
     Ok(all.into_values().collect())
 }
 
+/// Whether a copy in memory can serve all descriptors with this path.
+fn is_input(summary: &Summary, path: &[u8]) -> bool {
+    let mut all = summary.by_path.values().filter(|one| one.path == path);
+    all.all(|one| one.used == Use::Read && !one.is_locked)
+}
+
+/// Keeps copies of the pinned files that a tree of root only reads, as far as there is room.
+pub(super) fn keep_inputs(view: &View, summary: &Summary, to: &Writer<'_>, detail: &mut Detail) {
+    let copy = |number: u32, file: &ByPath| {
+        let view = view_of(&summary.openers.of(number).ok()?, view);
+        let (found, contents) = view.look(&file.path).ok()?;
+        let bytes = file.state.bytes;
+        let mut contents =
+            contents.filter(|_| found.ino() == file.state.ino && bytes <= MAX_BYTES)?;
+        to.claim
+            .must_fit(bytes.saturating_add(to.spare_bytes))
+            .ok()?;
+        let name = sha256((&contents).take(bytes), |_| Ok(())).ok()?;
+        contents.rewind().ok()?;
+        keep(to.claim, &file.path, name, &found, contents.take(bytes)).ok()?
+    };
+    for (number, file) in candidates(summary) {
+        if view.user.uid == 0
+            && detail.kept.len() < MAX_KEPT
+            && detail.pinned.iter().any(|one| one.path == file.path)
+            && detail.kept.iter().all(|kept| kept.path != file.path)
+            && is_input(summary, &file.path)
+        {
+            detail.kept.extend(copy(*number, file));
+        }
+    }
+}
+
+/// Whether the file `now` may take the place of a pinned one: it has the same owner, and gives no other user a right.
+fn may_succeed(tree: &View, opener: &Opener, file: &ByPath, then: &Pinned, now: &Metadata) -> bool {
+    let is_alike = if now.is_dir() {
+        file.state.bytes == u64::MAX
+    } else {
+        now.is_file() && now.nlink() == 1 && !then.hash.is_empty()
+    };
+    is_alike
+        && now.uid() == then.owner
+        && (tree.user.uid == 0 && opener.head.is_only(then.owner)
+            || is_controlled_by(tree, &file.path, then.owner))
+}
+
 /// What a restart has found under the path of a pinned file.
-#[derive(Clone, Copy)]
 pub(in crate::checkpoint) struct Found {
     pub state: PathState,
     pub owner: u32,
+    /// The store's copy, if the program gets that instead.
+    pub kept: Option<Kept>,
 }
 
 /// Checks the pinned files for a restart, and returns them by their paths. The contents of `accepted` ones may have changed.
@@ -143,7 +197,7 @@ pub(in crate::checkpoint) fn check(
         if pinned.is_none() && !(summary.is_mixed() && is_beyond_user()) {
             continue;
         }
-        let view = view_of(&summary.openers.of(*number)?, view);
+        let opener = summary.openers.of(*number)?;
         let refused = |what: &str| declined("file-changed", format!("{} {what}", shown(path)));
         let is_same = |now: &Metadata| {
             now.ino() == then.ino
@@ -151,13 +205,45 @@ pub(in crate::checkpoint) fn check(
                     then.owner == now.uid() && [0, born_ns(now)].contains(&then.born_ns)
                 })
         };
-        let Some((now, contents)) = view.look(path).ok().filter(|found| is_same(&found.0)) else {
+        let is_accepted = accepted.iter().any(|name| name.as_bytes() == *path);
+        let is_successor =
+            |now: &Metadata| pinned.is_some_and(|then| may_succeed(view, &opener, file, then, now));
+        let looked = view_of(&opener, view)
+            .look(path)
+            .ok()
+            .filter(|found| is_same(&found.0) || is_successor(&found.0));
+        let is_present = looked.as_ref().is_some_and(|(now, contents)| {
+            is_same(now)
+                || is_accepted
+                || now.len() == then.bytes
+                    && pinned.is_some_and(|one| one.hash == hash(contents.as_ref(), then.bytes))
+        });
+        if !is_present
+            && view.user.uid == 0
+            && is_input(summary, path)
+            && let Some(kept) = detail
+                .kept
+                .iter()
+                .find(|kept| kept.path == *path && kept.bytes == then.bytes)
+        {
+            let found = Found {
+                state: *then,
+                owner: OpenedBy::ANY_OWNER,
+                kept: Some(kept.clone()),
+            };
+            all.insert(path.clone(), found);
+            continue;
+        }
+        let Some((now, contents)) = looked else {
             return Err(refused(&format!(
                 "is not the file that user {} has opened: move that very file back, with no symbolic link in its path",
-                view.user.uid
+                opener.head.uid
             )));
         };
-        let mut state = *then;
+        let mut state = PathState {
+            ino: now.ino(),
+            ..*then
+        };
         if now.is_file() {
             (state.bytes, state.changed_ns) = (now.len(), modified_ns(&now));
         }
@@ -168,10 +254,12 @@ pub(in crate::checkpoint) fn check(
         let begins_alike = || {
             sum.is_some_and(|sum| !sum.is_empty() && *sum == hash(contents.as_ref(), then.bytes))
         };
-        let may_grow = !goes_back && file.used <= Use::Appended;
-        let is_fit = state == *then
+        let may_grow =
+            !goes_back && file.used <= Use::Appended && (is_same(&now) || then.bytes != 0);
+        let is_fit = now.is_dir()
+            || is_same(&now) && state == *then
             || (state.bytes == then.bytes || may_grow) && begins_alike()
-            || accepted.iter().any(|name| name.as_bytes() == *path);
+            || is_accepted;
         if !is_fit {
             return Err(refused("has changed: take it as it is with --accept FILE"));
         }
@@ -180,6 +268,7 @@ pub(in crate::checkpoint) fn check(
             Found {
                 state,
                 owner: now.uid(),
+                kept: None,
             },
         );
     }

@@ -5,19 +5,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ssi::image::{Creds, Kind, OpenedBy, OwnKind};
-use ssi::proto::local_files::is_local as is_temporary;
 use ssi::proto::uapi::Reason;
 use unum_api::failure::Failure;
 use zerocopy::IntoBytes;
 
-use super::View;
 use super::pinned::{self, Found};
+use super::{BEHIND_LINK, View, foreign};
 use crate::checkpoint::error::{Result, about_file, shown};
 use crate::checkpoint::format::{Detail, Use};
 use crate::checkpoint::openers::{Member, Opener};
 use crate::checkpoint::order::Order;
+use crate::checkpoint::reader::Reader;
 use crate::checkpoint::records::Summary;
 use crate::checkpoint::rewrite::{Changes, OUTPUT, put};
+use crate::checkpoint::writer::Writer;
 use crate::migration::tree_user;
 use crate::transport::messages::checkpoint::{ImageRequest, Purpose};
 
@@ -56,6 +57,7 @@ impl Rights<'_> {
     pub(in crate::checkpoint) fn note(
         &self,
         order: &Order,
+        to: &mut Writer<'_>,
         detail: &mut Detail,
     ) -> Result<Vec<String>> {
         let purpose = order.head.purpose();
@@ -83,34 +85,45 @@ impl Rights<'_> {
                 &pinned::check(self.view, self.summary, detail, false, &[])?,
             )?;
         }
-        let is_lost = |path: &&Vec<u8>| {
-            path.starts_with(b"/run/") || is_temporary(path) && !path.starts_with(b"/var/tmp/")
-        };
-        let lost = paths.into_iter().find(is_lost);
-        Ok(Vec::from_iter(lost.map(|path| {
-            format!(
-                "a boot loses {} of another user, without which it cannot go on",
-                shown(path)
-            )
-        })))
+        pinned::keep_inputs(self.view, self.summary, to, detail);
+        let may_save = order.user.is_admin && order.ends() && order.crossing.is_none();
+        Ok(foreign::save(self.view, self.summary, may_save, to, detail))
     }
 
-    /// Checks the pinned files before a restart changes any other, and adds them and the openers to `changes`.
+    /// Checks the pinned files before a restart changes any other, and adds them and the openers to `changes`. Returns notes.
     pub(in crate::checkpoint) fn settle(
         &self,
-        detail: &Detail,
+        image: &Reader<'_>,
         ask: &ImageRequest,
         goes_back: bool,
         changes: &mut Changes,
-    ) -> Result<()> {
+    ) -> Result<Vec<String>> {
+        let detail = &image.detail;
+        let mut written = detail.open.iter().filter(|file| file.used() != Use::Read);
+        if let Some(file) = written.find(|file| self.view.is_behind_link(&file.path)) {
+            return Err(about_file(&file.path, BEHIND_LINK));
+        }
+        must_be_admin(
+            ask.about.is_admin,
+            detail.foreign.last().map(|one| &one.path),
+        )?;
+        let mut notes = foreign::restore(self.view, self.summary, image)?;
         let pinned = pinned::check(self.view, self.summary, detail, goes_back, &ask.files)?;
         must_be_admin(ask.about.is_admin, pinned.keys().next())?;
         changes.openers = self.records(detail, &pinned)?;
         for (path, found) in pinned {
             changes.states.insert(path.clone(), found.state);
+            if let Some(kept) = found.kept {
+                notes.push(format!(
+                    "{} was replaced, and it reads the old one",
+                    shown(&path)
+                ));
+                changes.kept.push(kept);
+                changes.replaced.insert(path.clone());
+            }
             changes.pinned.insert(path);
         }
-        Ok(())
+        Ok(notes)
     }
 
     fn user(&self, number: u32) -> Opener {

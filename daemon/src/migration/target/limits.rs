@@ -56,9 +56,15 @@ impl Job {
                 match is_rehearsal {
                     true => Some(planned),
                     false => self.enter(group, &mut members).map_err(|e| {
+                        let advice = if self.is_restart {
+                            "; an administrator's --force drops them"
+                        } else {
+                            ""
+                        };
                         let text = format!(
-                            "{} cannot give it the limits of {}: {e}",
+                            "{} {} {}: {e}{advice}",
                             self.own,
+                            cgroups::NOT_SET,
                             group.present.escape_debug()
                         );
                         Failure::refused(Reason::TargetRefused, text)

@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Temporary files that a tree needs but its user cannot make again: pinned ones, and the working directories of other users.
+//!
+//! Each is made again by its owner, under a name that is free, in a directory that only he and root control.
+
+use std::fs::{DirBuilder, Metadata};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::Path;
+
+use ssi::proto::local_files::{PLACES, RUNTIME, is_local as is_temporary};
+
+use super::draft::{Draft, Fault, change, complete};
+use super::pinned::{is_controlled_by, view_of};
+use super::saved::describe;
+use super::sparse::each_part;
+use super::{MAX_BYTES, View};
+use crate::checkpoint::error::{Result, about_file, shown};
+use crate::checkpoint::format::{Detail, Part, Saved};
+use crate::checkpoint::reader::Reader;
+use crate::checkpoint::records::Summary;
+use crate::checkpoint::writer::Writer;
+use crate::migration::{directories, tree_user};
+use crate::process::proc;
+
+/// The number of the parts of the first of [`Detail::foreign`]. Those of [`Detail::saved`] are lower.
+const FIRST: u32 = 15 << 20;
+/// No file is added to so many.
+const MAX_FILES: usize = 1000;
+const MAX_NOTES: usize = 16;
+
+fn is_lost_in_boot(path: &Path) -> bool {
+    is_temporary(path.as_os_str().as_bytes())
+        && !path.starts_with("/var/tmp")
+        && path != Path::new(RUNTIME)
+        && PLACES.iter().all(|place| path != Path::new(place))
+}
+
+fn view_of_owner(tree: &View, summary: &Summary, uid: u32) -> View {
+    let mut openers = summary.openers.recorded.values();
+    if let Some(opener) = openers.find(|opener| opener.head.uid == uid) {
+        return view_of(opener, tree);
+    }
+    View {
+        user: tree_user::account(uid),
+        mounts: tree.mounts.clone(),
+    }
+}
+
+/// Whether the user of `view` is the only one but root who can choose what lies above `path`.
+fn has_safe_parent(view: &View, path: &[u8]) -> bool {
+    proc::path(path).parent().is_some_and(|parent| {
+        let parent = parent.as_os_str().as_bytes();
+        view.look(parent).is_ok_and(|found| found.0.is_dir())
+            && is_controlled_by(view, parent, view.user.uid)
+    })
+}
+
+/// Adds a file of the user of `view` to `all`, after the directories above it. Returns nothing if it could not be made again.
+fn add(view: &View, path: &[u8], to: &mut Writer<'_>, all: &mut Vec<Saved>) -> Option<()> {
+    let whole = proc::path(path);
+    if !is_lost_in_boot(&whole) || !has_safe_parent(view, path) {
+        return None;
+    }
+    let levels: Vec<_> = whole
+        .ancestors()
+        .take_while(|level| is_lost_in_boot(level))
+        .collect();
+    for path in levels
+        .iter()
+        .rev()
+        .map(|level| level.as_os_str().as_bytes())
+    {
+        if all.iter().any(|one| one.path == path && one.mode != 0) {
+            continue;
+        }
+        let (found, file) = view.look(path).ok().filter(|_| all.len() < MAX_FILES)?;
+        let mut one = describe(view, path, &found, file.as_ref());
+        if !found.is_dir() {
+            let bytes = found.len();
+            let file = file.filter(|_| bytes <= MAX_BYTES)?;
+            to.claim
+                .must_fit(bytes.saturating_add(to.spare_bytes))
+                .ok()?;
+            one.bytes = bytes;
+            one.mode &= !(libc::S_ISUID | libc::S_ISGID);
+            let number = FIRST + u32::try_from(all.len()).ok()?;
+            let written = each_part(path, &file, bytes, |at, part| {
+                to.add(Part::Saved, (number, at), part, &[])
+            });
+            if written.is_err() {
+                // An entry without a type takes the number, because parts with it may be written.
+                all.push(Saved::default());
+                return None;
+            }
+        }
+        all.push(one);
+    }
+    Some(())
+}
+
+/// Saves these files of a tree that stands still, if `may_save`. Returns notes about what a boot loses.
+pub(super) fn save(
+    tree: &View,
+    summary: &Summary,
+    may_save: bool,
+    to: &mut Writer<'_>,
+    detail: &mut Detail,
+) -> Vec<String> {
+    let mut needed: Vec<_> = detail
+        .pinned
+        .iter()
+        .map(|one| (one.path.clone(), one.owner))
+        .collect();
+    // The real user counts: the directory of `su` at its prompt is not root's choice.
+    for member in summary
+        .openers
+        .members
+        .iter()
+        .filter(|member| member.creds.uid != tree.user.uid)
+    {
+        let paths = directories::working(&[member.pid]).into_iter();
+        needed.extend(
+            paths
+                .filter(|path| is_lost_in_boot(&proc::path(path)))
+                .map(|path| (path, member.creds.uid)),
+        );
+    }
+    needed.retain(|(path, _)| path.starts_with(b"/run/") || is_lost_in_boot(&proc::path(path)));
+    needed.sort();
+    needed.dedup();
+    let mut notes = Vec::new();
+    for (path, uid) in needed {
+        let view = view_of_owner(tree, summary, uid);
+        let owner = tree
+            .look(&path)
+            .or_else(|_| view.look(&path))
+            .ok()
+            .map(|found| found.0.uid());
+        // A directory of the tree's user is among his own temporary files.
+        if owner == Some(tree.user.uid) && uid != tree.user.uid {
+            continue;
+        }
+        let name = shown(&path);
+        let has_entries = |path: &Path| Ok(path.read_dir()?.next().is_some());
+        if !may_save || owner != Some(uid) || add(&view, &path, to, &mut detail.foreign).is_none() {
+            notes.push(format!(
+                "a boot loses {name} of another user, without which it cannot go on"
+            ));
+        } else if view.at(&path, has_entries).unwrap_or(false) {
+            notes.push(format!(
+                "a boot loses the closed files in {name} of another user"
+            ));
+        }
+    }
+    notes.truncate(MAX_NOTES);
+    notes
+}
+
+fn create(
+    view: &View,
+    image: &Reader<'_>,
+    number: u32,
+    one: &Saved,
+) -> std::result::Result<(), Fault> {
+    if !has_safe_parent(view, &one.path) {
+        let why = "other users control its directory now: move that away";
+        return Err(io::Error::other(why).into());
+    }
+    if one.has_contents() {
+        Draft::with_contents(view, image, number, one)?.name(&one.path)?;
+    } else {
+        change(view, &one.path, |path| {
+            DirBuilder::new().mode(0o700).create(path)
+        })?;
+        complete(view, &one.path, one)?;
+    }
+    Ok(())
+}
+
+/// Makes those again that are missing. Returns notes.
+pub(super) fn restore(tree: &View, summary: &Summary, image: &Reader<'_>) -> Result<Vec<String>> {
+    let mut notes = Vec::new();
+    for (number, one) in (FIRST..).zip(&image.detail.foreign) {
+        let Some(uid) = one.uid else { continue };
+        let view = view_of_owner(tree, summary, uid);
+        let is_own = |found: &Metadata| found.uid() == uid && !found.is_symlink();
+        match view.look(&one.path) {
+            Ok((found, _)) if is_own(&found) => {}
+            Ok(_) => {
+                return Err(about_file(
+                    &one.path,
+                    "a link or a file of another user has this name now: move it away",
+                ));
+            }
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                create(&view, image, number, one).map_err(|fault| fault.about(&one.path))?;
+                notes.push(format!("{} was missing, and is back", shown(&one.path)));
+            }
+            Err(e) => return Err(about_file(&one.path, e)),
+        }
+    }
+    notes.truncate(MAX_NOTES);
+    Ok(notes)
+}
