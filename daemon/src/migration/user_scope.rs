@@ -168,7 +168,7 @@ impl UserScope {
         mut limits: Properties,
         pid: u32,
     ) -> io::Result<()> {
-        // As in ssid-drain.conf, which applies only to some names.
+        // As in ssid-drain.conf, which an older installation without packages has only for some names.
         limits.push((
             "Before",
             vec!["ssid-drain.service", "ssid-detach.service"].into(),

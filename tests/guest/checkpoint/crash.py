@@ -47,7 +47,7 @@ def sqlite_persist():
 def later_rows():
     """Another process commits to the temporary database of a suspended job. The refused resume leaves these rows."""
     job = Job(DATABASE % "wal")
-    sh(f"ssictl suspend {job.pid}")
+    job.suspend()
     other = Job("import sqlite3; db = sqlite3.connect('db')")
     other("db.execute('create table later as select 7').rowcount, db.commit(), db.close()")
     job.stays_stored("resume", "/db has changed")
