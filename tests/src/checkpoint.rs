@@ -7,7 +7,7 @@ mod crowd;
 mod park;
 mod protect;
 pub(crate) mod recorded;
-mod temporary;
+mod saved;
 
 use anyhow::{Context, Result, ensure};
 
@@ -90,7 +90,7 @@ pub fn tests() -> Vec<Test> {
         .chain(crowd::tests())
         .chain(crash::tests())
         .chain(park::tests())
-        .chain(temporary::tests())
+        .chain(saved::tests())
         .chain(protect::tests())
         .collect()
 }

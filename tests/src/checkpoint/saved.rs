@@ -8,7 +8,7 @@ use crate::harness::cluster::{COMMAND, Cluster, Kind, N1};
 use crate::harness::members::{boot, ok};
 use crate::harness::suite::{Leg, Test};
 
-/// Those of `temporary.py` that need no boot.
+/// Those of `saved.py` that need no boot.
 const CASES: [&str; 7] = [
     "taken",
     "sparse",
@@ -20,9 +20,9 @@ const CASES: [&str; 7] = [
 ];
 
 pub(super) fn tests() -> Vec<Test> {
-    let of = |name| Test::new(format!("temporary-{name}"), move |c| case(c, name));
+    let of = |name| Test::new(format!("saved-{name}"), move |c| case(c, name));
     let mut tests = Vec::from(CASES.map(of));
-    tests.push(Test::new("temporary-boot", |cluster| {
+    tests.push(Test::new("saved-boot", |cluster| {
         case(cluster, "before_boot")?;
         boot(cluster, N1)?;
         case(cluster, "after_boot")
@@ -31,6 +31,6 @@ pub(super) fn tests() -> Vec<Test> {
 }
 
 fn case(cluster: &Cluster, name: &str) -> Result<()> {
-    let script = cluster.program(Kind::Script, "temporary.py", &[N1])?;
+    let script = cluster.program(Kind::Script, "saved.py", &[N1])?;
     ok(cluster.exec_with(N1, &["python3", &script, name], b"", 5 * COMMAND)?).map(drop)
 }

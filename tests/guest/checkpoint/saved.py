@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT OR Apache-2.0
 
-"""temporary.py CASE: ordinary users store programs, and get their temporary files back. Root runs this, and is the administrator."""
+"""saved.py CASE: ordinary users store programs, and get their temporary files back. Root runs this, and is the administrator."""
 
 import contextlib
 import json
