@@ -38,6 +38,10 @@ fn check(pids: &[u32], is_admin: bool) -> Result<(Owner, Option<OtherUsers>), Fa
         all.gids.push(user.gid);
         all.groups.extend(user.groups);
     }
+    // Root's own sudo has opened /etc/sudoers with group 0, and has given that up.
+    if all.uids.first() == Some(&0) && !all.gids.contains(&0) {
+        all.gids.push(0);
+    }
     let mut others: Option<OtherUsers> = None;
     for &pid in pids.iter().skip(1) {
         let Some(one) = proc::owner(pid).filter(|_| proc::is_alive(pid)) else {
