@@ -9,10 +9,9 @@ OWN=/var/tmp/openers
 SHARED=/home/user/openers
 AS_USER=(setpriv --reuid user --regid user --init-groups)
 # Python that becomes su, which waits for a password for ever.
-SU='import os; r, w = os.pipe(); os.dup2(r, 0); os.set_inheritable(w, True); os.execvp("su", ["su"])'
-LISTEN="import socket; s = socket.socket(socket.AF_UNIX); s.bind('$OWN/made/s'); s.listen(); s.set_inheritable(True)"
-JOB='echo started; while sleep 1; do uname -n; done'
-export SU LISTEN JOB
+export SU='import os; r, w = os.pipe(); os.dup2(r, 0); os.set_inheritable(w, True); os.execvp("su", ["su"])'
+export LISTEN="import socket; s = socket.socket(socket.AF_UNIX); s.bind('$OWN/made/s'); s.listen(); s.set_inheritable(True)"
+export JOB='echo started; while sleep 1; do uname -n; done'
 
 user() { "${AS_USER[@]}" "$@"; }
 soon() {
