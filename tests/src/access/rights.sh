@@ -115,7 +115,8 @@ images() {
     soon 'refused cordoned anna ssictl run --on n2 -- true'
     refused cordoned anna ssictl restart "$pid" --on n2
     ssictl node uncordon n2
-    soon 'anna ssictl restart $pid --on n2'
+    soon 'anna ssictl run --on n2 -- true'
+    anna ssictl restart "$pid" --on n2
     ssictl checkpoint rm "$pid"
 }
 

@@ -59,7 +59,7 @@ fn case(cluster: &Cluster, name: &str, directory: &str) -> Result<()> {
 /// Puts [`WORK`] on the only disk that outlives a power cut.
 fn mount(cluster: &Cluster) -> Result<()> {
     let script = format!(
-        "mkdir -p {WORK}; mkdir -p -m 777 /var/lib/ssid/crash; mount --bind /var/lib/ssid/crash {WORK}"
+        "mkdir -p {WORK}; mkdir -p -m 777 /var/lib/ssid/images/crash; mount --bind /var/lib/ssid/images/crash {WORK}"
     );
     cluster.sh(N1, &script).map(drop)
 }
@@ -103,7 +103,10 @@ fn clean_up(cluster: &Cluster, protected: &[u32]) -> Result<()> {
         until(cluster, &format!("! ssictl checkpoint ls | grep ^{pid}-"))?;
     }
     cluster
-        .sh(N1, &format!("umount -l {WORK}; rm -r /var/lib/ssid/crash"))
+        .sh(
+            N1,
+            &format!("umount -l {WORK}; rm -r /var/lib/ssid/images/crash"),
+        )
         .map(drop)
 }
 
