@@ -77,7 +77,7 @@ impl Images {
                 let queued = Instant::now();
                 let _turn = turns.take().await;
                 let waited = queued.elapsed();
-                let resumed = self.serve(self.here.own, User::ROOT, ask, None).await;
+                let resumed = self.ask(self.here.own, User::ROOT, ask).await;
                 until += resumed.as_ref().map_or(waited, |_| queued.elapsed());
                 let Err(f) = resumed else {
                     let store = Arc::clone(&self.store);

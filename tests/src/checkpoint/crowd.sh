@@ -163,5 +163,6 @@ check_awkward() {
     [ "$(tail -c 4 /tmp/crowd-sparse)" = end ]
     pgrep -xU 2003 dd
     pgrep -xU 2003 tail
+    pgrep -xU 2005 su
     md5sum -c $NOTES/sum
 }
