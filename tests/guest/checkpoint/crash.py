@@ -3,7 +3,7 @@
 """crash.py CASE DIRECTORY: what becomes of the files and the image of a program that crashes, or whose files are renamed."""
 
 import os
-import sqlite3
+import shlex
 import subprocess
 import time
 from pathlib import Path
@@ -19,9 +19,9 @@ SOUND = "select * from pragma_integrity_check union all select count(*) from t"
 
 
 def must_have_rows(name, count):
-    db = sqlite3.connect(name)
-    assert db.execute(SOUND).fetchall() == [("ok",), (count,)]
-    db.close()
+    """The user rolls a journal back, because root is nobody on NFS."""
+    code = f"import sqlite3; print(sqlite3.connect({name!r}).execute({SOUND!r}).fetchall())"
+    assert sh(shlex.join(["python3", "-ISc", code])) == str([("ok",), (count,)])
 
 
 def sqlite(mode="delete"):
