@@ -55,7 +55,11 @@ static bool same_rights(struct task_struct *a, struct task_struct *b)
 int ssi_landlock_layers(const void *domain, u64 *masks, size_t *root)
 {
 	const typeof(*landlock_get_current_domain()) *d = domain;
-#if LINUX_VERSION_CODE >= KERNEL_VERSION(7, 3, 0)
+#if LINUX_VERSION_CODE >= KERNEL_VERSION(7, 3, 0) && defined(SSI_HAS_LAYER_CONFIG)
+	static_assert(sizeof(struct layer_config) == sizeof(struct access_masks));
+	const struct access_masks *m = (const void *)d->layers;
+	u32 rules = d->rules.num_rules;
+#elif LINUX_VERSION_CODE >= KERNEL_VERSION(7, 3, 0)
 	const struct access_masks *m = d->handled_masks;
 	u32 rules = d->rules.num_rules;
 #else
