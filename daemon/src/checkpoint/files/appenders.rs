@@ -404,7 +404,7 @@ impl Appenders {
         Ok(())
     }
 
-    fn work(&self, store: &Arc<Store>) {
+    fn search_due(&self) {
         let mut due = Vec::from_iter(
             lock(&self.state)
                 .logs
@@ -421,6 +421,9 @@ impl Appenders {
                 }
         });
         self.search(&due);
+    }
+
+    fn note_all(&self, store: &Arc<Store>) {
         let mut unnoted = std::mem::take(&mut lock(&self.state).unnoted);
         unnoted.retain(|pid| self.note(store, *pid).is_err());
         lock(&self.state).unnoted.append(&mut unnoted);
@@ -442,15 +445,21 @@ impl Appenders {
             !state.unnoted.is_empty() || state.logs.iter().any(Log::is_in_doubt)
         };
         let follow_up = async {
+            let mut next_search = Instant::now();
             loop {
                 while !has_work() {
                     self.changed.notified().await;
                 }
+                let (this, begun) = (Arc::clone(self), Instant::now());
+                if begun >= next_search {
+                    let _ = crate::this_node::blocking(move || this.search_due()).await;
+                    next_search =
+                        Instant::now() + (SPACING * begun.elapsed()).min(SEARCH_ENDED_AFTER);
+                }
+                // What is known already must reach the disk before a power cut, so it does not wait for the next search.
                 let (this, store) = (Arc::clone(self), Arc::clone(store));
-                let begun = Instant::now();
-                let _ = crate::this_node::blocking(move || this.work(&store)).await;
-                sleep((SPACING * begun.elapsed()).clamp(SEARCH_AFTER / 4, SEARCH_ENDED_AFTER))
-                    .await;
+                let _ = crate::this_node::blocking(move || this.note_all(&store)).await;
+                sleep(SEARCH_AFTER / 4).await;
             }
         };
         tokio::join!(listen, follow_up);
