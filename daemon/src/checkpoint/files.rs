@@ -9,6 +9,7 @@ pub(super) mod closed;
 mod compare;
 mod draft;
 mod foreign;
+pub(super) mod mount_points;
 pub(super) mod note;
 mod origins;
 mod pinned;
@@ -18,6 +19,7 @@ pub(super) mod rights;
 pub(super) mod rules;
 pub(super) mod saved;
 mod sparse;
+mod torn;
 
 use std::fs::{File, Metadata};
 use std::io;

@@ -139,6 +139,26 @@ pub(super) struct Detail {
     /// Temporary files and directories that are made again with the rights of their owners.
     #[prost(message, repeated, tag = "21")]
     pub foreign: Vec<Saved>,
+    #[prost(message, repeated, tag = "31")]
+    pub mount_points: Vec<MountPoint>,
+}
+
+impl Detail {
+    /// The open files and the directories of the program.
+    pub(super) fn paths_in_use(&self) -> Vec<&[u8]> {
+        let open = self.open.iter().map(|file| &file.path);
+        open.chain(&self.request.dirs).map(Vec::as_slice).collect()
+    }
+}
+
+/// Where a file system was mounted on which the program had a file or directory.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct MountPoint {
+    #[prost(bytes = "vec", tag = "1")]
+    pub path: Vec<u8>,
+    /// Whether several machines can have it mounted.
+    #[prost(bool, tag = "2")]
+    pub is_shared: bool,
 }
 
 /// An open file that is opened again with other rights than those of its tree. It is not among [`Detail::open`].

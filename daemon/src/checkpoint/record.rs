@@ -16,6 +16,7 @@ use zerocopy::little_endian::U32;
 use super::Images;
 use super::error::{Result, declined, shown, unavailable};
 use super::files::closed::{save_journals, save_unfinished};
+use super::files::mount_points;
 use super::files::note::Noting;
 use super::files::rights::Rights;
 use super::files::saved::save_temporary;
@@ -278,8 +279,7 @@ impl Recording<'_> {
 
     /// Without this, the last checkpoint is the better one. But a program that is not parked is lost, so that only gets a note.
     fn sync_files(&mut self) -> Result<()> {
-        let open = self.detail.open.iter().map(|file| &file.path);
-        let used = Vec::from_iter(open.chain(&self.detail.request.dirs).map(Vec::as_slice));
+        let used = self.detail.paths_in_use();
         let patience = if self.order.ends() {
             SYNC_STOPPED_IN
         } else {
@@ -299,6 +299,8 @@ impl Recording<'_> {
         // An edge node that goes to sleep has only seconds, and the files of its programs go along.
         if self.order.crossing.is_none() {
             self.sync_files()?;
+            self.detail.mount_points =
+                mount_points::in_use(&unum_api::mounts::own()?, &self.detail.paths_in_use());
         }
         let mut head = std::mem::take(&mut self.head);
         self.writer.add_inline(Part::Records, records)?;

@@ -15,6 +15,7 @@ use unum_api::failure::Failure;
 use super::admit::admit;
 use super::error::{Result, damaged, declined, shown};
 use super::files::aside::Aside;
+use super::files::mount_points::must_be_mounted;
 use super::files::plan::Occasion;
 use super::files::rights::{self, Rights};
 use super::files::rules::settle;
@@ -269,6 +270,8 @@ impl Images {
         let view = self.view_of(&request)?;
         // After an outage, the client may take a name for that of a file which was set aside meanwhile.
         wait(self.here.module.expire_caches(view.user.uid)).map_err(|e| failure(head.pid, e))?;
+        let is_unattended = occasion.is_protected || head.purpose() == Purpose::Parked;
+        must_be_mounted(&view, &image.detail.mount_points, &occasion, is_unattended)?;
         let rights = Rights {
             view: &view,
             summary: &summary,

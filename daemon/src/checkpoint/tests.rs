@@ -223,7 +223,7 @@ fn no_path_of_an_image_leads_into_another_process() {
         std::path::Path::metadata,
     );
     other.kill().and_then(|()| other.wait()).unwrap();
-    assert_eq!(found.unwrap_err().raw_os_error(), Some(libc::ELOOP));
+    assert!(found.unwrap_err().to_string().contains("symbolic link"));
 }
 
 #[test]

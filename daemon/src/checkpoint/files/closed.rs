@@ -35,21 +35,45 @@ pub(super) fn is_unfinished(path: &[u8]) -> bool {
         || endings.any(|ending| matches!(ending, b"temp" | b"part" | b"partial" | b"new"))
 }
 
-/// Asks no other file system, which might hang.
-fn is_recent(entry: &DirEntry) -> bool {
+/// When an entry was last written. `None` for another file system, which is not asked because it might hang.
+pub(super) fn changed_s(entry: &DirEntry) -> Option<i64> {
     let how = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT | AtFlags::STATX_DONT_SYNC;
     let elsewhere = StatxAttributes::MOUNT_ROOT | StatxAttributes::AUTOMOUNT;
-    statx(CWD, entry.path(), how, StatxFlags::MTIME).is_ok_and(|found| {
-        !found.stx_attributes.intersects(elsewhere)
-            && found.stx_mtime.tv_sec >= (now_ms() / 1000).cast_signed() - RECENT_S
-    })
+    let found = statx(CWD, entry.path(), how, StatxFlags::MTIME).ok()?;
+    (!found.stx_attributes.intersects(elsewhere)).then_some(found.stx_mtime.tv_sec)
 }
 
-/// Looks in these directories, and in those directly below them that have just changed.
-fn find_unfinished(view: &View, tops: BTreeSet<Vec<u8>>) -> BTreeSet<Vec<u8>> {
+fn is_recent(entry: &DirEntry) -> bool {
+    changed_s(entry) >= Some((now_ms() / 1000).cast_signed() - RECENT_S)
+}
+
+/// The directories in which a program works or writes, each with a slash at its end.
+pub(super) fn directories_of(summary: &Summary, detail: &Detail) -> BTreeSet<Vec<u8>> {
+    let written = summary
+        .by_path
+        .values()
+        .filter(|file| file.used != Use::Read);
+    let working = detail
+        .request
+        .dirs
+        .iter()
+        .map(|path| [path.strip_suffix(b"/").unwrap_or(path), b"/"].concat());
+    written
+        .map(|file| split(&file.path).0.to_vec())
+        .chain(working)
+        .collect()
+}
+
+/// Looks for files in these directories, and in those directly below them that it `enters`. Reads at most `left` entries.
+pub(super) fn find(
+    view: &View,
+    tops: BTreeSet<Vec<u8>>,
+    mut left: usize,
+    enters: impl Fn(&[u8], &DirEntry) -> bool,
+    is_wanted: impl Fn(&[u8], &DirEntry) -> bool,
+) -> BTreeSet<Vec<u8>> {
     let mut directories = Vec::from_iter(tops);
     let tops = directories.len();
-    let mut left = MAX_ENTRIES;
     let mut found = BTreeSet::new();
     for k in 0..MAX_DIRECTORIES {
         let Some(directory) = directories.get(k).cloned() else {
@@ -58,9 +82,9 @@ fn find_unfinished(view: &View, tops: BTreeSet<Vec<u8>>) -> BTreeSet<Vec<u8>> {
         found.extend(list(view, &directory, left, |name, entry| {
             left -= 1;
             if !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                return is_unfinished(name) && is_recent(entry);
+                return is_wanted(name, entry);
             }
-            if k < tops && is_recent(entry) {
+            if k < tops && enters(name, entry) {
                 directories.push([&directory, name, b"/"].concat());
             }
             false
@@ -69,7 +93,7 @@ fn find_unfinished(view: &View, tops: BTreeSet<Vec<u8>>) -> BTreeSet<Vec<u8>> {
     found
 }
 
-fn is_open(summary: &Summary, path: &[u8]) -> bool {
+pub(super) fn is_open(summary: &Summary, path: &[u8]) -> bool {
     summary.by_path.values().any(|file| file.path == path)
 }
 
@@ -110,21 +134,12 @@ pub(in crate::checkpoint) fn save_unfinished(
     to: &mut Writer<'_>,
     detail: &mut Detail,
 ) -> Result<()> {
-    let written = summary
-        .by_path
-        .values()
-        .filter(|file| file.used != Use::Read);
-    let working = detail
-        .request
-        .dirs
-        .iter()
-        .map(|path| [path.strip_suffix(b"/").unwrap_or(path), b"/"].concat());
-    let mut paths = find_unfinished(
+    let mut paths = find(
         view,
-        written
-            .map(|file| split(&file.path).0.to_vec())
-            .chain(working)
-            .collect(),
+        directories_of(summary, detail),
+        MAX_ENTRIES,
+        |_, directory| is_recent(directory),
+        |name, file| is_unfinished(name) && is_recent(file),
     );
     paths
         .retain(|path| !is_open(summary, path) && detail.saved.iter().all(|one| one.path != *path));

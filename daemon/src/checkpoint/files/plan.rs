@@ -45,7 +45,7 @@ pub(in crate::checkpoint) struct Occasion {
 }
 
 impl Occasion {
-    fn accepts(&self, path: &[u8]) -> bool {
+    pub(super) fn accepts(&self, path: &[u8]) -> bool {
         self.accepted
             .iter()
             .any(|name| *name == String::from_utf8_lossy(path))

@@ -10,10 +10,12 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use ssi::image::PathState;
 
 use super::aside::{Aside, set_aside};
+use super::closed::{directories_of, is_open};
 use super::plan::{Action, Occasion, Planner};
 use super::restore::put_missing;
 use super::saved::{describe, put_back, replace};
 use super::sparse::each_part;
+use super::torn::torn_logs;
 use super::{View, modified_ns};
 use crate::checkpoint::error::{Result, about_file, shown};
 use crate::checkpoint::format::{Open, Saved, Use};
@@ -187,6 +189,17 @@ pub(in crate::checkpoint) fn settle(
         &reserved,
     )?;
     notes.extend(carry_out(aside, image, &planner, at, changes)?);
+    if at.goes_back && at.is_other_boot && !at.is_other_node {
+        let torn = torn_logs(view, directories_of(summary, detail), at);
+        let closed = torn.iter().filter(|log| !is_open(summary, &log.path));
+        notes.extend(closed.filter_map(|log| match cut(view, log, &log.path) {
+            Ok(old) => Some(aside.add(&log.path, old?, false)),
+            Err(e) => Some(format!(
+                "a log keeps the zero bytes that a crash has left: {}",
+                e.0
+            )),
+        }));
+    }
     for file in &planner.open {
         if !changes.replaced.contains(&file.path) {
             note_state(view, file, at, changes)?;

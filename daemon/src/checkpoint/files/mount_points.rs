@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Keeps a stored program from starting in a bare mount point, where it would miss its files and write to another disk.
+
+use super::View;
+use super::plan::Occasion;
+use crate::checkpoint::error::{Result, declined, shown};
+use crate::checkpoint::format::MountPoint;
+use crate::process::mounts::Mounted;
+use crate::process::proc;
+
+/// A boot makes these anew, or they only stand for a mount.
+const WITHOUT_DATA: [&str; 3] = ["tmpfs", "ramfs", "autofs"];
+const OF_KERNEL: [&str; 3] = ["/proc", "/sys", "/dev"];
+
+/// The mounts on which the paths `used` are, except for the root.
+pub(in crate::checkpoint) fn in_use(all: &[Mounted], used: &[&[u8]]) -> Vec<MountPoint> {
+    let mut points = Vec::new();
+    for path in used.iter().map(|path| proc::path(path)) {
+        let above = all.iter().filter(|one| path.starts_with(one.place()));
+        if let Some(mount) = above.max_by_key(|one| one.path.len())
+            && mount.path != b"/"
+            && !WITHOUT_DATA.contains(&mount.fs_type.as_str())
+            && !OF_KERNEL.iter().any(|top| path.starts_with(top))
+        {
+            let point = MountPoint {
+                path: mount.path.clone(),
+                is_shared: mount.is_shared(),
+            };
+            if !points.contains(&point) {
+                points.push(point);
+            }
+        }
+    }
+    points
+}
+
+/// Other machines may have the same files without a mount. So a directory that has entries is taken, unless the program restarts
+/// by itself on the machine that has stored it.
+pub(in crate::checkpoint) fn must_be_mounted(
+    view: &View,
+    points: &[MountPoint],
+    at: &Occasion,
+    is_unattended: bool,
+) -> Result<()> {
+    for MountPoint { path, is_shared } in points {
+        if at.is_crossing || at.is_other_node && !is_shared || at.accepts(path) {
+            continue;
+        }
+        // This also wakes an automounter.
+        let is_empty = view
+            .at(path, |place| Ok(place.read_dir()?.next().is_none()))
+            .unwrap_or_else(|e| e.kind() == std::io::ErrorKind::NotFound);
+        let is_there = |one: &Mounted| one.path == *path && one.fs_type != "autofs";
+        if (is_empty || is_unattended && !at.is_other_node)
+            && !unum_api::mounts::own()?.iter().any(is_there)
+        {
+            let name = shown(path);
+            return Err(declined(
+                "file-changed",
+                format!("{name} is not mounted: mount it, or do without it with --accept {name}"),
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_innermost_mounts_with_data_count() {
+        let all = unum_api::mounts::parse(
+            b"1 0 8:1 / / rw - ext4 a rw\n\
+2 1 0:2 / /tmp rw - tmpfs a rw\n\
+3 1 0:3 / /home rw - autofs a rw\n\
+4 3 0:4 / /home rw - nfs4 a rw\n\
+5 1 8:5 / /data rw - ext4 a rw\n\
+6 5 8:6 / /data/a rw - xfs a rw\n\
+7 1 0:7 / /dev/pts rw - devpts a rw\n",
+        );
+        let used = "/tmp/x /home/x /home/y /data/a /database /dev/pts/1".split(' ');
+        let found = in_use(&all, &Vec::from_iter(used.map(str::as_bytes)));
+        let found = Vec::from_iter(found.iter().map(|one| (shown(&one.path), one.is_shared)));
+        assert_eq!(found, [("/home".into(), true), ("/data/a".into(), false)]);
+    }
+}
