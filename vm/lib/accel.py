@@ -11,10 +11,8 @@ import os
 import re
 import subprocess
 
-# With `single`, the CPUs of a node take turns. None spins for another one then, but they meet in fewer races.
-THREAD = os.environ.get("UNUM_TCG_THREAD") or "multi"
 # Everything that QEMU can emulate except the flags for fast string instructions, which it executes byte by byte.
-TCG = ["-accel", f"tcg,thread={THREAD}", "-cpu", "max,-erms,-fsrm,-fzrm,-fsrs,-fsrc"]
+TCG = ["-accel", "tcg", "-cpu", "max,-erms,-fsrm,-fzrm,-fsrs,-fsrc"]
 KVM = ["-accel", "kvm", "-cpu", "host"]
 
 CACHE = os.environ.get("UNUM_CACHE") or os.path.join(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "unum")
@@ -38,6 +36,12 @@ def choose(qemu, kernel, initramfs):
         os.rename(file.name, answer)
     with open(answer) as file:
         return KVM if file.read() == "kvm" else TCG
+
+
+def with_threads(options: list[str], one_thread: bool) -> list[str]:
+    """Says in QEMU's options whether each emulated CPU has a thread of its own."""
+    thread = os.environ.get("UNUM_TCG_THREAD") or ("single" if one_thread else "multi")
+    return [f"tcg,thread={thread}" if word == "tcg" else word for word in options]
 
 
 def clock(options: list[str]) -> str:

@@ -15,9 +15,9 @@ usage: vm/cluster VERB ...
   up N [--cpus C] [--mem MIB] [--template | --mixed] [--checkers] [--systemd] [--overlay] [--no-ssi | --no-form]
        [--apps] [--cockpit] [--everyday] [--large] [--sites] [--emulated] [--bench [--plain] | --released COMMIT]
                           boot nodes n1..nN, load the module, start ssid on each, form a cluster
-  up N --stock [--everyday | --volumes | --pods] [--cpus C] [--mem MIB]
+  up N --stock [--everyday | --volumes | --pods] [--oldest] [--cpus C] [--mem MIB]
                           boot machines as Debian installs them, with systemd as it is shipped, and without Unum;
-                          the agent there answers before the boot is over
+                          later clusters start from snapshots of their first boots
   up N --grub [--cpus C] [--mem MIB]
                           like --stock, but GRUB boots Debian's kernel packages, and Unum is installed from a repository
   down                    end all nodes; their logs stay in the directory that is printed
@@ -38,17 +38,17 @@ NODE is `2` or `n2`. The environment variable CLUSTER names the cluster (default
 default of --cpus (2).
   --template  starts copies of one VM that has booted, which is faster; they differ in less than nodes should
   --mixed     n1 boots the oldest kernel of vm/release, the others the newest; only the processor of n2 has protection keys
+  --oldest    n1 boots the oldest kernel of vm/release
   --checkers  turns the stock kernel's own checkers on
   --systemd   process 1 is systemd, and ssid a service of it; not with --template
   --overlay   the root file system is a tmpfs over a disk that is only read, and not ext4
-  --apps      takes a larger disk image, with PostgreSQL, Redis, ZeroMQ, curl, vim and make
   --cockpit   like --systemd, with a disk image that has Cockpit
-  --everyday  takes the largest disk image, with Java, Node.js, Jupyter, R, Open MPI, Octave, Emacs and others
-  --large     8 GiB and four CPUs in two NUMA nodes, unless --mem or --cpus follows; a disk image with Java and NumPy
-  --volumes   a disk image with DRBD, WireGuard and cachefilesd
-  --pods      a disk image with podman and haproxy
-  --sites     a disk image with WireGuard and nftables
+  --everyday  takes the full disk image, with Java, Jupyter, databases, DRBD, WireGuard, podman and others
+  --apps, --volumes, --pods, --sites   take the same; with --stock, --sites adds NetworkManager
+  --large     the same with 8 GiB and four CPUs in two NUMA nodes, unless --mem or --cpus follows
   --emulated  does without KVM, so that the processor is the same on every host
+  --one-thread  lets the emulated CPUs of a node take turns: none spins for another, but they meet in fewer races;
+              UNUM_TCG_THREAD=single or multi decides this for all clusters
   --no-ssi    only boots; neither module nor ssid
   --no-form   leaves it at ssid on each: they are in no cluster
   --bench     takes module and programs of build/bench/, which are not for use
@@ -157,7 +157,7 @@ def verb_up(args):
     options = {"mem": 512, "ssi": True, "form": True, "released": None}
     options |= dict.fromkeys(("template", "checkers", "systemd", "stock", "overlay", "mixed", "bench", "plain"), False)
     options["apps"] = options["cockpit"] = options["everyday"] = options["large"] = options["volumes"] = options["pods"] = False
-    options["sites"] = options["emulated"] = False
+    options["sites"] = options["emulated"] = options["oldest"] = options["one-thread"] = False
     options["grub"] = "--grub" in args
     count = None
     args = ["--cpus", os.environ.get("UNUM_CPUS") or "2", *args]
@@ -175,7 +175,7 @@ def verb_up(args):
             options[word[2:]] = True
         elif word == "--large":
             options |= {"large": True, "cpus": 4, "mem": 8192}
-        elif word in ("--volumes", "--pods", "--emulated"):
+        elif word in ("--volumes", "--pods", "--emulated", "--oldest", "--one-thread"):
             options[word[2:]] = True
         elif word == "--cockpit":
             options |= {"cockpit": True, "systemd": True}
@@ -185,10 +185,10 @@ def verb_up(args):
             options["ssi"] = False
         elif word == "--no-form":
             options["form"] = False
-        elif word.isdecimal() and count is None and 1 <= int(word) <= 8:
+        elif word.isdecimal() and count is None and 1 <= int(word) <= 31:
             count = int(word)
         else:
-            raise Usage(f"up N, 1 to 8, and its options; not {word}")
+            raise Usage(f"up N, 1 to 31, and its options; not {word}")
     if count is None:
         raise Usage("up N and its options")
     if options["plain"] and not options["bench"]:

@@ -17,7 +17,6 @@ What nodes of `up --stock` change on their root disks is too large for that dire
 import concurrent.futures
 import faulthandler
 import fcntl
-import hashlib
 import json
 import os
 import select
@@ -34,6 +33,7 @@ import grub
 import numa
 import patience
 import qmp
+import snapshot
 import ssi
 from failure import Failure
 
@@ -48,13 +48,13 @@ BOOT_ATTEMPTS = 3
 """Rarely, an emulated machine hangs in the first second of the stock kernel, before our module is loaded."""
 
 START_TIMEOUT_S = 30
-"""QEMU normally binds its sockets, or reads a template, in much less time."""
+"""QEMU normally binds its sockets in much less time."""
 
 CLOCK_SEEN_S = 1
 CLOCK_OFF = 0.1
 """How long a node's clock is compared with the host's, and by which part of that time it may be wrong."""
 
-LONG_S = 240
+LONG_S = 600
 """Booting and forming a cluster take less. After this time, Python prints where the program is."""
 
 MKFS = ["mkfs.ext4", "-q", "-b", "4096", "-N", "16384", "-J", "size=8"]
@@ -65,9 +65,6 @@ USER = 1000
 
 LOGS_KEPT_S = 24 * 3600
 """Each run of a test has a new name for its cluster, so old logs would never be overwritten."""
-
-TEMPLATE_KEPT_S = 3 * 24 * 3600
-"""Templates are big, and every change of the agent needs a new one."""
 
 CHECKERS = "slab_debug=FZPU page_poison=1 kfence.sample_interval=50 panic_on_warn=1 hung_task_panic=1"
 
@@ -194,6 +191,7 @@ class Cluster:
         line = [os.path.join(TOP, "vm/image"), os.path.join(BUILD, "agent")]
         kinds = "systemd", "stock", "apps", "cockpit", "everyday", "large", "volumes", "pods", "sites", "mixed"
         line += [f"--{word}" for word in kinds if options[word] and not options["grub"]]
+        line += ["--mixed"] if options["oldest"] else []
         images = subprocess.run(line, stdout=subprocess.PIPE, check=False)
         if images.returncode != 0:
             raise Failure("the VM image cannot be made: see the lines above")
@@ -225,6 +223,7 @@ class Cluster:
             "root": root,
             "accel": accel.TCG if options["emulated"] else accel.choose(qemu, next(iter(kernels.values())), initramfs),
         }
+        has_snapshots = options["stock"] and not options["grub"]
         try:
             if options["grub"]:
                 grub.make_disks(self.state, self.root_disks(), count)
@@ -233,12 +232,13 @@ class Cluster:
                 self._config["template"] = self.template()
             for node in self.nodes:
                 os.mkdir(self.path(node))
-                if options["mixed"]:
+                if options["mixed"] or options["oldest"]:
                     self.set_kernel(node, list(kernels)[-1 if node == 1 else 0])
-                self.power_on(node)
+                if not has_snapshots:
+                    self.power_on(node)
             with open(os.path.join(self.state, "cluster.json"), "w") as file:
                 json.dump(self._config, file, indent=2)
-            self.on_all(self.boot)
+            self.on_all((lambda node: snapshot.start(self, node)) if has_snapshots else self.boot)
             say(f"{count} nodes booted in {time.monotonic() - began:.1f} s")
             if with_ssi:
                 self.on_all(lambda node: ssi.start_ssi(self, node))
@@ -313,7 +313,7 @@ class Cluster:
             root = f"file={config['root']},format=raw,snapshot=on,file.locking=off"
         if config["overlay"]:
             append += " unum.overlay"
-        accelerator, processor = config["accel"][:-1], config["accel"][-1]
+        *accelerator, processor = accel.with_threads(config["accel"], config["one-thread"])
         if config["mixed"] and node != 2:
             processor += ",-pku"
         kernel = ["-kernel", config["linux"][self.kernel(node)], "-initrd", config["initramfs"], "-append", append]
@@ -346,14 +346,16 @@ class Cluster:
                 "-device", f"virtserialport,bus=ports.0,nr={port + 1},chardev=e{port},name=ssi.exec.{port}",
             ]
         if self.is_copy(node):
-            line += ["-incoming", f"exec:cat {config['template']}"]
+            line += snapshot.incoming(config["template"])
         return line
+
+    def description(self, node: int) -> list[str]:
+        """All that a saved VM must have in common with a node that starts from it."""
+        return [*self.qemu(node), *MKFS, str(ssi.PROGRAMS_BYTES)]
 
     def template(self):
         """The path of the saved memory of a booted VM, from which nodes start. It is made on first use."""
-        line = [*self.qemu(0), *MKFS, str(ssi.PROGRAMS_BYTES)]
-        key = hashlib.sha256(" ".join(line).replace(self.state, "").encode()).hexdigest()[:16]
-        path = os.path.join(accel.CACHE, f"template-{key}")
+        path = snapshot.place(self, "template", self.description(0))
         with open(os.path.join(accel.CACHE, "template.lock"), "w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             if not os.path.exists(path):
@@ -361,25 +363,13 @@ class Cluster:
                 os.mkdir(self.path(0))
                 self.power_on(0)
                 self.boot(0)
-                control = self.path(0, "qmp")
-                qmp.command(control, "stop")
-                qmp.command(control, "migrate", uri=f"exec:cat >{path}.part")
-                deadline = time.monotonic() + BOOT_TIMEOUT_S
-                while (status := qmp.command(control, "query-migrate")["status"]) != "completed":
-                    if time.monotonic() > deadline or status in ("failed", "cancelled"):
-                        raise Failure(f"the template cannot be written to {path}.part: is there room?")
-                    time.sleep(0.05)
+                snapshot.write_memory(self.path(0, "qmp"), f"{path}.part")
                 self.end([self.pid("n0/pid")])
                 shutil.rmtree(self.path(0))
                 os.rename(f"{path}.part", path)
-        os.utime(path)
-        for name in os.listdir(accel.CACHE):
-            other = os.path.join(accel.CACHE, name)
-            if name.startswith("template-") and time.time() - os.path.getmtime(other) > TEMPLATE_KEPT_S:
-                os.unlink(other)
         return path
 
-    def power_on(self, node):
+    def power_on(self, node, *options: str):
         """Starts a node's VM and waits until QEMU answers. The kernel in it has not booted yet."""
         disk, root = self.path(node, "disk"), f"{self.root_disks()}/n{node}"
         makers = {disk: [*MKFS, disk, f"{self.config['mem']}M"]}
@@ -394,7 +384,7 @@ class Cluster:
         ssi.pack(self, node)
         with open(self.path(node, "qemu.log"), "ab") as log:
             process = subprocess.Popen(
-                self.qemu(node), stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
+                [*self.qemu(node), *options], stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
             )
         self.write_pid(f"n{node}/pid", process)
         if int(self.config["cpus"]) > 1 and self.config["accel"] != accel.KVM:
@@ -452,13 +442,7 @@ class Cluster:
         late = self.config["systemd"] and not self.config["stock"]
         command, timeout = ["true"], SYSTEMD_TIMEOUT_S if late else BOOT_TIMEOUT_S
         if self.is_copy(node):
-            control = self.path(node, "qmp")
-            deadline = time.monotonic() + START_TIMEOUT_S
-            while qmp.command(control, "query-status")["status"] == "inmigrate":
-                if time.monotonic() > deadline:
-                    raise channel.Silent(f"n{node} does not read its template")
-                time.sleep(0.02)
-            qmp.command(control, "cont")
+            snapshot.resume(self.path(node, "qmp"))
             command = ["/usr/lib/unum/boot", str(node)]
         try:
             status, _, said = channel.capture(self.path(node), command, timeout=patience.stretched(timeout))
