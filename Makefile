@@ -42,6 +42,7 @@ programs:
 helpers: ## build the programs for manifests, for /ssi, and for capabilities
 	@$(CARGO) build --profile $(PROFILE) --locked $(addprefix --package ,$(HELPERS))
 	@install -C -D -t $(BUILD) $(addprefix $(TARGET)/$(PROFILE)/,$(HELPERS))
+	@vm/dependencies save
 
 deb: ## make Debian packages in build/deb/, for Debian's newest kernel or for KERNEL, a series or a release
 	@packaging/newest
@@ -75,6 +76,7 @@ lint: ebpf ## the same as check, without the tests
 	@$(CARGO) metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml >/dev/null
 	@echo "unum: lints" >&2
 	@$(CARGO) clippy --quiet --workspace --all-targets --all-features --locked -- -D warnings
+	@vm/dependencies save
 	@.ci/clippy
 	@echo "unum: licences and bans" >&2
 	@vm/cargo-deny --log-level error check --hide-inclusion-graph licenses bans sources
@@ -85,31 +87,40 @@ host-test: ebpf ## run the tests that need no VM
 	@tests/private-parts
 	@vm/rust env RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($$(nproc) > 4 ? $$(nproc) : 4))} \
 		cargo test --quiet --workspace --locked
+	@vm/dependencies save
 
 TESTS_IN = $$(grep -hv '^[[:punct:]]' $(1))
 
 quick: all vm ## run the most telling tests in VMs: five minutes
 	@tests/run $(call TESTS_IN,tests/quick)
 
-# These steps have one thread each, and wait for downloads. So they run beside the host tests.
-test-machines: vm
-	@nice packaging/build --quick
-	@nice vm/image build/agent --systemd --stock >/dev/null
+test: all vm host-test ## run the host tests, and those in VMs whose turn it is; the last line counts these
+	@tests/run --turn
 
-test: all ## run the tests that every change must pass; the last line counts those in VMs
-	@$(MAKE) -j2 host-test test-machines
-	@tests/run $(call TESTS_IN,tests/quick tests/default)
+test-promises: all vm ## run a short test of each promise of the README
+	@packaging/build --quick
+	@vm/image build/agent --everyday >/dev/null
+	@tests/run --list $(call TESTS_IN,tests/promises)
+	@$(MAKE) -j2 promises-tour promises-others
 
-test-all: test-deb vm host-test ## run all tests
+# The machines of the tour often wait, so the other clusters run beside them.
+promises-tour:
+	@CLUSTER= tests/run $$(grep ^tour- tests/promises)
+
+promises-others:
+	@CLUSTER= tests/run $$(grep -v -e '^[[:punct:]]' -e ^tour- tests/promises)
+
+test-all: test-deb vm host-test ## run all tests; with FOR=30m, those in VMs that have not passed yet, for so long
 	@tests/repository
 	@$(MAKE) BENCH=1 all
-	@tests/run
+	@tests/run $(if $(FOR),--resume --for $(FOR))
 
 # The default numbers of seeds and rounds take a few hours each.
+soak-vm soak-twins: export UNUM_TCG_THREAD ?= multi
 soak: soak-sim soak-vm soak-twins ## run all simulations, all rounds in VMs, and twins: about a day
 
 soak-twins: all vm ## run TWINS (5000) new random programs with and without moves, and compare their answers
-	@TWINS=$(or $(TWINS),5000) tests/run '*twins-new'
+	@TWINS=$(or $(TWINS),5000) TWINS_FROM=$$(date +%s)000 tests/run '*twins-new'
 
 soak-sim: ## simulate SEEDS (10000) clusters with random failures, and LINEAR_SEEDS (500) with 10,000 critical sections
 	@STORM_SEEDS=$(or $(SEEDS),10000) LINEAR_SEEDS=$(or $(LINEAR_SEEDS),500) LINEAR_SECTIONS=10000 \
@@ -149,4 +160,4 @@ fmt: ## format all Rust code
 clean: ## remove what was built in the tree, but keep the cache
 	@rm -rf build target
 
-.PHONY: help all kmod ebpf user programs helpers deb repo test-deb man vm check host-test quick test-machines test test-all soak soak-twins soak-sim soak-vm fuzz bench demo demo-memory fmt clean
+.PHONY: help all kmod ebpf user programs helpers deb repo test-deb man vm check host-test quick test test-promises promises-tour promises-others test-all soak soak-twins soak-sim soak-vm fuzz bench demo demo-memory fmt clean

@@ -248,16 +248,17 @@ def passes(step, v):
 
 
 def main():
+    steps = [globals()[name] for name in sys.argv[1:]] or STEPS
     shutil.rmtree(SHOTS, ignore_errors=True)
     expect.set_options(timeout=WAIT_MS)
     machines.prepare()
-    pids.update({name: machines.start("n2", name) for name in JOBS}, simulate=machines.start("n3", "simulate"))
+    pids.update({name: machines.start("n2", name) for name in JOBS if drain in steps}, simulate=machines.start("n3", "simulate"))
     with sync_playwright() as playwright:
         # No name resolves, so the browser reaches nothing but the relay.
         flags = ["--disable-gpu", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=flags)
         visit = Visit(browser, machines.relay())
-        failed = [step.__name__ for step in STEPS if not passes(step, visit)]
+        failed = [step.__name__ for step in steps if not passes(step, visit)]
     if failed:
         sys.exit(f"failed: {failed}; screenshots are in {SHOTS}")
 

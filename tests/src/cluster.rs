@@ -16,4 +16,5 @@ pub mod rounds;
 pub mod service;
 pub mod silent;
 pub mod tool;
+pub mod unit;
 pub mod worn;

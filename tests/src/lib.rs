@@ -202,6 +202,7 @@ pub fn all() -> Vec<Test> {
         .chain(install::update::tests())
         .chain(moves::broken::tests())
         .chain(cluster::worn::tests())
+        .chain([cluster::unit::test()])
         .chain(install::next_release::tests())
         .chain(moves::scarce::tests())
         .collect()
@@ -232,14 +233,14 @@ mod tests {
         assert_eq!(count(Leg::Lazy), LAZY.len() + own.count());
     }
 
-    /// `make test` runs the tests of two lists. For all others, `tests/changed` says when to run them.
+    /// `.ci/run` runs the tests of three lists. For all others, `tests/changed` says when to run them.
     #[test]
     fn every_test_is_in_one_list_or_in_the_table() {
         let read = |name: &str| {
             let path = format!("{}/{name}", env!("CARGO_MANIFEST_DIR"));
             std::fs::read_to_string(path).unwrap()
         };
-        let lists = read("quick") + &read("default");
+        let lists = read("quick") + &read("default") + &read("promises");
         let listed: Vec<&str> = lists.lines().filter(|l| !l.starts_with('#')).collect();
         let rows = harness::changed::rows();
         let words: Vec<&str> = rows.flat_map(|row| row.1.split(' ')).collect();

@@ -76,6 +76,11 @@ fn bring_manifests(cluster: &Cluster, to: Node) -> Result<()> {
 pub fn prepare(cluster: &Cluster) -> Result<()> {
     setup::installed_cluster(cluster)?;
     cluster.on_all(&cluster.nodes(), |on| bring_manifests(cluster, on))?;
+    build_image(cluster)?;
+    sh(cluster, N3, OUTSIDE).map(drop)
+}
+
+fn build_image(cluster: &Cluster) -> Result<()> {
     let server = cluster.program(Kind::Static, "pods", &[N1])?;
     sh(
         cluster,
@@ -83,8 +88,26 @@ pub fn prepare(cluster: &Cluster) -> Result<()> {
         &format!(
             "mkdir -p /root/app/bin; cd /root/app; cp {server} /bin/busybox bin; chroot . /bin/busybox --install -s /bin; build one"
         ),
+    ).map(drop)
+}
+
+/// One pod answers through the port of a Service, and leaves nothing behind.
+pub(crate) fn one_answers(cluster: &Cluster) -> Result<()> {
+    const MANIFEST: &str = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: one}, spec: {selector: {matchLabels: {app: one}},
+    template: {metadata: {labels: {app: one}}, spec: {containers: [{name: main, image: myapp}]}}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: one},
+    spec: {type: NodePort, selector: {app: one}, ports: [{port: 8080, nodePort: 30080}]}}";
+    build_image(cluster)?;
+    cluster.write(N2, "/one.yaml", 0o644, MANIFEST.as_bytes())?;
+    sh(
+        cluster,
+        N2,
+        "ssictl apply -f one.yaml; ssictl rollout status deployment/one",
     )?;
-    sh(cluster, N3, OUTSIDE).map(drop)
+    until(cluster, N3, "has \"$(get 10.77.0.2:30080)\" one-")?;
+    sh(cluster, N2, "ssictl delete -f one.yaml")?;
+    must_be_clean(cluster)
 }
 
 /// Has the five replicas run, and returns the holder of their address.
@@ -124,7 +147,7 @@ fn refused(cluster: &Cluster) -> Result<()> {
         refused 'may run as root' apply 's/runAsUser: 1234,//'
         refused 'a machine has' ssictl pool add 10.77.0.50
         refused 'in a network of' ssictl pool add 10.78.0.1
-        is "$(ssictl kv ls unum/ | grep pods)" ''"#,
+        lacks pods ssictl kv ls unum/"#,
     )?;
     must_be_clean(cluster)
 }
@@ -147,7 +170,7 @@ fn scratch(cluster: &Cluster) -> Result<()> {
         has "$(ssictl drain $node)" 'is empty, but*emptyDir'
         ssictl node uncordon $node; ssictl delete deployment/plain deployment/scratch"#,
     )?;
-    until(cluster, N2, "! pods | grep -e plain- -e scratch-")
+    until(cluster, N2, "lacks 'plain-|scratch-' pods")
 }
 
 fn fields(cluster: &Cluster) -> Result<()> {

@@ -239,11 +239,7 @@ fn deadlines(c: &Cluster) -> Result<()> {
             on,
             "line 100% 300; sleep 6; line 0% 300; sleep 9; line 1%",
         ),
-        _ => sh(
-            c,
-            on,
-            "while ((SECONDS < 15)); do refused '' has \"$(row n3)\" dead; done",
-        ),
+        _ => sh(c, on, "while ((SECONDS < 15)); do lacks dead row n3; done"),
     })?;
     sh(c, N1, &format!("ssictl migrate {pid} --to n1; kill {pid}")).map(drop)
 }

@@ -13,7 +13,7 @@ mod table;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use std::{env, fs, thread};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -136,8 +136,7 @@ fn with_new_seeds(cluster: &Cluster, places: &[Place<'_>], share: u64) -> Result
         let seeds: Result<Vec<u64>, _> = seeds.split_whitespace().map(str::parse).collect();
         return agree(cluster, places, &seeds.context("TWINS_SEEDS")?);
     }
-    let now = SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
-    let first = now * 1000;
+    let first = setting("TWINS_FROM")?.unwrap_or(1000);
     let count = (setting("TWINS")?.unwrap_or(100) * share).div_ceil(100);
     agree(cluster, places, &Vec::from_iter(first..first + count))
 }

@@ -97,6 +97,14 @@ pub fn pair(cluster: &Cluster) -> Result<[Node; 2]> {
     healthy(cluster)
 }
 
+/// `home` goes to its other copy while all nodes write to it.
+pub(crate) fn moves_in_use(cluster: &Cluster) -> Result<()> {
+    let ([_, other], writers) = (healthy(cluster)?, Writers::start(cluster)?);
+    failures::back_to(cluster, other, writers)?;
+    ensure!(healthy(cluster)?[0] == other, "{other} does not serve it");
+    Ok(())
+}
+
 fn refused(cluster: &Cluster) -> Result<()> {
     sh(
         cluster,

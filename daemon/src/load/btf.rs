@@ -227,12 +227,9 @@ mod tests {
     }
 
     #[test]
-    fn this_kernel_has_tasks() {
-        // The kernel of a build machine may have no BTF.
-        let Ok(bytes) = std::fs::read("/sys/kernel/btf/vmlinux") else {
-            crate::skipped("this kernel does not describe its types");
-            return;
-        };
+    #[ignore = "`tests/run plain-unit` runs it"]
+    fn this_kernel_has_tasks_in_a_vm() {
+        let bytes = std::fs::read("/sys/kernel/btf/vmlinux").unwrap();
         let types = Types::read(&bytes).unwrap();
         assert!(types.offset("task_struct", "tgid").is_some());
     }

@@ -162,7 +162,6 @@ fn mpint(big_endian: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::ErrorKind;
     use std::process::Command;
 
     use super::*;
@@ -222,16 +221,11 @@ mod tests {
         for key in [ED25519, ECDSA] {
             let claim = Claim::new(&ca, &[key], &names()).unwrap();
             std::fs::write(&file, signed(&claim, &authority)).unwrap();
-            let listed = match Command::new("ssh-keygen")
+            let listed = Command::new("ssh-keygen")
                 .arg("-Lf")
                 .arg(file.path())
                 .output()
-            {
-                Err(e) if e.kind() == ErrorKind::NotFound => {
-                    return crate::skipped("this machine has no ssh-keygen");
-                }
-                listed => listed.unwrap(),
-            };
+                .unwrap();
             let text = String::from_utf8_lossy(&listed.stdout);
             let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
             let wanted = "Valid: forever Principals: n2 10.0.0.2 Critical Options: (none)";

@@ -26,7 +26,8 @@ fn files_are_opened_with_the_rights_of_another() {
 }
 
 #[test]
-fn a_child_gets_the_number_asked_for_and_the_argument() {
+#[ignore = "`tests/run plain-unit` runs it"]
+fn a_child_gets_the_number_asked_for_and_the_argument_in_a_vm() {
     use std::io::Read;
     // Any static program that ignores its argument would do, but /bin/sh cannot be used as a
     // memfd. So the test uses the stub itself, which exits with status 1 because it has no
@@ -39,7 +40,7 @@ fn a_child_gets_the_number_asked_for_and_the_argument() {
         .parse()
         .unwrap();
     let pid = max - 7;
-    match spawn_as(
+    spawn_as(
         pid,
         exe.as_fd(),
         device.as_fd(),
@@ -47,13 +48,8 @@ fn a_child_gets_the_number_asked_for_and_the_argument() {
         "12",
         "monotonic 0 0\n",
         Within::default(),
-    ) {
-        Err(e) if e.raw_os_error() == Some(libc::EPERM) => {
-            crate::skipped("not allowed to choose a process id here");
-            return;
-        }
-        r => r.unwrap(),
-    };
+    )
+    .unwrap();
     let mut comm = String::new();
     // The process may already be a zombie, but then its PID still exists.
     std::fs::File::open(format!("/proc/{pid}/stat"))

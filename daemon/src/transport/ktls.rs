@@ -173,14 +173,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_lost_when_the_kernel_takes_over() {
-        let (a, b) = match hand_over().await {
-            Err(Error::NoTls) => {
-                crate::skipped("this kernel has no TLS");
-                return;
-            }
-            r => r.unwrap(),
-        };
+    #[ignore = "`tests/run plain-unit` runs it"]
+    async fn nothing_is_lost_when_the_kernel_takes_over_in_a_vm() {
+        let (a, b) = hand_over().await.unwrap();
         let (mut a, mut b) = (Blocking::from(a), Blocking::from(b));
         let mut first = [0; 11];
         a.read_exact(&mut first).unwrap();

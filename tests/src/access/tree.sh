@@ -58,7 +58,7 @@ values() {
     soon 'test ! -s trees/large'
     is "$(<trees/a)" newer
     rm -r trees tree
-    is "$(ssictl kv ls tree -o json | grep -c trees)" 0
+    lacks trees ssictl kv ls tree -o json
 }
 
 locks() {

@@ -13,6 +13,7 @@ use crate::files::nfs;
 use crate::harness::cluster::{COMMAND, Cluster, Kind, N1};
 use crate::harness::host::eventually;
 use crate::harness::members::{SOON, boot, ok};
+use crate::harness::script::{self, sh};
 use crate::harness::suite::{Leg, Test};
 
 /// Those of `crash.py`.
@@ -43,6 +44,7 @@ pub(super) fn tests() -> Vec<Test> {
         Test::new("crash-journal-in-tmp", |c| case(c, "journal", "/var/tmp")).calm(),
         Test::new("crash-later-rows", |c| case(c, "later-rows", "/tmp")).on(Leg::Single),
         Test::new("crash-power-cuts", power_cuts).on(Leg::Single),
+        Test::new("crash-bare-mount", bare_mount).on(Leg::Single),
         Test::new("crash-two-jobs", two_jobs).on(Leg::Single),
         Test::new("crash-kept-images", kept_images).on(Leg::Single),
     ]);
@@ -100,7 +102,11 @@ fn clean_up(cluster: &Cluster, protected: &[u32]) -> Result<()> {
             cluster,
             &format!("ssictl unprotect {pid}; kill -9 -- -{pid}"),
         )?;
-        until(cluster, &format!("! ssictl checkpoint ls | grep ^{pid}-"))?;
+        script::until(
+            cluster,
+            N1,
+            &format!("lacks ^{pid}- user ssictl checkpoint ls"),
+        )?;
     }
     cluster
         .sh(
@@ -148,6 +154,27 @@ fn power_cuts(cluster: &Cluster) -> Result<()> {
         println!("      power cut {}: {results} results", round + 1);
     }
     clean_up(cluster, &[pid])
+}
+
+/// A job does not start without its file system, unless its user says so.
+fn bare_mount(cluster: &Cluster) -> Result<()> {
+    mount(cluster)?;
+    let pid = start(
+        cluster,
+        "sh -c 'exec sleep 9999 >/dev/null 2>&1'",
+        "grep -x sleep /proc/$pid/comm",
+    )?;
+    sh(
+        cluster,
+        N1,
+        &format!(
+            "user ssictl suspend {pid}; umount {WORK}
+            refused '{WORK} is not mounted' user ssictl resume {pid}
+            user ssictl resume {pid} --accept {WORK}; kill {pid}
+            user ssictl checkpoint rm {pid}; rm -r /var/lib/ssid/images/crash"
+        ),
+    )
+    .map(drop)
 }
 
 /// Two protected jobs append to one file. Another file gets a row from a job that ends. All rows outlive a power cut.

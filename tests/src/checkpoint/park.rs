@@ -12,6 +12,7 @@ use crate::drain::Counter;
 use crate::harness::cluster::{Cluster, N1};
 use crate::harness::host::eventually;
 use crate::harness::members::{SOON, boot, whole};
+use crate::harness::script;
 use crate::harness::suite::Test;
 
 pub(super) fn tests() -> Vec<Test> {
@@ -48,7 +49,11 @@ fn node(cluster: &Cluster) -> Result<()> {
             counter.pid
         ),
     )?;
-    cluster.sh(N1, "for n in 1 2 3; do ssictl node uncordon $n; done; ! ssictl checkpoint ls | grep -E 'parked|files'")?;
+    script::sh(
+        cluster,
+        N1,
+        "for n in 1 2 3; do ssictl node uncordon $n; done; lacks 'parked|files' ssictl checkpoint ls",
+    )?;
     whole(cluster, N1, &["n1", "n2", "n3"])
 }
 

@@ -13,11 +13,13 @@ use crate::harness::suite::{Leg, Test};
 
 /// The tests.
 pub fn tests() -> Vec<Test> {
-    vec![Test::new("page", page).on(Leg::Cockpit)]
+    vec![Test::new("page", |cluster| browse(cluster, &[])).on(Leg::Cockpit)]
 }
 
-fn page(cluster: &Cluster) -> Result<()> {
+/// Takes these steps, or all.
+pub(crate) fn browse(cluster: &Cluster, steps: &[&str]) -> Result<()> {
     let mut browser = Command::new(top()?.join("cockpit/tests/run"));
+    browser.args(steps);
     let vm = cluster.command(&[]);
     browser.envs(vm.get_envs().filter_map(|(key, value)| Some((key, value?))));
     let output = host::run(browser, b"", Duration::from_secs(1800))?;

@@ -70,7 +70,7 @@ checks_config() {
     for word in warning info,verbose ssid=loud; do
         refused "${word#*,}" ssid --check-config --config <(echo "log = '$word'")
     done
-    said=$(ssid --check-config --config <(echo "audit = 'a'" && echo "checkpoints.directory = '~/s'"))
+    said=$(ssid --check-config --config <(echo "state = '/new'" && echo "audit = 'a'" && echo "checkpoints.directory = '~/s'"))
     has "$said" 'audit: /a (if'
-    has "$said" 'checkpoints.directory: /var/lib/ssid/~/s'
+    has "$said" 'checkpoints.directory: /new/~/s'
 }

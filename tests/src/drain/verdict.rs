@@ -60,7 +60,7 @@ pub(super) fn losses(cluster: &Cluster) -> Result<()> {
     must_name(&last, "would do harm: ", &all("may lose"))?;
     cluster.sh(
         N1,
-        &format!("grep -x job /proc/{writer}/comm && ! ssictl node ls | grep cordoned"),
+        &format!("grep -x job /proc/{writer}/comm && nodes=$(ssictl node ls) && [[ $nodes != *cordoned* ]]"),
     )?;
     for _ in 0..2 {
         let last = must_say(cluster, "drain n1", 0, &[])?;

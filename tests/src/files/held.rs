@@ -263,7 +263,7 @@ fn fifo_awaited(cluster: &Cluster) -> Result<()> {
         Ok((!is_waiting).then(|| format!("the reader is at {at:?}")))
     })?;
     let answer = ssictl::try_migrate(cluster, N1, proc.pid(), N2)?;
-    ensure!(answer.status != 0, "it moved: {}", answer.evidence());
+    ssictl::must_refuse(&answer, "target-refused")?;
     cluster.sh(N2, &format!("timeout 30 sh -c 'echo word > {pipe}'"))?;
     reader.must_pass()?;
     proc.must_pass()

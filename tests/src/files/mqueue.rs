@@ -43,7 +43,7 @@ fn moves(cluster: &Cluster) -> Result<()> {
     among_queues(N2, "touch moving")?;
     let answer = try_migrate(cluster, N1, pid, N2)?;
     among_queues(N2, "rm moving")?;
-    ensure!(answer.status != 0, "{}", answer.evidence());
+    must_refuse(&answer, "target-refused")?;
     travel(&proc, "mqueue", Doing::Computing, &[N2, N1, N2])?;
     proc.must_pass()
 }

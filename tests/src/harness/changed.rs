@@ -12,7 +12,7 @@ use super::suite::{Test, is_meant};
 use super::{host, names};
 
 const TABLE: &str = include_str!("../../changed");
-const QUICK: &str = include_str!("../../quick");
+pub(super) const QUICK: &str = include_str!("../../quick");
 
 /// The rows of `tests/changed`: beginnings of paths, and names of tests.
 pub(crate) fn rows() -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -20,7 +20,7 @@ pub(crate) fn rows() -> impl Iterator<Item = (&'static str, &'static str)> {
     lines.filter_map(|line| line.split_once(": "))
 }
 
-fn git(words: &[&str]) -> Result<String> {
+pub(super) fn git(words: &[&str]) -> Result<String> {
     let mut command = Command::new("git");
     command.current_dir(top()?).args(words);
     let output = host::run(command, b"", COMMAND)?;

@@ -3,6 +3,7 @@
 //! A cluster of test VMs. `vm/cluster` creates and changes it. Commands reach its nodes through the agent channel of
 //! `vm/`.
 
+mod cpu;
 mod faults;
 mod software;
 
@@ -43,7 +44,7 @@ pub const N3: Node = Node(3);
 /// Longest duration of an ordinary command in a VM.
 pub const COMMAND: Duration = Duration::from_secs(60);
 /// Longest time for building everything the first time, and for booting.
-const UP: Duration = Duration::from_secs(600);
+const UP: Duration = Duration::from_secs(1200);
 /// Directory for test programs in the VMs, on the disk.
 pub const ON_DISK: &str = "/tests";
 /// Directory for test programs, in memory.
@@ -83,10 +84,15 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster, and waits until its nodes are linked.
-    pub fn up(name: &str, shape: Shape) -> Result<Self> {
+    /// Whether a cluster of this name runs.
+    pub(crate) fn exists(name: &str) -> bool {
+        state(name).join("cluster.json").exists()
+    }
+
+    /// Takes over a cluster without starting it.
+    pub(crate) fn named(name: &str, shape: Shape) -> Result<Self> {
         let top = top()?;
-        let cluster = Self {
+        Ok(Self {
             shape,
             name: name.into(),
             top,
@@ -95,7 +101,12 @@ impl Cluster {
             roots: Mutex::default(),
             lazy: AtomicBool::new(false),
             heard: Mutex::default(),
-        };
+        })
+    }
+
+    /// Starts a cluster, and waits until its nodes are linked.
+    pub fn up(name: &str, shape: Shape) -> Result<Self> {
+        let cluster = Self::named(name, shape)?;
         let nodes = cluster.shape.nodes.to_string();
         let words: Vec<&str> = ["up", &nodes]
             .into_iter()

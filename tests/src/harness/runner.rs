@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 
 use crate::harness::cluster::Cluster;
+use crate::harness::ledger::Ledger;
 use crate::harness::suite::{Leg, Test};
 
 /// Number of tests that run in parallel. They mostly wait for the processor of a VM or for time to pass.
@@ -25,6 +26,8 @@ pub struct Count {
     pub passed: usize,
     /// Names of the failed tests, each with its error.
     pub failed: Vec<(String, anyhow::Error)>,
+    /// Tests that have not run.
+    pub left: usize,
     /// Duration of each test, and the start time of each cluster.
     took: Vec<(Duration, String)>,
 }
@@ -50,18 +53,51 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 struct Shared {
     queue: VecDeque<Test>,
     running: Vec<String>,
+    /// The test that has ended last.
+    last: String,
     count: Count,
     /// Name of a test that has failed. No other test starts on this cluster then.
     failed: Option<String>,
 }
 
-/// Runs tests, each leg on a cluster called `name`, and counts the results. With `keep`, the run ends with the first failure, and
-/// its cluster stays up.
-pub fn run(name: &str, mut tests: Vec<Test>, keep: bool) -> Count {
-    tests.sort_by_key(|test| (test.leg, !test.calm));
+/// The settings of a run.
+pub struct Run<'a> {
+    /// The name of its clusters.
+    pub cluster: &'a str,
+    /// Whether it ends with the first failure and leaves its cluster up. It also takes over a cluster that was left like this.
+    pub keep: bool,
+    /// No test begins after this time.
+    pub until: Option<Instant>,
+    /// Gets the results.
+    pub ledger: &'a Ledger,
+}
+
+impl Run<'_> {
+    fn has_time(&self) -> bool {
+        self.until.is_none_or(|until| Instant::now() < until)
+    }
+
+    fn record(&self, test: &str, passed: bool, wall: Duration, cpu: Duration) {
+        if let Err(error) = self.ledger.record(test, passed, wall, cpu) {
+            eprintln!("tests: the ledger misses {test}: {error:#}");
+        }
+    }
+}
+
+/// Runs tests in their order, and counts the results.
+pub fn run(run: &Run<'_>, tests: Vec<Test>) -> Count {
+    let (name, keep) = (run.cluster, run.keep);
+    // Somebody may have changed a kept cluster, so its results are not those of this tree.
+    let is_kept = keep && Cluster::exists(name);
+    let ledger = &Ledger {
+        path: run.ledger.path.clone(),
+        tree: run.ledger.tree.clone() + if is_kept { "+kept" } else { "" },
+    };
+    let run = &Run { ledger, ..*run };
     let shared = Mutex::new(Shared {
         queue: tests.into(),
         running: Vec::new(),
+        last: String::new(),
         count: Count::default(),
         failed: None,
     });
@@ -69,8 +105,9 @@ pub fn run(name: &str, mut tests: Vec<Test>, keep: bool) -> Count {
         name,
         current: None,
         lost: None,
+        is_kept,
     };
-    loop {
+    while run.has_time() {
         let Some((leg, calm)) = locked(&shared)
             .queue
             .front()
@@ -91,6 +128,7 @@ pub fn run(name: &str, mut tests: Vec<Test>, keep: bool) -> Count {
                 let mut shared = locked(&shared);
                 if let Some(test) = shared.queue.pop_front() {
                     println!("FAIL  {}\n      {error:#}", test.name);
+                    run.record(&test.name, false, start.elapsed(), Duration::ZERO);
                     shared.count.failed.push((test.name, error));
                 }
                 continue;
@@ -98,7 +136,7 @@ pub fn run(name: &str, mut tests: Vec<Test>, keep: bool) -> Count {
         };
         thread::scope(|scope| {
             for _ in 0..if calm { SIDE_BY_SIDE } else { 1 } {
-                scope.spawn(|| while run_next(&shared, cluster, leg, calm) {});
+                scope.spawn(|| while run_next(run, &shared, cluster, leg, calm) {});
             }
         });
         let Some(failed) = locked(&shared).failed.take() else {
@@ -116,20 +154,29 @@ pub fn run(name: &str, mut tests: Vec<Test>, keep: bool) -> Count {
     }
     if let Err(error) = clusters.end() {
         println!("FAIL  {error:#}");
+        // Otherwise a resumed run would find nothing to do.
+        run.record(&locked(&shared).last, false, Duration::ZERO, Duration::ZERO);
         locked(&shared)
             .count
             .failed
             .push(("offences".to_owned(), error));
     }
     let mut shared = locked(&shared);
+    shared.count.left = shared.queue.len();
     std::mem::take(&mut shared.count)
 }
 
 /// Runs the next test if it belongs to this leg and kind. Returns whether the caller may continue with another one.
-fn run_next(shared: &Mutex<Shared>, cluster: &Cluster, leg: Leg, calm: bool) -> bool {
+fn run_next(
+    run: &Run<'_>,
+    shared: &Mutex<Shared>,
+    cluster: &Cluster,
+    leg: Leg,
+    calm: bool,
+) -> bool {
     let test = {
         let mut shared = locked(shared);
-        if shared.failed.is_some() {
+        if shared.failed.is_some() || !run.has_time() {
             return false;
         }
         let Some(test) = shared
@@ -142,8 +189,9 @@ fn run_next(shared: &Mutex<Shared>, cluster: &Cluster, leg: Leg, calm: bool) -> 
         test
     };
     let start = Instant::now();
-    let result = catch_unwind(AssertUnwindSafe(|| (test.body)(cluster)))
-        .unwrap_or_else(|_| Err(anyhow!("the test panicked")));
+    let (result, cpu) =
+        cluster.with_cpu_time(|| catch_unwind(AssertUnwindSafe(|| (test.body)(cluster))));
+    let result = result.unwrap_or_else(|_| Err(anyhow!("the test panicked")));
     let result = match (result, cluster.check_news()) {
         (result, Ok(())) => result,
         (Ok(()), complaint) => complaint,
@@ -157,6 +205,9 @@ fn run_next(shared: &Mutex<Shared>, cluster: &Cluster, leg: Leg, calm: bool) -> 
     };
 
     let mut shared = locked(shared);
+    let sharers = u32::try_from(shared.running.len()).unwrap_or(1).max(1);
+    run.record(&test.name, result.is_ok(), took, cpu / sharers);
+    shared.last.clone_from(&test.name);
     shared.running.retain(|name| *name != test.name);
     shared.count.took.push((took, test.name.clone()));
     let seconds = took.as_secs_f64();
@@ -185,6 +236,8 @@ struct Clusters<'a> {
     current: Option<(Leg, Cluster)>,
     /// The leg whose cluster could not be started. It is not tried again for each test of that leg.
     lost: Option<Leg>,
+    /// Whether an earlier run has left the first cluster.
+    is_kept: bool,
 }
 
 impl Clusters<'_> {
@@ -203,6 +256,9 @@ impl Clusters<'_> {
 
     /// The cluster for a leg, and whether it was started or changed for it.
     fn of(&mut self, leg: Leg) -> Result<(&Cluster, bool)> {
+        if std::mem::take(&mut self.is_kept) {
+            self.current = Some((leg, Cluster::named(self.name, leg.shape())?));
+        }
         let new = self.current.as_ref().is_none_or(|(have, _)| *have != leg);
         if new {
             ensure!(self.lost != Some(leg), "its cluster did not come up before");
@@ -213,7 +269,9 @@ impl Clusters<'_> {
             let shape = leg.shape();
             // After the `forming` tests, machine 1 is no longer the node n1. After the `lazy` ones, no pages are pushed.
             let same = self.current.take_if(|(before, have)| {
-                !matches!(before, Leg::Forming | Leg::Lazy) && *have.shape() == shape
+                !matches!(before, Leg::Forming | Leg::Lazy)
+                    && *before < leg
+                    && *have.shape() == shape
             });
             // The old cluster ends first, because there is room for one only.
             self.end()?;

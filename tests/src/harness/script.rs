@@ -14,9 +14,11 @@ const LONGEST: Duration = Duration::from_mins(10);
 /// Longer than a death and the grace period of NFS.
 pub(crate) const SETTLED: Duration = Duration::from_mins(4);
 
-/// `refused TEXT COMMAND...` fails unless the command does, with that text.
+/// `refused TEXT COMMAND...` fails unless the command does, with that text. `lacks PATTERN COMMAND...` fails unless the command
+/// succeeds, and prints no line that matches.
 const SHELL: &str = r#"set -e; cd /; trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 refused() { local said; if said=$("${@:2}" 2>&1) || [[ $said != *$1* ]]; then echo "${*:2}: $said" >&2; return 1; fi; }
+lacks() { local said; said=$("${@:2}" 2>&1) && ! grep -qE -- "$1" <<<"$said" || { echo "${*:2}: $said" >&2; return 1; }; }
 user() { setpriv --reuid 1000 --regid 1000 --clear-groups "$@"; }
 "#;
 

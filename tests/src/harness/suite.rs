@@ -55,6 +55,8 @@ pub enum Leg {
     Pods,
     /// Three nodes as Debian installs them, with the packages of Unum, and `/home` from n3.
     Office,
+    /// Three machines with the packages of Unum and all that it works with, in no cluster. n1 has the oldest kernel.
+    Tour,
     /// Two nodes, and two machines behind NAT.
     Far,
     /// Installed machines: a gateway, a laptop and a far server.
@@ -105,6 +107,7 @@ impl Leg {
             Leg::Volumes => "volumes",
             Leg::Pods => "pods",
             Leg::Office => "office",
+            Leg::Tour => "tour",
             Leg::Far => "far",
             Leg::Branch => "branch",
             Leg::Grub => "grub",
@@ -138,6 +141,7 @@ impl Leg {
             Leg::Site => (3, &["--stock", "--everyday", "--mem", "3072"]),
             Leg::Volumes => (3, &["--stock", "--volumes", "--mem", "768"]),
             Leg::Pods => (3, &["--stock", "--pods", "--mem", "1024"]),
+            Leg::Tour => (3, &["--stock", "--everyday", "--oldest", "--mem", "2048"]),
             Leg::Grub => (3, &["--grub", "--cpus", "1", "--mem", "1024"]),
             Leg::Emulated => (1, &["--template", "--no-form", "--emulated"]),
             Leg::Single => (1, &["--template", "--no-form"]),
@@ -150,7 +154,8 @@ impl Leg {
                 1,
                 &[
                     "--no-form",
-                    "--large",
+                    "--template",
+                    "--everyday",
                     "--cpus",
                     "1",
                     "--mem",
@@ -162,10 +167,17 @@ impl Leg {
             Leg::UpdateOlder => (3, &["--template", "--released", update::OLDER]),
             Leg::Broken => (3, &["--template", "--bench"]),
         };
+        let finds_races = matches!(self, Leg::Shm | Leg::Checkers | Leg::Large);
+        let threads = (!finds_races).then_some("--one-thread");
         Shape {
             nodes,
-            options: options.to_vec(),
+            options: options.iter().copied().chain(threads).collect(),
         }
+    }
+
+    /// Whether its tests continue with what earlier ones have left, so that they must run in their order.
+    pub(crate) fn keeps_order(self) -> bool {
+        self >= Leg::Apps
     }
 
     /// The reason why the tests of this leg cannot run in this tree, if there is one.
@@ -183,6 +195,7 @@ impl Leg {
             Leg::Nfs | Leg::Everyday => crate::files::nfs::prepare(cluster),
             Leg::Volumes => crate::volumes::prepare(cluster),
             Leg::Pods => crate::pods::prepare(cluster),
+            Leg::Tour => crate::install::installed::setup::install_on_all(cluster),
             Leg::Office => crate::access::prepare(cluster),
             Leg::Far => crate::sites::prepare_main(cluster)
                 .and_then(|()| crate::sites::prepare_far(cluster)),

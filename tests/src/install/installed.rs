@@ -13,6 +13,7 @@ mod rolling;
 pub(crate) mod setup;
 mod site;
 mod story;
+mod tour;
 
 use std::thread;
 use std::time::Duration;
@@ -60,6 +61,7 @@ pub fn tests() -> Vec<Test> {
         .chain([Test::new("alone", alone::reboots).on(Leg::Site)])
         .chain([Test::new("everyday", site::with_all_programs).on(Leg::Site)])
         .chain(grub::tests())
+        .chain(tour::tests())
         .collect()
 }
 

@@ -18,7 +18,7 @@ fn rights(cluster: &Cluster) -> Result<()> {
     sh(cluster, N2, r#"sed 15q rich.yaml >data.yaml
         refused 'only root' user ssictl apply -f data.yaml
         refused 'line 41: *apt install podman' ssictl apply -f rich.yaml
-        is "$(ssictl kv ls unum/ | grep pods)" ''
+        lacks pods ssictl kv ls unum/
         is "$(ssictl apply -f data.yaml | xargs)" 'configmap/settings created secret/login created'
         is $(ssictl get -f data.yaml -o yaml | ssictl apply -f - | grep -c unchanged) 2
         has "$(ssictl events)" 'apply secret/login'

@@ -20,7 +20,7 @@ fn with_laptop(c: &Cluster, test: impl FnOnce() -> Result<()>) -> Result<()> {
     until(
         c,
         N1,
-        "refused '' has \"$(ssictl kv ls unum/sites/)\" loans; is \"$(ssictl checkpoint ls -o json | grep -c made_ms)\" 0",
+        "lacks loans ssictl kv ls unum/sites/; lacks made_ms ssictl checkpoint ls -o json",
     )?;
     sh(c, N4, "ssictl node leave")?;
     spare(c)

@@ -7,7 +7,7 @@ number=$(tr -d n </proc/sys/kernel/hostname)
 wire=$(basename /sys/class/net/e*)
 router() { ip netns exec router "$@"; }
 # row NAME - the state and role of a node.
-row() { ssictl node ls | awk -v name="$1" '$2 == name { print $4, $NF }'; }
+row() { ssictl node ls | awk -v name="$1" '$2 == name { print $4, $NF; found = 1 } END { exit !found }'; }
 term() { grep -aoh '"term":[0-9]*' -r /var/lib/ssid/agreed | sort -V | tail -n 1 | grep .; }
 # memory MIB - prints the PID of a program that checks its memory for `intact PID`, and ends.
 memory() {
@@ -67,7 +67,7 @@ moves() {
     has "$(ssictl site ls | grep lab)" ' ms '
     is "$(row n3)" 'up learner'
     refused 'no value' user ssictl kv get unum/sites/nodes
-    is "$(ssictl run --explain -- true 2>&1 | grep -c n3)" 0
+    lacks n3 ssictl run --explain -- true
     user tmux new -d python3 -q
     user tmux send 'import os; kept = os.urandom(4 << 20); was = hash(kept[1:]); print(6 * 7)' Enter
     soon 'has "$(user tmux capture-pane -p)" 42'

@@ -63,7 +63,7 @@ pub(super) fn power(cluster: &Cluster) -> Result<()> {
 }
 
 /// The copy that has returned is as good as the other.
-fn back_to(cluster: &Cluster, node: Node, mut writers: Writers<'_>) -> Result<()> {
+pub(super) fn back_to(cluster: &Cluster, node: Node, mut writers: Writers<'_>) -> Result<()> {
     healthy(cluster)?;
     sh(cluster, N3, &format!("ssictl volume move home --to {node}"))?;
     writers.must_go_on(node)?;

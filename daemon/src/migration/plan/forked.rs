@@ -171,10 +171,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_members_of_one_user_share() {
-        if !nix::unistd::geteuid().is_root() {
-            return crate::skipped("only root sees page frames");
-        }
+    #[ignore = "`tests/run plain-unit` runs it"]
+    fn only_members_of_one_user_share_in_a_vm() {
         let code = "import os
 data = b'x' * (64 << 20)
 for uid in 0, 0, 1:

@@ -131,6 +131,10 @@ pub(crate) fn set_up(cluster: &Cluster, node: Node) -> Result<String> {
 /// Installs the packages on all machines, and makes them a cluster.
 pub(crate) fn installed_cluster(cluster: &Cluster) -> Result<()> {
     install_on_all(cluster)?;
+    form_cluster(cluster)
+}
+
+pub(super) fn form_cluster(cluster: &Cluster) -> Result<()> {
     let said = script::sh(cluster, N1, "ssictl cluster init")?;
     [N2, N3]
         .into_iter()
@@ -139,7 +143,6 @@ pub(crate) fn installed_cluster(cluster: &Cluster) -> Result<()> {
 }
 
 pub(crate) fn install_on_all(cluster: &Cluster) -> Result<()> {
-    let [release, _] = packages::releases()?;
     cluster
         .on_all(&cluster.nodes(), |on| {
             booted(cluster, on)?;
@@ -149,7 +152,7 @@ pub(crate) fn install_on_all(cluster: &Cluster) -> Result<()> {
                 on,
                 "sed -i -E '/^(passwd|group|shadow):/s/ sss//' /etc/nsswitch.conf",
             )?;
-            packages::bring(cluster, on, FILES, release)?;
+            packages::bring(cluster, on, FILES, &cluster.sh(on, "uname -r")?)?;
             set_up(cluster, on)
         })
         .map(drop)

@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! A short test of each thing that the README promises for installed machines. They share one installation.
+
+use anyhow::{Result, ensure};
+
+use super::rolling::{Job, comes_up, goes_down, must_become};
+use super::setup::{FILES, form_cluster, install, reboot_with};
+use crate::cluster::cockpit;
+use crate::drain::everyday::Programs;
+use crate::harness::cluster::{Cluster, N1, N2, N3};
+use crate::harness::packages;
+use crate::harness::script::{sh, until};
+use crate::harness::suite::{Leg, Test};
+use crate::{pods, volumes};
+
+pub(super) fn tests() -> [Test; 5] {
+    let tests = [
+        Test::new("alone", alone),
+        Test::new("page", page),
+        Test::new("pod", pod),
+        Test::new("volume", volume),
+        Test::new("reboot", reboot),
+    ];
+    tests.map(|test| test.on(Leg::Tour))
+}
+
+/// A single server installs the modules for another kernel, and boots that with a plain `reboot`. A user's tmux goes on.
+fn alone(cluster: &Cluster) -> Result<()> {
+    let [_, old] = packages::releases()?;
+    sh(cluster, N1, &format!("test $(uname -r) = {old}"))?;
+    let job = Job::start(cluster, N1)?;
+    boot_newest(cluster)?;
+    job.end_at_home(cluster)
+}
+
+fn boot_newest(cluster: &Cluster) -> Result<()> {
+    let [new, _] = packages::releases()?;
+    if cluster.sh(N1, "uname -r")? != new {
+        packages::bring(cluster, N1, FILES, new)?;
+        install(cluster, N1)?;
+        reboot_with(cluster, N1, Some(new))?;
+    }
+    Ok(())
+}
+
+/// Makes the machines a cluster with one kernel, unless an earlier test has.
+fn joined(cluster: &Cluster) -> Result<()> {
+    if cluster.ssictl(N3, &["node", "ls"])?.status != 0 {
+        boot_newest(cluster)?;
+        form_cluster(cluster)?;
+    }
+    Ok(())
+}
+
+/// A user logs in to Cockpit, and moves his program.
+fn page(cluster: &Cluster) -> Result<()> {
+    joined(cluster)?;
+    cockpit::browse(cluster, &["user_cannot_drain", "user_moves_by_keyboard"])?;
+    cluster
+        .on_all(&cluster.nodes(), |on| until(cluster, on, "! pkill -u user"))
+        .map(drop)
+}
+
+fn pod(cluster: &Cluster) -> Result<()> {
+    joined(cluster)?;
+    pods::one_answers(cluster)
+}
+
+/// Makes `/home` a volume with two copies, unless an earlier test has.
+fn share_home(cluster: &Cluster) -> Result<()> {
+    joined(cluster)?;
+    sh(cluster, N1, "user touch /home/user/own")?;
+    volumes::pair(cluster).map(drop)
+}
+
+fn volume(cluster: &Cluster) -> Result<()> {
+    share_home(cluster)?;
+    volumes::moves_in_use(cluster)
+}
+
+/// `cluster reboot` reboots n1, which needs it. A JVM and Jupyter run on another node meanwhile, and come back.
+fn reboot(cluster: &Cluster) -> Result<()> {
+    share_home(cluster)?;
+    let mut programs = Programs::start(cluster, "user", "java,jupyter")?;
+    sh(cluster, N1, "touch /run/reboot-required")?;
+    sh(cluster, N3, "ssictl cluster reboot --if-needed --no-wait")?;
+    goes_down(cluster, N1, N3)?;
+    let guests = cluster
+        .on_all(&[N2, N3], |on| sh(cluster, on, "ps -eo comm="))?
+        .concat();
+    ensure!(
+        guests.contains("java") && guests.contains("jupyter"),
+        "n2 and n3 run {guests}"
+    );
+    comes_up(cluster, N1)?;
+    must_become(cluster, N3, "done", false)?;
+    programs.ask(N1, "after the return")?;
+    programs.must_have_survived()?;
+    cluster.offences()
+}
