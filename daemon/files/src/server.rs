@@ -105,8 +105,8 @@ pub fn run(socket: &Path, mounts: bool) -> io::Result<()> {
             }
         });
     }
-    // That of a server which has ended.
-    if is_mounted()? {
+    // The mount of a server that has ended gives errors. One that answers belongs to a daemon with another socket.
+    if is_mounted()? && fs::metadata(MOUNT_POINT).is_err() {
         unmount(MOUNT_POINT, UnmountFlags::DETACH)?;
     }
     let (mut daemons, mut _watcher) = (listen(&socket.with_file_name(WATCH), 0o600)?, None);

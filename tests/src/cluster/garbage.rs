@@ -78,10 +78,13 @@ END
         ssid --config {DIR}/ssid.toml </dev/null >{DIR}/log 2>&1 & pid=$!
         for i in $(seq 100); do [ -S {DIR}/socket ] && break; sleep 0.1; done
         ssictl --socket {DIR}/socket cluster init --addr 10.77.0.1:7500 >/dev/null; status=$?
-        kill $pid; wait $pid; [ $status = 0 ] || {{ cat {DIR}/log >&2; exit 1; }}
+        for i in $(seq 300); do [ -S {DIR}/9p-watch ] && break; sleep 0.1; done
+        kill $pid; wait $pid; kill $(cat {DIR}/9p.pid); [ $status = 0 ] || {{ cat {DIR}/log >&2; exit 1; }}
         cat {DIR}/state/node.pem; rm -rf {DIR}"
     );
     let pem = cluster.sh(N1, &found)?;
+    // The second daemon has left the mount of the first alone.
+    cluster.sh(N1, "cat /ssi/node/n2/status")?;
     let file = "/tmp/foreign.pem";
     cluster.sh(N2, &format!("cat >{file} <<END\n{pem}\nEND"))?;
     say(cluster, &["stranger", "n1", file, file])?;
