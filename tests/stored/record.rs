@@ -73,6 +73,7 @@ impl Machines {
         std::fs::write(&path, text).unwrap();
         let mut c = Config::load(&path).unwrap();
         c.plain_links = true;
+        c.store.directory = c.state.with_file_name("store");
         c.user_records = c.state.with_file_name("userdb");
         c.ssh = c.state.with_file_name("ssh");
         c.units = c.state.with_file_name("systemd");

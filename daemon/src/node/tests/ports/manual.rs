@@ -158,16 +158,22 @@ fn a_server_in_c_answers_programs_in_other_languages() {
 /// the answers that the others have kept.
 #[test]
 fn released_programs_and_libraries_go_on_working() {
+    for release in ["ab988b61", "15ed100b"] {
+        work_with_those_of(release);
+    }
+}
+
+fn work_with_those_of(release: &str) {
     let (machines, [one, two]) = talking();
     let new = machines.dir.path();
     let old = &new.join("old");
     fs::create_dir(old).unwrap();
-    let archive = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/stored/ab988b61/ports.tar.gz"
+    let archive = format!(
+        "{}/tests/stored/{release}/ports.tar.gz",
+        env!("CARGO_MANIFEST_DIR")
     );
     let mut tar = Command::new("tar");
-    tar.args(["--strip-components=2", "-xzf", archive]);
+    tar.args(["--strip-components=2", "-xzf", &archive]);
     assert!(tar.current_dir(old).status().unwrap().success());
     let manual = fs::read_to_string(old.join("ports.md")).unwrap();
     for dir in [old, new] {
