@@ -49,9 +49,15 @@ const LATER_OWN_NAMES: [&[u8]; 2] = [b"auxv", b"environ"];
 /// The process of such an open file, like [`process_in`].
 pub fn process_of(file: &Held, path: &[u8], first: u32, version: u16) -> Option<u32> {
     // After an exec, these stay with the old program. Their reader may have no right to see the new one.
-    let is_bound = LATER_OWN_NAMES.iter().any(|name| path.ends_with(name));
-    let is_current = |pid| TaskRef::first_of(pid).is_some_and(|t| file.shows_memory_of(&t));
-    process_in(path, first, version).filter(|pid| !is_bound || is_current(*pid))
+    let is_one = |names: &[&[u8]]| names.iter().any(|name| path.ends_with(name));
+    process_in(path, first, version).filter(|pid| {
+        let task = TaskRef::first_of(*pid);
+        if is_one(&LATER_OWN_NAMES) {
+            task.is_some_and(|t| file.shows_memory_of(&t))
+        } else {
+            !is_one(&OWN_NAMES) || task.is_some_and(|t| file.was_opened_like(&t))
+        }
+    })
 }
 
 /// The process in the path of such a file. `first` is the process that opens them, with a module of this `version`.

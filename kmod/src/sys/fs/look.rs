@@ -52,6 +52,27 @@ impl Held {
         }
     }
 
+    /// Whether its opener was root, or had the IDs and at least the capabilities that `task` has now.
+    pub fn was_opened_like(&self, task: &crate::sys::task::TaskRef) -> bool {
+        let _rcu = kernel::sync::rcu::read_lock();
+        // SAFETY: The file keeps its credentials, and RCU those of the task.
+        unsafe {
+            let then = (*self.raw()).f_cred;
+            let now = (&raw const (*task.as_ptr()).real_cred).read_volatile();
+            let ids = |of: *const c::cred| {
+                [
+                    (*of).euid.val,
+                    (*of).suid.val,
+                    (*of).egid.val,
+                    (*of).sgid.val,
+                ]
+            };
+            (*then).euid.val == 0
+                || ids(then) == ids(now)
+                    && (*now).cap_permitted.val & !(*then).cap_permitted.val == 0
+        }
+    }
+
     /// The effective UID with which it was opened.
     pub fn opened_as(&self) -> u32 {
         // SAFETY: The file is referenced, and keeps its credentials.
