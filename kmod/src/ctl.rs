@@ -355,6 +355,7 @@ fn hello(control: &Control, req: &Request<'_>, a: &Attrs<'_>) -> Result {
             Node::Named { .. } => return Err(EBUSY),
             Node::Closed => return Err(ESHUTDOWN),
             Node::Nameless | Node::Alone { .. } => {
+                migration::probes::join_cluster()?;
                 *known = Node::Nameless;
                 let range = Range::claim(node)?;
                 link::start(node, control.incarnation, dispatch::RECEIVERS)?;

@@ -68,7 +68,6 @@ struct Ssi {
     // Fields are dropped in this order: first the sources of new work stop, then the work in progress ends.
     _segments: segments::Service,
     _service: ctl::Service,
-    _remote: syscalls::remote::Service,
     _probes: migration::probes::Service,
     _ipc: sys::ipc::askers::IdWatch,
     _returned: process::returned::Records,
@@ -151,13 +150,12 @@ impl kernel::Module for Ssi {
         let _ipc = sys::ipc::askers::IdWatch::new()?;
         let _files = files::Service::new()?;
         let _view = view::Service::new::<Self>()?;
-        let _remote = syscalls::remote::Service::new()?;
+        syscalls::remote::init();
         let _segments = segments::Service::new()?;
         let _service = ctl::Service::start()?;
         Ok(Ssi {
             _segments,
             _service,
-            _remote,
             _view,
             _probes,
             _ipc,

@@ -20,8 +20,19 @@ use crate::sys::probe::pids::{Choice, CHOICE_SWITCH};
 use crate::sys::probe::{exits, remote, seccomp};
 use crate::sys::task::{self, TaskRef};
 use crate::syscalls::serve::watched;
+use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 static MOVES: Users = Users::none();
+static IS_IN_CLUSTER: AtomicBool = AtomicBool::new(false);
+
+/// Turns on for good what a node of a cluster needs between moves, too.
+///
+/// # Errors
+/// Those of [`remote::watch_all`].
+pub fn join_cluster() -> Result {
+    IS_IN_CLUSTER.store(true, SeqCst);
+    remote::watch_all()
+}
 
 /// A move has its probes until this is dropped, which does not sleep.
 pub(super) struct Moving {
@@ -34,6 +45,7 @@ impl Moving {
         let this = Self {
             _counted: MOVES.join(),
         };
+        remote::watch_all()?;
         task::watch_deadlines()?;
         exits::watch()?;
         seccomp::pass_orders::<Puppet>()?;
@@ -92,6 +104,12 @@ pub fn review() {
             review_later();
         }
     };
+    // An idle node of a cluster has nothing to look at again.
+    let is_for_good = || IS_IN_CLUSTER.load(SeqCst);
+    let is_needed = || is_for_good() || MOVES.any() || GUESTS.any() || knows_tasks();
+    if remote::SWITCH.keep_if(&is_needed) && !is_for_good() {
+        review_later();
+    }
     keep(exits::SWITCH, || knows_tasks() || super::starts::is_on());
     keep(CHOICE_SWITCH, Choice::exists);
     keep(FORK_SWITCH, || FORK_USERS.any());

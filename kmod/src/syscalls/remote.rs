@@ -20,7 +20,7 @@ use crate::proto::remote::{Call, Gone, Op};
 use crate::proto::wire::{self, since, Kind};
 use crate::sys::fs::pidfd::{self, Pidfd};
 use crate::sys::prelude::*;
-use crate::sys::probe::remote::{self, CallProbe, Course, Hooks, Named};
+use crate::sys::probe::remote::{self, Course, Hooks, Named};
 use crate::sys::probe::syscall;
 use crate::sys::sync::work::random_nonzero;
 use crate::sys::task::family::parent_death_signal;
@@ -29,21 +29,9 @@ use zerocopy::little_endian::{I32, U32, U64};
 
 const SI_TKILL: i32 = -6;
 
-/// Has other nodes carry out such calls, until it is dropped.
-pub struct Service {
-    _probe: CallProbe,
-}
-
-impl Service {
-    /// Starts the service, of which there is one.
-    ///
-    /// # Errors
-    /// `ENOENT` when this kernel lacks the tracepoint; `ENOMEM`.
-    pub fn new() -> Result<Self> {
-        Ok(Self {
-            _probe: CallProbe::new(&Hooks { begin, finish })?,
-        })
-    }
+/// Has other nodes carry out such calls, whenever their probes are on.
+pub fn init() {
+    remote::init(&Hooks { begin, finish });
 }
 
 /// The caller begins a call that names the process `pid`. Does not sleep.

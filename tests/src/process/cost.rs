@@ -13,11 +13,12 @@ use crate::harness::cluster::{Cluster, N1, N2, Node};
 use crate::harness::host::eventually;
 use crate::harness::proc::{End, PASSED, Proc, Start};
 use crate::harness::ssictl::migrate;
-use crate::harness::suite::Test;
+use crate::harness::suite::{Leg, Test};
 
 pub(super) fn tests() -> Vec<Test> {
     vec![
         Test::new("cost-probes", probes),
+        Test::new("cost-alone", alone).on(Leg::Single),
         Test::new("cost-far-owner", far_owner),
         Test::new("cost-exit", exit),
         Test::new("cost-setsid", setsid),
@@ -67,6 +68,23 @@ fn wait_probed(cluster: &Cluster, node: Node, more: &str) -> Result<()> {
             )
         }))
     })
+}
+
+/// A machine in no cluster probes no system call, before a suspend and after it.
+fn alone(cluster: &Cluster) -> Result<()> {
+    let none = || {
+        eventually(Duration::from_secs(30), || {
+            let probed = cluster.sh(N1, "cat /sys/kernel/tracing/enabled_functions")?;
+            ensure!(probed.contains("ipcget"), "{probed}");
+            Ok(probed.contains("_sys_").then_some(probed))
+        })
+    };
+    none()?;
+    let script = "set -e; setsid -f sh -c 'echo $$; exec sleep 999 </dev/null >/dev/null 2>&1' | cat >/run/cost; pid=$(cat /run/cost)
+        until grep -qx sleep /proc/$pid/comm; do sleep 0.1; done
+        ssictl suspend $pid; ssictl resume $pid; ssictl checkpoint rm $pid; kill $pid";
+    cluster.sh(N1, script)?;
+    none()
 }
 
 /// Whether the module of n2 is told of exits. The kernel loops over the probes of a tracepoint only if there are two.

@@ -219,6 +219,9 @@ pub struct Hooks {
 
 static HOOKS: AtomicPtr<Hooks> = AtomicPtr::new(core::ptr::null_mut());
 
+static FOR_ALL: OnDemand<[Probe; 2]> = OnDemand::new();
+/// Ends what [`watch_all`] begins.
+pub static SWITCH: &dyn Switch = &FOR_ALL;
 static FOR_GUESTS: OnDemand = OnDemand::new();
 /// Ends what [`watch_guests`] begins.
 pub static GUEST_SWITCH: &dyn Switch = &FOR_GUESTS;
@@ -233,32 +236,30 @@ fn probe(for_guests: bool) -> Result<Probe> {
     unsafe { Probe::all(forms.flatten().map(|function| function.1), entered) }
 }
 
+/// From now on, the hooks run around the calls with which any process can name one of another node.
+///
+/// # Errors
+/// `ENOENT` when this kernel lacks a function; `ENOMEM`.
+pub fn watch_all() -> Result {
+    FOR_ALL.open(|| {
+        // SAFETY: The handler is for this function.
+        let owners = unsafe { Probe::all([c"f_setown"], sets_owner)? };
+        Ok([owners, probe(false)?])
+    })
+}
+
 /// From now on, the hooks also run around the calls that concern only guests.
 ///
 /// # Errors
-/// Those of [`CallProbe::new`].
+/// Those of [`watch_all`].
 pub fn watch_guests() -> Result {
     FOR_GUESTS.open(|| probe(true))
 }
 
-/// While a `CallProbe` exists, its hooks run around the calls with which any process can name one of another node.
-pub struct CallProbe {
-    _probes: [Probe; 2],
-}
-
-impl CallProbe {
-    /// Installs the probe, of which there is one.
-    ///
-    /// # Errors
-    /// `ENOENT` when this kernel lacks a function; `ENOMEM`.
-    pub fn new(hooks: &'static Hooks) -> Result<Self> {
-        pidfd::pidfds::init();
-        HOOKS.store(core::ptr::from_ref(hooks).cast_mut(), Relaxed);
-        // SAFETY: The handler is for this function.
-        let owners = unsafe { Probe::all([c"f_setown"], sets_owner)? };
-        let _probes = [owners, probe(false)?];
-        Ok(Self { _probes })
-    }
+/// Sets the hooks, once and before any call is watched.
+pub fn init(hooks: &'static Hooks) {
+    pidfd::pidfds::init();
+    HOOKS.store(core::ptr::from_ref(hooks).cast_mut(), Relaxed);
 }
 
 /// In a container, the same PID is another process.
