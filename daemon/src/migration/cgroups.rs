@@ -15,7 +15,9 @@ use unum_api::failure::Failure;
 
 use crate::base::machine;
 use crate::migration::plan::counters::number;
-use crate::process::cgroup_limits::{Limits, directory, levels, limited_levels, set_on};
+use crate::process::cgroup_limits::{
+    Limits, directory, has_time_limit, levels, limited_levels, set_on,
+};
 use crate::process::proc;
 use crate::transport::messages::plan::{Cgroup, Origin};
 
@@ -122,7 +124,11 @@ pub(super) fn describe(cgroup: &str) -> Option<Cgroup> {
         // Devices have other numbers on another node, and after a boot.
         lost: limits
             .remove("io.max")
-            .map(|_| format!("the I/O limits of {}", name(&origin.path))),
+            .map(|_| format!("the I/O limits of {}", name(&origin.path)))
+            .or_else(|| {
+                let unit = limited.iter().find(|level| has_time_limit(level))?;
+                Some(format!("the RuntimeMaxSec of {}", name(unit)))
+            }),
         outer: limited.get(1).map(|outer| name(outer)),
         origin,
         present: cgroup.to_owned(),

@@ -68,11 +68,21 @@ pub fn limited_levels(cgroup: &str) -> Vec<&str> {
     let is_limited = |level: &&str| {
         let limits = set_on(level);
         match limits.get("pids.max").and_then(|max| max.parse().ok()) {
+            _ if has_time_limit(level) => true,
             Some(max) if limits.len() == 1 => !is_default_tasks_max(level, max),
             _ => !limits.is_empty(),
         }
     };
     levels(cgroup).filter(is_limited).collect()
+}
+
+/// Whether a cgroup is that of a transient unit of the machine with `RuntimeMaxSec=`, which only systemd knows.
+pub fn has_time_limit(cgroup: &str) -> bool {
+    let (above, unit) = cgroup.rsplit_once('/').unwrap_or_default();
+    let text = fs::read(format!("/run/systemd/transient/{unit}")).unwrap_or_default();
+    let mut lines = text.rsplit(|byte| *byte == b'\n');
+    let last = lines.find_map(|line| line.strip_prefix(b"RuntimeMaxSec="));
+    !above.contains("/user@") && last.is_some_and(|time| time != b"infinity")
 }
 
 /// Whether the `pids.max` of a cgroup is what systemd gives to every unit.

@@ -56,6 +56,7 @@ pub(super) fn in_units(cluster: &Cluster) -> Result<()> {
         (N1, "refused capped.service user ssictl suspend $1; user ssictl suspend $2; user ssictl resume $2; has $(group $2) /batch.slice/
             for pid in $1 $2 $3; do user ssictl migrate $pid --to n2 --wait; done
             refused 'within those of batch.slice' user ssictl migrate $4 --to n2; refused 'I/O limits' user ssictl suspend $5
+            refused RuntimeMaxSec user ssictl suspend $7; refused RuntimeMaxSec user ssictl migrate $7 --to n2
             user ssictl suspend $6; has \"$(user ssictl resume $6 2>&1)\" 'in place of'; is $(</proc/$6/fd/3) max"),
         (N2, "for pid in $1 $2 $3; do is $(<$(group $pid)/memory.max) $((60 << 20)); done; is $(<$(group $3)/cpuset.cpus) 0"),
     ])

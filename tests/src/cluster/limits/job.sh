@@ -67,6 +67,7 @@ units() {
     scoped --slice batch.slice -p TasksMax=9
     scoped -p 'IOReadBandwidthMax=/var/lib/ssid 9M'
     scoped --slice user-1000.slice
+    scoped -p RuntimeMaxSec=1h
 }
 
 clean_up() {
