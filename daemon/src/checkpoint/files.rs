@@ -6,6 +6,7 @@ pub(super) mod appenders;
 pub(super) mod aside;
 pub(super) mod cgroup;
 pub(super) mod closed;
+pub(super) mod common;
 mod compare;
 mod draft;
 mod foreign;
@@ -143,6 +144,11 @@ impl View {
             Ok((handle.metadata()?, file))
         })
     }
+}
+
+/// The path of the database whose journal has this path, if it is named like one.
+fn database_of(path: &[u8]) -> Option<&[u8]> {
+    JOURNALS.iter().find_map(|end| path.strip_suffix(*end))
 }
 
 /// When a file was created, or 0 if its file system does not say.

@@ -141,6 +141,9 @@ pub(super) struct Detail {
     pub foreign: Vec<Saved>,
     #[prost(message, repeated, tag = "31")]
     pub mount_points: Vec<MountPoint>,
+    /// The temporary directories of other users in which it works, or its user has files.
+    #[prost(message, repeated, tag = "32")]
+    pub common: Vec<Saved>,
 }
 
 impl Detail {

@@ -31,8 +31,10 @@ const DEFAULT_EVERY: Duration = Duration::from_mins(10);
 const SPACING: u32 = 20;
 /// Protected programs of one user, and of all.
 const MAX_PROTECTED: (usize, usize) = (64, 512);
-/// The time until the first checkpoint of a new or restarted program, and between two attempts to restart one.
+/// The time until the first checkpoint of a new program, and between two attempts to restart one.
 const SOON: Duration = Duration::from_secs(3);
+/// The longest time until the first checkpoint of a restarted program. One that fails before keeps the image from which it started.
+const PROVEN_IN: Duration = Duration::from_mins(2);
 /// The longest time after a checkpoint that has failed.
 const AGAIN: Duration = Duration::from_secs(30);
 /// How long a restart is tried. A file server keeps the locks of a dead node for minutes.
@@ -90,7 +92,18 @@ fn interval(record: &Record, took: Duration) -> Duration {
     }
 }
 
+fn first_interval(record: &Record) -> Duration {
+    interval(record, SOON).min(PROVEN_IN)
+}
+
 impl Images {
+    fn schedule(&self, record: &Record, after: Duration) {
+        lock(&self.guard.jobs)
+            .entry(record.pid)
+            .or_insert_with(|| Job::new(record))
+            .due = Instant::now() + after;
+    }
+
     /// Returns the first checkpoint, unless that is to be made later.
     pub(super) fn protect(
         self: &Arc<Self>,
@@ -108,11 +121,7 @@ impl Images {
             return Ok(None);
         }
         let made = self.renew(&record);
-        let due = Instant::now() + interval(&record, begun.elapsed());
-        lock(&self.guard.jobs)
-            .entry(pid)
-            .or_insert_with(|| Job::new(&record))
-            .due = due;
+        self.schedule(&record, interval(&record, begun.elapsed()));
         if made.is_err() {
             wait(self.amend_record(&record, |now| match &before {
                 Some(before) => {
@@ -312,7 +321,10 @@ impl Images {
         job.is_busy = true;
         tokio::task::spawn_blocking(move || {
             let (result, pause) = if record.phase == Phase::Starting {
-                (this.start_protected(&record, old), SOON)
+                match this.start_protected(&record, old) {
+                    Ok(()) => (Ok(()), first_interval(&record)),
+                    failed => (failed, SOON),
+                }
             } else {
                 this.keep(&record, old)
             };
@@ -476,18 +488,20 @@ impl Images {
     }
 
     pub(super) fn must_not_be_protected(&self, pid: u32) -> Result<()> {
-        match wait(self.protected(false))?
+        let how = match wait(self.protected(false))?
             .get(&pid)
-            .is_some_and(|one| one.0.phase != Phase::Over)
+            .map(|one| &one.0.phase)
         {
-            true => Err(declined(
-                "protected",
-                format!(
-                    "process {pid} is protected, and is restarted by itself when its node dies"
-                ),
-            )),
-            false => Ok(()),
-        }
+            None | Some(Phase::Over) => return Ok(()),
+            Some(Phase::Starting) => {
+                "its restart is tried for five minutes: if that fails, run this command again"
+            }
+            Some(_) => "is restarted by itself when its node dies",
+        };
+        Err(declined(
+            "protected",
+            format!("process {pid} is protected, and {how}"),
+        ))
     }
 
     pub(super) fn protections_of(&self, roots: &[u32]) -> Result<Vec<Protection>> {
@@ -539,6 +553,7 @@ impl Images {
             if let Some((record, _)) = wait(self.protected(true)).unwrap_or_default().get(&how.pid)
                 && let Ok(new) = self.renew(record)
             {
+                self.schedule(record, first_interval(record));
                 let is_covered = |id: &u32| new.ids.binary_search(id).is_ok() || !proc::exists(*id);
                 is_superseded |= new.pid == head.pid && head.ids.iter().all(is_covered);
             }

@@ -161,6 +161,13 @@ impl Recording<'_> {
         // The others come from set-group-ID programs.
         self.detail.real_gids =
             Vec::from_iter(&summary.real_gids | &(&summary.gids & &summary.supplementary));
+        // Only an administrator restarts a tree with sudo, which can give a group that the account has never had.
+        if summary.uids.len() > 1 {
+            let own = crate::migration::tree_user::account(self.head.uid).groups;
+            self.detail
+                .real_gids
+                .retain(|gid| own.is_empty() || own.contains(gid));
+        }
         self.detail.groups = summary.supplementary.iter().copied().collect();
         self.head.notes = summary.notes();
         self.head.notes.extend(
@@ -299,6 +306,7 @@ impl Recording<'_> {
         // An edge node that goes to sleep has only seconds, and the files of its programs go along.
         if self.order.crossing.is_none() {
             self.sync_files()?;
+            self.detail.common = super::files::common::note(self.noting.view, &self.detail);
             self.detail.mount_points =
                 mount_points::in_use(&unum_api::mounts::own()?, &self.detail.paths_in_use());
         }

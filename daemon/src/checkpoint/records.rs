@@ -256,7 +256,7 @@ impl Summary {
                 Some(FileKind::Regular) => {
                     return Err(about_file(
                         name,
-                        "it could not be opened again: it is open on another node, has a lease, or is deleted and shared",
+                        "it could not be opened again: it is open on another node, has a lease, is deleted, or its mode forbids it",
                     ));
                 }
                 _ if outputs.contains(&k) && self.is_redirected(pid, file) => {

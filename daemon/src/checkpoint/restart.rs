@@ -261,6 +261,7 @@ impl Images {
             is_other_boot: head.boot != self.boot,
             has_rival,
             accepted: ask.files.clone(),
+            is_forced: ask.force,
             is_protected: head.purpose() == Purpose::Protected,
             takes_growing_logs: self.here.module.knows_openers(),
             made_ms: head.made_ms,
@@ -270,8 +271,7 @@ impl Images {
         let view = self.view_of(&request)?;
         // After an outage, the client may take a name for that of a file which was set aside meanwhile.
         wait(self.here.module.expire_caches(view.user.uid)).map_err(|e| failure(head.pid, e))?;
-        let is_unattended = occasion.is_protected || head.purpose() == Purpose::Parked;
-        must_be_mounted(&view, &image.detail.mount_points, &occasion, is_unattended)?;
+        must_be_mounted(&view, &image.detail.mount_points, &occasion)?;
         let rights = Rights {
             view: &view,
             summary: &summary,

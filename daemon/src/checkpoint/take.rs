@@ -124,11 +124,13 @@ impl Images {
         let companions = Companions::new(&order.roots[1..]).ok_or_else(|| {
             Failure::refused(Reason::TooLarge, "too many programs belong together")
         })?;
-        let described = wait(
-            self.here
-                .outgoing
-                .describe(own, pid, companions, order.user),
-        )?;
+        let described = wait(self.here.outgoing.describe(
+            own,
+            pid,
+            companions,
+            order.user,
+            order.head.purpose() == Purpose::Parked,
+        ))?;
         let (view, request) = (
             self.view_of(&described.request)?,
             Prepare {

@@ -43,7 +43,7 @@ pub(crate) struct Listed {
 
 /// `size` says how much of a file counts for the limit of all. Blocks.
 pub(crate) fn list(uid: u32, size: &dyn Fn(&Path, &Metadata) -> u64) -> Listed {
-    let scan = scan::Scan::of(&users::places_of(uid), &|_| false, size, None);
+    let scan = scan::Scan::with_common(&users::places_of(uid), size);
     let files = scan.files.into_iter();
     Listed {
         files: files.map(|(path, file)| (path, file.1.is_dir())).collect(),

@@ -16,8 +16,12 @@ use crate::transport::messages::plan::OtherUsers;
 ///
 /// # Errors
 /// When the root does not exist, a member has to stay, or a directory service does not answer.
-pub async fn owner(pids: Vec<u32>, is_admin: bool) -> Result<(Owner, Option<OtherUsers>), Failure> {
-    let found = spawn_blocking(move || check(&pids, is_admin)).await;
+pub async fn owner(
+    pids: Vec<u32>,
+    is_admin: bool,
+    is_parked: bool,
+) -> Result<(Owner, Option<OtherUsers>), Failure> {
+    let found = spawn_blocking(move || check(&pids, is_admin, is_parked)).await;
     let (owner, others) = found.map_err(|e| Failure::Unavailable(e.to_string()))??;
     Ok((
         owner.named_here().await.map_err(Failure::Unavailable)?,
@@ -26,7 +30,11 @@ pub async fn owner(pids: Vec<u32>, is_admin: bool) -> Result<(Owner, Option<Othe
 }
 
 /// Like [`owner`], without the names. Blocks.
-fn check(pids: &[u32], is_admin: bool) -> Result<(Owner, Option<OtherUsers>), Failure> {
+fn check(
+    pids: &[u32],
+    is_admin: bool,
+    is_parked: bool,
+) -> Result<(Owner, Option<OtherUsers>), Failure> {
     let root = pids.first().copied().unwrap_or_default();
     let mut all = proc::owner(root).ok_or(Failure::NoProcess(root))?;
     if let Some(main) = anchor::main_of(root) {
@@ -54,7 +62,13 @@ fn check(pids: &[u32], is_admin: bool) -> Result<(Owner, Option<OtherUsers>), Fa
                 );
                 return Err(Failure::refused(Reason::Rights, text));
             }
-            other_users::add(others.get_or_insert_default(), root, pid, &one.uids)?;
+            other_users::add(
+                others.get_or_insert_default(),
+                root,
+                pid,
+                &one.uids,
+                is_parked,
+            )?;
         }
         all.gids.extend(one.gids);
         all.groups.extend(one.groups);

@@ -52,7 +52,13 @@ pub fn without(pids: &[u32]) -> Vec<u32> {
 ///
 /// # Errors
 /// When it has to stay.
-pub fn add(all: &mut OtherUsers, root: u32, pid: u32, uids: &[u32]) -> Result<(), Failure> {
+pub fn add(
+    all: &mut OtherUsers,
+    root: u32,
+    pid: u32,
+    uids: &[u32],
+    is_parked: bool,
+) -> Result<(), Failure> {
     let no = |why| {
         Err(Failure::refused(
             Reason::Rights,
@@ -74,7 +80,7 @@ pub fn add(all: &mut OtherUsers, root: u32, pid: u32, uids: &[u32]) -> Result<()
     }
     if let Some(path) = uids
         .contains(&0)
-        .then(|| written_system_file(pid))
+        .then(|| written_system_file(pid, is_parked))
         .flatten()
     {
         return no(format!("it writes to {} as root", path.escape_ascii()));
@@ -106,6 +112,7 @@ pub fn add(all: &mut OtherUsers, root: u32, pid: u32, uids: &[u32]) -> Result<()
 pub async fn with_logins(
     mut all: Option<OtherUsers>,
     pids: Vec<u32>,
+    is_parked: bool,
 ) -> Result<Option<OtherUsers>, Failure> {
     let look = move || {
         let is_roots = |pid: &&u32| proc::uids(**pid).first() == Some(&0);
@@ -117,7 +124,7 @@ pub async fn with_logins(
             let login = login.unwrap_or_default().parse().unwrap_or(NO_LOGIN);
             if login != 0 && login != NO_LOGIN {
                 let all = all.get_or_insert_default();
-                add(all, root, pid, &[0])?;
+                add(all, root, pid, &[0], is_parked)?;
                 if !all.logins.contains(&login) {
                     all.logins.push(login);
                 }
@@ -129,12 +136,14 @@ pub async fn with_logins(
 }
 
 /// A local file of root that a process has open for writing. A program like dpkg would do the rest of its work on another machine.
-fn written_system_file(pid: u32) -> Option<Vec<u8>> {
+/// A parked one stays on its machine, so only a lock counts: another dpkg could run before it resumes.
+fn written_system_file(pid: u32, is_parked: bool) -> Option<Vec<u8>> {
     let table = mounts::of(pid);
     // These only pass their standard streams on to their command, which is judged by itself.
     let passes_on = ["sudo", "su", "runuser"].contains(&proc::comm(pid).as_str());
     let is_it = |open: &ties::Open| {
         !(passes_on && open.fd <= 2)
+            && (open.has_lock || !is_parked)
             && open.flags & libc::O_ACCMODE != libc::O_RDONLY
             && table
                 .iter()

@@ -429,14 +429,16 @@ impl OutgoingMigrations {
         files: Vec<messages::File>,
         around: &Surroundings,
         seen: &Mark,
+        is_parked: bool,
     ) -> Result<Prepare, Failure> {
         let user = blocking(move || tree_user::of(order.pid)).await?;
         let user = user.ok_or(Failure::NoProcess(order.pid))?;
         let pids = order.processes().await;
-        let (owner, others) = members::owner(pids.clone(), order.limited.is_none()).await?;
+        let (owner, others) =
+            members::owner(pids.clone(), order.limited.is_none(), is_parked).await?;
         let mut needs = Box::new(around.survey.needs.clone());
         needs.others = match order.for_good {
-            true => other_users::with_logins(others, pids.clone()).await?,
+            true => other_users::with_logins(others, pids.clone(), is_parked).await?,
             false => others,
         };
         needs.ports = around.ports.wanted(order.to == order.home);
@@ -491,7 +493,7 @@ impl OutgoingMigrations {
     ) -> Result<AtTarget, Input> {
         let refused = |f| Input::Prepared(Err(f));
         let compared = order.unasked.map(|_| files.clone());
-        let mut request = Self::request(order, token, files, around, seen)
+        let mut request = Self::request(order, token, files, around, seen, false)
             .await
             .map_err(refused)?;
         if !target.knows_openers() {

@@ -483,7 +483,7 @@ impl Placement {
                     blocking(move || about.companions.moving(about.pid, about.leave_children))
                         .await?;
                 cgroup_filters::needed_by(pids.clone()).await?;
-                members::owner(pids, about.user.is_admin).await?;
+                members::owner(pids, about.user.is_admin, false).await?;
                 drop(question);
                 self.can_move_with(about, String::new()).await
             }

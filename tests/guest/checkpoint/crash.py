@@ -69,6 +69,29 @@ def journal():
     assert job(f"db.rollback(), db.execute({SOUND!r}).fetchall()")[1] == [("ok",), (100,)]
 
 
+def transaction():
+    """No option but --force puts a transaction into a later database, and the advice leaves both databases sound."""
+    job = Job(DATABASE % "delete" + "\nadd(100, 101)")
+    job.checkpoint()
+    job("db.commit(), add(101, 300), db.commit(), add(300, 301)")
+    job.kill()
+    refused(f"restart {job.pid} --accept db --accept db-journal", "away with its journals")
+    sh("mkdir later; mv db* later")
+    job.start("restart")
+    assert job(f"db.commit(), db.execute({SOUND!r}).fetchall()")[1] == [("ok",), (101,)]
+    must_have_rows("later/db", 300)
+
+
+def merged_opens():
+    """Another job opens the log twice so quickly that inotify makes one event of it."""
+    job = Job("rows = open('csv', 'ab', 0)")
+    job.checkpoint()
+    sh("exec 3<csv 3<&- 3>>csv 4<csv 4<&-; echo other >&3; exec 3>&-; sleep 25")
+    job.kill()
+    job.start("restart")
+    assert sh("cat csv") == "other"
+
+
 def renamed():
     """The job renames its file after the checkpoint. The second time, it has also begun the next one."""
     for name in "x.tmp", "draft":

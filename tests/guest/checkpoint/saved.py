@@ -146,6 +146,55 @@ def versions():
     assert sh("cd /tmp; cat t-state t-state.* t-db*").split() == ["tuesday", "monday", "monday", "friday"]
 
 
+def journals():
+    """No journal comes back beside the database of another user, or beside one that has changed below root's sudo."""
+    sh("echo old >/tmp/t-db", OTHER)
+    sh("touch /tmp/t-db-wal")
+    pid = suspended()
+    sh("rm /tmp/t-db-wal")
+    resume(pid)
+    line = "setsid sudo -u user sh -c 'exec sleep 7654 3<>/tmp/t-own 4<>/tmp/t-own-wal' </dev/null &>/dev/null & echo $!"
+    pid = sh(line, 0)
+    until(lambda: sh("pgrep -cxf 'sleep 7654'") == "2")
+    sh(f"ssictl suspend {pid}", 0)
+    sh("echo later >/tmp/t-own; rm /tmp/t-own-wal")
+    refused(pid, "/tmp/t-own", uid=0)
+    assert sh("echo /tmp/t-*") == "/tmp/t-db /tmp/t-own"
+
+
+def common():
+    """Two users have files in a directory of root, which comes back as it was. Nobody resumes into one of a third user."""
+    add_other()
+    sh("mkdir -m 1777 /tmp/t-lab", 0)
+    sh("mkdir -m 700 /tmp/t-lab/own; echo secret >/tmp/t-lab/own/closed")
+    pid, other = start(), start("3>/tmp/t-lab/open", OTHER)
+    state = "cd /tmp/t-lab; stat -c '%n %U %a' . *; cat own/closed"
+    before = sh(state)
+    park()
+    sh("rm -r /tmp/t-lab", 0)
+    sh("mkdir -m 777 /tmp/t-lab", OTHER)
+    refused(pid, "/tmp/t-lab", f"user {OTHER}")
+    sh("rmdir /tmp/t-lab", OTHER)
+    resume(pid)
+    resume(other, uid=OTHER)
+    assert sh(state) == before
+
+
+def sudo():
+    """Jobs below sudo are parked: with another group, and with an output and a closed file of root."""
+    sh("echo 'user ALL=(ALL:ALL) NOPASSWD: ALL' >/etc/sudoers.d/saved; gpasswd -a user sudo", 0)
+    cleanup.callback(sh, "rm /etc/sudoers.d/saved; gpasswd -d user sudo", 0)
+    lines = "-g adm sleep 7654", "sh -c 'mkdir -m 700 /tmp/t-root; echo kept >/tmp/t-root/closed; exec sleep 7654 >/tmp/t-out'"
+    grouped, pid = (sh(f"setsid sudo {line} </dev/null &>/dev/null & echo $!") for line in lines)
+    until(lambda: sh("pgrep -cxf 'sleep 7654' || true") == "2")
+    park()
+    sh(f"ssictl resume {grouped}; rm -r /tmp/t-*", 0)
+    sh("mkdir -m 777 /tmp/t-root", OTHER)
+    refused(pid, "/tmp/t-root", uid=0)
+    sh(f"rmdir /tmp/t-root; ssictl resume {pid}", 0)
+    assert sh("stat -c %U:%a /tmp/t-root; cat /tmp/t-out /tmp/t-root/closed; pgrep -cxf 'sleep 7654'", 0) == "root:700\nkept\n2"
+
+
 def foreseen():
     sh("echo data >/tmp/t-closed; chmod 0 /tmp/t-closed")
     pid = start()

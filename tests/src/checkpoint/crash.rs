@@ -17,11 +17,13 @@ use crate::harness::script::{self, sh};
 use crate::harness::suite::{Leg, Test};
 
 /// Those of `crash.py`.
-const CASES: [&str; 12] = [
+const CASES: [&str; 14] = [
     "sqlite",
     "sqlite-wal",
     "sqlite-persist",
     "journal",
+    "transaction",
+    "merged-opens",
     "renamed",
     "closed",
     "rotated",
@@ -168,7 +170,7 @@ fn bare_mount(cluster: &Cluster) -> Result<()> {
         cluster,
         N1,
         &format!(
-            "user ssictl suspend {pid}; umount {WORK}
+            "user ssictl suspend {pid}; umount {WORK}; touch {WORK}/stray
             refused '{WORK} is not mounted' user ssictl resume {pid}
             user ssictl resume {pid} --accept {WORK}; kill {pid}
             user ssictl checkpoint rm {pid}; rm -r /var/lib/ssid/images/crash"
@@ -189,6 +191,7 @@ fn two_jobs(cluster: &Cluster) -> Result<()> {
         at_work(cluster, &format!("ssictl protect {pid}"))?;
         pids.push(pid);
     }
+    let made = image_of(cluster, pids[0])?["made_ms"].clone();
     let before = at_work(cluster, "echo other >>a; sleep 5; cat csv; sync")?;
     boot(cluster, N1)?;
     mount(cluster)?;
@@ -199,6 +202,10 @@ fn two_jobs(cluster: &Cluster) -> Result<()> {
     )?;
     let after = at_work(cluster, "grep -q other a; cat csv")?;
     ensure!(after.starts_with(&before), "{before}\nhas become\n{after}");
+    ensure!(
+        image_of(cluster, pids[0])?["made_ms"] == made,
+        "a job that has just started has replaced its image"
+    );
     clean_up(cluster, &pids)
 }
 

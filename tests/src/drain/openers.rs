@@ -30,7 +30,7 @@ pub(super) fn pinned(cluster: &Cluster) -> Result<()> {
     step(
         cluster,
         N1,
-        "stored_file_of_root; stored_temporary; stored_behind_link; clean",
+        "stored_file_of_root; stored_temporary; stored_replaced_log; stored_behind_link; clean",
     )
     .map(drop)
 }

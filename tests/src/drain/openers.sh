@@ -57,6 +57,11 @@ stored_su() {
         [ "$(stat -c %U "/var/tmp/unum-$pid.out" $OWN/made $OWN/made/s | uniq)" = user ]
         end "$pid"
     done
+    # Opened again, this file would show the addresses of su.
+    pid=$(start "exec python3 -Sc \"\$SU\" 7</proc/self/maps" "${AS_USER[@]}")
+    soon asks "$pid"
+    refused maps ssictl suspend "$pid"
+    end "$pid"
 }
 
 # Root has opened the output of the user's program, in a directory of the user.
@@ -122,6 +127,19 @@ stored_directory_of_root() {
     [ "$(stat -c %U:%a /tmp/job)" = root:700 ]
     end "$pid"
     rmdir /tmp/job
+}
+
+# Root's own job takes a new log in a directory of the user only on request.
+stored_replaced_log() {
+    prepare
+    pid=$(start "exec sleep 999 >>$OWN/log")
+    soon pgrep -xs "$pid" sleep
+    suspend "$pid"
+    cp $OWN/log $OWN/new
+    mv $OWN/new $OWN/log
+    refused 'accept FILE' ssictl resume "$pid"
+    ssictl resume "$pid" --accept $OWN/log
+    end "$pid"
 }
 
 # The advice for a directory that has moved works.

@@ -219,6 +219,7 @@ impl Images {
         );
         // The peer must not choose with whose rights a file is made or opened.
         detail.foreign.clear();
+        detail.common.clear();
         detail.pinned.clear();
         image.records = records;
         let head = Head {

@@ -57,6 +57,8 @@ struct Log {
     /// The opens of which it is not known yet whether they were for writing, and the time of the first.
     opens: u32,
     opened: Instant,
+    /// Whether a writer has closed it whose open was not heard: the program, or another one, because inotify merges equal events.
+    has_stray_close: bool,
     /// Whether those were looked for who had it open before it was watched.
     is_searched: bool,
     is_shared: bool,
@@ -109,12 +111,14 @@ fn logs_of(detail: &Detail) -> impl Iterator<Item = &Open> {
 }
 
 fn has_outsider(writers: &Writers, log: &Log) -> bool {
-    let is_outside = |pid: &u32| !proc::ancestors(*pid).contains(&log.pid) && proc::is_alive(*pid);
+    // A program that still has its log has not closed it.
+    let is_outside = |pid: &u32| {
+        (log.has_stray_close || !proc::ancestors(*pid).contains(&log.pid)) && proc::is_alive(*pid)
+    };
     writers.of(&log.path, log.ino).iter().any(is_outside)
 }
 
 impl Log {
-    /// A close without an open is that of the program itself.
     fn hear(&mut self, event: ReadFlags) {
         if event.contains(ReadFlags::OPEN) {
             if self.opens == 0 {
@@ -124,11 +128,13 @@ impl Log {
         } else if self.opens > 0 {
             self.opens -= 1;
             self.is_shared |= event.contains(ReadFlags::CLOSE_WRITE);
+        } else if event.contains(ReadFlags::CLOSE_WRITE) {
+            (self.has_stray_close, self.opened) = (true, Instant::now());
         }
     }
 
     fn is_in_doubt(&self) -> bool {
-        self.opens > 0 && !self.is_shared
+        (self.opens > 0 || self.has_stray_close) && !self.is_shared
     }
 }
 
@@ -217,6 +223,7 @@ impl Appenders {
             key,
             opens: 0,
             opened: Instant::now(),
+            has_stray_close: false,
             is_searched: false,
             is_shared: false,
         };
@@ -265,6 +272,7 @@ impl Appenders {
             } else if let Some(now) = state.find(log.pid, log.key) {
                 now.is_searched = true;
                 if now.opened == log.opened {
+                    now.has_stray_close = false;
                     now.opens = now.opens.saturating_sub(log.opens);
                 }
             }
@@ -379,6 +387,7 @@ impl Appenders {
         self.watch_all(view, pid, summary)();
         let mut state = self.read_events();
         for log in state.logs.iter_mut().filter(|log| log.pid == pid) {
+            log.has_stray_close = false;
             log.is_shared |= shared.contains(&log.path);
         }
         state.unnoted.insert(pid);

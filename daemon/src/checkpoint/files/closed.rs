@@ -31,7 +31,8 @@ const MAX_BYTES: u64 = 16 << 20;
 pub(super) fn is_unfinished(path: &[u8]) -> bool {
     let name = split(path).1;
     let mut endings = name.split(|b| *b == b'.').skip(1);
-    name.windows(3).any(|part| part == b"tmp")
+    let mut words = name.split(|b| !b.is_ascii_alphabetic());
+    words.any(|word| word.starts_with(b"tmp") && word != b"tmpl")
         || endings.any(|ending| matches!(ending, b"temp" | b"part" | b"partial" | b"new"))
 }
 
@@ -173,4 +174,16 @@ pub(in crate::checkpoint) fn save_unfinished(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_template_is_finished() {
+        let of = |name: &str| is_unfinished(name.as_bytes());
+        assert!(["x.tmp", "tmpa1_b", "x_tmp7", "x.part"].into_iter().all(of));
+        assert!(!["page.tmpl", "wtmp", "/tmp/x"].into_iter().any(of));
+    }
 }

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Temporary files that a tree needs but its user cannot make again: pinned ones, and the working directories of other users.
+//! Temporary files that a tree needs but its user cannot make again: pinned ones, and those of the users of its other members.
 //!
 //! Each is made again by its owner, under a name that is free, in a directory that only he and root control.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirBuilder, Metadata};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -12,11 +13,12 @@ use std::path::Path;
 
 use ssi::proto::local_files::{PLACES, RUNTIME, is_local as is_temporary};
 
+use super::closed::is_open;
 use super::draft::{Draft, Fault, change, complete};
 use super::pinned::{is_controlled_by, view_of};
-use super::saved::describe;
+use super::saved::{describe, list};
 use super::sparse::each_part;
-use super::{MAX_BYTES, View};
+use super::{MAX_BYTES, View, database_of, modified_ns};
 use crate::checkpoint::error::{Result, about_file, shown};
 use crate::checkpoint::format::{Detail, Part, Saved};
 use crate::checkpoint::reader::Reader;
@@ -31,7 +33,7 @@ const FIRST: u32 = 15 << 20;
 const MAX_FILES: usize = 1000;
 const MAX_NOTES: usize = 16;
 
-fn is_lost_in_boot(path: &Path) -> bool {
+pub(super) fn is_lost_in_boot(path: &Path) -> bool {
     is_temporary(path.as_os_str().as_bytes())
         && !path.starts_with("/var/tmp")
         && path != Path::new(RUNTIME)
@@ -50,7 +52,7 @@ fn view_of_owner(tree: &View, summary: &Summary, uid: u32) -> View {
 }
 
 /// Whether the user of `view` is the only one but root who can choose what lies above `path`.
-fn has_safe_parent(view: &View, path: &[u8]) -> bool {
+pub(super) fn has_safe_parent(view: &View, path: &[u8]) -> bool {
     proc::path(path).parent().is_some_and(|parent| {
         let parent = parent.as_os_str().as_bytes();
         view.look(parent).is_ok_and(|found| found.0.is_dir())
@@ -101,6 +103,37 @@ fn add(view: &View, path: &[u8], to: &mut Writer<'_>, all: &mut Vec<Saved>) -> O
     Some(())
 }
 
+/// Adds the closed files in `/tmp` of the user of `view`, such as those of `mktemp` below sudo. Returns the names of those left out.
+fn add_closed(
+    view: &View,
+    summary: &Summary,
+    to: &mut Writer<'_>,
+    detail: &mut Detail,
+) -> Vec<String> {
+    let (mut paths, mut lost) = list(view, false).unwrap_or_default();
+    // Hidden names are the locks and sockets of services, like `.X0-lock`.
+    paths.retain(|path| {
+        path.starts_with(b"/tmp/") && !path.starts_with(b"/tmp/.") && !is_open(summary, path)
+    });
+    // The names that every user could take come first.
+    paths.sort_by_cached_key(|path| path.split(|b| *b == b'/').count());
+    let mut room = MAX_BYTES;
+    for path in paths {
+        let Ok((found, _)) = view.look(&path) else {
+            continue;
+        };
+        if found.len() <= room && add(view, &path, to, &mut detail.foreign).is_some() {
+            room -= found.len();
+        } else {
+            lost.push(shown(&path));
+        }
+        if lost.len() > MAX_FILES {
+            break;
+        }
+    }
+    lost
+}
+
 /// Saves these files of a tree that stands still, if `may_save`. Returns notes about what a boot loses.
 pub(super) fn save(
     tree: &View,
@@ -114,6 +147,7 @@ pub(super) fn save(
         .iter()
         .map(|one| (one.path.clone(), one.owner))
         .collect();
+    let mut others = BTreeSet::new();
     // The real user counts: the directory of `su` at its prompt is not root's choice.
     for member in summary
         .openers
@@ -121,6 +155,7 @@ pub(super) fn save(
         .iter()
         .filter(|member| member.creds.uid != tree.user.uid)
     {
+        others.insert(member.creds.uid);
         let paths = directories::working(&[member.pid]).into_iter();
         needed.extend(
             paths
@@ -144,16 +179,19 @@ pub(super) fn save(
             continue;
         }
         let name = shown(&path);
-        let has_entries = |path: &Path| Ok(path.read_dir()?.next().is_some());
         if !may_save || owner != Some(uid) || add(&view, &path, to, &mut detail.foreign).is_none() {
             notes.push(format!(
                 "a boot loses {name} of another user, without which it cannot go on"
             ));
-        } else if view.at(&path, has_entries).unwrap_or(false) {
-            notes.push(format!(
-                "a boot loses the closed files in {name} of another user"
-            ));
         }
+    }
+    for uid in others.into_iter().filter(|_| may_save) {
+        let view = view_of_owner(tree, summary, uid);
+        let lost = add_closed(&view, summary, to, detail);
+        notes.extend(
+            lost.iter()
+                .map(|name| format!("a boot loses {name} of user {uid}")),
+        );
     }
     notes.truncate(MAX_NOTES);
     notes
@@ -180,24 +218,61 @@ fn create(
     Ok(())
 }
 
+/// A journal would corrupt every version of its database but the one that was saved with it.
+fn is_stray_journal(view: &View, detail: &Detail, one: &Saved) -> bool {
+    database_of(&one.path).is_some_and(|path| {
+        let mut all = detail.foreign.iter().chain(&detail.saved);
+        view.look(path).is_ok_and(|(now, _)| {
+            let state = (path, now.len(), modified_ns(&now));
+            now.is_file()
+                && !all.any(|then| (&then.path[..], then.bytes, then.modified_ns) == state)
+        })
+    })
+}
+
 /// Makes those again that are missing. Returns notes.
-pub(super) fn restore(tree: &View, summary: &Summary, image: &Reader<'_>) -> Result<Vec<String>> {
-    let mut notes = Vec::new();
+pub(super) fn restore(
+    tree: &View,
+    summary: &Summary,
+    image: &Reader<'_>,
+    accepted: &[String],
+) -> Result<Vec<String>> {
+    let (mut notes, mut views) = (Vec::new(), BTreeMap::new());
     for (number, one) in (FIRST..).zip(&image.detail.foreign) {
         let Some(uid) = one.uid else { continue };
-        let view = view_of_owner(tree, summary, uid);
+        if accepted
+            .iter()
+            .any(|above| proc::path(&one.path).starts_with(above))
+            && !is_open(summary, &one.path)
+        {
+            continue;
+        }
+        let view = views
+            .entry(uid)
+            .or_insert_with(|| view_of_owner(tree, summary, uid));
         let is_own = |found: &Metadata| found.uid() == uid && !found.is_symlink();
         match view.look(&one.path) {
             Ok((found, _)) if is_own(&found) => {}
             Ok(_) => {
                 return Err(about_file(
                     &one.path,
-                    "a link or a file of another user has this name now: move it away",
+                    "a link or a file of another user has this name now: move it away, or add --accept FILE if the program never uses it",
                 ));
             }
+            Err(_) if is_stray_journal(view, &image.detail, one) => {}
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                create(&view, image, number, one).map_err(|fault| fault.about(&one.path))?;
-                notes.push(format!("{} was missing, and is back", shown(&one.path)));
+                let what = match create(view, image, number, one) {
+                    Ok(()) => "was missing, and is back".to_owned(),
+                    // Another tree with a member of that user has just made it.
+                    Err(_) if view.look(&one.path).is_ok_and(|found| is_own(&found.0)) => continue,
+                    Err(Fault::File(e))
+                        if !is_open(summary, &one.path) && view.look(&one.path).is_err() =>
+                    {
+                        format!("could not be restored ({e})")
+                    }
+                    Err(fault) => return Err(fault.about(&one.path)),
+                };
+                notes.push(format!("{} {what}", shown(&one.path)));
             }
             Err(e) => return Err(about_file(&one.path, e)),
         }

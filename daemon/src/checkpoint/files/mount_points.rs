@@ -35,13 +35,11 @@ pub(in crate::checkpoint) fn in_use(all: &[Mounted], used: &[&[u8]]) -> Vec<Moun
     points
 }
 
-/// Other machines may have the same files without a mount. So a directory that has entries is taken, unless the program restarts
-/// by itself on the machine that has stored it.
+/// Other machines may have the same files without a mount. So there, a directory that has entries is taken.
 pub(in crate::checkpoint) fn must_be_mounted(
     view: &View,
     points: &[MountPoint],
     at: &Occasion,
-    is_unattended: bool,
 ) -> Result<()> {
     for MountPoint { path, is_shared } in points {
         if at.is_crossing || at.is_other_node && !is_shared || at.accepts(path) {
@@ -52,9 +50,7 @@ pub(in crate::checkpoint) fn must_be_mounted(
             .at(path, |place| Ok(place.read_dir()?.next().is_none()))
             .unwrap_or_else(|e| e.kind() == std::io::ErrorKind::NotFound);
         let is_there = |one: &Mounted| one.path == *path && one.fs_type != "autofs";
-        if (is_empty || is_unattended && !at.is_other_node)
-            && !unum_api::mounts::own()?.iter().any(is_there)
-        {
+        if (is_empty || !at.is_other_node) && !unum_api::mounts::own()?.iter().any(is_there) {
             let name = shown(path);
             return Err(declined(
                 "file-changed",

@@ -151,17 +151,20 @@ pub(super) fn keep_inputs(view: &View, summary: &Summary, to: &Writer<'_>, detai
     }
 }
 
-/// Whether the file `now` may take the place of a pinned one: it has the same owner, and gives no other user a right.
-fn may_succeed(tree: &View, opener: &Opener, file: &ByPath, then: &Pinned, now: &Metadata) -> bool {
-    let is_alike = if now.is_dir() {
+/// Whether the file `now` has the type and the owner of a pinned one.
+fn is_alike(file: &ByPath, then: &Pinned, now: &Metadata) -> bool {
+    let has_type = if now.is_dir() {
         file.state.bytes == u64::MAX
     } else {
         now.is_file() && now.nlink() == 1 && !then.hash.is_empty()
     };
-    is_alike
-        && now.uid() == then.owner
-        && (tree.user.uid == 0 && opener.head.is_only(then.owner)
-            || is_controlled_by(tree, &file.path, then.owner))
+    has_type && now.uid() == then.owner
+}
+
+/// Whether another file of the same owner in the place of a pinned one gives no other user a right.
+fn may_succeed(tree: &View, opener: &Opener, then: &Pinned) -> bool {
+    tree.user.uid == 0 && opener.head.is_only(then.owner)
+        || is_controlled_by(tree, &then.path, then.owner)
 }
 
 /// What a restart has found under the path of a pinned file.
@@ -183,6 +186,11 @@ pub(in crate::checkpoint) fn check(
     let noted = BTreeMap::from_iter(detail.pinned.iter().map(|one| (&one.path, one)));
     let ordinary = BTreeMap::from_iter(detail.open.iter().map(|one| (&one.path, &one.hash)));
     let mut all = BTreeMap::new();
+    let is_all_root = view.user.uid == 0 && summary.uids.len() == 1;
+    let or_accept = match is_all_root {
+        true => ", or take another file of the same owner with --accept FILE",
+        false => "",
+    };
     for (number, file) in candidates(summary) {
         let (path, then) = (&file.path, &file.state);
         let pinned = noted.get(path);
@@ -206,8 +214,12 @@ pub(in crate::checkpoint) fn check(
                 })
         };
         let is_accepted = accepted.iter().any(|name| name.as_bytes() == *path);
-        let is_successor =
-            |now: &Metadata| pinned.is_some_and(|then| may_succeed(view, &opener, file, then, now));
+        let is_successor = |now: &Metadata| {
+            pinned.is_some_and(|then| {
+                is_alike(file, then, now)
+                    && (is_accepted && is_all_root || may_succeed(view, &opener, then))
+            })
+        };
         let looked = view_of(&opener, view)
             .look(path)
             .ok()
@@ -236,7 +248,7 @@ pub(in crate::checkpoint) fn check(
         }
         let Some((now, contents)) = looked else {
             return Err(refused(&format!(
-                "is not the file that user {} has opened: move that very file back, with no symbolic link in its path",
+                "is not the file that user {} has opened: move that very file back, with no symbolic link in its path{or_accept}",
                 opener.head.uid
             )));
         };

@@ -9,7 +9,7 @@ use ssi::proto::file::flag;
 
 use super::closed::is_unfinished;
 use super::compare::{Now, compare, is_same_inode, newer_companions, renamed, split};
-use super::{JOURNALS, View, modified_ns};
+use super::{JOURNALS, View, database_of, modified_ns};
 use crate::checkpoint::error::{Result, declined, shown};
 use crate::checkpoint::format::{Detail, Kept, Open, Use};
 use crate::checkpoint::records::{ByPath, Summary};
@@ -40,6 +40,8 @@ pub(in crate::checkpoint) struct Occasion {
     pub boot_ns: i64,
     /// The files that are taken as they are.
     pub accepted: Vec<String>,
+    /// Whether that holds even for a database whose journal is open.
+    pub is_forced: bool,
     /// The logs to which others may have appended.
     pub shared_logs: HashSet<Vec<u8>>,
 }
@@ -236,13 +238,44 @@ impl<'a> Planner<'a> {
             _ => {}
         }
         // A database that is taken as it is must not get an earlier journal.
-        let mut databases = JOURNALS
-            .iter()
-            .filter_map(|ending| path.strip_suffix(*ending));
-        let is_saved = self.saved.contains_key(path) && !databases.any(|one| at.accepts(one));
-        decide(file, now, is_saved, at)
+        let is_saved =
+            self.saved.contains_key(path) && !database_of(path).is_some_and(|one| at.accepts(one));
+        let action = decide(file, now, is_saved, at)
             .or_else(|| self.kept(file).map(Action::UseKept))
-            .unwrap_or_else(|| self.of_displaced(file, now, is_saved))
+            .unwrap_or_else(|| self.of_displaced(file, now, is_saved));
+        let is_other_state = matches!(action, Action::Refuse(_))
+            || action == Action::Take && now != Now::Same && !at.is_forced;
+        is_other_state
+            .then(|| self.of_busy_database(file, now))
+            .flatten()
+            .unwrap_or(action)
+    }
+
+    /// A program whose journal is open has a transaction or an index in its memory. It would corrupt another state of these files.
+    fn of_busy_database(&self, file: &Open, now: Now) -> Option<Action<'a>> {
+        let is_open = |path: &[u8]| {
+            let mut all = self.open.iter();
+            all.any(|one| one.path == path && one.used() == Use::Rewritten)
+        };
+        let path = database_of(&file.path).unwrap_or(&file.path);
+        // Mere readers change the `-shm`.
+        if file.path.ends_with(b"-shm")
+            || !is_open(path)
+            || !journals_of(path).any(|one| is_open(&one))
+        {
+            return None;
+        }
+        let what = match now {
+            Now::Missing => "is missing",
+            _ => "has changed",
+        };
+        let name = shown(path);
+        Some(Action::Refuse(match self.saved.contains_key(path) {
+            true => {
+                format!("{what}: move {name} away with its journals, and it gets the saved ones")
+            }
+            false => format!("{what}: restore {name} with its journals"),
+        }))
     }
 
     /// The rules for a file that was renamed, removed or begun anew.

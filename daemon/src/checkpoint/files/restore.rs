@@ -13,7 +13,7 @@ use ssi::proto::local_files::{PLACES, is_local as is_temporary};
 use super::draft::{Draft, Fault, change, complete, is_full};
 use super::origins::Origins;
 use super::sparse::each_part;
-use super::{JOURNALS, View, modified_ns};
+use super::{JOURNALS, View, database_of, modified_ns};
 use crate::checkpoint::error::{Result, about_file, shown};
 use crate::checkpoint::format::{Part, Saved};
 use crate::checkpoint::reader::Reader;
@@ -52,8 +52,8 @@ struct Restoring<'a> {
     origins: Origins,
     /// The names that were not restored. Nothing is made below them.
     failed: HashSet<PathBuf>,
-    /// The files of which another version stays.
-    differing: HashSet<&'a [u8]>,
+    /// The files of which the saved version is known to be here.
+    verified: HashSet<&'a [u8]>,
     /// The new directories, which get their permissions last.
     directories: Vec<&'a Saved>,
     /// The directories that admit more users than the saved ones, each with the mode that it gets before a file is put into it.
@@ -83,6 +83,13 @@ impl<'a> Restoring<'a> {
         proc::path(path)
             .ancestors()
             .any(|above| self.failed.contains(above))
+    }
+
+    /// A journal would corrupt every version of its database but the one that was saved with it.
+    fn is_stray_journal(&self, one: &Saved) -> bool {
+        database_of(&one.path).is_some_and(|path| {
+            !self.verified.contains(path) && self.stat(path).is_some_and(|there| there.is_file())
+        })
     }
 
     fn note(&mut self, one: &Saved, what: &str) {
@@ -172,7 +179,6 @@ impl<'a> Restoring<'a> {
         one: &'a Saved,
         is_overwritten: bool,
     ) -> std::result::Result<(), Fault> {
-        self.differing.insert(&one.path);
         if is_overwritten {
             self.note(one, "has changed since it was saved, and stays as it is");
             return Ok(());
@@ -200,20 +206,17 @@ impl<'a> Restoring<'a> {
     }
 
     fn create(&mut self, number: u32, one: &'a Saved) -> std::result::Result<(), Fault> {
-        let mut databases = JOURNALS
-            .iter()
-            .filter_map(|end| one.path.strip_suffix(*end));
         if one.kind() == libc::S_IFDIR {
             self.close_above(one)?;
             change(self.view, &one.path, |path| {
                 DirBuilder::new().mode(0o700).create(path)
             })?;
             self.directories.push(one);
-        } else if databases.any(|path| self.differing.contains(path)) {
-            // A journal would corrupt another version of its database.
+        } else if self.is_stray_journal(one) {
             return self.give_way(number, one, !self.wish.is_other_boot);
         } else {
             self.draft(number, one)?.name(&one.path)?;
+            self.verified.insert(&one.path);
             self.origins
                 .add(&one.path, one.modified_ns, one.version_ms());
         }
@@ -254,12 +257,13 @@ impl<'a> Restoring<'a> {
         let is_older = restored_ms.is_some_and(|ms| ms < one.version_ms());
         // The rules for open files judge one that has changed.
         if is_needed && !is_older {
-            if modified_ns(&there) != one.modified_ns && !self.is_same(number, one, &there)? {
-                self.differing.insert(&one.path);
+            if modified_ns(&there) == one.modified_ns || self.is_same(number, one, &there)? {
+                self.verified.insert(&one.path);
             }
             return Ok(());
         }
         if self.is_same(number, one, &there)? {
+            self.verified.insert(&one.path);
             if is_older {
                 self.origins
                     .add(&one.path, modified_ns(&there), one.version_ms());
@@ -279,10 +283,7 @@ impl<'a> Restoring<'a> {
     /// Replaces what an earlier image has restored.
     fn supersede(&mut self, number: u32, one: &'a Saved) -> std::result::Result<(), Fault> {
         let has_journal = |end: &&[u8]| self.stat(&[&one.path[..], end].concat()).is_some();
-        let mut databases = JOURNALS
-            .iter()
-            .filter_map(|end| one.path.strip_suffix(*end));
-        if JOURNALS.iter().any(has_journal) || databases.any(|path| self.differing.contains(path)) {
+        if JOURNALS.iter().any(has_journal) || self.is_stray_journal(one) {
             return self.give_way(number, one, false);
         }
         if let Some(old) = self.draft(number, one)?.replace(&one.path)? {
@@ -294,6 +295,7 @@ impl<'a> Restoring<'a> {
                 ),
             );
         }
+        self.verified.insert(&one.path);
         self.origins
             .add(&one.path, one.modified_ns, one.version_ms());
         Ok(())
@@ -373,7 +375,7 @@ pub(in crate::checkpoint) fn restore(
             .collect(),
         origins: Origins::of(view.user.uid),
         failed: HashSet::new(),
-        differing: HashSet::new(),
+        verified: HashSet::new(),
         directories: Vec::new(),
         too_open: HashMap::new(),
         notes: Vec::new(),
@@ -393,7 +395,15 @@ pub(in crate::checkpoint) fn restore(
         let is_link = one.kind() == libc::S_IFREG && !one.has_contents();
         (is_link, !is_exposed, one.kind() != libc::S_IFDIR, &one.path)
     });
-    let (mut missing, mut refusal) = (None, None);
+    let common = &image.detail.common;
+    let (mut missing, mut refusal) = (
+        None,
+        super::common::restore(view, common, wish.accepted).err(),
+    );
+    if refusal.is_some() {
+        work.failed
+            .extend(common.iter().map(|one| proc::path(&one.path)));
+    }
     for (number, one) in all {
         if work.has_failed(&one.path) {
             continue;

@@ -107,7 +107,7 @@ impl Rights<'_> {
             ask.about.is_admin,
             detail.foreign.last().map(|one| &one.path),
         )?;
-        let mut notes = foreign::restore(self.view, self.summary, image)?;
+        let mut notes = foreign::restore(self.view, self.summary, image, &ask.files)?;
         let pinned = pinned::check(self.view, self.summary, detail, goes_back, &ask.files)?;
         must_be_admin(ask.about.is_admin, pinned.keys().next())?;
         changes.openers = self.records(detail, &pinned)?;

@@ -72,7 +72,7 @@ fn data_bytes(file: &Metadata) -> u64 {
 }
 
 /// The temporary files of the user that belong into an image, and those that cannot go there.
-fn list(view: &View, only_directories: bool) -> Result<(Vec<Vec<u8>>, Vec<String>)> {
+pub(super) fn list(view: &View, only_directories: bool) -> Result<(Vec<Vec<u8>>, Vec<String>)> {
     // What is in /var/tmp outlives a boot. Services get new directories.
     let is_of_service = |path: &Path| path.to_string_lossy().contains("tmp/systemd-private-");
     let is_wanted = |path: &Path| !path.starts_with("/var/tmp") && !is_of_service(path);

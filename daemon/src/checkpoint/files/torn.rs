@@ -9,11 +9,13 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::{FileExt, MetadataExt};
 
 use super::closed::{changed_s, find};
+use super::compare::split;
 use super::plan::Occasion;
 use super::{View, modified_ns};
 use crate::checkpoint::format::Open;
 use crate::process::writers::Writers;
 
+const OF_TEXT: &str = "log out err txt csv tsv json jsonl ndjson";
 const BLOCK_BYTES: u16 = 4096;
 const MAX_ENTRIES: usize = 1 << 16;
 /// An image gets its time after the disks were synced, which may take so long.
@@ -22,7 +24,20 @@ const SYNC_S: i64 = 300;
 /// The length of the whole lines of text in a block, if only zeros follow them. A single zero may be the end of a C string.
 fn text_before_zeros(block: &[u8]) -> Option<usize> {
     let (text, rest) = block.split_at(block.iter().position(|b| *b == 0)?);
-    (text.ends_with(b"\n") && rest.len() > 1 && rest.iter().all(|b| *b == 0)).then_some(text.len())
+    let is_text = text
+        .iter()
+        .all(|b| *b >= b' ' || b"\x08\t\n\r\x1b".contains(b));
+    (is_text && text.ends_with(b"\n") && rest.len() > 1 && rest.iter().all(|b| *b == 0))
+        .then_some(text.len())
+}
+
+/// Whether a file with this path and so much text is a log. Sound files end with zeros, too: a black picture, or the number 10.
+fn is_log(path: &[u8], text_bytes: u64) -> bool {
+    let mut endings = split(path).1.split(|b| *b == b'.').skip(1).peekable();
+    endings.peek().is_none() && text_bytes > 8
+        || endings
+            .last()
+            .is_some_and(|last| OF_TEXT.split(' ').any(|one| one.as_bytes() == last))
 }
 
 fn torn_log(view: &View, path: Vec<u8>, at: &Occasion) -> Option<Open> {
@@ -38,7 +53,7 @@ fn torn_log(view: &View, path: Vec<u8>, at: &Occasion) -> Option<Open> {
     let last = found.len().checked_sub(1)? / size * size;
     let text = text_before_zeros(&read(last)?)?;
     // A tar archive also ends like this.
-    (last == 0 || !read(0)?.contains(&0)).then(|| Open {
+    (is_log(&path, last + text as u64) && (last == 0 || !read(0)?.contains(&0))).then(|| Open {
         path,
         ino: found.ino(),
         bytes: last + text as u64,
@@ -73,6 +88,12 @@ pub(super) fn torn_logs(view: &View, mut tops: BTreeSet<Vec<u8>>, at: &Occasion)
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pictures_and_numbers_are_no_logs() {
+        assert!(is_log(b"/a/run.1.csv", 2) && is_log(b"/a.b/results", 9));
+        assert!(!is_log(b"/a/mask.pgm", 13) && !is_log(b"/a/count", 1));
+    }
 
     #[test]
     fn only_zeros_behind_whole_lines_are_a_tear() {

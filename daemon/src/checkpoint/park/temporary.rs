@@ -15,6 +15,7 @@ use unum_api::failure::Failure;
 use crate::base::standing::closures;
 use crate::checkpoint::admit::admit;
 use crate::checkpoint::error::{Result, declined, unavailable};
+use crate::checkpoint::files::common;
 use crate::checkpoint::files::restore::{Restored, Wish, restore};
 use crate::checkpoint::files::saved::{foresee_losses, save_temporary};
 use crate::checkpoint::format::{Detail, Part};
@@ -95,12 +96,9 @@ impl Images {
     pub(super) fn park_files(&self, files: &Files, spare_bytes: u64) -> Result<Vec<String>> {
         let (mut writer, mut detail) = (Writer::new(&files.claim)?, files.detail.clone());
         writer.spare_bytes = spare_bytes;
-        let notes = save_temporary(
-            &self.view_of(&detail.request)?,
-            &mut writer,
-            &mut detail.saved,
-            false,
-        )?;
+        let view = self.view_of(&detail.request)?;
+        let notes = save_temporary(&view, &mut writer, &mut detail.saved, false)?;
+        detail.common = common::note(&view, &detail);
         let mut head = self.stamped(Head {
             purpose: Purpose::Files.into(),
             uid: detail.request.fsuid,

@@ -116,7 +116,9 @@ impl Luggage {
             fsuid: user.uid,
             fsgid: user.gid,
             groups: user.groups.clone(),
-            owner: Some(Box::new(members::owner(vec![root], true).await?.0.into())),
+            owner: Some(Box::new(
+                members::owner(vec![root], true, false).await?.0.into(),
+            )),
             is_dry,
             ..Carry::default()
         };

@@ -9,12 +9,16 @@ use std::os::unix::fs::{DirEntryExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+
 use super::crowded;
 use super::places::{Id, Place, Places};
 use super::versions::{INCOMPLETE_NS, MAX_BYTES, MAX_FILES, modified_ns, worked};
 
 /// Maximum number of names that are examined. Those of other users in a crowded place do not count.
 const MAX_EXAMINED: usize = 4 * MAX_FILES;
+/// Maximum number of names in the directories of other users in one place.
+const MAX_IN_COMMON: usize = 1 << 16;
 /// Maximum length of a path, and of all together.
 const MAX_PATH_BYTES: usize = 4000;
 const MAX_NAMED_BYTES: usize = 64 << 20;
@@ -55,8 +59,61 @@ impl Scan {
                 Err(e) => scan.leave(&place.path, e.kind()),
             }
         }
+        scan.limited(size)
+    }
+
+    /// The same, with the user's files in those directories of others to which he may write.
+    pub(super) fn with_common(places: &Places, size: &dyn Fn(&Path, &Metadata) -> u64) -> Self {
+        let mut scan = Self::of(places, &|_| false, size, None);
+        for place in places.all.iter().filter(|_| places.uid != 0) {
+            scan.add_common(places, place);
+        }
+        scan.limited(size)
+    }
+
+    fn add_common(&mut self, places: &Places, place: &Place) {
+        let (mut todo, mut left) = (vec![PathBuf::new()], MAX_IN_COMMON);
+        while let Some(directory) = todo.pop() {
+            let Ok(found) = place.top.below(directory.join(".")) else {
+                continue;
+            };
+            let is_top = directory.as_os_str().is_empty();
+            let entries = fs::read_dir(found.path()).into_iter().flatten().flatten();
+            let is_wanted =
+                |entry: &fs::DirEntry| !is_top || entry.file_type().is_ok_and(|kind| kind.is_dir());
+            for entry in entries.take(MAX_EXAMINED).filter(is_wanted) {
+                if left == 0 {
+                    let path = place.path.join(&directory).join("*");
+                    self.leave(
+                        &path,
+                        "as far as it is in directories of others, which have too many names",
+                    );
+                    break;
+                }
+                left -= 1;
+                let Ok(one) = found.below(entry.file_name()) else {
+                    continue;
+                };
+                let (name, is_own) = (
+                    directory.join(entry.file_name()),
+                    one.stat.uid() == places.uid,
+                );
+                if is_own && !is_top {
+                    self.add_tree(places, place, &place.path.join(name));
+                } else if !is_own
+                    && one.stat.is_dir()
+                    && accessat(CWD, one.path(), Access::WRITE_OK, AtFlags::EACCESS).is_ok()
+                {
+                    todo.push(name);
+                }
+            }
+        }
+    }
+
+    /// Leaves out the largest files, as far as all exceed [`MAX_BYTES`].
+    fn limited(mut self, size: &dyn Fn(&Path, &Metadata) -> u64) -> Self {
         let mut sizes = Vec::from_iter(
-            scan.files
+            self.files
                 .iter()
                 .map(|(path, file)| (size(path, &file.1), path)),
         );
@@ -67,13 +124,13 @@ impl Scan {
             total <= MAX_BYTES
         });
         for path in Vec::from_iter(beyond.map(|file| file.1.clone())) {
-            scan.files.remove(&path);
-            scan.leave(
+            self.files.remove(&path);
+            self.leave(
                 &path,
                 format!("only {} GiB of files go along", MAX_BYTES >> 30),
             );
         }
-        scan
+        self
     }
 
     /// Whether its time is over, of which `spared` does not count. It may be incomplete then.

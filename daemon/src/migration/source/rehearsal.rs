@@ -181,7 +181,8 @@ impl OutgoingMigrations {
                     || !carried.open.contains(&proc::path(&file.path))
             })
             .unzip();
-        let mut request = Self::request(order, departure.token, files, &around, &seen).await?;
+        let mut request =
+            Self::request(order, departure.token, files, &around, &seen, false).await?;
         if !target.knows_openers() {
             tree_user::guard_older_module(&mut request);
         }

@@ -54,6 +54,7 @@ impl OutgoingMigrations {
         pid: u32,
         companions: Companions,
         user: User,
+        is_parked: bool,
     ) -> Result<Described, Failure> {
         let seen = Mark::now(pid).ok_or(Failure::NoProcess(pid))?;
         let home = NodeId::of_pid(pid).unwrap_or(own);
@@ -91,7 +92,7 @@ impl OutgoingMigrations {
         // It never returns to its cgroup.
         around.survey.needs.filters = cgroup_filters::needed_by(pids.clone()).await?;
         around.survey.needs.cgroups = order.cgroups().await?;
-        let mut request = Self::request(order, 0, files, &around, &seen).await?;
+        let mut request = Self::request(order, 0, files, &around, &seen, is_parked).await?;
         let mut dirs = std::mem::take(&mut request.dirs);
         request.dirs = blocking(move || {
             directories::add_open(&mut dirs, &other_users::without(&pids), &[]);
