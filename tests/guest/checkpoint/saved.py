@@ -180,6 +180,23 @@ def common():
     assert sh(state) == before
 
 
+def layouts():
+    """A directory that root has made for a user, one in that of a group, a read-only one, and a link that a colleague has made."""
+    add_other()
+    sh("install -d -o user /tmp/t-scratch/user; install -d -m 2777 /tmp/t-lab; install -d -m 2777 -o 4713 /tmp/t-lab/run", 0)
+    sh("cd /tmp; mkdir t-ro; touch t-ro/in t-lab/run/a t-scratch/user/closed t-shared; chmod 555 t-ro; chmod 666 t-shared")
+    sh("cd /tmp; touch t-lab/run/b; mkdir -m 777 t-links; ln t-shared t-links/x", OTHER)
+    pid, other = start("3</tmp/t-ro/in 4>/tmp/t-scratch/user/out"), start("3</tmp/t-ro", OTHER)
+    state = "find /tmp/t-{scratch,lab,shared,ro/in} -printf '%p %U %m\\n' | sort"
+    before = sh(state)
+    park()
+    sh("rm -r /tmp/t-*", 0)
+    resume(other, uid=OTHER)
+    sh("touch /tmp/t-links/x", OTHER)
+    resume(pid)
+    assert sh(state) == before, (sh(state), before)
+
+
 def sudo():
     """Jobs below sudo are parked: with another group, and with an output and a closed file of root."""
     sh("echo 'user ALL=(ALL:ALL) NOPASSWD: ALL' >/etc/sudoers.d/saved; gpasswd -a user sudo", 0)

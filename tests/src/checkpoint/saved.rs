@@ -9,13 +9,14 @@ use crate::harness::members::{boot, ok};
 use crate::harness::suite::{Leg, Test};
 
 /// Those of `saved.py` that need no boot.
-const CASES: [&str; 10] = [
+const CASES: [&str; 11] = [
     "taken",
     "sparse",
     "attributes",
     "versions",
     "journals",
     "common",
+    "layouts",
     "sudo",
     "foreseen",
     "room",

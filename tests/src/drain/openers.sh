@@ -132,13 +132,14 @@ stored_directory_of_root() {
 # Root's own job takes a new log in a directory of the user only on request.
 stored_replaced_log() {
     prepare
-    pid=$(start "exec sleep 999 >>$OWN/log")
+    chown user $CLOSED
+    pid=$(start "exec sleep 999 >>$CLOSED/log")
     soon pgrep -xs "$pid" sleep
     suspend "$pid"
-    cp $OWN/log $OWN/new
-    mv $OWN/new $OWN/log
+    cp $CLOSED/log $CLOSED/new
+    mv $CLOSED/new $CLOSED/log
     refused 'accept FILE' ssictl resume "$pid"
-    ssictl resume "$pid" --accept $OWN/log
+    ssictl resume "$pid" --accept $CLOSED/log
     end "$pid"
 }
 

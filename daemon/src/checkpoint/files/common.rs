@@ -5,94 +5,138 @@
 //! Each comes back with its owner and mode, whoever is resumed first.
 
 use std::collections::BTreeSet;
-use std::fs::DirBuilder;
+use std::fs::{self, File};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-use std::path::Path;
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use rustix::fs::{Mode, OFlags, ResolveFlags, mkdirat, openat2};
 use ssi::proto::file::flag;
 use ssi::proto::local_files::RUNTIME;
 
 use super::View;
-use super::draft::{change, complete};
-use super::foreign::{has_safe_parent, is_lost_in_boot};
+use super::compare::split;
+use super::foreign::is_lost_in_boot;
 use super::saved::describe;
-use crate::checkpoint::error::{Result, about_file, shown};
+use crate::checkpoint::error::{Error, about_file, shown};
 use crate::checkpoint::format::{Detail, Saved};
 use crate::checkpoint::lock;
-use crate::migration::tree_user;
+use crate::checkpoint::reader::Reader;
+use crate::migration::carry;
 use crate::process::proc;
+use crate::transport::messages::carry::Offer;
+use crate::transport::messages::checkpoint::Purpose;
 
 const MAX_DIRECTORIES: usize = 256;
+/// Nobody must use a directory before it has its owner.
+static CREATING: Mutex<()> = Mutex::new(());
 
-/// Those above the saved files and the directories of an image, the outer ones first.
+fn may_create(view: &View, path: &[u8]) -> bool {
+    view.may_open(split(path).0, flag::READ_WRITE).is_ok()
+}
+
+/// Those above the saved files and the directories of an image, the outer ones first. Also those that were made for its user.
 pub(in crate::checkpoint) fn note(view: &View, detail: &Detail) -> Vec<Saved> {
-    let saved = detail.saved.iter();
-    let parents = saved.filter_map(|one| Some(proc::path(&one.path).parent()?.to_owned()));
-    let used =
-        BTreeSet::from_iter(parents.chain(detail.request.dirs.iter().map(|path| proc::path(path))));
+    let saved = detail.saved.iter().map(|one| match one.kind() {
+        libc::S_IFDIR => &one.path[..],
+        _ => split(&one.path).0.strip_suffix(b"/").unwrap_or_default(),
+    });
+    let working = detail.request.dirs.iter().map(Vec::as_slice);
+    let used = BTreeSet::from_iter(saved.chain(working).map(proc::path));
     let levels = BTreeSet::from_iter(used.iter().flat_map(|path| path.ancestors()));
-    let of_other = |level: &Path| {
+    let mut of_others = BTreeSet::new();
+    let beyond_user = |level: &Path| {
         let path = level.as_os_str().as_bytes();
-        let (found, _) = view.look(path).ok()?;
-        (found.is_dir() && found.uid() != view.user.uid).then(|| describe(view, path, &found, None))
+        let (found, _) = view.look(path).ok().filter(|found| found.0.is_dir())?;
+        let is_beyond = match found.uid() == view.user.uid {
+            true => of_others.contains(level.parent()?) && !may_create(view, path),
+            false => of_others.insert(level.to_owned()),
+        };
+        is_beyond.then(|| describe(view, path, &found, None))
     };
     levels
         .into_iter()
         .filter(|level| is_lost_in_boot(level) && !level.starts_with(RUNTIME))
-        .filter_map(of_other)
+        .filter_map(beyond_user)
         .take(MAX_DIRECTORIES)
         .collect()
 }
 
-/// Makes the missing ones again, where the user could make a directory himself. Fails if a third user has one of their names.
-pub(super) fn restore(view: &View, all: &[Saved], accepted: &[String]) -> Result<()> {
-    /// Nobody must find a directory before it has its mode.
-    static CREATING: Mutex<()> = Mutex::new(());
-    let mut made = BTreeSet::new();
-    for one in all {
-        let path = proc::path(&one.path);
-        let (Some(uid), Some(parent)) = (one.uid, path.parent()) else {
+/// Root makes the directory, and works by descriptors, because users can change the names meanwhile.
+fn create(view: &View, one: &Saved) -> io::Result<()> {
+    let (above, name) = split(&one.path);
+    let above = view.acting(|| Ok(view.resolve(above, OFlags::PATH)?))?;
+    // A user's own file system could keep everybody waiting.
+    if rustix::fs::fstatfs(&above)?.f_type == libc::FUSE_SUPER_MAGIC {
+        return Err(io::ErrorKind::CrossesDevices.into());
+    }
+    let _turn = lock(&CREATING);
+    mkdirat(&above, name, Mode::empty())?;
+    let only = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
+    let new = File::from(openat2(
+        &above,
+        name,
+        OFlags::DIRECTORY | OFlags::CLOEXEC,
+        Mode::empty(),
+        only,
+    )?);
+    let found = new.metadata()?;
+    let mut entries = fs::read_dir(format!("/proc/self/fd/{}", new.as_raw_fd()))?;
+    if found.uid() != 0 || found.mode() & 0o777 != 0 || entries.next().is_some() {
+        return Err(io::ErrorKind::AlreadyExists.into());
+    }
+    fchown(&new, one.uid, None)?;
+    let offer = Offer {
+        // The files of its owner may still come.
+        mode: one.mode & 0o7777 | 0o700,
+        gid: one.gid,
+        modified_ns: one.modified_ns,
+        attributes: one.attributes.clone(),
+        ..Offer::default()
+    };
+    carry::complete(new, &offer)
+}
+
+/// Makes the missing ones again. Returns those that a third user has now, or that cannot be made.
+pub(super) fn restore(
+    view: &View,
+    image: &Reader<'_>,
+    accepted: &[String],
+) -> Vec<(PathBuf, Error)> {
+    // An old checkpoint must not give a user a directory again that an administrator has taken from him.
+    let head = image.claim.store.head(&image.claim.id);
+    let is_current = head.is_some_and(|head| head.is_once() || head.purpose() == Purpose::Files);
+    let (mut made, mut failed) = (BTreeSet::new(), Vec::<(PathBuf, _)>::new());
+    for one in &image.detail.common {
+        let (path, name) = (proc::path(&one.path), shown(&one.path));
+        if failed.iter().any(|above| path.starts_with(&above.0)) {
             continue;
-        };
+        }
         let is_missing = view
             .look(&one.path)
             .is_err_and(|e| e.kind() == io::ErrorKind::NotFound);
-        let is_open = || {
-            view.may_open(parent.as_os_str().as_bytes(), flag::READ_WRITE)
-                .is_ok()
-        };
-        if is_missing && (made.contains(parent) || is_open()) {
-            let owner = View {
-                user: tree_user::account(uid),
-                mounts: view.mounts.clone(),
-            };
-            if has_safe_parent(&owner, &one.path) {
-                let _turn = lock(&CREATING);
-                if change(&owner, &one.path, |at| {
-                    DirBuilder::new().mode(0o700).create(at)
-                })
-                .is_ok()
-                {
-                    complete(&owner, &one.path, one).map_err(|e| about_file(&one.path, e))?;
-                    made.insert(path.clone());
-                }
-            }
+        let is_in_new = path.parent().is_some_and(|above| made.contains(above));
+        let mut fault = None;
+        if is_missing && (is_current || is_in_new || may_create(view, &one.path)) {
+            fault = create(view, one).err();
+            made.extend(fault.is_none().then(|| path.clone()));
         }
         drop(lock(&CREATING));
-        if let Ok((found, _)) = view.look(&one.path)
-            && ![0, uid, view.user.uid].contains(&found.uid())
-            && !accepted.iter().any(|above| path.starts_with(above))
-        {
-            let why = format!(
-                "it belongs to another user now: user {} or an administrator has to remove it; to trust him, add --accept {}",
-                found.uid(),
-                shown(&one.path)
-            );
-            return Err(about_file(&one.path, why));
+        let why = match (view.look(&one.path).map(|found| found.0.uid()), fault) {
+            (Ok(uid), _) if uid != 0 && uid != view.user.uid && Some(uid) != one.uid => format!(
+                "it belongs to another user now: user {uid} or an administrator has to remove it; to trust him, add --accept {name}"
+            ),
+            // It lies in a directory of the user, which is not back yet.
+            (_, Some(e)) if e.kind() == io::ErrorKind::NotFound => continue,
+            (Err(_), Some(e)) => format!("{e}; to do without it, add --accept {name}"),
+            _ => continue,
+        };
+        if !accepted.iter().any(|above| path.starts_with(above)) {
+            failed.push((path, about_file(&one.path, why)));
         }
     }
-    Ok(())
+    failed
 }

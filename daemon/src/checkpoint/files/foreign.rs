@@ -52,7 +52,7 @@ fn view_of_owner(tree: &View, summary: &Summary, uid: u32) -> View {
 }
 
 /// Whether the user of `view` is the only one but root who can choose what lies above `path`.
-pub(super) fn has_safe_parent(view: &View, path: &[u8]) -> bool {
+fn has_safe_parent(view: &View, path: &[u8]) -> bool {
     proc::path(path).parent().is_some_and(|parent| {
         let parent = parent.as_os_str().as_bytes();
         view.look(parent).is_ok_and(|found| found.0.is_dir())
@@ -188,10 +188,7 @@ pub(super) fn save(
     for uid in others.into_iter().filter(|_| may_save) {
         let view = view_of_owner(tree, summary, uid);
         let lost = add_closed(&view, summary, to, detail);
-        notes.extend(
-            lost.iter()
-                .map(|name| format!("a boot loses {name} of user {uid}")),
-        );
+        notes.extend(lost.iter().map(|name| format!("a boot loses {name}")));
     }
     notes.truncate(MAX_NOTES);
     notes

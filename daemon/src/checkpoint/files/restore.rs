@@ -247,6 +247,13 @@ impl<'a> Restoring<'a> {
             if !there.is_dir() {
                 return Err(io::Error::from(io::ErrorKind::NotADirectory).into());
             }
+            // The resume of another user has made it, and left it writable for these files.
+            if self.wish.is_other_boot
+                && there.mode() != one.mode
+                && there.mode() == one.mode | 0o700
+            {
+                self.directories.push(one);
+            }
             let more = there.mode() & !one.mode & 0o077;
             if more != 0 && self.wish.is_other_boot {
                 self.too_open.insert(path, (one, there.mode() & !more));
@@ -395,14 +402,10 @@ pub(in crate::checkpoint) fn restore(
         let is_link = one.kind() == libc::S_IFREG && !one.has_contents();
         (is_link, !is_exposed, one.kind() != libc::S_IFDIR, &one.path)
     });
-    let common = &image.detail.common;
-    let (mut missing, mut refusal) = (
-        None,
-        super::common::restore(view, common, wish.accepted).err(),
-    );
-    if refusal.is_some() {
-        work.failed
-            .extend(common.iter().map(|one| proc::path(&one.path)));
+    let (mut missing, mut refusal) = (None, None);
+    for (path, e) in super::common::restore(view, image, wish.accepted) {
+        work.failed.insert(path);
+        refusal = refusal.or(Some(e));
     }
     for (number, one) in all {
         if work.has_failed(&one.path) {

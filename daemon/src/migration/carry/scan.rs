@@ -12,13 +12,13 @@ use std::time::Duration;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use super::crowded;
-use super::places::{Id, Place, Places};
+use super::places::{Found, Id, Place, Places};
 use super::versions::{INCOMPLETE_NS, MAX_BYTES, MAX_FILES, modified_ns, worked};
 
 /// Maximum number of names that are examined. Those of other users in a crowded place do not count.
 const MAX_EXAMINED: usize = 4 * MAX_FILES;
-/// Maximum number of names in the directories of other users in one place.
-const MAX_IN_COMMON: usize = 1 << 16;
+/// Maximum number of names in the directories of one other user in a place.
+const MAX_IN_COMMON: usize = 1 << 14;
 /// Maximum length of a path, and of all together.
 const MAX_PATH_BYTES: usize = 4000;
 const MAX_NAMED_BYTES: usize = 64 << 20;
@@ -35,6 +35,10 @@ pub(super) struct Scan {
     named_bytes: usize,
     /// The processor time of the thread at which it gives up.
     until: Option<Duration>,
+}
+
+fn is_writable(found: &Found) -> bool {
+    accessat(CWD, found.path(), Access::WRITE_OK, AtFlags::EACCESS).is_ok()
 }
 
 impl Scan {
@@ -62,49 +66,49 @@ impl Scan {
         scan.limited(size)
     }
 
-    /// The same, with the user's files in those directories of others to which he may write.
+    /// The same, with the user's files in directories of others that a boot removes: those of root, and those to which he may write.
     pub(super) fn with_common(places: &Places, size: &dyn Fn(&Path, &Metadata) -> u64) -> Self {
         let mut scan = Self::of(places, &|_| false, size, None);
-        for place in places.all.iter().filter(|_| places.uid != 0) {
-            scan.add_common(places, place);
+        let is_wanted = |place: &&Place| places.uid != 0 && place.path != Path::new("/var/tmp");
+        for place in places.all.iter().filter(is_wanted) {
+            let mut examined = BTreeMap::new();
+            let entries = fs::read_dir(place.top.path()).into_iter().flatten();
+            for entry in entries.take(MAX_EXAMINED).flatten() {
+                if entry.file_type().is_ok_and(|kind| kind.is_dir())
+                    && let Ok(top) = place.top.below(entry.file_name())
+                    && top.stat.uid() != places.uid
+                {
+                    let examined = examined
+                        .entry((top.stat.uid(), is_writable(&top)))
+                        .or_default();
+                    scan.add_common(places, place, entry.file_name().into(), examined);
+                }
+            }
         }
         scan.limited(size)
     }
 
-    fn add_common(&mut self, places: &Places, place: &Place) {
-        let (mut todo, mut left) = (vec![PathBuf::new()], MAX_IN_COMMON);
-        while let Some(directory) = todo.pop() {
-            let Ok(found) = place.top.below(directory.join(".")) else {
+    /// Searches the directory `top` of a place. `examined` counts the names in all such directories of its owner.
+    fn add_common(&mut self, places: &Places, place: &Place, top: PathBuf, examined: &mut usize) {
+        let mut todo = vec![top];
+        while let Some(name) = todo.pop() {
+            let (Ok(found), path) = (place.top.below(&name), place.path.join(&name)) else {
                 continue;
             };
-            let is_top = directory.as_os_str().is_empty();
-            let entries = fs::read_dir(found.path()).into_iter().flatten().flatten();
-            let is_wanted =
-                |entry: &fs::DirEntry| !is_top || entry.file_type().is_ok_and(|kind| kind.is_dir());
-            for entry in entries.take(MAX_EXAMINED).filter(is_wanted) {
-                if left == 0 {
-                    let path = place.path.join(&directory).join("*");
-                    self.leave(
-                        &path,
-                        "as far as it is in directories of others, which have too many names",
-                    );
-                    break;
+            let (stat, is_own) = (&found.stat, found.stat.uid() == places.uid);
+            if is_own && !stat.is_dir() && stat.nlink() > 1 {
+                // Others could use up his room with links, or choose the name under which a file is saved.
+                self.leave(&path, "it is a hard link in a directory of another user");
+            } else if is_own {
+                self.add_tree(places, place, &path);
+            } else if stat.is_dir() && (stat.uid() == 0 || is_writable(&found)) {
+                let mut entries = fs::read_dir(found.path()).into_iter().flatten().flatten();
+                for entry in entries.by_ref().take(MAX_IN_COMMON - *examined) {
+                    *examined += 1;
+                    todo.push(name.join(entry.file_name()));
                 }
-                left -= 1;
-                let Ok(one) = found.below(entry.file_name()) else {
-                    continue;
-                };
-                let (name, is_own) = (
-                    directory.join(entry.file_name()),
-                    one.stat.uid() == places.uid,
-                );
-                if is_own && !is_top {
-                    self.add_tree(places, place, &place.path.join(name));
-                } else if !is_own
-                    && one.stat.is_dir()
-                    && accessat(CWD, one.path(), Access::WRITE_OK, AtFlags::EACCESS).is_ok()
-                {
-                    todo.push(name);
+                if entries.next().is_some() && is_writable(&found) {
+                    self.leave(&path, "it belongs to another user, and has too many names");
                 }
             }
         }
