@@ -34,12 +34,3 @@ pub mod sys;
 pub mod this_node;
 pub mod transport;
 mod volumes;
-
-/// Says that the present test shows nothing on this machine. The test harness would hide the output of `eprintln!`.
-#[cfg(test)]
-pub(crate) fn skipped(why: &str) {
-    use std::io::Write as _;
-    let thread = std::thread::current();
-    let name = thread.name().unwrap_or("a test");
-    let _ = writeln!(std::io::stderr(), "skipped: {name}: {why}");
-}

@@ -11,6 +11,7 @@ pub mod garbage;
 pub mod limits;
 mod link_peer;
 pub mod load;
+pub mod many;
 mod pid_ranges;
 pub mod rounds;
 pub mod service;

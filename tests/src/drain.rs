@@ -190,7 +190,7 @@ pub fn tests() -> Vec<Test> {
 
 /// Runs a line of the shell as the ordinary user. It must succeed.
 fn as_user(cluster: &Cluster, on: Node, line: &str) -> Result<String> {
-    ok(cluster.exec_as_user(on, &["sh", "-c", line], COMMAND)?)
+    ok(cluster.exec_as_user(on, &["sh", "-ec", line], COMMAND)?)
 }
 
 /// A line of the shell that starts a command for which nobody waits, and prints its PID.

@@ -190,6 +190,7 @@ pub fn all() -> Vec<Test> {
         .chain(cluster::forming::tests())
         .chain(cluster::forming::voters::tests())
         .chain(cluster::rounds::tests())
+        .chain([cluster::many::test()])
         .chain(again(Leg::Systemd, &WITH_LOGIND))
         .chain(install::foreign::tests())
         .chain(install::systemd::tests())

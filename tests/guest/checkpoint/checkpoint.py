@@ -4,6 +4,7 @@
 
 import contextlib
 import fcntl
+import itertools
 import json
 import os
 import random
@@ -267,8 +268,8 @@ def exported():
     assert not job.images() and os.stat("image").st_mode & 0o777 == 0o600
     job.kill()
     good = Path("image").read_bytes()
-    flipped = [good[:at] + bytes([good[at] ^ 1]) + good[at:][1:] for at in (3, 14, 20, 85, len(good) // 2, -200, -80, -1)]
-    for bad in [*flipped, b"", good[:100], good[:-1], good + b"\0"]:
+    flipped = (good[:at] + bytes([good[at] ^ 1]) + good[at:][1:] for at in (3, 14, 20, 85, len(good) // 2, -200, -80, -1))
+    for bad in itertools.chain(flipped, [b"", good[:100], good[:-1], good + b"\0"]):
         Path("bad").write_bytes(bad)
         refused("restart bad", "damaged")
         assert not job.exists()
@@ -428,7 +429,10 @@ def full_disk():
 
 
 def quota():
-    """The quota is 40 MiB."""
+    """The quota is 40 MiB. The images count for it that earlier tests have left by killing resumed programs."""
+    for image in ctl("checkpoint ls"):
+        if image.get("expires_ms"):
+            run(f"ssictl checkpoint rm {image['id']}")
     job = Job("data = os.urandom(18 << 20)")
     first = job.checkpoint()["id"]
     refused(f"checkpoint {job.pid}", "quota of 40 MiB")

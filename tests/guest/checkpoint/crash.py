@@ -95,9 +95,9 @@ def merged_opens():
 def renamed():
     """The job renames its file after the checkpoint. The second time, it has also begun the next one."""
     for name in "x.tmp", "draft":
-        job = Job(f"f = open('{name}', 'wb', 0); f.write(b'one')")
+        job = Job(f"out = open('{name}', 'wb', 0); out.write(b'one')")
         job.checkpoint()
-        finish = f"f.write(b'!'), f.close(), os.rename('{name}', 'x')"
+        finish = f"out.write(b'!'), out.close(), os.rename('{name}', 'x')"
         for then in "", f", open('{name}', 'wb', 0).write(b'two')":
             job(finish + then)
             job.kill()

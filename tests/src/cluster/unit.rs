@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! The unit tests of the daemon that need what a build machine may lack: root, kTLS or BTF. Their names end in `_in_a_vm`.
+//! The unit tests of the daemon that need what a build machine may lack: root, high PIDs, kTLS or BTF. Their names end in `_in_a_vm`.
 
 use std::process::Command;
 use std::time::Duration;
@@ -45,7 +45,7 @@ fn run(cluster: &Cluster) -> Result<()> {
     let said = sh(
         cluster,
         N1,
-        "mv /home/unit /var/tmp; /var/tmp/unit --ignored --test-threads 1 _in_a_vm",
+        "echo 4194304 >/proc/sys/kernel/pid_max; mv /home/unit /var/tmp; /var/tmp/unit --ignored --test-threads 1 _in_a_vm",
     )?;
     ensure!(said.contains("_in_a_vm ... ok"), "none has run: {said}");
     Ok(())

@@ -267,11 +267,9 @@ impl Clusters<'_> {
             }
             let start = Instant::now();
             let shape = leg.shape();
-            // After the `forming` tests, machine 1 is no longer the node n1. After the `lazy` ones, no pages are pushed.
+            // The other legs leave their machines unfit for the next, such as with a server of another version of NFS.
             let same = self.current.take_if(|(before, have)| {
-                !matches!(before, Leg::Forming | Leg::Lazy)
-                    && *before < leg
-                    && *have.shape() == shape
+                matches!(before, Leg::Main | Leg::Nfs) && *before < leg && *have.shape() == shape
             });
             // The old cluster ends first, because there is room for one only.
             self.end()?;

@@ -73,6 +73,8 @@ pub enum Leg {
     Forming,
     /// Four machines that the tests make a cluster. One of them is lost in each round.
     Rounds,
+    /// As many small machines as a cluster can have.
+    Many,
     /// Three nodes of the last release, which the test updates.
     Update,
     /// One machine of the last release in no cluster, with Java.
@@ -116,6 +118,7 @@ impl Leg {
             Leg::Server => "server",
             Leg::Forming => "forming",
             Leg::Rounds => "rounds",
+            Leg::Many => "many",
             Leg::Update => "update",
             Leg::UpdateAlone => "update-alone",
             Leg::UpdateOlder => "update-older",
@@ -147,6 +150,10 @@ impl Leg {
             Leg::Single => (1, &["--template", "--no-form"]),
             Leg::Server => (1, &["--stock", "--mem", "2048"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
+            Leg::Many => (
+                crate::cluster::many::NODES,
+                &["--template", "--no-form", "--cpus", "1", "--mem", "320"],
+            ),
             Leg::Far => (4, &["--template", "--no-form", "--sites"]),
             Leg::Branch => (3, &["--stock", "--volumes", "--sites", "--mem", "768"]),
             Leg::Update => (3, &["--template", "--released", update::LAST]),

@@ -111,7 +111,13 @@ impl Channel for Notes {
                 let errno = std::io::Error::from_raw_os_error(*self.untied.lock().unwrap());
                 return Err(netlink::Error::Errno(errno));
             }
-            Cmd::Why | Cmd::Strangers | Cmd::Terminal | Cmd::Unkeep | Cmd::Fetch | Cmd::Stat => {}
+            Cmd::Expect
+            | Cmd::Why
+            | Cmd::Strangers
+            | Cmd::Terminal
+            | Cmd::Unkeep
+            | Cmd::Fetch
+            | Cmd::Stat => {}
             other => panic!("{other:?}"),
         }
         Ok(Vec::new())

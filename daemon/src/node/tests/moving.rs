@@ -4,14 +4,13 @@
 
 use super::*;
 
-/// Starts a process on this machine whose number is in the range of node `node`. Returns `None` where that is not
-/// possible.
-fn process(node: NodeId, offset: u32) -> Option<u32> {
+/// Starts a process on this machine whose number is in the range of node `node`.
+fn process(node: NodeId, offset: u32) -> u32 {
     use std::os::fd::AsFd;
     let pid = node.first_pid() + offset;
     let sleep = std::fs::File::open("/bin/sleep").unwrap();
     let null = std::fs::File::open("/dev/null").unwrap();
-    match crate::sys::spawn_as(
+    crate::sys::spawn_as(
         pid,
         sleep.as_fd(),
         null.as_fd(),
@@ -19,25 +18,20 @@ fn process(node: NodeId, offset: u32) -> Option<u32> {
         "60",
         "monotonic 0 0\n",
         crate::sys::Within::default(),
-    ) {
-        Ok(()) => Some(pid),
-        Err(e) => {
-            crate::skipped(&format!("cannot start a process as {pid} here: {e}"));
-            None
-        }
-    }
+    )
+    .unwrap();
+    pid
 }
 
 #[test]
-fn a_move_is_asked_for_anywhere_and_carried_out_where_the_process_runs() {
+#[ignore = "`tests/run plain-unit` runs it"]
+fn a_move_is_asked_for_anywhere_and_carried_out_where_the_process_runs_in_a_vm() {
     let pair = Pair::new();
     let n1 = pair.start(1);
     let n2 = pair.start(2);
     linked(&n1, &n2, 1);
     let home = NodeId::new(2).unwrap();
-    let Some(pid) = process(home, 4_242) else {
-        return;
-    };
+    let pid = process(home, 4_242);
     // Simulates a process that was created on n2 and runs on n1.
     n1.add(pid, 2, 1, STATE_GUEST);
     n2.add(pid, 2, 1, STATE_AWAY);
@@ -100,9 +94,7 @@ fn a_move_is_asked_for_anywhere_and_carried_out_where_the_process_runs() {
     assert_eq!(*n1.notes.unlinked.lock().unwrap(), 0);
 
     // The target refuses a process whose number is in use there, before anything has started.
-    let Some(other) = process(NodeId::new(1).unwrap(), 4_243) else {
-        return;
-    };
+    let other = process(NodeId::new(1).unwrap(), 4_243);
     let message = match migrate(&n2, other, "n2") {
         Err(varlink::Error::Reply { parameters, .. }) => {
             parameters["text"].as_str().unwrap().to_owned()

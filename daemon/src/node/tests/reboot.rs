@@ -62,17 +62,17 @@ fn administrators_ask_on_one_node_and_all_nodes_know() {
         reason(ask(&a, json!({ "services": ["mistyped"] }))),
         "no-service"
     );
-    match ask(&a, json!({})) {
-        Ok(_) => {
+    // The nodes look at the kernels of the machine that runs this test.
+    let answer = ask(&a, json!({}));
+    match crate::base::next_kernel::facts().obstacle {
+        Some(_) => assert_eq!(reason(answer), "not-ready"),
+        None => {
+            answer.unwrap();
             wait_for("n2 refuses", || status(&a).state == "stopped");
             assert_eq!(
                 status(&b).why.unwrap(),
                 "n2 was not rebooted: it does not run systemd"
             );
-        }
-        refused => {
-            assert_eq!(reason(refused), "not-ready");
-            crate::skipped("the next kernel of this machine has no module");
         }
     }
     ask(&a, json!({ "window": "Sun 03:00-05:00" })).unwrap();
