@@ -154,8 +154,8 @@ pub fn all() -> Vec<Test> {
             .map(move |test| test.on(leg))
     };
     unmoved()
-        // This one freezes a second node.
-        .filter(|test| test.name != "signal-kill-frozen")
+        // These need a second node.
+        .filter(|test| !matches!(&*test.name, "signal-kill-frozen" | "terminal-many"))
         .map(|test| test.on(Leg::Plain))
         .chain(moves::tests())
         .chain(unmoved())

@@ -71,7 +71,9 @@ int main(int argc, char **argv)
 				close(fd);
 		}
 		dup2(1, 2);
-		execvp(argv[optind], argv + optind);
+		// A child that the agent has forked while it wrote the program has that open until its own exec.
+		for (int tries = 0; tries < 300 && execvp(argv[optind], argv + optind) && errno == ETXTBSY; tries++)
+			nap(100);
 		fail("exec %s: %s", argv[optind], strerror(errno));
 	}
 	must(close(started[1]) == 0 && read(started[0], &byte, 1) == 0 && close(started[0]) == 0);

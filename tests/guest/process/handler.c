@@ -65,6 +65,6 @@ int main(void)
 					fail("round %llu: quarter %u of ymm%u is %#llx, not %#llx",
 					     (unsigned long long)round, k, i, (unsigned long long)out_ymm[i][k],
 					     (unsigned long long)in_ymm[i][k]);
-	} while (round++, !told() || round < 4);
+	} while (round++, round < 4 || !told());
 	passed();
 }

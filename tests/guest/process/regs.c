@@ -155,6 +155,6 @@ int main(int argc, char **argv)
 		same(out_mxcsr, in_mxcsr);
 		__asm__ volatile("movq %%gs:0, %0" : "=r"(gs));
 		same(gs, marked);
-	} while (round++, !told() || round < 4);
+	} while (round++, round < 4 || !told());
 	passed();
 }
