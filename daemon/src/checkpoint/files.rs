@@ -151,6 +151,11 @@ fn database_of(path: &[u8]) -> Option<&[u8]> {
     JOURNALS.iter().find_map(|end| path.strip_suffix(*end))
 }
 
+/// Whether `--accept` names a path, or a directory above it.
+fn is_accepted(accepted: &[String], path: &Path) -> bool {
+    accepted.iter().any(|above| path.starts_with(above))
+}
+
 /// When a file was created, or 0 if its file system does not say.
 fn born_ns(file: &Metadata) -> u64 {
     let age = file

@@ -214,7 +214,20 @@ impl Images {
         );
         (order.copies_files, order.head.id, order.head.generation) =
             (record.copies_files, record.image.clone(), record.generation);
-        let mut head = self.take(order)?;
+        self.replicate(record, self.take(order)?)
+    }
+
+    /// Gives a second node the checkpoint from which this one has restarted a program, because the next one comes late.
+    fn replicate_start(self: &Arc<Self>, record: &Record) -> Result<Head> {
+        let head = self
+            .store
+            .claim(&record.image, record.uid, false)?
+            .amend(|head| head.generation = record.generation)?;
+        self.replicate(record, Head::clone(&head))
+    }
+
+    /// Has another node fetch a checkpoint, and notes that node in the record.
+    fn replicate(self: &Arc<Self>, record: &Record, mut head: Head) -> Result<Head> {
         let Some(node) = &self.here.node else {
             return Ok(head);
         };
@@ -322,7 +335,14 @@ impl Images {
         tokio::task::spawn_blocking(move || {
             let (result, pause) = if record.phase == Phase::Starting {
                 match this.start_protected(&record, old) {
-                    Ok(()) => (Ok(()), first_interval(&record)),
+                    Ok(()) => {
+                        if record.second.or(record.target).is_none()
+                            && let Err(e) = this.replicate_start(&record)
+                        {
+                            tracing::warn!(record.pid, "{}", e.0);
+                        }
+                        (Ok(()), first_interval(&record))
+                    }
                     failed => (failed, SOON),
                 }
             } else {

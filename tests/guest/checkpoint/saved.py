@@ -186,8 +186,10 @@ def layouts():
     sh("install -d -o user /tmp/t-scratch/user; install -d -m 2777 /tmp/t-lab; install -d -m 2777 -o 4713 /tmp/t-lab/run", 0)
     sh("cd /tmp; mkdir t-ro; touch t-ro/in t-lab/run/a t-scratch/user/closed t-shared; chmod 555 t-ro; chmod 666 t-shared")
     sh("cd /tmp; touch t-lab/run/b; mkdir -m 777 t-links; ln t-shared t-links/x", OTHER)
+    sh("mkdir -m 777 /tmp/t-lab/{1..300}", 0)
+    sh("touch /tmp/t-lab/{1..300}/a")
     pid, other = start("3</tmp/t-ro/in 4>/tmp/t-scratch/user/out"), start("3</tmp/t-ro", OTHER)
-    state = "find /tmp/t-{scratch,lab,shared,ro/in} -printf '%p %U %m\\n' | sort"
+    state = "find /tmp/t-{scratch,lab,shared,ro} -printf '%p %U %m\\n' | sort"
     before = sh(state)
     park()
     sh("rm -r /tmp/t-*", 0)
@@ -201,21 +203,27 @@ def sudo():
     """Jobs below sudo are parked: with another group, and with an output and a closed file of root."""
     sh("echo 'user ALL=(ALL:ALL) NOPASSWD: ALL' >/etc/sudoers.d/saved; gpasswd -a user sudo", 0)
     cleanup.callback(sh, "rm /etc/sudoers.d/saved; gpasswd -d user sudo", 0)
-    lines = "-g adm sleep 7654", "sh -c 'mkdir -m 700 /tmp/t-root; echo kept >/tmp/t-root/closed; exec sleep 7654 >/tmp/t-out'"
+    cleanup.callback(sh, "rm -r /dev/shm/t-work", 0)
+    job = "mkdir -m 700 /tmp/t-root /dev/shm/t-work; cd /dev/shm/t-work; echo kept | tee near >/tmp/t-root/closed"
+    lines = "-g adm sleep 7654", f"sh -c '{job}; exec sleep 7654 >/tmp/t-out'"
     grouped, pid = (sh(f"setsid sudo {line} </dev/null &>/dev/null & echo $!") for line in lines)
     until(lambda: sh("pgrep -cxf 'sleep 7654' || true") == "2")
     park()
-    sh(f"ssictl resume {grouped}; rm -r /tmp/t-*", 0)
+    sh(f"ssictl resume {grouped}; rm -r /tmp/t-* /dev/shm/t-work", 0)
     sh("mkdir -m 777 /tmp/t-root", OTHER)
     refused(pid, "/tmp/t-root", uid=0)
     sh(f"rmdir /tmp/t-root; ssictl resume {pid}", 0)
     assert sh("stat -c %U:%a /tmp/t-root; cat /tmp/t-out /tmp/t-root/closed; pgrep -cxf 'sleep 7654'", 0) == "root:700\nkept\n2"
+    assert sh("cat /dev/shm/t-work/near", 0) == "kept"
 
 
 def foreseen():
     sh("echo data >/tmp/t-closed; chmod 0 /tmp/t-closed")
     pid = start()
-    has(park("--dry-run"), "a boot loses /tmp/t-closed")
+    os.mkdir("/tmp/t-wide")
+    for name in range(16_385):
+        os.mknod(f"/tmp/t-wide/{name}")
+    has(park("--dry-run"), "a boot loses /tmp/t-closed", "/tmp/t-wide (it belongs to another user, and has too many names)")
     assert runs(pid)
 
 

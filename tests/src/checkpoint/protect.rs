@@ -20,6 +20,7 @@ const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 pub(super) fn tests() -> Vec<Test> {
     vec![
         Test::new("protect-rounds", |c| losses(c, HOME, rounds(1)?)),
+        Test::new("protect-twice", twice),
         Test::new("protect-switch", switch),
         Test::new("protect-onward", onward),
         Test::new("protect-move", safe_move).on(Leg::Lazy),
@@ -172,6 +173,27 @@ fn losses(cluster: &Cluster, directory: &str, rounds: u32) -> Result<()> {
     }
     cluster.sh(N1, "ssictl node uncordon n3")?;
     job.end(host)
+}
+
+/// The node that has restarted a program dies too, before its first checkpoint.
+fn twice(cluster: &Cluster) -> Result<()> {
+    cluster.sh(N1, "ssictl node cordon n3")?;
+    let job = Job::start(cluster, HOME, "")?;
+    as_user(cluster, N1, &format!("ssictl protect {}", job.pid))?;
+    let made = job.image_on(N2)?.context("n2 has no copy")?;
+    cluster.sh(N1, "ssictl node uncordon n3")?;
+    cluster.kill(N1)?;
+    job.find(&[N2])?;
+    eventually(SOON, || {
+        Ok((job.image_on(N3)? != Some(made)).then(|| "n3 has no copy".into()))
+    })?;
+    cluster.start(N1)?;
+    whole(cluster, N2, &NAMES)?;
+    cluster.kill(N2)?;
+    job.find(&[N3])?;
+    cluster.start(N2)?;
+    whole(cluster, N3, &NAMES)?;
+    job.end(N3)
 }
 
 /// While no node reaches another, the program stands still. It loses nothing.

@@ -4,7 +4,7 @@
 //!
 //! Each comes back with its owner and mode, whoever is resumed first.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
@@ -17,10 +17,10 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, mkdirat, openat2};
 use ssi::proto::file::flag;
 use ssi::proto::local_files::RUNTIME;
 
-use super::View;
 use super::compare::split;
 use super::foreign::is_lost_in_boot;
 use super::saved::describe;
+use super::{View, is_accepted};
 use crate::checkpoint::error::{Error, about_file, shown};
 use crate::checkpoint::format::{Detail, Saved};
 use crate::checkpoint::lock;
@@ -30,7 +30,6 @@ use crate::process::proc;
 use crate::transport::messages::carry::Offer;
 use crate::transport::messages::checkpoint::Purpose;
 
-const MAX_DIRECTORIES: usize = 256;
 /// Nobody must use a directory before it has its owner.
 static CREATING: Mutex<()> = Mutex::new(());
 
@@ -61,7 +60,6 @@ pub(in crate::checkpoint) fn note(view: &View, detail: &Detail) -> Vec<Saved> {
         .into_iter()
         .filter(|level| is_lost_in_boot(level) && !level.starts_with(RUNTIME))
         .filter_map(beyond_user)
-        .take(MAX_DIRECTORIES)
         .collect()
 }
 
@@ -90,8 +88,7 @@ fn create(view: &View, one: &Saved) -> io::Result<()> {
     }
     fchown(&new, one.uid, None)?;
     let offer = Offer {
-        // The files of its owner may still come.
-        mode: one.mode & 0o7777 | 0o700,
+        mode: one.mode & 0o7777,
         gid: one.gid,
         modified_ns: one.modified_ns,
         attributes: one.attributes.clone(),
@@ -105,14 +102,14 @@ pub(super) fn restore(
     view: &View,
     image: &Reader<'_>,
     accepted: &[String],
-) -> Vec<(PathBuf, Error)> {
+) -> BTreeMap<PathBuf, Error> {
     // An old checkpoint must not give a user a directory again that an administrator has taken from him.
     let head = image.claim.store.head(&image.claim.id);
     let is_current = head.is_some_and(|head| head.is_once() || head.purpose() == Purpose::Files);
-    let (mut made, mut failed) = (BTreeSet::new(), Vec::<(PathBuf, _)>::new());
+    let (mut made, mut failed) = (BTreeSet::new(), BTreeMap::new());
     for one in &image.detail.common {
         let (path, name) = (proc::path(&one.path), shown(&one.path));
-        if failed.iter().any(|above| path.starts_with(&above.0)) {
+        if path.ancestors().any(|above| failed.contains_key(above)) {
             continue;
         }
         let is_missing = view
@@ -134,8 +131,8 @@ pub(super) fn restore(
             (Err(_), Some(e)) => format!("{e}; to do without it, add --accept {name}"),
             _ => continue,
         };
-        if !accepted.iter().any(|above| path.starts_with(above)) {
-            failed.push((path, about_file(&one.path, why)));
+        if !is_accepted(accepted, &path) {
+            failed.insert(path, about_file(&one.path, why));
         }
     }
     failed

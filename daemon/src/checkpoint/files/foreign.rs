@@ -4,12 +4,12 @@
 //!
 //! Each is made again by its owner, under a name that is free, in a directory that only he and root control.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{DirBuilder, Metadata};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ssi::proto::local_files::{PLACES, RUNTIME, is_local as is_temporary};
 
@@ -18,7 +18,7 @@ use super::draft::{Draft, Fault, change, complete};
 use super::pinned::{is_controlled_by, view_of};
 use super::saved::{describe, list};
 use super::sparse::each_part;
-use super::{MAX_BYTES, View, database_of, modified_ns};
+use super::{MAX_BYTES, View, database_of, is_accepted, modified_ns};
 use crate::checkpoint::error::{Result, about_file, shown};
 use crate::checkpoint::format::{Detail, Part, Saved};
 use crate::checkpoint::reader::Reader;
@@ -103,9 +103,11 @@ fn add(view: &View, path: &[u8], to: &mut Writer<'_>, all: &mut Vec<Saved>) -> O
     Some(())
 }
 
-/// Adds the closed files in `/tmp` of the user of `view`, such as those of `mktemp` below sudo. Returns the names of those left out.
+/// Adds the closed files of the user of `view` in `/tmp`, such as those of `mktemp` below sudo, and in his `working` directories.
+/// Returns the names of those left out.
 fn add_closed(
     view: &View,
+    working: &[PathBuf],
     summary: &Summary,
     to: &mut Writer<'_>,
     detail: &mut Detail,
@@ -113,7 +115,11 @@ fn add_closed(
     let (mut paths, mut lost) = list(view, false).unwrap_or_default();
     // Hidden names are the locks and sockets of services, like `.X0-lock`.
     paths.retain(|path| {
-        path.starts_with(b"/tmp/") && !path.starts_with(b"/tmp/.") && !is_open(summary, path)
+        let is_near = working
+            .iter()
+            .any(|above| proc::path(path).starts_with(above));
+        (is_near || path.starts_with(b"/tmp/") && !path.starts_with(b"/tmp/."))
+            && !is_open(summary, path)
     });
     // The names that every user could take come first.
     paths.sort_by_cached_key(|path| path.split(|b| *b == b'/').count());
@@ -147,7 +153,7 @@ pub(super) fn save(
         .iter()
         .map(|one| (one.path.clone(), one.owner))
         .collect();
-    let mut others = BTreeSet::new();
+    let mut others = BTreeMap::<u32, Vec<PathBuf>>::new();
     // The real user counts: the directory of `su` at its prompt is not root's choice.
     for member in summary
         .openers
@@ -155,13 +161,16 @@ pub(super) fn save(
         .iter()
         .filter(|member| member.creds.uid != tree.user.uid)
     {
-        others.insert(member.creds.uid);
-        let paths = directories::working(&[member.pid]).into_iter();
-        needed.extend(
-            paths
-                .filter(|path| is_lost_in_boot(&proc::path(path)))
-                .map(|path| (path, member.creds.uid)),
-        );
+        let working = others.entry(member.creds.uid).or_default();
+        for path in directories::working(&[member.pid]) {
+            let whole = proc::path(&path);
+            if is_lost_in_boot(&whole) {
+                needed.push((path, member.creds.uid));
+            } else if path != b"/dev/shm" {
+                continue;
+            }
+            working.push(whole);
+        }
     }
     needed.retain(|(path, _)| path.starts_with(b"/run/") || is_lost_in_boot(&proc::path(path)));
     needed.sort();
@@ -185,9 +194,9 @@ pub(super) fn save(
             ));
         }
     }
-    for uid in others.into_iter().filter(|_| may_save) {
+    for (uid, working) in others.into_iter().filter(|_| may_save) {
         let view = view_of_owner(tree, summary, uid);
-        let lost = add_closed(&view, summary, to, detail);
+        let lost = add_closed(&view, &working, summary, to, detail);
         notes.extend(lost.iter().map(|name| format!("a boot loses {name}")));
     }
     notes.truncate(MAX_NOTES);
@@ -237,11 +246,7 @@ pub(super) fn restore(
     let (mut notes, mut views) = (Vec::new(), BTreeMap::new());
     for (number, one) in (FIRST..).zip(&image.detail.foreign) {
         let Some(uid) = one.uid else { continue };
-        if accepted
-            .iter()
-            .any(|above| proc::path(&one.path).starts_with(above))
-            && !is_open(summary, &one.path)
-        {
+        if is_accepted(accepted, &proc::path(&one.path)) && !is_open(summary, &one.path) {
             continue;
         }
         let view = views

@@ -13,7 +13,7 @@ use ssi::proto::local_files::{PLACES, is_local as is_temporary};
 use super::draft::{Draft, Fault, change, complete, is_full};
 use super::origins::Origins;
 use super::sparse::each_part;
-use super::{JOURNALS, View, database_of, modified_ns};
+use super::{JOURNALS, View, database_of, is_accepted, modified_ns};
 use crate::checkpoint::error::{Result, about_file, shown};
 use crate::checkpoint::format::{Part, Saved};
 use crate::checkpoint::reader::Reader;
@@ -56,6 +56,8 @@ struct Restoring<'a> {
     verified: HashSet<&'a [u8]>,
     /// The new directories, which get their permissions last.
     directories: Vec<&'a Saved>,
+    /// The read-only directories that are here already, as after the resume of another user.
+    read_only: HashMap<PathBuf, &'a Saved>,
     /// The directories that admit more users than the saved ones, each with the mode that it gets before a file is put into it.
     too_open: HashMap<PathBuf, (&'a Saved, u32)>,
     notes: Vec<String>,
@@ -206,6 +208,15 @@ impl<'a> Restoring<'a> {
     }
 
     fn create(&mut self, number: u32, one: &'a Saved) -> std::result::Result<(), Fault> {
+        if let Some(above) = proc::path(&one.path).parent()
+            && let Some(directory) = self.read_only.remove(above)
+        {
+            let writable = Permissions::from_mode(directory.mode | 0o700);
+            self.view.at(&directory.path, |path| {
+                fs::set_permissions(path, writable.clone())
+            })?;
+            self.directories.push(directory);
+        }
         if one.kind() == libc::S_IFDIR {
             self.close_above(one)?;
             change(self.view, &one.path, |path| {
@@ -247,12 +258,8 @@ impl<'a> Restoring<'a> {
             if !there.is_dir() {
                 return Err(io::Error::from(io::ErrorKind::NotADirectory).into());
             }
-            // The resume of another user has made it, and left it writable for these files.
-            if self.wish.is_other_boot
-                && there.mode() != one.mode
-                && there.mode() == one.mode | 0o700
-            {
-                self.directories.push(one);
+            if there.mode() == one.mode && one.mode & 0o200 == 0 {
+                self.read_only.insert(path.clone(), one);
             }
             let more = there.mode() & !one.mode & 0o077;
             if more != 0 && self.wish.is_other_boot {
@@ -326,12 +333,7 @@ impl<'a> Restoring<'a> {
             return Err(about_file(&one.path, why));
         }
         let name = shown(&one.path);
-        let is_accepted = self
-            .wish
-            .accepted
-            .iter()
-            .any(|above| path.starts_with(above));
-        if (rival.is_some() || is_full(e)) && !is_accepted {
+        if (rival.is_some() || is_full(e)) && !is_accepted(self.wish.accepted, &path) {
             let advice = format!("{why}; if the program never uses that name, add --accept {name}");
             return Err(about_file(&one.path, advice));
         }
@@ -384,6 +386,7 @@ pub(in crate::checkpoint) fn restore(
         failed: HashSet::new(),
         verified: HashSet::new(),
         directories: Vec::new(),
+        read_only: HashMap::new(),
         too_open: HashMap::new(),
         notes: Vec::new(),
         returned: Vec::new(),

@@ -90,7 +90,7 @@ impl Scan {
 
     /// Searches the directory `top` of a place. `examined` counts the names in all such directories of its owner.
     fn add_common(&mut self, places: &Places, place: &Place, top: PathBuf, examined: &mut usize) {
-        let mut todo = vec![top];
+        let (mut todo, mut is_cut) = (vec![top.clone()], false);
         while let Some(name) = todo.pop() {
             let (Ok(found), path) = (place.top.below(&name), place.path.join(&name)) else {
                 continue;
@@ -107,10 +107,14 @@ impl Scan {
                     *examined += 1;
                     todo.push(name.join(entry.file_name()));
                 }
-                if entries.next().is_some() && is_writable(&found) {
-                    self.leave(&path, "it belongs to another user, and has too many names");
-                }
+                is_cut |= entries.next().is_some();
             }
+        }
+        if is_cut {
+            self.leave(
+                &place.path.join(top),
+                "it belongs to another user, and has too many names",
+            );
         }
     }
 
