@@ -252,16 +252,17 @@ impl Ports {
         let started = blocking(move || {
             let start = || engine.start().map_err(|e| unusable(&e.into()));
             let process = found.map_or_else(start, Ok)?;
-            let until = std::time::Instant::now() + OPEN_IN;
+            let begun = std::time::Instant::now();
             let survey = loop {
                 match Survey::open(programs, &signer, now_ms()) {
                     Ok(survey) => break survey,
-                    Err(e) if !process.is_alive() || std::time::Instant::now() > until => {
+                    Err(e) if !process.is_alive() || begun.elapsed() > OPEN_IN => {
                         process.stop();
                         let text = format!("{}: {}", in_full(&e), engine.last_words());
                         return Err(Failure::Unavailable(text));
                     }
-                    Err(_) => std::thread::sleep(Duration::from_millis(10)),
+                    // Each attempt signs a token. On a busy node, that takes the CPU from the server.
+                    Err(_) => std::thread::sleep(Duration::from_millis(10) + begun.elapsed() / 16),
                 }
             };
             let until = std::time::Instant::now() + CONNECTED_IN;
