@@ -111,7 +111,6 @@ impl Images {
         ask: &ImageRequest,
     ) -> Result<Option<Head>> {
         let (pid, begun) = (ask.about.pid, Instant::now());
-        self.must_have_module()?;
         let (record, before) = self.register(
             user,
             Protection { pid, ..ask.how },
@@ -283,7 +282,6 @@ impl Images {
 
     /// At the second node.
     pub(super) fn fetch_protected(self: &Arc<Self>, from: NodeId, pid: u32) -> Result<Head> {
-        self.must_have_module()?;
         let present = || {
             let found = wait(self.protected(true))?.remove(&pid).map(|one| one.0);
             found
@@ -336,12 +334,15 @@ impl Images {
             let (result, pause) = if record.phase == Phase::Starting {
                 match this.start_protected(&record, old) {
                     Ok(()) => {
+                        let mut pause = first_interval(&record);
                         if record.second.or(record.target).is_none()
+                            && proc::exists(record.pid)
                             && let Err(e) = this.replicate_start(&record)
                         {
                             tracing::warn!(record.pid, "{}", e.0);
+                            pause = pause.min(AGAIN);
                         }
-                        (Ok(()), first_interval(&record))
+                        (Ok(()), pause)
                     }
                     failed => (failed, SOON),
                 }

@@ -223,7 +223,7 @@ def foreseen():
     os.mkdir("/tmp/t-wide")
     for name in range(16_385):
         os.mknod(f"/tmp/t-wide/{name}")
-    has(park("--dry-run"), "a boot loses /tmp/t-closed", "/tmp/t-wide (it belongs to another user, and has too many names)")
+    has(park("--dry-run"), "a boot loses /tmp/t-closed", "/tmp/t-wide (the directories of its owner have too many names")
     assert runs(pid)
 
 

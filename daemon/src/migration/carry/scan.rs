@@ -90,6 +90,9 @@ impl Scan {
 
     /// Searches the directory `top` of a place. `examined` counts the names in all such directories of its owner.
     fn add_common(&mut self, places: &Places, place: &Place, top: PathBuf, examined: &mut usize) {
+        if *examined > MAX_IN_COMMON {
+            return;
+        }
         let (mut todo, mut is_cut) = (vec![top.clone()], false);
         while let Some(name) = todo.pop() {
             let (Ok(found), path) = (place.top.below(&name), place.path.join(&name)) else {
@@ -111,10 +114,10 @@ impl Scan {
             }
         }
         if is_cut {
-            self.leave(
-                &place.path.join(top),
-                "it belongs to another user, and has too many names",
-            );
+            // One note stands for all directories of that owner.
+            *examined = usize::MAX;
+            let why = "the directories of its owner have too many names to be searched";
+            self.leave(&place.path.join(top), why);
         }
     }
 
