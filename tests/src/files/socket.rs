@@ -196,8 +196,14 @@ fn stranded(
     cluster.sh(N2, "ssictl node uncordon n1")?;
     ended?;
     let notes = notes()?;
-    let calls = ["accept", "recv", "recvfrom", "send", "late send"];
-    let failures = calls.map(|call| format!("{call} fails with EIO"));
+    let failures = [
+        ("accept", "EIO"),
+        ("recvfrom", "EIO"),
+        ("recv", "ECONNRESET"),
+        ("send", "ECONNRESET"),
+        ("late send", "ECONNRESET"),
+    ]
+    .map(|(call, error)| format!("{call} fails with {error}"));
     let others = ["epoll returns True", "close returns None"].map(str::to_owned);
     for want in failures.iter().chain(&others) {
         ensure!(notes.lines().any(|l| l == want), "no `{want}` in\n{notes}");

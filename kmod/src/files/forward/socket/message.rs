@@ -7,7 +7,6 @@ use super::call::{Remote, FULL_MS};
 use super::{joined, passed};
 use crate::linux::{MSG_ERRQUEUE, MSG_FASTOPEN, MSG_PEEK, MSG_TRUNC, POLLIN, POLLOUT, POLLPRI};
 use crate::proto::file::{ControlMessages, SocketOp, MAX_CONTROL_BYTES, MAX_MESSAGE_BYTES};
-use crate::proto::wire::since;
 use crate::sys::errno::{EALREADY, EHOSTUNREACH, ENETUNREACH};
 use crate::sys::fs::file::Held;
 use crate::sys::net::message::{Incoming, Outgoing, Returned};
@@ -27,11 +26,20 @@ impl Remote<'_> {
         let is_lost = |e| [ECONNRESET, ETIMEDOUT, ECONNABORTED].contains(&e);
         let is_unreachable = |e| e == EHOSTUNREACH || e == ENETUNREACH;
         match end {
+            // Clients connect again after this error, and give up after `EIO`.
+            Err(e) if done == 0 && e == EIO && self.is_lost_connection() => return Err(ECONNRESET),
             Err(e) if done == 0 => return Err(e),
             Err(e) if is_lost(e) || is_unreachable(e) => self.0.keep_error(self.1, e),
             _ => {}
         }
         Ok(done)
+    }
+
+    /// Whether the socket is of a kind that has connections, and its home is gone.
+    fn is_lost_connection(self) -> bool {
+        const SOCK_SEQPACKET: u32 = 5;
+        matches!(self.1.kind(), abi::SOCK_STREAM | SOCK_SEQPACKET)
+            && (self.0.is_lost() || !crate::link::is_up(self.0.home))
     }
 
     /// sendmsg(2). It counts the bytes in `done`.
@@ -108,8 +116,7 @@ impl Remote<'_> {
     ) -> Result {
         let (s, has) = (self.1, |flag: u32| flags & flag != 0);
         let (is_stream, wants_data) = (s.kind() == abi::SOCK_STREAM, !has(MSG_ERRQUEUE));
-        let can_continue = self.0.version >= since::CONTINUED_RECEIVES;
-        let has_pieces = is_stream && wants_data && (can_continue || !has(MSG_PEEK));
+        let has_pieces = is_stream && wants_data;
         let least = match has_pieces && !has(abi::MSG_OOB) {
             true if has(MSG_PEEK) && s.is_unix() => 1,
             true if has(abi::MSG_WAITALL) => usize::MAX,
@@ -133,7 +140,7 @@ impl Remote<'_> {
             let waits = wants_data && *done < least && !timeout.is_over();
             let before = u32::try_from(*done)?.to_le_bytes();
             let mut call = Call::with(flags | if is_unwritable { MSG_PEEK } else { 0 });
-            if can_continue && *done > 0 && !is_unwritable {
+            if *done > 0 && !is_unwritable {
                 call.data = &before;
             }
             call.option = (waits && timeout >= Timeout::of_ms(PATIENT_MS)).into();
