@@ -92,6 +92,31 @@ pub struct Plan {
     pub park: bool,
 }
 
+impl Plan {
+    /// Fails with `refusal` if a dry run has a warning, or a program that stays. Passes these reports on, or all if this plan is dry.
+    async fn must_be_safe<F: Future<Output = Result<(), Failure>>>(
+        &self,
+        dry_run: impl FnOnce(Self, ToCaller) -> F,
+        refusal: String,
+        to: &ToCaller,
+    ) -> Result<(), Failure> {
+        let dry = Self {
+            dry_run: true,
+            ..self.clone()
+        };
+        let (done, mut reports) = collecting(|to| dry_run(dry, to)).await;
+        let is_obstacle =
+            |r: &Progress| r.note.is_empty() && r.program.as_ref().is_none_or(|p| p.to == 0);
+        let is_safe = !reports.iter().any(is_obstacle);
+        reports.retain(|report| self.dry_run || is_obstacle(report));
+        send_all(to, reports).await;
+        done?;
+        is_safe
+            .then_some(())
+            .ok_or_else(|| Failure::declined(NOT_SAFE, refusal))
+    }
+}
+
 /// Drains this node, and looks after the processes and services that do without it.
 #[derive(Debug)]
 pub struct Drainer {
@@ -208,10 +233,6 @@ impl Drainer {
         plan: Plan,
         to: &ToCaller,
     ) -> Result<(), Failure> {
-        if losses::is_older(self, node) {
-            let warning = format!("{node} runs an older release, which does not name all losses");
-            send_all(to, [warns(warning)]).await;
-        }
         let seconds = plan.within.map_or(0, |d| d.as_secs().max(1));
         let request = Drain {
             uid: user.uid,
@@ -239,25 +260,12 @@ impl Drainer {
         to: &ToCaller,
     ) -> Result<(), Failure> {
         if plan.strict {
-            let dry = Plan {
-                dry_run: true,
-                ..plan.clone()
-            };
-            let rehearse = |to| async move { self.drain_or_park(user, dry, None, &to).await };
-            let (done, mut reports) = collecting(rehearse).await;
-            let is_obstacle =
-                |r: &Progress| r.note.is_empty() && r.program.as_ref().is_none_or(|p| p.to == 0);
-            let is_safe = !reports.iter().any(is_obstacle);
-            reports.retain(|report| plan.dry_run || is_obstacle(report));
-            send_all(to, reports).await;
-            done?;
-            if !is_safe {
-                let text = format!(
-                    "nothing has moved, because a reboot of {} would do harm",
-                    self.node.own()
-                );
-                return Err(Failure::declined(NOT_SAFE, text));
-            }
+            let dry_run = |dry, to| async move { self.drain_or_park(user, dry, None, &to).await };
+            let refusal = format!(
+                "nothing has moved, because a reboot of {} would do harm",
+                self.node.own()
+            );
+            plan.must_be_safe(dry_run, refusal, to).await?;
             if plan.dry_run {
                 return Ok(());
             }
@@ -380,8 +388,9 @@ impl Drainer {
     ) -> Result<(), Failure> {
         let (programs, staying) = self.programs(plan, named).await?;
         send_all(to, Vec::from_iter(staying.into_iter().map(Progress::from))).await;
-        let ends = plan.end_unmovable && !plan.strict;
-        let programs = self.settle_unmovable(moves, programs, ends, to).await;
+        let programs = unmovable::Destination::Nodes(self, moves)
+            .settle_unmovable(plan, programs, to)
+            .await;
         let (mut convoys, programs) = self.convoys(moves.user, programs).await?;
         for program in convoys.iter().flatten() {
             moves.ledger().watch(&stays(program.clone(), ""));

@@ -30,6 +30,16 @@ impl Refusal {
             text: bounded(text.into()),
         }
     }
+
+    /// The member of the tree that is the reason, unless that is its root, and the rest of the text. The module names a member by
+    /// the prefix `process PID`.
+    pub fn subject(&self) -> (Option<u32>, &str) {
+        let of_member = self.text.strip_prefix("process ").and_then(|rest| {
+            let (pid, what) = rest.split_once(", ").unwrap_or((rest, ""));
+            Some((Some(pid.parse().ok()?), what))
+        });
+        of_member.unwrap_or((None, &self.text))
+    }
 }
 
 /// Truncates a text that may come from another node to the maximum length.

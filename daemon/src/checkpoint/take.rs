@@ -109,10 +109,34 @@ impl Images {
         result
     }
 
+    /// Asks the module whether it would store a tree if these members had ended.
+    pub(crate) async fn can_store(
+        &self,
+        root: u32,
+        omitted: &[u32],
+    ) -> std::result::Result<(), Failure> {
+        let what = Storing {
+            roots: &[root],
+            omitted,
+            own: self.here.own,
+            token: 0,
+            afterwards: Afterwards::Waits,
+            files: &[],
+            devices: &shared_mounts::devices(),
+            has_names: false,
+        };
+        self.here
+            .module
+            .store(what, None)
+            .await
+            .map_err(|e| failure(root, e))
+    }
+
     fn attempt(&self, order: &Order, claim: &Claim, may_fork: bool) -> Result<Head> {
         let (pid, own, devices) = (order.roots[0], self.here.own, shared_mounts::devices());
         let mut what = Storing {
             roots: &order.roots,
+            omitted: &[],
             own,
             token: random()?,
             afterwards: Afterwards::Waits,

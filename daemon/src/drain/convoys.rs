@@ -79,9 +79,7 @@ fn obstacle(failure: &Failure) -> Option<(Reason, u64, &str)> {
     let Failure::Refused(r) = failure else {
         return None;
     };
-    let of_member = r.text.strip_prefix("process ");
-    let what = of_member.map(|rest| rest.split_once(", ").unwrap_or_default().1);
-    Some((r.reason, r.detail, what.unwrap_or(&r.text)))
+    Some((r.reason, r.detail, r.subject().1))
 }
 
 impl Drainer {
@@ -143,8 +141,7 @@ impl Drainer {
         user: User,
         programs: Vec<Program>,
     ) -> Result<(Vec<Vec<Program>>, Vec<Program>), Failure> {
-        // A module of netlink protocol 6 would move only the first program.
-        if programs.len() < 2 || self.node.module.version() < 7 {
+        if programs.len() < 2 {
             return Ok((Vec::new(), programs));
         }
         let records = self.node.records().await?.into_iter();

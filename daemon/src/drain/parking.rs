@@ -10,11 +10,13 @@ use unum_api::admin::NOT_SAFE;
 use unum_api::failure::Failure;
 
 use super::moves_of_drain::Deadline;
+use super::unmovable::Destination;
 use super::{Drainer, NEXT_KERNEL, Plan, find_programs};
 use crate::base::next_kernel;
 use crate::base::user::User;
 use crate::checkpoint::Images;
-use crate::placement::reports::{Reports, ToCaller, collecting, reporting, send_all, warns};
+use crate::placement::reports::{Reports, ToCaller, reporting, send_all, warns};
+use crate::process::programs::Program;
 use crate::this_node::blocking;
 use crate::this_node::processes::Roles;
 use crate::transport::messages::Progress;
@@ -23,22 +25,12 @@ use crate::transport::messages::Progress;
 pub(crate) fn park_all(images: Arc<Images>, plan: Plan) -> Reports {
     reporting(|to| async move {
         if plan.strict {
-            let (images, dry) = (
-                &images,
-                &Plan {
-                    dry_run: true,
-                    ..plan.clone()
-                },
-            );
-            let (done, mut reports) =
-                collecting(|to| async move { park_here(images, dry, &to).await }).await;
-            reports.retain(|report| report.program.as_ref().is_none_or(|p| p.to == 0));
-            if done.map(|()| !reports.is_empty())? {
-                send_all(&to, reports).await;
-                return Err(Failure::declined(
-                    NOT_SAFE,
-                    "nothing is parked, because a reboot would do harm",
-                ));
+            let images = &images;
+            let dry_run = |dry, to| async move { park_here(images, &dry, &to).await };
+            let refusal = "nothing is parked, because a reboot would do harm";
+            plan.must_be_safe(dry_run, refusal.to_owned(), &to).await?;
+            if plan.dry_run {
+                return Ok(());
             }
         }
         park_here(&images, &plan, &to).await
@@ -68,6 +60,22 @@ async fn park_here(images: &Arc<Images>, plan: &Plan, to: &ToCaller) -> Result<(
         )
         .await;
     }
+    park(images, plan, programs, to).await
+}
+
+async fn park(
+    images: &Arc<Images>,
+    plan: &Plan,
+    mut programs: Vec<Program>,
+    to: &ToCaller,
+) -> Result<(), Failure> {
+    // The search has no turns, so one user could hold up the others.
+    if plan.end_unmovable {
+        let roots = &Vec::from_iter(programs.iter().map(|program| program.pid));
+        programs = Destination::Disk { images, roots }
+            .settle_unmovable(plan, programs, to)
+            .await;
+    }
     images.park(programs, plan.dry_run, to).await
 }
 
@@ -92,7 +100,7 @@ impl Drainer {
         let ((sender, mut reports), mut staying) =
             (mpsc::channel::<Result<Progress, Failure>>(1), Vec::new());
         let moves = async {
-            self.drain_once(user, plan.clone(), until, &{ sender })
+            self.drain_once(user, plan.clone(), until.clone(), &{ sender })
                 .await
         };
         let hold_back = async {
@@ -116,7 +124,15 @@ impl Drainer {
             let pids: BTreeSet<_> = staying.iter().map(|p| p.pid).collect();
             programs.retain(|program| program.service.is_none() && pids.contains(&program.pid));
             staying.retain(|p| programs.iter().all(|program| program.pid != p.pid));
-            self.images.park(programs, plan.dry_run, to).await?;
+            // Nothing is ended after the deadline, or when an uncordon has cancelled the drain.
+            let is_wanted = plan.dry_run
+                || self.must_be_cordoned().is_ok()
+                    && until.is_none_or(|until| !until.left().is_zero());
+            let plan = Plan {
+                end_unmovable: plan.end_unmovable && is_wanted,
+                ..plan
+            };
+            park(&self.images, &plan, programs, to).await?;
         }
         send_all(
             to,

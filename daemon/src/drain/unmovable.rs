@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Processes that can move to no node, and hold back the program that has started them, such as a job on a GPU in a tmux.
+//! Processes that can go to no node or disk, and hold back the program that has started them, such as a job on a GPU in a tmux.
 
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use ssi::proto::id::NodeId;
 use ssi::proto::uapi::Reason;
 use tokio::time::{Instant, sleep};
 use unum_api::failure::{Failure, Refusal};
 
-use super::Drainer;
 use super::moves_of_drain::Moves;
+use super::{Drainer, Plan};
+use crate::checkpoint::Images;
 use crate::migration::companions::{Companions, MAX_OMITTED};
 use crate::placement::About;
 use crate::placement::reports::{ToCaller, send_all, stays, warns};
@@ -48,13 +48,7 @@ struct Unmovable {
 
 /// The process to which the refusal of `root` is due, if neither time, another target nor a convoy would help.
 fn culprit(root: u32, refusal: &Refusal) -> Option<u32> {
-    let (pid, what) = match refusal.text.strip_prefix("process ") {
-        Some(rest) => {
-            let (pid, what) = rest.split_once(", ").unwrap_or((rest, ""));
-            (pid.parse().ok()?, what)
-        }
-        None => (root, &*refusal.text),
-    };
+    let (member, what) = refusal.subject();
     let lasts = match refusal.reason {
         Reason::FileKind => ["character device", "block device"]
             .iter()
@@ -69,7 +63,7 @@ fn culprit(root: u32, refusal: &Refusal) -> Option<u32> {
         | Reason::Traced => true,
         _ => false,
     };
-    lasts.then_some(pid)
+    lasts.then_some(member.unwrap_or(root))
 }
 
 /// Whether a process maps a file on FUSE. Blocks.
@@ -135,25 +129,71 @@ async fn end(pid: u32) -> bool {
     left.is_empty()
 }
 
-impl Drainer {
-    /// Names such processes in a dry run, and otherwise `ends` them or not. Returns the programs that have yet to be reported.
+/// Where a drain takes programs.
+#[derive(Clone, Copy)]
+pub(super) enum Destination<'a> {
+    Nodes(&'a Drainer, &'a Moves),
+    Disk {
+        images: &'a Images,
+        /// The first processes of all programs that are to be parked.
+        roots: &'a [u32],
+    },
+}
+
+impl Destination<'_> {
+    /// Checks whether a program would have something that cannot go there, if these members had ended.
+    async fn judge(self, root: u32, ended: &[Unmovable]) -> Result<(), Failure> {
+        match self {
+            Self::Nodes(drainer, moves) => drainer
+                .placement
+                .why(without(moves, root, ended), None)
+                .await
+                .map(drop),
+            Self::Disk { images, .. } => images.can_store(root, &pids(ended)).await,
+        }
+    }
+
+    /// Finds room for what is left of a program when these members have ended. Returns the report of a dry run.
+    async fn find_room(self, program: &Program, ended: &[Unmovable]) -> Result<Drained, Failure> {
+        match self {
+            Self::Nodes(drainer, moves) => {
+                let node = drainer
+                    .promise_target(moves, program, without(moves, program.pid, ended))
+                    .await?;
+                Ok(Drained {
+                    to: node.get().into(),
+                    ..stays(program.clone(), "")
+                })
+            }
+            Self::Disk { images, roots } => images.foresee_park(program, &pids(ended), roots).await,
+        }
+    }
+
+    /// Whether it still takes programs.
+    fn is_open(self) -> bool {
+        match self {
+            Self::Nodes(drainer, moves) => drainer.may_begin(moves).is_ok(),
+            Self::Disk { .. } => true,
+        }
+    }
+
+    /// Names unmovable processes in a dry run, and otherwise ends them if the plan says so. Returns the programs that have yet to be reported.
     pub(super) async fn settle_unmovable(
-        &self,
-        moves: &Moves,
+        self,
+        plan: &Plan,
         programs: Vec<Program>,
-        ends: bool,
         to: &ToCaller,
     ) -> Vec<Program> {
-        if !ends && !moves.dry_run {
+        let ends = plan.end_unmovable && !plan.strict;
+        if !ends && !plan.dry_run {
             return programs;
         }
         let mut rest = Vec::new();
         for program in programs {
-            let all = self.all_unmovable(moves, program.pid).await;
+            let all = self.all_unmovable(program.pid).await;
             let mut target = None;
             if ends && all.first().is_some_and(|one| one.pid != program.pid) {
-                let about = without(moves, program.pid, &all);
-                target = Some(self.promise_target(moves, &program, about).await);
+                target = Some(self.find_room(&program, &all).await);
             }
             let reports = match target.transpose() {
                 Err(Failure::NoProcess(_)) => Vec::new(),
@@ -161,14 +201,14 @@ impl Drainer {
                     let why = format!("nothing is ended, because the rest would stay, too: {f}");
                     vec![stays(program.clone(), &why).into()]
                 }
-                Ok(target) if moves.dry_run => {
+                Ok(target) if plan.dry_run => {
                     let program = program.clone();
                     blocking(move || foretell(program, &all, target))
                         .await
                         .unwrap_or_default()
                 }
                 Ok(Some(_)) => {
-                    self.end_unmovable(moves, program.pid, to).await;
+                    self.end_unmovable(program.pid, to).await;
                     Vec::new()
                 }
                 Ok(None) => Vec::new(),
@@ -179,15 +219,14 @@ impl Drainer {
         rest
     }
 
-    async fn end_unmovable(&self, moves: &Moves, root: u32, to: &ToCaller) {
+    async fn end_unmovable(self, root: u32, to: &ToCaller) {
         for _ in 0..MAX_FOUND {
-            let found = self.first_unmovable(moves, root, &[]).await;
-            let Some(one) = found.filter(|one| one.pid != root && self.may_begin(moves).is_ok())
-            else {
+            let found = self.first_unmovable(root, &[]).await;
+            let Some(one) = found.filter(|one| one.pid != root && self.is_open()) else {
                 return;
             };
             let (pid, report) = (one.pid, one.loss("has ended"));
-            tracing::warn!(uid = moves.user.uid, "{}", report.warning.escape_debug());
+            tracing::warn!("{}", report.warning.escape_debug());
             let is_gone = end(pid).await;
             send_all(to, [report]).await;
             if !is_gone {
@@ -196,14 +235,8 @@ impl Drainer {
         }
     }
 
-    async fn first_unmovable(
-        &self,
-        moves: &Moves,
-        root: u32,
-        known: &[Unmovable],
-    ) -> Option<Unmovable> {
-        let about = without(moves, root, known);
-        let Err(Failure::Refused(refusal)) = self.placement.why(about, None).await else {
+    async fn first_unmovable(self, root: u32, known: &[Unmovable]) -> Option<Unmovable> {
+        let Err(Failure::Refused(refusal)) = self.judge(root, known).await else {
             return None;
         };
         let pid = culprit(root, &refusal).filter(|pid| proc::ancestors(*pid).contains(&root))?;
@@ -215,12 +248,11 @@ impl Drainer {
     }
 
     /// A refusal names only one process, so this asks again without that. None of the result descends from another.
-    async fn all_unmovable(&self, moves: &Moves, root: u32) -> Vec<Unmovable> {
+    async fn all_unmovable(self, root: u32) -> Vec<Unmovable> {
         let mut found = Vec::<Unmovable>::new();
         for _ in 0..MAX_FOUND {
-            let next = self.first_unmovable(moves, root, &found).await;
-            // A module of netlink protocol 6 omits nothing.
-            let Some(one) = next.filter(|one| found.iter().all(|old| old.pid != one.pid)) else {
+            let next = self.first_unmovable(root, &found).await;
+            let Some(one) = next else {
                 break;
             };
             if one.pid == root {
@@ -233,6 +265,10 @@ impl Drainer {
     }
 }
 
+fn pids(all: &[Unmovable]) -> Vec<u32> {
+    all.iter().map(|one| one.pid).collect()
+}
+
 /// The question about a program in which these processes have ended.
 fn without(moves: &Moves, root: u32, ended: &[Unmovable]) -> About {
     About {
@@ -242,21 +278,17 @@ fn without(moves: &Moves, root: u32, ended: &[Unmovable]) -> About {
     }
 }
 
-/// What a dry run says about a program with these processes. With a `target`, they would be ended. Blocks.
-fn foretell(program: Program, all: &[Unmovable], target: Option<NodeId>) -> Vec<Progress> {
+/// What a dry run says about a program with these processes. With a report about the `rest`, they would be ended. Blocks.
+fn foretell(program: Program, all: &[Unmovable], rest: Option<Drained>) -> Vec<Progress> {
     let Some(first) = all.first() else {
         return Vec::new();
     };
     let has_rest = first.pid != program.pid;
-    if let Some(node) = target {
+    if let Some(report) = rest {
         let (pid, comm) = (program.pid, program.comm.escape_debug());
         let doubt = warns(format!(
             "what the rest of {pid} {comm} loses shows only then"
         ));
-        let report = Drained {
-            to: node.get().into(),
-            ..stays(program, "")
-        };
         return all
             .iter()
             .map(|one| one.loss("would end"))

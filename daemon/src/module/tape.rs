@@ -31,6 +31,8 @@ pub struct Tape(UnixStream);
 pub struct Storing<'a> {
     /// The roots of its trees.
     pub roots: &'a [u32],
+    /// The members that a question leaves out, with their descendants.
+    pub omitted: &'a [u32],
     /// This node.
     pub own: NodeId,
     /// Identifies its memory.
@@ -175,7 +177,9 @@ impl Kmod {
             {
                 w.bytes(attr, &[])?;
             }
-            let Some(fd) = fd else { return Ok(()) };
+            let Some(fd) = fd else {
+                return w.bytes(Attr::Omitted, what.omitted.as_bytes());
+            };
             w.u32(Attr::Fd, fd)?;
             w.u32(Attr::Peer, what.own.get().into())?;
             w.u64(Attr::Token, what.token)?;

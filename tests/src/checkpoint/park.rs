@@ -13,13 +13,33 @@ use crate::harness::cluster::{Cluster, N1};
 use crate::harness::host::eventually;
 use crate::harness::members::{SOON, boot, whole};
 use crate::harness::script;
-use crate::harness::suite::Test;
+use crate::harness::suite::{Leg, Test};
 
 pub(super) fn tests() -> Vec<Test> {
     vec![
         Test::new("park-node", node),
         Test::new("park-power-cut", power_cut),
+        Test::new("park-unmovable", unmovable).on(Leg::Single),
     ]
+}
+
+/// One window of a tmux has a device open. Only `--end-unmovable` ends it, and then the other window is parked.
+fn unmovable(cluster: &Cluster) -> Result<()> {
+    let steps = r#"mknod -m 622 /dev/nvidia9 c 1 11; trap 'rm /dev/nvidia9' EXIT
+        user tmux -L gpu new -d 'exec sleep 5001' \; neww 'exec sleep 5002 3>/dev/nvidia9'
+        until good=$(pgrep -fx 'sleep 5001') && gpu=$(pgrep -fx 'sleep 5002'); do sleep 0.2; done
+        refused 'tmux: server stays' ssictl drain --park
+        refused 'nothing is parked' ssictl drain --park --strict
+        ssictl drain --park --end-unmovable --dry-run 2>&1 | grep "would end $gpu sleep"
+        kill -0 $good; kill -0 $gpu
+        said=$(ssictl drain --park --end-unmovable 2>&1)
+        [[ $said = *"has ended $gpu sleep"* ]]
+        lacks '^sleep 500' ps -eo args
+        ssictl resume --parked
+        test "$(pgrep -fx 'sleep 500.')" = $good
+        user tmux -L gpu kill-server"#;
+    script::sh(cluster, N1, steps)?;
+    script::until(cluster, N1, "lacks tmux ssictl checkpoint ls")
 }
 
 /// No other node takes the programs.

@@ -25,6 +25,7 @@ use crate::base::user::User;
 use crate::checkpoint::error::Result;
 use crate::checkpoint::order::Order;
 use crate::checkpoint::{Images, lock, on_thread, wait};
+use crate::migration::companions::Companions;
 use crate::migration::plan::parking_room::Size;
 use crate::migration::{logins, network};
 use crate::placement::reports::{ToCaller, send_all, stays, stays_for, warns};
@@ -43,6 +44,12 @@ const QUIET: Duration = Duration::from_secs(30);
 const RETRIES: (u64, u64) = (1, 20);
 /// For how long a program holds up the next one of its user, or the next one that needs more than its first share.
 const ALONE_FOR: Duration = Duration::from_mins(1);
+
+const STARTED_ANEW: &str = "systemd or cron starts it anew";
+
+fn is_started_anew(program: &Program) -> bool {
+    program.service.is_some() || proc::cgroup(program.pid) == "/system.slice/cron.service"
+}
 
 /// The programs of one user that belong together. Blocks.
 fn convoys(tables: &Tables, programs: Vec<Program>) -> Vec<Vec<Program>> {
@@ -104,6 +111,47 @@ struct State {
 }
 
 impl Images {
+    /// What a dry run would report of a program if these members had ended, as far as that shows while it runs. The disk needs
+    /// room for `all` programs, because a park takes the smallest first.
+    pub(crate) async fn foresee_park(
+        &self,
+        program: &Program,
+        omitted: &[u32],
+        all: &[u32],
+    ) -> std::result::Result<Drained, Failure> {
+        if is_started_anew(program) {
+            return Err(Failure::Unavailable(STARTED_ANEW.to_owned()));
+        }
+        self.can_store(program.pid, omitted).await?;
+        let rest = Companions::omitting(omitted.iter().copied());
+        let described =
+            self.here
+                .outgoing
+                .describe(self.here.own, program.pid, rest, User::ROOT, true);
+        Box::pin(described).await?;
+        let (store, all, omitted) = (Arc::clone(&self.store), all.to_vec(), omitted.to_vec());
+        let fits = blocking(move || {
+            let bytes = |roots: &[u32]| {
+                roots
+                    .iter()
+                    .map(|pid| Size::of(*pid).own_bytes)
+                    .sum::<u64>()
+            };
+            bytes(&all).saturating_sub(bytes(&omitted)) <= store.room_for_parking()
+        });
+        if !fits.await? {
+            return Err(Failure::declined(
+                "store-full",
+                "the disk has no room for all programs",
+            ));
+        }
+        Ok(Drained {
+            to: self.own(),
+            is_parked: true,
+            ..stays(program.clone(), "")
+        })
+    }
+
     /// Parks programs, or says whether that would work. Reports each of them.
     pub(crate) async fn park(
         self: &Arc<Self>,
@@ -112,17 +160,10 @@ impl Images {
         to: &ToCaller,
     ) -> std::result::Result<(), Failure> {
         let _kept = logins::keep_all().await;
-        let is_started_anew = |p: &Program| {
-            p.service.is_some() || proc::cgroup(p.pid) == "/system.slice/cron.service"
-        };
         let (services, programs): (Vec<_>, Vec<_>) =
             programs.into_iter().partition(is_started_anew);
         for service in services {
-            send_all(
-                to,
-                [stays(service, "systemd or cron starts it anew").into()],
-            )
-            .await;
+            send_all(to, [stays(service, STARTED_ANEW).into()]).await;
         }
         let mut accounts = BTreeMap::<u32, BTreeMap<u32, Vec<Program>>>::new();
         for program in &programs {
