@@ -21,8 +21,7 @@ pub(crate) use unum_api::failure::bad;
 use crate::base::accounts::{self, ADMINISTRATORS, Kind};
 use crate::base::standing;
 use crate::membership::stored;
-use crate::this_node::{ThisNode, blocking};
-use crate::transport::messages::Request;
+use crate::this_node::blocking;
 
 /// Longest wait behind the questions of others.
 const TURN_IN: Duration = Duration::from_secs(30);
@@ -86,9 +85,4 @@ async fn in_turn<T: Send + 'static>(
 
 fn ask(question: &Question) -> Result<Result<Answer, String>, Failure> {
     engine::ask(question).map_err(|e| Failure::Unavailable(format!("cannot run ssi-access: {e}")))
-}
-
-/// An older release would ignore rules, and not tell a process from a later one.
-fn all_must_know(node: &ThisNode) -> Result<(), Failure> {
-    node.all_must_know(&Request::Reach(Box::default()))
 }

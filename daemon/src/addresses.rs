@@ -26,7 +26,6 @@ use crate::migration::network::{self, Begin};
 use crate::migration::target::IncomingMigrations;
 use crate::this_node::{ASK_IN, ThisNode, blocking};
 use crate::transport::liveness::State;
-use crate::transport::messages::version::OLDER_RELEASE;
 use crate::transport::messages::{Address, Request};
 use crate::transport::peer::Peer;
 
@@ -121,11 +120,7 @@ impl Addresses {
         self.has_no_network(address)?;
         let ask = async |peer: Peer| {
             let request = Request::IsAddressFree(Address::from(address));
-            match peer.ask_once(request, ASK_IN).await {
-                // Its programs have no addresses.
-                Err(Failure::Declined { code, .. }) if code == OLDER_RELEASE => Ok(()),
-                answer => answer.map(drop),
-            }
+            peer.ask_once(request, ASK_IN).await.map(drop)
         };
         let peers = self.node.peers().into_iter();
         let living = peers.filter(|peer| peer.state() != State::Dead);

@@ -178,11 +178,6 @@ impl Balancer {
         if state.nodes.get(&own).is_none_or(|member| member.cordoned) {
             return Err(stays(format!("{own} is cordoned")));
         }
-        if self.node.module.version() <= ssi::proto::uapi::OLDEST_VERSION.into() {
-            return Err(stays(format!(
-                "{own} has the module of an older release until it boots"
-            )));
-        }
         Ok(())
     }
 

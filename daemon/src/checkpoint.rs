@@ -38,7 +38,6 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ssi::proto::id::NodeId;
-use ssi::proto::uapi;
 
 pub(crate) use self::admit::bounds_of;
 use self::error::{Result, declined, unavailable};
@@ -136,30 +135,17 @@ impl Images {
             });
         })
         .await;
-        if self.must_have_module().is_ok() {
-            tokio::join!(
-                self.resume_after_boot(),
-                self.tend_ids(),
-                self.appenders.tend(&self.store),
-                self.tend_expiry(),
-                self.tend_protected(),
-                self.tend_edge_guests()
-            );
-        }
-    }
-
-    fn must_have_module(&self) -> Result<()> {
-        match self.here.module.version() > uapi::OLDEST_VERSION.into() {
-            true => Ok(()),
-            false => Err(declined(
-                "older-release",
-                "this machine has the module of an older release until it boots",
-            )),
-        }
+        tokio::join!(
+            self.resume_after_boot(),
+            self.tend_ids(),
+            self.appenders.tend(&self.store),
+            self.tend_expiry(),
+            self.tend_protected(),
+            self.tend_edge_guests()
+        );
     }
 
     fn enter(&self, user: User) -> Result<Option<Permit<u32>>> {
-        self.must_have_module()?;
         if !user.is_admin && self.is_shutting_down.load(SeqCst) {
             return Err(declined("image-busy", "this machine shuts down"));
         }

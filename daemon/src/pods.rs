@@ -187,7 +187,6 @@ impl Pods {
 
     /// A node of an older release would show a Secret to all its users. There is none once the cluster has a Secret.
     pub(crate) fn must_keep_secrets(&self) -> Result<(), Failure> {
-        self.node.all_must_know(&Request::Pods(Box::default()))?;
         let is_first = !self
             .node
             .membership()?

@@ -24,7 +24,6 @@ use crate::base::config::StoreSettings;
 use crate::base::quota::{Permit, Quota};
 use crate::base::user::User;
 use crate::this_node::{ThisNode, blocking};
-use crate::transport::messages::Request;
 
 /// Files of one user, and of all: half of the values that the replicated state holds. Administrators have a share beyond that.
 const MAX_FILES: (usize, usize) = (512, 2048);
@@ -247,8 +246,6 @@ impl Store {
         stream: UnixStream,
     ) -> Result<StoredFile> {
         let (user, bytes, _permit) = (owner.user, p.bytes, self.enter(owner.user)?);
-        // An older node would show the entry to all users.
-        self.node.all_must_know(&Request::Store(Box::default()))?;
         let receiving = self.pin(Work::Receive(user.uid, bytes)).await;
         let coming = self.pins().iter().fold(0, |sum, work| match *work {
             Work::Receive(uid, bytes) if uid == user.uid => bytes.saturating_add(sum),

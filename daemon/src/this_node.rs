@@ -18,7 +18,7 @@ use crate::base::single_flight::SingleFlight;
 use crate::membership::Membership;
 use crate::module::Kmod;
 use crate::transport::liveness::State;
-use crate::transport::messages::{Processes, Request};
+use crate::transport::messages::Processes;
 use crate::transport::network::Net;
 use crate::transport::peer::Peer;
 use crate::transport::peer_table::PeerTable;
@@ -76,15 +76,6 @@ impl ThisNode {
 
     pub(crate) fn peers(&self) -> Vec<Peer> {
         self.peer_table().peers()
-    }
-
-    /// Refuses while a node is known to run a release without this request.
-    pub(crate) fn all_must_know(&self, request: &Request) -> Result<(), Failure> {
-        self.peers().iter().try_for_each(|peer| {
-            peer.release().map_or(Ok(()), |release| {
-                request.is_known_to(peer.node, release.protocol)
-            })
-        })
     }
 
     pub(crate) fn is_up(&self, node: NodeId) -> bool {

@@ -29,6 +29,26 @@ mod tests {
         done"#;
 
     #[test]
+    fn an_upgrade_that_skips_a_release_is_refused() {
+        let upgrade = |package: &str, netlink: u32| {
+            let script = format!("ssictl() {{ echo 'ssid 1 on n1, netlink protocol {netlink}, daemon protocol 14'; }}
+                set -- upgrade; . packaging/debian/{package}.preinst");
+            Command::new("sh")
+                .args(["-c", &script])
+                .current_dir(top().unwrap())
+                .output()
+                .unwrap()
+        };
+        for package in ["unum", "modules"] {
+            assert_eq!(
+                [6, 7, 10].map(|n| upgrade(package, n).status.success()),
+                [false, true, true]
+            );
+            assert!(String::from_utf8_lossy(&upgrade(package, 6).stderr).contains("to 0.3.0"));
+        }
+    }
+
+    #[test]
     fn needrestart_spares_the_daemon_while_the_new_one_needs_another_module() {
         let mut bash = Command::new("bash");
         bash.args(["-c", UPGRADES]).current_dir(top().unwrap());

@@ -9,7 +9,7 @@ use unum_api::access::{Capability, CreateCapabilityParameters, CreateCapabilityR
 use unum_api::failure::Failure;
 use unum_state::State;
 
-use super::{Account, Turns, all_must_know, ask, bad, in_turn, stored};
+use super::{Account, Turns, ask, bad, in_turn, stored};
 use crate::base::clock::now_ms;
 use crate::base::user::User;
 use crate::base::{random, standing};
@@ -82,7 +82,6 @@ pub(crate) async fn issue(
             "a capability has at least one right, and lasts from a second to a year",
         ));
     }
-    all_must_know(node)?;
     let id = random::number().and_then(|n| u32::try_from(n >> 32).ok());
     let id = id.ok_or_else(|| Failure::Unavailable("no random numbers".into()))?;
     let expires_ms = now_ms() + p.ttl_s * 1000;
@@ -193,7 +192,6 @@ pub(crate) async fn verify(
     token: String,
     wishes: Vec<Wish>,
 ) -> Result<(Issued, User, Vec<bool>), Failure> {
-    all_must_know(node)?;
     let state = node.membership()?.read().await?;
     in_turn(&TURNS, holder, move || {
         let all = all(&state);

@@ -13,7 +13,7 @@ use unum_api::access::{ACTIONS, ALL, DENIED, Rule, SetRulesParameters, check_pat
 use unum_api::failure::Failure;
 use unum_state::State;
 
-use super::{Account, Turns, all_must_know, ask, bad, in_turn, stored};
+use super::{Account, Turns, ask, bad, in_turn, stored};
 use crate::base::accounts::{self, is_name};
 use crate::base::standing;
 use crate::base::user::User;
@@ -95,7 +95,6 @@ fn must_exist(who: &str) -> Result<(), Failure> {
 
 pub(crate) async fn set(node: &ThisNode, p: SetRulesParameters) -> Result<(), Failure> {
     if p.allow.is_some() {
-        all_must_know(node)?;
         let who = p.who.clone();
         blocking(move || must_exist(&who)).await??;
     }

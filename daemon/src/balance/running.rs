@@ -419,7 +419,7 @@ impl Balancer {
         }
         let moved = async {
             let how = Unasked::Running(SystemTime::now());
-            let bytes = float(blocking(move || memory::of_tree(pid, true)).await?);
+            let bytes = float(blocking(move || memory::of_tree(pid)).await?);
             self.get_slot(
                 home,
                 Ask {

@@ -48,19 +48,19 @@ impl OwnRelease {
     /// This release.
     pub const PRESENT: Self = Self {
         versions: Versions {
-            oldest: 12,
+            oldest: 14,
             newest: 15,
         },
         format: Format::NEWEST,
         name: env!("CARGO_PKG_VERSION"),
     };
 
-    /// The first release that this one works with. It says nothing about itself but the version of the protocol.
+    /// A release that knows only the oldest format of the replicated state, and says nothing about itself but its protocol.
     #[cfg(test)]
     pub const FIRST: Self = Self {
         versions: Versions {
-            oldest: 12,
-            newest: 12,
+            oldest: 14,
+            newest: 14,
         },
         format: Format::OLDEST,
         name: "",

@@ -47,18 +47,9 @@ pub(crate) async fn run(
         setup: true,
         ..Inspect::default()
     };
-    let request = Request::Inspect(asked.clone());
-    let older = node.peers().into_iter().filter_map(|peer| {
-        let release = peer.release()?;
-        request
-            .is_known_to(peer.node, release.protocol)
-            .is_err()
-            .then_some(peer.node)
-    });
     let mut seen = Seen {
         state: node.membership()?.state().seen_from(node.own()).into(),
         problems,
-        older: older.collect(),
         machines: inspect_all(node, ports, asked, INSPECT_IN).await,
         accounts: accounts(node).await?,
         ..Seen::default()

@@ -32,8 +32,6 @@ const LANGUAGES: [&str; 5] = ["python3", "r-base", "r-cran-", "r-bioc-", "openjd
 pub(super) struct Seen {
     pub(super) state: Arc<State>,
     pub(super) problems: Vec<Problem>,
-    /// The nodes whose release tells nothing about their machines.
-    pub(super) older: BTreeSet<NodeId>,
     pub(super) machines: BTreeMap<NodeId, Inspected>,
     /// The mounts of all nodes, to which [`Inspected::mounted`] refers.
     pub(super) mounts: Vec<Mount>,
@@ -164,17 +162,7 @@ fn nodes(seen: &Seen, found: &mut Findings) {
     }
     for (&node, member) in &seen.state.nodes {
         let has_answered = seen.machines.contains_key(&node) && seen.accounts.contains_key(&node);
-        if seen.older.contains(&node) {
-            let text = format!(
-                "{node} runs a release before 0.3.0, which does not tell how its machine is set up"
-            );
-            found.add(
-                UNKNOWN,
-                node,
-                &text,
-                "install the new packages there, which needs no drain from 0.2.0 on",
-            );
-        } else if !has_answered && !named.contains(&node) {
+        if !has_answered && !named.contains(&node) {
             found.add(FAILED, node, &Problem::NoAnswer(node).to_string(), start);
         }
         if member.cordoned {

@@ -25,7 +25,6 @@ use crate::process::programs::{self, Program};
 use crate::this_node::blocking;
 use crate::transport::liveness::State;
 use crate::transport::messages::ties::SendHome;
-use crate::transport::messages::version::OLDER_RELEASE;
 use crate::transport::messages::{self, Answer, Drained, Progress, Request};
 use crate::transport::peer::Replies;
 
@@ -60,11 +59,7 @@ impl Drainer {
             };
             while let Some(answer) = asked.join_next().await {
                 let answer = answer.map_err(|e| Failure::Unavailable(e.to_string()));
-                done = done.and(match answer.flatten() {
-                    // Such a node cannot host programs that live without their home.
-                    Err(Failure::Declined { code, .. }) if code == OLDER_RELEASE => Ok(()),
-                    answer => answer,
-                });
+                done = done.and(answer.flatten());
             }
             done
         })

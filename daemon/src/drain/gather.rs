@@ -131,10 +131,7 @@ impl Drainer {
     ) -> Result<(Vec<Part>, NodeId, u64), Failure> {
         let (mut parts, here) = (Vec::new(), Room::default());
         let root = program.pid;
-        // Any of them may become its target.
-        let mut peers = self.node.peers().into_iter();
-        let shares_again = peers.all(|p| p.shares_forked_pages() || !self.node.is_up(p.node));
-        let mut bytes = blocking(move || memory::of_tree(root, shares_again)).await?;
+        let mut bytes = blocking(move || memory::of_tree(root)).await?;
         for pid in self.away_below(root).await? {
             match self.part(moves, pid, &here).await {
                 Ok(part) => {

@@ -2,12 +2,11 @@
 
 //! Asks the other nodes what a reboot of this one would cost their processes, and whether the programs of a drain still live.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ssi::proto::id::NodeId;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::sleep;
 use unum_api::failure::Failure;
 
 use super::Drainer;
@@ -16,13 +15,10 @@ use crate::drain::local_files;
 use crate::placement::reports::{ToCaller, describe, send_all, warns};
 use crate::process::{proc, programs};
 use crate::this_node::{ASK_IN, blocking};
-use crate::transport::liveness::State;
 use crate::transport::messages::ties::{AskTies, Dependent, Dependents};
-use crate::transport::messages::{Answer, Place, Progress, Request};
+use crate::transport::messages::{Answer, Progress, Request};
 use crate::transport::scatter_gather::ask_all;
 
-/// The version of the protocol from which on a node reports temporary files and ends, and answers for all its programs at once.
-const NAMES_ALL_LOSSES: u32 = 14;
 /// Longest wait until a node has looked at the files of all its processes.
 const SEARCH_IN: Duration = Duration::from_secs(60);
 /// Time in which a home hears that one of its processes has moved on or ended.
@@ -70,12 +66,6 @@ pub(super) async fn of_moved(
     }
 }
 
-/// Whether a node runs a release that does not name all losses.
-pub(super) fn is_older(drainer: &Drainer, node: NodeId) -> bool {
-    let release = drainer.node.peer(node).and_then(|peer| peer.release());
-    release.is_some_and(|r| r.protocol < NAMES_ALL_LOSSES)
-}
-
 /// The time for questions. After the deadline it is that for one ordinary answer.
 fn patience(moves: &Moves) -> Duration {
     moves
@@ -104,7 +94,7 @@ async fn ask_nodes(
             _ => None,
         };
         let may_live = drainer.node.may_live(node);
-        if may_live && !is_older(drainer, node) && answer.as_ref().is_none_or(|a| a.is_cut) {
+        if may_live && answer.as_ref().is_none_or(|a| a.is_cut) {
             warnings.push(silence(node));
         }
         told.extend(answer.map(|answer| (node, answer)));
@@ -135,48 +125,6 @@ pub(super) async fn report_dependents(
     Ok(())
 }
 
-/// Asks the nodes of protocol 13 about one process after the other. `tops` are the first processes of this node's programs.
-async fn ask_older(
-    drainer: &Drainer,
-    moves: &Moves,
-    tops: &[u32],
-    to: &ToCaller,
-) -> Result<(), Failure> {
-    let mut older = drainer.node.peers();
-    older.retain(|p| p.state() != State::Dead && is_older(drainer, p.node));
-    if older.is_empty() {
-        return Ok(());
-    }
-    let until = Instant::now() + patience(moves);
-    let mut all = drainer.node.list().await?;
-    // The answer for a process includes its descendants, as those of ssid are all guests. At home, the parents come last.
-    all.processes
-        .retain(|p| p.place() != Place::Home || p.comm != "ssid");
-    all.processes.sort_by_key(|p| {
-        (
-            !tops.contains(&p.pid),
-            (p.place() == Place::Home).then_some(Reverse(p.pid)),
-        )
-    });
-    for node in Vec::from_iter(older.iter().map(|p| p.node)) {
-        let mut is_whole = !all.missing.contains(&node) && !all.incomplete.contains(&node);
-        for p in Vec::from_iter(
-            all.processes
-                .iter()
-                .filter(|p| p.node == u32::from(node.get())),
-        ) {
-            let asked = of_moved(drainer, moves, (p.pid, &p.comm), BTreeSet::new());
-            let Ok(warning) = timeout_at(until, asked).await else {
-                is_whole = false;
-                break;
-            };
-            send_all(to, warning.ok().flatten()).await;
-        }
-        send_all(to, (!is_whole).then(|| silence(node))).await;
-    }
-    Ok(())
-}
-
 /// Reports what the programs of other nodes lose. They may have left this node long ago, or in an earlier drain. Those that
 /// have deputies here are returned instead, because the drain may still move them.
 pub(super) async fn report_earlier(
@@ -187,10 +135,7 @@ pub(super) async fn report_earlier(
     let deputies = drainer.node.roles().await?.deputies;
     let tops = blocking(move || programs::tops_among(&deputies)).await?;
     let away = Vec::from_iter(tops.iter().copied().map(describe));
-    let (asked, (told, warnings)) = tokio::join!(
-        ask_older(drainer, moves, &tops, to),
-        ask_nodes(drainer, moves)
-    );
+    let (told, warnings) = ask_nodes(drainer, moves).await;
     // A drain asks again at its end.
     if moves.dry_run {
         send_all(to, warnings).await;
@@ -206,7 +151,7 @@ pub(super) async fn report_earlier(
     }
     let (own, others) = all.into_iter().partition(|p| tops.contains(&p.pid));
     report_dependents(drainer, moves, others, to).await?;
-    asked.map(|()| own)
+    Ok(own)
 }
 
 /// Reports the processes that have ended since the drain has found them, and the losses that it has not named yet.

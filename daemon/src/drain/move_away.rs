@@ -42,8 +42,8 @@ fn cannot_listen(failure: &Failure) -> bool {
     matches!(failure, Failure::Refused(r) if r.reason == Reason::TargetRefused && r.detail == errno)
 }
 
-/// The next attempt after a move for good has failed. It is better to lose listening unix sockets than the program. A module of
-/// netlink protocol 6 leaves them behind only in an ordinary move.
+/// The next attempt after a move for good has failed. It is better to lose listening unix sockets than the program. The last
+/// attempt is an ordinary move.
 pub(super) fn without_sockets(failed: About, failure: &Failure) -> Option<About> {
     (failed.for_good && cannot_listen(failure)).then_some(About {
         for_good: !failed.could_not_listen,

@@ -28,7 +28,6 @@ use crate::process::unit_file::{Properties, UnitFile};
 use crate::this_node::blocking;
 use crate::transport::liveness::State;
 use crate::transport::messages::units::{NOT_TAKEN, STOPPED, Step, Supervise};
-use crate::transport::messages::version::OLDER_RELEASE;
 use crate::transport::messages::{Answer, Done, Request};
 
 /// Longest wait until a unit has taken a service, or those of one manager have in a drain.
@@ -301,7 +300,7 @@ impl Drainer {
             };
             let answer = peer.ask_once(Request::Supervise(asked), ANSWER_IN).await;
             match answer.as_ref().err().and_then(Failure::declined_as) {
-                Some(NOT_TAKEN | OLDER_RELEASE) => {}
+                Some(NOT_TAKEN) => {}
                 Some(STOPPED) => fate = Fate::Stopped,
                 _ => return Fate::MayRun,
             }

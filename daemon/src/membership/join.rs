@@ -13,18 +13,16 @@ use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use unum_api::failure::{Failure, in_full};
-use unum_api::pods::{PREFIX, SECRETS};
+use unum_state::Format;
 use unum_state::facts::{Difference, Facts};
 use unum_state::health::Clock;
-use unum_state::{Format, State};
 
 use crate::base::release::{OwnRelease, Versions};
-use crate::membership::{Membership, sites};
+use crate::membership::Membership;
 use crate::pki::CaHash;
 use crate::pki::tls;
 use crate::transport::messages::membership::{Admit, Admitted, Hello};
 use crate::transport::messages::version::known_format;
-use crate::transport::messages::version::{OLDER_RELEASE, SINCE_SECRETS};
 use crate::transport::messages::{Answer, Failed, Reply};
 use crate::transport::scatter_gather;
 use crate::transport::tls_stream::TlsStream;
@@ -185,29 +183,16 @@ pub async fn answer(
             return Ok(None);
         }
         let admit: Admit = session.receive().await?;
-        Ok::<_, crate::transport::tls_stream::Error>(Some((admit, Versions::from(&theirs).newest)))
+        Ok::<_, crate::transport::tls_stream::Error>(Some(admit))
     };
     let ask = timeout(GREET_IN, ask)
         .await
         .map_err(|_| crate::transport::tls_stream::Error::Closed)??;
-    let Some((admit, newest)) = ask else {
+    let Some(admit) = ask else {
         return Err(crate::transport::tls_stream::Error::Closed);
     };
     let addr = admit.addr.clone();
-    let admitted = async {
-        let has_secrets = |state: &State| {
-            [&format!("{PREFIX}{SECRETS}"), sites::NODES]
-                .iter()
-                .any(|prefix| state.kv.list(prefix).next().is_some())
-        };
-        if newest < SINCE_SECRETS && has_secrets(&*membership.read().await?) {
-            return Err(Failure::declined(
-                OLDER_RELEASE,
-                "the cluster has Secrets or keys of sites, which this release would show to all users: upgrade this machine",
-            ));
-        }
-        membership.admit(admit).await
-    };
+    let admitted = membership.admit(admit);
     let result = timeout(ADMIT_IN, admitted).await.unwrap_or_else(|_| {
         Err(Failure::Unavailable(
             "no quorum committed the request in time".to_owned(),

@@ -166,10 +166,10 @@ struct Surroundings {
 
 impl Surroundings {
     /// Blocks, for long if a file server does not answer.
-    fn of(pids: &[u32], for_good: bool, shares_again: bool) -> Self {
+    fn of(pids: &[u32], for_good: bool) -> Self {
         let mounts = shared_mounts::used_by(pids);
         Self {
-            survey: Survey::of(pids, &mounts, for_good, shares_again),
+            survey: Survey::of(pids, &mounts, for_good),
             mounts,
             ports: Ports::of(if for_good { pids } else { &[] }),
             session: sessions::of(pids),
@@ -184,22 +184,14 @@ impl Surroundings {
             .map_or(&[], |session| &session.bindings)
     }
 
-    /// Checks the answer of the target. One of protocol 13 does not look for room, so its last load has to do.
+    /// Checks the answer of the target.
     fn judge(&self, target: &Peer, answer: &Prepared) -> Result<Fit, Failure> {
         let needs = &self.survey.needs;
-        if let (None, Some(rule)) = (&answer.fit, needs.filters.first()) {
-            return Err(Failure::refused(Reason::OlderModule, rule.clone()));
-        }
-        if answer.fit.is_none() && !self.bindings().is_empty() {
-            return Err(Failure::refused(Reason::OlderModule, "it has bindings"));
-        }
-        let fit = answer.fit.as_deref().cloned().unwrap_or_else(|| Fit {
-            bytes: needs.private_bytes.saturating_add(needs.shared_bytes),
-            machine_room: target
-                .load()
-                .map_or(u64::MAX, |load| load.0.available_bytes),
-            ..Fit::default()
-        });
+        let fit = answer
+            .fit
+            .as_deref()
+            .cloned()
+            .ok_or_else(|| Failure::unreachable(target.node))?;
         limits::must_be_known(&needs.cgroups, &fit)?;
         if fit.bytes > fit.machine_room {
             return Err(no_room(target.node, fit.bytes, fit.machine_room, None));
@@ -272,7 +264,7 @@ impl OutgoingMigrations {
         let cgroups = order.movable_cgroups().await?;
         let _claim = units::leave(pids, order.limited.is_none()).await?;
         let mut turn = self.under_way.turn(order.limited).await;
-        let (ids, files, mut around) = self.survey(order, target.shares_forked_pages()).await?;
+        let (ids, files, mut around) = self.survey(order).await?;
         around.survey.needs.cgroups = cgroups;
         around.survey.needs.memory_first = order.is_far;
         let needs = &around.survey.needs;
@@ -402,7 +394,6 @@ impl OutgoingMigrations {
     async fn survey(
         &self,
         order: Order,
-        shares_again: bool,
     ) -> Result<(Vec<FileId>, Vec<messages::File>, Surroundings), Failure> {
         let pids = order.processes().await;
         let filters = cgroup_filters::needed_by(pids.clone()).await?;
@@ -410,7 +401,7 @@ impl OutgoingMigrations {
         let (ids, files) = files.await.ok_or_else(busy)?;
         let around = self
             .file_hashes
-            .job(move |_| Surroundings::of(&pids, order.for_good, shares_again));
+            .job(move |_| Surroundings::of(&pids, order.for_good));
         // Without them, it would see other directories at the target than its session has.
         let mut around = around.await.ok_or_else(busy)?;
         if order.unasked.is_some() && !around.bindings().is_empty() {

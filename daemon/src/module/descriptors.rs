@@ -9,7 +9,7 @@ use ssi::proto::uapi::{self, Attr, Attrs, Cmd, Writer};
 use super::ANSWER_IN;
 use super::netlink::Family;
 
-/// See [`Attr::Descriptors`]. A module of netlink protocol 6 does not tell. Blocks.
+/// See [`Attr::Descriptors`]. Blocks.
 pub fn of_files(pid: u32) -> Option<Vec<u32>> {
     let (family, _) = Family::resolve(uapi::FAMILY, uapi::EVENTS, uapi::VERSION, ANSWER_IN).ok()?;
     let mut room = [0; 16];

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 
 use ssi::proto::id::NodeId;
 use ssi::proto::uapi::{Attr, Attrs, Cmd, Device, MAX_VALUE_BYTES};
-use ssi::proto::wire::since;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -21,7 +20,7 @@ pub struct SegmentRoom {
     pub free_bytes: u64,
 }
 
-/// What the module knows about a move that it would not refuse. One of netlink protocol 6 tells nothing.
+/// What the module knows about a move that it would not refuse.
 #[derive(Debug, Default)]
 pub struct Forecast {
     /// A PID and a descriptor for each open file that is not the processes' own to take along.
@@ -30,10 +29,6 @@ pub struct Forecast {
     pub is_cut: bool,
     /// The room for their segments.
     pub segments: SegmentRoom,
-    /// Whether the module of the target is too old for copies of mapped files.
-    pub refuses_copies: bool,
-    /// Whether it keeps the terminal of a session that is detached.
-    pub keeps_terminals: bool,
 }
 
 impl Forecast {
@@ -49,12 +44,6 @@ impl Forecast {
                 needed: needed.iter().map(|pair| pair.map(U64::get)).collect(),
                 free_bytes: answer.u64(Attr::SegmentRoom).unwrap_or(0),
             },
-            keeps_terminals: answer
-                .u32(Attr::Wire)
-                .is_ok_and(|wire| wire >= since::KEPT_TERMINALS.into()),
-            refuses_copies: answer
-                .u32(Attr::Wire)
-                .is_ok_and(|wire| (1..since::COPIES.into()).contains(&wire)),
         }
     }
 }

@@ -15,12 +15,11 @@ fn value(answer: &[u8], attr: Attr) -> &[u8] {
 }
 
 impl Kmod {
-    /// [`Attr::Terminals`] for a user. A module of netlink protocol 6 keeps none.
+    /// [`Attr::Terminals`] for a user.
     pub(crate) async fn terminals(&self, uid: u32) -> Result<Vec<[u32; 3]>, Error> {
-        let answer = match self.call(Cmd::Terminal, &|w| w.u32(Attr::Uids, uid)).await {
-            Err(e) if e.errno() == Some(libc::EOPNOTSUPP) => Vec::new(),
-            answer => answer?,
-        };
+        let answer = self
+            .call(Cmd::Terminal, &|w| w.u32(Attr::Uids, uid))
+            .await?;
         let all = <[[U32; 3]]>::ref_from_bytes(value(&answer, Attr::Terminals)).unwrap_or_default();
         Ok(all.iter().map(|one| one.map(U32::get)).collect())
     }

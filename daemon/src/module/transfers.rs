@@ -22,7 +22,7 @@ pub struct Sent {
 }
 
 impl Kmod {
-    /// The memory that is leaving this node. A module of netlink protocol 6 does not tell.
+    /// The memory that is leaving this node.
     pub async fn transfers(&self) -> Option<Vec<Sent>> {
         let answer = self
             .call(Cmd::Stat, &|w| w.bytes(Attr::Transfers, &[]))
@@ -54,14 +54,6 @@ impl Kmod {
         let asked = self
             .call(Cmd::Fetch, &|w| w.bytes(Attr::Members, pids.as_bytes()))
             .await;
-        match asked.err().and_then(|e| e.errno()) {
-            // A module of netlink protocol 6 tells only of guests, whose pages come by themselves.
-            Some(libc::EOPNOTSUPP) => {
-                let all = self.processes().await.unwrap_or_default();
-                all.iter()
-                    .any(|r| r.missing_pages.get() != 0 && pids.contains(&r.pid.get()))
-            }
-            errno => errno == Some(libc::EINPROGRESS),
-        }
+        asked.err().and_then(|e| e.errno()) == Some(libc::EINPROGRESS)
     }
 }

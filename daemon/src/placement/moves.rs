@@ -97,6 +97,10 @@ impl About {
         }
     }
 
+    fn takes_files(self) -> bool {
+        self.for_good && carry::is_possible(self.pid)
+    }
+
     /// Whether the process that has the PID on this node is the one that is asked for.
     pub(super) fn is_meant(self) -> bool {
         proc::exists(self.pid)
@@ -229,18 +233,13 @@ impl Placement {
         result
     }
 
-    fn takes_files(&self, about: About, to: Option<NodeId>) -> bool {
-        let target = to.and_then(|to| self.node.peer(to));
-        about.for_good && carry::is_possible(&self.node.module, about.pid, target.as_ref())
-    }
-
     /// Checks whether the process has something that cannot move.
     async fn can_move(&self, about: About, to: Option<NodeId>) -> Result<(), Failure> {
         let (module, devices) = (&self.node.module, shared_mounts::devices_of(about.pid));
         let manner = [
             (about.leave_children, Attr::LeaveChildren),
             (about.for_good, Attr::ForGood),
-            (self.takes_files(about, to), Attr::TakesFiles),
+            (about.takes_files(), Attr::TakesFiles),
         ];
         let manner = Vec::from_iter(manner.into_iter().filter(|m| m.0).map(|m| m.1));
         let who = (about.pid, &*about.companions, about.companions.omitted());
@@ -252,7 +251,7 @@ impl Placement {
             && !about.leave_children
             && !r.text.starts_with("/dev/shm")
             && is_local(r.text.as_bytes())
-            && carry::is_possible(module, about.pid, None)
+            && carry::is_possible(about.pid)
             && module
                 .why(who, to, &[Attr::ForGood, Attr::TakesFiles], &devices)
                 .await
@@ -296,7 +295,7 @@ impl Placement {
             series: self.series(pid).await?,
             leave_children: about.leave_children,
             for_good: about.for_good,
-            takes_files: self.takes_files(about, Some(to)),
+            takes_files: about.takes_files(),
             could_not_listen: about.could_not_listen,
             limited: (!about.user.is_admin).then_some(about.user.uid),
             wait,

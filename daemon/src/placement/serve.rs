@@ -77,10 +77,8 @@ impl Placement {
     pub(crate) async fn why_for(&self, from: NodeId, m: Migrate) -> Result<Movable, Failure> {
         let about = About::passed_on(&m, self.accounts.user_from(from, &m)?);
         let (node, note) = self.why_with_note(about, messages::node(m.to)).await?;
-        let target = messages::node(m.to).and_then(|to| self.node.peer(to));
-        let shares_again = target.is_some_and(|peer| peer.shares_forked_pages());
         let memory_bytes = match node == self.node.own() {
-            true => blocking(move || memory::of_tree(about.pid, shares_again)).await?,
+            true => blocking(move || memory::of_tree(about.pid)).await?,
             false => 0,
         };
         Ok(Movable {

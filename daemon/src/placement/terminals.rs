@@ -35,11 +35,9 @@ impl Placement {
         let (own, others) = tokio::join!(terminals_here(&self.node.module, ask), others);
         let mut all = BTreeMap::from([(self.node.own(), own.ok().map(|told| told.all))]);
         for (node, asked) in others {
-            let release = self.node.peer(node).and_then(|peer| peer.release());
-            let is_older = release.is_some_and(|r| request.is_known_to(node, r.protocol).is_err());
             if let Some(Answer::Terminals(told)) = asked.map(|asked| asked.answer) {
                 all.insert(node, Some(told.all));
-            } else if self.node.may_live(node) && !is_older {
+            } else if self.node.may_live(node) {
                 all.insert(node, None);
             }
         }

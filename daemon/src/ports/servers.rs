@@ -33,7 +33,6 @@ use crate::ports::trust;
 use crate::sys;
 use crate::this_node::{ThisNode, blocking};
 use crate::transport::liveness::State;
-use crate::transport::messages::version::OLDER_RELEASE;
 use crate::transport::messages::{Answer, PortServer, Request};
 use crate::transport::peer::Peer;
 
@@ -290,12 +289,8 @@ impl Ports {
             asked.spawn(async move { (peer.node, peer.ask_once(request, MEET_IN).await) });
         }
         while let Some(Ok((node, answer))) = asked.join_next().await {
-            let theirs = match answer {
-                Ok(Answer::PortServer(theirs)) => theirs,
-                Err(Failure::Declined { code, .. }) if code == OLDER_RELEASE => {
-                    PortServer::default()
-                }
-                _ => continue,
+            let Ok(Answer::PortServer(theirs)) = answer else {
+                continue;
             };
             self.note_ports(node, &theirs, |now, answered| {
                 Other::after_answer(before.get(&node), now, answered)
@@ -531,12 +526,6 @@ impl Ports {
                 *ports.entry(port).or_default() += 1;
             }
         }
-        let is_older = |peer: &Peer| {
-            let release = peer.release();
-            let asks = Request::MeetPorts(PortServer::default());
-            release.is_some_and(|r| asks.is_known_to(peer.node, r.protocol).is_err())
-        };
-        let older = self.node.peers().into_iter().filter(is_older);
         Ok(PortsReply {
             ports: ports
                 .into_iter()
@@ -547,7 +536,7 @@ impl Ports {
                 .filter(|node| !served.contains_key(node))
                 .map(|n| n.get().into())
                 .collect(),
-            older: older.map(|peer| peer.node.get().into()).collect(),
+            older: Vec::new(),
         })
     }
 }

@@ -21,10 +21,7 @@ use crate::base::clock::now_ms;
 use crate::load::outlook;
 use crate::process::service::Service;
 use crate::this_node::blocking;
-use crate::transport::messages::version::OLDER_RELEASE;
 
-/// The version of the protocol from which on a node takes its turn.
-const TAKES_TURNS: u32 = 14;
 const TIMEOUTS_S: RangeInclusive<u64> = 10..=24 * 3600;
 const MAX_SERVICES: usize = 32;
 /// How often a change is tried while other nodes change the record.
@@ -164,23 +161,13 @@ impl Rebooter {
     }
 
     fn must_take_turns(&self) -> Result<(), Failure> {
-        let peers = self.node.peers();
-        if peers.is_empty() {
+        if self.node.peers().is_empty() {
             return Err(Failure::declined(
                 NOT_READY,
                 "the cluster has no other node that could take the programs",
             ));
         }
-        let older = peers
-            .iter()
-            .find(|peer| peer.release().is_some_and(|r| r.protocol < TAKES_TURNS));
-        older.map_or(Ok(()), |peer| {
-            let text = format!(
-                "{} runs an older release: install this one there first",
-                peer.node
-            );
-            Err(Failure::declined(OLDER_RELEASE, text))
-        })
+        Ok(())
     }
 
     /// What each node would do if its turn were now. Its programs are looked at only `with_drains`.

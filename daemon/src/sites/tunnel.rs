@@ -23,7 +23,6 @@ use crate::membership::sites::question::{Question, decoded};
 use crate::membership::sites::{NODES, Record, Sites, Users, bad};
 use crate::this_node::{LOOK_IN, ThisNode, blocking};
 use crate::transport::liveness;
-use crate::transport::messages::Request;
 
 const TICK: Duration = Duration::from_secs(2);
 /// Names get other addresses, and a reload of the firewall removes the rules. The second is for a node that hears nobody.
@@ -154,8 +153,6 @@ impl Keeper {
         {
             return Err(Failure::unreachable(peer.node));
         }
-        self.node
-            .all_must_know(&Request::Site(Default::default()))?;
         let mut applied = self.applied.lock().await;
         let private = applied.insert(self.begin().await?).0.private;
         self.describe(private, |record| record.endpoint = endpoint)

@@ -25,7 +25,7 @@ use unum_state::misbehaviour::Offence;
 use crate::transport::control_stream::Heard;
 use crate::transport::liveness::State;
 use crate::transport::messages::load::Load;
-use crate::transport::messages::version::{Release, SINCE_TRANSFERS};
+use crate::transport::messages::version::Release;
 use crate::transport::messages::{Answer, Body, Progress, Reply, Request};
 use crate::transport::purpose::Opened;
 use room::Rooms;
@@ -123,15 +123,13 @@ const ANSWER_IN: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct Replies {
     id: u64,
-    protocol: u32,
     queue: mpsc::WeakSender<Body>,
 }
 
 impl Replies {
     /// Reports a new phase or a transfer. The report is dropped if the queue is full.
     pub fn progress(&self, progress: Progress) {
-        let is_known = progress.transfer.is_none() || self.protocol >= SINCE_TRANSFERS;
-        if is_known && let Some(queue) = self.queue.upgrade() {
+        if let Some(queue) = self.queue.upgrade() {
             let _ = queue.try_send(self.body(Answer::Progress(progress)));
         }
     }
@@ -259,11 +257,6 @@ impl Peer {
     /// The release that the peer ran when it connected last. None if it has not connected to this daemon yet.
     pub fn release(&self) -> Option<Release> {
         self.status.borrow().release.clone()
-    }
-
-    /// Whether pages that processes share since a fork are shared again after a move to the peer.
-    pub fn shares_forked_pages(&self) -> bool {
-        self.status.borrow().wire >= since::PAGE_RUNS.into()
     }
 
     /// Whether the modules of both nodes open files again with the rights of their openers.

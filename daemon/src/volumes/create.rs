@@ -17,7 +17,6 @@ use unum_volume::{
 use super::{Known, Named, Result, number, random, removals, unfit};
 use crate::migration::target::IncomingMigrations;
 use crate::this_node::blocking;
-use crate::transport::messages::Request;
 
 /// What DRBD and ext4 need for themselves, beside a tenth of the data.
 const SPARE_BYTES: u64 = 32 << 20;
@@ -241,8 +240,6 @@ impl Named<'_> {
                 "volumes need systemd, and /usr/libexec/ssi-volume of the package unum",
             ));
         }
-        // Volumes came with the same release as the store.
-        self.node.all_must_know(&Request::Store(Box::default()))?;
         self.write(0, &record).await?;
         let agree = async {
             let answers = self.ask(Question::Create).await?;

@@ -7,9 +7,7 @@ use super::parse::Parsed;
 use super::progress::Progress;
 use super::{Expected, Image};
 use crate::image::{Mapping, Way};
-use crate::link;
 use crate::memory::pager::Pager;
-use crate::proto::wire::since;
 use crate::puppet::Puppet;
 use crate::sys::fs::file::Held;
 use crate::sys::mm::caller::Caller;
@@ -95,13 +93,11 @@ pub(super) fn build(
 ) -> Result {
     let me = Caller::new()?;
     let (mut last, mut flags_before) = (None, 0);
-    // An older source answers only for the addresses of paged records.
-    let may_join = link::version(expected.from) >= since::PAGE_RUNS;
     let mut records = p.mappings.iter().peekable();
     while let Some((first, path)) = records.next() {
         let (mut m, mut part) = (*first, first);
         // The stacks of many threads may be more than the kernel grants at once.
-        let fits = |next: &Mapping| may_join && next.end - first.start <= mm::total_bytes();
+        let fits = |next: &Mapping| next.end - first.start <= mm::total_bytes();
         while let Some((next, _)) = records.next_if(|n| are_one(part, &n.0) && fits(&n.0)) {
             (m.end, part) = (next.end, next);
             if next.is_paged() {

@@ -2,13 +2,12 @@
 
 //! The memory policies of an arriving process. Its threads set them, so the kernel checks them against the NUMA nodes here.
 
-use super::parse::{bad, Parsed};
+use super::parse::bad;
 use super::progress::Progress;
 use crate::base::bytes::joined;
 use crate::base::index::index;
 use crate::image::policy::{Policy, MAX_POLICIES};
 use crate::image::{fixed, Kind, Records};
-use crate::proto::wire::since;
 use crate::puppet::{Puppet, Syscall};
 use crate::sys::nr;
 use crate::sys::prelude::*;
@@ -18,15 +17,7 @@ use zerocopy::IntoBytes;
 
 /// Sets the policies in the image of `p`.
 #[inline(never)]
-pub(super) fn restore(
-    image: &[u8],
-    p: &Parsed<'_>,
-    threads: &[Arc<Puppet>],
-    progress: &Progress,
-) -> Result {
-    if p.process.version < since::MAPPING_STATE.into() {
-        return Ok(());
-    }
+pub(super) fn restore(image: &[u8], threads: &[Arc<Puppet>], progress: &Progress) -> Result {
     // A deputy has the policy with which its thread has left, and a stub that of ssid.
     for q in threads {
         if TaskRef::find(q.tid).is_some_and(|t| t.memory_policy().is_some()) {

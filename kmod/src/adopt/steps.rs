@@ -103,7 +103,7 @@ pub(super) fn carry_out(
     let Threads {
         mut present, area, ..
     } = threads;
-    policies::restore(site.image.bytes(), site.p, &present, site.progress)?;
+    policies::restore(site.image.bytes(), &present, site.progress)?;
     restore_threads(site, &present)?;
     landlock::restore(site.image.bytes(), &present)?;
     let groups = if site.at_home {

@@ -6,7 +6,6 @@ use super::judge::{check, Children, Move};
 use super::refusal::{Judged, Refusal};
 use crate::process::processes;
 use crate::proto::uapi::{Reason, MAX_COMPANIONS};
-use crate::proto::wire::since;
 
 impl Move<'_> {
     /// Checks what can be checked of the companions without stopping them.
@@ -17,13 +16,6 @@ impl Move<'_> {
     pub fn check_companions(&self) -> Judged<()> {
         if self.companions.is_empty() {
             return Ok(());
-        }
-        if !self.target.has(since::CONVOYS) {
-            return Err(Refusal::named(
-                Reason::OlderModule,
-                0,
-                b"programs that move together",
-            ));
         }
         if self.companions.len() > MAX_COMPANIONS || self.children != Children::Move {
             return Err(Refusal::new(Reason::TooLarge));

@@ -15,7 +15,7 @@ use crate::memory::pager;
 use crate::process::{processes, returned, started_on, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::uapi::{Device, Reason};
-use crate::proto::wire::{since, SPOKEN};
+use crate::proto::wire::SPOKEN;
 use crate::sys::fs::file::Held;
 use crate::sys::fs::own::Inode;
 use crate::sys::fs::ring::has_registered_rings;
@@ -127,7 +127,7 @@ pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
     if f.policy != 0 && f.policy != 3 && f.policy != 5 {
         return no(Reason::Scheduling);
     }
-    Limit::THREADS.judge(f.threads as usize, target)
+    Limit::THREADS.judge(f.threads as usize)
 }
 
 /// The facts that decide whether `t`, the first thread of `pid`, may move. A reader of `/proc/PID/mem` counts as a user
@@ -196,10 +196,6 @@ pub(super) fn judge_registers(
     if target.only_unstarted && !t.is_unstarted() {
         return Err(Refusal::named(Reason::Moving, 0, b"it has started already"));
     }
-    if t.is_unfinished() && !target.has(since::UNFINISHED_CALLS) {
-        let what = b"a system call that has transferred a part of its data";
-        return Err(Refusal::named(Reason::OlderModule, 0, what));
-    }
     let (Some(to), Some(there)) = (target.node, target.machine) else {
         return Ok(());
     };
@@ -262,7 +258,7 @@ pub fn check(
     if known.is_none() && !target.takes_pid(here, pid) {
         return Err(Refusal::new(Reason::TooOld));
     }
-    judge_rights(&t, &t, target)?;
+    judge_rights(&t)?;
     judge_machine(pid, target)?;
     Ok((t, known, home))
 }
@@ -338,14 +334,14 @@ fn look(
         return Ok(());
     }
     let memory = Memory::of(t).ok_or(Refusal::new(Reason::Ending))?;
-    judge_memory(&memory, own, converted, target)
+    judge_memory(&memory, own, converted)
 }
 
 /// Checks a process and its descendants. They run, so some may be missed, or may have ended.
 fn look_at_family(of: &Move<'_>, converted: &[Inode]) -> Judged<()> {
     let (root, target) = (of.pid, of.target);
     let mut members = KVVec::new();
-    let mut all = members_for(root, of.companions, target)?;
+    let mut all = members_for(root, of.companions)?;
     for top in of.omitted {
         let below = family(*top)?;
         all.retain(|m| below.iter().all(|other| other.pid != m.pid));
@@ -358,8 +354,7 @@ fn look_at_family(of: &Move<'_>, converted: &[Inode]) -> Judged<()> {
             continue;
         };
         if m.pid != root {
-            let first = TaskRef::first_of(root).ok_or(Refusal::new(Reason::Ending))?;
-            judge_rights(&t, &first, target).map_err(|r| r.of_member(m.pid))?;
+            judge_rights(&t).map_err(|r| r.of_member(m.pid))?;
             match judge_member(&t, m.pid, of.here, target) {
                 // It is not there any more when the family moves.
                 Err(r) if r.reason == Reason::Ending => continue,

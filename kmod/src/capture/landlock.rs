@@ -4,10 +4,8 @@
 
 use super::refusal::{Judged, Refusal};
 use crate::base::bytes::joined;
-use crate::link::Target;
 use crate::proto::file::MAX_FDS;
 use crate::proto::uapi::Reason;
-use crate::proto::wire::since;
 use crate::sys::fs::file::descriptors;
 use crate::sys::net::socket::abi;
 use crate::sys::prelude::*;
@@ -24,7 +22,7 @@ pub(super) fn any_thread(t: &TaskRef, is_it: impl Fn(Option<Domain>) -> bool) ->
 
 /// Checks whether the target can create an equal domain.
 #[inline(never)]
-pub(super) fn judge(t: &TaskRef, target: &Target) -> Judged<()> {
+pub(super) fn judge(t: &TaskRef) -> Judged<()> {
     let no = |why: &[u8]| Err(Refusal::named(Reason::Confined, 0, why));
     let own = t.domain();
     if any_thread(t, |other| other != own)? {
@@ -52,9 +50,6 @@ pub(super) fn judge(t: &TaskRef, target: &Target) -> Judged<()> {
         if kind.is_some_and(|kind| kind != abi::SOCK_STREAM || d.file.is_from_domain()) {
             return no(b"a socket in a Landlock domain");
         }
-    }
-    if !target.has(since::LANDLOCK) {
-        return Err(Refusal::named(Reason::OlderModule, 0, b"a Landlock domain"));
     }
     Ok(())
 }

@@ -10,9 +10,7 @@ use super::own::{Original, OwnFiles};
 use super::refusal::{Judged, Refusal};
 use crate::base::bytes::joined;
 use crate::image::{self, Way};
-use crate::link::Target;
 use crate::proto::uapi::Reason;
-use crate::proto::wire::since;
 use crate::sys::fs::own::Inode;
 use crate::sys::mm::{self, Content, Memory, Vma, PAGE};
 use crate::sys::prelude::*;
@@ -42,12 +40,7 @@ pub(super) fn mappings(memory: &Memory, own: &OwnFiles) -> Judged<(KVVec<Vma>, K
 }
 
 /// Checks whether every mapping can get to another node. The files with the inodes `converted` count as segments.
-pub(super) fn judge_memory(
-    memory: &Memory,
-    own: &OwnFiles,
-    converted: &[Inode],
-    target: &Target,
-) -> Judged<()> {
+pub(super) fn judge_memory(memory: &Memory, own: &OwnFiles, converted: &[Inode]) -> Judged<()> {
     let (vmas, paths) = mappings(memory, own)?;
     for v in &vmas {
         // Mappings whose pages are still on their way have special flags for a while.
@@ -70,14 +63,14 @@ pub(super) fn judge_memory(
             Ok(_) => {}
         }
     }
-    judge_stacks(memory, &vmas, target)
+    judge_stacks(memory, &vmas)
 }
 
 /// Whether a mapping is a stack whose pages follow the image. Those of a small one are needed at once.
-pub(super) fn follows_as_stack(v: &Vma, target: &Target) -> bool {
+pub(super) fn follows_as_stack(v: &Vma) -> bool {
     const SMALL_BYTES: u64 = 1 << 20;
     let kind = v.flags & (VM_GROWSDOWN | VM_WIPEONFORK | VM_MAYSHARE | VM_MAYBE_GUARD);
-    kind == VM_GROWSDOWN && v.end - v.start > SMALL_BYTES && target.has(since::PAGE_RUNS)
+    kind == VM_GROWSDOWN && v.end - v.start > SMALL_BYTES
 }
 
 /// Checks that an image has room for so many pages that cannot follow it. The last one is of the mapping at `start`.
@@ -92,12 +85,12 @@ pub(super) fn judge_eager(pages: usize, start: u64) -> Judged<()> {
 /// Counts the data in large stacks, and in memory that a fork wipes. Only the move itself waits for pages in swap, and looks
 /// beyond the first 256 MiB.
 #[inline(never)]
-fn judge_stacks(memory: &Memory, vmas: &[Vma], target: &Target) -> Judged<()> {
+fn judge_stacks(memory: &Memory, vmas: &[Vma]) -> Judged<()> {
     const MAX_EXAMINED: usize = (256 << 20) / PAGE;
     let eager = vmas.iter().rev().filter(|v| {
         v.flags & (VM_GROWSDOWN | VM_WIPEONFORK) != 0
             && v.flags & (VM_DROPPABLE | VM_MIXEDMAP) == 0
-            && !follows_as_stack(v, target)
+            && !follows_as_stack(v)
     });
     let bytes: u64 = eager.clone().map(|v| v.end - v.start).sum();
     if judge_eager(bytes as usize / PAGE, 0).is_ok() {

@@ -3,42 +3,28 @@
 //! Rights that a process would gain or lose by a move.
 
 use super::refusal::{Judged, Refusal};
-use crate::link::Target;
 use crate::proto::uapi::Reason;
-use crate::proto::wire::since;
 use crate::sys::nr;
-use crate::sys::prelude::*;
 use crate::sys::task::keys::any_key;
-use crate::sys::task::view::no_record;
 use crate::sys::task::TaskRef;
 
-/// Checks the rights of a process that moves with `root`, or is the root.
+/// Checks the rights of a process that is to move.
 ///
 /// # Errors
-/// [`Reason::Rights`], [`Reason::Confined`], [`Reason::Seccomp`], [`Reason::OlderModule`].
+/// [`Reason::Rights`], [`Reason::Confined`], [`Reason::Seccomp`].
 #[inline(never)]
-pub fn judge_rights(t: &TaskRef, root: &TaskRef, target: &Target) -> Judged<()> {
+pub fn judge_rights(t: &TaskRef) -> Judged<()> {
     let no = |reason, text: &[u8]| Err(Refusal::named(reason, 0, text));
-    let mut r = KBox::new(no_record(), GFP_KERNEL)?;
-    root.record(false, &mut r);
-    let (user, groups) = (r.uid[0], r.gid);
-    t.record(false, &mut r);
-    if r.uid[0] != user && !target.has(since::USERS) {
-        return no(Reason::OlderModule, b"a child of another user");
-    }
-    if !target.has(since::MEMBER_GROUPS) && !r.gid.iter().all(|id| groups.contains(id)) {
-        return no(Reason::OlderModule, b"a child with another group");
-    }
     let mut threads = t.threads()?.into_iter().filter_map(TaskRef::find);
     if threads.any(|thread| any_key(&thread, is_own_key)) {
         return no(Reason::Rights, b"it has keys in its keyrings (keyctl show)");
     }
-    super::landlock::judge(t, target)?;
-    judge_filters(t, target)
+    super::landlock::judge(t)?;
+    judge_filters(t)
 }
 
 /// Checks whether the seccomp filters of a process bear a stop, and can move.
-pub(super) fn judge_filters(t: &TaskRef, target: &Target) -> Judged<()> {
+pub(super) fn judge_filters(t: &TaskRef) -> Judged<()> {
     let why: &[u8] = match t.facts().seccomp {
         0 => return Ok(()),
         bits if bits & 2 != 0 => b"syscall user dispatch",
@@ -53,8 +39,7 @@ pub(super) fn judge_filters(t: &TaskRef, target: &Target) -> Judged<()> {
             b"a filter forbids clock_gettime"
         }
         _ if !t.may_call(nr::GETTIMEOFDAY, 0) => b"a filter forbids gettimeofday",
-        _ if target.has(since::SECCOMP) => return Ok(()),
-        _ => return Err(Refusal::named(Reason::OlderModule, 0, b"a seccomp filter")),
+        _ => return Ok(()),
     };
     Err(Refusal::named(Reason::Seccomp, 0, why))
 }

@@ -7,8 +7,7 @@ use super::limits::Limit;
 use super::mappings::{follows_as_stack, judge_eager, mappings, way_of};
 use super::notes::{Collected, Noted};
 use super::own::{Holder, Original, OwnFiles};
-use super::refusal::{Judged, Refusal};
-use crate::base::bytes::joined;
+use super::refusal::Judged;
 use crate::base::index::index;
 use crate::image::{self, reg, vdso, Head, Mapping, ProcessRecord, Thread, Way};
 use crate::link::Target;
@@ -16,8 +15,7 @@ use crate::memory::origin::Range;
 use crate::process::groups::Groups;
 use crate::process::{devices, inodes, processes, started_on};
 use crate::proto::migration::MAX_IMAGE_BYTES;
-use crate::proto::uapi::{FileId, Reason};
-use crate::proto::wire::since;
+use crate::proto::uapi::FileId;
 use crate::sys::mm::{Content, Memory, Vma, PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::task::{self, SigInfo};
@@ -136,12 +134,10 @@ pub(super) fn write_image(
     write_process(&mut out, c, own)?;
     let layout = write_mappings(&mut out, c, own)?;
     write_threads(&mut out, c)?;
-    if c.target.has(since::MAPPING_STATE) {
-        write_policies(&mut out, c)?;
-    }
+    write_policies(&mut out, c)?;
     write_pages(&mut out, c, &layout)?;
     out.record(image::Kind::End, &[])?;
-    Limit::IMAGE_BYTES.judge(out.0.len(), c.target)?;
+    Limit::IMAGE_BYTES.judge(out.0.len())?;
     Ok((out.0, layout.paged))
 }
 
@@ -175,12 +171,10 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
         own.write_sandboxes(&mut |kind, parts| out.record(kind, parts))?;
         write_own(out, c, own)?;
         own.write_openers(&mut |kind, parts| out.record(kind, parts))?;
-        if c.target.has(since::MAPPING_STATE) {
-            own.write_tails(&mut |kind, parts| out.record(kind, parts))?;
-        }
-        own.write_attributes(c.target, |parts| out.record(image::Kind::Attribute, parts))?;
+        own.write_tails(&mut |kind, parts| out.record(kind, parts))?;
+        own.write_attributes(|parts| out.record(image::Kind::Attribute, parts))?;
         own.write_locks(&mut |kind, parts| out.record(kind, parts))?;
-        own.write_deleted(c.target, &mut |kind, parts| out.record(kind, parts))?;
+        own.write_deleted(&mut |kind, parts| out.record(kind, parts))?;
         own.write_read(c.equal, &mut |kind, parts| out.record(kind, parts))?;
     }
     let known = processes::get(c.pid.into()).and_then(|p| p.groups());
@@ -196,10 +190,8 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
         out.record(image::Kind::Seccomp, &[filter])?;
     }
     out.record(image::Kind::Later, &[shared.later.as_bytes()])?;
-    if c.target.has(since::HISTORY) {
-        let history = task::TaskRef::find(c.pid).ok_or(ESRCH)?.history();
-        out.record(image::Kind::History, &[history.as_bytes()])?;
-    }
+    let history = task::TaskRef::find(c.pid).ok_or(ESRCH)?.history();
+    out.record(image::Kind::History, &[history.as_bytes()])?;
     if !shared.timers.is_empty() {
         out.record(image::Kind::Timers, &[shared.timers.as_bytes()])?;
     }
@@ -210,29 +202,25 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     out.record(image::Kind::Auxv, &[shared.auxv.as_bytes()])?;
     write_program(out, c, own)?;
     write_cwd(out, c)?;
-    if c.target.has(since::DEVICES) {
-        for m in devices::mounts_of(c.pid)? {
-            out.record(image::Kind::Device, &[m.shown.as_bytes(), &m.path])?;
-        }
-        let is_stored = c.target.stored.is_some();
-        let mut room = 0..inodes::MAX_FILES;
-        let mut record = |parts: &[&[u8]]| out.record(image::Kind::Inode, parts);
-        if c.target.takes_files {
-            own.write_inodes(c.pid, is_stored, &mut room, &mut record)?;
-        }
-        own.write_database_inodes(c.pid, is_stored, &mut room, &mut record)?;
+    for m in devices::mounts_of(c.pid)? {
+        out.record(image::Kind::Device, &[m.shown.as_bytes(), &m.path])?;
     }
+    let is_stored = c.target.stored.is_some();
+    let mut room = 0..inodes::MAX_FILES;
+    let mut record = |parts: &[&[u8]]| out.record(image::Kind::Inode, parts);
+    if c.target.takes_files {
+        own.write_inodes(c.pid, is_stored, &mut room, &mut record)?;
+    }
+    own.write_database_inodes(c.pid, is_stored, &mut room, &mut record)?;
     out.record(image::Kind::Actions, &[shared.actions.as_bytes()])?;
     out.signals(0, &shared.signals)?;
-    Limit::PATHS.judge(c.files.len(), c.target)?;
     Ok(out.record(image::Kind::Files, &[c.files])?)
 }
 
 /// Writes the working directory.
 #[inline(never)]
 fn write_cwd(out: &mut Out, c: &Contents<'_>) -> Result {
-    let deleted = c.shared.deleted_cwd.as_ref();
-    if let Some(directory) = deleted.filter(|_| c.target.has(since::DELETED_DIRECTORIES)) {
+    if let Some(directory) = &c.shared.deleted_cwd {
         let head = image::OwnFile {
             number: image::OwnFile::number_of_cwd(c.pid),
             kind: image::OwnKind::Deleted as u32,
@@ -256,24 +244,14 @@ fn write_program(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     if file.is_among(c.equal) {
         out.record(image::Kind::Exe, &[file.name()])?;
     } else if file.path != STUB {
-        let number = copy_of(out, c, own, file, Holder::Program(c.tid()))?;
+        let number = copy_of(out, own, file, Holder::Program(c.tid()))?;
         out.record(image::Kind::ExeCopy, &[u64::from(number).as_bytes()])?;
     }
     Ok(())
 }
 
 /// The number of the copy that the target gets of a file.
-fn copy_of(
-    out: &mut Out,
-    c: &Contents<'_>,
-    own: &mut OwnFiles,
-    file: Original<'_>,
-    holder: Holder,
-) -> Judged<u32> {
-    if !c.target.has(since::COPIES) {
-        let what: KVec<u8> = joined(&[b"a copy of ", file.path])?;
-        return Err(Refusal::named(Reason::OlderModule, 0, &what));
-    }
+fn copy_of(out: &mut Out, own: &mut OwnFiles, file: Original<'_>, holder: Holder) -> Judged<u32> {
     own.copies
         .number(file, holder, &mut |kind, parts| out.record(kind, parts))
 }
@@ -308,7 +286,7 @@ fn write_own(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<()> 
 #[inline(never)]
 fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<Layout> {
     let (vmas, paths) = mappings(c.memory, own)?;
-    Limit::MAPPINGS.judge(vmas.len(), c.target)?;
+    Limit::MAPPINGS.judge(vmas.len())?;
     let vdso = vdso::address(&c.shared.auxv);
     let has_vdso = |v: &Vma| (v.start..v.end).contains(&vdso);
     // The program was started on another kernel. It uses this kernel's vdso areas only through its old vdso.
@@ -325,7 +303,6 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
         },
         vdso: None,
     };
-    let mut advised = 0;
     for v in &vmas {
         if is_foreign && matches!(v.special, 1 | 2) {
             continue;
@@ -335,8 +312,8 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
         let way = match way_of(v, path, own)? {
             // The old vdso must be in the image, because the target changes it before the process runs.
             Way::Fresh | Way::Paged if is_foreign && has_vdso(v) => Way::Eager,
-            Way::Eager if follows_as_stack(v, c.target) => Way::Paged,
-            Way::FilePaged if c.target.has(since::MAPPING_STATE) => {
+            Way::Eager if follows_as_stack(v) => Way::Paged,
+            Way::FilePaged => {
                 match own.takes_pages_of(v) || Layout::takes(&mut layout.room, v.end - v.start) {
                     true => Way::File,
                     false => Way::FilePaged,
@@ -348,24 +325,18 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
         let name = match way {
             _ if flags & Mapping::SHARED != 0 => own.number_of(v),
             Way::File | Way::FilePaged if shown.is_some() || file.is_among(c.equal) => shown,
-            Way::File | Way::FilePaged => Some(copy_of(
-                out,
-                c,
-                own,
-                file,
-                Holder::Mapping(c.tid(), v.start),
-            )?),
+            Way::File | Way::FilePaged => {
+                Some(copy_of(out, own, file, Holder::Mapping(c.tid(), v.start))?)
+            }
             _ => None,
         };
         let is_shared_file = way == Way::File && shown.is_none() && v.flags & VM_MAYSHARE != 0;
-        if is_shared_file && c.target.has(since::COPIES) {
+        if is_shared_file {
             flags |= Mapping::SHARED;
         }
-        if c.target.has(since::MAPPING_STATE) {
-            flags |= later_flags_of(v, way);
-            if v.flags & VM_MAYSHARE != 0 && flags & Mapping::SHARED == 0 && way == Way::File {
-                flags |= Mapping::VIEW;
-            }
+        flags |= later_flags_of(v, way);
+        if v.flags & VM_MAYSHARE != 0 && flags & Mapping::SHARED == 0 && way == Way::File {
+            flags |= Mapping::VIEW;
         }
         if way == Way::Paged && c.has_kin {
             flags |= Mapping::FORKED;
@@ -385,8 +356,6 @@ fn write_mappings(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged
             flags,
             special: name.unwrap_or(v.special),
         };
-        advised += m.calls();
-        Limit::ADVICE.judge(advised, c.target)?;
         let with_path = match way {
             Way::File | Way::FilePaged if name.is_none() => file.name(),
             _ => &[],
@@ -440,7 +409,7 @@ fn write_policies(out: &mut Out, c: &Contents<'_>) -> Judged<()> {
     let mut count = 0;
     let mut write = |policy: &image::policy::Policy| -> Judged<()> {
         count += 1;
-        Limit::POLICIES.judge(count, c.target)?;
+        Limit::POLICIES.judge(count)?;
         Ok(out.record(image::Kind::Policy, &[policy.as_bytes()])?)
     };
     for t in c

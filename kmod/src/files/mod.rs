@@ -16,7 +16,6 @@ pub mod forward;
 mod handover;
 pub mod kinds;
 pub mod nfs;
-mod older;
 pub mod own;
 pub mod relay;
 mod restore;

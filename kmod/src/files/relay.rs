@@ -110,11 +110,6 @@ pub fn of_file(file: &Held) -> Option<Arc<Relay>> {
     find(file).filter(|r| !r.is_kept() || r.is_paused())
 }
 
-/// Whether a file leads to a kept terminal.
-pub fn is_kept(file: &Held) -> bool {
-    find(file).is_some_and(|r| r.is_kept())
-}
-
 /// The relay of the terminal `tty`, whose session has this leader.
 pub fn of_session(leader: u32, tty: &Tty) -> Option<Arc<Relay>> {
     relays::get(leader.into()).filter(|r| r.tty.key() == tty.key())

@@ -5,7 +5,7 @@
 use super::forward::claim::{Claim, Claims, Owner};
 use super::forward::{entry, guest};
 use super::kinds::{self, Kind, Saved};
-use super::{older, relay};
+use super::relay;
 use crate::base::line::Line;
 use crate::base::params::{drops, Carried};
 use crate::link::{self, Target};
@@ -209,11 +209,8 @@ fn judge(
     Ok((f, n, kind))
 }
 
-/// Checks the files that would be forwarded to `target`.
-fn judge_forwarded(open: &[OpenFd], target: &Target, own: Find<'_>) -> Judged<()> {
-    if let Some((fd, what)) = older::obstacle(open, target, own)? {
-        return Err(FileRefusal::new(Reason::OlderModule, fd, b"", what));
-    }
+/// Checks the files that would be forwarded.
+fn judge_forwarded(open: &[OpenFd], own: Find<'_>) -> Judged<()> {
     // `O_ASYNC` on a file of another node is known only here, and would be lost in a move.
     let is_lost = |f: &Held| f.signals().is_async != 0 && proxy_of(f).is_some() && own(f).is_none();
     match open.iter().find(|d| is_lost(&d.file)) {
@@ -247,7 +244,7 @@ pub fn check(task: &TaskRef, target: &Target, own: Find<'_>) -> Judged<()> {
     for d in &fds {
         judge(Some(task), d, &mut path, own, leaves, locks, false)?;
     }
-    judge_forwarded(&fds, target, own)
+    judge_forwarded(&fds, own)
 }
 
 /// Records the open files of the caller, on the node `here`, and lets `target` use them. The caller's other threads must be
@@ -258,7 +255,7 @@ pub fn check(task: &TaskRef, target: &Target, own: Find<'_>) -> Judged<()> {
 pub fn capture(here: NodeId, target: &Target, own: Find<'_>, is_shared: bool) -> Judged<Captured> {
     let is_guest = processes::get(file::tgid().into()).is_some_and(|p| p.home != here);
     let open = file::descriptors(None, MAX_FDS)?;
-    judge_forwarded(&open, target, own)?;
+    judge_forwarded(&open, own)?;
     let empty = Captured {
         needs_owner: is_guest && !is_shared,
         ..Captured::default()

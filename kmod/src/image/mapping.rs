@@ -102,13 +102,6 @@ impl Mapping {
         (Self::MERGEABLE, 12),
     ];
 
-    /// How many system calls give it the advice and the locks that it had.
-    pub fn calls(&self) -> usize {
-        let advice = Self::ADVICE.iter().chain(&Self::HINTS);
-        let advised = advice.filter(|(flag, _)| self.flags & flag != 0).count();
-        advised + usize::from(self.is_locked_last())
-    }
-
     /// Whether it is locked only after it has got its advice: locked memory takes no guard pages.
     pub fn is_locked_last(&self) -> bool {
         self.flags & Self::LOCKED != 0 && self.flags & Self::GUARD != 0

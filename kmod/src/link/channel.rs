@@ -8,7 +8,7 @@ use crate::base::bytes::joined;
 use crate::base::stat::{self, Counter};
 use crate::image::Machine;
 use crate::proto::session::{Entry, Next, Queue, Session, Urgency};
-use crate::proto::wire::{self, since, Class, Header, Hello, Kind, HEADER_BYTES};
+use crate::proto::wire::{self, Class, Header, Hello, Kind, HEADER_BYTES};
 use crate::sys::net::{Socket, Wait};
 use crate::sys::prelude::*;
 use crate::sys::sync::lock::{has_low_priority, new_inheriting_mutex, InheritingMutex};
@@ -267,8 +267,7 @@ impl Channel {
         // Requests for huge pages can fill a link, too.
         let is_huge = next.header.kind.get() == Kind::PageRuns as u16
             && next.header.len.get() as usize >= wire::MAX_PAYLOAD_BYTES / 4;
-        let may = (self.class.lane().is_some() || is_huge)
-            && next.header.version.get() >= since::COMPRESSION;
+        let may = self.class.lane().is_some() || is_huge;
         let payload = next
             .frame
             .as_ref()

@@ -52,7 +52,7 @@ impl Target {
 
     /// Whether locks move there with their files. As long as this node lives, they are safer where they are.
     pub fn takes_locks(&self) -> bool {
-        self.for_good && self.has(since::LOCKS)
+        self.for_good
     }
 
     /// The version that images for it name. Any node may get a stored image, and can skip what [`since::OPENERS`] adds.

@@ -273,11 +273,8 @@ impl Pager {
     /// Sees to that.
     ///
     /// # Errors
-    /// `EOPNOTSUPP` when the source would give the pages up at the end of the parent; `ENOMEM`.
+    /// `ENOMEM`.
     pub fn follow_forks(&self) -> Result {
-        if !self.knows_runs {
-            return Err(EOPNOTSUPP);
-        }
         let probes = ForkProbes::new::<Pagers>()?;
         self.prepare_mappings();
         self.spaces.lock().probes = Some(probes);

@@ -38,7 +38,7 @@ use crate::proto::completion::Completion;
 use crate::proto::id::NodeId;
 use crate::proto::prefetch::Prefetch;
 use crate::proto::process::Notice;
-use crate::proto::wire::{self, since, Class, Kind};
+use crate::proto::wire::{self, Class, Kind};
 use crate::sys::prelude::*;
 use crate::sys::probe::calls;
 use crate::sys::sync::table::table;
@@ -119,8 +119,6 @@ pub struct Pager {
     pub pid: u32,
     /// The node that has the pages.
     pub source: NodeId,
-    /// Whether it has [`since::PAGE_RUNS`].
-    pub(super) knows_runs: bool,
     #[pin]
     inner: SpinLock<Inner>,
     #[pin]
@@ -165,13 +163,11 @@ impl Pager {
         filled: Option<fn(u32, &Arc<Self>)>,
     ) -> Result<Arc<Self>> {
         let keeper = Some(calls::WaitProbe::new()?);
-        let knows_runs = crate::link::version(source) >= since::PAGE_RUNS;
         let p = Arc::pin_init(
             pin_init!(Self {
                 token,
                 pid,
                 source,
-                knows_runs,
                 inner <- new_spinlock!(Inner::default()),
                 spaces <- new_spinlock!(Spaces::default()),
                 wait <- WaitQueue::new(),
@@ -232,8 +228,7 @@ impl Pager {
 
     fn end_if_unused(self: &Arc<Self>) {
         let is_released = self.inner.lock().is_released;
-        // An older source has ended with the process.
-        if is_released && self.spaces((!self.knows_runs).into()).next().is_none() {
+        if is_released && self.spaces(0).next().is_none() {
             self.abort();
         }
     }

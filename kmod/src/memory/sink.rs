@@ -16,7 +16,7 @@ const ROOM_MS: u32 = 200;
 /// How long an end marker waits for the pages before it, ms. A session with a silent node ends sooner.
 const ORDER_MS: u32 = 3_600_000;
 
-/// Takes the memory of a process, in frames that [`pages`](crate::proto::pages::pages) can read.
+/// Takes the memory of a process, in frames that [`runs`](crate::proto::runs::runs) can read.
 pub trait Sink: Send + Sync {
     /// The node that may request pages, if there is one.
     fn node(&self) -> Option<NodeId>;

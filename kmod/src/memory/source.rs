@@ -32,7 +32,7 @@ use crate::proto::id::{NodeId, MAX_NODE};
 use crate::proto::pages::{PageRequest, MAX_ASKED};
 use crate::proto::process::Notice;
 use crate::proto::uapi::{Attr, Cmd};
-use crate::proto::wire::{self, since, Class, Kind};
+use crate::proto::wire::{self, Class, Kind};
 use crate::sys::mm::{PAGE, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
@@ -68,8 +68,6 @@ pub struct Source {
     ranges: KVVec<Range>,
     /// Durations of the migration, for the report when the target has all pages.
     pub timing: Arc<Timing>,
-    /// Whether the target has [`since::PAGE_RUNS`].
-    knows_runs: bool,
     kin: Arc<Kin>,
     /// Whether that has further sources.
     has_kin: bool,
@@ -114,9 +112,6 @@ impl Source {
         ranges: KVVec<Range>,
         timing: Arc<Timing>,
     ) -> Result<Arc<Self>> {
-        let knows_runs = sink
-            .node()
-            .is_none_or(|node| link::version(node) >= since::PAGE_RUNS);
         let (has_kin, kin) = (kin.is_some(), kin.map_or_else(Kin::new, Ok)?);
         kin.add(token)?;
         let s = Arc::pin_init(
@@ -127,7 +122,6 @@ impl Source {
                 user,
                 sink, memory, fork: SetOnce::new(), ranges,
                 timing,
-                knows_runs,
                 kin,
                 has_kin,
                 singles <- new_mutex!(Buffers::default()),
@@ -180,14 +174,6 @@ impl Source {
     /// Whether the source has ended.
     pub fn over(&self) -> bool {
         self.state.lock().over
-    }
-
-    /// Its process has ended on the target, which says when no child of it needs pages any more.
-    pub fn bequeath(self: &Arc<Self>) {
-        match self.knows_runs {
-            true => self.disown(),
-            false => self.end(),
-        }
     }
 
     /// No process of this node stands for it any more, so a drain must wait for the source itself.
@@ -324,7 +310,7 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
                 s.state.lock().is_early = true;
             }
             // The target takes each end marker for the end of all that it has asked for.
-            if s.knows_runs && v.round() < s.state.lock().ends {
+            if v.round() < s.state.lock().ends {
                 return Ok(());
             }
             s.hurry();

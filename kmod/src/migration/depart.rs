@@ -29,7 +29,7 @@ use crate::proto::id::NodeId;
 use crate::proto::process::Notice;
 use crate::proto::tape::Afterwards;
 use crate::proto::uapi::{Device, FileId, Reason};
-use crate::proto::wire::{self, since, Class, Kind};
+use crate::proto::wire::{self, Class, Kind};
 use crate::puppet::{puppets, Expect, Syscall};
 use crate::sys::nr;
 use crate::sys::prelude::*;
@@ -212,9 +212,6 @@ fn conclude(m: &Arc<Leaving>, committed: Judged<Committed<'_>>, lull: Lull) {
 /// Tells the target when the old threads have closed their files, or have taken too long.
 #[inline(never)]
 fn tell_files_closed(m: &Leaving, closers: &[Closer]) {
-    if link::version(m.target) < since::FILES_CLOSED {
-        return;
-    }
     let began = task::now_ns();
     for (deputy, closed) in closers {
         let waited_ms = ((task::now_ns() - began) / 1_000_000) as u32;

@@ -20,7 +20,6 @@ use crate::memory::{pager, shared};
 use crate::process::{processes, returned, started_on, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::uapi::{FileId, Reason};
-use crate::proto::wire::since;
 use crate::sys::mm::{Memory, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::spare::Meter;
@@ -155,7 +154,7 @@ impl Movers {
         };
         let with_family = m.children == Children::Move && leader.facts().children != 0;
         if with_family || !m.companions.is_empty() {
-            for one in &members_for(pid, &m.companions, &m.there)? {
+            for one in &members_for(pid, &m.companions)? {
                 wait_for_pages(one.pid)?;
             }
         } else {
@@ -184,9 +183,11 @@ impl Movers {
             m.process.left_children.set_any(has_children);
         }
         m.timing.took(|r, us| r.frozen_us = us);
-        let root = movers.all.first().ok_or(Refusal::new(Reason::Ending))?;
+        if movers.all.is_empty() {
+            return Err(Refusal::new(Reason::Ending));
+        }
         for one in &movers.all {
-            judge_rights(&one.leader, &root.leader, &m.there)
+            judge_rights(&one.leader)
                 .and_then(|()| one.judge(m))
                 .map_err(|r| movers.blame(one.process.pid, r))?;
         }
@@ -220,7 +221,7 @@ impl Movers {
     fn stop_descendants(&mut self, m: &Leaving, root: u32) -> Judged<()> {
         let begun_ns = task::now_ns();
         loop {
-            let members = members_for(root, &m.companions, &m.there)?;
+            let members = members_for(root, &m.companions)?;
             if members.len() <= 1 {
                 break;
             }
@@ -329,14 +330,13 @@ impl Movers {
         let mut images = RBTree::new();
         let each = size_of::<Member>() + size_of::<Head>() + size_of::<image::history::Zombie>();
         let mut bytes = size_of::<Head>() + self.members.len() * each;
-        let sharing = self.all.iter().filter(|_| m.there.has(since::PAGE_RUNS));
-        let mut kin = Kin::among(sharing.map(|one| &one.leader))?.into_iter();
+        let mut kin = Kin::among(self.all.iter().map(|one| &one.leader))?.into_iter();
         for (k, one) in self.all.iter_mut().enumerate() {
             let pid = one.process.pid;
             let image = one.write(m, equal, &mut own, k == 0, kin.next().flatten());
             let image = image.map_err(|r| r.of_member(pid))?;
             bytes += image.len();
-            Limit::IMAGE_BYTES.judge(bytes, &m.there)?;
+            Limit::IMAGE_BYTES.judge(bytes)?;
             meter.count(image.len())?;
             let token = one.token;
             if let Some(member) =
@@ -361,9 +361,7 @@ impl Movers {
                 .ok_or(Refusal::new(Reason::Ending))?;
             all.extend_from_slice(&image, GFP_KERNEL)?;
         }
-        if m.there.has(since::HISTORY) {
-            self.write_zombies(&mut all)?;
-        }
+        self.write_zombies(&mut all)?;
         Ok(all)
     }
 

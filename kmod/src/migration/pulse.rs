@@ -7,7 +7,7 @@ use crate::link;
 use crate::process::processes;
 use crate::proto::id::NodeId;
 use crate::proto::process::Notice;
-use crate::proto::wire::{self, since, Class, Kind};
+use crate::proto::wire::{self, Class, Kind};
 use crate::puppet::{headway_of, puppets};
 use crate::sys::sync::wait::{Until, WaitQueue, Woken};
 use crate::sys::task::{self, family::family};
@@ -49,7 +49,7 @@ impl Pulse {
                 now = now.wrapping_add(leader(member.pid).map_or(0, |p| p.headway()));
             }
         }
-        if self.told.swap(now, Relaxed) != now && link::version(peer) >= since::WORKING {
+        if self.told.swap(now, Relaxed) != now {
             let _ = link::say(peer, Class::Control, Kind::Working, wire::bytes(&v));
         }
     }

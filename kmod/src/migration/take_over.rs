@@ -42,7 +42,7 @@ pub(super) fn take_over(
         return Err(ECANCELED);
     }
     let is_stored = from == here;
-    let is_early = a.expected.memory_first && link::version(from) >= wire::since::PAGE_RUNS;
+    let is_early = a.expected.memory_first;
     if is_stored {
         all.iter_mut().for_each(|one| one.adopted.fill_first());
     } else if is_early {

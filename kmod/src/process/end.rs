@@ -13,7 +13,7 @@ use crate::link;
 use crate::linux::SIGKILL;
 use crate::proto::id::NodeId;
 use crate::proto::process::{Ended, Notice};
-use crate::proto::wire::{self, since, Kind};
+use crate::proto::wire::{self, Kind};
 use crate::puppet::{act_of, puppets, Next, Puppet, Syscall};
 use crate::sys::nr;
 use crate::sys::prelude::*;
@@ -97,7 +97,7 @@ impl Process {
             s.used = Some(usage);
         }
         if let Some(s) = self.source() {
-            s.bequeath();
+            s.disown();
         }
         let Some(leader) = self.leader() else {
             return Ok(());
@@ -247,7 +247,7 @@ impl Process {
     /// Tells the home of a guest that it has ended, what its children have used, and in one byte whether its group lives on.
     #[inline(never)]
     fn report_end(&self, e: &Ended) {
-        let task = TaskRef::find(self.pid).filter(|_| link::version(self.home) >= since::HISTORY);
+        let task = TaskRef::find(self.pid);
         let orphans = [u8::from(leads_others(self.pid, false))];
         let with_counts =
             |t: TaskRef| joined(&[e.as_bytes(), t.history().counts.as_bytes(), &orphans]).ok();

@@ -312,7 +312,7 @@ impl Process {
             p.release();
         }
         if let Some(s) = source {
-            s.bequeath();
+            s.disown();
         }
     }
 

@@ -11,7 +11,7 @@ use crate::linux::{SIGCHLD, SIGCONT, SIGTSTP, SIGTTOU, SIGWINCH, SI_KERNEL};
 use crate::process::{processes, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::process::{Signal, Stopped};
-use crate::proto::wire::{self, since, Class, Kind};
+use crate::proto::wire::{self, Class, Kind};
 use crate::puppet::{act_of, Next, Owner, Puppet, Syscall};
 use crate::sys::nr;
 use crate::sys::prelude::*;
@@ -197,10 +197,9 @@ pub fn effective(t: &TaskRef, signo: i32) -> i32 {
 }
 
 /// Whether the whole group of a guest has got this signal at home, and nothing else tells this node so.
-fn is_for_group(guest: &Process, i: &SigInfo) -> bool {
+fn is_for_group(i: &SigInfo) -> bool {
     let is_job_control = (SIGCONT..=SIGTTOU).contains(&i.signo);
     i.code == SI_KERNEL && (is_job_control || OF_TERMINALS.contains(&i.signo))
-        || i.signo == SIGCONT && link::version(guest.home) < since::GROUP_SIGNALS
 }
 
 /// The members of the group that a guest leads, except those whose own deputies forward signals.
@@ -241,7 +240,7 @@ pub fn deliver(process: Option<&Process>, s: &Signal) -> Result {
     let i = from_wire(s);
     let guest = process.filter(|p| link::me() != Some(p.home));
     // Before any has the signal: a child that a handler starts must not get it.
-    let others = guest.filter(|p| is_for_group(p, &i)).map(born_away);
+    let others = guest.filter(|_| is_for_group(&i)).map(born_away);
     let delivered = deliver_to_one(guest, s);
     for t in others.transpose()?.iter().flatten() {
         let signo = effective(t, signo);

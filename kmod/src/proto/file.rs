@@ -77,9 +77,9 @@ pub mod flag {
     pub const DIRECTORY: u32 = 0o200_000;
     pub const NOFOLLOW: u32 = 0o400_000;
     pub const PATH: u32 = 0o10_000_000;
-    /// The flags that `fcntl(F_SETFL)` changes. They are kept equal on both nodes.
+    /// The flags that `fcntl(F_SETFL)` changes on every file.
     pub const SETTABLE: u32 = APPEND | NONBLOCK;
-    /// Those that are kept equal from the version `since::DIRECT_FILES` on: also DIRECT and NOATIME.
+    /// The flags that are kept equal on both nodes: also DIRECT and NOATIME.
     pub const ALL_SETTABLE: u32 = SETTABLE | 0o40_000 | 0o1_000_000;
     /// All flags that may be in a record: the above, DSYNC, DIRECT, LARGEFILE, NOATIME, SYNC.
     pub const CARRIED: u32 = ACCMODE

@@ -39,103 +39,15 @@ pub struct Versions {
 
 /// The versions that this module speaks.
 pub const SPOKEN: Versions = Versions {
-    oldest: 6,
+    oldest: 7,
     newest: 8,
 };
 
 /// The first version that has each feature. Without it, a module does not know the frames or records of that feature, so it
 /// gets none. A process that needs the feature does not move there.
 pub mod since {
-    /// The target checks the group IDs of each member.
-    pub const MEMBER_GROUPS: u16 = 7;
-    /// An image has several families.
-    pub const CONVOYS: u16 = 7;
-    /// Images have room for more threads, processes, files and mappings.
-    pub const LARGE_PROGRAMS: u16 = 7;
-    /// Both nodes of a long migration send [`Working`](super::Kind::Working).
-    pub const WORKING: u16 = 7;
-    /// The members may belong to several users, and each file is created as one of them.
-    pub const USERS: u16 = 7;
-    /// Processes keep their seccomp filters.
-    pub const SECCOMP: u16 = 7;
-    /// Processes keep a Landlock domain without rules.
-    pub const LANDLOCK: u16 = 7;
-    /// Processes keep a user namespace with one ID, and the UTS and IPC namespaces in it.
-    pub const NAMESPACES: u16 = 7;
-    /// Threads finish a system call that has done a part of its work.
-    pub const UNFINISHED_CALLS: u16 = 7;
-    /// The node on which kill(2) is called for a process group tells the other nodes with members.
-    pub const GROUP_SIGNALS: u16 = 7;
-    /// A deputy starts a group or a session for its process, and takes a new signal for the end of its parent.
-    pub const DEPUTY_CALLS: u16 = 7;
-    /// Images and [`Ended`](super::Kind::Ended) say what children and zombies have used.
-    pub const HISTORY: u16 = 7;
-    /// Such terminals keep their [`TerminalModes`](crate::image::TerminalModes).
-    pub const TERMINAL_MODES: u16 = 7;
-    /// A session that does without its home keeps its terminal.
-    pub const KEPT_TERMINALS: u16 = 7;
-    /// Each open file of such a terminal keeps its own flags.
-    pub const TERMINAL_OPENS: u16 = 7;
-    /// Such files keep their [`Attribute`](crate::image::Attribute)s.
-    pub const ATTRIBUTES: u16 = 7;
-    /// More files of `/proc` are opened again, such as `io`.
-    pub const MORE_OF_PROC: u16 = 7;
-    /// A receive on a forwarded stream says how many bytes its system call has already.
-    pub const CONTINUED_RECEIVES: u16 = 7;
-    /// A home tells its guests its host name.
-    pub const HOST_NAME: u16 = 7;
-    /// The home of a socket answers `SIOCGIFCONF`.
-    pub const INTERFACES: u16 = 7;
-    /// The target creates POSIX message queues.
-    pub const MESSAGE_QUEUES: u16 = 7;
-    /// The target creates directories that are deleted.
-    pub const DELETED_DIRECTORIES: u16 = 7;
-    /// The target opens its own files of `/proc` and `/sys`, and forwards files with `O_PATH`.
-    pub const NODE_FILES: u16 = 7;
-    /// It also opens its own files of cgroups.
+    /// The target opens its own files of cgroups.
     pub const CGROUP_FILES: u16 = 8;
-    /// The target creates idle rings of io_uring.
-    pub const RINGS: u16 = 7;
-    /// Processes keep the device numbers of NFS.
-    pub const DEVICES: u16 = 7;
-    /// Unix sockets move that have a name and a connection, or neither.
-    pub const SOCKET_NAMES: u16 = 7;
-    /// Processes that leave for good take their [`FileLock`](crate::image::FileLock)s along.
-    pub const LOCKS: u16 = 7;
-    /// They also take their [`Deleted`](crate::image::Kind::Deleted) files along.
-    pub const DELETED_ON_NFS: u16 = 7;
-    /// Pages travel in [runs](crate::proto::runs), also those of stacks, and until the target needs none any more.
-    pub const PAGE_RUNS: u16 = 7;
-    /// A target has pushed pages pause.
-    pub const PAGES_PAUSE: u16 = 7;
-    /// Pushed pages may be compressed.
-    pub const COMPRESSION: u16 = 7;
-    /// The target makes copies of the files that it lacks, and keeps mappings of files shared that are only read.
-    pub const COPIES: u16 = 7;
-    /// Mappings keep all their flags and their memory policies, and small ones of files come with their private pages.
-    pub const MAPPING_STATE: u16 = 7;
-    /// The home of a file tells its file system and its flags, and has its extended attributes.
-    pub const PROPERTIES: u16 = 7;
-    /// The home of a terminal sets its exclusive mode, and sends breaks.
-    pub const EXCLUSIVE_TERMINALS: u16 = 7;
-    /// The home of a file keeps what all its users share: its owner, the mode of a socket, and the locks of any process.
-    pub const SHARED_STATE: u16 = 7;
-    /// The home of a file confirms a close, copies to it, and notes a write that has failed.
-    pub const FILE_EFFECTS: u16 = 7;
-    /// The source of a migration sends [`FilesClosed`](super::Kind::FilesClosed).
-    pub const FILES_CLOSED: u16 = 7;
-    /// One request polls many files.
-    pub const SURVEYS: u16 = 7;
-    /// The error of a socket stays at its home until the program gets it.
-    pub const SOCKET_ERRORS: u16 = 7;
-    /// Processes that leave for good get their ports and loopback connections in the network of the target.
-    pub const PORTS: u16 = 7;
-    /// Sockets keep their filters, and the home of a socket reads and sets one.
-    pub const FILTERS: u16 = 7;
-    /// The home of a file changes its `O_DIRECT` and `O_NOATIME`.
-    pub const DIRECT_FILES: u16 = 7;
-    /// The calls about segments from [`Op::Futex`](crate::dsm::wire::Op) up to those for the leader.
-    pub const SEGMENT_CALLS: u16 = 7;
     /// Images name the credentials with which files were opened, and set-ID programs lend theirs to no file.
     pub const OPENERS: u16 = 8;
 }

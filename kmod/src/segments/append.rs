@@ -9,9 +9,7 @@ use super::calls;
 use super::leader::patiently;
 use super::names::removal_of;
 use super::segment::Segment;
-use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::Op;
-use crate::link;
 use crate::sys::prelude::*;
 use crate::sys::sync::work;
 use zerocopy::IntoBytes;
@@ -19,8 +17,8 @@ use zerocopy::IntoBytes;
 /// A node that has had to wait keeps its claim while it asks up to so many times. So one that appends all the time has to give way.
 const INSISTS: u64 = 8;
 
-/// Waits for the turn. Returns whether the bytes must be reserved as well, because a node with an older module takes no turns.
-pub(super) fn begin(segment: &Segment) -> Result<bool> {
+/// Waits for the turn.
+pub(super) fn begin(segment: &Segment) -> Result {
     let (name, mut tries) = (removal_of(segment.id), 1);
     let is_free = || {
         let (others, call) = (segment.state.lock().others(), calls::call(Op::Lookup, 0));
@@ -36,10 +34,8 @@ pub(super) fn begin(segment: &Segment) -> Result<bool> {
         });
         tries = 1 + work::random_nonzero() % INSISTS;
         result.inspect_err(|_| end(segment))
-    })?;
-    Ok(Nodes::ALL
-        .iter()
-        .any(|node| link::is_up(node) && !calls::is_recent(node)))
+    })
+    .map(drop)
 }
 
 /// Ends the turn.

@@ -7,7 +7,7 @@ use crate::dsm::nodes::Nodes;
 use crate::dsm::wire::{Answer, Call, Op};
 use crate::link::{self, rpc, Urgency};
 use crate::proto::id::NodeId;
-use crate::proto::wire::{self, since, Class, Kind};
+use crate::proto::wire::{self, Class, Kind};
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::Until;
 use crate::sys::sync::work;
@@ -31,13 +31,13 @@ pub(super) fn call(op: Op, segment: u64) -> Call {
     }
 }
 
-/// Whether a node knows the calls of [`since::SEGMENT_CALLS`].
-pub(super) fn is_recent(node: NodeId) -> bool {
-    link::version(node) >= since::SEGMENT_CALLS
+/// Whether this node has ever had a link to a node.
+pub(super) fn was_linked(node: NodeId) -> bool {
+    link::version(node) != 0
 }
 
 fn send(to: NodeId, call: &Call, data: &[u8]) -> Result {
-    if link::version(to) == 0 {
+    if !was_linked(to) {
         return Err(ENOTCONN);
     }
     let frame = joined(&[wire::bytes(call), data])?;

@@ -36,7 +36,7 @@ pub(super) fn carry_out(order: &FutexOrder, done: u32) -> u32 {
     left.count_off(waiters::carry_out(&left));
     if let Some(segment) = segments::get(order.from.segment.get()).filter(|_| left.left() != 0) {
         let mut unreached = segment.state.lock().others();
-        let mut next: Nodes = unreached.iter().filter(|n| calls::is_recent(*n)).collect();
+        let mut next: Nodes = unreached.iter().filter(|n| calls::was_linked(*n)).collect();
         while let Some(node) = next
             .next_after(segment.mount.me)
             .filter(|_| left.left() != 0)

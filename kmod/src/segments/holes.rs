@@ -51,7 +51,7 @@ fn ask_leader(segment: &Segment, from: u64) -> Result<Range<u64>> {
         _ if state.no_holes.contains(&from) => return Ok(from..state.no_holes.end),
         _ if state.is_leader() => return at_leader(&state, from),
         leader => leader
-            .filter(|node| calls::is_recent(*node))
+            .filter(|node| calls::was_linked(*node))
             .ok_or(EOPNOTSUPP)?,
     };
     drop(state);

@@ -6,7 +6,7 @@ use super::calls::{self, Data};
 use super::leader::patiently;
 use super::segment::{segments, Segment, MOUNT};
 use crate::base::bytes::joined;
-use crate::dsm::wire::{Figures, Op};
+use crate::dsm::wire::Op;
 use crate::proto::id::NodeId;
 use crate::proto::wire;
 use crate::sys::errno::EXFULL;
@@ -25,21 +25,13 @@ pub(super) fn answer(id: u64) -> Result<Data> {
 }
 
 fn ask(node: NodeId, id: u64) -> Result<[u64; 2]> {
-    if !calls::is_recent(node) {
-        return Err(EOPNOTSUPP);
-    }
     let answer = calls::ask(node, &calls::call(Op::Room, id), &[])?;
     Ok(wire::split::<[U64; 2]>(&answer)?.0.map(U64::get))
 }
 
 /// How many pages of a segment another node has.
 fn pages_on(node: NodeId, id: u64) -> Result<u64> {
-    if calls::is_recent(node) {
-        return Ok(ask(node, id)?[0]);
-    }
-    let answer = calls::ask(node, &calls::call(Op::Figures, id), &[])?;
-    let (f, _) = wire::split::<Figures>(&answer)?;
-    Ok(f.shared.get().saturating_add(f.modified.get()))
+    Ok(ask(node, id)?[0])
 }
 
 /// A process gets room for as many pages as any member has.

@@ -73,7 +73,7 @@ pub(super) fn run(segment: &Segment, joiners: Nodes, change: Option<&Change>) ->
 pub(super) fn may_be_short(d: &Description, me: NodeId, leavers: Nodes) -> bool {
     let others = d.members().without(me);
     d.leader() == Some(me)
-        && others.iter().all(calls::is_recent)
+        && others.iter().all(calls::was_linked)
         && (d.copies() == 1 || leavers.is_empty() && !others.is_empty())
 }
 

@@ -13,7 +13,7 @@ use crate::process::signals::{pass_stop, SIGSTOP};
 use crate::process::{orphans, processes, root_of, with_deputy, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Op, PAST_DEPUTIES};
-use crate::proto::wire::{since, Kind};
+use crate::proto::wire::Kind;
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::leader_of;
 use crate::sys::probe::syscall;
@@ -82,10 +82,6 @@ pub(super) fn signal_parts(parts: &[Part], c: &Call, here: Result<i64>) -> Resul
     let mut all = here;
     let mut silent = 0u64;
     for &(host, group) in parts {
-        if link::version(host) < since::GROUP_SIGNALS && is_among_guests(group) {
-            // It would signal those again that have deputies here.
-            continue;
-        }
         let for_host = Call {
             rights: U32::new(c.rights.get() | PAST_DEPUTIES),
             id: U64::new(random_nonzero()),
@@ -183,8 +179,7 @@ fn afterwards(signal: i32, send: impl FnOnce(Call) + Send + 'static) -> Result {
 
 /// Signals the members that are not in the group with the number `leader` on this node.
 fn signal_at_home(leader: u32, named: u32, mut c: Call) {
-    let knows_it = |home: &NodeId| link::version(*home) >= since::GROUP_SIGNALS;
-    if let Some(home) = NodeId::of_pid(leader).filter(knows_it) {
+    if let Some(home) = NodeId::of_pid(leader).filter(|home| link::version(*home) != 0) {
         c.op = U32::new(Op::SignalRestOfGroup as u32);
         (c.pid, c.tid) = (U32::new(named), U32::new(leader));
         // Most often there are none.

@@ -4,10 +4,8 @@
 //! sockets.
 
 use super::ask::ask;
-use crate::link;
 use crate::process::{has_come_here, with_deputy};
 use crate::proto::remote::{Call, Op};
-use crate::proto::wire::since;
 use crate::sys::probe::syscall;
 use crate::sys::sync::work::random_nonzero;
 use crate::sys::task::host_name::{is_private, NAME_BYTES};
@@ -18,8 +16,7 @@ pub(super) fn finish(pid: u32, to: u64) {
     if !syscall::is_returning() || syscall::result() != 0 || is_private() || !has_come_here(pid) {
         return;
     }
-    let Some((owner, home)) = with_deputy(pid).filter(|d| link::version(d.1) >= since::HOST_NAME)
-    else {
+    let Some((owner, home)) = with_deputy(pid) else {
         return;
     };
     // The call cannot fail, so the name of this node remains if the home is silent.

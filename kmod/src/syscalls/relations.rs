@@ -11,7 +11,6 @@ use crate::process::signals::leads_others;
 use crate::process::{processes, returned, root_of, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Op};
-use crate::proto::wire::since;
 use crate::puppet::Syscall;
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::{self, leader_of, Named};
@@ -60,13 +59,9 @@ pub(super) fn node_of_deputy(pid: u32) -> Option<NodeId> {
 /// The node that knows the group and the session of a process that has left this one with its parent.
 pub(super) fn host_of_member(pid: u32) -> Option<NodeId> {
     match processes::peek(pid.into(), |p| (p.role(), p.has_left_with_parent()))? {
-        (Role::Away(host), true) => Some(host).filter(knows_calls),
+        (Role::Away(host), true) => Some(host),
         _ => None,
     }
-}
-
-fn knows_calls(node: &NodeId) -> bool {
-    link::version(*node) >= since::DEPUTY_CALLS
 }
 
 /// Has the home of a guest carry out a call on its deputy.
@@ -84,7 +79,7 @@ pub(super) fn ask_deputy(home: NodeId, mut c: Call) -> Result<i64> {
 /// Finishes a setsid(2) or setpgid(2) for the process `pid`.
 #[inline(never)]
 pub(super) fn finish(call: Named, pid: u32, [_, group, ..]: [u64; 4]) {
-    let Some(home) = node_of_deputy(pid).filter(knows_calls) else {
+    let Some(home) = node_of_deputy(pid) else {
         return;
     };
     let is_session = call == Named::OwnNewSession;

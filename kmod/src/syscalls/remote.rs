@@ -17,7 +17,7 @@ use crate::link;
 use crate::process::{may_be_guest, processes, strangers, untied};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Gone, Op};
-use crate::proto::wire::{self, since, Kind};
+use crate::proto::wire::{self, Kind};
 use crate::sys::fs::pidfd::{self, Pidfd};
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::{self, Course, Hooks, Named};
@@ -155,7 +155,7 @@ fn finish_death_signal(pid: u32, [option, at, ..]: [u64; 4]) {
         return;
     };
     let here = parent_death_signal(&me, None);
-    let stays_here = here != 0 && !(sets && link::version(home) >= since::DEPUTY_CALLS);
+    let stays_here = here != 0 && !sets;
     if syscall::result() != 0 || stays_here || is_with_parent(pid) {
         return;
     }

@@ -290,12 +290,3 @@ fn owner(cluster: &Cluster) -> Result<()> {
     )?;
     cluster.sh(N1, "pkill -x sha1sum").map(drop)
 }
-
-/// n2 runs the last release, and gets no jobs.
-pub fn beside_older(cluster: &Cluster) -> Result<()> {
-    balanced(cluster, || {
-        let jobs = spin(cluster, 4)?;
-        wait_spread(cluster, &jobs, [2, 0, 2])?;
-        end(jobs)
-    })
-}

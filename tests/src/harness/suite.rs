@@ -79,8 +79,6 @@ pub enum Leg {
     Update,
     /// One machine of the last release in no cluster, with Java.
     UpdateAlone,
-    /// Three nodes of the oldest release whose module this tree still works with.
-    UpdateOlder,
     /// Three nodes with a module that can cause defects on request, or replace its links very often.
     Broken,
 }
@@ -121,7 +119,6 @@ impl Leg {
             Leg::Many => "many",
             Leg::Update => "update",
             Leg::UpdateAlone => "update-alone",
-            Leg::UpdateOlder => "update-older",
             Leg::Broken => "broken",
         }
     }
@@ -171,7 +168,6 @@ impl Leg {
                     update::LAST,
                 ],
             ),
-            Leg::UpdateOlder => (3, &["--template", "--released", update::OLDER]),
             Leg::Broken => (3, &["--template", "--bench"]),
         };
         let finds_races = matches!(self, Leg::Shm | Leg::Checkers | Leg::Large);
@@ -191,7 +187,6 @@ impl Leg {
     pub(crate) fn obstacle(self) -> Result<Option<String>> {
         match self {
             Leg::Update | Leg::UpdateAlone => Ok(update::released(update::LAST)?.err()),
-            Leg::UpdateOlder => Ok(update::released(update::OLDER)?.err()),
             _ => Ok(None),
         }
     }

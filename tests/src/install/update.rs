@@ -22,14 +22,12 @@ use crate::harness::host::{self, Output, eventually};
 use crate::harness::members::{SOON, members, one_with_role, whole};
 use crate::harness::place::Doing;
 use crate::harness::proc::{End, Proc, Start};
-use crate::harness::ssictl::{find, must_refuse, try_migrate};
+use crate::harness::ssictl::{find, must_refuse};
 use crate::harness::suite::{Leg, Test};
 use crate::moves::{hop, trip};
 
 /// The commit of the last release.
 pub(crate) const LAST: &str = "15ed100b";
-/// The commit of 0.2.0, whose module and daemon lack much that this tree must not ask of them.
-pub(crate) const OLDER: &str = "ab988b61";
 /// Whether this tree has a later format of the replicated state. Only then is there an upgrade to finish.
 const HAS_NEW_FORMAT: bool = false;
 /// Exit status of `vm/released` if the history of this tree does not contain the release.
@@ -73,37 +71,6 @@ const MIXED: [&str; 17] = [
 
 /// The tests.
 pub fn tests() -> Vec<Test> {
-    let older = [
-        Test::new("module", older_module),
-        Test::new("files", older_files),
-        Test::new("limits", |cluster| {
-            begin_with(cluster, &[N1])?;
-            [
-                ("threads", 512),
-                ("descriptors", 16_384),
-                ("events", 8192),
-                ("members", 1024),
-            ]
-            .into_iter()
-            .try_for_each(|(kind, most)| {
-                crate::moves::scale::must_stay(cluster, kind, most, "older-module")
-            })
-        }),
-        Test::new("balance", |cluster| {
-            begin_with(cluster, &[N1, N3])?;
-            crate::cluster::balance::beside_older(cluster)
-        }),
-        Test::new("check", |cluster| {
-            begin_with(cluster, &[N2])?;
-            let lines = [
-                "unknown nodes n1 runs a release before",
-                "unknown kernel not examined: n1, n3",
-                "ok clocks",
-                "ok room",
-            ];
-            crate::drain::check::must_find(cluster, 1, &lines)
-        }),
-    ];
     let alone = [
         Test::new("old-daemon", |c| stored::parked_by(c, Version::Old)),
         Test::new("new-daemon", |c| stored::parked_by(c, Version::New)),
@@ -122,7 +89,6 @@ pub fn tests() -> Vec<Test> {
     ];
     let mut tests = Vec::from(last.map(|test| test.on(Leg::Update)));
     tests.extend(alone.map(|test| test.on(Leg::UpdateAlone)));
-    tests.extend(older.map(|test| test.on(Leg::UpdateOlder)));
     tests
 }
 
@@ -161,19 +127,13 @@ impl Version {
 /// Copies the files of a version into the directory that the nodes share.
 fn share(cluster: &Cluster, version: Version) -> Result<()> {
     let from = match version {
-        Version::Old if cluster.shape().options.contains(&OLDER) => {
-            released(OLDER)?.map_err(anyhow::Error::msg)?
-        }
         Version::Old => released(LAST)?.map_err(anyhow::Error::msg)?,
         Version::New => top()?.join("build"),
     };
     let to = cluster.shared(version.directory());
     fs::create_dir_all(&to)?;
     for (name, _) in FILES {
-        // 0.2.0 has fewer programs.
-        if version == Version::New || from.join(name).exists() {
-            fs::copy(from.join(name), to.join(name)).with_context(|| format!("no {name}"))?;
-        }
+        fs::copy(from.join(name), to.join(name)).with_context(|| format!("no {name}"))?;
     }
     Ok(())
 }
@@ -274,76 +234,6 @@ fn only_daemon(cluster: &Cluster) -> Result<()> {
         proc.must_pass()?;
     }
     cross(cluster, N1, N2)
-}
-
-/// A program whose file only its own node has needs a copy of that, which the old module cannot take. It stays, and goes on. From
-/// the old module it moves as before. A dry run foresees the refusal, and names what a guest of the old release loses.
-fn older_module(cluster: &Cluster) -> Result<()> {
-    begin_with(cluster, &[N1])?;
-    for home in [N1, N2] {
-        let name = format!("only-{home}");
-        let path = format!("/tmp/{name}");
-        cluster.sh(home, &format!("cp /usr/bin/dash {path}"))?;
-        let words = [&*path, "-c", "echo READY; read status; exit $status"];
-        let mut proc = Proc::start(cluster, &Start::system(&words).home(home))?;
-        proc.ready()?;
-        if home == N1 {
-            let pid = proc.pid().to_string();
-            must_refuse(
-                &cluster.ssictl(N1, &["why", &pid, "--to", "n2", "-o", "json"])?,
-                "older-module",
-            )?;
-            let mut away = Proc::start(cluster, &Start::guest("count 500"))?;
-            away.ready()?;
-            cluster.sh(N1, &format!("ssictl why {} --to n2", away.pid()))?;
-            hop(&away, "count", Doing::Sleeping, N2)?;
-            let said = cluster.sh(N1, "ssictl drain n1 --dry-run 2>&1")?;
-            let parts = [
-                format!("a copy of {path}"),
-                format!("{} count loses", away.pid()),
-            ];
-            ensure!(parts.iter().all(|part| said.contains(part)), "{said}");
-            away.must_pass()?;
-            must_refuse(&try_migrate(cluster, N1, proc.pid(), N2)?, "older-module")?;
-        } else {
-            hop(&proc, &name, Doing::Sleeping, N1)?;
-        }
-        proc.input(b"9\n")?;
-        proc.must_end(End::Exit(9))?;
-    }
-    Ok(())
-}
-
-/// Files that the old module would forward wrongly do not go there, unless that is their home.
-fn older_files(cluster: &Cluster) -> Result<()> {
-    begin_with(cluster, &[N1])?;
-    for opens in [
-        "os.fchmod(new(os.O_RDWR), 0o4700)",
-        "new(os.O_RDWR | os.O_DIRECT)",
-        "new(os.O_WRONLY); new(os.O_RDONLY)",
-    ] {
-        let script = format!(
-            "import os; new = lambda how: os.open('/tmp/older-%d' % os.getpid(), how | os.O_CREAT)\n\
-             {opens}; print('READY', flush=True); os._exit(int(input()))"
-        );
-        for home in [N1, N2] {
-            let start = Start::system(&["python3", "-c", &script]).home(home);
-            let mut proc = Proc::start(cluster, &start)?;
-            proc.ready()?;
-            if home == N2 {
-                hop(&proc, "python3", Doing::Sleeping, N1)?;
-                hop(&proc, "python3", Doing::Sleeping, N2)?;
-            } else {
-                let pid = proc.pid().to_string();
-                let why = cluster.ssictl(N1, &["why", &pid, "--to", "n2", "-o", "json"])?;
-                must_refuse(&why, "older-module").context(opens)?;
-                must_refuse(&try_migrate(cluster, N1, proc.pid(), N2)?, "older-module")?;
-            }
-            proc.input(b"9\n")?;
-            proc.must_end(End::Exit(9))?;
-        }
-    }
-    Ok(())
 }
 
 /// A process with forwarded files and a family move from each of two nodes to the other, back, and there again.

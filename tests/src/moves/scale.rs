@@ -51,9 +51,9 @@ pub fn tests() -> Vec<Test> {
         })
         .calm(),
         Test::new("scale-beyond", |cluster| {
-            must_stay(cluster, "threads", 8192, "too-large")?;
-            must_stay(cluster, "members", 4096, "too-large")?;
-            must_stay(cluster, "descriptors", 1 << 20, "too-large")
+            must_stay(cluster, "threads", 8192)?;
+            must_stay(cluster, "members", 4096)?;
+            must_stay(cluster, "descriptors", 1 << 20)
         })
         .on(Leg::Large),
     ];
@@ -113,7 +113,7 @@ fn there_and_back(cluster: &Cluster, kind: &str, count: u32) -> Result<()> {
 }
 
 /// A program with one more than the `most` does not move to n2. The move and `why` name the limit.
-pub(crate) fn must_stay(cluster: &Cluster, kind: &str, most: u32, reason: &str) -> Result<()> {
+fn must_stay(cluster: &Cluster, kind: &str, most: u32) -> Result<()> {
     with_program(cluster, kind, most + 1, |pid| {
         ["why", "migrate"].into_iter().try_for_each(|verb| {
             let answer =
@@ -123,7 +123,7 @@ pub(crate) fn must_stay(cluster: &Cluster, kind: &str, most: u32, reason: &str) 
                 "{verb}: {}",
                 answer.evidence()
             );
-            must_refuse(&answer, reason)
+            must_refuse(&answer, "too-large")
         })
     })
 }

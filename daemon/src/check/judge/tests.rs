@@ -98,8 +98,6 @@ fn a_node_that_tells_nothing_is_never_ok() {
     ];
     let rest = rest.map(|check| format!("unknown {check} -")).join(", ");
     finds(seen, &format!("failed nodes n2, {rest}"));
-    seen.older.insert(id(2));
-    finds(seen, &format!("unknown nodes n2, {rest}"));
 }
 
 #[test]

@@ -27,7 +27,6 @@ use super::users::{UserFiles, as_user, journal_of, locked, places_of};
 use crate::migration::members;
 use crate::migration::plan::inodes;
 use crate::migration::tree_user;
-use crate::module::Kmod;
 use crate::process::proc;
 use crate::process::programs::is_person;
 use crate::sys::FileUser;
@@ -47,19 +46,10 @@ const UNDO_IN: Duration = Duration::from_secs(20);
 const ATTEMPTS: usize = 2;
 /// Maximum number of losses that are named.
 const MAX_NAMED: usize = 16;
-/// The version of netlink from which on the module opens copies.
-const SINCE_NETLINK: u32 = 7;
 
 /// Whether the files of this process's user go along if it moves for good.
-pub fn is_possible(module: &Kmod, pid: u32, target: Option<&Peer>) -> bool {
-    let knows = |peer: &Peer| {
-        let request = Request::Carry(Box::default());
-        peer.release()
-            .is_some_and(|r| request.is_known_to(peer.node, r.protocol).is_ok())
-    };
-    module.version() >= SINCE_NETLINK
-        && target.is_none_or(knows)
-        && proc::file_user(pid).is_some_and(|user| is_person(user.uid))
+pub fn is_possible(pid: u32) -> bool {
+    proc::file_user(pid).is_some_and(|user| is_person(user.uid))
 }
 
 /// What a pass has found out.

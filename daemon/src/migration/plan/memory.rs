@@ -112,9 +112,9 @@ fn is_in_memory(file: &ties::Open, table: &[mounts::Mounted]) -> bool {
 }
 
 /// The private and the shared memory of a process and its descendants. The copies of files depend on the target, and are left out.
-pub fn of_tree(root: u32, shares_again: bool) -> u64 {
+pub fn of_tree(root: u32) -> u64 {
     let pids = proc::family(root);
-    let repeated = forked::repeated_bytes(if shares_again { &pids } else { &[] });
+    let repeated = forked::repeated_bytes(&pids);
     distinct_bytes(&pids, repeated).saturating_add(shared_bytes(&pids))
 }
 

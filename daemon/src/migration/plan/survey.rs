@@ -64,9 +64,8 @@ impl Survey {
         pids: &[u32],
         mounts: &[(Device, Mount)],
         for_good: bool,
-        shares_again: bool,
     ) -> Self {
-        let repeated_bytes = forked::repeated_bytes(if shares_again { pids } else { &[] });
+        let repeated_bytes = forked::repeated_bytes(pids);
         let look = if for_good {
             ties::open_here
         } else {

@@ -23,7 +23,7 @@ pub(super) struct Paused<'a> {
     pub(super) around: &'a Surroundings,
 }
 
-/// Whether a move has work for a pause. A module of netlink protocol 6 never pauses.
+/// Whether a move has work for a pause.
 pub(super) fn is_needed(order: Order, around: &Surroundings) -> bool {
     order.takes_files
         || matches!(order.unasked, Some(Unasked::Running(_)))

@@ -3,13 +3,13 @@
 //! Goes through a move up to the point where its processes would be stopped.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use ssi::proto::id::NodeId;
 use ssi::proto::uapi::{FileId, Reason};
 use unum_api::failure::Failure;
 
-use super::{Order, OutgoingMigrations, PREPARE_IN, busy, cancel};
+use super::{Order, OutgoingMigrations, PREPARE_IN, busy};
 use crate::migration::plan::versions::OtherVersions;
 use crate::migration::plan::{MovePlan, add_note, numa, objects};
 use crate::migration::tree_user;
@@ -21,7 +21,7 @@ use crate::this_node::blocking;
 use crate::transport::messages::{Answer, Directories, File, Host, Prepare, Prepared, Request};
 use crate::transport::peer::Peer;
 
-/// Wraps the request of a move into a question. A node of protocol 13 checks only the outer fields.
+/// Wraps the request of a move into a question.
 fn question(request: Prepare) -> Request {
     Request::Host(Host {
         home: request.home,
@@ -37,48 +37,6 @@ fn question(request: Prepare) -> Request {
         })),
         rehearsal: Some(Box::new(request)),
     })
-}
-
-/// Has a node of protocol 13 prepare for a move that does not come. Nothing else makes it compare files.
-async fn equal_at(target: &Peer, request: Prepare) -> Result<Vec<bool>, Failure> {
-    let token = request.token;
-    let answer = target.ask_once(Request::Prepare(request), PREPARE_IN).await;
-    cancel(target, token).await;
-    match answer? {
-        Answer::Prepared(answer) => Ok(answer.equal),
-        _ => Err(Failure::unreachable(target.node)),
-    }
-}
-
-/// Checks that these processes map only files that are `equal` at the target. Files in memory move in other ways. Blocks.
-fn must_need_no_copy(
-    pids: &[u32],
-    ids: &[FileId],
-    files: &[File],
-    equal: &[bool],
-) -> Result<(), Failure> {
-    let key = |id: &FileId| {
-        (
-            id.major.get() & !FileId::DELETED,
-            id.minor.get(),
-            id.ino.get(),
-        )
-    };
-    let mapped = pids
-        .iter()
-        .flat_map(|pid| proc::mapped_with_deleted(*pid).unwrap_or_default());
-    let mapped: HashSet<_> = mapped.map(|m| key(&m.id)).collect();
-    for ((id, file), is_equal) in ids.iter().zip(files).zip(equal) {
-        let path = String::from_utf8_lossy(&file.path);
-        let is_memory = path.starts_with("/memfd:") || path.starts_with("/dev/");
-        if !is_equal && !is_memory && mapped.contains(&key(id)) {
-            return Err(Failure::refused(
-                Reason::OlderModule,
-                format!("a copy of {path}"),
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// Names the files that others can still change, and of which the target gets a copy.
@@ -168,7 +126,7 @@ impl OutgoingMigrations {
         // It reads as many files as a move, so it has the same limits.
         let departure = self.under_way.begin(order.limited)?;
         let _turn = self.under_way.turn(order.limited).await;
-        let (ids, files, mut around) = self.survey(order, target.shares_forked_pages()).await?;
+        let (ids, files, mut around) = self.survey(order).await?;
         around.survey.needs.cgroups = order.movable_cgroups().await?;
         around.pack(order, departure.token, target, true).await?;
         // In the move, the target has these before it compares files.
@@ -209,11 +167,7 @@ impl OutgoingMigrations {
             .await?
         {
             Answer::Prepared(answer) => answer,
-            // Only the move shows which mounts such a node has.
-            _ => Prepared {
-                mounted: vec![true; around.mounts.len()],
-                ..Prepared::default()
-            },
+            _ => return Err(Failure::unreachable(target.node)),
         };
         let fit = around.judge(target, &answer)?;
         let devices = shared_mounts::with_imports(
@@ -255,18 +209,6 @@ impl OutgoingMigrations {
         let shm_bytes = around
             .survey
             .shm_bytes(order.to, &fit, &forecast.segments)?;
-        if forecast.refuses_copies {
-            // A home that prepares would end the keeper of the process.
-            let equal = match answer.fit.is_none() && order.to != order.home {
-                true => equal_at(target, request.clone()).await?,
-                false => answer.equal,
-            };
-            let pids = pids.clone();
-            let judged = self
-                .file_hashes
-                .job(move |_| must_need_no_copy(&pids, &ids, &request.files, &equal));
-            judged.await.ok_or_else(busy)??;
-        }
         let mut losses = around.survey.losses(&fit);
         losses.extend(ports.losses());
         let may_be_improved =
@@ -282,8 +224,10 @@ impl OutgoingMigrations {
             of_programs = named.await.ok_or_else(busy)?;
             losses.extend(of_programs.values().flatten().cloned());
             let relayable = blocking(move || open_terminals(&pids)).await?;
-            let roots = of_programs.keys().filter(|_| forecast.keeps_terminals);
-            for kept in roots.filter_map(|root| proc::terminal_led_by(*root)) {
+            for kept in of_programs
+                .keys()
+                .filter_map(|root| proc::terminal_led_by(*root))
+            {
                 if relayable.contains(kept.as_bytes()) {
                     losses.remove("/dev/tty");
                 }

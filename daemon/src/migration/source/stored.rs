@@ -75,7 +75,7 @@ impl OutgoingMigrations {
             is_far: false,
         };
         self.wait_whole(order, &drop).await;
-        let (ids, files, mut around) = self.survey(order, true).await?;
+        let (ids, files, mut around) = self.survey(order).await?;
         let pids = order.processes().await;
         if !around.bindings().is_empty() {
             return Err(super::bindings::refused(

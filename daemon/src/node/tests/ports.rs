@@ -355,36 +355,6 @@ fn programs_go_on_when_a_daemon_or_a_message_server_is_started_again() {
 }
 
 #[test]
-fn a_node_of_the_last_release_is_left_alone() {
-    let machines = Talking::new(2);
-    let one = machines.start(1);
-    let old = Config {
-        release: OwnRelease::FIRST,
-        ..machines.config(2)
-    };
-    let facts = machine::read().unwrap();
-    let config = Config {
-        release: OwnRelease::FIRST,
-        ..machines.config(1)
-    };
-    drop(one);
-    let one = machines.start_with(config, facts.clone());
-    let invitation = machines.found(&one, 1);
-    let two = machines.start_with(old, facts);
-    machines.join(&two, 2, &invitation);
-    drop(one);
-    let one = machines.start(1);
-    wait_for("both are up", || {
-        one.state(2) == "up" && two.state(1) == "up"
-    });
-    let reply: PortsReply = one.call("Ports", json!({})).unwrap();
-    assert_eq!(
-        (reply.ports, reply.missing, reply.older),
-        (vec![], vec![], vec![2])
-    );
-}
-
-#[test]
 #[ignore = "a figure: alone"]
 fn figure_of_an_idle_message_server() {
     const FOR: Duration = Duration::from_secs(30);

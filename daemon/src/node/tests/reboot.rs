@@ -88,17 +88,9 @@ fn administrators_ask_on_one_node_and_all_nodes_know() {
 }
 
 #[test]
-fn a_node_of_an_older_release_is_named() {
-    let machines = Machines::new(2);
-    let mut older = machines.config(2);
-    older.release.versions.newest = 13;
-    let (a, b) = (
-        machines.start(1),
-        machines.start_with(older, machine::read().unwrap()),
-    );
-    let invitation = machines.found(&a, 1);
+fn a_single_node_is_not_ready() {
+    let machines = Machines::new(1);
+    let a = machines.start(1);
+    machines.found(&a, 1);
     assert_eq!(reason(ask(&a, json!({}))), "not-ready");
-    machines.join(&b, 2, &invitation);
-    wait_for("n2 is up", || a.cluster().node.is_up(id(2)));
-    assert_eq!(reason(ask(&a, json!({}))), "older-release");
 }

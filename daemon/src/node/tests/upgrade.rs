@@ -145,28 +145,22 @@ fn machines_of_both_releases_join_while_an_upgrade_is_under_way() {
 }
 
 #[test]
-fn no_secret_reaches_a_release_that_would_show_it() {
+fn a_machine_of_a_release_before_the_last_is_refused() {
     let machines = Machines::new(2);
     let older = OwnRelease {
-        versions: OwnRelease::FIRST.versions,
+        versions: crate::base::release::Versions {
+            oldest: 12,
+            newest: 13,
+        },
         ..OwnRelease::PRESENT
     };
     let all = [(1, OwnRelease::PRESENT), (2, older)].map(|(n, is)| start(&machines, n, is));
     let invitation = machines.found(&all[0], 1);
-    let set = |value: Option<&str>| {
-        all[0]
-            .call::<serde_json::Value>("ChangePods", json!({ "name": "secret/a", "value": value }))
-    };
-    set(Some("eA==")).unwrap();
     let parameters = json!({
         "door": invitation.addr, "token": invitation.token, "ca_hash": invitation.ca_hash,
     });
     assert_eq!(
         reason(all[1].call::<JoinReply>("Join", parameters)),
-        "older-release"
+        "version-differs"
     );
-    set(None).unwrap();
-    machines.join(&all[1], 2, &invitation);
-    work_together(&all, 0);
-    assert_eq!(reason(set(Some("eA=="))), "older-release");
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! What a move needs of its target, and how the target meets that. Nodes of protocol 13 skip all of this.
+//! What a move needs of its target, and how the target meets that.
 
 /// Maximum number of open files, and of listening sockets, in [`Needs`].
 pub const MAX_PATHS: usize = 1000;

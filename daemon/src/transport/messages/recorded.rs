@@ -2,7 +2,7 @@
 
 //! Messages that earlier releases sent. **If a test in this file fails, do not change the recording:** nodes of that
 //! release would no longer understand this one, or be misunderstood. Give the change a new field, or a new request that
-//! only newer nodes get: see `Request::since`.
+//! only newer nodes get.
 //!
 //! `recorded/` has a file for each version of the protocol. Each line has the type of a message and its bytes.
 

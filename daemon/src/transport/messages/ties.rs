@@ -16,7 +16,7 @@ pub struct AskTies {
     /// Whether only that is meant which no other node than its home knows. The receiver is its home then.
     #[prost(bool, tag = "2")]
     pub only_of_home: bool,
-    /// Asks for [`Ties::dependents`] instead. A node of protocol 13 answers with a failure, because no process is named.
+    /// Asks for [`Ties::dependents`] instead.
     #[prost(bool, tag = "30")]
     pub of_all: bool,
 }
@@ -33,7 +33,7 @@ pub struct Ties {
     /// Number of further ones.
     #[prost(uint32, tag = "3")]
     pub left_out: u32,
-    /// The real UID of the process. Nodes of protocol 13 do not say it.
+    /// The real UID of the process.
     #[prost(uint32, optional, tag = "30")]
     pub uid: Option<u32>,
     /// The answer to [`AskTies::of_all`].

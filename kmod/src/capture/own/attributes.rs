@@ -2,13 +2,10 @@
 
 //! The attributes of the files that only the processes use that move together.
 
-use super::{Judged, OwnFiles, Refusal};
+use super::{Judged, OwnFiles};
 use crate::base::mailbox::mailbox;
 use crate::files::own::Attributes;
 use crate::image::OwnKind;
-use crate::link::Target;
-use crate::proto::uapi::Reason;
-use crate::proto::wire::since;
 use crate::puppet::{Next, Puppet};
 use crate::sys::prelude::*;
 use zerocopy::IntoBytes;
@@ -43,27 +40,9 @@ impl OwnFiles {
     }
 
     /// Passes the parts of each record to `record`.
-    ///
-    /// # Errors
-    /// [`Reason::OlderModule`] when the target would lose one that a program has chosen.
     #[inline(never)]
-    pub(crate) fn write_attributes(
-        &self,
-        target: &Target,
-        mut record: impl FnMut(&[&[u8]]) -> Result,
-    ) -> Judged<()> {
-        if target.has(since::ATTRIBUTES) {
-            let mut all = self.attributes.iter();
-            return Ok(all.try_for_each(|(head, value)| record(&[head.as_bytes(), value]))?);
-        }
-        let why = b"a pipe, socket or file in memory with options or attributes of its own";
-        match self
-            .open
-            .iter()
-            .find(|o| Some(o.number) == self.attributes.chosen)
-        {
-            Some(o) => Err(Refusal::named(Reason::OlderModule, o.fd.into(), why)),
-            None => Ok(()),
-        }
+    pub(crate) fn write_attributes(&self, mut record: impl FnMut(&[&[u8]]) -> Result) -> Result {
+        let mut all = self.attributes.iter();
+        all.try_for_each(|(head, value)| record(&[head.as_bytes(), value]))
     }
 }

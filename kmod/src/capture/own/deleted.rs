@@ -6,7 +6,6 @@ use super::copies::Record;
 use super::OwnFiles;
 use crate::image::{Kind, OwnKind};
 use crate::link::Target;
-use crate::proto::wire::since;
 use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use zerocopy::IntoBytes;
@@ -15,7 +14,7 @@ use zerocopy::IntoBytes;
 /// have closed it, so nobody else may need it.
 #[inline(never)]
 pub(super) fn stays(file: &Held, opens: u32, target: &Target) -> bool {
-    let is_taken = target.for_good && target.stored.is_none() && target.has(since::DELETED_ON_NFS);
+    let is_taken = target.for_good && target.stored.is_none();
     file.is_deleted_on_nfs()
         && !(is_taken && file.opens() <= opens && file.may_delete() == Err(EBUSY))
 }
@@ -23,12 +22,10 @@ pub(super) fn stays(file: &Held, opens: u32, target: &Target) -> bool {
 impl OwnFiles {
     /// Writes the records of those that move.
     #[inline(never)]
-    pub(crate) fn write_deleted(&self, target: &Target, record: Record<'_>) -> Result {
-        let all = self
-            .open
+    pub(crate) fn write_deleted(&self, record: Record<'_>) -> Result {
+        self.open
             .iter()
-            .filter(|_| target.has(since::DELETED_ON_NFS));
-        all.filter(|o| o.kind == OwnKind::Path && o.file.is_deleted_on_nfs())
+            .filter(|o| o.kind == OwnKind::Path && o.file.is_deleted_on_nfs())
             .try_for_each(|o| record(Kind::Deleted, &[u64::from(o.number).as_bytes()]))
     }
 }

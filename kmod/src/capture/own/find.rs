@@ -16,7 +16,6 @@ use crate::link;
 use crate::proto::file::{flag, MAX_FDS, MAX_PATH_BYTES};
 use crate::proto::local_files::CarriedFile;
 use crate::proto::uapi::{Device, FileId, NewName, Reason};
-use crate::proto::wire::since;
 use crate::segments::alias;
 use crate::sys::fs::file::{self, Held, OpenFd};
 use crate::sys::fs::own::{Inode, Own};
@@ -126,8 +125,8 @@ impl OwnFiles {
     /// [`Reason::FileKind`] when an epoll file or a file that waits in a socket cannot be carried; [`Reason::TooLarge`].
     pub fn of(together: &Together<'_>) -> Judged<Self> {
         // What has grown beyond the limits of this module since ssid has asked fails later.
-        if !together.stand_still || !together.target.has(since::LARGE_PROGRAMS) {
-            judge_counts(together.processes, together.target)?;
+        if !together.stand_still {
+            judge_counts(together.processes)?;
         }
         // ssid has the running processes judged before it asks their target.
         if !together.stand_still && together.target.node.is_some() {
@@ -136,9 +135,7 @@ impl OwnFiles {
         let mut queues = Queues::default();
         for _ in 0..ROUNDS {
             if let Some(mut own) = Self::attempt(together, &mut queues)? {
-                if together.target.has(since::COPIES) {
-                    own.find_read(together)?;
-                }
+                own.find_read(together)?;
                 own.find_openers(together)?;
                 own.note_credentials(together)?;
                 own.judge_namespaces(together)?;
@@ -214,7 +211,7 @@ impl OwnFiles {
                 staying.try_create_and_insert((inode.device(), inode.ino), (), GFP_KERNEL)?;
                 continue;
             }
-            Limit::FILES.judge(own.open.len() + 1, together.target)?;
+            Limit::FILES.judge(own.open.len() + 1)?;
             let one = Open {
                 has_shared_name: kind == OwnKind::Memory && f.file.has_shared_name(),
                 copy: together.copy_of(&f.file),
@@ -242,7 +239,7 @@ impl OwnFiles {
         }
         Self::judge_watchers(&watched, &writers, &staying)?;
         let connections = own.choose_ports(together)?;
-        own.pair_up(together.target)?;
+        own.pair_up()?;
         if !queues.settle(&own.open)? {
             return Ok(None);
         }
@@ -251,7 +248,6 @@ impl OwnFiles {
         own.note_locks(together)?;
         own.judge_segments(together)?;
         own.judge_signals(together)?;
-        own.judge_terminals(together)?;
         if together.stand_still {
             own.hide_names()?;
             own.note_epoll_entries(together)?;
@@ -311,19 +307,10 @@ impl OwnFiles {
             OwnKind::Attachment => true,
             OwnKind::Queue => {
                 let has_all = self.sharers.get(&shared) == Some(&look.files);
-                let can =
-                    look.owner == together.user() && together.target.has(since::MESSAGE_QUEUES);
-                can && has_all && (is_alone || !together.stand_still)
+                look.owner == together.user() && has_all && (is_alone || !together.stand_still)
             }
-            OwnKind::Ring => {
-                super::rings::judge(f, is_alone, together.target, together.stand_still)?
-            }
-            OwnKind::Socket
-                if look.has_name != 0
-                    && !(together.target.for_good && together.target.has(since::SOCKET_NAMES)) =>
-            {
-                false
-            }
+            OwnKind::Ring => super::rings::judge(f, is_alone, together.stand_still)?,
+            OwnKind::Socket if look.has_name != 0 && !together.target.for_good => false,
             OwnKind::Listener => is_alone && together.target.for_good,
             OwnKind::Path => {
                 // A thread that waits for a server in `msync` or a page fault has a reference to the mapped file.
@@ -349,9 +336,7 @@ impl OwnFiles {
                 let looked = f.file.look(None, &mut path);
                 let path = looked.ok().and_then(|(_, n)| path.get(..n));
                 let is_for_reading = f.file.flags() & (flag::ACCMODE | flag::PATH) == 0;
-                let process = path.and_then(|path| {
-                    process_of(&f.file, path, together.first(), together.target.version)
-                });
+                let process = path.and_then(|path| process_of(&f.file, path, together.first()));
                 is_for_reading && process.is_some_and(together.has)
             }
             // Found later.
@@ -473,7 +458,7 @@ impl OwnFiles {
             if !self.areas.note(tid, v)? {
                 continue;
             }
-            Limit::AREAS.judge(self.areas.all.len(), together.target)?;
+            Limit::AREAS.judge(self.areas.all.len())?;
             // Also if it was closed after it was mapped.
             match memory.file_at(v.start) {
                 Some(file) if has_path || has_state(&file) => files.push(file, GFP_KERNEL)?,
@@ -533,19 +518,6 @@ impl OwnFiles {
         match stays {
             Some(id) => Err(Refusal::about(Reason::SysvIpc, id.into())),
             None => Ok(()),
-        }
-    }
-
-    /// Checks that the target can give the terminals their modes.
-    fn judge_terminals(&self, together: &Together<'_>) -> Judged<()> {
-        let has_modes =
-            |o: &&Open| o.kind == OwnKind::Terminal && !o.file.terminal_modes().are_usual();
-        match self.open.iter().find(has_modes) {
-            Some(o) if !together.target.has(since::TERMINAL_MODES) => {
-                let why = b"a terminal that is in packet mode, stopped or locked";
-                Err(Refusal::named(Reason::OlderModule, o.fd.into(), why))
-            }
-            _ => Ok(()),
         }
     }
 

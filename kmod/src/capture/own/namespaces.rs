@@ -9,7 +9,6 @@ use super::{Judged, OwnFiles, Refusal, Together};
 use crate::image::{Kind, Namespaces as Ns, OwnKind, SandboxPart};
 use crate::linux::S_IFDIR;
 use crate::proto::uapi::Reason;
-use crate::proto::wire::since;
 use crate::sys::fs::file::Held;
 use crate::sys::net::namespace::sandbox_key;
 use crate::sys::prelude::*;
@@ -26,12 +25,9 @@ struct Inside<'a> {
 }
 
 #[inline(never)]
-fn look_at<'a>(pid: u32, task: &'a TaskRef, together: &Together<'_>) -> Judged<Inside<'a>> {
+fn look_at(pid: u32, task: &TaskRef) -> Judged<Inside<'_>> {
     const NET_ADMIN: u64 = 1 << 12;
     let n = task.namespaces().map_err(|why| no(why, b""))?;
-    if !together.target.has(since::NAMESPACES) {
-        return Err(Refusal::named(Reason::OlderModule, 0, b"a user namespace"));
-    }
     for thread in task.threads()?.into_iter().filter_map(TaskRef::find) {
         let is_same =
             thread.namespaces().is_ok_and(|its| its.keys == n.keys) && thread.facts().ns_other == 2;
@@ -148,7 +144,7 @@ impl OwnFiles {
             .iter()
             .filter(|p| p.1.facts().ns_other == 2)
         {
-            match look_at(*pid, t, together) {
+            match look_at(*pid, t) {
                 Err(_) if t.facts().exiting != 0 => {}
                 one => all.push(one.map_err(|r| r.of_member(*pid))?, GFP_KERNEL)?,
             }

@@ -5,15 +5,13 @@
 use super::areas::Shared;
 use super::OwnFiles;
 use crate::image::OwnKind;
-use crate::link::Target;
-use crate::proto::wire::since;
 use crate::sys::prelude::*;
 use kernel::rbtree::RBTree;
 
 impl OwnFiles {
     /// Finds the ends that belong together. Somebody else may have the other end of a pipe or of a pair of sockets. Then both
     /// ends stay where they are.
-    pub(super) fn pair_up(&mut self, target: &Target) -> Result {
+    pub(super) fn pair_up(&mut self) -> Result {
         // The number of files at each end. One that was opened once more through /proc would need a number of its own.
         let mut pairs = RBTree::<u64, [u32; 2]>::new();
         for o in self.open.iter().filter(|o| o.own.pair != 0) {
@@ -37,9 +35,7 @@ impl OwnFiles {
             }
             None => true,
         });
-        if target.has(since::TERMINAL_OPENS) {
-            self.separate_terminals()?;
-        }
+        self.separate_terminals()?;
         let mut seen = RBTree::<u64, usize>::new();
         for k in 0..self.open.len() {
             // Each open file of a named pipe has a number of its own.

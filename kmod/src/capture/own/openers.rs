@@ -34,7 +34,7 @@ impl OwnFiles {
             members.push((*pid, t.acting(effective).uid), GFP_KERNEL)?;
         }
         let first = members.first().map_or(0, |m| m.1);
-        if members.iter().all(|m| m.1 == first) || !together.target.has(since::USERS) {
+        if members.iter().all(|m| m.1 == first) {
             return Ok(());
         }
         let mut holders = RBTree::<usize, (u32, u32)>::new();

@@ -7,7 +7,6 @@ use super::{Judged, OwnFiles, Refusal, Together};
 use crate::image::OwnKind;
 use crate::process::untied::uses_home_network;
 use crate::proto::uapi::{NewName, Reason};
-use crate::proto::wire::since;
 use crate::sys::fs::file::Held;
 use crate::sys::net::ends::{Connection, Connections, Ends, Stage};
 use crate::sys::net::network::{Inet, Network};
@@ -19,9 +18,7 @@ impl Together<'_> {
     /// Whether they exchange the network of this node for that of the target. Guests keep that of their home.
     fn change_network(&self) -> bool {
         let uses_ours = |(pid, t): &(u32, &_)| !uses_home_network(*pid) && Network::of(t).is_none();
-        self.target.for_good
-            && self.target.has(since::PORTS)
-            && self.processes.first().is_some_and(uses_ours)
+        self.target.for_good && self.processes.first().is_some_and(uses_ours)
     }
 
     /// The names of a socket at the target, if it has any. A forecast expects that ssid finds some for TCP.

@@ -21,17 +21,12 @@ pub(super) fn kind_of(
 ) -> Result<Option<OwnKind>> {
     let only_names = file.flags() & flag::PATH != 0;
     if file.is_deleted_directory() {
-        return Ok(target
-            .has(since::DELETED_DIRECTORIES)
-            .then_some(OwnKind::Deleted));
+        return Ok(Some(OwnKind::Deleted));
     }
     // In an image, ssid chooses the cgroup whose file is opened.
     let is_of_cgroup =
         file.is_of_cgroup() && target.has(since::CGROUP_FILES) && target.stored.is_none();
-    if !(target.for_good
-        && target.has(since::NODE_FILES)
-        && (only_names || file.is_of_kernel() || is_of_cgroup))
-    {
+    if !(target.for_good && (only_names || file.is_of_kernel() || is_of_cgroup)) {
         return Ok(None);
     }
     let mut path = KVec::of_zeros(MAX_PATH_BYTES + 1)?;

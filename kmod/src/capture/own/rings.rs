@@ -5,9 +5,7 @@
 use super::super::flags::{VM_MAYSHARE, VM_MIXEDMAP, VM_NOT_CARRIED};
 use super::{Found, Judged, OwnFiles, Refusal};
 use crate::image::OwnKind;
-use crate::link::Target;
 use crate::proto::uapi::Reason;
-use crate::proto::wire::since;
 use crate::sys::fs::ring::{begins_part, PlainRing};
 use crate::sys::mm::{Memory, Vma, PAGE64};
 use crate::sys::prelude::*;
@@ -31,7 +29,7 @@ pub(crate) fn busy_ring(fd: u32) -> Refusal {
 
 /// Checks that a ring can move. None can stay.
 #[inline(never)]
-pub(super) fn judge(f: &Found, is_alone: bool, target: &Target, stand_still: bool) -> Judged<bool> {
+pub(super) fn judge(f: &Found, is_alone: bool, stand_still: bool) -> Judged<bool> {
     let no = |reason, why: &[u8]| Err(Refusal::named(reason, f.fd.into(), why));
     let Ok(ring) = PlainRing::of(&f.file) else {
         return no(
@@ -39,9 +37,6 @@ pub(super) fn judge(f: &Found, is_alone: bool, target: &Target, stand_still: boo
             b"io_uring with a flag such as SQPOLL or SINGLE_ISSUER",
         );
     };
-    if !target.has(since::RINGS) {
-        return no(Reason::OlderModule, b"io_uring");
-    }
     if stand_still && !is_alone {
         return Err(passing(f.fd, b"io_uring that a process uses which stays"));
     }

@@ -16,7 +16,7 @@ use crate::proto::file::{
 };
 use crate::proto::id::MAX_NODE;
 use crate::proto::polls::Question;
-use crate::proto::wire::{self, since, Class};
+use crate::proto::wire::{self, Class};
 use crate::puppet::puppets;
 use crate::sys::fs::file::{
     self, Change, Fasync, Forwarded, Held, Inode, Iter, LockRange, PollHead,
@@ -71,7 +71,7 @@ impl Proxy {
         let role = processes::peek(file::tgid().into(), |p| p.role());
         let is_leftover =
             matches!(role, Some(Role::Away(to) | Role::Remnant(to)) if to != self.home);
-        let waits = (is_program || is_leftover) && self.version >= since::FILE_EFFECTS;
+        let waits = is_program || is_leftover;
         if let Some(left) = self.leftovers.as_ref().filter(|_| waits) {
             left.wait();
         }
@@ -160,7 +160,7 @@ impl Proxy {
         }
         let fill = |o: &mut Op| {
             o.arg = U64::new(last.into());
-            o.len = U32::new((is_done && self.version >= since::SHARED_STATE).into());
+            o.len = U32::new(is_done.into());
         };
         if !task::exiting() {
             let _ = self.ask(Some(file), OnSignal::Wait, fill, &[], What::Unlock);
@@ -243,7 +243,7 @@ impl Forwarded for Proxy {
             let mut v = frame(&o, want)?;
             let n = from.take(v.get_mut(OP_BYTES..).unwrap_or(&mut []));
             if n == 0 {
-                if total == 0 && !self.kind.is_stream() && self.version >= since::FILE_EFFECTS {
+                if total == 0 && !self.kind.is_stream() {
                     let fill = |touch: &mut Op| (touch.offset, touch.how) = (o.offset, o.how);
                     self.ask(Some(file), OnSignal::Restart, fill, &[], What::Touch)?;
                 }
@@ -388,7 +388,7 @@ impl Forwarded for Proxy {
     }
 
     fn can_splice(&self) -> bool {
-        self.kind.number() == FileKind::Fifo && self.version >= since::PROPERTIES
+        self.kind.number() == FileKind::Fifo && !self.is_lost()
     }
 
     fn splice(&self, number: u64, arguments: [u64; 6]) -> Result<usize> {

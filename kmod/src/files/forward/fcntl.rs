@@ -3,7 +3,7 @@
 //! The commands of fcntl(2) for which the kernel calls no operation of a file.
 
 use super::guest::Proxy;
-use super::request::{shared_flags, OnSignal};
+use super::request::OnSignal;
 use super::{lease, owner, pipe_size, property};
 use crate::linux::{F_GETPIPE_SZ, F_SETPIPE_SZ};
 use crate::proto::file::{flag, FileKind, Lock, Op, Property, What};
@@ -94,7 +94,7 @@ pub(super) fn call(proxy: &Proxy, file: &Held, command: u64, arg: u64, here: i64
 pub(super) fn share_flags(proxy: &Proxy, file: &Held, changed: u32) -> Result {
     let fill = |o: &mut Op| {
         o.changed
-            .set(o.changed.get() | shared_flags(proxy.home, changed))
+            .set(o.changed.get() | changed & flag::ALL_SETTABLE)
     };
     proxy
         .ask(Some(file), OnSignal::Wait, fill, &[], What::Poll)

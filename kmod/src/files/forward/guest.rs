@@ -10,9 +10,7 @@
 
 use super::ahead::Received;
 use super::leftovers::Leftovers;
-use super::request::{
-    again, exchange, frame, new_req, send_now, shared_flags, Answer, OnSignal, OP_BYTES,
-};
+use super::request::{again, exchange, frame, new_req, send_now, Answer, OnSignal, OP_BYTES};
 use crate::files::kinds;
 use crate::link::{self, rpc};
 use crate::linux::{POLLERR, POLLHUP};
@@ -21,7 +19,7 @@ use crate::proto::file::request::Request;
 use crate::proto::file::{self as wire_file, flag, FileKind, Op, What};
 use crate::proto::id::NodeId;
 use crate::proto::polls::LeftPolls;
-use crate::proto::wire::{self, since, Class, Kind};
+use crate::proto::wire::{self, Class, Kind};
 use crate::sys::fs::file::{self, Fasync, Held, PollHead};
 use crate::sys::prelude::*;
 use crate::sys::probe::function::User;
@@ -41,8 +39,6 @@ pub struct Proxy {
     pub home: NodeId,
     /// The kind of the file.
     pub kind: &'static dyn kinds::Kind,
-    /// The version of the link to its home.
-    pub(super) version: u16,
     /// What its process has left on the node from which it has brought the file.
     pub(super) leftovers: Option<Arc<Leftovers>>,
     /// The flags of the file that both nodes know. An answer changes them and those of the file under this lock.
@@ -133,16 +129,14 @@ impl Proxy {
     ) -> Result<Arc<Self>> {
         // Its process may have written to it on another node.
         let may_be_written = kind.number() == FileKind::Regular && flags & flag::ACCMODE != 0;
-        let (synced, version) = (shared_flags(home, flags), link::version(home));
         let p = Arc::pin_init(
             pin_init!(Self {
                 _counted: file::PROXIES.join(),
                 id,
                 home,
                 kind,
-                version,
                 leftovers,
-                synced <- new_spinlock!(synced),
+                synced <- new_spinlock!(flags & flag::ALL_SETTABLE),
                 shared: Atomic::new(true),
                 dead: Atomic::new(false),
                 locked: Atomic::new(false),
@@ -173,9 +167,8 @@ impl Proxy {
                 id: 0,
                 home,
                 kind,
-                version: 0,
                 leftovers: None,
-                synced <- new_spinlock!(flags & flag::SETTABLE),
+                synced <- new_spinlock!(flags & flag::ALL_SETTABLE),
                 shared: Atomic::new(false),
                 dead: Atomic::new(true),
                 locked: Atomic::new(false),
@@ -213,18 +206,10 @@ impl Proxy {
         self.dead.load(Relaxed)
     }
 
-    /// The flags that are kept equal on both nodes.
-    fn kept_equal(&self) -> u32 {
-        match self.version >= since::DIRECT_FILES {
-            true => flag::ALL_SETTABLE,
-            false => flag::SETTABLE,
-        }
-    }
-
     /// Those that the file has, and those that were changed here.
     fn flags_of(&self, file: &Held) -> (u32, u32) {
         let synced = self.synced.lock();
-        let now = file.flags() & self.kept_equal();
+        let now = file.flags() & flag::ALL_SETTABLE;
         (now, now ^ *synced)
     }
 
@@ -271,7 +256,7 @@ impl Proxy {
         if let Some(f) = file {
             let mut synced = self.synced.lock();
             // The others were changed since the request, by the program or by another answer.
-            let same = !(f.flags() ^ o.flags.get()) & self.kept_equal();
+            let same = !(f.flags() ^ o.flags.get()) & flag::ALL_SETTABLE;
             let known = same | o.changed.get();
             *synced = (*synced & !known) | (a.flags & known);
             if let new @ 1.. = same & (o.flags.get() ^ a.flags) {

@@ -7,7 +7,6 @@ use super::jobs;
 use super::request::OnSignal;
 use crate::process::with_deputy;
 use crate::proto::file::{ioctl, Op, What, MAX_IOCTL_BYTES};
-use crate::proto::wire::since;
 use crate::sys::fs::file::{self, Held};
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::leader_of;
@@ -17,8 +16,6 @@ use crate::sys::task;
 const OF_SESSION: [u32; 3] = [0x540f, 0x5410, 0x5429];
 /// TIOCEXCL, TIOCNXCL and TIOCSWINSZ, which neither wait nor stop a job in the background.
 const IMMEDIATE: [u32; 3] = [0x540c, 0x540d, 0x5414];
-/// Those of [`since::EXCLUSIVE_TERMINALS`].
-const RECENT: [u32; 6] = [0x540c, 0x540d, 0x5427, 0x5428, 0x5456, 0x8004_5440];
 
 /// Has the home of a file carry out an ioctl.
 ///
@@ -26,7 +23,6 @@ const RECENT: [u32; 6] = [0x540c, 0x540d, 0x5427, 0x5428, 0x5456, 0x8004_5440];
 /// Those of ioctl(2).
 pub(super) fn call(proxy: &Proxy, file: &Held, cmd: u32, arg: u64) -> Result<i64> {
     let i = ioctl(cmd).ok_or(ENOTTY)?;
-    let is_known = proxy.version >= since::EXCLUSIVE_TERMINALS || !RECENT.contains(&cmd);
     // A process that was born on a host uses the deputy of an ancestor.
     let pid = file::tgid();
     let ancestor = with_deputy(pid).filter(|&(other, home)| other != pid && home == proxy.home);
@@ -35,7 +31,7 @@ pub(super) fn call(proxy: &Proxy, file: &Held, cmd: u32, arg: u64) -> Result<i64
         ancestor
             .is_some_and(|other| leader_of(other as i32, session) != leader_of(pid as i32, session))
     };
-    if !is_known || !proxy.kind.has_ioctl(cmd) || OF_SESSION.contains(&cmd) && has_left(true) {
+    if !proxy.kind.has_ioctl(cmd) || OF_SESSION.contains(&cmd) && has_left(true) {
         return Err(ENOTTY);
     }
     jobs::check_ioctl(proxy, cmd)?;

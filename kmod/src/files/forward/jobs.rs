@@ -8,7 +8,6 @@ use crate::linux::{SIGTTIN, SIGTTOU};
 use crate::process::signals::members;
 use crate::process::with_deputy;
 use crate::proto::file::{Op, What};
-use crate::proto::wire::since;
 use crate::sys::fs::file;
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::{leader_of, parent_of};
@@ -51,7 +50,7 @@ pub(super) fn check_ioctl(proxy: &Proxy, cmd: u32) -> Result {
 /// The caller's group, if no deputy stands for it, this is the terminal of its session, and another group is in the foreground.
 #[inline(never)]
 fn in_background(proxy: &Proxy) -> Result<Option<u32>> {
-    if !proxy.kind.has_job_control() || proxy.version < since::DEPUTY_CALLS {
+    if !proxy.kind.has_job_control() || proxy.is_lost() {
         return Ok(None);
     }
     let pid = file::tgid();

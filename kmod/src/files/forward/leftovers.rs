@@ -10,7 +10,6 @@ use crate::link;
 use crate::link::rpc::{Heir, Reply};
 use crate::proto::file::{Op, What};
 use crate::proto::id::NodeId;
-use crate::proto::wire::since;
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
 use crate::sys::sync::wait::{Until, WaitQueue};
@@ -68,7 +67,7 @@ impl Leftovers {
 
     /// The commit is about to be confirmed. [`Leftovers::finish`] must follow.
     pub fn expect(self: &Arc<Self>) {
-        if link::version(self.source) >= since::FILES_CLOSED && link::me() != Some(self.source) {
+        if link::me() != Some(self.source) {
             let listed = due::insert(self.token, self.clone());
             self.is_due.store(listed.is_ok(), Relaxed);
         }

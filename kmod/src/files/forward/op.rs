@@ -9,7 +9,7 @@ use super::answer::{try_answer, Outcome};
 use super::entry::{entries, release, release_soon, Entry};
 use super::lock;
 use super::pool::{self, Place};
-use super::request::{shared_flags, OP_BYTES, REPLY_BYTES};
+use super::request::{OP_BYTES, REPLY_BYTES};
 use super::{owner, property, ranges, socket, survey};
 use crate::base::count::{Counted, Counts};
 use crate::files::kinds::{self, Ioctl};
@@ -315,7 +315,7 @@ impl Operation {
         }
         let flags = entry
             .as_ref()
-            .map_or(0, |e| shared_flags(self.peer, e.file.flags()));
+            .map_or(0, |e| e.file.flags() & flag::ALL_SETTABLE);
         let outcome = match outcome {
             Err(e) if is_interruption(e) => Err(ERESTARTSYS),
             o => o,

@@ -13,7 +13,7 @@ use crate::process::processes;
 use crate::proto::file::request::{Caller, Owner, Request};
 use crate::proto::file::{Op, Ownership, What};
 use crate::proto::id::NodeId;
-use crate::proto::wire::{self, since};
+use crate::proto::wire;
 use crate::sys::fs::file::{self, Held};
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::{caller, leader_of};
@@ -30,10 +30,10 @@ const F_OWNER_PGRP: u32 = 2;
 /// Shares with the home what this kernel has done for one of these commands. Returns the result.
 ///
 /// # Errors
-/// `EIO` when the home is dead; `EFAULT`.
+/// `EIO` when the home dies meanwhile; `EFAULT`.
 #[inline(never)]
 pub(super) fn call(proxy: &Proxy, file: &Held, command: u64, arg: u64, here: i64) -> Result<i64> {
-    if proxy.version < since::SHARED_STATE || here < 0 && command != F_GETOWN {
+    if proxy.is_lost() || here < 0 && command != F_GETOWN {
         return Ok(here);
     }
     let copy = file.signals();
@@ -103,7 +103,7 @@ pub fn signals_of(file: &Held) -> Result<FileSignals> {
     let proxy = file
         .forwarded::<Proxy>()
         .filter(|_| copy.owner != 0 || copy.signal != 0);
-    match proxy.filter(|p| p.version >= since::SHARED_STATE && !p.is_lost()) {
+    match proxy.filter(|p| !p.is_lost()) {
         Some(proxy) => ask(&proxy, copy, OnSignal::WaitBriefly),
         None => Ok(copy),
     }

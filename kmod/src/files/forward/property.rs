@@ -5,16 +5,14 @@
 use super::answer::Outcome;
 use super::guest::Proxy;
 use super::request::OnSignal;
-use crate::link;
 use crate::proto::file::{property, Op, Property, What, MAX_DATA_BYTES};
-use crate::proto::wire::since;
 use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 
 /// Has the home of a file get a property into `to`, or change it. Returns its size.
 ///
 /// # Errors
-/// `EOPNOTSUPP` when the home runs an earlier release; those of [`answer`].
+/// Those of [`answer`].
 pub(super) fn ask(
     file: &Proxy,
     which: Property,
@@ -22,9 +20,6 @@ pub(super) fn ask(
     flags: u32,
     to: &mut [u8],
 ) -> Result<usize> {
-    if link::version(file.home) < since::PROPERTIES {
-        return Err(EOPNOTSUPP);
-    }
     let mut data = KVVec::new();
     for part in parts {
         data.extend_from_slice(part, GFP_KERNEL)?;

@@ -11,7 +11,6 @@ use crate::files::kinds::FIONREAD;
 use crate::linux::{SEEK_CUR, SEEK_END};
 use crate::proto::file::{ids, Attr, Lock, Op, Property, What, MAX_DATA_BYTES, MAX_PATH_BYTES};
 use crate::proto::id::NodeId;
-use crate::proto::wire::since;
 use crate::sys::fs::file::{user_read, Held, LockRange};
 use crate::sys::prelude::*;
 use crate::sys::probe::syscall;
@@ -186,7 +185,7 @@ pub(super) fn copy_range(from: Place<'_>, to: Place<'_>, bytes: usize) -> Result
 pub(super) fn send(from: Place<'_>, to: Place<'_>, bytes: usize) -> Result<usize> {
     let proxy = |file: &Held| {
         file.forwarded::<Proxy>()
-            .filter(|p| !p.kind.is_stream() && !p.is_lost() && p.version >= since::FILE_EFFECTS)
+            .filter(|p| !p.kind.is_stream() && !p.is_lost())
     };
     let both = proxy(from.0).zip(proxy(to.0));
     let Some((input, output)) = both.filter(|(a, b)| a.home == b.home) else {

@@ -9,7 +9,7 @@ use crate::linux::{POLLERR, SIGPIPE, SIGXFSZ};
 use crate::procfs::text::Text;
 use crate::proto::file::{self as wire_file, flag, Cancel, Op, Reply, What, REQ_END};
 use crate::proto::id::NodeId;
-use crate::proto::wire::{self, since, Class, Kind};
+use crate::proto::wire::{self, Class, Kind};
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::{signal_pending, Until};
 use kernel::sync::atomic::{Atomic, Relaxed};
@@ -115,15 +115,6 @@ fn wait(request: &Pending, until: Until) -> Result<(NodeId, rpc::Reply)> {
             Err(e) if e == ETIMEDOUT => {}
             ended => return ended,
         }
-    }
-}
-
-/// Those of the flags of a file that this node and `peer` keep equal.
-pub(super) fn shared_flags(peer: NodeId, flags: u32) -> u32 {
-    let (old, all) = (flags & flag::SETTABLE, flags & flag::ALL_SETTABLE);
-    match old == all || link::version(peer) < since::DIRECT_FILES {
-        true => old,
-        false => all,
     }
 }
 

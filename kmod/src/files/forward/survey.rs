@@ -10,11 +10,9 @@ use super::answer::Outcome;
 use super::entry::{entries, release};
 use super::guest::Proxy;
 use super::request::OnSignal;
-use crate::link;
 use crate::linux::{POLLERR, POLLHUP};
 use crate::proto::file::{self as wire_file, Op, What, MAX_FDS, MAX_GRANTED};
 use crate::proto::id::NodeId;
-use crate::proto::wire::since;
 use crate::sys::fs::file;
 use crate::sys::prelude::*;
 use crate::sys::sync::table::table;
@@ -83,7 +81,7 @@ pub(super) fn asked(file: &Proxy, events: u32) -> Result {
                 caller.work(When::OnReturn, end)?;
                 (1, KVVec::new())
             }
-            Some(SINGLE_POLLS) if link::version(file.home) >= since::SURVEYS => (
+            Some(SINGLE_POLLS) => (
                 SINGLE_POLLS,
                 ask_for_all(file, events | INPUT | POLLERR | POLLHUP)?,
             ),

@@ -26,8 +26,6 @@ const MAX_BYTES: usize = 256 << 20;
 pub struct Attributes {
     all: KVVec<(Attribute, KVVec<u8>)>,
     bytes: usize,
-    /// The number of a file that has one which a program has chosen.
-    pub chosen: Option<u32>,
 }
 
 /// Whether the target creates the inode, too, and for this file alone.
@@ -64,14 +62,10 @@ impl Attributes {
     /// # Errors
     /// `E2BIG`, `ENOMEM`.
     pub fn add(&mut self, number: u32, kind: AttributeKind, parts: &[&[u8]]) -> Result {
-        use AttributeKind::{Acl, Extended, Filter, InodeFlags, SocketOption};
         let value: KVVec<u8> = joined(parts)?;
         self.bytes += size_of::<(Attribute, KVVec<u8>)>() + value.len();
         if self.bytes > MAX_BYTES {
             return Err(E2BIG);
-        }
-        if matches!(kind, Acl | Extended | Filter | InodeFlags | SocketOption) {
-            self.chosen = Some(number);
         }
         let kind = kind as u32;
         Ok(self
@@ -112,7 +106,6 @@ impl Attributes {
         }
         self.note_extended(number, file)?;
         let a = file.getattr()?;
-        let mode = a.mode.get() & 0o7777;
         match kind {
             OwnKind::Terminal => self.add(number, AttributeKind::Lines, &[&file.lines()?])?,
             OwnKind::Memory => {
@@ -124,8 +117,6 @@ impl Attributes {
                     self.add(number, AttributeKind::InodeFlags, &[flags.as_bytes()])?;
                 }
             }
-            OwnKind::Pipe if mode != 0o600 => self.chosen = Some(number),
-            OwnKind::Socket | OwnKind::Inet if mode != 0o777 => self.chosen = Some(number),
             _ => {}
         }
         if kind == OwnKind::Socket {

@@ -4,15 +4,14 @@
 
 use super::{Creator, Ends, Kind};
 use crate::proto::file::{flag, MAX_PATH_BYTES};
-use crate::proto::wire::{since, SPOKEN};
 use crate::puppet::Puppet;
 use crate::sys::fs::file::Held;
 use crate::sys::prelude::*;
 use crate::sys::task::{self, TaskRef};
 use kernel::sync::Arc;
 
-/// Those that everybody may open, also while the process still arrives.
-const NAMES: [&[u8]; 9] = [
+/// Those that everybody may open, also while the process still arrives. Where not all may read, the kernel checks each read.
+const NAMES: [&[u8]; 21] = [
     b"cgroup",
     b"cmdline",
     b"comm",
@@ -22,10 +21,6 @@ const NAMES: [&[u8]; 9] = [
     b"stat",
     b"statm",
     b"status",
-];
-
-/// Those since [`since::MORE_OF_PROC`]. Everybody may read them, or the kernel checks the reader's rights at each read.
-const LATER_NAMES: [&[u8]; 12] = [
     b"coredump_filter",
     b"io",
     b"loginuid",
@@ -43,16 +38,16 @@ const LATER_NAMES: [&[u8]; 12] = [
 /// Those that only the process itself may open at that time.
 const OWN_NAMES: [&[u8]; 4] = [b"maps", b"numa_maps", b"smaps", b"smaps_rollup"];
 
-/// Such files since [`since::MORE_OF_PROC`].
-const LATER_OWN_NAMES: [&[u8]; 2] = [b"auxv", b"environ"];
+/// Such files that show the memory which the process had when they were opened.
+const MEMORY_NAMES: [&[u8]; 2] = [b"auxv", b"environ"];
 
 /// The process of such an open file, like [`process_in`].
-pub fn process_of(file: &Held, path: &[u8], first: u32, version: u16) -> Option<u32> {
+pub fn process_of(file: &Held, path: &[u8], first: u32) -> Option<u32> {
     // After an exec, these stay with the old program. Their reader may have no right to see the new one.
     let is_one = |names: &[&[u8]]| names.iter().any(|name| path.ends_with(name));
-    process_in(path, first, version).filter(|pid| {
+    process_in(path, first).filter(|pid| {
         let task = TaskRef::first_of(*pid);
-        if is_one(&LATER_OWN_NAMES) {
+        if is_one(&MEMORY_NAMES) {
             task.is_some_and(|t| file.shows_memory_of(&t))
         } else {
             !is_one(&OWN_NAMES) || task.is_some_and(|t| file.was_opened_like(&t))
@@ -60,20 +55,17 @@ pub fn process_of(file: &Held, path: &[u8], first: u32, version: u16) -> Option<
     })
 }
 
-/// The process in the path of such a file. `first` is the process that opens them, with a module of this `version`.
-fn process_in(path: &[u8], first: u32, version: u16) -> Option<u32> {
-    let is_recent = version >= since::MORE_OF_PROC;
+/// The process in the path of such a file. `first` is the process that opens them.
+fn process_in(path: &[u8], first: u32) -> Option<u32> {
     let mut parts = path.strip_prefix(b"/proc/")?.split(|b| *b == b'/');
     let (pid, mut name) = (parts.next()?, parts.next()?);
     // Of its threads, only the main one is there when the files are opened.
-    if is_recent && name == b"task" && parts.next()? == pid {
+    if name == b"task" && parts.next()? == pid {
         name = parts.next()?;
     }
     let pid = core::str::from_utf8(pid).ok()?.parse().ok()?;
     let can = NAMES.contains(&name)
-        || is_recent && LATER_NAMES.contains(&name)
-        || pid == first
-            && (OWN_NAMES.contains(&name) || is_recent && LATER_OWN_NAMES.contains(&name));
+        || pid == first && (OWN_NAMES.contains(&name) || MEMORY_NAMES.contains(&name));
     (can && parts.next().is_none()).then_some(pid)
 }
 
@@ -89,7 +81,7 @@ impl Kind for Proc {
     }
 
     fn create(&self, by: &Creator<'_>, _bytes: u64, state: &[u8]) -> Result<KVec<Held>> {
-        process_in(state, by.puppet.tid, SPOKEN.newest).ok_or(EBADMSG)?;
+        process_in(state, by.puppet.tid).ok_or(EBADMSG)?;
         let mut path = KVec::new();
         path.extend_from_slice(state, GFP_KERNEL)?;
         let creds = by.creds;

@@ -6,7 +6,7 @@
 use super::Pager;
 use crate::link;
 use crate::proto::process::Notice;
-use crate::proto::wire::{since, Kind};
+use crate::proto::wire::Kind;
 use crate::sys::mm::PAGE64;
 use crate::sys::prelude::*;
 use crate::sys::sync::work::{self, Queue};
@@ -43,10 +43,8 @@ impl Pager {
         };
         drop(i);
         self.wait.wake();
-        if link::version(self.source) >= since::PAGES_PAUSE {
-            let v = Notice::new(self.token, self.pid).with_round(change);
-            let _ = link::report_soon(self.source, Kind::PagesPause, v);
-        }
+        let v = Notice::new(self.token, self.pid).with_round(change);
+        let _ = link::report_soon(self.source, Kind::PagesPause, v);
     }
 
     /// A range that was claimed is installed in all spaces.
@@ -57,11 +55,7 @@ impl Pager {
         }
         i.arrived.finish(part);
         i.unconfirmed_bytes += part.end - part.start;
-        if i.unconfirmed_bytes >= CONFIRMED_BYTES
-            && self.knows_runs
-            && self.filled.is_some()
-            && !i.is_early
-        {
+        if i.unconfirmed_bytes >= CONFIRMED_BYTES && self.filled.is_some() && !i.is_early {
             i.unconfirmed_bytes = 0;
             let v = Notice::new(self.token, self.pid).with_round(i.arrived.finished_to(0));
             drop(i);

@@ -103,15 +103,11 @@ impl Pager {
                     ..range
                         .end
                         .min(start.saturating_add(MAX_ASKED as u64 * PAGE64));
-                match i.complete || !self.knows_runs {
+                match i.complete {
                     true => (range.clone(), None),
                     false => (step.clone(), i.arrived.gap(step)),
                 }
             };
-            if !self.knows_runs {
-                // It would describe a hole page by page.
-                self.ask_all();
-            }
             let pages = gap.map_or(0..0, |gap| gap.start / PAGE64..step.end.div_ceil(PAGE64));
             // Frequent signals must not cause a request each.
             let (began_ns, mut i) = (task::now_ns(), self.inner.lock());

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only
 
-//! Writes frames of pages, in the format that the target knows.
+//! Writes frames of pages.
 
 use crate::link::Payload;
-use crate::proto::pages::{PageKind, Pages, MAX_PAGES};
+use crate::proto::pages::{PageKind, MAX_PAGES};
 use crate::proto::runs::{Run, Runs, MAX_RUNS, MAX_SHARERS};
 use crate::proto::wire::Kind;
-use crate::sys::mm::{PAGE, PAGE64};
+use crate::sys::mm::PAGE;
 use crate::sys::prelude::*;
 use core::ops::Range;
 use kernel::sync::{Arc, UniqueArc};
@@ -58,21 +58,13 @@ impl Contents {
     }
 }
 
-/// The format of a frame.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
-    /// [`Runs`], with the number of its huge page or 0.
-    Runs(u64),
-    /// [`Pages`]. Only an answer names pages without data.
-    Pages { is_answer: bool },
-}
-
 /// A frame that is being written.
 pub(super) struct Frame {
     /// The pages of data, each of which is then described by [`Self::add`].
     pub(super) data: Pin<UniqueArc<KVVec<u8>>>,
     contents: Contents,
-    format: Format,
+    /// The number of its huge page, or 0.
+    huge: u64,
     /// For how many more pages it has room.
     room: usize,
 }
@@ -81,7 +73,7 @@ impl Frame {
     /// A frame for at most so many pages.
     pub(super) fn new(
         mut data: Pin<UniqueArc<KVVec<u8>>>,
-        format: Format,
+        huge: u64,
         pages: usize,
     ) -> Result<Self> {
         let room = pages.clamp(1, MAX_PAGES);
@@ -91,7 +83,7 @@ impl Frame {
         Ok(Self {
             data,
             contents: Contents::default(),
-            format,
+            huge,
             room,
         })
     }
@@ -111,22 +103,16 @@ impl Frame {
         self.contents.runs.is_empty()
     }
 
-    /// Describes the last page of data, or a hole. Returns the address up to which that had room.
+    /// Describes the last page of data, or a hole. Returns its end.
     pub(super) fn add(
         &mut self,
-        mut range: Range<u64>,
+        range: Range<u64>,
         kind: PageKind,
         node: Option<u32>,
         sharers: &[U64],
     ) -> Result<u64> {
-        match self.format {
-            _ if kind == PageKind::Data => self.room = self.room.saturating_sub(1),
-            Format::Runs(_) => {}
-            Format::Pages { is_answer: false } => return Ok(range.end),
-            Format::Pages { is_answer: true } => {
-                range.end = range.end.min(range.start + self.room as u64 * PAGE64);
-                self.room -= ((range.end - range.start) / PAGE64) as usize;
-            }
+        if kind == PageKind::Data {
+            self.room = self.room.saturating_sub(1);
         }
         let run = Run {
             start: range.start.into(),
@@ -157,44 +143,24 @@ impl Frame {
             Self {
                 mut data,
                 contents: c,
-                format,
+                huge,
                 ..
             },
             token,
         ) = (self, U64::new(token));
         let mut append = |bytes: &[u8]| data.extend_from_slice(bytes, GFP_KERNEL);
-        let kind = match format {
-            Format::Runs(huge) => {
-                append(c.sharers.as_bytes())?;
-                append(c.runs.as_bytes())?;
-                let [count, sharers] = [c.runs.len(), c.sharers.len()].map(|n| (n as u32).into());
-                append(
-                    Runs {
-                        token,
-                        huge: huge.into(),
-                        count,
-                        sharers,
-                    }
-                    .as_bytes(),
-                )?;
-                Kind::PageRuns
+        append(c.sharers.as_bytes())?;
+        append(c.runs.as_bytes())?;
+        let [count, sharers] = [c.runs.len(), c.sharers.len()].map(|n| (n as u32).into());
+        append(
+            Runs {
+                token,
+                huge: huge.into(),
+                count,
+                sharers,
             }
-            Format::Pages { is_answer } => {
-                let mut end = Pages {
-                    token,
-                    count: 0.into(),
-                    asked: u32::from(is_answer).into(),
-                };
-                for run in &c.runs {
-                    for addr in (run.start.get()..run.end.get()).step_by(PAGE) {
-                        append(U64::new(addr | u64::from(run.kind.get())).as_bytes())?;
-                        end.count += 1;
-                    }
-                }
-                append(end.as_bytes())?;
-                Kind::Pages
-            }
-        };
-        Ok((kind, data.into(), c))
+            .as_bytes(),
+        )?;
+        Ok((Kind::PageRuns, data.into(), c))
     }
 }

@@ -2,7 +2,7 @@
 
 //! Reads the memory of a source into frames, and sends them.
 
-use super::frame::{Buffers, Contents, Format, Frame};
+use super::frame::{Buffers, Contents, Frame};
 use super::huge::{add_part, divide};
 use super::kin::Turn;
 use super::{sources, Source};
@@ -224,7 +224,7 @@ impl Source {
     /// Adds the hole that reaches from the start of its huge block up to `addr`, if there is one. Memory that is first used from the
     /// top down would cost a request for each page otherwise, and get no huge pages.
     fn add_hole_below(&self, frame: &mut Frame, addr: u64) -> Result {
-        if let (Ok(r), true) = (self.range_of(addr), self.knows_runs) {
+        if let Ok(r) = self.range_of(addr) {
             let start = r.start.max(addr & !(HUGE_BYTES - 1));
             if start < addr && self.origin().next_used(start, r, true)? >= addr {
                 frame.add(start..addr, r.hole(), None, &[])?;
@@ -240,19 +240,13 @@ impl Source {
         huge: u64,
         pages: usize,
     ) -> Result<Frame> {
-        let format = match self.knows_runs {
-            true => Format::Runs(huge),
-            false => Format::Pages {
-                is_answer: class == Class::Memory,
-            },
-        };
         // The next request has acknowledged the last single page.
         let in_flight = if pages > 1 {
             self.sink.in_flight(class)
         } else {
             0
         };
-        Frame::new(buffers.take(in_flight)?, format, pages)
+        Frame::new(buffers.take(in_flight)?, huge, pages)
     }
 
     pub(super) fn send(
@@ -308,11 +302,6 @@ impl Source {
             match self.look(&mut frame, due, Some(&turn))? {
                 Looked::Upto(next) if next == at => break,
                 Looked::Upto(next) => at = next,
-                // That target knows only small pages.
-                Looked::Huge(_) if !self.knows_runs => {
-                    at =
-                        self.add_other(&mut frame, at, self.range_of(at).map_err(|_| EIO)?, false)?;
-                }
                 Looked::Huge(page) => {
                     huge = Some(page);
                     break;

@@ -48,7 +48,7 @@ pub fn ioctl(cmd: u32) -> Option<Ioctl> {
         // TIOCMGET, TIOCMBIS, TIOCMBIC, TIOCMSET, TIOCGSOFTCAR, TIOCSSOFTCAR
         0x5415 | 0x5419 => get(4),
         0x5416..=0x5418 | 0x541a => set(4),
-        // From the version `since::EXCLUSIVE_TERMINALS` on: TIOCEXCL, TIOCNXCL, TIOCSBRK, TIOCCBRK, TIOCGEXCL, TIOCGLCKTRMIOS
+        // TIOCEXCL, TIOCNXCL, TIOCSBRK, TIOCCBRK, TIOCGEXCL, TIOCGLCKTRMIOS
         0x540c | 0x540d | 0x5427 | 0x5428 => plain,
         0x8004_5440 => get(4),
         0x5456 => get(TERMIOS),

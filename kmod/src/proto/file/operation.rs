@@ -41,7 +41,7 @@ numbered! {
         /// `fcntl` or `flock`: the data is a [`Lock`]. Reply for `F_GETLK`: a [`Lock`].
         Lock = 13,
         /// The process has closed a descriptor of the file, its last one if `arg` is 1. That ends its locks. Only for nodes
-        /// whose families move. From the version `since::SHARED_STATE` on, `len` is 1 if only other processes still have one.
+        /// whose families move. `len` is 1 if only other processes still have one.
         Unlock = 14,
         /// A call on a socket: the data begins with a [`SocketCall`](super::SocketCall). With [`Op::PERSONAL`] in `arg`, the
         /// deputy of the caller carries it out.
@@ -63,22 +63,18 @@ numbered! {
         /// `fcntl` with the command `arg` for the capacity of a pipe, whose new value is in `len`. The capabilities of the caller that
         /// matter are in `offset`. Reply: the capacity.
         PipeSize = 26,
-        /// [`What::Poll`] with [`Op::NOTIFY`] for all files whose IDs are the data. Reply: the events of each, in four bytes. Only
-        /// from the version `since::SURVEYS` on.
+        /// [`What::Poll`] with [`Op::NOTIFY`] for all files whose IDs are the data. Reply: the events of each, in four bytes.
         Survey = 27,
-        /// Get or change the [`Property`] `arg`, with the flags in `offset`. Reply: its size, and its value if `len` is not 0. Only
-        /// from the version `since::PROPERTIES` on.
+        /// Get or change the [`Property`] `arg`, with the flags in `offset`. Reply: its size, and its value if `len` is not 0.
         Property = 28,
         /// `fcntl` with the command `arg`. For `F_SETSIG`, the signal is in `len`. For `F_SETOWN`, the owner is in `len`, and the user
-        /// of the caller and the type of the owner are in the upper bits and the lowest byte of `offset`. Reply: [`Ownership`]. Only
-        /// from the version `since::SHARED_STATE` on.
+        /// of the caller and the type of the owner are in the upper bits and the lowest byte of `offset`. Reply: [`Ownership`].
         Owner = 29,
-        /// Like [`What::Close`], with a reply when it is done. Only from the version `since::FILE_EFFECTS` on.
+        /// Like [`What::Close`], with a reply when it is done.
         Release = 30,
         /// `sendfile` of `len` bytes to `offset`. The data is the ID of the input, and `arg` the offset there. Reply: how many bytes.
-        /// Only from the version `since::FILE_EFFECTS` on.
         Copy = 31,
-        /// Change the times and the mode as a write does before it fails. Only from the version `since::FILE_EFFECTS` on.
+        /// Change the times and the mode as a write does before it fails.
         Touch = 32,
     }
 }
@@ -188,11 +184,11 @@ impl Op {
     pub const NO_TTIN: u16 = 32;
     /// In [`Op::how`]: the caller blocks or ignores SIGTTOU.
     pub const NO_TTOU: u16 = 64;
-    /// In [`Op::how`]: fail with `ERESTARTNOINTR` if `O_NONBLOCK` is not as in `flags`. From the version `since::SHARED_STATE` on.
+    /// In [`Op::how`]: fail with `ERESTARTNOINTR` if `O_NONBLOCK` is not as in `flags`.
     pub const SAME_MODE: u16 = 128;
-    /// In [`Op::how`]: write at the position despite `O_APPEND`. Version 6 ignores it.
+    /// In [`Op::how`]: write at the position despite `O_APPEND`.
     pub const NO_APPEND: u16 = 256;
-    /// In [`Op::how`]: the read is for a page fault, which fills a hole in a tmpfs. Version 6 ignores it.
+    /// In [`Op::how`]: the read is for a page fault, which fills a hole in a tmpfs.
     pub const MAPS: u16 = 512;
     /// In [`Op::arg`] of a call on a socket: it depends on the process that calls it.
     pub const PERSONAL: u64 = 1;

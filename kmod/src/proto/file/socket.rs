@@ -25,12 +25,12 @@ pub const KEEP_ERROR: u32 = u32::MAX;
 numbered! {
     /// A call on a socket. None of them waits.
     pub enum SocketOp: u32 {
-        /// Get the facts, and take the error. From the version `since::SOCKET_ERRORS` on, the error stays if `flags` is not 0, and
+        /// Get the facts, and take the error. The error stays if `flags` is not 0, and
         /// is the result. An errno in `flags` is one that the caller gives back.
         Look = 0,
         /// `sendmsg`.
         Send = 1,
-        /// `recvmsg`. From `since::CONTINUED_RECEIVES` on, the data may be a `U32`: how many bytes the system call has already.
+        /// `recvmsg`. The data may be a `U32`: how many bytes the system call has already.
         Receive = 2,
         /// `bind`.
         Bind = 3,
@@ -50,7 +50,7 @@ numbered! {
         Get = 10,
         /// `ioctl`. The buffer of `SIOCGIFCONF` follows its `struct ifconf`, in which the address is 1, or 0 for none.
         Ioctl = 11,
-        /// `SO_GET_FILTER`, from `since::FILTERS` on. The data is the program.
+        /// `SO_GET_FILTER`. The data is the program.
         GetFilter = 12,
         /// The same for `SO_ATTACH_FILTER`.
         SetFilter = 13,

@@ -120,23 +120,18 @@ impl Use {
     }
 
     /// The size grows after the data was written, so that no reader finds zeros in its place.
-    fn write_and_extend(&self, call: &mut Write<'_>, reserves: bool) -> Result<usize> {
+    fn write_and_extend(&self, call: &mut Write<'_>) -> Result<usize> {
         let (inode, bytes) = (&self.0.inode, call.check()? as u64);
         if bytes == 0 {
             return Ok(0);
         }
         self.must_lack(SEAL_WRITE | SEAL_GROW, call.position + bytes)?;
-        let (mut what, mut reserved_end) = (if reserves { Change::UNRESERVE } else { 0 }, 0);
+        let mut appended_end = 0;
         if call.appends {
-            let offset = change_range(
-                self.0.id,
-                Change::APPEND,
-                0,
-                if reserves { bytes } else { 0 },
-            )?;
-            (call.position, reserved_end) = (offset.min(MAX_BYTES), offset.saturating_add(bytes));
+            let offset = change_range(self.0.id, Change::APPEND, 0, 0)?;
+            (call.position, appended_end) = (offset.min(MAX_BYTES), offset.saturating_add(bytes));
         }
-        let written = match reserved_end > MAX_BYTES {
+        let written = match appended_end > MAX_BYTES {
             true => Err(EFBIG),
             false => copy(&mut call.position, &mut call.from, |at, from, detour| {
                 self.write_part(at, from, detour)
@@ -145,10 +140,7 @@ impl Use {
         // All members are told of a change, so the time of the last one is only right to the second.
         if matches!(written, Ok(1..)) && (call.position > inode.size() || !inode.is_just_modified())
         {
-            what |= Change::EXTEND;
-        }
-        if what != 0 {
-            change_range(self.0.id, what, reserved_end, call.position)?;
+            change_range(self.0.id, Change::EXTEND, appended_end, call.position)?;
         }
         if matches!(written, Ok(1..)) && call.syncs {
             self.sync()?;
@@ -246,8 +238,10 @@ impl OpenSegment for Use {
     }
 
     fn write(&self, call: &mut Write<'_>) -> Result<usize> {
-        let reserves = call.appends && append::begin(&self.0)?;
-        let written = self.write_and_extend(call, reserves);
+        if call.appends {
+            append::begin(&self.0)?;
+        }
+        let written = self.write_and_extend(call);
         if call.appends {
             append::end(&self.0);
         }

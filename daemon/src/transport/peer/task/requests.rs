@@ -34,12 +34,6 @@ impl Task {
         let Some(conn) = &self.conn else { return };
         let replies = Replies {
             id,
-            protocol: self
-                .status
-                .borrow()
-                .release
-                .as_ref()
-                .map_or(0, |r| r.protocol),
             queue: conn.queue(),
         };
         if let Some(Err(failure)) = request.as_ref().map(|r| self.must_pass(r, false)) {
@@ -72,11 +66,7 @@ impl Task {
     pub(super) fn ask(&mut self, request: Request, answers: mpsc::Sender<Answer>) {
         self.pending.retain(|_, a| !a.is_closed());
         let Some(conn) = &self.conn else { return };
-        let protocol = self.status.borrow().release.as_ref().map(|r| r.protocol);
-        if let Err(failure) = request
-            .is_known_to(self.peer.id, protocol.unwrap_or_default())
-            .and_then(|()| self.must_pass(&request, true))
-        {
+        if let Err(failure) = self.must_pass(&request, true) {
             let _ = answers.try_send(Answer::Failed(Failed::from(&failure)));
             return;
         }

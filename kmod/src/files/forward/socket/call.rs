@@ -10,7 +10,7 @@ use crate::linux::{POLLERR, POLLHUP};
 use crate::process::count_forwarded;
 use crate::proto::file::SocketOp::{Accept, Connect, Get, Ioctl, Look, Receive, Send};
 use crate::proto::file::{socket_answer, Op, SocketCall, SocketOp, What, KEEP_ERROR};
-use crate::proto::wire::{self, since};
+use crate::proto::wire;
 use crate::puppet::interrupt;
 use crate::sys::fs::file::{self, Held};
 use crate::sys::net::message::Returned;
@@ -20,7 +20,6 @@ use crate::sys::net::timeout::Timeout;
 use crate::sys::prelude::*;
 use crate::sys::task::{self, landlock};
 use crate::{files, link};
-use zerocopy::little_endian::U32;
 
 /// Nothing tells when there is room in the queue of a unix socket. So a call tries again after this time, ms.
 pub(super) const FULL_MS: u32 = 10;
@@ -35,7 +34,7 @@ impl Remote<'_> {
         let mut o = proxy.op(None, What::Socket);
         o.req.set(new_req());
         let may_wait = matches!(op, Send | Receive | Accept | Connect);
-        if may_wait && proxy.is_shared() && proxy.version >= since::SHARED_STATE {
+        if may_wait && proxy.is_shared() {
             // Unless a change of this node is still on its way.
             let now = proxy.op(Some(file), What::Socket);
             if now.changed.get() == 0 {
@@ -105,9 +104,6 @@ impl Remote<'_> {
         }
         count_forwarded(file::tgid());
         let (o, mut head) = (self.operation(op, &file), call.head(op, to));
-        if op == Look && link::version(proxy.home) < since::SOCKET_ERRORS {
-            head.flags = U32::ZERO;
-        }
         let mut offer = proxy.ahead.offer(proxy.home, &o, &mut head);
         let answer = self.exchange(&o, &mut head, call)?;
         let result = usize::try_from(answer.result);

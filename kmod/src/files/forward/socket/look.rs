@@ -9,7 +9,7 @@ use crate::files::forward::request::{send, Expected};
 use crate::process::count_forwarded;
 use crate::proto::file::{reply, socket_answer, Attr, SocketOp, What, KEEP_ERROR};
 use crate::proto::id::NodeId;
-use crate::proto::wire::{self, since};
+use crate::proto::wire;
 use crate::sys::fs::file::{self, Held};
 use crate::sys::net::message::Returned;
 use crate::sys::net::proxy::ProxySocket;
@@ -43,14 +43,9 @@ pub fn look_at(files: &[Held]) -> Result {
 
 fn ask(proxy: &Proxy, room: &Returned) -> Result<Expected> {
     count_forwarded(file::tgid());
-    let flags = if proxy.version >= since::SOCKET_ERRORS {
-        KEEP_ERROR
-    } else {
-        0
-    };
     let (mut o, head) = (
         proxy.op(None, What::Socket),
-        Call::with(flags).head(SocketOp::Look, room),
+        Call::with(KEEP_ERROR).head(SocketOp::Look, room),
     );
     let answer = Expected::new(proxy.home, o)?;
     o.req.set(answer.req());

@@ -8,7 +8,6 @@ use super::{put, IFCONF_BYTES};
 use crate::files::forward::guest::Proxy;
 use crate::linux::{POLLIN, POLLOUT, SIGPIPE};
 use crate::proto::file::{Attr, SocketOp, MAX_CONTROL_BYTES};
-use crate::proto::wire::since;
 use crate::sys::errno::EALREADY;
 use crate::sys::fs::file::{raise, user_read, Forwarded};
 use crate::sys::net::filter::{INSTRUCTION_BYTES, MAX_FILTER_BYTES};
@@ -53,7 +52,7 @@ fn set_filter(socket: Remote<'_>, value: &[u8]) -> Result<usize> {
     } else {
         bytes
     };
-    if socket.0.version < since::FILTERS || bytes > MAX_CONTROL_BYTES {
+    if bytes > MAX_CONTROL_BYTES {
         return Err(EOPNOTSUPP);
     }
     let (mut program, mut got) = (KVVec::of_zeros(bytes)?, Returned::new(bytes, 0)?);
@@ -64,9 +63,6 @@ fn set_filter(socket: Remote<'_>, value: &[u8]) -> Result<usize> {
 /// `at` is the address of a `struct ifconf` of the caller.
 #[inline(never)]
 fn list_interfaces(socket: Remote<'_>, at: u64) -> Result<usize> {
-    if socket.0.version < since::INTERFACES {
-        return Err(ENOIOCTLCMD);
-    }
     let mut head = [0u64; 2];
     user_read(head.as_mut_bytes(), at)?;
     let [room, to] = head;
@@ -223,8 +219,7 @@ impl ForwardedSocket for Proxy {
 
     fn long_option(&self, s: &ProxySocket, option: u32) -> Result<KVVec<u8>> {
         let (op, option, room) = match option {
-            // An earlier release forwards no socket that has one.
-            abi::SO_GET_FILTER if self.version < since::FILTERS => return Ok(KVVec::new()),
+            abi::SO_GET_FILTER if self.is_lost() => return Ok(KVVec::new()),
             abi::SO_GET_FILTER => (SocketOp::GetFilter, (0, 0), MAX_FILTER_BYTES),
             _ => (SocketOp::Get, (abi::SOL_SOCKET, option), MAX_CONTROL_BYTES),
         };
