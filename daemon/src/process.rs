@@ -13,6 +13,7 @@ pub mod idle_login;
 pub mod ipc;
 pub mod limits;
 pub mod list;
+pub mod maps;
 pub mod mounts;
 pub mod open_on;
 pub mod orphans;

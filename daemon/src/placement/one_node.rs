@@ -5,24 +5,20 @@
 //! No file is touched, because a file server may not answer.
 
 use std::collections::{BTreeSet, HashMap};
-use std::fs;
 
 use ssi::proto::id::NodeId;
 
 use crate::migration::plan::{MovePlan, add_note, listed};
 use crate::migration::shared_mounts::is_shared;
+use crate::process::maps::mappings;
 use crate::process::mounts::{self, Mounted};
 use crate::process::{proc, ties};
 
-/// The device of a file as `maps` shows it, and its inode number.
-type File = (String, u64);
+/// The device of a file, and its inode number.
+type File = ((u32, u32), u64);
 
-fn device(mount: &Mounted) -> String {
-    format!(
-        "{:02x}:{:02x}",
-        mount.device.major.get(),
-        mount.device.minor.get()
-    )
+fn device(mount: &Mounted) -> (u32, u32) {
+    (mount.device.major.get(), mount.device.minor.get())
 }
 
 /// Whether another program can open a file by this name.
@@ -32,23 +28,15 @@ fn is_path(name: &[u8]) -> bool {
 
 /// The files that a process maps shared, with their names, and whether it can store to them.
 fn mapped(pid: u32) -> Vec<(File, String, bool)> {
-    let maps = fs::read(proc::living(pid).join("maps")).unwrap_or_default();
-    let parse = |line: &str| {
-        let [_, rights, _, device, ino, name] = Vec::from_iter(line.splitn(6, ' '))[..] else {
-            return None;
-        };
-        let (ino, name) = (ino.parse::<u64>().ok()?, name.trim_start());
-        (rights.ends_with('s') && is_path(name.as_bytes())).then(|| {
+    mappings(&proc::maps(pid))
+        .filter(|m| m.is_shared && is_path(m.name))
+        .map(|m| {
             (
-                (device.to_owned(), ino),
-                name.to_owned(),
-                rights.contains('w'),
+                (m.device, m.ino),
+                String::from_utf8_lossy(m.name).into_owned(),
+                m.is_writable,
             )
         })
-    };
-    String::from_utf8_lossy(&maps)
-        .lines()
-        .filter_map(parse)
         .collect()
 }
 

@@ -10,6 +10,7 @@ use std::fs;
 use ssi::dsm::wire::FILE_SYSTEM;
 
 use super::{mounts, proc, ties, unix_peers};
+use crate::process::maps::mappings;
 
 /// File systems whose files bind nobody: devices, the kernel's own, and segments, which work across nodes.
 const LOOSE: [&str; 6] = [
@@ -53,16 +54,6 @@ pub struct Tables {
 
 fn read(path: impl AsRef<std::path::Path>) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
-}
-
-/// A file as `maps` names it.
-fn file(device: &str, ino: &str) -> Option<Thing> {
-    let (major, minor) = device.split_once(':')?;
-    let number = |text| u32::from_str_radix(text, 16).ok();
-    Some(Thing::File(
-        (number(major)?, number(minor)?),
-        ino.parse().ok()?,
-    ))
 }
 
 /// The inode numbers of both ends of the connections within this machine.
@@ -131,12 +122,8 @@ impl Tables {
                     );
                 }
             }
-            for line in read(proc::living(pid).join("maps")).lines() {
-                if let [_, rights, _, device, ino, ..] = Vec::from_iter(line.split_whitespace())[..]
-                    && let Some(mapped) = file(device, ino).filter(|_| rights.ends_with('s'))
-                {
-                    add(mapped, rights.contains('w'));
-                }
+            for m in mappings(&proc::maps(pid)).filter(|m| m.is_shared) {
+                add(Thing::File(m.device, m.ino), m.is_writable);
             }
         }
         uses.0

@@ -17,6 +17,7 @@ use unum_api::failure::Failure;
 
 use super::stat::Stat;
 use crate::base::accounts::Owner;
+use crate::process::maps::mappings;
 use crate::sys::FileUser;
 
 /// Major device number of pseudo-terminals.
@@ -382,42 +383,26 @@ pub fn path(bytes: &[u8]) -> PathBuf {
     OsString::from_vec(bytes.to_vec()).into()
 }
 
-fn parse_maps(text: &[u8]) -> Vec<Mapped> {
-    let mut files: Vec<Mapped> = Vec::new();
-    for line in text.split(|b| *b == b'\n') {
-        if let Some(m) = parse_mapping(line)
-            && !files.iter().any(|f| f.id == m.id)
-        {
-            files.push(m);
-        }
-    }
-    files
+/// The contents of `/proc/PID/maps`; empty if the process has ended.
+pub fn maps(pid: u32) -> Vec<u8> {
+    fs::read(living(pid).join("maps")).unwrap_or_default()
 }
 
-/// Parses a line of `/proc/PID/maps`, if it describes a file that has a path.
-fn parse_mapping(line: &[u8]) -> Option<Mapped> {
-    let mut fields = line.split(|b| *b == b' ').filter(|f| !f.is_empty());
-    let mut text = || std::str::from_utf8(fields.next()?).ok();
-    let (range, access, _, device, inode) = (text()?, text()?, text()?, text()?, text()?);
-    if !fields.next()?.starts_with(b"/") {
-        return None;
-    }
-    let (major, minor) = device.split_once(':')?;
-    let ino: u64 = inode.parse().ok()?;
-    let id = FileId {
-        major: u32::from_str_radix(major, 16).ok()?.into(),
-        minor: u32::from_str_radix(minor, 16).ok()?.into(),
-        ino: ino.into(),
-    };
-    // The addresses are padded with zeros in `maps`, but not in the names in `map_files`.
-    let (start, end) = range.split_once('-')?;
-    let number = |text| u64::from_str_radix(text, 16).ok();
-    Some(Mapped {
-        id,
-        range: format!("{:x}-{:x}", number(start)?, number(end)?),
-        is_shared: access.ends_with('s'),
-        is_deleted: line.ends_with(DELETED),
-    })
+fn parse_maps(text: &[u8]) -> Vec<Mapped> {
+    let mut seen = std::collections::HashSet::new();
+    mappings(text)
+        .filter(|m| m.name.starts_with(b"/") && seen.insert((m.device, m.ino)))
+        .map(|m| Mapped {
+            id: FileId {
+                major: m.device.0.into(),
+                minor: m.device.1.into(),
+                ino: m.ino.into(),
+            },
+            range: m.link_name(),
+            is_shared: m.is_shared,
+            is_deleted: m.name.ends_with(DELETED),
+        })
+        .collect()
 }
 
 /// The user processes that were created on this machine since it became a node, without guests.

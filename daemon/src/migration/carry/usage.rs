@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
 use super::places::Id;
+use crate::process::maps::{Mapping, mappings};
 use crate::process::{proc, ties};
 
 const INOTIFY: &str = "anon_inode:inotify";
@@ -32,24 +33,9 @@ pub(super) struct Usage {
 
 pub(super) type LazyUsage = LazyCell<Usage, Box<dyn FnOnce() -> Usage + Send>>;
 
-/// The file in a line of `/proc/PID/maps`, the addresses and the permissions.
-fn mapping(line: &str) -> Option<(Id, &str, &str)> {
-    let mut fields = line.split(' ');
-    let (range, permissions) = (fields.next()?, fields.next()?);
-    let (major, minor) = fields.nth(1)?.split_once(':')?;
-    let [major, minor] = [major, minor].map(|hex| u32::from_str_radix(hex, 16).ok());
-    Some((
-        (major?, minor?, fields.next()?.parse().ok()?),
-        range,
-        permissions,
-    ))
-}
-
-/// Whether the file that is mapped at these addresses was opened for writing.
-fn may_write(pid: u32, range: &str) -> bool {
-    let ends = Vec::from_iter(range.split('-').map(|end| end.trim_start_matches('0')));
-    let link = proc::directory(pid).join("map_files").join(ends.join("-"));
-    !link
+/// Whether the file of a mapping was opened for writing.
+fn may_write(pid: u32, mapping: &Mapping<'_>) -> bool {
+    !proc::mapping(pid, &mapping.link_name())
         .symlink_metadata()
         .is_ok_and(|link| link.mode() & libc::S_IWUSR == 0)
 }
@@ -71,9 +57,10 @@ impl Usage {
                 let text = fs::read(proc::living(pid).join(name)).unwrap_or_default();
                 String::from_utf8_lossy(&text).into_owned()
             };
-            for (id, range, permissions) in read("maps").lines().filter_map(mapping) {
+            for m in mappings(&proc::maps(pid)) {
+                let id = (m.device.0, m.device.1, m.ino);
                 all.mapped.insert(id);
-                if permissions.ends_with('s') && may_write(pid, range) {
+                if m.is_shared && may_write(pid, &m) {
                     all.storable.insert(id.2);
                     all.shared.insert(id);
                 }

@@ -14,6 +14,7 @@ use memchr::memmem;
 use unum_api::failure::Failure;
 
 use super::{Names, stays};
+use crate::process::maps::Mapping;
 use crate::process::proc;
 use crate::process::stat::Stat;
 
@@ -35,9 +36,8 @@ fn written(pid: u32) -> Vec<Range<u64>> {
     for line in String::from_utf8_lossy(&text).lines() {
         let mut words = line.split_whitespace();
         let (first, second) = (words.next().unwrap_or_default(), words.next());
-        if let Some((start, end)) = first.split_once('-') {
-            let number = |text| u64::from_str_radix(text, 16).unwrap_or(0);
-            range = Some(number(start)..number(end));
+        if let Some(mapping) = Mapping::parse(line.as_bytes()) {
+            range = Some(mapping.range);
         } else if ["Anonymous:", "Swap:"].contains(&first) && second != Some("0") {
             all.extend(range.take());
         }

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use zerocopy::IntoBytes;
 
 use super::counters::{number, read};
+use crate::process::maps::{Mapping, mappings};
 use crate::process::proc;
 use crate::sys::pagemap;
 
@@ -42,9 +43,9 @@ impl Member {
         let directory = proc::living(pid);
         Some(Self {
             pagemap: File::open(directory.join("pagemap")).ok()?,
-            mappings: read(directory.join("maps"))
-                .lines()
-                .filter_map(anonymous)
+            mappings: mappings(&proc::maps(pid))
+                .filter(is_anonymous)
+                .map(|m| m.range)
                 .collect(),
             runs: VecDeque::new(),
         })
@@ -105,16 +106,10 @@ fn first_above(ranges: &mut VecDeque<Range<u64>>, from: u64) -> Option<Range<u64
     ranges.front().map(|first| first.start.max(from)..first.end)
 }
 
-/// The addresses in a line of `maps`, if it is private and anonymous, and not the stack.
-fn anonymous(line: &str) -> Option<Range<u64>> {
-    let mut words = line.split_whitespace();
-    let (start, end) = words.next()?.split_once('-')?;
-    let is_meant = words.next()?.ends_with('p')
-        && words
-            .nth(3)
-            .is_none_or(|name| name == "[heap]" || name.starts_with("[anon:"));
-    let address = |text| u64::from_str_radix(text, 16).ok();
-    is_meant.then_some(address(start)?..address(end)?)
+/// Whether a mapping is private and anonymous, and not the stack.
+fn is_anonymous(mapping: &Mapping<'_>) -> bool {
+    !mapping.is_shared
+        && (matches!(mapping.name, b"" | b"[heap]") || mapping.name.starts_with(b"[anon:"))
 }
 
 /// What the module compares to find the members that may share pages: the user, and the start of the stack, which an exec changes.
@@ -194,15 +189,9 @@ os.close(1); os.read(0, 1)";
 
     #[test]
     fn only_private_anonymous_mappings_count() {
-        let counts = |rest| anonymous(&format!("1000-3000 {rest}")) == Some(0x1000..0x3000);
+        let counts =
+            |rest| is_anonymous(&Mapping::parse(format!("1000-3000 {rest}").as_bytes()).unwrap());
         assert!(counts("rw-p 0 00:00 0") && counts("rw-p 0 00:00 0 [heap]"));
         assert!(!counts("rw-p 0 00:00 0 [stack]") && !counts("rw-p 0 fe:00 9 /data"));
-    }
-
-    proptest::proptest! {
-        #[test]
-        fn garbage_never_panics(text in "([0p-]{0,3}\\PC? ){0,8}") {
-            anonymous(&text);
-        }
     }
 }

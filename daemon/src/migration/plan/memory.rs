@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use super::counters::{number, read};
 use super::forked;
 use crate::module::segments;
+use crate::process::maps::{Mapping, mappings};
 use crate::process::{mounts, proc, ties};
 
 /// How the names of shared memory begin in `/proc/PID/maps`.
@@ -47,17 +48,17 @@ fn open_files(pids: &[u32]) -> Vec<Vec<ties::Open>> {
 }
 
 /// The file `maps` of each of them.
-pub(super) fn maps(pids: &[u32]) -> Vec<String> {
-    Vec::from_iter(pids.iter().map(|pid| read(proc::living(*pid).join("maps"))))
+pub(super) fn maps(pids: &[u32]) -> Vec<Vec<u8>> {
+    pids.iter().copied().map(proc::maps).collect()
 }
 
 /// [`shared_bytes`] for a caller that has their [`open_files`] and [`maps`].
-pub(super) fn shared_bytes_with(pids: &[u32], open: &[Vec<ties::Open>], maps: &[String]) -> u64 {
+pub(super) fn shared_bytes_with(pids: &[u32], open: &[Vec<ties::Open>], maps: &[Vec<u8>]) -> u64 {
     let (mut links, mut seen) = (Vec::new(), BTreeSet::new());
     for ((&pid, open), maps) in pids.iter().zip(open).zip(maps) {
-        for (range, object) in maps.lines().filter_map(shared_mapping) {
-            if seen.insert(object) {
-                links.push(proc::mapping(pid, &range));
+        for m in mappings(maps).filter(is_shared_memory) {
+            if seen.insert((m.device, m.ino)) {
+                links.push(proc::mapping(pid, &m.link_name()));
             }
         }
         let table = LazyCell::new(|| mounts::of(pid));
@@ -76,15 +77,11 @@ pub(super) fn shared_bytes_with(pids: &[u32], open: &[Vec<ties::Open>], maps: &[
 pub fn named_bytes(pids: &[u32]) -> u64 {
     let mut links = Vec::new();
     for &pid in pids {
-        let maps = read(proc::living(pid).join("maps"));
-        let named = maps
-            .lines()
-            .filter(|line| line.contains(SHM) && !line.as_bytes().ends_with(proc::DELETED));
-        links.extend(
-            named
-                .filter_map(shared_mapping)
-                .map(|m| proc::mapping(pid, &m.0)),
-        );
+        let maps = proc::maps(pid);
+        let named = mappings(&maps).filter(|m| {
+            m.is_shared && m.name.starts_with(SHM.as_bytes()) && !m.name.ends_with(proc::DELETED)
+        });
+        links.extend(named.map(|m| proc::mapping(pid, &m.link_name())));
     }
     bytes_behind(&links)
 }
@@ -118,19 +115,10 @@ pub fn of_tree(root: u32) -> u64 {
     distinct_bytes(&pids, repeated).saturating_add(shared_bytes(&pids))
 }
 
-/// For a line of `maps` with shared memory: its name in `map_files`, and what identifies the object. A deleted file becomes
-/// shared memory in a move.
-fn shared_mapping(line: &str) -> Option<(String, String)> {
-    let [range, mode, _, device, ino, name, ..] = Vec::from_iter(line.split_whitespace())[..]
-    else {
-        return None;
-    };
-    let is_memory = line.ends_with(" (deleted)") || SHARED.iter().any(|s| name.starts_with(s));
-    let (start, end) = range
-        .split_once('-')
-        .filter(|_| is_memory && mode.ends_with('s'))?;
-    let [start, end] = [start, end].map(|address| address.trim_start_matches('0'));
-    Some((format!("{start}-{end}"), format!("{device} {ino}")))
+/// Whether a mapping is shared memory. A deleted file becomes that in a move.
+fn is_shared_memory(mapping: &Mapping<'_>) -> bool {
+    let is_in = |place: &&str| mapping.name.starts_with(place.as_bytes());
+    mapping.is_shared && (mapping.name.ends_with(proc::DELETED) || SHARED.iter().any(is_in))
 }
 
 #[cfg(test)]
@@ -168,19 +156,17 @@ mod tests {
 
     #[test]
     fn only_shared_mappings_of_memory_count() {
-        let range = |rest| shared_mapping(&format!("00400000-00401000 {rest}")).map(|m| m.0);
-        assert_eq!(
-            range("rw-s 0 00:01 9 /dev/zero (deleted)").unwrap(),
-            "400000-401000"
-        );
-        assert_eq!(range("rw-s 0 00:2b 9 /home/a/data"), None);
-        assert_eq!(range("r-xp 0 fe:00 9 /usr/bin/old (deleted)"), None);
+        let counts = |rest| {
+            is_shared_memory(&Mapping::parse(format!("1000-2000 {rest}").as_bytes()).unwrap())
+        };
+        assert!(counts("rw-s 0 00:01 9 /dev/zero (deleted)"));
+        assert!(!counts("rw-s 0 00:2b 9 /home/a/data"));
+        assert!(!counts("r-xp 0 fe:00 9 /usr/bin/old (deleted)"));
     }
 
     proptest::proptest! {
         #[test]
         fn garbage_never_panics(text in "([0s/-]{0,3}\\PC? ){0,8}") {
-            shared_mapping(&text);
             number(&text, "s");
         }
     }

@@ -60,11 +60,7 @@ fn marked<'a, T>(all: &'a [T], marks: &'a [bool]) -> impl Iterator<Item = &'a T>
 
 impl Survey {
     /// Looks at these processes, which use these shared file systems. Blocks, for long if a file server does not answer.
-    pub fn of(
-        pids: &[u32],
-        mounts: &[(Device, Mount)],
-        for_good: bool,
-    ) -> Self {
+    pub fn of(pids: &[u32], mounts: &[(Device, Mount)], for_good: bool) -> Self {
         let repeated_bytes = forked::repeated_bytes(pids);
         let look = if for_good {
             ties::open_here
@@ -81,7 +77,10 @@ impl Survey {
             .iter()
             .filter_map(|pid| usize::try_from(ties::count(*pid)).ok())
             .sum();
-        let mappings: usize = maps.iter().map(|text| text.lines().count()).sum();
+        let mappings: usize = maps
+            .iter()
+            .map(|text| crate::process::maps::mappings(text).count())
+            .sum();
         let needs = Needs {
             extra_ms: (threads * THREAD_MS + (files + mappings) * FILE_MS) as u64
                 + shared_bytes / BYTES_IN_A_MS,
