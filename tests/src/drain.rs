@@ -383,7 +383,7 @@ fn sockets(cluster: &Cluster) -> Result<()> {
     let answers = |on, names: &str, pid: &str| {
         eventually(SOON, || {
             let ask =
-                format!("for name in {names}; do python3 {script} --ask $name 2>&1; done; true");
+                format!("for name in {names}; do python3 {script} --ask $name 2>&1 || true; done");
             let said = as_user(cluster, on, &ask)?;
             Ok(said
                 .split('\n')

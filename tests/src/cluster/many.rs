@@ -10,8 +10,12 @@ use crate::harness::place::task;
 use crate::harness::script::{sh, until};
 use crate::harness::suite::{Leg, Test};
 
-/// As many as two CPUs of a host can emulate.
-pub(crate) const NODES: u16 = 16;
+/// The number of machines: four for each CPU of the host, up to the most that a cluster can have. Emulated nodes take a tenth of
+/// a CPU while they idle, and are declared dead when the host falls behind.
+pub(crate) fn size() -> u16 {
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    u16::try_from(4 * cpus).unwrap_or(u16::MAX).min(31)
+}
 
 /// The test.
 pub fn test() -> Test {
@@ -20,7 +24,7 @@ pub fn test() -> Test {
 
 /// The machines form a cluster, list their processes, drain a node, and go on without their leader.
 fn nodes(cluster: &Cluster) -> Result<()> {
-    let (all, last) = (cluster.nodes(), Node(NODES));
+    let (all, last) = (cluster.nodes(), Node(size()));
     let said = sh(cluster, N1, "ssictl cluster init --addr 10.77.0.1")?;
     let join = format!("ssictl {}", join_line(&said)?.join(" "));
     let mut job = String::new();
@@ -44,7 +48,7 @@ fn nodes(cluster: &Cluster) -> Result<()> {
             ),
         )
     };
-    sees(NODES)?;
+    sees(size())?;
 
     sh(cluster, last, "ssictl drain --self | grep 'safe to reboot'")?;
     let found = cluster.on_all(&all, |on| {
@@ -62,5 +66,5 @@ fn nodes(cluster: &Cluster) -> Result<()> {
     for &on in all.iter().filter(|on| **on != leader) {
         until(cluster, on, "ssictl kv get after | grep -x loss")?;
     }
-    sees(NODES - 1 - u16::from(host == leader))
+    sees(size() - 1 - u16::from(host == leader))
 }

@@ -18,7 +18,7 @@ pub(super) fn sockets(cluster: &Cluster) -> Result<()> {
             let said = as_user(
                 cluster,
                 on,
-                &format!("python3 {script} --ask {NAME} 2>&1; true"),
+                &format!("python3 {script} --ask {NAME} 2>&1 || true"),
             )?;
             Ok((said != pid).then(|| format!("on {on}: {said}")))
         })

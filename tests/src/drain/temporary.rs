@@ -293,7 +293,7 @@ def store():
     let found = as_user(
         cluster,
         N2,
-        "head -qc1 /tmp/open /tmp/closed /dev/shm/model /tmp/team/secret; true",
+        "head -qc1 /tmp/open /tmp/closed /dev/shm/model /tmp/team/secret || true",
     )?;
     ensure!(
         found == "xxm" && last.contains("loses /tmp/team"),
@@ -327,7 +327,7 @@ pub(super) fn two_homes(cluster: &Cluster) -> Result<()> {
             0,
             &["1 came back"],
         )?;
-        found.push(as_user(cluster, home, "cat /tmp/one /tmp/new/two; true")?);
+        found.push(as_user(cluster, home, "cat /tmp/one /tmp/new/two || true")?);
     }
     ensure!(found == ["12", "12"], "the homes have {found:?}");
     cluster.sh(N3, "[ ! -e /tmp/one ]")?;

@@ -73,7 +73,7 @@ pub enum Leg {
     Forming,
     /// Four machines that the tests make a cluster. One of them is lost in each round.
     Rounds,
-    /// As many small machines as a cluster can have.
+    /// As many small machines as the host can carry.
     Many,
     /// Three nodes of the last release, which the test updates.
     Update,
@@ -148,8 +148,8 @@ impl Leg {
             Leg::Server => (1, &["--stock", "--mem", "2048"]),
             Leg::Forming | Leg::Rounds => (4, &["--template", "--no-form"]),
             Leg::Many => (
-                crate::cluster::many::NODES,
-                &["--template", "--no-form", "--cpus", "1", "--mem", "320"],
+                crate::cluster::many::size(),
+                &["--template", "--no-form", "--cpus", "1"],
             ),
             Leg::Far => (4, &["--template", "--no-form", "--sites"]),
             Leg::Branch => (3, &["--stock", "--volumes", "--sites", "--mem", "768"]),

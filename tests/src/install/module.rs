@@ -281,7 +281,7 @@ fn cycles(cluster: &Cluster) -> Result<()> {
         N3,
         "ls /dev/ssi 2>/dev/null; grep ssi /proc/filesystems /proc/misc /proc/devices
         grep '\\[ssi\\]' /proc/vmallocinfo /proc/kallsyms | head -n 5
-        cat /sys/kernel/tracing/enabled_functions; ps -e -o comm= | grep '^ssi'; true",
+        cat /sys/kernel/tracing/enabled_functions; ps --ppid 2 -o comm= | grep '^ssi'; true",
     )?;
     cluster.kill(N3)?;
     cluster.start(N3)?;
