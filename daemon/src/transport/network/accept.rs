@@ -175,12 +175,12 @@ impl Net {
             // versions.
             session.send(&self.preface(Purpose::Control)).await?;
         }
-        let release = self.check(&preface, node)?;
         let opened = match class(purpose) {
             None => Opened::Control {
                 session: Box::new(session),
                 instance: preface.instance,
-                release,
+                // The preface of a link names only the oldest version of its sender, and the link waits for this connection.
+                release: self.check(&preface, node)?,
                 classes: modules::classes(self.lanes, preface.lanes),
                 wire: self.compare(preface)?,
             },
