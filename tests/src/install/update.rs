@@ -49,9 +49,8 @@ const FINISH: &str = "finish_upgrade_after_s = 2";
 /// Names of the nodes.
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 /// Tests that are repeated with nodes of both releases. Between them, they need most kinds of frames and records.
-const MIXED: [&str; 17] = [
+const MIXED: [&str; 16] = [
     "regs",
-    "identity",
     "signals-state",
     "timer-posix",
     "threads-mixed",
@@ -197,11 +196,20 @@ fn begin_with(cluster: &Cluster, new: &[Node]) -> Result<()> {
 fn mixed(cluster: &Cluster, new: Node) -> Result<()> {
     begin_with(cluster, &[new])?;
     let all = crate::all();
-    for name in MIXED {
+    let run = |name: &'static str| {
         let test = all.iter().find(|test| test.name == name);
-        (test.with_context(|| format!("no test {name}"))?.body)(cluster).context(name)?;
-    }
-    Ok(())
+        (test.context("no such test")?.body)(cluster).context(name)
+    };
+    // Its process has several user IDs. The old module opens files with the effective one, so its user needs sudo.
+    let refusal = run("identity")
+        .err()
+        .context("a user without sudo has moved it")?;
+    ensure!(format!("{refusal:#}").contains("sudo_groups"), refusal);
+    let on_all = |line| cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, line));
+    on_all("gpasswd -a user sudo")?;
+    run("identity")?;
+    on_all("gpasswd -d user sudo")?;
+    MIXED.into_iter().try_for_each(run)
 }
 
 /// The new daemon takes over the module of the last release, as after the installation of its package. A guest of that node and
