@@ -217,13 +217,23 @@ def sudo():
     assert sh("cat /dev/shm/t-work/near", 0) == "kept"
 
 
+def readonly():
+    """A job below `sudo -u` gets its file back into a directory to which its user may not write."""
+    sh("mkdir /tmp/t-ro; echo kept >/tmp/t-ro/in; chmod 555 /tmp/t-ro")
+    pid = sh("setsid sudo -u user sleep 7654 </dev/null &>/dev/null & echo $!", 0)
+    until(lambda: sh("pgrep -cxf 'sleep 7654' || true") == "1")
+    sh(f"ssictl suspend {pid}; rm -r /tmp/t-ro; ssictl resume {pid}", 0)
+    assert sh("stat -c %a /tmp/t-ro; cat /tmp/t-ro/in") == "555\nkept"
+
+
 def foreseen():
     sh("echo data >/tmp/t-closed; chmod 0 /tmp/t-closed")
     pid = start()
     os.mkdir("/tmp/t-wide")
     for name in range(16_385):
         os.mknod(f"/tmp/t-wide/{name}")
-    has(park("--dry-run"), "a boot loses /tmp/t-closed", "/tmp/t-wide (the directories of its owner have too many names")
+    sh("cp -al /tmp/t-wide /tmp/t-broad", 0)
+    has(park("--dry-run"), "a boot loses /tmp/t-closed", "/tmp/t-wide", "/tmp/t-broad", "its owner have too many names")
     assert runs(pid)
 
 

@@ -9,7 +9,7 @@ use crate::harness::members::{boot, ok};
 use crate::harness::suite::{Leg, Test};
 
 /// Those of `saved.py` that need no boot.
-const CASES: [&str; 11] = [
+const CASES: [&str; 12] = [
     "taken",
     "sparse",
     "attributes",
@@ -18,6 +18,7 @@ const CASES: [&str; 11] = [
     "common",
     "layouts",
     "sudo",
+    "readonly",
     "foreseen",
     "room",
     "crowded",

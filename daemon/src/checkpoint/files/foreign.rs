@@ -5,10 +5,10 @@
 //! Each is made again by its owner, under a name that is free, in a directory that only he and root control.
 
 use std::collections::BTreeMap;
-use std::fs::{DirBuilder, Metadata};
+use std::fs::{self, DirBuilder, Metadata, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use ssi::proto::local_files::{PLACES, RUNTIME, is_local as is_temporary};
@@ -213,6 +213,27 @@ fn create(
         let why = "other users control its directory now: move that away";
         return Err(io::Error::other(why).into());
     }
+    let path = proc::path(&one.path);
+    let above = path.parent().unwrap_or(&path).as_os_str().as_bytes();
+    let (directory, _) = view.look(above)?;
+    let is_read_only = directory.uid() == view.user.uid && directory.mode() & 0o200 == 0;
+    let allow = |more: u32| {
+        let mode = Permissions::from_mode(directory.mode() | more);
+        let set = || view.at(above, |path| fs::set_permissions(path, mode));
+        is_read_only.then(set).transpose()
+    };
+    allow(0o200)?;
+    let written = write(view, image, number, one);
+    allow(0)?;
+    written
+}
+
+fn write(
+    view: &View,
+    image: &Reader<'_>,
+    number: u32,
+    one: &Saved,
+) -> std::result::Result<(), Fault> {
     if one.has_contents() {
         Draft::with_contents(view, image, number, one)?.name(&one.path)?;
     } else {

@@ -71,29 +71,38 @@ impl Scan {
         let mut scan = Self::of(places, &|_| false, size, None);
         let is_wanted = |place: &&Place| places.uid != 0 && place.path != Path::new("/var/tmp");
         for place in places.all.iter().filter(is_wanted) {
-            let mut examined = BTreeMap::new();
+            let mut owners = BTreeMap::<_, (usize, Vec<PathBuf>)>::new();
             let entries = fs::read_dir(place.top.path()).into_iter().flatten();
             for entry in entries.take(MAX_EXAMINED).flatten() {
                 if entry.file_type().is_ok_and(|kind| kind.is_dir())
                     && let Ok(top) = place.top.below(entry.file_name())
                     && top.stat.uid() != places.uid
                 {
-                    let examined = examined
+                    let (examined, cut) = owners
                         .entry((top.stat.uid(), is_writable(&top)))
                         .or_default();
-                    scan.add_common(places, place, entry.file_name().into(), examined);
+                    if !scan.add_common(places, place, entry.file_name().into(), examined) {
+                        cut.push(place.path.join(entry.file_name()));
+                    }
                 }
+            }
+            for (_, cut) in owners.values() {
+                scan.leave_unsearched(cut);
             }
         }
         scan.limited(size)
     }
 
-    /// Searches the directory `top` of a place. `examined` counts the names in all such directories of its owner.
-    fn add_common(&mut self, places: &Places, place: &Place, top: PathBuf, examined: &mut usize) {
-        if *examined > MAX_IN_COMMON {
-            return;
-        }
-        let (mut todo, mut is_cut) = (vec![top.clone()], false);
+    /// Searches the directory `top` of a place. `examined` counts the names in all such directories of its owner. Returns whether
+    /// it has seen all names.
+    fn add_common(
+        &mut self,
+        places: &Places,
+        place: &Place,
+        top: PathBuf,
+        examined: &mut usize,
+    ) -> bool {
+        let (mut todo, mut is_cut) = (vec![top], false);
         while let Some(name) = todo.pop() {
             let (Ok(found), path) = (place.top.below(&name), place.path.join(&name)) else {
                 continue;
@@ -113,12 +122,22 @@ impl Scan {
                 is_cut |= entries.next().is_some();
             }
         }
-        if is_cut {
-            // One note stands for all directories of that owner.
-            *examined = usize::MAX;
-            let why = "the directories of its owner have too many names to be searched";
-            self.leave(&place.path.join(top), why);
-        }
+        !is_cut
+    }
+
+    /// Names these directories of one owner in one note, so that he cannot crowd out other notes.
+    fn leave_unsearched(&mut self, all: &[PathBuf]) {
+        const MAX_NAMED: usize = 8;
+        let Some((first, others)) = all.split_first() else {
+            return;
+        };
+        let mut why = "the directories of its owner have too many names to be searched".to_owned();
+        let shown = |path: &PathBuf| format!(", also {}", path.to_string_lossy().escape_debug());
+        why.extend(others.iter().take(MAX_NAMED).map(shown));
+        why.extend(
+            (others.len() > MAX_NAMED).then(|| format!(", and {} more", others.len() - MAX_NAMED)),
+        );
+        self.leave(first, why);
     }
 
     /// Leaves out the largest files, as far as all exceed [`MAX_BYTES`].
