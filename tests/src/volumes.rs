@@ -207,6 +207,8 @@ fn added(cluster: &Cluster) -> Result<()> {
         ),
     )?;
     sh(cluster, N3, "systemctl stop nfs-server; rm /srv/site/file")?;
+    let uncache = "sed -i /^RUN=yes/d /etc/default/cachefilesd";
+    cluster.on_all(&cluster.nodes(), |on| sh(cluster, on, uncache))?;
     must_be_clean(cluster)
 }
 
