@@ -31,6 +31,7 @@ mod take;
 #[cfg(test)]
 mod tests;
 mod vet;
+mod watches;
 mod write_back;
 mod writer;
 

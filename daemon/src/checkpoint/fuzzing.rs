@@ -38,7 +38,7 @@ pub(crate) fn run(data: &[u8]) {
             output: Some((b"/out".to_vec(), ssi::image::PathState::default())),
             ..Changes::default()
         };
-        drop(changes.apply(data, &summary, &|_| None));
+        drop(changes.apply(data, &summary, &|_, _| None));
     }
     let Ok(directory) = tempfile::tempdir() else {
         return;

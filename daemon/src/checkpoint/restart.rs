@@ -3,7 +3,6 @@
 //! Starts the processes of an image. Blocks.
 
 use std::fs::File;
-use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
@@ -433,12 +432,13 @@ impl Images {
         view: &View,
         changes: &Changes,
     ) -> Result<Option<Watched>> {
-        let ino_of = |path: &[u8]| {
-            view.at(path, |path| path.symlink_metadata())
-                .ok()
-                .map(|found| found.ino())
+        let lookup = |path: &[u8], mask| {
+            view.at(path, |path| {
+                super::watches::Watched::at(path, mask, head.made_ms)
+            })
+            .ok()
         };
-        let records = changes.apply(&image.records, summary, &ino_of)?;
+        let records = changes.apply(&image.records, summary, &lookup)?;
         let (tape, theirs, buffers) = new_tape()?;
         wait(
             self.here

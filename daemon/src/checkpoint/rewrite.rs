@@ -5,8 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ssi::image::{
-    Head, InotifyEntry, InotifyState, Kind, Mapping, OwnData, OwnFile, OwnKind, PathState,
-    ProcessRecord, Thread, Way, fixed,
+    Head, Kind, Mapping, OwnData, OwnFile, OwnKind, PathState, ProcessRecord, Thread, Way, fixed,
 };
 use ssi::proto::attach::Position;
 use ssi::proto::file::{self, Fd, File, FileKind, Files, file_bytes, flag};
@@ -15,6 +14,7 @@ use zerocopy::{FromZeros, IntoBytes};
 use super::error::Result;
 use super::format::Kept;
 use super::records::{self, Summary, outputs};
+use super::watches::{self, Lookup};
 use crate::transport::messages::checkpoint::Bounds;
 
 /// The number of the file that takes lost output. Those of kept files follow. The module gives out lower ones.
@@ -66,12 +66,11 @@ impl Changes {
             .map(|found| found.0)
     }
 
-    /// `ino_of` looks a watched path up.
     pub(super) fn apply(
         &self,
         bytes: &[u8],
         summary: &Summary,
-        ino_of: &dyn Fn(&[u8]) -> Option<u64>,
+        lookup: Lookup<'_>,
     ) -> Result<Vec<u8>> {
         let (mut new, mut pid, mut is_user) = (Vec::with_capacity(bytes.len()), 0, false);
         let (all, out) = (records::all(bytes)?, &mut new);
@@ -130,7 +129,7 @@ impl Changes {
                     }
                     _ => put(out, kind, &[body]),
                 },
-                Kind::OwnFile => put(out, kind, &[&self.own_file(body, ino_of)?]),
+                Kind::OwnFile => put(out, kind, &[&self.own_file(body, lookup)?]),
                 Kind::OwnData => match fixed::<OwnData>(body)?.0 {
                     OwnData {
                         number,
@@ -219,7 +218,7 @@ impl Changes {
         }
     }
 
-    fn own_file(&self, body: &[u8], ino_of: &dyn Fn(&[u8]) -> Option<u64>) -> Result<Vec<u8>> {
+    fn own_file(&self, body: &[u8], lookup: Lookup<'_>) -> Result<Vec<u8>> {
         let (head, state) = fixed::<OwnFile>(body)?;
         let again = |copy: u32, flags: u64| {
             [
@@ -258,29 +257,7 @@ impl Changes {
                 self.number_of(path)
                     .map_or_else(|| body.to_vec(), |copy| again(copy, flags))
             }
-            Some(OwnKind::Inotify) => {
-                let (first, mut rest) = fixed::<InotifyState>(state)?;
-                let mut new = [head.as_bytes(), first.as_bytes()].concat();
-                for _ in 0..first.watches {
-                    let (watch, after) = fixed::<InotifyEntry>(rest)?;
-                    let path;
-                    (path, rest) = after
-                        .split_at_checked(watch.name_bytes as usize)
-                        .ok_or(ssi::image::Error::Length)?;
-                    new.extend(
-                        [
-                            InotifyEntry {
-                                ino: ino_of(path).unwrap_or(watch.ino),
-                                ..watch
-                            }
-                            .as_bytes(),
-                            path,
-                        ]
-                        .concat(),
-                    );
-                }
-                [&new, rest].concat()
-            }
+            Some(OwnKind::Inotify) => [head.as_bytes(), &watches::renew(state, lookup)?].concat(),
             _ => body.to_vec(),
         })
     }
