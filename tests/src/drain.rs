@@ -36,6 +36,7 @@ mod unshare;
 pub mod untied;
 mod verdict;
 mod versions;
+pub(crate) mod ways;
 pub mod work;
 
 use std::time::Duration;

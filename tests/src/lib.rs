@@ -187,6 +187,7 @@ pub fn all() -> Vec<Test> {
         .chain(moves::apps::tests())
         .chain(files::apps::tests())
         .chain(drain::locks::tests())
+        .chain(drain::ways::tests())
         .chain(cluster::forming::tests())
         .chain(cluster::forming::voters::tests())
         .chain(cluster::rounds::tests())

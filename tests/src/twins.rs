@@ -52,6 +52,7 @@ const PROGRAMS: &[&str] = &[
     "faulty-write",
     "faulty-write-tmpfs",
     "landlock",
+    "linkable",
     "mapped-hole",
     "member-groups",
     "owner",

@@ -256,7 +256,7 @@ impl Summary {
                 Some(FileKind::Regular) => {
                     return Err(about_file(
                         name,
-                        "it could not be opened again: it is open on another node, has a lease, is deleted, or its mode forbids it",
+                        "it could not be opened again: it is open on another node, has a lease, its mode forbids it, or it is deleted and has another user or name",
                     ));
                 }
                 _ if outputs.contains(&k) && self.is_redirected(pid, file) => {

@@ -166,19 +166,16 @@ impl Vetted {
                 self.ids.insert(tid);
             }
             Kind::Later => {
-                let (old, _) = fixed::<Later>(body)?;
+                let (old, rest) = fixed::<Later>(body)?;
                 must(old.has_left_children == 0, "children on another node")?;
                 self.has_login = true;
-                new = Some(
-                    Later {
-                        has_locks: 0,
-                        login_uid: self.user.uid.wrapping_add(1),
-                        login_session: u32::MAX,
-                        ..old
-                    }
-                    .as_bytes()
-                    .to_vec(),
-                );
+                let later = Later {
+                    has_locks: 0,
+                    login_uid: self.user.uid.wrapping_add(1),
+                    login_session: u32::MAX,
+                    ..old
+                };
+                new = Some([later.as_bytes(), rest].concat());
             }
             Kind::Mapping => {
                 let (m, _) = fixed::<Mapping>(body)?;

@@ -5,7 +5,7 @@
 use super::parse::{bad, Parsed};
 use crate::base::bytes::joined;
 use crate::base::params::{drops, Carried};
-use crate::image::{reg, Mapping, Thread, AMX_DATA};
+use crate::image::{reg, Mapping, PosixTimer, Thread, AMX_DATA};
 use crate::linux::PR_SET_CHILD_SUBREAPER;
 use crate::proto::remote::{is_io_priority, Scheduling};
 use crate::puppet::{Expect, Puppet, Syscall};
@@ -110,6 +110,7 @@ pub(super) fn of_process(
 /// The calls that start the timers of the process. They come last, because the timers must not ring in a deputy.
 pub(super) fn of_timers(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall>> {
     const ABSOLUTE: u64 = 1;
+    const CLOCK_MONOTONIC: u32 = 1;
     const NS: u64 = 1_000_000_000;
     let s = leader.scratch();
     let mut c = KVec::new();
@@ -138,10 +139,17 @@ pub(super) fn of_timers(p: &Parsed<'_>, leader: &Puppet) -> Result<KVec<Syscall>
             &[0; 44],
             &t.id.to_le_bytes(),
         ])?;
-        let create = Syscall::new(nr::TIMER_CREATE, &[t.clock.into(), s, s + 64]);
+        // Only an absolute time is exact. So a relative timer begins as a monotonic one.
+        let (clock, expires_ns) = match p.realtime_offset_ns {
+            Some(offset) if t.is_armed == PosixTimer::RELATIVE => {
+                (CLOCK_MONOTONIC, t.expires_ns.wrapping_sub(offset))
+            }
+            _ => (t.clock, t.expires_ns),
+        };
+        let create = Syscall::new(nr::TIMER_CREATE, &[clock.into(), s, s + 64]);
         push(create.with(s, event))?;
         if t.is_armed != 0 {
-            let times = [t.interval_ns, t.expires_ns].map(|ns| [ns / NS, ns % NS]);
+            let times = [t.interval_ns, expires_ns].map(|ns| [ns / NS, ns % NS]);
             let how = if t.counts_use() { 0 } else { ABSOLUTE };
             let set = Syscall::new(nr::TIMER_SETTIME, &[t.id.into(), how, s, 0]);
             push(set.with(s, joined(&[times.as_bytes()])?))?;

@@ -37,6 +37,8 @@ pub(super) struct Parsed<'a> {
     pub(super) signals: KVVec<(u32, &'a [u8])>,
     pub(super) pages: KVVec<(u64, &'a [u8])>,
     pub(super) later: Later,
+    /// See [`PosixTimer::RELATIVE`].
+    pub(super) realtime_offset_ns: Option<u64>,
     pub(super) history: Option<&'a History>,
     /// The name of the main thread, if that has ended.
     pub(super) ended_main: Option<[u8; 16]>,
@@ -110,6 +112,7 @@ impl<'a> Parsed<'a> {
                 signals: KVVec::new(),
                 pages: KVVec::new(),
                 later: Later::default(),
+                realtime_offset_ns: None,
                 history: None,
                 ended_main: None,
                 timers: &[],
@@ -214,7 +217,11 @@ impl<'a> Parsed<'a> {
                     }
                     p.pages.push((a, data), GFP_KERNEL)?;
                 }
-                Kind::Later => p.later = fixed::<Later>(body).map_err(bad)?.0,
+                Kind::Later => {
+                    let rest;
+                    (p.later, rest) = fixed::<Later>(body).map_err(bad)?;
+                    p.realtime_offset_ns = fixed::<u64>(rest).ok().map(|offset| offset.0);
+                }
                 Kind::History => p.history = Some(History::ref_from_prefix(body).map_err(bad)?.0),
                 Kind::SharedTables => p.tables = fixed(body).map_err(bad)?.0,
                 Kind::EndedMain => p.ended_main = Some(fixed(body).map_err(bad)?.0),

@@ -7,7 +7,7 @@ use super::parse::{signals_in, Parsed};
 use super::{Adopted, Place};
 use crate::base::index::index;
 use crate::base::params::{drops, Carried};
-use crate::image::{reg, Thread, ThreadState};
+use crate::image::{reg, PosixTimer, Thread, ThreadState};
 use crate::memory::private::Private;
 use crate::proto::process::Signal;
 use crate::puppet::{act_of, Next, Order, Puppet, Syscall};
@@ -16,7 +16,7 @@ use crate::sys::mm::Memory;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task::family::set_parent_death_signal;
-use crate::sys::task::later::{set_later, stop_again};
+use crate::sys::task::later::{make_relative, set_later, stop_again};
 use crate::sys::task::{self, Ending, Queue, SigInfo};
 use crate::syscalls::unfinished;
 use core::sync::atomic::{AtomicU32, Ordering};
@@ -32,7 +32,7 @@ pub(super) struct LastStep {
     common: Arc<Order>,
     /// For the main thread, after that: the timers start, if there are some.
     timers: Option<Arc<Order>>,
-    /// For the main thread of a process with seccomp filters, after the last call that passes them: its user may trace it.
+    /// For the main thread, after its last call: timers become relative, and a process with seccomp filters may be traced.
     opening: Option<Arc<Order>>,
     /// For each thread, in their order: it continues as the thread of the image.
     threads: KVec<Arc<Order>>,
@@ -81,11 +81,21 @@ impl LastStep {
             times.push((t.tid, t.state.used_ns), GFP_KERNEL)?;
         }
         let (dumpable, is_filtered) = (p.process.state.dumpable, !p.filters.is_empty());
+        let mut relative = KVec::new();
+        for timer in p
+            .timers
+            .iter()
+            .filter(|t| t.is_armed == PosixTimer::RELATIVE)
+        {
+            relative.push(timer.id, GFP_KERNEL)?;
+        }
+        let is_needed = is_filtered || !relative.is_empty();
         let open = move |_: &Arc<Puppet>| {
+            relative.iter().copied().for_each(make_relative);
             task::set_dumpable(dumpable);
             Ok(Next::Stay)
         };
-        let opening = is_filtered.then(|| Order::new(act_of(open)?)).transpose()?;
+        let opening = is_needed.then(|| Order::new(act_of(open)?)).transpose()?;
         let common = Order::new(act_of(move |_| {
             task::set_actions(&actions);
             task::continue_usage(process.state.usage, &times);

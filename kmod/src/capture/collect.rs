@@ -25,7 +25,7 @@ use crate::sys::mm::caller::Caller;
 use crate::sys::mm::{Memory, PAGE64};
 use crate::sys::prelude::*;
 use crate::sys::probe::seccomp::pass_orders;
-use crate::sys::task::later::{later, pause_timers};
+use crate::sys::task::later::{later, pause_timers, realtime_offset_ns};
 use crate::sys::task::tables::Table;
 use crate::sys::task::{self, GroupList, Queue, SigInfo, TaskRef};
 use kernel::sync::{new_spinlock, Arc, SpinLock};
@@ -371,6 +371,7 @@ fn collect(itimer: [u64; 2]) -> Result<KBox<Collected>> {
         signals: task.waiting_signals(Queue::Process)?,
         vdso: read_vdso(&me)?,
         later: Default::default(),
+        realtime_offset_ns: realtime_offset_ns(),
         timers: KVVec::new(),
         tables: SharedTables::default(),
     };

@@ -37,6 +37,7 @@ pub(super) struct Collected {
     pub(super) signals: KVVec<SigInfo>,
     pub(super) vdso: KVVec<u8>,
     pub(super) later: Later,
+    pub(super) realtime_offset_ns: u64,
     pub(super) timers: KVVec<PosixTimer>,
     pub(super) tables: SharedTables,
 }

@@ -16,6 +16,7 @@ mod find;
 mod large;
 mod locks;
 mod mapped;
+mod nameless;
 mod namespaces;
 mod network;
 mod numbers;

@@ -189,7 +189,13 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
     for filter in &shared.filters {
         out.record(image::Kind::Seccomp, &[filter])?;
     }
-    out.record(image::Kind::Later, &[shared.later.as_bytes()])?;
+    out.record(
+        image::Kind::Later,
+        &[
+            shared.later.as_bytes(),
+            shared.realtime_offset_ns.as_bytes(),
+        ],
+    )?;
     let history = task::TaskRef::find(c.pid).ok_or(ESRCH)?.history();
     out.record(image::Kind::History, &[history.as_bytes()])?;
     if !shared.timers.is_empty() {

@@ -51,7 +51,7 @@ aligned! {
         pub value: u64,
         /// The thread that gets the signal, if `notify` says so.
         pub tid: u32,
-        /// Whether it was running.
+        /// Whether it was running; [`PosixTimer::RELATIVE`] also says so.
         pub is_armed: u32,
         /// When it expires next, as its clock shows the time to the process, ns. For processor time: how much is left.
         pub expires_ns: u64,
@@ -69,6 +69,10 @@ impl SharedTables {
 }
 
 impl PosixTimer {
+    /// In [`PosixTimer::is_armed`]: it has `CLOCK_REALTIME`, but was set to a span, which Linux measures on the monotonic clock.
+    /// The `u64` behind [`Later`] says how far the time of day was ahead of that clock, ns.
+    pub const RELATIVE: u32 = 2;
+
     /// Whether it counts the processor time of the process or of a thread. The numbers of such clocks are negative.
     pub fn counts_use(&self) -> bool {
         (self.clock as i32) < 0

@@ -157,7 +157,7 @@ aligned! {
     pub struct MemoryState {
         /// What fcntl(F_ADD_SEALS) has forbidden.
         pub seals: u32,
-        /// Its permissions, [`MemoryState::ONLY_READ`] and [`MemoryState::NAMED`].
+        /// Its permissions, and flags like [`MemoryState::NAMED`].
         pub mode: u32,
         /// Its owner.
         pub uid: u32,
@@ -495,6 +495,12 @@ impl MemoryState {
     pub const ONLY_READ: u32 = 1 << 31;
     /// In [`MemoryState::mode`]: it has its name in `/dev/shm`, which moves with it.
     pub const NAMED: u32 = 1 << 30;
+    /// In [`MemoryState::mode`]: it is created in the directory of its path, without a name.
+    pub const IN_PLACE: u32 = 1 << 29;
+    /// With [`MemoryState::IN_PLACE`]: linkat(2) can give it a name.
+    pub const LINKABLE: u32 = 1 << 28;
+    /// With [`MemoryState::IN_PLACE`]: it was opened for writing only.
+    pub const ONLY_WRITE: u32 = 1 << 27;
     /// The permissions in [`MemoryState::mode`].
     pub const MODE: u32 = 0o7777;
 }

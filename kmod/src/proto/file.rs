@@ -67,6 +67,8 @@ pub fn id_of(node: NodeId, n: u64) -> u64 {
 pub mod flag {
     #![allow(missing_docs)]
     pub const ACCMODE: u32 = 0o3;
+    /// `O_WRONLY`.
+    pub const WRITE_ONLY: u32 = 0o1;
     pub const READ_WRITE: u32 = 0o2;
     /// There must be no such file yet.
     pub const NEW: u32 = 0o300;

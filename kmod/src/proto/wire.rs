@@ -50,6 +50,8 @@ pub mod since {
     pub const CGROUP_FILES: u16 = 8;
     /// Images name the credentials with which files were opened, and set-ID programs lend theirs to no file.
     pub const OPENERS: u16 = 8;
+    /// The target creates deleted files in their directories.
+    pub const NAMELESS: u16 = 8;
 }
 
 impl Versions {

@@ -40,6 +40,7 @@ impl OwnFiles {
         let (end, bytes) = (self.ends.get(&number).ok_or(EBADMSG)?, a.size.get());
         let is_whole = |a: &Attr| a.blocks.get() >= bytes.div_ceil(512);
         if end.kind != OwnKind::Memory
+            || !(end.file.is_in_memory() && end.file.is_written())
             || bytes > MAX_BYTES
             || !is_whole(&a)
             || is_whole(&end.file.getattr()?)

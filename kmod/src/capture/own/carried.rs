@@ -99,7 +99,7 @@ impl Together<'_> {
 impl OwnFiles {
     /// The properties of an open file. One in `/dev/shm` that is not mapped is copied like any other.
     pub(super) fn look_at(&self, file: &Held, together: &Together<'_>) -> Own {
-        let (mut look, inode) = (file.own(), file.inode());
+        let (mut look, inode) = (together.look(file), file.inode());
         let shared = super::areas::Shared::Inode(inode.device(), inode.ino);
         if look.kind == OwnKind::Memory as u32
             && file.has_shared_name()

@@ -279,19 +279,21 @@ impl OwnFiles {
             OwnKind::Memory | OwnKind::Segment => {
                 let is_memory =
                     look.on_disk == 0 || known != f.descriptors || self.mapped.has(shared);
+                let goes = is_memory && f.file.flags() & flag::ACCMODE != flag::WRITE_ONLY
+                    || together.takes_nameless(&f.file, look);
                 let has_all = self.sharers.get(&shared) == Some(&look.files);
                 // Files with names are left where they are, unless others could not see what is written to them.
                 let may_take = kind != OwnKind::Memory
                     || !f.file.has_shared_name()
                     || look.owner == together.user() && self.areas.number_of(shared).is_some();
-                may_take && is_memory && may_be_alone && has_all
+                may_take && goes && may_be_alone && has_all
             }
             OwnKind::Pipe => is_alone,
             OwnKind::Fifo => {
                 let is_common = together.has_path(&f.file);
-                // A single process that holds both ends of an empty pipe waits for other processes of this node.
-                let is_needed =
-                    together.processes.len() > 1 || look.has_data != 0 || together.target.for_good;
+                // A pipe with a closed end waits for other processes of this node, and so does an empty one of a single process.
+                let is_in_use = together.processes.len() > 1 || look.has_data != 0;
+                let is_needed = together.target.for_good || is_in_use && !f.file.has_closed_end();
                 let is_own = look.owner == together.user();
                 is_alone && (look.has_name == 0 || is_needed && is_common && is_own)
             }
@@ -398,7 +400,7 @@ impl OwnFiles {
             queues.find(&mut found, &mut known)?;
         }
         for f in &found {
-            let look = f.file.own();
+            let look = together.look(&f.file);
             add(&mut self.known, look.key, f.descriptors)?;
             if matches!(
                 OwnKind::from_u32(look.kind),

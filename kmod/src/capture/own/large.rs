@@ -68,7 +68,9 @@ impl Large {
             follows: OwnData::IN_PAUSE,
             offset: 0,
         };
-        let may_follow = bytes <= MAX_BYTES
+        // A file system may have no room after the commit.
+        let may_follow = !kinds::keeps_place(file)
+            && bytes <= MAX_BYTES
             && self.following.len() < MAX_FOLLOWING
             && self.needed_at_once.get(&shared).is_none();
         let Some(pages) = file.pages_to_fill().filter(|_| may_follow) else {

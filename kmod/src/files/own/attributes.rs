@@ -2,7 +2,7 @@
 
 //! What files of all kinds have beside their states and contents: flags, an owner, permissions, times and options.
 
-use super::{options, state_in};
+use super::{nameless, options, state_in};
 use crate::base::bytes::joined;
 use crate::image::{Attribute, AttributeKind, OwnKind};
 use crate::proto::file::{flag, Attr, Property, SetAttr};
@@ -47,6 +47,13 @@ fn has_own_inode(kind: OwnKind, file: &Held) -> bool {
 /// Security modules give a new file their own labels.
 fn is_carried(name: &[u8]) -> bool {
     name.starts_with(b"user.") || name.starts_with(b"trusted.")
+}
+
+/// The flags of chattr(1), or 0 if its file system has none.
+fn inode_flags(file: &Held) -> u32 {
+    let mut flags = 0u32;
+    let read = file.property(Property::Flags, b"", flags.as_mut_bytes());
+    read.map_or(0, |_| flags)
 }
 
 impl Attributes {
@@ -104,16 +111,13 @@ impl Attributes {
         if !has_own_inode(kind, file) {
             return Ok(());
         }
-        self.note_extended(number, file)?;
+        nameless::unsquashed(file, || self.note_extended(number, file))?;
         let a = file.getattr()?;
         match kind {
             OwnKind::Terminal => self.add(number, AttributeKind::Lines, &[&file.lines()?])?,
             OwnKind::Memory => {
-                let mut flags = 0u32;
-                let is_known = file
-                    .property(Property::Flags, b"", flags.as_mut_bytes())
-                    .is_ok();
-                if is_known && flags & INODE_FLAGS != 0 {
+                let flags = inode_flags(file);
+                if flags & INODE_FLAGS != 0 {
                     self.add(number, AttributeKind::InodeFlags, &[flags.as_bytes()])?;
                 }
             }
@@ -169,7 +173,11 @@ pub fn set_attribute(kind: OwnKind, file: &Held, head: &Attribute, value: &[u8])
             file.charge(state_in(value)?);
         }
         AttributeKind::Lines => file.set_lines(value),
-        AttributeKind::InodeFlags => file.set_inode_flags(state_in::<u32>(value)? & INODE_FLAGS)?,
+        AttributeKind::InodeFlags => {
+            // The others say how a disk stores the file.
+            let others = inode_flags(file) & !INODE_FLAGS;
+            file.set_inode_flags(state_in::<u32>(value)? & INODE_FLAGS | others)?;
+        }
         AttributeKind::Acl if file.has_shared_name() => return Err(EBADMSG),
         AttributeKind::Acl => file.set_acl(value)?,
         AttributeKind::Extended => {

@@ -3,7 +3,7 @@
 //! Files in memory: those of memfd_create(2), those that have no name any more, such as the semaphores of Python, and those of
 //! shm_open(3) and sem_open(3).
 
-use super::{bytes_of, only, state_in, Creator, Ends, Kind, Part};
+use super::{bytes_of, nameless, only, state_in, Creator, Ends, Kind, Part};
 use crate::image::MemoryState;
 use crate::proto::file::{flag, SetAttr, MAX_PATH_BYTES};
 use crate::puppet::Puppet;
@@ -26,6 +26,16 @@ const LAST_HUGE_PAGE: i64 = i64::MAX & !((2 << 20) - 1);
 const NOATIME: u32 = 0o1_000_000;
 
 pub(super) struct Memory;
+
+/// Opens a file again for `read`, because its own position is that of the process.
+fn with_reader<T>(file: &Held, read: impl FnOnce(&Held) -> Result<T>) -> Result<T> {
+    nameless::unsquashed(file, || {
+        let twin = file.again(flag::LARGE | NOATIME)?;
+        let done = read(&twin);
+        twin.put_now();
+        done
+    })
+}
 
 fn pass_data(file: &Held, bytes: i64, part: Part<'_>) -> Result {
     let mut buffer = KVVec::of_zeros(PART_BYTES)?;
@@ -74,15 +84,15 @@ impl Kind for Memory {
             _ => 0,
         };
         let shared_name = file.shared_name()?;
-        let named = match shared_name {
+        let place = match shared_name {
             Some(_) if only_read != 0 => return Err(EOPNOTSUPP),
             Some(_) => MemoryState::NAMED,
-            None => 0,
+            None => nameless::flags_of(file),
         };
         let path = shared_name.as_deref().unwrap_or(path);
         let mut v = bytes_of(&MemoryState {
             seals: file.seals(),
-            mode: facts.mode & MemoryState::MODE | only_read | named,
+            mode: facts.mode & MemoryState::MODE | only_read | place,
             uid: facts.uid,
             gid: facts.gid,
         })?;
@@ -92,11 +102,7 @@ impl Kind for Memory {
 
     /// Holes stay holes.
     fn contents(&self, end: &Held, bytes: u64, part: Part<'_>) -> Result {
-        // The position of the file itself is that of the process.
-        let twin = end.again(flag::LARGE | NOATIME)?;
-        let passed = pass_data(&twin, bytes as i64, part);
-        twin.put_now();
-        passed
+        with_reader(end, |twin| pass_data(twin, bytes as i64, part))
     }
 
     fn create(&self, by: &Creator<'_>, bytes: u64, state: &[u8]) -> Result<KVec<Held>> {
@@ -112,6 +118,9 @@ impl Kind for Memory {
         if path.len() > MAX_PATH_BYTES {
             return Err(EBADMSG);
         }
+        if s.mode & MemoryState::IN_PLACE != 0 {
+            return only(nameless::create(by, path, &s, bytes)?);
+        }
         let file = in_tmp(path, bytes).map_or_else(|| Held::in_memory(path, bytes), Ok)?;
         file.setattr(&SetAttr {
             valid: U32::new(SetAttr::MODE | SetAttr::UID | SetAttr::GID),
@@ -125,10 +134,17 @@ impl Kind for Memory {
 
     fn fill(&self, end: &Held, _other: Option<&Held>, offset: u64, data: &[u8]) -> Result {
         let offset = i64::try_from(offset).map_err(|_| EBADMSG)?;
-        match end.write(data, offset, 0)? {
-            n if n == data.len() => Ok(()),
-            _ => Err(EIO),
-        }
+        let written = match nameless::keeps_place(end) || !end.is_written() {
+            true => nameless::write(end, data, offset)?,
+            false => end.write(data, offset, 0)?,
+        };
+        (written == data.len()).then_some(()).ok_or(ENOSPC)
+    }
+
+    /// The program may have synced a file already that it is about to give a name.
+    fn complete(&self, ends: &[Held], _state: &[u8]) -> Result {
+        let linkable = ends.first().filter(|file| file.is_linkable());
+        linkable.map_or(Ok(()), |file| file.fsync(0, i64::MAX, false))
     }
 }
 
@@ -138,25 +154,25 @@ impl Kind for Memory {
 /// # Errors
 /// The errors of opening and reading it.
 pub fn next_data(file: &Held, offset: u64, to: &mut [u8]) -> Result<(u64, usize)> {
+    with_reader(file, |twin| read_data(twin, offset, to))
+}
+
+fn read_data(twin: &Held, offset: u64, to: &mut [u8]) -> Result<(u64, usize)> {
     let from = i64::try_from(offset).map_err(|_| EINVAL)?;
-    // The position of the file itself is that of the process.
-    let twin = file.again(flag::LARGE | NOATIME)?;
     let next = match twin.seek(from, SEEK_DATA) {
-        Err(e) if e == ENXIO && file.cached_size() > LAST_HUGE_PAGE as u64 => {
+        Err(e) if e == ENXIO && twin.cached_size() > LAST_HUGE_PAGE as u64 => {
             Ok(from.max(LAST_HUGE_PAGE))
         }
         next => next,
     };
-    let found = match next {
+    match next {
         Err(e) if e == ENXIO => Ok((offset, 0)),
         at => at.and_then(|at| {
             // The kernel refuses a read that could end beyond the largest offset.
             let most = to.len().min(i64::MAX.abs_diff(at) as usize);
             Ok((at as u64, twin.read(to.get_mut(..most).ok_or(EINVAL)?, at)?))
         }),
-    };
-    twin.put_now();
-    found
+    }
 }
 
 /// The path of a file whose name moves with it, from its state.

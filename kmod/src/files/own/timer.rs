@@ -3,6 +3,7 @@
 //! Timers of timerfd_create(2).
 
 use super::{bytes_of, only, state_in, Creator, Ends, Kind, MAX_TEXT_BYTES};
+use crate::base::bytes::joined;
 use crate::base::mailbox::mailbox;
 use crate::image::{fdinfo, TimerState};
 use crate::puppet::{Chain, Next, Puppet, Syscall};
@@ -10,7 +11,7 @@ use crate::sys::fs::file::Held;
 use crate::sys::fs::own::clock_ns;
 use crate::sys::nr;
 use crate::sys::prelude::*;
-use crate::sys::task::user_write;
+use crate::sys::task::{later::realtime_offset_ns, user_write};
 use kernel::sync::Arc;
 use zerocopy::IntoBytes;
 
@@ -18,6 +19,7 @@ const SET_TICKS: u32 = 0x4008_5400;
 /// The flags of timerfd_settime(2).
 const ABSOLUTE: u32 = 1;
 const CANCEL_ON_SET: u32 = 2;
+const CLOCK_REALTIME: u32 = 0;
 const NONBLOCK: u64 = 0o4000;
 const NS: u64 = 1_000_000_000;
 /// A timer with a very short period expires again while this looks at it.
@@ -100,20 +102,33 @@ fn times(interval_ns: u64, first_ns: u64) -> [[u64; 2]; 2] {
     [interval_ns, first_ns].map(|ns| [ns / NS, ns % NS])
 }
 
+/// Linux measures a span of `CLOCK_REALTIME` on the monotonic clock. So a state ends with the offset between the two clocks.
+fn state_here(puppet: &Puppet, state: &[u8]) -> Result<TimerState> {
+    let mut t: TimerState = state_in(state)?;
+    let is_span = t.clock == CLOCK_REALTIME && t.flags & ABSOLUTE == 0 && t.expires_ns != 0;
+    let then = state_in::<u64>(state.get(size_of::<TimerState>()..).unwrap_or_default());
+    if let (true, Ok(then)) = (is_span, then) {
+        let now = puppet.ask(|| Ok(realtime_offset_ns()))?;
+        t.expires_ns = t.expires_ns.wrapping_sub(then).wrapping_add(now);
+    }
+    Ok(t)
+}
+
 impl Kind for Timer {
     fn state(&self, [end, _]: Ends<'_>, puppet: &Arc<Puppet>) -> Result<KVec<u8>> {
         let file = end.ok_or(EINVAL)?.clone();
         let (scratch, mailbox) = (puppet.scratch(), mailbox()?);
         let out = mailbox.clone();
         puppet.act_stopped(move |_| {
-            out.set(look(&file, scratch)?);
+            out.set((look(&file, scratch)?, realtime_offset_ns()));
             Ok(Next::Stay)
         })?;
-        bytes_of(&mailbox.get().ok_or(EIO)?)
+        let (state, offset_ns) = mailbox.get().ok_or(EIO)?;
+        joined(&[state.as_bytes(), offset_ns.as_bytes()])
     }
 
     fn create(&self, by: &Creator<'_>, _bytes: u64, state: &[u8]) -> Result<KVec<Held>> {
-        let t: TimerState = state_in(state)?;
+        let t = state_here(by.puppet, state)?;
         let (puppet, s) = (by.puppet, by.puppet.scratch());
         let create = Syscall::new(nr::TIMERFD_CREATE, &[t.clock.into(), NONBLOCK]);
         let fd = puppet.call(create)?;
@@ -121,7 +136,7 @@ impl Kind for Timer {
         let mut missed = 0;
         if t.expires_ns != 0
             && t.flags & ABSOLUTE == 0
-            && (t.interval_ns == 0 || t.interval_ns >= NS)
+            && (t.interval_ns == 0 || t.interval_ns >= NS || t.clock == CLOCK_REALTIME)
         {
             let mailbox = mailbox()?;
             let out = mailbox.clone();

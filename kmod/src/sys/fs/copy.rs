@@ -65,8 +65,16 @@ impl Held {
         }
         // SAFETY: The reference to the ACL is ours, and the inode takes its own.
         unsafe {
-            let valid = to_result(c::posix_acl_valid(users, acl));
-            if valid.is_ok() {
+            let mut valid = to_result(c::posix_acl_valid(users, acl));
+            if valid.is_ok() && !self.is_in_memory() {
+                let (map, name) = (c::file_mnt_idmap(self.raw()), c"system.posix_acl_access");
+                valid = to_result(c::vfs_set_acl(
+                    map,
+                    self.vfs_path().dentry,
+                    name.as_char_ptr(),
+                    acl,
+                ));
+            } else if valid.is_ok() {
                 c::set_cached_acl(self.raw_inode(), c::ACL_TYPE_ACCESS as c_int, acl);
             }
             c::posix_acl_release(acl);

@@ -5,6 +5,7 @@
 use super::file::Held;
 use super::own::Own;
 use crate::image::OwnKind;
+use crate::linux::{POLLERR, POLLHUP};
 use crate::sys::c;
 use crate::sys::prelude::*;
 use core::ptr::null_mut;
@@ -39,7 +40,7 @@ impl Held {
                 mode: (*inode).i_mode.into(),
                 access: (*f).f_mode,
                 magic: (*(*inode).i_sb).s_magic as u32,
-                links: (*inode).__bindgen_anon_1.i_nlink,
+                links: self.links(),
                 bytes: self.cached_size(),
                 is_unlinked: c::d_unlinked(dentry) != 0,
                 is_renamed: (*dentry).d_flags & c::DCACHE_NFSFS_RENAMED != 0,
@@ -125,14 +126,17 @@ impl Held {
             // The segment itself has one.
             return Some((OwnKind::Segment, files(false).wrapping_sub(1)));
         } else if is_regular
-            && (b.is_nameless || is_shared)
-            && b.access & c::FMODE_READ != 0
+            && (b.is_nameless && b.access & (c::FMODE_READ | c::FMODE_WRITE) != 0
+                || is_shared && b.access & c::FMODE_READ != 0)
             && !b.is_huge
         {
-            // SAFETY: An open file has a mapping.
-            o.on_disk = (!unsafe { c::shmem_mapping((*f).f_mapping) }).into();
-            o.bytes = b.bytes;
-            return Some((OwnKind::Memory, files(is_shared)));
+            (o.on_disk, o.bytes) = ((!self.is_in_memory()).into(), b.bytes);
+            // btrfs has references to the inode while it writes to the disk.
+            let users = match o.on_disk != 0 && self.allows_nameless() && !self.is_mapped() {
+                true => self.opens().saturating_add(b.links),
+                false => files(is_shared),
+            };
+            return Some((OwnKind::Memory, users));
         } else if is_remote_pidfd {
             OwnKind::Process
         } else if b.magic == c::ANON_INODE_FS_MAGIC {
@@ -215,6 +219,11 @@ impl Held {
             && locks & (c::SSI_LOCKED_ASYNC | c::SSI_LOCKED_LEASE) == 0
     }
 
+    /// For a pipe: whether its other end was open, and is closed now.
+    pub fn has_closed_end(&self) -> bool {
+        self.poll() & (POLLHUP | POLLERR) != 0
+    }
+
     /// For a FIFO. Neither a proxy nor a file with `O_PATH` has a pipe.
     fn pipe_kind(&self, b: &Basics, o: &mut Own) -> Option<(OwnKind, u32)> {
         // SAFETY: The file is a referenced FIFO.
@@ -235,8 +244,9 @@ impl Held {
         let is_anonymous = b.magic == c::PIPEFS_MAGIC;
         let is_deleted = b.is_unlinked && b.links == 0 || b.is_renamed;
         if !is_anonymous && !is_deleted {
-            // With only one end open, it waits for another process of this node. The target opens it in both ways.
-            if readers == 0 || writers == 0 || b.is_unlinked || b.mode & 0o600 != 0o600 {
+            // The target opens it in both ways, so a reader that waits for its first writer would see one leave.
+            let is_waiting = (readers == 0 || writers == 0) && !self.has_closed_end();
+            if is_waiting || b.is_unlinked || b.mode & 0o600 != 0o600 {
                 return None;
             }
             o.has_name = 1;

@@ -12,6 +12,7 @@ pub mod inode;
 pub mod inotify;
 mod look;
 pub mod mount_facts;
+mod nameless;
 pub mod nfs;
 mod nfs_deleted;
 pub mod own;

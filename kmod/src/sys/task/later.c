@@ -203,6 +203,14 @@ void ssi_cpu_timers_stop(void)
 
 /* ---- Timers of timer_create(). ---- */
 
+/* For a timer of CLOCK_REALTIME. The time of day is ahead of the monotonic clock. */
+static bool is_monotonic(struct hrtimer *timer)
+{
+	const ktime_t now = hrtimer_cb_get_time(timer);
+
+	return now <= ktime_get();
+}
+
 static bool has_hrtimer(const struct k_itimer *t)
 {
 	return t->it_clock == CLOCK_REALTIME || t->it_clock == CLOCK_MONOTONIC || t->it_clock == CLOCK_BOOTTIME;
@@ -316,6 +324,8 @@ int ssi_timers_pause(struct ssi_timer *v, int max)
 		}
 		if (s->is_armed)
 			s->expires_ns = ssi_clock_ns(t->it_clock) + rest;
+		if (s->is_armed && t->it_clock == CLOCK_REALTIME && is_monotonic(timer))
+			s->is_armed = 2; /* PosixTimer::RELATIVE */
 	}
 	return n;
 }
@@ -332,6 +342,17 @@ void ssi_timers_resume(const struct ssi_timer *v, int n)
 		if (v[i++].is_armed && t->it_status == 1 && has_hrtimer(t) && t->it_sigev_notify != SIGEV_NONE)
 			hrtimer_start_expires(&t->it.real.timer, HRTIMER_MODE_ABS);
 	}
+}
+
+/* Turns a new monotonic timer of the caller's process into one of CLOCK_REALTIME that was set to a span. */
+void ssi_timer_make_relative(u32 id)
+{
+	struct k_itimer *t;
+
+	guard(spinlock_irq)(&current->sighand->siglock);
+	hlist_for_each_entry(t, &current->signal->posix_timers, list)
+		if (t->it_id == id && t->it_clock == CLOCK_MONOTONIC)
+			WRITE_ONCE(t->it_clock, CLOCK_REALTIME);
 }
 
 /* ---- Processors. ---- */

@@ -83,6 +83,19 @@ pub fn pause_timers(has_some: bool) -> Result<KVVec<PosixTimer>> {
     Ok(v)
 }
 
+/// Turns a new monotonic timer of the caller into one that is [`PosixTimer::RELATIVE`].
+pub fn make_relative(id: u32) {
+    // SAFETY: The caller is a user task.
+    unsafe { c::ssi_timer_make_relative(id) }
+}
+
+/// How far the time of day is ahead of the caller's monotonic clock, ns.
+pub fn realtime_offset_ns() -> u64 {
+    // SAFETY: The kernel has this offset.
+    let of_node = unsafe { c::ktime_mono_to_any(0, c::TK_OFFS_REAL) };
+    of_node.wrapping_sub(super::clock_offsets().monotonic_ns) as u64
+}
+
 /// Starts those timers again that were running.
 pub fn resume_timers(timers: &[PosixTimer]) {
     // SAFETY: There are as many.

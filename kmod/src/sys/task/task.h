@@ -17,6 +17,7 @@ void ssi_later_set(const struct ssi_later *l);
 void ssi_continue_again(void);
 void ssi_cpu_timers_stop(void);
 int ssi_timers_pause(struct ssi_timer *v, int max);
+void ssi_timer_make_relative(u32 id);
 void ssi_timers_resume(const struct ssi_timer *v, int n);
 int ssi_own_affinity(u8 *to, int max);
 struct mm_struct;

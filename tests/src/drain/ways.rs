@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! Kinds of state by the ways in which a program moves or is stored. One program has all kinds that a way must keep.
+
+use anyhow::{Result, ensure};
+
+use super::{as_user, end_jobs, job, must_say, remove_leftovers, spawn};
+use crate::harness::cluster::{Cluster, N1, N2, Node};
+use crate::harness::members::boot;
+use crate::harness::suite::{Leg, Test};
+
+const SCRIPT: &str = include_str!(concat!("../../guest/drain/", "ways.py"));
+
+#[derive(Clone, Copy, PartialEq)]
+enum Way {
+    Migrate,
+    Drain,
+    BringBack,
+    Suspend,
+    Checkpoint,
+    /// A suspend on a single server, which then loses its power and its temporary files.
+    Boot,
+}
+
+use Way::{Boot, BringBack, Checkpoint, Drain, Migrate, Suspend};
+
+const ALL: &[Way] = &[Migrate, Drain, BringBack, Suspend, Checkpoint, Boot];
+/// After `migrate`, the home keeps what it can forward.
+const WITHOUT_HOME: &[Way] = &[Drain, BringBack, Suspend, Checkpoint, Boot];
+
+/// Calls of functions of the script, with the ways after which their checks pass.
+const TABLE: [(&str, &[Way]); 10] = [
+    ("scratch()", WITHOUT_HOME),
+    ("orphan()", ALL),
+    ("log('/tmp')", WITHOUT_HOME),
+    ("log('/var/tmp')", WITHOUT_HOME),
+    ("log('/nfs/user')", &[Drain, BringBack, Suspend, Checkpoint]),
+    ("linkable('/tmp')", ALL),
+    ("linkable('/var/tmp')", ALL),
+    ("fifo()", ALL),
+    ("timers()", ALL),
+    ("watcher('/var/tmp')", &[Suspend, Checkpoint]),
+];
+
+pub(crate) fn tests() -> Vec<Test> {
+    let of = |name, way, leg| Test::new(name, move |cluster| keeps(cluster, way)).on(leg);
+    vec![
+        of("ways-migrate", Migrate, Leg::Nfs),
+        of("ways-drain", Drain, Leg::Nfs),
+        of("ways-back", BringBack, Leg::Nfs),
+        of("ways-suspend", Suspend, Leg::Nfs),
+        of("ways-checkpoint", Checkpoint, Leg::Nfs),
+        of("ways-boot", Boot, Leg::Single),
+        Test::new("ways-guards", guards).on(Leg::Nfs),
+    ]
+}
+
+/// Takes a program of n1 along a way. Returns where it runs then.
+fn take(cluster: &Cluster, way: Way, pid: u32) -> Result<Node> {
+    const MEANWHILE: &str = "sleep 3; echo >>/var/tmp/busy/file";
+    let sh = |line: &str| as_user(cluster, N1, &format!("p={pid}; {line}"));
+    match way {
+        Migrate => sh("ssictl migrate $p --to n2")?,
+        Drain | BringBack => must_say(
+            cluster,
+            "drain n1 --strict",
+            0,
+            &["moved to n2", "is empty: safe to reboot"],
+        )?,
+        // The second image is made of what the first has created.
+        Suspend => sh(&format!(
+            "for _ in 1 2; do ssictl suspend $p; {MEANWHILE}; ssictl resume $p; done"
+        ))?,
+        Checkpoint => sh(&format!(
+            "ssictl checkpoint $p; kill -9 $p; {MEANWHILE}; ssictl restart $p"
+        ))?,
+        Boot => {
+            sh("ssictl suspend $p")?;
+            boot(cluster, N1)?;
+            sh("ssictl resume $p")?
+        }
+    };
+    if way == BringBack {
+        must_say(
+            cluster,
+            "node uncordon n1 --bring-back",
+            0,
+            &["1 came back"],
+        )?;
+    }
+    Ok(if matches!(way, Migrate | Drain) {
+        N2
+    } else {
+        N1
+    })
+}
+
+fn keeps(cluster: &Cluster, way: Way) -> Result<()> {
+    let clear = || cluster.on_all(&cluster.nodes(), |on| remove_leftovers(cluster, on));
+    clear()?;
+    let kinds = TABLE.iter().filter(|row| row.1.contains(&way));
+    let kinds = Vec::from_iter(kinds.map(|row| row.0)).join(", ");
+    let code = format!("{SCRIPT}\nkinds = [{kinds}]\nbegin(kinds)");
+    // With status 0, the image of a resume goes.
+    let pid = job(cluster, &code, "serve(kinds); os._exit(0)")?;
+    let host = take(cluster, way, pid)?;
+    let ask = format!(
+        "kill -USR1 {pid}; while test -e /proc/{pid}/cwd; do sleep 0.2; done; cat /tmp/verdict"
+    );
+    let verdict = as_user(cluster, host, &ask)?;
+    ensure!(verdict == "equal", "{verdict}");
+    match way {
+        Drain => end_jobs(cluster)?,
+        Checkpoint => drop(as_user(
+            cluster,
+            N1,
+            &format!("ssictl checkpoint rm {pid}"),
+        )?),
+        _ => {}
+    }
+    clear().map(drop)
+}
+
+/// No image gets a deleted file that an outsider has open, or one of root that the user may only write.
+fn guards(cluster: &Cluster) -> Result<()> {
+    let start = spawn("setpriv --reuid user --regid user --init-groups sleep 3000 3>>$f 4<&-");
+    for before in ["chown user $f; exec 4<$f", "chmod 600 $f"] {
+        let said = cluster.sh(
+            N1,
+            &format!(
+                "f=/var/tmp/guarded; echo secret >$f; {before}; {start}
+            until grep -qx sleep /proc/$!/comm; do sleep 0.2; done; rm $f
+            runuser -u user ssictl suspend $! 2>&1; kill $!"
+            ),
+        )?;
+        ensure!(
+            said.contains("guarded (deleted): it could not be opened again"),
+            "after `{before}`: {said}"
+        );
+    }
+    Ok(())
+}
