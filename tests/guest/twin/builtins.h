@@ -165,8 +165,10 @@ static long do_status(const long *a)
 	     s.st_blksize);
 	show(" dev=%s rdev=%s ino=%s", s.st_dev == first->dev ? "same" : "other",
 	     s.st_rdev == first->rdev ? "same" : "other", s.st_ino == first->ino ? "same" : "other");
-	/* Programs set times in 1970. */
-	if (s.st_mtime < 1000000)
+	/* Programs set times in 1970. A new socket has those of an earlier one in the same memory. */
+	if (s.st_mtime < 1000000 && S_ISSOCK(s.st_mode))
+		show(" mtime=unset");
+	else if (s.st_mtime < 1000000)
 		show(" mtime=%ld.%ld", s.st_mtime, s.st_mtim.tv_nsec);
 	else
 		show(" mtime=recent");
