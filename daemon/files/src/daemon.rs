@@ -15,7 +15,7 @@ use unum_api::varlink::{self, Client};
 
 use crate::error::{Error, Result};
 use crate::user::{CALLS, Share, User};
-use crate::waiter::{self, Calls, Waiter};
+use crate::waiter::{self, Calls, Deputy, Waiter};
 
 /// How often a request that waits looks at its client.
 pub const TICK: Duration = Duration::from_millis(250);
@@ -44,7 +44,7 @@ pub struct Daemon<'a> {
 struct Watch {
     calls: Calls,
     ino: u64,
-    can_repeat: bool,
+    deputy: Option<Deputy>,
     waiters: Option<Vec<Waiter>>,
     ticks: u64,
     was_moving: bool,
@@ -62,14 +62,14 @@ impl<'a> Daemon<'a> {
         }
     }
 
-    /// From now on the request waits without a deadline, and ends when its thread gets a signal. One that it `can_repeat` also
-    /// makes way for a move.
-    pub fn watch(&mut self, calls: Calls, ino: u64, can_repeat: bool) {
+    /// From now on the request waits without a deadline, and ends when its thread gets a signal or is to move. The
+    /// read of an open file may come from its `deputy`.
+    pub fn watch(&mut self, calls: Calls, ino: u64, deputy: Option<&Deputy>) {
         self.deadline = None;
         self.watch = self.user.is_of_mount.then_some(Watch {
             calls,
             ino,
-            can_repeat,
+            deputy: deputy.cloned(),
             waiters: None,
             ticks: 0,
             was_moving: false,
@@ -111,18 +111,37 @@ impl<'a> Daemon<'a> {
             return Ok(());
         };
         watch.ticks += 1;
+        // The signals and moves of a process on another node do not show here. So its read ends soon, and the module there
+        // repeats it unless one of them is due.
+        if watch.deputy.as_ref().is_some_and(Deputy::waits) {
+            // A lost connection to ssid is made again after the first tick.
+            return if watch.ticks == 1 {
+                Ok(())
+            } else {
+                Err(Errno::INTR.into())
+            };
+        }
         // It may have been in a short call of the same kind.
         watch.waiters.take_if(|all| !all.iter().all(Waiter::waits));
         let waiters = watch
             .waiters
             .get_or_insert_with(|| waiter::find(self.user.uid, watch.calls, watch.ino, self.asked));
-        let is_due = watch.can_repeat && (watch.was_moving || watch.ticks % 4 == 0);
+        let is_unexplained = waiters.is_empty() && watch.ticks > 1 && watch.ticks.is_power_of_two();
+        if is_unexplained
+            && watch
+                .deputy
+                .as_ref()
+                .is_some_and(|one| one.find(self.user.uid))
+        {
+            return Err(Errno::INTR.into());
+        }
+        let is_due = watch.was_moving || watch.ticks % 4 == 0;
         let is_moving = is_due && waiters.iter().any(|one| is_moving(&self.user, one.pid));
         // The module marks a process a moment before it interrupts its threads.
         let is_stopped = std::mem::replace(&mut watch.was_moving, is_moving) && is_moving;
         match &waiters[..] {
             all if !is_stopped && !all.iter().any(Waiter::has_signal) => Ok(()),
-            [one] if watch.can_repeat && (is_stopped || one.is_alone()) => Err(ERESTARTSYS.into()),
+            [one] if is_stopped || one.is_alone() => Err(ERESTARTSYS.into()),
             _ => Err(Errno::INTR.into()),
         }
     }

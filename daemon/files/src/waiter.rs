@@ -112,6 +112,35 @@ pub fn find(uid: u32, calls: Calls, ino: u64, asked: Instant) -> Vec<Waiter> {
         .collect()
 }
 
+/// The thread in which the module last read an open file for a process on another node.
+#[derive(Clone, Default)]
+pub struct Deputy(Arc<Mutex<Option<PathBuf>>>);
+
+fn is_forwarding(thread: &Path) -> bool {
+    waits(thread) && read(thread, "stack").contains("[ssi]")
+}
+
+impl Deputy {
+    pub fn waits(&self) -> bool {
+        lock(&self.0).as_deref().is_some_and(is_forwarding)
+    }
+
+    /// Looks for one that reads for this user. Returns whether there is one.
+    pub fn find(&self, uid: u32) -> bool {
+        let is_for_user = |thread: &Path| {
+            let status = read(thread, "status");
+            field(&status, "Uid:", 10) == Some(uid.into())
+                || field(&status, "Kthread:", 10) == Some(1)
+        };
+        let threads = numbered(Path::new("/proc")).flat_map(|one| numbered(&one.1.join("task")));
+        let found = threads
+            .map(|one| one.1)
+            .find(|one| is_forwarding(one) && is_for_user(one));
+        lock(&self.0).clone_from(&found);
+        found.is_some()
+    }
+}
+
 impl Waiter {
     pub fn waits(&self) -> bool {
         waits(&self.directory)

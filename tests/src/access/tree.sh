@@ -98,7 +98,7 @@ ports() {
 blocked() {
     exec 9</ssi/lock/busy
     for file in events lock/busy; do
-        refused KeyboardInterrupt timeout -k 10 -s INT 4 python3 -c "open('/ssi/$file').read()"
+        refused KeyboardInterrupt timeout -s KILL 60 python3 -c "import os; _ = os.popen('sleep 3; kill -INT \$PPID'); open('/ssi/$file').read()"
         timeout -k 10 -s INT 2 cat /ssi/$file >/dev/null || is $? 124
     done
     soon '! ssictl lock ls | grep wait'
@@ -109,12 +109,21 @@ blocked() {
     soon 'is "$(state $!)" T'
     kill -CONT $!
     for node in n2 n1; do
+        # No event may end the wait.
+        sleep 5
         ssictl migrate $! --to $node
         refused 'only root' user ssictl kv put "seen-$$-$node" 1
         soon 'grep -q seen-$$-$node /var/tmp/access/events'
     done
     kill $!
     wait $! || is $? 143
+    refused KeyboardInterrupt timeout -s KILL 90 python3 -c '
+import os, signal
+events = open("/ssi/events")
+os.write(os.open(f"/ssi/proc/{os.getpid()}/node", os.O_WRONLY), b"n2\n")
+signal.signal(signal.SIGALRM, signal.default_int_handler)
+signal.alarm(6)
+events.read()'
 }
 
 crowd() {

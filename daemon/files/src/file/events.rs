@@ -15,7 +15,7 @@ use crate::daemon::{Daemon, TICK};
 use crate::error::Result;
 use crate::place::Place;
 use crate::user::{HELD, Share};
-use crate::waiter::READS;
+use crate::waiter::{Deputy, READS};
 use crate::wire::Flags;
 
 /// A shell reads ahead, and seeks back.
@@ -33,6 +33,9 @@ pub(super) struct Events {
     known: BTreeMap<u32, Vec<u64>>,
     /// The offset at which the kernel will read on within the same system call.
     short_at: Option<u64>,
+    deputy: Deputy,
+    /// Since when `ssid` has been away. The reads of a deputy are shorter than that.
+    lost: Option<Instant>,
     _share: Share,
 }
 
@@ -49,6 +52,8 @@ impl Events {
             buffer: Buffer::default(),
             known: BTreeMap::new(),
             short_at: None,
+            deputy: Deputy::default(),
+            lost: None,
             _share,
         };
         new.add(daemon, first).map(|()| new)
@@ -83,14 +88,18 @@ impl File for Events {
         if !(self.buffer.start..=self.buffer.end()).contains(&offset) {
             return Err(Errno::SPIPE.into());
         }
-        daemon.watch(READS, Place::Events.ino(), true);
-        let mut heard = Instant::now();
+        daemon.watch(READS, Place::Events.ino(), Some(&self.deputy));
         while offset == self.buffer.end() {
-            match daemon.poll(&mut self.client) {
+            let polled = daemon.poll(&mut self.client);
+            self.lost.take_if(|_| polled.is_ok());
+            match polled {
                 Ok(Some((reply, true))) => self.add(daemon, reply)?,
                 Ok(_) if !self.waits => return Err(Errno::AGAIN.into()),
-                Ok(_) => heard = Instant::now(),
-                Err(e) if e.is_passing() && heard.elapsed() < BACK_IN => {
+                Ok(_) => {}
+                Err(e)
+                    if e.is_passing()
+                        && self.lost.get_or_insert_with(Instant::now).elapsed() < BACK_IN =>
+                {
                     daemon.pause(TICK)?;
                     drop(
                         daemon

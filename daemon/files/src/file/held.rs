@@ -118,7 +118,7 @@ impl Held {
         let wait_ms = (!flags.has(Flags::NONBLOCK)).then_some(MAX_WAIT.as_millis());
         let parameters =
             json!({ "name": name, "mode": "write", "wait_ms": wait_ms, "ttl_ms": TTL.as_millis() });
-        daemon.watch(OPENS, 0, true);
+        daemon.watch(OPENS, 0, None);
         daemon.deadline = Some(Instant::now() + MAX_WAIT + TTL);
         let mut back_by = Duration::ZERO;
         let (mut asked, reply, mut client) = loop {

@@ -12,7 +12,7 @@ use super::{Buffer, File};
 use crate::daemon::Daemon;
 use crate::error::{Error, Result};
 use crate::place::Place;
-use crate::waiter::READS;
+use crate::waiter::{Deputy, READS};
 use crate::wire::Flags;
 
 const TIMEOUT_S: u64 = 30;
@@ -25,6 +25,7 @@ pub(super) struct Port {
     /// A read that was interrupted must not send the request again.
     call: Option<Client>,
     answer: Buffer,
+    deputy: Deputy,
 }
 
 impl Port {
@@ -35,6 +36,7 @@ impl Port {
             request: None,
             call: None,
             answer: Buffer::default(),
+            deputy: Deputy::default(),
         }
     }
 
@@ -58,7 +60,11 @@ impl File for Port {
             self.call = Some(self.begin(daemon, request?.bytes)?);
         }
         if let Some(mut call) = self.call.take() {
-            daemon.watch(READS, Place::Port(self.name.clone()).ino(), true);
+            daemon.watch(
+                READS,
+                Place::Port(self.name.clone()).ino(),
+                Some(&self.deputy),
+            );
             let reply = daemon.next::<CallPortReply>(&mut call);
             self.call = reply
                 .as_ref()
