@@ -50,7 +50,11 @@ impl Watched {
         let missed = match found.is_dir() {
             true if mask & NAMES != 0 && is_newer(&found) => IN_Q_OVERFLOW,
             true if mask & WRITES != 0 && has_newer_file() => IN_Q_OVERFLOW,
-            false if is_newer(&found) => mask & WRITES,
+            // The writer may still have the file open.
+            false if mask & IN_CLOSE_WRITE != 0 && is_newer(&found) => {
+                mask & IN_MODIFY | IN_Q_OVERFLOW
+            }
+            false if is_newer(&found) => mask & IN_MODIFY,
             _ => 0,
         };
         Ok(Self {
@@ -78,13 +82,8 @@ pub(super) fn renew(state: &[u8], lookup: Lookup<'_>) -> Result<Vec<u8>> {
             .ok_or(ssi::image::Error::Length)?;
         if let Some(now) = lookup(path, watch.mask) {
             watch.ino = now.ino;
-            overflows |= now.missed == IN_Q_OVERFLOW;
-            let kinds = [IN_MODIFY, IN_CLOSE_WRITE].into_iter();
-            missed.extend(
-                kinds
-                    .filter(|kind| now.missed & kind != 0)
-                    .map(|kind| event(watch.wd, kind)),
-            );
+            overflows |= now.missed & IN_Q_OVERFLOW != 0;
+            missed.extend((now.missed & IN_MODIFY != 0).then(|| event(watch.wd, IN_MODIFY)));
         }
         new.extend([watch.as_bytes(), path].concat());
     }

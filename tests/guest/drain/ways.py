@@ -110,7 +110,7 @@ def timers():
 
 def watcher(directory):
     """The test changes `busy/file` while the program is stored."""
-    modify, overflow = 2, 0x4000
+    modify, close_write, overflow = 2, 8, 0x4000
     watchers = {}
     for name in "busy", "quiet":
         os.mkdir(f"{directory}/{name}")
@@ -118,10 +118,12 @@ def watcher(directory):
     for name in "busy", "busy/file", "quiet", "quiet/file":
         watchers[name] = libc.inotify_init()
         assert libc.inotify_add_watch(watchers[name], f"{directory}/{name}".encode(), modify) == 1
+    watchers["closes"] = libc.inotify_init()
+    assert libc.inotify_add_watch(watchers["closes"], f"{directory}/busy/file".encode(), close_write) == 1
     yield
     ready = select.select(watchers.values(), [], [], 0)[0]
     heard = {name: struct.unpack_from("iI", os.read(fd, 999)) for name, fd in watchers.items() if fd in ready}
-    assert heard == {"busy": (-1, overflow), "busy/file": (1, modify)}, heard
+    assert heard == {"busy": (-1, overflow), "busy/file": (1, modify), "closes": (-1, overflow)}, heard
 
 
 def begin(kinds):
