@@ -23,6 +23,7 @@ use crate::base::clock::now_ms;
 use crate::base::standing::closures;
 use crate::migration::companions::Companions;
 use crate::migration::plan::capacity::room_of;
+use crate::migration::plan::memory::Scratch;
 use crate::migration::same_file::Servers;
 use crate::migration::{cgroups, directories, shared_mounts, tree_user};
 use crate::module::failure;
@@ -173,7 +174,12 @@ impl Images {
                 directories::place(view.mounts.as_ref(), path)
             })
         })?;
-        let bytes = needs.private_bytes.saturating_add(needs.shared_bytes);
+        let mut bytes = needs.private_bytes.saturating_add(needs.shared_bytes);
+        // A real attempt does not give up for an estimate: such a file may be left out, or compress well.
+        if order.is_dry {
+            let pids = Vec::from_iter(order.roots.iter().flat_map(|root| proc::family(*root)));
+            bytes = bytes.saturating_add(Scratch::of(&pids).disk_bytes);
+        }
         super::vet::must(
             order.crossing.is_none() || bytes <= 10 << 30,
             "more than 10 GiB",

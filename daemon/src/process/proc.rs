@@ -49,6 +49,13 @@ pub struct Local {
     pub threads: u32,
 }
 
+/// Whether this is the name that a client of NFS gives to a deleted file. It removes the file when its last user has left.
+pub fn is_deleted_on_nfs(path: &[u8]) -> bool {
+    let name = path.rsplit(|b| *b == b'/').next();
+    let number = name.and_then(|name| name.strip_prefix(b".nfs"));
+    number.is_some_and(|number| number.iter().all(u8::is_ascii_hexdigit))
+}
+
 /// The directory of a process in `/proc`.
 pub fn directory(pid: u32) -> PathBuf {
     PathBuf::from(format!("/proc/{pid}"))

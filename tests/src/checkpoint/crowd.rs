@@ -17,7 +17,7 @@ const STEPS: &str = include_str!("crowd.sh");
 
 pub(super) fn tests() -> Vec<Test> {
     let mut tests =
-        Vec::from(["many", "hoarder", "shares"].map(|name| {
+        Vec::from(["many", "hoarder", "scratch", "shares"].map(|name| {
             Test::new(format!("crowd-{name}"), move |c| steps(c, name)).on(Leg::Single)
         }));
     tests.extend([

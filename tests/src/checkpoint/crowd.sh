@@ -120,6 +120,21 @@ hoarder() {
     umount $STORE
 }
 
+# The dry run counts a deleted file, which is larger than the disk for images.
+scratch() {
+    mkdir -p $STORE
+    mount -t tmpfs -o size=40m,mode=700 small $STORE
+    start 2001 "exec 3<>$NOTES/data; rm $NOTES/data; head -c 48M /dev/urandom >&3; echo full >$NOTES/held; exec sleep infinity"
+    soon grep -s . $NOTES/held
+    ssictl drain --park --dry-run | tee /dev/stderr | grep 'stays: .* left for images'
+    mount -o remount,size=100m $STORE
+    ssictl drain --park --dry-run | tee /dev/stderr | grep '1 would be saved'
+    ssictl drain --park | tee /dev/stderr | grep 'is parked'
+    ssictl resume --parked
+    end_all
+    umount $STORE
+}
+
 # The disk is full for users, and not for root. The program of the first user would fit only without the others.
 shares() {
     local said

@@ -215,7 +215,7 @@ impl Images {
 }
 
 impl Park {
-    /// Blocks, but touches no file of a user.
+    /// Blocks, but asks no file server.
     fn new(
         images: Arc<Images>,
         programs: Vec<Program>,

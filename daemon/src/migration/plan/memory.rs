@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+
 use super::counters::{number, read};
 use super::forked;
 use crate::module::segments;
@@ -18,6 +20,12 @@ const SHARED: [&str; 5] = [MEMFD, "/dev/zero", "/SYSV", "/dev/shm/", "[anon_shme
 const MEMFD: &str = "/memfd:";
 /// Mapped files of this directory move with their names, so they need room in it.
 pub const SHM: &str = "/dev/shm";
+/// The file systems whose deleted files are stored. Others, like 9P, would ask their server in spite of `AT_STATX_DONT_SYNC`.
+const SCRATCH_TYPES: [&str; 9] = [
+    "tmpfs", "ext4", "ext3", "xfs", "btrfs", "f2fs", "zfs", "nfs", "nfs4",
+];
+/// A file server can claim any size. Sums of this one do not overflow.
+const MAX_SCRATCH_BYTES: u64 = 1 << 44;
 pub(super) const CGROUPS: &str = "/sys/fs/cgroup";
 
 /// The private memory of these processes. Pages that they share since a fork count for each of them.
@@ -97,9 +105,49 @@ fn bytes_behind(links: &[PathBuf]) -> u64 {
         .fold(0, |sum: u64, n| sum.saturating_add(n.saturating_mul(512)))
 }
 
+/// The data of deleted files that are open for writing. An image contains it.
+#[derive(Debug, Default)]
+pub struct Scratch {
+    /// That on a tmpfs, which is part of [`shared_bytes`].
+    pub memory_bytes: u64,
+    /// That on disks and file servers.
+    pub disk_bytes: u64,
+}
+
+impl Scratch {
+    /// That of these processes. No file server is asked.
+    pub fn of(pids: &[u32]) -> Self {
+        let (mut sum, mut seen) = (Self::default(), BTreeSet::new());
+        for &pid in pids {
+            let table = LazyCell::new(|| mounts::of(pid));
+            for file in ties::files_here(pid).into_iter().filter(is_scratch) {
+                let mount = table.iter().find(|m| m.id == file.mount);
+                if mount.is_none_or(|m| SCRATCH_TYPES.contains(&m.fs_type.as_str()))
+                    && seen.insert((file.mount, file.ino))
+                    && let Ok(found) = statx(
+                        CWD,
+                        &file.link,
+                        AtFlags::STATX_DONT_SYNC,
+                        StatxFlags::BLOCKS | StatxFlags::SIZE,
+                    )
+                {
+                    let part = match is_in_memory(&file, &table) {
+                        true => &mut sum.memory_bytes,
+                        false => &mut sum.disk_bytes,
+                    };
+                    let bytes = found.stx_blocks.saturating_mul(512).min(found.stx_size);
+                    *part = part.saturating_add(bytes).min(MAX_SCRATCH_BYTES);
+                }
+            }
+        }
+        sum
+    }
+}
+
 /// Whether a file is deleted, and open for writing. One that is only read counts as a copy.
 fn is_scratch(file: &ties::Open) -> bool {
-    file.name.ends_with(proc::DELETED) && file.flags & libc::O_ACCMODE != libc::O_RDONLY
+    (file.name.ends_with(proc::DELETED) || proc::is_deleted_on_nfs(&file.name))
+        && file.flags & libc::O_ACCMODE != libc::O_RDONLY
 }
 
 /// After a move, such a file may be on the kernel's own tmpfs, which no table lists.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use super::counters::{number, read};
-use super::memory::private_bytes;
+use super::memory::{Scratch, private_bytes};
 use crate::base::config::Checkpoints;
 use crate::process::proc;
 use crate::process::programs::Here;
@@ -32,10 +32,10 @@ pub fn configure(settings: &Checkpoints) {
     }
 }
 
-/// The estimated size of the image of a program. Its files are not touched, because their server may not answer.
+/// The estimated size of the image of a program. No file server is asked, because it may not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size {
-    /// Its memory and its records.
+    /// Its memory, its deleted files and its records.
     pub own_bytes: u64,
     /// Its executables and libraries, most of which it shares with other images.
     library_bytes: u64,
@@ -56,8 +56,12 @@ impl Size {
                 .unwrap_or(0)
                 << 10
         };
+        let scratch = Scratch::of(&pids);
         Self {
-            own_bytes: private_bytes(&pids) + most("RssShmem:") + RECORD_BYTES * pids.len() as u64,
+            own_bytes: private_bytes(&pids)
+                + most("RssShmem:").max(scratch.memory_bytes)
+                + scratch.disk_bytes
+                + RECORD_BYTES * pids.len() as u64,
             // About half of such a file is code.
             library_bytes: 2 * (most("VmExe:") + most("VmLib:")),
         }

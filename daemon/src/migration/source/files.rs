@@ -58,7 +58,7 @@ impl Used {
             link,
             path: shown.strip_suffix(DELETED).unwrap_or(&shown).to_vec(),
             is_deleted: shown.ends_with(DELETED),
-            may_be_equal: !shown.starts_with(b"/memfd:") && !is_deleted_on_nfs(&shown),
+            may_be_equal: !shown.starts_with(b"/memfd:") && !proc::is_deleted_on_nfs(&shown),
             metadata,
         })
     }
@@ -111,13 +111,6 @@ impl Used {
         }
         (id, file)
     }
-}
-
-/// Whether this is the name that a client of NFS gives to a deleted file. It removes the file when its last user has left.
-fn is_deleted_on_nfs(path: &[u8]) -> bool {
-    let name = path.rsplit(|b| *b == b'/').next();
-    let number = name.and_then(|name| name.strip_prefix(b".nfs"));
-    number.is_some_and(|number| number.iter().all(u8::is_ascii_hexdigit))
 }
 
 fn numbers(id: FileId) -> (u32, u32, u64) {
