@@ -102,6 +102,9 @@ fn main() -> ExitCode {
     if let Err(e) = ssid::base::oom::protect() {
         tracing::warn!("cannot protect this process from the OOM killer: {e}");
     }
+    if let Err(e) = ssid::base::oom::keep_code() {
+        tracing::warn!("cannot keep the code of this process in memory: {e}");
+    }
     let config = Config {
         owns_machine: true,
         ..config

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Keeps the OOM killer away from this daemon: without it, the node is declared dead and all its guests are killed.
+//! Keeps the OOM killer and page reclaim away from this daemon: without it, the node is declared dead and all its guests are killed.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,6 +22,15 @@ pub fn protect() -> io::Result<()> {
     }
     IS_PROTECTED.store(true, Ordering::Relaxed);
     Ok(())
+}
+
+/// Keeps the code that this process has run in memory. Before the kernel kills a program that fills the memory, it drops the pages
+/// of executables again and again, and a daemon that waits for them sends no heartbeats.
+///
+/// # Errors
+/// Without `CAP_IPC_LOCK`.
+pub fn keep_code() -> io::Result<()> {
+    crate::sys::lock_used_pages()
 }
 
 /// A command that runs `program` without the protection. For a program that forks, [`expose`] might come too late.

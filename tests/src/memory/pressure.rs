@@ -11,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use crate::harness::cluster::{Cluster, N1, N2, Node};
 use crate::harness::place::Doing;
 use crate::harness::proc::{End, PASSED, Proc, Start};
+use crate::harness::script;
 use crate::harness::ssictl::{must_refuse, try_migrate};
 use crate::harness::suite::{Leg, Test};
 use crate::moves::hop;
@@ -38,6 +39,7 @@ pub fn tests() -> Vec<Test> {
     .into_iter()
     .map(|test| test.on(Leg::Small))
     .chain([
+        Test::new("pressure-daemon", daemon),
         Test::new("pressure-image", |cluster| {
             image(cluster, N1, 60_000, "too-large")
         }),
@@ -47,6 +49,17 @@ pub fn tests() -> Vec<Test> {
         }),
     ])
     .collect()
+}
+
+/// When the kernel drops all pages that it can, `ssid` keeps its code. Its guests inherit no such lock.
+fn daemon(cluster: &Cluster) -> Result<()> {
+    const STEPS: &str = r#"code() { awk '/^RssFile/ { print $2 }' /proc/$(pgrep -ox ssid)/status; }
+        sync; before=$(code)
+        for _ in 1 2 3; do echo 8G >/sys/fs/cgroup/memory.reclaim || true; done
+        after=$(code); echo "$before KiB have become $after"
+        ((before > 1024 && after >= before - 256))
+        user ssictl run --on n2 -- grep -E '^VmLck:\s+0 kB' /proc/self/status"#;
+    script::sh(cluster, N1, STEPS).map(drop)
 }
 
 /// Sets up a swap area in compressed memory.
