@@ -3,6 +3,7 @@
 // Has some state of each common kind, and checks it when /run/recorded exists. Its images contain it, so it uses no C library.
 
 #include "guest.h"
+#include <fcntl.h>
 #include <sched.h>
 #include <signal.h>
 #include <sys/epoll.h>
@@ -10,6 +11,7 @@
 #include <sys/mman.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
+#include <time.h>
 
 #define CALL(name, ...) raw(SYS_##name, (long[6]){ __VA_ARGS__ })
 #define CHECK(fact) ((fact) ? 0 : CALL(exit_group, 100 + __LINE__))
@@ -58,6 +60,12 @@ __attribute__((force_align_arg_pointer)) int main(void)
 		words[i] = *shared = i;
 	CHECK(CALL(write, pair[0], (long)"u", 1) == 1 && CALL(epoll_ctl, epoll, EPOLL_CTL_ADD, event, (long)&watch) == 0);
 	CHECK(CALL(rt_sigprocmask, SIG_BLOCK, (long)&mask, 0, 8) == 0 && CALL(tkill, pid, SIGUSR1) == 0);
+	long nameless = CALL(open, (long)".", O_TMPFILE | O_RDWR, 0600), timerfd = CALL(timerfd_create, CLOCK_REALTIME);
+	long span[4] = { 0, 0, 600, 0 }, timer = 0;
+
+	CHECK(CALL(dup2, nameless, 20) == 20 && CALL(write, nameless, (long)"n", 1) == 1);
+	CHECK(CALL(timer_create, CLOCK_REALTIME, 0, (long)&timer) == 0 && CALL(timer_settime, timer, 0, (long)span) == 0);
+	CHECK(CALL(timerfd_settime, timerfd, 0, (long)span) == 0);
 	CHECK(CALL(flock, 1, LOCK_EX) == 0 && CALL(write, 1, (long)"READY\n", 6) == 6);
 	while (CALL(access, (long)"/run/recorded") != 0)
 		CALL(poll, 0, 0, 50);
@@ -71,5 +79,9 @@ __attribute__((force_align_arg_pointer)) int main(void)
 	CHECK(CALL(write, ends[1], (long)"p", 1) == 1 && CALL(wait4, -1) == child && *shared == 2048);
 	CHECK(CALL(rt_sigpending, (long)&got, 8) == 0 && got == mask);
 	CHECK(CALL(lseek, 1, 0, SEEK_CUR) == 6 && CALL(flock, CALL(open, (long)"log"), LOCK_SH | LOCK_NB) == -EAGAIN);
+	CHECK(CALL(linkat, AT_FDCWD, (long)"/proc/self/fd/20", AT_FDCWD, (long)"named", AT_SYMLINK_FOLLOW) == 0);
+	CHECK(CALL(read, CALL(open, (long)"named"), (long)&got, 8) == 1 && (char)got == 'n');
+	CHECK(CALL(timer_gettime, timer, (long)span) == 0 && span[2] > 0 && span[2] < 600);
+	CHECK(CALL(timerfd_gettime, timerfd, (long)span) == 0 && span[2] > 0 && span[2] < 600);
 	return CALL(exit_group, PASSED);
 }
