@@ -21,6 +21,8 @@ use crate::process::family::{POOL, SHELL};
 
 /// Rounds, unless `ROUNDS` says otherwise.
 const ROUNDS: usize = 50;
+/// The same for drains, of which a round takes minutes.
+const DRAIN_ROUNDS: usize = 3;
 /// Programs that move at the same time.
 const PROGRAMS: usize = 20;
 /// Those of `tests/guest` among them. The one that counts fastest has a terminal.
@@ -212,7 +214,7 @@ fn drains(cluster: &Cluster) -> Result<()> {
     let homes = [("long1", N1), ("long2", N2), ("long3", N1), ("long4", N2)];
     let counters = homes.map(|(name, home)| Counter::start(cluster, home, name));
     let counters = counters.into_iter().collect::<Result<Vec<_>>>()?;
-    for round in 1..=rounds_or(ROUNDS)? {
+    for round in 1..=rounds_or(DRAIN_ROUNDS)? {
         for node in [N1, N2] {
             drain(cluster, node, &counters).with_context(|| format!("{node} in round {round}"))?;
         }
