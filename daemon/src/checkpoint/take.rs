@@ -175,8 +175,8 @@ impl Images {
             })
         })?;
         let mut bytes = needs.private_bytes.saturating_add(needs.shared_bytes);
-        // A real attempt does not give up for an estimate: such a file may be left out, or compress well.
-        if order.is_dry {
+        // An attempt to store does not give up for the size of deleted files: they may be left out, or compress well.
+        if order.is_dry || order.crossing.is_some() {
             let pids = Vec::from_iter(order.roots.iter().flat_map(|root| proc::family(*root)));
             bytes = bytes.saturating_add(Scratch::of(&pids).disk_bytes);
         }

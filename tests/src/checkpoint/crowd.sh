@@ -127,6 +127,12 @@ scratch() {
     start 2001 "exec 3<>$NOTES/data; rm $NOTES/data; head -c 48M /dev/urandom >&3; echo full >$NOTES/held; exec sleep infinity"
     soon grep -s . $NOTES/held
     ssictl drain --park --dry-run | tee /dev/stderr | grep 'stays: .* left for images'
+    # That program takes no room from another.
+    start 2002 "sleep infinity & echo \$! >$NOTES/urgent; exec sleep infinity"
+    soon grep -s . $NOTES/urgent
+    chrt --fifo --pid 1 "$(<$NOTES/urgent)"
+    ssictl drain --park --dry-run --end-unmovable | tee /dev/stderr | grep 'user 2002) would be parked'
+    pkill -u 2002
     mount -o remount,size=100m $STORE
     ssictl drain --park --dry-run | tee /dev/stderr | grep '1 would be saved'
     ssictl drain --park | tee /dev/stderr | grep 'is parked'

@@ -130,14 +130,13 @@ impl Images {
                 .describe(self.here.own, program.pid, rest, User::ROOT, true);
         Box::pin(described).await?;
         let (store, all, omitted) = (Arc::clone(&self.store), all.to_vec(), omitted.to_vec());
+        let root = program.pid;
         let fits = blocking(move || {
-            let bytes = |roots: &[u32]| {
-                roots
-                    .iter()
-                    .map(|pid| Size::of(*pid).own_bytes)
-                    .sum::<u64>()
-            };
-            bytes(&all).saturating_sub(bytes(&omitted)) <= store.room_for_parking()
+            let (room, bytes) = (store.room_for_parking(), |pid: &u32| Size::of(*pid).own_bytes);
+            let rest = bytes(&root).saturating_sub(omitted.iter().map(bytes).sum());
+            // A program that is larger than the disk takes no room.
+            let others = all.iter().filter(|pid| **pid != root).map(bytes);
+            rest + others.filter(|bytes| *bytes <= room).sum::<u64>() <= room
         });
         if !fits.await? {
             return Err(Failure::declined(
