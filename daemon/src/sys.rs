@@ -57,8 +57,7 @@ fn check(result: c_long) -> io::Result<c_long> {
 /// Keeps each page of the present mappings in memory from its first use.
 pub fn lock_used_pages() -> io::Result<()> {
     // SAFETY: It takes no pointer, and changes no contents.
-    let result = unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_ONFAULT) };
-    Ok(nix::errno::Errno::result(result).map(drop)?)
+    check(unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_ONFAULT) }.into()).map(drop)
 }
 
 /// Gives a socket room for `bytes` that its other end has not read yet. What it sends beyond that is refused, and waits for
