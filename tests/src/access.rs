@@ -23,7 +23,7 @@ const PLAIN: [&str; 16] = [
 ];
 const BOUND: [&str; 3] = ["guards", "bindings", "cpu"];
 
-/// The tests. All also run on installed machines.
+/// The tests. Nearly all also run on installed machines.
 pub fn tests() -> Vec<Test> {
     let one = |name: &'static str, home: &'static str| {
         test(name, Box::new(move |cluster| step(cluster, N1, name, home)))
@@ -41,6 +41,7 @@ pub fn tests() -> Vec<Test> {
             .map(|name| one(name, "/home/user")),
     );
     plain()
+        .chain([test("late-reader", Box::new(late_reader))])
         .chain(BOUND.map(|name| one(name, nfs::HOME).on(Leg::Nfs)))
         .chain(installed.map(|test| test.on(Leg::Office)))
         .collect()
@@ -90,6 +91,19 @@ fn manual(cluster: &Cluster) -> Result<()> {
         "idlest",
         &guide::whole_script("## A script without ssictl", 0)?,
     )
+}
+
+/// A signal ends a read of the events while `ssid` is away. The next read comes more than a minute later.
+fn late_reader(cluster: &Cluster) -> Result<()> {
+    step(cluster, N1, "start_reader", "")?;
+    cluster.stop_daemon(N1)?;
+    script::sh(
+        cluster,
+        N1,
+        "sleep 1; pkill -STOP -fx 'cat /ssi/events'; sleep 1",
+    )?;
+    cluster.start_daemon(N1)?;
+    step(cluster, N1, "continue_reader", "")
 }
 
 fn restart(cluster: &Cluster) -> Result<()> {

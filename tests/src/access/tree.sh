@@ -98,7 +98,7 @@ ports() {
 blocked() {
     exec 9</ssi/lock/busy
     for file in events lock/busy; do
-        refused KeyboardInterrupt timeout -s KILL 60 python3 -c "import os; _ = os.popen('sleep 3; kill -INT \$PPID'); open('/ssi/$file').read()"
+        refused KeyboardInterrupt timeout -s KILL 60 python3 -c "import os, signal; signal.alarm(13); _ = os.popen('sleep 3; kill -INT \$PPID'); open('/ssi/$file').read()"
         timeout -k 10 -s INT 2 cat /ssi/$file >/dev/null || is $? 124
     done
     soon '! ssictl lock ls | grep wait'
@@ -140,6 +140,19 @@ except OSError as e:
     kill $!
     wait $! || true
     user cat /ssi/node/n1/load
+}
+
+start_reader() {
+    setsid -f cat /ssi/events </dev/null &>/var/tmp/access/late
+    soon 'refused "only root" user ssictl kv put early-reader 1 && grep -q early-reader /var/tmp/access/late'
+}
+
+continue_reader() {
+    sleep 62
+    pkill -CONT -fx 'cat /ssi/events'
+    refused 'only root' user ssictl kv put late-reader 1
+    soon 'grep -q late-reader /var/tmp/access/late'
+    pkill -fx 'cat /ssi/events'
 }
 
 before_restart() {

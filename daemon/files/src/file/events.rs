@@ -59,6 +59,12 @@ impl Events {
         new.add(daemon, first).map(|()| new)
     }
 
+    fn reconnect(&mut self, daemon: &mut Daemon) {
+        if let Ok(client) = daemon.begin("Events", json!({})) {
+            self.client = client;
+        }
+    }
+
     fn add(&mut self, daemon: &Daemon, reply: EventsReply) -> Result<()> {
         let start = self
             .buffer
@@ -89,6 +95,10 @@ impl File for Events {
             return Err(Errno::SPIPE.into());
         }
         daemon.watch(READS, Place::Events.ino(), Some(&self.deputy));
+        // `ssid` may have come back since the last read.
+        if self.lost.is_some_and(|since| since.elapsed() >= BACK_IN) {
+            self.reconnect(daemon);
+        }
         while offset == self.buffer.end() {
             let polled = daemon.poll(&mut self.client);
             self.lost.take_if(|_| polled.is_ok());
@@ -101,11 +111,7 @@ impl File for Events {
                         && self.lost.get_or_insert_with(Instant::now).elapsed() < BACK_IN =>
                 {
                     daemon.pause(TICK)?;
-                    drop(
-                        daemon
-                            .begin("Events", json!({}))
-                            .map(|client| self.client = client),
-                    );
+                    self.reconnect(daemon);
                 }
                 Err(e) => {
                     // The call may have ended, and the next read would wait for ever.
