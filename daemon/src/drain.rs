@@ -14,6 +14,7 @@ pub mod detached;
 pub mod ends;
 mod failing;
 mod fetch;
+pub(crate) mod forecast;
 mod gateway;
 mod gather;
 mod keepers;

@@ -10,6 +10,7 @@ mod detach;
 mod empty;
 pub(crate) mod everyday;
 mod filters;
+mod forecast;
 mod host_files;
 mod linked;
 pub(crate) mod locks;
@@ -68,6 +69,8 @@ const UNIT: &str = include_str!("../../daemon/ssid-drain.service");
 pub fn tests() -> Vec<Test> {
     vec![
         Test::new("drain-reboot", reboot),
+        Test::new("forecast-drain", forecast::drain),
+        Test::new("forecast-park", forecast::park).on(Leg::Single),
         Test::new("drain-attach", attach::login),
         Test::new("drain-attach-moves", attach::moves),
         Test::new("drain-attach-dev-tty", attach::dev_tty),

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::process::ExitCode;
 use std::{io, thread};
 
 use clap::Args;
@@ -12,13 +13,13 @@ use serde_json::json;
 use signal_hook::consts::SIGINT;
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
-use unum_api::NodesReply;
 use unum_api::admin::{
     BringBackParameters, DetachParameters, DrainParameters, DrainReply, DrainedProgram, NOT_SAFE,
-    Verdict,
+    Verdict, WhyRebootReply,
 };
+use unum_api::{NodesReply, TiesParameters};
 
-use crate::fail::{Fail, printable};
+use crate::fail::{Fail, REFUSED, printable};
 use crate::migrate::noted;
 use crate::out::Output;
 use crate::progress::{self, Progress};
@@ -150,6 +151,28 @@ pub(crate) fn drain(socket: &Path, a: &Drain) -> Result<(), Fail> {
         Output::Json => Ok(()),
         Output::Text => out::line(&last),
     }
+}
+
+/// Says what a reboot would do to the program of a process.
+pub(crate) fn why_reboot(socket: &Path, pid: u32, output: Output) -> Result<ExitCode, Fail> {
+    let reply: WhyRebootReply = ask::patiently(socket, "WhyReboot", &TiesParameters { pid })?;
+    let mut lines = Vec::from_iter(reply.programs.iter().map(|program| describe(program, true)));
+    lines.extend(
+        reply
+            .warnings
+            .iter()
+            .map(|text| format!("warning: {}", printable(text))),
+    );
+    lines.push(match (reply.survives, reply.warnings.is_empty()) {
+        (true, true) => format!("{pid} would survive a planned reboot"),
+        (true, false) => format!("{pid} would survive a planned reboot, but see the warnings"),
+        (false, _) => format!("{pid}, or a program that belongs to it, would not survive a reboot"),
+    });
+    match output {
+        Output::Json => out::json(&reply)?,
+        Output::Text => out::line(&lines.join("\n"))?,
+    }
+    Ok(ExitCode::from(if reply.survives { 0 } else { REFUSED }))
 }
 
 /// All that keeps a reboot from being safe.

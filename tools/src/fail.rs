@@ -16,7 +16,7 @@ use unum_api::{ErrorParameters, INTERFACE};
 const FAILED: u8 = 1;
 pub(crate) const NOT_RUNNING: u8 = 3;
 const NOT_FOUND: u8 = 4;
-const REFUSED: u8 = 5;
+pub(crate) const REFUSED: u8 = 5;
 const DEADLOCK: u8 = 6;
 const LOST: u8 = 7;
 const TIMEOUT: u8 = 124;

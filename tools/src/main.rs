@@ -106,6 +106,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Fail> {
         Command::Port(command) => port::run(socket, &command),
         Command::Shm(command) => shm::run(&command),
         Command::Migrate(a) => migrate::migrate(socket, &a),
+        Command::Why(a) if a.reboot => return drain::why_reboot(socket, a.pid, a.output),
         Command::Why(a) => migrate::why(socket, &a),
         Command::Balance(command) => balance::balance(socket, command),
         Command::Suspend(a) => checkpoint::suspend(socket, &a),

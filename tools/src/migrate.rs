@@ -67,6 +67,9 @@ pub(crate) struct Why {
     /// Tell why balancing has moved the process, or why it does not
     #[arg(long, conflicts_with_all = ["to", "leave_children", "left"])]
     pub(crate) placed: bool,
+    /// Tell whether its program would survive a planned reboot, and what it would lose
+    #[arg(long, conflicts_with_all = ["to", "leave_children", "left", "placed"])]
+    pub(crate) reboot: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value = "text")]
     pub(crate) output: Output,

@@ -297,6 +297,19 @@ pub struct DrainedProgram {
     pub note: Option<String>,
 }
 
+/// Answer of `WhyReboot`.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct WhyRebootReply {
+    /// The process that was asked for.
+    pub pid: u32,
+    /// Whether all `programs` would be moved or parked.
+    pub survives: bool,
+    /// The program that contains the process, and those that belong to that one.
+    pub programs: Vec<DrainedProgram>,
+    /// What they would lose.
+    pub warnings: Vec<String>,
+}
+
 /// Parameters of `Cordon`.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]

@@ -279,7 +279,7 @@ pub struct PsReply {
     pub incomplete: Vec<u32>,
 }
 
-/// Parameters of `Ties`.
+/// Parameters of `Ties` and `WhyReboot`.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct TiesParameters {

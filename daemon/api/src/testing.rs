@@ -145,6 +145,7 @@ pub fn examples() -> BTreeMap<&'static str, Example> {
     let mut all = examples! {
         "Migrate" crate::MigrateParameters => crate::MigrateReply,
         "Why" crate::WhyParameters => crate::WhyReply,
+        "WhyReboot" crate::TiesParameters => admin::WhyRebootReply,
         "Ties" crate::TiesParameters => crate::TiesReply,
         "Choose" crate::ChooseParameters => crate::ChooseReply,
         "Loads" Nothing => crate::LoadsReply,

@@ -33,7 +33,7 @@ impl Balancer {
         })?;
         let pid = ask.about.pid;
         if matches!(step, Step::Pin | Step::Unpin | Step::Explain) {
-            self.placement.permitted(About::new(pid, user, false))?;
+            About::new(pid, user, false).must_be_permitted()?;
         }
         match step {
             Step::Status => return Ok(self.own_status().await),

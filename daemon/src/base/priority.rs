@@ -18,6 +18,11 @@ pub(crate) fn is_urgent() -> bool {
     IS_URGENT.try_with(|is_urgent| *is_urgent).unwrap_or(false)
 }
 
+/// Makes the future of a new task as urgent as the caller is.
+pub(crate) fn like_caller<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    IS_URGENT.scope(is_urgent(), work)
+}
+
 /// Makes work for another thread as urgent as the caller is.
 pub(crate) fn inherited<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     let is_urgent = is_urgent();

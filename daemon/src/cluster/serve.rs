@@ -17,6 +17,7 @@ use crate::base::audit::{self, Audit};
 use crate::check;
 use crate::membership::Membership;
 use crate::migration::carry;
+use crate::placement::About;
 use crate::transport::messages::{self, Answer, Done, Failed, Record, Records, Request};
 use crate::transport::peer::{Replies, Service};
 
@@ -49,6 +50,19 @@ impl Cluster {
             return Ok(());
         }
         Err(Refusal::Quarantined.into())
+    }
+
+    async fn serve_forecast(
+        &self,
+        from: NodeId,
+        m: &messages::Migrate,
+        replies: &Replies,
+    ) -> Result<Answer, Failure> {
+        let about = About::passed_on(m, self.accounts.user_from(from, m)?);
+        for report in Arc::clone(&self.drainer).forecast(about, None).await? {
+            replies.report(report).await;
+        }
+        Ok(Answer::Done(Done {}))
     }
 
     async fn serve_image(
@@ -171,6 +185,7 @@ impl Cluster {
             Request::List(_) => self.node.list_own().await.map(Answer::Processes),
             Request::Migrate(m) => placement.migrate_for(from, m, &replies).await,
             Request::Why(m) => placement.why_for(from, m).await.map(Answer::Movable),
+            Request::WhyReboot(m) => self.serve_forecast(from, &m, &replies).await,
         };
         let answer = answer.unwrap_or_else(|f| Answer::Failed(Failed::from(&f)));
         replies.finish(answer).await;

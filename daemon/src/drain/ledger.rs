@@ -32,6 +32,8 @@ pub struct Ledger {
     users: BTreeSet<Option<u32>>,
     pub(super) attached: Attached,
     pub(super) owners: Owners,
+    /// The name of a connection that is no loss, because it only waits for this answer.
+    pub(super) asking: Option<String>,
 }
 
 impl Ledger {
@@ -47,6 +49,7 @@ impl Ledger {
             users: BTreeSet::new(),
             attached: Attached::default(),
             owners: Owners::default(),
+            asking: None,
         }
     }
 

@@ -12,6 +12,7 @@ use unum_api::failure::Failure;
 
 use super::moves_of_drain::Moves;
 use super::{Drainer, convoys, losses};
+use crate::base::turns::Turn;
 use crate::drain::local_files;
 use crate::migration::plan::capacity::NO_ROOM;
 use crate::migration::plan::ports::PORT_IN_USE;
@@ -88,7 +89,9 @@ impl<'a> Targets<'a> {
         for nodes in [&mut untried, &mut far] {
             nodes.make_contiguous().sort_by_key(|node| *node != best);
         }
-        drainer.placement.chosen.note(best, moves.user.uid);
+        if moves.user.is_admin {
+            drainer.placement.chosen.note(best, moves.user.uid);
+        }
         Ok(Self {
             drainer,
             moves,
@@ -248,11 +251,16 @@ impl Drainer {
         was_tried: &AtomicBool,
         to: &ToCaller,
     ) -> Result<Vec<Drained>, Failure> {
-        let turn = self.turns.take().await;
+        // A user who only asks must not delay a drain.
+        let turn = match moves.user.is_admin {
+            true => Some(self.turns.take().await),
+            false => None,
+        };
+        let end_turn = || turn.iter().for_each(Turn::end);
         // The next program can move while the memory of this one follows.
         let on_phase = |progress: Progress| {
             if progress.phase == Phase::Filling.name() {
-                turn.end();
+                end_turn();
             }
         };
         let wanted = convoys::about(moves.user, &convoy)?;
@@ -277,7 +285,9 @@ impl Drainer {
         let seen = blocking(move || Vec::from_iter(roots.into_iter().map(look))).await?;
         let members = BTreeSet::from_iter(seen.iter().flat_map(|one| one.2.keys().copied()));
         let is_outsider = |pid: u32| {
-            !members.contains(&pid) && (proc::is_alive(pid) || moves.ledger().has_moved(pid))
+            (moves.user.is_admin || proc::belongs_to(pid, moves.user.uid))
+                && !members.contains(&pid)
+                && (proc::is_alive(pid) || moves.ledger().has_moved(pid))
         };
         let mut targets = Targets::new(self, moves, &convoy[0])?;
         let (plan, mut moved) = loop {
@@ -292,7 +302,7 @@ impl Drainer {
                 Err(f) => targets.failed(about, plan, f)?,
             }
         };
-        turn.end();
+        end_turn();
         let mut reports = Vec::new();
         for (program, (mut lost, one_node, family)) in convoy.iter().zip(seen) {
             let (pid, mut report) = (program.pid, stays(program.clone(), ""));
@@ -327,6 +337,7 @@ impl Drainer {
             if !plan.may_be_improved {
                 moves.ledger().attached.discount(&program.comm, &mut lost);
             }
+            lost.retain(|name| Some(name) != moves.ledger().asking.as_ref());
             let warning = moves.ledger().loss(pid, &program.comm, "may lose", &lost);
             send_all(to, warning).await;
             if pid == wanted.pid {

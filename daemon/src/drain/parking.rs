@@ -46,9 +46,15 @@ async fn park_here(images: &Arc<Images>, plan: &Plan, to: &ToCaller) -> Result<(
         staying.into_iter().map(Progress::from).collect::<Vec<_>>(),
     )
     .await;
-    if !programs.is_empty()
-        && let Some(obstacle) = blocking(next_kernel::facts).await?.obstacle
-    {
+    if !programs.is_empty() {
+        warn_of_next_kernel(to).await?;
+    }
+    park(images, plan, programs, to).await
+}
+
+/// Warns if parked programs would not resume after a reboot.
+pub(super) async fn warn_of_next_kernel(to: &ToCaller) -> Result<(), Failure> {
+    if let Some(obstacle) = blocking(next_kernel::facts).await?.obstacle {
         let warning =
             format!("after a reboot, programs stay parked until the module is loaded: {obstacle}");
         send_all(
@@ -60,7 +66,7 @@ async fn park_here(images: &Arc<Images>, plan: &Plan, to: &ToCaller) -> Result<(
         )
         .await;
     }
-    park(images, plan, programs, to).await
+    Ok(())
 }
 
 async fn park(
@@ -76,7 +82,7 @@ async fn park(
             .settle_unmovable(plan, programs, to)
             .await;
     }
-    images.park(programs, plan.dry_run, to).await
+    images.park(User::ROOT, programs, plan.dry_run, to).await
 }
 
 impl Drainer {

@@ -314,6 +314,7 @@ impl Connection {
             "Attach" => answer(caller.attach(p!()).await),
             "Ties" => answer(caller.ties(p!()).await),
             "Why" => answer(caller.why(p!()).await),
+            "WhyReboot" => answer(caller.why_reboot(p!(), self.pid()).await),
             "Choose" => answer(caller.choose(p!()).await),
             "Suspend" => answer(caller.suspend(p!()).await),
             "Checkpoint" => answer(caller.checkpoint(p!(), self.pid()).await),

@@ -109,8 +109,20 @@ impl About {
                 .is_none_or(|known| crate::process::birth::is_same(self.pid, known))
     }
 
+    /// Checks that the user may move the process.
+    pub(crate) fn must_be_permitted(self) -> Result<(), Failure> {
+        if !self.is_meant() {
+            return Err(Failure::NoProcess(self.pid));
+        }
+        if self.user.is_admin || proc::belongs_to(self.pid, self.user.uid) {
+            Ok(())
+        } else {
+            Err(Failure::NotPermitted(self.pid))
+        }
+    }
+
     /// Converts a request that another node forwarded for `user`.
-    pub(super) fn passed_on(m: &Migrate, user: User) -> Self {
+    pub(crate) fn passed_on(m: &Migrate, user: User) -> Self {
         Self {
             forwards_left: m.forwards_left.min(MAX_FORWARDS),
             birth: m.birth,
@@ -162,18 +174,6 @@ impl Placement {
         }
         // No such node exists, so no process can have this number.
         self.node.peer(node).ok_or(Failure::NoProcess(about.pid))
-    }
-
-    /// Checks that the user may move the process.
-    pub(crate) fn permitted(&self, about: About) -> Result<(), Failure> {
-        if !about.is_meant() {
-            return Err(Failure::NoProcess(about.pid));
-        }
-        if about.user.is_admin || proc::belongs_to(about.pid, about.user.uid) {
-            Ok(())
-        } else {
-            Err(Failure::NotPermitted(about.pid))
-        }
     }
 
     /// Moves a process, on whichever node it runs.
@@ -274,8 +274,9 @@ impl Placement {
         let pid = about.pid;
         let seen = Mark::now(pid).ok_or(Failure::NoProcess(pid))?;
         let target = self.may_go(about, to)?;
-        // `ssictl run` moves itself, which needs only the right to run there.
+        // `ssictl run` moves itself, which needs only the right to run there. Drains need none.
         if unasked.is_none()
+            && !about.for_good
             && !to.allocates(pid)
             && !(about.leave_children && proc::is_ssictl(pid))
         {
@@ -362,7 +363,7 @@ impl Placement {
 
     /// Checks whether a process that runs here may move to `to`, as far as the daemon can tell without the module.
     fn may_go(&self, about: About, to: NodeId) -> Result<Peer, Failure> {
-        self.permitted(about)?;
+        about.must_be_permitted()?;
         if self.node.is_fenced() {
             return Err(Failure::refused(
                 Reason::NoMajority,
@@ -475,7 +476,7 @@ impl Placement {
                     }
                     return self.can_move_with(about, plan.note).await;
                 }
-                self.permitted(about)?;
+                about.must_be_permitted()?;
                 let question = self.question(about).await?;
                 self.can_move(about, None).await?;
                 let pids =

@@ -49,7 +49,7 @@ impl Placement {
             .filter(|_| proc::is_alive(pid) && about.is_meant())
             .ok_or_else(gone)?;
         if let Some(signal) = signal {
-            self.permitted(about)?;
+            about.must_be_permitted()?;
             process.signal(signal);
         }
         let is_moving = record.is_some_and(|r| ![STATE_AWAY, STATE_GUEST].contains(&r.state.get()));

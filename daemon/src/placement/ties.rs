@@ -25,7 +25,7 @@ impl Placement {
     pub async fn ties(&self, about: About) -> Result<Ties, Failure> {
         match self.route(about.pid).await? {
             Route::Here => {
-                self.permitted(about)?;
+                about.must_be_permitted()?;
                 let question = self.question(about).await?;
                 let ties = self.ties_of_own(about).await;
                 drop(question);
@@ -44,7 +44,7 @@ impl Placement {
             }
             // It never leaves this node.
             Route::TooOld => {
-                self.permitted(about)?;
+                about.must_be_permitted()?;
                 Ok(self.told(Vec::new()))
             }
             Route::Nowhere => Err(Failure::NoProcess(about.pid)),

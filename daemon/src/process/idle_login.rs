@@ -70,7 +70,7 @@ fn only_waits(comm: &str, arguments: &[&str], has_terminal: bool, is_wrapper: bo
     match comm {
         "ssictl" => matches!(
             arguments,
-            ["cluster", "reboot", ..] | ["check" | "attach", ..]
+            ["cluster", "reboot", ..] | ["check" | "attach" | "why", ..]
         ),
         SCREEN => has_terminal,
         TMUX_CLIENT => {

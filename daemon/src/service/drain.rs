@@ -2,16 +2,20 @@
 
 //! The methods that move the programs of users away from a node, and back to it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use unum_api::TiesParameters;
 use unum_api::admin::{
     BringBackParameters, DetachParameters, DrainParameters, DrainReply, DrainedProgram, Verdict,
+    WhyRebootReply,
 };
 use unum_api::failure::Failure;
 
 use super::{Caller, Client, Last};
-use crate::drain::Plan;
 use crate::drain::parking::park_all;
+use crate::drain::{Plan, forecast};
+use crate::placement::About;
 use crate::placement::reports::Reports;
 use crate::transport::messages::Drained;
 
@@ -87,6 +91,40 @@ impl Caller {
                 ..DrainReply::default()
             });
         Ok(self.done("Drain", &subject, done))
+    }
+
+    pub(crate) async fn why_reboot(
+        &self,
+        p: TiesParameters,
+        asker: Option<u32>,
+    ) -> Result<WhyRebootReply, Failure> {
+        let about = About::new(p.pid, self.user, false);
+        let cluster = self.lifecycle.cluster().ok();
+        let cluster = cluster.filter(|cluster| !cluster.node.peers().is_empty());
+        let reports = match &cluster {
+            Some(cluster) => Arc::clone(&cluster.drainer).forecast(about, asker).await?,
+            None => forecast::of_park(self.lifecycle.images().await?, about, asker).await?,
+        };
+        let (mut programs, mut warnings) = (Vec::new(), Vec::new());
+        for report in reports {
+            programs.extend(report.program.map(from_message));
+            warnings.extend(Some(report.warning).filter(|text| !text.is_empty()));
+        }
+        let is_saved = cluster.is_some() || self.lifecycle.config().checkpoints.park_at_shutdown;
+        if !is_saved {
+            warnings.push(
+                "a shutdown parks nothing here, so it takes `ssictl drain --park` first".to_owned(),
+            );
+        }
+        if programs.is_empty() {
+            return Err(Failure::NoProcess(p.pid));
+        }
+        Ok(WhyRebootReply {
+            pid: p.pid,
+            survives: is_saved && programs.iter().all(|program| program.to.is_some()),
+            programs,
+            warnings,
+        })
     }
 
     pub(crate) async fn detach<C: Client<DrainReply>>(

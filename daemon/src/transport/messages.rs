@@ -228,7 +228,7 @@ pub struct Call {
     /// The content.
     #[prost(
         oneof = "Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140, 150, 160, 170, 180, 190, 191, 200"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 25, 26, 50, 80, 110, 140, 150, 160, 170, 180, 190, 191, 200, 210"
     )]
     pub request: Option<Request>,
 }
@@ -335,6 +335,9 @@ pub enum Request {
     /// Of another site, or of an edge node.
     #[prost(message, tag = "200")]
     Site(sites::SiteMessage),
+    /// Report what a drain would do to the program of a process. Since protocol 15.
+    #[prost(message, tag = "210")]
+    WhyReboot(Migrate),
 }
 
 /// Asks a node for the states of the other nodes and for its clock.

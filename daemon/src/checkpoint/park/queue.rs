@@ -19,7 +19,7 @@ use unum_api::subordinate::charged;
 
 use super::temporary::Files;
 use super::{REPORT_EVERY, new_turns};
-use crate::base::priority::urgent;
+use crate::base::priority::like_caller;
 use crate::base::turns::{Turn, Turns};
 use crate::base::user::User;
 use crate::checkpoint::error::Result;
@@ -87,6 +87,8 @@ fn is_busy(failure: &Failure) -> bool {
 /// One park, or its dry run.
 struct Park {
     images: Arc<Images>,
+    /// Root, or the user who asks about his own programs.
+    caller: User,
     is_dry: bool,
     to: ToCaller,
     tables: Arc<Tables>,
@@ -132,7 +134,9 @@ impl Images {
         let (store, all, omitted) = (Arc::clone(&self.store), all.to_vec(), omitted.to_vec());
         let root = program.pid;
         let fits = blocking(move || {
-            let (room, bytes) = (store.room_for_parking(), |pid: &u32| Size::of(*pid).own_bytes);
+            let (room, bytes) = (store.room_for_parking(), |pid: &u32| {
+                Size::of(*pid).own_bytes
+            });
             let rest = bytes(&root).saturating_sub(omitted.iter().map(bytes).sum());
             // A program that is larger than the disk takes no room.
             let others = all.iter().filter(|pid| **pid != root).map(bytes);
@@ -151,14 +155,25 @@ impl Images {
         })
     }
 
+    /// Those of one user's programs that a park stores in one image with the program `root`. Blocks.
+    pub(crate) fn parked_with(root: u32, programs: Vec<Program>) -> Vec<Program> {
+        let mut all = convoys(&Tables::read(), programs).into_iter();
+        all.find(|convoy| convoy.iter().any(|program| program.pid == root))
+            .unwrap_or_default()
+    }
+
     /// Parks programs, or says whether that would work. Reports each of them.
     pub(crate) async fn park(
         self: &Arc<Self>,
+        caller: User,
         programs: Vec<Program>,
         is_dry: bool,
         to: &ToCaller,
     ) -> std::result::Result<(), Failure> {
-        let _kept = logins::keep_all().await;
+        let _kept = match is_dry {
+            true => None,
+            false => Some(logins::keep_all().await),
+        };
         let (services, programs): (Vec<_>, Vec<_>) =
             programs.into_iter().partition(is_started_anew);
         for service in services {
@@ -174,12 +189,13 @@ impl Images {
         }
         let (images, to) = (Arc::clone(self), to.clone());
         let users = Vec::from_iter(accounts.keys().copied());
-        let park =
-            Arc::new(blocking(move || Park::new(images, programs, &users, is_dry, to)).await?);
+        let park = Arc::new(
+            blocking(move || Park::new(images, caller, programs, &users, is_dry, to)).await?,
+        );
 
         let work = accounts
             .into_iter()
-            .map(|(user, uids)| urgent(Arc::clone(&park).account(user, uids)));
+            .map(|(user, uids)| like_caller(Arc::clone(&park).account(user, uids)));
         let unfinished = park.follow(work.collect()).await;
         let stalled = std::mem::take(&mut lock(&park.state).due);
         for (program, _) in stalled.into_values() {
@@ -193,7 +209,7 @@ impl Images {
         let work = unfinished.into_iter().flatten().map(|(uid, files)| {
             let park = Arc::clone(&park);
             files.claim.set_share(Some(u64::MAX));
-            urgent(async move {
+            like_caller(async move {
                 park.finish_files(uid, park.save_files(&files).await, files)
                     .await
             })
@@ -217,6 +233,7 @@ impl Park {
     /// Blocks, but asks no file server.
     fn new(
         images: Arc<Images>,
+        caller: User,
         programs: Vec<Program>,
         users: &[u32],
         is_dry: bool,
@@ -233,6 +250,7 @@ impl Park {
         };
         Self {
             images,
+            caller,
             is_dry,
             to,
             tables: Arc::new(Tables::read()),
@@ -394,7 +412,7 @@ impl Park {
         });
         let mut work = JoinSet::new();
         for convoy in all {
-            work.spawn(urgent(Arc::clone(self).convoy(convoy, files.clone())));
+            work.spawn(like_caller(Arc::clone(self).convoy(convoy, files.clone())));
             drop(timeout(ALONE_FOR, work.join_next()).await);
         }
         work.join_all().await;
@@ -419,9 +437,11 @@ impl Park {
         let mut retries = 0;
         loop {
             let roots = convoy.iter().map(|program| program.pid).collect();
-            let mut order = Order::new(roots, User::ROOT, Purpose::Parked);
+            let mut order = Order::new(roots, self.caller, Purpose::Parked);
             order.is_dry = self.is_dry;
-            order.share = Some(if share < self.room { share } else { u64::MAX });
+            // A dry run writes copies of files. That of a user stays within his quota, and out of the room for parking.
+            let most = if share < self.room { share } else { u64::MAX };
+            order.share = self.caller.is_admin.then_some(most);
             files.clone_into(&mut order.head.files);
             let turn = match share > self.first_share {
                 true => Some(self.turn_for(user, share).await),

@@ -127,6 +127,7 @@ fn requests() -> Vec<Request> {
         Request::Cancel(Cancel { token: 9 }),
         Request::List(List {}),
         Request::Why(migrate.clone()),
+        Request::WhyReboot(migrate.clone()),
         Request::Look(Look::default()),
         Request::Host(Host {
             home: 1,

@@ -66,6 +66,7 @@ impl Kind {
             | Request::Supervise(_) => Kind::Move,
             Request::List(_)
             | Request::Why(_)
+            | Request::WhyReboot(_)
             | Request::Reach(_)
             | Request::AskTies(_)
             | Request::AskTerminals(_)
