@@ -170,6 +170,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-mounts-unused", mounts::unused).on(Leg::Nfs),
         Test::new("drain-mounts-private", mounts::private).on(Leg::Nfs),
         Test::new("drain-files", mounts::files).on(Leg::Nfs),
+        Test::new("locks-hdf5", locks::hdf5).on(Leg::Everyday),
+        // The last of its leg: the nodes that it reboots no longer mount /nfs.
         Test::new("reboot", everyday::reboot).on(Leg::Everyday),
         Test::new("drain-stale-mount", mounts::stale),
         Test::new("drain-left", left).calm(),

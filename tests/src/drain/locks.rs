@@ -36,7 +36,6 @@ pub(crate) fn tests() -> Vec<Test> {
         Test::new("locks-lost", lost).on(Leg::Nfs),
         Test::new("locks-twins", twins).on(Leg::Nfs),
         Test::new("locks-local", local).on(Leg::Nfs3),
-        Test::new("locks-hdf5", hdf5).on(Leg::Everyday),
     ])
     .collect()
 }
@@ -402,7 +401,7 @@ fn lost(cluster: &Cluster) -> Result<()> {
     site.end()
 }
 
-fn hdf5(cluster: &Cluster) -> Result<()> {
+pub(super) fn hdf5(cluster: &Cluster) -> Result<()> {
     let site = Site::new(cluster)?;
     let pid = site.start("__import__('site').main() or hdf5()")?;
     site.rivals("[('data', READ), ('data', WRITE)]")?;
