@@ -197,7 +197,7 @@ fn of_operations(payload: &[u8]) {
     assert!(file::ControlMessages(&mut control).count() <= payload.len() / 16);
     // The files that come with a message of a socket are parsed like those of an image.
     let passed = [
-        file::socket_call(payload).map(|(_, _, parts)| parts[3]),
+        file::socket_call(payload).map(|(_, _, parts, _)| parts[3]),
         file::socket_answer(payload).map(|(_, parts)| parts[3]),
     ];
     for records in passed.into_iter().flatten() {

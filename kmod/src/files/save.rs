@@ -173,8 +173,9 @@ fn judge(
             Err(reason) => Err(FileRefusal::new(reason, d.fd, b"", name)),
         };
     }
-    // A move with a memfd that others use can be refused. A message that has one would only be lost.
-    let is_lent_memory = is_passed && name.starts_with(b"/memfd:");
+    // A move with shared memory that others use can be refused. A message that has some would only be lost.
+    let is_lent_memory =
+        is_passed && (name.starts_with(b"/memfd:") || f.path_only == 0 && d.file.is_in_memory());
     let look = Look {
         mode: f.mode,
         rdev: (f.rdev_major, f.rdev_minor),

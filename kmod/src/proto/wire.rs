@@ -52,6 +52,8 @@ pub mod since {
     pub const OPENERS: u16 = 8;
     /// The target creates deleted files in their directories.
     pub const NAMELESS: u16 = 8;
+    /// A call with the relative path of a unix socket has the working directory of its caller.
+    pub const SOCKET_DIRECTORIES: u16 = 8;
 }
 
 impl Versions {

@@ -5,9 +5,11 @@
 import ctypes
 import errno
 import fcntl
+import mmap
 import os
 import select
 import signal
+import socket
 import struct
 import time
 import traceback
@@ -88,6 +90,54 @@ def fifo():
     yield
     assert os.read(fd, 9) == b"rest"
     assert select.select([fd], [], [], 30)[0] and os.read(fd, 9) == b""
+
+
+def connection(path):
+    listener, client = socket.socket(socket.AF_UNIX), socket.socket(socket.AF_UNIX)
+    listener.bind(path)
+    listener.listen()
+    client.connect(path)
+    assert client.getpeername() == path
+    return client, listener.accept()[0]
+
+
+def relative(top):
+    """The paths of unix sockets start in a directory to which the program changes later."""
+    yield
+    for name in os.urandom(4).hex(), os.urandom(4).hex():
+        os.mkdir(f"{top}/{name}", 0o700)
+        os.chdir(f"{top}/{name}")
+        before = os.umask(0o027)
+        connection("control")
+        os.umask(before)
+        assert os.stat("control").st_mode == 0o140750
+        os.unlink("control")
+        os.rmdir(f"../{name}")
+
+
+def datagram(directory):
+    yield
+    os.chdir(directory)
+    receiver, sender = (socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) for _ in range(2))
+    name = os.urandom(4).hex()
+    receiver.bind(f"{directory}/{name}")
+    sender.sendto(b"text", name)
+    assert receiver.recv(9) == b"text"
+    os.unlink(name)
+
+
+def handed():
+    """Shared memory is passed over a new connection, as multiprocessing and the loader of PyTorch do it."""
+    (fd,) = deleted("/dev/shm/batch", os.O_RDWR)
+    os.ftruncate(fd, 4096)
+    memory = mmap.mmap(fd, 0)
+    yield
+    client, server = connection(b"\0handed")
+    socket.send_fds(client, [b"x"], [fd])
+    fds = socket.recv_fds(server, 1, 1)[1]
+    assert fds
+    mmap.mmap(fds[0], 0)[:4] = b"data"
+    assert memory[:4] == b"data"
 
 
 def timers():

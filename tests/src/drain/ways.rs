@@ -27,9 +27,10 @@ use Way::{Boot, BringBack, Checkpoint, Drain, Migrate, Suspend};
 const ALL: &[Way] = &[Migrate, Drain, BringBack, Suspend, Checkpoint, Boot];
 /// After `migrate`, the home keeps what it can forward.
 const WITHOUT_HOME: &[Way] = &[Drain, BringBack, Suspend, Checkpoint, Boot];
+const WITH_NFS: &[Way] = &[Migrate, Drain, BringBack, Suspend, Checkpoint];
 
 /// Calls of functions of the script, with the ways after which their checks pass.
-const TABLE: [(&str, &[Way]); 10] = [
+const TABLE: [(&str, &[Way]); 14] = [
     ("scratch()", WITHOUT_HOME),
     ("orphan()", ALL),
     ("log('/tmp')", WITHOUT_HOME),
@@ -38,6 +39,10 @@ const TABLE: [(&str, &[Way]); 10] = [
     ("linkable('/tmp')", ALL),
     ("linkable('/var/tmp')", ALL),
     ("fifo()", ALL),
+    ("relative('/tmp')", ALL),
+    ("relative('/nfs/user')", WITH_NFS),
+    ("datagram('/nfs/user')", WITH_NFS),
+    ("handed()", ALL),
     ("timers()", ALL),
     ("watcher('/var/tmp')", &[Suspend, Checkpoint]),
 ];

@@ -451,8 +451,9 @@ impl Operation {
             }
             What::Socket => {
                 let scratch = puppet.map(|p| p.scratch());
-                let (call, _, parts) = wire_file::socket_call(self.data()).map_err(|_| EINVAL)?;
-                socket::perform(self.peer, h.pid.get(), e, call, parts, scratch)
+                let (call, _, parts, directory) =
+                    wire_file::socket_call(self.data()).map_err(|_| EINVAL)?;
+                socket::perform(self.peer, h.pid.get(), e, call, parts, directory, scratch)
             }
             What::Close
             | What::Release

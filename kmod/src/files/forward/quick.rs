@@ -64,12 +64,12 @@ pub(super) fn try_call(
     let found = socket_call(data)
         .ok()
         .filter(|_| is_plain && link::has_room(peer, Class::Control))
-        .and_then(|(call, _, parts)| Some((quick(&entry, call)?, parts)));
+        .and_then(|(call, _, parts, _)| Some((quick(&entry, call)?, parts)));
     let Some((call, parts)) = found else {
         return Some(entry);
     };
     let (file, pid) = (&entry.file, head.pid.get());
-    let outcome = file.as_opener(|| socket::perform(peer, pid, &entry, &call, parts, None));
+    let outcome = file.as_opener(|| socket::perform(peer, pid, &entry, &call, parts, b"", None));
     let flags = file.flags() & flag::SETTABLE;
     answer_at_once(peer, head.req.get(), outcome, flags);
     release_soon(entry);

@@ -65,7 +65,8 @@ unaligned! {
         pub op: U32,
         /// `MSG_` flags, a level of options, or a plain argument.
         pub flags: U32,
-        /// A socket option, the number of an ioctl, or whether a receiver would wait for data.
+        /// A socket option, the number of an ioctl, or whether a receiver would wait for data. For a call with an address: the
+        /// length of the caller's working directory, which follows all other parts if the address is a relative path.
         pub option: U32,
         /// Length of the name that follows.
         pub name_bytes: U32,
@@ -172,13 +173,21 @@ fn parts(rest: &[u8], lengths: [U32; 4]) -> Result<Parts<'_>, Error> {
     }
 }
 
-/// Parses the data of a call.
+/// Parses the data of a call. The last result is the caller's working directory, or empty.
 ///
 /// # Errors
 /// [`Error::Length`] when a length is wrong; [`Error::Value`] for an invalid value.
-pub fn socket_call(data: &[u8]) -> Result<(&SocketCall, SocketOp, Parts<'_>), Error> {
+pub fn socket_call(data: &[u8]) -> Result<(&SocketCall, SocketOp, Parts<'_>, &[u8]), Error> {
     let (c, rest) = split::<SocketCall>(data)?;
     let op = SocketOp::from_u32(c.op.get()).ok_or(Error::Value)?;
+    let directory_bytes = match op {
+        SocketOp::Bind | SocketOp::Connect | SocketOp::Send => c.option.get() as usize,
+        _ => 0,
+    };
+    let end = rest.len().checked_sub(directory_bytes);
+    let (rest, directory) = end
+        .and_then(|end| rest.split_at_checked(end))
+        .ok_or(Error::Length)?;
     let parts = parts(
         rest,
         [c.name_bytes, c.control_bytes, c.data_bytes, c.files_bytes],
@@ -187,7 +196,7 @@ pub fn socket_call(data: &[u8]) -> Result<(&SocketCall, SocketOp, Parts<'_>), Er
     if rooms.0 > MAX_CONTROL_BYTES || rooms.1 > MAX_MESSAGE_BYTES {
         return Err(Error::Length);
     }
-    Ok((c, op, parts))
+    Ok((c, op, parts, directory))
 }
 
 /// Parses the data of an answer.

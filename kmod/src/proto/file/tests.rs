@@ -445,11 +445,20 @@ fn socket_calls_must_have_the_length_that_they_say() {
     };
     let bytes = |call: &SocketCall, rest: &[u8]| [call.as_bytes(), rest].concat();
     let whole = bytes(&call, b"nncccdddd");
-    let (_, op, parts) = socket_call(&whole).unwrap();
+    let (_, op, parts, _) = socket_call(&whole).unwrap();
     assert_eq!(op, SocketOp::Send);
     assert_eq!(parts, [&b"nn"[..], b"ccc", b"dddd", b""]);
     for rest in [&b"nncccddd"[..], b"nncccddddd", b""] {
         assert_eq!(socket_call(&bytes(&call, rest)).err(), Some(Error::Length));
+    }
+    let relative = SocketCall {
+        option: U32::new(2),
+        ..call
+    };
+    let longer = bytes(&relative, b"nncccdddd/d");
+    assert!(matches!(socket_call(&longer), Ok((_, _, same, b"/d")) if same == parts));
+    for rest in [&b"nncccdddd"[..], b"d"] {
+        assert!(socket_call(&bytes(&relative, rest)).is_err());
     }
     let unknown = SocketCall {
         op: U32::new(99),

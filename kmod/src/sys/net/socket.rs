@@ -57,12 +57,6 @@ pub fn umask() -> u32 {
     unsafe { c::current_umask() as u32 }
 }
 
-/// Sets it, also for all tasks that share it.
-pub fn set_umask(mask: u32) {
-    // SAFETY: A task has its `fs` until it exits. The field has no lock.
-    unsafe { (*(*current!().as_ptr()).fs.cast::<c::fs_struct>()).umask = mask as c_int & 0o777 };
-}
-
 fn name_length(name: &[u8]) -> Result<c_int> {
     let fits = name.len() <= MAX_NAME_BYTES;
     fits.then_some(name.len() as c_int).ok_or(EINVAL)

@@ -9,6 +9,18 @@
 #include <linux/version.h>
 #include "task.h"
 
+/* What a task uses between ssi_fs_override() and ssi_fs_revert(). A negative number of users marks it. */
+struct fs_override {
+	struct fs_struct fs;
+	struct fs_struct *lasting;
+};
+
+/* The task is the caller, or locked. */
+static struct fs_struct *lasting_fs(struct task_struct *t)
+{
+	return t->fs && t->fs->users < 0 ? container_of(t->fs, struct fs_override, fs)->lasting : t->fs;
+}
+
 void ssi_tables_get(struct task_struct *t, struct ssi_tables *r)
 {
 	struct task_struct *p;
@@ -18,9 +30,9 @@ void ssi_tables_get(struct task_struct *t, struct ssi_tables *r)
 	task_lock(t);
 	if (t->files && t->fs) {
 		r->key[0] = hash_ptr(t->files, 64);
-		r->key[1] = hash_ptr(t->fs, 64);
+		r->key[1] = hash_ptr(lasting_fs(t), 64);
 		r->users[0] = atomic_read(&t->files->count);
-		r->users[1] = t->fs->users;
+		r->users[1] = lasting_fs(t)->users;
 		for_each_thread(t, p) {
 			const void *files = READ_ONCE(p->files), *fs = READ_ONCE(p->fs);
 
@@ -65,7 +77,7 @@ int ssi_tables_share(struct task_struct *t, struct task_struct *from, u32 which)
 
 	task_lock(from);
 	files = which == 0 ? from->files : NULL;
-	fs = which == 1 ? from->fs : NULL;
+	fs = which == 1 ? lasting_fs(from) : NULL;
 	if (files)
 		atomic_inc(&files->count);
 	if (fs)
@@ -79,6 +91,37 @@ int ssi_tables_share(struct task_struct *t, struct task_struct *from, u32 which)
 		set_fs(t, fs);
 	task_unlock(t);
 	return files || fs ? 0 : -ESRCH;
+}
+
+/* Gives the caller a working directory (NULL: the present one) and a umask of its own. `room` is for a struct fs_override. */
+void ssi_fs_override(void *room, const struct path *pwd, int umask)
+{
+	struct fs_override *own = room;
+	struct fs_struct *old = current->fs, *fs = &own->fs;
+
+	*own = (struct fs_override){ .fs.users = -1, .fs.umask = umask & S_IRWXUGO, .lasting = old };
+	seqlock_init(&fs->seq);
+	get_fs_root(old, &fs->root);
+	if (pwd) {
+		fs->pwd = *pwd;
+		path_get(pwd);
+	} else {
+		get_fs_pwd(old, &fs->pwd);
+	}
+	task_lock(current);
+	current->fs = fs;
+	task_unlock(current);
+}
+
+void ssi_fs_revert(void)
+{
+	struct fs_struct *fs = current->fs;
+
+	task_lock(current);
+	current->fs = lasting_fs(current);
+	task_unlock(current);
+	path_put(&fs->root);
+	path_put(&fs->pwd);
 }
 
 /* Takes a reference to a table of open files (NULL: that of the caller), and returns the table. */

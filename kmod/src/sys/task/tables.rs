@@ -3,10 +3,12 @@
 //! The table of open files of a task, and its working directory and umask. clone(2) lets processes share either.
 
 use crate::sys::c;
+use crate::sys::fs::file::Held;
 use crate::sys::fs::own::Idle;
 use crate::sys::prelude::*;
 use crate::sys::task::{self, TaskRef};
-use core::ptr::{null_mut, NonNull};
+use core::mem::MaybeUninit;
+use core::ptr::{null, null_mut, NonNull};
 use kernel::error::to_result;
 
 /// One of the two.
@@ -60,6 +62,18 @@ impl TaskRef {
         unsafe { c::ssi_tables_get(self.as_ptr(), &mut r) };
         r
     }
+}
+
+/// Calls `f` in a user task, with a working directory and a umask that its other threads do not see.
+pub fn in_directory<T>(directory: Option<&Held>, umask: u32, f: impl FnOnce() -> T) -> T {
+    let mut room = MaybeUninit::<(c::fs_struct, *mut c::fs_struct)>::uninit();
+    let place = directory.map_or(null(), |file| core::ptr::from_ref(file.vfs_path()));
+    // SAFETY: The file keeps its path. `room` fits a struct fs_override, which others use only under the task's lock.
+    unsafe { c::ssi_fs_override(room.as_mut_ptr().cast(), place, umask as c_int) };
+    let result = f();
+    // SAFETY: The override is still in place.
+    unsafe { c::ssi_fs_revert() };
+    result
 }
 
 /// The tables of a task, which exist until this is dropped. Only the end of a task frees them, so one that does nothing has them.

@@ -89,6 +89,8 @@ void ssi_children_times_add(u64 user_ns, u64 system_ns);
 
 /* The functions that sys/task/tables.rs calls. */
 void ssi_tables_get(struct task_struct *t, struct ssi_tables *r);
+void ssi_fs_override(void *room, const struct path *pwd, int umask);
+void ssi_fs_revert(void);
 int ssi_tables_share(struct task_struct *t, struct task_struct *from, u32 which);
 void *ssi_file_table_new(void);
 void *ssi_file_table_get(void *table);

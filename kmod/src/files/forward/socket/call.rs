@@ -50,9 +50,23 @@ impl Remote<'_> {
         o
     }
 
+    /// The caller's working directory, if the home needs it to find the address of a call.
+    #[inline(never)]
+    fn directory_for(self, call: &Call<'_>) -> Result<KVec<u8>> {
+        let is_relative = self.1.is_unix() && !matches!(call.name.get(2), None | Some(0 | b'/'));
+        match is_relative && link::version(self.0.home) >= wire::since::SOCKET_DIRECTORIES {
+            true => task::cwd(),
+            false => Ok(KVec::new()),
+        }
+    }
+
     #[inline(never)]
     fn exchange(self, o: &Op, head: &mut SocketCall, call: &Call<'_>) -> Result<Answer> {
         let (home, mut passed) = (self.0.home, None);
+        let directory = self.directory_for(call)?;
+        if !directory.is_empty() {
+            head.option.set(directory.len() as u32);
+        }
         if !call.files.is_empty() {
             let (here, mut files) = (link::me().ok_or(ENOTCONN)?, KVVec::new());
             files.extend_from_slice(call.files, GFP_KERNEL)?;
@@ -65,7 +79,15 @@ impl Remote<'_> {
             false => OnSignal::Wait,
         };
         let (op, head) = (wire::bytes(o), wire::bytes(&*head));
-        let frame = joined(&[op, head, call.name, call.control, call.data, &records])?;
+        let frame = joined(&[
+            op,
+            head,
+            call.name,
+            call.control,
+            call.data,
+            &records,
+            &directory,
+        ])?;
         let answer = exchange(home, o.req.get(), frame, &on);
         if let Some(passed) = passed.filter(|_| !matches!(&answer, Ok(a) if a.result >= 0)) {
             passed.release();

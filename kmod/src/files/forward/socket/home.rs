@@ -9,18 +9,19 @@ use crate::files::forward::caller::acting_for;
 use crate::files::forward::entry::Entry;
 use crate::files::forward::request::{OP_BYTES, REPLY_BYTES};
 use crate::linux::{MSG_ERRQUEUE, MSG_PEEK};
-use crate::proto::file::{socket_call, Attr, Parts, SocketCall, SocketOp, MAX_CONTROL_BYTES};
+use crate::proto::file::{flag, socket_call, Attr, Parts, SocketCall, SocketOp, MAX_CONTROL_BYTES};
 use crate::proto::id::NodeId;
 use crate::proto::wire;
-use crate::sys::errno::ENOTSOCK;
+use crate::sys::errno::{ENOTSOCK, ESTALE};
 use crate::sys::fs::file::{user_read, Held};
 use crate::sys::net::filter::INSTRUCTION_BYTES;
 use crate::sys::net::message::Returned;
-use crate::sys::net::socket::{abi, set_umask, umask, Sock};
+use crate::sys::net::socket::{abi, umask, Sock};
 use crate::sys::net::timeout::Timeout;
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::signal_pending;
-use crate::sys::task::user_write;
+use crate::sys::task::tables::in_directory;
+use crate::sys::task::{cwd, user_write};
 use crate::{files, link};
 use kernel::alloc::allocator::KVmalloc;
 use kernel::sync::atomic::Relaxed;
@@ -31,12 +32,23 @@ const SOON_MS: u32 = 4;
 /// A peek ends after so many bytes: each of its pieces needs room for the earlier ones.
 const MAX_PEEKED_BYTES: usize = 8 << 20;
 
+/// Finds the working directory of a caller on this node. Anybody could create the name that a deleted one shows.
+fn open_directory(path: &[u8]) -> Result<Held> {
+    if path.ends_with(b" (deleted)") {
+        return Err(ENOENT);
+    }
+    let found = Held::open_without_links(path, flag::PATH | flag::DIRECTORY);
+    found.map_err(|e| if e == ESTALE { ENOENT } else { e })
+}
+
 /// A call that is being served.
 struct Serving<'a> {
     file: &'a Held,
     socket: &'a Sock,
     flags: u32,
     option: u32,
+    /// The working directory of the caller, if the address is relative to it.
+    directory: &'a [u8],
     /// Memory of this task, if it is the deputy of the caller.
     scratch: Option<u64>,
     out: KBox<Returned>,
@@ -49,13 +61,13 @@ impl Serving<'_> {
         let (s, flags, [name, _, data, _]) = (self.socket, self.flags, parts);
         let result = match op {
             SocketOp::Look => Ok(self.look()),
-            SocketOp::Send => self.send(parts, &files),
+            SocketOp::Send => self.in_context(None, || self.send(parts, &files)),
             SocketOp::Receive if self.option != 0 && self.scratch.is_none() => {
                 self.receive_soon(data)
             }
             SocketOp::Receive => self.receive_next(data),
-            SocketOp::Bind => self.bind(name).map(|()| 0),
-            SocketOp::Connect => s.connect(name).map(|()| 0),
+            SocketOp::Bind => self.in_context(Some(flags), || s.bind(name)).map(|()| 0),
+            SocketOp::Connect => self.in_context(None, || s.connect(name)).map(|()| 0),
             SocketOp::Listen => s.listen(flags).map(|()| 0),
             // The facts are those of the new socket.
             SocketOp::Accept => return self.accept().map(|()| 0),
@@ -196,16 +208,22 @@ impl Serving<'_> {
         })
     }
 
-    /// The argument is the umask of the caller. Only a deputy, which has its own, may take it.
-    fn bind(&self, name: &[u8]) -> Result {
-        let own = umask();
-        if self.scratch.is_none() || self.flags == own {
-            return self.socket.bind(name);
+    /// Calls `f` with the working directory and the umask of the caller. Only a deputy can take them.
+    #[inline(never)]
+    fn in_context<T>(&self, mask: Option<u32>, f: impl FnOnce() -> Result<T>) -> Result<T> {
+        if self.scratch.is_none() {
+            return self.directory.is_empty().then(f).unwrap_or(Err(ENOENT));
         }
-        set_umask(self.flags);
-        let bound = self.socket.bind(name);
-        set_umask(own);
-        bound
+        // A program may be in a directory to which it could not go.
+        let is_there = self.directory.is_empty() || cwd().is_ok_and(|own| *own == *self.directory);
+        let mask = mask.unwrap_or_else(umask);
+        if is_there && mask == umask() {
+            return f();
+        }
+        let directory = (!is_there)
+            .then(|| open_directory(self.directory))
+            .transpose()?;
+        in_directory(directory.as_ref(), mask, f)
     }
 
     fn accept(&mut self) -> Result {
@@ -288,6 +306,7 @@ pub fn perform(
     entry: &Entry,
     call: &SocketCall,
     parts: Parts<'_>,
+    directory: &[u8],
     scratch: Option<u64>,
 ) -> Result<Outcome> {
     let op = SocketOp::from_u32(call.op.get()).ok_or(EOPNOTSUPP)?;
@@ -298,6 +317,7 @@ pub fn perform(
         socket: entry.file.as_socket().ok_or(ENOTSOCK)?,
         flags: call.flags.get(),
         option: call.option.get(),
+        directory,
         scratch,
         out: Returned::new(
             call.data_room.get() as usize,
@@ -335,6 +355,6 @@ pub fn perform(
 /// Whether the deputy must serve the call in this frame: a connection counts for the memory of the task that accepts it.
 pub fn needs_cgroup(entry: &Entry, frame: &[u8]) -> bool {
     let call = socket_call(frame.get(OP_BYTES..).unwrap_or_default());
-    matches!(call, Ok((_, SocketOp::Accept, _)))
+    matches!(call, Ok((_, SocketOp::Accept, ..)))
         && entry.file.as_socket().is_some_and(Sock::has_memory_limit)
 }

@@ -3,6 +3,7 @@
 //! Unix sockets among the temporary files that a guest has on this node. Its home cannot find their paths, so a socket of this node
 //! takes the place of the proxy.
 
+use super::joined;
 use crate::files::forward::caller;
 use crate::files::forward::guest::Proxy;
 use crate::linux::{S_IFDIR, S_IFMT};
@@ -13,6 +14,7 @@ use crate::sys::net::proxy::{ForwardedSocket, ProxySocket};
 use crate::sys::net::socket::{abi, descriptor_to_name, Sock};
 use crate::sys::prelude::*;
 use crate::sys::probe::syscall;
+use crate::sys::task::cwd;
 
 /// The length of the address of a unix socket without its path.
 const FAMILY_BYTES: usize = 2;
@@ -22,7 +24,13 @@ const S_ISVTX: u32 = 0o1000;
 /// it would not have found at home.
 #[inline(never)]
 fn is_callers(op: SocketOp, name: &[u8]) -> Option<bool> {
-    let mut path = name.get(FAMILY_BYTES..)?.split(|b| *b == 0).next()?;
+    let given = name.get(FAMILY_BYTES..)?.split(|b| *b == 0).next()?;
+    let absolute: KVec<u8> = match given.first()? {
+        b'/' => joined(&[given]),
+        _ => joined(&[&cwd().ok()?, b"/", given]),
+    }
+    .ok()?;
+    let mut path = absolute.get(usize::from(absolute.starts_with(b"//"))..)?;
     if op == SocketOp::Bind {
         path = path.rsplitn(2, |b| *b == b'/').nth(1)?;
     }
