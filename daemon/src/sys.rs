@@ -60,6 +60,12 @@ pub fn lock_used_pages() -> io::Result<()> {
     check(unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_ONFAULT) }.into()).map(drop)
 }
 
+/// Returns the free pages of the heap to the kernel.
+pub fn release_free_memory() {
+    // SAFETY: It takes no pointer, and locks the heap.
+    unsafe { libc::malloc_trim(0) };
+}
+
 /// Gives a socket room for `bytes` that its other end has not read yet. What it sends beyond that is refused, and waits for
 /// nobody.
 ///

@@ -82,8 +82,9 @@ pub fn get() -> Option<&'static Probes> {
 /// # Errors
 /// When the programs cannot be loaded. Measurements without eBPF continue.
 pub fn start() -> Result<(), Error> {
-    let probes = Probes::load()?;
-    drop(PROBES.set(probes));
+    let probes = Probes::load();
+    crate::sys::release_free_memory();
+    drop(PROBES.set(probes?));
     Ok(())
 }
 
@@ -103,6 +104,8 @@ impl Probes {
             return Err(Error::NotBuilt);
         }
         let mut loader = EbpfLoader::new();
+        // The loader has parsed the kernel's types for itself. Each copy takes 20 MiB.
+        loader.btf(None);
         let bytes = std::fs::read(TYPES).map_err(|_| Error::NoTypes)?;
         let types = Types::read(&bytes).ok_or(Error::NoTypes)?;
         let offsets = FIELDS.map(|(_, structure, field)| types.offset(structure, field));

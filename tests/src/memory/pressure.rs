@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::harness::cluster::{Cluster, N1, N2, Node};
+use crate::harness::cluster::{Cluster, N1, N2, N3, Node};
 use crate::harness::place::Doing;
 use crate::harness::proc::{End, PASSED, Proc, Start};
 use crate::harness::script;
@@ -35,6 +35,7 @@ pub fn tests() -> Vec<Test> {
         }),
         Test::new("pressure-group", group),
         Test::new("pressure-end", end_of_memory),
+        Test::new("pressure-start", start),
     ]
     .into_iter()
     .map(|test| test.on(Leg::Small))
@@ -60,6 +61,16 @@ fn daemon(cluster: &Cluster) -> Result<()> {
         ((before > 1024 && after >= before - 256))
         user ssictl run --on n2 -- grep -E '^VmLck:\s+0 kB' /proc/self/status"#;
     script::sh(cluster, N1, STEPS).map(drop)
+}
+
+/// To load its eBPF programs, `ssid` parses the kernel's types. It holds one copy of them, and gives that back.
+fn start(cluster: &Cluster) -> Result<()> {
+    const STEPS: &str = r#"status=/proc/$(pgrep -ox ssid)/status
+        until [[ $(grep -E ' ready |with eBPF' /var/log/ssid.log) = *eBPF ]]; do sleep 1; done
+        mib() { awk "/^$1:/ { print int(\$2 / 1024) }" $status; }
+        grep -E 'VmHWM|Rss' $status
+        (($(mib RssAnon) < 20 && $(mib VmHWM) - $(mib RssFile) < 50))"#;
+    script::sh(cluster, N3, STEPS).map(drop)
 }
 
 /// Sets up a swap area in compressed memory.
