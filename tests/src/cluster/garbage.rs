@@ -82,8 +82,11 @@ END
         kill $pid; wait $pid; kill $(cat {DIR}/9p.pid); [ $status = 0 ] || {{ cat {DIR}/log >&2; exit 1; }}
         cat {DIR}/state/node.pem; rm -rf {DIR}"
     );
+    let features = || cluster.sh(N1, "stat -c %y /run/ssid/switched-off");
+    let before = features()?;
     let pem = cluster.sh(N1, &found)?;
-    // The second daemon has left the mount of the first alone.
+    // The second daemon has left the switches and the mount of the first alone.
+    anyhow::ensure!(features()? == before, "the switches were written again");
     cluster.sh(N1, "cat /ssi/node/n2/status")?;
     let file = "/tmp/foreign.pem";
     cluster.sh(N2, &format!("cat >{file} <<END\n{pem}\nEND"))?;
