@@ -285,9 +285,7 @@ impl Drainer {
         let seen = blocking(move || Vec::from_iter(roots.into_iter().map(look))).await?;
         let members = BTreeSet::from_iter(seen.iter().flat_map(|one| one.2.keys().copied()));
         let is_outsider = |pid: u32| {
-            (moves.user.is_admin || proc::belongs_to(pid, moves.user.uid))
-                && !members.contains(&pid)
-                && (proc::is_alive(pid) || moves.ledger().has_moved(pid))
+            !members.contains(&pid) && (proc::is_alive(pid) || moves.ledger().has_moved(pid))
         };
         let mut targets = Targets::new(self, moves, &convoy[0])?;
         let (plan, mut moved) = loop {
@@ -312,7 +310,7 @@ impl Drainer {
                 .owners
                 .moves(program.uid, plan.to, plan.carried.as_ref(), &mut lost);
             let stale = one_node
-                .warning(pid, &plan, mappers, is_outsider)
+                .warning(pid, &plan, mappers, moves.user, is_outsider)
                 .map(warns);
             send_all(to, stale).await;
             if let Some(moved) = &mut moved {

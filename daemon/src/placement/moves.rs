@@ -275,8 +275,8 @@ impl Placement {
         let seen = Mark::now(pid).ok_or(Failure::NoProcess(pid))?;
         let target = self.may_go(about, to)?;
         // `ssictl run` moves itself, which needs only the right to run there. Drains need none.
-        let is_exempt = about.for_good || about.leave_children && proc::is_ssictl(pid);
-        if unasked.is_none() && !to.allocates(pid) && !is_exempt {
+        let is_exempt = || about.for_good || about.leave_children && proc::is_ssictl(pid);
+        if unasked.is_none() && !to.allocates(pid) && !is_exempt() {
             crate::access::rules::on_node(&self.node, about.user, "move", to).await?;
         }
         // A new job stands still anyway, so it loses nothing by a late refusal.

@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use ssi::proto::id::NodeId;
 
+use crate::base::user::User;
 use crate::migration::plan::{MovePlan, add_note, listed};
 use crate::migration::shared_mounts::is_shared;
 use crate::process::maps::mappings;
@@ -110,18 +111,24 @@ impl OneNode {
         }
     }
 
-    /// The warning that processes which do not move with the program `pid` have mapped what it writes.
+    /// The warning that processes which do not move with the program `pid` have mapped what it writes. Only an administrator
+    /// learns the PIDs of other users.
     pub(crate) fn warning(
         &self,
         pid: u32,
         plan: &MovePlan,
         mappers: &Mappers,
+        reader: User,
         is_outsider: impl Fn(u32) -> bool,
     ) -> Option<String> {
         let stale = mappers.0.iter().filter_map(|(other, file)| {
             let name = self.written.get(file)?;
-            (!plan.losses.contains(name) && is_outsider(*other))
-                .then(|| format!("{name} in process {other}"))
+            (!plan.losses.contains(name) && is_outsider(*other)).then(|| {
+                match reader.is_admin || proc::belongs_to(*other, reader.uid) {
+                    true => format!("{name} in process {other}"),
+                    false => format!("{name} in a process of another user"),
+                }
+            })
         });
         let names = listed(&stale.collect())?;
         Some(format!(

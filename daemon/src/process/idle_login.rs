@@ -29,6 +29,11 @@ pub fn is_idle(pid: u32) -> bool {
     let family = proc::family(pid);
     let has = |name: &str| family.iter().any(|pid| proc::comm(*pid) == name);
     let (has_client, has_ssictl) = (CLIENTS.into_iter().any(has), has("ssictl"));
+    let asks_why = family.iter().any(|pid| {
+        let line = (proc::comm(*pid) == "ssictl").then(|| command_line(*pid));
+        line.flatten()
+            .is_some_and(|line| line.split(|b| *b == 0).nth(1) == Some(b"why"))
+    });
     let waits = |pid: u32| {
         let comm = proc::comm(pid);
         let status = fs::read_to_string(proc::directory(pid).join("status")).unwrap_or_default();
@@ -47,8 +52,8 @@ pub fn is_idle(pid: u32) -> bool {
             &comm,
             &arguments,
             Stat::of(pid).is_some_and(|stat| stat.terminal != 0),
-            // A script that waits for its tmux has more to do.
-            !has_client && proc::family(pid).len() > 1,
+            // A script that waits for its tmux, or asks about a program, has more to do.
+            !has_client && !asks_why && proc::family(pid).len() > 1,
         )
     };
     family.iter().copied().all(waits)

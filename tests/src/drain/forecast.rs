@@ -51,6 +51,12 @@ pub(super) fn drain(cluster: &Cluster) -> Result<()> {
         until test -s /tmp/said; do sleep 0.2; done; cat /tmp/said >&2
         grep 'tmux: server .* would move' /tmp/said; grep 'would survive a planned reboot$' /tmp/said"#;
     as_user(cluster, N1, inside)?;
+    // A script of a login is a program, also while it asks.
+    as_user(
+        cluster,
+        N1,
+        "ssh n1 'ssictl why $$ --reboot; true' 2>&1 | grep 'would move'",
+    )?;
     sh(cluster, N2, "test ! -e /tmp/counters")?;
     must_say(
         cluster,

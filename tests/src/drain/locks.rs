@@ -356,7 +356,7 @@ os.write(create('log'), b'x'); lock(create('/tmp/once'), WRITE)",
     as_user(cluster, N1, &format!("chmod -R a+rX /nfs/{}", site.path))?;
     let plan = format!(
         r#"cd /nfs/{}; python3 -Sc "import mmap, os
-log = mmap.mmap(os.open('log', 0), 1, prot=1); os.system('ssictl drain n1 --dry-run 2>&1')""#,
+log = mmap.mmap(os.open('log', 0), 1, prot=1); os.system('exec 2>&1; ssictl drain n1 --dry-run; runuser -u user -- ssictl why --reboot {pid}')""#,
         site.path
     );
     let warned = cluster.sh(N1, &plan)?;
@@ -372,7 +372,10 @@ log = mmap.mmap(os.open('log', 0), 1, prot=1); os.system('ssictl drain n1 --dry-
         site.path
     );
     ensure!(
-        warned.contains(&warning) && said.contains("safe to reboot"),
+        ["process", "a process of another user"]
+            .iter()
+            .all(|who| warned.contains(&format!("{warning} {who}")))
+            && said.contains("safe to reboot"),
         "{warned}\n{said}"
     );
     site.end()?;
