@@ -88,7 +88,11 @@ impl Ledger {
     }
 
     fn append(&self, entries: &[Entry]) -> Result<()> {
-        let lines = String::from_iter(entries.iter().map(Entry::to_string));
+        let mut lines = String::from_iter(entries.iter().map(Entry::to_string));
+        // A crash may have torn the last line.
+        if fs::read(&self.path).is_ok_and(|old| old.last().is_some_and(|end| *end != b'\n')) {
+            lines.insert(0, '\n');
+        }
         let file = fs::File::options()
             .create(true)
             .append(true)
@@ -122,6 +126,11 @@ impl Ledger {
         for (line, number) in lines.filter(|(line, _)| !line.trim().is_empty()) {
             let entry = Entry::parse(line)
                 .with_context(|| format!("line {number} is not from `tests/run --export`"))?;
+            // It would hide the results of the next runs.
+            anyhow::ensure!(
+                entry.at_s <= SystemTime::UNIX_EPOCH.elapsed()?.as_secs(),
+                "line {number} is from the future: compare the clocks"
+            );
             new.extend(known.insert(entry.clone()).then_some(entry));
         }
         self.append(&new).map(|()| new.len())
@@ -143,7 +152,8 @@ impl Ledger {
 
     /// A line for each test with its last result, and then the sums.
     pub fn status(&self, tests: &[Test]) -> Result<String> {
-        let (own, any) = (self.last(|e| e.tree == self.tree)?, self.last(|_| true)?);
+        let own = self.last(|e| e.tree == self.tree)?;
+        let any = self.last(|e| !e.tree.contains('+'))?;
         let (mut text, mut sums) = (String::new(), BTreeMap::new());
         for Test { name, .. } in tests {
             let last = own.get(name).or(any.get(name));
@@ -182,7 +192,7 @@ mod tests {
     fn what_has_not_passed_with_this_tree_is_due() {
         with_ledger("due", |ledger| {
             let lines = "90000 flaky new FAIL 1 1\n80000 flaky new ok 1 1\n10000 good new ok 1 1\n95000 good other FAIL 1 1\n\
-                50000 stale old ok 1 1\n99000 pods-first old ok 1 1\n20000 pods-second old ok 1 1";
+                50000 stale old ok 1 1\n99000 pods-first old ok 1 1\n20000 pods-second old ok 1 1\n1 unseen new+SHRINK ok 1 1";
             ledger.import(lines).unwrap();
             let test = |name| Test::new(name, |_| Ok(()));
             let mut tests = Vec::from(["flaky", "good", "stale", "unseen"].map(test));
@@ -200,10 +210,12 @@ mod tests {
     #[test]
     fn an_import_adds_all_that_is_new_or_nothing() {
         with_ledger("import", |ledger| {
+            fs::write(&ledger.path, "1 torn").unwrap();
             ledger
                 .record("a", true, Duration::ZERO, Duration::ZERO)
                 .unwrap();
             let before = ledger.export().unwrap();
+            assert!(before.contains("\ta\t") && ledger.import("99999999999 a new ok 1 1").is_err());
             let refusal = ledger.import("1 b new ok 1 1\n1 c new maybe 1 1");
             assert!(refusal.unwrap_err().to_string().starts_with("line 2 "));
             assert_eq!(ledger.export().unwrap(), before);

@@ -53,8 +53,8 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 struct Shared {
     queue: VecDeque<Test>,
     running: Vec<String>,
-    /// The test that has ended last.
-    last: String,
+    /// The tests that have run on the present cluster.
+    ran: Vec<String>,
     count: Count,
     /// Name of a test that has failed. No other test starts on this cluster then.
     failed: Option<String>,
@@ -66,7 +66,7 @@ pub struct Run<'a> {
     pub cluster: &'a str,
     /// Whether it ends with the first failure and leaves its cluster up. It also takes over a cluster that was left like this.
     pub keep: bool,
-    /// No test begins after this time.
+    /// No cluster is started after this time, and no test but the first of a cluster.
     pub until: Option<Instant>,
     /// Gets the results.
     pub ledger: &'a Ledger,
@@ -97,7 +97,7 @@ pub fn run(run: &Run<'_>, tests: Vec<Test>) -> Count {
     let shared = Mutex::new(Shared {
         queue: tests.into(),
         running: Vec::new(),
-        last: String::new(),
+        ran: Vec::new(),
         count: Count::default(),
         failed: None,
     });
@@ -107,6 +107,20 @@ pub fn run(run: &Run<'_>, tests: Vec<Test>) -> Count {
         lost: None,
         is_kept,
     };
+    // Any test of a cluster may have caused what shows at its end, so a resumed run repeats them all.
+    let end = |clusters: &mut Clusters<'_>| {
+        let ran = std::mem::take(&mut locked(&shared).ran);
+        if let Err(error) = clusters.end() {
+            println!("FAIL  {error:#}");
+            for test in ran {
+                run.record(&test, false, Duration::ZERO, Duration::ZERO);
+            }
+            locked(&shared)
+                .count
+                .failed
+                .push(("offences".to_owned(), error));
+        }
+    };
     while run.has_time() {
         let Some((leg, calm)) = locked(&shared)
             .queue
@@ -115,6 +129,10 @@ pub fn run(run: &Run<'_>, tests: Vec<Test>) -> Count {
         else {
             break;
         };
+        // There is room for one cluster only.
+        if !clusters.can_serve(leg) {
+            end(&mut clusters);
+        }
         let start = Instant::now();
         let cluster = match clusters.of(leg) {
             Ok((cluster, new)) => {
@@ -152,15 +170,7 @@ pub fn run(run: &Run<'_>, tests: Vec<Test>) -> Count {
             println!("      logs: {}", cluster.down_after(&failed).display());
         }
     }
-    if let Err(error) = clusters.end() {
-        println!("FAIL  {error:#}");
-        // Otherwise a resumed run would find nothing to do.
-        run.record(&locked(&shared).last, false, Duration::ZERO, Duration::ZERO);
-        locked(&shared)
-            .count
-            .failed
-            .push(("offences".to_owned(), error));
-    }
+    end(&mut clusters);
     let mut shared = locked(&shared);
     shared.count.left = shared.queue.len();
     std::mem::take(&mut shared.count)
@@ -176,7 +186,9 @@ fn run_next(
 ) -> bool {
     let test = {
         let mut shared = locked(shared);
-        if shared.failed.is_some() || !run.has_time() {
+        // A cluster that has used up the time still gets one test, so that short pieces make progress.
+        let is_first = shared.ran.is_empty() && shared.running.is_empty();
+        if shared.failed.is_some() || !(run.has_time() || is_first) {
             return false;
         }
         let Some(test) = shared
@@ -207,7 +219,7 @@ fn run_next(
     let mut shared = locked(shared);
     let sharers = u32::try_from(shared.running.len()).unwrap_or(1).max(1);
     run.record(&test.name, result.is_ok(), took, cpu / sharers);
-    shared.last.clone_from(&test.name);
+    shared.ran.push(test.name.clone());
     shared.running.retain(|name| *name != test.name);
     shared.count.took.push((took, test.name.clone()));
     let seconds = took.as_secs_f64();
@@ -254,7 +266,18 @@ impl Clusters<'_> {
         all.with_context(|| format!("on the cluster of {}, which is over", leg.name()))
     }
 
-    /// The cluster for a leg, and whether it was started or changed for it.
+    /// Whether there is a cluster on which a leg can run. Most legs leave their machines unfit for the next, such as with a server of
+    /// another version of NFS.
+    fn can_serve(&self, leg: Leg) -> bool {
+        self.current.as_ref().is_some_and(|(before, have)| {
+            *before == leg
+                || matches!(before, Leg::Main | Leg::Nfs)
+                    && *before < leg
+                    && *have.shape() == leg.shape()
+        })
+    }
+
+    /// The cluster for a leg, and whether it was started or changed for it. One that cannot serve it must have ended.
     fn of(&mut self, leg: Leg) -> Result<(&Cluster, bool)> {
         if std::mem::take(&mut self.is_kept) {
             self.current = Some((leg, Cluster::named(self.name, leg.shape())?));
@@ -267,13 +290,7 @@ impl Clusters<'_> {
             }
             let start = Instant::now();
             let shape = leg.shape();
-            // The other legs leave their machines unfit for the next, such as with a server of another version of NFS.
-            let same = self.current.take_if(|(before, have)| {
-                matches!(before, Leg::Main | Leg::Nfs) && *before < leg && *have.shape() == shape
-            });
-            // The old cluster ends first, because there is room for one only.
-            self.end()?;
-            let made = match same {
+            let made = match self.current.take() {
                 Some((_, cluster)) => Ok(cluster),
                 None => Cluster::up(self.name, shape),
             };
