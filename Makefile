@@ -85,7 +85,7 @@ lint: ebpf ## the same as check, without the tests
 host-test: ebpf ## run the tests that need no VM
 	@echo "unum: host tests" >&2
 	@tests/private-parts
-	@vm/rust env RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($$(nproc) > 4 ? $$(nproc) : 4))} \
+	@vm/rust env PROPTEST_RNG_SEED=$${PROPTEST_RNG_SEED:-1} RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($$(nproc) > 4 ? $$(nproc) : 4))} \
 		cargo test --quiet --workspace --locked
 	@vm/dependencies save
 

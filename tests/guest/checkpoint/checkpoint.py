@@ -16,6 +16,8 @@ import sys
 import time
 from pathlib import Path
 
+random.seed(1)
+
 USER, OTHER = 1000, 65534
 STORE = Path("/var/lib/ssid/images")
 

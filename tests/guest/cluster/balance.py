@@ -12,6 +12,8 @@ import tempfile
 import time
 from pathlib import Path
 
+random.seed(1)
+
 # A job computes, and prints the PID of a child. That is in the range of the node which runs it.
 JOB = "i=0; while [ $i -lt 30000 ]; do i=$((i + 1)); done; readlink /proc/self; true"
 SPIN = "while :; do :; done"

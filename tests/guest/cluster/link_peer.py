@@ -295,7 +295,7 @@ def drained(sock):
 
 
 def garbage_cases(p):
-    yield "noise", lambda: p.raw(CONTROL, random.randbytes(100)), ()
+    yield "noise", lambda: p.raw(CONTROL, random.Random(1).randbytes(100)), ()
     yield "zeroes", lambda: p.raw(CONTROL, bytes(100)), (errno.EPROTONOSUPPORT,)
     yield "version", lambda: p.frame(CONTROL, K_SIGNAL, seq=p.sent[0] + 1, version=WIRE_VERSION + 1), (errno.EPROTONOSUPPORT,)
     yield "kind", lambda: p.frame(CONTROL, 999, seq=p.sent[0] + 1), (errno.EPROTO,)
@@ -497,7 +497,7 @@ def test_a_full_socket_loses_nothing(genl, secure):
     p.up()
     p.link(CONTROL, receive_bytes=4096)
     p.socks[CONTROL].settimeout(20)
-    sent = [b"echo" + bytes([i]) * random.randrange(1, 60000) for i in range(200)]
+    sent = [b"echo" + bytes([i]) * random.Random(i).randrange(1, 60000) for i in range(200)]
 
     # Nobody reads for a while: frames end in the middle.
     writer = threading.Thread(target=lambda: [p.signal(CONTROL, s) for s in sent])

@@ -93,7 +93,7 @@ cpu() {
     within user 'cd /var/tmp/access/near; refused "Permission denied" ssictl cpu n2 cat secret'
     soon '! pgrep -x sftp-server'
     within user 'cd /var/tmp/access/near; refused namespace ssictl cpu n2 sh -c "ssictl why -o json \$(pgrep -x sftp-server)"'
-    soon '! ssictl shell -c "pgrep -x sshfs\|sftp-server"'
+    soon 'ssictl shell -c "! pgrep -x sshfs\|sftp-server"'
     user rm -r "$home/far"
 }
 
@@ -115,7 +115,7 @@ imports() {
         say c/file one; exec 9>c/log
         for node in n2 n1; do
             say /ssi/proc/$$/node $node; is "$(</proc/sys/kernel/hostname) $(<c/file)" "$node one"; echo $node >&9
-            is "$(ssictl deps $$ | grep c/log)" ""
+            lacks c/log ssictl deps $$
         done
         exec 9>&-; is "$(on n2 cat "/srv/my data/log" | xargs)" "n2 n1"
         refused "" flock -o c/file ssictl run --on n2 -- flock -n c/file true

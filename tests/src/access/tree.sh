@@ -32,7 +32,7 @@ itself() {
     for shell in bash dash; do
         is "$(user $shell -ec 'exec 9</ssi/lock/u1000/kept
             for n in n2 n3 n3 n1; do echo $n >/ssi/proc/$$/node; read -r at </proc/sys/kernel/hostname; printf $at; done
-            read -r token <&9; ! ssictl lock --wait 0 u1000/kept -- true 2>/dev/null')" n2n3n3n1
+            read -r token <&9; ssictl lock --wait 0 u1000/kept -- true 2>/dev/null || status=$?; is "$status" 124')" n2n3n3n1
     done
     refused 'Device or resource busy' within user 'exec 8</dev/fuse; say /ssi/proc/$$/node n2'
     has "$(user cat /ssi/error)" file-kind
@@ -101,7 +101,7 @@ blocked() {
         refused KeyboardInterrupt timeout -s KILL 60 python3 -c "import os, signal; signal.alarm(13); _ = os.popen('sleep 3; kill -INT \$PPID'); open('/ssi/$file').read()"
         timeout -k 10 -s INT 2 cat /ssi/$file >/dev/null || is $? 124
     done
-    soon '! ssictl lock ls | grep wait'
+    soon 'lacks wait ssictl lock ls'
     exec 9<&-
     cat /ssi/events >/var/tmp/access/events &
     sleep 2

@@ -214,7 +214,7 @@ fn kept_images(cluster: &Cluster) -> Result<()> {
     mount(cluster)?;
     let sleeper = || start(cluster, "sleep 9999", "grep sleep /proc/$pid/comm");
     let resumed = sleeper()?;
-    cluster.sh(N1, "ssictl drain --self --park; ssictl resume --parked")?;
+    cluster.sh(N1, "ssictl drain --self --park && ssictl resume --parked")?;
     let protected = sleeper()?;
     at_work(cluster, &format!("ssictl protect {protected}"))?;
     cluster.stop_daemon(N1)?;

@@ -68,7 +68,7 @@ end_all() {
 
 remove_images() {
     ssictl checkpoint ls | awk 'NR > 1 { print $1 }' | xargs -r ssictl checkpoint rm
-    [ "$(ssictl checkpoint ls | wc -l)" -le 1 ]
+    lacks '^ *[0-9]' ssictl checkpoint ls
 }
 
 many() {

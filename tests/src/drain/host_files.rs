@@ -27,7 +27,7 @@ pub(super) fn stay(cluster: &Cluster) -> Result<()> {
         0,
         &["1 came back"],
     )?;
-    let at_home = cluster.sh(N1, "ssictl node uncordon n3 >&2; ls /tmp")?;
+    let at_home = cluster.sh(N1, "ssictl node uncordon n3 >&2 && ls /tmp")?;
     end_jobs(cluster)?;
     clear()?;
     ensure!(

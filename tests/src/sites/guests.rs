@@ -112,7 +112,7 @@ pub(super) fn guards(c: &Cluster) -> Result<()> {
                     "user ssictl migrate $pid --to n1; kill -USR1 $pid; soon 'pgrep -P $pid'; user ssictl migrate $pid --to laptop",
                 ),
                 (N4, "user ssictl checkpoint $pid; kill -- -$pid"),
-                (N1, "soon '! ssictl kv ls unum/sites/ | grep loans'"),
+                (N1, "soon 'lacks loans ssictl kv ls unum/sites/'"),
                 (
                     N4,
                     "user ssictl restart --force $pid; stays 'not lent' n1 $pid; kill -- -$pid; ssictl checkpoint rm $pid",

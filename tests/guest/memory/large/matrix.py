@@ -9,6 +9,8 @@ import time
 
 import numpy as np
 
+random.seed(1)
+
 ROW_MIB = 4
 """From this size on, NumPy calls madvise for each new array."""
 
