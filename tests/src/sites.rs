@@ -247,10 +247,15 @@ fn deadlines(c: &Cluster) -> Result<()> {
 /// The line fails when more has arrived than the source would have freed within a site.
 fn cut(c: &Cluster) -> Result<()> {
     let pid = sh(c, N2, "memory 64")?;
-    c.on_all(&[N2, N3], |on| match on {
-N3 => sh(c, on, &format!("soon '(($(ps -o rss= {pid}) > 26000))'; line 100%; soon '! test -e /proc/{pid}'; line 1%")),
-_ => sh(c, on, &format!("refused target-lost user ssictl migrate {pid} --to n3")),
-})?;
+    // The line takes more than a minute for these 26 MB.
+    let cut = format!(
+        "for kib in $(seq 2000 4000 26000); do soon '(($(ps -o rss= {pid}) > kib))'; done
+        line 100%; soon '! test -e /proc/{pid}'; line 1%"
+    );
+    let migrate = format!("refused target-lost user ssictl migrate {pid} --to n3");
+    c.on_all(&[N2, N3], |on| {
+        sh(c, on, if on == N3 { &cut } else { &migrate })
+    })?;
     until(c, N2, "ssictl cluster status")?;
     sh(c, N2, &format!("intact {pid}")).map(drop)
 }

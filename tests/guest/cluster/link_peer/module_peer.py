@@ -23,8 +23,8 @@ BULK_BYTES = 1 << 19
 
 HELLO, LINK, UNLINK, PEER_DEAD, MIGRATE, WHY, PS, CANCEL, STAT = range(1, 10)
 LEASE = 11
-# The first number that no command has.
-FREE = 17
+# A number that no command has.
+FREE = 31
 LINK_DOWN, RENEW = 32, 35
 A_VERSION, A_NODE, A_INCARNATION, A_PEER, A_CLASS, A_FD, A_PID, A_ERRNO, A_STATS, A_WIRE = 1, 2, 3, 4, 5, 6, 7, 14, 16, 17
 A_LEASE_END, A_HOSTS_END_MS, A_OLDEST_WIRE = 21, 22, 23

@@ -32,7 +32,7 @@ pub(super) const FILE_SERVER: &str = "set -e
 /// Only sssd knows Anna. It reads her account from files, in place of a directory server. Other tests mount all of `/home`, and do
 /// without sssd.
 pub(super) const CLIENT: &str = "set -e
-    if grep -q :/home /etc/fstab; then umount -l /home; sed -i '\\|:/home|d' /etc/fstab; fi
+    if grep -q :/home /etc/fstab; then umount -l /home; sed -i '\\|:/home|d' /etc/fstab; systemctl daemon-reload; fi
     sed -i -E '/ sss/!s/^(passwd|group|shadow):.*/& sss/' /etc/nsswitch.conf
     echo 'anna:x:5000:5000:Anna:/home/anna:/bin/bash' >/var/lib/extrausers/passwd
     echo 'anna:x:5000:' >/var/lib/extrausers/group
