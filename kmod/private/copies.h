@@ -6,6 +6,7 @@
 #ifndef SSI_COPIES_H
 #define SSI_COPIES_H
 
+#include <linux/aio_abi.h>
 #include <linux/alarmtimer.h>
 #include <linux/fs.h>
 #include <linux/ipc.h>
@@ -31,6 +32,51 @@ struct n_tty_data {
 	u8 echo_buf[4096];
 	size_t read_tail, line_start, lookahead_count;
 	unsigned int column, canon_column;
+};
+
+/* ---- fs/aio.c ---- */
+
+struct aio_ring {
+	unsigned int id, nr, head, tail, magic, compat_features, incompat_features, header_length;
+	struct io_event io_events[];
+};
+
+struct kioctx {
+	struct percpu_ref users;
+	atomic_t dead;
+	struct percpu_ref reqs;
+	unsigned long user_id;
+	struct kioctx_cpu __percpu *cpu;
+	unsigned int req_batch, max_reqs, nr_events;
+	unsigned long mmap_base, mmap_size;
+	struct folio **ring_folios;
+	long nr_pages;
+	struct rcu_work free_rwork;
+	struct ctx_rq_wait *rq_wait;
+	struct {
+		atomic_t reqs_available;
+	} ____cacheline_aligned_in_smp;
+	struct {
+		spinlock_t ctx_lock;
+		struct list_head active_reqs;
+	} ____cacheline_aligned_in_smp;
+	struct {
+		struct mutex ring_lock;
+		wait_queue_head_t wait;
+	} ____cacheline_aligned_in_smp;
+	struct {
+		unsigned int tail, completed_events;
+		spinlock_t completion_lock;
+	} ____cacheline_aligned_in_smp;
+	struct folio *internal_folios[8];
+	struct file *aio_ring_file;
+	unsigned int id;
+};
+
+struct kioctx_table {
+	struct rcu_head rcu;
+	unsigned int nr;
+	struct kioctx __rcu *table[];
 };
 
 /* ---- fs/eventpoll.c ---- */

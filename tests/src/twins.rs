@@ -47,6 +47,7 @@ const SEGMENTS: &[Place<'_>] = &[place("/run/ssi_shm", "segments common", 3)];
 
 /// Programs that the tables cannot give, because their steps depend on each other.
 const PROGRAMS: &[&str] = &[
+    "aio",
     "background",
     "broken-sockets",
     "faulty-write",

@@ -184,12 +184,12 @@ impl Vetted {
             }
             Kind::OwnFile => new = self.own_file(body)?,
             Kind::OwnData => {
-                use OwnKind::{Copy, Epoll, Fifo, Memory, Pipe, Socket, Terminal};
+                use OwnKind::{Copy, Epoll, Fifo, Memory, Named, Pipe, Socket, Terminal};
                 let (head, _) = fixed::<OwnData>(body)?;
                 self.must_be(
                     head.number,
                     if head.follows == 0 {
-                        &[Memory, Copy, Pipe, Fifo, Socket, Terminal, Epoll]
+                        &[Memory, Copy, Pipe, Fifo, Socket, Named, Terminal, Epoll]
                     } else {
                         &[Memory, Copy]
                     },
@@ -265,6 +265,7 @@ impl Vetted {
             Kind::Seccomp | Kind::Namespaces | Kind::Sandbox | Kind::Landlock => {
                 return Err(has("a sandbox"));
             }
+            Kind::Aio => return Err(has("an AIO context")),
             Kind::Ipc => return Err(has("System V objects")),
             other => return Err(has(&format!("state of the kind {other:?}"))),
         }
@@ -373,6 +374,7 @@ impl Vetted {
             | OwnKind::Equal
             | OwnKind::Again
             | OwnKind::Listener
+            | OwnKind::Named
             | OwnKind::Reset
             | OwnKind::Journal
             | OwnKind::NodeFile
@@ -380,7 +382,8 @@ impl Vetted {
             | OwnKind::Signals
             | OwnKind::Epoll => {}
             OwnKind::Inet => return Err(has("a TCP or UDP port")),
-            OwnKind::Proc => return Err(has("an open file of /proc")),
+            OwnKind::Log if head.bytes == u64::from(ssi::image::SYSLOG_SOCKET) => {}
+            OwnKind::Proc | OwnKind::TaskFile => return Err(has("an open file of /proc")),
             other => return Err(has(&format!("an open {}", other.name()))),
         }
         Ok(None)

@@ -46,6 +46,7 @@ impl Homecoming {
         }
         // Without a new area nothing was changed.
         let Some(area) = self.area else { return Ok(()) };
+        self.process.destroy_aio_contexts()?;
         let threads = self.process.threads()?;
         let left = Arc::new(AtomicU32::new(threads.len() as u32), GFP_KERNEL)?;
         for (slot, t) in (0u64..).zip(&threads) {

@@ -7,6 +7,7 @@
 //! Extended registers go through a signal frame, so that the kernel checks them as it checks those of any program.
 //! Nothing of the process runs before [`Adopted::release`].
 
+mod aio;
 mod awake;
 mod calls;
 mod check;

@@ -5,6 +5,7 @@
 mod attributes;
 mod openers;
 mod queued;
+mod task_files;
 
 use self::openers::Openers;
 use super::contents::Requests;
@@ -80,6 +81,7 @@ pub struct OwnFiles {
     queued: KVVec<QueuedFile>,
     /// The states of the inotify files, by their numbers.
     watchers: KVVec<(u32, KVVec<u8>)>,
+    task_files: task_files::TaskFiles,
     /// The root of the family, or the only process.
     first: u32,
     openers: KBox<Openers>,
@@ -114,6 +116,7 @@ impl OwnFiles {
             readers: KVVec::new(),
             queued: KVVec::new(),
             watchers: KVVec::new(),
+            task_files: task_files::TaskFiles::default(),
             first: root.expected.pid,
             openers: Openers::of(images, root)?,
             progress: root.progress.clone(),
@@ -140,9 +143,12 @@ impl OwnFiles {
         let mut records = Records::new(images);
         while let Some((kind, body)) = records.next_record().map_err(bad)? {
             match kind {
-                Kind::Process if by.creds.is_none() && !root.at_home => {
+                Kind::Process => {
                     let (p, _) = fixed::<ProcessRecord>(body).map_err(bad)?;
-                    by.creds = Some(p.creds);
+                    own.task_files.members.push(p.pid, GFP_KERNEL)?;
+                    if by.creds.is_none() && !root.at_home {
+                        by.creds = Some(p.creds);
+                    }
                 }
                 Kind::OwnFile => {
                     let (f, state) = fixed::<OwnFile>(body).map_err(bad)?;
@@ -239,12 +245,15 @@ impl OwnFiles {
         if has_two && is_taken(&next) {
             return Err(EBADMSG);
         }
+        let peer = u32::try_from(f.bytes)
+            .ok()
+            .filter(|_| kind == OwnKind::Named);
         let numbers = [(f.number, next), (next, f.number)];
         for (file, (number, other)) in files.into_iter().zip(numbers) {
             let end = End {
                 file,
                 kind,
-                other: has_two.then_some(other),
+                other: has_two.then_some(other).or(peer),
             };
             self.ends.try_create_and_insert(number, end, GFP_KERNEL)?;
         }
@@ -317,6 +326,9 @@ impl OwnFiles {
         if first.kind == OwnKind::Inotify {
             self.watchers
                 .push((number, joined(&[state])?), GFP_KERNEL)?;
+        }
+        if first.kind == OwnKind::TaskFile {
+            self.task_files.add(&first.file, state)?;
         }
         if first.kind == OwnKind::Listener {
             let (options, _) = fixed::<SocketEnd>(state).map_err(bad)?;
@@ -402,6 +414,7 @@ impl OwnFiles {
                 socket.set_peer(state);
             }
         }
+        self.task_files.replace(&puppet_of)?;
         self.set_queued()?;
         self.set_attributes()?;
         // The mappings are there.

@@ -36,6 +36,8 @@ pub(super) struct Parsed<'a> {
     places: RBTree<u32, usize>,
     pub(super) signals: KVVec<(u32, &'a [u8])>,
     pub(super) pages: KVVec<(u64, &'a [u8])>,
+    /// The contexts for asynchronous I/O, with their unread events.
+    pub(super) aio: KVVec<(image::AioContext, &'a [u8])>,
     pub(super) later: Later,
     /// See [`PosixTimer::RELATIVE`].
     pub(super) realtime_offset_ns: Option<u64>,
@@ -111,6 +113,7 @@ impl<'a> Parsed<'a> {
                 places: RBTree::new(),
                 signals: KVVec::new(),
                 pages: KVVec::new(),
+                aio: KVVec::new(),
                 later: Later::default(),
                 realtime_offset_ns: None,
                 history: None,
@@ -207,6 +210,8 @@ impl<'a> Parsed<'a> {
                 Kind::Device => p.devices.push(fixed(body).map_err(bad)?, GFP_KERNEL)?,
                 // These are read when the threads exist.
                 Kind::Policy | Kind::Inode => {}
+                Kind::Aio if p.aio.len() >= image::MAX_AIO_CONTEXTS => return Err(EBADMSG),
+                Kind::Aio => p.aio.push(fixed(body).map_err(bad)?, GFP_KERNEL)?,
                 Kind::Files => p.files = body,
                 Kind::Page => {
                     let (a, data) = fixed::<u64>(body).map_err(bad)?;

@@ -224,6 +224,12 @@ fn restore_process(site: &Site<'_>, native: Native) -> Result {
         task::set_rlimits(&limits);
         Ok(())
     })?;
+    // Before the calls that advise, lock and seal mappings.
+    if !p.aio.is_empty() {
+        leader.run(core::mem::take(&mut chain))?;
+        let why = b"an AIO context: fs.aio-max-nr is too low, or more CPUs need a larger ring";
+        super::aio::restore(p, leader).inspect_err(|_| site.progress.blame(why))?;
+    }
     let last = of_process(p, leader, &mut |calls| {
         chain.calls(calls)?;
         leader.run(core::mem::take(&mut chain))

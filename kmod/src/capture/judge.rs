@@ -15,6 +15,7 @@ use crate::memory::pager;
 use crate::process::{processes, returned, started_on, Process, Role};
 use crate::proto::id::NodeId;
 use crate::proto::uapi::{Device, Reason};
+use crate::proto::wire::since;
 use crate::proto::wire::SPOKEN;
 use crate::sys::fs::file::Held;
 use crate::sys::fs::own::Inode;
@@ -115,7 +116,7 @@ pub fn judge(f: &Facts, children: Children, target: &Target) -> Judged<()> {
     if f.mm_users > f.threads {
         return no(Reason::SharedMemory);
     }
-    if f.io_uring & 2 != 0 || f.aio != 0 {
+    if f.io_uring & 2 != 0 || f.aio != 0 && !target.has(since::AIO) {
         return no(Reason::AsyncIo);
     }
     if f.shstk != 0 {

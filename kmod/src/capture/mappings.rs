@@ -19,6 +19,7 @@ use kernel::rbtree::RBTree;
 /// The mappings of a memory, each with the number of mappings of the same file in the family, and the text of their paths.
 pub(super) fn mappings(memory: &Memory, own: &OwnFiles) -> Judged<(KVVec<Vma>, KVVec<u8>)> {
     let (mut vmas, paths) = memory.vmas()?;
+    super::aio::blank_rings(memory, &mut vmas);
     let mut files: RBTree<u64, u32> = RBTree::new();
     for v in vmas.iter().filter(|v| v.file_key != 0) {
         match files.get_mut(&v.file_key) {

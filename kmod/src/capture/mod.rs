@@ -6,6 +6,7 @@
 //! record their state, and writes the image. If the image is not needed after all, the threads continue as if nothing
 //! had happened.
 
+pub mod aio;
 mod changes;
 mod collect;
 mod conversion;

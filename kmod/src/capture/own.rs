@@ -16,6 +16,7 @@ mod find;
 mod large;
 mod locks;
 mod mapped;
+mod named;
 mod nameless;
 mod namespaces;
 mod network;
@@ -28,6 +29,7 @@ mod read;
 mod replaced;
 mod rings;
 mod signals;
+mod task_files;
 mod watchers;
 
 pub(super) use self::copies::{Holder, Original};
@@ -105,7 +107,8 @@ impl Open {
 
     /// Why it cannot move.
     fn refusal(&self, e: Error) -> Refusal {
-        if e != EOPNOTSUPP {
+        // An outsider can make a socket with a name unfit at any time, by what it sends. It stays in the next attempt.
+        if e != EOPNOTSUPP && (self.kind, e) != (OwnKind::Named, EINVAL) {
             return e.into();
         }
         let why: &[u8] = match self.kind {
@@ -118,7 +121,7 @@ impl Open {
             kind => kind.name().as_bytes(),
         };
         Refusal {
-            is_passing: self.kind == OwnKind::Socket,
+            is_passing: matches!(self.kind, OwnKind::Socket | OwnKind::Named),
             ..Refusal::named(Reason::FileKind, self.fd.into(), why)
         }
     }
@@ -356,8 +359,10 @@ impl OwnFiles {
         let mut meter = Meter::default();
         for k in 0..self.open.len() {
             must_live(puppet)?;
-            // The state of an inotify file was needed to decide whether it moves.
-            let is_due = |o: &&Open| self.leads(o) && o.kind != OwnKind::Inotify;
+            // The states of these kinds were needed to decide whether they move.
+            let is_due = |o: &&Open| {
+                self.leads(o) && !matches!(o.kind, OwnKind::Inotify | OwnKind::TaskFile)
+            };
             let Some(o) = self.open.get(k).filter(is_due) else {
                 continue;
             };
@@ -454,7 +459,7 @@ impl OwnFiles {
                 };
                 data(&head, bytes)
             };
-            let written = match o.file.has_queued_files() {
+            let written = match o.kind != OwnKind::Named && o.file.has_queued_files() {
                 true => queued::write_queue(&o.file, &names, &mut part),
                 false => kinds::of(o.kind).contents(&o.file, o.own.bytes, &mut part),
             };

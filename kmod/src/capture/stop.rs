@@ -291,7 +291,12 @@ impl Standstill {
                 return;
             }
         };
-        if me.in_vdso() || ring::is_inside_call() {
+        if ring::is_inside_call() {
+            task::ring_wait::leave();
+            self.interrupt_later(p.clone());
+            return;
+        }
+        if me.in_vdso() {
             // On another kernel the rest of this vdso function may be different code.
             self.interrupt_later(p.clone());
             return;

@@ -135,6 +135,10 @@ pub(super) fn write_image(
     let layout = write_mappings(&mut out, c, own)?;
     write_threads(&mut out, c)?;
     write_policies(&mut out, c)?;
+    let thread = &c.threads.first().ok_or(ESRCH)?.puppet;
+    super::aio::write(c.memory, thread, |parts| {
+        out.record(image::Kind::Aio, parts)
+    })?;
     write_pages(&mut out, c, &layout)?;
     out.record(image::Kind::End, &[])?;
     Limit::IMAGE_BYTES.judge(out.0.len())?;

@@ -11,6 +11,7 @@
 //! The module's C code fills and reads the fixed structures (kmod/bindings/shared). They are plain numbers without
 //! padding, little endian because x86-64 is.
 
+mod aio;
 mod attributes;
 pub mod births;
 pub mod credentials;
@@ -30,6 +31,7 @@ mod terminal;
 mod thread;
 pub mod vdso;
 
+pub use aio::*;
 pub use attributes::*;
 pub use later::*;
 pub use lock::*;
@@ -153,6 +155,8 @@ numbered! {
         Affinity = 20,
         /// [`policy::Policy`].
         Policy = 58,
+        /// [`AioContext`], then its unread events.
+        Aio = 120,
         /// [`history::History`].
         History = 44,
         /// [`history::Zombie`]. These records follow the last image of a family.

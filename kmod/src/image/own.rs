@@ -8,6 +8,8 @@ use crate::formats::{aligned, numbered};
 pub const MAX_QUEUED_FILES: usize = 4096;
 /// Maximum number of entries of all epoll files.
 pub const MAX_EPOLL_ENTRIES: usize = 2 << 20;
+/// The size of an [`OwnKind::Log`] that the target connects to its system log.
+pub const SYSLOG_SOCKET: u32 = 2;
 
 numbered! {
     /// The kind of a file that the target creates anew.
@@ -40,7 +42,7 @@ numbered! {
         Equal = 41,
         /// A unix socket whose connection was reset.
         Reset = 42,
-        /// A new socket for the system log (size 0) or the audit log (size 1).
+        /// A new socket for the system log (size 0 or [`SYSLOG_SOCKET`]) or the audit log (size 1).
         Log = 80,
         /// One of the other [`OwnKind::Memory`], [`OwnKind::Copy`], [`OwnKind::Terminal`] or [`OwnKind::Fifo`] files, opened once more.
         Again = 11,
@@ -65,6 +67,12 @@ numbered! {
         Attachment = 22,
         /// A listening unix socket of processes that leave a node for good.
         Listener = 14,
+        /// Another unix socket of such processes that has a name, or sends datagrams to one. Its size is the number of its peer, or 0.
+        /// Each part of its contents is the [`SocketName`] of a sender and a datagram.
+        Named = 17,
+        /// A file of `/proc` about a thread or process that is not there when the files are created. Its state is the start time of an
+        /// outsider or 0 (`u64`), and its path.
+        TaskFile = 18,
         /// Watches on file systems that both nodes have mounted: inotify(7).
         Inotify = 15,
         /// A named pipe, or a pipe that is open in other ways than once at each end.
@@ -81,6 +89,8 @@ impl OwnKind {
                 | Self::Equal
                 | Self::Fifo
                 | Self::Listener
+                | Self::Named
+                | Self::TaskFile
                 | Self::Deleted
                 | Self::Memory
                 | Self::ClusterMemory
@@ -99,7 +109,7 @@ impl OwnKind {
             Self::Signals => "signalfd",
             Self::Epoll => "epoll",
             Self::Inotify => "inotify",
-            Self::Socket | Self::Listener | Self::Reset => "unix socket",
+            Self::Socket | Self::Listener | Self::Named | Self::Reset => "unix socket",
             Self::Inet | Self::Log => "socket",
             Self::Ring => "io_uring",
             Self::NodeFile => "file of the node",
@@ -108,7 +118,7 @@ impl OwnKind {
             Self::Journal => "stream to the journal",
             Self::Process => "pidfd",
             Self::Terminal => "terminal",
-            Self::Path | Self::Proc | Self::Copy | Self::Equal => "file",
+            Self::Path | Self::Proc | Self::TaskFile | Self::Copy | Self::Equal => "file",
             Self::Again => "memory",
             Self::ClusterMemory => "memory that nodes share",
             Self::Segment | Self::Attachment => "System V shared memory",
@@ -339,6 +349,18 @@ aligned! {
         pub name_bytes: u16,
         /// What getsockname(2) gives as its path.
         pub name: [u8; 108],
+    }
+
+    /// State of [`OwnKind::Named`], behind a [`SocketEnd`] with its options.
+    pub struct NamedState {
+        /// Where others find it. The name is empty if it has none, or if its file was deleted.
+        pub place: ListenerState,
+        /// The name that it shows, which may be a relative path.
+        pub shown: SocketName,
+        /// The name of its peer.
+        pub peer: SocketName,
+        /// 1 if it listens.
+        pub listens: u64,
     }
 
     /// State of [`OwnKind::Path`] and [`OwnKind::Fifo`]; the path follows, if there is one.

@@ -304,6 +304,8 @@ fn every_kind_of_file_is_documented() {
                 "listening unix socket, in a drain or on the way back from one",
                 "moves",
             ),
+            OwnKind::Named => ("other unix socket with a name, or one that sends datagrams to it, in a drain or on the way back", "moves"),
+            OwnKind::TaskFile => ("file of `/proc` about another process, in a drain or on the way back", "reset"),
             OwnKind::Inet => (
                 "socket of TCP or UDP of a program with a floating IP address",
                 "moves",

@@ -81,7 +81,7 @@ impl Shift {
 }
 
 impl ThreadState {
-    /// In `restart_kind`: sigtimedwait(2), semtimedop(2) or epoll_wait(2). These are made again, and need only their deadline.
+    /// In `restart_kind`: sigtimedwait(2), semtimedop(2), io_getevents(2) or epoll_wait(2). These are made again, and need only their deadline.
     pub const TIMED_WAIT: u32 = 4;
 
     /// Whether `restart_kind` is nanosleep, poll or futex, which the kernel continues from the restart block of the thread.

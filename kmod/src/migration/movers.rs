@@ -439,11 +439,13 @@ impl Movers {
     /// The files that only these processes use.
     #[inline(never)]
     fn own_files(&self, m: &Leaving) -> Judged<OwnFiles> {
+        let processes = self.processes()?;
+        // Before ssid copies the local files, to which requests may still write.
+        crate::capture::aio::settle(&processes, true)?;
         let mut findings = wait_for_ssid(m)?;
         findings
             .forwarded
             .extend_from_slice(&m.forwarded, GFP_KERNEL)?;
-        let processes = self.processes()?;
         let has = |pid| pid == m.process.pid || family::find(&self.members, pid).is_some();
         OwnFiles::of(&Together {
             processes: &processes,

@@ -9,8 +9,9 @@ use crate::memory::shared;
 use crate::memory::source::Source;
 use crate::proto::id::NodeId;
 use crate::proto::view::MAX_CMDLINE_BYTES;
-use crate::puppet::{act_of, Next, Owner, Puppet, Syscall};
+use crate::puppet::{act_of, Expect, Next, Owner, Puppet, Syscall};
 use crate::sys::mm::caller::Caller;
+use crate::sys::mm::Memory;
 use crate::sys::nr;
 use crate::sys::prelude::*;
 use crate::sys::task::TaskRef;
@@ -75,6 +76,24 @@ impl Process {
         buffer.get(..n).unwrap_or_default()
     }
 
+    /// Orders its deputy to destroy the contexts of io_setup(2), which count against a limit of the node. No call can do that once
+    /// their rings are unmapped.
+    pub fn destroy_aio_contexts(&self) -> Result {
+        let Some(leader) = self.leader() else {
+            return Ok(());
+        };
+        let memory = TaskRef::find(leader.tid).and_then(|t| Memory::of(&t));
+        let mut calls = KVec::new();
+        for one in memory.iter().flat_map(Memory::aio_contexts) {
+            let destroy = Syscall::new(nr::IO_DESTROY, &[one.state.address]);
+            calls.push(destroy.expecting(Expect::Anything), GFP_KERNEL)?;
+        }
+        if !calls.is_empty() {
+            leader.post_calls(calls, 0)?;
+        }
+        Ok(())
+    }
+
     /// The target has all of its memory, so this node releases it.
     pub fn memory_taken(self: &Arc<Self>) -> Result {
         self.set_source(None);
@@ -84,6 +103,7 @@ impl Process {
         match self.role() {
             Role::Away(_) => {
                 self.keep_arguments()?;
+                self.destroy_aio_contexts()?;
                 let bytes = self.area_bytes();
                 leader.post(act_of(move |p: &Arc<Puppet>| {
                     let base = p.base();

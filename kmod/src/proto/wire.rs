@@ -54,6 +54,12 @@ pub mod since {
     pub const NAMELESS: u16 = 8;
     /// A call with the relative path of a unix socket has the working directory of its caller.
     pub const SOCKET_DIRECTORIES: u16 = 8;
+    /// Images have the contexts of io_setup(2).
+    pub const AIO: u16 = 8;
+    /// The target creates unix sockets that have names but no connection, and connects again to its system log.
+    pub const DATAGRAMS: u16 = 8;
+    /// The target opens files of `/proc` about any thread or process.
+    pub const TASK_FILES: u16 = 8;
 }
 
 impl Versions {

@@ -66,6 +66,13 @@ __attribute__((force_align_arg_pointer)) int main(void)
 	CHECK(CALL(dup2, nameless, 20) == 20 && CALL(write, nameless, (long)"n", 1) == 1);
 	CHECK(CALL(timer_create, CLOCK_REALTIME, 0, (long)&timer) == 0 && CALL(timer_settime, timer, 0, (long)span) == 0);
 	CHECK(CALL(timerfd_settime, timerfd, 0, (long)span) == 0);
+	static const char name[] = "\1\0\0recorded";
+	static long request[8] = { 9 }, *list = request, context;
+	long box = CALL(socket, AF_UNIX, SOCK_DGRAM), sender = CALL(socket, AF_UNIX, SOCK_DGRAM), outsider = CALL(open, (long)"/proc/1/stat");
+
+	CHECK(CALL(bind, box, (long)name, sizeof(name)) == 0 && CALL(connect, sender, (long)name, sizeof(name)) == 0);
+	request[2] = nameless << 32;
+	CHECK(CALL(write, sender, (long)"d", 1) == 1 && CALL(io_setup, 64, (long)&context) == 0 && CALL(io_submit, context, 1, (long)&list) == 1);
 	CHECK(CALL(flock, 1, LOCK_EX) == 0 && CALL(write, 1, (long)"READY\n", 6) == 6);
 	while (CALL(access, (long)"/run/recorded") != 0)
 		CALL(poll, 0, 0, 50);
@@ -83,5 +90,7 @@ __attribute__((force_align_arg_pointer)) int main(void)
 	CHECK(CALL(read, CALL(open, (long)"named"), (long)&got, 8) == 1 && (char)got == 'n');
 	CHECK(CALL(timer_gettime, timer, (long)span) == 0 && span[2] > 0 && span[2] < 600);
 	CHECK(CALL(timerfd_gettime, timerfd, (long)span) == 0 && span[2] > 0 && span[2] < 600);
+	CHECK(CALL(write, sender, (long)"e", 1) == 1 && CALL(read, box, (long)&got, 8) == 1 && (char)got == 'd');
+	CHECK(CALL(io_getevents, context, 1, 1, (long)span) == 1 && span[0] == 9 && CALL(close, outsider) == 0);
 	return CALL(exit_group, PASSED);
 }

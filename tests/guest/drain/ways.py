@@ -11,6 +11,7 @@ import select
 import signal
 import socket
 import struct
+import threading
 import time
 import traceback
 
@@ -140,6 +141,161 @@ def handed():
     assert memory[:4] == b"data"
 
 
+def unix(name=None, kind=socket.SOCK_DGRAM):
+    new = socket.socket(socket.AF_UNIX, kind)
+    new.settimeout(30)
+    if name:
+        new.bind(name)
+    return new
+
+
+def error_of(call, *arguments):
+    try:
+        call(*arguments)
+    except OSError as e:
+        return e.errno
+    return 0
+
+
+def mailbox(directory):
+    """Datagrams wait in a socket with a name. They are from senders with a path, an abstract name and none, of which one is closed."""
+    path, gone = f"{directory}/box", f"{directory}/gone"
+    box, named, plain, closed, widow = unix(path), unix(b"\0named"), unix(), unix(gone), unix(b"\0widow")
+    os.chmod(path, 0o620)
+    plain.connect(path)
+    widow.connect(gone)
+    named.sendto(b"one", path)
+    plain.send(b"")
+    closed.sendto(bytes(100_000), path)
+    closed.close()
+    os.unlink(gone)
+    yield
+    plain.send(b"four")
+    got = [box.recvfrom(1 << 20) for _ in range(4)]
+    assert got == [(b"one", b"\0named"), (b"", None), (bytes(100_000), gone), (b"four", None)], [one[1] for one in got]
+    box.sendto(b"answer", b"\0named")
+    assert named.recvfrom(9) == (b"answer", path) and plain.getpeername() == path
+    assert os.stat(path).st_mode == 0o140620 and unix().sendto(b"new", path) and box.recv(9) == b"new"
+    assert widow.getpeername() == gone and error_of(widow.send, b"x") == errno.ECONNREFUSED
+
+
+def bound(directory):
+    """One socket has a relative name and does not listen yet. The files of two others were deleted."""
+    before = os.getcwd()
+    os.chdir(directory)
+    early, deaf, hidden, client = unix("early", socket.SOCK_STREAM), unix("deaf", socket.SOCK_STREAM), unix("hidden"), unix()
+    deaf.listen()
+    client.connect("hidden")
+    os.unlink("deaf")
+    os.unlink("hidden")
+    os.chdir(before)
+    yield
+    assert [one.getsockname() for one in (early, deaf, hidden)] == ["early", "deaf", "hidden"]
+    assert not {"deaf", "hidden"} & set(os.listdir(directory)) and deaf.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
+    assert client.send(b"text") and hidden.recv(9) == b"text"
+    assert error_of(unix(kind=socket.SOCK_STREAM).connect, f"{directory}/early") == errno.ECONNREFUSED
+    early.listen()
+    unix(kind=socket.SOCK_STREAM).connect(f"{directory}/early")
+
+
+def syslog():
+    client = unix()
+    client.connect("/dev/log")
+    yield
+    client.send(b"still here")
+    end = time.monotonic() + 30
+    with open("/run/syslog") as lines:
+        while "still here" not in lines.read():
+            assert time.monotonic() < end
+            time.sleep(0.1)
+
+
+def call(number, *arguments):
+    result = libc.syscall(number, *(ctypes.c_long(one) if isinstance(one, int) else one for one in arguments))
+    return -ctypes.get_errno() if result < 0 else result
+
+
+def waiting(number, *arguments):
+    """Starts a thread that waits in a system call. Returns it, and a list that gets the result."""
+    results = []
+    thread = threading.Thread(target=lambda: results.append(call(number, *arguments)), daemon=True)
+    thread.start()
+    while not results:
+        with open(f"/proc/self/task/{thread.native_id}/syscall") as state:
+            if state.read().split()[0] == str(number):
+                break
+        time.sleep(0.05)
+    return thread, results
+
+
+def aio():
+    """One context has unread events across the end of its ring. A thread waits for the other one, as in MySQL."""
+    setup, destroy, getevents, submit = 206, 207, 208, 209
+    fd, events = os.memfd_create("table"), (ctypes.c_long * 16)()
+    destroyed, used, awaited = contexts = [ctypes.c_long() for _ in range(3)]
+    assert [call(setup, 8, ctypes.byref(one)) for one in contexts] == [0] * 3 and call(destroy, destroyed) == 0
+
+    def read(context, tag):
+        request = ctypes.create_string_buffer(struct.pack("QQHhI", tag, 0, 0, 0, fd), 64)
+        assert call(submit, context, 1, ctypes.byref(ctypes.pointer(request))) == 1
+
+    header = (ctypes.c_uint * 4).from_address(used.value)
+    for _ in range(header[1] - 1):
+        read(used, 0)
+        assert call(getevents, used, 1, 1, events, 0) == 1
+    for tag in 1, 2, 3:
+        read(used, tag)
+    before = header[1:]
+    thread, results = waiting(getevents, awaited, 1, 1, events, (ctypes.c_long * 2)(3000, 0))
+    yield
+    assert header[1:] == before and not results, (header[1:], results)
+    read(used, 4)
+    assert call(getevents, used, 4, 4, events, 0) == 4 and events[::4] == [1, 2, 3, 4]
+    read(awaited, 5)
+    thread.join(30)
+    assert (results, events[0]) == ([1], 5)
+
+
+def ring_waiter():
+    """A thread waits for the completions of an idle io_uring, as in MariaDB."""
+    setup, enter, getevents = 425, 426, 1
+    parameters = (ctypes.c_uint * 30)()
+    fd = call(setup, 4, parameters)
+    ring = mmap.mmap(fd, 4096)
+    thread, results = waiting(enter, fd, 0, 1, getevents, 0, 8)
+    yield
+    assert not results, results
+    # An entry of zeros does nothing. The parameters have the offset of the tail.
+    ring[parameters[11]] = 1
+    assert call(enter, fd, 1, 0, 0, 0, 8) == 1
+    thread.join(30)
+    assert results == [0]
+
+
+def relatives():
+    """Files of /proc about another thread, and about the memory of a child."""
+    reader, writer = os.pipe()
+    child = os.posix_spawn("/bin/cat", ["cat"], {}, file_actions=[(os.POSIX_SPAWN_DUP2, reader, 0)])
+    thread, _ = waiting(34)  # pause
+    stat, maps = os.open(f"/proc/self/task/{thread.native_id}/stat", os.O_RDONLY), os.open(f"/proc/{child}/maps", os.O_RDONLY)
+    again, first = os.dup(stat), os.read(stat, 1)
+    os.set_inheritable(again, True)
+    yield
+    assert int((first + os.read(again, 1) + os.read(stat, 20)).split()[0]) == thread.native_id
+    assert (os.get_inheritable(stat), os.get_inheritable(again)) == (False, True)
+    assert b"bin/cat" in os.read(maps, 4096)
+    os.close(writer)
+    os.waitpid(child, 0)
+
+
+def outsider(lives):
+    """A file of /proc about a process that stays, as htop has one open."""
+    with os.popen("pgrep -ox socat") as found:
+        fd = os.open(f"/proc/{int(found.read())}/stat", os.O_RDONLY)
+    yield
+    assert error_of(os.pread, fd, 9, 0) == (0 if lives else errno.ESRCH)
+
+
 def timers():
     """Spans of CLOCK_REALTIME pass with the monotonic clock."""
     posix, times = ctypes.c_void_p(), (ctypes.c_long * 4)(0, 0, 3600, 0)
@@ -188,7 +344,7 @@ def serve(kinds):
     for kind in kinds:
         try:
             next(kind, None)
-        except (AssertionError, OSError):
+        except (AssertionError, OSError, ValueError):
             faults += traceback.format_exc()
     with open("/tmp/verdict", "w") as verdict:
         verdict.write(faults or "equal")

@@ -209,9 +209,11 @@ int main(int argc, char **argv)
 		must(syscall(SYS_io_uring_setup, 4, &params) >= 0);
 		until_told();
 	} else if (strcmp(kind, "aio") == 0) {
+		struct iocb wait = { .aio_lio_opcode = IOCB_CMD_POLL, .aio_fildes = syscall(SYS_eventfd2, 0, 0), .aio_buf = 1 }, *list = &wait;
 		aio_context_t context = 0;
 
 		must(syscall(SYS_io_setup, 4, &context) == 0);
+		must(syscall(SYS_io_submit, context, 1, &list) == 1);
 		until_told();
 		must(syscall(SYS_io_destroy, context) == 0);
 	} else if (strcmp(kind, "async") == 0) {

@@ -30,7 +30,7 @@ const WITHOUT_HOME: &[Way] = &[Drain, BringBack, Suspend, Checkpoint, Boot];
 const WITH_NFS: &[Way] = &[Migrate, Drain, BringBack, Suspend, Checkpoint];
 
 /// Calls of functions of the script, with the ways after which their checks pass.
-const TABLE: [(&str, &[Way]); 14] = [
+const TABLE: [(&str, &[Way]); 22] = [
     ("scratch()", WITHOUT_HOME),
     ("orphan()", ALL),
     ("log('/tmp')", WITHOUT_HOME),
@@ -43,6 +43,14 @@ const TABLE: [(&str, &[Way]); 14] = [
     ("relative('/nfs/user')", WITH_NFS),
     ("datagram('/nfs/user')", WITH_NFS),
     ("handed()", ALL),
+    ("mailbox('/tmp')", WITHOUT_HOME),
+    ("bound('/tmp')", WITHOUT_HOME),
+    ("syslog()", WITHOUT_HOME),
+    ("aio()", ALL),
+    ("ring_waiter()", ALL),
+    ("relatives()", ALL),
+    ("outsider(lives=True)", &[Suspend, Checkpoint]),
+    ("outsider(lives=False)", &[Drain, BringBack, Boot]),
     ("timers()", ALL),
     ("watcher('/var/tmp')", &[Suspend, Checkpoint]),
 ];
@@ -58,6 +66,16 @@ pub(crate) fn tests() -> Vec<Test> {
         of("ways-boot", Boot, Leg::Single),
         Test::new("ways-guards", guards).on(Leg::Nfs),
     ]
+}
+
+/// Gives a node a system log.
+fn start_syslog(cluster: &Cluster, on: Node) -> Result<String> {
+    let start =
+        spawn("socat -u UNIX-RECV:/dev/log,mode=666 OPEN:/run/syslog,creat,append,mode=644");
+    cluster.sh(
+        on,
+        &format!("{start}; until test -e /run/syslog; do sleep 0.2; done"),
+    )
 }
 
 /// Takes a program of n1 along a way. Returns where it runs then.
@@ -82,6 +100,7 @@ fn take(cluster: &Cluster, way: Way, pid: u32) -> Result<Node> {
         Boot => {
             sh("ssictl suspend $p")?;
             boot(cluster, N1)?;
+            start_syslog(cluster, N1)?;
             sh("ssictl resume $p")?
         }
     };
@@ -103,14 +122,21 @@ fn take(cluster: &Cluster, way: Way, pid: u32) -> Result<Node> {
 fn keeps(cluster: &Cluster, way: Way) -> Result<()> {
     let clear = || cluster.on_all(&cluster.nodes(), |on| remove_leftovers(cluster, on));
     clear()?;
+    cluster.on_all(&cluster.nodes(), |on| start_syslog(cluster, on))?;
     let kinds = TABLE.iter().filter(|row| row.1.contains(&way));
     let kinds = Vec::from_iter(kinds.map(|row| row.0)).join(", ");
     let code = format!("{SCRIPT}\nkinds = [{kinds}]\nbegin(kinds)");
     // With status 0, the image of a resume goes.
     let pid = job(cluster, &code, "serve(kinds); os._exit(0)")?;
     let host = take(cluster, way, pid)?;
+    if way == Migrate {
+        cluster.sh(
+            N1,
+            "until grep -qx 0 /proc/sys/fs/aio-nr; do sleep 0.2; done",
+        )?;
+    }
     let ask = format!(
-        "kill -USR1 {pid}; while test -e /proc/{pid}/cwd; do sleep 0.2; done; cat /tmp/verdict"
+        "kill -USR1 {pid}; while test -e /proc/{pid}/exe; do sleep 0.2; done; cat /tmp/verdict"
     );
     let verdict = as_user(cluster, host, &ask)?;
     ensure!(verdict == "equal", "{verdict}");
@@ -123,6 +149,8 @@ fn keeps(cluster: &Cluster, way: Way) -> Result<()> {
         )?),
         _ => {}
     }
+    let end_syslog = "fuser -sk /run/syslog; rm -f /dev/log /run/syslog";
+    cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, end_syslog))?;
     clear().map(drop)
 }
 

@@ -153,7 +153,7 @@ impl Rights<'_> {
         if is_by_path || kind == OwnKind::Equal || number == OUTPUT {
             return Ok(Some(self.user(number)));
         }
-        if !matches!(kind, OwnKind::Listener | OwnKind::Deleted) {
+        if !matches!(kind, OwnKind::Listener | OwnKind::Named | OwnKind::Deleted) {
             return Ok(None);
         }
         let is_guessed = !openers.recorded.contains_key(&number)
@@ -161,9 +161,7 @@ impl Rights<'_> {
                 .stand_in(number)
                 .is_some_and(|member| member.creds.are_raised());
         // A server that runs below sudo has bound its socket itself.
-        if is_guessed
-            && kind == OwnKind::Listener
-            && !openers.held_by_users.contains(&number.into())
+        if is_guessed && kind != OwnKind::Deleted && !openers.held_by_users.contains(&number.into())
         {
             return Ok(Some(opener));
         }

@@ -27,8 +27,9 @@ use crate::transport::messages::plan::{Fit, MAX_PATHS, Needs, OpenFile};
 
 /// The flags of an open file that decide whether a user may open it.
 pub(super) const ACCESS: i32 = libc::O_ACCMODE | libc::O_APPEND;
-/// The flags of a listening socket in `/proc/net/unix`.
-const LISTENS: &[u8] = b"00010000";
+/// The type of datagram sockets in `/proc/net/unix`, and the state of sockets that listen or are only bound.
+const DATAGRAMS: &[u8] = b"0002";
+const UNCONNECTED: &[u8] = b"01";
 /// Maximum number of entries of a directory among which the file of a socket is sought.
 const MAX_ENTRIES: usize = 100_000;
 
@@ -143,16 +144,18 @@ pub(in crate::migration) fn can_open(path: &Path, file: &OpenFile, shared: &[Dev
     }
 }
 
-/// The names of the listening unix sockets of this machine, by their inode numbers.
+/// The names of the unix sockets of this machine that listen, wait for datagrams or are only bound, by their inode numbers.
 pub(super) fn listeners() -> BTreeMap<u64, Vec<u8>> {
     let table = fs::read("/proc/net/unix").unwrap_or_default();
     table.split(|b| *b == b'\n').filter_map(listener).collect()
 }
 
-/// Whether a listener has this file, whatever name it was bound to. It does not notice the question, which has another type.
+/// Whether a socket has this file, whatever name it was bound to. It does not notice the question, which sends nothing.
 fn is_listened_at(path: &Path) -> bool {
     let asked = UnixDatagram::unbound().and_then(|probe| probe.connect(path));
-    asked.is_err_and(|e| e.raw_os_error() == Some(libc::EPROTOTYPE))
+    asked
+        .err()
+        .is_none_or(|e| matches!(e.raw_os_error(), Some(libc::EPROTOTYPE | libc::EPERM)))
 }
 
 /// The path of the file of a socket, if the one to which it was `bound` is gone and it has another one in the same directory. The
@@ -175,8 +178,9 @@ pub(super) fn renamed(socket: u64, bound: &[u8]) -> Option<Vec<u8>> {
 
 fn listener(line: &[u8]) -> Option<(u64, Vec<u8>)> {
     let mut fields = line.splitn(7, |b| *b == b' ');
-    fields.nth(3).filter(|flags| *flags == LISTENS)?;
-    let mut rest = fields.nth(2)?.trim_ascii_start().splitn(2, |b| *b == b' ');
+    let (kind, state) = (fields.nth(4)?, fields.next()?);
+    (kind == DATAGRAMS || state == UNCONNECTED).then_some(())?;
+    let mut rest = fields.next()?.trim_ascii_start().splitn(2, |b| *b == b' ');
     let ino = std::str::from_utf8(rest.next()?).ok()?.parse().ok()?;
     Some((ino, rest.next()?.to_vec()))
 }
@@ -214,14 +218,16 @@ mod tests {
 
     #[test]
     fn a_listener_has_a_name() {
-        let of = |flags| listener(format!("0: 2 0 {flags} 0001 01   812 /tmp/a b").as_bytes());
-        assert_eq!(of("00010000"), Some((812, b"/tmp/a b".to_vec())));
-        assert_eq!(of("00000000"), None);
+        let of = |state| listener(format!("0: 2 0 {state}   812 /tmp/a b").as_bytes());
+        for state in ["00010000 0001 01", "00000000 0001 01", "00000000 0002 03"] {
+            assert_eq!(of(state), Some((812, b"/tmp/a b".to_vec())));
+        }
+        assert_eq!(of("00000000 0001 03"), None);
     }
 
     proptest::proptest! {
         #[test]
-        fn garbage_never_panics(text in "((00010000|\\PC{0,2}) ){0,9}") {
+        fn garbage_never_panics(text in "((0002|01|\\PC{0,2}) ){0,9}") {
             listener(text.as_bytes());
         }
     }

@@ -58,7 +58,7 @@ fn has_state(file: &Held) -> bool {
 
 impl Together<'_> {
     /// The root, or the only process.
-    fn first(&self) -> u32 {
+    pub(super) fn first(&self) -> u32 {
         self.processes.first().map_or(0, |p| p.0)
     }
 
@@ -127,6 +127,7 @@ impl OwnFiles {
         // What has grown beyond the limits of this module since ssid has asked fails later.
         if !together.stand_still {
             judge_counts(together.processes)?;
+            crate::capture::aio::settle(together.processes, false)?;
         }
         // ssid has the running processes judged before it asks their target.
         if !together.stand_still && together.target.node.is_some() {
@@ -164,6 +165,8 @@ impl OwnFiles {
             let inode = f.file.inode();
             let replaced = super::replaced::kind_of(&f.file, together.target, together.has)?;
             let replaced = replaced.or_else(|| together.locked_directory(&f.file));
+            let mut state = together.task_file(&f.file, &look)?;
+            let replaced = replaced.or(state.as_ref().map(|_| OwnKind::TaskFile));
             let Some(kind) = replaced.or(OwnKind::from_u32(look.kind)) else {
                 staying.try_create_and_insert((inode.device(), inode.ino), (), GFP_KERNEL)?;
                 continue;
@@ -202,7 +205,6 @@ impl OwnFiles {
                 }
                 is_own |= !is_shared && together.may_take_port(&f.file);
             }
-            let mut state = None;
             if kind == OwnKind::Inotify {
                 state = together.watches(&f, is_own, &mut watched)?;
                 is_own = state.is_some();
@@ -239,11 +241,13 @@ impl OwnFiles {
         }
         Self::judge_watchers(&watched, &writers, &staying)?;
         let connections = own.choose_ports(together)?;
+        own.choose_named(together)?;
         own.pair_up()?;
         if !queues.settle(&own.open)? {
             return Ok(None);
         }
         own.number()?;
+        own.number_peers()?;
         own.places = Places::of(&own.open)?;
         own.note_locks(together)?;
         own.judge_segments(together)?;
@@ -311,7 +315,7 @@ impl OwnFiles {
                 let has_all = self.sharers.get(&shared) == Some(&look.files);
                 look.owner == together.user() && has_all && (is_alone || !together.stand_still)
             }
-            OwnKind::Ring => super::rings::judge(f, is_alone, together.stand_still)?,
+            OwnKind::Ring => super::rings::judge(f, is_alone, together)?,
             OwnKind::Socket if look.has_name != 0 && !together.target.for_good => false,
             OwnKind::Listener => is_alone && together.target.for_good,
             OwnKind::Path => {
@@ -320,7 +324,7 @@ impl OwnFiles {
                 (is_alone || is_busy || together.is_stored()) && together.has_path(&f.file)
             }
             // It has nothing that several could share.
-            OwnKind::Signals | OwnKind::NodeFile | OwnKind::Deleted => true,
+            OwnKind::Signals | OwnKind::NodeFile | OwnKind::TaskFile | OwnKind::Deleted => true,
             OwnKind::Process => {
                 let is_member = look.process == 0 || (together.has)(look.process);
                 if !is_member && together.stand_still {
@@ -349,6 +353,7 @@ impl OwnFiles {
             | OwnKind::Epoll
             | OwnKind::Inotify
             | OwnKind::Socket
+            | OwnKind::Named
             | OwnKind::Inet
             | OwnKind::Terminal => is_alone || !together.stand_still,
         })

@@ -14,10 +14,10 @@ use zerocopy::IntoBytes;
 
 /// Whether such a file still tells after a move who has opened it. Most others come from a system call of a stub, which is root's.
 fn knows_opener(kind: OwnKind) -> bool {
-    use OwnKind::{Again, ClusterMemory, Equal, Inet, Listener, Path, Socket, Terminal};
+    use OwnKind::{Again, ClusterMemory, Equal, Inet, Listener, Named, Path, Socket, Terminal};
     matches!(
         kind,
-        Again | ClusterMemory | Equal | Inet | Listener | Path | Socket | Terminal
+        Again | ClusterMemory | Equal | Inet | Listener | Named | Path | Socket | Terminal
     )
 }
 
@@ -79,7 +79,7 @@ impl OwnFiles {
     /// Notes the credentials with which files with names, and TCP and UDP sockets, were opened.
     #[inline(never)]
     pub(super) fn note_credentials(&mut self, together: &Together<'_>) -> Result {
-        use OwnKind::{ClusterMemory, Deleted, Equal, Fifo, Inet, Listener, Path};
+        use OwnKind::{ClusterMemory, Deleted, Equal, Fifo, Inet, Listener, Named, Path};
         if !together.stand_still || !together.target.has(since::OPENERS) {
             return Ok(());
         }
@@ -90,8 +90,10 @@ impl OwnFiles {
             is_mixed |= creds.are_raised() || [creds.uid, creds.fsuid] != [user; 2];
         }
         let open = self.open.iter().filter(|o| {
-            matches!(o.kind, ClusterMemory | Deleted | Inet | Listener | Path)
-                || o.kind == Fifo && o.own.has_name != 0
+            matches!(
+                o.kind,
+                ClusterMemory | Deleted | Inet | Listener | Named | Path
+            ) || o.kind == Fifo && o.own.has_name != 0
         });
         let open = open.map(|o| (o.number, o.kind, &o.file));
         let read = self.read.iter().filter(|r| r.is_regular());

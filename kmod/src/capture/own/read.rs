@@ -6,12 +6,13 @@
 use super::copies::{data_bytes, Holder, Original, Record};
 use super::{Judged, OwnFiles, Together};
 use crate::base::bytes::joined;
-use crate::files::own::{is_idle_log, log_of, JOURNAL_SOCKET};
+use crate::files::own::{is_idle_log, is_to_syslog, log_of, JOURNAL_SOCKET};
 use crate::image::{Kind, OwnFile, OwnKind};
 use crate::linux::{POLLERR, POLLIN};
 use crate::proto::account_cache::{self, SSSD_SOCKETS};
 use crate::proto::file::{flag, MAX_PATH_BYTES};
 use crate::proto::uapi::{FileId, MAX_COPIED_BYTES, MAX_READ_BYTES};
+use crate::proto::wire::since;
 use crate::sys::fs::file::Held;
 use crate::sys::mm::Memory;
 use crate::sys::prelude::*;
@@ -30,6 +31,8 @@ pub(super) struct Read {
     pub(super) number: u32,
     /// `None` for a connection.
     regular: Option<Regular>,
+    /// The size of its record, if it is an [`OwnKind::Log`].
+    log: Option<u32>,
 }
 
 impl Read {
@@ -69,12 +72,14 @@ impl OwnFiles {
     #[inline(never)]
     pub(super) fn find_read(&mut self, together: &Together<'_>) -> Result {
         let names = self.names()?;
+        let connects = together.target.for_good && together.target.has(since::DATAGRAMS);
         let (mut seen, mut staying) = (RBTree::new(), KVVec::new());
         for (pid, t) in together.processes {
             for d in together.descriptors(*pid, t)? {
                 let old = seen.try_create_and_insert(d.file.identity(), (), GFP_KERNEL)?;
                 if old.is_none() && names.find(&d.file).is_none() {
                     let is_log = d.cloexec && is_idle_log(&d.file, t)
+                        || connects && is_to_syslog(&d.file) && super::named::has_names_of_node(t)
                         || together.target.for_good && d.file.has_peer(JOURNAL_SOCKET);
                     staying.push((d.file, *t, is_log), GFP_KERNEL)?;
                 }
@@ -88,6 +93,7 @@ impl OwnFiles {
                 && (regular.is_some() || is_log || is_idle_connection(&file))
             {
                 let one = Read {
+                    log: log_of(&file, connects),
                     file,
                     number: FIRST_NUMBER + self.read.len() as u32,
                     regular,
@@ -162,7 +168,7 @@ impl OwnFiles {
                 is_cache: r.is_cache,
             });
             let (kind, copy, path): (_, _, &[u8]) = match original {
-                None => match log_of(&one.file) {
+                None => match one.log {
                     Some(index) => (OwnKind::Log, index, &[]),
                     None if one.file.has_peer(JOURNAL_SOCKET) => (OwnKind::Journal, 0, &[]),
                     None => (OwnKind::Reset, 0, &[]),

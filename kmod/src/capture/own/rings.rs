@@ -3,7 +3,7 @@
 //! Which rings of io_uring can move: those that are idle, and consist only of their memory.
 
 use super::super::flags::{VM_MAYSHARE, VM_MIXEDMAP, VM_NOT_CARRIED};
-use super::{Found, Judged, OwnFiles, Refusal};
+use super::{Found, Judged, OwnFiles, Refusal, Together};
 use crate::image::OwnKind;
 use crate::proto::uapi::Reason;
 use crate::sys::fs::ring::{begins_part, PlainRing};
@@ -29,7 +29,8 @@ pub(crate) fn busy_ring(fd: u32) -> Refusal {
 
 /// Checks that a ring can move. None can stay.
 #[inline(never)]
-pub(super) fn judge(f: &Found, is_alone: bool, stand_still: bool) -> Judged<bool> {
+pub(super) fn judge(f: &Found, is_alone: bool, together: &Together<'_>) -> Judged<bool> {
+    let stand_still = together.stand_still;
     let no = |reason, why: &[u8]| Err(Refusal::named(reason, f.fd.into(), why));
     let Ok(ring) = PlainRing::of(&f.file) else {
         return no(
@@ -40,6 +41,10 @@ pub(super) fn judge(f: &Found, is_alone: bool, stand_still: bool) -> Judged<bool
     if stand_still && !is_alone {
         return Err(passing(f.fd, b"io_uring that a process uses which stays"));
     }
+    let has_stuck_thread = || {
+        let threads = together.processes.iter().flat_map(|p| p.1.threads());
+        threads.flatten().any(task::ring_wait::is_stuck)
+    };
     for _ in 0..LOOKS {
         match ring.state() {
             Err(e) if e == EOPNOTSUPP => {
@@ -50,6 +55,9 @@ pub(super) fn judge(f: &Found, is_alone: bool, stand_still: bool) -> Judged<bool
             }
             Err(_) if stand_still => break,
             Err(e) if e == EBUSY => task::sleep_ms(PAUSE_MS),
+            _ if !stand_still && ring.has_waiters() && has_stuck_thread() => {
+                task::sleep_ms(PAUSE_MS)
+            }
             _ => return Ok(true),
         }
     }

@@ -31,9 +31,12 @@ pub struct Attributes {
 /// Whether the target creates the inode, too, and for this file alone.
 fn has_own_inode(kind: OwnKind, file: &Held) -> bool {
     match kind {
-        OwnKind::Memory | OwnKind::Pipe | OwnKind::Socket | OwnKind::Listener | OwnKind::Inet => {
-            true
-        }
+        OwnKind::Memory
+        | OwnKind::Pipe
+        | OwnKind::Socket
+        | OwnKind::Listener
+        | OwnKind::Named
+        | OwnKind::Inet => true,
         OwnKind::Fifo => {
             let look = file.own();
             look.kind != 0 && look.has_name == 0

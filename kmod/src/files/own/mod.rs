@@ -20,6 +20,7 @@ mod journal;
 mod listener;
 mod log;
 mod memory;
+mod named;
 mod nameless;
 mod node_file;
 mod object;
@@ -34,6 +35,7 @@ mod ring;
 mod segment;
 mod signals;
 mod socket;
+mod task_file;
 mod terminal;
 mod timer;
 
@@ -45,11 +47,11 @@ pub use deleted::deleted_state;
 pub use epoll::{entries_of, Descriptors};
 pub use inotify::{has_same_events, watch_again, watched_by, watcher_state};
 pub use journal::JOURNAL_SOCKET;
-pub use log::{is_idle_log, log_of};
+pub use log::{is_idle_log, is_to_syslog, log_of};
 pub use memory::{next_data, shared_name_in};
 pub use nameless::keeps_place;
 pub use object::Object;
-pub use proc::process_of;
+pub use proc::{process_of, TaskPath};
 pub use queue::queue_state;
 pub use segment::for_each_segment;
 pub use socket::states_in as sockets_in;
@@ -154,6 +156,8 @@ pub fn of(kind: OwnKind) -> &'static dyn Kind {
         OwnKind::Inotify => &inotify::Watcher,
         OwnKind::Socket => &socket::Socket,
         OwnKind::Listener => &listener::Listener,
+        OwnKind::Named => &named::Named,
+        OwnKind::TaskFile => &task_file::TaskFile,
         OwnKind::Journal => &journal::Journal,
         OwnKind::Inet => &inet::Inet,
         OwnKind::Process => &process::Process,
@@ -182,7 +186,7 @@ pub fn path_in(kind: u32, state: &[u8]) -> &[u8] {
         Some(OwnKind::Path | OwnKind::Fifo) => path::name_in(state),
         Some(OwnKind::Equal | OwnKind::NodeFile) => equal::name_in(state),
         Some(OwnKind::Deleted) => deleted::name_in(state),
-        Some(OwnKind::Listener) => listener::name_in(state),
+        Some(OwnKind::Listener | OwnKind::Named) => listener::name_in(state),
         Some(OwnKind::Memory) => memory::shared_name_in(state).unwrap_or_default(),
         Some(OwnKind::Ring) => b"io_uring",
         Some(OwnKind::Queue) => queue::parts(state).map_or(&[], |parts| parts.1),

@@ -94,7 +94,7 @@ const OF_UDP: &[Known] = &[
 fn known(kind: OwnKind, file: &Held) -> impl Iterator<Item = &'static Known> {
     let is_udp = || file.option_value(SOCKET, SO_TYPE, 4, 0) == Some(SOCK_DGRAM);
     let lists: &[&[Known]] = match kind {
-        OwnKind::Socket | OwnKind::Listener => &[OF_ALL, OF_UNIX],
+        OwnKind::Socket | OwnKind::Listener | OwnKind::Named => &[OF_ALL, OF_UNIX],
         OwnKind::Inet if is_udp() => &[OF_ALL, OF_INET, OF_UDP],
         OwnKind::Inet => &[OF_ALL, OF_INET, OF_TCP],
         _ => &[],

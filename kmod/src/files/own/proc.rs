@@ -41,32 +41,58 @@ const OWN_NAMES: [&[u8]; 4] = [b"maps", b"numa_maps", b"smaps", b"smaps_rollup"]
 /// Such files that show the memory which the process had when they were opened.
 const MEMORY_NAMES: [&[u8]; 2] = [b"auxv", b"environ"];
 
-/// The process of such an open file, like [`process_in`].
-pub fn process_of(file: &Held, path: &[u8], first: u32) -> Option<u32> {
-    // After an exec, these stay with the old program. Their reader may have no right to see the new one.
-    let is_one = |names: &[&[u8]]| names.iter().any(|name| path.ends_with(name));
-    process_in(path, first).filter(|pid| {
-        let task = TaskRef::first_of(*pid);
-        if is_one(&MEMORY_NAMES) {
-            task.is_some_and(|t| file.shows_memory_of(&t))
-        } else {
-            !is_one(&OWN_NAMES) || task.is_some_and(|t| file.was_opened_like(&t))
-        }
-    })
+/// The path of one of these files.
+pub struct TaskPath<'a> {
+    /// The process that it describes.
+    pub pid: u32,
+    /// The thread. For a file outside of `task/`, that is the main one.
+    pub tid: u32,
+    name: &'a [u8],
 }
 
-/// The process in the path of such a file. `first` is the process that opens them.
-fn process_in(path: &[u8], first: u32) -> Option<u32> {
-    let mut parts = path.strip_prefix(b"/proc/")?.split(|b| *b == b'/');
-    let (pid, mut name) = (parts.next()?, parts.next()?);
-    // Of its threads, only the main one is there when the files are opened.
-    if name == b"task" && parts.next()? == pid {
-        name = parts.next()?;
+impl<'a> TaskPath<'a> {
+    /// `None` for any other path.
+    pub fn parse(path: &'a [u8]) -> Option<Self> {
+        let number = |text| core::str::from_utf8(text).ok()?.parse().ok();
+        let mut parts = path.strip_prefix(b"/proc/")?.split(|b| *b == b'/');
+        let pid = number(parts.next()?)?;
+        let (tid, name) = match parts.next()? {
+            b"task" => (number(parts.next()?)?, parts.next()?),
+            name => (pid, name),
+        };
+        let this = Self { pid, tid, name };
+        let is_known =
+            this.is_public() || OWN_NAMES.contains(&name) || MEMORY_NAMES.contains(&name);
+        (is_known && parts.next().is_none()).then_some(this)
     }
-    let pid = core::str::from_utf8(pid).ok()?.parse().ok()?;
-    let can = NAMES.contains(&name)
-        || pid == first && (OWN_NAMES.contains(&name) || MEMORY_NAMES.contains(&name));
-    (can && parts.next().is_none()).then_some(pid)
+
+    /// Whether everybody may open it.
+    pub fn is_public(&self) -> bool {
+        NAMES.contains(&self.name)
+    }
+
+    /// Whether the open `file` shows what the path leads to now. After an exec, some stay with the old program. Their reader may have
+    /// no right to see the new one.
+    pub fn is_shown_by(&self, file: &Held) -> bool {
+        self.is_public()
+            || TaskRef::first_of(self.pid).is_some_and(|t| {
+                match MEMORY_NAMES.contains(&self.name) {
+                    true => file.shows_memory_of(&t),
+                    false => file.was_opened_like(&t),
+                }
+            })
+    }
+
+    /// Whether the process `first` can open it together with the other files. Only main threads are there at that time.
+    fn opens_early(&self, first: u32) -> bool {
+        self.tid == self.pid && (self.is_public() || self.pid == first)
+    }
+}
+
+/// The process that an open file describes, if the process `first` can open it again together with the other files.
+pub fn process_of(file: &Held, path: &[u8], first: u32) -> Option<u32> {
+    let path = TaskPath::parse(path)?;
+    (path.opens_early(first) && path.is_shown_by(file)).then_some(path.pid)
 }
 
 pub(super) struct Proc;
@@ -81,7 +107,9 @@ impl Kind for Proc {
     }
 
     fn create(&self, by: &Creator<'_>, _bytes: u64, state: &[u8]) -> Result<KVec<Held>> {
-        process_in(state, by.puppet.tid).ok_or(EBADMSG)?;
+        TaskPath::parse(state)
+            .filter(|path| path.opens_early(by.puppet.tid))
+            .ok_or(EBADMSG)?;
         let mut path = KVec::new();
         path.extend_from_slice(state, GFP_KERNEL)?;
         let creds = by.creds;

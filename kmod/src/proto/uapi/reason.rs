@@ -60,7 +60,7 @@ numbered! {
         Unreachable = 22,
         /// It uses System V semaphores or queues that cannot move, or has created System V memory without attaching it.
         SysvIpc = 23,
-        /// It uses asynchronous I/O, or a ring of io_uring that is busy or has special features.
+        /// It has requests of asynchronous I/O that do not end, or a ring of io_uring that is busy or has special features.
         AsyncIo = 24,
         /// It exceeds one of the [limits](moving.md#limits) or the limit for copies, or there is too little memory to
         /// describe it.

@@ -23,6 +23,12 @@ pub struct Own {
     pub pair: u64,
     /// Size of a file in memory, capacity of a pipe.
     pub bytes: u64,
+    /// For [`OwnKind::Named`]: the key of the open socket to which it is connected, or 0.
+    pub peer: u64,
+    /// For [`OwnKind::Named`]: how many sockets are connected to it, or are just sending to it.
+    pub senders: u32,
+    /// For [`OwnKind::Named`]: the file system of its name, as [`Inode::dev`].
+    pub device: u32,
     /// An [`OwnKind`]; 0 if a family cannot own it.
     pub kind: u32,
     /// Number of references to it.
@@ -483,7 +489,7 @@ impl Drop for Idle {
     }
 }
 
-/// A unix socket of a pair, or one that listens.
+/// A unix socket that can move.
 pub struct Socket<'a>(&'a Held, &'a Sock);
 
 impl<'a> Socket<'a> {
@@ -493,7 +499,10 @@ impl<'a> Socket<'a> {
     /// `EINVAL` for another file.
     pub fn of(file: &'a Held) -> Result<Self> {
         let kind = OwnKind::from_u32(file.own().kind);
-        let is_socket = matches!(kind, Some(OwnKind::Socket | OwnKind::Listener));
+        let is_socket = matches!(
+            kind,
+            Some(OwnKind::Socket | OwnKind::Listener | OwnKind::Named)
+        );
         let socket = file.as_socket().filter(|_| is_socket);
         Ok(Self(file, socket.ok_or(EINVAL)?))
     }

@@ -61,7 +61,7 @@ impl<'a> PlainRing<'a> {
     /// Its state, if it is idle.
     ///
     /// # Errors
-    /// `EOPNOTSUPP` when something is registered; `EBUSY` while it has requests or waiters; `EAGAIN` while it is locked.
+    /// `EOPNOTSUPP` when something is registered; `EBUSY` while it has requests; `EAGAIN` while it is locked.
     pub fn state(&self) -> Result<RingState> {
         // SAFETY: The ring is locked.
         self.locked(|ctx| unsafe {
@@ -87,6 +87,12 @@ impl<'a> PlainRing<'a> {
                 reserved: 0,
             })
         })
+    }
+
+    /// Whether a thread waits for its completions.
+    pub fn has_waiters(&self) -> bool {
+        // SAFETY: The file keeps the context.
+        unsafe { c::wq_has_sleeper(&raw mut (*self.1).__bindgen_anon_4.cq_wait) }
     }
 
     /// Lets a new ring count on where another one has stopped.
@@ -197,7 +203,7 @@ unsafe fn has_registered(ctx: *mut c::io_ring_ctx) -> bool {
     }
 }
 
-/// Whether it has requests, waiters, or completions that have found no room.
+/// Whether it has requests, or completions that have found no room.
 ///
 /// # Safety
 /// The ring is locked.
@@ -211,9 +217,7 @@ unsafe fn is_busy(ctx: *mut c::io_ring_ctx) -> bool {
             c::_cond_resched();
         }
         let waits = &raw mut (*ctx).__bindgen_anon_4;
-        used != 0
-            || (&raw const (*waits).check_cq).read_volatile() != 0
-            || c::wq_has_sleeper(&raw mut (*waits).cq_wait)
+        used != 0 || (&raw const (*waits).check_cq).read_volatile() != 0
     }
 }
 

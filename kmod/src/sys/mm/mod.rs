@@ -2,6 +2,7 @@
 
 //! The memory of user tasks: their mappings and pages.
 
+pub mod aio;
 pub mod alias;
 pub mod area;
 pub mod caller;

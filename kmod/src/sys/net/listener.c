@@ -17,27 +17,22 @@ static_assert(sizeof_field(struct ssi_listener, name) >= UNIX_PATH_MAX);
 
 #define NAME_AT offsetof(struct sockaddr_un, sun_path)
 
-/* Describes a listening unix socket. Returns false for any other file, and for a socket that nobody finds by a name. */
-bool ssi_listener_get(struct file *f, struct ssi_listener *l)
+/* Describes where others find a bound unix socket. Returns false if no name leads to it. */
+bool ssi_socket_place(struct socket *s, struct ssi_listener *l)
 {
-	struct socket *s = sock_from_file(f);
 	struct path now __free(path_put) = {};
 	char text[UNIX_PATH_MAX];
 	struct dentry *directory;
 	struct unix_sock *u;
 	const char *path;
 
-	/* A socket that stands for one of another node has the family of that, but other operations. */
-	if (!s || !s->sk || s->ops->family != PF_UNIX || smp_load_acquire(&s->sk->sk_state) != TCP_LISTEN)
-		return false;
-	if (!net_eq(sock_net(s->sk), &init_net) && !ssi_network_is_own(sock_net(s->sk)))
-		return false;
-	if (ssi_filter_get(s->sk, NULL, 0) < 0)
-		return false;
-	/* It was bound before it began to listen, and keeps its address until it is closed. */
+	/* It keeps its address until it is closed. */
 	u = unix_sk(s->sk);
 	*l = (struct ssi_listener){ .backlog = s->sk->sk_max_ack_backlog };
 	if (!u->path.dentry) {
+		/* A path without a file is one that ssi_socket_show() has set. */
+		if (u->addr->name->sun_path[0])
+			return false;
 		l->name_bytes = u->addr->len - NAME_AT;
 		memcpy(l->name, u->addr->name->sun_path, l->name_bytes);
 		return true;
@@ -57,6 +52,21 @@ bool ssi_listener_get(struct file *f, struct ssi_listener *l)
 	l->directory_mode = d_inode(directory)->i_mode & (S_IRWXUGO | S_ISVTX);
 	dput(directory);
 	return true;
+}
+
+/* Describes a listening unix socket. Returns false for any other file, and for a socket that nobody finds by a name. */
+bool ssi_listener_get(struct file *f, struct ssi_listener *l)
+{
+	struct socket *s = sock_from_file(f);
+
+	/* A socket that stands for one of another node has the family of that, but other operations. */
+	if (!s || !s->sk || s->ops->family != PF_UNIX || smp_load_acquire(&s->sk->sk_state) != TCP_LISTEN)
+		return false;
+	if (!net_eq(sock_net(s->sk), &init_net) && !ssi_network_is_own(sock_net(s->sk)))
+		return false;
+	if (ssi_filter_get(s->sk, NULL, 0) < 0)
+		return false;
+	return ssi_socket_place(s, l);
 }
 
 /* Creates the directory of `path`, as tmux and ssh-agent do for their sockets. */
@@ -197,8 +207,8 @@ static int bind_without_links(struct socket *s, const struct ssi_listener *l)
 	return r;
 }
 
-/* Creates a socket that listens under this name, with the rights of the caller and in its network. */
-struct file *ssi_listener_new(int type, const struct ssi_listener *l, bool follows_links)
+/* Creates a socket with this name, with the rights of the caller and in its network. */
+struct file *ssi_listener_new(int type, const struct ssi_listener *l, bool follows_links, bool listens)
 {
 	const bool is_path = l->name[0];
 	struct socket *s;
@@ -214,7 +224,8 @@ struct file *ssi_listener_new(int type, const struct ssi_listener *l, bool follo
 	umask = xchg(&current->fs->umask, 0);
 	r = is_path && !follows_links ? bind_without_links(s, l) : bind_again(s, l);
 	current->fs->umask = umask;
-	r = r ?: kernel_listen(s, min_t(u32, l->backlog, READ_ONCE(sock_net(s->sk)->core.sysctl_somaxconn)));
+	if (listens)
+		r = r ?: kernel_listen(s, min_t(u32, l->backlog, READ_ONCE(sock_net(s->sk)->core.sysctl_somaxconn)));
 	if (r) {
 		sock_release(s);
 		return ERR_PTR(r);

@@ -53,6 +53,6 @@ impl Held {
     pub fn listen(kind: u32, state: &ListenerState, follows_links: bool) -> Result<Self> {
         let kind = c_int::try_from(kind).map_err(|_| EBADMSG)?;
         // SAFETY: The C side checks the length of the name. The reference is ours.
-        unsafe { Self::from_result(c::ssi_listener_new(kind, state, follows_links)) }
+        unsafe { Self::from_result(c::ssi_listener_new(kind, state, follows_links, true)) }
     }
 }

@@ -9,6 +9,7 @@ pub mod genl;
 mod inet;
 pub mod listener;
 pub mod message;
+pub mod named;
 pub mod namespace;
 pub mod network;
 pub mod ports;

@@ -13,11 +13,10 @@
 #include "sys/fs/file.h"
 #include "sys/task/task.h"
 
-/* Sockets that others find by a name, or that hold something that is neither data nor an ordinary option, are not copied. */
+/* Sockets that hold something that is neither data nor an ordinary option, are not copied. */
 static bool is_plain(struct sock *sk)
 {
 	return sk->sk_family == PF_UNIX &&
-	       (!unix_sk(sk)->addr || (sk->sk_state == TCP_ESTABLISHED && sk->sk_type != SOCK_DGRAM)) &&
 #if IS_ENABLED(CONFIG_AF_UNIX_OOB)
 	       !unix_sk(sk)->oob_skb &&
 #endif
@@ -54,6 +53,10 @@ void ssi_socket_look(struct file *f, struct ssi_own *o)
 	}
 	if (!sk || s->ops->family != PF_UNIX || !is_plain(sk))
 		return;
+	if (!has_credentials(sk) && !ssi_socket_has_files(f) && ssi_named_look(s, o))
+		return;
+	if (unix_sk(sk)->addr && (sk->sk_state != TCP_ESTABLISHED || sk->sk_type == SOCK_DGRAM))
+		return;
 	unix_state_lock(sk);
 	peer = unix_peer(sk);
 	/* A datagram socket may be connected to one that is connected elsewhere. */
@@ -85,14 +88,20 @@ int ssi_socket_name(struct file *f, u8 *to)
 	return READ_ONCE(unix_peer(sk)) ? n : -ENOTCONN;
 }
 
-/* Gives an end of a new pair a name, as accept(2) does. Nobody finds it by that. */
-int ssi_socket_set_name(struct file *f, const u8 *name, u32 bytes)
+/* Has a new socket show a name by which nobody finds it. One that is bound to a path can show a path that is no longer. */
+int ssi_socket_show(struct sock *sk, const u8 *name, u32 bytes)
 {
-	struct sock *sk = sock_from_file(f)->sk;
-	struct unix_address *address;
+	struct unix_address *address = unix_sk(sk)->addr;
 
-	if (!bytes || bytes > UNIX_PATH_MAX || unix_sk(sk)->addr || !unix_peer(sk) || sk->sk_type == SOCK_DGRAM)
+	if (!bytes || bytes > UNIX_PATH_MAX)
 		return -EBADMSG;
+	if (address) {
+		if (!unix_sk(sk)->path.dentry || !name[0] || name[bytes - 1] || sizeof(sa_family_t) + bytes > address->len)
+			return -EBADMSG;
+		memcpy(address->name->sun_path, name, bytes);
+		WRITE_ONCE(address->len, sizeof(sa_family_t) + bytes);
+		return 0;
+	}
 	address = kzalloc(sizeof(*address) + sizeof(struct sockaddr_storage), GFP_KERNEL);
 	if (!address)
 		return -ENOMEM;
@@ -103,6 +112,16 @@ int ssi_socket_set_name(struct file *f, const u8 *name, u32 bytes)
 	memcpy(address->name->sun_path, name, bytes);
 	smp_store_release(&unix_sk(sk)->addr, address);
 	return 0;
+}
+
+/* Gives an end of a new pair a name, as accept(2) does. */
+int ssi_socket_set_name(struct file *f, const u8 *name, u32 bytes)
+{
+	struct sock *sk = sock_from_file(f)->sk;
+
+	if (unix_sk(sk)->addr || !unix_peer(sk) || sk->sk_type == SOCK_DGRAM)
+		return -EBADMSG;
+	return ssi_socket_show(sk, name, bytes);
 }
 
 /* What SO_PEERCRED says. Without a peer, nothing is set. */

@@ -36,6 +36,7 @@ void ssi_peer_set(struct sock *sk, u32 pid, u32 uid, u32 gid);
 void ssi_socket_set_peer(struct file *f, const struct ssi_socket_end *e);
 int ssi_socket_bytes(struct file *f);
 int ssi_socket_name(struct file *f, u8 *to);
+int ssi_socket_show(struct sock *sk, const u8 *name, u32 bytes);
 int ssi_socket_set_name(struct file *f, const u8 *name, u32 bytes);
 bool ssi_socket_has_files(struct file *f);
 int ssi_socket_queue(struct file *f, struct ssi_queue_size *size, struct ssi_message *messages, struct file **files, u8 *data);
@@ -46,7 +47,15 @@ int ssi_filter_set(struct sock *sk, const u8 *program, size_t bytes);
 
 /* listener.c */
 bool ssi_listener_get(struct file *f, struct ssi_listener *l);
-struct file *ssi_listener_new(int type, const struct ssi_listener *l, bool follows_links);
+struct file *ssi_listener_new(int type, const struct ssi_listener *l, bool follows_links, bool listens);
+bool ssi_socket_place(struct socket *s, struct ssi_listener *l);
+
+/* named.c: the longest queue of datagrams that moves */
+#define SSI_MAX_DATAGRAMS 4096
+bool ssi_named_look(struct socket *s, struct ssi_own *o);
+bool ssi_named_get(struct socket *s, struct ssi_named *n);
+size_t ssi_named_senders(struct socket *s, struct ssi_unix_name *names, size_t room);
+int ssi_named_connect(struct socket *s, struct socket *to);
 
 /* sock.c */
 void ssi_sock_get_facts(struct sock *sk, struct ssi_socket_facts *f);
@@ -54,6 +63,11 @@ void ssi_sock_set_facts(struct sock *sk, const struct ssi_socket_facts *f);
 bool ssi_sock_has_memory_limit(struct sock *sk);
 u32 ssi_sock_copy_waiting(struct sock *sk, u32 skipped, u8 *to, u32 room);
 int ssi_sock_leave_cgroup(struct socket *sock);
+
+static inline u32 ssi_max_backlog(void)
+{
+	return READ_ONCE(init_net.core.sysctl_somaxconn);
+}
 
 /* Up to which size the kernel lets the receive buffer of a TCP socket grow. */
 static inline int ssi_sock_max_rcvbuf(struct sock *sk)

@@ -22,9 +22,10 @@ struct cred *ssi_creds_without_groups(void)
  * Who may trace the caller's process and read its core dumps: 1 its user, 0 and 2 only root. The kernel's own functions
  * for this are not exported.
  */
-u32 ssi_dumpable_get(void)
+u32 ssi_dumpable_of(struct task_struct *t)
 {
-	return READ_ONCE(rcu_dereference_protected(current->exec_state, true)->dumpable);
+	guard(rcu)();
+	return READ_ONCE(rcu_dereference(t->exec_state)->dumpable);
 }
 
 void ssi_dumpable_set(u32 value)

@@ -158,7 +158,7 @@ pub const DUMPABLE_BY_OWNER: u32 = 1;
 /// Who may trace the caller's process: with [`DUMPABLE_BY_OWNER`] its user, otherwise only root.
 pub fn dumpable() -> u32 {
     // SAFETY: The caller is a user task.
-    unsafe { c::ssi_dumpable_get() }
+    unsafe { c::ssi_dumpable_of(super::current()) }
 }
 
 /// Sets who may trace the caller's process, see [`dumpable`].

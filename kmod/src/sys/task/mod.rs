@@ -21,6 +21,7 @@ pub mod opener;
 mod process;
 mod registers;
 mod restart;
+pub mod ring_wait;
 pub mod running;
 pub mod seccomp;
 mod signal;
@@ -245,6 +246,18 @@ impl TaskRef {
     pub fn exit_code(&self) -> i32 {
         // SAFETY: The task is referenced.
         unsafe { exit_code_of(self.as_ptr()) }
+    }
+
+    /// When it was started, in ns of this kernel. This tells it from other tasks that have had its ID.
+    pub fn start_time(&self) -> u64 {
+        // SAFETY: The task is referenced.
+        unsafe { (&raw const (*self.as_ptr()).start_time).read_volatile() }
+    }
+
+    /// Whether its user may trace it.
+    pub fn is_dumpable(&self) -> bool {
+        // SAFETY: The task is referenced.
+        unsafe { c::ssi_dumpable_of(self.as_ptr()) == DUMPABLE_BY_OWNER }
     }
 
     /// Its name.

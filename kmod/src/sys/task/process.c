@@ -59,7 +59,7 @@ void ssi_process_get(struct ssi_process *p)
 	task_unlock(current->group_leader);
 	p->umask = current->fs->umask;
 	p->personality = current->personality;
-	p->dumpable = ssi_dumpable_get();
+	p->dumpable = ssi_dumpable_of(current);
 	p->exit_signal = current->group_leader->exit_signal;
 	p->oom_score_adj = current->signal->oom_score_adj;
 	p->future_locks = ssi_future_locks(mm);

@@ -2,8 +2,8 @@
 
 //! Interrupted system calls of the caller, which continue through a restart block or are made again.
 //!
-//! sigtimedwait(2), semtimedop(2) and epoll_wait(2) have no restart block, and keep their deadline on the kernel stack. So a probe notes
-//! it when they go to sleep or wake up, and shortens the sleep of a call that is made again. The note is in the futex fields of the
+//! sigtimedwait(2), semtimedop(2), io_getevents(2) and epoll_wait(2) have no restart block, and keep their deadline on the kernel stack.
+//! So a probe notes it when they go to sleep or wake up, and shortens the sleep of a call that is made again. The note is in the futex fields of the
 //! task's unused restart block. The probe is on only around moves.
 
 use super::{current, now_ns, TaskRef, ThreadState};
@@ -80,7 +80,8 @@ fn drop_note() {
     }
 }
 
-const TIMED_WAITS: [u32; 5] = [
+const TIMED_WAITS: [u32; 6] = [
+    c::__NR_io_getevents,
     c::__NR_epoll_wait,
     c::__NR_epoll_pwait,
     c::__NR_epoll_pwait2,
@@ -107,14 +108,36 @@ fn epoll_begins(_: &mut Entry) {
     }
 }
 
-/// schedule_hrtimeout_range(expires, slack, mode). The other two calls get here before they can fail with `EINTR`.
+/// schedule_hrtimeout_range(expires, slack, mode). sigtimedwait(2) and semtimedop(2) get here before they can fail with `EINTR`.
 ///
 /// # Safety
 /// It is the handler of that function.
 unsafe fn sleeps(call: &mut Entry) {
-    if !syscall::is_from_user() || !is_timed_wait() {
-        return;
+    if syscall::is_from_user() && is_timed_wait() {
+        // SAFETY: The argument is null, or a time on the caller's stack.
+        keep_deadline(unsafe { call.pointer::<i64>(0).as_mut() }, call.argument(2));
     }
+}
+
+/// hrtimer_sleeper_start_expires(sleeper, mode), by which io_getevents(2) starts its timer.
+///
+/// # Safety
+/// It is the handler of that function.
+unsafe fn timer_starts(call: &mut Entry) {
+    if syscall::is_from_user()
+        && is_timed_wait()
+        && syscall::number() as u32 == c::__NR_io_getevents
+    {
+        // SAFETY: The timer is the caller's, and does not run yet.
+        let timer = unsafe { &mut (*call.pointer::<c::hrtimer_sleeper>(0)).timer };
+        let slack = timer.node.expires.saturating_sub(timer._softexpires);
+        keep_deadline(Some(&mut timer._softexpires), call.argument(1));
+        timer.node.expires = timer._softexpires.saturating_add(slack);
+    }
+}
+
+/// Notes when the sleep of a timed wait `expires`. If the call is made again, that is no later than the first time.
+fn keep_deadline(expires: Option<&mut i64>, mode: usize) {
     // SAFETY: These are the caller's own fields.
     let (state, sp) = unsafe {
         (
@@ -126,11 +149,10 @@ unsafe fn sleeps(call: &mut Entry) {
     if syscall::result() != NO_RESULT || state & c::TASK_UNINTERRUPTIBLE != 0 {
         return;
     }
-    // SAFETY: The argument is null, or a time on the caller's stack.
-    let Some(expires) = (unsafe { call.pointer::<i64>(0).as_mut() }) else {
+    let Some(expires) = expires else {
         return drop_note();
     };
-    let is_relative = call.argument(2) as u32 & c::HRTIMER_MODE_REL != 0;
+    let is_relative = mode as u32 & c::HRTIMER_MODE_REL != 0;
     let base = if is_relative { now_ns() as i64 } else { 0 };
     if let Some((_, deadline)) =
         note().filter(|note| note.0 == sp && marked_number() & RESUMED_CALL != 0)
@@ -182,7 +204,7 @@ pub fn is_deadline_due() -> bool {
     all.filter_map(|used| TaskRef::find(used.0)).any(is_due)
 }
 
-/// From now on, those three calls keep their deadlines when the module interrupts them.
+/// From now on, those four calls keep their deadlines when the module interrupts them.
 ///
 /// # Errors
 /// `ENOENT` when this kernel lacks the functions that are watched.
@@ -194,7 +216,9 @@ pub fn watch_deadlines() -> Result {
         Probe::new(
             &[
                 (c"schedule_hrtimeout_range", sleeps),
+                (c"hrtimer_sleeper_start_expires", timer_starts),
                 (c"hrtimer_cancel", wakes),
+                (c"arch_do_signal_or_restart", super::ring_wait::has_ended),
                 (c"__x64_sys_epoll_wait", epoll_begins),
                 (c"__x64_sys_epoll_pwait", epoll_begins),
                 (c"__x64_sys_epoll_pwait2", epoll_begins),

@@ -50,7 +50,7 @@ struct vfsmount *ssi_ns_keys(struct nsproxy *p, struct user_namespace *owner, u3
 void ssi_cpuid(u32 leaf, u32 subleaf, u32 *r);
 u64 ssi_xcr0(void);
 struct cred *ssi_creds_without_groups(void);
-u32 ssi_dumpable_get(void);
+u32 ssi_dumpable_of(struct task_struct *t);
 void ssi_dumpable_set(u32 value);
 void ssi_process_get(struct ssi_process *p);
 void ssi_clock_offsets(s64 *monotonic_ns, s64 *boottime_ns);
