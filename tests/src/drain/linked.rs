@@ -8,7 +8,7 @@ use super::{SHUT_DOWN, SOON, as_user, must_say, ok, remove_leftovers};
 use crate::harness::cluster::{Cluster, Kind, N1, N2, N3};
 use crate::harness::host::eventually;
 
-/// Such a listener moves and returns. The dry run names one whose name is in use elsewhere, and one that has no name left.
+/// Such a listener moves and returns. The dry run names one whose name is in use elsewhere, but not one that has no name left.
 pub(super) fn sockets(cluster: &Cluster) -> Result<()> {
     const NAME: &str = "/tmp/linked.sock";
     let nodes = cluster.nodes();
@@ -33,7 +33,7 @@ pub(super) fn sockets(cluster: &Cluster) -> Result<()> {
     let end = format!("pkill -f '[l]istens.py'; rm -f {NAME}");
     remove_leftovers(cluster, N1)?;
     cluster.on_all(&nodes, |on| start(on, "/tmp/linked.gone:"))?;
-    let lost = format!("may lose unix socket /tmp/linked.gone, unix socket {NAME}\n");
+    let lost = format!("may lose unix socket {NAME}\n");
     must_say(cluster, "drain n1 --dry-run", 0, &[&lost])?;
     cluster.on_all(&nodes, |on| cluster.sh(on, &end))?;
 
