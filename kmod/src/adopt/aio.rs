@@ -43,9 +43,12 @@ pub(super) fn restore(p: &Parsed<'_>, leader: &Puppet) -> Result {
     for &(old, events) in &p.aio {
         let (place, _) = p.mapping_at(old.address).ok_or(EBADMSG)?;
         let (bytes, [first, second]) = (old.bytes(), old.unread());
-        if (place.start, place.end - place.start, place.way)
-            != (old.address, bytes, Way::Fresh as u32)
-            || events.len() != first.1 + second.1
+        if (
+            place.start,
+            place.end.saturating_sub(place.start),
+            place.way,
+        ) != (old.address, bytes, Way::Fresh as u32)
+            || events.len() != old.unread_bytes()
         {
             return Err(EBADMSG);
         }

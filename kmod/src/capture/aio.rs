@@ -27,15 +27,14 @@ const PROTECTION: u64 = 7;
 /// [`Reason::AsyncIo`].
 #[inline(never)]
 pub fn settle(processes: &[(u32, &TaskRef)], stand_still: bool) -> Judged<()> {
-    let end_ns = task::now_ns() + END_IN_NS;
+    let end_ns = task::now_ns().saturating_add(END_IN_NS);
     for (pid, t) in processes {
         let Some(memory) = Memory::of(t) else {
             continue;
         };
         let no = |why: &[u8]| Err(Refusal::named(Reason::AsyncIo, 0, why).of_member(*pid));
         for (k, one) in memory.aio_contexts().enumerate() {
-            let [first, second] = one.state.unread();
-            if k >= MAX_AIO_CONTEXTS || first.1 + second.1 >= MAX_RECORD_BYTES {
+            if k >= MAX_AIO_CONTEXTS || one.state.unread_bytes() >= MAX_RECORD_BYTES {
                 return no(b"more than 256 AIO contexts, or 32,767 unread events in one");
             }
             if one.waits {
@@ -60,7 +59,11 @@ pub(super) fn blank_rings(memory: &Memory, vmas: &mut [Vma]) {
         let Some(v) = place.ok().and_then(|k| vmas.get_mut(k)) else {
             continue;
         };
-        let shape = (v.file_key, v.end - v.start, v.flags & PROTECTION);
+        let shape = (
+            v.file_key,
+            v.end.saturating_sub(v.start),
+            v.flags & PROTECTION,
+        );
         if shape == (one.file_key, one.state.bytes(), READ_WRITE) {
             *v = Vma {
                 start: v.start,
@@ -75,7 +78,7 @@ pub(super) fn blank_rings(memory: &Memory, vmas: &mut [Vma]) {
 /// Runs in a thread of the process.
 fn unread_events(context: &AioContext) -> Result<KVVec<u8>> {
     let [first, second] = context.unread();
-    let mut events = KVVec::of_zeros(first.1 + second.1)?;
+    let mut events = KVVec::of_zeros(context.unread_bytes())?;
     let (older, newer) = events.split_at_mut(first.1);
     user_read(older, first.0)?;
     user_read(newer, second.0)?;

@@ -30,7 +30,18 @@ impl AioContext {
 
     /// Size of the ring.
     pub fn bytes(&self) -> u64 {
-        (u64::from(self.slots) + 1) * Self::SLOT_BYTES as u64
+        Self::offset_of(self.slots)
+    }
+
+    fn offset_of(slot: u32) -> u64 {
+        u64::from(slot)
+            .saturating_add(1)
+            .saturating_mul(Self::SLOT_BYTES as u64)
+    }
+
+    /// Size of the unread events.
+    pub fn unread_bytes(&self) -> usize {
+        self.unread().iter().map(|part| part.1).sum()
     }
 
     /// The address and the size of the unread events, before and after the ring wraps around.
@@ -40,10 +51,10 @@ impl AioContext {
             false => [self.head..self.slots, 0..self.tail],
         };
         parts.map(|slots| {
-            let offset = (u64::from(slots.start) + 1) * Self::SLOT_BYTES as u64;
+            let offset = Self::offset_of(slots.start);
             (
                 self.address.wrapping_add(offset),
-                slots.len() * Self::SLOT_BYTES,
+                slots.len().saturating_mul(Self::SLOT_BYTES),
             )
         })
     }

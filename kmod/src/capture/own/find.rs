@@ -315,7 +315,9 @@ impl OwnFiles {
                 let has_all = self.sharers.get(&shared) == Some(&look.files);
                 look.owner == together.user() && has_all && (is_alone || !together.stand_still)
             }
-            OwnKind::Ring => super::rings::judge(f, is_alone, together)?,
+            OwnKind::Ring => {
+                super::rings::judge(f, is_alone, together.stand_still, together.processes)?
+            }
             OwnKind::Socket if look.has_name != 0 && !together.target.for_good => false,
             OwnKind::Listener => is_alone && together.target.for_good,
             OwnKind::Path => {

@@ -3,7 +3,7 @@
 //! Which rings of io_uring can move: those that are idle, and consist only of their memory.
 
 use super::super::flags::{VM_MAYSHARE, VM_MIXEDMAP, VM_NOT_CARRIED};
-use super::{Found, Judged, OwnFiles, Refusal, Together};
+use super::{Found, Judged, OwnFiles, Refusal};
 use crate::image::OwnKind;
 use crate::proto::uapi::Reason;
 use crate::sys::fs::ring::{begins_part, PlainRing};
@@ -29,8 +29,12 @@ pub(crate) fn busy_ring(fd: u32) -> Refusal {
 
 /// Checks that a ring can move. None can stay.
 #[inline(never)]
-pub(super) fn judge(f: &Found, is_alone: bool, together: &Together<'_>) -> Judged<bool> {
-    let stand_still = together.stand_still;
+pub(super) fn judge(
+    f: &Found,
+    is_alone: bool,
+    stand_still: bool,
+    processes: &[(u32, &task::TaskRef)],
+) -> Judged<bool> {
     let no = |reason, why: &[u8]| Err(Refusal::named(reason, f.fd.into(), why));
     let Ok(ring) = PlainRing::of(&f.file) else {
         return no(
@@ -42,7 +46,7 @@ pub(super) fn judge(f: &Found, is_alone: bool, together: &Together<'_>) -> Judge
         return Err(passing(f.fd, b"io_uring that a process uses which stays"));
     }
     let has_stuck_thread = || {
-        let threads = together.processes.iter().flat_map(|p| p.1.threads());
+        let threads = processes.iter().flat_map(|p| p.1.threads());
         threads.flatten().any(task::ring_wait::is_stuck)
     };
     for _ in 0..LOOKS {

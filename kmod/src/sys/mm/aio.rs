@@ -29,7 +29,7 @@ impl Memory {
             let (mut state, mut usage) = (AioContext::default(), c::ssi_aio_use::default());
             // SAFETY: The memory is referenced.
             let index = unsafe { c::ssi_aio_next(self.raw(), next, &mut state, &mut usage) };
-            next = u32::try_from(index).ok()? + 1;
+            next = u32::try_from(index).ok()?.saturating_add(1);
             Some(Context {
                 state,
                 file_key: usage.file_key,

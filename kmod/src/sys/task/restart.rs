@@ -3,8 +3,8 @@
 //! Interrupted system calls of the caller, which continue through a restart block or are made again.
 //!
 //! sigtimedwait(2), semtimedop(2), io_getevents(2) and epoll_wait(2) have no restart block, and keep their deadline on the kernel stack.
-//! So a probe notes it when they go to sleep or wake up, and shortens the sleep of a call that is made again. The note is in the futex fields of the
-//! task's unused restart block. The probe is on only around moves.
+//! So a probe notes it when they go to sleep or wake up, and shortens the sleep of a call that is made again. The note is in the futex
+//! fields of the task's unused restart block. The probe is on only around moves.
 
 use super::{current, now_ns, TaskRef, ThreadState};
 use crate::image::RESUMED_CALL;
