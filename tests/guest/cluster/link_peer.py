@@ -476,7 +476,7 @@ def test_compressed_frames(genl: Genl, secure: bool) -> None:
         p.frame(cls, K_COMPRESSED, struct.pack("<IH", size, K_SIGNAL) + body, seq=1)
 
     for cls, size, body, error in [
-        (MEMORY, len(data), block, errno.EPROTO),
+        (CONTROL, len(data), block, errno.EPROTO),
         (BULK, 1 << 30, block, errno.EMSGSIZE),
         (BULK, len(data) - 1, block, errno.EBADMSG),
         (BULK, len(data) + 1, block, errno.EBADMSG),
