@@ -66,6 +66,17 @@ impl Changes {
             .map(|found| found.0)
     }
 
+    /// The kept copy that a mapping shows from now on. A mapping names its file by `path`, or by number if the file is also open.
+    fn copy_for(&self, m: &Mapping, path: &[u8], summary: &Summary) -> Option<u32> {
+        if !matches!(Way::from_u32(m.way), Some(Way::File | Way::FilePaged)) {
+            return None;
+        }
+        match summary.by_path.get(&m.special) {
+            Some(open) => self.number_of(self.replaced.get(&open.path)?),
+            None => self.number_of(path),
+        }
+    }
+
     pub(super) fn apply(
         &self,
         bytes: &[u8],
@@ -120,15 +131,13 @@ impl Changes {
                 Kind::Exe if let Some(number) = self.number_of(body) => {
                     put(out, Kind::ExeCopy, &[u64::from(number).as_bytes()])
                 }
-                Kind::Mapping => match fixed::<Mapping>(body)? {
-                    (m, path)
-                        if matches!(Way::from_u32(m.way), Some(Way::File | Way::FilePaged))
-                            && let Some(special) = self.number_of(path) =>
-                    {
-                        put(out, kind, &[Mapping { special, ..m }.as_bytes()]);
+                Kind::Mapping => {
+                    let (m, path) = fixed::<Mapping>(body)?;
+                    match self.copy_for(&m, path, summary) {
+                        Some(special) => put(out, kind, &[Mapping { special, ..m }.as_bytes()]),
+                        None => put(out, kind, &[body]),
                     }
-                    _ => put(out, kind, &[body]),
-                },
+                }
                 Kind::OwnFile => put(out, kind, &[&self.own_file(body, lookup)?]),
                 Kind::OwnData => match fixed::<OwnData>(body)?.0 {
                     OwnData {

@@ -255,12 +255,18 @@ def rewritten():
 def upgraded():
     shutil.copy(sys.executable, "python3")
     Path("jar").write_text("old")
-    job = Job("import mmap; jar = os.open('jar', os.O_RDONLY); view = mmap.mmap(jar, 0, prot=mmap.PROT_READ)", python="./python3")
+    # The dynamic loader, too, has a library open while it maps it privately.
+    job = Job("""import mmap
+jar = os.open('jar', os.O_RDONLY)
+view, private = mmap.mmap(jar, 0, prot=mmap.PROT_READ), mmap.mmap(jar, 0, mmap.MAP_PRIVATE, mmap.PROT_READ)
+written = mmap.mmap(jar, 0, mmap.MAP_PRIVATE)
+written[:1] = b'O'""", python="./python3")
     for _ in range(2):
         job.suspend()
         sh("cp /bin/true new; mv new python3; echo next >new; mv new jar", 0)
         job.start("resume")
         assert job("complex(1, 2) ** 2, os.pread(jar, 9, 0), view[:]") == (-3 + 4j, b"old", b"old")
+        assert job("private[:], written[:]") == (b"old", b"Old")
         assert "/jar" in Path(f"/proc/{job.pid}/maps").read_text()
 
 
