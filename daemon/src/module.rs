@@ -29,6 +29,8 @@ const ANSWER_IN: Duration = Duration::from_secs(20);
 /// Maximum number of concurrent requests. Further requests wait. Requests that hold the cluster together have a limit
 /// of their own.
 const MAX_REQUESTS: usize = 16;
+/// How often the module is asked about a process whose memory is locked.
+const MAX_EXAMINATIONS: usize = 8;
 /// Maximum number of events in the queue. It is far larger than the number of links and migrations at any time. If the
 /// queue is full, the reader waits, and the kernel reports lost events.
 const MAX_EVENTS: usize = 256;
@@ -302,21 +304,34 @@ impl Kmod {
         manner: &[Attr],
         devices: &[Device],
     ) -> Result<(), Error> {
-        let answer = self
-            .call(Cmd::Why, &|w| {
-                w.bytes(Attr::Omitted, omitted.as_bytes())?;
-                w.bytes(Attr::Companions, companions.as_bytes())?;
-                w.bytes(Attr::Devices, devices.as_bytes())?;
-                for attr in manner {
-                    w.bytes(*attr, &[])?;
-                }
-                if let Some(to) = to {
-                    w.u32(Attr::Peer, u32::from(to.get()))?;
-                }
-                w.u32(Attr::Pid, pid)
-            })
-            .await?;
-        verdict(Cmd::Why, &answer)
+        self.examine(&|w| {
+            w.bytes(Attr::Omitted, omitted.as_bytes())?;
+            w.bytes(Attr::Companions, companions.as_bytes())?;
+            w.bytes(Attr::Devices, devices.as_bytes())?;
+            for attr in manner {
+                w.bytes(*attr, &[])?;
+            }
+            if let Some(to) = to {
+                w.u32(Attr::Peer, u32::from(to.get()))?;
+            }
+            w.u32(Attr::Pid, pid)
+        })
+        .await
+        .map(drop)
+    }
+
+    /// Sends [`Cmd::Why`], and returns the answer unless it is a refusal. The module waits only a second for the lock of a memory,
+    /// which a large program holds for longer in a fork. That must not decide whether the program survives.
+    async fn examine(&self, fill: Fill<'_>) -> Result<Vec<u8>, Error> {
+        let mut attempts = 1..MAX_EXAMINATIONS;
+        loop {
+            let answer = self.call(Cmd::Why, fill).await?;
+            match verdict(Cmd::Why, &answer) {
+                Err(Error::Refused(r))
+                    if r.reason == Reason::Unreachable && attempts.next().is_some() => {}
+                judged => return judged.map(|()| answer),
+            }
+        }
     }
 
     /// Allows the process `pid` to arrive from `from` under `token`. `uids` are the user IDs that it may have. `groups`

@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 
 use ssi::proto::id::NodeId;
-use ssi::proto::uapi::{Attr, Attrs, Cmd, Device, MAX_VALUE_BYTES};
+use ssi::proto::uapi::{Attr, Attrs, Device, MAX_VALUE_BYTES};
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, IntoBytes};
 
-use super::{Error, Kmod, verdict};
+use super::{Error, Kmod};
 
 /// What a target would reserve for the segments of a process tree.
 #[derive(Clone, Debug, Default)]
@@ -62,7 +62,7 @@ impl Kmod {
         manner: &[Attr],
     ) -> Result<Forecast, Error> {
         let answer = self
-            .call(Cmd::Why, &|w| {
+            .examine(&|w| {
                 for attr in manner {
                     w.bytes(*attr, &[])?;
                 }
@@ -74,7 +74,6 @@ impl Kmod {
                 w.bytes(Attr::Devices, devices.as_bytes())
             })
             .await?;
-        verdict(Cmd::Why, &answer)?;
         Ok(Attrs::parse(&answer).map(Forecast::of).unwrap_or_default())
     }
 }

@@ -165,7 +165,6 @@ impl Kmod {
     /// [`Error::Refused`] and the rest of [`Error`].
     pub async fn store(&self, what: Storing<'_>, tape: Option<OwnedFd>) -> Result<(), Error> {
         let fd = tape.as_ref().map(|tape| tape.as_raw_fd().cast_unsigned());
-        let command = fd.map_or(Cmd::Why, |_| Cmd::Migrate);
         let fill = |w: &mut uapi::Writer<'_>| {
             w.u32(Attr::Pid, what.roots[0])?;
             w.bytes(Attr::Companions, what.roots[1..].as_bytes())?;
@@ -185,7 +184,13 @@ impl Kmod {
             w.u64(Attr::Token, what.token)?;
             w.bytes(Attr::Files, what.files.as_bytes())
         };
-        verdict(command, &self.call_with(command, &fill, tape).await?)
+        match fd {
+            Some(_) => verdict(
+                Cmd::Migrate,
+                &self.call_with(Cmd::Migrate, &fill, tape).await?,
+            ),
+            None => self.examine(&fill).await.map(drop),
+        }
     }
 
     /// Has the client of NFS ask its server again about the files of a user.

@@ -109,6 +109,31 @@ async fn a_list_is_complete_or_fails() {
     assert!(matches!(too_many.processes().await, Err(Error::TooMany)));
 }
 
+/// Finds a memory locked so many times.
+#[derive(Debug)]
+struct Locked(std::sync::Mutex<std::ops::Range<usize>>);
+
+impl Channel for Locked {
+    fn request(&self, _: Cmd, _: Vec<u8>) -> Result<Vec<u8>, netlink::Error> {
+        let refusal = attrs(&|w| w.u32(Attr::Reason, Reason::Unreachable as u32));
+        Ok(self
+            .0
+            .lock()
+            .unwrap()
+            .next()
+            .map_or_else(Vec::new, |_| refusal))
+    }
+}
+
+#[tokio::test]
+async fn a_locked_memory_is_examined_again_for_a_while() {
+    for times in [0, MAX_EXAMINATIONS - 1, MAX_EXAMINATIONS] {
+        let module = Kmod::with(Arc::new(Locked((0..times).into())));
+        let judged = module.why((7, &[], &[]), None, &[], &[]).await;
+        assert_eq!(judged.is_ok(), times < MAX_EXAMINATIONS, "{judged:?}");
+    }
+}
+
 #[derive(Debug)]
 struct Newer;
 
