@@ -32,7 +32,7 @@ itself() {
     for shell in bash dash; do
         is "$(user $shell -ec 'exec 9</ssi/lock/u1000/kept
             for n in n2 n3 n3 n1; do echo $n >/ssi/proc/$$/node; read -r at </proc/sys/kernel/hostname; printf $at; done
-            read -r token <&9; ssictl lock --wait 0 u1000/kept -- true 2>/dev/null || echo " $?"')" 'n2n3n3n1 124'
+            read -r token <&9; ssictl lock --wait 0 u1000/kept -- true 2>/dev/null || echo " $?"')" 'n2n3n3n1 5'
     done
     refused 'Device or resource busy' within user 'exec 8</dev/fuse; say /ssi/proc/$$/node n2'
     has "$(user cat /ssi/error)" file-kind

@@ -64,12 +64,13 @@ fn daemon(cluster: &Cluster) -> Result<()> {
 }
 
 /// To load its eBPF programs, `ssid` parses the kernel's types. It holds one copy of them, and gives that back.
+/// The 26 MiB that do not count are the tables of base2histogram, which openraft builds at its start.
 fn start(cluster: &Cluster) -> Result<()> {
     const STEPS: &str = r#"status=/proc/$(pgrep -ox ssid)/status
         until [[ $(grep -E ' ready |with eBPF' /var/log/ssid.log) = *eBPF ]]; do sleep 1; done
         mib() { awk "/^$1:/ { print int(\$2 / 1024) }" $status; }
         grep -E 'VmHWM|Rss' $status
-        (($(mib RssAnon) < 20 && $(mib VmHWM) - $(mib RssFile) < 50))"#;
+        (($(mib RssAnon) - 26 < 10 && $(mib VmHWM) - $(mib RssFile) - 26 < 40))"#;
     script::sh(cluster, N3, STEPS).map(drop)
 }
 
