@@ -106,6 +106,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("drain-temporary", temporary::files),
         Test::new("drain-temporary-fork-server", temporary::fork_server),
         Test::new("drain-temporary-locked", temporary::locked_directory),
+        Test::new("drain-temporary-counters", temporary::counters),
         Test::new("drain-temporary-walk", temporary::walk),
         Test::new("drain-temporary-sockets", temporary::sockets),
         Test::new("drain-temporary-guest-sockets", temporary::guest_sockets),

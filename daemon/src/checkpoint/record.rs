@@ -29,6 +29,7 @@ use super::store::Claim;
 use super::vet::{Identity, Vetted};
 use super::writer::Writer;
 use crate::base::features::{self, Feature};
+use crate::migration::carry::counters::is_counters;
 use crate::migration::cgroups;
 use crate::module::tape::Tape;
 use crate::module::{self, Event};
@@ -196,7 +197,7 @@ impl Recording<'_> {
             summary
                 .by_path
                 .values()
-                .filter(|file| !file.path.starts_with(b"/tmp/hsperfdata_"))
+                .filter(|file| !is_counters(&file.path))
         };
         notes.extend(
             files()

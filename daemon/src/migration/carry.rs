@@ -7,6 +7,7 @@
 
 mod change;
 mod closes;
+pub mod counters;
 mod crowded;
 pub mod incoming;
 mod journal;
@@ -32,6 +33,23 @@ use rustix::fs::{Mode, OFlags};
 use self::places::Found;
 pub(crate) use self::users::within_quotas;
 use crate::transport::messages::carry::{ExtendedAttribute, Offer};
+
+/// Which temporary files of its user go with a tree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Only the [`counters::Counters`]. Its other open files are forwarded.
+    Counters,
+    /// All, because their node may go.
+    All,
+}
+
+impl Scope {
+    /// What is different after such a move, for people.
+    pub fn note(self) -> Option<String> {
+        let note = "jstat finds the present counters of a JVM only on the node where it runs";
+        (self == Self::Counters).then(|| note.to_owned())
+    }
+}
 
 /// The temporary files of a user.
 pub(crate) struct Listed {

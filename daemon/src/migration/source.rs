@@ -29,6 +29,7 @@ use self::rehearsal::must_be_same;
 use self::report::{Took, micros, migrated};
 use self::under_way::UnderWay;
 use crate::migration::bindings;
+use crate::migration::carry::Scope;
 use crate::migration::carry::outgoing::Luggage;
 use crate::migration::cgroup_filters;
 use crate::migration::companions::Companions;
@@ -95,8 +96,8 @@ pub struct Order {
     pub leave_children: bool,
     /// Whether the process leaves this node for good, and takes its listening unix sockets along.
     pub for_good: bool,
-    /// Whether the local files of its user go along.
-    pub takes_files: bool,
+    /// Which local files of its user go along.
+    pub files: Option<Scope>,
     /// Whether the target could not bind these sockets in an earlier attempt.
     pub could_not_listen: bool,
     /// The user who requested the migration, if the limit per user applies.
@@ -114,7 +115,7 @@ impl Order {
     fn manner(self) -> Vec<Attr> {
         let children = self.leave_children.then_some(Attr::LeaveChildren);
         let for_good = self.for_good.then_some(Attr::ForGood);
-        let files = self.takes_files.then_some(Attr::TakesFiles);
+        let files = self.files.map(|_| Attr::TakesFiles);
         let start = (self.unasked == Some(Unasked::Start)).then_some(Attr::Unstarted);
         [children, for_good, files, start]
             .into_iter()
@@ -374,7 +375,11 @@ impl OutgoingMigrations {
                     let files_left = around.carried().losses;
                     let mut moved = migrated(order, took, &report, around.ports).await;
                     moved.files_left.extend(files_left);
-                    for note in known.notes {
+                    for note in known
+                        .notes
+                        .into_iter()
+                        .chain(order.files.and_then(Scope::note))
+                    {
                         add_note(&mut moved.note, &note);
                     }
                     return Ok(moved);

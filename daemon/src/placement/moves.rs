@@ -6,7 +6,6 @@
 use std::time::{Duration, Instant};
 
 use ssi::proto::id::NodeId;
-use ssi::proto::local_files::is_local;
 use ssi::proto::uapi::{Attr, Reason};
 use unum_api::failure::Failure;
 use unum_state::facts::Series;
@@ -18,7 +17,8 @@ use crate::base::audit;
 use crate::base::quota::Permit;
 use crate::base::user::User;
 use crate::membership::sites::loans;
-use crate::migration::carry::outgoing as carry;
+use crate::migration::carry::counters::Counters;
+use crate::migration::carry::{Scope, outgoing as carry};
 use crate::migration::cgroup_filters;
 use crate::migration::companions::Companions;
 use crate::migration::harmless::Unasked;
@@ -233,8 +233,13 @@ impl Placement {
         result
     }
 
-    /// Checks whether the process has something that cannot move.
-    async fn can_move(&self, about: About, to: Option<NodeId>) -> Result<(), Failure> {
+    /// Checks whether the process has something that cannot move. Returns which files go along: counters only if it `may_copy` them.
+    async fn can_move(
+        &self,
+        about: About,
+        to: Option<NodeId>,
+        may_copy: bool,
+    ) -> Result<Option<Scope>, Failure> {
         let (module, devices) = (&self.node.module, shared_mounts::devices_of(about.pid));
         let manner = [
             (about.leave_children, Attr::LeaveChildren),
@@ -243,24 +248,26 @@ impl Placement {
         ];
         let manner = Vec::from_iter(manner.into_iter().filter(|m| m.0).map(|m| m.1));
         let who = (about.pid, &*about.companions, about.companions.omitted());
-        let asked = module.why(who, to, &manner, &devices);
-        let mut judged = asked.await.map_err(|e| failure(about.pid, e));
-        if let Err(Failure::Refused(r)) = &mut judged
-            && r.reason == Reason::SharedMapping
-            && !about.for_good
-            && !about.leave_children
-            && !r.text.starts_with("/dev/shm")
-            && is_local(r.text.as_bytes())
+        let failed = |e| failure(about.pid, e);
+        let mut judged = module.why(who, to, &manner, &devices).await.map_err(failed);
+        let mut files = about.takes_files().then_some(Scope::All);
+        if matches!(&judged, Err(Failure::Refused(r)) if r.reason == Reason::SharedMapping)
+            && may_copy
+            && manner.is_empty()
             && carry::is_possible(about.pid)
-            && module
-                .why(who, to, &[Attr::ForGood, Attr::TakesFiles], &devices)
-                .await
-                .is_ok()
         {
-            r.text.push_str(", which only a drain takes along");
+            let counters = blocking(move || Counters::of(&proc::family(about.pid))).await??;
+            if !counters.is_empty() {
+                judged = module
+                    .why(who, to, &[Attr::TakesFiles], &devices)
+                    .await
+                    .map_err(failed);
+                files = Some(Scope::Counters);
+            }
         }
         judged?;
-        uses_ipc(about).await
+        uses_ipc(about).await?;
+        Ok(files)
     }
 
     /// Checks what this node alone can tell about the move of a process that runs here.
@@ -280,9 +287,10 @@ impl Placement {
             crate::access::rules::on_node(&self.node, about.user, "move", to).await?;
         }
         // A new job stands still anyway, so it loses nothing by a late refusal.
-        if unasked != Some(Unasked::Start) {
-            self.can_move(about, Some(to)).await?;
-        }
+        let files = match unasked {
+            Some(Unasked::Start) => None,
+            _ => self.can_move(about, Some(to), unasked.is_none()).await?,
+        };
         let home = NodeId::of_pid(pid).ok_or(Failure::NoProcess(pid))?;
         let order = Order {
             pid,
@@ -293,7 +301,7 @@ impl Placement {
             series: self.series(pid).await?,
             leave_children: about.leave_children,
             for_good: about.for_good,
-            takes_files: about.takes_files(),
+            files,
             could_not_listen: about.could_not_listen,
             limited: (!about.user.is_admin).then_some(about.user.uid),
             wait,
@@ -475,14 +483,15 @@ impl Placement {
                 }
                 about.must_be_permitted()?;
                 let question = self.question(about).await?;
-                self.can_move(about, None).await?;
+                let files = self.can_move(about, None, true).await?;
                 let pids =
                     blocking(move || about.companions.moving(about.pid, about.leave_children))
                         .await?;
                 cgroup_filters::needed_by(pids.clone()).await?;
                 members::owner(pids, about.user.is_admin, false).await?;
                 drop(question);
-                self.can_move_with(about, String::new()).await
+                let note = files.and_then(Scope::note);
+                self.can_move_with(about, note.unwrap_or_default()).await
             }
             Route::Node(node) => {
                 let peer = self.next(about, node)?;

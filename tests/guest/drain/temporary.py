@@ -55,9 +55,9 @@ def directory():
         assert os.read(pipe, 99) == b"old new"
 
 
-def mapped(lock=fcntl.LOCK_UN):
+def mapped(lock=fcntl.LOCK_UN, name=None):
     """Like the counters of a JVM, the file is mapped shared, and closed."""
-    fd, name = tempfile.mkstemp(dir=tempfile.mkdtemp())
+    fd, name = (os.open(name, os.O_RDWR | os.O_CREAT), name) if name else tempfile.mkstemp(dir=tempfile.mkdtemp())
     os.ftruncate(fd, 32768)
     fcntl.flock(fd, lock)
     counter = ctypes.c_long.from_address(libc.mmap(None, 32768, 3, mmap.MAP_SHARED, fd, None))
@@ -75,6 +75,11 @@ def mapped(lock=fcntl.LOCK_UN):
             assert int.from_bytes(tool.read(8), "little") == counter.value == len(steps)
             is_locked = libc.flock(tool.fileno(), fcntl.LOCK_SH | fcntl.LOCK_NB) != 0
             assert is_locked == (lock == fcntl.LOCK_EX), "the lock"
+
+
+def counters():
+    os.mkdir("/tmp/hsperfdata_user")
+    return mapped(fcntl.LOCK_EX, f"/tmp/hsperfdata_user/{os.getpid()}")
 
 
 def locked():

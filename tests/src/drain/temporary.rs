@@ -32,6 +32,35 @@ pub(super) fn locked_directory(cluster: &Cluster) -> Result<()> {
     clear(cluster)
 }
 
+/// `migrate` takes the counters of a JVM along, with their lock and without other files, unless an outsider reads them.
+pub(super) fn counters(cluster: &Cluster) -> Result<()> {
+    const NOTE: &str = "jstat finds the present counters";
+    clear(cluster)?;
+    let files_on = |on| cluster.sh(on, &format!("{HIS_FILES} -type f"));
+    let pid = start(cluster, "counters")?;
+    let file = files_on(N1)?;
+    as_user(cluster, N1, "echo stays >/tmp/other")?;
+    let said = cluster.sh(N1, &format!("! ssictl migrate {pid} --to n2 9<{file} 2>&1"))?;
+    ensure!(said.contains("which another program uses"), "{said}");
+    for question in [format!("why {pid}"), format!("why {pid} --to n2")] {
+        must_say(cluster, &question, 0, &[NOTE])?;
+    }
+    for to in [N2, N3, N2, N1, N3] {
+        must_say(cluster, &format!("migrate {pid} --to {to}"), 0, &[NOTE])?;
+        must_be_well(cluster, to, &pid)?;
+        match to {
+            N1 => ensure!(files_on(N2)?.is_empty(), "n2 keeps its copy"),
+            _ => ensure!(files_on(to)? == file, "{to} has other files"),
+        }
+    }
+    // The old counters at home are no loss.
+    job(cluster, "", "")?;
+    must_say(cluster, "drain n1 --strict", 0, &[SAFE])?;
+    must_be_well(cluster, host_of(cluster, &pid), &pid)?;
+    end_jobs(cluster)?;
+    clear(cluster)
+}
+
 /// SQLite and `find` know copied files by their old numbers. A walk through other local directories is a loss.
 pub(super) fn walk(cluster: &Cluster) -> Result<()> {
     there_and_back(cluster, &["database walked"])?;

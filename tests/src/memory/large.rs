@@ -160,15 +160,15 @@ fn crowd(cluster: &Cluster) -> Result<(String, u32)> {
     ))
 }
 
-/// It has no file of counters in `/tmp`, with which only a drain moves it.
+/// A JVM with default settings, which maps a file of counters in `/tmp`.
 fn java(cluster: &Cluster) -> Result<()> {
     let (arguments, mib) = crowd(cluster)?;
-    let line = format!("java -XX:-UsePerfData {arguments}");
+    let line = format!("java {arguments}");
     let words: Vec<&str> = line.split(' ').collect();
     there_and_back(cluster, &Start::system(&words), mib)
 }
 
-/// It has that file, leaves with a drain, and is brought back.
+/// The JVM leaves with a drain, and is brought back.
 fn drained_java(cluster: &Cluster) -> Result<()> {
     const RUN: &str = "/tmp/crowd";
     let (arguments, mib) = crowd(cluster)?;

@@ -21,6 +21,7 @@ use crate::checkpoint::format::{Detail, Kept, Open, Use};
 use crate::checkpoint::records::Summary;
 use crate::checkpoint::store::{Claim, hex, sha256};
 use crate::checkpoint::writer::Writer;
+use crate::migration::carry::counters::is_counters;
 use crate::migration::same_file::Servers;
 use crate::transport::messages::checkpoint::Purpose;
 
@@ -180,7 +181,7 @@ impl Noting<'_> {
                 ));
             }
             // A JVM keeps counters there for other programs.
-            open.goes_back = writes && (self.copies_files || path.starts_with(b"/tmp/hsperfdata_"));
+            open.goes_back = writes && (self.copies_files || is_counters(path));
             let may_move = matches!(self.purpose, Purpose::Checkpoint | Purpose::Protected);
             let is_saved = open.goes_back
                 || is_volatile && !may_move

@@ -18,6 +18,8 @@ use tokio::time::{Instant, sleep, timeout};
 use unum_api::failure::Failure;
 use zerocopy::IntoBytes;
 
+use super::Scope;
+use super::counters::Counters;
 use super::journal::Journal;
 use super::receive::LOCAL_FILE;
 use super::scan;
@@ -92,6 +94,7 @@ impl Luggage {
     /// When the target cannot take the files.
     pub async fn pack(
         pids: Vec<u32>,
+        scope: Scope,
         home: NodeId,
         token: u64,
         target: &Peer,
@@ -120,7 +123,7 @@ impl Luggage {
             head,
             files,
             turn: Mutex::new(Some(turn.map_err(|_| late())?)),
-            sender: Mutex::new(Sender::new(target.node, home, is_dry)),
+            sender: Mutex::new(Sender::new(target.node, home, scope, is_dry)),
             outcome: Mutex::default(),
         });
         if let Err(f) = timeout(PASS_IN, luggage.pass(|| pids, false))
@@ -215,8 +218,13 @@ impl Luggage {
         if stand_still && !has_files && sender.is_empty() && !Usage::may_watch(pids) {
             return Ok(());
         }
-        let own = Usage::of(pids.iter().copied());
-        let others = match has_files {
+        let counters = (sender.scope == Scope::Counters)
+            .then(|| Counters::of(pids))
+            .transpose()?;
+        let own = counters
+            .as_ref()
+            .map_or_else(|| Usage::of(pids.iter().copied()), Counters::usage);
+        let others = match has_files && counters.is_none() {
             true => Usage::of_user(self.user.uid, pids),
             false => Usage::default(),
         };
@@ -256,7 +264,8 @@ impl Luggage {
         }
         let losses = inodes::losses(pids, true)
             .into_iter()
-            .chain(sender.losses());
+            .chain(sender.losses())
+            .filter(|_| counters.is_none());
         *locked(&self.outcome) = Outcome {
             may_be_improved: !declined.is_empty(),
             losses: losses.take(MAX_NAMED).chain(declined).collect(),
@@ -280,9 +289,13 @@ impl Luggage {
         let this = Arc::clone(self);
         let note = move || {
             let sender = locked(&this.sender);
+            let tidies = (sender.scope == Scope::Counters).then(|| places_of(this.user.uid));
             this.files
                 .with_store(&this.user, !sender.is_empty(), |store| {
                     sender.commit(store, is_safe_at_home);
+                    if let Some(places) = &tidies {
+                        sender.discard_returned(store, places);
+                    }
                     Ok(())
                 })
         };

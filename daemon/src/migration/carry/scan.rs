@@ -93,6 +93,21 @@ impl Scan {
         scan.limited(size)
     }
 
+    /// Only these files, and the directories above them.
+    pub(super) fn only<'a>(places: &Places, files: impl Iterator<Item = &'a PathBuf>) -> Self {
+        let mut scan = Self::default();
+        for path in BTreeSet::from_iter(files.flat_map(|file| file.ancestors())) {
+            if let Some(place) = places.of(path).filter(|place| place.path != path)
+                && let Ok(found) = places.find(path)
+                && found.stat.uid() == places.uid
+            {
+                let id = place.id(found.stat.ino());
+                scan.files.insert(path.to_owned(), (id, found.stat));
+            }
+        }
+        scan.limited(&|_, file| file.len())
+    }
+
     /// Searches the directory `top` of a place. `examined` counts the names in all such directories of its owner. Returns whether
     /// it has seen all names.
     fn add_common(

@@ -12,13 +12,15 @@ use prost::Message;
 use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
+use super::Scope;
+use super::counters::is_counters;
 use super::journal::is_recent;
 use super::places::{Id, Places, bytes};
 use super::receive::LOCAL_FILE;
 use super::scan::Scan;
 use super::store::Store;
 use super::usage::Usage;
-use super::versions::{CHUNK_BYTES, Sums, chunks, now_s, sum, worked};
+use super::versions::{CHUNK_BYTES, Sums, Versions, chunks, now_s, sum, worked};
 use crate::process::proc;
 use crate::transport::messages::carry::{Carry, Chunk, Holding, Offer, Receipt};
 
@@ -42,6 +44,7 @@ struct Listed {
 pub(super) struct Sender {
     to: NodeId,
     home: NodeId,
+    pub(super) scope: Scope,
     is_dry: bool,
     /// What the last pass has found.
     pub(super) scan: Scan,
@@ -52,10 +55,11 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    pub(super) fn new(to: NodeId, home: NodeId, is_dry: bool) -> Self {
+    pub(super) fn new(to: NodeId, home: NodeId, scope: Scope, is_dry: bool) -> Self {
         Self {
             to,
             home,
+            scope,
             is_dry,
             scan: Scan::default(),
             files: BTreeMap::new(),
@@ -73,15 +77,16 @@ impl Sender {
         others: &Usage,
     ) -> Result<(), Failure> {
         let until = self.answers.is_empty().then(|| worked() + LIST_IN);
-        self.scan = Scan::of(
-            places,
-            &|id| own.shared.contains(&id) || others.shared.contains(&id),
-            &|_, file| file.len(),
-            until,
-        );
+        let is_shared = |id| own.shared.contains(&id) || others.shared.contains(&id);
+        self.scan = match self.scope {
+            Scope::All => Scan::of(places, &is_shared, &|_, file| file.len(), until),
+            Scope::Counters => Scan::only(places, own.open.iter()),
+        };
         store.versions.begin(&own.storable | &others.storable);
         self.must_have_time(store)?;
-        self.list_deleted(store, places);
+        if self.scope == Scope::All {
+            self.list_deleted(store, places);
+        }
         let (home, is_return) = (u32::from(self.home.get()), self.to == self.home);
         let since_s = store
             .journal
@@ -112,7 +117,15 @@ impl Sender {
             // Its writer takes it along. Nobody else has to stand still for it.
             let is_of_other =
                 others.writes(&path, id) && (is_return || self.answers.contains_key(&path));
-            if !is_used && !needed.contains(&path) && (is_of_host || is_of_other) {
+            // The JVM has moved, and writes to another copy.
+            let is_left_behind = is_counters(&bytes(&path))
+                && store
+                    .journal
+                    .paths
+                    .get(&path)
+                    .is_some_and(|h| h.delivered_s >= stat.ctime());
+            if !is_used && !needed.contains(&path) && (is_of_host || is_of_other || is_left_behind)
+            {
                 self.scan.passed.insert(path);
                 continue;
             }
@@ -346,7 +359,11 @@ impl Sender {
     }
 
     /// A file that the program has mapped for writing, and that the target does not take.
-    pub(super) fn indispensable(&self, own: &Usage, stands_still: bool) -> Option<&PathBuf> {
+    pub(super) fn indispensable<'a>(
+        &'a self,
+        own: &'a Usage,
+        stands_still: bool,
+    ) -> Option<&'a PathBuf> {
         // While the program runs, such a file changes as it is sent.
         let follows = |path: &Path| !stands_still && self.holding(path) == Holding::Wanted;
         let mut all = self.files.iter();
@@ -354,6 +371,11 @@ impl Sender {
             own.shared.contains(&file.id) && !self.has_sent(path) && !follows(path)
         })
         .map(|file| file.0)
+        .or_else(|| {
+            let is_left =
+                |path: &&PathBuf| self.scope == Scope::Counters && !self.files.contains_key(*path);
+            own.open.iter().find(is_left)
+        })
     }
 
     /// What the program loses at this target, but perhaps not at another one. A directory stands for all that is in it.
@@ -405,6 +427,21 @@ impl Sender {
                 let history = store.journal.of(path);
                 history.delivered_s = history.sent_s;
                 history.returned = is_safe_at_home.then_some(file.offer.version);
+            }
+        }
+    }
+
+    /// Removes the copies of counters that are safe at home again. Nobody else used them in the pause.
+    pub(super) fn discard_returned(&self, store: &mut Store, places: &Places) {
+        store.versions = Versions::default();
+        for path in self.used_paths() {
+            let copy = store
+                .journal
+                .paths
+                .get(&path)
+                .filter(|history| history.is_copy);
+            if let Some(version) = copy.and_then(|history| history.returned) {
+                store.discard(places, &Usage::default(), &path, Some(version));
             }
         }
     }

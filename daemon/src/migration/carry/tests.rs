@@ -106,7 +106,10 @@ impl Machine {
         is_dry: bool,
         most: usize,
     ) -> Result<(usize, Vec<String>), Failure> {
-        let (mut sender, mut sent) = (Sender::new(to.id, NodeId::new(1).unwrap(), is_dry), 0);
+        let (mut sender, mut sent) = (
+            Sender::new(to.id, NodeId::new(1).unwrap(), super::Scope::All, is_dry),
+            0,
+        );
         let places = self.places();
         as_user(&user(), || {
             sender.list(&mut self.store, &places, &self.usage, &Usage::default())?;

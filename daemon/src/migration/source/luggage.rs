@@ -19,9 +19,10 @@ impl Surroundings {
         target: &Peer,
         is_dry: bool,
     ) -> Result<(), Failure> {
-        if order.takes_files {
+        if let Some(scope) = order.files {
             let pids = order.processes().await;
-            self.luggage = Some(Luggage::pack(pids, order.home, token, target, is_dry).await?);
+            self.luggage =
+                Some(Luggage::pack(pids, scope, order.home, token, target, is_dry).await?);
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ pub(super) struct Paused<'a> {
 
 /// Whether a move has work for a pause.
 pub(super) fn is_needed(order: Order, around: &Surroundings) -> bool {
-    order.takes_files
+    order.files.is_some()
         || matches!(order.unasked, Some(Unasked::Running(_)))
         || !around.ports.new_names().is_empty()
 }

@@ -10,6 +10,7 @@ use ssi::proto::uapi::{FileId, Reason};
 use unum_api::failure::Failure;
 
 use super::{Order, OutgoingMigrations, PREPARE_IN, busy};
+use crate::migration::carry::Scope;
 use crate::migration::plan::versions::OtherVersions;
 use crate::migration::plan::{MovePlan, add_note, numa, objects};
 use crate::migration::tree_user;
@@ -192,6 +193,7 @@ impl OutgoingMigrations {
         let cpus = target.load().map(|load| load.0.processors);
         let note = with_cpus(note, own_cpus(), cpus);
         let note = and(note, around.survey.notes(order.to, &fit));
+        let note = and(note, order.files.and_then(Scope::note));
         let (members, nodes) = (pids.clone(), fit.numa_nodes.clone());
         let judged = self
             .file_hashes
@@ -241,7 +243,7 @@ impl OutgoingMigrations {
         }
         losses.extend(carried.losses.iter().cloned());
         Ok(MovePlan {
-            carried: order.takes_files.then_some(carried),
+            carried: order.files.map(|_| carried),
             to: order.to,
             fit,
             segments: forecast.segments,

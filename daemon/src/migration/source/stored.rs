@@ -67,7 +67,7 @@ impl OutgoingMigrations {
             series: 0,
             leave_children: false,
             for_good: true,
-            takes_files: false,
+            files: None,
             could_not_listen: false,
             limited: (!user.is_admin).then_some(user.uid),
             wait: true,

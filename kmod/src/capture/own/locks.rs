@@ -91,6 +91,15 @@ impl Together<'_> {
             && file.flags() & flag::APPEND == 0
     }
 
+    /// Whether the locks on a file go with it. While the home stays, only a copied mapping, such as the counters of a JVM, takes its own.
+    fn takes_locks_of(&self, file: &Held) -> bool {
+        self.target.takes_locks()
+            || self.target.takes_files
+                && file.is_regular()
+                && file.is_mapped()
+                && self.carries(file)
+    }
+
     /// Whether the locks on a file, if there are any, let it move. The processes have opened its inode `opens` times.
     #[inline(never)]
     pub(super) fn can_take_locks(&self, f: &Found, opens: u32) -> bool {
@@ -99,7 +108,7 @@ impl Together<'_> {
             return true;
         }
         let has_path = file.own().kind == OwnKind::Path as u32;
-        if !self.target.takes_locks() {
+        if !self.takes_locks_of(file) {
             return !has_path;
         }
         // Other shared file systems may not change the kind of a lock in one step.
@@ -131,15 +140,12 @@ impl OwnFiles {
     /// Notes the locks on the open files, which have their numbers.
     #[inline(never)]
     pub(super) fn note_locks(&mut self, together: &Together<'_>) -> Judged<()> {
-        if !together.target.takes_locks() {
-            return Ok(());
-        }
         let (mut list, mut pids) = (KVVec::new(), KVVec::new());
         for (k, o) in self
             .open
             .iter()
             .enumerate()
-            .filter(|o| o.1.file.is_lockable())
+            .filter(|o| o.1.file.is_lockable() && together.takes_locks_of(&o.1.file))
         {
             for lock in locks_of(&o.file, o.number) {
                 if list.len() == MAX_LOCKS {
