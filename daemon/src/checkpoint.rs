@@ -5,6 +5,7 @@
 
 mod admit;
 mod archive;
+mod dead;
 mod edge;
 mod error;
 mod expiry;

@@ -21,7 +21,7 @@ use crate::harness::proc::{End, PASSED, Proc, Start};
 use crate::harness::suite::{Leg, Test};
 
 /// Those of `checkpoint.py` that disturb nobody.
-const CASES: [&str; 16] = [
+const CASES: [&str; 17] = [
     "interrupted",
     "sandboxed",
     "terminal",
@@ -34,6 +34,7 @@ const CASES: [&str; 16] = [
     "logs",
     "rewritten",
     "upgraded",
+    "disturbed",
     "exported",
     "damaged",
     "rights",

@@ -66,7 +66,7 @@ enum CheckpointCommand {
 /// What `resume` and `restart` have in common.
 #[derive(Args, Debug)]
 pub(crate) struct Start {
-    /// Take this file as it is, although it has changed. May be repeated
+    /// Take this file as it is, although it has changed, or do without it if it is gone. May be repeated
     #[arg(long, value_name = "FILE")]
     accept: Vec<PathBuf>,
     /// Also if the processor lacks a feature, or a node that may run it does not answer

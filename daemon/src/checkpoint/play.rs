@@ -64,6 +64,13 @@ fn refusal(v: &Notice, path: &[u8]) -> Error {
             Reason::TargetRefused,
             format!("{}: {error}", Step::failed(v.step())),
         ),
+        libc::ESTALE => Failure::declined(
+            "file-unfit",
+            format!(
+                "{}: it cannot be opened again: {error}; try again, or do without a directory with --accept FILE",
+                shown(path)
+            ),
+        ),
         _ => Failure::declined(
             "file-unfit",
             format!(

@@ -18,6 +18,8 @@ use super::openers::Openers;
 
 /// How many losses are named.
 const MAX_NAMED: usize = 16;
+/// The mode of a descriptor that a restart has left dead. It does not keep its program from being stored again.
+pub(super) const DEAD_MODE: u32 = libc::S_IFREG | libc::S_ISVTX;
 
 /// An open file that the module opens by its path.
 pub(super) struct ByPath {
@@ -25,6 +27,7 @@ pub(super) struct ByPath {
     pub state: PathState,
     pub used: Use,
     pub is_locked: bool,
+    pub is_mapped: bool,
     pub position: u64,
 }
 
@@ -50,6 +53,8 @@ pub(super) struct Summary {
     /// The files whose contents are not in the records.
     pub asked: Vec<u32>,
     pub by_path: BTreeMap<u32, ByPath>,
+    /// The open directories, each with whether it is being listed.
+    pub directories: BTreeMap<Vec<u8>, bool>,
     /// The files in `/dev/shm` that the module creates.
     pub shared_names: Vec<Vec<u8>>,
     /// Whether the standard output or error of a process leads to something that stays behind, and a file can take its place.
@@ -138,11 +143,14 @@ impl Summary {
                 ),
                 Kind::Mapping => {
                     let (m, _) = fixed::<Mapping>(body)?;
-                    let file = this
-                        .by_path
-                        .get_mut(&m.special)
-                        .filter(|file| m.flags & Mapping::SHARED != 0 && file.used != Use::Read);
-                    file.into_iter().for_each(|file| file.used = Use::Rewritten);
+                    if m.way != ssi::image::Way::Kernel as u32
+                        && let Some(file) = this.by_path.get_mut(&m.special)
+                    {
+                        file.is_mapped = true;
+                        if m.flags & Mapping::SHARED != 0 && file.used != Use::Read {
+                            file.used = Use::Rewritten;
+                        }
+                    }
                 }
                 Kind::Files => this.note_files(pid, &Files::parse(body)?)?,
                 _ => {}
@@ -196,6 +204,7 @@ impl Summary {
                             state,
                             used,
                             is_locked: false,
+                            is_mapped: false,
                             position: 0,
                         },
                     )
@@ -253,7 +262,10 @@ impl Summary {
                         }
                     }
                 }
-                Some(FileKind::Regular) => {
+                Some(FileKind::Directory) => {
+                    *self.directories.entry(name.to_vec()).or_default() |= file.pos.get() != 0;
+                }
+                Some(FileKind::Regular) if file.mode.get() != DEAD_MODE => {
                     return Err(about_file(
                         name,
                         "it could not be opened again: it is open on another node, has a lease, its mode forbids it, or it is deleted and has another user or name",

@@ -300,6 +300,7 @@ impl Images {
         if has_rival {
             aside.keep();
         }
+        request.dirs.retain(|path| !changes.dead.contains(path));
         let state = &summary.first.state;
         (request.monotonic_ns, request.boottime_ns) = (
             state.monotonic_ns.cast_signed(),

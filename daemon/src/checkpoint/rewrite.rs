@@ -11,6 +11,7 @@ use ssi::proto::attach::Position;
 use ssi::proto::file::{self, Fd, File, FileKind, Files, file_bytes, flag};
 use zerocopy::{FromZeros, IntoBytes};
 
+use super::dead::Dead;
 use super::error::Result;
 use super::format::Kept;
 use super::records::{self, Summary, outputs};
@@ -28,6 +29,9 @@ pub(super) struct Changes {
     pub kept: Vec<Kept>,
     /// The paths among them that descriptors do not get either.
     pub replaced: BTreeSet<Vec<u8>>,
+    /// The files and directories whose descriptors are left dead.
+    pub dead: BTreeSet<Vec<u8>>,
+    pub dead_listings: BTreeSet<Vec<u8>>,
     /// The paths that are opened in place of others.
     pub new_paths: BTreeMap<Vec<u8>, Vec<u8>>,
     /// What paths lead to now.
@@ -85,8 +89,14 @@ impl Changes {
     ) -> Result<Vec<u8>> {
         let (mut new, mut pid, mut is_user) = (Vec::with_capacity(bytes.len()), 0, false);
         let (all, out) = (records::all(bytes)?, &mut new);
+        let dead = Dead {
+            paths: &self.dead,
+            listings: &self.dead_listings,
+            summary,
+        };
         for (k, &(kind, body)) in all.iter().enumerate() {
             match kind {
+                _ if dead.omits(kind, body)? => {}
                 Kind::Process => {
                     let (p, rest) = fixed::<ProcessRecord>(body)?;
                     put(out, kind, &[self.process(&p).as_bytes(), rest]);
@@ -147,12 +157,13 @@ impl Changes {
                     } => put(out, kind, &[asked(number).as_bytes()]),
                     _ => put(out, kind, &[body]),
                 },
-                Kind::Files if self.output.is_some() => put(
-                    out,
-                    kind,
-                    &[&redirect(&self.rewind(body, summary)?, pid, summary)?],
-                ),
-                Kind::Files => put(out, kind, &[&self.rewind(body, summary)?]),
+                Kind::Files => {
+                    let mut table = dead.replace(&self.rewind(body, summary)?)?;
+                    if self.output.is_some() {
+                        table = redirect(&table, pid, summary)?;
+                    }
+                    put(out, kind, &[&table]);
+                }
                 _ => put(out, kind, &[body]),
             }
         }

@@ -3,6 +3,7 @@
 """checkpoint.py CASE DIRECTORY: an ordinary user stores programs and starts them again. Root runs this, and is the administrator."""
 
 import contextlib
+import errno
 import fcntl
 import itertools
 import json
@@ -268,6 +269,47 @@ written[:1] = b'O'""", python="./python3")
         assert job("complex(1, 2) ** 2, os.pread(jar, 9, 0), view[:]") == (-3 + 4j, b"old", b"old")
         assert job("private[:], written[:]") == (b"old", b"Old")
         assert "/jar" in Path(f"/proc/{job.pid}/maps").read_text()
+
+
+# The ways to hold a file, each with what the program reads afterwards.
+HOLDS = """import fcntl, mmap
+def hold(how, path):
+    fd = os.open(path, os.O_RDWR if how == 'rewritten' else os.O_RDONLY)
+    if how == 'locked': fcntl.flock(fd, fcntl.LOCK_SH)
+    if how not in ('private', 'shared'): return lambda: os.pread(fd, 3, 0)
+    view = mmap.mmap(fd, 0, mmap.MAP_PRIVATE if how == 'private' else mmap.MAP_SHARED, mmap.PROT_READ)
+    return lambda: view[:3]
+def read(one):
+    try: return one()
+    except OSError as e: return e.errno
+held = {name: hold(name.split('-')[0], name) for name in %r}
+listings = [os.scandir(name) for name in ('changed', 'removed')]
+for listing in listings: next(listing)"""
+
+
+def disturbed():
+    """Whatever others do to its files, a program can resume. It reads what a stopped one would, unless its user accepts less."""
+    deeds = {"deleted": "rm $f", "renamed": "mv $f $f.1", "replaced": "printf new >next; mv next $f", "grown": "echo >>$f"}
+    names = [f"{how}-{deed}" for how in ("read", "private", "shared", "locked", "rewritten") for deed in deeds]
+    sh(f"for f in {' '.join(names)}; do printf old >$f; done; mkdir changed removed; touch {{changed,removed}}/{'x' * 200}{{1..400}}")
+    # The image would have copies of his own temporary files.
+    sh("chmod -R a+rwX .; chown -R nobody .", 0)
+    job = Job(HOLDS % names)
+    job.suspend()
+    sh("; ".join(f"f={name}; {deeds[name.split('-')[1]]}" for name in names) + "; rm -r removed changed/*[1-9]", OTHER)
+    less = dict.fromkeys(("locked-deleted", "locked-renamed", "rewritten-deleted"), errno.EIO)
+    less |= {"locked-replaced": b"new", "rewritten-replaced": b"new", "rewritten-grown": b"old"}
+    job.stays_stored("resume", "do without it with --accept", *sorted(less)[:4])
+    accepted = " ".join(f"--accept {name}" for name in less)
+    for name in "removed", "changed":
+        job.stays_stored(f"resume {accepted}", f"/{name}")
+        accepted += f" --accept {name}"
+    assert "/locked-deleted are dead" in str(job.start("resume", accepted)["notes"])
+    job.suspend()
+    job.start("resume")
+    seen = job("{name: read(one) for name, one in held.items()}")
+    assert seen == dict.fromkeys(names, b"old") | less, seen
+    assert job("[read(lambda: list(listing)) for listing in listings]") == [errno.ENOTDIR] * 2
 
 
 def exported():

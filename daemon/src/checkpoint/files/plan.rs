@@ -69,6 +69,8 @@ pub(super) enum Action<'a> {
     PutBack,
     /// The program gets the store's copy.
     UseKept(&'a Kept),
+    /// The descriptors of the file fail from now on.
+    LeaveDead,
     /// What is wrong with the file, and what helps.
     Refuse(String),
 }
@@ -243,12 +245,35 @@ impl<'a> Planner<'a> {
         let action = decide(file, now, is_saved, at)
             .or_else(|| self.kept(file).map(Action::UseKept))
             .unwrap_or_else(|| self.of_displaced(file, now, is_saved));
-        let is_other_state = matches!(action, Action::Refuse(_))
-            || action == Action::Take && now != Now::Same && !at.is_forced;
+        let action = self.or_last_resort(file, action);
+        let is_other_state = match action {
+            Action::Refuse(_) => true,
+            Action::LeaveDead => !at.is_forced,
+            Action::Take => now != Now::Same && !at.is_forced,
+            _ => false,
+        };
         is_other_state
             .then(|| self.of_busy_database(file, now))
             .flatten()
             .unwrap_or(action)
+    }
+
+    /// A program can do without a regular file that cannot be opened, unless it has mapped it.
+    fn or_last_resort(&self, file: &Open, action: Action<'a>) -> Action<'a> {
+        let is_accepted = self.at.accepts(&file.path);
+        let is_closed = |one: &ByPath| self.view.may_open(&one.path, one.state.flags).is_err();
+        let applies = || {
+            file.bytes != u64::MAX
+                && !self.is_opened(file, |one| one.is_mapped)
+                && self.is_opened(file, is_closed)
+        };
+        match action {
+            Action::Refuse(_) | Action::Take if is_accepted && applies() => Action::LeaveDead,
+            Action::Refuse(why) if !file.is_log() && !self.exists(&file.path) && applies() => {
+                Action::Refuse(format!("{why}, or do without it with --accept FILE"))
+            }
+            action => action,
+        }
     }
 
     /// A program whose journal is open has a transaction or an index in its memory. It would corrupt another state of these files.

@@ -130,6 +130,10 @@ fn carry_out(
                 changes.new_paths.insert(path.clone(), name.clone());
                 say(&format!("was renamed, and it writes to {}", shown(&name)))
             }
+            Action::LeaveDead => {
+                changes.dead.insert(path.clone());
+                None
+            }
             Action::UseKept(kept) => {
                 changes.kept.push(kept.clone());
                 changes.replaced.insert(path.clone());
@@ -200,8 +204,18 @@ pub(in crate::checkpoint) fn settle(
             )),
         }));
     }
+    for (path, is_listed) in summary.directories.iter().filter(|one| at.accepts(one.0)) {
+        if view.may_open(path, 0).is_err() {
+            changes.dead.insert(path.clone());
+        } else if *is_listed {
+            changes.dead_listings.insert(path.clone());
+            notes.push(format!("its listing of {} fails", shown(path)));
+        }
+    }
+    let say_dead = |path: &Vec<u8>| format!("its descriptors of {} are dead", shown(path));
+    notes.extend(changes.dead.iter().map(say_dead));
     for file in &planner.open {
-        if !changes.replaced.contains(&file.path) {
+        if !changes.replaced.contains(&file.path) && !changes.dead.contains(&file.path) {
             note_state(view, file, at, changes)?;
         }
     }
