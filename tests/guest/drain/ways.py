@@ -50,6 +50,21 @@ def scratch():
     assert link(writer, "/var/tmp/scratch") == errno.ENOENT
 
 
+def counters():
+    """The file of a JVM: locked, mapped shared, and closed."""
+    os.mkdir("/tmp/counters")
+    libc.mmap.restype = ctypes.c_void_p
+    with open("/tmp/counters/file", "wb+") as file:
+        file.truncate(2)
+        fcntl.flock(file, fcntl.LOCK_EX)
+        mapped = (ctypes.c_char * 2).from_address(libc.mmap(None, 2, 3, mmap.MAP_SHARED, file.fileno(), None))
+    mapped[0] = b"a"
+    yield
+    mapped[1] = b"b"
+    with open("/tmp/counters/file", "rb") as file:
+        assert file.read() == b"ab" and libc.flock(file.fileno(), fcntl.LOCK_SH | fcntl.LOCK_NB) != 0
+
+
 def log(directory):
     (fd,) = deleted(f"{directory}/log", os.O_WRONLY | os.O_APPEND)
     os.write(fd, b"one ")

@@ -20,17 +20,23 @@ enum Way {
     Checkpoint,
     /// A suspend on a single server, which then loses its power and its temporary files.
     Boot,
+    /// A single server parks it, boots, and resumes it by itself.
+    Park,
+    /// It is protected when a single server loses its power.
+    Protect,
 }
 
-use Way::{Boot, BringBack, Checkpoint, Drain, Migrate, Suspend};
+use Way::{Boot, BringBack, Checkpoint, Drain, Migrate, Park, Protect, Suspend};
 
-const ALL: &[Way] = &[Migrate, Drain, BringBack, Suspend, Checkpoint, Boot];
+const ALL: &[Way] = &[
+    Migrate, Drain, BringBack, Suspend, Checkpoint, Boot, Park, Protect,
+];
 /// After `migrate`, the home keeps what it can forward.
-const WITHOUT_HOME: &[Way] = &[Drain, BringBack, Suspend, Checkpoint, Boot];
+const WITHOUT_HOME: &[Way] = &[Drain, BringBack, Suspend, Checkpoint, Boot, Park, Protect];
 const WITH_NFS: &[Way] = &[Migrate, Drain, BringBack, Suspend, Checkpoint];
 
 /// Calls of functions of the script, with the ways after which their checks pass.
-const TABLE: [(&str, &[Way]); 22] = [
+const TABLE: [(&str, &[Way]); 23] = [
     ("scratch()", WITHOUT_HOME),
     ("orphan()", ALL),
     ("log('/tmp')", WITHOUT_HOME),
@@ -38,6 +44,7 @@ const TABLE: [(&str, &[Way]); 22] = [
     ("log('/nfs/user')", &[Drain, BringBack, Suspend, Checkpoint]),
     ("linkable('/tmp')", ALL),
     ("linkable('/var/tmp')", ALL),
+    ("counters()", WITHOUT_HOME),
     ("fifo()", ALL),
     ("relative('/tmp')", ALL),
     ("relative('/nfs/user')", WITH_NFS),
@@ -50,7 +57,10 @@ const TABLE: [(&str, &[Way]); 22] = [
     ("ring_waiter()", ALL),
     ("relatives()", ALL),
     ("outsider(lives=True)", &[Suspend, Checkpoint]),
-    ("outsider(lives=False)", &[Drain, BringBack, Boot]),
+    (
+        "outsider(lives=False)",
+        &[Drain, BringBack, Boot, Park, Protect],
+    ),
     ("timers()", ALL),
     ("watcher('/var/tmp')", &[Suspend, Checkpoint]),
 ];
@@ -64,6 +74,8 @@ pub(crate) fn tests() -> Vec<Test> {
         of("ways-suspend", Suspend, Leg::Nfs),
         of("ways-checkpoint", Checkpoint, Leg::Nfs),
         of("ways-boot", Boot, Leg::Single),
+        of("ways-park", Park, Leg::Single),
+        of("ways-protect", Protect, Leg::Single),
         Test::new("ways-guards", guards).on(Leg::Nfs),
     ]
 }
@@ -102,6 +114,20 @@ fn take(cluster: &Cluster, way: Way, pid: u32) -> Result<Node> {
             boot(cluster, N1)?;
             start_syslog(cluster, N1)?;
             sh("ssictl resume $p")?
+        }
+        Park | Protect => {
+            match way {
+                Park => cluster.sh(N1, "ssictl drain --self --park --strict")?,
+                _ => sh("ssictl protect $p --copy-files")?,
+            };
+            boot(cluster, N1)?;
+            start_syslog(cluster, N1)?;
+            cluster.sh(
+                N1,
+                &format!(
+                    "until grep -q 'Restart: done.*{pid}' /var/log/ssid.log; do sleep 1; done"
+                ),
+            )?
         }
     };
     if way == BringBack {
