@@ -18,6 +18,7 @@ use crate::process::{may_be_guest, processes, strangers, untied};
 use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Gone, Op};
 use crate::proto::wire::{self, Kind};
+use crate::puppet::puppets;
 use crate::sys::fs::pidfd::{self, Pidfd};
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::{self, Course, Hooks, Named};
@@ -222,6 +223,10 @@ fn finish(call: Named, pid: i32, a: [u64; 4]) {
         return finish_own(call, pid.unsigned_abs());
     }
     let here = syscall::result();
+    // A stub opens the pidfds of arriving processes, which still count as running on their source.
+    if call == Named::PidfdOpen && here >= 0 && puppets::get(task::tid().into()).is_some() {
+        return;
+    }
     let stands_for_another = |pid| guest(pid).is_some() || untied::relations(pid).is_some();
     if is_own(as_own(call)) && here > 0 && stands_for_another(here as u32) {
         return finish_own(as_own(call), pid.unsigned_abs());

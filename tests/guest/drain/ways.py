@@ -288,19 +288,22 @@ def ring_waiter():
 
 
 def relatives():
-    """Files of /proc about another thread, and about the memory of a child."""
+    """Files of /proc about another thread, and about the memory of a child. A pidfd tells of the end of that child."""
     reader, writer = os.pipe()
     child = os.posix_spawn("/bin/cat", ["cat"], {}, file_actions=[(os.POSIX_SPAWN_DUP2, reader, 0)])
     thread, _ = waiting(34)  # pause
     stat, maps = os.open(f"/proc/self/task/{thread.native_id}/stat", os.O_RDONLY), os.open(f"/proc/{child}/maps", os.O_RDONLY)
     again, first = os.dup(stat), os.read(stat, 1)
     os.set_inheritable(again, True)
+    pidfd = os.pidfd_open(child)
     yield
     assert int((first + os.read(again, 1) + os.read(stat, 20)).split()[0]) == thread.native_id
     assert (os.get_inheritable(stat), os.get_inheritable(again)) == (False, True)
     assert b"bin/cat" in os.read(maps, 4096)
+    assert not select.select([pidfd], [], [], 0)[0]
     os.close(writer)
-    os.waitpid(child, 0)
+    assert select.select([pidfd], [], [], 30)[0]
+    os.waitid(os.P_PIDFD, pidfd, os.WEXITED)
 
 
 def outsider(lives):
