@@ -8,6 +8,7 @@
 //	LINE NODE NODE RESULT		for each line: where it began, where it ended, and what it returned
 //	end HOW				for each program: well, badly, died or hung
 //
+// At `move drain` and `move park`, the result is `waits`: the test moves all actors, and then sends the signal WAKE.
 // A wait in a program fails after PATIENCE seconds.
 
 #include "guest.h"
@@ -143,8 +144,10 @@ static void move_to(int number, const char *target)
 		printf("%d - - %s\n", number, ask("Migrate", parameters));
 		return;
 	}
+	if (!storer)
+		printf("%d - - waits\n", number);
 	fflush(stdout);
-	must(sigqueue(storer, WAKE, (union sigval){ number }) == 0);
+	must(!storer || sigqueue(storer, WAKE, (union sigval){ number }) == 0);
 	must(TEMP_FAILURE_RETRY(sigwaitinfo(&wake, NULL)) == WAKE);
 }
 
@@ -289,7 +292,7 @@ static void run_stored(int count)
 static bool is_stored(int count)
 {
 	while (count--)
-		if (strncmp(lines[count].text, "move ", 5) == 0 && lines[count].text[5] != 'n')
+		if (strcmp(lines[count].text, "move suspend") == 0 || strcmp(lines[count].text, "move checkpoint") == 0)
 			return true;
 	return false;
 }

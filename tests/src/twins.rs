@@ -6,6 +6,7 @@
 mod allowed;
 mod compare;
 mod generate;
+mod machine;
 mod program;
 mod shrink;
 mod table;
@@ -42,6 +43,11 @@ const STORED: &[Place<'_>] = &[
     place("/var/tmp", "stored ext4", 1),
     place("/tmp", "stored tmpfs", 1),
 ];
+const DRAINED: &[Place<'_>] = &[
+    place("/var/tmp", "drained stored ext4", 1),
+    place("/tmp", "drained stored tmpfs", 1),
+];
+const PARKED: &[Place<'_>] = &[place("/tmp", "parked stored tmpfs", 1)];
 const BOUNDARY: &[Place<'_>] = &[place("/tmp", "boundary tmpfs", 3)];
 const SEGMENTS: &[Place<'_>] = &[place("/run/ssi_shm", "segments common", 3)];
 
@@ -68,6 +74,8 @@ const PROGRAMS: &[&str] = &[
 const BATCH: usize = 2;
 /// How many commands run at a time. A single one would leave the CPUs idle while the nodes wait for each other.
 const COMMANDS: usize = 3;
+/// How many twins are drained or parked together.
+const TOGETHER: usize = 4;
 /// A long run says how far it is after so many twins.
 const PROGRESS: usize = 20;
 /// A test ends when so many twins have differed.
@@ -117,6 +125,8 @@ pub fn tests() -> Vec<Test> {
         Test::new("boundary-twins-new", |c| with_new_seeds(c, BOUNDARY, 10)),
         Test::new("stored-twins", |c| agree(c, STORED, &[2, 3, 5, 6])),
         Test::new("stored-twins-new", |c| with_new_seeds(c, STORED, 20)),
+        Test::new("drained-twins-new", |c| with_new_seeds(c, DRAINED, 4)),
+        Test::new("parked-twins-new", |c| with_new_seeds(c, PARKED, 4)).on(Leg::Single),
     ];
     legs.into_iter()
         .flat_map(of_leg)
@@ -154,7 +164,12 @@ fn run_by(programs: &[Program], twin: impl Fn(&[u8]) -> Result<Output>) -> Resul
     let both = |program: &Program| format!("{}\n{program}\n", program.unmoved());
     let output = twin(programs.iter().map(both).collect::<String>().as_bytes())?;
     ensure!(output.status == 0, "twin: {}", output.evidence());
-    let mut traces = Trace::parse_all(&output.text())?.into_iter();
+    compare_all(programs, &output.text())
+}
+
+/// Compares the two runs of each program in the output of `twin`.
+fn compare_all(programs: &[Program], output: &str) -> Result<Vec<Twins>> {
+    let mut traces = Trace::parse_all(output)?.into_iter();
     let allowed = Allowed::read()?;
     let compare = |p| Some(Twins::compare(p, traces.next()?, traces.next()?, &allowed));
     let all: Option<_> = programs.iter().map(compare).collect();
@@ -163,6 +178,9 @@ fn run_by(programs: &[Program], twin: impl Fn(&[u8]) -> Result<Output>) -> Resul
 
 /// Runs twins on n1, as the ordinary user.
 fn run(cluster: &Cluster, programs: &[Program], patience: u64) -> Result<Vec<Twins>> {
+    if machine::is_needed(programs) {
+        return compare_all(programs, &machine::run(cluster, programs)?);
+    }
     let path = cluster.program(Kind::Static, "twin", &cluster.nodes())?;
     let is_bound = programs
         .iter()
@@ -196,16 +214,20 @@ fn run_seeds(
 ) -> Result<()> {
     let table = Table::read()?;
     let next = AtomicUsize::new(0);
+    let (size, commands) = match machine::is_needed(&[generate(&table, places, 0)]) {
+        true => (TOGETHER, 1),
+        false => (BATCH, COMMANDS),
+    };
     let run_next = || {
         let batch = seeds
-            .chunks(BATCH)
+            .chunks(size)
             .nth(next.fetch_add(1, Ordering::Relaxed))?;
         let programs = Vec::from_iter(batch.iter().map(|seed| generate(&table, places, *seed)));
         Some((batch, patience().and_then(|p| run(cluster, &programs, p))))
     };
     thread::scope(|scope| {
         let (sender, results) = mpsc::channel();
-        for sender in std::iter::repeat_n(sender, COMMANDS) {
+        for sender in std::iter::repeat_n(sender, commands) {
             scope.spawn(move || while run_next().is_some_and(|done| sender.send(done).is_ok()) {});
         }
         for (batch, all) in results {
@@ -251,7 +273,9 @@ fn agree(cluster: &Cluster, places: &[Place<'_>], seeds: &[u64]) -> Result<()> {
     // Twins that are refused agree, too.
     let has = |what| counts.keys().any(|key| key.starts_with(what));
     ensure!(moved * 2 > done, "too few twins have moved");
-    let is_varied = done < 10 || (has(INSIDE_CALLS) || places[0].nodes == 1) && has(REFUSED);
+    let is_varied = done < 10
+        || matches!(name, "drained" | "parked")
+        || (has(INSIDE_CALLS) || places[0].nodes == 1) && has(REFUSED);
     ensure!(is_varied, "no move was inside a call, or none was refused");
     Ok(())
 }
@@ -278,7 +302,8 @@ fn replay(cluster: &Cluster, paths: impl Iterator<Item = impl AsRef<Path>>) -> R
 fn explain(cluster: &Cluster, name: &str, twins: &Twins) -> Result<String> {
     let first = &twins.differences[0];
     let mut best = twins.clone();
-    if setting("TWINS_SHRINK")? == Some(0) || cluster.check_news().is_err() {
+    let is_slow = machine::is_needed(std::slice::from_ref(&twins.program));
+    if is_slow || setting("TWINS_SHRINK")? == Some(0) || cluster.check_news().is_err() {
         return Ok(format!("{}: {}: {first}", save(name, twins)?, first.line));
     }
     let again = run(cluster, &[twins.program.unmoved()], patience()?)?.remove(0);

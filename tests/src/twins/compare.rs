@@ -155,6 +155,8 @@ impl Twins {
         let mut count = |what: &str| *counts.entry(what.into()).or_default() += 1;
         // Where the family has to be after a move.
         let mut node = None;
+        // Drains take all actors to n2 and back in turn.
+        let mut is_drained = false;
         // The end of the program counts as a line that has no answer.
         for (number, line) in program.lines().chain(["the end"]).enumerate().skip(1) {
             let mut differs = |field: &str, unmoved: &str, moved: &str| {
@@ -172,6 +174,7 @@ impl Twins {
                 ([_, Some(answer)], Some(target)) => match refusal_in(&answer.text) {
                     Ok(None) => {
                         node = Some(target).filter(|name| name.starts_with('n'));
+                        is_drained ^= target == "drain";
                         count(MOVES);
                     }
                     Ok(Some(reason)) => count(&format!("{REFUSED} {reason}")),
@@ -180,7 +183,9 @@ impl Twins {
                 ([Some(expected), Some(answer)], None) => {
                     count("calls");
                     let place = node.filter(|_| !line.starts_with("home: "));
-                    let place = place.unwrap_or(&expected.began);
+                    let place = place
+                        .or(is_drained.then_some("n2"))
+                        .unwrap_or(&expected.began);
                     if answer.began != answer.ended {
                         count(INSIDE_CALLS);
                     } else if answer.began != place && !line.contains(": start ") {

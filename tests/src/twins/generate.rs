@@ -16,7 +16,8 @@ pub struct Place<'a> {
     pub directory: &'a str,
     /// For the conditions in the tables.
     pub tags: &'a str,
-    /// The program moves among the nodes from n1 to this one. If that is n1, it is suspended and checkpointed instead.
+    /// The program moves among the nodes from n1 to this one. If that is n1, it is suspended and checkpointed instead,
+    /// or `drained` or `parked` as the tags say.
     pub nodes: usize,
 }
 
@@ -143,7 +144,8 @@ impl Generator<'_> {
         }
         if subject != "young" {
             self.stretch();
-            if self.is("refused") {
+            // A refused program would end with its machine.
+            if self.is("refused") && !self.is("drained") && !self.is("parked") {
                 self.push_move(true);
             }
             self.push_move(false);
@@ -270,6 +272,8 @@ impl Generator<'_> {
         for line in step.iter_mut().filter(|line| *line == "move") {
             let target = (self.node + 1 + self.random.below(self.nodes - 1)) % self.nodes;
             *line = match self.nodes {
+                1 if self.is("drained") => "move drain".into(),
+                1 if self.is("parked") => "move park".into(),
                 1 if self.random.one_in(3) => "move checkpoint".into(),
                 1 => "move suspend".into(),
                 _ => format!("move n{}", target + 1),
