@@ -8,7 +8,6 @@ MAKEFLAGS += --no-print-directory
 SHELL := /bin/bash
 
 CARGO := vm/rust cargo
-TARGET := target/x86_64-unknown-linux-gnu
 BUILD := build$(if $(BENCH),/bench)
 # A profile of Cargo.toml.
 PROFILE := release
@@ -33,15 +32,12 @@ user: ebpf programs ## build the user-space programs, statically linked
 # If the eBPF programs are being built at this time, it waits for them.
 programs:
 	@echo "unum: building the user-space programs" >&2
-	@$(CARGO) build --profile $(PROFILE) --locked --package ssid --package ssictl --package unum-volume --package unum-vm \
+	@vm/programs $(BUILD) $(PROFILE) '$(USER)' --package ssid --package ssictl --package unum-volume --package unum-vm \
 		$(if $(BENCH),--features ssid/bench)
-	@mkdir -p $(BUILD)
-	@cd $(TARGET)/$(PROFILE) && install -C -t $(CURDIR)/$(BUILD) $(USER)
 
 # The demos do without them. A run of cargo for all would build the other programs again, with other features of their libraries.
 helpers: ## build the programs for manifests, for /ssi, and for capabilities
-	@$(CARGO) build --profile $(PROFILE) --locked $(addprefix --package ,$(HELPERS))
-	@install -C -D -t $(BUILD) $(addprefix $(TARGET)/$(PROFILE)/,$(HELPERS))
+	@vm/programs $(BUILD) $(PROFILE) '$(HELPERS)' $(addprefix --package ,$(HELPERS))
 	@vm/dependencies save
 
 deb: ## make Debian packages in build/deb/, for Debian's newest kernel or for KERNEL, a series or a release
@@ -57,9 +53,7 @@ man: user ## write the manual pages into build/man/
 	@$(BUILD)/ssid --man build/man && $(BUILD)/ssictl man build/man && ls build/man
 
 vm: ## build the disk image and the initramfs that the VMs boot from
-	@$(CARGO) build --release --locked --package unum-vm
-	@mkdir -p build
-	@cd $(TARGET)/release && install -C -t $(CURDIR)/build agent switch
+	@vm/programs build release 'agent switch' --package unum-vm
 	@vm/image build/agent >/dev/null
 
 check: lint host-test ## check formatting, lints, licences and kernel symbols, and run the host tests
