@@ -6,9 +6,9 @@ use super::changed;
 use super::suite::Test;
 
 /// Into how many parts `tests/default` is divided.
-pub const TURNS: usize = 6;
+pub const TURNS: usize = 8;
 /// How many more of its tests the changed files add at most.
-const MAX_CONCERNED: usize = 20;
+const MAX_CONCERNED: usize = 12;
 /// The changes of a fresh clone are those since this commit.
 const RECENT: &str = "HEAD~10";
 
