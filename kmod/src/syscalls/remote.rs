@@ -19,6 +19,7 @@ use crate::proto::id::NodeId;
 use crate::proto::remote::{Call, Gone, Op};
 use crate::proto::wire::{self, Kind};
 use crate::puppet::puppets;
+use crate::sys::fs::file::Held;
 use crate::sys::fs::pidfd::{self, Pidfd};
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::{self, Course, Hooks, Named};
@@ -253,6 +254,10 @@ fn finish(call: Named, pid: i32, a: [u64; 4]) {
     let may_be_stub = is_refused && remote::caller().confined == 0 && !runs_here();
     if here != i64::from(nobody.to_errno()) && (!is_away || here < 0) && !is_kept && !may_be_stub {
         return;
+    }
+    if call == Named::PidfdOpen && here >= 0 {
+        // The kernel has opened one for the task that stands in for the process.
+        drop(Held::take(here as u32));
     }
     let r = reach_out(call, to, pid, a);
     syscall::set_result(r.unwrap_or_else(|e| e.to_errno().into()));

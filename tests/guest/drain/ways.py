@@ -108,6 +108,21 @@ def fifo():
     assert select.select([fd], [], [], 30)[0] and os.read(fd, 9) == b""
 
 
+def reset():
+    """Ends of socket pairs whose peers were closed with data unread."""
+    ends = []
+    for kind in socket.SOCK_STREAM, socket.SOCK_SEQPACKET:
+        end, peer = socket.socketpair(type=kind)
+        end.send(b"unread")
+        peer.send(b"rest")
+        peer.close()
+        ends.append(end)
+    yield
+    for end in ends:
+        assert end.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == errno.ECONNRESET
+        assert (end.recv(9), end.recv(9)) == (b"rest", b"")
+
+
 def connection(path):
     listener, client = socket.socket(socket.AF_UNIX), socket.socket(socket.AF_UNIX)
     listener.bind(path)

@@ -36,7 +36,7 @@ const WITHOUT_HOME: &[Way] = &[Drain, BringBack, Suspend, Checkpoint, Boot, Park
 const WITH_NFS: &[Way] = &[Migrate, Drain, BringBack, Suspend, Checkpoint];
 
 /// Calls of functions of the script, with the ways after which their checks pass.
-const TABLE: [(&str, &[Way]); 23] = [
+const TABLE: [(&str, &[Way]); 24] = [
     ("scratch()", WITHOUT_HOME),
     ("orphan()", ALL),
     ("log('/tmp')", WITHOUT_HOME),
@@ -46,6 +46,7 @@ const TABLE: [(&str, &[Way]); 23] = [
     ("linkable('/var/tmp')", ALL),
     ("counters()", WITHOUT_HOME),
     ("fifo()", ALL),
+    ("reset()", ALL),
     ("relative('/tmp')", ALL),
     ("relative('/nfs/user')", WITH_NFS),
     ("datagram('/nfs/user')", WITH_NFS),
@@ -160,6 +161,14 @@ fn keeps(cluster: &Cluster, way: Way) -> Result<()> {
             N1,
             "until grep -qx 0 /proc/sys/fs/aio-nr; do sleep 0.2; done",
         )?;
+    }
+    if way == Drain {
+        // The pidfd gets the lowest descriptor: none is left open for the keeper of the PID.
+        let lowest = format!(
+            "until grep -q ssi-keeper /proc/{pid}/comm; do sleep 0.2; done
+            python3 -c 'import os; os.closerange(3, 9); assert os.pidfd_open({pid}) == 3'"
+        );
+        as_user(cluster, N1, &lowest)?;
     }
     let ask = format!(
         "kill -USR1 {pid}; while test -e /proc/{pid}/exe; do sleep 0.2; done; cat /tmp/verdict"

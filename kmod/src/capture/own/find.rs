@@ -16,6 +16,7 @@ use crate::link;
 use crate::proto::file::{flag, MAX_FDS, MAX_PATH_BYTES};
 use crate::proto::local_files::CarriedFile;
 use crate::proto::uapi::{Device, FileId, NewName, Reason};
+use crate::proto::wire::since;
 use crate::segments::alias;
 use crate::sys::fs::file::{self, Held, OpenFd};
 use crate::sys::fs::own::{Inode, Own};
@@ -279,6 +280,9 @@ impl OwnFiles {
         let mine = known + 1;
         let is_alone = look.uses == mine;
         let may_be_alone = (mine..=mine + self.busy).contains(&look.uses);
+        let has_error = || f.file.as_socket().is_some_and(|s| s.has_error());
+        // Errors of sockets came with the same version of the protocol.
+        let takes_errors = together.target.has(since::DATAGRAMS);
         Ok(match kind {
             OwnKind::Memory | OwnKind::Segment => {
                 let is_memory =
@@ -319,6 +323,9 @@ impl OwnFiles {
                 super::rings::judge(f, is_alone, together.stand_still, together.processes)?
             }
             OwnKind::Socket if look.has_name != 0 && !together.target.for_good => false,
+            // With an error, an end could not send again what waits in the other one.
+            OwnKind::Socket if has_error() && (look.files != 1 || !takes_errors) => false,
+            OwnKind::Named if has_error() => false,
             OwnKind::Listener => is_alone && together.target.for_good,
             OwnKind::Path => {
                 // A thread that waits for a server in `msync` or a page fault has a reference to the mapped file.

@@ -12,8 +12,16 @@ const TCP: u32 = 6;
 const UDP: u32 = 17;
 const IPV6: u32 = 41;
 const SO_TYPE: u32 = 3;
+const SO_ERROR: u32 = 4;
 const SO_LINGER: u32 = 13;
 const SOCK_DGRAM: u64 = 2;
+
+/// The only error that can wait in a unix socket: its peer has left data unread.
+const RESET: SocketOption = SocketOption {
+    level: SOCKET,
+    name: SO_ERROR,
+    value: 104,
+};
 
 /// The level, the number, the size and the usual value of an option.
 type Known = (u32, u32, u32, u64);
@@ -113,11 +121,21 @@ pub(super) fn unusual(kind: OwnKind, file: &Held, scratch: u64) -> Result<KVec<S
             all.push(SocketOption { level, name, value }, GFP_KERNEL)?;
         }
     }
+    // getsockopt(2) would clear it.
+    if kind == OwnKind::Socket && file.as_socket().is_some_and(|s| s.has_error()) {
+        all.push(RESET, GFP_KERNEL)?;
+    }
     Ok(all)
 }
 
 /// Sets one of them.
 pub(super) fn set(kind: OwnKind, file: &Held, option: SocketOption) -> Result {
+    if (kind, option) == (OwnKind::Socket, RESET) {
+        file.as_socket()
+            .ok_or(EBADMSG)?
+            .report_error(RESET.value as i32);
+        return Ok(());
+    }
     let which = (option.level, option.name);
     let &(.., bytes, _) = known(kind, file)
         .find(|k| (k.0, k.1) == which)

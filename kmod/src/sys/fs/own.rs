@@ -580,7 +580,12 @@ impl<'a> Socket<'a> {
             }
             f(got.data.get(..n).unwrap_or_default())?;
         };
+        // A peek would take the error that waits.
+        let error = self.1.take_error();
         let done = all();
+        if let Err(e) = error {
+            self.1.report_error(e.to_errno().wrapping_neg());
+        }
         self.1.peek_from(before);
         done
     }

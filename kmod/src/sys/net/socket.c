@@ -20,7 +20,7 @@ static bool is_plain(struct sock *sk)
 #if IS_ENABLED(CONFIG_AF_UNIX_OOB)
 	       !unix_sk(sk)->oob_skb &&
 #endif
-	       !sk->sk_err && ssi_filter_get(sk, NULL, 0) >= 0 && !sock_flag(sk, SOCK_ZEROCOPY) &&
+	       ssi_filter_get(sk, NULL, 0) >= 0 && !sock_flag(sk, SOCK_ZEROCOPY) &&
 	       !sock_flag(sk, SOCK_RCVTSTAMP);
 }
 
