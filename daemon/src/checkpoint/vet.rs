@@ -426,7 +426,10 @@ impl Vetted {
                     option.level.cast_signed() == libc::SOL_SOCKET
                         && matches!(
                             option.name.cast_signed(),
-                            libc::SO_REUSEADDR | libc::SO_KEEPALIVE | libc::SO_LINGER
+                            libc::SO_REUSEADDR
+                                | libc::SO_KEEPALIVE
+                                | libc::SO_LINGER
+                                | libc::SO_ERROR
                         ),
                     "unusual options of a socket",
                 )

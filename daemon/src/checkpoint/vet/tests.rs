@@ -97,6 +97,12 @@ fn forged_rights_are_refused() {
             [libc::SOL_SOCKET, libc::SO_MARK, 1, 0].as_bytes(),
         ),
     ];
+    let reset = [libc::SOL_SOCKET, libc::SO_ERROR, libc::ECONNRESET, 0];
+    vet(&[
+        &plain,
+        &attribute(AttributeKind::SocketOption, reset.as_bytes()),
+    ])
+    .unwrap();
     for (k, one) in forged.iter().enumerate() {
         assert!(
             vet(&[&plain, one]).is_err_and(|e| e.0.declined_as() == Some(EDGE_NODE)),

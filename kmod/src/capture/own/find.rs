@@ -325,6 +325,8 @@ impl OwnFiles {
             OwnKind::Socket if look.has_name != 0 && !together.target.for_good => false,
             // With an error, an end could not send again what waits in the other one.
             OwnKind::Socket if has_error() && (look.files != 1 || !takes_errors) => false,
+            // It is an `OwnKind::Reset` of an earlier move, and becomes one again.
+            OwnKind::Socket if has_error() && f.file.is_copy() => false,
             OwnKind::Named if has_error() => false,
             OwnKind::Listener => is_alone && together.target.for_good,
             OwnKind::Path => {
