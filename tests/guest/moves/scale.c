@@ -22,7 +22,7 @@
 #define FIRST_FD 3
 
 static long count;
-static sem_t started, may_end;
+static sem_t started, *may_end;
 
 static void stay(void)
 {
@@ -36,7 +36,7 @@ static void *thread(void *number)
 	pid_t tid = gettid();
 
 	own = number;
-	must(sem_post(&started) == 0 && sem_wait(&may_end) == 0);
+	must(sem_post(&started) == 0 && sem_wait(&may_end[(long)number]) == 0);
 	same(gettid(), tid);
 	return own;
 }
@@ -47,15 +47,17 @@ static void threads(void)
 	pthread_attr_t small;
 	void *number;
 
-	must(all && sem_init(&started, 0, 0) == 0 && sem_init(&may_end, 0, 0) == 0);
+	may_end = calloc(count, sizeof(*may_end));
+	must(all && may_end && sem_init(&started, 0, 0) == 0);
 	must(pthread_attr_init(&small) == 0 && pthread_attr_setstacksize(&small, 16 * PAGE) == 0);
-	for (long k = 1; k < count; k++)
-		must(pthread_create(&all[k], &small, thread, (void *)k) == 0 && sem_wait(&started) == 0);
-	stay();
-	for (long k = 1; k < count; k++)
-		must(sem_post(&may_end) == 0);
 	for (long k = 1; k < count; k++) {
-		must(pthread_join(all[k], &number) == 0);
+		must(sem_init(&may_end[k], 0, 0) == 0);
+		must(pthread_create(&all[k], &small, thread, (void *)k) == 0 && sem_wait(&started) == 0);
+	}
+	stay();
+	// They end one by one: thousands of runnable tasks on an emulated CPU stall RCU, also without a move.
+	for (long k = 1; k < count; k++) {
+		must(sem_post(&may_end[k]) == 0 && pthread_join(all[k], &number) == 0);
 		same(number, k);
 	}
 }
@@ -71,16 +73,20 @@ static void members(void)
 		must((all[k] = fork()) >= 0);
 		if (all[k] == 0) {
 			must(k % 2 || (session = setsid()) > 0);
-			must(close(down[1]) == 0 && write(up[1], "", 1) == 1 && read(down[0], &byte, 1) == 0);
+			must(close(down[1]) == 0 && write(up[1], "", 1) == 1 && read(down[0], &byte, 1) == 1);
 			same(k % 2 ? getppid() : getsid(0), session);
 			_exit(2 + k % 250);
 		}
 		must(read(up[0], &byte, 1) == 1);
 	}
 	stay();
-	close(down[1]);
-	for (long k = 1; k < count; k++) {
-		must(waitpid(all[k], &status, 0) == all[k]);
+	for (long left = count - 1; left; left--) {
+		pid_t ended;
+		long k = 1;
+
+		must(write(down[1], "", 1) == 1 && (ended = wait(&status)) > 0);
+		while (all[k] != ended)
+			must(++k < count);
 		same(status, (2 + k % 250) << 8);
 	}
 }

@@ -23,7 +23,7 @@ const WAIT: &str = r#"for out in /tmp/twins.*.out; do
         until (($(grep -c ' waits$' $out) == $0)) && echo $pid || ! test -e /proc/$pid/exe; do sleep 1; done
     done"#;
 const RESUMED: &str = r#"for pid; do until grep -qx twin /proc/$pid/comm; do sleep 1; done; done
-    while ssictl checkpoint ls | grep -w parked; do sleep 1; done"#;
+    while images=$(ssictl checkpoint ls) || exit; grep -w parked <<<$images; do sleep 1; done"#;
 
 fn has(programs: &[Program], line: &str) -> bool {
     programs

@@ -48,8 +48,8 @@ def unload() -> None:
 
 
 def leftovers() -> tuple[int, bool]:
-    """Threads and probes that the module could leave behind."""
-    names = subprocess.run(["ps", "-eo", "comm="], stdout=subprocess.PIPE, text=True, check=True).stdout.split()
+    """Kernel threads and probes that the module could leave behind."""
+    names = subprocess.run(["ps", "--ppid", "2", "-o", "comm="], stdout=subprocess.PIPE, text=True, check=True).stdout.split()
     threads = sum(n.startswith("ssi-") for n in names)
     probed = subprocess.run(["cat", "/sys/kernel/tracing/enabled_functions"], stdout=subprocess.PIPE).stdout
     return threads, b"alloc_pid" in probed
