@@ -73,7 +73,7 @@ static void members(void)
 		must((all[k] = fork()) >= 0);
 		if (all[k] == 0) {
 			must(k % 2 || (session = setsid()) > 0);
-			must(close(down[1]) == 0 && write(up[1], "", 1) == 1 && read(down[0], &byte, 1) == 1);
+			must(close(down[1]) == 0 && write(up[1], "", 1) == 1 && read(down[0], &byte, 1) >= 0);
 			same(k % 2 ? getppid() : getsid(0), session);
 			_exit(2 + k % 250);
 		}
@@ -84,7 +84,9 @@ static void members(void)
 		pid_t ended;
 		long k = 1;
 
-		must(write(down[1], "", 1) == 1 && (ended = wait(&status)) > 0);
+		// The last one reads the end of the file, unless a move has leaked a write end.
+		must(left > 1 ? write(down[1], "", 1) == 1 : close(down[1]) == 0);
+		must((ended = wait(&status)) > 0);
 		while (all[k] != ended)
 			must(++k < count);
 		same(status, (2 + k % 250) << 8);
