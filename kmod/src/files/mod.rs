@@ -49,6 +49,7 @@ impl Service {
         home::init();
         op::init();
         deputy::init();
+        forward::append::init();
         forward::survey::surveys::init();
         relay::init();
         forward::leftovers::due::init();

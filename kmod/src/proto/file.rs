@@ -16,6 +16,7 @@
 //!
 //! The guest's node chooses `req`, which is unique on that node. Each `req` gets one reply, but 0 gets none.
 
+mod append;
 mod ioctl;
 mod kind;
 mod operation;
@@ -23,6 +24,7 @@ pub mod request;
 mod socket;
 
 use crate::formats::unaligned;
+pub use append::{append, NfsHandle};
 pub use ioctl::{ioctl, Ioctl};
 pub use kind::*;
 pub use operation::*;

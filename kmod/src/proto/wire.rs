@@ -60,6 +60,8 @@ pub mod since {
     pub const DATAGRAMS: u16 = 8;
     /// The target opens files of `/proc` about any thread or process.
     pub const TASK_FILES: u16 = 8;
+    /// The home of a process makes its appends on NFS.
+    pub const APPENDS: u16 = 8;
 }
 
 impl Versions {

@@ -85,6 +85,7 @@ pub fn tests() -> Vec<Test> {
         Test::new("unmapped", away("nfs unmapped")),
         Test::new("followed", followed),
         Test::new("append", append),
+        Test::new("appends", |c| script(c, "nfs-appends.py", HOME)),
         Test::new("names", names),
         Test::new("dated", away("nfs dated")),
     ];
@@ -94,14 +95,23 @@ pub fn tests() -> Vec<Test> {
         Test::new("server-down", server_down),
     ];
     let all = tests.map(Test::calm).into_iter().chain(alone);
-    let of_version_3 = Test::new("nfs-parent", |cluster| parent(cluster, HOME)).on(Leg::Nfs3);
+    let of_version_3 = [
+        Test::new("nfs-parent", |cluster| parent(cluster, HOME)),
+        Test::new("nfs-appends", |c| script(c, "nfs-appends.py", HOME)),
+    ];
     let all = all.map(|test| test.on(Leg::Nfs));
-    all.chain([of_version_3]).collect()
+    all.chain(of_version_3.map(|test| test.on(Leg::Nfs3)))
+        .collect()
 }
 
 /// A parent sees at once what a job on another node has left in a directory. Moves of other tests would expire the caches, too.
 fn parent(cluster: &Cluster, directory: &str) -> Result<()> {
-    let script = cluster.program(Kind::Script, "nfs-parent.py", &[N1])?;
+    script(cluster, "nfs-parent.py", directory)
+}
+
+/// Has the user run a script on n1 that works in this directory.
+fn script(cluster: &Cluster, name: &str, directory: &str) -> Result<()> {
+    let script = cluster.program(Kind::Script, name, &[N1])?;
     let output = cluster.exec_as_user(N1, &["python3", &script, directory], 3 * COMMAND)?;
     ensure!(output.status == 0, "{directory}: {}", output.evidence());
     Ok(())

@@ -13,7 +13,7 @@ use super::deputy;
 use super::entry::{add_claimed, close_soon, release_soon};
 use super::op;
 use super::pool::{self, Place};
-use super::{lease, pipe_size, quick, socket, watch};
+use super::{append, lease, pipe_size, quick, socket, watch};
 use crate::base::count::Counts;
 use crate::base::stat::{self, Counter};
 use crate::link;
@@ -51,6 +51,19 @@ pub fn arrived(peer: NodeId, payload: KVVec<u8>) -> Result {
                 let to = u16::try_from(head.arg.get()).ok().and_then(NodeId::new);
                 let (_, _, data) = wire_file::op(&payload).map_err(|_| EBADMSG)?;
                 grant(peer, wire_file::ids(data), to.ok_or(EINVAL)?)
+            });
+            return Ok(());
+        }
+        What::Append => {
+            // The file server may be down. This is not counted for the process, which would never be detached then.
+            pool::push(Place::Blocked(head.arg.get() as u32), move |thread| {
+                answer(
+                    peer,
+                    req,
+                    thread.and_then(|_| append::serve(&payload)),
+                    0,
+                    0,
+                );
             });
             return Ok(());
         }

@@ -10,10 +10,11 @@
 //! [`pipe_size`] the capacity of pipes, [`ranges`] the calls that need the position or the size of a file,
 //! [`ioctl`] and [`typed`] terminals, [`fcntl`] flags and seals, [`owner`] and [`far_owners`] the owner of a file, [`splice`] the calls that need a pipe,
 //! [`attributes`] modes and times, [`property`] extended attributes, [`survey`] polls of many files, and [`sigio`] the signals of `O_ASYNC`.
-//! [`leftovers`] delays a close that comes right after a move.
+//! [`leftovers`] delays a close that comes right after a move. [`append`] forwards only the appends of a file that is open here.
 
 mod ahead;
 mod answer;
+pub mod append;
 mod attributes;
 mod caller;
 mod calls;

@@ -455,7 +455,8 @@ impl Operation {
                     wire_file::socket_call(self.data()).map_err(|_| EINVAL)?;
                 socket::perform(self.peer, h.pid.get(), e, call, parts, directory, scratch)
             }
-            What::Close
+            What::Append
+            | What::Close
             | What::Release
             | What::Grant
             | What::Revoke

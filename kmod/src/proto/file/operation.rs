@@ -76,6 +76,9 @@ numbered! {
         Copy = 31,
         /// Change the times and the mode as a write does before it fails.
         Touch = 32,
+        /// Append to a file on NFS for the user `arg`, without an ID. The data is a [`NfsHandle`](super::NfsHandle), `len` bytes with
+        /// the mount point, and what to append. Reply: how many bytes, and the offset after them; 0 if the sender has to do it.
+        Append = 33,
     }
 }
 
@@ -243,6 +246,7 @@ pub fn op(payload: &[u8]) -> Result<(&Op, What, &[u8]), Error> {
             super::socket_call(data)?;
             data.len()
         }
+        What::Append => super::append(o.len, data).map(|_| data.len())?,
         What::Property => property(o, data).map(|_| data.len())?,
         What::Watch if data.len() <= super::MAX_PATH_BYTES && !data.contains(&0) => data.len(),
         What::Write | What::Grant | What::Revoke | What::Watch | What::Survey => {

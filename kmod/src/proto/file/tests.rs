@@ -531,3 +531,29 @@ fn control_messages_end_at_a_wrong_length() {
         assert_eq!(all.count(), usize::from(is_valid));
     }
 }
+
+#[test]
+fn an_append_names_a_mount_and_a_handle_that_fits() {
+    let frame = |words: u8, server_bytes: u8, mount: &[u8]| {
+        let mut o = Op::new(What::Append, 0);
+        (o.req, o.len) = (1.into(), 2.into());
+        let mut handle = [0; size_of::<NfsHandle>()];
+        (handle[0], handle[16]) = (words, server_bytes);
+        [o.as_bytes(), &handle, mount].concat()
+    };
+    let good = frame(36, 128, b"/hrow");
+    let (o, _, data) = op(&good).unwrap();
+    let (_, mount, bytes) = append(o.len, data).unwrap();
+    assert_eq!((mount, bytes), (&b"/h"[..], &b"row"[..]));
+    let long = vec![b'/'; MAX_DATA_BYTES + 3];
+    for bad in [
+        frame(37, 8, b"/h"),
+        frame(36, 129, b"/h"),
+        frame(9, 8, b"/"),
+        frame(9, 8, b"hh"),
+        frame(9, 8, b"/\0"),
+        frame(9, 8, &long),
+    ] {
+        assert!(op(&bad).is_err());
+    }
+}

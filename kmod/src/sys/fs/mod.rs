@@ -14,6 +14,7 @@ mod look;
 pub mod mount_facts;
 mod nameless;
 pub mod nfs;
+pub mod nfs_append;
 mod nfs_deleted;
 pub mod own;
 pub mod pidfd;

@@ -3,6 +3,7 @@
 #ifndef SSI_NFS_H
 #define SSI_NFS_H
 
+#include <linux/exportfs.h>
 #include <linux/fs.h>
 
 void ssi_write_back(struct inode *inode);

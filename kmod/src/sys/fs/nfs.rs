@@ -76,28 +76,6 @@ fn are_equal(a: c::timespec64, b: c::timespec64) -> bool {
     (a.tv_sec, a.tv_nsec) == (b.tv_sec, b.tv_nsec)
 }
 
-/// # Safety
-/// Only as `write_iter` of a regular file of NFS.
-unsafe extern "C" fn append_through(call: *mut c::kiocb, from: *mut c::iov_iter) -> isize {
-    // SAFETY: This is `write_iter` of a regular file of NFS, whose inode has the original.
-    unsafe {
-        let file = Held::lent((*call).ki_filp);
-        // A delegation vouches only for the size: the client keeps stale pages when it gets one, and dirty ones when that is recalled.
-        if (*call).ki_flags as u32 & c::IOCB_APPEND != 0 {
-            // The client would send the whole last page, with zeros in place of what others have appended.
-            let last = file.cached_size() as usize / crate::sys::mm::PAGE;
-            c::invalidate_inode_pages2_range((*file.raw()).f_mapping, last, usize::MAX);
-            if !file.has_delegation() {
-                // The write itself reports errors.
-                file.size_and_times(c::STATX_SIZE, c::AT_STATX_FORCE_SYNC);
-            }
-            (*call).ki_flags |= c::IOCB_DSYNC as c_int;
-        }
-        let write = (*(*file.raw_inode()).__bindgen_anon_3.i_fop).write_iter;
-        write.map_or(EINVAL.to_errno() as isize, |write| write(call, from))
-    }
-}
-
 impl Held {
     /// A hash of the handle by which an NFS server knows this file. It is never zero.
     pub fn nfs_handle(&self) -> Option<u32> {
@@ -107,7 +85,7 @@ impl Held {
     }
 
     /// Whether it is a file on NFS for which this client has a delegation to write.
-    fn has_delegation(&self) -> bool {
+    pub(super) fn has_delegation(&self) -> bool {
         self.is_on_nfs()
             && self.is_regular()
             // SAFETY: It is a regular file of NFS.
@@ -116,7 +94,11 @@ impl Held {
 
     /// The times are those of the last access and of the last change.
     #[inline(never)]
-    fn size_and_times(&self, mask: u32, how: u32) -> Option<(i64, c::timespec64, c::timespec64)> {
+    pub(super) fn size_and_times(
+        &self,
+        mask: u32,
+        how: u32,
+    ) -> Option<(i64, c::timespec64, c::timespec64)> {
         let mut s = c::kstat::default();
         // SAFETY: The file is referenced.
         let error = unsafe { c::vfs_getattr_nosec(self.vfs_path(), &mut s, mask, how) };
@@ -196,29 +178,6 @@ impl Held {
     pub fn has_write_error(&self) -> bool {
         // SAFETY: The file is referenced.
         unsafe { c::filemap_check_wb_err((*self.raw()).f_mapping, (*self.raw()).f_wb_err) != 0 }
-    }
-
-    /// If this new file is on NFS, each append asks the server for the end, and goes there at once. Such a file keeps the module
-    /// loaded. Does not sleep.
-    #[inline(never)]
-    pub fn append_through(&self) {
-        /// NFS 4 has operations of its own.
-        static mut TABLES: [c::file_operations; 2] = pin_init::zeroed();
-        // SAFETY: It is a regular file of NFS that nobody uses yet. While a file uses one of the tables, that only gets the same
-        // contents again. The mount keeps the module of NFS.
-        unsafe {
-            let (owner, old) = (&raw mut c::__this_module, (*self.raw()).f_op);
-            if self.is_on_nfs() && self.is_written() && c::try_module_get(owner) {
-                let table = &raw mut TABLES[usize::from(c::ssi_nfs_is_version_4(self.raw_inode()))];
-                table.write_volatile(c::file_operations {
-                    owner,
-                    write_iter: Some(append_through),
-                    ..*old
-                });
-                (*self.raw()).f_op = table;
-                c::module_put((*old).owner);
-            }
-        }
     }
 }
 
