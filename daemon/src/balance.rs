@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use ssi::proto::wire::since;
 use tokio::time::timeout;
 use unum_api::choice::Policy;
 use unum_api::failure::Failure;
@@ -179,6 +180,22 @@ impl Balancer {
             return Err(stays(format!("{own} is cordoned")));
         }
         Ok(())
+    }
+
+    /// Whether the modules of all nodes have the home of a job make its appends on NFS.
+    fn forwards_appends(&self) -> bool {
+        self.node.membership().is_ok_and(|m| {
+            let state = m.state();
+            state
+                .nodes
+                .values()
+                .all(|node| node.facts.wire >= since::APPENDS.into())
+        })
+    }
+
+    /// Whether balancing has moved this process, whose home this node is.
+    pub(crate) fn has_moved(&self, pid: u32) -> bool {
+        self.ledger.last_move(pid).is_some()
     }
 
     /// As measured, or else as on a gigabit network.

@@ -322,12 +322,13 @@ impl Balancer {
         let (pid, calls) = (measured.job.pid, measured.calls);
         let is_talkative = cause == Cause::Cpu && calls > self.max_calls();
         self.ledger.must_be_free(pid).await?;
+        let forwards_appends = self.forwards_appends();
         self.judge(measured.uid, move || {
             match is_talkative && has_only_peers(pid) {
                 true => Err(stays(format!(
                     "it uses a terminal or pipes {calls:.0} times a second"
                 ))),
-                false => harmless::judge_running(&proc::family(pid)),
+                false => harmless::judge_running(&proc::family(pid), forwards_appends),
             }
         })
         .await
@@ -429,8 +430,11 @@ impl Balancer {
             )
             .await?;
             self.ledger.must_be_free(pid).await?;
-            self.judge(uid, move || harmless::judge_running(&proc::family(pid)))
-                .await?;
+            // At its home, the job appends as it did before.
+            self.judge(uid, move || {
+                harmless::judge_running(&proc::family(pid), true)
+            })
+            .await?;
             self.placement
                 .move_unasked(about(pid, uid), home, how, &|_| ())
                 .await

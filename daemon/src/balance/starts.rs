@@ -80,8 +80,12 @@ impl Parent {
 }
 
 /// Checks that the jobs of a process may leave. Blocks.
-fn judge_parent(pid: u32, guests: &BTreeSet<u32>) -> Result<Names, Failure> {
-    let names = Names::of(pid)?;
+fn judge_parent(
+    pid: u32,
+    guests: &BTreeSet<u32>,
+    forwards_appends: bool,
+) -> Result<Names, Failure> {
+    let names = Names::of(pid, forwards_appends)?;
     harmless::judge_origin(pid, names.uid())?;
     let line = fs::read(proc::directory(pid).join("cmdline")).unwrap_or_default();
     if proc::comm(pid) == "perl"
@@ -168,9 +172,12 @@ impl Balancer {
         let mut turn = names.lock().await;
         if turn.is_none() {
             let guests = self.node.roles().await?.guests;
+            let forwards_appends = self.forwards_appends();
             *turn = Some(
-                self.judge(uid, move || judge_parent(job.parent, &guests))
-                    .await?,
+                self.judge(uid, move || {
+                    judge_parent(job.parent, &guests, forwards_appends)
+                })
+                .await?,
             );
         }
         self.ledger.must_be_free(job.pid).await?;

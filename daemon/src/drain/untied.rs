@@ -68,11 +68,13 @@ impl Quiet {
 
 impl Drainer {
     /// Detaches untied families, for as long as the daemon runs. Does nothing while no process has deputies here.
-    pub async fn detach_untied(self: Arc<Self>) {
+    ///
+    /// A job that `is_balanced` keeps its home, which makes its appends to the files that it shares with other jobs.
+    pub async fn detach_untied(self: Arc<Self>, is_balanced: impl Fn(u32) -> bool + Sync) {
         let mut quiet = BTreeMap::new();
         loop {
             sleep(LOOK_EVERY).await;
-            match self.look_for_untied(&mut quiet).await {
+            match self.look_for_untied(&mut quiet, &is_balanced).await {
                 Ok(true) => {}
                 Ok(false) => self.departed.notified().await,
                 Err(f) => tracing::debug!("cannot look for process trees to detach: {f}"),
@@ -81,7 +83,11 @@ impl Drainer {
     }
 
     /// Examines the families that are due. `quiet` has them by their roots. Returns whether some process had deputies here.
-    async fn look_for_untied(&self, quiet: &mut BTreeMap<u32, Quiet>) -> Result<bool, Failure> {
+    async fn look_for_untied(
+        &self,
+        quiet: &mut BTreeMap<u32, Quiet>,
+        is_balanced: impl Fn(u32) -> bool,
+    ) -> Result<bool, Failure> {
         let mut away = self.node.records().await?;
         away.retain(|r| r.state.get() == STATE_AWAY);
         // A host may have agreed when nobody waited for its answer any more. This gives such processes their keepers.
@@ -96,6 +102,9 @@ impl Drainer {
             return Ok(false);
         }
         for family in self.orphaned(&away).await? {
+            if family.members.iter().copied().any(&is_balanced) {
+                continue;
+            }
             let root = family.members[0];
             let same = before.remove(&root).filter(|q| q.family == family);
             quiet.insert(root, same.unwrap_or_else(|| Quiet::new(family)));

@@ -74,12 +74,12 @@ fn is_below(path: &Path, tops: &[&str]) -> bool {
     tops.iter().any(|top| path.starts_with(top))
 }
 
-/// Checks a running job and its descendants.
+/// Checks a running job and its descendants. `forwards_appends` is as for [`Names::of`].
 ///
 /// # Errors
 /// Says why it stays.
-pub fn judge_running(pids: &[u32]) -> Result<(), Failure> {
-    let mut names = judge_members(pids)?;
+pub fn judge_running(pids: &[u32], forwards_appends: bool) -> Result<(), Failure> {
+    let mut names = judge_members(pids, forwards_appends)?;
     for &pid in pids {
         must_be_alone_with_files(pid, pids)?;
     }
@@ -91,7 +91,8 @@ pub fn judge_running(pids: &[u32]) -> Result<(), Failure> {
 /// # Errors
 /// Says why it stays.
 pub fn judge_again(pids: &[u32], since: SystemTime) -> Result<(), Failure> {
-    let mut names = judge_members(pids)?;
+    // The first look has minded the versions of the nodes.
+    let mut names = judge_members(pids, true)?;
     let pinned = PINNED
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
@@ -103,8 +104,8 @@ pub fn judge_again(pids: &[u32], since: SystemTime) -> Result<(), Failure> {
     temporary::must_have_none_since(since, &mut names)
 }
 
-fn judge_members(pids: &[u32]) -> Result<Names, Failure> {
-    let mut names = Names::of(pids.first().copied().unwrap_or(0))?;
+fn judge_members(pids: &[u32], forwards_appends: bool) -> Result<Names, Failure> {
+    let mut names = Names::of(pids.first().copied().unwrap_or(0), forwards_appends)?;
     for &pid in pids.iter().filter(|pid| proc::is_alive(**pid)) {
         judge_origin(pid, names.uid())?;
         for open in ties::open_here(pid) {

@@ -152,6 +152,7 @@ def stays():
         "local path /var/tmp/later": f"sh -c '{SPIN}; bash -o pipefail later'",
         "local path /tmp/x": f"env OUT=/tmp/x sh -c '{SPIN}'",
         "local path /dev/stderr": f"sh -c '{SPIN}; echo >/dev/stderr'",
+        "`>>`": f"sh -c '{SPIN}; echo >>log'",
         "not known": "sh <job",
         "local directory": f"env -C /tmp sh -c '{SPIN}'",
         "bound to CPUs": f"taskset 1 sh -c '{SPIN}'",
@@ -188,6 +189,21 @@ os.write(2, str(n).encode())"""
     finally:
         sh("touch talk end")
     assert sum(int(job.communicate()[1]) for job in jobs) == os.path.getsize("log")
+
+
+def appends():
+    """Jobs that open one table for each of their rows leave their node, and no row is lost."""
+    # The usual home of the test user is on 9P, where a job that appends has to stay.
+    os.environ["HOME"] = sys.argv[2]
+    rows = "for n in $(seq 20); do echo $0 $n >>table; done"
+
+    def spread():
+        found = nodes(f"seq 8 | xargs -P6 -n1 sh -c '{JOB}; {rows}'")
+        assert sorted(Path("table").read_text().splitlines()) == sorted(f"{job} {n}" for job in range(1, 9) for n in range(1, 21))
+        os.remove("table")
+        return len(found) > 1
+
+    eventually(spread)
 
 
 def files():

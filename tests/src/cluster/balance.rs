@@ -35,6 +35,7 @@ pub fn tests() -> Vec<Test> {
         on("balance-memory", memory),
         on("balance-drain", drain),
         on("balance-build", build).on(Leg::Nfs),
+        on("balance-appends", |c| case(c, "appends", nfs::HOME, 1)).on(Leg::Nfs),
         on("balance-talkative", |c| case(c, "talkative", nfs::HOME, 1)).on(Leg::Nfs),
         on("balance-build", build).on(Leg::Nfs3),
     ]

@@ -176,7 +176,8 @@ async fn start(
     }
     tasks.spawn(Arc::clone(&cluster.drainer).tend_detached());
     tasks.spawn(Arc::clone(&cluster.drainer).tend_services());
-    tasks.spawn(Arc::clone(&cluster.drainer).detach_untied());
+    let balancer = Arc::clone(&cluster.balancer);
+    tasks.spawn(Arc::clone(&cluster.drainer).detach_untied(move |pid| balancer.has_moved(pid)));
     tasks.spawn(Arc::clone(&cluster.drainer).return_after_boot());
     tasks.spawn(Arc::clone(&cluster.ports).tend_ports());
     tasks.spawn(Arc::clone(&cluster.balancer).tend());

@@ -16,7 +16,7 @@ use rustix::fs::{
 use unum_api::failure::Failure;
 
 use super::{EVERYWHERE, SOFTWARE, STREAMS, SYSTEM, is_below, stays};
-use crate::migration::{directories, shared_mounts};
+use crate::migration::directories;
 use crate::process::{mounts, proc};
 use crate::sys::FileUser;
 
@@ -34,8 +34,10 @@ const AT_HOME: [&str; 17] = [
     "cmake", "cargo", "mktemp", "make", "gmake", "ninja", "xargs", "parallel", "sudo", "su",
     "flock", "mkfifo", "taskset", "ssh", "docker", "podman", "ssictl",
 ];
-/// How programs ask for what depends on their node. Lines are lost if two nodes append to a file at once.
-const OF_NODE: [&str; 16] = [
+/// How a compiler is asked for code that depends on the CPU of its node.
+const FOR_THIS_CPU: &str = "=native";
+/// Signs that a script appends to a file. They count only where its home cannot make the appends, so that lines would be lost.
+const APPENDS: [&str; 15] = [
     "\"a\", enc",
     "'a', enc",
     "\"ab\"",
@@ -44,7 +46,6 @@ const OF_NODE: [&str; 16] = [
     "'a+'",
     "\">>",
     "'>>",
-    "=native",
     "tee -a",
     "tee\0-a",
     "\"a\")",
@@ -74,6 +75,28 @@ const OF_SESSION: [&str; 17] = [
     "TERMCAP=",
 ];
 
+/// What other nodes have of a mount.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sharing {
+    Local,
+    Shared,
+    /// It is shared, and the module forwards appends. NFS 4.0 cannot open a file by its handle, which that takes.
+    WithAppends,
+}
+
+impl Sharing {
+    fn of(mount: &mounts::Mounted) -> Self {
+        let is_nfs = ["nfs", "nfs4"].contains(&&*mount.fs_type);
+        if is_nfs && !mount.options.split(',').any(|one| one == "vers=4.0") {
+            Self::WithAppends
+        } else if mount.is_shared() {
+            Self::Shared
+        } else {
+            Self::Local
+        }
+    }
+}
+
 /// How the processes of one job, or the jobs of one parent, see files.
 #[derive(Debug)]
 pub struct Names {
@@ -81,7 +104,9 @@ pub struct Names {
     user: FileUser,
     root: OwnedFd,
     /// By the number of a mount.
-    shared: HashMap<u64, bool>,
+    mounts: HashMap<u64, Sharing>,
+    /// Whether a host would append by itself to one of the shared file systems that were seen so far.
+    may_lose_appends: bool,
     harmless: HashSet<PathBuf>,
 }
 
@@ -101,8 +126,9 @@ fn command(word: &[u8]) -> &str {
     word.rsplit("/bin/").next().unwrap_or_default()
 }
 
-/// Checks a command line, or the text of a script.
-fn judge_text(text: &[u8], is_shell: bool) -> Result<(), Failure> {
+/// Checks a command line, or the text of a script. Returns the first sign that it appends.
+fn judge_text(text: &[u8], is_shell: bool) -> Result<Option<&'static str>, Failure> {
+    let mut appends = None;
     let lines = text.split(|b| *b == b'\n');
     for line in lines.filter(|line| !line.trim_ascii_start().starts_with(b"#")) {
         if let Some(name) = words(line)
@@ -111,14 +137,18 @@ fn judge_text(text: &[u8], is_shell: bool) -> Result<(), Failure> {
         {
             return Err(stays(format!("it may run {name}")));
         }
-        let mut signs = OF_NODE.into_iter().chain(is_shell.then_some(">>"));
-        if let Some(sign) = signs.find(|sign| memmem::find(line, sign.as_bytes()).is_some()) {
-            return Err(stays(format!(
-                "`{sign}` may have another effect on another node"
-            )));
+        if memmem::find(line, FOR_THIS_CPU.as_bytes()).is_some() {
+            return Err(differs(FOR_THIS_CPU));
         }
+        let mut signs = APPENDS.into_iter().chain(is_shell.then_some(">>"));
+        appends =
+            appends.or_else(|| signs.find(|sign| memmem::find(line, sign.as_bytes()).is_some()));
     }
-    Ok(())
+    Ok(appends)
+}
+
+fn differs(sign: &str) -> Failure {
+    stays(format!("`{sign}` may have another effect on another node"))
 }
 
 /// Replaces `~` or a variable at the beginning of a word.
@@ -155,11 +185,11 @@ fn status(file: &OwnedFd) -> Option<Statx> {
 }
 
 impl Names {
-    /// As this process sees them.
+    /// As this process sees them. `forwards_appends`: the modules of all nodes can do that.
     ///
     /// # Errors
     /// When it has ended.
-    pub fn of(pid: u32) -> Result<Self, Failure> {
+    pub fn of(pid: u32, forwards_appends: bool) -> Result<Self, Failure> {
         let root = rustix::fs::open(
             proc::living(pid).join("root"),
             OFlags::PATH | OFlags::CLOEXEC,
@@ -173,7 +203,8 @@ impl Names {
             pid,
             user,
             root,
-            shared: HashMap::new(),
+            mounts: HashMap::new(),
+            may_lose_appends: !forwards_appends,
             harmless: HashSet::new(),
         })
     }
@@ -187,13 +218,15 @@ impl Names {
     pub(super) fn is_shared(&mut self, mount: u64) -> bool {
         // A file may have been opened before its session got mounts of its own.
         for viewer in [self.pid, 1] {
-            if !self.shared.contains_key(&mount) {
+            if !self.mounts.contains_key(&mount) {
                 let all = mounts::of(viewer);
-                self.shared
-                    .extend(all.iter().map(|m| (m.id, shared_mounts::is_shared(m))));
+                self.mounts
+                    .extend(all.iter().map(|m| (m.id, Sharing::of(m))));
             }
         }
-        self.shared.get(&mount) == Some(&true)
+        let sharing = *self.mounts.get(&mount).unwrap_or(&Sharing::Local);
+        self.may_lose_appends |= sharing == Sharing::Shared;
+        sharing != Sharing::Local
     }
 
     fn open(&self, path: &Path, more: OFlags) -> Option<OwnedFd> {
@@ -281,11 +314,13 @@ impl Names {
                 cwd.display()
             )));
         }
-        judge_text(line, true)?;
-        let mut functions = environment
+        let mut appends = judge_text(line, true)?;
+        let functions = environment
             .split(|b| *b == 0)
             .filter(|one| one.starts_with(b"BASH_FUNC_"));
-        functions.try_for_each(|text| judge_text(text, true))?;
+        for text in functions {
+            appends = appends.or(judge_text(text, true)?);
+        }
         let arguments = line.split(|b| *b == 0).skip(1);
         if arguments.clone().any(|one| one == b"/") {
             return Err(stays("it names the local path /"));
@@ -329,7 +364,7 @@ impl Names {
                     interpreter.take().is_some_and(|name| name.ends_with("sh")),
                     |first| words(first).any(|word| word.ends_with(b"sh")),
                 );
-                judge_text(&text, is_shell)?;
+                appends = appends.or(judge_text(&text, is_shell)?);
                 scripts.push(text);
             }
         }
@@ -361,7 +396,9 @@ impl Names {
             .find(|path| is_below(path, &STREAMS) || self.is_local(path))
         {
             Some(path) => Err(stays(format!("it names the local path {}", path.display()))),
-            None => Ok(()),
+            None => appends
+                .filter(|_| self.may_lose_appends)
+                .map_or(Ok(()), |sign| Err(differs(sign))),
         }
     }
 }
@@ -380,16 +417,27 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_starts_jobs_or_appends_stays() {
-        for text in [
-            "sh\0-c\0cd a && /usr/bin/make",
-            "echo a >>log",
-            "open(f, 'a')",
-            "cc -march=native",
-        ] {
+    fn a_job_that_starts_jobs_stays_and_appends_are_found() {
+        for text in ["sh\0-c\0cd a && /usr/bin/make", "cc -march=native"] {
             assert!(judge_text(text.as_bytes(), true).is_err(), "{text}");
         }
-        assert!(judge_text(b"# make it\ncc make.c src/parallel >log", true).is_ok());
+        assert_eq!(judge_text(b"echo a >>log\ntrue", true), Ok(Some(">>")));
+        assert_eq!(judge_text(b"open(f, 'a')", false), Ok(Some("'a')")));
+        assert_eq!(
+            judge_text(b"# make it\ncc make.c src/parallel >log", true),
+            Ok(None)
+        );
+    }
+
+    #[test]
+    fn appends_are_forwarded_on_nfs_that_opens_by_handles() {
+        let of =
+            |rest| Sharing::of(&mounts::parse(format!("9 1 0:5 / /h rw - {rest}\n").as_bytes())[0]);
+        assert_eq!(of("nfs s:/h rw,vers=3"), Sharing::WithAppends);
+        assert_eq!(of("nfs4 s:/h rw,vers=4.2"), Sharing::WithAppends);
+        assert_eq!(of("nfs4 s:/h rw,vers=4.0,hard"), Sharing::Shared);
+        assert_eq!(of("ceph s:/h rw"), Sharing::Shared);
+        assert_eq!(of("ext4 /dev/a rw"), Sharing::Local);
     }
 
     #[test]
