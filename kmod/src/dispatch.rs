@@ -197,16 +197,18 @@ pub fn describe(buffer: &mut [u8]) -> usize {
 
 /// Handles an alarm.
 pub fn alarm(which: Alarm) {
+    // Not in the work of the alarm, because these wait for other nodes.
+    let spawn = |handle: fn()| {
+        if work::spawn_in(Queue::Reports, handle).is_err() {
+            which.set_within(AGAIN_MS);
+        }
+    };
     match which {
         Alarm::Lease => link::lease::rings(),
         Alarm::Hosts => process::lost::rings(),
         Alarm::Probes => migration::probes::review(),
-        Alarm::Ends => {
-            // Not here, because the reports may have to wait.
-            if work::spawn_in(Queue::Reports, find_missed_ends).is_err() {
-                Alarm::Ends.set_within(AGAIN_MS);
-            }
-        }
+        Alarm::Ends => spawn(find_missed_ends),
+        Alarm::Pidfds => spawn(crate::syscalls::pidfds::poll),
     }
 }
 

@@ -262,9 +262,24 @@ fn find(programs: &[Value], pid: u32) -> Result<&Value> {
     found.with_context(|| format!("no program {pid}: {programs:?}"))
 }
 
+/// Starts a process that writes to `/run/pidfd-NAME` when a pidfd reports the end of another one.
+fn await_end(cluster: &Cluster, on: Node, pid: u32, name: &str) -> Result<String> {
+    let start = spawn(&format!(
+        r#"python3 -Sc 'import os, select
+fd = os.pidfd_open({pid})
+with open("/run/pidfd-{name}", "w") as file: select.select([fd], [], []); file.write("ended")'"#
+    ));
+    cluster.sh(
+        on,
+        &format!("{start}; until test -e /run/pidfd-{name}; do sleep 0.2; done"),
+    )
+}
+
 /// Programs outlive the node on which they were started. When it is back, it gives their numbers to nobody, and they come home.
 fn reboot(cluster: &Cluster) -> Result<()> {
     let counter = Counter::start(cluster, N1, "outlives")?;
+    let others = [N2, N3];
+    cluster.on_all(&others, |on| await_end(cluster, on, counter.pid, "early"))?;
     let programs = drain(cluster, &[])?;
     let moved = find(&programs, counter.pid)?;
     let host = moved["to"].as_u64().and_then(|n| u16::try_from(n).ok());
@@ -272,6 +287,8 @@ fn reboot(cluster: &Cluster) -> Result<()> {
     counter.must_count(cluster, host)?;
     let left = ties(cluster, counter.pid)?;
     ensure!(left.is_empty(), "it still needs {left:?}");
+    let third = if host == N2 { N3 } else { N2 };
+    await_end(cluster, third, counter.pid, "late")?;
 
     cluster.kill(N1)?;
     eventually(DEAD_WITHIN, || {
@@ -301,7 +318,12 @@ fn reboot(cluster: &Cluster) -> Result<()> {
     counter.must_count(cluster, N1).context("at home")?;
     let home = task(cluster, N1, counter.pid)?.map(|task| task.comm);
     ensure!(home.as_deref() == Some("python3"), "at home is {home:?}");
+    let waiters = |on| cluster.sh(on, "cat /run/pidfd-*");
+    let woken = cluster.on_all(&others, waiters)?.concat();
+    ensure!(woken.is_empty(), "a pidfd says that it has {woken}");
     counter.end(cluster, N1)?;
+    let all_wake = "for f in /run/pidfd-*; do until test -s $f; do sleep 0.5; done; rm $f; done";
+    cluster.on_all(&others, |on| cluster.sh(on, all_wake))?;
     eventually(Duration::from_secs(30), || {
         let left = task(cluster, N1, counter.pid)?;
         Ok(left.filter(|t| !t.is_dead()).map(|t| format!("{t:?}")))

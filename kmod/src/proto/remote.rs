@@ -20,7 +20,7 @@ numbered! {
         SetPriority = 4,
         /// Get the processors on which it may run: a mask follows the answer.
         GetAffinity = 5,
-        /// Report the end of the process with [`super::wire::Kind::Gone`].
+        /// Report the end of the process with [`super::wire::Kind::Gone`]. The answer is 1 if it is detached, and no report follows.
         Watch = 6,
         /// Get its I/O priority.
         GetIoPriority = 7,
@@ -261,8 +261,8 @@ unaligned! {
     pub struct Gone {
         /// The process.
         pub pid: U32,
-        /// Zero.
-        pub reserved: U32,
+        /// 1 if only its deputies have ended, and no further report follows. Version 7 sends 0, and ignores it.
+        pub is_detached: U32,
     }
 }
 

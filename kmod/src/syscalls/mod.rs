@@ -7,6 +7,7 @@ mod at_home;
 pub mod group;
 mod host_name;
 pub mod memory;
+pub mod pidfds;
 mod relations;
 pub mod remote;
 pub mod route;

@@ -9,6 +9,7 @@
 //! has found no such process, or only a deputy.
 
 use super::ask::{self, ask, call_of_caller};
+use super::pidfds;
 use super::relations::{self, ask_deputy, guest, is_with_parent};
 use super::route::{is_away, is_detached, is_for_host, node_for, process_of, reachable_node_for};
 use super::serve::serve;
@@ -20,7 +21,6 @@ use crate::proto::remote::{Call, Gone, Op};
 use crate::proto::wire::{self, Kind};
 use crate::puppet::puppets;
 use crate::sys::fs::file::Held;
-use crate::sys::fs::pidfd::{self, Pidfd};
 use crate::sys::prelude::*;
 use crate::sys::probe::remote::{self, Course, Hooks, Named};
 use crate::sys::probe::syscall;
@@ -294,13 +294,7 @@ fn reach_out(call: Named, to: NodeId, pid: i32, a: [u64; 4]) -> Result<i64> {
         }
         Named::PidfdSend if a[2] != 0 => take_info(&mut c, a[2])?,
         Named::PidfdSend => {}
-        Named::PidfdOpen => {
-            c.op = U32::new(Op::Watch as u32);
-            // First the pidfd: otherwise the report of the process's end could arrive before the pidfd is known.
-            let fd = Pidfd::new(pid.unsigned_abs(), a[1] as u32)?;
-            ask(to, &c, &[])?;
-            return Ok(fd.install());
-        }
+        Named::PidfdOpen => return pidfds::open(to, c, a[1] as u32),
         Named::GetPriority => c.op = U32::new(Op::GetPriority as u32),
         Named::GetIoPriority => c.op = U32::new(Op::GetIoPriority as u32),
         Named::GetScheduler => c.op = U32::new(Op::GetScheduler as u32),
@@ -394,19 +388,14 @@ pub fn frame(peer: NodeId, kind: Kind, payload: &[u8]) -> Result {
         }
         Kind::Answer => ask::answered(peer, payload),
         _ => {
-            let (g, _) = wire::split::<Gone>(payload)?;
-            let pid = g.pid.get();
-            if peer.allocates(pid) || NodeId::ALONE.allocates(pid) {
-                pidfd::ended(pid..pid + 1);
-            }
+            pidfds::gone(peer, wire::split::<Gone>(payload)?.0);
             Ok(())
         }
     }
 }
 
-/// A node is dead, and so are all processes whose home it was. Ends all waits for its answers.
+/// A node is dead: ends all waits for its answers and its processes.
 pub fn peer_dead(peer: NodeId) {
     ask::peer_dead(peer);
-    let first = u32::from(peer.get()) << crate::proto::id::PID_BITS;
-    pidfd::ended(first..first + (1 << crate::proto::id::PID_BITS));
+    pidfds::peer_dead(peer);
 }

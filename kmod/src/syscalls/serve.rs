@@ -6,7 +6,7 @@
 use super::ask::{ask, ask_once, DATA_BYTES, DATA_WORDS, TOO_MANY, UNFIT};
 use super::group::{part_of, parts, signal_parts};
 use super::relations;
-use super::route::process_of;
+use super::route::{is_detached, process_of};
 use crate::base::count::{Counted, Counts};
 use crate::process::homes::home_of;
 use crate::process::signals::{effective, pass_stop, SIGSTOP};
@@ -182,6 +182,7 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
         }
         Op::Lead => relations::lead(&*process.ok_or(ESRCH)?, c),
         Op::HostName => Ok(put(&task::host_name::of_machine(), data)),
+        Op::Watch if process.as_ref().is_some_and(|p| !p.needs_home()) => Ok(1),
         Op::Watch => watch(peer, pid).map(|()| 0),
         _ if op.is_change() => change(op, c, &t, &r, input, data).map_err(|e| match e {
             e if e == EINVAL => UNFIT,
@@ -417,7 +418,7 @@ fn tell_gone(peer: NodeId, pid: u32) -> Result {
     let me = link::me().ok_or(ESRCH)?;
     let gone = Gone {
         pid: U32::new(me.known_elsewhere(pid)),
-        reserved: U32::new(0),
+        is_detached: U32::new(is_detached(pid).into()),
     };
     link::report_soon(peer, Kind::Gone, gone)
 }

@@ -29,12 +29,24 @@ static SERIAL: AtomicU64 = AtomicU64::new(0);
 pub struct Watch {
     pid: u32,
     has_ended: AtomicBool,
+    /// Whether no node will report the end, so that this one has to ask.
+    pub is_polled: AtomicBool,
+    /// Since when the answer is that there is no such process, ns, or 0.
+    pub missing_since_ns: AtomicU64,
     #[pin]
     waiters: WaitQueue,
 }
 
 impl Watch {
-    fn living(&self) -> Option<u32> {
+    /// Reports on the pidfd that its process has ended.
+    pub fn end(&self) {
+        if !self.has_ended.swap(true, SeqCst) {
+            self.waiters.wake();
+        }
+    }
+
+    /// The PID of its process, unless that has ended.
+    pub fn living(&self) -> Option<u32> {
         (!self.has_ended.load(SeqCst)).then_some(self.pid)
     }
 
@@ -125,7 +137,7 @@ pub(in crate::sys) fn process_of(fd: u32) -> u32 {
 }
 
 /// A pidfd that the caller does not have yet.
-pub struct Pidfd(FileDescriptorReservation, ARef<File>);
+pub struct Pidfd(FileDescriptorReservation, ARef<File>, Arc<Watch>);
 
 impl Pidfd {
     /// Creates one, with the flags of pidfd_open(2).
@@ -150,9 +162,21 @@ impl Pidfd {
             );
             ARef::from_raw(NonNull::new_unchecked(from_err_ptr(new)?).cast())
         };
-        let watch = pin_init!(Watch { pid, has_ended: AtomicBool::new(false), waiters <- WaitQueue::new() });
-        pidfds::insert(key, Arc::pin_init(watch, GFP_KERNEL)?)?;
-        Ok(Self(fd, file))
+        let watch = pin_init!(Watch {
+            pid,
+            has_ended: AtomicBool::new(false),
+            is_polled: AtomicBool::new(false),
+            missing_since_ns: AtomicU64::new(0),
+            waiters <- WaitQueue::new(),
+        });
+        let watch = Arc::pin_init(watch, GFP_KERNEL)?;
+        pidfds::insert(key, watch.clone())?;
+        Ok(Self(fd, file, watch))
+    }
+
+    /// What it waits for.
+    pub fn watch(&self) -> &Watch {
+        &self.2
     }
 
     /// Installs it in the caller; returns its number.
@@ -163,13 +187,11 @@ impl Pidfd {
     }
 }
 
-/// Reports on their pidfds that the processes with these PIDs have ended.
-pub fn ended(pids: core::ops::Range<u32>) {
+/// Calls `f` for the pidfds of the processes with these PIDs, in their order.
+pub fn for_each(pids: core::ops::Range<u32>, mut f: impl FnMut(&Watch)) {
     let mut after = (u64::from(pids.start) << SERIAL_BITS).checked_sub(1);
     while let Some((key, watch)) = pidfds::next(after).filter(|(_, w)| w.pid < pids.end) {
-        if !watch.has_ended.swap(true, SeqCst) {
-            watch.waiters.wake();
-        }
+        f(&watch);
         after = Some(key);
         kernel::task::might_sleep();
     }

@@ -21,6 +21,8 @@ numbered! {
         Ends = 2,
         /// Some probes may be needed no more.
         Probes = 3,
+        /// It is time to ask for the detached processes of which there are pidfds.
+        Pidfds = 4,
     }
 }
 
