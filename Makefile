@@ -65,7 +65,7 @@ lint: ebpf ## the same as check, without the tests
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --check --manifest-path fuzz/Cargo.toml
 	@vm/rust rustfmt --check --edition 2021 kmod/src/ssi_main.rs
-	@vm/rust rustfmt --check --edition 2024 daemon/stub/stub.rs ebpf/src/main.rs
+	@vm/rust rustfmt --check --edition 2024 daemon/stub/stub.rs daemon/src/migration/state/*.rs ebpf/src/main.rs
 	@.ci/lint
 	@$(CARGO) metadata --locked --format-version 1 --manifest-path fuzz/Cargo.toml >/dev/null
 	@echo "unum: lints" >&2
@@ -149,7 +149,7 @@ fmt: ## format all Rust code
 	@$(CARGO) fmt --all
 	@$(CARGO) fmt --manifest-path fuzz/Cargo.toml
 	@vm/rust rustfmt --edition 2021 kmod/src/ssi_main.rs
-	@vm/rust rustfmt --edition 2024 daemon/stub/stub.rs ebpf/src/main.rs
+	@vm/rust rustfmt --edition 2024 daemon/stub/stub.rs daemon/src/migration/state/*.rs ebpf/src/main.rs
 
 clean: ## remove what was built in the tree, but keep the cache
 	@rm -rf build target

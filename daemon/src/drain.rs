@@ -49,6 +49,7 @@ use self::moves_of_drain::{Deadline, Moves};
 use crate::base::turns::Turns;
 use crate::base::user::User;
 use crate::checkpoint::Images;
+use crate::migration::intent::Intent;
 use crate::migration::logins;
 use crate::placement::reports::{
     Reports, ToCaller, answer_with, collecting, move_each, notes, noting_who_stays, reporting,
@@ -438,7 +439,7 @@ impl Drainer {
         let (mut movable, mut scattered) = (Vec::new(), Vec::new());
         for program in programs {
             let about = About {
-                for_good: true,
+                intent: Intent::DRAIN,
                 ..moves.about(program.pid)
             };
             match self.placement.why(about, None).await {

@@ -555,7 +555,7 @@ pub fn failure(pid: u32, e: Error) -> Failure {
 }
 
 pub mod descriptors;
-mod events;
+pub(crate) mod events;
 pub mod forecast;
 mod hello;
 mod lease;

@@ -6,7 +6,6 @@ pub(crate) mod admission;
 pub mod choice;
 mod choose;
 pub(crate) mod moves;
-pub(crate) mod notes;
 pub(crate) mod one_node;
 mod reach;
 pub mod reports;

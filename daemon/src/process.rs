@@ -15,6 +15,7 @@ pub mod limits;
 pub mod list;
 pub mod maps;
 pub mod mounts;
+pub mod object;
 pub mod open_on;
 pub mod orphans;
 pub mod proc;

@@ -400,6 +400,7 @@ mod tests {
             ended: None,
             parked: None,
             note: None,
+            plan: None,
         };
         assert_eq!(
             describe(&program, false),

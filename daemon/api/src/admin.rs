@@ -295,6 +295,9 @@ pub struct DrainedProgram {
     /// What would be different after the move without being lost, and where its ports are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+    /// The fates that a dry run foresees, the worst first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<Vec<crate::PlanItem>>,
 }
 
 /// Answer of `WhyReboot`.

@@ -19,6 +19,21 @@ pub struct Refusal {
     pub detail: u64,
     /// Path or name that the reason refers to; may be empty.
     pub text: String,
+    /// The member of the tree that is the reason, unless that is its root. Only the node that refuses knows it.
+    pub member: Option<u32>,
+    /// What the reason is about. Only the node that refuses knows it.
+    pub cause: Cause,
+}
+
+/// The cases of a [`Reason`] on which a decision depends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// Any other case.
+    Other,
+    /// An open device, which no move takes.
+    Device,
+    /// The target cannot set the limits of a cgroup.
+    Limits,
 }
 
 impl Refusal {
@@ -28,17 +43,17 @@ impl Refusal {
             reason,
             detail: 0,
             text: bounded(text.into()),
+            member: None,
+            cause: Cause::Other,
         }
     }
 
-    /// The member of the tree that is the reason, unless that is its root, and the rest of the text. The module names a member by
-    /// the prefix `process PID`.
-    pub fn subject(&self) -> (Option<u32>, &str) {
-        let of_member = self.text.strip_prefix("process ").and_then(|rest| {
-            let (pid, what) = rest.split_once(", ").unwrap_or((rest, ""));
-            Some((Some(pid.parse().ok()?), what))
-        });
-        of_member.unwrap_or((None, &self.text))
+    /// The text without the name of the member.
+    pub fn object(&self) -> &str {
+        match self.member {
+            Some(_) => self.text.split_once(", ").map_or("", |parts| parts.1),
+            None => &self.text,
+        }
     }
 }
 
@@ -95,6 +110,14 @@ impl Failure {
     /// Makes a [`Failure::Refused`] from a reason and a text.
     pub fn refused(reason: Reason, text: impl Into<String>) -> Self {
         Self::Refused(Refusal::new(reason, text))
+    }
+
+    /// Makes a [`Failure::Refused`] that is due to one member of a tree.
+    pub fn of_member(reason: Reason, pid: u32, text: &str) -> Self {
+        Self::Refused(Refusal {
+            member: Some(pid),
+            ..Refusal::new(reason, format!("process {pid}, {text}"))
+        })
     }
 
     /// Makes a [`Failure::Declined`] with the stable reason code `code`.

@@ -190,6 +190,23 @@ pub struct WhyReply {
     /// What would be different after the move without being lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+    /// The fates that a dry run foresees, the worst first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<Vec<PlanItem>>,
+}
+
+/// A thing that a program has, and its fate in a move.
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
+pub struct PlanItem {
+    /// The kind of state, like `ports`.
+    pub kind: String,
+    /// The name of the thing, for people.
+    pub object: String,
+    /// `kept`, `forwarded`, `left`, `changed` or `lost`.
+    pub fate: String,
+    /// What is different, for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 /// Parameters of `Choose`.

@@ -3,14 +3,8 @@
 //! What is to be stored.
 
 use crate::base::user::User;
+use crate::migration::intent::Intent;
 use crate::transport::messages::checkpoint::{Head, Purpose};
-
-/// Whether a program may lose its terminal, its connections and its locks.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Losses {
-    Refused,
-    Accepted,
-}
 
 pub(super) struct Order {
     /// The roots of the trees that belong together.
@@ -19,8 +13,8 @@ pub(super) struct Order {
     pub copies_files: bool,
     /// Only find out what would be lost.
     pub is_dry: bool,
-    /// If it moves to or from an edge node.
-    pub crossing: Option<Losses>,
+    /// Whether the image goes to an edge node, or comes from one.
+    pub is_crossing: bool,
     /// In a park: the bytes that all images of its user may take.
     pub share: Option<u64>,
     /// Has the purpose, and the ID if there is one already.
@@ -34,13 +28,27 @@ impl Order {
             user,
             copies_files: false,
             is_dry: false,
-            crossing: None,
+            is_crossing: false,
             share: None,
             head: Head {
                 purpose: purpose.into(),
                 ..Head::default()
             },
         }
+    }
+
+    pub(super) fn intent(&self) -> Intent {
+        let intent = match self.head.purpose() {
+            Purpose::Parked if self.is_crossing => Intent::EVICTION,
+            _ if self.is_crossing => Intent::EDGE,
+            Purpose::Parked => Intent::PARK,
+            Purpose::Suspended => Intent::SUSPEND,
+            _ => Intent {
+                takes_files: self.copies_files,
+                ..Intent::CHECKPOINT
+            },
+        };
+        intent.asked_by(self.user.is_admin)
     }
 
     pub(super) fn ends(&self) -> bool {

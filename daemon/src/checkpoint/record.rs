@@ -21,7 +21,7 @@ use super::files::note::Noting;
 use super::files::rights::Rights;
 use super::files::saved::save_temporary;
 use super::format::{Detail, Part, Use};
-use super::order::{Losses, Order};
+use super::order::Order;
 use super::pages::Batch;
 use super::reader::Reader;
 use super::records::Summary;
@@ -30,7 +30,7 @@ use super::vet::{Identity, Vetted};
 use super::writer::Writer;
 use crate::base::features::{self, Feature};
 use crate::migration::carry::counters::is_counters;
-use crate::migration::cgroups;
+use crate::migration::plan::{Fate, Plan};
 use crate::module::tape::Tape;
 use crate::module::{self, Event};
 use crate::process::stat::Stat;
@@ -49,8 +49,8 @@ pub(super) struct Recording<'a> {
     pub tape: &'a Tape,
     /// The buffers that the module has, in the order in which it fills them.
     pub lent: VecDeque<Batch>,
-    /// Those of its sockets.
-    pub names: &'a [u8],
+    /// The plan for the running processes, to which their records add.
+    pub plan: &'a mut Plan,
     pub noting: Noting<'a>,
     pub writer: Writer<'a>,
     pub detail: Detail,
@@ -73,7 +73,9 @@ impl Recording<'_> {
         let (tape, mut buffer, mut records) = (self.tape, Vec::new(), Vec::new());
         loop {
             match tape.read(&mut buffer)? {
-                (Kind::Working, _) => tape.write(Kind::Working, self.names, &[])?,
+                (Kind::Working, _) => {
+                    tape.write(Kind::Working, &self.plan.directions.new_names, &[])?
+                }
                 (Kind::Image, part) => records.extend_from_slice(part),
                 (Kind::Ready, _) => break,
                 other => drop(outcome(other)?),
@@ -81,8 +83,8 @@ impl Recording<'_> {
         }
         let summary = Summary::of(&records)?;
         self.admit(&summary)?;
-        if let Some(losses) = self.order.crossing {
-            self.admit_crossing(&summary, &records, losses)?;
+        if self.order.is_crossing {
+            self.admit_crossing(&summary, &records)?;
         }
         self.noting
             .note(&summary, true, &mut self.writer, &mut self.detail)?;
@@ -92,6 +94,7 @@ impl Recording<'_> {
             tape.read(&mut buffer)?;
             self.noting
                 .note(&summary, false, &mut self.writer, &mut self.detail)?;
+            self.head.notes = self.plan.sentences(Fate::Kept);
             return Ok(self.head);
         }
         let view = self.noting.view;
@@ -108,8 +111,8 @@ impl Recording<'_> {
             .asked
             .iter()
             .try_for_each(|number| self.add_contents(*number, &mut buffer))?;
-        let has_temporary = self.order.crossing.is_none()
-            && (self.order.copies_files || self.head.purpose() == Purpose::Suspended);
+        // A park has one image of temporary files for all programs of a user.
+        let has_temporary = self.plan.intent.takes_files && self.head.purpose() != Purpose::Parked;
         if has_temporary {
             self.add_files(&summary, false)?;
         }
@@ -170,28 +173,23 @@ impl Recording<'_> {
                 .retain(|gid| own.is_empty() || own.contains(gid));
         }
         self.detail.groups = summary.supplementary.iter().copied().collect();
-        self.head.notes = summary.notes();
-        self.head.notes.extend(
-            request
-                .needs
-                .iter()
-                .flat_map(|needs| cgroups::notes(&needs.cgroups)),
-        );
+        summary.plan(self.plan);
         let rights = Rights {
             view: self.noting.view,
             summary,
             knows_openers: self.images.here.module.knows_openers(),
         };
-        self.head
-            .notes
-            .extend(rights.note(self.order, &mut self.writer, &mut self.detail)?);
+        let notes = rights.note(self.order, &mut self.writer, &mut self.detail)?;
+        self.plan
+            .about("temporary_files")
+            .tell(Fate::Lost, "a file of another user", notes);
         Ok(())
     }
 
     /// The target would refuse such records only when the program has ended here.
-    fn admit_crossing(&mut self, summary: &Summary, records: &[u8], losses: Losses) -> Result<()> {
+    fn admit_crossing(&mut self, summary: &Summary, records: &[u8]) -> Result<()> {
         let changes = Vetted::of(records, &Identity::of(summary))?.changes;
-        let notes = &mut self.head.notes;
+        let plan = self.plan.about("edge");
         // A JVM keeps counters there.
         let files = || {
             summary
@@ -199,21 +197,16 @@ impl Recording<'_> {
                 .values()
                 .filter(|file| !is_counters(&file.path))
         };
-        notes.extend(
-            files()
-                .find(|file| file.is_locked)
-                .map(|file| format!("it loses its lock on {}", shown(&file.path))),
-        );
-        if losses == Losses::Refused && !notes.is_empty() {
-            return Err(declined(
-                unum_api::site::EDGE_NODE,
-                format!(
-                    "only a program like a tmux without clients moves to or from an edge node: {}",
-                    notes.join("; ")
-                ),
-            ));
+        if let Some(file) = files().find(|file| file.is_locked) {
+            plan.add(Fate::Lost, format!("its lock on {}", shown(&file.path)));
         }
-        notes.extend(changes.into_iter().map(str::to_owned));
+        plan.must_be_acceptable()?;
+        // The following changes belong to every such move.
+        plan.tell(
+            Fate::Changed,
+            "its processes",
+            changes.into_iter().map(str::to_owned),
+        );
         self.head.bytes += files()
             .map(|file| file.state.bytes)
             .filter(|bytes| *bytes != u64::MAX)
@@ -223,16 +216,13 @@ impl Recording<'_> {
                 .filter(|file| file.used != Use::Read)
                 .map(|file| shown(&file.path)),
         );
-        notes.extend(
-            written
-                .iter()
-                .take(16)
-                .map(|path| format!("it goes on writing to a copy of {path}")),
-        );
-        notes.push(format!(
-            "files that it does not have open stay on {}",
-            self.images.here.own
-        ));
+        for path in written.iter().take(16) {
+            plan.tell(
+                Fate::Changed,
+                path,
+                [format!("it goes on writing to a copy of {path}")],
+            );
+        }
         Ok(())
     }
 
@@ -281,7 +271,9 @@ impl Recording<'_> {
             &mut self.detail.saved,
             only_directories,
         )?;
-        self.head.notes.extend(notes);
+        self.plan
+            .about("temporary_files")
+            .tell(Fate::Lost, "a temporary file", notes);
         Ok(())
     }
 
@@ -298,20 +290,23 @@ impl Recording<'_> {
             if !self.order.ends() {
                 return Err(declined("file-unfit", text));
             }
-            self.head.notes.push(text);
+            self.plan
+                .about("shared_files")
+                .tell(Fate::Changed, "what it has written", [text]);
         }
         Ok(())
     }
 
     fn finish(mut self, summary: &Summary, records: &[u8]) -> Result<Head> {
         // An edge node that goes to sleep has only seconds, and the files of its programs go along.
-        if self.order.crossing.is_none() {
+        if !self.order.is_crossing {
             self.sync_files()?;
             self.detail.common = super::files::common::note(self.noting.view, &self.detail);
             self.detail.mount_points =
                 mount_points::in_use(&unum_api::mounts::own()?, &self.detail.paths_in_use());
         }
         let mut head = std::mem::take(&mut self.head);
+        head.notes = self.plan.sentences(Fate::Kept);
         self.writer.add_inline(Part::Records, records)?;
         self.writer
             .add_inline(Part::Detail, &self.detail.encode_to_vec())?;

@@ -15,6 +15,7 @@ use zerocopy::FromBytes;
 use super::error::{Result, about_file, declined, shown};
 use super::format::Use;
 use super::openers::Openers;
+use crate::migration::plan::{Fate, Plan};
 
 /// How many losses are named.
 const MAX_NAMED: usize = 16;
@@ -293,15 +294,22 @@ impl Summary {
         format!("unum-{}.out", self.first.pid)
     }
 
-    /// What will be different after a restart, for people.
-    pub(super) fn notes(&self) -> Vec<String> {
-        let lost = self.losses.iter().map(|what| format!("it loses {what}"));
-        lost.chain(self.loses_output.then(|| {
+    /// Adds the open files that the image lacks to its plan.
+    pub(super) fn plan(&self, plan: &mut Plan) {
+        plan.about("descriptors");
+        for what in &self.losses {
+            plan.leave_open(what.as_str().into());
+        }
+        let note = || {
             format!(
                 "it loses its terminal or pipe, and will write to {}",
                 self.output_name()
             )
-        }))
-        .collect()
+        };
+        plan.tell(
+            Fate::Lost,
+            "its standard output",
+            self.loses_output.then(note),
+        );
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use nix::time::ClockId;
 use ssi::proto::id::NodeId;
-use unum_api::failure::Failure;
+use unum_api::failure::{Cause, Failure};
 
 use super::admit::admit;
 use super::error::{Result, damaged, declined, shown};
@@ -28,8 +28,8 @@ use super::store::{Claim, sha256};
 use super::{Images, lock, wait};
 use crate::base::clock::now_ms;
 use crate::membership::sites::loans;
-use crate::migration::plan::ports::in_use;
-use crate::migration::{cgroups, logins};
+use crate::migration::logins;
+use crate::migration::state::ports::in_use;
 use crate::module::failure;
 use crate::process::proc;
 use crate::process::stat::Stat;
@@ -353,8 +353,8 @@ impl Images {
         let prepare =
             |request: &Prepare| wait(self.here.incoming.prepare(self.here.own, request.clone()));
         match prepare(request) {
-            Err(e)
-                if ask.force && ask.about.is_admin && e.to_string().contains(cgroups::NOT_SET) =>
+            Err(Failure::Refused(r))
+                if ask.force && ask.about.is_admin && r.cause == Cause::Limits =>
             {
                 if let Some(needs) = &mut request.needs {
                     needs.cgroups.clear();

@@ -22,15 +22,17 @@ use super::{Images, new_id, random, wait};
 use crate::base::clock::now_ms;
 use crate::base::standing::closures;
 use crate::migration::companions::Companions;
+use crate::migration::plan::Plan;
 use crate::migration::plan::capacity::room_of;
 use crate::migration::plan::memory::Scratch;
 use crate::migration::same_file::Servers;
-use crate::migration::{cgroups, directories, shared_mounts, tree_user};
+use crate::migration::state::Selection;
+use crate::migration::{directories, shared_mounts, tree_user};
 use crate::module::failure;
 use crate::module::tape::{Storing, Tape};
 use crate::process::proc;
 use crate::transport::messages::Prepare;
-use crate::transport::messages::checkpoint::{Head, Purpose};
+use crate::transport::messages::checkpoint::Head;
 
 /// A family goes on during its checkpoint if so much memory is free, or as much as it has.
 const SPARE_BYTES: u64 = 2 << 30;
@@ -72,7 +74,11 @@ impl Images {
         }
     }
 
-    pub(super) fn take(&self, mut order: Order) -> Result<Head> {
+    pub(super) fn take(&self, order: Order) -> Result<Head> {
+        Ok(self.take_with_plan(order)?.0)
+    }
+
+    pub(super) fn take_with_plan(&self, mut order: Order) -> Result<(Head, Plan)> {
         let (pid, _permit) = (order.roots[0], self.enter(order.user)?);
         let uid = *proc::uids(pid).first().ok_or(Failure::NoProcess(pid))?;
         if !order.user.is_admin && !proc::belongs_to(pid, order.user.uid) {
@@ -133,7 +139,7 @@ impl Images {
             .map_err(|e| failure(root, e))
     }
 
-    fn attempt(&self, order: &Order, claim: &Claim, may_fork: bool) -> Result<Head> {
+    fn attempt(&self, order: &Order, claim: &Claim, may_fork: bool) -> Result<(Head, Plan)> {
         let (pid, own, devices) = (order.roots[0], self.here.own, shared_mounts::devices());
         let mut what = Storing {
             roots: &order.roots,
@@ -149,26 +155,18 @@ impl Images {
         let companions = Companions::new(&order.roots[1..]).ok_or_else(|| {
             Failure::refused(Reason::TooLarge, "too many programs belong together")
         })?;
-        let described = wait(self.here.outgoing.describe(
-            own,
-            pid,
-            companions,
-            order.user,
-            order.head.purpose() == Purpose::Parked,
-        ))?;
-        let (view, request) = (
-            self.view_of(&described.request)?,
-            Prepare {
-                token: what.token,
-                ..described.request
-            },
-        );
+        let selection = Selection::new(pid, companions, order.intent(), own);
+        let (mut request, mut plan) = wait(
+            self.here
+                .outgoing
+                .plan_image(selection, order.user.is_admin),
+        )?;
+        request.token = what.token;
+        what.has_names = !plan.directions.new_names.is_empty();
+        let view = self.view_of(&request)?;
         let needs = request.needs.clone().unwrap_or_default();
         // What no restart could do must fail while the program lives.
         crate::migration::cgroup_filters::must_have(own, order.head.uid, &needs.filters)?;
-        if order.head.purpose() != Purpose::Parked {
-            cgroups::must_keep(&needs.cgroups, order.user.is_admin)?;
-        }
         directories::as_user(&view.user, || {
             directories::must_exist(&request.dirs, |path| {
                 directories::place(view.mounts.as_ref(), path)
@@ -176,14 +174,11 @@ impl Images {
         })?;
         let mut bytes = needs.private_bytes.saturating_add(needs.shared_bytes);
         // An attempt to store does not give up for the size of deleted files: they may be left out, or compress well.
-        if order.is_dry || order.crossing.is_some() {
+        if order.is_dry || order.is_crossing {
             let pids = Vec::from_iter(order.roots.iter().flat_map(|root| proc::family(*root)));
             bytes = bytes.saturating_add(Scratch::of(&pids).disk_bytes);
         }
-        super::vet::must(
-            order.crossing.is_none() || bytes <= 10 << 30,
-            "more than 10 GiB",
-        )?;
+        super::vet::must(!order.is_crossing || bytes <= 10 << 30, "more than 10 GiB")?;
         if self.store.head(&claim.id).is_none() {
             claim.must_fit(bytes)?;
         }
@@ -196,9 +191,9 @@ impl Images {
             },
         );
         let files = if order.is_dry {
-            described.ids
+            plan.directions.equal.clone()
         } else {
-            keep_mapped(&view, claim, &described.ids, &mut detail)?
+            keep_mapped(&view, claim, &plan.directions.equal, &mut detail)?
         };
         let spare = needs.private_bytes.min(SPARE_BYTES);
         what.afterwards = match order.ends() {
@@ -214,13 +209,13 @@ impl Images {
             claim,
             tape: &tape,
             lent: buffers.into(),
-            names: &described.names,
+            plan: &mut plan,
             noting: Noting {
                 view: &view,
                 servers: Servers::now(),
                 purpose: order.head.purpose(),
                 copies_files: order.copies_files,
-                is_crossing: order.crossing.is_some(),
+                is_crossing: order.is_crossing,
             },
             writer,
             detail,
@@ -233,7 +228,7 @@ impl Images {
         wait(self.here.module.store(
             Storing {
                 files: &files,
-                has_names: !described.names.is_empty(),
+
                 ..what
             },
             Some(theirs),
@@ -247,7 +242,7 @@ impl Images {
             .as_ref()
             .is_some_and(tokio::task::JoinHandle::is_finished);
         watch.inspect(tokio::task::JoinHandle::abort);
-        result.map_err(|e| {
+        result.map(|head| (head, plan)).map_err(|e| {
             if was_tight {
                 declined("no-room", "memory ran short")
             } else {

@@ -14,6 +14,7 @@ use unum_api::failure::Failure;
 use super::Drainer;
 use crate::placement::reports::describe;
 use crate::process::idle_login::{CLIENTS, SCREEN, is_idle};
+use crate::process::object::{Object, Protocol};
 use crate::process::proc;
 use crate::this_node::blocking;
 use crate::transport::messages::Drained;
@@ -25,18 +26,22 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// The terminals of the clients that a dry run has left attached.
 #[derive(Debug, Default)]
-pub(super) struct Attached(BTreeSet<String>);
+pub(super) struct Attached(BTreeSet<Object>);
 
 impl Attached {
     /// Removes from the losses of a program what it closes when these clients are detached.
-    pub(super) fn discount(&self, comm: &str, losses: &mut BTreeSet<String>) {
+    pub(super) fn discount(&self, comm: &str, losses: &mut BTreeSet<Object>) {
         if comm == SCREEN {
             losses.retain(|name| !self.0.contains(name));
         } else if comm == TMUX_SERVER && !self.0.is_disjoint(losses) {
             // The client that has started the server is connected by a pair without a name.
-            let is_socket = |name: &str| {
-                name == "unix socket"
-                    || name.starts_with("unix socket /") && name.contains("/tmux-")
+            let is_socket = |object: &Object| match object {
+                Object::Socket {
+                    protocol: Protocol::Unix,
+                    own: Some(path),
+                    ..
+                } => path.starts_with('/') && path.contains("/tmux-"),
+                other => *other == Object::PAIR,
             };
             losses.retain(|name| !self.0.contains(name) && !is_socket(name));
         }
@@ -80,7 +85,9 @@ impl Drainer {
                 .map(|p| proc::family(p.pid))
             {
                 match login.iter().find(|pid| is_client(**pid)) {
-                    Some(&client) if dry_run => attached.0.extend(proc::terminal(client)),
+                    Some(&client) if dry_run => {
+                        attached.0.extend(proc::terminal(client).map(Object::File))
+                    }
                     Some(&client) => {
                         watched.get_or_insert_with(panes);
                         told.push(client);
@@ -115,9 +122,9 @@ mod tests {
                 "unix socket /tmp/tmux-1000/default",
                 "unix socket /tmp/db",
             ];
-            let mut losses = BTreeSet::from(names.map(str::to_owned));
-            Attached(["/dev/pts/1".to_owned()].into()).discount(comm, &mut losses);
-            Vec::from_iter(losses)
+            let mut losses = BTreeSet::from(names.map(Object::decode));
+            Attached([Object::decode("/dev/pts/1")].into()).discount(comm, &mut losses);
+            Vec::from_iter(losses.iter().map(Object::to_string))
         };
         assert_eq!(left("tmux: server", "/dev/pts/1"), ["unix socket /tmp/db"]);
         assert_eq!(left("tmux: server", "/dev/pts/2").len(), 4);

@@ -17,10 +17,11 @@ use super::{Drainer, convoys};
 use crate::base::user::User;
 use crate::migration::plan::listed;
 use crate::placement::About;
-use crate::placement::notes::Notes;
+use crate::placement::one_node::OneNode;
 use crate::placement::reports::{
     Reports, ToCaller, answer_with, describe, move_each, reporting, send_all, stays, warns,
 };
+use crate::process::proc;
 use crate::process::programs::{self, Program};
 use crate::this_node::blocking;
 use crate::transport::liveness::State;
@@ -104,10 +105,10 @@ impl Drainer {
         to: &ToCaller,
     ) -> Result<Vec<Drained>, Failure> {
         let mut about = convoys::about(user, &convoy)?;
-        let mut seen = Vec::new();
-        for program in &convoy {
-            seen.push(Notes::of(program.pid, false, true).await?);
-        }
+        let roots = about.companions.roots(about.pid).into_iter();
+        let seen =
+            blocking(move || Vec::from_iter(roots.map(|root| OneNode::of(&proc::family(root)))))
+                .await?;
         let mut moved = loop {
             match self.placement.migrate(about, home, true, &|_| {}).await {
                 Ok(moved) => break moved,
@@ -119,9 +120,15 @@ impl Drainer {
             send_all(to, [warns(warning)]).await;
         }
         let mut reports = Vec::new();
-        for (program, notes) in convoy.into_iter().zip(seen) {
-            let ties = Box::pin(self.placement.ties(About::new(program.pid, user, false)));
-            notes.after(home, ties, &mut moved.note).await;
+        for (program, one_node) in convoy.into_iter().zip(seen) {
+            self.placement
+                .note_sharing(
+                    &one_node,
+                    About::new(program.pid, user, false),
+                    home,
+                    &mut moved.note,
+                )
+                .await;
             let report = Drained {
                 to: home.get().into(),
                 stopped_us: moved.committed_us,

@@ -2,19 +2,18 @@
 
 //! Forms the convoys of a drain and of the way back. Programs that cannot move together move one by one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use ssi::proto::id::NodeId;
 use ssi::proto::uapi::{HOME_DEPUTIES, MAX_COMPANIONS, Reason};
 use unum_api::failure::Failure;
 
 use super::Drainer;
 use crate::base::user::User;
-use crate::migration::companions::Companions;
-use crate::migration::network;
+use crate::migration::companions::{Companions, convoys};
+use crate::migration::intent::Intent;
 use crate::placement::About;
 use crate::placement::reports::stays_for;
-use crate::process::bonds::{Tables, Uses, groups, groups_within};
+use crate::process::bonds::{Tables, Uses, groups};
 use crate::process::programs::Program;
 use crate::process::{ipc, proc};
 use crate::this_node::blocking;
@@ -31,7 +30,7 @@ pub(super) fn about(user: User, convoy: &[Program]) -> Result<About, Failure> {
         )
     };
     Ok(About {
-        for_good: true,
+        intent: Intent::DRAIN,
         companions: Companions::new(others).ok_or_else(too_many)?,
         ..About::new(*first, user, false)
     })
@@ -79,7 +78,7 @@ fn obstacle(failure: &Failure) -> Option<(Reason, u64, &str)> {
     let Failure::Refused(r) = failure else {
         return None;
     };
-    Some((r.reason, r.detail, r.subject().1))
+    Some((r.reason, r.detail, r.object()))
 }
 
 impl Drainer {
@@ -149,29 +148,13 @@ impl Drainer {
         let detached = BTreeSet::from_iter(detached.map(|r| r.pid.get()));
         let sharing_ipc = self.sharing_ipc(user, &programs).await?;
         let all = programs.clone();
-        let find = move || {
-            let (tables, mut alike) = (Tables::read(), BTreeMap::<_, Vec<_>>::new());
-            for p in all {
-                let home = (NodeId::of_pid(p.pid), detached.contains(&p.pid));
-                let of_machine = p.service.clone().filter(|service| service.user.is_none());
-                let (key, mut uses) = (
-                    (p.uid, home, of_machine, network::address_of(p.pid)),
-                    tables.uses(p.pid),
-                );
-                if sharing_ipc.contains(&p.pid) {
-                    uses.add_ipc();
-                }
-                alike.entry(key).or_default().push((p, uses));
-            }
-            Vec::from_iter(
-                alike
-                    .into_values()
-                    .flat_map(|all| groups_within(all, MAX_COMPANIONS + 1))
-                    .filter(|group| group.len() > 1),
-            )
-        };
+        let find = move || convoys(&Tables::read(), all, &detached, &sharing_ipc);
         let mut convoys = Vec::new();
-        for group in blocking(find).await? {
+        for group in blocking(find)
+            .await?
+            .into_iter()
+            .filter(|group| group.len() > 1)
+        {
             let able = self.without_staying(user, group).await?;
             let found = groups(able).into_iter().filter(|group| group.len() > 1);
             convoys.extend(found.map(|group| Vec::from_iter(group.into_iter().map(|one| one.0))));

@@ -9,7 +9,8 @@ use ssi::proto::id::NodeId;
 use ssi::proto::uapi::FATE_OF_DESCENDANT;
 use unum_api::failure::Failure;
 
-use super::{Drainer, local_files};
+use super::Drainer;
+use crate::migration::state::directories::unshared_directories;
 use crate::process::{proc, programs, ties};
 use crate::this_node::blocking;
 use crate::transport::messages::MAX_MESSAGE_BYTES;
@@ -42,7 +43,7 @@ pub fn find(
             .flatten();
         let names = BTreeSet::from_iter(open.map(|file| file.name));
         let directories = match drained.allocates(pid) {
-            true => local_files::unshared_directories(&members),
+            true => unshared_directories(&members),
             false if names.is_empty() => continue,
             false => Vec::new(),
         };

@@ -7,22 +7,25 @@ use std::collections::BTreeSet;
 
 use unum_api::failure::Failure;
 
+use super::ledger::files_of;
 use super::moves_of_drain::Moves;
 use super::{Drainer, losses};
 use crate::base::user::User;
 use crate::migration::route::Route;
 use crate::placement::reports::{ToCaller, send_all, stays};
+use crate::process::object::Object;
 use crate::process::programs::{Here, Program};
 use crate::process::service::Service;
 use crate::this_node::blocking;
 use crate::transport::messages::Drained;
 use crate::transport::messages::ties::Dependent;
 
-/// Whether a file with this name may go along. Pipes, devices and connections have stayed because they lead to others.
-fn may_go_along(name: &str) -> bool {
-    match name.strip_prefix('/') {
-        Some(path) => !path.starts_with("dev/") || path.starts_with("dev/shm/"),
-        None => name.contains(" socket ") && !name.contains(" to "),
+/// Whether an open file may go along. Pipes, devices and connections have stayed because they lead to others.
+fn may_go_along(file: &Object) -> bool {
+    match file {
+        Object::File(path) => !path.starts_with("/dev/") || path.starts_with("/dev/shm/"),
+        Object::Socket { own, peer, .. } => own.is_some() && peer.is_none(),
+        _ => false,
     }
 }
 
@@ -37,7 +40,7 @@ impl Drainer {
     ) -> Result<(), Failure> {
         // A program that is at home when the time is over would lose more than a file.
         let is_worth =
-            |p: &&Dependent| moves.until.is_none() && p.files.iter().any(|name| may_go_along(name));
+            |p: &&Dependent| moves.until.is_none() && files_of(p).iter().any(may_go_along);
         let wanted = BTreeSet::from_iter(away.iter().filter(is_worth).map(|p| p.pid));
         for program in self.programs_among(wanted, named).await? {
             let Some(report) = self.fetch(moves, program, to).await else {
@@ -46,12 +49,9 @@ impl Drainer {
             let its = away.extract_if(.., |p| p.pid == report.pid).next();
             if let Some(its) = its.filter(|_| moves.dry_run) {
                 // Only a program that is here can be rehearsed.
-                let warning = moves.ledger().loss(
-                    its.pid,
-                    &its.comm,
-                    "may lose",
-                    &its.files.into_iter().collect(),
-                );
+                let warning = moves
+                    .ledger()
+                    .loss(its.pid, &its.comm, "may lose", &files_of(&its));
                 send_all(to, warning).await;
             }
             send_all(to, [report.into()]).await;

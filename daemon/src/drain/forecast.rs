@@ -24,6 +24,7 @@ use crate::placement::reports::{
     ToCaller, collecting, describe, send_all, stays, stays_in_unit, warns,
 };
 use crate::process::idle_login::is_idle;
+use crate::process::object::Object;
 use crate::process::programs::{Here, Program};
 use crate::process::{proc, ties};
 use crate::this_node::blocking;
@@ -131,7 +132,7 @@ pub(crate) async fn of_park(
             return Ok(());
         };
         let root = program.pid;
-        let convoy = blocking(move || Images::parked_with(root, of_user)).await?;
+        let convoy = images.parked_with(root, of_user).await?;
         images.park(about.user, convoy, true, &to).await?;
         if asker.is_some_and(|asker| proc::ancestors(asker).contains(&root)) {
             let text = "this command runs in that program, so its own connection counts as a loss";
@@ -142,9 +143,9 @@ pub(crate) async fn of_park(
     .await
 }
 
-/// The name of the connections to `ssid`, if only the process `asker` has one among `members`. Blocks.
-fn connection_of(asker: u32, members: &[u32]) -> Option<String> {
-    let name = format!("unix socket to {DEFAULT_SOCKET}");
+/// The connection to `ssid`, if only the process `asker` has one among `members`. Blocks.
+fn connection_of(asker: u32, members: &[u32]) -> Option<Object> {
+    let name = Object::client_of(DEFAULT_SOCKET);
     let has_one = |pid: u32| {
         let mut open = ties::open_here(pid).into_iter();
         open.any(|file| {

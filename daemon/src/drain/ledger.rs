@@ -10,8 +10,9 @@ use ssi::proto::id::NodeId;
 use super::attached::Attached;
 use super::ends::{self, Gone};
 use super::local_files::{Owners, Temporary};
-use crate::migration::plan::{RECONNECTS, listed};
+use crate::migration::plan::listed;
 use crate::process::list::Listed;
+use crate::process::object::Object;
 use crate::transport::messages::ties::{Dependent, Dependents, TieKind, Ties};
 use crate::transport::messages::{Drained, Place, Progress};
 
@@ -32,8 +33,14 @@ pub struct Ledger {
     users: BTreeSet<Option<u32>>,
     pub(super) attached: Attached,
     pub(super) owners: Owners,
-    /// The name of a connection that is no loss, because it only waits for this answer.
-    pub(super) asking: Option<String>,
+    /// A connection that is no loss, because it only waits for this answer.
+    pub(super) asking: Option<Object>,
+}
+
+/// The files that a program of another node would lose with this one.
+pub(super) fn files_of(program: &Dependent) -> BTreeSet<Object> {
+    let files = program.files.iter().map(|name| Object::decode(name));
+    files.filter(|file| !file.reconnects()).collect()
 }
 
 impl Ledger {
@@ -78,10 +85,10 @@ impl Ledger {
     }
 
     /// The warning that a program of another node loses its files here, and `more`, unless it has had one.
-    pub fn dependent(
+    pub(super) fn dependent(
         &mut self,
         program: &Dependent,
-        mut more: BTreeSet<String>,
+        mut more: BTreeSet<Object>,
     ) -> Option<Progress> {
         if self.own.allocates(program.pid) {
             self.users.extend(program.uid.map(Some));
@@ -89,7 +96,7 @@ impl Ledger {
         if program.members.iter().any(|pid| self.warned.contains(pid)) {
             return None;
         }
-        more.extend(program.files.iter().cloned());
+        more.extend(files_of(program));
         self.attached.discount(&program.comm, &mut more);
         let warning = self.loss(program.pid, &program.comm, "loses", &more)?;
         self.warned.extend(&program.members);
@@ -102,26 +109,26 @@ impl Ledger {
     }
 
     /// The files among these ties that are open on this node, except those of processes for which they were named before.
-    pub fn files_here(&mut self, ties: Ties) -> BTreeSet<String> {
+    pub(super) fn files_here(&mut self, ties: Ties) -> BTreeSet<Object> {
         let mut here = ties.ties;
         let own = u32::from(self.own.get());
         here.retain(|t| {
             t.node == own
                 && t.kind() == TieKind::File
-                && t.name != RECONNECTS
+                && !Object::decode(&t.name).reconnects()
                 && !self.warned.contains(&t.pid)
         });
         self.warned.extend(here.iter().map(|t| t.pid));
-        here.into_iter().map(|t| t.name).collect()
+        here.into_iter().map(|t| Object::decode(&t.name)).collect()
     }
 
     /// The warning that a program `loses`, or `may lose`, these things, if there are some.
-    pub fn loss(
+    pub(super) fn loss(
         &mut self,
         pid: u32,
         comm: &str,
         verb: &str,
-        names: &BTreeSet<String>,
+        names: &BTreeSet<Object>,
     ) -> Option<Progress> {
         let names = listed(names)?;
         self.warned.insert(pid);

@@ -8,14 +8,13 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
 use nix::sys::stat::makedev;
 use ssi::proto::id::NodeId;
 use ssi::proto::local_files::{PLACES, RUNTIME};
 
 use crate::migration::carry::outgoing::{Delivered, Outcome};
 use crate::migration::carry::places::OF_SESSIONS;
-use crate::migration::{sandbox, shared_mounts};
+use crate::migration::state::directories::is_shared;
 use crate::process::{mounts, proc, programs, queues};
 
 /// Entries that are examined in one place.
@@ -53,14 +52,8 @@ impl Owners {
             .map_or(best, |host| *host.get_or_insert(best))
     }
 
-    /// A program takes files to a node. Its working directories among them are not `lost`.
-    pub fn moves(
-        &mut self,
-        uid: u32,
-        to: NodeId,
-        carried: Option<&Outcome>,
-        lost: &mut BTreeSet<String>,
-    ) {
+    /// A program takes files to a node.
+    pub fn moves(&mut self, uid: u32, to: NodeId, carried: Option<&Outcome>) {
         let Some(carried) = carried else {
             return;
         };
@@ -69,9 +62,6 @@ impl Owners {
             .entry(uid)
             .or_default()
             .push(carried.passed.clone());
-        for path in &carried.open {
-            lost.remove(&as_loss(path));
-        }
     }
 
     /// Whether no program has dealt with all that is at this path.
@@ -84,18 +74,6 @@ impl Owners {
                     .any(|p| p.starts_with(path) || path.starts_with(p))
             })
     }
-}
-
-fn as_loss(directory: &Path) -> String {
-    format!("its working directory {}", directory.display())
-}
-
-/// Whether a path is on a shared file system, by the table of mounts.
-fn is_shared(path: &Path, all: &[mounts::Mounted]) -> bool {
-    let above = all.iter().filter(|m| path.starts_with(proc::path(&m.path)));
-    above
-        .max_by_key(|m| m.path.len())
-        .is_some_and(shared_mounts::is_shared)
 }
 
 impl Temporary {
@@ -178,46 +156,4 @@ impl Temporary {
             self.unread.insert(place.to_owned());
         }
     }
-}
-
-/// The working directories of a process tree that are on no shared file system.
-pub fn unshared_directories(pids: &[u32]) -> Vec<Vec<u8>> {
-    let all = pids
-        .first()
-        .map(|root| mounts::of(*root))
-        .unwrap_or_default();
-    let paths = BTreeSet::from_iter(
-        pids.iter()
-            .filter_map(|pid| sandbox::directory_outside(*pid)),
-    );
-    paths
-        .into_iter()
-        .filter(|path| !is_shared(&proc::path(path), &all))
-        .collect()
-}
-
-/// Names those of these working directories that belong to a person and are on a disk of this machine, for the mounts of the
-/// process `seen_by`. A directory of the same name on another node has other files.
-pub fn lost_directories(paths: &[Vec<u8>], seen_by: u32) -> BTreeSet<String> {
-    let all = mounts::of(seen_by);
-    let is_lost = |path: &PathBuf| {
-        let above = || all.iter().filter(|m| path.starts_with(proc::path(&m.path)));
-        // The server of a mount might never answer, and a symbolic link may lead to one.
-        let how = OpenHow::new()
-            .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
-            .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
-        let is_personal = || {
-            openat2(AT_FDCWD, path, how)
-                .ok()
-                .and_then(|found| fs::File::from(found).metadata().ok())
-                .is_some_and(|s| {
-                    programs::is_person(s.uid()) && !Delivered::default().has(path, &s)
-                })
-        };
-        let is_far = |m: &mounts::Mounted| shared_mounts::is_shared(m) || m.fs_type == "autofs";
-        !above().max_by_key(|m| m.path.len()).is_some_and(is_far)
-            && (above().any(|m| m.fs_type.starts_with("fuse")) || is_personal())
-    };
-    let lost = paths.iter().map(|path| proc::path(path)).filter(is_lost);
-    lost.map(|path| as_loss(&path)).collect()
 }

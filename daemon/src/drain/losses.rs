@@ -11,8 +11,9 @@ use unum_api::failure::Failure;
 
 use super::Drainer;
 use super::moves_of_drain::Moves;
-use crate::drain::local_files;
+use crate::migration::state::directories::lost_directories;
 use crate::placement::reports::{ToCaller, describe, send_all, warns};
+use crate::process::object::Object;
 use crate::process::{proc, programs};
 use crate::this_node::{ASK_IN, blocking};
 use crate::transport::messages::ties::{AskTies, Dependent, Dependents};
@@ -32,7 +33,7 @@ pub(super) async fn of_moved(
     drainer: &Drainer,
     moves: &Moves,
     (pid, comm): (u32, &str),
-    mut more: BTreeSet<String>,
+    mut more: BTreeSet<Object>,
 ) -> Result<Option<Progress>, Failure> {
     let mut ties = drainer.placement.ties(moves.about(pid)).await;
     if matches!(ties, Err(Failure::Unavailable(_))) {
@@ -113,9 +114,13 @@ pub(super) async fn report_dependents(
         .terminals_to_keep(all.iter().map(|p| p.pid).collect())
         .await;
     let look = move |program: Dependent| {
-        let mut more = local_files::lost_directories(&program.directories, 1);
+        let mut more = lost_directories(&program.directories, 1);
         // That of its deputy.
-        more.extend(proc::terminal(program.pid).filter(|_| !kept.contains_key(&program.pid)));
+        more.extend(
+            proc::terminal(program.pid)
+                .map(Object::File)
+                .filter(|_| !kept.contains_key(&program.pid)),
+        );
         (program, more)
     };
     for (program, more) in blocking(move || Vec::from_iter(all.into_iter().map(look))).await? {

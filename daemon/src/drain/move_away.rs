@@ -13,16 +13,18 @@ use unum_api::failure::Failure;
 use super::moves_of_drain::Moves;
 use super::{Drainer, convoys, losses};
 use crate::base::turns::Turn;
-use crate::drain::local_files;
+use crate::migration::intent::Intent;
 use crate::migration::plan::capacity::NO_ROOM;
-use crate::migration::plan::ports::PORT_IN_USE;
-use crate::migration::plan::{MovePlan, inodes, listed};
+use crate::migration::plan::{Fate, add_note, listed};
+use crate::migration::source::DryRun;
+use crate::migration::state::ports::PORT_IN_USE;
 use crate::migration::steps::Phase;
 use crate::placement::About;
 use crate::placement::one_node::{Mappers, OneNode};
 use crate::placement::reports::{ToCaller, send_all, stays, stays_for, warns};
+use crate::process::object::Object;
 use crate::process::proc;
-use crate::process::programs::{Program, is_person};
+use crate::process::programs::Program;
 use crate::process::stat::Stat;
 use crate::this_node::blocking;
 use crate::transport::messages::{Drained, Progress};
@@ -46,9 +48,15 @@ fn cannot_listen(failure: &Failure) -> bool {
 /// The next attempt after a move for good has failed. It is better to lose listening unix sockets than the program. The last
 /// attempt is an ordinary move.
 pub(super) fn without_sockets(failed: About, failure: &Failure) -> Option<About> {
-    (failed.for_good && cannot_listen(failure)).then_some(About {
-        for_good: !failed.could_not_listen,
-        could_not_listen: true,
+    let intent = match failed.intent.leaves_listeners {
+        true => Intent::MIGRATE.asked_by(failed.user.is_admin),
+        false => failed.intent,
+    };
+    (!failed.intent.forwards && cannot_listen(failure)).then_some(About {
+        intent: Intent {
+            leaves_listeners: true,
+            ..intent
+        },
         ..failed
     })
 }
@@ -62,7 +70,7 @@ struct Targets<'a> {
     untried: VecDeque<NodeId>,
     /// Those of other sites come only after all others.
     far: VecDeque<NodeId>,
-    second_best: Vec<(About, MovePlan)>,
+    second_best: Vec<(About, DryRun)>,
     /// Why the nodes do not take it.
     refusals: BTreeSet<String>,
     /// Whether one of them lacks room for it.
@@ -106,33 +114,33 @@ impl<'a> Targets<'a> {
     }
 
     /// The next move to try, for which room is taken.
-    async fn next(&mut self, about: About) -> Result<(About, MovePlan), Failure> {
+    async fn next(&mut self, about: About) -> Result<(About, DryRun), Failure> {
         // It may have made local files there.
         let host = self.moves.ledger().fetched_from.get(&about.pid).copied();
         self.untried
             .retain(|node| host.is_none_or(|host| host == *node));
         while let Some(node) = self.untried.pop_front() {
-            match self.drainer.placement.rehearse(about, node).await {
-                Ok(plan) if plan.may_be_improved || plan.versions.count() > 0 => {
-                    self.second_best.push((about, plan));
+            match self.drainer.placement.dry_run(about, node).await {
+                Ok(run) if run.plan.cost.may_be_improved || run.plan.cost.other_versions > 0 => {
+                    self.second_best.push((about, run));
                 }
-                Ok(plan) if self.take(&plan) => return Ok((about, plan)),
+                Ok(run) if self.take(&run) => return Ok((about, run)),
                 Ok(_) => {}
                 Err(f) => self.refused(f)?,
             }
         }
-        self.second_best.sort_by_key(|(about, plan)| {
+        self.second_best.sort_by_cached_key(|(about, run)| {
             (
-                about.could_not_listen,
-                plan.losses.len(),
-                plan.may_be_improved,
-                plan.versions.count(),
+                about.intent.leaves_listeners,
+                run.plan.losses().len(),
+                run.plan.cost.may_be_improved,
+                run.plan.cost.other_versions,
             )
         });
         while !self.second_best.is_empty() {
-            let (about, plan) = self.second_best.remove(0);
-            if self.take(&plan) {
-                return Ok((about, plan));
+            let (about, run) = self.second_best.remove(0);
+            if self.take(&run) {
+                return Ok((about, run));
             }
         }
         if !self.far.is_empty() {
@@ -147,13 +155,13 @@ impl<'a> Targets<'a> {
         })
     }
 
-    fn take(&mut self, plan: &MovePlan) -> bool {
+    fn take(&mut self, run: &DryRun) -> bool {
         let Moves {
             strict, dry_run, ..
         } = self.moves;
-        let taken = match listed(&plan.losses).filter(|_| *strict && !dry_run) {
+        let taken = match listed(&run.plan.losses()).filter(|_| *strict && !dry_run) {
             Some(names) => Err(Failure::Unavailable(format!("it would lose {names}"))),
-            None => self.moves.take_room(self.program.uid, plan),
+            None => self.moves.take_room(self.program.uid, run),
         };
         taken.inspect_err(|f| self.note(f)).is_ok()
     }
@@ -173,13 +181,13 @@ impl<'a> Targets<'a> {
         }
     }
 
-    /// A move has failed in spite of its rehearsal.
-    fn failed(&mut self, about: About, plan: MovePlan, failure: Failure) -> Result<(), Failure> {
+    /// A move has failed in spite of its dry run.
+    fn failed(&mut self, about: About, run: DryRun, failure: Failure) -> Result<(), Failure> {
         self.moves
             .room
-            .give_back(plan.to, self.program.uid, plan.fit.bytes);
+            .give_back(run.target.node, self.program.uid, run.target.fit.bytes);
         let again = without_sockets(about, &failure).filter(|_| !self.moves.strict);
-        self.second_best.extend(again.map(|about| (about, plan)));
+        self.second_best.extend(again.map(|about| (about, run)));
         self.refused(failure)
     }
 }
@@ -224,11 +232,11 @@ impl Drainer {
         program: &Program,
         about: About,
     ) -> Result<NodeId, Failure> {
-        let (_, plan) = Targets::new(self, moves, program)?.next(about).await?;
+        let (_, run) = Targets::new(self, moves, program)?.next(about).await?;
         moves
             .promised()
-            .insert(program.pid, (plan.to, plan.fit.bytes));
-        Ok(plan.to)
+            .insert(program.pid, (run.target.node, run.target.fit.bytes));
+        Ok(run.target.node)
     }
 
     /// Checks whether another move may begin.
@@ -273,56 +281,64 @@ impl Drainer {
             .await?;
         let look = |pid| {
             let family = proc::family(pid);
-            let directories = local_files::unshared_directories(&family);
-            let mut lost = local_files::lost_directories(&directories, pid);
-            // Those of a person are found with their files, while the program stands still.
-            if proc::file_user(pid).is_some_and(|user| !is_person(user.uid)) {
-                lost.extend(inodes::losses(&family, false));
-            }
-            (lost, OneNode::of(&family), named(family))
+            (OneNode::of(&family), named(family))
         };
         let roots = wanted.companions.roots(wanted.pid);
         let seen = blocking(move || Vec::from_iter(roots.into_iter().map(look))).await?;
-        let members = BTreeSet::from_iter(seen.iter().flat_map(|one| one.2.keys().copied()));
+        let members = BTreeSet::from_iter(seen.iter().flat_map(|one| one.1.keys().copied()));
         let is_outsider = |pid: u32| {
             !members.contains(&pid) && (proc::is_alive(pid) || moves.ledger().has_moved(pid))
         };
         let mut targets = Targets::new(self, moves, &convoy[0])?;
-        let (plan, mut moved) = loop {
-            let (about, plan) = targets.next(wanted).await?;
+        let (run, mut moved) = loop {
+            let (about, run) = targets.next(wanted).await?;
             if moves.dry_run {
-                break (plan, None);
+                break (run, None);
             }
             was_tried.store(true, Ordering::Relaxed);
-            let moved = self.placement.migrate(about, plan.to, true, &on_phase);
+            let moved = self
+                .placement
+                .migrate(about, run.target.node, true, &on_phase);
             match moved.await {
-                Ok(moved) => break (plan, Some(moved)),
-                Err(f) => targets.failed(about, plan, f)?,
+                Ok(moved) => break (run, Some(moved)),
+                Err(f) => targets.failed(about, run, f)?,
             }
         };
         end_turn();
         let mut reports = Vec::new();
-        for (program, (mut lost, one_node, family)) in convoy.iter().zip(seen) {
-            let (pid, mut report) = (program.pid, stays(program.clone(), ""));
-            report.to = plan.to.get().into();
+        let node = run.target.node;
+        let staying = run.plan.losses();
+        for (program, (one_node, family)) in convoy.iter().zip(seen) {
+            let pid = program.pid;
+            let mut report = Drained {
+                to: node.get().into(),
+                ..stays(program.clone(), "")
+            };
+            let mut plan = run.plan.of_program(pid, pid == wanted.pid);
+            let mut lost = plan.losses();
             moves
                 .ledger()
                 .owners
-                .moves(program.uid, plan.to, plan.carried.as_ref(), &mut lost);
-            let stale = one_node
-                .warning(pid, &plan, mappers, moves.user, is_outsider)
-                .map(warns);
-            send_all(to, stale).await;
+                .moves(program.uid, node, run.target.carried.as_ref());
+            send_all(
+                to,
+                one_node
+                    .warning(pid, node, &staying, mappers, moves.user, is_outsider)
+                    .map(warns),
+            )
+            .await;
+            let sharing = one_node.notes(node, &staying);
             if let Some(moved) = &mut moved {
-                lost.extend(std::mem::take(&mut moved.files_left));
+                // The move and its target tell all other losses as they have happened.
+                lost.retain(|object| matches!(object, Object::WorkingDirectory(_)));
+                lost.extend(moved.files_left.drain(..).map(Object::Other));
                 report.stopped_us = moved.committed_us;
                 report.note = std::mem::take(&mut moved.note);
-                if pid == wanted.pid {
-                    report.note = plan.versions.add_to(report.note);
-                }
-                one_node.note(plan.to, &plan.losses, &mut report.note);
+                sharing
+                    .iter()
+                    .for_each(|more| add_note(&mut report.note, more));
                 if moves.until.is_none() {
-                    self.note_unit(program, plan.to, &mut report.note).await;
+                    self.note_unit(program, node, &mut report.note).await;
                 }
                 let done = self
                     .after_move(moves, program, report, (lost, family), to)
@@ -330,20 +346,23 @@ impl Drainer {
                 reports.push(done.unwrap_or_else(|f| stays_for(program.clone(), &f)));
                 continue;
             }
-            lost.extend(plan.losses_of(pid, pid == wanted.pid));
             // A listening socket that the target cannot bind has the same name as its connections.
-            if !plan.may_be_improved {
+            if !run.plan.cost.may_be_improved {
                 moves.ledger().attached.discount(&program.comm, &mut lost);
             }
-            lost.retain(|name| Some(name) != moves.ledger().asking.as_ref());
+            lost.retain(|object| Some(object) != moves.ledger().asking.as_ref());
             let warning = moves.ledger().loss(pid, &program.comm, "may lose", &lost);
             send_all(to, warning).await;
+            plan.items
+                .retain(|item| item.fate != Fate::Lost || lost.contains(&item.object));
+            plan.about("locks")
+                .tell(Fate::Changed, "its locks and shared mappings", sharing);
             if pid == wanted.pid {
-                report.memory_bytes = plan.fit.bytes;
-                report.note.clone_from(&plan.note);
+                report.memory_bytes = run.target.fit.bytes;
             }
-            one_node.note(plan.to, &plan.losses, &mut report.note);
-            self.note_unit(program, plan.to, &mut report.note).await;
+            report.note = plan.note();
+            report.plan = plan.encode();
+            self.note_unit(program, node, &mut report.note).await;
             reports.push(report);
         }
         Ok(reports)
@@ -355,7 +374,7 @@ impl Drainer {
         moves: &Moves,
         program: &Program,
         report: Drained,
-        (lost, mut family): (BTreeSet<String>, BTreeMap<u32, String>),
+        (lost, mut family): (BTreeSet<Object>, BTreeMap<u32, String>),
         to: &ToCaller,
     ) -> Result<Drained, Failure> {
         let pid = program.pid;

@@ -13,7 +13,7 @@ use unum_api::failure::Failure;
 
 use crate::base::user::User;
 use crate::drain::ledger::Ledger;
-use crate::migration::plan::MovePlan;
+use crate::migration::source::DryRun;
 use crate::placement::About;
 use crate::placement::one_node::Mappers;
 use crate::placement::room::{Room, Segments};
@@ -78,20 +78,23 @@ impl Moves {
     }
 
     /// Takes the room that a program of this user needs at its target.
-    pub(super) fn take_room(&self, uid: u32, plan: &MovePlan) -> Result<(), Failure> {
-        for (node, bytes) in plan
-            .of_programs
-            .keys()
+    pub(super) fn take_room(&self, uid: u32, run: &DryRun) -> Result<(), Failure> {
+        for (node, bytes) in run
+            .roots
+            .iter()
             .filter_map(|pid| self.promised().remove(pid))
         {
             self.room.give_back(node, uid, bytes);
         }
-        self.room.take(plan.to, uid, &plan.fit)?;
+        self.room.take(run.target.node, uid, &run.target.fit)?;
         if !self.dry_run {
             return Ok(());
         }
-        let taken = self.segments.take(plan);
-        taken.inspect_err(|_| self.room.give_back(plan.to, uid, plan.fit.bytes))
+        let taken = self.segments.take(run);
+        taken.inspect_err(|_| {
+            self.room
+                .give_back(run.target.node, uid, run.target.fit.bytes)
+        })
     }
 
     /// The request of the administrator about a process.

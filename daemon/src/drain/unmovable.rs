@@ -8,12 +8,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use ssi::proto::uapi::Reason;
 use tokio::time::{Instant, sleep};
-use unum_api::failure::{Failure, Refusal};
+use unum_api::failure::{Cause, Failure, Refusal};
 
 use super::moves_of_drain::Moves;
 use super::{Drainer, Plan};
 use crate::checkpoint::Images;
 use crate::migration::companions::{Companions, MAX_OMITTED};
+use crate::migration::intent::Intent;
 use crate::placement::About;
 use crate::placement::reports::{ToCaller, send_all, stays, warns};
 use crate::process::programs::Program;
@@ -48,12 +49,9 @@ struct Unmovable {
 
 /// The process to which the refusal of `root` is due, if neither time, another target nor a convoy would help.
 fn culprit(root: u32, refusal: &Refusal) -> Option<u32> {
-    let (member, what) = refusal.subject();
     let lasts = match refusal.reason {
-        Reason::FileKind => ["character device", "block device"]
-            .iter()
-            .any(|kind| what.starts_with(kind)),
-        Reason::SharedMapping => JOURNALS.iter().any(|top| what.starts_with(top)),
+        Reason::FileKind => refusal.cause == Cause::Device,
+        Reason::SharedMapping => JOURNALS.iter().any(|top| refusal.object().starts_with(top)),
         Reason::SpecialMapping
         | Reason::Namespace
         | Reason::Seccomp
@@ -63,7 +61,7 @@ fn culprit(root: u32, refusal: &Refusal) -> Option<u32> {
         | Reason::Traced => true,
         _ => false,
     };
-    lasts.then_some(member.unwrap_or(root))
+    lasts.then_some(refusal.member.unwrap_or(root))
 }
 
 /// Whether a process maps a file on FUSE. Blocks.
@@ -272,7 +270,7 @@ fn pids(all: &[Unmovable]) -> Vec<u32> {
 /// The question about a program in which these processes have ended.
 fn without(moves: &Moves, root: u32, ended: &[Unmovable]) -> About {
     About {
-        for_good: true,
+        intent: Intent::DRAIN,
         companions: Companions::omitting(ended.iter().map(|one| one.pid)),
         ..moves.about(root)
     }
@@ -310,7 +308,7 @@ mod tests {
 
     #[test]
     fn nothing_is_ended_for_a_reason_that_may_pass() {
-        let of = |reason, text| culprit(5, &Refusal::new(reason, text));
+        let of = |reason, text| culprit(5, &crate::module::events::decode_refusal(reason, text));
         assert_eq!(of(Reason::Namespace, "process 7"), Some(7));
         assert_eq!(of(Reason::FileKind, "character device /process 7"), Some(5));
         assert_eq!(of(Reason::FileKind, "process 7, anonymous [eventfd]"), None);

@@ -42,18 +42,19 @@ pub(super) fn refused(text: impl Into<String>) -> Failure {
     Failure::refused(Reason::Namespace, text)
 }
 
-/// Checks that these processes have the same bindings, and that another node can have them. Blocks.
-pub(super) fn check(pids: &[u32]) -> Result<(), Failure> {
+/// The bindings of these processes, if all have the same ones, and another node can have them. Blocks.
+pub(super) fn common(pids: &[u32]) -> Result<Vec<Binding>, Failure> {
     let machine = proc::mount_namespace(1);
     let apart = pids
         .iter()
         .filter(|pid| proc::mount_namespace(**pid) != machine && !sandbox::is_made_by_user(**pid));
     for &pid in apart {
         if let Some(path) = misleading(pid) {
-            return Err(refused(format!(
-                "process {pid}, {} is no longer the directory that it uses",
-                path.display()
-            )));
+            return Err(Failure::of_member(
+                Reason::Namespace,
+                pid,
+                &format!("{} is no longer the directory that it uses", path.display()),
+            ));
         }
     }
     let mut seen = HashSet::from([None]);
@@ -62,13 +63,15 @@ pub(super) fn check(pids: &[u32]) -> Result<(), Failure> {
         .copied()
         .filter(|pid| seen.insert(proc::mount_namespace(*pid)) && !sandbox::is_made_by_user(*pid));
     let Some(first) = others.next() else {
-        return Ok(());
+        return Ok(Vec::new());
     };
     let all = of(first);
     if let Some(pid) = others.find(|pid| of(*pid) != all && proc::is_alive(*pid)) {
-        return Err(refused(format!(
-            "process {pid}, it has other bindings than {first}"
-        )));
+        return Err(Failure::of_member(
+            Reason::Namespace,
+            pid,
+            &format!("it has other bindings than {first}"),
+        ));
     }
     match all
         .iter()
@@ -79,7 +82,7 @@ pub(super) fn check(pids: &[u32]) -> Result<(), Failure> {
             target.display(),
             part.display()
         ))),
-        None => Ok(()),
+        None => Ok(all),
     }
 }
 

@@ -43,14 +43,6 @@ pub enum Scope {
     All,
 }
 
-impl Scope {
-    /// What is different after such a move, for people.
-    pub fn note(self) -> Option<String> {
-        let note = "jstat finds the present counters of a JVM only on the node where it runs";
-        (self == Self::Counters).then(|| note.to_owned())
-    }
-}
-
 /// The temporary files of a user.
 pub(crate) struct Listed {
     /// Each with whether it is a directory.

@@ -21,7 +21,6 @@ use super::user_scope::{CGROUPS, has_ended, users_are_limited};
 use crate::base::command;
 use crate::process::proc;
 use crate::sys;
-use crate::this_node::blocking;
 
 /// The attach types of Linux are below this number.
 const ATTACH_TYPES: u32 = 64;
@@ -168,28 +167,24 @@ fn of_cgroup(cgroup: &str, uid: u32) -> Result<BTreeSet<String>, String> {
     }
 }
 
-/// The restrictions that a target must have for these processes. The root is the first one.
+/// The restrictions that a target must have for these processes. The root is the first one. Blocks.
 ///
 /// # Errors
 /// A refusal, if one of them would be less confined on any other node.
-pub async fn needed_by(pids: Vec<u32>) -> Result<Vec<String>, Failure> {
-    let look = move || {
-        let uid = pids
-            .first()
-            .and_then(|root| proc::uids(*root).first().copied());
-        let (mut seen, mut needed) = (BTreeSet::new(), BTreeSet::new());
-        for pid in pids {
-            let cgroup = proc::cgroup(pid);
-            if seen.insert(cgroup.clone()) {
-                needed.extend(of_cgroup(&cgroup, uid.unwrap_or(0)).map_err(|what| {
-                    let text = format!("process {pid}, its cgroup {what}");
-                    Failure::refused(Reason::Confined, text)
-                })?);
-            }
+pub fn needed_by(pids: &[u32]) -> Result<Vec<String>, Failure> {
+    let uid = pids
+        .first()
+        .and_then(|root| proc::uids(*root).first().copied());
+    let (mut seen, mut needed) = (BTreeSet::new(), BTreeSet::new());
+    for &pid in pids {
+        let cgroup = proc::cgroup(pid);
+        if seen.insert(cgroup.clone()) {
+            needed.extend(of_cgroup(&cgroup, uid.unwrap_or(0)).map_err(|what| {
+                Failure::of_member(Reason::Confined, pid, &format!("its cgroup {what}"))
+            })?);
         }
-        Ok(Vec::from_iter(needed))
-    };
-    blocking(look).await?
+    }
+    Ok(Vec::from_iter(needed))
 }
 
 /// Checks that the guests of `uid` have just these restrictions on the node `own`, if any are needed. A further setting may allow

@@ -9,9 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 
 use prost::Message;
-use ssi::proto::uapi::Reason;
 use twox_hash::XxHash3_128;
-use unum_api::failure::Failure;
 
 use crate::base::machine;
 use crate::migration::plan::counters::number;
@@ -21,20 +19,13 @@ use crate::process::cgroup_limits::{
 use crate::process::proc;
 use crate::transport::messages::plan::{Cgroup, Origin};
 
-/// Part of the refusal of a target that could not set the limits of a job.
-pub(crate) const NOT_SET: &str = "cannot give it the limits of";
-
 /// Maximum number of cgroups in one move. The processes of further ones share the last.
 const MAX_CGROUPS: usize = 64;
 /// The extended attribute with the [`Origin`] of a cgroup that this daemon has created.
 const ORIGIN: &str = "trusted.unum.origin";
 
-fn refused(text: String) -> Failure {
-    Failure::refused(Reason::Confined, text)
-}
-
 /// The last part of the path of a cgroup, for people.
-fn name(cgroup: &str) -> String {
+pub(super) fn name(cgroup: &str) -> String {
     cgroup
         .rsplit('/')
         .next()
@@ -205,32 +196,6 @@ pub(crate) fn notes(all: &[Cgroup]) -> Vec<String> {
     lost.chain(unshared).collect()
 }
 
-/// Refuses a job that would lose a limit. Only an administrator may give it one for itself that it has shared with others.
-pub(crate) fn must_keep(all: &[Cgroup], is_admin: bool) -> Result<(), Failure> {
-    for group in all {
-        if let Some(what) = &group.lost {
-            return Err(refused(format!("it would lose {what}")));
-        }
-        if let Some(outer) = group.outer.as_ref().filter(|_| !is_admin) {
-            return Err(refused(format!(
-                "it has limits within those of {outer}: ask an administrator"
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// Refuses a tree whose members have different limits. In a live move, they run for a moment before they get them.
-pub(super) fn must_be_uniform(all: &[Cgroup]) -> Result<(), Failure> {
-    let mut limited = all.iter().filter(|group| !group.limits.is_empty());
-    match limited.find_map(|group| Some((group.members.first()?, name(&group.present)))) {
-        Some((pid, unit)) => Err(refused(format!(
-            "process {pid} has its own limits in {unit}: ask an administrator"
-        ))),
-        None => Ok(()),
-    }
-}
-
 /// The cgroups that an edge node names for a program of `uid`, all in his slice.
 pub(crate) fn vetted(mut all: Vec<Cgroup>, uid: u32) -> Vec<Cgroup> {
     let own = format!("/user.slice/user-{uid}.slice/run-");
@@ -261,6 +226,6 @@ mod tests {
             group.origin.id = id;
             assert!(insert(&mut all, group) < MAX_CGROUPS);
         }
-        assert!(must_keep(&all, true).is_err());
+        assert!(all.last().unwrap().lost.is_some());
     }
 }

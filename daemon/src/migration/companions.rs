@@ -5,10 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
-use ssi::proto::uapi::{Device, MAX_COMPANIONS};
+use ssi::proto::id::NodeId;
+use ssi::proto::uapi::MAX_COMPANIONS;
 
-use crate::migration::sessions;
-use crate::process::{clocks, proc, ties};
+use crate::migration::{network, sessions};
+use crate::process::bonds::{Tables, Uses, groups_within};
+use crate::process::programs::Program;
+use crate::process::{clocks, proc};
 use crate::transport::messages::Companion;
 
 /// Maximum number of members that a question omits.
@@ -79,25 +82,33 @@ impl Companions {
         };
         self.iter().map(describe).collect()
     }
+}
 
-    /// Like [`ties::likely_to_stay`], for each program of the convoy. Blocks.
-    pub fn likely_to_stay(
-        &self,
-        first: u32,
-        shared: &[Device],
-        staying: Option<&BTreeSet<(u32, u32)>>,
-    ) -> BTreeMap<u32, BTreeSet<String>> {
-        let of = |pids: Vec<u32>| ties::likely_to_stay(&pids, shared, staying);
-        let of_all = of(self.moving(first, false));
-        if self.is_empty() {
-            return [(first, of_all)].into();
+/// Groups the programs that use the same things, and can be in one image. The sets have the first processes of those that live
+/// without their homes, and of those that cannot take their System V objects along alone. Blocks.
+pub(crate) fn convoys(
+    tables: &Tables,
+    programs: Vec<Program>,
+    detached: &BTreeSet<u32>,
+    sharing_ipc: &BTreeSet<u32>,
+) -> Vec<Vec<(Program, Uses)>> {
+    let mut alike = BTreeMap::<_, Vec<_>>::new();
+    for program in programs {
+        let pid = program.pid;
+        let home = (NodeId::of_pid(pid), detached.contains(&pid));
+        let of_machine = program
+            .service
+            .clone()
+            .filter(|service| service.user.is_none());
+        let mut uses = tables.uses(pid);
+        if sharing_ipc.contains(&pid) {
+            uses.add_ipc();
         }
-        let of_one = |root| {
-            let mut names = of(proc::family(root));
-            // The other end may be in another of these programs.
-            names.retain(|name| !name.starts_with("pipe:") || of_all.contains(name));
-            (root, names)
-        };
-        self.roots(first).into_iter().map(of_one).collect()
+        let key = (program.uid, home, of_machine, network::address_of(pid));
+        alike.entry(key).or_default().push((program, uses));
     }
+    alike
+        .into_values()
+        .flat_map(|all| groups_within(all, MAX_COMPANIONS + 1))
+        .collect()
 }

@@ -44,16 +44,12 @@ pub fn working(pids: &[u32]) -> Vec<Vec<u8>> {
     all
 }
 
-/// Adds the directories that these processes have open. The move itself creates some: those of processes, of a user's session, and
-/// above the sockets `listeners`. Blocks.
-pub fn add_open(all: &mut Vec<Vec<u8>>, pids: &[u32], listeners: &[Vec<u8>]) {
+/// The directories that these processes have open, except those of processes and of a user's session, which a move creates. Blocks.
+pub fn open(pids: &[u32]) -> Vec<Vec<u8>> {
+    let mut all = Vec::new();
     for open in outside(pids).flat_map(ties::files_here) {
         let path = proc::path(&open.name);
-        let is_created = path.starts_with("/proc")
-            || path.starts_with("/run/user")
-            || listeners
-                .iter()
-                .any(|name| proc::path(name).starts_with(&path));
+        let is_created = path.starts_with("/proc") || path.starts_with("/run/user");
         let is_new =
             all.len() < messages::MAX_DIRS && is_path(&open.name) && !all.contains(&open.name);
         // The dot spares other files a stat(2), for which NFS would write them back.
@@ -61,6 +57,7 @@ pub fn add_open(all: &mut Vec<Vec<u8>>, pids: &[u32], listeners: &[Vec<u8>]) {
             all.extend(proc::name_of(&open.link));
         }
     }
+    all
 }
 
 /// Whether a peer may name this path.

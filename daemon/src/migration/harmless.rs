@@ -14,8 +14,8 @@ use std::time::SystemTime;
 use unum_api::failure::Failure;
 
 pub use self::names::Names;
-use super::plan::RECONNECTS;
 use super::plan::cpus::Bindings;
+use crate::process::object::Object;
 use crate::process::ties::{self, Open};
 use crate::process::{proc, programs};
 
@@ -154,6 +154,14 @@ pub fn judge_origin(pid: u32, uid: u32) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Refuses a socket over which a job may talk to other programs.
+pub(super) fn must_be_private(socket: &Object) -> Result<(), Failure> {
+    match *socket == Object::PAIR || socket.reconnects() {
+        true => Ok(()),
+        false => Err(stays(format!("it has a {socket}"))),
+    }
+}
+
 fn judge_file(pid: u32, open: &Open, names: &mut Names) -> Result<(), Failure> {
     let path = proc::path(&open.name);
     let name = path.display();
@@ -161,11 +169,7 @@ fn judge_file(pid: u32, open: &Open, names: &mut Names) -> Result<(), Failure> {
         return Err(stays(format!("it has locked {name}")));
     }
     if open.name.starts_with(b"socket:") && open.fd > 2 {
-        let what = ties::connection(pid, open.fd).unwrap_or_else(|| "socket".to_owned());
-        // The ends of a pair have no names.
-        if what != "unix socket" && what != RECONNECTS {
-            return Err(stays(format!("it has a {what}")));
-        }
+        must_be_private(&ties::connection(pid, open.fd).unwrap_or_else(|| "socket".into()))?;
     }
     if open.name == b"anon_inode:inotify" {
         return Err(stays("it watches files"));

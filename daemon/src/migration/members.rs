@@ -7,7 +7,7 @@ use tokio::task::spawn_blocking;
 use unum_api::failure::Failure;
 
 use crate::base::accounts::Owner;
-use crate::migration::{other_users, sandbox, sandbox_network, tree_user};
+use crate::migration::{other_users, tree_user};
 use crate::process::{anchor, proc};
 use crate::transport::messages::plan::OtherUsers;
 
@@ -57,10 +57,8 @@ fn check(
         };
         if other_users::differs(&one.uids, &all.uids) {
             if !is_admin {
-                let text = format!(
-                    "process {pid}, it belongs to another user, so only an administrator may move it"
-                );
-                return Err(Failure::refused(Reason::Rights, text));
+                let text = "it belongs to another user, so only an administrator may move it";
+                return Err(Failure::of_member(Reason::Rights, pid, text));
             }
             other_users::add(
                 others.get_or_insert_default(),
@@ -76,16 +74,6 @@ fn check(
             ids.sort_unstable();
             ids.dedup();
         }
-    }
-    super::bindings::check(pids)?;
-    if let Some((pid, path)) = sandbox::find(pids) {
-        let path = path.escape_ascii();
-        let text = format!("process {pid}, its mounts differ from the machine's at {path}");
-        return Err(Failure::refused(Reason::Namespace, text));
-    }
-    if let Some((pid, what)) = sandbox_network::find(pids) {
-        let text = format!("process {pid}, its network is not configured like a new one: {what}");
-        return Err(Failure::refused(Reason::Namespace, text));
     }
     all.uids.extend(others.iter().flat_map(|o| &o.uids));
     Ok((all, others))

@@ -59,12 +59,7 @@ pub fn add(
     uids: &[u32],
     is_parked: bool,
 ) -> Result<(), Failure> {
-    let no = |why| {
-        Err(Failure::refused(
-            Reason::Rights,
-            format!("process {pid}, {why}"),
-        ))
-    };
+    let no = |why: String| Err(Failure::of_member(Reason::Rights, pid, &why));
     // The whole tree arrives in the slice of one user.
     let slice = |pid| {
         Some(

@@ -109,11 +109,7 @@ pub fn devices() -> Vec<Device> {
 
 /// The same with those that a process has imported.
 pub fn devices_of(pid: u32) -> Vec<Device> {
-    with_imports(devices(), pid)
-}
-
-/// Adds the file systems that a process has imported.
-pub fn with_imports(mut devices: Vec<Device>, pid: u32) -> Vec<Device> {
+    let mut devices = devices();
     devices.extend(super::bindings::imported(pid));
     devices.truncate(MAX_MOUNTS);
     devices

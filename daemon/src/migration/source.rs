@@ -2,58 +2,40 @@
 
 //! Migrations at their source node. Carries out the decisions of [`crate::migration::steps`].
 
+mod dry_run;
 mod files;
-mod limits;
-mod luggage;
 mod memory;
 mod pause;
-mod rehearsal;
 mod report;
-mod stored;
+mod survey;
 mod under_way;
 
 use std::collections::VecDeque;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ssi::proto::id::NodeId;
-use ssi::proto::uapi::{Attr, Device, FileId, Reason, Report, STATE_AWAY, STATE_GUEST};
-use tokio::task::spawn_blocking;
+use ssi::proto::uapi::{Attr, Reason, Report, STATE_AWAY, STATE_GUEST};
 use tokio::time::Instant;
 use unum_api::failure::{Failure, Refusal};
 
-use self::files::mapped_files;
+pub(crate) use self::dry_run::DryRun;
 use self::pause::Paused;
-use self::rehearsal::must_be_same;
 use self::report::{Took, micros, migrated};
+use self::survey::Survey;
 use self::under_way::UnderWay;
-use crate::migration::bindings;
-use crate::migration::carry::Scope;
-use crate::migration::carry::outgoing::Luggage;
-use crate::migration::cgroup_filters;
-use crate::migration::companions::Companions;
-use crate::migration::directories;
 use crate::migration::file_hashes::FileHashes;
 use crate::migration::harmless::Unasked;
-use crate::migration::plan::add_note;
-use crate::migration::plan::capacity::no_room;
-use crate::migration::plan::ports::Ports;
-use crate::migration::plan::survey::Survey;
+use crate::migration::plan::Plan;
 use crate::migration::progress::Sizes;
-use crate::migration::shared_mounts;
+use crate::migration::state::{Inventory, Selection, Stage, Target};
 use crate::migration::steps::{Input, Migration, Output, Phase, Place};
-use crate::migration::{members, network, other_users, sessions};
-use crate::migration::{tree_user, units};
+use crate::migration::{bindings, units};
 use crate::module::{self, Kmod, failure};
-use crate::process::clocks;
 use crate::process::proc::{self, Mark};
 use crate::this_node::blocking;
 use crate::transport::liveness::State;
-use crate::transport::messages::plan::Fit;
-use crate::transport::messages::{
-    self, Answer, Cancel, Migrated, Prepare, Prepared, Progress, Request,
-};
+use crate::transport::messages::{Answer, Cancel, Migrated, Progress, Request};
 use crate::transport::peer::Peer;
 
 /// Longest wait for the target to prepare. It may have to read large files first.
@@ -78,28 +60,17 @@ const CANCEL_PAUSE: Duration = Duration::from_secs(1);
 pub type OnProgress<'a> = &'a (dyn Fn(Progress) + Send + Sync);
 
 /// A request to move a process.
-#[derive(Clone, Copy, Debug)]
-pub struct Order {
-    /// Number of the process.
-    pub pid: u32,
-    /// The programs that move with it.
-    pub companions: Companions,
+#[derive(Debug)]
+pub(crate) struct Order {
+    pub selection: Selection,
+    /// The first process when the move was requested. Another one with its PID is not moved.
+    pub seen: Mark,
     /// The home node of the process.
     pub home: NodeId,
-    /// This node, which is the source.
-    pub from: NodeId,
     /// The target node.
     pub to: NodeId,
     /// The kernel series on which the program was started, as in [`ssi::proto::uapi::ProcRecord::series`].
     pub series: u32,
-    /// Whether the process may leave its home node although it has children there.
-    pub leave_children: bool,
-    /// Whether the process leaves this node for good, and takes its listening unix sockets along.
-    pub for_good: bool,
-    /// Which local files of its user go along.
-    pub files: Option<Scope>,
-    /// Whether the target could not bind these sockets in an earlier attempt.
-    pub could_not_listen: bool,
     /// The user who requested the migration, if the limit per user applies.
     pub limited: Option<u32>,
     /// Whether the request ends only when all memory has reached the target.
@@ -108,99 +79,6 @@ pub struct Order {
     pub unasked: Option<Unasked>,
     /// Whether the target is at another site.
     pub is_far: bool,
-}
-
-impl Order {
-    /// How the module is to move the process.
-    fn manner(self) -> Vec<Attr> {
-        let children = self.leave_children.then_some(Attr::LeaveChildren);
-        let for_good = self.for_good.then_some(Attr::ForGood);
-        let files = self.files.map(|_| Attr::TakesFiles);
-        let start = (self.unasked == Some(Unasked::Start)).then_some(Attr::Unstarted);
-        [children, for_good, files, start]
-            .into_iter()
-            .flatten()
-            .collect()
-    }
-
-    /// The processes that move: the process itself, its companions, and their descendants unless they stay. Blocks.
-    fn find_processes(self) -> Vec<u32> {
-        self.companions.moving(self.pid, self.leave_children)
-    }
-
-    async fn processes(self) -> Vec<u32> {
-        let found = spawn_blocking(move || self.find_processes()).await;
-        found.unwrap_or_else(|_| vec![self.pid])
-    }
-}
-
-/// What source and target have in common.
-#[derive(Debug, Default)]
-struct AtTarget {
-    /// Mapped files with the same contents.
-    files: Vec<FileId>,
-    /// File systems that are mounted in the same places.
-    devices: Vec<Device>,
-    /// Whether the target has the memory that nodes share.
-    common_shm: bool,
-    /// Open files that it cannot open or bind.
-    forwarded: Vec<FileId>,
-    /// Whether more is prepared there while the processes stand still.
-    pauses: bool,
-    /// What is different there, for people.
-    notes: Vec<String>,
-}
-
-/// What a family has around it on this node.
-#[derive(Debug, Default)]
-struct Surroundings {
-    /// The shared file systems that it uses.
-    mounts: Vec<(Device, messages::Mount)>,
-    session: Option<messages::Session>,
-    /// Its own address.
-    address: Option<Ipv4Addr>,
-    survey: Survey,
-    ports: Ports,
-    /// The local files that go along.
-    luggage: Option<Arc<Luggage>>,
-}
-
-impl Surroundings {
-    /// Blocks, for long if a file server does not answer.
-    fn of(pids: &[u32], for_good: bool) -> Self {
-        let mounts = shared_mounts::used_by(pids);
-        Self {
-            survey: Survey::of(pids, &mounts, for_good),
-            mounts,
-            ports: Ports::of(if for_good { pids } else { &[] }),
-            session: sessions::of(pids),
-            luggage: None,
-            address: pids.first().and_then(|pid| network::address_of(*pid)),
-        }
-    }
-
-    fn bindings(&self) -> &[u8] {
-        self.session
-            .as_ref()
-            .map_or(&[], |session| &session.bindings)
-    }
-
-    /// Checks the answer of the target.
-    fn judge(&self, target: &Peer, answer: &Prepared) -> Result<Fit, Failure> {
-        let needs = &self.survey.needs;
-        let fit = answer
-            .fit
-            .as_deref()
-            .cloned()
-            .ok_or_else(|| Failure::unreachable(target.node))?;
-        limits::must_be_known(&needs.cgroups, &fit)?;
-        if fit.bytes > fit.machine_room {
-            return Err(no_room(target.node, fit.bytes, fit.machine_room, None));
-        }
-        self.survey
-            .must_find(target.node, &self.mounts, &answer.mounted, &fit)?;
-        Ok(fit)
-    }
 }
 
 /// The migrations that leave this node.
@@ -243,42 +121,38 @@ impl OutgoingMigrations {
         self.under_way.tell_all(&Input::Doubt(false));
     }
 
-    /// Moves a process that runs here. It is not moved if it is no longer the process that was `seen` when the
-    /// migration was requested.
-    ///
-    /// # Errors
-    /// Returns the reason if the process did not move, or says that the outcome is unknown.
-    pub async fn migrate(
+    /// Moves a process that runs here. An error has the reason why it did not move, or says that the outcome is unknown.
+    pub(crate) async fn migrate(
         &self,
-        order: Order,
-        seen: Mark,
-        target: &Peer,
+        order: &Order,
+        peer: &Peer,
         progress: OnProgress<'_>,
     ) -> Result<Migrated, Failure> {
         let start = Instant::now();
+        let selection = order.selection;
         let mut migration = Migration::new(order.wait);
         let mut departure = self.under_way.begin(order.limited)?;
         progress(migration.phase().into());
-        self.wait_whole(order, progress).await;
-        let pids = order.processes().await;
+        self.wait_whole(selection, progress).await?;
+        let pids = blocking(move || selection.processes()).await?;
         self.under_way.note_target(departure.token, &pids, order.to);
-        let cgroups = order.movable_cgroups().await?;
+        let inventory = Inventory::default().check(selection, Stage::First).await?;
         let _claim = units::leave(pids, order.limited.is_none()).await?;
         let mut turn = self.under_way.turn(order.limited).await;
-        let (ids, files, mut around) = self.survey(order).await?;
-        around.survey.needs.cgroups = cgroups;
-        around.survey.needs.memory_first = order.is_far;
-        let needs = &around.survey.needs;
+        let mut survey = self
+            .survey_for(order, inventory, departure.token, peer)
+            .await?;
+        let needs = survey.request.needs.get_or_insert_default();
         let bytes = needs.private_bytes.saturating_add(needs.shared_bytes);
-        let _size = self.sizes.expect(order.pid, bytes);
-        around.pack(order, departure.token, target, false).await?;
+        let longest_move = MOVE_IN + needs.extra_time();
+        let _size = self.sizes.expect(selection.pid, bytes);
         let mut took = Took {
             digest_us: micros(start),
             ..Took::default()
         };
         let mut moving = start;
-        let mut known = AtTarget::default();
-        let mut files = Some(files);
+        let mut plan = Plan::new(selection.intent);
+        let mut target = None;
         let (mut deadline, mut has_moved) = (None, false);
 
         let mut todo = VecDeque::from(migration.step(Input::Read));
@@ -286,7 +160,7 @@ impl OutgoingMigrations {
             let input = match todo.pop_front() {
                 None if has_moved => {
                     let input = self
-                        .wait_filled(order, &mut departure, bytes, progress)
+                        .wait_filled(selection, &mut departure, bytes, progress)
                         .await;
                     took.filled_us = micros(moving);
                     input
@@ -307,55 +181,36 @@ impl OutgoingMigrations {
                     }
                 }
                 Some(Output::Prepare) => {
-                    let input = self
-                        .prepare(
-                            order,
-                            departure.token,
-                            files.take().unwrap_or_default(),
-                            target,
-                            (&ids, &mut around, &seen),
-                        )
-                        .await;
+                    let planned = prepare(&survey, peer).await;
                     took.prepare_us = micros(start).saturating_sub(took.digest_us);
-                    match input {
-                        Ok(same) => {
-                            let (files, token) = (ids.len(), departure.token);
-                            tracing::debug!(
-                                pid = order.pid,
-                                token,
-                                files,
-                                equal = same.files.len()
-                            );
-                            known = same;
+                    match planned {
+                        Ok(planned) => {
+                            target = Some(planned.0);
+                            plan = planned.1;
                             Input::Prepared(Ok(()))
                         }
                         Err(input) => input,
                     }
                 }
-                // Reading files and waiting for memory took some time, so the process may be another one by now.
-                Some(Output::Move) => match seen.check(order.pid) {
+                Some(Output::Move) => match must_be_unchanged(order, &survey) {
                     Err(failure) => Input::Begun(Err(failure)),
-                    Ok(()) if bindings::encoded(order.pid) != around.bindings() => Input::Begun(
-                        Err(bindings::refused("its bindings have changed meanwhile")),
-                    ),
                     Ok(()) => {
                         moving = Instant::now();
-                        deadline = Some(moving + MOVE_IN + around.survey.needs.extra_time());
-                        self.begin_move(order, departure.token, &known, target)
-                            .await
+                        deadline = Some(moving + longest_move);
+                        self.begin_move(order, departure.token, &plan, peer).await
                     }
                 },
                 Some(Output::Work) => {
                     let paused = Paused {
                         order,
-                        token: departure.token,
-                        around: &around,
+                        survey: &survey,
+                        plan: &plan,
                     };
                     Input::Worked(paused.finish(&self.module).await)
                 }
                 Some(Output::Look) => Input::Found(self.look(order).await),
                 Some(Output::Cancel) => {
-                    cancel(target, departure.token).await;
+                    cancel(peer, departure.token).await;
                     continue;
                 }
                 Some(Output::Progress(phase)) => {
@@ -363,30 +218,30 @@ impl OutgoingMigrations {
                         // The process runs again, so another migration may start.
                         turn.take();
                         has_moved = true;
-                        around.commit().await;
+                        survey.commit().await;
                     }
                     progress(phase.into());
                     continue;
                 }
                 Some(Output::Done(report)) => {
                     if !has_moved {
-                        around.commit().await;
+                        survey.commit().await;
                     }
-                    let files_left = around.carried().losses;
-                    let mut moved = migrated(order, took, &report, around.ports).await;
-                    moved.files_left.extend(files_left);
-                    for note in known
-                        .notes
-                        .into_iter()
-                        .chain(order.files.and_then(Scope::note))
-                    {
-                        add_note(&mut moved.note, &note);
-                    }
-                    return Ok(moved);
+                    let reviewed = blocking(move || survey.review(target?)).await;
+                    return Ok(migrated(
+                        order,
+                        took,
+                        &report,
+                        &reviewed.ok().flatten().unwrap_or(plan),
+                    ));
                 }
                 Some(Output::Fail(failure)) => {
-                    if !has_moved {
-                        self.unpack(order, &around).await;
+                    // The copies of files are removed only if the processes are certainly not at the target.
+                    if let Some(luggage) = &survey.luggage
+                        && !has_moved
+                        && self.look(order).await == Place::Here
+                    {
+                        luggage.undo().await;
                     }
                     return Err(failure);
                 }
@@ -395,149 +250,25 @@ impl OutgoingMigrations {
         }
     }
 
-    /// The mapped files of the processes that move, and what else they use.
-    async fn survey(
-        &self,
-        order: Order,
-    ) -> Result<(Vec<FileId>, Vec<messages::File>, Surroundings), Failure> {
-        let pids = order.processes().await;
-        let filters = cgroup_filters::needed_by(pids.clone()).await?;
-        let files = mapped_files(&self.file_hashes, pids.clone(), order.for_good);
-        let (ids, files) = files.await.ok_or_else(busy)?;
-        let around = self
-            .file_hashes
-            .job(move |_| Surroundings::of(&pids, order.for_good));
-        // Without them, it would see other directories at the target than its session has.
-        let mut around = around.await.ok_or_else(busy)?;
-        if order.unasked.is_some() && !around.bindings().is_empty() {
-            return Err(bindings::refused("it has bindings"));
-        }
-        if order.to != order.home {
-            around.survey.needs.filters = filters;
-        }
-        Ok((ids, files, around))
-    }
-
-    /// What the target is asked, in a move and in its rehearsal.
-    async fn request(
-        order: Order,
-        token: u64,
-        files: Vec<messages::File>,
-        around: &Surroundings,
-        seen: &Mark,
-        is_parked: bool,
-    ) -> Result<Prepare, Failure> {
-        let user = blocking(move || tree_user::of(order.pid)).await?;
-        let user = user.ok_or(Failure::NoProcess(order.pid))?;
-        let pids = order.processes().await;
-        let (owner, others) =
-            members::owner(pids.clone(), order.limited.is_none(), is_parked).await?;
-        let mut needs = Box::new(around.survey.needs.clone());
-        needs.others = match order.for_good {
-            true => other_users::with_logins(others, pids.clone(), is_parked).await?,
-            false => others,
-        };
-        needs.ports = around.ports.wanted(order.to == order.home);
-        let dirs = spawn_blocking(move || directories::working(&other_users::without(&pids))).await;
-        let mut dirs = dirs.unwrap_or_default();
-        around.omit_carried(&mut dirs);
-        let (mut session, mut companions) = (around.session.clone(), Vec::new());
-        if !order.companions.is_empty() {
-            // Each program keeps its own session.
-            let look = move || {
-                (
-                    sessions::of(&proc::family(order.pid)),
-                    order.companions.describe(order.pid),
-                )
-            };
-            (session, companions) = spawn_blocking(look).await.map_err(|_| busy())?;
-        }
-        // The clocks are read last: the clocks that the process sees at the target lag by the time that the request
-        // takes.
-        let clocks = clocks::of(order.pid);
-        Ok(Prepare {
-            token,
-            pid: order.pid,
-            home: order.home.get().into(),
-            comm: proc::comm(order.pid),
-            files,
-            dirs,
-            monotonic_ns: clocks.monotonic_ns,
-            boottime_ns: clocks.boottime_ns,
-            uids: seen.acts_as.clone(),
-            fsuid: user.uid,
-            fsgid: user.gid,
-            groups: user.groups,
-            series: order.series,
-            owner: Some(Box::new(owner.into())),
-            mounts: around.mounts.iter().map(|m| m.1.clone()).collect(),
-            session: session.map(Box::new),
-            companions,
-            address: around.address.map(Into::into),
-            needs: Some(needs),
-        })
-    }
-
-    /// Asks the target to prepare for the process. Returns what it has, too.
-    async fn prepare(
-        &self,
-        order: Order,
-        token: u64,
-        files: Vec<messages::File>,
-        target: &Peer,
-        (ids, around, seen): (&[FileId], &mut Surroundings, &Mark),
-    ) -> Result<AtTarget, Input> {
-        let refused = |f| Input::Prepared(Err(f));
-        let compared = order.unasked.map(|_| files.clone());
-        let mut request = Self::request(order, token, files, around, seen, false)
-            .await
-            .map_err(refused)?;
-        if !target.knows_openers() {
-            tree_user::guard_older_module(&mut request);
-        }
-        match target.ask_once(Request::Prepare(request), PREPARE_IN).await {
-            Ok(Answer::Prepared(p)) if p.equal.len() == ids.len() => {
-                let same = compared.map_or(Ok(()), |files| must_be_same(order.to, ids, &files, &p));
-                let fit = same.and_then(|()| around.judge(target, &p));
-                if fit.is_err() {
-                    cancel(target, token).await;
-                }
-                let fit = fit.map_err(refused)?;
-                around.ports.place(&fit);
-                let mut forwarded = around.survey.forwarded(&fit, order.could_not_listen);
-                // Other jobs may append to them, and their user may follow them.
-                if order.unasked.is_some() && order.from == order.home {
-                    forwarded.extend(&around.survey.outputs);
-                }
-                let files = ids.iter().zip(p.equal);
-                Ok(AtTarget {
-                    files: files.filter(|f| f.1).map(|f| *f.0).collect(),
-                    // An earlier release does not answer this.
-                    devices: shared_mounts::with_imports(
-                        shared_mounts::common(&around.mounts, &p.mounted),
-                        order.pid,
-                    ),
-                    pauses: pause::is_needed(order, around),
-                    common_shm: p.common_shm && order.unasked.is_none(),
-                    forwarded,
-                    notes: around.survey.notes(order.to, &fit),
-                })
-            }
-            Err(f @ (Failure::Refused(_) | Failure::Declined { .. })) => Err(refused(f)),
-            _ => Err(Input::NotPrepared),
-        }
-    }
-
-    async fn begin_move(&self, order: Order, token: u64, known: &AtTarget, target: &Peer) -> Input {
+    async fn begin_move(&self, order: &Order, token: u64, plan: &Plan, target: &Peer) -> Input {
         let until = Instant::now() + LINK_IN;
+        let Selection {
+            pid, companions, ..
+        } = order.selection;
+        let directions = &plan.directions;
+        let files = (&directions.equal[..], &directions.forwarded[..]);
+        let mut manner = order.selection.manner();
+        manner.extend(directions.common_shm.then_some(Attr::CommonShm));
+        manner.extend(pause::is_needed(order, plan).then_some(Attr::Pause));
         loop {
-            let (files, devices) = ((&known.files[..], &known.forwarded[..]), &known.devices);
-            let (pid, to, mut manner) = (order.pid, order.to, order.manner());
-            manner.extend(known.common_shm.then_some(Attr::CommonShm));
-            manner.extend(known.pauses.then_some(Attr::Pause));
-            let begun =
-                self.module
-                    .migrate((pid, &order.companions), to, token, files, devices, &manner);
+            let begun = self.module.migrate(
+                (pid, &companions),
+                order.to,
+                token,
+                files,
+                &directions.devices,
+                &manner,
+            );
             match begun.await {
                 Ok(()) => return Input::Begun(Ok(())),
                 Err(module::Error::Timeout(_)) => return Input::Doubt(false),
@@ -548,23 +279,53 @@ impl OutgoingMigrations {
                 {
                     tokio::time::sleep(LINK_PAUSE).await;
                 }
-                Err(e) => return Input::Begun(Err(failure(order.pid, e))),
+                Err(e) => return Input::Begun(Err(failure(pid, e))),
             }
         }
     }
 
-    async fn look(&self, order: Order) -> Place {
-        let Ok(record) = self.module.process(order.pid).await else {
+    async fn look(&self, order: &Order) -> Place {
+        let Ok(record) = self.module.process(order.selection.pid).await else {
             return Place::Unknown;
         };
         match record.map(|r| (r.state.get(), r.node.get())) {
             Some((STATE_AWAY, node)) if node == order.to.get() => Place::There,
             Some((STATE_AWAY | STATE_GUEST, _)) => Place::Here,
             Some(_) => Place::Moving,
-            None if proc::exists(order.pid) => Place::Here,
+            None if proc::exists(order.selection.pid) => Place::Here,
             // No record of a guest remains on the node that it left.
             None => Place::There,
         }
+    }
+}
+
+/// Has the target prepare for the processes, and plans the move by its answer.
+async fn prepare(survey: &Survey, peer: &Peer) -> Result<(Target, Plan), Input> {
+    let planned = match peer
+        .ask_once(Request::Prepare(survey.request.clone()), PREPARE_IN)
+        .await
+    {
+        Ok(Answer::Prepared(answer)) => survey.plan(peer, answer),
+        Err(f @ (Failure::Refused(_) | Failure::Declined { .. })) => {
+            return Err(Input::Prepared(Err(f)));
+        }
+        _ => return Err(Input::NotPrepared),
+    };
+    if planned.is_err() {
+        cancel(peer, survey.request.token).await;
+    }
+    planned.map_err(|f| Input::Prepared(Err(f)))
+}
+
+/// Checks that the process is still the one for which the target has prepared.
+fn must_be_unchanged(order: &Order, survey: &Survey) -> Result<(), Failure> {
+    order.seen.check(order.selection.pid)?;
+    let session = survey.request.session.as_ref();
+    match bindings::encoded(order.selection.pid)
+        == session.map_or(&[][..], |session| &session.bindings)
+    {
+        true => Ok(()),
+        false => Err(bindings::refused("its bindings have changed meanwhile")),
     }
 }
 

@@ -255,7 +255,7 @@ pub(super) async fn leave(pids: Vec<u32>, is_admin: bool) -> Result<Claim, Failu
     if !Path::new(TAKEN).exists() {
         return Ok(claim);
     }
-    cgroup_filters::needed_by(pids.clone()).await?;
+    let pids = blocking(move || cgroup_filters::needed_by(&pids).map(|_| pids)).await??;
     let taken = |main| {
         let cgroup = proc::cgroup(main);
         let unit = having_taken(&Service::of_cgroup(&cgroup)?, main)?;

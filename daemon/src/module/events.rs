@@ -8,7 +8,7 @@ use ssi::proto::id::NodeId;
 use ssi::proto::uapi::{self, Attr, Attrs, Cmd, Reason, Report};
 use ssi::proto::wire::Class;
 use tokio::sync::mpsc;
-use unum_api::failure::Refusal;
+use unum_api::failure::{Cause, Refusal};
 use zerocopy::FromBytes;
 
 use super::netlink::{Events, Heard};
@@ -80,8 +80,25 @@ pub(super) fn refusal(attrs: Attrs<'_>) -> Option<Refusal> {
     let detail = attrs.u64(Attr::Detail).unwrap_or(0);
     (reason != Reason::None).then(|| Refusal {
         detail,
-        ..Refusal::new(reason, text)
+        ..decode_refusal(reason, &text)
     })
+}
+
+/// Decodes the text of a module's refusal, which has the form `[process PID[, ]][TYPE ]NAME` in all releases.
+pub(crate) fn decode_refusal(reason: Reason, text: &str) -> Refusal {
+    let mut refusal = Refusal::new(reason, text);
+    refusal.member = text
+        .split(", ")
+        .next()
+        .and_then(|first| first.strip_prefix("process ")?.parse().ok());
+    if reason == Reason::FileKind
+        && ["character device", "block device"]
+            .iter()
+            .any(|kind| refusal.object().starts_with(kind))
+    {
+        refusal.cause = Cause::Device;
+    }
+    refusal
 }
 
 /// Reads events until the receiver is dropped.

@@ -29,6 +29,8 @@ pub struct Forecast {
     pub is_cut: bool,
     /// The room for their segments.
     pub segments: SegmentRoom,
+    /// The file systems that the question has named as common to both nodes.
+    pub devices: Vec<Device>,
 }
 
 impl Forecast {
@@ -40,6 +42,7 @@ impl Forecast {
         Self {
             staying: pairs.map(|all| all.iter().map(|[pid, fd]| (pid.get(), fd.get())).collect()),
             is_cut: staying.is_some_and(|bytes| bytes.len() >= MAX_VALUE_BYTES),
+            devices: Vec::new(),
             segments: SegmentRoom {
                 needed: needed.iter().map(|pair| pair.map(U64::get)).collect(),
                 free_bytes: answer.u64(Attr::SegmentRoom).unwrap_or(0),
@@ -74,7 +77,10 @@ impl Kmod {
                 w.bytes(Attr::Devices, devices.as_bytes())
             })
             .await?;
-        Ok(Attrs::parse(&answer).map(Forecast::of).unwrap_or_default())
+        Ok(Forecast {
+            devices: devices.to_vec(),
+            ..Attrs::parse(&answer).map(Forecast::of).unwrap_or_default()
+        })
     }
 }
 

@@ -6,35 +6,36 @@
 use std::time::{Duration, Instant};
 
 use ssi::proto::id::NodeId;
-use ssi::proto::uapi::{Attr, Reason};
+use ssi::proto::uapi::Reason;
 use unum_api::failure::Failure;
 use unum_state::facts::Series;
 use unum_state::health::INCOMPATIBLE;
 
 use super::Placement;
-use super::notes::Notes;
+use super::one_node::OneNode;
 use crate::base::audit;
 use crate::base::quota::Permit;
 use crate::base::user::User;
 use crate::membership::sites::loans;
 use crate::migration::carry::counters::Counters;
 use crate::migration::carry::{Scope, outgoing as carry};
-use crate::migration::cgroup_filters;
 use crate::migration::companions::Companions;
 use crate::migration::harmless::Unasked;
+use crate::migration::intent::Intent;
 use crate::migration::members;
-use crate::migration::plan::{MovePlan, add_note};
+use crate::migration::plan::{Fate, Plan, add_note};
 use crate::migration::route::{MAX_FORWARDS, Route, route};
 use crate::migration::shared_mounts;
-use crate::migration::source::{OnProgress, Order};
+use crate::migration::source::{DryRun, OnProgress, Order};
+use crate::migration::state::{Inventory, Selection, Stage};
 use crate::module::failure;
-use crate::process::ipc;
+use crate::process::object::Object;
 use crate::process::proc::{self, Mark};
 use crate::process::programs::is_person;
 use crate::sites::{distance, edge};
 use crate::this_node::{ASK_IN, blocking, outcome};
 use crate::transport::liveness::State;
-use crate::transport::messages::{self, Answer, Migrate, Migrated, Place, Request};
+use crate::transport::messages::{self, Answer, Migrate, Migrated, Movable, Place, Request};
 use crate::transport::peer::Peer;
 
 /// Longest wait between two messages of the node that moves a process.
@@ -59,10 +60,8 @@ pub struct About {
     pub forwards_left: u32,
     /// Whether the process may leave its home node although it has children there.
     pub leave_children: bool,
-    /// Whether the process leaves this node for good, and takes its listening unix sockets along. Other nodes are not told.
-    pub for_good: bool,
-    /// Whether the target could not bind these sockets in an earlier attempt.
-    pub could_not_listen: bool,
+    /// Other nodes are not told, and make an ordinary move.
+    pub(crate) intent: Intent,
     /// The process that a capability names.
     pub birth: Option<messages::access::Birth>,
 }
@@ -76,8 +75,7 @@ impl About {
             user,
             forwards_left: MAX_FORWARDS,
             leave_children,
-            could_not_listen: false,
-            for_good: false,
+            intent: Intent::MIGRATE.asked_by(user.is_admin),
             birth: None,
         }
     }
@@ -95,10 +93,6 @@ impl About {
             leave_children: self.leave_children,
             birth: self.birth,
         }
-    }
-
-    fn takes_files(self) -> bool {
-        self.for_good && carry::is_possible(self.pid)
     }
 
     /// Whether the process that has the PID on this node is the one that is asked for.
@@ -233,41 +227,53 @@ impl Placement {
         result
     }
 
-    /// Checks whether the process has something that cannot move. Returns which files go along: counters only if it `may_copy` them.
-    async fn can_move(
+    /// Selects the processes, and asks the module whether they have something that cannot move.
+    async fn select(
         &self,
         about: About,
         to: Option<NodeId>,
-        may_copy: bool,
-    ) -> Result<Option<Scope>, Failure> {
-        let (module, devices) = (&self.node.module, shared_mounts::devices_of(about.pid));
-        let manner = [
-            (about.leave_children, Attr::LeaveChildren),
-            (about.for_good, Attr::ForGood),
-            (about.takes_files(), Attr::TakesFiles),
-        ];
-        let manner = Vec::from_iter(manner.into_iter().filter(|m| m.0).map(|m| m.1));
-        let who = (about.pid, &*about.companions, about.companions.omitted());
-        let failed = |e| failure(about.pid, e);
-        let mut judged = module.why(who, to, &manner, &devices).await.map_err(failed);
-        let mut files = about.takes_files().then_some(Scope::All);
-        if matches!(&judged, Err(Failure::Refused(r)) if r.reason == Reason::SharedMapping)
-            && may_copy
-            && manner.is_empty()
-            && carry::is_possible(about.pid)
-        {
-            let counters = blocking(move || Counters::of(&proc::family(about.pid))).await??;
-            if !counters.is_empty() {
-                judged = module
-                    .why(who, to, &[Attr::TakesFiles], &devices)
-                    .await
-                    .map_err(failed);
-                files = Some(Scope::Counters);
-            }
+        is_unstarted: bool,
+    ) -> Result<Selection, Failure> {
+        let About {
+            pid,
+            companions,
+            intent,
+            leave_children,
+            ..
+        } = about;
+        let mut selection = Selection {
+            leave_children,
+            goes_home: to.is_some_and(|to| to.allocates(pid)),
+            files: (intent.takes_files && carry::is_possible(pid)).then_some(Scope::All),
+            is_unstarted,
+            ..Selection::new(pid, companions, intent, self.node.own())
+        };
+        // A new job stands still anyway, so it loses nothing by a late refusal.
+        if is_unstarted {
+            return Ok(selection);
         }
-        judged?;
-        uses_ipc(about).await?;
-        Ok(files)
+        let devices = &shared_mounts::devices_of(pid);
+        let who = (pid, &*companions, companions.omitted());
+        let ask = |manner: Vec<_>| async move {
+            self.node
+                .module
+                .why(who, to, &manner, devices)
+                .await
+                .map_err(|e| failure(pid, e))
+        };
+        let mut answer = ask(selection.manner()).await;
+        if matches!(&answer, Err(Failure::Refused(r)) if r.reason == Reason::SharedMapping)
+            && !intent.is_automatic()
+            && selection.manner().is_empty()
+            && carry::is_possible(pid)
+            && !blocking(move || Counters::of(&proc::family(pid)))
+                .await??
+                .is_empty()
+        {
+            selection.files = Some(Scope::Counters);
+            answer = ask(selection.manner()).await;
+        }
+        answer.map(|()| selection)
     }
 
     /// Checks what this node alone can tell about the move of a process that runs here.
@@ -277,32 +283,23 @@ impl Placement {
         to: NodeId,
         wait: bool,
         unasked: Option<Unasked>,
-    ) -> Result<(Order, Mark, Peer), Failure> {
+    ) -> Result<(Order, Peer), Failure> {
         let pid = about.pid;
         let seen = Mark::now(pid).ok_or(Failure::NoProcess(pid))?;
         let target = self.may_go(about, to)?;
         // `ssictl run` moves itself, which needs only the right to run there. Drains need none.
-        let is_exempt = || about.for_good || about.leave_children && proc::is_ssictl(pid);
+        let is_exempt = || !about.intent.forwards || about.leave_children && proc::is_ssictl(pid);
         if unasked.is_none() && !to.allocates(pid) && !is_exempt() {
             crate::access::rules::on_node(&self.node, about.user, "move", to).await?;
         }
-        // A new job stands still anyway, so it loses nothing by a late refusal.
-        let files = match unasked {
-            Some(Unasked::Start) => None,
-            _ => self.can_move(about, Some(to), unasked.is_none()).await?,
-        };
-        let home = NodeId::of_pid(pid).ok_or(Failure::NoProcess(pid))?;
         let order = Order {
-            pid,
-            companions: about.companions,
-            home,
-            from: self.node.own(),
+            selection: self
+                .select(about, Some(to), unasked == Some(Unasked::Start))
+                .await?,
+            seen,
+            home: NodeId::of_pid(pid).ok_or(Failure::NoProcess(pid))?,
             to,
             series: self.series(pid).await?,
-            leave_children: about.leave_children,
-            for_good: about.for_good,
-            files,
-            could_not_listen: about.could_not_listen,
             limited: (!about.user.is_admin).then_some(about.user.uid),
             wait,
             unasked,
@@ -312,29 +309,53 @@ impl Placement {
                 .sites()
                 .are_apart(self.node.own(), to),
         };
-        Ok((order, seen, target))
+        Ok((order, target))
     }
 
-    /// Finds out what the move of a process that runs here would need and lose.
-    pub(crate) async fn rehearse(&self, about: About, to: NodeId) -> Result<MovePlan, Failure> {
+    /// Plans the move of a process that runs here.
+    pub(crate) async fn dry_run(&self, about: About, to: NodeId) -> Result<DryRun, Failure> {
         let question = self.question(about).await?;
-        let (order, seen, target) = self.order(about, to, false, None).await?;
+        let (order, target) = self.order(about, to, false, None).await?;
         drop(question);
-        self.outgoing.rehearse(order, seen, &target).await
+        Box::pin(self.outgoing.dry_run(order, &target)).await
     }
 
     /// Moves a job that runs here and was found harmless. Waits for the memory of a running one.
     pub(crate) async fn move_unasked(
         &self,
-        about: About,
+        mut about: About,
         to: NodeId,
         how: Unasked,
         progress: OnProgress<'_>,
     ) -> Result<Migrated, Failure> {
-        let (order, seen, target) = self
+        about.intent = Intent::BALANCE;
+        let (order, target) = self
             .order(about, to, how != Unasked::Start, Some(how))
             .await?;
-        Box::pin(self.outgoing.migrate(order, seen, &target, progress)).await
+        Box::pin(self.outgoing.migrate(&order, &target, progress)).await
+    }
+
+    /// Adds to the note of a move what others cannot share with the program from now on. A lock on a forwarded file is where it was.
+    pub(crate) async fn note_sharing(
+        &self,
+        found: &OneNode,
+        about: About,
+        to: NodeId,
+        note: &mut String,
+    ) {
+        if !found.is_empty()
+            && let Ok(ties) = Box::pin(self.ties(about)).await
+        {
+            let forwarded = ties
+                .ties
+                .iter()
+                .map(|tie| Object::decode(&tie.name))
+                .collect();
+            found
+                .notes(to, &forwarded)
+                .iter()
+                .for_each(|more| add_note(note, more));
+        }
     }
 
     async fn move_from_here(
@@ -345,19 +366,28 @@ impl Placement {
         progress: OnProgress<'_>,
     ) -> Result<Migrated, Failure> {
         let pid = about.pid;
-        let (order, seen, target) = self.order(about, to, wait, None).await?;
-        let user = proc::file_user(pid).filter(|user| !about.for_good && is_person(user.uid));
-        let notes = match about.for_good {
-            true => Notes::default(),
-            false => Notes::of(pid, about.leave_children, false).await?,
+        let (order, target) = self.order(about, to, wait, None).await?;
+        let selection = order.selection;
+        let user = proc::file_user(pid).filter(|user| about.intent.forwards && is_person(user.uid));
+        // A drain looks at each program of a convoy by itself.
+        let one_node = match about.intent.forwards {
+            true => blocking(move || OneNode::of(&selection.processes())).await?,
+            false => OneNode::default(),
         };
-        let mut result = self.outgoing.migrate(order, seen, &target, progress).await;
-        if let (Ok(moved), Some(user)) = (&mut result, user) {
-            moved.files_left = carry::staying(user).await;
-        }
+        let mut result = Box::pin(self.outgoing.migrate(&order, &target, progress)).await;
         if let Ok(moved) = &mut result {
-            let ties = Box::pin(self.ties(About::new(pid, about.user, false)));
-            notes.after(to, ties, &mut moved.note).await;
+            if let Some(user) = user {
+                moved.files_left = blocking(move || carry::staying(&user))
+                    .await
+                    .unwrap_or_default();
+            }
+            self.note_sharing(
+                &one_node,
+                About::new(pid, about.user, false),
+                to,
+                &mut moved.note,
+            )
+            .await;
         }
         match &result {
             Ok(m) => tracing::info!(pid, %to, downtime_us = m.committed_us, "process moved"),
@@ -443,95 +473,61 @@ impl Placement {
     /// # Errors
     /// Returns the reason if it would not.
     pub async fn why(&self, about: About, to: Option<NodeId>) -> Result<NodeId, Failure> {
-        Ok(self.why_with_note(about, to).await?.0)
+        let node = self.explain(about, to).await?.node;
+        messages::node(node).ok_or_else(|| Failure::NoNode(node.to_string()))
     }
 
-    /// The answer about a process of this node that can move.
-    async fn can_move_with(
-        &self,
-        about: About,
-        mut note: String,
-    ) -> Result<(NodeId, String), Failure> {
-        let own = self.node.own();
-        if !about.for_good {
-            let _question = self.question(about).await?;
-            let notes = Notes::of(about.pid, about.leave_children, false).await?;
-            notes.before(about.pid, own, &mut note).await;
+    /// The plan for a process that runs here. Without a target, it has only the kinds of state that are quick to survey.
+    async fn plan(&self, about: About, to: Option<NodeId>) -> Result<Plan, Failure> {
+        if let Some(to) = to {
+            let DryRun {
+                mut plan, target, ..
+            } = self.dry_run(about, to).await?;
+            let far = distance::note(&self.node, about.pid, to, target.fit.bytes).await;
+            plan.about("site").tell(Fate::Changed, "its distance", far);
+            return Ok(plan);
         }
-        Ok((own, note))
+        about.must_be_permitted()?;
+        let _question = self.question(about).await?;
+        let selection = Selection {
+            is_dry: true,
+            ..self.select(about, None, false).await?
+        };
+        let inventory = Inventory::default().check(selection, Stage::Quick).await?;
+        members::owner(
+            blocking(move || selection.processes()).await?,
+            about.user.is_admin,
+            false,
+        )
+        .await?;
+        inventory.plan(about.intent, None)
     }
 
-    /// Also returns [`MovePlan::note`], and the files that stay behind.
-    ///
-    /// # Errors
-    /// As for [`Self::why`].
-    pub async fn why_with_note(
+    /// Like [`Self::why`], and also returns the plan.
+    pub(crate) async fn explain(
         &self,
         about: About,
         to: Option<NodeId>,
-    ) -> Result<(NodeId, String), Failure> {
+    ) -> Result<Movable, Failure> {
         match self.route(about.pid).await? {
-            Route::Here => {
-                if let Some(to) = to {
-                    let mut plan = self.rehearse(about, to).await?;
-                    if let Some(far) =
-                        distance::note(&self.node, about.pid, to, plan.fit.bytes).await
-                    {
-                        add_note(&mut plan.note, &far);
-                    }
-                    return self.can_move_with(about, plan.note).await;
-                }
-                about.must_be_permitted()?;
-                let question = self.question(about).await?;
-                let files = self.can_move(about, None, true).await?;
-                let pids =
-                    blocking(move || about.companions.moving(about.pid, about.leave_children))
-                        .await?;
-                cgroup_filters::needed_by(pids.clone()).await?;
-                members::owner(pids, about.user.is_admin, false).await?;
-                drop(question);
-                let note = files.and_then(Scope::note);
-                self.can_move_with(about, note.unwrap_or_default()).await
-            }
+            Route::Here => self.plan(about, to).await.map(|plan| Movable {
+                node: self.node.own().get().into(),
+                memory_bytes: 0,
+                note: plan.note(),
+                plan: plan.encode(),
+            }),
             Route::Node(node) => {
                 let peer = self.next(about, node)?;
                 let request = about.pass_on(to, false);
                 let within = to.map_or(ASK_IN, |_| REHEARSE_IN);
                 match peer.ask_once(Request::Why(request), within).await? {
-                    Answer::Movable(m) => messages::node(m.node)
-                        .zip(Some(m.note))
-                        .ok_or_else(|| Failure::unreachable(node)),
+                    Answer::Movable(movable) => Ok(movable),
                     _ => Err(Failure::unreachable(node)),
                 }
             }
             Route::TooOld => Err(Failure::refused(Reason::TooOld, "")),
             Route::Nowhere => Err(Failure::NoProcess(about.pid)),
         }
-    }
-}
-
-/// Checks whether the processes that would move may share System V queues or semaphores with relatives that stay: what a process
-/// got from its parent, it may use later. If none stays, the module takes along what only they use.
-async fn uses_ipc(about: About) -> Result<(), Failure> {
-    let look = move || {
-        let mut users = about.companions.moving(about.pid, about.leave_children);
-        let mut copies = Vec::from_iter(
-            about
-                .companions
-                .roots(about.pid)
-                .into_iter()
-                .flat_map(proc::copies),
-        );
-        copies.retain(|copy| !users.contains(copy));
-        if copies.is_empty() {
-            return None;
-        }
-        users.extend(copies);
-        ipc::used_by(&users)
-    };
-    match blocking(look).await {
-        Ok(Some(what)) => Err(Failure::refused(Reason::SysvIpc, what)),
-        _ => Ok(()),
     }
 }
 

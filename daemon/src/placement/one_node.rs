@@ -9,10 +9,11 @@ use std::collections::{BTreeSet, HashMap};
 use ssi::proto::id::NodeId;
 
 use crate::base::user::User;
-use crate::migration::plan::{MovePlan, add_note, listed};
+use crate::migration::plan::listed;
 use crate::migration::shared_mounts::is_shared;
 use crate::process::maps::mappings;
 use crate::process::mounts::{self, Mounted};
+use crate::process::object::Object;
 use crate::process::{proc, ties};
 
 /// The device of a file, and its inode number.
@@ -59,9 +60,9 @@ pub(crate) struct OneNode {
     /// Those on a server that it changes in any way.
     written: HashMap<File, String>,
     /// Those that it changes through a mapping.
-    mapped: BTreeSet<String>,
+    mapped: BTreeSet<Object>,
     /// Those whose locks only its node knows.
-    locked: BTreeSet<String>,
+    locked: BTreeSet<Object>,
 }
 
 impl OneNode {
@@ -79,7 +80,7 @@ impl OneNode {
             let name = String::from_utf8_lossy(&open.name).into_owned();
             let mount = shared.iter().find(|mount| mount.id == open.mount);
             if open.has_lock && mount.is_none_or(locks_locally) {
-                found.locked.insert(name.clone());
+                found.locked.insert(Object::File(name.clone()));
             }
             if let Some(mount) = mount.filter(|_| open.flags & libc::O_ACCMODE != libc::O_RDONLY) {
                 found.written.insert((device(mount), open.ino), name);
@@ -87,7 +88,7 @@ impl OneNode {
         }
         for (file, name, stores) in family.iter().flat_map(|pid| mapped(*pid)) {
             if stores && shared.iter().any(|mount| device(mount) == file.0) {
-                found.mapped.insert(name.clone());
+                found.mapped.insert(Object::File(name.clone()));
                 found.written.insert(file, name);
             }
         }
@@ -99,16 +100,21 @@ impl OneNode {
         self.mapped.is_empty() && self.locked.is_empty()
     }
 
-    /// Adds to a note what programs that start later have to mind. Files that stay are losses instead.
-    pub(crate) fn note(&self, to: NodeId, staying: &BTreeSet<String>, note: &mut String) {
-        for (names, what) in [
-            (&self.mapped, "can safely share its mapping of"),
-            (&self.locked, "see its lock on"),
-        ] {
-            if let Some(names) = listed(&(names - staying)) {
-                add_note(note, &format!("only programs on {to} {what} {names}"));
-            }
-        }
+    /// Says what programs that start later have to mind, except about the files that are `staying`.
+    pub(crate) fn notes(&self, to: NodeId, staying: &BTreeSet<Object>) -> Vec<String> {
+        let note = |files: &BTreeSet<Object>, what| {
+            Some(format!(
+                "only programs on {to} {what} {}",
+                listed(&(files - staying))?
+            ))
+        };
+        [
+            note(&self.mapped, "can safely share its mapping of"),
+            note(&self.locked, "see its lock on"),
+        ]
+        .into_iter()
+        .flatten()
+        .collect()
     }
 
     /// The warning that processes which do not move with the program `pid` have mapped what it writes. Only an administrator
@@ -116,14 +122,15 @@ impl OneNode {
     pub(crate) fn warning(
         &self,
         pid: u32,
-        plan: &MovePlan,
+        to: NodeId,
+        staying: &BTreeSet<Object>,
         mappers: &Mappers,
         reader: User,
         is_outsider: impl Fn(u32) -> bool,
     ) -> Option<String> {
         let stale = mappers.0.iter().filter_map(|(other, file)| {
             let name = self.written.get(file)?;
-            (!plan.losses.contains(name) && is_outsider(*other)).then(|| {
+            (!staying.contains(&Object::File(name.clone())) && is_outsider(*other)).then(|| {
                 match reader.is_admin || proc::belongs_to(*other, reader.uid) {
                     true => format!("{name} in process {other}"),
                     false => format!("{name} in a process of another user"),
@@ -132,8 +139,7 @@ impl OneNode {
         });
         let names = listed(&stale.collect())?;
         Some(format!(
-            "what {pid} writes on {} does not reach the mapping of {names}",
-            plan.to
+            "what {pid} writes on {to} does not reach the mapping of {names}"
         ))
     }
 }

@@ -9,10 +9,10 @@ use ssi::dsm::wire::MOUNT_POINT;
 use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
-use crate::migration::plan::MovePlan;
 use crate::migration::plan::capacity::no_room;
 use crate::migration::plan::memory::SHM;
-use crate::migration::plan::ports::in_use;
+use crate::migration::source::DryRun;
+use crate::migration::state::ports::in_use;
 use crate::transport::messages::plan::Fit;
 
 /// Bytes, for a node or for a user on it.
@@ -72,20 +72,25 @@ impl Segments {
     ///
     /// # Errors
     /// `no-room`, `port-in-use`.
-    pub fn take(&self, plan: &MovePlan) -> Result<(), Failure> {
-        let (node, room) = (plan.to, &plan.segments);
+    pub(crate) fn take(&self, DryRun { target, plan, .. }: &DryRun) -> Result<(), Failure> {
+        let node = target.node;
+        let room = target
+            .forecast
+            .as_ref()
+            .map(|forecast| forecast.segments.clone())
+            .unwrap_or_default();
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (taken, in_shm, ports) = all.entry(node).or_default();
-        if let Some(name) = ports.intersection(&plan.ports).next() {
+        if let Some(name) = ports.intersection(&plan.cost.ports).next() {
             return Err(in_use(node, name));
         }
-        let left = plan
+        let left = target
             .fit
             .shm_room
             .unwrap_or(u64::MAX)
             .saturating_sub(*in_shm);
-        if plan.shm_bytes > left {
-            return Err(no_room(node, plan.shm_bytes, left, Some(SHM)));
+        if plan.cost.shm_bytes > left {
+            return Err(no_room(node, plan.cost.shm_bytes, left, Some(SHM)));
         }
         let new = Vec::from_iter(
             room.needed
@@ -97,8 +102,8 @@ impl Segments {
         if bytes > left {
             return Err(no_room(node, bytes, left, Some(MOUNT_POINT)));
         }
-        ports.extend(plan.ports.iter().cloned());
-        *in_shm += plan.shm_bytes;
+        ports.extend(plan.cost.ports.iter().cloned());
+        *in_shm += plan.cost.shm_bytes;
         for [id, bytes] in new {
             *taken.entry(*id).or_default() += bytes;
         }

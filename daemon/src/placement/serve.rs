@@ -76,16 +76,12 @@ impl Placement {
     /// Like [`Placement::why`], for another node.
     pub(crate) async fn why_for(&self, from: NodeId, m: Migrate) -> Result<Movable, Failure> {
         let about = About::passed_on(&m, self.accounts.user_from(from, &m)?);
-        let (node, note) = self.why_with_note(about, messages::node(m.to)).await?;
-        let memory_bytes = match node == self.node.own() {
+        let mut movable = self.explain(about, messages::node(m.to)).await?;
+        movable.memory_bytes = match messages::node(movable.node) == Some(self.node.own()) {
             true => blocking(move || memory::of_tree(about.pid)).await?,
             false => 0,
         };
-        Ok(Movable {
-            node: node.get().into(),
-            memory_bytes,
-            note,
-        })
+        Ok(movable)
     }
 
     pub(crate) async fn tell_ties(&self, from: NodeId, ask: AskTies) -> Result<Ties, Failure> {

@@ -16,6 +16,7 @@ use nix::sys::socket::{
 use nix::sys::stat::{major, makedev};
 use ssi::proto::uapi::Device;
 
+use super::object::{Object, Protocol};
 use super::proc;
 
 /// The line with which the module says in `/proc/PID/fdinfo` where a file is open.
@@ -127,7 +128,7 @@ pub fn far_files(pid: u32, only: Option<u32>) -> Vec<FarFile> {
         let name = is_socket
             .then(|| connection(pid, fd))
             .flatten()
-            .unwrap_or(name);
+            .map_or(name, |socket| socket.to_string());
         files.entry((node, name)).or_default().push(fd);
     }
     let file = |((node, name), mut descriptors): ((u32, String), Vec<u32>)| {
@@ -141,14 +142,14 @@ pub fn far_files(pid: u32, only: Option<u32>) -> Vec<FarFile> {
     files.into_iter().map(file).collect()
 }
 
-/// The names of what stays open on this node if a family moves for good. `staying` is the answer of the module: a PID and a
+/// What stays open on this node if a family moves for good. `staying` is the answer of the module: a PID and a
 /// descriptor for each file that it would not take along. Without one, connections count, and files that are written and not on one
 /// of the `shared` file systems.
-pub fn likely_to_stay(
+pub(crate) fn likely_to_stay(
     family: &[u32],
     shared: &[Device],
     staying: Option<&BTreeSet<(u32, u32)>>,
-) -> BTreeSet<String> {
+) -> BTreeSet<Object> {
     let of = |pid: &u32| std::iter::repeat(*pid).zip(open_here(*pid));
     let all = Vec::from_iter(family.iter().flat_map(of));
     let writes = |open: &Open| open.flags & libc::O_ACCMODE != libc::O_RDONLY;
@@ -168,12 +169,14 @@ pub fn likely_to_stay(
             .is_socket()
             .then(|| connection(*pid, open.fd))
             .flatten();
-        let name = name.unwrap_or_else(|| String::from_utf8_lossy(&open.name).into_owned());
+        let name = name.unwrap_or_else(|| Object::decode(&String::from_utf8_lossy(&open.name)));
         let stays = match staying {
             None if kind.is_socket() => leads_outside(&name),
             None => kind.is_file() && writes(open) && file.nlink() > 0 && !shared.iter().any(is_on),
             // The module also lists an inner pipe for which one of several threads is waiting.
-            Some(_) if name.starts_with("pipe:") => !ends.contains(&(&open.name, !writes(open))),
+            Some(_) if matches!(name, Object::Pipe(_)) => {
+                !ends.contains(&(&open.name, !writes(open)))
+            }
             // The target opens these again.
             Some(_) if kind.is_char_device() => major(file.rdev()) != MEMORY_DEVICES,
             Some(_) => !kind.is_dir(),
@@ -186,14 +189,21 @@ pub fn likely_to_stay(
         family
             .iter()
             .take(with_terminal)
-            .filter_map(|pid| proc::terminal(*pid)),
+            .filter_map(|pid| proc::terminal(*pid).map(Object::File)),
     );
     names
 }
 
-/// Whether a socket with this description stays. Unix sockets that listen move, and so do pairs, whose ends have no names.
-fn leads_outside(description: &str) -> bool {
-    !description.starts_with("unix ") || description.contains(" to ")
+/// Whether a socket stays. Unix sockets that listen move, and so do pairs, whose ends have no names.
+fn leads_outside(socket: &Object) -> bool {
+    !matches!(
+        socket,
+        Object::Socket {
+            protocol: Protocol::Unix,
+            peer: None,
+            ..
+        }
+    )
 }
 
 /// The descriptors of the process with this directory in `/proc`.
@@ -204,25 +214,24 @@ fn descriptors(directory: &Path) -> Vec<u32> {
     numbers.collect()
 }
 
-/// Describes a socket of a process, like `TCP socket 10.0.0.1:80 to 10.0.0.9:4711`.
-pub fn connection(pid: u32, fd: u32) -> Option<String> {
+/// Describes a socket of a process.
+pub(crate) fn connection(pid: u32, fd: u32) -> Option<Object> {
     let socket = super::sockets::Holder::open(pid)?.socket(fd)?;
     let own: SockaddrStorage = getsockname(socket.as_raw_fd()).ok()?;
-    let kind = match (own.family()?, getsockopt(&socket, sockopt::SockType).ok()?) {
-        (AddressFamily::Unix, _) => "unix",
-        (AddressFamily::Netlink, _) => return Some("netlink socket".to_owned()),
-        (_, SockType::Stream) => "TCP",
-        (_, SockType::Datagram) => "UDP",
-        _ => "raw",
+    let protocol = match (own.family()?, getsockopt(&socket, sockopt::SockType).ok()?) {
+        (AddressFamily::Unix, _) => Protocol::Unix,
+        (AddressFamily::Netlink, _) => Protocol::Netlink,
+        (_, SockType::Stream) => Protocol::Tcp,
+        (_, SockType::Datagram) => Protocol::Udp,
+        _ => Protocol::Raw,
     };
-    let mut text = format!("{kind} socket");
-    let peer: Option<SockaddrStorage> = getpeername(socket.as_raw_fd()).ok();
-    for (before, end) in [(" ", Some(own)), (" to ", peer)] {
-        if let Some(name) = end.as_ref().and_then(name_of) {
-            text = format!("{text}{before}{name}");
-        }
-    }
-    Some(text)
+    let ends = [Some(own), getpeername(socket.as_raw_fd()).ok()];
+    let [own, peer] = ends.map(|end| name_of(&end?).filter(|_| protocol != Protocol::Netlink));
+    Some(Object::Socket {
+        protocol,
+        own,
+        peer,
+    })
 }
 
 /// The address or path of one end of a connection, if it has one.
@@ -273,7 +282,8 @@ mod tests {
             [&[][..], &[device]].map(|d| likely_to_stay(&[program.id()], d, None));
         program.kill().unwrap();
         program.wait().unwrap();
-        let [written, read] = ["written", "read"].map(|name| path(name).display().to_string());
+        let [written, read] =
+            ["written", "read"].map(|name| Object::File(path(name).display().to_string()));
         assert!(
             alone.contains(&written) && !alone.contains(&read),
             "{alone:?}"

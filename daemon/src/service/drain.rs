@@ -17,7 +17,7 @@ use crate::drain::parking::park_all;
 use crate::drain::{Plan, forecast};
 use crate::placement::About;
 use crate::placement::reports::Reports;
-use crate::transport::messages::Drained;
+use crate::transport::messages::{Drained, plan};
 
 impl Caller {
     /// Also returns the name of the node.
@@ -196,6 +196,7 @@ fn from_message(p: Drained) -> DrainedProgram {
         pid: p.pid,
         comm: p.comm,
         uid: p.uid,
+        plan: plan::for_client(p.plan),
         to: (p.to != 0).then_some(p.to),
         ended: p.ended.then_some(true),
         parked: p.is_parked.then_some(true),

@@ -16,7 +16,7 @@ use crate::membership::sites::loans;
 use crate::placement::About;
 use crate::this_node::blocking;
 use crate::transport::messages::ties::{Tie, TieKind};
-use crate::transport::messages::{self, Migrated, Place, Progress};
+use crate::transport::messages::{self, Migrated, Movable, Place, Progress};
 
 /// Reports that can wait to be sent.
 const MAX_REPORTS: usize = 16;
@@ -82,18 +82,21 @@ impl Caller {
         let cluster = self.lifecycle.cluster()?;
         let to = p.to.as_deref().map(|t| cluster.node.find(t)).transpose()?;
         let about = self.about(&["move", READ], p.pid, p.leave_children).await?;
-        let (node, note) = match cross_edge(&cluster, about, to, true).await? {
-            Some(plan) => (plan.from, plan.note),
-            None => cluster
-                .placement
-                .why_with_note(about, to)
-                .await
-                .map(|(node, note)| (node.get().into(), note))?,
+        let Movable {
+            node, note, plan, ..
+        } = match cross_edge(&cluster, about, to, true).await? {
+            Some(moved) => Movable {
+                node: moved.from,
+                note: moved.note,
+                ..Movable::default()
+            },
+            None => cluster.placement.explain(about, to).await?,
         };
         Ok(WhyReply {
             pid: p.pid,
             node,
             movable: true,
+            plan: messages::plan::for_client(plan),
             note: (!note.is_empty()).then_some(note),
         })
     }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Such a move at its source. Blocks.
+//! The source of a move to or from an edge node. Blocks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::access::rules;
 use crate::base::audit;
 use crate::base::user::User;
 use crate::checkpoint::error::{Error, Result, declined, no_image, unavailable};
-use crate::checkpoint::order::{Losses, Order};
+use crate::checkpoint::order::Order;
 use crate::checkpoint::reader::Reader;
 use crate::checkpoint::records::Summary;
 use crate::checkpoint::restart::mark_used;
@@ -24,6 +24,8 @@ use crate::checkpoint::vet::{Identity, Vetted, must};
 use crate::checkpoint::{Images, lock, wait};
 use crate::membership::sites::loans::{self, Loan};
 use crate::membership::sites::question::decoded;
+use crate::migration::intent::Intent;
+use crate::migration::plan::{Fate, Plan};
 use crate::module::failure;
 use crate::process::proc;
 use crate::process::stat::Stat;
@@ -59,19 +61,15 @@ impl Images {
         how: How,
     ) -> Result<(u64, u64, String)> {
         let result = self.may_send(user, pid, to).and_then(|()| {
-            let (losses, purpose, until) = match how {
+            let (purpose, until) = match how {
                 // The next boot resumes it, if that comes first.
-                How::Evicted(until) => (Losses::Accepted, Purpose::Parked, until),
-                _ => (
-                    Losses::Refused,
-                    Purpose::Suspended,
-                    Instant::now() + DONE_IN,
-                ),
+                How::Evicted(until) => (Purpose::Parked, until),
+                _ => (Purpose::Suspended, Instant::now() + DONE_IN),
             };
             let order = Order {
                 copies_files: true,
                 is_dry: how == How::Dry,
-                crossing: Some(losses),
+                is_crossing: true,
                 ..Order::new(vec![pid], user, purpose)
             };
             let (begun, mut head) = (Instant::now(), self.take(order)?);
@@ -231,11 +229,12 @@ impl Images {
             ..ImageRequest::default()
         };
         ask.about.uid = head.uid;
-        let lost = Summary::of(&image.records)?.notes();
+        let mut plan = Plan::new(Intent::SUSPEND);
+        Summary::of(&image.records)?.plan(&mut plan);
         let notes = self.restart_opened(&image, head, &ask, false)?.0.notes;
         // A move that was refused leaves nothing behind.
         claim.remove()?;
-        Ok([lost, notes].concat())
+        Ok([plan.sentences(Fate::Lost), notes].concat())
     }
 
     /// Keeps the PIDs of an image reserved when that is gone.

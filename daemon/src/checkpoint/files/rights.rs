@@ -71,7 +71,7 @@ impl Rights<'_> {
             .values()
             .filter(|file| paths.contains(&file.path))
         {
-            if order.crossing.is_some() || goes_back && file.used != Use::Read {
+            if order.is_crossing || goes_back && file.used != Use::Read {
                 return Err(about_file(
                     &file.path,
                     "another user has opened it or can replace it, so no copy may take its place",
@@ -86,7 +86,7 @@ impl Rights<'_> {
             )?;
         }
         pinned::keep_inputs(self.view, self.summary, to, detail);
-        let may_save = order.user.is_admin && order.ends() && order.crossing.is_none();
+        let may_save = order.user.is_admin && order.ends() && !order.is_crossing;
         Ok(foreign::save(self.view, self.summary, may_save, to, detail))
     }
 

@@ -5,13 +5,12 @@
 //! Users take turns, and a step that hangs loses its turn. Each user begins with an equal share of the disk. One who needs more gets
 //! twice the share when all users with smaller ones are done, and so on until he may take all that is left.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use ssi::proto::id::NodeId;
-use ssi::proto::uapi::{MAX_COMPANIONS, Reason};
+use ssi::proto::uapi::Reason;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use unum_api::failure::Failure;
@@ -25,13 +24,17 @@ use crate::base::user::User;
 use crate::checkpoint::error::Result;
 use crate::checkpoint::order::Order;
 use crate::checkpoint::{Images, lock, on_thread, wait};
-use crate::migration::companions::Companions;
+use crate::migration::companions::{Companions, convoys};
+use crate::migration::intent::Intent;
+use crate::migration::logins;
+use crate::migration::plan::Plan;
 use crate::migration::plan::parking_room::Size;
-use crate::migration::{logins, network};
+use crate::migration::state::Selection;
+use crate::migration::state::ipc::shared_by;
 use crate::placement::reports::{ToCaller, send_all, stays, stays_for, warns};
-use crate::process::bonds::{Tables, groups_within};
-use crate::process::proc;
+use crate::process::bonds::Tables;
 use crate::process::programs::Program;
+use crate::process::{ipc, proc};
 use crate::this_node::blocking;
 use crate::transport::messages::checkpoint::{Head, Purpose};
 use crate::transport::messages::{Drained, Transfer};
@@ -49,27 +52,6 @@ const STARTED_ANEW: &str = "systemd or cron starts it anew";
 
 fn is_started_anew(program: &Program) -> bool {
     program.service.is_some() || proc::cgroup(program.pid) == "/system.slice/cron.service"
-}
-
-/// The programs of one user that belong together. Blocks.
-fn convoys(tables: &Tables, programs: Vec<Program>) -> Vec<Vec<Program>> {
-    let mut alike = BTreeMap::<_, Vec<_>>::new();
-    for program in programs {
-        let uses = tables.uses(program.pid);
-        alike
-            .entry((
-                NodeId::of_pid(program.pid),
-                network::address_of(program.pid),
-            ))
-            .or_default()
-            .push((program, uses));
-    }
-    let groups = alike
-        .into_values()
-        .flat_map(|all| groups_within(all, MAX_COMPANIONS + 1));
-    groups
-        .map(|group| group.into_iter().map(|one| one.0).collect())
-        .collect()
 }
 
 /// Whether another attempt may succeed without anybody's help.
@@ -126,11 +108,8 @@ impl Images {
         }
         self.can_store(program.pid, omitted).await?;
         let rest = Companions::omitting(omitted.iter().copied());
-        let described =
-            self.here
-                .outgoing
-                .describe(self.here.own, program.pid, rest, User::ROOT, true);
-        Box::pin(described).await?;
+        let selection = Selection::new(program.pid, rest, Intent::PARK, self.here.own);
+        Box::pin(self.here.outgoing.plan_image(selection, true)).await?;
         let (store, all, omitted) = (Arc::clone(&self.store), all.to_vec(), omitted.to_vec());
         let root = program.pid;
         let fits = blocking(move || {
@@ -155,11 +134,38 @@ impl Images {
         })
     }
 
-    /// Those of one user's programs that a park stores in one image with the program `root`. Blocks.
-    pub(crate) fn parked_with(root: u32, programs: Vec<Program>) -> Vec<Program> {
-        let mut all = convoys(&Tables::read(), programs).into_iter();
-        all.find(|convoy| convoy.iter().any(|program| program.pid == root))
-            .unwrap_or_default()
+    /// The programs of one user that belong together. Blocks.
+    fn convoys(&self, tables: &Tables, programs: Vec<Program>) -> Vec<Vec<Program>> {
+        let owners = ipc::owners();
+        let shares_ipc = |&pid: &u32| {
+            shared_by(&[pid], &proc::family(pid)).is_some()
+                || matches!(wait(self.can_store(pid, &[])), Err(Failure::Refused(r)) if r.reason == Reason::SysvIpc)
+        };
+        let candidates = programs
+            .iter()
+            .filter(|program| owners.contains(&program.uid));
+        let sharing_ipc = candidates
+            .map(|program| program.pid)
+            .filter(shares_ipc)
+            .collect();
+        let groups = convoys(tables, programs, &BTreeSet::new(), &sharing_ipc).into_iter();
+        groups
+            .map(|group| group.into_iter().map(|one| one.0).collect())
+            .collect()
+    }
+
+    /// Those of one user's programs that a park stores in one image with the program `root`.
+    pub(crate) async fn parked_with(
+        self: &Arc<Self>,
+        root: u32,
+        programs: Vec<Program>,
+    ) -> std::result::Result<Vec<Program>, Failure> {
+        let this = Arc::clone(self);
+        let all = on_thread(move || Ok(this.convoys(&Tables::read(), programs))).await?;
+        Ok(all
+            .into_iter()
+            .find(|convoy| convoy.iter().any(|program| program.pid == root))
+            .unwrap_or_default())
     }
 
     /// Parks programs, or says whether that would work. Reports each of them.
@@ -400,7 +406,7 @@ impl Park {
     async fn programs(self: &Arc<Self>, programs: Vec<Program>, files: String) {
         let tables = Arc::clone(&self.tables);
         let mut all = self
-            .step(move |_| Ok(convoys(&tables, programs)))
+            .step(move |images| Ok(images.convoys(&tables, programs)))
             .await
             .unwrap_or_default();
         all.sort_by_cached_key(|convoy| {
@@ -423,7 +429,12 @@ impl Park {
         let mut due = VecDeque::from([convoy]);
         while let Some(convoy) = due.pop_front() {
             match self.store(&convoy, &files).await {
-                Err(_) if convoy.len() > 1 => {
+                Err(e) if convoy.len() > 1 => {
+                    tracing::warn!(
+                        pid = convoy[0].pid,
+                        "programs that belong together are parked one by one: {}",
+                        e.0
+                    );
                     due.extend(convoy.into_iter().map(|program| vec![program]))
                 }
                 result => self.report(convoy, result).await,
@@ -431,7 +442,7 @@ impl Park {
         }
     }
 
-    async fn store(&self, convoy: &[Program], files: &str) -> Result<Head> {
+    async fn store(&self, convoy: &[Program], files: &str) -> Result<(Head, Plan)> {
         let user = charged(convoy[0].uid);
         let mut share = lock(&self.state).shares[&user];
         let mut retries = 0;
@@ -447,7 +458,7 @@ impl Park {
                 true => Some(self.turn_for(user, share).await),
                 false => None,
             };
-            let result = self.step(move |images| images.take(order)).await;
+            let result = self.step(move |images| images.take_with_plan(order)).await;
             drop(turn);
             let may_retry = retries < RETRIES.0
                 || retries < RETRIES.1 && lock(&self.state).progressed.elapsed() < QUIET;
@@ -481,13 +492,19 @@ impl Park {
         self.large.take().await
     }
 
-    async fn report(&self, convoy: Vec<Program>, mut result: Result<Head>) {
+    async fn report(&self, convoy: Vec<Program>, mut result: Result<(Head, Plan)>) {
         for program in convoy {
             let pid = program.pid;
             lock(&self.state).due.remove(&pid);
             let report = match &mut result {
                 // The notes and the size are reported with the first program.
-                Ok(head) => {
+                Ok((head, plan)) => {
+                    let items = if self.is_dry {
+                        plan.encode()
+                    } else {
+                        Vec::new()
+                    };
+                    plan.items.clear();
                     for note in std::mem::take(&mut head.notes) {
                         let text = format!("{pid} {}: {note}", program.comm.escape_debug());
                         send_all(&self.to, [warns(text)]).await;
@@ -497,6 +514,7 @@ impl Park {
                         to: self.images.own(),
                         is_parked: true,
                         stopped_us: head.stopped_us,
+                        plan: items,
                         memory_bytes: std::mem::take(&mut head.bytes),
                         ..stays(program, "")
                     }

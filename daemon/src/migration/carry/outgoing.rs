@@ -336,13 +336,10 @@ pub async fn tidy(user: FileUser, home: NodeId, returned: Vec<u32>, is_gone: boo
     let _ = blocking(work).await;
 }
 
-/// The first local files of a user, which stay here in a move that is not for good.
-pub async fn staying(user: FileUser) -> Vec<String> {
-    let look = move || {
-        let places = places_of(user.uid);
-        as_user(&user, || Ok(scan::tops(&places).unwrap_or_default()))
-    };
-    let tops = blocking(look).await.flatten().unwrap_or_default();
+/// The first local files of a user, which stay here in a move that is not for good. Blocks.
+pub fn staying(user: &FileUser) -> Vec<String> {
+    let places = places_of(user.uid);
+    let tops = as_user(user, || Ok(scan::tops(&places).unwrap_or_default())).unwrap_or_default();
     let more = (tops.len() > MAX_NAMED).then(|| "and more".to_owned());
     tops.iter()
         .take(MAX_NAMED)

@@ -11,10 +11,11 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::sync::{Mutex, PoisonError};
 
+use ssi::proto::uapi::Reason;
 use unum_api::failure::Failure;
 
 use super::create::{create, is_unit, join, properties, remove_unused};
-use super::{MAX_CGROUPS, has_too_many_tasks, limits_of, mark_of, name, origin_of, read, refused};
+use super::{MAX_CGROUPS, has_too_many_tasks, limits_of, mark_of, name, origin_of, read};
 use crate::base::{command, oom};
 use crate::migration::user_scope::{UserScope, users_are_limited};
 use crate::process::cgroup_limits::{Limits, directory};
@@ -38,7 +39,8 @@ pub(crate) fn check(all: &[Cgroup]) -> Result<(), Failure> {
     };
     match all.len() <= MAX_CGROUPS && all.iter().all(is_valid) {
         true => Ok(()),
-        false => Err(refused(
+        false => Err(Failure::refused(
+            Reason::Confined,
             "it has limits that this node does not know".to_owned(),
         )),
     }

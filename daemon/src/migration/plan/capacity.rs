@@ -141,7 +141,7 @@ impl Claim {
                 machine_room,
                 cgroup_room: tightest.map(|t| t.0),
                 cpus: super::cpus::of_cgroup(&self.cgroup),
-                numa_nodes: super::numa::of_cgroup(&self.cgroup),
+                numa_nodes: super::cpus::numa_nodes(&self.cgroup),
                 ..Fit::default()
             }),
         }

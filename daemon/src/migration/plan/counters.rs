@@ -15,6 +15,6 @@ pub(crate) fn number(text: &str, name: &str) -> Option<u64> {
 }
 
 /// The text of a file of the kernel; empty if it cannot be read.
-pub(super) fn read(path: impl Into<PathBuf>) -> String {
+pub(in crate::migration) fn read(path: impl Into<PathBuf>) -> String {
     String::from_utf8_lossy(&fs::read(path.into()).unwrap_or_default()).into_owned()
 }

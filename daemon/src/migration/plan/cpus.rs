@@ -35,8 +35,16 @@ pub(super) fn of_cgroup(directory: &Path) -> String {
     )
 }
 
+/// The file with the list of the NUMA nodes that have memory.
+pub(in crate::migration) const NUMA_NODES: &str = "/sys/devices/system/node/has_memory";
+
+/// The list of the NUMA nodes that the processes of a cgroup may use.
+pub(super) fn numa_nodes(directory: &Path) -> String {
+    allowed(directory, "cpuset.mems.effective", NUMA_NODES)
+}
+
 /// The list in this `file` of a cgroup or the nearest one above it, or else that of the machine.
-pub(super) fn allowed(directory: &Path, file: &str, of_machine: &str) -> String {
+fn allowed(directory: &Path, file: &str, of_machine: &str) -> String {
     let files = directory.ancestors().map(|c| c.join(file));
     let mut lists = files.chain([of_machine.into()]).map(read);
     lists
@@ -46,7 +54,7 @@ pub(super) fn allowed(directory: &Path, file: &str, of_machine: &str) -> String 
 
 /// The CPUs of each thread that has fewer than its cgroup.
 #[derive(Debug, Default)]
-pub struct Bindings(BTreeSet<Cpus>);
+pub struct Bindings(pub(in crate::migration) BTreeSet<Cpus>);
 
 impl Bindings {
     /// Those of these processes.

@@ -56,12 +56,16 @@ fn open_files(pids: &[u32]) -> Vec<Vec<ties::Open>> {
 }
 
 /// The file `maps` of each of them.
-pub(super) fn maps(pids: &[u32]) -> Vec<Vec<u8>> {
+pub(in crate::migration) fn maps(pids: &[u32]) -> Vec<Vec<u8>> {
     pids.iter().copied().map(proc::maps).collect()
 }
 
 /// [`shared_bytes`] for a caller that has their [`open_files`] and [`maps`].
-pub(super) fn shared_bytes_with(pids: &[u32], open: &[Vec<ties::Open>], maps: &[Vec<u8>]) -> u64 {
+pub(in crate::migration) fn shared_bytes_with(
+    pids: &[u32],
+    open: &[Vec<ties::Open>],
+    maps: &[Vec<u8>],
+) -> u64 {
     let (mut links, mut seen) = (Vec::new(), BTreeSet::new());
     for ((&pid, open), maps) in pids.iter().zip(open).zip(maps) {
         for m in mappings(maps).filter(is_shared_memory) {

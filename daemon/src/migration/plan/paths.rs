@@ -26,7 +26,7 @@ use crate::transport::messages::Mount;
 use crate::transport::messages::plan::{Fit, MAX_PATHS, Needs, OpenFile};
 
 /// The flags of an open file that decide whether a user may open it.
-pub(super) const ACCESS: i32 = libc::O_ACCMODE | libc::O_APPEND;
+pub(in crate::migration) const ACCESS: i32 = libc::O_ACCMODE | libc::O_APPEND;
 /// The type of datagram sockets in `/proc/net/unix`, and the state of sockets that listen or are only bound.
 const DATAGRAMS: &[u8] = b"0002";
 const UNCONNECTED: &[u8] = b"01";
@@ -88,6 +88,15 @@ pub fn answer(
     Ok(fit)
 }
 
+/// The numbers by which the module knows a file.
+pub(in crate::migration) fn id_of(file: &fs::Metadata) -> ssi::proto::uapi::FileId {
+    ssi::proto::uapi::FileId {
+        major: rustix::fs::major(file.dev()).into(),
+        minor: rustix::fs::minor(file.dev()).into(),
+        ino: file.ino().into(),
+    }
+}
+
 /// Whether the NFS server of this machine exports the place of a mount, or a directory above it.
 fn is_exported(mount: &Mount) -> bool {
     let exports = read("/var/lib/nfs/etab");
@@ -145,7 +154,7 @@ pub(in crate::migration) fn can_open(path: &Path, file: &OpenFile, shared: &[Dev
 }
 
 /// The names of the unix sockets of this machine that listen, wait for datagrams or are only bound, by their inode numbers.
-pub(super) fn listeners() -> BTreeMap<u64, Vec<u8>> {
+pub(in crate::migration) fn listeners() -> BTreeMap<u64, Vec<u8>> {
     let table = fs::read("/proc/net/unix").unwrap_or_default();
     table.split(|b| *b == b'\n').filter_map(listener).collect()
 }
@@ -160,7 +169,7 @@ fn is_listened_at(path: &Path) -> bool {
 
 /// The path of the file of a socket, if the one to which it was `bound` is gone and it has another one in the same directory. The
 /// module finds only names in the kernel's cache, where this puts it.
-pub(super) fn renamed(socket: u64, bound: &[u8]) -> Option<Vec<u8>> {
+pub(in crate::migration) fn renamed(socket: u64, bound: &[u8]) -> Option<Vec<u8>> {
     let bound = proc::path(bound);
     if !bound.is_absolute() || bound.exists() {
         return None;

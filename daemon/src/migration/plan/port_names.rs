@@ -42,22 +42,22 @@ pub fn remember(ports: &[Port], names: &[String]) {
 }
 
 /// The name that a program gave to this socket, if it has got another one here.
-pub(super) fn first(pid: u32, is_udp: bool, name: SocketAddr) -> Option<SocketAddr> {
+pub(in crate::migration) fn first(pid: u32, is_udp: bool, name: SocketAddr) -> Option<SocketAddr> {
     let all = FIRST.lock().unwrap_or_else(PoisonError::into_inner);
     all.get(&(pid, is_udp, name)).copied()
 }
 
-pub(super) fn ip_name(name: &SockaddrStorage) -> Option<SocketAddr> {
+pub(in crate::migration) fn ip_name(name: &SockaddrStorage) -> Option<SocketAddr> {
     let four = name.as_sockaddr_in().map(|a| SocketAddr::V4((*a).into()));
     four.or(name.as_sockaddr_in6().map(|a| SocketAddr::V6((*a).into())))
 }
 
 /// Whether every node has this address.
-pub(super) fn is_everywhere(ip: IpAddr) -> bool {
+pub(in crate::migration) fn is_everywhere(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback() || ip.to_canonical().is_unspecified()
 }
 
-pub(super) fn mapped(ip: IpAddr) -> Ipv6Addr {
+pub(in crate::migration) fn mapped(ip: IpAddr) -> Ipv6Addr {
     match ip {
         IpAddr::V4(ip) => ip.to_ipv6_mapped(),
         IpAddr::V6(ip) => ip,

@@ -19,6 +19,7 @@ use ssi::proto::uapi::{FileId, MAX_READ_BYTES};
 
 use crate::migration::file_hashes::{Content, FileHashes, Reading};
 use crate::migration::same_file::{Servers, copy_bytes};
+use crate::migration::state::Selection;
 use crate::migration::tree_user;
 use crate::module::segments;
 use crate::process::proc::{self, DELETED};
@@ -170,17 +171,17 @@ fn used_by(pids: &[u32], for_good: bool, servers: &Servers) -> Vec<Used> {
     all
 }
 
-/// Describes the files of these processes of which the target may need a copy. `for_good`: they take the files along that they
-/// only read. Returns `None` if the files of others are being read for too long, or a file server does not answer.
+/// Describes the files of which the target may need a copy. Returns `None` if the files of others are being read for too long, or
+/// a file server does not answer.
 pub(super) async fn mapped_files(
     file_hashes: &Arc<FileHashes>,
-    pids: Vec<u32>,
-    for_good: bool,
-) -> Option<(Vec<FileId>, Vec<messages::File>)> {
+    selection: Selection,
+) -> Option<Vec<(FileId, messages::File)>> {
     let job = move |reading: &mut Reading<'_>| {
+        let pids = selection.processes();
         let servers = Servers::now();
         let user = pids.first().and_then(|pid| tree_user::of(*pid));
-        let mut used = used_by(&pids, for_good, &servers);
+        let mut used = used_by(&pids, !selection.intent.forwards, &servers);
         // Not all may get a hash. Those of a file server can do without.
         used.sort_by_key(|file| (servers.has(file.device()), file.metadata.len()));
         let (mut all, mut named, mut rest) = (Vec::new(), 0, 0_u64);
@@ -202,7 +203,7 @@ pub(super) async fn mapped_files(
             };
             all.push((id, others));
         }
-        all.into_iter().unzip()
+        all
     };
     file_hashes.job(job).await
 }

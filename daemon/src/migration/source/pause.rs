@@ -8,8 +8,10 @@ use ssi::proto::uapi::{Attr, PAUSE_MS};
 use tokio::time::timeout;
 use unum_api::failure::Failure;
 
-use super::{Order, Surroundings};
+use super::Order;
+use super::survey::Survey;
 use crate::migration::harmless::{Unasked, judge_again};
+use crate::migration::plan::Plan;
 use crate::module::{Kmod, failure};
 use crate::this_node::blocking;
 
@@ -18,29 +20,30 @@ const WORK_IN: Duration = Duration::from_millis(PAUSE_MS as u64 - 2_000);
 
 /// A move whose processes stand still. It pauses again if the module has to stop them again.
 pub(super) struct Paused<'a> {
-    pub(super) order: Order,
-    pub(super) token: u64,
-    pub(super) around: &'a Surroundings,
+    pub(super) order: &'a Order,
+    pub(super) survey: &'a Survey,
+    pub(super) plan: &'a Plan,
 }
 
 /// Whether a move has work for a pause.
-pub(super) fn is_needed(order: Order, around: &Surroundings) -> bool {
-    order.files.is_some()
+pub(super) fn is_needed(order: &Order, plan: &Plan) -> bool {
+    order.selection.files.is_some()
         || matches!(order.unasked, Some(Unasked::Running(_)))
-        || !around.ports.new_names().is_empty()
+        || !plan.directions.new_names.is_empty()
 }
 
 /// Does the work. Returns attributes for the module.
 async fn work(paused: &Paused<'_>) -> Result<Vec<(Attr, Vec<u8>)>, Failure> {
     let order = paused.order;
-    tracing::debug!(pid = order.pid, to = %order.to, "move pauses");
+    let selection = order.selection;
+    tracing::debug!(pid = selection.pid, to = %order.to, "move pauses");
     if let Some(Unasked::Running(since)) = order.unasked {
         // It has run on since it was found harmless.
-        blocking(move || judge_again(&order.find_processes(), since)).await??;
+        blocking(move || judge_again(&selection.processes(), since)).await??;
     }
-    let mut findings = vec![(Attr::NewNames, paused.around.ports.new_names())];
-    if let Some(luggage) = &paused.around.luggage {
-        luggage.pass(move || order.find_processes(), true).await?;
+    let mut findings = vec![(Attr::NewNames, paused.plan.directions.new_names.clone())];
+    if let Some(luggage) = &paused.survey.luggage {
+        luggage.pass(move || selection.processes(), true).await?;
         findings.push((Attr::Carried, luggage.outcome().copies));
     }
     Ok(findings)
@@ -56,15 +59,15 @@ impl Paused<'_> {
             .flatten()
         {
             Ok(findings) => {
-                let told = module.proceed(self.token, &findings).await;
-                told.map_err(|e| failure(self.order.pid, e))
+                let told = module.proceed(self.survey.request.token, &findings).await;
+                told.map_err(|e| failure(self.order.selection.pid, e))
             }
             Err(f) => Err(f),
         };
         if done.is_err() {
             let errno = (Attr::Errno, libc::ECANCELED.to_ne_bytes().to_vec());
             // Otherwise the module gives up at its deadline.
-            let _ = module.proceed(self.token, &[errno]).await;
+            let _ = module.proceed(self.survey.request.token, &[errno]).await;
         }
         done
     }

@@ -3,11 +3,10 @@
 //! The times and sizes of a move that has succeeded.
 
 use ssi::proto::uapi::Report;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::Order;
-use crate::migration::plan::ports::Ports;
+use crate::migration::plan::Plan;
 use crate::transport::messages::Migrated;
 
 pub(super) fn micros(since: Instant) -> u64 {
@@ -23,19 +22,19 @@ pub(super) struct Took {
     pub(super) filled_us: u64,
 }
 
-pub(super) async fn migrated(order: Order, took: Took, r: &Report, mut ports: Ports) -> Migrated {
-    if !ports.is_empty() {
-        ports = spawn_blocking(move || ports.gone())
-            .await
-            .unwrap_or_default();
-    }
+pub(super) fn migrated(order: &Order, took: Took, r: &Report, plan: &Plan) -> Migrated {
+    // Only the target knows for certain which open files have stayed, so a drain asks it.
+    let lost = plan
+        .losses()
+        .into_iter()
+        .filter(|object| !plan.intent.forwards && !object.is_open());
     let filled_us = match r.filled_us.get() {
         0 => took.filled_us,
         us => us,
     };
     Migrated {
-        pid: order.pid,
-        from: order.from.get().into(),
+        pid: order.selection.pid,
+        from: order.selection.from.get().into(),
         to: order.to.get().into(),
         digest_us: took.digest_us,
         prepare_us: took.prepare_us,
@@ -47,7 +46,7 @@ pub(super) async fn migrated(order: Order, took: Took, r: &Report, mut ports: Po
         image_bytes: r.image_bytes.get(),
         fetched_bytes: r.fetched_bytes.get(),
         pushed_bytes: r.pushed_bytes.get(),
-        note: ports.note(order.to, true).unwrap_or_default(),
-        files_left: ports.losses(),
+        note: plan.note(),
+        files_left: lost.map(|object| object.to_string()).collect(),
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ssi::proto::id::NodeId;
 use ssi::proto::uapi::{HOME_DEPUTIES, Reason};
-use unum_api::failure::Failure;
+use unum_api::failure::{Cause, Failure, Refusal};
 
 use super::IncomingMigrations;
 use crate::migration::cgroups::place::{self, Members};
@@ -62,12 +62,14 @@ impl Job {
                             ""
                         };
                         let text = format!(
-                            "{} {} {}: {e}{advice}",
+                            "{} cannot give it the limits of {}: {e}{advice}",
                             self.own,
-                            cgroups::NOT_SET,
                             group.present.escape_debug()
                         );
-                        Failure::refused(Reason::TargetRefused, text)
+                        Failure::Refused(Refusal {
+                            cause: Cause::Limits,
+                            ..Refusal::new(Reason::TargetRefused, text)
+                        })
                     })?,
                 }
             };

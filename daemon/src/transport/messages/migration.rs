@@ -5,7 +5,7 @@
 use std::net::Ipv4Addr;
 
 use super::accounts::Owner;
-use super::plan::{Fit, Needs};
+use super::plan::{Fit, Needs, PlanItem};
 
 /// Maximum number of files in a [`Prepare`].
 pub const MAX_FILES: usize = 2048;
@@ -360,6 +360,9 @@ pub struct Drained {
     /// The code of `why`, if it was declined with one.
     #[prost(string, tag = "32")]
     pub reason: String,
+    /// The plan of a dry run.
+    #[prost(message, repeated, tag = "33")]
+    pub plan: Vec<PlanItem>,
 }
 
 /// A migration has entered a new phase, or a node that is being drained has done with a program.
@@ -571,4 +574,7 @@ pub struct Movable {
     /// What would be different after the move without being lost.
     #[prost(string, tag = "31")]
     pub note: String,
+    /// The plan of a dry run.
+    #[prost(message, repeated, tag = "33")]
+    pub plan: Vec<PlanItem>,
 }

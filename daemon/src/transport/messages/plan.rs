@@ -177,6 +177,34 @@ pub struct OpenFile {
     pub flags: i32,
 }
 
+/// A thing that a program has, and its fate in a move. Since protocol 15.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct PlanItem {
+    /// The kind of state.
+    #[prost(string, tag = "1")]
+    pub kind: String,
+    /// The name of the thing.
+    #[prost(string, tag = "2")]
+    pub object: String,
+    /// The name of its fate.
+    #[prost(string, tag = "3")]
+    pub fate: String,
+    /// What is different, for people.
+    #[prost(string, optional, tag = "4")]
+    pub note: Option<String>,
+}
+
+/// A plan for a client. Only dry runs have one, and none on a node of 0.3.0.
+pub fn for_client(items: Vec<PlanItem>) -> Option<Vec<unum_api::PlanItem>> {
+    let convert = |item: PlanItem| unum_api::PlanItem {
+        kind: item.kind,
+        object: item.object,
+        fate: item.fate,
+        note: item.note,
+    };
+    (!items.is_empty()).then(|| items.into_iter().map(convert).collect())
+}
+
 /// The answer of a target that has room.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Fit {

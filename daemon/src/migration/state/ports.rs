@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
 //! The ports that a process tree takes along when it leaves for good, and their names at the target. In a move, the modules decide
-//! which of them go along, and whether they are free. Everything here blocks.
+//! which of them go along, and whether they are free.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,11 +14,16 @@ use ssi::proto::uapi::{MAX_VALUE_BYTES, NewName};
 use unum_api::failure::Failure;
 use zerocopy::IntoBytes;
 
-use super::counters::read;
-use super::port_names::{first, ip_name, is_everywhere, mapped};
+use super::{State, Target, Tree};
+use crate::migration::intent::Medium;
+use crate::migration::plan::counters::read;
+use crate::migration::plan::port_names::{first, ip_name, is_everywhere, mapped};
+use crate::migration::plan::{Fate, Plan};
+use crate::process::object::{Object, Protocol};
+use crate::process::proc;
 use crate::process::sockets::Holder;
-use crate::process::{proc, ties};
-use crate::transport::messages::plan::{Fit, Port};
+use crate::transport::messages::Prepare;
+use crate::transport::messages::plan::{Needs, Port};
 
 /// The code of a refusal because a port is not free at the target.
 pub const PORT_IN_USE: &str = "port-in-use";
@@ -33,7 +38,7 @@ const MAX_SOCKETS: usize = 65536;
 const FIRST_USER_PORT: u16 = 1024;
 
 /// A TCP or UDP socket.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Socket {
     name: SocketAddr,
     peer: Option<SocketAddr>,
@@ -63,16 +68,37 @@ impl Socket {
             _ => return None,
         };
         Some(Self {
-            name,
             peer,
             is_udp,
             is_v6_only: getsockopt(socket, sockopt::Ipv6V6Only) == Ok(true),
             is_open,
+            ..Self::listener(name)
+        })
+    }
+
+    fn listener(name: SocketAddr) -> Self {
+        Self {
+            name,
+            peer: None,
+            is_udp: false,
+            is_v6_only: false,
+            is_open: true,
             has_client: false,
             holders: Vec::new(),
             first: None,
             there: (name, false),
-        })
+        }
+    }
+
+    fn object(&self) -> Object {
+        Object::bound(
+            if self.is_udp {
+                Protocol::Udp
+            } else {
+                Protocol::Tcp
+            },
+            self.name.to_string(),
+        )
     }
 
     fn pid(&self) -> u32 {
@@ -114,13 +140,17 @@ fn sockets_of(pid: u32) -> impl Iterator<Item = u64> {
 }
 
 /// The sockets that these processes have in the network of this node, by their inode numbers.
-fn all_sockets(pids: &[u32]) -> BTreeMap<u64, Socket> {
+fn all_sockets(tree: &Tree) -> BTreeMap<u64, Socket> {
     let mut all = BTreeMap::new();
     let network = |pid| fs::read_link(proc::living(pid).join("ns/net")).ok();
     let own = network(std::process::id());
-    for &pid in pids.iter().filter(|pid| network(**pid) == own) {
+    for (&pid, open) in tree
+        .pids
+        .iter()
+        .zip(tree.open())
+        .filter(|one| network(*one.0) == own)
+    {
         let holder = std::cell::LazyCell::new(|| Holder::open(pid));
-        let open = ties::open_here(pid);
         for open in open.iter().filter(|open| open.name.starts_with(b"socket:")) {
             if all.len() < MAX_SOCKETS && !all.contains_key(&open.ino) {
                 let socket = holder.as_ref().and_then(|holder| holder.socket(open.fd));
@@ -140,12 +170,26 @@ pub struct Ports {
     bound: BTreeMap<u64, Socket>,
     /// The listeners on such an address that serve only others, who would not find them elsewhere.
     left: Vec<Socket>,
+    /// Those of `bound` that would stay, or have stayed.
+    staying: BTreeSet<u64>,
+    /// The sockets that would stay although the module's forecast does not list them.
+    unlisted: Vec<Object>,
+    goes_home: bool,
+    is_stored: bool,
 }
 
-impl Ports {
-    /// The first [`MAX_ASKED`] of these processes.
-    pub fn of(pids: &[u32]) -> Self {
-        let (all, mut ports) = (all_sockets(pids), Self::default());
+impl State for Ports {
+    /// Finds the first [`MAX_ASKED`].
+    fn survey(tree: &Tree) -> Result<Self, Failure> {
+        let mut ports = Self {
+            goes_home: tree.selection.goes_home,
+            is_stored: tree.intent().to != Medium::Node,
+            ..Self::default()
+        };
+        if tree.intent().forwards {
+            return Ok(ports);
+        }
+        let all = all_sockets(tree);
         let own = BTreeSet::from_iter(all.values().map(|s| mapped(s.name.ip())));
         let mut reached = BTreeSet::new();
         for (is_udp, peer) in all.values().filter_map(|s| Some((s.is_udp, s.peer?))) {
@@ -177,20 +221,14 @@ impl Ports {
                 ports.left.push(s);
             }
         }
-        ports
+        Ok(ports)
     }
 
-    /// Whether there are none.
-    pub fn is_empty(&self) -> bool {
-        self.bound.is_empty()
-    }
-
-    /// What a target is asked. A program that `goes_home` can as well stay where it is, and gives up no port for that.
-    pub fn wanted(&self, goes_home: bool) -> Vec<Port> {
+    fn request(&self, _: &mut Prepare, needs: &mut Needs) {
         let port = |s: &Socket| {
             // A client that connects again would find a stranger at the port that it knows.
             let is_known = s.has_client || !s.is_open || s.name.port() < FIRST_USER_PORT;
-            let mut wanted = s.first.unwrap_or(s.name);
+            let mut wanted = s.first.filter(|_| !self.is_stored).unwrap_or(s.name);
             if is_known {
                 wanted.set_port(s.name.port());
             }
@@ -199,26 +237,127 @@ impl Ports {
                 is_udp: s.is_udp,
                 is_v6_only: s.is_v6_only,
                 wanted: wanted.to_string(),
-                may_change: !is_known && !goes_home,
+                // A program that goes home can as well stay where it is, and a stored one can wait.
+                may_change: !is_known && !self.goes_home && !self.is_stored,
                 pid: s.pid(),
             }
         };
-        self.bound.values().map(port).collect()
+        needs.ports = self.bound.values().map(port).collect();
     }
 
-    /// Takes its answer.
-    pub fn place(&mut self, fit: &Fit) {
-        let all = self.bound.values_mut();
-        for ((s, name), is_taken) in all.zip(&fit.port_names).zip(&fit.taken_ports) {
-            s.there = (name.parse().unwrap_or(s.name), *is_taken);
+    /// The module sees only in a move that other processes have a socket too, or that one gets no new name.
+    fn foresee(&mut self, Tree { pids, .. }: &Tree, target: &Target) {
+        let listed = target
+            .forecast
+            .as_ref()
+            .and_then(|forecast| forecast.staying.as_ref());
+        let moves =
+            |s: &&Socket| listed.is_some_and(|all| !s.holders.iter().any(|h| all.contains(h)));
+        self.staying = self
+            .bound
+            .iter()
+            .filter(|one| !moves(&one.1))
+            .map(|one| *one.0)
+            .collect();
+        self.unlisted = self.left.iter().filter(moves).map(Socket::object).collect();
+        for other in proc::all().filter(|pid| !pids.contains(pid) && *pid != std::process::id()) {
+            if self.staying.len() == self.bound.len() {
+                break;
+            }
+            let held = Vec::from_iter(sockets_of(other).filter(|ino| self.bound.contains_key(ino)));
+            let is_new_member = || proc::ancestors(other).iter().any(|pid| pids.contains(pid));
+            if !held.is_empty() && !is_new_member() && proc::is_alive(other) {
+                let new = held.iter().filter(|ino| self.staying.insert(**ino));
+                self.unlisted
+                    .extend(new.map(|ino| self.bound[ino].object()));
+            }
         }
     }
 
+    fn plan(&self, target: Option<&Target>, plan: &mut Plan) -> Result<(), Failure> {
+        let moving = Moving::of(self, target);
+        plan.directions.new_names = moving.new_names();
+        let Some(target) = target else {
+            for s in moving.open().take(MAX_NAMED) {
+                match plan.intent.to {
+                    Medium::Edge => plan.add(Fate::Lost, format!("a TCP or UDP port, {}", s.name)),
+                    Medium::Node | Medium::Disk => plan.add(Fate::Kept, s.object()),
+                };
+            }
+            return Ok(());
+        };
+        let is_dry = target.forecast.is_some();
+        if let Some(s) = moving.0.iter().find(|s| is_dry && s.there.1) {
+            return Err(in_use(target.node, &s.name_there()));
+        }
+        plan.cost.ports = moving.open().map(Socket::name_there).collect();
+        plan.tell(
+            Fate::Changed,
+            "its ports",
+            moving.note(target.node, !is_dry),
+        );
+        for port in moving.losses() {
+            plan.cost.may_be_improved = true;
+            plan.add(Fate::Lost, port);
+        }
+        for socket in &self.unlisted {
+            plan.leave_open(socket.clone());
+        }
+        Ok(())
+    }
+
+    fn review(&mut self) {
+        for table in ["tcp", "tcp6", "udp", "udp6"]
+            .iter()
+            .filter(|_| !self.bound.is_empty())
+        {
+            let text = read(format!("/proc/net/{table}"));
+            let here = text
+                .lines()
+                .filter_map(|line| line.split_whitespace().nth(9)?.parse::<u64>().ok());
+            self.staying
+                .extend(here.filter(|ino| self.bound.contains_key(ino)));
+        }
+    }
+
+    #[cfg(test)]
+    fn examples(table: &mut super::Examples) {
+        let listener = (1, Socket::listener(([127, 0, 0, 1], 8888).into()));
+        table.row("a TCP listener that goes along", |intent, _| Self {
+            bound: (!intent.forwards)
+                .then(|| listener.clone())
+                .into_iter()
+                .collect(),
+            ..Self::default()
+        });
+    }
+}
+
+/// The sockets that go along, with their names at the target.
+struct Moving(Vec<Socket>);
+
+impl Moving {
+    fn of(ports: &Ports, target: Option<&Target>) -> Self {
+        let mut all = ports.bound.clone();
+        let answers = target
+            .iter()
+            .flat_map(|target| target.fit.port_names.iter().zip(&target.fit.taken_ports));
+        for (s, (name, is_taken)) in all.values_mut().zip(answers) {
+            s.there = (name.parse().unwrap_or(s.name), *is_taken);
+        }
+        all.retain(|ino, _| !ports.staying.contains(ino));
+        Self(all.into_values().collect())
+    }
+
+    fn open(&self) -> impl Iterator<Item = &Socket> {
+        self.0.iter().filter(|s| s.is_open)
+    }
+
     /// The value of [`ssi::proto::uapi::Attr::NewNames`].
-    pub fn new_names(&self) -> Vec<u8> {
+    fn new_names(&self) -> Vec<u8> {
         let new = self
-            .bound
-            .values()
+            .0
+            .iter()
             .filter(|s| s.there.0 != s.name || !is_everywhere(s.name.ip()));
         let new = new.map(|s| NewName {
             address: mapped(s.name.ip()).octets(),
@@ -230,64 +369,8 @@ impl Ports {
         Vec::from_iter(new).as_bytes().to_vec()
     }
 
-    /// Keeps those that would move with `pids`. `staying` is the forecast of the module. Returns the names of the sockets that stay
-    /// although it may not list them: it sees only in a move that other processes have one too, or that one gets no new name.
-    ///
-    /// # Errors
-    /// `port-in-use`.
-    pub fn foresee(
-        &mut self,
-        pids: &[u32],
-        staying: Option<&BTreeSet<(u32, u32)>>,
-        to: NodeId,
-    ) -> Result<Vec<String>, Failure> {
-        let moves =
-            |s: &Socket| staying.is_some_and(|all| !s.holders.iter().any(|h| all.contains(h)));
-        self.bound.retain(|_, s| moves(s));
-        let mut shared = Vec::from_iter(self.left.drain(..).filter(moves));
-        for other in proc::all().filter(|pid| !pids.contains(pid) && *pid != std::process::id()) {
-            if self.bound.is_empty() {
-                break;
-            }
-            let held = Vec::from_iter(sockets_of(other).filter(|ino| self.bound.contains_key(ino)));
-            let is_new_member = || proc::ancestors(other).iter().any(|pid| pids.contains(pid));
-            if !held.is_empty() && !is_new_member() && proc::is_alive(other) {
-                shared.extend(held.iter().filter_map(|ino| self.bound.remove(ino)));
-            }
-        }
-        if let Some(s) = self.bound.values().find(|s| s.there.1) {
-            return Err(in_use(to, &s.name_there()));
-        }
-        Ok(shared
-            .iter()
-            .map(|s| format!("{} socket {}", s.protocol(), s.name))
-            .collect())
-    }
-
-    /// After a move, keeps those that this node does not have any more.
-    #[must_use]
-    pub fn gone(mut self) -> Self {
-        for table in ["tcp", "tcp6", "udp", "udp6"] {
-            for line in read(format!("/proc/net/{table}")).lines() {
-                if let Some(Ok(ino)) = line.split_whitespace().nth(9).map(str::parse::<u64>) {
-                    self.bound.remove(&ino);
-                }
-            }
-        }
-        self
-    }
-
-    fn open(&self) -> impl Iterator<Item = &Socket> {
-        self.bound.values().filter(|s| s.is_open)
-    }
-
-    /// The names at the target of those that wait for anybody.
-    pub fn names(&self) -> BTreeSet<String> {
-        self.open().map(Socket::name_there).collect()
-    }
-
     /// The ports that their clients will not find at the target.
-    pub fn losses(&self) -> Vec<String> {
+    fn losses(&self) -> Vec<String> {
         let is_hidden = |s: &Socket| is_everywhere(s.there.0.ip()) && !is_everywhere(s.name.ip());
         let lost = self.open().filter(|s| s.gets_any_port() || is_hidden(s));
         lost.map(|s| format!("{} port {}", s.protocol(), s.name))
@@ -295,7 +378,7 @@ impl Ports {
     }
 
     /// Says where the sockets are after a move, if there are any. Until it `has_moved`, it is open which port replaces a taken one.
-    pub fn note(&self, to: NodeId, has_moved: bool) -> Option<String> {
+    fn note(&self, to: NodeId, has_moved: bool) -> Option<String> {
         let name = |s: &Socket| match s.name {
             old if old == s.there.0 => s.name_there(),
             old if has_moved || !s.gets_any_port() => {
@@ -309,8 +392,8 @@ impl Ports {
             names.push(format!("and {more} more"));
         }
         let changed = self
-            .bound
-            .values()
+            .0
+            .iter()
             .filter(|s| s.name.port() == 0 && s.has_client && s.there.0 != s.name);
         let mut notes = Vec::from_iter(changed.take(MAX_NAMED).map(|s| {
             let (old, new) = (s.name.ip(), s.there.0.ip());

@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! What programs like find and fakeroot remember by device and inode numbers, which differ on another machine.
+
+use std::collections::BTreeSet;
+
+use unum_api::failure::Failure;
+
+use super::{Stage, State, Target, Tree};
+use crate::migration::carry::Scope;
+use crate::migration::intent::Medium;
+use crate::migration::plan::{Fate, Plan, inodes};
+
+pub(crate) struct Inodes(BTreeSet<String>);
+
+impl State for Inodes {
+    fn stage() -> Stage {
+        Stage::Quick
+    }
+
+    fn survey(tree: &Tree) -> Result<Self, Failure> {
+        // The pass over the temporary files looks for them again while the processes stand still.
+        let is_found_later = tree.selection.files == Some(Scope::All);
+        Ok(Self(inodes::losses(
+            if is_found_later || tree.selection.is_unstarted {
+                &[]
+            } else {
+                &tree.pids
+            },
+            false,
+        )))
+    }
+
+    fn plan(&self, _: Option<&Target>, plan: &mut Plan) -> Result<(), Failure> {
+        if plan.intent.to != Medium::Disk {
+            for loss in &self.0 {
+                plan.add(Fate::Lost, loss.as_str());
+            }
+        }
+        Ok(())
+    }
+
+    #[cfg(test)]
+    fn examples(table: &mut super::Examples) {
+        table.row("the walk of `find` through a local disk", |_, _| {
+            Self(["the walk of find".into()].into())
+        });
+    }
+}

@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+
+//! System V queues and semaphores that the processes may share with relatives that stay: what a process got from its parent, it
+//! may use later. If no relative stays, the module takes along what only these processes use.
+
+use std::collections::BTreeSet;
+
+use ssi::proto::uapi::Reason;
+use unum_api::failure::Failure;
+
+use super::{Stage, State, Target, Tree};
+use crate::migration::intent::Medium;
+use crate::migration::plan::{Fate, Plan};
+use crate::process::{ipc, proc};
+
+/// The name of one shared queue or set of semaphores.
+pub(crate) struct SharedIpc(Option<String>);
+
+/// Names an object that the processes `pids` below `roots` share with relatives. Blocks.
+pub(crate) fn shared_by(roots: &[u32], pids: &[u32]) -> Option<String> {
+    let moving = BTreeSet::from_iter(pids);
+    let copies = roots.iter().copied().flat_map(proc::copies);
+    let staying = Vec::from_iter(copies.filter(|copy| !moving.contains(copy)));
+    (!staying.is_empty()).then(|| ipc::used_by(&[pids, &staying].concat()))?
+}
+
+impl State for SharedIpc {
+    fn stage() -> Stage {
+        Stage::First
+    }
+
+    fn survey(tree: &Tree) -> Result<Self, Failure> {
+        Ok(Self(
+            (!tree.selection.is_unstarted)
+                .then(|| shared_by(&tree.roots(), &tree.pids))
+                .flatten(),
+        ))
+    }
+
+    fn plan(&self, _: Option<&Target>, plan: &mut Plan) -> Result<(), Failure> {
+        match &self.0 {
+            Some(what) if plan.intent.to == Medium::Node => {
+                return Err(Failure::refused(Reason::SysvIpc, what));
+            }
+            // A restart in this boot finds the object where it is.
+            shared => {
+                let note =
+                    |what| format!("its image lacks what it may share with its relatives: {what}");
+                plan.tell(Fate::Changed, "System V objects", shared.as_ref().map(note));
+            }
+        }
+        Ok(())
+    }
+
+    #[cfg(test)]
+    fn examples(table: &mut super::Examples) {
+        table.row("semaphores of a parent that stays", |_, _| {
+            Self(Some("semaphores 1".into()))
+        });
+    }
+}
