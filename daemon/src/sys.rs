@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use aya::maps::{MapInfo, MapType};
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -284,12 +285,43 @@ impl Drop for OpeningAs {
     }
 }
 
-/// Calls `f` on this thread with the file access rights of `user`.
+/// Restores the capabilities of this thread when dropped.
+struct Capabilities(CapabilitySets);
+
+impl Capabilities {
+    /// Changes the effective capabilities of this thread.
+    fn set(effective: impl FnOnce(CapabilitySets) -> CapabilitySet) -> io::Result<Self> {
+        let before = capabilities(None)?;
+        set_capabilities(
+            None,
+            CapabilitySets {
+                effective: effective(before),
+                ..before
+            },
+        )?;
+        Ok(Self(before))
+    }
+}
+
+impl Drop for Capabilities {
+    fn drop(&mut self) {
+        if set_capabilities(None, self.0).is_err() {
+            std::process::abort();
+        }
+    }
+}
+
+/// Calls `f` on this thread with the rights and disk quotas of `user`, and without capabilities. This is the only way in which the
+/// daemon follows a user's paths. Root keeps his capabilities, except to exceed quotas and to follow the links of others in `/proc`.
 ///
 /// # Errors
 /// Errors of the system calls; `EPERM` if the caller is not root.
 pub fn opening_as<R>(user: &FileUser, f: impl FnOnce() -> R) -> io::Result<R> {
-    let _until_done = OpeningAs(OpeningAs::set(user)?);
+    let _ids = OpeningAs(OpeningAs::set(user)?);
+    let _capabilities = Capabilities::set(|now| match user.uid {
+        0 => now.effective - CapabilitySet::SYS_PTRACE - CapabilitySet::SYS_RESOURCE,
+        _ => CapabilitySet::empty(),
+    })?;
     Ok(f())
 }
 

@@ -74,7 +74,7 @@ impl View {
     }
 
     fn acting<T>(&self, f: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        sys::opening_as(&self.user, || directories::without_tracing(f)?)?
+        sys::opening_as(&self.user, f)?
     }
 
     /// Opens a path with the rights of this thread. A stored path had no symbolic link, so none is followed.

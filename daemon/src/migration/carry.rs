@@ -31,7 +31,6 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Mode, OFlags};
 
 use self::places::Found;
-pub(crate) use self::users::within_quotas;
 use crate::transport::messages::carry::{ExtendedAttribute, Offer};
 
 /// Which temporary files of its user go with a tree.

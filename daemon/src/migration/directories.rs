@@ -5,7 +5,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 use ssi::proto::uapi::Reason;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -144,23 +143,4 @@ pub fn as_user<R>(
         let text = format!("cannot act as the user of the process: {e}");
         Err(Failure::refused(Reason::TargetRefused, text))
     })
-}
-
-/// Calls `look` without the capability with which a link through `/proc` would lead into the directories of any process.
-///
-/// # Errors
-/// When the kernel refuses.
-pub fn without_tracing<R>(look: impl FnOnce() -> R) -> std::io::Result<R> {
-    let before = capabilities(None)?;
-    let effective = before.effective - CapabilitySet::SYS_PTRACE;
-    set_capabilities(
-        None,
-        CapabilitySets {
-            effective,
-            ..before
-        },
-    )?;
-    let result = look();
-    set_capabilities(None, before)?;
-    Ok(result)
 }

@@ -11,6 +11,7 @@ mod stubs;
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -25,6 +26,7 @@ use unum_api::session::has_common_shm;
 use self::request::{check, look};
 use crate::base::accounts;
 use crate::base::guest_policy::Policy;
+use crate::migration::carry;
 use crate::migration::expected::{Arrival, Expected};
 use crate::migration::file_hashes::FileHashes;
 use crate::migration::network::{self, Begin};
@@ -191,26 +193,30 @@ impl IncomingMigrations {
         let (marks, found, claim, mounted) = self
             .file_hashes
             .mounting_job(move |reading| {
+                // The user may have no right to follow the link of a deputy.
+                let own_root = own_root
+                    .map(|root| carry::handle(&root.join(".")))
+                    .transpose()
+                    .map_err(|_| Failure::NoProcess(pid))?;
                 let place = |path: &[u8]| match &own_root {
-                    Some(root) => proc::path(&[root.as_os_str().as_encoded_bytes(), path].concat()),
+                    Some(root) => proc::path(
+                        &[
+                            format!("/proc/self/fd/{}", root.as_raw_fd()).as_bytes(),
+                            path,
+                        ]
+                        .concat(),
+                    ),
                     None => directories::place(seen.as_ref(), path),
                 };
                 let needs = needs.unwrap_or_default();
                 cgroup_filters::must_have(own, uid, &needs.filters)?;
                 let (mut found, marks) = directories::as_user(&user, || {
-                    let found = paths::answer(&needs, &mounts, place)?;
-                    let mut look = || look(reading, &files, &dirs, place);
-                    // An edge node may have written the paths of an image.
-                    let marks = if from == own {
-                        directories::without_tracing(look)
-                    } else {
-                        Ok(look())
-                    };
                     Ok((
-                        found,
-                        marks.map_err(|e| Failure::Unavailable(e.to_string()))??,
+                        paths::answer(&needs, &mounts, place)?,
+                        look(reading, &files, &dirs, place)?,
                     ))
                 })?;
+                (found.port_names, found.taken_ports) = port_names::choose(&needs.ports);
                 if let Some(others) = &needs.others {
                     let groups = common_groups.as_deref();
                     other_users::try_files(

@@ -26,6 +26,22 @@ fn files_are_opened_with_the_rights_of_another() {
 }
 
 #[test]
+fn a_thread_that_acts_for_a_user_has_no_capabilities() {
+    let effective = || capabilities(None).unwrap().effective;
+    let before = effective();
+    let nobody = FileUser {
+        uid: 65_534,
+        gid: 65_534,
+        groups: vec![65_534],
+    };
+    assert_eq!(
+        opening_as(&nobody, effective).unwrap(),
+        CapabilitySet::empty()
+    );
+    assert_eq!(effective(), before);
+}
+
+#[test]
 #[ignore = "`tests/run plain-unit` runs it"]
 fn a_child_gets_the_number_asked_for_and_the_argument_in_a_vm() {
     use std::io::Read;

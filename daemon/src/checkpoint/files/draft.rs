@@ -56,19 +56,10 @@ pub(super) fn is_full(e: &io::Error) -> bool {
     )
 }
 
-/// Like [`View::at`], and the disk quota of the user applies.
-pub(super) fn change<T>(
-    view: &View,
-    path: &[u8],
-    f: impl FnOnce(&Path) -> io::Result<T>,
-) -> io::Result<T> {
-    carry::within_quotas(|| view.at(path, f))?
-}
-
 /// Gives the file at `path` the group, ACLs, attributes, permissions and time of `like`. Returns false if its user cannot give it
 /// that group, or its file system lacks ACLs. Then it admits fewer users.
 pub(super) fn complete(view: &View, path: &[u8], like: &Saved) -> io::Result<bool> {
-    change(view, path, |path| {
+    view.at(path, |path| {
         let file = carry::handle(path)?;
         let found = file.metadata()?;
         let is_own_file = like.has_contents() && like.uid == Some(found.uid());
@@ -124,7 +115,7 @@ impl<'a> Draft<'a> {
         // Another user could take a name that he can foresee.
         let name = proc::path(path).with_file_name(format!(".unum-{:x}", random()?));
         let path = name.into_os_string().into_vec();
-        let made = change(view, &path, |path| {
+        let made = view.at(&path, |path| {
             if let Some(above) = path.parent() {
                 DirBuilder::new()
                     .recursive(true)
@@ -156,7 +147,7 @@ impl<'a> Draft<'a> {
                 .mode(0o600)
                 .open(path)
         })?;
-        change(view, &draft.path, |_| {
+        view.at(&draft.path, |_| {
             Ok(fill(&file).and_then(|()| Ok(file.set_len(like.bytes)?)))
         })??;
         draft.is_exact = complete(view, &draft.path, like)?;

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use ssi::proto::local_files::{PLACES, RUNTIME, is_local as is_temporary};
 
 use super::closed::is_open;
-use super::draft::{Draft, Fault, change, complete};
+use super::draft::{Draft, Fault, complete};
 use super::pinned::{is_controlled_by, view_of};
 use super::saved::{describe, list};
 use super::sparse::each_part;
@@ -237,9 +237,7 @@ fn write(
     if one.has_contents() {
         Draft::with_contents(view, image, number, one)?.name(&one.path)?;
     } else {
-        change(view, &one.path, |path| {
-            DirBuilder::new().mode(0o700).create(path)
-        })?;
+        view.at(&one.path, |path| DirBuilder::new().mode(0o700).create(path))?;
         complete(view, &one.path, one)?;
     }
     Ok(())

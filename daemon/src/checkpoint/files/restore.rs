@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use ssi::proto::local_files::{PLACES, is_local as is_temporary};
 
-use super::draft::{Draft, Fault, change, complete, is_full};
+use super::draft::{Draft, Fault, complete, is_full};
 use super::origins::Origins;
 use super::sparse::each_part;
 use super::{JOURNALS, View, database_of, is_accepted, modified_ns};
@@ -219,9 +219,8 @@ impl<'a> Restoring<'a> {
         }
         if one.kind() == libc::S_IFDIR {
             self.close_above(one)?;
-            change(self.view, &one.path, |path| {
-                DirBuilder::new().mode(0o700).create(path)
-            })?;
+            self.view
+                .at(&one.path, |path| DirBuilder::new().mode(0o700).create(path))?;
             self.directories.push(one);
         } else if self.is_stray_journal(one) {
             return self.give_way(number, one, !self.wish.is_other_boot);

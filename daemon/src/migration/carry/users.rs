@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use tokio::sync::RwLockReadGuard;
 use tokio::time::{Instant, sleep};
 use unum_api::failure::Failure;
@@ -16,7 +15,7 @@ use super::journal::Journal;
 use super::places::Places;
 use super::receive::{Created, Receiver};
 use super::store::Store;
-use crate::migration::directories;
+use crate::migration::directories::as_user;
 use crate::sys::FileUser;
 
 /// Has the journal of each user, until the next boot.
@@ -51,25 +50,6 @@ pub(super) struct UserFiles {
     /// One move at a time reads the files. The module would take this daemon for another user of them.
     pub(super) leaving: Arc<tokio::sync::Mutex<()>>,
     pub(super) arriving: Arc<tokio::sync::Mutex<Arriving>>,
-}
-
-/// Calls `f` on this thread without `CAP_SYS_RESOURCE`, which setfsuid(2) leaves in force.
-pub(crate) fn within_quotas<R>(f: impl FnOnce() -> R) -> rustix::io::Result<R> {
-    let before = capabilities(None)?;
-    let mut fewer = before;
-    fewer.effective.remove(CapabilitySet::SYS_RESOURCE);
-    set_capabilities(None, fewer)?;
-    let done = f();
-    set_capabilities(None, before).map(|()| done)
-}
-
-/// Calls `work` on this thread with the rights and the quotas of a user.
-pub(crate) fn as_user<R>(
-    user: &FileUser,
-    work: impl FnOnce() -> Result<R, Failure>,
-) -> Result<R, Failure> {
-    within_quotas(|| directories::as_user(user, work))
-        .map_err(|e| Failure::Unavailable(format!("cannot act as user {}: {e}", user.uid)))?
 }
 
 pub(super) fn journal_of(uid: u32) -> PathBuf {

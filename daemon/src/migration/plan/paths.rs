@@ -64,11 +64,9 @@ pub fn answer(
     };
     let shm = (needs.shared_bytes != 0).then(|| statvfs(&place(SHM.as_bytes())).ok());
     let shm = shm.flatten().filter(|fs| fs.blocks() != 0);
-    let (port_names, taken_ports) = super::port_names::choose(&needs.ports);
     let mut fit = Fit {
         shm_room: shm.map(|fs| fs.blocks_available().saturating_mul(fs.fragment_size())),
-        taken_ports,
-        port_names,
+
         served: mounts.iter().map(served).collect(),
         ..Fit::default()
     };

@@ -111,7 +111,7 @@ fn try_bind(like: &Port, address: SocketAddr) -> Option<u16> {
 }
 
 /// For each of these sockets, its name on this node, and whether that is taken.
-pub(super) fn choose(ports: &[Port]) -> (Vec<String>, Vec<bool>) {
+pub(in crate::migration) fn choose(ports: &[Port]) -> (Vec<String>, Vec<bool>) {
     let own = ports.first().map(|_| own_addresses()).unwrap_or_default();
     let number = |port: &Port| port.address.parse().ok().as_ref().map(SocketAddr::port);
     // Sockets that had the same port get the same other one.
