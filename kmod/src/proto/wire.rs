@@ -62,6 +62,8 @@ pub mod since {
     pub const TASK_FILES: u16 = 8;
     /// The home of a process makes its appends on NFS.
     pub const APPENDS: u16 = 8;
+    /// A home tells the nodes with pidfds of a process that this is detached.
+    pub const DETACHED_PIDFDS: u16 = 8;
 }
 
 impl Versions {

@@ -18,7 +18,7 @@ use crate::proto::remote::{
 };
 use crate::proto::share::{group_of, GROUPS};
 use crate::proto::view::Record;
-use crate::proto::wire::{Class, Kind};
+use crate::proto::wire::{since, Class, Kind};
 use crate::sys::prelude::*;
 use crate::sys::probe::exits;
 use crate::sys::probe::remote::leader_of;
@@ -182,7 +182,7 @@ fn carry_out(peer: NodeId, c: &Call, input: &[u8], data: &mut [u64; DATA_WORDS])
         }
         Op::Lead => relations::lead(&*process.ok_or(ESRCH)?, c),
         Op::HostName => Ok(put(&task::host_name::of_machine(), data)),
-        Op::Watch if process.as_ref().is_some_and(|p| !p.needs_home()) => Ok(1),
+        Op::Watch if polls(peer) && process.as_ref().is_some_and(|p| !p.needs_home()) => Ok(1),
         Op::Watch => watch(peer, pid).map(|()| 0),
         _ if op.is_change() => change(op, c, &t, &r, input, data).map_err(|e| match e {
             e if e == EINVAL => UNFIT,
@@ -414,11 +414,17 @@ fn watch(peer: NodeId, pid: u32) -> Result {
     Ok(())
 }
 
+/// Whether a node asks by itself for the end of a detached process.
+fn polls(peer: NodeId) -> bool {
+    // A link that is being replaced has the version 0.
+    !(1..since::DETACHED_PIDFDS).contains(&link::version(peer))
+}
+
 fn tell_gone(peer: NodeId, pid: u32) -> Result {
     let me = link::me().ok_or(ESRCH)?;
     let gone = Gone {
         pid: U32::new(me.known_elsewhere(pid)),
-        is_detached: U32::new(is_detached(pid).into()),
+        is_detached: U32::new((polls(peer) && is_detached(pid)).into()),
     };
     link::report_soon(peer, Kind::Gone, gone)
 }
