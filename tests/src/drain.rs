@@ -9,6 +9,7 @@ mod counter;
 mod detach;
 mod empty;
 pub(crate) mod everyday;
+pub(crate) mod fates;
 mod filters;
 mod forecast;
 mod host_files;

@@ -188,6 +188,7 @@ pub fn all() -> Vec<Test> {
         .chain(files::apps::tests())
         .chain(drain::locks::tests())
         .chain(drain::ways::tests())
+        .chain(drain::fates::tests())
         .chain(cluster::forming::tests())
         .chain(cluster::forming::voters::tests())
         .chain(cluster::rounds::tests())

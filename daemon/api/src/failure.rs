@@ -32,7 +32,7 @@ pub enum Cause {
     Other,
     /// An open device, which no move takes.
     Device,
-    /// The target cannot set the limits of a cgroup.
+    /// The limits of a cgroup cannot go along.
     Limits,
 }
 

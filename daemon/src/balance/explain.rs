@@ -16,6 +16,7 @@ use super::running::{about, reason};
 use super::{Balancer, ledger, lock};
 use crate::load::part;
 use crate::migration::harmless::stays;
+use crate::migration::intent::Intent;
 use crate::placement::rule::{self, BUSY, Cause, GAIN, Source};
 use crate::process::proc;
 use crate::this_node::{ASK_IN, blocking};
@@ -213,7 +214,9 @@ impl Balancer {
         self.consent(here.node.id, &Ask::new(Step::Consent, root, 0))
             .await?;
         self.must_be_harmless(measured, Cause::Cpu).await?;
-        self.placement.why(about(root, measured.uid), None).await?;
+        let mut about = about(root, measured.uid);
+        about.intent = Intent::BALANCE;
+        self.placement.why(about, None).await?;
         if let Some(last) = lock(&self.refused).get(&root) {
             return Ok(format!("it stayed at the last attempt: {}", last.why));
         }

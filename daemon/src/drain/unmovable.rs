@@ -50,6 +50,8 @@ struct Unmovable {
 /// The process to which the refusal of `root` is due, if neither time, another target nor a convoy would help.
 fn culprit(root: u32, refusal: &Refusal) -> Option<u32> {
     let lasts = match refusal.reason {
+        // A park takes such a program.
+        _ if refusal.cause == Cause::Limits => false,
         Reason::FileKind => refusal.cause == Cause::Device,
         Reason::SharedMapping => JOURNALS.iter().any(|top| refusal.object().starts_with(top)),
         Reason::SpecialMapping

@@ -45,10 +45,10 @@ kinds! {
     ipc::SharedIpc,
     mapped_files::MappedFiles,
     cpus::Cpus,
-    limits::Limits,
-    filters::Filters,
     bindings::Bindings,
     sandbox::Sandbox,
+    limits::Limits,
+    filters::Filters,
     cluster_files::ClusterFiles,
     memory::Memory,
     mounts::Mounts,
@@ -134,10 +134,11 @@ pub(crate) struct Target {
 pub(crate) struct Inventory(BTreeMap<usize, Box<dyn State>>);
 
 impl Inventory {
-    /// Adds the missing kinds up to `stage`, and refuses what no target would take. Blocks.
+    /// Surveys the kinds up to `stage`, those of the first only once, and refuses what no target would take. Blocks.
     pub(crate) fn survey(mut self, tree: &Tree, stage: Stage) -> Result<Self, Failure> {
         for (place, kind) in KINDS.iter().enumerate() {
-            if (kind.stage)() <= stage && !self.0.contains_key(&place) {
+            let is_done = (kind.stage)() == Stage::First && self.0.contains_key(&place);
+            if (kind.stage)() <= stage && !is_done {
                 self.0.insert(place, (kind.survey)(tree)?);
             }
         }

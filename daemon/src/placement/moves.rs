@@ -485,6 +485,11 @@ impl Placement {
             } = self.dry_run(about, to).await?;
             let far = distance::note(&self.node, about.pid, to, target.fit.bytes).await;
             plan.about("site").tell(Fate::Changed, "its distance", far);
+            // A capability does not show what a process has open.
+            if about.birth.is_some() {
+                plan.items
+                    .retain(|item| item.note.is_some() || item.fate == Fate::Lost);
+            }
             return Ok(plan);
         }
         about.must_be_permitted()?;

@@ -32,6 +32,8 @@ fn run(cluster: &Cluster, on: Node, line: &str) -> Result<String> {
 
 /// A terminal shows a bar that grows, also on another node. A pipe gets none.
 pub(super) fn bars(cluster: &Cluster) -> Result<()> {
+    // A note about temporary files would come between the bar and the result.
+    super::remove_leftovers(cluster, N1)?;
     slowly(cluster, N1, || {
         for words in ["migrate $p --to n2 --wait", "drain n1"] {
             let pid = large(cluster, 3)?;

@@ -54,6 +54,18 @@ fn is_started_anew(program: &Program) -> bool {
     program.service.is_some() || proc::cgroup(program.pid) == "/system.slice/cron.service"
 }
 
+/// The programs of each of the [`convoys`]. Blocks.
+fn grouped(
+    tables: &Tables,
+    programs: Vec<Program>,
+    sharing_ipc: &BTreeSet<u32>,
+) -> Vec<Vec<Program>> {
+    let groups = convoys(tables, programs, &BTreeSet::new(), sharing_ipc).into_iter();
+    groups
+        .map(|group| group.into_iter().map(|one| one.0).collect())
+        .collect()
+}
+
 /// Whether another attempt may succeed without anybody's help.
 fn is_busy(failure: &Failure) -> bool {
     match failure {
@@ -148,10 +160,7 @@ impl Images {
             .map(|program| program.pid)
             .filter(shares_ipc)
             .collect();
-        let groups = convoys(tables, programs, &BTreeSet::new(), &sharing_ipc).into_iter();
-        groups
-            .map(|group| group.into_iter().map(|one| one.0).collect())
-            .collect()
+        grouped(tables, programs, &sharing_ipc)
     }
 
     /// Those of one user's programs that a park stores in one image with the program `root`.
@@ -424,7 +433,7 @@ impl Park {
         work.join_all().await;
     }
 
-    /// Parks programs in one image, or else each by itself.
+    /// Parks programs in one image, or else in several.
     async fn convoy(self: Arc<Self>, convoy: Vec<Program>, files: String) {
         let mut due = VecDeque::from([convoy]);
         while let Some(convoy) = due.pop_front() {
@@ -432,13 +441,26 @@ impl Park {
                 Err(e) if convoy.len() > 1 => {
                     tracing::warn!(
                         pid = convoy[0].pid,
-                        "programs that belong together are parked one by one: {}",
+                        "programs that belong together are parked apart: {}",
                         e.0
                     );
-                    due.extend(convoy.into_iter().map(|program| vec![program]))
+                    due.extend(self.split(convoy).await);
                 }
                 result => self.report(convoy, result).await,
             }
+        }
+    }
+
+    /// The parts of a convoy that has failed. System V objects also join programs that share none, so those are parted first.
+    async fn split(&self, convoy: Vec<Program>) -> Vec<Vec<Program>> {
+        let tables = Arc::clone(&self.tables);
+        let programs = convoy.clone();
+        match self
+            .step(move |_| Ok(grouped(&tables, programs, &BTreeSet::new())))
+            .await
+        {
+            Ok(parts) if parts.len() > 1 => parts,
+            _ => convoy.into_iter().map(|program| vec![program]).collect(),
         }
     }
 

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use ssi::proto::id::NodeId;
+use ssi::proto::uapi::FileId;
 use unum_api::failure::Failure;
 
 use super::files::mapped_files;
@@ -18,7 +19,7 @@ use crate::process::clocks;
 use crate::process::proc::{self, Mark};
 use crate::this_node::blocking;
 use crate::transport::messages::plan::Needs;
-use crate::transport::messages::{Prepare, Prepared};
+use crate::transport::messages::{File, Prepare, Prepared};
 use crate::transport::peer::Peer;
 
 /// What is known of a move before its target has answered.
@@ -136,21 +137,21 @@ impl OutgoingMigrations {
         inventory: Inventory,
         seen: &Mark,
         is_admin: bool,
+        mapped: Vec<(FileId, File)>,
         luggage: Option<Arc<Luggage>>,
     ) -> Result<Survey, Failure> {
         let intent = selection.intent;
-        let mapped = mapped_files(&self.file_hashes, selection)
-            .await
-            .ok_or_else(busy)?;
-        let inventory = inventory.check(selection, Stage::Quick).await?;
+
         let carried = luggage.as_ref().map(|luggage| luggage.outcome().open);
         let surveyed = self.file_hashes.job(move |_| {
             let mut tree = Tree::of(selection);
             tree.mapped = mapped;
             tree.carried = carried.unwrap_or_default();
+            // The sessions are read first, so that the survey checks the bindings that are sent.
+            let request = surroundings(&tree);
             inventory
                 .survey(&tree, Stage::Full)
-                .map(|inventory| (inventory, surroundings(&tree)))
+                .map(|inventory| (inventory, request))
         });
         let (inventory, request) = surveyed.await.ok_or_else(busy)??;
         let mut request = identify(request, selection, seen, is_admin).await?;
@@ -167,13 +168,18 @@ impl OutgoingMigrations {
     pub(super) async fn survey_for(
         &self,
         order: &Order,
-        inventory: Inventory,
+        mut inventory: Inventory,
         token: u64,
         peer: &Peer,
     ) -> Result<Survey, Failure> {
         let selection = order.selection;
+        let mapped = mapped_files(&self.file_hashes, selection)
+            .await
+            .ok_or_else(busy)?;
         let mut luggage = None;
         if let Some(scope) = selection.files {
+            // A quick refusal spares the copying.
+            inventory = inventory.check(selection, Stage::Quick).await?;
             let pids = blocking(move || selection.processes()).await?;
             luggage =
                 Some(Luggage::pack(pids, scope, order.home, token, peer, selection.is_dry).await?);
@@ -184,6 +190,7 @@ impl OutgoingMigrations {
                 inventory,
                 &order.seen,
                 order.limited.is_none(),
+                mapped,
                 luggage.clone(),
             )
             .await;
@@ -209,8 +216,18 @@ impl OutgoingMigrations {
     ) -> Result<(Prepare, Plan), Failure> {
         let seen = Mark::now(selection.pid).ok_or(Failure::NoProcess(selection.pid))?;
         self.wait_whole(selection, &drop).await?;
+        let mapped = mapped_files(&self.file_hashes, selection)
+            .await
+            .ok_or_else(busy)?;
         let survey = self
-            .survey(selection, Inventory::default(), &seen, is_admin, None)
+            .survey(
+                selection,
+                Inventory::default(),
+                &seen,
+                is_admin,
+                mapped,
+                None,
+            )
             .await?;
         Ok((
             survey.request,

@@ -21,29 +21,25 @@ impl State for Inodes {
     fn survey(tree: &Tree) -> Result<Self, Failure> {
         // The pass over the temporary files looks for them again while the processes stand still.
         let is_found_later = tree.selection.files == Some(Scope::All);
-        Ok(Self(inodes::losses(
-            if is_found_later || tree.selection.is_unstarted {
-                &[]
-            } else {
-                &tree.pids
-            },
-            false,
-        )))
+        if is_found_later || tree.selection.is_unstarted || tree.intent().to == Medium::Disk {
+            return Ok(Self(BTreeSet::new()));
+        }
+        Ok(Self(inodes::losses(&tree.pids, false)))
     }
 
     fn plan(&self, _: Option<&Target>, plan: &mut Plan) -> Result<(), Failure> {
-        if plan.intent.to != Medium::Disk {
-            for loss in &self.0 {
-                plan.add(Fate::Lost, loss.as_str());
-            }
+        for loss in &self.0 {
+            plan.add(Fate::Lost, loss.as_str());
         }
         Ok(())
     }
 
     #[cfg(test)]
     fn examples(table: &mut super::Examples) {
-        table.row("the walk of `find` through a local disk", |_, _| {
-            Self(["the walk of find".into()].into())
+        table.row("the walk of `find` through a local disk", |intent, _| {
+            Self(BTreeSet::from_iter(
+                (intent.to != Medium::Disk).then(|| "the walk of find".into()),
+            ))
         });
     }
 }

@@ -3,7 +3,7 @@
 //! The limits of the cgroups that the processes are in.
 
 use ssi::proto::uapi::Reason;
-use unum_api::failure::Failure;
+use unum_api::failure::{Cause, Failure, Refusal};
 
 use super::{Stage, State, Target, Tree};
 use crate::migration::cgroups;
@@ -53,7 +53,10 @@ impl State for Limits {
             .iter()
             .find_map(|group| obstacle(group, plan.intent.accepts, plan.intent.to))
         {
-            return Err(Failure::refused(Reason::Confined, why));
+            return Err(Failure::Refused(Refusal {
+                cause: Cause::Limits,
+                ..Refusal::new(Reason::Confined, why)
+            }));
         }
         let notes = match target {
             Some(target) if target.fit.knows_cgroups => target.fit.cgroup_notes.clone(),
