@@ -57,6 +57,7 @@ kinds! {
     ports::Ports,
     listeners::Listeners,
     shared_files::SharedFiles,
+    watches::Watches,
     descriptors::Descriptors,
     directories::Directories,
     inodes::Inodes,
