@@ -352,6 +352,14 @@ impl Drainer {
             noting_who_stays(to, work),
             Box::pin(self.pods.evict(plan.dry_run, plan.within))
         );
+        if plan.park {
+            for uid in staying
+                .iter()
+                .filter_map(|pid| proc::uids(*pid).first().copied())
+            {
+                moves.ledger().owners.parks(uid);
+            }
+        }
         let settled = Settled {
             rolling: plan.rolling,
             spare: plan.spare,

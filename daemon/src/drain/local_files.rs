@@ -64,6 +64,13 @@ impl Owners {
             .push(carried.passed.clone());
     }
 
+    /// A park saves the files of this user, and names those that it cannot.
+    pub fn parks(&mut self, uid: u32) {
+        self.passed
+            .entry(uid)
+            .or_insert_with(|| vec![BTreeSet::new()]);
+    }
+
     /// Whether no program has dealt with all that is at this path.
     pub fn is_left(&self, uid: u32, path: &Path) -> bool {
         let mut programs = self.passed.get(&uid).into_iter().flatten();

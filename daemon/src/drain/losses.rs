@@ -114,7 +114,8 @@ pub(super) async fn report_dependents(
         .terminals_to_keep(all.iter().map(|p| p.pid).collect())
         .await;
     let look = move |program: Dependent| {
-        let mut more = lost_directories(&program.directories, 1);
+        let lost = lost_directories(&program.directories, 1).into_iter();
+        let mut more = BTreeSet::from_iter(lost.map(Object::WorkingDirectory));
         // That of its deputy.
         more.extend(
             proc::terminal(program.pid)

@@ -330,7 +330,12 @@ impl Drainer {
             let sharing = one_node.notes(node, &staying);
             if let Some(moved) = &mut moved {
                 // The move and its target tell all other losses as they have happened.
-                lost.retain(|object| matches!(object, Object::WorkingDirectory(_)));
+                lost.retain(|object| {
+                    matches!(
+                        object,
+                        Object::WorkingDirectory(_) | Object::OpenDirectory(_)
+                    )
+                });
                 lost.extend(moved.files_left.drain(..).map(Object::Other));
                 report.stopped_us = moved.committed_us;
                 report.note = std::mem::take(&mut moved.note);

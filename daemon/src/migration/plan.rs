@@ -33,13 +33,18 @@ const MAX_NAMED: usize = 5;
 /// Items that one answer lists.
 const MAX_ITEMS: usize = 32;
 
-/// The first of these things by their names, if there are some.
-pub fn listed(things: &BTreeSet<impl Display>) -> Option<String> {
+/// The first of these things by their names, if there are some. Clients escape notes themselves.
+pub fn named(things: &BTreeSet<impl Display>) -> Option<String> {
     let mut names = BTreeSet::from_iter(things.iter().map(ToString::to_string)).into_iter();
     let first = names.by_ref().take(MAX_NAMED);
-    let mut named = Vec::from_iter(first.map(|name| name.escape_debug().to_string()));
+    let mut named = Vec::from_iter(first);
     named.extend(names.next().map(|_| "and more".to_owned()));
     (!named.is_empty()).then(|| named.join(", "))
+}
+
+/// Like [`named`], and escaped for a warning.
+pub fn listed(things: &BTreeSet<impl Display>) -> Option<String> {
+    named(things).map(|names| names.escape_debug().to_string())
 }
 
 /// Adds a sentence to a note.
@@ -59,7 +64,7 @@ pub(crate) enum Fate {
     Forwarded,
     /// The thing stays on the source, and the program is not known to use it.
     Left,
-    /// The thing goes along, but the program may notice a difference.
+    /// The thing goes along, but the program may notice a difference. Balancing and moves across an edge refuse that.
     Changed,
     /// The program has to do without the thing. `--strict` refuses that.
     Lost,
@@ -235,7 +240,7 @@ impl Plan {
     pub(crate) fn note(&self) -> String {
         let mut notes = Vec::from_iter(self.items.iter().filter_map(|item| item.note.clone()));
         if self.intent.forwards {
-            notes.extend(listed(&self.losses()).map(|names| format!("it may lose {names}")));
+            notes.extend(named(&self.losses()).map(|names| format!("it may lose {names}")));
         }
         notes.join("; ")
     }

@@ -40,7 +40,7 @@ macro_rules! kinds {
     };
 }
 
-// Refusals and notes come in this order.
+// Refusals and notes come in this order. `directories` reads what `listeners` has added to the request.
 kinds! {
     ipc::SharedIpc,
     mapped_files::MappedFiles,

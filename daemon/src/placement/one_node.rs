@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, HashMap};
 use ssi::proto::id::NodeId;
 
 use crate::base::user::User;
-use crate::migration::plan::listed;
+use crate::migration::plan::{listed, named};
 use crate::migration::shared_mounts::is_shared;
 use crate::process::maps::mappings;
 use crate::process::mounts::{self, Mounted};
@@ -105,7 +105,7 @@ impl OneNode {
         let note = |files: &BTreeSet<Object>, what| {
             Some(format!(
                 "only programs on {to} {what} {}",
-                listed(&(files - staying))?
+                named(&(files - staying))?
             ))
         };
         [

@@ -46,6 +46,7 @@ pub(crate) enum Object {
         peer: Option<String>,
     },
     WorkingDirectory(PathBuf),
+    OpenDirectory(PathBuf),
     /// Anything else, in words for people. No decision may depend on them.
     Other(String),
 }
@@ -100,7 +101,7 @@ impl Object {
             .unwrap_or_else(|| name.into())
     }
 
-    /// Whether the object is an open file of any type.
+    /// Whether the object is an open file that its node can forward.
     pub(crate) fn is_open(&self) -> bool {
         matches!(self, Self::File(_) | Self::Pipe(_) | Self::Socket { .. })
     }
@@ -128,6 +129,7 @@ impl fmt::Display for Object {
         match self {
             Self::File(text) | Self::Other(text) => f.write_str(text),
             Self::Pipe(ino) => write!(f, "pipe:[{ino}]"),
+            Self::OpenDirectory(path) => write!(f, "its open directory {}", path.display()),
             Self::WorkingDirectory(path) => write!(f, "its working directory {}", path.display()),
             Self::Socket {
                 protocol,

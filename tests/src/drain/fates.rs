@@ -12,6 +12,7 @@ use crate::harness::suite::{Leg, Test};
 
 pub(crate) fn tests() -> Vec<Test> {
     vec![
+        Test::new("fates-no-target", no_target),
         Test::new("fates-live", live).on(Leg::Nfs),
         Test::new("fates-parked", parked).on(Leg::Single),
     ]
@@ -34,11 +35,14 @@ fn must_plan(answer: &Value, items: &[[&str; 3]]) -> Result<()> {
 /// What `migrate` forwards, a drain loses. A move says what its dry run has said.
 fn live(cluster: &Cluster) -> Result<()> {
     remove_leftovers(cluster, N1)?;
+    let on_all = |line| cluster.on_all(&cluster.nodes(), |on| cluster.sh(on, line));
+    on_all("install -d -o user /opt/fate")?;
     cluster.sh(
         N1,
         "install -m 666 /dev/null /run/fate; echo data >/run/fate-mapped",
     )?;
     let code = "import mmap; local = open('/run/fate', 'w'); log = open('/nfs/user/fate', 'a')
+import ctypes; c = ctypes.CDLL(None); c.inotify_add_watch(c.inotify_init(), b'/nfs/user', 2); os.open('/opt/fate', 0)
 with open('/run/fate-mapped') as f: mapped = mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE)";
     let pid = job(cluster, code, "")?;
     let why = |how| -> Result<Value> {
@@ -56,19 +60,40 @@ with open('/run/fate-mapped') as f: mapped = mmap.mmap(f.fileno(), 0, mmap.MAP_P
     let in_drain = [
         copy,
         ["descriptors", "/run/fate", "lost"],
+        ["directories", "its open directory /opt/fate", "lost"],
         ["shared_files", "/nfs/user/fate", "changed"],
     ];
     must_plan(&why("--reboot")?["programs"][0], &in_drain)?;
     must_plan(find(&drain(cluster, &["--dry-run"])?, pid)?, &in_drain)?;
     let said = [
-        "loses /run/fate",
+        "loses /run/fate, its open directory /opt/fate",
+        "see only what programs on n2 change",
         "gets a copy of /run/fate-mapped",
         "on n2 can safely append to /nfs/user/fate",
     ];
     must_say(cluster, "drain n1", 0, &said)?;
     end_jobs(cluster)?;
+    on_all("rmdir /opt/fate")?;
     as_user(cluster, N1, "rm /nfs/user/fate")?;
     cluster.sh(N1, "rm /run/fate /run/fate-mapped").map(drop)
+}
+
+/// A node that has to park a program saves its temporary files, so `--strict` finds no loss.
+fn no_target(cluster: &Cluster) -> Result<()> {
+    remove_leftovers(cluster, N1)?;
+    job(cluster, "open('/tmp/fate', 'w').close()", "")?;
+    cluster.sh(N1, "ssictl node cordon n2 && ssictl node cordon n3")?;
+    must_say(
+        cluster,
+        "drain n1 --park --strict --dry-run",
+        0,
+        &["would be parked"],
+    )?;
+    cluster.sh(
+        N1,
+        "ssictl node uncordon n2 && ssictl node uncordon n3 && rm /tmp/fate",
+    )?;
+    end_jobs(cluster)
 }
 
 /// Two programs that share nothing but a System V queue are parked together, and each finds a message there after the boot.

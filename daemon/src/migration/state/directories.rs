@@ -44,9 +44,9 @@ pub(crate) fn unshared_directories(pids: &[u32]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Those of these working directories that belong to a person and are on a disk of this machine, for the mounts of the
+/// Those of these directories that belong to a person and are on a disk of this machine, for the mounts of the
 /// process `seen_by`. A directory of the same name on another node has other files.
-pub(crate) fn lost_directories(paths: &[Vec<u8>], seen_by: u32) -> BTreeSet<Object> {
+pub(crate) fn lost_directories(paths: &[Vec<u8>], seen_by: u32) -> Vec<PathBuf> {
     let all = mounts::of(seen_by);
     let is_lost = |path: &PathBuf| {
         let above = || all.iter().filter(|m| path.starts_with(proc::path(&m.path)));
@@ -67,7 +67,7 @@ pub(crate) fn lost_directories(paths: &[Vec<u8>], seen_by: u32) -> BTreeSet<Obje
             && (above().any(|m| m.fs_type.starts_with("fuse")) || is_personal())
     };
     let lost = paths.iter().map(|path| proc::path(path)).filter(is_lost);
-    lost.map(Object::WorkingDirectory).collect()
+    lost.collect()
 }
 
 #[derive(Default)]
@@ -97,14 +97,19 @@ impl State for Directories {
             paths.retain(|path| !tree.carried.contains(&proc::path(path)));
         }
         for root in tree.roots().into_iter().filter(|_| tree.selection.is_dry) {
-            let mut paths =
-                unshared_directories(&proc::moving(root, tree.selection.leave_children));
-            paths.retain(|path| !tree.carried.contains(&proc::path(path)));
-            found.local.extend(
-                lost_directories(&paths, root)
+            let pids = proc::moving(root, tree.selection.leave_children);
+            let working = unshared_directories(&pids);
+            let mut open = directories::open(&pids);
+            open.retain(|path| !working.contains(path));
+            let lost = |paths| {
+                lost_directories(paths, root)
                     .into_iter()
-                    .map(|path| (root, path)),
-            );
+                    .filter(|path| !tree.carried.contains(path))
+            };
+            let objects = lost(&working)
+                .map(Object::WorkingDirectory)
+                .chain(lost(&open).map(Object::OpenDirectory));
+            found.local.extend(objects.map(|object| (root, object)));
         }
         Ok(found)
     }
@@ -146,11 +151,14 @@ impl State for Directories {
     #[cfg(test)]
     fn examples(table: &mut super::Examples) {
         let local = (5, Object::WorkingDirectory("/scratch/anna".into()));
-        table.row("a working directory on a local disk", |intent, _| Self {
-            local: Vec::from_iter(
-                (intent.to == Medium::Node && !intent.is_automatic()).then(|| local.clone()),
-            ),
-            ..Self::default()
-        });
+        table.row(
+            "a working or open directory on a local disk",
+            |intent, _| Self {
+                local: Vec::from_iter(
+                    (intent.to == Medium::Node && !intent.is_automatic()).then(|| local.clone()),
+                ),
+                ..Self::default()
+            },
+        );
     }
 }

@@ -78,13 +78,13 @@ impl State for MappedFiles {
             );
         }
         plan.cost.other_versions = versions.len();
-        if let Some(first) = versions.first() {
+        if !versions.is_empty() {
             let mut names = Vec::from_iter(versions.iter().take(MAX_NAMED).cloned());
             let more = versions.len() - names.len();
             names.extend((more > 0).then(|| format!("and {more} more").into()));
             plan.tell(
                 Fate::Kept,
-                first,
+                "its loaded software",
                 [format!(
                     "that node lacks the loaded version of {}",
                     names.join(", ")

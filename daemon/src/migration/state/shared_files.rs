@@ -10,7 +10,7 @@ use ssi::proto::uapi::FileId;
 use unum_api::failure::Failure;
 
 use super::{State, Target, Tree};
-use crate::migration::plan::{Fate, Plan, listed, paths};
+use crate::migration::plan::{Fate, Plan, named, paths};
 use crate::process::object::Object;
 use crate::process::{mounts, proc};
 use crate::transport::messages::Prepare;
@@ -91,7 +91,7 @@ impl State for SharedFiles {
                 appended.insert(path);
             }
         }
-        if let Some(names) = listed(&appended) {
+        if let Some(names) = named(&appended) {
             plan.tell(
                 Fate::Changed,
                 &names,

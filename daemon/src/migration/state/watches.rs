@@ -9,7 +9,7 @@ use unum_api::failure::Failure;
 
 use super::{State, Target, Tree};
 use crate::migration::intent::Medium;
-use crate::migration::plan::{Fate, Plan, listed};
+use crate::migration::plan::{Fate, Plan, named};
 use crate::migration::shared_mounts;
 use crate::process::open_on::OpenOn;
 use crate::transport::messages::Mount;
@@ -50,7 +50,7 @@ impl State for Watches {
             // `/proc` shows only the device of a watch, which may be mounted in several places.
             let places = self.mounts.iter().filter(|mount| mount.0 == device);
             let paths = places.map(|mount| String::from_utf8_lossy(&mount.1.path));
-            if let Some(names) = listed(&BTreeSet::from_iter(paths)) {
+            if let Some(names) = named(&BTreeSet::from_iter(paths)) {
                 let note = format!(
                     "its inotify watches on {names} see only what programs on {node} change"
                 );
