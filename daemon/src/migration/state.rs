@@ -61,6 +61,8 @@ kinds! {
     descriptors::Descriptors,
     directories::Directories,
     inodes::Inodes,
+    groups::Groups,
+    waits::Waits,
 }
 
 /// When a kind is surveyed.

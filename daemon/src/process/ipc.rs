@@ -20,7 +20,7 @@ const WAITS: [&str; 4] = ["65", "69", "70", "220"];
 
 /// A queue or a set of semaphores that one of these processes waits for, or was the last to use, in words. Blocks for a moment.
 pub fn used_by(pids: &[u32]) -> Option<String> {
-    if let Some(pid) = pids.iter().find(|pid| waits(**pid)) {
+    if let Some(pid) = pids.iter().find(|pid| waits(**pid, &WAITS)) {
         return Some(format!(
             "process {pid} waits for a message queue or semaphore"
         ));
@@ -58,14 +58,14 @@ pub fn owners() -> BTreeSet<u32> {
     owners
 }
 
-/// Whether a thread of this process waits for a queue or a semaphore.
-fn waits(pid: u32) -> bool {
+/// Whether a thread of this process waits in a system call with one of these numbers.
+pub fn waits(pid: u32, calls: &[&str]) -> bool {
     let threads = fs::read_dir(proc::directory(pid).join("task"));
     let mut threads = threads.into_iter().flatten().flatten();
     threads.any(|thread| {
         let call = fs::read_to_string(thread.path().join("syscall")).unwrap_or_default();
         let number = call.split_whitespace().next().unwrap_or_default();
-        WAITS.contains(&number)
+        calls.contains(&number)
     })
 }
 

@@ -13,6 +13,7 @@ use crate::harness::suite::{Leg, Test};
 pub(crate) fn tests() -> Vec<Test> {
     vec![
         Test::new("fates-no-target", no_target),
+        Test::new("fates-known-faults", known_faults),
         Test::new("fates-live", live).on(Leg::Nfs),
         Test::new("fates-parked", parked).on(Leg::Single),
     ]
@@ -76,6 +77,36 @@ with open('/run/fate-mapped') as f: mapped = mmap.mmap(f.fileno(), 0, mmap.MAP_P
     on_all("rmdir /opt/fate")?;
     as_user(cluster, N1, "rm /nfs/user/fate")?;
     cluster.sh(N1, "rm /run/fate /run/fate-mapped").map(drop)
+}
+
+/// The plan names what may cost a signal, a wake-up or a message: a group that is parted, a stopped `pause`, and a queue.
+fn known_faults(cluster: &Cluster) -> Result<()> {
+    let code = "import ctypes, signal
+def fork(work):
+    child = os.fork()
+    if child == 0: work(); os._exit(0)
+    return child
+def wait():
+    with open('/proc/self/comm', 'w') as name: name.write('job')
+    signal.pause()
+ctypes.CDLL(None).msgget(7455, 0o1600)
+os.waitpid(fork(lambda: fork(wait)), 0)
+child = fork(wait)
+while not open(f'/proc/{child}/syscall').read().startswith('34 '): time.sleep(0.1)
+os.kill(child, signal.SIGSTOP); os.waitpid(child, os.WUNTRACED)";
+    let pid = job(cluster, code, "")?;
+    let child = cluster.sh(N1, &format!("pgrep -P {pid}"))?;
+    let why = as_user(cluster, N1, &format!("ssictl why {pid} --reboot -o json"));
+    cluster.sh(N1, "ipcrm -Q 7455")?;
+    end_jobs(cluster)?;
+    must_plan(
+        &serde_json::from_str::<Value>(&why?)?["programs"][0],
+        &[
+            ["groups", &format!("process group {pid}"), "changed"],
+            ["waits", &format!("the wait of process {child}"), "changed"],
+            ["ipc", "the other System V objects of its user", "left"],
+        ],
+    )
 }
 
 /// A node that has to park a program saves its temporary files, so `--strict` finds no loss.

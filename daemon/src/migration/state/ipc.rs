@@ -9,12 +9,16 @@ use ssi::proto::uapi::Reason;
 use unum_api::failure::Failure;
 
 use super::{Stage, State, Target, Tree};
-use crate::migration::intent::Medium;
+use crate::migration::intent::{Accepts, Medium};
 use crate::migration::plan::{Fate, Plan};
 use crate::process::{ipc, proc};
 
-/// The name of one shared queue or set of semaphores.
-pub(crate) struct SharedIpc(Option<String>);
+pub(crate) struct SharedIpc {
+    /// The name of one shared queue or set of semaphores.
+    shared: Option<String>,
+    /// Whether the user owns any. Nothing tells which of their IDs the processes know.
+    has_owner: bool,
+}
 
 /// Names an object that the processes `pids` below `roots` share with relatives. Blocks.
 pub(crate) fn shared_by(roots: &[u32], pids: &[u32]) -> Option<String> {
@@ -30,15 +34,18 @@ impl State for SharedIpc {
     }
 
     fn survey(tree: &Tree) -> Result<Self, Failure> {
-        Ok(Self(
-            (!tree.selection.is_unstarted)
+        let has_run = !tree.selection.is_unstarted;
+        let is_owner = |uid: &u32| ipc::owners().contains(uid);
+        Ok(Self {
+            shared: has_run
                 .then(|| shared_by(&tree.roots(), &tree.pids))
                 .flatten(),
-        ))
+            has_owner: has_run && proc::uids(tree.selection.pid).first().is_some_and(is_owner),
+        })
     }
 
     fn plan(&self, _: Option<&Target>, plan: &mut Plan) -> Result<(), Failure> {
-        match &self.0 {
+        match &self.shared {
             Some(what) if plan.intent.to == Medium::Node => {
                 return Err(Failure::refused(Reason::SysvIpc, what));
             }
@@ -49,13 +56,27 @@ impl State for SharedIpc {
                 plan.tell(Fate::Changed, "System V objects", shared.as_ref().map(note));
             }
         }
+        let intent = plan.intent;
+        if self.has_owner && (intent.to != Medium::Disk || intent.accepts == Accepts::Anything) {
+            let note = "of its user's System V queues and semaphores, it keeps only those that it has used last";
+            plan.add(Fate::Left, "the other System V objects of its user")
+                .note = (!intent.forwards).then(|| note.to_owned());
+        }
         Ok(())
     }
 
     #[cfg(test)]
     fn examples(table: &mut super::Examples) {
-        table.row("semaphores of a parent that stays", |_, _| {
-            Self(Some("semaphores 1".into()))
+        table.row("semaphores of a parent that stays", |_, _| Self {
+            shared: Some("semaphores 1".into()),
+            has_owner: false,
         });
+        table.row(
+            "a queue of its user that another program has used last",
+            |_, _| Self {
+                shared: None,
+                has_owner: true,
+            },
+        );
     }
 }
