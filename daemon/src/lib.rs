@@ -34,3 +34,4 @@ pub mod sys;
 pub mod this_node;
 pub mod transport;
 mod volumes;
+pub mod worker;

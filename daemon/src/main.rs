@@ -75,6 +75,7 @@ fn version() -> String {
 }
 
 fn main() -> ExitCode {
+    ssid::worker::enter();
     // Must be called before anything else is opened.
     let sockets = Sockets::inherited();
     let arguments = Arguments::parse();

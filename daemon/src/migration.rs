@@ -12,6 +12,7 @@ pub mod expected;
 pub mod file_hashes;
 pub mod harmless;
 pub(crate) mod intent;
+pub mod layout;
 pub mod logins;
 pub mod members;
 pub mod network;

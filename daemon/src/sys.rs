@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use aya::maps::{MapInfo, MapType};
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
-use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -236,94 +235,56 @@ pub struct FileUser {
     pub groups: Vec<u32>,
 }
 
-/// Holds the previous credentials of this thread for file accesses, and restores them when dropped.
-struct OpeningAs(FileUser);
+impl FileUser {
+    /// A user who has only the group `nogroup`.
+    pub fn without_groups(uid: u32) -> Self {
+        let (gid, groups) = (ssi::image::NO_GROUP, Vec::new());
+        Self { uid, gid, groups }
+    }
+}
 
-impl OpeningAs {
-    /// Sets the credentials of this thread only, and returns the previous ones. The functions of `libc` would change
-    /// all threads.
-    fn set(user: &FileUser) -> io::Result<FileUser> {
-        let mut groups = vec![0u32; 65_536];
-        // SAFETY: the kernel writes at most `groups.len()` groups, and reads exactly `n` groups.
-        unsafe {
-            let n = libc::syscall(libc::SYS_getgroups, groups.len(), groups.as_mut_ptr());
-            groups.truncate(usize::try_from(check(n)?).map_err(io::Error::other)?);
-            if groups != user.groups {
-                let (n, all) = (user.groups.len(), user.groups.as_ptr());
-                check(libc::syscall(libc::SYS_setgroups, n, all))?;
+/// Whether this process executes the functions that the daemon names. Offsets of functions count from its address.
+static ACCEPTS_FUNCTIONS: AtomicBool = AtomicBool::new(false);
+
+/// Makes [`Function::at`] work. Only a worker calls this: all its input comes from the daemon, which runs the same executable.
+pub(crate) fn accept_functions() {
+    ACCEPTS_FUNCTIONS.store(true, Ordering::Relaxed);
+}
+
+/// A pointer to a function, which another process of this executable finds by its offset.
+pub(crate) trait Function: Sized {
+    fn offset(self) -> usize;
+
+    /// The function of this type that has this offset in the daemon. `None` outside a worker.
+    fn at(offset: usize) -> Option<Self>;
+}
+
+macro_rules! functions {
+    ($(<$($generic:ident),*> $type:ty;)*) => {$(
+        impl<$($generic),*> Function for $type {
+            fn offset(self) -> usize {
+                (self as *const ()).addr().wrapping_sub((&raw const ACCEPTS_FUNCTIONS).addr())
+            }
+
+            fn at(offset: usize) -> Option<Self> {
+                let code = std::ptr::with_exposed_provenance::<()>((&raw const ACCEPTS_FUNCTIONS).addr().wrapping_add(offset));
+                // SAFETY: in a worker, the offset is that of a function of this type. The executable is loaded as a whole, so the
+                // function has the same distance from the static in each of its processes.
+                ACCEPTS_FUNCTIONS.load(Ordering::Relaxed).then(|| unsafe { std::mem::transmute::<*const (), Self>(code) })
             }
         }
-        // SAFETY: the arguments are plain numbers. Both calls always return the previous ID.
-        let (gid, uid) = unsafe {
-            let gid = libc::syscall(libc::SYS_setfsgid, user.gid);
-            (gid, libc::syscall(libc::SYS_setfsuid, user.uid))
-        };
-        let id = |n| u32::try_from(n).map_err(io::Error::other);
-        let before = FileUser {
-            uid: id(uid)?,
-            gid: id(gid)?,
-            groups,
-        };
-        // SAFETY: the argument is a plain number. It is not a valid ID, so the call only returns
-        // the current one.
-        let now = unsafe { libc::syscall(libc::SYS_setfsuid, u32::MAX) };
-        if id(now)? == user.uid {
-            Ok(before)
-        } else {
-            drop(Self(before));
-            Err(io::ErrorKind::PermissionDenied.into())
-        }
-    }
+    )*};
+}
+functions! {
+    <A, R> fn(A) -> R;
+    <T, A, R> fn(&mut T, A) -> R;
 }
 
-impl Drop for OpeningAs {
-    fn drop(&mut self) {
-        if Self::set(&self.0).is_err() {
-            // Otherwise this thread would continue with the credentials of another user.
-            std::process::abort();
-        }
-    }
-}
-
-/// Restores the capabilities of this thread when dropped.
-struct Capabilities(CapabilitySets);
-
-impl Capabilities {
-    /// Changes the effective capabilities of this thread.
-    fn set(effective: impl FnOnce(CapabilitySets) -> CapabilitySet) -> io::Result<Self> {
-        let before = capabilities(None)?;
-        set_capabilities(
-            None,
-            CapabilitySets {
-                effective: effective(before),
-                ..before
-            },
-        )?;
-        Ok(Self(before))
-    }
-}
-
-impl Drop for Capabilities {
-    fn drop(&mut self) {
-        if set_capabilities(None, self.0).is_err() {
-            std::process::abort();
-        }
-    }
-}
-
-/// Calls `f` on this thread with the rights and disk quotas of `user`, and without capabilities. This is the only way in which the
-/// daemon follows a user's paths. Root keeps his capabilities, except to exceed quotas and to follow the links of others in `/proc`.
-///
-/// # Errors
-/// Errors of the system calls; `EPERM` if the caller is not root.
-pub fn opening_as<R>(user: &FileUser, f: impl FnOnce() -> R) -> io::Result<R> {
-    let _ids = OpeningAs(OpeningAs::set(user)?);
-    let _capabilities = Capabilities::set(|now| match user.uid {
-        0 => now.effective - CapabilitySet::SYS_PTRACE - CapabilitySet::SYS_RESOURCE,
-        _ => CapabilitySet::empty(),
-    })?;
-    Ok(f())
-}
+/// The executable of the unit tests has no `main` of its own that could become a worker.
+#[cfg(test)]
+#[used]
+#[unsafe(link_section = ".init_array")]
+static BEFORE_TESTS: extern "C" fn() = tests::enter_worker;
 
 /// The process that used this semaphore last, if there is such a semaphore.
 pub fn last_user_of_semaphore(set: i32, number: i32) -> Option<u32> {

@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::drain::Counter;
 use crate::files::nfs;
-use crate::harness::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node};
+use crate::harness::cluster::{COMMAND, Cluster, Kind, N1, N2, N3, Node, USER};
 use crate::harness::host::eventually;
 use crate::harness::members::{SOON, ok};
 use crate::harness::place::task;
@@ -81,6 +81,7 @@ pub fn tests() -> Vec<Test> {
     tests.extend([
         Test::new("checkpoint-elsewhere", elsewhere).calm(),
         Test::new("checkpoint-quota", quota),
+        Test::new("checkpoint-worker", worker).on(Leg::Systemd),
         Test::new("checkpoint-recorded", recorded::resume),
         Test::new("recorded-stores", recorded::stores).on(Leg::Emulated),
         Test::new("recorded-ssi", recorded::ssi).on(Leg::Emulated),
@@ -99,6 +100,16 @@ pub fn tests() -> Vec<Test> {
 fn case(cluster: &Cluster, name: &str, directory: &str) -> Result<()> {
     let script = cluster.program(Kind::Script, "checkpoint.py", &[N1])?;
     ok(cluster.exec_with(N1, &["python3", &script, name, directory], b"", 3 * COMMAND)?).map(drop)
+}
+
+/// The worker of a user runs in his slice, and its loss costs no file.
+fn worker(cluster: &Cluster) -> Result<()> {
+    let script = cluster.program(Kind::Script, "worker.py", &[N1])?;
+    let line = format!(
+        "systemd-run --scope --slice user-{USER}.slice setpriv --reuid user --regid user --init-groups \
+        python3 {script} /user-{USER}.slice/unum-workers"
+    );
+    ok(cluster.exec_with(N1, &["sh", "-c", &line], b"", 3 * COMMAND)?).map(drop)
 }
 
 fn as_user(cluster: &Cluster, on: Node, script: &str) -> Result<String> {

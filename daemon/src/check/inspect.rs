@@ -13,14 +13,16 @@ use unum_api::failure::Failure;
 
 use crate::base::command;
 use crate::load::outlook;
+use crate::migration::layout::Layout;
 use crate::migration::plan::paths;
 use crate::migration::shared_mounts;
 use crate::ports::servers::Ports;
-use crate::process::proc;
+use crate::sys::FileUser;
 use crate::this_node::{ASK_IN, ThisNode, blocking};
 use crate::transport::messages::check::{Inspect, Inspected, MessagePort};
 use crate::transport::messages::plan::Needs;
 use crate::transport::messages::{MAX_MESSAGE_BYTES, Mount};
+use crate::worker::Worker;
 
 /// TCP tries three times in this time.
 const CONNECT_IN: Duration = Duration::from_secs(5);
@@ -64,7 +66,8 @@ async fn mounts(theirs: Vec<Mount>) -> Result<(Vec<Mount>, Vec<bool>), Failure> 
     let turn = MOUNTS.lock().await;
     blocking(move || {
         let _turn = turn;
-        let served = paths::answer(&Needs::default(), &theirs, proc::path)?.served;
+        let root = Worker::new(FileUser::without_groups(0));
+        let served = paths::answer(&root, &Layout::default(), &Needs::default(), &theirs)?.served;
         let found = shared_mounts::are_here(&theirs).into_iter().zip(served);
         Ok((
             shared_mounts::all(),

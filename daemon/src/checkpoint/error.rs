@@ -6,6 +6,8 @@ use std::io;
 
 use unum_api::failure::Failure;
 
+use crate::worker::Lost;
+
 /// A [`Failure`] to which errors of the store convert.
 #[derive(Debug)]
 pub(super) struct Error(pub Failure);
@@ -57,6 +59,12 @@ pub(super) fn about_file(path: &[u8], what: impl std::fmt::Display) -> Error {
 impl From<Failure> for Error {
     fn from(f: Failure) -> Self {
         Self(f)
+    }
+}
+
+impl From<Lost> for Error {
+    fn from(lost: Lost) -> Self {
+        Self(lost.into())
     }
 }
 

@@ -305,6 +305,7 @@ impl Recording<'_> {
             self.detail.mount_points =
                 mount_points::in_use(&unum_api::mounts::own()?, &self.detail.paths_in_use());
         }
+        self.noting.view.worker.must_be_alive()?;
         let mut head = std::mem::take(&mut self.head);
         head.notes = self.plan.sentences(Fate::Kept);
         self.writer.add_inline(Part::Records, records)?;

@@ -269,14 +269,19 @@ impl Images {
         };
         let view = self.view_of(&request)?;
         // After an outage, the client may take a name for that of a file which was set aside meanwhile.
-        wait(self.here.module.expire_caches(view.user.uid)).map_err(|e| failure(head.pid, e))?;
-        must_be_mounted(&view, &image.detail.mount_points, &occasion)?;
+        wait(self.here.module.expire_caches(view.worker.user.uid))
+            .map_err(|e| failure(head.pid, e))?;
+        view.trust(must_be_mounted(
+            &view,
+            &image.detail.mount_points,
+            &occasion,
+        ))?;
         let rights = Rights {
             view: &view,
             summary: &summary,
             knows_openers: self.here.module.knows_openers(),
         };
-        notes.extend(rights.settle(image, ask, goes_back, &mut changes)?);
+        notes.extend(view.trust(rights.settle(image, ask, goes_back, &mut changes))?);
         let turn = goes_back
             .then(|| self.appenders.take_turn(head.pid, &image.detail))
             .transpose()?;
@@ -286,13 +291,7 @@ impl Images {
                     .shared_logs(&view, &self.store, head, &image.detail, &occasion);
         }
         let mut aside = Aside::new(&view);
-        notes.extend(settle(
-            &mut aside,
-            image,
-            &summary,
-            &occasion,
-            &mut changes,
-        )?);
+        notes.extend(view.trust(settle(&mut aside, image, &summary, &occasion, &mut changes))?);
         if goes_back {
             self.appenders
                 .restarted(&view, head.pid, &summary, &occasion.shared_logs);
@@ -311,7 +310,7 @@ impl Images {
         notes.extend(prepared.fit.iter().flat_map(|fit| fit.cgroup_notes.clone()));
         let started = self
             .judge(image, &request, &prepared, &mut changes)
-            .and_then(|()| cgroup::reopen(&view, own, &request, &summary, &mut changes))
+            .and_then(|()| view.trust(cgroup::reopen(&view, own, &request, &summary, &mut changes)))
             .map(|said| notes.extend(said))
             .and_then(|()| self.start(image, head, &summary, &view, &changes));
         wait(self.here.incoming.settle(token));
@@ -434,12 +433,12 @@ impl Images {
         changes: &Changes,
     ) -> Result<Option<Watched>> {
         let lookup = |path: &[u8], mask| {
-            view.at(path, |path| {
-                super::watches::Watched::at(path, mask, head.made_ms)
+            view.at(path, (mask, head.made_ms), |path, (mask, made_ms)| {
+                super::watches::Watched::at(path, mask, made_ms)
             })
             .ok()
         };
-        let records = changes.apply(&image.records, summary, &lookup)?;
+        let records = view.trust(changes.apply(&image.records, summary, &lookup))?;
         let (tape, theirs, buffers) = new_tape()?;
         wait(
             self.here

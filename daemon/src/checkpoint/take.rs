@@ -26,6 +26,7 @@ use crate::migration::plan::Plan;
 use crate::migration::plan::capacity::room_of;
 use crate::migration::plan::memory::Scratch;
 use crate::migration::same_file::Servers;
+use crate::migration::sessions::GuestMounts;
 use crate::migration::state::Selection;
 use crate::migration::{directories, shared_mounts, tree_user};
 use crate::module::failure;
@@ -33,6 +34,7 @@ use crate::module::tape::{Storing, Tape};
 use crate::process::proc;
 use crate::transport::messages::Prepare;
 use crate::transport::messages::checkpoint::Head;
+use crate::worker::Worker;
 
 /// A family goes on during its checkpoint if so much memory is free, or as much as it has.
 const SPARE_BYTES: u64 = 2 << 30;
@@ -57,9 +59,10 @@ async fn watch_memory(tape: Arc<Tape>, pid: u32, least: u64) {
 impl Images {
     pub(super) fn view_of(&self, request: &Prepare) -> Result<View> {
         let user = tree_user::of_request(request);
+        let mounts = wait(self.here.incoming.mounts_of(request.session.clone(), &user))?;
         Ok(View {
-            mounts: wait(self.here.incoming.mounts_of(request.session.clone(), &user))?,
-            user,
+            layout: GuestMounts::layout(mounts.as_ref()),
+            worker: Worker::new(user),
         })
     }
 
@@ -167,11 +170,7 @@ impl Images {
         let needs = request.needs.clone().unwrap_or_default();
         // What no restart could do must fail while the program lives.
         crate::migration::cgroup_filters::must_have(own, order.head.uid, &needs.filters)?;
-        directories::as_user(&view.user, || {
-            directories::must_exist(&request.dirs, |path| {
-                directories::place(view.mounts.as_ref(), path)
-            })
-        })?;
+        directories::must_exist(&view.worker, &view.layout, &request.dirs)?;
         let mut bytes = needs.private_bytes.saturating_add(needs.shared_bytes);
         // An attempt to store does not give up for the size of deleted files: they may be left out, or compress well.
         if order.is_dry || order.is_crossing {
@@ -193,7 +192,12 @@ impl Images {
         let files = if order.is_dry {
             plan.directions.equal.clone()
         } else {
-            keep_mapped(&view, claim, &plan.directions.equal, &mut detail)?
+            view.trust(keep_mapped(
+                &view,
+                claim,
+                &plan.directions.equal,
+                &mut detail,
+            ))?
         };
         let spare = needs.private_bytes.min(SPARE_BYTES);
         what.afterwards = match order.ends() {
@@ -236,7 +240,7 @@ impl Images {
         .map_err(|e| failure(pid, e))?;
         let watch = (what.afterwards == Afterwards::Forks)
             .then(|| tokio::spawn(watch_memory(Arc::clone(&tape), pid, spare / 2)));
-        let result = recording.run();
+        let result = view.trust(recording.run());
         tape.cut();
         let was_tight = watch
             .as_ref()

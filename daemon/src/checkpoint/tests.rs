@@ -211,17 +211,10 @@ fn no_path_of_an_image_leads_into_another_process() {
         .spawn()
         .unwrap();
     let view = super::files::View {
-        user: crate::sys::FileUser {
-            uid: 65534,
-            gid: 65534,
-            groups: Vec::new(),
-        },
-        mounts: None,
+        worker: crate::worker::Worker::new(crate::sys::FileUser::without_groups(65534)),
+        layout: Default::default(),
     };
-    let found = view.at(
-        format!("/proc/{}/root/etc", other.id()).as_bytes(),
-        std::path::Path::metadata,
-    );
+    let found = view.status(format!("/proc/{}/root/etc", other.id()).as_bytes());
     other.kill().and_then(|()| other.wait()).unwrap();
     assert!(found.unwrap_err().to_string().contains("symbolic link"));
 }

@@ -13,6 +13,7 @@ use ssi::image::{InotifyEntry, InotifyState, fixed};
 use zerocopy::IntoBytes;
 
 use super::error::Result;
+use crate::worker::marshal;
 
 /// A directory with more entries counts as changed.
 const MAX_ENTRIES: usize = 1 << 14;
@@ -28,6 +29,8 @@ pub(super) struct Watched {
     /// The events that stand for its changes.
     missed: u32,
 }
+
+marshal!(Watched { ino, missed });
 
 /// Looks up the path of a watch with a mask.
 pub(super) type Lookup<'a> = &'a dyn Fn(&[u8], u32) -> Option<Watched>;

@@ -90,7 +90,7 @@ impl Cluster {
                 if let Some(home) = crate::transport::messages::node(p.home)
                     && home != self.node.own()
                 {
-                    carry::incoming::expect_guest(p.pid, home, p.fsuid, p.fsgid);
+                    carry::incoming::expect_guest(p.pid, home, p.fsuid);
                 }
                 let (pid, is_new_job) = (p.pid, self.balancer.expects_start(p.pid));
                 placement.prepare_for(from, p, is_new_job, replies).await;

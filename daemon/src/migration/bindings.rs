@@ -2,8 +2,10 @@
 
 //! The bindings of a cluster session go along with its processes: the target makes them again, with the rights of their user.
 
+use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::fs::{self, File};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, makedev, statx};
@@ -14,6 +16,7 @@ use unum_api::failure::Failure;
 use crate::migration::sandbox;
 use crate::process::mounts;
 use crate::process::{proc, ties};
+use crate::worker::Worker;
 
 /// Those of a process, in the form that is the same on all nodes.
 pub fn of(pid: u32) -> Vec<Binding> {
@@ -123,17 +126,19 @@ fn misleading(pid: u32) -> Option<PathBuf> {
             && found.stx_nlink != 0)
             .then_some(path)
     });
+    let worker = LazyCell::new(|| proc::file_user(pid).map(Worker::new));
     let is_other = |one: &Binding| {
-        let root = File::open(own.join("root")).ok()?;
-        let below = one.target.strip_prefix("/").ok()?;
-        let top = || statx(&root, below, AtFlags::STATX_DONT_SYNC, StatxFlags::INO);
-        let top = crate::sys::opening_as(&proc::file_user(pid)?, top)
-            .ok()?
-            .ok()?;
-        Some(
-            !one.mark
-                .starts_with(&[makedev(top.stx_dev_major, top.stx_dev_minor), top.stx_ino]),
-        )
+        let root = OwnedFd::from(File::open(own.join("root")).ok()?);
+        let below = one.target.strip_prefix("/").ok()?.to_owned();
+        let top = worker.as_ref()?.call((root, below), |(root, below)| {
+            let top = statx(&root, below, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
+            Some(vec![
+                makedev(top.stx_dev_major, top.stx_dev_minor),
+                top.stx_ino,
+            ])
+        });
+        // A binding that cannot be checked does not go along.
+        top.map_or(Some(true), |top| Some(!one.mark.starts_with(&top?)))
     };
     covered.or_else(|| {
         Some(

@@ -30,8 +30,10 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 
+pub(crate) use self::crowded::Crowded;
 use self::places::Found;
-use crate::transport::messages::carry::{ExtendedAttribute, Offer};
+use crate::transport::messages::carry::{Carry, ExtendedAttribute, Offer, Receipt};
+use crate::worker::marshal;
 
 /// Which temporary files of its user go with a tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +44,13 @@ pub enum Scope {
     All,
 }
 
+marshal!(Scope, |this, to| to.slice(&[*this as u8]), |from| {
+    [Self::Counters, Self::All]
+        .get(usize::from(*from.slice()?.first()?))
+        .copied()
+});
+marshal!(messages: Carry, Receipt, ExtendedAttribute);
+
 /// The temporary files of a user.
 pub(crate) struct Listed {
     /// Each with whether it is a directory.
@@ -50,9 +59,9 @@ pub(crate) struct Listed {
     pub stays: BTreeMap<PathBuf, String>,
 }
 
-/// `size` says how much of a file counts for the limit of all. Blocks.
-pub(crate) fn list(uid: u32, size: &dyn Fn(&Path, &Metadata) -> u64) -> Listed {
-    let scan = scan::Scan::with_common(&users::places_of(uid), size);
+/// Runs in the user's worker. `size` says how much of a file counts for the limit of all.
+pub(crate) fn list(uid: u32, crowded: Crowded, size: &dyn Fn(&Path, &Metadata) -> u64) -> Listed {
+    let scan = scan::Scan::with_common(&users::places_of(uid), crowded, size);
     let files = scan.files.into_iter();
     Listed {
         files: files.map(|(path, file)| (path, file.1.is_dir())).collect(),

@@ -2,7 +2,6 @@
 
 //! The working and open directories of processes that move. Their target must have them under the same paths.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use ssi::proto::uapi::Reason;
@@ -11,11 +10,13 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use unum_api::failure::Failure;
 
+use crate::migration::layout::Layout;
 use crate::migration::sandbox;
 use crate::migration::sessions::GuestMounts;
 use crate::process::{proc, ties};
-use crate::sys::{self, FileUser};
+use crate::sys::FileUser;
 use crate::transport::messages::{self, Directories};
+use crate::worker::Worker;
 
 /// Longest path that is accepted.
 const MAX_PATH_BYTES: usize = 4096;
@@ -79,18 +80,20 @@ pub fn check(paths: &[Vec<u8>]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Looks for directories with the rights of the calling thread. This daemon finds a path of the process at `place`. Blocks.
+/// Looks for directories with the rights of a worker, so that its user learns nothing about those of others. Blocks.
 ///
 /// # Errors
 /// Names the first one that does not exist.
-pub fn must_exist(paths: &[Vec<u8>], place: impl Fn(&[u8]) -> PathBuf) -> Result<(), Failure> {
-    match paths.iter().find(|path| !place(path).is_dir()) {
-        Some(path) => {
-            let name = String::from_utf8_lossy(path);
-            Err(Failure::refused(Reason::MissingPath, name))
-        }
-        None => Ok(()),
-    }
+pub fn must_exist(worker: &Worker, layout: &Layout, paths: &[Vec<u8>]) -> Result<(), Failure> {
+    let missing = worker.call((layout.clone(), paths.to_vec()), |(layout, paths)| {
+        paths.into_iter().find(|path| !layout.place(path).is_dir())
+    })?;
+    missing.map_or(Ok(()), |path| {
+        Err(Failure::refused(
+            Reason::MissingPath,
+            String::from_utf8_lossy(&path),
+        ))
+    })
 }
 
 /// Looks for the directories of a process that only asks whether it could come. What is not known in time is left to the move.
@@ -102,45 +105,20 @@ pub async fn look_for(needed: Directories, mounts: Option<GuestMounts>) -> Resul
         let permit = LOOKS.acquire().await.ok()?;
         let look = move || {
             let _permit = permit;
-            must_reach(needed, mounts.as_ref())
+            check(&needed.paths)?;
+            let worker = Worker::new(FileUser {
+                uid: needed.fsuid,
+                gid: needed.fsgid,
+                groups: needed.groups,
+            });
+            must_exist(
+                &worker,
+                &GuestMounts::layout(mounts.as_ref()),
+                &needed.paths,
+            )
         };
         spawn_blocking(look).await.ok()
     };
     let found = timeout(LOOK_IN, look).await;
     found.ok().flatten().unwrap_or(Ok(()))
-}
-
-/// Looks with the rights of the process, so that its user learns nothing about the directories of others. Blocks.
-pub(super) fn must_reach(needed: Directories, mounts: Option<&GuestMounts>) -> Result<(), Failure> {
-    check(&needed.paths)?;
-    let user = FileUser {
-        uid: needed.fsuid,
-        gid: needed.fsgid,
-        groups: needed.groups,
-    };
-    as_user(&user, || {
-        must_exist(&needed.paths, |path| place(mounts, path))
-    })
-}
-
-/// Where this daemon finds a path of a process that has these mounts, or else those of the machine.
-pub fn place(mounts: Option<&GuestMounts>, path: &[u8]) -> PathBuf {
-    match mounts {
-        Some(mounts) => mounts.on_machine(&proc::path(path)),
-        None => proc::path(path),
-    }
-}
-
-/// Calls `look` on this thread with the rights that a process has to files.
-///
-/// # Errors
-/// Those of `look`, and a refusal if the thread cannot get these rights.
-pub fn as_user<R>(
-    user: &FileUser,
-    look: impl FnOnce() -> Result<R, Failure>,
-) -> Result<R, Failure> {
-    sys::opening_as(user, look).unwrap_or_else(|e| {
-        let text = format!("cannot act as the user of the process: {e}");
-        Err(Failure::refused(Reason::TargetRefused, text))
-    })
 }

@@ -11,23 +11,27 @@
 //! are not cached.
 
 use std::collections::HashMap;
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use aws_lc_rs::digest::{Context, SHA256};
 use nix::sys::stat::{major, minor};
-use nix::sys::statfs::{FsType, HUGETLBFS_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, fstatfs};
+use nix::sys::statfs::{
+    FUSE_SUPER_MAGIC, FsType, HUGETLBFS_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, fstatfs,
+};
 use nix::unistd::{Pid, gettid};
 use ssi::proto::uapi::FileMark;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::base::priority;
+use crate::sys::FileUser;
+use crate::worker::{Remote, Status, Worker, ask};
 
 /// A SHA-256 hash.
 pub type Sha256 = [u8; 32];
@@ -54,70 +58,58 @@ const TURN_IN: Duration = Duration::from_secs(30);
 const SETTLE_S: i64 = 2;
 /// `RAMFS_MAGIC` of `linux/magic.h`.
 const RAMFS_MAGIC: FsType = FsType(0x8584_58f6);
+/// How often a worker tells that it still reads.
+const TELL_EVERY: Duration = Duration::from_secs(1);
 /// Bytes per read.
 const CHUNK_BYTES: usize = 128 * 1024;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Key {
-    dev: u64,
-    ino: u64,
-    size: u64,
-    mtime: (i64, i64),
-    ctime: (i64, i64),
-}
-
-impl Key {
-    fn of(m: &Metadata) -> Self {
-        Self {
-            dev: m.dev(),
-            ino: m.ino(),
-            size: m.size(),
-            mtime: (m.mtime(), m.mtime_nsec()),
-            ctime: (m.ctime(), m.ctime_nsec()),
-        }
-    }
-
-    /// The file's identity and version in the format of the module.
-    fn mark(&self) -> FileMark {
-        let changed = self.ctime.0.saturating_mul(1_000_000_000);
-        let id = |n| u32::try_from(n).unwrap_or(0);
-        FileMark {
-            major: id(major(self.dev)),
-            minor: id(minor(self.dev)),
-            ino: self.ino,
-            size_bytes: self.size,
-            changed_ns: changed.saturating_add(self.ctime.1).cast_unsigned(),
-        }
-    }
-
-    fn settled(&self) -> bool {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |d| i64::try_from(d.as_secs()).unwrap_or(0));
-        self.mtime.0.max(self.ctime.0) + SETTLE_S < now
-    }
-}
-
 /// Identifies a file and its last change for the module.
-pub fn mark_of(file: &Metadata) -> FileMark {
-    Key::of(file).mark()
+pub fn mark_of(file: &Status) -> FileMark {
+    let id = |n| u32::try_from(n).unwrap_or(0);
+    FileMark {
+        major: id(major(file.dev)),
+        minor: id(minor(file.dev)),
+        ino: file.ino,
+        size_bytes: file.bytes,
+        changed_ns: file.changed_ns.cast_unsigned(),
+    }
 }
 
-/// The content of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Content {
-    /// Hash of the content.
-    pub sha256: Sha256,
-    /// Length of the content.
-    pub size_bytes: u64,
-    /// Identity and version of the file that was read.
-    pub mark: FileMark,
+/// The key of the cache. A write-back may change the blocks of a file, which do not count.
+fn key(file: &Status) -> Status {
+    Status {
+        allocated_bytes: 0,
+        ..*file
+    }
+}
+
+fn is_settled(file: &Status) -> bool {
+    let now_s = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |d| i64::try_from(d.as_secs()).unwrap_or(0));
+    file.modified_ns.max(file.changed_ns) / 1_000_000_000 + SETTLE_S < now_s
+}
+
+/// In a worker: opens the regular file behind an `O_PATH` handle, and so gets its present attributes from a file server.
+///
+/// # Errors
+/// When it is no regular file, or cannot be opened.
+pub fn open_regular(handle: &File) -> io::Result<(Status, Option<File>)> {
+    // Checked before opening, because opening a device may have side effects.
+    if !handle.metadata()?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    // The owner may hold a lease on the file.
+    let mut options = File::options();
+    options.read(true).custom_flags(libc::O_NONBLOCK);
+    let file = options.open(format!("/proc/self/fd/{}", handle.as_raw_fd()))?;
+    Ok((file.metadata()?.into(), Some(file)))
 }
 
 /// The cached hashes.
 #[derive(Debug)]
 pub struct FileHashes {
-    known: Mutex<HashMap<Key, Sha256>>,
+    known: Mutex<HashMap<Status, Sha256>>,
     jobs: Arc<Semaphore>,
     threads: Arc<Semaphore>,
     stalled: Duration,
@@ -141,61 +133,43 @@ pub struct Reading<'a> {
     room_bytes: u64,
     /// Grows while the job reads.
     progress: Arc<AtomicU64>,
+    /// After this time without progress, the job is given up.
+    patience: Duration,
 }
 
 impl Reading<'_> {
-    /// Hashes the regular file at `path`. Blocks.
+    /// A worker that does not outlive this job, even if it waits for a file server.
+    pub fn worker(&self, user: FileUser) -> Worker {
+        Worker::with_patience(user, self.patience)
+    }
+
+    /// Hashes a file that [`open_regular`] has found in this state. Blocks.
     ///
     /// # Errors
-    /// When the file cannot be opened or read, is not a regular file, changes while it is read, or exceeds the limit
-    /// for one file or for the whole migration.
-    pub fn of(&mut self, path: &Path) -> io::Result<Content> {
+    /// When the file cannot be read, changes meanwhile, or exceeds the limit for one file or for the whole migration.
+    pub fn hash(&mut self, file: &Remote<File>, found: &Status) -> io::Result<Sha256> {
         self.progress.fetch_add(1, Relaxed);
-        let not_regular = || io::Error::other("not a regular file");
-        // Checked before opening, because opening a device may have side effects.
-        if !path.metadata()?.is_file() {
-            return Err(not_regular());
-        }
-        // Opening must not block: the owner may hold a lease on the file, or may have replaced it with a pipe.
-        let mut file = File::options()
-            .read(true)
-            .custom_flags(libc::O_NONBLOCK)
-            .open(path)?;
-        let metadata = file.metadata()?;
-        if !metadata.is_file() {
-            return Err(not_regular());
-        }
-        let key = Key::of(&metadata);
-        if key.size > MAX_FILE_BYTES {
+        if found.bytes > MAX_FILE_BYTES {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
-        let known = self.file_hashes.known(&key);
-        let sha256 = match known {
-            Some(sha256) => sha256,
-            None => {
-                let room = self.room_bytes.checked_sub(key.size);
-                self.room_bytes = room.ok_or(io::ErrorKind::FileTooLarge)?;
-                let cacheable = key.settled() && shows_stores(&file);
-                let sha256 = read(&mut file, key.size, &self.progress)?;
-                if Key::of(&file.metadata()?) != key {
-                    return Err(io::Error::other("the file changes"));
-                }
-                if cacheable {
-                    self.file_hashes.remember(key, sha256);
-                }
-                sha256
-            }
+        if let Some(sha256) = self.file_hashes.known(&key(found)) {
+            return Ok(sha256);
+        }
+        let room = self.room_bytes.checked_sub(found.bytes);
+        self.room_bytes = room.ok_or(io::ErrorKind::FileTooLarge)?;
+        let note_progress = |(): ()| {
+            self.progress.fetch_add(1, Relaxed);
         };
-        Ok(Content {
-            sha256,
-            size_bytes: key.size,
-            mark: key.mark(),
-        })
+        let (sha256, is_cacheable) = file.converse(*found, read, note_progress)??;
+        if is_cacheable {
+            self.file_hashes.remember(key(found), sha256);
+        }
+        Ok(sha256)
     }
 }
 
 impl FileHashes {
-    fn known(&self, key: &Key) -> Option<Sha256> {
+    fn known(&self, key: &Status) -> Option<Sha256> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.get(key).copied()
     }
@@ -206,10 +180,11 @@ impl FileHashes {
             file_hashes: self,
             room_bytes: MAX_JOB_BYTES,
             progress: Arc::default(),
+            patience: self.stalled,
         }
     }
 
-    fn remember(&self, key: Key, sha256: Sha256) {
+    fn remember(&self, key: Status, sha256: Sha256) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if known.len() >= MAX_REMEMBERED {
             known.clear();
@@ -236,7 +211,7 @@ impl FileHashes {
 
     async fn run<T: Send + 'static>(
         self: &Arc<Self>,
-        mut stalls: u32,
+        most_stalls: u32,
         job: impl FnOnce(&mut Reading<'_>) -> T + Send + 'static,
     ) -> Option<T> {
         let places = u32::from(!priority::is_urgent());
@@ -251,17 +226,19 @@ impl FileHashes {
         let (file_hashes, read) = (Arc::clone(self), Arc::clone(&progress));
         let worker = Arc::new(OnceLock::new());
         let me = Arc::clone(&worker);
-        let mut task = tokio::task::spawn_blocking(move || {
+        let mut task = tokio::task::spawn_blocking(priority::inherited(move || {
             me.get_or_init(|| (gettid(), cpu_seconds(gettid())));
             let mut reading = Reading {
                 progress: read,
+                patience: file_hashes.stalled * (most_stalls + 1),
                 ..file_hashes.reading()
             };
             let result = job(&mut reading);
             drop(thread);
             result
-        });
+        }));
         let (mut turn, began, mut seen) = (Some(turn), Instant::now(), 0);
+        let mut stalls = most_stalls;
         loop {
             if let Ok(done) = timeout(self.stalled, &mut task).await {
                 return done.ok();
@@ -292,38 +269,39 @@ fn cpu_seconds(tid: Pid) -> u64 {
 /// Makes sure that from now on the file gets another time with each change, also by programs that have mapped it.
 /// Returns false if that is impossible.
 fn shows_stores(file: &File) -> bool {
-    // The files of an overlay may be in memory, too.
+    // The files of an overlay may be in memory, too. A user's own file system can say anything.
     let in_memory = [
         TMPFS_MAGIC,
         RAMFS_MAGIC,
         HUGETLBFS_MAGIC,
         OVERLAYFS_SUPER_MAGIC,
+        FUSE_SUPER_MAGIC,
     ];
     let on_disk = fstatfs(file).is_ok_and(|fs| !in_memory.contains(&fs.filesystem_type()));
     on_disk && file.sync_data().is_ok()
 }
 
-fn read(file: &mut File, size: u64, progress: &AtomicU64) -> io::Result<Sha256> {
-    let mut context = Context::new(&SHA256);
-    let mut chunk = vec![0; CHUNK_BYTES];
-    let mut total = 0;
-    loop {
-        let n = file.read(&mut chunk)?;
-        if n == 0 {
-            break;
-        }
+/// In a worker: the hash of a file, and whether it may be cached.
+fn read(file: &mut File, found: Status) -> io::Result<(Sha256, bool)> {
+    let is_cacheable = is_settled(&found) && shows_stores(file);
+    let (mut context, mut chunk) = (Context::new(&SHA256), vec![0; CHUNK_BYTES]);
+    let (mut total, mut told) = (0, Instant::now());
+    while let n @ 1.. = file.read(&mut chunk)? {
         total += n as u64;
-        progress.fetch_add(n as u64, Relaxed);
-        if total > size {
+        if total > found.bytes {
             return Err(io::Error::other("the file grows"));
         }
         context.update(&chunk[..n]);
+        if told.elapsed() > TELL_EVERY {
+            told = Instant::now();
+            ask::<(), ()>(&());
+        }
     }
-    context
-        .finish()
-        .as_ref()
-        .try_into()
-        .map_err(io::Error::other)
+    if key(&file.metadata()?.into()) != key(&found) {
+        return Err(io::Error::other("the file changes"));
+    }
+    let sha256 = context.finish().as_ref().try_into();
+    Ok((sha256.map_err(io::Error::other)?, is_cacheable))
 }
 
 #[cfg(test)]
@@ -331,6 +309,16 @@ mod tests {
     use super::*;
     use std::fs;
     use std::io::Write;
+    use std::path::Path;
+
+    impl Reading<'_> {
+        fn of(&mut self, path: &Path) -> io::Result<Sha256> {
+            let worker = self.worker(FileUser::without_groups(0));
+            let (found, file) =
+                worker.try_keep(path.to_owned(), |path| open_regular(&File::open(path)?))?;
+            self.hash(&file.unwrap(), &found)
+        }
+    }
 
     fn settle(path: &Path) {
         let file = File::options().write(true).open(path).unwrap();
@@ -343,8 +331,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), "abc").unwrap();
         let c = FileHashes::default().reading().of(file.path()).unwrap();
-        assert_eq!(c.size_bytes, 3);
-        assert_eq!(c.sha256[..4], [0xba, 0x78, 0x16, 0xbf]);
+        assert_eq!(c[..4], [0xba, 0x78, 0x16, 0xbf]);
     }
 
     #[test]
@@ -388,7 +375,7 @@ mod tests {
             let before = file_hashes.reading().of(file.path()).unwrap();
             mapped.store(2);
             let after = file_hashes.reading().of(file.path()).unwrap();
-            assert_ne!(before.sha256, after.sha256, "{}", file.path().display());
+            assert_ne!(before, after, "{}", file.path().display());
         }
     }
 
@@ -442,9 +429,8 @@ mod tests {
         let file_hashes = FileHashes::default();
         let files = [(); 5].map(|()| tempfile::NamedTempFile::new().unwrap());
         let mut reading = Reading {
-            file_hashes: &file_hashes,
             room_bytes: 25,
-            progress: Arc::default(),
+            ..file_hashes.reading()
         };
         let read = files.each_ref().map(|file| {
             fs::write(file.path(), [7; 10]).unwrap();

@@ -106,13 +106,14 @@ pub fn judge_again(pids: &[u32], since: SystemTime) -> Result<(), Failure> {
 
 fn judge_members(pids: &[u32], forwards_appends: bool) -> Result<Names, Failure> {
     let mut names = Names::of(pids.first().copied().unwrap_or(0), forwards_appends)?;
+    let worker = names.worker();
     for &pid in pids.iter().filter(|pid| proc::is_alive(**pid)) {
         judge_origin(pid, names.uid())?;
         for open in ties::open_here(pid) {
             judge_file(pid, &open, &mut names)?;
         }
         judge_mappings(pid)?;
-        names.judge(pid)?;
+        names.judge(&worker, pid)?;
     }
     Ok(names)
 }
@@ -131,7 +132,7 @@ pub fn judge_start(pid: u32, names: &mut Names) -> Result<(), Failure> {
         }
         judge_file(pid, &open, names)?;
     }
-    names.judge(pid)
+    names.judge(&names.worker(), pid)
 }
 
 /// Checks that a person has started a process, and has not said where it is to run.

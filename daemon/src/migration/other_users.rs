@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::PathBuf;
 
 use ssi::proto::id::NodeId;
 use ssi::proto::uapi::{Reason, STATE_GUEST};
@@ -16,16 +15,17 @@ use unum_api::failure::Failure;
 
 use crate::base::accounts::among;
 use crate::base::guest_policy::Policy;
-use crate::migration::plan::paths::can_open;
-use crate::migration::sessions::GuestMounts;
+use crate::migration::layout::Layout;
+use crate::migration::plan::paths;
 use crate::migration::{directories, shared_mounts};
 use crate::module::Kmod;
 use crate::process::idle_login::SHELLS;
 use crate::process::{mounts, proc, ties};
 use crate::sys::FileUser;
 use crate::this_node::blocking;
+use crate::transport::messages::MAX_DIRS;
 use crate::transport::messages::plan::{OpenFile, OtherUsers, WorkingDirectory};
-use crate::transport::messages::{Directories, MAX_DIRS};
+use crate::worker::Worker;
 
 /// The `loginuid` of a process that comes from no login.
 const NO_LOGIN: u32 = u32::MAX;
@@ -181,58 +181,52 @@ pub async fn admit(own: NodeId, policy: &Policy, uid: u32) -> Result<(), Failure
 /// Names one that they would not find.
 pub fn must_reach(
     others: &OtherUsers,
-    first: &FileUser,
+    first: &Worker,
     counting: Option<&[u32]>,
-    mounts: Option<&GuestMounts>,
+    layout: &Layout,
 ) -> Result<(), Failure> {
-    others
-        .directories
-        .iter()
-        .take(MAX_DIRS)
-        .try_for_each(|one| {
-            let reach = |fsuid, groups| {
-                directories::must_reach(
-                    Directories {
-                        fsuid,
-                        groups,
-                        paths: vec![one.path.clone()],
-                        fsgid: one.fsgid,
-                        session: None,
-                    },
-                    mounts,
-                )
-            };
-            match reach(one.fsuid, among(one.groups.clone(), counting)) {
-                Err(_) if one.fsuid == 0 => reach(first.uid, first.groups.clone()),
-                reached => reached,
-            }
-        })
+    for one in others.directories.iter().take(MAX_DIRS) {
+        let paths = std::slice::from_ref(&one.path);
+        directories::check(paths)?;
+        let reach = |uid, groups| {
+            let gid = one.fsgid;
+            directories::must_exist(&first.as_user(FileUser { uid, gid, groups }), layout, paths)
+        };
+        match reach(one.fsuid, among(one.groups.clone(), counting)) {
+            Err(_) if one.fsuid == 0 => reach(first.user.uid, first.user.groups.clone()),
+            reached => reached,
+        }?;
+    }
+    Ok(())
 }
 
 /// Clears `unopened` for those of the `open` files that one of these members can open, and may have opened. Blocks.
 ///
 /// # Errors
-/// When this thread cannot get their rights.
+/// When a worker is lost.
 pub fn try_files(
     others: &OtherUsers,
+    first: &Worker,
     open: &[OpenFile],
     unopened: &mut [bool],
     counting: Option<&[u32]>,
-    place: impl Fn(&[u8]) -> PathBuf,
+    layout: &Layout,
 ) -> Result<(), Failure> {
-    let shared = shared_mounts::devices();
     for one in others.directories.iter().take(MAX_DIRS) {
-        let user = FileUser {
+        if !unopened.contains(&true) {
+            break;
+        }
+        let worker = first.as_user(FileUser {
             uid: one.fsuid,
             gid: one.fsgid,
             groups: among(one.groups.clone(), counting),
-        };
-        directories::as_user(&user, || {
-            for (file, fails) in open.iter().zip(&mut *unopened) {
-                *fails = *fails && !can_open(&place(&file.path), file, &shared);
-            }
-            Ok(())
-        })?;
+        });
+        for (fails, still) in unopened
+            .iter_mut()
+            .zip(paths::unopened(&worker, layout, open)?)
+        {
+            *fails &= still;
+        }
     }
     Ok(())
 }

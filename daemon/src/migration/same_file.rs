@@ -3,6 +3,7 @@
 //! Whether a file of the target can take the place of one of the source, and how much memory a copy needs otherwise.
 
 use std::fs::{File, Metadata};
+use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -12,10 +13,12 @@ use nix::unistd::{Whence, lseek};
 use ssi::proto::uapi::{FileMark, MAX_COPIED_BYTES, Reason};
 use unum_api::failure::Failure;
 
-use crate::migration::file_hashes::{Reading, mark_of};
+use crate::migration::file_hashes::{Reading, mark_of, open_regular};
+use crate::migration::layout::Layout;
 use crate::migration::shared_mounts;
 use crate::process::mounts::{self, Mounted};
 use crate::transport::messages::{self, FileIdentity};
+use crate::worker::{Status, Worker};
 
 /// By how much two clients may disagree about when a file was changed. One with a delegation of NFS uses its own clock.
 const SLACK_S: u64 = 300;
@@ -44,13 +47,13 @@ impl Servers {
     }
 
     /// What identifies a file on all machines, if it is on one of them.
-    pub fn identity(&self, device: (u64, u64), file: &Metadata) -> Option<FileIdentity> {
+    pub fn identity(&self, device: (u64, u64), file: &Status) -> Option<FileIdentity> {
         // The mounts of one device may name several directories of the server.
         let mut parts = self.find(device)?.source.split(|b| *b == b'/');
         Some(FileIdentity {
             server: parts.find(|part| !part.is_empty())?.to_vec(),
-            ino: file.ino(),
-            modified_s: file.mtime(),
+            ino: file.ino,
+            modified_s: file.modified_s(),
         })
     }
 }
@@ -62,29 +65,36 @@ fn open(path: &Path) -> Option<File> {
     options.open(path).ok()
 }
 
-/// Identifies the file at `path` for the module, if the caller may read it and it can take the place of `file`. Blocks.
-pub fn equal_to(reading: &mut Reading<'_>, file: &messages::File, path: &Path) -> Option<FileMark> {
-    let here = path.metadata().ok().filter(Metadata::is_file)?;
-    // Whoever owns it can change the running program.
-    let is_trusted = here.uid() == 0 || file.owner.is_none_or(|owner| owner == here.uid());
-    if !is_trusted {
-        return None;
-    }
-    let is_checked = |mark: &FileMark| mark.ino == here.ino() && mark.size_bytes == file.size;
+/// Identifies the file with the path of `file` for the module, if the user of the worker may read it and it can take the place of
+/// `file`. Blocks.
+pub fn equal_to(
+    reading: &mut Reading<'_>,
+    worker: &Worker,
+    layout: &Layout,
+    file: &messages::File,
+) -> Option<FileMark> {
+    let wanted = (layout.clone(), file.path.clone(), file.owner);
+    let opened = worker.try_keep(wanted, |(layout, path, owner)| {
+        let handle = File::options()
+            .read(true)
+            .custom_flags(libc::O_PATH)
+            .open(layout.place(&path))?;
+        // Whoever owns it can change the running program.
+        let uid = handle.metadata()?.uid();
+        match uid == 0 || owner.is_none_or(|owner| owner == uid) {
+            true => open_regular(&handle),
+            false => Err(ErrorKind::PermissionDenied.into()),
+        }
+    });
+    let (here, opened) = opened.ok().filter(|found| found.0.bytes == file.size)?;
     if let Some(theirs) = &file.identity {
-        // Opening it gets its present attributes from the server.
-        let now = open(path)?.metadata().ok()?;
-        let ours = Servers::now().identity((major(now.dev()), minor(now.dev())), &now)?;
+        let ours = Servers::now().identity((major(here.dev), minor(here.dev)), &here)?;
         let is_same = (&ours.server, ours.ino) == (&theirs.server, theirs.ino)
             && ours.modified_s.abs_diff(theirs.modified_s) <= SLACK_S;
-        return is_same.then(|| mark_of(&now)).filter(is_checked);
+        return is_same.then(|| mark_of(&here));
     }
-    // The length is compared first, so that most files that differ need not be read.
-    let may_be = here.len() == file.size && !file.sha256.is_empty();
-    let content = may_be.then(|| reading.of(path).ok())??;
-    (content.sha256[..] == file.sha256[..])
-        .then_some(content.mark)
-        .filter(is_checked)
+    let opened = opened.filter(|_| !file.sha256.is_empty())?;
+    (reading.hash(&opened, &here).ok()?[..] == file.sha256[..]).then(|| mark_of(&here))
 }
 
 /// The memory for the copies of those `files` that have no mark.

@@ -9,7 +9,7 @@
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -17,9 +17,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ssi::dsm::wire::FILE_SYSTEM;
 use unum_api::bindings::Change;
-use unum_api::session::{COMMON_DIRECTORIES, COMMON_TMP, SESSION, SOURCE, has_common_shm};
+use unum_api::session::{COMMON_TMP, SESSION, SOURCE, has_common_shm};
 
 use crate::base::files::remove;
+use crate::migration::layout::Layout;
 use crate::migration::shared_mounts;
 use crate::process::mounts;
 use crate::process::proc;
@@ -83,7 +84,7 @@ pub fn set_common_tmp(directory: Option<&Path>) -> io::Result<()> {
 struct Mounts {
     namespace: OwnedFd,
     /// Its root directory.
-    root: File,
+    root: Arc<File>,
     /// The places of its bindings.
     bound: Vec<PathBuf>,
     tmp: Option<messages::Mount>,
@@ -122,24 +123,13 @@ impl GuestMounts {
         &self.mounts.namespace
     }
 
-    /// Where this daemon finds what the guest has at `path`.
-    pub fn on_machine(&self, path: &Path) -> PathBuf {
-        if let Ok(below) = path.strip_prefix("/")
-            && self
-                .mounts
-                .bound
-                .iter()
-                .any(|place| path.starts_with(place))
-        {
-            return Path::new(&format!("/proc/self/fd/{}", self.mounts.root.as_raw_fd()))
-                .join(below);
-        }
-        let found = self.common.as_ref().and_then(|common| {
-            COMMON_DIRECTORIES
-                .iter()
-                .find_map(|(name, at)| Some(common.join(name).join(path.strip_prefix(at).ok()?)))
-        });
-        found.unwrap_or_else(|| path.to_owned())
+    /// Where a worker finds the paths of a guest that has these mounts, or else those of the machine.
+    pub fn layout(guest: Option<&Self>) -> Layout {
+        guest.map_or_else(Layout::default, |Self { mounts, common }| Layout {
+            own: (!mounts.bound.is_empty())
+                .then(|| (Arc::clone(&mounts.root), mounts.bound.clone())),
+            common: common.clone(),
+        })
     }
 }
 
@@ -261,7 +251,7 @@ fn create(
         ));
     };
     let namespace = File::open(format!("/proc/{pid}/ns/mnt"))?.into();
-    let root = File::open(format!("/proc/{pid}/root"))?;
+    let root = Arc::new(File::open(format!("/proc/{pid}/root"))?);
 
     Ok(Mounts {
         namespace,
@@ -281,29 +271,5 @@ mod tests {
     #[test]
     fn this_process_is_in_no_session() {
         assert_eq!(of(&[std::process::id()]), None);
-    }
-
-    #[test]
-    fn paths_in_common_directories_are_found_on_the_machine() {
-        let guest = |common: Option<&str>| GuestMounts {
-            mounts: Arc::new(Mounts {
-                namespace: File::open("/dev/null").unwrap().into(),
-                root: File::open("/").unwrap(),
-                bound: Vec::new(),
-                tmp: None,
-            }),
-            common: common.map(PathBuf::from),
-        };
-        for (path, found) in [
-            ("/tmp/a/b", "/home/.tmp/tmp/a/b"),
-            ("/tmp", "/home/.tmp/tmp/"),
-            ("/var/tmp/c", "/home/.tmp/var-tmp/c"),
-            ("/tmpfile", "/tmpfile"),
-            ("/home/user", "/home/user"),
-        ] {
-            let path = Path::new(path);
-            assert_eq!(guest(Some("/home/.tmp")).on_machine(path), Path::new(found));
-            assert_eq!(guest(None).on_machine(path), path);
-        }
     }
 }

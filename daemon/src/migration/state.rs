@@ -17,6 +17,7 @@ use unum_api::failure::Failure;
 #[cfg(test)]
 use self::tests::Examples;
 pub(crate) use self::tree::{Selection, Tree};
+use crate::base::priority::inherited;
 use crate::migration::carry::outgoing::Outcome;
 use crate::migration::intent::Intent;
 use crate::migration::plan::Plan;
@@ -24,6 +25,7 @@ use crate::module::forecast::Forecast;
 use crate::this_node::blocking;
 use crate::transport::messages::plan::{Fit, Needs};
 use crate::transport::messages::{Prepare, Prepared};
+use crate::worker;
 
 /// Declares the file of each kind, and lists its type.
 macro_rules! kinds {
@@ -139,6 +141,13 @@ pub(crate) struct Inventory(BTreeMap<usize, Box<dyn State>>);
 impl Inventory {
     /// Surveys the kinds up to `stage`, those of the first only once, and refuses what no target would take. Blocks.
     pub(crate) fn survey(mut self, tree: &Tree, stage: Stage) -> Result<Self, Failure> {
+        // An image of a worker would give its user what this daemon has passed to it.
+        if let Some(pid) = worker::pids()
+            .into_iter()
+            .find(|pid| tree.pids.contains(pid))
+        {
+            return Err(Failure::NoProcess(pid));
+        }
         for (place, kind) in KINDS.iter().enumerate() {
             let is_done = (kind.stage)() == Stage::First && self.0.contains_key(&place);
             if (kind.stage)() <= stage && !is_done {
@@ -151,7 +160,7 @@ impl Inventory {
 
     /// Calls [`Self::survey`] on another thread, for a stage that waits for no file server.
     pub(crate) async fn check(self, selection: Selection, stage: Stage) -> Result<Self, Failure> {
-        blocking(move || self.survey(&Tree::of(selection), stage)).await?
+        blocking(inherited(move || self.survey(&Tree::of(selection), stage))).await?
     }
 
     pub(crate) fn request(&self, request: &mut Prepare) {

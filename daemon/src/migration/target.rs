@@ -11,7 +11,6 @@ mod stubs;
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
-use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -29,6 +28,7 @@ use crate::base::guest_policy::Policy;
 use crate::migration::carry;
 use crate::migration::expected::{Arrival, Expected};
 use crate::migration::file_hashes::FileHashes;
+use crate::migration::layout::Layout;
 use crate::migration::network::{self, Begin};
 use crate::migration::plan::capacity::{Claim, Reservations};
 use crate::migration::plan::{paths, port_names};
@@ -194,37 +194,28 @@ impl IncomingMigrations {
             .file_hashes
             .mounting_job(move |reading| {
                 // The user may have no right to follow the link of a deputy.
-                let own_root = own_root
-                    .map(|root| carry::handle(&root.join(".")))
-                    .transpose()
-                    .map_err(|_| Failure::NoProcess(pid))?;
-                let place = |path: &[u8]| match &own_root {
-                    Some(root) => proc::path(
-                        &[
-                            format!("/proc/self/fd/{}", root.as_raw_fd()).as_bytes(),
-                            path,
-                        ]
-                        .concat(),
+                let layout = match own_root {
+                    Some(root) => Layout::below(
+                        carry::handle(&root.join(".")).map_err(|_| Failure::NoProcess(pid))?,
                     ),
-                    None => directories::place(seen.as_ref(), path),
+                    None => GuestMounts::layout(seen.as_ref()),
                 };
                 let needs = needs.unwrap_or_default();
                 cgroup_filters::must_have(own, uid, &needs.filters)?;
-                let (mut found, marks) = directories::as_user(&user, || {
-                    Ok((
-                        paths::answer(&needs, &mounts, place)?,
-                        look(reading, &files, &dirs, place)?,
-                    ))
-                })?;
+                let worker = reading.worker(user);
+                let mut found = paths::answer(&worker, &layout, &needs, &mounts)?;
+                directories::must_exist(&worker, &layout, &dirs)?;
+                let marks = look(reading, &worker, &layout, &files)?;
                 (found.port_names, found.taken_ports) = port_names::choose(&needs.ports);
                 if let Some(others) = &needs.others {
                     let groups = common_groups.as_deref();
                     other_users::try_files(
                         others,
+                        &worker,
                         &needs.open,
                         &mut found.unopened,
                         groups,
-                        place,
+                        &layout,
                     )?;
                 }
                 if !is_rehearsal {

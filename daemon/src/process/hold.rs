@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 use super::anchor;
 use super::service::Service;
 use crate::base::{command, files};
+use crate::sys::FileUser;
+use crate::worker::Worker;
 
 /// How the name of a drop-in begins. The ID of the user who runs the service manager follows.
 const PREFIX: &str = "ssid-moved-";
@@ -318,24 +320,26 @@ impl Manager {
 
     /// Runs a command as the user of the manager, and returns what it prints.
     pub(super) fn run(&self, command: &[&str], arguments: &[&str]) -> io::Result<String> {
-        let as_user = match self.user {
-            Some(uid) => format!(
-                "setpriv --reuid={uid} --regid=65534 --clear-groups env -i XDG_RUNTIME_DIR=/run/user/{uid}"
-            ),
-            None => String::new(),
-        };
         let left = self.until.saturating_duration_since(Instant::now());
         let left_s = match left.as_secs() {
             // For timeout(1), that would be no limit.
             0 => return Err(silent()),
             seconds => seconds.to_string(),
         };
-        let words = ["--signal=KILL", &left_s].into_iter();
-        let words = words
-            .chain(as_user.split_whitespace())
-            .chain(command.iter().copied())
-            .chain(arguments.iter().copied());
-        Ok(String::from_utf8_lossy(&command::output(words)?).into_owned())
+        let of_user = self
+            .user
+            .map(|uid| format!("env -i XDG_RUNTIME_DIR=/run/user/{uid}"));
+        let words = ["--signal=KILL", &left_s]
+            .into_iter()
+            .chain(of_user.iter().flat_map(|words| words.split(' ')))
+            .chain(command.iter().chain(arguments).copied());
+        let words = Vec::from_iter(words.map(str::to_owned));
+        let text = match self.user {
+            Some(uid) => Worker::outside_slice(FileUser::without_groups(uid), left)
+                .call(words, command::output)?,
+            None => command::output(words),
+        };
+        Ok(String::from_utf8_lossy(&text?).into_owned())
     }
 }
 

@@ -83,9 +83,11 @@ pub fn exists(pid: u32) -> bool {
     pid != 0 && directory(pid).exists()
 }
 
-/// The numbers of all processes of this machine.
+/// The numbers of all processes of this machine, except for the workers of this daemon.
 pub fn all() -> impl Iterator<Item = u32> {
-    numbers_in(PathBuf::from("/proc"))
+    let all = Vec::from_iter(numbers_in(PathBuf::from("/proc")));
+    let workers = crate::worker::pids();
+    all.into_iter().filter(move |pid| !workers.contains(pid))
 }
 
 /// The IDs of all threads of a process.

@@ -4,12 +4,10 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::process::{Gid, Uid};
-use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use serde_json::{Value, json};
 use ssi::proto::id::NodeId;
 use tokio::sync::oneshot;
@@ -25,7 +23,9 @@ use crate::base::standing;
 use crate::membership::Membership;
 use crate::membership::sites::question::{Excerpt, decoded, encoded};
 use crate::membership::sites::{Sites, Users, loans};
+use crate::sys::FileUser;
 use crate::transport::messages::MAX_MESSAGE_BYTES;
+use crate::worker::Worker;
 
 /// The methods that the users of an edge node can have a server carry out.
 pub(crate) const FORWARDED: [&str; 16] = [
@@ -49,7 +49,6 @@ pub(crate) const FORWARDED: [&str; 16] = [
 /// Longest time for one of them.
 pub(crate) const CALL_IN: Duration = Duration::from_mins(15);
 const MAX_REPLY_BYTES: u64 = MAX_MESSAGE_BYTES as u64 - 4096;
-const NO_GROUP: u32 = 65534;
 /// The groups whose members administer the cluster, or have a way to become root.
 const PRIVILEGED_GROUPS: [&str; 10] = [
     ADMINISTRATORS,
@@ -142,15 +141,12 @@ pub(super) fn judge<'a>(
     }
 }
 
-/// Calls this daemon as a user without groups, who so is no administrator. Changes the credentials of the thread for good.
-fn call_as(socket: &Path, uid: u32, call: &[u8]) -> io::Result<Vec<u8>> {
-    set_thread_groups(&[])?;
-    set_thread_res_gid(None, Gid::from_raw(NO_GROUP), None)?;
-    set_thread_res_uid(None, Uid::from_raw(uid), None)?;
+/// Calls this daemon from the worker of a user.
+fn call_daemon((socket, call): (PathBuf, Vec<u8>)) -> io::Result<Vec<u8>> {
     let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(CALL_IN))?;
     stream.set_write_timeout(Some(CALL_IN))?;
-    stream.write_all(&[call, &[0]].concat())?;
+    stream.write_all(&[call, vec![0]].concat())?;
     let mut reply = Vec::new();
     BufReader::new(stream.take(MAX_REPLY_BYTES)).read_until(0, &mut reply)?;
     match reply.pop() {
@@ -234,7 +230,10 @@ impl<'a> Edge<'a> {
         let (socket, (sender, reply)) = (self.socket.to_owned(), oneshot::channel());
         let failed = |e: io::Error| Failure::Unavailable(e.to_string());
         let work = move || {
-            named_user(&state, edge, uid).and_then(|_| call_as(&socket, uid, &call).map_err(failed))
+            named_user(&state, edge, uid)?;
+            // Without groups, he is no administrator.
+            let worker = Worker::with_patience(FileUser::without_groups(uid), CALL_IN);
+            worker.call((socket, call), call_daemon)?.map_err(failed)
         };
         std::thread::Builder::new()
             .spawn(move || drop(sender.send(work())))

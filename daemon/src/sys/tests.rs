@@ -1,44 +1,9 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
 use super::*;
-use std::os::unix::fs::PermissionsExt;
 
-#[test]
-fn files_are_opened_with_the_rights_of_another() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("secret");
-    std::fs::write(&path, "").unwrap();
-    std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).unwrap();
-    std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
-    let nobody = FileUser {
-        uid: 65_534,
-        gid: 65_534,
-        groups: vec![65_534],
-    };
-    match opening_as(&nobody, || std::fs::File::open(&path)) {
-        Ok(opened) => {
-            assert_eq!(opened.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
-        }
-        // The test does not run as root.
-        Err(e) => assert_eq!(e.kind(), io::ErrorKind::PermissionDenied),
-    }
-    std::fs::File::open(&path).unwrap();
-}
-
-#[test]
-fn a_thread_that_acts_for_a_user_has_no_capabilities() {
-    let effective = || capabilities(None).unwrap().effective;
-    let before = effective();
-    let nobody = FileUser {
-        uid: 65_534,
-        gid: 65_534,
-        groups: vec![65_534],
-    };
-    assert_eq!(
-        opening_as(&nobody, effective).unwrap(),
-        CapabilitySet::empty()
-    );
-    assert_eq!(effective(), before);
+pub(super) extern "C" fn enter_worker() {
+    crate::worker::enter();
 }
 
 #[test]

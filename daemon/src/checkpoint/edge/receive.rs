@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::Read;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -259,10 +258,10 @@ impl Images {
             let local = view
                 .look(&kept.path)
                 .ok()
-                .filter(|found| found.0.len() == kept.bytes)
+                .filter(|found| found.0.bytes == kept.bytes)
                 .and_then(|found| found.1);
             let is_here = local.is_some_and(|file| {
-                sha256(file.take(kept.bytes), |_| Ok(())).is_ok_and(|name| name == kept.name)
+                sha256(file.first(kept.bytes), |_| Ok(())).is_ok_and(|name| name == kept.name)
             });
             // A hash gives no right to the file of another image.
             if !is_here && !claim.add(&kept.name, fetch::stream(&source, &kept.name))? {

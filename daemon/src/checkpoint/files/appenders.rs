@@ -7,10 +7,8 @@
 //! writing is noted in the heads of the images, so that this outlives a power cut.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::fs::Metadata;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -19,9 +17,9 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use twox_hash::XxHash3_64;
 
+use super::View;
 use super::closed::is_unfinished;
 use super::plan::Occasion;
-use super::{View, born_ns, modified_ns};
 use crate::checkpoint::error::{Result, declined, shown};
 use crate::checkpoint::format::{Detail, Open, Use};
 use crate::checkpoint::lock;
@@ -30,6 +28,7 @@ use crate::checkpoint::store::Store;
 use crate::process::proc;
 use crate::process::writers::Writers;
 use crate::transport::messages::checkpoint::Head;
+use crate::worker::Status;
 
 /// The logs that are watched for one user, and for all. The oldest one gives way, and is then not cut.
 const MAX_WATCHED: (usize, usize) = (256, 8192);
@@ -95,8 +94,8 @@ fn key(path: &[u8], ino: u64, born_ns: u64) -> u64 {
     XxHash3_64::oneshot(&[path, &ino.to_le_bytes(), &born_ns.to_le_bytes()].concat())
 }
 
-fn key_now(path: &[u8], found: &Metadata) -> u64 {
-    key(path, found.ino(), born_ns(found))
+fn key_now(path: &[u8], found: &Status) -> u64 {
+    key(path, found.ino, found.born_ns)
 }
 
 fn key_then(file: &Open) -> u64 {
@@ -200,26 +199,25 @@ impl Appenders {
     /// Returns the log if it is watched, and still needs its first search.
     fn watch(&self, view: &View, pid: u32, path: &[u8]) -> Option<Log> {
         let inotify = self.inotify.as_ref()?;
-        let found = view
-            .at(path, std::path::Path::symlink_metadata)
-            .ok()
-            .filter(Metadata::is_file)?;
-        let events =
-            WatchFlags::OPEN | WatchFlags::CLOSE | WatchFlags::DONT_FOLLOW | WatchFlags::MASK_ADD;
+        let found = view.status(path).ok().filter(Status::is_file)?;
         let key = key_now(path, &found);
         if let Some(log) = self.read_events().find(pid, key) {
             return (!log.is_searched && !log.is_shared).then(|| log.clone());
         }
         let log = Log {
             watch: view
-                .at(path, |place| {
-                    Ok(inotify::add_watch(inotify, place, events)?)
+                .at(path, inotify.try_clone().ok()?, |place, inotify| {
+                    let events = WatchFlags::OPEN
+                        | WatchFlags::CLOSE
+                        | WatchFlags::DONT_FOLLOW
+                        | WatchFlags::MASK_ADD;
+                    Ok(inotify::add_watch(inotify, &*place, events)?)
                 })
                 .ok()?,
             pid,
-            uid: view.user.uid,
+            uid: view.worker.user.uid,
             path: path.to_vec(),
-            ino: found.ino(),
+            ino: found.ino,
             key,
             opens: 0,
             opened: Instant::now(),
@@ -364,9 +362,9 @@ impl Appenders {
                 .find(head.pid, key)
                 .map(|log| log.is_shared);
             let has_gap =
-                !at.is_other_node && (!at.is_other_boot || modified_ns(&found) > at.boot_ns);
+                !at.is_other_node && (!at.is_other_boot || found.modified_ns > at.boot_ns);
             heard.unwrap_or(has_gap)
-                || found.nlink() > 1
+                || found.nlink > 1
                 || noted.contains(&key)
                 || noted.contains(&key_then(file))
         };

@@ -2,8 +2,6 @@
 
 //! Keeps the files that a restart replaces, as `NAME.before-restart`.
 
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::{fs, io};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
@@ -29,6 +27,10 @@ fn names_for(path: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 
 /// The inode number and the length of a file.
 type Stamp = (u64, u64);
+
+fn stamp(view: &View, path: &[u8]) -> Option<Stamp> {
+    view.status(path).ok().map(|found| (found.ino, found.bytes))
+}
 
 /// The files that were set aside for a restart. They get their names back unless that happens.
 pub(in crate::checkpoint) struct Aside<'a> {
@@ -59,14 +61,9 @@ impl<'a> Aside<'a> {
         note
     }
 
-    fn stamp(&self, path: &[u8]) -> Option<Stamp> {
-        let found = self.view.at(path, Path::symlink_metadata).ok()?;
-        Some((found.ino(), found.len()))
-    }
-
     /// The restart has made this file under a name that was free.
     pub(super) fn add_new(&mut self, path: &[u8]) {
-        self.made.push((path.to_vec(), self.stamp(path)));
+        self.made.push((path.to_vec(), stamp(self.view, path)));
     }
 
     /// Whether the file with this name was set aside.
@@ -82,17 +79,17 @@ impl<'a> Aside<'a> {
         is_crossing: bool,
     ) -> io::Result<Vec<String>> {
         let endings = || std::iter::once(&b""[..]).chain(JOURNALS);
-        let is_free =
-            |stem: &Vec<u8>| endings().all(|ending| self.stamp(&[stem, ending].concat()).is_none());
+        let is_free = |stem: &Vec<u8>| {
+            endings().all(|ending| stamp(self.view, &[stem, ending].concat()).is_none())
+        };
         let stem = names_for(path)
             .find(is_free)
             .ok_or(io::ErrorKind::AlreadyExists)?;
         let mut notes = Vec::new();
         for ending in endings() {
             let [old, new] = [path, &stem].map(|name| [name, ending].concat());
-            if self.stamp(&old).is_some() {
-                self.view
-                    .at(&old, |old| fs::rename(old, self.view.place(&new)))?;
+            if stamp(self.view, &old).is_some() {
+                self.view.rename(&old, &new)?;
                 notes.push(self.add(&old, new, is_crossing));
             }
         }
@@ -107,15 +104,17 @@ impl<'a> Aside<'a> {
 
 impl Drop for Aside<'_> {
     fn drop(&mut self) {
-        for (path, stamp) in &self.made {
-            if self.stamp(path) == *stamp {
-                let _ = self.view.at(path, |path| fs::remove_file(path));
+        if self.made.is_empty() && self.names.is_empty() {
+            return;
+        }
+        let view = self.view.renewed();
+        for (path, made) in &self.made {
+            if stamp(&view, path) == *made {
+                let _ = view.remove(path);
             }
         }
         for (path, now) in self.names.iter().rev() {
-            let _ = self
-                .view
-                .at(path, |path| fs::rename(self.view.place(now), path));
+            let _ = view.rename(now, path);
         }
     }
 }
@@ -123,11 +122,14 @@ impl Drop for Aside<'_> {
 /// Gives a file a further name, or a new one where there are no hard links. Returns that name.
 pub(super) fn set_aside(view: &View, path: &[u8]) -> io::Result<Vec<u8>> {
     for name in names_for(path) {
-        let new = view.place(&name);
-        let named = view.at(path, |old| match fs::hard_link(old, &new) {
-            Err(e) if e.kind() != io::ErrorKind::AlreadyExists => {
-                Ok(renameat_with(CWD, old, CWD, &new, RenameFlags::NOREPLACE)?)
-            }
+        let named = view.between(path, &name, |old, new| match fs::hard_link(&*old, &new) {
+            Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Ok(renameat_with(
+                CWD,
+                &*old,
+                CWD,
+                &new,
+                RenameFlags::NOREPLACE,
+            )?),
             linked => linked,
         });
         if !named

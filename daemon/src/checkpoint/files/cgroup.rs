@@ -3,12 +3,11 @@
 //! The files of cgroups that a stored program reads, such as its `cpu.max`. They are never copied: it gets those of its new cgroup.
 
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::MetadataExt;
 
 use ssi::image::PathState;
 use ssi::proto::id::NodeId;
 
-use super::{View, modified_ns};
+use super::View;
 use crate::checkpoint::error::{Result, about_file, shown};
 use crate::checkpoint::format::Use;
 use crate::checkpoint::records::Summary;
@@ -64,17 +63,13 @@ pub(in crate::checkpoint) fn reopen(
             .find_map(|path| view.look(&path).ok().map(|found| (path, found.0)))
             .ok_or_else(|| about_file(&file.path, "this node has no cgroups"))?;
         let state = PathState {
-            ino: found.ino(),
+            ino: found.ino,
             bytes: if found.is_dir() {
                 u64::MAX
             } else {
-                found.len()
+                found.bytes
             },
-            changed_ns: if found.is_dir() {
-                0
-            } else {
-                modified_ns(&found)
-            },
+            changed_ns: if found.is_dir() { 0 } else { found.modified_ns },
             ..PathState::default()
         };
         changes.states.insert(file.path.clone(), state);

@@ -5,18 +5,18 @@
 
 use std::collections::BTreeSet;
 use std::fs::DirEntry;
-use std::os::unix::fs::MetadataExt;
 
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 use super::compare::{list, split};
 use super::saved::save;
-use super::{JOURNALS, View, born_ns, hash, modified_ns};
+use super::{JOURNALS, View, hash};
 use crate::base::clock::now_ms;
 use crate::checkpoint::error::Result;
 use crate::checkpoint::format::{Detail, Open, Use};
 use crate::checkpoint::records::Summary;
 use crate::checkpoint::writer::Writer;
+use crate::migration::layout::Layout;
 use crate::process::writers::Writers;
 
 /// An unfinished file that has not changed for so long is a leftover.
@@ -65,9 +65,9 @@ pub(super) fn directories_of(summary: &Summary, detail: &Detail) -> BTreeSet<Vec
         .collect()
 }
 
-/// Looks for files in these directories, and in those directly below them that it `enters`. Reads at most `left` entries.
+/// In a worker: looks for files in these directories, and in those directly below them that it `enters`. Reads at most `left` entries.
 pub(super) fn find(
-    view: &View,
+    layout: &Layout,
     tops: BTreeSet<Vec<u8>>,
     mut left: usize,
     enters: impl Fn(&[u8], &DirEntry) -> bool,
@@ -80,7 +80,7 @@ pub(super) fn find(
         let Some(directory) = directories.get(k).cloned() else {
             break;
         };
-        found.extend(list(view, &directory, left, |name, entry| {
+        found.extend(list(layout, &directory, left, |name, entry| {
             left -= 1;
             if !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 return is_wanted(name, entry);
@@ -120,7 +120,7 @@ pub(in crate::checkpoint) fn save_journals(
                     &mut detail.saved,
                     &path,
                     &found,
-                    Some((&journal, found.len())),
+                    Some((&journal, found.bytes)),
                 )?;
             }
         }
@@ -135,40 +135,42 @@ pub(in crate::checkpoint) fn save_unfinished(
     to: &mut Writer<'_>,
     detail: &mut Detail,
 ) -> Result<()> {
-    let mut paths = find(
-        view,
-        directories_of(summary, detail),
-        MAX_ENTRIES,
-        |_, directory| is_recent(directory),
-        |name, file| is_unfinished(name) && is_recent(file),
-    );
+    let mut paths = view.run(directories_of(summary, detail), |layout, tops| {
+        Ok(find(
+            layout,
+            tops,
+            MAX_ENTRIES,
+            |_, directory| is_recent(directory),
+            |name, file| is_unfinished(name) && is_recent(file),
+        ))
+    })?;
     paths
         .retain(|path| !is_open(summary, path) && detail.saved.iter().all(|one| one.path != *path));
     let writers = Writers::default();
     let mut room = MAX_BYTES;
     for path in paths.into_iter().take(MAX_FILES) {
         if let Ok((found, Some(file))) = view.look(&path)
-            && found.uid() == view.user.uid
-            && found.len() <= room
-            && writers.of(&path, found.ino()).is_empty()
+            && found.uid == view.worker.user.uid
+            && found.bytes <= room
+            && writers.of(&path, found.ino).is_empty()
         {
-            room -= found.len();
+            room -= found.bytes;
             save(
                 view,
                 to,
                 &mut detail.saved,
                 &path,
                 &found,
-                Some((&file, found.len())),
+                Some((&file, found.bytes)),
             )?;
             detail.unfinished.push(Open {
                 path,
                 used: Use::Extended.into(),
-                ino: found.ino(),
-                born_ns: born_ns(&found),
-                bytes: found.len(),
-                modified_ns: modified_ns(&found),
-                hash: hash(Some(&file), found.len()),
+                ino: found.ino,
+                born_ns: found.born_ns,
+                bytes: found.bytes,
+                modified_ns: found.modified_ns,
+                hash: hash(Some(&file), found.bytes),
                 ..Open::default()
             });
         }

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::os::unix::fs::fchown;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -20,6 +20,7 @@ use ssi::proto::local_files::RUNTIME;
 use super::compare::split;
 use super::foreign::is_lost_in_boot;
 use super::saved::describe;
+use super::view::resolve;
 use super::{View, is_accepted};
 use crate::checkpoint::error::{Error, about_file, shown};
 use crate::checkpoint::format::{Detail, Saved};
@@ -29,6 +30,7 @@ use crate::migration::carry;
 use crate::process::proc;
 use crate::transport::messages::carry::Offer;
 use crate::transport::messages::checkpoint::Purpose;
+use crate::worker::Status;
 
 /// Nobody must use a directory before it has its owner.
 static CREATING: Mutex<()> = Mutex::new(());
@@ -50,7 +52,7 @@ pub(in crate::checkpoint) fn note(view: &View, detail: &Detail) -> Vec<Saved> {
     let beyond_user = |level: &Path| {
         let path = level.as_os_str().as_bytes();
         let (found, _) = view.look(path).ok().filter(|found| found.0.is_dir())?;
-        let is_beyond = match found.uid() == view.user.uid {
+        let is_beyond = match found.uid == view.worker.user.uid {
             true => of_others.contains(level.parent()?) && !may_create(view, path),
             false => of_others.insert(level.to_owned()),
         };
@@ -65,13 +67,21 @@ pub(in crate::checkpoint) fn note(view: &View, detail: &Detail) -> Vec<Saved> {
 
 /// Root makes the directory, and works by descriptors, because users can change the names meanwhile.
 fn create(view: &View, one: &Saved) -> io::Result<()> {
-    let (above, name) = split(&one.path);
-    let above = view.acting(|| Ok(view.resolve(above, OFlags::PATH)?))?;
-    // A user's own file system could keep everybody waiting.
-    if rustix::fs::fstatfs(&above)?.f_type == libc::FUSE_SUPER_MAGIC {
-        return Err(io::ErrorKind::CrossesDevices.into());
-    }
+    let above = view.run(split(&one.path).0.to_vec(), |layout, above| {
+        let above = resolve(layout, &above, OFlags::PATH)?;
+        // A user's own file system could keep everybody waiting.
+        match rustix::fs::fstatfs(&above)?.f_type == libc::FUSE_SUPER_MAGIC {
+            true => Err(io::ErrorKind::CrossesDevices.into()),
+            false => Ok(OwnedFd::from(above)),
+        }
+    })?;
+    let root = view.as_root().worker;
     let _turn = lock(&CREATING);
+    root.call((above, one.clone()), create_in)?
+}
+
+fn create_in((above, one): (OwnedFd, Saved)) -> io::Result<()> {
+    let name = split(&one.path).1;
     mkdirat(&above, name, Mode::empty())?;
     let only = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
     let new = File::from(openat2(
@@ -81,9 +91,9 @@ fn create(view: &View, one: &Saved) -> io::Result<()> {
         Mode::empty(),
         only,
     )?);
-    let found = new.metadata()?;
+    let found = Status::from(new.metadata()?);
     let mut entries = fs::read_dir(format!("/proc/self/fd/{}", new.as_raw_fd()))?;
-    if found.uid() != 0 || found.mode() & 0o777 != 0 || entries.next().is_some() {
+    if found.uid != 0 || found.mode & 0o777 != 0 || entries.next().is_some() {
         return Err(io::ErrorKind::AlreadyExists.into());
     }
     fchown(&new, one.uid, None)?;
@@ -91,7 +101,7 @@ fn create(view: &View, one: &Saved) -> io::Result<()> {
         mode: one.mode & 0o7777,
         gid: one.gid,
         modified_ns: one.modified_ns,
-        attributes: one.attributes.clone(),
+        attributes: one.attributes,
         ..Offer::default()
     };
     carry::complete(new, &offer)
@@ -122,10 +132,12 @@ pub(super) fn restore(
             made.extend(fault.is_none().then(|| path.clone()));
         }
         drop(lock(&CREATING));
-        let why = match (view.look(&one.path).map(|found| found.0.uid()), fault) {
-            (Ok(uid), _) if uid != 0 && uid != view.user.uid && Some(uid) != one.uid => format!(
-                "it belongs to another user now: user {uid} or an administrator has to remove it; to trust him, add --accept {name}"
-            ),
+        let why = match (view.look(&one.path).map(|found| found.0.uid), fault) {
+            (Ok(uid), _) if uid != 0 && uid != view.worker.user.uid && Some(uid) != one.uid => {
+                format!(
+                    "it belongs to another user now: user {uid} or an administrator has to remove it; to trust him, add --accept {name}"
+                )
+            }
             // It lies in a directory of the user, which is not back yet.
             (_, Some(e)) if e.kind() == io::ErrorKind::NotFound => continue,
             (Err(_), Some(e)) => format!("{e}; to do without it, add --accept {name}"),

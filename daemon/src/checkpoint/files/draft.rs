@@ -5,14 +5,14 @@
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, symlink};
-use std::path::Path;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, symlink};
 
 use rustix::fs::{CWD, Mode, RenameFlags, mkfifoat, renameat_with};
 use rustix::io::Errno;
 
 use super::View;
 use super::aside::set_aside;
+use super::view::locate;
 use crate::checkpoint::error::{Error, about_file};
 use crate::checkpoint::format::{Part, Saved};
 use crate::checkpoint::random;
@@ -20,6 +20,9 @@ use crate::checkpoint::reader::Reader;
 use crate::migration::carry;
 use crate::process::proc;
 use crate::transport::messages::carry::Offer;
+use crate::worker::{Remote, Status, marshal};
+
+marshal!(messages: Saved);
 
 /// Why a file was not made.
 pub(super) enum Fault {
@@ -59,16 +62,16 @@ pub(super) fn is_full(e: &io::Error) -> bool {
 /// Gives the file at `path` the group, ACLs, attributes, permissions and time of `like`. Returns false if its user cannot give it
 /// that group, or its file system lacks ACLs. Then it admits fewer users.
 pub(super) fn complete(view: &View, path: &[u8], like: &Saved) -> io::Result<bool> {
-    view.at(path, |path| {
+    view.at(path, like.clone(), |path, like| {
         let file = carry::handle(path)?;
-        let found = file.metadata()?;
-        let is_own_file = like.has_contents() && like.uid == Some(found.uid());
+        let found = Status::from(file.metadata()?);
+        let is_own_file = like.has_contents() && like.uid == Some(found.uid);
         let keeps_set_id = found.is_dir() || is_own_file;
         let mut offer = Offer {
             mode: like.mode & if keeps_set_id { 0o7777 } else { 0o777 },
             gid: like.gid,
             modified_ns: like.modified_ns,
-            attributes: like.attributes.clone(),
+            attributes: like.attributes,
             ..Offer::default()
         };
         // Release 0.3.0 saved no ACLs, so its files keep those that they inherit.
@@ -86,7 +89,7 @@ pub(super) fn complete(view: &View, path: &[u8], like: &Saved) -> io::Result<boo
             0
         };
         offer.mode &= 0o1700 | of_others;
-        offer.gid = found.gid();
+        offer.gid = found.gid;
         offer
             .attributes
             .retain(|one| one.name.starts_with(b"user."));
@@ -107,51 +110,48 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    fn beside<T>(
-        view: &'a View,
-        path: &[u8],
-        create: impl FnOnce(&Path) -> io::Result<T>,
-    ) -> Result<(Self, T), Fault> {
+    /// Chooses a name beside `path`, and creates the directories above it.
+    fn beside(view: &'a View, path: &[u8]) -> Result<Self, Fault> {
         // Another user could take a name that he can foresee.
         let name = proc::path(path).with_file_name(format!(".unum-{:x}", random()?));
         let path = name.into_os_string().into_vec();
-        let made = view.at(&path, |path| {
-            if let Some(above) = path.parent() {
-                DirBuilder::new()
-                    .recursive(true)
-                    .mode(0o700)
-                    .create(above)?;
-            }
-            create(path)
+        view.at(&path, (), |path, ()| {
+            path.parent().map_or(Ok(()), |above| {
+                DirBuilder::new().recursive(true).mode(0o700).create(above)
+            })
         })?;
-        Ok((
-            Self {
-                view,
-                path,
-                is_exact: true,
-            },
-            made,
-        ))
+        Ok(Self {
+            view,
+            path,
+            is_exact: true,
+        })
     }
 
     /// A regular file, to which `fill` writes.
     pub(super) fn filled(
         view: &'a View,
         like: &Saved,
-        fill: impl FnOnce(&File) -> Result<(), Fault>,
+        fill: impl FnOnce(&Remote<File>) -> Result<(), Fault>,
     ) -> Result<Self, Fault> {
-        let (mut draft, file) = Self::beside(view, &like.path, |path| {
-            File::options()
-                .write(true)
-                .create_new(true)
-                .mode(0o600)
-                .open(path)
-        })?;
-        view.at(&draft.path, |_| {
-            Ok(fill(&file).and_then(|()| Ok(file.set_len(like.bytes)?)))
-        })??;
+        let mut draft = Self::beside(view, &like.path)?;
+        let ((), file) = view.worker.try_keep(
+            (view.layout.clone(), draft.path.clone()),
+            |(layout, path)| {
+                let file = File::options()
+                    .write(true)
+                    .create_new(true)
+                    .mode(0o600)
+                    .open(locate(&layout, &path)?)?;
+                Ok(((), Some(file)))
+            },
+        )?;
+        let file = file.ok_or(io::Error::from(io::ErrorKind::NotFound))?;
+        fill(&file)?;
+        file.call(like.bytes, |file, bytes| file.set_len(bytes))
+            .map_err(Error::from)??;
         draft.is_exact = complete(view, &draft.path, like)?;
-        file.sync_all()?;
+        file.call((), |file, ()| file.sync_all())
+            .map_err(Error::from)??;
         Ok(draft)
     }
 
@@ -166,7 +166,7 @@ impl<'a> Draft<'a> {
             let mut buffer = Vec::new();
             for entry in image.parts(Part::Saved, number, 0) {
                 let entry = entry?;
-                file.write_all_at(image.data(&entry, &mut buffer)?, entry.offset)?;
+                file.write(entry.offset, image.data(&entry, &mut buffer)?)?;
             }
             Ok(())
         })
@@ -178,12 +178,19 @@ impl<'a> Draft<'a> {
         if one.has_contents() {
             return Self::with_contents(view, image, number, one);
         }
-        let (mut draft, ()) = Self::beside(view, &one.path, |path| match one.kind() {
-            libc::S_IFREG => fs::hard_link(view.place(&one.link), path),
-            libc::S_IFLNK => symlink(proc::path(&one.link), path),
-            libc::S_IFIFO => Ok(mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR)?),
-            _ => Err(io::ErrorKind::InvalidInput.into()),
-        })?;
+        let mut draft = Self::beside(view, &one.path)?;
+        view.run(
+            (draft.path.clone(), one.kind(), one.link.clone()),
+            |layout, (path, kind, link)| {
+                let path = locate(layout, &path)?;
+                match kind {
+                    libc::S_IFREG => fs::hard_link(layout.place(&link), path),
+                    libc::S_IFLNK => symlink(proc::path(&link), path),
+                    libc::S_IFIFO => Ok(mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR)?),
+                    _ => Err(io::ErrorKind::InvalidInput.into()),
+                }
+            },
+        )?;
         if one.kind() != libc::S_IFREG {
             draft.is_exact = complete(view, &draft.path, one)?;
         }
@@ -192,11 +199,10 @@ impl<'a> Draft<'a> {
 
     /// Gives it a name that is free.
     pub(super) fn name(self, path: &[u8]) -> io::Result<()> {
-        let draft = self.view.place(&self.path);
-        self.view.at(path, |path| {
-            match renameat_with(CWD, &draft, CWD, path, RenameFlags::NOREPLACE) {
+        self.view.between(&self.path, path, |draft, path| {
+            match renameat_with(CWD, &*draft, CWD, &path, RenameFlags::NOREPLACE) {
                 // NFS lacks that flag.
-                Err(Errno::INVAL) => fs::hard_link(&draft, path),
+                Err(Errno::INVAL) => fs::hard_link(draft, path),
                 renamed => Ok(renamed?),
             }
         })
@@ -205,15 +211,17 @@ impl<'a> Draft<'a> {
     /// Gives it a name in one step. Returns the new name of the file that had it.
     pub(super) fn replace(self, path: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let view = self.view;
-        let exists = view.at(path, Path::symlink_metadata).is_ok();
+        let exists = view.status(path).is_ok();
         let old = exists.then(|| set_aside(view, path)).transpose()?;
-        view.at(path, |path| fs::rename(view.place(&self.path), path))?;
+        view.rename(&self.path, path)?;
         Ok(old)
     }
 }
 
 impl Drop for Draft<'_> {
     fn drop(&mut self) {
-        let _ = self.view.at(&self.path, |path| fs::remove_file(path));
+        if self.view.remove(&self.path).is_err() && self.view.worker.must_be_alive().is_err() {
+            let _ = self.view.renewed().remove(&self.path);
+        }
     }
 }

@@ -5,10 +5,8 @@
 //! Each is made again by its owner, under a name that is free, in a directory that only he and root control.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, Metadata, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use ssi::proto::local_files::{PLACES, RUNTIME, is_local as is_temporary};
@@ -18,7 +16,7 @@ use super::draft::{Draft, Fault, complete};
 use super::pinned::{is_controlled_by, view_of};
 use super::saved::{describe, list};
 use super::sparse::each_part;
-use super::{MAX_BYTES, View, database_of, is_accepted, modified_ns};
+use super::{MAX_BYTES, View, database_of, is_accepted};
 use crate::checkpoint::error::{Result, about_file, shown};
 use crate::checkpoint::format::{Detail, Part, Saved};
 use crate::checkpoint::reader::Reader;
@@ -26,6 +24,7 @@ use crate::checkpoint::records::Summary;
 use crate::checkpoint::writer::Writer;
 use crate::migration::{directories, tree_user};
 use crate::process::proc;
+use crate::worker::Status;
 
 /// The number of the parts of the first of [`Detail::foreign`]. Those of [`Detail::saved`] are lower.
 const FIRST: u32 = 15 << 20;
@@ -45,10 +44,7 @@ fn view_of_owner(tree: &View, summary: &Summary, uid: u32) -> View {
     if let Some(opener) = openers.find(|opener| opener.head.uid == uid) {
         return view_of(opener, tree);
     }
-    View {
-        user: tree_user::account(uid),
-        mounts: tree.mounts.clone(),
-    }
+    tree.as_user(tree_user::account(uid))
 }
 
 /// Whether the user of `view` is the only one but root who can choose what lies above `path`.
@@ -56,7 +52,7 @@ fn has_safe_parent(view: &View, path: &[u8]) -> bool {
     proc::path(path).parent().is_some_and(|parent| {
         let parent = parent.as_os_str().as_bytes();
         view.look(parent).is_ok_and(|found| found.0.is_dir())
-            && is_controlled_by(view, parent, view.user.uid)
+            && is_controlled_by(view, parent, view.worker.user.uid)
     })
 }
 
@@ -81,7 +77,7 @@ fn add(view: &View, path: &[u8], to: &mut Writer<'_>, all: &mut Vec<Saved>) -> O
         let (found, file) = view.look(path).ok().filter(|_| all.len() < MAX_FILES)?;
         let mut one = describe(view, path, &found, file.as_ref());
         if !found.is_dir() {
-            let bytes = found.len();
+            let bytes = found.bytes;
             let file = file.filter(|_| bytes <= MAX_BYTES)?;
             to.claim
                 .must_fit(bytes.saturating_add(to.spare_bytes))
@@ -128,8 +124,8 @@ fn add_closed(
         let Ok((found, _)) = view.look(&path) else {
             continue;
         };
-        if found.len() <= room && add(view, &path, to, &mut detail.foreign).is_some() {
-            room -= found.len();
+        if found.bytes <= room && add(view, &path, to, &mut detail.foreign).is_some() {
+            room -= found.bytes;
         } else {
             lost.push(shown(&path));
         }
@@ -159,7 +155,7 @@ pub(super) fn save(
         .openers
         .members
         .iter()
-        .filter(|member| member.creds.uid != tree.user.uid)
+        .filter(|member| member.creds.uid != tree.worker.user.uid)
     {
         let working = others.entry(member.creds.uid).or_default();
         for path in directories::working(&[member.pid]) {
@@ -182,9 +178,9 @@ pub(super) fn save(
             .look(&path)
             .or_else(|_| view.look(&path))
             .ok()
-            .map(|found| found.0.uid());
+            .map(|found| found.0.uid);
         // A directory of the tree's user is among his own temporary files.
-        if owner == Some(tree.user.uid) && uid != tree.user.uid {
+        if owner == Some(tree.worker.user.uid) && uid != tree.worker.user.uid {
             continue;
         }
         let name = shown(&path);
@@ -216,15 +212,15 @@ fn create(
     let path = proc::path(&one.path);
     let above = path.parent().unwrap_or(&path).as_os_str().as_bytes();
     let (directory, _) = view.look(above)?;
-    let is_read_only = directory.uid() == view.user.uid && directory.mode() & 0o200 == 0;
-    let allow = |more: u32| {
-        let mode = Permissions::from_mode(directory.mode() | more);
-        let set = || view.at(above, |path| fs::set_permissions(path, mode));
-        is_read_only.then(set).transpose()
+    let is_read_only = directory.uid == view.worker.user.uid && directory.mode & 0o200 == 0;
+    let allow = |view: &View, more: u32| {
+        is_read_only
+            .then(|| view.set_mode(above, directory.mode | more))
+            .transpose()
     };
-    allow(0o200)?;
+    allow(view, 0o200)?;
     let written = write(view, image, number, one);
-    allow(0)?;
+    allow(&view.renewed(), 0)?;
     written
 }
 
@@ -237,7 +233,7 @@ fn write(
     if one.has_contents() {
         Draft::with_contents(view, image, number, one)?.name(&one.path)?;
     } else {
-        view.at(&one.path, |path| DirBuilder::new().mode(0o700).create(path))?;
+        view.create_directory(&one.path)?;
         complete(view, &one.path, one)?;
     }
     Ok(())
@@ -248,7 +244,7 @@ fn is_stray_journal(view: &View, detail: &Detail, one: &Saved) -> bool {
     database_of(&one.path).is_some_and(|path| {
         let mut all = detail.foreign.iter().chain(&detail.saved);
         view.look(path).is_ok_and(|(now, _)| {
-            let state = (path, now.len(), modified_ns(&now));
+            let state = (path, now.bytes, now.modified_ns);
             now.is_file()
                 && !all.any(|then| (&then.path[..], then.bytes, then.modified_ns) == state)
         })
@@ -271,7 +267,7 @@ pub(super) fn restore(
         let view = views
             .entry(uid)
             .or_insert_with(|| view_of_owner(tree, summary, uid));
-        let is_own = |found: &Metadata| found.uid() == uid && !found.is_symlink();
+        let is_own = |found: &Status| found.uid == uid && !found.is_symlink();
         match view.look(&one.path) {
             Ok((found, _)) if is_own(&found) => {}
             Ok(_) => {

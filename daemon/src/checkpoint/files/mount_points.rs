@@ -47,7 +47,7 @@ pub(in crate::checkpoint) fn must_be_mounted(
         }
         // This also wakes an automounter.
         let is_empty = view
-            .at(path, |place| Ok(place.read_dir()?.next().is_none()))
+            .at(path, (), |place, ()| Ok(place.read_dir()?.next().is_none()))
             .unwrap_or_else(|e| e.kind() == std::io::ErrorKind::NotFound);
         let is_there = |one: &Mounted| one.path == *path && one.fs_type != "autofs";
         if (is_empty || !at.is_other_node) && !unum_api::mounts::own()?.iter().any(is_there) {

@@ -3,9 +3,7 @@
 //! Notes what the files of a program are at its checkpoint.
 
 use std::collections::BTreeMap;
-use std::fs::Metadata;
-use std::io::{Read, Seek, Take};
-use std::os::unix::fs::MetadataExt;
+use std::io::{Read, Take};
 
 use nix::sys::stat::{major, minor};
 use ssi::image::CopyState;
@@ -15,7 +13,7 @@ use zerocopy::IntoBytes;
 
 use super::closed::is_unfinished;
 use super::saved::save;
-use super::{MAX_BYTES, View, born_ns, hash, modified_ns};
+use super::{MAX_BYTES, View, hash};
 use crate::checkpoint::error::{Result, about_file};
 use crate::checkpoint::format::{Detail, Kept, Open, Use};
 use crate::checkpoint::records::Summary;
@@ -24,6 +22,7 @@ use crate::checkpoint::writer::Writer;
 use crate::migration::carry::counters::is_counters;
 use crate::migration::same_file::Servers;
 use crate::transport::messages::checkpoint::Purpose;
+use crate::worker::Status;
 
 /// Further files that are only read must stay as they are.
 pub(super) const MAX_KEPT: usize = 2000;
@@ -33,15 +32,19 @@ pub(super) fn keep(
     claim: &Claim,
     path: &[u8],
     name: String,
-    found: &Metadata,
+    found: &Status,
     contents: Take<impl Read>,
 ) -> Result<Option<Kept>> {
     let state = CopyState {
-        modified_s: found.mtime(),
-        modified_ns: found.mtime_nsec().try_into().unwrap_or(0),
-        mode: found.mode(),
-        uid: found.uid(),
-        gid: found.gid(),
+        modified_s: found.modified_s(),
+        modified_ns: found
+            .modified_ns
+            .rem_euclid(1_000_000_000)
+            .try_into()
+            .unwrap_or(0),
+        mode: found.mode,
+        uid: found.uid,
+        gid: found.gid,
         has_name: 1,
         acl_bytes: 0,
     };
@@ -68,7 +71,7 @@ pub(in crate::checkpoint) fn keep_mapped(
         .zip(std::mem::take(&mut detail.request.files))
         .take(MAX_MARKS)
     {
-        let Ok((found, Some(mut contents))) = view.look(&file.path) else {
+        let Ok((found, Some(contents))) = view.look(&file.path) else {
             continue;
         };
         let is_known = !file.sha256.is_empty() || file.identity.is_some();
@@ -85,18 +88,16 @@ pub(in crate::checkpoint) fn keep_mapped(
         let name = hex(&file.sha256);
         if !name.is_empty() && file.size <= MAX_BYTES {
             // The store may have a file with this hash from another user. Only its contents give a right to that.
-            if !claim.path(&name).exists()
-                && sha256((&contents).take(file.size), |_| Ok(()))? != name
+            if !claim.path(&name).exists() && sha256(contents.first(file.size), |_| Ok(()))? != name
             {
                 continue;
             }
-            contents.rewind()?;
-            let Some(kept) = keep(claim, &file.path, name, &found, contents.take(file.size))?
+            let Some(kept) = keep(claim, &file.path, name, &found, contents.first(file.size))?
             else {
                 continue;
             };
             detail.kept.push(kept);
-        } else if found.ino() != id.ino.get() {
+        } else if found.ino != id.ino.get() {
             continue;
         }
         named.push(*id);
@@ -143,7 +144,7 @@ impl Noting<'_> {
                 .may_open(path, state.flags)
                 .and_then(|()| self.view.look(path));
             let (found, file) = match looked {
-                Ok(found) if found.0.ino() == state.ino => found,
+                Ok(found) if found.0.ino == state.ino => found,
                 // The module insists on the very same file.
                 _ if summary.openers.has_sandbox => continue,
                 Ok(_) => return Err(about_file(path, "it has just been replaced: try again")),
@@ -155,12 +156,13 @@ impl Noting<'_> {
                 }
             };
             let is_local =
-                self.is_crossing || !self.servers.has((major(found.dev()), minor(found.dev())));
-            let is_volatile = is_local && is_temporary(path) && found.uid() == self.view.user.uid;
+                self.is_crossing || !self.servers.has((major(found.dev), minor(found.dev)));
+            let is_volatile =
+                is_local && is_temporary(path) && found.uid == self.view.worker.user.uid;
             let mut open = Open {
                 path: path.clone(),
                 ino: state.ino,
-                born_ns: born_ns(&found),
+                born_ns: found.born_ns,
                 bytes: u64::MAX,
                 is_local,
                 ..Open::default()
@@ -173,7 +175,7 @@ impl Noting<'_> {
                 continue;
             }
             if self.is_crossing
-                && (state.bytes > MAX_BYTES || writes && found.uid() != self.view.user.uid)
+                && (state.bytes > MAX_BYTES || writes && found.uid != self.view.worker.user.uid)
             {
                 return Err(about_file(
                     path,
@@ -214,24 +216,21 @@ impl Noting<'_> {
                 && !is_saved
                 && state.bytes <= MAX_BYTES
                 && !open.hash.is_empty();
-            if let Some(mut file) = file.as_ref().filter(|_| {
+            if let Some(file) = file.as_ref().filter(|_| {
                 is_input
                     && detail.kept.len() < MAX_KEPT
                     && detail.kept.iter().all(|kept| kept.path != *path)
             }) {
-                let name = sha256(file.take(state.bytes), |_| Ok(()))?;
-                file.rewind()?;
+                let name = sha256(file.first(state.bytes), |_| Ok(()))?;
                 detail
                     .kept
-                    .extend(keep(to.claim, path, name, &found, file.take(state.bytes))?);
+                    .extend(keep(to.claim, path, name, &found, file.first(state.bytes))?);
             }
             // The processes may run again, and have opened it for writing.
             if !writes
-                && file
-                    .and_then(|file| file.metadata().ok())
-                    .is_some_and(|now| {
-                        now.len() == state.bytes && modified_ns(&now) != state.changed_ns
-                    })
+                && file.and_then(|file| file.status().ok()).is_some_and(|now| {
+                    now.bytes == state.bytes && now.modified_ns != state.changed_ns
+                })
             {
                 open.hash.clear();
             }

@@ -6,15 +6,13 @@
 //! chosen. It never cuts or replaces one, because whoever controls the path would choose where that happens.
 
 use std::collections::BTreeMap;
-use std::fs::Metadata;
-use std::io::{ErrorKind, Read, Seek};
-use std::os::unix::fs::MetadataExt;
+use std::io::ErrorKind;
 
 use ssi::image::{OpenedBy, PathState};
 use ssi::proto::local_files::is_local as is_temporary;
 
 use super::note::{MAX_KEPT, keep};
-use super::{MAX_BYTES, View, born_ns, cgroup, hash, modified_ns};
+use super::{MAX_BYTES, View, cgroup, hash};
 use crate::checkpoint::error::{Result, about_file, declined, shown};
 use crate::checkpoint::format::{Detail, Kept, Pinned, Use};
 use crate::checkpoint::openers::Opener;
@@ -22,6 +20,7 @@ use crate::checkpoint::records::{ByPath, Summary};
 use crate::checkpoint::store::sha256;
 use crate::checkpoint::writer::Writer;
 use crate::sys::FileUser;
+use crate::worker::Status;
 
 /// Whether nobody but root can put another file under this path.
 pub(super) fn is_roots_alone(view: &View, path: &[u8]) -> bool {
@@ -30,15 +29,20 @@ pub(super) fn is_roots_alone(view: &View, path: &[u8]) -> bool {
 
 /// Whether nobody but root and the user `uid` can put another file under this path.
 pub(super) fn is_controlled_by(view: &View, path: &[u8], uid: u32) -> bool {
-    view.place(path)
-        .ancestors()
-        .all(|one| match one.symlink_metadata() {
-            Ok(found) => {
-                let is_closed = found.mode() & 0o022 == 0 || found.mode() & libc::S_ISVTX != 0;
-                [0, uid].contains(&found.uid()) && (is_closed || !found.is_dir())
-            }
-            Err(e) => e.kind() == ErrorKind::NotFound,
-        })
+    let is_controlled = view
+        .as_root()
+        .run((path.to_vec(), uid), |layout, (path, uid)| {
+            Ok(layout.place(&path).ancestors().all(|one| {
+                match one.symlink_metadata().map(Status::from) {
+                    Ok(found) => {
+                        let is_closed = found.mode & 0o022 == 0 || found.mode & libc::S_ISVTX != 0;
+                        [0, uid].contains(&found.uid) && (is_closed || !found.is_dir())
+                    }
+                    Err(e) => e.kind() == ErrorKind::NotFound,
+                }
+            }))
+        });
+    is_controlled.unwrap_or(false)
 }
 
 /// The open files by their numbers, without those that a restart takes from the new cgroup.
@@ -50,14 +54,11 @@ fn candidates(summary: &Summary) -> impl Iterator<Item = (&u32, &ByPath)> {
 }
 
 pub(super) fn view_of(opener: &Opener, tree: &View) -> View {
-    View {
-        user: FileUser {
-            uid: opener.head.uid,
-            gid: opener.head.gid,
-            groups: opener.groups.clone(),
-        },
-        mounts: tree.mounts.clone(),
-    }
+    tree.as_user(FileUser {
+        uid: opener.head.uid,
+        gid: opener.head.gid,
+        groups: opener.groups.clone(),
+    })
 }
 
 fn must_be_pinned(
@@ -67,7 +68,7 @@ fn must_be_pinned(
     opener: &Opener,
     may_go_back: bool,
 ) -> bool {
-    let (uid, path) = (view.user.uid, &file.path);
+    let (uid, path) = (view.worker.user.uid, &file.path);
     if uid == 0 {
         let needs_no_copy = !may_go_back && file.used != Use::Read && !is_temporary(path);
         return (summary.uids.len() > 1 || opener.head.uid != 0 || needs_no_copy)
@@ -76,7 +77,7 @@ fn must_be_pinned(
     if !summary.is_mixed() && opener.head.is_only(uid) {
         return false;
     }
-    let is_users = || view.look(path).is_ok_and(|found| found.0.uid() == uid);
+    let is_users = || view.look(path).is_ok_and(|found| found.0.uid == uid);
     view.may_open(path, file.state.flags).is_err()
         || summary.is_mixed()
             && !(opener.head.is_only(uid) || is_users() || is_roots_alone(view, path))
@@ -99,18 +100,18 @@ pub(in crate::checkpoint) fn note(
             .may_open(path, file.state.flags)
             .and_then(|()| view.look(path))
         {
-            Ok(found) if found.0.ino() == file.state.ino => found,
+            Ok(found) if found.0.ino == file.state.ino => found,
             _ if summary.openers.has_sandbox => continue,
             Ok(_) => return Err(about_file(path, "it has just been replaced: try again")),
             Err(e) => {
-                let why = format!("user {} could not open it again: {e}", view.user.uid);
+                let why = format!("user {} could not open it again: {e}", view.worker.user.uid);
                 return Err(about_file(path, why));
             }
         };
         all.entry(path).or_insert_with(|| Pinned {
             path: path.clone(),
-            owner: found.uid(),
-            born_ns: born_ns(&found),
+            owner: found.uid,
+            born_ns: found.born_ns,
             hash: contents
                 .map_or_else(Vec::new, |contents| hash(Some(&contents), file.state.bytes)),
         });
@@ -130,17 +131,15 @@ pub(super) fn keep_inputs(view: &View, summary: &Summary, to: &Writer<'_>, detai
         let view = view_of(&summary.openers.of(number).ok()?, view);
         let (found, contents) = view.look(&file.path).ok()?;
         let bytes = file.state.bytes;
-        let mut contents =
-            contents.filter(|_| found.ino() == file.state.ino && bytes <= MAX_BYTES)?;
+        let contents = contents.filter(|_| found.ino == file.state.ino && bytes <= MAX_BYTES)?;
         to.claim
             .must_fit(bytes.saturating_add(to.spare_bytes))
             .ok()?;
-        let name = sha256((&contents).take(bytes), |_| Ok(())).ok()?;
-        contents.rewind().ok()?;
-        keep(to.claim, &file.path, name, &found, contents.take(bytes)).ok()?
+        let name = sha256(contents.first(bytes), |_| Ok(())).ok()?;
+        keep(to.claim, &file.path, name, &found, contents.first(bytes)).ok()?
     };
     for (number, file) in candidates(summary) {
-        if view.user.uid == 0
+        if view.worker.user.uid == 0
             && detail.kept.len() < MAX_KEPT
             && detail.pinned.iter().any(|one| one.path == file.path)
             && detail.kept.iter().all(|kept| kept.path != file.path)
@@ -152,18 +151,18 @@ pub(super) fn keep_inputs(view: &View, summary: &Summary, to: &Writer<'_>, detai
 }
 
 /// Whether the file `now` has the type and the owner of a pinned one.
-fn is_alike(file: &ByPath, then: &Pinned, now: &Metadata) -> bool {
+fn is_alike(file: &ByPath, then: &Pinned, now: &Status) -> bool {
     let has_type = if now.is_dir() {
         file.state.bytes == u64::MAX
     } else {
-        now.is_file() && now.nlink() == 1 && !then.hash.is_empty()
+        now.is_file() && now.nlink == 1 && !then.hash.is_empty()
     };
-    has_type && now.uid() == then.owner
+    has_type && now.uid == then.owner
 }
 
 /// Whether another file of the same owner in the place of a pinned one gives no other user a right.
 fn may_succeed(tree: &View, opener: &Opener, then: &Pinned) -> bool {
-    tree.user.uid == 0 && opener.head.is_only(then.owner)
+    tree.worker.user.uid == 0 && opener.head.is_only(then.owner)
         || is_controlled_by(tree, &then.path, then.owner)
 }
 
@@ -186,7 +185,7 @@ pub(in crate::checkpoint) fn check(
     let noted = BTreeMap::from_iter(detail.pinned.iter().map(|one| (&one.path, one)));
     let ordinary = BTreeMap::from_iter(detail.open.iter().map(|one| (&one.path, &one.hash)));
     let mut all = BTreeMap::new();
-    let is_all_root = view.user.uid == 0 && summary.uids.len() == 1;
+    let is_all_root = view.worker.user.uid == 0 && summary.uids.len() == 1;
     let or_accept = match is_all_root {
         true => ", or take another file of the same owner with --accept FILE",
         false => "",
@@ -195,7 +194,7 @@ pub(in crate::checkpoint) fn check(
         let (path, then) = (&file.path, &file.state);
         let pinned = noted.get(path);
         // Release 0.3.0 has noted no file as pinned.
-        let is_beyond_user = || match view.user.uid {
+        let is_beyond_user = || match view.worker.user.uid {
             _ if !ordinary.contains_key(path) => !summary.openers.has_sandbox,
             0 => summary.uids.len() > 1 && !is_roots_alone(view, path),
             _ => view
@@ -207,14 +206,14 @@ pub(in crate::checkpoint) fn check(
         }
         let opener = summary.openers.of(*number)?;
         let refused = |what: &str| declined("file-changed", format!("{} {what}", shown(path)));
-        let is_same = |now: &Metadata| {
-            now.ino() == then.ino
+        let is_same = |now: &Status| {
+            now.ino == then.ino
                 && pinned.is_none_or(|then| {
-                    then.owner == now.uid() && [0, born_ns(now)].contains(&then.born_ns)
+                    then.owner == now.uid && [0, now.born_ns].contains(&then.born_ns)
                 })
         };
         let is_accepted = accepted.iter().any(|name| name.as_bytes() == *path);
-        let is_successor = |now: &Metadata| {
+        let is_successor = |now: &Status| {
             pinned.is_some_and(|then| {
                 is_alike(file, then, now)
                     && (is_accepted && is_all_root || may_succeed(view, &opener, then))
@@ -227,11 +226,11 @@ pub(in crate::checkpoint) fn check(
         let is_present = looked.as_ref().is_some_and(|(now, contents)| {
             is_same(now)
                 || is_accepted
-                || now.len() == then.bytes
+                || now.bytes == then.bytes
                     && pinned.is_some_and(|one| one.hash == hash(contents.as_ref(), then.bytes))
         });
         if !is_present
-            && view.user.uid == 0
+            && view.worker.user.uid == 0
             && is_input(summary, path)
             && let Some(kept) = detail
                 .kept
@@ -253,11 +252,11 @@ pub(in crate::checkpoint) fn check(
             )));
         };
         let mut state = PathState {
-            ino: now.ino(),
+            ino: now.ino,
             ..*then
         };
         if now.is_file() {
-            (state.bytes, state.changed_ns) = (now.len(), modified_ns(&now));
+            (state.bytes, state.changed_ns) = (now.bytes, now.modified_ns);
         }
         // All files begin with the contents of an empty one.
         let sum = pinned
@@ -279,7 +278,7 @@ pub(in crate::checkpoint) fn check(
             path.clone(),
             Found {
                 state,
-                owner: now.uid(),
+                owner: now.uid,
                 kept: None,
             },
         );

@@ -3,13 +3,12 @@
 //! Decides what a restart does with each file of the program. It changes none.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::os::unix::fs::MetadataExt;
 
 use ssi::proto::file::flag;
 
 use super::closed::is_unfinished;
 use super::compare::{Now, compare, is_same_inode, newer_companions, renamed, split};
-use super::{JOURNALS, View, database_of, modified_ns};
+use super::{JOURNALS, View, database_of};
 use crate::checkpoint::error::{Result, declined, shown};
 use crate::checkpoint::format::{Detail, Kept, Open, Use};
 use crate::checkpoint::records::{ByPath, Summary};
@@ -177,14 +176,12 @@ impl<'a> Planner<'a> {
     }
 
     fn exists(&self, path: &[u8]) -> bool {
-        self.view
-            .at(path, std::path::Path::symlink_metadata)
-            .is_ok()
+        self.view.status(path).is_ok()
     }
 
     fn writer_of(&self, path: &[u8]) -> Option<u32> {
         let (found, _) = self.view.look(path).ok()?;
-        self.writers.of(path, found.ino()).first().copied()
+        self.writers.of(path, found.ino).first().copied()
     }
 
     fn is_opened(&self, file: &Open, how: impl Fn(&ByPath) -> bool) -> bool {
@@ -201,7 +198,7 @@ impl<'a> Planner<'a> {
             && self
                 .view
                 .look(&file.path)
-                .is_ok_and(|(now, _)| now.ino() == file.ino && now.uid() != 0);
+                .is_ok_and(|(now, _)| now.ino == file.ino && now.uid != 0);
         let is_fit =
             file.used() == Use::Read && !is_edited && !self.is_opened(file, |one| one.is_locked);
         self.detail
@@ -309,7 +306,7 @@ impl<'a> Planner<'a> {
         let path = &file.path[..];
         let renamed = self.renamed.get(path);
         let found = self.view.look(path).ok().map(|found| found.0);
-        let own = found.filter(|found| found.is_file() && found.uid() == self.view.user.uid);
+        let own = found.filter(|found| found.is_file() && found.uid == self.view.worker.user.uid);
         // The program has renamed its result, and begun the next one under the old name.
         let is_successor = (file.used() == Use::Extended
             || is_unfinished(path) && file.used() != Use::Read)
@@ -361,7 +358,7 @@ impl<'a> Planner<'a> {
             return None;
         }
         Some(
-            match self.at.is_other_boot && modified_ns(&found) < self.at.boot_ns {
+            match self.at.is_other_boot && found.modified_ns < self.at.boot_ns {
                 true => Action::PutBack,
                 false => Action::Refuse(format!(
                     "is a later file than the one that it may be about to rename: move it away, {OR_ACCEPT}"

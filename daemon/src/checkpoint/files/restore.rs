@@ -3,9 +3,7 @@
 //! Compares the temporary files of an image with what has their names now, and restores them. It deletes nothing.
 
 use std::collections::{HashMap, HashSet};
-use std::fs::{self, DirBuilder, Metadata, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use ssi::proto::local_files::{PLACES, is_local as is_temporary};
@@ -13,11 +11,12 @@ use ssi::proto::local_files::{PLACES, is_local as is_temporary};
 use super::draft::{Draft, Fault, complete, is_full};
 use super::origins::Origins;
 use super::sparse::each_part;
-use super::{JOURNALS, View, database_of, is_accepted, modified_ns};
+use super::{JOURNALS, View, database_of, is_accepted};
 use crate::checkpoint::error::{Result, about_file, shown};
 use crate::checkpoint::format::{Part, Saved};
 use crate::checkpoint::reader::Reader;
 use crate::process::proc;
+use crate::worker::Status;
 
 /// How many notes an answer has, and how many the log gets.
 const MAX_NOTES: usize = 32;
@@ -65,20 +64,20 @@ struct Restoring<'a> {
     returned: Vec<String>,
 }
 
-fn is_other_user(view: &View, one: &Saved, there: &Metadata) -> bool {
+fn is_other_user(view: &View, one: &Saved, there: &Status) -> bool {
     // A boot makes common directories, such as /tmp/.X11-unix. A program may have written to a file of root, whose owner release
     // 0.3.0 did not save.
     let may_be_of_root = match one.kind() {
         libc::S_IFDIR => there.is_dir() && one.mode & 0o002 != 0,
         _ => there.is_file() && one.uid.is_none(),
     };
-    let owner = there.uid();
-    !(owner == view.user.uid || Some(owner) == one.uid || owner == 0 && may_be_of_root)
+    let owner = there.uid;
+    !(owner == view.worker.user.uid || Some(owner) == one.uid || owner == 0 && may_be_of_root)
 }
 
 impl<'a> Restoring<'a> {
-    fn stat(&self, path: &[u8]) -> Option<Metadata> {
-        self.view.at(path, Path::symlink_metadata).ok()
+    fn stat(&self, path: &[u8]) -> Option<Status> {
+        self.view.status(path).ok()
     }
 
     fn has_failed(&self, path: &[u8]) -> bool {
@@ -108,33 +107,35 @@ impl<'a> Restoring<'a> {
     }
 
     /// Compares contents, because a store through a mapping may change no time.
-    fn is_same(&self, number: u32, one: &Saved, there: &Metadata) -> Result<bool> {
-        if there.mode() & libc::S_IFMT != one.kind() {
+    fn is_same(&self, number: u32, one: &Saved, there: &Status) -> Result<bool> {
+        if there.mode & libc::S_IFMT != one.kind() {
             return Ok(false);
         }
         if there.is_symlink() {
-            let target = self.view.at(&one.path, Path::read_link);
+            let target = self.view.read_link(&one.path);
             return Ok(target.is_ok_and(|target| target == proc::path(&one.link)));
         }
         if !one.has_contents() {
             let is_linked = || {
                 self.stat(&one.link)
-                    .is_some_and(|first| first.ino() == there.ino())
+                    .is_some_and(|first| first.ino == there.ino)
             };
             return Ok(!there.is_file() || is_linked());
         }
         let file = self.view.look(&one.path).ok().and_then(|found| found.1);
-        let Some(file) = file.filter(|_| there.len() == one.bytes) else {
+        let Some(file) = file.filter(|_| there.bytes == one.bytes) else {
             return Ok(false);
         };
         let nonzero = |data: &[u8]| data.iter().filter(|b| **b != 0).count();
-        let (mut buffer, mut present) = (Vec::new(), Vec::new());
+        let mut buffer = Vec::new();
         let (mut in_image, mut in_file) = (0, 0);
         for entry in self.image.parts(Part::Saved, number, 0) {
             let entry = entry?;
             let saved = self.image.data(&entry, &mut buffer)?;
-            present.resize(saved.len(), 0);
-            if file.read_exact_at(&mut present, entry.offset).is_err() || present != saved {
+            if !file
+                .read(entry.offset, saved.len())
+                .is_ok_and(|present| present == saved)
+            {
                 return Ok(false);
             }
             in_image += nonzero(saved);
@@ -151,9 +152,7 @@ impl<'a> Restoring<'a> {
     fn close_above(&mut self, one: &Saved) -> io::Result<()> {
         for above in proc::path(&one.path).ancestors() {
             if let Some(&(directory, mode)) = self.too_open.get(above) {
-                self.view.at(&directory.path, |path| {
-                    fs::set_permissions(path, Permissions::from_mode(mode))
-                })?;
+                self.view.set_mode(&directory.path, mode)?;
                 self.too_open.remove(above);
                 self.note(
                     directory,
@@ -193,7 +192,7 @@ impl<'a> Restoring<'a> {
         .concat();
         if self
             .stat(&name)
-            .is_none_or(|copy| copy.uid() != self.view.user.uid)
+            .is_none_or(|copy| copy.uid != self.view.worker.user.uid)
         {
             self.draft(number, one)?.name(&name)?;
         }
@@ -211,16 +210,13 @@ impl<'a> Restoring<'a> {
         if let Some(above) = proc::path(&one.path).parent()
             && let Some(directory) = self.read_only.remove(above)
         {
-            let writable = Permissions::from_mode(directory.mode | 0o700);
-            self.view.at(&directory.path, |path| {
-                fs::set_permissions(path, writable.clone())
-            })?;
+            self.view
+                .set_mode(&directory.path, directory.mode | 0o700)?;
             self.directories.push(directory);
         }
         if one.kind() == libc::S_IFDIR {
             self.close_above(one)?;
-            self.view
-                .at(&one.path, |path| DirBuilder::new().mode(0o700).create(path))?;
+            self.view.create_directory(&one.path)?;
             self.directories.push(one);
         } else if self.is_stray_journal(one) {
             return self.give_way(number, one, !self.wish.is_other_boot);
@@ -257,20 +253,20 @@ impl<'a> Restoring<'a> {
             if !there.is_dir() {
                 return Err(io::Error::from(io::ErrorKind::NotADirectory).into());
             }
-            if there.mode() == one.mode && one.mode & 0o200 == 0 {
+            if there.mode == one.mode && one.mode & 0o200 == 0 {
                 self.read_only.insert(path.clone(), one);
             }
-            let more = there.mode() & !one.mode & 0o077;
+            let more = there.mode & !one.mode & 0o077;
             if more != 0 && self.wish.is_other_boot {
-                self.too_open.insert(path, (one, there.mode() & !more));
+                self.too_open.insert(path, (one, there.mode & !more));
             }
             return Ok(());
         }
-        let restored_ms = self.origins.saved_ms(&one.path, modified_ns(&there));
+        let restored_ms = self.origins.saved_ms(&one.path, there.modified_ns);
         let is_older = restored_ms.is_some_and(|ms| ms < one.version_ms());
         // The rules for open files judge one that has changed.
         if is_needed && !is_older {
-            if modified_ns(&there) == one.modified_ns || self.is_same(number, one, &there)? {
+            if there.modified_ns == one.modified_ns || self.is_same(number, one, &there)? {
                 self.verified.insert(&one.path);
             }
             return Ok(());
@@ -279,7 +275,7 @@ impl<'a> Restoring<'a> {
             self.verified.insert(&one.path);
             if is_older {
                 self.origins
-                    .add(&one.path, modified_ns(&there), one.version_ms());
+                    .add(&one.path, there.modified_ns, one.version_ms());
             }
             return Ok(());
         }
@@ -323,7 +319,7 @@ impl<'a> Restoring<'a> {
         let why = match &rival {
             Some(there) => format!(
                 "it belongs to another user now: user {} or an administrator has to remove it",
-                there.uid()
+                there.uid
             ),
             None if is_full(e) => format!("{e}: make room for it"),
             None => e.to_string(),
@@ -341,11 +337,12 @@ impl<'a> Restoring<'a> {
 
     /// Completes the directories, and returns the notes.
     fn finish(mut self) -> Vec<String> {
+        let view = self.view.renewed();
         while let Some(one) = self.directories.pop() {
-            let is_exact = complete(self.view, &one.path, one).unwrap_or(false);
+            let is_exact = complete(&view, &one.path, one).unwrap_or(false);
             self.note_unless_exact(one, is_exact);
         }
-        let uid = self.view.user.uid;
+        let uid = self.view.worker.user.uid;
         if let Err(e) = self.origins.write() {
             tracing::warn!(uid, "cannot note which temporary files were restored: {e}");
         }
@@ -381,7 +378,7 @@ pub(in crate::checkpoint) fn restore(
             .flat_map(|path| path.ancestors())
             .map(Path::to_owned)
             .collect(),
-        origins: Origins::of(view.user.uid),
+        origins: Origins::of(view.worker.user.uid),
         failed: HashSet::new(),
         verified: HashSet::new(),
         directories: Vec::new(),
@@ -410,7 +407,7 @@ pub(in crate::checkpoint) fn restore(
         refusal = refusal.or(Some(e));
     }
     for (number, one) in all {
-        if work.has_failed(&one.path) {
+        if work.has_failed(&one.path) || view.worker.must_be_alive().is_err() {
             continue;
         }
         let done = match work.put(number, one) {
@@ -435,7 +432,7 @@ pub(in crate::checkpoint) fn restore(
         }
     }
     let notes = work.finish();
-    refusal.map_or(Ok(Restored { notes, missing }), Err)
+    view.trust(refusal.map_or(Ok(Restored { notes, missing }), Err))
 }
 
 /// Restores the temporary files in the image of a program, but for those that are `reserved`. Returns notes. See [`Wish`] for the arguments.

@@ -10,7 +10,8 @@ use unum_api::failure::Failure;
 use zerocopy::IntoBytes;
 
 use super::pinned::{self, Found};
-use super::{BEHIND_LINK, View, foreign};
+use super::view::BEHIND_LINK;
+use super::{View, foreign};
 use crate::checkpoint::error::{Result, about_file, shown};
 use crate::checkpoint::format::{Detail, Use};
 use crate::checkpoint::openers::{Member, Opener};
@@ -127,7 +128,7 @@ impl Rights<'_> {
     }
 
     fn user(&self, number: u32) -> Opener {
-        let user = &self.view.user;
+        let user = &self.view.worker.user;
         Opener {
             head: OpenedBy::new(number, &Creds::of_user(user.uid, user.gid)),
             groups: user.groups.clone(),
@@ -136,7 +137,7 @@ impl Rights<'_> {
 
     /// The rights for a file that is not pinned, unless the module's own choice is right.
     fn ordinary(&self, number: u32, kind: OwnKind) -> Result<Option<Opener>> {
-        let (openers, uid) = (&self.summary.openers, self.view.user.uid);
+        let (openers, uid) = (&self.summary.openers, self.view.worker.user.uid);
         let is_by_path = self.summary.by_path.contains_key(&number);
         let mut opener = openers.of(number)?;
         if uid == 0 {
@@ -186,7 +187,7 @@ impl Rights<'_> {
                     opener.head.owner = found.owner;
                     Some(opener)
                 }
-                None if self.view.user.uid == 0 && path.is_some_and(is_in_sandbox) => None,
+                None if self.view.worker.user.uid == 0 && path.is_some_and(is_in_sandbox) => None,
                 None => self.ordinary(number, kind)?,
             };
             let Some(Opener { mut head, groups }) = opener else {
@@ -212,7 +213,7 @@ impl Rights<'_> {
 
     /// The PID of a member that can stand in for an opener. The module of 0.3.0 knows no other rights, and follows links.
     fn member_like(&self, opener: &OpenedBy, path: Option<&Vec<u8>>) -> Result<u32> {
-        let uid = self.view.user.uid;
+        let uid = self.view.worker.user.uid;
         let is_safe = uid == 0
             || opener.is_only(uid)
             || path.is_some_and(|path| pinned::is_roots_alone(self.view, path));

@@ -3,12 +3,11 @@
 //! Makes the files of a program right for its restart, as the [plan](super::plan) says. It deletes nothing.
 
 use std::collections::HashMap;
-use std::fs::{self, Metadata};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
 
 use ssi::image::PathState;
 
+use super::View;
 use super::aside::{Aside, set_aside};
 use super::closed::{directories_of, is_open};
 use super::plan::{Action, Occasion, Planner};
@@ -16,7 +15,6 @@ use super::restore::put_missing;
 use super::saved::{describe, put_back, replace};
 use super::sparse::each_part;
 use super::torn::torn_logs;
-use super::{View, modified_ns};
 use crate::checkpoint::error::{Result, about_file, shown};
 use crate::checkpoint::format::{Open, Saved, Use};
 use crate::checkpoint::reader::Reader;
@@ -24,6 +22,7 @@ use crate::checkpoint::records::Summary;
 use crate::checkpoint::rewrite::Changes;
 use crate::process::programs::is_person;
 use crate::transport::messages::Prepare;
+use crate::worker::Status;
 
 /// Gives the name of `then` to a new file, which has its earlier length and the contents of the file at `from`.
 fn cut(view: &View, then: &Open, from: &[u8]) -> Result<Option<Vec<u8>>> {
@@ -38,19 +37,19 @@ fn cut(view: &View, then: &Open, from: &[u8]) -> Result<Option<Vec<u8>>> {
     };
     replace(view, &like, |new| {
         each_part(&then.path, &old, then.bytes, |at, part| {
-            new.write_all_at(part, at).map_err(failed)
+            new.write(at, part).map_err(failed)
         })
     })
 }
 
-fn state(file: &Metadata) -> PathState {
+fn state(file: &Status) -> PathState {
     let (bytes, changed_ns) = if file.is_dir() {
         (u64::MAX, 0)
     } else {
-        (file.len(), modified_ns(file))
+        (file.bytes, file.modified_ns)
     };
     PathState {
-        ino: file.ino(),
+        ino: file.ino,
         bytes,
         changed_ns,
         ..PathState::default()
@@ -65,11 +64,11 @@ fn output(view: &View, summary: &Summary, request: &Prepare) -> Option<(Vec<u8>,
         others.any(|all| !all.logins.is_empty() || all.uids.iter().copied().any(is_person));
     [&summary.cwd[..], b"/var/tmp"]
         .into_iter()
-        .skip((view.user.uid == 0 && is_persons).into())
+        .skip((view.worker.user.uid == 0 && is_persons).into())
         .find_map(|directory| {
             let path = [directory, b"/", summary.output_name().as_bytes()].concat();
             let found = view.append_to(&path).ok()?;
-            (found.is_file() && found.uid() == view.user.uid).then(|| (path, state(&found)))
+            (found.is_file() && found.uid == view.worker.user.uid).then(|| (path, state(&found)))
         })
 }
 
@@ -86,7 +85,7 @@ fn carry_out(
     let mut notes = Vec::new();
     for (path, action) in &plan.actions {
         if matches!(action, Action::Cut(_) | Action::PutBack)
-            && view.look(path).is_ok_and(|found| found.0.nlink() > 1)
+            && view.look(path).is_ok_and(|found| found.0.nlink > 1)
         {
             notes.push(format!(
                 "the hard links of {} keep its later state",
@@ -155,8 +154,8 @@ fn note_state(view: &View, file: &Open, at: &Occasion, changes: &mut Changes) ->
     if file.used() == Use::Appended && at.takes_growing_logs {
         state.changed_ns = PathState::GROWING;
     }
-    if file.is_log() && found.len() < file.bytes {
-        changes.shortened.insert(file.path.clone(), found.len());
+    if file.is_log() && found.bytes < file.bytes {
+        changes.shortened.insert(file.path.clone(), found.bytes);
     }
     changes.states.insert(file.path.clone(), state);
     Ok(())
@@ -224,8 +223,7 @@ pub(in crate::checkpoint) fn settle(
         .iter()
         .filter(|path| at.goes_back && view.look(path).is_ok())
     {
-        let moved = set_aside(view, path)
-            .and_then(|old| view.at(path, |path| fs::remove_file(path)).map(|()| old));
+        let moved = set_aside(view, path).and_then(|old| view.remove(path).map(|()| old));
         notes.push(aside.add(
             path,
             moved.map_err(|e| about_file(path, e))?,

@@ -3,22 +3,22 @@
 //! Files that are in an image: temporary ones, which no boot leaves, and open ones that another node lacks or that go back.
 
 use std::collections::{HashMap, HashSet};
-use std::fs::{self, File, Metadata};
+use std::fs::{File, Metadata};
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use super::View;
 use super::draft::Draft;
 use super::origins::Origins;
 use super::sparse::each_part;
-use super::{View, modified_ns};
 use crate::base::clock::now_ms;
 use crate::checkpoint::error::{Result, shown};
 use crate::checkpoint::format::{Part, Saved};
 use crate::checkpoint::reader::Reader;
 use crate::checkpoint::store::Claim;
 use crate::checkpoint::writer::Writer;
-use crate::migration::carry;
+use crate::migration::carry::{self, Crowded};
+use crate::worker::{Remote, Status};
 
 /// How many files that stay behind are named.
 const MAX_NAMED: usize = 16;
@@ -26,18 +26,29 @@ const MAX_NAMED: usize = 16;
 const SMALL_BYTES: u64 = 1 << 20;
 
 /// All that an image has about a file, except for its contents.
-pub(super) fn describe(view: &View, path: &[u8], found: &Metadata, file: Option<&File>) -> Saved {
-    let attributes = view.at(path, |path| {
-        carry::attributes_of(file.map_or_else(|| carry::handle(path), File::try_clone)?)
-    });
+pub(super) fn describe(
+    view: &View,
+    path: &[u8],
+    found: &Status,
+    file: Option<&Remote<File>>,
+) -> Saved {
+    let attributes = match file {
+        Some(file) => file
+            .call((), |file, ()| carry::attributes_of(file.try_clone()?))
+            .map_err(Into::into)
+            .flatten(),
+        None => view.at(path, (), |path, ()| {
+            carry::attributes_of(carry::handle(path)?)
+        }),
+    };
     // With an ACL, the mode alone may admit more users.
     let withheld = if attributes.is_ok() { 0 } else { 0o077 };
     Saved {
         path: path.to_vec(),
-        mode: found.mode() & !withheld,
-        uid: Some(found.uid()),
-        gid: found.gid(),
-        modified_ns: modified_ns(found),
+        mode: found.mode & !withheld,
+        uid: Some(found.uid),
+        gid: found.gid,
+        modified_ns: found.modified_ns,
         saved_ms: now_ms(),
         lacks_attributes: attributes.is_err(),
         attributes: attributes.unwrap_or_default(),
@@ -51,8 +62,8 @@ pub(super) fn save(
     to: &mut Writer<'_>,
     all: &mut Vec<Saved>,
     path: &[u8],
-    found: &Metadata,
-    contents: Option<(&File, u64)>,
+    found: &Status,
+    contents: Option<(&Remote<File>, u64)>,
 ) -> Result<()> {
     let number = u32::try_from(all.len()).unwrap_or(u32::MAX);
     all.push(Saved {
@@ -67,17 +78,32 @@ pub(super) fn save(
 }
 
 /// The length of a file without its holes.
-fn data_bytes(file: &Metadata) -> u64 {
-    file.len().min(file.blocks().saturating_mul(512))
+fn data_bytes(file: &Status) -> u64 {
+    file.bytes.min(file.allocated_bytes)
 }
 
 /// The temporary files of the user that belong into an image, and those that cannot go there.
 pub(super) fn list(view: &View, only_directories: bool) -> Result<(Vec<Vec<u8>>, Vec<String>)> {
+    let uid = view.worker.user.uid;
+    Ok(view
+        .worker
+        .call((uid, Crowded::of(uid), only_directories), list_here)?)
+}
+
+fn list_here(
+    (uid, crowded, only_directories): (u32, Crowded, bool),
+) -> (Vec<Vec<u8>>, Vec<String>) {
     // What is in /var/tmp outlives a boot. Services get new directories.
     let is_of_service = |path: &Path| path.to_string_lossy().contains("tmp/systemd-private-");
     let is_wanted = |path: &Path| !path.starts_with("/var/tmp") && !is_of_service(path);
-    let size = |path: &Path, file: &Metadata| if is_wanted(path) { data_bytes(file) } else { 0 };
-    let listed = view.at(b"/", |_| Ok(carry::list(view.user.uid, &size)))?;
+    let size = |path: &Path, file: &Metadata| {
+        if is_wanted(path) {
+            data_bytes(&file.clone().into())
+        } else {
+            0
+        }
+    };
+    let listed = carry::list(uid, crowded, &size);
     let files = listed
         .files
         .into_iter()
@@ -90,11 +116,11 @@ pub(super) fn list(view: &View, only_directories: bool) -> Result<(Vec<Vec<u8>>,
         .stays
         .into_iter()
         .filter(|(path, _)| !only_directories && is_wanted(path));
-    Ok((
+    (
         files.map(|file| bytes(file.0)).collect(),
         left.map(|(path, why)| format!("{} ({why})", shown(&bytes(path))))
             .collect(),
-    ))
+    )
 }
 
 fn unreadable(path: &[u8]) -> String {
@@ -106,7 +132,7 @@ fn obstacle(
     claim: &Claim,
     spare_bytes: u64,
     path: &[u8],
-    (found, file): &(Metadata, Option<File>),
+    (found, file): &(Status, Option<Remote<File>>),
 ) -> Option<String> {
     let bytes = data_bytes(found);
     if !found.is_file() {
@@ -150,7 +176,7 @@ pub(in crate::checkpoint) fn save_temporary(
     let mut first_names = HashMap::new();
     for path in open {
         if let Ok((found, Some(_))) = view.look(&path) {
-            first_names.insert((found.dev(), found.ino()), path);
+            first_names.insert((found.dev, found.ino), path);
         }
     }
     for path in closed {
@@ -158,9 +184,9 @@ pub(in crate::checkpoint) fn save_temporary(
             continue;
         };
         let (found, file) = &looked;
-        let id = (found.dev(), found.ino());
+        let id = (found.dev, found.ino);
         let link = if found.is_symlink() {
-            let target = view.at(&path, |path| fs::read_link(path));
+            let target = view.read_link(&path);
             Some(target.unwrap_or_default().into_os_string().into_vec())
         } else {
             first_names.get(&id).cloned()
@@ -173,7 +199,7 @@ pub(in crate::checkpoint) fn save_temporary(
         } else if let Some(why) = obstacle(to.claim, to.spare_bytes, &path, &looked) {
             left.push(why);
         } else {
-            let contents = file.as_ref().map(|file| (file, found.len()));
+            let contents = file.as_ref().map(|file| (file, found.bytes));
             match save(view, to, all, &path, found, contents) {
                 Ok(()) => first_names.extend(found.is_file().then_some((id, path))),
                 Err(e) if e.0.declined_as() != Some("file-unfit") => return Err(e),
@@ -187,14 +213,14 @@ pub(in crate::checkpoint) fn save_temporary(
             }
         }
     }
-    let origins = Origins::of(view.user.uid);
+    let origins = Origins::of(view.worker.user.uid);
     for one in all {
         one.saved_ms = origins
             .saved_ms(&one.path, one.modified_ns)
             .unwrap_or(one.saved_ms);
         left.extend(lost_attributes(one));
     }
-    Ok(notes_about(left))
+    view.trust(Ok(notes_about(left)))
 }
 
 /// The notes that [`save_temporary`] would return. Reads no contents, and writes nothing.
@@ -210,13 +236,13 @@ pub(in crate::checkpoint) fn foresee_losses(
             continue;
         };
         let (found, file) = &looked;
-        if counted.contains(&(found.dev(), found.ino())) {
+        if counted.contains(&(found.dev, found.ino)) {
             continue;
         }
         if let Some(why) = obstacle(claim, spare_bytes, &path, &looked) {
             left.push(why);
         } else {
-            counted.insert((found.dev(), found.ino()));
+            counted.insert((found.dev, found.ino));
             spare_bytes = spare_bytes.saturating_add(data_bytes(found));
             left.extend(lost_attributes(&describe(
                 view,
@@ -226,14 +252,14 @@ pub(in crate::checkpoint) fn foresee_losses(
             )));
         }
     }
-    Ok(notes_about(left))
+    view.trust(Ok(notes_about(left)))
 }
 
 /// Puts a new file in the place of `like`, in one step. Returns the name of the one that was there.
 pub(super) fn replace(
     view: &View,
     like: &Saved,
-    fill: impl FnOnce(&File) -> Result<()>,
+    fill: impl FnOnce(&Remote<File>) -> Result<()>,
 ) -> Result<Option<Vec<u8>>> {
     Draft::filled(view, like, |file| fill(file).map_err(Into::into))
         .and_then(|draft| Ok(draft.replace(&like.path)?))

@@ -11,49 +11,88 @@ use rustix::io::Errno;
 
 use super::chunk;
 use crate::checkpoint::error::{Result, about_file};
+use crate::worker::{Remote, marshal};
 
 /// How many zeros beyond the allocated size of a file are read, if its file system does not tell where the holes are.
 const MAX_HIDDEN_BYTES: u64 = 16 << 30;
 
-/// Calls `each` with the offset and contents of the parts among the first `bytes` of a file that are not all zeros. Changes the
-/// position of `file`. `path` names it in errors.
+/// How far a file has been read.
+#[derive(Clone, Copy)]
+struct Cursor {
+    at: u64,
+    /// The end of the data at `at`, if that is known.
+    hole: u64,
+    end: u64,
+    zeros: u64,
+}
+
+marshal!(Cursor {
+    at,
+    hole,
+    end,
+    zeros
+});
+
+/// In a worker: reads the next part that is not all zeros. It ends at the new position, and is empty if there is none.
+fn next_part(file: &mut File, mut cursor: Cursor) -> io::Result<(Cursor, Vec<u8>)> {
+    let most_zeros = file
+        .metadata()?
+        .blocks()
+        .saturating_mul(512)
+        .saturating_add(MAX_HIDDEN_BYTES);
+    let mut part = Vec::new();
+    while cursor.at < cursor.end && part.is_empty() {
+        if cursor.at >= cursor.hole {
+            cursor.at = match seek(&*file, SeekFrom::Data(cursor.at)) {
+                Err(Errno::NXIO) => cursor.end,
+                data => data.unwrap_or(0).clamp(cursor.at, cursor.end),
+            };
+            let hole = seek(&*file, SeekFrom::Hole(cursor.at))
+                .ok()
+                .filter(|end| *end > cursor.at);
+            cursor.hole = hole.map_or(cursor.end, |end| end.min(cursor.end));
+        }
+        part.resize(chunk(cursor.hole - cursor.at), 0);
+        file.read_exact_at(&mut part, cursor.at)?;
+        cursor.at += part.len() as u64;
+        if part.iter().all(|b| *b == 0) {
+            cursor.zeros += part.len() as u64;
+            part.clear();
+        }
+        if cursor.zeros > most_zeros {
+            return Err(io::Error::other(
+                "it has huge holes, which its file system cannot skip",
+            ));
+        }
+    }
+    if cursor.at == cursor.end && file.metadata()?.len() < cursor.end {
+        return Err(io::Error::other("it has just been truncated: try again"));
+    }
+    Ok((cursor, part))
+}
+
+/// Calls `each` with the offset and contents of the parts among the first `bytes` of a file that are not all zeros. `path` names
+/// it in errors.
 pub(super) fn each_part(
     path: &[u8],
-    file: &File,
+    file: &Remote<File>,
     bytes: u64,
     mut each: impl FnMut(u64, &[u8]) -> Result<()>,
 ) -> Result<()> {
-    let failed = |e: io::Error| about_file(path, e);
-    let allocated = file
-        .metadata()
-        .map_err(failed)?
-        .blocks()
-        .saturating_mul(512);
-    let mut zeros_left = allocated.saturating_add(MAX_HIDDEN_BYTES);
-    let mut buffer = vec![0; chunk(bytes)];
-    let mut at = 0;
-    while at < bytes {
-        match seek(file, SeekFrom::Data(at)) {
-            Err(Errno::NXIO) => break,
-            data => at = at.max(data.unwrap_or(at)),
+    let mut cursor = Cursor {
+        at: 0,
+        hole: 0,
+        end: bytes,
+        zeros: 0,
+    };
+    while cursor.at < bytes {
+        let part;
+        (cursor, part) = file
+            .call(cursor, next_part)?
+            .map_err(|e| about_file(path, e))?;
+        if !part.is_empty() {
+            each(cursor.at - part.len() as u64, &part)?;
         }
-        let hole = seek(file, SeekFrom::Hole(at)).ok().filter(|end| *end > at);
-        let end = hole.map_or(bytes, |end| end.min(bytes));
-        while at < end {
-            let part = &mut buffer[..chunk(end - at)];
-            file.read_exact_at(part, at).map_err(failed)?;
-            if part.iter().any(|b| *b != 0) {
-                each(at, part)?;
-            } else {
-                zeros_left = zeros_left.checked_sub(part.len() as u64).ok_or_else(|| {
-                    about_file(path, "it has huge holes, which its file system cannot skip")
-                })?;
-            }
-            at += part.len() as u64;
-        }
-    }
-    if file.metadata().map_err(failed)?.len() < bytes {
-        return Err(about_file(path, "it has just been truncated: try again"));
     }
     Ok(())
 }

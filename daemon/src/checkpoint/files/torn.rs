@@ -6,12 +6,12 @@
 //! behind the zeros, which spoils its next line.
 
 use std::collections::BTreeSet;
-use std::os::unix::fs::{FileExt, MetadataExt};
 
+use super::View;
 use super::closed::{changed_s, find};
 use super::compare::split;
 use super::plan::Occasion;
-use super::{View, modified_ns};
+use super::view::locate;
 use crate::checkpoint::format::Open;
 use crate::process::writers::Writers;
 
@@ -43,41 +43,44 @@ fn is_log(path: &[u8], text_bytes: u64) -> bool {
 fn torn_log(view: &View, path: Vec<u8>, at: &Occasion) -> Option<Open> {
     let (found, file) = view.look(&path).ok()?;
     let file = file.filter(|_| {
-        found.uid() == view.user.uid && found.nlink() == 1 && modified_ns(&found) < at.boot_ns
+        found.uid == view.worker.user.uid && found.nlink == 1 && found.modified_ns < at.boot_ns
     })?;
     let size = u64::from(BLOCK_BYTES);
     let read = |from: u64| {
-        let mut block = vec![0; usize::try_from((found.len() - from).min(size)).ok()?];
-        file.read_exact_at(&mut block, from).ok().map(|()| block)
+        file.read(from, usize::try_from((found.bytes - from).min(size)).ok()?)
+            .ok()
     };
-    let last = found.len().checked_sub(1)? / size * size;
+    let last = found.bytes.checked_sub(1)? / size * size;
     let text = text_before_zeros(&read(last)?)?;
     // A tar archive also ends like this.
     (is_log(&path, last + text as u64) && (last == 0 || !read(0)?.contains(&0))).then(|| Open {
         path,
-        ino: found.ino(),
+        ino: found.ino,
         bytes: last + text as u64,
-        modified_ns: modified_ns(&found),
+        modified_ns: found.modified_ns,
         ..Open::default()
     })
 }
 
 /// The logs in and directly below these directories that were torn after the checkpoint, with their sound lengths.
-pub(super) fn torn_logs(view: &View, mut tops: BTreeSet<Vec<u8>>, at: &Occasion) -> Vec<Open> {
-    tops.retain(|top| {
-        view.at(top, |place| Ok(rustix::fs::statfs(place)?.f_type))
-            .is_ok_and(|kind| kind == libc::EXT4_SUPER_MAGIC)
-    });
+pub(super) fn torn_logs(view: &View, tops: BTreeSet<Vec<u8>>, at: &Occasion) -> Vec<Open> {
     let since_s = (at.made_ms / 1000).cast_signed() - SYNC_S;
-    let changed = find(
-        view,
-        tops,
-        MAX_ENTRIES,
-        |name, directory| !name.starts_with(b".") && changed_s(directory).is_some(),
-        |_, file| changed_s(file) >= Some(since_s),
-    );
+    let changed = view.run((tops, since_s), |layout, (mut tops, since_s)| {
+        tops.retain(|top| {
+            let kind = locate(layout, top).and_then(|place| Ok(rustix::fs::statfs(place)?.f_type));
+            kind.is_ok_and(|kind| kind == libc::EXT4_SUPER_MAGIC)
+        });
+        Ok(find(
+            layout,
+            tops,
+            MAX_ENTRIES,
+            |name, directory| !name.starts_with(b".") && changed_s(directory).is_some(),
+            |_, file| changed_s(file) >= Some(since_s),
+        ))
+    });
     let writers = Writers::default();
     changed
+        .unwrap_or_default()
         .into_iter()
         .filter(|path| !at.accepts(path))
         .filter_map(|path| torn_log(view, path, at))

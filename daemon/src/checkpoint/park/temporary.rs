@@ -12,6 +12,7 @@ use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use unum_api::failure::Failure;
 
+use crate::base::priority::{inherited, urgent};
 use crate::base::standing::closures;
 use crate::checkpoint::admit::admit;
 use crate::checkpoint::error::{Result, declined, unavailable};
@@ -98,7 +99,7 @@ impl Images {
         writer.spare_bytes = spare_bytes;
         let view = self.view_of(&detail.request)?;
         let notes = save_temporary(&view, &mut writer, &mut detail.saved, false)?;
-        detail.common = common::note(&view, &detail);
+        detail.common = view.trust(Ok(common::note(&view, &detail)))?;
         let mut head = self.stamped(Head {
             purpose: Purpose::Files.into(),
             uid: detail.request.fsuid,
@@ -136,7 +137,7 @@ impl Images {
         let image = Reader::open(claim, files)?;
         let lost = admit(files, &image.detail, None)?;
         let mut view = self.view_of(&image.detail.request)?;
-        view.user.groups.retain(|id| !lost.contains(id));
+        view.worker.user.groups.retain(|id| !lost.contains(id));
         let wish = Wish {
             covers,
             is_other_boot: files.boot != self.boot || !files.trouble.is_empty(),
@@ -216,7 +217,7 @@ impl Images {
     /// begins that, and each waits for it, but no longer than [`NAMES_IN`].
     pub(crate) async fn restore_names(self: &Arc<Self>) {
         let once = || async {
-            let work = tokio::spawn(Arc::clone(self).restore_for_all());
+            let work = tokio::spawn(urgent(Arc::clone(self).restore_for_all()));
             if tokio::time::timeout(NAMES_IN, work).await.is_err() {
                 tracing::warn!(
                     "logins and resumes begin while temporary files are still being restored"
@@ -238,11 +239,11 @@ impl Images {
                 work.join_next().await;
             }
             let this = Arc::clone(&self);
-            work.spawn_blocking(move || {
+            work.spawn_blocking(inherited(move || {
                 if let Err(e) = this.restore_common(&files) {
                     tracing::warn!(files.uid, "temporary files are not restored yet: {}", e.0);
                 }
-            });
+            }));
         }
         while work.join_next().await.is_some() {}
     }

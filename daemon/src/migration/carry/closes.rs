@@ -7,29 +7,28 @@ use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 
 use rustix::fs::inotify::{self, CreateFlags, Reader, WatchFlags};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::places::{Found, Id};
+use crate::worker::marshal;
 
 /// Watched files of one user.
 const MAX_WATCHED: usize = 1024;
-/// Users with watched files. All programs of root share the limits of inotify(7).
-static USERS: Semaphore = Semaphore::const_new(16);
 
 #[derive(Debug, Default)]
 pub(super) struct Closes {
-    inotify: Option<(OwnedFd, SemaphorePermit<'static>)>,
+    inotify: Option<OwnedFd>,
     watched: HashMap<i32, Id>,
 }
+
+marshal!(Closes { inotify, watched });
 
 impl Closes {
     /// Returns whether the file is watched now.
     pub(super) fn watch(&mut self, file: &Found, id: Id) -> bool {
         if self.inotify.is_none() {
-            let new = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK);
-            self.inotify = new.ok().zip(USERS.try_acquire().ok());
+            self.inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok();
         }
-        let Some((fd, _)) = &self.inotify else {
+        let Some(fd) = &self.inotify else {
             return false;
         };
         let once = WatchFlags::CLOSE_WRITE | WatchFlags::ONESHOT;
@@ -42,7 +41,7 @@ impl Closes {
     /// The files that a writer has closed. They are not watched any more.
     pub(super) fn take(&mut self) -> Vec<Id> {
         let (mut closed, mut buffer) = (Vec::new(), [MaybeUninit::uninit(); 1024]);
-        if let Some((fd, _)) = &self.inotify {
+        if let Some(fd) = &self.inotify {
             let mut events = Reader::new(fd, &mut buffer);
             while let Ok(event) = events.next() {
                 closed.extend(self.watched.remove(&event.wd()));

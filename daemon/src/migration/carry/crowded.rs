@@ -3,7 +3,7 @@
 //! Finds the names of one user in a common directory, such as `/tmp`, that has very many. It is read once for all users, and
 //! inotify(7) reports the names that appear afterwards. Blocks.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
@@ -11,7 +11,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -20,8 +20,9 @@ use rustix::fs::{AtFlags, StatxFlags, statx};
 use rustix::io::Errno;
 use ssi::proto::local_files::PLACES;
 
-use super::places::Place;
+use super::places::{Place, Places};
 use super::versions::MAX_FILES;
+use crate::worker::marshal;
 
 /// A directory with no more names is read by each scan.
 const FEW_NAMES: usize = 1024;
@@ -119,8 +120,26 @@ impl Index {
     }
 }
 
-/// The names directly in a place that the user has, or had lately. `None` if the place has few names, or is his alone.
-pub(super) fn names_of(place: &Place, uid: u32) -> io::Result<Option<Vec<OsString>>> {
+/// For each crowded place, the names directly in it that a user has, or had lately. The daemon finds them for his worker.
+#[derive(Debug, Default)]
+pub(crate) struct Crowded(pub(super) BTreeMap<PathBuf, io::Result<Vec<OsString>>>);
+
+marshal!(Crowded { 0 });
+
+impl Crowded {
+    pub(crate) fn of(uid: u32) -> Self {
+        Self::among(&Places::open(Path::new("/"), uid))
+    }
+
+    pub(super) fn among(places: &Places) -> Self {
+        let names =
+            |place: &Place| Some((place.path.clone(), names_of(place, places.uid).transpose()?));
+        Self(places.all.iter().filter_map(names).collect())
+    }
+}
+
+/// `None` if the place has few names, or is the user's alone.
+fn names_of(place: &Place, uid: u32) -> io::Result<Option<Vec<OsString>>> {
     let Some(number) = PLACES.iter().position(|path| place.path == Path::new(path)) else {
         return Ok(None);
     };

@@ -16,6 +16,7 @@ use prost::Message;
 use super::places::bytes;
 use super::versions::{MAX_FILES, now_s};
 use crate::process::proc;
+use crate::worker::marshal;
 
 /// Versions that are kept of one file. The first ones are those that its home may still have.
 const MAX_PAST: usize = 64;
@@ -90,7 +91,7 @@ struct StoredJournal {
     arrived_s: BTreeMap<u32, i64>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Journal {
     pub(super) paths: BTreeMap<PathBuf, History>,
     /// By home: when its first guest came.
@@ -99,7 +100,37 @@ pub(super) struct Journal {
     pub(super) arrived_s: BTreeMap<u32, i64>,
 }
 
+marshal!(messages: History);
+marshal!(Journal {
+    paths,
+    guests_since_s,
+    arrived_s
+});
+
 impl Journal {
+    /// A copy that has only these paths.
+    pub(super) fn excerpt(&self, paths: impl Iterator<Item = PathBuf>) -> Self {
+        let known = paths.filter_map(|path| {
+            self.paths
+                .get(&path)
+                .cloned()
+                .map(|history| (path, history))
+        });
+        Self {
+            paths: known.collect(),
+            guests_since_s: self.guests_since_s.clone(),
+            arrived_s: BTreeMap::new(),
+        }
+    }
+
+    /// Takes back an [`Self::excerpt`] to which paths may have been added.
+    pub(super) fn merge(&mut self, excerpt: Self) {
+        for (path, history) in excerpt.paths {
+            *self.of(&path) = history;
+        }
+        self.guests_since_s = excerpt.guests_since_s;
+    }
+
     /// It is empty if the file is missing or damaged.
     pub(super) fn load(file: &Path) -> Self {
         let stored =

@@ -20,13 +20,13 @@ use zerocopy::IntoBytes;
 
 use super::Scope;
 use super::counters::Counters;
+use super::crowded::Crowded;
 use super::journal::Journal;
 use super::receive::LOCAL_FILE;
 use super::scan;
 use super::send::Sender;
 use super::usage::Usage;
 use super::users::{UserFiles, journal_of, locked, places_of};
-use crate::migration::directories::as_user;
 use crate::migration::members;
 use crate::migration::plan::inodes;
 use crate::migration::tree_user;
@@ -37,6 +37,7 @@ use crate::this_node::blocking;
 use crate::transport::messages::carry::{Carry, Receipt};
 use crate::transport::messages::{Answer, Request};
 use crate::transport::peer::Peer;
+use crate::worker::{self, Lost, Remote, Worker, marshal};
 
 /// Longest wait for one step. The target may have to read large files.
 const STEP_IN: Duration = Duration::from_secs(120);
@@ -68,19 +69,32 @@ pub struct Outcome {
     pub open: BTreeSet<PathBuf>,
     /// For the module: an array of [`CarriedFile`].
     pub copies: Vec<u8>,
+    /// Whether the user has nothing in the places for temporary files.
     is_empty: bool,
+    has_offers: bool,
 }
+
+marshal!(Outcome {
+    losses,
+    may_be_improved,
+    passed,
+    open,
+    copies,
+    is_empty,
+    has_offers
+});
 
 /// The files that go with one move.
 #[derive(Debug)]
 pub struct Luggage {
     target: Peer,
-    user: FileUser,
+    uid: u32,
+    scope: Scope,
     /// What all steps have in common.
     head: Carry,
     files: Arc<UserFiles>,
     turn: Mutex<Option<OwnedMutexGuard<()>>>,
-    sender: Mutex<Sender>,
+    sender: Remote<Sender>,
     outcome: Mutex<Outcome>,
 }
 
@@ -118,13 +132,24 @@ impl Luggage {
         };
         let files = UserFiles::of(user.uid);
         let turn = timeout(PASS_IN, Arc::clone(&files.leaving).lock_owned()).await;
+        let turn = turn.map_err(|_| late())?;
+        let (worker, about) = (
+            Worker::new(user.clone()),
+            (target.node, home, scope, is_dry),
+        );
+        let start = move || {
+            worker.keep(about, |(to, home, scope, is_dry)| {
+                Sender::new(to, home, scope, is_dry)
+            })
+        };
         let luggage = Arc::new(Self {
             target: target.clone(),
-            user,
+            uid: user.uid,
+            scope,
             head,
             files,
-            turn: Mutex::new(Some(turn.map_err(|_| late())?)),
-            sender: Mutex::new(Sender::new(target.node, home, scope, is_dry)),
+            turn: Mutex::new(Some(turn)),
+            sender: blocking(start).await??,
             outcome: Mutex::default(),
         });
         if let Err(f) = timeout(PASS_IN, luggage.pass(|| pids, false))
@@ -212,68 +237,61 @@ impl Luggage {
         stand_still: bool,
         ask: super::send::Ask<'_>,
     ) -> Result<(), Failure> {
-        let (places, mut sender) = (places_of(self.user.uid), locked(&self.sender));
-        let has_files = !as_user(&self.user, || {
-            Ok(scan::tops(&places).is_some_and(|tops| tops.is_empty()))
-        })?;
-        if stand_still && !has_files && sender.is_empty() && !Usage::may_watch(pids) {
+        let (uid, places) = (self.uid, places_of(self.uid));
+        let has_files = !scan::tops(&places).is_some_and(|tops| tops.is_empty());
+        if stand_still && !has_files && !locked(&self.outcome).has_offers && !Usage::may_watch(pids)
+        {
             return Ok(());
         }
-        let counters = (sender.scope == Scope::Counters)
+        let counters = (self.scope == Scope::Counters)
             .then(|| Counters::of(pids))
             .transpose()?;
         let own = counters
             .as_ref()
             .map_or_else(|| Usage::of(pids.iter().copied()), Counters::usage);
         let others = match has_files && counters.is_none() {
-            true => Usage::of_user(self.user.uid, pids),
+            true => Usage::of_user(uid, pids),
             false => Usage::default(),
         };
         for _ in 0..ATTEMPTS {
-            self.files.with_store(&self.user, false, |store| {
-                sender.list(store, &places, &own, &others)
+            let crowded = counters
+                .as_ref()
+                .map_or_else(|| Crowded::among(&places), |_| Crowded::default());
+            self.files.with_store(uid, false, |store| {
+                let arguments = (uid, store.lend(), crowded, own.clone(), others.clone());
+                let (listed, changed) = self.sender.call(
+                    arguments,
+                    |sender, (uid, mut store, crowded, own, others)| {
+                        (
+                            sender.list(&mut store, &places_of(uid), crowded, &own, &others),
+                            store,
+                        )
+                    },
+                )?;
+                *store = changed;
+                listed
             })?;
-            as_user(&self.user, || sender.send(&places, ask))?;
-            if !stand_still || !sender.is_torn() {
+            let is_torn = self.sender.converse(
+                uid,
+                |sender, uid| {
+                    let sent = sender.send(&places_of(uid), &mut |step| worker::ask(&step));
+                    sent.map(|()| sender.is_torn())
+                },
+                &mut *ask,
+            )??;
+            if !stand_still || !is_torn {
                 break;
             }
         }
-        let declined = BTreeSet::from_iter(sender.declined().take(MAX_NAMED));
-        if let Some(path) = sender.indispensable(&own, stand_still) {
-            let (path, to) = (path.to_string_lossy(), self.target.node);
-            let text = format!(
-                "it has mapped {}, which cannot be copied to {to}",
-                path.escape_debug()
-            );
-            return Err(Failure::declined(LOCAL_FILE, text));
-        }
-        let copies = sender
-            .used()
-            .map(|((major, minor, ino), copy)| CarriedFile {
-                major,
-                minor,
-                ino,
-                copy,
-            });
-        let mut copies = Vec::from_iter(copies);
-        copies.sort_unstable_by_key(CarriedFile::key);
-        if copies.as_bytes().len() > MAX_VALUE_BYTES {
-            return Err(Failure::declined(
-                LOCAL_FILE,
-                "it has too many local files open",
-            ));
-        }
-        let losses = inodes::losses(pids, true)
-            .into_iter()
-            .chain(sender.losses())
-            .filter(|_| counters.is_none());
+        let lost = counters
+            .is_none()
+            .then(|| Vec::from_iter(inodes::losses(pids, true)));
+        let outcome = self
+            .sender
+            .call((self.target.node, own, stand_still, lost), outcome_of)??;
         *locked(&self.outcome) = Outcome {
-            may_be_improved: !declined.is_empty(),
-            losses: losses.take(MAX_NAMED).chain(declined).collect(),
-            passed: sender.scan.passed.clone(),
-            open: sender.used_paths(),
-            copies: copies.as_bytes().to_vec(),
             is_empty: !has_files,
+            ..outcome
         };
         Ok(())
     }
@@ -289,16 +307,20 @@ impl Luggage {
         let is_safe_at_home = brings_home && self.ask(sync).await.is_ok();
         let this = Arc::clone(self);
         let note = move || {
-            let sender = locked(&this.sender);
-            let tidies = (sender.scope == Scope::Counters).then(|| places_of(this.user.uid));
-            this.files
-                .with_store(&this.user, !sender.is_empty(), |store| {
-                    sender.commit(store, is_safe_at_home);
-                    if let Some(places) = &tidies {
-                        sender.discard_returned(store, places);
-                    }
-                    Ok(())
-                })
+            let saves = locked(&this.outcome).has_offers;
+            this.files.with_store(this.uid, saves, |store| {
+                let arguments = (this.uid, store.lend(), is_safe_at_home);
+                *store =
+                    this.sender
+                        .call(arguments, |sender, (uid, mut store, is_safe_at_home)| {
+                            sender.commit(&mut store, is_safe_at_home);
+                            if sender.scope == Scope::Counters {
+                                sender.discard_returned(&mut store, &places_of(uid));
+                            }
+                            store
+                        })?;
+                Ok::<_, Lost>(())
+            })
         };
         let _ = blocking(note).await;
         locked(&self.turn).take();
@@ -316,22 +338,67 @@ impl Luggage {
         .await;
         // The target keeps the versions with which it has replaced older copies.
         let this = Arc::clone(self);
-        let _ = blocking(move || {
-            this.files
-                .with_store(&this.user, !this.head.is_dry, |_| Ok(()))
-        })
-        .await;
+        let _ = blocking(move || this.files.with_store(this.uid, !this.head.is_dry, |_| ())).await;
     }
+}
+
+/// In the worker: the outcome of a pass towards the node `to`. `lost` has the losses that the daemon has found, if losses count.
+fn outcome_of(
+    sender: &mut Sender,
+    (to, own, stand_still, lost): (NodeId, Usage, bool, Option<Vec<String>>),
+) -> Result<Outcome, Failure> {
+    let declined = BTreeSet::from_iter(sender.declined().take(MAX_NAMED));
+    if let Some(path) = sender.indispensable(&own, stand_still) {
+        let path = path.to_string_lossy();
+        let text = format!(
+            "it has mapped {}, which cannot be copied to {to}",
+            path.escape_debug()
+        );
+        return Err(Failure::declined(LOCAL_FILE, text));
+    }
+    let copies = sender
+        .used()
+        .map(|((major, minor, ino), copy)| CarriedFile {
+            major,
+            minor,
+            ino,
+            copy,
+        });
+    let mut copies = Vec::from_iter(copies);
+    copies.sort_unstable_by_key(CarriedFile::key);
+    if copies.as_bytes().len() > MAX_VALUE_BYTES {
+        return Err(Failure::declined(
+            LOCAL_FILE,
+            "it has too many local files open",
+        ));
+    }
+    let losses = lost
+        .into_iter()
+        .flat_map(|lost| lost.into_iter().chain(sender.losses()));
+    Ok(Outcome {
+        may_be_improved: !declined.is_empty(),
+        losses: losses.take(MAX_NAMED).chain(declined).collect(),
+        passed: sender.scan.passed.clone(),
+        open: sender.used_paths(),
+        copies: copies.as_bytes().to_vec(),
+        is_empty: false,
+        has_offers: !sender.is_empty(),
+    })
 }
 
 /// The guests of `user` from `home` have returned there: removes their copies. `is_gone`: he has no other program here.
 pub async fn tidy(user: FileUser, home: NodeId, returned: Vec<u32>, is_gone: bool) {
     let files = UserFiles::of(user.uid);
     let work = move || {
-        let (places, usage) = (places_of(user.uid), Usage::of_user(user.uid, &returned));
-        files.with_store(&user, true, |store| {
-            store.tidy(&places, &usage, home.get().into(), is_gone);
-            Ok(())
+        let (uid, usage) = (user.uid, Usage::of_user(user.uid, &returned));
+        files.with_store(uid, true, |store| {
+            let arguments = (uid, store.lend(), usage, u32::from(home.get()), is_gone);
+            *store =
+                Worker::new(user).call(arguments, |(uid, mut store, usage, home, is_gone)| {
+                    store.tidy(&places_of(uid), &usage, home, is_gone);
+                    store
+                })?;
+            Ok::<_, Lost>(())
         })
     };
     let _ = blocking(work).await;
@@ -340,7 +407,7 @@ pub async fn tidy(user: FileUser, home: NodeId, returned: Vec<u32>, is_gone: boo
 /// The first local files of a user, which stay here in a move that is not for good. Blocks.
 pub fn staying(user: &FileUser) -> Vec<String> {
     let places = places_of(user.uid);
-    let tops = as_user(user, || Ok(scan::tops(&places).unwrap_or_default())).unwrap_or_default();
+    let tops = scan::tops(&places).unwrap_or_default();
     let more = (tops.len() > MAX_NAMED).then(|| "and more".to_owned());
     tops.iter()
         .take(MAX_NAMED)

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Takes the files of a user at the target of a move. Everything here blocks, and runs with his rights.
+//! Takes the files of a user at the target of a move. Everything here blocks, and runs in his worker.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, ErrorKind};
@@ -60,6 +60,10 @@ pub(super) struct Receiver {
     /// Whether the remembered hashes have been checked against it.
     has_begun: bool,
     is_dry: bool,
+    /// Whether a real move would have logind create `/run/user/UID`.
+    pub(super) gets_login: bool,
+    /// Is told of each file before it is written. Until that has ended, its time does not say that it is incomplete.
+    pub(super) announce: fn(&Path),
     /// The home of the program; 0 if that is this node.
     guest_of: u32,
     offered: usize,
@@ -97,6 +101,8 @@ impl Receiver {
             } else {
                 first.home
             },
+            gets_login: false,
+            announce: |_| (),
             has_begun: false,
             offered: 0,
             wanted: HashMap::new(),
@@ -192,10 +198,7 @@ impl Receiver {
             return only(*closed);
         }
         let Some(place) = self.places.of(path) else {
-            // The move itself has logind create it.
-            let comes = self.is_dry
-                && path.starts_with(&self.places.runtime)
-                && crate::migration::logins::is_possible();
+            let comes = self.is_dry && path.starts_with(&self.places.runtime) && self.gets_login;
             return only(if comes {
                 Holding::Same
             } else {
@@ -390,6 +393,7 @@ impl Receiver {
         if seen.is_some_and(|seen| seen != stamp(&found.stat)) {
             return Err(taken("it has just been changed there"));
         }
+        (self.announce)(path);
         if found.stat.mode() & 0o7777 != 0o600 {
             change::set_mode(&found, 0o600)?;
         }

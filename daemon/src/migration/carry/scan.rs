@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
-use super::crowded;
+use super::crowded::Crowded;
 use super::places::{Found, Id, Place, Places};
 use super::versions::{INCOMPLETE_NS, MAX_BYTES, MAX_FILES, modified_ns, worked};
 
@@ -46,6 +46,7 @@ impl Scan {
     /// counts for [`MAX_BYTES`].
     pub(super) fn of(
         places: &Places,
+        mut crowded: Crowded,
         is_shared: &dyn Fn(Id) -> bool,
         size: &dyn Fn(&Path, &Metadata) -> u64,
         until: Option<Duration>,
@@ -56,7 +57,7 @@ impl Scan {
         };
         for place in &places.all {
             let is_memory = |ino| place.path == Path::new("/dev/shm") && is_shared(place.id(ino));
-            match scan.names_in(place, places.uid, &is_memory) {
+            match scan.names_in(place, &mut crowded, &is_memory) {
                 Ok(tops) => tops
                     .iter()
                     .for_each(|top| scan.add_tree(places, place, top)),
@@ -67,8 +68,12 @@ impl Scan {
     }
 
     /// The same, with the user's files in directories of others that a boot removes: those of root, and those to which he may write.
-    pub(super) fn with_common(places: &Places, size: &dyn Fn(&Path, &Metadata) -> u64) -> Self {
-        let mut scan = Self::of(places, &|_| false, size, None);
+    pub(super) fn with_common(
+        places: &Places,
+        crowded: Crowded,
+        size: &dyn Fn(&Path, &Metadata) -> u64,
+    ) -> Self {
+        let mut scan = Self::of(places, crowded, &|_| false, size, None);
         let is_wanted = |place: &&Place| places.uid != 0 && place.path != Path::new("/var/tmp");
         for place in places.all.iter().filter(is_wanted) {
             let mut owners = BTreeMap::<_, (usize, Vec<PathBuf>)>::new();
@@ -197,16 +202,10 @@ impl Scan {
     fn names_in(
         &mut self,
         place: &Place,
-        uid: u32,
+        crowded: &mut Crowded,
         skips: &dyn Fn(u64) -> bool,
     ) -> io::Result<Vec<PathBuf>> {
-        let before = worked();
-        let own = crowded::names_of(place, uid);
-        // The names of others do not use up his time.
-        self.until = self
-            .until
-            .map(|until| until + worked().saturating_sub(before));
-        let Some(mut own) = own? else {
+        let Some(mut own) = crowded.0.remove(&place.path).transpose()? else {
             return self.names(&place.top.path(), &place.path, skips);
         };
         own.retain(|name| {

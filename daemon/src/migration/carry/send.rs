@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 
-//! Sends the files of a user from the source of a move. Everything here blocks, and runs with his rights.
+//! Sends the files of a user from the source of a move. Everything here blocks, and runs in his worker.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::ErrorKind;
@@ -14,6 +14,7 @@ use unum_api::failure::Failure;
 
 use super::Scope;
 use super::counters::is_counters;
+use super::crowded::Crowded;
 use super::journal::is_recent;
 use super::places::{Id, Places, bytes};
 use super::receive::LOCAL_FILE;
@@ -73,13 +74,14 @@ impl Sender {
         &mut self,
         store: &mut Store,
         places: &Places,
+        crowded: Crowded,
         own: &Usage,
         others: &Usage,
     ) -> Result<(), Failure> {
         let until = self.answers.is_empty().then(|| worked() + LIST_IN);
         let is_shared = |id| own.shared.contains(&id) || others.shared.contains(&id);
         self.scan = match self.scope {
-            Scope::All => Scan::of(places, &is_shared, &|_, file| file.len(), until),
+            Scope::All => Scan::of(places, crowded, &is_shared, &|_, file| file.len(), until),
             Scope::Counters => Scan::only(places, own.open.iter()),
         };
         store.versions.begin(&own.storable | &others.storable);

@@ -2,6 +2,7 @@
 
 //! What a node knows about the local files of one user, and the removal of copies that nobody needs any more.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use ssi::proto::id::NodeId;
@@ -11,7 +12,7 @@ use super::journal::Journal;
 use super::places::Places;
 use super::usage::Usage;
 use super::versions::{INCOMPLETE_NS, Versions};
-use std::os::unix::fs::MetadataExt;
+use crate::worker::marshal;
 
 #[derive(Debug, Default)]
 pub(super) struct Store {
@@ -19,7 +20,17 @@ pub(super) struct Store {
     pub(super) versions: Versions,
 }
 
+marshal!(Store { journal, versions });
+
 impl Store {
+    /// What a worker gets, and returns in place of this. If the worker is lost, so are only the hashes.
+    pub(super) fn lend(&mut self) -> Self {
+        Self {
+            journal: self.journal.clone(),
+            versions: std::mem::take(&mut self.versions),
+        }
+    }
+
     /// Removes a copy that nobody uses, if it has this version, is incomplete, or is an empty directory.
     pub(super) fn discard(
         &mut self,

@@ -11,6 +11,7 @@ use prost::Message;
 use ssi::proto::id::NodeId;
 use unum_api::failure::Failure;
 
+use super::crowded::Crowded;
 use super::journal::Journal;
 use super::places::{Places, checked};
 use super::receive::Receiver;
@@ -18,7 +19,6 @@ use super::send::Sender;
 use super::store::Store;
 use super::usage::{LazyUsage, Usage};
 use super::versions::CHUNK_BYTES;
-use crate::migration::directories::as_user;
 use crate::sys::FileUser;
 use crate::transport::messages::MAX_MESSAGE_BYTES;
 use crate::transport::messages::carry::{Carry, Chunk, Offer};
@@ -39,6 +39,22 @@ fn user() -> FileUser {
         (getuid().into(), getgid().into())
     };
     FileUser { uid, gid, groups }
+}
+
+/// Both ends of a pass run in this process, so a thread stands for their workers.
+fn as_user<R: Send>(user: &FileUser, work: impl FnOnce() -> R + Send) -> R {
+    let (uid, gid) = (
+        rustix::process::Uid::from_raw(user.uid),
+        rustix::process::Gid::from_raw(user.gid),
+    );
+    std::thread::scope(|scope| {
+        let thread = scope.spawn(|| {
+            rustix::thread::set_thread_res_gid(gid, gid, gid).unwrap();
+            rustix::thread::set_thread_res_uid(uid, uid, uid).unwrap();
+            work()
+        });
+        thread.join().unwrap()
+    })
 }
 
 struct Machine {
@@ -112,7 +128,13 @@ impl Machine {
         );
         let places = self.places();
         as_user(&user(), || {
-            sender.list(&mut self.store, &places, &self.usage, &Usage::default())?;
+            sender.list(
+                &mut self.store,
+                &places,
+                Crowded::among(&places),
+                &self.usage,
+                &Usage::default(),
+            )?;
             sender.send(&places, &mut |step| {
                 assert!(step.encoded_len() < MAX_MESSAGE_BYTES);
                 sent += step
@@ -321,7 +343,13 @@ fn the_names_of_another_user_do_not_use_up_a_scan() {
         }
     }
     let places = Places::open(machine.root.path(), getuid().as_raw() + 1);
-    let scan = super::scan::Scan::of(&places, &|_| false, &|_, file| file.len(), None);
+    let scan = super::scan::Scan::of(
+        &places,
+        Crowded::among(&places),
+        &|_| false,
+        &|_, file| file.len(),
+        None,
+    );
     assert_eq!(places.all.len(), 1);
     assert!(scan.stays.is_empty(), "{:?}", scan.stays);
 }

@@ -9,12 +9,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use ssi::proto::local_files::is_local;
-use tokio::runtime::Handle;
-use tokio::task::spawn_blocking;
 
 use super::places::Id;
 use crate::process::maps::{Mapping, mappings};
 use crate::process::{proc, ties};
+use crate::worker::marshal;
 
 const INOTIFY: &str = "anon_inode:inotify";
 
@@ -30,6 +29,15 @@ pub(super) struct Usage {
     pub(super) storable: HashSet<u64>,
     pub(super) watched: HashSet<Id>,
 }
+
+marshal!(Usage {
+    open,
+    written,
+    mapped,
+    shared,
+    storable,
+    watched
+});
 
 pub(super) type LazyUsage = LazyCell<Usage, Box<dyn FnOnce() -> Usage + Send>>;
 
@@ -100,18 +108,6 @@ impl Usage {
     /// That of all processes of a user, `except` these.
     pub(super) fn of_user(uid: u32, except: &[u32]) -> Self {
         Self::of(proc::all().filter(|pid| !except.contains(pid) && proc::uids(*pid).contains(&uid)))
-    }
-
-    /// The same when it is needed. The caller then has the rights of the user, which a thread that it started would inherit.
-    pub(super) fn of_user_later(uid: u32) -> LazyUsage {
-        let runtime = Handle::current();
-        let look = async move { spawn_blocking(move || Self::of_user(uid, &[])).await };
-        LazyUsage::new(Box::new(move || {
-            runtime
-                .block_on(runtime.spawn(look))
-                .flatten()
-                .unwrap_or_default()
-        }))
     }
 
     pub(super) fn uses(&self, path: &Path, id: Id) -> bool {

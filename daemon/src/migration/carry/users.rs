@@ -9,14 +9,12 @@ use std::time::Duration;
 
 use tokio::sync::RwLockReadGuard;
 use tokio::time::{Instant, sleep};
-use unum_api::failure::Failure;
 
 use super::journal::Journal;
 use super::places::Places;
 use super::receive::{Created, Receiver};
 use super::store::Store;
-use crate::migration::directories::as_user;
-use crate::sys::FileUser;
+use crate::worker::{Remote, Worker};
 
 /// Has the journal of each user, until the next boot.
 const JOURNALS: &str = "/run/ssid/files";
@@ -35,7 +33,9 @@ pub(super) struct Arriving {
     /// The move that has taken the last step.
     pub(super) token: u64,
     /// Its pass, if that is under way, and the time of that step.
-    pub(super) pass: Option<(Receiver, FileUser, Instant)>,
+    pub(super) pass: Option<(Remote<(Receiver, Store)>, Instant)>,
+    /// Its worker, which waits for the second pass so that the pause need not start one.
+    pub(super) worker: Option<Worker>,
     /// The token of the last real move, and what that has created. A later move may rely on these files.
     pub(super) created: (u64, Created),
     /// Keeps `/run/user/UID` until the program is here.
@@ -71,19 +71,19 @@ impl UserFiles {
         Arc::clone(files)
     }
 
-    /// Calls `work` as the user, and then writes his journal if it `saves`. Blocks.
+    /// Calls `work`, and then writes the journal of the user if it `saves`. Blocks.
     pub(super) fn with_store<R>(
         &self,
-        user: &FileUser,
+        uid: u32,
         saves: bool,
-        work: impl FnOnce(&mut Store) -> Result<R, Failure>,
-    ) -> Result<R, Failure> {
-        let (file, mut store) = (journal_of(user.uid), locked(&self.store));
+        work: impl FnOnce(&mut Store) -> R,
+    ) -> R {
+        let (file, mut store) = (journal_of(uid), locked(&self.store));
         let store = store.get_or_insert_with(|| Store {
             journal: Journal::load(&file),
             ..Store::default()
         });
-        let done = as_user(user, || work(store));
+        let done = work(store);
         if saves && let Err(e) = store.journal.save(&file) {
             tracing::warn!("cannot write {}: {e}", file.display());
         }

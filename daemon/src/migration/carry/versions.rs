@@ -21,6 +21,7 @@ use zerocopy::IntoBytes;
 use super::closes::Closes;
 use super::places::{Found, Id, bytes};
 use crate::transport::messages::carry::{ExtendedAttribute, Offer};
+use crate::worker::marshal;
 
 /// Files are compared and sent in parts of this size.
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
@@ -140,6 +141,14 @@ pub(super) struct Versions {
     /// The processor time that this pass has spent on files which the next one need not read.
     pub(super) spared: Duration,
 }
+
+marshal!(Versions {
+    known,
+    closes,
+    storable,
+    began_s,
+    spared
+});
 
 impl Versions {
     /// A pass begins, during which processes may store to the files with these inode numbers.

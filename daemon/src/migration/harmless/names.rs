@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use memchr::memmem;
 use rustix::fs::{
@@ -16,9 +17,9 @@ use rustix::fs::{
 use unum_api::failure::Failure;
 
 use super::{EVERYWHERE, SOFTWARE, STREAMS, SYSTEM, is_below, stays};
-use crate::migration::directories;
 use crate::process::{mounts, proc};
 use crate::sys::FileUser;
+use crate::worker::{Worker, marshal};
 
 /// A job that names more paths stays.
 const MAX_PATHS: usize = 4096;
@@ -98,17 +99,30 @@ impl Sharing {
 }
 
 /// How the processes of one job, or the jobs of one parent, see files.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Names {
     pub(super) pid: u32,
     user: FileUser,
-    root: OwnedFd,
+    root: Arc<File>,
     /// By the number of a mount.
     mounts: HashMap<u64, Sharing>,
     /// Whether a host would append by itself to one of the shared file systems that were seen so far.
     may_lose_appends: bool,
     harmless: HashSet<PathBuf>,
 }
+
+marshal!(Names {
+    pid,
+    user,
+    root,
+    mounts,
+    may_lose_appends,
+    harmless
+});
+marshal!(Sharing, |this, to| to.slice(&[*this as u8]), |from| {
+    let all = [Self::Local, Self::Shared, Self::WithAppends];
+    all.get(usize::from(*from.slice()?.first()?)).copied()
+});
 
 /// The parts of a text that may be paths or commands.
 fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
@@ -202,7 +216,7 @@ impl Names {
         Ok(Self {
             pid,
             user,
-            root,
+            root: Arc::new(root.into()),
             mounts: HashMap::new(),
             may_lose_appends: !forwards_appends,
             harmless: HashSet::new(),
@@ -293,8 +307,13 @@ impl Names {
         (!text.contains(&0)).then_some(text)
     }
 
+    /// Begins a request for that user.
+    pub(super) fn worker(&self) -> Worker {
+        Worker::new(self.user.clone())
+    }
+
     /// Checks what a process names.
-    pub(super) fn judge(&mut self, pid: u32) -> Result<(), Failure> {
+    pub(super) fn judge(&mut self, worker: &Worker, pid: u32) -> Result<(), Failure> {
         let directory = proc::living(pid);
         let read = |name| fs::read(directory.join(name)).map_err(|_| Failure::NoProcess(pid));
         let (line, environment) = (read("cmdline")?, read("environ")?);
@@ -302,9 +321,12 @@ impl Names {
         if self.harmless.len() > MAX_PATHS {
             self.harmless.clear();
         }
-        directories::as_user(&self.user.clone(), || {
-            self.judge_texts(&proc::path(&cwd), &line, &environment)
-        })
+        let job = (self.clone(), proc::path(&cwd), line, environment);
+        let (verdict, names) = worker.call(job, |(mut names, cwd, line, environment)| {
+            (names.judge_texts(&cwd, &line, &environment), names)
+        })?;
+        *self = names;
+        verdict
     }
 
     fn judge_texts(&mut self, cwd: &Path, line: &[u8], environment: &[u8]) -> Result<(), Failure> {

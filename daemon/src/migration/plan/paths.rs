@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::os::unix::net::UnixDatagram;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use nix::fcntl::{AtFlags, OFlag, open};
 use nix::sys::stat::{Mode, fstat, fstatat, makedev};
@@ -20,10 +20,12 @@ use unum_api::failure::Failure;
 
 use super::counters::read;
 use super::memory::SHM;
+use crate::migration::layout::Layout;
 use crate::migration::{directories, shared_mounts};
 use crate::process::{proc, unix_peers};
 use crate::transport::messages::Mount;
 use crate::transport::messages::plan::{Fit, MAX_PATHS, Needs, OpenFile};
+use crate::worker::{Lost, Worker, marshal};
 
 /// The flags of an open file that decide whether a user may open it.
 pub(in crate::migration) const ACCESS: i32 = libc::O_ACCMODE | libc::O_APPEND;
@@ -33,15 +35,18 @@ const UNCONNECTED: &[u8] = b"01";
 /// Maximum number of entries of a directory among which the file of a socket is sought.
 const MAX_ENTRIES: usize = 100_000;
 
-/// Answers for the paths of a request, with the credentials of the calling thread. This mounts what is mounted at its first use.
-/// This daemon finds a path of the process at `place`.
+marshal!(messages: Fit, Mount, Needs, OpenFile);
+marshal!(bytes: Device);
+
+/// Answers for the paths of a request, with the rights of a worker. This mounts what is mounted at its first use.
 ///
 /// # Errors
-/// When the request is not valid.
+/// When the request is not valid, or the worker is lost.
 pub fn answer(
+    worker: &Worker,
+    layout: &Layout,
     needs: &Needs,
     mounts: &[Mount],
-    place: impl Fn(&[u8]) -> PathBuf,
 ) -> Result<Fit, Failure> {
     let mut paths = mounts
         .iter()
@@ -57,6 +62,30 @@ pub fn answer(
             "too many paths, or one is not valid",
         ));
     }
+    let mut fit = worker.call((layout.clone(), needs.clone(), mounts.to_vec()), look)?;
+    if !needs.open.is_empty() {
+        fit.unopened = unopened(worker, layout, &needs.open)?;
+    }
+    Ok(fit)
+}
+
+/// For each of these files, whether the user of a worker cannot open it.
+pub(in crate::migration) fn unopened(
+    worker: &Worker,
+    layout: &Layout,
+    files: &[OpenFile],
+) -> Result<Vec<bool>, Lost> {
+    worker.call(
+        (layout.clone(), files.to_vec(), shared_mounts::devices()),
+        |(layout, files, shared)| {
+            let fails = |file: &OpenFile| !can_open(&layout.place(&file.path), file, &shared);
+            files.iter().map(fails).collect()
+        },
+    )
+}
+
+fn look((layout, needs, mounts): (Layout, Needs, Vec<Mount>)) -> Fit {
+    let place = |path: &[u8]| layout.place(path);
     let served = |mount: &Mount| {
         // Only a lookup that goes through a mount point triggers an automount.
         let top = proc::path(&mount.path).join(".").metadata();
@@ -70,11 +99,6 @@ pub fn answer(
         served: mounts.iter().map(served).collect(),
         ..Fit::default()
     };
-    if !needs.open.is_empty() {
-        let shared = shared_mounts::devices();
-        let fails = |file: &OpenFile| !can_open(&place(&file.path), file, &shared);
-        fit.unopened = needs.open.iter().map(fails).collect();
-    }
     if !needs.listeners.is_empty() {
         let here = listeners();
         let is_taken = |name: &Vec<u8>| {
@@ -83,7 +107,7 @@ pub fn answer(
         };
         fit.taken = needs.listeners.iter().map(is_taken).collect();
     }
-    Ok(fit)
+    fit
 }
 
 /// The numbers by which the module knows a file.
@@ -114,7 +138,7 @@ fn directory(path: &Path, flags: OFlag) -> Option<OwnedFd> {
 }
 
 /// Whether `path` leads to this file on one of the `shared` file systems, and the caller may open it.
-pub(in crate::migration) fn can_open(path: &Path, file: &OpenFile, shared: &[Device]) -> bool {
+fn can_open(path: &Path, file: &OpenFile, shared: &[Device]) -> bool {
     // This node's own file takes the place of such a one.
     if is_node_file(&file.path, file.flags.cast_unsigned()) {
         let how = AtFlags::AT_EACCESS;
@@ -167,12 +191,25 @@ fn is_listened_at(path: &Path) -> bool {
 
 /// The path of the file of a socket, if the one to which it was `bound` is gone and it has another one in the same directory. The
 /// module finds only names in the kernel's cache, where this puts it.
-pub(in crate::migration) fn renamed(socket: u64, bound: &[u8]) -> Option<Vec<u8>> {
+pub(in crate::migration) fn renamed(
+    worker: &Worker,
+    socket: u64,
+    bound: &[u8],
+) -> Result<Option<Vec<u8>>, Lost> {
     let bound = proc::path(bound);
-    if !bound.is_absolute() || bound.exists() {
-        return None;
+    if !bound.is_absolute() || worker.call(bound.clone(), |path| path.exists())? {
+        return Ok(None);
     }
-    let ino = *unix_peers::files().ok()?.get(&socket)?;
+    match unix_peers::files()
+        .ok()
+        .and_then(|mut all| all.remove(&socket))
+    {
+        Some(ino) => worker.call((bound, ino), |(bound, ino)| socket_beside(&bound, ino)),
+        None => Ok(None),
+    }
+}
+
+fn socket_beside(bound: &Path, ino: u64) -> Option<Vec<u8>> {
     let entries = fs::read_dir(bound.parent()?).ok()?;
     let found = entries.take(MAX_ENTRIES).flatten().find(|entry| {
         entry.file_type().is_ok_and(|kind| kind.is_socket())
@@ -220,7 +257,11 @@ mod tests {
             open: vec![file],
             ..Needs::default()
         };
-        assert!(answer(&needs, &[], proc::path).is_err(), "an empty path");
+        let worker = Worker::new(crate::sys::FileUser::without_groups(0));
+        assert!(
+            answer(&worker, &Layout::default(), &needs, &[]).is_err(),
+            "an empty path"
+        );
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 use std::fs::{self, File, Metadata};
-use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -17,14 +17,14 @@ use prost::Message;
 use ssi::proto::account_cache;
 use ssi::proto::uapi::{FileId, MAX_READ_BYTES};
 
-use crate::migration::file_hashes::{Content, FileHashes, Reading};
+use crate::migration::file_hashes::{FileHashes, Reading, Sha256, open_regular};
 use crate::migration::same_file::{Servers, copy_bytes};
 use crate::migration::state::Selection;
 use crate::migration::tree_user;
 use crate::module::segments;
 use crate::process::proc::{self, DELETED};
-use crate::sys::{self, FileUser};
 use crate::transport::messages;
+use crate::worker::{Lost, Worker};
 
 /// Total size of the files in one request. Leaves space for the rest of the message.
 const MAX_NAMED_BYTES: usize = messages::MAX_MESSAGE_BYTES - 64 * 1024;
@@ -72,37 +72,37 @@ impl Used {
         statfs(&self.link).is_ok_and(|fs| fs.filesystem_type() == TMPFS_MAGIC)
     }
 
-    /// Hashes the file if `user` may read it. Its process runs, so the link may lead to another file by now.
-    fn content(&self, reading: &mut Reading<'_>, user: &FileUser) -> Option<Content> {
+    /// The hash and the length of the file, if the user may read it. Its process runs, so the link may lead to another file by now.
+    fn content(&self, reading: &mut Reading<'_>, worker: &Worker) -> Option<(Sha256, u64)> {
         let handle = File::options()
             .read(true)
             .custom_flags(libc::O_PATH)
             .open(&self.link)
             .ok()?;
-        let found = handle.metadata().ok()?;
-        if (found.dev(), found.ino()) != (self.metadata.dev(), self.metadata.ino()) {
-            return None;
-        }
-        let path = PathBuf::from(format!("/proc/self/fd/{}", handle.as_raw_fd()));
-        sys::opening_as(user, || reading.of(&path)).flatten().ok()
+        let (found, file) = worker
+            .try_keep(OwnedFd::from(handle), |handle| open_regular(&handle.into()))
+            .ok()?;
+        let file =
+            file.filter(|_| (found.dev, found.ino) == (self.metadata.dev(), self.metadata.ino()))?;
+        Some((reading.hash(&file, &found).ok()?, found.bytes))
     }
 
     fn describe(
         self,
         reading: &mut Reading<'_>,
         servers: &Servers,
-        user: Option<&FileUser>,
+        worker: Option<&Worker>,
     ) -> (FileId, messages::File) {
-        let content = user
+        let content = worker
             .filter(|_| self.may_be_equal)
-            .and_then(|user| self.content(reading, user));
-        let identity = servers.identity(self.device(), &self.metadata);
+            .and_then(|worker| self.content(reading, worker));
+        let identity = servers.identity(self.device(), &self.metadata.clone().into());
         let file = messages::File {
             identity: identity
                 .filter(|_| content.is_none() && !self.is_deleted && self.may_be_equal),
             path: self.path,
-            sha256: content.map(|c| c.sha256.to_vec()).unwrap_or_default(),
-            size: content.map_or(self.metadata.len(), |c| c.size_bytes),
+            sha256: content.map(|c| c.0.to_vec()).unwrap_or_default(),
+            size: content.map_or(self.metadata.len(), |c| c.1),
             copy_bytes: copy_bytes(&self.link, &self.metadata),
             owner: Some(self.metadata.uid()),
         };
@@ -176,18 +176,19 @@ fn used_by(pids: &[u32], for_good: bool, servers: &Servers) -> Vec<Used> {
 pub(super) async fn mapped_files(
     file_hashes: &Arc<FileHashes>,
     selection: Selection,
-) -> Option<Vec<(FileId, messages::File)>> {
+) -> Option<Result<Vec<(FileId, messages::File)>, Lost>> {
     let job = move |reading: &mut Reading<'_>| {
         let pids = selection.processes();
         let servers = Servers::now();
         let user = pids.first().and_then(|pid| tree_user::of(*pid));
+        let worker = user.map(|user| reading.worker(user));
         let mut used = used_by(&pids, !selection.intent.forwards, &servers);
         // Not all may get a hash. Those of a file server can do without.
         used.sort_by_key(|file| (servers.has(file.device()), file.metadata.len()));
         let (mut all, mut named, mut rest) = (Vec::new(), 0, 0_u64);
         for file in used {
             if named < MAX_NAMED_BYTES && all.len() + 1 < messages::MAX_FILES {
-                let (id, file) = file.describe(reading, &servers, user.as_ref());
+                let (id, file) = file.describe(reading, &servers, worker.as_ref());
                 named += file.encoded_len() + 4;
                 all.push((id, file));
             } else {
@@ -203,7 +204,9 @@ pub(super) async fn mapped_files(
             };
             all.push((id, others));
         }
-        all
+        worker
+            .map_or(Ok(()), |worker| worker.must_be_alive())
+            .map(|()| all)
     };
     file_hashes.job(job).await
 }
@@ -222,11 +225,7 @@ mod tests {
             fs::write(path, "data").unwrap();
             fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
         };
-        let user = FileUser {
-            uid: 65534,
-            gid: 65534,
-            groups: Vec::new(),
-        };
+        let user = Worker::new(crate::sys::FileUser::without_groups(65534));
         let hashes = FileHashes::default();
         write(&seen, 0o644);
         symlink(&seen, &link).unwrap();

@@ -175,7 +175,7 @@ impl OutgoingMigrations {
         let selection = order.selection;
         let mapped = mapped_files(&self.file_hashes, selection)
             .await
-            .ok_or_else(busy)?;
+            .ok_or_else(busy)??;
         let mut luggage = None;
         if let Some(scope) = selection.files {
             // A quick refusal spares the copying.
@@ -218,7 +218,7 @@ impl OutgoingMigrations {
         self.wait_whole(selection, &drop).await?;
         let mapped = mapped_files(&self.file_hashes, selection)
             .await
-            .ok_or_else(busy)?;
+            .ok_or_else(busy)??;
         let survey = self
             .survey(
                 selection,

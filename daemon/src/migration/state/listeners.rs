@@ -2,14 +2,18 @@
 
 //! Unix sockets with names, which the target binds again unless the source forwards them.
 
+use std::cell::LazyCell;
+
 use ssi::proto::uapi::FileId;
 use unum_api::failure::Failure;
 
 use super::{State, Target, Tree};
 use crate::migration::plan::{Plan, paths};
+use crate::migration::tree_user;
 use crate::process::object::{Object, Protocol};
 use crate::transport::messages::Prepare;
 use crate::transport::messages::plan::Needs;
+use crate::worker::Worker;
 
 /// Each socket with its name, as in `/proc/net/unix`.
 #[derive(Default)]
@@ -26,13 +30,21 @@ impl State for Listeners {
             .iter()
             .flatten()
             .filter(|file| file.name.starts_with(b"socket:"));
-        let found = sockets.filter_map(|file| {
-            let name = bound.remove(&file.ino)?;
-            let name = paths::renamed(file.ino, &name).unwrap_or(name);
-            let id = paths::id_of(&file.link.metadata().ok()?);
-            tree.reserve(&name).then_some((id, name))
-        });
-        Ok(Self(found.collect()))
+        let (mut found, pid) = (Vec::new(), tree.selection.pid);
+        let worker = LazyCell::new(|| tree_user::of(pid).map(Worker::new));
+        for file in sockets {
+            let Some(name) = bound.remove(&file.ino) else {
+                continue;
+            };
+            let worker = worker.as_ref().ok_or(Failure::NoProcess(pid))?;
+            let name = paths::renamed(worker, file.ino, &name)?.unwrap_or(name);
+            if let Ok(socket) = file.link.metadata()
+                && tree.reserve(&name)
+            {
+                found.push((paths::id_of(&socket), name));
+            }
+        }
+        Ok(Self(found))
     }
 
     fn request(&self, _: &mut Prepare, needs: &mut Needs) {

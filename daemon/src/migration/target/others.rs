@@ -75,8 +75,14 @@ impl IncomingMigrations {
         others
             .directories
             .retain(|one| !of_first.contains(&one.path));
-        let found = self.file_hashes.mounting_job(move |_| {
-            other_users::must_reach(&others, &first, counting.as_deref(), mounts.as_ref())
+        let found = self.file_hashes.mounting_job(move |reading| {
+            let layout = GuestMounts::layout(mounts.as_ref());
+            other_users::must_reach(
+                &others,
+                &reading.worker(first),
+                counting.as_deref(),
+                &layout,
+            )
         });
         found
             .await

@@ -2,16 +2,16 @@
 
 //! Checks the request to prepare for a process, and looks for its directories and files.
 
-use std::path::PathBuf;
-
 use ssi::proto::id::NodeId;
 use ssi::proto::uapi::{FileMark, MAX_MARKS, Reason};
 use unum_api::failure::Failure;
 
 use crate::migration::directories;
 use crate::migration::file_hashes::Reading;
+use crate::migration::layout::Layout;
 use crate::migration::same_file::equal_to;
 use crate::transport::messages;
+use crate::worker::{Lost, Worker};
 
 /// Checks a request of a peer. Returns the home node of the process.
 pub(super) fn check(
@@ -34,26 +34,22 @@ pub(super) fn check(
     Ok(home)
 }
 
-/// For each of `files`, finds the file on this node that has the same path and content. This daemon finds a path of the
-/// process at `place`.
-///
-/// # Errors
-/// When one of the directories `dirs` does not exist.
+/// For each of `files`, finds the file on this node that has the same path and content.
 pub(super) fn look(
     reading: &mut Reading<'_>,
+    worker: &Worker,
+    layout: &Layout,
     files: &[messages::File],
-    dirs: &[Vec<u8>],
-    place: impl Fn(&[u8]) -> PathBuf,
-) -> Result<Vec<Option<FileMark>>, Failure> {
-    directories::must_exist(dirs, &place)?;
+) -> Result<Vec<Option<FileMark>>, Lost> {
     let mut equal = 0;
     let marks = files.iter().map(|file| {
         // Beyond this limit, files count as different, and are copied.
         let mark = (equal < MAX_MARKS)
-            .then(|| equal_to(reading, file, &place(&file.path)))
+            .then(|| equal_to(reading, worker, layout, file))
             .flatten();
         equal += usize::from(mark.is_some());
         mark
     });
-    Ok(marks.collect())
+    let marks = marks.collect();
+    worker.must_be_alive().map(|()| marks)
 }

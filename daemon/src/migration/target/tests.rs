@@ -26,8 +26,12 @@ fn equality_is_of_content() {
     std::fs::write(&path, "same").unwrap();
     let path = path.to_str().unwrap();
     let file_hashes = FileHashes::default();
+    let (worker, layout) = (
+        crate::worker::Worker::new(FileUser::without_groups(0)),
+        Layout::default(),
+    );
     let equal =
-        |file: &messages::File| equal_to(&mut file_hashes.reading(), file, &proc::path(&file.path));
+        |file: &messages::File| equal_to(&mut file_hashes.reading(), &worker, &layout, file);
     assert!(equal(&file(path, b"same")).is_some());
     assert!(equal(&file(path, b"lame")).is_none());
     assert!(equal(&file(path, b"longer")).is_none());
