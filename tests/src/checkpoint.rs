@@ -8,6 +8,7 @@ mod park;
 mod protect;
 pub(crate) mod recorded;
 mod saved;
+mod stopped;
 
 use anyhow::{Context, Result, ensure};
 
@@ -93,6 +94,7 @@ pub fn tests() -> Vec<Test> {
         .chain(crash::tests())
         .chain(park::tests())
         .chain(saved::tests())
+        .chain(stopped::tests())
         .chain(protect::tests())
         .collect()
 }

@@ -11,6 +11,7 @@ mod attributes;
 mod carried;
 mod copies;
 mod deleted;
+mod disks;
 mod epoll;
 mod find;
 mod large;

@@ -222,6 +222,9 @@ fn write_process(out: &mut Out, c: &Contents<'_>, own: &mut OwnFiles) -> Judged<
         own.write_inodes(c.pid, is_stored, &mut room, &mut record)?;
     }
     own.write_database_inodes(c.pid, is_stored, &mut room, &mut record)?;
+    if is_stored {
+        own.write_disks(c.pid, &mut room, &mut record)?;
+    }
     out.record(image::Kind::Actions, &[shared.actions.as_bytes()])?;
     out.signals(0, &shared.signals)?;
     Ok(out.record(image::Kind::Files, &[c.files])?)

@@ -107,7 +107,7 @@ numbered! {
         Cwd = 5,
         /// The device number that the process sees for a mount of NFS (`u32`, as the kernel has it), then the mount point.
         Device = 40,
-        /// The device and inode number (`u64` each) that it sees for a copied file or a directory above one, then the path.
+        /// The device and inode number (`u64` each) that it sees for a copied file, a directory above one, or the top of a disk, then the path.
         Inode = 46,
         /// [`Mapping`], then the path of its file.
         Mapping = 6,

@@ -2,7 +2,8 @@
 
 //! The device numbers that stat(2) shows for NFS. Each machine numbers its mounts as they come, but programs such as `tail -F`
 //! and `find` know a file by its device and inode. So a program that has moved, and its forks, keep the old numbers until
-//! they call exec. The same holds for the file systems and [inodes](super::inodes) of temporary files that were copied.
+//! they call exec. The same holds for the file systems and [inodes](super::inodes) of temporary files that were copied, and for the
+//! disks of a stored program.
 
 use super::inodes::{self, Permutation};
 use crate::base::bytes::joined;

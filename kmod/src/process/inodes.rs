@@ -13,6 +13,9 @@ use kernel::rbtree::RBTree;
 /// Maximum number of files and directories whose numbers one process keeps.
 pub const MAX_FILES: usize = 4096;
 
+/// Ends the path of a record that stands for a whole device. It counts only if the path still leads to the top of one.
+pub const TOP: &[u8] = b"/.";
+
 static IN_USE: AtomicUsize = AtomicUsize::new(0);
 
 /// For each [`Kind::Inode`] of an image whose path the caller finds: its numbers here, and those to be shown.
@@ -26,8 +29,15 @@ pub(super) fn find(image: &[u8]) -> Result<KVec<(Numbers, Numbers)>> {
         room.next().ok_or(EBADMSG)?;
         let ([dev, ino], path) = fixed::<[u64; 2]>(body).map_err(|_| EBADMSG)?;
         let dev = u32::try_from(dev).map_err(|_| EBADMSG)?;
-        let file = Held::open(path, flag::PATH | flag::NOFOLLOW);
-        if let Ok(Some(here)) = file.and_then(|file| file.numbers_above(0)) {
+        let Ok(file) = Held::open(path, flag::PATH | flag::NOFOLLOW) else {
+            continue;
+        };
+        let is_top = |here: Numbers| {
+            file.numbers_above(1)
+                .is_ok_and(|above| above.is_none_or(|above| above.0 != here.0))
+        };
+        let here = file.numbers_above(0).ok().flatten();
+        if let Some(here) = here.filter(|here| !path.ends_with(TOP) || is_top(*here)) {
             found.push((here, (dev, ino)), GFP_KERNEL)?;
         }
     }
