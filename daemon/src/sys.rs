@@ -246,8 +246,11 @@ impl FileUser {
 /// Whether this process executes the functions that the daemon names. Offsets of functions count from its address.
 static ACCEPTS_FUNCTIONS: AtomicBool = AtomicBool::new(false);
 
-/// Makes [`Function::at`] work. Only a worker calls this: all its input comes from the daemon, which runs the same executable.
-pub(crate) fn accept_functions() {
+/// Closes what the daemon has inherited, and makes [`Function::at`] work. Only a worker calls this, before it opens anything: all its
+/// input comes from the daemon, which runs the same executable.
+pub(crate) fn begin_worker() {
+    // SAFETY: nothing in this process owns one of these descriptors yet.
+    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) };
     ACCEPTS_FUNCTIONS.store(true, Ordering::Relaxed);
 }
 

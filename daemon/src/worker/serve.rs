@@ -35,7 +35,7 @@ pub(super) fn run_if_marked() {
     if std::env::var_os(MARK).is_none() {
         return;
     }
-    sys::accept_functions();
+    sys::begin_worker();
     loop {
         let mut call = receive();
         if Entry::get(&mut call)

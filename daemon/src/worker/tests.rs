@@ -101,7 +101,8 @@ fn values_descriptors_and_errors_arrive_whole() {
 
 #[test]
 fn a_worker_that_is_killed_stopped_or_stuck_fails_its_whole_request() {
-    let faults: [(fn(()), &str); 3] = [
+    type Fault = fn(());
+    let faults: [(Fault, &str); 3] = [
         (|()| raise(Signal::SIGKILL).unwrap(), "it was killed"),
         (|()| raise(Signal::SIGSTOP).unwrap(), "it was stopped"),
         (|()| sleep(Duration::MAX), "does not answer"),
