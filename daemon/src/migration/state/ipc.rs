@@ -58,9 +58,11 @@ impl State for SharedIpc {
         }
         let intent = plan.intent;
         if self.has_owner && (intent.to != Medium::Disk || intent.accepts == Accepts::Anything) {
+            // With a note, `--strict` would refuse every park of such a user.
+            let is_drain = intent.to == Medium::Node && !intent.forwards;
             let note = "of its user's System V queues and semaphores, it keeps only those that it has used last";
             plan.add(Fate::Left, "the other System V objects of its user")
-                .note = (!intent.forwards).then(|| note.to_owned());
+                .note = is_drain.then(|| note.to_owned());
         }
         Ok(())
     }
