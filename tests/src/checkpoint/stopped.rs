@@ -33,8 +33,8 @@ const OF_TEMPORARY: Differences = &[
         "log-deleted had vanished",
     ),
 ];
-/// A disk image in a directory that outlives a boot, and its mount point.
-const IMAGE: &str = "/var/lib/ssid/disk";
+/// A disk image, and its mount point. It waits in `/home` during a boot.
+const IMAGE: &str = "/var/disk";
 const DISK: &str = "/mnt/disk";
 
 pub(super) fn tests() -> Vec<Test> {
@@ -65,8 +65,9 @@ fn with_other_device(cluster: &Cluster) -> Result<()> {
     )?;
     mount(5)?;
     agree(cluster, DISK, OF_DISKS, &|| {
-        cluster.sh(N1, &format!("umount {DISK} && sync"))?;
+        cluster.sh(N1, &format!("umount {DISK} && cp {IMAGE} /home/disk"))?;
         boot(cluster, N1)?;
+        cluster.sh(N1, &format!("cp /home/disk {IMAGE} && rm /home/disk"))?;
         mount(6).map(drop)
     })?;
     cluster
