@@ -64,6 +64,8 @@ pub mod since {
     pub const APPENDS: u16 = 8;
     /// A home tells the nodes with pidfds of a process that this is detached.
     pub const DETACHED_PIDFDS: u16 = 8;
+    /// A call on a socket names its caller if that uses the deputy of an ancestor.
+    pub const SOCKET_CALLERS: u16 = 8;
 }
 
 impl Versions {

@@ -171,6 +171,25 @@ def handed():
     assert memory[:4] == b"data"
 
 
+def peers():
+    """Children that are born later listen and connect, and each end learns the other's PID."""
+    yield
+    name = b"\0" + os.urandom(4).hex().encode()
+
+    def peer_of(link):
+        return struct.unpack("3i", link.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
+
+    server = unix(name, socket.SOCK_STREAM)
+    if not (listener := os.fork()):
+        os._exit(server.listen() or 0)
+    assert os.waitpid(listener, 0)[1] == 0
+    if not (client := os.fork()):
+        link = unix(kind=socket.SOCK_STREAM)
+        os._exit(link.connect_ex(name) or peer_of(link) != listener)
+    assert os.waitpid(client, 0)[1] == 0, "the client has taken another process for the server"
+    assert peer_of(server.accept()[0]) == client
+
+
 def unix(name=None, kind=socket.SOCK_DGRAM):
     new = socket.socket(socket.AF_UNIX, kind)
     new.settimeout(30)

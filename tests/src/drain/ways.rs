@@ -36,7 +36,7 @@ const WITHOUT_HOME: &[Way] = &[Drain, BringBack, Suspend, Checkpoint, Boot, Park
 const WITH_NFS: &[Way] = &[Migrate, Drain, BringBack, Suspend, Checkpoint];
 
 /// Calls of functions of the script, with the ways after which their checks pass.
-const TABLE: [(&str, &[Way]); 24] = [
+const TABLE: [(&str, &[Way]); 25] = [
     ("scratch()", WITHOUT_HOME),
     ("orphan()", ALL),
     ("log('/tmp')", WITHOUT_HOME),
@@ -51,6 +51,7 @@ const TABLE: [(&str, &[Way]); 24] = [
     ("relative('/nfs/user')", WITH_NFS),
     ("datagram('/nfs/user')", WITH_NFS),
     ("handed()", ALL),
+    ("peers()", ALL),
     ("mailbox('/tmp')", WITHOUT_HOME),
     ("bound('/tmp')", WITHOUT_HOME),
     ("syslog()", WITHOUT_HOME),

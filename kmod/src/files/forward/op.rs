@@ -453,7 +453,7 @@ impl Operation {
                 let scratch = puppet.map(|p| p.scratch());
                 let (call, _, parts, directory) =
                     wire_file::socket_call(self.data()).map_err(|_| EINVAL)?;
-                socket::perform(self.peer, h.pid.get(), e, call, parts, directory, scratch)
+                socket::perform(self.peer, h, e, call, parts, directory, scratch)
             }
             What::Append
             | What::Close

@@ -68,8 +68,8 @@ pub(super) fn try_call(
     let Some((call, parts)) = found else {
         return Some(entry);
     };
-    let (file, pid) = (&entry.file, head.pid.get());
-    let outcome = file.as_opener(|| socket::perform(peer, pid, &entry, &call, parts, b"", None));
+    let file = &entry.file;
+    let outcome = file.as_opener(|| socket::perform(peer, head, &entry, &call, parts, b"", None));
     let flags = file.flags() & flag::SETTABLE;
     answer_at_once(peer, head.req.get(), outcome, flags);
     release_soon(entry);

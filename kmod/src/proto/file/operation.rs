@@ -44,7 +44,7 @@ numbered! {
         /// whose families move. `len` is 1 if only other processes still have one.
         Unlock = 14,
         /// A call on a socket: the data begins with a [`SocketCall`](super::SocketCall). With [`Op::PERSONAL`] in `arg`, the
-        /// deputy of the caller carries it out.
+        /// deputy of the caller carries it out. If `pid` is that of an ancestor, `len` may have the caller's own.
         Socket = 15,
         /// Create a socket on the home of the process, without a file: its family is in `len`, type and protocol are in `arg`. The
         /// user, the group and the capabilities of the caller are in `flags`, `changed` and `offset`.

@@ -124,7 +124,7 @@ int ssi_socket_set_name(struct file *f, const u8 *name, u32 bytes)
 	return ssi_socket_show(sk, name, bytes);
 }
 
-/* What SO_PEERCRED says. Without a peer, nothing is set. */
+/* What SO_PEERCRED says, but with the PID from with_peer_pid() in identity.rs if there is one. Without a peer, nothing is set. */
 void ssi_peer_get(struct sock *sk, u32 *pid, u32 *uid, u32 *gid)
 {
 	const struct cred *peer;
@@ -132,7 +132,7 @@ void ssi_peer_get(struct sock *sk, u32 *pid, u32 *uid, u32 *gid)
 	spin_lock(&sk->sk_peer_lock);
 	peer = sk->sk_peer_cred;
 	if (peer) {
-		*pid = pid_nr(sk->sk_peer_pid);
+		*pid = uid_valid(peer->suid) ? pid_nr(sk->sk_peer_pid) : __kgid_val(peer->sgid);
 		*uid = from_kuid(&init_user_ns, peer->euid);
 		*gid = from_kgid(&init_user_ns, peer->egid);
 	}

@@ -71,6 +71,19 @@ pub fn with<T>(who: Caller, f: impl FnOnce() -> T) -> Result<T> {
     Ok(unsafe { overriding(&raw mut *new, f) })
 }
 
+/// Calls `f` with credentials that carry the PID of a process on another node. A unix socket keeps the credentials of its peer, so
+/// `ssi_peer_get` finds the PID there. It is in the saved group ID, marked by a saved user ID that no task can have.
+///
+/// # Errors
+/// `ENOMEM`.
+pub fn with_peer_pid<T>(pid: u32, f: impl FnOnce() -> T) -> Result<T> {
+    // SAFETY: It returns a copy that nothing else uses, or null.
+    let new = unsafe { c::prepare_creds().as_mut() }.ok_or(ENOMEM)?;
+    (new.suid.val, new.sgid.val) = (u32::MAX, pid);
+    // SAFETY: The reference is ours.
+    Ok(unsafe { overriding(&raw mut *new, f) })
+}
+
 impl TaskRef {
     /// Calls `f` in a new thread that has the credentials and the cgroups of this task, unless it cannot get them.
     ///

@@ -47,6 +47,10 @@ impl Remote<'_> {
         if op != Look && is_local || matches!(op, Get | Ioctl | SocketOp::SetFilter) {
             o.arg.set(Op::PERSONAL);
         }
+        let is_born_here = o.pid.get() != file::tgid();
+        if is_born_here && link::version(proxy.home) >= wire::since::SOCKET_CALLERS {
+            o.len.set(file::tgid());
+        }
         o
     }
 

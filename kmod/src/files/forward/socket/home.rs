@@ -9,7 +9,7 @@ use crate::files::forward::caller::acting_for;
 use crate::files::forward::entry::Entry;
 use crate::files::forward::request::{OP_BYTES, REPLY_BYTES};
 use crate::linux::{MSG_ERRQUEUE, MSG_PEEK};
-use crate::proto::file::{flag, socket_call, Attr, Parts, SocketCall, SocketOp, MAX_CONTROL_BYTES};
+use crate::proto::file::{flag, socket_call, Attr, Op, Parts, SocketCall, SocketOp, MAX_CONTROL_BYTES};
 use crate::proto::id::NodeId;
 use crate::proto::wire;
 use crate::sys::errno::{ENOTSOCK, ESTALE};
@@ -21,7 +21,7 @@ use crate::sys::net::timeout::Timeout;
 use crate::sys::prelude::*;
 use crate::sys::sync::wait::signal_pending;
 use crate::sys::task::tables::in_directory;
-use crate::sys::task::{cwd, user_write};
+use crate::sys::task::{cwd, identity, user_write};
 use crate::{files, link};
 use kernel::alloc::allocator::KVmalloc;
 use kernel::sync::atomic::Relaxed;
@@ -49,6 +49,8 @@ struct Serving<'a> {
     option: u32,
     /// The working directory of the caller, if the address is relative to it.
     directory: &'a [u8],
+    /// The PID of the caller if this task is the deputy of its ancestor, or else 0.
+    descendant: u32,
     /// Memory of this task, if it is the deputy of the caller.
     scratch: Option<u64>,
     out: KBox<Returned>,
@@ -67,8 +69,8 @@ impl Serving<'_> {
             }
             SocketOp::Receive => self.receive_next(data),
             SocketOp::Bind => self.in_context(Some(flags), || s.bind(name)).map(|()| 0),
-            SocketOp::Connect => self.in_context(None, || s.connect(name)).map(|()| 0),
-            SocketOp::Listen => s.listen(flags).map(|()| 0),
+            SocketOp::Connect => self.in_context(None, || self.as_peer(|| s.connect(name))),
+            SocketOp::Listen => self.as_peer(|| s.listen(flags)),
             // The facts are those of the new socket.
             SocketOp::Accept => return self.accept().map(|()| 0),
             SocketOp::Name => s.name(flags, &mut self.out).map(|()| 0),
@@ -226,6 +228,16 @@ impl Serving<'_> {
         in_directory(directory.as_ref(), mask, f)
     }
 
+    /// Makes a call after which the other end of a unix socket can ask for the caller's PID.
+    #[inline(never)]
+    fn as_peer(&self, call: impl FnOnce() -> Result) -> Result<usize> {
+        match self.descendant {
+            pid @ 1.. if self.socket.is_unix() => identity::with_peer_pid(pid, call)?,
+            _ => call(),
+        }
+        .map(|()| 0)
+    }
+
     fn accept(&mut self) -> Result {
         let waits = self.flags & abi::MSG_DONTWAIT == 0;
         let file = match self.socket.accept() {
@@ -302,7 +314,7 @@ impl Serving<'_> {
 #[inline(never)]
 pub fn perform(
     peer: NodeId,
-    pid: u32,
+    request: &Op,
     entry: &Entry,
     call: &SocketCall,
     parts: Parts<'_>,
@@ -311,13 +323,14 @@ pub fn perform(
 ) -> Result<Outcome> {
     let op = SocketOp::from_u32(call.op.get()).ok_or(EOPNOTSUPP)?;
     // Directories are opened by their paths.
-    let files = acting_for(call.caller(), || passed::open(parts[3], pid))??;
+    let files = acting_for(call.caller(), || passed::open(parts[3], request.pid.get()))??;
     let mut s = Serving {
         file: &entry.file,
         socket: entry.file.as_socket().ok_or(ENOTSOCK)?,
         flags: call.flags.get(),
         option: call.option.get(),
         directory,
+        descendant: request.len.get(),
         scratch,
         out: Returned::new(
             call.data_room.get() as usize,
