@@ -246,6 +246,23 @@ impl FileUser {
 /// Whether this process executes the functions that the daemon names. Offsets of functions count from its address.
 static ACCEPTS_FUNCTIONS: AtomicBool = AtomicBool::new(false);
 
+/// Has the kernel kill a process when the last writer of a pipe closes it, or writes to it. `reader` must stay open.
+///
+/// # Errors
+/// Errors of `fcntl`.
+pub fn kill_at_end_of(reader: &impl AsFd, pid: u32) -> io::Result<()> {
+    const F_SETSIG: c_int = 10;
+    let settings = [
+        (libc::F_SETOWN, pid.cast_signed()),
+        (F_SETSIG, libc::SIGKILL),
+        (libc::F_SETFL, libc::O_ASYNC),
+    ];
+    settings.into_iter().try_for_each(|(command, value)| {
+        // SAFETY: these commands take a number.
+        check(unsafe { libc::fcntl(reader.as_fd().as_raw_fd(), command, value) }.into()).map(drop)
+    })
+}
+
 /// Closes what the daemon has inherited, and makes [`Function::at`] work. Only a worker calls this, before it opens anything: all its
 /// input comes from the daemon, which runs the same executable.
 pub(crate) fn begin_worker() {

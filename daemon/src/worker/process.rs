@@ -18,7 +18,7 @@ use rustix::process::{WaitId, WaitIdOptions, waitid};
 use super::channel;
 use super::marshal::{Marshal, Reader, Writer};
 use super::serve::{self, Entry, MARK};
-use crate::sys::{FileUser, Watched};
+use crate::sys::{FileUser, Watched, kill_at_end_of};
 
 /// How often a worker that has not answered is looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -49,6 +49,8 @@ pub(super) struct Process {
     pid: u32,
     handle: Arc<Watched>,
     socket: UnixStream,
+    /// Closing this kills the worker, even if it is stopped or busy when the daemon dies. The other end is its standard error.
+    _lifeline: io::PipeWriter,
     cgroup: Option<PathBuf>,
     patience: Duration,
 }
@@ -99,6 +101,7 @@ impl Process {
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_read_timeout(Some(LOOK_EVERY))?;
         socket.set_write_timeout(Some(LOOK_EVERY))?;
+        let (watched, lifeline) = io::pipe()?;
         pids();
         // Whoever has seen the new process in /proc also finds it in this list.
         let mut started = STARTED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -110,7 +113,7 @@ impl Process {
             .env(MARK, "1")
             .stdin(OwnedFd::from(theirs))
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
+            .stderr(watched.try_clone()?)
             .spawn()?
             .id();
         let mut process = Self {
@@ -118,11 +121,13 @@ impl Process {
             pid,
             handle: Arc::new(Watched::open(pid)?),
             socket,
+            _lifeline: lifeline,
             cgroup: None,
             patience: terms.patience,
         };
         started.push((pid, Arc::clone(&process.handle)));
         drop(started);
+        kill_at_end_of(&watched, pid)?;
         // Unit tests leave the cgroups of their machine alone.
         if terms.is_limited && !cfg!(test) {
             // If the slice runs out of memory, that costs the worker, and no program of the user.
@@ -187,6 +192,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        // A child that has not called exec yet may have a copy of the lifeline.
         self.handle.signal(libc::SIGKILL.cast_unsigned());
     }
 }

@@ -121,6 +121,17 @@ fn a_worker_that_is_killed_stopped_or_stuck_fails_its_whole_request() {
 }
 
 #[test]
+fn a_stopped_process_ends_with_its_lifeline() {
+    use std::os::unix::process::ExitStatusExt;
+    let (watched, lifeline) = io::pipe().unwrap();
+    let mut stopped = std::process::Command::new("sh");
+    let mut stopped = stopped.args(["-c", "kill -STOP $$"]).spawn().unwrap();
+    crate::sys::kill_at_end_of(&watched, stopped.id()).unwrap();
+    drop(lifeline);
+    assert_eq!(stopped.wait().unwrap().signal(), Some(libc::SIGKILL));
+}
+
+#[test]
 fn no_message_makes_the_daemon_call_a_function() {
     assert!(Worker::new(nobody()).call((), |()| drop as fn(u8)).is_err());
 }
