@@ -172,16 +172,19 @@ pub fn linux_series() -> u32 {
 #[repr(C)]
 struct Job<F> {
     work: bindings::work_struct,
-    f: F,
+    f: Option<F>,
 }
 
 /// # Safety
 /// Only as the work of a [`Job`].
 unsafe extern "C" fn run<F: FnOnce() + Send>(work: *mut bindings::work_struct) {
     // SAFETY: spawn() has queued the first field of a boxed `Job<F>`, and this is its one run.
-    let job = unsafe { KBox::from_raw(work.cast::<Job<F>>()) };
-    let Job { f, .. } = KBox::into_inner(job);
-    f();
+    let mut job = unsafe { KBox::from_raw(work.cast::<Job<F>>()) };
+    // The job keeps its address until `f` returns. A workqueue takes another job with the same address and function for
+    // the same one, and would let it wait for this one, which may in turn wait for it.
+    if let Some(f) = job.f.take() {
+        f();
+    }
 }
 
 /// Has `f` run soon in another task, in [`Queue::Answers`].
@@ -199,7 +202,7 @@ pub fn spawn<F: FnOnce() + Send + 'static>(f: F) -> Result {
 pub fn spawn_in<F: FnOnce() + Send + 'static>(queue: Queue, f: F) -> Result {
     let work = c::work_struct::default();
     // If it is not queued, it is dropped where that may sleep.
-    let mut job = Some(KBox::new(Job { work, f }, GFP_KERNEL)?);
+    let mut job = Some(KBox::new(Job { work, f: Some(f) }, GFP_KERNEL)?);
     let (name, key) = (c"ssi job".as_char_ptr(), kernel::static_lock_class!());
     let queued = QUEUES.peek(|all| {
         let queue = *all.0.get(queue.index())?;
