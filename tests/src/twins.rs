@@ -118,7 +118,10 @@ pub fn tests() -> Vec<Test> {
         })
     });
     let special = [
-        Test::new("bound-twins", |c| agree(c, BOUND, &[2, 3])).on(Leg::Nfs),
+        Test::new("bound-twins", |c| {
+            agree(c, BOUND, &[2, 3, 2_027_010_400_002])
+        })
+        .on(Leg::Nfs),
         Test::new("bound-twins-new", |c| with_new_seeds(c, BOUND, 10)).on(Leg::Nfs),
         Test::new("twins", |c| agree(c, LOCAL, &[2, 3, 5, 6, 7, 10])).on(Leg::Far),
         Test::new("boundary-twins", |c| agree(c, BOUNDARY, &[2, 3, 5, 6])),

@@ -267,7 +267,16 @@ pub fn show(pid: u32, tid: u32, file: u32, write: &mut dyn FnMut(&[u8])) -> Resu
         }
     }
     let mut record = KBox::new(no_record(), GFP_KERNEL)?;
-    with_record(pid, tid, &mut |r, _| *record = *r).ok_or(ESRCH)?;
+    // A file may have been opened before its process arrived on this node, or came home.
+    let runs_here = said.is_none() && matches!(place(pid), Place::Guest | Place::Here);
+    match TaskRef::find(tid).filter(|task| runs_here && task.tgid() == pid) {
+        Some(task) if file == file::CMDLINE => {
+            write(task.cmdline(&mut KVec::of_zeros(MAX_CMDLINE_BYTES)?));
+            return Ok(());
+        }
+        Some(task) => task.record(pid == tid, &mut record),
+        None => with_record(pid, tid, &mut |r, _| *record = *r).ok_or(ESRCH)?,
+    }
     relate(pid, &mut record);
     // A reader that is a guest counts from the boot of its home.
     let started_ns = (record.started_ns as i64).saturating_add(clock_offsets().boottime_ns);
